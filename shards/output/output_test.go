@@ -22,8 +22,8 @@ var (
 
 const segmentsOfPart = 3
 
-// runPart runs one of two parts, whose segments have one row each. It is killed before the segment
-// killedAt. It returns the values that it has written.
+// runPart runs one part of a two-part job, writes one row per segment, and returns the values written. It simulates a
+// crash just before segment killedAt; pass -1 to run to completion.
 func runPart(t *testing.T, j Job, seed, part, killedAt int) (written []int64, complete bool, err error) {
 	j.Suffix, j.Receipt = ".parts", ".receipt"
 	j.Config = upload.Config{Part: part, Parts: 2, Resume: true, Plan: fmt.Appendf(nil, `{"seed":%d}`, seed)}
@@ -59,7 +59,8 @@ func runPart(t *testing.T, j Job, seed, part, killedAt int) (written []int64, co
 	return written, complete, err
 }
 
-// Two parts with different plans must not be joined. Without Job.Compare, only the join can see that.
+// Two parts of a job that ran with different plans must not be joined. If Job.Compare is not set, the mismatch can
+// only be detected when joining.
 func TestJoinRefusesPartsOfAnotherPlan(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	j := Job{Out: filepath.Join(t.TempDir(), "out")}
@@ -71,7 +72,8 @@ func TestJoinRefusesPartsOfAnotherPlan(t *testing.T) {
 	}
 }
 
-// This is a whole job, with repeated parts and another job in between.
+// A two-part job must behave the same in a directory, with or without locks, and on S3. Finished parts are not
+// rewritten, an interrupted part resumes, and a job with a different plan is rejected.
 func TestTargetsBehaveAlike(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	bucket := &testserver.Bucket{}

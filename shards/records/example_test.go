@@ -35,7 +35,8 @@ func Example() {
 	// Output: ["elm" "oak" "ash"]
 }
 
-// The result of a query may come from any version of Arrow, if writeIPC imports that version.
+// This example loads a query result through an IPC stream. It works with any version of the Arrow library, as long as
+// writeIPC imports that version.
 func ExampleOpenIPC() {
 	result, err := array.NewRecordReader(trees().Schema(), []arrow.Record{trees(), trees()})
 	check(err)
@@ -67,6 +68,7 @@ func writeIPC(to io.Writer, result array.RecordReader) error {
 	return w.Close()
 }
 
+// trees returns a record with one string column that contains three tree names.
 func trees() arrow.Record {
 	schema := arrow.NewSchema([]arrow.Field{{Name: "name", Type: arrow.BinaryTypes.String}}, nil)
 	record, _, err := array.RecordFromJSON(memory.DefaultAllocator, schema, strings.NewReader(`[{"name": "ash"}, {"name": "elm"}, {"name": "oak"}]`))

@@ -1,4 +1,4 @@
 package records
 
-// ReadAsTable is the slow twin of ToBatch.
+// ReadAsTable exposes the slow path of ToBatch, which tests use as a reference implementation.
 var ReadAsTable = readAsTable

@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/records"
 )
 
-// openRows opens copies of a record's rows, with each row in a record of its own.
+// openSingleRowRecords splits record into one record per row, and opens a table that contains the given number of
+// copies of that sequence.
 func openRows(t *testing.T, record arrow.Record, copies int) *shards.Table {
 	var rows []arrow.Record
 	for i := range record.NumRows() {
@@ -51,13 +52,14 @@ func TestJoinedRecordsKeepTheirRows(t *testing.T) {
 }
 
 func TestSmallRecordsAreJoined(t *testing.T) {
-	const rows = 9000 // too many for one joined record
+	const rows = 9000 // too many to merge into one record
 	record, _ := recordOf(t, number, `[1, 2, 3]`)
 	table := openRows(t, record, rows/3)
 	if limit := 2 * 4 * rows * record.NumCols(); table.Bytes() > limit {
 		t.Errorf("the table has %d bytes, want at most %d", table.Bytes(), limit)
 	}
-	if want := []int{rows}; !slices.Equal(table.Rows(), want) || !slices.Equal(table.Units(), want) { // orders depend on these
+	// sampling orders depend on these boundaries
+	if want := []int{rows}; !slices.Equal(table.Rows(), want) || !slices.Equal(table.Units(), want) {
 		t.Errorf("got the shards %v and the units %v, want %v", table.Rows(), table.Units(), want)
 	}
 }

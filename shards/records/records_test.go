@@ -20,7 +20,7 @@ import (
 
 var text, number = arrow.BinaryTypes.String, arrow.PrimitiveTypes.Int32
 
-// Each has three rows.
+// testColumns lists Arrow types to test, each with three rows of data in JSON.
 var columns = []struct {
 	typ  arrow.DataType
 	rows string
@@ -56,6 +56,7 @@ func recordOf(t *testing.T, typ arrow.DataType, rows string) (arrow.Record, memo
 	return record, alloc
 }
 
+// formatBatch formats b as a string for comparison, and releases it. If err is not nil, it returns "refused".
 func describe(b *batch.Batch, err error) string {
 	if err != nil {
 		return "refused"
@@ -75,7 +76,8 @@ func TestRecordsGiveTheBatchesOfAFile(t *testing.T) {
 		check(err)
 		w, err := ipc.NewFileWriter(file, ipc.WithSchema(record.Schema()))
 		check(err)
-		values, _, err := array.FromJSON(memory.DefaultAllocator, c.typ, strings.NewReader(c.rows)) // the writer never releases a dictionary
+		// use an unchecked allocator, because the writer never releases dictionaries
+		values, _, err := array.FromJSON(memory.DefaultAllocator, c.typ, strings.NewReader(c.rows))
 		check(err)
 		check(errors.Join(w.Write(array.NewRecord(record.Schema(), []arrow.Array{values}, 3)), w.Close(), file.Close()))
 		pieces := []arrow.Record{record.NewSlice(0, 1), record.NewSlice(1, 1), record.NewSlice(1, 3)}

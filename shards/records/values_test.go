@@ -39,7 +39,7 @@ func arrayOf(typ arrow.DataType, rows string) arrow.Array {
 	return must(values, err)
 }
 
-// join returns a record with the columns c0, c1 and so on.
+// recordFromArrays returns a record with the given arrays as columns, named c0, c1 and so on.
 func join(metadata map[string]string, arrays ...arrow.Array) arrow.Record {
 	var fields []arrow.Field
 	for i, a := range arrays {
@@ -77,7 +77,8 @@ func readAll(t *testing.T, table *shards.Table) *batch.Batch {
 	return must(table.Read(t.Context(), step))
 }
 
-// listsIn returns the column c0 as JSON.
+// readColumnAsJSON returns all rows of column c0 as a JSON array. If the column is not stored as JSON, it returns the
+// string "a tensor".
 func listsIn(t *testing.T, table *shards.Table) string {
 	b := readAll(t, table)
 	if b.Kinds["c0"] != "json" {
@@ -157,7 +158,8 @@ func TestNullListWithinAListOfParquetStaysNull(t *testing.T) {
 	}
 }
 
-// labelledImages has images in c0 and classes in c1, as Python's datasets stores them.
+// labeledImageRecord returns a record with PNG images in column c0 and class labels in column c1, in the format of
+// Hugging Face Datasets.
 func labelledImages() arrow.Record {
 	files := array.NewBinaryBuilder(memory.DefaultAllocator, arrow.BinaryTypes.Binary)
 	for _, width := range []int{3, 5} {
@@ -172,7 +174,7 @@ func labelledImages() arrow.Record {
 	return join(map[string]string{"huggingface": features}, images, arrayOf(arrow.PrimitiveTypes.Int64, `[0,1]`))
 }
 
-// firstBatch returns the first batch of some data, and its classes.
+// firstBatch returns the first batch of a dataset, and the class names of its label columns.
 func firstBatch(t *testing.T, data pipeline.Dataset, images pipeline.Images) (*batch.Batch, map[string][]string) {
 	cfg := pipeline.Config{Order: "sequential", BatchSize: 2, Images: images}
 	cfg.Cache = t.TempDir()

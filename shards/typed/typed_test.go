@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
-// leaves has values in tagged JSON. Those of one group have types that can be joined.
+// leafValues lists sample values in tagged JSON. The values in each group can be widened to a common type.
 var leaves = [][]string{
 	{`1`, `-7`, `2.5`, `9007199254740993`, `18446744073709551615`, `123456789012345678901234567890`},
 	{`true`, `false`},
@@ -29,7 +29,8 @@ var leaves = [][]string{
 	{`{"$$tuple":[1,"a"]}`, `{"$$dict":[1,"a"]}`},
 }
 
-// drawShape returns a function that draws values. Most have one shape, and a few have any.
+// newValueGenerator picks a random structure, nested at most depth levels, and returns a generator of JSON values
+// with that structure. A few generated values are null or have a different structure.
 func drawShape(r *rand.Rand, depth int) func() string {
 	var usual func() string
 	switch kind := r.IntN(4); {
@@ -60,7 +61,8 @@ func drawShape(r *rand.Rand, depth int) func() string {
 	}
 }
 
-// drawObject is drawShape for objects. Their keys may be missing, or in another order.
+// newObjectGenerator returns a generator of random JSON objects with three keys. Occasionally, keys are omitted or
+// shuffled.
 func drawObject(r *rand.Rand, depth int) func() string {
 	shapes := []func() string{drawShape(r, depth), drawShape(r, depth), drawShape(r, depth)}
 	return func() string {
@@ -84,15 +86,16 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// rowsOf returns rows with one key, whose values Python has made.
+// parseRows converts tagged JSON values to rows with a single column, x. It marks the values as coming from Python.
 func rowsOf(texts []string) typed.Rows {
 	piece := typed.Values(len(texts), func(to *value.Buffer, row int) { to.ParseTagged([]byte(texts[row]), nil) })
 	piece.Origin.Facts = coltype.FromPython
 	return typed.Rows{Len: len(texts), Columns: []typed.Column{{Name: "x", Pieces: []typed.Piece{piece}}}}
 }
 
-// write stores values in blocks of the sizes that next returns, and returns the table. If next also returns
-// true, the table is saved after that block, and restored as by another process.
+// writeTable writes JSON values to a new table, and returns its directory. Before each block, it calls next for the
+// number of rows. If isKilled is true, it saves a checkpoint after the block, simulates a crash, and restores the
+// checkpoint.
 func write(t *testing.T, texts []string, next func() (rows int, isKilled bool)) string {
 	dir := filepath.Join(t.TempDir(), "table")
 	var keys []coltype.Type
@@ -117,7 +120,7 @@ func write(t *testing.T, texts []string, next func() (rows int, isKilled bool)) 
 			continue
 		}
 		must(t, typed.Save(dir, w, []byte("1")))
-		must(t, w.Write(rows, 0, rows.Len)) // these are lost
+		must(t, w.Write(rows, 0, rows.Len)) // written after the checkpoint, so Restore discards them
 		must(t, w.Suspend())
 		saved, err := typed.Restore(dir)
 		must(t, err)
@@ -129,7 +132,7 @@ func write(t *testing.T, texts []string, next func() (rows int, isKilled bool)) 
 	return dir
 }
 
-// checkRows fails unless a table gives these values back.
+// checkRows checks that the table in dir contains exactly the JSON values in texts.
 func checkRows(t *testing.T, dir string, texts []string) {
 	t.Helper()
 	table, err := shards.Open(dir, shards.Options{Whole: true, Nulls: true, Cache: t.TempDir()})
@@ -157,7 +160,8 @@ func checkRows(t *testing.T, dir string, texts []string) {
 	}
 }
 
-// Any objects come back, wherever the types widen and the run is killed.
+// Random JSON objects must be read back unchanged, even if column types are widened or the writer is interrupted and
+// restored along the way.
 func TestObjectsComeBack(t *testing.T) {
 	for seed := range uint64(60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -197,6 +201,8 @@ func TestDamagedRowsAreNotRestored(t *testing.T) {
 	}
 }
 
+// FuzzObjectsComeBack checks that any two JSON values are read back unchanged when the writer is interrupted and
+// restored after each row.
 func FuzzObjectsComeBack(f *testing.F) {
 	f.Add(`{"a":1}`, `{"a":2.5,"b":"x"}`)
 	f.Add(`[[1],[]]`, `[null,{"b":{}}]`)
@@ -219,7 +225,7 @@ func TestADamagedShardIsNotRestored(t *testing.T) {
 	must(t, err)
 	w, err := typed.Create(dir, typed.Config{Keys: coltype.Fields(keys, true)})
 	must(t, err)
-	for range 40 { // more than wait for their record batch
+	for range 40 { // enough rows to flush a record batch to the shard
 		must(t, w.Write(rows, 0, 1))
 	}
 	must(t, typed.Save(dir, w, []byte("1")))

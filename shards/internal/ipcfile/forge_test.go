@@ -9,31 +9,32 @@ import (
 	flatbuffers "github.com/google/flatbuffers/go"
 )
 
-// forged describes a file that no writer writes.
+// fileSpec describes the raw layout of an Arrow IPC file with one record batch. Tests use it to build malformed or
+// unusual files that Arrow's writer cannot produce.
 type forged struct {
 	fields     []fieldOf
-	version    int16 // of the metadata: 3 is V4, 4 is V5
-	big        bool  // whether the schema says big-endian
-	short      bool  // whether messages have no marker, as before Arrow 0.15
+	version    int16 // metadata version: 3 is V4, 4 is V5
+	big        bool  // whether the schema declares big-endian byte order
+	short      bool  // omit the continuation marker, as before Arrow 0.15
 	compressed bool
 
 	rows     int64
-	nodes    [][2]int64 // length, nulls
-	buffers  [][2]int64 // offset, length
+	nodes    [][2]int64 // length and null count of each array
+	buffers  [][2]int64 // offset and length of each buffer
 	variadic []int64
 	body     []byte
 
-	bodyLength int64 // in the message; if 0, the true one
-	kind       byte  // of the message; if 0, a record batch
-	again      int   // how often the footer repeats the record batch
+	bodyLength int64 // declared body length; 0 means the actual length
+	kind       byte  // message type; 0 means a record batch
+	again      int   // number of duplicate footer entries for the record batch
 
-	// If they aren't nil, footer changes the footer's flatbuffer, and block
-	// changes the place of the record batch.
+	// Optional hooks: footer modifies the encoded footer, and block overrides the record batch's location in the
+	// footer.
 	footer func(footer []byte)
 	block  func(offset int64, meta int32, body int64) (int64, int32, int64)
 }
 
-// fieldOf describes a field in the schema.
+// fieldSpec describes a field in an Arrow schema.
 type fieldOf struct {
 	name     string
 	kind     byte
@@ -97,7 +98,7 @@ func pairsOf(b *flatbuffers.Builder, of [][2]int64) flatbuffers.UOffsetT {
 	return b.EndVector(len(of))
 }
 
-// message returns the record batch's metadata, with its prefix.
+// encodeMessage returns the record batch's length-prefixed metadata.
 func (f forged) message() []byte {
 	b := flatbuffers.NewBuilder(0)
 	nodes, buffers := pairsOf(b, f.nodes), pairsOf(b, f.buffers)
@@ -174,7 +175,7 @@ func (f forged) bytes() []byte {
 	return seal(file, footer)
 }
 
-// seal appends the footer to a file.
+// appendFooter appends the footer, its length and the magic bytes to file.
 func seal(file, footer []byte) []byte {
 	file = append(file, footer...)
 	file = binary.LittleEndian.AppendUint32(file, uint32(len(footer)))

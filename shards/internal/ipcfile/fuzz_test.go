@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/mutate"
 )
 
-// seeds returns valid files and streams.
+// seedCorpus returns the contents of valid Arrow files and streams, for use as fuzz seeds.
 func seeds(tb testing.TB) [][]byte {
 	all := [][]byte{sample().bytes(), ragged().bytes(), packedFile(tb)}
 	for _, pattern := range []string{"../../testdata/valid/*", "../../testdata/huggingface/*/*.arrow"} {
@@ -36,7 +36,8 @@ func FuzzRead(f *testing.F) {
 	f.Fuzz(checkFile)
 }
 
-// As seeds, these copies would use up a short run of the fuzzer.
+// TestReadMutatedFiles runs the checks of FuzzRead on randomly corrupted copies of the seed files. The copies are not
+// in the seed corpus, because they would take up all the time of a short fuzzing run.
 func TestDamagedCopies(t *testing.T) {
 	for _, content := range seeds(t) {
 		for _, damaged := range mutate.Copies(content, 1, 40) {
@@ -45,7 +46,8 @@ func TestDamagedCopies(t *testing.T) {
 	}
 }
 
-// checkFile checks that reading any bytes fails or finds values within them.
+// checkFile parses arbitrary bytes as an Arrow file and as a stream. Parsing may fail, but it must not read out of
+// bounds or modify content.
 func checkFile(t *testing.T, content []byte) {
 	before := bytes.Clone(content)
 	file := &File{Data: content}
@@ -63,9 +65,10 @@ func checkFile(t *testing.T, content []byte) {
 	}
 }
 
-// checkColumn reads a column as a table does. fill replaces its nulls, unless it is nil.
+// checkColumn reads the named column from every record batch, and checks that all accepted rows are in bounds. If
+// fill is not nil, it replaces null values.
 func checkColumn(t *testing.T, file *File, name string, fill []byte) {
-	_, _ = file.Classes(name) // they must not panic
+	_, _ = file.Classes(name) // Classes and Hints must not panic
 	_, _ = file.Hints(name)
 	columns, err := file.Columns([]string{name})
 	if err != nil {
@@ -80,7 +83,7 @@ func checkColumn(t *testing.T, file *File, name string, fill []byte) {
 		if err != nil || c.Field.Ragged() && values[0].CheckRows(rows) != nil {
 			continue
 		}
-		// Converted rows of a small file could take a lot of memory.
+		// Limit the row count, because even a small file can expand to a lot of memory.
 		if n := min(rows, 1000); len(rowsOf(values[0], c.Field, n)) != n {
 			t.Errorf("some of the %d rows of %v are missing", rows, c.Field)
 		}
@@ -90,8 +93,8 @@ func checkColumn(t *testing.T, file *File, name string, fill []byte) {
 	}
 }
 
-// checkMessages reads a stream as the decoder of compressed and remote files does. The spans that
-// it would fetch for a message must be within the body of that message.
+// checkMessages parses stream one message at a time, like the decoder for compressed and remote files. It checks that
+// every byte range to be fetched lies within the body of its message.
 func checkMessages(t *testing.T, stream []byte) {
 	var projection *Projection
 	views := Views{math.MaxInt, math.MaxInt}
@@ -100,7 +103,7 @@ func checkMessages(t *testing.T, stream []byte) {
 		if err != nil {
 			return
 		}
-		meta, _ := messageMetadata(stream) // Message has checked it
+		meta, _ := messageMetadata(stream) // already validated by InspectMessage
 		message := stream[:len(endOfStream)+len(meta)]
 		if size < 0 || size > int64(len(stream)-len(message)) {
 			return
@@ -124,7 +127,8 @@ func checkMessages(t *testing.T, stream []byte) {
 	}
 }
 
-// project chooses some fields of a schema message. It returns nil if that is malformed.
+// projectSchema returns a Projection that selects a fixed subset of the fields in a schema message. It returns nil if
+// the message is malformed.
 func project(schema []byte) *Projection {
 	if _, err := ReadSchema(schema, nil); err != nil {
 		return nil

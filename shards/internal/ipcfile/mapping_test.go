@@ -24,7 +24,7 @@ func TestAFailedCopyIsRetriedWithGrowingDelays(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.file.Close()
-	file.file.needsCopy.Store(true) // as on a bucket mount
+	file.file.needsCopy.Store(true) // simulate a file on a bucket mount
 	synctest.Test(t, func(t *testing.T) {
 		attempts := 0
 		failThreeTimes := func(context.Context, source.File) *os.File {

@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// packedFile returns a file with packed columns a and b, and column c, which is too large.
+// packedFile returns an Arrow file written with Options.Pack. Columns a and b are packed together, and column c is
+// too wide to be packed.
 func packedFile(t testing.TB) []byte {
 	t.Helper()
 	columns := []batch.Column{
@@ -84,11 +85,11 @@ func TestPacked(t *testing.T) {
 	}
 }
 
-// Wrong metadata of packed columns is an error.
+// Invalid metadata for a packed column must cause a descriptive error, and no bit flip in the file may cause a panic.
 func TestPackedDamaged(t *testing.T) {
 	content := packedFile(t)
 	for _, c := range []struct{ old, new, want string }{
-		{`"offset":8`, `"offset":9`, ""}, // it is padding
+		{`"offset":8`, `"offset":9`, ""}, // valid, because byte 9 is padding
 		{`"offset":8`, `"offset":-`, `column "a": malformed packed column: invalid metadata: invalid character`},
 		{`"offset":0`, `"offset":2`, `column "b": malformed packed column: invalid size 8 or offset 2 for a row of 16 bytes`},
 		{`"shape":[2]`, `"shape":[5]`, `column "b": malformed packed column: shape [5] in the metadata does not match shape [2]`},

@@ -14,8 +14,8 @@ import (
 	"github.com/apache/arrow/go/v15/arrow/ipc"
 )
 
-// flat returns the columns of a record as this package names them: those in structs
-// are columns of their own.
+// flattenColumns adds a record's columns to found, keyed by name. Each struct field becomes a separate column with a
+// dotted name.
 func flat(prefix string, fields []arrow.Field, columns func(i int) arrow.Array, found map[string]arrow.Array) {
 	for i, f := range fields {
 		c := columns(i)
@@ -27,7 +27,8 @@ func flat(prefix string, fields []arrow.Field, columns func(i int) arrow.Array, 
 	}
 }
 
-// Each column of a stream has the values that Arrow's reader finds.
+// Every column of a Hugging Face Arrow stream must contain the same values as the Arrow library reads. Columns with
+// nulls must return a NullError.
 func TestStreams(t *testing.T) {
 	names, err := filepath.Glob("../../testdata/huggingface/*/data*.arrow")
 	if err != nil || len(names) == 0 {
@@ -79,7 +80,7 @@ func TestStreams(t *testing.T) {
 	}
 }
 
-// Every truncation of a stream fails, and every file with more bytes.
+// A stream that is truncated or has trailing bytes must be rejected, and no bit flip may cause a panic.
 func TestTruncatedStream(t *testing.T) {
 	content, err := os.ReadFile("../../testdata/huggingface/splits/test/data-00000-of-00001.arrow")
 	if err != nil {
@@ -96,14 +97,14 @@ func TestTruncatedStream(t *testing.T) {
 	if err := tryAll(append(bytes.Clone(content), content...), "x"); err == nil || !strings.Contains(err.Error(), "unexpected bytes after the end marker") {
 		t.Errorf("two streams in a file: %v", err)
 	}
-	for bit := range 8 * len(content) { // no panic, no endless loop
+	for bit := range 8 * len(content) { // must not panic or hang
 		content[bit/8] ^= 1 << (bit % 8)
 		tryAll(content, "x")
 		content[bit/8] ^= 1 << (bit % 8)
 	}
 }
 
-// datasets may say that images are to stay files.
+// A Hugging Face Image feature is read as an image by default, and as raw bytes if it sets "decode" to false.
 func TestImagesAsFiles(t *testing.T) {
 	f := features{text: []byte(`{"info": {"features": {
 		"a": {"_type": "Image"}, "b": {"decode": true, "_type": "Image"}, "c": {"decode": false, "_type": "Image"}, "d": {"_type": "Audio"}

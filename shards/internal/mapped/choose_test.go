@@ -10,8 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
-// A table copies all packed rows by the offsets of its first file. If another file has other offsets,
-// its columns would get each other's values.
+// Open must reject files whose packed columns are at different offsets within a row. A table uses the first file's
+// offsets for all files, so it would otherwise swap values between columns.
 func TestOtherPackedOffsetsAreRefused(t *testing.T) {
 	x, y := batch.Values("x", []int64{1}), batch.Values("y", []int64{2})
 	files := Files{Indexes: manifest.NewSet()}

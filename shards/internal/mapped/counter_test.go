@@ -20,7 +20,7 @@ func TestCounterCutsLikeAWriter(t *testing.T) {
 		t.Fatal(err)
 	}
 	counter := NewCountingWriter(cfg)
-	for _, n := range []int{20_000, 20_000, 50_000, 7} { // a large block stays in one shard
+	for _, n := range []int{20_000, 20_000, 50_000, 7} { // a large block is not split across shards
 		rows := []batch.Column{batch.Values("x", make([]int64, n))}
 		err = errors.Join(err, w.Write(rows, nil), counter.Write(rows, nil))
 	}
@@ -53,7 +53,7 @@ func TestJoinedBlocksEndShardsLikeSingleOnes(t *testing.T) {
 			var ends []int
 			rows := 0
 			for range 1 + random.IntN(4) {
-				n := 1 + random.IntN(100) // only the larger blocks stay in one shard
+				n := 1 + random.IntN(100) // only the smaller blocks can be split across shards
 				rows += n
 				ends = append(ends, rows)
 				if err := single.Write(rowsOf(n), nil); err != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
-// Columns that aren't stored still count toward the 128 MiB of a shard.
+// Columns that ShouldStore excludes still count toward the shard size limit of 128 MiB.
 func TestOmittedColumnsEndShards(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "out")
 	w, err := Create(dir, WriterConfig{Volatile: true, ShouldStore: func(name string) bool { return name == "id" }})

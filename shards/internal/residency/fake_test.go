@@ -15,30 +15,29 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// All chunks have this size.
+// The default size of a chunk in these tests, in rows and in bytes.
 const chunkRows, chunkBytes = 100, 1000
 
-// fakeCache is a cache in memory. It fails the test if a table breaks a rule: it loads a chunk
-// without room, exceeds the budget without a warning, closes a chunk that is being read, or leaves
-// something behind.
+// fakeCache simulates the disk cache in memory. It fails the test if a table loads a chunk without reserving space,
+// exceeds the size limit without a warning, closes a chunk that is being read, or leaks a mapping.
 type fakeCache struct {
 	t        *testing.T
 	limit    int64
-	process  *Process // of all tables
+	process  *Process // shared by all tables
 	pipeline *Pipeline
 
 	mu        sync.Mutex
 	onDisk    map[string]int64 // the size of each chunk
-	tables    []*fakeTable     // that are open
+	tables    []*fakeTable     // open tables
 	decodes   int
-	calls     int // of Reserve and Demand
-	turns     int // how many waits for room have begun
+	calls     int // number of calls to Reserve and Demand
+	turns     int // number of waits for space so far
 	warnings  []string
-	mayExceed bool // whether the cache may exceed its budget
+	mayExceed bool // whether the cache may exceed its size limit
 }
 
-// bubble runs a test with a fake clock, and a cache that has room for some chunks. It fails if a
-// goroutine or a mapping outlives the tables.
+// runWithCache runs test in a synctest bubble, with a fake cache that holds up to capacity chunks. It fails if a
+// goroutine or a memory mapping is leaked.
 func bubble(t *testing.T, room int, test func(t *testing.T, c *fakeCache)) {
 	process, p := new(Process), new(Pipeline)
 	synctest.Test(t, func(t *testing.T) {
@@ -49,17 +48,18 @@ func bubble(t *testing.T, room int, test func(t *testing.T, c *fakeCache)) {
 	}
 }
 
-// fakeTable is a manager with its Store and its Account. The cache's mutex guards its fields.
+// fakeTable wraps the manager under test, and implements the Store and Account interfaces for it. Its fields are
+// guarded by cache.mu.
 type fakeTable struct {
 	cache  *fakeCache
 	m      *manager
 	close  func()
-	size   int64                                      // of a decoded chunk
-	decode func(ctx context.Context, chunk int) error // may wait or fail
+	size   int64                                      // size of a decoded chunk
+	decode func(ctx context.Context, chunk int) error // simulates decoding; may block or fail
 
 	mapped  map[string]bool
-	inUse   map[int]int // the readers of each chunk
-	wholes  int         // open results of MapAll
+	inUse   map[int]int // number of readers of each chunk
+	wholes  int         // number of open mappings from MapAll
 	waiters int
 	loads   []int
 
@@ -67,10 +67,10 @@ type fakeTable struct {
 	claims   map[string]int64
 	want     int64
 	urgency  cachedir.Urgency
-	turn     int // 0 unless a reader waits for room
+	turn     int // position in the queue for space; 0 if no reader is waiting
 }
 
-// open opens a data set of some chunks. Tables with the same name share their chunks.
+// open opens a table with the given number of chunks. Tables with the same name share their cached chunks.
 func (c *fakeCache) open(name string, chunks int, options ...func(*Config)) *fakeTable {
 	f := &fakeTable{
 		cache:    c,
@@ -83,7 +83,8 @@ func (c *fakeCache) open(name string, chunks int, options ...func(*Config)) *fak
 	}
 	cfg := Config{Name: name, Shards: chunks, Store: f, Account: f, Process: c.process, Pipeline: c.pipeline, Workers: 2, MaxMappings: func() int64 { return 1 << 20 }}
 	for i := range chunks {
-		cfg.Chunks = append(cfg.Chunks, Chunk{Dir: fmt.Sprint(name, "/", i), Rows: chunkRows, Bytes: chunkBytes - 1}) // estimate adds 1
+		// estimateSize adds 1
+		cfg.Chunks = append(cfg.Chunks, Chunk{Dir: fmt.Sprint(name, "/", i), Rows: chunkRows, Bytes: chunkBytes - 1})
 	}
 	for _, option := range options {
 		option(&cfg)
@@ -108,7 +109,7 @@ func (c *fakeCache) locked(f func()) {
 	f()
 }
 
-// read reads a step, and calls during while its chunks are in use.
+// read loads the chunks that step needs, and calls whileInUse before it releases them.
 func (f *fakeTable) read(ctx context.Context, step batch.Step, during func()) error {
 	addReader := func(n int) {
 		f.cache.locked(func() {
@@ -129,20 +130,21 @@ func (f *fakeTable) read(ctx context.Context, step batch.Step, during func()) er
 	})
 }
 
-// mustRead reads a step, which takes a millisecond.
+// mustRead simulates a read of step that lasts one millisecond, and fails the test on error.
 func (f *fakeTable) mustRead(step batch.Step) {
 	if err := f.read(f.cache.t.Context(), step, func() { time.Sleep(time.Millisecond) }); err != nil {
 		f.cache.t.Errorf("step %d of epoch %d: %v", step.Index, step.Epoch, err)
 	}
 }
 
+// mustFollow sets the sampling order that the manager uses for prefetching and eviction. It fails the test on error.
 func (f *fakeTable) mustFollow(order order) {
 	if err := f.m.follow(order); err != nil {
 		f.cache.t.Fatal(err)
 	}
 }
 
-// onDisk returns the chunks of the table that the cache has.
+// cachedChunks returns the indexes of the table's chunks that are in the cache.
 func (f *fakeTable) onDisk() (chunks []int) {
 	f.cache.locked(func() {
 		for i, chunk := range f.m.Chunks {
@@ -154,13 +156,13 @@ func (f *fakeTable) onDisk() (chunks []int) {
 	return chunks
 }
 
-// warned returns the warnings of all tables.
+// allWarnings returns a copy of the warnings that the cache's tables have reported.
 func (c *fakeCache) warned() (warnings []string) {
 	c.locked(func() { warnings = slices.Clone(c.warnings) })
 	return warnings
 }
 
-// stepOf returns step 0 of epoch 0, with a row of each of some chunks.
+// stepForChunks returns step 0 of epoch 0, with one row from each of the given chunks.
 func stepOf(chunks ...int) (step batch.Step) {
 	for _, i := range chunks {
 		step.Samples = append(step.Samples, i*chunkRows)
@@ -168,7 +170,8 @@ func stepOf(chunks ...int) (step batch.Step) {
 	return step
 }
 
-// orderOf returns an order of some equal epochs, which read each of some chunks for some steps.
+// fixedOrder returns a sampling order that visits the given chunks in sequence in every epoch, and spends stepsEach
+// steps on each chunk.
 func orderOf(epochs, stepsEach int, chunks ...int) order {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
@@ -182,7 +185,7 @@ func orderOf(epochs, stepsEach int, chunks ...int) order {
 	}
 }
 
-// The methods of Store.
+// The following methods implement Store.
 
 func (f *fakeTable) Load(ctx context.Context, i int, _ int64) (*Mapping, error) {
 	c, dir := f.cache, f.m.Chunks[i].Dir
@@ -249,9 +252,9 @@ func (f *fakeTable) Warn(message string) {
 	})
 }
 
-// The methods of Account follow the rules of cachedir.Account, with one exception. If a table fails
-// to decode a chunk that another has claimed too, the other inherits the reservation. So every
-// excess over the budget is the manager's fault.
+// The following methods implement Account. They behave like cachedir.Account, with one exception: if a table fails to
+// decode a chunk that a second table has also claimed, the second table inherits the reservation. As a result, only
+// the manager can cause the cache to exceed its size limit.
 
 func (c *fakeCache) used() (bytes int64) {
 	for _, size := range c.onDisk {
@@ -286,7 +289,7 @@ func (c *fakeCache) remove(dir string) {
 	}
 }
 
-// before reports whether f's reader has waited longer than other's.
+// hasWaitedLonger reports whether f has been waiting for cache space longer than other.
 func (f *fakeTable) before(other *fakeTable) bool {
 	return f.turn != 0 && (other.turn == 0 || f.turn < other.turn)
 }
@@ -295,6 +298,8 @@ func (f *fakeTable) Budget(int64) cachedir.Budget { return cachedir.Budget{Bytes
 func (f *fakeTable) Demanded() <-chan struct{}    { return f.demanded }
 func (f *fakeTable) InvalidateUsage()             {}
 
+// Reserve reserves cache space for claims, evicting unused chunks if urgency allows. It returns the number of bytes
+// that are still needed, or 0 on success.
 func (f *fakeTable) Reserve(claims []cachedir.Claim, urgency cachedir.Urgency) (lacking int64) {
 	c := f.cache
 	c.mu.Lock()
@@ -347,6 +352,7 @@ func (f *fakeTable) Reserve(claims []cachedir.Claim, urgency cachedir.Urgency) (
 	return 0
 }
 
+// Withdraw cancels the table's pending request for cache space.
 func (f *fakeTable) Withdraw() { f.cache.locked(f.withdraw) }
 
 func (f *fakeTable) withdraw() {
@@ -354,6 +360,8 @@ func (f *fakeTable) withdraw() {
 	f.turn = 0
 }
 
+// Settle releases the table's reservation for dir. It reports whether the table had reserved any space, and if so,
+// whether the cache is now over its size limit.
 func (f *fakeTable) Settle(dir string, _ int64, _ bool) (paid, over bool) {
 	f.cache.locked(func() {
 		paid = f.claims[dir] > 0
@@ -375,6 +383,7 @@ func (f *fakeTable) Release(dir string, _ int64, remove bool) {
 	}
 }
 
+// Demand returns the most urgent request for cache space from the other tables.
 func (f *fakeTable) Demand() (d cachedir.Demand) {
 	f.cache.mu.Lock()
 	defer f.cache.mu.Unlock()

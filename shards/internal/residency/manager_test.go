@@ -32,7 +32,7 @@ func wantWarning(t *testing.T, c *fakeCache, text string) {
 	}
 }
 
-// hold keeps some chunks in use until release is called.
+// hold keeps the given chunks in use until release is called.
 func (f *fakeTable) hold(chunks ...int) (release func()) {
 	held, done := make(chan struct{}), make(chan struct{})
 	var reader sync.WaitGroup
@@ -53,7 +53,8 @@ func (f *fakeTable) hold(chunks ...int) (release func()) {
 	}
 }
 
-// startRead reads some chunks in the background, and waits until all goroutines are blocked.
+// startRead reads the given chunks in a new goroutine, and waits until all goroutines are blocked. The returned
+// channel receives the result of the read.
 func (f *fakeTable) startRead(ctx context.Context, chunks ...int) <-chan error {
 	result := make(chan error, 1)
 	go func() { result <- f.read(ctx, stepOf(chunks...), func() {}) }()
@@ -61,8 +62,8 @@ func (f *fakeTable) startRead(ctx context.Context, chunks ...int) <-chan error {
 	return result
 }
 
-// Random ranks read random orders with several readers each, while decodes fail and reads are
-// cancelled. The fake checks the budget and the chunks in use.
+// TestRandomizedConcurrentReads runs up to three ranks with concurrent readers, and injects decoding errors and
+// cancellations at random. The cache must stay within its size limit, and no chunk may be closed while it is in use.
 func TestRandomRuns(t *testing.T) {
 	for seed := range uint64(60) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -96,7 +97,7 @@ func TestRandomRuns(t *testing.T) {
 	}
 }
 
-// runRank reads two epochs, and closes the table. It repeats reads that fail.
+// runRank reads two epochs with random delays and failures, and then closes the table. It retries failed reads.
 func runRank(t *testing.T, f *fakeTable, order order, r *rand.Rand) {
 	defer f.close()
 	var mu sync.Mutex
@@ -113,7 +114,7 @@ func runRank(t *testing.T, f *fakeTable, order order, r *rand.Rand) {
 		case 0:
 			return errFlaky
 		case 1:
-			return ErrReservationLost // no reader may see it
+			return ErrReservationLost // must never be returned to a reader
 		}
 		return nil
 	}
@@ -152,7 +153,8 @@ func runRank(t *testing.T, f *fakeTable, order order, r *rand.Rand) {
 	f.checkIdle()
 }
 
-// checkIdle checks a table without readers: it has no references, and room only for running loads.
+// checkIdle checks that a table with no active readers has not leaked any chunk references, space reservations or
+// waiters.
 func (f *fakeTable) checkIdle() {
 	t := f.cache.t
 	_ = f.m.call(func(m *manager) {
@@ -173,7 +175,8 @@ func (f *fakeTable) checkIdle() {
 	})
 }
 
-// A table decodes about as few chunks as the optimum does in the room that prefetching leaves.
+// The manager must decode at most 5% more chunks than an optimal eviction policy would, not counting the cache space
+// used for prefetching.
 func TestDecodesNearOptimum(t *testing.T) {
 	const epochs, chunks, room = 6, 48, 24
 	for seed := range uint64(3) {
@@ -215,7 +218,8 @@ func TestChunkInUseStays(t *testing.T) {
 	})
 }
 
-// Once prefetching has begun, no reader waits: neither with an order, nor in a sequential scan.
+// With a known sampling order, reads wait only for the first chunk to be decoded. Without one, a sequential scan
+// still prefetches the next chunk.
 func TestPrefetchHidesDecoding(t *testing.T) {
 	const decoding = 10 * time.Millisecond
 	bubble(t, 8, func(t *testing.T, c *fakeCache) {
@@ -258,7 +262,7 @@ func TestSinglePassRemovesChunks(t *testing.T) {
 		}
 		wantChunks(t, "in the middle of chunk 5", f.onDisk(), 1, 5, 6, 7)
 		f.close()
-		wantChunks(t, "after Close", f.onDisk(), 1) // it was in the cache before
+		wantChunks(t, "after Close", f.onDisk(), 1) // chunk 1 was cached before the table was opened
 	})
 }
 
@@ -303,7 +307,8 @@ func TestStepLargerThanBudget(t *testing.T) {
 	})
 }
 
-// Chunks that are larger than expected correct the estimates of later ones.
+// When chunks turn out larger than estimated, the manager reserves more space for later chunks, so the cache stays
+// within its size limit.
 func TestEstimatesLearn(t *testing.T) {
 	bubble(t, 7, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10)
@@ -315,7 +320,7 @@ func TestEstimatesLearn(t *testing.T) {
 	})
 }
 
-// If a chunk turns out too large for the budget, it is evicted after its last reader.
+// A chunk that turns out larger than the cache size limit is evicted as soon as its last reader finishes.
 func TestChunkLargerThanEstimate(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10)
@@ -343,7 +348,7 @@ func TestFailedDecode(t *testing.T) {
 		if err := <-first; !errors.Is(err, errBroken) {
 			t.Errorf("the first reader gets %v", err)
 		}
-		fail <- nil // the next reader tries again
+		fail <- nil // the second reader retries the decode
 		if err := <-second; err != nil {
 			t.Errorf("the second reader gets %v", err)
 		}
@@ -351,7 +356,7 @@ func TestFailedDecode(t *testing.T) {
 	})
 }
 
-// A failed prefetch isn't repeated until a reader needs the chunk.
+// A failed prefetch is not retried until a reader needs the chunk.
 func TestFailedPrefetch(t *testing.T) {
 	bubble(t, 10, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 2, func(cfg *Config) { cfg.Workers = 1 })
@@ -401,7 +406,8 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
-// A cancelled read returns at once. Its running decode goes on, and its queued one never starts.
+// A canceled read returns immediately. The chunk that is already being decoded is still cached, but the queued chunk
+// is never loaded.
 func TestCancelledRead(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10, func(cfg *Config) { cfg.Workers = 1 })
@@ -429,7 +435,7 @@ func TestCloseEndsDecodesAndReads(t *testing.T) {
 			<-ctx.Done()
 			time.Sleep(time.Second)
 			if i == 3 {
-				return nil // too late to stop it
+				return nil // this decode finishes despite the cancellation
 			}
 			return ctx.Err()
 		}
@@ -444,7 +450,7 @@ func TestCloseEndsDecodesAndReads(t *testing.T) {
 	})
 }
 
-// An idle table gives up the chunks that it needs last.
+// When another table needs cache space, an idle table evicts the chunks whose next use is furthest in the future.
 func TestEvictForOthers(t *testing.T) {
 	bubble(t, 4, func(t *testing.T, c *fakeCache) {
 		idle, other := c.open("idle", 4), c.open("other", 4)
@@ -461,14 +467,14 @@ func TestEvictForOthers(t *testing.T) {
 		if waited := time.Since(began); waited > 3*maxRetryDelay {
 			t.Errorf("the other table has waited for %v", waited)
 		}
-		wantChunks(t, "of the idle table", idle.onDisk(), 1, 2) // 1 is being read, and 2 comes next
+		wantChunks(t, "of the idle table", idle.onDisk(), 1, 2) // chunk 1 is the current one, and chunk 2 is needed next
 		if idle.m.combined.Load() != nil || len(c.warned()) > 0 {
 			t.Errorf("the whole table is %v, and the warnings are %q", idle.m.combined.Load(), c.warned())
 		}
 	})
 }
 
-// If another process doesn't give up its room, a reader waits for a while and exceeds the budget.
+// If a stalled process never releases its cache space, a reader times out, warns, and exceeds the cache size limit.
 func TestStoppedProcess(t *testing.T) {
 	for _, downloading := range []bool{false, true} {
 		bubble(t, 1, func(t *testing.T, c *fakeCache) {
@@ -494,7 +500,7 @@ func TestStoppedProcess(t *testing.T) {
 	}
 }
 
-// Chunks that are closed to save mappings stay on disk.
+// Chunks that are unmapped to stay within MaxMappings remain in the disk cache.
 func TestLimitOfMappings(t *testing.T) {
 	bubble(t, 10, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10, func(cfg *Config) { cfg.MaxMappings = func() int64 { return 3 } })

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Tables that nobody reads don't ask the account, even if their prefetching has found no room.
+// Tables with no readers must not keep polling the cache for space, even if their last prefetch did not fit.
 func TestIdleTablesRest(t *testing.T) {
 	for _, room := range []int{3, 100} {
 		bubble(t, room, func(t *testing.T, c *fakeCache) {
@@ -37,7 +37,7 @@ func TestIdleTablesRest(t *testing.T) {
 	}
 }
 
-// Twenty sources load no more at a time than one does, and each prefetches one chunk.
+// Twenty tables in one pipeline share a single limit on concurrent loads, and each table prefetches one chunk ahead.
 func TestSourcesShareWorkers(t *testing.T) {
 	const sources, workers = 20, 4
 	bubble(t, 1000, func(t *testing.T, c *fakeCache) {
@@ -66,7 +66,7 @@ func TestSourcesShareWorkers(t *testing.T) {
 				readers.Go(func() { f.mustRead(step) })
 			}
 			readers.Wait()
-			time.Sleep(time.Minute) // for the prefetching
+			time.Sleep(time.Minute) // let prefetching finish
 		}
 		for _, f := range tables {
 			wantChunks(t, "in the middle of chunk 2", f.onDisk(), 0, 1, 2, 3)
@@ -74,7 +74,7 @@ func TestSourcesShareWorkers(t *testing.T) {
 	})
 }
 
-// While the first batch waits for one source, the others prefetch nothing.
+// While the first batch is waiting for a slow source, the other sources must not start prefetching.
 func TestFirstBatchComesFirst(t *testing.T) {
 	bubble(t, 100, func(t *testing.T, c *fakeCache) {
 		fast, slow := c.open("fast", 4), c.open("slow", 4)
@@ -95,7 +95,7 @@ func TestFirstBatchComesFirst(t *testing.T) {
 	})
 }
 
-// A table whose server hangs delays the other tables of its pipeline, but doesn't stop them.
+// A table whose loads hang delays the other tables in its pipeline only until the stall timeout expires.
 func TestHangingLoadsLetOthersPass(t *testing.T) {
 	bubble(t, 100, func(t *testing.T, c *fakeCache) {
 		hanging, f := c.open("hanging", 4), c.open("data", 4)
@@ -112,7 +112,7 @@ func TestHangingLoadsLetOthersPass(t *testing.T) {
 	})
 }
 
-// An idle table gives up mappings for one that is read.
+// An idle table unmaps chunks when an active table would otherwise push the process over MaxMappings.
 func TestIdleTableGivesMappings(t *testing.T) {
 	bubble(t, 100, func(t *testing.T, c *fakeCache) {
 		limit := func(cfg *Config) { cfg.MaxMappings = func() int64 { return 8 } }
@@ -134,11 +134,11 @@ func TestHangingLoadsDelayNoOtherPipeline(t *testing.T) {
 			return ctx.Err()
 		}
 		hanging.startRead(context.Background(), 0, 1)
-		c.process.loads.Add(1 << 40) // as if hanging loads had all descriptors
+		c.process.loads.Add(1 << 40) // simulate hung loads that hold all file descriptors
 		defer c.process.loads.Add(-1 << 40)
 		began := time.Now()
 		c.open("data", 4).mustRead(stepOf(0))
-		if waited := time.Since(began); waited > time.Millisecond { // the time of one read
+		if waited := time.Since(began); waited > time.Millisecond { // mustRead itself takes a millisecond
 			t.Errorf("the reader has waited for %v", waited)
 		}
 	})

@@ -9,10 +9,10 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// trace is all steps of a run, for simple models of a cache.
+// trace records which chunks each step of a run reads. Tests replay it to compare cache eviction policies.
 type trace struct {
 	steps  []batch.Step
-	chunks [][]int       // that each step needs
+	chunks [][]int       // the chunks that each step needs
 	uses   map[int][]int // the steps that need each chunk
 }
 
@@ -33,6 +33,7 @@ func newTrace(order order, epochs int) *trace {
 	return run
 }
 
+// visitChunks calls visit once for each chunk that contains any of the given rows.
 func visitChunks(rows []int, visit func(chunk int)) {
 	var seen []int
 	for _, row := range rows {
@@ -43,8 +44,8 @@ func visitChunks(rows []int, visit func(chunk int)) {
 	}
 }
 
-// loads returns how many chunks a cache loads that has room for some. victim chooses one of the
-// chunks that the current step doesn't need.
+// countLoads replays the trace on a cache that holds capacity chunks, and returns the number of cache misses. When
+// the cache is full, victim picks the chunk to evict from those that the current step does not need.
 func (run *trace) loads(room int, victim func(now int, idle []int) int) (n int) {
 	var cache []int
 	for now, needed := range run.chunks {
@@ -64,7 +65,8 @@ func (run *trace) loads(room int, victim func(now int, idle []int) int) (n int) 
 	return n
 }
 
-// neededLast is the optimal victim.
+// furthestNextUse returns the idle chunk whose next use is furthest in the future. This is Belady's optimal eviction
+// policy.
 func (run *trace) neededLast(now int, idle []int) int {
 	next := func(i int) int {
 		k, _ := slices.BinarySearch(run.uses[i], now)
@@ -81,14 +83,15 @@ func (run *trace) leastRecentlyUsed(now int, idle []int) int {
 	return slices.MinFunc(idle, func(a, b int) int { return last(a) - last(b) })
 }
 
-// The schedule sees only the next epoch, but its victims are nearly optimal.
+// sortForEviction must cause clearly fewer cache misses than LRU, and at most 2% more than the optimal policy,
+// although it looks only one epoch ahead.
 func TestSortForEviction(t *testing.T) {
 	const epochs, chunks = 20, 96
 	order := sampler.Distributed{Order: sampler.Interleaved(slices.Repeat([]int{chunkRows}, chunks), 4), Seed: 3, Global: 10}.Batches().Epoch
 	run := newTrace(order, epochs)
 	for _, c := range []struct {
 		room int
-		most float64 // loads, compared with LRU
+		most float64 // maximum number of loads, relative to LRU
 	}{{chunks / 4, 0.80}, {chunks / 2, 0.63}} {
 		lru, best := run.loads(c.room, run.leastRecentlyUsed), run.loads(c.room, run.neededLast)
 		s := schedule{order: order, chunksOf: visitChunks}
@@ -104,7 +107,7 @@ func TestSortForEviction(t *testing.T) {
 	}
 }
 
-// If a loop jumps ahead or starts again, nextMissing returns the chunk that it needs next.
+// After the training loop skips ahead or restarts, nextMissing returns the chunk needed at the new position.
 func TestJumps(t *testing.T) {
 	order := sampler.Distributed{Order: sampler.Sequential(100 * chunkRows), Global: chunkRows / 10}
 	s := schedule{order: order.Batches().Epoch, chunksOf: visitChunks}

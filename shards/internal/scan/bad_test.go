@@ -57,7 +57,8 @@ func threeFiles(t *testing.T) string {
 	return write(t, "a.jsonl", lines(0, 2, `{"id": #}`), "b.jsonl", lines(2, 4, `{"id": #}`), "c.jsonl", lines(4, 6, `{"id": #}`))
 }
 
-// checkGap expects two windows of two rows, with a gap between them that counts once.
+// checkGap scans three two-row files, the second of which is missing. It checks that the second window reports a gap,
+// and that the missing file is reported only once in two scans.
 func checkGap(t *testing.T, s *shards.Stream, h *heard, names []string) {
 	t.Helper()
 	for range 2 {
@@ -110,7 +111,7 @@ func TestDamagedFile(t *testing.T) {
 	}
 	for ending, c := range map[string]struct {
 		content string
-		keeps   bool // whether rows before the damage can be read
+		keeps   bool // whether the rows before the truncation are readable
 	}{
 		".jsonl.gz": {documents(0, pastHead), true},
 		".tar":      {tarOf(members...), true},
@@ -130,7 +131,8 @@ func TestDamagedFile(t *testing.T) {
 	}
 }
 
-// Decoders report a failed read as damage. Such a file must not be skipped.
+// A server error, or a file that changes after it was listed, must fail the scan even with SkipBad. To a decoder,
+// these failures look like corrupt data.
 func TestStoreFailuresAreNotSkipped(t *testing.T) {
 	for ending, content := range map[string]string{
 		".jsonl.zst": documents(0, 2),
@@ -168,7 +170,6 @@ func TestOutageIsRetried(t *testing.T) {
 	}
 }
 
-// The shards of a Writer have a list, which tells that one is lost.
 func TestLostShard(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 2})
@@ -204,7 +205,8 @@ func TestBadFirstRowCountsOnce(t *testing.T) {
 	}
 }
 
-// A file that is lost after a snapshot keeps its place, so that all processes deal the same files.
+// A file that is deleted after a snapshot stays in the stream's file list, so that all processes still divide the
+// files in the same way. Reading skips it if SkipBad is set, and fails otherwise.
 func TestLostAfterSnapshot(t *testing.T) {
 	for _, pattern := range []string{"", "/", "/*/part.jsonl", "/{a,b,c}/part.jsonl", "web"} {
 		for _, lost := range []string{"a", "b", "c"} {

@@ -8,7 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// single returns a Parquet file with one value in the column x.
+// singleValueParquet returns the contents of a Parquet file with one row and one column, x, of type T. The value is
+// given as JSON.
 func single[T any](t *testing.T, value string) string {
 	type row struct {
 		X T `parquet:"x"`
@@ -16,7 +17,8 @@ func single[T any](t *testing.T, value string) string {
 	return parquetOf[row](t, `{"x": `+value+`}`, 1)
 }
 
-// The first file decides the columns. Each case has another file after it.
+// A stream infers its schema from the first file. Each case adds a second file with different columns or types, and
+// checks the resulting values, warning or error.
 func TestLaterColumns(t *testing.T) {
 	type options = shards.Options
 	whole := options{Whole: true, Nulls: true}
@@ -31,8 +33,8 @@ func TestLaterColumns(t *testing.T) {
 	for name, c := range map[string]struct {
 		ending, first, later string
 		opts                 options
-		want                 string // the values of x, or "" for an error
-		said                 string // a part of the error or of a warning
+		want                 string // expected values of x, or "" if an error is expected
+		said                 string // substring of the expected error or warning
 	}{
 		"new column":             {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, options{}, "1 2", "is ignored"},
 		"new whole column":       {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, whole, "1 2", "is ignored"},
@@ -113,7 +115,8 @@ func TestLaterColumns(t *testing.T) {
 	}
 }
 
-// A later passage in which an object is irregular must not hide the member that is read.
+// The nested field m.x must stay readable when a later file has a row in which m is a string rather than an object.
+// That row reads as null.
 func TestMemberOfIrregularObject(t *testing.T) {
 	dir := write(t, "a.jsonl", `{"m": {"x": 1}}`+"\n{}", "b.jsonl", `{"m": {"x": 2}}`+"\n"+`{"m": "none"}`)
 	s, _ := open(t, dir, shards.Options{Columns: []string{"m.x"}, Nulls: true})
@@ -122,7 +125,8 @@ func TestMemberOfIrregularObject(t *testing.T) {
 	}
 }
 
-// The blocks of the head disagree about two members, which then stay JSON as they do in a table.
+// If JSON fields change type between the blocks used for schema inference, a stream must read them as raw JSON, as
+// shards.Open does.
 func TestIrregularHead(t *testing.T) {
 	text := `, "text": "` + long + `"}`
 	dir := write(t, "a.jsonl", lines(0, 44, `{"x": #, "m": {"a": #}`+text)+lines(0, 44, `{"x": "#", "m": #`+text)+lines(0, 44, `{"x": #, "m": {"b": #}`+text))
@@ -141,7 +145,8 @@ func TestAdviceAboutColumns(t *testing.T) {
 	checkError(t, failure(t, dir, shards.Options{Types: map[string]string{"z": "list"}}), `unknown type "list"`, "json")
 }
 
-// The column y of the second file is odd. Only its window lacks it, also if a scan begins within the file.
+// With OmitOddColumns, a column that is missing or has a different type in the second file is omitted only from that
+// file's window, even if the scan starts in the middle of the file.
 func TestOmitOddColumns(t *testing.T) {
 	type other struct {
 		X int64  `parquet:"x"`

@@ -23,7 +23,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
-// repeated is a large file that takes no memory: a header, and then the same text again and again.
+// repeatingFile is an io.ReaderAt that returns header followed by endless repetitions of text. It simulates a large
+// file without allocating it.
 type repeated struct{ header, text string }
 
 func (r repeated) ReadAt(b []byte, off int64) (n int, err error) {
@@ -37,7 +38,7 @@ func (r repeated) ReadAt(b []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-// serve returns a server on which every file has about 256 MB.
+// serve starts an HTTP server that serves about 256 MB of r at every path, except for .idx files.
 func (r repeated) serve(t *testing.T) *testserver.Server {
 	size := int64(len(r.header) + 256_000_000/len(r.text)*len(r.text))
 	return testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
@@ -136,15 +137,16 @@ func TestRowGroupsAreSkippedUnread(t *testing.T) {
 
 func heapInUse() int64 {
 	runtime.GC()
-	runtime.GC() // the second one empties the pools
+	runtime.GC() // the second collection empties each sync.Pool
 	var stats runtime.MemStats
 	runtime.ReadMemStats(&stats)
 	return int64(stats.HeapAlloc)
 }
 
-// Many scanners pause in the middle of a file. None waits for another, and each holds little memory.
+// Scanners that are paused in the middle of a file must not block each other, and must hold at most 5 MiB of memory
+// each.
 func TestPausedScanners(t *testing.T) {
-	n := 2*runtime.GOMAXPROCS(0) + 2 // more than any limit that depends on the cores
+	n := 2*runtime.GOMAXPROCS(0) + 2 // exceeds every concurrency limit that is based on the core count
 	dir := write(t,
 		"a.jsonl.zst", documents(0, 3*pastHead),
 		"a.csv", "id,text\n"+lines(0, 3*pastHead, "#,"+long),
@@ -182,7 +184,8 @@ func TestPausedScanners(t *testing.T) {
 	}
 }
 
-// descriptorsIn returns the number of open files in a directory. It is 0 on systems without /proc.
+// countOpenFiles returns the number of file descriptors that refer to files under dir. It returns 0 on systems
+// without /proc.
 func descriptorsIn(dir string) (n int) {
 	entries, _ := os.ReadDir("/proc/self/fd")
 	for _, entry := range entries {
@@ -193,7 +196,8 @@ func descriptorsIn(dir string) (n int) {
 	return n
 }
 
-// However a scan ends, it leaves no goroutine, descriptor or file. The bubble fails if a goroutine stays.
+// Closing the scanner, closing the stream or canceling the context must not leak goroutines, file descriptors or
+// cache files. synctest detects leaked goroutines.
 func TestNothingIsLeft(t *testing.T) {
 	errStopped := errors.New("stopped")
 	for _, files := range [][]string{{"a.jsonl", documents(0, pastHead)}, {"a.parquet", parquetOf[document](t, documents(0, 9), 3)}} {
@@ -254,7 +258,8 @@ func TestCloseEndsNext(t *testing.T) {
 	}
 }
 
-// corpus returns JSON lines with documents of about 1 KB, which have escapes and compress as prose does.
+// generateCorpus returns JSON Lines with random documents of about 1 KB each. The text contains escape sequences, and
+// compresses about as well as natural language.
 func corpus(documents int) string {
 	random := rand.New(rand.NewPCG(1, 2))
 	words := make([]string, 20_000)

@@ -8,7 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
-// This is the example of the package comment.
+// TestWindowSpansMatchPackageDoc checks the example in the package documentation, in which three files are split into
+// windows of four rows.
 func TestSpansOfWindows(t *testing.T) {
 	const row = `{"id": #}`
 	s, _ := open(t, write(t, "a.jsonl", lines(0, 6, row), "b.jsonl", lines(6, 9, row), "c.jsonl", lines(9, 11, row)), shards.Options{})

@@ -22,8 +22,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
-// write returns a directory with files, whose names and contents come in turn. It compresses those that
-// end in .gz and .zst.
+// writeFiles creates files in a temporary directory, and returns the directory. The arguments alternate between a
+// file name and its content. Files ending in .gz or .zst are compressed.
 func write(t testing.TB, files ...string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -51,6 +51,7 @@ func compressed(name, content string) []byte {
 	return []byte(content)
 }
 
+// buildTar returns the contents of a tar archive. The arguments alternate between a file name and its content.
 func tarOf(files ...string) string {
 	var b strings.Builder
 	w := tar.NewWriter(&b)
@@ -69,7 +70,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// lines returns a line for each number from first to end-1, which replaces # in the pattern.
+// numberedLines returns one line for each number in [first, end). Each line is pattern with # replaced by the number.
 func lines(first, end int, pattern string) string {
 	var b strings.Builder
 	for i := first; i < end; i++ {
@@ -78,12 +79,13 @@ func lines(first, end int, pattern string) string {
 	return b.String()
 }
 
-// long fills a row, so that pastHead rows have more than the head, and several blocks.
+// longText pads rows so that largeFileRows of them span several blocks, and extend beyond the part of a file used for
+// schema inference.
 var long = strings.Repeat("lorem ipsum ", 1000)
 
 const pastHead = 150
 
-// heard collects warnings and skipped rows.
+// warningLog records the warnings and skipped rows that a stream reports.
 type heard struct {
 	mu                sync.Mutex
 	warnings, skipped []string
@@ -93,7 +95,8 @@ func (h *heard) has(warning string) bool {
 	return slices.ContainsFunc(h.warnings, func(w string) bool { return strings.Contains(w, warning) })
 }
 
-// listen returns the options with an empty cache, and with hooks.
+// withWarningLog returns a copy of opts that uses an empty cache directory, and records warnings and skipped rows in
+// the returned log.
 func listen(t testing.TB, opts shards.Options) (shards.Options, *heard) {
 	h := new(heard)
 	add := func(to *[]string, text string) {
@@ -126,7 +129,7 @@ func scanAll(t *testing.T, s *shards.Stream, rows int) ([]streamtest.Window, err
 	return streamtest.Scan(t.Context(), s, streamtest.Names(s), shards.Span{}, shards.WindowLimit{Rows: rows})
 }
 
-// failure returns the error of opening or reading a stream.
+// openAndScan opens path as a stream, reads all rows, and returns the first error.
 func failure(t *testing.T, path string, opts shards.Options) error {
 	opts, _ = listen(t, opts)
 	s, err := shards.OpenStream(path, opts)
@@ -147,7 +150,7 @@ func checkError(t *testing.T, err error, parts ...string) {
 	}
 }
 
-// valuesOf returns the values of a column of any type as text.
+// columnStrings reads the whole stream, and returns the values of the named column formatted as strings.
 func valuesOf(t *testing.T, s *shards.Stream, whole bool, column string, rows int) (values []string) {
 	t.Helper()
 	scanner := s.Scan(t.Context(), streamtest.Names(s), 0, shards.WindowLimit{Rows: rows})
@@ -180,7 +183,8 @@ func everyRow(table *shards.Table) (step batch.Step) {
 	return step
 }
 
-// render returns a whole value as text. Text and JSON that is text look the same.
+// formatValue formats a value that was read with Options.Whole. It strips quotes, so that a JSON string and plain
+// text compare equal.
 func render(t *testing.T, encoded []byte) string {
 	tag, body, _, err := value.Next(encoded)
 	must(t, err)
@@ -208,7 +212,7 @@ func renderNumbers(c batch.Column) string {
 	return strings.ReplaceAll(strings.Trim(text, "[]"), " ", ",")
 }
 
-// windows yields the windows of a scanner, and closes them.
+// iterWindows returns an iterator over the scanner's windows. It closes each window after yielding it.
 func windows(t testing.TB, scanner *shards.Scanner) iter.Seq[*shards.Window] {
 	return func(yield func(*shards.Window) bool) {
 		for {

@@ -18,7 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
-// parquetOf returns a Parquet file with JSON lines as rows of the type T, in row groups of so many.
+// buildParquet decodes each JSON line in rows into a T, and returns the contents of a Parquet file with those rows.
 func parquetOf[T any](t testing.TB, rows string, group int64) string {
 	t.Helper()
 	var b strings.Builder
@@ -38,10 +38,11 @@ type document struct {
 	Text string `parquet:"text"`
 }
 
-// documents returns JSON lines with an id and a long text.
+// documentLines returns one JSON line for each ID in [first, end), with a text field of about 12 KB.
 func documents(first, end int) string { return lines(first, end, `{"id": #, "text": "# `+long+`"}`) }
 
-// The conformance suite of each format has small files. These have several blocks, and empty neighbours.
+// Streaming must return the same rows as shards.Open for a mix of empty files and files that span several blocks. The
+// per-format conformance suites cover only small files.
 func TestLargeFiles(t *testing.T) {
 	table := func(first, end int) string { return "id,text\n" + lines(first, end, "#,"+long) }
 	var members []string
@@ -57,7 +58,7 @@ func TestLargeFiles(t *testing.T) {
 		"tar":     {"a.tar", tarOf(), "b.tar", tarOf(members...), "c.tar.gz", tarOf(members[:8]...)},
 		"parquet": {"a.parquet", parquetOf[document](t, "", 1), "b.parquet", parquetOf[document](t, documents(0, pastHead), 40)},
 	} {
-		if testing.Short() && name != "parquet" { // only its reader has goroutines for the race detector
+		if testing.Short() && name != "parquet" { // only the Parquet reader starts goroutines for the race detector to check
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
@@ -102,7 +103,7 @@ func TestOwnShards(t *testing.T) {
 
 func TestPartitionsAndSplits(t *testing.T) {
 	var files []string
-	for _, part := range []string{"1", "2", "3", "4", "5", "x"} { // only the last one makes the column text
+	for _, part := range []string{"1", "2", "3", "4", "5", "x"} { // only the last value forces the column type to string
 		files = append(files, "train/part="+part+"/0.jsonl", lines(0, 2, `{"id": #}`))
 	}
 	dir := write(t, append(files, "test/part=9/0.jsonl", `{"id": 1}`)...)
@@ -131,7 +132,8 @@ func TestWindowsNameTheirFiles(t *testing.T) {
 	}
 }
 
-// Windows that end by bytes don't depend on the format, on Whole, or on the number of cores.
+// With random row and byte limits, window sizes must depend only on the data, and not on the file format or
+// Options.Whole.
 func TestRandomWindows(t *testing.T) {
 	random := rand.New(rand.NewPCG(40, 1))
 	for range 8 {
@@ -182,7 +184,8 @@ func TestSameOnAnyCores(t *testing.T) {
 	}
 }
 
-// A late row shows that quotes are escaped with backslashes, so the file is read again.
+// If backslash-escaped quotes first appear late in a CSV file, the reader restarts from the beginning of the file. It
+// must not return any row twice.
 func TestNoRowComesTwice(t *testing.T) {
 	dir := write(t, "a.csv", "id,text\n"+lines(0, pastHead, "#,"+long)+lines(pastHead, pastHead+5, `#,"say \"a, b\" twice"`))
 	compare(t, dir, shards.Options{}, 80)
@@ -229,7 +232,7 @@ func TestCategories(t *testing.T) {
 	}
 }
 
-// An index knows the types of all rows, so the first ones don't matter.
+// A stream opened from an index uses the column types recorded there, instead of inferring them from the first rows.
 func TestIndexGivesTypes(t *testing.T) {
 	category := map[string]string{"c": "category"}
 	for _, c := range []struct {
@@ -248,7 +251,7 @@ func TestIndexGivesTypes(t *testing.T) {
 	}
 }
 
-// A stream shuffles its files, so their names needn't sort as numbers do.
+// OpenStream must not warn that 10.jsonl sorts before 2.jsonl, because a stream shuffles its files anyway.
 func TestNoWarningOfOrder(t *testing.T) {
 	var files []string
 	for i := range 12 {
@@ -259,7 +262,7 @@ func TestNoWarningOfOrder(t *testing.T) {
 	}
 }
 
-// Before Arrow 0.15, the end of the messages had 4 bytes.
+// A stream must read files written before Arrow 0.15, whose end-of-stream marker is only 4 bytes long.
 func TestLegacyArrow(t *testing.T) {
 	compare(t, "../../testdata/valid/legacy.arrow", shards.Options{Nulls: true}, 1000)
 }

@@ -17,13 +17,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
-// A sound file has a wrong stored checksum.
+// If the server reports a wrong checksum for an intact file, the read fails with an error that suggests
+// SHARDFEED_IGNORE_CHECKSUMS, and succeeds once that variable is set. Malformed and composite checksums are ignored.
 func TestStaleChecksums(t *testing.T) {
 	zeros := func(n int) string { return base64.StdEncoding.EncodeToString(make([]byte, n)) }
 	for name, c := range map[string]struct {
 		url       string
 		header    http.Header
-		property  string // "" if the checksum is of no use
+		property  string // checksum named in the error; "" if it is ignored
 		downloads int64
 	}{
 		"Azure":             {"az://bkt/x", http.Header{"Content-Md5": {zeros(16)}}, "Content-MD5", 2},
@@ -65,7 +66,8 @@ func TestStaleChecksums(t *testing.T) {
 	}
 }
 
-// Downloads that differ from each other are damaged on their way.
+// If every download is corrupted differently, the cause is the network rather than a stale checksum, so the read is
+// retried until it succeeds.
 func TestChangingDamageIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 100)

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// Random reads and skips give what a bytes.Reader gives.
+// On a slow disk, readAheadReader must read ahead, and return the same data as a bytes.Reader for a random sequence
+// of reads and seeks.
 func TestDiskAhead(t *testing.T) {
 	content := make([]byte, 12<<20)
 	rand.NewChaCha8([32]byte{}).Read(content)

@@ -34,7 +34,7 @@ func TestDiskLinks(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for path, want := range map[string][2]string{ // the names, and what File.Below returns
+	for path, want := range map[string][2]string{ // expected File.Name and File.Below values
 		"data":     {"data/class/0.jpg data/other/0.jpg", "class/0.jpg other/0.jpg"},
 		".":        {"data/class/0.jpg data/other/0.jpg {0}*.jpg", "data/class/0.jpg data/other/0.jpg {0}*.jpg"},
 		"./data/*": {"data/class/0.jpg data/other/0.jpg", "0.jpg 0.jpg"},

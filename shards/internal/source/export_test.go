@@ -6,7 +6,7 @@ var StoredAt = listingsPath
 
 var Identity = identity
 
-// UnlinkStores leaves Backends without object stores, as the tag nocloud does.
+// DisableObjectStores removes all object stores from Backends, to simulate a build with the nocloud tag.
 func UnlinkStores() { Backends.stores = func() map[string]*objectStore { return nil } }
 
 // SetAddress sets the URL of a file on a web server.

@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// A stored listing stands in for a server that is down, but not for one that refuses.
+// List falls back to the cached listing when the server is down, but not when the server returns 403 or 404, or when
+// the cached listing is corrupt.
 func TestStoredListing(t *testing.T) {
 	for _, path := range []string{"s3://bkt/", "http://store.test/bkt/x?sig=1"} {
 		synctest.Test(t, func(t *testing.T) {

@@ -21,8 +21,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// outage starts the server of a URL, with the file. While down is set, it has a fault, or else new
-// connections fail with an error.
+// startFlakyServer serves file at url, and returns a flag that simulates an outage. While the flag is set, new
+// connections fail with dialErr and the fault f is applied to requests. Either may be nil.
 func outage(t *testing.T, url string, file []byte, f testserver.Fault, dialing error) (down *atomic.Bool) {
 	bucket, hub := sourcetest.NewBucket(), &hubtest.Hub{CDN: "http://store.test:81"}
 	bucket.Put("x.tar", file)
@@ -103,7 +103,8 @@ func TestWrongAddress(t *testing.T) {
 	}
 }
 
-// A server without ranges can't resume a broken download.
+// If the server does not support range requests, an interrupted download cannot be resumed. It must restart, and
+// still return the correct content.
 func TestResetWithoutRanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 100_000)

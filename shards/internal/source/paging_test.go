@@ -17,6 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
+// List skips object keys that contain "//" or "/./". It warns about them only if they could be data files.
 func TestUncleanKeysThatAreNoData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
@@ -57,7 +58,7 @@ func TestUncleanKeys(t *testing.T) {
 				t.Errorf("an index of %s: %v", p, err)
 			}
 		}
-		for _, fault := range []testserver.Fault{nil, testserver.Status(500, "")} { // the second gets the stored listing
+		for _, fault := range []testserver.Fault{nil, testserver.Status(500, "")} { // the second iteration uses the cached listing
 			s.SetFault(fault)
 			said.Reset()
 			files, err := source.List(ctx, "s3://bkt/")
@@ -68,10 +69,10 @@ func TestUncleanKeys(t *testing.T) {
 	})
 }
 
-// pager writes the pages of a store's listings.
+// pager describes how to fake the paginated listing API of one storage service.
 type pager struct {
-	root      string // a URL of the folder d
-	parameter string // that has the token
+	root      string // URL of the directory d
+	parameter string // query parameter that carries the page token
 	use       func(t *testing.T)
 	write     func(w http.ResponseWriter, keys []string, next string)
 	noSize    string // a page with an object that has no size
@@ -117,8 +118,8 @@ var pagers = map[string]pager{
 	},
 }
 
-// listPages lists a store whose pages come from answer, as a reader does, and as an upload does. It
-// wants the given names, or else an error.
+// checkListing starts a server that calls respond for each page of a listing. It checks that source.List, and
+// source.Objects where supported, return the space-separated names in want. If want is empty, they must fail.
 func (p pager) listPages(t *testing.T, want string, answer func(w http.ResponseWriter, token string)) {
 	synctest.Test(t, func(t *testing.T) {
 		sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { answer(w, r.FormValue(p.parameter)) }))
@@ -138,9 +139,10 @@ func (p pager) listPages(t *testing.T, want string, answer func(w http.ResponseW
 	})
 }
 
-// A listing is whole, or it is an error.
+// A paginated listing must either return every object or fail, even if the server sends empty, overlapping, repeated
+// or malformed pages.
 func TestPages(t *testing.T) {
-	type pages = map[string]string // by token: the keys, a bar, and the next token
+	type pages = map[string]string // maps a page token to "keys|next token"
 	for store, p := range pagers {
 		for name, c := range map[string]struct {
 			pages pages

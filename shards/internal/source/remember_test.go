@@ -33,7 +33,7 @@ func TestRememberReadsAgainOnlyAfterAChange(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cache := t.TempDir()
-			// Each call has a context of its own, like a new start of the program.
+			// Each call uses a new context, to simulate a restart of the program.
 			remember := func(r request, content string) string {
 				got, err := CachedMetadata(With(t.Context(), cache, nil), r.what, r.name, storage.Mount{}, r.version, returning(content))
 				if err != nil {
@@ -126,7 +126,8 @@ func TestRememberUsesMemoryIfTheCacheIsNotWritable(t *testing.T) {
 	checkRemembered(ctx, t, "new", "new")
 }
 
-// checkRemembered checks what Remember returns for one version of one file, if a read would return content.
+// checkCachedMetadata checks that CachedMetadata returns want. It always requests the same file, and supplies content
+// on a cache miss.
 func checkRemembered(ctx context.Context, t *testing.T, content, want string) {
 	t.Helper()
 	got, err := CachedMetadata(ctx, "head", "/mount/a", storage.Mount{}, storage.Version{}, returning(content))

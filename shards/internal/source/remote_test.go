@@ -20,7 +20,6 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// What a fault spoils is read again.
 func TestRecovers(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault  testserver.Fault
@@ -38,7 +37,7 @@ func TestRecovers(t *testing.T) {
 		for _, size := range []int{1000, sourcetest.LargeSize} {
 			for _, root := range []string{"s3://bkt/", "http://store.test/bkt/"} {
 				if size == sourcetest.LargeSize && (root[0] == 'h' || testing.Short()) {
-					continue // the code is the same for both, and slow with the race detector
+					continue // HTTP shares this code with S3, and large files are slow under the race detector
 				}
 				t.Run(name, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
@@ -58,7 +57,8 @@ func TestRecovers(t *testing.T) {
 	}
 }
 
-// What can't be read is an error that names the file and says what to do.
+// If a server fault persists, the read must fail within a bounded time, with an error that names the file and the
+// cause.
 func TestRefuses(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault  testserver.Fault
@@ -81,7 +81,7 @@ func TestRefuses(t *testing.T) {
 		for _, size := range []int{1000, sourcetest.LargeSize} {
 			for _, root := range []string{"s3://bkt/", "http://store.test/bkt/"} {
 				if size == sourcetest.LargeSize && (root[0] == 'h' || testing.Short()) {
-					continue // the code is the same for both, and slow with the race detector
+					continue // HTTP shares this code with S3, and large files are slow under the race detector
 				}
 				t.Run(name, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
@@ -121,7 +121,8 @@ func TestDamagedOnce(t *testing.T) {
 	})
 }
 
-// A request that takes much longer than others is sent a second time.
+// A request that takes much longer than earlier requests is sent a second time. The read fails if the server keeps
+// hanging.
 func TestHedge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 12*source.SmallRead)
@@ -153,7 +154,8 @@ func TestHedge(t *testing.T) {
 	})
 }
 
-// Small reads take few requests if they follow each other, and few bytes if they don't.
+// Small sequential reads must be combined into a few requests, and small scattered reads must not download much extra
+// data.
 func TestSmallReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 4<<20)
@@ -179,7 +181,7 @@ func TestSmallReads(t *testing.T) {
 }
 
 func TestCloseEarly(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // which fails if a goroutine remains
+	synctest.Test(t, func(t *testing.T) { // synctest fails the test if a goroutine leaks
 		bucket, _ := sourcetest.SharedBucket(sourcetest.LargeSize)
 		s, _ := sourcetest.Serve(t, bucket)
 		f := sourcetest.List(t, "s3://bkt/x")
@@ -203,7 +205,7 @@ func TestCloseEarly(t *testing.T) {
 	})
 }
 
-// Each mistake in the configuration is an error that says what to do.
+// An invalid URL, endpoint or credential setting must make List fail quickly with a descriptive error.
 func TestConfiguration(t *testing.T) {
 	for name, c := range map[string]struct {
 		path  string
@@ -290,7 +292,8 @@ func TestDataSetsShareTheLimitOfRequests(t *testing.T) {
 	})
 }
 
-// alwaysOK sends a range with the status 200, as rclone's S3 server does.
+// alwaysOK is a ResponseWriter that always sends status 200. It imitates rclone's S3 server, which answers range
+// requests with 200 instead of 206.
 type alwaysOK struct{ http.ResponseWriter }
 
 func (w alwaysOK) WriteHeader(int) { w.ResponseWriter.WriteHeader(http.StatusOK) }

@@ -40,7 +40,7 @@ func TestNoCloudRefusesStores(t *testing.T) {
 	sourcetest.List(t, "http://store.test/bkt/x")
 }
 
-// Listings that a released version has stored are still found.
+// The cache key for a URL's listing must not change, so that listings cached by earlier releases are still found.
 func TestIdentity(t *testing.T) {
 	sourcetest.NewStore(t)
 	t.Setenv("AWS_PROFILE", "mine")
@@ -56,7 +56,7 @@ func TestIdentity(t *testing.T) {
 	}
 }
 
-// A mirror of a web site has such names.
+// A listed object must be readable even if its key contains a query string, as is common in website mirrors.
 func TestListedNameWithAQuery(t *testing.T) {
 	s := sourcetest.NewStore(t)
 	s.Put("site/page?token=1", []byte("x"))

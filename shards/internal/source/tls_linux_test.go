@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// The conformance suite passes over TLS with servers that prefer HTTP/2.
+// The HTTPS, S3 and Hugging Face backends must pass the conformance suite against TLS servers that prefer HTTP/2.
 func TestTLS(t *testing.T) {
 	certificate := filepath.Join(t.TempDir(), "certificate.pem")
 	t.Setenv("SSL_CERT_FILE", certificate)

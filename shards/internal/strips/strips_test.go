@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// Copy and Floats give the same as copying each value, and change nothing between the rows.
+// Copy and Floats must match a scalar implementation for every row size, and must not write to the gaps between
+// output rows.
 func TestCopyAndFloats(t *testing.T) {
 	const rowSize, from, stride = 200, 8, 190
 	all := make([]byte, 37*rowSize)
@@ -38,7 +39,8 @@ func TestCopyAndFloats(t *testing.T) {
 	}
 }
 
-// Split and Join move every value to its place, and change nothing else.
+// Split must transpose rows into columns, and Join must transpose them back. Neither may write outside its
+// destination range.
 func TestStrips(t *testing.T) {
 	const stride, begin = 40, 8
 	for _, size := range []int{4, 8} {

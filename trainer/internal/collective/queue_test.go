@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// start starts an operation.
+// mustStart enqueues the operation c, and returns its sequence number. It fails the test on error.
 func start[C any](t *testing.T, q *Queue[C], c C) uint64 {
 	t.Helper()
 	n, err := q.Start(c)
@@ -20,8 +20,8 @@ func start[C any](t *testing.T, q *Queue[C], c C) uint64 {
 	return n
 }
 
-// Operations run one at a time in the order of Start, although goroutines wait
-// for them in another order.
+// Operations run one at a time in the order in which they were started, even if goroutines wait for them in a
+// different order.
 func TestQueueOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ran []int
@@ -58,7 +58,7 @@ func TestQueueOrder(t *testing.T) {
 	})
 }
 
-// Wait runs the operation and those before it, but none after it.
+// Wait runs the requested operation and all earlier ones, but no later ones.
 func TestQueueWait(t *testing.T) {
 	ran := 0
 	q := NewQueue(func(int, uint64) error { ran++; return nil })
@@ -70,8 +70,8 @@ func TestQueueWait(t *testing.T) {
 	}
 }
 
-// After Fail no operation begins. Waiters return once the running one, which
-// still uses their memory, has ended.
+// After Fail, no new operation starts. Calls to Wait return only when the running operation has finished, because it
+// may still be using the callers' memory.
 func TestQueueFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		boom := errors.New("boom")
@@ -130,7 +130,7 @@ func TestQueueFail(t *testing.T) {
 	})
 }
 
-// The error of an operation is also the error of all after it.
+// After an operation fails, Start returns the same error. Operations that had already finished still report success.
 func TestQueueError(t *testing.T) {
 	boom := errors.New("boom")
 	q := NewQueue(func(c int, _ uint64) error {

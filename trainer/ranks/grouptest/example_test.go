@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// A test of a group calls TestGroup with a function like run, which returns the
-// errors of all ranks. This example runs only one of the cases.
+// This example runs one conformance case on three local ranks. To run all cases, call TestGroup with a function like
+// run, which returns each rank's error.
 func Example() {
 	run := func(size int, c grouptest.Case) []error {
 		errs := make([]error, size)

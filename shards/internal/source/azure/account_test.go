@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-// c2VjcmV0 is the base64 of "secret". An error is given by its start.
+// azureConnections maps each connection string to the expected account name, key and URL, or to a prefix of the
+// expected error. c2VjcmV0 is "secret" in base64.
 var azureConnections = map[string]string{
 	"DefaultEndpointsProtocol=https;AccountName=abc;AccountKey=c2VjcmV0;EndpointSuffix=core.windows.net": "abc secret https://abc.blob.core.windows.net/c/k",
 	" accountname = abc ;;ACCOUNTKEY=c2VjcmV0; EndpointSuffix=core.chinacloudapi.cn;\n":                  "abc secret https://abc.blob.core.chinacloudapi.cn/c/k",
@@ -65,7 +66,8 @@ func TestAzureVariables(t *testing.T) {
 	}
 }
 
-// No connection string gets its text into an error, or keeps a name from arriving as it is.
+// FuzzAzureConnectionString checks that parse errors never leak a secret from the connection string, and that any
+// blob name survives URL encoding unchanged.
 func FuzzAzureConnectionString(f *testing.F) {
 	for text := range azureConnections {
 		f.Add(text, "a b+%2F#?é/")
@@ -86,7 +88,8 @@ func FuzzAzureConnectionString(f *testing.F) {
 	})
 }
 
-// A token that expires during a write is refused in its last second.
+// If a request is denied in the same second in which its SAS token expires, the error must say that the token
+// expired. This happens when a token expires during a write.
 func TestAzureTokenThatHasJustExpired(t *testing.T) {
 	now := time.Now().UTC().Truncate(time.Second)
 	account := azureAccount{sas: url.Values{"se": {now.Format(time.RFC3339)}}}

@@ -23,8 +23,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// startAzure returns the URL of an empty container of Azurite, with a final slash, and the proxy
-// through which requests reach it.
+// startAzure creates an empty container in the Azurite emulator, and routes requests to it through a proxy. It
+// returns the container's URL, with a trailing slash, and the proxy.
 func startAzure(t *testing.T) (root string, proxy *testserver.Server) {
 	root = testserver.StartAzurite(t) + "/"
 	proxy = testserver.Proxy(t, testserver.AzuriteURL(t))
@@ -34,7 +34,8 @@ func startAzure(t *testing.T) (root string, proxy *testserver.Server) {
 	return root, proxy
 }
 
-// useAccount replaces the connection string with pairs of variables and values.
+// setAccountEnv configures the Azure account with individual environment variables instead of a connection string.
+// variables lists additional names and values, alternating.
 func useAccount(t *testing.T, server string, variables ...string) {
 	t.Setenv("AZURE_STORAGE_CONNECTION_STRING", "")
 	t.Setenv("AZURE_STORAGE_ACCOUNT", testserver.AzureAccount)
@@ -54,12 +55,13 @@ func TestAzurite(t *testing.T) {
 		testserver.PutAzurite(t, path.EscapedPath(), nil, content)
 	})
 	sourcetest.TestWrites(t, root)
-	sourcetest.TestUncleanKeys(t, root, "/b.bin", "sub//b.bin", "b.bin/") // a blob can have no folder . or ..
+	sourcetest.TestUncleanKeys(t, root, "/b.bin", "sub//b.bin", "b.bin/") // blob names cannot contain . or .. segments
 	sourcetest.TestRace(t, root+"small", 10)
 	sourcetest.TestRace(t, root+"blocks", int(remote.Network.UploadPartSize)+1)
 }
 
-// The proxy also asks for short pages, which a SAS token allows.
+// The Azure backend must pass the conformance suite when every third request fails and listing pages are short. The
+// test uses a SAS token, which stays valid when the proxy adds a page size to the query.
 func TestAzuriteWithFaults(t *testing.T) {
 	root, proxy := startAzure(t)
 	useAccount(t, proxy.URL, "AZURE_STORAGE_SAS_TOKEN", "?"+testserver.AzureSAS("rlcwd", time.Now().Add(time.Hour)))
@@ -74,7 +76,8 @@ func TestAzuriteWithFaults(t *testing.T) {
 	sourcetest.TestWrites(t, root)
 }
 
-// Another writer stores the blob between our blocks and their list.
+// If another writer stores the blob just before the block list is committed, Create and Replace must return
+// fs.ErrExist and leave that writer's content intact.
 func TestAzuriteBlocksOfTwoWriters(t *testing.T) {
 	root, proxy := startAzure(t)
 	ours, theirs := sourcetest.Content("ours", 700<<10), sourcetest.Content("theirs", 700<<10)
@@ -112,6 +115,8 @@ func TestAzuriteRefusesDamagedUploads(t *testing.T) {
 	}
 }
 
+// Directory marker blobs are omitted from listings. Reading an archived blob, or creating a blob with an invalid
+// name, returns a descriptive error.
 func TestAzuriteSpecialBlobs(t *testing.T) {
 	root, _ := startAzure(t)
 	container, _ := remote.SplitURL(root)
@@ -141,7 +146,7 @@ func TestAzuriteCredentials(t *testing.T) {
 	forged := strings.Replace(testserver.AzureSAS("rl", later), "sp=rl", "sp=rwdl", 1)
 	for _, c := range []struct {
 		variable, value string
-		read, write     string // in the errors; "" if there is none
+		read, write     string // substrings of the expected errors; "" means success
 	}{
 		{"AZURE_STORAGE_KEY", testserver.AzureKey, "", ""},
 		{"AZURE_STORAGE_ACCOUNT_KEY", wrongKey, "AZURE_STORAGE_ACCOUNT_KEY contains a current key", "contains a current key"},
@@ -178,7 +183,8 @@ func TestAzuritePublicContainer(t *testing.T) {
 	sourcetest.CheckReads(t, sourcetest.List(t, "az://"+name+"/train"), []byte("content"))
 }
 
-// The server repeats the request's secrets wherever it can.
+// Keys and signatures must not appear in errors, warnings or cache files, even if the server echoes signatures in its
+// responses.
 func TestAzureKeepsSecrets(t *testing.T) {
 	root, proxy := startAzure(t)
 	sourcetest.Putter(t, root)("x", []byte("content"))

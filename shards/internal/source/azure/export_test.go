@@ -15,7 +15,7 @@ type Tokens = tokenCache
 
 var ParseAzureListing = parseAzureListing
 
-// SetTokenAsked sets when the chain was last asked for a token.
+// SetLastTokenFetch sets the time at which a token was last requested from the credential chain.
 func (s *azureStore) SetTokenAsked(when time.Time) { s.tokens.lastFetch = when }
 
 func (t *tokenCache) Get(ctx context.Context, refused string) (string, error) {

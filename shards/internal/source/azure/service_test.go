@@ -19,9 +19,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// The tests of this file play answers that Azure documents, and that Azurite doesn't give.
+// The tests in this file simulate documented Azure responses that the Azurite emulator does not produce.
 
-// azureRefusal answers as Azure does if it refuses a request.
+// azureErrorHandler returns a handler that responds with the given HTTP status and Azure error code.
 func azureRefusal(status int, code string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("X-Ms-Error-Code", code)
@@ -109,7 +109,7 @@ func TestAzureWrongClock(t *testing.T) {
 	})
 }
 
-// A stored checksum is used if it can be one.
+// A wrong Content-MD5 header fails the download, but a header that is too long to be an MD5 hash is ignored.
 func TestAzureChecksums(t *testing.T) {
 	for sum, damaged := range map[string]bool{strings.Repeat("A", 22) + "==": true, strings.Repeat("A", 43) + "=": false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -125,7 +125,8 @@ func TestAzureChecksums(t *testing.T) {
 	}
 }
 
-// The network of serve has no other host than store.test.
+// A missing or misspelled account name, or a host name in place of the container, must cause a descriptive error. The
+// in-memory network resolves only store.test.
 func TestAzureWrongNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sourcetest.Serve(t, nil)

@@ -26,10 +26,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// testChain gives the tokens token1, token2 and so on, which last an hour.
+// fakeCredential is an azcore.TokenCredential that issues "token1", "token2" and so on. Each token is valid for one
+// hour.
 type testChain struct {
 	calls atomic.Int64
-	err   error // in place of a token
+	err   error // if set, GetToken fails with this error
 }
 
 func (c *testChain) GetToken(_ context.Context, o policy.TokenRequestOptions) (azcore.AccessToken, error) {
@@ -39,7 +40,7 @@ func (c *testChain) GetToken(_ context.Context, o policy.TokenRequestOptions) (a
 	return azcore.AccessToken{Token: fmt.Sprint("token", c.calls.Add(1)), ExpiresOn: time.Now().Add(time.Hour)}, c.err
 }
 
-// useChain replaces Azure's chain of credentials until the test ends.
+// useFakeCredential replaces the Azure credential chain with a fake until the test ends.
 func useChain(t *testing.T) *testChain {
 	chain, before := new(testChain), azure.Chain
 	azure.Chain = func() (azcore.TokenCredential, error) { return chain, nil }
@@ -47,7 +48,8 @@ func useChain(t *testing.T) *testChain {
 	return chain
 }
 
-// startTokenServer serves any blob of the container public, and of the others to a token that is valid.
+// startTokenServer starts a fake Azure server that accepts a bearer token if valid returns true for it. Only the
+// container named "public" allows anonymous reads, and all writes are denied.
 func startTokenServer(t *testing.T, valid func(token string) bool) (*testserver.Server, *azure.Store) {
 	s := testserver.StartTLS(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		token, signed := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
@@ -67,6 +69,8 @@ func startTokenServer(t *testing.T, valid func(token string) bool) (*testserver.
 	return s, store
 }
 
+// A bearer token is fetched only when the server requires one, is reused until it is revoked, and is never sent to
+// the target of a redirect.
 func TestAzureTokens(t *testing.T) {
 	chain := useChain(t)
 	var revoked sync.Map
@@ -143,7 +147,7 @@ func TestAzureRenewsTokens(t *testing.T) {
 			{0, nil, "token1"},
 			{50 * time.Minute, nil, "token1"},
 			{6 * time.Minute, nil, "token2"},
-			{56 * time.Minute, down, "token2"}, // which is still valid
+			{56 * time.Minute, down, "token2"}, // renewal fails, but token2 is still valid
 			{time.Second, nil, "token2"},
 			{5 * time.Minute, down, ""},
 			{0, nil, "token5"},

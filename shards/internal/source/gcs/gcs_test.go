@@ -58,7 +58,8 @@ func TestGCSWithFaults(t *testing.T) {
 	root, proxy := startGCS(t)
 	remote.Network.UploadPartSize = 8 * leastChunk
 	faults := sourcetest.FailEveryThird(func(r *http.Request) bool { return !r.URL.Query().Has("alt") })
-	// Unlike Google, the emulator appends a repeated chunk. TestGCSChunks has the faults of those.
+	// Do not fail intermediate chunks: unlike GCS, the emulator would store a retried chunk twice.
+	// TestGCSResumableUpload covers those failures.
 	proxy.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		if moreChunksFollow(r) {
 			return w
@@ -69,7 +70,7 @@ func TestGCSWithFaults(t *testing.T) {
 	sourcetest.TestWrites(t, root)
 }
 
-// moreChunksFollow reports whether a request has a chunk of an upload, and not the last one.
+// isIntermediateChunk reports whether r carries a chunk of a resumable upload other than the last.
 func moreChunksFollow(r *http.Request) bool {
 	var first, last, size int
 	_, err := fmt.Sscanf(r.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size)
@@ -98,7 +99,8 @@ func TestGCSChecksums(t *testing.T) {
 	}
 }
 
-// Google decompresses an object with Content-Encoding: gzip, unless the client accepts gzip.
+// For an object with Content-Encoding: gzip, file reads must return the stored bytes, and Get must return the
+// decompressed bytes. GCS decompresses these objects unless the client accepts gzip.
 func TestGCSTranscoding(t *testing.T) {
 	root, proxy := startGCS(t)
 	plain := append(sourcetest.Content("x", 2*source.SmallRead), make([]byte, 5000)...)
@@ -119,7 +121,8 @@ func TestGCSTranscoding(t *testing.T) {
 	}
 }
 
-// serveGoogle starts a server in memory in place of Google's, and of the metadata server.
+// startFakeGCS sends GCS requests to an in-memory server with the handler h. If metadata is not nil, it supplies
+// tokens in place of the GCE metadata server.
 func serveGoogle(t *testing.T, h http.HandlerFunc, metadata func() (*oauth2.Token, error)) *testserver.Server {
 	s, _ := sourcetest.Serve(t, h)
 	endpoint, before := gcs.Endpoint, gcs.Metadata
@@ -137,7 +140,8 @@ func refuseAsGoogle(w http.ResponseWriter, status int, reason, message string) {
 	fmt.Fprintf(w, `{"error":{"message":%q,"errors":[{"reason":%q}]}}`, message, reason)
 }
 
-// private is a bucket with one object, for clients with the current token.
+// privateBucketHandler returns a handler that lists a bucket with one object. It responds with 401 unless the
+// request's bearer token equals token().
 func private(token func() string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if got := r.Header.Get("Authorization"); strings.TrimPrefix(got, "Bearer ") != token() {
@@ -148,8 +152,8 @@ func private(token func() string) http.HandlerFunc {
 	}
 }
 
-// The real service keeps a part of a chunk if it likes, skips bytes that it has, and takes only
-// multiples of 256 KiB.
+// A resumable upload must succeed against a server that, like GCS, may store only part of a chunk, ignores bytes that
+// it already has, and requires chunks to be multiples of 256 KiB.
 func TestGCSChunks(t *testing.T) {
 	for name, fault := range map[string]testserver.Fault{
 		"no fault":   nil,
@@ -231,7 +235,8 @@ func TestGCSRequesterPays(t *testing.T) {
 	})
 }
 
-// Outside Google's cloud, the search for the metadata server takes seconds.
+// Without credentials, listing a public bucket must not wait for the metadata server lookup, which takes seconds
+// outside Google Cloud. Listing a private bucket must fail with login instructions.
 func TestGCSWithoutCredentials(t *testing.T) {
 	for _, token := range []string{"", "needed"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -247,12 +252,12 @@ func TestGCSWithoutCredentials(t *testing.T) {
 			if token != "" && (!errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "no credentials found; run gcloud")) {
 				t.Errorf("a private bucket: %v", err)
 			}
-			time.Sleep(time.Minute) // of the fake clock, for the search to end
+			time.Sleep(time.Minute) // advance the fake clock until the lookup finishes
 		})
 	}
 }
 
-// A slow metadata server is waited for, and its tokens are renewed before they expire.
+// The client waits for a slow metadata server, and renews a token that is about to expire or has been revoked.
 func TestGCSMetadataServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var issued atomic.Int64
@@ -278,7 +283,7 @@ func TestGCSCredentialsFile(t *testing.T) {
 	const user = `{"type":"authorized_user","client_id":"id","client_secret":"hush","refresh_token":"hush","token_uri":"http://store.test/token"}`
 	for name, c := range map[string]struct {
 		file   string
-		status int // of the server of tokens
+		status int // HTTP status from the token endpoint
 		token  string
 		says   string
 	}{
@@ -323,7 +328,8 @@ func TestGCSCredentialsFile(t *testing.T) {
 	}
 }
 
-// An emulator gets no token. While it is down, its own stored listing is used.
+// With STORAGE_EMULATOR_HOST set, requests carry no token. During an outage, the cached listing is used for
+// equivalent spellings of the host, but not for a different host.
 func TestGCSEmulatorHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serveGoogle(t, private(func() string { return "" }), nil)

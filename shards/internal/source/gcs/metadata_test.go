@@ -20,10 +20,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// The metadata server is in memory, and its transport can connect to nothing else.
+// The client must retry until the metadata server accepts connections, and return a descriptive error if it never
+// provides a token. The server is an in-memory fake, and the transport cannot reach any other host.
 func TestGCSMetadataServerStartsLate(t *testing.T) {
 	for name, c := range map[string]struct {
-		after  time.Duration // when it takes connections
+		after  time.Duration // delay until the server accepts connections
 		status int
 		body   string
 		says   string

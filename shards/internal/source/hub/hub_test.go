@@ -21,7 +21,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// newHub starts a Hub in memory. A mirror lacks the endpoints that match a pattern.
+// newHub starts a fake Hugging Face Hub in memory. To simulate an incomplete mirror, pass a regular expression for
+// the paths that should return 404.
 func newHub(t *testing.T, lacks ...string) *hubtest.Hub {
 	s := &hubtest.Hub{CDN: "http://store.test:81"}
 	server, _ := sourcetest.Serve(t, s)
@@ -110,7 +111,7 @@ func TestHubPinsCommit(t *testing.T) {
 	})
 }
 
-// A file is resolved once, and again when its signature has expired.
+// A file's download URL is resolved once, and is resolved again only after its signature expires.
 func TestHubResolves(t *testing.T) {
 	for size, want := range map[int]int{10: 1, source.RangeSize + 1: 2} {
 		synctest.Test(t, func(t *testing.T) {
@@ -126,7 +127,8 @@ func TestHubResolves(t *testing.T) {
 	}
 }
 
-// A file that the Hub serves itself arrives, even if no answer is complete.
+// A file that the Hub serves without a CDN redirect must be read completely, even if every response is cut off after
+// 15 bytes.
 func TestHubBreaksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := new(hubtest.Hub)

@@ -16,7 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// The store takes the bucket only from the host name, and refuses the parameter x-id.
+// If a server rejects path-style requests, the error must suggest virtual-hosted addressing, and that setting must
+// work. Requests must not include the x-id parameter, which such a server may reject.
 func TestS3VirtualHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := sourcetest.NewBucket()

@@ -17,8 +17,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// withoutTokens serves a bucket whose pages have no token. It goes on after the key in a parameter,
-// and replaces the token with element, in which $1 is the last key.
+// tokenlessListingHandler serves b like an S3 server that does not support continuation tokens. A listing resumes
+// after the key in the named query parameter. In responses, element replaces NextContinuationToken, with $1 expanded
+// to the page's last key.
 func withoutTokens(b *testserver.Bucket, parameter, element string) http.HandlerFunc {
 	token := regexp.MustCompile(`<NextContinuationToken>(.*)</NextContinuationToken>`)
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -65,10 +66,10 @@ func TestS3OddListings(t *testing.T) {
 	objects := func(keys ...string) string {
 		return sourcetest.FormatAndJoin("<Contents><Key>%s</Key><Size>1</Size></Contents>", keys, "")
 	}
-	type answers = map[string]string // by the parameter that a request has; "" is for all others
+	type answers = map[string]string // responses keyed by "parameter=value"; "" is the default
 	for name, c := range map[string]struct {
 		answers answers
-		want    string // "": the listing is incomplete
+		want    string // expected names, or "" for ErrIncomplete
 	}{
 		"no way on":          {answers{"": truncated + objects("d/a", "d/b")}, ""},
 		"empty":              {answers{"": truncated}, ""},

@@ -64,7 +64,8 @@ func TestRequesterPays(t *testing.T) {
 	}
 }
 
-// awsFile writes a file of the AWS configuration, which replaces the keys in the environment.
+// useAWSConfigFile writes text to a temporary file, and sets the named environment variable to its path. It clears
+// AWS_ACCESS_KEY_ID, which would take precedence over the file.
 func awsFile(t *testing.T, variable, text string) {
 	name := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
@@ -74,7 +75,8 @@ func awsFile(t *testing.T, variable, text string) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
 }
 
-// Another program replaces the credentials in a file before they expire.
+// When a session token expires, the client reloads the credentials file, which another program may have updated. If
+// the token is still expired, the error must not reveal it.
 func TestExpiredToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
@@ -87,7 +89,7 @@ func TestExpiredToken(t *testing.T) {
 		f := sourcetest.List(t, "s3://bkt/x")
 		rotate("two")
 		sourcetest.CheckReads(t, f, sourcetest.Content("x", 10))
-		rotate("message") // which the server's error has
+		rotate("message") // this token also appears in the server's error text
 		sourcetest.List(t, "s3://bkt/x")
 		s.SetFault(testserver.Status(400, "ExpiredToken"))
 		if _, err := source.List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "renew them") || strings.Contains(err.Error(), "message") {
@@ -96,7 +98,7 @@ func TestExpiredToken(t *testing.T) {
 	})
 }
 
-// A role's credentials arrive at the second attempt, and are renewed before they expire.
+// Web identity credentials are requested again if the first attempt fails, and are renewed before they expire.
 func TestRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
@@ -118,14 +120,15 @@ func TestRole(t *testing.T) {
 			return nil
 		})
 		f := sourcetest.List(t, "s3://bkt/x")
-		time.Sleep(59 * time.Minute) // on the fake clock of synctest
+		time.Sleep(59 * time.Minute) // uses synctest's fake clock
 		if sourcetest.CheckReads(t, f, sourcetest.Content("x", 10)); fetches.Load() != 3 {
 			t.Errorf("%d fetches, want 3", fetches.Load())
 		}
 	})
 }
 
-// The SDK's error quotes the output of a credential_process.
+// The output of a credential_process may contain secrets, so it must not appear in errors, although the AWS SDK
+// quotes it.
 func TestCredentialProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sourcetest.NewStore(t).SetFault(testserver.Status(403, "AccessDenied"))
@@ -165,8 +168,8 @@ func TestS3(t *testing.T) {
 	})
 }
 
-// Without credentials, public buckets can be read, and it doesn't take long to
-// find out that this isn't a machine in EC2.
+// Without credentials, a public bucket is read with unsigned requests. An unresponsive EC2 metadata service delays
+// the read by at most two seconds.
 func TestAnonymous(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
@@ -186,7 +189,8 @@ func TestAnonymous(t *testing.T) {
 	})
 }
 
-// A bucket in another region is found there.
+// The client follows a redirect to the bucket's region. If the redirect names no region, the error suggests setting
+// AWS_REGION.
 func TestRegion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)

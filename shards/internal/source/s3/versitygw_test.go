@@ -14,11 +14,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// startS3 starts a real server of S3 with a bucket at root, which is the directory dir.
+// startS3 starts VersityGW, a real S3 server, with an empty bucket. It returns the bucket's URL and the local
+// directory that backs it.
 func startS3(t *testing.T) (root, dir string) {
 	bucket, dir := testserver.StartVersityGWIn(t, t.TempDir())
 	sourcetest.Connect(t, os.Getenv("AWS_ENDPOINT_URL"), nil)
-	remote.Network.UploadPartSize = 5 << 20 // the least that it takes
+	remote.Network.UploadPartSize = 5 << 20 // the server's minimum part size
 	return bucket + "/", dir
 }
 
@@ -30,7 +31,7 @@ func TestVersityGW(t *testing.T) {
 	sourcetest.Putter(t, root)("large", want)
 	sourcetest.CheckReads(t, sourcetest.List(t, root+"large"), want)
 
-	// A file that the server hasn't written has no ETag.
+	// A file written directly to the backing directory has no ETag.
 	if err := os.WriteFile(filepath.Join(dir, "own[1]"), want, 0o666); err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-// commits reports whether a request makes an object appear.
+// isCommit reports whether r creates an object, either with a single PUT or by completing a multipart upload.
 func commits(r *http.Request) bool {
 	inParts := r.URL.Query().Has("uploadId")
 	return r.Method == http.MethodPut && !inParts || r.Method == http.MethodPost && inParts
@@ -31,13 +31,14 @@ func commits(r *http.Request) bool {
 
 func isPut(r *http.Request) bool { return r.Method == http.MethodPut }
 
-// onceIf applies a fault to the first request that matches.
+// faultOnFirstMatch returns a fault that applies f only to the first request for which match returns true.
 func onceIf(match func(*http.Request) bool, f testserver.Fault) testserver.Fault {
 	var used atomic.Bool
 	return testserver.If(func(r *http.Request) bool { return match(r) && !used.Swap(true) }, f)
 }
 
-// forWholeAndParts runs a test with content that takes one request, and with some that takes several.
+// runSingleAndMultipart runs test twice: with content that fits in a single PUT, and with content that needs a
+// multipart upload. It fails if an unfinished upload remains.
 func forWholeAndParts(t *testing.T, name string, test func(t *testing.T, s sourcetest.Store, want []byte)) {
 	for _, size := range []int{100, 2500} {
 		t.Run(fmt.Sprint(name, " ", size), func(t *testing.T) {
@@ -81,7 +82,8 @@ func TestS3WriteRecovers(t *testing.T) {
 	}
 }
 
-// Another writer comes between the look at the name and the write, and the first answer is lost.
+// If another writer creates the object after the existence check, Create must return fs.ErrExist and leave the object
+// intact, even if the response to the first write attempt is lost.
 func TestS3WriteLoses(t *testing.T) {
 	forWholeAndParts(t, "", func(t *testing.T, s sourcetest.Store, mine []byte) {
 		theirs := sourcetest.Content("theirs", len(mine))
@@ -116,7 +118,8 @@ func TestS3WithoutConditions(t *testing.T) {
 	}
 }
 
-// Under a policy for a prefix, S3 answers 403 for a missing object.
+// Writes must work under an access policy that is limited to a prefix, where S3 returns 403 instead of 404 for a
+// missing object.
 func TestS3WritesUnderAPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
@@ -185,14 +188,14 @@ func TestContentIsShorterThanItsSize(t *testing.T) {
 	})
 }
 
-// An upload may take any time while its bytes move.
+// An upload must not time out as long as it makes progress.
 func TestSlowUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		s.SetFault(testserver.If(isPut, testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 			var body bytes.Buffer
 			for err := error(nil); err == nil; _, err = io.CopyN(&body, r.Body, 4*remote.MinProgressBytes) {
-				time.Sleep(remote.Deadline / 4) // on the fake clock of synctest
+				time.Sleep(remote.Deadline / 4) // uses synctest's fake clock
 			}
 			r.Body = io.NopCloser(&body)
 		})))

@@ -19,7 +19,8 @@ func TestWeb(t *testing.T) {
 	})
 }
 
-// Some servers send whole files only, such as Python's.
+// The HTTP backend must pass the conformance suite against a server that ignores Range headers, such as Python's
+// http.server.
 func TestWebWithoutRanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
@@ -28,7 +29,8 @@ func TestWebWithoutRanges(t *testing.T) {
 	})
 }
 
-// URLs that are signed for GET refuse HEAD, and errors don't repeat the signature.
+// A presigned GET URL must be readable although the server rejects HEAD requests. Errors must not reveal the URL's
+// signature or password.
 func TestWebWithoutHead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bucket, want := sourcetest.SharedBucket(sourcetest.LargeSize)

@@ -10,8 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/cudasim"
 )
 
-// The simulator runs the PTX and not its source, so a wrong instruction fails
-// the tests.
+// Changing one instruction in kernels.ptx must make TestProducts fail. This shows that the GPU simulator executes the
+// PTX rather than the CUDA source.
 func TestWrongInstructionIsNoticed(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("it needs the simulated driver")

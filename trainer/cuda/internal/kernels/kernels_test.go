@@ -34,8 +34,8 @@ func open(t *testing.T) *gpu.Engine {
 	return e
 }
 
-// NT, NN and TN give the products that three loops give, also with more rows than
-// a grid has in Y.
+// TestProducts checks the matrix multiplications NT, NN and TN against a naive CPU implementation. One case has more
+// rows than fit in the Y dimension of a CUDA grid.
 func TestProducts(t *testing.T) {
 	e := open(t)
 	r := rand.New(rand.NewPCG(1, 1))
@@ -85,7 +85,8 @@ func TestProducts(t *testing.T) {
 	}
 }
 
-// Without cuBLAS, the gemm kernel gives the same products.
+// TestWithoutBLAS reruns the matrix multiplication test in a subprocess with cuBLAS disabled, to check the fallback
+// gemm kernel.
 func TestWithoutBLAS(t *testing.T) {
 	e := open(t)
 	if os.Getenv("SHARDFEED_CUBLAS") == "none" {
@@ -104,7 +105,7 @@ func TestWithoutBLAS(t *testing.T) {
 	}
 }
 
-// A launch with wrong arguments is an error, and the GPU doesn't run it.
+// Launch must return an error for an unknown kernel or invalid arguments. A launch with zero elements succeeds.
 func TestLaunchChecks(t *testing.T) {
 	e := open(t)
 	for _, c := range []struct {

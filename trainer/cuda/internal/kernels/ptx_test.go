@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// kernels.ptx was made from kernels.cu as it is now, and each kernel has the
-// parameters of its source.
+// kernels.ptx must have been generated from the current kernels.cu, and each kernel must have the same parameter
+// types in both files.
 func TestPTXIsOfTheSource(t *testing.T) {
 	source, err := os.ReadFile("kernels.cu")
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(cudasim.Main(m)) }
 
-// NCCL puts a collective on its stream in the background. An event that is
-// recorded before Settle may come before the collective.
+// NCCL enqueues a collective asynchronously, so an event recorded before WaitReady may precede the collective on the
+// stream. The simulator must report a race without WaitReady, and no race with it.
 func TestSettle(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
@@ -22,7 +22,7 @@ func TestSettle(t *testing.T) {
 	if noticed := summed(t, true); noticed != "" {
 		t.Errorf("the driver reports %q", noticed)
 	}
-	for range 100 { // sometimes NCCL is fast enough
+	for range 100 { // the race does not occur on every run
 		if strings.Contains(summed(t, false), "device race: ") {
 			return
 		}
@@ -30,7 +30,7 @@ func TestSettle(t *testing.T) {
 	t.Error("the missing Settle is never noticed")
 }
 
-// The simulator reports a call of NCCL on a thread without the context.
+// The simulator must report an NCCL call made from a thread that has no current CUDA context.
 func TestCallWithoutContext(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
@@ -51,7 +51,7 @@ func TestCallWithoutContext(t *testing.T) {
 			t.Fatal(err)
 		}
 		if lost {
-			if err := c.Queue(func() error { return nil }); err != nil { // outside of Do
+			if err := c.Queue(func() error { return nil }); err != nil { // called outside Device.Do, so there is no context
 				t.Fatal(err)
 			}
 		}
@@ -64,9 +64,9 @@ func TestCallWithoutContext(t *testing.T) {
 	}
 }
 
-// summed clears the result of an all-reduce after an event behind it. The event
-// is recorded after Settle, or before. summed returns what the simulated driver
-// reports.
+// runAllReduce starts an all-reduce, records an event, and clears the result on another stream that waits for the
+// event. If waitReady is true, it calls WaitReady before recording the event. It returns the violations that the
+// simulated driver reports.
 func summed(t *testing.T, settled bool) (noticed string) {
 	t.Helper()
 	const n = 1000

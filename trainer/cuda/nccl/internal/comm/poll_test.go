@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
 
-// A collective that starts at the third poll is awaited without a sleep, which takes a millisecond.
-// The best of many tries counts, so a busy machine doesn't fail the test.
+// If a collective starts by the third poll, Started and WaitReady must return in under a millisecond, which rules out
+// a sleep. Only the fastest of many attempts counts, so that a busy machine does not fail the test.
 func TestStartDoesNotSleep(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")

@@ -8,7 +8,7 @@ import (
 	"unsafe"
 )
 
-// mapped returns an arena of 1 MiB as its owner and as another rank see it.
+// newMappedPair returns two views of the same 1 MiB arena: one for the rank that owns it, and one for a peer.
 func mapped() (own, others *Mapped) {
 	heap, _ := new(Heap).Alloc(1 << 18)
 	mem := unsafe.Slice((*byte)(unsafe.Pointer(&heap[0])), 4*len(heap))
@@ -78,7 +78,7 @@ func TestAllocTooMuch(t *testing.T) {
 	}
 }
 
-// If reserve fails, Alloc returns its error and uses no memory.
+// If reserving memory fails, Alloc returns that error and consumes no space in the arena.
 func TestReserveFails(t *testing.T) {
 	m, _ := mapped()
 	none := errors.New("no memory")
