@@ -8,10 +8,9 @@ import (
 	"github.com/shardfeed/shardfeed/bench/workload"
 )
 
-// Benchmark runs all measures of shardfeed bench, for profiles and for
-// benchstat. Names are WORKLOAD/MEASURE/what/shardfeed and, for baselines,
-// names such as WORKLOAD/MEASURE/what/memcpy. The data is kept for later runs,
-// also of shardfeed bench.
+// Benchmark runs the measurements of "shardfeed bench" as Go benchmarks, for profiling and for benchstat.
+// Sub-benchmarks are named WORKLOAD/MEASURE/CASE/SYSTEM, where SYSTEM is shardfeed or a baseline such as memcpy. The
+// generated data is kept for later runs, and shared with "shardfeed bench".
 func Benchmark(b *testing.B) {
 	c := Config{Seed: 1}
 	var err error
@@ -48,6 +47,8 @@ func Benchmark(b *testing.B) {
 	}
 }
 
+// benchmark runs each of the job's comparisons as sub-benchmarks of b: one for shardfeed, and one for the baseline if
+// there is one.
 func (j job) benchmark(b *testing.B, c Config, d *workload.Data) {
 	err := j.measure.run(b.Context(), c, d, func(one comparison) error {
 		measure := func(name string, run op) {

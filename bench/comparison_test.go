@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// fixedCost returns an op with the given cost per repetition.
+// fixedCost returns a fake benchmark operation that reports the given time and allocations per iteration.
 func fixedCost(seconds, allocs float64) op {
 	return func(n int) (cost, error) { return cost{float64(n) * seconds, float64(n) * allocs}, nil }
 }
@@ -73,7 +73,7 @@ func TestExponent(t *testing.T) {
 	}
 }
 
-// If a rank fails, op and stop return its error.
+// If a rank fails, its error is returned both by the running operation and by the call that stops the ranks.
 func TestRankFails(t *testing.T) {
 	broken := errors.New("broken")
 	setup := func(_ context.Context, g *local.Group) ([]func(int) error, func() error, error) {

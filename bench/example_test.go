@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// numbers is a program's own data.
+// numbers is a custom dataset in which each sample's value is its index.
 type numbers int
 
 func (n numbers) Len() int { return int(n) }
@@ -29,7 +29,8 @@ func openNumbers(_ context.Context, cfg pipeline.Config) (*pipeline.Pipeline, er
 	return pipeline.New(numbers(256), cfg)
 }
 
-// For files, pass pipeline.Files(path, shards.Options{}).Open, or the method Open of another Dataset.
+// This example measures a custom dataset with a slow transform. To measure files instead, pass pipeline.Files(path,
+// shards.Options{}).Open, or the Open method of any other Dataset.
 func ExampleMeasure() {
 	open := func(_ context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
 		return pipeline.New(numbers(256), cfg)
@@ -46,12 +47,13 @@ func ExampleMeasure() {
 	best := report.Best
 	log.Printf("%.0f samples/s with %d workers and a prefetch of %d", best.SamplesPerSecond, best.Workers, best.Prefetch)
 	stage, _ := best.Stats.Bottleneck()
-	log.Println("bottleneck:", stage) // "user code", unless other programs take the loop's core
+	log.Println("bottleneck:", stage) // "user code", unless other programs compete for the CPU
 	fmt.Println("the transform takes time:", report.FirstPass.Stats.Transform >= 10*time.Millisecond)
 	// Output: the transform takes time: true
 }
 
-// Measure has its own clock, so a benchmark calls it once and reports its figures.
+// BenchmarkMeasure shows how to use Measure in a Go benchmark. Measure does the timing itself, so the benchmark calls
+// it once and reports the resulting throughput.
 func BenchmarkMeasure(b *testing.B) {
 	report, err := bench.Measure(b.Context(), openNumbers, pipeline.Config{BatchSize: 64}, bench.Options{Time: 5 * time.Second})
 	if err != nil {

@@ -18,12 +18,14 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// slowStream returns a stream of some files, whose transform takes a time for each row, and gives it 16 tokens.
+// newSlowStream returns a Stream over the given number of files. Its transform simulates a tokenizer that takes
+// perRow to produce 16 tokens for each row.
 func slowStream(t *testing.T, files int, perRow time.Duration) pipeline.Dataset {
 	return costlyStream(t, files, func(rows int) time.Duration { return perRow * time.Duration(rows) })
 }
 
-// costlyStream is like slowStream, but each call of its transform takes as long as cost says.
+// newStreamWithDelay returns a Stream over the given number of files, whose transform sleeps for delay(rows) on each
+// call.
 func costlyStream(t *testing.T, files int, cost func(rows int) time.Duration) pipeline.Dataset {
 	dir := t.TempDir()
 	for file := range files {
@@ -45,10 +47,11 @@ func costlyStream(t *testing.T, files int, cost func(rows int) time.Duration) pi
 	return pipeline.Stream(dir, pipeline.Streaming{Transform: tokenize})
 }
 
-// mostTokenizers is the number of calls that the transform of slowStream serves at once.
+// maxTokenizers limits the number of concurrent calls to the simulated tokenizer.
 const mostTokenizers = 4
 
-// checkAllSettings expects each setting to have about the rate that its workers allow.
+// checkThroughputScaling checks that the throughput of each setting in r is about perWorker samples/s times its
+// number of workers, up to maxTokenizers workers.
 func checkAllSettings(t *testing.T, r bench.Report, perWorker float64) {
 	t.Helper()
 	if len(r.Settings) < 5 || r.Best.Workers < mostTokenizers || r.Note != "" {
@@ -72,11 +75,11 @@ func TestMeasureSlowStream(t *testing.T) {
 	})
 }
 
-// The order in which lanes get a worker is up to the scheduler, and some orders double a burst. Here
-// the transform doubles the second one itself: it takes the time for many rows at once.
+// Measure reports the correct throughput when a Stream delivers rows in bursts of unequal size. In practice,
+// goroutine scheduling can double a burst. Here the transform doubles the second burst deterministically.
 func TestMeasureStreamWithUnequalBursts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var made, paid atomic.Int64 // rows
+		var made, paid atomic.Int64 // rows transformed, and rows whose delay has been applied
 		data := costlyStream(t, 1, func(rows int) time.Duration {
 			if made.Add(int64(rows)) <= paid.Load() {
 				return 0
@@ -105,7 +108,7 @@ func TestMeasureStreamWithUnequalBursts(t *testing.T) {
 
 func TestMeasureStreamWithSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		data := slowStream(t, 4, time.Millisecond) // 2 workers make a batch in 16 ms
+		data := slowStream(t, 4, time.Millisecond) // 2 workers produce a batch every 16 ms
 		r := mustMeasure(t, data.Open, forStreams, bench.Options{StepTime: 20 * time.Millisecond})
 		slowest := r.Settings[len(r.Settings)-1]
 		if r.Best.Workers != 2 || r.Best.Busy < 0.95 || slowest.Workers != 1 || math.Abs(slowest.Busy-20.0/32) > 0.05 {
@@ -115,7 +118,8 @@ func TestMeasureStreamWithSteps(t *testing.T) {
 	})
 }
 
-// The first batch waits for a whole window of each lane.
+// A Stream starts slowly, because it must fill its shuffle windows before the first batch. If the time limit is too
+// short for that reason, Measure suggests a longer limit, which must be sufficient.
 func TestMeasureNamesTheTimeThatAStreamNeeds(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {

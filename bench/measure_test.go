@@ -34,7 +34,7 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// costly returns data whose batches take as long as cost says.
+// slowOpener returns a function that opens a pipeline in which loading each batch takes delay(step).
 func costly(samples int, cost func(batch.Step) time.Duration) opener {
 	return func(_ context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
 		cfg.Transform = func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) {
@@ -52,7 +52,7 @@ const huge = 1 << 30
 
 var twoWorkers = pipeline.Config{BatchSize: 10, Workers: 2, Prefetch: 4}
 
-// measure calls Measure, and checks that it ends within a minute.
+// runMeasure calls bench.Measure, and checks that it returns within a minute.
 func measure(t *testing.T, open opener, cfg pipeline.Config, opts bench.Options) (bench.Report, error) {
 	t.Helper()
 	// Measure calls runtime.GC, which spins while it waits for another thread. On a busy machine
@@ -88,19 +88,20 @@ func TestMeasureRates(t *testing.T) {
 			}
 			for _, s := range r.Settings {
 				want := 10 * float64(s.Workers) / 0.3
-				// The loop waits once for the batches of all workers, so with 100 the wait is below the percentile.
+				// The training loop waits once per s.Workers batches. With 100 or more workers, waits are too rare to
+				// show in the 99th percentile.
 				if !within(s.SamplesPerSecond, want) || s.BytesPerSecond < 8*s.SamplesPerSecond || s.Workers < 100 && s.P99Wait != 300*time.Millisecond || s.PeakMemory == 0 || s.Busy != 0 {
 					t.Errorf("%d samples: %+v, want %.1f samples/s", samples, s, want)
 				}
 			}
-			if r.Best.MedianWait != 0 { // the batches of all workers come at once
+			if r.Best.MedianWait != 0 { // all workers finish their batches at the same time
 				t.Errorf("the median wait is %v", r.Best.MedianWait)
 			}
 		})
 	}
 }
 
-// A database answers 32 requests at a time.
+// With a simulated database that serves 32 requests at a time, Measure stops adding workers at 64, and recommends 32.
 func TestMeasureAddsWorkersWhileTheyHelp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		connections := make(chan struct{}, 32)
@@ -145,13 +146,14 @@ func TestMeasureBusy(t *testing.T) {
 				t.Errorf("%d workers keep the loop busy %.3f of the time", s.Workers, s.Busy)
 			}
 		}
-		if r.Best.Workers != 4 { // 8 are no faster
+		if r.Best.Workers != 4 { // 8 workers are no faster
 			t.Errorf("the best is %+v", r.Best)
 		}
 	})
 }
 
-// While the loop waits for a slow batch at the start, the other worker fills the queue.
+// While the training loop waits for a slow batch at the start, the other worker fills the prefetch queue. Those
+// batches must not inflate the measured throughput.
 func TestMeasureLeavesOutPrefetched(t *testing.T) {
 	for slow := range int64(6) {
 		synctest.Test(t, func(t *testing.T) {
@@ -167,19 +169,20 @@ func TestMeasureLeavesOutPrefetched(t *testing.T) {
 			}
 			r := mustMeasure(t, open, pipeline.Config{BatchSize: 10, Workers: 2, Prefetch: 16}, bench.Options{})
 			rate := r.Settings[0].SamplesPerSecond
-			if rate > 201 || slow < 2 && rate < 199 { // a later one may be measured
+			if rate > 201 || slow < 2 && rate < 199 { // a later slow batch may fall within the measurement
 				t.Errorf("batch %d is slow: %+v, want 200 samples/s", slow, r.Settings[0])
 			}
 		})
 	}
 }
 
-// oneAtATime returns data that no setting reads faster than another.
+// serialOpener returns a function that opens a pipeline that can load only one batch at a time, so that adding
+// workers does not make it faster.
 func oneAtATime(samples int, cost func(batch.Step) time.Duration) opener {
 	disk := make(chan struct{}, 1)
 	return costly(samples, func(step batch.Step) time.Duration {
 		disk <- struct{}{}
-		time.Sleep(cost(step)) // on the fake clock of synctest, as all sleeps in this file
+		time.Sleep(cost(step)) // uses synctest's fake clock, like all sleeps in this file
 		<-disk
 		return 0
 	})
@@ -213,7 +216,7 @@ func TestMeasureIsFair(t *testing.T) {
 			check(t, mustMeasure(t, oneAtATime(samples, cost), cfg, bench.Options{}))
 		})
 	}
-	// A cache is full at some time.
+	// All reads become faster at a fixed time, as if a cache had finished filling.
 	apart := long.PickNightly(t, 4*time.Second, 16*time.Second)
 	for full := 5 * time.Second; full < 50*time.Second; full += apart {
 		synctest.Test(t, func(t *testing.T) {
@@ -229,7 +232,7 @@ func TestMeasureIsFair(t *testing.T) {
 	}
 }
 
-// slowMemory takes time in the last stage that copies rows.
+// slowAllocator delays every allocation, which slows down the last pipeline stage that copies rows.
 type slowMemory struct{ batch.Allocator }
 
 func (m slowMemory) Get(n int) ([]byte, error) {
@@ -237,7 +240,8 @@ func (m slowMemory) Get(n int) ([]byte, error) {
 	return m.Allocator.Get(n)
 }
 
-// The command's tests add a slow server.
+// When one pipeline stage is slowed down, Measure reports that stage as the bottleneck. Slow downloads are covered by
+// the tests in cmd/shardfeed.
 func TestMeasureBottleneck(t *testing.T) {
 	var file bytes.Buffer
 	err := png.Encode(&file, image.NewGray(image.Rect(0, 0, 2, 2)))
@@ -294,7 +298,7 @@ func TestMeasureEndsInTime(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		open opener
-		want string // in the error
+		want string // substring of the expected error, or "" for success
 	}{
 		"endless open":  {opening(time.Hour), "after 50s while opening the dataset; increase Options.Time"},
 		"endless batch": {costly(100, always(time.Hour)), "The slowest loading stage is user code"},
@@ -311,7 +315,7 @@ func TestMeasureEndsInTime(t *testing.T) {
 			if c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("%s: %v, want %q", name, err, c.want)
 			}
-			time.Sleep(2 * time.Minute) // for the deaf batch
+			time.Sleep(2 * time.Minute) // wait for the batch that ignores cancellation
 		})
 	}
 }

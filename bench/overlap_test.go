@@ -24,7 +24,7 @@ func BenchmarkOverlap(b *testing.B) {
 	for _, c := range []struct {
 		model       string
 		net         func() []nn.Layer
-		first, rest int // bytes of the buckets
+		first, rest int // bucket sizes in bytes
 	}{
 		{"784-512-10", func() []nn.Layer { return nn.MLP(784, 512, 10) }, 1 << 20, 25 << 20},
 		{"784-1024-1024-1024-10", func() []nn.Layer { return nn.MLP(784, 1024, 1024, 1024, 10) }, 1 << 20, 25 << 20},

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// The peers run from the embedded files alone, so those must include each module of recipes that they import.
+// The Python benchmark scripts run from embedded files only, so every module that they import from the recipes
+// package must be embedded too.
 func TestScriptsIncludeTheirImports(t *testing.T) {
 	imports := regexp.MustCompile(`(?m)^\s*from (?:(?:recipes)?\.(\w+) import|(?:recipes|\.) import (\w+(?:, \w+)*))`)
 	files, _ := fs.Glob(scripts, "*/*.py")

@@ -18,8 +18,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// fakePeer is an environment variable. If it is set, the test binary acts as a
-// peer with the fault that it names, or without a fault if it is "none".
+// fakePeerEnv is the environment variable that makes the test binary act as a peer (a competing loader). Its value is
+// the fault to simulate, or "none".
 const fakePeer = "SHARDFEED_FAKE_PEER"
 
 func init() {
@@ -29,6 +29,7 @@ func init() {
 	}
 }
 
+// runFakePeer imitates a competing loader's benchmark script on stdin and stdout, and simulates the given fault.
 func runFakePeer(fault, work, name string, args []string) {
 	digest := "00000000"
 	switch fault {
@@ -62,8 +63,7 @@ func runFakePeer(fault, work, name string, args []string) {
 	}
 }
 
-// wantDigest reads the samples that the arguments ask for and returns their
-// CRC-32.
+// expectedDigest reads the samples selected by the command-line arguments args, and returns their CRC-32.
 func wantDigest(args []string) string {
 	f := flag.NewFlagSet("", flag.PanicOnError)
 	data, order, size, check := f.String("data", "", ""), f.String("order", "", ""), f.Int("batch", 0, ""), f.Int("check", 0, "")
@@ -95,7 +95,8 @@ func wantDigest(args []string) string {
 	return fmt.Sprintf("%08x", crc.Sum32())
 }
 
-// compareWithFake compares the loader with a fake peer.
+// compareWithFakePeer benchmarks the loader against a fake competing loader that simulates the given fault. It
+// returns the results, and the reason for each skipped comparison.
 func compareWithFake(ctx context.Context, t *testing.T, fault string, timeout time.Duration) (results []Result, reasons []string, err error) {
 	t.Setenv(fakePeer, fault)
 	c := Config{
@@ -128,8 +129,7 @@ func TestPeer(t *testing.T) {
 	}
 }
 
-// If a peer fails, the comparison with it is left out, and Run returns no
-// error.
+// If a peer (a competing loader) fails, Run skips that comparison and reports the reason, but returns no error.
 func TestPeerFails(t *testing.T) {
 	for fault, why := range map[string]string{
 		"fails":              "No module named 'torch'",
@@ -157,8 +157,7 @@ func TestPeerFails(t *testing.T) {
 	}
 }
 
-// If ctx is cancelled, Run doesn't wait for the peer and doesn't report that it
-// failed.
+// If the context is canceled, Run neither waits for a hung peer process nor reports it as failed.
 func TestPeerInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(100*time.Millisecond, cancel)

@@ -7,14 +7,14 @@ import (
 	"testing"
 )
 
-// speed returns a result with a baseline, or with none if against is "".
+// throughputResult returns a Result in samples/s. If baselineName is empty, the Result has no baseline.
 func speed(measure, against string, value, baseline, spread float64) Result {
 	r := Result{Workload: "mnist", Measure: measure, Unit: "samples/s", Against: against, Value: value, AgainstValue: baseline, Spread: spread}
 	r.computeRatio()
 	return r
 }
 
-// stored returns results as they come back from a file.
+// roundTripResults encodes results as JSON lines, and decodes them with Read.
 func stored(t *testing.T, results []Result) (read []Result) {
 	t.Helper()
 	var file bytes.Buffer
@@ -112,6 +112,8 @@ func TestWorseBesideTarget(t *testing.T) {
 	}
 }
 
+// If a benchmark's baseline is also shardfeed code, a lower ratio alone is not a regression. The measured time must
+// have increased.
 func TestWorseBesideOwnCode(t *testing.T) {
 	result := func(ms, ratio float64) []Result {
 		return []Result{{Measure: "open", Unit: "ms", Value: ms, Ratio: ratio, Against: "the smallest"}}

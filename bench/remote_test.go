@@ -12,7 +12,7 @@ import (
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
-// missed returns the names of the results that miss their targets.
+// missedTargets returns the workload names of the results that miss their performance targets.
 func missed(results ...Result) (names []string) {
 	for _, r := range results {
 		if r.Against == Target && r.Value > r.AgainstValue {

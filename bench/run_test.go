@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
-// TestMain lets the test binary run as a rank, in its own process.
+// TestMain runs the tests, or acts as a rank if a benchmark started the test binary as a subprocess.
 func TestMain(m *testing.M) {
 	launch.Init()
 	if os.Getenv(taskVariable) != "" {
@@ -28,11 +28,11 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// shrink removes sizes that take too long for a test.
+// shrinkBenchmarkSizes reduces the benchmarks' problem sizes, so that tests finish quickly.
 func shrink() { orderLen, vectorSizes = 1000, vectorSizes[:4] }
 
-// TestEverything runs each measure on each workload, with few samples. Run also
-// verifies every byte of each workload.
+// Every benchmark produces valid results on a small version of each workload that it supports. Run also verifies
+// every byte of each workload.
 func TestEverything(t *testing.T) {
 	long.Test(t)
 	if testing.Short() {
@@ -119,8 +119,8 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// A loop that ends early must free everything. Otherwise, closing pools and
-// devices returns an error.
+// A caller can break out of the loop over Run's results. Run must then free all buffers, or closing its pools and
+// devices would fail.
 func TestBreak(t *testing.T) {
 	c := Config{Time: time.Millisecond, Dir: t.TempDir(), Rows: 300, Workloads: []string{"mnist"}}
 	n := 0
@@ -148,7 +148,8 @@ func TestCancel(t *testing.T) {
 	}
 }
 
-// bench/growth relies on the order and the units of these results.
+// The growth benchmark reports seconds and then megabytes, and removes its files. The bench/growth script relies on
+// this order and these units.
 func TestGrowth(t *testing.T) {
 	long.Test(t)
 	keys := &growthCases[2]

@@ -7,7 +7,8 @@ import (
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
-// TestShares holds the targets of the measure shares on less data.
+// The "shares" benchmark, which measures the fraction of a dataset that each machine downloads, meets its targets on
+// small Parquet and tar datasets.
 func TestShares(t *testing.T) {
 	long.Test(t)
 	machines := []int{7, 32}

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-// tinySoak runs the measure soak with one kill, and with a part of its script replaced.
+// runTinySoak runs a minimal soak test, in which training is killed and restarted once. To inject a fault, it
+// replaces the text original in the training script with replacement.
 func tinySoak(t *testing.T, validateEvery int, part, replacement string) ([]Result, error) {
 	python := cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3")
 	if testing.Short() {
@@ -43,7 +44,7 @@ func TestSoak(t *testing.T) {
 	if err != nil || len(results) != 6 {
 		t.Fatal(results, err)
 	}
-	for _, r := range results { // the run is too short to settle, so they needn't be flat
+	for _, r := range results { // the run is too short to reach a steady state, so the targets are not checked
 		if r.Value <= 0 {
 			t.Errorf("nothing was measured: %+v", r)
 		}

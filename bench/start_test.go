@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/bench/workload"
 )
 
-// Directory names may contain the special characters of patterns. The shard is
-// a broken link, so reading it fails with an error that names it.
+// Shards are found in a directory whose name contains glob metacharacters. The shard is a broken symlink, so an error
+// that mentions its path proves that it was found.
 func TestSpecialCharacters(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run[12]*")
 	if err := os.Mkdir(dir, 0o777); err != nil {

@@ -20,8 +20,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// BenchmarkStructs reads a Parquet file into structs: shuffled from the cache with batch.Scan, and in stored order
-// with parquet-go. They take turns. The speedup is parquet-go's time over ours. With -cpu 1, it compares CPU time.
+// BenchmarkStructs compares two ways to read a Parquet file into structs: shuffled from the cache with batch.Scan,
+// and sequentially with parquet-go. It alternates between them, and reports parquet-go's time divided by shardfeed's
+// as the speedup. Use -cpu 1 to compare CPU time.
 func BenchmarkStructs(b *testing.B) {
 	r := rand.New(rand.NewPCG(1, 2))
 	b.Run("numbers", func(b *testing.B) {

@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// thirds is an order of the program's own. It reads every third sample, and others in each epoch.
+// everyThirdOrder is a custom Order that reads every third sample, at an offset that depends on the epoch.
 type thirds struct{}
 
 func (thirds) Len() int       { return 4 }
@@ -29,7 +29,7 @@ func TestAllowed(t *testing.T) {
 	}
 	for _, c := range []struct {
 		order sampler.Order
-		after []int // sample 4, in epoch 1
+		after []int // the allowed samples that follow sample 4 in epoch 1
 	}{
 		{sampler.Shuffled(7), []int{5, 6, 0, 1, 2, 3}},
 		{made(sampler.Subset(sampler.Torch(4), []int{1 << 30, 4, 0, 6})), []int{6, 1 << 30, 0}},
@@ -42,7 +42,7 @@ func TestAllowed(t *testing.T) {
 		{thirds{}, []int{7, 10, 1}},
 	} {
 		allowed := sampler.Distributed{Order: c.order, Global: 1}.Allowed()
-		allowed.Has(0, 0) // another epoch
+		allowed.Has(0, 0) // a query for epoch 0 must not affect the results for epoch 1
 		if got := slices.Collect(allowed.After(1, 4)); !slices.Equal(got, c.after) {
 			t.Errorf("%v: after 4 come %v, want %v", c.order, got, c.after)
 		}

@@ -75,19 +75,22 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// The whole error, as a user reads it.
+// If the saved position is not a multiple of the new global batch size, Resume returns an error that suggests the
+// nearest compatible checkpoints and batch sizes.
 func TestResumeError(t *testing.T) {
 	for _, tt := range []struct {
 		n, world, old, step, global int
 		want                        string
 	}{
 		{60000, 2, 128, 100, 96, "sampler: the saved state is at position 12800 of epoch 3 (step 100 with global batch size 128), but that position is not a multiple of the new global batch size 96; resume from a checkpoint at step 99 (position 12672) or step 102 (position 13056), or resume from this checkpoint with global batch size 80 or 100"},
-		{60000, 2, 128, 468, 96, "a checkpoint at step 468 (position 59904) or"}, // fits, so there is no error
+		// The position is a multiple of 96, so Resume succeeds.
+		{60000, 2, 128, 468, 96, "a checkpoint at step 468 (position 59904) or"},
 		{60000, 2, 128, 467, 96, "a checkpoint at step 465 (position 59520) or step 468 (position 59904), or resume from this checkpoint with global batch size 64 or 128"},
 		{60000, 2, 128, 467, 100, "a checkpoint at step 450 (position 57600) or the end of the epoch, or"},
 		{60000, 2, 128, 3, 512, "a checkpoint at step 0 (position 0) or step 4 (position 512), or resume from this checkpoint with global batch size 384"},
 		{60000, 90, 128, 1, 96, "step 0 (position 0) or step 3 (position 384), or resume from this checkpoint with global batch size 128"},
-		{60000, 200, 128, 1, 300, "step 0 (position 0) or step 75 (position 9600)"}, // no other batch fits 200 ranks
+		// No compatible batch size is large enough for 200 ranks.
+		{60000, 200, 128, 1, 300, "step 0 (position 0) or step 75 (position 9600)"},
 	} {
 		d := sampler.Distributed{Order: sampler.Shuffled(tt.n), World: tt.world, Global: tt.global}
 		c := sampler.Distributed{Order: d.Order, Global: tt.old}.Cursor(3, tt.step)
@@ -104,7 +107,7 @@ func TestResumeError(t *testing.T) {
 	}
 }
 
-// Positions near the largest int don't overflow.
+// Resume handles positions near math.MaxInt without integer overflow.
 func TestResumeOfLongOrders(t *testing.T) {
 	const most = math.MaxInt
 	d := sampler.Distributed{Order: sampler.Sequential(most), Tail: sampler.Uneven}
@@ -162,7 +165,7 @@ func TestFingerprint(t *testing.T) {
 	}
 }
 
-// cheat has the String of another order, but another sample at one position.
+// alteredOrder wraps an Order and changes the sample at position pos, without changing the result of String.
 type cheat struct {
 	sampler.Order
 	pos int
@@ -178,7 +181,7 @@ func (c cheat) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// Fingerprint hashes all positions, or 65,536 that are evenly spread.
+// Fingerprint hashes every position of a short epoch, and 65,536 evenly spaced positions of a longer epoch.
 func TestFingerprintPositions(t *testing.T) {
 	for _, n := range []int{0, 1, 100, 65536, 65537, 100000, 1 << 40, math.MaxInt} {
 		var seen []int
@@ -197,7 +200,7 @@ func TestFingerprintPositions(t *testing.T) {
 	}
 }
 
-// spy records the positions that are read.
+// recordingOrder wraps an Order and records the positions that are read.
 type spy struct {
 	sampler.Order
 	seen *[]int
@@ -208,7 +211,7 @@ func (s spy) Epoch(seed uint64, epoch int) func(pos int) int {
 	return func(pos int) int { *s.seen = append(*s.seen, pos); return at(pos) }
 }
 
-// The zero Cursor resumes at the first step, and the cursor after a step at the next one.
+// The zero Cursor resumes at the first step, and CursorAfter(step) resumes at the following step.
 func TestCursorAfter(t *testing.T) {
 	d := sampler.Distributed{Order: sampler.Shuffled(30), Seed: 5, Global: 8, Rank: 1, World: 3}
 	var saved sampler.Cursor
@@ -229,14 +232,15 @@ func TestResumePastTheEnd(t *testing.T) {
 			t.Errorf("step %d: %v, %v", step, at, err)
 		}
 	}
-	for _, step := range []int{320, 321, 640, 1280} { // the last two count halves and quarters of batches
+	for _, step := range []int{320, 321, 640, 1280} { // 640 and 1280 are the epoch's length in half and quarter batches
 		if at, err := d.Resume(d.Cursor(3, step)); err != nil || at != d.Cursor(4, 0) {
 			t.Errorf("step %d: %v, %v, want the next epoch", step, at, err)
 		}
 	}
 }
 
-// With the tail Drop, an epoch may have had one step more than it has now.
+// A cursor saved at the end of an epoch stays valid after the world size changes, even though dropping the tail can
+// make the epoch one step shorter.
 func TestResumeAtTheEndOnOtherRanks(t *testing.T) {
 	for n := range 30 {
 		for _, tail := range []sampler.Tail{sampler.Pad, sampler.Drop, sampler.Uneven} {

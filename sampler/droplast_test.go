@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// With DropLast, each rank keeps the steps in which all ranks have a full batch.
+// With DropLast, each rank keeps only the steps in which every rank has a full batch.
 func TestDropLastOnAllRanks(t *testing.T) {
 	for n := 1; n <= 32; n++ {
 		for world := 1; world <= 4; world++ {
@@ -22,6 +22,8 @@ func TestDropLastOnAllRanks(t *testing.T) {
 	}
 }
 
+// checkDropLast checks that with DropLast, every rank of d yields only the steps in which all ranks have a full
+// batch, starting from any step.
 func checkDropLast(t *testing.T, d sampler.Distributed) {
 	t.Helper()
 	all := make([][]batch.Step, d.World)

@@ -8,7 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// slotsOfStep returns the slot of each row of a step, by walking around a circle of slots.
+// expectedSlots returns the slot (an independent sequence of samples) that supplies each row of a step. The rows are
+// spread evenly over the slots, and the assignment is rotated by the given offset.
 func slotsOfStep(rows, slots, turn int) (all []int) {
 	for i := 0; len(all) < rows; i++ {
 		if slot := i*slots/rows - turn%slots; slot >= 0 {
@@ -18,8 +19,8 @@ func slotsOfStep(rows, slots, turn int) (all []int) {
 	return all
 }
 
-// The global batch changes at random steps. Each slot still gives the rows of an unbroken run, in
-// their order, and the ranks share them as they do without a change.
+// When the global batch size of an Endless order changes at random steps, each slot (an independent sequence of
+// samples) still yields the same rows as in an uninterrupted run, and the ranks still divide each step correctly.
 func TestEndlessAtOtherBatches(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 1))
@@ -42,7 +43,7 @@ func TestEndlessAtOtherBatches(t *testing.T) {
 				t.Fatal(err)
 			}
 			world, tail := 1+random.IntN(min(5, o.Global)), sampler.Tail(random.IntN(3))
-			if tail == sampler.Drop && position%o.Global != 0 { // no pipeline has that
+			if tail == sampler.Drop && position%o.Global != 0 { // pipelines never use this combination
 				tail = sampler.Pad
 			}
 			whole := o.Deal(seed, 0, 1, sampler.Pad)
@@ -85,6 +86,8 @@ func TestEndlessAtOtherBatches(t *testing.T) {
 	}
 }
 
+// checkLowWaterMarks checks that the first passed[source][lane] rows of each lane are all in seen, the set of samples
+// read so far.
 func checkPassed(t *testing.T, o *sampler.Endless, passed [][]int, seen map[int]bool) {
 	for id, lanes := range passed {
 		for lane, rows := range lanes {
@@ -97,7 +100,8 @@ func checkPassed(t *testing.T, o *sampler.Endless, passed [][]int, seen map[int]
 	}
 }
 
-// checkSizes checks that each rank has its share of a whole step, and no more of a short one.
+// checkBatchSizes checks that each rank receives exactly its per-rank batch size in a full step, and at most that
+// many rows in a partial step.
 func checkSizes(t *testing.T, o *sampler.Endless, seed uint64, world, epoch, index, rows int) {
 	for rank := range world {
 		size, share := len(o.Deal(seed, rank, world, sampler.Pad).Step(epoch, index).Samples), sampler.PerRank(o.Global, world, rank)

@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Whatever the shape is, the ranks share the rows of a step, each from its own lanes, and the lanes
-// are read without gaps or repeats.
+// For random configurations of an Endless order, the ranks together read the rows without gaps or duplicates, and
+// each rank reads only from the lanes assigned to it.
 func TestEndless(t *testing.T) {
 	for seed := range uint64(400) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -62,7 +62,8 @@ func TestEndless(t *testing.T) {
 	}
 }
 
-// checkReached compares Reached and Taken with the samples that came before a step.
+// checkReadProgress checks that the progress reported by d.Taken and d.Reached matches seen, the set of samples read
+// before the given step.
 func checkReached(t *testing.T, o *sampler.Endless, d *sampler.EndlessRank, epoch, index int, seen map[int]bool) {
 	taken := make([]int, len(o.Sources))
 	var reached [][]int
@@ -82,6 +83,8 @@ func checkReached(t *testing.T, o *sampler.Endless, d *sampler.EndlessRank, epoc
 	}
 }
 
+// checkEndlessStep checks that the ranks together read the samples in want at the given step, and that each rank
+// reads only from its assigned lanes.
 func checkEndlessStep(t *testing.T, o *sampler.Endless, seed uint64, world int, tail sampler.Tail, epoch, index int, want []int) {
 	var got, sizes []int
 	for rank := range world {

@@ -26,8 +26,7 @@ func ExampleDistributed() {
 	// rank 2 epoch 0 [6 7 8 9] epoch 1 [4 7 0 5] of which padding 1
 }
 
-// This is the order that PyTorch's DistributedSampler gives with seed=42 after
-// set_epoch(3).
+// Torch produces the same order as PyTorch's DistributedSampler, here with seed=42 after set_epoch(3).
 func ExampleTorch() {
 	d := sampler.Distributed{Order: sampler.Torch(10), Rank: 1, World: 2, Seed: 42}
 	fmt.Println(slices.Collect(d.Epoch(3, 0)))
@@ -35,8 +34,8 @@ func ExampleTorch() {
 	// [6 3 9 8 1]
 }
 
-// Three ranks share a global batch of 8. Together they read in each step what a
-// single rank would read.
+// Three ranks split a global batch of 8 samples. In each step, they together read the same samples as a single rank
+// would.
 func ExampleDistributed_Batches() {
 	const global, world = 8, 3
 	for rank := range world {
@@ -53,7 +52,8 @@ func ExampleDistributed_Batches() {
 	// [[2 5] [10 13] [18]]
 }
 
-// A run with two ranks resumes with three, and then with another global batch.
+// A checkpoint saved with two ranks can be resumed with three ranks, or with a different global batch size, but not
+// with a different seed.
 func ExampleDistributed_Resume() {
 	const global = 6
 	d := sampler.Distributed{Order: sampler.Shuffled(60), Rank: 0, World: 2, Seed: 1, Global: global}
@@ -104,7 +104,7 @@ func ExampleRand() {
 	// false
 }
 
-// Texts are packed into rows of 8 tokens, two rows in a step.
+// This example packs texts into rows of at most 8 tokens, and loads two rows per step.
 func ExamplePacked() {
 	texts := [][]int32{{11, 12, 13}, {21, 22}, {31, 32, 33, 34, 35}, {41}, {51, 52, 53, 54}, {61, 62, 63, 64, 65, 66, 67}}
 	lengths := make([]int, len(texts))
@@ -145,7 +145,7 @@ func ExamplePacked() {
 	// [31 32 33 34 35 11 12 13]
 }
 
-// A mixture reads 70 % from the first data set and 30 % from the second.
+// This mixture draws 70% of its samples from the first dataset and 30% from the second.
 func ExampleMixture() {
 	order, err := sampler.Mixture(
 		sampler.Dataset{Rows: 1000, Weight: 70}, // samples 0 to 999
@@ -168,7 +168,7 @@ func ExampleMixture() {
 	// [618 971 4978 5005 882 24 190 1998 445 792]
 }
 
-// A run with a global batch of 6 stops after 2 steps on 2 ranks, and goes on with 3.
+// A run with a global batch size of 6 stops after two steps on two ranks, and resumes on three ranks.
 func ExampleDistributed_Resume_otherRanks() {
 	order := sampler.Sequential(30)
 	saved := sampler.Distributed{Order: order, World: 2, Global: 6}.Cursor(0, 2)
@@ -191,7 +191,7 @@ func ExampleDistributed_Resume_otherRanks() {
 	// rank 2 [14 17]
 }
 
-// The weights of two sources change at position 60. Each continues with its next unread sample.
+// The weights of two sources change at position 60. Each source continues with its next unread sample.
 func ExampleStaged_weights() {
 	sources := func(a, b int) []sampler.Source {
 		return []sampler.Source{

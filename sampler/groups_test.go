@@ -14,8 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// texts returns the lengths of n texts: most are short, the longest has 2,048
-// tokens.
+// randomTextLengths returns n log-normally distributed text lengths, capped at 2,048 tokens.
 func texts(n int) []int {
 	random, lengths := rand.New(rand.NewPCG(1, 2)), make([]int, n)
 	for i := range lengths {
@@ -28,8 +27,8 @@ type constructor func(lengths []int, tokens int) (sampler.Order, error)
 
 var constructors = map[string]constructor{"bucketed": sampler.Bucketed, "packed": sampler.Packed}
 
-// check fails if a group doesn't fit, or if an epoch doesn't have each sample
-// once. Samples with a negative length must be left out.
+// checkGroups builds the named order ("bucketed" or "packed"), and checks that no group of samples exceeds the token
+// limit and that an epoch contains each sample exactly once. Samples with a negative length must be skipped.
 func check(t *testing.T, name string, lengths []int, tokens, epoch int) {
 	t.Helper()
 	order := must(constructors[name](lengths, tokens))
@@ -55,6 +54,8 @@ func check(t *testing.T, name string, lengths []int, tokens, epoch int) {
 	}
 }
 
+// FuzzGroups checks that Bucketed and Packed respect the token limit and yield each sample once, for arbitrary sample
+// lengths.
 func FuzzGroups(f *testing.F) {
 	f.Add([]byte{}, uint8(0))
 	f.Add([]byte{0, 0, 0, 255, 255}, uint8(3))
@@ -80,10 +81,11 @@ func TestGroupsHaveEachSampleOnce(t *testing.T) {
 	}
 }
 
-// The fullest row that has room, found by a search through all rows.
+// Packed fills its rows like a brute-force best-fit-decreasing algorithm, which puts each text into the fullest row
+// that has enough space.
 func TestPackedIsBestFit(t *testing.T) {
 	lengths := texts(3000)
-	var want []int // free tokens of each row
+	var want []int // unused tokens in each row
 	for _, n := range slices.Backward(slices.Sorted(slices.Values(lengths))) {
 		best := -1
 		for row, free := range want {
@@ -111,7 +113,8 @@ func TestPackedIsBestFit(t *testing.T) {
 	}
 }
 
-// Waste agrees with a count of the padding, and orders by length need little.
+// Waste returns the fraction of a batch that is padding. The fraction is much smaller for Bucketed and Packed than
+// for a plain shuffle.
 func TestWaste(t *testing.T) {
 	lengths := texts(20_000)
 	for _, tt := range []struct {
@@ -146,7 +149,8 @@ func TestWaste(t *testing.T) {
 	}
 }
 
-// orders returns all orders with lists.
+// listBasedOrders returns one example of each order that is built from a list of weights, indices, datasets or
+// lengths.
 func orders() []sampler.Order {
 	lengths := make([]int, 200)
 	for i := range lengths {
@@ -162,8 +166,8 @@ func orders() []sampler.Order {
 	}
 }
 
-// A step has the same samples on any number of ranks, all ranks have the same
-// number of steps, and every stage can be entered anywhere.
+// Each step contains the same samples for any world size, all ranks have the same number of steps, and iteration can
+// start at any step.
 func TestStepsOnAnyNumberOfRanks(t *testing.T) {
 	for _, order := range orders() {
 		var want [][]int
@@ -201,7 +205,8 @@ func TestStepsOnAnyNumberOfRanks(t *testing.T) {
 	}
 }
 
-// SampleAt and Visits agree with the steps.
+// For weighted, filtered, mixed, bucketed and packed orders, SampleAt and Visits locate each sample at the step, rank
+// and row where Batches yields it.
 func TestPlacesInLists(t *testing.T) {
 	for _, order := range orders() {
 		want := map[int][]sampler.Visit{}
@@ -236,7 +241,7 @@ func TestPlacesInLists(t *testing.T) {
 	}
 }
 
-// Each epoch puts other samples together.
+// Few samples that share a batch in one epoch share a batch again in the next epoch.
 func TestBucketedShuffles(t *testing.T) {
 	lengths := texts(5000)
 	d := sampler.Distributed{Order: must(sampler.Bucketed(lengths, 8192)), Global: 1}
@@ -258,7 +263,7 @@ func TestBucketedShuffles(t *testing.T) {
 			again++
 		}
 	}
-	if share := float64(again) / float64(len(first)); share > 0.15 { // about 12 batches in a bucket
+	if share := float64(again) / float64(len(first)); share > 0.15 { // a bucket contains about 12 batches
 		t.Errorf("%.2f of the samples that were in a batch are together again", share)
 	}
 }
@@ -279,8 +284,8 @@ func TestGroupsErrors(t *testing.T) {
 	}
 }
 
-// BenchmarkLists measures the cost of a sample and the share of padding, beside
-// Shuffled.
+// BenchmarkLists measures the time per sample and the padding fraction of Weighted, Exclude, Mixture, Bucketed and
+// Packed, with Shuffled as the baseline.
 func BenchmarkLists(b *testing.B) {
 	const n = 1_000_000
 	lengths, weights := texts(n), make([]float64, n)

@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// equal returns the rows of shards of equal length.
+// equalShardSizes returns the row counts of equally sized shards.
 func equal(shards, rows int) []int { return slices.Repeat([]int{rows}, shards) }
 
-// ragged returns the rows of shards of random lengths, which may be 0.
+// randomShardSizes returns a random row count between 0 and maxRows for each shard.
 func ragged(r *rand.Rand, shards, most int) []int {
 	rows := make([]int, shards)
 	for i := range rows {
@@ -19,8 +19,8 @@ func ragged(r *rand.Rand, shards, most int) []int {
 	return rows
 }
 
-// laid is a slow reference for the order of Interleaved. It lays the shuffled
-// shards end to end, cuts them into lanes and rotates each lane to its start.
+// referenceOrder is a slow reference implementation of Interleaved. It concatenates the shuffled shards, splits the
+// result into lanes, rotates each lane to its start offset, and reads the lanes round-robin.
 func (s *interleavedEpoch) laid() (order []int) {
 	var offsets []int
 	for i := range s.shards() {
@@ -80,8 +80,8 @@ func TestInterleavedLong(t *testing.T) {
 	}
 }
 
-// rowsOf is the order of the rows in one shard. The seed selects the shard,
-// whose keys are those of the epoch.
+// shardRowOrder exposes the shuffle within one shard as an Order, so that the statistical tests can run on it. Its
+// Epoch method treats the seed as the shard number.
 type rowsOf struct{ rows, pairs int }
 
 func (o rowsOf) Len() int       { return o.rows }
@@ -97,7 +97,7 @@ func (o rowsOf) Epoch(shard uint64, epoch int) func(pos int) int {
 	return func(pos int) int { return w.forward(&k.keys, tweak, pos) }
 }
 
-// The tests of Shuffled, for the rows of a shard.
+// The shuffle within each shard passes the same statistical tests as Shuffled.
 func TestInterleavedRows(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -137,14 +137,14 @@ func TestInterleavedRows(t *testing.T) {
 	}
 }
 
-// Over the epochs, each sample comes to each position equally often.
+// Over many epochs, each sample appears at each position about equally often.
 func TestInterleavedPlaces(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	const epochs = 20_000
 	o := Interleaved(equal(12, 5), 4)
-	counts := make([][]int, o.Len()) // for each sample, how often it came to each position
+	counts := make([][]int, o.Len()) // counts[sample][position]
 	for sample := range counts {
 		counts[sample] = make([]int, o.Len())
 	}
@@ -160,8 +160,8 @@ func TestInterleavedPlaces(t *testing.T) {
 	}
 }
 
-// Each batch reads from most lanes' shards, and at most two of these shards are
-// new. The last shard is shorter, as in most datasets.
+// Each batch reads about one shard per lane, and at most two shards that the previous batch did not read. This also
+// holds if the last shard is shorter, as in most datasets.
 func TestInterleavedIsLocal(t *testing.T) {
 	const rows, lanes = 200, 16
 	for _, shards := range []int{160, 159, 100, 17, 16} {

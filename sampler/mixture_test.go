@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// source returns the data set that has the sample, and its number there.
+// locateSample converts a mixture's sample index to a dataset index and a row within that dataset.
 func source(datasets []sampler.Dataset, sample int) (dataset, own int) {
 	for sample >= datasets[dataset].Rows {
 		sample -= datasets[dataset].Rows
@@ -17,7 +17,7 @@ func source(datasets []sampler.Dataset, sample int) (dataset, own int) {
 	return dataset, sample
 }
 
-// In every prefix of an epoch, each data set has its share, rounded up or down.
+// In every prefix of an epoch, the number of samples from each dataset is proportional to its weight, up to rounding.
 func TestMixtureIsExact(t *testing.T) {
 	for _, weights := range [][]int{
 		{1}, {1, 1}, {7, 2, 1}, {70, 20, 10}, {99, 1}, {1, 0, 1, 1}, {90, 2, 2, 2, 2, 2}, {1, 1, 1, 1, 1, 1, 1},
@@ -46,8 +46,8 @@ func TestMixtureIsExact(t *testing.T) {
 	}
 }
 
-// Each data set keeps its position between epochs, and is read to the end
-// before it starts again. Sets of the same size have different orders.
+// Each dataset in a mixture keeps its position between epochs, and is read to the end before it restarts. Datasets of
+// the same size are shuffled differently.
 func TestMixtureGoesOn(t *testing.T) {
 	datasets := []sampler.Dataset{
 		{Rows: 10, Weight: 3, Order: sampler.Sequential(10)},
@@ -101,14 +101,14 @@ func TestMixtureGoesOn(t *testing.T) {
 	}
 }
 
-// Each place in a round gets its share of a rare data set, whose sample may come
-// anywhere in it.
+// With weights of 19 and 1, the sample from the rare dataset is equally likely to appear at any position in each
+// block of 20 samples.
 func TestMixtureIsRandom(t *testing.T) {
 	order := must(sampler.Mixture(sampler.Dataset{Rows: 5000, Weight: 19}, sampler.Dataset{Rows: 5000, Weight: 1}))
 	var places [20]int
 	total := 0
 	for epoch := range 40 {
-		for pos, sample := range list(order, 1, epoch)[:4100] { // later, the same mix comes again
+		for pos, sample := range list(order, 1, epoch)[:4100] { // the sequence of datasets repeats after this prefix
 			if sample >= 5000 {
 				places[pos%20]++
 				total++

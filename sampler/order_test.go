@@ -19,9 +19,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/golden.txt")
 
-// Orders, random numbers and fingerprints must not change: runs resume with
-// newer versions of the library. Whoever changes an order also changes its
-// version.
+// Orders, random numbers and fingerprints must match testdata/golden.txt, so that runs can resume with newer versions
+// of the library. If you change an order, increment its version.
 func TestGolden(t *testing.T) {
 	var text bytes.Buffer
 	print := func(format string, args ...any) { fmt.Fprintf(&text, format, args...) }
@@ -118,7 +117,7 @@ func TestOrderPanics(t *testing.T) {
 	}
 }
 
-// Torch uses seed+epoch modulo 2^64 as its seed, also for negative epochs.
+// Torch seeds its generator with seed+epoch modulo 2^64, even if the epoch is negative.
 func TestTorchSeed(t *testing.T) {
 	for _, tt := range []struct {
 		seed  uint64
@@ -137,7 +136,7 @@ func TestTorchSeed(t *testing.T) {
 	}
 }
 
-// Run with -race.
+// Several goroutines can read the same epoch of an order concurrently. Run this test with -race.
 func TestOrdersAreSafeForConcurrentUse(t *testing.T) {
 	for _, order := range []sampler.Order{sampler.Sequential(500), sampler.Shuffled(500), sampler.Torch(500), sampler.Interleaved([]int{100, 150, 250}, 2)} {
 		want, at := list(order, 1, 2), order.Epoch(1, 2)
@@ -179,15 +178,14 @@ func TestRand(t *testing.T) {
 			}
 		}
 	}
-	for b, ones := range bits { // 500 of 1,000, within 5 standard deviations of 15.8
+	for b, ones := range bits { // expect 500 of 1,000, within 5 standard deviations of 15.8 each
 		if ones < 421 || ones > 579 {
 			t.Errorf("bit %d of the first draw is set in %d of 1,000", b, ones)
 		}
 	}
 }
 
-// Starting an epoch of Shuffled takes two small allocations; reading a sample
-// takes none.
+// Starting an epoch of Shuffled makes at most two small allocations, and reading a sample makes none.
 func TestAllocations(t *testing.T) {
 	order := sampler.Shuffled(1e9)
 	epoch := 0
@@ -220,7 +218,7 @@ func TestAllocations(t *testing.T) {
 	}
 }
 
-// BenchmarkTorchEpoch measures the fastest epoch, to compare with the fastest
+// BenchmarkTorchEpoch reports the best time to compute an epoch's permutation, for comparison with the best time of
 // torch.randperm(n).
 func BenchmarkTorchEpoch(b *testing.B) {
 	for _, n := range []int{1e6, 1e7, 1e8} {
@@ -228,7 +226,7 @@ func BenchmarkTorchEpoch(b *testing.B) {
 			best := time.Hour
 			for epoch := range b.N {
 				began := time.Now()
-				sampler.Torch(n).Epoch(1, epoch)(n - 1) // the whole order
+				sampler.Torch(n).Epoch(1, epoch)(n - 1) // reading the last position computes the whole permutation
 				best = min(best, time.Since(began))
 			}
 			b.ReportMetric(float64(best.Nanoseconds())/float64(n), "best-ns/sample")
@@ -290,7 +288,7 @@ func BenchmarkScale(b *testing.B) {
 	}
 }
 
-// BenchmarkDistributed measures a whole epoch of one rank.
+// BenchmarkDistributed measures how long one rank takes to iterate over an epoch.
 func BenchmarkDistributed(b *testing.B) {
 	const n = 1_000_000
 	for _, order := range []sampler.Order{sampler.Sequential(n), sampler.Shuffled(n), sampler.Torch(n)} {

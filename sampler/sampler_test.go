@@ -21,7 +21,8 @@ import (
 
 var tails = []sampler.Tail{sampler.Pad, sampler.Drop, sampler.Uneven}
 
-// deck is an order whose samples tell their epoch and position.
+// traceableOrder is an Order that returns sample 1000*(seed+epoch)+position, so that tests can tell where a sample
+// came from.
 type deck int
 
 func (n deck) Len() int       { return int(n) }
@@ -35,7 +36,7 @@ func (n deck) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// list returns the order of an epoch as a slice.
+// epochSamples returns all samples of an epoch, in order.
 func list(o sampler.Order, seed uint64, epoch int) []int {
 	at, all := o.Epoch(seed, epoch), make([]int, o.Len())
 	for pos := range all {
@@ -44,16 +45,16 @@ func list(o sampler.Order, seed uint64, epoch int) []int {
 	return all
 }
 
-// deal is a slow reference for Distributed. It cuts the order into global
-// batches, pads or cuts the incomplete ones, and deals them sample by sample.
-// padded counts the padding of each rank.
+// referencePartition is a slow reference implementation of Distributed. It splits samples into global batches, pads
+// or truncates an incomplete batch, and assigns the samples to ranks round-robin. It returns each rank's samples, and
+// how many of them are padding.
 func deal(all []int, world, global int, tail sampler.Tail) (hands [][]int, padded []int) {
 	hands, padded = make([][]int, world), make([]int, world)
 	size := max(1, len(all))
 	if global > 0 {
 		size = global
 	}
-	next := 0 // position in the order of the next padding
+	next := 0 // position of the next sample to use as padding
 	for block := range slices.Chunk(all, size) {
 		own := len(block)
 		block = slices.Clone(block)
@@ -74,7 +75,7 @@ func deal(all []int, world, global int, tail sampler.Tail) (hands [][]int, padde
 	return hands, padded
 }
 
-// globals returns 0 and all global batches from world to most.
+// globalBatchSizes returns the global batch sizes to test: 0 (unset), and every size from world to maxSize.
 func globals(world, most int) []int {
 	all := []int{0}
 	for g := world; g <= most; g++ {
@@ -140,8 +141,8 @@ func TestSeek(t *testing.T) {
 	}
 }
 
-// Each tail reads the samples that it promises, and each step those of its
-// global batch.
+// Pad, Drop and Uneven each handle the leftover samples of an epoch as documented, and each step contains only
+// samples from its global batch.
 func TestTails(t *testing.T) {
 	for n := range sized(50, 20) {
 		for world := 1; world <= 7; world++ {
@@ -154,14 +155,16 @@ func TestTails(t *testing.T) {
 	}
 }
 
+// checkTailPolicy checks that an epoch of n samples drops or pads no more samples than tail allows, and contains no
+// duplicates other than padding.
 func checkTail(t *testing.T, n, world, global int, tail sampler.Tail) {
 	t.Helper()
 	var (
 		times     = make([]int, n) // how often each sample is read, without padding
-		lens      = map[int]bool{} // numbers of samples of the ranks
-		steps     = map[int]bool{} // numbers of steps of the ranks
+		lens      = map[int]bool{} // distinct per-rank sample counts
+		steps     = map[int]bool{} // distinct per-rank step counts
 		padded    int
-		perGlobal = max(global, world) // samples in a step, all ranks together
+		perGlobal = max(global, world) // samples per step, summed over all ranks
 	)
 	for rank := range world {
 		d := sampler.Distributed{Order: sampler.Sequential(n), Rank: rank, World: world, Tail: tail, Global: global}
@@ -215,10 +218,9 @@ func checkTail(t *testing.T, n, world, global int, tail sampler.Tail) {
 	}
 }
 
-// A run resumes with another global batch and another number of ranks if its
-// position is a multiple of the new batch or the epoch is over. Then each
-// sample of the epoch is read once. Otherwise Resume fails, and everything that
-// the error suggests works.
+// A run can resume with a different global batch size and world size if its position is a multiple of the new batch
+// size, or if the epoch is over. Each sample is then still read exactly once. Otherwise Resume returns an error, and
+// every alternative that the error suggests must work.
 func TestResumeOnAnotherBatch(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -244,8 +246,9 @@ func TestResumeOnAnotherBatch(t *testing.T) {
 
 const resumedEpoch = 1
 
-// checkResume resumes old as d after a step. An epoch of old has the samples before, and one of
-// d has end samples.
+// checkResume saves a cursor from old at the given step, and checks that d either resumes at the right sample or
+// suggests valid alternatives. oldSamples is a full epoch of old, and epochLen is the number of samples in an epoch
+// of d.
 func checkResume(t *testing.T, old, d sampler.Distributed, step int, before []int, end int) {
 	const epoch = resumedEpoch
 	c := old.Cursor(epoch, step)
@@ -268,8 +271,8 @@ func checkResume(t *testing.T, old, d sampler.Distributed, step int, before []in
 	}
 }
 
-// visit returns the samples that all ranks together read in an epoch of a deck,
-// from a step on, without padding.
+// samplesOfAllRanks returns the samples that all ranks together read from firstStep to the end of an epoch, excluding
+// padding. d.Order must yield its samples in ascending order.
 func visit(d sampler.Distributed, epoch, from int) (samples []int) {
 	var steps [][]int
 	for d.Rank = range d.World {
@@ -281,7 +284,7 @@ func visit(d sampler.Distributed, epoch, from int) (samples []int) {
 		}
 	}
 	for _, s := range steps {
-		slices.Sort(s) // the order of a deck
+		slices.Sort(s) // a traceableOrder is ascending
 		samples = append(samples, s...)
 	}
 	return samples
@@ -289,8 +292,8 @@ func visit(d sampler.Distributed, epoch, from int) (samples []int) {
 
 var proposals = regexp.MustCompile(`checkpoint at step (\d+) \(position (\d+)\) or (?:step (\d+) \(position (\d+)\)|the end of the epoch)(?:, or resume from this checkpoint with global batch size (\d+)(?: or (\d+))?)?$`)
 
-// checkProposals follows the suggestions of an error. An epoch of d has end
-// samples.
+// checkSuggestions checks that err, an error from d.Resume(c), suggests the nearest checkpoints and batch sizes with
+// which Resume succeeds. epochLen is the number of samples in an epoch of d.
 func checkProposals(t *testing.T, err error, d sampler.Distributed, c sampler.Cursor, end int) {
 	if err == nil {
 		t.Fatalf("%+v after %+v: no error", d, c)
@@ -316,7 +319,7 @@ func checkProposals(t *testing.T, err error, d sampler.Distributed, c sampler.Cu
 			t.Fatalf("%v, but at step %d: %v", err, at.Step, e)
 		}
 	}
-	// The error suggests the global batches that fit and are next to Global.
+	// The error must suggest the nearest compatible batch sizes below and above d.Global.
 	below, above := 0, 0
 	for global := d.World; global <= c.Step*c.Global; global++ {
 		if c.Step*c.Global%global > 0 {
@@ -340,8 +343,8 @@ func checkProposals(t *testing.T, err error, d sampler.Distributed, c sampler.Cu
 	}
 }
 
-// testdata/torch.json holds what PyTorch 2.6.0's DistributedSampler yields. It
-// was made with internal/torchrand/testdata/trim.py.
+// Distributed yields the same indices as DistributedSampler in PyTorch 2.6.0. The expected indices in
+// testdata/torch.json were generated with internal/torchrand/testdata/trim.py.
 func TestTorchDistributedSampler(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -385,7 +388,7 @@ func TestTorchDistributedSampler(t *testing.T) {
 	}
 }
 
-// sum returns the SHA-256 of the numbers as little-endian int64.
+// hashInts returns the hexadecimal SHA-256 hash of numbers, encoded as little-endian int64 values.
 func sum(numbers []int) string {
 	text := make([]byte, 0, 8*len(numbers))
 	for _, v := range numbers {
@@ -395,7 +398,6 @@ func sum(numbers []int) string {
 	return hex.EncodeToString(h[:])
 }
 
-// Skipping to the middle of a long epoch computes no skipped sample.
 func TestSeekIsArithmetic(t *testing.T) {
 	calls := 0
 	d := sampler.Distributed{Order: counted{sampler.Shuffled(1e9), &calls}, Rank: 3, World: 8}
@@ -408,11 +410,12 @@ func TestSeekIsArithmetic(t *testing.T) {
 			break
 		}
 	}
-	if calls > 100 { // some are computed ahead
+	if calls > 100 { // a few positions are computed in advance
 		t.Errorf("%d positions computed for 5 samples", calls)
 	}
 }
 
+// countingOrder wraps an Order and counts the positions that are computed.
 type counted struct {
 	sampler.Order
 	calls *int
@@ -423,7 +426,7 @@ func (c counted) Epoch(seed uint64, epoch int) func(pos int) int {
 	return func(pos int) int { *c.calls++; return at(pos) }
 }
 
-// Lengths near the largest int don't overflow.
+// Distributed handles dataset, world and batch sizes near math.MaxInt without integer overflow.
 func TestHugeLengths(t *testing.T) {
 	const most = math.MaxInt
 	for _, tt := range []struct {
@@ -495,14 +498,15 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// panics returns the value with which f panics, or nil.
+// recoverPanic calls f and returns the value that it panics with, or nil if it does not panic.
 func panics(f func()) (p any) {
 	defer func() { p = recover() }()
 	f()
 	return nil
 }
 
-// Methods that need Global say so if it is 0.
+// If Distributed.Global is 0, the methods that need a batch size panic or return an error that asks the user to set
+// it.
 func TestWithoutGlobal(t *testing.T) {
 	d := sampler.Distributed{Order: sampler.Sequential(10), World: 2}
 	const want = "sampler: Distributed.Global is 0; set it to the global batch size"
@@ -516,8 +520,7 @@ func TestWithoutGlobal(t *testing.T) {
 	}
 }
 
-// Every rank has one step for each global batch, except that Uneven may leave
-// ranks without a sample in the last one.
+// For every tail policy and world size, Steps returns the number of batches that an epoch actually yields.
 func TestSteps(t *testing.T) {
 	for n := range 30 {
 		for _, tail := range tails {
@@ -558,7 +561,7 @@ func TestPerRank(t *testing.T) {
 	}
 }
 
-// sized returns full, or short with the flag -short, which the race detector's pass sets.
+// fullOrShort returns short if the tests run with -short, as they do under the race detector, and full otherwise.
 func sized(full, short int) int {
 	if testing.Short() {
 		return short

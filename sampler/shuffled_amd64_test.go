@@ -8,7 +8,8 @@ import (
 )
 
 func TestVectorsAreDetected(t *testing.T) {
-	// macOS enables the registers at their first use, which only the library knows.
+	// macOS enables the AVX-512 registers on first use. Only package cpu accounts for that, so a false negative is
+	// allowed there.
 	if want := cpu.X86.HasAVX512DQ; useAVX512 != want && (useAVX512 || runtime.GOOS != "darwin") {
 		t.Errorf("AVX-512: got %t, want %t", useAVX512, want)
 	}

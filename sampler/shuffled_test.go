@@ -5,13 +5,12 @@ import (
 	"testing"
 )
 
-// The tests of randomness use fixed seeds and allow five standard deviations. A
-// good order fails one in about a million of them, and there are a few hundred.
-// Orders with too few rounds (weak) must fail them.
+// The statistical tests use fixed seeds and allow five standard deviations. A truly random order fails a check with a
+// probability of about one in a million, and there are a few hundred checks. As a negative control, weakShuffle must
+// fail them.
 
-// chiSquareZScore compares counts that should be equal with what a random order gives.
-// It returns the difference of their chi-square in standard deviations, using
-// the normal approximation of Wilson and Hilferty (1931).
+// chiSquareZScore computes the chi-square statistic of counts against a uniform distribution, and converts it to a
+// z-score with the normal approximation of Wilson and Hilferty (1931).
 func chiSquareZScore(counts []int, freedom int) float64 {
 	total := 0
 	for _, c := range counts {
@@ -27,7 +26,7 @@ func chiSquareZScore(counts []int, freedom int) float64 {
 
 const bound = 5
 
-// weak is Shuffled with fewer rounds.
+// weakShuffle is Shuffled with too few Feistel rounds. It shows that the statistical tests can detect a poor shuffle.
 type weak struct {
 	shuffled
 	pairs int
@@ -65,7 +64,7 @@ func TestShuffledIsBijective(t *testing.T) {
 	for n := range 5001 {
 		checkBijection(t, n, uint64(n), n)
 	}
-	for _, n := range []int{65_535, 65_536, 65_537, 262_145, 1_048_577} { // at powers of two the radices change
+	for _, n := range []int{65_535, 65_536, 65_537, 262_145, 1_048_577} { // the radices change at powers of two
 		checkBijection(t, n, 1, 0)
 	}
 }
@@ -77,8 +76,8 @@ func FuzzShuffled(f *testing.F) {
 	f.Fuzz(func(t *testing.T, n uint32, seed uint64, epoch int) { checkBijection(t, int(n%300_000), seed, epoch) })
 }
 
-// Long orders can't be listed. But if the inverse leads back from each sample
-// to its position, no sample comes twice.
+// Huge permutations cannot be enumerated, so this test checks at random positions that the inverse maps each sample
+// back to its position.
 func TestShuffledIsBijectiveForLongOrders(t *testing.T) {
 	for _, n := range []int{1e9, 1<<40 - 1, 1 << 40, 1<<40 + 1, 1<<62 + 1, math.MaxInt - 1, math.MaxInt} {
 		f := shuffled(n).permutation(3, 4)
@@ -101,8 +100,8 @@ func TestShuffledIsBijectiveForLongOrders(t *testing.T) {
 	}
 }
 
-// differenceZScore returns the worst z-score of the differences, modulo n, between
-// samples that are some positions apart.
+// differenceZScore tests whether the differences between samples a fixed lag apart are uniformly distributed modulo
+// o.Len(). It returns the most extreme z-score over several lags.
 func differenceZScore(o Order, seed uint64, epoch int) (worst float64) {
 	const cells = 64
 	all, n := list(o, seed, epoch), o.Len()
@@ -137,8 +136,8 @@ func TestShuffledNeighbours(t *testing.T) {
 	}
 }
 
-// permutationZScore returns the z-score of the counts of all permutations of a few samples, over seeds or
-// epochs.
+// permutationZScore returns a z-score for the hypothesis that o, which has at most 5 samples, produces all
+// permutations equally often. trialParams returns the seed and epoch for each trial.
 func permutationZScore(o Order, trials int, draw func(i int) (seed uint64, epoch int)) float64 {
 	count := map[[5]int]int{}
 	for i := range trials {
@@ -149,7 +148,7 @@ func permutationZScore(o Order, trials int, draw func(i int) (seed uint64, epoch
 	for k := range o.Len() {
 		all *= k + 1
 	}
-	counts := make([]int, all) // 0 for permutations that never came
+	counts := make([]int, all) // 0 for permutations that never occurred
 	i := 0
 	for _, c := range count {
 		counts[i] = c
@@ -176,8 +175,8 @@ func TestShuffledGivesEveryPermutation(t *testing.T) {
 	}
 }
 
-// positionZScore returns the z-score of the counts of each sample at each position, over epochs. Rows
-// and columns of the n·n counts have fixed sums, so (n-1)·(n-1) are free.
+// positionZScore returns a z-score for the hypothesis that each sample appears at each position equally often. The
+// n×n table of counts has fixed row and column sums, so it has (n-1)² degrees of freedom.
 func positionZScore(o Order, trials int) float64 {
 	n := o.Len()
 	counts := make([]int, n*n)
@@ -189,7 +188,8 @@ func positionZScore(o Order, trials int) float64 {
 	return chiSquareZScore(counts, (n-1)*(n-1))
 }
 
-// firstPairZScore returns the z-score of the counts of each pair of samples at positions 0 and 1.
+// firstPairZScore returns a z-score for the hypothesis that every pair of samples is equally likely to start an
+// epoch.
 func firstPairZScore(o Order, trials int) float64 {
 	n := o.Len()
 	counts := make([]int, n*(n-1))
@@ -197,7 +197,7 @@ func firstPairZScore(o Order, trials int) float64 {
 		at := o.Epoch(1, epoch)
 		a, b := at(0), at(1)
 		if b > a {
-			b-- // b is never a
+			b-- // b never equals a
 		}
 		counts[a*(n-1)+b]++
 	}
@@ -226,9 +226,8 @@ func TestShuffledPlaces(t *testing.T) {
 	}
 }
 
-// adjacencyZScore counts how often samples at neighbouring positions are neighbours
-// themselves. It returns the difference from a random order in standard
-// deviations. The number of rounds was chosen to keep it small.
+// adjacencyZScore counts how often adjacent positions contain consecutive samples, and returns the z-score of that
+// count relative to a random permutation. The number of Feistel rounds was chosen to keep this score small.
 func adjacencyZScore(o Order, epochs int) float64 {
 	n := o.Len()
 	same, want := 0, 0.0
@@ -238,7 +237,7 @@ func adjacencyZScore(o Order, epochs int) float64 {
 			if at(pos)-at(pos-1) == 1 {
 				same++
 			}
-			want += 1 / float64(n) // n-1 of the n(n-1) pairs of samples
+			want += 1 / float64(n) // n-1 of the n(n-1) ordered pairs are consecutive
 		}
 	}
 	return (float64(same) - want) / math.Sqrt(want)
@@ -258,11 +257,11 @@ func TestShuffledForgetsDifferences(t *testing.T) {
 	}
 }
 
-// similarityZScore returns how much two orders have in common, over several trials, as
-// the worst of three measures in standard deviations: the number of positions
-// with the same sample, which has mean and variance 1; the correlation of their
-// samples, which has mean 0 and variance 1/(n-1); and the differences of their
-// samples, modulo n.
+// similarityZScore tests whether the two permutations returned by pair are independent. It returns the largest
+// z-score of three statistics, accumulated over all trials:
+//   - the number of positions with the same sample (mean 1, variance 1)
+//   - the correlation between the permutations (mean 0, variance 1/(n-1))
+//   - the chi-square statistic of their elementwise differences modulo n
 func similarityZScore(trials, n int, pair func(trial int) (p, q []int)) (worst float64) {
 	const cells = 32
 	var same, correlation float64
@@ -313,12 +312,12 @@ func TestShuffledOrdersAreUnrelated(t *testing.T) {
 		if d := similarityZScore(trials, n, pair(Shuffled)); d > bound {
 			t.Errorf("%s: %.1f deviations from chance", name, d)
 		}
-		// Torch repeats orders, which the test must notice.
+		// As a negative control, the test must detect the cases in which Torch produces identical permutations.
 		if d := similarityZScore(3, n, pair(Torch)); d < bound && name != "the next epoch" && name != "the next seed" {
 			t.Errorf("%s: equal orders of Torch pass the test: %.1f deviations", name, d)
 		}
 	}
-	// Orders of almost the same length.
+	// Permutations whose lengths differ by one must also be independent.
 	if d := similarityZScore(trials, n, func(trial int) (p, q []int) {
 		return list(Shuffled(n), uint64(trial), 0), list(Shuffled(n+1), uint64(trial), 0)[:n]
 	}); d > bound {

@@ -10,14 +10,16 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// stagedRun is random stages, with the samples that a run reads in them.
+// stagedRun records a simulated run over a mixture whose sources and weights change at random positions.
 type stagedRun struct {
 	stages []sampler.Stage
 	order  sampler.Order
-	read   [][2]int // the source and the row of each sample
-	rows   []int    // of each source
+	read   [][2]int // the source ID and row of each sample that was read
+	rows   []int    // the row count of each source
 }
 
+// newStagedRun simulates a run over a mixture with four random stages. It calls newOrder to create the sampling order
+// of each source.
 func newStagedRun(t *testing.T, seed uint64, orderOf func(shards []int, global int, random *rand.Rand) sampler.Order) stagedRun {
 	random := rand.New(rand.NewPCG(seed, 1))
 	global := 1 + random.IntN(40)
@@ -65,7 +67,8 @@ func newStagedRun(t *testing.T, seed uint64, orderOf func(shards []int, global i
 	return run
 }
 
-// At every position, the rows of a source have come equally often, or once more.
+// Even when a mixture's sources and weights change, no row is repeated until every other row of its source has been
+// read.
 func TestStagesRepeatNoRowEarly(t *testing.T) {
 	for name, orderOf := range map[string]func([]int, int, *rand.Rand) sampler.Order{
 		"interleaved": func(shards []int, _ int, _ *rand.Rand) sampler.Order { return sampler.Interleaved(shards, 2) },
@@ -87,7 +90,7 @@ func TestStagesRepeatNoRowEarly(t *testing.T) {
 	}
 }
 
-// Each rank of a mixture reads its own shards and a few of its neighbours', also after a change.
+// Each rank reads at most 10% more than its share of a mixture's shards, even after the weights change.
 func TestStagesKeepShardsOnTheirRanks(t *testing.T) {
 	const world, global, shards, rows = 4, 64, 128, 50
 	stage := func(position int, weights ...int) sampler.Stage {
@@ -115,7 +118,7 @@ func TestStagesKeepShardsOnTheirRanks(t *testing.T) {
 	}
 }
 
-// A mixture can be a source of another.
+// When a mixture of StreamingEvenly orders is nested in another mixture, an epoch still contains every sample.
 func TestEvenMixtureInMixture(t *testing.T) {
 	source := func(weight int) sampler.Dataset {
 		return sampler.Dataset{Rows: 60, Weight: weight, Order: sampler.StreamingEvenly([]int{20, 25, 15}, 6, 2)}

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// someShards returns the rows of n shards, and the shard of each sample.
+// randomShards returns random row counts for n shards, and the shard index of each sample.
 func someShards(random *rand.Rand, n, least, most int) (rows, shardOf []int) {
 	for shard := range n {
 		rows = append(rows, least+random.IntN(most-least+1))

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// squares is an order that repeats some samples and omits others.
+// squaresOrder is an Order that is not a permutation: it squares each position modulo the length, so samples can be
+// repeated or omitted.
 type squares int
 
 func (n squares) Len() int       { return int(n) }
@@ -18,7 +19,7 @@ func (n squares) Epoch(_ uint64, epoch int) func(pos int) int {
 	return func(pos int) int { return (pos*pos + epoch) % int(n) }
 }
 
-// SampleAt and Visits agree with Epoch.
+// SampleAt and Visits locate each sample at the step, rank and row where Epoch yields it.
 func TestVisits(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -41,6 +42,8 @@ func TestVisits(t *testing.T) {
 	}
 }
 
+// checkVisits checks that d.SampleAt and d.Visits agree with d.Epoch on every rank, and find nothing for out-of-range
+// arguments.
 func checkVisits(t *testing.T, d sampler.Distributed, epoch int) {
 	t.Helper()
 	name := fmt.Sprintf("%v, world %d, %v, global %d", d.Order, d.World, d.Tail, d.Global)
@@ -83,7 +86,7 @@ func checkVisits(t *testing.T, d sampler.Distributed, epoch int) {
 	}
 }
 
-// Visits also works in epochs that are too long to be listed.
+// Visits finds a sample's step, rank and row even if the epoch is too long to enumerate.
 func TestVisitsOfLongOrders(t *testing.T) {
 	rows := slices.Repeat([]int{1 << 40}, 1000)
 	for _, order := range []sampler.Order{sampler.Shuffled(1000 << 40), sampler.Interleaved(rows, 0)} {

@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// must returns the order, or panics with its error.
+// must returns order, or panics if err is not nil.
 func must(order sampler.Order, err error) sampler.Order {
 	if err != nil {
 		panic(err)
@@ -22,11 +22,12 @@ func must(order sampler.Order, err error) sampler.Order {
 	return order
 }
 
-// readWeighted reads what testdata/weighted.py wrote.
+// readWeightedGolden returns the expected PyTorch results in testdata/weighted.json, which testdata/weighted.py
+// generates.
 func readWeighted(t *testing.T) (golden struct {
 	Weighted []struct {
 		Weights []float64
-		Count   int // number of weights that grow as in weighted.py, if Weights is nil
+		Count   int // if Weights is nil, the number of weights to generate with the formula in weighted.py
 		N       int
 		Seed    uint64
 		Samples []int
@@ -97,7 +98,6 @@ func TestSubsetAsPyTorch(t *testing.T) {
 	}
 }
 
-// Exclude leaves the other samples in their order.
 func TestExclude(t *testing.T) {
 	for _, all := range []sampler.Order{
 		sampler.Sequential(50), sampler.Shuffled(50), sampler.Torch(50), sampler.Interleaved([]int{20, 0, 13, 17}, 2),
@@ -131,7 +131,8 @@ func TestSubsetErrors(t *testing.T) {
 	}
 }
 
-// Orders with other samples have other names, so that Resume notices.
+// Orders that yield different samples return different values from String, so that Resume can detect a changed order.
+// Equivalent orders return the same value.
 func TestNamesOfLists(t *testing.T) {
 	seen := map[string]bool{}
 	for _, order := range []sampler.Order{

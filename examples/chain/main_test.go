@@ -19,12 +19,13 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
-// onGPUs reports whether the tests run on GPUs. They do with the tag cuda, and on the simulator:
+// usesGPUs reports whether the tests run on GPUs, which is the case with the cuda build tag or under the CUDA
+// simulator:
 //
 //	SIM_DEVICES=3 internal/cudasim/run go test ./examples/chain
 func onGPUs() bool { return backend.DefaultGPU || cudasim.Present() }
 
-// deviceOf returns the name of the device that a rank must report, and skips the test if there is none.
+// requireDevice returns the name of the device that rank should use. It skips the test if there are too few GPUs.
 func deviceOf(t *testing.T, rank int) string {
 	if !onGPUs() {
 		return "cpu"
@@ -45,12 +46,13 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-	// Each process built with -race waits a second at its end, unless told otherwise.
+	// By default, a process built with -race sleeps for a second before it exits.
 	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
 	os.Exit(m.Run())
 }
 
-// Two starts of the program print what PyTorch prints in one unbroken run: see testdata/golden.py.
+// A run that is stopped and resumed prints the same output as an uninterrupted PyTorch run. testdata/golden.py
+// generates the expected output.
 func TestEqualsPyTorch(t *testing.T) {
 	for ranks := 1; ranks <= 3; ranks++ {
 		t.Run(fmt.Sprint(ranks, " ranks"), func(t *testing.T) {
@@ -81,7 +83,7 @@ func TestEqualsPyTorch(t *testing.T) {
 	}
 }
 
-// A run that changes its ranks within epochs ends with the model of PyTorch's unbroken run.
+// A run whose world size changes mid-epoch has the same losses as an uninterrupted PyTorch run.
 func TestResumesOnOtherRanks(t *testing.T) {
 	golden, err := os.ReadFile("testdata/ranks-1.txt")
 	if err != nil {
@@ -98,7 +100,7 @@ func TestResumesOnOtherRanks(t *testing.T) {
 	}
 }
 
-// A run that stops within an epoch goes on with the samples and losses of an unbroken one.
+// A run that is resumed mid-epoch has the same samples and losses as an uninterrupted run.
 func TestResumesWithinAnEpoch(t *testing.T) {
 	t.Chdir(t.TempDir())
 	want := byRank(mustRun(t, 2))
@@ -112,7 +114,7 @@ func TestResumesWithinAnEpoch(t *testing.T) {
 	}
 }
 
-// The program must not take a damaged checkpoint for none, and train from the start.
+// The program must report a corrupt checkpoint instead of silently training from scratch.
 func TestDamagedCheckpoint(t *testing.T) {
 	t.Chdir(t.TempDir())
 	mustRun(t, 1)
@@ -125,7 +127,8 @@ func TestDamagedCheckpoint(t *testing.T) {
 	}
 }
 
-// run starts the program in the current directory, and returns its output. One rank has no launcher.
+// runExample runs the example program in the current directory, and returns its output. A single rank is started
+// directly, and multiple ranks with launch.Run.
 func run(t *testing.T, ranks int, args ...string) (string, error) {
 	t.Helper()
 	if ranks > 1 && runtime.GOOS != "linux" {
@@ -168,7 +171,7 @@ func mustRun(t *testing.T, ranks int, args ...string) string {
 	return out
 }
 
-// byRank returns the lines of rank 0 in their order, then those of rank 1, and so on.
+// sortLinesByRank splits text into lines and sorts them by rank, preserving the order of each rank's lines.
 func byRank(text string) []string {
 	return slices.SortedStableFunc(strings.Lines(text), func(a, b string) int {
 		rankA, _, _ := strings.Cut(a, ",")
@@ -179,7 +182,7 @@ func byRank(text string) []string {
 
 var lossPattern = regexp.MustCompile(`loss (\d+\.\d+)`)
 
-// cutLoss returns a line without its loss, and the loss.
+// cutLoss removes the loss value from an output line, and returns the remaining text and the parsed loss.
 func cutLoss(t *testing.T, line string) (string, float64) {
 	t.Helper()
 	match := lossPattern.FindStringSubmatch(line)

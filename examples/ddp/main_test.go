@@ -19,13 +19,13 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-	// Each process built with -race waits a second at its end, unless told otherwise.
+	// By default, a process built with -race sleeps for a second before it exits.
 	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
 	os.Exit(m.Run())
 }
 
-// Alone and on two ranks the program prints the same, and a second time it has
-// nothing left to do.
+// The example prints the same output with one rank as with two. When it is restarted after training has finished, it
+// prints nothing.
 func TestDDP(t *testing.T) {
 	data := t.TempDir()
 	write(t, filepath.Join(data, "train"), 500)
@@ -63,7 +63,8 @@ func TestDDP(t *testing.T) {
 	}
 }
 
-// write writes images of 10 classes, each a white pixel in another place.
+// writeImageShards writes a dataset of 28×28 images in 10 classes. The position of a single white pixel determines
+// each image's class.
 func write(t *testing.T, dir string, rows int) {
 	t.Helper()
 	w, err := shards.Create(dir, shards.WriterConfig{})

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Two epochs of 300 rows are 2×3 batches, in orders that differ.
+// With 300 rows, the example prints three batches for each of two epochs, and shuffles each epoch differently.
 func TestEmbed(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{})

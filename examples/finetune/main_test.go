@@ -22,7 +22,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// writePhotos writes noisy photos that are red in class 0, and green in class 1.
+// writeImageFolder writes n noisy PNG images to dir, with one subdirectory per class. Images are red in class 0 and
+// green in class 1.
 func writePhotos(t *testing.T, dir string, n int) {
 	r := rand.New(rand.NewPCG(uint64(n), 0))
 	for i := range n {
@@ -91,7 +92,7 @@ func TestFinetune(t *testing.T) {
 		}
 	}
 
-	// The second stage has changed the first layer, but only a little.
+	// The second fine-tuning stage must change the first layer, but only slightly.
 	saved, err := checkpoint.Load(*out, checkpoint.Latest, nil)
 	if err != nil {
 		t.Fatal(err)

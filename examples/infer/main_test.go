@@ -23,7 +23,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
-// TestMain turns the test binary into a rank if INFER_KILL is set. The rank dies at that "rank:step".
+// TestMain runs the test binary as an inference rank if INFER_KILL is set. A value of the form "rank:step" makes that
+// rank kill itself at that step.
 func TestMain(m *testing.M) {
 	launch.Init()
 	kill, isRank := os.LookupEnv("INFER_KILL")
@@ -41,6 +42,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
+// runInference runs the example on the given number of ranks. If kill is "rank:step", that rank is killed at that
+// step and the run must fail. If kill is empty, the run must succeed.
 func infer(t *testing.T, images, out string, ranks int, kill string) {
 	t.Helper()
 	self, err := os.Executable()
@@ -62,7 +65,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// writeImages writes gray images, of which some are truncated, empty or no image. It returns the expected outcomes by path.
+// writeImages writes n gray PNG images, and corrupts those for which isDamaged returns true. It returns the
+// directory, and the expected prediction or "error" for each path.
 func writeImages(t *testing.T, n int, isDamaged func(i int) bool) (dir string, want map[string]string) {
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	must(t, err)
@@ -82,7 +86,8 @@ func writeImages(t *testing.T, n int, isDamaged func(i int) bool) (dir string, w
 	return dir, want
 }
 
-// outcomes returns the result of each path in the output, or "error". It fails if a path has two lines.
+// readPredictions reads the output files in outDir, and returns the prediction or "error" for each image path. It
+// fails the test if a path appears twice.
 func outcomes(t *testing.T, out string) map[string]string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(out, "*.jsonl"))
@@ -107,7 +112,7 @@ func outcomes(t *testing.T, out string) map[string]string {
 }
 
 func TestEachImageOnceAfterKills(t *testing.T) {
-	// Step 2 has no good image, and the last step has padding.
+	// Every image in step 2 is corrupt, and the last step is padded.
 	images, want := writeImages(t, 6*globalBatch+1, func(i int) bool { return i%17 == 0 || i/globalBatch == 2 })
 	out := filepath.Join(t.TempDir(), "out")
 	infer(t, images, out, 2, "1:0")

@@ -11,11 +11,11 @@ import (
 
 func TestMain(m *testing.M) {
 	launch.Init()
-	if os.Getenv("RESUME_DIR") != "" { // a rank
+	if os.Getenv("RESUME_DIR") != "" { // this process was started as a rank
 		main()
 		return
 	}
-	// Each process built with -race waits a second at its end, unless told otherwise.
+	// By default, a process built with -race sleeps for a second before it exits.
 	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
 	os.Exit(m.Run())
 }
@@ -29,7 +29,7 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// A directory's name is not a pattern.
+// The ranks' sample logs are found even if the directory name contains glob metacharacters.
 func TestVisited(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run[12]")
 	if err := os.Mkdir(dir, 0o777); err != nil {

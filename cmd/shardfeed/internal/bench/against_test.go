@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/bench"
 )
 
-// simulatedRun returns 100 results. Values and baselines vary by 7 % between runs, and one value in
-// twenty is disturbed. Result 0 has our own code as its baseline. slow names a result that takes twice the time.
+// simulateRun returns 100 benchmark results with 7% noise, of which about 5% are outliers. The result named slow is a
+// real regression, with half the throughput. Result 0 uses shardfeed itself as its baseline.
 func simulatedRun(random *rand.Rand, slow string) (results []bench.Result) {
 	vary := func() float64 { return 100 * math.Exp(0.07*random.NormFloat64()) }
 	for i := range 100 {
@@ -37,8 +37,8 @@ func TestGateOnSimulatedRuns(t *testing.T) {
 	const trials = 50
 	for _, c := range []struct {
 		slow  string
-		least int // of the trials with the right verdict
-	}{{"", trials}, {"0", trials * 8 / 10}, {"1", trials * 8 / 10}} { // the earlier run may be the disturbed one
+		least int // minimum number of trials with the correct verdict
+	}{{"", trials}, {"0", trials * 8 / 10}, {"1", trials * 8 / 10}} { // an outlier in the earlier run can hide a regression
 		random := rand.New(rand.NewPCG(1, 2))
 		right := 0
 		for range trials {

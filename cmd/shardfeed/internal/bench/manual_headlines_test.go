@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// shapes returns the recipes of the group "shapes". All of them load images.
+// imageRecipes returns the names of the image-loading benchmarks, which are prefixed with "shape-".
 func (m *manualResults) shapes() (recipes []string) {
 	for _, r := range m.Recipes {
 		if strings.HasPrefix(r.Name, "shape-") {
@@ -17,7 +17,8 @@ func (m *manualResults) shapes() (recipes []string) {
 	return recipes
 }
 
-// speedups returns the median speedup over PyTorch's DataLoader for each shape, and for each workload without images.
+// speedups returns the median speedup over PyTorch's DataLoader for each image workload, and for each workload
+// without images.
 func (m *manualResults) speedups(t *testing.T) (images, otherData []float64) {
 	overPyTorch := func(recipe, figure string) float64 {
 		others := m.figure(recipe, figure).others()
@@ -48,7 +49,8 @@ func (m *manualResults) medianTable(t *testing.T) string {
 		row("Images", images) + row("Other data", otherData)
 }
 
-// checkHeadlines compares the figures in the README's text with the results. The flag -update doesn't rewrite them.
+// checkHeadlines checks that the performance numbers quoted in the README match the results. The -update flag does
+// not rewrite these numbers.
 func (m *manualResults) checkHeadlines(t *testing.T) {
 	const folder = "wait-imagefolder-sshfs"
 	waited := func(system string) string { return twoDigits(medianOf(m.figure(folder, "lost").values(system))) }

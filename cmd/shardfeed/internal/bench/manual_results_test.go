@@ -14,13 +14,15 @@ import (
 	"github.com/shardfeed/shardfeed/bench"
 )
 
-// manualResults is docs/reference/results.json. It has the format of --results, without the messages
-// of failed systems, since those may name paths. The Go measures are stored as further recipes.
+// publishedResults holds the benchmark results in docs/reference/results.json. The file has the format that --results
+// writes, but omits error messages because they may contain local paths. Go benchmarks are stored as additional
+// entries in Recipes.
 type manualResults struct {
 	Hardware string          `json:"hardware"`
 	Recipes  []*recipeResult `json:"recipes"`
 }
 
+// recipeResult holds the results of one recipe, a benchmark that runs the same workload with several loaders.
 type recipeResult struct {
 	Name     string         `json:"name"`
 	Hardware string         `json:"hardware,omitempty"` // set only if it differs from the file's hardware
@@ -29,32 +31,36 @@ type recipeResult struct {
 	Searches map[string]struct {
 		Version string `json:"version,omitempty"`
 		Setting string `json:"setting,omitempty"`
-		// Costs has what each setting cost in the search.
+		// Costs maps each setting that was tried during tuning to its measured cost.
 		Costs map[string]float64 `json:"costs,omitempty"`
 	} `json:"searches,omitempty"`
 }
 
-// requireCommit stops the test unless a new result can be repeated from a commit.
+// requireCommit fails the test unless r was measured at a known commit with no local changes, so that it can be
+// reproduced.
 func (r *recipeResult) requireCommit(t *testing.T) {
 	if r.Commit == "" || strings.HasSuffix(r.Commit, "-dirty") {
 		t.Fatalf("the result of %s has no commit, or is from edited sources; measure it in a clean git clone", r.Name)
 	}
 }
 
+// metricResult holds every loader's measurements of one metric, such as CPU time.
 type figureResult struct {
 	Figure  string         `json:"figure"`
 	Unit    string         `json:"unit"`
 	Systems []systemResult `json:"systems"`
 }
 
-// systemResult has a value for each round. Its ratios say how many times as good shardfeed was.
+// systemResult holds one loader's measurements, with one value per benchmark round. Ratios compares shardfeed with
+// this loader; a ratio above 1 means that shardfeed was better.
 type systemResult struct {
 	Name   string    `json:"name"`
 	Values []float64 `json:"values"`
 	Ratios []float64 `json:"ratios,omitempty"`
 }
 
-// figure returns a figure of a recipe. It has no systems unless shardfeed was measured.
+// metric returns the named metric, such as "CPU time", of a benchmark recipe. It returns the zero value if shardfeed
+// was not measured.
 func (m *manualResults) figure(recipe, figure string) figureResult {
 	for _, r := range m.Recipes {
 		for _, row := range r.Rows {
@@ -75,13 +81,13 @@ func (f figureResult) values(system string) []float64 {
 	return nil
 }
 
-// addRound adds one run of a Go measure.
+// addRound records the result of one run of a Go benchmark.
 func (m *manualResults) addRound(r bench.Result) {
 	peer, _, _ := strings.Cut(r.Against, " ") // A version and a setting may follow.
 	name := r.Measure + ", " + r.Workload + ", " + peer
 	if m.figure(name, "").Systems == nil {
 		row := figureResult{Unit: r.Unit, Systems: []systemResult{{Name: "shardfeed"}, {Name: peer}}}
-		commit := m.Recipes[0].Commit // The Go measures run in the same clone as the recipes.
+		commit := m.Recipes[0].Commit // The Go benchmarks run in the same clone as the recipes.
 		m.Recipes = append(m.Recipes, &recipeResult{Name: name, Commit: commit, Rows: []figureResult{row}})
 	}
 	systems := m.figure(name, "").Systems
@@ -90,7 +96,8 @@ func (m *manualResults) addRound(r bench.Result) {
 	systems[1].Ratios = append(systems[1].Ratios, r.Ratio)
 }
 
-// gatherResults joins the three files of a measurement, which bench/README.md describes.
+// gatherResults combines the benchmark outputs recipes.json, go.jsonl and structs.txt in dir, and returns the
+// contents of results.json. See bench/README.md for how to produce these files.
 func gatherResults(t *testing.T, dir string) []byte {
 	var m manualResults
 	noError(t, json.Unmarshal([]byte(readText(t, dir, "recipes.json")), &m))
@@ -115,7 +122,8 @@ func gatherResults(t *testing.T, dir string) []byte {
 	return m.encode(t)
 }
 
-// mergeResults replaces the stored recipes that were measured again, and appends the new ones.
+// mergeResults merges the benchmark results in measuredJSON into storedJSON. A new result replaces a stored result
+// with the same name.
 func mergeResults(t *testing.T, storedJSON, measuredJSON string) []byte {
 	var stored, measured manualResults
 	noError(t, json.Unmarshal([]byte(storedJSON), &stored))
@@ -134,7 +142,7 @@ func mergeResults(t *testing.T, storedJSON, measuredJSON string) []byte {
 	return stored.encode(t)
 }
 
-// originTable says on which machines and at which commits each section of the page was measured.
+// provenanceTable returns a Markdown table of the machines and commits used for each section of the performance page.
 func (m *manualResults) originTable() string {
 	table := tableHead("Section", "Virtual machine", "Commit")
 	for _, section := range []struct {
@@ -171,7 +179,7 @@ func (m *manualResults) commitsOf(recipes []string) string {
 	return m.distinct(recipes, func(r *recipeResult) string { return cmp.Or(r.Commit, "v0.7.0 or earlier") })
 }
 
-// distinct lists the values that a field has among the given recipes.
+// joinDistinct returns the distinct values of field among the given recipes, sorted and joined with ", or ".
 func (m *manualResults) distinct(recipes []string, field func(*recipeResult) string) string {
 	var values []string
 	for _, r := range m.Recipes {

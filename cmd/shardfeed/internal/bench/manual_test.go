@@ -22,7 +22,8 @@ var (
 
 const referenceDir = "../../../../docs/reference"
 
-// TestPerformancePage checks that the page's tables and charts, and the README's headlines, show the figures of results.json.
+// TestPerformancePage checks that the tables and charts in docs/reference/performance.md, and the numbers quoted in
+// the README, match results.json.
 func TestPerformancePage(t *testing.T) {
 	expect := func(name string, want []byte) {
 		if *update {
@@ -69,7 +70,8 @@ func TestPerformancePage(t *testing.T) {
 	}
 }
 
-// withTables returns a page in which each marked section is replaced by the table of that name.
+// replaceTables reads a Markdown file, and returns its text with the body of each "<!-- results: NAME -->" section
+// replaced by tables[NAME].
 func withTables(t *testing.T, file string, tables map[string]string) []byte {
 	page := readText(t, referenceDir, file)
 	for name, table := range tables {
@@ -84,7 +86,8 @@ func withTables(t *testing.T, file string, tables map[string]string) []byte {
 	return []byte(page)
 }
 
-// ratioRow is a row of a table of ratios. If peer is empty, it compares with the fastest other loader.
+// speedupRow describes one row of a speedup table. peer is the loader to compare with, or "" for the fastest
+// competitor.
 type ratioRow struct{ recipe, figure, peer, work string }
 
 var imageRows = []ratioRow{
@@ -138,7 +141,7 @@ var goRows = []ratioRow{
 	{recipe: "allreduce, 2 processes, 1 KiB, openmpi", work: "an all-reduce of 1 KiB"},
 }
 
-// systemNames replaces the names that a reader of the manual wouldn't understand.
+// systemNames maps the loader names in results.json to the names displayed in the documentation.
 var systemNames = map[string]string{
 	"DataLoader":              "PyTorch",
 	moreWorkers:               "PyTorch",
@@ -160,7 +163,7 @@ var systemNames = map[string]string{
 
 func shownName(system string) string { return cmp.Or(systemNames[system], system) }
 
-// others returns the other loaders, with the fastest first. Variants of shardfeed aren't among them.
+// competitors returns the results of the competing loaders, fastest first. It excludes variants of shardfeed.
 func (f figureResult) others() []systemResult {
 	systems := slices.DeleteFunc(slices.Clone(f.Systems), func(s systemResult) bool {
 		return s.Ratios == nil || strings.HasPrefix(s.Name, "shardfeed") || s.Name == "the tokenizer alone"
@@ -169,7 +172,7 @@ func (f figureResult) others() []systemResult {
 	return systems
 }
 
-// twoDigits formats a value as 0.84, 2.0 or 19.
+// formatTwoDigits formats v with about two significant digits, such as 0.84, 2.0 or 19.
 func twoDigits(v float64) string {
 	switch {
 	case v < 0.995:
@@ -180,7 +183,7 @@ func twoDigits(v float64) string {
 	return fmt.Sprintf("%.0f", v)
 }
 
-// cell formats the median of a system, or returns "" if it wasn't measured.
+// formatMedian formats the given system's median with its unit, or returns "" if the system was not measured.
 func (f figureResult) cell(system string) string {
 	values := f.values(system)
 	switch {
@@ -196,7 +199,8 @@ func (f figureResult) cell(system string) string {
 	return fmt.Sprintf("%.0f %s", medianOf(values), f.Unit)
 }
 
-// overhead returns how much longer shardfeed takes than a faster system, or "".
+// formatOverhead formats the extra time that shardfeed takes compared with competitor, or returns "" if shardfeed is
+// not slower.
 func (f figureResult) overhead(other systemResult) string {
 	ratio := medianOf(other.Ratios)
 	if ratio >= 0.995 {
@@ -228,7 +232,7 @@ func tableHead(cells ...string) string {
 
 func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
 	head := []string{"Workload", "shardfeed", "Compared with", "Speedup", "Range", "Overhead"}
-	hasRecipes := !slices.Equal(rows, goRows) // --recipes doesn't take the names of Go measures.
+	hasRecipes := !slices.Equal(rows, goRows) // --recipes does not accept the names of Go benchmarks.
 	if hasRecipes {
 		head = append(head, "Recipe")
 	}
@@ -254,6 +258,7 @@ func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
 	return table
 }
 
+// featureRow describes a table row that compares data stalls with and without a feature.
 type paceRow struct{ recipe, data, feature, with, without string }
 
 var paceRows = []paceRow{
@@ -263,6 +268,7 @@ var paceRows = []paceRow{
 	{"wait-epochs", "epochs of 24 steps", "`overlap_epochs`", "shardfeed", "shardfeed without overlap_epochs"},
 }
 
+// featureTable returns a Markdown table of the data stalls with and without each feature in featureRows.
 func (m *manualResults) paceTable(t *testing.T) string {
 	table := tableHead("Workload", "Feature", "With the feature", "Without it", "PyTorch, 4 workers")
 	for _, row := range paceRows {
@@ -305,7 +311,7 @@ func (m *manualResults) speedChart(t *testing.T) (png, svg []byte, err error) {
 		}
 		panel := chart.Panel{Title: row.title, X: chart.Axis{Label: f.Unit}, Bars: []chart.Bar{f.bar("shardfeed")}}
 		for _, system := range f.others() {
-			// A library that was measured in several ways is shown with its fastest.
+			// If a library was measured in several configurations, show only the fastest.
 			bar := f.bar(system.Name)
 			if !slices.ContainsFunc(panel.Bars, func(b chart.Bar) bool { return b.Name == bar.Name }) {
 				panel.Bars = append(panel.Bars, bar)

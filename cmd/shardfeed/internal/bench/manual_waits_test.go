@@ -8,9 +8,10 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 )
 
+// stallRow describes one row of the tables about data stalls on slow storage.
 type waitRow struct{ recipe, workload, storage string }
 
-// waitRows are the rows of the tables about slow storage.
+// stallRows lists the benchmarks that measure data stalls on slow storage, in table order.
 var waitRows = []waitRow{
 	{"wait-imagefolder-sshfs", "`ImageFolder`", "sshfs"},
 	{"wait-imagefolder-rclone", "`ImageFolder`", "rclone"},
@@ -36,12 +37,12 @@ const (
 	interleaved = "shardfeed interleaved"
 )
 
-// hasResult reports whether a system has finished a recipe.
+// hasResult reports whether a data stall time was recorded for the given benchmark recipe and system.
 func (m *manualResults) hasResult(recipe, system string) bool {
 	return m.figure(recipe, "lost").values(system) != nil
 }
 
-// requireWaitResults stops the test unless every loader has finished every row about slow storage.
+// requireStallResults fails the test if any loader's result is missing from a slow-storage benchmark.
 func (m *manualResults) requireWaitResults(t *testing.T) {
 	for _, row := range waitRows {
 		systems := []string{"shardfeed", fourWorkers, moreWorkers, "Grain"}
@@ -61,7 +62,8 @@ func (m *manualResults) requireWaitResults(t *testing.T) {
 	}
 }
 
-// tunedPyTorch returns the system that has PyTorch's best number of workers for a recipe.
+// tunedPyTorch returns the name of the PyTorch configuration that spent the least time waiting for data in the given
+// benchmark recipe.
 func (m *manualResults) tunedPyTorch(recipe string) string {
 	lost := m.figure(recipe, "lost")
 	if medianOf(lost.values(fourWorkers)) < medianOf(lost.values(moreWorkers)) {
@@ -70,7 +72,8 @@ func (m *manualResults) tunedPyTorch(recipe string) string {
 	return moreWorkers
 }
 
-// timeLost formats the time that training has waited. A dagger marks a run that kept the cores busy.
+// formatStallTime formats the median time spent waiting for data. It appends a dagger if CPU utilization exceeded
+// 80%.
 func (m *manualResults) timeLost(recipe, system string) string {
 	text := twoDigits(medianOf(m.figure(recipe, "lost").values(system))) + " s"
 	if medianOf(m.figure(recipe, "busy cores").values(system)) > 80 {
@@ -83,7 +86,8 @@ func (m *manualResults) memory(recipe, system string) string {
 	return fmt.Sprintf("%.0f MB", medianOf(m.figure(recipe, "memory").values(system)))
 }
 
-// waitTable returns a table with a column for each loader. It calls format for each cell that has a result.
+// stallTable returns a Markdown table with a row for each slow-storage benchmark and a column for each loader. It
+// calls format for each cell that has a result.
 func (m *manualResults) waitTable(format func(recipe, system string) string) string {
 	table := tableHead("Workload", "Storage", "shardfeed", "PyTorch, 4 workers", "PyTorch, tuned", "Grain, tuned",
 		"PyTorch, thread pool")
@@ -105,7 +109,8 @@ func (m *manualResults) waitTable(format func(recipe, system string) string) str
 	return table
 }
 
-// setting returns a peer's number of workers or threads, and the num_proc of datasets. Either may be "".
+// tunedSetting returns the number of workers or threads that a competing loader used in a benchmark recipe, and the
+// num_proc argument passed to Hugging Face datasets. Either may be empty.
 func (m *manualResults) setting(recipe, system string) (count, numProc string) {
 	if system == fourWorkers {
 		return "4", ""
@@ -119,6 +124,7 @@ func (m *manualResults) setting(recipe, system string) (count, numProc string) {
 	return count, numProc
 }
 
+// settingsTable returns a Markdown table of the tuned PyTorch and Grain settings for each slow-storage benchmark.
 func (m *manualResults) settingsTable() string {
 	table := tableHead("Workload", "Storage", "PyTorch workers", "PyTorch `num_proc`", "Grain threads", "Grain `num_proc`", "Recipe")
 	for _, row := range waitRows {
@@ -129,7 +135,7 @@ func (m *manualResults) settingsTable() string {
 	return table
 }
 
-// waitChart draws the README's chart.
+// drawStallChart draws the README's bar chart of the time spent waiting for data.
 func (m *manualResults) waitChart(*testing.T) (png, svg []byte, err error) {
 	var bars []chart.Bar
 	for _, group := range []struct{ recipe, title, change string }{
@@ -139,7 +145,7 @@ func (m *manualResults) waitChart(*testing.T) (png, svg []byte, err error) {
 		{"wait-tokens-sshfs", "Token files", "code change: use Loader"},
 	} {
 		if bars != nil {
-			bars = append(bars, chart.Bar{}) // a gap
+			bars = append(bars, chart.Bar{}) // a gap between groups
 		}
 		systems := []string{"shardfeed", "Grain", m.tunedPyTorch(group.recipe)}
 		if m.hasResult(group.recipe, threadPool) {

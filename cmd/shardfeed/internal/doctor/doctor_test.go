@@ -12,14 +12,14 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// finding is the result of probing a library.
+// fakeProbeResult is the simulated result of probing a shared library.
 type finding struct {
 	Version string
 	Devices []string
 	Error   string
 }
 
-// fakeMachine returns a machine with these files and libraries.
+// fakeMachine returns a simulated machine with the given files, shared libraries and environment variables.
 func fakeMachine(files map[string]string, libraries map[string]finding, environ ...string) machine {
 	root := fstest.MapFS{}
 	for name, text := range files {
@@ -42,7 +42,7 @@ func fakeMachine(files map[string]string, libraries map[string]finding, environ 
 	}
 }
 
-// at returns m in a cluster.
+// withCluster returns a copy of m with its cluster information set to p.
 func (m machine) at(p cluster) machine {
 	m.cluster = p
 	return m

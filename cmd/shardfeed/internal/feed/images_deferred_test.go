@@ -10,7 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/deferred"
 )
 
-// twoPixels returns a call that mirrors two pixels into Pillow's layout, and looks up their red.
+// newTwoPixelRequest writes a 2×1 image to the input buffer, and returns a request for two results: the mirrored
+// image in Pillow's layout, and the red channel mapped through a lookup table.
 func (c *imageClient) twoPixels() *DeferredImages {
 	copy(c.input, []byte{1, 2, 3, 0, 4, 5, 6, 0})
 	for v := range 256 {

@@ -24,7 +24,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
-// imageClient is a reader in Python, with a memory of two pages: one for input, and one for output.
+// imageClient simulates the Python client of ServeImages. It shares two pages of memory with the server: one for
+// input and one for output.
 type imageClient struct {
 	*testing.T
 	calls         *os.File
@@ -36,7 +37,7 @@ func dialImages(t *testing.T) *imageClient {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer unix.Close(pair[0]) // the messages stay in the socket
+	defer unix.Close(pair[0]) // messages that were already sent remain readable
 	calls, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -64,6 +65,8 @@ func dialImages(t *testing.T) *imageClient {
 	return c
 }
 
+// call sends a request to the image server, and returns the response's kind and payload. It checks and removes the
+// CPU time at the end of a successful response.
 func (c *imageClient) call(call ImageCall) (kind int64, answer []byte) {
 	var head [2]int64
 	if err := errors.Join(json.NewEncoder(c.calls).Encode(call), binary.Read(c.calls, binary.NativeEndian, &head)); err != nil {
@@ -83,7 +86,8 @@ func (c *imageClient) call(call ImageCall) (kind int64, answer []byte) {
 	return head[0], answer
 }
 
-// jobs returns jobs that turn files into bytes. The rows of the output are for 3×2 pixels.
+// newDecodeRequest returns a request to decode files, each given as a path (string) or as contents ([]byte). Each
+// output row has space for a 3×2 RGB image.
 func (c *imageClient) jobs(files ...any) *FileImages {
 	all := &FileImages{
 		Transforms: []images.Recipe{{Ops: augment.List{augment.RandomHorizontalFlip{}, augment.ToBytes{}}, Strict: true}},
@@ -118,6 +122,8 @@ func grayFile(t *testing.T, width, height int, value byte) []byte {
 	return file.Bytes()
 }
 
+// Images of the expected size are decoded into shared memory. An image of a different size, and the error for an
+// unreadable file, are returned in the response instead.
 func TestFileImagesWriteRowsAndAttachTheRest(t *testing.T) {
 	c := dialImages(t)
 	path, pipe := filepath.Join(t.TempDir(), "a.png"), filepath.Join(t.TempDir(), "pipe.png")

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 )
 
-// messagePair returns both ends of a message socket.
+// newMessageSocketPair returns the Go end and the Python end of a connected message socket.
 func messagePair(t *testing.T) (ours *messageSocket, python *net.UnixConn) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
@@ -35,7 +35,8 @@ func messagePair(t *testing.T) (ours *messageSocket, python *net.UnixConn) {
 	return ours, python
 }
 
-// A message whose first number is odd brings a file of that size. The frames arrive in pieces of any length.
+// Each file descriptor is received with the message that it was sent with, even if frames are split at arbitrary
+// offsets. A message that starts with an odd number carries a file of that size, which identifies the descriptor.
 func TestMessagesKeepTheirDescriptors(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var messages [][]int64
@@ -78,7 +79,8 @@ func TestMessagesKeepTheirDescriptors(t *testing.T) {
 	}
 }
 
-// sendInPieces sends the first bytes of a frame, and then the others.
+// sendInPieces sends message in two writes, split at byte splitAt. If message[0] is odd, it attaches the descriptor
+// of a file of that size.
 func sendInPieces(to *net.UnixConn, message []int64, first int) error {
 	frame := frameOf(message...)
 	var rights []byte
@@ -103,7 +105,8 @@ func sendInPieces(to *net.UnixConn, message []int64, first int) error {
 	return err
 }
 
-// Whatever arrives, the messages are the start of it, and a wrong length is an error.
+// FuzzMessages checks that the messages decoded from arbitrary bytes re-encode to a prefix of those bytes, and that
+// an invalid frame length is an error.
 func FuzzMessages(f *testing.F) {
 	f.Add(slices.Concat(frameOf(1, 2, 3), frameOf(4)))
 	f.Add(frameOf(1, 2)[:20])
@@ -114,7 +117,7 @@ func FuzzMessages(f *testing.F) {
 	f.Fuzz(func(t *testing.T, sent []byte) {
 		ours, python := messagePair(t)
 		go func() {
-			_, _ = python.Write(sent) // an error ends the reading
+			_, _ = python.Write(sent) // may fail, because the reader stops at its first error
 			python.Close()
 		}()
 		data := sent
@@ -137,7 +140,8 @@ func FuzzMessages(f *testing.F) {
 	})
 }
 
-// Python may wait until Go has read a message that frees a buffer, and not read the memory that Go is sending.
+// Freeing a buffer must not block while the arena is sending new shared memory to Python. Otherwise the processes
+// could deadlock, because Python may not read until Go has consumed its request to free the buffer.
 func TestFreeingDoesNotWaitForSharing(t *testing.T) {
 	sharing, read := make(chan struct{}), make(chan struct{})
 	a := &arena{TempFile: new(tempFileName), buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}, Share: func(int, int, int) error { return nil }}

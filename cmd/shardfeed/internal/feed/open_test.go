@@ -18,7 +18,8 @@ func TestCores(t *testing.T) {
 	}
 }
 
-// Go has fewer threads than the process has cores if a container has a quota.
+// If GOMAXPROCS is lower than the number of available cores, as under a container's CPU quota, the quota is divided
+// among all local ranks.
 func TestCoresOfQuota(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(8))
 	t.Setenv("GOMAXPROCS", "")

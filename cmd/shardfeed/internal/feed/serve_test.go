@@ -24,7 +24,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// client is the other end of the socket, as Python's Loader is.
+// loaderClient simulates the Python Loader, which talks to Serve over a socket.
 type client struct {
 	*testing.T
 	socket  int
@@ -35,7 +35,8 @@ type client struct {
 	skipped []string
 }
 
-// write writes shards with n rows: their number, and as many tokens.
+// writeShards writes a dataset with n rows and returns its directory. Row i contains the number i and a list of i
+// tokens.
 func write(t *testing.T, n int) string {
 	dir := filepath.Join(t.TempDir(), "data")
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: n/3 + 1})
@@ -55,7 +56,7 @@ func write(t *testing.T, n int) string {
 	return dir
 }
 
-// dial starts Serve and returns the first answer.
+// startServer runs Serve in a goroutine and sends it request. It returns the client and the raw response.
 func dial(t *testing.T, o fields) (*client, []byte) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
@@ -89,10 +90,10 @@ func dial(t *testing.T, o fields) (*client, []byte) {
 	return c, answer
 }
 
-// frameOf returns the frame of a message.
+// encodeFrame encodes values as a length-prefixed message.
 func frameOf(values ...int64) []byte { return appendFrame(nil, appendInt64s(nil, values...)) }
 
-// awaitArrival reads the first answer on a call socket.
+// awaitSocketAck waits for the server to acknowledge that it has received the socket.
 func awaitArrival(t *testing.T, calls io.Reader) {
 	var head [2]int64
 	if err := binary.Read(calls, binary.NativeEndian, &head); err != nil || head != [2]int64{arrivedAnswer, 0} {
@@ -100,7 +101,7 @@ func awaitArrival(t *testing.T, calls io.Reader) {
 	}
 }
 
-// fields are the fields of a Request.
+// requestFields holds the JSON fields of a Request, by name.
 type fields map[string]any
 
 func connect(t *testing.T, o fields) *client {
@@ -117,7 +118,8 @@ func (c *client) send(values ...int64) {
 	}
 }
 
-// receive returns the next message that isn't about memory.
+// receive returns the next message from the server. Messages that announce new shared memory are not returned;
+// receive maps the memory and keeps reading.
 func (c *client) receive() []byte {
 	for {
 		length, rights := make([]byte, lengthSize), make([]byte, 64)
@@ -150,7 +152,7 @@ func (c *client) receive() []byte {
 	}
 }
 
-// hangUp closes the socket and waits for the end of Serve.
+// disconnect closes the socket and waits for Serve to return.
 func (c *client) hangUp() {
 	unix.Close(c.socket)
 	if err := <-c.served; err != nil {
@@ -191,12 +193,12 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// A program that keeps all batches gets new memory. Batches come only as they
-// are taken.
+// If the client consumes batches but never releases them, each batch arrives in a new buffer, which stays valid after
+// the client disconnects.
 func TestServeKept(t *testing.T) {
 	c := connect(t, fields{"Path": write(t, 50), "BatchSize": 1, "Order": "shuffled", "Tail": "pad", "Columns": []string{"number"}})
 	c.send(0, 1, 0, 0, 1)
-	buffers := map[int64]int64{} // samples by buffer
+	buffers := map[int64]int64{} // maps each buffer to its sample
 	for range 50 {
 		m := decodeInt64s(c.receive())
 		if _, twice := buffers[m[1]]; twice {
@@ -205,7 +207,7 @@ func TestServeKept(t *testing.T) {
 		buffers[m[1]] = decodeInt64s(c.buffers[m[1]][m[4]:])[0]
 		c.send(2, 1, 1)
 	}
-	c.hangUp() // the memory stays
+	c.hangUp() // the memory stays mapped
 	for buffer, sample := range buffers {
 		if got := decodeInt64s(c.buffers[buffer][:8])[0]; got != sample {
 			t.Errorf("buffer %d: number %d, want %d", buffer, got, sample)
@@ -213,7 +215,7 @@ func TestServeKept(t *testing.T) {
 	}
 }
 
-// A stream that was ended sends no more than its credit, and doesn't disturb another.
+// After a stream of batches is stopped, it sends at most MaxAhead more batches, and does not affect a second stream.
 func TestServeStreams(t *testing.T) {
 	c := connect(t, fields{"Path": write(t, 50), "BatchSize": 5, "Order": "sequential", "Columns": []string{"number"}})
 	defer c.hangUp()
@@ -221,7 +223,7 @@ func TestServeStreams(t *testing.T) {
 	c.send(1, 1)
 	c.send(1, 7) // no such stream
 	c.send(2, 7, 1, 1000)
-	c.send(0, 2, 3, 9, 54) // from the last batch of epoch 3
+	c.send(0, 2, 3, 9, 54) // start at the last batch of epoch 3
 	for step, late := int64(9), 0; step < 500; {
 		m := decodeInt64s(c.receive())
 		if m[0] == 2 {
@@ -236,7 +238,8 @@ func TestServeStreams(t *testing.T) {
 	}
 }
 
-// A step of Python's sampler may take several messages, and more room than BatchSize says.
+// With a custom Python sampler, the indices of one batch may span several messages, and their number may exceed
+// BatchSize.
 func TestServeOwnSampler(t *testing.T) {
 	c := connect(t, fields{"Path": write(t, 50), "OwnSampler": true, "Columns": []string{"number"}})
 	defer c.hangUp()
@@ -252,8 +255,8 @@ func TestServeOwnSampler(t *testing.T) {
 	}
 }
 
-// The next good images take the place of bad ones, as far as SkipBad allows. They are
-// the same if a loop starts in the middle, or has read other rows before.
+// Each corrupt image is replaced by the next valid image, up to the SkipBad limit. The replacements do not depend on
+// where iteration starts or on which rows were read earlier.
 func TestServeBadImages(t *testing.T) {
 	var file bytes.Buffer
 	if err := png.Encode(&file, image.NewGray(image.Rect(0, 0, 3, 2))); err != nil {
@@ -289,7 +292,7 @@ func TestServeBadImages(t *testing.T) {
 			t.Errorf("skipped %q", c.skipped)
 		}
 		for limit, text := range []string{": " + data + "/part-00000.arrow: column", "too many bad samples (the limit is 1): sample "} {
-			o["SkipBad"], o["Workers"] = limit, 1 // so that the first bad ones are found first
+			o["SkipBad"], o["Workers"] = limit, 1 // one worker finds the corrupt images in order
 			c := connect(t, o)
 			c.send(0, 1, 0, 0, 1)
 			if m := string(c.receive()); !strings.Contains(m, text) || !strings.Contains(m, "skip_bad to skip bad rows)") {

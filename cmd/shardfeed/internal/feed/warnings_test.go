@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// answering is a server of 10 rows, and both ends of a socket for calls.
+// callFixture holds a server with a 10-row dataset, and both ends of the socket on which Python calls that server.
 type answering struct {
 	*testing.T
 	server
@@ -50,7 +50,8 @@ func (a *answering) must(err error) {
 	}
 }
 
-// begin makes a call, and reads up to the head of its result. It returns the warnings, and the size of the result.
+// startCall has the server handle call, and reads the response up to and including the result's header. It returns
+// the warnings that preceded the result, and the result's size in bytes.
 func (a *answering) begin(call Call) (warnings []string, size int64) {
 	a.running.Go(func() { a.handleCall(a.Context(), callConn{socket: a.ours}, call) })
 	for {
@@ -70,8 +71,9 @@ func (a *answering) text(size int64) string {
 	return string(data)
 }
 
-// Python starts the batches as soon as it has the answer, and no longer reads the call's socket.
-// The answer here is too long for the socket, so the call can't end before the warning comes.
+// A warning raised after the server has begun its response must be sent with the batches, because Python stops
+// reading the call's socket once it has the response. Here the response exceeds the socket buffer, so the call is
+// still running when the warning is raised.
 func TestWarningAfterAnAnswerGoesWithTheBatches(t *testing.T) {
 	a := newAnswering(t)
 	a.isDescribed = true
@@ -80,7 +82,7 @@ func TestWarningAfterAnAnswerGoesWithTheBatches(t *testing.T) {
 	a.warnings.setSender(func(w warning) { withBatches = append(withBatches, w.text) })
 
 	a.begin(Call{Describe: true})
-	a.must(a.ours.SetWriteDeadline(time.Now().Add(10 * time.Second))) // ends a warning that waits behind the answer
+	a.must(a.ours.SetWriteDeadline(time.Now().Add(10 * time.Second))) // avoids a hang if the warning is queued behind the response
 	a.warnings.add("a file is lost")
 	if !slices.Equal(withBatches, []string{"a file is lost"}) {
 		t.Errorf("the batches come with the warnings %q", withBatches)

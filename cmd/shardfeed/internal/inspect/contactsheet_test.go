@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// The same picture of 2×2 pixels is drawn alike, however it is stored.
+// The contact sheet draws a 2×2 image and its label, whether the image is stored as HWC, CHW, grayscale or a PNG
+// file. A corrupt image is drawn as a pink placeholder.
 func TestContactSheet(t *testing.T) {
 	red, green, blue, gray := color.RGBA{250, 0, 0, 255}, color.RGBA{0, 240, 0, 255}, color.RGBA{0, 0, 230, 255}, color.RGBA{100, 100, 100, 255}
 	var file bytes.Buffer

@@ -16,8 +16,7 @@ import (
 
 func quiet(string) {}
 
-// The first labels are known: 5, 0, 4, 1, 9 for training, and 7, 2, 1, 0, 4 for
-// testing.
+// Prepare writes training and test shards that start with the known MNIST labels. A second call reuses the shards.
 func TestPrepare(t *testing.T) {
 	cache := filepath.Join(t.TempDir(), "made", "on", "the", "way")
 	var said []string
@@ -90,7 +89,7 @@ func TestDamagedCache(t *testing.T) {
 			t.Errorf("%s: new shards: %v", name, err)
 		}
 		want := 1
-		if name == "another file" { // which is kept
+		if name == "another file" { // the unrelated file is preserved
 			want++
 		}
 		if left, _ := os.ReadDir(dir); len(left) != want {
@@ -99,7 +98,7 @@ func TestDamagedCache(t *testing.T) {
 	}
 }
 
-// writeOne writes a valid shard with a single row.
+// writeOneRowShard writes a valid shard with a single row.
 func writeOne(dir string) error {
 	w, err := shards.Create(dir, shards.WriterConfig{})
 	if err != nil {
@@ -116,7 +115,7 @@ func change(file string, f func([]byte) []byte) error {
 	return os.WriteFile(file, f(b), 0o666)
 }
 
-// Two processes may prepare the same directory at the same time.
+// Two concurrent calls that prepare the same directory both succeed, and leave no temporary files.
 func TestPrepareTwiceAtOnce(t *testing.T) {
 	dir := t.TempDir()
 	var both errgroup.Group
@@ -142,7 +141,7 @@ func TestUnwritableCache(t *testing.T) {
 	}
 }
 
-// A damaged original file is an error, and nothing is written.
+// If a downloaded MNIST file is corrupt, Prepare returns an error and writes nothing.
 func TestWrongFiles(t *testing.T) {
 	modules, cache := t.TempDir(), t.TempDir()
 	data := filepath.Join(modules, escapeModulePath(module)+"@"+dataModuleVersion(), "data")
@@ -179,7 +178,7 @@ func TestLocate(t *testing.T) {
 		}
 	}
 
-	// download finds a module cache that was moved with go env -w.
+	// locate falls back to the go command, which finds a module cache that was moved with "go env -w".
 	settings := filepath.Join(t.TempDir(), "env")
 	cache := strings.TrimSuffix(dir, filepath.Join(escapeModulePath(module)+"@"+dataModuleVersion(), "data"))
 	if err := os.WriteFile(settings, []byte("GOMODCACHE="+filepath.Clean(cache)+"\n"), 0o666); err != nil {
@@ -194,7 +193,7 @@ func TestLocate(t *testing.T) {
 		t.Errorf("the go command found %s, error %v, want %s", moved, err, dir)
 	}
 
-	// If both ways fail, the error says what to do.
+	// If the go command also fails, the error explains how to download the module.
 	t.Setenv("GOENV", "off")
 	if found, err := locate(t.Context()); err == nil || !strings.Contains(err.Error(), "go mod download "+module+"@"+version) {
 		t.Errorf("found %s, error %v", found, err)
@@ -229,7 +228,7 @@ func TestEscape(t *testing.T) {
 	}
 }
 
-// BenchmarkPrepareAgain measures the cost for a run if the shards exist.
+// BenchmarkPrepareAgain measures Prepare when the shards are already cached.
 func BenchmarkPrepareAgain(b *testing.B) {
 	cache := b.TempDir()
 	if _, err := Prepare(b.Context(), cache, quiet); err != nil {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestMain lets the test binary play the other process.
+// TestMain runs the tests, or acts as the probe subprocess if a test started the binary with "crash" or "--probe".
 func TestMain(m *testing.M) {
 	switch {
 	case len(os.Args) == 2 && os.Args[1] == "crash":

@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// The second block makes column x ragged, so the first is written again.
+// The write command converts blocks of rows from stdin to shards. The second block changes column x to variable
+// length, so the first block must be rewritten. Truncated input is an error and leaves no files.
 func TestWriteBlocks(t *testing.T) {
 	numbers := func(values ...int32) string {
 		data, _ := binary.Append(nil, binary.NativeEndian, values)

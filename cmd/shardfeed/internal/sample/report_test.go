@@ -18,8 +18,8 @@ func TestMeasure(t *testing.T) {
 	if q.ShardsPerBatch.Mean != 1 || q.ShardsPerBatch.Min != 1 || q.MaxRowsFromOneShard.Mean != batch || q.MaxRowsFromOneShard.Max != batch || q.PeakOpenShards != 1 || q.ShardLoads != shards || *q.ChiSquare < 1000 {
 		t.Errorf("sequential: %+v", q)
 	}
-	// A full shuffle reads all shards at the same time. By chance, it may not read
-	// one for long.
+	// A full shuffle keeps all shards open. A few shards may be loaded twice, because by chance they go unread for a
+	// long time.
 	q = of(sampler.Shuffled(shards*rows), 0, 1)
 	if d := q.ShardsPerBatch.Mean - q.ShardsPerBatch.Expected; d < -1 || d > 1 || q.PeakOpenShards != shards || q.ShardLoads > shards+5 || *q.ChiSquare < 0.4 || *q.ChiSquare > 1.8 {
 		t.Errorf("keyed: %+v, neighbours %v", q, *q.ChiSquare)
@@ -31,7 +31,7 @@ func TestMeasure(t *testing.T) {
 			t.Errorf("lanes on %d ranks: %+v, neighbours %v", world, q, *q.ChiSquare)
 		}
 	}
-	// Too few samples for chi-square, and an empty shard.
+	// The chi-square statistic is omitted if there are too few samples, and empty shards are not counted.
 	if q := measureQuality(sampler.Distributed{Order: sampler.Shuffled(300), World: 1, Global: batch}, 0, []int{100, 0, 200}, func(int, int) {}); q.ChiSquare != nil || q.Shards != 2 {
 		t.Errorf("300 samples: %+v", q)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
-// testFlags returns a flag set with flags of all types.
+// parseTestFlags parses args with a flag set that contains integer, float, string and boolean flags.
 func testFlags(t *testing.T, args ...string) *pflag.FlagSet {
 	t.Helper()
 	f := pflag.NewFlagSet("test", pflag.ContinueOnError)

@@ -11,14 +11,14 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
 )
 
-// optionsFor returns the default options with a data set.
+// newTestOptions returns the default training options for the dataset at path, with a temporary cache directory.
 func optionsFor(t *testing.T, data string) *options {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	cmd := new(cobra.Command)
 	return &options{cmd: cmd, input: input.New(cmd), data: data, dataVersion: currentDataVersion, order: "keyed", tail: "pad"}
 }
 
-// A damaged image is replaced by one of the same split: no run trains on test images.
+// A corrupt image is replaced by an image from the same split, so that test images never leak into training.
 func TestReplacements(t *testing.T) {
 	var bad []int
 	for row := 0; row < 60; row += 2 {
@@ -50,7 +50,8 @@ func TestReplacements(t *testing.T) {
 	}
 }
 
-// With a holdout, the order interleaved still reads one shard after the other.
+// When rows are held out for testing, the interleaved order with one lane still reads one shard at a time, and every
+// row belongs to exactly one split.
 func TestHoldoutInterleaved(t *testing.T) {
 	const trainRows = 509
 	o := optionsFor(t, t.TempDir())

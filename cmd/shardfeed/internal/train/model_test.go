@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/optim"
 )
 
-// In a run that is shorter than its warm-up, the learning rate rises towards --lr
-// with each schedule.
+// With every schedule, the learning rate rises toward --lr at the usual rate, even if the run ends before the warmup
+// does.
 func TestWarmupOfAShortRun(t *testing.T) {
 	for _, schedule := range schedules {
 		o := options{optimizer: "sgd", lr: 0.5, schedule: schedule, warmup: 10}

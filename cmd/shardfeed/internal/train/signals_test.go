@@ -11,17 +11,17 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// On Ctrl-C all ranks get the signal, and the first to stop isn't blamed. A rank
-// that alone got a signal is.
+// When Ctrl-C interrupts all ranks, the error reports the signal rather than the first rank that stopped. If only one
+// rank receives a signal, the error identifies that rank.
 func TestInterrupted(t *testing.T) {
-	signalled := errors.New("interrupt signal received") // the error of signal.NotifyContext
+	signalled := errors.New("interrupt signal received") // the cause that signal.NotifyContext sets
 	other := func(words string) error {
 		return fmt.Errorf("step 3: %w", &rendezvous.RankError{Rank: 1, Host: "node7", PID: 4711, Words: words})
 	}
 	for _, c := range []struct {
 		name  string
 		err   error
-		after time.Duration // until this rank gets the signal; 0 means never
+		after time.Duration // delay until this rank receives the signal; 0 means never
 		want  string
 	}{
 		{"no error", nil, time.Nanosecond, "<nil>"},

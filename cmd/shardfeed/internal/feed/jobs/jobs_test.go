@@ -12,13 +12,13 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// worker is the other end of a socket for jobs.
+// fakeWorker simulates a Python worker that receives jobs from a Queue and sends back results.
 type worker struct {
 	net.Conn
 	jobs chan string
 }
 
-// enlist adds a worker that has asked for its first job.
+// registerWorker registers a fake worker with q, and requests its first job.
 func enlist(t *testing.T, q *Queue, number int) worker {
 	ours, theirs := net.Pipe()
 	w := worker{ours, make(chan string, 1)}
@@ -32,7 +32,7 @@ func (w worker) send(result string) error {
 	return err
 }
 
-// submit adds a job, and returns a channel for its result or error.
+// submit adds a job to q, and returns a channel that receives the job's result or error message.
 func submit(ctx context.Context, q *Queue, name string) <-chan string {
 	done := make(chan string, 1)
 	go func() {
@@ -100,11 +100,13 @@ func TestAJobOutlastsItsWorker(t *testing.T) {
 		if ctx.Err() != nil {
 			t.Error(context.Cause(ctx))
 		}
-		next.Close() // while it waits for a job
+		next.Close() // the exit of an idle worker must be detected too
 		<-ctx.Done()
 	})
 }
 
+// When the main process takes over from the workers, or disconnects in the middle of a job, the job is dispatched
+// again and no failure is reported.
 func TestAnInterruptedLoopAndDismissedWorkersAreNoFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q Queue
@@ -126,7 +128,7 @@ func TestAnInterruptedLoopAndDismissedWorkersAreNoFailure(t *testing.T) {
 	})
 }
 
-// result returns a result with the parts of some columns.
+// encodeResult encodes a worker's result message: a JSON header, followed by the offsets and data of each column.
 func result(text string, columns ...batch.Column) []byte {
 	message := appendSection(nil, []byte(text))
 	for _, c := range columns {

@@ -22,7 +22,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// python/tests/dataset/test_rows.py compares the values with those of datasets.
+// Row values are compared with Hugging Face datasets in python/tests/dataset/test_rows.py.
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -65,7 +65,7 @@ func TestPixelsAreThoseOfBatches(t *testing.T) {
 	}
 }
 
-// chats writes an Arrow stream with a list of structs.
+// writeChatFile writes an Arrow IPC stream with a list-of-structs column, and returns the file's path and contents.
 func chats(t *testing.T) (path string, content []byte) {
 	message := arrow.StructOf(arrow.Field{Name: "text", Type: arrow.BinaryTypes.String}, arrow.Field{Name: "ids", Type: arrow.ListOf(arrow.PrimitiveTypes.Int32)})
 	schema := arrow.NewSchema([]arrow.Field{{Name: "chat", Type: arrow.ListOf(message)}, {Name: "id", Type: arrow.PrimitiveTypes.Int8}}, nil)

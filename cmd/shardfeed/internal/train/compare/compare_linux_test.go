@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A directory that isn't writable is reported before training.
+// An unwritable output directory is reported before training starts.
 func TestCompareChecksItsDirectory(t *testing.T) {
 	c := Comparison{Entries: []Entry{{1, false}}, Out: "/proc", Train: func(context.Context, Entry, io.Writer) error {
 		t.Error("it trains")

@@ -34,7 +34,7 @@ func TestParseEntries(t *testing.T) {
 			t.Errorf("%q: %v, %v", list, got, err)
 		}
 	}
-	const form = "1,2,4,4+syncbn" // the form, by example
+	const form = "1,2,4,4+syncbn" // the example of valid syntax in the error message
 	for list, says := range map[string][]string{
 		"":                   {`""`, form},
 		"0":                  {`"0"`, form, "a positive number"},
@@ -64,7 +64,7 @@ func TestParseEntries(t *testing.T) {
 	}
 }
 
-// Losses, accuracies and the summary are read. Unknown objects are ignored.
+// The losses, accuracies and summary are parsed from a training run's JSON output. Unknown objects are ignored.
 func TestTrialRead(t *testing.T) {
 	const printed = `{"epoch":0,"step":0,"loss":2.5}
 {"epoch":0,"step":1,"loss":1.5}
@@ -94,8 +94,8 @@ null
 	}
 }
 
-// The summary repeats the accuracy of the last epoch, unless the run stopped
-// within an epoch.
+// The accuracy in a run's summary is recorded as a separate point only if the run stopped mid-epoch. Otherwise it
+// would duplicate the last epoch's accuracy.
 func TestTrialAccuracies(t *testing.T) {
 	for printed, want := range map[string][]stepAccuracy{
 		`{"epoch":0,"step":0,"loss":1}
@@ -117,7 +117,7 @@ func TestTrialAccuracies(t *testing.T) {
 	}
 }
 
-// A loss of null is left out, not read as 0.
+// A null loss in the JSON output is treated as missing, not as 0.
 func TestTrialLossNull(t *testing.T) {
 	var tr trial
 	const printed = `{"epoch":0,"step":0,"loss":null}
@@ -133,7 +133,7 @@ func TestTrialReadFails(t *testing.T) {
 	for printed, says := range map[string][]string{
 		"":                                 {"without printing a summary"},
 		step:                               {"without printing a summary"},
-		step + strings.TrimSpace(end):      {"without printing a summary"}, // cut short
+		step + strings.TrimSpace(end):      {"without printing a summary"}, // truncated before the final newline
 		step + "hello\n" + end:             {"line 2", "training process's JSON output", `"hello\n"`},
 		step + "[rank 0] " + end:           {"line 2", "[rank 0]"},
 		"\n" + end:                         {"line 1"},
@@ -158,11 +158,11 @@ func TestTrialReadFails(t *testing.T) {
 	}
 }
 
-// fakeSteps is the number of steps of a fake run, in two epochs.
+// fakeSteps is the total number of steps in the two epochs of a fake run.
 const fakeSteps = 200
 
-// fakeTrain prints made-up results. More ranks are faster but less accurate,
-// unless the entry has SyncBatchNorm.
+// fakeTrain prints the JSON output of a simulated training run. Runs with more ranks are faster but less accurate,
+// and SyncBatchNorm improves the accuracy.
 func fakeTrain(_ context.Context, e Entry, stdout io.Writer) error {
 	accuracy := 0.97 - float64(e.Ranks)/100
 	if e.SyncBN {
@@ -206,7 +206,7 @@ entry     ranks  accuracy    loss  seconds  samples/s  speed-up
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 
-	// The directory holds the pictures and their data.
+	// The output directory contains the PNG and SVG charts, and their data as JSON.
 	files, err := os.ReadDir(c.Out)
 	if err != nil || len(files) != 3 {
 		t.Errorf("%v, %v", files, err)
@@ -244,8 +244,8 @@ func TestComparisonJSON(t *testing.T) {
 	}
 }
 
-// The first entry that fails ends the comparison. The error names it, and old
-// pictures stay as they are.
+// A comparison stops at the first training run that fails. The error identifies that run, and existing charts are not
+// overwritten.
 func TestComparisonFails(t *testing.T) {
 	errDisk := errors.New("disk full")
 	for what, fail := range map[string]func(context.Context, io.Writer) error{
@@ -287,8 +287,8 @@ func TestComparisonFails(t *testing.T) {
 	}
 }
 
-// A run with unexpected output is stopped, even if it hangs or keeps printing.
-// So is a run whose comparison is canceled. Both end before the comparison.
+// A training run that prints invalid output is stopped before Run returns, even if it hangs or keeps printing.
+// Canceling the context also stops the run.
 func TestComparisonEnds(t *testing.T) {
 	c := fakeComparison(t, "1")
 	for what, goOn := range map[string]func(context.Context, io.Writer) error{
@@ -327,7 +327,7 @@ func TestComparisonEnds(t *testing.T) {
 	}
 }
 
-// If --out can't be created, nothing is trained.
+// If the --out directory cannot be created, Run returns an error before training starts.
 func TestComparisonOut(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o666); err != nil {
@@ -342,7 +342,7 @@ func TestComparisonOut(t *testing.T) {
 	}
 }
 
-// fakeTrials returns trials with the output of fakeTrain.
+// fakeTrials runs fakeTrain for each entry, and returns the parsed results.
 func fakeTrials(t *testing.T, entries ...Entry) (trials []*trial) {
 	t.Helper()
 	for _, e := range entries {
@@ -359,7 +359,7 @@ func fakeTrials(t *testing.T, entries ...Entry) (trials []*trial) {
 	return trials
 }
 
-// Each panel of the PNG shows each trial in its color, and the SVG has all labels.
+// Each panel of the PNG chart shows every training run in its assigned color, and the SVG chart contains all labels.
 func TestPicture(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long, and of one goroutine")
@@ -377,7 +377,7 @@ func TestPicture(t *testing.T) {
 	if size != (image.Point{2400, 600}) {
 		t.Errorf("%v", size)
 	}
-	for panel, want := range []struct{ top, dots int }{{size.Y / 3, 100}, {size.Y / 3, 100}, {0, 300}} { // without the legend
+	for panel, want := range []struct{ top, dots int }{{size.Y / 3, 100}, {size.Y / 3, 100}, {0, 300}} { // top excludes the legend
 		count := dots(picture, panel, want.top)
 		for i := range trials {
 			if n := count[chart.Color(i)]; n < want.dots {
@@ -411,7 +411,7 @@ func TestPicture(t *testing.T) {
 	}
 }
 
-// dots counts the pixels of each color in a panel, below top.
+// countPixelsByColor counts the pixels of each color in one of the chart's three panels, ignoring the rows above top.
 func dots(picture image.Image, panel, top int) map[color.NRGBA]int {
 	count, size := map[color.NRGBA]int{}, picture.Bounds().Size()
 	for x := panel * size.X / 3; x < (panel+1)*size.X/3; x++ {
@@ -422,8 +422,8 @@ func dots(picture image.Image, panel, top int) map[color.NRGBA]int {
 	return count
 }
 
-// Extreme runs can be drawn: a single step with a loss of 0, a run without
-// results, many ranks, and many steps.
+// Charts can be drawn for a run without results, for a single step with a loss of 0, and for many long runs, whose
+// SVG must stay small.
 func TestPictureExtremes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long, and of one goroutine")
