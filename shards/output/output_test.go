@@ -118,6 +118,6 @@ func TestTargetsBehaveAlike(t *testing.T) {
 		}
 	}
 	if left, _ := os.ReadDir(parent); len(left) != 2 {
-		t.Errorf("%v are left", left)
+		t.Errorf("the parent directory contains %v, want only the two outputs", left)
 	}
 }

@@ -196,7 +196,7 @@ func TestDamagedRowsAreNotRestored(t *testing.T) {
 		}
 		must(t, os.WriteFile(name, bytes.Replace(whole, []byte(old), []byte(damaged), 1), 0o666))
 		if saved, err := typed.Restore(dir); saved != nil || err != nil {
-			t.Errorf("with %s, Restore returns %v, %v", damaged, saved != nil, err)
+			t.Errorf("with %s, restored: %v, error: %v; want no checkpoint and no error", damaged, saved != nil, err)
 		}
 	}
 }
@@ -210,7 +210,7 @@ func FuzzObjectsComeBack(f *testing.F) {
 		var texts []string
 		for _, text := range []string{first, second} {
 			if new(value.Buffer).Parse([]byte(text)) != nil || strings.Contains(text, "$") || strings.Contains(text, `\u`) {
-				t.Skip("it is no plain JSON")
+				t.Skip("the input is not plain JSON")
 			}
 			texts = append(texts, `{"k":`+text+`}`)
 		}
@@ -239,6 +239,6 @@ func TestADamagedShardIsNotRestored(t *testing.T) {
 	content[1<<19] ^= 1
 	must(t, os.WriteFile(name, content, 0o666))
 	if saved, err := typed.Restore(dir); saved != nil || err != nil {
-		t.Errorf("Restore returns %v, %v", saved != nil, err)
+		t.Errorf("restored: %v, error: %v; want no checkpoint and no error", saved != nil, err)
 	}
 }

@@ -16,7 +16,7 @@ func seeds(tb testing.TB) [][]byte {
 	for _, pattern := range []string{"../../testdata/valid/*", "../../testdata/huggingface/*/*.arrow"} {
 		names, err := filepath.Glob(pattern)
 		if err != nil || len(names) == 0 {
-			tb.Fatal(pattern, err)
+			tb.Fatalf("no seed files match %s (error: %v)", pattern, err)
 		}
 		for _, name := range names {
 			content, err := os.ReadFile(name)
@@ -121,7 +121,7 @@ func checkMessages(t *testing.T, stream []byte) {
 		}
 		for _, span := range spans {
 			if span.Begin < 0 || span.End < span.Begin || span.End > size {
-				t.Fatalf("it fetches %v of a body of %d bytes", span, size)
+				t.Fatalf("byte range %v is outside the message body of %d bytes", span, size)
 			}
 		}
 	}

@@ -38,7 +38,7 @@ func open(t testing.TB, name string) *File {
 func validFiles(t *testing.T) []string {
 	names, err := filepath.Glob("../../testdata/valid/*.arrow")
 	if err != nil || len(names) < 20 {
-		t.Fatal(names, err)
+		t.Fatalf("found test files %q (error: %v), want at least 20", names, err)
 	}
 	return names
 }
@@ -66,7 +66,7 @@ func testCounts(t *testing.T, names []string) {
 		file, err := Open(t.Context(), name, nil)
 		if strings.Contains(name, "bigendian") {
 			if !errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), "byte order") {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got error %v, want ErrUnsupported for the byte order", name, err)
 			}
 			continue
 		}
@@ -77,7 +77,7 @@ func testCounts(t *testing.T, names []string) {
 		for k := range file.Batches() {
 			_, _, err := file.Values(k, nil)
 			if compressed := strings.Contains(name, "lz4") || strings.Contains(name, "zstd"); compressed != errors.Is(err, ErrUnsupported) || !compressed && err != nil {
-				t.Error(err)
+				t.Errorf("%s: got error %v, want ErrUnsupported if the file is compressed and nil otherwise", name, err)
 			}
 		}
 		file.Close()
@@ -110,7 +110,7 @@ func TestColumns(t *testing.T) {
 			columns, err := ours.Columns([]string{field.Name})
 			number := batchTypes[leafOf(field.Type).ID()]
 			if (number != 0) == errors.Is(err, ErrUnsupported) && len(arrows.Schema().FieldIndices(field.Name)) == 1 {
-				t.Errorf("%s: %v: %v", name, field, err)
+				t.Errorf("%s: %v: got error %v, want ErrUnsupported: %t", name, field, err, number == 0)
 			}
 			if err != nil {
 				if !strings.Contains(err.Error(), fmt.Sprintf("column %q", field.Name)) || !strings.Contains(err.Error(), name) {
@@ -145,7 +145,7 @@ func TestColumns(t *testing.T) {
 		}
 	}
 	if read < 20 || nulls < 5 {
-		t.Errorf("%d columns read, %d with nulls: too few to say anything", read, nulls)
+		t.Errorf("%d columns read, %d with nulls; want at least 20 and 5", read, nulls)
 	}
 }
 
@@ -429,7 +429,7 @@ func TestForged(t *testing.T) {
 			}
 			values, rows, err := f.Values(0, columns)
 			if err != nil || rows != 2 || !bytes.Equal(values[0].Data, int64s(7, 8)) {
-				t.Errorf("%d rows %v, %v", rows, values, err)
+				t.Errorf("got %d rows %v and error %v, want the values 7 and 8", rows, values, err)
 			}
 		})
 	}
@@ -612,7 +612,7 @@ func TestCycle(t *testing.T) {
 		binary.LittleEndian.PutUint32(footer[slot:], uint32(list.Pos)-uint32(slot))
 	}
 	if _, err := Open(t.Context(), write(t, f.bytes()), nil); err == nil || !strings.Contains(err.Error(), "type is nested too deeply") && !strings.Contains(err.Error(), "nested lists") {
-		t.Errorf("%v", err)
+		t.Errorf("Open returned %v, want an error about nesting", err)
 	}
 }
 
@@ -654,7 +654,7 @@ func TestAllocated(t *testing.T) {
 				t.Errorf("%s: no error", name)
 			}
 		}); grown > 10<<20 {
-			t.Errorf("%s: %d bytes allocated", name, grown)
+			t.Errorf("%s: Open allocated %d bytes, want at most 10 MiB", name, grown)
 		}
 	}
 }
@@ -684,7 +684,7 @@ func TestBitFlips(t *testing.T) {
 		content[bit/8] ^= 1 << (bit % 8)
 	}
 	if good == 0 || good == 8*len(content) {
-		t.Errorf("%d of %d changed files are good", good, 8*len(content))
+		t.Errorf("%d of %d bit flips were accepted, want some but not all", good, 8*len(content))
 	}
 }
 
@@ -713,7 +713,7 @@ func TestMissingInnerLists(t *testing.T) {
 	}
 	f.nodes[1][0] = 0
 	if err := tryAll(f.bytes(), "x"); err == nil || !strings.Contains(err.Error(), "malformed") {
-		t.Errorf("the error is %v", err)
+		t.Errorf("got error %v, want a malformed file error", err)
 	}
 }
 
@@ -781,7 +781,7 @@ func TestShrinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := f.Touch(); err != nil || !f.Intact() {
-		t.Error(err)
+		t.Errorf("before truncation: Touch returned %v, want nil and an intact file", err)
 	}
 	want := "shards: " + name + ": the file was truncated while it was being read, or the storage failed"
 	for _, size := range []int64{int64(len(f.Data)) - 1, 1 << 19, 4096, 0} {
@@ -793,7 +793,7 @@ func TestShrinks(t *testing.T) {
 		}
 	}
 	if _, _, err := f.Values(0, columns); err == nil || !strings.HasSuffix(err.Error(), "record batch 0: the file was truncated while it was being read, or the storage failed") {
-		t.Error(err)
+		t.Errorf("Values returned %v, want a truncation error", err)
 	}
 }
 
@@ -801,9 +801,9 @@ func TestShrinks(t *testing.T) {
 func TestGuard(t *testing.T) {
 	cause := errors.New("cause")
 	if err := Guard(func() error { return cause }); err != cause {
-		t.Error(err)
+		t.Errorf("Guard returned %v, want %v", err, cause)
 	}
 	if err := Guard(func() error { panic("boom") }); err == nil || err.Error() != "malformed Arrow data: boom" {
-		t.Error(err)
+		t.Errorf("Guard returned %v, want the panic as a malformed data error", err)
 	}
 }

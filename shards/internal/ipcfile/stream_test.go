@@ -32,7 +32,7 @@ func flat(prefix string, fields []arrow.Field, columns func(i int) arrow.Array, 
 func TestStreams(t *testing.T) {
 	names, err := filepath.Glob("../../testdata/huggingface/*/data*.arrow")
 	if err != nil || len(names) == 0 {
-		t.Fatal(names, err)
+		t.Fatalf("found no Hugging Face test files (error: %v)", err)
 	}
 	read := 0
 	for _, name := range names {

@@ -32,7 +32,7 @@ func TestCounterCutsLikeAWriter(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := counter.Rows(); len(got) != 3 || !slices.EqualFunc(got, written.Shards, func(n int, s manifest.Shard) bool { return n == s.Rows }) {
-		t.Errorf("it has counted %v, and written %v", got, written.Shards)
+		t.Errorf("predicted shard sizes %v, want three that match the written shards %v", got, written.Shards)
 	}
 }
 

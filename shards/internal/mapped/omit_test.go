@@ -21,6 +21,6 @@ func TestOmittedColumnsEndShards(t *testing.T) {
 	}
 	index, err := manifest.Read(dir)
 	if err != nil || len(index.Shards) != 2 || index.Shards[0].Rows != 32 || index.Shards[0].Bytes > 100_000 {
-		t.Errorf("%+v, %v", index, err)
+		t.Errorf("got manifest %+v and error %v, want two shards, the first with 32 rows and at most 100 KB", index, err)
 	}
 }

@@ -44,7 +44,7 @@ func bubble(t *testing.T, room int, test func(t *testing.T, c *fakeCache)) {
 		test(t, &fakeCache{t: t, limit: int64(room) * chunkBytes, process: process, pipeline: p, onDisk: map[string]int64{}})
 	})
 	if process.mappings.Load() != 0 || process.loads.Load() != 0 || p.activeTables.Load() != 0 || p.loads != [2]int{} || p.startingTables != 0 || len(p.tables) > 0 {
-		t.Errorf("the process still counts something: %+v", p)
+		t.Errorf("mappings, loads or tables were leaked; pipeline state: %+v", p)
 	}
 }
 

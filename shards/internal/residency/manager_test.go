@@ -271,7 +271,7 @@ func TestFollowRefusesLargeWorkingSet(t *testing.T) {
 		shuffled := orderOf(2, 1, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
 		err := c.open("data", 10).m.follow(shuffled)
 		if err == nil || !strings.Contains(err.Error(), "8 steps require") || !strings.Contains(err.Error(), "of the 10 shards") {
-			t.Errorf("the error is %v", err)
+			t.Errorf("follow returned %v, want an error that the working set is too large", err)
 		}
 		f := c.open("data", 10, func(cfg *Config) { cfg.AnyOrder = true })
 		f.mustFollow(shuffled)
@@ -346,11 +346,11 @@ func TestFailedDecode(t *testing.T) {
 		fail <- errBroken
 		synctest.Wait()
 		if err := <-first; !errors.Is(err, errBroken) {
-			t.Errorf("the first reader gets %v", err)
+			t.Errorf("the first read returned %v, want the decode error", err)
 		}
 		fail <- nil // the second reader retries the decode
 		if err := <-second; err != nil {
-			t.Errorf("the second reader gets %v", err)
+			t.Errorf("the second read returned %v, want nil", err)
 		}
 		f.checkIdle()
 	})
@@ -376,7 +376,7 @@ func TestFailedPrefetch(t *testing.T) {
 				continue
 			}
 			if err := f.read(t.Context(), step, func() {}); !errors.Is(err, errBroken) {
-				t.Errorf("the reader gets %v", err)
+				t.Errorf("read returned %v, want the decode error", err)
 			}
 			break
 		}
@@ -401,7 +401,7 @@ func TestFullDisk(t *testing.T) {
 		began := time.Now()
 		err := f.read(t.Context(), stepOf(9), func() {})
 		if waited := time.Since(began); !errors.Is(err, syscall.ENOSPC) || waited < stallTimeout || waited > stallTimeout+time.Second {
-			t.Errorf("after %v: %v", waited, err)
+			t.Errorf("read returned %v after %v, want ENOSPC after %v", err, waited, stallTimeout)
 		}
 	})
 }
@@ -418,7 +418,7 @@ func TestCancelledRead(t *testing.T) {
 		errStop := errors.New("stop")
 		cancel(errStop)
 		if err := <-result; err != errStop {
-			t.Errorf("the reader gets %v", err)
+			t.Errorf("read returned %v, want the cancellation cause", err)
 		}
 		close(resume)
 		f.mustRead(stepOf(3))
@@ -444,7 +444,7 @@ func TestCloseEndsDecodesAndReads(t *testing.T) {
 		wantChunks(t, "when Close returns", f.onDisk(), 3)
 		for _, result := range []<-chan error{decoding, withoutRoom, f.startRead(t.Context(), 3)} {
 			if err := <-result; !errors.Is(err, mapped.ErrClosed) {
-				t.Errorf("a reader gets %v", err)
+				t.Errorf("read returned %v, want ErrClosed", err)
 			}
 		}
 	})
@@ -507,7 +507,7 @@ func TestLimitOfMappings(t *testing.T) {
 		for _, i := range []int{9, 7, 5, 3, 1} {
 			f.mustRead(stepOf(i))
 			if n := c.process.mappings.Load(); n > 3 {
-				t.Errorf("%d chunks are mapped", n)
+				t.Errorf("%d chunks are mapped, want at most 3", n)
 			}
 		}
 		wantChunks(t, "on disk", f.onDisk(), 1, 3, 5, 7, 9)

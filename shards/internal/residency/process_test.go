@@ -30,7 +30,7 @@ func TestIdleTablesRest(t *testing.T) {
 			time.Sleep(time.Hour)
 			c.locked(func() {
 				if c.calls > 0 {
-					t.Errorf("with room for %d chunks, an idle hour takes %d calls", room, c.calls)
+					t.Errorf("with room for %d chunks, idle tables polled the cache %d times in an hour, want 0", room, c.calls)
 				}
 			})
 		})
@@ -121,7 +121,7 @@ func TestIdleTableGivesMappings(t *testing.T) {
 		defer f.hold(0, 1, 2, 3, 4, 5)()
 		synctest.Wait()
 		if n := c.process.mappings.Load(); n > 8 {
-			t.Errorf("%d chunks are mapped", n)
+			t.Errorf("%d chunks are mapped, want at most 8", n)
 		}
 	})
 }

@@ -47,7 +47,7 @@ func TestSkip(t *testing.T) {
 	err := s.Skip("a.jsonl", 0, why)
 	checkError(t, err, filepath.Join(dir, "a.jsonl")+": row 0", "Options.SkipBad")
 	if len(h.skipped) != 2 || !errors.Is(err, why) {
-		t.Errorf("skipped %q, and then %v", h.skipped, err)
+		t.Errorf("skipped %q with error %v, want two skipped rows and an error that wraps %v", h.skipped, err, why)
 	}
 	s, _ = open(t, write(t, "a.jsonl", `{"id": 1}`), shards.Options{})
 	checkError(t, s.Skip("a.jsonl", 0, why), "no tokens", "Options.SkipBad")
@@ -64,7 +64,7 @@ func checkGap(t *testing.T, s *shards.Stream, h *heard, names []string) {
 	for range 2 {
 		all, err := streamtest.Scan(t.Context(), s, names, shards.Span{}, shards.WindowLimit{Rows: 2})
 		if err != nil || len(all) != 2 || all[0].Gaps || !all[1].Gaps || all[1].Spans[0] != (shards.Span{File: 2, Rows: 2}) {
-			t.Fatalf("got %+v, %v", all, err)
+			t.Fatalf("got windows %+v and error %v, want two windows with a gap before the second", all, err)
 		}
 	}
 	if len(h.skipped) != 1 || len(h.warnings) != 1 || !h.has(names[1]) {
@@ -100,7 +100,7 @@ func TestMissingFolderIsNoLoss(t *testing.T) {
 	_, err := scanAll(t, s, 2)
 	checkError(t, err, "a.jsonl")
 	if h.warnings != nil {
-		t.Errorf("warned %q", h.warnings)
+		t.Errorf("got warnings %q, want none", h.warnings)
 	}
 }
 
@@ -166,7 +166,7 @@ func TestOutageIsRetried(t *testing.T) {
 	server.SetFault(testserver.First(1, testserver.Cut(5)))
 	all, err := scanAll(t, s, 9)
 	if err != nil || len(streamtest.Join(all)) != 6 {
-		t.Errorf("got %+v, %v", all, err)
+		t.Errorf("got windows %+v and error %v, want 6 rows", all, err)
 	}
 }
 
@@ -201,7 +201,7 @@ func TestLostBeforeListing(t *testing.T) {
 func TestBadFirstRowCountsOnce(t *testing.T) {
 	s, h := open(t, write(t, "a.jsonl", "{oops\n"+lines(0, 3, `{"id": #}`)), shards.Options{SkipBad: 5})
 	if _, err := scanAll(t, s, 2); err != nil || len(h.skipped) != 1 {
-		t.Errorf("skipped %q, %v", h.skipped, err)
+		t.Errorf("skipped %q with error %v, want one skipped row and no error", h.skipped, err)
 	}
 }
 

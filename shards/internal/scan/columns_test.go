@@ -121,7 +121,7 @@ func TestMemberOfIrregularObject(t *testing.T) {
 	dir := write(t, "a.jsonl", `{"m": {"x": 1}}`+"\n{}", "b.jsonl", `{"m": {"x": 2}}`+"\n"+`{"m": "none"}`)
 	s, _ := open(t, dir, shards.Options{Columns: []string{"m.x"}, Nulls: true})
 	if got := strings.Join(valuesOf(t, s, false, "m.x", 9), " "); got != "1 null 2 null" {
-		t.Errorf("got %q", got)
+		t.Errorf("m.x = %q, want 1 null 2 null", got)
 	}
 }
 

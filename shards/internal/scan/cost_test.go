@@ -119,7 +119,7 @@ func TestOpenTouchesOneFile(t *testing.T) {
 			}
 		}
 		if len(s.Files()) != 50 || s.Files()[7].Name != "0007"+ending || !s.Head().Remote() || s.Head().Snapshot() == nil {
-			t.Errorf("%d files, such as %v", len(s.Files()), s.Files()[7])
+			t.Errorf("got %d files with %v at index 7, want 50 sorted remote files and a snapshot", len(s.Files()), s.Files()[7])
 		}
 	}
 }
@@ -176,7 +176,7 @@ func TestPausedScanners(t *testing.T) {
 		each := (heapInUse() - before) / int64(n)
 		t.Logf("%s: a paused scanner holds %d bytes", filepath.Base(path), each)
 		if each > 5<<20 {
-			t.Errorf("%s: a paused scanner holds too much", path)
+			t.Errorf("%s: a paused scanner holds more than 5 MiB", path)
 		}
 		for _, scanner := range scanners {
 			scanner.Close()
@@ -254,7 +254,7 @@ func TestCloseEndsNext(t *testing.T) {
 	_, err := scanner.Next()
 	checkError(t, err, "closed")
 	if h.warnings != nil {
-		t.Errorf("warned %q", h.warnings)
+		t.Errorf("got warnings %q, want none", h.warnings)
 	}
 }
 

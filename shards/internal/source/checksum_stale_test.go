@@ -54,7 +54,7 @@ func TestStaleChecksums(t *testing.T) {
 				}
 				_, err := sourcetest.ReadSequential(t.Context(), f)
 				if downloads.Load() != c.downloads || (err == nil) != (c.property == "") {
-					t.Errorf("after %d downloads: %v", downloads.Load(), err)
+					t.Errorf("got %d downloads and error %v; want %d downloads, failure: %t", downloads.Load(), err, c.downloads, c.property != "")
 				}
 				if c.property != "" {
 					sourcetest.WantError(t, err, c.url, "the stored checksum "+c.property, "SHARDFEED_IGNORE_CHECKSUMS="+c.property)

@@ -47,7 +47,7 @@ func TestDiskAhead(t *testing.T) {
 			got, err := io.ReadAll(io.LimitReader(r, n))
 			want, _ := io.ReadAll(io.LimitReader(twin, n))
 			if err != nil || !bytes.Equal(got, want) {
-				t.Fatalf("read %d gives other bytes, and the error %v", step, err)
+				t.Fatalf("read %d failed or differs from bytes.Reader (error: %v)", step, err)
 			}
 		}
 		if ahead <= readAheadRequestSize {

@@ -32,7 +32,7 @@ func TestStoredListing(t *testing.T) {
 				start := time.Now()
 				got, err := source.List(ctx, strings.Replace(path, "sig=1", "sig=2", 1))
 				if err != nil || got[0].Root != want[0].Root || !strings.Contains(said.String(), "cached listing") || time.Since(start) > remote.Deadline {
-					t.Fatalf("%s: %v, %v, %q after %v", path, got, err, said, time.Since(start))
+					t.Fatalf("List(%s) = %v, %v with warnings %q after %v, want the cached listing and a warning", path, got, err, said, time.Since(start))
 				}
 				s.SetFault(nil)
 				sourcetest.CheckReads(t, got[0], sourcetest.Content("x", 10))

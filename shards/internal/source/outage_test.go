@@ -97,7 +97,7 @@ func TestWrongAddress(t *testing.T) {
 			ctx, _ := sourcetest.CaptureWarnings(t)
 			start := time.Now()
 			if _, err := source.List(ctx, url); err == nil || time.Since(start) > 2*time.Second {
-				t.Errorf("%s: %v after %v", url, err, time.Since(start))
+				t.Errorf("List(%s) returned %v after %v, want an error within 2s", url, err, time.Since(start))
 			}
 		})
 	}
@@ -115,7 +115,7 @@ func TestResetWithoutRanges(t *testing.T) {
 			return testserver.First(4, testserver.Cut(50_000))(i, w, r)
 		})
 		if got, err := sourcetest.ReadSequential(t.Context(), f); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("%d bytes, %v", len(got), err)
+			t.Errorf("read %d bytes with error %v, want the original content", len(got), err)
 		}
 	})
 }
@@ -212,7 +212,7 @@ func TestOutageIsReportedAsAWait(t *testing.T) {
 		_, err := sourcetest.ReadSequential(source.OnWait(t.Context(), func(why string) { reports = append(reports, why) }), f)
 		want := []string{"http://store.test/bkt/x (the server returned 503 Service Unavailable)", ""}
 		if err != nil || !slices.Equal(reports, want) {
-			t.Errorf("%v, with the reports %q", err, reports)
+			t.Errorf("got error %v and reports %q, want nil and %q", err, reports, want)
 		}
 	})
 }

@@ -39,7 +39,7 @@ func FuzzExpand(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name string) {
 		names, err := Expand(name)
 		if err == nil && len(names) == 0 || len(names) > maxNames {
-			t.Errorf("%d names", len(names))
+			t.Errorf("Expand returned %d names, want 1 to %d", len(names), maxNames)
 		}
 	})
 }

@@ -15,6 +15,6 @@ func TestDataSetsShareTheirMemory(t *testing.T) {
 		kept += caches[i].bytes
 	}
 	if kept > maxCachedBytes || kept < maxCachedBytes/2 {
-		t.Errorf("they keep %d bytes", kept)
+		t.Errorf("the caches hold %d bytes in total, want %d to %d", kept, maxCachedBytes/2, maxCachedBytes)
 	}
 }

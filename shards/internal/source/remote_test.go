@@ -99,10 +99,10 @@ func TestRefuses(t *testing.T) {
 							t.Fatalf("%s: no error for %d bytes: %v", root, size, s.Requests(""))
 						}
 						if c.is != nil && !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.says) || !strings.HasPrefix(err.Error(), f.Name) {
-							t.Errorf("%d bytes: %v", size, err)
+							t.Errorf("%d bytes: got error %v, want one that names the file, contains %q and wraps %v", size, err, c.says, c.is)
 						}
 						if took := time.Since(start); took > c.atMost {
-							t.Errorf("%s: %v", root, took)
+							t.Errorf("%s: the read failed after %v, want at most %v", root, took, c.atMost)
 						}
 					})
 				})
@@ -142,10 +142,10 @@ func TestHedge(t *testing.T) {
 		s.SetFault(testserver.First(1, testserver.Hang()))
 		start := time.Now()
 		if _, err := r.ReadAt(b, 300); err != nil || !bytes.Equal(b, want[300:300+source.SmallRead]) {
-			t.Errorf("a wrong answer, or %v", err)
+			t.Errorf("ReadAt failed or returned wrong data (error: %v)", err)
 		}
 		if took := time.Since(start); took > time.Second || len(s.Requests("")) != 2 {
-			t.Errorf("%v, %v", took, s.Requests(""))
+			t.Errorf("ReadAt took %v with requests %v, want two requests within 1s", took, s.Requests(""))
 		}
 		s.SetFault(testserver.Hang())
 		if _, err := r.ReadAt(b, 300); err == nil {
@@ -169,7 +169,7 @@ func TestSmallReads(t *testing.T) {
 			s.SetFault(nil)
 			for off, b := 0, make([]byte, 50); off < len(want); off += step {
 				if _, err := r.ReadAt(b, int64(off)); err != nil || !bytes.Equal(b, want[off:off+50]) {
-					t.Fatalf("at %d: a wrong answer, or %v", off, err)
+					t.Fatalf("at %d: ReadAt failed or returned wrong data (error: %v)", off, err)
 				}
 			}
 			r.Close()
@@ -197,7 +197,7 @@ func TestCloseEarly(t *testing.T) {
 		}
 		start := time.Now()
 		if err := r.Close(); err != nil || time.Since(start) > 0 {
-			t.Error(time.Since(start), err)
+			t.Errorf("Close returned %v after %v, want nil immediately", err, time.Since(start))
 		}
 		if _, err := r.Read(make([]byte, 1)); err == nil {
 			t.Error("no error for a read after Close")
@@ -246,10 +246,10 @@ func TestConfiguration(t *testing.T) {
 				start := time.Now()
 				files, err := source.List(t.Context(), c.path)
 				if err == nil || !strings.Contains(err.Error(), c.says) || c.is != nil && !errors.Is(err, c.is) {
-					t.Errorf("%v, %v", files, err)
+					t.Errorf("List = %v, %v; want an error that contains %q and wraps %v", files, err, c.says, c.is)
 				}
 				if took := time.Since(start); took > 3*time.Second {
-					t.Error(took)
+					t.Errorf("List took %v, want at most 3s", took)
 				}
 			})
 		})

@@ -33,7 +33,7 @@ func TestNoCloudRefusesStores(t *testing.T) {
 		_, listed := source.List(t.Context(), url)
 		for _, err := range []error{listed, source.CheckURL(url), source.Create(t.Context(), url, sourcetest.SectionOf(nil))} {
 			if err == nil || !strings.Contains(err.Error(), url) || !strings.Contains(err.Error(), "without the nocloud build tag") {
-				t.Errorf("%s: %v", url, err)
+				t.Errorf("%s: got error %v, want one that names the URL and the nocloud build tag", url, err)
 			}
 		}
 	}

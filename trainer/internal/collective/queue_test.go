@@ -101,10 +101,10 @@ func TestQueueFail(t *testing.T) {
 			t.Error("Wait returned while an operation was running")
 		}
 		if err := q.UnreportedErr(); err != boom {
-			t.Errorf("Unreported returns %v, want %v", err, boom)
+			t.Errorf("UnreportedErr returns %v, want %v", err, boom)
 		}
 		if err := q.UnreportedErr(); err != nil {
-			t.Errorf("the second Unreported returns %v, want nil", err)
+			t.Errorf("the second UnreportedErr returns %v, want nil", err)
 		}
 		if unfinished, first := q.Close(); unfinished != 0 || !first {
 			t.Errorf("Close returns %d, %v after an error, want 0, true", unfinished, first)
@@ -151,7 +151,7 @@ func TestQueueError(t *testing.T) {
 		t.Errorf("the finished operation returns %v", err)
 	}
 	if q.UnreportedErr() != nil {
-		t.Error("Unreported returns an error that a caller has seen")
+		t.Error("UnreportedErr returns an error that a caller has seen")
 	}
 }
 

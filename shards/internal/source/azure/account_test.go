@@ -56,7 +56,7 @@ func TestAzureVariables(t *testing.T) {
 	s := New(remote.Network.Client)
 	t.Setenv("AZURE_STORAGE_ACCOUNT_NAME", "abc")
 	if a, err := azureAccountFromEnv(); err != nil || !a.usesTokens || s.Identity() != "https://abc.blob.core.windows.net" {
-		t.Errorf("%+v: %v", a, err)
+		t.Errorf("got account %+v and error %v, want account abc with token authentication", a, err)
 	}
 	t.Setenv("AZURE_STORAGE_ACCESS_KEY", "no key")
 	_, err := azureAccountFromEnv()

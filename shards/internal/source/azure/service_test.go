@@ -55,7 +55,7 @@ func TestAzureListings(t *testing.T) {
 	})
 	for _, answer := range []string{"", "<html></html>", "<EnumerationResults><Blobs>", "<EnumerationResults><Blobs><Blob><Name>a</Name></Blob></Blobs></EnumerationResults>"} {
 		if p, err := azure.ParseAzureListing([]byte(answer)); err == nil {
-			t.Errorf("%q is the listing %+v", answer, p)
+			t.Errorf("%q was parsed as %+v, want an error", answer, p)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func TestAzureRefusals(t *testing.T) {
 			err := source.Create(t.Context(), "az://bkt/x", sourcetest.SectionOf(nil))
 			sourcetest.WantError(t, err, "az://bkt/x", c.want)
 			if requests := len(s.Requests("")); requests > 1 != c.retried {
-				t.Errorf("%s: %d requests", c.code, requests)
+				t.Errorf("%s: got %d requests, want retries: %t", c.code, requests, c.retried)
 			}
 			if _, _, err := source.Get(t.Context(), "az://bkt/x"); errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("%s is taken for a missing blob", c.code)
@@ -119,7 +119,7 @@ func TestAzureChecksums(t *testing.T) {
 			}))
 			testserver.UseAzure(t, "http://store.test")
 			if _, _, err := source.Get(t.Context(), "az://bkt/x"); err != nil != damaged {
-				t.Errorf("%s: %v", sum, err)
+				t.Errorf("Content-MD5 %s: got error %v, want failure: %t", sum, err, damaged)
 			}
 		})
 	}

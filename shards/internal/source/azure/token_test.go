@@ -129,7 +129,7 @@ func TestAzureSendsNoTokenOverHTTP(t *testing.T) {
 		useAccount(t, "http://store.test")
 		sourcetest.WantError(t, source.Create(t.Context(), "az://bkt/x", sourcetest.SectionOf(nil)), "https://")
 		if chain.calls.Load() > 0 {
-			t.Error("the chain is asked")
+			t.Error("a token was requested for an unencrypted endpoint")
 		}
 	})
 }

@@ -93,7 +93,7 @@ func TestGCSChecksums(t *testing.T) {
 		proxy.SetFault(testserver.If(func(r *http.Request) bool { return r.URL.Query().Has("alt") }, testserver.First(2, testserver.Damage(50))))
 		got, err := sourcetest.ReadSequential(t.Context(), f)
 		if whole := size < source.RangeSize; whole && (err != nil || !bytes.Equal(got, want)) || !whole && (err == nil || !strings.Contains(err.Error(), "corrupted in transit")) {
-			t.Errorf("%d bytes: %v", size, err)
+			t.Errorf("%d bytes: got error %v, want correct data for a single range and a corruption error for several", size, err)
 		}
 		proxy.SetFault(nil)
 	}
@@ -217,10 +217,10 @@ func TestGCSRefusesWrites(t *testing.T) {
 			}, nil)
 			err := source.Create(t.Context(), "gs://bkt/x", sourcetest.SectionOf([]byte("x")))
 			if err == nil || !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), "gs://bkt/x") || strings.Contains(err.Error(), "hush") {
-				t.Errorf("%+v: %v", c, err)
+				t.Errorf("status %d: got error %v, want one with the URL and %q, and without the upload ID", c.status, err, c.says)
 			}
 			if requests := s.Requests("session"); requests[len(requests)-1].Method != http.MethodDelete {
-				t.Errorf("the session stays: %v", requests)
+				t.Errorf("the upload session was not deleted; requests: %v", requests)
 			}
 		})
 	}
@@ -272,7 +272,7 @@ func TestGCSMetadataServer(t *testing.T) {
 		time.Sleep(time.Hour - time.Second)
 		sourcetest.List(t, "gs://bkt/")
 		if issued.Load() != 2 || len(s.Requests("")) != 4 {
-			t.Errorf("%d tokens for %v", issued.Load(), s.Requests(""))
+			t.Errorf("got %d tokens for requests %v, want 2 tokens and 4 requests", issued.Load(), s.Requests(""))
 		}
 		issued.Add(1) // revokes the token
 		sourcetest.List(t, "gs://bkt/")
@@ -321,7 +321,7 @@ func TestGCSCredentialsFile(t *testing.T) {
 				_, err := source.List(t.Context(), "gs://bkt/")
 				text := fmt.Sprint(err)
 				if (err == nil) != (c.says == "") || !strings.Contains(text, c.says) || strings.Contains(text, "hush") || errors.Is(err, fs.ErrNotExist) {
-					t.Error(err)
+					t.Errorf("got error %v, want %q (empty means success) without secrets or fs.ErrNotExist", err, c.says)
 				}
 			})
 		})

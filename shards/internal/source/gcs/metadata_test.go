@@ -42,7 +42,7 @@ func TestGCSMetadataServerStartsLate(t *testing.T) {
 				start := time.Now()
 				_, dial := sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					if r.URL.Path != "/computeMetadata/v1/instance/service-accounts/default/token" || r.Header.Get("Metadata-Flavor") != "Google" {
-						t.Errorf("%s with %v", r.URL, r.Header)
+						t.Errorf("unexpected request for %s with headers %v", r.URL, r.Header)
 					}
 					w.WriteHeader(c.status)
 					fmt.Fprint(w, c.body)
@@ -56,10 +56,10 @@ func TestGCSMetadataServerStartsLate(t *testing.T) {
 				serveGoogle(t, private(func() string { return "hush" }), func() (*oauth2.Token, error) { return gcs.MetadataToken(transport) })
 				_, err := source.List(t.Context(), "gs://bkt/")
 				if text := fmt.Sprint(err); (err == nil) != (c.says == "") || !strings.Contains(text, c.says) || strings.Contains(text, "hush") {
-					t.Error(err)
+					t.Errorf("got error %v, want %q (empty means success) without secrets", err, c.says)
 				}
 				if took := time.Since(start); took > min(c.after, 2*gcs.MetadataTimeout)+2*time.Second {
-					t.Errorf("it took %v", took)
+					t.Errorf("List took too long: %v", took)
 				}
 			})
 		})

@@ -149,7 +149,7 @@ func TestHubRateLimit(t *testing.T) {
 		start := time.Now()
 		files, err := source.List(ctx, sourcetest.HubDatasetURL)
 		if err != nil || strings.Count(said.String(), "waiting 5m0s") != 1 {
-			t.Fatal(err, said)
+			t.Fatalf("got error %v and warnings %q, want nil and one warning about the wait", err, said)
 		}
 		sourcetest.CheckReads(t, files[0], data)
 		if took, log := time.Since(start), s.Requests(); took > 2*s.Limit+5*time.Second || len(log) != 5 {
@@ -205,7 +205,7 @@ func TestHubMirrorWithManyFiles(t *testing.T) {
 		hubtest.Use(t, "http://store.test")
 		ctx, said := sourcetest.CaptureWarnings(t)
 		if _, err := source.List(ctx, sourcetest.HubDatasetURL+"@"+strings.Repeat("0", 40)+"/d/"); err != nil || !strings.Contains(said.String(), "may be incomplete") {
-			t.Errorf("%v, and the warnings %q", err, said)
+			t.Errorf("got error %v and warnings %q, want nil and a warning about an incomplete listing", err, said)
 		}
 	})
 }

@@ -30,7 +30,7 @@ func TestS3VirtualHosts(t *testing.T) {
 		}))
 		s.SetFault(sourcetest.RejectUnless(400, "PathStyleRequestNotAllowed", func(r *http.Request) bool {
 			if r.URL.Query().Has("x-id") {
-				t.Errorf("%s %s", r.Method, r.URL)
+				t.Errorf("%s %s includes the x-id parameter", r.Method, r.URL)
 			}
 			return r.Host != "store.test"
 		}))

@@ -93,7 +93,7 @@ func TestExpiredToken(t *testing.T) {
 		sourcetest.List(t, "s3://bkt/x")
 		s.SetFault(testserver.Status(400, "ExpiredToken"))
 		if _, err := source.List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "renew them") || strings.Contains(err.Error(), "message") {
-			t.Errorf("nobody renews them: %v", err)
+			t.Errorf("got error %v, want renewal advice that does not reveal the token", err)
 		}
 	})
 }
@@ -134,7 +134,7 @@ func TestCredentialProcess(t *testing.T) {
 		sourcetest.NewStore(t).SetFault(testserver.Status(403, "AccessDenied"))
 		awsFile(t, "AWS_CONFIG_FILE", "[default]\ncredential_process = echo hush\n")
 		if _, err := source.List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "credential_process") || strings.Contains(err.Error(), "hush") {
-			t.Error(err)
+			t.Errorf("got error %v, want one that mentions credential_process but not its output", err)
 		}
 	})
 }
@@ -184,7 +184,7 @@ func TestAnonymous(t *testing.T) {
 		start := time.Now()
 		sourcetest.CheckReads(t, sourcetest.List(t, "s3://bkt/x"), sourcetest.Content("x", 10))
 		if took := time.Since(start); took == 0 || took > 2*time.Second {
-			t.Errorf("%v", took)
+			t.Errorf("the read took %v, want more than 0 and at most 2s", took)
 		}
 	})
 }
@@ -204,11 +204,11 @@ func TestRegion(t *testing.T) {
 		})
 		sourcetest.CheckReads(t, sourcetest.List(t, "s3://bkt/x"), sourcetest.Content("x", 10))
 		if n := len(s.Requests("")); n != 4 {
-			t.Errorf("%d requests: %v", n, s.Requests(""))
+			t.Errorf("got %d requests, want 4: %v", n, s.Requests(""))
 		}
 		s.SetFault(testserver.Status(http.StatusMovedPermanently, "PermanentRedirect"))
 		if _, err := source.List(t.Context(), "s3://bkt/x"); err == nil || !strings.Contains(err.Error(), "set AWS_REGION") {
-			t.Error(err)
+			t.Errorf("got error %v, want one that suggests AWS_REGION", err)
 		}
 	})
 }

@@ -47,7 +47,7 @@ func forWholeAndParts(t *testing.T, name string, test func(t *testing.T, s sourc
 				remote.Network.UploadPartSize = 1000
 				test(t, s, sourcetest.Content("x", size))
 				if s.Uploads() > 0 {
-					t.Error("an upload is left")
+					t.Error("a multipart upload was neither completed nor aborted")
 				}
 			})
 		})
@@ -93,7 +93,7 @@ func TestS3WriteLoses(t *testing.T) {
 		}))
 		err := source.Create(t.Context(), "s3://bkt/x", sourcetest.SectionOf(mine))
 		if got, _ := s.Get("x"); !errors.Is(err, fs.ErrExist) || !bytes.Equal(got, theirs) {
-			t.Error(err)
+			t.Errorf("Create returned %v, want fs.ErrExist and the other writer's object unchanged", err)
 		}
 	})
 }
@@ -152,10 +152,10 @@ func TestS3RefusesWrites(t *testing.T) {
 			start := time.Now()
 			err := source.Create(t.Context(), "s3://bkt/x", sourcetest.SectionOf(content))
 			if err == nil || !strings.HasPrefix(err.Error(), "cannot write s3://bkt/x: ") || !strings.Contains(err.Error(), says) || len(s.Keys()) > 0 {
-				t.Error(err)
+				t.Errorf("Create returned %v, want an error with the URL and %q, and no stored object", err, says)
 			}
 			if took := time.Since(start); took > 3*time.Second {
-				t.Error(took)
+				t.Errorf("Create took %v, want at most 3s", took)
 			}
 		})
 	}
@@ -174,7 +174,7 @@ func TestS3WriteIsCanceled(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := source.Create(ctx, "s3://bkt/x", sourcetest.SectionOf(content)); !errors.Is(err, context.DeadlineExceeded) {
-			t.Error(err)
+			t.Errorf("Create returned %v, want context.DeadlineExceeded", err)
 		}
 	})
 }
@@ -183,7 +183,7 @@ func TestContentIsShorterThanItsSize(t *testing.T) {
 	forWholeAndParts(t, "", func(t *testing.T, s sourcetest.Store, content []byte) {
 		short := io.NewSectionReader(bytes.NewReader(content), 0, int64(len(content))+1)
 		if err := source.Create(t.Context(), "s3://bkt/x", short); !errors.Is(err, io.ErrUnexpectedEOF) || len(s.Keys()) > 0 {
-			t.Error(err)
+			t.Errorf("Create returned %v, want io.ErrUnexpectedEOF and no stored object", err)
 		}
 	})
 }
@@ -200,7 +200,7 @@ func TestSlowUpload(t *testing.T) {
 			r.Body = io.NopCloser(&body)
 		})))
 		if err := source.Create(t.Context(), "s3://bkt/x", sourcetest.SectionOf(sourcetest.Content("x", 1<<20))); err != nil || len(s.Requests("")) != 2 {
-			t.Error(err, s.Requests(""))
+			t.Errorf("Create returned %v after requests %v, want nil after two requests", err, s.Requests(""))
 		}
 	})
 }

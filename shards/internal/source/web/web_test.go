@@ -41,7 +41,7 @@ func TestWebWithoutHead(t *testing.T) {
 		sourcetest.CheckReads(t, sourcetest.List(t, "http://store.test/bkt/x?signature=secret"), want)
 		_, err := source.List(t.Context(), "http://me:secret@store.test/bkt/x?signature=secrets")
 		if !errors.Is(err, fs.ErrPermission) || !strings.HasPrefix(err.Error(), "http://store.test/bkt/x: ") || strings.Contains(err.Error(), "secret") {
-			t.Error(err)
+			t.Errorf("got error %v, want fs.ErrPermission with the URL and without secrets", err)
 		}
 	})
 }

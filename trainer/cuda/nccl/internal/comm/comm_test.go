@@ -27,7 +27,7 @@ func TestSettle(t *testing.T) {
 			return
 		}
 	}
-	t.Error("the missing Settle is never noticed")
+	t.Error("the simulator reported no race in 100 runs without WaitReady")
 }
 
 // The simulator must report an NCCL call made from a thread that has no current CUDA context.

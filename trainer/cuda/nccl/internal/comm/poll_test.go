@@ -38,8 +38,8 @@ func TestStartDoesNotSleep(t *testing.T) {
 	defer c.controlDevice.Close()
 
 	for name, wait := range map[string]func() (bool, error){
-		"Started": func() (bool, error) { return c.Started("a call") },
-		"Settle":  func() (bool, error) { return true, c.WaitReady(t.Context(), "a call") },
+		"Started":   func() (bool, error) { return c.Started("a call") },
+		"WaitReady": func() (bool, error) { return true, c.WaitReady(t.Context(), "a call") },
 	} {
 		fast := false
 		for try := 0; try < 2000 && !fast; try++ {
