@@ -53,7 +53,7 @@ func TestComparisonFails(t *testing.T) {
 func TestQuantiles(t *testing.T) {
 	v := []float64{4, 1, 3, 2, 100}
 	if m, s := median(v), spread(v); m != 3 || !near(s, (4.-2)/2/3) {
-		t.Errorf("median %v, spread %v", m, s)
+		t.Errorf("median = %v and spread = %v, want 3 and 1/3", m, s)
 	}
 	if median(nil) != 0 || spread(nil) != 0 || median([]float64{1, 2}) != 1.5 {
 		t.Error("wrong median or spread of no values, or median of two")
@@ -104,7 +104,7 @@ func TestRead(t *testing.T) {
 `)) {
 		if err != nil {
 			if !strings.Contains(err.Error(), "invalid result on line 5") {
-				t.Errorf("error %v, want that invalid result on line 5", err)
+				t.Errorf("error %v, want an invalid result on line 5", err)
 			}
 			continue
 		}
@@ -112,6 +112,6 @@ func TestRead(t *testing.T) {
 	}
 	want := Result{Workload: "image", Measure: "load/loader", Value: 1, Unit: "samples/s", Against: "torch 2.15", AgainstValue: 2, Ratio: 0.5, Allocs: 3}
 	if len(got) != 2 || got[0] != want || got[1].Spread != 0.25 {
-		t.Errorf("read %+v", got)
+		t.Errorf("Read yielded %+v, want %+v and a result with spread 0.25", got, want)
 	}
 }

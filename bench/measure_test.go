@@ -84,7 +84,8 @@ func TestMeasureRates(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r := mustMeasure(t, costly(samples, always(300*time.Millisecond)), twoWorkers, bench.Options{})
 			if r.FirstBatch != 300*time.Millisecond || len(r.Settings) <= 5 || r.Best.Workers <= 8 || !strings.Contains(r.Note, "More workers may be faster, but there was not enough time") {
-				t.Fatalf("%d samples: %+v", samples, r)
+				t.Fatalf("%d samples: got %+v, want the first batch after 300ms, over 5 settings, over 8 workers, and a note about time",
+					samples, r)
 			}
 			for _, s := range r.Settings {
 				want := 10 * float64(s.Workers) / 0.3
@@ -95,7 +96,7 @@ func TestMeasureRates(t *testing.T) {
 				}
 			}
 			if r.Best.MedianWait != 0 { // all workers finish their batches at the same time
-				t.Errorf("the median wait is %v", r.Best.MedianWait)
+				t.Errorf("the median wait is %v, want 0", r.Best.MedianWait)
 			}
 		})
 	}
@@ -114,7 +115,8 @@ func TestMeasureAddsWorkersWhileTheyHelp(t *testing.T) {
 		r := mustMeasure(t, open, twoWorkers, bench.Options{})
 		last := r.Settings[len(r.Settings)-1]
 		if r.Best.Workers != 32 || !within(r.Best.SamplesPerSecond, 1600) || last.Workers != 64 || r.Note != "" {
-			t.Errorf("the best is %+v, the last has %d workers, and the note is %q", r.Best, last.Workers, r.Note)
+			t.Errorf("the best is %+v, the last has %d workers, and the note is %q; want 32 workers at 1600 samples/s, 64, and no note",
+				r.Best, last.Workers, r.Note)
 		}
 	})
 }
@@ -124,7 +126,7 @@ func TestMeasureSaysThatMoreWorkersDontFit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := mustMeasure(t, costly(huge, always(time.Second)), pipeline.Config{Workers: 1100, Prefetch: 1100}, bench.Options{})
 		if r.Best.Workers != 1100 || !strings.Contains(r.Note, "they would prefetch more than 4,096 batches") {
-			t.Errorf("the best has %d workers, and the note is %q", r.Best.Workers, r.Note)
+			t.Errorf("the best has %d workers, and the note is %q; want 1100 and a note about the prefetch limit", r.Best.Workers, r.Note)
 		}
 	})
 }
@@ -133,7 +135,7 @@ func TestMeasureZeroConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := mustMeasure(t, costly(3, always(200*time.Millisecond)), pipeline.Config{}, bench.Options{})
 		if !within(r.Settings[0].SamplesPerSecond, 5*float64(r.Settings[0].Workers)) {
-			t.Errorf("%+v", r)
+			t.Errorf("Measure = %+v, want 5 samples/s per worker in the first setting", r)
 		}
 	})
 }
@@ -147,7 +149,7 @@ func TestMeasureBusy(t *testing.T) {
 			}
 		}
 		if r.Best.Workers != 4 { // 8 workers are no faster
-			t.Errorf("the best is %+v", r.Best)
+			t.Errorf("the best setting is %+v, want 4 workers", r.Best)
 		}
 	})
 }
@@ -197,7 +199,7 @@ func TestMeasureIsFair(t *testing.T) {
 			}
 		}
 		if r.Best != r.Settings[0] || len(r.Settings) < 5 && r.Note == "" {
-			t.Errorf("%+v", r)
+			t.Errorf("Measure = %+v, want the first setting to be the best, and at least 5 settings or a note", r)
 		}
 	}
 	// Rows are slow when they are read for the first time.
@@ -310,7 +312,7 @@ func TestMeasureEndsInTime(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r, err := measure(t, c.open, twoWorkers, bench.Options{})
 			if c.want == "" && (err != nil || r.Best.SamplesPerSecond == 0 || !strings.Contains(r.Note, "Increase Options.Time")) {
-				t.Errorf("%s: %+v, %v", name, r, err)
+				t.Errorf("%s: Measure = %+v, %v; want a throughput and advice to increase Options.Time", name, r, err)
 			}
 			if c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("%s: %v, want %q", name, err, c.want)
@@ -327,7 +329,7 @@ func TestMeasureCancelled(t *testing.T) {
 		began := time.Now()
 		r, err := bench.Measure(ctx, costly(huge, always(100*time.Millisecond)), twoWorkers, bench.Options{})
 		if !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != 3*time.Second || r.Best.SamplesPerSecond < 190 {
-			t.Errorf("after %v: %+v, %v", time.Since(began), r, err)
+			t.Errorf("after %v, Measure = %+v, %v; want at least 190 samples/s and DeadlineExceeded after 3s", time.Since(began), r, err)
 		}
 	})
 }
@@ -339,7 +341,7 @@ func TestMeasureRefusesIgnoredSetting(t *testing.T) {
 		}
 		_, err := measure(t, open, twoWorkers, bench.Options{})
 		if err == nil || !strings.Contains(err.Error(), "the callback that opens the pipeline must not change these settings") {
-			t.Error(err)
+			t.Errorf("Measure returned error %v, want one saying that the callback must not change the settings", err)
 		}
 	})
 }
@@ -357,7 +359,7 @@ func TestMeasureWarnsOnce(t *testing.T) {
 		}
 		mustMeasure(t, open, cfg, bench.Options{})
 		if !slices.Equal(said, []string{"a file isn't read", "a bad row"}) {
-			t.Errorf("%q", said)
+			t.Errorf("got warnings %q, want each of the two exactly once", said)
 		}
 	})
 }

@@ -118,7 +118,7 @@ func compareWithFake(ctx context.Context, t *testing.T, fault string, timeout ti
 func TestPeer(t *testing.T) {
 	results, reasons, err := compareWithFake(t.Context(), t, "none", 0)
 	if err != nil || reasons != nil || len(results) != 1 {
-		t.Fatalf("%v, left out: %q, results: %v", err, reasons, results)
+		t.Fatalf("got error %v, skipped %q and results %v; want only one result", err, reasons, results)
 	}
 	r, size := results[0], 0.0
 	if fmt.Sscanf(r.Against, "torch 1.0, load %g", &size); size < 1 || r.Workload != "mnist" || r.Measure != "load/loader" {
@@ -148,7 +148,7 @@ func TestPeerFails(t *testing.T) {
 			}
 			results, reasons, err := compareWithFake(t.Context(), t, fault, timeout)
 			if err != nil || results != nil {
-				t.Errorf("%v, results: %v", err, results)
+				t.Errorf("got error %v and results %v, want neither", err, results)
 			}
 			if len(reasons) != 1 || !strings.HasPrefix(reasons[0], "torch (load/loader, mnist): ") || !strings.Contains(reasons[0], why) {
 				t.Errorf("left out: %q, want the reason %q", reasons, why)
@@ -163,7 +163,7 @@ func TestPeerInterrupted(t *testing.T) {
 	time.AfterFunc(100*time.Millisecond, cancel)
 	results, reasons, err := compareWithFake(ctx, t, "hangs", 0)
 	if !errors.Is(err, context.Canceled) || results != nil || reasons != nil {
-		t.Errorf("%v, left out: %q, results: %v", err, reasons, results)
+		t.Errorf("got error %v, skipped %q and results %v; want only context.Canceled", err, reasons, results)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestPeersMissing(t *testing.T) {
 		`unknown baseline system "tensorflow"`: {Python: os.Args[0], Names: []string{"tensorflow"}},
 	} {
 		if err := (Config{Peers: peers}).Validate(); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+			t.Errorf("Validate returned error %v, want one containing %q", err, want)
 		}
 	}
 }

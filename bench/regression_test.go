@@ -107,7 +107,7 @@ func TestWorseBesideTarget(t *testing.T) {
 		worse         int
 	}{{0.005, 0, 0}, {0, 0, 0}, {0.002, 0.005, 0}, {0, 0.05, 1}, {0.02, 0.05, 1}} {
 		if worse, _ := Worse(idle(c.before), idle(c.after)); len(worse) != c.worse {
-			t.Errorf("from %v to %v cores: %+v", c.before, c.after, worse)
+			t.Errorf("from %v to %v cores: got regressions %+v, want %d", c.before, c.after, worse, c.worse)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func TestWorseBesideOwnCode(t *testing.T) {
 	}
 	for ms, want := range map[float64]int{9: 0, 20: 1} {
 		if worse, _ := Worse(result(10, 1), result(ms, 0.5)); len(worse) != want {
-			t.Errorf("%v ms after 10: %v", ms, worse)
+			t.Errorf("from 10 to %v ms: got regressions %v, want %d", ms, worse, want)
 		}
 	}
 }

@@ -36,7 +36,7 @@ func TestRemoteSources(t *testing.T) {
 	}
 	results, err := sourcesRun{shape, 1024, 0, 0}.measure(t.Context(), Config{Program: []string{"cat"}}, s, true)
 	if err != nil || len(results) != 1 || !strings.Contains(results[0].Workload, "stopped") {
-		t.Errorf("ranks without a batch gave %+v, %v", results, err)
+		t.Errorf("ranks without a batch returned %+v, %v; want one result marked as stopped", results, err)
 	}
 }
 
@@ -68,6 +68,7 @@ func TestFamilyCountsOrphans(t *testing.T) {
 	cmd.Wait()
 	descriptors, memory := f.resourceUsage()
 	if after, cpu := len(f.scan()), f.cpuSeconds(); before != 2 || after != 1 || cpu < 0.1 || descriptors < 4 || memory == 0 {
-		t.Errorf("%d processes, then %d with %v s of CPU time, %d descriptors and %d bytes", before, after, cpu, descriptors, memory)
+		t.Errorf("%d processes, then %d with %v s of CPU time, %d descriptors and %d bytes; want 2, then 1 with at least 0.1 s, 4 and 1",
+			before, after, cpu, descriptors, memory)
 	}
 }

@@ -62,7 +62,7 @@ func TestRemoteStart(t *testing.T) {
 	} {
 		r, err := shape.measureFirstBatch(t.Context(), Config{Order: c.order, Dir: t.TempDir()}, c.target)
 		if err != nil || r.Value == 0 || strings.Join(missed(r), "") != c.missed {
-			t.Errorf("%+v: got %+v, %v", c, r, err)
+			t.Errorf("%+v: got %+v, %v; want a nonzero value and missed target %q", c, r, err, c.missed)
 		}
 	}
 }
@@ -72,7 +72,7 @@ func TestRemoteEpoch(t *testing.T) {
 	for order, misses := range map[string]int{"": 0, "shuffled": 1} {
 		results, err := shape.measureEpochDownloads(t.Context(), Config{Order: order, Dir: t.TempDir()}, 4)
 		if err != nil || len(missed(results...)) != misses || results[0].Value < 24 {
-			t.Errorf("order %q: got %+v, %v", order, results, err)
+			t.Errorf("order %q: got %+v, %v; want %d missed targets and a first value of at least 24", order, results, err, misses)
 		}
 	}
 }

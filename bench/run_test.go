@@ -132,7 +132,7 @@ func TestBreak(t *testing.T) {
 		break
 	}
 	if n != 1 {
-		t.Errorf("%d results", n)
+		t.Errorf("got %d results, want 1", n)
 	}
 }
 
@@ -148,7 +148,7 @@ func TestCancel(t *testing.T) {
 	}
 }
 
-// The growth benchmark reports seconds and then megabytes, and removes its files. The bench/growth script relies on
+// The growth benchmark reports seconds and then megabytes, and removes its files. The bench/growth tool relies on
 // this order and these units.
 func TestGrowth(t *testing.T) {
 	long.Test(t)
@@ -165,6 +165,6 @@ func TestGrowth(t *testing.T) {
 		got = append(got, r.Workload+" "+r.Unit)
 	}
 	if left, _ := os.ReadDir(c.Dir); strings.Join(got, ", ") != "csv/keys s, csv/keys MB" || len(left) > 0 {
-		t.Errorf("got the results %q, and %v remain", got, left)
+		t.Errorf("got results %q and leftover files %v, want csv/keys in s and MB, and no files", got, left)
 	}
 }

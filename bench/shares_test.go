@@ -27,7 +27,7 @@ func TestShares(t *testing.T) {
 		defer s.close()
 		results, err := s.measureShares(t.Context(), pipe.Config{Order: "streaming", BatchSize: 2, Workers: 2, Prefetch: 4}, machines...)
 		if err != nil || len(results) < 4*len(machines) {
-			t.Fatal(results, err)
+			t.Fatalf("measureShares = %v, %v; want at least %d results", results, err, 4*len(machines))
 		}
 		for _, r := range results {
 			if r.Value > r.AgainstValue || r.Value == 0 && r.AgainstValue > 0 {

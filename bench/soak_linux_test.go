@@ -42,7 +42,7 @@ func TestSoak(t *testing.T) {
 	long.Test(t)
 	results, err := tinySoak(t, 4, "", "")
 	if err != nil || len(results) != 6 {
-		t.Fatal(results, err)
+		t.Fatalf("got %v, %v; want 6 results", results, err)
 	}
 	for _, r := range results { // the run is too short to reach a steady state, so the targets are not checked
 		if r.Value <= 0 {

@@ -44,11 +44,11 @@ func TestAllowed(t *testing.T) {
 		allowed := sampler.Distributed{Order: c.order, Global: 1}.Allowed()
 		allowed.Has(0, 0) // a query for epoch 0 must not affect the results for epoch 1
 		if got := slices.Collect(allowed.After(1, 4)); !slices.Equal(got, c.after) {
-			t.Errorf("%v: after 4 come %v, want %v", c.order, got, c.after)
+			t.Errorf("%v: After(1, 4) = %v, want %v", c.order, got, c.after)
 		}
 		for sample := -1; sample < 12; sample++ {
 			if want := sample == 4 || slices.Contains(c.after, sample); allowed.Has(1, sample) != want {
-				t.Errorf("%v: Has(%d) is %v", c.order, sample, !want)
+				t.Errorf("%v: Has(1, %d) = %v, want %v", c.order, sample, !want, want)
 			}
 		}
 	}

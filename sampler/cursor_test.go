@@ -15,7 +15,7 @@ func TestCursorJSON(t *testing.T) {
 	c := d.Cursor(3, 77)
 	text, err := json.Marshal(c)
 	if want := `{"order":"keyed/1(60000)","seed":18446744073709551615,"tail":"drop","global":128,"epoch":3,"step":77}`; err != nil || string(text) != want {
-		t.Errorf("%s, %v, want %s", text, err, want)
+		t.Errorf("Marshal = %s, %v; want %s", text, err, want)
 	}
 	var back sampler.Cursor
 	if err := json.Unmarshal(text, &back); err != nil || back != c {
@@ -23,23 +23,23 @@ func TestCursorJSON(t *testing.T) {
 	}
 	for _, bad := range []string{`{"tail":"cut"}`, `{"tail":0}`, `{"seed":-1}`, `{"seed":18446744073709551616}`, `{"seed":1.5}`} {
 		if err := json.Unmarshal([]byte(bad), &back); err == nil {
-			t.Errorf("%s is read as %+v", bad, back)
+			t.Errorf("Unmarshal(%s) = %+v, want an error", bad, back)
 		}
 	}
 	if _, err := json.Marshal(sampler.Cursor{Tail: 7}); err == nil || !strings.Contains(err.Error(), "invalid tail Tail(7)") {
-		t.Errorf("an invalid tail is written: %v", err)
+		t.Errorf("Marshal returned error %v, want an invalid tail error", err)
 	}
 }
 
 func TestTailNames(t *testing.T) {
 	for name, tail := range map[string]sampler.Tail{"pad": sampler.Pad, "drop": sampler.Drop, "uneven": sampler.Uneven} {
 		if got, err := sampler.ParseTail(name); err != nil || got != tail || tail.String() != name {
-			t.Errorf("ParseTail(%q) = %v, %v", name, got, err)
+			t.Errorf("ParseTail(%q) = %v, %v; want %v", name, got, err, tail)
 		}
 	}
 	for _, name := range []string{"", "Pad", "Tail(1)", "cut"} {
 		if _, err := sampler.ParseTail(name); err == nil || !strings.Contains(err.Error(), "must be pad, drop or uneven") {
-			t.Errorf("ParseTail(%q): %v", name, err)
+			t.Errorf("ParseTail(%q) returned error %v, want one that lists the valid names", name, err)
 		}
 	}
 }
@@ -50,7 +50,7 @@ func TestResume(t *testing.T) {
 	other := d
 	other.World, other.Rank = 5, 4
 	if at, err := other.Resume(c); err != nil || at != c {
-		t.Errorf("another number of ranks: %v, %v", at, err)
+		t.Errorf("Resume with a different world size = %v, %v; want %v", at, err, c)
 	}
 	for want, change := range map[string]func(c *sampler.Cursor){
 		"the dataset size changed from 99 to 100 rows": func(c *sampler.Cursor) { c.Order = "keyed/1(99)" },
@@ -66,12 +66,12 @@ func TestResume(t *testing.T) {
 		changed := c
 		change(&changed)
 		if at, err := d.Resume(changed); err == nil || !strings.Contains(err.Error(), want) || at != (sampler.Cursor{}) {
-			t.Errorf("%+v: %v, %v, want %q", changed, at, err, want)
+			t.Errorf("Resume(%+v) = %v, %v; want an error containing %q", changed, at, err, want)
 		}
 	}
 	d.Rank = 3
 	if _, err := d.Resume(c); !reflect.DeepEqual(err, d.Validate()) {
-		t.Errorf("an invalid Distributed: %v", err)
+		t.Errorf("Resume with an invalid rank returned error %v, want %v", err, d.Validate())
 	}
 }
 
@@ -97,7 +97,7 @@ func TestResumeError(t *testing.T) {
 		at, err := d.Resume(c)
 		if c.Step*tt.old%tt.global == 0 {
 			if err != nil || at != d.Cursor(3, c.Step*tt.old/tt.global) {
-				t.Errorf("%+v: %v, %v", tt, at, err)
+				t.Errorf("%+v: Resume = %v, %v; want a cursor at the same position", tt, at, err)
 			}
 			continue
 		}
@@ -130,7 +130,7 @@ func TestResumeOfLongOrders(t *testing.T) {
 		old.Global, d.Global = tt.old, tt.global
 		at, err := d.Resume(old.Cursor(0, tt.step))
 		if tt.err == "" && (err != nil || at != d.Cursor(tt.epoch, tt.want)) || tt.err != "" && (err == nil || !strings.Contains(err.Error(), tt.err)) {
-			t.Errorf("%+v: %v, %v", tt, at, err)
+			t.Errorf("Resume = %v, %v; want the result in %+v", at, err, tt)
 		}
 	}
 }
@@ -187,11 +187,11 @@ func TestFingerprintPositions(t *testing.T) {
 		var seen []int
 		sampler.Distributed{Order: spy{sampler.Sequential(n), &seen}}.Fingerprint(0)
 		if len(seen) != min(n, 65536) {
-			t.Errorf("%d of %d positions are hashed", len(seen), n)
+			t.Errorf("hashed %d of %d positions, want %d", len(seen), n, min(n, 65536))
 		}
 		for i := 1; i < len(seen); i++ {
 			if gap := seen[i] - seen[i-1]; gap < n/65536 || gap > n/65536+1 || gap < 1 {
-				t.Fatalf("%d positions: %d follows %d", n, seen[i], seen[i-1])
+				t.Fatalf("%d positions: %d was hashed after %d, want even spacing", n, seen[i], seen[i-1])
 			}
 		}
 		if len(seen) > 0 && (seen[0] != 0 || seen[len(seen)-1] < n-1-n/65536-1) {
@@ -229,7 +229,7 @@ func TestResumePastTheEnd(t *testing.T) {
 	d := sampler.Distributed{Order: sampler.Torch(20480), World: 2, Global: 64}
 	for _, step := range []int{322, 500, 639, 641, math.MaxInt} {
 		if at, err := d.Resume(d.Cursor(3, step)); err == nil || !strings.Contains(err.Error(), "epoch 3, but an epoch has only 320 steps") {
-			t.Errorf("step %d: %v, %v", step, at, err)
+			t.Errorf("Resume at step %d = %v, %v; want an error that an epoch has only 320 steps", step, at, err)
 		}
 	}
 	for _, step := range []int{320, 321, 640, 1280} { // 640 and 1280 are the epoch's length in half and quarter batches

@@ -61,7 +61,7 @@ func TestEndlessAtOtherBatches(t *testing.T) {
 					want = append(want, unbroken.Step(0, given[slot]).Samples[slot])
 					given[slot]++
 					if at(position+i) != want[i] {
-						t.Fatalf("seed %d: position %d of epoch %d has another sample than its step", seed, position+i, epoch)
+						t.Fatalf("seed %d: position %d of epoch %d has sample %d, want %d", seed, position+i, epoch, at(position+i), want[i])
 					}
 				}
 				checkReached(t, o, whole, epoch, index, seen)
@@ -81,7 +81,8 @@ func TestEndlessAtOtherBatches(t *testing.T) {
 			o.Stages[len(o.Stages)-1].To = [2]int{epoch, position}
 		}
 		if len(seen) != epoch*length+position || slices.Max(given)-slices.Min(given) > 8 {
-			t.Fatalf("seed %d: %d different rows came in %d epochs of %d and %d more, and the slots gave %v", seed, len(seen), epoch, length, position, given)
+			t.Fatalf("seed %d: read %d distinct rows, want %d*%d+%d; rows per slot are %v, want them within 8 of each other",
+				seed, len(seen), epoch, length, position, given)
 		}
 	}
 }
@@ -93,7 +94,7 @@ func checkPassed(t *testing.T, o *sampler.Endless, passed [][]int, seen map[int]
 		for lane, rows := range lanes {
 			for row := range rows {
 				if !seen[o.Sources[id].First+lane*sampler.LaneRows+row] {
-					t.Fatalf("%+v: row %d of lane %d is said to be passed, and wasn't read", o, row, lane)
+					t.Fatalf("%+v: Passed includes row %d of lane %d, which was not read", o, row, lane)
 				}
 			}
 		}
@@ -121,7 +122,7 @@ func TestEndlessRanksKeepTheirLanesAtOtherBatches(t *testing.T) {
 			read += end - first
 		}
 		if read > 64+6 {
-			t.Errorf("at a global batch of %d, 7 ranks read %d lanes, so they share more than those at their borders", global, read)
+			t.Errorf("at a global batch of %d, 7 ranks read %d lanes, want at most 64 plus 6 shared between adjacent ranks", global, read)
 		}
 	}
 }

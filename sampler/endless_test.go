@@ -30,7 +30,7 @@ func TestEndless(t *testing.T) {
 				for id, lanes := range whole.Passed(epoch, index) {
 					for lane, rows := range lanes {
 						if last := o.Sources[id].First + lane*sampler.LaneRows + rows - 1; rows > 0 && !seen[last] {
-							t.Fatalf("seed %d: sample %x is said to be passed, and wasn't read", seed, last)
+							t.Fatalf("seed %d: Passed includes sample %x, which was not read", seed, last)
 						}
 					}
 				}
@@ -38,7 +38,7 @@ func TestEndless(t *testing.T) {
 				want := whole.Step(epoch, index).Samples
 				for i, sample := range want {
 					if seen[sample] || at(index*o.Global+i) != sample {
-						t.Fatalf("seed %d: sample %x came twice, or isn't that of its position", seed, sample)
+						t.Fatalf("seed %d: sample %x is a duplicate, or Step and Epoch disagree on its position", seed, sample)
 					}
 					seen[sample] = true
 				}
@@ -119,7 +119,7 @@ func TestEndlessRanksShareNoLane(t *testing.T) {
 	o.Sources = []sampler.EndlessSource{{Lanes: 32}}
 	for rank := range 8 {
 		if first, end := o.Deal(0, rank, 8, sampler.Pad).Lanes(32); first != 4*rank || end != first+4 {
-			t.Errorf("rank %d has the lanes %d to %d", rank, first, end-1)
+			t.Errorf("rank %d has lanes %d to %d, want %d to %d", rank, first, end-1, 4*rank, 4*rank+3)
 		}
 	}
 }

@@ -49,7 +49,7 @@ func check(t *testing.T, name string, lengths []int, tokens, epoch int) {
 	}
 	for sample, n := range seen {
 		if want := min(1, lengths[sample]+1); n != max(0, want) {
-			t.Fatalf("%v: sample %d of the length %d comes %d times", order, sample, lengths[sample], n)
+			t.Fatalf("%v: sample %d of length %d appears %d times, want %d", order, sample, lengths[sample], n, max(0, want))
 		}
 	}
 }
@@ -109,7 +109,7 @@ func TestPackedIsBestFit(t *testing.T) {
 	slices.Sort(want)
 	slices.Sort(got)
 	if !slices.Equal(got, want) {
-		t.Errorf("%d rows, want %d", len(got), len(want))
+		t.Errorf("the unused space in Packed's %d rows differs from that in the reference's %d rows", len(got), len(want))
 	}
 }
 
@@ -194,7 +194,7 @@ func TestStepsOnAnyNumberOfRanks(t *testing.T) {
 			if want == nil {
 				want = got
 			} else if !reflect.DeepEqual(got, want) {
-				t.Errorf("%v: %d ranks read other samples than one", order, world)
+				t.Errorf("%v: %d ranks read different samples than a single rank", order, world)
 			}
 		}
 		d := sampler.Distributed{Order: order, World: 2, Seed: 3, Global: 6}
@@ -221,7 +221,7 @@ func TestPlacesInLists(t *testing.T) {
 						}
 					}
 					if _, err := d.SampleAt(1, index, len(step.Samples)); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("has %d rows in step %d", len(step.Samples), index)) {
-						t.Errorf("%v: a row beyond the last: %v", order, err)
+						t.Errorf("%v: SampleAt past the last row returned error %v, want one with the row count", order, err)
 					}
 					break
 				}
@@ -264,7 +264,7 @@ func TestBucketedShuffles(t *testing.T) {
 		}
 	}
 	if share := float64(again) / float64(len(first)); share > 0.15 { // a bucket contains about 12 batches
-		t.Errorf("%.2f of the samples that were in a batch are together again", share)
+		t.Errorf("%.2f of the sample pairs share a batch again, want at most 0.15", share)
 	}
 }
 
@@ -279,7 +279,7 @@ func TestGroupsErrors(t *testing.T) {
 		},
 	} {
 		if order, err := f(); err == nil || !strings.Contains(err.Error(), want) || order != nil {
-			t.Errorf("%v, %v, want %q", order, err, want)
+			t.Errorf("got %v, %v; want an error containing %q", order, err, want)
 		}
 	}
 }

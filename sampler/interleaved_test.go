@@ -116,7 +116,7 @@ func TestInterleavedRows(t *testing.T) {
 	}
 	for _, rows := range []int{16, 64, 256, 4096, 65_536} {
 		if z := adjacencyZScore(rowsOf{rows: rows}, 1_000_000/rows); math.Abs(z) > bound {
-			t.Errorf("%d rows: differences of neighbours are kept %.1f deviations too often", rows, z)
+			t.Errorf("%d rows: the number of consecutive samples is %.1f deviations from chance", rows, z)
 		}
 		if z := differenceZScore(rowsOf{rows: rows}, 3, 0); math.Abs(z) > bound {
 			t.Errorf("%d rows: differences of neighbours are %.1f deviations from chance", rows, z)
@@ -200,10 +200,10 @@ func TestInterleavedIsLocal(t *testing.T) {
 func TestInterleavedString(t *testing.T) {
 	order := func(lanes int, rows ...int) string { return Interleaved(rows, lanes).String() }
 	if a, b := order(2, 3, 4), order(2, 0, 3, 0, 4, 0); a != b {
-		t.Errorf("%s differs from %s, which only has empty shards more", a, b)
+		t.Errorf("%s differs from %s, but empty shards should be ignored", a, b)
 	}
 	if a, b := order(0, equal(200, 3)...), order(128, equal(200, 3)...); a != b {
-		t.Errorf("0 lanes are %s, 128 lanes %s", a, b)
+		t.Errorf("String with the default lanes = %s, want %s as with 128 lanes", a, b)
 	}
 	names := []string{order(2, 3, 4), order(2, 4, 3), order(1, 3, 4), order(2, 3, 3, 1), order(1, 7)}
 	slices.Sort(names)

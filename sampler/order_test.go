@@ -77,7 +77,7 @@ func TestByName(t *testing.T) {
 		}
 	}
 	if order, err := sampler.ByName("lanes", rows, 1); err != nil || order.String() != sampler.Interleaved(rows, 1).String() {
-		t.Errorf("one lane: %v, %v", order, err)
+		t.Errorf("ByName with one lane = %v, %v; want Interleaved with one lane", order, err)
 	}
 	for _, tt := range []struct {
 		name  string
@@ -92,7 +92,7 @@ func TestByName(t *testing.T) {
 		{"keyed", rows, 3, "sampler: sampling order \"keyed\" does not support lanes (a limit on the shards read at a time); use \"interleaved\", or omit the number of lanes"},
 	} {
 		if order, err := sampler.ByName(tt.name, tt.rows, tt.lanes); err == nil || err.Error() != tt.want || order != nil {
-			t.Errorf("%v, %v, want %q", order, err, tt.want)
+			t.Errorf("ByName(%q) = %v, %v; want error %q", tt.name, order, err, tt.want)
 		}
 	}
 }

@@ -261,7 +261,7 @@ func checkResume(t *testing.T, old, d sampler.Distributed, step int, before []in
 		t.Fatalf("%+v after %+v: %v", d, c, err)
 	case position >= end:
 		if at != d.Cursor(epoch+1, 0) {
-			t.Fatalf("%+v after %+v: %+v", d, c, at)
+			t.Fatalf("%+v after %+v: resumed at %+v, want the start of the next epoch", d, c, at)
 		}
 	default:
 		got := slices.Concat(before[:position], visit(d, at.Epoch, at.Step))
@@ -339,7 +339,7 @@ func checkProposals(t *testing.T, err error, d sampler.Distributed, c sampler.Cu
 		below, above = below+above, 0
 	}
 	if number[5] != below || number[6] != above {
-		t.Fatalf("%v, but %d and %d would fit", err, below, above)
+		t.Fatalf("got error %v, want it to suggest batch sizes %d and %d", err, below, above)
 	}
 }
 
@@ -516,7 +516,7 @@ func TestWithoutGlobal(t *testing.T) {
 		}
 	}
 	if _, err := d.Resume(sampler.Cursor{}); err == nil || err.Error() != want {
-		t.Error(err)
+		t.Errorf("Resume returned error %v, want %q", err, want)
 	}
 }
 

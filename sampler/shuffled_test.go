@@ -249,7 +249,7 @@ func TestShuffledForgetsDifferences(t *testing.T) {
 	}
 	for _, n := range []int{16, 64, 256, 1024, 4096, 65_536} {
 		if z := adjacencyZScore(Shuffled(n), 1_000_000/n); math.Abs(z) > bound {
-			t.Errorf("n %d: differences of neighbours are kept %.1f deviations too often", n, z)
+			t.Errorf("n %d: the number of consecutive samples is %.1f deviations from chance", n, z)
 		}
 	}
 	if z := adjacencyZScore(weak{64, 3}, 1_000_000/64); z < bound {

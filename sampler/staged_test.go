@@ -149,7 +149,7 @@ func TestWrongStages(t *testing.T) {
 		fmt.Sprint("epoch ", 1<<62): {stage(0, 0, 5), stage(1<<62, 0, 5)},
 	} {
 		if _, err := sampler.Staged(stages...); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+			t.Errorf("Staged returned error %v, want one containing %q", err, want)
 		}
 	}
 }

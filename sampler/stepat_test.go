@@ -41,7 +41,7 @@ func TestShuffledIsTheSameInVectors(t *testing.T) {
 			samples := slices.Clone(positions)
 			p.samples(samples)
 			if !slices.EqualFunc(positions, samples, func(pos, sample int) bool { return p.at(pos) == sample }) {
-				t.Errorf("the order of %d samples differs", n)
+				t.Errorf("the vectorized and scalar shuffles of %d samples differ", n)
 			}
 		}
 	}

@@ -126,7 +126,7 @@ func TestSubsetErrors(t *testing.T) {
 		},
 	} {
 		if order, err := f(); err == nil || err.Error() != want || order != nil {
-			t.Errorf("%v, %v, want %q", order, err, want)
+			t.Errorf("got %v, %v; want error %q", order, err, want)
 		}
 	}
 }

@@ -123,7 +123,7 @@ func TestDamagedCheckpoint(t *testing.T) {
 	}
 	out, err := run(t, 1)
 	if err == nil || !strings.Contains(out, "model.safetensors") || strings.Contains(out, "loss") {
-		t.Errorf("the program ended with %v, and printed\n%s", err, out)
+		t.Errorf("the program ended with %v, want an error about model.safetensors and no training; output:\n%s", err, out)
 	}
 }
 

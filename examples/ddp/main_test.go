@@ -42,7 +42,7 @@ func TestDDP(t *testing.T) {
 		t.Fatalf("%v: %s", err, want)
 	}
 	if !strings.Contains(string(want), "accuracy 100.0 %") || strings.Count(string(want), "\n") != 2 {
-		t.Errorf("alone, the program printed\n%s", want)
+		t.Errorf("on one rank the program printed\n%s\nwant two lines and an accuracy of 100%%", want)
 	}
 	if runtime.GOOS != "linux" {
 		t.Skip("ranks are processes on linux only")

@@ -40,6 +40,6 @@ func TestEmbed(t *testing.T) {
 	}
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	if len(lines) != 6 || !strings.HasSuffix(lines[0], " 512 0") || !strings.HasSuffix(lines[5], " 176 0") || lines[0][4:] == lines[3][4:] {
-		t.Errorf("the program printed\n%s", text)
+		t.Errorf("the program printed\n%s\nwant two differently shuffled epochs of three batches", text)
 	}
 }

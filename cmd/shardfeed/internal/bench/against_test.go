@@ -76,7 +76,7 @@ func TestGateMeasuresOnlySuspectsAgain(t *testing.T) {
 		return run(10, 100, 50), nil
 	})
 	if err != nil || compared != 3 || len(worse) != 1 || worse[0].After.Measure != "2" || !slices.Equal(asked, []int{2, 2, 1, 1, 1}) {
-		t.Errorf("%v of %d are worse, after measuring %v again; error %v", worse, compared, asked, err)
+		t.Errorf("got regressions %v of %d, rerun sizes %v and error %v; want result 2 of 3, and [2 2 1 1 1]", worse, compared, asked, err)
 	}
 	for _, failure := range []error{nil, errors.New("killed")} {
 		_, _, err = confirmRegressions(run(100), run(50), func([]bench.Result) ([]bench.Result, error) { return nil, failure })
@@ -94,7 +94,7 @@ func TestSelection(t *testing.T) {
 		"data":              {Measure: "data", Workload: "image, 1.csv in batches of 64"},
 	} {
 		if got := new(options).rerunSelector(r); got != want {
-			t.Errorf("%q, want %q", got, want)
+			t.Errorf("rerunSelector(%+v) = %q, want %q", r, got, want)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func TestComputeWritesResultsAndListsRefusals(t *testing.T) {
 	c := dialImages(t)
 	d := c.twoPixels()
 	if kind, answer := c.call(ImageCall{Deferred: d}); kind != resultAnswer || string(answer) != "[]" {
-		t.Fatalf("the answer is %s", answer)
+		t.Fatalf("got response %s, want an empty list of rejected results", answer)
 	}
 	if want := []byte{1, 10, 4, 40, 4, 5, 6, 255, 1, 2, 3, 255, 0}; !bytes.HasPrefix(c.output, want) {
 		t.Errorf("the output is %v, want %v", c.output[:len(want)], want)
@@ -37,7 +37,7 @@ func TestComputeWritesResultsAndListsRefusals(t *testing.T) {
 	var refused []RejectedResult
 	_, answer := c.call(ImageCall{Deferred: d})
 	if err := json.Unmarshal(answer, &refused); err != nil || len(refused) != 1 || refused[0].Result != 1 || refused[0].Error == "" {
-		t.Errorf("the answer is %s", answer)
+		t.Errorf("got response %s, want result 1 to be rejected with an error", answer)
 	}
 }
 
@@ -48,7 +48,7 @@ func TestComputeWritesStridedResults(t *testing.T) {
 	d.Inputs[0].Results = []DeferredResult{{Channels: 3, Form: "strided", Origin: 5, Axes: axes, Output: ByteRange{1, len(c.input), 5}}}
 	c.output[2] = 99
 	if kind, answer := c.call(ImageCall{Deferred: d}); kind != resultAnswer || string(answer) != "[]" {
-		t.Fatalf("the answer is %s", answer)
+		t.Fatalf("got response %s, want an empty list of rejected results", answer)
 	}
 	if want := []byte{5, 6, 99, 2, 3, 0}; !bytes.HasPrefix(c.output, want) {
 		t.Errorf("the output is %v, want %v", c.output[:len(want)], want)
@@ -70,7 +70,7 @@ func TestComputeFailsForMalformedRequests(t *testing.T) {
 		d := c.twoPixels()
 		spoil(&d.Inputs[0])
 		if kind, answer := c.call(ImageCall{Deferred: d}); kind != failureAnswer {
-			t.Errorf("%s: the answer is %s", name, answer)
+			t.Errorf("%s: got response %s, want a failure", name, answer)
 		}
 	}
 }

@@ -132,19 +132,24 @@ func TestFileImagesWriteRowsAndAttachTheRest(t *testing.T) {
 	}
 	kind, answer := c.call(ImageCall{Files: c.jobs(path, grayFile(t, 2, 2, 8), pipe, grayFile(t, 3, 2, 9))})
 	if kind != resultAnswer {
-		t.Fatalf("%s", answer)
+		t.Fatalf("the request failed: %s", answer)
 	}
 	const refusal = "the image must be a regular file no larger than 1 GiB"
-	want := []int64{3, 2, 3, 1, 0, 3, 2, 2, 1, 12, 0, 0, 0, -1, int64(len(refusal)), 3, 2, 3, 1, 0}
+	want := []int64{
+		3, 2, 3, 1, 0, // written to shared memory
+		3, 2, 2, 1, 12, // a different size, so its 12 bytes are attached
+		0, 0, 0, -1, int64(len(refusal)), // the pipe, whose error message is attached
+		3, 2, 3, 1, 0, // written to shared memory
+	}
 	if got := decodeInt64s(answer[:160]); !slices.Equal(got, want) {
-		t.Fatalf("the numbers are %v, want %v", got, want)
+		t.Fatalf("the image headers are %v, want %v", got, want)
 	}
 	if !bytes.HasPrefix(answer[192:], bytes.Repeat([]byte{8}, 12)) || !bytes.HasPrefix(answer[256:], []byte(refusal)) {
-		t.Errorf("the attachments are %q", answer[192:])
+		t.Errorf("the attachments are %q, want the 2×2 image and %q", answer[192:], refusal)
 	}
 	rows := slices.Concat(bytes.Repeat([]byte{7}, 18), make([]byte, 36), bytes.Repeat([]byte{9}, 18), []byte{0})
 	if !bytes.HasPrefix(c.output, rows) {
-		t.Errorf("the rows are %v", c.output[:len(rows)])
+		t.Errorf("the rows are %v, want %v", c.output[:len(rows)], rows)
 	}
 }
 

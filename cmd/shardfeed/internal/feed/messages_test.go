@@ -72,7 +72,7 @@ func TestMessagesKeepTheirDescriptors(t *testing.T) {
 		}
 	}
 	if err := <-sent; err != nil || count != len(messages) {
-		t.Errorf("%d messages, %v", count, err)
+		t.Errorf("received %d messages, want %d; send error: %v", count, len(messages), err)
 	}
 	if _, err := ours.takeDescriptor(); !errors.Is(err, errNoDescriptor) {
 		t.Errorf("a descriptor is left: %v", err)
@@ -127,13 +127,13 @@ func FuzzMessages(f *testing.F) {
 				length := decodeInt64s(data[:min(len(data), lengthSize)])
 				isWrong := len(length) == 1 && (length[0] <= 0 || length[0]%8 != 0 || length[0] >= maxFrame)
 				if errors.Is(err, io.EOF) == isWrong {
-					t.Fatalf("%v before %v", err, data)
+					t.Fatalf("receive returned error %v with %v unread; want io.EOF: %t", err, data, !isWrong)
 				}
 				return
 			}
 			rest, found := bytes.CutPrefix(data, frameOf(message...))
 			if !found || len(message) == 0 {
-				t.Fatalf("%v from %v", message, data)
+				t.Fatalf("received %v, want a non-empty message from the start of %v", message, data)
 			}
 			data = rest
 		}
@@ -161,7 +161,7 @@ func TestFreeingDoesNotWaitForSharing(t *testing.T) {
 	}()
 	large, err := a.Get(1 << 20)
 	if err != nil || a.Number(large) != 31 {
-		t.Fatalf("buffer %d, %v", a.Number(large), err)
+		t.Fatalf("Get returned buffer %d and error %v, want buffer 31", a.Number(large), err)
 	}
 }
 
@@ -180,10 +180,10 @@ func TestPortableMemoryLeavesNoFile(t *testing.T) {
 	}
 	memory[99] = 7
 	if names, err := os.ReadDir(folder); err != nil || len(names) > 0 || other[99] != 7 {
-		t.Errorf("the folder has %v, the other mapping has %d, %v", names, other[99], err)
+		t.Errorf("the folder has %v, the other mapping has %d, error %v; want no files and 7", names, other[99], err)
 	}
 	t.Setenv("TMPDIR", folder+"/missing")
 	if _, _, err := allocSharedMemory(new(tempFileName), 100, nil); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("without a folder: %v", err)
+		t.Errorf("with a missing TMPDIR: got error %v, want os.ErrNotExist", err)
 	}
 }

@@ -97,7 +97,7 @@ func frameOf(values ...int64) []byte { return appendFrame(nil, appendInt64s(nil,
 func awaitArrival(t *testing.T, calls io.Reader) {
 	var head [2]int64
 	if err := binary.Read(calls, binary.NativeEndian, &head); err != nil || head != [2]int64{arrivedAnswer, 0} {
-		t.Fatalf("the first answer is %v, %v", head, err)
+		t.Fatalf("the first response is %v, %v; want an acknowledgment", head, err)
 	}
 }
 
@@ -107,7 +107,7 @@ type fields map[string]any
 func connect(t *testing.T, o fields) *client {
 	c, answer := dial(t, o)
 	if err := json.Unmarshal(answer, &c.table); err != nil || c.table.Columns == nil {
-		t.Fatalf("%s: %v", answer, err)
+		t.Fatalf("got response %s, want a table with columns; error: %v", answer, err)
 	}
 	return c
 }
@@ -125,11 +125,11 @@ func (c *client) receive() []byte {
 		length, rights := make([]byte, lengthSize), make([]byte, 64)
 		n, r, flags, _, err := unix.Recvmsg(c.socket, length, rights, unix.MSG_WAITALL)
 		if err != nil || n != lengthSize {
-			c.Fatalf("%d bytes, %v", n, err)
+			c.Fatalf("reading the length prefix: got %d bytes, error %v", n, err)
 		}
 		message := make([]byte, decodeInt64s(length)[0])
 		if n, _, err := unix.Recvfrom(c.socket, message, unix.MSG_WAITALL); err != nil || n != len(message) {
-			c.Fatalf("%d of %d bytes, %v", n, len(message), err)
+			c.Fatalf("reading the message: got %d of %d bytes, error %v", n, len(message), err)
 		}
 		m := decodeInt64s(message)
 		if m[0] != memoryMessage {
@@ -164,7 +164,7 @@ func TestServe(t *testing.T) {
 	c := connect(t, fields{"Path": write(t, 50), "BatchSize": 8, "Order": "sequential", "Tail": "pad", "Workers": 2, "PrefetchFactor": 2, "Pad": map[string]*string{"tokens": nil}})
 	defer c.hangUp()
 	if c.table.Rows != 50 || c.table.Batches != 7 || c.table.Order != "sequential/1(50)" || len(c.table.Columns) != 2 {
-		t.Errorf("the table is %+v", c.table)
+		t.Errorf("the table is %+v, want 50 rows in sequential order, 7 batches and 2 columns", c.table)
 	}
 	c.send(0, 5, 0, 2, math.MaxInt32)
 	for i := range 100 {
@@ -172,7 +172,7 @@ func TestServe(t *testing.T) {
 		first := (i + 2) % 7 * 8
 		rows := min(8, 50-first)
 		if len(m) != 5+2+2 || m[0] != 5 || m[2] != int64(rows) || m[3] != 0 {
-			t.Fatalf("batch %d: %v", i, m)
+			t.Fatalf("batch %d: got message %v, want 9 values for stream 5 with %d rows", i, m, rows)
 		}
 		buffer := c.buffers[m[1]]
 		samples, numbers := decodeInt64s(buffer[m[4]:][:8*rows]), decodeInt64s(buffer[m[5]:][:8*rows])
@@ -232,7 +232,7 @@ func TestServeStreams(t *testing.T) {
 			}
 			step++
 		} else if late++; late > c.table.MaxAhead {
-			t.Fatal("the first stream goes on")
+			t.Fatal("the stopped stream is still sending batches")
 		}
 		c.send(2, m[0], 1, m[1])
 	}
@@ -250,7 +250,7 @@ func TestServeOwnSampler(t *testing.T) {
 	m := decodeInt64s(c.receive())
 	for _, at := range m[4:6] {
 		if got := decodeInt64s(c.buffers[m[1]][at:][:8*m[2]]); !slices.Equal(got, slices.Repeat(half, 2)) {
-			t.Errorf("the batch has %v", got)
+			t.Errorf("the batch contains %v, want the indices from both messages", got)
 		}
 	}
 }
@@ -289,7 +289,7 @@ func TestServeBadImages(t *testing.T) {
 		c.hangUp()
 		slices.Sort(c.skipped)
 		if len(c.skipped) != 3 || !strings.HasPrefix(c.skipped[0], "sample 11: "+data+`/part-00000.arrow: column "image": images: the file is empty`) {
-			t.Errorf("skipped %q", c.skipped)
+			t.Errorf("skipped %q, want 3 samples, including the empty sample 11", c.skipped)
 		}
 		for limit, text := range []string{": " + data + "/part-00000.arrow: column", "too many bad samples (the limit is 1): sample "} {
 			o["SkipBad"], o["Workers"] = limit, 1 // one worker finds the corrupt images in order

@@ -85,7 +85,7 @@ func TestWarningAfterAnAnswerGoesWithTheBatches(t *testing.T) {
 	a.must(a.ours.SetWriteDeadline(time.Now().Add(10 * time.Second))) // avoids a hang if the warning is queued behind the response
 	a.warnings.add("a file is lost")
 	if !slices.Equal(withBatches, []string{"a file is lost"}) {
-		t.Errorf("the batches come with the warnings %q", withBatches)
+		t.Errorf("warnings sent with the batches = %q, want only the late warning", withBatches)
 	}
 }
 
@@ -106,7 +106,7 @@ func TestWarningsWaitForTheLoop(t *testing.T) {
 		got, size := a.begin(tt.call)
 		a.text(size)
 		if !slices.Equal(got, tt.want) {
-			t.Errorf("call %d has got the warnings %q, want %q", i, got, tt.want)
+			t.Errorf("call %d received warnings %q, want %q", i, got, tt.want)
 		}
 	}
 }

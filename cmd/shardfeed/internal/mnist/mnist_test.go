@@ -25,7 +25,7 @@ func TestPrepare(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(said) != 2 || !strings.Contains(said[0], "60000 MNIST train") || !strings.Contains(said[1], "10000 MNIST test") {
-		t.Errorf("progress messages %q", said)
+		t.Errorf("got progress messages %q, want one for each split", said)
 	}
 	for name, labels := range map[string][]byte{"train": {5, 0, 4, 1, 9}, "test": {7, 2, 1, 0, 4}} {
 		set, err := shards.Open(filepath.Join(dir, name), shards.Options{})
@@ -40,7 +40,7 @@ func TestPrepare(t *testing.T) {
 			t.Errorf("%s begins with the labels %d, want %d", name, got, labels)
 		}
 		if got := b.Column("image").Field.String(); got != "image uint8[28 28]" {
-			t.Errorf("%s has %s", name, got)
+			t.Errorf("%s has field %s, want image uint8[28 28]", name, got)
 		}
 		b.Release()
 		if err := set.Close(); err != nil {
@@ -83,7 +83,7 @@ func TestDamagedCache(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		if len(said) != 2 || !strings.Contains(said[0], "corrupt") {
-			t.Errorf("%s: progress messages %q", name, said)
+			t.Errorf("%s: got progress messages %q, want 2, the first about corruption", name, said)
 		}
 		if err := test.verifyShards(filepath.Join(dir, "test")); err != nil {
 			t.Errorf("%s: new shards: %v", name, err)
@@ -93,7 +93,7 @@ func TestDamagedCache(t *testing.T) {
 			want++
 		}
 		if left, _ := os.ReadDir(dir); len(left) != want {
-			t.Errorf("%s: %v are in the cache", name, left)
+			t.Errorf("%s: the cache contains %v, want %d entries", name, left, want)
 		}
 	}
 }
@@ -126,7 +126,7 @@ func TestPrepareTwiceAtOnce(t *testing.T) {
 		t.Error(err)
 	}
 	if left, _ := os.ReadDir(dir); len(left) != 1 {
-		t.Errorf("%v are in the cache", left)
+		t.Errorf("the cache contains %v, want 1 entry", left)
 	}
 }
 
@@ -158,10 +158,10 @@ func TestWrongFiles(t *testing.T) {
 	t.Setenv("GOMODCACHE", modules)
 	_, err := Prepare(t.Context(), cache, quiet)
 	if err == nil || !strings.Contains(err.Error(), "train-images-idx3-ubyte.gz is corrupt") {
-		t.Errorf("the error is %v", err)
+		t.Errorf("Prepare returned error %v, want one that names the corrupt file", err)
 	}
 	if left, _ := os.ReadDir(cache); len(left) != 0 {
-		t.Errorf("%v are in the cache", left)
+		t.Errorf("the cache contains %v, want it to be empty", left)
 	}
 }
 
@@ -196,11 +196,11 @@ func TestLocate(t *testing.T) {
 	// If the go command also fails, the error explains how to download the module.
 	t.Setenv("GOENV", "off")
 	if found, err := locate(t.Context()); err == nil || !strings.Contains(err.Error(), "go mod download "+module+"@"+version) {
-		t.Errorf("found %s, error %v", found, err)
+		t.Errorf("locate = %q, %v; want advice to run go mod download", found, err)
 	}
 	t.Setenv("PATH", "")
 	if found, err := locate(t.Context()); err == nil || !strings.Contains(err.Error(), "go mod download "+module+"@"+version) {
-		t.Errorf("without a go command: found %s, error %v", found, err)
+		t.Errorf("without a go command: locate = %q, %v; want advice to run go mod download", found, err)
 	}
 }
 

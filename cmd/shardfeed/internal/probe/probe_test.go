@@ -29,17 +29,17 @@ func TestCrashIsReported(t *testing.T) {
 	}
 	const want = "failed to load the shared library in a test subprocess: exit status 3; subprocess output: segmentation fault"
 	if found, err := runProbe(self, "crash"); err == nil || err.Error() != want {
-		t.Errorf("%+v, %v, want %s", found, err, want)
+		t.Errorf("runProbe = %+v, %v; want error %q", found, err, want)
 	}
 }
 
 func TestLibrary(t *testing.T) {
 	t.Setenv("SHARDFEED_BLAS", "go")
 	if found, err := Library("products"); err != nil || !strings.HasPrefix(found.Version, "go") {
-		t.Errorf("products: %+v, %v", found, err)
+		t.Errorf("Library(products) = %+v, %v; want the Go implementation", found, err)
 	}
 	found, err := Library("nothing")
 	if err == nil || err.Error() != `unknown library "nothing"` {
-		t.Errorf("an unknown library: %+v, %v", found, err)
+		t.Errorf("Library(nothing) = %+v, %v; want an unknown library error", found, err)
 	}
 }

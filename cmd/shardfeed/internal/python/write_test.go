@@ -60,9 +60,9 @@ func TestWriteBlocks(t *testing.T) {
 	defer b.Release()
 	x, y := b.Column("x"), b.Column("y")
 	if got := batch.View[int32](x); !slices.Equal(got, []int32{1, 2, 3, 4, 5}) || !slices.Equal(x.Offsets, []int32{0, 2, 4, 5}) {
-		t.Errorf("x is %v with offsets %v", got, x.Offsets)
+		t.Errorf("x is %v with offsets %v, want [1 2 3 4 5] with offsets [0 2 4 5]", got, x.Offsets)
 	}
 	if got := batch.View[int32](y); !slices.Equal(got, []int32{10, 20, 30}) {
-		t.Errorf("y is %v", got)
+		t.Errorf("y is %v, want [10 20 30]", got)
 	}
 }

@@ -58,30 +58,30 @@ func TestOverlay(t *testing.T) {
 	}{
 		{name: "defaults"},
 		{
-			name: "each from its place",
+			name: "flags override the environment, which overrides the file",
 			args: []string{"--global-batch", "256"},
 			env:  map[string]string{"SHARDFEED_GLOBAL_BATCH": "512", "SHARDFEED_LR": "0.2"},
 			file: "global-batch = 1024\nlr = 0.4\nseed = 7\n",
 			want: "global-batch=256 lr=0.2 seed=7",
 		},
 		{
-			name: "an option that repeats its default wins, too",
+			name: "a flag set to its default still overrides the environment",
 			args: []string{"--lr=0.1", "--json=false"},
 			env:  map[string]string{"SHARDFEED_LR": "0.2", "SHARDFEED_JSON": "true"},
 		},
 		{
-			name: "what an option hides is not even read",
+			name: "overridden values are not parsed",
 			args: []string{"--seed", "1"},
 			env:  map[string]string{"SHARDFEED_SEED": "no number"},
 			file: "seed = true\n",
 			want: "seed=1",
 		},
 		{
-			name: "an empty variable is none",
+			name: "an empty variable is treated as unset",
 			env:  map[string]string{"SHARDFEED_SEED": "", "SHARDFEED_CONFIG": ""},
 		},
 		{
-			name: "variables for other things, and what only a command line can say",
+			name: "unrelated variables and SHARDFEED_HELP are ignored",
 			env: map[string]string{
 				"SHARDFEED_BLAS": "openblas", "SHARDFEED_ADDR": "127.0.0.1:1", "SHARDFEED_TOKEN": "x",
 				"SHARDFEED_LISTEN_FD": "3", "SHARDFEED_HELP": "true", "HOME": "/",
@@ -111,11 +111,11 @@ func TestOverlayFileFromVariable(t *testing.T) {
 	env := map[string]string{"SHARDFEED_CONFIG": tomlFile(t, "seed = 3\n")}
 	f := testFlags(t)
 	if err := applyEnvAndConfig(f, func(k string) string { return env[k] }, ""); err != nil || values(f) != "seed=3" {
-		t.Errorf("%s, error %v", values(f), err)
+		t.Errorf("with SHARDFEED_CONFIG: got %s, error %v; want seed=3", values(f), err)
 	}
 	f = testFlags(t)
 	if err := applyEnvAndConfig(f, func(k string) string { return env[k] }, tomlFile(t, "seed = 4\n")); err != nil || values(f) != "seed=4" {
-		t.Errorf("--config beside the variable: %s, error %v", values(f), err)
+		t.Errorf("with both --config and SHARDFEED_CONFIG: got %s, error %v; want seed=4", values(f), err)
 	}
 }
 
@@ -158,11 +158,11 @@ func TestOverlayErrors(t *testing.T) {
 			}
 		}
 		if !cli.IsUsage(err) {
-			t.Errorf("%v %q: %v is no usage error", c.env, c.file, err)
+			t.Errorf("%v %q: %v is not a usage error", c.env, c.file, err)
 		}
 	}
 	missing := filepath.Join(t.TempDir(), "missing.toml")
 	if err := applyEnvAndConfig(testFlags(t), func(string) string { return "" }, missing); !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), missing) {
-		t.Errorf("a missing file: %v", err)
+		t.Errorf("missing file: got error %v, want os.ErrNotExist with the path", err)
 	}
 }

@@ -73,7 +73,7 @@ func TestHoldoutInterleaved(t *testing.T) {
 		rows, files = append(rows, row), append(files, train.Table().File(row))
 	}
 	if visits, shards := len(slices.Compact(files)), len(train.Table().Rows()); shards < 2 || visits > shards+1 {
-		t.Errorf("%d visits of %d shards", visits, shards)
+		t.Errorf("got %d visits to %d shards, want at least 2 shards and at most one repeat visit", visits, shards)
 	}
 	if slices.Sort(rows); len(rows) != trainRows || len(slices.Compact(rows)) != trainRows {
 		t.Errorf("the splits don't have each of %d rows once", trainRows)

@@ -27,7 +27,7 @@ func TestFindsEveryTestSplit(t *testing.T) {
 			t.Fatal(err)
 		}
 		if table.Len() != 10 || !strings.HasPrefix(table.File(0), filepath.Join(o.data, want, "white")) {
-			t.Errorf("beside %s, it tests on %d images such as %s", folders, table.Len(), table.File(0))
+			t.Errorf("directories %q: the test split has %d images such as %s, want 10 from %s", folders, table.Len(), table.File(0), want)
 		}
 		table.Close()
 	}

@@ -84,7 +84,7 @@ func TestAJobOutlastsItsWorker(t *testing.T) {
 		<-ctx.Done()
 		ended, ok := errors.AsType[*WorkerExitError](Cause(ctx, ctx.Err()))
 		if !ok || ended.Job != "doing a" {
-			t.Fatal(context.Cause(ctx))
+			t.Fatalf("got cause %v, want a WorkerExitError for job a", context.Cause(ctx))
 		}
 		synctest.Wait()
 		if second.send("") == nil {
@@ -148,10 +148,10 @@ func TestParseResult(t *testing.T) {
 	whole := result(twoColumns, columnA, columnB)
 	r, columns, err := parseResult(whole, 3)
 	if err != nil || len(r.Bad) != 1 || len(columns) != 2 {
-		t.Fatal(r, columns, err)
+		t.Fatalf("parseResult = %v, %v, %v; want 1 bad row and 2 columns", r, columns, err)
 	}
 	if !slices.Equal(batch.View[int32](columns[0].Row(0)), []int32{1, 2, 3}) || string(columns[1].Row(1).Data) != "\x05\x06" {
-		t.Error(columns)
+		t.Errorf("got columns %v, want a[0] = [1 2 3] and b[1] = [5 6]", columns)
 	}
 	unsorted := columnB
 	unsorted.Offsets = []int32{0, 4, 3}
@@ -168,7 +168,7 @@ func TestParseResult(t *testing.T) {
 	}
 	for _, message := range malformed {
 		if _, _, err := parseResult(message, 3); !errors.Is(err, errMalformed) {
-			t.Errorf("%q: %v", message, err)
+			t.Errorf("parseResult(%q) returned error %v, want errMalformed", message, err)
 		}
 	}
 }

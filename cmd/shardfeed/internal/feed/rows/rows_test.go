@@ -93,7 +93,7 @@ func TestDamagedFiles(t *testing.T) {
 		return r.Rows(t.Context(), batch.Step{Samples: []int{0, 1}})
 	}
 	if payload, err := read(func() {}); !bytes.Contains(payload, []byte("hello")) {
-		t.Fatalf("got %q, %v", payload, err)
+		t.Fatalf("reading the intact file: got %q, %v; want the text hello", payload, err)
 	}
 	if _, err := read(func() { must(t, os.Truncate(path, 100)) }); err == nil {
 		t.Error("a truncated file was read")

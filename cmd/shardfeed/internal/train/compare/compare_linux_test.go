@@ -10,10 +10,10 @@ import (
 // An unwritable output directory is reported before training starts.
 func TestCompareChecksItsDirectory(t *testing.T) {
 	c := Comparison{Entries: []Entry{{1, false}}, Out: "/proc", Train: func(context.Context, Entry, io.Writer) error {
-		t.Error("it trains")
+		t.Error("Train was called despite the unwritable output directory")
 		return nil
 	}}
 	if err := c.Run(t.Context(), io.Discard); err == nil || !strings.Contains(err.Error(), "--out: ") || !strings.Contains(err.Error(), "/proc") {
-		t.Errorf("%v", err)
+		t.Errorf("Run returned error %v, want one that mentions --out and /proc", err)
 	}
 }

@@ -31,7 +31,7 @@ func TestParseEntries(t *testing.T) {
 		"1,1+syncbn,2+syncbn,2": {{1, false}, {1, true}, {2, true}, {2, false}},
 	} {
 		if got, err := ParseEntries(list); err != nil || !slices.Equal(got, want) {
-			t.Errorf("%q: %v, %v", list, got, err)
+			t.Errorf("ParseEntries(%q) = %v, %v; want %v", list, got, err, want)
 		}
 	}
 	const form = "1,2,4,4+syncbn" // the example of valid syntax in the error message
@@ -81,16 +81,16 @@ null
 		t.Fatal(err)
 	}
 	if !slices.Equal(tr.Losses, []stepLoss{{1, 2.5}, {2, 1.5}, {4, 1.25}}) || !slices.Equal(steps, []int{1, 2, 3, 4}) {
-		t.Errorf("losses %v, steps %v", tr.Losses, steps)
+		t.Errorf("got losses %v and steps %v, want [{1 2.5} {2 1.5} {4 1.25}] and [1 2 3 4]", tr.Losses, steps)
 	}
 	if want := []stepAccuracy{{2, 0.5}, {4, 0.75}}; !slices.Equal(tr.Accuracies, want) {
 		t.Errorf("accuracies %v, want %v", tr.Accuracies, want)
 	}
 	if s := tr.summary; s.Accuracy != 0.75 || s.Loss != 0.5 || s.Rate != 1000 || s.Seconds != 1.5 {
-		t.Errorf("summary %+v", s)
+		t.Errorf("got summary %+v, want accuracy 0.75, loss 0.5, rate 1000 and 1.5 seconds", s)
 	}
 	if lines := strings.Split(printed, "\n"); strings.TrimSpace(string(tr.Summary)) != lines[len(lines)-2] {
-		t.Errorf("summary %s", tr.Summary)
+		t.Errorf("got raw summary %s, want the last line of the output", tr.Summary)
 	}
 }
 
@@ -124,7 +124,7 @@ func TestTrialLossNull(t *testing.T) {
 {"test_accuracy":0.1,"test_loss":null,"world":1}
 `
 	if err := tr.readOutput(strings.NewReader(printed), func(int) {}); err != nil || len(tr.Losses) > 0 || !math.IsNaN(tr.summary.Loss) {
-		t.Errorf("losses %v, summary %+v, %v", tr.Losses, tr.summary, err)
+		t.Errorf("got losses %v, summary %+v and error %v; want no losses and a NaN test loss", tr.Losses, tr.summary, err)
 	}
 }
 
@@ -209,7 +209,7 @@ entry     ranks  accuracy    loss  seconds  samples/s  speed-up
 	// The output directory contains the PNG and SVG charts, and their data as JSON.
 	files, err := os.ReadDir(c.Out)
 	if err != nil || len(files) != 3 {
-		t.Errorf("%v, %v", files, err)
+		t.Errorf("ReadDir = %v, %v; want 3 files", files, err)
 	}
 	data, err := os.ReadFile(filepath.Join(c.Out, "compare.json"))
 	if err != nil {
@@ -217,10 +217,10 @@ entry     ranks  accuracy    loss  seconds  samples/s  speed-up
 	}
 	var trials []*trial
 	if err := json.Unmarshal(data, &trials); err != nil || len(trials) != 4 {
-		t.Fatalf("%d trials, %v", len(trials), err)
+		t.Fatalf("compare.json has %d trials, want 4; error: %v", len(trials), err)
 	}
 	if last := trials[3]; last.Entry != "4+syncbn" || last.Ranks != 4 || !last.SyncBN || len(last.Losses) != fakeSteps || len(last.Accuracies) != 2 {
-		t.Errorf("%+v", last)
+		t.Errorf("the last trial is %+v, want 4+syncbn with %d losses and 2 accuracies", last, fakeSteps)
 	}
 	for name, start := range map[string]string{"compare.png": "\x89PNG", "compare.svg": "<?xml"} {
 		if got, err := os.ReadFile(filepath.Join(c.Out, name)); err != nil || !bytes.HasPrefix(got, []byte(start)) {
@@ -275,14 +275,14 @@ func TestComparisonFails(t *testing.T) {
 		}
 		err := c.Run(t.Context(), io.Discard)
 		if !errors.Is(err, errDisk) || !strings.Contains(err.Error(), "entry 2") {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: Run returned error %v, want %v for entry 2", what, err, errDisk)
 		}
 		if len(ran) != 2 {
-			t.Errorf("%s: %v were run", what, ran)
+			t.Errorf("%s: ran %v, want only the first 2 entries", what, ran)
 		}
 		text, err := os.ReadFile(old)
 		if files, _ := os.ReadDir(c.Out); err != nil || string(text) != "old" || len(files) != 1 {
-			t.Errorf("%s: %v is there: %v, %v", what, files, text, err)
+			t.Errorf("%s: got files %v, chart %q and error %v; want only the old chart", what, files, text, err)
 		}
 	}
 }
@@ -308,10 +308,10 @@ func TestComparisonEnds(t *testing.T) {
 			return goOn(ctx, w)
 		}
 		if err := c.Run(t.Context(), io.Discard); err == nil || !strings.Contains(err.Error(), `"hello\n"`) {
-			t.Errorf("a foreign line, and it %s: %v", what, err)
+			t.Errorf("run that %s after an invalid line: got error %v, want one that quotes the line", what, err)
 		}
 		if !ended {
-			t.Errorf("a foreign line, and it %s for ever", what)
+			t.Errorf("a run that %s after an invalid line was not stopped", what)
 		}
 	}
 
@@ -323,7 +323,7 @@ func TestComparisonEnds(t *testing.T) {
 		return context.Cause(ctx)
 	}
 	if err := c.Run(ctx, io.Discard); !errors.Is(err, why) {
-		t.Errorf("after the end of its context: %v", err)
+		t.Errorf("after cancellation, Run returned error %v, want %v", err, why)
 	}
 }
 
@@ -334,11 +334,11 @@ func TestComparisonOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := Comparison{Entries: []Entry{{1, false}}, Out: filepath.Join(file, "out"), Train: func(context.Context, Entry, io.Writer) error {
-		t.Error("it trains")
+		t.Error("Train was called although the output directory cannot be created")
 		return nil
 	}}
 	if err := c.Run(t.Context(), io.Discard); err == nil || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "--out") {
-		t.Errorf("%v", err)
+		t.Errorf("Run returned error %v, want one that mentions --out and %s", err, file)
 	}
 }
 
@@ -362,7 +362,7 @@ func fakeTrials(t *testing.T, entries ...Entry) (trials []*trial) {
 // Each panel of the PNG chart shows every training run in its assigned color, and the SVG chart contains all labels.
 func TestPicture(t *testing.T) {
 	if testing.Short() {
-		t.Skip("long, and of one goroutine")
+		t.Skip("slow, and has no concurrency for the race detector to check")
 	}
 	trials := fakeTrials(t, Entry{1, false}, Entry{2, false}, Entry{4, false}, Entry{4, true})
 	data, svg, err := drawTrials(trials)
@@ -375,7 +375,7 @@ func TestPicture(t *testing.T) {
 	}
 	size := picture.Bounds().Size()
 	if size != (image.Point{2400, 600}) {
-		t.Errorf("%v", size)
+		t.Errorf("the chart's size is %v, want (2400,600)", size)
 	}
 	for panel, want := range []struct{ top, dots int }{{size.Y / 3, 100}, {size.Y / 3, 100}, {0, 300}} { // top excludes the legend
 		count := dots(picture, panel, want.top)
@@ -426,7 +426,7 @@ func dots(picture image.Image, panel, top int) map[color.NRGBA]int {
 // SVG must stay small.
 func TestPictureExtremes(t *testing.T) {
 	if testing.Short() {
-		t.Skip("long, and of one goroutine")
+		t.Skip("slow, and has no concurrency for the race detector to check")
 	}
 	short := &trial{outcome: outcome{Entry: "1", Ranks: 1, summary: summary{Seconds: 0.01}}, Losses: []stepLoss{{1, 0}}, Accuracies: []stepAccuracy{{1, 1}}}
 	empty := &trial{outcome: outcome{Entry: "2", Ranks: 2, summary: summary{Seconds: 12345}}}
@@ -461,7 +461,7 @@ func TestPictureExtremes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(svg) > 500e3 {
-		t.Errorf("an SVG of %d bytes", len(svg))
+		t.Errorf("the SVG has %d bytes, want at most 500 kB", len(svg))
 	}
 }
 
