@@ -3,6 +3,7 @@ package pipeline_test
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -54,7 +55,7 @@ func (f *folder) add(t testing.TB, name string, rows int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Write(batch.Values("id", column)); err != nil || w.Close() != nil {
+	if err := errors.Join(w.Write(batch.Values("id", column)), w.Close()); err != nil {
 		t.Fatal(err)
 	}
 	written, _ := filepath.Glob(filepath.Join(dir, "*.arrow"))
@@ -140,7 +141,7 @@ func (c tally) add(step []int, folders []*folder) (early int) {
 	return early
 }
 
-var stageRuns = flag.Int("stage-runs", 16, "the number of random runs in TestRandomStages, with SHARDFEED_TEST_LONG=1")
+var stageRuns = flag.Int("stage-runs", 16, "the number of random runs in TestRandomStages, with SHARDFEED_TEST_NIGHTLY=1")
 
 // A run is resumed several times with random changes to its mixture weights, epoch length and sources, and files are
 // added between epochs. No row may be repeated before its source is exhausted, and resuming with a different world
