@@ -47,6 +47,6 @@ func TestRefusesTwoAccumulations(t *testing.T) {
 		r.DDP.Accumulate = 2
 	})
 	if err == nil || !strings.Contains(err.Error(), "omit DDP.Accumulate") {
-		t.Errorf("got %v", err)
+		t.Errorf("Train returned %v, want an error that says to omit DDP.Accumulate", err)
 	}
 }

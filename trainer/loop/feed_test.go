@@ -111,7 +111,7 @@ func TestStatsOfPipelines(t *testing.T) {
 				t.Errorf("device %t: %+v, the loop waited %v", device, s, got.Wait)
 			}
 			if stage, advice := s.Bottleneck(); stage == "none" {
-				t.Error(advice)
+				t.Errorf("Bottleneck found no slow stage despite slow reads: %s", advice)
 			}
 			if s := test.Stats(); s.Steps != 3*2 || s.Samples != 3*37 {
 				t.Errorf("device %t: Test has %+v", device, s)

@@ -119,7 +119,7 @@ func TestResumeOfAnOldRegression(t *testing.T) {
 	warned := scripted(t, dir, 3, loop.Metric{}, tallied(10, 0), tallied(20, 0))
 	wantBest(t, dir, 2, -1)
 	if warned != "" {
-		t.Error(warned)
+		t.Errorf("unexpected warnings: %s", warned)
 	}
 }
 

@@ -17,7 +17,7 @@ func TestResumesAStream(t *testing.T) {
 	data := stored(t, samples)
 	open := func(rank, ranks int) *pipeline.Pipeline {
 		cfg := pipeline.Config{GlobalBatch: 6, Rank: rank, World: ranks}
-		cfg.Warn = func(message string) { t.Error(message) }
+		cfg.Warn = func(message string) { t.Errorf("unexpected warning: %s", message) }
 		p, err := pipeline.Stream(data, pipeline.Streaming{}).Open(t.Context(), cfg)
 		if err != nil {
 			t.Error(err)

@@ -90,7 +90,7 @@ func TestRestartCancelled(t *testing.T) {
 	s.ranks(2)
 	s.cancel(cause)
 	if failed := s.failures(); !errors.Is(failed, cause) || len(failed.Earlier) != 0 {
-		t.Error(failed)
+		t.Errorf("Run returned %v, want the cancellation cause and no restart", failed)
 	}
 	cfg = config("count", 2, "9")
 	cfg.MaxRestarts = 5
@@ -126,7 +126,7 @@ func TestRestartImpossible(t *testing.T) {
 	err := Run(t.Context(), cfg)
 	taken.Close()
 	if text := withoutPIDs(err); !strings.HasPrefix(text, "launch: attempt 0: rank 1 (pid N): exit status 3\nattempt 1: ") || !strings.Contains(text, "in use") {
-		t.Error(text)
+		t.Errorf("Run returned %q, want the failure of attempt 0 and a port conflict in attempt 1", text)
 	}
 }
 
@@ -175,7 +175,7 @@ func TestLate(t *testing.T) {
 	s := start(t, cfg)
 	syscall.Kill(s.ranks(2)["1"], syscall.SIGKILL)
 	if failed := s.failures(); failed.Failures[0].Rank != 1 || failed.Failures[0].Late != 0 || failed.Failures[1].Late != 0 {
-		t.Error(failed)
+		t.Errorf("Run returned %v, want rank 1 to fail first and no rank to time out", failed)
 	}
 	// After a failure, the other ranks have one second to exit, regardless of Timeout.
 	cfg = config("late", 3, "hold")
@@ -188,7 +188,7 @@ func TestLate(t *testing.T) {
 	}
 	syscall.Kill(pids["1"], syscall.SIGKILL)
 	if failed := s.failures(); len(failed.Failures) != 2 || failed.Failures[0].Rank != 1 || failed.Failures[1].Late != 0 {
-		t.Error(failed)
+		t.Errorf("Run returned %v, want 2 failures, with rank 1 first and no timeout", failed)
 	}
 	cfg = config("well", 3)
 	cfg.Timeout = time.Minute
@@ -251,7 +251,7 @@ func TestInterrupted(t *testing.T) {
 			}
 		}
 		if _, words := out.next("returned"); words != fmt.Sprintf("launch: the ranks were terminated: %v signal received", sent) {
-			t.Error(words)
+			t.Errorf("Run returned %q, want termination by the signal that was sent", words)
 		}
 		out.end()
 	}
@@ -292,7 +292,7 @@ func TestLauncherStopped(t *testing.T) {
 	out.next("told")
 	cmd.Process.Signal(syscall.SIGCONT)
 	if _, words := out.next("returned"); words != "<nil>" {
-		t.Error(words)
+		t.Errorf("Run returned %q, want nil", words)
 	}
 	out.end()
 }

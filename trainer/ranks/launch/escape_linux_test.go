@@ -90,7 +90,7 @@ func TestNestedInterrupted(t *testing.T) {
 	cmd.Process.Signal(os.Interrupt)
 	for range 3 {
 		if _, words := out.next("returned"); !strings.HasPrefix(words, "launch: the ranks were terminated: interrupt signal received") {
-			t.Error(words)
+			t.Errorf("Run returned %q, want termination by an interrupt", words)
 		}
 	}
 	out.end()
@@ -141,7 +141,7 @@ func TestSweep(t *testing.T) {
 			}
 			// If the process was not killed, the test times out here.
 			if err := cmd.Wait(); err == nil || err.Error() != "signal: killed" {
-				t.Errorf("%q: %v", c.env, err)
+				t.Errorf("environment %q: Wait returned %v, want the process to be killed", c.env, err)
 			}
 		}
 	}

@@ -353,13 +353,13 @@ func TestExits(t *testing.T) {
 		err := <-s.result
 		if c.want == "" {
 			if err != nil {
-				t.Errorf("%s: %v", c.statuses, err)
+				t.Errorf("exit statuses %s: Run returned %v, want nil", c.statuses, err)
 			}
 			continue
 		}
 		failed, ok := errors.AsType[*Error](err)
 		if !ok || failed.Cause != nil {
-			t.Errorf("%s: %v", c.statuses, err)
+			t.Errorf("exit statuses %s: Run returned %v, want an *Error without a Cause", c.statuses, err)
 			continue
 		}
 		first := failed.Failures[0]
@@ -368,7 +368,7 @@ func TestExits(t *testing.T) {
 		}
 		for _, f := range failed.Failures[1:] {
 			if !f.Told { // on a busy machine, a healthy rank may take over a second and be terminated
-				t.Errorf("%s: %v", c.statuses, f)
+				t.Errorf("exit statuses %s: unexpected additional failure: %v", c.statuses, f)
 			}
 		}
 	}
@@ -459,7 +459,7 @@ func TestForgottenClose(t *testing.T) {
 	}
 	failed := s.failures()
 	if len(failed.Failures) != 2 || failed.Failures[0] != (Failure{Rank: 1, PID: pids["1"]}) || failed.Failures[1] != (Failure{Rank: 0, PID: pids["0"], Exit: 1}) {
-		t.Error(failed)
+		t.Errorf("Run returned %v, want rank 1 with status 0, then rank 0 with status 1", failed)
 	}
 }
 
@@ -511,7 +511,7 @@ func TestLastWords(t *testing.T) {
 	}
 	failed := s.failures()
 	if f := failed.Failures[0]; len(failed.Failures) != 3 || f.Rank != 1 || f.Exit != 3 || !f.Told {
-		t.Error(failed)
+		t.Errorf("Run returned %v, want 3 failures, starting with rank 1, which exits with status 3 when signaled", failed)
 	}
 }
 
@@ -550,10 +550,10 @@ func TestTold(t *testing.T) {
 	failed := s.failures()
 	if len(failed.Failures) != 2 || failed.Failures[0].Rank != 1 || failed.Failures[0].Told ||
 		failed.Failures[1] != (Failure{Rank: 0, PID: pids["0"], Exit: -1, Signal: "terminated", Told: true}) {
-		t.Error(failed)
+		t.Errorf("Run returned %v, want rank 1 to fail first and rank 0 to be terminated", failed)
 	}
 	if text := failed.Error(); !strings.HasPrefix(text, "launch: the first to fail was rank 1 (pid ") || !strings.Contains(text, "; then rank 0 (pid ") {
-		t.Error(text)
+		t.Errorf("error = %q, want it to list rank 1 and then rank 0", text)
 	}
 }
 
@@ -566,7 +566,7 @@ func TestStubborn(t *testing.T) {
 	syscall.Kill(pids["0"], syscall.SIGKILL)
 	failed := s.failures()
 	if len(failed.Failures) != 2 || failed.Failures[1] != (Failure{Rank: 1, PID: pids["1"], Exit: -1, Signal: "killed", Told: true}) {
-		t.Error(failed)
+		t.Errorf("Run returned %v, want 2 failures, with rank 1 killed by Run", failed)
 	}
 }
 
@@ -586,11 +586,11 @@ func TestCancel(t *testing.T) {
 			s.cancel(cause)
 			failed := s.failures()
 			if !errors.Is(failed, cause) || !strings.HasPrefix(failed.Error(), "launch: the ranks were terminated: enough") {
-				t.Error(failed)
+				t.Errorf("Run returned %v, want the cancellation cause", failed)
 			}
 			if c.want == "" {
 				if len(failed.Failures) != 0 {
-					t.Error(failed)
+					t.Errorf("Run returned %v, want no failed ranks", failed)
 				}
 				return
 			}
@@ -600,7 +600,7 @@ func TestCancel(t *testing.T) {
 				}
 			}
 			if len(failed.Failures) != 2 {
-				t.Error(failed)
+				t.Errorf("Run returned %v, want 2 failed ranks", failed)
 			}
 		})
 	}
@@ -620,7 +620,7 @@ func TestCancelled(t *testing.T) {
 	syscall.Kill(s.ranks(2)["1"], syscall.SIGSTOP)
 	s.cancel(cause)
 	if failed := s.failures(); len(failed.Failures) != 2 || failed.Failures[0].Signal != "terminated" || failed.Failures[1].Signal != "terminated" {
-		t.Error(failed)
+		t.Errorf("Run returned %v, want both ranks to be terminated by SIGTERM", failed)
 	}
 }
 
@@ -699,7 +699,7 @@ func TestKeeperKilled(t *testing.T) {
 	killKeeper(t, cmd.Process.Pid)
 	cmd.Process.Signal(os.Interrupt)
 	if _, words := out.next("returned"); words != "launch: the ranks were terminated: interrupt signal received" {
-		t.Error(words)
+		t.Errorf("Run returned %q, want termination by an interrupt", words)
 	}
 	out.end()
 }
@@ -762,7 +762,7 @@ func TestTwoRuns(t *testing.T) {
 	pids, others := a.ranks(2), b.ranks(2)
 	syscall.Kill(pids["1"], syscall.SIGKILL)
 	if failed := a.failures(); failed.Failures[0].PID != pids["1"] {
-		t.Error(failed)
+		t.Errorf("the first Run returned %v, want its rank 1 to fail first", failed)
 	}
 	select {
 	case <-b.result:
@@ -771,7 +771,7 @@ func TestTwoRuns(t *testing.T) {
 	}
 	syscall.Kill(others["0"], syscall.SIGKILL)
 	if failed := b.failures(); failed.Failures[0].PID != others["0"] {
-		t.Error(failed)
+		t.Errorf("the second Run returned %v, want its rank 0 to fail first", failed)
 	}
 }
 
@@ -784,7 +784,7 @@ func TestEnvironment(t *testing.T) {
 	for s.lines.Scan() {
 		fields := strings.SplitN(s.lines.Text(), " ", 3)
 		if fields[0] != "env" {
-			t.Error(s.lines.Text())
+			t.Errorf("unexpected output line %q", s.lines.Text())
 			continue
 		}
 		name, value, _ := strings.Cut(fields[2], "=")

@@ -55,7 +55,7 @@ func TestOutput(t *testing.T) {
 			cfg.Stdout, cfg.Stderr = temp(t), temp(t)
 			failed, ok := errors.AsType[*Error](Run(t.Context(), cfg))
 			if !ok || len(failed.Failures) != 1 || failed.Failures[0].Signal != "killed" {
-				t.Errorf("%s: %v", name, failed)
+				t.Errorf("%s: Run returned %v, want exactly one killed rank", name, failed)
 			}
 			wantOut, wantErr := "", ""
 			for rank := range 2 {
@@ -197,7 +197,7 @@ func TestLogDir(t *testing.T) {
 				name := filepath.Join(cfg.LogDir, fmt.Sprintf("attempt-%d", attempt), fmt.Sprintf("rank-%d", rank), "stdout.log")
 				log, err := os.ReadFile(name)
 				if begin := fmt.Sprintf("count %d %d 1 ", rank, attempt); err != nil || bytes.Count(log, []byte(begin)) != run || bytes.Count(log, []byte("\n")) != run {
-					t.Errorf("%s: %q, %v", name, log, err)
+					t.Errorf("ReadFile(%s) = %q, %v, want one line per run from this rank and attempt", name, log, err)
 				}
 			}
 		}
@@ -234,7 +234,7 @@ func TestPipeHeld(t *testing.T) {
 	var pid int
 	text := content(t, cfg.Stdout)
 	if _, err := fmt.Sscanf(text, "[0] deaf 0 %d\n[0] last words\n", &pid); err != nil {
-		t.Fatalf("%q: %v", text, err)
+		t.Fatalf("unexpected output %q: %v", text, err)
 	}
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil { // Run cannot kill it; see the package comment
 		t.Errorf("the process was found: %v", err)
@@ -284,7 +284,7 @@ func TestReaderGone(t *testing.T) {
 	}
 	out.Close()
 	if err := cmd.Wait(); err == nil || err.Error() != "exit status 42" {
-		t.Errorf("%v: %s", err, errs.String())
+		t.Errorf("the launcher ended with %v, want exit status 42; stderr: %s", err, errs.String())
 	}
 	// Run also returns EPIPE if the ranks have already exited.
 	read, write, err := os.Pipe()
@@ -389,7 +389,7 @@ func TestUnbuffered(t *testing.T) {
 		}
 		all := strings.Split(content(t, cfg.Stdout), "PYTHONUNBUFFERED=") // the last value is used
 		if got, _, _ := strings.Cut(all[len(all)-1], "\n"); got != c.want {
-			t.Errorf("%v: %q", c, got)
+			t.Errorf("case %+v: got PYTHONUNBUFFERED=%q", c, got)
 		}
 	}
 }

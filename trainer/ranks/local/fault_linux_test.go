@@ -157,7 +157,7 @@ func (p process) finding(t *testing.T) (found finding) {
 		err = json.Unmarshal([]byte(line), &found)
 	}
 	if err != nil {
-		t.Fatalf("%q: %v", line, err)
+		t.Fatalf("reading the rank's report %q: %v", line, err)
 	}
 	return found
 }

@@ -345,7 +345,7 @@ func TestKill(t *testing.T) {
 				ranks, _ := start(t, 0, size, role, strconv.Itoa(victim))
 				for _, p := range ranks {
 					if line, err := p.out.ReadString('\n'); line != "ready\n" {
-						t.Fatalf("%q, %v", line, err)
+						t.Fatalf(`the rank printed %q (error %v), want "ready"`, line, err)
 					}
 				}
 				began := time.Now()

@@ -126,7 +126,7 @@ func TestGroup(t *testing.T) {
 		t.Run(fmt.Sprint(world), func(t *testing.T) {
 			errs, out := run(t, "cases", world.size, world.local)
 			if errs[""] != nil {
-				t.Error(errs[""], out)
+				t.Errorf("ranks failed outside the test cases: %v\n%s", errs[""], out)
 			}
 			grouptest.TestGroup(t, []int{world.size}, func(_ *testing.T, _ int, c grouptest.Case) []error { return errs[c.Name] })
 		})
@@ -254,7 +254,7 @@ func TestJoin(t *testing.T) {
 	}
 	errs, out := run(t, "train", 4, 2)
 	if out != "" {
-		t.Error(out)
+		t.Errorf("unexpected output from mpirun: %s", out)
 	}
 	for rank := range 4 {
 		if err := errs["sums"][rank]; err != nil {

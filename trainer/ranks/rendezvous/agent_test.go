@@ -69,7 +69,7 @@ func TestJob(t *testing.T) {
 		stores = append(stores, met(t, join(soon(t), all...)))
 	}
 	if left, err := filepath.Glob(filepath.Join(os.TempDir(), "*")); err != nil || len(left) > 0 {
-		t.Errorf("%v, %v", left, err)
+		t.Errorf("temporary files = %v (error %v), want none", left, err)
 	}
 	for _, all := range stores {
 		closeAll(t, all)

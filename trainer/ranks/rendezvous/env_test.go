@@ -203,17 +203,17 @@ func FuzzFromEnv(f *testing.F) {
 			return
 		}
 		if w.Rank < 0 || w.Rank >= w.Size || w.LocalRank < 0 || w.LocalRank >= w.LocalSize || w.LocalSize > w.Size {
-			t.Errorf("%+v", w)
+			t.Errorf("inconsistent ranks and sizes in %+v", w)
 		}
 		if n, err := strconv.Atoi(rank); rank != "" && (err != nil || n != w.Rank) {
 			t.Errorf("RANK is %q: %+v", rank, w)
 		}
 		if (w.Addr == "") != (w.Size == 1) {
-			t.Errorf("%+v", w)
+			t.Errorf("got %+v, want an address if and only if there are several ranks", w)
 		}
 		if w.Addr != "" {
 			if _, port, err := net.SplitHostPort(w.Addr); err != nil || slices.Contains([]string{"", "0"}, port) {
-				t.Errorf("%+v: %v", w, err)
+				t.Errorf("invalid address in %+v: %v", w, err)
 			}
 		}
 	})

@@ -61,7 +61,7 @@ func TestEnvMarksTheListener(t *testing.T) {
 	}
 	w, err := FromEnv()
 	if err != nil || w.ListenFD != fd || w.Addr != addr {
-		t.Fatalf("%+v, %v", w, err)
+		t.Fatalf("FromEnv() = %+v, %v, want the listener's descriptor and address", w, err)
 	}
 	if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); err != nil || flags&unix.FD_CLOEXEC == 0 {
 		t.Errorf("flags %#x, %v", flags, err)
@@ -76,7 +76,7 @@ func TestNoListenerHandedDown(t *testing.T) {
 	for _, fd := range []int{file, 1 << 19} {
 		_, err := Join(soon(t), World{Size: 2, Addr: "127.0.0.1:1", ListenFD: fd})
 		if err == nil || !strings.Contains(err.Error(), "is not a listening socket") || !strings.Contains(err.Error(), "SHARDFEED_LISTEN_FD") {
-			t.Errorf("%d: %v", fd, err)
+			t.Errorf("Join with ListenFD %d returned %v, want an error that it is not a listening socket", fd, err)
 		}
 	}
 }
@@ -99,7 +99,7 @@ func TestReport(t *testing.T) {
 	}
 	write.Close()
 	if text, err := io.ReadAll(read); err != nil || string(text) != "join 0\njoined 0\nfailed 2\n" {
-		t.Errorf("%q, %v", text, err)
+		t.Errorf("reports = %q (error %v), want the join of rank 0 and only the failure of rank 2", text, err)
 	}
 }
 
@@ -117,7 +117,7 @@ func TestReportIntoAFile(t *testing.T) {
 	}
 	s.Close()
 	if info, err := f.Stat(); err != nil || info.Size() != 0 {
-		t.Errorf("%v, %v", info.Size(), err)
+		t.Errorf("file size = %v (error %v), want 0", info.Size(), err)
 	}
 }
 

@@ -114,7 +114,7 @@ func TestFile(t *testing.T) {
 				t.Error(err)
 			}
 			if got, err := all[1].Get(soon(t), "key"); err != nil || string(got) != "value" {
-				t.Errorf("%q, %v", got, err)
+				t.Errorf(`Get = %q, %v, want "value"`, got, err)
 			}
 			closeAll(t, all)
 		}
@@ -150,7 +150,7 @@ func TestFileOfSeveralMachines(t *testing.T) {
 	n.Addr = net.JoinHostPort("127.0.0.1", port)
 	l, m, err := knock(t, n, world[1])
 	if err != nil || m.Kind != "accepted" {
-		t.Fatal(m, err)
+		t.Fatalf(`handshake reply = %+v, %v, want kind "accepted"`, m, err)
 	}
 	l.Send(wire.Message{Kind: "leave"})
 	closeAll(t, met(t, <-first))
@@ -262,7 +262,7 @@ func TestFileOfOne(t *testing.T) {
 	}
 	closeAll(t, met(t, join(soon(t), w)))
 	if text, err := os.ReadFile(w.File); err != nil || string(text) != "import torch\n" {
-		t.Errorf("%q, %v", text, err)
+		t.Errorf("the file contains %q (error %v), want it unchanged", text, err)
 	}
 }
 
@@ -278,7 +278,7 @@ func TestForeignFile(t *testing.T) {
 		}
 	}
 	if text, err := os.ReadFile(world[0].File); err != nil || string(text) != "import torch\n" {
-		t.Errorf("%q, %v", text, err)
+		t.Errorf("the file contains %q (error %v), want it unchanged", text, err)
 	}
 }
 
@@ -327,7 +327,7 @@ func TestFileReplaced(t *testing.T) {
 	n := written(t, world[0])
 	l, m, err := knock(t, n, world[1])
 	if err != nil || m.Kind != "accepted" {
-		t.Fatal(m, err)
+		t.Fatalf(`handshake reply = %+v, %v, want kind "accepted"`, m, err)
 	}
 	other := leave(t, world[0], "127.0.0.1:1")
 	want := "another rank 0 process (" + other.String() + ") replaced the rendezvous file " + world[0].File
@@ -378,7 +378,7 @@ func TestTurnedAwayByFile(t *testing.T) {
 			go func() { first <- join(ctx, world[0]) }()
 			n := written(t, world[0])
 			if _, m, err := knock(t, n, world[1]); err != nil || m.Kind != "accepted" {
-				t.Fatal(m, err)
+				t.Fatalf(`handshake reply = %+v, %v, want kind "accepted"`, m, err)
 			}
 			w := world[2]
 			c.change(&w)
@@ -412,7 +412,7 @@ func TestFileSecret(t *testing.T) {
 	guessed := world[1]
 	guessed.Token = "guessed"
 	if _, m, err := knock(t, n, guessed); err != nil || m.Kind != "refused" {
-		t.Errorf("%+v, %v", m, err)
+		t.Errorf(`reply to a wrong token = %+v, %v, want kind "refused"`, m, err)
 	}
 	closeAll(t, met(t, append(join(soon(t), world[1]), <-first...)))
 }

@@ -68,7 +68,7 @@ func TestTurnedAway(t *testing.T) {
 	go func() { first <- join(soon(t), world[0]) }()
 	l, m := ask(t, world[1], hello(world[1]))
 	if m.Kind != "accepted" {
-		t.Fatal(m)
+		t.Fatalf(`handshake reply = %+v, want kind "accepted"`, m)
 	}
 	other := func(change func(*World)) World {
 		w := world[2]
@@ -221,7 +221,7 @@ func TestMissingRanks(t *testing.T) {
 		for _, rank := range c.present {
 			l, m := ask(t, world[rank], hello(world[rank]))
 			if m.Kind != "accepted" {
-				t.Fatal(m)
+				t.Fatalf(`handshake reply = %+v, want kind "accepted"`, m)
 			}
 			others = append(others, l)
 		}
@@ -264,7 +264,7 @@ func TestJoinEnds(t *testing.T) {
 			one, _ := ask(t, world[1], hello(world[1]))
 			two, m := ask(t, world[2], hello(world[2]))
 			if m.Kind != "accepted" {
-				t.Fatal(m)
+				t.Fatalf(`handshake reply = %+v, want kind "accepted"`, m)
 			}
 			if words != "" {
 				one.Send(wire.Message{Kind: "fail", Words: words})
@@ -444,7 +444,7 @@ func TestOpenToAll(t *testing.T) {
 		cancel()
 		<-ended
 		if warns := strings.Contains(said.String(), "anyone who can reach it can join the run") && strings.Contains(said.String(), port); warns != c.warns {
-			t.Errorf("%+v: %s", c, said.String())
+			t.Errorf("case %+v: unexpected log output %q", c, said.String())
 		}
 	}
 }

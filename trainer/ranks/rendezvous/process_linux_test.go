@@ -106,7 +106,7 @@ func (p process) stop(t *testing.T) {
 	}
 	var status syscall.WaitStatus
 	if _, err := syscall.Wait4(p.Process.Pid, &status, syscall.WUNTRACED, nil); err != nil || !status.Stopped() {
-		t.Fatal(status, err)
+		t.Fatalf("wait status = %v (error %v), want a stopped process", status, err)
 	}
 }
 
@@ -198,7 +198,7 @@ func TestStoppedRank0LetIn(t *testing.T) {
 	s := newStore(world[1])
 	first, err := s.dial(soon(t), "within 20s")
 	if err != nil || first.Kind != "accepted" {
-		t.Fatal(first, err)
+		t.Fatalf(`handshake reply = %+v, %v, want kind "accepted"`, first, err)
 	}
 	zero.stop(t)
 	go s.receive(first)
@@ -296,7 +296,7 @@ func TestStoppedIsNotDead(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := s.Get(soon(t), "key"); err != nil || string(got) != "value" {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf(`Get = %q, %v, want "value"`, got, err)
 	}
 	zero.next()
 	if err := s.Close(); err != nil {
@@ -346,7 +346,7 @@ func TestKilledRank0(t *testing.T) {
 	zero.Process.Kill()
 	zero.Wait()
 	if left, err := addrfile.Read(world[0].File); err != nil || left != n {
-		t.Fatal(left, err)
+		t.Fatalf("Read = %+v, %v, want the file that the killed rank wrote", left, err)
 	}
 	_, err := Join(brief(t), world[1])
 	for _, want := range []string{"the rendezvous file may be stale", fmt.Sprintf("(%s, pid %d, %s)", hostname(), zero.Process.Pid, n.Time.Format(time.RFC3339)), "refused", "through the rendezvous file " + world[1].File + " within ", "check that rank 0 is running"} {
@@ -355,7 +355,7 @@ func TestKilledRank0(t *testing.T) {
 		}
 	}
 	if strings.Contains(fmt.Sprint(err), "LOCAL_RANK") {
-		t.Errorf("it was this machine: %v", err)
+		t.Errorf("the error mentions LOCAL_RANK although this machine wrote the file: %v", err)
 	}
 	closeAll(t, met(t, join(soon(t), world...)))
 	gone(t, world[0])

@@ -204,7 +204,7 @@ func TestGetGivesUp(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := all[1].Get(t.Context(), "key"); err != nil || string(got) != "value" {
-			t.Errorf("%q, %v", got, err)
+			t.Errorf(`Get = %q, %v, want "value"`, got, err)
 		}
 		closeAll(t, all)
 	})
@@ -307,7 +307,7 @@ func TestFailTogether(t *testing.T) {
 		failing.Wait()
 		first, ok := errors.AsType[*RankError](all[0].Err())
 		if !ok {
-			t.Fatal(all[0].Err())
+			t.Fatalf("Err() = %v, want a *RankError", all[0].Err())
 		}
 		told(t, all, first.Rank, fmt.Sprintf("words of %d", first.Rank))
 		for _, s := range all {
@@ -446,7 +446,7 @@ func TestFailureWhileRank0Closes(t *testing.T) {
 		time.Sleep(wire.MessageTimeout / 2) // rank 1 reads nothing for a while
 		m, err := wire.Read(all[1].link, wire.MaxMessage)
 		if err != nil || m.Kind != "failed" || m.Rank != 2 {
-			t.Errorf("%+v, %v", m, err)
+			t.Errorf("rank 1 read %+v, %v, want the failure of rank 2", m, err)
 		}
 		all[1].link.Close()
 	})

@@ -106,21 +106,21 @@ func FuzzFromURL(f *testing.F) {
 		w, err := parseURL(url, func(name string) string { return env[name] }, nil)
 		if err != nil {
 			if url != "" && url != "env://" && !strings.HasPrefix(err.Error(), "rendezvous: invalid URL ") {
-				t.Errorf("%q: %v", url, err)
+				t.Errorf(`parseURL(%q) returned %v, want an "invalid URL" error`, url, err)
 			}
 			return
 		}
 		if w.Rank < 0 || w.Rank >= w.Size || w.LocalRank < 0 || w.LocalRank >= w.LocalSize || w.LocalSize > w.Size {
-			t.Errorf("%q: %+v", url, w)
+			t.Errorf("parseURL(%q) = %+v, which has inconsistent ranks and sizes", url, w)
 		}
 		if meets := (w.Addr != "") != (w.File != ""); meets != (w.Size > 1) {
-			t.Errorf("%q: %+v", url, w)
+			t.Errorf("parseURL(%q) = %+v, want either Addr or File if and only if there are several ranks", url, w)
 		}
 		if w.File != "" && !filepath.IsAbs(w.File) {
-			t.Errorf("%q: %+v", url, w)
+			t.Errorf("parseURL(%q) = %+v, want an absolute File", url, w)
 		}
 		if _, port, err := net.SplitHostPort(w.Addr); w.Addr != "" && (err != nil || port == "" || port == "0") {
-			t.Errorf("%q: %+v, %v", url, w, err)
+			t.Errorf("parseURL(%q) = %+v, which has an invalid address: %v", url, w, err)
 		}
 	})
 }

@@ -25,10 +25,10 @@ func FuzzPart(f *testing.F) {
 		for rank := range int(size) {
 			lo, hi := Partition(int(n), rank, int(size))
 			if lo != end || hi < lo {
-				t.Fatalf("Part(%d, %d, %d) = %d, %d, but the part before ends at %d", n, rank, size, lo, hi, end)
+				t.Fatalf("Partition(%d, %d, %d) = %d, %d, but the part before ends at %d", n, rank, size, lo, hi, end)
 			}
 			if lo%valuesPerCacheLine != 0 && lo != int(n) {
-				t.Fatalf("Part(%d, %d, %d) begins at %d, inside a cache line", n, rank, size, lo)
+				t.Fatalf("Partition(%d, %d, %d) begins at %d, inside a cache line", n, rank, size, lo)
 			}
 			end, least, most = hi, min(least, hi-lo), max(most, hi-lo)
 		}

@@ -40,14 +40,14 @@ func TestPostReadRemove(t *testing.T) {
 		}
 	}
 	if info, err := os.Stat(path); err != nil || runtime.GOOS != "windows" && info.Mode() != 0o600 {
-		t.Errorf("%v, %v", info.Mode(), err)
+		t.Errorf("file mode = %v (error %v), want 0600", info.Mode(), err)
 	}
 	// Remove does not delete a file that another run wrote.
 	if err := first.Remove(path); err != nil {
 		t.Error(err)
 	}
 	if got, err := Read(path); err != nil || got != second {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("Read = %+v, %v, want the second run's file", got, err)
 	}
 	if err := errors.Join(second.Remove(path), second.Remove(path)); err != nil {
 		t.Error(err)
@@ -66,7 +66,7 @@ func TestPostReadRemove(t *testing.T) {
 		t.Error("a folder was replaced")
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
-		t.Errorf("%v, %v", left, err)
+		t.Errorf("directory entries = %v (error %v), want no temporary file", left, err)
 	}
 }
 
@@ -160,7 +160,7 @@ func TestWatch(t *testing.T) {
 	watch := func(keep bool) {
 		n, replaced := own.Watch(ctx, path, keep)
 		if replaced == (n == File{}) {
-			t.Errorf("%+v, %v", n, replaced)
+			t.Errorf("Watch = %+v, %v, want a nonzero File if and only if it reports a replacement", n, replaced)
 		}
 		watched <- n
 	}
@@ -181,7 +181,7 @@ func TestWatch(t *testing.T) {
 	ctx, cancel = context.WithTimeout(t.Context(), 3*pollInterval)
 	defer cancel()
 	if n, replaced := own.Watch(ctx, path, false); replaced {
-		t.Errorf("%+v", n)
+		t.Errorf("Watch reported that the deleted file was replaced by %+v", n)
 	}
 	if _, err := Read(path); !errors.Is(err, fs.ErrNotExist) {
 		t.Error(err)

@@ -56,11 +56,11 @@ func TestJoinAfterFailure(t *testing.T) {
 		first, _ := newcomer(t, s, zero, wire.Secrets{})
 		go first.Send(wire.Message{Kind: "fail", Words: "disk full"})
 		if m, err := wire.Read(first, wire.MaxMessage); err != nil || m.Kind != "failed" {
-			t.Fatal(m, err)
+			t.Fatalf(`Read = %+v, %v, want kind "failed"`, m, err)
 		}
 		_, m := newcomer(t, s, as(1), wire.Secrets{})
 		if m.Kind != "failed" || m.Rank != 0 || m.Host != "host" || m.PID != 1 || m.Words != "disk full" {
-			t.Errorf("%+v", m)
+			t.Errorf("reply = %+v, want the failure of rank 0", m)
 		}
 	})
 }
@@ -76,7 +76,7 @@ func TestAskedTwice(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := len(s.pendingGets["key"]); n != 1 {
-			t.Errorf("it waits %d times", n)
+			t.Errorf("got %d pending requests, want 1", n)
 		}
 	})
 }
@@ -103,12 +103,12 @@ func TestMissingAndTurnedAway(t *testing.T) {
 		defer s.Abort()
 		first, _ := newcomer(t, s, zero, wire.Secrets{})
 		if _, m := newcomer(t, s, as(1), wire.Secrets{Token: "other"}); m.Kind != "refused" {
-			t.Fatalf("%+v", m)
+			t.Fatalf(`reply to a wrong token = %+v, want kind "refused"`, m)
 		}
 		go first.Send(wire.Message{Kind: "expired", Words: "within 30s"})
 		m, err := wire.Read(first, wire.MaxMessage)
 		if err != nil || !strings.HasPrefix(m.Words, "ranks 1, 2 (world size 3) did not join within 30s; a process on host (pid 2) tried to join as rank 1 and was rejected: the shared secret does not match") {
-			t.Errorf("%+v, %v", m, err)
+			t.Errorf("Read = %+v, %v, want the missing ranks and the reason for rejecting rank 1", m, err)
 		}
 	})
 }
@@ -143,7 +143,7 @@ func TestPlaces(t *testing.T) {
 		}
 		s.mu.Lock()
 		if len(s.unauthenticated) > most {
-			t.Fatalf("%d have a place", len(s.unauthenticated))
+			t.Fatalf("%d unauthenticated connections exceed the limit", len(s.unauthenticated))
 		}
 		s.mu.Unlock()
 	}

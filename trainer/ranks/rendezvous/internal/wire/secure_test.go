@@ -104,7 +104,7 @@ func TestKnock(t *testing.T) {
 func TestSecrets(t *testing.T) {
 	addr := listen(t, zeroOf(t, secrets, func(Message) {}))
 	if _, m, err := Dial(soon(t), addr, hello, secrets); err != nil || m.Kind != "accepted" || m.Words != "welcome" {
-		t.Errorf("%+v, %v", m, err)
+		t.Errorf("Dial with the correct secrets = %+v, %v, want it to be accepted", m, err)
 	}
 	// An attacker answers "accepted".
 	cert, err := Certificate()
@@ -135,7 +135,7 @@ func TestSecrets(t *testing.T) {
 	} {
 		_, m, err := Dial(soon(t), c.addr, hello, c.Secrets)
 		if err != nil || m.Kind != c.want || m.Words != c.words {
-			t.Errorf("%s: %+v, %v", c.name, m, err)
+			t.Errorf("%s: Dial = %+v, %v, want a rejection for belonging to a different run", c.name, m, err)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func TestReplay(t *testing.T) {
 	seen := make(chan Message, 10)
 	addr := listen(t, zeroOf(t, secrets, func(m Message) { seen <- m }))
 	if _, m, err := Dial(soon(t), addr, hello, secrets); err != nil || m.Kind != "accepted" {
-		t.Fatal(m, err)
+		t.Fatalf(`handshake reply = %+v, %v, want kind "accepted"`, m, err)
 	}
 	heard := <-seen
 	l, _, err := Dial(soon(t), addr, hello, secrets)

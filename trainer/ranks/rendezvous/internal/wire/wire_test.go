@@ -39,7 +39,7 @@ func TestMessages(t *testing.T) {
 	} {
 		text := encode(t, m)
 		if got, err := Read(bytes.NewReader(text), MaxMessage); err != nil || fmt.Sprint(got) != fmt.Sprint(m) {
-			t.Errorf("%.100s: %v", fmt.Sprint(m), err)
+			t.Errorf("message %.100s did not round-trip (error %v)", fmt.Sprint(m), err)
 		}
 		for n := range min(len(text), 50) {
 			if _, err := Read(bytes.NewReader(text[:n]), MaxMessage); err == nil {
