@@ -10,7 +10,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if os.Getenv(jobVariable) != "" { // the test has started itself as a rank
+	if os.Getenv(jobVariable) != "" { // the test binary was re-executed as a rank
 		main()
 		return
 	}
@@ -27,7 +27,7 @@ func Example() {
 	// 122880 tokens in 40 steps: the same as in an uninterrupted run
 }
 
-// The ids are those of Hugging Face's tokenizers for GPT-2.
+// The tokenizer produces the same token IDs as Hugging Face's GPT-2 tokenizer.
 func TestTokenizerIsGPT2s(t *testing.T) {
 	ids, _, err := gpt2.Encode("Hello world, it's\n    über")
 	if want := []uint{15496, 995, 11, 340, 338, 198, 220, 220, 220, 6184, 120, 527}; !slices.Equal(ids, want) || err != nil {

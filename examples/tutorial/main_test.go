@@ -26,12 +26,13 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-	// Each process built with -race waits a second at its end, unless told otherwise.
+	// By default, a process built with -race sleeps for one second before it exits.
 	os.Setenv("GORACE", "atexit_sleep_ms=10 "+os.Getenv("GORACE"))
 	testcache.Run(m)
 }
 
-// killAt prints lines, but kills the process at the first one that has this prefix. "" never kills.
+// killOnPrefix is an io.Writer that copies log lines to standard output, but kills the process at the first line that
+// starts with its value. An empty value disables the kill.
 type killAt string
 
 func (k killAt) Write(line []byte) (int, error) {
@@ -44,14 +45,16 @@ func (k killAt) Write(line []byte) (int, error) {
 	return os.Stdout.Write(line)
 }
 
-// The last batch of an epoch has 11 samples, so it is padded on two ranks. So is that of the validation.
+// The tutorial prints the same losses as PyTorch on one rank and on two. With two ranks, the last training batch (11
+// samples) and the last validation batch are padded.
 func TestEqualsPyTorch(t *testing.T) {
 	for ranks := 1; ranks <= 2; ranks++ {
 		compare(t, run(t, t.TempDir(), ranks, ""), lines(t, "testdata/golden.txt"))
 	}
 }
 
-// The run is killed within an epoch, after an epoch, and in a validation. The world size changes too.
+// The tutorial resumes with the expected losses after it is killed in the middle of an epoch, between epochs, or
+// during validation, even if the world size changes.
 func TestResumesAfterKills(t *testing.T) {
 	golden, dir := lines(t, "testdata/golden.txt"), t.TempDir()
 	resumed := func(update int, rest []string) []string {
@@ -69,7 +72,8 @@ func TestPageShowsTheOutput(t *testing.T) {
 	compare(t, page[slices.Index(page, "```text")+1:][:4], lines(t, "testdata/golden.txt")[:4])
 }
 
-// run returns the program's output. One rank has no launcher. Under the simulator, it uses GPUs:
+// runTutorial runs the program and returns its output lines. If kill is not empty, the program is killed at the first
+// line with that prefix. A single rank runs without launch.Run. Under the CUDA simulator, the program uses GPUs:
 //
 //	SIM_DEVICES=2 internal/cudasim/run go test ./examples/tutorial
 func run(t *testing.T, dir string, ranks int, kill string) []string {
@@ -112,7 +116,7 @@ func lines(t *testing.T, file string) []string {
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
-// compare checks that the lines are equal, apart from the rounding of losses.
+// checkOutput checks that got and want contain the same lines, allowing for rounding errors in the losses.
 func compare(t *testing.T, got, want []string) {
 	t.Helper()
 	same := func(a, b string) bool {

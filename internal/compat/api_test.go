@@ -29,7 +29,7 @@ const (
 	root   = "../../"
 )
 
-// The exported API has no incompatible change since any release, with and without build tags.
+// The exported API is backward compatible with every release, both with and without the cuda and mpi build tags.
 func TestAPI(t *testing.T) {
 	long.Test(t)
 	standard := newImporter(nil)
@@ -66,7 +66,7 @@ func compareAPI(t *testing.T, before []*types.Package, source *importer) {
 	}
 }
 
-// writeAPI writes an archive with the export data of each package.
+// writeAPI writes a zip archive that contains the export data of the packages in folders.
 func writeAPI(t *testing.T, file string, source *importer, folders []string) {
 	var data bytes.Buffer
 	archive := zip.NewWriter(&data)
@@ -75,7 +75,7 @@ func writeAPI(t *testing.T, file string, source *importer, folders []string) {
 		check(t, err)
 		w, err := archive.Create(folder + ".export")
 		check(t, err)
-		check(t, gcexportdata.Write(w, token.NewFileSet(), p)) // the empty set leaves out file names
+		check(t, gcexportdata.Write(w, token.NewFileSet(), p)) // an empty FileSet omits file names
 	}
 	check(t, archive.Close())
 	check(t, os.WriteFile(file, data.Bytes(), 0o666))
@@ -96,9 +96,9 @@ func readAPI(t *testing.T, file string) (packages []*types.Package) {
 	return packages
 }
 
-// adoptAliases gives a type that users know by an alias the name and package of that alias.
-// Otherwise apidiff reports a type that has moved behind an alias, and ignores its fields
-// and methods.
+// renameAliasedTypes renames each type that is exported only through an alias, so that it takes the alias's name and
+// package. Otherwise, apidiff would report a type that moved behind an alias as changed, and would not compare its
+// fields and methods.
 func adoptAliases(packages, release []*types.Package) {
 	public := map[string]bool{}
 	for _, p := range release {
@@ -121,7 +121,7 @@ func adoptAliases(packages, release []*types.Package) {
 	}
 }
 
-// publicFolders returns the folders of the packages that other modules can import.
+// publicPackageDirs returns the directories of the packages that other modules can import.
 func publicFolders(t *testing.T, context build.Context) (folders []string) {
 	check(t, fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() || name == "." {
@@ -130,7 +130,8 @@ func publicFolders(t *testing.T, context build.Context) (folders []string) {
 		if d.Name()[0] == '.' || d.Name() == "testdata" {
 			return fs.SkipDir
 		}
-		// The commands are also read, so that go test reruns TestCommand after they change.
+		// Main packages are read too, so that changing them invalidates the cached result of
+		// TestCommandIsBackwardCompatible.
 		if p, err := context.ImportDir(root+name, 0); err == nil && !p.IsCommand() && !strings.Contains("/"+name+"/", "/internal/") {
 			folders = append(folders, name)
 		}
@@ -139,18 +140,19 @@ func publicFolders(t *testing.T, context build.Context) (folders []string) {
 	return folders
 }
 
-// importer type-checks the declarations of this repository and of the standard library for
-// Linux. It needs no C compiler, CUDA or MPI: types of C and of other modules stay invalid.
+// importer type-checks the declarations in this repository and the standard library from source, for Linux. It needs
+// no C compiler, CUDA or MPI, because it leaves C types and types from other modules unresolved.
 type importer struct {
 	context  build.Context
-	standard *importer // for the standard library; nil if it is this one
+	standard *importer // imports the standard library; if nil, this importer does so itself
 	done     map[string]*types.Package
 }
 
-// All importers share the syntax trees. They can't share types, which adoptAliases changes.
+// All importers share the syntax trees. They cannot share types, because renameAliasedTypes modifies them.
 var positions, parsed = token.NewFileSet(), map[string]*ast.File{}
 
-// goRoot asks the go command, since a test that is built with -trimpath doesn't know.
+// goRoot returns GOROOT. It runs the go command, because a test binary built with -trimpath does not contain that
+// path.
 var goRoot = sync.OnceValue(func() string {
 	out, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-// Users have copied examples/chain. Built with today's packages, each released copy must go on from
-// its checkpoints.
+// Each released version of examples/chain must build against the current packages and resume from its old
+// checkpoints, because users have copied that example.
 func TestReleasedChain(t *testing.T) {
 	long.Test(t)
 	if testing.Short() {
@@ -38,7 +38,7 @@ func TestReleasedChain(t *testing.T) {
 	})
 }
 
-// chainFolder returns the folder in which a release's program saves.
+// chainCheckpointDir returns the directory in which examples/chain saves checkpoints in release r.
 func chainFolder(r release) string {
 	if r == fourth || r == fifth {
 		return "chain-checkpoints"
@@ -46,7 +46,8 @@ func chainFolder(r release) string {
 	return "chain-run"
 }
 
-// resumeChain starts a program with the checkpoint of a release. It must print what the release did.
+// checkChainResumes runs program from a checkpoint that release r saved, and checks that the output matches the
+// output recorded for r.
 func resumeChain(t *testing.T, program string, r release) {
 	dir := t.TempDir()
 	check(t, os.CopyFS(filepath.Join(dir, chainFolder(r)), os.DirFS(r.path("chain/saved"))))
@@ -64,7 +65,7 @@ func resumeChain(t *testing.T, program string, r release) {
 	}
 }
 
-// runIn returns the standard output of a program that must succeed in a folder.
+// runInDir runs program in dir and returns its standard output. It fails the test if the program fails.
 func runIn(t *testing.T, dir, program string, args ...string) string {
 	t.Helper()
 	var stderr strings.Builder

@@ -17,8 +17,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// A run resumes from a stored checkpoint with the same rows. Its losses show that the
-// weights and the optimizer's state were restored.
+// Training that resumes from an earlier release's checkpoint reads the same rows and computes the same losses as that
+// release did. Matching losses show that the weights and the optimizer state were restored.
 func TestCheckpoint(t *testing.T) { since(t, first, testCheckpoint) }
 
 func testCheckpoint(t *testing.T, r release) {
@@ -58,7 +58,8 @@ func testCheckpoint(t *testing.T, r release) {
 	r.sameLosses(t, "checkpoint-losses.txt", losses)
 }
 
-// sameLosses compares numbers with a fixture. Their last digits depend on the processor.
+// checkLosses compares got with the losses in the named fixture. It allows small differences, because rounding
+// depends on the CPU.
 func (r release) sameLosses(t *testing.T, name string, got []string) {
 	t.Helper()
 	want := r.lines(t, name, got)

@@ -28,7 +28,7 @@ func TestCommand(t *testing.T) {
 	})
 }
 
-// run returns the standard output of a program that must succeed.
+// runProgram runs program and returns its standard output. It fails the test if the program fails.
 func run(t *testing.T, program string, args ...string) string {
 	t.Helper()
 	return runIn(t, ".", program, args...)
@@ -37,11 +37,12 @@ func run(t *testing.T, program string, args ...string) string {
 var (
 	// flagHelp matches the shorthand, name and type of a flag, then its wrapped description.
 	flagHelp = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--\S+(?: \S+)?)(?:  |$)(.*(?:\n {8}.*)*)`)
-	// flagDefault matches a value as pflag prints it, but no default that is told in words.
+	// flagDefault matches a default value as pflag prints it, but not a default that is described in prose.
 	flagDefault = regexp.MustCompile(`\(default ("[^"]*"|[^ A-Z]+|\d\S*)\)$`)
 )
 
-// Each released flag has the same name, shorthand, type and default. Flags may be added.
+// testFlagsAreUnchanged checks that every flag in release r still has the same name, shorthand, type and default. New
+// flags are allowed.
 func testFlags(t *testing.T, r release, command string) {
 	var got []string
 	names := []string{"bench", "convert", "doctor", "inspect", "launch", "sample", "train", "verify"}
@@ -64,17 +65,19 @@ func testFlags(t *testing.T, r release, command string) {
 			t.Errorf("a released flag was removed or changed: shardfeed %s", want)
 		}
 	}
-	// These have no line in a list of flags.
+	// These arguments do not appear in the flag lists above, but must still be accepted.
 	run(t, command, "--version")
 	run(t, command, "completion", "bash")
 	run(t, command, "train", "--local-rank=0", "--help")
 }
 
-// The command resumes from a checkpoint that its release wrote.
+// testTrainCommandResumes checks that "shardfeed train" resumes with the expected losses from a checkpoint that
+// release r wrote.
 func testResume(t *testing.T, r release, command string) {
 	train := strings.Fields("train --data " + r.path("shards") + " --device cpu --nproc 1 --order lanes --global-batch 4 --epochs 2 --lr 0.01 --keep 1 --json")
 	if r.recording() {
-		run(t, command, append(train, "--checkpoint", r.path("train"), "--steps", "3", "--cache=")...) // options are stored
+		// The checkpoint stores the options, so clear the cache path.
+		run(t, command, append(train, "--checkpoint", r.path("train"), "--steps", "3", "--cache=")...)
 	}
 	var losses []string
 	for line := range strings.Lines(run(t, command, append(train, "--checkpoint", r.copyOf(t, "train"), "--resume")...)) {

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { testcache.Run(m) }
 
 var record = flag.String("record", "", "write the fixtures of this release; only for testdata/record")
 
-// release is a released commit, and the folder of its fixtures.
+// release identifies a released commit and the directory that contains its fixtures.
 type release struct{ commit, dir string }
 
 var (
@@ -36,11 +36,12 @@ var (
 
 	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth}
 
-	// partialBaselines lists the releases whose fixtures contain only their API and what no earlier release stored.
+	// partialBaselines lists the releases whose fixtures cover only their API and the formats that they introduced.
 	partialBaselines = []release{eighth, ninth}
 )
 
-// since runs a test for the oldest release that has a feature and for each later one that is not partial.
+// forReleasesSince runs test as a subtest for the release oldest, and for every later release that has a complete set
+// of fixtures.
 func since(t *testing.T, oldest release, test func(*testing.T, release)) {
 	all := []release{oldest}
 	for _, r := range releases[slices.Index(releases, oldest)+1:] {
@@ -51,8 +52,8 @@ func since(t *testing.T, oldest release, test func(*testing.T, release)) {
 	forReleases(t, all, test)
 }
 
-// forReleases runs a test for each of the releases, or only for the one that is recorded.
-// The releases between the oldest and the newest are long tests.
+// forReleases runs test as a subtest for each of the given releases. Unless long tests are enabled, it uses only the
+// oldest and the newest. With -record, it uses only the release being recorded.
 func forReleases(t *testing.T, all []release, test func(*testing.T, release)) {
 	if *record == "" && len(all) > 2 {
 		all = long.Pick(t, all, []release{all[0], all[len(all)-1]})
@@ -81,7 +82,7 @@ func readText(t *testing.T, file string) string {
 	return string(text)
 }
 
-// lines returns the lines of a fixture. With -record, it writes the current ones first.
+// fixtureLines returns the lines of the named fixture. With -record, it first overwrites the fixture with current.
 func (r release) lines(t *testing.T, name string, current []string) []string {
 	t.Helper()
 	if r.recording() {
@@ -92,7 +93,7 @@ func (r release) lines(t *testing.T, name string, current []string) []string {
 	return strings.Split(strings.TrimSuffix(string(text), "\n"), "\n")
 }
 
-// same compares lines with a fixture.
+// checkFixture fails the test if got differs from the lines of the named fixture.
 func (r release) same(t *testing.T, name string, got []string) {
 	t.Helper()
 	want := r.lines(t, name, got)
@@ -106,7 +107,8 @@ func (r release) same(t *testing.T, name string, got []string) {
 	}
 }
 
-// copyOf returns a copy of a folder of fixtures, which the test may change.
+// copyFixtureDir copies the named fixture directory to a temporary directory that the test may modify, and returns
+// the new path.
 func (r release) copyOf(t *testing.T, name string) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// orders returns an order of each kind.
+// allSamplingOrders returns an example of each kind of sampler.Order.
 func orders(t *testing.T) []sampler.Order {
 	const n = 23
 	must := func(order sampler.Order, err error) sampler.Order {
@@ -38,7 +38,8 @@ func orders(t *testing.T) []sampler.Order {
 	}
 }
 
-// A saved cursor goes on with the same rows, on one rank and on two.
+// Resuming from a sampler cursor that an earlier release saved yields the same rows as in that release, with world
+// sizes 1 and 2.
 func TestCursors(t *testing.T) { since(t, first, testCursors) }
 
 func testCursors(t *testing.T, r release) {

@@ -16,8 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// writeRows writes shards, and returns them as a Dataset. Saved positions depend on the rows and
-// on the name.
+// writeDataset writes generated rows as shard files and returns them as a Dataset. The cursors in the fixtures depend
+// on both the rows and the dataset's name.
 func writeRows(t *testing.T, name string, rows int, cfg shards.WriterConfig, row func(i int) []batch.Column) pipeline.Dataset {
 	dir := filepath.Join(t.TempDir(), name)
 	w, err := shards.Create(dir, cfg)
@@ -29,7 +29,7 @@ func writeRows(t *testing.T, name string, rows int, cfg shards.WriterConfig, row
 	return pipeline.Files(dir, shards.Options{})
 }
 
-// documents returns rows of 1 to 19 tokens, which begin at first.
+// writeTokenDataset writes a dataset in which each row has 1 to 19 tokens. Token IDs start at firstToken.
 func documents(t *testing.T, name string, rows, perShard, first int) pipeline.Dataset {
 	return writeRows(t, name, rows, shards.WriterConfig{RowsPerShard: perShard}, func(i int) []batch.Column {
 		tokens := make([]int32, 1+(i*i+i/7)%19)
@@ -40,7 +40,8 @@ func documents(t *testing.T, name string, rows, perShard, first int) pipeline.Da
 	})
 }
 
-// photos returns PNG files of several sizes, whose pixels tell their position.
+// writeImageDataset writes a dataset of PNG images and masks in several sizes. Each pixel's value encodes its
+// coordinates.
 func photos(t *testing.T, name string, rows int) pipeline.Dataset {
 	cfg := shards.WriterConfig{RowsPerShard: 5, Kinds: map[string]string{"image": "image", "mask": "image"}}
 	encode := func(column string, pixels image.Image) batch.Column {
@@ -62,8 +63,8 @@ func photos(t *testing.T, name string, rows int) pipeline.Dataset {
 	})
 }
 
-// unevenShards selects rows of shards of 1,000: a few of the first 40, and all of the others.
-// Packing then joins some shards, and not others.
+// selectRowsUnevenly returns row indexes for a dataset with 1,000 rows per shard: a few rows from each of the first
+// 40 shards, and every row from the remaining shards. Packing then merges only the small shards.
 func unevenShards(rows int) (selected []int) {
 	for row := range rows {
 		shard := row / 1000
@@ -147,7 +148,8 @@ func datasetCases(t *testing.T) []datasetCase {
 	}
 }
 
-// A cursor of each kind of Dataset goes on with the same rows and pixels, on one rank and on two.
+// For each kind of Dataset, resuming from a cursor that an earlier release saved yields the same rows and pixels as
+// in that release, with world sizes 1 and 2.
 func TestDatasets(t *testing.T) {
 	cases := datasetCases(t)
 	since(t, second, func(t *testing.T, r release) { testDatasets(t, r, cases) })
@@ -183,7 +185,8 @@ func testDatasets(t *testing.T, r release, cases []datasetCase) {
 	r.same(t, "datasets.txt", got)
 }
 
-// nextRows describes what follows a cursor: the rest of its epoch, and two steps of the next.
+// describeResumedBatches resumes p from saved, and returns the sample indexes and a hash of each batch, up to the
+// second step of the next epoch.
 func nextRows(t *testing.T, p *pipeline.Pipeline, saved sampler.Cursor) string {
 	epoch, skip, err := p.Resume(saved)
 	check(t, err)

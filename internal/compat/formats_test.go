@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// markedNumber shows which method decoded it: UnmarshalJSON adds 100, and UnmarshalCSV adds 200.
+// markedNumber is an integer whose value reveals which method decoded it: UnmarshalJSON adds 100, and UnmarshalCSV
+// adds 200.
 type markedNumber int
 
 func (n *markedNumber) UnmarshalJSON(text []byte) error { return n.parse(string(text), 100) }
@@ -25,7 +26,8 @@ func (n *markedNumber) parse(text string, mark int) error {
 	return err
 }
 
-// markedRow adds another 1000 in its own UnmarshalJSON, which Scan calls for JSON but not for an unknown format.
+// markedRow is a row whose UnmarshalJSON method adds 1000 to ID, so that tests can detect the call. Scan calls that
+// method for JSON sources, but not for sources of unknown format.
 type markedRow struct{ ID markedNumber }
 
 func (r *markedRow) UnmarshalJSON(text []byte) error {
@@ -35,7 +37,8 @@ func (r *markedRow) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// Shards record the format of their source, which determines the unmarshaling methods that Scan calls.
+// Shard files record the format that they were converted from. Scan uses that format to choose between UnmarshalJSON
+// and UnmarshalCSV.
 func TestSourceFormats(t *testing.T) {
 	dir := t.TempDir()
 	writeFiles(t, dir, map[string]string{"a.jsonl": "{\"id\": 2}\n{\"id\": 3}\n", "a.csv": "id,name\n4,a\n5,b\n"})
@@ -43,8 +46,8 @@ func TestSourceFormats(t *testing.T) {
 	cases := []struct {
 		name    string
 		sources []string
-		plain   string // the rows as structs without methods
-		marked  string // the rows as markedRow, or "" if the formats disagree
+		plain   string // the expected rows when scanned into structs without methods
+		marked  string // the expected rows as markedRow, or "" if Scan must fail because of mixed formats
 	}{
 		{"binary", []string{arrowFile}, "[{0} {1}]", "[{0} {1}]"},
 		{"json", []string{jsonFile}, "[{2} {3}]", "[{1102} {1103}]"},
@@ -76,7 +79,7 @@ func TestSourceFormats(t *testing.T) {
 	})
 }
 
-// copyIDs writes shards with the column "id" of the first two rows of each source.
+// copyIDs copies the "id" column from the first two rows of each source into new shard files at path.
 func copyIDs(t *testing.T, path string, sources []string) {
 	w, err := shards.Create(path, shards.WriterConfig{})
 	check(t, err)

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// An index stores whether its data is incomplete. Opening it repeats the warning, and gives the same rows.
+// An index records whether its dataset is incomplete, for example because a shard is missing. Opening an index from
+// an earlier release repeats the warning and returns the same rows.
 func TestIndexesOfIncompleteData(t *testing.T) {
 	cases := []struct{ name, pattern, rows, warning string }{
 		{"gap", "*.jsonl", "[{0} {2}]", "only 2 of 3 shards"},
@@ -46,7 +47,7 @@ func TestIndexesOfIncompleteData(t *testing.T) {
 	})
 }
 
-// warningsOfOpen returns the warnings that a dataset causes before any row is read, one per line.
+// collectOpenWarnings opens the dataset at path without reading any rows, and returns the warnings, one per line.
 func warningsOfOpen(t *testing.T, path string) (warnings string) {
 	table, err := shards.Open(path, shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings += message + "\n" }})
 	check(t, err)
@@ -54,7 +55,8 @@ func warningsOfOpen(t *testing.T, path string) (warnings string) {
 	return warnings
 }
 
-// writeIncompleteData writes two of three numbered shards, and a file that consists of two tar archives.
+// writeIncompleteData writes a dataset that lacks one of its three numbered shards, and a file that consists of two
+// concatenated tar archives.
 func writeIncompleteData(t *testing.T, dir string) {
 	var archive strings.Builder
 	w := tar.NewWriter(&archive)

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// mixtureCase is a run that reads some steps of each of its stages.
+// mixtureCase describes a run that reads a few steps from each dataset in stages, resuming each from the previous
+// cursor.
 type mixtureCase struct {
 	name   string
 	order  string
@@ -54,8 +55,9 @@ func mixtureCases(t *testing.T) []mixtureCase {
 	return cases
 }
 
-// A cursor with streaming:auto, named sources or past changes goes on with the same rows into the
-// next epoch. So does a run that changes its mixture at that cursor.
+// Resuming a mixture from a cursor that an earlier release saved yields the same rows as in that release, including
+// in the next epoch. The cases cover the streaming:auto order, named sources, and mixtures that change before or at
+// the point of resuming.
 func TestMixtures(t *testing.T) { since(t, third, testMixtures) }
 
 func testMixtures(t *testing.T, r release) {

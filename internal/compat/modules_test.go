@@ -15,11 +15,12 @@ import (
 	"testing"
 )
 
-// nestedModules are the folders with a go.mod of their own. In a clone they use its code. After go get
-// they use the release that they require, which no other test builds them with.
+// nestedModules lists the directories that have a separate go.mod. In a clone, they build against the local code.
+// After go get, they build against the release that go.mod requires, a combination that no other test covers.
 var nestedModules = []string{"adapters/gomlx", "examples/stream"}
 
-// requirement matches the pseudo-version of this module in a go.mod. It has the commit's time and hash.
+// requirement matches this module's pseudo-version in a go.mod file, and captures the version, the commit time and
+// the commit hash.
 var requirement = regexp.MustCompile(`(?m)^\s*github\.com/shardfeed/shardfeed (v[0-9.]+-(?:0\.)?(\d{14})-([0-9a-f]{12}))$`)
 
 const howToRequire = "see docs/development/releasing.md"
@@ -54,7 +55,7 @@ func TestNestedModulesRequireARelease(t *testing.T) {
 	}
 }
 
-// checkCommitTime compares the time in a pseudo-version with git's, as go get does.
+// checkCommitTime checks that the timestamp from a pseudo-version matches the commit time in Git, as go get requires.
 func checkCommitTime(t *testing.T, commit, time string) {
 	git := exec.Command("git", "show", "--no-patch", "--format=%cd", "--date=format-local:%Y%m%d%H%M%S", commit)
 	git.Env = append(os.Environ(), "TZ=UTC")
@@ -68,7 +69,8 @@ func checkCommitTime(t *testing.T, commit, time string) {
 	}
 }
 
-// checkUsesOnly fails if the code in a folder uses a name that a release lacks.
+// checkUsesOnlyReleasedAPI fails the test if the code in folder uses a shardfeed identifier that does not exist in
+// release r.
 func checkUsesOnly(t *testing.T, folder string, r release) {
 	names, err := filepath.Glob(root + folder + "/*.go")
 	check(t, err)
@@ -81,17 +83,18 @@ func checkUsesOnly(t *testing.T, folder string, r release) {
 			files = append(files, file)
 		}
 	}
-	// Other imports fail, so only errors about the names of a package or a type count.
+	// Imports from other modules always fail here, so report only missing shardfeed packages, identifiers, fields and
+	// methods.
 	lacks := regexp.MustCompile(`undefined: \w+\.|undefined \(|unknown field|could not import ` + regexp.QuoteMeta(module))
 	config := types.Config{Importer: recorded(readAPI(t, r.path("api-default.zip"))), Error: func(err error) {
 		if lacks.MatchString(err.Error()) {
 			t.Errorf("with the release %s: %v: require a later one: %s", r.commit, err, howToRequire)
 		}
 	}}
-	_, _ = config.Check(folder, positions, files, nil) // Error has got each error
+	_, _ = config.Check(folder, positions, files, nil) // config.Error has already received every error
 }
 
-// recorded imports the public packages of a release.
+// releaseImporter is a types.Importer for the recorded public packages of a release.
 type recorded []*types.Package
 
 func (all recorded) Import(path string) (*types.Package, error) {

@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// TestCursorsOfMovedColumns checks that streams of JSON whose first row has nulls give the cursors that 71d2427d gave, with
-// the same hashes. That release had the columns in another order.
+// Release 71d2427d ordered the columns differently if the first row of a JSON file contained nulls. Streaming such a
+// file must still produce the same cursors as that release, including their hashes.
 func TestCursorsOfMovedColumns(t *testing.T) {
 	want, err := os.ReadFile(filepath.Join("testdata", "71d2427d", "moved-columns.jsonl"))
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// nullString has the same text for null and for the empty string, so FromStructs must store a real null.
+// nullString is a nullable string whose MarshalText output is the same for null and for "". To keep them distinct,
+// FromStructs must store an actual null.
 type nullString struct {
 	text  string
 	valid bool

@@ -10,10 +10,11 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// ownDocuments is a program's own data. Its tokens count from first.
+// ownDocuments is a custom data source for pipeline.Own that generates token sequences. The field first is the lowest
+// token ID.
 type ownDocuments struct {
 	rows, first int
-	patches     bool // adds a column with 0 to 2 values for each document
+	patches     bool // whether to add a column with 0 to 2 values per document
 }
 
 func (d ownDocuments) Len() int { return d.rows }
@@ -73,12 +74,13 @@ func ownCases(t *testing.T) []runCase {
 	}
 }
 
-// The cursors of Own data, of packing with Keep, and of a stream with other lanes go on as those in TestRuns do.
+// Resuming from cursors that an earlier release saved yields the same rows as in that release. The cases cover custom
+// data sources, Packing.Keep, and streams whose lane count changes.
 func TestOwnAndKept(t *testing.T) {
 	since(t, fifth, func(t *testing.T, r release) { testRuns(t, r, "own", ownCases(t)) })
 }
 
-// damagedDocuments has a bad row in every 20.
+// damagedDocuments is a custom data source that returns a SampleError for every 20th row.
 type damagedDocuments struct{ ownDocuments }
 
 func (d damagedDocuments) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
@@ -90,7 +92,7 @@ func (d damagedDocuments) Read(ctx context.Context, step batch.Step) (*batch.Bat
 
 func selectedOwnCases(t *testing.T) []runCase {
 	own := pipeline.Own("own", ownDocuments{rows: 600, first: 50_000})
-	var unsorted []int // some come twice
+	var unsorted []int // contains duplicates
 	for i := range 120 {
 		unsorted = append(unsorted, i*i%199)
 	}
@@ -115,7 +117,8 @@ func selectedOwnCases(t *testing.T) []runCase {
 	}
 }
 
-// Some releases measured the rows between the selected ones too. Their plans must be the same as today's.
+// Packing or bucketing a subset of a custom data source yields the same batches as in earlier releases, including the
+// releases that also measured the lengths of unselected rows.
 func TestSelectedOwn(t *testing.T) {
 	since(t, fifth, func(t *testing.T, r release) { testRuns(t, r, "own-selected", selectedOwnCases(t)) })
 }

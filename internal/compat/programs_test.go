@@ -12,7 +12,8 @@ import (
 
 var mainPackage = regexp.MustCompile(`(?m)^package main$`)
 
-// programs returns what a user can start in a clone: the folders of Go's main packages, and the scripts that begin with #!.
+// listPrograms returns the paths of the programs that users can run from the repository: Go main packages, and
+// scripts that begin with "#!".
 func programs(t *testing.T) (all []string) {
 	check(t, fs.WalkDir(os.DirFS(root), ".", func(name string, entry fs.DirEntry, err error) error {
 		switch base := path.Base(name); {

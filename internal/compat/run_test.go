@@ -12,15 +12,16 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// stage is a part of a run on two ranks, which ends with their cursors.
+// stage describes the data and batch settings for one phase of a training run. Each rank saves a cursor at the end of
+// the phase.
 type stage struct {
 	data                 pipeline.Dataset
 	order                string
 	global, accumulation int
-	batches              int // that each rank reads
-	skipped              int // the batches that it leaves out before those
+	batches              int // the number of batches that each rank reads
+	skipped              int // the number of batches that each rank skips first
 	skipBad              int
-	buckets              bool // whether the data has buckets, which allow no accumulation
+	buckets              bool // whether the data is bucketed, which rules out gradient accumulation
 }
 
 type runCase struct {
@@ -28,7 +29,8 @@ type runCase struct {
 	stages []stage
 }
 
-// repairedTexts returns a copy of a folder of writeTexts whose first file has more rows.
+// copyWithEditedFile copies a directory created by writeTexts, and returns the new path. In the copy, the first file
+// has longer texts and one extra row.
 func repairedTexts(t *testing.T, dir string) string {
 	repaired := filepath.Join(t.TempDir(), filepath.Base(dir))
 	check(t, os.CopyFS(repaired, os.DirFS(dir)))
@@ -76,8 +78,8 @@ func runCases(t *testing.T) []runCase {
 	}
 }
 
-// runOn runs a stage on some ranks, from the cursors of all earlier ranks. It returns the new cursors,
-// and describes the batches and what the run has consumed.
+// runOnRanks runs the stage with the given world size, resuming from the cursors in from. It returns each rank's new
+// cursor, and text lines that describe the batches and the amount of data consumed.
 func (s stage) runOn(t *testing.T, world int, from []sampler.Cursor, allowChanges bool) (after []sampler.Cursor, lines []string) {
 	var joined sampler.Cursor
 	if from != nil {
@@ -113,7 +115,7 @@ func describeConsumed(t *testing.T, cursors []sampler.Cursor) string {
 	return line
 }
 
-// cursorsOf returns the cursors of two ranks after each stage, as JSON.
+// recordCursors runs all stages of c on two ranks, and returns the cursors saved after each stage, encoded as JSON.
 func cursorsOf(t *testing.T, c runCase) string {
 	var all [][]sampler.Cursor
 	var cursors []sampler.Cursor
@@ -126,8 +128,9 @@ func cursorsOf(t *testing.T, c runCase) string {
 	return string(text)
 }
 
-// The cursors of a run with accumulation, skipped steps or a changed stream go on with the same rows and
-// counts, on the same ranks and on others. So does a run that makes its change from the cursors before it.
+// Resuming from cursors that an earlier release saved yields the same rows and consumption counts as in that release,
+// with the same or a different world size. The cases cover gradient accumulation, skipped steps, and streams that
+// change before or at the point of resuming.
 func TestRuns(t *testing.T) {
 	since(t, fourth, func(t *testing.T, r release) { testRuns(t, r, "runs", runCases(t)) })
 }
@@ -159,7 +162,7 @@ func testRuns(t *testing.T, r release, fixture string, cases []runCase) {
 		}
 		s.skipped = 0
 		goOn("same shape", s, 2, saved[last], false)
-		if saved[last][0].Step%s.accumulation == 0 { // the shape can't change within an optimizer step
+		if saved[last][0].Step%s.accumulation == 0 { // world size and accumulation can change only between optimizer steps
 			s.accumulation = 1
 			goOn("more ranks", s, 4, saved[last], false)
 			if !s.buckets {

@@ -30,7 +30,8 @@ func writeShards(t *testing.T, dir string) {
 	check(t, w.Close())
 }
 
-// Stored shards pass verification, and have the same columns, boundaries and values.
+// Shard files that an earlier release wrote pass verification, and yield the same columns, shard sizes and values as
+// in that release.
 func TestShards(t *testing.T) { since(t, first, testShards) }
 
 func testShards(t *testing.T, r release) {

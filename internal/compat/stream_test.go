@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// writeTexts writes files of JSON lines that differ in size, and returns their folder. A text has up
-// to words words. Saved positions depend on the bytes and on the names.
+// writeTexts writes JSON Lines files of different sizes, and returns their directory. Each row contains a text of at
+// most maxWords words. The cursors in the fixtures depend on the exact file names and contents.
 func writeTexts(t *testing.T, name string, files, rows, words int) string {
 	dir := filepath.Join(t.TempDir(), name)
 	check(t, os.Mkdir(dir, 0o777))
@@ -30,8 +30,8 @@ func writeTexts(t *testing.T, name string, files, rows, words int) string {
 	return dir
 }
 
-// tokenizeWithout returns a transform that drops each n-th row. The tokens of the others tell their row,
-// their seed, and their place in the call. A zero for each word follows.
+// newFilteringTokenizer returns a transform that drops rows whose ID is a multiple of n. For every other row, it
+// emits the ID, a random number from the row's seed, the row's index within the call, and one zero per word.
 func tokenizeWithout(n int32) func(context.Context, pipeline.Rows) ([]batch.Column, error) {
 	return func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
 		var documents [][]int32
@@ -51,14 +51,14 @@ type streamCase struct {
 	name   string
 	data   pipeline.Dataset
 	order  string
-	before *pipeline.Dataset // that the run began with, or nil
+	before *pipeline.Dataset // the dataset that the run read before switching to data, or nil
 }
 
 func streamCases(t *testing.T) []streamCase {
 	web := writeTexts(t, "web", 19, 30, 9)
 	code := writeTexts(t, "code", 3, 40, 9)
-	long := writeTexts(t, "long", 1, 600, 1000) // more than a packed window
-	many := writeTexts(t, "many", 1, 9000, 1)   // more than any other
+	long := writeTexts(t, "long", 1, 600, 1000) // larger than one shuffle window with packing
+	many := writeTexts(t, "many", 1, 9000, 1)   // larger than one shuffle window without packing
 	packed := func(path string, s pipeline.Streaming, strategy string) pipeline.Dataset {
 		s.Transform = tokenize
 		return pipeline.Stream(path, s).Pack(pipeline.Packing{Length: 32, Strategy: strategy})
@@ -84,10 +84,11 @@ func streamCases(t *testing.T) []streamCase {
 	}
 }
 
-// savedAfter is the number of steps before a stream's cursor is saved.
+// stepsBeforeSave is the number of steps that are read before a stream's cursor is saved.
 const savedAfter = 20
 
-// A cursor of each kind of stream goes on with the same rows, with and without its bookmarks.
+// For each kind of stream, resuming from a cursor that an earlier release saved yields the same rows as in that
+// release, even if the cursor's Bookmarks field is cleared.
 func TestStreams(t *testing.T) { since(t, third, testStreams) }
 
 func testStreams(t *testing.T, r release) {
@@ -127,14 +128,15 @@ func testStreams(t *testing.T, r release) {
 	r.same(t, "streams.txt", got)
 }
 
-// readSteps reads some steps from a cursor on. It returns the cursor after them, and describes them.
+// readSteps resumes p from a cursor and reads the given number of steps. It returns the final cursor, and a line with
+// the position and hash of each batch.
 func readSteps(t *testing.T, p *pipeline.Pipeline, from sampler.Cursor, steps int) (after sampler.Cursor, line string) {
 	epoch, skip, err := p.Resume(from)
 	check(t, err)
 	return readFrom(t, p, epoch, skip, steps)
 }
 
-// readFrom is readSteps from a step of an epoch on.
+// readStepsAt is like readSteps, but starts at step skip of the given epoch instead of at a cursor.
 func readFrom(t *testing.T, p *pipeline.Pipeline, epoch, skip, steps int) (after sampler.Cursor, line string) {
 	for b, err := range p.Epochs(t.Context(), epoch, skip, epoch+2) {
 		check(t, err)

@@ -20,7 +20,7 @@ type storedStruct struct {
 	Author struct{ Name string }
 }
 
-// Shards that were written from structs give those structs.
+// Scanning shard files that an earlier release wrote from Go structs returns the original struct values.
 func TestShardsFromStructs(t *testing.T) {
 	want := []storedStruct{
 		{1, "é", false, new(0.5), [2][2]uint8{{1, 2}, {3, 4}}, []int32{7, -1}, []string{"a", ""}, map[string]int{"b": 2}, struct{ Name string }{"c"}},

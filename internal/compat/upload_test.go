@@ -16,8 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-// An upload that a release has finished opens whole. One that it has left unfinished goes on
-// after its recorded shards, and gives the same table.
+// An upload that an earlier release completed is readable. An upload that it left unfinished resumes after the last
+// recorded shard, and produces the same dataset.
 func TestUploads(t *testing.T) { since(t, third, testUploads) }
 
 func testUploads(t *testing.T, r release) {
@@ -53,8 +53,8 @@ func testUploads(t *testing.T, r release) {
 
 const shardsOfPart = 2
 
-// uploadPart resumes one of two parts until it has count shards, and returns how many it has added.
-// The last part to be complete finishes the upload.
+// uploadPart starts or resumes one part of a two-part upload, and adds shards until the part contains count shards.
+// If both parts are then complete, it finalizes the upload. It returns the number of shards added.
 func uploadPart(t *testing.T, url string, part, count int) (added int) {
 	a, err := upload.Begin(t.Context(), url, upload.Config{Part: part, Parts: 2, Plan: json.RawMessage(`{"source":"tokens"}`), Resume: true})
 	check(t, err)
@@ -91,7 +91,7 @@ func uploadPart(t *testing.T, url string, part, count int) (added int) {
 	return added
 }
 
-// saveBucket writes each object as a file below dir.
+// saveBucket writes each object in bucket to a file under dir.
 func saveBucket(t *testing.T, bucket *testserver.Bucket, dir string) {
 	for _, key := range bucket.Keys() {
 		content, _ := bucket.Get(key)
@@ -101,7 +101,7 @@ func saveBucket(t *testing.T, bucket *testserver.Bucket, dir string) {
 	}
 }
 
-// fillBucket stores each file below dir as an object.
+// fillBucket stores each file under dir as an object in bucket.
 func fillBucket(t *testing.T, bucket *testserver.Bucket, dir string) {
 	check(t, fs.WalkDir(os.DirFS(dir), ".", func(key string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {

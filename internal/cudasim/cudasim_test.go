@@ -22,7 +22,8 @@ const size = 1 << 16
 
 var sink byte
 
-// bench is a GPU with a slab on the host, a slot to copy it to, and a result.
+// gpuFixture holds a simulated GPU, input and output buffers on the host (slab and out), and input and output buffers
+// on the device (slot and result).
 type bench struct {
 	*testing.T
 	d            *cuda.Device
@@ -30,7 +31,7 @@ type bench struct {
 	slot, result pinned.Mem
 }
 
-// do runs f in Do, which must succeed.
+// do runs f with Device.Do, and fails the test if f returns an error.
 func (b *bench) do(f func(t *cuda.Thread) error) {
 	b.Helper()
 	if err := b.d.Do(f); err != nil {
@@ -45,8 +46,8 @@ func (b *bench) sync() {
 	}
 }
 
-// copyIn starts a copy of the slab to the slot, after a pause, so that it still
-// runs when copyIn returns.
+// startCopyToDevice starts an asynchronous copy of the input buffer from the host to the device. The copy is delayed,
+// so that it is still pending when the function returns.
 func (b *bench) copyIn() (copied *cuda.Event) {
 	b.Helper()
 	b.do(func(t *cuda.Thread) (err error) {
@@ -58,13 +59,13 @@ func (b *bench) copyIn() (copied *cuda.Event) {
 	return copied
 }
 
-// compute copies the slot to the result on the stream of compute.
+// compute simulates a kernel by copying the device's input buffer to its output buffer on the compute stream.
 func (b *bench) compute() {
 	b.Helper()
 	b.do(func(t *cuda.Thread) error { return t.CopyOn(t.Compute(), b.result.Addr, b.slot.Addr, size) })
 }
 
-// faults reports whether f touches protected memory.
+// causesFault reports whether f accesses protected memory.
 func faults(f func()) (yes bool) {
 	debug.SetPanicOnFault(true)
 	defer func() {
@@ -75,11 +76,11 @@ func faults(f func()) (yes bool) {
 	return yes
 }
 
-// mistakes are the mistakes that the driver must notice. Its report begins with
-// noticed, or the program faults when it touches memory too early.
+// mistakes lists incorrect uses of CUDA that the simulator must detect. The field noticed is the expected prefix of
+// the report, or "fault" if a premature memory access must cause a fault.
 var mistakes = []struct {
 	name      string
-	detectors []string // without these, nothing notices it
+	detectors []string // the detectors that must be disabled for the mistake to go unreported
 	noticed   string
 	do        func(b *bench) (faulted bool)
 }{
@@ -154,7 +155,7 @@ var mistakes = []struct {
 	}},
 }
 
-// on runs f on a new GPU and returns what the driver reports.
+// collectViolations runs f on a freshly reset simulated GPU, and returns the violations that the simulator reports.
 func on(t *testing.T, f func(b *bench) bool) (noticed []string) {
 	t.Helper()
 	cudasim.Reset()
@@ -183,14 +184,16 @@ func on(t *testing.T, f func(b *bench) bool) (noticed []string) {
 	return noticed
 }
 
-// Each mistake is noticed, and only by its own detector.
+// The simulator reports each incorrect use of CUDA, and stops reporting it when the corresponding detector is
+// disabled.
 func TestMistakesAreNoticed(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
 	}
 	for _, m := range mistakes {
 		t.Run(m.name, func(t *testing.T) {
-			defer cudasim.Detector("checksum", m.detectors[0] == "checksum")() // it would notice what the guard notices, but later
+			// The checksum detector would report the same mistakes as the guard detector, only later.
+			defer cudasim.Detector("checksum", m.detectors[0] == "checksum")()
 			if got := on(t, m.do); len(got) == 0 || !strings.HasPrefix(got[0], m.noticed) {
 				t.Errorf("the driver reports %q, want %q", got, m.noticed)
 			}
@@ -204,8 +207,8 @@ func TestMistakesAreNoticed(t *testing.T) {
 	}
 }
 
-// A correct program gives the right bytes and no report, whenever the GPU runs
-// its work.
+// A correctly synchronized program computes the expected bytes and causes no violations, under each of the
+// simulator's scheduling policies.
 func TestRightProgram(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
@@ -262,7 +265,7 @@ func TestRightProgram(t *testing.T) {
 	}
 }
 
-// FailAt makes a call fail, and Failed names it.
+// FailAt injects an error into the chosen driver call, and Failed returns the name of that call.
 func TestFailAt(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")

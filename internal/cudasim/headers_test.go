@@ -19,7 +19,8 @@ import (
 
 var nvidiaFolder = flag.String("nvidia", "", "the folder of NVIDIA's packages, which `.ci/install.sh nvidia` prints")
 
-// prelude lets assertions ask about the parameters of NVIDIA's functions.
+// prelude defines the C++ macros and templates that the generated assertions use to inspect the parameters of
+// NVIDIA's functions.
 const prelude = `
 #include <cstddef>
 #include <string_view>
@@ -51,14 +52,15 @@ var (
 	goSizes    = types.SizesFor("gc", "amd64")
 )
 
-// assertions is C++ that compiles only if Go code agrees with NVIDIA's headers.
+// assertions accumulates C++ static_assert statements that compile only if the Go bindings match NVIDIA's headers.
 type assertions struct {
 	strings.Builder
 	files *token.FileSet
 	info  *types.Info
 }
 
-// onlyUnsafe spares loading the imports, since the sizes of a package's own variables are enough.
+// unsafeOnlyImporter is a types.Importer that resolves only package unsafe. Other imports need not be loaded, because
+// the test only needs the sizes of variables declared in the package being checked.
 type onlyUnsafe struct{}
 
 func (onlyUnsafe) Import(path string) (*types.Package, error) {
@@ -96,7 +98,8 @@ func (a *assertions) addPackage(files ...*ast.File) {
 	}
 }
 
-// functionIn returns argument i of a call if it is the name of a function of NVIDIA's, or "".
+// nvidiaFunctionName returns argument i of call if it is a string literal that names an NVIDIA function. Otherwise,
+// it returns "".
 func functionIn(call *ast.CallExpr, i int) string {
 	if i >= len(call.Args) {
 		return ""
@@ -108,7 +111,7 @@ func functionIn(call *ast.CallExpr, i int) string {
 }
 
 func (a *assertions) addCall(call *ast.CallExpr, name string) {
-	// The headers turn cuMemAlloc into cuMemAlloc_v2. The library has both, with different parameters.
+	// The headers define cuMemAlloc as cuMemAlloc_v2. The library exports both symbols, with different parameters.
 	a.add(call, "SYMBOL(%s) == %[1]q", name)
 	a.add(call, "COUNT(%s) == %d", name, len(call.Args)-1)
 	for i, argument := range call.Args[1:] {
@@ -123,7 +126,8 @@ func (a *assertions) addCall(call *ast.CallExpr, name string) {
 	}
 }
 
-// addSignature compares the variable of a call like Bind(&function, name).
+// addSignature handles a call of the form Bind(&function, name). It adds assertions that the Go function's parameters
+// match the C declaration in number and size.
 func (a *assertions) addSignature(call *ast.CallExpr, name string) {
 	parameters := a.info.TypeOf(call.Args[0]).(*types.Pointer).Elem().(*types.Signature).Params()
 	a.add(call, "COUNT(%s) == %d", name, parameters.Len())
@@ -138,7 +142,8 @@ func (a *assertions) addSignature(call *ast.CallExpr, name string) {
 	}
 }
 
-// addFields compares a struct with the beginning of one in C.
+// addFields adds assertions that each field of a Go struct has the same offset and size as in the C struct typeInC.
+// The C struct may have additional fields at the end.
 func (a *assertions) addFields(at ast.Node, typeInC string, record *types.Struct) {
 	var fields []*types.Var
 	for field := range record.Fields() {
@@ -176,17 +181,16 @@ func newAssertions(t *testing.T) *assertions {
 	return &assertions{files: token.NewFileSet()}
 }
 
-// Go calls the driver, NCCL and cuBLAS by name, so no compiler checks those
-// calls, and the simulator could share a mistake. This test compares them with
-// NVIDIA's headers. It also compares each constant whose comment is NVIDIA's
-// name for it.
+// The Go calls to the CUDA driver, NCCL and cuBLAS match the declarations in NVIDIA's headers, and so does every
+// constant whose comment gives its NVIDIA name. The functions are looked up by name at run time, so no compiler
+// checks these calls, and the simulator could contain the same mistake as the bindings.
 func TestHeadersMatchOurCalls(t *testing.T) {
 	a := newAssertions(t)
 	visit := func(folder string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.IsDir() {
 			return err
 		}
-		pkg, _ := build.ImportDir(folder, 0) // a folder without Go has no files
+		pkg, _ := build.ImportDir(folder, 0) // if the directory is not a Go package, GoFiles is empty
 		var files []*ast.File
 		for _, name := range pkg.GoFiles {
 			files = append(files, a.parse(t, filepath.Join(folder, name), nil))

@@ -8,7 +8,7 @@ import (
 
 const chunkRows, chunkBytes = 1000, 1 << 30
 
-// table has equal chunks.
+// fakeTable is a Table whose chunks all have the same size.
 type table struct {
 	Table
 	name   string
@@ -28,8 +28,8 @@ func TestPeak(t *testing.T) {
 	for name, c := range map[string]struct {
 		tables []Table
 		steps  int
-		row    func(step int) int // in each table
-		want   int64              // chunks
+		row    func(step int) int // returns the row that a step reads from each table
+		want   int64              // the expected peak, in chunks
 	}{
 		"sequential":         {[]Table{a}, 10_000, func(step int) int { return step }, 1},
 		"shuffled":           {[]Table{a}, 10_000, func(int) int { return random.IntN(10_000) }, 10},

@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// splits divides a batch of 9 rows over one to five ranks: into unequal parts,
+// splits lists row boundaries that divide a batch of 9 rows among one to five ranks. The cases include unequal parts,
 // single rows, and empty parts at the beginning, in the middle and at the end.
 var splits = [][]int{{0, 9}, {0, 4, 9}, {0, 1, 9}, {0, 0, 9}, {0, 9, 9}, {0, 3, 3, 9}, {0, 1, 2, 3, 9}, {0, 0, 0, 4, 5, 9}}
 
@@ -24,9 +24,8 @@ func rows(m Matrix, from, to int) Matrix {
 	return Matrix{to - from, m.Cols, m.Data[from*m.Cols : to*m.Cols]}
 }
 
-// However the batch is divided over ranks, outputs, input gradients and running
-// statistics are PyTorch's for the whole batch. So is the sum of the ranks'
-// parameter gradients.
+// No matter how a batch is split across ranks, the outputs, input gradients, running statistics and summed parameter
+// gradients match PyTorch's results for the whole batch.
 func TestSyncBatchNormIsPyTorchOnTheWholeBatch(t *testing.T) {
 	for _, c := range golden(t).Norm {
 		for _, split := range splits {
@@ -38,7 +37,7 @@ func TestSyncBatchNormIsPyTorchOnTheWholeBatch(t *testing.T) {
 			}
 			for _, s := range c.Steps {
 				var mu sync.Mutex
-				y, dx := s.matrix(s.Y), s.matrix(s.Dx) // for the right size
+				y, dx := s.matrix(s.Y), s.matrix(s.Dx) // only the sizes matter; the values are overwritten
 				clear(y.Data)
 				clear(dx.Data)
 				err := local.Spawn(t.Context(), ranks, func(ctx context.Context, g *local.Group) error {
@@ -92,7 +91,7 @@ func TestBatchNormParams(t *testing.T) {
 	}
 }
 
-// The variance is exact if the mean is large.
+// BatchNorm computes the variance accurately even if the mean is much larger than the standard deviation.
 func TestBatchNormFarFromZero(t *testing.T) {
 	x := Matrix{Rows: 64, Cols: 1}
 	for i := range x.Rows {
@@ -146,11 +145,11 @@ func TestBatchNormOfASingleValue(t *testing.T) {
 	}
 }
 
-// nobody is a group that fails the test if it is used.
+// unusableGroup is a trainer.Group that panics if any of its methods is called.
 type nobody struct{ trainer.Group }
 
-// If Frozen is set, training gives the same result as evaluation, without
-// communication.
+// A frozen BatchNorm computes the same results in training mode as an ordinary BatchNorm in evaluation mode, and does
+// not communicate with other ranks.
 func TestFrozenBatchNorm(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	x, dy := random(r, 4, 6), random(r, 4, 6)

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// BenchmarkStep runs the nets of shardfeed train on one thread, forward and
-// backward.
+// BenchmarkStep measures a single-threaded forward and backward pass through the MLP and the CNN that the "shardfeed
+// train" command uses.
 func BenchmarkStep(b *testing.B) {
 	for _, e := range engines(b) {
 		for _, net := range []string{"mlp", "cnn"} {
@@ -24,7 +24,7 @@ func BenchmarkStep(b *testing.B) {
 					}
 					b.SetBytes(int64(len(ex.Pixels)))
 					b.ReportAllocs()
-					step(b, c, ex, 1) // allocates the scratch memory
+					step(b, c, ex, 1) // warm up, to allocate the scratch buffers
 					for b.Loop() {
 						step(b, c, ex, 1)
 					}

@@ -20,10 +20,9 @@ import (
 
 var _ trainer.Model[*batch.Batch] = new(Classifier)
 
-// Examples is a batch with len(Labels) rows. The rows after the first Rows are
-// padding.
+// Examples describes a test batch with len(Labels) rows. Rows at index Rows and above are padding.
 type Examples struct {
-	Pixels  []uint8 // or
+	Pixels  []uint8 // if non-nil, used as the input instead of Values
 	Values  []float32
 	Labels  []int
 	Rows    int
@@ -57,7 +56,7 @@ func (e Examples) batch() *batch.Batch {
 	return b
 }
 
-// engines returns the names of the matrix libraries that this machine supports.
+// availableEngines returns the names of the matrix multiplication libraries that this machine supports.
 func engines(t testing.TB) (names []string) {
 	t.Helper()
 	t.Cleanup(func() { gemm.Use("", 1) })
@@ -71,7 +70,7 @@ func engines(t testing.TB) (names []string) {
 	return names
 }
 
-// use selects a matrix library for the test.
+// useEngine selects the named matrix multiplication library until the test ends.
 func use(t testing.TB, name string) {
 	t.Cleanup(func() { gemm.Use("", 1) })
 	if err := gemm.Use(name, 1); err != nil {
@@ -79,11 +78,10 @@ func use(t testing.TB, name string) {
 	}
 }
 
-// classifier returns the model of an MLP.
+// newMLPClassifier returns an initialized Classifier for an MLP with the given layer sizes.
 func classifier(t testing.TB, sizes ...int) *Classifier { return model(t, MLP(sizes...)) }
 
-// model returns a classifier with memory, as trainer.New would allocate it, and
-// seed 1.
+// newClassifier returns a Classifier for net, with its parameters allocated and initialized from seed 1.
 func model(t testing.TB, net []Layer) *Classifier {
 	t.Helper()
 	c := &Classifier{Net: net}
@@ -125,7 +123,7 @@ func evaluate(t testing.TB, c *Classifier, e Examples) (s Score) {
 	return s
 }
 
-// gradients returns a copy of all gradients.
+// copyGradients returns the gradients of all parameters of c, concatenated into a new slice.
 func gradients(c *Classifier) (g []float32) {
 	for _, p := range c.Params() {
 		g = append(g, p.Grad.Host...)
@@ -133,8 +131,8 @@ func gradients(c *Classifier) (g []float32) {
 	return g
 }
 
-// meanLoss computes the forward pass of an MLP in float64. params are its
-// weights and biases.
+// referenceLoss computes the mean cross-entropy loss of an MLP in float64. params contains the weights and biases of
+// all layers.
 func meanLoss(params []float64, sizes []int, e Examples) float64 {
 	sum := 0.0
 	for row := range e.Rows {
@@ -165,12 +163,13 @@ func meanLoss(params []float64, sizes []int, e Examples) float64 {
 	return sum / float64(e.Rows)
 }
 
-// Loss and gradients equal those of meanLoss, by central differences.
+// The loss that Step returns matches a float64 reference implementation, and the gradients match its central
+// differences.
 func TestStepIsTheFormula(t *testing.T) {
 	for _, e := range engines(t) {
 		use(t, e)
 		for _, sizes := range [][]int{{3, 2}, {5, 7, 3}, {4, 33, 6, 3}} {
-			const scale, before = 0.7, 0.25 // Step adds scale times the gradient to before
+			const scale, before = 0.7, 0.25 // Step must add scale times the gradient to the initial value
 			c, ex := classifier(t, sizes...), examples(9, sizes[0], sizes[len(sizes)-1])
 			var params []float64
 			for _, p := range c.Params() {
@@ -198,7 +197,7 @@ func TestStepIsTheFormula(t *testing.T) {
 	}
 }
 
-// The expected values are from numpy in float64.
+// crossEntropy returns the same loss and gradient as NumPy does in float64, even for extreme logits.
 func TestCrossEntropy(t *testing.T) {
 	for _, c := range []struct {
 		scores []float32
@@ -231,8 +230,8 @@ func TestCrossEntropy(t *testing.T) {
 	}
 }
 
-// If a batch is divided into unequal parts with the scale n/N, the gradients
-// add up to the whole batch's gradient.
+// If a batch is split into unequal parts and each part is scaled by its fraction of the rows, the accumulated
+// gradients equal those of the whole batch.
 func TestSharesSumUp(t *testing.T) {
 	const rows = 23
 	e := examples(rows, 20, 4)
@@ -259,7 +258,7 @@ func TestSharesSumUp(t *testing.T) {
 	}
 }
 
-// Padding has no effect, even with invalid labels.
+// Padding rows do not affect the loss, the gradients or the score, even if they contain NaNs and invalid labels.
 func TestPaddingChangesNothing(t *testing.T) {
 	plain, padded := classifier(t, 6, 5, 3), classifier(t, 6, 5, 3)
 	e := examples(7, 6, 3)
@@ -277,8 +276,7 @@ func TestPaddingChangesNothing(t *testing.T) {
 	}
 }
 
-// If all rows are padding, loss and gradients are 0, but all parameters become
-// ready.
+// If all rows are padding, the loss and the gradients are zero, but Step still reports every parameter as ready.
 func TestNothingButPadding(t *testing.T) {
 	for _, e := range []Examples{
 		{},
@@ -302,8 +300,8 @@ func TestNothingButPadding(t *testing.T) {
 	}
 }
 
-// Parameters become ready from the last to the first, with their complete
-// gradient, and before the backward pass of the layers below.
+// Step calls the ready callback for each parameter in reverse order, after the parameter's gradient is complete and
+// before the gradients of earlier layers are computed.
 func TestReady(t *testing.T) {
 	c, e := classifier(t, 6, 5, 4, 3), examples(8, 6, 3)
 	at := map[int][]float32{}
@@ -374,7 +372,6 @@ func TestBadBatches(t *testing.T) {
 	}
 }
 
-// uint8 pixels are divided by 255.
 func TestPixels(t *testing.T) {
 	a, b, e := classifier(t, 256, 3), classifier(t, 256, 3), Examples{Labels: []int{1}, Rows: 1}
 	pixels, values := e, e
@@ -388,7 +385,7 @@ func TestPixels(t *testing.T) {
 }
 
 func TestPredictAndEvaluate(t *testing.T) {
-	// A single layer with the identity as its weight: the scores equal the input.
+	// The only layer has an identity weight matrix and zero bias, so the logits equal the input.
 	c := classifier(t, 3, 3)
 	clear(c.Params()[1].Value.Host)
 	for i := range 9 {
@@ -413,8 +410,7 @@ func TestPredictAndEvaluate(t *testing.T) {
 	}
 }
 
-// Results have the same bits for any number of threads, and if several models
-// run at once.
+// Gradients are bitwise identical for every GOMAXPROCS setting, even when two models run concurrently.
 func TestDeterminism(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, e := range engines(t) {
@@ -485,9 +481,8 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// After the largest batch, training and evaluation don't allocate. OpenBLAS is
-// an exception: each product allocates its list of arguments, and under the
-// race detector sometimes more.
+// Once a model has processed its largest batch, Step, Evaluate and Predict do not allocate. OpenBLAS is an exception:
+// each matrix multiplication allocates its argument list, and sometimes more under the race detector.
 func TestAllocations(t *testing.T) {
 	for _, e := range engines(t) {
 		use(t, e)

@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// hiding is a layer that doesn't name the one inside it. naming does.
+// Both types wrap another layer. visibleWrapper exposes the wrapped layer through a Layers method, and hiding does
+// not.
 type (
 	hiding struct{ Layer }
 	naming struct{ Layer }
@@ -21,7 +22,7 @@ type (
 
 func (l naming) Layers() []Layer { return []Layer{l.Layer} }
 
-// wantError fails the test unless err has the text want. "" means no error.
+// checkError fails the test unless the message of err contains want. If want is empty, err must be nil.
 func wantError(t *testing.T, what string, err error, want string) {
 	t.Helper()
 	if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
@@ -60,7 +61,8 @@ func TestSyncBatchNormInsideLayers(t *testing.T) {
 	}
 }
 
-// firstStep returns the error of Init or of a step on noise.
+// initAndStep initializes a Classifier for net, runs one training step on pseudorandom input, and returns the first
+// error.
 func firstStep(t *testing.T, net []Layer, shape ...int) error {
 	c := &Classifier{Net: net}
 	allocate(c.Params())
@@ -71,7 +73,7 @@ func firstStep(t *testing.T, net []Layer, shape ...int) error {
 	return err
 }
 
-// identity is a layer without state.
+// identity is a stateless layer that returns its input unchanged.
 type identity struct{ noParams }
 
 func (identity) Forward(_ *Pass, x Matrix) (Matrix, error)   { return x, nil }
@@ -141,19 +143,20 @@ func TestShapes(t *testing.T) {
 	}
 }
 
-// failing is a layer whose Backward fails.
+// failingLayer is a layer whose Backward method always returns an error.
 type failing struct{ identity }
 
 func (failing) Backward(*Pass, Matrix) (Matrix, error) { return Matrix{}, errors.New("no way back") }
 
-// Nothing calls Backward of the first layer, but its error must not get lost.
+// If the first layer is a container, Step reports backward errors from the layers inside it, even though the
+// container's Backward method is never called.
 func TestErrorInsideTheFirstLayer(t *testing.T) {
 	fc := &Linear{Name: "fc", In: 4, Out: 4}
 	wantError(t, "after the parameters", firstStep(t, []Layer{hiding{&Sequential{Net: []Layer{fc, failing{}}}}}, 4), "no way back")
 	wantError(t, "before the parameters", firstStep(t, []Layer{&Residual{Main: []Layer{failing{}, fc}}}, 4), "")
 }
 
-// Freezing some parameters doesn't change the gradients of the others.
+// Freezing part of a ResNet does not change the gradients of the parameters that remain trainable.
 func TestPartlyFrozenResNet(t *testing.T) {
 	run := func(frozen ...string) []*trainer.Param {
 		net := tinyResNet()
@@ -178,7 +181,8 @@ func TestPartlyFrozenResNet(t *testing.T) {
 	}
 }
 
-// Three nested Dropouts have different masks: an eighth of the values passes.
+// Three Dropout layers with P=0.5, in nested containers, use independent masks, so about one eighth of the values
+// survive.
 func TestNestedDropouts(t *testing.T) {
 	nested := func() Layer { return &Sequential{Net: []Layer{&Dropout{P: 0.5}}} }
 	c := model(t, []Layer{&Dropout{P: 0.5}, &Sequential{Net: []Layer{nested(), nested()}}})
@@ -192,7 +196,7 @@ func TestNestedDropouts(t *testing.T) {
 	}
 }
 
-// doubling has no memory, so it may be used twice.
+// scaleLayer multiplies its input by a constant. It stores no activations, so it may appear twice in a network.
 type doubling struct {
 	noParams
 	factor float32
@@ -223,7 +227,8 @@ func TestHarmlessSecondUse(t *testing.T) {
 	}
 }
 
-// A model of the program's own runs the layers without any check of the net.
+// A custom model calls its layers directly, which bypasses network validation. ReLU must therefore detect by itself
+// that the same instance is used twice.
 func TestReLUTwiceInAnotherModel(t *testing.T) {
 	relu, p, x := new(ReLU), &Pass{Train: true}, Matrix{Rows: 1, Cols: 1, Data: []float32{1}}
 	passes := func(forward, backward int) (err error) {
@@ -241,7 +246,7 @@ func TestReLUTwiceInAnotherModel(t *testing.T) {
 	wantError(t, "two uses", passes(2, 2), "ReLU: the same layer instance is used twice")
 }
 
-// both runs two layers in a row, without a Sequential.
+// layerPair is a custom layer that runs two layers in sequence without using Sequential.
 type both struct {
 	noParams
 	a, b Layer
@@ -290,7 +295,7 @@ func TestChannelsLastBehindAnOwnLayer(t *testing.T) {
 	}
 }
 
-// These containers forget the layer inside them in one method.
+// These faulty containers fail to forward Init or Params to the layer that they wrap.
 type (
 	withoutInit   struct{ naming }
 	withoutParams struct{ naming }

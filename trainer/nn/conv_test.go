@@ -21,7 +21,7 @@ func random(r *rand.Rand, rows, cols int) Matrix {
 	return m
 }
 
-// convolve computes Conv2D and its gradients value by value in float64.
+// referenceConv2D computes the output and the gradients of l with naive loops in float64.
 func convolve(l *Conv2D, x, dy Matrix) (y, dx, dw, db []float32) {
 	weight, bias := l.Params()[0].Value.Host, l.Params()[1].Value.Host
 	height, width := l.Size()
@@ -66,13 +66,13 @@ func narrow(v []float64) []float32 {
 	return n
 }
 
-// Random shapes include kernels that are only over padding, and more rows than
-// one matrix product takes.
+// Conv2D matches a naive reference implementation for random shapes. The cases include kernel positions that cover
+// only padding, and batches that need more than one matrix multiplication.
 func TestConv2DIsTheTwin(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for i := range 150 {
 		l := &Conv2D{Name: "l", In: 1 + r.IntN(3), Out: 1 + r.IntN(4), Height: 1 + r.IntN(9), Width: 1 + r.IntN(12), Kernel: 1 + r.IntN(4), Stride: r.IntN(4), Padding: r.IntN(4)}
-		if i == 0 { // the left column of the kernel is always over padding
+		if i == 0 { // the left column of this kernel only ever covers padding
 			l = &Conv2D{Name: "l", In: 1, Out: 1, Height: 1, Width: 1, Kernel: 2, Stride: 3, Padding: 1}
 		}
 		rows := 1 + r.IntN(12)
@@ -104,8 +104,8 @@ func TestConv2DIsTheTwin(t *testing.T) {
 	}
 }
 
-// A second pass doesn't depend on the first, and adds its gradients to those of
-// the first.
+// When Conv2D processes two batches in turn, the first does not affect the outputs of the second, and the weight
+// gradients accumulate.
 func TestConv2DTwice(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	l := &Conv2D{Name: "l", In: 2, Out: 3, Height: 5, Width: 6, Kernel: 3, Padding: 1}
@@ -139,7 +139,7 @@ func TestMaxPool2DIsTheTwin(t *testing.T) {
 			continue
 		}
 		for i := range x.Data {
-			x.Data[i] = float32(math.Round(3 * float64(x.Data[i]))) // makes some values equal
+			x.Data[i] = float32(math.Round(3 * float64(x.Data[i]))) // rounding creates ties
 		}
 		height, width := l.Height/l.Size, l.Width/l.Size
 		dy := random(r, 2, planes*height*width)
@@ -169,8 +169,7 @@ func TestMaxPool2DIsTheTwin(t *testing.T) {
 	}
 }
 
-// The maximum of a square with a NaN is NaN. The gradient goes to the first
-// value of the square.
+// If a pooling window contains a NaN, the output is NaN, and the gradient flows to the first element of the window.
 func TestMaxPool2DKeepsNaN(t *testing.T) {
 	l := &MaxPool2D{Height: 2, Width: 2, Size: 2}
 	for i := range 4 {
@@ -187,8 +186,8 @@ func TestMaxPool2DKeepsNaN(t *testing.T) {
 	}
 }
 
-// Every layer accepts a batch without rows after one with rows. The output has
-// the right width, and no parameter changes.
+// Each layer accepts an empty batch after a non-empty one. The output has the expected width, and the parameters and
+// gradients do not change.
 func TestNoRows(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for want, l := range map[int]Layer{
@@ -219,7 +218,7 @@ func TestNoRows(t *testing.T) {
 	}
 }
 
-// all returns a copy of all values and gradients.
+// snapshotParams returns the values and gradients of params, concatenated into a new slice.
 func all(params []*trainer.Param) (v []float32) {
 	for _, p := range params {
 		v = append(append(v, p.Value.Host...), p.Grad.Host...)

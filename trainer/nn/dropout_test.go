@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// masks returns the output of Dropout for rows of ones.
+// dropoutMasks applies Dropout with probability prob to a matrix of ones, and returns the result.
 func masks(t *testing.T, share float64, p Pass, rows, cols int) Matrix {
 	t.Helper()
 	x := Matrix{rows, cols, slices.Repeat([]float32{1}, rows*cols)}
@@ -18,9 +18,8 @@ func masks(t *testing.T, share float64, p Pass, rows, cols int) Matrix {
 	return y
 }
 
-// The fraction of zeros is P within five standard deviations: over all values,
-// in each column, and after a zero in the previous column. The other values are
-// scaled, so that the mean stays.
+// The fraction of values that Dropout zeroes is within five standard deviations of P: overall, in each column, and
+// among values that follow a zero. The remaining values are scaled by 1/(1-P) to preserve the mean.
 func TestDropoutShare(t *testing.T) {
 	const rows, cols = 4000, 50
 	for _, share := range []float64{0, 0.1, 0.5, 0.9, 1} {
@@ -54,8 +53,8 @@ func TestDropoutShare(t *testing.T) {
 	}
 }
 
-// The mask depends only on seed, layer, epoch and sample, not on the row. If
-// one of them differs, the masks are independent.
+// A dropout mask depends only on the seed, layer, epoch and sample index, not on the sample's position in the batch.
+// Changing any of those four produces an independent mask.
 func TestDropoutIsOfTheSample(t *testing.T) {
 	const cols = 2000
 	base := Pass{Seed: 1, Layer: 2, Epoch: 3, Samples: []int{10, 11, 12, 13}}
@@ -94,7 +93,6 @@ func TestDropoutIsOfTheSample(t *testing.T) {
 	}
 }
 
-// A second pass doesn't depend on the first.
 func TestDropoutTwice(t *testing.T) {
 	l, x := &Dropout{P: 0.5}, Matrix{3, 40, slices.Repeat([]float32{1}, 120)}
 	for epoch := range 3 {
@@ -105,7 +103,7 @@ func TestDropoutTwice(t *testing.T) {
 	}
 }
 
-// Backward uses the same mask as Forward. Evaluation changes nothing.
+// Dropout uses the same mask in Backward as in Forward. In evaluation mode, it returns its input unchanged.
 func TestDropoutBackward(t *testing.T) {
 	l, p := &Dropout{P: 0.3}, &Pass{Train: true}
 	x, dy := Matrix{2, 50, make([]float32, 100)}, Matrix{2, 50, make([]float32, 100)}

@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// realOrFake is PyTorch's nn.BCEWithLogitsLoss. The column "real" has the labels.
+// binaryCrossEntropy computes the same loss as PyTorch's nn.BCEWithLogitsLoss. It reads the labels from the column
+// "real".
 func realOrFake(y nn.Matrix, b *batch.Batch, dy nn.Matrix) (loss float64, err error) {
 	n := float64(y.Rows)
 	for i, label := range batch.Append([]float64{}, b.Column("real")) {
@@ -23,8 +24,8 @@ func realOrFake(y nn.Matrix, b *batch.Batch, dy nn.Matrix) (loss float64, err er
 	return loss / n, nil
 }
 
-// labeled returns a batch with one input value and one label in each row. It numbers the rows from counter,
-// because Dropout derives its masks from sample numbers.
+// newLabeledBatch returns a batch with one input value and one label per row. It takes unique sample numbers from
+// counter, because Dropout derives its masks from them.
 func labeled(counter *int, inputs []float32, isReal ...bool) *batch.Batch {
 	var step batch.Step
 	for range inputs {
@@ -42,8 +43,8 @@ func panicOn(err error) {
 	}
 }
 
-// A GAN has one DDP for each net. The generator is trained through a frozen copy of the discriminator,
-// which receives the discriminator's weights after each of its updates.
+// This example trains a GAN with a separate DDP for each network. The generator is trained through a frozen copy of
+// the discriminator, which is refreshed after every discriminator update.
 func Example_gan() {
 	train := func(ctx context.Context, group *local.Group) error {
 		newDiscriminator := func() nn.Layer { return &nn.Linear{Name: "discriminator", In: 1, Out: 1} }
@@ -78,7 +79,7 @@ func Example_gan() {
 		return nil
 	}
 	panicOn(local.Spawn(context.Background(), 1, train).Wait())
-	// PyTorch gives the same losses from the same initial weights.
+	// PyTorch computes the same losses from the same initial weights.
 
 	// Output:
 	// discriminator 0.3136, generator 1.0179

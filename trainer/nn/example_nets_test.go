@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// lines is a data set of 8×8 images with a horizontal or a vertical line.
+// lineImages is a dataset of 8×8 images, each showing a horizontal or a vertical line.
 type lines struct{}
 
 func (lines) Len() int { return 16 }
@@ -36,8 +36,8 @@ func (lines) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Values("image", pixels, 1, 8, 8), batch.Values("label", labels))
 }
 
-// Two ranks train a ResNet, with the BatchNorm statistics of both. ResNet18 and
-// ResNet34 are used in the same way.
+// This example trains a ResNet on two ranks with synchronized BatchNorm. ResNet18 and ResNet34 are used in the same
+// way.
 func ExampleSmallResNet() {
 	train := func(ctx context.Context, group *local.Group) error {
 		net := nn.SmallResNet(1, 8, 8, 2)
@@ -60,7 +60,7 @@ func ExampleSmallResNet() {
 	// Output: accuracy 1.00
 }
 
-// parabola is a data set of x from -1 to 1, with the target 3x²+x.
+// parabola is a dataset with inputs x from -1 to 1 and targets 3x²+x.
 type parabola struct{}
 
 func (parabola) Len() int { return 21 }
@@ -75,7 +75,7 @@ func (parabola) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Values("input", inputs), batch.Values("target", targets))
 }
 
-// fit trains net on the parabola, and prints whether it fits.
+// fit trains net on the parabola dataset and prints the mean squared error.
 func fit(net ...nn.Layer) {
 	train := func(ctx context.Context, group *local.Group) error {
 		result, err := loop.Run{
@@ -118,13 +118,13 @@ func (l *square) Backward(_ *nn.Pass, dy nn.Matrix) (nn.Matrix, error) {
 	return l.dx, nil
 }
 
-// A layer of your own, in a Regressor.
+// This example uses a custom layer in a Regressor.
 func ExampleLayer() {
 	fit(&nn.Linear{Name: "fc1", In: 1, Out: 4}, new(square), &nn.Linear{Name: "fc2", In: 4, Out: 1})
 	// Output: 21 rows, mean squared error 0.0000
 }
 
-// gate multiplies the outputs of two chains of layers: y = a(x)·b(x).
+// gate is a layer that multiplies the outputs of two branches elementwise: y = a(x)·b(x).
 type gate struct {
 	a, b   nn.Sequential
 	ya, yb nn.Matrix
@@ -179,8 +179,8 @@ func combine(a, b nn.Matrix, f func(a, b float32) float32) nn.Matrix {
 	return c
 }
 
-// A layer of your own with layers inside it. Each Sequential takes care of the
-// backward pass through its layers.
+// This example uses a custom layer that contains other layers. Each branch is a Sequential, which handles the
+// backward pass through the layers of that branch.
 func ExampleContainer() {
 	product := &gate{
 		a: nn.Sequential{Net: []nn.Layer{&nn.Linear{Name: "a", In: 2, Out: 4}}},

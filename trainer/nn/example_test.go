@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// A net with two layers learns exclusive or. Usually trainer.DDP allocates the
-// parameters, calls Step and updates the parameters.
+// This example trains a two-layer network to compute XOR. It allocates the parameters, calls Step and applies the
+// updates by hand; most programs leave that to trainer.DDP.
 func ExampleClassifier() {
 	xor, err := batch.From(batch.Step{Samples: []int{0, 1, 2, 3}},
 		batch.Values("x", []float32{0, 0 /**/, 0, 1 /**/, 1, 0 /**/, 1, 1}, 2),

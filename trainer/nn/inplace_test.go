@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// negation is y = -2x, computed in place or not.
+// negatingLayer computes y = -2x. If inPlace is set, it overwrites its input.
 type negation struct {
 	noParams
 	inPlace bool
@@ -59,7 +59,7 @@ func TestChannelsOfFeatures(t *testing.T) {
 	head := func() Layer { return &Linear{Name: "fc", In: 16, Out: 4} }
 	const wrong = "layer bn expects 4 channels, but its input has 16"
 	for name, c := range map[string]struct {
-		rest []Layer // after 16 features
+		rest []Layer // the layers that follow a Linear layer with 16 outputs
 		want string
 	}{
 		"right":            {[]Layer{norm(16), head()}, ""},
@@ -78,8 +78,8 @@ func TestChannelsOfFeatures(t *testing.T) {
 	}
 }
 
-// The deviations are those of kaiming_normal_ with the mode fan_out, and of PyTorch's
-// default, a uniform distribution, for the rest.
+// ResNet18 initializes its convolutions like PyTorch's kaiming_normal_ with mode="fan_out". Its final Linear layer
+// and all SmallResNet weights use PyTorch's default uniform distribution.
 func TestFirstValuesOfResNets(t *testing.T) {
 	for name, net := range map[string][]Layer{"18": ResNet18(3, 8, 8, 10), "small": SmallResNet(3, 8, 8, 10)} {
 		for _, p := range model(t, net).Params() {

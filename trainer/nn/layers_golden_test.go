@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
 )
 
-// tensor holds the values of a tensor in layers.json, which has them in base64.
+// tensor holds little-endian float32 values, which the golden JSON files store in base64.
 type tensor []byte
 
 func (b tensor) floats() []float32 {
@@ -23,13 +23,13 @@ func (b tensor) floats() []float32 {
 	return v
 }
 
-// sample is a batch that PyTorch ran through a layer.
+// sample records the inputs and results of one forward and backward pass through a PyTorch layer.
 type sample struct {
 	Train         bool
 	Rows          int
 	X, Dy, Y, Dx  tensor
-	Before, Grads map[string]tensor // by name of the parameter
-	Buffers       map[string]tensor // after the batch
+	Before, Grads map[string]tensor // initial values and gradients, keyed by parameter name
+	Buffers       map[string]tensor // buffer values after the pass
 }
 
 func (s sample) matrix(t tensor) Matrix {
@@ -37,7 +37,7 @@ func (s sample) matrix(t tensor) Matrix {
 	return Matrix{s.Rows, len(v) / s.Rows, v}
 }
 
-// golden reads layers.json, which testdata/layers.py has written.
+// readGoldenLayers reads the PyTorch results in testdata/layers.json, which testdata/layers.py generates.
 func golden(t *testing.T) (g struct {
 	Conv []struct {
 		Conv2D
@@ -65,7 +65,7 @@ func golden(t *testing.T) (g struct {
 
 func head(v []float32) []float32 { return v[:min(len(v), 6)] }
 
-// allocate allocates parameters, as trainer.New does.
+// allocateParams allocates the values and gradients of params, as trainer.New does.
 func allocate(params []*trainer.Param) {
 	for _, p := range params {
 		p.Value.Host = make([]float32, p.Len())
@@ -75,8 +75,8 @@ func allocate(params []*trainer.Param) {
 	}
 }
 
-// load sets the parameters of a layer named l to PyTorch's, and their gradients
-// to 0.
+// loadParams sets params to the initial values that PyTorch used, and zeroes their gradients. The layer must be named
+// "l".
 func (s sample) load(t *testing.T, params []*trainer.Param) {
 	t.Helper()
 	for _, p := range params {
@@ -91,7 +91,7 @@ func (s sample) load(t *testing.T, params []*trainer.Param) {
 	}
 }
 
-// compare compares gradients and buffers with PyTorch's.
+// checkGradsAndBuffers checks that the gradients and buffers in params match the recorded PyTorch results.
 func (s sample) compare(t *testing.T, params []*trainer.Param) {
 	t.Helper()
 	for _, p := range params {
@@ -105,7 +105,7 @@ func (s sample) compare(t *testing.T, params []*trainer.Param) {
 	}
 }
 
-// check runs the sample through the layer and compares all results.
+// checkLayer runs a forward and a backward pass through l, and compares the results with those recorded from PyTorch.
 func (s sample) check(t *testing.T, l Layer) {
 	t.Helper()
 	s.load(t, l.Params())

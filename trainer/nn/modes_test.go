@@ -16,8 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// small returns a net with every kind of layer, for 3×6×6 images and four
-// classes.
+// newSmallNet returns a small CNN with BatchNorm and Dropout layers, for 3×6×6 images and four classes.
 func small() []Layer {
 	return []Layer{
 		&Conv2D{Name: "conv", In: 3, Out: 4, Height: 6, Width: 6, Kernel: 3, Padding: 1},
@@ -32,8 +31,7 @@ func small() []Layer {
 	}
 }
 
-// Evaluation and prediction between two steps have no effect on the model or
-// the losses.
+// Calling Evaluate and Predict between training steps does not change the parameters or the training losses.
 func TestEvaluationChangesNothing(t *testing.T) {
 	e, other := examples(7, 108, 4), examples(20, 108, 4)
 	a, b := model(t, small()), model(t, small())
@@ -52,8 +50,7 @@ func TestEvaluationChangesNothing(t *testing.T) {
 	if v := a.Params()[batches].Value.Host[0]; v != 3 {
 		t.Errorf("%v batches tracked after 3 steps", v)
 	}
-	// Evaluation uses the running statistics, so the scores of a row don't depend
-	// on the others.
+	// Evaluation uses the running statistics, so the loss of a row does not depend on the other rows in the batch.
 	one := e
 	one.Values, one.Labels, one.Rows = e.Values[:108], e.Labels[:1], 1
 	rest := e
@@ -63,7 +60,8 @@ func TestEvaluationChangesNothing(t *testing.T) {
 	}
 }
 
-// Dropout depends on the seed, the epoch and the samples, and is repeatable.
+// The training loss of a model with Dropout is reproducible, and changes if the seed, the epoch or a sample index
+// changes.
 func TestChance(t *testing.T) {
 	loss := func(seed uint64, epoch int, samples []int) float64 {
 		c, e := model(t, small()), examples(7, 108, 4)
@@ -71,7 +69,7 @@ func TestChance(t *testing.T) {
 		if err := c.Init(seed); err != nil {
 			t.Fatal(err)
 		}
-		for _, p := range c.Params() { // as with seed 1
+		for _, p := range c.Params() { // restore the weights from seed 1, so that only the masks differ
 			values = values[copy(p.Value.Host, values)+len(p.Grad.Host):]
 		}
 		e.Epoch, e.Samples = epoch, samples
@@ -90,8 +88,7 @@ func TestChance(t *testing.T) {
 	}
 }
 
-// Two Dropouts in a net have different masks: a quarter of the values passes
-// both.
+// Two consecutive Dropout layers with P=0.5 use independent masks, so about a quarter of the values survive.
 func TestChanceIsOfTheLayer(t *testing.T) {
 	c := model(t, []Layer{&Dropout{P: 0.5}, &Dropout{P: 0.5}})
 	c.runner.pass = Pass{Train: true}
@@ -110,8 +107,8 @@ func TestChanceIsOfTheLayer(t *testing.T) {
 	}
 }
 
-// Frozen parameters have no gradient and never become ready. The backward pass
-// ends at the first trained parameter.
+// Step neither computes gradients for frozen parameters nor reports them as ready. The backward pass stops at the
+// earliest layer with a trainable parameter.
 func TestRoles(t *testing.T) {
 	for _, frozen := range [][]string{{"conv"}, {"conv", "bn.", "fc1"}, {"fc2"}, {"weight"}, {"bias"}, {"conv", "bn", "fc1", "fc2.weight"}, {""}} {
 		whole, c := model(t, small()), model(t, small())
@@ -153,8 +150,8 @@ func TestRoles(t *testing.T) {
 	}
 }
 
-// However a batch is divided over ranks, training gives the same result. Some
-// ranks have only padding, or call StepEmpty.
+// Training produces the same parameters no matter how the batch is split across ranks, even if a rank receives an
+// empty batch or calls StepEmpty.
 func TestRanksTrainAsOne(t *testing.T) {
 	const steps = 20
 	e := examples(9, 108, 4)
@@ -199,7 +196,7 @@ func TestRanksTrainAsOne(t *testing.T) {
 	near(t, "with an idle rank", run([]int{0, 4, 4, 9}, 1), one, 1e-4)
 }
 
-// descent is gradient descent with a constant learning rate.
+// plainSGD is a minimal gradient descent optimizer. Its value is the learning rate.
 type descent float32
 
 func (d descent) Update(u trainer.Update) error {
@@ -213,8 +210,8 @@ func (d descent) Update(u trainer.Update) error {
 func (descent) State() map[string]trainer.Floats   { return nil }
 func (descent) Restore(map[string][]float32) error { return nil }
 
-// StepEmpty has the same effect as a batch of padding: it communicates, but no
-// gradient changes.
+// Like Step with an empty batch, StepEmpty takes part in all SyncBatchNorm collectives, but changes no parameters or
+// gradients.
 func TestStepEmpty(t *testing.T) {
 	for name, pass := range map[string]func(*Classifier) error{
 		"StepEmpty": func(c *Classifier) error { return c.StepEmpty(t.Context(), func(int) {}) },
@@ -238,8 +235,8 @@ func TestStepEmpty(t *testing.T) {
 	}
 }
 
-// broken is a group that fails after a number of exchanges, or returns invalid
-// data.
+// faultyGroup is a fake two-rank group whose AllGather fails after *callsLeft calls. Until then, it returns peerData,
+// if set, as the message from rank 1.
 type broken struct {
 	trainer.Group
 	left  *int
@@ -262,8 +259,7 @@ func (b broken) AllGather(_ context.Context, mine []byte) ([][]byte, error) {
 	return [][]byte{mine, b.bring}, nil
 }
 
-// If an exchange fails in the forward or backward pass, Step returns an error
-// with the name of the layer.
+// If a SyncBatchNorm collective fails in the forward or backward pass, Step returns an error that names the layer.
 func TestFailedExchange(t *testing.T) {
 	for exchanges, layer := range []string{"bn1", "bn2", "bn2", "bn1", ""} {
 		left := exchanges
@@ -286,7 +282,7 @@ func TestFailedExchange(t *testing.T) {
 	}
 }
 
-// Ranks may have seen different numbers of classes, or no rows.
+// Score.Sum adds up the scores of all ranks, even if the ranks saw different numbers of classes or no rows at all.
 func TestScoreSum(t *testing.T) {
 	scores := []Score{
 		{Classes: []Tally{{3, 2}, {4, 4}}, Loss: 1.5},
@@ -322,11 +318,11 @@ func TestScoreSum(t *testing.T) {
 	}
 }
 
-// After the largest batch, no layer allocates.
+// Once a CNN has processed its largest batch, Step and Evaluate do not allocate.
 func TestAllocationsOfAllLayers(t *testing.T) {
 	for _, e := range engines(t) {
 		if strings.HasPrefix(e, "openblas") {
-			continue // see TestAllocations
+			continue // see TestMLPDoesNotAllocateAfterWarmup
 		}
 		use(t, e)
 		c, ready, ctx := model(t, small()), func(int) {}, t.Context()

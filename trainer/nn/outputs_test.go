@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 )
 
-// predictor returns a classifier with random weights.
+// newInferenceModel returns a Classifier with random weights and no gradient buffers.
 func predictor(t *testing.T, net []nn.Layer) *nn.Classifier {
 	t.Helper()
 	model := &nn.Classifier{Net: net}
@@ -38,7 +38,7 @@ func logitsOfValues(t *testing.T, model *nn.Classifier, values []float32, rows i
 	return logits
 }
 
-// keptForEachRow returns by how many bytes a model grows for each further row of a prediction.
+// retainedBytesPerRow measures how much heap memory a model retains after inference, per additional row in the batch.
 func keptForEachRow(t *testing.T, net []nn.Layer, rows int, shape ...int) int {
 	model := predictor(t, net)
 	defer runtime.KeepAlive(model)
@@ -60,13 +60,13 @@ func keptForEachRow(t *testing.T, net []nn.Layer, rows int, shape ...int) int {
 
 func TestPredictionKeepsFewOutputs(t *testing.T) {
 	defer nn.SetBLAS("", 1)
-	// vek copies its operands, so it is tested even if the machine has another default.
+	// The vek library copies its operands, so test it even if it is not the default on this machine.
 	for library, threads := range map[string]int{"": 1, "vek": 16} {
 		if err := nn.SetBLAS(library, threads); err != nil {
 			t.Log(err)
 			continue
 		}
-		// The largest output of this net has 64 KiB for each image. All outputs have over 600 KiB.
+		// The largest activation in this network takes 64 KiB per image. All activations together take over 600 KiB.
 		if each := keptForEachRow(t, nn.ResNet18(3, 32, 32, 10), 16, 3, 32, 32); each > 5*64<<10 {
 			t.Errorf("%s: the model keeps %d KiB for each image, want at most 5 outputs of 64 KiB", nn.BLAS(), each>>10)
 		}
@@ -80,9 +80,9 @@ func TestPredictionKeepsFewOutputs(t *testing.T) {
 	}
 }
 
-// twoPaths is a program's own layer. It keeps the output of its first path while the second runs.
+// twoBranchLayer is a custom layer that holds on to the output of its first branch while the second branch runs.
 type twoPaths struct {
-	nn.Sequential // has both, for their parameters
+	nn.Sequential // contains both branches, and provides their parameters
 }
 
 func (l *twoPaths) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
@@ -100,7 +100,8 @@ func (l *twoPaths) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
 	return x, nil
 }
 
-// randomChain returns up to three layers that take and give rows of 4 values.
+// randomLayers returns up to three random layers, each with 4 inputs and 4 outputs. Containers are nested at most
+// depth levels deep.
 func randomChain(r *rand.Rand, depth int) (net []nn.Layer) {
 	for range r.IntN(4) {
 		switch kind := r.IntN(4 + 3*min(depth, 1)); kind {
@@ -122,7 +123,8 @@ func randomChain(r *rand.Rand, depth int) (net []nn.Layer) {
 	return net
 }
 
-// Without a model, each layer has its own output. Sharing them changes no bit.
+// Classifier.Logits reuses output buffers between layers. Its results are bitwise identical to those of a direct
+// Forward call, in which each layer has a separate buffer.
 func TestSharedOutputsEqualOwnOutputs(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -142,7 +144,8 @@ func TestSharedOutputsEqualOwnOutputs(t *testing.T) {
 	}
 }
 
-// A program may go backward from a prediction, as for a saliency map.
+// A backward pass after Logits computes the same gradients as after Forward. Programs rely on this for saliency maps,
+// for example.
 func TestBackwardAfterPrediction(t *testing.T) {
 	const rows, side = 2, 32
 	model := predictor(t, nn.ResNet18(3, side, side, 4))
@@ -164,7 +167,7 @@ func TestBackwardAfterPrediction(t *testing.T) {
 		return append(all, dy.Data...)
 	}
 	r := rand.New(rand.NewPCG(1, 0))
-	for round := range 2 { // the second finds the outputs of the first in the layers
+	for round := range 2 { // in the second round, the layers still hold the outputs of the first
 		x := nn.Matrix{}.Resize(rows, 3*side*side)
 		for i := range x.Data {
 			x.Data[i] = r.Float32()
@@ -180,7 +183,7 @@ func TestBackwardAfterPrediction(t *testing.T) {
 	}
 }
 
-// probing is a program's own layer that goes backward within its Forward.
+// backwardInForwardLayer is a custom layer that runs a backward pass inside its Forward method.
 type probing struct{ nn.Sequential }
 
 func (l *probing) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {

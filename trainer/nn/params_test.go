@@ -14,12 +14,12 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// alone calls f with a group of one rank.
+// runSingleRank calls f with a process group of size 1.
 func alone(t *testing.T, f func(g *local.Group) error) error {
 	return local.Spawn(t.Context(), 1, func(_ context.Context, g *local.Group) error { return f(g) }).Wait()
 }
 
-// stage trains c for one step on rows of 5 values, and returns the loss.
+// trainOneStep trains c for one step on a batch with 5 input features, and returns the loss.
 func stage(t *testing.T, c *Classifier, cfg trainer.Config) (loss float64, err error) {
 	err = alone(t, func(g *local.Group) error {
 		ddp, err := trainer.New(t.Context(), g, c, descent(0.1), cfg)
@@ -63,7 +63,8 @@ func TestLoopOverRolesLeavesBuffers(t *testing.T) {
 	}
 }
 
-// headed is a net with its last layer inside two containers.
+// editableNet is a Classifier together with pointers to its layers, so that tests can modify them. The last layer is
+// nested in two containers.
 type headed struct {
 	*Classifier
 	bn    *BatchNorm
@@ -89,7 +90,8 @@ var changes = map[string]func(h headed){
 	"other sizes":     func(h headed) { h.first.Out, h.bn.Channels, h.fc.In, h.fc.Out = 6, 6, 6, 6 },
 }
 
-// A net that was changed after Params, or after a run, trains as one that was built so.
+// A network that is modified after a call to Params, or after a training run, trains exactly like a network that was
+// modified before its first use.
 func TestChangedNet(t *testing.T) {
 	for name, change := range changes {
 		fresh, listed, used := newHeaded(), newHeaded(), newHeaded()
@@ -128,7 +130,7 @@ func TestChangeAfterNew(t *testing.T) {
 	}
 }
 
-// Layers without parameters may change during a run, and are checked again.
+// Layers without parameters may be added between training steps. The next step validates the modified network.
 func TestChangeWithoutParameters(t *testing.T) {
 	c, e := classifier(t, 5, 4, 4), examples(3, 5, 4)
 	before := step(t, c, e, 1)
@@ -159,7 +161,8 @@ func TestParamsKeepTheirState(t *testing.T) {
 	}
 }
 
-// calls returns the error of each method that runs the net, by its name.
+// callAllMethods passes b to each Classifier and Regressor method that runs net, and returns the errors keyed by
+// method name.
 func calls(t *testing.T, net []Layer, b *batch.Batch) map[string]error {
 	c, r := &Classifier{Net: net}, &Regressor{Net: net, Input: "image"}
 	errs := map[string]error{}
@@ -173,7 +176,7 @@ func calls(t *testing.T, net []Layer, b *batch.Batch) map[string]error {
 	return errs
 }
 
-// someGPU stands for the memory of a GPU, which nothing may touch.
+// unusableDevice is a placeholder for a GPU. It panics if any of its methods is called.
 type someGPU struct{ trainer.Device }
 
 func TestModelsThatCannotRun(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// rowsWith returns three rows, of which the last is padding.
+// newPaddedBatch returns a three-row batch with the given columns. The last row is padding.
 func rowsWith(t *testing.T, columns ...batch.Column) *batch.Batch {
 	t.Helper()
 	b, err := batch.From(batch.Step{Samples: []int{0, 1, 0}, Padded: 1}, columns...)
@@ -20,7 +20,7 @@ func rowsWith(t *testing.T, columns ...batch.Column) *batch.Batch {
 
 func TestRegressorLeavesOutPadding(t *testing.T) {
 	b := rowsWith(t, batch.Values("input", []float32{1, 2, 3, 4, 50, 60}, 2), batch.Values("target", []uint8{0, 0, 0, 8, 0, 0}, 2))
-	m := new(Regressor) // its output is its input
+	m := new(Regressor) // without layers, the output equals the input
 	const want = (1 + 4 + 9 + 16) / 4.0
 	var score Score
 	for range 2 {
@@ -41,7 +41,8 @@ func TestRegressorLeavesOutPadding(t *testing.T) {
 	}
 }
 
-// An autoencoder's target is scaled as its input is.
+// If a uint8 column is both the input and the target, as in an autoencoder, the target is scaled in the same way as
+// the input.
 func TestRegressorOfItsInput(t *testing.T) {
 	m := &Regressor{Target: "input"}
 	loss, err := m.Step(t.Context(), rowsWith(t, batch.Values("input", []uint8{255, 100, 0})), 1, func(int) {})

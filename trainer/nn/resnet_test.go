@@ -17,13 +17,13 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// resnetGolden is resnet.json, which testdata/resnet.py has written.
+// resnetGolden holds the PyTorch results in testdata/resnet.json, which testdata/resnet.py generates.
 type resnetGolden struct {
 	Names map[string]string
 	Steps map[string]struct {
-		Shape []int // of the batch
+		Shape []int // the shape of the input batch
 		Loss  float32
-		Most  int      // values that are kept of a tensor
+		Most  int      // the maximum number of values stored per tensor
 		After []tensor // the gradient of each parameter, or its value if it is a buffer
 	}
 	Pool []struct {
@@ -48,7 +48,8 @@ func readJSON[T any](t *testing.T, path string) (v T) {
 	return v
 }
 
-// noise returns n values from -1 to 1, as noise in testdata/resnet.py.
+// noise returns n pseudorandom values between -1 and 1. It matches the function of the same name in
+// testdata/resnet.py.
 func noise(seed, n int) []float32 {
 	v := make([]float32, n)
 	for j := range v {
@@ -58,7 +59,7 @@ func noise(seed, n int) []float32 {
 	return v
 }
 
-// fill sets the trained parameters as fill in testdata/resnet.py does.
+// fillParams sets the trainable parameters to the same pseudorandom values that testdata/resnet.py uses.
 func fill(params []*trainer.Param) {
 	seed := 0
 	for _, p := range params {
@@ -78,8 +79,8 @@ func fill(params []*trainer.Param) {
 	}
 }
 
-// noisy returns the rows from to to of a batch of noise, with labels and targets
-// for 4 outputs.
+// newNoiseBatch returns rows [from, to) of a fixed pseudorandom dataset, with labels and targets for a model with 4
+// outputs.
 func noisy(from, to int, shape ...int) *batch.Batch {
 	width := batch.Field{Shape: shape}.Values()
 	samples := []int{}
@@ -98,7 +99,7 @@ func noisy(from, to int, shape ...int) *batch.Batch {
 	return b
 }
 
-// tinyResNet has every kind of layer of a ResNet, for images of 3×19×14.
+// tinyResNet returns a minimal network for 3×19×14 images that contains every layer type used in a ResNet.
 func tinyResNet() []Layer {
 	b := newResNetBuilder(3, 19, 14, 4)
 	b.add(&Sequential{Net: append(b.newConvNorm("conv1", "bn1", 3, 5, 2), new(ReLU))})
@@ -187,8 +188,9 @@ func TestResNetHasTorchvisionsNames(t *testing.T) {
 	}
 }
 
-// SHARDFEED_RESNET18 names a folder with model.safetensors of
-// timm/resnet18.a1_in1k, and logits.json, which testdata/resnet.py makes from it.
+// With pretrained weights, ResNet18 computes the same logits as PyTorch. SHARDFEED_RESNET18 must point to a directory
+// that contains model.safetensors from timm/resnet18.a1_in1k, and the logits.json that testdata/resnet.py generates
+// for those weights.
 func TestTrainedResNet18(t *testing.T) {
 	from := os.Getenv("SHARDFEED_RESNET18")
 	if from == "" {
@@ -217,8 +219,8 @@ func TestTrainedResNet18(t *testing.T) {
 	near(t, "logits", logits, want.Logits.floats(), 1e-5)
 }
 
-// trainSplit trains on 9 rows of noise, which the ranks divide at split, and
-// returns all parameters and buffers. A rank without rows calls StepEmpty.
+// trainAcrossRanks trains a model on 9 pseudorandom rows, and returns the values of its parameters and buffers. Rank
+// i gets rows [split[i], split[i+1]), and calls StepEmpty if that range is empty.
 func trainSplit(t *testing.T, split []int, shape []int, newModel func(g *local.Group) trainer.Model[*batch.Batch]) (values []float32, err error) {
 	err = local.Spawn(t.Context(), len(split)-1, func(ctx context.Context, g *local.Group) error {
 		m := newModel(g)
@@ -241,7 +243,7 @@ func trainSplit(t *testing.T, split []int, shape []int, newModel func(g *local.G
 	return values, err
 }
 
-// ranksAgree checks that 1, 2 and 3 ranks train the same model.
+// checkMatchesSingleRank checks that training on 2 or 3 ranks produces the same parameters as training on one rank.
 func ranksAgree(t *testing.T, shape []int, newModel func(g *local.Group) trainer.Model[*batch.Batch]) {
 	t.Helper()
 	one, err := trainSplit(t, []int{0, 9}, shape, newModel)

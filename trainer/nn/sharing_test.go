@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 )
 
-// pause is a layer whose Forward waits until its channel is closed.
+// blockingLayer is a layer whose Forward method blocks until its channel is closed.
 type pause struct {
 	identity
 	open chan struct{}
@@ -20,13 +20,13 @@ func (l pause) Forward(_ *Pass, x Matrix) (Matrix, error) {
 	return x, nil
 }
 
-// constants is a layer with a table that it only reads.
+// readOnlyLayer is a layer that holds only constant data, so models may share it.
 type constants struct {
 	identity
 	table []float32
 }
 
-// remembering is a layer from another package that keeps its output.
+// remembering simulates a stateful custom layer: it has a field for storing its output.
 type remembering struct {
 	identity
 	Y Matrix
@@ -40,12 +40,13 @@ func runOnce(ctx context.Context, c *Classifier, train bool) (err error) {
 	return c.Evaluate(ctx, noisy(0, 2, 4), new(Score))
 }
 
-// A second pass starts while the first has run the shared layer, but hasn't ended.
+// Two goroutines use the same layer or model at the same time. Depending on whether the layer is stateful and which
+// goroutine is training, the second call succeeds immediately, waits for the first, or returns an error.
 func TestSharedLayers(t *testing.T) {
 	const shared = "is stateful and is already in use by another model"
 	for name, c := range map[string]struct {
 		layer          Layer // nil means that the whole model is shared
-		trains, second bool  // whether the first and the second pass train
+		trains, second bool  // whether the first and the second pass run in training mode
 		waits          bool
 		want           string
 	}{
@@ -108,7 +109,8 @@ func TestWaitingEndsWithTheContext(t *testing.T) {
 	})
 }
 
-// A server predicts with one model, with copies of it, and with other models of its layers.
+// Concurrent calls to Logits return correct results, whether they use the same model, copies of it, or another model
+// that shares its layers.
 func TestConcurrentPredictions(t *testing.T) {
 	c := model(t, small())
 	var want [][]float32

@@ -9,7 +9,7 @@ import (
 )
 
 func TestKindOf(t *testing.T) {
-	cut := MarkUnreadable(errors.New("Options.Fill: the file is truncated")) // the name of a file
+	cut := MarkUnreadable(errors.New("Options.Fill: the file is truncated")) // "Options.Fill" is a file name here
 	option := Optionf("%s has no type: set Options.TokenType", "Options.Fill")
 	for _, c := range []struct {
 		err  error

@@ -46,7 +46,8 @@ func TestForStopsAtTheFirstError(t *testing.T) {
 	})
 }
 
-// Without an error, the caller would use results that were never computed.
+// If the context is canceled before all calls have started, For returns the cause. Otherwise, the caller would use
+// results that were never computed.
 func TestForReportsThatCallsWereLeftOut(t *testing.T) {
 	cause := errors.New("cause")
 	ctx, cancel := context.WithCancelCause(t.Context())

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// read reads an object and skips the member named skip.
+// readObject parses text as a JSON object, skipping any member named "skip".
 func read(text string) (map[string]any, error) {
 	in := New(strings.NewReader(text))
 	all := map[string]any{}
@@ -26,7 +26,8 @@ func read(text string) (map[string]any, error) {
 }
 
 func TestRead(t *testing.T) {
-	spaces, long := strings.Repeat(" ", 4*maxValueBytes), strings.Repeat("x", 4*maxValueBytes) // the limit includes what the decoder has read ahead
+	// These are far above the limit, because the limit also counts bytes that the decoder has read ahead.
+	spaces, long := strings.Repeat(" ", 4*maxValueBytes), strings.Repeat("x", 4*maxValueBytes)
 	for _, c := range []struct{ text, want string }{
 		{`{}`, ``},
 		{` {"a": [1, {"b": null}], "c": "d"} ` + "\n", ``},
@@ -70,7 +71,7 @@ func TestArray(t *testing.T) {
 	}
 }
 
-// Reading a long text takes little memory.
+// Skipping through a 10 MiB array of small objects allocates at most 64 MiB in total.
 func TestMemory(t *testing.T) {
 	text := "[" + strings.Repeat("{},", 10<<20/3) + "{}]"
 	var before, after runtime.MemStats
@@ -86,7 +87,7 @@ func TestMemory(t *testing.T) {
 	}
 }
 
-// Reader accepts the same objects as encoding/json, and reads the same values.
+// FuzzRead checks that Reader accepts the same objects as encoding/json, and decodes the same values.
 func FuzzRead(f *testing.F) {
 	for _, text := range []string{`{}`, `{"a": [1, {"b": null}], "c": "d"}`, `{"a": 1, "a": 2}`, `{"a": 1}}`, `[]`, `{"a": 1,}`, `{}"`} {
 		f.Add(text)
@@ -98,7 +99,7 @@ func FuzzRead(f *testing.F) {
 		if _, skipped := want["skip"]; skipped || err != nil && strings.Contains(err.Error(), "duplicate object key") || len(text) > maxValueBytes {
 			return
 		}
-		if want == nil && unread == nil { // null
+		if want == nil && unread == nil { // the input is the JSON value null
 			unread = errors.New("no object")
 		}
 		if (err == nil) != (unread == nil) || err == nil && !reflect.DeepEqual(got, want) {

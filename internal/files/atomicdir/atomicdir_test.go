@@ -15,11 +15,11 @@ import (
 	"testing"
 )
 
-// holdLock runs in a child process that holds a lock.
+// holdLock is the entry point of a child process that locks dir. It is set on platforms that support locks.
 var holdLock = func(dir string) {}
 
-// If an environment variable is set, the test binary locks a directory until
-// its standard input ends.
+// TestMain runs the tests, unless ATOMICDIR_HOLD or ATOMICDIR_LOCK is set. In that case, the binary acts as a helper
+// process that locks a directory until its standard input is closed.
 func TestMain(m *testing.M) {
 	if target := os.Getenv("ATOMICDIR_HOLD"); target != "" {
 		d, err := New(target)
@@ -88,7 +88,8 @@ func TestRename(t *testing.T) {
 	}
 }
 
-// Rename doesn't replace what another process has created.
+// Rename returns fs.ErrExist if a file, a non-empty directory or a symbolic link was created at the target path in
+// the meantime.
 func TestRenameExists(t *testing.T) {
 	for what, create := range map[string]func(target string) error{
 		"file":      func(target string) error { return os.WriteFile(target, []byte("mine"), 0o666) },
@@ -138,8 +139,8 @@ func TestNewFails(t *testing.T) {
 	}
 }
 
-// New removes what killed processes left, but not what living ones write, and
-// no directories of other targets.
+// New removes the temporary directories that killed processes left behind. It keeps those that belong to running
+// processes or to other targets.
 func TestSweep(t *testing.T) {
 	if !canLock {
 		t.Skip("this system has no locks")
@@ -147,7 +148,7 @@ func TestSweep(t *testing.T) {
 	parent := t.TempDir()
 	target := filepath.Join(parent, "target")
 	others := []string{
-		".target2.tmp-0123abcd", ".target.tmp", "target.tmp-0123abcd", // other targets' names
+		".target2.tmp-0123abcd", ".target.tmp", "target.tmp-0123abcd", // names that belong to other targets
 		".target.tmp-notes", ".target.tmp-0123abcde", ".target.tmp-x.tmp-0123abcd", // names that New never uses
 	}
 	for _, other := range others {
@@ -183,11 +184,12 @@ func TestSweep(t *testing.T) {
 }
 
 type holder struct {
-	name string // path of its directory
+	name string // the path of the process's temporary directory
 	stop func()
 }
 
-// hold starts a process that locks a directory. stop kills it.
+// startHolderProcess starts a child process that creates and locks a temporary directory for target. The result's
+// stop function kills the process.
 func hold(t *testing.T, target string) holder {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
@@ -216,8 +218,8 @@ func hold(t *testing.T, target string) holder {
 	return holder{strings.TrimSpace(line), stop}
 }
 
-// On NFS, only locks on files are seen by other machines. So New must lock a
-// file.
+// On NFS, other machines see locks on files, but not locks on directories. New must therefore lock a file, so that
+// another writer does not remove the temporary directory as abandoned.
 func TestSweepOnNFS(t *testing.T) {
 	if !canLock {
 		t.Skip("this system has no locks")
@@ -240,7 +242,8 @@ func TestSweepOnNFS(t *testing.T) {
 	}
 }
 
-// Without locks, New removes nothing, and everything else works.
+// On a file system without locks, New keeps the temporary directories of other writers, and Rename and Remove still
+// work.
 func TestNoLocks(t *testing.T) {
 	if !canLock {
 		t.Skip("all other tests run without locks here")
@@ -257,8 +260,8 @@ func TestNoLocks(t *testing.T) {
 	}
 }
 
-// If many goroutines write the same target, one succeeds. The others get an
-// error and leave nothing.
+// If many goroutines write to the same target, exactly one succeeds. The rest get fs.ErrExist and leave no files
+// behind.
 func TestMany(t *testing.T) {
 	parent := t.TempDir()
 	target := filepath.Join(parent, "target")

@@ -18,9 +18,8 @@ import (
 
 func init() { holdLock = lockAndWait }
 
-// lockAndWait runs in a child process. It locks a directory, prints the result
-// and waits until its standard input ends. It also starts a process that
-// outlives it.
+// lockAndWait runs in a child process. It locks dir, starts a grandchild process that will outlive the child, prints
+// the result, and waits until standard input is closed.
 func lockAndWait(dir string) {
 	if err := Lock(dir); err != nil {
 		fmt.Println("error:", err)
@@ -37,9 +36,8 @@ func lockAndWait(dir string) {
 	os.Exit(0)
 }
 
-// lockElsewhere locks a directory in another process. It returns what that
-// process prints and its pid. kill kills it, but not the process that it
-// started.
+// lockInSubprocess tries to lock dir in a child process. It returns the child's first line of output, its PID, and a
+// function that kills the child but not the child's descendants.
 func lockElsewhere(t *testing.T, dir string, user *syscall.Credential) (says string, pid int, kill func()) {
 	t.Helper()
 	cmd := exec.Command("/proc/self/exe")
@@ -79,8 +77,8 @@ func lockElsewhere(t *testing.T, dir string, user *syscall.Credential) (says str
 	return says, cmd.Process.Pid, kill
 }
 
-// A lock ends when its process is killed, even if child processes live on. The
-// error for others names the process.
+// While another process holds the lock, Lock returns an error that identifies that process. Killing the holder
+// releases the lock, even if the holder's children are still running.
 func TestLock(t *testing.T) {
 	dir := t.TempDir()
 	says, pid, kill := lockElsewhere(t, dir, nil)
@@ -99,7 +97,7 @@ func TestLock(t *testing.T) {
 	if _, err := fmt.Sscanf(says, "locked, child %d", &child); err != nil || syscall.Kill(child, 0) != nil {
 		t.Fatalf("%q: the child has ended (%v)", says, err)
 	}
-	for range 2 { // locking again is no error
+	for range 2 { // Lock is idempotent
 		if err := Lock(dir); err != nil {
 			t.Error(err)
 		}
@@ -117,8 +115,7 @@ func TestLock(t *testing.T) {
 	}
 }
 
-// A directory that is removed and created again can be locked again.
-// A directory that was removed with its lock can be made and locked anew.
+// RemoveLocked deletes a directory and releases its lock, so that the directory can be created and locked again.
 func TestRemoveLocked(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "busy")
 	for range 2 {
@@ -155,8 +152,7 @@ func TestLockAfterRemoval(t *testing.T) {
 	}
 }
 
-// The lock file of another user doesn't prevent Lock, unless that user has the
-// lock.
+// A lock file owned by another user blocks Lock only while that user holds the lock.
 func TestLockOfAnotherUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can start a process of another user")
@@ -189,8 +185,8 @@ func TestLockOfAnotherUser(t *testing.T) {
 	}
 }
 
-// Lock reports file systems without locks. It doesn't open a named pipe, which
-// would block.
+// Lock returns an error if the file system does not support locks, or if the lock file is a named pipe, which would
+// block when opened.
 func TestLockFails(t *testing.T) {
 	dir := t.TempDir()
 	if err := syscall.Mkfifo(filepath.Join(dir, lockName), 0o666); err != nil {

@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// refuse makes rename fail for directories, and after it has moved some files. It returns their names.
+// injectRenameError makes every directory rename fail with errno. File renames also fail once maxFiles of them have
+// succeeded, unless maxFiles is negative. The returned slice collects the names of the renamed files.
 func refuse(t *testing.T, errno syscall.Errno, files int) (moved *[]string) {
 	moved = new([]string)
 	t.Cleanup(func() { rename = os.Rename })
@@ -28,7 +29,7 @@ func refuse(t *testing.T, errno syscall.Errno, files int) (moved *[]string) {
 	return moved
 }
 
-// newFilled returns a temporary directory with a table.
+// newDirWithDataset returns a temporary Dir for target that contains placeholder dataset files.
 func newFilled(t *testing.T, target string) *Dir {
 	d, err := New(target)
 	if err == nil {
@@ -119,7 +120,8 @@ func TestCheckInside(t *testing.T) {
 	}
 	for _, errno := range []syscall.Errno{syscall.EMFILE, syscall.ENOTSUP, syscall.ENOSYS, syscall.EPERM, syscall.EXDEV} {
 		refuse(t, errno, 0)
-		// Callers of checkpoint.Lock ignore ErrUnsupported, since it means that there are no locks.
+		// The error must not match ErrUnsupported, which callers of checkpoint.Lock ignore because it means that
+		// locking is unavailable.
 		if err := CheckInside(dir, 2); err == nil || !strings.Contains(err.Error(), "--rename-dir-limit") || errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("%v: the error is %v", errno, err)
 		}

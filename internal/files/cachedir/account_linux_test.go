@@ -20,14 +20,14 @@ func openAccount(t *testing.T, root string, entry int, limit int64) *Account {
 	return a
 }
 
-// newProcess makes the next account of a cache open another ledger, as another process would.
+// simulateNewProcess makes the next OpenAccount call under root reopen the ledger file, as a separate process would.
 func newProcess(root string) {
 	ledgers.mu.Lock()
 	defer ledgers.mu.Unlock()
 	delete(ledgers.byRoot, root)
 }
 
-// kill releases the locks of an account's process, and leaves the rest as it is.
+// simulateKill releases the file locks behind account a without any other cleanup, as if its process had been killed.
 func kill(a *Account) {
 	l := a.ledger
 	l.mu.Lock()
@@ -36,7 +36,8 @@ func kill(a *Account) {
 	l.name = ""
 }
 
-// accounts returns the accounts of two processes, which have the same entry and a budget of 100 bytes.
+// openTwoAccounts opens two accounts for the same cache entry, as if from separate processes. The cache size limit is
+// 100 bytes.
 func accounts(t *testing.T, root string) (a, b *Account) {
 	a = openAccount(t, root, 0, 100)
 	newProcess(root)
@@ -84,7 +85,8 @@ func TestLedgerKeepsForeignFile(t *testing.T) {
 	}
 }
 
-// Released versions read and write slots with encoding/binary, and lock one slot for each account.
+// The ledger file stays compatible with earlier releases, which encode account records with encoding/binary and lock
+// one slot per account.
 func TestLedgerOfReleasedVersions(t *testing.T) {
 	root := t.TempDir()
 	theirs := accountRecord{Entry: 1 << 61, Limit: 100, Reserved: 30, Held: 4, Whole: 5, Want: 90, Urgency: Starved, Since: 7}
@@ -106,7 +108,8 @@ func TestLedgerOfReleasedVersions(t *testing.T) {
 	}
 }
 
-// The accounts of a process share a descriptor. Other processes see each, until it is closed or killed.
+// All accounts in a process share one file descriptor. Each account is visible to other processes until it is closed
+// or its process is killed.
 func TestManyAccounts(t *testing.T) {
 	root := t.TempDir()
 	var mixture []*Account
@@ -146,11 +149,11 @@ func TestManyAccounts(t *testing.T) {
 	kill(mixture[0])
 	wantOthers(0, 0)
 	newProcess(root)
-	openAccount(t, root, 0, 1000) // it gets the first slots of the killed process
+	openAccount(t, root, 0, 1000) // reuses the first slots of the killed process
 	wantOthers(0, 0)
 }
 
-// An account that holds room sleeps until another one lacks room.
+// An account that holds cache space is notified, without polling, when another account fails to reserve space.
 func TestDemandWakesHolder(t *testing.T) {
 	root := t.TempDir()
 	holder, other := accounts(t, root)
@@ -160,26 +163,28 @@ func TestDemandWakesHolder(t *testing.T) {
 			runtime.Gosched()
 		}
 		select {
-		case <-holder.Demanded(): // of the last round
+		case <-holder.Demanded(): // drain a notification from the previous round
 		default:
 		}
 		other.Reserve([]Claim{{filepath.Join(root, "large"), 101}}, Waiting)
 		<-holder.Demanded()
 		other.Withdraw()
 
-		must(t, os.Remove(filepath.Join(root, ledgerName))) // the watcher must move to the next one
+		must(t, os.Remove(filepath.Join(root, ledgerName))) // the watcher must switch to the new ledger file
 		other.InvalidateUsage()
 		holder.InvalidateUsage()
 	}
 }
 
-// watcherSleeps reports whether a goroutine waits for a change of a ledger, without a timer.
+// isWatcherBlocked reports whether any goroutine is blocked waiting for a change notification for a ledger file, as
+// opposed to polling.
 func watcherSleeps() bool {
 	stacks := make([]byte, 1<<20)
 	return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("(*notifier).wait"))
 }
 
-// If the account that has reserved a shared chunk is killed, the one that decodes it needs room.
+// Two processes share a chunk, and the one that reserved its space is killed. EnsureReserved must then reserve the
+// space for the surviving process, or return false if the cache is full.
 func TestCover(t *testing.T) {
 	root := t.TempDir()
 	payer, waiter := accounts(t, root)

@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// limitedCache sets up an empty cache with a budget of 100 kB, and opens an account for a table.
+// setUpLimitedCache creates an empty cache with a size limit of 100 kB, and returns an Account for one entry in it.
 func limitedCache(t *testing.T) (table *Account) {
 	root := t.TempDir()
 	t.Setenv("SHARDFEED_CACHE", root)
@@ -20,7 +20,8 @@ func limitedCache(t *testing.T) (table *Account) {
 	return table
 }
 
-// storeCopy stores a copy of 40 kB. It calls during while the copy is being written.
+// storeCopy stores a 40 kB dataset copy in the cache under key. It calls onWrite after writing the data, but before
+// the copy is committed.
 func storeCopy(t *testing.T, key string, during func()) (dir, warnings string) {
 	t.Helper()
 	const size = 40_000
@@ -50,7 +51,7 @@ func TestCopyRespectsReservations(t *testing.T) {
 	}
 }
 
-// A copy that is being written counts against the budget exactly once.
+// While a dataset copy is being written, its size counts against the cache size limit exactly once.
 func TestCopyReservesItsRoom(t *testing.T) {
 	table := limitedCache(t)
 	storeCopy(t, "new", func() {

@@ -18,7 +18,8 @@ func testLock(t *testing.T) Lock {
 	return Lock{Dir: filepath.Join(parent, BuildLock), CreateParent: func() error { return os.MkdirAll(parent, 0o777) }}
 }
 
-// The first build fails, the second succeeds, and the other callers use its result.
+// Five goroutines call Ensure concurrently. The first build fails, the second succeeds, and the remaining callers
+// reuse its result without building.
 func TestEnsureBuildsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lock := testLock(t)
@@ -60,7 +61,7 @@ func TestEnsureBuildsOnce(t *testing.T) {
 	})
 }
 
-// A cancelled caller builds nothing, whether it waits for the lock or has it.
+// If the context is canceled, Ensure returns the cause instead of building, whether or not the lock is available.
 func TestEnsureCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lock := testLock(t)

@@ -12,7 +12,8 @@ import (
 
 const partBytes = 10_000
 
-// addPart writes a part, some hours ago.
+// addChunk writes a chunk into a cache entry, sets its modification time to ageHours hours ago, and returns its
+// directory.
 func addPart(t *testing.T, entry string, number, age int) (dir string) {
 	dir = filepath.Join(entry, fmt.Sprintf("%05d", number), "shards")
 	written := time.Now().Add(-time.Duration(age) * time.Hour)
@@ -20,7 +21,8 @@ func addPart(t *testing.T, entry string, number, age int) (dir string) {
 	return dir
 }
 
-// evictions fills the budget with new parts, and returns the indexes of the old ones as they vanish.
+// evictionOrder reserves cache space until all the given chunks have been evicted, and returns their indexes in the
+// order of eviction.
 func evictions(t *testing.T, entry string, parts []string) (order []int) {
 	a, err := OpenAccount(entry, int64(len(parts))*partBytes+partBytes/2)
 	must(t, err)
@@ -41,7 +43,8 @@ func evictions(t *testing.T, entry string, parts []string) (order []int) {
 	return order
 }
 
-// Closed entries are evicted first, by their last use. The parts of open entries follow, by their age.
+// Closed cache entries are evicted first, least recently used first. Chunks of open entries are evicted next, oldest
+// first.
 func TestOrderOfEviction(t *testing.T) {
 	root := t.TempDir()
 	own := filepath.Join(root, "csv-0123456789abcdef")
@@ -61,7 +64,8 @@ func TestOrderOfEviction(t *testing.T) {
 	}
 }
 
-// A process that is stopped while it has locked the ledger delays the others once, by 10 seconds.
+// If a process is suspended while it holds the ledger lock, another process waits for 10 seconds once, and does not
+// wait again.
 func TestLedgerOutwaitsStoppedProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stopped, other := accounts(t, t.TempDir())
@@ -76,7 +80,8 @@ func TestLedgerOutwaitsStoppedProcess(t *testing.T) {
 	})
 }
 
-// What a killed process was writing takes no room from an entry that stays open.
+// Reserve frees space by deleting temporary files that a killed process left in an open cache entry. It keeps the
+// files that a running process is writing.
 func TestRemainsOfKilledProcess(t *testing.T) {
 	root := t.TempDir()
 	entry := filepath.Join(root, "csv-0000000000000000")
@@ -96,7 +101,8 @@ func TestRemainsOfKilledProcess(t *testing.T) {
 	}
 }
 
-// The chunks of an entry that was evicted are no candidates any more: the user's files stay in place.
+// After a cache entry is evicted, its chunks are no longer eviction candidates, so files that the user put in a chunk
+// directory are kept.
 func TestEvictedEntryIsLeftAlone(t *testing.T) {
 	root := t.TempDir()
 	closed := filepath.Join(root, "csv-0000000000000001")

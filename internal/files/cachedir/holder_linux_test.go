@@ -19,7 +19,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/waiting/stall"
 )
 
-// A waiter outwaits a running process. It names a stopped one in a warning, and then in its error.
+// Acquire keeps waiting while the process that holds the lock is running. If that process is suspended, Acquire
+// reports its PID in a warning, and then in an error.
 func TestStoppedHolder(t *testing.T) {
 	other := exec.Command("cat")
 	input, err := other.StdinPipe()
@@ -29,7 +30,8 @@ func TestStoppedHolder(t *testing.T) {
 	defer other.Process.Kill()
 	pid := other.Process.Pid
 
-	// The lock is held through another open file, and has atomicdir's record with that process in it.
+	// Make the child process appear to hold the lock: write its PID to the lock file, and lock the file through a
+	// separate descriptor.
 	lock := testLock(t)
 	name := filepath.Join(lock.Dir, ".lock")
 	must(t, os.MkdirAll(lock.Dir, 0o777), atomicdir.TryLock(lock.Dir), atomicdir.Unlock(lock.Dir))
@@ -94,7 +96,8 @@ func TestCacheOnMountedBucket(t *testing.T) {
 	}
 }
 
-// Callers that have waited for another process use its result, without taking the lock in turn.
+// After waiting for another process to finish building, Ensure uses the result without trying to acquire the lock
+// again.
 func TestWaitersSkipTheLock(t *testing.T) {
 	lock := testLock(t)
 	name := filepath.Join(lock.Dir, lockFile)

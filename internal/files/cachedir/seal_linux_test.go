@@ -23,7 +23,8 @@ func must(t *testing.T, errs ...error) {
 	}
 }
 
-// sealed is a directory with one file, on a machine that can be rebooted.
+// sealedDir is a test directory with one file, whose checksum Seal has recorded. Changing boot simulates a reboot,
+// and reads counts how often Check opens the file.
 type sealed struct {
 	dir, file   string
 	boot, reads int
@@ -89,7 +90,7 @@ func TestReadOnlySeal(t *testing.T) {
 	s := newSealed(t)
 	before := readFileOrNil(s.dir, sealName)
 	must(t, os.Chmod(filepath.Join(s.dir, sealName), 0o444))
-	runtime.LockOSThread() // the thread ends with the test, since it loses the rights of root
+	runtime.LockOSThread() // never unlocked, so the thread that drops its capabilities exits with the test
 	must(t, unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &new([2]unix.CapUserData)[0]))
 	s.boot++
 	s.check(t, "after a reboot", 1, nil)

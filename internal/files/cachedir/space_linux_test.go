@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// The cache leaves a tenth of the disk free, or half of what other programs leave. Its own chunks
-// don't change its budget, so it never creeps up to fill the disk.
+// By default, the cache leaves free a tenth of the disk, or half of the space that other programs do not use,
+// whichever is less. The limit does not change as the cache grows, so the cache never fills the disk.
 func TestDefaultBudget(t *testing.T) {
 	defer func() { DiskFree = disk.Free }()
 	const size = 100 * partBytes
@@ -43,7 +43,8 @@ func TestDefaultBudget(t *testing.T) {
 	}
 }
 
-// Counting walks the whole cache, so each source of a mixture must not do it.
+// Reserve does not measure the cache's size while the disk has enough free space. Measuring walks the whole cache,
+// which is too slow to repeat for every dataset in a mixture.
 func TestNoCountWhileTheDiskHasRoom(t *testing.T) {
 	defer func() { DiskFree = disk.Free }()
 	DiskFree = func(string) (int64, int64) { return 13 * partBytes, 100 * partBytes }

@@ -31,7 +31,7 @@ func TestCheckOutput(t *testing.T) {
 		}
 	}
 
-	// An earlier version may have made the directory.
+	// An earlier release may have created a local directory named "s3:".
 	if err := os.Mkdir("s3:", 0o777); err != nil {
 		t.Skip(err)
 	}

@@ -25,7 +25,7 @@ func TestSpaceOfMounts(t *testing.T) {
 	}
 }
 
-// diskSizes is a statfs that answers as an ordinary disk does.
+// fakeDiskStatfs is a fake statfs that reports the block size and block count of an ordinary disk.
 func diskSizes(_ string, s *unix.Statfs_t) error {
 	*s = unix.Statfs_t{Frsize: 4096, Blocks: 1 << 33}
 	return nil
@@ -116,7 +116,7 @@ func TestSandboxes(t *testing.T) {
 		overlay = "overlay overlay rw"
 	)
 	for _, c := range []struct {
-		name, root, home string // without a home, the test is about the root
+		name, root, home string // if home is empty, the root mount is tested
 		kind             uint32
 		remote, shared   bool
 	}{

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// storage counts its requests in flight. Its latency passes on synctest's clock.
+// fakeStorage simulates request latency on synctest's fake clock, and records the peak number of concurrent requests.
 type storage struct {
 	mu              sync.Mutex
 	now, most, done int

@@ -10,7 +10,7 @@ import (
 func TestRun(t *testing.T) {
 	failure := errors.New("failure")
 	for name, c := range map[string]struct {
-		finishedAfter string // the step after which another process has made the output
+		finishedAfter string // the step after which another process completes the output
 		fails         string
 		last          bool
 		steps         string

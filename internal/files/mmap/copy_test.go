@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Closing a copy, twice even, and reusing its memory changes no other copy.
+// Closing a File created by Fill, even twice, and reusing its memory does not corrupt other open Files.
 func TestCopy(t *testing.T) {
 	var open []*File
 	var want [][]byte

@@ -25,7 +25,7 @@ func TestMap(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := f.Close(); err != nil { // the mapping remains
+		if err := f.Close(); err != nil { // the mapping must outlive the file descriptor
 			t.Fatal(err)
 		}
 		if !bytes.Equal(m.Bytes(), content) {
@@ -97,7 +97,7 @@ func TestAnonymous(t *testing.T) {
 	}
 }
 
-// Advice for any part of a file doesn't change its content.
+// Calling ReadAhead or WillNeed on a mapped file does not change its contents, even for empty or unaligned ranges.
 func TestAdvice(t *testing.T) {
 	want := bytes.Repeat([]byte("0123456789"), 5000)
 	name := filepath.Join(t.TempDir(), "file")
@@ -142,7 +142,8 @@ func BenchmarkAnonymous(b *testing.B) {
 	}
 }
 
-// The collector ends the program if advice makes a pointer to a freed neighbour.
+// WillNeed is safe to call on heap memory during garbage collection. If it created a pointer into an adjacent freed
+// object, the garbage collector would crash the program.
 func TestAdviceForTheHeap(t *testing.T) {
 	all := make([][]byte, 2000)
 	for i := range all {

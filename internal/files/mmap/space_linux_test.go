@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Four files share a Space that maps two at once.
+// Four files share a Space that can map only two at a time. Loading a third file returns ErrFull until Clear is
+// called, and loading a truncated file returns ErrChanged.
 func TestSpace(t *testing.T) {
 	dir := t.TempDir()
 	var names []string
@@ -72,7 +73,8 @@ func TestSpace(t *testing.T) {
 	}
 }
 
-// If there are too many mappings, the system's error is about memory.
+// The kernel returns ENOMEM when a process has too many mappings, so the error message must suggest increasing
+// vm.max_map_count.
 func TestExplain(t *testing.T) {
 	err := explainMapError(unix.ENOMEM)
 	if !errors.Is(err, unix.ENOMEM) || !strings.Contains(err.Error(), fmt.Sprintf("the process may have reached its limit of %d memory mappings; increase vm.max_map_count", maxMaps())) {

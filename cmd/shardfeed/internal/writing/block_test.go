@@ -8,7 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/typed"
 )
 
-// letters is a source with the rows "a", "b" and "c" in the key "letter". It counts its releases.
+// newLetterSource returns a Source whose column "letter" contains "a", "b" and "c". Its Release function increments
+// *releases.
 func letters(releases *int) Source {
 	piece := typed.Piece{Column: batch.Strings("letter", []string{"a", "b", "c"}), Kind: "string"}
 	column := func(key string) (typed.Column, bool, error) {
@@ -17,7 +18,8 @@ func letters(releases *int) Source {
 	return Source{Column: column, Rows: 3, Release: func() { *releases++ }}
 }
 
-// copies returns a block whose rows are those of the source with these numbers.
+// encodeReferenceBlock encodes a block that contains no values, only references to the given rows of the source
+// column named key.
 func copies(key string, rows ...int32) string {
 	var cells []int32
 	for _, row := range rows {

@@ -28,7 +28,7 @@ import (
 
 const inputRows = 90
 
-// tokens returns the row that a row of the source gives, or nil.
+// tokensForRow returns the tokens that the simulated transform produces for an input row, or nil if it drops the row.
 func tokens(row int) []int32 {
 	switch {
 	case row%4 == 1 || 30 <= row && row < 60:
@@ -58,7 +58,7 @@ func blockOf(first, end int) (b rowBatch) {
 	return b
 }
 
-// appendBlock appends the rows of a batch as a block of tuples.
+// appendBlock encodes b in the block format that Python sends for tuple rows, and appends the result to out.
 func appendBlock(out []byte, b rowBatch) ([]byte, error) {
 	h := header{sourceRows: b.sourceRows, Tuples: true}
 	var data []byte
@@ -72,10 +72,10 @@ func appendBlock(out []byte, b rowBatch) ([]byte, error) {
 	return slices.Concat(out, text, []byte("\n"), data), err
 }
 
-// jobVersion is the version of all jobs of a test.
+// jobVersion is the job format version that the current subtest uses.
 var jobVersion = currentVersion
 
-// inVersions runs a test with each version of a job.
+// forEachJobVersion runs test as a subtest with the legacy job format, and again with the current one.
 func inVersions(t *testing.T, test func(t *testing.T)) {
 	jobVersion = legacyVersion
 	t.Run("released", test)
@@ -83,18 +83,19 @@ func inVersions(t *testing.T, test func(t *testing.T)) {
 	t.Run("typed", test)
 }
 
-// bytesOf returns the size of the input for the first rows of the source.
+// encodedSize returns the number of bytes that fakePython sends for the given number of leading input rows.
 func bytesOf(rows int) int {
 	p := python{Job: Job{Parts: inputRows / rows, Version: jobVersion}, rows: 7}
-	_ = p.send(0) // a later use shows the error
+	_ = p.send(0) // any error recurs when the test sends the same rows
 	return p.input.Len()
 }
 
-// python answers a status with the rest of a part, in batches of some rows, and dies after some bytes.
+// fakePython simulates the Python process that feeds Write. When it receives a status message, it sends the remaining
+// rows of its part in batches of batchSize rows. To simulate a crash, its output ends after maxBytes bytes.
 type python struct {
 	Job
 	rows, bytes int
-	before      func(status) // is called before it answers, unless it is nil
+	before      func(status) // if non-nil, called before each reply
 	blockOf     func(first, end int) rowBatch
 	input       bytes.Buffer
 }
@@ -156,10 +157,10 @@ func line(v any) io.Reader {
 	return bytes.NewReader(append(text, '\n'))
 }
 
-// destination is an output, in a directory or a bucket that has nothing else.
+// destination is an output location in an otherwise empty directory or bucket.
 type destination struct {
 	out   string
-	files func() map[string]string // all of them, by their names relative to out
+	files func() map[string]string // returns the contents of all files, keyed by path relative to out
 }
 
 func newFolder(t *testing.T) destination {
@@ -205,7 +206,7 @@ func newBucket(t *testing.T) (destination, *testserver.Bucket) {
 	}}, b
 }
 
-// inBoth runs a test with folders, and with a store, in each version.
+// forEachDestination runs test against a local directory and a fake S3 bucket, with each job format version.
 func inBoth(t *testing.T, test func(t *testing.T, newPlace func(*testing.T) destination)) {
 	inVersions(t, func(t *testing.T) {
 		t.Run("folder", func(t *testing.T) { test(t, newFolder) })
@@ -213,7 +214,8 @@ func inBoth(t *testing.T, test func(t *testing.T, newPlace func(*testing.T) dest
 	})
 }
 
-// checked compares the rows of an output with the source, and returns its shards in their order.
+// verifyAndReadShards checks that the output contains the expected rows and no leftover files. It returns the
+// contents of the shard files, sorted by file name.
 func (p destination) checked(t *testing.T) (contents []string) {
 	t.Helper()
 	table, err := shards.Open(p.out, shards.Options{Checksums: true})
@@ -269,7 +271,8 @@ func planned(seed string) job.Fingerprint {
 	return job.Fingerprint{Plan: map[string]string{"seed": seed}}
 }
 
-// damageLog flips a bit in a file that keeps the rows of a folder's open table, if there is one.
+// corruptRowLog flips a random bit in one of the files in which an interrupted job saved its unfinished shard. It
+// does nothing if there are no such files.
 func damageLog(t *testing.T, out string, random *rand.Rand) {
 	logs, _ := filepath.Glob(filepath.Join(filepath.Dir(out), "*/0/*", logName))
 	if saved, _ := filepath.Glob(filepath.Join(filepath.Dir(out), "*/0/*/*/saved")); saved != nil {
@@ -287,7 +290,8 @@ func damageLog(t *testing.T, out string, random *rand.Rand) {
 	}
 }
 
-// Runs end anywhere and logs get damaged, and yet the shards are those of one run to a folder.
+// A job that is repeatedly interrupted at random points and resumed writes the same shards as an uninterrupted job,
+// even if its recovery logs are corrupted between attempts.
 func TestResume(t *testing.T) {
 	defer func(n int) { shardBytes = n }(shardBytes)
 	shardBytes = 100
@@ -308,7 +312,7 @@ func TestResume(t *testing.T) {
 					if !errors.Is(err, errIncomplete) || tries == 500 {
 						t.Fatalf("run %d: %v", tries, err)
 					}
-					if upload.IsURL(p.out) { // a run must get through a whole shard
+					if upload.IsURL(p.out) { // with object storage, an attempt makes progress only by completing a shard
 						most += 100
 					} else if random.IntN(5) == 0 {
 						damageLog(t, p.out, random)
@@ -325,7 +329,7 @@ func TestResume(t *testing.T) {
 	})
 }
 
-// savedProbes is an attempt that only notes the probes that are saved.
+// probeRecorder is a fake output.Attempt that records the Probe field of every progress record passed to Save.
 type savedProbes struct {
 	output.Attempt
 	probes []string
@@ -338,7 +342,8 @@ func (w *savedProbes) Save(text json.RawMessage) error {
 	return err
 }
 
-// After a kill, the rows of a resume must not be taken for those of the code that began the part.
+// A resumed job saves its first probe (a fingerprint of the transform's output) immediately. Otherwise, after a
+// crash, the new rows would be attributed to the code that originally started the job.
 func TestFirstProbeOfAResumeIsSavedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &savedProbes{}
@@ -350,7 +355,8 @@ func TestFirstProbeOfAResumeIsSavedAtOnce(t *testing.T) {
 	})
 }
 
-// Parts 2 and 3 have no rows, and the column becomes ragged in part 4.
+// Six writers that each write one part of a job concurrently produce the complete dataset, even though parts 2 and 3
+// are empty and the column becomes variable-length in part 4.
 func TestPartsAtOnce(t *testing.T) {
 	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		for range 3 {
@@ -492,7 +498,7 @@ func TestDriver(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer table.Close()
-		if got := table.Columns()[0].Classes; jobVersion == legacyVersion && len(got) != 2 { // the first shard was written again
+		if got := table.Columns()[0].Classes; jobVersion == legacyVersion && len(got) != 2 { // the first shard was rewritten
 			t.Errorf("the classes are %q", got)
 		}
 	})

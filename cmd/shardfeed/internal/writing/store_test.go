@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-// A second attempt runs when the first has got its status. It ends early, or finishes its part.
+// Two attempts write the same part of a job at the same time. The slower attempt fails with ErrOvertaken if its rows
+// differ or the faster attempt has finished the whole job. In every case, the final output is correct.
 func TestDoubledAttempt(t *testing.T) { inVersions(t, testDoubledAttempt) }
 
 func testDoubledAttempt(t *testing.T) {
@@ -70,7 +71,7 @@ func testGivingUp(t *testing.T) {
 	checkRefused(t, python{Job: job, blockOf: renamed}.run(t, p.out), "the same columns")
 	p.checkEmpty(t)
 
-	if err := (python{Job: job, bytes: bytesOf(30)}).run(t, p.out); !errors.Is(err, errIncomplete) { // as after a kill
+	if err := (python{Job: job, bytes: bytesOf(30)}).run(t, p.out); !errors.Is(err, errIncomplete) { // simulates a killed process
 		t.Fatal(err)
 	}
 	if got := p.overviewOf(t).Progress[0]; got.Rows == 0 || got.Rows%5 != 0 || got.Done {

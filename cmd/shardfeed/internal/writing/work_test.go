@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/output"
 )
 
-// addedSegments is an attempt that only notes the segments that are added.
+// segmentRecorder is a fake output.Attempt that records the segment numbers passed to Add.
 type addedSegments struct {
 	output.Attempt
 	dir      string
@@ -24,7 +24,8 @@ func (a *addedSegments) Add(segment int, _ string, _ json.RawMessage) error {
 	return nil
 }
 
-// Table 2 may be full before the failure of table 1 is noticed.
+// Committing segment 2 fails if segment 1 was never committed. This can happen when segment 2 fills up before the
+// failure of segment 1 is noticed.
 func TestNoTableIsRecordedAfterAGap(t *testing.T) {
 	a := &addedSegments{dir: t.TempDir()}
 	w := tableCommitter{Attempt: a, isObjectStore: true}
