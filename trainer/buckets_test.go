@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// Buckets are filled from the last parameter to the first. See planBuckets for the
-// rules. Parameters that are not trained are in no bucket.
+// planBuckets assigns gradients to buckets from the last parameter to the first, and omits parameters that are not
+// trained.
 func TestPlan(t *testing.T) {
 	for _, c := range []struct {
-		values      []int // of the trained parameters, 4 bytes each
-		first, rest int   // bytes
+		values      []int // number of 4-byte values in each trained parameter
+		first, rest int   // sizes in bytes of the first bucket and of later buckets
 		want        [][2]int
 	}{
 		{nil, 8, 8, nil},
@@ -40,12 +40,13 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// Buckets run one after the other: each starts when the previous one has ended.
+// Durations returns the total all-reduce time, and the portion that did not overlap the backward pass. Time that a
+// bucket spends waiting for the previous bucket is not counted twice.
 func TestTimes(t *testing.T) {
 	at := func(ms int) time.Time { return time.UnixMilli(int64(ms)) }
 	for _, c := range []struct {
 		name       string
-		buckets    [][2]int // started and ended
+		buckets    [][2]int // start and end times, in milliseconds
 		computed   int
 		all, after int
 	}{

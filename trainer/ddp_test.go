@@ -15,20 +15,20 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// points is a batch for the model plane: it predicts y from x.
+// pointBatch is a batch of inputs x and targets y for linearModel.
 type points struct {
 	x      [][3]float32
 	y      []float32
-	padded int // the last points are padding
+	padded int // number of trailing points that are padding
 }
 
 func (p points) Rows() int { return len(p.x) - p.padded }
 
-// plane is the model y = w·x + b with squared error. w has two parameters, so
-// that there can be several buckets.
+// linearModel is the model y = w·x + b with a squared error loss. The weights are split into two parameters, so that
+// the gradients can span several buckets.
 type plane struct {
 	params []*trainer.Param
-	// If around is set, Step calls it instead of ready.
+	// If reportGradients is set, Step calls it instead of calling ready for each parameter.
 	around func(ready func(int)) error
 }
 
@@ -58,7 +58,7 @@ func (m *plane) Step(_ context.Context, b points, scale float64, ready func(int)
 		loss += float64(e*e) / float64(n)
 		g := float32(scale) * 2 * e / float32(n)
 		for i, dx := range [][]float32{x[:2], x[2:], {1}} {
-			for j := range w[i].Grad.Host { // empty if it is not trained
+			for j := range w[i].Grad.Host { // empty if the parameter is not trained
 				w[i].Grad.Host[j] += g * dx[j]
 			}
 		}
@@ -72,7 +72,7 @@ func (m *plane) Step(_ context.Context, b points, scale float64, ready func(int)
 	return loss, nil
 }
 
-// momentum is a minimal optimizer with a state.
+// momentumOptimizer is a minimal stateful optimizer: SGD with a fixed learning rate and momentum.
 type momentum struct{ v []float32 }
 
 func (o *momentum) Update(u trainer.Update) error {
@@ -107,7 +107,7 @@ func newDDP(ctx context.Context, g *local.Group, cfg trainer.Config) (*ddp, erro
 	return trainer.New[points](ctx, g, newPlane(), &momentum{}, cfg)
 }
 
-// whole returns the global batch of a step.
+// globalBatch returns 12 random points, using the step number as the seed.
 func whole(step int) (p points) {
 	r := rand.New(rand.NewPCG(uint64(step), 2))
 	for range 12 {
@@ -117,17 +117,17 @@ func whole(step int) (p points) {
 	return p
 }
 
-// cut returns a part of the batch and adds padding.
+// sliceAndPad returns a copy of rows [from, to), followed by the given number of padding rows.
 func (p points) cut(from, to, padding int) points {
 	c := points{slices.Clone(p.x[from:to]), slices.Clone(p.y[from:to]), padding}
-	for range padding { // with values that would show in the loss
+	for range padding { // these values would visibly change the loss if they were used
 		c.x, c.y = append(c.x, [3]float32{9, 9, 9}), append(c.y, -9)
 	}
 	return c
 }
 
-// run trains on parts of global batches. splits[k%len(splits)] holds the cuts
-// between the ranks' parts of the batch of step k.
+// trainWithSplits trains a linearModel and returns the final checkpoint values and each step's loss. At step k, the
+// global batch is divided among the ranks at the row offsets splits[k%len(splits)].
 func run(t *testing.T, steps int, splits [][]int) (values []float32, losses []float64) {
 	t.Helper()
 	world := len(splits[0]) - 1
@@ -164,8 +164,8 @@ func run(t *testing.T, steps int, splits [][]int) (values []float32, losses []fl
 	return all[0], losses
 }
 
-// Every split of a global batch over ranks gives the same step: uneven parts,
-// empty parts, and parts with padding.
+// Training on several ranks matches training on one rank however the global batch is divided, even if the per-rank
+// batches are uneven, empty or padded.
 func TestSplitEqualsWhole(t *testing.T) {
 	wantValues, wantLosses := run(t, 20, [][]int{{0, 12}})
 	for _, splits := range [][][]int{
@@ -228,7 +228,7 @@ func TestRanksThatDiffer(t *testing.T) {
 	}
 }
 
-// recorder records the length of each all-reduce when it starts.
+// recordingGroup is a process group that records the length of each all-reduce as it starts.
 type recorder struct {
 	*local.Group
 	mu    sync.Mutex
@@ -242,8 +242,8 @@ func (r *recorder) AllReduce(ctx context.Context, v trainer.Floats) (func() erro
 	return r.Group.AllReduce(ctx, v)
 }
 
-// All-reduces start while the backward pass is running, and always in the same
-// order, even if gradients become ready in another one.
+// All-reduces start during the backward pass, and always in the same order, regardless of the order in which the
+// gradients become ready.
 func TestOverlap(t *testing.T) {
 	for _, order := range [][]int{{2, 1, 0}, {0, 1, 2}, {1, 0, 2}} {
 		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
@@ -251,7 +251,7 @@ func TestOverlap(t *testing.T) {
 			m.around = func(ready func(int)) error {
 				for k, i := range order {
 					ready(i)
-					// The buckets are bias (1 value), second (1) and first (2), in this order.
+					// The buckets are, in order: bias (1 value), second.weight (1 value) and first.weight (2 values).
 					done, started := map[int]bool{}, 0
 					for _, j := range order[:k+1] {
 						done[j] = true
@@ -303,7 +303,6 @@ func TestModelsThatMisreport(t *testing.T) {
 	}
 }
 
-// If the model fails on one rank, all ranks return its error.
 func TestFailingModel(t *testing.T) {
 	cause, errs := errors.New("out of cheese"), make([]error, 3)
 	err := local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
@@ -328,7 +327,7 @@ func TestFailingModel(t *testing.T) {
 	}
 }
 
-// A run that is saved and restored after any step continues with the same bits.
+// A run that is saved and restored after any step produces bit-identical results to an uninterrupted run.
 func TestSaveRestore(t *testing.T) {
 	const steps = 5
 	split := [][]int{{0, 5, 12}}
@@ -425,7 +424,7 @@ func TestRestoreRefuses(t *testing.T) {
 	}
 }
 
-// Restore fails on all ranks if only the shapes of the tensors differ.
+// Restore fails on all ranks if the ranks pass tensors with the same values but different shapes.
 func TestRestoredShapesDiffer(t *testing.T) {
 	errs := make([]error, 2)
 	_ = local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
@@ -448,7 +447,6 @@ func TestRestoredShapesDiffer(t *testing.T) {
 	}
 }
 
-// Save fails if the optimizer's state has the wrong length.
 func TestStateOfAnotherLength(t *testing.T) {
 	err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
 		m := newPlane()

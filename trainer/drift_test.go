@@ -23,7 +23,7 @@ func wantError(t *testing.T, err error, parts ...string) {
 	}
 }
 
-// steps makes updates on the whole batches from 0 to n-1.
+// runSteps trains d on the first n global batches.
 func steps(ctx context.Context, d *ddp, n int) error {
 	for step := range n {
 		if _, err := d.Step(ctx, whole(step)); err != nil {
@@ -33,7 +33,7 @@ func steps(ctx context.Context, d *ddp, n int) error {
 	return nil
 }
 
-// trainOn makes n updates on each rank, with the model and the optimizer that parts returns.
+// trainOnRanks runs n training steps on each rank, using the model and optimizer that setup returns for that rank.
 func trainOn(t *testing.T, ranks, n int, parts func(rank int) (*plane, trainer.Optimizer)) error {
 	return local.Spawn(t.Context(), ranks, func(ctx context.Context, g *local.Group) error {
 		m, opt := parts(g.Rank())
@@ -52,7 +52,7 @@ func valuesOf(m *plane) (values []float32) {
 	return values
 }
 
-// The update fails before it changes a value.
+// If the ranks have different learning rates, the update fails before their parameters can diverge.
 func TestRatesThatDiffer(t *testing.T) {
 	models := []*plane{newPlane(), newPlane(), newPlane()}
 	err := trainOn(t, 3, 20, func(rank int) (*plane, trainer.Optimizer) {
@@ -65,7 +65,7 @@ func TestRatesThatDiffer(t *testing.T) {
 	}
 }
 
-// halving sets the rate in its own Update.
+// halvingSGD wraps SGD and, inside Update, installs a schedule that halves the learning rate at every step.
 type halving struct{ optim.SGD }
 
 func (o *halving) Update(u trainer.Update) error {
@@ -73,7 +73,8 @@ func (o *halving) Update(u trainer.Update) error {
 	return o.SGD.Update(u)
 }
 
-// To compare rates doesn't change them, even if a schedule has a state or a wrapper sets it.
+// Comparing learning rates between ranks must not affect training, even if the schedule is stateful or is installed
+// by an optimizer wrapper.
 func TestComparedRatesAreTheUsedOnes(t *testing.T) {
 	var results [][]float32
 	for _, optimizer := range []func() trainer.Optimizer{
@@ -95,7 +96,7 @@ func TestComparedRatesAreTheUsedOnes(t *testing.T) {
 	}
 }
 
-// The next digest detects any change to a value on one rank.
+// If a parameter is modified on only one rank, the next periodic comparison of parameter digests detects it.
 func TestDigestFindsDrift(t *testing.T) {
 	for _, c := range []struct{ before, found int }{{0, 0}, {1, 1}, {2, 2}, {3, 4}, {33, 64}, {129, 256}, {257, 384}} {
 		for _, role := range []trainer.Role{trainer.Trained, trainer.Frozen} {
@@ -125,7 +126,7 @@ func TestDigestFindsDrift(t *testing.T) {
 	}
 }
 
-// counter counts a rank's calls of AllGather.
+// countingGroup is a process group that counts calls to AllGather.
 type counter struct {
 	*local.Group
 	gathers atomic.Int32
@@ -157,7 +158,8 @@ func TestChecksAddNoCollective(t *testing.T) {
 	}
 }
 
-// Compare fails on every rank. It sees the last value of a parameter that is read in blocks.
+// Compare returns an error on every rank even if only the last value of a large parameter differs. The parameter is
+// large enough to be read in several blocks. Differences in buffers are ignored.
 func TestCompare(t *testing.T) {
 	errs := make([]error, 3)
 	err := local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
@@ -187,7 +189,7 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-// descent is an optimizer without a state.
+// statelessOptimizer implements plain gradient descent.
 type descent struct{ rate float32 }
 
 func (o *descent) Update(u trainer.Update) error {
@@ -201,7 +203,8 @@ func (o *descent) Update(u trainer.Update) error {
 func (*descent) State() map[string]trainer.Floats   { return nil }
 func (*descent) Restore(map[string][]float32) error { return nil }
 
-// stateful claims to have a state. It doesn't change it, so that sharing is no data race.
+// statefulOptimizer reports a dummy optimizer state. It never modifies that state, so ranks can share it without a
+// data race.
 type stateful struct{ descent }
 
 func (*stateful) State() map[string]trainer.Floats {
@@ -236,7 +239,7 @@ func TestRanksThatShare(t *testing.T) {
 	}
 }
 
-// Two models of one rank, as in a GAN, can share an optimizer only if it has no state.
+// Two models on the same rank, as in a GAN, can share an optimizer only if it is stateless.
 func TestModelsThatShareAnOptimizer(t *testing.T) {
 	both := func(opt trainer.Optimizer) error {
 		return local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
@@ -313,7 +316,8 @@ func TestWarningOfTheRateZero(t *testing.T) {
 	}
 }
 
-// The ratio of the two is what a digest adds to the cheapest update: one without a model or a group.
+// BenchmarkDigest times a comparison of parameter digests, and an update with negligible compute and communication.
+// Their ratio is the worst-case overhead of a digest.
 func BenchmarkDigest(b *testing.B) {
 	for name, f := range map[string]func(context.Context, *ddp) error{
 		"Compare": func(ctx context.Context, d *ddp) error { return d.Compare(ctx) },

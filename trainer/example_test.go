@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// Two ranks learn exclusive or. Each has half of the global batch.
+// This example trains a network to compute XOR on two ranks. Each rank processes half of the global batch.
 func ExampleDDP() {
 	train := func(ctx context.Context, group *local.Group) error {
 		model := &nn.Classifier{Net: nn.MLP(2, 16, 2)}

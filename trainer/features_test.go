@@ -13,8 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// on runs f on each rank with a DDP of a plane. It returns the final values,
-// which must be equal on all ranks.
+// runOnRanks creates a linearModel on each rank, applies change to it if change is not nil, wraps it in a DDP, and
+// calls f. It checks that all ranks end with the same parameter values, and returns those values.
 func on(t *testing.T, ranks int, cfg trainer.Config, change func(rank int, m *plane), f func(ctx context.Context, d *ddp, g *local.Group) error) []float32 {
 	t.Helper()
 	all := make([][]float32, ranks)
@@ -55,12 +55,12 @@ func near(t *testing.T, what string, got, want []float32) {
 	}
 }
 
-// If a global batch is split over ranks and accumulated steps, the update and
-// its loss equal those of the whole batch.
+// Splitting a global batch across ranks and gradient accumulation steps produces the same update and loss as
+// processing it all at once.
 func TestAccumulate(t *testing.T) {
 	const updates = 20
 	want, losses := run(t, updates, [][]int{{0, 12}})
-	for name, cuts := range map[string][2][]int{ // the cuts in each rank's part of the 12 rows
+	for name, cuts := range map[string][2][]int{ // each rank's micro-batch boundaries within the 12 rows
 		"equal":         {{0, 2, 4, 6}, {6, 8, 10, 12}},
 		"uneven":        {{0, 1, 1, 5}, {5, 11, 12, 12}},
 		"one rank only": {{0, 0, 0, 0}, {0, 4, 9, 12}},
@@ -100,7 +100,8 @@ func TestAccumulate(t *testing.T) {
 	}
 }
 
-// Flush makes an update of the steps that are left at the end of an epoch.
+// Flush performs an optimizer update with the gradients accumulated so far, as needed at the end of an epoch. It does
+// nothing if no steps are pending.
 func TestFlush(t *testing.T) {
 	want := on(t, 2, trainer.Config{}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
 		_, err := d.Step(ctx, whole(1).cut(6*g.Rank(), 6*g.Rank()+6, 0))
@@ -124,14 +125,14 @@ func TestFlush(t *testing.T) {
 	near(t, "flushed", got, want)
 }
 
-// A step that makes no update doesn't communicate.
+// A step that only accumulates gradients doesn't communicate with other ranks.
 func TestNoSyncIsSilent(t *testing.T) {
 	err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
 		d, err := newDDP(ctx, g, trainer.Config{Accumulate: 3})
 		if err != nil || g.Rank() == 1 {
 			return errors.Join(err, trainer.Barrier(ctx, g))
 		}
-		for range 2 { // rank 1 makes no step
+		for range 2 { // rank 1 never calls Step
 			if _, err := d.Step(ctx, whole(0)); err != nil {
 				return err
 			}
@@ -143,7 +144,8 @@ func TestNoSyncIsSilent(t *testing.T) {
 	}
 }
 
-// leaving returns a replacement for ready that leaves out parameters.
+// reportAllExcept returns a linearModel hook that reports every gradient as ready, except those of the parameters
+// whose indices are in omitted.
 func leaving(out ...int) func(ready func(int)) error {
 	return func(ready func(int)) error {
 		for i := 2; i >= 0; i-- {
@@ -155,8 +157,7 @@ func leaving(out ...int) func(ready func(int)) error {
 	}
 }
 
-// If a rank doesn't use all parameters, all ranks return an error that names
-// those parameters.
+// If any rank produces no gradient for a parameter, every rank returns an error that names the parameter.
 func TestUnusedIsNamed(t *testing.T) {
 	errs := make([]error, 2)
 	_ = local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
@@ -178,9 +179,8 @@ func TestUnusedIsNamed(t *testing.T) {
 	}
 }
 
-// With FindUnused, a parameter that one rank leaves out has a zero gradient
-// there. A parameter that all ranks leave out doesn't change, nor does its
-// momentum.
+// With FindUnused, a rank contributes a zero gradient for a parameter that it doesn't use. A parameter that no rank
+// uses is not updated, even by momentum.
 func TestFindUnused(t *testing.T) {
 	cfg := trainer.Config{Seed: 7, FindUnused: true, FirstBucket: 4, Bucket: 4}
 	steps := func(out [2][][]int) []float32 {
@@ -210,16 +210,15 @@ func TestFindUnused(t *testing.T) {
 	if one[3] == both[3] || one[3] == first[3] || !slices.Equal(one[:3], both[:3]) {
 		t.Errorf("left out by rank 0: %v; by none: %v; at first %v", one, both, first)
 	}
-	// Momentum must not move a parameter that all ranks leave out in the second
-	// step.
+	// No rank uses parameter 1 in the second step, so momentum must not move it.
 	then := steps([2][][]int{{{}, {1}}, {{}, {1}}})
 	if then[2] != both[2] || then[0] == both[0] {
 		t.Errorf("left out by all in the second step: %v, after the first %v", then, both)
 	}
 }
 
-// A rank that has only padding uses no parameter, even if its model calls ready
-// for all of them.
+// With FindUnused, a rank whose batch is all padding marks no parameter as used, even if its model reports every
+// gradient as ready.
 func TestPaddingUsesNothing(t *testing.T) {
 	steps := func(out ...int) []float32 {
 		return on(t, 2, trainer.Config{Seed: 7, FindUnused: true}, func(rank int, m *plane) {
@@ -248,8 +247,8 @@ func TestPaddingUsesNothing(t *testing.T) {
 	}
 }
 
-// With FindUnused, accumulated steps may use different parameters. Without it,
-// each step must use all of them.
+// With FindUnused, each gradient accumulation step may use different parameters. Without it, every step must use all
+// parameters.
 func TestAccumulatedUse(t *testing.T) {
 	for bad := range 2 {
 		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
@@ -276,7 +275,7 @@ func TestAccumulatedUse(t *testing.T) {
 	first := on(t, 2, trainer.Config{Seed: 7}, nil, func(context.Context, *ddp, *local.Group) error { return nil })
 	got := on(t, 2, trainer.Config{Seed: 7, Accumulate: 2, FindUnused: true, FirstBucket: 4, Bucket: 4}, func(_ int, m *plane) {
 		calls := 0
-		m.around = func(ready func(int)) error { calls++; return leaving(calls % 2)(ready) } // first 1, then 0
+		m.around = func(ready func(int)) error { calls++; return leaving(calls % 2)(ready) } // omit parameter 1, then parameter 0
 	}, func(ctx context.Context, d *ddp, _ *local.Group) error {
 		for k := range 2 {
 			if _, err := d.Step(ctx, whole(k)); err != nil {
@@ -292,8 +291,8 @@ func TestAccumulatedUse(t *testing.T) {
 	}
 }
 
-// A frozen parameter keeps its value. It is saved, but has neither a gradient
-// nor an optimizer state.
+// A frozen parameter is saved in checkpoints, but is never updated and has no optimizer state. A model whose
+// parameters are all frozen is rejected.
 func TestFrozen(t *testing.T) {
 	freeze := func(_ int, m *plane) {
 		m.params[1].Role = trainer.Frozen
@@ -346,12 +345,12 @@ func TestFrozen(t *testing.T) {
 	}
 }
 
-// After a step, all ranks have the buffers of the lowest rank that had rows.
+// After a step, the model's buffers are copied to all ranks from the lowest rank whose batch was not empty.
 func TestBuffers(t *testing.T) {
 	got := on(t, 3, trainer.Config{}, func(rank int, m *plane) {
 		m.params[0].Role = trainer.Buffer
 		m.around = func(ready func(int)) error {
-			m.params[0].Value.Host[0] = float32(rank) // a statistic of the rank's rows
+			m.params[0].Value.Host[0] = float32(rank) // simulates a per-rank batch statistic
 			return leaving(0)(ready)
 		}
 	}, func(ctx context.Context, d *ddp, g *local.Group) error {
@@ -363,7 +362,7 @@ func TestBuffers(t *testing.T) {
 	}
 }
 
-// counting makes the model count its batches in a buffer, as BatchNorm does.
+// countBatchesInBuffer makes m count its batches in a buffer, as BatchNorm does.
 func counting(_ int, m *plane) {
 	m.params[1].Role = trainer.Buffer
 	m.around = func(ready func(int)) error {
@@ -372,8 +371,8 @@ func counting(_ int, m *plane) {
 	}
 }
 
-// A skipped update restores the buffers: a NaN would stay in a running mean
-// forever.
+// When an update is skipped because it is not finite, the model's buffers are rolled back. Otherwise a NaN would stay
+// in a running mean forever.
 func TestSkippedBuffers(t *testing.T) {
 	cfg := trainer.Config{SkipNonFinite: true}
 	start := on(t, 2, cfg, counting, func(context.Context, *ddp, *local.Group) error { return nil })
@@ -397,7 +396,7 @@ func TestSkippedBuffers(t *testing.T) {
 	}
 }
 
-// Save leaves out pending steps, and Restore drops them.
+// Save omits gradient accumulation steps that have not been applied yet, and Restore discards them.
 func TestPendingIsNotSaved(t *testing.T) {
 	cfg := trainer.Config{Seed: 7, Accumulate: 2}
 	updates := func(ctx context.Context, d *ddp, from, to int) error {
@@ -433,7 +432,7 @@ func TestPendingIsNotSaved(t *testing.T) {
 	}
 }
 
-// Two DDPs can share a group, as a generator and a discriminator do.
+// Two DDPs can share a process group, as the generator and discriminator of a GAN do.
 func TestTwoOfAGroup(t *testing.T) {
 	want, _ := run(t, 5, [][]int{{0, 5, 12}})
 	both := on(t, 2, trainer.Config{Seed: 7, FirstBucket: 4, Bucket: 8}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
@@ -453,10 +452,10 @@ func TestTwoOfAGroup(t *testing.T) {
 	near(t, "beside another one", both, want[:4])
 }
 
-// Ranks that have no batch left call StepEmpty until all have made the same
-// number of steps. The updates equal those of one rank with all rows.
+// Ranks that run out of batches call StepEmpty until the other ranks finish. The result matches training on all rows
+// with a single rank.
 func TestStepEmpty(t *testing.T) {
-	batches := []int{2, 6, 4} // of each rank
+	batches := []int{2, 6, 4} // number of batches on each rank
 	cuts := [][]int{{0, 4, 8, 12}, {0, 4, 8, 12}, {0, 0, 6, 12}, {0, 0, 6, 12}, {0, 0, 12, 12}, {0, 0, 12, 12}}
 	want, _ := run(t, 6, [][]int{{0, 12}})
 	got := on(t, 3, trainer.Config{Seed: 7}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
@@ -479,8 +478,8 @@ func TestStepEmpty(t *testing.T) {
 	near(t, "uneven batches", got, want[:4])
 }
 
-// If a loss or a gradient is not finite, every rank returns an error with the
-// rank and the parameter, and no value changes.
+// If a loss or gradient is not finite, the parameters stay unchanged. Every rank returns an error that names the
+// offending rank and parameter or, with SkipNonFinite, skips the update.
 func TestNonFinite(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -567,7 +566,7 @@ func TestFinite(t *testing.T) {
 	for _, n := range []int{0, 1, 7, 64, 1000} {
 		h := make([]float32, n)
 		for i := range h {
-			h[i] = 1e30 // whose square overflows
+			h[i] = 1e30 // finite, but its square overflows
 		}
 		if at := notFinite(t, h); at != -1 {
 			t.Errorf("%d large values: %d is not finite", n, at)

@@ -35,7 +35,8 @@ func TestGather(t *testing.T) {
 	}
 }
 
-// gatherFromSecond gathers value from rank 1, and the zero value from rank 0. It returns what rank 0 gets.
+// roundTripThroughGather sends value from rank 1 to rank 0 with Gather, and returns the value and error that rank 0
+// receives.
 func gatherFromSecond[T any](t *testing.T, value T) (got T, err error) {
 	failed := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
 		if g.Rank() == 1 {

@@ -15,7 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// warningsOf trains a model on each rank for an epoch of 48 samples, and returns the log.
+// trainAndCaptureLog trains a model on each rank for one epoch of 48 samples, and returns the log output. Unless
+// sharded is true, all ranks read the same samples.
 func warningsOf[B any](t *testing.T, ranks, size int, sharded bool, model func() trainer.Model[B], read func(rank int, s batch.Step) (B, error)) string {
 	t.Helper()
 	var said bytes.Buffer
@@ -85,10 +86,10 @@ func TestWarnsOfSameSamples(t *testing.T) {
 	}
 }
 
-// ownBatch is a program's own type of batch.
+// customBatch is a user-defined batch type.
 type ownBatch struct{ batch.Step }
 
-// ownModel is a plane that takes an ownBatch.
+// customBatchModel adapts linearModel to accept a customBatch.
 type ownModel struct{ *plane }
 
 func (m ownModel) Step(ctx context.Context, _ ownBatch, scale float64, ready func(int)) (float64, error) {

@@ -19,7 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// clouds is a data set with 3 features and 2 classes.
+// clusterDataset is a synthetic dataset with 3 features and 2 classes. Its value is the number of samples.
 type clouds int
 
 func (n clouds) Len() int { return int(n) }
@@ -36,7 +36,8 @@ func (clouds) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Values("image", features, 3), batch.Values("label", labels))
 }
 
-// tracker is a user's layer with a buffer: the sum of its inputs. It ignores the buffer's Role.
+// inputSumLayer is a custom layer that accumulates the sum of its inputs in a buffer, even if the buffer is marked as
+// frozen.
 type tracker struct{ sum trainer.Param }
 
 func (l *tracker) Params() []*trainer.Param                           { return []*trainer.Param{&l.sum} }
@@ -53,7 +54,7 @@ func (l *tracker) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
 	return x, nil
 }
 
-// The mistakes that a random program can make, and the words that the error for each must contain.
+// These are the user mistakes that a trainingProgram can make. Each value is a substring of the expected error.
 const (
 	noMistake       = ""
 	ownSchedule     = "learning rate mismatch"
@@ -61,11 +62,11 @@ const (
 	frozenBuffer    = "tracker.sum; these parameters were modified although their Role is Frozen"
 )
 
-// program is a random training in stages.
+// trainingProgram describes a randomly generated, multi-stage training run.
 type program struct {
 	ranks   int
 	samples int
-	sync    bool // SyncBatchNorm
+	sync    bool // whether to use SyncBatchNorm
 	mistake string
 	stages  []programStage
 }
@@ -75,7 +76,7 @@ type programStage struct {
 	accumulate int
 	dropLast   bool
 	adam       bool
-	frozen     []string // layers
+	frozen     []string // names of the frozen layers
 	newHead    bool
 }
 
@@ -98,7 +99,7 @@ func randomProgram(r *rand.Rand) program {
 	return p
 }
 
-// snapshot holds a model's values by name.
+// snapshot maps parameter names to copies of their values.
 type snapshot map[string][]float32
 
 func snapshotOf(m loop.Model) snapshot {
@@ -109,7 +110,7 @@ func snapshotOf(m loop.Model) snapshot {
 	return s
 }
 
-// run returns the values of each rank after each update.
+// run trains all stages and returns snapshots of the model, indexed by rank and then by update.
 func (p program) run(ctx context.Context) (history [][]snapshot, err error) {
 	history = make([][]snapshot, p.ranks)
 	shared := &optim.SGD{Momentum: 0.9}
@@ -159,7 +160,8 @@ func (p program) run(ctx context.Context) (history [][]snapshot, err error) {
 	return history, err
 }
 
-// setRoles freezes whole layers, buffers included. It returns the frozen weights that have values.
+// setRoles freezes the layers listed in s, including their buffers. It returns a snapshot of the frozen weights and
+// biases that are already initialized.
 func (p program) setRoles(model loop.Model, s programStage) snapshot {
 	stays := snapshot{}
 	for _, param := range model.Params() {
@@ -192,8 +194,8 @@ func (p program) optimizer(s programStage, g trainer.Group) trainer.Optimizer {
 	return &optim.SGD{LR: optim.Linear(0.05, 2*steps), Momentum: 0.9}
 }
 
-// After each update all ranks have the same parameters and buffers, or the run has
-// failed with the cause.
+// Randomly generated training runs, with and without user mistakes, must either keep the parameters and buffers
+// identical on all ranks after every update, or fail with an error that names the cause.
 func TestRanksStayEqualOrFail(t *testing.T) {
 	const oneRow = "norm" // BatchNorm can't train on a single row
 	outcomes := map[string]int{}

@@ -29,7 +29,8 @@ func pretrained() []trainer.Tensor {
 	}
 }
 
-// stage trains m on one rank, and returns its values before the first update.
+// trainStage wraps m in a new DDP and trains it on one rank. It returns the parameter values from before the first
+// update.
 func stage(t *testing.T, m *plane, opt trainer.Optimizer, cfg trainer.Config, updates int) (first []float32) {
 	t.Helper()
 	err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
@@ -46,7 +47,7 @@ func stage(t *testing.T, m *plane, opt trainer.Optimizer, cfg trainer.Config, up
 	return first
 }
 
-// Loaded weights last through all stages, without KeepWeights.
+// Once weights are loaded, later calls to New don't reinitialize the model, even without KeepWeights.
 func TestLoad(t *testing.T) {
 	m := newPlane()
 	tensors := pretrained()
@@ -87,7 +88,7 @@ func TestLoadExcept(t *testing.T) {
 		t.Errorf("training starts from %v, want %v", first, want)
 	}
 
-	// A second file fills in what the first one left out.
+	// A second Load fills in the layer that the first Load excluded.
 	m = newPlane()
 	if err := trainer.Load(m, tensors, "second."); err != nil {
 		t.Fatal(err)
@@ -97,7 +98,8 @@ func TestLoadExcept(t *testing.T) {
 	}
 }
 
-// As load_state_dict after DistributedDataParallel.
+// Calling Load after New is equivalent to calling it before, just as PyTorch allows load_state_dict after wrapping a
+// model in DistributedDataParallel.
 func TestLoadAfterNew(t *testing.T) {
 	before := newPlane()
 	if err := trainer.Load(before, pretrained()); err != nil {
@@ -156,7 +158,7 @@ func TestKeepWeights(t *testing.T) {
 	drawn := stage(t, m, new(optim.SGD), trainer.Config{Log: log}, 3)
 	want := valuesOf(m)
 
-	// The roles change, so the values move in memory. The bias is a new head.
+	// Changing the roles moves the values in memory. Replacing the bias simulates adding a new head.
 	m.params[0].Role = trainer.Trained
 	m.params[1].Role = trainer.Frozen
 	m.params[2] = &trainer.Param{Name: "bias"}
@@ -174,7 +176,8 @@ func TestKeepWeights(t *testing.T) {
 	}
 }
 
-// Momenta of an earlier stage may belong to other parameters. Restored ones are meant for this one.
+// An optimizer that is reused for a new training stage discards its momentum, which may belong to different
+// parameters. Momentum that was explicitly restored for the new stage is kept.
 func TestOptimizerOfAnEarlierStage(t *testing.T) {
 	result := func(opt trainer.Optimizer) []float32 {
 		m := newPlane()
@@ -194,7 +197,8 @@ func TestOptimizerOfAnEarlierStage(t *testing.T) {
 	}
 }
 
-// A program that starts again restores its finished first stage, and must then go on as an unbroken one.
+// A restarted program restores its completed first training stage from a checkpoint. The later stages must then
+// produce the same weights as an uninterrupted run.
 func TestStageAfterARestoredStage(t *testing.T) {
 	log, text := newLog()
 	var saved []trainer.Tensor
@@ -222,12 +226,12 @@ func TestStageAfterARestoredStage(t *testing.T) {
 			m.around = nil
 			second, err := trainer.New[points](ctx, g, m, opt, trainer.Config{Log: log})
 			if err == nil {
-				err = second.Restore(ctx, 0, saved[:3]) // the values alone
+				err = second.Restore(ctx, 0, saved[:3]) // only the weights, without the optimizer state
 			}
 			if err != nil {
 				return err
 			}
-			// A model that never steps may get the same optimizer.
+			// A model that is never trained may share the optimizer.
 			teacher, err := trainer.New[points](ctx, g, newPlane(), opt, trainer.Config{})
 			if err == nil {
 				err = steps(ctx, second, 3)

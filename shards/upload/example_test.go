@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-// Show how far the processes have come that write a table to a bucket.
+// This example prints the progress of each process that is writing a table to a bucket.
 func ExampleWatcher() {
 	watcher := upload.Watcher{URL: "s3://bucket/tokens"}
 	_, parts, err := watcher.Status(context.Background())

@@ -20,12 +20,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-// store is a bucket whose output is the prefix out.
+// testBucket is a bucket on a fake S3 server. Tests upload their output to url, which is the prefix "out".
 type store struct {
 	*testserver.Bucket
 	server *testserver.Server
 	url    string
-	temp   string // the local directory of attempts
+	temp   string // local directory in which upload attempts stage their shards
 }
 
 func newStore(t *testing.T) *store {
@@ -37,7 +37,8 @@ func newStore(t *testing.T) *store {
 	return s
 }
 
-// alias returns another URL of the output, whose requests go through their own fault.
+// proxyURL starts a proxy for the bucket and returns the output's URL on that proxy. The proxy injects fault into its
+// requests, so other clients of the bucket are unaffected.
 func (s *store) alias(t *testing.T, fault testserver.Fault) string {
 	front := &testserver.Bucket{}
 	testserver.StartS3(t, front).SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
@@ -66,7 +67,8 @@ func (s *store) objects() map[string]string {
 	return all
 }
 
-// download copies the output as a sync tool does.
+// download copies every object in the bucket to a temporary directory, like "aws s3 sync", and returns the local path
+// of the output.
 func (s *store) download(t *testing.T) string {
 	dir := t.TempDir()
 	for key, content := range s.objects() {
@@ -77,10 +79,10 @@ func (s *store) download(t *testing.T) string {
 	return filepath.Join(dir, "out")
 }
 
-// refuse is what a killed process gets for its requests: none has an effect, and none is repeated.
+// rejectAsKilled simulates a killed client: its requests have no effect, and fail with a status that is not retried.
 var refuse = testserver.Status(http.StatusBadRequest, "Killed")
 
-// killAt refuses all requests from number n on.
+// killAt returns a fault that simulates a killed client by rejecting every request after the first n.
 func killAt(n int) testserver.Fault {
 	return func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		if i < n {
@@ -104,7 +106,7 @@ func wantError(t *testing.T, err error, text string) {
 	}
 }
 
-// column returns rows that have a number, which also decides their length.
+// newRaggedColumn returns a column with one row per value. The row for value v contains 1+v/100 copies of v.
 func column(values ...int64) batch.Column {
 	rows := make([][]int64, len(values))
 	for i, v := range values {
@@ -113,7 +115,7 @@ func column(values ...int64) batch.Column {
 	return batch.Ragged("v", rows)
 }
 
-// create writes a table of one row a shard.
+// writeTable writes a table to path, storing each value in a separate single-row shard.
 func create(path string, values ...int64) error {
 	w, err := shards.Create(path, shards.WriterConfig{RowsPerShard: 1})
 	if err != nil {
@@ -126,7 +128,7 @@ func create(path string, values ...int64) error {
 	return w.Close()
 }
 
-// read returns the number of each row.
+// readValues opens the table at path and returns the first value in each row.
 func read(path string, opts shards.Options) (values []int64, err error) {
 	if opts.Warn == nil {
 		opts.Warn = func(string) {}
@@ -155,15 +157,16 @@ func wantRows(t *testing.T, path string, want ...int64) {
 	}
 }
 
-// writer runs attempts whose shards have one row. Shard i of part p has the number base+10*p+i.
+// partWriter uploads one part of a table as single-row shards. Shard i of part p contains the value base+10*p+i.
 type writer struct {
 	upload.Config
 	base   int64
 	shards int
-	local  map[int64]string // see localTables
+	local  map[int64]string // table directories by value, from writeLocalTables
 }
 
-// localTables returns a table for each number that writers with these bases need.
+// writeLocalTables writes a single-row table for each value that a partWriter with one of the given base values can
+// upload. It returns a map from each value to its table's directory.
 func localTables(t *testing.T, bases ...int64) map[int64]string {
 	dirs, root := map[int64]string{}, t.TempDir()
 	for _, base := range bases {
@@ -188,7 +191,8 @@ func (w writer) add(a *upload.Attempt, i int) error {
 	return a.Add(table, dir, json.RawMessage(fmt.Sprint(v)))
 }
 
-// run does what is left of the part. The file .notes gets the note of each shard.
+// run uploads the part's remaining shards and, if all parts are done, joins them into the finished output. The join
+// also writes the notes of all shards to the file .notes.
 func (w writer) run(ctx context.Context, url string) (complete bool, err error) {
 	a, err := upload.Begin(ctx, url, w.Config)
 	if err != nil {
@@ -223,7 +227,7 @@ func (w writer) run(ctx context.Context, url string) (complete bool, err error) 
 	})
 }
 
-// listedKeys returns the keys of the shards that the index.json in dir lists.
+// manifestShardKeys returns the object keys of the shards listed in dir's index.json.
 func listedKeys(t *testing.T, objects map[string]string, dir string) (keys []string) {
 	t.Helper()
 	index, err := manifest.Parse(dir, []byte(objects[dir+"index.json"]))

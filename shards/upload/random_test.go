@@ -26,8 +26,8 @@ import (
 
 var seeds = flag.Int("seeds", 25, "number of runs of TestRandomAttempts, with SHARDFEED_TEST_LONG=1")
 
-// Whichever request is the last of a Writer, readers get all rows or none, and the next Writer succeeds
-// unless the table is finished.
+// A Writer is killed at each of its requests in turn. Readers must see either all rows or none, and a new Writer must
+// succeed unless the table was already finished.
 func TestKillAtEveryRequest(t *testing.T) {
 	s := newStore(t)
 	for n := 0; ; n++ {
@@ -62,7 +62,7 @@ func TestKillAtEveryRequest(t *testing.T) {
 	}
 }
 
-// checkTable checks that the stored lengths are those of the listed shards.
+// checkLengthsMatchShards checks that the .lengths file in dir has the same shard checksums as index.json.
 func checkTable(t *testing.T, objects map[string]string, dir string) {
 	t.Helper()
 	var index struct{ Shards []struct{ CRC32C string } }
@@ -76,22 +76,23 @@ func checkTable(t *testing.T, objects map[string]string, dir string) {
 	}
 }
 
-// baton lets one actor at a time make requests, and passes on after a random number of them.
+// requestScheduler interleaves concurrent clients (actors). It lets one actor at a time make requests, and switches
+// actors after a random number of requests.
 type baton struct {
 	mu      sync.Mutex
 	changed *sync.Cond
 	random  *rand.Rand
-	running []int // the first one has the baton
+	running []int // unfinished actors; it is the first one's turn
 }
 
-// do calls f when the actor has the baton.
+// runInTurn waits for the actor's turn and then calls f. It does nothing if the actor has already finished.
 func (b *baton) do(actor int, f func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for slices.Index(b.running, actor) > 0 {
 		b.changed.Wait()
 	}
-	if !slices.Contains(b.running, actor) { // it has cancelled this request
+	if !slices.Contains(b.running, actor) { // the actor has finished and canceled this request
 		return
 	}
 	f()
@@ -109,16 +110,17 @@ func (b *baton) leave(actor int) {
 	b.changed.Broadcast()
 }
 
-// round is some attempts that run at the same time.
+// uploadRound holds the schedule and the injected faults for one set of concurrent upload attempts.
 type round struct {
 	baton
-	killAt   map[int]int // by actor, the number of its requests that still have an effect
-	loseAt   int         // the number of the request whose answer is lost
+	killAt   map[int]int // number of requests that each actor can still make before it is killed
+	loseAt   int         // sequence number of the request whose response is dropped
 	requests int
-	observe  func() // is called after each request
+	observe  func() // called after each request
 }
 
-// serve is the fault of an actor.
+// serve handles a request when it is the actor's turn. It rejects the request if the actor has been killed, and drops
+// the response to request number r.loseAt.
 func (r *round) serve(s *store, actor int, w http.ResponseWriter, request *http.Request) {
 	answer, lost := httptest.NewRecorder(), false
 	r.do(actor, func() {
@@ -140,8 +142,9 @@ func (r *round) serve(s *store, actor int, w http.ResponseWriter, request *http.
 	w.Write(answer.Body.Bytes())
 }
 
-// Attempts with the same and with other rows run at once, are killed, and lose answers. Each part
-// ends with the rows of one of them, a finished table never changes, and other objects stay.
+// TestRandomAttempts runs concurrent upload attempts with identical or different rows, while randomly killing them
+// and dropping responses. Each part must end up with the rows of a single attempt, a finished table must never
+// change, and unrelated objects must survive.
 func TestRandomAttempts(t *testing.T) {
 	const actors, perPart = 4, 2
 	s := newStore(t)
@@ -171,7 +174,8 @@ func TestRandomAttempts(t *testing.T) {
 		if random.IntN(3) == 0 {
 			cfg.Tables, dirs = []string{"a", "b"}, []string{"out/a/", "out/b/"}
 		}
-		// An attempt that resumes goes on after any rows, so it needs the same base as all others.
+		// A resumed attempt appends to the rows that are already uploaded, so all attempts must then use the same
+		// base.
 		resumes := random.IntN(3) == 0
 
 		final := map[string]string{}
@@ -266,7 +270,7 @@ func TestRandomAttempts(t *testing.T) {
 			}
 			delete(objects, key)
 		}
-		for key := range objects { // an attempt that is killed after the end of the others may leave its shards
+		for key := range objects { // an attempt that is killed after the others have finished may leave its shards behind
 			if !killed || path.Ext(key) != ".arrow" || strings.Contains(key, "/.") {
 				t.Errorf("seed %d: %s is left", seed, key)
 			}

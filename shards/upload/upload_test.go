@@ -108,7 +108,7 @@ func TestReadOnlyAndFull(t *testing.T) {
 	check(t, create(s.url, 1, 2))
 }
 
-// The disk has the shard that is uploaded, and the one that is written.
+// During an upload, the local disk holds only the shard being uploaded and the shard being written.
 func TestDiskIsBounded(t *testing.T) {
 	s := newStore(t)
 	s.server.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
@@ -116,7 +116,7 @@ func TestDiskIsBounded(t *testing.T) {
 			return
 		}
 		files, _ := filepath.Glob(filepath.Join(s.temp, "*", "*", "*", "*.arrow"))
-		if len(files) < 1 || len(files) > 3 { // the one that is written may be seen before and after its move
+		if len(files) < 1 || len(files) > 3 { // the shard being written may be listed twice, before and after it is moved
 			t.Errorf("the disk has %q", files)
 		}
 	}))
@@ -221,7 +221,8 @@ func TestResumeAndPlans(t *testing.T) {
 	}
 }
 
-// An attempt that outlives a Discard gets nothing into the next output.
+// Discard deletes only the upload's objects. An attempt that is still running then fails with ErrOvertaken, and none
+// of its shards appear in the next upload.
 func TestDiscard(t *testing.T) {
 	s := newStore(t)
 	w := writer{base: 100, shards: 3, local: localTables(t, 100, 200)}
@@ -229,7 +230,7 @@ func TestDiscard(t *testing.T) {
 	check(t, err)
 	defer stale.Close()
 	check(t, w.add(stale, 0))
-	_, err = stale.Parts() // waits
+	_, err = stale.Parts() // waits for the background upload
 	check(t, err)
 	s.Put("out/mine", nil)
 	check(t, upload.Discard(t.Context(), s.url))
@@ -294,7 +295,7 @@ func TestReadersRefuse(t *testing.T) {
 		wantError(t, err, "unfinished upload")
 	}
 
-	// The upload ends between a reader's listing and its request for index.json.
+	// The upload finishes after a reader has listed the bucket, but before it requests index.json.
 	w.Part = 1
 	var once sync.Once
 	racing := s.alias(t, testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
@@ -305,7 +306,8 @@ func TestReadersRefuse(t *testing.T) {
 	_, err = shards.Open(racing+"/*.arrow", shards.Options{})
 	wantError(t, err, "still being written")
 
-	// Offline, the listing from before the end stays refused, and a later one is read.
+	// When the server is down, a listing that was cached before the upload finished is still rejected, but one that
+	// was cached afterwards can be read.
 	wantRows(t, s.url+"/part*.arrow", 100, 101, 110, 111)
 	s.server.SetFault(testserver.Status(http.StatusServiceUnavailable, "Down"))
 	wantRows(t, s.url+"/part*.arrow", 100, 101, 110, 111)
@@ -348,7 +350,7 @@ func TestPlanThatIsTakenAndMissing(t *testing.T) {
 	wantError(t, err, "plan.json already exists, but the object cannot be found")
 }
 
-// outage fails more requests than a client tries before the bucket has answered.
+// outage fails the first four requests, which exceeds the retry limit for a bucket that has never responded.
 var outage = testserver.First(4, testserver.Status(http.StatusInternalServerError, "InternalError"))
 
 func TestOutages(t *testing.T) {
@@ -365,7 +367,7 @@ func TestOutages(t *testing.T) {
 		}
 		return outage(i-1, w, r)
 	}
-	var group sync.WaitGroup // the calls wait together
+	var group sync.WaitGroup // run the calls concurrently, so that their retry delays overlap
 	run := func(name string, fault testserver.Fault, call func(url string) error) {
 		url := s.alias(t, fault)
 		group.Go(func() {
@@ -375,7 +377,7 @@ func TestOutages(t *testing.T) {
 		})
 	}
 	run("Status", afterOneAnswer, func(url string) error {
-		w := upload.Watcher{URL: url + "2"} // it is empty, so each call is one request
+		w := upload.Watcher{URL: url + "2"} // this prefix is empty, so each call makes one request
 		_, _, first := w.Status(t.Context())
 		_, _, second := w.Status(t.Context())
 		return errors.Join(first, second)
@@ -395,7 +397,8 @@ func TestOutages(t *testing.T) {
 	group.Wait()
 }
 
-// The rows 1 and 2 give shards of one size, which differ only in their checksums.
+// Two upload attempts write shards of equal size that differ only in their checksums. The second attempt must fail
+// with ErrOvertaken.
 func TestOtherRowsOfOneSize(t *testing.T) {
 	s := newStore(t)
 	local := localTables(t, 0)
@@ -411,7 +414,8 @@ func TestOtherRowsOfOneSize(t *testing.T) {
 	}
 }
 
-// Between Done and Join of one attempt, another starts the part again, and finishes the output.
+// Between one attempt's calls to Done and Join, a second attempt rewrites the part and finishes the upload. Join must
+// leave the output unchanged, and return ErrOvertaken unless both attempts wrote the same shards.
 func TestJoinAfterAnotherWrite(t *testing.T) {
 	s := newStore(t)
 	local := localTables(t, 0)
@@ -442,14 +446,14 @@ func TestJoinAfterAnotherWrite(t *testing.T) {
 	}
 }
 
-// Another attempt has replaced the part's first shard. If the older attempt could add its second
-// one, the table would have rows of both.
+// After a newer upload attempt replaces a part's first shard, the older attempt must fail to add a second shard.
+// Otherwise the table would mix rows from both attempts.
 func TestAddToRestartedPart(t *testing.T) {
 	s := newStore(t)
 	local := localTables(t, 0, 100)
 	older := writer{local: local}
 	newer := writer{base: 100, shards: 2, local: local}
-	// addAndWait returns the error of the upload, which runs in the background.
+	// addAndWait adds a shard, waits for the background upload, and returns its error.
 	addAndWait := func(w writer, a *upload.Attempt, shard int) error {
 		check(t, w.add(a, shard))
 		_, err := a.Parts()

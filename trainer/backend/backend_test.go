@@ -23,7 +23,7 @@ import (
 
 var alone = rendezvous.World{Size: 1, LocalSize: 1}
 
-// signs is a data set of the numbers -1 and 1. The label is 1 for the positive ones.
+// signDataset is a dataset of the numbers -1 and 1, labeled 0 and 1 respectively.
 type signs struct{}
 
 func (signs) Len() int { return 4 }
@@ -38,8 +38,8 @@ func (signs) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Values("image", numbers, 1), batch.Values("label", labels))
 }
 
-// A Backend serves loop.Run and a prediction, on the build's or the simulated device, and on CPUs.
-// The test of examples/chain has several ranks.
+// A Backend can train a model with loop.Run and then predict with it, both on the default device (or the simulated
+// GPU) and on the CPU. Multiple ranks are tested in examples/chain.
 func TestTrainAndPredict(t *testing.T) {
 	for _, cfg := range []backend.Config{{GPU: cudasim.Present()}, {CPU: true}} {
 		ctx := t.Context()
@@ -92,7 +92,7 @@ func TestBFloat16NeedsGPUs(t *testing.T) {
 	}
 }
 
-// A rank with incomplete variables must not train alone.
+// If RANK is set but WORLD_SIZE is not, Join must fail rather than silently train as a single rank.
 func TestIncompleteEnvironment(t *testing.T) {
 	t.Setenv("RANK", "1")
 	if _, err := backend.Join(t.Context()); err == nil || !strings.Contains(err.Error(), "WORLD_SIZE") {
@@ -100,7 +100,8 @@ func TestIncompleteEnvironment(t *testing.T) {
 	}
 }
 
-// A loaded classifier predicts without trainer.New. A NaN has no class.
+// A classifier with loaded weights can predict without a call to trainer.New. Predict returns an error for a sample
+// whose output is NaN.
 func TestServe(t *testing.T) {
 	ctx := t.Context()
 	b, err := backend.Config{GPU: cudasim.Present()}.Join(ctx, alone)

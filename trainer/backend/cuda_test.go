@@ -23,7 +23,8 @@ func TestUsesNCCL(t *testing.T) {
 	}
 }
 
-// Without a GPU, Join fails instead of using CPUs. The driver counts GPUs once, so this needs a new process.
+// Without a GPU, Join fails instead of falling back to the CPU. The test uses a subprocess because the driver
+// enumerates GPUs only once per process.
 func TestNoGPU(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestUsesNCCL$")
 	cmd.Env = append(os.Environ(), "SIM_DEVICES=0", "CUDA_VISIBLE_DEVICES=")

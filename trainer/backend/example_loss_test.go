@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/optim"
 )
 
-// binaryCrossEntropy is PyTorch's nn.BCEWithLogitsLoss.
+// binaryCrossEntropy is equivalent to PyTorch's nn.BCEWithLogitsLoss.
 func binaryCrossEntropy(y nn.Matrix, b *batch.Batch, dy nn.Matrix) (loss float64, err error) {
 	n := float64(len(y.Data))
 	for i, target := range batch.Append([]float64{}, b.Column("target")) {
@@ -25,7 +25,7 @@ func binaryCrossEntropy(y nn.Matrix, b *batch.Batch, dy nn.Matrix) (loss float64
 	return loss / n, nil
 }
 
-// circle is a dataset of that many points on a circle. The targets are their coordinates, scaled to [0, 1].
+// circleDataset(n) is a dataset of n points on the unit circle. The targets are their coordinates, scaled to [0, 1].
 type circle int
 
 func (c circle) Len() int { return int(c) }

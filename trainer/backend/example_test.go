@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// Without a launcher, this process is the only rank. examples/chain goes on to train.
+// This example sets up a model for training. Unless it is started by a launcher such as torchrun, the process is the
+// only rank. See examples/chain for a complete training program.
 func Example() {
 	ctx := context.Background()
 	world, err := rendezvous.FromEnv()

@@ -13,7 +13,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/cuda/nccl"
 )
 
-// A machine is a folder with the simulated driver in lib, and no other library of NVIDIA's.
+// fakeMachine is a temporary directory that stands in for a machine's installed libraries. Initially it contains only
+// the simulated CUDA driver.
 type machine struct {
 	*testing.T
 	root string
@@ -28,7 +29,8 @@ func newMachine(t *testing.T) machine {
 	return m
 }
 
-// install adds a simulated library. The functions in the C source replace those of the simulator.
+// install places a simulated library at path, relative to the machine's root, and returns its full path. C functions
+// defined in source override the simulator's versions.
 func (m machine) install(path, source string) string {
 	m.Helper()
 	path = filepath.Join(m.root, path)
@@ -50,7 +52,8 @@ func (m machine) install(path, source string) string {
 	return path
 }
 
-// run runs TestAsksForGPUs on the machine. A process loads each library only once.
+// run runs TestAsksForGPUs with the machine's libraries and the given environment variables. It uses a subprocess
+// because a process loads each library only once.
 func (m machine) run(variables ...string) (stdout, stderr string) {
 	m.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestAsksForGPUs$")
@@ -64,7 +67,8 @@ func (m machine) run(variables ...string) (stdout, stderr string) {
 	return string(out), log.String()
 }
 
-// Config.GPU works in both builds. Without it, a GPU doesn't change the build's default.
+// Setting Config.GPU selects the GPU with or without the cuda build tag. If it is not set, the build's default device
+// is used even though a GPU is available.
 func TestAsksForGPUs(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
@@ -95,7 +99,7 @@ const (
 	failingCuBLAS = "int cublasCreate_v2(void *handle) { return 1; }"
 )
 
-// pip's libraries are found, also behind others that can't be used.
+// NCCL and cuBLAS libraries installed by pip are found, even if unusable copies come earlier in the search order.
 func TestLibrariesOfPip(t *testing.T) {
 	m := newMachine(t)
 	m.install(pip+"nccl/lib/libnccl.so.2", "")
@@ -133,7 +137,8 @@ func TestCuBLASIsLeftOut(t *testing.T) {
 	}
 }
 
-// NCCL logs to what stdout was when it was loaded, prints its version to stdout, and flushes neither.
+// All of NCCL's debug output must reach stderr rather than stdout. Like the real library, the fake NCCL logs to the
+// stream that was stdout at load time, prints its version to the current stdout, and flushes neither.
 func TestLogOfNCCL(t *testing.T) {
 	m := newMachine(t)
 	library := "SHARDFEED_NCCL=" + m.install("a/libnccl.so.2", `#include <stdio.h>

@@ -28,7 +28,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// onRanks calls f on each rank: on GPUs under the simulator, and otherwise on the build's device.
+// runOnRanks starts size ranks and calls f on each. The ranks use GPUs if the CUDA simulator is present, and the
+// build's default device otherwise.
 func onRanks(t *testing.T, size int, f func(*backend.Backend) error) {
 	if size > 1 && runtime.GOOS != "linux" {
 		t.Skip("several ranks require Linux")
@@ -55,7 +56,7 @@ func onRanks(t *testing.T, size int, f func(*backend.Backend) error) {
 	ranks.Wait()
 }
 
-// recorder is an optimizer that collects the gradients, and changes no weight.
+// gradientRecorder is an optimizer that records the gradients without updating the weights.
 type recorder struct{ gradients []float32 }
 
 func (*recorder) State() map[string]trainer.Floats   { return nil }
@@ -71,14 +72,16 @@ func (r *recorder) Update(u trainer.Update) error {
 	return errors.Join(err, u.Grad.Write(grad))
 }
 
-// lossRun is a run of testdata/losses.py. The last of Losses is that of the evaluation.
+// referenceRun holds the results of a PyTorch run, as recorded by testdata/losses.py. The last element of Losses is
+// the evaluation loss.
 type lossRun struct {
 	Loss                       string
 	Samples                    int
 	Losses, Gradients, Outputs []float32
 }
 
-// compare repeats the run on b.
+// compare repeats the reference run on backend b, and returns an error if the losses, gradients or outputs differ
+// from PyTorch's.
 func (want lossRun) compare(ctx context.Context, b *backend.Backend, weights []trainer.Tensor, tail sampler.Tail) error {
 	model := b.Model(nn.MLP(2, 4, 2), "point", map[string]nn.Loss{"l1": l1, "bce": binaryCrossEntropy}[want.Loss])
 	if err := trainer.Load(model, weights); err != nil {
@@ -115,7 +118,8 @@ func (want lossRun) compare(ctx context.Context, b *backend.Backend, weights []t
 	return nil
 }
 
-// In the short last batch, rank 1 has some padding, only padding, fewer rows, or no batch.
+// Training with a custom loss matches PyTorch on one and two ranks. The cases cover a short final batch in which rank
+// 1 gets partial padding, only padding, fewer rows, or no batch at all.
 func TestCustomLossEqualsPyTorch(t *testing.T) {
 	text, err := os.ReadFile("testdata/losses.json")
 	if err != nil {
@@ -142,7 +146,7 @@ func TestCustomLossEqualsPyTorch(t *testing.T) {
 	}
 }
 
-// These models and this layer were written for CPUs.
+// These models and this layer work only on the CPU, so using them on a GPU must return an error.
 type (
 	hostInit     struct{ loop.Model }
 	hostStep     struct{ loop.Model }

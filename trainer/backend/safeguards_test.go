@@ -21,14 +21,14 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/optim"
 )
 
-// readFunc is a dataset of 16 rows.
+// readFunc adapts a function that reads batches into a dataset of 16 rows.
 type readFunc func(batch.Step) (*batch.Batch, error)
 
 func (readFunc) Len() int { return 16 }
 
 func (f readFunc) Read(_ context.Context, step batch.Step) (*batch.Batch, error) { return f(step) }
 
-// trainingLog trains net on the column x for two epochs, and returns what was logged.
+// trainAndCaptureLog trains net on the input column "x" for two epochs, and returns the log output.
 func trainingLog(t *testing.T, data loop.Data, order sampler.Distributed, net []nn.Layer) string {
 	var logged strings.Builder
 	defer log.SetOutput(log.Writer())
@@ -42,7 +42,7 @@ func trainingLog(t *testing.T, data loop.Data, order sampler.Distributed, net []
 	return logged.String()
 }
 
-// zeros returns a batch whose input has the type T.
+// newZeroBatch returns an all-zero batch whose input column has element type T.
 func zeros[T bool | uint8 | float32](step batch.Step) (*batch.Batch, error) {
 	n := len(step.Samples)
 	return batch.From(step, batch.Values("x", make([]T, 2*n), 2), batch.Values("target", make([]float32, n)))
@@ -117,7 +117,8 @@ func TestScaledBooleansWarnOnce(t *testing.T) {
 	}
 }
 
-// A second DDP moves a shared layer into its own memory. The first DDP must save and restore the layer there.
+// When two DDPs share a layer, the second one moves the layer's parameters to new memory. Save and Restore on the
+// first DDP must use the new location.
 func TestSaveAndRestoreFollowASharedLayer(t *testing.T) {
 	onRanks(t, 1, func(b *backend.Backend) error {
 		shared := &nn.Linear{Name: "shared", In: 1, Out: 1}

@@ -18,13 +18,13 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// cursor is the program's own state in these tests.
+// cursor is the user-defined state that these tests store in Checkpoint.State.
 type cursor struct {
 	Epoch, Step int
 	Order       string
 }
 
-// content returns a checkpoint without a metric. Each step has other values.
+// newCheckpoint returns a checkpoint that has no metric and whose tensor values depend on step.
 func content(step int) Checkpoint {
 	return Checkpoint{Step: step, Tensors: []trainer.Tensor{
 		{Name: "fc1.weight", Shape: []int{2, 3}, Data: []float32{1, 2, 3, 4, 5, float32(step)}},
@@ -32,7 +32,7 @@ func content(step int) Checkpoint {
 	}, State: cursor{1, step, "keyed"}}
 }
 
-// measured returns a checkpoint with a metric.
+// newCheckpointWithMetric is like newCheckpoint, but also sets the metric.
 func measured(step int, metric float64) Checkpoint {
 	c := content(step)
 	c.Metric = &metric
@@ -46,7 +46,7 @@ func save(t *testing.T, dir string, c Checkpoint, keep int) {
 	}
 }
 
-// load calls Load with a cursor as the state.
+// loadWithCursor loads the named checkpoint and decodes its State as a cursor.
 func load(dir, name string) (Checkpoint, error) {
 	var state cursor
 	c, err := Load(dir, name, &state)
@@ -57,7 +57,7 @@ func load(dir, name string) (Checkpoint, error) {
 	return c, err
 }
 
-// whole returns an error unless the named checkpoint equals want.
+// verifyCheckpoint loads the named checkpoint and returns an error unless it equals want.
 func whole(dir, name string, want Checkpoint) error {
 	got, err := load(dir, name)
 	if err == nil && !reflect.DeepEqual(got, want) {
@@ -66,7 +66,7 @@ func whole(dir, name string, want Checkpoint) error {
 	return err
 }
 
-// names returns the names of the files in dir, except for the lock file.
+// listDir returns the names of the entries in dir, except for the lock file.
 func names(t *testing.T, dir string) []string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
@@ -107,7 +107,7 @@ func TestSaveAndLoad(t *testing.T) {
 	}
 }
 
-// Peek works without the tensors.
+// Peek returns a checkpoint's step, metric and state even if the tensor file is missing.
 func TestPeek(t *testing.T) {
 	dir := t.TempDir()
 	save(t, dir, measured(3, 0.5), 0)
@@ -146,7 +146,7 @@ func TestNoCheckpoint(t *testing.T) {
 	}
 }
 
-// If the first Save is killed, the file latest may be missing.
+// If the file "latest" is missing, as can happen when the first Save is killed, Load uses the highest step.
 func TestNoLatest(t *testing.T) {
 	dir := t.TempDir()
 	save(t, dir, content(9), 0)
@@ -171,7 +171,7 @@ func TestKeep(t *testing.T) {
 		{2, []int{1, 2, 2}, []int{1, 2}},
 		{5, []int{1, 2, 3}, []int{1, 2, 3}},
 		{2, []int{1, 3, 2}, []int{2, 3}},
-		{1, []int{3, 2}, []int{2}}, // the saved one is kept
+		{1, []int{3, 2}, []int{2}}, // the checkpoint that was just saved is always kept
 		{2, []int{3, 4, 2}, []int{2, 4}},
 	} {
 		dir := t.TempDir()
@@ -192,7 +192,7 @@ func TestKeepBest(t *testing.T) {
 	nan, inf := math.NaN(), math.Inf(1)
 	type saved struct {
 		step   int
-		metric float64 // 0 means not measured
+		metric float64 // 0 means no metric
 	}
 	for _, c := range []struct {
 		keep  int
@@ -206,10 +206,10 @@ func TestKeepBest(t *testing.T) {
 		{0, []saved{{1, 0.5}, {2, 0.9}, {3, 0.7}}, 2, []int{1, 2, 3}},
 		{1, []saved{{1, -3}, {2, -2}, {3, -4}}, 2, []int{2, 3}},        // negative losses
 		{1, []saved{{1, 0.5}, {2, 0.5}, {3, 0.5}}, 1, []int{1, 3}},     // equal metrics
-		{1, []saved{{1, 0.5}, {2, 0}, {3, 0}}, 1, []int{1, 3}},         // not all are measured
-		{1, []saved{{1, 0}, {2, nan}, {3, inf}}, noStep, []int{3}},     // none is measured
+		{1, []saved{{1, 0.5}, {2, 0}, {3, 0}}, 1, []int{1, 3}},         // only the first has a metric
+		{1, []saved{{1, 0}, {2, nan}, {3, inf}}, noStep, []int{3}},     // none has a finite metric
 		{1, []saved{{1, nan}, {2, 0.1}, {3, inf}}, 2, []int{2, 3}},     // NaN is never the best
-		{1, []saved{{1, -inf}, {2, -1e300}, {3, inf}}, 2, []int{2, 3}}, // nor is infinity
+		{1, []saved{{1, -inf}, {2, -1e300}, {3, inf}}, 2, []int{2, 3}}, // infinity is never the best
 		{1, []saved{{2, 0.9}, {3, 0.7}, {2, 0.1}}, 3, []int{2, 3}},     // the best was replaced by a worse one
 		{2, []saved{{1, 0.8}, {2, 0.9}, {2, 0.1}}, 1, []int{1, 2}},
 		{1, []saved{{1, 0.8}, {1, 0}}, noStep, []int{1}},
@@ -251,8 +251,7 @@ func TestKeepBest(t *testing.T) {
 	}
 }
 
-// Users may change the directory between two Saves. The best is chosen from the
-// remaining checkpoints.
+// If the user removes or edits files between two calls to Save, the best checkpoint is chosen from those that remain.
 func TestBestOfWhatIsLeft(t *testing.T) {
 	file := func(name, text string) func(dir string) error {
 		return func(dir string) error { return os.WriteFile(filepath.Join(dir, name), []byte(text), 0o666) }
@@ -262,8 +261,8 @@ func TestBestOfWhatIsLeft(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		change func(dir string) error
-		before int // the best one then
-		after  int // the best one after a Save of step 4, which has no metric
+		before int // best step right after the change
+		after  int // best step after saving step 4, which has no metric
 	}{
 		"nothing":                   {func(string) error { return nil }, 2, 2},
 		"the best removed":          {remove("step-2"), 3, 3},
@@ -298,8 +297,8 @@ func TestBestOfWhatIsLeft(t *testing.T) {
 	}
 }
 
-// Save ignores damaged checkpoints and doesn't remove them. Load reports them
-// if it looks for the best one.
+// Save neither removes a corrupt checkpoint nor counts it toward the number to keep. Load reports the corruption when
+// asked for the best checkpoint.
 func TestDamagedCheckpoints(t *testing.T) {
 	for name, damage := range map[string]func(dir string) error{
 		"state":    func(dir string) error { return os.WriteFile(filepath.Join(dir, stateFileName), []byte("{"), 0o666) },
@@ -318,7 +317,7 @@ func TestDamagedCheckpoints(t *testing.T) {
 		}
 		for _, c := range []struct {
 			step int
-			want []int // the two newest undamaged ones, and the best
+			want []int // the two newest intact checkpoints, and the best one
 		}{{5, []int{1, 2, 5}}, {4, []int{1, 4, 5}}} {
 			save(t, dir, measured(c.step, 0.2), 2)
 			if steps, err := Steps(dir); !slices.Equal(steps, c.want) || err != nil {
@@ -340,8 +339,8 @@ func TestDamagedCheckpoints(t *testing.T) {
 	}
 }
 
-// A run continues if an old checkpoint can't be removed. That happens on NFS
-// while another process reads it.
+// If an old checkpoint can't be removed, as happens on NFS while another process is reading it, Save still writes the
+// new checkpoint and returns ErrCleanup.
 func TestCleanupFails(t *testing.T) {
 	dir := t.TempDir()
 	save(t, dir, content(1), 0)
@@ -364,7 +363,7 @@ func TestCleanupFails(t *testing.T) {
 	}
 }
 
-// Save keeps all files that it has not written.
+// Save never removes files that it didn't write, even if their names resemble checkpoints or temporary files.
 func TestForeignFiles(t *testing.T) {
 	dir := t.TempDir()
 	foreign := []string{".replaced-notes", ".replaced-step-01", ".replaced-.tmp-step-1", ".tmp-notes", ".tmp-step-x", ".tmp-latest2", ".tmp-.replaced-step-1", "step-", "step-07", "step-1a", "notes"}
@@ -388,8 +387,8 @@ func TestForeignFiles(t *testing.T) {
 	}
 }
 
-// Save doesn't replace a file that has one of its names but is not a
-// checkpoint.
+// If an unrelated file occupies a path that Save needs, such as "latest" or "step-2", Save returns an error and
+// leaves the file intact.
 func TestForeignFilesInTheWay(t *testing.T) {
 	for name, c := range map[string]struct {
 		file    string
@@ -442,7 +441,7 @@ func TestSetMetric(t *testing.T) {
 	}
 }
 
-// files returns the content of all files below dir by name.
+// readAllFiles returns the contents of all files under dir except the lock file, keyed by relative path.
 func files(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -459,8 +458,7 @@ func files(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// If any file operation of SetMetric fails, the checkpoint is still complete,
-// with or without the metric.
+// If any file operation in SetMetric fails, the checkpoint remains intact, either with or without the metric.
 func TestSetMetricFaults(t *testing.T) {
 	for _, killed := range []bool{false, true} {
 		for k := 0; ; k++ {
@@ -495,8 +493,8 @@ func TestSetMetricFaults(t *testing.T) {
 	}
 }
 
-// A checkpoint survives a power failure only if the order of operations is
-// right: data is synced before a rename, and the directory after it.
+// To survive a power failure, Save must sync the data before each rename that publishes it, and sync the directory
+// afterwards. This test checks the exact sequence of file operations.
 func TestOperations(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "c")
 	var trace []string
@@ -546,7 +544,7 @@ func TestOperations(t *testing.T) {
 
 var errInjected = errors.New("injected")
 
-// unsynced leaves out syncs, which are slow.
+// skipSync is a file operation hook that runs every operation except syncs, which are slow.
 func unsynced(op, path string, f func() error) error {
 	if op == "sync" {
 		return nil
@@ -554,18 +552,17 @@ func unsynced(op, path string, f func() error) error {
 	return f()
 }
 
-// Each file operation of Save fails in turn: once, as on a full disk, or
-// together with all later ones, as if the process was killed. Load must then
-// find either the previous checkpoint or the new one, and the next Save must
-// clean up.
+// Each file operation in Save is made to fail in turn, either once (as on a full disk) or along with all later
+// operations (as if the process were killed). Load must then find either the previous checkpoint or the new one, and
+// the next Save must clean up.
 func TestEveryFault(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		before func(t *testing.T, dir string)
 		save   Checkpoint
 		keep   int
-		old    Checkpoint   // the latest is this one or the saved one
-		best   []Checkpoint // the best is one of these; after the next Save the last of them
+		old    Checkpoint   // the latest checkpoint before the Save
+		best   []Checkpoint // acceptable best checkpoints; the last is expected after a successful Save
 	}{
 		{"first", func(t *testing.T, dir string) {}, content(0), 2, absent, []Checkpoint{absent}},
 		{"next", func(t *testing.T, dir string) { save(t, dir, content(1), 0) }, content(2), 1, content(1), []Checkpoint{absent}},
@@ -624,7 +621,7 @@ func TestEveryFault(t *testing.T) {
 					switch {
 					case ops-1 != k && !(killed && ops-1 > k):
 						return unsynced(op, path, f)
-					case op == "write": // write a part of the data
+					case op == "write": // simulate a partial write
 						return errors.Join(errInjected, os.WriteFile(path, []byte("half"), 0o666))
 					}
 					return errInjected
@@ -640,7 +637,7 @@ func TestEveryFault(t *testing.T) {
 				switch {
 				case errors.Is(err, errInjected):
 					checkOneOf(t, name, dir, Latest, c.old, c.save)
-				case err == nil && !killed: // a later operation corrected it
+				case err == nil && !killed: // a later operation recovered from the failure
 					checkOneOf(t, name, dir, Latest, c.save)
 				default:
 					t.Fatalf("%s: %v", name, err)
@@ -664,7 +661,8 @@ func TestEveryFault(t *testing.T) {
 	}
 }
 
-// other returns a checkpoint of the same step with different values.
+// newAlternateCheckpoint returns a checkpoint for the given step whose values differ from those of
+// newCheckpoint(step). The step must not be 1.
 func other(step int) Checkpoint {
 	c := content(1)
 	c.Step = step
@@ -674,7 +672,7 @@ func other(step int) Checkpoint {
 // absent stands for a missing checkpoint.
 var absent Checkpoint
 
-// checkOneOf fails the test unless the named checkpoint equals one of some.
+// checkOneOf fails the test unless the named checkpoint equals one of the candidates.
 func checkOneOf(t *testing.T, when, dir, name string, some ...Checkpoint) {
 	t.Helper()
 	got, err := load(dir, name)
@@ -793,7 +791,7 @@ func TestLoadErrors(t *testing.T) {
 	}
 }
 
-// If a file is truncated at any place, the error names the file.
+// If a checkpoint file is truncated to any length, Load returns an error that names the file.
 func TestCutShort(t *testing.T) {
 	for _, name := range []string{stateFileName, modelFileName} {
 		dir := t.TempDir()
@@ -837,7 +835,7 @@ func TestStateFile(t *testing.T) {
 	}
 }
 
-// Save is limited by the disk.
+// BenchmarkSave measures saving a 4 MiB checkpoint, which is limited by disk speed.
 func BenchmarkSave(b *testing.B) {
 	dir, data := b.TempDir(), make([]float32, 1<<20)
 	tensors := []trainer.Tensor{{Name: "a", Shape: []int{len(data)}, Data: data}}

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
 
-// A run continues from its last checkpoint, or starts from the beginning.
+// This example resumes training from the latest checkpoint, or starts from scratch if there is none.
 func Example() {
 	dir, err := os.MkdirTemp("", "run")
 	if err != nil {
@@ -31,10 +31,10 @@ func Example() {
 		default:
 			fmt.Println("from step", c.Step, at, c.Tensors)
 		}
-		c.Tensors[0].Data[1]++ // training
-		accuracy := 0.97       // evaluation
+		c.Tensors[0].Data[1]++ // stands in for training
+		accuracy := 0.97       // stands in for evaluation
 		c = checkpoint.Checkpoint{Step: 500, Tensors: c.Tensors, Metric: &accuracy, State: cursor{1, 20}}
-		if err := checkpoint.Save(dir, c, 3); err != nil { // keep 3, and the best one
+		if err := checkpoint.Save(dir, c, 3); err != nil { // keep the 3 newest checkpoints and the best one
 			panic(err)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Files that users add to a checkpoint stay when it is replaced or removed.
+// Files that the user adds to a checkpoint's directory are preserved when the checkpoint is replaced or pruned.
 func TestFilesInCheckpoint(t *testing.T) {
 	dir := t.TempDir()
 	first := filepath.Join(dir, "step-1")
@@ -27,7 +27,8 @@ func TestFilesInCheckpoint(t *testing.T) {
 	}
 }
 
-// Other programs use the same names for their files.
+// Save doesn't destroy a file written by another program, even if the file has a name that checkpoints also use, such
+// as state.json.
 func TestFilesOfOtherPrograms(t *testing.T) {
 	const text = `{"global_step": 1}`
 	for name, saved := range map[string]bool{"step-1/" + modelFileName: true, "step-1/" + stateFileName: false, ".lock": true} {

@@ -18,8 +18,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// python returns a command that runs a script of testdata with python3 or
-// $SHARDFEED_PYTHON. It skips the test if a module is missing.
+// pythonCommand returns a command that runs a script in testdata with $SHARDFEED_PYTHON, or python3 by default. It
+// skips the test if any of the modules is missing.
 func python(t *testing.T, modules []string, script string, args ...string) *exec.Cmd {
 	t.Helper()
 	name := cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3")
@@ -32,7 +32,7 @@ func python(t *testing.T, modules []string, script string, args ...string) *exec
 	return cmd
 }
 
-// Go and Python's safetensors read each other's files, with the same bits.
+// This package and Python's safetensors library read each other's files and get bit-identical values.
 func TestNumpyInterop(t *testing.T) {
 	dir := t.TempDir()
 	want := []trainer.Tensor{
@@ -73,7 +73,7 @@ func TestNumpyInterop(t *testing.T) {
 	checkPython(t, "python.safetensors", got, theirs.Written, "module.")
 }
 
-// pythonTensor has the values of a tensor as float32 in hex.
+// pythonTensor is a tensor as printed by the Python script: a shape and hex-encoded float32 values.
 type pythonTensor struct {
 	Shape []int
 	Hex   string
@@ -83,7 +83,8 @@ func (p *pythonTensor) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, &[]any{&p.Shape, &p.Hex})
 }
 
-// checkPython compares tensors with Python's. Python's names may have a prefix.
+// checkMatchesPython checks that Go and Python report the same tensors for file. The Python tensor names may
+// additionally start with prefix.
 func checkPython(t *testing.T, file string, ours []trainer.Tensor, theirs map[string]pythonTensor, prefix string) {
 	t.Helper()
 	if len(ours) != len(theirs) {
@@ -104,8 +105,8 @@ func checkPython(t *testing.T, file string, ours []trainer.Tensor, theirs map[st
 	}
 }
 
-// Go can load a model that PyTorch trained with DistributedDataParallel,
-// including the int64 counter of BatchNorm. PyTorch can load what Go saves.
+// Go can load a model that PyTorch trained with DistributedDataParallel, including BatchNorm's int64 counter, and
+// PyTorch can load the checkpoint that Go saves.
 func TestTorchInterop(t *testing.T) {
 	dir := t.TempDir()
 	theirs, ours := filepath.Join(dir, "torch.safetensors"), filepath.Join(dir, "step-3", modelFileName)

@@ -35,7 +35,7 @@ func TestWrongFilesAreNamed(t *testing.T) {
 	if _, err := ReadFile(dir); err == nil || !strings.Contains(err.Error(), "is a directory") {
 		t.Errorf("ReadFile of a directory gives %v", err)
 	}
-	// A program takes fs.ErrNotExist for a fresh start.
+	// The error must not be fs.ErrNotExist, which callers treat as a signal to train from scratch.
 	if _, err := Load(filepath.Join(dir, "step-1"), Latest, nil); err == nil || errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Load within a checkpoint gives %v", err)
 	}

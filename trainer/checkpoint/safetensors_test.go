@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// file returns a safetensors file.
+// buildSafetensors returns the bytes of a safetensors file with the given JSON header and tensor data.
 func file(header, data string) []byte {
 	return append(binary.LittleEndian.AppendUint64(nil, uint64(len(header))), header+data...)
 }
@@ -24,7 +24,7 @@ func readBytes(data []byte) ([]trainer.Tensor, error) {
 	return readTensors(bytes.NewReader(data), int64(len(data)))
 }
 
-// sameBits reports whether tensors are equal. NaN equals itself.
+// bitwiseEqual reports whether a and b have the same names, shapes and bit patterns, so a NaN equals itself.
 func sameBits(a, b []trainer.Tensor) bool {
 	bits := func(tensors []trainer.Tensor) (all []any) {
 		for _, t := range tensors {
@@ -65,7 +65,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// testdata/make.py has written the file with Python's safetensors.
+// readTensors reads a file that testdata/make.py wrote with Python's safetensors library.
 func TestPythonsFile(t *testing.T) {
 	data, err := os.ReadFile("testdata/python.safetensors")
 	if err != nil {
@@ -83,7 +83,7 @@ func TestPythonsFile(t *testing.T) {
 	}
 }
 
-// testdata/make.py has written a tensor of each type with PyTorch.
+// readTensors converts every supported dtype to float32. The input was written with PyTorch by testdata/make.py.
 func TestPythonsTypes(t *testing.T) {
 	data, err := os.ReadFile("testdata/types.safetensors")
 	if err != nil {
@@ -122,8 +122,8 @@ func TestPythonsTypes(t *testing.T) {
 	}
 }
 
-// A float16 is (-1)^sign · 2^(exponent-15) · (1 + fraction/1024). If the
-// exponent is 0, it is (-1)^sign · 2^-14 · fraction/1024.
+// Every float16 bit pattern converts to the value that IEEE 754 defines: (-1)^sign · 2^(exponent-15) · (1 +
+// fraction/1024), or (-1)^sign · 2^-14 · fraction/1024 if the exponent is 0.
 func TestHalf(t *testing.T) {
 	for h := range 1 << 16 {
 		sign, exponent, fraction := h>>15, h>>10&31, h&1023
@@ -146,12 +146,12 @@ func TestHalf(t *testing.T) {
 	}
 }
 
-// A value that float32 can't represent exactly is an error.
+// Reading a value that float32 can't represent exactly returns an error.
 func TestLostValues(t *testing.T) {
 	for _, c := range []struct {
 		name, typ string
 		value     uint64
-		want      string // of the error; "" if there is none
+		want      string // substring of the expected error, or "" for success
 	}{
 		{"2^24+1", "I64", 1<<24 + 1, "I64 value 16777217 cannot be represented as float32"},
 		{"-(2^24+1)", "I64", ^uint64(1 << 24), " value -16777217"},
@@ -170,7 +170,7 @@ func TestLostValues(t *testing.T) {
 		{"not a number", "F64", math.Float64bits(math.NaN()), ""},
 	} {
 		size := dtypes[c.typ].size
-		// The value follows a zero, since every value must be checked.
+		// Put a zero first, to verify that values after the first are also checked.
 		value := make([]byte, size, 2*size)
 		value = append(value, binary.LittleEndian.AppendUint64(nil, c.value)[:size]...)
 		header := fmt.Sprintf(`{"a":{"dtype":%q,"shape":[2],"data_offsets":[0,%d]}}`, c.typ, 2*size)
@@ -241,7 +241,7 @@ func TestMalformed(t *testing.T) {
 	}
 }
 
-// A header takes memory for the tensors that it describes.
+// A header with a million invalid entries is rejected at the first entry, with at most 1 MiB allocated.
 func TestHeaderMemory(t *testing.T) {
 	var nothing strings.Builder
 	for i := range 1 << 20 {
@@ -274,8 +274,8 @@ func TestManyTensors(t *testing.T) {
 	}
 }
 
-// Whatever is read without an error is written and read again with the same
-// bits. Nothing panics, and no more is allocated than the file is large.
+// FuzzSafetensors checks that reading arbitrary bytes never panics, and that successfully read tensors are
+// bit-identical after being written and read again.
 func FuzzSafetensors(f *testing.F) {
 	for _, c := range malformed {
 		f.Add(c.data)

@@ -18,7 +18,8 @@ import (
 	"time"
 )
 
-// If any file is replaced by a named pipe, the error names it. Nothing blocks.
+// If a checkpoint file is replaced by a named pipe, Load, Save and Steps must not block. If Load needs that file, its
+// error names the pipe.
 func TestNamedPipes(t *testing.T) {
 	for _, name := range []string{Latest, Best, "step-2/state.json", "step-2/model.safetensors"} {
 		dir := t.TempDir()
@@ -49,18 +50,19 @@ func TestNamedPipes(t *testing.T) {
 	}
 }
 
-// TestSaveElsewhere is the second process of TestLocked.
+// TestSaveElsewhere is not a real test. TestLocked runs it as a subprocess, which saves a checkpoint and then stays
+// alive to hold the directory lock.
 func TestSaveElsewhere(t *testing.T) {
 	dir := os.Getenv("CHECKPOINT_DIR")
 	if dir == "" {
 		t.Skip("TestLocked starts it")
 	}
 	fmt.Println("error:", Save(dir, other(7), 1))
-	bufio.NewReader(os.Stdin).ReadByte() // wait for the end of the input
+	bufio.NewReader(os.Stdin).ReadByte() // block until stdin is closed
 }
 
-// saveElsewhere saves step 7 in another process, which runs until kill is
-// called.
+// saveInSubprocess saves step 7 in a subprocess and returns the text of Save's error, or "<nil>". The subprocess
+// keeps running until kill is called.
 func saveElsewhere(t *testing.T, dir string) (says string, kill func()) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestSaveElsewhere$")
@@ -91,10 +93,10 @@ func saveElsewhere(t *testing.T, dir string) (says string, kill func()) {
 	return "", nil
 }
 
-// While one process has saved to a directory, other processes can't change it.
-// The lock ends with the process, even if that is killed.
+// Saving a checkpoint locks its directory against changes by other processes. The lock is released by Unlock or when
+// the process exits, even if it is killed.
 func TestLocked(t *testing.T) {
-	t.Parallel() // it waits for locks
+	t.Parallel() // most of the time is spent waiting for locks
 	dir := t.TempDir()
 	says, kill := saveElsewhere(t, dir)
 	if says != "<nil>" {
@@ -129,7 +131,7 @@ func TestLocked(t *testing.T) {
 	}
 }
 
-// Lock creates the directory, and leaves no files in it.
+// Lock creates the directory if necessary, and leaves nothing in it except the lock file.
 func TestLock(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new", "dir")
 	if err := Lock(dir); err != nil {
@@ -141,7 +143,7 @@ func TestLock(t *testing.T) {
 	save(t, dir, content(1), 0)
 }
 
-// Every call that finds an unwritable directory gives the same message.
+// Claim, Lock, Save and SetMetric all report an unwritable directory with the same permission error.
 func TestUnwritableDirectory(t *testing.T) {
 	if os.Geteuid() == 0 {
 		t.Skip("root can write everywhere")

@@ -7,7 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/optim"
 )
 
-// The learning rate decreases from 1/2 to 0 over four updates.
+// This example minimizes x²/2 with momentum and a learning rate that decreases linearly from 0.5 to 0 over four
+// updates.
 func ExampleSGD() {
 	opt := &optim.SGD{LR: optim.Linear(0.5, 4), Momentum: 0.5}
 	value, grad := []float32{8}, []float32{0}
@@ -26,9 +27,8 @@ func ExampleSGD() {
 	// -0.53125
 }
 
-// A common recipe: the learning rate rises during the first tenth of the steps,
-// then follows a cosine. Only weights decay. The norm of the gradients is
-// limited to 1.
+// This example shows a common recipe: learning rate warmup for the first 10% of the steps followed by cosine decay,
+// weight decay that excludes biases, and gradient clipping to a norm of 1.
 func ExampleAdamW() {
 	const steps = 1000
 	opt := &optim.AdamW{

@@ -10,11 +10,11 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// tensors holds the values of each parameter.
+// tensors maps parameter names to their values.
 type tensors map[string][]float32
 
-// golden is the content of testdata/torch.json: the values of a small model
-// after each of 20 steps with PyTorch's optimizers. testdata/make.py writes it.
+// golden holds the contents of testdata/torch.json, which testdata/make.py generates: a small model's parameters
+// after each of 20 steps with PyTorch's optimizers.
 type golden struct {
 	Parts []trainer.ParamRange
 	Start tensors
@@ -43,7 +43,7 @@ func readGolden(t *testing.T) (g golden) {
 	return g
 }
 
-// arena returns the values of all parameters, one after the other.
+// flatten concatenates the values of all parameters into one slice.
 func (g golden) arena(values tensors) (all []float32) {
 	for _, p := range g.Parts {
 		all = append(all, values[p.Name]...)
@@ -111,7 +111,6 @@ func TestTorch(t *testing.T) {
 	}
 }
 
-// The schedules are PyTorch's up to their end.
 func TestTorchSchedules(t *testing.T) {
 	g := readGolden(t)
 	for name, at := range map[string]Schedule{
@@ -134,7 +133,7 @@ func TestTorchSchedules(t *testing.T) {
 	}
 }
 
-// Cosine stays at its lowest rate. PyTorch's rises again.
+// After its last step, Cosine stays at the minimum learning rate, whereas PyTorch's schedule rises again.
 func TestCosineStays(t *testing.T) {
 	at := Cosine(0.1, 10, 0.01)
 	for step, torch := range readGolden(t).Schedules["cosine past its end"] {
@@ -147,10 +146,10 @@ func TestCosineStays(t *testing.T) {
 	}
 }
 
-// near reports whether got differs from want by at most a fraction of want.
+// isClose reports whether got equals want within the relative tolerance relTol.
 func near(got, want, share float64) bool { return math.Abs(got-want) <= share*math.Abs(want) }
 
-// distance returns ‖a-b‖/‖b‖.
+// relativeError returns ‖a-b‖/‖b‖, or +Inf if the lengths differ.
 func distance(a, b []float32) float64 {
 	if len(a) != len(b) {
 		return math.Inf(1)

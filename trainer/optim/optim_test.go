@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-// optimizer has the methods of SGD and AdamW that the tests use.
+// optimizer is the interface that these tests use for both SGD and AdamW.
 type optimizer interface {
 	trainer.Optimizer
 	Norm() float64
@@ -26,7 +26,7 @@ var (
 	_ optimizer = new(AdamW)
 )
 
-// kinds makes optimizers with different settings.
+// optimizerFactories maps test case names to constructors for differently configured optimizers.
 var kinds = map[string]func() optimizer{
 	"sgd":          func() optimizer { return &SGD{LR: Linear(0.1, 9)} },
 	"sgd momentum": func() optimizer { return &SGD{LR: Linear(0.1, 9), Momentum: 0.9} },
@@ -41,8 +41,8 @@ var kinds = map[string]func() optimizer{
 	},
 }
 
-// twin implements the formulas of both optimizers, one value at a time. The
-// conversions keep the compiler from fusing multiplications and additions.
+// referenceOptimizer is a scalar implementation of SGD and AdamW. Its explicit float32 conversions keep the compiler
+// from fusing multiplications and additions.
 type twin struct{ a, b map[int]float32 }
 
 func (w *twin) update(o optimizer, u update) {
@@ -116,7 +116,7 @@ func common(o optimizer) settings {
 	panic("another optimizer")
 }
 
-// cut returns parameters of these lengths. Every second one is a bias.
+// makeParams returns contiguous parameter ranges with the given lengths, alternating between weights and biases.
 func cut(lengths ...int) (parts []trainer.ParamRange) {
 	end := 0
 	for i, n := range lengths {
@@ -130,8 +130,7 @@ func cut(lengths ...int) (parts []trainer.ParamRange) {
 	return parts
 }
 
-// gradients fills g with whole numbers. Their norm has the same bits however
-// the sum is divided.
+// fillGradients fills g with small random integers, so that the gradient norm does not depend on the summation order.
 func gradients(g []float32, step int) {
 	r := rand.New(rand.NewPCG(2, uint64(step)))
 	for i := range g {
@@ -139,8 +138,8 @@ func gradients(g []float32, step int) {
 	}
 }
 
-// run makes steps updates, starting with update first. It returns the values
-// and the state.
+// runUpdates updates value in place for the given number of steps, starting at step first. The gradients are random,
+// and are seeded by the step number.
 func run(t *testing.T, o optimizer, value []float32, first, steps int, scale float64, parts []trainer.ParamRange) {
 	t.Helper()
 	grad := make([]float32, len(value))
@@ -152,7 +151,7 @@ func run(t *testing.T, o optimizer, value []float32, first, steps int, scale flo
 	}
 }
 
-// start returns n first values.
+// initialValues returns n normally distributed values from a fixed seed.
 func start(n int) []float32 {
 	r, value := rand.New(rand.NewPCG(1, 1)), make([]float32, n)
 	for i := range value {
@@ -187,8 +186,8 @@ func TestUpdateIsTheFormula(t *testing.T) {
 	}
 }
 
-// The value 1 has the gradients 1, 2 and 4, with momentum 1/2 and learning rate
-// 1/4. The state is 1, 2.5 and 5.25. All these numbers are exact in binary.
+// SGD matches a worked example in which all numbers are exact in binary. With gradients 1, 2 and 4 and a momentum of
+// 0.5, the momentum buffer is 1, 2.5 and 5.25.
 func TestSGDByHand(t *testing.T) {
 	o := &SGD{LR: Constant(0.25), Momentum: 0.5}
 	value, grad := []float32{1}, []float32{0}
@@ -204,8 +203,8 @@ func TestSGDByHand(t *testing.T) {
 	}
 }
 
-// The first step of AdamW changes a value by the learning rate, for any
-// gradient.
+// The zero values of SGD and AdamW use PyTorch's default learning rate of 0.001. AdamW's first step moves a parameter
+// by the learning rate, regardless of the gradient's magnitude.
 func TestZeroOptimizers(t *testing.T) {
 	for _, c := range []struct {
 		optimizer
@@ -219,12 +218,12 @@ func TestZeroOptimizers(t *testing.T) {
 	}
 }
 
-// An update has the same bits however the values are divided into parameters.
+// An optimizer update produces bit-identical results regardless of how the values are divided into parameters.
 func TestPartsAreTheWhole(t *testing.T) {
 	const n = 3*blockSize + 17
 	for name, make := range kinds {
 		if common(make()).decay != nil {
-			continue // its result depends on the parameters
+			continue // selective weight decay depends on the parameter boundaries
 		}
 		whole, value := make(), start(n)
 		run(t, whole, value, 0, 8, 1, cut(n))
@@ -238,7 +237,7 @@ func TestPartsAreTheWhole(t *testing.T) {
 	}
 }
 
-// Neighboring parameters with the same decay are updated together.
+// Adjacent parameters with the same weight decay are merged, and are updated in blocks of at most blockSize values.
 func TestRuns(t *testing.T) {
 	for _, c := range []struct {
 		weightDecay float64
@@ -271,7 +270,7 @@ func TestRuns(t *testing.T) {
 	}
 }
 
-// A parameter without a gradient keeps its value and its state.
+// A parameter that is omitted from Update.Params keeps its value, gradient and optimizer state.
 func TestOtherParametersStay(t *testing.T) {
 	for name, make := range kinds {
 		all := cut(5, 7, 40, 3)
@@ -301,7 +300,7 @@ func TestOtherParametersStay(t *testing.T) {
 	}
 }
 
-// Scale has the same effect as gradients that are already scaled.
+// Setting Update.Scale is equivalent to multiplying the gradients by that factor beforehand.
 func TestScale(t *testing.T) {
 	for name, make := range kinds {
 		a, b := make(), make()
@@ -347,13 +346,13 @@ func TestNorm(t *testing.T) {
 	}
 }
 
-// The largest gradients are clipped correctly, though their squares overflow a
-// float32. PyTorch's 1e-6 matters only if the norm is very small.
+// Clipping by norm is correct even for gradients whose squares overflow float32. As in PyTorch, 1e-6 is added to the
+// norm, which matters only when the norm is tiny.
 func TestClipByNorm(t *testing.T) {
 	for _, c := range []struct {
 		grad  float32
 		bound float64
-		share float64 // remaining fraction of the gradient
+		share float64 // fraction of the gradient that remains after clipping
 	}{
 		{0.5, 1, 1},
 		{4, 1, 1 / (4 + 1e-6)},
@@ -374,7 +373,7 @@ func TestClipByNorm(t *testing.T) {
 	}
 }
 
-// An update has the same bits with and without vector instructions.
+// Optimizer updates are bit-identical with and without SIMD instructions.
 func TestAllProcessorsAgree(t *testing.T) {
 	if !vek.Info().Acceleration {
 		t.Skip("this processor has no vector instructions that vek32 knows")
@@ -393,7 +392,7 @@ func TestAllProcessorsAgree(t *testing.T) {
 	}
 }
 
-// A restored optimizer continues with the same bits.
+// An optimizer restored from saved state produces bit-identical results to one that was never interrupted.
 func TestRestore(t *testing.T) {
 	for name, make := range kinds {
 		for stop := range 4 {
@@ -419,7 +418,6 @@ func TestRestore(t *testing.T) {
 	}
 }
 
-// An empty state resets an optimizer, even after updates.
 func TestRestoreNothing(t *testing.T) {
 	for name, make := range kinds {
 		o, fresh, a, b := make(), make(), start(40), start(40)
@@ -438,7 +436,7 @@ func TestRestoreNothing(t *testing.T) {
 	}
 }
 
-// The states have PyTorch's names. Changes of the returned map don't affect the
+// State uses PyTorch's key names, and returns live slices in a new map, so deleting a key doesn't affect the
 // optimizer.
 func TestState(t *testing.T) {
 	for _, c := range []struct {
@@ -474,8 +472,8 @@ func TestState(t *testing.T) {
 	}
 }
 
-// If an update fails, no value, gradient or state has changed, nor has the
-// norm.
+// Update rejects invalid arguments and settings without changing the parameters, gradients, optimizer state or
+// reported gradient norm.
 func TestUpdateErrors(t *testing.T) {
 	nan, inf := math.NaN(), math.Inf(1)
 	for want, spoil := range map[string]func(*SGD, *update){
@@ -518,7 +516,7 @@ func TestUpdateErrors(t *testing.T) {
 	}
 }
 
-// update is a trainer.Update of values in host memory.
+// hostUpdate is like trainer.Update, but holds the values and gradients in plain slices.
 type update struct {
 	Step        int
 	Value, Grad []float32
@@ -530,7 +528,7 @@ func (u update) of() trainer.Update {
 	return trainer.Update{Step: u.Step, Value: trainer.Floats{Host: u.Value}, Grad: trainer.Floats{Host: u.Grad}, Scale: u.Scale, Params: u.Params}
 }
 
-// kept returns the optimizer's state.
+// hostState returns the optimizer's state as plain slices.
 func kept(o optimizer) map[string][]float32 {
 	all := map[string][]float32{}
 	for name, s := range o.State() {
@@ -539,8 +537,8 @@ func kept(o optimizer) map[string][]float32 {
 	return all
 }
 
-// fails makes a correct update and then one that spoil has changed, which must
-// fail.
+// checkUpdateFails runs one valid update, and then an update modified by corrupt. The second update must return an
+// error containing want, and have no side effects.
 func fails(t *testing.T, o optimizer, want string, spoil func(*update)) {
 	t.Helper()
 	u := update{Value: start(5), Grad: start(5), Scale: 1, Params: cut(3, 2)}
@@ -560,7 +558,6 @@ func fails(t *testing.T, o optimizer, want string, spoil func(*update)) {
 	}
 }
 
-// If the first update fails, there is no state.
 func TestFirstUpdateFails(t *testing.T) {
 	for name, make := range kinds {
 		o := make()
@@ -596,7 +593,7 @@ func TestRestoreErrors(t *testing.T) {
 			t.Errorf("%q: the error changed the state to %s, want %s", c.want, now, before)
 		}
 	}
-	// A new optimizer doesn't know the model, so the first update finds the error.
+	// A new optimizer doesn't know the model's size, so the mismatch is only detected by the first update.
 	o := &SGD{Momentum: 0.9}
 	if err := o.Restore(state{"momentum": {1, 2, 3}}); err != nil {
 		t.Fatal(err)
@@ -616,9 +613,9 @@ func TestUpdateAllocates(t *testing.T) {
 	}
 }
 
-// The speed counts the bytes that an update reads and writes: values, gradients
-// and each state. It leaves out the extra read of the gradients for the norm.
-// memmove of the same number of bytes is the limit.
+// BenchmarkUpdate measures optimizer throughput as the bytes of parameters, gradients and state that an update reads
+// and writes, excluding the extra pass for the gradient norm. The memmove cases copy the same number of bytes, as an
+// upper bound.
 func BenchmarkUpdate(b *testing.B) {
 	for _, n := range []int{784*512 + 512 + 512*10 + 10, 25_000_000} {
 		u := update{Value: make([]float32, n), Grad: make([]float32, n), Scale: 1, Params: cut(n)}

@@ -20,8 +20,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// examples returns a batch in the host's memory: random images and labels of
-// type L.
+// randomBatch returns a batch in host memory with random images and random labels of type L.
 func examples[L batch.Element](t testing.TB, seed uint64, rows, width, classes, padded int) *batch.Batch {
 	t.Helper()
 	r := rand.New(rand.NewPCG(seed, 9))
@@ -44,7 +43,7 @@ func from(t testing.TB, step batch.Step, columns ...batch.Column) *batch.Batch {
 	return b
 }
 
-// on copies a batch to the GPU, until the end of the test.
+// copyToGPU returns a copy of b in GPU memory, which is freed when the test ends.
 func on(t testing.TB, e *gpu.Engine, b *batch.Batch) *batch.Batch {
 	t.Helper()
 	m, err := e.Device.Alloc(max(1, b.Bytes()))
@@ -62,7 +61,7 @@ func on(t testing.TB, e *gpu.Engine, b *batch.Batch) *batch.Batch {
 	return &batch.Batch{Step: b.Step, Layout: b.Layout, Addr: m.Addr}
 }
 
-// pair is the same model on the host and on a GPU.
+// modelPair holds a CPU version and a GPU version of the same model.
 type pair struct {
 	host   *nn.Classifier
 	device *gpu.Classifier
@@ -88,7 +87,7 @@ func newPair(t testing.TB, e *gpu.Engine, net func() []nn.Layer, change func(nam
 	return p
 }
 
-// small returns a net with all kinds of layers, for planes of 12×12.
+// smallCNN returns a network for 12×12 images with convolution, pooling, batch norm, ReLU, dropout and linear layers.
 func small() []nn.Layer {
 	return []nn.Layer{
 		&nn.Conv2D{Name: "conv", In: 1, Out: 4, Height: 12, Width: 12, Kernel: 3, Padding: 1},
@@ -104,11 +103,11 @@ func small() []nn.Layer {
 	}
 }
 
-// resnet returns the small ResNet, for planes of 12×12.
+// smallResNet returns a ResNet for single-channel 12×12 images and 4 classes.
 func resnet() []nn.Layer { return nn.SmallResNet(1, 12, 12, 4) }
 
-// nested returns a net for planes of 9×16, with layers inside layers in all
-// positions, and with squares of pooling that overlap or leave gaps.
+// nestedNet returns a network for 9×16 images that nests Residual and Sequential layers inside each other. Its
+// pooling windows overlap or leave gaps.
 func nested() []nn.Layer {
 	conv := func(name string, in, height, width, kernel, stride int) nn.Layer {
 		return &nn.Conv2D{Name: name, In: in, Out: 3, Height: height, Width: width, Kernel: kernel, Stride: stride, Padding: kernel / 2, NoBias: true}
@@ -138,14 +137,14 @@ func nested() []nn.Layer {
 
 func mlp() []nn.Layer { return nn.MLP(144, 32, 4) }
 
-// A classifier on a GPU has the first values of one on the host, and then the
-// same losses, gradients, buffers and dropout but for rounding: with frozen
-// parameters, with padding, and with labels of any type.
+// A GPU classifier starts with the same weights as a CPU (host) classifier, and computes the same losses, gradients,
+// buffers and dropout masks, up to rounding. The cases cover frozen parameters, padding, and every integer label
+// type.
 func TestStepsAreTheHosts(t *testing.T) {
 	for name, net := range map[string]func() []nn.Layer{"mlp": mlp, "cnn": small, "nested": nested, "resnet": resnet} {
 		for _, frozen := range []string{"", "conv", "fc2", "weight", "bn"} {
 			if name == "resnet" && frozen != "" {
-				continue // it is slow, and nested has the same layers
+				continue // ResNet is slow, and nestedNet covers the same layer types
 			}
 			t.Run(name+"/without "+frozen, func(t *testing.T) {
 				e := open(t)
@@ -160,7 +159,7 @@ func TestStepsAreTheHosts(t *testing.T) {
 						t.Errorf("parameter %d is %s %v %v, want %s %v %v with the same values", i, q.Name, q.Shape, q.Role, h.Name, h.Shape, h.Role)
 					}
 				}
-				for step, b := range []*batch.Batch{ // memory grows and is used again
+				for step, b := range []*batch.Batch{ // varying batch sizes make the GPU buffers grow and be reused
 					examples[uint8](t, 0, 7, 144, 4, 0), examples[int32](t, 1, 16, 144, 4, 1), examples[int64](t, 2, 5, 144, 4, 2), examples[int8](t, 3, 20, 144, 4, 0),
 					examples[uint16](t, 4, 3, 144, 4, 1), examples[int16](t, 5, 4, 144, 4, 0), examples[uint32](t, 6, 5, 144, 4, 0), examples[uint64](t, 7, 9, 144, 4, 3),
 				} {
@@ -204,7 +203,8 @@ func TestStepsAreTheHosts(t *testing.T) {
 	}
 }
 
-// TestWithoutBLAS runs TestStepsAreTheHosts without cuBLAS.
+// The GPU's training steps also match the CPU's when cuBLAS is disabled. This test reruns the comparison in a
+// subprocess with SHARDFEED_CUBLAS=none.
 func TestWithoutBLAS(t *testing.T) {
 	open(t)
 	if os.Getenv("SHARDFEED_CUBLAS") == "none" {
@@ -217,7 +217,7 @@ func TestWithoutBLAS(t *testing.T) {
 	}
 }
 
-// A batch that isn't larger than an earlier one needs no new memory.
+// A batch that is no larger than an earlier batch allocates no new GPU or pinned memory.
 func TestMemoryIsKept(t *testing.T) {
 	e := open(t)
 	p := newPair(t, e, small, nil)
@@ -242,7 +242,8 @@ func TestMemoryIsKept(t *testing.T) {
 	}
 }
 
-// A label that is no class is an error that names it.
+// Step and Evaluate return a LabelError for the first label that is not a valid class index. Predict ignores the
+// labels.
 func TestLabelError(t *testing.T) {
 	e := open(t)
 	p := newPair(t, e, mlp, nil)
@@ -319,7 +320,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// The GPU refuses what the host refuses, with the same words.
+// The GPU classifier rejects the same invalid networks and inputs as the CPU classifier, with identical messages.
 func TestRefusesAsTheHost(t *testing.T) {
 	e := open(t)
 	labels := batch.Values("label", make([]int64, 2))
@@ -372,10 +373,10 @@ func TestRefusesAsTheHost(t *testing.T) {
 	}
 }
 
-// hiding has a BatchNorm that SyncBatchNorm can't reach.
+// hiding wraps a layer so that SyncBatchNorm can't see a BatchNorm inside it.
 type hiding struct{ nn.Layer }
 
-// block is a program's own layer with layers inside it.
+// block is a user-defined layer that contains other layers.
 type block struct{ nn.Sequential }
 
 func TestInitRefuses(t *testing.T) {
@@ -396,12 +397,12 @@ func TestInitRefuses(t *testing.T) {
 	}
 }
 
-// With SyncBatchNorm, any number of ranks give what the host gives with all
-// rows, even if a rank has no rows or is idle.
+// With SyncBatchNorm, a batch that is split across GPU ranks produces the same loss, gradients and statistics as the
+// whole batch on the CPU, even if a rank has no rows or calls StepEmpty.
 func TestSyncBatchNorm(t *testing.T) {
 	const rows, idle = 9, -1
 	all := examples[int64](t, 2, rows, 144, 4, 0)
-	// part returns the rows of a rank.
+	// part returns the rank's slice of the batch.
 	part := func(shares []int, rank int) *batch.Batch {
 		start := 0
 		for _, share := range shares[:rank] {

@@ -23,8 +23,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// epoch trains on two batches from a pool of page-locked slabs, with NCCL, and
-// then closes everything in order. If a Close fails, it calls it once more.
+// trainOneEpoch opens a GPU and an NCCL group, trains on two batches in pinned memory, and then closes all resources
+// in reverse order. It retries a failed Close once.
 func epoch(ctx context.Context) (err error) {
 	var closers []func() error
 	closing := func(f func() error) { closers = append(closers, f) }
@@ -96,8 +96,8 @@ func epoch(ctx context.Context) (err error) {
 
 var every = flag.Int("every", 11, "test the failure of every n-th call of the driver; 1 takes minutes")
 
-// Parameters stay valid after their group is closed, and are an error after the
-// GPU is.
+// A model can still be evaluated after its process group is closed. After the GPU is closed, using the model returns
+// an error.
 func TestModelAfterClose(t *testing.T) {
 	e := open(t)
 	g, err := nccl.Join(t.Context(), rendezvous.World{Size: 1, LocalSize: 1}, e)
@@ -136,8 +136,8 @@ func TestModelAfterClose(t *testing.T) {
 	}
 }
 
-// If any call of the driver fails, from Open to Close, there is an error that
-// names it, nothing hangs, and nothing is left behind.
+// A failure is injected into CUDA driver calls throughout a training run, one call at a time. Each failure must be
+// returned as an error, without a hang or a resource leak.
 func TestEveryCallFails(t *testing.T) {
 	if !cudasim.Present() || testing.Short() {
 		t.Skip("it needs the simulated driver, and takes long")
@@ -186,8 +186,8 @@ func TestEveryCallFails(t *testing.T) {
 	}
 }
 
-// If the GPU is lost, all further calls of the driver fail. That is an error at
-// any time, and never a hang.
+// Once a GPU is lost, all further driver calls fail. Whenever that happens, training must return an error rather than
+// hang or panic.
 func TestLostGPU(t *testing.T) {
 	if !cudasim.Present() || testing.Short() {
 		t.Skip("it needs the simulated driver, and takes long")
@@ -204,7 +204,7 @@ func TestLostGPU(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		cmd := exec.CommandContext(ctx, os.Args[0], "-test.run", "LostGPU")
 		cmd.Env = append(os.Environ(), "SHARDFEED_LOST=1", fmt.Sprintf("SIM_FAIL=*@%d=719", n), "SIM_LEAKS=0", "GORACE=atexit_sleep_ms=10")
-		out, _ := cmd.CombinedOutput() // it can't free anything
+		out, _ := cmd.CombinedOutput() // ignore the exit status, since the subprocess can't free its GPU resources
 		if ctx.Err() != nil || !strings.Contains(string(out), "lost: ") || strings.Contains(string(out), "panic") {
 			t.Errorf("lost at call %d: %v\n%s", n, ctx.Err(), out)
 		}

@@ -16,8 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// numbers is a data set of the numbers from 0 to 15 in binary. The label says
-// whether a number is above 7.
+// numbers is a dataset of the integers 0 to 15, encoded in binary. The label is 1 if the integer is greater than 7.
 type numbers struct{}
 
 func (numbers) Len() int { return 16 }
@@ -32,8 +31,8 @@ func (numbers) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Values("image", bits, 4), batch.Values("label", labels))
 }
 
-// Train on GPUs, one for each rank. This program runs as a single rank, or as
-// several if a launcher starts it.
+// This example trains with one GPU per rank. It runs as a single rank, or as several ranks when started by a launcher
+// such as torchrun.
 func Example() {
 	ctx := context.Background()
 	world, err := rendezvous.FromEnv()

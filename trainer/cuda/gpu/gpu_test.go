@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 	os.Exit(cudasim.Main(m))
 }
 
-// open opens GPU 0 until the end of the test, or skips the test.
+// openGPU opens GPU 0 and closes it when the test ends. It skips the test if no GPU is available.
 func open(t testing.TB) *gpu.Engine {
 	t.Helper()
 	if _, err := cuda.Count(); err != nil {
@@ -73,8 +73,8 @@ func random(r *rand.Rand, n int) []float32 {
 	return v
 }
 
-// Read returns what Write wrote, also for slices and for more than is copied at
-// a time. New memory is zero.
+// Newly allocated GPU memory is zeroed, and written values can be read back, including through subslices and for
+// sizes that need several transfers. Alloc rejects invalid sizes.
 func TestMemory(t *testing.T) {
 	e, r := open(t), rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{0, 1, 1000, 1<<18 - 1, 1 << 18, 1<<18 + 1, 1 << 19} {
@@ -110,7 +110,7 @@ func TestMemory(t *testing.T) {
 	}
 }
 
-// After Close, all uses of values on the GPU are errors.
+// After the Engine is closed, every operation on its GPU memory returns an error.
 func TestUseAfterClose(t *testing.T) {
 	e := open(t)
 	f := alloc(t, e, []float32{1, 2, 3})
@@ -144,8 +144,8 @@ func TestUseAfterClose(t *testing.T) {
 	}
 }
 
-// CheckFinite finds the last infinity or NaN, even if what follows overwrites
-// it.
+// CheckFinite returns the index of the last infinity or NaN, even if the memory is overwritten before the
+// asynchronous result is read.
 func TestCheckFinite(t *testing.T) {
 	e := open(t)
 	for _, n := range []int{1, 7, 1000, 5000} {
@@ -179,8 +179,8 @@ func TestCheckFinite(t *testing.T) {
 	}
 }
 
-// The optimizers give the same values and states on a GPU as on the host, and a
-// state can move from one to the other.
+// Each optimizer computes the same weights and state on the GPU as on the CPU, and state saved on either device can
+// be restored on the other.
 func TestOptimizers(t *testing.T) {
 	const n = 3000
 	parts := []trainer.ParamRange{{Name: "a", Shape: []int{10, 100}, From: 0, To: 1000}, {Name: "b", Shape: []int{1000}, From: 1000, To: 2000}, {Name: "none", Shape: []int{0}, From: 2000, To: 2000}, {Name: "d", Shape: []int{20, 45}, From: 2100, To: n}}
@@ -233,7 +233,7 @@ func TestOptimizers(t *testing.T) {
 				t.Errorf("%d states, want %d", len(states), len(hostStates))
 			}
 			before := cudasim.Now().Memories
-			for range 3 { // in place, without more memory
+			for range 3 { // Restore must reuse the existing memory
 				if err := errors.Join(host.Restore(states), device.Restore(hostStates)); err != nil {
 					t.Error(err)
 				}
@@ -246,7 +246,7 @@ func TestOptimizers(t *testing.T) {
 	}
 }
 
-// near fails if ‖got-want‖ > tolerance·‖want‖, unless the difference is tiny.
+// checkClose fails the test if ‖got-want‖ exceeds tolerance·‖want‖ plus a small absolute tolerance.
 func near(t *testing.T, what string, got, want []float32, tolerance float64) {
 	t.Helper()
 	if len(got) != len(want) {
@@ -258,8 +258,8 @@ func near(t *testing.T, what string, got, want []float32, tolerance float64) {
 		diff += (float64(got[i]) - float64(w)) * (float64(got[i]) - float64(w))
 		norm += float64(w) * float64(w)
 	}
-	// The gradient of a bias before batch norm is 0 but for rounding, which depends on the
-	// BLAS. So the test also allows an absolute error.
+	// The gradient of a bias that precedes batch norm is zero except for rounding errors, which depend on the BLAS
+	// library. A relative tolerance alone would therefore be too strict.
 	if !(math.Sqrt(diff) <= tolerance*math.Sqrt(norm)+4e-6*math.Sqrt(float64(len(want)))) {
 		t.Errorf("%s: they differ by %.2g, of %.2g", what, math.Sqrt(diff), math.Sqrt(norm))
 	}

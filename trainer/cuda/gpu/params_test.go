@@ -33,7 +33,7 @@ func wantError(t *testing.T, what string, err error, want string) {
 	}
 }
 
-// pretrained returns the weights of small after a step.
+// pretrainedTensors returns the weights and buffers of a smallCNN after one forward and backward pass on the CPU.
 func pretrained(t *testing.T, e *gpu.Engine) (tensors []trainer.Tensor) {
 	host := newPair(t, e, small, nil).host
 	_, err := host.Step(t.Context(), examples[int64](t, 1, 8, 144, 4, 0), 1, func(int) {})
@@ -44,7 +44,7 @@ func pretrained(t *testing.T, e *gpu.Engine) (tensors []trainer.Tensor) {
 	return tensors
 }
 
-// sameLogits compares the outputs of both models for b.
+// checkLogitsMatch checks that the CPU and GPU models compute approximately the same logits for b.
 func (p pair) sameLogits(t *testing.T, what string, e *gpu.Engine, b *batch.Batch) {
 	t.Helper()
 	got, err := p.device.Logits(t.Context(), on(t, e, b), []float32{7})
@@ -90,7 +90,8 @@ func TestServesACheckpoint(t *testing.T) {
 	wantError(t, "a nil layer", err, "contains a nil layer")
 }
 
-// Stages of fine-tuning give the host's losses, and each frees the last one's network.
+// Each stage of fine-tuning computes the same losses on the GPU as on the CPU, and frees the GPU memory of the
+// previous stage's network.
 func TestFineTuning(t *testing.T) {
 	e, ctx := open(t), t.Context()
 	g, err := nccl.Join(ctx, rendezvous.World{Size: 1, LocalSize: 1}, e)
@@ -116,7 +117,7 @@ func TestFineTuning(t *testing.T) {
 			}
 			net[len(net)-1] = &nn.Linear{Name: "head", In: 16, Out: 3}
 		},
-		func(m trainer.Model[*batch.Batch], net []nn.Layer) { // only the head is loaded to the host
+		func(m trainer.Model[*batch.Batch], net []nn.Layer) { // only the new head is loaded into host memory
 			net[len(net)-1] = &nn.Linear{Name: "fc2", In: 16, Out: 4}
 			must(t, trainer.Load(m, tensors))
 		},
@@ -181,7 +182,7 @@ func TestNullLabels(t *testing.T) {
 	p := newPair(t, e, mlp, nil)
 	host := examples[int64](t, 1, 3, 144, 1, 1)
 	b := on(t, e, host)
-	b.SetNull("label", 2, batch.Null{Row: true}) // padding
+	b.SetNull("label", 2, batch.Null{Row: true}) // a null label is allowed in a padding row
 	must(t, p.device.Evaluate(t.Context(), b, new(nn.Score)))
 	b.SetNull("label", 1, batch.Null{Row: true})
 	const want = `"label" is null in sample 11`

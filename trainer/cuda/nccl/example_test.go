@@ -10,7 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// A launcher starts one process for each GPU. The example of package gpu goes on to train.
+// This example joins an NCCL group from one of the processes that a launcher such as torchrun starts, one per GPU.
+// The example in package gpu shows how to train with the group.
 func ExampleJoin() {
 	world, err := rendezvous.FromEnv()
 	if err != nil {

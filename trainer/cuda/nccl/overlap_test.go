@@ -15,7 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// slowModel queues a backward pass at once. Its batch is the time that the GPU takes for each parameter.
+// slowModel simulates a slow, asynchronous backward pass by queuing one GPU pause per parameter. In place of a batch,
+// its Step method takes the length of each pause.
 type slowModel struct {
 	device *cuda.Device
 	params []*trainer.Param
@@ -35,7 +36,7 @@ func (m *slowModel) Step(_ context.Context, each time.Duration, _ float64, ready
 	return 0, nil
 }
 
-// The time of the backward pass on the GPU doesn't count as all-reduce time.
+// Time that the GPU spends in the backward pass is not counted as all-reduce time.
 func TestOverlapOnDeviceClock(t *testing.T) {
 	needGPU(t)
 	const each = 400 * time.Millisecond
@@ -58,7 +59,7 @@ func TestOverlapOnDeviceClock(t *testing.T) {
 		if _, err := ddp.Step(t.Context(), each); err != nil {
 			t.Fatal(err)
 		}
-		// The first bucket is hidden, and the second can't be.
+		// The first bucket's all-reduce overlaps the backward pass, but the second bucket's cannot.
 		s := ddp.Stats()
 		if withNCCL && (s.Exposed <= 0 || s.AllReduce <= s.Exposed || s.AllReduce > each) || !withNCCL && s.AllReduce != 0 {
 			t.Errorf("with NCCL %v: %+v", withNCCL, s)

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/collective"
 )
 
-// connect returns a hub and a client for each rank, connected by pipes.
+// connectOverPipes returns a Hub and one Client per rank, connected by in-memory pipes.
 func connect(t testing.TB, ranks int) (*Hub, []*Client) {
 	h := NewHub("nccl", ranks)
 	clients := make([]*Client, ranks)
@@ -40,8 +40,8 @@ var (
 	exchange = collective.Op{Kind: collective.AllGather, Length: 3}
 )
 
-// Await returns once the last rank has made the call, and not before. An
-// exchange gives every rank the data of all.
+// Await blocks until every rank has posted the collective call. For an all-gather, it returns the data from all
+// ranks.
 func TestAgreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, clients := connect(t, 3)
@@ -79,7 +79,7 @@ func TestAgreed(t *testing.T) {
 	})
 }
 
-// A rank may be many calls ahead of the others.
+// One rank can post thousands of collective calls before another rank posts its first.
 func TestRunsAhead(t *testing.T) {
 	_, clients := connect(t, 2)
 	const calls = 2000
@@ -90,7 +90,7 @@ func TestRunsAhead(t *testing.T) {
 		clients[1].Post(n, sum, nil)
 	}
 	for _, c := range clients {
-		for n := uint64(calls); n >= 1; n-- { // in any order
+		for n := uint64(calls); n >= 1; n-- { // calls can be awaited in any order
 			if _, err := c.Await(t.Context(), n); err != nil {
 				t.Fatal(err)
 			}
@@ -98,8 +98,8 @@ func TestRunsAhead(t *testing.T) {
 	}
 }
 
-// Different calls break the group, with the same error for all later calls of
-// all ranks.
+// If the ranks post different collective operations, that call and all later calls fail with the same BrokenError on
+// every rank.
 func TestDiffer(t *testing.T) {
 	_, clients := connect(t, 3)
 	for _, c := range clients {
@@ -127,8 +127,8 @@ func TestDiffer(t *testing.T) {
 	}
 }
 
-// Late names the ranks that are missing. Await returns if its context has
-// ended.
+// MissingRanks lists the ranks that have not posted a collective call yet. Await stops waiting for them when its
+// context is canceled.
 func TestLate(t *testing.T) {
 	_, clients := connect(t, 4)
 	clients[1].Post(1, sum, nil)
@@ -139,7 +139,7 @@ func TestLate(t *testing.T) {
 	if _, err := clients[1].Await(ctx, 1); !errors.Is(err, gone) {
 		t.Errorf("with a context that has ended: %v", err)
 	}
-	for { // until both posts have arrived
+	for { // poll until the hub has received both posts
 		late, err := clients[1].MissingRanks(t.Context(), 1)
 		if err != nil {
 			t.Fatal(err)
@@ -150,7 +150,8 @@ func TestLate(t *testing.T) {
 	}
 }
 
-// If rank 0 times out first and ends its hub, another rank waits for its reason, and doesn't blame rank 0.
+// Rank 0 may time out first and close the hub while another rank is asking which ranks are missing. That rank must
+// wait for rank 0's timeout error, rather than blame rank 0 for the closed connection.
 func TestHubEndsBeforeItNamesTheLateRank(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		here, hub := net.Pipe()
@@ -176,7 +177,8 @@ func TestHubEndsBeforeItNamesTheLateRank(t *testing.T) {
 	})
 }
 
-// If a rank has left, calls of the others fail, whichever comes first.
+// When a rank leaves the group, a collective call fails on the remaining ranks, whether it was posted before or after
+// the departure.
 func TestLeave(t *testing.T) {
 	for _, before := range []bool{true, false} {
 		h, clients := connect(t, 3)
@@ -196,20 +198,20 @@ func TestLeave(t *testing.T) {
 		clients[0].Leave(t.Context())
 		over, cancel := context.WithCancel(t.Context())
 		cancel()
-		for { // until the hub has read both messages
+		for { // poll until the hub has received both Leave messages
 			if here := h.WaitForDepartures(over); slices.Equal(here, []int{2}) {
 				break
 			}
 		}
-		clients[2].Close() // without Leave
+		clients[2].Close() // disconnect without calling Leave
 		if here := h.WaitForDepartures(t.Context()); here != nil {
 			t.Errorf("Left returns %v", here)
 		}
 	}
 }
 
-// The hub closes a second connection of the same rank. Without a hub, Await
-// returns ErrLost.
+// Await returns ErrLost if the hub drops the connection, either because the same rank is already connected or because
+// the hub was closed.
 func TestLost(t *testing.T) {
 	h, clients := connect(t, 2)
 	agree := func(n uint64) {
@@ -223,7 +225,7 @@ func TestLost(t *testing.T) {
 			}
 		}
 	}
-	agree(1) // so both have connected
+	agree(1) // ensures that both ranks have connected
 	here, there := net.Pipe()
 	h.Serve(1, there)
 	second := NewClient(here, 2)
@@ -240,7 +242,7 @@ func TestLost(t *testing.T) {
 	clients[1].Leave(t.Context())
 }
 
-// overTCP returns a hub and the clients of two ranks, connected by TCP.
+// connectOverTCP returns a Hub and Clients for two ranks, connected over loopback TCP.
 func overTCP(t testing.TB) (*Hub, []*Client) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -263,7 +265,6 @@ func overTCP(t testing.TB) (*Hub, []*Client) {
 	return h, clients
 }
 
-// A large exchange goes over TCP.
 func TestTCP(t *testing.T) {
 	h, clients := overTCP(t)
 	big := bytes.Repeat([]byte("0123456789abcdef"), 1<<18)
@@ -331,8 +332,8 @@ func FuzzSplit(f *testing.F) {
 	})
 }
 
-// BenchmarkExchange measures an exchange of two ranks over TCP. Each step of
-// training waits for one.
+// BenchmarkExchange measures a small all-gather between two ranks over TCP. Every training step pays this latency
+// once.
 func BenchmarkExchange(b *testing.B) {
 	h, clients := overTCP(b)
 	for n := uint64(1); b.Loop(); n++ {

@@ -15,10 +15,10 @@ import (
 
 var manyRanks = flag.Bool("many-ranks", false, "let TestHubBytes also count a step on 1,024 ranks")
 
-// traffic counts the bytes of a hub.
+// hubTraffic counts the bytes that a Hub sends and receives.
 type traffic struct{ sent, received atomic.Int64 }
 
-// meter is one end of a connection, which counts the bytes written to it.
+// countingConn is a net.Conn that counts the bytes written to it.
 type meter struct {
 	net.Conn
 	written *atomic.Int64
@@ -29,7 +29,8 @@ func (m meter) Write(b []byte) (int, error) {
 	return m.Conn.Write(b)
 }
 
-// onRanks runs f on each rank of a group, and returns the traffic of its hub.
+// runOnRanks runs f on each rank of a new group, and returns the number of bytes that the group's Hub sent and
+// received.
 func onRanks(t *testing.T, size int, f func(g *Group)) *traffic {
 	counts := new(traffic)
 	hub := NewHub("nccl", size)
@@ -50,7 +51,8 @@ func onRanks(t *testing.T, size int, f func(g *Group)) *traffic {
 	return counts
 }
 
-// Only large all-gathers of equal lengths reach the library, and then on all ranks.
+// An all-gather is delegated to the communication library (such as NCCL) only if the payloads are large and equal in
+// length. All ranks make the same choice.
 func TestWhoGathers(t *testing.T) {
 	for _, c := range []struct {
 		lengths []int
@@ -87,8 +89,9 @@ func TestWhoGathers(t *testing.T) {
 	}
 }
 
-// resNet34Step returns the calls of a step of ResNet-34: five buckets, the report and the buffers.
-// With SyncBatchNorm, each of 36 layers adds an all-gather to both passes.
+// resNet34Collectives returns the collective calls in one ResNet-34 training step: five gradient all-reduces, an
+// all-gather of the step's status, and a buffer broadcast. With syncBatchNorm, each of the 36 batch norm layers adds
+// an all-gather to the forward pass and to the backward pass.
 func resNet34Step(syncBatchNorm bool) []collective.Op {
 	calls := slices.Repeat([]collective.Op{sum}, 5)
 	calls = append(calls, collective.Op{Kind: collective.AllGather, Length: 29}, collective.Op{Kind: collective.Broadcast})
@@ -102,7 +105,8 @@ func resNet34Step(syncBatchNorm bool) []collective.Op {
 	return calls
 }
 
-// The hub's bytes grow no faster than the ranks. With -v, the test prints them.
+// The number of bytes that the Hub sends and receives grows at most linearly with the number of ranks. Run with -v to
+// print the byte counts.
 func TestHubBytes(t *testing.T) {
 	sizes := []int{8, 64}
 	if *manyRanks {
@@ -135,7 +139,7 @@ func TestHubBytes(t *testing.T) {
 			t.Logf("%s on %d ranks: the hub sends %d bytes, and receives %d", name, size, sent, received)
 			most := int64(size * len(calls) * headerSize)
 			if size == 8 {
-				most += 8 * 8 * (4 + 29) // the reports are small enough for the hub
+				most += 8 * 8 * (4 + 29) // with 8 ranks, the status all-gather is small enough to go through the hub
 			}
 			if max(sent, received) > most {
 				t.Errorf("%s on %d ranks: want at most %d bytes", name, size, most)

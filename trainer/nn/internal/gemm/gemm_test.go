@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 )
 
-// engines returns the libraries that this machine supports.
+// availableEngines returns the matrix multiplication implementations that this machine supports.
 func engines(t testing.TB) []*Engine {
 	t.Helper()
 	all := []*Engine{newGoEngine()}
@@ -27,7 +27,7 @@ func engines(t testing.TB) []*Engine {
 	return all
 }
 
-// product computes c + Σ a(i,l)·b(l,j) in float64.
+// referenceMatMul computes c + a·b in float64, where a is an m×k matrix and b is a k×n matrix.
 func product(c []float32, m, n, k int, a, b func(i, j int) float32) []float64 {
 	sum := make([]float64, m*n)
 	for i := range m {
@@ -52,15 +52,15 @@ func random(r *rand.Rand, n int) []float32 {
 func closeTo(t *testing.T, what string, got []float32, want []float64, k int) {
 	t.Helper()
 	for i := range want {
-		// The terms are at most 1, and each of the k additions rounds.
+		// Each term has a magnitude of at most 1, and each of the k additions adds a rounding error.
 		if d := math.Abs(float64(got[i]) - want[i]); !(d <= 1e-7*float64(k+1)) {
 			t.Fatalf("%s: value %d is %v, want %v", what, i, got[i], want[i])
 		}
 	}
 }
 
-// The shapes are around the width of vector registers and the block sizes of
-// the libraries.
+// Every engine's matrix products match a float64 reference. The shapes are chosen near the vector register widths and
+// the libraries' block sizes.
 func TestProducts(t *testing.T) {
 	shapes := [][3]int{{1, 1, 1}, {2, 3, 4}, {3, 1, 64}, {4, 5, 31}, {5, 4, 32}, {6, 33, 33}, {7, 16, 63}, {16, 17, 1},
 		{33, 10, 65}, {1, 50, 784}, {64, 10, 512}, {64, 512, 10}, {19, 96, 130}, {3, 7, 40_000}, {50_001, 2, 3}}
@@ -94,8 +94,8 @@ func TestProducts(t *testing.T) {
 	}
 }
 
-// The number of threads must not change the results of vek and plain Go. All
-// shapes are large enough for several threads.
+// The vek and pure Go engines compute identical matrix products with any number of threads. All shapes are large
+// enough to be split across threads.
 func TestThreads(t *testing.T) {
 	shapes := [][3]int{{129, 251, 127}, {64, 128, 512}, {1, 2053, 2053}, {2053, 1, 2053}, {2, 11, 200_003}, {70_001, 12, 5}, {5, 70_001, 12}}
 	for _, e := range engines(t) {
@@ -108,7 +108,7 @@ func TestThreads(t *testing.T) {
 			a, b, start := random(r, m*k), random(r, k*n), random(r, m*n)
 			var want [3][]float32
 			for _, threads := range []int{1, 2, 3, 7} {
-				synctest.Test(t, func(t *testing.T) { // fails if a goroutine stays
+				synctest.Test(t, func(t *testing.T) { // fails if a goroutine leaks
 					e.setThreads(threads)
 					g := e.New()
 					for i, f := range []func(c, a, b []float32, m, n, k int){g.NT, g.NN, g.TN} {
@@ -126,7 +126,8 @@ func TestThreads(t *testing.T) {
 	}
 }
 
-// vek allocates if it starts threads itself.
+// After a warm-up call, matrix multiplication with the vek engine doesn't allocate. It would allocate if the vek
+// library started goroutines itself.
 func TestProductsDontAllocate(t *testing.T) {
 	e, err := vek()
 	if err != nil {
@@ -157,9 +158,9 @@ func TestOpenBLAS(t *testing.T) {
 	}
 }
 
-// BenchmarkProducts measures the largest products of the nets of shardfeed
-// train: a layer 784-512 with 64 and 128 rows, and the second convolution of
-// the CNN with 8 rows. It compares one thread with all processors.
+// BenchmarkProducts measures the largest matrix multiplications in the models that "shardfeed train" uses: a 784×512
+// linear layer with batch sizes 64 and 128, and the CNN's second convolution with batch size 8. Each runs on one
+// thread and on all processors.
 func BenchmarkProducts(b *testing.B) {
 	for _, e := range engines(b) {
 		r := rand.New(rand.NewPCG(1, 2))

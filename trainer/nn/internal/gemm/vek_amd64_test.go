@@ -8,7 +8,8 @@ import (
 	"github.com/viterin/vek/vek32"
 )
 
-// Golden losses and the results of older versions depend on the bits of vek32.
+// The vek engine must round exactly like the vek32 library, because the golden loss values and reproducibility with
+// older releases depend on it.
 func TestVekRoundsLikeVek32(t *testing.T) {
 	e, err := vek()
 	if err != nil {

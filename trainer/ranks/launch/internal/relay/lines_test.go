@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// prefixed adds a prefix to each line of a complete text.
+// prefixLines prepends prefix to each line of text, and adds a final newline if it is missing.
 func prefixed(prefix, text string) (all string) {
 	for line := range strings.Lines(text) {
 		all += prefix + strings.TrimSuffix(line, "\n") + "\n"
@@ -14,8 +14,8 @@ func prefixed(prefix, text string) (all string) {
 	return all
 }
 
-// The lines don't depend on how the stream is split, and add returns only whole
-// lines.
+// FuzzLines checks that lineBuffer emits only complete lines, and that its output doesn't depend on how the input is
+// split into chunks.
 func FuzzLines(f *testing.F) {
 	f.Add("[0] ", "one\ntwo\n", uint8(1))
 	f.Add("[12] ", "\n\nx", uint8(2))
@@ -26,7 +26,7 @@ func FuzzLines(f *testing.F) {
 		got, rest := "", []byte(text)
 		for len(rest) > 0 {
 			n := min(len(rest), 1+int(size))
-			piece := bytes.Clone(rest[:n]) // lines must not keep it
+			piece := bytes.Clone(rest[:n]) // lineBuffer must not retain this slice
 			passed := string(l.add(piece))
 			clear(piece)
 			if passed != "" && !strings.HasSuffix(passed, "\n") {
@@ -46,7 +46,7 @@ func FuzzLines(f *testing.F) {
 	})
 }
 
-// An overlong line is split, to limit memory.
+// A line longer than maxLine is split to bound memory use, and no bytes are lost.
 func TestLongLine(t *testing.T) {
 	l := lineBuffer{prefix: "[1] "}
 	piece, got, most := bytes.Repeat([]byte("x"), 1000), 0, 0

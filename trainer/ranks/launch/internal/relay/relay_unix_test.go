@@ -26,7 +26,7 @@ func none(t *testing.T) func(error) {
 	return func(err error) { t.Errorf("the relay has failed: %v", err) }
 }
 
-// A slow reader gets everything, also long after the ranks have ended.
+// A slow reader receives all output, even if it starts reading long after the ranks have exited.
 func TestSlowReader(t *testing.T) {
 	read, write := pipe(t)
 	r, err := New(write, write, none(t))
@@ -38,8 +38,8 @@ func TestSlowReader(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// More than the output pipe holds, but less than both pipes: a write that
-	// doesn't fit into the rest of a page leaves it empty.
+	// Write more than the output pipe can hold, but well below the capacity of both pipes together. The margin is
+	// needed because a write that doesn't fit in the rest of a pipe's page leaves that space unused.
 	const lines = 1200
 	for k := range lines {
 		fmt.Fprintf(ends[0], "%060d\n", k)
@@ -60,11 +60,11 @@ func TestSlowReader(t *testing.T) {
 	<-ended
 }
 
-// End gives up on a reader that is stuck after hurry is closed, before or
-// during End.
+// Drain waits for a blocked reader until the channel passed to it is closed. It then reports that not all output was
+// delivered.
 func TestHurry(t *testing.T) {
 	_, write := pipe(t)
-	r, err := New(write, write, func(error) {}) // called in the end, when the pipe is closed
+	r, err := New(write, write, func(error) {}) // a write error is expected when the cleanup closes the pipe
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,8 +94,8 @@ func TestHurry(t *testing.T) {
 	}
 }
 
-// If writing to standard output fails, the relay still empties the pipes and
-// completes the log files.
+// If writing to standard output fails, the relay reports the error, but still drains the ranks' pipes and writes
+// complete log files.
 func TestNoReader(t *testing.T) {
 	read, write := pipe(t)
 	read.Close()
@@ -124,7 +124,6 @@ func TestNoReader(t *testing.T) {
 	}
 }
 
-// An error in writing a log file is reported.
 func TestFullDisk(t *testing.T) {
 	if _, err := os.Stat("/dev/full"); err != nil {
 		t.Skip("there is no /dev/full")
@@ -161,7 +160,7 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// New and Open return errors for closed files and impossible folders.
+// New returns an error for a closed output file, and Open returns an error if it can't create the log directory.
 func TestNothing(t *testing.T) {
 	_, write := pipe(t)
 	closed, err := os.Open(os.DevNull)

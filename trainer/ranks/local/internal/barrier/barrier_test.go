@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/collective"
 )
 
-// Processes share the memory, so its layout must not depend on the word size.
+// The barrier lives in memory shared between processes, so its struct sizes must not depend on the word size. The
+// per-rank buffers must not overlap each other or the rank states.
 func TestLayout(t *testing.T) {
 	if n := unsafe.Sizeof(header{}); n != 64 {
 		t.Errorf("the header has %d bytes, want 64", n)
@@ -35,7 +36,7 @@ func TestLayout(t *testing.T) {
 	}
 }
 
-// A message longer than a buffer takes several rounds.
+// A message longer than BufferSize is delivered intact over several barrier rounds.
 func TestMessages(t *testing.T) {
 	b := New(3)
 	data := [][]byte{make([]byte, 2*BufferSize+1), nil, make([]byte, BufferSize)}
@@ -62,7 +63,7 @@ func TestMessages(t *testing.T) {
 	}
 }
 
-// An operation stays readable until the next round is complete.
+// Op returns the collective operation that a rank posted in either the current or the previous barrier round.
 func TestOp(t *testing.T) {
 	b := New(1)
 	for round := range uint64(5) {
@@ -106,8 +107,8 @@ func TestComplete(t *testing.T) {
 	}
 }
 
-// Abort stops a round for all ranks and keeps who was missing, although they
-// arrive later. It does not stop a round at which all have arrived.
+// Abort cancels a barrier round for all ranks and records which ranks were missing, even if they arrive later. It has
+// no effect once all ranks have arrived.
 func TestAbort(t *testing.T) {
 	const ranks = 130
 	b := New(ranks)
@@ -148,7 +149,8 @@ func TestAbort(t *testing.T) {
 	}
 }
 
-// After Break, Aborted returns nothing, although a rank had prepared an Abort.
+// Break records the first rank that calls it, and afterwards a round completes only if forced. AbortDetails reports
+// no missing ranks, even if that rank had started an Abort.
 func TestBreak(t *testing.T) {
 	b := New(3)
 	b.states[1].abort.missing[0] = 4

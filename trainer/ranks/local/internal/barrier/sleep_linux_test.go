@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Wake ends a Sleep that has begun, and one that is about to begin.
+// Wake interrupts a Sleep in progress. Sleep also returns immediately if Wake was called after the caller read
+// WakeCount.
 func TestSleep(t *testing.T) {
 	b := New(2)
 	b.Wake()
