@@ -35,7 +35,7 @@ func TestPlan(t *testing.T) {
 			got = append(got, [2]int{b.params[0] / 2, b.params[len(b.params)-1] / 2})
 		}
 		if !slices.Equal(got, c.want) {
-			t.Errorf("%+v: %v", c, got)
+			t.Errorf("sizes %v, limits %d and %d: got buckets %v, want %v", c.values, c.first, c.rest, got, c.want)
 		}
 	}
 }
@@ -62,16 +62,16 @@ func TestTimes(t *testing.T) {
 		}
 		all, after := r.Durations(at(c.computed))
 		if all.Milliseconds() != int64(c.all) || after.Milliseconds() != int64(c.after) {
-			t.Errorf("%s: %v on their way, %v of it after", c.name, all, after)
+			t.Errorf("%s: Durations = %v, %v; want %dms, %dms", c.name, all, after, c.all, c.after)
 		}
 	}
 }
 
 func TestList(t *testing.T) {
 	if got := joinNames([]string{"a", "b"}); got != "a, b" {
-		t.Errorf("%q", got)
+		t.Errorf("joinNames = %q, want both names separated by a comma", got)
 	}
 	if got := joinNames(make([]string, 10)); got != ", , , , , , ,  and 2 more" {
-		t.Errorf("%q", got)
+		t.Errorf("joinNames = %q, want 8 empty names and a count of the other 2", got)
 	}
 }

@@ -442,7 +442,7 @@ func TestRestoredShapesDiffer(t *testing.T) {
 	}).Wait()
 	for rank, err := range errs {
 		if err == nil || !strings.Contains(err.Error(), "configuration mismatch between ranks: rank 1 has restored values") {
-			t.Errorf("rank %d: %v", rank, err)
+			t.Errorf("rank %d: got %v, want a mismatch between the ranks' restored values", rank, err)
 		}
 	}
 }
@@ -459,7 +459,7 @@ func TestStateOfAnotherLength(t *testing.T) {
 		return err
 	}).Wait()
 	if err == nil || !strings.Contains(err.Error(), "optimizer: state momentum has 4 values, but the model has 3") {
-		t.Error(err)
+		t.Errorf("Save = %v, want an error about the length of the optimizer state", err)
 	}
 }
 
@@ -485,6 +485,6 @@ func TestRankWithFewerBatches(t *testing.T) {
 		return err
 	}).Wait()
 	if err == nil || !strings.Contains(err.Error(), "rank 1 has left") || !strings.Contains(err.Error(), "DDP.StepEmpty on that rank for each remaining step, or set DropLast") {
-		t.Errorf("the error is %v, want the rank and the cure", err)
+		t.Errorf("got %v, want an error that names rank 1 and suggests StepEmpty or DropLast", err)
 	}
 }

@@ -174,7 +174,7 @@ func TestUnusedIsNamed(t *testing.T) {
 	}).Wait()
 	for rank, err := range errs {
 		if err == nil || !strings.Contains(err.Error(), "step 0 produced no gradient for first.weight, bias") || rank == 0 && !strings.Contains(err.Error(), "rank 1") {
-			t.Errorf("rank %d: %v", rank, err)
+			t.Errorf("rank %d: got %v, want an error that names rank 1's unused parameters", rank, err)
 		}
 	}
 }
@@ -341,7 +341,7 @@ func TestFrozen(t *testing.T) {
 		return err
 	}).Wait()
 	if err == nil || !strings.Contains(err.Error(), "the model has no trainable parameters") {
-		t.Errorf("all frozen: %v", err)
+		t.Errorf("New with all parameters frozen = %v, want an error that none is trainable", err)
 	}
 }
 
@@ -391,7 +391,7 @@ func TestSkippedBuffers(t *testing.T) {
 			return nil
 		})
 		if n := math.Round(float64(got[2] - start[2])); n != float64(2*accumulate) {
-			t.Errorf("%d steps an update: the buffer has counted %v of 3 updates, one of which was skipped", accumulate, n)
+			t.Errorf("Accumulate %d: the buffer counted %v batches, want %d", accumulate, n, 2*accumulate)
 		}
 	}
 }
@@ -449,7 +449,7 @@ func TestTwoOfAGroup(t *testing.T) {
 		}
 		return nil
 	})
-	near(t, "beside another one", both, want[:4])
+	near(t, "sharing a group with another DDP", both, want[:4])
 }
 
 // Ranks that run out of batches call StepEmpty until the other ranks finish. The result matches training on all rows
@@ -542,7 +542,7 @@ func TestNonFinite(t *testing.T) {
 					t.Errorf("%s, skip %v: rank %d changes %v to %v", c.name, skip, rank, before[rank], after[rank])
 				}
 				if e := errs[rank]; !skip && (e.Rank != c.want.Rank || e.Param != c.want.Param || math.IsNaN(c.want.Loss) != math.IsNaN(e.Loss)) {
-					t.Errorf("%s: rank %d says %v", c.name, rank, e)
+					t.Errorf("%s: rank %d: got %#v, want %#v", c.name, rank, *e, c.want)
 				}
 			}
 		}

@@ -67,7 +67,7 @@ func TestLoad(t *testing.T) {
 		want = valuesOf(m)
 	}
 	if text.Len() > 0 {
-		t.Error(text)
+		t.Errorf("unexpected log output: %s", text)
 	}
 }
 
@@ -122,7 +122,7 @@ func TestLoadWithoutTheCounterOfBatchNorm(t *testing.T) {
 	m := newPlane()
 	m.params = append(m.params, &trainer.Param{Name: "bn.num_batches_tracked", Role: trainer.Buffer})
 	if err := trainer.Load(m, pretrained()); err != nil || len(valuesOf(m)) != 5 {
-		t.Errorf("the model has %v: %v", valuesOf(m), err)
+		t.Errorf("after Load: got values %v and error %v, want 5 values", valuesOf(m), err)
 	}
 }
 
@@ -260,7 +260,7 @@ func TestStageAfterARestoredStage(t *testing.T) {
 		results = append(results, valuesOf(m))
 	}
 	if !slices.Equal(results[0], results[1]) || text.Len() > 0 {
-		t.Errorf("unbroken and restarted, the values are %v: %s", results, text)
+		t.Errorf("uninterrupted and restarted runs = %v with log %q, want equal values and no log output", results, text)
 	}
 }
 

@@ -102,7 +102,7 @@ func check(t *testing.T, err error) {
 func wantError(t *testing.T, err error, text string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), text) {
-		t.Fatalf("got the error %v, want %q", err, text)
+		t.Fatalf("got error %v, want one containing %q", err, text)
 	}
 }
 

@@ -54,7 +54,7 @@ func TestKillAtEveryRequest(t *testing.T) {
 		}
 		checkTable(t, s.objects(), "out/")
 		if keys := s.Keys(); len(keys) != want+2 {
-			t.Fatalf("request %d: %q are left", n, keys)
+			t.Fatalf("request %d: the bucket contains %q, want %d objects", n, keys, want+2)
 		}
 		if killed == nil {
 			return
@@ -71,7 +71,7 @@ func checkTable(t *testing.T, objects map[string]string, dir string) {
 	check(t, err)
 	for i, shard := range index.Shards {
 		if lengths == nil || lengths[i].Sum != shard.CRC32C {
-			t.Fatalf("%s.lengths is for other shards", dir)
+			t.Fatalf("%s.lengths does not match the shards in index.json", dir)
 		}
 	}
 }
@@ -248,7 +248,7 @@ func TestRandomAttempts(t *testing.T) {
 		var notes []int64
 		check(t, json.Unmarshal([]byte(objects["out/.notes"]), &notes))
 		if len(notes) != cfg.Parts*perPart {
-			t.Fatalf("seed %d: the notes are %v", seed, notes)
+			t.Fatalf("seed %d: got notes %v, want %d of them", seed, notes, cfg.Parts*perPart)
 		}
 		keep := append(others, "out/.notes")
 		for d, dir := range dirs {
@@ -272,7 +272,7 @@ func TestRandomAttempts(t *testing.T) {
 		}
 		for key := range objects { // an attempt that is killed after the others have finished may leave its shards behind
 			if !killed || path.Ext(key) != ".arrow" || strings.Contains(key, "/.") {
-				t.Errorf("seed %d: %s is left", seed, key)
+				t.Errorf("seed %d: %s was not cleaned up", seed, key)
 			}
 		}
 		if t.Failed() {

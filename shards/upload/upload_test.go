@@ -34,7 +34,7 @@ func testEmulator(t *testing.T, bucket string) {
 	}
 	wantRows(t, url, 100, 101, 110, 111)
 	if err := create(url, 1); !errors.Is(err, fs.ErrExist) {
-		t.Errorf("a second table: %v", err)
+		t.Errorf("writing a second table: got %v, want fs.ErrExist", err)
 	}
 }
 
@@ -96,13 +96,13 @@ func TestReadOnlyAndFull(t *testing.T) {
 	s := newStore(t)
 	s.SetReadOnly(true)
 	if _, err := upload.Check(t.Context(), s.url, upload.Config{}); !errors.Is(err, fs.ErrPermission) {
-		t.Errorf("a read-only bucket: %v", err)
+		t.Errorf("Check on a read-only bucket = %v, want fs.ErrPermission", err)
 	}
 	s.SetReadOnly(false)
 	s.SetCapacity(2000)
 	wantError(t, create(s.url, 1, 2, 3, 4, 5, 6), "cannot write "+s.url)
 	if keys := s.Keys(); len(keys) > 0 {
-		t.Errorf("%q are left", keys)
+		t.Errorf("unexpected bucket contents after cleanup: %q", keys)
 	}
 	s.SetCapacity(0)
 	check(t, create(s.url, 1, 2))
@@ -117,12 +117,12 @@ func TestDiskIsBounded(t *testing.T) {
 		}
 		files, _ := filepath.Glob(filepath.Join(s.temp, "*", "*", "*", "*.arrow"))
 		if len(files) < 1 || len(files) > 3 { // the shard being written may be listed twice, before and after it is moved
-			t.Errorf("the disk has %q", files)
+			t.Errorf("local shard files = %q, want 1 to 3 files", files)
 		}
 	}))
 	check(t, create(s.url, 1, 2, 3, 4, 5, 6, 7, 8))
 	if left, _ := os.ReadDir(s.temp); len(left) > 0 {
-		t.Errorf("%v are left", left)
+		t.Errorf("temporary files were not removed: %v", left)
 	}
 }
 
@@ -174,7 +174,7 @@ func TestResumeAndPlans(t *testing.T) {
 		check(t, err)
 		check(t, end(a))
 		if keys := s.Keys(); len(keys) > 0 {
-			t.Fatalf("%q are left", keys)
+			t.Fatalf("unexpected bucket contents after cleanup: %q", keys)
 		}
 	}
 
@@ -195,14 +195,14 @@ func TestResumeAndPlans(t *testing.T) {
 	watcher := upload.Watcher{URL: s.url}
 	_, parts, err := watcher.Status(t.Context())
 	if err != nil || len(parts) != 2 || parts[0].Rows != 2 || string(parts[0].Note) != "101" || parts[0].Done || parts[1].Done {
-		t.Errorf("the status is %+v, error %v", parts, err)
+		t.Errorf("Status = %+v, %v; want 2 unfinished parts, the first with 2 rows and note 101", parts, err)
 	}
 
 	s.server.Reset()
 	complete, err := w.run(t.Context(), s.url)
 	uploads := slices.DeleteFunc(s.server.Requests(".arrow"), func(r testserver.Request) bool { return r.Method != http.MethodPut })
 	if complete || err != nil || len(uploads) != 1 {
-		t.Errorf("complete is %t, error %v, after %v", complete, err, uploads)
+		t.Errorf("resumed run = %t, %v with shard uploads %v; want false, nil with one upload", complete, err, uploads)
 	}
 	a, err = begin(func(c *upload.Config) { c.Part = 1 })
 	check(t, err)
@@ -217,7 +217,7 @@ func TestResumeAndPlans(t *testing.T) {
 	check(t, errors.Join(a.Join(parts, nil), a.Clean(), upload.Discard(t.Context(), s.url)))
 	wantRows(t, s.url, 100, 501, 102)
 	if keys := s.Keys(); len(keys) != 5 {
-		t.Errorf("%q are left", keys)
+		t.Errorf("unexpected bucket contents after cleanup: %q", keys)
 	}
 }
 
@@ -235,11 +235,11 @@ func TestDiscard(t *testing.T) {
 	s.Put("out/mine", nil)
 	check(t, upload.Discard(t.Context(), s.url))
 	if keys := s.Keys(); !slices.Equal(keys, []string{"out/mine"}) {
-		t.Errorf("%q are left", keys)
+		t.Errorf("unexpected bucket contents after cleanup: %q", keys)
 	}
 	s.clear()
 	if err := errors.Join(w.add(stale, 1), stale.Done(nil), stale.Close()); !errors.Is(err, upload.ErrOvertaken) {
-		t.Errorf("the stale attempt: %v", err)
+		t.Errorf("stale attempt: got %v, want ErrOvertaken", err)
 	}
 	w.base = 200
 	_, err = w.run(t.Context(), s.url)
@@ -258,18 +258,18 @@ func TestMistypedPrefix(t *testing.T) {
 	}
 	wantRows(t, start+"*", 1)
 	if _, err := shards.Open("s3://typo/out", shards.Options{}); err == nil || strings.Contains(err.Error(), "append *") {
-		t.Errorf("a missing bucket: %v", err)
+		t.Errorf("missing bucket: got %v, want an error that doesn't suggest a wildcard", err)
 	}
 	for _, cleaned := range []string{filepath.Clean(s.url), filepath.Join(t.TempDir(), s.url), "https:/me:secret@a.test/x.csv?sig=secret"} {
 		_, err = shards.Open(cleaned, shards.Options{})
 		wantError(t, err, "the URL is missing a slash")
 		if !errors.Is(err, fs.ErrNotExist) || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%s: %v", cleaned, err)
+			t.Errorf("%s: got %v, want fs.ErrNotExist without the credentials", cleaned, err)
 		}
 	}
 	s.Delete(s.Keys()[slices.IndexFunc(s.Keys(), func(key string) bool { return strings.HasSuffix(key, ".arrow") })])
 	if _, err := shards.Open(s.url+"/index.json", shards.Options{}); err == nil || strings.Contains(err.Error(), "append *") {
-		t.Errorf("a missing shard: %v", err)
+		t.Errorf("missing shard: got %v, want an error that doesn't suggest a wildcard", err)
 	}
 }
 
@@ -410,7 +410,7 @@ func TestOtherRowsOfOneSize(t *testing.T) {
 	defer second.Close()
 	check(t, errors.Join(writer{base: 1, local: local}.add(first, 0), first.Done(nil)))
 	if err := errors.Join(writer{base: 2, local: local}.add(second, 0), second.Done(nil)); !errors.Is(err, upload.ErrOvertaken) {
-		t.Errorf("the second attempt: %v", err)
+		t.Errorf("second attempt: got %v, want ErrOvertaken", err)
 	}
 }
 
@@ -436,7 +436,7 @@ func TestJoinAfterAnotherWrite(t *testing.T) {
 		same := other.shards == 2 && other.base == 0
 		for _, err := range []error{joined, finished} {
 			if same && err != nil || !same && !errors.Is(err, upload.ErrOvertaken) {
-				t.Errorf("%d shards from %d: %v", other.shards, other.base, err)
+				t.Errorf("%d shards with base %d: got %v, want nil for identical shards and ErrOvertaken otherwise", other.shards, other.base, err)
 			}
 		}
 		check(t, a.Close())

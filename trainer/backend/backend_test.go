@@ -88,7 +88,7 @@ func TestTrainAndPredict(t *testing.T) {
 func TestBFloat16NeedsGPUs(t *testing.T) {
 	_, err := backend.Config{CPU: true, BFloat16: true}.Join(t.Context(), alone)
 	if err == nil || !strings.Contains(err.Error(), "BFloat16 requires a GPU") {
-		t.Errorf("got %v", err)
+		t.Errorf("Join = %v, want an error that BFloat16 requires a GPU", err)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestBFloat16NeedsGPUs(t *testing.T) {
 func TestIncompleteEnvironment(t *testing.T) {
 	t.Setenv("RANK", "1")
 	if _, err := backend.Join(t.Context()); err == nil || !strings.Contains(err.Error(), "WORLD_SIZE") {
-		t.Errorf("got %v", err)
+		t.Errorf("Join = %v, want an error that mentions WORLD_SIZE", err)
 	}
 }
 
@@ -148,6 +148,6 @@ func TestServe(t *testing.T) {
 		t.Errorf("the classes are %v, and the logits %v", classes, logits)
 	}
 	if failed == nil || !strings.Contains(failed.Error(), "sample 3 is NaN") {
-		t.Errorf("a NaN gives %v", failed)
+		t.Errorf("Predict = %v, want an error that sample 3 is NaN", failed)
 	}
 }

@@ -19,7 +19,7 @@ func TestUsesNCCL(t *testing.T) {
 	}
 	defer b.Close()
 	if _, ok := b.Group.(*nccl.Group); !ok {
-		t.Errorf("the group is a %T", b.Group)
+		t.Errorf("the group is a %T, want *nccl.Group", b.Group)
 	}
 }
 

@@ -90,7 +90,7 @@ func TestAsksForGPUs(t *testing.T) {
 func TestAsksForBoth(t *testing.T) {
 	_, err := backend.Config{CPU: true, GPU: true}.Join(t.Context(), alone)
 	if err == nil || !strings.Contains(err.Error(), "cannot both be set") {
-		t.Errorf("got %v", err)
+		t.Errorf("Join = %v, want an error that CPU and GPU cannot both be set", err)
 	}
 }
 

@@ -118,7 +118,7 @@ func TestPeek(t *testing.T) {
 		var state cursor
 		c, err := Peek(dir, name, &state)
 		if err != nil || c.Step != 3 || *c.Metric != 0.5 || c.Tensors != nil || state != content(3).State {
-			t.Errorf("%s: %+v, %v, %v", name, c, state, err)
+			t.Errorf("Peek(%s) = %+v with state %v, %v; want step 3, metric 0.5 and no tensors", name, c, state, err)
 		}
 		if _, err := Load(dir, name, &state); err == nil {
 			t.Errorf("Load of %s succeeded without model.safetensors", name)
@@ -132,17 +132,17 @@ func TestNoCheckpoint(t *testing.T) {
 	for _, c := range [][2]string{{empty, Latest}, {empty, Best}, {empty, "step-3"}, {filepath.Join(empty, "missing"), Latest}, {some, Best}, {some, "step-4"}} {
 		for _, load := range []func(dir, name string, state any) (Checkpoint, error){Load, Peek} {
 			if _, err := load(c[0], c[1], nil); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), fmt.Sprintf("%s has no checkpoint %q", c[0], c[1])) {
-				t.Errorf("%v: %v", c, err)
+				t.Errorf("%v: got %v, want fs.ErrNotExist naming the checkpoint", c, err)
 			}
 		}
 	}
 	for _, name := range []string{"", "newest", "step-", "step-03", "step-3/", "../step-3"} {
 		if _, err := Load(some, name, nil); err == nil || errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "must be latest, best, or a name such as step-500") {
-			t.Errorf("%q: %v", name, err)
+			t.Errorf("Load(%q) = %v, want an invalid name error", name, err)
 		}
 	}
 	if steps, err := Steps(filepath.Join(empty, "missing")); len(steps) > 0 || err != nil {
-		t.Errorf("Steps: %v, %v", steps, err)
+		t.Errorf("Steps of a missing directory = %v, %v; want no steps and no error", steps, err)
 	}
 }
 
@@ -359,7 +359,7 @@ func TestCleanupFails(t *testing.T) {
 		}
 	}
 	if got := names(t, dir); !slices.Equal(got, []string{".tmp-step-1", Latest, "step-4"}) {
-		t.Errorf("%v are left", got)
+		t.Errorf("the directory contains %v, want .tmp-step-1, latest and step-4", got)
 	}
 }
 
@@ -383,7 +383,7 @@ func TestForeignFiles(t *testing.T) {
 	save(t, dir, measured(2, 0.6), 1)
 	slices.Sort(foreign)
 	if got := slices.DeleteFunc(names(t, dir), func(name string) bool { return slices.Contains([]string{Best, Latest, "step-2"}, name) }); !slices.Equal(got, foreign) {
-		t.Errorf("left are %q, want %q", got, foreign)
+		t.Errorf("remaining files = %q, want %q", got, foreign)
 	}
 }
 
@@ -409,7 +409,7 @@ func TestForeignFilesInTheWay(t *testing.T) {
 		}
 		for _, metric := range []float64{math.NaN(), 0.5} {
 			if err := Save(dir, measured(2, metric), 1); err == nil || !strings.Contains(err.Error(), filepath.Join(dir, strings.Split(c.file, "/")[0])) || errors.Is(err, ErrCleanup) != c.cleanup {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: Save = %v, want an error that names the file (ErrCleanup: %t)", name, err, c.cleanup)
 			}
 		}
 		if text, err := os.ReadFile(file); string(text) != "mine" || err != nil {
@@ -474,7 +474,7 @@ func TestSetMetricFaults(t *testing.T) {
 			err := s.setMetric(dir, 2, 0.6, 1)
 			if ops <= k {
 				if err != nil || k < 5 {
-					t.Errorf("%v after %d operations", err, ops)
+					t.Errorf("setMetric = %v after %d operations, want success after at least 5", err, ops)
 				}
 				break
 			}
@@ -680,7 +680,7 @@ func checkOneOf(t *testing.T, when, dir, name string, some ...Checkpoint) {
 		got, err = absent, nil
 	}
 	if err != nil || !slices.ContainsFunc(some, func(want Checkpoint) bool { return reflect.DeepEqual(got, want) }) {
-		t.Fatalf("%s: %s is %+v, %v", when, name, got, err)
+		t.Fatalf("%s: %s is %+v, %v; want one of %+v", when, name, got, err, some)
 	}
 }
 
@@ -691,7 +691,7 @@ func checkTidy(t *testing.T, name, dir string) {
 	}
 	for _, entry := range names(t, dir) {
 		if strings.HasPrefix(entry, ".") {
-			t.Errorf("%s: %s is left", name, entry)
+			t.Errorf("%s: temporary file %s was not removed", name, entry)
 		}
 	}
 }

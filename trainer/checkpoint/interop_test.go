@@ -135,6 +135,6 @@ func TestTorchInterop(t *testing.T) {
 	}
 	i := slices.IndexFunc(tensors, func(t trainer.Tensor) bool { return t.Name == "1.num_batches_tracked" })
 	if len(tensors) != 9 || i < 0 || len(tensors[i].Shape) != 0 || tensors[i].Data[0] != 3 {
-		t.Errorf("loaded %v", tensors)
+		t.Errorf("loaded %v, want 9 tensors, including the scalar 1.num_batches_tracked = 3", tensors)
 	}
 }

@@ -20,10 +20,10 @@ func TestReadFile(t *testing.T) {
 	}
 	got, err := ReadFile(filepath.Join(dir, "step-1", modelFileName))
 	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("read %v, error %v", got, err)
+		t.Errorf("ReadFile = %v, %v; want %v", got, err, want)
 	}
 	if _, err := ReadFile(filepath.Join(dir, modelFileName)); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a missing file gives %v", err)
+		t.Errorf("ReadFile of a missing file = %v, want fs.ErrNotExist", err)
 	}
 }
 
@@ -37,7 +37,7 @@ func TestWrongFilesAreNamed(t *testing.T) {
 	}
 	// The error must not be fs.ErrNotExist, which callers treat as a signal to train from scratch.
 	if _, err := Load(filepath.Join(dir, "step-1"), Latest, nil); err == nil || errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("Load within a checkpoint gives %v", err)
+		t.Errorf("Load from a step's directory = %v, want an error other than fs.ErrNotExist", err)
 	}
 	for start, want := range map[string]string{"PK\x03\x04\x00\x00\x08\x08": "torch.save", "version https://": "Git LFS"} {
 		name := filepath.Join(t.TempDir(), "weights")

@@ -56,7 +56,7 @@ func TestRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n := binary.LittleEndian.Uint64(buf.Bytes()); n%8 != 0 {
-			t.Errorf("the values start at byte %d", 8+n)
+			t.Errorf("the values start at byte %d, want a multiple of 8", 8+n)
 		}
 		got, err := readBytes(buf.Bytes())
 		if err != nil || !sameBits(got, tensors) {
@@ -251,11 +251,11 @@ func TestHeaderMemory(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	if _, err := readBytes(data); err == nil || !strings.Contains(err.Error(), `tensor "0" must have a shape`) {
-		t.Errorf("a million tensors of nothing: %v", err)
+		t.Errorf("got %v, want an error that the first tensor has no shape", err)
 	}
 	runtime.ReadMemStats(&after)
 	if grown := after.TotalAlloc - before.TotalAlloc; grown > 1<<20 {
-		t.Errorf("a million tensors of nothing: %d bytes allocated for %d", grown, len(data))
+		t.Errorf("allocated %d bytes for a file of %d bytes, want at most 1 MiB", grown, len(data))
 	}
 }
 
@@ -270,7 +270,7 @@ func TestManyTensors(t *testing.T) {
 	}
 	got, err := readBytes(buf.Bytes())
 	if err != nil || len(got) != len(want) || !sameBits(got[99_990:], want[99_990:]) {
-		t.Errorf("%d tensors, %v", len(got), err)
+		t.Errorf("read %d tensors, %v; want the %d that were written", len(got), err, len(want))
 	}
 }
 

@@ -112,7 +112,7 @@ func TestLocked(t *testing.T) {
 		"Lock":      func() error { return Lock(dir) },
 	} {
 		if err := f(); err == nil || errors.Is(err, ErrCleanup) || !strings.Contains(err.Error(), dir+" is in use") {
-			t.Errorf("%s returns %v", name, err)
+			t.Errorf("%s = %v, want an error that the directory is in use", name, err)
 		}
 	}
 	if after := files(t, dir); !maps.Equal(before, after) {
@@ -121,13 +121,13 @@ func TestLocked(t *testing.T) {
 	kill()
 	save(t, dir, content(8), 1)
 	if says, _ := saveElsewhere(t, dir); !strings.Contains(says, fmt.Sprintf("process %d on ", os.Getpid())) {
-		t.Errorf("the other process says %s", says)
+		t.Errorf("Save in a subprocess = %s, want an error that names this process", says)
 	}
 	if err := Unlock(dir); err != nil {
 		t.Error(err)
 	}
 	if says, _ := saveElsewhere(t, dir); says != "<nil>" {
-		t.Errorf("unlocked, and the other process says %s", says)
+		t.Errorf("Save in a subprocess failed after Unlock: %s", says)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestLock(t *testing.T) {
 		t.Error(err)
 	}
 	if got := names(t, dir); len(got) > 0 {
-		t.Errorf("%v are left", got)
+		t.Errorf("Lock left files behind: %v", got)
 	}
 	save(t, dir, content(1), 0)
 }

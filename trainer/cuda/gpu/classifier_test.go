@@ -237,7 +237,7 @@ func TestMemoryIsKept(t *testing.T) {
 	step(16)
 	for _, rows := range []int{16, 2, 9} {
 		if more := step(rows); more != (cudasim.Stats{}) {
-			t.Errorf("%d rows need more: %s", rows, more.Live())
+			t.Errorf("a batch of %d rows allocated new memory: %s", rows, more.Live())
 		}
 	}
 }
@@ -255,7 +255,7 @@ func TestLabelError(t *testing.T) {
 		_, err := p.device.Step(t.Context(), b, 1, func(int) {})
 		got := new(nn.LabelError)
 		if !errors.As(err, &got) || *got != (nn.LabelError{Row: 3, Label: int(label), Classes: 4}) {
-			t.Errorf("the label %d: %v", label, err)
+			t.Errorf("Step with label %d = %v, want a LabelError for row 3", label, err)
 		}
 		score := nn.Score{Loss: 1}
 		if err := p.device.Evaluate(t.Context(), b, &score); !errors.As(err, &got) || score.Loss != 1 || score.Classes != nil {

@@ -166,7 +166,7 @@ func TestEveryCallFails(t *testing.T) {
 		if err == nil {
 			t.Errorf("call %d, %s: no error", n, failed)
 		} else if text := err.Error(); !strings.Contains(text, "999") && !strings.Contains(text, "unhandled cuda error") && !strings.Contains(text, "cublas") {
-			t.Errorf("call %d, %s: another error: %v", n, failed, err)
+			t.Errorf("call %d, %s: the error is not the injected one: %v", n, failed, err)
 		}
 		after := cudasim.Now()
 		if left := after.Memories + after.Pinned + after.Streams + after.Events + after.Modules - before.Memories - before.Pinned - before.Streams - before.Events - before.Modules; left > 0 {
@@ -194,7 +194,7 @@ func TestLostGPU(t *testing.T) {
 	}
 	if os.Getenv("SHARDFEED_LOST") != "" {
 		if err := epoch(t.Context()); err == nil {
-			t.Error("no error")
+			t.Error("training succeeded although the GPU was lost")
 		} else {
 			fmt.Println("lost:", err)
 		}

@@ -101,12 +101,12 @@ func TestMemory(t *testing.T) {
 	}
 	for _, n := range []int{-1, math.MaxInt/8 + 1, math.MaxInt} {
 		if _, err := e.Alloc(n); err == nil {
-			t.Errorf("Alloc(%d) is no error", n)
+			t.Errorf("Alloc(%d) succeeded, want an error", n)
 		}
 	}
 	_, err := e.Alloc(1 << 30)
 	if cudasim.Present() && (!errors.Is(err, cuda.OutOfMemory) || !strings.Contains(err.Error(), "1073741824 values")) {
-		t.Errorf("more memory than there is: %v", err)
+		t.Errorf("oversized Alloc = %v, want OutOfMemory with the requested size", err)
 	}
 }
 
@@ -261,6 +261,6 @@ func near(t *testing.T, what string, got, want []float32, tolerance float64) {
 	// The gradient of a bias that precedes batch norm is zero except for rounding errors, which depend on the BLAS
 	// library. A relative tolerance alone would therefore be too strict.
 	if !(math.Sqrt(diff) <= tolerance*math.Sqrt(norm)+4e-6*math.Sqrt(float64(len(want)))) {
-		t.Errorf("%s: they differ by %.2g, of %.2g", what, math.Sqrt(diff), math.Sqrt(norm))
+		t.Errorf("%s: the difference has norm %.2g, and the expected values have norm %.2g", what, math.Sqrt(diff), math.Sqrt(norm))
 	}
 }

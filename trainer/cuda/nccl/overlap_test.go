@@ -62,7 +62,7 @@ func TestOverlapOnDeviceClock(t *testing.T) {
 		// The first bucket's all-reduce overlaps the backward pass, but the second bucket's cannot.
 		s := ddp.Stats()
 		if withNCCL && (s.Exposed <= 0 || s.AllReduce <= s.Exposed || s.AllReduce > each) || !withNCCL && s.AllReduce != 0 {
-			t.Errorf("with NCCL %v: %+v", withNCCL, s)
+			t.Errorf("with NCCL %v: got %+v, want 0 < Exposed < AllReduce <= %v with NCCL, and AllReduce = 0 without", withNCCL, s, each)
 		}
 	}
 }

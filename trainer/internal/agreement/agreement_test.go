@@ -192,7 +192,7 @@ func TestLeave(t *testing.T) {
 		for _, rank := range []int{0, 2} {
 			_, err := clients[rank].Await(t.Context(), 1)
 			if err == nil || err.Error() != "nccl: all-gather of 3 bytes (call 1): rank 1 has left the group" {
-				t.Errorf("rank %d: %v", rank, err)
+				t.Errorf("rank %d: got %v, want an error that rank 1 has left", rank, err)
 			}
 		}
 		clients[0].Leave(t.Context())
@@ -205,7 +205,7 @@ func TestLeave(t *testing.T) {
 		}
 		clients[2].Close() // disconnect without calling Leave
 		if here := h.WaitForDepartures(t.Context()); here != nil {
-			t.Errorf("Left returns %v", here)
+			t.Errorf("WaitForDepartures = %v, want nil", here)
 		}
 	}
 }
@@ -231,13 +231,13 @@ func TestLost(t *testing.T) {
 	second := NewClient(here, 2)
 	second.Post(2, sum, nil)
 	if _, err := second.Await(t.Context(), 2); !errors.Is(err, ErrLost) {
-		t.Errorf("rank 1 again: %v", err)
+		t.Errorf("second connection for rank 1: got %v, want ErrLost", err)
 	}
 	second.Close()
 	agree(2)
 	h.Close(t.Context())
 	if _, err := clients[1].Await(t.Context(), 3); !errors.Is(err, ErrLost) {
-		t.Errorf("without a hub: %v", err)
+		t.Errorf("after the hub was closed: got %v, want ErrLost", err)
 	}
 	clients[1].Leave(t.Context())
 }
@@ -274,7 +274,7 @@ func TestTCP(t *testing.T) {
 	for _, c := range clients {
 		all, err := c.Await(t.Context(), 1)
 		if err != nil || len(all) != 2 || !bytes.Equal(all[1], big) {
-			t.Errorf("%d pieces: %v", len(all), err)
+			t.Errorf("Await returned %d payloads, %v; want the 2 that were posted", len(all), err)
 		}
 	}
 	for _, c := range clients {
@@ -290,7 +290,7 @@ func TestWire(t *testing.T) {
 		t.Errorf("%+v, %v, want %+v", got, err, m)
 	}
 	if _, err := readMessage(bytes.NewReader(m.encode()), 4); err == nil {
-		t.Error("read accepts a payload above the limit")
+		t.Error("readMessage accepts a payload above the limit")
 	}
 	for n := range len(m.encode()) {
 		if _, err := readMessage(bytes.NewReader(m.encode()[:n]), 5); !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
@@ -304,7 +304,7 @@ func TestWire(t *testing.T) {
 	}
 	for _, bad := range []string{"", "\x00\x00\x00\x05abc", "\xff\xff\xff\xffabc", "\x00\x00\x00\x00x"} {
 		if _, err := splitPayloads([]byte(bad), 1); err == nil || !strings.HasPrefix(err.Error(), "agreement: ") {
-			t.Errorf("%q: %v", bad, err)
+			t.Errorf("splitPayloads(%q) = %v, want an error with the package's prefix", bad, err)
 		}
 	}
 }

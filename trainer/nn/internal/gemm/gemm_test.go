@@ -154,7 +154,7 @@ func TestOpenBLAS(t *testing.T) {
 		t.Skip(err) // the error says what to install
 	}
 	if !regexp.MustCompile(`^openblas \d+\.\d+\.\d+ \(\w+\)$`).MatchString(e.Name) {
-		t.Errorf("the name is %q", e.Name)
+		t.Errorf("Name = %q, want the form openblas X.Y.Z (core)", e.Name)
 	}
 }
 

@@ -30,18 +30,18 @@ func FuzzLines(f *testing.F) {
 			passed := string(l.add(piece))
 			clear(piece)
 			if passed != "" && !strings.HasSuffix(passed, "\n") {
-				t.Fatalf("%q is not whole", passed)
+				t.Fatalf("add returned the incomplete line %q", passed)
 			}
 			got, rest = got+passed, rest[n:]
 			if done := text[:len(text)-len(rest)]; got != prefixed(prefix, done[:strings.LastIndexByte(done, '\n')+1]) {
-				t.Fatalf("after %q: %q", done, got)
+				t.Fatalf("after input %q: got %q, want all complete lines with their prefixes", done, got)
 			}
 		}
 		if got += string(l.flush()); got != prefixed(prefix, text) {
 			t.Fatalf("%q: %q, want %q", text, got, prefixed(prefix, text))
 		}
 		if again := l.flush(); len(again) > 0 {
-			t.Fatalf("a second end: %q", again)
+			t.Fatalf("second flush = %q, want no output", again)
 		}
 	})
 }
@@ -55,10 +55,10 @@ func TestLongLine(t *testing.T) {
 		got += bytes.Count(whole, []byte("x"))
 		most = max(most, len(l.buf))
 		if len(whole) > 0 && (len(whole) < maxLine || !bytes.HasPrefix(whole, []byte("[1] x")) || !bytes.HasSuffix(whole, []byte("x\n"))) {
-			t.Fatalf("a piece of %d bytes", len(whole))
+			t.Fatalf("add returned %d bytes, want a prefixed, complete line of at least maxLine bytes", len(whole))
 		}
 	}
 	if got += bytes.Count(l.flush(), []byte("x")); got != 5*maxLine/len(piece)*len(piece) || most > maxLine+len(piece)+1 {
-		t.Errorf("%d bytes passed on, %d kept", got, most)
+		t.Errorf("emitted %d bytes and buffered up to %d, want all input emitted and about maxLine buffered", got, most)
 	}
 }

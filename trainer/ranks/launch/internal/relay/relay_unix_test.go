@@ -50,7 +50,7 @@ func TestSlowReader(t *testing.T) {
 	go func() { r.Drain(nil); write.Close(); close(ended) }()
 	select {
 	case <-ended:
-		t.Fatal("it ended before anyone has read")
+		t.Fatal("Drain returned before the output was read")
 	case <-time.After(drainTimeout + 200*time.Millisecond):
 	}
 	text, err := io.ReadAll(read)
@@ -80,17 +80,17 @@ func TestHurry(t *testing.T) {
 	go func() { ended <- r.Drain(hurry) }()
 	select {
 	case <-ended:
-		t.Fatal("it ended before anyone has read")
+		t.Fatal("Drain returned before the output was read")
 	case <-time.After(drainTimeout + 200*time.Millisecond):
 	}
 	close(hurry)
 	select {
 	case all := <-ended:
 		if all {
-			t.Error("nobody has read, and all is passed on")
+			t.Error("Drain reported that all output was delivered, but nothing was read")
 		}
 	case <-time.After(20 * time.Second):
-		t.Error("it waits for its reader")
+		t.Error("Drain is still blocked after being interrupted")
 	}
 }
 
@@ -117,7 +117,7 @@ func TestNoReader(t *testing.T) {
 	ends[1].Close()
 	r.Drain(nil)
 	if len(failed) == 0 {
-		t.Error("no failure was told")
+		t.Error("the write error was not reported")
 	}
 	if log, err := os.ReadFile(filepath.Join(r.Dir, "rank-0", "stdout.log")); err != nil || string(log) != text {
 		t.Errorf("%d bytes in the copy, want %d: %v", len(log), len(text), err)
@@ -153,10 +153,10 @@ func TestFullDisk(t *testing.T) {
 	select {
 	case err := <-failed:
 		if !strings.Contains(err.Error(), "stderr.log") {
-			t.Error(err)
+			t.Errorf("got %v, want an error that names stderr.log", err)
 		}
 	default:
-		t.Error("no failure was told")
+		t.Error("the write error was not reported")
 	}
 }
 
@@ -169,7 +169,7 @@ func TestNothing(t *testing.T) {
 	}
 	closed.Close()
 	if _, err := New(write, closed, none(t)); err == nil || !strings.HasPrefix(err.Error(), "stderr: ") {
-		t.Error(err)
+		t.Errorf("New = %v, want an error that names stderr", err)
 	}
 	r, err := New(write, write, none(t))
 	if err != nil {
@@ -177,7 +177,7 @@ func TestNothing(t *testing.T) {
 	}
 	r.Dir = os.DevNull
 	if _, err := r.Open(0); err == nil {
-		t.Error("a folder below /dev/null")
+		t.Error("Open succeeded with a log directory under /dev/null, want an error")
 	}
 	r.Drain(nil)
 }

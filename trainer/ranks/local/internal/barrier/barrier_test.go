@@ -92,18 +92,18 @@ func TestComplete(t *testing.T) {
 		t.Error("a round completes with one of two ranks")
 	}
 	if missing := b.MissingRanks(0); !slices.Equal(missing, []int{1}) {
-		t.Errorf("Missing returns %v, want [1]", missing)
+		t.Errorf("MissingRanks returns %v, want [1]", missing)
 	}
 	checkState(t, b, 0, false, false)
 	b.Arrive(1, 0, collective.Op{})
 	checkState(t, b, 0, false, false)
 	if !b.TryComplete(0, false) || b.TryComplete(0, false) {
-		t.Error("Complete does not complete the round exactly once")
+		t.Error("TryComplete does not complete the round exactly once")
 	}
 	checkState(t, b, 0, true, false)
 	checkState(t, b, 1, false, false)
 	if b.BrokenBy() != -1 {
-		t.Errorf("Breaker returns %d, want -1", b.BrokenBy())
+		t.Errorf("BrokenBy returns %d, want -1", b.BrokenBy())
 	}
 }
 
@@ -131,7 +131,7 @@ func TestAbort(t *testing.T) {
 		}
 	}
 	if missing, _, _ := b.AbortDetails(); missing != nil {
-		t.Errorf("Aborted returns %v before Abort", missing)
+		t.Errorf("AbortDetails returns %v before Abort", missing)
 	}
 	if !b.Abort(5, 1, Reason{12, time.Minute}) || b.Abort(6, 1, Reason{13, time.Hour}) {
 		t.Error("the first Abort fails, or the second one succeeds")
@@ -145,7 +145,7 @@ func TestAbort(t *testing.T) {
 	checkState(t, b, 1, false, true)
 	missing, gotOp, r := b.AbortDetails()
 	if !slices.Equal(missing, want) || gotOp != op || r != (Reason{12, time.Minute}) || b.BrokenBy() != 5 {
-		t.Errorf("rank %d broke the barrier; Aborted returns %v, %v, %v", b.BrokenBy(), missing, gotOp, r)
+		t.Errorf("rank %d broke the barrier; AbortDetails returns %v, %v, %v", b.BrokenBy(), missing, gotOp, r)
 	}
 }
 
@@ -163,10 +163,10 @@ func TestBreak(t *testing.T) {
 		b.Arrive(rank, 0, collective.Op{})
 	}
 	if b.Abort(0, 0, Reason{}) || b.TryComplete(0, false) {
-		t.Error("Abort or Complete succeeds on a broken barrier")
+		t.Error("Abort or TryComplete succeeds on a broken barrier")
 	}
 	if !b.TryComplete(0, true) {
-		t.Error("Complete with force fails")
+		t.Error("TryComplete with force fails")
 	}
 	checkState(t, b, 0, true, true)
 }
@@ -177,7 +177,7 @@ func TestLeave(t *testing.T) {
 	b.Leave(3, true)
 	b.Leave(0, false)
 	if left, present := b.DepartedRanks(), b.RemainingRanks(); !slices.Equal(left, []int{1, 3}) || !slices.Equal(present, []int{2}) {
-		t.Errorf("Left returns %v, Present %v, want [1 3], [2]", left, present)
+		t.Errorf("DepartedRanks returns %v, RemainingRanks %v, want [1 3], [2]", left, present)
 	}
 	checkState(t, b, 0, false, true)
 }
