@@ -70,6 +70,6 @@ func TestCursorsOfMovedColumns(t *testing.T) {
 		p.Close()
 	}
 	if got.String() != string(want) {
-		t.Errorf("the cursors are\n%s", &got)
+		t.Errorf("got cursors:\n%s\nwant:\n%s", &got, want)
 	}
 }

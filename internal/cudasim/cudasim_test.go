@@ -261,7 +261,7 @@ func TestRightProgram(t *testing.T) {
 		return false
 	})
 	if len(got) > 0 {
-		t.Error(got)
+		t.Errorf("got violations %q, want none", got)
 	}
 }
 

@@ -87,7 +87,7 @@ func TestBatchNormParams(t *testing.T) {
 	}
 	want := []string{"bn.weight[3] false", "bn.bias[3] false", "bn.running_mean[3] true", "bn.running_var[3] true", "bn.num_batches_tracked[] true"}
 	if !slices.Equal(got, want) {
-		t.Errorf("%v, want %v", got, want)
+		t.Errorf("Params() = %v, want %v", got, want)
 	}
 }
 
@@ -132,7 +132,7 @@ func TestBatchNormOfASingleValue(t *testing.T) {
 			n := split[g.Rank()]
 			_, err := l.Forward(&Pass{Context: ctx, Train: true}, Matrix{n, 2, make([]float32, 2*n)})
 			if err == nil || !strings.Contains(err.Error(), "layer bn: expected more than 1 value per channel when training") {
-				return fmt.Errorf("rank %d: %v", g.Rank(), err)
+				return fmt.Errorf("rank %d: got %v, want an error about a single value per channel", g.Rank(), err)
 			}
 			if _, err := l.Forward(&Pass{Context: ctx}, Matrix{1, 2, make([]float32, 2)}); err != nil {
 				return fmt.Errorf("in evaluation: %w", err)
@@ -167,10 +167,10 @@ func TestFrozenBatchNorm(t *testing.T) {
 		l.Gradient(dy)
 		dx[i], err2 = l.Backward(p, dy)
 		if err != nil || err2 != nil {
-			t.Fatal(err, err2)
+			t.Fatalf("Forward: %v; Backward: %v", err, err2)
 		}
 	}
 	if !slices.Equal(y[0].Data, y[1].Data) || !slices.Equal(dx[0].Data, dx[1].Data) || !slices.Equal(all(a.Params()), all(b.Params())) {
-		t.Errorf("%v and %v, gradients %v and %v, parameters %v and %v", y[0], y[1], dx[0], dx[1], all(a.Params()), all(b.Params()))
+		t.Errorf("evaluation and frozen training differ: outputs %v and %v, gradients %v and %v, parameters %v and %v", y[0], y[1], dx[0], dx[1], all(a.Params()), all(b.Params()))
 	}
 }

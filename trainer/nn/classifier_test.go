@@ -291,11 +291,11 @@ func TestNothingButPadding(t *testing.T) {
 		}
 		for i, g := range gradients(c) {
 			if g != 0 {
-				t.Fatalf("gradient %d is %v", i, g)
+				t.Fatalf("gradient %d is %v, want 0", i, g)
 			}
 		}
 		if score := evaluate(t, c, e); score.Classes != nil || score.Loss != 0 {
-			t.Errorf("Evaluate: %+v", score)
+			t.Errorf("Evaluate: got %+v, want an empty score", score)
 		}
 	}
 }
@@ -318,7 +318,7 @@ func TestReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !slices.Equal(order, []int{5, 4, 3, 2, 1, 0}) {
-		t.Errorf("ready in the order %v", order)
+		t.Errorf("parameters became ready in the order %v, want last to first", order)
 	}
 	for i, p := range c.Params() {
 		if !slices.Equal(at[i], p.Grad.Host) {
@@ -348,8 +348,8 @@ func TestBadBatches(t *testing.T) {
 			t.Fatal(err)
 		}
 		m := classifier(t, 6, 5, 3)
-		if _, err := m.Step(t.Context(), b, 1, func(int) { t.Errorf("%s: ready", want) }); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+		if _, err := m.Step(t.Context(), b, 1, func(int) { t.Errorf("%s: ready was called for an invalid batch", want) }); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("Step: got error %v, want %q", err, want)
 		}
 		if slices.ContainsFunc(gradients(m), func(g float32) bool { return g != 0 }) {
 			t.Errorf("%s: gradients have changed", want)
@@ -362,7 +362,7 @@ func TestBadBatches(t *testing.T) {
 	var label *LabelError
 	_, err := classifier(t, 6, 3).Step(t.Context(), Examples{Values: make([]float32, 12), Labels: []int{0, 7}, Rows: 2}.batch(), 1, nil)
 	if !errors.As(err, &label) || *label != (LabelError{Row: 1, Label: 7, Classes: 3}) {
-		t.Errorf("the label's error is %#v", err)
+		t.Errorf("got %#v, want a LabelError for row 1, label 7 and 3 classes", err)
 	}
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cause := errors.New("enough")
@@ -467,7 +467,7 @@ func TestInit(t *testing.T) {
 	}
 	c := &Classifier{Net: MLP(2, 1)}
 	if err := c.Init(1); err == nil || !strings.Contains(err.Error(), "fc1.weight") {
-		t.Errorf("without memory: %v", err)
+		t.Errorf("Init with unallocated parameters: got %v, want an error that names fc1.weight", err)
 	}
 }
 
@@ -477,7 +477,7 @@ func TestNames(t *testing.T) {
 		got = append(got, fmt.Sprint(p.Name, p.Shape))
 	}
 	if want := []string{"fc1.weight[512 784]", "fc1.bias[512]", "fc2.weight[10 512]", "fc2.bias[10]"}; !slices.Equal(got, want) {
-		t.Errorf("%v, want %v", got, want)
+		t.Errorf("Params() = %v, want %v", got, want)
 	}
 }
 
@@ -502,7 +502,7 @@ func TestAllocations(t *testing.T) {
 				c.Predict(ctx, b, classes)
 			}
 		}); n > allowed {
-			t.Errorf("%s: %v allocations", e, n)
+			t.Errorf("%s: %v allocations, want at most %v", e, n, allowed)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func near(t *testing.T, what string, got, want []float32, tolerance float64) {
 		norm += float64(w) * float64(w)
 	}
 	if !(math.Sqrt(diff) <= tolerance*math.Sqrt(norm)) {
-		t.Errorf("%s: %v, want %v: they are %.2g apart, of %.2g", what, head(got), head(want), math.Sqrt(diff), math.Sqrt(norm))
+		t.Errorf("%s: got %v, want %v (L2 distance %.2g, L2 norm %.2g)", what, head(got), head(want), math.Sqrt(diff), math.Sqrt(norm))
 	}
 }
 

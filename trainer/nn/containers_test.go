@@ -290,7 +290,7 @@ func TestChannelsLastBehindAnOwnLayer(t *testing.T) {
 			}
 		}
 		if got := strings.Count(said.String(), "Images.Planar"); got != want {
-			t.Errorf("the shape %v gives %d warnings", input, got)
+			t.Errorf("input shape %v: got %d warnings, want %d", input, got, want)
 		}
 	}
 }
@@ -313,6 +313,6 @@ func TestContainersThatForgetTheirLayers(t *testing.T) {
 	wantError(t, "neither", firstStep(t, []Layer{inner()}, 4), "")
 	wantError(t, "Init", firstStep(t, []Layer{withoutInit{inner()}}, 4), "")
 	if strings.Count(said.String(), "call Init") != 1 || !strings.Contains(said.String(), "withoutInit") {
-		t.Errorf("the warnings are %q", said.String())
+		t.Errorf("got warnings %q, want one that tells withoutInit to call Init", said.String())
 	}
 }

@@ -177,7 +177,7 @@ func TestMaxPool2DKeepsNaN(t *testing.T) {
 		x.Data[i] = float32(math.NaN())
 		y, err := l.Forward(&Pass{}, x)
 		if err != nil || y.Data[0] == y.Data[0] || y.Data[1] != 8 {
-			t.Errorf("%v: %v, %v", x.Data, y.Data, err)
+			t.Errorf("Forward(%v) = %v, %v; want [NaN 8], nil", x.Data, y.Data, err)
 		}
 		dx, _ := l.Backward(&Pass{}, Matrix{1, 2, []float32{1, 2}})
 		if want := []float32{1, 0, 0, 0 /**/, 0, 0, 0, 2}; !slices.Equal(dx.Data, want) {
@@ -205,11 +205,11 @@ func TestNoRows(t *testing.T) {
 			before = all(l.Params())
 			y, err := l.Forward(&Pass{Train: true}, x)
 			if err != nil || y.Rows != x.Rows || len(y.Data) != y.Rows*y.Cols || x.Cols > 0 && y.Cols != max(want, 0) && want > 0 {
-				t.Errorf("%T: %v, %v", l, y, err)
+				t.Errorf("%T.Forward failed or returned the wrong shape: %v, %v", l, y, err)
 			}
 			l.Gradient(y)
 			if dx, err := l.Backward(&Pass{Train: true}, y); err != nil || dx.Rows != x.Rows || len(dx.Data) != dx.Rows*dx.Cols {
-				t.Errorf("%T: dx %v, %v", l, dx, err)
+				t.Errorf("%T.Backward failed or returned the wrong shape: %v, %v", l, dx, err)
 			}
 			if x.Rows == 0 && !slices.Equal(before, all(l.Params())) {
 				t.Errorf("%T: a batch without rows changed parameters or gradients", l)
@@ -241,7 +241,7 @@ func TestBadRows(t *testing.T) {
 	} {
 		allocate(l.Params())
 		if _, err := l.Forward(&Pass{Train: true}, Matrix{2, 49, make([]float32, 98)}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+			t.Errorf("Forward: got error %v, want %q", err, want)
 		}
 	}
 }

@@ -98,7 +98,7 @@ func TestDropoutTwice(t *testing.T) {
 	for epoch := range 3 {
 		p := Pass{Train: true, Epoch: epoch}
 		if y, err := l.Forward(&p, x); err != nil || !slices.Equal(y.Data, masks(t, 0.5, p, 3, 40).Data) {
-			t.Errorf("epoch %d: %v, %v", epoch, y, err)
+			t.Errorf("epoch %d: Forward = %v, %v; want the same mask as from a new layer", epoch, y, err)
 		}
 	}
 }
@@ -119,6 +119,6 @@ func TestDropoutBackward(t *testing.T) {
 		}
 	}
 	if y, err := l.Forward(&Pass{}, x); err != nil || !slices.Equal(y.Data, x.Data) {
-		t.Errorf("in evaluation: %v, %v", y, err)
+		t.Errorf("in evaluation mode, Forward = %v, %v; want the input", y, err)
 	}
 }

@@ -77,7 +77,7 @@ func TestChance(t *testing.T) {
 	}
 	base := loss(1, 2, []int{3, 1, 4, 15, 9, 2, 6})
 	if again := loss(1, 2, []int{3, 1, 4, 15, 9, 2, 6}); again != base {
-		t.Errorf("loss %v, and then %v", base, again)
+		t.Errorf("the loss is not reproducible: got %v, then %v", base, again)
 	}
 	for what, other := range map[string]float64{
 		"seed": loss(2, 2, []int{3, 1, 4, 15, 9, 2, 6}), "epoch": loss(1, 3, []int{3, 1, 4, 15, 9, 2, 6}), "sample": loss(1, 2, []int{3, 1, 4, 15, 9, 2, 7}),
@@ -103,7 +103,7 @@ func TestChanceIsOfTheLayer(t *testing.T) {
 		}
 	}
 	if passed < 180 || passed > 320 { // 250 ± five standard deviations
-		t.Errorf("%d of 1000 values pass", passed)
+		t.Errorf("%d of 1000 values survived, want about 250", passed)
 	}
 }
 
@@ -310,11 +310,11 @@ func TestScoreSum(t *testing.T) {
 	for _, bring := range [][]byte{{}, []byte("12345"), binary.LittleEndian.AppendUint64(nil, 1)[:7], make([]byte, 16)} {
 		left := 1
 		if _, err := none.Sum(t.Context(), broken{left: &left, bring: bring}); err == nil || !strings.Contains(err.Error(), "rank 1 sent") {
-			t.Errorf("%d bytes: %v", len(bring), err)
+			t.Errorf("Sum with a %d-byte message: got %v, want an error that names rank 1", len(bring), err)
 		}
 	}
 	if _, err := none.Sum(t.Context(), broken{}); !errors.Is(err, errDead) {
-		t.Errorf("of a dead group: %v", err)
+		t.Errorf("Sum with a failed group: got %v, want %v", err, errDead)
 	}
 }
 
@@ -336,7 +336,7 @@ func TestAllocationsOfAllLayers(t *testing.T) {
 				c.Evaluate(ctx, b, &score)
 			}
 		}); n > 0 {
-			t.Errorf("%s: %v allocations", e, n)
+			t.Errorf("%s: %v allocations, want 0", e, n)
 		}
 	}
 }

@@ -153,11 +153,11 @@ func TestParamsKeepTheirState(t *testing.T) {
 	c.Params()[0].Role = trainer.Frozen
 	fc.Name = "head"
 	if p := c.Params()[0]; p.Name != "head.weight" || p.Role != trainer.Frozen || p.Value.Len() != 20 {
-		t.Errorf("with another name: %+v", p)
+		t.Errorf("after renaming: got %+v, want a frozen head.weight with 20 values", p)
 	}
 	fc.In, fc.Out = 4, 5
 	if p := c.Params()[0]; p.Role != trainer.Frozen || p.Value.Len() != 0 {
-		t.Errorf("with other sizes: %+v", p)
+		t.Errorf("after resizing: got %+v, want a frozen parameter without values", p)
 	}
 }
 

@@ -37,7 +37,7 @@ func TestRegressorLeavesOutPadding(t *testing.T) {
 	}
 	y, err := m.Predict(t.Context(), b, nil)
 	if err != nil || !slices.Equal(y, []float32{1, 2, 3, 4}) {
-		t.Errorf("predicted %v, error %v", y, err)
+		t.Errorf("Predict = %v, %v; want [1 2 3 4], nil", y, err)
 	}
 }
 
@@ -47,7 +47,7 @@ func TestRegressorOfItsInput(t *testing.T) {
 	m := &Regressor{Target: "input"}
 	loss, err := m.Step(t.Context(), rowsWith(t, batch.Values("input", []uint8{255, 100, 0})), 1, func(int) {})
 	if err != nil || math.Abs(loss) > 1e-12 {
-		t.Errorf("loss %v, error %v", loss, err)
+		t.Errorf("Step = %v, %v; want 0, nil", loss, err)
 	}
 }
 

@@ -99,7 +99,7 @@ func TestWaitingEndsWithTheContext(t *testing.T) {
 			synctest.Wait()
 			cancel()
 			if err := <-result; !errors.Is(err, context.Canceled) {
-				t.Errorf("error %v", err)
+				t.Errorf("got %v, want context.Canceled", err)
 			}
 		}
 		close(open)

@@ -28,9 +28,9 @@ func TestKindOf(t *testing.T) {
 		}
 	}
 	if e, _ := errors.AsType[*Error](option); e.Option != "Options.TokenType" {
-		t.Errorf("the option is %q", e.Option)
+		t.Errorf("Option = %q, want Options.TokenType", e.Option)
 	}
 	if err := MarkUnreadable(nil); err != nil {
-		t.Errorf("nil becomes %v", err)
+		t.Errorf("MarkUnreadable(nil) = %v, want nil", err)
 	}
 }

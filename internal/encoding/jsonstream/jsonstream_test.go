@@ -63,11 +63,11 @@ func TestArray(t *testing.T) {
 		return err
 	})
 	if err != nil || in.End() != nil || sum != 3 {
-		t.Errorf("the sum is %d, %v", sum, err)
+		t.Errorf("got sum %d and error %v, want 3 and a fully read array", sum, err)
 	}
 	in = New(strings.NewReader(`[{"y": 1}]`))
 	if err := in.Array(func() error { return in.Value(new(struct{ X int })) }); err == nil || !strings.Contains(err.Error(), `unknown field "y"`) {
-		t.Error(err)
+		t.Errorf("got %v, want an error about the unknown field y", err)
 	}
 }
 
@@ -83,7 +83,7 @@ func TestMemory(t *testing.T) {
 	}
 	runtime.ReadMemStats(&after)
 	if grown := after.TotalAlloc - before.TotalAlloc; grown > 64<<20 {
-		t.Errorf("%d bytes allocated for %d", grown, len(text))
+		t.Errorf("allocated %d bytes for %d bytes of input, want at most 64 MiB", grown, len(text))
 	}
 }
 

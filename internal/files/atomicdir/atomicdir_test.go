@@ -78,7 +78,7 @@ func TestRename(t *testing.T) {
 			t.Error(err)
 		}
 		if got, err := os.ReadFile(filepath.Join(target, "file")); string(got) != "content" {
-			t.Errorf("%s: %q, %v", target, got, err)
+			t.Errorf("%s: after Rename, ReadFile = %q, %v; want the written content", target, got, err)
 		}
 		for _, name := range names(t, filepath.Dir(target)) {
 			if strings.HasPrefix(name, ".") {
@@ -163,7 +163,7 @@ func TestSweep(t *testing.T) {
 
 	killed, lives := hold(t, target), hold(t, target)
 	if got := names(t, parent); len(got) != len(before)+2 {
-		t.Fatalf("%q with two processes", got)
+		t.Fatalf("got entries %q, want a new directory for each of the two processes", got)
 	}
 	killed.stop()
 	d := newDir(t, target)
@@ -213,7 +213,7 @@ func hold(t *testing.T, target string) holder {
 	t.Cleanup(stop)
 	line, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil || !strings.HasPrefix(line, filepath.Dir(target)) {
-		t.Fatalf("%q, %v", line, err)
+		t.Fatalf("the child process printed %q (error %v), want its temporary directory", line, err)
 	}
 	return holder{strings.TrimSpace(line), stop}
 }

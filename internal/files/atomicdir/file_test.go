@@ -29,7 +29,7 @@ func TestWriteFile(t *testing.T) {
 		}
 	}
 	if info, _ := os.Stat(name); info.Mode().Perm() != 0o600 && runtime.GOOS != "windows" {
-		t.Errorf("the mode is %v", info.Mode())
+		t.Errorf("the mode is %v, want 0600", info.Mode())
 	}
 }
 
@@ -37,6 +37,6 @@ func TestFailedWriteFileLeavesNothing(t *testing.T) {
 	temp := t.TempDir()
 	err := WriteFile(filepath.Join(temp, "missing", "file"), []byte("text"), FileOptions{TempDir: temp})
 	if entries, _ := os.ReadDir(temp); err == nil || len(entries) > 0 {
-		t.Errorf("got %v, and the files %v", err, entries)
+		t.Errorf("got error %v and files %v, want an error and no files", err, entries)
 	}
 }

@@ -83,7 +83,7 @@ func TestLock(t *testing.T) {
 	dir := t.TempDir()
 	says, pid, kill := lockElsewhere(t, dir, nil)
 	if !strings.HasPrefix(says, "locked") {
-		t.Fatal(says)
+		t.Fatalf("the child process did not acquire the lock: %s", says)
 	}
 	host, err := os.Hostname()
 	if err != nil {

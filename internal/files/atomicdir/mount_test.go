@@ -103,7 +103,7 @@ func TestFilesThatCannotMoveAreKept(t *testing.T) {
 	inner := newFilled(t, table)
 	err := inner.Rename(table)
 	if !errors.Is(err, ErrKept) || !strings.Contains(err.Error(), inner.Name) {
-		t.Fatalf("the error is %v", err)
+		t.Fatalf("Rename = %v, want ErrKept with the path %s", err, inner.Name)
 	}
 	if err := errors.Join(inner.Remove(), outer.End(err), newFilled(t, target).End(nil)); err != nil {
 		t.Fatal(err)

@@ -57,7 +57,7 @@ func TestReserve(t *testing.T) {
 	reserve(b, "shared", 60, Ahead, 0)
 	reserve(b, "large", 70, Waiting, 30)
 	if d := a.Demand(); d.Bytes != 30 || d.Urgency != Waiting {
-		t.Errorf("the demand is %+v", d)
+		t.Errorf("Demand() = %+v, want 30 bytes with urgency Waiting", d)
 	}
 	reserve(a, "later", 10, Starved, 40)
 	kill(a)
@@ -81,7 +81,7 @@ func TestLedgerKeepsForeignFile(t *testing.T) {
 	a.Close()
 	b.Close()
 	if text, err := os.ReadFile(name); string(text) != "mine" {
-		t.Errorf("the file has %q: %v", text, err)
+		t.Errorf("the unrelated file was changed: ReadFile = %q, %v", text, err)
 	}
 }
 
@@ -124,7 +124,7 @@ func TestManyAccounts(t *testing.T) {
 		return !strings.HasPrefix(target, root)
 	})
 	if len(links) != 1 {
-		t.Errorf("100 accounts have %d descriptors", len(links))
+		t.Errorf("100 accounts use %d file descriptors, want 1", len(links))
 	}
 	newProcess(root)
 	other := openAccount(t, root, 7, 1000)

@@ -74,7 +74,7 @@ func TestLedgerOutwaitsStoppedProcess(t *testing.T) {
 		other.Hold(1)
 		other.Hold(1)
 		if waited := time.Since(began); waited < 10*time.Second || waited > 11*time.Second {
-			t.Errorf("it has waited for %v", waited)
+			t.Errorf("two calls to Hold took %v, want 10 to 11 seconds", waited)
 		}
 		lockBytes(stopped.ledger.file, 0, 1, unlocked)
 	})

@@ -80,7 +80,7 @@ func TestCacheOnMountedBucket(t *testing.T) {
 	} {
 		err := Ensure(t.Context(), lock, func() error { return os.ErrNotExist }, func(error) error { return cause })
 		if !errors.Is(err, cause) || strings.Contains(err.Error(), "set SHARDFEED_CACHE") != advised {
-			t.Errorf("%v gives: %v", cause, err)
+			t.Errorf("build error %v: Ensure = %v; want advice to set SHARDFEED_CACHE: %t", cause, err, advised)
 		}
 	}
 
@@ -118,6 +118,6 @@ func TestWaitersSkipTheLock(t *testing.T) {
 	}
 	err := Ensure(t.Context(), lock, func() error { return useErr }, func(err error) error { return err })
 	if err != nil || attempts != 1 {
-		t.Errorf("%d attempts to lock: %v", attempts, err)
+		t.Errorf("got %d lock attempts and error %v, want 1 and nil", attempts, err)
 	}
 }

@@ -22,10 +22,10 @@ func TestFallbackIsPrivate(t *testing.T) {
 	for _, state := range []string{"new", "open to all"} {
 		root, err := Root("")
 		if err != nil || root != fallbackRoot() {
-			t.Fatal(state, root, err)
+			t.Fatalf("%s: Root = %q, %v; want %q, nil", state, root, err, fallbackRoot())
 		}
 		if info, err := os.Stat(root); err != nil || info.Mode().Perm() != 0o700 {
-			t.Errorf("%s: %v, %v", state, info, err)
+			t.Errorf("%s: Stat = %v, %v; want mode 0700", state, info, err)
 		}
 		if err := os.Chmod(root, 0o777); err != nil {
 			t.Fatal(err)
@@ -38,7 +38,7 @@ func TestFallbackIsPrivate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Root(""); err == nil || !strings.Contains(err.Error(), "symbolic link, not a directory; set SHARDFEED_CACHE") {
-		t.Errorf("a link: %v", err)
+		t.Errorf("got %v, want an error about the symbolic link", err)
 	}
 }
 

@@ -81,7 +81,7 @@ func TestSealStaysSmall(t *testing.T) {
 		s.check(t, "again", 0, nil)
 	}
 	if stamps := bytes.Count(readFileOrNil(s.dir, sealName), []byte("\n")); stamps > maxStamps {
-		t.Errorf("it has %d stamps", stamps)
+		t.Errorf("the seal file contains %d stamps, want at most %d", stamps, maxStamps)
 	}
 }
 
@@ -116,7 +116,7 @@ func TestCheckOutwaitsStoppedProcess(t *testing.T) {
 		began := time.Now()
 		s.check(t, "in the end", 1, nil)
 		if waited := time.Since(began); waited > 11*time.Second {
-			t.Errorf("it has waited for %v", waited)
+			t.Errorf("Check took %v, want at most 11 seconds", waited)
 		}
 	})
 }

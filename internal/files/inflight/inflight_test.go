@@ -80,7 +80,7 @@ func TestTheWaitForASlotEndsWithItsContext(t *testing.T) {
 		pages.Add(&Mapped{Name: "file", Data: file}, file)
 		for _, err := range []error{pages.Load(ctx), new(storage).request(ctx, l, 0)} {
 			if err != context.DeadlineExceeded {
-				t.Errorf("the error is %v", err)
+				t.Errorf("got %v, want context.DeadlineExceeded", err)
 			}
 		}
 	})
@@ -139,7 +139,7 @@ func TestEachCallIsMadeOnceIfTheStorageTurnsSlow(t *testing.T) {
 			return s.request(ctx, l, time.Duration(i/50)*time.Second)
 		})
 		if slices.Min(calls) != 1 || slices.Max(calls) != 1 || s.most != 8 {
-			t.Errorf("the calls are %v, with up to %d at once", calls, s.most)
+			t.Errorf("got call counts %v and peak concurrency %d, want one call per index and 8", calls, s.most)
 		}
 	})
 }

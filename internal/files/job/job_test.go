@@ -45,7 +45,7 @@ func TestRun(t *testing.T) {
 			Clean:    func() error { return run("clean") },
 		})
 		if got := strings.Join(steps[1:], " "); got != c.steps || complete != c.complete || err != c.err {
-			t.Errorf("%s: got %t, %v after the steps %q", name, complete, err, got)
+			t.Errorf("%s: got %t, %v after the steps %q; want %t, %v after %q", name, complete, err, got, c.complete, c.err, c.steps)
 		}
 	}
 }

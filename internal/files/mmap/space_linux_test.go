@@ -78,7 +78,7 @@ func TestSpace(t *testing.T) {
 func TestExplain(t *testing.T) {
 	err := explainMapError(unix.ENOMEM)
 	if !errors.Is(err, unix.ENOMEM) || !strings.Contains(err.Error(), fmt.Sprintf("the process may have reached its limit of %d memory mappings; increase vm.max_map_count", maxMaps())) {
-		t.Error(err)
+		t.Errorf("got %v, want ENOMEM with advice to increase vm.max_map_count", err)
 	}
 	if n := MaxFiles(); n < 1000 || n >= maxMaps() {
 		t.Errorf("MaxFiles is %d, with a limit of %d mappings", n, maxMaps())

@@ -42,7 +42,7 @@ func TestCandidates(t *testing.T) {
 			}
 			t.Setenv("TEST_LIBRARY", "/given")
 			if got := libraryCandidates("TEST_LIBRARY", library); !slices.Equal(got, []string{"/given"}) {
-				t.Errorf("with the variable, got %q", got)
+				t.Errorf("with TEST_LIBRARY set, got %q, want only /given", got)
 			}
 		})
 	}
@@ -53,6 +53,6 @@ func TestCurrentFolderIsNotSearched(t *testing.T) {
 	touch(t, "lib/"+library)
 	t.Setenv("PYTHONPATH", ":.")
 	if got := libraryCandidates("TEST_LIBRARY", library); len(got) != 1 {
-		t.Errorf("got %q", got)
+		t.Errorf("got candidates %q, want only the library name", got)
 	}
 }

@@ -47,10 +47,10 @@ func TestHeld(t *testing.T) {
 	made := `{"rows":2,"columns":[{"name":"x","pieces":[{"kind":"string","type":"uint8","shape":[-1],"rows":2}]}]}` + "\n"
 	made += string(batch.Values("", []int32{0, 1, 2}).Data) + "ca"
 	if digest(copies("letter", 2, 0)) != digest(made) {
-		t.Error("copies have another digest than equal values")
+		t.Error("references to source rows and equal inline values have different digests")
 	}
 	if digest(copies("letter", 2, 0)) == digest(copies("letter", 2, 1)) {
-		t.Error("other rows have the same digest")
+		t.Error("different rows have the same digest")
 	}
 	if releases != 4 {
 		t.Errorf("%d of 4 sources were released", releases)

@@ -263,7 +263,7 @@ func (p destination) overviewOf(t *testing.T) (o jobSummary) {
 func checkRefused(t *testing.T, err error, text string) {
 	t.Helper()
 	if _, refused := errors.AsType[InputError](err); !refused || !strings.Contains(err.Error(), text) {
-		t.Errorf("got %v, want a refusal with %q", err, text)
+		t.Errorf("got %v, want an InputError that contains %q", err, text)
 	}
 }
 
@@ -350,7 +350,7 @@ func TestFirstProbeOfAResumeIsSavedAtOnce(t *testing.T) {
 		p := &part{committer: tableCommitter{Attempt: w}, total: totals{Rows: 5}, savedAt: time.Now()}
 		err := errors.Join(p.setProbe([]byte("1")), p.setProbe([]byte("2")))
 		if err != nil || !slices.Equal(w.probes, []string{"1"}) {
-			t.Errorf("saved %q: %v", w.probes, err)
+			t.Errorf("saved probes %q with error %v, want only the first probe", w.probes, err)
 		}
 	})
 }
@@ -384,7 +384,7 @@ func TestTemporary(t *testing.T) {
 		p.checkEmpty(t)
 		python{Job: job}.mustRun(t, p.out)
 		if got := len(p.checked(t)); got != 5 {
-			t.Errorf("%d shards", got)
+			t.Errorf("got %d shards, want 5", got)
 		}
 		before := p.files()
 		for _, err := range []error{python{Job: job}.run(t, p.out), python{Job: Job{Parts: 1}}.run(t, p.out), Check(t.Context(), p.out, true)} {
@@ -445,7 +445,7 @@ func TestDriver(t *testing.T) {
 			t.Error("a part has run without its driver")
 		}
 		if err := Check(ctx, p.out, false); err != nil || p.overviewOf(t).Parts != 0 {
-			t.Fatal(err, p.overviewOf(t))
+			t.Fatalf("before Begin: Check = %v with summary %+v, want nil and no parts", err, p.overviewOf(t))
 		}
 		p.checkEmpty(t)
 
@@ -499,7 +499,7 @@ func TestDriver(t *testing.T) {
 		}
 		defer table.Close()
 		if got := table.Columns()[0].Classes; jobVersion == legacyVersion && len(got) != 2 { // the first shard was rewritten
-			t.Errorf("the classes are %q", got)
+			t.Errorf("got classes %q, want 2 classes", got)
 		}
 	})
 }

@@ -75,7 +75,7 @@ func testGivingUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := p.overviewOf(t).Progress[0]; got.Rows == 0 || got.Rows%5 != 0 || got.Done {
-		t.Errorf("a kill has left %+v", got)
+		t.Errorf("progress after a crash is %+v, want an unfinished part with whole shards of 5 rows", got)
 	}
 }
 
