@@ -18,26 +18,26 @@ import (
 )
 
 // countingAllocator is an Allocator that counts the slabs in use.
-type counter struct {
-	out atomic.Int64
-	put []byte // the last slab passed to Put
-	err error
+type countingAllocator struct {
+	inUse   atomic.Int64
+	lastPut []byte // the last slab passed to Put
+	err     error
 }
 
-func (c *counter) Get(n int) ([]byte, error) {
+func (c *countingAllocator) Get(n int) ([]byte, error) {
 	if c.err != nil {
 		return nil, c.err
 	}
-	c.out.Add(1)
+	c.inUse.Add(1)
 	return make([]byte, n), nil
 }
 
-func (c *counter) Put(slab []byte) {
-	c.out.Add(-1)
-	c.put = slab
+func (c *countingAllocator) Put(slab []byte) {
+	c.inUse.Add(-1)
+	c.lastPut = slab
 }
 
-func layout(t *testing.T, rows int) batch.Layout {
+func newImageLabelLayout(t *testing.T, rows int) batch.Layout {
 	t.Helper()
 	l, err := batch.NewLayout([]batch.Field{{"image", batch.Uint8, []int{4, 4}}, {"label", batch.Int64, nil}}, rows)
 	if err != nil {
@@ -46,10 +46,10 @@ func layout(t *testing.T, rows int) batch.Layout {
 	return l
 }
 
-func TestBatch(t *testing.T) {
+func TestBatchRetainAndRelease(t *testing.T) {
 	step := batch.Step{Epoch: 1, Index: 2, Samples: []int{7, 8, 9}}
-	slabs := &counter{}
-	b, err := batch.New(step, layout(t, 3), slabs)
+	slabs := &countingAllocator{}
+	b, err := batch.New(step, newImageLabelLayout(t, 3), slabs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,34 +65,34 @@ func TestBatch(t *testing.T) {
 	slab := b.Slab
 	b.Retain()
 	b.Release()
-	if slabs.out.Load() != 1 || b.Slab == nil {
+	if slabs.inUse.Load() != 1 || b.Slab == nil {
 		t.Error("the slab was freed although the batch is retained")
 	}
 	b.Release()
-	if slabs.out.Load() != 0 || &slabs.put[0] != &slab[0] || len(slabs.put) != len(slab) || b.Slab != nil {
+	if slabs.inUse.Load() != 0 || &slabs.lastPut[0] != &slab[0] || len(slabs.lastPut) != len(slab) || b.Slab != nil {
 		t.Error("the last Release didn't free the slab")
 	}
-	panics(t, "the batch was released", func() { b.Column("label") })
-	panics(t, "batch: Retain called on a batch that was already released", b.Retain)
+	checkPanics(t, "the batch was released", func() { b.Column("label") })
+	checkPanics(t, "batch: Retain called on a batch that was already released", b.Retain)
 }
 
-func TestReleaseTooOften(t *testing.T) {
-	slabs := &counter{}
-	b, err := batch.New(batch.Step{}, layout(t, 0), slabs)
+func TestDoubleReleasePanics(t *testing.T) {
+	slabs := &countingAllocator{}
+	b, err := batch.New(batch.Step{}, newImageLabelLayout(t, 0), slabs)
 	if err != nil {
 		t.Fatal(err)
 	}
 	b.Release()
-	panics(t, "batch: Release called on a batch that was already released", b.Release)
-	if n := slabs.out.Load(); n != 0 {
+	checkPanics(t, "batch: Release called on a batch that was already released", b.Release)
+	if n := slabs.inUse.Load(); n != 0 {
 		t.Errorf("%d slabs are out, want 0", n)
 	}
 }
 
 // When many goroutines release a batch concurrently, its memory is freed exactly once.
-func TestReleaseFromManyGoroutines(t *testing.T) {
-	slabs := &counter{}
-	b, err := batch.New(batch.Step{Samples: []int{0}}, layout(t, 1), slabs)
+func TestConcurrentRelease(t *testing.T) {
+	slabs := &countingAllocator{}
+	b, err := batch.New(batch.Step{Samples: []int{0}}, newImageLabelLayout(t, 1), slabs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +106,7 @@ func TestReleaseFromManyGoroutines(t *testing.T) {
 	}
 	b.Release()
 	holders.Wait()
-	if n := slabs.out.Load(); n != 0 {
+	if n := slabs.inUse.Load(); n != 0 {
 		t.Errorf("%d slabs are out, want 0", n)
 	}
 }
@@ -119,15 +119,15 @@ func TestNewErrors(t *testing.T) {
 		want    string
 	}{
 		{[]int{1}, nil, "batch: the layout has 2 rows, but the step has 1 samples; pass len(step.Samples) as the row count to NewLayout"},
-		{[]int{1, 2}, &counter{err: full}, "batch: failed to allocate 128 bytes for 2 rows: no slab is left"},
+		{[]int{1, 2}, &countingAllocator{err: full}, "batch: failed to allocate 128 bytes for 2 rows: no slab is left"},
 	} {
-		if b, err := batch.New(batch.Step{Samples: tt.samples}, layout(t, 2), tt.alloc); b != nil || err == nil || err.Error() != tt.want {
+		if b, err := batch.New(batch.Step{Samples: tt.samples}, newImageLabelLayout(t, 2), tt.alloc); b != nil || err == nil || err.Error() != tt.want {
 			t.Errorf("batch %v, error %v, want %q", b, err, tt.want)
 		}
 	}
 }
 
-func samples(n int) []int {
+func makeSampleIndices(n int) []int {
 	all := make([]int, n)
 	for k := range all {
 		all[k] = 100 + k
@@ -137,7 +137,7 @@ func samples(n int) []int {
 
 // Collate reads up to 64 samples concurrently by default, and returns them in the requested order regardless of which
 // read finishes first.
-func TestCollate(t *testing.T) {
+func TestCollatePreservesOrder(t *testing.T) {
 	for _, n := range []int{0, 1, 63, 64, 65, 200} {
 		synctest.Test(t, func(t *testing.T) {
 			var now, most atomic.Int64
@@ -150,7 +150,7 @@ func TestCollate(t *testing.T) {
 				return fmt.Sprint(epoch, "/", sample), nil
 			}
 			fetch := batch.Collate(get, func(_ batch.Step, parts []string) ([]string, error) { return parts, nil }, 0)
-			got, err := fetch(t.Context(), batch.Step{Epoch: 5, Samples: samples(n)})
+			got, err := fetch(t.Context(), batch.Step{Epoch: 5, Samples: makeSampleIndices(n)})
 			want := make([]string, n)
 			for k := range want {
 				want[k] = fmt.Sprint(5, "/", 100+k)
@@ -192,7 +192,7 @@ func TestCollateErrors(t *testing.T) {
 				}
 				joined := false
 				fetch := batch.Collate(get, func(_ batch.Step, parts []int) (int, error) { joined = true; return len(parts), nil }, 0)
-				got, err := fetch(t.Context(), batch.Step{Samples: samples(150)})
+				got, err := fetch(t.Context(), batch.Step{Samples: makeSampleIndices(150)})
 				if b, e := begun.Load(), ended.Load(); b != e {
 					t.Errorf("%d of %d reads are still running", b-e, b)
 				}
@@ -217,16 +217,16 @@ func TestCollateErrors(t *testing.T) {
 // If the read function panics, Collate returns an error that includes the stack trace.
 func TestCollateStack(t *testing.T) {
 	fetch := batch.Collate(func(context.Context, int, int) (int, error) { panic("boom") }, func(batch.Step, []int) (int, error) { return 0, nil }, 0)
-	if _, err := fetch(t.Context(), batch.Step{Samples: samples(1)}); !strings.Contains(err.Error(), "TestCollateStack.func1") {
+	if _, err := fetch(t.Context(), batch.Step{Samples: makeSampleIndices(1)}); !strings.Contains(err.Error(), "TestCollateStack.func1") {
 		t.Errorf("%v lacks the function that panicked", err)
 	}
 }
 
-func TestCollateJoin(t *testing.T) {
+func TestCollateReturnsJoinError(t *testing.T) {
 	cause := errors.New("rows of different lengths")
 	get := func(_ context.Context, _, sample int) (int, error) { return sample, nil }
 	fetch := batch.Collate(get, func(batch.Step, []int) (*int, error) { return nil, cause }, 0)
-	if got, err := fetch(t.Context(), batch.Step{Samples: samples(2)}); got != nil || !errors.Is(err, cause) {
+	if got, err := fetch(t.Context(), batch.Step{Samples: makeSampleIndices(2)}); got != nil || !errors.Is(err, cause) {
 		t.Errorf("fetch = %v, %v; want nil, %v", got, err, cause)
 	}
 }
@@ -240,7 +240,7 @@ func TestCollateCancel(t *testing.T) {
 		t.Error("a sample was read after the context was canceled")
 		return 0, nil
 	}
-	_, err := batch.Collate(get, func(batch.Step, []int) (int, error) { return 0, nil }, 0)(ctx, batch.Step{Samples: samples(3)})
+	_, err := batch.Collate(get, func(batch.Step, []int) (int, error) { return 0, nil }, 0)(ctx, batch.Step{Samples: makeSampleIndices(3)})
 	if err != stop {
 		t.Errorf("the error is %v, want %v", err, stop)
 	}
@@ -248,7 +248,7 @@ func TestCollateCancel(t *testing.T) {
 
 // Collate passes the Step to the join function, so that it can exclude padding rows. The number of concurrent reads
 // never exceeds the given limit.
-func TestCollateStep(t *testing.T) {
+func TestCollateWithPaddingAndConcurrencyLimit(t *testing.T) {
 	var reading, most atomic.Int32
 	get := func(_ context.Context, _, sample int) (int, error) {
 		n := reading.Add(1)
@@ -264,7 +264,7 @@ func TestCollateStep(t *testing.T) {
 		}
 		return total, nil
 	}
-	step := batch.Step{Samples: samples(100), Padded: 2}
+	step := batch.Step{Samples: makeSampleIndices(100), Padded: 2}
 	got, err := batch.Collate(get, sum, 3)(t.Context(), step)
 	want := 0
 	for _, s := range step.Samples[:98] {
@@ -275,7 +275,7 @@ func TestCollateStep(t *testing.T) {
 	}
 }
 
-func TestFrom(t *testing.T) {
+func TestFromBuildsBatchFromColumns(t *testing.T) {
 	step := batch.Step{Samples: []int{1, 2, 3}}
 	b, err := batch.From(step, batch.Values("x", []float32{1, 2, 3, 4, 5, 6}, 2), batch.Values("y", []int16{-1, 0, 1}), batch.Ragged("z", [][]uint8{{1}, nil, {2, 3}}))
 	if err != nil {
@@ -289,10 +289,10 @@ func TestFrom(t *testing.T) {
 	if _, err := batch.From(step, batch.Values("x", []int8{1, 2})); err == nil || !strings.Contains(err.Error(), "column x int8 has 2 rows, but the step has 3 samples") {
 		t.Errorf("got error %v, want a row count mismatch", err)
 	}
-	panics(t, "cannot split 5 values evenly into rows of column x int8[2]", func() { batch.Values("x", make([]int8, 5), 2) })
+	checkPanics(t, "cannot split 5 values evenly into rows of column x int8[2]", func() { batch.Values("x", make([]int8, 5), 2) })
 }
 
-func TestFromChecksHandMadeColumns(t *testing.T) {
+func TestFromValidatesColumnSizesAndOffsets(t *testing.T) {
 	column := func(bytes int, shape []int, offsets ...int32) batch.Column {
 		return batch.Column{Field: batch.Field{Name: "x", Type: batch.Float16, Shape: shape}, Rows: 2, Data: make([]byte, bytes), Offsets: offsets}
 	}
@@ -331,7 +331,7 @@ func TestFromChecksHandMadeColumns(t *testing.T) {
 	}
 }
 
-func TestFromWithoutRows(t *testing.T) {
+func TestFromAcceptsEmptyRaggedColumn(t *testing.T) {
 	b, err := batch.From(batch.Step{}, batch.Column{Field: batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{-1}}})
 	if err != nil {
 		t.Fatal(err)
@@ -342,7 +342,7 @@ func TestFromWithoutRows(t *testing.T) {
 	}
 }
 
-func TestAppend(t *testing.T) {
+func TestAppendConvertsNumericTypes(t *testing.T) {
 	if got := batch.Append([]int(nil), batch.Values("x", []int8{-1})); got[0] != -1 {
 		t.Errorf("Append = %v, want [-1]", got)
 	}
@@ -355,11 +355,11 @@ func TestAppend(t *testing.T) {
 			t.Errorf("Append(%v column) = %v, want [1 7]", c.Type, got)
 		}
 	}
-	panics(t, "use View[uint16]", func() { batch.Append([]int(nil), batch.Column{Field: batch.Field{Type: batch.Float16}}) })
+	checkPanics(t, "use View[uint16]", func() { batch.Append([]int(nil), batch.Column{Field: batch.Field{Type: batch.Float16}}) })
 }
 
-func TestColumnOnADevice(t *testing.T) {
+func TestHostAccessToDeviceBatchPanics(t *testing.T) {
 	b := &batch.Batch{Addr: 4096}
-	panics(t, "the host cannot access", func() { b.Column("x") })
-	panics(t, "already released, is in device memory", func() { b.Retain() })
+	checkPanics(t, "the host cannot access", func() { b.Column("x") })
+	checkPanics(t, "already released, is in device memory", func() { b.Retain() })
 }

@@ -4,7 +4,7 @@ import "testing"
 
 // The default allocator returns memory aligned to Align bytes. The test tries many sizes, because Go's allocator
 // happens to align certain sizes anyway.
-func TestHeap(t *testing.T) {
+func TestHeapAllocatorAlignment(t *testing.T) {
 	for n := range 2000 {
 		slab, err := heap{}.Get(n)
 		if err != nil || len(slab) != n {
@@ -16,7 +16,7 @@ func TestHeap(t *testing.T) {
 	}
 }
 
-func TestHeapReuses(t *testing.T) {
+func TestHeapAllocatorReusesMemory(t *testing.T) {
 	const n = 1 << 20
 	allocated := testing.Benchmark(func(b *testing.B) {
 		b.ReportAllocs()

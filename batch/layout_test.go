@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-func TestLayout(t *testing.T) {
+func TestLayoutSizeAndColumnOffsets(t *testing.T) {
 	for _, tt := range []struct {
 		fields  []batch.Field
 		rows    int
@@ -75,7 +75,7 @@ func TestRaggedLayout(t *testing.T) {
 			if c.Offsets != nil {
 				t.Errorf("%v has offsets", c.Field)
 			}
-			panics(t, "batch: column id int64 has no offsets", func() { l.Offsets(c.Name) })
+			checkPanics(t, "batch: column id int64 has no offsets", func() { l.Offsets(c.Name) })
 			continue
 		}
 		if at, items := l.Offsets(c.Name); at != want.offsets || items != want.items || len(c.Offsets) != 18 {
@@ -88,7 +88,7 @@ func TestRaggedLayout(t *testing.T) {
 	}
 }
 
-func TestRow(t *testing.T) {
+func TestColumnRow(t *testing.T) {
 	column := func(f batch.Field, rows int, items ...int) batch.Column {
 		l, err := batch.NewLayout([]batch.Field{f}, rows, items...)
 		if err != nil {
@@ -121,7 +121,7 @@ func TestRow(t *testing.T) {
 			t.Errorf("%+v, want %s of %d rows, %v", tt.row, tt.text, tt.rows, tt.data)
 		}
 	}
-	panics(t, "out of range", func() { ragged.Row(3) })
+	checkPanics(t, "out of range", func() { ragged.Row(3) })
 }
 
 func TestLayoutErrors(t *testing.T) {
@@ -207,15 +207,15 @@ func FuzzLayout(f *testing.F) {
 	})
 }
 
-func TestColumnPanics(t *testing.T) {
+func TestUnknownColumnNamePanics(t *testing.T) {
 	l, err := batch.NewLayout([]batch.Field{{"image", batch.Uint8, []int{2, 2}}}, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	panics(t, `batch: column "label" not found; available columns: [image uint8[2 2]]`, func() { l.Column(make([]byte, l.Size()), "label") })
+	checkPanics(t, `batch: column "label" not found; available columns: [image uint8[2 2]]`, func() { l.Column(make([]byte, l.Size()), "label") })
 }
 
-func TestField(t *testing.T) {
+func TestFieldSizeEncodingAndEquality(t *testing.T) {
 	for _, tt := range []struct {
 		batch.Field
 		values, bytes int
@@ -246,7 +246,7 @@ func TestField(t *testing.T) {
 	}
 }
 
-func TestType(t *testing.T) {
+func TestTypeSizeAndTextEncoding(t *testing.T) {
 	names := "int8 int16 int32 int64 uint8 uint16 uint32 uint64 float16 float32 float64"
 	sizes := []int{1, 2, 4, 8, 1, 2, 4, 8, 2, 4, 8}
 	for i, name := range strings.Fields(names) {
@@ -272,23 +272,23 @@ func TestType(t *testing.T) {
 	}
 }
 
-func TestView(t *testing.T) {
-	view[int8](t, batch.Int8, -1, 2)
-	view[int16](t, batch.Int16, -300, 2)
-	view[int32](t, batch.Int32, -1<<30, 2)
-	view[int64](t, batch.Int64, -1<<60, 2)
-	view[uint8](t, batch.Uint8, 255, 2)
-	view[uint16](t, batch.Uint16, 65535, 2)
-	view[uint16](t, batch.Float16, 0x3c00, 2)
-	view[uint32](t, batch.Uint32, 1<<31, 2)
-	view[uint64](t, batch.Uint64, 1<<63, 2)
-	view[float32](t, batch.Float32, -1.5, 2)
-	view[float64](t, batch.Float64, 1e300, 2)
+func TestViewSupportsAllElementTypes(t *testing.T) {
+	checkView[int8](t, batch.Int8, -1, 2)
+	checkView[int16](t, batch.Int16, -300, 2)
+	checkView[int32](t, batch.Int32, -1<<30, 2)
+	checkView[int64](t, batch.Int64, -1<<60, 2)
+	checkView[uint8](t, batch.Uint8, 255, 2)
+	checkView[uint16](t, batch.Uint16, 65535, 2)
+	checkView[uint16](t, batch.Float16, 0x3c00, 2)
+	checkView[uint32](t, batch.Uint32, 1<<31, 2)
+	checkView[uint64](t, batch.Uint64, 1<<63, 2)
+	checkView[float32](t, batch.Float32, -1.5, 2)
+	checkView[float64](t, batch.Float64, 1e300, 2)
 }
 
 // checkView encodes values with encoding/binary and checks that View returns them without copying, and panics on a
 // type mismatch.
-func view[T batch.Element](t *testing.T, typ batch.Type, values ...T) {
+func checkView[T batch.Element](t *testing.T, typ batch.Type, values ...T) {
 	data := make([]byte, 64)
 	n, err := binary.Encode(data, binary.NativeEndian, values)
 	if err != nil {
@@ -311,19 +311,19 @@ func view[T batch.Element](t *testing.T, typ batch.Type, values ...T) {
 		t.Errorf("%v: no rows are viewed as %v", typ, got)
 	}
 	c.Data, c.Type = data[:n], 0
-	panics(t, "batch: cannot view column x Type(0) as type "+batch.TypeOf[T]().String(), func() { batch.View[T](c) })
+	checkPanics(t, "batch: cannot view column x Type(0) as type "+batch.TypeOf[T]().String(), func() { batch.View[T](c) })
 }
 
-func TestViewPanics(t *testing.T) {
+func TestViewPanicsOnWrongTypeOrAlignment(t *testing.T) {
 	data := make([]byte, 64)
 	column := func(typ batch.Type, data []byte) batch.Column {
 		return batch.Column{Field: batch.Field{Name: "x", Type: typ}, Data: data}
 	}
-	panics(t, "batch: cannot view column x uint8 as type float32", func() { batch.View[float32](column(batch.Uint8, data)) })
-	panics(t, "batch: cannot view column x float16 as type int16", func() { batch.View[int16](column(batch.Float16, data)) })
-	panics(t, "batch: cannot view column x uint16 as type uint8", func() { batch.View[uint8](column(batch.Uint16, data)) })
+	checkPanics(t, "batch: cannot view column x uint8 as type float32", func() { batch.View[float32](column(batch.Uint8, data)) })
+	checkPanics(t, "batch: cannot view column x float16 as type int16", func() { batch.View[int16](column(batch.Float16, data)) })
+	checkPanics(t, "batch: cannot view column x uint16 as type uint8", func() { batch.View[uint8](column(batch.Uint16, data)) })
 	odd := data[1:9] // misaligned, because data is aligned
-	panics(t, "batch: column x uint64 is not aligned to 8 bytes", func() { batch.View[uint64](column(batch.Uint64, odd)) })
+	checkPanics(t, "batch: column x uint64 is not aligned to 8 bytes", func() { batch.View[uint64](column(batch.Uint64, odd)) })
 	if got := batch.View[uint8](column(batch.Uint8, odd)); len(got) != 8 {
 		t.Errorf("unaligned bytes: %v", got)
 	}

@@ -2,7 +2,7 @@ package batch
 
 import "testing"
 
-func TestPlaceFindsThePadding(t *testing.T) {
+func TestPlaceRecomputesPaddingCount(t *testing.T) {
 	for _, c := range []struct {
 		step, samples []int // the last sample in step is padding
 		padded        int

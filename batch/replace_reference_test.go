@@ -16,7 +16,7 @@ import (
 
 // referenceReplaceBad is a simple but slow reference implementation of ReplaceBad. It rereads the whole batch after
 // each bad sample.
-func replaceOneByOne(ctx context.Context, read func(context.Context, Step) (Step, error), n int, original Step) (_ Step, reported []int, _ error) {
+func referenceReplaceBad(ctx context.Context, read func(context.Context, Step) (Step, error), n int, original Step) (_ Step, reported []int, _ error) {
 	r := &replacer{
 		others: func(_, sample int) iter.Seq[int] { return skipping.Below(n).After(sample) },
 		report: func(*SampleError) error { return nil },
@@ -61,7 +61,7 @@ func TestReplaceBadMatchesReferenceAndLoadsEachRowOnce(t *testing.T) {
 		if int(loads.Load()) != len(got.Samples) {
 			t.Fatalf("seed %d: loaded %d good samples for %d rows", seed, loads.Load(), len(got.Samples))
 		}
-		want, wantReported, wantErr := replaceOneByOne(ctx, read, n, step)
+		want, wantReported, wantErr := referenceReplaceBad(ctx, read, n, step)
 		if err := errors.Join(err, wantErr); err != nil {
 			t.Fatal(err)
 		}
@@ -71,7 +71,7 @@ func TestReplaceBadMatchesReferenceAndLoadsEachRowOnce(t *testing.T) {
 	}
 }
 
-func TestReplaceBadWithWrapperThatRenumbersInPlace(t *testing.T) {
+func TestReplaceBadWithRemappedSampleIndices(t *testing.T) {
 	const offset = 10
 	damaged := errors.New("damaged")
 	get := func(_ context.Context, _, sample int) (int, error) {

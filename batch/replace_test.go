@@ -18,7 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
-func TestReplaceBad(t *testing.T) {
+func TestReplaceBadSubstitutesNextReadableSample(t *testing.T) {
 	bad := map[int]bool{3: true, 4: true, 9: true}
 	read := func(_ context.Context, step batch.Step) ([]int, error) {
 		for _, s := range step.Samples {
@@ -65,7 +65,7 @@ func TestReplaceBad(t *testing.T) {
 	}
 }
 
-func TestFailuresOfTheMachineAreNoBadSamples(t *testing.T) {
+func TestTransientErrorsDoNotMarkSamplesBad(t *testing.T) {
 	for cause, isBad := range map[error]bool{
 		&fs.PathError{Op: "open", Err: syscall.ENOENT}: true,
 		io.ErrUnexpectedEOF:                            true,
@@ -95,7 +95,7 @@ func TestFailuresOfTheMachineAreNoBadSamples(t *testing.T) {
 	}
 }
 
-func TestEvaluationsLeaveOutBadSamples(t *testing.T) {
+func TestBadSamplesAreDroppedDuringEvaluation(t *testing.T) {
 	read := func(_ context.Context, step batch.Step) (batch.Step, error) {
 		if k := slices.IndexFunc(step.Samples, func(sample int) bool { return sample%2 == 1 }); k >= 0 {
 			return step, &batch.SampleError{Sample: step.Samples[k], Err: errors.New("damaged")}

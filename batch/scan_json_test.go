@@ -14,17 +14,17 @@ import (
 
 // checkScanMatchesUnmarshal checks that Scan and json.Unmarshal agree when they decode text into a T. T must be
 // nullable at every level, because Scan rejects nulls that it cannot represent.
-func scansAsJSON[T any](t *testing.T, text string) {
+func checkScanMatchesUnmarshal[T any](t *testing.T, text string) {
 	b, err := batch.From(batch.Step{Samples: []int{0}}, batch.Strings("x", []string{text}))
 	if err != nil {
 		t.Fatal(err)
 	}
 	got, err := batch.Scan[struct{ X T }](b)
 	var want T
-	refusal := json.Unmarshal([]byte(text), &want)
-	mayBeLooser := !utf8.ValidString(text) || refusal != nil && strings.Contains(refusal.Error(), "in string literal")
-	if !mayBeLooser && ((err == nil) != (refusal == nil) || err == nil && !reflect.DeepEqual(got[0].X, want)) {
-		t.Errorf("%q: got %#v, %v, want %#v, %v", text, got, err, want, refusal)
+	jsonErr := json.Unmarshal([]byte(text), &want)
+	mayBeLooser := !utf8.ValidString(text) || jsonErr != nil && strings.Contains(jsonErr.Error(), "in string literal")
+	if !mayBeLooser && ((err == nil) != (jsonErr == nil) || err == nil && !reflect.DeepEqual(got[0].X, want)) {
+		t.Errorf("%q: got %#v, %v, want %#v, %v", text, got, err, want, jsonErr)
 	}
 }
 
@@ -36,10 +36,10 @@ func FuzzScanJSON(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		scansAsJSON[[]*string](t, text)
-		scansAsJSON[[][]*float32](t, text)
+		checkScanMatchesUnmarshal[[]*string](t, text)
+		checkScanMatchesUnmarshal[[][]*float32](t, text)
 		if strings.Count(strings.ToLower(text), `"name"`) < 2 { // if two keys match, Scan prefers the exact match
-			scansAsJSON[[]*struct{ Name *string }](t, text)
+			checkScanMatchesUnmarshal[[]*struct{ Name *string }](t, text)
 		}
 	})
 }
@@ -78,13 +78,13 @@ func checkNestedParquetValue[T any](t *testing.T, text string, want T) {
 	}
 }
 
-func TestScanCallsUnmarshalJSONForParquetOnlyIfItCannotSetTheFields(t *testing.T) {
+func TestScanParquetUsesUnmarshalJSONOnlyAsFallback(t *testing.T) {
 	checkNestedParquetValue(t, `[{"Text":"a"}]`, []withFields{{"a"}})
 	checkNestedParquetValue(t, `[[1,2]]`, []withFields{{`[1,2]`}})
 	checkNestedParquetValue(t, `[{"Text":"a"}]`, []withoutFields{{`{"Text":"a"}`}})
 }
 
-func TestScanReadsWordsWithFewAllocations(t *testing.T) {
+func TestScanStringSliceAllocations(t *testing.T) {
 	type sentence struct{ Words []string }
 	b, err := batch.FromStructs(batch.Step{}, slices.Repeat([]sentence{{slices.Repeat([]string{"word"}, 30)}}, 64))
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 
 // scanAs scans a single-row column named "x" into a struct field of type T. It returns the field's value encoded as
 // JSON, or the error message if Scan fails.
-func scanned[T any](c batch.Column, nulls ...batch.Null) string {
+func scanAs[T any](c batch.Column, nulls ...batch.Null) string {
 	b, err := batch.From(batch.Step{Samples: []int{7}}, c)
 	if err != nil {
 		panic(err)
@@ -30,12 +30,14 @@ func scanned[T any](c batch.Column, nulls ...batch.Null) string {
 	return string(text)
 }
 
-func oneValue[T batch.Element | int](value T) batch.Column { return batch.Values("x", []T{value}) }
+func singleValueColumn[T batch.Element | int](value T) batch.Column {
+	return batch.Values("x", []T{value})
+}
 
-func TestScanConvertsOnlyWhatFits(t *testing.T) {
+func TestScanTypeConversions(t *testing.T) {
 	text := func(s string) batch.Column { return batch.Strings("x", []string{s}) }
 	half := func(t batch.Type, bits uint16) batch.Column {
-		c := oneValue(bits)
+		c := singleValueColumn(bits)
 		c.Type = t
 		return c
 	}
@@ -46,58 +48,58 @@ func TestScanConvertsOnlyWhatFits(t *testing.T) {
 		Name string `json:"name,omitempty"`
 	}
 	for i, c := range [][2]string{
-		{scanned[int8](oneValue(-128)), "-128"},
-		{scanned[int](oneValue[int8](-3)), "-3"},
-		{scanned[int](oneValue[int32](-3)), "-3"},
-		{scanned[int](oneValue[uint16](65535)), "65535"},
-		{scanned[int](oneValue[uint32](1 << 30)), "1073741824"},
-		{scanned[int](oneValue(-2.0)), "-2"},
-		{scanned[uint64](oneValue[float32](1 << 63)), "9223372036854775808"},
-		{scanned[float32](oneValue(0.1)), "0.1"},
-		{scanned[float32](oneValue(1<<24 - 1)), "16777215"},
-		{scanned[float32](half(batch.Float16, 0xbe00)), "-1.5"},
-		{scanned[float64](half(batch.BFloat16, 0xbfc0)), "-1.5"},
-		{scanned[bool](oneValue(1)), "true"},
-		{scanned[*int](oneValue(0), batch.Null{Row: true}), "null"},
-		{scanned[[]int16](matrix), "[1,2,3,4,5,6]"},
-		{scanned[[2][]float32](matrix), "[[1,2,3],[4,5,6]]"},
-		{scanned[[][3]*int](matrix, fifth), "[[1,2,3],[4,null,6]]"},
-		{scanned[string](text("é")), `"é"`},
-		{scanned[time.Time](text("2020-01-02T03:04:05Z")), `"2020-01-02T03:04:05Z"`},
-		{scanned[[]*string](text(`["a",null]`)), `["a",null]`},
-		{scanned[any](text(`[9007199254740993]`)), `[9007199254740993]`},
-		{scanned[[]message](text(`[{"role":"user"}]`)), `[{"Role":"user"}]`},
+		{scanAs[int8](singleValueColumn(-128)), "-128"},
+		{scanAs[int](singleValueColumn[int8](-3)), "-3"},
+		{scanAs[int](singleValueColumn[int32](-3)), "-3"},
+		{scanAs[int](singleValueColumn[uint16](65535)), "65535"},
+		{scanAs[int](singleValueColumn[uint32](1 << 30)), "1073741824"},
+		{scanAs[int](singleValueColumn(-2.0)), "-2"},
+		{scanAs[uint64](singleValueColumn[float32](1 << 63)), "9223372036854775808"},
+		{scanAs[float32](singleValueColumn(0.1)), "0.1"},
+		{scanAs[float32](singleValueColumn(1<<24 - 1)), "16777215"},
+		{scanAs[float32](half(batch.Float16, 0xbe00)), "-1.5"},
+		{scanAs[float64](half(batch.BFloat16, 0xbfc0)), "-1.5"},
+		{scanAs[bool](singleValueColumn(1)), "true"},
+		{scanAs[*int](singleValueColumn(0), batch.Null{Row: true}), "null"},
+		{scanAs[[]int16](matrix), "[1,2,3,4,5,6]"},
+		{scanAs[[2][]float32](matrix), "[[1,2,3],[4,5,6]]"},
+		{scanAs[[][3]*int](matrix, fifth), "[[1,2,3],[4,null,6]]"},
+		{scanAs[string](text("é")), `"é"`},
+		{scanAs[time.Time](text("2020-01-02T03:04:05Z")), `"2020-01-02T03:04:05Z"`},
+		{scanAs[[]*string](text(`["a",null]`)), `["a",null]`},
+		{scanAs[any](text(`[9007199254740993]`)), `[9007199254740993]`},
+		{scanAs[[]message](text(`[{"role":"user"}]`)), `[{"Role":"user"}]`},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("value %d: got %s, want %s", i, c[0], c[1])
 		}
 	}
 	for i, c := range [][2]string{
-		{scanned[int8](oneValue(128)), "sample 7: batch: field struct.X: value 128 cannot be represented as int8"},
-		{scanned[uint8](oneValue(256)), "cannot be represented"},
-		{scanned[uint64](oneValue(-1)), "cannot be represented"},
-		{scanned[int64](oneValue[uint64](1 << 63)), "cannot be represented"},
-		{scanned[int](oneValue(1.5)), "cannot be represented"},
-		{scanned[int](oneValue(math.NaN())), "cannot be represented"},
-		{scanned[uint64](oneValue[float64](1 << 64)), "cannot be represented"},
-		{scanned[float32](oneValue(1e39)), "cannot be represented"},
-		{scanned[float32](oneValue(1<<25 + 2)), "cannot be represented"},
-		{scanned[float64](oneValue[int64](math.MaxInt64)), "cannot be represented"},
-		{scanned[bool](oneValue[uint8](2)), "cannot be represented"},
-		{scanned[int](oneValue(0), batch.Null{Row: true}), "null"},
-		{scanned[[][]int16](matrix, fifth), "null"},
-		{scanned[[3][2]int16](matrix), "2 items"},
-		{scanned[int](matrix), "is incompatible with"},
-		{scanned[[]int](oneValue(1)), "is incompatible with"},
-		{scanned[string](oneValue(1)), "is incompatible with"},
-		{scanned[time.Duration](oneValue(1)), "is incompatible with"},
-		{scanned[time.Time](oneValue(1)), "is incompatible with"},
-		{scanned[int](text("12")), "is incompatible with"},
-		{scanned[[]int](text("ab")), "cannot decode the value as JSON"},
-		{scanned[[]string](text(`["a",null]`)), "null"},
-		{scanned[[1]string](text(`["a","b"]`)), "2 items"},
-		{scanned[[]message](text(`[{"from":"user"}]`)), "message.Role"},
-		{scanned[int](batch.Values("y", []int{1})), `column "X" not found`},
+		{scanAs[int8](singleValueColumn(128)), "sample 7: batch: field struct.X: value 128 cannot be represented as int8"},
+		{scanAs[uint8](singleValueColumn(256)), "cannot be represented"},
+		{scanAs[uint64](singleValueColumn(-1)), "cannot be represented"},
+		{scanAs[int64](singleValueColumn[uint64](1 << 63)), "cannot be represented"},
+		{scanAs[int](singleValueColumn(1.5)), "cannot be represented"},
+		{scanAs[int](singleValueColumn(math.NaN())), "cannot be represented"},
+		{scanAs[uint64](singleValueColumn[float64](1 << 64)), "cannot be represented"},
+		{scanAs[float32](singleValueColumn(1e39)), "cannot be represented"},
+		{scanAs[float32](singleValueColumn(1<<25 + 2)), "cannot be represented"},
+		{scanAs[float64](singleValueColumn[int64](math.MaxInt64)), "cannot be represented"},
+		{scanAs[bool](singleValueColumn[uint8](2)), "cannot be represented"},
+		{scanAs[int](singleValueColumn(0), batch.Null{Row: true}), "null"},
+		{scanAs[[][]int16](matrix, fifth), "null"},
+		{scanAs[[3][2]int16](matrix), "2 items"},
+		{scanAs[int](matrix), "is incompatible with"},
+		{scanAs[[]int](singleValueColumn(1)), "is incompatible with"},
+		{scanAs[string](singleValueColumn(1)), "is incompatible with"},
+		{scanAs[time.Duration](singleValueColumn(1)), "is incompatible with"},
+		{scanAs[time.Time](singleValueColumn(1)), "is incompatible with"},
+		{scanAs[int](text("12")), "is incompatible with"},
+		{scanAs[[]int](text("ab")), "cannot decode the value as JSON"},
+		{scanAs[[]string](text(`["a",null]`)), "null"},
+		{scanAs[[1]string](text(`["a","b"]`)), "2 items"},
+		{scanAs[[]message](text(`[{"from":"user"}]`)), "message.Role"},
+		{scanAs[int](batch.Values("y", []int{1})), `column "X" not found`},
 	} {
 		if !strings.Contains(c[0], c[1]) || !strings.Contains(c[0], "field struct.X") {
 			t.Errorf("error %d: got %s, want %s", i, c[0], c[1])
@@ -105,7 +107,7 @@ func TestScanConvertsOnlyWhatFits(t *testing.T) {
 	}
 }
 
-func TestColumnsHaveTheNamesOfJSON(t *testing.T) {
+func TestColumnNamesMatchJSONFieldNames(t *testing.T) {
 	type base struct{ ID, Hidden int }
 	type row struct {
 		base
@@ -150,29 +152,29 @@ func TestColumnsHaveTheNamesOfJSON(t *testing.T) {
 }
 
 // tryFromStructs calls FromStructs on a struct whose only field contains value, and returns the error.
-func refusal[T any](value T) error {
+func tryFromStructs[T any](value T) error {
 	_, err := batch.FromStructs(batch.Step{}, []struct{ X T }{{value}})
 	return err
 }
 
-func TestFromStructsRefusesWhatWouldNotComeBack(t *testing.T) {
+func TestFromStructsRejectsValuesThatCannotRoundTrip(t *testing.T) {
 	for i, err := range []error{
-		refusal([]string{"\xff"}),
-		refusal([][]float64{{math.NaN()}}),
-		refusal(make(chan int)),
-		refusal(&struct{ Y *int }{}),
-		refusal(struct{ private int }{1}),
+		tryFromStructs([]string{"\xff"}),
+		tryFromStructs([][]float64{{math.NaN()}}),
+		tryFromStructs(make(chan int)),
+		tryFromStructs(&struct{ Y *int }{}),
+		tryFromStructs(struct{ private int }{1}),
 	} {
 		if err == nil || !strings.Contains(err.Error(), "struct.X") {
 			t.Errorf("case %d: got %v, want an error that mentions struct.X", i, err)
 		}
 	}
-	if err := refusal([]string{`\ufffd`, "\ufffd"}); err != nil {
+	if err := tryFromStructs([]string{`\ufffd`, "\ufffd"}); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestScanDoesNotTakeTheColumnOfAnotherField(t *testing.T) {
+func TestScanDistinguishesTagsThatDifferOnlyInCase(t *testing.T) {
 	type reading struct {
 		Time        int `json:"t"`
 		Temperature int `json:"T"`
@@ -187,7 +189,7 @@ func TestScanDoesNotTakeTheColumnOfAnotherField(t *testing.T) {
 	}
 }
 
-func TestScanRefusesUnequalListsOfOneStruct(t *testing.T) {
+func TestScanRejectsMismatchedListLengths(t *testing.T) {
 	type row struct{ Points []struct{ X, Y int } }
 	for _, lists := range [][][]int{{{1, 2}, {3}}, {{1}, {2, 3}}, {{}, {1}}} {
 		b, err := batch.From(batch.Step{Samples: []int{0}}, batch.Ragged("points.x", lists[:1]), batch.Ragged("points.y", lists[1:]))

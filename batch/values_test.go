@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-func TestColumnsOfIntsBooleansAndTexts(t *testing.T) {
+func TestIntBoolAndStringColumns(t *testing.T) {
 	b, err := batch.From(batch.Step{Samples: []int{0, 1}},
 		batch.Values("pairs", []int{-1, 2, 3, 4}, 2),
 		batch.Values("flags", []bool{true, false}),

@@ -15,7 +15,7 @@ func Benchmark(b *testing.B) {
 	c := Config{Seed: 1}
 	var err error
 	if flag.Lookup("test.benchtime").Value.String() == "1x" { // only check that everything runs
-		shrink()
+		shrinkBenchmarkSizes()
 		c.Rows, c.Dir = 100, b.TempDir()
 	} else if c.Dir, err = workload.Dir(); err != nil {
 		b.Fatal(err)

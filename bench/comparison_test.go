@@ -16,9 +16,9 @@ func fixedCost(seconds, allocs float64) op {
 	return func(n int) (cost, error) { return cost{float64(n) * seconds, float64(n) * allocs}, nil }
 }
 
-func near(got, want float64) bool { return math.Abs(got-want) <= 1e-9*math.Abs(want) }
+func approxEqual(got, want float64) bool { return math.Abs(got-want) <= 1e-9*math.Abs(want) }
 
-func TestComparison(t *testing.T) {
+func TestComparisonComputesRatioToBaseline(t *testing.T) {
 	for _, c := range []struct {
 		metric                 metric
 		value, against, better float64
@@ -31,13 +31,13 @@ func TestComparison(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !near(r.Value, c.value) || !near(r.AgainstValue, c.against) || !near(r.Ratio, c.better) || r.Allocs != 3 || r.Spread > 1e-9 {
+		if !approxEqual(r.Value, c.value) || !approxEqual(r.AgainstValue, c.against) || !approxEqual(r.Ratio, c.better) || r.Allocs != 3 || r.Spread > 1e-9 {
 			t.Errorf("%s: %+v, want values %v and %v, and ratio %v", c.metric.unit, r, c.value, c.against, c.better)
 		}
 	}
 }
 
-func TestComparisonFails(t *testing.T) {
+func TestComparisonPropagatesErrors(t *testing.T) {
 	broken := errors.New("broken")
 	for _, c := range []comparison{
 		{subject: func(int) (cost, error) { return cost{}, broken }, baseline: fixedCost(1, 0)},
@@ -50,9 +50,9 @@ func TestComparisonFails(t *testing.T) {
 	}
 }
 
-func TestQuantiles(t *testing.T) {
+func TestMedianAndSpread(t *testing.T) {
 	v := []float64{4, 1, 3, 2, 100}
-	if m, s := median(v), spread(v); m != 3 || !near(s, (4.-2)/2/3) {
+	if m, s := median(v), spread(v); m != 3 || !approxEqual(s, (4.-2)/2/3) {
 		t.Errorf("median = %v and spread = %v, want 3 and 1/3", m, s)
 	}
 	if median(nil) != 0 || spread(nil) != 0 || median([]float64{1, 2}) != 1.5 {
@@ -60,7 +60,7 @@ func TestQuantiles(t *testing.T) {
 	}
 }
 
-func TestExponent(t *testing.T) {
+func TestFitExponent(t *testing.T) {
 	sizes := []float64{10, 100, 1000}
 	for _, b := range []float64{0, 1, -0.5, 2} {
 		var values []float64
@@ -74,7 +74,7 @@ func TestExponent(t *testing.T) {
 }
 
 // If a rank fails, its error is returned both by the running operation and by the call that stops the ranks.
-func TestRankFails(t *testing.T) {
+func TestRankErrorIsPropagated(t *testing.T) {
 	broken := errors.New("broken")
 	setup := func(_ context.Context, g *local.Group) ([]func(int) error, func() error, error) {
 		return []func(int) error{func(int) error {
@@ -94,7 +94,7 @@ func TestRankFails(t *testing.T) {
 	}
 }
 
-func TestRead(t *testing.T) {
+func TestReadParsesResultsAndReportsInvalidLine(t *testing.T) {
 	var got []Result
 	for r, err := range Read(strings.NewReader(`# a machine
 

@@ -20,13 +20,13 @@ import (
 
 // newSlowStream returns a Stream over the given number of files. Its transform simulates a tokenizer that takes
 // perRow to produce 16 tokens for each row.
-func slowStream(t *testing.T, files int, perRow time.Duration) pipeline.Dataset {
-	return costlyStream(t, files, func(rows int) time.Duration { return perRow * time.Duration(rows) })
+func newSlowStream(t *testing.T, files int, perRow time.Duration) pipeline.Dataset {
+	return newStreamWithDelay(t, files, func(rows int) time.Duration { return perRow * time.Duration(rows) })
 }
 
 // newStreamWithDelay returns a Stream over the given number of files, whose transform sleeps for delay(rows) on each
 // call.
-func costlyStream(t *testing.T, files int, cost func(rows int) time.Duration) pipeline.Dataset {
+func newStreamWithDelay(t *testing.T, files int, delay func(rows int) time.Duration) pipeline.Dataset {
 	dir := t.TempDir()
 	for file := range files {
 		name := filepath.Join(dir, fmt.Sprintf("part-%02d.jsonl", file))
@@ -34,7 +34,7 @@ func costlyStream(t *testing.T, files int, cost func(rows int) time.Duration) pi
 			t.Fatal(err)
 		}
 	}
-	tokenizers := make(chan struct{}, mostTokenizers)
+	tokenizers := make(chan struct{}, maxTokenizers)
 	tokenize := func(ctx context.Context, rows pipeline.Rows) ([]batch.Column, error) {
 		documents := make([][]int32, len(rows.Samples))
 		for i := range documents {
@@ -42,36 +42,36 @@ func costlyStream(t *testing.T, files int, cost func(rows int) time.Duration) pi
 		}
 		tokenizers <- struct{}{}
 		defer func() { <-tokenizers }()
-		return []batch.Column{batch.Ragged("input_ids", documents)}, pause(ctx, cost(len(documents)))
+		return []batch.Column{batch.Ragged("input_ids", documents)}, sleepContext(ctx, delay(len(documents)))
 	}
 	return pipeline.Stream(dir, pipeline.Streaming{Transform: tokenize})
 }
 
 // maxTokenizers limits the number of concurrent calls to the simulated tokenizer.
-const mostTokenizers = 4
+const maxTokenizers = 4
 
 // checkThroughputScaling checks that the throughput of each setting in r is about perWorker samples/s times its
 // number of workers, up to maxTokenizers workers.
-func checkAllSettings(t *testing.T, r bench.Report, perWorker float64) {
+func checkThroughputScaling(t *testing.T, r bench.Report, perWorker float64) {
 	t.Helper()
-	if len(r.Settings) < 5 || r.Best.Workers < mostTokenizers || r.Note != "" {
+	if len(r.Settings) < 5 || r.Best.Workers < maxTokenizers || r.Note != "" {
 		t.Fatalf("Measure reported %d settings, %d workers as the best, and note %q; want at least 5 settings, at least %d workers, and no note",
-			len(r.Settings), r.Best.Workers, r.Note, mostTokenizers)
+			len(r.Settings), r.Best.Workers, r.Note, maxTokenizers)
 	}
 	for _, s := range r.Settings {
-		if want := perWorker * float64(min(s.Workers, mostTokenizers)); math.Abs(s.SamplesPerSecond/want-1) > 0.1 {
+		if want := perWorker * float64(min(s.Workers, maxTokenizers)); math.Abs(s.SamplesPerSecond/want-1) > 0.1 {
 			t.Errorf("%d workers give %.0f samples/s, want %.0f", s.Workers, s.SamplesPerSecond, want)
 		}
 	}
 }
 
-var forStreams = pipeline.Config{BatchSize: 32, Workers: 2}
+var streamConfig = pipeline.Config{BatchSize: 32, Workers: 2}
 
-func TestMeasureSlowStream(t *testing.T) {
+func TestMeasureReportsStreamThroughput(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
-		data := slowStream(t, 16, time.Millisecond)
-		checkAllSettings(t, mustMeasure(t, data.Open, forStreams, bench.Options{}), 1000)
+		data := newSlowStream(t, 16, time.Millisecond)
+		checkThroughputScaling(t, mustMeasure(t, data.Open, streamConfig, bench.Options{}), 1000)
 	})
 }
 
@@ -80,7 +80,7 @@ func TestMeasureSlowStream(t *testing.T) {
 func TestMeasureStreamWithUnequalBursts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var made, paid atomic.Int64 // rows transformed, and rows whose delay has been applied
-		data := costlyStream(t, 1, func(rows int) time.Duration {
+		data := newStreamWithDelay(t, 1, func(rows int) time.Duration {
 			if made.Add(int64(rows)) <= paid.Load() {
 				return 0
 			}
@@ -106,10 +106,10 @@ func TestMeasureStreamWithUnequalBursts(t *testing.T) {
 	})
 }
 
-func TestMeasureStreamWithSteps(t *testing.T) {
+func TestMeasureStreamWithSimulatedTrainingSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		data := slowStream(t, 4, time.Millisecond) // 2 workers produce a batch every 16 ms
-		r := mustMeasure(t, data.Open, forStreams, bench.Options{StepTime: 20 * time.Millisecond})
+		data := newSlowStream(t, 4, time.Millisecond) // 2 workers produce a batch every 16 ms
+		r := mustMeasure(t, data.Open, streamConfig, bench.Options{StepTime: 20 * time.Millisecond})
 		slowest := r.Settings[len(r.Settings)-1]
 		if r.Best.Workers != 2 || r.Best.Busy < 0.95 || slowest.Workers != 1 || math.Abs(slowest.Busy-20.0/32) > 0.05 {
 			t.Errorf("Measure reported best setting %+v and slowest %+v, want 2 workers with Busy >= 0.95 and 1 worker with Busy near 0.625",
@@ -120,32 +120,32 @@ func TestMeasureStreamWithSteps(t *testing.T) {
 
 // A Stream starts slowly, because it must fill its shuffle windows before the first batch. If the time limit is too
 // short for that reason, Measure suggests a longer limit, which must be sufficient.
-func TestMeasureNamesTheTimeThatAStreamNeeds(t *testing.T) {
+func TestMeasureSuggestsTimeLimitForSlowStream(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
-		data := slowStream(t, 2, 4*time.Millisecond).Pack(pipeline.Packing{Length: 128})
-		r := mustMeasure(t, data.Open, forStreams, bench.Options{})
+		data := newSlowStream(t, 2, 4*time.Millisecond).Pack(pipeline.Packing{Length: 128})
+		r := mustMeasure(t, data.Open, streamConfig, bench.Options{})
 		if !strings.Contains(r.Note, "waits 8.064s for the first batch. Increase Options.Time to 17m0s, or reduce Streaming.Lanes") {
 			t.Fatalf("Report.Note = %q, want a wait of 8.064s and advice to increase Options.Time to 17m0s or reduce Streaming.Lanes",
 				r.Note)
 		}
-		r, err := bench.Measure(t.Context(), data.Open, forStreams, bench.Options{Time: 17 * time.Minute})
+		r, err := bench.Measure(t.Context(), data.Open, streamConfig, bench.Options{Time: 17 * time.Minute})
 		if err != nil {
 			t.Fatal(err)
 		}
-		checkAllSettings(t, r, 250.0/8)
+		checkThroughputScaling(t, r, 250.0/8)
 
-		r = mustMeasure(t, data.Open, forStreams, bench.Options{StepTime: time.Millisecond})
+		r = mustMeasure(t, data.Open, streamConfig, bench.Options{StepTime: time.Millisecond})
 		if !strings.Contains(r.Note, "Increase Options.Time to 27m0s") {
 			t.Fatalf("Report.Note with StepTime = %q, want advice to increase Options.Time to 27m0s", r.Note)
 		}
-		r, err = bench.Measure(t.Context(), data.Open, forStreams, bench.Options{Time: 27 * time.Minute, StepTime: time.Millisecond})
+		r, err = bench.Measure(t.Context(), data.Open, streamConfig, bench.Options{Time: 27 * time.Minute, StepTime: time.Millisecond})
 		if err != nil {
 			t.Fatal(err)
 		}
-		checkAllSettings(t, r, 250.0/8)
+		checkThroughputScaling(t, r, 250.0/8)
 
-		_, err = measure(t, data.Open, forStreams, bench.Options{Time: 5 * time.Second})
+		_, err = runMeasure(t, data.Open, streamConfig, bench.Options{Time: 5 * time.Second})
 		if err == nil || !strings.Contains(err.Error(), "after 5s while waiting for the first batch; increase Options.Time, or reduce Streaming.Lanes") {
 			t.Errorf("Measure returned error %v, want a timeout after 5s with advice on Options.Time and Streaming.Lanes", err)
 		}

@@ -23,9 +23,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-type opener = func(context.Context, pipeline.Config) (*pipeline.Pipeline, error)
+type pipelineOpener = func(context.Context, pipeline.Config) (*pipeline.Pipeline, error)
 
-func pause(ctx context.Context, d time.Duration) error {
+func sleepContext(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil
@@ -35,25 +35,25 @@ func pause(ctx context.Context, d time.Duration) error {
 }
 
 // slowOpener returns a function that opens a pipeline in which loading each batch takes delay(step).
-func costly(samples int, cost func(batch.Step) time.Duration) opener {
+func slowOpener(samples int, delay func(batch.Step) time.Duration) pipelineOpener {
 	return func(_ context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
 		cfg.Transform = func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) {
-			return b, pause(ctx, cost(b.Step))
+			return b, sleepContext(ctx, delay(b.Step))
 		}
 		return pipeline.New(numbers(samples), cfg)
 	}
 }
 
-func always(d time.Duration) func(batch.Step) time.Duration {
+func constantDelay(d time.Duration) func(batch.Step) time.Duration {
 	return func(batch.Step) time.Duration { return d }
 }
 
-const huge = 1 << 30
+const hugeSampleCount = 1 << 30
 
 var twoWorkers = pipeline.Config{BatchSize: 10, Workers: 2, Prefetch: 4}
 
 // runMeasure calls bench.Measure, and checks that it returns within a minute.
-func measure(t *testing.T, open opener, cfg pipeline.Config, opts bench.Options) (bench.Report, error) {
+func runMeasure(t *testing.T, open pipelineOpener, cfg pipeline.Config, opts bench.Options) (bench.Report, error) {
 	t.Helper()
 	// Measure calls runtime.GC, which spins while it waits for another thread. On a busy machine
 	// that takes seconds. The workers only sleep, so one thread is enough.
@@ -68,21 +68,21 @@ func measure(t *testing.T, open opener, cfg pipeline.Config, opts bench.Options)
 	return report, err
 }
 
-func mustMeasure(t *testing.T, open opener, cfg pipeline.Config, opts bench.Options) bench.Report {
+func mustMeasure(t *testing.T, open pipelineOpener, cfg pipeline.Config, opts bench.Options) bench.Report {
 	t.Helper()
-	report, err := measure(t, open, cfg, opts)
+	report, err := runMeasure(t, open, cfg, opts)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return report
 }
 
-func within(got, want float64) bool { return math.Abs(got-want) <= 0.01*want }
+func withinOnePercent(got, want float64) bool { return math.Abs(got-want) <= 0.01*want }
 
-func TestMeasureRates(t *testing.T) {
-	for _, samples := range []int{10, 1000, huge} {
+func TestMeasureReportsThroughputAndWaitTimes(t *testing.T) {
+	for _, samples := range []int{10, 1000, hugeSampleCount} {
 		synctest.Test(t, func(t *testing.T) {
-			r := mustMeasure(t, costly(samples, always(300*time.Millisecond)), twoWorkers, bench.Options{})
+			r := mustMeasure(t, slowOpener(samples, constantDelay(300*time.Millisecond)), twoWorkers, bench.Options{})
 			if r.FirstBatch != 300*time.Millisecond || len(r.Settings) <= 5 || r.Best.Workers <= 8 || !strings.Contains(r.Note, "More workers may be faster, but there was not enough time") {
 				t.Fatalf("%d samples: got %+v, want the first batch after 300ms, over 5 settings, over 8 workers, and a note about time",
 					samples, r)
@@ -91,7 +91,7 @@ func TestMeasureRates(t *testing.T) {
 				want := 10 * float64(s.Workers) / 0.3
 				// The training loop waits once per s.Workers batches. With 100 or more workers, waits are too rare to
 				// show in the 99th percentile.
-				if !within(s.SamplesPerSecond, want) || s.BytesPerSecond < 8*s.SamplesPerSecond || s.Workers < 100 && s.P99Wait != 300*time.Millisecond || s.PeakMemory == 0 || s.Busy != 0 {
+				if !withinOnePercent(s.SamplesPerSecond, want) || s.BytesPerSecond < 8*s.SamplesPerSecond || s.Workers < 100 && s.P99Wait != 300*time.Millisecond || s.PeakMemory == 0 || s.Busy != 0 {
 					t.Errorf("%d samples: %+v, want %.1f samples/s", samples, s, want)
 				}
 			}
@@ -103,10 +103,10 @@ func TestMeasureRates(t *testing.T) {
 }
 
 // With a simulated database that serves 32 requests at a time, Measure stops adding workers at 64, and recommends 32.
-func TestMeasureAddsWorkersWhileTheyHelp(t *testing.T) {
+func TestMeasureAddsWorkersUntilThroughputPlateaus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		connections := make(chan struct{}, 32)
-		open := costly(640, func(batch.Step) time.Duration {
+		open := slowOpener(640, func(batch.Step) time.Duration {
 			connections <- struct{}{}
 			time.Sleep(200 * time.Millisecond)
 			<-connections
@@ -114,37 +114,37 @@ func TestMeasureAddsWorkersWhileTheyHelp(t *testing.T) {
 		})
 		r := mustMeasure(t, open, twoWorkers, bench.Options{})
 		last := r.Settings[len(r.Settings)-1]
-		if r.Best.Workers != 32 || !within(r.Best.SamplesPerSecond, 1600) || last.Workers != 64 || r.Note != "" {
+		if r.Best.Workers != 32 || !withinOnePercent(r.Best.SamplesPerSecond, 1600) || last.Workers != 64 || r.Note != "" {
 			t.Errorf("the best is %+v, the last has %d workers, and the note is %q; want 32 workers at 1600 samples/s, 64, and no note",
 				r.Best, last.Workers, r.Note)
 		}
 	})
 }
 
-func TestMeasureSaysThatMoreWorkersDontFit(t *testing.T) {
+func TestMeasureReportsReachingPrefetchLimit(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
-		r := mustMeasure(t, costly(huge, always(time.Second)), pipeline.Config{Workers: 1100, Prefetch: 1100}, bench.Options{})
+		r := mustMeasure(t, slowOpener(hugeSampleCount, constantDelay(time.Second)), pipeline.Config{Workers: 1100, Prefetch: 1100}, bench.Options{})
 		if r.Best.Workers != 1100 || !strings.Contains(r.Note, "they would prefetch more than 4,096 batches") {
 			t.Errorf("the best has %d workers, and the note is %q; want 1100 and a note about the prefetch limit", r.Best.Workers, r.Note)
 		}
 	})
 }
 
-func TestMeasureZeroConfig(t *testing.T) {
+func TestMeasureAcceptsZeroConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := mustMeasure(t, costly(3, always(200*time.Millisecond)), pipeline.Config{}, bench.Options{})
-		if !within(r.Settings[0].SamplesPerSecond, 5*float64(r.Settings[0].Workers)) {
+		r := mustMeasure(t, slowOpener(3, constantDelay(200*time.Millisecond)), pipeline.Config{}, bench.Options{})
+		if !withinOnePercent(r.Settings[0].SamplesPerSecond, 5*float64(r.Settings[0].Workers)) {
 			t.Errorf("Measure = %+v, want 5 samples/s per worker in the first setting", r)
 		}
 	})
 }
 
-func TestMeasureBusy(t *testing.T) {
+func TestMeasureReportsTrainingLoopUtilization(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := mustMeasure(t, costly(huge, always(400*time.Millisecond)), twoWorkers, bench.Options{StepTime: 100 * time.Millisecond})
+		r := mustMeasure(t, slowOpener(hugeSampleCount, constantDelay(400*time.Millisecond)), twoWorkers, bench.Options{StepTime: 100 * time.Millisecond})
 		for _, s := range r.Settings {
-			if !within(s.Busy, min(1, float64(s.Workers)/4)) {
+			if !withinOnePercent(s.Busy, min(1, float64(s.Workers)/4)) {
 				t.Errorf("%d workers keep the loop busy %.3f of the time", s.Workers, s.Busy)
 			}
 		}
@@ -156,7 +156,7 @@ func TestMeasureBusy(t *testing.T) {
 
 // While the training loop waits for a slow batch at the start, the other worker fills the prefetch queue. Those
 // batches must not inflate the measured throughput.
-func TestMeasureLeavesOutPrefetched(t *testing.T) {
+func TestMeasureExcludesPrefetchedBatches(t *testing.T) {
 	for slow := range int64(6) {
 		synctest.Test(t, func(t *testing.T) {
 			open := func(ctx context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
@@ -167,7 +167,7 @@ func TestMeasureLeavesOutPrefetched(t *testing.T) {
 					}
 					return 100 * time.Millisecond
 				}
-				return costly(huge, cost)(ctx, cfg)
+				return slowOpener(hugeSampleCount, cost)(ctx, cfg)
 			}
 			r := mustMeasure(t, open, pipeline.Config{BatchSize: 10, Workers: 2, Prefetch: 16}, bench.Options{})
 			rate := r.Settings[0].SamplesPerSecond
@@ -180,17 +180,17 @@ func TestMeasureLeavesOutPrefetched(t *testing.T) {
 
 // serialOpener returns a function that opens a pipeline that can load only one batch at a time, so that adding
 // workers does not make it faster.
-func oneAtATime(samples int, cost func(batch.Step) time.Duration) opener {
+func serialOpener(samples int, delay func(batch.Step) time.Duration) pipelineOpener {
 	disk := make(chan struct{}, 1)
-	return costly(samples, func(step batch.Step) time.Duration {
+	return slowOpener(samples, func(step batch.Step) time.Duration {
 		disk <- struct{}{}
-		time.Sleep(cost(step)) // uses synctest's fake clock, like all sleeps in this file
+		time.Sleep(delay(step)) // uses synctest's fake clock, like all sleeps in this file
 		<-disk
 		return 0
 	})
 }
 
-func TestMeasureIsFair(t *testing.T) {
+func TestMeasureIsNotBiasedByCacheWarmup(t *testing.T) {
 	check := func(t *testing.T, r bench.Report) {
 		t.Helper()
 		for _, s := range r.Settings {
@@ -203,7 +203,7 @@ func TestMeasureIsFair(t *testing.T) {
 		}
 	}
 	// Rows are slow when they are read for the first time.
-	for _, samples := range long.PickNightly(t, []int{1000, 3000, 4000, 5000, 6000, huge}, []int{3000, huge}) {
+	for _, samples := range long.PickNightly(t, []int{1000, 3000, 4000, 5000, 6000, hugeSampleCount}, []int{3000, hugeSampleCount}) {
 		synctest.Test(t, func(t *testing.T) {
 			seen := map[int]bool{}
 			cost := func(step batch.Step) time.Duration {
@@ -215,7 +215,7 @@ func TestMeasureIsFair(t *testing.T) {
 			}
 			cfg := twoWorkers
 			cfg.Order = "sequential"
-			check(t, mustMeasure(t, oneAtATime(samples, cost), cfg, bench.Options{}))
+			check(t, mustMeasure(t, serialOpener(samples, cost), cfg, bench.Options{}))
 		})
 	}
 	// All reads become faster at a fixed time, as if a cache had finished filling.
@@ -229,22 +229,22 @@ func TestMeasureIsFair(t *testing.T) {
 				}
 				return 50 * time.Millisecond
 			}
-			check(t, mustMeasure(t, oneAtATime(huge, cost), twoWorkers, bench.Options{}))
+			check(t, mustMeasure(t, serialOpener(hugeSampleCount, cost), twoWorkers, bench.Options{}))
 		})
 	}
 }
 
 // slowAllocator delays every allocation, which slows down the last pipeline stage that copies rows.
-type slowMemory struct{ batch.Allocator }
+type slowAllocator struct{ batch.Allocator }
 
-func (m slowMemory) Get(n int) ([]byte, error) {
+func (m slowAllocator) Get(n int) ([]byte, error) {
 	time.Sleep(200 * time.Millisecond)
 	return m.Allocator.Get(n)
 }
 
 // When one pipeline stage is slowed down, Measure reports that stage as the bottleneck. Slow downloads are covered by
 // the tests in cmd/shardfeed.
-func TestMeasureBottleneck(t *testing.T) {
+func TestMeasureIdentifiesBottleneck(t *testing.T) {
 	var file bytes.Buffer
 	err := png.Encode(&file, image.NewGray(image.Rect(0, 0, 2, 2)))
 	if err != nil {
@@ -259,9 +259,9 @@ func TestMeasureBottleneck(t *testing.T) {
 	if errors.Join(err, w.Close()) != nil {
 		t.Fatal("the shards weren't written:", err)
 	}
-	slow := slowMemory{batch.Heap}
+	slow := slowAllocator{batch.Heap}
 	transform := func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) {
-		return b, pause(ctx, 200*time.Millisecond)
+		return b, sleepContext(ctx, 200*time.Millisecond)
 	}
 	for _, c := range []struct {
 		want string
@@ -284,33 +284,33 @@ func TestMeasureBottleneck(t *testing.T) {
 	}
 }
 
-func TestMeasureEndsInTime(t *testing.T) {
-	opening := func(d time.Duration) opener {
+func TestMeasureRespectsTimeLimit(t *testing.T) {
+	opening := func(d time.Duration) pipelineOpener {
 		return func(ctx context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
-			err := pause(ctx, d)
+			err := sleepContext(ctx, d)
 			if err != nil {
 				return nil, err
 			}
-			return costly(100, always(time.Second))(ctx, cfg)
+			return slowOpener(100, constantDelay(time.Second))(ctx, cfg)
 		}
 	}
-	deaf := func(batch.Step) time.Duration {
+	ignoreCancellation := func(batch.Step) time.Duration {
 		time.Sleep(2 * time.Minute)
 		return 0
 	}
 	for name, c := range map[string]struct {
-		open opener
+		open pipelineOpener
 		want string // substring of the expected error, or "" for success
 	}{
 		"endless open":  {opening(time.Hour), "after 50s while opening the dataset; increase Options.Time"},
-		"endless batch": {costly(100, always(time.Hour)), "The slowest loading stage is user code"},
-		"deaf batch":    {costly(100, deaf), "after 50s while waiting for the first batch"},
-		"no samples":    {costly(0, always(0)), "no batches"},
+		"endless batch": {slowOpener(100, constantDelay(time.Hour)), "The slowest loading stage is user code"},
+		"deaf batch":    {slowOpener(100, ignoreCancellation), "after 50s while waiting for the first batch"},
+		"no samples":    {slowOpener(0, constantDelay(0)), "no batches"},
 		"slow open":     {opening(20 * time.Second), ""},
-		"slow batch":    {costly(huge, always(20*time.Second)), ""},
+		"slow batch":    {slowOpener(hugeSampleCount, constantDelay(20*time.Second)), ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r, err := measure(t, c.open, twoWorkers, bench.Options{})
+			r, err := runMeasure(t, c.open, twoWorkers, bench.Options{})
 			if c.want == "" && (err != nil || r.Best.SamplesPerSecond == 0 || !strings.Contains(r.Note, "Increase Options.Time")) {
 				t.Errorf("%s: Measure = %+v, %v; want a throughput and advice to increase Options.Time", name, r, err)
 			}
@@ -322,63 +322,63 @@ func TestMeasureEndsInTime(t *testing.T) {
 	}
 }
 
-func TestMeasureCancelled(t *testing.T) {
+func TestMeasureReturnsPartialReportOnCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		began := time.Now()
-		r, err := bench.Measure(ctx, costly(huge, always(100*time.Millisecond)), twoWorkers, bench.Options{})
+		r, err := bench.Measure(ctx, slowOpener(hugeSampleCount, constantDelay(100*time.Millisecond)), twoWorkers, bench.Options{})
 		if !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != 3*time.Second || r.Best.SamplesPerSecond < 190 {
 			t.Errorf("after %v, Measure = %+v, %v; want at least 190 samples/s and DeadlineExceeded after 3s", time.Since(began), r, err)
 		}
 	})
 }
 
-func TestMeasureRefusesIgnoredSetting(t *testing.T) {
+func TestMeasureFailsIfOpenIgnoresConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		open := func(ctx context.Context, _ pipeline.Config) (*pipeline.Pipeline, error) {
-			return costly(100, always(100*time.Millisecond))(ctx, twoWorkers)
+			return slowOpener(100, constantDelay(100*time.Millisecond))(ctx, twoWorkers)
 		}
-		_, err := measure(t, open, twoWorkers, bench.Options{})
+		_, err := runMeasure(t, open, twoWorkers, bench.Options{})
 		if err == nil || !strings.Contains(err.Error(), "the callback that opens the pipeline must not change these settings") {
 			t.Errorf("Measure returned error %v, want one saying that the callback must not change the settings", err)
 		}
 	})
 }
 
-func TestMeasureWarnsOnce(t *testing.T) {
+func TestMeasureReportsEachWarningOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var said []string
+		var warnings []string
 		cfg := twoWorkers
-		cfg.Warn = func(message string) { said = append(said, message) }
-		cfg.Skipped = func(err error) { said = append(said, err.Error()) }
+		cfg.Warn = func(message string) { warnings = append(warnings, message) }
+		cfg.Skipped = func(err error) { warnings = append(warnings, err.Error()) }
 		open := func(ctx context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
 			cfg.Warn("a file isn't read")
 			cfg.Skipped(errors.New("a bad row"))
-			return costly(100, always(100*time.Millisecond))(ctx, cfg)
+			return slowOpener(100, constantDelay(100*time.Millisecond))(ctx, cfg)
 		}
 		mustMeasure(t, open, cfg, bench.Options{})
-		if !slices.Equal(said, []string{"a file isn't read", "a bad row"}) {
-			t.Errorf("got warnings %q, want each of the two exactly once", said)
+		if !slices.Equal(warnings, []string{"a file isn't read", "a bad row"}) {
+			t.Errorf("got warnings %q, want each of the two exactly once", warnings)
 		}
 	})
 }
 
-func TestMeasureWithFewConnections(t *testing.T) {
+func TestMeasureRespectsMaxWorkers(t *testing.T) {
 	refused := errors.New("too many connections")
 	for _, limit := range []int{1, 3, 12} {
 		open := func(ctx context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
 			if cfg.Workers > limit {
 				return nil, refused
 			}
-			return costly(100, always(300*time.Millisecond))(ctx, cfg)
+			return slowOpener(100, constantDelay(300*time.Millisecond))(ctx, cfg)
 		}
 		synctest.Test(t, func(t *testing.T) {
 			r := mustMeasure(t, open, twoWorkers, bench.Options{MaxWorkers: limit})
 			if r.Best.Workers != limit || r.Note != "" {
 				t.Errorf("with at most %d workers, %d are best: %s", limit, r.Best.Workers, r.Note)
 			}
-			r, err := measure(t, open, pipeline.Config{BatchSize: 10, Workers: 1}, bench.Options{})
+			r, err := runMeasure(t, open, pipeline.Config{BatchSize: 10, Workers: 1}, bench.Options{})
 			if !errors.Is(err, refused) || !strings.Contains(r.Note, "Options.MaxWorkers") {
 				t.Errorf("%d connections: the error is %v, and the note %q", limit, err, r.Note)
 			}

@@ -9,7 +9,7 @@ import (
 
 // The Python benchmark scripts run from embedded files only, so every module that they import from the recipes
 // package must be embedded too.
-func TestScriptsIncludeTheirImports(t *testing.T) {
+func TestScriptImportsAreEmbedded(t *testing.T) {
 	imports := regexp.MustCompile(`(?m)^\s*from (?:(?:recipes)?\.(\w+) import|(?:recipes|\.) import (\w+(?:, \w+)*))`)
 	files, _ := fs.Glob(scripts, "*/*.py")
 	checked := 0

@@ -20,11 +20,11 @@ import (
 
 // fakePeerEnv is the environment variable that makes the test binary act as a peer (a competing loader). Its value is
 // the fault to simulate, or "none".
-const fakePeer = "SHARDFEED_FAKE_PEER"
+const fakePeerEnv = "SHARDFEED_FAKE_PEER"
 
 func init() {
-	if os.Getenv(fakePeer) != "" {
-		runFakePeer(os.Getenv(fakePeer), os.Args[2], os.Args[3], os.Args[4:])
+	if os.Getenv(fakePeerEnv) != "" {
+		runFakePeer(os.Getenv(fakePeerEnv), os.Args[2], os.Args[3], os.Args[4:])
 		os.Exit(0)
 	}
 }
@@ -49,7 +49,7 @@ func runFakePeer(fault, work, name string, args []string) {
 		}
 	case "other samples":
 	default:
-		digest = wantDigest(args)
+		digest = expectedDigest(args)
 	}
 	fmt.Printf(`{"peer": %q, "version": "1.0", "setting": "%s %s", "seconds": 1e-3, "digest": %q}`+"\n", name, work, args[slices.Index(args, "--batch")+1], digest)
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
@@ -64,7 +64,7 @@ func runFakePeer(fault, work, name string, args []string) {
 }
 
 // expectedDigest reads the samples selected by the command-line arguments args, and returns their CRC-32.
-func wantDigest(args []string) string {
+func expectedDigest(args []string) string {
 	f := flag.NewFlagSet("", flag.PanicOnError)
 	data, order, size, check := f.String("data", "", ""), f.String("order", "", ""), f.Int("batch", 0, ""), f.Int("check", 0, "")
 	f.Parse(args)
@@ -97,8 +97,8 @@ func wantDigest(args []string) string {
 
 // compareWithFakePeer benchmarks the loader against a fake competing loader that simulates the given fault. It
 // returns the results, and the reason for each skipped comparison.
-func compareWithFake(ctx context.Context, t *testing.T, fault string, timeout time.Duration) (results []Result, reasons []string, err error) {
-	t.Setenv(fakePeer, fault)
+func compareWithFakePeer(ctx context.Context, t *testing.T, fault string, timeout time.Duration) (results []Result, reasons []string, err error) {
+	t.Setenv(fakePeerEnv, fault)
 	c := Config{
 		Workloads: []string{"mnist"}, Measures: []string{"load"}, Dir: t.TempDir(), Rows: 300, Time: time.Millisecond,
 		Peers: &Peers{
@@ -115,8 +115,8 @@ func compareWithFake(ctx context.Context, t *testing.T, fault string, timeout ti
 	return results, reasons, nil
 }
 
-func TestPeer(t *testing.T) {
-	results, reasons, err := compareWithFake(t.Context(), t, "none", 0)
+func TestRunComparesWithPeerLoader(t *testing.T) {
+	results, reasons, err := compareWithFakePeer(t.Context(), t, "none", 0)
 	if err != nil || reasons != nil || len(results) != 1 {
 		t.Fatalf("got error %v, skipped %q and results %v; want only one result", err, reasons, results)
 	}
@@ -130,7 +130,7 @@ func TestPeer(t *testing.T) {
 }
 
 // If a peer (a competing loader) fails, Run skips that comparison and reports the reason, but returns no error.
-func TestPeerFails(t *testing.T) {
+func TestFailingPeerIsSkipped(t *testing.T) {
 	for fault, why := range map[string]string{
 		"fails":              "No module named 'torch'",
 		"dies":               `subprocess exited (exit status 3); last line of stderr: "Illegal instruction"`,
@@ -146,7 +146,7 @@ func TestPeerFails(t *testing.T) {
 			if strings.HasPrefix(fault, "hangs") {
 				timeout = time.Second
 			}
-			results, reasons, err := compareWithFake(t.Context(), t, fault, timeout)
+			results, reasons, err := compareWithFakePeer(t.Context(), t, fault, timeout)
 			if err != nil || results != nil {
 				t.Errorf("got error %v and results %v, want neither", err, results)
 			}
@@ -158,16 +158,16 @@ func TestPeerFails(t *testing.T) {
 }
 
 // If the context is canceled, Run neither waits for a hung peer process nor reports it as failed.
-func TestPeerInterrupted(t *testing.T) {
+func TestCancellationInterruptsPeer(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(100*time.Millisecond, cancel)
-	results, reasons, err := compareWithFake(ctx, t, "hangs", 0)
+	results, reasons, err := compareWithFakePeer(ctx, t, "hangs", 0)
 	if !errors.Is(err, context.Canceled) || results != nil || reasons != nil {
 		t.Errorf("got error %v, skipped %q and results %v; want only context.Canceled", err, reasons, results)
 	}
 }
 
-func TestPeersMissing(t *testing.T) {
+func TestValidateRejectsMissingPythonOrUnknownPeer(t *testing.T) {
 	for want, peers := range map[string]*Peers{
 		"run bench/peers/setup":                {Python: t.TempDir() + "/python"},
 		`unknown baseline system "tensorflow"`: {Python: os.Args[0], Names: []string{"tensorflow"}},

@@ -8,14 +8,14 @@ import (
 )
 
 // throughputResult returns a Result in samples/s. If baselineName is empty, the Result has no baseline.
-func speed(measure, against string, value, baseline, spread float64) Result {
-	r := Result{Workload: "mnist", Measure: measure, Unit: "samples/s", Against: against, Value: value, AgainstValue: baseline, Spread: spread}
+func throughputResult(measure, baselineName string, value, baseline, spread float64) Result {
+	r := Result{Workload: "mnist", Measure: measure, Unit: "samples/s", Against: baselineName, Value: value, AgainstValue: baseline, Spread: spread}
 	r.computeRatio()
 	return r
 }
 
 // roundTripResults encodes results as JSON lines, and decodes them with Read.
-func stored(t *testing.T, results []Result) (read []Result) {
+func roundTripResults(t *testing.T, results []Result) (read []Result) {
 	t.Helper()
 	var file bytes.Buffer
 	for _, r := range results {
@@ -32,9 +32,9 @@ func stored(t *testing.T, results []Result) (read []Result) {
 	return read
 }
 
-func TestWorse(t *testing.T) {
+func TestRegressionsAreDistinguishedFromNoise(t *testing.T) {
 	load := func(value, memcpy, spread float64) []Result {
-		return []Result{speed("load", "memcpy", value, memcpy, spread)}
+		return []Result{throughputResult("load", "memcpy", value, memcpy, spread)}
 	}
 	runs := func(values ...float64) (all []Result) {
 		for _, value := range values {
@@ -43,7 +43,7 @@ func TestWorse(t *testing.T) {
 		return all
 	}
 	train := func(value, fixed, memcpy float64) []Result {
-		return append(load(memcpy, memcpy, 0), speed("ddp", "a fixed batch", value, fixed, 0))
+		return append(load(memcpy, memcpy, 0), throughputResult("ddp", "a fixed batch", value, fixed, 0))
 	}
 	alone := func(value float64, unit string, memcpy float64) []Result {
 		return append(load(memcpy, memcpy, 0), Result{Measure: "alone", Unit: unit, Value: value})
@@ -77,26 +77,26 @@ func TestWorse(t *testing.T) {
 		{"more memory on a slower machine", alone(10, "MB", 100), alone(20, "MB", 50), "alone", 0.5},
 		{"no memory", alone(10, "MB", 100), alone(0, "MB", 100), "", 0},
 	} {
-		worse, _ := Worse(stored(t, c.before), c.after)
+		worse, _ := Worse(roundTripResults(t, c.before), c.after)
 		if c.worse == "" && worse != nil {
 			t.Errorf("%s: %+v, want none", c.name, worse)
 		}
-		if c.worse != "" && (len(worse) != 1 || worse[0].After.Measure != c.worse || !near(worse[0].Factor, c.factor)) {
+		if c.worse != "" && (len(worse) != 1 || worse[0].After.Measure != c.worse || !approxEqual(worse[0].Factor, c.factor)) {
 			t.Errorf("%s: %+v, want %s with a factor of %v", c.name, worse, c.worse, c.factor)
 		}
 	}
 }
 
-func TestWorseCountsSharedResultsOnce(t *testing.T) {
-	shared := []Result{speed("load", "memcpy", 1, 1, 0), {Measure: "scale", Unit: "growth of ms with shards", Value: 0.01}}
-	before := append(slices.Repeat(shared, 2), speed("gone", "", 1, 0, 0))
-	after := append(slices.Repeat(shared, 3), speed("new", "", 1, 0, 0))
+func TestRegressionCheckCountsRepeatedResultsOnce(t *testing.T) {
+	shared := []Result{throughputResult("load", "memcpy", 1, 1, 0), {Measure: "scale", Unit: "growth of ms with shards", Value: 0.01}}
+	before := append(slices.Repeat(shared, 2), throughputResult("gone", "", 1, 0, 0))
+	after := append(slices.Repeat(shared, 3), throughputResult("new", "", 1, 0, 0))
 	if worse, compared := Worse(before, after); worse != nil || compared != 1 {
 		t.Errorf("%v of %d are worse, want none of 1", worse, compared)
 	}
 }
 
-func TestWorseBesideTarget(t *testing.T) {
+func TestRegressionCheckIgnoresValuesFarBelowTarget(t *testing.T) {
 	idle := func(cores float64) []Result {
 		r := resultWithTarget("remote/sources", "idle", cores, 0.1, "cores")
 		r.computeRatio()
@@ -114,7 +114,7 @@ func TestWorseBesideTarget(t *testing.T) {
 
 // If a benchmark's baseline is also shardfeed code, a lower ratio alone is not a regression. The measured time must
 // have increased.
-func TestWorseBesideOwnCode(t *testing.T) {
+func TestFasterInternalBaselineIsNotARegression(t *testing.T) {
 	result := func(ms, ratio float64) []Result {
 		return []Result{{Measure: "open", Unit: "ms", Value: ms, Ratio: ratio, Against: "the smallest"}}
 	}

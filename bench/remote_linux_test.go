@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestRemoteSources(t *testing.T) {
+func TestRemoteBenchmarkCountsDownloadsPerShard(t *testing.T) {
 	shape := remoteShape{sources: 3, shards: 4, rows: 64, rowBytes: 2000, ranks: 2, batch: 16}
 	s, err := shape.newStore(t.Context(), t.TempDir())
 	if err != nil {
@@ -40,7 +40,7 @@ func TestRemoteSources(t *testing.T) {
 	}
 }
 
-func TestFamilyCountsOrphans(t *testing.T) {
+func TestProcessTreeTracksOrphanedProcesses(t *testing.T) {
 	// The grandchild uses a tenth of a second of CPU time, and then waits for the end of its input.
 	const script = `exec 3<&0
 		(until read -r line </proc/self/stat; set -- $line; [ $((${14} + ${15})) -ge 10 ]; do :; done; echo; read -r line <&3) &

@@ -13,7 +13,7 @@ import (
 )
 
 // missedTargets returns the workload names of the results that miss their performance targets.
-func missed(results ...Result) (names []string) {
+func missedTargets(results ...Result) (names []string) {
 	for _, r := range results {
 		if r.Against == Target && r.Value > r.AgainstValue {
 			names = append(names, r.Workload)
@@ -22,7 +22,7 @@ func missed(results ...Result) (names []string) {
 	return names
 }
 
-func TestStampedFile(t *testing.T) {
+func TestStampedFileReplacesPlaceholders(t *testing.T) {
 	blank := makeStamp(placeholderShard)
 	file := slices.Concat(blank, blank, []byte("between"), blank, []byte("end"))
 	shard := stampedFile{file, findStamps(file), makeStamp(7)}
@@ -31,7 +31,7 @@ func TestStampedFile(t *testing.T) {
 	}
 }
 
-func TestRowsOfAnotherShardAreNoticed(t *testing.T) {
+func TestRowsFromWrongShardAreDetected(t *testing.T) {
 	s, err := remoteShape{sources: 2, shards: 2, rows: 4, rowBytes: 20}.newStore(t.Context(), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -48,7 +48,7 @@ func TestRowsOfAnotherShardAreNoticed(t *testing.T) {
 	}
 }
 
-func TestRemoteStart(t *testing.T) {
+func TestMeasureBytesDownloadedBeforeFirstBatch(t *testing.T) {
 	// With plain streaming, the first batch needs 128 shards of about 13 KB.
 	shape := remoteShape{sources: 1, shards: 256, rows: 512, rowBytes: 16, ranks: 2, batch: 128}
 	for _, c := range []struct {
@@ -61,17 +61,17 @@ func TestRemoteStart(t *testing.T) {
 		{"streaming", 20_000, "served when the run was stopped, before step 1"},
 	} {
 		r, err := shape.measureFirstBatch(t.Context(), Config{Order: c.order, Dir: t.TempDir()}, c.target)
-		if err != nil || r.Value == 0 || strings.Join(missed(r), "") != c.missed {
+		if err != nil || r.Value == 0 || strings.Join(missedTargets(r), "") != c.missed {
 			t.Errorf("%+v: got %+v, %v; want a nonzero value and missed target %q", c, r, err, c.missed)
 		}
 	}
 }
 
-func TestRemoteEpoch(t *testing.T) {
+func TestMeasureEpochDownloads(t *testing.T) {
 	shape := remoteShape{sources: 1, shards: 64, rows: 64, rowBytes: 2000, batch: 16}
 	for order, misses := range map[string]int{"": 0, "shuffled": 1} {
 		results, err := shape.measureEpochDownloads(t.Context(), Config{Order: order, Dir: t.TempDir()}, 4)
-		if err != nil || len(missed(results...)) != misses || results[0].Value < 24 {
+		if err != nil || len(missedTargets(results...)) != misses || results[0].Value < 24 {
 			t.Errorf("order %q: got %+v, %v; want %d missed targets and a first value of at least 24", order, results, err, misses)
 		}
 	}

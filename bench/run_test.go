@@ -18,7 +18,7 @@ import (
 func TestMain(m *testing.M) {
 	launch.Init()
 	if os.Getenv(taskVariable) != "" {
-		shrink()
+		shrinkBenchmarkSizes()
 		if err := Rank(context.Background()); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
@@ -29,17 +29,17 @@ func TestMain(m *testing.M) {
 }
 
 // shrinkBenchmarkSizes reduces the benchmarks' problem sizes, so that tests finish quickly.
-func shrink() { orderLen, vectorSizes = 1000, vectorSizes[:4] }
+func shrinkBenchmarkSizes() { orderLen, vectorSizes = 1000, vectorSizes[:4] }
 
 // Every benchmark produces valid results on a small version of each workload that it supports. Run also verifies
 // every byte of each workload.
-func TestEverything(t *testing.T) {
+func TestAllBenchmarksProduceValidResults(t *testing.T) {
 	long.Test(t)
 	if testing.Short() {
 		t.Skip("it takes half a minute")
 	}
 	defer func(n int, sizes []int) { orderLen, vectorSizes = n, sizes }(orderLen, vectorSizes)
-	shrink()
+	shrinkBenchmarkSizes()
 	c := Config{Time: time.Millisecond, Dir: t.TempDir(), Rows: 100, Seed: 7, Program: []string{os.Args[0]}}
 	taken := map[string]bool{}
 	measure := func(c Config) {
@@ -49,7 +49,7 @@ func TestEverything(t *testing.T) {
 			}
 			of, _, _ := strings.Cut(r.Workload, ",")
 			taken[r.Measure], taken[r.Measure+" "+of] = true, true
-			checkResult(t, r)
+			checkResultIsValid(t, r)
 		}
 	}
 	alone := c
@@ -78,7 +78,7 @@ func TestEverything(t *testing.T) {
 	}
 }
 
-func checkResult(t *testing.T, r Result) {
+func checkResultIsValid(t *testing.T, r Result) {
 	t.Helper()
 	good := func(v float64) bool { return v > 0 && !math.IsInf(v, 0) }
 	switch {
@@ -93,7 +93,7 @@ func checkResult(t *testing.T, r Result) {
 	}
 }
 
-func TestPlan(t *testing.T) {
+func TestPlanSelectsRequestedBenchmarks(t *testing.T) {
 	for _, c := range []struct {
 		workloads, measures []string
 		want                string // the jobs, or the error
@@ -121,7 +121,7 @@ func TestPlan(t *testing.T) {
 
 // A caller can break out of the loop over Run's results. Run must then free all buffers, or closing its pools and
 // devices would fail.
-func TestBreak(t *testing.T) {
+func TestRunAllowsEarlyBreak(t *testing.T) {
 	c := Config{Time: time.Millisecond, Dir: t.TempDir(), Rows: 300, Workloads: []string{"mnist"}}
 	n := 0
 	for _, err := range c.Run(t.Context()) {
@@ -136,7 +136,7 @@ func TestBreak(t *testing.T) {
 	}
 }
 
-func TestCancel(t *testing.T) {
+func TestRunStopsOnCancellation(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	c := Config{Time: time.Hour, Measures: []string{"loop"}, Progress: func(int, int) { cancel() }}
 	var last error
@@ -150,7 +150,7 @@ func TestCancel(t *testing.T) {
 
 // The growth benchmark reports seconds and then megabytes, and removes its files. The bench/growth tool relies on
 // this order and these units.
-func TestGrowth(t *testing.T) {
+func TestGrowthBenchmarkReportsTimeAndMemory(t *testing.T) {
 	long.Test(t)
 	keys := &growthCases[2]
 	defer func(small, large tableSize) { keys.small, keys.large = small, large }(keys.small, keys.large)
@@ -161,7 +161,7 @@ func TestGrowth(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		checkResult(t, r)
+		checkResultIsValid(t, r)
 		got = append(got, r.Workload+" "+r.Unit)
 	}
 	if left, _ := os.ReadDir(c.Dir); strings.Join(got, ", ") != "csv/keys s, csv/keys MB" || len(left) > 0 {

@@ -9,7 +9,7 @@ import (
 
 // The "shares" benchmark, which measures the fraction of a dataset that each machine downloads, meets its targets on
 // small Parquet and tar datasets.
-func TestShares(t *testing.T) {
+func TestPerMachineDownloadsMeetTargets(t *testing.T) {
 	long.Test(t)
 	machines := []int{7, 32}
 	if testing.Short() {

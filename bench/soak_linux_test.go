@@ -13,7 +13,7 @@ import (
 
 // runTinySoak runs a minimal soak test, in which training is killed and restarted once. To inject a fault, it
 // replaces the text original in the training script with replacement.
-func tinySoak(t *testing.T, validateEvery int, part, replacement string) ([]Result, error) {
+func runTinySoak(t *testing.T, validateEvery int, original, replacement string) ([]Result, error) {
 	python := cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3")
 	if testing.Short() {
 		t.Skip("it starts Python")
@@ -21,12 +21,12 @@ func tinySoak(t *testing.T, validateEvery int, part, replacement string) ([]Resu
 	if out, err := exec.Command(python, "-c", "import shardfeed").CombinedOutput(); err != nil {
 		t.Skipf("%v, %s; SHARDFEED_PYTHON may name a python that has the package shardfeed", err, out)
 	}
-	if !strings.Contains(soakScript, part) {
-		t.Fatalf("soak.py doesn't contain %q", part)
+	if !strings.Contains(soakScript, original) {
+		t.Fatalf("soak.py doesn't contain %q", original)
 	}
 	run := soakRun{
 		remoteShape:        remoteShape{sources: 2, shards: 2, rows: 4, rowBytes: 100, ranks: 2, batch: 2},
-		script:             strings.Replace(soakScript, part, replacement, 1),
+		script:             strings.Replace(soakScript, original, replacement, 1),
 		cacheSize:          2e6,
 		saveEvery:          5, // an epoch has 4 steps
 		validateEvery:      validateEvery,
@@ -38,9 +38,9 @@ func tinySoak(t *testing.T, validateEvery int, part, replacement string) ([]Resu
 
 const resumeLine = `loader.load_state_dict(checkpoint["loader"])`
 
-func TestSoak(t *testing.T) {
+func TestSoakReportsAllMetrics(t *testing.T) {
 	long.Test(t)
-	results, err := tinySoak(t, 4, "", "")
+	results, err := runTinySoak(t, 4, "", "")
 	if err != nil || len(results) != 6 {
 		t.Fatalf("got %v, %v; want 6 results", results, err)
 	}
@@ -51,26 +51,26 @@ func TestSoak(t *testing.T) {
 	}
 }
 
-func TestSoakFindsLeaks(t *testing.T) {
+func TestSoakDetectsResourceLeaks(t *testing.T) {
 	long.Test(t)
 	const leaks = resumeLine + `
         shared = __import__("mmap").mmap(-1, 150_000_000)
         np.frombuffer(shared, np.uint8)[::4096] = 1
         descriptors = [os.dup(0) for _ in range(200)]
         Path(os.environ["SHARDFEED_CACHE"], "leak").write_bytes(bytes(3_000_000))`
-	results, err := tinySoak(t, 1e9, resumeLine, leaks)
-	if err != nil || len(missed(results...)) != 4 {
+	results, err := runTinySoak(t, 1e9, resumeLine, leaks)
+	if err != nil || len(missedTargets(results...)) != 4 {
 		t.Errorf("got %+v, %v; want 4 missed targets", results, err)
 	}
 }
 
-func TestSoakFindsWrongRows(t *testing.T) {
+func TestSoakDetectsWrongOrCorruptSamples(t *testing.T) {
 	long.Test(t)
 	for _, c := range []struct{ part, replacement, want string }{
 		{resumeLine, `step = 5`, "rank 1: the samples at step 5 do not match those of an uninterrupted run"},
 		{"np.frombuffer(data, np.uint8)", "np.frombuffer(data[:50] + bytes(50), np.uint8)", "exited unexpectedly (exit status 1)"},
 	} {
-		if _, err := tinySoak(t, 1e9, c.part, c.replacement); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := runTinySoak(t, 1e9, c.part, c.replacement); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("with %s: error %v, want %q", c.replacement, err, c.want)
 		}
 	}

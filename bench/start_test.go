@@ -11,7 +11,7 @@ import (
 
 // Shards are found in a directory whose name contains glob metacharacters. The shard is a broken symlink, so an error
 // that mentions its path proves that it was found.
-func TestSpecialCharacters(t *testing.T) {
+func TestDirectoryNameWithGlobCharacters(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run[12]*")
 	if err := os.Mkdir(dir, 0o777); err != nil {
 		t.Skip(err)

@@ -36,7 +36,7 @@ func BenchmarkStructs(b *testing.B) {
 		draw := func() click {
 			return click{r.Int64(), r.Int64N(1e6), r.Int32N(1e4), r.Int32N(50), r.Float32(), r.Float32(), r.Float64(), r.IntN(9) == 0}
 		}
-		compareStructs(b, 500_000, 256, draw, func(c *click) int64 { return c.ID + int64(c.Place) })
+		benchmarkAgainstParquetGo(b, 500_000, 256, draw, func(c *click) int64 { return c.ID + int64(c.Place) })
 	})
 	b.Run("text", func(b *testing.B) {
 		type review struct {
@@ -56,7 +56,7 @@ func BenchmarkStructs(b *testing.B) {
 			}
 			return row
 		}
-		compareStructs(b, 500_000, 256, draw, func(r *review) int64 { return r.ID + int64(len(r.Text)) + int64(r.Tokens[0]) })
+		benchmarkAgainstParquetGo(b, 500_000, 256, draw, func(r *review) int64 { return r.ID + int64(len(r.Text)) + int64(r.Tokens[0]) })
 	})
 	words := func(n int) (all []string) {
 		for range n {
@@ -68,7 +68,7 @@ func BenchmarkStructs(b *testing.B) {
 		type sentence struct {
 			Words []string `parquet:",list"`
 		}
-		compareStructs(b, 50_000, 256, func() sentence { return sentence{words(30)} }, func(s *sentence) int64 { return int64(s.Words[29][0]) })
+		benchmarkAgainstParquetGo(b, 50_000, 256, func() sentence { return sentence{words(30)} }, func(s *sentence) int64 { return int64(s.Words[29][0]) })
 	})
 	b.Run("chats", func(b *testing.B) {
 		type message struct{ Role, Content string }
@@ -81,7 +81,7 @@ func BenchmarkStructs(b *testing.B) {
 			}
 			return c
 		}
-		compareStructs(b, 50_000, 256, draw, func(c *chat) int64 { return int64(len(c.Messages[3].Content)) })
+		benchmarkAgainstParquetGo(b, 50_000, 256, draw, func(c *chat) int64 { return int64(len(c.Messages[3].Content)) })
 	})
 	b.Run("300 columns", func(b *testing.B) {
 		type ten[T any] struct{ A, B, C, D, E, F, G, H, I, J T }
@@ -90,11 +90,11 @@ func BenchmarkStructs(b *testing.B) {
 			_, _ = binary.Decode([]byte(strings.Join(words(300), "")), binary.LittleEndian, &w)
 			return w
 		}
-		compareStructs(b, 10_000, 32, draw, func(w *wide) int64 { return int64(math.Float32bits(w.Z.J.J)) })
+		benchmarkAgainstParquetGo(b, 10_000, 32, draw, func(w *wide) int64 { return int64(math.Float32bits(w.Z.J.J)) })
 	})
 }
 
-func compareStructs[T any](b *testing.B, rows, batchSize int, draw func() T, checksum func(*T) int64) {
+func benchmarkAgainstParquetGo[T any](b *testing.B, rows, batchSize int, randomRow func() T, checksum func(*T) int64) {
 	check := func(err error) {
 		if err != nil && err != io.EOF {
 			b.Fatal(err)
@@ -108,7 +108,7 @@ func compareStructs[T any](b *testing.B, rows, batchSize int, draw func() T, che
 	}
 	all := make([]T, rows)
 	for i := range all {
-		all[i] = draw()
+		all[i] = randomRow()
 	}
 	want := sum(all)
 	name := filepath.Join(b.TempDir(), "rows.parquet")

@@ -20,7 +20,7 @@ import (
 
 // Fetch times vary randomly, with a mean of 20 training steps. AutoWorkers must still scale up to nearly the 20
 // workers that are needed to keep up.
-func TestAutoWorkersGetThereIfFetchesVary(t *testing.T) {
+func TestAutoWorkersScaleUpWithVariableLatency(t *testing.T) {
 	for seed := range uint64(long.PickNightly(t, 40, 4)) {
 		synctest.Test(t, func(t *testing.T) {
 			fetch := func(_ context.Context, s batch.Step) (*batch.Batch, error) {
@@ -40,7 +40,7 @@ func TestAutoWorkersGetThereIfFetchesVary(t *testing.T) {
 	}
 }
 
-func TestAutoWorkersStayFewBehindASlowSource(t *testing.T) {
+func TestAutoWorkersAreBoundedWhenSourceIsSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := func(context.Context) iter.Seq2[int, error] {
 			return func(yield func(int, error) bool) {
@@ -64,7 +64,7 @@ func TestAutoWorkersStayFewBehindASlowSource(t *testing.T) {
 
 // Fetches slow down when more than 8 run concurrently, as on sshfs. AutoWorkers tries 16 workers, finds no
 // improvement, and returns to 8.
-func TestAutoWorkersThatHaveNotHelpedEnd(t *testing.T) {
+func TestAutoWorkersRevertUnhelpfulIncrease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const steps, best = 2000, 8
 		var running atomic.Int64
@@ -97,7 +97,7 @@ func TestAutoWorkersThatHaveNotHelpedEnd(t *testing.T) {
 	})
 }
 
-func TestAutoWorkersDoNotOutnumberTheBatches(t *testing.T) {
+func TestAutoWorkersAreCappedAtBatchCount(t *testing.T) {
 	for _, batches := range []int{3, 6, 11} {
 		synctest.Test(t, func(t *testing.T) {
 			fetch := func(_ context.Context, s batch.Step) (*batch.Batch, error) {

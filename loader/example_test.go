@@ -93,7 +93,7 @@ func ExampleMap() {
 // This example groups the rows of a SQL query into pairs, and processes the pairs in parallel. It works with any
 // *sql.DB.
 func ExampleRows() {
-	db := openWords("the quick brown fox jumps", io.EOF)
+	db := openFakeDB("the quick brown fox jumps", io.EOF)
 	defer db.Close()
 
 	query := func(ctx context.Context) (*sql.Rows, error) { return db.QueryContext(ctx, "SELECT word FROM words") }

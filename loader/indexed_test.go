@@ -11,12 +11,12 @@ import (
 
 // rendezvousPlan is a plan whose steps 1 and 2 of epoch 0 block until both are being computed concurrently. Step 2 of
 // epoch 1 panics.
-type meeting struct {
+type rendezvousPlan struct {
 	Plan
 	meet chan bool
 }
 
-func (m meeting) Indexed(epoch int) (int, func(int) batch.Step) {
+func (m rendezvousPlan) Indexed(epoch int) (int, func(int) batch.Step) {
 	return 3, func(index int) batch.Step {
 		sample := 10*epoch + index
 		switch sample {
@@ -31,9 +31,9 @@ func (m meeting) Indexed(epoch int) (int, func(int) batch.Step) {
 	}
 }
 
-func TestWorkersComputeIndexedSteps(t *testing.T) {
+func TestIndexedStepsAreComputedConcurrently(t *testing.T) {
 	fetch := func(_ context.Context, s batch.Step) ([]int, error) { return s.Samples, nil }
-	l := New(meeting{meet: make(chan bool)}, fetch, Config{Workers: 2})
+	l := New(rendezvousPlan{meet: make(chan bool)}, fetch, Config{Workers: 2})
 	var got []int
 	var last error
 	for samples, err := range l.Epochs(t.Context(), 0, 1, 2) {

@@ -22,62 +22,62 @@ import (
 )
 
 // fakeBatch is a test batch that panics if it is released twice.
-type item struct {
+type fakeBatch struct {
 	batch.Step
-	of       *maker
+	fetcher  *fakeFetcher
 	released atomic.Bool
 }
 
-func (i *item) Bytes() int { return 8 * len(i.Samples) }
+func (i *fakeBatch) Bytes() int { return 8 * len(i.Samples) }
 
-func (i *item) Release() {
+func (i *fakeBatch) Release() {
 	if i.released.Swap(true) {
 		panic(fmt.Sprintf("step %d is released twice", i.Index))
 	}
-	i.of.exist.Add(-1)
+	i.fetcher.live.Add(-1)
 }
 
 // fakeFetcher creates fake batches, and counts each batch as live from the start of its fetch until its release.
 // Every fetch calls the optional onFetch hook, which may sleep, fail or panic.
-type maker struct {
-	do            func(ctx context.Context, step batch.Step) error
-	exist, begun  atomic.Int64
-	mostAtOnce    atomic.Int64
-	fetchesAtOnce atomic.Int64
-	fetches       atomic.Int64
+type fakeFetcher struct {
+	onFetch       func(ctx context.Context, step batch.Step) error
+	live, started atomic.Int64
+	peakLive      atomic.Int64
+	peakRunning   atomic.Int64
+	running       atomic.Int64
 }
 
-func (m *maker) fetch(ctx context.Context, step batch.Step) (*item, error) {
-	m.begun.Add(1)
-	raise(&m.mostAtOnce, m.exist.Add(1))
-	raise(&m.fetchesAtOnce, m.fetches.Add(1))
-	defer m.fetches.Add(-1)
+func (m *fakeFetcher) fetch(ctx context.Context, step batch.Step) (*fakeBatch, error) {
+	m.started.Add(1)
+	updateMax(&m.peakLive, m.live.Add(1))
+	updateMax(&m.peakRunning, m.running.Add(1))
+	defer m.running.Add(-1)
 	made := false
 	defer func() {
 		if !made {
-			m.exist.Add(-1)
+			m.live.Add(-1)
 		}
 	}()
-	if m.do != nil {
-		if err := m.do(ctx, step); err != nil {
+	if m.onFetch != nil {
+		if err := m.onFetch(ctx, step); err != nil {
 			return nil, err
 		}
 	}
 	made = true
-	return &item{Step: step, of: m}, nil
+	return &fakeBatch{Step: step, fetcher: m}, nil
 }
 
-func raise(most *atomic.Int64, n int64) {
+func updateMax(peak *atomic.Int64, n int64) {
 	for {
-		if old := most.Load(); n <= old || most.CompareAndSwap(old, n) {
+		if old := peak.Load(); n <= old || peak.CompareAndSwap(old, n) {
 			return
 		}
 	}
 }
 
 // describeLeaks describes the batches that have not been released, or returns "" if there are none.
-func (m *maker) left() string {
-	if n := m.exist.Load(); n != 0 {
+func (m *fakeFetcher) describeLeaks() string {
+	if n := m.live.Load(); n != 0 {
 		return fmt.Sprintf("%d batches", n)
 	}
 	return ""
@@ -89,7 +89,7 @@ type planFunc func(epoch, skip int) iter.Seq[batch.Step]
 func (p planFunc) Epoch(epoch, skip int) iter.Seq[batch.Step] { return p(epoch, skip) }
 
 // planWithSteps returns a plan with n single-sample steps per epoch.
-func steps(n int) planFunc {
+func planWithSteps(n int) planFunc {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
 			for i := skip; i < n && yield(batch.Step{Epoch: epoch, Index: i, Samples: []int{10*epoch + i}}); i++ {
@@ -99,7 +99,7 @@ func steps(n int) planFunc {
 }
 
 // drain consumes seq, and returns the step indices of its batches and the final error, if any.
-func drain(t *testing.T, seq iter.Seq2[*item, error]) (indices []int, last error) {
+func drain(t *testing.T, seq iter.Seq2[*fakeBatch, error]) (indices []int, last error) {
 	t.Helper()
 	for b, err := range seq {
 		if last != nil {
@@ -119,19 +119,19 @@ func drain(t *testing.T, seq iter.Seq2[*item, error]) (indices []int, last error
 	return indices, last
 }
 
-func upTo(n int) (all []int) {
+func intRange(n int) (all []int) {
 	for i := range n {
 		all = append(all, i)
 	}
 	return all
 }
 
-func TestEndings(t *testing.T) {
+func TestLoaderShutsDownCleanly(t *testing.T) {
 	for _, cfg := range []loader.Config{{}, {Workers: 1}, {Workers: 3, Prefetch: 2}, {Workers: 2, Prefetch: 9}, {Workers: 2, Prefetch: -1}} {
 		t.Run(fmt.Sprintf("%+v", cfg), func(t *testing.T) {
-			stagetest.Endings(t, 6, func(t *testing.T, fail func(int) error) stagetest.Stage[*item] {
-				m := &maker{do: func(_ context.Context, step batch.Step) error { return fail(step.Index) }}
-				return stagetest.Stage[*item]{Epoch: loader.New(steps(6), m.fetch, cfg).Epoch, Left: m.left}
+			stagetest.Endings(t, 6, func(t *testing.T, fail func(int) error) stagetest.Stage[*fakeBatch] {
+				m := &fakeFetcher{onFetch: func(_ context.Context, step batch.Step) error { return fail(step.Index) }}
+				return stagetest.Stage[*fakeBatch]{Epoch: loader.New(planWithSteps(6), m.fetch, cfg).Epoch, Left: m.describeLeaks}
 			})
 		})
 	}
@@ -139,12 +139,12 @@ func TestEndings(t *testing.T) {
 
 // The loader shuts down without leaking batches or goroutines when the failure comes from the plan's iterator rather
 // than from a fetch.
-func TestEndingsOfPlan(t *testing.T) {
-	stagetest.Endings(t, 6, func(t *testing.T, fail func(int) error) stagetest.Stage[*item] {
-		m := &maker{}
+func TestLoaderShutsDownCleanlyWhenPlanFails(t *testing.T) {
+	stagetest.Endings(t, 6, func(t *testing.T, fail func(int) error) stagetest.Stage[*fakeBatch] {
+		m := &fakeFetcher{}
 		plan := func(epoch, skip int) iter.Seq[batch.Step] {
 			return func(yield func(batch.Step) bool) {
-				for step := range steps(6)(epoch, skip) {
+				for step := range planWithSteps(6)(epoch, skip) {
 					if err := fail(step.Index); err != nil {
 						panic(err)
 					}
@@ -154,12 +154,12 @@ func TestEndingsOfPlan(t *testing.T) {
 				}
 			}
 		}
-		return stagetest.Stage[*item]{Epoch: loader.New(planFunc(plan), m.fetch, loader.Config{Workers: 2, Prefetch: 3}).Epoch, Left: m.left}
+		return stagetest.Stage[*fakeBatch]{Epoch: loader.New(planFunc(plan), m.fetch, loader.Config{Workers: 2, Prefetch: 3}).Epoch, Left: m.describeLeaks}
 	})
 }
 
-func TestSeek(t *testing.T) {
-	m := &maker{}
+func TestEpochStartsAtGivenStep(t *testing.T) {
+	m := &fakeFetcher{}
 	plan := batch.Plan{
 		Samples: func(epoch, skip int) iter.Seq[int] {
 			return func(yield func(int) bool) {
@@ -186,20 +186,20 @@ func TestSeek(t *testing.T) {
 
 // Batches are yielded in order even if fetches finish out of order. The number of concurrent fetches reaches the
 // limit set by Workers and Prefetch.
-func TestOrder(t *testing.T) {
+func TestBatchesAreYieldedInOrder(t *testing.T) {
 	for _, workers := range []int{1, 2, 3, 8, 33} {
 		for _, prefetch := range []int{-1, 1, 2, 7, 64} {
 			synctest.Test(t, func(t *testing.T) {
-				m := &maker{do: func(context.Context, batch.Step) error {
+				m := &fakeFetcher{onFetch: func(context.Context, batch.Step) error {
 					time.Sleep(rand.N(time.Second))
 					return nil
 				}}
-				l := loader.New(steps(100), m.fetch, loader.Config{Workers: workers, Prefetch: prefetch})
+				l := loader.New(planWithSteps(100), m.fetch, loader.Config{Workers: workers, Prefetch: prefetch})
 				got, err := drain(t, l.Epoch(t.Context(), 0, 0))
-				if err != nil || !reflect.DeepEqual(got, upTo(100)) {
+				if err != nil || !reflect.DeepEqual(got, intRange(100)) {
 					t.Errorf("workers %d, prefetch %d: steps %v, error %v", workers, prefetch, got, err)
 				}
-				if most, want := m.fetchesAtOnce.Load(), int64(min(workers, max(prefetch, 0)+1)); most != want {
+				if most, want := m.peakRunning.Load(), int64(min(workers, max(prefetch, 0)+1)); most != want {
 					t.Errorf("workers %d, prefetch %d: %d fetches at once, want %d", workers, prefetch, most, want)
 				}
 			})
@@ -209,24 +209,24 @@ func TestOrder(t *testing.T) {
 
 // While the loop body processes a batch, exactly Prefetch further batches are ready or being fetched, except near the
 // end of the epoch.
-func TestBound(t *testing.T) {
+func TestPrefetchBoundsLiveBatches(t *testing.T) {
 	const n = 20
 	for _, tt := range []struct{ workers, prefetch, ahead int }{
 		{1, -1, 0}, {4, -1, 0}, {1, 1, 1}, {4, 1, 1}, {1, 5, 5}, {2, 5, 5}, {9, 5, 5},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			m := &maker{}
-			l := loader.New(steps(n), m.fetch, loader.Config{Workers: tt.workers, Prefetch: tt.prefetch})
+			m := &fakeFetcher{}
+			l := loader.New(planWithSteps(n), m.fetch, loader.Config{Workers: tt.workers, Prefetch: tt.prefetch})
 			for b, err := range l.Epoch(t.Context(), 0, 0) {
 				if err != nil {
 					t.Fatal(err)
 				}
 				synctest.Wait() // until all goroutines are blocked
-				if exist, want := int(m.exist.Load()), 1+min(tt.ahead, n-1-b.Index); exist != want {
+				if exist, want := int(m.live.Load()), 1+min(tt.ahead, n-1-b.Index); exist != want {
 					t.Errorf("%+v: %d batches exist at step %d, want %d", tt, exist, b.Index, want)
 				}
 			}
-			if most := int(m.mostAtOnce.Load()); most != tt.ahead+1 {
+			if most := int(m.peakLive.Load()); most != tt.ahead+1 {
 				t.Errorf("%+v: %d batches existed at once, want %d", tt, most, tt.ahead+1)
 			}
 		})
@@ -234,15 +234,15 @@ func TestBound(t *testing.T) {
 }
 
 // The consumer receives the first batch promptly, even if the workers keep all cores busy.
-func TestBusyCores(t *testing.T) {
+func TestBusyWorkersDoNotStarveConsumer(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	m := &maker{do: func(context.Context, batch.Step) error {
+	m := &fakeFetcher{onFetch: func(context.Context, batch.Step) error {
 		for start := time.Now(); time.Since(start) < 200*time.Microsecond; {
 		}
 		return nil
 	}}
-	for _, err := range loader.New(steps(100), m.fetch, loader.Config{Workers: 1, Prefetch: 20}).Epoch(t.Context(), 0, 0) {
-		if n := m.begun.Load(); n > 5 || err != nil {
+	for _, err := range loader.New(planWithSteps(100), m.fetch, loader.Config{Workers: 1, Prefetch: 20}).Epoch(t.Context(), 0, 0) {
+		if n := m.started.Load(); n > 5 || err != nil {
 			t.Errorf("the loop got the first batch after %d fetches, %v", n, err)
 		}
 		break
@@ -255,13 +255,13 @@ func TestDefaultPrefetch(t *testing.T) {
 	const workers, waits = 3, 100
 	for fetching, ahead := range map[time.Duration]int{0: 16 * workers, time.Millisecond: 2 * workers} {
 		synctest.Test(t, func(t *testing.T) {
-			m := &maker{do: func(context.Context, batch.Step) error {
+			m := &fakeFetcher{onFetch: func(context.Context, batch.Step) error {
 				<-time.After(fetching)
 				return nil
 			}}
 			plan := func(epoch, skip int) iter.Seq[batch.Step] {
 				return func(yield func(batch.Step) bool) {
-					for step := range steps(2*waits)(epoch, skip) {
+					for step := range planWithSteps(2*waits)(epoch, skip) {
 						if step.Index < waits {
 							<-time.After(time.Second)
 						}
@@ -277,7 +277,7 @@ func TestDefaultPrefetch(t *testing.T) {
 				}
 				if b.Index == waits {
 					<-time.After(time.Minute)
-					if exist := int(m.exist.Load()); exist != ahead+1 {
+					if exist := int(m.live.Load()); exist != ahead+1 {
 						t.Errorf("fetches of %v: %d batches exist, want %d", fetching, exist, ahead+1)
 					}
 				}
@@ -288,17 +288,17 @@ func TestDefaultPrefetch(t *testing.T) {
 
 // Fetches that block on a pool of Prefetch+1 buffers do not deadlock, because later steps can never hold the buffer
 // that the oldest step needs.
-func TestBoundedPool(t *testing.T) {
+func TestBoundedPoolDoesNotDeadlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slabs := make(chan struct{}, 4)
-		fetch := func(ctx context.Context, step batch.Step) (slab, error) {
+		fetch := func(ctx context.Context, step batch.Step) (pooledBuffer, error) {
 			time.Sleep(rand.N(time.Second))
 			slabs <- struct{}{}
 			time.Sleep(rand.N(time.Second))
-			return slab{slabs}, nil
+			return pooledBuffer{slabs}, nil
 		}
 		n := 0
-		for _, err := range loader.New(steps(200), fetch, loader.Config{Workers: 8, Prefetch: 3}).Epoch(t.Context(), 0, 0) {
+		for _, err := range loader.New(planWithSteps(200), fetch, loader.Config{Workers: 8, Prefetch: 3}).Epoch(t.Context(), 0, 0) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -310,11 +310,11 @@ func TestBoundedPool(t *testing.T) {
 	})
 }
 
-type slab struct{ from chan struct{} }
+type pooledBuffer struct{ pool chan struct{} }
 
-func (s slab) Release() { <-s.from }
+func (s pooledBuffer) Release() { <-s.pool }
 
-func TestErrors(t *testing.T) {
+func TestFetchErrorsReportEpochAndStep(t *testing.T) {
 	cause := errors.New("no such file")
 	var index []int
 	for _, tt := range []struct {
@@ -335,7 +335,7 @@ func TestErrors(t *testing.T) {
 			for _, late := range []int{0, 4, 6} { // this step is slow
 				t.Run(fmt.Sprintf("%s/workers=%d/late=%d", tt.name, workers, late), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						m := &maker{do: func(_ context.Context, step batch.Step) error {
+						m := &fakeFetcher{onFetch: func(_ context.Context, step batch.Step) error {
 							if step.Index == late {
 								time.Sleep(time.Hour)
 							}
@@ -344,7 +344,7 @@ func TestErrors(t *testing.T) {
 							}
 							return nil
 						}}
-						got, err := drain(t, loader.New(steps(9), m.fetch, loader.Config{Workers: workers, Prefetch: 4}).Epoch(t.Context(), 2, 1))
+						got, err := drain(t, loader.New(planWithSteps(9), m.fetch, loader.Config{Workers: workers, Prefetch: 4}).Epoch(t.Context(), 2, 1))
 						if !reflect.DeepEqual(got, []int{1, 2, 3, 4}) {
 							t.Errorf("steps %v before the error, want 1 to 4", got)
 						}
@@ -358,7 +358,7 @@ func TestErrors(t *testing.T) {
 						if tt.is != nil && !errors.Is(err, tt.is) {
 							t.Errorf("%v does not wrap its cause", err)
 						}
-						if left := m.left(); left != "" {
+						if left := m.describeLeaks(); left != "" {
 							t.Errorf("left: %s", left)
 						}
 					})
@@ -370,8 +370,8 @@ func TestErrors(t *testing.T) {
 
 // If a fetch panics, the returned error includes the stack trace.
 func TestPanicStack(t *testing.T) {
-	fetch := func(context.Context, batch.Step) (*item, error) { panic("boom") }
-	_, err := drain(t, loader.New(steps(1), fetch, loader.Config{}).Epoch(t.Context(), 0, 0))
+	fetch := func(context.Context, batch.Step) (*fakeBatch, error) { panic("boom") }
+	_, err := drain(t, loader.New(planWithSteps(1), fetch, loader.Config{}).Epoch(t.Context(), 0, 0))
 	if err == nil || !strings.Contains(err.Error(), "TestPanicStack.func1") {
 		t.Errorf("the error %v lacks the function that panicked", err)
 	}
@@ -379,11 +379,11 @@ func TestPanicStack(t *testing.T) {
 
 // If the plan's iterator panics or calls runtime.Goexit, the error reports the first step that the plan failed to
 // produce.
-func TestPlanErrors(t *testing.T) {
+func TestPlanErrorsReportEpochAndStep(t *testing.T) {
 	after := func(n int, do func()) planFunc {
 		return func(epoch, skip int) iter.Seq[batch.Step] {
 			return func(yield func(batch.Step) bool) {
-				for step := range steps(n)(epoch, skip) {
+				for step := range planWithSteps(n)(epoch, skip) {
 					if !yield(step) {
 						return
 					}
@@ -406,7 +406,7 @@ func TestPlanErrors(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := &maker{}
+				m := &fakeFetcher{}
 				got, err := drain(t, loader.New(tt.plan, m.fetch, loader.Config{}).Epoch(t.Context(), 1, 0))
 				if len(got) != tt.n || err == nil || !strings.HasPrefix(err.Error(), tt.want) {
 					t.Errorf("%d steps and the error %v, want %d and %q", len(got), err, tt.n, tt.want)
@@ -420,7 +420,7 @@ func TestPlanErrors(t *testing.T) {
 // iterator returns only after those fetches have finished.
 func TestCancelIsPrompt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &maker{do: func(_ context.Context, step batch.Step) error {
+		m := &fakeFetcher{onFetch: func(_ context.Context, step batch.Step) error {
 			if step.Index >= 2 {
 				time.Sleep(time.Hour)
 			}
@@ -431,7 +431,7 @@ func TestCancelIsPrompt(t *testing.T) {
 		time.AfterFunc(time.Second, func() { cancel(stop) })
 		start := time.Now()
 		got, seen := 0, time.Duration(0)
-		for _, err := range loader.New(steps(9), m.fetch, loader.Config{Workers: 2, Prefetch: 5}).Epoch(ctx, 3, 0) {
+		for _, err := range loader.New(planWithSteps(9), m.fetch, loader.Config{Workers: 2, Prefetch: 5}).Epoch(ctx, 3, 0) {
 			if err == nil {
 				got++
 				continue
@@ -447,31 +447,31 @@ func TestCancelIsPrompt(t *testing.T) {
 		if took := time.Since(start); took != time.Hour {
 			t.Errorf("the loop ended after %v, want 1h, when the fetches return", took)
 		}
-		if begun := m.begun.Load(); begun != 4 {
+		if begun := m.started.Load(); begun != 4 {
 			t.Errorf("%d fetches, want 4: none may start after the cancel", begun)
 		}
-		if left := m.left(); left != "" {
+		if left := m.describeLeaks(); left != "" {
 			t.Errorf("left: %s", left)
 		}
 	})
 }
 
-func TestCancel(t *testing.T) {
+func TestEpochContextCancellation(t *testing.T) {
 	cancelled := func(t *testing.T) context.Context {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		return ctx
 	}
 	t.Run("before the loop", func(t *testing.T) {
-		m := &maker{}
-		got, err := drain(t, loader.New(steps(9), m.fetch, loader.Config{}).Epoch(cancelled(t), 1, 4))
+		m := &fakeFetcher{}
+		got, err := drain(t, loader.New(planWithSteps(9), m.fetch, loader.Config{}).Epoch(cancelled(t), 1, 4))
 		if len(got) != 0 || !errors.Is(err, context.Canceled) || err.Error() != "loader: epoch 1, step 4: context canceled" {
 			t.Errorf("steps %v and the error %v", got, err)
 		}
 	})
 	t.Run("before an empty loop", func(t *testing.T) {
-		m := &maker{}
-		if got, err := drain(t, loader.New(steps(9), m.fetch, loader.Config{}).Epoch(cancelled(t), 1, 9)); len(got) != 0 || err != nil {
+		m := &fakeFetcher{}
+		if got, err := drain(t, loader.New(planWithSteps(9), m.fetch, loader.Config{}).Epoch(cancelled(t), 1, 9)); len(got) != 0 || err != nil {
 			t.Errorf("steps %v and the error %v, want neither", got, err)
 		}
 	})
@@ -491,7 +491,7 @@ func TestCancel(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				var last error
-				m := &maker{}
+				m := &fakeFetcher{}
 				for _, err := range loader.New(planFunc(plan), m.fetch, loader.Config{}).Epoch(ctx, 0, 0) {
 					last = err
 					cancel()
@@ -508,9 +508,9 @@ func TestCancel(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			m := &maker{}
+			m := &fakeFetcher{}
 			n := 0
-			for _, err := range loader.New(steps(9), m.fetch, loader.Config{}).Epoch(foreign{ctx}, 0, 0) {
+			for _, err := range loader.New(planWithSteps(9), m.fetch, loader.Config{}).Epoch(customContext{ctx}, 0, 0) {
 				if err == nil {
 					n++
 					synctest.Wait()
@@ -525,25 +525,25 @@ func TestCancel(t *testing.T) {
 }
 
 // customContext hides the wrapped context's values, so that package context treats it as a third-party implementation.
-type foreign struct{ context.Context }
+type customContext struct{ context.Context }
 
-func (f foreign) Value(key any) any { return nil }
+func (f customContext) Value(key any) any { return nil }
 
 // Breaking out of the loop cancels the running fetches, and no new fetches start.
 func TestBreakStopsFetches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &maker{do: func(ctx context.Context, step batch.Step) error {
+		m := &fakeFetcher{onFetch: func(ctx context.Context, step batch.Step) error {
 			if step.Index > 0 {
 				<-ctx.Done()
 				return ctx.Err()
 			}
 			return nil
 		}}
-		for range loader.New(steps(100), m.fetch, loader.Config{Workers: 3, Prefetch: 50}).Epoch(t.Context(), 0, 0) {
+		for range loader.New(planWithSteps(100), m.fetch, loader.Config{Workers: 3, Prefetch: 50}).Epoch(t.Context(), 0, 0) {
 			synctest.Wait()
 			break
 		}
-		if begun := m.begun.Load(); begun != 4 {
+		if begun := m.started.Load(); begun != 4 {
 			t.Errorf("%d fetches, want 4: the first, then one for each worker", begun)
 		}
 	})
@@ -552,16 +552,16 @@ func TestBreakStopsFetches(t *testing.T) {
 // When one fetch fails, the other running fetches are canceled before the error is yielded.
 func TestErrorStopsFetches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &maker{do: func(ctx context.Context, step batch.Step) error {
+		m := &fakeFetcher{onFetch: func(ctx context.Context, step batch.Step) error {
 			if step.Index == 0 {
 				return errors.New("bad")
 			}
 			<-ctx.Done()
 			return ctx.Err()
 		}}
-		for _, err := range loader.New(steps(9), m.fetch, loader.Config{Workers: 4}).Epoch(t.Context(), 0, 0) {
+		for _, err := range loader.New(planWithSteps(9), m.fetch, loader.Config{Workers: 4}).Epoch(t.Context(), 0, 0) {
 			synctest.Wait()
-			if n := m.fetches.Load(); err == nil || n != 0 {
+			if n := m.running.Load(); err == nil || n != 0 {
 				t.Errorf("%d fetches still run when the body gets the error %v", n, err)
 			}
 		}
@@ -569,10 +569,10 @@ func TestErrorStopsFetches(t *testing.T) {
 }
 
 // Interleaved and nested iterations over the same Loader do not interfere with each other.
-func TestLoopsAtOnce(t *testing.T) {
+func TestOverlappingIterations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &maker{do: func(context.Context, batch.Step) error { time.Sleep(rand.N(time.Second)); return nil }}
-		l := loader.New(steps(30), m.fetch, loader.Config{Workers: 2})
+		m := &fakeFetcher{onFetch: func(context.Context, batch.Step) error { time.Sleep(rand.N(time.Second)); return nil }}
+		l := loader.New(planWithSteps(30), m.fetch, loader.Config{Workers: 2})
 		next, stop := iter.Pull2(l.Epoch(t.Context(), 1, 0))
 		defer stop()
 		for b, err := range l.Epoch(t.Context(), 0, 0) {
@@ -592,16 +592,16 @@ func TestLoopsAtOnce(t *testing.T) {
 		if s := l.Stats(); s.Steps != 75 {
 			t.Errorf("%d steps in all, want 75", s.Steps)
 		}
-		if left := m.left(); left != "" {
+		if left := m.describeLeaks(); left != "" {
 			t.Errorf("left: %s", left)
 		}
 	})
 }
 
 // The iterator returned by Epoch yields the same steps each time it is ranged over.
-func TestEpochTwice(t *testing.T) {
-	m := &maker{}
-	seq := loader.New(steps(5), m.fetch, loader.Config{}).Epoch(t.Context(), 0, 1)
+func TestEpochIteratorIsReusable(t *testing.T) {
+	m := &fakeFetcher{}
+	seq := loader.New(planWithSteps(5), m.fetch, loader.Config{}).Epoch(t.Context(), 0, 1)
 	for range 2 {
 		if got, err := drain(t, seq); err != nil || !reflect.DeepEqual(got, []int{1, 2, 3, 4}) {
 			t.Errorf("steps %v, error %v", got, err)
@@ -610,16 +610,16 @@ func TestEpochTwice(t *testing.T) {
 }
 
 // The loader yields nil batches, including typed nil pointers, without calling Release on them.
-func TestNil(t *testing.T) {
-	pointers := loader.New(steps(3), func(context.Context, batch.Step) (*item, error) { return nil, nil }, loader.Config{})
-	wrapped := loader.New(steps(3), func(context.Context, batch.Step) (interface{ Release() }, error) { return (*item)(nil), nil }, loader.Config{})
-	none := loader.New(steps(3), func(context.Context, batch.Step) (any, error) { return nil, nil }, loader.Config{})
-	count(t, pointers)
-	count(t, wrapped)
-	count(t, none)
+func TestNilBatchesAreNotReleased(t *testing.T) {
+	pointers := loader.New(planWithSteps(3), func(context.Context, batch.Step) (*fakeBatch, error) { return nil, nil }, loader.Config{})
+	wrapped := loader.New(planWithSteps(3), func(context.Context, batch.Step) (interface{ Release() }, error) { return (*fakeBatch)(nil), nil }, loader.Config{})
+	none := loader.New(planWithSteps(3), func(context.Context, batch.Step) (any, error) { return nil, nil }, loader.Config{})
+	consumeTwoBatches(t, pointers)
+	consumeTwoBatches(t, wrapped)
+	consumeTwoBatches(t, none)
 }
 
-func count[T any](t *testing.T, l *loader.Loader[T]) {
+func consumeTwoBatches[T any](t *testing.T, l *loader.Loader[T]) {
 	n := 0
 	for _, err := range l.Epoch(t.Context(), 0, 0) {
 		if err != nil {
@@ -635,40 +635,40 @@ func count[T any](t *testing.T, l *loader.Loader[T]) {
 }
 
 // If a fetch returns a value and an error, the loader ignores the value.
-func TestValueWithError(t *testing.T) {
-	m := &maker{}
-	fetch := func(_ context.Context, step batch.Step) (*item, error) {
-		return &item{Step: step, of: m}, errors.New("half read")
+func TestValueReturnedWithErrorIsIgnored(t *testing.T) {
+	m := &fakeFetcher{}
+	fetch := func(_ context.Context, step batch.Step) (*fakeBatch, error) {
+		return &fakeBatch{Step: step, fetcher: m}, errors.New("half read")
 	}
-	if _, err := drain(t, loader.New(steps(3), fetch, loader.Config{}).Epoch(t.Context(), 0, 0)); err == nil {
+	if _, err := drain(t, loader.New(planWithSteps(3), fetch, loader.Config{}).Epoch(t.Context(), 0, 0)); err == nil {
 		t.Error("no error")
 	}
-	if left := m.left(); left != "" {
+	if left := m.describeLeaks(); left != "" {
 		t.Errorf("released: %s", left)
 	}
 }
 
 // If a Release panics, all other batches are released and all goroutines end
 // before the panic reaches the caller.
-func TestReleasePanics(t *testing.T) {
+func TestPanicInReleaseDoesNotLeak(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &maker{}
+		m := &fakeFetcher{}
 		defer func() {
 			if p := recover(); p != "step 2 is released twice" {
 				t.Errorf("recovered %v", p)
 			}
-			if n := m.exist.Load(); n != 0 {
+			if n := m.live.Load(); n != 0 {
 				t.Errorf("%d batches are left", n)
 			}
 		}()
-		fetch := func(ctx context.Context, step batch.Step) (*item, error) {
+		fetch := func(ctx context.Context, step batch.Step) (*fakeBatch, error) {
 			b, err := m.fetch(ctx, step)
 			if step.Index == 2 {
 				b.Release()
 			}
 			return b, err
 		}
-		for range loader.New(steps(9), fetch, loader.Config{Prefetch: 6}).Epoch(t.Context(), 0, 0) {
+		for range loader.New(planWithSteps(9), fetch, loader.Config{Prefetch: 6}).Epoch(t.Context(), 0, 0) {
 			synctest.Wait()
 			break
 		}
@@ -701,7 +701,7 @@ func TestStats(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := &maker{do: func(context.Context, batch.Step) error { time.Sleep(tt.fetch); return nil }}
+				m := &fakeFetcher{onFetch: func(context.Context, batch.Step) error { time.Sleep(tt.fetch); return nil }}
 				plan := func(epoch, skip int) iter.Seq[batch.Step] {
 					return func(yield func(batch.Step) bool) {
 						for i := range 3 {
@@ -732,10 +732,10 @@ func TestStats(t *testing.T) {
 }
 
 // Stats includes a step whose loop body panicked, and is safe to call concurrently with an iteration.
-func TestStatsOfBrokenBody(t *testing.T) {
+func TestStatsAfterLoopBodyPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &maker{}
-		l := loader.New(steps(9), m.fetch, loader.Config{})
+		m := &fakeFetcher{}
+		l := loader.New(planWithSteps(9), m.fetch, loader.Config{})
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -759,12 +759,12 @@ func TestStatsOfBrokenBody(t *testing.T) {
 
 // sequentialEpochs is a reference implementation of Loader.Epochs for epochs 0 and 1. It fetches and yields one step
 // at a time.
-func plain(ctx context.Context, plan loader.Plan, fetch loader.Fetch[*item], skip int) iter.Seq2[*item, error] {
+func sequentialEpochs(ctx context.Context, plan loader.Plan, fetch loader.Fetch[*fakeBatch], skip int) iter.Seq2[*fakeBatch, error] {
 	steps := slices.Collect(plan.Epoch(0, 0))
 	if len(steps) > 0 {
 		steps = slices.Concat(steps[min(skip, len(steps)):], slices.Collect(plan.Epoch(1, 0)))
 	}
-	return func(yield func(*item, error) bool) {
+	return func(yield func(*fakeBatch, error) bool) {
 		for _, step := range steps {
 			b, err := fetch(ctx, step)
 			if err != nil {
@@ -795,7 +795,7 @@ func FuzzPlainLoop(f *testing.F) {
 					}
 				}
 			}}
-			m := &maker{do: func(_ context.Context, step batch.Step) error {
+			m := &fakeFetcher{onFetch: func(_ context.Context, step batch.Step) error {
 				for _, k := range step.Samples {
 					time.Sleep(time.Duration(data[k]%32) * time.Millisecond)
 					if data[k] == 255 {
@@ -805,7 +805,7 @@ func FuzzPlainLoop(f *testing.F) {
 				return nil
 			}}
 			l := loader.New(plan, m.fetch, loader.Config{Workers: int(workers % 16), Prefetch: int(prefetch)})
-			trace := func(seq iter.Seq2[*item, error]) (trace []string) {
+			trace := func(seq iter.Seq2[*fakeBatch, error]) (trace []string) {
 				for b, err := range seq {
 					if err != nil {
 						trace = append(trace, err.Error())
@@ -818,11 +818,11 @@ func FuzzPlainLoop(f *testing.F) {
 				}
 				return trace
 			}
-			got, want := trace(l.Epochs(t.Context(), 0, int(skip), 2)), trace(plain(t.Context(), plan, (&maker{do: m.do}).fetch, int(skip)))
+			got, want := trace(l.Epochs(t.Context(), 0, int(skip), 2)), trace(sequentialEpochs(t.Context(), plan, (&fakeFetcher{onFetch: m.onFetch}).fetch, int(skip)))
 			if !reflect.DeepEqual(got, want) {
 				t.Errorf("the loader gives %v\nthe plain loop %v", got, want)
 			}
-			if left := m.left(); left != "" {
+			if left := m.describeLeaks(); left != "" {
 				t.Errorf("left: %s", left)
 			}
 		})
@@ -849,9 +849,9 @@ func TestEpochs(t *testing.T) {
 		{1, 0, 2, all[3:6]},
 		{1, 0, 1, nil},
 	} {
-		m := &maker{}
+		m := &fakeFetcher{}
 		var got [][2]int
-		for b, err := range loader.New(steps(3), m.fetch, loader.Config{}).Epochs(t.Context(), tt.first, tt.skip, tt.end) {
+		for b, err := range loader.New(planWithSteps(3), m.fetch, loader.Config{}).Epochs(t.Context(), tt.first, tt.skip, tt.end) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -862,7 +862,7 @@ func TestEpochs(t *testing.T) {
 		}
 	}
 	// With an empty plan, the iteration ends immediately instead of trying every epoch.
-	for range loader.New(steps(0), new(maker).fetch, loader.Config{}).Epochs(t.Context(), 0, 0, math.MaxInt) {
+	for range loader.New(planWithSteps(0), new(fakeFetcher).fetch, loader.Config{}).Epochs(t.Context(), 0, 0, math.MaxInt) {
 		t.Error("the loop got a step of an empty plan")
 	}
 }

@@ -17,13 +17,13 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 )
 
-type small int
+type smallResult int
 
-func (small) Bytes() int { return 8 }
+func (smallResult) Bytes() int { return 8 }
 
 // Map retains only a few input items, even after occasional slow items have made it prefetch many more of the small
 // results.
-func TestMapHoldsFewLargeItems(t *testing.T) {
+func TestMapBoundsRetainedInputs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var items [400]weak.Pointer[[64]int]
 		var made atomic.Int64
@@ -38,11 +38,11 @@ func TestMapHoldsFewLargeItems(t *testing.T) {
 				}
 			}
 		}
-		prepare := func(_ context.Context, item *[64]int) (small, error) {
+		prepare := func(_ context.Context, item *[64]int) (smallResult, error) {
 			if item[0]%40 == 20 || item[0] > 300 {
 				time.Sleep(time.Minute)
 			}
-			return small(item[0]), nil
+			return smallResult(item[0]), nil
 		}
 		for i := range loader.Map(t.Context(), source, prepare, loader.Config{Workers: 2}) {
 			if time.Sleep(time.Second); i != 320 {
@@ -63,7 +63,7 @@ func TestMapHoldsFewLargeItems(t *testing.T) {
 	})
 }
 
-func TestPrepareMayMoveItsBatch(t *testing.T) {
+func TestMapCallbackCanMoveBatchToPinnedMemory(t *testing.T) {
 	for _, owner := range []string{"the source", "the source, with Retain", "prepare"} {
 		host := pinned.NewHost()
 		pool := pinned.NewPool(host, pinned.PoolConfig{Poison: true})

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-func TestMapperFetchExcludesAnIdleSource(t *testing.T) {
+func TestMapperFetchTimeExcludesSourceIdleTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := func(context.Context) iter.Seq2[int, error] {
 			return func(yield func(int, error) bool) {
@@ -34,7 +34,7 @@ func TestMapperFetchExcludesAnIdleSource(t *testing.T) {
 	})
 }
 
-func TestMapperFetchShowsAHungPrepare(t *testing.T) {
+func TestMapperFetchTimeIncludesHungCallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := func(context.Context) iter.Seq2[int, error] {
 			return func(yield func(int, error) bool) {

@@ -18,7 +18,7 @@ import (
 
 // rangeSource returns a source that yields the integers 0 to n-1. The source then calls end, and yields the resulting
 // error if it is not nil.
-func counting(n int, end func(context.Context) error) func(context.Context) iter.Seq2[int, error] {
+func rangeSource(n int, end func(context.Context) error) func(context.Context) iter.Seq2[int, error] {
 	return func(ctx context.Context) iter.Seq2[int, error] {
 		return func(yield func(int, error) bool) {
 			for i := range n {
@@ -33,9 +33,9 @@ func counting(n int, end func(context.Context) error) func(context.Context) iter
 	}
 }
 
-func unchanged[T any](_ context.Context, item T) (T, error) { return item, nil }
+func passThrough[T any](_ context.Context, item T) (T, error) { return item, nil }
 
-func TestMapGivesEveryItemInOrderBeforeAnError(t *testing.T) {
+func TestMapYieldsAllItemsInOrderBeforeSourceError(t *testing.T) {
 	broken := errors.New("the connection broke")
 	ends := []func(context.Context) error{
 		func(context.Context) error { return nil },
@@ -57,7 +57,7 @@ func TestMapGivesEveryItemInOrderBeforeAnError(t *testing.T) {
 		}
 		var failure error
 		items, chunks := 0, 0
-		for chunk, err := range loader.Map(t.Context(), batch.Chunk(counting(n, ends[end]), size), uneven, cfg) {
+		for chunk, err := range loader.Map(t.Context(), batch.Chunk(rangeSource(n, ends[end]), size), uneven, cfg) {
 			if failure = err; err != nil {
 				continue
 			}
@@ -74,14 +74,14 @@ func TestMapGivesEveryItemInOrderBeforeAnError(t *testing.T) {
 	}
 }
 
-func TestMapTakesNoMoreThanPrefetch(t *testing.T) {
+func TestMapReadAheadIsLimitedByPrefetch(t *testing.T) {
 	for _, prefetch := range []int{-1, 3} {
 		synctest.Test(t, func(t *testing.T) {
 			queue := make(chan int, 20)
 			for i := range cap(queue) {
 				queue <- i
 			}
-			for i := range loader.Map(t.Context(), loader.Channel(queue), unchanged, loader.Config{Prefetch: prefetch}) {
+			for i := range loader.Map(t.Context(), loader.Channel(queue), passThrough, loader.Config{Prefetch: prefetch}) {
 				synctest.Wait()
 				if want := max(0, 19-i-max(0, prefetch)); len(queue) != want {
 					t.Fatalf("%d items are left at item %d, want %d", len(queue), i, want)
@@ -94,14 +94,14 @@ func TestMapTakesNoMoreThanPrefetch(t *testing.T) {
 	}
 }
 
-func TestMapReportsACancellationThatItsSourceHides(t *testing.T) {
+func TestMapReportsCancellationSwallowedBySource(t *testing.T) {
 	for range 20 {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			quiet := counting(1, func(ctx context.Context) error { <-ctx.Done(); return nil })
+			quiet := rangeSource(1, func(ctx context.Context) error { <-ctx.Done(); return nil })
 			var last error
-			for _, last = range loader.Map(ctx, quiet, unchanged, loader.Config{}) {
+			for _, last = range loader.Map(ctx, quiet, passThrough, loader.Config{}) {
 				synctest.Wait()
 				cancel()
 				synctest.Wait()
@@ -113,13 +113,13 @@ func TestMapReportsACancellationThatItsSourceHides(t *testing.T) {
 	}
 }
 
-func TestMapReportsADeadlineWhileItsSourceBlocks(t *testing.T) {
+func TestMapTimesOutWhileSourceIsBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		unblock := make(chan error)
-		deaf := counting(0, func(context.Context) error { return <-unblock })
-		for _, err := range loader.Map(ctx, deaf, unchanged, loader.Config{}) {
+		deaf := rangeSource(0, func(context.Context) error { return <-unblock })
+		for _, err := range loader.Map(ctx, deaf, passThrough, loader.Config{}) {
 			if !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("got error %v, want context.DeadlineExceeded", err)
 			}
@@ -128,7 +128,7 @@ func TestMapReportsADeadlineWhileItsSourceBlocks(t *testing.T) {
 	})
 }
 
-func TestMapRetainsTheBatchesOfAnotherLoader(t *testing.T) {
+func TestMapRetainsAndReleasesSourceBatches(t *testing.T) {
 	var made []*batch.Batch
 	source := func(context.Context) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
@@ -153,7 +153,7 @@ func TestMapRetainsTheBatchesOfAnotherLoader(t *testing.T) {
 		}
 		want++
 	}
-	for b := range loader.Map(t.Context(), source, unchanged, loader.Config{}) {
+	for b := range loader.Map(t.Context(), source, passThrough, loader.Config{}) {
 		if batch.View[int64](b.Column("x"))[0] == 20 {
 			break
 		}

@@ -10,21 +10,21 @@ import (
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-type references struct{ atomic.Int64 }
+type refCounter struct{ atomic.Int64 }
 
-func (r *references) Retain()  { r.Add(1) }
-func (r *references) Release() { r.Add(-1) }
+func (r *refCounter) Retain()  { r.Add(1) }
+func (r *refCounter) Release() { r.Add(-1) }
 
 // annotatedItem gets Retain and Release from an embedded field, like a user-defined struct that wraps a batch.
-type annotated struct {
-	*references
+type annotatedItem struct {
+	*refCounter
 	words []string
 	score float64
 }
 
 // incomparableItem is a reference-counted item with fields that == cannot compare reliably: a slice, a map, an
 // interface, and a float that may be NaN.
-type selfCounting struct {
+type incomparableItem struct {
 	count *atomic.Int64
 	words []string
 	index map[string]int
@@ -32,13 +32,13 @@ type selfCounting struct {
 	score [1]float32
 }
 
-func (s selfCounting) Retain()  { s.count.Add(1) }
-func (s selfCounting) Release() { s.count.Add(-1) }
+func (s incomparableItem) Retain()  { s.count.Add(1) }
+func (s incomparableItem) Release() { s.count.Add(-1) }
 
-type referenceList []*references
+type refCounterList []*refCounter
 
-func (l referenceList) Retain()  { l[0].Retain() }
-func (l referenceList) Release() { l[0].Release() }
+func (l refCounterList) Retain()  { l[0].Retain() }
+func (l refCounterList) Release() { l[0].Release() }
 
 // mapOne passes one item through Map.
 func mapOne[S, T any](t *testing.T, item S, prepare func(S) T) {
@@ -52,32 +52,35 @@ func mapOne[S, T any](t *testing.T, item S, prepare func(S) T) {
 	}
 }
 
-func same[T any](item T) T { return item }
+func identity[T any](item T) T { return item }
 
 func TestMapReleasesEachReferenceOnce(t *testing.T) {
 	words := []string{"ash"}
-	for name, run := range map[string]func(a, b *references){
-		"a slice": func(a, _ *references) { mapOne(t, annotated{a, words, 0}, same) },
-		"a NaN":   func(a, _ *references) { mapOne(t, annotated{a, nil, math.NaN()}, same) },
-		"changed fields, with Retain": func(a, _ *references) {
-			mapOne(t, annotated{a, words, 0}, func(item annotated) annotated { item.Retain(); return annotated{item.references, []string{"elm"}, 1} })
+	for name, run := range map[string]func(a, b *refCounter){
+		"a slice": func(a, _ *refCounter) { mapOne(t, annotatedItem{a, words, 0}, identity) },
+		"a NaN":   func(a, _ *refCounter) { mapOne(t, annotatedItem{a, nil, math.NaN()}, identity) },
+		"changed fields, with Retain": func(a, _ *refCounter) {
+			mapOne(t, annotatedItem{a, words, 0}, func(item annotatedItem) annotatedItem {
+				item.Retain()
+				return annotatedItem{item.refCounter, []string{"elm"}, 1}
+			})
 		},
-		"a replaced reference": func(a, b *references) {
-			mapOne(t, annotated{a, words, 0}, func(item annotated) annotated { b.Retain(); item.references = b; return item })
+		"a replaced reference": func(a, b *refCounter) {
+			mapOne(t, annotatedItem{a, words, 0}, func(item annotatedItem) annotatedItem { b.Retain(); item.refCounter = b; return item })
 		},
-		"another type that retains": func(a, _ *references) {
-			mapOne(t, a, func(item *references) annotated { item.Retain(); return annotated{references: item} })
+		"another type that retains": func(a, _ *refCounter) {
+			mapOne(t, a, func(item *refCounter) annotatedItem { item.Retain(); return annotatedItem{refCounter: item} })
 		},
-		"a nil result": func(a, _ *references) { mapOne(t, a, func(*references) any { return nil }) },
-		"a list":       func(a, _ *references) { mapOne(t, referenceList{a}, same) },
-		"its own counter": func(a, _ *references) {
-			mapOne(t, selfCounting{&a.Int64, words, map[string]int{}, words, [1]float32{float32(math.NaN())}}, same)
+		"a nil result": func(a, _ *refCounter) { mapOne(t, a, func(*refCounter) any { return nil }) },
+		"a list":       func(a, _ *refCounter) { mapOne(t, refCounterList{a}, identity) },
+		"its own counter": func(a, _ *refCounter) {
+			mapOne(t, incomparableItem{&a.Int64, words, map[string]int{}, words, [1]float32{float32(math.NaN())}}, identity)
 		},
-		"another counter": func(a, b *references) {
-			mapOne(t, selfCounting{count: &a.Int64}, func(selfCounting) selfCounting { b.Retain(); return selfCounting{count: &b.Int64} })
+		"another counter": func(a, b *refCounter) {
+			mapOne(t, incomparableItem{count: &a.Int64}, func(incomparableItem) incomparableItem { b.Retain(); return incomparableItem{count: &b.Int64} })
 		},
 	} {
-		var a, b references
+		var a, b refCounter
 		if run(&a, &b); a.Load() != 0 || b.Load() != 0 {
 			t.Errorf("%s: %d and %d references are left, want 0", name, a.Load(), b.Load())
 		}

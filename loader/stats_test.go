@@ -13,15 +13,15 @@ import (
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-func awaitEnd(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+func blockUntilCanceled(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 
-func TestMapperReportsASlowPrepare(t *testing.T) {
+func TestMapperStatsWithSlowCallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		prepare := func(context.Context, int) (batch.Of[int], error) {
 			time.Sleep(9 * time.Second)
 			return batch.Of[int]{Step: batch.Step{Samples: []int{1, 2, 2}, Padded: 1}}, nil
 		}
-		m := loader.NewMapper(counting(3, func(context.Context) error { return nil }), prepare, loader.Config{Prefetch: -1, Workers: 1})
+		m := loader.NewMapper(rangeSource(3, func(context.Context) error { return nil }), prepare, loader.Config{Prefetch: -1, Workers: 1})
 		for range 2 {
 			for range m.All(t.Context()) {
 				time.Sleep(time.Second)
@@ -34,7 +34,7 @@ func TestMapperReportsASlowPrepare(t *testing.T) {
 	})
 }
 
-func TestWaitCountsWhileItLastsAndAfterItEndsWithoutABatch(t *testing.T) {
+func TestWaitTimeIncludesOngoingAndAbortedWaits(t *testing.T) {
 	type measured interface {
 		Stats() loader.Stats
 		Pace() loader.Pace
@@ -42,20 +42,20 @@ func TestWaitCountsWhileItLastsAndAfterItEndsWithoutABatch(t *testing.T) {
 	type loop = func(context.Context) iter.Seq2[int, error]
 	blockedIn := map[string]func(block func(context.Context) error) (measured, loop){
 		"fetch": func(block func(context.Context) error) (measured, loop) {
-			l := loader.New(steps(1), func(ctx context.Context, _ batch.Step) (int, error) { return 0, block(ctx) }, loader.Config{})
+			l := loader.New(planWithSteps(1), func(ctx context.Context, _ batch.Step) (int, error) { return 0, block(ctx) }, loader.Config{})
 			return l, func(ctx context.Context) iter.Seq2[int, error] { return l.Epoch(ctx, 0, 0) }
 		},
 		"source": func(block func(context.Context) error) (measured, loop) {
-			m := loader.NewMapper(counting(0, block), unchanged, loader.Config{})
+			m := loader.NewMapper(rangeSource(0, block), passThrough, loader.Config{})
 			return m, m.All
 		},
 		"prepare": func(block func(context.Context) error) (measured, loop) {
-			m := loader.NewMapper(counting(1, awaitEnd), func(ctx context.Context, _ int) (int, error) { return 0, block(ctx) }, loader.Config{})
+			m := loader.NewMapper(rangeSource(1, blockUntilCanceled), func(ctx context.Context, _ int) (int, error) { return 0, block(ctx) }, loader.Config{})
 			return m, m.All
 		},
 	}
 	ends := map[string]func(context.Context) error{
-		"cancellation": awaitEnd,
+		"cancellation": blockUntilCanceled,
 		"error":        func(context.Context) error { time.Sleep(2 * time.Second); return errors.New("broken") },
 	}
 	for place, build := range blockedIn {
@@ -87,8 +87,8 @@ func TestWaitCountsWhileItLastsAndAfterItEndsWithoutABatch(t *testing.T) {
 	}
 }
 
-func TestWaitNeverDecreasesWhileLoopsRun(t *testing.T) {
-	m := loader.NewMapper(counting(3000, func(context.Context) error { return nil }), unchanged, loader.Config{Prefetch: -1})
+func TestWaitTimeIsMonotonicUnderConcurrency(t *testing.T) {
+	m := loader.NewMapper(rangeSource(3000, func(context.Context) error { return nil }), passThrough, loader.Config{Prefetch: -1})
 	var loops sync.WaitGroup
 	for range 3 {
 		loops.Go(func() {

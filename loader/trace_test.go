@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-func TestTraceHasFetchAndWait(t *testing.T) {
+func TestLoaderEmitsFetchAndWaitTraceRegions(t *testing.T) {
 	fetch := func(context.Context, batch.Step) (int, error) {
 		time.Sleep(time.Second) // on synctest's clock
 		return 0, nil

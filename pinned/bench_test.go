@@ -31,7 +31,7 @@ func BenchmarkFeeder(b *testing.B) {
 		b.Run(fmt.Sprintf("feeder/%d", n), func(b *testing.B) {
 			h := pinned.NewHost()
 			p := pinned.NewPool(h, pinned.PoolConfig{})
-			f := pinned.NewFeeder(endless(b, p, n), h, pinned.FeederConfig{})
+			f := pinned.NewFeeder(infiniteSource(b, p, n), h, pinned.FeederConfig{})
 			b.SetBytes(int64(n))
 			b.ReportAllocs()
 			next, stop := iter.Pull2(f.Epoch(b.Context(), 0, 0))
@@ -47,7 +47,7 @@ func BenchmarkFeeder(b *testing.B) {
 }
 
 // infiniteSource returns a source that yields the same n-byte batch forever.
-func endless(b *testing.B, p *pinned.Pool, n int) pinned.Source {
+func infiniteSource(b *testing.B, p *pinned.Pool, n int) pinned.Source {
 	layout, err := batch.NewLayout([]batch.Field{{Name: "x", Type: batch.Uint8}}, n)
 	if err != nil {
 		b.Fatal(err)
@@ -74,7 +74,7 @@ func BenchmarkPool(b *testing.B) {
 			p := pinned.NewPool(h, pinned.PoolConfig{})
 			b.ReportAllocs()
 			for b.Loop() {
-				p.Put(get(b, p, n))
+				p.Put(mustGet(b, p, n))
 			}
 			closeAll(b, p, h)
 		})

@@ -12,28 +12,28 @@ import (
 )
 
 // slowCopyDevice is a Host on which every copy takes one second.
-type slowCopies struct{ *pinned.Host }
+type slowCopyDevice struct{ *pinned.Host }
 
-func (d slowCopies) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
+func (d slowCopyDevice) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	d.QueueCopy(func() { time.Sleep(time.Second) })
 	return d.Host.Copy(dst, src)
 }
 
 // On a device with host-readable memory, each batch is fully copied before it is yielded, so the caller can read it
 // directly. With a Depth above 1, later copies overlap with the caller's work.
-func TestBodyReadsDirectly(t *testing.T) {
+func TestFeederCompletesCopyBeforeYielding(t *testing.T) {
 	const steps = 6
 	for depth, want := range map[int]time.Duration{1: steps * time.Second, 2: time.Second, 4: time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			dev := slowCopies{pinned.NewHost()}
-			f := pinned.NewFeeder(source(nil, steps), dev, pinned.FeederConfig{Depth: depth})
+			dev := slowCopyDevice{pinned.NewHost()}
+			f := pinned.NewFeeder(newTestSource(nil, steps), dev, pinned.FeederConfig{Depth: depth})
 			for b, err := range f.Epoch(t.Context(), 1, 0) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				verify(t, b)
+				checkBatch(t, b)
 				time.Sleep(2 * time.Second)
-				verify(t, b)
+				checkBatch(t, b)
 			}
 			if s := f.Stats(); s.Steps != steps || s.Wait != want {
 				t.Errorf("depth %d: %d steps waited %v, want %d and %v", depth, s.Steps, s.Wait, steps, want)
@@ -45,22 +45,22 @@ func TestBodyReadsDirectly(t *testing.T) {
 
 // The Feeder does not deadlock if queued compute work blocks until a later step, which needs the same device buffer,
 // has been yielded.
-func TestComputeWaitsForALaterBody(t *testing.T) {
+func TestBlockedComputeDoesNotDeadlockFeeder(t *testing.T) {
 	const steps = 8
 	for _, depth := range []int{1, 2, 3} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, steps, depth, nil)
+			r := newFeederFixture(t, steps, depth, nil)
 			results := make(chan int)
 			for b, err := range r.feeder.Epoch(t.Context(), 1, 0) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				verify(t, b)
+				checkBatch(t, b)
 				if b.Index >= depth && <-results != b.Index-depth {
 					t.Errorf("depth %d: step %d got the result of another step", depth, b.Index)
 				}
 				r.host.Queue(func() {
-					verify(t, b)
+					checkBatch(t, b)
 					results <- b.Index
 				})
 			}
@@ -75,7 +75,7 @@ func TestComputeWaitsForALaterBody(t *testing.T) {
 	}
 }
 
-func TestNoBodyWithoutItsCopy(t *testing.T) {
+func TestFeederYieldsNoBatchIfCopyFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		soon, cancel := context.WithTimeout(t.Context(), time.Second/2)
 		defer cancel()
@@ -84,10 +84,10 @@ func TestNoBodyWithoutItsCopy(t *testing.T) {
 			dev  pinned.Device
 			want error
 		}{
-			{soon, slowCopies{pinned.NewHost()}, context.DeadlineExceeded},
-			{t.Context(), &faulty{Host: pinned.NewHost(), method: "Wait", at: 1}, stagetest.ErrInjected},
+			{soon, slowCopyDevice{pinned.NewHost()}, context.DeadlineExceeded},
+			{t.Context(), &faultyDevice{Host: pinned.NewHost(), method: "Wait", callsUntilFailure: 1}, stagetest.ErrInjected},
 		} {
-			f := pinned.NewFeeder(source(nil, 4), c.dev, pinned.FeederConfig{})
+			f := pinned.NewFeeder(newTestSource(nil, 4), c.dev, pinned.FeederConfig{})
 			var errs []error
 			for _, err := range f.Epoch(c.ctx, 0, 0) {
 				errs = append(errs, err)

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 )
 
-func TestFeederPassesOnTheDroppedRows(t *testing.T) {
+func TestFeederPropagatesDroppedSampleErrors(t *testing.T) {
 	dropped := &batch.SampleError{Sample: 7}
 	oneBatch := func(context.Context, int, int, int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
@@ -37,7 +37,7 @@ func TestFeederPassesOnTheDroppedRows(t *testing.T) {
 	}
 }
 
-func TestFeederCountsACancelledWait(t *testing.T) {
+func TestFeederStatsIncludeCanceledWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hanging := func(ctx context.Context, _, _, _ int) iter.Seq2[*batch.Batch, error] {
 			return func(yield func(*batch.Batch, error) bool) { <-ctx.Done(); yield(nil, ctx.Err()) }
@@ -55,7 +55,7 @@ func TestFeederCountsACancelledWait(t *testing.T) {
 	})
 }
 
-func TestFeederCountsAStallInProgress(t *testing.T) {
+func TestFeederStatsIncludeOngoingStall(t *testing.T) {
 	for _, stalledStep := range []int{0, 5} {
 		synctest.Test(t, func(t *testing.T) {
 			var feeder *pinned.Feeder

@@ -17,7 +17,7 @@ import (
 )
 
 // batchSizeAt returns the number of rows in the batch at the given step index. The last batch of an epoch is partial.
-func rows(index, steps int) int {
+func batchSizeAt(index, steps int) int {
 	if index == steps-1 {
 		return 3
 	}
@@ -26,16 +26,16 @@ func rows(index, steps int) int {
 
 // newTestSource returns a Source that yields the given number of batches, and releases each one after use, as a
 // Loader does. Every row of column "x" contains 16 copies of the sample index.
-func source(alloc batch.Allocator, steps int) pinned.Source {
+func newTestSource(alloc batch.Allocator, steps int) pinned.Source {
 	return func(ctx context.Context, epoch, skip, _ int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
 			for k := skip; k < steps; k++ {
-				b, err := makeBatch(alloc, epoch, k, rows(k, steps))
+				b, err := makeBatch(alloc, epoch, k, batchSizeAt(k, steps))
 				if err != nil {
 					yield(nil, err)
 					return
 				}
-				if !lend(b, yield) {
+				if !yieldAndRelease(b, yield) {
 					return
 				}
 			}
@@ -44,7 +44,7 @@ func source(alloc batch.Allocator, steps int) pinned.Source {
 }
 
 // yieldAndRelease yields b and then releases it, even if yield panics.
-func lend(b *batch.Batch, yield func(*batch.Batch, error) bool) bool {
+func yieldAndRelease(b *batch.Batch, yield func(*batch.Batch, error) bool) bool {
 	defer b.Release()
 	return yield(b, nil)
 }
@@ -69,7 +69,7 @@ func makeBatch(alloc batch.Allocator, epoch, index, rows int) (*batch.Batch, err
 }
 
 // checkBatch checks that b still contains the values that makeBatch wrote. It may be called from the compute stream.
-func verify(t testing.TB, b *batch.Batch) {
+func checkBatch(t testing.TB, b *batch.Batch) {
 	x := batch.View[uint64](b.Column("x"))
 	if len(x) != 16*len(b.Samples) || b.Bytes() != 8*len(x) {
 		t.Errorf("step %d: %d values for %d samples", b.Index, len(x), len(b.Samples))
@@ -84,17 +84,17 @@ func verify(t testing.TB, b *batch.Batch) {
 }
 
 // feederFixture bundles a Feeder with the Host and Pool that it uses.
-type rig struct {
+type feederFixture struct {
 	host   *pinned.Host
 	pool   *pinned.Pool
 	feeder *pinned.Feeder
 }
 
-func newRig(t testing.TB, steps, depth int, wrap func(pinned.Source) pinned.Source) *rig {
+func newFeederFixture(t testing.TB, steps, depth int, wrap func(pinned.Source) pinned.Source) *feederFixture {
 	t.Helper()
-	r := &rig{host: pinned.NewHost()}
+	r := &feederFixture{host: pinned.NewHost()}
 	r.pool = pinned.NewPool(r.host, pinned.PoolConfig{Poison: true})
-	src := source(r.pool, steps)
+	src := newTestSource(r.pool, steps)
 	if wrap != nil {
 		src = wrap(src)
 	}
@@ -102,28 +102,28 @@ func newRig(t testing.TB, steps, depth int, wrap func(pinned.Source) pinned.Sour
 	return r
 }
 
-func (r *rig) Close() error {
+func (r *feederFixture) Close() error {
 	return errors.Join(r.feeder.Close(), r.pool.Close(), r.host.Close())
 }
 
-func TestFeederDelivers(t *testing.T) {
+func TestFeederYieldsAllBatchesInOrder(t *testing.T) {
 	for _, depth := range []int{0, 1, 2, 3, 8} {
 		synctest.Test(t, func(t *testing.T) {
 			const steps = 6
-			r := newRig(t, steps, depth, nil)
+			r := newFeederFixture(t, steps, depth, nil)
 			for epoch := range 3 {
 				next := 0
 				for b, err := range r.feeder.Epoch(t.Context(), epoch, 0) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					if b.Epoch != epoch || b.Index != next || b.Layout.Rows() != rows(next, steps) {
+					if b.Epoch != epoch || b.Index != next || b.Layout.Rows() != batchSizeAt(next, steps) {
 						t.Errorf("epoch %d, step %d of %d rows, want epoch %d, step %d", b.Epoch, b.Index, b.Layout.Rows(), epoch, next)
 					}
 					next++
 					r.host.Queue(func() {
 						time.Sleep(time.Second) // compute is slow
-						verify(t, b)
+						checkBatch(t, b)
 					})
 				}
 				if next != steps {
@@ -141,8 +141,8 @@ func TestFeederDelivers(t *testing.T) {
 	}
 }
 
-func TestFeederSeek(t *testing.T) {
-	r := newRig(t, 5, 2, nil)
+func TestFeederStartsAtGivenStep(t *testing.T) {
+	r := newFeederFixture(t, 5, 2, nil)
 	defer closeAll(t, r)
 	stagetest.Seek(t, func(epoch, skip int) iter.Seq[string] {
 		return func(yield func(string) bool) {
@@ -157,12 +157,12 @@ func TestFeederSeek(t *testing.T) {
 	}, 0, 1)
 }
 
-func TestFeederEndings(t *testing.T) {
+func TestFeederShutsDownCleanly(t *testing.T) {
 	for _, depth := range []int{1, 2, 4} {
 		t.Run(fmt.Sprint("depth ", depth), func(t *testing.T) {
 			stagetest.Endings(t, 6, func(t *testing.T, fail func(int) error) stagetest.Stage[*batch.Batch] {
-				r := newRig(t, 6, depth, func(src pinned.Source) pinned.Source { return failing(src, fail) })
-				return stagetest.Stage[*batch.Batch]{Epoch: slow(r), Close: r.Close, Left: r.host.InUse}
+				r := newFeederFixture(t, 6, depth, func(src pinned.Source) pinned.Source { return injectFailures(src, fail) })
+				return stagetest.Stage[*batch.Batch]{Epoch: epochWithSlowDevice(r), Close: r.Close, Left: r.host.InUse}
 			})
 		})
 	}
@@ -170,7 +170,7 @@ func TestFeederEndings(t *testing.T) {
 
 // injectFailures wraps src so that fail is called before each batch. If fail returns an error, the source yields that
 // error and stops.
-func failing(src pinned.Source, fail func(int) error) pinned.Source {
+func injectFailures(src pinned.Source, fail func(int) error) pinned.Source {
 	return func(ctx context.Context, epoch, skip, end int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
 			item := skip
@@ -193,7 +193,7 @@ func failing(src pinned.Source, fail func(int) error) pinned.Source {
 }
 
 // epochWithSlowDevice wraps the fixture's Feeder.Epoch method to add delays to the device's copy and compute streams.
-func slow(r *rig) func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error] {
+func epochWithSlowDevice(r *feederFixture) func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error] {
 	return func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
 			r.host.QueueCopy(func() { time.Sleep(time.Second) })
@@ -209,7 +209,7 @@ func slow(r *rig) func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Ba
 
 // A Feeder issues GPU calls in the expected order, however the loop ends, and never blocks on a batch's copy before
 // yielding that batch. The package comment explains why the order matters.
-func TestFeederOrder(t *testing.T) {
+func TestFeederDeviceCallOrder(t *testing.T) {
 	for _, c := range []struct{ name, want string }{
 		{"end", `
 			delay copies
@@ -260,10 +260,10 @@ func TestFeederOrder(t *testing.T) {
 			error`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			tr := &trace{Host: pinned.NewHost()}
-			src := source(tr, 4)
+			tr := &tracingDevice{Host: pinned.NewHost()}
+			src := newTestSource(tr, 4)
 			if c.name == "error" {
-				src = failing(src, func(item int) error {
+				src = injectFailures(src, func(item int) error {
 					if item == 3 {
 						return stagetest.ErrInjected
 					}
@@ -271,7 +271,7 @@ func TestFeederOrder(t *testing.T) {
 				})
 			}
 			f := pinned.NewFeeder(src, tr, pinned.FeederConfig{})
-			loop(t, f, c.name, tr.add)
+			runEpoch(t, f, c.name, tr.logf)
 			got := strings.Join(tr.log, " ")
 			want := strings.Join(strings.Fields(strings.ReplaceAll(c.want, ",", "")), " ")
 			if got != want {
@@ -284,7 +284,7 @@ func TestFeederOrder(t *testing.T) {
 
 // runEpoch iterates over epoch 0, logs every step and error, and returns the last error. If exitMode is "break",
 // "panic" or "cancel", it interrupts the loop in that way at step 1.
-func loop(t *testing.T, f *pinned.Feeder, how string, log func(string, ...any)) (last error) {
+func runEpoch(t *testing.T, f *pinned.Feeder, exitMode string, log func(string, ...any)) (last error) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	defer func() {
@@ -300,7 +300,7 @@ func loop(t *testing.T, f *pinned.Feeder, how string, log func(string, ...any)) 
 		}
 		log("body %d", b.Index)
 		if b.Index == 1 {
-			switch how {
+			switch exitMode {
 			case "break":
 				return last
 			case "panic":
@@ -315,65 +315,65 @@ func loop(t *testing.T, f *pinned.Feeder, how string, log func(string, ...any)) 
 
 // tracingDevice is a Host that logs copy and synchronization calls. It also serves as the batch allocator, so that it
 // can log releases. It derives the step from a batch's first sample. As on a GPU, the host cannot read its memory.
-type trace struct {
+type tracingDevice struct {
 	*pinned.Host
 	log []string
 	mem []pinned.Mem // indexed by Addr-1
 }
 
-func (tr *trace) Alloc(n int) (pinned.Mem, error) {
+func (tr *tracingDevice) Alloc(n int) (pinned.Mem, error) {
 	m, err := tr.Host.Alloc(n)
 	tr.mem = append(tr.mem, m)
 	return pinned.Mem{Addr: uintptr(len(tr.mem)), Len: n}, err
 }
 
-func (tr *trace) Free(m pinned.Mem) error { return tr.Host.Free(tr.mem[m.Addr-1]) }
+func (tr *tracingDevice) Free(m pinned.Mem) error { return tr.Host.Free(tr.mem[m.Addr-1]) }
 
-func (tr *trace) add(format string, args ...any) {
+func (tr *tracingDevice) logf(format string, args ...any) {
 	tr.log = append(tr.log, fmt.Sprintf(format, args...))
 }
 
-func (tr *trace) DelayCopies() error { tr.add("delay copies"); return tr.Host.DelayCopies() }
+func (tr *tracingDevice) DelayCopies() error { tr.logf("delay copies"); return tr.Host.DelayCopies() }
 
-func (tr *trace) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
+func (tr *tracingDevice) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	f, err := tr.Host.Copy(tr.mem[dst.Addr-1], src)
 	if len(src) == 0 {
 		return f, err // Close issues an empty copy
 	}
 	step := int(binary.NativeEndian.Uint64(src)) / 8
-	tr.add("copy %d", step)
+	tr.logf("copy %d", step)
 	return tracedFence{f, tr, step}, err
 }
 
-func (tr *trace) Get(n int) ([]byte, error) { return make([]byte, n), nil }
+func (tr *tracingDevice) Get(n int) ([]byte, error) { return make([]byte, n), nil }
 
-func (tr *trace) Put(b []byte) { tr.add("release %d", binary.NativeEndian.Uint64(b)/8) }
+func (tr *tracingDevice) Put(b []byte) { tr.logf("release %d", binary.NativeEndian.Uint64(b)/8) }
 
 type tracedFence struct {
 	pinned.Fence
-	tr   *trace
+	tr   *tracingDevice
 	step int
 }
 
 func (f tracedFence) DelayCompute() error {
-	f.tr.add("delay compute %d", f.step)
+	f.tr.logf("delay compute %d", f.step)
 	return f.Fence.DelayCompute()
 }
 
 func (f tracedFence) Wait(ctx context.Context) error {
-	f.tr.add("wait %d", f.step)
+	f.tr.logf("wait %d", f.step)
 	return f.Fence.Wait(ctx)
 }
 
 // The test makes each device call fail in turn, in loops that finish, break or panic. The error must identify the
 // step, no memory may leak, and the Feeder must remain usable.
-func TestFeederDeviceFails(t *testing.T) {
+func TestFeederRecoversFromDeviceErrors(t *testing.T) {
 	for _, method := range []string{"AllocHost", "FreeHost", "Alloc", "Free", "Copy", "DelayCopies", "DelayCompute", "Wait"} {
 		for _, how := range []string{"end", "break", "panic"} {
 			t.Run(method+"/"+how, func(t *testing.T) {
 				for k := 1; ; k++ {
 					reached := false
-					synctest.Test(t, func(t *testing.T) { reached = deviceFails(t, method, how, k) })
+					synctest.Test(t, func(t *testing.T) { reached = checkDeviceFailure(t, method, how, k) })
 					if t.Failed() {
 						t.Fatalf("call %d", k)
 					}
@@ -391,13 +391,13 @@ func TestFeederDeviceFails(t *testing.T) {
 
 // checkDeviceFailure makes the k-th call to a device method fail, and checks that the Feeder reports the error and
 // recovers. It returns false if the method was called fewer than k times.
-func deviceFails(t *testing.T, method, how string, k int) (reached bool) {
-	dev := &faulty{Host: pinned.NewHost(), method: method, at: k}
+func checkDeviceFailure(t *testing.T, method, exitMode string, k int) (reached bool) {
+	dev := &faultyDevice{Host: pinned.NewHost(), method: method, callsUntilFailure: k}
 	pool := pinned.NewPool(dev, pinned.PoolConfig{Poison: true})
 	errs := []error{}
-	f := pinned.NewFeeder(source(pool, 4), dev, pinned.FeederConfig{})
+	f := pinned.NewFeeder(newTestSource(pool, 4), dev, pinned.FeederConfig{})
 	dev.QueueCopy(func() { time.Sleep(time.Second) })
-	err := loop(t, f, how, func(string, ...any) {
+	err := runEpoch(t, f, exitMode, func(string, ...any) {
 		dev.Queue(func() { time.Sleep(time.Second) })
 	})
 	place := "pinned: epoch 0, step "
@@ -414,7 +414,7 @@ func deviceFails(t *testing.T, method, how string, k int) (reached bool) {
 	for b, err := range f.Epoch(t.Context(), 1, 0) {
 		if last = err; err == nil {
 			n++
-			dev.Queue(func() { verify(t, b) })
+			dev.Queue(func() { checkBatch(t, b) })
 		}
 	}
 	if last == nil && n != 4 {
@@ -430,7 +430,7 @@ func deviceFails(t *testing.T, method, how string, k int) (reached bool) {
 			t.Errorf("another error than the injected one: %v", err)
 		}
 	}
-	reached = dev.at <= 0
+	reached = dev.callsUntilFailure <= 0
 	served := method == "AllocHost" && k == 3 // the pool has a larger free slab
 	if reached != (injected > 0) && !served {
 		t.Errorf("call %d of %s failed: %v, but %d errors say so: %v", k, method, reached, injected, errs)
@@ -444,58 +444,58 @@ func deviceFails(t *testing.T, method, how string, k int) (reached bool) {
 
 // faultyDevice is a Host that fails one selected call to a method. A failing Wait still waits before it returns the
 // error; other failing calls have no effect.
-type faulty struct {
+type faultyDevice struct {
 	*pinned.Host
-	method string
-	at     int
+	method            string
+	callsUntilFailure int
 }
 
-func (d *faulty) fail(method string) error {
+func (d *faultyDevice) maybeFail(method string) error {
 	if method == d.method {
-		if d.at--; d.at == 0 {
+		if d.callsUntilFailure--; d.callsUntilFailure == 0 {
 			return stagetest.ErrInjected
 		}
 	}
 	return nil
 }
 
-func (d *faulty) AllocHost(n int) ([]byte, error) {
-	if err := d.fail("AllocHost"); err != nil {
+func (d *faultyDevice) AllocHost(n int) ([]byte, error) {
+	if err := d.maybeFail("AllocHost"); err != nil {
 		return nil, err
 	}
 	return d.Host.AllocHost(n)
 }
 
-func (d *faulty) FreeHost(b []byte) error {
-	if err := d.fail("FreeHost"); err != nil {
+func (d *faultyDevice) FreeHost(b []byte) error {
+	if err := d.maybeFail("FreeHost"); err != nil {
 		return err
 	}
 	return d.Host.FreeHost(b)
 }
 
-func (d *faulty) Alloc(n int) (pinned.Mem, error) {
-	if err := d.fail("Alloc"); err != nil {
+func (d *faultyDevice) Alloc(n int) (pinned.Mem, error) {
+	if err := d.maybeFail("Alloc"); err != nil {
 		return pinned.Mem{}, err
 	}
 	return d.Host.Alloc(n)
 }
 
-func (d *faulty) Free(m pinned.Mem) error {
-	if err := d.fail("Free"); err != nil {
+func (d *faultyDevice) Free(m pinned.Mem) error {
+	if err := d.maybeFail("Free"); err != nil {
 		return err
 	}
 	return d.Host.Free(m)
 }
 
-func (d *faulty) DelayCopies() error {
-	if err := d.fail("DelayCopies"); err != nil {
+func (d *faultyDevice) DelayCopies() error {
+	if err := d.maybeFail("DelayCopies"); err != nil {
 		return err
 	}
 	return d.Host.DelayCopies()
 }
 
-func (d *faulty) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
-	if err := d.fail("Copy"); err != nil {
+func (d *faultyDevice) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
+	if err := d.maybeFail("Copy"); err != nil {
 		return nil, err
 	}
 	f, err := d.Host.Copy(dst, src)
@@ -504,23 +504,23 @@ func (d *faulty) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 
 type faultyFence struct {
 	pinned.Fence
-	dev *faulty
+	dev *faultyDevice
 }
 
 func (f faultyFence) DelayCompute() error {
-	if err := f.dev.fail("DelayCompute"); err != nil {
+	if err := f.dev.maybeFail("DelayCompute"); err != nil {
 		return err
 	}
 	return f.Fence.DelayCompute()
 }
 
 func (f faultyFence) Wait(ctx context.Context) error {
-	return errors.Join(f.Fence.Wait(ctx), f.dev.fail("Wait"))
+	return errors.Join(f.Fence.Wait(ctx), f.dev.maybeFail("Wait"))
 }
 
 // A Feeder enlarges its device buffers for larger batches without corrupting data that slow copies or compute work
 // are still using.
-func TestFeederGrows(t *testing.T) {
+func TestFeederGrowsDeviceBuffers(t *testing.T) {
 	for _, depth := range []int{1, 2, 3} {
 		synctest.Test(t, func(t *testing.T) {
 			h := pinned.NewHost()
@@ -529,7 +529,7 @@ func TestFeederGrows(t *testing.T) {
 				return func(yield func(*batch.Batch, error) bool) {
 					for k := skip; k < steps; k++ {
 						b, err := makeBatch(nil, epoch, k, 1+7*k%13+k)
-						if err != nil || !lend(b, yield) {
+						if err != nil || !yieldAndRelease(b, yield) {
 							return
 						}
 					}
@@ -542,7 +542,7 @@ func TestFeederGrows(t *testing.T) {
 					t.Fatal(err)
 				}
 				h.QueueCopy(func() { time.Sleep(time.Second) })
-				h.Queue(func() { time.Sleep(time.Second); verify(t, b) })
+				h.Queue(func() { time.Sleep(time.Second); checkBatch(t, b) })
 				n++
 			}
 			if n != steps {
@@ -556,7 +556,7 @@ func TestFeederGrows(t *testing.T) {
 // A Feeder returns an error for overlapping iterations, for Close during an iteration, and for an iteration after
 // Close.
 func TestFeederMisuse(t *testing.T) {
-	r := newRig(t, 4, 0, nil)
+	r := newFeederFixture(t, 4, 0, nil)
 	only := func(seq iter.Seq2[*batch.Batch, error]) error {
 		t.Helper()
 		var all []error
@@ -595,7 +595,7 @@ func TestFeederMisuse(t *testing.T) {
 
 // If the source panics during cleanup after the caller breaks out of the loop, Close returns the panic as an error.
 func TestFeederSourcePanicsAfterBreak(t *testing.T) {
-	r := newRig(t, 4, 0, func(src pinned.Source) pinned.Source {
+	r := newFeederFixture(t, 4, 0, func(src pinned.Source) pinned.Source {
 		return func(ctx context.Context, epoch, skip, end int) iter.Seq2[*batch.Batch, error] {
 			return func(yield func(*batch.Batch, error) bool) {
 				defer panic("while cleaning up")
@@ -614,8 +614,8 @@ func TestFeederSourcePanicsAfterBreak(t *testing.T) {
 
 // If the loop body panics while handling a yielded error, the panic reaches the caller unchanged.
 func TestFeederBodyPanicsOnError(t *testing.T) {
-	r := newRig(t, 4, 0, func(src pinned.Source) pinned.Source {
-		return failing(src, func(item int) error {
+	r := newFeederFixture(t, 4, 0, func(src pinned.Source) pinned.Source {
+		return injectFailures(src, func(item int) error {
 			if item == 2 {
 				return stagetest.ErrInjected
 			}
@@ -637,8 +637,8 @@ func TestFeederBodyPanicsOnError(t *testing.T) {
 
 func TestFeederStats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 4, 2, func(src pinned.Source) pinned.Source {
-			return failing(src, func(int) error { time.Sleep(time.Second); return nil })
+		r := newFeederFixture(t, 4, 2, func(src pinned.Source) pinned.Source {
+			return injectFailures(src, func(int) error { time.Sleep(time.Second); return nil })
 		})
 		for b := range r.feeder.Epoch(t.Context(), 0, 0) {
 			r.host.Run(func() { time.Sleep(3 * time.Second) })

@@ -19,9 +19,9 @@ import (
 
 // hostHarness adapts a Host to devicetest.Device. It simulates device work with time.Sleep, so under synctest, every
 // operation that does not wait for that work runs first.
-type harness struct{ *pinned.Host }
+type hostHarness struct{ *pinned.Host }
 
-func (h harness) Compute(dst, src pinned.Mem, busy time.Duration) error {
+func (h hostHarness) Compute(dst, src pinned.Mem, busy time.Duration) error {
 	h.Queue(func() {
 		time.Sleep(busy)
 		copy(dst.Bytes, src.Bytes)
@@ -29,45 +29,45 @@ func (h harness) Compute(dst, src pinned.Mem, busy time.Duration) error {
 	return nil
 }
 
-func (h harness) Stall(busy time.Duration) error {
+func (h hostHarness) Stall(busy time.Duration) error {
 	h.QueueCopy(func() { time.Sleep(busy) })
 	return nil
 }
 
-func (h harness) Read(m pinned.Mem) ([]byte, error) {
+func (h hostHarness) Read(m pinned.Mem) ([]byte, error) {
 	err := h.Sync()
 	return bytes.Clone(m.Bytes), err
 }
 
-var host = devicetest.Suite{
-	New:  func(*testing.T) devicetest.Device { return harness{pinned.NewHost()} },
+var hostSuite = devicetest.Suite{
+	New:  func(*testing.T) devicetest.Device { return hostHarness{pinned.NewHost()} },
 	Wrap: synctest.Test,
 }
 
-func TestHost(t *testing.T) { host.Run(t) }
+func TestHostConformance(t *testing.T) { hostSuite.Run(t) }
 
 // The devicetest suite detects a Host that skips synchronization calls. With -race, each case runs in a subprocess
 // and must trigger the race detector.
-func TestHostSelfTest(t *testing.T) {
+func TestSuiteDetectsMissingSyncOnHost(t *testing.T) {
 	if raceEnabled {
-		checkRace(t, "DelayCompute")
-		checkRace(t, "DelayCopies")
-		checkRace(t, "Wait")
+		expectDataRace(t, "DelayCompute")
+		expectDataRace(t, "DelayCopies")
+		expectDataRace(t, "Wait")
 		return
 	}
-	host.SelfTest(t)
+	hostSuite.SelfTest(t)
 }
 
 // The race detector reports a missing call to DelayCopies even if the compute work finishes long before the copy
 // starts.
-func TestRaceWithoutOverlap(t *testing.T) {
+func TestUnsynchronizedCopyIsADataRace(t *testing.T) {
 	if raceEnabled {
-		checkRace(t, "late")
+		expectDataRace(t, "late")
 		return
 	}
 	t.Run("late", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			h := harness{pinned.NewHost()}
+			h := hostHarness{pinned.NewHost()}
 			slot, _ := h.Alloc(1 << 10)
 			result, _ := h.Alloc(1 << 10)
 			h.Compute(result, slot, 0)
@@ -80,16 +80,16 @@ func TestRaceWithoutOverlap(t *testing.T) {
 	})
 }
 
-const inChild = "SHARDFEED_TEST_RACE"
+const raceSubprocessEnv = "SHARDFEED_TEST_RACE"
 
 // raceEnabled is true in the parent process of a -race build, where intentional data races must run in a subprocess.
-var raceEnabled = raceBuild && os.Getenv(inChild) == ""
+var raceEnabled = raceBuild && os.Getenv(raceSubprocessEnv) == ""
 
 // expectDataRace runs the named subtest of t in a subprocess, and checks that the race detector reports a data race.
-func checkRace(t *testing.T, name string) {
+func expectDataRace(t *testing.T, name string) {
 	t.Run(name, func(t *testing.T) {
 		child := exec.Command(os.Args[0], "-test.run", "^"+strings.ReplaceAll(t.Name(), "/", "$/^")+"$")
-		child.Env = append(os.Environ(), inChild+"=1")
+		child.Env = append(os.Environ(), raceSubprocessEnv+"=1")
 		out, err := child.CombinedOutput()
 		if err == nil || !strings.Contains(string(out), "WARNING: DATA RACE") {
 			t.Errorf("no data race is reported: %v\n%s", err, out)
@@ -97,7 +97,7 @@ func checkRace(t *testing.T, name string) {
 	})
 }
 
-func TestHostQueueIsInOrder(t *testing.T) {
+func TestHostRunsQueuedFunctionsInOrder(t *testing.T) {
 	h := pinned.NewHost()
 	var got []int
 	for k := range 1000 {
@@ -120,7 +120,7 @@ func TestHostQueueIsInOrder(t *testing.T) {
 	}
 }
 
-func TestHostPanics(t *testing.T) {
+func TestHostPropagatesPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := pinned.NewHost()
 		ran := 0
@@ -173,7 +173,7 @@ func TestHostPanics(t *testing.T) {
 //go:noinline
 func planted() { panic("planted") }
 
-func TestHostGoexitIsKept(t *testing.T) {
+func TestHostCloseReportsGoexitInQueuedFunction(t *testing.T) {
 	h := pinned.NewHost()
 	h.Queue(runtime.Goexit)
 	if err := h.Close(); err == nil || !strings.Contains(err.Error(), "Goexit") {
@@ -181,7 +181,7 @@ func TestHostGoexitIsKept(t *testing.T) {
 	}
 }
 
-func TestHostClosed(t *testing.T) {
+func TestHostUseAfterClose(t *testing.T) {
 	h := pinned.NewHost()
 	ran := false
 	h.Queue(func() { ran = true })
@@ -201,7 +201,7 @@ func TestHostClosed(t *testing.T) {
 }
 
 // If page-locking fails, the Host falls back to pageable memory and does not try to lock again.
-func TestHostLocked(t *testing.T) {
+func TestHostFallsBackToPageableMemory(t *testing.T) {
 	h := pinned.NewHost()
 	tries, refused := 0, errors.New("refused")
 	h.SetLock(func(b []byte) error {
@@ -233,7 +233,7 @@ func TestHostLocked(t *testing.T) {
 }
 
 // A Host returns an error if host memory is passed where device memory is expected, or vice versa.
-func TestHostMemoryKinds(t *testing.T) {
+func TestHostRejectsWrongMemoryKind(t *testing.T) {
 	h := pinned.NewHost()
 	b, _ := h.AllocHost(64)
 	m, _ := h.Alloc(64)

@@ -8,25 +8,25 @@ import (
 )
 
 // allocHookDevice is a Device that calls onLargeAlloc before each host allocation of more than 4096 bytes.
-type hookedAllocation struct {
+type allocHookDevice struct {
 	pinned.Device
-	during func()
+	onLargeAlloc func()
 }
 
-func (d *hookedAllocation) AllocHost(n int) ([]byte, error) {
+func (d *allocHookDevice) AllocHost(n int) ([]byte, error) {
 	if n > 4096 {
-		d.during()
+		d.onLargeAlloc()
 	}
 	return d.Device.AllocHost(n)
 }
 
-func TestThePoolWorksAndKeepsItsLimitDuringAnAllocation(t *testing.T) {
-	device := &hookedAllocation{Device: pinned.NewHost()}
+func TestPoolLimitCountsInFlightAllocations(t *testing.T) {
+	device := &allocHookDevice{Device: pinned.NewHost()}
 	defer device.Close()
 	pool := pinned.NewPool(device, pinned.PoolConfig{Limit: 10_000})
 	defer pool.Close()
 	first, _ := pool.Get(64)
-	device.during = func() {
+	device.onLargeAlloc = func() {
 		pool.Put(first)
 		if _, err := pool.Get(4096); err == nil {
 			t.Error("two allocations have passed the limit")
@@ -39,7 +39,7 @@ func TestThePoolWorksAndKeepsItsLimitDuringAnAllocation(t *testing.T) {
 	pool.Put(large)
 }
 
-func TestOnlyAPoolWithoutALimitPrefersASlabOfTwiceTheSize(t *testing.T) {
+func TestUnlimitedPoolReusesSlabsUpToTwiceAsLarge(t *testing.T) {
 	for _, c := range []struct{ limit, size, slabs int }{{0, 4096, 1}, {0, 3500, 2}, {1 << 20, 4096, 2}} {
 		host := pinned.NewHost()
 		defer host.Close()
@@ -57,18 +57,18 @@ func TestOnlyAPoolWithoutALimitPrefersASlabOfTwiceTheSize(t *testing.T) {
 
 // allocCountingDevice is a Device that counts calls to AllocHost. Its optional beforeFree hook can make FreeHost
 // fail.
-type countedAllocations struct {
+type allocCountingDevice struct {
 	pinned.Device
 	count      int
 	beforeFree func() error
 }
 
-func (d *countedAllocations) AllocHost(n int) ([]byte, error) {
+func (d *allocCountingDevice) AllocHost(n int) ([]byte, error) {
 	d.count++
 	return d.Device.AllocHost(n)
 }
 
-func (d *countedAllocations) FreeHost(b []byte) error {
+func (d *allocCountingDevice) FreeHost(b []byte) error {
 	if d.beforeFree != nil {
 		if err := d.beforeFree(); err != nil {
 			return err
@@ -77,20 +77,20 @@ func (d *countedAllocations) FreeHost(b []byte) error {
 	return d.Device.FreeHost(b)
 }
 
-func TestAnUnlimitedPoolStaysNearItsPeakUseAndStopsAllocating(t *testing.T) {
+func TestUnlimitedPoolReachesBoundedSteadyState(t *testing.T) {
 	for name, sizeAt := range map[string]func(step int) int{
 		"growing":   func(step int) int { return (step + 1) << 8 },
 		"shrinking": func(step int) int { return (1000 - step) << 8 },
 		"mixed":     func(step int) int { return 100 << (step * step % 101 % 12) },
 	} {
-		device := &countedAllocations{Device: pinned.NewHost()}
+		device := &allocCountingDevice{Device: pinned.NewHost()}
 		pool := pinned.NewPool(device, pinned.PoolConfig{})
 		peak := 0
 		for range 4 {
 			device.count = 0
 			var ahead [][]byte
 			for step := range 1000 {
-				ahead = append(ahead, get(t, pool, sizeAt(step)))
+				ahead = append(ahead, mustGet(t, pool, sizeAt(step)))
 				peak = max(peak, pool.Stats().InUseBytes)
 				if locked := pool.Stats().SlabBytes; locked > 2*peak {
 					t.Fatalf("%s: %d bytes are locked, and at most %d were in use", name, locked, peak)
@@ -111,8 +111,8 @@ func TestAnUnlimitedPoolStaysNearItsPeakUseAndStopsAllocating(t *testing.T) {
 	}
 }
 
-func TestThePoolKeepsAnOutgrownSlabThatItCannotFree(t *testing.T) {
-	device := &countedAllocations{Device: pinned.NewHost()}
+func TestPoolKeepsSlabIfFreeHostFails(t *testing.T) {
+	device := &allocCountingDevice{Device: pinned.NewHost()}
 	pool := pinned.NewPool(device, pinned.PoolConfig{})
 	attempts := 0
 	device.beforeFree = func() error {
@@ -121,7 +121,7 @@ func TestThePoolKeepsAnOutgrownSlabThatItCannotFree(t *testing.T) {
 		return errors.New("busy")
 	}
 	for _, size := range []int{4096, 5120, 6144} {
-		pool.Put(get(t, pool, size))
+		pool.Put(mustGet(t, pool, size))
 	}
 	if want := (pinned.PoolStats{Slabs: 3, SlabBytes: 15360}); pool.Stats() != want || attempts != 1 {
 		t.Errorf("got %+v after %d attempts to free a slab, want %+v after 1", pool.Stats(), attempts, want)

@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 )
 
-func get(t testing.TB, p *pinned.Pool, n int) []byte {
+func mustGet(t testing.TB, p *pinned.Pool, n int) []byte {
 	t.Helper()
 	b, err := p.Get(n)
 	if err != nil || len(b) != n || cap(b) != n {
@@ -32,16 +32,16 @@ func closeAll(t testing.TB, closers ...interface{ Close() error }) {
 	}
 }
 
-func TestPoolReuses(t *testing.T) {
+func TestPoolReusesFreeSlabs(t *testing.T) {
 	h := pinned.NewHost()
 	p := pinned.NewPool(h, pinned.PoolConfig{})
 	defer closeAll(t, p, h)
-	a, b := get(t, p, 1000), get(t, p, 1000)
+	a, b := mustGet(t, p, 1000), mustGet(t, p, 1000)
 	if want := (pinned.PoolStats{Slabs: 2, InUse: 2, SlabBytes: 2048, InUseBytes: 2048}); p.Stats() != want {
 		t.Errorf("Stats = %+v, want %+v", p.Stats(), want)
 	}
 	p.Put(a)
-	c := get(t, p, 1020)
+	c := mustGet(t, p, 1020)
 	if &c[0] != &a[0] {
 		t.Error("Get doesn't reuse a free slab")
 	}
@@ -50,10 +50,10 @@ func TestPoolReuses(t *testing.T) {
 		t.Errorf("Stats = %+v, want %+v", p.Stats(), want)
 	}
 	p.Put(c)
-	p.Put(get(t, p, 0))
+	p.Put(mustGet(t, p, 0))
 }
 
-func TestPoolSizes(t *testing.T) {
+func TestPoolSizeClasses(t *testing.T) {
 	last, sizes := 0, []int{1 << 20, 1<<20 + 1, math.MaxInt/4 + 1, math.MaxInt / 2}
 	for n := range 100_000 {
 		sizes = append(sizes, n)
@@ -75,7 +75,7 @@ func TestPoolLimit(t *testing.T) {
 	h := pinned.NewHost()
 	p := pinned.NewPool(h, pinned.PoolConfig{Limit: 3000})
 	defer closeAll(t, p, h)
-	a, b := get(t, p, 1024), get(t, p, 1024)
+	a, b := mustGet(t, p, 1024), mustGet(t, p, 1024)
 	_, err := p.Get(1024)
 	for _, want := range []string{"1024", "3000", "2048", "raise the limit"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -83,10 +83,10 @@ func TestPoolLimit(t *testing.T) {
 		}
 	}
 	// At the limit, a small request is served from a larger free slab.
-	c := get(t, p, 700)
+	c := mustGet(t, p, 700)
 	p.Put(a)
 	p.Put(c)
-	d := get(t, p, 200)
+	d := mustGet(t, p, 200)
 	if &d[0] != &c[0] {
 		t.Error("at the limit, Get doesn't return the smallest free slab that is large enough")
 	}
@@ -99,13 +99,13 @@ func TestPoolLimit(t *testing.T) {
 	}
 }
 
-func TestPoolKeepsFreeSlabsIfFreeingThemWouldNotHelp(t *testing.T) {
+func TestFailedPoolGetDoesNotEvictFreeSlabs(t *testing.T) {
 	h := pinned.NewHost()
 	p := pinned.NewPool(h, pinned.PoolConfig{Limit: 3000})
 	defer closeAll(t, p, h)
-	inUse := get(t, p, 1024)
+	inUse := mustGet(t, p, 1024)
 	defer p.Put(inUse)
-	p.Put(get(t, p, 1024))
+	p.Put(mustGet(t, p, 1024))
 
 	before := p.Stats()
 	if _, err := p.Get(2048); err == nil {
@@ -116,11 +116,11 @@ func TestPoolKeepsFreeSlabsIfFreeingThemWouldNotHelp(t *testing.T) {
 	}
 }
 
-func TestPoolMisuse(t *testing.T) {
+func TestPoolPutPanicsOnInvalidBuffer(t *testing.T) {
 	h := pinned.NewHost()
 	p := pinned.NewPool(h, pinned.PoolConfig{})
 	defer closeAll(t, p, h)
-	b := get(t, p, 1000)
+	b := mustGet(t, p, 1000)
 	for _, c := range []struct {
 		name, want string
 		put        func()
@@ -145,7 +145,7 @@ func TestPoolMisuse(t *testing.T) {
 func TestPoolClose(t *testing.T) {
 	h := pinned.NewHost()
 	p := pinned.NewPool(h, pinned.PoolConfig{})
-	a, b := get(t, p, 1000), get(t, p, 5000)
+	a, b := mustGet(t, p, 1000), mustGet(t, p, 5000)
 	p.Put(a)
 	err := p.Close()
 	for _, want := range []string{"1 buffers (5120 bytes)", "still in use"} {
@@ -173,7 +173,7 @@ func TestPoolPoison(t *testing.T) {
 	h := pinned.NewHost()
 	p := pinned.NewPool(h, pinned.PoolConfig{Poison: true})
 	var kept []batch.Column
-	for b, err := range source(p, 3)(t.Context(), 0, 0, 1) {
+	for b, err := range newTestSource(p, 3)(t.Context(), 0, 0, 1) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -191,12 +191,12 @@ func TestPoolPoison(t *testing.T) {
 				t.Errorf("Get of a changed slab panics with %v", p)
 			}
 		}()
-		get(t, p, len(kept[2].Data))
+		mustGet(t, p, len(kept[2].Data))
 	}()
 	h.Close()
 }
 
-func TestPoolConcurrently(t *testing.T) {
+func TestPoolConcurrentUse(t *testing.T) {
 	h := pinned.NewHost()
 	p := pinned.NewPool(h, pinned.PoolConfig{Poison: true})
 	defer closeAll(t, p, h)
@@ -266,12 +266,12 @@ func FuzzPool(f *testing.F) {
 	})
 }
 
-func TestPoolReusesItsLimitIfBatchesGrow(t *testing.T) {
+func TestPoolStaysWithinLimitAsBatchesGrow(t *testing.T) {
 	h := pinned.NewHost()
 	p := pinned.NewPool(h, pinned.PoolConfig{Limit: 1 << 16})
 	defer closeAll(t, p, h)
 	for n := 1000; n <= 1<<15; n += 1000 {
-		a, b := get(t, p, n), get(t, p, n)
+		a, b := mustGet(t, p, n), mustGet(t, p, n)
 		p.Put(a)
 		p.Put(b)
 		if p.Stats().SlabBytes > 1<<16 {

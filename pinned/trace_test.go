@@ -8,13 +8,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/tracetest"
 )
 
-func TestFeederInATrace(t *testing.T) {
+func TestFeederEmitsTraceRegions(t *testing.T) {
 	const copying = "+copy -copy "
 	// Each step starts a copy, waits for it, runs the loop body, and then releases the batch.
 	const first = "+wait " + copying + copying + "-wait +body -body +wait " + copying
 	const second = copying + copying + "-wait +body -body +wait " + copying
 	for end, want := range map[string]string{"exhausted": first + second, "break": first, "panic": first} {
-		r := newRig(t, 2, 1, nil)
+		r := newFeederFixture(t, 2, 1, nil)
 		edges := tracetest.Regions(t, func() {
 			defer func() { _ = recover() }()
 			for _, err := range r.feeder.Epoch(t.Context(), 0, 0) {

@@ -14,19 +14,21 @@ import (
 
 // planOnlyData is a dataset with the given number of rows, for tests that inspect only the plan. Its Read method
 // always fails.
-type unread int
+type planOnlyData int
 
-func (n unread) Len() int { return int(n) }
+func (n planOnlyData) Len() int { return int(n) }
 
-func (unread) Read(context.Context, batch.Step) (*batch.Batch, error) { return nil, context.Canceled }
+func (planOnlyData) Read(context.Context, batch.Step) (*batch.Batch, error) {
+	return nil, context.Canceled
+}
 
 // openRanks returns one pipeline per rank. shape contains the world size, the batch size and the number of gradient
 // accumulation steps.
-func accumulating(t *testing.T, rows int, cfg pipeline.Config, shape [3]int) (all []*pipeline.Pipeline) {
+func openRanks(t *testing.T, rows int, cfg pipeline.Config, shape [3]int) (all []*pipeline.Pipeline) {
 	t.Helper()
 	cfg.World, cfg.BatchSize, cfg.Accumulation = shape[0], shape[1], shape[2]
 	for cfg.Rank = range cfg.World {
-		p, err := pipeline.New(unread(rows), cfg)
+		p, err := pipeline.New(planOnlyData(rows), cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,7 +61,7 @@ func optimizerSteps(t *testing.T, ranks []*pipeline.Pipeline, size, accumulation
 	return steps
 }
 
-func TestAccumulationKeepsOptimizerSteps(t *testing.T) {
+func TestAccumulationMatchesOneLargeBatch(t *testing.T) {
 	for rows := range 38 {
 		for _, order := range []string{"shuffled", "torch", "streaming"} {
 			for _, tail := range []sampler.Tail{sampler.Pad, sampler.Drop, sampler.Uneven} {
@@ -67,8 +69,8 @@ func TestAccumulationKeepsOptimizerSteps(t *testing.T) {
 					for _, shape := range [][3]int{{2, 2, 3}, {3, 2, 2}, {1, 2, 6}, {4, 1, 3}} {
 						cfg := pipeline.Config{Order: order, Tail: tail, DropLast: dropLast}
 						size := shape[1] * shape[2]
-						want := optimizerSteps(t, accumulating(t, rows, cfg, [3]int{shape[0], size, 1}), size, 1)
-						got := optimizerSteps(t, accumulating(t, rows, cfg, shape), shape[1], shape[2])
+						want := optimizerSteps(t, openRanks(t, rows, cfg, [3]int{shape[0], size, 1}), size, 1)
+						got := optimizerSteps(t, openRanks(t, rows, cfg, shape), shape[1], shape[2])
 						if !slices.EqualFunc(got, want, slices.Equal) {
 							t.Fatalf("%d rows, %s, %v, DropLast %t, shape %v: got %v, want %v", rows, order, tail, dropLast, shape, got, want)
 						}
@@ -79,7 +81,7 @@ func TestAccumulationKeepsOptimizerSteps(t *testing.T) {
 	}
 }
 
-func TestAccumulationResumes(t *testing.T) {
+func TestResumeWithGradientAccumulation(t *testing.T) {
 	const rows = 41 // three optimizer steps of 12, and one of 5
 	for _, c := range []struct {
 		from, to [3]int
@@ -97,8 +99,8 @@ func TestAccumulationResumes(t *testing.T) {
 		{[3]int{2, 2, 3}, [3]int{2, 4, 3}, 7, "after batch 6 or 9"},
 		{[3]int{2, 2, 3}, [3]int{1, 12, 1}, 10, "after batch 9 or 11"},
 	} {
-		saved := accumulating(t, rows, pipeline.Config{}, c.from)[0].Cursor(batch.Step{Index: c.done - 1})
-		epoch, skip, err := accumulating(t, rows, pipeline.Config{}, c.to)[0].Resume(saved)
+		saved := openRanks(t, rows, pipeline.Config{}, c.from)[0].Cursor(batch.Step{Index: c.done - 1})
+		epoch, skip, err := openRanks(t, rows, pipeline.Config{}, c.to)[0].Resume(saved)
 		got := fmt.Sprintf("epoch %d, skip %d", epoch, skip)
 		if err != nil {
 			got = err.Error()
@@ -111,26 +113,26 @@ func TestAccumulationResumes(t *testing.T) {
 
 // The accumulation settings must come before the first " over " in a cursor's Order. Otherwise, earlier releases
 // would overlook them, because they ignore the order's name if the first " over " is followed by a run state.
-func TestAccumulationStandsBeforeTheFirstOver(t *testing.T) {
-	plain := accumulating(t, 41, pipeline.Config{Order: pipeline.StreamingAuto}, [3]int{2, 6, 1})[0].Cursor(batch.Step{})
-	got := accumulating(t, 41, pipeline.Config{Order: pipeline.StreamingAuto}, [3]int{2, 2, 3})[0].Cursor(batch.Step{})
+func TestCursorOrderStartsWithAccumulation(t *testing.T) {
+	plain := openRanks(t, 41, pipeline.Config{Order: pipeline.StreamingAuto}, [3]int{2, 6, 1})[0].Cursor(batch.Step{})
+	got := openRanks(t, 41, pipeline.Config{Order: pipeline.StreamingAuto}, [3]int{2, 2, 3})[0].Cursor(batch.Step{})
 	if want := "accumulation/1(batches=3 ranks=2 epoch=11) over " + plain.Order; got.Order != want {
 		t.Errorf("the order is %q, want %q", got.Order, want)
 	}
 }
 
-func TestAccumulationRefuses(t *testing.T) {
+func TestAccumulationRejectsInvalidConfigOrCursor(t *testing.T) {
 	own := func([]int) (sampler.Order, error) { return sampler.Sequential(9), nil }
 	for want, cfg := range map[string]pipeline.Config{
 		"invalid Config.Accumulation -1": {Accumulation: -1},
 		"with Config.Sampler":            {Accumulation: 2, Sampler: own},
 		"too small for 3 gradient":       {Accumulation: 3, World: 2, GlobalBatch: 5},
 	} {
-		if _, err := pipeline.New(unread(9), cfg); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := pipeline.New(planOnlyData(9), cfg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-	p := accumulating(t, 9, pipeline.Config{}, [3]int{1, 2, 3})[0]
+	p := openRanks(t, 9, pipeline.Config{}, [3]int{1, 2, 3})[0]
 	for _, c := range [][3]string{{"/1(b", "/2(b", "newer version"}, {"batches=3", "batches=0", "corrupt"}, {"ranks", "rank", "corrupt"}} {
 		saved := p.Cursor(batch.Step{})
 		saved.Order = strings.Replace(saved.Order, c[0], c[1], 1)
@@ -142,13 +144,13 @@ func TestAccumulationRefuses(t *testing.T) {
 
 // Resuming with new mixture weights fails in the middle of an optimizer step, because the step's first batches were
 // sampled with the old weights. It succeeds at the end of the step.
-func TestNoChangeWithinAnOptimizerStep(t *testing.T) {
-	web, code := newFolder(t, "web", 0, 50), newFolder(t, "code", 1, 50)
+func TestWeightsCannotChangeWithinOptimizerStep(t *testing.T) {
+	web, code := newSourceDir(t, "web", 0, 50), newSourceDir(t, "code", 1, 50)
 	cfg := pipeline.Config{BatchSize: 2, Accumulation: 3, AllowChanges: true}
-	before := openSet(t, named(48, web.at(1), code.at(1)), cfg)
-	after := openSet(t, named(48, web.at(5), code.at(1)), cfg)
+	before := openDataset(t, mixNamed(48, web.withWeight(1), code.withWeight(1)), cfg)
+	after := openDataset(t, mixNamed(48, web.withWeight(5), code.withWeight(1)), cfg)
 	_, _, err := after.Resume(before.Cursor(batch.Step{Index: 3}))
-	wantText(t, err, "Config.AllowChanges applies only between optimizer steps", "after batch 3 or 6")
+	checkErrorContains(t, err, "Config.AllowChanges applies only between optimizer steps", "after batch 3 or 6")
 	if _, skip, err := after.Resume(before.Cursor(batch.Step{Index: 5})); err != nil || skip != 6 {
 		t.Errorf("Resume at the end of the optimizer step = skip %d, %v; want 6, nil", skip, err)
 	}

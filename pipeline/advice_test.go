@@ -26,29 +26,29 @@ import (
 // Each test in this file creates a bottleneck in a pipeline, and checks the advice from Stats.Bottleneck.
 // TestFollowingAdviceHalvesStallTime and TestAdviceDistinguishesStartupFromEpochGaps cover the remaining advice.
 
-func TestAdviceForWorkersThatWait(t *testing.T) {
-	path := write(t, ids(640))
+func TestBottleneckAdviceForIOBoundWorkers(t *testing.T) {
+	path := writeShards(t, idColumn(640))
 	sleep := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 		time.Sleep(12 * tick)
 		return b, nil
 	}
-	slowMemory := shards.Options{Alloc: &slow{}} // delays the gather stage, like a slow file system
+	slowMemory := shards.Options{Alloc: &slowAllocator{}} // delays the gather stage, like a slow file system
 	for want, openPipeline := range map[string]func(*testing.T) *pipeline.Pipeline{
 		"copy the data to a faster disk": func(t *testing.T) *pipeline.Pipeline {
-			return open(t, path, pipeline.Config{BatchSize: 16, Workers: 2, Options: slowMemory})
+			return openPath(t, path, pipeline.Config{BatchSize: 16, Workers: 2, Options: slowMemory})
 		},
 		"set Config.AutoWorkers": func(t *testing.T) *pipeline.Pipeline {
-			return open(t, path, pipeline.Config{BatchSize: 8, Workers: 2, Options: slowMemory})
+			return openPath(t, path, pipeline.Config{BatchSize: 8, Workers: 2, Options: slowMemory})
 		},
 		"workers are added automatically, so if their number stays at 6": func(t *testing.T) *pipeline.Pipeline {
-			data := paced{rows: 6, spend: taking(12)}
+			data := delayedData{rows: 6, delay: sleepTicks(12)}
 			return data.open(t, pipeline.Config{Workers: 6, AutoWorkers: true})
 		},
 		"increase Config.Workers and Streaming.Lanes": func(t *testing.T) *pipeline.Pipeline {
-			return openSet(t, pipeline.Stream(path, pipeline.Streaming{Length: 40}), pipeline.Config{Workers: 2, Transform: sleep})
+			return openDataset(t, pipeline.Stream(path, pipeline.Streaming{Length: 40}), pipeline.Config{Workers: 2, Transform: sleep})
 		},
 		"the prefetch queue is large": func(t *testing.T) *pipeline.Pipeline {
-			data := paced{rows: 60, spend: func(step batch.Step) {
+			data := delayedData{rows: 60, delay: func(step batch.Step) {
 				if step.Index == 2 {
 					time.Sleep(300 * time.Millisecond)
 				}
@@ -94,7 +94,7 @@ func awaitAdvice(t *testing.T, p *pipeline.Pipeline, fragments ...string) {
 }
 
 // writeJSONRows writes the given number of rows to rows.jsonl in a new directory, and returns the directory.
-func jsonRows(t *testing.T, rows int) string {
+func writeJSONRows(t *testing.T, rows int) string {
 	dir := t.TempDir()
 	content := strings.Repeat(`{"id": 1, "score": 0.12345}`+"\n", rows)
 	if err := os.WriteFile(filepath.Join(dir, "rows.jsonl"), []byte(content), 0o666); err != nil {
@@ -105,7 +105,7 @@ func jsonRows(t *testing.T, rows int) string {
 
 // When the workers are CPU-bound, Stats.Bottleneck suggests a fix that suits the workload. The test uses the real
 // clock, because synctest's fake clock doesn't advance while a goroutine computes.
-func TestAdviceForWorkersThatCompute(t *testing.T) {
+func TestBottleneckAdviceForCPUBoundWorkers(t *testing.T) {
 	long.Test(t)
 	if runtime.NumCPU() < 2 {
 		t.Skip("it needs 2 cores")
@@ -113,7 +113,7 @@ func TestAdviceForWorkersThatCompute(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	t.Run("user code", func(t *testing.T) {
 		block := make([]byte, 4<<20)
-		data := paced{rows: 20, spend: func(batch.Step) { sha256.Sum256(block) }}
+		data := delayedData{rows: 20, delay: func(batch.Step) { sha256.Sum256(block) }}
 		awaitAdvice(t, data.open(t, pipeline.Config{Workers: 1}), "increase Config.Workers to 2, or precompute")
 		awaitAdvice(t, data.open(t, pipeline.Config{Workers: 2}), "use more cores", "or precompute")
 	})
@@ -122,26 +122,26 @@ func TestAdviceForWorkersThatCompute(t *testing.T) {
 		if err := png.Encode(&file, image.NewGray(image.Rect(0, 0, 1000, 1000))); err != nil {
 			t.Fatal(err)
 		}
-		path := write(t, batch.Ragged("photo", slices.Repeat([][]byte{file.Bytes()}, 20)))
-		awaitAdvice(t, open(t, path, pipeline.Config{Workers: 1}), "store smaller images")
+		path := writeShards(t, batch.Ragged("photo", slices.Repeat([][]byte{file.Bytes()}, 20)))
+		awaitAdvice(t, openPath(t, path, pipeline.Config{Workers: 1}), "store smaller images")
 	})
 	t.Run("parsing", func(t *testing.T) {
-		stream := pipeline.Stream(jsonRows(t, 50_000), pipeline.Streaming{Length: 200_000})
-		awaitAdvice(t, openSet(t, stream, pipeline.Config{BatchSize: 5000, Workers: 1}), "run shardfeed convert once")
+		stream := pipeline.Stream(writeJSONRows(t, 50_000), pipeline.Streaming{Length: 200_000})
+		awaitAdvice(t, openDataset(t, stream, pipeline.Config{BatchSize: 5000, Workers: 1}), "run shardfeed convert once")
 	})
 	t.Run("wide rows", func(t *testing.T) {
-		path := write(t, batch.Ragged("x", slices.Repeat([][]byte{make([]byte, 1<<20)}, 40)))
-		awaitAdvice(t, open(t, path, pipeline.Config{BatchSize: 4, Workers: 1}), "read fewer columns (Options.Columns)")
+		path := writeShards(t, batch.Ragged("x", slices.Repeat([][]byte{make([]byte, 1<<20)}, 40)))
+		awaitAdvice(t, openPath(t, path, pipeline.Config{BatchSize: 4, Workers: 1}), "read fewer columns (Options.Columns)")
 	})
 }
 
-func TestAdviceForDownloads(t *testing.T) {
+func TestBottleneckAdviceForSlowDownloads(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	files := http.FileServer(http.Dir(jsonRows(t, 1000)))
+	files := http.FileServer(http.Dir(writeJSONRows(t, 1000)))
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		time.Sleep(100 * time.Millisecond) // simulate network latency
 		files.ServeHTTP(w, r)
 	}))
-	p := open(t, server.URL+"/rows.jsonl", pipeline.Config{BatchSize: 500, Workers: 2})
+	p := openPath(t, server.URL+"/rows.jsonl", pipeline.Config{BatchSize: 500, Workers: 2})
 	awaitAdvice(t, p, "increase SHARDFEED_CACHE_SIZE")
 }

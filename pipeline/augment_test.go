@@ -15,19 +15,19 @@ import (
 )
 
 var (
-	colors = augment.List{augment.ColorJitter{Brightness: &augment.Range{0.2, 0.9}}}
-	warps  = augment.List{augment.RandAugment{}}
+	colorAugmentations     = augment.List{augment.ColorJitter{Brightness: &augment.Range{0.2, 0.9}}}
+	geometricAugmentations = augment.List{augment.RandAugment{}}
 )
 
 // A resumed epoch yields the same augmented pixels as an uninterrupted one. A different seed or epoch yields
 // different pixels.
-func TestAugmentResumes(t *testing.T) {
-	path := write(t, ramps(t, "photo", 12, 20, 16))
+func TestAugmentIsReproducibleAfterResume(t *testing.T) {
+	path := writeShards(t, gradientImages(t, "photo", 12, 20, 16))
 	pixels := func(seed uint64, epoch, skip int) (all []byte) {
 		images := pipeline.Images{Type: batch.Float32, Planar: true}
 		images.Augment = augment.List{augment.RandAugment{}, augment.RandomErasing{Noise: true}}
 		cfg := pipeline.Config{Images: images, BatchSize: 4, Order: "sequential", Seed: seed}
-		for b, err := range open(t, path, cfg).Epoch(t.Context(), epoch, skip) {
+		for b, err := range openPath(t, path, cfg).Epoch(t.Context(), epoch, skip) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -46,15 +46,15 @@ func TestAugmentResumes(t *testing.T) {
 
 // Color jitter is applied independently to each image column. It doesn't change the mask column or the mask's random
 // crop.
-func TestAugmentBesideOtherColumns(t *testing.T) {
-	columns := []batch.Column{ramps(t, "left", 7, 20, 16), ramps(t, "right", 7, 20, 16), grays(t, "mask", 7, 20, 16)}
+func TestColorJitterIsIndependentPerColumn(t *testing.T) {
+	columns := []batch.Column{gradientImages(t, "left", 7, 20, 16), gradientImages(t, "right", 7, 20, 16), grayImages(t, "mask", 7, 20, 16)}
 	both := func(own pipeline.Images) pipeline.Images {
-		return pipeline.Images{Columns: byColumn{"left": own, "right": own, "mask": labels}}
+		return pipeline.Images{Columns: optionsByColumn{"left": own, "right": own, "mask": maskOptions}}
 	}
-	plain, _ := decoded(t, both(training), columns...)
-	augmented := training
-	augmented.Augment = colors
-	got, said := decoded(t, both(augmented), columns...)
+	plain, _ := decodeEpoch(t, both(randomCropAndFlip), columns...)
+	augmented := randomCropAndFlip
+	augmented.Augment = colorAugmentations
+	got, said := decodeEpoch(t, both(augmented), columns...)
 	if bytes.Equal(got["left"], plain["left"]) || bytes.Equal(got["left"], got["right"]) {
 		t.Error("color jitter left an image unchanged, or changed both columns identically")
 	}
@@ -65,10 +65,10 @@ func TestAugmentBesideOtherColumns(t *testing.T) {
 
 // A geometric augmentation causes a warning if it would misalign an image with another column, here a thumbnail or
 // bounding boxes. Both columns can be recognized only from their values.
-func TestAugmentWarns(t *testing.T) {
+func TestAugmentWarnsAboutMisalignedColumns(t *testing.T) {
 	boxes := batch.Ragged("objects", [][]byte{[]byte(`{"bbox": [1, 2, 3, 4]}`)})
-	for _, other := range []batch.Column{ramps(t, "small", 1, 2, 2), boxes} {
-		_, said := decoded(t, pipeline.Images{Augment: warps}, ramps(t, "photo", 1, 4, 4), other)
+	for _, other := range []batch.Column{gradientImages(t, "small", 1, 2, 2), boxes} {
+		_, said := decodeEpoch(t, pipeline.Images{Augment: geometricAugmentations}, gradientImages(t, "photo", 1, 4, 4), other)
 		if len(said) != 1 || !strings.Contains(said[0], other.Name) {
 			t.Errorf("column %s: warnings = %q, want one that names the column", other.Name, said)
 		}
@@ -76,7 +76,7 @@ func TestAugmentWarns(t *testing.T) {
 }
 
 // grayImages returns a column of n identical grayscale PNG images with increasing pixel values.
-func grays(t *testing.T, name string, n, width, height int) batch.Column {
+func grayImages(t *testing.T, name string, n, width, height int) batch.Column {
 	m := image.NewGray(image.Rect(0, 0, width, height))
 	for i := range m.Pix {
 		m.Pix[i] = byte(i)
@@ -88,35 +88,35 @@ func grays(t *testing.T, name string, n, width, height int) batch.Column {
 	return batch.Ragged(name, slices.Repeat([][]byte{file.Bytes()}, n))
 }
 
-func TestAugmentRefuses(t *testing.T) {
+func TestAugmentRejectsInvalidOptions(t *testing.T) {
 	type options = pipeline.Images
-	photo, mask := ramps(t, "photo", 2, 4, 4), grays(t, "mask", 2, 4, 4)
+	photo, mask := gradientImages(t, "photo", 2, 4, 4), grayImages(t, "mask", 2, 4, 4)
 	boxes := batch.Ragged("bbox", [][]float32{{1, 2, 3, 4}, {1, 2, 3, 4}})
 	for _, c := range []struct {
 		want   string
 		images options
 		other  batch.Column
 	}{
-		{`misalign it with column "mask"`, options{Augment: warps, Columns: byColumn{"mask": labels}}, mask},
-		{`misalign it with column "bbox"`, options{Augment: warps}, boxes},
-		{`misalign it with column "small"`, options{Augment: warps, Columns: byColumn{"small": {}}}, ramps(t, "small", 2, 2, 2)},
-		{`"mask" appears to contain segmentation masks`, options{Augment: colors}, mask},
-		{"Images.Augment cannot be applied to a mask", options{Columns: byColumn{"mask": {Mode: "labels", Augment: colors}}}, mask},
-		{"the image size; add a final crop", options{Height: 4, Width: 4, Augment: augment.List{augment.CenterCrop{Height: 2, Width: 2}}}, ids(2)},
-		{"disables decoding", options{Augment: colors, Encoded: true}, ids(2)},
-		{"has no effect", options{Augment: colors, Columns: byColumn{"photo": training}}, ids(2)},
-		{"Images.Augment: RandAugment: invalid Bins value 1", options{Augment: augment.List{augment.RandAugment{Bins: new(1)}}}, ids(2)},
+		{`misalign it with column "mask"`, options{Augment: geometricAugmentations, Columns: optionsByColumn{"mask": maskOptions}}, mask},
+		{`misalign it with column "bbox"`, options{Augment: geometricAugmentations}, boxes},
+		{`misalign it with column "small"`, options{Augment: geometricAugmentations, Columns: optionsByColumn{"small": {}}}, gradientImages(t, "small", 2, 2, 2)},
+		{`"mask" appears to contain segmentation masks`, options{Augment: colorAugmentations}, mask},
+		{"Images.Augment cannot be applied to a mask", options{Columns: optionsByColumn{"mask": {Mode: "labels", Augment: colorAugmentations}}}, mask},
+		{"the image size; add a final crop", options{Height: 4, Width: 4, Augment: augment.List{augment.CenterCrop{Height: 2, Width: 2}}}, idColumn(2)},
+		{"disables decoding", options{Augment: colorAugmentations, Encoded: true}, idColumn(2)},
+		{"has no effect", options{Augment: colorAugmentations, Columns: optionsByColumn{"photo": randomCropAndFlip}}, idColumn(2)},
+		{"Images.Augment: RandAugment: invalid Bins value 1", options{Augment: augment.List{augment.RandAugment{Bins: new(1)}}}, idColumn(2)},
 	} {
-		_, err := pipeline.Open(t.Context(), write(t, photo, c.other), pipeline.Config{Images: c.images})
+		_, err := pipeline.Open(t.Context(), writeShards(t, photo, c.other), pipeline.Config{Images: c.images})
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("Open returned %v, want an error containing %q", err, c.want)
 		}
 	}
-	whole := pipeline.Config{Images: options{Augment: colors}, Options: shards.Options{Whole: true}}
-	if _, err := pipeline.Open(t.Context(), write(t, photo), whole); err == nil || !strings.Contains(err.Error(), "Options.Whole") {
+	whole := pipeline.Config{Images: options{Augment: colorAugmentations}, Options: shards.Options{Whole: true}}
+	if _, err := pipeline.Open(t.Context(), writeShards(t, photo), whole); err == nil || !strings.Contains(err.Error(), "Options.Whole") {
 		t.Errorf("Open with Options.Whole returned %v, want an error that names the option", err)
 	}
-	if _, err := pipeline.Open(t.Context(), write(t, ids(2)), pipeline.Config{Images: options{Augment: colors}}); err == nil || !strings.Contains(err.Error(), "no column contains images") {
+	if _, err := pipeline.Open(t.Context(), writeShards(t, idColumn(2)), pipeline.Config{Images: options{Augment: colorAugmentations}}); err == nil || !strings.Contains(err.Error(), "no column contains images") {
 		t.Errorf("Open returned %v, want an error that no column contains images", err)
 	}
 }

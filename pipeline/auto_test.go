@@ -13,7 +13,7 @@ import (
 
 // countShardsRead returns the number of distinct shards that the row IDs in steps belong to, assuming 10 rows per
 // shard.
-func shardsRead(steps ...[]int) int {
+func countShardsRead(steps ...[]int) int {
 	seen := map[int]bool{}
 	for _, id := range slices.Concat(steps...) {
 		seen[id/10] = true
@@ -23,22 +23,22 @@ func shardsRead(steps ...[]int) int {
 
 // With StreamingAuto, each of 3 ranks reads only 16 of the 48 shards in an epoch, and only 4 shards for its first
 // batch.
-func TestAutoBoundsTheFirstBatch(t *testing.T) {
-	dir := write(t, ids(480))
+func TestStreamingAutoLimitsShardsInFirstBatch(t *testing.T) {
+	dir := writeShards(t, idColumn(480))
 	for rank := range 3 {
-		steps := read(t, openSet(t, pipeline.Files(dir, shards.Options{}), pipeline.Config{Order: pipeline.StreamingAuto, BatchSize: 20, Rank: rank, World: 3}), 0, 0)
-		if first, all := shardsRead(steps[0]), shardsRead(steps...); first != 4 || all != 16 {
+		steps := readBatchIDs(t, openDataset(t, pipeline.Files(dir, shards.Options{}), pipeline.Config{Order: pipeline.StreamingAuto, BatchSize: 20, Rank: rank, World: 3}), 0, 0)
+		if first, all := countShardsRead(steps[0]), countShardsRead(steps...); first != 4 || all != 16 {
 			t.Errorf("rank %d: the first batch reads %d shards, and the epoch %d: want 4 and 16", rank, first, all)
 		}
 	}
 }
 
-func TestAutoWarnsOfFewLanes(t *testing.T) {
-	dir := write(t, ids(480))
+func TestStreamingAutoWarnsAboutTooFewLanes(t *testing.T) {
+	dir := writeShards(t, idColumn(480))
 	for global, want := range map[int]int{12: 0, 13: 1, 256: 1} {
 		var warnings []string
-		p := open(t, dir, pipeline.Config{Order: pipeline.StreamingAuto, BatchSize: global, Options: shards.Options{Warn: func(w string) { warnings = append(warnings, w) }}})
-		read(t, p, 0, 0)
+		p := openPath(t, dir, pipeline.Config{Order: pipeline.StreamingAuto, BatchSize: global, Options: shards.Options{Warn: func(w string) { warnings = append(warnings, w) }}})
+		readBatchIDs(t, p, 0, 0)
 		if len(warnings) != want || want > 0 && !strings.Contains(warnings[0], "convert --shuffle") {
 			t.Errorf("global batch size %d: warnings = %q, want %d suggesting convert --shuffle", global, warnings, want)
 		}
@@ -47,14 +47,14 @@ func TestAutoWarnsOfFewLanes(t *testing.T) {
 
 // StreamingAuto warns if a heavily weighted source reads too few shards at a time, even if the mixture has enough
 // lanes in total.
-func TestAutoWarnsOfAStarvedSource(t *testing.T) {
-	large := newFolder(t, "large", 0, slices.Repeat([]int{9000}, 7)...)
-	small := pipeline.Source{Name: "small", Data: pipeline.Files(write(t, ids(160)), shards.Options{}), Weight: 1}
+func TestStreamingAutoWarnsIfOneSourceHasFewLanes(t *testing.T) {
+	large := newSourceDir(t, "large", 0, slices.Repeat([]int{9000}, 7)...)
+	small := pipeline.Source{Name: "small", Data: pipeline.Files(writeShards(t, idColumn(160)), shards.Options{}), Weight: 1}
 	for weight, want := range map[float64]int{0.01: 0, 1: 1} {
 		var warnings []string
 		cfg := pipeline.Config{Order: pipeline.StreamingAuto, GlobalBatch: 12, World: 12}
 		cfg.Warn = func(w string) { warnings = append(warnings, w) }
-		openSet(t, named(0, small, large.at(weight)), cfg)
+		openDataset(t, mixNamed(0, small, large.withWeight(weight)), cfg)
 		if len(warnings) != want || want > 0 && !strings.Contains(warnings[0], `1 shard of source "large"`) {
 			t.Errorf("weight %v: warnings = %q, want %d about the large source", weight, warnings, want)
 		}
@@ -63,28 +63,28 @@ func TestAutoWarnsOfAStarvedSource(t *testing.T) {
 
 // StreamingAuto chooses its lanes based on the world size. A run that is saved on 2 ranks and resumed on 5 must keep
 // the original lanes and yield the same rows, even if it was saved before the first step.
-func TestAutoResumesWithItsLanes(t *testing.T) {
-	web, code := newFolder(t, "web", 0, slices.Repeat([]int{10}, 24)...), newFolder(t, "code", 1, slices.Repeat([]int{10}, 8)...)
-	for _, data := range []pipeline.Dataset{web.data(), unnamed(0, web.at(3), code.at(1))} {
+func TestStreamingAutoKeepsLanesOnResume(t *testing.T) {
+	web, code := newSourceDir(t, "web", 0, slices.Repeat([]int{10}, 24)...), newSourceDir(t, "code", 1, slices.Repeat([]int{10}, 8)...)
+	for _, data := range []pipeline.Dataset{web.dataset(), mixUnnamed(0, web.withWeight(3), code.withWeight(1))} {
 		two := pipeline.Config{Order: pipeline.StreamingAuto, GlobalBatch: 30, World: 2}
 		five := two
 		five.World = 5
-		want, cursors := train(t, data, two, sampler.Cursor{}, 20)
-		if fresh, _ := train(t, data, five, sampler.Cursor{}, 20); reflect.DeepEqual(fresh, want) {
+		want, cursors := runSteps(t, data, two, sampler.Cursor{}, 20)
+		if fresh, _ := runSteps(t, data, five, sampler.Cursor{}, 20); reflect.DeepEqual(fresh, want) {
 			t.Error("new runs on 2 and 5 ranks read the same rows, want different lanes")
 		}
-		for done, from := range map[int]sampler.Cursor{0: openSet(t, data, two).Sampler().Cursor(0, 0), 3: cursors[2], 11: cursors[10]} {
-			if got, _ := train(t, data, five, from, 20-done); !reflect.DeepEqual(got, want[done:]) {
+		for done, from := range map[int]sampler.Cursor{0: openDataset(t, data, two).Sampler().Cursor(0, 0), 3: cursors[2], 11: cursors[10]} {
+			if got, _ := runSteps(t, data, five, from, 20-done); !reflect.DeepEqual(got, want[done:]) {
 				t.Errorf("after %d steps, 5 ranks read\n%v, want\n%v", done, got, want[done:])
 			}
 		}
 		five.GlobalBatch = 10
-		if _, _, err := openSet(t, data, five).Resume(cursors[2]); err == nil || !strings.Contains(err.Error(), "until the epoch ends") {
+		if _, _, err := openDataset(t, data, five).Resume(cursors[2]); err == nil || !strings.Contains(err.Error(), "until the epoch ends") {
 			t.Errorf("Resume with a new global batch size returned %v, want an error about the unfinished epoch", err)
 		}
 		ended := cursors[0]
 		ended.Epoch, ended.Step = 1, 0
-		if epoch, skip, err := openSet(t, data, five).Resume(ended); epoch != 1 || skip != 0 || err != nil {
+		if epoch, skip, err := openDataset(t, data, five).Resume(ended); epoch != 1 || skip != 0 || err != nil {
 			t.Errorf("Resume with a new global batch size between epochs = %d, %d, %v; want 1, 0, nil", epoch, skip, err)
 		}
 	}

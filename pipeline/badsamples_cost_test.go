@@ -26,7 +26,7 @@ func jpegPath(dir string, i int) string { return filepath.Join(dir, fmt.Sprintf(
 
 // writeJPEGs writes n JPEG images of random noise to a new directory, and returns the directory. The files whose
 // indices are in bad are truncated to half their length.
-func jpegFolder(t testing.TB, n, width, height int, bad []int) string {
+func writeJPEGs(t testing.TB, n, width, height int, bad []int) string {
 	var files [7]bytes.Buffer
 	for i := range files {
 		pixels := image.NewRGBA(image.Rect(0, 0, width, height))
@@ -54,9 +54,9 @@ type attemptCounter struct{ atomic.Int64 }
 func (a *attemptCounter) Get(n int) ([]byte, error) { a.Add(1); return batch.Heap.Get(n) }
 func (a *attemptCounter) Put(slab []byte)           { batch.Heap.Put(slab) }
 
-func TestBadImagesAreFoundInOneAttempt(t *testing.T) {
+func TestBatchWithSeveralBadImagesIsRetriedOnce(t *testing.T) {
 	bad := []int{3, 4, 9, 17, 18, 19, 31}
-	clean, damaged := jpegFolder(t, 32, 48, 48, nil), jpegFolder(t, 32, 48, 48, bad)
+	clean, damaged := writeJPEGs(t, 32, 48, 48, nil), writeJPEGs(t, 32, 48, 48, bad)
 	for name, images := range map[string]pipeline.Images{
 		"original size": {},
 		"cropped":       {Height: 16, Width: 16, Crop: "random", Flip: true},
@@ -79,9 +79,9 @@ func TestBadImagesAreFoundInOneAttempt(t *testing.T) {
 			cfg.Alloc = &attempts
 			dir := damaged
 			if name == "deleted" {
-				dir = jpegFolder(t, 32, 48, 48, nil)
+				dir = writeJPEGs(t, 32, 48, 48, nil)
 			}
-			fast := open(t, dir, cfg)
+			fast := openPath(t, dir, cfg)
 			if name == "deleted" {
 				for _, i := range bad {
 					os.Remove(jpegPath(dir, i))
@@ -89,7 +89,7 @@ func TestBadImagesAreFoundInOneAttempt(t *testing.T) {
 			}
 			attempts.Store(0)
 			var results [2]string
-			for i, p := range []*pipeline.Pipeline{fast, open(t, clean, slow)} {
+			for i, p := range []*pipeline.Pipeline{fast, openPath(t, clean, slow)} {
 				for b, err := range p.Epoch(t.Context(), 0, 0) {
 					if err != nil {
 						t.Fatal(err)
@@ -112,7 +112,7 @@ func BenchmarkDamagedImages(b *testing.B) {
 	const n = 4096
 	bad := rand.New(rand.NewPCG(1, 2)).Perm(n)[:n/20]
 	for _, size := range []struct{ width, height, crop int }{{500, 375, 224}, {64, 64, 64}} {
-		dirs := []string{jpegFolder(b, n, size.width, size.height, nil), jpegFolder(b, n, size.width, size.height, bad)}
+		dirs := []string{writeJPEGs(b, n, size.width, size.height, nil), writeJPEGs(b, n, size.width, size.height, bad)}
 		for _, drop := range []bool{false, true} {
 			b.Run(fmt.Sprintf("%dx%d/DropBad=%t", size.width, size.height, drop), func(b *testing.B) {
 				cfg := pipeline.Config{BatchSize: 256, DropBad: drop, Images: pipeline.Images{Height: size.crop, Width: size.crop}}
@@ -145,7 +145,7 @@ func firstEpochCPU(b *testing.B, dir string, cfg pipeline.Config) time.Duration 
 }
 
 // sampleErrors returns a SampleError for each sample for which isBad returns true.
-func rejections(samples []int, isBad func(int) bool) (errs []error) {
+func sampleErrors(samples []int, isBad func(int) bool) (errs []error) {
 	for _, sample := range samples {
 		if isBad(sample) {
 			errs = append(errs, &batch.SampleError{Sample: sample, Err: errDamagedRow})
@@ -198,7 +198,7 @@ func TestJoinedSampleErrorsAreHandledInOneAttempt(t *testing.T) {
 			cfg := pipeline.Config{BatchSize: 80, Order: "sequential"}
 			cfg.SkipBad, cfg.Skipped = 1000, func(error) {}
 			p, err := setUp(func(samples []int) error {
-				errs := rejections(samples, isBad)
+				errs := sampleErrors(samples, isBad)
 				if errs == nil {
 					return nil
 				}
@@ -231,7 +231,7 @@ func TestJoinedSampleErrorsAreHandledInOneAttempt(t *testing.T) {
 // relative to one in which it rejects none.
 func BenchmarkRejectingTransform(b *testing.B) {
 	const n = 4096
-	dir := jpegFolder(b, n, 64, 64, nil)
+	dir := writeJPEGs(b, n, 64, 64, nil)
 	for _, drop := range []bool{false, true} {
 		b.Run(fmt.Sprintf("DropBad=%t", drop), func(b *testing.B) {
 			cfg := pipeline.Config{BatchSize: 256, DropBad: drop, Images: pipeline.Images{Height: 64, Width: 64}}
@@ -239,7 +239,7 @@ func BenchmarkRejectingTransform(b *testing.B) {
 			epochCPU := func(bad []int) time.Duration {
 				isBad := func(sample int) bool { return slices.Contains(bad, sample) }
 				cfg.Transform = func(_ context.Context, images *batch.Batch) (*batch.Batch, error) {
-					return images, errors.Join(rejections(images.Samples, isBad)...)
+					return images, errors.Join(sampleErrors(images.Samples, isBad)...)
 				}
 				return firstEpochCPU(b, dir, cfg)
 			}
@@ -260,9 +260,9 @@ func (e storageTimeout) Unwrap() error { return e.error }
 func (storageTimeout) Timeout() bool   { return true }
 func (storageTimeout) Temporary() bool { return true }
 
-func TestTimeoutAroundJoinedSampleErrorsSkipsNothing(t *testing.T) {
+func TestTimeoutWrappingSampleErrorsIsNotSkipped(t *testing.T) {
 	rows := validatedRows(func(samples []int) error {
-		if errs := rejections(samples, func(sample int) bool { return sample > 35 }); errs != nil {
+		if errs := sampleErrors(samples, func(sample int) bool { return sample > 35 }); errs != nil {
 			return storageTimeout{errors.Join(errs...)}
 		}
 		return nil

@@ -25,17 +25,17 @@ const shardRows = 16
 
 // shardFixture is an indexed directory of shard files that a test can read locally or over HTTP, and delete shards
 // from.
-type lossy struct {
+type shardFixture struct {
 	dir    string
 	server *testserver.Server
 }
 
 // newShardFixture writes the given number of shard files, indexes them and serves them over HTTP. Row i has the ID
 // first+i, and between width and width+2 tokens that all equal its ID.
-func newLossy(t *testing.T, first, files, width int) lossy {
+func newShardFixture(t *testing.T, first, files, width int) shardFixture {
 	t.Helper()
 	root := t.TempDir()
-	l := lossy{filepath.Join(root, "data"), testserver.Dir(t, root)}
+	l := shardFixture{filepath.Join(root, "data"), testserver.Dir(t, root)}
 	var numbers []int64
 	var tokens [][]int32
 	for id := first; id < first+files*shardRows; id++ {
@@ -57,7 +57,7 @@ func newLossy(t *testing.T, first, files, width int) lossy {
 
 func shardName(i int) string { return fmt.Sprintf("part-%05d.arrow", i) }
 
-func (l lossy) lose(t *testing.T, numbers ...int) {
+func (l shardFixture) deleteShards(t *testing.T, numbers ...int) {
 	t.Helper()
 	for _, i := range numbers {
 		if err := os.Remove(filepath.Join(l.dir, shardName(i))); err != nil {
@@ -67,26 +67,26 @@ func (l lossy) lose(t *testing.T, numbers ...int) {
 }
 
 // paths returns the local paths and the URLs from which the dataset can be opened, with and without its index.
-func (l lossy) paths() []string {
-	return []string{l.dir, l.dir + ".index", l.server.URL + "/data/index.json", l.remote()}
+func (l shardFixture) paths() []string {
+	return []string{l.dir, l.dir + ".index", l.server.URL + "/data/index.json", l.indexURL()}
 }
 
-func (l lossy) remote() string { return l.server.URL + "/data.index" }
+func (l shardFixture) indexURL() string { return l.server.URL + "/data.index" }
 
-func filesAt(path string) pipeline.Dataset { return pipeline.Files(path, shards.Options{}) }
+func filesDataset(path string) pipeline.Dataset { return pipeline.Files(path, shards.Options{}) }
 
 // epochResult contains the rows, warnings and error that runEpoch collected.
-type pass struct {
+type epochResult struct {
 	steps    [][]int // the row IDs of each step, or the tokens if rows are packed
 	sources  []int
 	warnings []string
 	err      error
 }
 
-func (p pass) ids() []int { return slices.Concat(p.steps...) }
+func (p epochResult) ids() []int { return slices.Concat(p.steps...) }
 
 // runEpoch opens d with an empty cache, and reads one epoch starting at step skip.
-func passOf(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, epoch, skip int) (got pass) {
+func runEpoch(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, epoch, skip int) (got epochResult) {
 	var mu sync.Mutex
 	cfg.Cache = t.TempDir()
 	cfg.Warn = func(message string) {
@@ -98,7 +98,7 @@ func passOf(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, epoch, skip i
 	}
 	p, err := d.Open(t.Context(), cfg)
 	if err != nil {
-		return pass{err: err}
+		return epochResult{err: err}
 	}
 	defer p.Close()
 	column := p.Columns()[0].Name
@@ -116,14 +116,14 @@ func passOf(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, epoch, skip i
 	return got
 }
 
-func skipping(rows int, cfg pipeline.Config) pipeline.Config {
+func withSkipBad(rows int, cfg pipeline.Config) pipeline.Config {
 	cfg.SkipBad = rows
 	return cfg
 }
 
 // checkReplacements checks that two epochs are identical, except that every row of the lost shards was replaced. It
 // returns the IDs of the replacement rows.
-func replacements(t *testing.T, before, after pass, lost ...int) (others []int) {
+func checkReplacements(t *testing.T, before, after epochResult, lost ...int) (replacementIDs []int) {
 	t.Helper()
 	was, is := before.ids(), after.ids()
 	if before.err != nil || after.err != nil || len(was) != len(is) {
@@ -135,41 +135,41 @@ func replacements(t *testing.T, before, after pass, lost ...int) (others []int) 
 			t.Fatalf("position %d had row %d and now has %d, want exactly the missing rows replaced", k, was[k], is[k])
 		}
 		if wasLost {
-			others = append(others, is[k])
+			replacementIDs = append(replacementIDs, is[k])
 		}
 	}
-	if len(others) == 0 {
+	if len(replacementIDs) == 0 {
 		t.Fatal("the epoch contains no row from the deleted shards")
 	}
-	return others
+	return replacementIDs
 }
 
 // countDistinctGroups returns the number of distinct values of n/groupSize, for n in numbers.
-func distinct(numbers []int, per int) int {
+func countDistinctGroups(numbers []int, groupSize int) int {
 	seen := map[int]bool{}
 	for _, n := range numbers {
-		seen[n/per] = true
+		seen[n/groupSize] = true
 	}
 	return len(seen)
 }
 
-func TestLostShardIsReplacedAlike(t *testing.T) {
-	l := newLossy(t, 0, 8, 2)
+func TestLostShardIsReplacedDeterministically(t *testing.T) {
+	l := newShardFixture(t, 0, 8, 2)
 	orders := []string{"shuffled", "streaming:2", "interleaved:2", "sequential"}
-	before := map[string]pass{}
+	before := map[string]epochResult{}
 	for _, order := range orders {
-		before[order] = passOf(t, filesAt(l.dir), pipeline.Config{GlobalBatch: 4, Order: order}, 1, 0)
+		before[order] = runEpoch(t, filesDataset(l.dir), pipeline.Config{GlobalBatch: 4, Order: order}, 1, 0)
 	}
-	l.lose(t, 0, 5)
+	l.deleteShards(t, 0, 5)
 	for _, order := range orders {
-		cfg := skipping(2*shardRows, pipeline.Config{GlobalBatch: 4, Order: order})
-		want := passOf(t, filesAt(l.dir), cfg, 1, 0)
-		others := replacements(t, before[order], want, 0, 5)
-		if rows, files := distinct(others, 1), distinct(others, shardRows); rows < shardRows || (files > 2) != (order == "shuffled") {
+		cfg := withSkipBad(2*shardRows, pipeline.Config{GlobalBatch: 4, Order: order})
+		want := runEpoch(t, filesDataset(l.dir), cfg, 1, 0)
+		others := checkReplacements(t, before[order], want, 0, 5)
+		if rows, files := countDistinctGroups(others, 1), countDistinctGroups(others, shardRows); rows < shardRows || (files > 2) != (order == "shuffled") {
 			t.Errorf("%s: %d rows of %d shards replace %d", order, rows, files, len(others))
 		}
 		for _, path := range l.paths() {
-			got := passOf(t, filesAt(path), cfg, 1, 0)
+			got := runEpoch(t, filesDataset(path), cfg, 1, 0)
 			said := strings.Join(got.warnings, "\n")
 			if !reflect.DeepEqual(got.steps, want.steps) || len(got.warnings) != 2 || !strings.Contains(said, shardName(0)) || !strings.Contains(said, shardName(5)) {
 				t.Errorf("%s, %s: %v: %+v, want the steps %v", order, path, got.err, got, want.steps)
@@ -178,9 +178,9 @@ func TestLostShardIsReplacedAlike(t *testing.T) {
 		// Two ranks resume in the middle of the epoch, so they encounter the missing shards in a different order.
 		const skip = 13
 		cfg.World = 2
-		even := passOf(t, filesAt(l.remote()), cfg, 1, skip)
+		even := runEpoch(t, filesDataset(l.indexURL()), cfg, 1, skip)
 		cfg.Rank = 1
-		odd := passOf(t, filesAt(l.remote()), cfg, 1, skip)
+		odd := runEpoch(t, filesDataset(l.indexURL()), cfg, 1, skip)
 		if len(even.steps) != len(want.steps)-skip || len(odd.steps) != len(even.steps) {
 			t.Fatalf("%s: the resumed ranks read %+v and %+v, want %d steps each", order, even, odd, len(want.steps)-skip)
 		}
@@ -192,42 +192,42 @@ func TestLostShardIsReplacedAlike(t *testing.T) {
 	}
 }
 
-func TestLostShardCountsAgainstTheLimit(t *testing.T) {
-	l := newLossy(t, 0, 4, 2)
-	l.lose(t, 1, 2)
+func TestMissingShardCountsTowardSkipLimit(t *testing.T) {
+	l := newShardFixture(t, 0, 4, 2)
+	l.deleteShards(t, 1, 2)
 	for _, path := range l.paths() {
 		for limit, needs := range map[int]string{0: "Options.SkipBad to ", 2*shardRows - 1: "Options.SkipBad to 32 or more"} {
-			err := passOf(t, filesAt(path), skipping(limit, pipeline.Config{BatchSize: 4}), 0, 0).err
+			err := runEpoch(t, filesDataset(path), withSkipBad(limit, pipeline.Config{BatchSize: 4}), 0, 0).err
 			if err == nil || !strings.Contains(err.Error(), needs) || !strings.Contains(err.Error(), "part-0000") {
 				t.Errorf("%s, limit %d: error = %v, want the shard's name and %q", path, limit, err, needs)
 			}
 		}
 	}
-	own := pipeline.Files(l.remote(), shards.Options{SkipBad: 2 * shardRows})
-	if got := passOf(t, own, pipeline.Config{BatchSize: 4}, 0, 0); got.err != nil {
+	own := pipeline.Files(l.indexURL(), shards.Options{SkipBad: 2 * shardRows})
+	if got := runEpoch(t, own, pipeline.Config{BatchSize: 4}, 0, 0); got.err != nil {
 		t.Errorf("reading with SkipBad set on the source failed: %v", got.err)
 	}
 
 	// The search for a bad row's replacement crosses the missing shards, which must count toward the limit only once.
-	cfg := skipping(2*shardRows+1, pipeline.Config{BatchSize: 4, Order: "sequential"})
+	cfg := withSkipBad(2*shardRows+1, pipeline.Config{BatchSize: 4, Order: "sequential"})
 	cfg.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 		if slices.Contains(b.Samples, shardRows-1) {
 			return nil, &batch.SampleError{Sample: shardRows - 1, Err: errors.New("bad")}
 		}
 		return b, nil
 	}
-	got := passOf(t, filesAt(l.remote()), cfg, 0, 0)
+	got := runEpoch(t, filesDataset(l.indexURL()), cfg, 0, 0)
 	if got.err != nil || got.ids()[shardRows-1] != 3*shardRows {
 		t.Errorf("got error %v and steps %v, want the bad row replaced by row %d", got.err, got.steps, 3*shardRows)
 	}
-	if got := passOf(t, filesAt(l.remote()), skipping(2*shardRows, cfg), 0, 0); got.err == nil {
+	if got := runEpoch(t, filesDataset(l.indexURL()), withSkipBad(2*shardRows, cfg), 0, 0); got.err == nil {
 		t.Error("reading succeeded, want the bad row to exceed SkipBad")
 	}
 }
 
-func TestOnlyAMissingFileIsLost(t *testing.T) {
-	l := newLossy(t, 0, 4, 2)
-	cfg := skipping(1000, pipeline.Config{BatchSize: 4, Order: "sequential"})
+func TestStorageOutageIsNotTreatedAsMissingShard(t *testing.T) {
+	l := newShardFixture(t, 0, 4, 2)
+	cfg := withSkipBad(1000, pipeline.Config{BatchSize: 4, Order: "sequential"})
 	cfg.Timeout = time.Millisecond
 	ending := func(suffix string, status int) testserver.Fault {
 		return testserver.If(func(r *http.Request) bool { return strings.HasSuffix(r.URL.Path, suffix) }, testserver.Status(status, ""))
@@ -242,22 +242,22 @@ func TestOnlyAMissingFileIsLost(t *testing.T) {
 		"no other file": ending(".arrow", 404),
 	} {
 		l.server.SetFault(fault)
-		if got := passOf(t, filesAt(index), cfg, 0, 0); got.err == nil || !strings.Contains(got.err.Error(), says) || got.warnings != nil {
+		if got := runEpoch(t, filesDataset(index), cfg, 0, 0); got.err == nil || !strings.Contains(got.err.Error(), says) || got.warnings != nil {
 			t.Errorf("got error %v and warnings %q, want an error containing %q and no warnings", got.err, got.warnings, says)
 		}
 	}
 	if err := os.RemoveAll(l.dir); err != nil {
 		t.Fatal(err)
 	}
-	if got := passOf(t, filesAt(l.dir+".index"), cfg, 0, 0); !errors.Is(got.err, fs.ErrNotExist) || !strings.Contains(got.err.Error(), "mounted") || got.warnings != nil {
+	if got := runEpoch(t, filesDataset(l.dir+".index"), cfg, 0, 0); !errors.Is(got.err, fs.ErrNotExist) || !strings.Contains(got.err.Error(), "mounted") || got.warnings != nil {
 		t.Errorf("deleted directory: got error %v and warnings %q, want only ErrNotExist with a hint about mounting", got.err, got.warnings)
 	}
 }
 
-func TestLostRowsAreReplacedWithinTheirSet(t *testing.T) {
+func TestMissingRowsAreReplacedFromSameDataset(t *testing.T) {
 	const second = 100 * shardRows
-	a, b := newLossy(t, 0, 4, 2), newLossy(t, second, 4, 2)
-	both := []pipeline.Dataset{filesAt(a.remote()), filesAt(b.dir)}
+	a, b := newShardFixture(t, 0, 4, 2), newShardFixture(t, second, 4, 2)
+	both := []pipeline.Dataset{filesDataset(a.indexURL()), filesDataset(b.dir)}
 	train, _ := pipeline.Concat(both...).Split(0.5, 1, nil)
 	weights := slices.Repeat([]float64{1, 0}, 2*shardRows)
 	sets := map[string]pipeline.Dataset{
@@ -266,17 +266,17 @@ func TestLostRowsAreReplacedWithinTheirSet(t *testing.T) {
 		"weighted":  both[1].Weighted(weights, 1000),
 		"backwards": both[1].Select([]int{63, 40, 20, 17, 3}),
 	}
-	cfg := skipping(2*shardRows, pipeline.Config{BatchSize: 4, Order: "streaming"})
-	before := map[string]pass{}
+	cfg := withSkipBad(2*shardRows, pipeline.Config{BatchSize: 4, Order: "streaming"})
+	before := map[string]epochResult{}
 	for name, d := range sets {
-		before[name] = passOf(t, d, cfg, 0, 0)
+		before[name] = runEpoch(t, d, cfg, 0, 0)
 	}
-	a.lose(t, 2)
-	b.lose(t, 1)
+	a.deleteShards(t, 2)
+	b.deleteShards(t, 1)
 	for name, d := range sets {
-		got := passOf(t, d, cfg, 0, 0)
+		got := runEpoch(t, d, cfg, 0, 0)
 		was, is := before[name].ids(), got.ids()
-		replacements(t, before[name], got, 2, second/shardRows+1)
+		checkReplacements(t, before[name], got, 2, second/shardRows+1)
 		for k := range is {
 			if !slices.Contains(was, is[k]) || (is[k] < second) != (was[k] < second) {
 				t.Errorf("%s: row %d replaces %d, want a selected row from the same source", name, is[k], was[k])
@@ -290,33 +290,33 @@ func TestLostRowsAreReplacedWithinTheirSet(t *testing.T) {
 
 // The shard that supplies replacement rows for a missing shard is downloaded only a few times. If the cache didn't
 // know that this shard is still needed, it would evict it whenever another lane needs space.
-func TestLostShardDoesNotThrashTheCache(t *testing.T) {
-	l := newLossy(t, 0, 48, 2048)
+func TestMissingShardDoesNotThrashCache(t *testing.T) {
+	l := newShardFixture(t, 0, 48, 2048)
 	info, err := os.Stat(filepath.Join(l.dir, shardName(0)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := skipping(shardRows, pipeline.Config{BatchSize: 12, Order: "interleaved:12", Workers: 1, Prefetch: 1})
-	before := passOf(t, filesAt(l.dir), cfg, 0, 0)
+	cfg := withSkipBad(shardRows, pipeline.Config{BatchSize: 12, Order: "interleaved:12", Workers: 1, Prefetch: 1})
+	before := runEpoch(t, filesDataset(l.dir), cfg, 0, 0)
 	lost := before.steps[len(before.steps)/2][0] / shardRows
-	l.lose(t, lost)
+	l.deleteShards(t, lost)
 	cfg.CacheSize = 20 * info.Size()
-	others := replacements(t, before, passOf(t, filesAt(l.remote()), cfg, 0, 0), lost)
+	others := checkReplacements(t, before, runEpoch(t, filesDataset(l.indexURL()), cfg, 0, 0), lost)
 	downloads := l.server.Bytes(shardName(others[0]/shardRows)) / info.Size()
 	if tries := len(l.server.Requests(shardName(lost))); downloads > 4 || tries > 30 {
 		t.Errorf("the replacements were downloaded %d times, after %d requests for the lost shard", downloads, tries)
 	}
 }
 
-func TestLostShardOfGroups(t *testing.T) {
-	l := newLossy(t, shardRows, 4, 2) // no id equals the padding value
-	cfg := skipping(shardRows, pipeline.Config{BatchSize: 1, Order: "sequential"})
+func TestMissingShardWithPackingOrBucketing(t *testing.T) {
+	l := newShardFixture(t, shardRows, 4, 2) // no id equals the padding value
+	cfg := withSkipBad(shardRows, pipeline.Config{BatchSize: 1, Order: "sequential"})
 	packing := pipeline.Packing{Length: 8}
-	before := passOf(t, filesAt(l.dir).Pack(packing), cfg, 0, 0)
-	l.lose(t, 0)
+	before := runEpoch(t, filesDataset(l.dir).Pack(packing), cfg, 0, 0)
+	l.deleteShards(t, 0)
 	isLost := func(token int) bool { return token/shardRows == 1 }
 	for _, path := range l.paths() {
-		got := passOf(t, filesAt(path).Pack(packing), cfg, 0, 0)
+		got := runEpoch(t, filesDataset(path).Pack(packing), cfg, 0, 0)
 		if got.err != nil || len(got.steps) != len(before.steps) || len(got.warnings) != 1 || slices.ContainsFunc(got.ids(), isLost) {
 			t.Fatalf("%s: got error %v and %+v, want %d steps, one warning and no deleted tokens", path, got.err, got, len(before.steps))
 		}
@@ -327,10 +327,10 @@ func TestLostShardOfGroups(t *testing.T) {
 		}
 	}
 	for says, d := range map[string]pipeline.Dataset{
-		"bucket":                   filesAt(l.remote()).Bucket(16, ""),
-		"requires the row lengths": filesAt(l.remote()).Select([]int{1, 20, 40}).Pack(packing),
+		"bucket":                   filesDataset(l.indexURL()).Bucket(16, ""),
+		"requires the row lengths": filesDataset(l.indexURL()).Select([]int{1, 20, 40}).Pack(packing),
 	} {
-		if err := passOf(t, d, cfg, 0, 0).err; err == nil || !strings.Contains(err.Error(), says) || !strings.Contains(err.Error(), shardName(0)) {
+		if err := runEpoch(t, d, cfg, 0, 0).err; err == nil || !strings.Contains(err.Error(), says) || !strings.Contains(err.Error(), shardName(0)) {
 			t.Errorf("error = %v, want the shard's name and %q", err, says)
 		}
 	}

@@ -17,20 +17,20 @@ import (
 
 // writeClips writes n documents, each with a token count and a duration in seconds. It returns the dataset's path and
 // the durations.
-func clips(t *testing.T, n int) (path string, seconds []float64) {
+func writeClips(t *testing.T, n int) (path string, seconds []float64) {
 	rows, counts := make([][]int32, n), make([]int32, n)
 	for i := range rows {
-		rows[i], counts[i] = slices.Repeat([]int32{int32(i + 1)}, lengthOf(i)), int32(lengthOf(i))
+		rows[i], counts[i] = slices.Repeat([]int32{int32(i + 1)}, documentLength(i)), int32(documentLength(i))
 		seconds = append(seconds, 0.05+float64(i*37%n)/float64(n))
 	}
-	return write(t, batch.Ragged("input_ids", rows), batch.Values("count", counts), batch.Values("seconds", seconds)), seconds
+	return writeShards(t, batch.Ragged("input_ids", rows), batch.Values("count", counts), batch.Values("seconds", seconds)), seconds
 }
 
-func TestGivenLengthsMakeTheBucketsOfTokens(t *testing.T) {
-	path, _ := clips(t, 90)
+func TestBucketByExplicitLengthsMatchesTokenCounts(t *testing.T) {
+	path, _ := writeClips(t, 90)
 	all, counts := pipeline.Files(path, shards.Options{Columns: []string{"input_ids"}}), make([]float64, 90)
 	for i := range counts {
-		counts[i] = float64(lengthOf(i))
+		counts[i] = float64(documentLength(i))
 	}
 	some := pipeline.Concat(all.Select([]int{70, 3, 8}), all)
 	mixed := pipeline.Mix([]pipeline.Dataset{all, some}, []float64{1, 2}, 0)
@@ -40,21 +40,21 @@ func TestGivenLengthsMakeTheBucketsOfTokens(t *testing.T) {
 		"column": {some.Bucket(64, ""), some.Bucket(64, "count")},
 		"mix":    {mixed.Bucket(64, ""), mixed.BucketBy(pipeline.Bucketing{Size: 64, Column: "count"})},
 	} {
-		if want, got := tokenRows(t, pair[0], cfg, sampler.Cursor{}), tokenRows(t, pair[1], cfg, sampler.Cursor{}); !reflect.DeepEqual(got, want) {
+		if want, got := readTokenRows(t, pair[0], cfg, sampler.Cursor{}), readTokenRows(t, pair[1], cfg, sampler.Cursor{}); !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %v, want %v", name, got, want)
 		}
-		if want, got := openSet(t, pair[0], cfg).Columns(), openSet(t, pair[1], cfg).Columns(); !reflect.DeepEqual(got, want) {
+		if want, got := openDataset(t, pair[0], cfg).Columns(), openDataset(t, pair[1], cfg).Columns(); !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: the columns are %v, want %v", name, got, want)
 		}
 	}
 }
 
-func TestBucketsOfSeconds(t *testing.T) {
+func TestBucketByFractionalDuration(t *testing.T) {
 	const size = 3.3
-	path, seconds := clips(t, 90)
+	path, seconds := writeClips(t, 90)
 	all := pipeline.Files(path, shards.Options{})
 	buckets := all.BucketBy(pipeline.Bucketing{Size: size, Column: "seconds"})
-	p := openSet(t, buckets, pipeline.Config{Order: "sequential"})
+	p := openDataset(t, buckets, pipeline.Config{Order: "sequential"})
 	var seen []float64
 	for b, err := range p.Epoch(t.Context(), 0, 0) {
 		if err != nil {
@@ -72,18 +72,18 @@ func TestBucketsOfSeconds(t *testing.T) {
 	}
 
 	before, after := pipeline.Config{GlobalBatch: 2, World: 2}, pipeline.Config{GlobalBatch: 2}
-	cursor := openSet(t, buckets, before).Cursor(batch.Step{Index: 2})
-	want := tokenRows(t, buckets, before, sampler.Cursor{})[3:]
-	if got := tokenRows(t, all.BucketBy(pipeline.Bucketing{Size: size, Lengths: seconds}), after, cursor); !reflect.DeepEqual(got, want) {
+	cursor := openDataset(t, buckets, before).Cursor(batch.Step{Index: 2})
+	want := readTokenRows(t, buckets, before, sampler.Cursor{})[3:]
+	if got := readTokenRows(t, all.BucketBy(pipeline.Bucketing{Size: size, Lengths: seconds}), after, cursor); !reflect.DeepEqual(got, want) {
 		t.Errorf("a resume gives %v, want %v", got, want)
 	}
 	slices.Reverse(seconds) // the same number of buckets, but with different rows
-	if _, _, err := openSet(t, all.BucketBy(pipeline.Bucketing{Size: size, Lengths: seconds}), after).Resume(cursor); err == nil {
+	if _, _, err := openDataset(t, all.BucketBy(pipeline.Bucketing{Size: size, Lengths: seconds}), after).Resume(cursor); err == nil {
 		t.Error("Resume with different row lengths succeeded, want an error")
 	}
 }
 
-func TestBadLengths(t *testing.T) {
+func TestBucketingRejectsInvalidLengths(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "clips.jsonl")
 	if err := os.WriteFile(file, []byte(`{"id": 0, "s": 1.5}`+"\n"+`{"id": 1}`+"\n"+`{"id": 2, "s": 0}`), 0o666); err != nil {
 		t.Fatal(err)
@@ -103,7 +103,7 @@ func TestBadLengths(t *testing.T) {
 		`column named "t"`:                             all.Bucket(4, "t"),
 		"specify only one":                             all.BucketBy(pipeline.Bucketing{Size: 4, Column: "id", Lengths: []float64{1, 1, 1}}),
 		"mixed dataset by an array of lengths":         all.Weighted([]float64{1, 1, 1}, 0).BucketBy(pipeline.Bucketing{Size: 4, Lengths: []float64{1, 1, 1}}),
-		"8.5: the number of tokens must be an integer": documents(t, 0, 3).BucketBy(pipeline.Bucketing{Size: 8.5}),
+		"8.5: the number of tokens must be an integer": writeDocuments(t, 0, 3).BucketBy(pipeline.Bucketing{Size: 8.5}),
 	} {
 		if _, err := d.Open(t.Context(), pipeline.Config{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error is %v, want %q", err, want)
@@ -111,7 +111,7 @@ func TestBadLengths(t *testing.T) {
 	}
 	filled := pipeline.Files(file, shards.Options{Fill: map[string]float64{"s": 4}})
 	for want, d := range map[int]pipeline.Dataset{1: all.Select([]int{0, 2}).Bucket(4, "s"), 2: filled.Bucket(4, "s"), 3: given(0.5, 0, 0, 0)} {
-		if got := openSet(t, d, pipeline.Config{}).Len(); got != want {
+		if got := openDataset(t, d, pipeline.Config{}).Len(); got != want {
 			t.Errorf("there are %d buckets, want %d", got, want)
 		}
 	}

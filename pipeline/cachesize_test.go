@@ -64,7 +64,7 @@ func (m machine) open(order, size string) (ranks []*pipeline.Pipeline, warnings 
 		}
 	}
 	for cfg.Rank = range m.ranks {
-		ranks = append(ranks, openSet(m.t, m.data, cfg))
+		ranks = append(ranks, openDataset(m.t, m.data, cfg))
 	}
 	return ranks, func() []string {
 		mu.Lock()
@@ -74,14 +74,14 @@ func (m machine) open(order, size string) (ranks []*pipeline.Pipeline, warnings 
 }
 
 // read reads one epoch on all ranks in lockstep. It stops early if shouldStop returns true.
-func (m machine) read(ranks []*pipeline.Pipeline, enough func() bool) {
+func (m machine) read(ranks []*pipeline.Pipeline, shouldStop func() bool) {
 	var loops []func() (*batch.Batch, error, bool)
 	for _, p := range ranks {
 		next, stop := iter.Pull2(p.Epoch(m.t.Context(), 0, 0))
 		defer stop()
 		loops = append(loops, next)
 	}
-	for step := 0; step < ranks[0].Steps() && !enough(); step++ {
+	for step := 0; step < ranks[0].Steps() && !shouldStop(); step++ {
 		for _, next := range loops {
 			if _, err, _ := next(); err != nil {
 				m.t.Fatal(err)
@@ -92,7 +92,7 @@ func (m machine) read(ranks []*pipeline.Pipeline, enough func() bool) {
 
 // checkFitsInCache checks that, with the given sampling order and cache size, an epoch downloads each shard about
 // once and causes no cache warning.
-func (m machine) wantFit(order, size string) {
+func (m machine) checkFitsInCache(order, size string) {
 	m.t.Helper()
 	ranks, warnings := m.open(order, size)
 	m.server.Reset()
@@ -104,7 +104,7 @@ func (m machine) wantFit(order, size string) {
 
 // Open warns if the cache is large enough for one source on one rank, but not for all sources and ranks together. The
 // warning suggests a cache size and a sampling order, and either one must fix the problem.
-func TestAdviceFits(t *testing.T) {
+func TestSmallCacheWarningSuggestsWorkingSettings(t *testing.T) {
 	for name, c := range map[string]struct {
 		sources, files, ranks, perRank int
 		size                           string
@@ -119,15 +119,15 @@ func TestAdviceFits(t *testing.T) {
 			if advice == nil || len(warnings()) != c.ranks {
 				t.Fatalf("warnings = %q, want one per rank that suggests a cache size and an order", warnings())
 			}
-			m.wantFit("streaming", advice[1])
-			m.wantFit(advice[2], c.size)
+			m.checkFitsInCache("streaming", advice[1])
+			m.checkFitsInCache(advice[2], c.size)
 		})
 	}
 }
 
 // Open fails if the cache is too small for even one source. The error suggests a larger cache or fewer lanes, and
 // either one must fix the problem.
-func TestRefusalNamesLanes(t *testing.T) {
+func TestSmallCacheErrorSuggestsWorkingSettings(t *testing.T) {
 	m := newMachine(t, 1, 16, 1, 16)
 	cfg := pipeline.Config{BatchSize: m.perRank, Order: "streaming"}
 	cfg.Cache, cfg.CacheSize = t.TempDir(), 900_000
@@ -136,13 +136,13 @@ func TestRefusalNamesLanes(t *testing.T) {
 	if advice == nil {
 		t.Fatal(err)
 	}
-	m.wantFit("streaming", advice[1])
-	m.wantFit(advice[2], "900KB")
+	m.checkFitsInCache("streaming", advice[1])
+	m.checkFitsInCache(advice[2], "900KB")
 }
 
 // Without LOCAL_WORLD_SIZE, the ranks discover that they share a cache only when it runs out of space. The warning
 // must then suggest a cache size that is large enough for all ranks.
-func TestAdviceCountsUnknownRanks(t *testing.T) {
+func TestSuggestedCacheSizeCoversAllLocalRanks(t *testing.T) {
 	m := newMachine(t, 1, 24, 4, 2)
 	t.Setenv("LOCAL_WORLD_SIZE", "")
 	ranks, warnings := m.open("streaming", "700KB")
@@ -154,5 +154,5 @@ func TestAdviceCountsUnknownRanks(t *testing.T) {
 	if advice == nil {
 		t.Fatalf("warnings = %q, want a suggested cache size for 4 ranks", warnings())
 	}
-	m.wantFit("streaming", advice[1])
+	m.checkFitsInCache("streaming", advice[1])
 }

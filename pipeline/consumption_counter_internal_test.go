@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
 )
 
-func TestCountingPlansNoStepAgain(t *testing.T) {
+func TestStepFinderReusesCachedSteps(t *testing.T) {
 	planned := 0
 	at := func(index int) batch.Step {
 		planned++

@@ -14,14 +14,14 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-func behindFeeder(t *testing.T, source pinned.Source) pinned.Source {
+func wrapInFeeder(t *testing.T, source pinned.Source) pinned.Source {
 	host := pinned.NewHost()
 	feeder := pinned.NewFeeder(source, host, pinned.FeederConfig{})
 	t.Cleanup(func() { feeder.Close(); host.Close() })
 	return feeder.Epochs
 }
 
-func behindMap(_ *testing.T, source pinned.Source) pinned.Source {
+func wrapInLoaderMap(_ *testing.T, source pinned.Source) pinned.Source {
 	rebuild := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 		return batch.From(b.Step, b.Column("n"))
 	}
@@ -31,15 +31,15 @@ func behindMap(_ *testing.T, source pinned.Source) pinned.Source {
 	}
 }
 
-func TestConsumedOmitsBatchesPrefetchedAtABreak(t *testing.T) {
+func TestConsumedExcludesPrefetchedBatchesAfterBreak(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "rows.jsonl")
 	if err := os.WriteFile(path, []byte(strings.Repeat("{\"n\":1}\n", 200)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for name, behind := range map[string]func(*testing.T, pinned.Source) pinned.Source{
-		"Feeder": behindFeeder,
-		"Map":    behindMap,
-		"both":   func(t *testing.T, s pinned.Source) pinned.Source { return behindFeeder(t, behindMap(t, s)) },
+		"Feeder": wrapInFeeder,
+		"Map":    wrapInLoaderMap,
+		"both":   func(t *testing.T, s pinned.Source) pinned.Source { return wrapInFeeder(t, wrapInLoaderMap(t, s)) },
 	} {
 		for _, stride := range []int{3, 10} { // 3 continues at the next step, and 10 skips steps
 			p, err := pipeline.Stream(path, pipeline.Streaming{Window: 8}).Open(t.Context(), pipeline.Config{BatchSize: 4})

@@ -12,11 +12,11 @@ import (
 
 // Consumed reports exactly the rows and tokens that the training loop received, even if the run skips steps, leaves
 // epochs early, and resumes with a different world size or gradient accumulation.
-func TestConsumedIsWhatWasDelivered(t *testing.T) {
-	for seed := range streamCases(t, 12) {
+func TestConsumedMatchesDeliveredRows(t *testing.T) {
+	for seed := range numRandomCases(t, 12) {
 		random := rand.New(rand.NewPCG(seed, 6))
 		d := randomStream(t, random)
-		cfg := pipeline.Config{Seed: seed, GlobalBatch: 12, Tail: anyOf(random, sampler.Pad, sampler.Drop, sampler.Uneven)}
+		cfg := pipeline.Config{Seed: seed, GlobalBatch: 12, Tail: randomChoice(random, sampler.Pad, sampler.Drop, sampler.Uneven)}
 		cfg.Warn = func(string) {}
 		want := make([]pipeline.Consumption, 3)
 		var at sampler.Cursor
@@ -25,13 +25,13 @@ func TestConsumedIsWhatWasDelivered(t *testing.T) {
 			steps, skipped := 1+random.IntN(4), random.IntN(3)
 			var cursors []sampler.Cursor
 			for cfg.Rank = range cfg.World {
-				p := openSet(t, d, cfg)
+				p := openDataset(t, d, cfg)
 				epoch, skip, err := p.Resume(at)
 				if err != nil {
 					t.Fatal(err)
 				}
-				last := countSteps(t, p, epoch, skip, steps, cfg.Accumulation, want)
-				last = countSteps(t, p, last.Epoch, last.Index+1+skipped*cfg.Accumulation, steps, cfg.Accumulation, want)
+				last := consumeSteps(t, p, epoch, skip, steps, cfg.Accumulation, want)
+				last = consumeSteps(t, p, last.Epoch, last.Index+1+skipped*cfg.Accumulation, steps, cfg.Accumulation, want)
 				cursors = append(cursors, p.Cursor(last))
 				p.Close()
 			}
@@ -54,7 +54,7 @@ func TestConsumedIsWhatWasDelivered(t *testing.T) {
 
 // consumeSteps reads the given number of optimizer steps, and adds each source's rows, tokens and padding to counts.
 // It returns the position of the last batch.
-func countSteps(t *testing.T, p *pipeline.Pipeline, epoch, skip, steps, accumulation int, counts []pipeline.Consumption) (last batch.Step) {
+func consumeSteps(t *testing.T, p *pipeline.Pipeline, epoch, skip, steps, accumulation int, counts []pipeline.Consumption) (last batch.Step) {
 	for b, err := range p.Epochs(t.Context(), epoch, skip, epoch+9) {
 		if err != nil {
 			t.Fatal(err)

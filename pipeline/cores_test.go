@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-func TestRanksDivideTheCores(t *testing.T) {
+func TestCPUCoresAreDividedAmongLocalRanks(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(32))
 	t.Setenv("GOMAXPROCS", "32")
 	t.Setenv("LOCAL_WORLD_SIZE", "8")

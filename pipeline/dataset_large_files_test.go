@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestStreamingKeepsALargeFileOnOneRank(t *testing.T) {
+func TestStreamingAssignsEachLargeFileToOneRank(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it decodes files of more than one shard")
 	}
@@ -48,7 +48,7 @@ func TestStreamingKeepsALargeFileOnOneRank(t *testing.T) {
 		"pack":   pipeline.Concat(files.Pack(pipeline.Packing{Length: 2})),
 	} {
 		for seed := range uint64(6) {
-			p := openSet(t, set, pipeline.Config{World: 2, Order: "streaming", Seed: seed})
+			p := openDataset(t, set, pipeline.Config{World: 2, Order: "streaming", Seed: seed})
 			d, read := p.Sampler(), map[int]bool{}
 			for step := range d.Batches().Epoch(0, 0) {
 				read[2*step.Samples[0]/d.Order.Len()] = true
@@ -61,13 +61,13 @@ func TestStreamingKeepsALargeFileOnOneRank(t *testing.T) {
 	t.Setenv("LOCAL_WORLD_SIZE", "2")
 	for world, want := range map[int]bool{4: false, 128: true} {
 		warnings = nil
-		openSet(t, pipeline.Files(index, opts), pipeline.Config{World: world, Order: "streaming", Options: shards.Options{Warn: opts.Warn}}).Close()
+		openDataset(t, pipeline.Files(index, opts), pipeline.Config{World: world, Order: "streaming", Options: shards.Options{Warn: opts.Warn}}).Close()
 		if slices.ContainsFunc(warnings, func(w string) bool { return strings.Contains(w, "shardfeed convert") }) != want {
 			t.Errorf("%d machines and 2 files give the warnings %q", world/2, warnings)
 		}
 	}
 	warnings, opts.Cache = nil, t.TempDir()
-	openSet(t, pipeline.Files(server.URL+"/a.jsonl.gz", opts), pipeline.Config{World: 4, Options: shards.Options{Warn: opts.Warn}}).Close()
+	openDataset(t, pipeline.Files(server.URL+"/a.jsonl.gz", opts), pipeline.Config{World: 4, Options: shards.Options{Warn: opts.Warn}}).Close()
 	if len(warnings) != 1 || !strings.Contains(warnings[0], "more than its share") {
 		t.Errorf("one large file in the default order gives the warnings %q", warnings)
 	}

@@ -39,7 +39,7 @@ func TestSourcesOpenInParallel(t *testing.T) {
 	}))
 	cfg := pipeline.Config{}
 	cfg.Cache = t.TempDir()
-	p := openSet(t, pipeline.Concat(sets...).Pack(pipeline.Packing{Length: 4}), cfg)
+	p := openDataset(t, pipeline.Concat(sets...).Pack(pipeline.Packing{Length: 4}), cfg)
 	if p.Len() != sources || len(skipped) < sources {
 		t.Fatalf("there are %d packed rows, and %q were skipped", p.Len(), skipped)
 	}

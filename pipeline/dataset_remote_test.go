@@ -17,11 +17,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestPackedMixtureFetchesItsShare(t *testing.T) {
+func TestPackedMixtureDownloadsOnlyThisRanksShards(t *testing.T) {
 	const files, world = 32, 4
 	dir, rows := t.TempDir(), make([][]int32, 20*files)
 	for i := range rows {
-		rows[i] = slices.Repeat([]int32{int32(i)}, lengthOf(i))
+		rows[i] = slices.Repeat([]int32{int32(i)}, documentLength(i))
 	}
 	for _, name := range []string{"web", "code"} {
 		name = filepath.Join(dir, name)
@@ -56,7 +56,7 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 		}
 		cfg := pipeline.Config{BatchSize: 2, Rank: 1, World: world, Order: order}
 		cfg.Cache, cfg.Warn = t.TempDir(), func(message string) { warnings = append(warnings, message) }
-		p := openSet(t, pipeline.Mix([]pipeline.Dataset{packed("web", "best_fit"), packed("code", "concat")}, []float64{0.7, 0.3}, 0), cfg)
+		p := openDataset(t, pipeline.Mix([]pipeline.Dataset{packed("web", "best_fit"), packed("code", "concat")}, []float64{0.7, 0.3}, 0), cfg)
 		defer p.Close()
 		for b, err := range p.Epochs(t.Context(), 0, 0, 2) {
 			if err != nil {
@@ -87,7 +87,7 @@ func TestPackedMixtureFetchesItsShare(t *testing.T) {
 	}
 }
 
-func TestPackIndexedTokens(t *testing.T) {
+func TestPackTokenFileOpenedThroughIndex(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "train.bin")
 	opts := shards.Options{Documents: true, EndOfText: 9, TokenType: batch.Uint16, Cache: t.TempDir()}
 	if err := os.WriteFile(name, batch.Values("", []uint16{1, 2, 9, 3, 9}).Data, 0o666); err != nil {
@@ -96,7 +96,7 @@ func TestPackIndexedTokens(t *testing.T) {
 	if _, err := shards.WriteIndex(name, name+".index", shards.IndexOptions{Options: opts}); err != nil {
 		t.Fatal(err)
 	}
-	got := tokenRows(t, pipeline.Files(name+".index", opts).Pack(pipeline.Packing{Length: 8}), pipeline.Config{}, sampler.Cursor{})
+	got := readTokenRows(t, pipeline.Files(name+".index", opts).Pack(pipeline.Packing{Length: 8}), pipeline.Config{}, sampler.Cursor{})
 	if want := [][][]int{{{0, 1, 2, 9, 3, 9}}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

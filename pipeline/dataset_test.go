@@ -20,31 +20,31 @@ import (
 )
 
 // documentLength returns the number of tokens, from 1 to 23, in the test document with the given ID.
-func lengthOf(document int) int { return 1 + document*document*7%23 }
+func documentLength(document int) int { return 1 + document*document*7%23 }
 
 // datasetModel pairs a dataset with the IDs of the documents that it is expected to yield.
-type model struct {
+type datasetModel struct {
 	pipeline.Dataset
 	name      string
 	documents []int
-	drawn     bool // whether an epoch may repeat or omit documents
+	resampled bool // whether an epoch may repeat or omit documents
 }
 
 // writeDocuments writes a dataset of n documents whose IDs start at first. Document d contains the tokens 100*d,
 // 100*d+1, and so on.
-func documents(t *testing.T, first, n int) model {
-	m, rows := model{name: fmt.Sprint(n)}, make([][]int32, n)
+func writeDocuments(t *testing.T, first, n int) datasetModel {
+	m, rows := datasetModel{name: fmt.Sprint(n)}, make([][]int32, n)
 	for i := range rows {
 		m.documents = append(m.documents, first+i)
-		for k := range lengthOf(first + i) {
+		for k := range documentLength(first + i) {
 			rows[i] = append(rows[i], int32(100*(first+i)+k))
 		}
 	}
-	m.Dataset = pipeline.Files(write(t, batch.Ragged("input_ids", rows)), shards.Options{})
+	m.Dataset = pipeline.Files(writeShards(t, batch.Ragged("input_ids", rows)), shards.Options{})
 	return m
 }
 
-func openSet(t testing.TB, d pipeline.Dataset, cfg pipeline.Config) *pipeline.Pipeline {
+func openDataset(t testing.TB, d pipeline.Dataset, cfg pipeline.Config) *pipeline.Pipeline {
 	t.Helper()
 	if cfg.Warn == nil {
 		cfg.Warn = func(string) {}
@@ -59,10 +59,10 @@ func openSet(t testing.TB, d pipeline.Dataset, cfg pipeline.Config) *pipeline.Pi
 
 // readTokenRows resumes d from a cursor on all ranks, and returns the sorted rows of each remaining step in the
 // epoch. Each row is its source index followed by its tokens, without padding.
-func tokenRows(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampler.Cursor) (steps [][][]int) {
+func readTokenRows(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampler.Cursor) (steps [][][]int) {
 	t.Helper()
 	for cfg.Rank = range max(1, cfg.World) {
-		p := openSet(t, d, cfg)
+		p := openDataset(t, d, cfg)
 		epoch, skip, err := p.Resume(from)
 		if err != nil {
 			t.Fatal(err)
@@ -93,11 +93,11 @@ func tokenRows(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampl
 
 // randomComposition combines the datasets in files with random Select, Weighted, Mix and Concat operations, nested to
 // the given depth.
-func randomModel(random *rand.Rand, files []model, depth int) model {
+func randomComposition(random *rand.Rand, files []datasetModel, depth int) datasetModel {
 	if depth == 0 {
 		return files[random.IntN(len(files))]
 	}
-	a, b := randomModel(random, files, depth-1), randomModel(random, files, random.IntN(depth))
+	a, b := randomComposition(random, files, depth-1), randomComposition(random, files, random.IntN(depth))
 	both, op := slices.Concat(a.documents, b.documents), random.IntN(7)
 	switch op {
 	case 0, 1:
@@ -105,25 +105,25 @@ func randomModel(random *rand.Rand, files []model, depth int) model {
 		if op == 0 {
 			slices.Sort(rows)
 		}
-		if a.drawn { // select every row, because the model's length must equal len(documents)
-			return model{a.Select(random.Perm(len(a.documents))), a.name + ".select", a.documents, true}
+		if a.resampled { // select every row, because the model's length must equal len(documents)
+			return datasetModel{a.Select(random.Perm(len(a.documents))), a.name + ".select", a.documents, true}
 		}
-		m := model{Dataset: a.Select(rows), name: a.name + ".select"}
+		m := datasetModel{Dataset: a.Select(rows), name: a.name + ".select"}
 		for _, row := range rows {
 			m.documents = append(m.documents, a.documents[row])
 		}
 		return m
 	case 2:
-		return model{a.Weighted(slices.Repeat([]float64{1}, len(a.documents)), 0), a.name + ".weighted", a.documents, true}
+		return datasetModel{a.Weighted(slices.Repeat([]float64{1}, len(a.documents)), 0), a.name + ".weighted", a.documents, true}
 	case 3:
-		return model{pipeline.Mix([]pipeline.Dataset{a.Dataset, b.Dataset}, []float64{random.Float64(), 1}, 0), "mix(" + a.name + ", " + b.name + ")", both, true}
+		return datasetModel{pipeline.Mix([]pipeline.Dataset{a.Dataset, b.Dataset}, []float64{random.Float64(), 1}, 0), "mix(" + a.name + ", " + b.name + ")", both, true}
 	}
-	return model{pipeline.Concat(a.Dataset, b.Dataset), "concat(" + a.name + ", " + b.name + ")", both, a.drawn || b.drawn}
+	return datasetModel{pipeline.Concat(a.Dataset, b.Dataset), "concat(" + a.name + ", " + b.name + ")", both, a.resampled || b.resampled}
 }
 
-func TestRandomCompositions(t *testing.T) {
+func TestRandomlyComposedDatasetsYieldExpectedTokens(t *testing.T) {
 	random, cache := rand.New(rand.NewPCG(2, 8)), t.TempDir()
-	files := []model{documents(t, 1, 37), documents(t, 100, 18), documents(t, 200, 25)}
+	files := []datasetModel{writeDocuments(t, 1, 37), writeDocuments(t, 100, 18), writeDocuments(t, 200, 25)}
 	for round := range long.PickNightly(t, 48, 12) {
 		if testing.Short() && round == 12 {
 			break
@@ -136,27 +136,27 @@ func TestRandomCompositions(t *testing.T) {
 			},
 			func(d pipeline.Dataset) pipeline.Dataset { return d.Bucket(30, "") },
 		}[round%4]
-		m, share := randomModel(random, files, random.IntN(3)), 0.0
+		m, share := randomComposition(random, files, random.IntN(3)), 0.0
 		switch m.Dataset = group(m.Dataset); round % 3 {
 		case 1:
 			m.Dataset = pipeline.Concat(m.Split(0.4, random.Uint64(), nil))
 		case 2:
-			share, m.drawn, m.documents = float64(1+random.IntN(9))/10, true, slices.Concat(m.documents, files[1].documents)
+			share, m.resampled, m.documents = float64(1+random.IntN(9))/10, true, slices.Concat(m.documents, files[1].documents)
 			m.Dataset = pipeline.Mix([]pipeline.Dataset{m.Dataset, group(files[1].Dataset)}, []float64{1 - share, share}, 500)
 		}
 		cfg := pipeline.Config{GlobalBatch: 3 + random.IntN(5), Seed: random.Uint64(), Order: []string{"shuffled", "streaming", "interleaved", "sequential", "streaming"}[random.IntN(5)]}
 		cfg.Cache = cache
 		t.Run(fmt.Sprint(round, " ", m.name, " ", cfg.Order), func(t *testing.T) {
-			p, epoch := openSet(t, m.Dataset, cfg), round%5
-			whole := tokenRows(t, m.Dataset, cfg, p.Cursor(batch.Step{Epoch: epoch, Index: -1}))
+			p, epoch := openDataset(t, m.Dataset, cfg), round%5
+			whole := readTokenRows(t, m.Dataset, cfg, p.Cursor(batch.Step{Epoch: epoch, Index: -1}))
 			done := round % len(whole)
 			cfg.World = 3
-			if rest := tokenRows(t, m.Dataset, cfg, p.Cursor(batch.Step{Epoch: epoch, Index: done - 1})); !reflect.DeepEqual(rest, whole[done:]) {
+			if rest := readTokenRows(t, m.Dataset, cfg, p.Cursor(batch.Step{Epoch: epoch, Index: done - 1})); !reflect.DeepEqual(rest, whole[done:]) {
 				t.Errorf("rows after resuming on 3 ranks = %v, want %v", rest, whole[done:])
 			}
 			left := map[int]int{}
 			for _, d := range m.documents {
-				for k := range lengthOf(d) {
+				for k := range documentLength(d) {
 					left[100*d+k]++
 				}
 			}
@@ -180,7 +180,7 @@ func TestRandomCompositions(t *testing.T) {
 				t.Errorf("the share of tokens is %v, want %v", got, share)
 			}
 			for token, n := range left {
-				if n != 0 && !m.drawn {
+				if n != 0 && !m.resampled {
 					t.Fatalf("token %d: expected count minus delivered count = %d, want 0", token, n)
 				}
 			}
@@ -188,10 +188,10 @@ func TestRandomCompositions(t *testing.T) {
 	}
 }
 
-func TestFlattenNumbersTheDocuments(t *testing.T) {
-	data := pipeline.Files(write(t, batch.Ragged("input_ids", [][]int32{{1, 2}, {3, 4, 5}, {6}})), shards.Options{})
+func TestFlattenedPackingAssignsSequenceIndices(t *testing.T) {
+	data := pipeline.Files(writeShards(t, batch.Ragged("input_ids", [][]int32{{1, 2}, {3, 4, 5}, {6}})), shards.Options{})
 	packing := pipeline.Packing{Length: 4, Strategy: "concat", Flatten: true}
-	b, err := openSet(t, data.Pack(packing), pipeline.Config{BatchSize: 2}).Read(t.Context(), batch.Step{Samples: []int{0, 1}})
+	b, err := openDataset(t, data.Pack(packing), pipeline.Config{BatchSize: 2}).Read(t.Context(), batch.Step{Samples: []int{0, 1}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -202,10 +202,10 @@ func TestFlattenNumbersTheDocuments(t *testing.T) {
 	}
 }
 
-func TestPlanIsMadeAgain(t *testing.T) {
-	d, cfg := documents(t, 1, 30).Pack(pipeline.Packing{Length: 32}), pipeline.Config{BatchSize: 2}
+func TestCorruptCachedPackingPlanIsRebuilt(t *testing.T) {
+	d, cfg := writeDocuments(t, 1, 30).Pack(pipeline.Packing{Length: 32}), pipeline.Config{BatchSize: 2}
 	cfg.Cache = t.TempDir()
-	want := tokenRows(t, d, cfg, sampler.Cursor{})
+	want := readTokenRows(t, d, cfg, sampler.Cursor{})
 	files, _ := filepath.Glob(filepath.Join(cfg.Cache, "groups-*", "[aw]*"))
 	if len(files) != 4 {
 		t.Fatalf("the plan of 3 shards has the files %q", files)
@@ -219,30 +219,30 @@ func TestPlanIsMadeAgain(t *testing.T) {
 				if err := os.WriteFile(name, bad, 0o666); err != nil {
 					t.Fatal(err)
 				}
-				if got := tokenRows(t, d, cfg, sampler.Cursor{}); !reflect.DeepEqual(got, want) {
+				if got := readTokenRows(t, d, cfg, sampler.Cursor{}); !reflect.DeepEqual(got, want) {
 					t.Fatalf("the rows changed after corrupting byte %d of %s", at, name)
 				}
 			}
 		}
 	}
-	if cfg.Cache = files[0]; !reflect.DeepEqual(tokenRows(t, d, cfg, sampler.Cursor{}), want) {
+	if cfg.Cache = files[0]; !reflect.DeepEqual(readTokenRows(t, d, cfg, sampler.Cursor{}), want) {
 		t.Error("the rows changed with an unwritable cache")
 	}
 }
 
 // The rows and cursors of plain, mixed and bucketed datasets must match the recorded checksums, because saved
 // checkpoints depend on them. To change the rows, introduce a new name for the sampling order or packing strategy.
-func TestCompositionsKeepTheirRows(t *testing.T) {
-	a, b := documents(t, 1, 57), documents(t, 100, 38)
+func TestComposedDatasetsMatchGoldenChecksums(t *testing.T) {
+	a, b := writeDocuments(t, 1, 57), writeDocuments(t, 100, 38)
 	some, _ := a.Split(0.8, 3, nil)
 	mixed := pipeline.Mix([]pipeline.Dataset{some.Pack(pipeline.Packing{Length: 16}), b.Pack(pipeline.Packing{Length: 16, Strategy: "concat"})}, []float64{0.7, 0.3}, 0)
 	var got []string
 	for _, order := range []string{"shuffled", "streaming"} {
 		for _, d := range []pipeline.Dataset{a.Dataset, mixed, b.Bucket(40, "")} {
 			cfg := pipeline.Config{BatchSize: 4, Order: order, Seed: 5, Options: shards.Options{Cache: t.TempDir()}}
-			c := openSet(t, d, cfg).Cursor(batch.Step{Epoch: 2})
+			c := openDataset(t, d, cfg).Cursor(batch.Step{Epoch: 2})
 			name, _, _ := strings.Cut(c.Order, "; the sources")
-			got = append(got, fmt.Sprintf("%08x", crc32.ChecksumIEEE(fmt.Append(nil, name, tokenRows(t, d, cfg, c)))))
+			got = append(got, fmt.Sprintf("%08x", crc32.ChecksumIEEE(fmt.Append(nil, name, readTokenRows(t, d, cfg, c)))))
 		}
 	}
 	if want := "fddeaa9c bd703171 a62c955e 2245ae28 4586b28b a62c955e"; strings.Join(got, " ") != want {

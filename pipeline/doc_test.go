@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-func TestPackageCommentResume(t *testing.T) {
-	dir := write(t, ids(1000))
+func TestResumeExampleInPackageDoc(t *testing.T) {
+	dir := writeShards(t, idColumn(1000))
 	open := func(cfg pipeline.Config) *pipeline.Pipeline {
 		p, err := pipeline.Open(t.Context(), dir, cfg)
 		if err != nil {

@@ -45,7 +45,7 @@ func (d rowsWithDamage) Read(_ context.Context, step batch.Step) (*batch.Batch, 
 
 // describeBatches reads epoch 0 from step skip, and formats each batch as "[IDs] padding [dropped samples]". It
 // checks that the error of each dropped sample satisfies isCause.
-func keptAndDropped(t *testing.T, p *pipeline.Pipeline, skip int, isCause func(error) bool) (steps []string) {
+func describeBatches(t *testing.T, p *pipeline.Pipeline, skip int, isCause func(error) bool) (steps []string) {
 	t.Helper()
 	for b, err := range p.Epoch(t.Context(), 0, skip) {
 		if err != nil {
@@ -64,7 +64,7 @@ func keptAndDropped(t *testing.T, p *pipeline.Pipeline, skip int, isCause func(e
 }
 
 // writeIDShards writes the IDs 0 to 10 into shards of 4 rows, and returns the directory.
-func shardsOfIDs(t *testing.T) string {
+func writeIDShards(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 4})
 	if err != nil {
@@ -79,7 +79,7 @@ func shardsOfIDs(t *testing.T) string {
 func TestDropBad(t *testing.T) {
 	damage := rowsWithDamage{1, 4, 5, 6, 7}
 	isCause := func(err error) bool { return errors.Is(err, errDamagedRow) }
-	files := pipeline.Files(shardsOfIDs(t), shards.Options{})
+	files := pipeline.Files(writeIDShards(t), shards.Options{})
 	failing := func(data pipeline.Dataset) func(pipeline.Config) (*pipeline.Pipeline, error) {
 		return func(cfg pipeline.Config) (*pipeline.Pipeline, error) {
 			cfg.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) { return b, damage.check(b.Samples) }
@@ -92,7 +92,7 @@ func TestDropBad(t *testing.T) {
 			return pipeline.Own("rows", damage).Open(t.Context(), cfg)
 		},
 		"Files":  failing(files),
-		"Concat": failing(pipeline.Concat(files.Select([]int{0, 1, 2}), pipeline.Files(shardsOfIDs(t), shards.Options{}).Select([]int{3, 4, 5, 6, 7, 8, 9, 10}))),
+		"Concat": failing(pipeline.Concat(files.Select([]int{0, 1, 2}), pipeline.Files(writeIDShards(t), shards.Options{}).Select([]int{3, 4, 5, 6, 7, 8, 9, 10}))),
 	} {
 		t.Run(name, func(t *testing.T) {
 			want := []string{"[0 2 3] 0 [1]", "[] 0 [4 5 6 7]", "[8 9 10] 0 []"}
@@ -102,7 +102,7 @@ func TestDropBad(t *testing.T) {
 			}
 			defer p.Close()
 			for skip := range want { // later iterations already know the bad rows, but must still report them
-				if got := keptAndDropped(t, p, skip, isCause); !slices.Equal(got, want[skip:]) {
+				if got := describeBatches(t, p, skip, isCause); !slices.Equal(got, want[skip:]) {
 					t.Errorf("from step %d: got %q, want %q", skip, got, want[skip:])
 				}
 			}
@@ -110,7 +110,7 @@ func TestDropBad(t *testing.T) {
 	}
 }
 
-func TestDropBadListsNoPadding(t *testing.T) {
+func TestDropBadDoesNotReportPaddingRows(t *testing.T) {
 	cfg := pipeline.Config{BatchSize: 6, Rank: 1, World: 2, Order: "sequential", DropBad: true, Options: shards.Options{SkipBad: 5}}
 	p, err := pipeline.New(rowsWithDamage{0, 3}, cfg)
 	if err != nil {
@@ -127,8 +127,8 @@ func TestDropBadListsNoPadding(t *testing.T) {
 	}
 }
 
-func TestDropBadLostShard(t *testing.T) {
-	dir := shardsOfIDs(t)
+func TestDropBadDropsRowsOfMissingShard(t *testing.T) {
+	dir := writeIDShards(t)
 	files, _ := filepath.Glob(filepath.Join(dir, "*.arrow"))
 	if err := os.Remove(files[1]); err != nil {
 		t.Fatal(err)
@@ -140,7 +140,7 @@ func TestDropBadLostShard(t *testing.T) {
 	defer p.Close()
 	isLost := func(err error) bool { return errors.As(err, new(*shards.LostError)) }
 	want := []string{"[0 1 2] 0 []", "[3] 0 [4 5]", "[8] 0 [6 7]", "[9 10] 0 []"}
-	if got := keptAndDropped(t, p, 0, isLost); !slices.Equal(got, want) {
+	if got := describeBatches(t, p, 0, isLost); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -114,7 +114,7 @@ func ExampleConfig_transform() {
 // This example reads an image directory with one subdirectory per class, and yields normalized random crops in
 // channels-first layout.
 func ExampleConfig_images() {
-	folder := makePhotos("cat/1.png", "cat/2.png", "dog/1.png")
+	folder := writeBlackImages("cat/1.png", "cat/2.png", "dog/1.png")
 	defer os.RemoveAll(folder)
 	ctx := context.Background()
 	data, err := pipeline.Open(ctx, folder, pipeline.Config{
@@ -141,7 +141,7 @@ func ExampleConfig_images() {
 }
 
 // writeBlackImages writes a black PNG image for each name to a new temporary directory, and returns the directory.
-func makePhotos(names ...string) string {
+func writeBlackImages(names ...string) string {
 	folder, err := os.MkdirTemp("", "photos")
 	var file bytes.Buffer
 	err = errors.Join(err, png.Encode(&file, image.NewRGBA(image.Rect(0, 0, 64, 48))))

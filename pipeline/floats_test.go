@@ -34,7 +34,7 @@ func floatFieldsJSON(number string) string {
 
 // writeFloatDataset writes a file with one row per number, and returns it as a dataset. kind is "jsonl" or "csv",
 // prefixed with "stream." to get a Stream. If typ is not empty, it sets the column types in Options.Types.
-func floatSource(t *testing.T, kind, typ string, numbers ...string) pipeline.Dataset {
+func writeFloatDataset(t *testing.T, kind, typ string, numbers ...string) pipeline.Dataset {
 	text, columns := "X\n"+strings.Join(numbers, "\n")+"\n", []string{"X"}
 	if strings.HasSuffix(kind, "jsonl") {
 		text, columns = "", []string{"X", "Pointer", "Slice", "Array"} // nested columns need no types
@@ -114,7 +114,7 @@ func checkFloatRows[T any](t *testing.T, d pipeline.Dataset, numbers []string) b
 
 var floatSourceKinds = []string{"jsonl", "csv", "stream.jsonl", "stream.csv"}
 
-func TestScanRoundsTextFloats(t *testing.T) {
+func TestScanRoundsFloatsLikeEncodingJSON(t *testing.T) {
 	for name, numbers := range map[string][]string{
 		"whole":           {"512", "-123456790"},
 		"int64":           {strconv.FormatInt(1<<60+1<<36+1, 10), "9223372036854775807"},
@@ -126,7 +126,7 @@ func TestScanRoundsTextFloats(t *testing.T) {
 	} {
 		for _, kind := range floatSourceKinds {
 			t.Run(name+"/"+kind, func(t *testing.T) {
-				d := floatSource(t, kind, "", numbers...)
+				d := writeFloatDataset(t, kind, "", numbers...)
 				checkFloats[float32](t, kind, d, numbers)
 				checkFloats[float64](t, kind, d, numbers)
 			})
@@ -134,7 +134,7 @@ func TestScanRoundsTextFloats(t *testing.T) {
 	}
 }
 
-func TestTypesCombinesTextFloats(t *testing.T) {
+func TestTypesOptionUnifiesIntAndFloatSources(t *testing.T) {
 	numbers := []string{"1", "123456790", "0.1", "7.038531e-26"}
 	for _, kind := range floatSourceKinds {
 		for _, typ := range []string{"float32", "float64"} {
@@ -142,7 +142,7 @@ func TestTypesCombinesTextFloats(t *testing.T) {
 				continue // the CSV and Stream parsers don't support float32
 			}
 			t.Run(kind+"/"+typ, func(t *testing.T) {
-				whole, fractions := floatSource(t, kind, typ, numbers[:2]...), floatSource(t, kind, typ, numbers[2:]...)
+				whole, fractions := writeFloatDataset(t, kind, typ, numbers[:2]...), writeFloatDataset(t, kind, typ, numbers[2:]...)
 				sets := []pipeline.Dataset{pipeline.Mix([]pipeline.Dataset{fractions, whole}, []float64{1, 1}, 16)}
 				if !strings.HasPrefix(kind, "stream.") {
 					sets = append(sets, pipeline.Concat(whole, whole, fractions))
@@ -157,15 +157,15 @@ func TestTypesCombinesTextFloats(t *testing.T) {
 	}
 }
 
-func TestTextFloatsKeepACommonType(t *testing.T) {
-	whole := floatSource(t, "jsonl", "float64", "1", "2")
+func TestFloatTypeIsIgnoredIfAllSourcesAreIntegers(t *testing.T) {
+	whole := writeFloatDataset(t, "jsonl", "float64", "1", "2")
 	_, typ, warnings, err := scanFloats[struct{ X int }](t, pipeline.Concat(whole, whole))
 	if typ != batch.Int64 || warnings == nil {
 		t.Errorf("got type %v, warnings %q and error %v; want int64 and a warning", typ, warnings, err)
 	}
 }
 
-func TestErrorsOfTextFloats(t *testing.T) {
+func TestFloatConversionErrors(t *testing.T) {
 	// Like Arrow files, NumPy files declare their types, so their integers aren't converted like numbers in text
 	// files.
 	npy := filepath.Join(t.TempDir(), "X.npy")
@@ -175,12 +175,12 @@ func TestErrorsOfTextFloats(t *testing.T) {
 	}
 	typed := pipeline.Files(npy, shards.Options{Types: map[string]string{"X": "float64"}})
 	for want, d := range map[string]pipeline.Dataset{
-		`to "float64" in Options.Types`:  pipeline.Concat(floatSource(t, "jsonl", "", "1"), floatSource(t, "jsonl", "", "0.5")),
-		"out of range for float32":       pipeline.Concat(floatSource(t, "jsonl", "float32", "1"), floatSource(t, "jsonl", "float32", "1e39")),
-		"1e+39 cannot be represented":    floatSource(t, "jsonl", "", "1e39"),
-		`"many": invalid syntax`:         floatSource(t, "csv", "", "1", "many"),
-		"16777217 cannot be represented": pipeline.Concat(floatSource(t, "csv", "", "123456790"), typed),
-		"convert one of the sources":     pipeline.Concat(floatSource(t, "csv", "float64", "0.5"), typed),
+		`to "float64" in Options.Types`:  pipeline.Concat(writeFloatDataset(t, "jsonl", "", "1"), writeFloatDataset(t, "jsonl", "", "0.5")),
+		"out of range for float32":       pipeline.Concat(writeFloatDataset(t, "jsonl", "float32", "1"), writeFloatDataset(t, "jsonl", "float32", "1e39")),
+		"1e+39 cannot be represented":    writeFloatDataset(t, "jsonl", "", "1e39"),
+		`"many": invalid syntax`:         writeFloatDataset(t, "csv", "", "1", "many"),
+		"16777217 cannot be represented": pipeline.Concat(writeFloatDataset(t, "csv", "", "123456790"), typed),
+		"convert one of the sources":     pipeline.Concat(writeFloatDataset(t, "csv", "float64", "0.5"), typed),
 	} {
 		if _, _, _, err := scanFloats[struct{ X float32 }](t, d); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got error %v, want %q", err, want)

@@ -9,9 +9,9 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-func TestFromEachCursor(t *testing.T) {
+func TestFromResumesAfterEveryStep(t *testing.T) {
 	run := func(from sampler.Cursor, epochs int) (steps [][]int, cursors []sampler.Cursor) {
-		p := openSet(t, pipeline.Own("numbers", numbers(10)), pipeline.Config{BatchSize: 4})
+		p := openDataset(t, pipeline.Own("numbers", numbers(10)), pipeline.Config{BatchSize: 4})
 		steps = [][]int{}
 		for b, err := range p.From(t.Context(), from, epochs) {
 			if err != nil {
@@ -35,7 +35,7 @@ func TestFromEachCursor(t *testing.T) {
 		t.Errorf("a cursor past the last epoch gave %v", got)
 	}
 
-	other := openSet(t, pipeline.Own("numbers", numbers(11)), pipeline.Config{BatchSize: 4})
+	other := openDataset(t, pipeline.Own("numbers", numbers(11)), pipeline.Config{BatchSize: 4})
 	var errs []error
 	for _, err := range other.From(t.Context(), cursors[0], 2) {
 		errs = append(errs, err)

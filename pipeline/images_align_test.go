@@ -15,7 +15,7 @@ import (
 
 // gradientImages returns a column of n identical PNG images in which red increases from left to right and green from
 // top to bottom. A pixel's color therefore identifies its relative position.
-func ramps(t *testing.T, name string, n, width, height int) batch.Column {
+func gradientImages(t *testing.T, name string, n, width, height int) batch.Column {
 	m := image.NewRGBA(image.Rect(0, 0, width, height))
 	for y := range height {
 		for x := range width {
@@ -31,11 +31,11 @@ func ramps(t *testing.T, name string, n, width, height int) batch.Column {
 
 // decodeEpoch writes the columns to a dataset, and reads one epoch with the given image options. It returns the bytes
 // of each column, and the warnings.
-func decoded(t *testing.T, images pipeline.Images, columns ...batch.Column) (data map[string][]byte, said []string) {
+func decodeEpoch(t *testing.T, images pipeline.Images, columns ...batch.Column) (data map[string][]byte, warnings []string) {
 	cfg := pipeline.Config{Images: images, BatchSize: 7, Order: "sequential"}
-	cfg.Warn = func(message string) { said = append(said, message) }
+	cfg.Warn = func(message string) { warnings = append(warnings, message) }
 	data = map[string][]byte{}
-	for b, err := range open(t, write(t, columns...), cfg).Epoch(t.Context(), 0, 0) {
+	for b, err := range openPath(t, writeShards(t, columns...), cfg).Epoch(t.Context(), 0, 0) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -43,21 +43,21 @@ func decoded(t *testing.T, images pipeline.Images, columns ...batch.Column) (dat
 			data[c.Name] = append(data[c.Name], b.Column(c.Name).Data...)
 		}
 	}
-	return data, said
+	return data, warnings
 }
 
-var training = pipeline.Images{Height: 16, Width: 16, Crop: "random", Flip: true}
+var randomCropAndFlip = pipeline.Images{Height: 16, Width: 16, Crop: "random", Flip: true}
 
 // If a row contains the same image at two resolutions, both are cropped to the same region. Adding the smaller image
 // doesn't change the crops of the larger one.
-func TestTwoResolutions(t *testing.T) {
+func TestCropsAreAlignedAcrossResolutions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes long with the race detector")
 	}
-	large, small := ramps(t, "photo", 200, 256, 192), ramps(t, "small", 200, 64, 48)
-	alone, _ := decoded(t, training, large)
+	large, small := gradientImages(t, "photo", 200, 256, 192), gradientImages(t, "small", 200, 64, 48)
+	alone, _ := decodeEpoch(t, randomCropAndFlip, large)
 	for _, columns := range [][]batch.Column{{large, small}, {small, large}} {
-		got, said := decoded(t, pipeline.Images{Columns: byColumn{"photo": training, "small": training}}, columns...)
+		got, said := decodeEpoch(t, pipeline.Images{Columns: optionsByColumn{"photo": randomCropAndFlip, "small": randomCropAndFlip}}, columns...)
 		if said != nil || !bytes.Equal(got["photo"], alone["photo"]) {
 			t.Errorf("the crops of the photo have changed, or there are warnings: %q", said)
 		}
@@ -69,7 +69,7 @@ func TestTwoResolutions(t *testing.T) {
 	}
 }
 
-func TestImagesThatDontFollow(t *testing.T) {
+func TestWarnsIfImageColumnsAreCroppedDifferently(t *testing.T) {
 	type options = pipeline.Images
 	center := options{Height: 16, Width: 16}
 	const left, aspect = `is not cropped and flipped in the same way as column "photo"`, `(30×30 pixels) has a different aspect ratio than the 64×48`
@@ -82,31 +82,31 @@ func TestImagesThatDontFollow(t *testing.T) {
 		"not flipped":        {"depth", 64, 48, options{Flip: true}, options{Mode: "gray", Type: batch.Uint16}, left},
 		"not cropped":        {"clean", 64, 48, center, options{}, left},
 		"only it is flipped": {"clean", 64, 48, center, options{Height: 16, Width: 16, Flip: true}, left},
-		"center for random":  {"clean", 32, 24, training, options{Height: 16, Width: 16, Flip: true}, left},
-		"other scale":        {"clean", 64, 48, training, options{Height: 16, Width: 16, Crop: "random", Flip: true, Scale: []float64{0.9, 1}}, left},
+		"center for random":  {"clean", 32, 24, randomCropAndFlip, options{Height: 16, Width: 16, Flip: true}, left},
+		"other scale":        {"clean", 64, 48, randomCropAndFlip, options{Height: 16, Width: 16, Crop: "random", Flip: true, Scale: []float64{0.9, 1}}, left},
 		"no resize":          {"clean", 64, 48, options{Height: 16, Width: 16, Resize: 20}, center, left},
 		"other shape":        {"clean", 64, 48, center, options{Height: 8, Width: 16}, left},
 		"encoded":            {"clean", 64, 48, center, options{Encoded: true}, left},
-		"random, unrelated":  {"positive", 30, 30, training, training, ""},
-		"random, stretched":  {"target", 30, 30, training, training, aspect},
+		"random, unrelated":  {"positive", 30, 30, randomCropAndFlip, randomCropAndFlip, ""},
+		"random, stretched":  {"target", 30, 30, randomCropAndFlip, randomCropAndFlip, aspect},
 		"center, stretched":  {"normals", 30, 30, center, center, aspect},
 
-		"same options":      {"depth", 64, 48, training, options{Height: 4, Width: 4, Crop: "random", Flip: true, Mode: "gray"}, ""},
+		"same options":      {"depth", 64, 48, randomCropAndFlip, options{Height: 4, Width: 4, Crop: "random", Flip: true, Mode: "gray"}, ""},
 		"half of each size": {"clean", 32, 24, options{Height: 16, Width: 16, Resize: 20}, options{Height: 8, Width: 8, Resize: 10}, ""},
-		"rounded size":      {"clean", 21, 16, training, training, ""},
+		"rounded size":      {"clean", 21, 16, randomCropAndFlip, randomCropAndFlip, ""},
 		"whole":             {"normals", 30, 30, options{Height: 16, Width: 16, Crop: "whole"}, options{}, ""},
 		"unrelated":         {"style", 30, 30, center, center, ""},
-		"unrelated, as is":  {"style", 30, 30, training, options{}, ""},
+		"unrelated, as is":  {"style", 30, 30, randomCropAndFlip, options{}, ""},
 	} {
-		images := options{Columns: byColumn{"photo": c.photo, c.column: c.other}}
-		_, said := decoded(t, images, ramps(t, "photo", 20, 64, 48), ramps(t, c.column, 20, c.width, c.height))
+		images := options{Columns: optionsByColumn{"photo": c.photo, c.column: c.other}}
+		_, said := decodeEpoch(t, images, gradientImages(t, "photo", 20, 64, 48), gradientImages(t, c.column, 20, c.width, c.height))
 		if len(said) != min(1, len(c.want)) || c.want != "" && !strings.Contains(said[0], `"`+c.column+`" `+c.want) {
 			t.Errorf("%s: the warnings are %q, want %q", name, said, c.want)
 		}
 	}
 }
 
-func TestArraysThatDontFollow(t *testing.T) {
+func TestWarnsIfAnnotationsAreNotCroppedWithImage(t *testing.T) {
 	floats := func(name string, shape ...int) batch.Column {
 		n := 1
 		for _, side := range shape {
@@ -116,7 +116,7 @@ func TestArraysThatDontFollow(t *testing.T) {
 	}
 	check := func(want bool, columns ...batch.Column) {
 		for _, c := range columns {
-			_, said := decoded(t, training, ramps(t, "photo", 1, 8, 6), c)
+			_, said := decodeEpoch(t, randomCropAndFlip, gradientImages(t, "photo", 1, 8, 6), c)
 			if want != (len(said) == 1) || want && !strings.Contains(said[0], c.Name) {
 				t.Errorf("%v: warnings = %q, want a warning about the column: %t", c.Field, said, want)
 			}
@@ -127,7 +127,7 @@ func TestArraysThatDontFollow(t *testing.T) {
 	check(false, floats("joints", 7), floats("box_office"), floats("x1"), floats("features", 5, 9), floats("loss_mask", 4))
 }
 
-func TestMeanOf255(t *testing.T) {
+func TestWarnsIfMeanOrStdIsNotScaledToUnitRange(t *testing.T) {
 	for _, c := range []struct {
 		mean, std []float64
 		warnings  int
@@ -139,7 +139,7 @@ func TestMeanOf255(t *testing.T) {
 		{[]float64{1}, []float64{2}, 0},
 	} {
 		each := pipeline.Images{Type: batch.Float32, Mean: c.mean, Std: c.std}
-		_, said := decoded(t, pipeline.Images{Columns: byColumn{"photo": each, "clean": each}}, ramps(t, "photo", 1, 2, 2), ramps(t, "clean", 1, 2, 2))
+		_, said := decodeEpoch(t, pipeline.Images{Columns: optionsByColumn{"photo": each, "clean": each}}, gradientImages(t, "photo", 1, 2, 2), gradientImages(t, "clean", 1, 2, 2))
 		if len(said) != c.warnings || said != nil && !strings.Contains(said[0], "divide both by 255") {
 			t.Errorf("mean %v, std %v: warnings = %q, want %d about dividing by 255", c.mean, c.std, said, c.warnings)
 		}
@@ -148,13 +148,13 @@ func TestMeanOf255(t *testing.T) {
 
 // When Weighted repeats a sample, the sample gets a different random crop in each optimizer step. Gradient
 // accumulation doesn't change the crops.
-func TestRepeatedSampleGetsOtherCrops(t *testing.T) {
+func TestRepeatedSampleGetsDifferentCrops(t *testing.T) {
 	const length = 8
-	data := filesAt(write(t, ramps(t, "photo", 1, 40, 30))).Weighted([]float64{1}, length)
+	data := filesDataset(writeShards(t, gradientImages(t, "photo", 1, 40, 30))).Weighted([]float64{1}, length)
 	crops := func(size, accumulation int) (all []string) {
 		cfg := pipeline.Config{BatchSize: size, Accumulation: accumulation}
 		cfg.Images = pipeline.Images{Height: 4, Width: 4, Crop: "random"}
-		for b, err := range openSet(t, data, cfg).Epoch(t.Context(), 0, 0) {
+		for b, err := range openDataset(t, data, cfg).Epoch(t.Context(), 0, 0) {
 			if err != nil {
 				t.Fatal(err)
 			}

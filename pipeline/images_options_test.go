@@ -13,14 +13,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-type byColumn = map[string]pipeline.Images
+type optionsByColumn = map[string]pipeline.Images
 
-var labels = pipeline.Images{Mode: "labels"}
+var maskOptions = pipeline.Images{Mode: "labels"}
 
-func TestBadImageOptions(t *testing.T) {
-	path := write(t, batch.Ragged("mask", pictures(t, 2)), batch.Ragged("photo", pictures(t, 2)), ids(2))
-	for want, columns := range map[string]byColumn{
-		`"photo": invalid Images.Scale [1 0.5]`:       {"mask": labels, "photo": {Height: 2, Width: 2, Crop: "random", Scale: []float64{1, 0.5}}},
+func TestInvalidImageOptionsAreRejected(t *testing.T) {
+	path := writeShards(t, batch.Ragged("mask", encodePNGs(t, 2)), batch.Ragged("photo", encodePNGs(t, 2)), idColumn(2))
+	for want, columns := range map[string]optionsByColumn{
+		`"photo": invalid Images.Scale [1 0.5]`:       {"mask": maskOptions, "photo": {Height: 2, Width: 2, Crop: "random", Scale: []float64{1, 0.5}}},
 		"invalid Images.Ratio [2]":                    {"photo": {Height: 2, Width: 2, Crop: "random", Ratio: []float64{2}}},
 		"apply only to random crops":                  {"photo": {Scale: []float64{0.5, 1}}},
 		"invalid Images.Resize 3":                     {"photo": {Height: 2, Width: 4, Resize: 3}},
@@ -31,8 +31,8 @@ func TestBadImageOptions(t *testing.T) {
 		"cannot be used with label masks; omit it":    {"mask": {Mode: "labels", Interpolation: "bicubic"}},
 		"Images.Mean cannot be used with label masks": {"mask": {Mode: "labels", Mean: []float64{1}}},
 		"different values for Images.Flip":            {"mask": {Mode: "labels", Flip: true}},
-		`"id", which does not contain image files`:    {"id": labels},
-		`"masks", which is not among the loaded`:      {"masks": labels},
+		`"id", which does not contain image files`:    {"id": maskOptions},
+		`"masks", which is not among the loaded`:      {"masks": maskOptions},
 	} {
 		if _, err := pipeline.Open(t.Context(), path, pipeline.Config{Images: pipeline.Images{Columns: columns}}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Open returned %v, want an error containing %q", err, want)
@@ -42,12 +42,12 @@ func TestBadImageOptions(t *testing.T) {
 
 // With several image columns, a mask is paired with the main image and cropped to the same region, even if their
 // output sizes differ.
-func TestMaskFindsPhoto(t *testing.T) {
+func TestMaskIsCroppedLikeMainImage(t *testing.T) {
 	var columns []shards.Column
 	for _, name := range []string{"preview", "depth", "mask", "photo"} {
 		columns = append(columns, shards.Column{Field: batch.Field{Name: name}, Kind: "image"})
 	}
-	im := pipeline.Images{Height: 10, Width: 20, Columns: byColumn{"preview": {}, "depth": {Flip: true}, "mask": {Height: 5, Width: 5, Mode: "labels"}}}
+	im := pipeline.Images{Height: 10, Width: 20, Columns: optionsByColumn{"preview": {}, "depth": {Flip: true}, "mask": {Height: 5, Width: 5, Mode: "labels"}}}
 	all, err := im.Decoders(0, columns)
 	part, _, _ := all["mask"].Part(image.Pt(40, 40), 0, 0)
 	if err != nil || all["mask"].Photo != "photo" || part != image.Rect(0, 10, 40, 30) {
@@ -71,16 +71,16 @@ func TestImageWarnings(t *testing.T) {
 		images pipeline.Images
 		want   string
 	}{
-		"clipped":        {deep(1, 0), ids(2), pipeline.Images{}, `column "photo": 16-bit`},
-		"not clipped":    {deep(0, 255), ids(2), pipeline.Images{Flip: true}, ""},
+		"clipped":        {deep(1, 0), idColumn(2), pipeline.Images{}, `column "photo": 16-bit`},
+		"not clipped":    {deep(0, 255), idColumn(2), pipeline.Images{Flip: true}, ""},
 		"palette":        {photo, twice("mask", image.NewPaletted(size, color.Palette{color.White})), pipeline.Images{}, `"mask" appears to contain segmentation masks, but is being converted to RGB,`},
 		"resized":        {photo, twice("mask", image.NewGray(size)), pipeline.Images{Height: 2, Width: 2}, `"mask" appears to contain segmentation masks, but is being converted to RGB and resized`},
 		"not decoded":    {photo, twice("mask", image.NewGray(size)), pipeline.Images{Encoded: true}, ""},
 		"array, flipped": {photo, array, pipeline.Images{Flip: true}, `column "y"`},
-		"labels":         {photo, array, pipeline.Images{Flip: true, Columns: byColumn{"y": labels}}, ""},
-		"gray, resized":  {photo, twice("mask", image.NewGray(size)), pipeline.Images{Columns: byColumn{"mask": {Height: 2, Width: 2, Mode: "gray"}}}, `mode="labels"`},
-		"left out":       {photo, twice("mask", image.NewRGBA(size)), pipeline.Images{Columns: byColumn{"photo": {Flip: true}}}, `"mask"`},
-		"rows, left out": {photo, twice("mask", image.NewGray(size)), pipeline.Images{Columns: byColumn{"photo": {Flip: true}}}, `"mask"`},
+		"labels":         {photo, array, pipeline.Images{Flip: true, Columns: optionsByColumn{"y": maskOptions}}, ""},
+		"gray, resized":  {photo, twice("mask", image.NewGray(size)), pipeline.Images{Columns: optionsByColumn{"mask": {Height: 2, Width: 2, Mode: "gray"}}}, `mode="labels"`},
+		"left out":       {photo, twice("mask", image.NewRGBA(size)), pipeline.Images{Columns: optionsByColumn{"photo": {Flip: true}}}, `"mask"`},
+		"rows, left out": {photo, twice("mask", image.NewGray(size)), pipeline.Images{Columns: optionsByColumn{"photo": {Flip: true}}}, `"mask"`},
 		"rows, file":     {photo, twice("mask", image.NewGray(size)), pipeline.Images{Flip: true}, ""},
 		"rows, array":    {photo, array, pipeline.Images{Flip: true}, `column "y"`},
 		"array":          {photo, array, pipeline.Images{}, ""},
@@ -89,7 +89,7 @@ func TestImageWarnings(t *testing.T) {
 		cfg := pipeline.Config{Images: c.images}
 		cfg.Whole = strings.HasPrefix(name, "rows")
 		cfg.Warn = func(message string) { said = append(said, message) }
-		p, err := pipeline.Open(t.Context(), write(t, c.a, c.b), cfg)
+		p, err := pipeline.Open(t.Context(), writeShards(t, c.a, c.b), cfg)
 		if err != nil {
 			t.Fatal(err)
 		}

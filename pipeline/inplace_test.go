@@ -20,7 +20,7 @@ import (
 
 // writeTokenFiles writes three files of consecutive uint32 tokens, starting at 0, and returns their paths. Two of the
 // files end with an incomplete row of fewer than 8 tokens.
-func numberedTokenFiles(t *testing.T, dir string, header bool) (names []string) {
+func writeTokenFiles(t *testing.T, dir string, header bool) (names []string) {
 	t.Helper()
 	first := uint32(0)
 	for i, count := range []uint32{80_003, 16, 240_007} {
@@ -40,16 +40,16 @@ func numberedTokenFiles(t *testing.T, dir string, header bool) (names []string) 
 	return names
 }
 
-func inPlaceOptions(t *testing.T) shards.Options {
+func tokenFileOptions(t *testing.T) shards.Options {
 	return shards.Options{Tokens: 8, TokenType: batch.Uint32, Cache: t.TempDir(), Warn: func(string) {}}
 }
 
-func TestTokensInPlaceEqualTheirCopy(t *testing.T) {
+func TestTokenFilesReadInPlaceMatchCachedCopy(t *testing.T) {
 	for _, order := range []string{"shuffled", "interleaved", "streaming:auto"} {
 		dir := t.TempDir()
-		numberedTokenFiles(t, dir, order == "shuffled")
+		writeTokenFiles(t, dir, order == "shuffled")
 		read := func(copyFiles bool) (rows []byte, cursor string, cached int64) {
-			cfg := pipeline.Config{Options: inPlaceOptions(t), BatchSize: 500, Order: order}
+			cfg := pipeline.Config{Options: tokenFileOptions(t), BatchSize: 500, Order: order}
 			cfg.CopyFiles = copyFiles
 			p, err := pipeline.Open(t.Context(), dir, cfg)
 			if err != nil {
@@ -84,7 +84,7 @@ func TestTokensInPlaceEqualTheirCopy(t *testing.T) {
 
 // If a file changes after it was opened, Read must return either the original rows or an error that names the file.
 // SkipBad must not suppress that error.
-func TestFilesThatChangeInPlace(t *testing.T) {
+func TestFileModifiedAfterOpen(t *testing.T) {
 	rewrite := func(name string) error {
 		content, _ := os.ReadFile(name)
 		content[len(content)/2]++
@@ -107,8 +107,8 @@ func TestFilesThatChangeInPlace(t *testing.T) {
 		for _, format := range []string{"tokens", "shards"} {
 			t.Run(name+" "+format, func(t *testing.T) {
 				dir := t.TempDir()
-				file := numberedTokenFiles(t, dir, false)[0]
-				cfg := pipeline.Config{Options: inPlaceOptions(t), BatchSize: 1}
+				file := writeTokenFiles(t, dir, false)[0]
+				cfg := pipeline.Config{Options: tokenFileOptions(t), BatchSize: 1}
 				if format == "shards" {
 					table, err := shards.Open(dir, cfg.Options)
 					if err != nil {

@@ -13,7 +13,7 @@ import (
 // multimodalDocuments returns token, position and image patch columns, with one document for each n in numbers.
 // Document n repeats the token n, and has two position IDs per token and n%3 patches. Only multiples of 10 have more
 // than 16 tokens.
-func withImages(numbers []int) []batch.Column {
+func multimodalDocuments(numbers []int) []batch.Column {
 	var tokens, positions [][]int32
 	var patches [][]float32
 	for _, n := range numbers {
@@ -25,10 +25,10 @@ func withImages(numbers []int) []batch.Column {
 		positions = append(positions, slices.Repeat([]int32{int32(n), int32(-n)}, length))
 		patches = append(patches, slices.Repeat([]float32{float32(n), 0.5}, n%3))
 	}
-	return []batch.Column{batch.Ragged("input_ids", tokens), inPairs(batch.Ragged("position_ids", positions)), inPairs(batch.Ragged("patches", patches))}
+	return []batch.Column{batch.Ragged("input_ids", tokens), reshapeToPairs(batch.Ragged("position_ids", positions)), reshapeToPairs(batch.Ragged("patches", patches))}
 }
 
-func inPairs(c batch.Column) batch.Column {
+func reshapeToPairs(c batch.Column) batch.Column {
 	c.Shape = []int{-1, 2}
 	for i := range c.Offsets {
 		c.Offsets[i] /= 2
@@ -36,25 +36,25 @@ func inPairs(c batch.Column) batch.Column {
 	return c
 }
 
-func TestPackKeepsTheColumnsOfItsDocuments(t *testing.T) {
+func TestPackKeepsExtraColumnsAlignedWithDocuments(t *testing.T) {
 	const length, documents = 16, 40
 	var numbers []int
 	for n := 1; n <= documents; n++ {
 		numbers = append(numbers, n)
 	}
-	stored := write(t, withImages(numbers)...)
+	stored := writeShards(t, multimodalDocuments(numbers)...)
 	transform := func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
 		var numbers []int
 		for i := range rows.Len() {
 			numbers = append(numbers, int(batch.View[int32](rows.Column("input_ids").Row(i))[0]))
 		}
-		return withImages(numbers), nil
+		return multimodalDocuments(numbers), nil
 	}
-	for name, d := range map[string]pipeline.Dataset{"counted": filesAt(stored), "stream": pipeline.Stream(stored, pipeline.Streaming{Transform: transform, Length: 30})} {
+	for name, d := range map[string]pipeline.Dataset{"counted": filesDataset(stored), "stream": pipeline.Stream(stored, pipeline.Streaming{Transform: transform, Length: 30})} {
 		t.Run(name, func(t *testing.T) {
 			packed := d.Pack(pipeline.Packing{Length: length, Keep: pipeline.Keep("patches", "position_ids"), TooLong: "drop"})
 			seen := map[int64]bool{}
-			for b, err := range openSet(t, packed, pipeline.Config{BatchSize: 3}).Epoch(t.Context(), 0, 0) {
+			for b, err := range openDataset(t, packed, pipeline.Config{BatchSize: 3}).Epoch(t.Context(), 0, 0) {
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -84,7 +84,7 @@ func TestPackKeepsTheColumnsOfItsDocuments(t *testing.T) {
 	}
 }
 
-func TestPackFillsTheTokenColumnsThatDocumentsLack(t *testing.T) {
+func TestPackFillsMissingPerTokenColumns(t *testing.T) {
 	// Only the odd documents from 41 to 99 have token_type_ids and weights. Both columns are copies of the tokens.
 	has := func(n int64) bool { return n > 40 && n < 100 && n%2 == 1 }
 	documents := func(numbers []int64) []batch.Column {
@@ -105,7 +105,7 @@ func TestPackFillsTheTokenColumnsThatDocumentsLack(t *testing.T) {
 	for n := range int64(150) {
 		numbers = append(numbers, n+1)
 	}
-	chats, text := write(t, documents(numbers[:100])...), write(t, documents(numbers[100:])...)
+	chats, text := writeShards(t, documents(numbers[:100])...), writeShards(t, documents(numbers[100:])...)
 	transform := func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
 		var numbers []int64
 		for i := range rows.Len() {
@@ -116,13 +116,13 @@ func TestPackFillsTheTokenColumnsThatDocumentsLack(t *testing.T) {
 	opts := shards.Options{Fill: map[string]float64{"weights": -1}}
 	for name, d := range map[string]pipeline.Dataset{
 		"counted":   pipeline.Files(chats, opts),
-		"joined":    pipeline.Concat(filesAt(text), pipeline.Files(chats, opts)),
+		"joined":    pipeline.Concat(filesDataset(text), pipeline.Files(chats, opts)),
 		"stream":    pipeline.Stream(chats, pipeline.Streaming{Options: opts, Length: 90}),
 		"transform": pipeline.Stream(chats, pipeline.Streaming{Options: opts, Length: 90, Window: 8, Transform: transform}),
 	} {
 		t.Run(name, func(t *testing.T) {
 			seen := map[bool]bool{}
-			for b, err := range openSet(t, d.Pack(pipeline.Packing{Length: 16}), pipeline.Config{BatchSize: 3}).Epoch(t.Context(), 0, 0) {
+			for b, err := range openDataset(t, d.Pack(pipeline.Packing{Length: 16}), pipeline.Config{BatchSize: 3}).Epoch(t.Context(), 0, 0) {
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -16,7 +16,7 @@ import (
 
 // concatFiles writes each string in contents to a separate file named base, and returns a dataset that concatenates
 // the files.
-func joinFiles(t *testing.T, base string, contents ...string) pipeline.Dataset {
+func concatFiles(t *testing.T, base string, contents ...string) pipeline.Dataset {
 	t.Helper()
 	var sets []pipeline.Dataset
 	for _, content := range contents {
@@ -31,10 +31,10 @@ func joinFiles(t *testing.T, base string, contents ...string) pipeline.Dataset {
 
 // readConcatenatedRows writes each string in contents to a separate file, concatenates the files, and reads the given
 // rows as one batch.
-func concatOf(t *testing.T, opts shards.Options, rows []int, base string, contents ...string) *batch.Batch {
+func readConcatenatedRows(t *testing.T, opts shards.Options, rows []int, base string, contents ...string) *batch.Batch {
 	t.Helper()
 	opts.Cache = t.TempDir()
-	p, err := joinFiles(t, base, contents...).Open(t.Context(), pipeline.Config{BatchSize: len(rows), Options: opts})
+	p, err := concatFiles(t, base, contents...).Open(t.Context(), pipeline.Config{BatchSize: len(rows), Options: opts})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,8 +47,8 @@ func concatOf(t *testing.T, opts shards.Options, rows []int, base string, conten
 	return b
 }
 
-func TestNestedColumnsKeepTheirNulls(t *testing.T) {
-	b := concatOf(t, shards.Options{Nulls: true}, []int{0, 1, 2}, "rows.jsonl",
+func TestConcatPreservesNullsInNestedColumns(t *testing.T) {
+	b := readConcatenatedRows(t, shards.Options{Nulls: true}, []int{0, 1, 2}, "rows.jsonl",
 		`{"n":1,"m":{"a":1,"b":[1,null]}}`+"\n"+`{"n":null,"m":{"a":null,"b":[]}}`,
 		`{"n":3,"m":{"c":"x"}}`)
 	for k, want := range []string{`{"a":1,"b":[1,null]}`, `{"a":null,"b":[]}`, `{"c":"x"}`} {
@@ -62,15 +62,15 @@ func TestNestedColumnsKeepTheirNulls(t *testing.T) {
 }
 
 // singleValueNPY returns the contents of a .npy file whose only element is 5. descr must be an 8-byte NumPy dtype.
-func npyOfFive(descr string) string {
+func singleValueNPY(descr string) string {
 	header := fmt.Sprintf("%-117s\n", "{'descr': '"+descr+"', 'fortran_order': False, 'shape': (1,), }")
 	return string(binary.LittleEndian.AppendUint64([]byte("\x93NUMPY\x01\x00\x76\x00"+header), 5))
 }
 
-func TestTimesBesideNumbersWarn(t *testing.T) {
+func TestConcatWarnsAboutTimestampsMixedWithIntegers(t *testing.T) {
 	var warnings []string
 	opts := shards.Options{Warn: func(message string) { warnings = append(warnings, message) }}
-	b := concatOf(t, opts, []int{0, 1, 2}, "at.npy", npyOfFive("<M8[s]"), npyOfFive("<M8[ms]"), npyOfFive("<i8"))
+	b := readConcatenatedRows(t, opts, []int{0, 1, 2}, "at.npy", singleValueNPY("<M8[s]"), singleValueNPY("<M8[ms]"), singleValueNPY("<i8"))
 	if got := batch.Append([]int64(nil), b.Layout.At(b.Slab, 0)); !slices.Equal(got, []int64{5000, 5, 5}) {
 		t.Errorf("timestamps = %v, want [5000 5 5]", got)
 	}
@@ -79,9 +79,9 @@ func TestTimesBesideNumbersWarn(t *testing.T) {
 	}
 }
 
-func TestMatrixOfAllColumnsRefusesTimesInTwoUnits(t *testing.T) {
+func TestMatrixRejectsTimestampsWithDifferentUnits(t *testing.T) {
 	opts := shards.Options{Cache: t.TempDir(), Matrices: map[string][]string{"x": nil}}
-	data := joinFiles(t, "at.npy", npyOfFive("<M8[s]"), npyOfFive("<M8[ms]"))
+	data := concatFiles(t, "at.npy", singleValueNPY("<M8[s]"), singleValueNPY("<M8[ms]"))
 	p, err := data.Open(t.Context(), pipeline.Config{BatchSize: 2, Options: opts})
 	if err == nil {
 		p.Close()

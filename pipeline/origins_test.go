@@ -16,7 +16,7 @@ import (
 
 // writeOriginFiles writes two text files in which each line states its location as "path:row", and returns their
 // directory. Row 2 of each file is invalid UTF-8.
-func selfNamingLines(t *testing.T) string {
+func writeOriginFiles(t *testing.T) string {
 	dir := t.TempDir()
 	for _, name := range []string{"a.txt", "b.txt"} {
 		var lines []string
@@ -31,10 +31,10 @@ func selfNamingLines(t *testing.T) string {
 	return dir
 }
 
-func lineAt(o batch.Origin) string { return fmt.Sprint(o.File, ":", o.Row) }
+func formatOrigin(o batch.Origin) string { return fmt.Sprint(o.File, ":", o.Row) }
 
 // forEachOrigin reads one epoch of d, and calls check with each row's text and origin.
-func eachOrigin(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, check func(text string, o batch.Origin)) {
+func forEachOrigin(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, check func(text string, o batch.Origin)) {
 	t.Helper()
 	cfg.BatchSize, cfg.Origins, cfg.SkipBad, cfg.Cache = 4, true, 2, t.TempDir()
 	p, err := d.Open(t.Context(), cfg)
@@ -55,18 +55,18 @@ func eachOrigin(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, check fun
 	}
 }
 
-func TestOriginsFollowTheTransformOfBatches(t *testing.T) {
+func TestOriginsStayCorrectWhenTransformDropsRows(t *testing.T) {
 	lastRow := func(_ context.Context, in *batch.Batch) (*batch.Batch, error) {
 		last := len(in.Samples) - 1
 		return batch.From(batch.Step{Samples: in.Samples[last:]}, batch.Ragged("text", [][]byte{in.Column("text").Row(last).Data}))
 	}
-	dirs := map[string]string{"x": selfNamingLines(t), "y": selfNamingLines(t)}
+	dirs := map[string]string{"x": writeOriginFiles(t), "y": writeOriginFiles(t)}
 	mixed := pipeline.MixNamed([]pipeline.Source{
 		{Name: "x", Data: pipeline.Files(dirs["x"], shards.Options{}), Weight: 1},
 		{Name: "y", Data: pipeline.Stream(dirs["y"], pipeline.Streaming{}), Weight: 1},
 	}, 200)
-	eachOrigin(t, mixed, pipeline.Config{Transform: lastRow}, func(text string, o batch.Origin) {
-		if text != lineAt(o) || filepath.Dir(o.File) != dirs[o.SourceName] || o.SourceName != []string{"x", "y"}[o.Source] {
+	forEachOrigin(t, mixed, pipeline.Config{Transform: lastRow}, func(text string, o batch.Origin) {
+		if text != formatOrigin(o) || filepath.Dir(o.File) != dirs[o.SourceName] || o.SourceName != []string{"x", "y"}[o.Source] {
 			t.Errorf("the row %s has the origin %+v", text, o)
 		}
 	})
@@ -74,7 +74,7 @@ func TestOriginsFollowTheTransformOfBatches(t *testing.T) {
 
 // reversingStream returns a stream whose transform reverses the order of the rows. The transform passes the input row
 // indices through editInputs before it calls SetInputs.
-func reversedLines(t *testing.T, inputs func([]int) []int) pipeline.Dataset {
+func reversingStream(t *testing.T, editInputs func([]int) []int) pipeline.Dataset {
 	reverse := func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
 		var texts [][]byte
 		var from []int
@@ -82,34 +82,34 @@ func reversedLines(t *testing.T, inputs func([]int) []int) pipeline.Dataset {
 			texts = append(texts, []byte(rows.Text("text", i)))
 			from = append(from, i)
 		}
-		rows.SetInputs(inputs(from))
+		rows.SetInputs(editInputs(from))
 		return []batch.Column{batch.Ragged("text", texts)}, nil
 	}
-	return pipeline.Stream(selfNamingLines(t), pipeline.Streaming{Transform: reverse, Length: 80})
+	return pipeline.Stream(writeOriginFiles(t), pipeline.Streaming{Transform: reverse, Length: 80})
 }
 
-func TestSetInputsGivesExactOrigins(t *testing.T) {
-	eachOrigin(t, reversedLines(t, slices.Clone), pipeline.Config{}, func(text string, o batch.Origin) {
-		if text != lineAt(o) || o.Candidates != nil {
+func TestSetInputsRecordsExactRowOrigins(t *testing.T) {
+	forEachOrigin(t, reversingStream(t, slices.Clone), pipeline.Config{}, func(text string, o batch.Origin) {
+		if text != formatOrigin(o) || o.Candidates != nil {
 			t.Errorf("the row %s has the origin %+v", text, o)
 		}
 	})
 }
 
-func TestOriginsHaveCandidatesWithoutSetInputs(t *testing.T) {
-	eachOrigin(t, reversedLines(t, func([]int) []int { return nil }), pipeline.Config{}, func(text string, o batch.Origin) {
-		if o.Row != -1 || !slices.ContainsFunc(o.Candidates, func(c batch.Origin) bool { return lineAt(c) == text }) {
+func TestOriginsListCandidateRowsWithoutSetInputs(t *testing.T) {
+	forEachOrigin(t, reversingStream(t, func([]int) []int { return nil }), pipeline.Config{}, func(text string, o batch.Origin) {
+		if o.Row != -1 || !slices.ContainsFunc(o.Candidates, func(c batch.Origin) bool { return formatOrigin(c) == text }) {
 			t.Errorf("the row %s has the origin %+v", text, o)
 		}
 	})
 }
 
-func TestSetInputsIsChecked(t *testing.T) {
+func TestSetInputsRejectsInvalidIndices(t *testing.T) {
 	for want, inputs := range map[string]func([]int) []int{
 		"one index per output row":  func(from []int) []int { return append(from, 0) },
 		"SetInputs is out of range": func(from []int) []int { return append(from[1:], len(from)) },
 	} {
-		_, err := reversedLines(t, inputs).Open(t.Context(), pipeline.Config{BatchSize: 1, Options: shards.Options{SkipBad: 2}})
+		_, err := reversingStream(t, inputs).Open(t.Context(), pipeline.Config{BatchSize: 1, Options: shards.Options{SkipBad: 2}})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error is %v, want %q", err, want)
 		}

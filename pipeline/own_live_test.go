@@ -18,11 +18,11 @@ import (
 
 // postTable is a custom dataset that simulates a live database table with 300 rows. Read calls the function for each
 // row, so that a test can change the row's length or inject an error.
-type posts func(row int) (more int, err error)
+type postTable func(row int) (more int, err error)
 
-func (posts) Len() int { return 300 }
+func (postTable) Len() int { return 300 }
 
-func (d posts) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func (d postTable) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	var tokens [][]int
 	var sizes []int
 	for _, row := range step.Samples {
@@ -37,14 +37,14 @@ func (d posts) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Ragged("input_ids", tokens), batch.Ragged("labels", tokens), batch.Values("size", sizes))
 }
 
-func (d posts) own() pipeline.Dataset { return pipeline.Own("posts", d) }
+func (d postTable) dataset() pipeline.Dataset { return pipeline.Own("posts", d) }
 
 var errNoPost = errors.New("no such post")
 
 // postsWithMissingRows returns a dataset in which reading any of the given rows fails with errNoPost.
-func postsWithout(gone ...int) posts {
+func postsWithMissingRows(missing ...int) postTable {
 	return func(row int) (int, error) {
-		if slices.Contains(gone, row) {
+		if slices.Contains(missing, row) {
 			return 0, &batch.SampleError{Sample: row, Err: errNoPost}
 		}
 		return 0, nil
@@ -53,9 +53,9 @@ func postsWithout(gone ...int) posts {
 
 // forEachDatasetView runs f as a subtest for each combination of a row selection (such as Split) and a grouping (such
 // as Pack). Every selection includes rows 12 and 47. Row 47 has 7 tokens.
-func eachPostView(t *testing.T, f func(t *testing.T, grouping string, view func(pipeline.Dataset) pipeline.Dataset)) {
+func forEachDatasetView(t *testing.T, f func(t *testing.T, grouping string, view func(pipeline.Dataset) pipeline.Dataset)) {
 	type set = pipeline.Dataset
-	other := pipeline.Own("other", postsWithout()).Select([]int{1, 2, 3, 4, 5})
+	other := pipeline.Own("other", postsWithMissingRows()).Select([]int{1, 2, 3, 4, 5})
 	few := func(d set) set { return d.Select([]int{90, 47, 12, 47, 299}) }
 	split := func(d set, seed uint64) set { some, _ := d.Split(0.9, seed, nil); return some }
 	selections := map[string]func(set) set{
@@ -83,7 +83,7 @@ func eachPostView(t *testing.T, f func(t *testing.T, grouping string, view func(
 }
 
 // postsResult contains the results that readPosts collected during one epoch.
-type postRun struct {
+type postsResult struct {
 	err      error
 	warnings string
 	skipped  []error
@@ -92,8 +92,8 @@ type postRun struct {
 }
 
 // readPosts opens d and reads one epoch. If afterOpen is not nil, it is called before the epoch starts.
-func runPosts(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, opened func()) *postRun {
-	run := &postRun{rows: map[int]bool{}}
+func readPosts(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, afterOpen func()) *postsResult {
+	run := &postsResult{rows: map[int]bool{}}
 	var mu sync.Mutex
 	cfg.BatchSize, cfg.Origins = 16, true
 	cfg.Skipped = func(err error) { run.skipped = append(run.skipped, err) }
@@ -107,8 +107,8 @@ func runPosts(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, opened func
 		return run
 	}
 	defer p.Close()
-	if opened != nil {
-		opened()
+	if afterOpen != nil {
+		afterOpen()
 	}
 	for b, err := range p.Epoch(t.Context(), 0, 0) {
 		if run.err = err; err != nil {
@@ -123,25 +123,25 @@ func runPosts(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, opened func
 }
 
 // checkPostError checks that err wraps errNoPost and contains wantMessage.
-func checkPostError(t *testing.T, err error, words string) {
+func checkPostError(t *testing.T, err error, wantMessage string) {
 	t.Helper()
-	if !errors.Is(err, errNoPost) || !strings.Contains(err.Error(), words) {
-		t.Errorf("the error is %v, want its cause and %q", err, words)
+	if !errors.Is(err, errNoPost) || !strings.Contains(err.Error(), wantMessage) {
+		t.Errorf("the error is %v, want its cause and %q", err, wantMessage)
 	}
 }
 
-func TestOwnErrorsNameSourceAndRow(t *testing.T) {
-	eachPostView(t, func(t *testing.T, _ string, view func(pipeline.Dataset) pipeline.Dataset) {
-		checkPostError(t, runPosts(t, view(postsWithout(47).own()), pipeline.Config{}, nil).err, "row 47 of posts")
+func TestCustomDataErrorsIncludeSourceAndRow(t *testing.T) {
+	forEachDatasetView(t, func(t *testing.T, _ string, view func(pipeline.Dataset) pipeline.Dataset) {
+		checkPostError(t, readPosts(t, view(postsWithMissingRows(47).dataset()), pipeline.Config{}, nil).err, "row 47 of posts")
 		var failure error
-		failing := posts(func(int) (int, error) { return 0, failure })
-		checkPostError(t, runPosts(t, view(failing.own()), pipeline.Config{}, func() { failure = errNoPost }).err, " of posts")
+		failing := postTable(func(int) (int, error) { return 0, failure })
+		checkPostError(t, readPosts(t, view(failing.dataset()), pipeline.Config{}, func() { failure = errNoPost }).err, " of posts")
 	})
-	tooLong := runPosts(t, postsWithout().own().Select([]int{11, 47}).Bucket(6, ""), pipeline.Config{}, nil)
+	tooLong := readPosts(t, postsWithMissingRows().dataset().Select([]int{11, 47}).Bucket(6, ""), pipeline.Config{}, nil)
 	if !strings.Contains(fmt.Sprint(tooLong.err), "row 47 of posts") {
 		t.Errorf("row 47 fits no bucket, and the error is %v", tooLong.err)
 	}
-	p, err := pipeline.New(postsWithout(47), pipeline.Config{Select: []int{3, 47}})
+	p, err := pipeline.New(postsWithMissingRows(47), pipeline.Config{Select: []int{3, 47}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,48 +150,48 @@ func TestOwnErrorsNameSourceAndRow(t *testing.T) {
 	checkPostError(t, err, "sample 1: row 47 of the data")
 }
 
-func TestOwnBadRowIsSkippedOnce(t *testing.T) {
-	eachPostView(t, func(t *testing.T, grouping string, view func(pipeline.Dataset) pipeline.Dataset) {
-		data := view(postsWithout(12).own())
+func TestBadRowInCustomDataIsReportedOnce(t *testing.T) {
+	forEachDatasetView(t, func(t *testing.T, grouping string, view func(pipeline.Dataset) pipeline.Dataset) {
+		data := view(postsWithMissingRows(12).dataset())
 		var cfg pipeline.Config
 		cfg.SkipBad = 1
-		run := runPosts(t, data, cfg, nil)
+		run := readPosts(t, data, cfg, nil)
 		if run.err != nil || len(run.skipped) != 1 || strings.Contains(run.warnings, "other ranks find different bad rows") {
 			t.Fatalf("got error %v, skipped %v, warnings %q; want one skipped row, and no error or warning about ranks", run.err, run.skipped, run.warnings)
 		}
 		checkPostError(t, run.skipped[0], "row 12 of posts")
 		cfg.World = 2
-		if run = runPosts(t, data, cfg, nil); strings.Contains(run.warnings, "other ranks find different bad rows") != (grouping != "rows") {
+		if run = readPosts(t, data, cfg, nil); strings.Contains(run.warnings, "other ranks find different bad rows") != (grouping != "rows") {
 			t.Errorf("on two ranks, the warnings are %q", run.warnings)
 		}
 	})
 }
 
-func TestOwnRowsOutsideTheSelectionAreNotRead(t *testing.T) {
-	eachPostView(t, func(t *testing.T, _ string, view func(pipeline.Dataset) pipeline.Dataset) {
-		selected := runPosts(t, view(postsWithout().own()), pipeline.Config{}, nil).rows
+func TestUnselectedRowsOfCustomDataAreNotRead(t *testing.T) {
+	forEachDatasetView(t, func(t *testing.T, _ string, view func(pipeline.Dataset) pipeline.Dataset) {
+		selected := readPosts(t, view(postsWithMissingRows().dataset()), pipeline.Config{}, nil).rows
 		if !selected[12] || !selected[47] {
 			t.Fatal("the selection lacks a row that the other tests need")
 		}
-		strict := posts(func(row int) (int, error) {
+		strict := postTable(func(row int) (int, error) {
 			if !selected[row] {
 				t.Errorf("unselected row %d was read", row)
 			}
 			return 0, nil
 		})
-		if run := runPosts(t, view(strict.own()), pipeline.Config{}, nil); run.err != nil || strings.Contains(run.warnings, "changed") {
+		if run := readPosts(t, view(strict.dataset()), pipeline.Config{}, nil); run.err != nil || strings.Contains(run.warnings, "changed") {
 			t.Errorf("got error %v and warnings %q, want no error and no warning about changed rows", run.err, run.warnings)
 		}
 	})
 }
 
-func TestOwnRowThatChangesItsLength(t *testing.T) {
-	run := func(t *testing.T, view func(pipeline.Dataset) pipeline.Dataset, length int) *postRun {
+func TestRowLengthChangeInCustomDataIsDetected(t *testing.T) {
+	run := func(t *testing.T, view func(pipeline.Dataset) pipeline.Dataset, length int) *postsResult {
 		edits := map[int]int{}
-		live := posts(func(row int) (int, error) { return edits[row], nil })
-		return runPosts(t, view(live.own()), pipeline.Config{}, func() { edits[47] = length - 7 })
+		live := postTable(func(row int) (int, error) { return edits[row], nil })
+		return readPosts(t, view(live.dataset()), pipeline.Config{}, func() { edits[47] = length - 7 })
 	}
-	eachPostView(t, func(t *testing.T, grouping string, view func(pipeline.Dataset) pipeline.Dataset) {
+	forEachDatasetView(t, func(t *testing.T, grouping string, view func(pipeline.Dataset) pipeline.Dataset) {
 		for _, length := range []int{0, 6, 8} {
 			got := run(t, view, length)
 			want := fmt.Sprint("row 47 of posts: the row length has changed from 7 to ", length)
@@ -210,15 +210,15 @@ func TestOwnRowThatChangesItsLength(t *testing.T) {
 	}
 }
 
-func TestOwnDataNeedsNoCache(t *testing.T) {
+func TestCustomDataNeedsNoCache(t *testing.T) {
 	for _, name := range []string{"HOME", "XDG_CACHE_HOME", "SHARDFEED_CACHE"} {
 		t.Setenv(name, "")
 	}
 	cache := t.TempDir()
-	eachPostView(t, func(t *testing.T, _ string, view func(pipeline.Dataset) pipeline.Dataset) {
+	forEachDatasetView(t, func(t *testing.T, _ string, view func(pipeline.Dataset) pipeline.Dataset) {
 		var cfg pipeline.Config
 		for _, cfg.Cache = range []string{"", cache} {
-			if err := runPosts(t, view(postsWithout().own()), cfg, nil).err; err != nil {
+			if err := readPosts(t, view(postsWithMissingRows().dataset()), cfg, nil).err; err != nil {
 				t.Error(err)
 			}
 		}
@@ -228,12 +228,12 @@ func TestOwnDataNeedsNoCache(t *testing.T) {
 	}
 }
 
-func TestOwnReadCountsAsUserCode(t *testing.T) {
-	eachPostView(t, func(t *testing.T, _ string, view func(pipeline.Dataset) pipeline.Dataset) {
+func TestStatsCountCustomReadAsTransformTime(t *testing.T) {
+	forEachDatasetView(t, func(t *testing.T, _ string, view func(pipeline.Dataset) pipeline.Dataset) {
 		synctest.Test(t, func(t *testing.T) {
 			var delay time.Duration
-			slow := posts(func(int) (int, error) { time.Sleep(delay); return 0, nil })
-			stats := runPosts(t, view(slow.own()), pipeline.Config{}, func() { delay = time.Millisecond }).stats
+			slow := postTable(func(int) (int, error) { time.Sleep(delay); return 0, nil })
+			stats := readPosts(t, view(slow.dataset()), pipeline.Config{}, func() { delay = time.Millisecond }).stats
 			if stats.Gather != 0 || stats.Transform < 5*delay {
 				t.Errorf("Gather = %v and Transform = %v, want 0 and at least %v", stats.Gather, stats.Transform, 5*delay)
 			}
@@ -241,8 +241,8 @@ func TestOwnReadCountsAsUserCode(t *testing.T) {
 	})
 }
 
-func TestOwnSelectionWithoutAFilledColumn(t *testing.T) {
-	data := notes{rows: 4, change: func(b *batch.Batch) (*batch.Batch, error) {
+func TestPackFillsColumnThatIsEmptyInAllSelectedRows(t *testing.T) {
+	data := seededData{rows: 4, change: func(b *batch.Batch) (*batch.Batch, error) {
 		defer b.Release()
 		var tokens, weights [][]int
 		for _, row := range b.Samples {
@@ -253,7 +253,7 @@ func TestOwnSelectionWithoutAFilledColumn(t *testing.T) {
 	}}
 	var cfg pipeline.Config
 	cfg.Fill = map[string]float64{"weights": 7}
-	p, err := data.own().Select([]int{0, 2}).Pack(pipeline.Packing{Length: 4}).Open(t.Context(), cfg)
+	p, err := data.dataset().Select([]int{0, 2}).Pack(pipeline.Packing{Length: 4}).Open(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -268,22 +268,22 @@ func TestOwnSelectionWithoutAFilledColumn(t *testing.T) {
 	}
 }
 
-func TestOwnErrorAboutAnotherRowKeepsItsCause(t *testing.T) {
+func TestSampleErrorForUnrequestedRowIsNotSkipped(t *testing.T) {
 	var failure error
-	failing := posts(func(int) (int, error) { return 0, failure })
+	failing := postTable(func(int) (int, error) { return 0, failure })
 	var cfg pipeline.Config
 	cfg.SkipBad = 1
-	run := runPosts(t, failing.own(), cfg, func() { failure = &batch.SampleError{Sample: 999, Err: errNoPost} })
+	run := readPosts(t, failing.dataset(), cfg, func() { failure = &batch.SampleError{Sample: 999, Err: errNoPost} })
 	checkPostError(t, run.err, "was not requested")
 	if _, ok := errors.AsType[*batch.SampleError](run.err); ok || len(run.skipped) > 0 {
 		t.Errorf("got error %v and skipped %v, want no SampleError and no skipped rows", run.err, run.skipped)
 	}
 }
 
-func TestOwnRowsAreNotBadBecauseOpenWasCancelled(t *testing.T) {
+func TestCancelingOpenDoesNotMarkRowsAsBad(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	interrupted := posts(func(row int) (int, error) {
+	interrupted := postTable(func(row int) (int, error) {
 		if row != 47 {
 			return 0, nil
 		}
@@ -294,7 +294,7 @@ func TestOwnRowsAreNotBadBecauseOpenWasCancelled(t *testing.T) {
 	cfg.Columns = []string{"input_ids"}
 	cfg.SkipBad = 1
 	cfg.Skipped = func(err error) { t.Errorf("skipped %v", err) }
-	if _, err := interrupted.own().Pack(pipeline.Packing{Length: 32}).Open(ctx, cfg); !errors.Is(err, context.Canceled) {
+	if _, err := interrupted.dataset().Pack(pipeline.Packing{Length: 32}).Open(ctx, cfg); !errors.Is(err, context.Canceled) {
 		t.Errorf("Open returned %v, want context.Canceled", err)
 	}
 }

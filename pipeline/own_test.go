@@ -19,14 +19,14 @@ import (
 
 // seededData is a custom dataset whose rows are generated from a seed. If change is not nil, Read passes each batch
 // through it.
-type notes struct {
+type seededData struct {
 	seed, rows int
 	change     func(*batch.Batch) (*batch.Batch, error)
 }
 
-func (d notes) Len() int { return d.rows }
+func (d seededData) Len() int { return d.rows }
 
-func (d notes) columns(samples []int) []batch.Column {
+func (d seededData) columns(samples []int) []batch.Column {
 	var ids []int
 	var odd []bool
 	var texts []string
@@ -55,7 +55,7 @@ func (d notes) columns(samples []int) []batch.Column {
 	}
 }
 
-func (d notes) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func (d seededData) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	b, err := batch.From(step, d.columns(step.Samples)...)
 	if err != nil || d.change == nil {
 		return b, err
@@ -63,12 +63,12 @@ func (d notes) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return d.change(b)
 }
 
-func (d notes) name() string { return fmt.Sprint("notes", d.seed) }
+func (d seededData) name() string { return fmt.Sprint("notes", d.seed) }
 
-func (d notes) own() pipeline.Dataset { return pipeline.Own(d.name(), d) }
+func (d seededData) dataset() pipeline.Dataset { return pipeline.Own(d.name(), d) }
 
 // writeShard writes all rows to a single shard file, and returns the file's directory.
-func (d notes) written(t *testing.T) string {
+func (d seededData) writeShard(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), d.name())
 	w, err := shards.Create(dir, shards.WriterConfig{Kinds: map[string]string{"text": "string", "odd": "bool", "marks": "bool"}})
 	if err != nil {
@@ -85,13 +85,13 @@ func (d notes) written(t *testing.T) string {
 }
 
 // recordedStep contains a batch formatted as text, and the cursor after that batch.
-type printedStep struct {
+type recordedStep struct {
 	text   string
 	cursor sampler.Cursor
 }
 
 // recordRun resumes data from a cursor, and records every step until the end of epoch 1.
-func printedRun(t *testing.T, data pipeline.Dataset, cfg pipeline.Config, from sampler.Cursor) (steps []printedStep) {
+func recordRun(t *testing.T, data pipeline.Dataset, cfg pipeline.Config, from sampler.Cursor) (steps []recordedStep) {
 	t.Helper()
 	p, err := data.Open(t.Context(), cfg)
 	if err != nil {
@@ -113,25 +113,25 @@ func printedRun(t *testing.T, data pipeline.Dataset, cfg pipeline.Config, from s
 		for _, origin := range slices.Concat(b.Origins...) {
 			text += fmt.Sprint(" ", origin.Source, origin.SourceName, origin.Row)
 		}
-		steps = append(steps, printedStep{text, p.Cursor(b.Step)})
+		steps = append(steps, recordedStep{text, p.Cursor(b.Step)})
 	}
 	return steps
 }
 
-func checkSameSteps(t *testing.T, what string, got, want []printedStep) {
+func checkSameSteps(t *testing.T, label string, got, want []recordedStep) {
 	t.Helper()
 	if len(got) != len(want) || len(want) == 0 {
-		t.Fatalf("%s: %d steps, want %d", what, len(got), len(want))
+		t.Fatalf("%s: %d steps, want %d", label, len(got), len(want))
 	}
 	for i, step := range got {
 		a, b := step.cursor, want[i].cursor
 		if step.text != want[i].text || a.Epoch != b.Epoch || a.Step != b.Step {
-			t.Fatalf("%s: step %d is\n%v\nwant\n%v", what, i, step, want[i])
+			t.Fatalf("%s: step %d is\n%v\nwant\n%v", label, i, step, want[i])
 		}
 	}
 }
 
-func TestOwnDataEqualsAFile(t *testing.T) {
+func TestCustomDataYieldsSameBatchesAsFile(t *testing.T) {
 	type set = pipeline.Dataset
 	const rows = 47
 	numbers := make([]float64, rows)
@@ -164,15 +164,15 @@ func TestOwnDataEqualsAFile(t *testing.T) {
 		"bucket":    func(d set) set { return d.Bucket(24, "") },
 		"bucket by": func(d set) set { return d.BucketBy(pipeline.Bucketing{Size: 6, Column: "seconds"}) },
 	}
-	first, second := notes{seed: 1, rows: rows}, notes{seed: 2, rows: 31}
-	firstFile, secondFile := pipeline.Files(first.written(t), shards.Options{}), pipeline.Files(second.written(t), shards.Options{})
+	first, second := seededData{seed: 1, rows: rows}, seededData{seed: 2, rows: 31}
+	firstFile, secondFile := pipeline.Files(first.writeShard(t), shards.Options{}), pipeline.Files(second.writeShard(t), shards.Options{})
 	cache := t.TempDir()
 	for i, operation := range slices.Sorted(maps.Keys(operations)) {
 		for k, grouping := range slices.Sorted(maps.Keys(groupings)) {
 			t.Run(operation+", "+grouping, func(t *testing.T) {
 				random := rand.New(rand.NewPCG(uint64(i), uint64(k)))
 				build := func(a, b set) set { return groupings[grouping](operations[operation](a, b)) }
-				files, own, both := build(firstFile, secondFile), build(first.own(), second.own()), build(first.own(), secondFile)
+				files, own, both := build(firstFile, secondFile), build(first.dataset(), second.dataset()), build(first.dataset(), secondFile)
 
 				cfg := pipeline.Config{GlobalBatch: 4, World: 1 + (i+k)%4, Seed: random.Uint64(), Origins: true}
 				cfg.Order = []string{"shuffled", "sequential", "torch"}[random.IntN(3)]
@@ -185,46 +185,46 @@ func TestOwnDataEqualsAFile(t *testing.T) {
 				}
 				var saved sampler.Cursor
 				for cfg.Rank = range cfg.World {
-					want := printedRun(t, files, cfg, sampler.Cursor{})
-					checkSameSteps(t, "own data and a file", printedRun(t, both, cfg, sampler.Cursor{}), want)
-					got := printedRun(t, own, cfg, sampler.Cursor{})
+					want := recordRun(t, files, cfg, sampler.Cursor{})
+					checkSameSteps(t, "own data and a file", recordRun(t, both, cfg, sampler.Cursor{}), want)
+					got := recordRun(t, own, cfg, sampler.Cursor{})
 					checkSameSteps(t, "own data", got, want)
 					saved = got[random.IntN(len(got)/2)].cursor
 				}
 				cfg.World = 1 + random.IntN(4)
 				cfg.Rank = random.IntN(cfg.World)
-				whole := printedRun(t, files, cfg, sampler.Cursor{})
-				at := slices.IndexFunc(whole, func(s printedStep) bool { return s.cursor.Epoch == saved.Epoch && s.cursor.Step == saved.Step })
-				checkSameSteps(t, "resumed", printedRun(t, own, cfg, saved), whole[at+1:])
+				whole := recordRun(t, files, cfg, sampler.Cursor{})
+				at := slices.IndexFunc(whole, func(s recordedStep) bool { return s.cursor.Epoch == saved.Epoch && s.cursor.Step == saved.Step })
+				checkSameSteps(t, "resumed", recordRun(t, own, cfg, saved), whole[at+1:])
 			})
 		}
 	}
 }
 
-func TestOwnDataMixesWithAStream(t *testing.T) {
-	data := notes{seed: 1, rows: 40}
-	other := pipeline.Stream(notes{seed: 2, rows: 30}.written(t), pipeline.Streaming{})
+func TestCustomDataCanBeMixedWithStream(t *testing.T) {
+	data := seededData{seed: 1, rows: 40}
+	other := pipeline.Stream(seededData{seed: 2, rows: 30}.writeShard(t), pipeline.Streaming{})
 	mixed := func(d pipeline.Dataset) pipeline.Dataset {
 		return pipeline.Mix([]pipeline.Dataset{d, other}, []float64{1, 1}, 40)
 	}
 	cfg := pipeline.Config{BatchSize: 4, Options: shards.Options{Cache: t.TempDir(), Warn: func(string) {}}}
-	got := printedRun(t, mixed(data.own()), cfg, sampler.Cursor{})
-	checkSameSteps(t, "own data", got, printedRun(t, mixed(pipeline.Files(data.written(t), shards.Options{})), cfg, sampler.Cursor{}))
-	checkSameSteps(t, "resumed", printedRun(t, mixed(data.own()), cfg, got[2].cursor), got[3:])
+	got := recordRun(t, mixed(data.dataset()), cfg, sampler.Cursor{})
+	checkSameSteps(t, "own data", got, recordRun(t, mixed(pipeline.Files(data.writeShard(t), shards.Options{})), cfg, sampler.Cursor{}))
+	checkSameSteps(t, "resumed", recordRun(t, mixed(data.dataset()), cfg, got[2].cursor), got[3:])
 }
 
 // If a custom dataset's contents change, but its name and row count don't, packing and bucketing must not reuse a
 // plan from an earlier run with the same cache.
-func TestChangedOwnDataIsPlannedAgain(t *testing.T) {
+func TestModifiedCustomDataDoesNotReuseStalePlan(t *testing.T) {
 	for _, group := range []func(pipeline.Dataset) pipeline.Dataset{
 		func(d pipeline.Dataset) pipeline.Dataset { return d.Pack(pipeline.Packing{Length: 32}) },
 		func(d pipeline.Dataset) pipeline.Dataset {
 			return d.BucketBy(pipeline.Bucketing{Size: 8, Column: "seconds"})
 		},
 	} {
-		run := func(seed int, cache string) []printedStep {
+		run := func(seed int, cache string) []recordedStep {
 			cfg := pipeline.Config{Options: shards.Options{Cache: cache}}
-			return printedRun(t, group(pipeline.Own("notes", notes{seed: seed, rows: 40})), cfg, sampler.Cursor{})
+			return recordRun(t, group(pipeline.Own("notes", seededData{seed: seed, rows: 40})), cfg, sampler.Cursor{})
 		}
 		cache := t.TempDir()
 		run(1, cache)
@@ -232,18 +232,18 @@ func TestChangedOwnDataIsPlannedAgain(t *testing.T) {
 	}
 }
 
-func TestOwnDataWithBadRows(t *testing.T) {
-	data := notes{seed: 1, rows: 40, change: func(b *batch.Batch) (*batch.Batch, error) {
+func TestBadRowsInCustomDataAreSkippedUpToLimit(t *testing.T) {
+	data := seededData{seed: 1, rows: 40, change: func(b *batch.Batch) (*batch.Batch, error) {
 		if i := slices.IndexFunc(b.Samples, func(sample int) bool { return sample%10 == 0 }); i >= 0 {
 			return nil, &batch.SampleError{Sample: b.Samples[i], Err: errors.New("damaged")}
 		}
 		return b, nil
 	}}
-	after := pipeline.Concat(notes{seed: 2, rows: 7}.own(), data.own())
+	after := pipeline.Concat(seededData{seed: 2, rows: 7}.dataset(), data.dataset())
 	for _, d := range []pipeline.Dataset{after, after.Bucket(40, ""), after.Pack(pipeline.Packing{Length: 32})} {
 		reports := make(chan string, 100)
 		opts := shards.Options{Cache: t.TempDir(), SkipBad: 4, Warn: func(m string) { reports <- m }, Skipped: func(err error) { reports <- err.Error() }}
-		printedRun(t, d, pipeline.Config{Options: opts}, sampler.Cursor{})
+		recordRun(t, d, pipeline.Config{Options: opts}, sampler.Cursor{})
 		if len(reports) < 4 {
 			t.Errorf("4 rows are bad, and %d were reported", len(reports))
 		}
@@ -254,7 +254,7 @@ func TestOwnDataWithBadRows(t *testing.T) {
 	}
 }
 
-func TestOwnDataThatBreaksItsContract(t *testing.T) {
+func TestCustomDataContractViolationsAreReported(t *testing.T) {
 	for words, change := range map[string]func(*batch.Batch) (*batch.Batch, error){
 		"all requested samples in order": func(b *batch.Batch) (*batch.Batch, error) { slices.Reverse(b.Samples); return b, nil },
 		"the same columns in every batch": func(b *batch.Batch) (*batch.Batch, error) {
@@ -267,7 +267,7 @@ func TestOwnDataThatBreaksItsContract(t *testing.T) {
 		"no batch":         func(*batch.Batch) (*batch.Batch, error) { return nil, nil },
 		"panicked: broken": func(*batch.Batch) (*batch.Batch, error) { panic("broken") },
 	} {
-		p, err := notes{rows: 4, change: change}.own().Open(t.Context(), pipeline.Config{})
+		p, err := seededData{rows: 4, change: change}.dataset().Open(t.Context(), pipeline.Config{})
 		if err == nil {
 			_, err = p.Read(t.Context(), batch.Step{Samples: []int{1, 2}})
 			p.Close()
@@ -280,22 +280,22 @@ func TestOwnDataThatBreaksItsContract(t *testing.T) {
 
 // A custom dataset yields the same buckets as a file with the same rows, even if it is so large that collecting its
 // row lengths takes several reads.
-func TestManyOwnRowsAreBucketedLikeAFile(t *testing.T) {
-	data := notes{seed: 1, rows: 600}
+func TestLargeCustomDataIsBucketedLikeFile(t *testing.T) {
+	data := seededData{seed: 1, rows: 600}
 	cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir()}}
-	want := printedRun(t, pipeline.Files(data.written(t), shards.Options{}).Bucket(400, ""), cfg, sampler.Cursor{})
-	checkSameSteps(t, "own data", printedRun(t, data.own().Bucket(400, ""), cfg, sampler.Cursor{}), want)
+	want := recordRun(t, pipeline.Files(data.writeShard(t), shards.Options{}).Bucket(400, ""), cfg, sampler.Cursor{})
+	checkSameSteps(t, "own data", recordRun(t, data.dataset().Bucket(400, ""), cfg, sampler.Cursor{}), want)
 }
 
-func TestOwnDataKeepsItsNulls(t *testing.T) {
-	data := notes{rows: 4, change: func(b *batch.Batch) (*batch.Batch, error) {
+func TestCustomDataPreservesNulls(t *testing.T) {
+	data := seededData{rows: 4, change: func(b *batch.Batch) (*batch.Batch, error) {
 		for row, sample := range b.Samples {
 			b.SetNull("seconds", row, batch.Null{Row: sample == 2})
 		}
 		return b, nil
 	}}
 	for _, columns := range [][]string{nil, {"seconds"}} {
-		p, err := data.own().Open(t.Context(), pipeline.Config{Options: shards.Options{Columns: columns}})
+		p, err := data.dataset().Open(t.Context(), pipeline.Config{Options: shards.Options{Columns: columns}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -311,8 +311,8 @@ func TestOwnDataKeepsItsNulls(t *testing.T) {
 	}
 }
 
-func TestOwnListsOfOneByte(t *testing.T) {
-	data := notes{rows: 2, change: func(b *batch.Batch) (*batch.Batch, error) {
+func TestPadAndTruncateCustomBoolAndByteLists(t *testing.T) {
+	data := seededData{rows: 2, change: func(b *batch.Batch) (*batch.Batch, error) {
 		defer b.Release()
 		var bools [][]bool
 		var bytes [][]uint8
@@ -321,7 +321,7 @@ func TestOwnListsOfOneByte(t *testing.T) {
 			bytes = append(bytes, []uint8{5, 6, 7, 8}[:2+2*sample])
 		}
 		return batch.From(b.Step, batch.Ragged("bools", bools), batch.Ragged("bytes", bytes))
-	}}.own()
+	}}.dataset()
 	for want, opts := range map[string]shards.Options{
 		"[0 1 0 1 1] [5 6 5 6 7 8]":       {MaxLength: 3},
 		"[0 1 0 0 1 1] [5 6 9 5 6 7]":     {MaxLength: 3, Pad: map[string]float64{"bools": 0, "bytes": 9}},

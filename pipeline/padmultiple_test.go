@@ -12,7 +12,7 @@ import (
 )
 
 // sentencesOfEachLength returns n sentences with lengths from 0 to n-1. Each token equals the length of its sentence.
-func staircase(n int) (rows sentences) {
+func sentencesOfEachLength(n int) (rows sentences) {
 	for length := range n {
 		rows = append(rows, slices.Repeat([]int64{int64(length)}, length))
 	}
@@ -20,8 +20,8 @@ func staircase(n int) (rows sentences) {
 }
 
 func TestPadMultiple(t *testing.T) {
-	rows := staircase(30)
-	dir := write(t, batch.Ragged("tokens", rows))
+	rows := sentencesOfEachLength(30)
+	dir := writeShards(t, batch.Ragged("tokens", rows))
 	files, own := pipeline.Files(dir, shards.Options{}), pipeline.Own("own", rows)
 	same := func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
 		return []batch.Column{rows.Column("tokens")}, nil
@@ -43,9 +43,9 @@ func TestPadMultiple(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			opts := shards.Options{Pad: map[string]float64{"tokens": -1}, Cache: t.TempDir()}
 			cfg := pipeline.Config{BatchSize: c.batchSize, Options: opts}
-			unrounded := openSet(t, c.data, cfg).Cursor(batch.Step{}) // also caches the buckets computed without PadMultiple
+			unrounded := openDataset(t, c.data, cfg).Cursor(batch.Step{}) // also caches the buckets computed without PadMultiple
 			cfg.PadMultiple = 8
-			p := openSet(t, c.data, cfg)
+			p := openDataset(t, c.data, cfg)
 			seen := 0
 			for b, err := range p.Epoch(t.Context(), 0, 0) {
 				if err != nil {
@@ -100,7 +100,7 @@ func (tokenPairs) Read(_ context.Context, step batch.Step) (*batch.Batch, error)
 }
 
 func TestPadMultipleErrors(t *testing.T) {
-	dir := write(t, batch.Ragged("tokens", staircase(30)))
+	dir := writeShards(t, batch.Ragged("tokens", sentencesOfEachLength(30)))
 	files := func(multiple int) pipeline.Dataset { return pipeline.Files(dir, shards.Options{PadMultiple: multiple}) }
 	for want, data := range map[string]pipeline.Dataset{
 		"PadMultiple -1":                 files(-1),

@@ -25,7 +25,7 @@ import (
 
 // writeShards writes the columns to shards of 10 rows, and returns the directory. Columns named "photo" or "mask" are
 // marked as images.
-func write(t *testing.T, columns ...batch.Column) string {
+func writeShards(t *testing.T, columns ...batch.Column) string {
 	t.Helper()
 	dir, kinds := filepath.Join(t.TempDir(), "data"), map[string]string{}
 	for _, c := range columns {
@@ -44,7 +44,7 @@ func write(t *testing.T, columns ...batch.Column) string {
 }
 
 // idColumn returns a column named "id" with the values 0 to n-1.
-func ids(n int) batch.Column {
+func idColumn(n int) batch.Column {
 	all := make([]int64, n)
 	for i := range all {
 		all[i] = int64(i)
@@ -54,7 +54,7 @@ func ids(n int) batch.Column {
 
 // encodePNGs returns n grayscale PNG files. Image i is i+1 pixels wide and 2 pixels high, and all its pixels have the
 // value i.
-func pictures(t *testing.T, n int) (files [][]byte) {
+func encodePNGs(t *testing.T, n int) (files [][]byte) {
 	for i := range n {
 		m := image.NewGray(image.Rect(0, 0, i+1, 2))
 		copy(m.Pix, bytes.Repeat([]byte{byte(i)}, len(m.Pix)))
@@ -67,7 +67,7 @@ func pictures(t *testing.T, n int) (files [][]byte) {
 	return files
 }
 
-func open(t *testing.T, path string, cfg pipeline.Config) *pipeline.Pipeline {
+func openPath(t *testing.T, path string, cfg pipeline.Config) *pipeline.Pipeline {
 	t.Helper()
 	p, err := pipeline.Open(t.Context(), path, cfg)
 	if err != nil {
@@ -78,7 +78,7 @@ func open(t *testing.T, path string, cfg pipeline.Config) *pipeline.Pipeline {
 }
 
 // readBatchIDs reads an epoch starting at step skip, and returns the "id" column of each batch.
-func read(t *testing.T, p *pipeline.Pipeline, epoch, skip int) (steps [][]int) {
+func readBatchIDs(t *testing.T, p *pipeline.Pipeline, epoch, skip int) (steps [][]int) {
 	t.Helper()
 	for b, err := range p.Epoch(t.Context(), epoch, skip) {
 		if err != nil {
@@ -90,10 +90,14 @@ func read(t *testing.T, p *pipeline.Pipeline, epoch, skip int) (steps [][]int) {
 }
 
 // countingAllocator counts the total number of slabs allocated, and the number still in use.
-type slabs struct{ taken, out atomic.Int64 }
+type countingAllocator struct{ allocated, inUse atomic.Int64 }
 
-func (s *slabs) Get(n int) ([]byte, error) { s.taken.Add(1); s.out.Add(1); return batch.Heap.Get(n) }
-func (s *slabs) Put([]byte)                { s.out.Add(-1) }
+func (s *countingAllocator) Get(n int) ([]byte, error) {
+	s.allocated.Add(1)
+	s.inUse.Add(1)
+	return batch.Heap.Get(n)
+}
+func (s *countingAllocator) Put([]byte) { s.inUse.Add(-1) }
 
 // numbers is a dataset of the given length, in which row i has the ID i.
 type numbers int
@@ -107,19 +111,19 @@ func (n numbers) Read(_ context.Context, step batch.Step) (*batch.Batch, error) 
 	return batch.From(step, batch.Values("id", values))
 }
 
-func TestSeek(t *testing.T) {
-	p := open(t, write(t, ids(35)), pipeline.Config{BatchSize: 4, World: 2, Rank: 1, DropLast: true, Order: "interleaved"})
-	stagetest.Seek(t, func(epoch, skip int) iter.Seq[[]int] { return slices.Values(read(t, p, epoch, skip)) }, 0, 3)
+func TestEpochCanStartAtAnyStep(t *testing.T) {
+	p := openPath(t, writeShards(t, idColumn(35)), pipeline.Config{BatchSize: 4, World: 2, Rank: 1, DropLast: true, Order: "interleaved"})
+	stagetest.Seek(t, func(epoch, skip int) iter.Seq[[]int] { return slices.Values(readBatchIDs(t, p, epoch, skip)) }, 0, 3)
 }
 
-func TestEndings(t *testing.T) {
-	path := write(t, batch.Ragged("photo", pictures(t, 6)))
+func TestEndingIterationReleasesAllBatches(t *testing.T) {
+	path := writeShards(t, batch.Ragged("photo", encodePNGs(t, 6)))
 	stagetest.Endings(t, 3, func(t *testing.T, fail func(int) error) stagetest.Stage[*batch.Batch] {
-		alloc := &slabs{}
-		p := open(t, path, pipeline.Config{BatchSize: 2, Options: shards.Options{Alloc: alloc},
+		alloc := &countingAllocator{}
+		p := openPath(t, path, pipeline.Config{BatchSize: 2, Options: shards.Options{Alloc: alloc},
 			Transform: func(_ context.Context, b *batch.Batch) (*batch.Batch, error) { return b, fail(b.Index) }})
 		return stagetest.Stage[*batch.Batch]{Epoch: p.Epoch, Close: p.Close, Left: func() string {
-			return strings.Repeat("a slab ", int(alloc.out.Load()))
+			return strings.Repeat("a slab ", int(alloc.inUse.Load()))
 		}}
 	})
 }
@@ -137,7 +141,7 @@ func TestDropLast(t *testing.T) {
 				t.Fatal(err)
 			}
 			all := p.Sampler().Batches()
-			want, got = min(want, all.Len/all.Size), append(got, len(read(t, p, 0, 0)), p.Steps())
+			want, got = min(want, all.Len/all.Size), append(got, len(readBatchIDs(t, p, 0, 0)), p.Steps())
 		}
 		if slices.Min(got) != want || slices.Max(got) != want {
 			t.Fatalf("%d rows, %+v: %v steps, want %d", n, cfg, got, want)
@@ -145,28 +149,28 @@ func TestDropLast(t *testing.T) {
 	}
 }
 
-func TestResume(t *testing.T) {
-	path := write(t, ids(50))
+func TestResumeWithDifferentWorldSize(t *testing.T) {
+	path := writeShards(t, idColumn(50))
 	var seen []int
 	var at sampler.Cursor
 	for rank := range 2 {
-		p := open(t, path, pipeline.Config{BatchSize: 3, Rank: rank, World: 2, Tail: sampler.Uneven})
-		seen, at = append(seen, slices.Concat(read(t, p, 1, 0)[:3]...)...), p.Cursor(batch.Step{Epoch: 1, Index: 2})
+		p := openPath(t, path, pipeline.Config{BatchSize: 3, Rank: rank, World: 2, Tail: sampler.Uneven})
+		seen, at = append(seen, slices.Concat(readBatchIDs(t, p, 1, 0)[:3]...)...), p.Cursor(batch.Step{Epoch: 1, Index: 2})
 	}
 	for rank := range 3 {
-		p := open(t, path, pipeline.Config{BatchSize: 3, Rank: rank, World: 3, Tail: sampler.Uneven})
+		p := openPath(t, path, pipeline.Config{BatchSize: 3, Rank: rank, World: 3, Tail: sampler.Uneven})
 		epoch, skip, err := p.Resume(at)
 		if err != nil {
 			t.Fatal(err)
 		}
-		seen = append(seen, slices.Concat(read(t, p, epoch, skip)...)...)
+		seen = append(seen, slices.Concat(readBatchIDs(t, p, epoch, skip)...)...)
 	}
-	if slices.Sort(seen); !slices.Equal(seen, batch.Append([]int{}, ids(50))) {
+	if slices.Sort(seen); !slices.Equal(seen, batch.Append([]int{}, idColumn(50))) {
 		t.Errorf("the two runs read %v, want each of the 50 rows once", seen)
 	}
 	// After the last full step of an epoch, a run can resume with any global batch size.
 	at.Step = 8
-	p := open(t, path, pipeline.Config{BatchSize: 7, Tail: sampler.Uneven, DropLast: true})
+	p := openPath(t, path, pipeline.Config{BatchSize: 7, Tail: sampler.Uneven, DropLast: true})
 	if epoch, skip, err := p.Resume(at); epoch != 2 || skip != 0 || err != nil {
 		t.Errorf("Resume = %d, %d, %v, want the start of epoch 2", epoch, skip, err)
 	}
@@ -174,14 +178,14 @@ func TestResume(t *testing.T) {
 
 // Two image columns are decoded, with and without cropping. Only the final batch is allocated from Options.Alloc;
 // intermediate copies are not.
-func TestImages(t *testing.T) {
-	path := write(t, batch.Ragged("photo", pictures(t, 12)), ids(12), batch.Ragged("mask", pictures(t, 12)))
+func TestDecodeMultipleImageColumns(t *testing.T) {
+	path := writeShards(t, batch.Ragged("photo", encodePNGs(t, 12)), idColumn(12), batch.Ragged("mask", encodePNGs(t, 12)))
 	for want, im := range map[string]pipeline.Images{
 		"[photo uint8[-1] photo:size int32[2] id int64 mask uint8[-1] mask:size int32[2]]": {},
 		"[photo uint8[3 4 5] id int64 mask uint8[3 4 5]]":                                  {Height: 4, Width: 5, Planar: true, Crop: "random"},
 	} {
-		alloc := &slabs{}
-		p := open(t, path, pipeline.Config{BatchSize: 5, Images: im, Options: shards.Options{Alloc: alloc}})
+		alloc := &countingAllocator{}
+		p := openPath(t, path, pipeline.Config{BatchSize: 5, Images: im, Options: shards.Options{Alloc: alloc}})
 		for b, err := range p.Epoch(t.Context(), 0, 0) {
 			if err != nil {
 				t.Fatal(err)
@@ -203,17 +207,17 @@ func TestImages(t *testing.T) {
 				}
 			}
 		}
-		if alloc.taken.Load() != 3 || alloc.out.Load() != 0 {
-			t.Errorf("3 batches allocated %d slabs and leaked %d, want 3 and 0", alloc.taken.Load(), alloc.out.Load())
+		if alloc.allocated.Load() != 3 || alloc.inUse.Load() != 0 {
+			t.Errorf("3 batches allocated %d slabs and leaked %d, want 3 and 0", alloc.allocated.Load(), alloc.inUse.Load())
 		}
 	}
 }
 
 // A bad sample is replaced by the next selected one, never by a row that was held out.
 func TestSelectAndSkipBad(t *testing.T) {
-	files := pictures(t, 25)
+	files := encodePNGs(t, 25)
 	files[12] = []byte("<svg>")
-	path := write(t, batch.Ragged("photo", files), ids(25))
+	path := writeShards(t, batch.Ragged("photo", files), idColumn(25))
 	var skipped []error
 	cfg := pipeline.Config{BatchSize: 4, Select: []int{3, 12, 17, 24}, Sampler: func(shards []int) (sampler.Order, error) {
 		if !slices.Equal(shards, []int{1, 2, 1}) {
@@ -221,12 +225,12 @@ func TestSelectAndSkipBad(t *testing.T) {
 		}
 		return sampler.Sequential(4), nil
 	}}
-	_, err := open(t, path, cfg).Read(t.Context(), batch.Step{Samples: []int{0, 1}})
+	_, err := openPath(t, path, cfg).Read(t.Context(), batch.Step{Samples: []int{0, 1}})
 	if want := "sample 1: " + filepath.Join(path, "part-00001.arrow") + `: column "photo"`; err == nil || !strings.HasPrefix(err.Error(), want) {
 		t.Errorf("Read returned %v, want an error starting with %q", err, want)
 	}
 	cfg.SkipBad, cfg.Skipped = 1, func(err error) { skipped = append(skipped, err) }
-	if got := read(t, open(t, path, cfg), 0, 0); !slices.Equal(got[0], []int{3, 17, 17, 24}) || len(skipped) != 1 {
+	if got := readBatchIDs(t, openPath(t, path, cfg), 0, 0); !slices.Equal(got[0], []int{3, 17, 17, 24}) || len(skipped) != 1 {
 		t.Errorf("read %v and skipped %v, want [[3 17 17 24]] and one skipped sample", got, skipped)
 	}
 }
@@ -236,7 +240,7 @@ func TestFillText(t *testing.T) {
 	if err := os.WriteFile(path, []byte("{\"a\":\"x\"}\n{\"a\":null}\n{\"a\":\"\"}\n"), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	p := open(t, path, pipeline.Config{Select: []int{1, 2, 0}, Options: shards.Options{FillText: map[string]string{"a": "??"}, Cache: t.TempDir()}})
+	p := openPath(t, path, pipeline.Config{Select: []int{1, 2, 0}, Options: shards.Options{FillText: map[string]string{"a": "??"}, Cache: t.TempDir()}})
 	b, err := p.Read(t.Context(), batch.Step{Samples: []int{0, 1, 2}})
 	if err != nil {
 		t.Fatal(err)
@@ -246,8 +250,8 @@ func TestFillText(t *testing.T) {
 	}
 }
 
-func TestWrongConfig(t *testing.T) {
-	path := write(t, ids(5))
+func TestOpenRejectsInvalidConfig(t *testing.T) {
+	path := writeShards(t, idColumn(5))
 	for want, cfg := range map[string]pipeline.Config{
 		"BatchSize -1":                         {BatchSize: -1},
 		"combined with Config.GlobalBatch":     {BatchSize: 1, GlobalBatch: 2},

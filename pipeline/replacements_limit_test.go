@@ -17,15 +17,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-const limitTexts, limitTokens = 203, 128
+const numTexts, tokenLimit = 203, 128
 
 // textLength returns the number of tokens in the given sample, from 1 to 50.
-func limitLength(sample int) int { return 1 + sample*37%50 }
+func textLength(sample int) int { return 1 + sample*37%50 }
 
-func limitFile(t *testing.T) pipeline.Dataset {
+func writeVariableLengthTexts(t *testing.T) pipeline.Dataset {
 	var rows bytes.Buffer
-	for sample := range limitTexts {
-		n := limitLength(sample)
+	for sample := range numTexts {
+		n := textLength(sample)
 		fmt.Fprintf(&rows, "{\"input_ids\":[%s1],\"seconds\":%v}\n", strings.Repeat("1,", n-1), float64(n)/4)
 	}
 	file := filepath.Join(t.TempDir(), "texts.jsonl")
@@ -37,20 +37,20 @@ func limitFile(t *testing.T) pipeline.Dataset {
 
 // configRejecting returns a Config that skips bad samples, and whose transform rejects each sample for which isBad
 // returns true.
-func failingFor(isBad func(sample int) bool) pipeline.Config {
+func configRejecting(isBad func(sample int) bool) pipeline.Config {
 	transform := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 		if i := slices.IndexFunc(b.Samples, isBad); i >= 0 {
 			return nil, &batch.SampleError{Sample: b.Samples[i], Err: errors.New("damaged")}
 		}
 		return b, nil
 	}
-	return pipeline.Config{Options: shards.Options{SkipBad: limitTexts}, Transform: transform}
+	return pipeline.Config{Options: shards.Options{SkipBad: numTexts}, Transform: transform}
 }
 
 // checkTokenLimit checks that no batch exceeds tokenLimit after its bad samples are replaced, and that each
 // replacement is the next good sample whenever that fits. It reads an epoch forward and backward, and expects the
 // same batches. It returns the number of samples that were dropped instead of replaced.
-func checkLimit(t *testing.T, open func() (*pipeline.Pipeline, error), isBad func(int) bool, takes func(group []int) int) (missing int) {
+func checkTokenLimit(t *testing.T, open func() (*pipeline.Pipeline, error), isBad func(int) bool, countTokens func(group []int) int) (missing int) {
 	t.Helper()
 	var passes [2]map[int][]int
 	for pass := range passes {
@@ -77,11 +77,11 @@ func checkLimit(t *testing.T, open func() (*pipeline.Pipeline, error), isBad fun
 			next := slices.Clone(step.Samples)
 			for i := range next {
 				for isBad(next[i]) {
-					next[i] = (next[i] + 1) % limitTexts
+					next[i] = (next[i] + 1) % numTexts
 				}
 			}
-			if takes(got) > limitTokens || takes(next) <= limitTokens && !slices.Equal(got, next) {
-				t.Errorf("the samples %v became %v, which take %d tokens; the next good ones take %d", step.Samples, got, takes(got), takes(next))
+			if countTokens(got) > tokenLimit || countTokens(next) <= tokenLimit && !slices.Equal(got, next) {
+				t.Errorf("the samples %v became %v, which take %d tokens; the next good ones take %d", step.Samples, got, countTokens(got), countTokens(next))
 			}
 			passes[pass][step.Index] = got
 			missing += len(next) - len(got)
@@ -96,34 +96,34 @@ func checkLimit(t *testing.T, open func() (*pipeline.Pipeline, error), isBad fun
 // paddedTokens returns the total number of tokens in group when every sample is padded to the longest one.
 func paddedTokens(group []int) (tokens int) {
 	for _, sample := range group {
-		tokens = max(tokens, len(group)*limitLength(sample))
+		tokens = max(tokens, len(group)*textLength(sample))
 	}
 	return tokens
 }
 
-func TestReplacementsFitTheirBucket(t *testing.T) {
-	texts := limitFile(t)
+func TestReplacementRowsRespectBucketSize(t *testing.T) {
+	texts := writeVariableLengthTexts(t)
 	for _, buckets := range []pipeline.Dataset{
-		texts.Bucket(limitTokens, "input_ids"),
-		texts.BucketBy(pipeline.Bucketing{Size: limitTokens / 4, Column: "seconds"}),
+		texts.Bucket(tokenLimit, "input_ids"),
+		texts.BucketBy(pipeline.Bucketing{Size: tokenLimit / 4, Column: "seconds"}),
 	} {
 		missing := func(isBad func(int) bool) int {
-			open := func() (*pipeline.Pipeline, error) { return buckets.Open(t.Context(), failingFor(isBad)) }
-			return checkLimit(t, open, isBad, paddedTokens)
+			open := func() (*pipeline.Pipeline, error) { return buckets.Open(t.Context(), configRejecting(isBad)) }
+			return checkTokenLimit(t, open, isBad, paddedTokens)
 		}
 		if n := missing(func(sample int) bool { return sample%10 == 0 }); n != 0 {
 			t.Errorf("%d rows were dropped, want 0 because replacements fit", n)
 		}
-		if missing(func(sample int) bool { return limitLength(sample) < 15 }) == 0 {
+		if missing(func(sample int) bool { return textLength(sample) < 15 }) == 0 {
 			t.Error("no rows were dropped, want smaller buckets when all short rows are bad")
 		}
 	}
 }
 
-func TestReplacementsYieldsRowsThatExceedTheLimitLast(t *testing.T) {
+func TestReplacementsYieldsOversizedRowsLast(t *testing.T) {
 	var warnings []string
 	cfg := pipeline.Config{Options: shards.Options{Warn: func(message string) { warnings = append(warnings, message) }}}
-	p, err := limitFile(t).Bucket(limitTokens, "input_ids").Open(t.Context(), cfg)
+	p, err := writeVariableLengthTexts(t).Bucket(tokenLimit, "input_ids").Open(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,8 +138,8 @@ func TestReplacementsYieldsRowsThatExceedTheLimitLast(t *testing.T) {
 	}
 	most := 0
 	for other := range others {
-		tokens := max(limitTokens, len(bucket.Samples)*limitLength(other))
-		if tokens < most || (tokens > limitTokens) != (len(warnings) == 1) {
+		tokens := max(tokenLimit, len(bucket.Samples)*textLength(other))
+		if tokens < most || (tokens > tokenLimit) != (len(warnings) == 1) {
 			t.Fatalf("row %d needs %d tokens, after one that needs %d; the warnings are %q", other, tokens, most, warnings)
 		}
 		most = tokens
@@ -149,12 +149,12 @@ func TestReplacementsYieldsRowsThatExceedTheLimitLast(t *testing.T) {
 	}
 }
 
-func TestReplacementsFitTheBucketsOfEachSource(t *testing.T) {
-	texts := limitFile(t)
-	limits := []int{4 * limitTokens, limitTokens}
+func TestReplacementRowsRespectPerSourceBucketSize(t *testing.T) {
+	texts := writeVariableLengthTexts(t)
+	limits := []int{4 * tokenLimit, tokenLimit}
 	sources := []pipeline.Dataset{texts.Bucket(limits[0], "input_ids"), texts.Bucket(limits[1], "input_ids")}
-	isBad := func(sample int) bool { return sample >= limitTexts && sample%10 == 0 }
-	p, err := pipeline.Mix(sources, []float64{1, 4}, 60).Open(t.Context(), failingFor(isBad))
+	isBad := func(sample int) bool { return sample >= numTexts && sample%10 == 0 }
+	p, err := pipeline.Mix(sources, []float64{1, 4}, 60).Open(t.Context(), configRejecting(isBad))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,9 +165,9 @@ func TestReplacementsFitTheBucketsOfEachSource(t *testing.T) {
 		}
 		var group []int
 		for _, sample := range b.Samples {
-			group = append(group, sample%limitTexts)
+			group = append(group, sample%numTexts)
 		}
-		if limit := limits[b.Samples[0]/limitTexts]; paddedTokens(group) > limit {
+		if limit := limits[b.Samples[0]/numTexts]; paddedTokens(group) > limit {
 			t.Errorf("the samples %v take %d tokens, want at most %d", b.Samples, paddedTokens(group), limit)
 		}
 	}

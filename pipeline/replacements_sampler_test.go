@@ -11,51 +11,51 @@ import (
 )
 
 // columnlessData is a dataset of numTexts rows with no columns, for tests that need only the sample indices.
-type limitData struct{}
+type columnlessData struct{}
 
-func (limitData) Len() int { return limitTexts }
+func (columnlessData) Len() int { return numTexts }
 
-func (limitData) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func (columnlessData) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step)
 }
 
 // packedTokens returns the total number of tokens in group, without padding.
 func packedTokens(group []int) (tokens int) {
 	for _, sample := range group {
-		tokens += limitLength(sample)
+		tokens += textLength(sample)
 	}
 	return tokens
 }
 
-func TestReplacementsFitTheGroupsOfASampler(t *testing.T) {
-	lengths := make([]int, limitTexts)
+func TestReplacementRowsRespectSamplerTokenLimit(t *testing.T) {
+	lengths := make([]int, numTexts)
 	for sample := range lengths {
-		lengths[sample] = limitLength(sample)
+		lengths[sample] = textLength(sample)
 	}
 	for _, kind := range []struct {
 		order func([]int, int) (sampler.Order, error)
 		takes func([]int) int
 	}{{sampler.Packed, packedTokens}, {sampler.Bucketed, paddedTokens}} {
-		order, err := kind.order(lengths, limitTokens)
+		order, err := kind.order(lengths, tokenLimit)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, isBad := range []func(int) bool{
 			func(sample int) bool { return sample%10 == 0 },
 			func(sample int) bool { return sample%7 < 4 },
-			func(sample int) bool { return limitLength(sample) < 15 },
+			func(sample int) bool { return textLength(sample) < 15 },
 		} {
-			cfg := failingFor(isBad)
+			cfg := configRejecting(isBad)
 			cfg.Sampler = func([]int) (sampler.Order, error) { return order, nil }
-			checkLimit(t, func() (*pipeline.Pipeline, error) { return pipeline.New(limitData{}, cfg) }, isBad, kind.takes)
+			checkTokenLimit(t, func() (*pipeline.Pipeline, error) { return pipeline.New(columnlessData{}, cfg) }, isBad, kind.takes)
 		}
 	}
 }
 
-func TestReplacementsOfALostShardFitTheGroupsOfASampler(t *testing.T) {
+func TestMissingShardReplacementsRespectTokenLimit(t *testing.T) {
 	const limit = 12
-	data := newLossy(t, 0, 4, 1)
-	data.lose(t, 1)
+	data := newShardFixture(t, 0, 4, 1)
+	data.deleteShards(t, 1)
 	lengths := make([]int, 4*shardRows)
 	for sample := range lengths {
 		lengths[sample] = 1 + sample%5
@@ -66,7 +66,7 @@ func TestReplacementsOfALostShardFitTheGroupsOfASampler(t *testing.T) {
 	}
 	cfg := pipeline.Config{BatchSize: 1, Sampler: func([]int) (sampler.Order, error) { return order, nil }}
 	cfg.Columns = []string{"id"}
-	got := passOf(t, filesAt(data.remote()), skipping(shardRows, cfg), 0, 0)
+	got := runEpoch(t, filesDataset(data.indexURL()), withSkipBad(shardRows, cfg), 0, 0)
 	if got.err != nil || len(got.ids()) != len(lengths) {
 		t.Fatalf("%d rows, want %d: %v", len(got.ids()), len(lengths), got.err)
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // withBadRow returns cfg with a transform that rejects the row with the given ID, and with SkipBad increased by one.
-func failingAt(id int, cfg pipeline.Config) pipeline.Config {
+func withBadRow(id int, cfg pipeline.Config) pipeline.Config {
 	cfg.SkipBad++
 	cfg.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 		if k := slices.Index(batch.View[int64](b.Column("id")), int64(id)); k >= 0 {
@@ -25,7 +25,7 @@ func failingAt(id int, cfg pipeline.Config) pipeline.Config {
 }
 
 // sampleEveryThirdRow is a Config.Sampler that yields every third row of a four-shard dataset, in shuffled order.
-func everyThird([]int) (sampler.Order, error) {
+func sampleEveryThirdRow([]int) (sampler.Order, error) {
 	var rows []int
 	for row := 0; row < 4*shardRows; row += 3 {
 		rows = append(rows, row)
@@ -33,14 +33,14 @@ func everyThird([]int) (sampler.Order, error) {
 	return sampler.Subset(sampler.Shuffled(len(rows)), rows)
 }
 
-func TestBadRowsAreReplacedByAllowedOnes(t *testing.T) {
+func TestHeldOutRowsNeverReplaceBadRows(t *testing.T) {
 	const second, last = 1000, 4*shardRows - 1
-	a, b := filesAt(newLossy(t, 0, 4, 2).dir), filesAt(newLossy(t, second, 1, 2).dir)
+	a, b := filesDataset(newShardFixture(t, 0, 4, 2).dir), filesDataset(newShardFixture(t, second, 1, 2).dir)
 	weighted := a.Weighted(slices.Repeat([]float64{0, 0, 0, 1}, shardRows), 200)
 	ones := slices.Repeat([]float64{1}, last+1)
 	pairs := a.BucketBy(pipeline.Bucketing{Size: 2, Lengths: ones})
 	firstBucket := func([]int) (sampler.Order, error) { return sampler.Sequential(1), nil }
-	pair := passOf(t, pairs.Select([]int{0}), pipeline.Config{}, 0, 0).ids()
+	pair := runEpoch(t, pairs.Select([]int{0}), pipeline.Config{}, 0, 0).ids()
 	low, high := slices.Min(pair), slices.Max(pair)
 	for name, c := range map[string]struct {
 		data      pipeline.Dataset
@@ -49,7 +49,7 @@ func TestBadRowsAreReplacedByAllowedOnes(t *testing.T) {
 	}{
 		"all rows":           {a, nil, last, 0},
 		"concat":             {pipeline.Concat(a, b), nil, last, second},
-		"sampler":            {a, everyThird, 6, 9},
+		"sampler":            {a, sampleEveryThirdRow, 6, 9},
 		"selection":          {a.Select([]int{9, 5, 2}), nil, 5, 2},
 		"weighted":           {weighted, nil, 7, 11},
 		"mixture":            {pipeline.Mix([]pipeline.Dataset{a, b}, []float64{1, 1}, 200), nil, last, second},
@@ -60,7 +60,7 @@ func TestBadRowsAreReplacedByAllowedOnes(t *testing.T) {
 		"sampled buckets":    {pairs, firstBucket, high, low},
 	} {
 		cfg := pipeline.Config{BatchSize: 4, Sampler: c.sampler}
-		want := passOf(t, c.data, cfg, 1, 0).ids()
+		want := runEpoch(t, c.data, cfg, 1, 0).ids()
 		if !slices.Contains(want, c.bad) {
 			t.Fatalf("%s: the pass %v lacks row %d", name, want, c.bad)
 		}
@@ -69,31 +69,31 @@ func TestBadRowsAreReplacedByAllowedOnes(t *testing.T) {
 				want[k] = c.want
 			}
 		}
-		if got := passOf(t, c.data, failingAt(c.bad, cfg), 1, 0); got.err != nil || !slices.Equal(got.ids(), want) {
+		if got := runEpoch(t, c.data, withBadRow(c.bad, cfg), 1, 0); got.err != nil || !slices.Equal(got.ids(), want) {
 			t.Errorf("%s: %v, %v, want %v", name, got.ids(), got.err, want)
 		}
 	}
-	if got := passOf(t, pipeline.Mix([]pipeline.Dataset{a.Select([]int{3}), b}, []float64{1, 0}, 8), failingAt(3, pipeline.Config{}), 0, 0); got.err == nil {
+	if got := runEpoch(t, pipeline.Mix([]pipeline.Dataset{a.Select([]int{3}), b}, []float64{1, 0}, 8), withBadRow(3, pipeline.Config{}), 0, 0); got.err == nil {
 		t.Errorf("the only allowed row is bad, and the pass has %v", got.ids())
 	}
 }
 
-func TestLostRowsAreReplacedByAllowedOnes(t *testing.T) {
-	l := newLossy(t, 0, 4, 2)
-	cfg := skipping(shardRows, pipeline.Config{BatchSize: 4, Sampler: everyThird})
-	before := passOf(t, filesAt(l.dir), cfg, 0, 0)
-	l.lose(t, 1)
-	for _, other := range replacements(t, before, passOf(t, filesAt(l.dir), cfg, 0, 0), 1) {
+func TestHeldOutRowsNeverReplaceMissingRows(t *testing.T) {
+	l := newShardFixture(t, 0, 4, 2)
+	cfg := withSkipBad(shardRows, pipeline.Config{BatchSize: 4, Sampler: sampleEveryThirdRow})
+	before := runEpoch(t, filesDataset(l.dir), cfg, 0, 0)
+	l.deleteShards(t, 1)
+	for _, other := range checkReplacements(t, before, runEpoch(t, filesDataset(l.dir), cfg, 0, 0), 1) {
 		if other%3 != 0 {
 			t.Errorf("row %d is held out, and replaces a lost one", other)
 		}
 	}
 }
 
-func TestEvaluationsLeaveOutLostRows(t *testing.T) {
-	l := newLossy(t, 0, 3, 2)
-	l.lose(t, 1)
-	p, err := filesAt(l.dir).Open(t.Context(), failingAt(2, skipping(shardRows, pipeline.Config{BatchSize: 5, Order: "sequential"})))
+func TestEvaluationDropsBadAndMissingRows(t *testing.T) {
+	l := newShardFixture(t, 0, 3, 2)
+	l.deleteShards(t, 1)
+	p, err := filesDataset(l.dir).Open(t.Context(), withBadRow(2, withSkipBad(shardRows, pipeline.Config{BatchSize: 5, Order: "sequential"})))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,16 +115,16 @@ func TestEvaluationsLeaveOutLostRows(t *testing.T) {
 	}
 }
 
-func TestLostRowsOfALaterPartAreReplacedByAllowedOnes(t *testing.T) {
-	l := newLossy(t, 0, 4, 2)
+func TestHeldOutRowsNeverReplaceMissingRowsInConcat(t *testing.T) {
+	l := newShardFixture(t, 0, 4, 2)
 	// One row of another dataset comes first, so sampleEveryThirdRow selects rows 2, 5, 8 and so on of l.
 	data := func() pipeline.Dataset {
-		return pipeline.Concat(filesAt(newLossy(t, 1000, 1, 2).dir).Select([]int{0}), filesAt(l.dir))
+		return pipeline.Concat(filesDataset(newShardFixture(t, 1000, 1, 2).dir).Select([]int{0}), filesDataset(l.dir))
 	}
-	cfg := skipping(shardRows, pipeline.Config{BatchSize: 4, Sampler: everyThird})
-	before := passOf(t, data(), cfg, 0, 0)
-	l.lose(t, 1)
-	for _, other := range replacements(t, before, passOf(t, data(), cfg, 0, 0), 1) {
+	cfg := withSkipBad(shardRows, pipeline.Config{BatchSize: 4, Sampler: sampleEveryThirdRow})
+	before := runEpoch(t, data(), cfg, 0, 0)
+	l.deleteShards(t, 1)
+	for _, other := range checkReplacements(t, before, runEpoch(t, data(), cfg, 0, 0), 1) {
 		if other%3 != 2 {
 			t.Errorf("row %d is held out, and replaces a lost one", other)
 		}

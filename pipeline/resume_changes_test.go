@@ -23,31 +23,31 @@ import (
 )
 
 // idsPerSource is the size of each source's ID range. The IDs of source s start at s*idsPerSource.
-const perSource = 100_000
+const idsPerSource = 100_000
 
 // sourceDir is a directory of Arrow files with consecutive row IDs, which tests use as one source of a mixture.
-type folder struct {
+type sourceDir struct {
 	name, dir    string
 	number, rows int
 }
 
-func newFolder(t testing.TB, name string, number int, files ...int) *folder {
-	f := &folder{name: name, dir: filepath.Join(t.TempDir(), name), number: number}
+func newSourceDir(t testing.TB, name string, number int, rowsPerFile ...int) *sourceDir {
+	f := &sourceDir{name: name, dir: filepath.Join(t.TempDir(), name), number: number}
 	if err := os.Mkdir(f.dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	for _, rows := range files {
-		f.add(t, fmt.Sprintf("%06d.arrow", f.rows), rows)
+	for _, rows := range rowsPerFile {
+		f.addFile(t, fmt.Sprintf("%06d.arrow", f.rows), rows)
 	}
 	return f
 }
 
 // addFile adds a file with the given name and number of rows. Its IDs continue where the previous file ended.
-func (f *folder) add(t testing.TB, name string, rows int) {
+func (f *sourceDir) addFile(t testing.TB, name string, rows int) {
 	t.Helper()
 	column := make([]int64, rows)
 	for i := range column {
-		column[i] = int64(f.number*perSource + f.rows + i)
+		column[i] = int64(f.number*idsPerSource + f.rows + i)
 	}
 	f.rows += rows
 	dir := filepath.Join(t.TempDir(), "one")
@@ -64,17 +64,17 @@ func (f *folder) add(t testing.TB, name string, rows int) {
 	}
 }
 
-func (f *folder) data() pipeline.Dataset { return pipeline.Files(f.dir, shards.Options{}) }
+func (f *sourceDir) dataset() pipeline.Dataset { return pipeline.Files(f.dir, shards.Options{}) }
 
-func (f *folder) at(weight float64) pipeline.Source {
-	return pipeline.Source{Name: f.name, Data: f.data(), Weight: weight}
+func (f *sourceDir) withWeight(weight float64) pipeline.Source {
+	return pipeline.Source{Name: f.name, Data: f.dataset(), Weight: weight}
 }
 
-func named(length int, sources ...pipeline.Source) pipeline.Dataset {
+func mixNamed(length int, sources ...pipeline.Source) pipeline.Dataset {
 	return pipeline.MixNamed(sources, length)
 }
 
-func unnamed(length int, sources ...pipeline.Source) pipeline.Dataset {
+func mixUnnamed(length int, sources ...pipeline.Source) pipeline.Dataset {
 	var sets []pipeline.Dataset
 	var weights []float64
 	for _, s := range sources {
@@ -86,11 +86,11 @@ func unnamed(length int, sources ...pipeline.Source) pipeline.Dataset {
 
 // runSteps resumes d from a cursor, and reads n steps on all ranks. For each step, it returns the sorted row IDs
 // without padding, and the resulting cursor after a JSON round trip.
-func train(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampler.Cursor, n int) (steps [][]int, cursors []sampler.Cursor) {
+func runSteps(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampler.Cursor, n int) (steps [][]int, cursors []sampler.Cursor) {
 	t.Helper()
 	steps, cursors = make([][]int, n), make([]sampler.Cursor, n)
 	for cfg.Rank = range max(1, cfg.World) {
-		p := openSet(t, d, cfg)
+		p := openDataset(t, d, cfg)
 		epoch, skip, err := p.Resume(from)
 		if err != nil {
 			t.Fatalf("Resume failed: %v", err)
@@ -117,16 +117,16 @@ func train(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, from sampler.C
 
 // repeatTracker maps each row ID to the number of times it was delivered, not counting complete passes over its
 // source.
-type tally map[int]int
+type repeatTracker map[int]int
 
 // add records the row IDs of a step, and returns the largest number of early repeats in any source. A repeat is early
 // if it occurs before all other rows of the same source were delivered.
-func (c tally) add(step []int, folders []*folder) (early int) {
+func (c repeatTracker) add(step []int, folders []*sourceDir) (early int) {
 	for _, id := range step {
 		c[id]++
 	}
 	for _, f := range folders {
-		first := f.number * perSource
+		first := f.number * idsPerSource
 		least := c[first]
 		for id := first; id < first+f.rows; id++ {
 			least = min(least, c[id])
@@ -154,35 +154,35 @@ func TestRandomStages(t *testing.T) {
 	}
 	for seed := range runs {
 		order := orders[seed%len(orders)]
-		t.Run(fmt.Sprint(seed, " ", order), func(t *testing.T) { randomStages(t, uint64(seed), order) })
+		t.Run(fmt.Sprint(seed, " ", order), func(t *testing.T) { checkRandomMixtureChanges(t, uint64(seed), order) })
 	}
 }
 
-func randomStages(t *testing.T, seed uint64, order string) {
+func checkRandomMixtureChanges(t *testing.T, seed uint64, order string) {
 	random := rand.New(rand.NewPCG(seed, 38))
-	var folders []*folder
+	var folders []*sourceDir
 	for i := range 4 {
 		var files []int
 		for range 1 + random.IntN(1<<(i+1)) {
 			files = append(files, 1+random.IntN(20))
 		}
-		folders = append(folders, newFolder(t, fmt.Sprint("source", i), i, files...))
+		folders = append(folders, newSourceDir(t, fmt.Sprint("source", i), i, files...))
 	}
 	cfg := pipeline.Config{Order: order, Seed: seed, GlobalBatch: 4 + random.IntN(21), Workers: 1}
 	withNames, used := random.IntN(3) > 0, 1
 	// If a run starts as a mixture with a plain streaming order, the slots of the global batch finish a source's
 	// epoch at different times, so a few early repeats are allowed.
 	slack := 0
-	counts, at := tally{}, sampler.Cursor{}
+	counts, at := repeatTracker{}, sampler.Cursor{}
 	for stage := range 5 {
 		var sources []pipeline.Source
 		used = min(len(folders), used+random.IntN(3))
 		for _, f := range folders[:used] {
-			sources = append(sources, f.at(float64(random.IntN(8))))
+			sources = append(sources, f.withWeight(float64(random.IntN(8))))
 		}
-		mix := unnamed
+		mix := mixUnnamed
 		if withNames && stage > 0 {
-			mix = named
+			mix = mixNamed
 			if stage > 1 { // when the sources are first named, they must keep their order
 				random.Shuffle(used, func(i, j int) { sources[i], sources[j] = sources[j], sources[i] })
 				sources = sources[:1+random.IntN(used)]
@@ -191,13 +191,13 @@ func randomStages(t *testing.T, seed uint64, order string) {
 		sources[0].Weight++
 		data := mix(random.IntN(3)*(10+random.IntN(100)), sources...)
 		if stage == 0 && used == 1 {
-			data = folders[0].data()
+			data = folders[0].dataset()
 		} else if stage == 0 && strings.HasPrefix(order, "streaming") && order != pipeline.StreamingAuto {
 			slack = 2 * cfg.GlobalBatch
 		}
 		n := 1 + random.IntN(25)
 		cfg.World, cfg.AllowChanges = 1+random.IntN(3), true
-		steps, cursors := train(t, data, cfg, at, n)
+		steps, cursors := runSteps(t, data, cfg, at, n)
 		for i, step := range steps {
 			if early := counts.add(step, folders); early > slack {
 				t.Fatalf("stage %d, step %d: %d rows were repeated early, want at most %d", stage, i, early, slack)
@@ -205,45 +205,45 @@ func randomStages(t *testing.T, seed uint64, order string) {
 		}
 		cfg.World, cfg.AllowChanges = 1+random.IntN(4), false
 		from := random.IntN(n)
-		if again, _ := train(t, data, cfg, cursors[from], n-from); !reflect.DeepEqual(again[:n-from-1], steps[from+1:]) {
+		if again, _ := runSteps(t, data, cfg, cursors[from], n-from); !reflect.DeepEqual(again[:n-from-1], steps[from+1:]) {
 			t.Fatalf("stage %d: a resume after step %d on %d ranks gives\n%v, want\n%v", stage, from, cfg.World, again, steps[from+1:])
 		}
 		at = cursors[n-1]
 		// Sometimes, finish the epoch and add a file to one source.
-		if left := openSet(t, data, cfg).Steps() - at.Step; left > 0 && random.IntN(2) == 0 && slack == 0 {
-			steps, cursors = train(t, data, cfg, at, left)
+		if left := openDataset(t, data, cfg).Steps() - at.Step; left > 0 && random.IntN(2) == 0 && slack == 0 {
+			steps, cursors = runSteps(t, data, cfg, at, left)
 			if early := counts.add(slices.Concat(steps...), folders); early > 0 {
 				t.Fatalf("stage %d: %d rows were repeated early at the epoch's end, want 0", stage, early)
 			}
 			at = cursors[left-1]
 			f := folders[random.IntN(used)]
-			f.add(t, fmt.Sprintf("%06d.arrow", f.rows), 1+random.IntN(20))
+			f.addFile(t, fmt.Sprintf("%06d.arrow", f.rows), 1+random.IntN(20))
 		}
 	}
 }
 
-func sharesOf(steps [][]int) map[int]int {
+func countRowsPerSource(steps [][]int) map[int]int {
 	shares := map[int]int{}
 	for _, id := range slices.Concat(steps...) {
-		shares[id/perSource]++
+		shares[id/idsPerSource]++
 	}
 	return shares
 }
 
 // After resuming with new mixture weights, the batches follow the new weights, and each source continues with the
 // same sequence of rows as in an unchanged run.
-func TestNewWeights(t *testing.T) {
-	web, code := newFolder(t, "web", 0, 500, 500), newFolder(t, "code", 1, 500, 500)
+func TestResumeWithNewMixtureWeights(t *testing.T) {
+	web, code := newSourceDir(t, "web", 0, 500, 500), newSourceDir(t, "code", 1, 500, 500)
 	cfg := pipeline.Config{BatchSize: 10, AllowChanges: true}
-	whole, _ := train(t, unnamed(0, web.at(7), code.at(3)), pipeline.Config{}, sampler.Cursor{}, 2000)
-	before, cursors := train(t, unnamed(0, web.at(7), code.at(3)), cfg, sampler.Cursor{}, 20)
-	after, _ := train(t, unnamed(0, web.at(1), code.at(9)), cfg, cursors[19], 30)
-	if shares := sharesOf(after); !maps.Equal(shares, map[int]int{0: 30, 1: 270}) {
+	whole, _ := runSteps(t, mixUnnamed(0, web.withWeight(7), code.withWeight(3)), pipeline.Config{}, sampler.Cursor{}, 2000)
+	before, cursors := runSteps(t, mixUnnamed(0, web.withWeight(7), code.withWeight(3)), cfg, sampler.Cursor{}, 20)
+	after, _ := runSteps(t, mixUnnamed(0, web.withWeight(1), code.withWeight(9)), cfg, cursors[19], 30)
+	if shares := countRowsPerSource(after); !maps.Equal(shares, map[int]int{0: 30, 1: 270}) {
 		t.Errorf("rows per source after resuming with new weights = %v, want map[0:30 1:270]", shares)
 	}
 	var want []int
 	for source, n := range []int{140 + 30, 60 + 270} {
-		own := slices.DeleteFunc(slices.Concat(whole...), func(id int) bool { return id/perSource != source })
+		own := slices.DeleteFunc(slices.Concat(whole...), func(id int) bool { return id/idsPerSource != source })
 		want = append(want, own[:n]...)
 	}
 	got := slices.Concat(slices.Concat(before, after)...)
@@ -256,49 +256,49 @@ func TestNewWeights(t *testing.T) {
 
 // When the weight of a nested mixture changes on resume, its sources continue without repeating rows early, even
 // though a new run with that weight would choose different lanes.
-func TestChangeAroundAMixture(t *testing.T) {
+func TestResumeWithNewWeightForNestedMixture(t *testing.T) {
 	files := slices.Repeat([]int{20}, 12)
-	folders := []*folder{newFolder(t, "web", 0, files...), newFolder(t, "books", 1, files...), newFolder(t, "code", 2, files...)}
+	folders := []*sourceDir{newSourceDir(t, "web", 0, files...), newSourceDir(t, "books", 1, files...), newSourceDir(t, "code", 2, files...)}
 	outer := func(weight float64) pipeline.Dataset {
-		inner := pipeline.Source{Name: "text", Data: unnamed(96, folders[0].at(1), folders[1].at(1)), Weight: weight}
-		return named(0, inner, folders[2].at(1))
+		inner := pipeline.Source{Name: "text", Data: mixUnnamed(96, folders[0].withWeight(1), folders[1].withWeight(1)), Weight: weight}
+		return mixNamed(0, inner, folders[2].withWeight(1))
 	}
 	cfg := pipeline.Config{Order: pipeline.StreamingAuto, BatchSize: 16, AllowChanges: true}
-	before, cursors := train(t, outer(9), cfg, sampler.Cursor{}, 8)
-	after, _ := train(t, outer(0.5), cfg, cursors[7], 50)
-	if early := (tally{}).add(slices.Concat(slices.Concat(before, after)...), folders[:2]); early > 0 {
+	before, cursors := runSteps(t, outer(9), cfg, sampler.Cursor{}, 8)
+	after, _ := runSteps(t, outer(0.5), cfg, cursors[7], 50)
+	if early := (repeatTracker{}).add(slices.Concat(slices.Concat(before, after)...), folders[:2]); early > 0 {
 		t.Errorf("resuming with new weights repeated %d rows early, want 0", early)
 	}
 }
 
 // A run that was saved with a single dataset can resume as a mixture. The saved position is applied to the source of
 // the same size, wherever it is listed. Resume warns if several sources match.
-func TestMixtureAfterOneSource(t *testing.T) {
-	web, code, twin := newFolder(t, "web", 0, 20, 20), newFolder(t, "code", 1, 70), newFolder(t, "twin", 2, 20, 20)
+func TestResumeSingleDatasetAsMixture(t *testing.T) {
+	web, code, twin := newSourceDir(t, "web", 0, 20, 20), newSourceDir(t, "code", 1, 70), newSourceDir(t, "twin", 2, 20, 20)
 	cfg := pipeline.Config{BatchSize: 5, AllowChanges: true}
 	var warnings []string
 	cfg.Warn = func(w string) { warnings = append(warnings, w) }
-	before, cursors := train(t, web.data(), cfg, sampler.Cursor{}, 3)
-	after, _ := train(t, named(0, code.at(1), web.at(1)), cfg, cursors[2], 50)
-	counts := tally{}
+	before, cursors := runSteps(t, web.dataset(), cfg, sampler.Cursor{}, 3)
+	after, _ := runSteps(t, mixNamed(0, code.withWeight(1), web.withWeight(1)), cfg, cursors[2], 50)
+	counts := repeatTracker{}
 	for i, step := range slices.Concat(before, after) {
-		if early := counts.add(step, []*folder{web, code}); early > 0 || warnings != nil {
+		if early := counts.add(step, []*sourceDir{web, code}); early > 0 || warnings != nil {
 			t.Fatalf("step %d: %d rows were repeated early with warnings %q, want no repeats or warnings", i, early, warnings)
 		}
 	}
-	train(t, named(0, twin.at(1), web.at(1)), cfg, cursors[2], 1)
+	runSteps(t, mixNamed(0, twin.withWeight(1), web.withWeight(1)), cfg, cursors[2], 1)
 	if len(warnings) != 1 || !strings.Contains(warnings[0], `source "twin" is assumed to be that dataset`) {
 		t.Errorf("resuming with two sources of the saved size warned %q, want one warning that twin is assumed to be the saved dataset",
 			warnings)
 	}
 }
 
-func TestOtherLength(t *testing.T) {
-	web, code := newFolder(t, "web", 0, 100), newFolder(t, "code", 1, 100)
+func TestResumeWithDifferentEpochLength(t *testing.T) {
+	web, code := newSourceDir(t, "web", 0, 100), newSourceDir(t, "code", 1, 100)
 	cfg := pipeline.Config{BatchSize: 10, AllowChanges: true}
-	_, cursors := train(t, unnamed(100, web.at(1), code.at(1)), cfg, sampler.Cursor{}, 10)
+	_, cursors := runSteps(t, mixUnnamed(100, web.withWeight(1), code.withWeight(1)), cfg, sampler.Cursor{}, 10)
 	for _, c := range []struct{ saved, length, epoch, skip int }{{6, 200, 0, 6}, {6, 61, 0, 6}, {6, 60, 1, 0}, {6, 30, 1, 0}, {10, 200, 1, 0}} {
-		epoch, skip, err := openSet(t, unnamed(c.length, web.at(1), code.at(1)), cfg).Resume(cursors[c.saved-1])
+		epoch, skip, err := openDataset(t, mixUnnamed(c.length, web.withWeight(1), code.withWeight(1)), cfg).Resume(cursors[c.saved-1])
 		if err != nil || epoch != c.epoch || skip != c.skip {
 			t.Errorf("Resume after %d steps with length %d = epoch %d, skip %d, %v; want %d, %d, nil",
 				c.saved, c.length, epoch, skip, err, c.epoch, c.skip)
@@ -308,13 +308,13 @@ func TestOtherLength(t *testing.T) {
 
 // If a cursor is incompatible with the dataset or the configuration, Resume returns an error that describes the
 // difference, and leaves the pipeline unchanged.
-func TestRefusedChanges(t *testing.T) {
-	web, code, math := newFolder(t, "web", 0, 40, 40), newFolder(t, "code", 1, 40, 40), newFolder(t, "math", 2, 30)
-	other, alike := newFolder(t, "books", 3, 50, 30), newFolder(t, "papers", 4, 40, 40)
+func TestResumeRejectsIncompatibleChanges(t *testing.T) {
+	web, code, math := newSourceDir(t, "web", 0, 40, 40), newSourceDir(t, "code", 1, 40, 40), newSourceDir(t, "math", 2, 30)
+	other, alike := newSourceDir(t, "books", 3, 50, 30), newSourceDir(t, "papers", 4, 40, 40)
 	as := func(name string, d pipeline.Dataset) pipeline.Source {
 		return pipeline.Source{Name: name, Data: d, Weight: 1}
 	}
-	withNames, plain := named(0, web.at(1), code.at(1)), unnamed(0, web.at(1), code.at(1))
+	withNames, plain := mixNamed(0, web.withWeight(1), code.withWeight(1)), mixUnnamed(0, web.withWeight(1), code.withWeight(1))
 	future := func(old, new string) func(*sampler.Cursor) {
 		return func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, old, new, 1) }
 	}
@@ -324,33 +324,33 @@ func TestRefusedChanges(t *testing.T) {
 		edit      func(*sampler.Cursor)
 		want      []string
 	}{
-		{then: plain, now: unnamed(0, web.at(3), code.at(1)), want: []string{"weights changed from [0.5 0.5] to [0.75 0.25]", "Config.AllowChanges"}},
-		{then: plain, now: unnamed(99, web.at(1), code.at(1)), want: []string{"length changed from 160 to 99", "Config.AllowChanges"}},
-		{then: withNames, now: named(0, math.at(1), web.at(1)), want: []string{`source "math" was added`, `source "code" was removed`, "Config.AllowChanges"}},
-		{then: withNames, now: named(0, code.at(1), web.at(1)), want: []string{"order of the sources has changed", "Config.AllowChanges"}},
-		{then: web.data(), now: plain, want: []string{"from a single source to a mixture", "Config.AllowChanges"}},
-		{then: web.data(), now: unnamed(0, math.at(1), web.at(1)), cfg: allowing, want: []string{"move that source to the front"}},
-		{then: plain, now: web.data(), cfg: allowing, want: []string{"saved with a mixture"}},
-		{then: plain, now: unnamed(0, web.at(1)), cfg: allowing, want: []string{"unnamed sources cannot be removed"}},
-		{then: plain, now: unnamed(0, code.at(1), web.at(1)), cfg: allowing, want: []string{"source 0 now refers to the data that was saved as source 1"}},
-		{then: plain, now: unnamed(0, web.at(1), other.at(1), code.at(1)), cfg: allowing, want: []string{"source 1 is now source 2"}},
-		{then: withNames, now: named(0, as("web", code.data()), as("code", web.data())), cfg: allowing, want: []string{`source "web" now refers to the data that was saved as source "code"`}},
-		{then: withNames, now: named(0, web.at(1), as("code", math.data())), cfg: allowing, want: []string{`source "code" has changed since`, "80 rows", "30 rows"}},
-		{then: withNames, now: named(0, web.at(1), as("code", other.data())), cfg: allowing, want: []string{`source "code" refers to different files`, "books"}},
-		{then: withNames, now: named(0, web.at(1), as("code", alike.data())), cfg: allowing, want: []string{`source "code" refers to different files`, "papers"}},
-		{then: withNames, now: named(0, web.at(1), as("code", code.data().Select([]int{1, 2}))), cfg: allowing, want: []string{`source "code" has changed since`, "a selection of 2"}},
+		{then: plain, now: mixUnnamed(0, web.withWeight(3), code.withWeight(1)), want: []string{"weights changed from [0.5 0.5] to [0.75 0.25]", "Config.AllowChanges"}},
+		{then: plain, now: mixUnnamed(99, web.withWeight(1), code.withWeight(1)), want: []string{"length changed from 160 to 99", "Config.AllowChanges"}},
+		{then: withNames, now: mixNamed(0, math.withWeight(1), web.withWeight(1)), want: []string{`source "math" was added`, `source "code" was removed`, "Config.AllowChanges"}},
+		{then: withNames, now: mixNamed(0, code.withWeight(1), web.withWeight(1)), want: []string{"order of the sources has changed", "Config.AllowChanges"}},
+		{then: web.dataset(), now: plain, want: []string{"from a single source to a mixture", "Config.AllowChanges"}},
+		{then: web.dataset(), now: mixUnnamed(0, math.withWeight(1), web.withWeight(1)), cfg: allowChangesConfig, want: []string{"move that source to the front"}},
+		{then: plain, now: web.dataset(), cfg: allowChangesConfig, want: []string{"saved with a mixture"}},
+		{then: plain, now: mixUnnamed(0, web.withWeight(1)), cfg: allowChangesConfig, want: []string{"unnamed sources cannot be removed"}},
+		{then: plain, now: mixUnnamed(0, code.withWeight(1), web.withWeight(1)), cfg: allowChangesConfig, want: []string{"source 0 now refers to the data that was saved as source 1"}},
+		{then: plain, now: mixUnnamed(0, web.withWeight(1), other.withWeight(1), code.withWeight(1)), cfg: allowChangesConfig, want: []string{"source 1 is now source 2"}},
+		{then: withNames, now: mixNamed(0, as("web", code.dataset()), as("code", web.dataset())), cfg: allowChangesConfig, want: []string{`source "web" now refers to the data that was saved as source "code"`}},
+		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", math.dataset())), cfg: allowChangesConfig, want: []string{`source "code" has changed since`, "80 rows", "30 rows"}},
+		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", other.dataset())), cfg: allowChangesConfig, want: []string{`source "code" refers to different files`, "books"}},
+		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", alike.dataset())), cfg: allowChangesConfig, want: []string{`source "code" refers to different files`, "papers"}},
+		{then: withNames, now: mixNamed(0, web.withWeight(1), as("code", code.dataset().Select([]int{1, 2}))), cfg: allowChangesConfig, want: []string{`source "code" has changed since`, "a selection of 2"}},
 		{then: withNames, now: withNames, cfg: pipeline.Config{AllowChanges: true, Seed: 1}, want: []string{"seed changed from 0 to 1"}},
 		{then: withNames, now: withNames, cfg: pipeline.Config{AllowChanges: true, Order: "torch"}, want: []string{"keyed/1(80) to torch/2(80)"}},
 		{then: withNames, now: withNames, edit: future("course/1", "course/2"), want: []string{"newer version", "course/2"}},
 		{then: withNames, now: withNames, edit: future(`"stages"`, `"ramps":1,"stages"`), want: []string{"newer version", "ramps"}},
 		{then: withNames, now: withNames, edit: future(`[1,1]`, `[2,1]`), want: []string{"corrupt", "source 2"}},
-		{then: plain, now: plain, cfg: allowing, edit: future("mixture/1", "mixture/2"), want: []string{"newer version", "mixture/2"}},
+		{then: plain, now: plain, cfg: allowChangesConfig, edit: future("mixture/1", "mixture/2"), want: []string{"newer version", "mixture/2"}},
 	} {
-		_, cursors := train(t, c.then, pipeline.Config{}, sampler.Cursor{}, 3)
+		_, cursors := runSteps(t, c.then, pipeline.Config{}, sampler.Cursor{}, 3)
 		if c.edit != nil {
 			c.edit(&cursors[2])
 		}
-		p := openSet(t, c.now, c.cfg)
+		p := openDataset(t, c.now, c.cfg)
 		before := p.Cursor(batch.Step{})
 		_, _, err := p.Resume(cursors[2])
 		for _, want := range c.want {
@@ -364,13 +364,13 @@ func TestRefusedChanges(t *testing.T) {
 	}
 }
 
-var allowing = pipeline.Config{AllowChanges: true}
+var allowChangesConfig = pipeline.Config{AllowChanges: true}
 
-func TestAppendedFiles(t *testing.T) {
+func TestResumeAfterAddingFiles(t *testing.T) {
 	same := func(d pipeline.Dataset) pipeline.Dataset { return d }
-	other := newFolder(t, "code", 1, 20)
+	other := newSourceDir(t, "code", 1, 20)
 	inMixture := func(d pipeline.Dataset) pipeline.Dataset {
-		return named(20, pipeline.Source{Name: "web", Data: d, Weight: 1}, other.at(1))
+		return mixNamed(20, pipeline.Source{Name: "web", Data: d, Weight: 1}, other.withWeight(1))
 	}
 	split := func(d pipeline.Dataset) pipeline.Dataset { some, _ := d.Split(0.5, 0, nil); return some }
 	for name, c := range map[string]struct {
@@ -384,7 +384,7 @@ func TestAppendedFiles(t *testing.T) {
 	}{
 		"plain":            {of: same, rows: 50},
 		"sorts first":      {of: same, file: "+.arrow", rows: 50},
-		"concat":           {of: func(d pipeline.Dataset) pipeline.Dataset { return pipeline.Concat(d, split(other.data())) }, rows: 60},
+		"concat":           {of: func(d pipeline.Dataset) pipeline.Dataset { return pipeline.Concat(d, split(other.dataset())) }, rows: 60},
 		"mixture":          {of: inMixture, rows: 20},
 		"no consent":       {of: same, refuse: true, want: "grown by 10 rows (saved: [40 rows], current: [50 rows]); to resume with these changes, set Config.AllowChanges"},
 		"midway":           {of: same, midway: true, want: "only between epochs"},
@@ -396,15 +396,15 @@ func TestAppendedFiles(t *testing.T) {
 		"select":           {of: func(d pipeline.Dataset) pipeline.Dataset { return d.Select([]int{1, 2, 3, 5, 8, 13, 21}) }, want: "as a separate source"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			web, cfg := newFolder(t, "web", 0, 20, 20), c.cfg
+			web, cfg := newSourceDir(t, "web", 0, 20, 20), c.cfg
 			cfg.BatchSize, cfg.AllowChanges = 5, !c.refuse
-			first := openSet(t, c.of(web.data()), cfg)
+			first := openDataset(t, c.of(web.dataset()), cfg)
 			saved := first.Cursor(batch.Step{Index: first.Steps() - 1})
 			if c.midway {
 				saved.Step--
 			}
-			web.add(t, cmp.Or(c.file, "9.arrow"), 10)
-			second := openSet(t, c.of(web.data()), cfg)
+			web.addFile(t, cmp.Or(c.file, "9.arrow"), 10)
+			second := openDataset(t, c.of(web.dataset()), cfg)
 			epoch, skip, err := second.Resume(saved)
 			if c.want != "" {
 				if err == nil || !strings.Contains(err.Error(), c.want) {
@@ -412,7 +412,7 @@ func TestAppendedFiles(t *testing.T) {
 				}
 				return
 			}
-			rows := slices.Compact(slices.Sorted(slices.Values(slices.Concat(read(t, second, epoch, skip)...))))
+			rows := slices.Compact(slices.Sorted(slices.Values(slices.Concat(readBatchIDs(t, second, epoch, skip)...))))
 			if err != nil || epoch != 1 || len(rows) != c.rows {
 				t.Errorf("Resume gave epoch %d with %d distinct rows and error %v, want epoch 1 with %d rows and no error",
 					epoch, len(rows), err, c.rows)
@@ -422,14 +422,14 @@ func TestAppendedFiles(t *testing.T) {
 }
 
 // If a named source has moved to another directory, the run resumes with the same rows and warns about the move.
-func TestMovedSource(t *testing.T) {
-	web, code, moved := newFolder(t, "web", 0, 50), newFolder(t, "code", 1, 20, 30), newFolder(t, "moved", 1, 20, 30)
-	want, cursors := train(t, named(0, web.at(1), code.at(1)), pipeline.Config{}, sampler.Cursor{}, 20)
+func TestResumeWithMovedSource(t *testing.T) {
+	web, code, moved := newSourceDir(t, "web", 0, 50), newSourceDir(t, "code", 1, 20, 30), newSourceDir(t, "moved", 1, 20, 30)
+	want, cursors := runSteps(t, mixNamed(0, web.withWeight(1), code.withWeight(1)), pipeline.Config{}, sampler.Cursor{}, 20)
 	moved.name = code.name
 	var cfg pipeline.Config
 	var warnings []string
 	cfg.Warn = func(w string) { warnings = append(warnings, w) }
-	got, _ := train(t, named(0, web.at(1), moved.at(1)), cfg, cursors[4], 15)
+	got, _ := runSteps(t, mixNamed(0, web.withWeight(1), moved.withWeight(1)), cfg, cursors[4], 15)
 	if !reflect.DeepEqual(got, want[5:]) || len(warnings) != 1 || !strings.Contains(warnings[0], "to moved since") {
 		t.Errorf("resuming with a moved source gave steps %v and warnings %q, want %v and one warning about the move",
 			got, warnings, want[5:])
@@ -438,18 +438,18 @@ func TestMovedSource(t *testing.T) {
 
 // When Resume is called several times on one pipeline, only the latest cursor takes effect. The zero Cursor restores
 // the initial state.
-func TestResumeAgain(t *testing.T) {
-	web, code := newFolder(t, "web", 0, 50), newFolder(t, "code", 1, 50)
+func TestRepeatedResumeUsesLatestCursor(t *testing.T) {
+	web, code := newSourceDir(t, "web", 0, 50), newSourceDir(t, "code", 1, 50)
 	cfg := pipeline.Config{BatchSize: 4, AllowChanges: true}
-	_, cursors := train(t, named(0, web.at(1), code.at(4)), cfg, sampler.Cursor{}, 9)
-	p := openSet(t, named(0, web.at(1), code.at(1)), cfg)
+	_, cursors := runSteps(t, mixNamed(0, web.withWeight(1), code.withWeight(4)), cfg, sampler.Cursor{}, 9)
+	p := openDataset(t, mixNamed(0, web.withWeight(1), code.withWeight(1)), cfg)
 	after := func(c sampler.Cursor) [][]int {
 		if _, _, err := p.Resume(c); err != nil {
 			t.Fatalf("Resume failed: %v", err)
 		}
-		return read(t, p, 1, 0)
+		return readBatchIDs(t, p, 1, 0)
 	}
-	fresh, late := read(t, p, 1, 0), after(cursors[8])
+	fresh, late := readBatchIDs(t, p, 1, 0), after(cursors[8])
 	if got := after(cursors[2]); reflect.DeepEqual(got, late) {
 		t.Errorf("epoch 1 after Resume from step 3 = %v, want different rows than after Resume from step 9", got)
 	}

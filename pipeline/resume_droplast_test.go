@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-func TestFinishedEpochResumesAtTheNext(t *testing.T) {
-	path := write(t, ids(10))
+func TestResumeAfterLastBatchStartsNextEpoch(t *testing.T) {
+	path := writeShards(t, idColumn(10))
 	for i, c := range []struct {
 		cfg   pipeline.Config
 		steps int
@@ -19,7 +19,7 @@ func TestFinishedEpochResumesAtTheNext(t *testing.T) {
 		{pipeline.Config{BatchSize: 2, DropLast: true, World: 3}, 2}, // padding fills the last step
 		{pipeline.Config{BatchSize: 2, DropLast: true, Accumulation: 2}, 4},
 	} {
-		p := open(t, path, c.cfg)
+		p := openPath(t, path, c.cfg)
 		for done := 1; done <= c.steps; done++ {
 			epoch, skip, err := p.Resume(p.Cursor(batch.Step{Index: done - 1}))
 			if got, want := [2]int{epoch, skip}, [2]int{done / c.steps, done % c.steps}; err != nil || got != want {

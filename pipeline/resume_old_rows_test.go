@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-func TestResumeNamesOldRows(t *testing.T) {
-	dir := write(t, ids(20))
+func TestResumeSuggestsOldGlobIfRowCountDiffers(t *testing.T) {
+	dir := writeShards(t, idColumn(20))
 	p, err := pipeline.Open(t.Context(), dir+"/**/*.arrow", pipeline.Config{})
 	if err != nil {
 		t.Fatal(err)

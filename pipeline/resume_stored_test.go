@@ -24,7 +24,7 @@ type storedRunState struct {
 	Steps  [][]int
 }
 
-func storedRunStates(t testing.TB) (all []storedRunState) {
+func loadStoredRunStates(t testing.TB) (all []storedRunState) {
 	text, err := os.ReadFile(runStatesFile)
 	if err != nil {
 		t.Fatal(err)
@@ -40,30 +40,30 @@ func storedRunStates(t testing.TB) (all []storedRunState) {
 
 // Resuming from each cursor in the golden file yields the recorded rows. The cursors come from runs that started with
 // a single dataset, and then changed their sources three times.
-func TestStoredRunStates(t *testing.T) {
+func TestResumeFromGoldenCursors(t *testing.T) {
 	var recorded []byte
 	for i, order := range []string{"shuffled", "streaming", "streaming:auto"} {
-		web := newFolder(t, "web", 0, slices.Repeat([]int{3, 5}, 8)...)
-		code, math := newFolder(t, "code", 1, 9, 4, 7), newFolder(t, "math", 2, 5)
+		web := newSourceDir(t, "web", 0, slices.Repeat([]int{3, 5}, 8)...)
+		code, math := newSourceDir(t, "code", 1, 9, 4, 7), newSourceDir(t, "math", 2, 5)
 		cfg := pipeline.Config{Order: order, GlobalBatch: 6, Seed: 7, AllowChanges: true}
 		at := sampler.Cursor{}
-		for _, data := range []pipeline.Dataset{web.data(), named(42, web.at(3), code.at(1)), named(54, math.at(1), code.at(2))} {
-			_, cursors := train(t, data, cfg, at, 3)
+		for _, data := range []pipeline.Dataset{web.dataset(), mixNamed(42, web.withWeight(3), code.withWeight(1)), mixNamed(54, math.withWeight(1), code.withWeight(2))} {
+			_, cursors := runSteps(t, data, cfg, at, 3)
 			at = cursors[2]
 		}
-		code.add(t, "9.arrow", 6)
-		last := named(50, code.at(3), web.at(5), math.at(1))
+		code.addFile(t, "9.arrow", 6)
+		last := mixNamed(50, code.withWeight(3), web.withWeight(5), math.withWeight(1))
 		if *recordRunStates {
-			steps, cursors := train(t, last, cfg, at, 30)
+			steps, cursors := runSteps(t, last, cfg, at, 30)
 			line, _ := json.Marshal(storedRunState{order, cursors[1], steps[2:]})
 			recorded = append(append(recorded, line...), '\n')
 			if err := os.WriteFile(runStatesFile, recorded, 0o644); err != nil {
 				t.Fatal(err)
 			}
 		}
-		stored := storedRunStates(t)[i]
+		stored := loadStoredRunStates(t)[i]
 		cfg.World, cfg.AllowChanges = 2, false
-		if steps, _ := train(t, last, cfg, stored.Cursor, len(stored.Steps)); !reflect.DeepEqual(steps, stored.Steps) {
+		if steps, _ := runSteps(t, last, cfg, stored.Cursor, len(stored.Steps)); !reflect.DeepEqual(steps, stored.Steps) {
 			t.Errorf("%s: steps after resuming from the stored cursor =\n%v, want\n%v", order, steps, stored.Steps)
 		}
 	}
@@ -71,15 +71,15 @@ func TestStoredRunStates(t *testing.T) {
 
 // FuzzResume checks that Resume either rejects a cursor, or continues with sample indices that are in range.
 func FuzzResume(f *testing.F) {
-	web := newFolder(f, "web", 0, slices.Repeat([]int{3, 5}, 8)...)
-	code, math := newFolder(f, "code", 1, 9, 4, 7, 6), newFolder(f, "math", 2, 5)
+	web := newSourceDir(f, "web", 0, slices.Repeat([]int{3, 5}, 8)...)
+	code, math := newSourceDir(f, "code", 1, 9, 4, 7, 6), newSourceDir(f, "math", 2, 5)
 	var pipelines []*pipeline.Pipeline
-	for i, stored := range storedRunStates(f) {
+	for i, stored := range loadStoredRunStates(f) {
 		cfg := pipeline.Config{Order: stored.Order, GlobalBatch: 6, Seed: 7, AllowChanges: true}
-		pipelines = append(pipelines, openSet(f, named(50, code.at(3), web.at(5), math.at(1)), cfg))
+		pipelines = append(pipelines, openDataset(f, mixNamed(50, code.withWeight(3), web.withWeight(5), math.withWeight(1)), cfg))
 		f.Add(uint8(i), stored.Cursor.Order, stored.Cursor.Epoch, stored.Cursor.Step)
-		f.Add(uint8(i), openSet(f, unnamed(0, code.at(1), web.at(2)), cfg).Sampler().Cursor(0, 0).Order, 1, 2)
-		f.Add(uint8(i), openSet(f, code.data(), cfg).Sampler().Cursor(0, 0).Order, 1, 2)
+		f.Add(uint8(i), openDataset(f, mixUnnamed(0, code.withWeight(1), web.withWeight(2)), cfg).Sampler().Cursor(0, 0).Order, 1, 2)
+		f.Add(uint8(i), openDataset(f, code.dataset(), cfg).Sampler().Cursor(0, 0).Order, 1, 2)
 	}
 	f.Fuzz(func(t *testing.T, which uint8, order string, epoch, step int) {
 		p := pipelines[int(which)%len(pipelines)]

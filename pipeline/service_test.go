@@ -22,13 +22,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestCloseEndsStalledReads(t *testing.T) {
+func TestCloseInterruptsBlockedReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		stalling := own{8, func(ctx context.Context, _ batch.Step) (*batch.Batch, error) {
+		stalling := funcData{8, func(ctx context.Context, _ batch.Step) (*batch.Batch, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}}
-		p := openOwn(t, stalling, pipeline.Config{})
+		p := newPipeline(t, stalling, pipeline.Config{})
 		ended := make(chan error)
 		for _, when := range []string{"before", "after"} {
 			go func() { ended <- firstError(t, p) }()
@@ -47,7 +47,7 @@ func TestCloseEndsStalledReads(t *testing.T) {
 	})
 }
 
-func writeUpload(t *testing.T, dir string, number int) string {
+func writeSmallCSV(t *testing.T, dir string, number int) string {
 	name := filepath.Join(dir, fmt.Sprintf("upload%d.csv", number))
 	if err := os.WriteFile(name, []byte("a,b\n1,2\n3,4\n5,6\n"), 0o666); err != nil {
 		t.Fatal(err)
@@ -55,14 +55,14 @@ func writeUpload(t *testing.T, dir string, number int) string {
 	return name
 }
 
-func TestNoBatchFollowsClose(t *testing.T) {
-	file := writeUpload(t, t.TempDir(), 0)
+func TestEpochYieldsErrClosedAfterClose(t *testing.T) {
+	file := writeSmallCSV(t, t.TempDir(), 0)
 	for name, d := range map[string]pipeline.Dataset{
-		"own":    pipeline.Own("notes", notes{rows: 9}),
+		"own":    pipeline.Own("notes", seededData{rows: 9}),
 		"files":  pipeline.Files(file, shards.Options{}),
 		"stream": pipeline.Stream(file, pipeline.Streaming{}),
 	} {
-		p := openSet(t, d, pipeline.Config{BatchSize: 1, Options: shards.Options{Cache: t.TempDir()}})
+		p := openDataset(t, d, pipeline.Config{BatchSize: 1, Options: shards.Options{Cache: t.TempDir()}})
 		var got []error
 		for _, err := range p.Epoch(t.Context(), 0, 0) {
 			got = append(got, err)
@@ -74,7 +74,7 @@ func TestNoBatchFollowsClose(t *testing.T) {
 	}
 }
 
-func TestEndOfOpensContextIsTheCause(t *testing.T) {
+func TestReadFailsAfterOpenContextIsDone(t *testing.T) {
 	var file bytes.Buffer
 	if err := parquet.Write(&file, make([]struct{ N int32 }, 512), parquet.MaxRowsPerRowGroup(128)); err != nil {
 		t.Fatal(err)
@@ -98,7 +98,7 @@ func TestEndOfOpensContextIsTheCause(t *testing.T) {
 
 // Adding 1,000 entries to the cache must not make Open much more expensive. The test measures allocations instead of
 // time, because they don't depend on the machine's load.
-func TestOpenCostsTheSameInALargeCache(t *testing.T) {
+func TestOpenCostDoesNotGrowWithCacheEntries(t *testing.T) {
 	for _, limit := range []int64{0, 1 << 30} {
 		cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir(), CacheSize: limit}}
 		dir, uploads := t.TempDir(), 0
@@ -107,7 +107,7 @@ func TestOpenCostsTheSameInALargeCache(t *testing.T) {
 			for range 4 {
 				all = append(all, testing.AllocsPerRun(1, func() {
 					uploads++
-					openSet(t, pipeline.Files(writeUpload(t, dir, uploads), shards.Options{}), cfg).Close()
+					openDataset(t, pipeline.Files(writeSmallCSV(t, dir, uploads), shards.Options{}), cfg).Close()
 				}))
 			}
 			return slices.Min(all)

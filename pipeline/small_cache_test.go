@@ -14,7 +14,7 @@ import (
 
 // If the cache is too small for the data that the first steps need, Open rejects a shuffle of the whole dataset. It
 // only warns for a selection of rows, and accepts sequential reading without a warning.
-func TestCacheSmallerThanFirstSteps(t *testing.T) {
+func TestSmallCacheRejectsOnlyFullShuffle(t *testing.T) {
 	const files, rows = 8, 64
 	dir := t.TempDir()
 	var firsts []int

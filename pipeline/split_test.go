@@ -15,7 +15,7 @@ import (
 )
 
 // writeIDFile writes a JSON Lines file with the IDs from first to end-1.
-func putIDs(t *testing.T, file string, first, end int) {
+func writeIDFile(t *testing.T, file string, first, end int) {
 	var text strings.Builder
 	for id := first; id < end; id++ {
 		fmt.Fprintf(&text, "{\"id\": %d}\n", id)
@@ -29,7 +29,7 @@ func putIDs(t *testing.T, file string, first, end int) {
 func readIDs(t *testing.T, d pipeline.Dataset) (ids []int, warnings []string) {
 	cfg := pipeline.Config{Order: "sequential", BatchSize: 64}
 	cfg.Warn = func(message string) { warnings = append(warnings, message) }
-	for b, err := range openSet(t, d, cfg).Epoch(t.Context(), 0, 0) {
+	for b, err := range openDataset(t, d, cfg).Epoch(t.Context(), 0, 0) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -38,10 +38,10 @@ func readIDs(t *testing.T, d pipeline.Dataset) (ids []int, warnings []string) {
 	return ids, warnings
 }
 
-func TestSplitKeepsItsFiles(t *testing.T) {
+func TestSplitIgnoresFilesAddedLater(t *testing.T) {
 	dir := t.TempDir()
-	putIDs(t, filepath.Join(dir, "a.jsonl"), 100, 150)
-	putIDs(t, filepath.Join(dir, "c.jsonl"), 150, 200)
+	writeIDFile(t, filepath.Join(dir, "a.jsonl"), 100, 150)
+	writeIDFile(t, filepath.Join(dir, "c.jsonl"), 150, 200)
 	all := pipeline.Files(dir, shards.Options{})
 	train, test := pipeline.Concat(all).Split(0.8, 0, nil)
 	trained, warnings := readIDs(t, train)
@@ -53,7 +53,7 @@ func TestSplitKeepsItsFiles(t *testing.T) {
 	weights[50] = 1
 	weighted := all.Weighted(weights, 1)
 
-	putIDs(t, filepath.Join(dir, "b.jsonl"), 200, 210)
+	writeIDFile(t, filepath.Join(dir, "b.jsonl"), 200, 210)
 	if ids, warnings := readIDs(t, all); len(ids) != 110 || warnings != nil {
 		t.Errorf("the unsplit dataset has %d rows and warnings %q, want 110 and none", len(ids), warnings)
 	}
@@ -74,17 +74,17 @@ func TestSplitKeepsItsFiles(t *testing.T) {
 	}
 }
 
-func TestSplitRefusesChangedFiles(t *testing.T) {
+func TestSplitRejectsModifiedOrDeletedFiles(t *testing.T) {
 	for want, change := range map[string]func(file string) error{
 		"is missing files": os.Remove,
 		"b.jsonl has changed": func(file string) error {
-			putIDs(t, file, 250, 300) // the file size stays the same
+			writeIDFile(t, file, 250, 300) // the file size stays the same
 			return os.Chtimes(file, time.Time{}, time.Unix(1e9, 0))
 		},
 	} {
 		dir := t.TempDir()
-		putIDs(t, filepath.Join(dir, "a.jsonl"), 100, 150)
-		putIDs(t, filepath.Join(dir, "b.jsonl"), 150, 200)
+		writeIDFile(t, filepath.Join(dir, "a.jsonl"), 100, 150)
+		writeIDFile(t, filepath.Join(dir, "b.jsonl"), 150, 200)
 		train, test := pipeline.Files(dir, shards.Options{}).Split(0.8, 0, nil)
 		readIDs(t, train)
 		if err := change(filepath.Join(dir, "b.jsonl")); err != nil {

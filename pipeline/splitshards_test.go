@@ -18,17 +18,17 @@ import (
 
 // writeJSONShards writes one JSON Lines file for each row count in sizes, and returns the directory. The IDs in file
 // k start at 1000*k.
-func putShards(t *testing.T, sizes ...int) (dir string) {
+func writeJSONShards(t *testing.T, sizes ...int) (dir string) {
 	dir = t.TempDir()
 	for k, n := range sizes {
-		putIDs(t, filepath.Join(dir, fmt.Sprintf("%02d.jsonl", k)), 1000*k, 1000*k+n)
+		writeIDFile(t, filepath.Join(dir, fmt.Sprintf("%02d.jsonl", k)), 1000*k, 1000*k+n)
 	}
 	return dir
 }
 
 // shardIndices returns the indices of the files that contain the given sorted IDs, in a dataset written by
 // writeJSONShards.
-func shardsOf(ids []int) (files []int) {
+func shardIndices(ids []int) (files []int) {
 	for _, id := range ids {
 		files = append(files, id/1000)
 	}
@@ -48,15 +48,15 @@ func TestSplitShards(t *testing.T) {
 		{[]int{390, 60, 190, 100, 260}, 0.9, 100, ""},
 		{[]int{40, 20, 40}, 0.99, 20, "20% of the rows instead of 1%"},
 	} {
-		all := pipeline.Files(putShards(t, c.sizes...), shards.Options{})
+		all := pipeline.Files(writeJSONShards(t, c.sizes...), shards.Options{})
 		want, _ := readIDs(t, all)
 		for seed := range uint64(3) {
 			first, second := all.SplitShards(c.fraction, seed, nil)
 			a, _ := readIDs(t, first)
 			b, warnings := readIDs(t, second)
-			whole := len(shardsOf(a))+len(shardsOf(b)) == len(c.sizes)
+			whole := len(shardIndices(a))+len(shardIndices(b)) == len(c.sizes)
 			if len(b) != c.second || !whole || !slices.IsSorted(a) || !slices.Equal(slices.Sorted(slices.Values(append(a, b...))), want) {
-				t.Errorf("%v with seed %d: the parts have the shards %v and %v", c, seed, shardsOf(a), shardsOf(b))
+				t.Errorf("%v with seed %d: the parts have the shards %v and %v", c, seed, shardIndices(a), shardIndices(b))
 			}
 			if got := strings.Join(warnings, ""); !strings.Contains(got, c.warning) || c.warning == "" && got != "" {
 				t.Errorf("%v: the warnings are %q", c, warnings)
@@ -67,8 +67,8 @@ func TestSplitShards(t *testing.T) {
 
 // For a given seed, SplitShards always holds out the same shards, with or without an index. Users rely on getting the
 // same split in every release and on every machine.
-func TestSplitShardsStaysTheSame(t *testing.T) {
-	dir, index := putShards(t, 5, 7, 6, 5, 9, 5, 6, 8, 5, 7, 6, 5), filepath.Join(t.TempDir(), "all.index")
+func TestSplitShardsIsReproducible(t *testing.T) {
+	dir, index := writeJSONShards(t, 5, 7, 6, 5, 9, 5, 6, 8, 5, 7, 6, 5), filepath.Join(t.TempDir(), "all.index")
 	if _, err := shards.WriteIndex(dir, index, shards.IndexOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -76,10 +76,10 @@ func TestSplitShardsStaysTheSame(t *testing.T) {
 	for seed, want := range [][]int{{1, 8, 9}, {0, 4, 8}} {
 		for _, path := range []string{dir, index} {
 			_, test := pipeline.Files(path, shards.Options{}).SplitShards(0.75, uint64(seed), nil)
-			if ids, _ := readIDs(t, test); !slices.Equal(shardsOf(ids), want) {
-				t.Errorf("seed %d holds out the shards %v of %s, want %v", seed, shardsOf(ids), path, want)
+			if ids, _ := readIDs(t, test); !slices.Equal(shardIndices(ids), want) {
+				t.Errorf("seed %d holds out the shards %v of %s, want %v", seed, shardIndices(ids), path, want)
 			}
-			p := openSet(t, test, pipeline.Config{})
+			p := openDataset(t, test, pipeline.Config{})
 			cursors = append(cursors, p.Cursor(batch.Step{}))
 			if _, _, err := p.Resume(cursors[0]); (err == nil) != (seed == 0) {
 				t.Errorf("seed %d resumes a position of seed 0 with the error %v", seed, err)
@@ -88,12 +88,12 @@ func TestSplitShardsStaysTheSame(t *testing.T) {
 	}
 }
 
-func TestSplitShardsAfterOtherOperations(t *testing.T) {
-	all := pipeline.Files(putShards(t, 4, 4, 4, 4), shards.Options{})
+func TestSplitShardsOnComposedDatasets(t *testing.T) {
+	all := pipeline.Files(writeJSONShards(t, 4, 4, 4, 4), shards.Options{})
 	first, second := pipeline.Concat(all.Select([]int{0, 1}), all.Select([]int{8, 11, 12, 15})).SplitShards(0.67, 0, nil)
 	a, _ := readIDs(t, first)
 	b, _ := readIDs(t, second)
-	if len(a) != 4 || len(shardsOf(a)) != 2 || len(b) != 2 || len(shardsOf(b)) != 1 {
+	if len(a) != 4 || len(shardIndices(a)) != 2 || len(b) != 2 || len(shardIndices(b)) != 1 {
 		t.Errorf("the parts of a concatenation of selections are %v and %v", a, b)
 	}
 	_, second = all.SplitShards(0.8, 0, []int{7, 3, 6})
@@ -115,11 +115,11 @@ func TestSplitShardsAfterOtherOperations(t *testing.T) {
 	}
 }
 
-func TestSplitShardsFetchesOnlyItsPart(t *testing.T) {
+func TestSplitShardsDownloadsOnlySelectedShards(t *testing.T) {
 	const files = 12
 	dir, rows := t.TempDir(), make([][]int32, 20*files)
 	for i := range rows {
-		rows[i] = slices.Repeat([]int32{int32(i)}, lengthOf(i))
+		rows[i] = slices.Repeat([]int32{int32(i)}, documentLength(i))
 	}
 	w, err := shards.Create(filepath.Join(dir, "web"), shards.WriterConfig{RowsPerShard: 20})
 	if err == nil {
@@ -136,7 +136,7 @@ func TestSplitShardsFetchesOnlyItsPart(t *testing.T) {
 		server.Reset()
 		cfg := pipeline.Config{BatchSize: 2, Order: order}
 		cfg.Cache = t.TempDir()
-		p := openSet(t, d, cfg)
+		p := openDataset(t, d, cfg)
 		for _, err := range p.Epochs(t.Context(), 0, 0, 2) {
 			if err != nil {
 				t.Fatal(err)
@@ -168,7 +168,7 @@ func TestSplitShardsFetchesOnlyItsPart(t *testing.T) {
 		cfg, warned := pipeline.Config{Order: "sequential"}, false
 		cfg.Cache, cfg.CacheSize = t.TempDir(), size
 		cfg.Warn = func(message string) { warned = warned || strings.Contains(message, `by="shard"`) }
-		if openSet(t, test, cfg); warned != want {
+		if openDataset(t, test, cfg); warned != want {
 			t.Errorf("a split by rows with a cache of %d bytes has warned: %t", size, warned)
 		}
 	}

@@ -12,17 +12,17 @@ import (
 )
 
 // blockingData is a dataset whose Read method blocks until its context is done.
-type unansweredData struct{}
+type blockingData struct{}
 
-func (unansweredData) Len() int { return 8 }
+func (blockingData) Len() int { return 8 }
 
-func (unansweredData) Read(ctx context.Context, _ batch.Step) (*batch.Batch, error) {
+func (blockingData) Read(ctx context.Context, _ batch.Step) (*batch.Batch, error) {
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
-func openUnanswered(t *testing.T) *Pipeline {
-	p, err := New(unansweredData{}, Config{})
+func openBlockingPipeline(t *testing.T) *Pipeline {
+	p, err := New(blockingData{}, Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,9 +30,9 @@ func openUnanswered(t *testing.T) *Pipeline {
 	return p
 }
 
-func TestWaitCountsRunningAndCancelledWaitsOnce(t *testing.T) {
+func TestStatsCountOngoingAndCanceledWaitsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := openUnanswered(t)
+		p := openBlockingPipeline(t)
 		other := loader.New(p.Plan(), p.Read, p.LoaderConfig()) // shares the Pace, but not the counters
 		for i, want := range [][2]time.Duration{{1, 2}, {3, 4}, {4, 4}} {
 			epoch := p.Epoch
@@ -55,9 +55,9 @@ func TestWaitCountsRunningAndCancelledWaitsOnce(t *testing.T) {
 
 // The Download, Decode and Gather times in Stats never decrease. Time spent waiting for the cache is divided between
 // Download and Decode, and later background work must not change how earlier waits were divided.
-func TestTimesOfStagesNeverDecrease(t *testing.T) {
+func TestTimeSpentInStagesNeverDecreases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := openUnanswered(t)
+		p := openBlockingPipeline(t)
 		times := &p.batches.times
 		blocked, filling, downloading := &times.tables[timing.Blocked], &times.tables[timing.Filling], &times.tables[timing.Downloading]
 		for i, phase := range []struct {

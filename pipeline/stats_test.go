@@ -13,22 +13,25 @@ import (
 )
 
 // slowAllocator sleeps for one second in each allocation. This delays the last pipeline stage that copies rows.
-type slow struct{ slabs }
+type slowAllocator struct{ countingAllocator }
 
-func (s *slow) Get(n int) ([]byte, error) { time.Sleep(time.Second); return s.slabs.Get(n) }
+func (s *slowAllocator) Get(n int) ([]byte, error) {
+	time.Sleep(time.Second)
+	return s.countingAllocator.Get(n)
+}
 
 // Stats.Bottleneck identifies the pipeline stage that the test slows down. The Python tests cover a slow server.
 func TestBottleneck(t *testing.T) {
-	path := write(t, batch.Ragged("photo", pictures(t, 6)), ids(6))
+	path := writeShards(t, batch.Ragged("photo", encodePNGs(t, 6)), idColumn(6))
 	wait := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) { time.Sleep(time.Second); return b, nil }
 	for want, cfg := range map[string]pipeline.Config{
-		"gather":    {Options: shards.Options{Alloc: &slow{}, Columns: []string{"id"}}},
-		"decode":    {Options: shards.Options{Alloc: &slow{}}},
+		"gather":    {Options: shards.Options{Alloc: &slowAllocator{}, Columns: []string{"id"}}},
+		"decode":    {Options: shards.Options{Alloc: &slowAllocator{}}},
 		"user code": {Transform: wait},
 		"none":      {},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			p := open(t, path, cfg)
+			p := openPath(t, path, cfg)
 			for range p.Epoch(t.Context(), 0, 0) {
 				time.Sleep(time.Millisecond)
 			}

@@ -16,13 +16,13 @@ import (
 // A run resumes 7 times with a random global batch size and world size, and sometimes with new weights or a new
 // epoch length. No row is repeated or lost, and the epochs keep their lengths.
 func TestStreamResumesWithAnyBatchSize(t *testing.T) {
-	web := newCorpus(t, 1, 400, 400, 400, 400).stream(pipeline.Streaming{Window: 1}, once)
-	books := countedDocuments(t, 20_001, 1500)
-	for seed := range streamCases(t, 12) {
+	web := newCorpus(t, 1, 400, 400, 400, 400).stream(pipeline.Streaming{Window: 1}, keepAll)
+	books := writeTokenizedDataset(t, 20_001, 1500)
+	for seed := range numRandomCases(t, 12) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 4))
-			cfg := pipeline.Config{Seed: seed, GlobalBatch: 4, Prefetch: 1, Tail: anyOf(random, sampler.Pad, sampler.Uneven), DropLast: seed%3 == 0}
-			cfg.Order = anyOf(random, "shuffled", "shuffled", "sequential")
+			cfg := pipeline.Config{Seed: seed, GlobalBatch: 4, Prefetch: 1, Tail: randomChoice(random, sampler.Pad, sampler.Uneven), DropLast: seed%3 == 0}
+			cfg.Order = randomChoice(random, "shuffled", "shuffled", "sequential")
 			cfg.AllowChanges = seed%2 == 0
 			length, weight := 47, 1.0
 			var at sampler.Cursor
@@ -36,18 +36,18 @@ func TestStreamResumesWithAnyBatchSize(t *testing.T) {
 				if !reflect.DeepEqual(got, want) {
 					t.Fatalf("rows after resuming on %d ranks = %v, want %v as on one rank", size, got, want)
 				}
-				at, seen = next, append(seen, flat(got)...)
+				at, seen = next, append(seen, flatten(got)...)
 				fixedLength := !cfg.AllowChanges && !cfg.DropLast
 				atEpochEnd := at.Step*at.Global >= length
 				if fixedLength && atEpochEnd && len(seen) != (at.Epoch+1)*length {
 					t.Fatalf("%d epochs delivered %d rows, want %d", at.Epoch+1, len(seen), (at.Epoch+1)*length)
 				}
-				if cfg.DropLast && len(flat(got)) != steps*cfg.GlobalBatch {
+				if cfg.DropLast && len(flatten(got)) != steps*cfg.GlobalBatch {
 					t.Fatalf("steps with DropLast = %v, want %d rows in each", got, cfg.GlobalBatch)
 				}
 				cfg.GlobalBatch = 1 + random.IntN(13)
 				if cfg.AllowChanges {
-					length, weight = anyOf(random, length, 30, 47), anyOf(random, weight, 1, 3)
+					length, weight = randomChoice(random, length, 30, 47), randomChoice(random, weight, 1, 3)
 				}
 			}
 			slices.Sort(seen)
@@ -66,9 +66,9 @@ func TestStreamResumesWithAnyBatchSize(t *testing.T) {
 
 // readAfterResume resumes d on worldSize ranks, and reads the given number of steps. It returns their rows and the
 // resulting cursor.
-func readAfterResume(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, size int, from sampler.Cursor, steps int) ([][][]int, sampler.Cursor) {
+func readAfterResume(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, worldSize int, from sampler.Cursor, steps int) ([][][]int, sampler.Cursor) {
 	t.Helper()
-	w := resumedWorld(t, d, cfg, size, from)
+	w := resumeRankGroup(t, d, cfg, worldSize, from)
 	defer w.close()
 	return w.run(steps)
 }
@@ -78,7 +78,7 @@ func readAfterResume(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, size
 func cursorAfterResume(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, global int, from sampler.Cursor, steps int) sampler.Cursor {
 	t.Helper()
 	cfg.GlobalBatch = global
-	w := newWorld(t, d, cfg, 1)
+	w := newRankGroup(t, d, cfg, 1)
 	defer w.close()
 	if err := w.resume(from); err != nil {
 		t.Fatalf("resuming failed: %v", err)
@@ -89,8 +89,8 @@ func cursorAfterResume(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, gl
 // A cursor records a change of the global batch size only if necessary. After 5 steps of 4 rows, changing to 20 isn't
 // recorded, because 20 is a multiple of the original size and row 20 is still a step boundary. Changing to 7 is
 // recorded.
-func TestStreamRecordsOnlyBatchesThatNeedIt(t *testing.T) {
-	d := newCorpus(t, 1, 40, 40).stream(pipeline.Streaming{Length: 100}, once)
+func TestStreamCursorRecordsOnlyUnalignedBatchSizes(t *testing.T) {
+	d := newCorpus(t, 1, 40, 40).stream(pipeline.Streaming{Length: 100}, keepAll)
 	for name, cfg := range map[string]pipeline.Config{"default": {}, "DropLast": {DropLast: true}, "Drop": {Tail: sampler.Drop}} {
 		t.Run(name, func(t *testing.T) {
 			saved := cursorAfterResume(t, d, cfg, 4, sampler.Cursor{}, 5)
@@ -111,15 +111,15 @@ func TestStreamRecordsOnlyBatchesThatNeedIt(t *testing.T) {
 			beforeChange, wrongSize := unaligned, unaligned
 			beforeChange.Step--
 			wrongSize.Global = 8
-			wantText(t, newWorld(t, d, cfg, 1).resume(beforeChange), "settings were changed at that point")
-			wantText(t, newWorld(t, d, cfg, 1).resume(wrongSize), "its global batch size (8) is not the one that its sampling order was created for")
+			checkErrorContains(t, newRankGroup(t, d, cfg, 1).resume(beforeChange), "settings were changed at that point")
+			checkErrorContains(t, newRankGroup(t, d, cfg, 1).resume(wrongSize), "its global batch size (8) is not the one that its sampling order was created for")
 		})
 	}
 }
 
 // After a batch size ramp-up, the cursor is still small, and increasing its Step skips exactly that many steps.
-func TestStreamAfterARamp(t *testing.T) {
-	d := newCorpus(t, 1, 40, 40, 40, 40).stream(pipeline.Streaming{}, once)
+func TestStreamCursorAfterBatchSizeRampUp(t *testing.T) {
+	d := newCorpus(t, 1, 40, 40, 40, 40).stream(pipeline.Streaming{}, keepAll)
 	var at sampler.Cursor
 	for global := 4; global < 105; global++ {
 		at = cursorAfterResume(t, d, pipeline.Config{}, global, at, 2)
@@ -138,16 +138,16 @@ func TestStreamAfterARamp(t *testing.T) {
 
 // After a stream resumes with gradient accumulation and an arbitrary global batch size, no batch is empty or too
 // large, even in the last step of the epoch. No row is repeated or lost.
-func TestStreamAccumulatesAtAnyBatch(t *testing.T) {
+func TestStreamAccumulationAfterBatchSizeChange(t *testing.T) {
 	corpus := newCorpus(t, 1, 40, 40, 40, 40)
-	for seed := range streamCases(t, 80) {
+	for seed := range numRandomCases(t, 80) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 5))
-			d := corpus.stream(pipeline.Streaming{Length: 30 + random.IntN(60)}, once)
+			d := corpus.stream(pipeline.Streaming{Length: 30 + random.IntN(60)}, keepAll)
 			at := cursorAfterResume(t, d, pipeline.Config{}, 4, sampler.Cursor{}, 1+random.IntN(6))
 			size, accumulation := 1+random.IntN(4), 2+random.IntN(3)
 			global := size*accumulation + random.IntN(20)
-			w := newWorld(t, d, pipeline.Config{GlobalBatch: global, Accumulation: accumulation}, size)
+			w := newRankGroup(t, d, pipeline.Config{GlobalBatch: global, Accumulation: accumulation}, size)
 			if err := w.resume(at); err != nil {
 				t.Fatalf("resuming failed: %v", err)
 			}

@@ -14,13 +14,13 @@ import (
 
 // A mixture of streams is resumed repeatedly with random weights, sources, epoch lengths, world sizes and global
 // batch sizes. Each source continues from its saved position, so no row is repeated or lost.
-func TestStreamChanges(t *testing.T) {
-	for seed := range streamCases(t, 4) {
+func TestStreamResumesAfterRandomMixtureChanges(t *testing.T) {
+	for seed := range numRandomCases(t, 4) {
 		random := rand.New(rand.NewPCG(seed, 3))
 		all := []pipeline.Source{
-			{Name: "web", Data: newCorpus(t, 1, 150, 150, 150, 150).stream(pipeline.Streaming{Window: 1}, once)},
-			{Name: "code", Data: newCorpus(t, 10_001, 250, 250).stream(pipeline.Streaming{Window: 1}, once)},
-			{Name: "books", Data: countedDocuments(t, 20_001, 440)},
+			{Name: "web", Data: newCorpus(t, 1, 150, 150, 150, 150).stream(pipeline.Streaming{Window: 1}, keepAll)},
+			{Name: "code", Data: newCorpus(t, 10_001, 250, 250).stream(pipeline.Streaming{Window: 1}, keepAll)},
+			{Name: "books", Data: writeTokenizedDataset(t, 20_001, 440)},
 		}
 		var at sampler.Cursor
 		var seen []int
@@ -33,15 +33,15 @@ func TestStreamChanges(t *testing.T) {
 				shares[sources[i].Name] = sources[i].Weight
 				sum += sources[i].Weight
 			}
-			d := pipeline.MixNamed(sources, anyOf(random, 48, 96))
+			d := pipeline.MixNamed(sources, randomChoice(random, 48, 96))
 			cfg := pipeline.Config{Seed: seed, GlobalBatch: 4, AllowChanges: true, Prefetch: 1}
 			if seen != nil {
-				cfg.GlobalBatch = anyOf(random, 4, 8, 12)
+				cfg.GlobalBatch = randomChoice(random, 4, 8, 12)
 			}
 			var results [2][][][]int
 			var next sampler.Cursor
 			for i := range results {
-				w := newWorld(t, d, cfg, 1+i+random.IntN(3))
+				w := newRankGroup(t, d, cfg, 1+i+random.IntN(3))
 				if err := w.resume(at); err != nil {
 					t.Fatalf("seed %d: resuming failed: %v", seed, err)
 				}
@@ -53,12 +53,12 @@ func TestStreamChanges(t *testing.T) {
 				t.Fatalf("seed %d: rows after resuming without bookmarks = %v, want %v as with bookmarks", seed, results[1], results[0])
 			}
 			for k, name := range []string{"web", "code", "books"} {
-				n := len(slices.DeleteFunc(flat(results[0]), func(id int) bool { return id/10_000 != k }))
+				n := len(slices.DeleteFunc(flatten(results[0]), func(id int) bool { return id/10_000 != k }))
 				if miss := float64(n) - 72*shares[name]/sum; miss < -3 || miss > 3 {
 					t.Errorf("seed %d: source %s supplied %d of 72 rows with weights %v, want %.1f ± 3", seed, name, n, shares, 72*shares[name]/sum)
 				}
 			}
-			at, seen = next, append(seen, flat(results[0])...)
+			at, seen = next, append(seen, flatten(results[0])...)
 		}
 		slices.Sort(seen)
 		if len(slices.Compact(slices.Clone(seen))) != len(seen) {
@@ -75,40 +75,40 @@ func TestStreamChanges(t *testing.T) {
 
 // With AllowChanges, a run that was saved with a single stream can resume as a mixture that adds a new source. The
 // original stream continues from its saved position.
-func TestStreamJoinsAMixture(t *testing.T) {
-	web, code := newCorpus(t, 1, 50, 50).stream(pipeline.Streaming{}, once), newCorpus(t, 1001, 50).stream(pipeline.Streaming{}, once)
+func TestResumeSingleStreamAsMixture(t *testing.T) {
+	web, code := newCorpus(t, 1, 50, 50).stream(pipeline.Streaming{}, keepAll), newCorpus(t, 1001, 50).stream(pipeline.Streaming{}, keepAll)
 	cfg := pipeline.Config{GlobalBatch: 2}
-	alone := newWorld(t, web, cfg, 1)
+	alone := newRankGroup(t, web, cfg, 1)
 	_, at := alone.run(10)
 	want, _ := alone.run(10)
 	mixed := pipeline.MixNamed([]pipeline.Source{{Name: "code", Data: code, Weight: 1}, {Name: "web", Data: web, Weight: 1}}, 0)
-	wantText(t, newWorld(t, mixed, cfg, 1).resume(at), "code: 0.5", "Config.AllowChanges")
+	checkErrorContains(t, newRankGroup(t, mixed, cfg, 1).resume(at), "code: 0.5", "Config.AllowChanges")
 	cfg.AllowChanges = true
-	w := newWorld(t, mixed, cfg, 2)
+	w := newRankGroup(t, mixed, cfg, 2)
 	if err := w.resume(at); err != nil {
 		t.Fatalf("resuming failed: %v", err)
 	}
 	steps, later := w.run(20)
-	got := slices.DeleteFunc(flat(steps), func(id int) bool { return id > 1000 })
-	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(flat(want)))) {
+	got := slices.DeleteFunc(flatten(steps), func(id int) bool { return id > 1000 })
+	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(flatten(want)))) {
 		t.Errorf("rows of the stream after resuming in a mixture = %v, want %v", got, want)
 	}
 	w.skip = 9
-	_, _, err := w.try(1)
-	wantText(t, err, "before the run was resumed with a different dataset or settings")
+	_, _, err := w.tryRun(1)
+	checkErrorContains(t, err, "before the run was resumed with a different dataset or settings")
 	later.Step = 9
-	wantText(t, w.resume(later), "settings were changed at that point")
+	checkErrorContains(t, w.resume(later), "settings were changed at that point")
 }
 
 // If a new directory starts to match a stream's glob pattern, Resume fails with an error that names a new file.
 // Opening only the original directory lets the run resume with the same rows.
-func TestStreamResumesFromAnotherRoot(t *testing.T) {
+func TestStreamResumesFromDifferentRootDirectory(t *testing.T) {
 	root := t.TempDir()
 	if err := os.Rename(newCorpus(t, 1, 20, 20, 20, 20).dir, filepath.Join(root, "old")); err != nil {
 		t.Fatal(err)
 	}
-	of := func(pattern string) *world {
-		return newWorld(t, pipeline.Stream(filepath.Join(root, pattern), pipeline.Streaming{}), pipeline.Config{GlobalBatch: 2}, 1)
+	of := func(pattern string) *rankGroup {
+		return newRankGroup(t, pipeline.Stream(filepath.Join(root, pattern), pipeline.Streaming{}), pipeline.Config{GlobalBatch: 2}, 1)
 	}
 	before := of("*/*.gz")
 	_, at := before.run(5)
@@ -116,7 +116,7 @@ func TestStreamResumesFromAnotherRoot(t *testing.T) {
 	if err := os.Rename(newCorpus(t, 100, 20, 20).dir, filepath.Join(root, "recent")); err != nil {
 		t.Fatal(err)
 	}
-	wantText(t, of("*/*.gz").resume(at), "recent/part-000")
+	checkErrorContains(t, of("*/*.gz").resume(at), "recent/part-000")
 	w := of("old")
 	if err := w.resume(at); err != nil {
 		t.Fatalf("resuming failed: %v", err)

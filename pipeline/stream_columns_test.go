@@ -14,7 +14,7 @@ import (
 
 // If a column is missing or has a different type in a stream's second file, reading fails only if the transform uses
 // that column.
-func TestTransformOfFilesWithOtherColumns(t *testing.T) {
+func TestStreamIgnoresSchemaMismatchInUnusedColumn(t *testing.T) {
 	for _, later := range []string{`{"x": 2}`, `{"x": 2, "y": "a"}`} {
 		dir := t.TempDir()
 		for name, text := range map[string]string{"a.jsonl": `{"x": 1, "y": 1}`, "b.jsonl": later} {
@@ -27,7 +27,7 @@ func TestTransformOfFilesWithOtherColumns(t *testing.T) {
 				return []batch.Column{rows.Column(column)}, nil
 			}
 			data := pipeline.Stream(dir, pipeline.Streaming{Transform: choose, Length: 2, Window: 1})
-			p := openSet(t, data, pipeline.Config{GlobalBatch: 2, Order: "sequential"})
+			p := openDataset(t, data, pipeline.Config{GlobalBatch: 2, Order: "sequential"})
 			var got []int64
 			var failure error
 			for b, err := range p.Epoch(t.Context(), 0, 0) {

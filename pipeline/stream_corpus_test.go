@@ -23,9 +23,9 @@ import (
 // corpus is a directory of gzipped JSON Lines files. Each row contains an ID, and a "text" field with the same ID as
 // a string.
 type corpus struct {
-	dir   string
-	ids   []int
-	calls atomic.Int64 // number of rows passed to its transforms
+	dir             string
+	ids             []int
+	rowsTransformed atomic.Int64 // number of rows passed to its transforms
 }
 
 // newCorpus writes one file for each row count in counts. The row IDs are consecutive and start at first.
@@ -38,30 +38,30 @@ func newCorpus(t testing.TB, first int, counts ...int) *corpus {
 			c.ids = append(c.ids, id)
 			lines = fmt.Appendf(lines, "{\"id\": %7d, \"text\": \"%07d\"}\n", id, id)
 		}
-		c.put(t, i, lines)
+		c.writeFile(t, i, lines)
 	}
 	return c
 }
 
-func (c *corpus) file(i int) string {
+func (c *corpus) filePath(i int) string {
 	return filepath.Join(c.dir, fmt.Sprintf("part-%03d.jsonl.gz", i))
 }
 
 // writeFile writes lines to the corpus's i-th file. It uses gzip without compression, so that the file size is
 // proportional to the number of rows.
-func (c *corpus) put(t testing.TB, i int, lines []byte) {
+func (c *corpus) writeFile(t testing.TB, i int, lines []byte) {
 	var file bytes.Buffer
 	z, _ := gzip.NewWriterLevel(&file, gzip.NoCompression)
 	z.Write(lines)
 	z.Close()
-	if err := os.WriteFile(c.file(i), file.Bytes(), 0o666); err != nil {
+	if err := os.WriteFile(c.filePath(i), file.Bytes(), 0o666); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // documentTokens returns the tokens of the document with the given ID: id*100+1, id*100+2, and so on, up to 41
 // tokens.
-func tokensOf(id int) (tokens []int32) {
+func documentTokens(id int) (tokens []int32) {
 	for i := range 1 + id*id*7%41 {
 		tokens = append(tokens, int32(id*100+1+i))
 	}
@@ -73,7 +73,7 @@ func tokensOf(id int) (tokens []int32) {
 func (c *corpus) stream(s pipeline.Streaming, copies func(id int) int) pipeline.Dataset {
 	s.Name = "tokenize"
 	s.Transform = func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
-		c.calls.Add(int64(rows.Len()))
+		c.rowsTransformed.Add(int64(rows.Len()))
 		var ids []int64
 		var documents [][]int32
 		for i := range rows.Len() {
@@ -83,7 +83,7 @@ func (c *corpus) stream(s pipeline.Streaming, copies func(id int) int) pipeline.
 			}
 			for range copies(id) {
 				ids = append(ids, int64(id))
-				documents = append(documents, tokensOf(id))
+				documents = append(documents, documentTokens(id))
 			}
 		}
 		return []batch.Column{batch.Values("id", ids), batch.Ragged("input_ids", documents)}, nil
@@ -92,11 +92,11 @@ func (c *corpus) stream(s pipeline.Streaming, copies func(id int) int) pipeline.
 }
 
 // keepAll is a filter for corpus.stream that emits every document exactly once.
-func once(int) int { return 1 }
+func keepAll(int) int { return 1 }
 
 // rankGroup simulates a distributed run. It contains one pipeline per rank, their current position, and their
 // warnings.
-type world struct {
+type rankGroup struct {
 	t     *testing.T
 	ranks []*pipeline.Pipeline
 	epoch int
@@ -106,29 +106,29 @@ type world struct {
 	warnings []string
 }
 
-func newWorld(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, size int) *world {
+func newRankGroup(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, worldSize int) *rankGroup {
 	t.Helper()
-	w := &world{t: t}
-	cfg.Warn = w.note
-	for cfg.Rank, cfg.World = 0, size; cfg.Rank < size; cfg.Rank++ {
-		w.ranks = append(w.ranks, openSet(t, d, cfg))
+	w := &rankGroup{t: t}
+	cfg.Warn = w.recordWarning
+	for cfg.Rank, cfg.World = 0, worldSize; cfg.Rank < worldSize; cfg.Rank++ {
+		w.ranks = append(w.ranks, openDataset(t, d, cfg))
 	}
 	return w
 }
 
-func (w *world) note(warning string) {
+func (w *rankGroup) recordWarning(warning string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.warnings = append(w.warnings, warning)
 }
 
-func (w *world) warned(text string) bool {
+func (w *rankGroup) hasWarning(text string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.ContainsFunc(w.warnings, func(message string) bool { return strings.Contains(message, text) })
 }
 
-func (w *world) resume(c sampler.Cursor) (err error) {
+func (w *rankGroup) resume(c sampler.Cursor) (err error) {
 	text, _ := json.Marshal(c)
 	var stored sampler.Cursor
 	if err := json.Unmarshal(text, &stored); err != nil {
@@ -143,7 +143,7 @@ func (w *world) resume(c sampler.Cursor) (err error) {
 }
 
 // rowValues returns the tokens of each row if b is packed, and each row's ID otherwise. It omits padding.
-func valuesOf(b *batch.Batch) (rows [][]int) {
+func rowValues(b *batch.Batch) (rows [][]int) {
 	column := "id"
 	if slices.ContainsFunc(b.Layout.Fields(), func(f batch.Field) bool { return f.Name == "position_ids" }) {
 		column = "input_ids"
@@ -162,7 +162,7 @@ func valuesOf(b *batch.Batch) (rows [][]int) {
 
 // tryRun reads the next n steps on every rank. It returns the rows of each step and the final cursor of each rank, or
 // the first error.
-func (w *world) try(n int) (steps [][][]int, cursors []sampler.Cursor, err error) {
+func (w *rankGroup) tryRun(n int) (steps [][][]int, cursors []sampler.Cursor, err error) {
 	steps = make([][][]int, n)
 	var last batch.Step
 	for _, p := range w.ranks {
@@ -171,7 +171,7 @@ func (w *world) try(n int) (steps [][][]int, cursors []sampler.Cursor, err error
 			if err != nil {
 				return nil, nil, err
 			}
-			steps[i] = append(steps[i], valuesOf(b)...)
+			steps[i] = append(steps[i], rowValues(b)...)
 			if i++; i == n {
 				last = b.Step
 				break
@@ -185,9 +185,9 @@ func (w *world) try(n int) (steps [][][]int, cursors []sampler.Cursor, err error
 
 // run reads the next n steps on every rank, and returns their rows and the combined cursor of all ranks. It fails the
 // test on error.
-func (w *world) run(n int) ([][][]int, sampler.Cursor) {
+func (w *rankGroup) run(n int) ([][][]int, sampler.Cursor) {
 	w.t.Helper()
-	steps, cursors, err := w.try(n)
+	steps, cursors, err := w.tryRun(n)
 	if err != nil {
 		w.t.Fatalf("reading steps failed: %v", err)
 	}
@@ -198,16 +198,16 @@ func (w *world) run(n int) ([][][]int, sampler.Cursor) {
 	return steps, joined
 }
 
-func (w *world) close() {
+func (w *rankGroup) close() {
 	for _, p := range w.ranks {
 		p.Close()
 	}
 }
 
 // flatten concatenates the values of all rows in all steps.
-func flat(steps [][][]int) []int { return slices.Concat(slices.Concat(steps...)...) }
+func flatten(steps [][][]int) []int { return slices.Concat(slices.Concat(steps...)...) }
 
-func wantText(t *testing.T, err error, parts ...string) {
+func checkErrorContains(t *testing.T, err error, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if err == nil || !strings.Contains(err.Error(), part) {

@@ -26,13 +26,13 @@ func streamError(t *testing.T, d pipeline.Dataset, cfg pipeline.Config) error {
 		return err
 	}
 	defer p.Close()
-	_, _, err = (&world{t: t, ranks: []*pipeline.Pipeline{p}}).try(200)
+	_, _, err = (&rankGroup{t: t, ranks: []*pipeline.Pipeline{p}}).tryRun(200)
 	return err
 }
 
-func TestStreamRefusesWhatNeedsCounts(t *testing.T) {
+func TestStreamRejectsUnsupportedOperations(t *testing.T) {
 	c := newCorpus(t, 1, 10)
-	d := c.stream(pipeline.Streaming{}, once)
+	d := c.stream(pipeline.Streaming{}, keepAll)
 	mixed := pipeline.Mix([]pipeline.Dataset{d, d}, []float64{1, 1}, 0)
 	some, _ := d.Split(0.5, 0, nil)
 	whole, _ := d.SplitShards(0.5, 0, nil)
@@ -44,21 +44,21 @@ func TestStreamRefusesWhatNeedsCounts(t *testing.T) {
 		"use mix":                               {pipeline.Concat(d, d)},
 		"pack each source":                      {mixed.Pack(pipeline.Packing{Length: 8})},
 		"to a single mixture":                   {pipeline.Mix([]pipeline.Dataset{d, mixed}, []float64{1, 1}, 0)},
-		"Streaming.Length":                      {c.stream(pipeline.Streaming{Length: -1}, once)},
-		"Streaming.Lanes":                       {c.stream(pipeline.Streaming{Lanes: 5000}, once)},
-		"Streaming.Window":                      {c.stream(pipeline.Streaming{Window: -1}, once)},
+		"Streaming.Length":                      {c.stream(pipeline.Streaming{Length: -1}, keepAll)},
+		"Streaming.Lanes":                       {c.stream(pipeline.Streaming{Lanes: 5000}, keepAll)},
+		"Streaming.Window":                      {c.stream(pipeline.Streaming{Window: -1}, keepAll)},
 		"tokenize the data first":               {pipeline.Stream(c.dir, pipeline.Streaming{}).Pack(pipeline.Packing{Length: 8})},
 	} {
 		for _, d := range refused {
-			wantText(t, streamError(t, d, pipeline.Config{}), advice)
+			checkErrorContains(t, streamError(t, d, pipeline.Config{}), advice)
 		}
 	}
-	wantText(t, streamError(t, d, pipeline.Config{Select: []int{0}}), "Config.Select")
-	_, _, err := (&world{t: t, ranks: []*pipeline.Pipeline{openSet(t, d, pipeline.Config{})}, epoch: 1}).try(1)
-	wantText(t, err, "only epoch 0")
+	checkErrorContains(t, streamError(t, d, pipeline.Config{Select: []int{0}}), "Config.Select")
+	_, _, err := (&rankGroup{t: t, ranks: []*pipeline.Pipeline{openDataset(t, d, pipeline.Config{})}, epoch: 1}).tryRun(1)
+	checkErrorContains(t, err, "only epoch 0")
 }
 
-func TestStreamTransformFails(t *testing.T) {
+func TestStreamReportsTransformFailures(t *testing.T) {
 	c := newCorpus(t, 1, 40, 40)
 	late := func(result func(rows pipeline.Rows) ([]batch.Column, error)) pipeline.Dataset {
 		return pipeline.Stream(c.dir, pipeline.Streaming{Name: "tokenize", Window: 10, Transform: func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
@@ -93,47 +93,47 @@ func TestStreamTransformFails(t *testing.T) {
 			return []batch.Column{batch.Values("id", []int64{1}), batch.Values("x", []int64{1, 2})}, nil
 		},
 	} {
-		wantText(t, streamError(t, late(result), pipeline.Config{}), text, "transform tokenize", "part-001")
+		checkErrorContains(t, streamError(t, late(result), pipeline.Config{}), text, "transform tokenize", "part-001")
 	}
 }
 
-func TestStreamDropsEverything(t *testing.T) {
+func TestStreamFailsIfTransformDropsEveryRow(t *testing.T) {
 	c := newCorpus(t, 1, 40, 0, 40)
 	nothing := c.stream(pipeline.Streaming{}, func(int) int { return 0 })
-	wantText(t, streamError(t, nothing, pipeline.Config{}), "transform tokenize dropped every row")
-	wantText(t, streamError(t, nothing.Pack(pipeline.Packing{Length: 8}), pipeline.Config{}), "transform tokenize returned no tokens")
+	checkErrorContains(t, streamError(t, nothing, pipeline.Config{}), "transform tokenize dropped every row")
+	checkErrorContains(t, streamError(t, nothing.Pack(pipeline.Packing{Length: 8}), pipeline.Config{}), "transform tokenize returned no tokens")
 	onlyPass0 := pipeline.Stream(c.dir, pipeline.Streaming{Name: "fading", Transform: func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
 		if rows.Epoch > 0 {
 			return nil, nil
 		}
 		return []batch.Column{rows.Column("id")}, nil
 	}})
-	wantText(t, streamError(t, onlyPass0, pipeline.Config{BatchSize: 2}), "transform fading dropped every row")
+	checkErrorContains(t, streamError(t, onlyPass0, pipeline.Config{BatchSize: 2}), "transform fading dropped every row")
 
 	last := c.stream(pipeline.Streaming{}, func(id int) int { return id / 80 })
-	if steps, _ := newWorld(t, last, pipeline.Config{GlobalBatch: 2}, 2).run(3); !slices.Equal(flat(steps), slices.Repeat([]int{80}, 6)) {
+	if steps, _ := newRankGroup(t, last, pipeline.Config{GlobalBatch: 2}, 2).run(3); !slices.Equal(flatten(steps), slices.Repeat([]int{80}, 6)) {
 		t.Errorf("steps with a filter that keeps only row 80 = %v, want that row 6 times", steps)
 	}
 }
 
-func TestStreamNoticesAnotherTransform(t *testing.T) {
+func TestStreamResumeDetectsChangedTransform(t *testing.T) {
 	c := newCorpus(t, 1, 100, 100)
 	other := func(id int) int { return 2 * (id % 2) }
 	for _, length := range []int{0, 32} {
-		of := func(copies func(int) int) *world {
+		of := func(copies func(int) int) *rankGroup {
 			d := c.stream(pipeline.Streaming{Window: 30}, copies)
 			if length > 0 {
 				d = d.Pack(pipeline.Packing{Length: length})
 			}
-			return newWorld(t, d, pipeline.Config{GlobalBatch: 2}, 2)
+			return newRankGroup(t, d, pipeline.Config{GlobalBatch: 2}, 2)
 		}
-		_, at := of(once).run(35)
+		_, at := of(keepAll).run(35)
 		w := of(other)
 		if err := w.resume(at); err != nil {
 			t.Fatalf("resuming failed: %v", err)
 		}
-		_, _, err := w.try(1)
-		wantText(t, err, "output of transform tokenize has changed", "part-00")
+		_, _, err := w.tryRun(1)
+		checkErrorContains(t, err, "output of transform tokenize has changed", "part-00")
 	}
 }
 
@@ -141,68 +141,68 @@ func TestStreamNoticesAnotherTransform(t *testing.T) {
 // the rows are unchanged.
 func TestStreamNoticesOtherTokens(t *testing.T) {
 	c := newCorpus(t, 1, 50)
-	of := func(token int32) *world {
+	of := func(token int32) *rankGroup {
 		s := pipeline.Streaming{Transform: func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
 			return []batch.Column{batch.Ragged("input_ids", slices.Repeat([][]int32{{1, token}}, rows.Len()))}, nil
 		}}
-		return newWorld(t, pipeline.Stream(c.dir, s).Pack(pipeline.Packing{Length: 4}), pipeline.Config{}, 1)
+		return newRankGroup(t, pipeline.Stream(c.dir, s).Pack(pipeline.Packing{Length: 4}), pipeline.Config{}, 1)
 	}
 	_, at := of(2).run(3)
 	w := of(3)
 	if err := w.resume(at); err != nil {
 		t.Fatalf("resuming failed: %v", err)
 	}
-	_, _, err := w.try(1)
-	wantText(t, err, "pipeline_test.TestStreamNoticesOtherTokens", "has changed for the shuffle window")
+	_, _, err := w.tryRun(1)
+	checkErrorContains(t, err, "pipeline_test.TestStreamNoticesOtherTokens", "has changed for the shuffle window")
 }
 
-func TestStreamNoticesAnotherListing(t *testing.T) {
+func TestStreamResumeDetectsChangedFileList(t *testing.T) {
 	line := []byte("{\"id\": 1, \"text\": \"1\"}\n")
 	for text, change := range map[string]func(c *corpus){
-		"part-003.jsonl.gz is missing":           func(c *corpus) { os.Remove(c.file(3)) },
-		"part-002b.jsonl.gz is new":              func(c *corpus) { os.Link(c.file(2), c.dir+"/part-002b.jsonl.gz") },
-		"added, starting with part-060.jsonl.gz": func(c *corpus) { c.put(t, 60, line); c.put(t, 61, line) },
+		"part-003.jsonl.gz is missing":           func(c *corpus) { os.Remove(c.filePath(3)) },
+		"part-002b.jsonl.gz is new":              func(c *corpus) { os.Link(c.filePath(2), c.dir+"/part-002b.jsonl.gz") },
+		"added, starting with part-060.jsonl.gz": func(c *corpus) { c.writeFile(t, 60, line); c.writeFile(t, 61, line) },
 		"with 60 files, and there are now 2": func(c *corpus) {
 			for i := range 58 {
-				os.Remove(c.file(i))
+				os.Remove(c.filePath(i))
 			}
 		},
 	} {
 		c := newCorpus(t, 1, slices.Repeat([]int{5}, 60)...)
-		d := c.stream(pipeline.Streaming{}, once)
-		_, at := newWorld(t, d, pipeline.Config{}, 1).run(2)
+		d := c.stream(pipeline.Streaming{}, keepAll)
+		_, at := newRankGroup(t, d, pipeline.Config{}, 1).run(2)
 		change(c)
-		wantText(t, newWorld(t, d, pipeline.Config{AllowChanges: true}, 1).resume(at), "file list", text)
+		checkErrorContains(t, newRankGroup(t, d, pipeline.Config{AllowChanges: true}, 1).resume(at), "file list", text)
 	}
 }
 
-func TestStreamSkipsBadRowsAndLostFiles(t *testing.T) {
+func TestStreamSkipsBadRowsAndMissingFiles(t *testing.T) {
 	c := newCorpus(t, 1, 20, 20, 20, 20)
-	c.put(t, 4, []byte("{\"id\": 81, \"text\": \"81\"}\nnot JSON\n{\"id\": 82, \"text\": \"eighty-two\"}\n"))
+	c.writeFile(t, 4, []byte("{\"id\": 81, \"text\": \"81\"}\nnot JSON\n{\"id\": 82, \"text\": \"eighty-two\"}\n"))
 	var skipped atomic.Int64
 	of := func(skipBad int) pipeline.Dataset {
 		opts := shards.Options{SkipBad: skipBad, Skipped: func(error) { skipped.Add(1) }}
-		return c.stream(pipeline.Streaming{Options: opts, Window: 8}, once)
+		return c.stream(pipeline.Streaming{Options: opts, Window: 8}, keepAll)
 	}
-	wantText(t, streamError(t, of(0), pipeline.Config{}), "part-004")
-	wantText(t, streamError(t, of(1), pipeline.Config{}), "part-004", "transform tokenize")
+	checkErrorContains(t, streamError(t, of(0), pipeline.Config{}), "part-004")
+	checkErrorContains(t, streamError(t, of(1), pipeline.Config{}), "part-004", "transform tokenize")
 
 	skipped.Store(0)
 	cfg := pipeline.Config{Order: "sequential", Prefetch: 1}
-	w := newWorld(t, of(3), cfg, 1)
+	w := newRankGroup(t, of(3), cfg, 1)
 	first, at := w.run(3)
-	os.Remove(c.file(2))
+	os.Remove(c.filePath(2))
 	rest, _ := w.run(2*61 - 3)
 	left := slices.Concat(c.ids[:40], c.ids[60:], []int{81})
-	if got := flat(append(first, rest...)); !slices.Equal(got, slices.Concat(left, left)) || skipped.Load() != 3 {
+	if got := flatten(append(first, rest...)); !slices.Equal(got, slices.Concat(left, left)) || skipped.Load() != 3 {
 		t.Errorf("reading reported %d skips and gave rows %v, want 3 skips and %v", skipped.Load(), got, slices.Concat(left, left))
 	}
-	wantText(t, newWorld(t, of(0), cfg, 1).resume(at), "part-002.jsonl.gz is missing", "Options.SkipBad")
-	resumed := newWorld(t, of(3), cfg, 1)
+	checkErrorContains(t, newRankGroup(t, of(0), cfg, 1).resume(at), "part-002.jsonl.gz is missing", "Options.SkipBad")
+	resumed := newRankGroup(t, of(3), cfg, 1)
 	if err := resumed.resume(at); err != nil {
 		t.Fatalf("resuming failed: %v", err)
 	}
-	if got, _ := resumed.run(len(rest)); !reflect.DeepEqual(got, rest) || !resumed.warned("part-002") {
+	if got, _ := resumed.run(len(rest)); !reflect.DeepEqual(got, rest) || !resumed.hasWarning("part-002") {
 		t.Errorf("resuming without the lost file gave rows %v and warnings %q, want %v and a warning about part-002",
 			got, resumed.warnings, rest)
 	}
@@ -220,16 +220,16 @@ func TestStreamWarnsOfTooFewFiles(t *testing.T) {
 		{[]int{50, 50}, 4, 1, "instead of 4"},
 		{[]int{90, 10}, 2, 1, "repeat after about 2"},
 	} {
-		w := newWorld(t, newCorpus(t, 1, c.counts...).stream(pipeline.Streaming{Lanes: c.lanes}, once), pipeline.Config{GlobalBatch: 4}, c.size)
+		w := newRankGroup(t, newCorpus(t, 1, c.counts...).stream(pipeline.Streaming{Lanes: c.lanes}, keepAll), pipeline.Config{GlobalBatch: 4}, c.size)
 		w.run(1)
-		if w.warned(c.want) != (c.want != "") {
+		if w.hasWarning(c.want) != (c.want != "") {
 			t.Errorf("reading files of %v rows with %d lanes on %d ranks warned %q, want %q (empty means no warning)",
 				c.counts, c.lanes, c.size, w.warnings, c.want)
 		}
 	}
 }
 
-func TestStreamWarnsOfEarlyRepeats(t *testing.T) {
+func TestStreamWarnsIfUnevenFilterRepeatsRowsEarly(t *testing.T) {
 	for _, uneven := range []bool{false, true} {
 		keep := func(id int) int {
 			if uneven && id < 250 {
@@ -237,29 +237,29 @@ func TestStreamWarnsOfEarlyRepeats(t *testing.T) {
 			}
 			return 1
 		}
-		w := newWorld(t, newCorpus(t, 1, 300, 300).stream(pipeline.Streaming{}, keep), pipeline.Config{GlobalBatch: 16}, 1)
+		w := newRankGroup(t, newCorpus(t, 1, 300, 300).stream(pipeline.Streaming{}, keep), pipeline.Config{GlobalBatch: 16}, 1)
 		w.run(50)
-		if w.warned("repeated long before") != uneven {
+		if w.hasWarning("repeated long before") != uneven {
 			t.Errorf("warnings after 50 steps = %q, want a warning about early repeats: %t", w.warnings, uneven)
 		}
 	}
 }
 
-func TestStreamRefusesOtherCursors(t *testing.T) {
+func TestStreamRejectsIncompatibleCursors(t *testing.T) {
 	c := newCorpus(t, 1, 40, 40)
-	d, cfg := c.stream(pipeline.Streaming{}, once), pipeline.Config{GlobalBatch: 4}
-	_, at := newWorld(t, d, cfg, 1).run(3)
-	for text, w := range map[string]*world{
-		"seed":                     newWorld(t, d, pipeline.Config{GlobalBatch: 4, Seed: 1}, 1),
-		"not shuffled":             newWorld(t, d, pipeline.Config{GlobalBatch: 4, Order: "sequential"}, 1),
-		"windows of 9":             newWorld(t, c.stream(pipeline.Streaming{Window: 9}, once), cfg, 1),
-		"packing":                  newWorld(t, d.Pack(pipeline.Packing{Length: 9}), cfg, 1),
-		"AllowChanges":             newWorld(t, c.stream(pipeline.Streaming{Length: 9}, once), cfg, 1),
-		"the current one does not": newWorld(t, filesAt(c.dir), cfg, 1),
+	d, cfg := c.stream(pipeline.Streaming{}, keepAll), pipeline.Config{GlobalBatch: 4}
+	_, at := newRankGroup(t, d, cfg, 1).run(3)
+	for text, w := range map[string]*rankGroup{
+		"seed":                     newRankGroup(t, d, pipeline.Config{GlobalBatch: 4, Seed: 1}, 1),
+		"not shuffled":             newRankGroup(t, d, pipeline.Config{GlobalBatch: 4, Order: "sequential"}, 1),
+		"windows of 9":             newRankGroup(t, c.stream(pipeline.Streaming{Window: 9}, keepAll), cfg, 1),
+		"packing":                  newRankGroup(t, d.Pack(pipeline.Packing{Length: 9}), cfg, 1),
+		"AllowChanges":             newRankGroup(t, c.stream(pipeline.Streaming{Length: 9}, keepAll), cfg, 1),
+		"the current one does not": newRankGroup(t, filesDataset(c.dir), cfg, 1),
 	} {
-		wantText(t, w.resume(at), text)
+		checkErrorContains(t, w.resume(at), text)
 	}
-	w := newWorld(t, d, cfg, 1)
+	w := newRankGroup(t, d, cfg, 1)
 	for text, damage := range map[string]func(c *sampler.Cursor){
 		"the saved dataset did not": func(c *sampler.Cursor) { c.Order = "keyed/1(80)" },
 		"newer version":             func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, "/1", "/9", 1) },
@@ -269,14 +269,14 @@ func TestStreamRefusesOtherCursors(t *testing.T) {
 	} {
 		damaged := at
 		damage(&damaged)
-		wantText(t, w.resume(damaged), text)
+		checkErrorContains(t, w.resume(damaged), text)
 	}
 }
 
 func FuzzStreamCursor(f *testing.F) {
 	c := newCorpus(f, 1, 40, 40)
-	d := pipeline.Mix([]pipeline.Dataset{c.stream(pipeline.Streaming{}, once), c.stream(pipeline.Streaming{}, once)}, []float64{1, 2}, 50)
-	p := openSet(f, d, pipeline.Config{GlobalBatch: 4, AllowChanges: true, Options: shards.Options{Warn: func(string) {}}})
+	d := pipeline.Mix([]pipeline.Dataset{c.stream(pipeline.Streaming{}, keepAll), c.stream(pipeline.Streaming{}, keepAll)}, []float64{1, 2}, 50)
+	p := openDataset(f, d, pipeline.Config{GlobalBatch: 4, AllowChanges: true, Options: shards.Options{Warn: func(string) {}}})
 	at := p.Cursor(batch.Step{})
 	f.Add(at.Order, "0:1.0.0.0.0.0.1.0", 2, 3)
 	f.Fuzz(func(t *testing.T, order, bookmarks string, epoch, step int) {
@@ -297,8 +297,8 @@ func FuzzStreamCursor(f *testing.F) {
 }
 
 // A corrupt image counts toward SkipBad only once, even though its sample index differs in each pass over the stream.
-func TestStreamSkipsADamagedImage(t *testing.T) {
-	files := pictures(t, 6)
+func TestStreamCountsCorruptImageOnce(t *testing.T) {
+	files := encodePNGs(t, 6)
 	files[4] = files[4][:40]
 	dir := t.TempDir()
 	for i, file := range files {
@@ -310,7 +310,7 @@ func TestStreamSkipsADamagedImage(t *testing.T) {
 	var skipped []error
 	cfg.SkipBad = 1
 	cfg.Skipped = func(err error) { skipped = append(skipped, err) }
-	for b, err := range openSet(t, pipeline.Stream(dir, pipeline.Streaming{Length: 30}), cfg).Epoch(t.Context(), 0, 0) {
+	for b, err := range openDataset(t, pipeline.Stream(dir, pipeline.Streaming{Length: 30}), cfg).Epoch(t.Context(), 0, 0) {
 		if err != nil {
 			t.Fatalf("Epoch failed: %v", err)
 		}
@@ -325,21 +325,21 @@ func TestStreamSkipsADamagedImage(t *testing.T) {
 
 // With SkipBad, a stream resumes after files were deleted, and yields all rows of the remaining files. It doesn't
 // matter which files were being read when the cursor was saved.
-func TestStreamResumesWithoutAnyFile(t *testing.T) {
+func TestStreamResumesAfterFilesAreDeleted(t *testing.T) {
 	for _, lost := range [][]int{{0}, {1}, {2}, {3}, {0, 1, 2}, {1, 3, 5, 7, 8, 9, 10, 11}} {
 		files := max(4, slices.Max(lost)+1)
 		c := newCorpus(t, 0, slices.Repeat([]int{10}, files)...)
-		d := c.stream(pipeline.Streaming{Options: shards.Options{SkipBad: len(lost)}, Window: 4}, once)
-		_, at := newWorld(t, d, pipeline.Config{GlobalBatch: 4}, 1).run(5)
+		d := c.stream(pipeline.Streaming{Options: shards.Options{SkipBad: len(lost)}, Window: 4}, keepAll)
+		_, at := newRankGroup(t, d, pipeline.Config{GlobalBatch: 4}, 1).run(5)
 		for _, i := range lost {
-			os.Remove(c.file(i))
+			os.Remove(c.filePath(i))
 		}
-		w := newWorld(t, d, pipeline.Config{GlobalBatch: 4}, 2)
+		w := newRankGroup(t, d, pipeline.Config{GlobalBatch: 4}, 2)
 		if err := w.resume(at); err != nil {
 			t.Fatalf("resuming failed: %v", err)
 		}
 		steps, _ := w.run(60)
-		got := slices.Compact(slices.Sorted(slices.Values(flat(steps))))
+		got := slices.Compact(slices.Sorted(slices.Values(flatten(steps))))
 		// rowValues treats ID 0 as padding
 		want := slices.DeleteFunc(c.ids, func(id int) bool { return id == 0 || slices.Contains(lost, id/10) })
 		if !slices.Equal(got, want) {
@@ -348,11 +348,11 @@ func TestStreamResumesWithoutAnyFile(t *testing.T) {
 	}
 }
 
-func TestStreamNoticesOtherStoredRows(t *testing.T) {
+func TestStreamResumeDetectsChangedFileContents(t *testing.T) {
 	c := newCorpus(t, 1, 20)
 	d := pipeline.Stream(c.dir, pipeline.Streaming{})
-	_, at := newWorld(t, d, pipeline.Config{}, 1).run(5)
-	whole := openSet(t, d, pipeline.Config{Options: shards.Options{Whole: true}})
+	_, at := newRankGroup(t, d, pipeline.Config{}, 1).run(5)
+	whole := openDataset(t, d, pipeline.Config{Options: shards.Options{Whole: true}})
 	if _, _, err := whole.Resume(at); err != nil {
 		t.Fatalf("Resume failed: %v", err)
 	}
@@ -362,18 +362,18 @@ func TestStreamNoticesOtherStoredRows(t *testing.T) {
 		}
 		break
 	}
-	transformed := newWorld(t, c.stream(pipeline.Streaming{}, once), pipeline.Config{}, 1)
+	transformed := newRankGroup(t, c.stream(pipeline.Streaming{}, keepAll), pipeline.Config{}, 1)
 	if err := transformed.resume(whole.Cursor(batch.Step{Index: 5})); err != nil {
 		t.Fatalf("resuming failed: %v", err)
 	}
-	_, _, err := transformed.try(1)
-	wantText(t, err, "has changed for the shuffle window")
+	_, _, err := transformed.tryRun(1)
+	checkErrorContains(t, err, "has changed for the shuffle window")
 
-	os.Rename(newCorpus(t, 51, 20).file(0), c.file(0))
-	w := newWorld(t, d, pipeline.Config{}, 1)
+	os.Rename(newCorpus(t, 51, 20).filePath(0), c.filePath(0))
+	w := newRankGroup(t, d, pipeline.Config{}, 1)
 	if err := w.resume(at); err != nil {
 		t.Fatalf("resuming failed: %v", err)
 	}
-	_, _, err = w.try(1)
-	wantText(t, err, "part-000", "changed since they were last read")
+	_, _, err = w.tryRun(1)
+	checkErrorContains(t, err, "part-000", "changed since they were last read")
 }

@@ -19,20 +19,20 @@ import (
 type documentKey struct{ pass, id, copy int }
 
 // encodeToken returns a token that encodes the document d, the token's position in it, and the tokenizer version.
-func (d documentKey) token(position, version int) int64 {
+func (d documentKey) encodeToken(position, version int) int64 {
 	return int64(1 + position + 100*(version+10*(d.copy+10*(d.id+100_000*d.pass))))
 }
 
-func documentOf(token int) (d documentKey, position int) {
+func decodeToken(token int) (d documentKey, position int) {
 	token--
 	return documentKey{pass: token / 1e9, id: token / 1e4 % 1e5, copy: token / 1000 % 10}, token % 100
 }
 
 // scenarioSource is a stream in a resumeScenario. Its filter, tokenizer and other options change between resumes.
-type historySource struct {
+type scenarioSource struct {
 	*corpus
 	pipeline.Streaming
-	namesInputs      bool
+	callsSetInputs   bool
 	copies           int // maximum number of documents generated from one input row
 	blocked, version int
 	weight           float64
@@ -43,10 +43,10 @@ type historySource struct {
 
 // resumeScenario simulates a training run that is repeatedly resumed with random configuration changes. It records
 // every delivered token, to detect repeats and losses.
-type history struct {
+type resumeScenario struct {
 	t       *testing.T
 	random  *rand.Rand
-	sources []*historySource
+	sources []*scenarioSource
 	counted bool // whether books is in the mixture
 	books   pipeline.Dataset
 	packing pipeline.Packing
@@ -55,14 +55,14 @@ type history struct {
 	seen    map[documentKey][]int // the delivered token positions of each document
 }
 
-func (h *history) tokensIn(id int) int {
+func (h *resumeScenario) tokenCount(id int) int {
 	if h.packing.Length == 0 {
 		return 1
 	}
-	return len(tokensOf(id))
+	return len(documentTokens(id))
 }
 
-func (h *history) data() pipeline.Dataset {
+func (h *resumeScenario) dataset() pipeline.Dataset {
 	var all []pipeline.Source
 	for i, source := range h.sources {
 		s, now := source.Streaming, *source
@@ -74,13 +74,13 @@ func (h *history) data() pipeline.Dataset {
 				id, _ := strconv.Atoi(rows.Text("text", k))
 				for copy := 0; copy <= id%now.copies && id%now.blocked != 0; copy++ {
 					var tokens []int64
-					for position := range tokensOf(id) {
-						tokens = append(tokens, documentKey{rows.Epoch, id, copy}.token(position, now.version))
+					for position := range documentTokens(id) {
+						tokens = append(tokens, documentKey{rows.Epoch, id, copy}.encodeToken(position, now.version))
 					}
 					documents, inputs = append(documents, tokens), append(inputs, k)
 				}
 			}
-			if now.namesInputs {
+			if now.callsSetInputs {
 				rows.SetInputs(inputs)
 			}
 			if isPacked {
@@ -104,11 +104,11 @@ func (h *history) data() pipeline.Dataset {
 	return pipeline.MixNamed(all, 0)
 }
 
-func newHistory(t *testing.T, seed uint64) *history {
+func newResumeScenario(t *testing.T, seed uint64) *resumeScenario {
 	random := rand.New(rand.NewPCG(seed, 7))
-	h := &history{t: t, random: random, seen: map[documentKey][]int{}}
-	h.packing = pipeline.Packing{Length: anyOf(random, 0, 24, 64, 64), Strategy: anyOf(random, "best_fit", "concat")}
-	h.cfg = pipeline.Config{Seed: seed, GlobalBatch: anyOf(random, 4, 6, 12), Prefetch: 1}
+	h := &resumeScenario{t: t, random: random, seen: map[documentKey][]int{}}
+	h.packing = pipeline.Packing{Length: randomChoice(random, 0, 24, 64, 64), Strategy: randomChoice(random, "best_fit", "concat")}
+	h.cfg = pipeline.Config{Seed: seed, GlobalBatch: randomChoice(random, 4, 6, 12), Prefetch: 1}
 	scale := 1
 	if random.IntN(4) == 0 {
 		h.cfg.GlobalBatch = 128 // large enough that each slot contains several rows
@@ -116,12 +116,12 @@ func newHistory(t *testing.T, seed uint64) *history {
 	}
 	for i := range 1 + random.IntN(2) {
 		var counts []int
-		for range anyOf(random, 1, 3, 8, 8) {
-			counts = append(counts, scale*anyOf(random, 15, 40, 40, 90))
+		for range randomChoice(random, 1, 3, 8, 8) {
+			counts = append(counts, scale*randomChoice(random, 15, 40, 40, 90))
 		}
-		s := &historySource{corpus: newCorpus(t, 1+10_000*i, counts...), namesInputs: random.IntN(3) > 0, isExact: true}
-		s.Streaming = pipeline.Streaming{Lanes: anyOf(random, 0, 1, 2, 4), Window: scale * anyOf(random, 0, 4, 25)}
-		s.copies, s.blocked, s.weight = anyOf(random, 1, 1, 3), anyOf(random, 1<<30, 3), 1+3*random.Float64()
+		s := &scenarioSource{corpus: newCorpus(t, 1+10_000*i, counts...), callsSetInputs: random.IntN(3) > 0, isExact: true}
+		s.Streaming = pipeline.Streaming{Lanes: randomChoice(random, 0, 1, 2, 4), Window: scale * randomChoice(random, 0, 4, 25)}
+		s.copies, s.blocked, s.weight = randomChoice(random, 1, 1, 3), randomChoice(random, 1<<30, 3), 1+3*random.Float64()
 		s.everBlocked = []int{s.blocked}
 		h.sources = append(h.sources, s)
 	}
@@ -130,43 +130,43 @@ func newHistory(t *testing.T, seed uint64) *history {
 		books := &corpus{dir: t.TempDir()}
 		var lines []byte
 		for i := range 40_000 {
-			lines = fmt.Appendf(lines, "{\"id\": %d}\n", documentKey{id: 50_000 + i}.token(0, 0))
+			lines = fmt.Appendf(lines, "{\"id\": %d}\n", documentKey{id: 50_000 + i}.encodeToken(0, 0))
 		}
-		books.put(t, 0, lines)
+		books.writeFile(t, 0, lines)
 		h.books = pipeline.Files(books.dir, h.cfg.Options)
 	}
 	return h
 }
 
-func (h *history) change() {
+func (h *resumeScenario) applyRandomChange() {
 	random := h.random
-	s := anyOf(random, h.sources...)
-	kind := anyOf(random, "filter", "tokenizer", "length", "lanes", "lanes", "weight", "batch")
+	s := randomChoice(random, h.sources...)
+	kind := randomChoice(random, "filter", "tokenizer", "length", "lanes", "lanes", "weight", "batch")
 	switch kind {
 	case "filter":
-		s.blocked = anyOf(random, 1<<30, 3, 7, 50)
+		s.blocked = randomChoice(random, 1<<30, 3, 7, 50)
 		s.everBlocked = append(s.everBlocked, s.blocked)
 	case "tokenizer":
 		s.version++
 		s.isExact = false
 	case "length":
 		if h.packing.Length > 0 {
-			h.packing.Length = anyOf(random, 16, 40, 128)
+			h.packing.Length = randomChoice(random, 16, 40, 128)
 		}
 	case "lanes":
-		s.Lanes = anyOf(random, 1, 2, 3, 6, 8)
+		s.Lanes = randomChoice(random, 1, 2, 3, 6, 8)
 	case "weight":
 		s.weight = 1 + 3*random.Float64()
 	case "batch":
-		h.cfg.GlobalBatch = anyOf(random, 4, 5, 8, 24)
+		h.cfg.GlobalBatch = randomChoice(random, 4, 5, 8, 24)
 	}
 	h.t.Logf("change of the %s: %+v %+v, global batch %d", kind, *s, h.packing, h.cfg.GlobalBatch)
 }
 
-func (h *history) resumed(ranks int, allowChanges bool) *world {
+func (h *resumeScenario) resume(ranks int, allowChanges bool) *rankGroup {
 	cfg := h.cfg
 	cfg.AllowChanges = allowChanges
-	w := newWorld(h.t, h.data(), cfg, ranks)
+	w := newRankGroup(h.t, h.dataset(), cfg, ranks)
 	if err := w.resume(h.at); err != nil {
 		h.t.Fatalf("resuming failed: %v", err)
 	}
@@ -175,17 +175,17 @@ func (h *history) resumed(ranks int, allowChanges bool) *world {
 
 // runAndResume reads a random number of steps, with a checkpoint and a random world size change partway through. It
 // checks that the rows match those of an uninterrupted run on one rank.
-func (h *history) period() {
-	first, second := anyOf(h.random, 0, 1, 1, 4, 9), anyOf(h.random, 1, 1, 6)
+func (h *resumeScenario) runAndResume() {
+	first, second := randomChoice(h.random, 0, 1, 1, 4, 9), randomChoice(h.random, 1, 1, 6)
 	if h.cfg.GlobalBatch > 100 {
 		first, second = min(1, first), 1
 	}
-	alone := h.resumed(1, true)
+	alone := h.resume(1, true)
 	want, _ := alone.run(first + second)
 	alone.close()
 	var got [][][]int
 	for i, n := range []int{first, second} {
-		w := h.resumed(1+h.random.IntN(4), i == 0 || first == 0)
+		w := h.resume(1+h.random.IntN(4), i == 0 || first == 0)
 		if n > 0 {
 			var steps [][][]int
 			steps, h.at = w.run(n)
@@ -197,7 +197,7 @@ func (h *history) period() {
 			}
 			h.at, _ = pipeline.JoinCursors(cursors...)
 		}
-		if w.warned("may be repeated") {
+		if w.hasWarning("may be repeated") {
 			h.t.Fatalf("resuming from the cursors of all ranks warned %q, want no warning about repeats", w.warnings)
 		}
 		w.close()
@@ -205,12 +205,12 @@ func (h *history) period() {
 	if !reflect.DeepEqual(got, want) {
 		h.t.Fatalf("rows with a resume after %d steps = %v, want %v as without a resume", first, got, want)
 	}
-	h.note(got)
+	h.recordTokens(got)
 }
 
-func (h *history) note(steps [][][]int) {
-	for _, token := range flat(steps) {
-		d, position := documentOf(token)
+func (h *resumeScenario) recordTokens(steps [][][]int) {
+	for _, token := range flatten(steps) {
+		d, position := decodeToken(token)
 		if slices.Contains(h.seen[d], position) {
 			h.t.Fatalf("token %d of document %+v was delivered twice, want once", position, d)
 		}
@@ -220,17 +220,17 @@ func (h *history) note(steps [][][]int) {
 
 // finishPasses reads until every source has completed the passes over its files that it has started. It returns the
 // result of pipeline.Consumed.
-func (h *history) finish() []pipeline.Consumption {
+func (h *resumeScenario) finishPasses() []pipeline.Consumption {
 	begun := make([]int, len(h.sources))
 	for d := range h.seen {
 		if i := d.id / 10_000; i < len(begun) {
 			begun[i] = max(begun[i], d.pass+1)
 		}
 	}
-	w := h.resumed(1, false)
+	w := h.resume(1, false)
 	for range 2000 {
 		steps, at := w.run(1 + 60/h.cfg.GlobalBatch)
-		h.note(steps)
+		h.recordTokens(steps)
 		all, err := pipeline.Consumed(at)
 		if err != nil {
 			h.t.Fatalf("Consumed failed: %v", err)
@@ -249,7 +249,7 @@ func (h *history) finish() []pipeline.Consumption {
 
 // checkLostDocuments checks that the completed passes over s delivered every unfiltered document, except where a
 // tokenizer change permits a loss. It also checks that consumed.LeftOut accounts for the lost documents.
-func (h *history) checkLosses(s *historySource, consumed pipeline.Consumption) {
+func (h *resumeScenario) checkLostDocuments(s *scenarioSource, consumed pipeline.Consumption) {
 	lost, lostOfAny := 0, 0 // lostOfAny includes documents that were filtered out at any time
 	for pass := range consumed.Passes {
 		for _, id := range s.ids {
@@ -257,7 +257,7 @@ func (h *history) checkLosses(s *historySource, consumed pipeline.Consumption) {
 			for copy := range 1 + id%s.copies {
 				positions := len(h.seen[documentKey{pass, id, copy}])
 				came += positions
-				if positions < h.tokensIn(id) {
+				if positions < h.tokenCount(id) {
 					incomplete++
 				}
 			}
@@ -265,7 +265,7 @@ func (h *history) checkLosses(s *historySource, consumed pipeline.Consumption) {
 			if slices.ContainsFunc(s.everBlocked, func(n int) bool { return id%n == 0 }) {
 				continue
 			}
-			if incomplete > 0 && (s.isExact || s.namesInputs && came == 0) {
+			if incomplete > 0 && (s.isExact || s.callsSetInputs && came == 0) {
 				h.t.Errorf("row %d is incomplete in pass %d: got %d tokens, want all of its tokens", id, pass, came)
 			}
 			lost += incomplete
@@ -279,19 +279,19 @@ func (h *history) checkLosses(s *historySource, consumed pipeline.Consumption) {
 // A stream that is resumed with random configuration changes never repeats a token within a pass, and Consumed counts
 // any lost documents. Tokens may be lost only if the tokenizer changes while an input row is partly delivered. If the
 // transform doesn't call SetInputs, the loss may extend to all rows of the same transform call.
-func TestChangesRepeatNothingAndCountTheirLosses(t *testing.T) {
-	for seed := range streamCases(t, 16) {
+func TestRandomStreamChangesNeverRepeatTokens(t *testing.T) {
+	for seed := range numRandomCases(t, 16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			h := newHistory(t, seed)
-			h.period()
+			h := newResumeScenario(t, seed)
+			h.runAndResume()
 			for range 4 {
 				for range 1 + h.random.IntN(2) {
-					h.change()
+					h.applyRandomChange()
 				}
-				h.period()
+				h.runAndResume()
 			}
-			for i, consumed := range h.finish()[:len(h.sources)] {
-				h.checkLosses(h.sources[i], consumed)
+			for i, consumed := range h.finishPasses()[:len(h.sources)] {
+				h.checkLostDocuments(h.sources[i], consumed)
 			}
 		})
 	}

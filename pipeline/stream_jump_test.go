@@ -11,14 +11,14 @@ import (
 
 // If a filter drops most rows, a stream packs several shuffle windows together. Resuming with a new packed length
 // must not repeat tokens from any of these windows.
-func TestChangeLeavesAllWindowsOfASection(t *testing.T) {
-	c := longTexts(t, 1, 10_000)
+func TestLengthChangeInFilteredStreamRepeatsNoTokens(t *testing.T) {
+	c := newLongTextCorpus(t, 1, 10_000)
 	data := func(length int) pipeline.Dataset {
-		return c.stream(pipeline.Streaming{}, oneIn(10)).Pack(pipeline.Packing{Length: length, Strategy: "concat"})
+		return c.stream(pipeline.Streaming{}, keepEveryNth(10)).Pack(pipeline.Packing{Length: length, Strategy: "concat"})
 	}
 	cfg := pipeline.Config{GlobalBatch: 2, AllowChanges: true}
-	before, at := newWorld(t, data(256), cfg, 1).run(4)
-	w := newWorld(t, data(128), cfg, 1)
+	before, at := newRankGroup(t, data(256), cfg, 1).run(4)
+	w := newRankGroup(t, data(128), cfg, 1)
 	if err := w.resume(at); err != nil {
 		t.Fatalf("resuming failed: %v", err)
 	}
@@ -28,24 +28,24 @@ func TestChangeLeavesAllWindowsOfASection(t *testing.T) {
 
 // Resuming from a legacy stream/1 cursor with a new packed length must not repeat any tokens. That format stores only
 // one bookmark per lane, although the lane may already have delivered rows from its next section.
-func TestChangeLeavesTheBegunSectionOfTheFirstFormat(t *testing.T) {
+func TestLengthChangeWithV1CursorRepeatsNoTokens(t *testing.T) {
 	a := newCorpus(t, 1, 400, 400)
 	b := newCorpus(t, 10_001, 400, 400)
 	data := func(length int) pipeline.Dataset {
 		s, packing := pipeline.Streaming{Lanes: 1, Window: 30}, pipeline.Packing{Length: length}
-		sets := []pipeline.Dataset{a.stream(s, once).Pack(packing), b.stream(s, once).Pack(packing)}
+		sets := []pipeline.Dataset{a.stream(s, keepAll).Pack(packing), b.stream(s, keepAll).Pack(packing)}
 		return pipeline.Mix(sets, []float64{0.7, 0.3}, 0)
 	}
 	cfg := pipeline.Config{GlobalBatch: 4, AllowChanges: true}
-	old := newWorld(t, data(64), cfg, 1)
+	old := newRankGroup(t, data(64), cfg, 1)
 	var before [][][]int
 	for range 12 {
 		var step [][][]int
 		var at sampler.Cursor
 		step, at = old.run(1)
 		before = append(before, step...)
-		w := newWorld(t, data(96), cfg, 1)
-		if err := w.resume(inFirstFormat(at)); err != nil {
+		w := newRankGroup(t, data(96), cfg, 1)
+		if err := w.resume(toV1Cursor(at)); err != nil {
 			t.Fatalf("resuming failed: %v", err)
 		}
 		after, _ := w.run(8)
@@ -56,13 +56,13 @@ func TestChangeLeavesTheBegunSectionOfTheFirstFormat(t *testing.T) {
 // Resuming with a new packed length from out-of-date bookmarks must warn that documents may be repeated, because the
 // steps after those bookmarks were already delivered. The Python package saves out-of-date bookmarks if the reader
 // process has exited.
-func TestChangeWithStaleBookmarks(t *testing.T) {
+func TestLengthChangeWithStaleBookmarksWarns(t *testing.T) {
 	c := newCorpus(t, 1, 400, 400)
 	data := func(length int) pipeline.Dataset {
-		return c.stream(pipeline.Streaming{Window: 10}, once).Pack(pipeline.Packing{Length: length})
+		return c.stream(pipeline.Streaming{Window: 10}, keepAll).Pack(pipeline.Packing{Length: length})
 	}
 	cfg := pipeline.Config{GlobalBatch: 2, AllowChanges: true}
-	_, at := newWorld(t, data(64), cfg, 1).run(2)
+	_, at := newRankGroup(t, data(64), cfg, 1).run(2)
 	words := strings.Fields(at.Bookmarks)
 	for i, word := range words {
 		if strings.HasPrefix(word, "#") {
@@ -71,11 +71,11 @@ func TestChangeWithStaleBookmarks(t *testing.T) {
 	}
 	at.Bookmarks = strings.Join(words, " ")
 	at.Step = 20
-	w := newWorld(t, data(32), cfg, 1)
+	w := newRankGroup(t, data(32), cfg, 1)
 	if err := w.resume(at); err != nil {
 		t.Fatalf("resuming failed: %v", err)
 	}
-	if w.run(1); !w.warned("documents may be repeated or skipped") || w.warned("skipped steps") {
+	if w.run(1); !w.hasWarning("documents may be repeated or skipped") || w.hasWarning("skipped steps") {
 		t.Errorf("resuming warned %q, want a warning about repeated or skipped documents, and none about skipped steps", w.warnings)
 	}
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func resumedWorld(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, ranks int, at sampler.Cursor) *world {
+func resumeRankGroup(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, ranks int, at sampler.Cursor) *rankGroup {
 	t.Helper()
-	w := newWorld(t, d, cfg, ranks)
+	w := newRankGroup(t, d, cfg, ranks)
 	if err := w.resume(at); err != nil {
 		t.Fatalf("resuming failed: %v", err)
 	}
@@ -27,13 +27,15 @@ func resumedWorld(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, ranks i
 
 // When a stream resumes with a different number of lanes, the unread rows are divided evenly among the new lanes. No
 // document is repeated until nearly all documents have been delivered.
-func TestOtherLanesDivideTheRestOfThePass(t *testing.T) {
+func TestNewLaneCountRedistributesRemainingRows(t *testing.T) {
 	c := newCorpus(t, 1, slices.Repeat([]int{300}, 16)...)
 	for _, lanes := range [][2]int{{2, 16}, {4, 16}, {16, 4}, {4, 8}} {
-		data := func(lanes int) pipeline.Dataset { return c.stream(pipeline.Streaming{Lanes: lanes, Window: 100}, once) }
+		data := func(lanes int) pipeline.Dataset {
+			return c.stream(pipeline.Streaming{Lanes: lanes, Window: 100}, keepAll)
+		}
 		cfg := pipeline.Config{GlobalBatch: 16, AllowChanges: true}
-		before, at := newWorld(t, data(lanes[0]), cfg, 2).run(107)
-		after, at := resumedWorld(t, data(lanes[1]), cfg, 3, at).run(185) // 193 steps remain in the pass
+		before, at := newRankGroup(t, data(lanes[0]), cfg, 2).run(107)
+		after, at := resumeRankGroup(t, data(lanes[1]), cfg, 3, at).run(185) // 193 steps remain in the pass
 		checkNoRepeats(t, slices.Concat(before, after))
 		if consumed, err := pipeline.Consumed(at); err != nil || consumed[0].LeftOut != 0 || consumed[0].Passes != 0 {
 			t.Errorf("with lanes %v, Consumed = %+v, %v; want LeftOut 0, Passes 0 and no error", lanes, consumed, err)
@@ -41,61 +43,61 @@ func TestOtherLanesDivideTheRestOfThePass(t *testing.T) {
 	}
 }
 
-func TestLanesStayWithoutAllowChanges(t *testing.T) {
+func TestResumeKeepsLaneCountWithoutAllowChanges(t *testing.T) {
 	c := newCorpus(t, 1, 50, 50, 50, 50)
 	cfg := pipeline.Config{GlobalBatch: 4}
-	first := newWorld(t, c.stream(pipeline.Streaming{Lanes: 2}, once), cfg, 1)
+	first := newRankGroup(t, c.stream(pipeline.Streaming{Lanes: 2}, keepAll), cfg, 1)
 	_, at := first.run(5)
 	want, _ := first.run(10)
 	for _, cfg.AllowChanges = range []bool{false, true} {
-		w := resumedWorld(t, c.stream(pipeline.Streaming{Lanes: 4}, once), cfg, 1, at)
-		if got, _ := w.run(10); !reflect.DeepEqual(got, want) || !w.warned("continues to use the 2 stream lanes") {
+		w := resumeRankGroup(t, c.stream(pipeline.Streaming{Lanes: 4}, keepAll), cfg, 1, at)
+		if got, _ := w.run(10); !reflect.DeepEqual(got, want) || !w.hasWarning("continues to use the 2 stream lanes") {
 			t.Errorf("resuming with Lanes 4 gave rows %v and warnings %q, want %v and a warning that the run keeps 2 lanes",
 				got, w.warnings, want)
 		}
-		at = withoutRecords(at) // with an older release's cursor, even AllowChanges keeps the lanes
+		at = stripPendingRows(at) // with an older release's cursor, even AllowChanges keeps the lanes
 	}
 }
 
 // One of 1,024 ranks gets a warning that suggests more lanes, and resumes from its cursor with that setting. It must
 // then transform at most twice as many documents as it delivers.
-func TestAdvisedLanesTransformEachDocumentAboutOnce(t *testing.T) {
+func TestSuggestedLaneCountAvoidsRedundantTransforms(t *testing.T) {
 	var corpora []*corpus
 	for i := range 2 {
 		c := newCorpus(t, 1+1000*i, 200)
 		for file := 1; file < 1024; file++ {
-			if err := os.Link(c.file(0), c.file(file)); err != nil {
+			if err := os.Link(c.filePath(0), c.filePath(file)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		corpora = append(corpora, c)
 	}
-	rank := func(lanes int, weights ...float64) *world {
+	rank := func(lanes int, weights ...float64) *rankGroup {
 		var sets []pipeline.Dataset
 		for _, c := range corpora {
-			sets = append(sets, c.stream(pipeline.Streaming{Lanes: lanes, Window: 50}, once).Pack(pipeline.Packing{Length: 64}))
+			sets = append(sets, c.stream(pipeline.Streaming{Lanes: lanes, Window: 50}, keepAll).Pack(pipeline.Packing{Length: 64}))
 		}
-		w := &world{t: t}
+		w := &rankGroup{t: t}
 		cfg := pipeline.Config{BatchSize: 1, Rank: 517, World: 1024, AllowChanges: true}
-		cfg.Warn = w.note
-		w.ranks = append(w.ranks, openSet(t, pipeline.Mix(sets, weights, 0), cfg))
+		cfg.Warn = w.recordWarning
+		w.ranks = append(w.ranks, openDataset(t, pipeline.Mix(sets, weights, 0), cfg))
 		return w
 	}
 	first := rank(0, 99, 1)
 	_, at := first.run(3)
 	first.close()
-	if !first.warned("set Streaming.Lanes to 1024") {
+	if !first.hasWarning("set Streaming.Lanes to 1024") {
 		t.Fatalf("the first run warned %q, want advice to set Streaming.Lanes to 1024", first.warnings)
 	}
 	second := rank(1024, 70, 30)
 	if err := second.resume(at); err != nil {
 		t.Fatalf("resuming failed: %v", err)
 	}
-	transformed := func() int { return int(corpora[0].calls.Load() + corpora[1].calls.Load()) }
+	transformed := func() int { return int(corpora[0].rowsTransformed.Load() + corpora[1].rowsTransformed.Load()) }
 	before := transformed()
 	steps, _ := second.run(300)
-	delivered := len(slices.DeleteFunc(flat(steps), func(token int) bool { return token%100 != 1 }))
-	if made := transformed() - before; made > 2*delivered || !second.warned("may be repeated or skipped") || second.warned("ranks share") {
+	delivered := len(slices.DeleteFunc(flatten(steps), func(token int) bool { return token%100 != 1 }))
+	if made := transformed() - before; made > 2*delivered || !second.hasWarning("may be repeated or skipped") || second.hasWarning("ranks share") {
 		t.Errorf("the resumed run transformed %d documents to deliver %d, and warned %q; want at most %d transformed, a warning about repeats, and none about shared lanes",
 			made, delivered, second.warnings, 2*delivered)
 	}
@@ -103,28 +105,28 @@ func TestAdvisedLanesTransformEachDocumentAboutOnce(t *testing.T) {
 
 // After a filter change, a run resumes from the cursor of only one rank. It warns, and the lanes of the other ranks
 // resume within about one shuffle window of their true positions.
-func TestMissingCursorsGoOnNearby(t *testing.T) {
+func TestResumeFromOneRankApproximatesOtherLanes(t *testing.T) {
 	const lanes, window = 4, 20
 	c := newCorpus(t, 1, 300, 100, 200, 200, 150, 250, 200, 200)
 	for _, length := range []int{0, 64} {
 		data := func(blocked int) pipeline.Dataset {
-			d := c.stream(pipeline.Streaming{Lanes: lanes, Window: window}, without(blocked))
+			d := c.stream(pipeline.Streaming{Lanes: lanes, Window: window}, dropEveryNth(blocked))
 			if length > 0 {
 				return d.Pack(pipeline.Packing{Length: length})
 			}
 			return d
 		}
 		cfg := pipeline.Config{GlobalBatch: lanes, AllowChanges: true}
-		_, at := newWorld(t, data(1<<30), cfg, lanes).run(10)
-		w := resumedWorld(t, data(9), cfg, lanes, at)
-		_, cursors, err := w.try(60)
+		_, at := newRankGroup(t, data(1<<30), cfg, lanes).run(10)
+		w := resumeRankGroup(t, data(9), cfg, lanes, at)
+		_, cursors, err := w.tryRun(60)
 		if err != nil {
 			t.Fatalf("reading steps failed: %v", err)
 		}
-		documents := func(w *world) map[int]bool {
+		documents := func(w *rankGroup) map[int]bool {
 			steps, _ := w.run(40)
 			found := map[int]bool{}
-			for _, value := range flat(steps) {
+			for _, value := range flatten(steps) {
 				if length > 0 {
 					value /= 100
 				}
@@ -133,7 +135,7 @@ func TestMissingCursorsGoOnNearby(t *testing.T) {
 			return found
 		}
 		want := documents(w)
-		nearby := resumedWorld(t, data(9), cfg, 2, cursors[1])
+		nearby := resumeRankGroup(t, data(9), cfg, 2, cursors[1])
 		got := documents(nearby)
 		missed := 0
 		for id := range want {
@@ -141,13 +143,13 @@ func TestMissingCursorsGoOnNearby(t *testing.T) {
 				missed++
 			}
 		}
-		if missed > (lanes-1)*window || !nearby.warned("documents may be repeated or skipped") {
+		if missed > (lanes-1)*window || !nearby.hasWarning("documents may be repeated or skipped") {
 			t.Errorf("resuming at length %d missed %d of %d documents and warned %q, want at most %d missed and a warning about skipped documents",
 				length, missed, len(want), nearby.warnings, (lanes-1)*window)
 		}
 		_, at = nearby.run(1)
 		cfg.AllowChanges = false
-		again, _ := resumedWorld(t, data(9), cfg, 1, at).run(5)
+		again, _ := resumeRankGroup(t, data(9), cfg, 1, at).run(5)
 		if want, _ := nearby.run(5); !reflect.DeepEqual(again, want) {
 			t.Errorf("a later resume gives %v, want %v", again, want)
 		}
@@ -159,30 +161,30 @@ func TestMissingCursorsGoOnNearby(t *testing.T) {
 // documents, warns, and counts them in LeftOut.
 func TestCursorsStayBelow64KB(t *testing.T) {
 	long.Test(t)
-	s := &historySource{corpus: newCorpus(t, 1, slices.Repeat([]int{1500}, 64)...), copies: 1, blocked: 1 << 30, weight: 1}
-	for _, s.namesInputs = range []bool{true, false} {
-		h := &history{t: t, sources: []*historySource{s}, cfg: pipeline.Config{GlobalBatch: 64}, seen: map[documentKey][]int{}}
-		var w *world
+	s := &scenarioSource{corpus: newCorpus(t, 1, slices.Repeat([]int{1500}, 64)...), copies: 1, blocked: 1 << 30, weight: 1}
+	for _, s.callsSetInputs = range []bool{true, false} {
+		h := &resumeScenario{t: t, sources: []*scenarioSource{s}, cfg: pipeline.Config{GlobalBatch: 64}, seen: map[documentKey][]int{}}
+		var w *rankGroup
 		for _, h.packing.Length = range []int{1024, 256} {
-			w = h.resumed(1, true)
+			w = h.resume(1, true)
 			var steps [][][]int
 			steps, h.at = w.run(5)
-			h.note(steps)
+			h.recordTokens(steps)
 			if size := len(h.at.Order) + len(h.at.Bookmarks); size > 63_000 {
 				t.Errorf("the cursor's order and bookmarks have %d bytes, want at most 63000", size)
 			}
 		}
 		consumed, err := pipeline.Consumed(h.at)
-		if err != nil || (consumed[0].LeftOut == 0) != s.namesInputs || w.warned("could not record them") == s.namesInputs {
+		if err != nil || (consumed[0].LeftOut == 0) != s.callsSetInputs || w.hasWarning("could not record them") == s.callsSetInputs {
 			t.Errorf("Consumed = %+v, %v with warnings %q; want no error, and both a nonzero LeftOut and a warning about unrecorded documents: %t",
-				consumed, err, w.warnings, !s.namesInputs)
+				consumed, err, w.warnings, !s.callsSetInputs)
 		}
 	}
 }
 
 // When packing keeps a large extra column, a stream must not buffer a whole shuffle window of transformed rows. Here,
 // a window would contain 2,000 documents with 1 MiB of pixels each.
-func TestKeptColumnsBoundWhatALaneHolds(t *testing.T) {
+func TestStreamLimitsBufferingOfLargeColumns(t *testing.T) {
 	c := newCorpus(t, 1, 2000)
 	pixels := make([]float32, 1<<18)
 	var made atomic.Int64
@@ -190,74 +192,74 @@ func TestKeptColumnsBoundWhatALaneHolds(t *testing.T) {
 		var documents [][]int32
 		for i := range rows.Len() {
 			id, _ := strconv.Atoi(rows.Text("text", i))
-			documents = append(documents, tokensOf(id))
+			documents = append(documents, documentTokens(id))
 		}
 		made.Add(int64(rows.Len()))
 		return []batch.Column{batch.Ragged("input_ids", documents), batch.Ragged("pixels", slices.Repeat([][]float32{pixels}, rows.Len()))}, nil
 	}
 	d := pipeline.Stream(c.dir, pipeline.Streaming{Transform: transform}).Pack(pipeline.Packing{Length: 64, Keep: pipeline.Keep("pixels")})
-	w := newWorld(t, d, pipeline.Config{GlobalBatch: 1, Workers: 2}, 1)
+	w := newRankGroup(t, d, pipeline.Config{GlobalBatch: 1, Workers: 2}, 1)
 	steps, _ := w.run(5)
 	if made.Load() > 300 {
-		t.Errorf("reading %d tokens made the transform produce %d MiB, want at most 300 MiB", len(flat(steps)), made.Load())
+		t.Errorf("reading %d tokens made the transform produce %d MiB, want at most 300 MiB", len(flatten(steps)), made.Load())
 	}
 }
 
 // With AllowChanges, a run can resume with Packing.TooLong set to "drop", and then omits documents longer than a
 // packed row. This is the suggested fix when a long document makes a run with Packing.Keep fail.
-func TestLongDocumentsCanBeDroppedFromAResumeOn(t *testing.T) {
+func TestResumeCanStartDroppingLongDocuments(t *testing.T) {
 	c := newCorpus(t, 1, 300)
 	data := func(tooLong string) pipeline.Dataset {
-		return c.stream(pipeline.Streaming{}, once).Pack(pipeline.Packing{Length: 36, TooLong: tooLong})
+		return c.stream(pipeline.Streaming{}, keepAll).Pack(pipeline.Packing{Length: 36, TooLong: tooLong})
 	}
 	cfg := pipeline.Config{GlobalBatch: 2}
-	before, at := newWorld(t, data(""), cfg, 1).run(10)
-	wantText(t, newWorld(t, data("drop"), cfg, 1).resume(at), "Packing.TooLong", "Config.AllowChanges")
+	before, at := newRankGroup(t, data(""), cfg, 1).run(10)
+	checkErrorContains(t, newRankGroup(t, data("drop"), cfg, 1).resume(at), "Packing.TooLong", "Config.AllowChanges")
 	cfg.AllowChanges = true
-	after, _ := resumedWorld(t, data("drop"), cfg, 1, at).run(40)
+	after, _ := resumeRankGroup(t, data("drop"), cfg, 1, at).run(40)
 	checkNoRepeats(t, slices.Concat(before, after))
-	if slices.ContainsFunc(flat(after), func(token int) bool { return len(tokensOf(token/100)) > 36 }) {
-		t.Errorf("tokens after resuming = %v, want none from documents of more than 36 tokens", flat(after))
+	if slices.ContainsFunc(flatten(after), func(token int) bool { return len(documentTokens(token/100)) > 36 }) {
+		t.Errorf("tokens after resuming = %v, want none from documents of more than 36 tokens", flatten(after))
 	}
 }
 
 // If a run resumes without its earlier filter, it delivers the rows that the filter had dropped from the current
 // shuffle window.
-func TestAWeakerFilterGetsTheDroppedRows(t *testing.T) {
-	s := &historySource{corpus: newCorpus(t, 1, 200), namesInputs: true, copies: 1, blocked: 2, weight: 1}
-	h := &history{t: t, sources: []*historySource{s}, cfg: pipeline.Config{GlobalBatch: 2}, seen: map[documentKey][]int{}}
+func TestRemovingFilterDeliversPreviouslyDroppedRows(t *testing.T) {
+	s := &scenarioSource{corpus: newCorpus(t, 1, 200), callsSetInputs: true, copies: 1, blocked: 2, weight: 1}
+	h := &resumeScenario{t: t, sources: []*scenarioSource{s}, cfg: pipeline.Config{GlobalBatch: 2}, seen: map[documentKey][]int{}}
 	h.packing.Length = 64
-	steps, at := h.resumed(1, false).run(3)
-	h.note(steps)
+	steps, at := h.resume(1, false).run(3)
+	h.recordTokens(steps)
 	h.at, s.blocked, s.isExact = at, 1<<30, true
-	steps, h.at = h.resumed(1, true).run(1)
-	h.note(steps)
-	h.checkLosses(s, h.finish()[0])
+	steps, h.at = h.resume(1, true).run(1)
+	h.recordTokens(steps)
+	h.checkLostDocuments(s, h.finishPasses()[0])
 }
 
 // If a file in the current shuffle window is deleted, a run with SkipBad and AllowChanges resumes without repeating
 // any tokens.
-func TestALostFileIsAChange(t *testing.T) {
+func TestResumeAfterFileDeletionRepeatsNoTokens(t *testing.T) {
 	c := newCorpus(t, 1, 100, 100, 100)
 	s := pipeline.Streaming{Lanes: 1, Options: shards.Options{SkipBad: 1, Skipped: func(error) {}}}
-	d := c.stream(s, once).Pack(pipeline.Packing{Length: 64})
+	d := c.stream(s, keepAll).Pack(pipeline.Packing{Length: 64})
 	cfg := pipeline.Config{GlobalBatch: 2, AllowChanges: true}
-	before, at := newWorld(t, d, cfg, 1).run(15)
-	if err := os.Remove(c.file(1)); err != nil {
+	before, at := newRankGroup(t, d, cfg, 1).run(15)
+	if err := os.Remove(c.filePath(1)); err != nil {
 		t.Fatal(err)
 	}
-	after, _ := resumedWorld(t, d, cfg, 1, at).run(3)
+	after, _ := resumeRankGroup(t, d, cfg, 1, at).run(3)
 	checkNoRepeats(t, slices.Concat(before, after))
 }
 
-func TestTooLongDocumentsAreCounted(t *testing.T) {
+func TestConsumedCountsDocumentsDroppedAsTooLong(t *testing.T) {
 	c := newCorpus(t, 1, 60, 60)
-	d := c.stream(pipeline.Streaming{Window: 1, Lanes: 1}, once).Pack(pipeline.Packing{Length: 30, TooLong: "drop"})
+	d := c.stream(pipeline.Streaming{Window: 1, Lanes: 1}, keepAll).Pack(pipeline.Packing{Length: 30, TooLong: "drop"})
 	cfg := pipeline.Config{GlobalBatch: 2, Order: "sequential"}
-	_, at := newWorld(t, d, cfg, 2).run(11)
-	steps, at := resumedWorld(t, d, cfg, 1, at).run(20)
-	last := slices.Max(flat(steps)) / 100
-	want := len(slices.DeleteFunc(slices.Clone(c.ids[:last]), func(id int) bool { return len(tokensOf(id)) <= 30 }))
+	_, at := newRankGroup(t, d, cfg, 2).run(11)
+	steps, at := resumeRankGroup(t, d, cfg, 1, at).run(20)
+	last := slices.Max(flatten(steps)) / 100
+	want := len(slices.DeleteFunc(slices.Clone(c.ids[:last]), func(id int) bool { return len(documentTokens(id)) <= 30 }))
 	if consumed, err := pipeline.Consumed(at); err != nil || want == 0 || consumed[0].TooLong != want {
 		t.Errorf("Consumed up to document %d = %+v, %v; want TooLong %d (which must be positive) and no error",
 			last, consumed, err, want)

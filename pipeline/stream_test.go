@@ -26,19 +26,21 @@ import (
 
 // numRandomCases returns how many random cases a test should run: defaultCount in nightly runs, and fewer otherwise
 // or with -short. Set SHARDFEED_CASES to run more.
-func streamCases(t *testing.T, usual int) uint64 {
+func numRandomCases(t *testing.T, defaultCount int) uint64 {
 	n, _ := strconv.Atoi(os.Getenv("SHARDFEED_CASES"))
 	if testing.Short() {
-		usual /= 4
+		defaultCount /= 4
 	}
-	usual = long.PickNightly(t, usual, min(usual, max(2, usual/6)))
-	return uint64(max(n, usual))
+	defaultCount = long.PickNightly(t, defaultCount, min(defaultCount, max(2, defaultCount/6)))
+	return uint64(max(n, defaultCount))
 }
 
-func anyOf[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
+func randomChoice[T any](random *rand.Rand, choices ...T) T {
+	return choices[random.IntN(len(choices))]
+}
 
 var filters = []func(id int) int{
-	once,
+	keepAll,
 	func(id int) int { return min(1, id%3) },
 	func(id int) int { return id % 4 },
 	func(id int) int { return id / 40 % 2 }, // drops whole files
@@ -47,19 +49,19 @@ var filters = []func(id int) int{
 // randomStream returns a randomly configured stream, or a mixture of up to three sources. The files vary in size and
 // may be empty.
 func randomStream(t *testing.T, random *rand.Rand) pipeline.Dataset {
-	packing := pipeline.Packing{Length: anyOf(random, 0, 16, 64), Strategy: anyOf(random, "best_fit", "concat")}
-	length := anyOf(random, 0, 0, 60, 77)
+	packing := pipeline.Packing{Length: randomChoice(random, 0, 16, 64), Strategy: randomChoice(random, "best_fit", "concat")}
+	length := randomChoice(random, 0, 0, 60, 77)
 	var sets []pipeline.Dataset
 	var weights []float64
 	for i := range 1 + random.IntN(3) {
-		counts := []int{anyOf(random, 0, 90), 90}
+		counts := []int{randomChoice(random, 0, 90), 90}
 		for range random.IntN(9) {
-			counts = append(counts, anyOf(random, 0, 1, 20+random.IntN(60), 50, 50))
+			counts = append(counts, randomChoice(random, 0, 1, 20+random.IntN(60), 50, 50))
 		}
-		s := pipeline.Streaming{Length: length, Lanes: anyOf(random, 0, 0, 1, 2, 3, 5, 9), Window: anyOf(random, 0, 7, 40)}
-		d := newCorpus(t, 1+10_000*i, counts...).stream(s, anyOf(random, filters...))
+		s := pipeline.Streaming{Length: length, Lanes: randomChoice(random, 0, 0, 1, 2, 3, 5, 9), Window: randomChoice(random, 0, 7, 40)}
+		d := newCorpus(t, 1+10_000*i, counts...).stream(s, randomChoice(random, filters...))
 		if i == 2 {
-			d = countedDocuments(t, 50_000, 30)
+			d = writeTokenizedDataset(t, 50_000, 30)
 		}
 		if packing.Length > 0 {
 			d = d.Pack(packing)
@@ -75,44 +77,44 @@ func randomStream(t *testing.T, random *rand.Rand) pipeline.Dataset {
 
 // writeTokenizedDataset writes n tokenized documents whose IDs start at first, and returns them as a random-access
 // dataset.
-func countedDocuments(t *testing.T, first, n int) pipeline.Dataset {
+func writeTokenizedDataset(t *testing.T, first, n int) pipeline.Dataset {
 	var ids []int64
 	var documents [][]int32
 	for id := first; id < first+n; id++ {
 		ids = append(ids, int64(id))
-		documents = append(documents, tokensOf(id))
+		documents = append(documents, documentTokens(id))
 	}
-	return pipeline.Files(write(t, batch.Values("id", ids), batch.Ragged("input_ids", documents)), shards.Options{})
+	return pipeline.Files(writeShards(t, batch.Values("id", ids), batch.Ragged("input_ids", documents)), shards.Options{})
 }
 
 // A stream that is resumed repeatedly, with varying world sizes and worker counts, yields the same rows as an
 // uninterrupted run.
-func TestStreamResumesOnAnyRanks(t *testing.T) {
-	for seed := range streamCases(t, 16) {
+func TestStreamResumesWithAnyWorldSize(t *testing.T) {
+	for seed := range numRandomCases(t, 16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 1))
 			d := randomStream(t, random)
-			cfg := pipeline.Config{Seed: seed, GlobalBatch: anyOf(random, 4, 6, 7, 12, 70), DropLast: random.IntN(4) == 0}
+			cfg := pipeline.Config{Seed: seed, GlobalBatch: randomChoice(random, 4, 6, 7, 12, 70), DropLast: random.IntN(4) == 0}
 			cfg.DropLast = cfg.DropLast && cfg.GlobalBatch < 60
-			cfg.Order = anyOf(random, "", "", "sequential", "streaming:auto")
-			want, _ := newWorld(t, d, cfg, 1).run(40)
+			cfg.Order = randomChoice(random, "", "", "sequential", "streaming:auto")
+			want, _ := newRankGroup(t, d, cfg, 1).run(40)
 			var got [][][]int
 			var at sampler.Cursor
 			for len(got) < len(want) {
 				cfg.Workers, cfg.Prefetch = 1+random.IntN(3), 1+random.IntN(3)
-				w := newWorld(t, d, cfg, 1+random.IntN(4))
+				w := newRankGroup(t, d, cfg, 1+random.IntN(4))
 				if len(got) == 0 && cfg.Order == "streaming:auto" { // this order's lanes depend on the initial world size
-					at = newWorld(t, d, cfg, 1).ranks[0].Cursor(batch.Step{Index: -1})
+					at = newRankGroup(t, d, cfg, 1).ranks[0].Cursor(batch.Step{Index: -1})
 				}
 				if err := w.resume(at); err != nil {
 					t.Fatalf("resuming failed: %v", err)
 				}
-				steps, cursors, err := w.try(min(len(want)-len(got), 1+random.IntN(16)))
+				steps, cursors, err := w.tryRun(min(len(want)-len(got), 1+random.IntN(16)))
 				if err != nil {
 					t.Fatalf("reading steps failed: %v", err)
 				}
 				got = append(got, steps...)
-				if at, err = pipeline.JoinCursors(cursors[:anyOf(random, 1, len(cursors))]...); err != nil {
+				if at, err = pipeline.JoinCursors(cursors[:randomChoice(random, 1, len(cursors))]...); err != nil {
 					t.Fatalf("JoinCursors failed: %v", err)
 				}
 				w.close()
@@ -126,21 +128,21 @@ func TestStreamResumesOnAnyRanks(t *testing.T) {
 	}
 }
 
-func TestStreamRepeatsNoRowEarly(t *testing.T) {
-	for seed := range streamCases(t, 16) {
+func TestStreamYieldsMostRowsBeforeRepeatingAny(t *testing.T) {
+	for seed := range numRandomCases(t, 16) {
 		random := rand.New(rand.NewPCG(seed, 2))
 		lanes := 1 + random.IntN(6)
 		counts := make([]int, 4*lanes+random.IntN(lanes+1))
 		for i := range counts {
 			counts[i] = 30 + random.IntN(61)
 		}
-		c, keep := newCorpus(t, 1, counts...), anyOf(random, filters[:2]...)
+		c, keep := newCorpus(t, 1, counts...), randomChoice(random, filters[:2]...)
 		kept := slices.DeleteFunc(slices.Clone(c.ids), func(id int) bool { return keep(id) == 0 })
-		cfg := pipeline.Config{Seed: seed, GlobalBatch: anyOf(random, 6, 8, 9)}
-		s := pipeline.Streaming{Lanes: anyOf(random, 0, lanes), Window: anyOf(random, 0, 25)}
-		steps, _ := newWorld(t, c.stream(s, keep), cfg, 2).run(len(kept)/cfg.GlobalBatch + 1)
+		cfg := pipeline.Config{Seed: seed, GlobalBatch: randomChoice(random, 6, 8, 9)}
+		s := pipeline.Streaming{Lanes: randomChoice(random, 0, lanes), Window: randomChoice(random, 0, 25)}
+		steps, _ := newRankGroup(t, c.stream(s, keep), cfg, 2).run(len(kept)/cfg.GlobalBatch + 1)
 		seen := map[int]bool{}
-		for _, id := range flat(steps) {
+		for _, id := range flatten(steps) {
 			if seen[id] {
 				break
 			}
@@ -155,13 +157,13 @@ func TestStreamRepeatsNoRowEarly(t *testing.T) {
 
 // Each pass over a packed stream yields every token exactly once, and the two passes use different orders. Position
 // IDs and labels must respect the document boundaries.
-func TestStreamPacksEachTokenOnceInAPass(t *testing.T) {
+func TestPackedStreamYieldsEachTokenOncePerPass(t *testing.T) {
 	for _, strategy := range []string{"best_fit", "concat"} {
 		c := newCorpus(t, 1, 50, 0, 70, 30)
 		var want []int
 		for _, id := range c.ids {
 			for range filters[2](id) {
-				for _, token := range tokensOf(id) {
+				for _, token := range documentTokens(id) {
 					want = append(want, int(token))
 				}
 			}
@@ -169,7 +171,7 @@ func TestStreamPacksEachTokenOnceInAPass(t *testing.T) {
 		slices.Sort(want)
 		d := c.stream(pipeline.Streaming{Lanes: 1, Window: 40}, filters[2]).Pack(pipeline.Packing{Length: 32, Strategy: strategy})
 		var got []int
-		for b, err := range openSet(t, d, pipeline.Config{BatchSize: 3}).Epoch(t.Context(), 0, 0) {
+		for b, err := range openDataset(t, d, pipeline.Config{BatchSize: 3}).Epoch(t.Context(), 0, 0) {
 			if err != nil {
 				t.Fatalf("Epoch failed: %v", err)
 			}
@@ -184,7 +186,7 @@ func TestStreamPacksEachTokenOnceInAPass(t *testing.T) {
 						i, ids, position, labels[i], label)
 				}
 			}
-			if got = append(got, slices.Concat(valuesOf(b)...)...); len(got) >= 2*len(want) {
+			if got = append(got, slices.Concat(rowValues(b)...)...); len(got) >= 2*len(want) {
 				break
 			}
 		}
@@ -197,7 +199,7 @@ func TestStreamPacksEachTokenOnceInAPass(t *testing.T) {
 
 // Over many passes, all rows that a filter keeps are delivered equally often, even if the filter drops far more rows
 // from some files than from others. This works because the files rotate among the lanes.
-func TestStreamIsFairInTheLongRun(t *testing.T) {
+func TestFilteredStreamYieldsRowsEquallyOften(t *testing.T) {
 	c := newCorpus(t, 1, 40, 40, 40)
 	keep := func(id int) int {
 		if id <= 4 || id > 80 {
@@ -205,9 +207,9 @@ func TestStreamIsFairInTheLongRun(t *testing.T) {
 		}
 		return 0
 	}
-	steps, _ := newWorld(t, c.stream(pipeline.Streaming{}, keep), pipeline.Config{GlobalBatch: 3}, 1).run(44 * 5)
+	steps, _ := newRankGroup(t, c.stream(pipeline.Streaming{}, keep), pipeline.Config{GlobalBatch: 3}, 1).run(44 * 5)
 	counts := map[int]int{}
-	for _, id := range flat(steps) {
+	for _, id := range flatten(steps) {
 		counts[id]++
 	}
 	for id, n := range counts {
@@ -217,19 +219,19 @@ func TestStreamIsFairInTheLongRun(t *testing.T) {
 	}
 }
 
-func TestStreamEpochsGoOn(t *testing.T) {
+func TestStreamEpochStartsWherePreviousEpochEnded(t *testing.T) {
 	c := newCorpus(t, 1, 60, 60, 60, 60, 60, 60)
 	for _, tail := range []sampler.Tail{sampler.Pad, sampler.Uneven} {
 		for _, length := range []int{24, 25, 28, 2} {
-			d := c.stream(pipeline.Streaming{Length: length}, once)
-			w := newWorld(t, d, pipeline.Config{BatchSize: 4, Tail: tail}, 3)
+			d := c.stream(pipeline.Streaming{Length: length}, keepAll)
+			w := newRankGroup(t, d, pipeline.Config{BatchSize: 4, Tail: tail}, 3)
 			var all []int
 			for range 360 / length {
 				steps, _ := w.run((length + 11) / 12)
-				if len(flat(steps)) != length {
-					t.Fatalf("an epoch has %d rows, want %d", len(flat(steps)), length)
+				if len(flatten(steps)) != length {
+					t.Fatalf("an epoch has %d rows, want %d", len(flatten(steps)), length)
 				}
-				all = append(all, flat(steps)...)
+				all = append(all, flatten(steps)...)
 			}
 			all = all[:300]
 			if len(slices.Compact(slices.Sorted(slices.Values(all)))) != len(all) {
@@ -237,14 +239,14 @@ func TestStreamEpochsGoOn(t *testing.T) {
 			}
 		}
 	}
-	p := openSet(t, c.stream(pipeline.Streaming{Length: 10}, once), pipeline.Config{BatchSize: 4})
+	p := openDataset(t, c.stream(pipeline.Streaming{Length: 10}, keepAll), pipeline.Config{BatchSize: 4})
 	stagetest.Seek(t, func(epoch, skip int) iter.Seq[[][]int] {
 		return func(yield func([][]int) bool) {
 			for b, err := range p.Epoch(t.Context(), epoch, skip) {
 				if err != nil {
 					t.Fatalf("Epoch failed: %v", err)
 				}
-				if !yield(valuesOf(b)) {
+				if !yield(rowValues(b)) {
 					return
 				}
 			}
@@ -255,8 +257,8 @@ func TestStreamEpochsGoOn(t *testing.T) {
 func TestStreamDropLastLosesNoRow(t *testing.T) {
 	c := newCorpus(t, 1, 50, 50)
 	cfg := pipeline.Config{GlobalBatch: 4, DropLast: true}
-	want, _ := newWorld(t, c.stream(pipeline.Streaming{}, once), cfg, 2).run(20)
-	w := newWorld(t, c.stream(pipeline.Streaming{Length: 11}, once), cfg, 2)
+	want, _ := newRankGroup(t, c.stream(pipeline.Streaming{}, keepAll), cfg, 2).run(20)
+	w := newRankGroup(t, c.stream(pipeline.Streaming{Length: 11}, keepAll), cfg, 2)
 	if got, _ := w.run(20); !reflect.DeepEqual(got, want) || w.ranks[0].Steps() != 2 {
 		t.Errorf("Length 11 gave %d steps per epoch and rows %v, want 2 steps and %v", w.ranks[0].Steps(), got, want)
 	}
@@ -265,27 +267,27 @@ func TestStreamDropLastLosesNoRow(t *testing.T) {
 func TestStreamWithoutTransform(t *testing.T) {
 	c := newCorpus(t, 1, 5, 0, 300, 2)
 	d := pipeline.Stream(c.dir, pipeline.Streaming{Window: 64})
-	steps, _ := newWorld(t, d, pipeline.Config{Order: "sequential", BatchSize: 50}, 2).run(6)
-	if got := flat(steps); !slices.Equal(got, slices.Concat(c.ids, c.ids)[:600]) {
+	steps, _ := newRankGroup(t, d, pipeline.Config{Order: "sequential", BatchSize: 50}, 2).run(6)
+	if got := flatten(steps); !slices.Equal(got, slices.Concat(c.ids, c.ids)[:600]) {
 		t.Errorf("rows in sequential order = %v, want %v", got, slices.Concat(c.ids, c.ids)[:600])
 	}
-	path := openSet(t, countedDocuments(t, 1, 9), pipeline.Config{}).File(0)
+	path := openDataset(t, writeTokenizedDataset(t, 1, 9), pipeline.Config{}).File(0)
 	cfg := pipeline.Config{Order: "sequential", BatchSize: 3}
 	cfg.Pad = map[string]float64{"input_ids": -1}
 	for _, operation := range []func(pipeline.Dataset) pipeline.Dataset{
 		func(d pipeline.Dataset) pipeline.Dataset { return d },
 		func(d pipeline.Dataset) pipeline.Dataset { return d.Pack(pipeline.Packing{Length: 30, Flatten: true}) },
 	} {
-		counted := openSet(t, operation(pipeline.Files(path, shards.Options{})), cfg)
-		streamed := openSet(t, operation(pipeline.Stream(path, pipeline.Streaming{Length: counted.Len()})), cfg)
-		if got, want := columnsRead(t, streamed), columnsRead(t, counted); !reflect.DeepEqual(got, want) {
+		counted := openDataset(t, operation(pipeline.Files(path, shards.Options{})), cfg)
+		streamed := openDataset(t, operation(pipeline.Stream(path, pipeline.Streaming{Length: counted.Len()})), cfg)
+		if got, want := readColumnsAsText(t, streamed), readColumnsAsText(t, counted); !reflect.DeepEqual(got, want) {
 			t.Errorf("batches from Stream = %v, want %v as from Files", got, want)
 		}
 	}
 }
 
 // readColumnsAsText reads epoch 0, and returns one string for each column of each batch.
-func columnsRead(t *testing.T, p *pipeline.Pipeline) (all []string) {
+func readColumnsAsText(t *testing.T, p *pipeline.Pipeline) (all []string) {
 	for b, err := range p.Epoch(t.Context(), 0, 0) {
 		if err != nil {
 			t.Fatalf("Epoch failed: %v", err)
@@ -297,7 +299,7 @@ func columnsRead(t *testing.T, p *pipeline.Pipeline) (all []string) {
 	return all
 }
 
-func TestStreamSeeds(t *testing.T) {
+func TestStreamRowSeedsAreReproducibleAndDistinct(t *testing.T) {
 	c := newCorpus(t, 1, 20, 20, 20, 20)
 	type key struct{ pass, id int }
 	seeds := func(seed uint64, s pipeline.Streaming, global int) map[key]uint64 {
@@ -307,8 +309,8 @@ func TestStreamSeeds(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			for i, id := range batch.View[int64](rows.Column("id")) {
-				if file, row := rows.Origin(i); file != c.file(int(id-1)/20) || row != int(id-1)%20 {
-					t.Errorf("Origin of id %d = row %d of %s, want row %d of %s", id, row, file, int(id-1)%20, c.file(int(id-1)/20))
+				if file, row := rows.Origin(i); file != c.filePath(int(id-1)/20) || row != int(id-1)%20 {
+					t.Errorf("Origin of id %d = row %d of %s, want row %d of %s", id, row, file, int(id-1)%20, c.filePath(int(id-1)/20))
 				}
 				if opened && rows.Epoch < 2 {
 					found[key{rows.Epoch, int(id)}] = rows.Rand(i).Uint64()
@@ -316,7 +318,7 @@ func TestStreamSeeds(t *testing.T) {
 			}
 			return []batch.Column{rows.Column("id")}, nil
 		}
-		w := newWorld(t, pipeline.Stream(c.dir, s), pipeline.Config{Seed: seed, GlobalBatch: global}, 1)
+		w := newRankGroup(t, pipeline.Stream(c.dir, s), pipeline.Config{Seed: seed, GlobalBatch: global}, 1)
 		opened = true
 		w.run(160 / global)
 		w.close()
@@ -332,12 +334,12 @@ func TestStreamSeeds(t *testing.T) {
 	}
 }
 
-func TestStreamBookmarksSaveWork(t *testing.T) {
+func TestStreamBookmarksAvoidReplayOnResume(t *testing.T) {
 	c := newCorpus(t, 1, slices.Repeat([]int{500}, 12)...)
-	d := c.stream(pipeline.Streaming{Window: 100}, once).Pack(pipeline.Packing{Length: 64})
+	d := c.stream(pipeline.Streaming{Window: 100}, keepAll).Pack(pipeline.Packing{Length: 64})
 	cfg := pipeline.Config{GlobalBatch: 6, Workers: 1, Prefetch: 1}
-	before := newWorld(t, d, cfg, 2)
-	_, cursors, err := before.try(250)
+	before := newRankGroup(t, d, cfg, 2)
+	_, cursors, err := before.tryRun(250)
 	if err != nil {
 		t.Fatalf("reading steps failed: %v", err)
 	}
@@ -345,7 +347,7 @@ func TestStreamBookmarksSaveWork(t *testing.T) {
 	before.close()
 	for _, n := range []int{2, 1} {
 		at, _ := pipeline.JoinCursors(cursors[:n]...)
-		w := newWorld(t, d, cfg, 3)
+		w := newRankGroup(t, d, cfg, 3)
 		if err := w.resume(at); err != nil {
 			t.Fatalf("resuming failed: %v", err)
 		}
@@ -353,32 +355,32 @@ func TestStreamBookmarksSaveWork(t *testing.T) {
 		if kept := w.ranks[0].Cursor(batch.Step{Index: 249}).Bookmarks; len(strings.Fields(kept)) != 3 {
 			t.Errorf("bookmarks of a rank before its first read = %q, want 3 fields: two lanes and the counts", kept)
 		}
-		c.calls.Store(0)
+		c.rowsTransformed.Store(0)
 		got, _ := w.run(1)
 		w.close()
-		slow := c.calls.Load() > 8*100
-		if !reflect.DeepEqual(got, want) || slow != (n == 1) || w.warned("replay") != slow {
+		slow := c.rowsTransformed.Load() > 8*100
+		if !reflect.DeepEqual(got, want) || slow != (n == 1) || w.hasWarning("replay") != slow {
 			t.Errorf("resuming from %d cursors transformed %d rows, gave %v and warned %q; want %v, and a replay of over 800 rows with a warning: %t",
-				n, c.calls.Load(), got, w.warnings, want, n == 1)
+				n, c.rowsTransformed.Load(), got, w.warnings, want, n == 1)
 		}
 	}
 	cursors[1].Step++
 	_, err = pipeline.JoinCursors(cursors...)
-	wantText(t, err, "saved state 1", "step 251")
+	checkErrorContains(t, err, "saved state 1", "step 251")
 }
 
-func TestStreamRankFetchesItsShare(t *testing.T) {
+func TestStreamRankDownloadsOnlyAssignedFiles(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	c := newCorpus(t, 1, slices.Repeat([]int{100}, 16)...)
 	server := testserver.Dir(t, c.dir)
 	d := pipeline.Stream(server.URL+"/part-{000..015}.jsonl.gz", pipeline.Streaming{Window: 10})
-	p := openSet(t, pipeline.Mix([]pipeline.Dataset{d, countedIDs(t)}, []float64{3, 1}, 1400), pipeline.Config{BatchSize: 2, Rank: 2, World: 4, Prefetch: 1})
+	p := openDataset(t, pipeline.Mix([]pipeline.Dataset{d, writeSmallDataset(t)}, []float64{3, 1}, 1400), pipeline.Config{BatchSize: 2, Rank: 2, World: 4, Prefetch: 1})
 	server.Reset()
-	read(t, p, 0, 0)
+	readBatchIDs(t, p, 0, 0)
 	p.Close()
 	files := 0
 	for i := range 16 {
-		if server.Bytes(filepath.Base(c.file(i))) > 0 {
+		if server.Bytes(filepath.Base(c.filePath(i))) > 0 {
 			files++
 		}
 	}
@@ -387,19 +389,21 @@ func TestStreamRankFetchesItsShare(t *testing.T) {
 	}
 }
 
-func countedIDs(t *testing.T) pipeline.Dataset { return filesAt(newCorpus(t, 90_000, 10).dir) }
+func writeSmallDataset(t *testing.T) pipeline.Dataset {
+	return filesDataset(newCorpus(t, 90_000, 10).dir)
+}
 
 // Concurrent iterations over one stream pipeline, starting at different steps, each yield the same rows as a single
 // iteration does at those steps.
-func TestStreamServesSeveralLoops(t *testing.T) {
+func TestStreamSupportsConcurrentIterations(t *testing.T) {
 	c := newCorpus(t, 1, 200, 200)
 	d := c.stream(pipeline.Streaming{Window: 10}, filters[2])
-	want, _ := newWorld(t, d, pipeline.Config{BatchSize: 2}, 1).run(400)
-	p := openSet(t, d, pipeline.Config{BatchSize: 2, Prefetch: 2})
+	want, _ := newRankGroup(t, d, pipeline.Config{BatchSize: 2}, 1).run(400)
+	p := openDataset(t, d, pipeline.Config{BatchSize: 2, Prefetch: 2})
 	var loops sync.WaitGroup
 	for _, skip := range []int{370, 0, 150, 10} {
 		loops.Go(func() {
-			got, _, err := (&world{t: t, ranks: []*pipeline.Pipeline{p}, skip: skip}).try(30)
+			got, _, err := (&rankGroup{t: t, ranks: []*pipeline.Pipeline{p}, skip: skip}).tryRun(30)
 			if err != nil || !reflect.DeepEqual(got, want[skip:skip+30]) {
 				t.Errorf("reading from step %d = %v, %v; want %v, nil", skip, got, err, want[skip:skip+30])
 			}
@@ -408,15 +412,15 @@ func TestStreamServesSeveralLoops(t *testing.T) {
 	loops.Wait()
 }
 
-func TestStreamKeepsNullsWithTheirRows(t *testing.T) {
+func TestStreamShuffleKeepsNullsAlignedWithRows(t *testing.T) {
 	c := &corpus{dir: t.TempDir()}
 	var lines []byte
 	for id := range 300 {
 		lines = fmt.Appendf(lines, "{\"id\": %d, \"score\": %s}\n", id, []string{"1", "null", "2"}[id%3])
 	}
-	c.put(t, 0, lines)
+	c.writeFile(t, 0, lines)
 	d := pipeline.Stream(c.dir, pipeline.Streaming{Options: shards.Options{Nulls: true}, Length: 300})
-	for b, err := range openSet(t, d, pipeline.Config{BatchSize: 50}).Epoch(t.Context(), 0, 0) {
+	for b, err := range openDataset(t, d, pipeline.Config{BatchSize: 50}).Epoch(t.Context(), 0, 0) {
 		if err != nil {
 			t.Fatalf("Epoch failed: %v", err)
 		}

@@ -49,7 +49,7 @@ func scanAll[T any](t *testing.T, path string) []T {
 
 // checkRoundTrip writes random structs with a field of type T to shard files, and checks that they are read back
 // unchanged. kind is the expected kind of the first column.
-func roundTrip[T any](t *testing.T, kind string) {
+func checkRoundTrip[T any](t *testing.T, kind string) {
 	type row struct {
 		Value    T
 		Optional *T `json:"or null"`
@@ -107,7 +107,7 @@ func (instant) Generate(r *rand.Rand, _ int) reflect.Value {
 	return reflect.ValueOf(instant{time.Unix(0, r.Int63()).UTC()})
 }
 
-func TestRandomStructsComeBackFromShards(t *testing.T) {
+func TestRandomStructsRoundTripThroughShards(t *testing.T) {
 	type class uint16
 	type Signed struct {
 		A int8
@@ -126,29 +126,29 @@ func TestRandomStructsComeBackFromShards(t *testing.T) {
 			J *float64
 		}
 	}
-	roundTrip[numbers](t, "number")
-	roundTrip[bool](t, "bool")
-	roundTrip[[]bool](t, "bool")
-	roundTrip[[2][3]*bool](t, "bool")
-	roundTrip[string](t, "string")
-	roundTrip[instant](t, "string")
-	roundTrip[[]byte](t, "binary")
-	roundTrip[[]*uint8](t, "json")
-	roundTrip[[4]byte](t, "number")
-	roundTrip[[]class](t, "number")
-	roundTrip[[]*int](t, "number")
-	roundTrip[[1]int](t, "number")
-	roundTrip[[2][3]float64](t, "number")
-	roundTrip[[][2]*float32](t, "number")
-	roundTrip[[]string](t, "json")
-	roundTrip[[][]byte](t, "json")
-	roundTrip[[][]int64](t, "json")
-	roundTrip[[]numbers](t, "json")
-	roundTrip[map[string]uint64](t, "json")
-	roundTrip[time.Duration](t, "json")
+	checkRoundTrip[numbers](t, "number")
+	checkRoundTrip[bool](t, "bool")
+	checkRoundTrip[[]bool](t, "bool")
+	checkRoundTrip[[2][3]*bool](t, "bool")
+	checkRoundTrip[string](t, "string")
+	checkRoundTrip[instant](t, "string")
+	checkRoundTrip[[]byte](t, "binary")
+	checkRoundTrip[[]*uint8](t, "json")
+	checkRoundTrip[[4]byte](t, "number")
+	checkRoundTrip[[]class](t, "number")
+	checkRoundTrip[[]*int](t, "number")
+	checkRoundTrip[[1]int](t, "number")
+	checkRoundTrip[[2][3]float64](t, "number")
+	checkRoundTrip[[][2]*float32](t, "number")
+	checkRoundTrip[[]string](t, "json")
+	checkRoundTrip[[][]byte](t, "json")
+	checkRoundTrip[[][]int64](t, "json")
+	checkRoundTrip[[]numbers](t, "json")
+	checkRoundTrip[map[string]uint64](t, "json")
+	checkRoundTrip[time.Duration](t, "json")
 }
 
-func TestNestedRowsOfOtherWritersAreScanned(t *testing.T) {
+func TestScanNestedStructsFromParquetAndJSON(t *testing.T) {
 	type message struct {
 		Role   string
 		Weight float64
@@ -177,7 +177,7 @@ func TestNestedRowsOfOtherWritersAreScanned(t *testing.T) {
 	}
 }
 
-func TestScanTellsTextFromJSON(t *testing.T) {
+func TestScanDistinguishesStringAndJSONColumns(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "rows.jsonl")
 	lines := `{"mixed": "a", "text": "12", "score": 1, "language_score": 2}` + "\n" + `{"mixed": 3, "text": "b", "score": 1, "language_score": 2}`
 	if err := os.WriteFile(name, []byte(lines), 0o600); err != nil {

@@ -20,17 +20,17 @@ import (
 )
 
 // funcData is a custom dataset of n rows whose Read method calls the function read.
-type own struct {
+type funcData struct {
 	n    int
 	read func(context.Context, batch.Step) (*batch.Batch, error)
 }
 
-func (o own) Len() int { return o.n }
-func (o own) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func (o funcData) Len() int { return o.n }
+func (o funcData) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	return o.read(ctx, step)
 }
 
-func openOwn(t *testing.T, data pipeline.Data, cfg pipeline.Config) *pipeline.Pipeline {
+func newPipeline(t *testing.T, data pipeline.Data, cfg pipeline.Config) *pipeline.Pipeline {
 	t.Helper()
 	p, err := pipeline.New(data, cfg)
 	if err != nil {
@@ -49,7 +49,7 @@ func firstError(t *testing.T, p *pipeline.Pipeline) error {
 	return nil
 }
 
-func TestBreakMarksNoSampleAsBad(t *testing.T) {
+func TestBreakingOutOfLoopDoesNotMarkSamplesAsBad(t *testing.T) {
 	var slow atomic.Bool
 	get := func(ctx context.Context, _, sample int) (int64, error) {
 		if slow.Load() && sample >= 4 {
@@ -67,25 +67,25 @@ func TestBreakMarksNoSampleAsBad(t *testing.T) {
 		}
 		return numbers(0).Read(ctx, step)
 	}
-	for _, reader := range []own{{12, batch.Collate(get, join, 0)}, {12, byHand}} {
+	for _, reader := range []funcData{{12, batch.Collate(get, join, 0)}, {12, byHand}} {
 		synctest.Test(t, func(t *testing.T) {
 			slow.Store(true)
 			cfg := pipeline.Config{BatchSize: 4, Order: "sequential", Workers: 2}
 			cfg.SkipBad = 100
-			p := openOwn(t, reader, cfg)
+			p := newPipeline(t, reader, cfg)
 			for range p.Epoch(t.Context(), 0, 0) {
 				synctest.Wait()
 				break
 			}
 			slow.Store(false)
-			if got := fmt.Sprint(read(t, p, 1, 0)); got != "[[0 1 2 3] [4 5 6 7] [8 9 10 11]]" {
+			if got := fmt.Sprint(readBatchIDs(t, p, 1, 0)); got != "[[0 1 2 3] [4 5 6 7] [8 9 10 11]]" {
 				t.Errorf("epoch after a break = %s, want rows 0 to 11 in order", got)
 			}
 		})
 	}
 }
 
-func TestMistakesOfOwnData(t *testing.T) {
+func TestInvalidReadOrTransformResultsAreRejected(t *testing.T) {
 	for want, result := range map[string]func(batch.Step) (*batch.Batch, error){
 		"no batch and no error":       func(batch.Step) (*batch.Batch, error) { return nil, nil },
 		"must be one of Step.Samples": func(batch.Step) (*batch.Batch, error) { return nil, &batch.SampleError{Sample: 0, Err: os.ErrInvalid} },
@@ -111,7 +111,7 @@ func TestMistakesOfOwnData(t *testing.T) {
 		selected, transformed := cfg, cfg
 		selected.Select = []int{4, 5, 6, 7}
 		transformed.Transform = func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) { return later(ctx, b.Step) }
-		for _, p := range []*pipeline.Pipeline{openOwn(t, own{8, later}, cfg), openOwn(t, own{8, later}, selected), openOwn(t, numbers(8), transformed)} {
+		for _, p := range []*pipeline.Pipeline{newPipeline(t, funcData{8, later}, cfg), newPipeline(t, funcData{8, later}, selected), newPipeline(t, numbers(8), transformed)} {
 			if err := firstError(t, p); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("the error is %v, want %q", err, want)
 			}
@@ -121,7 +121,7 @@ func TestMistakesOfOwnData(t *testing.T) {
 
 // The pipeline sets each batch's Epoch, Index and Padded fields, even if Read or Transform returns a new batch with
 // different rows. In each case, rank 1 of 2 requests samples 1, 3 and 5, and then sample 7 with sample 0 as padding.
-func TestThePipelineOwnsThePosition(t *testing.T) {
+func TestPipelineSetsStepFieldsOfCustomBatches(t *testing.T) {
 	fresh := func(ctx context.Context, samples []int) (*batch.Batch, error) {
 		return numbers(0).Read(ctx, batch.Step{Samples: samples})
 	}
@@ -135,8 +135,8 @@ func TestThePipelineOwnsThePosition(t *testing.T) {
 		data      pipeline.Data
 		transform func(context.Context, *batch.Batch) (*batch.Batch, error)
 	}{
-		"3 0 [1 3 5] 0; 3 1 [7 0] 1; ": {own{9, func(ctx context.Context, step batch.Step) (*batch.Batch, error) { return fresh(ctx, step.Samples) }}, nil},
-		"3 0 [1 5] 0; 3 1 [0] 1; ": {own{9, func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+		"3 0 [1 3 5] 0; 3 1 [7 0] 1; ": {funcData{9, func(ctx context.Context, step batch.Step) (*batch.Batch, error) { return fresh(ctx, step.Samples) }}, nil},
+		"3 0 [1 5] 0; 3 1 [0] 1; ": {funcData{9, func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 			return fresh(ctx, slices.DeleteFunc(step.Samples, func(sample int) bool { return sample%4 == 3 }))
 		}}, nil},
 		"3 0 [1 1 3 3 5 5] 0; 3 1 [7 7 0 0] 2; ": {numbers(9), func(ctx context.Context, b *batch.Batch) (*batch.Batch, error) {
@@ -148,9 +148,9 @@ func TestThePipelineOwnsThePosition(t *testing.T) {
 		}},
 		"3 0 [1 3 5] 0; 3 1 [0] 1; ": {numbers(9), without(7)},
 		"3 0 [1 3 5] 0; 3 1 [7] 0; ": {numbers(9), without(0)},
-		"3 0 [42] 0; 3 1 [42] 0; ":   {own{9, func(context.Context, batch.Step) (*batch.Batch, error) { cached.Retain(); return cached, nil }}, nil},
+		"3 0 [42] 0; 3 1 [42] 0; ":   {funcData{9, func(context.Context, batch.Step) (*batch.Batch, error) { cached.Retain(); return cached, nil }}, nil},
 	} {
-		p := openOwn(t, c.data, pipeline.Config{BatchSize: 3, Rank: 1, World: 2, Order: "sequential", Transform: c.transform})
+		p := newPipeline(t, c.data, pipeline.Config{BatchSize: 3, Rank: 1, World: 2, Order: "sequential", Transform: c.transform})
 		got := ""
 		for b, err := range p.Epoch(t.Context(), 3, 0) {
 			if err != nil {
@@ -167,50 +167,50 @@ func TestThePipelineOwnsThePosition(t *testing.T) {
 	}
 }
 
-func TestOwnBatchesReachTheAllocator(t *testing.T) {
-	alloc := &slabs{}
+func TestCustomBatchesUseConfiguredAllocator(t *testing.T) {
+	alloc := &countingAllocator{}
 	cfg := pipeline.Config{BatchSize: 4, Order: "sequential", Options: shards.Options{Alloc: alloc}}
 	copying, same := cfg, cfg
 	copying.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 		return batch.From(b.Step, b.Column("id"))
 	}
 	same.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) { return b, nil }
-	inPlace := own{4, func(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	inPlace := funcData{4, func(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		layout, _ := batch.NewLayout([]batch.Field{{Name: "id", Type: batch.Int64}}, 4)
 		b, err := batch.New(step, layout, alloc)
-		copy(b.Column("id").Data, ids(4).Data)
+		copy(b.Column("id").Data, idColumn(4).Data)
 		return b, err
 	}}
 	for i, c := range []struct {
 		*pipeline.Pipeline
 		slabs int64
-	}{{openOwn(t, numbers(4), cfg), 1}, {openOwn(t, inPlace, cfg), 1}, {open(t, write(t, ids(4)), same), 1}, {open(t, write(t, ids(4)), copying), 2}} {
-		alloc.taken.Store(0)
+	}{{newPipeline(t, numbers(4), cfg), 1}, {newPipeline(t, inPlace, cfg), 1}, {openPath(t, writeShards(t, idColumn(4)), same), 1}, {openPath(t, writeShards(t, idColumn(4)), copying), 2}} {
+		alloc.allocated.Store(0)
 		for b, err := range c.Epoch(t.Context(), 0, 0) {
-			if err != nil || alloc.out.Load() != 1 || !slices.Equal(b.Column("id").Data, ids(4).Data) {
-				t.Errorf("case %d: %d slabs are in use, error %v", i, alloc.out.Load(), err)
+			if err != nil || alloc.inUse.Load() != 1 || !slices.Equal(b.Column("id").Data, idColumn(4).Data) {
+				t.Errorf("case %d: %d slabs are in use, error %v", i, alloc.inUse.Load(), err)
 			}
 		}
-		if alloc.taken.Load() != c.slabs || alloc.out.Load() != 0 {
-			t.Errorf("case %d allocated %d slabs and leaked %d, want %d and 0", i, alloc.taken.Load(), alloc.out.Load(), c.slabs)
+		if alloc.allocated.Load() != c.slabs || alloc.inUse.Load() != 0 {
+			t.Errorf("case %d allocated %d slabs and leaked %d, want %d and 0", i, alloc.allocated.Load(), alloc.inUse.Load(), c.slabs)
 		}
 	}
 }
 
-func TestOwnReadIsUserCode(t *testing.T) {
+func TestBottleneckReportsSlowCustomReadAsUserCode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := openOwn(t, own{4, func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+		p := newPipeline(t, funcData{4, func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 			time.Sleep(time.Second)
 			return numbers(0).Read(ctx, step)
 		}}, pipeline.Config{})
-		read(t, p, 0, 0)
+		readBatchIDs(t, p, 0, 0)
 		if stage, advice := p.Stats().Bottleneck(); stage != "user code" {
 			t.Errorf("Bottleneck = %q, %q; want user code", stage, advice)
 		}
 	})
 }
 
-func TestNullsOfBatches(t *testing.T) {
+func TestNullsStayAlignedWhenRowsAreReordered(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "a.jsonl")
 	rows := `{"id": 0, "a": 1.5, "c": 1, "b": 2.5, "name": "x", "list": [1]}
 {"id": 1, "a": null, "c": null, "b": 2.5, "name": null, "list": [1, 2]}
@@ -244,7 +244,7 @@ func TestNullsOfBatches(t *testing.T) {
 	}
 	for _, d := range []pipeline.Dataset{all, all.Select([]int{2, 1}), pipeline.Concat(all, all.Select([]int{1}))} {
 		for _, cfg := range []pipeline.Config{{BatchSize: 4}, {BatchSize: 4, Transform: reverse}, {BatchSize: 4, Transform: inPlace}} {
-			for b, err := range openSet(t, d, cfg).Epoch(t.Context(), 0, 0) {
+			for b, err := range openDataset(t, d, cfg).Epoch(t.Context(), 0, 0) {
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -263,7 +263,7 @@ func TestNullsOfBatches(t *testing.T) {
 
 // If a transform moves a padding row away from the end of the batch, the pipeline warns and treats it as a real
 // sample. Stats doesn't count the rows that the transform drops.
-func TestMovedPaddingAndDroppedRowsAreCounted(t *testing.T) {
+func TestTransformThatMovesPaddingRowsWarns(t *testing.T) {
 	var said []string
 	cfg := pipeline.Config{BatchSize: 3, Order: "sequential", Rank: 1, World: 2}
 	cfg.Warn = func(message string) { said = append(said, message) }
@@ -272,7 +272,7 @@ func TestMovedPaddingAndDroppedRowsAreCounted(t *testing.T) {
 		slices.Reverse(samples)
 		return numbers(0).Read(ctx, batch.Step{Samples: samples})
 	}
-	p, got := openOwn(t, numbers(9), cfg), ""
+	p, got := newPipeline(t, numbers(9), cfg), ""
 	for b, err := range p.Epoch(t.Context(), 0, 0) {
 		if err != nil {
 			t.Fatal(err)
@@ -284,12 +284,12 @@ func TestMovedPaddingAndDroppedRowsAreCounted(t *testing.T) {
 	}
 }
 
-func TestSelectionOfDataThatDropsRows(t *testing.T) {
-	drop := own{10, func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func TestSelectWorksWhenCustomReadDropsRows(t *testing.T) {
+	drop := funcData{10, func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 		step.Samples = slices.DeleteFunc(step.Samples, func(sample int) bool { return sample == 4 })
 		return numbers(0).Read(ctx, step)
 	}}
-	p := openOwn(t, drop, pipeline.Config{BatchSize: 4, Order: "sequential", Select: []int{2, 4, 6, 8}})
+	p := newPipeline(t, drop, pipeline.Config{BatchSize: 4, Order: "sequential", Select: []int{2, 4, 6, 8}})
 	b, err := p.Read(t.Context(), batch.Step{Samples: []int{0, 1, 2, 3}})
 	if err != nil {
 		t.Fatal(err)
@@ -302,8 +302,8 @@ func TestSelectionOfDataThatDropsRows(t *testing.T) {
 
 // A batch's null flags survive lazy decoding through an index, image decoding, a copy to another allocator, and the
 // transfer to a device.
-func TestNullsOnEveryWay(t *testing.T) {
-	dir, files := t.TempDir(), pictures(t, 2)
+func TestNullsSurviveDecodingAndDeviceTransfer(t *testing.T) {
+	dir, files := t.TempDir(), encodePNGs(t, 2)
 	index := filepath.Join(t.TempDir(), "a.index")
 	metadata := `{"file_name": "0.png", "x": 1}` + "\n" + `{"file_name": "1.png", "x": null}`
 	for name, content := range map[string][]byte{"0.png": files[0], "1.png": files[1], "metadata.jsonl": []byte(metadata)} {
@@ -315,9 +315,9 @@ func TestNullsOnEveryWay(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg := pipeline.Config{BatchSize: 2, Order: "sequential", Options: shards.Options{Nulls: true, Cache: t.TempDir()}}
-	photos := open(t, index, cfg)
-	cfg.Alloc = &slabs{}
-	moved := openOwn(t, own{2, photos.Read}, cfg)
+	photos := openPath(t, index, cfg)
+	cfg.Alloc = &countingAllocator{}
+	moved := newPipeline(t, funcData{2, photos.Read}, cfg)
 	host := pinned.NewHost()
 	defer host.Close()
 	feeder := pinned.NewFeeder(moved.Epochs, host, pinned.FeederConfig{})

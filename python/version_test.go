@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestChangelogBeginsWithTheVersion(t *testing.T) {
+func TestLatestChangelogEntryMatchesVersion(t *testing.T) {
 	text, err := os.ReadFile("../CHANGELOG.md")
 	if err != nil {
 		t.Fatal(err)

@@ -8,38 +8,38 @@ import (
 )
 
 // everyThirdOrder is a custom Order that reads every third sample, at an offset that depends on the epoch.
-type thirds struct{}
+type everyThirdOrder struct{}
 
-func (thirds) Len() int       { return 4 }
-func (thirds) String() string { return "thirds/1" }
-func (thirds) Epoch(_ uint64, epoch int) func(int) int {
+func (everyThirdOrder) Len() int       { return 4 }
+func (everyThirdOrder) String() string { return "thirds/1" }
+func (everyThirdOrder) Epoch(_ uint64, epoch int) func(int) int {
 	return func(pos int) int { return 3*(3-pos) + epoch%3 }
 }
 
-func TestAllowed(t *testing.T) {
-	made := func(order sampler.Order, err error) sampler.Order {
+func TestAllowedListsSamplesThatOrderCanRead(t *testing.T) {
+	mustOrder := func(order sampler.Order, err error) sampler.Order {
 		if err != nil {
 			t.Fatal(err)
 		}
 		return order
 	}
-	weighted := made(sampler.Weighted([]float64{0, 1, 0, 0, 1e-9, 1, 0}, 7))
+	weighted := mustOrder(sampler.Weighted([]float64{0, 1, 0, 0, 1e-9, 1, 0}, 7))
 	mixture := func(order sampler.Order) sampler.Order {
-		return made(sampler.MixtureN(2, sampler.Dataset{Rows: 2, Weight: 1, Order: order}, sampler.Dataset{Rows: 3, Weight: 1, Order: sampler.Streaming([]int{3}, 1, 0)}, sampler.Dataset{Rows: 2}))
+		return mustOrder(sampler.MixtureN(2, sampler.Dataset{Rows: 2, Weight: 1, Order: order}, sampler.Dataset{Rows: 3, Weight: 1, Order: sampler.Streaming([]int{3}, 1, 0)}, sampler.Dataset{Rows: 2}))
 	}
 	for _, c := range []struct {
 		order sampler.Order
 		after []int // the allowed samples that follow sample 4 in epoch 1
 	}{
 		{sampler.Shuffled(7), []int{5, 6, 0, 1, 2, 3}},
-		{made(sampler.Subset(sampler.Torch(4), []int{1 << 30, 4, 0, 6})), []int{6, 1 << 30, 0}},
-		{made(sampler.Exclude(sampler.Shuffled(10), []int{0, 1, 5, 6, 7, 9})), []int{8, 2, 3}},
+		{mustOrder(sampler.Subset(sampler.Torch(4), []int{1 << 30, 4, 0, 6})), []int{6, 1 << 30, 0}},
+		{mustOrder(sampler.Exclude(sampler.Shuffled(10), []int{0, 1, 5, 6, 7, 9})), []int{8, 2, 3}},
 		{weighted, []int{5, 1}},
-		{made(sampler.Subset(weighted, []int{9, 8, 7, 6, 4, 3, 2})), []int{8, 3}},
-		{made(sampler.Bucketed([]int{1, -1, 2, 1, 1, -1, 2}, 4)), []int{6, 0, 2, 3}},
+		{mustOrder(sampler.Subset(weighted, []int{9, 8, 7, 6, 4, 3, 2})), []int{8, 3}},
+		{mustOrder(sampler.Bucketed([]int{1, -1, 2, 1, 1, -1, 2}, 4)), []int{6, 0, 2, 3}},
 		{mixture(sampler.Streaming([]int{2}, 1, 0)), []int{0, 1, 2, 3}},
-		{made(sampler.Mixture(sampler.Dataset{Rows: 7, Weight: 1, Order: weighted}, sampler.Dataset{Rows: 2, Weight: 1})), []int{5, 7, 8, 1}},
-		{thirds{}, []int{7, 10, 1}},
+		{mustOrder(sampler.Mixture(sampler.Dataset{Rows: 7, Weight: 1, Order: weighted}, sampler.Dataset{Rows: 2, Weight: 1})), []int{5, 7, 8, 1}},
+		{everyThirdOrder{}, []int{7, 10, 1}},
 	} {
 		allowed := sampler.Distributed{Order: c.order, Global: 1}.Allowed()
 		allowed.Has(0, 0) // a query for epoch 0 must not affect the results for epoch 1

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-func TestCursorJSON(t *testing.T) {
+func TestCursorJSONRoundTrip(t *testing.T) {
 	d := sampler.Distributed{Order: sampler.Shuffled(60000), Rank: 1, World: 2, Seed: math.MaxUint64, Tail: sampler.Drop, Global: 128}
 	c := d.Cursor(3, 77)
 	text, err := json.Marshal(c)
@@ -31,7 +31,7 @@ func TestCursorJSON(t *testing.T) {
 	}
 }
 
-func TestTailNames(t *testing.T) {
+func TestParseTail(t *testing.T) {
 	for name, tail := range map[string]sampler.Tail{"pad": sampler.Pad, "drop": sampler.Drop, "uneven": sampler.Uneven} {
 		if got, err := sampler.ParseTail(name); err != nil || got != tail || tail.String() != name {
 			t.Errorf("ParseTail(%q) = %v, %v; want %v", name, got, err, tail)
@@ -44,7 +44,7 @@ func TestTailNames(t *testing.T) {
 	}
 }
 
-func TestResume(t *testing.T) {
+func TestResumeRejectsIncompatibleCursor(t *testing.T) {
 	d := sampler.Distributed{Order: sampler.Shuffled(100), Rank: 1, World: 3, Seed: 7, Global: 16}
 	c := d.Cursor(2, 5)
 	other := d
@@ -77,7 +77,7 @@ func TestResume(t *testing.T) {
 
 // If the saved position is not a multiple of the new global batch size, Resume returns an error that suggests the
 // nearest compatible checkpoints and batch sizes.
-func TestResumeError(t *testing.T) {
+func TestResumeErrorSuggestsAlternatives(t *testing.T) {
 	for _, tt := range []struct {
 		n, world, old, step, global int
 		want                        string
@@ -108,7 +108,7 @@ func TestResumeError(t *testing.T) {
 }
 
 // Resume handles positions near math.MaxInt without integer overflow.
-func TestResumeOfLongOrders(t *testing.T) {
+func TestResumeDoesNotOverflow(t *testing.T) {
 	const most = math.MaxInt
 	d := sampler.Distributed{Order: sampler.Sequential(most), Tail: sampler.Uneven}
 	for _, tt := range []struct {
@@ -135,7 +135,7 @@ func TestResumeOfLongOrders(t *testing.T) {
 	}
 }
 
-func TestFingerprint(t *testing.T) {
+func TestFingerprintDependsOnSettingsButNotRank(t *testing.T) {
 	d := sampler.Distributed{Order: sampler.Shuffled(1000), Seed: 1, Global: 12}
 	want := d.Fingerprint(0)
 	for rank := range 5 {
@@ -153,7 +153,7 @@ func TestFingerprint(t *testing.T) {
 		"global": func(d *sampler.Distributed) int { d.Global = 0; return 0 },
 		"length": func(d *sampler.Distributed) int { d.Order = sampler.Shuffled(1001); return 0 },
 		"kind":   func(d *sampler.Distributed) int { d.Order = sampler.Torch(1000); return 0 },
-		"sample": func(d *sampler.Distributed) int { d.Order = cheat{d.Order, 999}; return 0 },
+		"sample": func(d *sampler.Distributed) int { d.Order = alteredOrder{d.Order, 999}; return 0 },
 	} {
 		changed := d
 		epoch := f(&changed)
@@ -166,12 +166,12 @@ func TestFingerprint(t *testing.T) {
 }
 
 // alteredOrder wraps an Order and changes the sample at position pos, without changing the result of String.
-type cheat struct {
+type alteredOrder struct {
 	sampler.Order
 	pos int
 }
 
-func (c cheat) Epoch(seed uint64, epoch int) func(pos int) int {
+func (c alteredOrder) Epoch(seed uint64, epoch int) func(pos int) int {
 	at := c.Order.Epoch(seed, epoch)
 	return func(pos int) int {
 		if pos == c.pos {
@@ -182,10 +182,10 @@ func (c cheat) Epoch(seed uint64, epoch int) func(pos int) int {
 }
 
 // Fingerprint hashes every position of a short epoch, and 65,536 evenly spaced positions of a longer epoch.
-func TestFingerprintPositions(t *testing.T) {
+func TestFingerprintHashesEvenlySpacedPositions(t *testing.T) {
 	for _, n := range []int{0, 1, 100, 65536, 65537, 100000, 1 << 40, math.MaxInt} {
 		var seen []int
-		sampler.Distributed{Order: spy{sampler.Sequential(n), &seen}}.Fingerprint(0)
+		sampler.Distributed{Order: recordingOrder{sampler.Sequential(n), &seen}}.Fingerprint(0)
 		if len(seen) != min(n, 65536) {
 			t.Errorf("hashed %d of %d positions, want %d", len(seen), n, min(n, 65536))
 		}
@@ -201,12 +201,12 @@ func TestFingerprintPositions(t *testing.T) {
 }
 
 // recordingOrder wraps an Order and records the positions that are read.
-type spy struct {
+type recordingOrder struct {
 	sampler.Order
 	seen *[]int
 }
 
-func (s spy) Epoch(seed uint64, epoch int) func(pos int) int {
+func (s recordingOrder) Epoch(seed uint64, epoch int) func(pos int) int {
 	at := s.Order.Epoch(seed, epoch)
 	return func(pos int) int { *s.seen = append(*s.seen, pos); return at(pos) }
 }
@@ -225,7 +225,7 @@ func TestCursorAfter(t *testing.T) {
 	}
 }
 
-func TestResumePastTheEnd(t *testing.T) {
+func TestResumeFromStepPastEndOfEpoch(t *testing.T) {
 	d := sampler.Distributed{Order: sampler.Torch(20480), World: 2, Global: 64}
 	for _, step := range []int{322, 500, 639, 641, math.MaxInt} {
 		if at, err := d.Resume(d.Cursor(3, step)); err == nil || !strings.Contains(err.Error(), "epoch 3, but an epoch has only 320 steps") {
@@ -241,7 +241,7 @@ func TestResumePastTheEnd(t *testing.T) {
 
 // A cursor saved at the end of an epoch stays valid after the world size changes, even though dropping the tail can
 // make the epoch one step shorter.
-func TestResumeAtTheEndOnOtherRanks(t *testing.T) {
+func TestResumeAtEpochEndWithDifferentWorldSize(t *testing.T) {
 	for n := range 30 {
 		for _, tail := range []sampler.Tail{sampler.Pad, sampler.Drop, sampler.Uneven} {
 			for world := 1; world <= 4; world++ {

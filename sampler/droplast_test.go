@@ -10,7 +10,7 @@ import (
 )
 
 // With DropLast, each rank keeps only the steps in which every rank has a full batch.
-func TestDropLastOnAllRanks(t *testing.T) {
+func TestDropLastIsConsistentAcrossRanks(t *testing.T) {
 	for n := 1; n <= 32; n++ {
 		for world := 1; world <= 4; world++ {
 			for global := world; global <= 9; global++ {
@@ -48,7 +48,7 @@ func checkDropLast(t *testing.T, d sampler.Distributed) {
 	}
 }
 
-func TestDropLastWithAnotherSize(t *testing.T) {
+func TestDropLastUsesOverriddenBatchSize(t *testing.T) {
 	plan := sampler.Distributed{Order: sampler.Shuffled(30), Global: 8}.Batches()
 	plan.Size = 2
 	plan.DropLast = true

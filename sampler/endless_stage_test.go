@@ -10,9 +10,9 @@ import (
 
 // expectedSlots returns the slot (an independent sequence of samples) that supplies each row of a step. The rows are
 // spread evenly over the slots, and the assignment is rotated by the given offset.
-func slotsOfStep(rows, slots, turn int) (all []int) {
+func expectedSlots(rows, slots, offset int) (all []int) {
 	for i := 0; len(all) < rows; i++ {
-		if slot := i*slots/rows - turn%slots; slot >= 0 {
+		if slot := i*slots/rows - offset%slots; slot >= 0 {
 			all = append(all, slot)
 		}
 	}
@@ -21,7 +21,7 @@ func slotsOfStep(rows, slots, turn int) (all []int) {
 
 // When the global batch size of an Endless order changes at random steps, each slot (an independent sequence of
 // samples) still yields the same rows as in an uninterrupted run, and the ranks still divide each step correctly.
-func TestEndlessAtOtherBatches(t *testing.T) {
+func TestEndlessContinuesAfterBatchSizeChange(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		slots, length := 1+random.IntN(8), 1+random.IntN(60)
@@ -57,18 +57,18 @@ func TestEndlessAtOtherBatches(t *testing.T) {
 					turn++
 				}
 				at := o.Epoch(seed, epoch)
-				for i, slot := range slotsOfStep(rows, slots, rowsTurn) {
+				for i, slot := range expectedSlots(rows, slots, rowsTurn) {
 					want = append(want, unbroken.Step(0, given[slot]).Samples[slot])
 					given[slot]++
 					if at(position+i) != want[i] {
 						t.Fatalf("seed %d: position %d of epoch %d has sample %d, want %d", seed, position+i, epoch, at(position+i), want[i])
 					}
 				}
-				checkReached(t, o, whole, epoch, index, seen)
-				checkPassed(t, o, whole.Passed(epoch, index), seen)
+				checkReadProgress(t, o, whole, epoch, index, seen)
+				checkLowWaterMarks(t, o, whole.Passed(epoch, index), seen)
 				checkEndlessStep(t, o, seed, 1, sampler.Pad, epoch, index, want)
 				checkEndlessStep(t, o, seed, world, tail, epoch, index, want)
-				checkSizes(t, o, seed, world, epoch, index, rows)
+				checkBatchSizes(t, o, seed, world, epoch, index, rows)
 				for _, sample := range want {
 					seen[sample] = true
 				}
@@ -89,7 +89,7 @@ func TestEndlessAtOtherBatches(t *testing.T) {
 
 // checkLowWaterMarks checks that the first passed[source][lane] rows of each lane are all in seen, the set of samples
 // read so far.
-func checkPassed(t *testing.T, o *sampler.Endless, passed [][]int, seen map[int]bool) {
+func checkLowWaterMarks(t *testing.T, o *sampler.Endless, passed [][]int, seen map[int]bool) {
 	for id, lanes := range passed {
 		for lane, rows := range lanes {
 			for row := range rows {
@@ -103,7 +103,7 @@ func checkPassed(t *testing.T, o *sampler.Endless, passed [][]int, seen map[int]
 
 // checkBatchSizes checks that each rank receives exactly its per-rank batch size in a full step, and at most that
 // many rows in a partial step.
-func checkSizes(t *testing.T, o *sampler.Endless, seed uint64, world, epoch, index, rows int) {
+func checkBatchSizes(t *testing.T, o *sampler.Endless, seed uint64, world, epoch, index, rows int) {
 	for rank := range world {
 		size, share := len(o.Deal(seed, rank, world, sampler.Pad).Step(epoch, index).Samples), sampler.PerRank(o.Global, world, rank)
 		if size > share || size < share && rows == o.Global {
@@ -112,7 +112,7 @@ func checkSizes(t *testing.T, o *sampler.Endless, seed uint64, world, epoch, ind
 	}
 }
 
-func TestEndlessRanksKeepTheirLanesAtOtherBatches(t *testing.T) {
+func TestEndlessRanksShareFewLanesAtAnyBatchSize(t *testing.T) {
 	for _, global := range []int{7, 21, 63, 448, 1000} {
 		o := &sampler.Endless{Slots: 64, Global: global, Sources: []sampler.EndlessSource{{Lanes: 64}}}
 		o.Stages = []sampler.EndlessStage{{Length: sampler.LaneRows, Weights: []int{1}, Global: global}}

@@ -10,7 +10,7 @@ import (
 
 // For random configurations of an Endless order, the ranks together read the rows without gaps or duplicates, and
 // each rank reads only from the lanes assigned to it.
-func TestEndless(t *testing.T) {
+func TestEndlessReadsEachRowOnce(t *testing.T) {
 	for seed := range uint64(400) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		slots := 1 + random.IntN(8)
@@ -34,7 +34,7 @@ func TestEndless(t *testing.T) {
 						}
 					}
 				}
-				checkReached(t, o, whole, epoch, index, seen)
+				checkReadProgress(t, o, whole, epoch, index, seen)
 				want := whole.Step(epoch, index).Samples
 				for i, sample := range want {
 					if seen[sample] || at(index*o.Global+i) != sample {
@@ -64,7 +64,7 @@ func TestEndless(t *testing.T) {
 
 // checkReadProgress checks that the progress reported by d.Taken and d.Reached matches seen, the set of samples read
 // before the given step.
-func checkReached(t *testing.T, o *sampler.Endless, d *sampler.EndlessRank, epoch, index int, seen map[int]bool) {
+func checkReadProgress(t *testing.T, o *sampler.Endless, d *sampler.EndlessRank, epoch, index int, seen map[int]bool) {
 	taken := make([]int, len(o.Sources))
 	var reached [][]int
 	for _, source := range o.Sources {
@@ -114,7 +114,7 @@ func checkEndlessStep(t *testing.T, o *sampler.Endless, seed uint64, world int, 
 	}
 }
 
-func TestEndlessRanksShareNoLane(t *testing.T) {
+func TestEndlessAssignsDisjointLanesToRanks(t *testing.T) {
 	o := &sampler.Endless{Slots: 64, Global: 512, Stages: []sampler.EndlessStage{{Length: sampler.LaneRows, Weights: []int{1}}}}
 	o.Sources = []sampler.EndlessSource{{Lanes: 32}}
 	for rank := range 8 {

@@ -15,7 +15,7 @@ import (
 )
 
 // randomTextLengths returns n log-normally distributed text lengths, capped at 2,048 tokens.
-func texts(n int) []int {
+func randomTextLengths(n int) []int {
 	random, lengths := rand.New(rand.NewPCG(1, 2)), make([]int, n)
 	for i := range lengths {
 		lengths[i] = min(2048, int(math.Exp(5+random.NormFloat64())))
@@ -23,13 +23,13 @@ func texts(n int) []int {
 	return lengths
 }
 
-type constructor func(lengths []int, tokens int) (sampler.Order, error)
+type orderConstructor func(lengths []int, tokens int) (sampler.Order, error)
 
-var constructors = map[string]constructor{"bucketed": sampler.Bucketed, "packed": sampler.Packed}
+var constructors = map[string]orderConstructor{"bucketed": sampler.Bucketed, "packed": sampler.Packed}
 
 // checkGroups builds the named order ("bucketed" or "packed"), and checks that no group of samples exceeds the token
 // limit and that an epoch contains each sample exactly once. Samples with a negative length must be skipped.
-func check(t *testing.T, name string, lengths []int, tokens, epoch int) {
+func checkGroups(t *testing.T, name string, lengths []int, tokens, epoch int) {
 	t.Helper()
 	order := must(constructors[name](lengths, tokens))
 	d := sampler.Distributed{Order: order, Seed: 1, Tail: sampler.Uneven, Global: 3}
@@ -66,25 +66,25 @@ func FuzzGroups(f *testing.F) {
 			lengths[i] = int(int8(c)) % (int(tokens) + 2)
 		}
 		for name := range constructors {
-			check(t, name, lengths, int(tokens)+1, 2)
+			checkGroups(t, name, lengths, int(tokens)+1, 2)
 		}
 	})
 }
 
-func TestGroupsHaveEachSampleOnce(t *testing.T) {
+func TestBucketedAndPackedYieldEachSampleOnce(t *testing.T) {
 	for name := range constructors {
 		for _, n := range []int{1, 10, 5000} {
-			check(t, name, texts(n), 2048, 0)
-			check(t, name, texts(n), 10_000, 1)
+			checkGroups(t, name, randomTextLengths(n), 2048, 0)
+			checkGroups(t, name, randomTextLengths(n), 10_000, 1)
 		}
-		check(t, name, make([]int, 100), 7, 0) // empty samples count as one token
+		checkGroups(t, name, make([]int, 100), 7, 0) // empty samples count as one token
 	}
 }
 
 // Packed fills its rows like a brute-force best-fit-decreasing algorithm, which puts each text into the fullest row
 // that has enough space.
 func TestPackedIsBestFit(t *testing.T) {
-	lengths := texts(3000)
+	lengths := randomTextLengths(3000)
 	var want []int // unused tokens in each row
 	for _, n := range slices.Backward(slices.Sorted(slices.Values(lengths))) {
 		best := -1
@@ -116,7 +116,7 @@ func TestPackedIsBestFit(t *testing.T) {
 // Waste returns the fraction of a batch that is padding. The fraction is much smaller for Bucketed and Packed than
 // for a plain shuffle.
 func TestWaste(t *testing.T) {
-	lengths := texts(20_000)
+	lengths := randomTextLengths(20_000)
 	for _, tt := range []struct {
 		order      sampler.Order
 		global     int
@@ -151,14 +151,14 @@ func TestWaste(t *testing.T) {
 
 // listBasedOrders returns one example of each order that is built from a list of weights, indices, datasets or
 // lengths.
-func orders() []sampler.Order {
+func listBasedOrders() []sampler.Order {
 	lengths := make([]int, 200)
 	for i := range lengths {
 		lengths[i] = i * i * 7919 % 1009
 	}
 	return []sampler.Order{
 		must(sampler.Weighted([]float64{1, 2, 3, 0, 5}, 100)),
-		must(sampler.Subset(sampler.Shuffled(50), list(sampler.Shuffled(100), 0, 0)[:50])),
+		must(sampler.Subset(sampler.Shuffled(50), epochSamples(sampler.Shuffled(100), 0, 0)[:50])),
 		must(sampler.Exclude(sampler.Shuffled(100), []int{5, 17, 99})),
 		must(sampler.Mixture(sampler.Dataset{Rows: 30, Weight: 2}, sampler.Dataset{Rows: 70, Weight: 1})),
 		must(sampler.Bucketed(lengths, 2048)),
@@ -168,8 +168,8 @@ func orders() []sampler.Order {
 
 // Each step contains the same samples for any world size, all ranks have the same number of steps, and iteration can
 // start at any step.
-func TestStepsOnAnyNumberOfRanks(t *testing.T) {
-	for _, order := range orders() {
+func TestStepsAreIndependentOfWorldSize(t *testing.T) {
+	for _, order := range listBasedOrders() {
 		var want [][]int
 		for world := 1; world <= 5; world++ {
 			var got [][]int
@@ -207,8 +207,8 @@ func TestStepsOnAnyNumberOfRanks(t *testing.T) {
 
 // For weighted, filtered, mixed, bucketed and packed orders, SampleAt and Visits locate each sample at the step, rank
 // and row where Batches yields it.
-func TestPlacesInLists(t *testing.T) {
-	for _, order := range orders() {
+func TestSampleLookupsMatchBatches(t *testing.T) {
+	for _, order := range listBasedOrders() {
 		want := map[int][]sampler.Visit{}
 		d := sampler.Distributed{Order: order, World: 2, Seed: 3, Global: 4}
 		for index := range d.Steps() {
@@ -242,8 +242,8 @@ func TestPlacesInLists(t *testing.T) {
 }
 
 // Few samples that share a batch in one epoch share a batch again in the next epoch.
-func TestBucketedShuffles(t *testing.T) {
-	lengths := texts(5000)
+func TestBucketedReshufflesEachEpoch(t *testing.T) {
+	lengths := randomTextLengths(5000)
 	d := sampler.Distributed{Order: must(sampler.Bucketed(lengths, 8192)), Global: 1}
 	neighbours := func(epoch int) map[[2]int]bool {
 		pairs := map[[2]int]bool{}
@@ -268,7 +268,7 @@ func TestBucketedShuffles(t *testing.T) {
 	}
 }
 
-func TestGroupsErrors(t *testing.T) {
+func TestBucketedAndPackedErrors(t *testing.T) {
 	for want, f := range map[string]func() (sampler.Order, error){
 		"sampler: sample 1 has length 6, which exceeds the limit of 5 tokens; raise the limit, or set the sample's length to -1 to skip it": func() (sampler.Order, error) {
 			return sampler.Packed([]int{5, 6}, 5)
@@ -288,14 +288,14 @@ func TestGroupsErrors(t *testing.T) {
 // Packed, with Shuffled as the baseline.
 func BenchmarkLists(b *testing.B) {
 	const n = 1_000_000
-	lengths, weights := texts(n), make([]float64, n)
+	lengths, weights := randomTextLengths(n), make([]float64, n)
 	for i, l := range lengths {
 		weights[i] = float64(l)
 	}
 	for _, order := range []sampler.Order{
 		sampler.Shuffled(n),
 		must(sampler.Weighted(weights, n)),
-		must(sampler.Exclude(sampler.Shuffled(n), list(sampler.Shuffled(n), 0, 0)[:100])),
+		must(sampler.Exclude(sampler.Shuffled(n), epochSamples(sampler.Shuffled(n), 0, 0)[:100])),
 		must(sampler.Mixture(sampler.Dataset{Rows: n / 2, Weight: 7}, sampler.Dataset{Rows: n / 4, Weight: 2}, sampler.Dataset{Rows: n / 4, Weight: 1})),
 		must(sampler.Bucketed(lengths, 8192)),
 		must(sampler.Packed(lengths, 2048)),

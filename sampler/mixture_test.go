@@ -9,7 +9,7 @@ import (
 )
 
 // locateSample converts a mixture's sample index to a dataset index and a row within that dataset.
-func source(datasets []sampler.Dataset, sample int) (dataset, own int) {
+func locateSample(datasets []sampler.Dataset, sample int) (dataset, row int) {
 	for sample >= datasets[dataset].Rows {
 		sample -= datasets[dataset].Rows
 		dataset++
@@ -18,12 +18,12 @@ func source(datasets []sampler.Dataset, sample int) (dataset, own int) {
 }
 
 // In every prefix of an epoch, the number of samples from each dataset is proportional to its weight, up to rounding.
-func TestMixtureIsExact(t *testing.T) {
+func TestMixtureProportionsAreExact(t *testing.T) {
 	for _, weights := range [][]int{
 		{1}, {1, 1}, {7, 2, 1}, {70, 20, 10}, {99, 1}, {1, 0, 1, 1}, {90, 2, 2, 2, 2, 2}, {1, 1, 1, 1, 1, 1, 1},
 		{333, 333, 334}, {4999, 5001}, {1, 2, 3, 5, 8, 13, 21, 34, 55, 89}, {60_001, 1, 17, 4, 4, 2000}, {20_011, 19_997, 19_993, 1},
 	} {
-		for _, rows := range []int{1, 3, 100, 3001}[:sized(4, 3)] {
+		for _, rows := range []int{1, 3, 100, 3001}[:fullOrShort(4, 3)] {
 			datasets, sum := make([]sampler.Dataset, len(weights)), 0
 			for i, w := range weights {
 				datasets[i] = sampler.Dataset{Rows: rows + i, Weight: w}
@@ -32,8 +32,8 @@ func TestMixtureIsExact(t *testing.T) {
 			order := must(sampler.Mixture(datasets...))
 			for epoch := range 3 {
 				count := make([]int, len(weights))
-				for pos, sample := range list(order, 1, epoch) {
-					from, _ := source(datasets, sample)
+				for pos, sample := range epochSamples(order, 1, epoch) {
+					from, _ := locateSample(datasets, sample)
 					count[from]++
 					for i, w := range weights {
 						if share := float64(pos+1) * float64(w) / float64(sum); math.Abs(float64(count[i])-share) >= 1 {
@@ -48,7 +48,7 @@ func TestMixtureIsExact(t *testing.T) {
 
 // Each dataset in a mixture keeps its position between epochs, and is read to the end before it restarts. Datasets of
 // the same size are shuffled differently.
-func TestMixtureGoesOn(t *testing.T) {
+func TestMixtureContinuesAcrossEpochs(t *testing.T) {
 	datasets := []sampler.Dataset{
 		{Rows: 10, Weight: 3, Order: sampler.Sequential(10)},
 		{Rows: 2000, Weight: 4},
@@ -63,8 +63,8 @@ func TestMixtureGoesOn(t *testing.T) {
 	read, mixes := make([][]int, len(datasets)), map[string]bool{}
 	for epoch := range 12 {
 		var mix []byte
-		for _, sample := range list(order, 5, epoch) {
-			from, own := source(datasets, sample)
+		for _, sample := range epochSamples(order, 5, epoch) {
+			from, own := locateSample(datasets, sample)
 			read[from] = append(read[from], own)
 			mix = append(mix, byte(from))
 		}
@@ -103,12 +103,12 @@ func TestMixtureGoesOn(t *testing.T) {
 
 // With weights of 19 and 1, the sample from the rare dataset is equally likely to appear at any position in each
 // block of 20 samples.
-func TestMixtureIsRandom(t *testing.T) {
+func TestMixturePlacesRareSamplesUniformly(t *testing.T) {
 	order := must(sampler.Mixture(sampler.Dataset{Rows: 5000, Weight: 19}, sampler.Dataset{Rows: 5000, Weight: 1}))
 	var places [20]int
 	total := 0
 	for epoch := range 40 {
-		for pos, sample := range list(order, 1, epoch)[:4100] { // the sequence of datasets repeats after this prefix
+		for pos, sample := range epochSamples(order, 1, epoch)[:4100] { // the sequence of datasets repeats after this prefix
 			if sample >= 5000 {
 				places[pos%20]++
 				total++
@@ -135,7 +135,7 @@ func TestMixtureErrors(t *testing.T) {
 	} {
 		if datasets == nil {
 			order := must(sampler.Mixture(sampler.Dataset{Rows: 9, Weight: 1}, sampler.Dataset{Rows: 3, Weight: 1, Order: sampler.Sequential(4)}))
-			if p := panics(func() { list(order, 0, 0) }); p != want {
+			if p := recoverPanic(func() { epochSamples(order, 0, 0) }); p != want {
 				t.Errorf("panics with %v, want %s", p, want)
 			}
 			continue

@@ -21,13 +21,13 @@ var update = flag.Bool("update", false, "rewrite testdata/golden.txt")
 
 // Orders, random numbers and fingerprints must match testdata/golden.txt, so that runs can resume with newer versions
 // of the library. If you change an order, increment its version.
-func TestGolden(t *testing.T) {
+func TestOrdersMatchGoldenFile(t *testing.T) {
 	var text bytes.Buffer
 	print := func(format string, args ...any) { fmt.Fprintf(&text, format, args...) }
 	for _, seed := range []uint64{0, 1, math.MaxUint64} {
 		for _, epoch := range []int{0, 1, 1_000_000} {
 			for _, n := range []int{2, 3, 5, 10, 30} {
-				print("%v seed %d epoch %d: %v\n", sampler.Shuffled(n), seed, epoch, list(sampler.Shuffled(n), seed, epoch))
+				print("%v seed %d epoch %d: %v\n", sampler.Shuffled(n), seed, epoch, epochSamples(sampler.Shuffled(n), seed, epoch))
 			}
 			for _, n := range []int{1000, 60_000, 65_537, 1_281_167, 1e9, math.MaxInt} {
 				order := sampler.Shuffled(n)
@@ -35,8 +35,8 @@ func TestGolden(t *testing.T) {
 				print("%v seed %d epoch %d: %d %d %d … %d\n", order, seed, epoch, at(0), at(1), at(2), at(n-1))
 			}
 			ragged := sampler.Interleaved([]int{3, 0, 1, 7, 4}, 3)
-			print("%v seed %d epoch %d: %v\n", ragged, seed, epoch, list(ragged, seed, epoch))
-			for _, order := range orders() {
+			print("%v seed %d epoch %d: %v\n", ragged, seed, epoch, epochSamples(ragged, seed, epoch))
+			for _, order := range listBasedOrders() {
 				d := sampler.Distributed{Order: order, Seed: seed}
 				print("%v seed %d epoch %d: %v\n", order, seed, epoch, slices.Collect(d.Epoch(epoch, 0))[:30])
 			}
@@ -97,7 +97,7 @@ func TestByName(t *testing.T) {
 	}
 }
 
-func TestOrderPanics(t *testing.T) {
+func TestOrdersPanicOnInvalidArguments(t *testing.T) {
 	for want, f := range map[string]func(){
 		"sampler: invalid number of samples -1: must not be negative":                   func() { sampler.Sequential(-1) },
 		"sampler: invalid number of samples -2: must not be negative":                   func() { sampler.Shuffled(-2) },
@@ -111,14 +111,14 @@ func TestOrderPanics(t *testing.T) {
 		"sampler: sample -1 is out of range for 4 samples":                              func() { sampler.Shuffled(4).(sampler.Invertible).Inverse(0, 0)(-1) },
 		"sampler: invalid number of samples -9223372036854775808: must not be negative": func() { sampler.Interleaved([]int{math.MaxInt, 1}, 1) },
 	} {
-		if p := panics(f); p != want {
+		if p := recoverPanic(f); p != want {
 			t.Errorf("panics with %v, want %s", p, want)
 		}
 	}
 }
 
 // Torch seeds its generator with seed+epoch modulo 2^64, even if the epoch is negative.
-func TestTorchSeed(t *testing.T) {
+func TestTorchAddsEpochToSeed(t *testing.T) {
 	for _, tt := range []struct {
 		seed  uint64
 		epoch int
@@ -127,7 +127,7 @@ func TestTorchSeed(t *testing.T) {
 		{0, 0, 0}, {40, 2, 42}, {42, 0, 42}, {math.MaxUint64, 43, 42}, {43, -1, 42}, {0, -1, math.MaxUint64}, {1<<32 + 40, 2, 42},
 	} {
 		want := torchrand.Perm(torchrand.New(tt.sum), 50)
-		for pos, sample := range list(sampler.Torch(50), tt.seed, tt.epoch) {
+		for pos, sample := range epochSamples(sampler.Torch(50), tt.seed, tt.epoch) {
 			if sample != want(pos) {
 				t.Errorf("seed %d, epoch %d: sample %d at position %d, want %d", tt.seed, tt.epoch, sample, pos, want(pos))
 				break
@@ -139,7 +139,7 @@ func TestTorchSeed(t *testing.T) {
 // Several goroutines can read the same epoch of an order concurrently. Run this test with -race.
 func TestOrdersAreSafeForConcurrentUse(t *testing.T) {
 	for _, order := range []sampler.Order{sampler.Sequential(500), sampler.Shuffled(500), sampler.Torch(500), sampler.Interleaved([]int{100, 150, 250}, 2)} {
-		want, at := list(order, 1, 2), order.Epoch(1, 2)
+		want, at := epochSamples(order, 1, 2), order.Epoch(1, 2)
 		var all sync.WaitGroup
 		for range 4 {
 			all.Go(func() {
@@ -154,7 +154,7 @@ func TestOrdersAreSafeForConcurrentUse(t *testing.T) {
 	}
 }
 
-func TestRand(t *testing.T) {
+func TestRandIsDeterministicAndUnbiased(t *testing.T) {
 	draw := func(seed uint64, epoch, sample int) [2]uint64 {
 		r := sampler.Rand(seed, epoch, sample)
 		return [2]uint64{r.Uint64(), r.Uint64()}
@@ -186,7 +186,7 @@ func TestRand(t *testing.T) {
 }
 
 // Starting an epoch of Shuffled makes at most two small allocations, and reading a sample makes none.
-func TestAllocations(t *testing.T) {
+func TestShuffledAllocations(t *testing.T) {
 	order := sampler.Shuffled(1e9)
 	epoch := 0
 	if n := testing.AllocsPerRun(100, func() { epoch++; order.Epoch(1, epoch) }); n > 2 {

@@ -23,11 +23,11 @@ var tails = []sampler.Tail{sampler.Pad, sampler.Drop, sampler.Uneven}
 
 // traceableOrder is an Order that returns sample 1000*(seed+epoch)+position, so that tests can tell where a sample
 // came from.
-type deck int
+type traceableOrder int
 
-func (n deck) Len() int       { return int(n) }
-func (n deck) String() string { return fmt.Sprintf("deck/1(%d)", int(n)) }
-func (n deck) Epoch(seed uint64, epoch int) func(pos int) int {
+func (n traceableOrder) Len() int       { return int(n) }
+func (n traceableOrder) String() string { return fmt.Sprintf("deck/1(%d)", int(n)) }
+func (n traceableOrder) Epoch(seed uint64, epoch int) func(pos int) int {
 	return func(pos int) int {
 		if pos < 0 || pos >= int(n) {
 			panic(fmt.Sprintf("position %d of %d", pos, int(n)))
@@ -37,7 +37,7 @@ func (n deck) Epoch(seed uint64, epoch int) func(pos int) int {
 }
 
 // epochSamples returns all samples of an epoch, in order.
-func list(o sampler.Order, seed uint64, epoch int) []int {
+func epochSamples(o sampler.Order, seed uint64, epoch int) []int {
 	at, all := o.Epoch(seed, epoch), make([]int, o.Len())
 	for pos := range all {
 		all[pos] = at(pos)
@@ -48,59 +48,59 @@ func list(o sampler.Order, seed uint64, epoch int) []int {
 // referencePartition is a slow reference implementation of Distributed. It splits samples into global batches, pads
 // or truncates an incomplete batch, and assigns the samples to ranks round-robin. It returns each rank's samples, and
 // how many of them are padding.
-func deal(all []int, world, global int, tail sampler.Tail) (hands [][]int, padded []int) {
-	hands, padded = make([][]int, world), make([]int, world)
-	size := max(1, len(all))
+func referencePartition(samples []int, world, global int, tail sampler.Tail) (byRank [][]int, padded []int) {
+	byRank, padded = make([][]int, world), make([]int, world)
+	size := max(1, len(samples))
 	if global > 0 {
 		size = global
 	}
 	next := 0 // position of the next sample to use as padding
-	for block := range slices.Chunk(all, size) {
+	for block := range slices.Chunk(samples, size) {
 		own := len(block)
 		block = slices.Clone(block)
 		for len(block)%world != 0 && len(block) != global && tail == sampler.Pad {
-			block = append(block, all[next%len(all)])
+			block = append(block, samples[next%len(samples)])
 			next++
 		}
 		for len(block)%world != 0 && len(block) != global && tail == sampler.Drop {
 			block = block[:len(block)-1]
 		}
 		for i, sample := range block {
-			hands[i%world] = append(hands[i%world], sample)
+			byRank[i%world] = append(byRank[i%world], sample)
 			if i >= own {
 				padded[i%world]++
 			}
 		}
 	}
-	return hands, padded
+	return byRank, padded
 }
 
 // globalBatchSizes returns the global batch sizes to test: 0 (unset), and every size from world to maxSize.
-func globals(world, most int) []int {
+func globalBatchSizes(world, maxSize int) []int {
 	all := []int{0}
-	for g := world; g <= most; g++ {
+	for g := world; g <= maxSize; g++ {
 		all = append(all, g)
 	}
 	return all
 }
 
-func TestDistributed(t *testing.T) {
+func TestDistributedMatchesReference(t *testing.T) {
 	for n := range 40 {
 		for world := 1; world <= 7; world++ {
-			for _, global := range globals(world, 16) {
+			for _, global := range globalBatchSizes(world, 16) {
 				for _, tail := range tails {
-					checkDeal(t, deck(n), world, global, tail)
+					checkPartitionMatchesReference(t, traceableOrder(n), world, global, tail)
 				}
 			}
 		}
 	}
 }
 
-func checkDeal(t *testing.T, order sampler.Order, world, global int, tail sampler.Tail) {
+func checkPartitionMatchesReference(t *testing.T, order sampler.Order, world, global int, tail sampler.Tail) {
 	t.Helper()
 	const seed, epoch = 3, 2
-	hands, padded := deal(list(order, seed, epoch), world, global, tail)
-	for rank, want := range hands {
+	byRank, padded := referencePartition(epochSamples(order, seed, epoch), world, global, tail)
+	for rank, want := range byRank {
 		d := sampler.Distributed{Order: order, Rank: rank, World: world, Seed: seed, Tail: tail, Global: global}
 		if got := slices.Collect(d.Epoch(epoch, 0)); !slices.Equal(got, want) {
 			t.Fatalf("%+v: %v, want %v", d, got, want)
@@ -122,14 +122,14 @@ func FuzzDistributed(f *testing.F) {
 		if g > 0 {
 			g = max(g, w)
 		}
-		checkDeal(t, deck(n), w, g, tails[tail%3])
+		checkPartitionMatchesReference(t, traceableOrder(n), w, g, tails[tail%3])
 	})
 }
 
-func TestSeek(t *testing.T) {
-	for _, order := range []sampler.Order{deck(23), sampler.Sequential(23), sampler.Shuffled(23), sampler.Torch(23)} {
+func TestEpochCanStartAtAnyPosition(t *testing.T) {
+	for _, order := range []sampler.Order{traceableOrder(23), sampler.Sequential(23), sampler.Shuffled(23), sampler.Torch(23)} {
 		for world := 1; world <= 5; world++ {
-			for _, global := range globals(world, 9) {
+			for _, global := range globalBatchSizes(world, 9) {
 				for _, tail := range tails {
 					for rank := range world {
 						d := sampler.Distributed{Order: order, Rank: rank, World: world, Seed: 5, Tail: tail, Global: global}
@@ -143,12 +143,12 @@ func TestSeek(t *testing.T) {
 
 // Pad, Drop and Uneven each handle the leftover samples of an epoch as documented, and each step contains only
 // samples from its global batch.
-func TestTails(t *testing.T) {
-	for n := range sized(50, 20) {
+func TestTailPolicies(t *testing.T) {
+	for n := range fullOrShort(50, 20) {
 		for world := 1; world <= 7; world++ {
-			for _, global := range globals(world, 20) {
+			for _, global := range globalBatchSizes(world, 20) {
 				for _, tail := range tails {
-					checkTail(t, n, world, global, tail)
+					checkTailPolicy(t, n, world, global, tail)
 				}
 			}
 		}
@@ -157,7 +157,7 @@ func TestTails(t *testing.T) {
 
 // checkTailPolicy checks that an epoch of n samples drops or pads no more samples than tail allows, and contains no
 // duplicates other than padding.
-func checkTail(t *testing.T, n, world, global int, tail sampler.Tail) {
+func checkTailPolicy(t *testing.T, n, world, global int, tail sampler.Tail) {
 	t.Helper()
 	var (
 		times     = make([]int, n) // how often each sample is read, without padding
@@ -221,19 +221,19 @@ func checkTail(t *testing.T, n, world, global int, tail sampler.Tail) {
 // A run can resume with a different global batch size and world size if its position is a multiple of the new batch
 // size, or if the epoch is over. Each sample is then still read exactly once. Otherwise Resume returns an error, and
 // every alternative that the error suggests must work.
-func TestResumeOnAnotherBatch(t *testing.T) {
+func TestResumeWithDifferentBatchSize(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	for n := range 20 {
 		for _, tail := range tails {
 			for _, old := range []sampler.Distributed{{World: 1, Global: 1}, {World: 2, Global: 3}, {World: 2, Global: 4}, {World: 3, Global: 4}, {World: 1, Global: 6}, {World: 4, Global: 9}} {
-				old.Order, old.Tail = deck(n), tail
-				before := visit(old, resumedEpoch, 0)
+				old.Order, old.Tail = traceableOrder(n), tail
+				before := samplesOfAllRanks(old, resumedEpoch, 0)
 				for world := 1; world <= 4; world++ {
 					for global := world; global <= 12; global++ {
-						d := sampler.Distributed{Order: deck(n), World: world, Tail: tail, Global: global}
-						end := len(visit(d, resumedEpoch, 0))
+						d := sampler.Distributed{Order: traceableOrder(n), World: world, Tail: tail, Global: global}
+						end := len(samplesOfAllRanks(d, resumedEpoch, 0))
 						for step := range (n+old.Global-1)/old.Global + 2 {
 							checkResume(t, old, d, step, before, end)
 						}
@@ -249,23 +249,23 @@ const resumedEpoch = 1
 // checkResume saves a cursor from old at the given step, and checks that d either resumes at the right sample or
 // suggests valid alternatives. oldSamples is a full epoch of old, and epochLen is the number of samples in an epoch
 // of d.
-func checkResume(t *testing.T, old, d sampler.Distributed, step int, before []int, end int) {
+func checkResume(t *testing.T, old, d sampler.Distributed, step int, oldSamples []int, epochLen int) {
 	const epoch = resumedEpoch
 	c := old.Cursor(epoch, step)
 	at, err := d.Resume(c)
 	position := min(step*old.Global, d.Order.Len())
 	switch {
-	case position%d.Global > 0 && position < end:
-		checkProposals(t, err, d, c, end)
+	case position%d.Global > 0 && position < epochLen:
+		checkSuggestions(t, err, d, c, epochLen)
 	case err != nil:
 		t.Fatalf("%+v after %+v: %v", d, c, err)
-	case position >= end:
+	case position >= epochLen:
 		if at != d.Cursor(epoch+1, 0) {
 			t.Fatalf("%+v after %+v: resumed at %+v, want the start of the next epoch", d, c, at)
 		}
 	default:
-		got := slices.Concat(before[:position], visit(d, at.Epoch, at.Step))
-		if want := list(d.Order, d.Seed, epoch)[:end]; !slices.Equal(got, want) {
+		got := slices.Concat(oldSamples[:position], samplesOfAllRanks(d, at.Epoch, at.Step))
+		if want := epochSamples(d.Order, d.Seed, epoch)[:epochLen]; !slices.Equal(got, want) {
 			t.Fatalf("%+v after %+v: %v, want %v", d, c, got, want)
 		}
 	}
@@ -273,14 +273,14 @@ func checkResume(t *testing.T, old, d sampler.Distributed, step int, before []in
 
 // samplesOfAllRanks returns the samples that all ranks together read from firstStep to the end of an epoch, excluding
 // padding. d.Order must yield its samples in ascending order.
-func visit(d sampler.Distributed, epoch, from int) (samples []int) {
+func samplesOfAllRanks(d sampler.Distributed, epoch, firstStep int) (samples []int) {
 	var steps [][]int
 	for d.Rank = range d.World {
-		for step := range d.Batches().Epoch(epoch, from) {
-			for len(steps) <= step.Index-from {
+		for step := range d.Batches().Epoch(epoch, firstStep) {
+			for len(steps) <= step.Index-firstStep {
 				steps = append(steps, nil)
 			}
-			steps[step.Index-from] = append(steps[step.Index-from], step.Samples[:step.Rows()]...)
+			steps[step.Index-firstStep] = append(steps[step.Index-firstStep], step.Samples[:step.Rows()]...)
 		}
 	}
 	for _, s := range steps {
@@ -290,15 +290,15 @@ func visit(d sampler.Distributed, epoch, from int) (samples []int) {
 	return samples
 }
 
-var proposals = regexp.MustCompile(`checkpoint at step (\d+) \(position (\d+)\) or (?:step (\d+) \(position (\d+)\)|the end of the epoch)(?:, or resume from this checkpoint with global batch size (\d+)(?: or (\d+))?)?$`)
+var suggestionPattern = regexp.MustCompile(`checkpoint at step (\d+) \(position (\d+)\) or (?:step (\d+) \(position (\d+)\)|the end of the epoch)(?:, or resume from this checkpoint with global batch size (\d+)(?: or (\d+))?)?$`)
 
 // checkSuggestions checks that err, an error from d.Resume(c), suggests the nearest checkpoints and batch sizes with
 // which Resume succeeds. epochLen is the number of samples in an epoch of d.
-func checkProposals(t *testing.T, err error, d sampler.Distributed, c sampler.Cursor, end int) {
+func checkSuggestions(t *testing.T, err error, d sampler.Distributed, c sampler.Cursor, epochLen int) {
 	if err == nil {
 		t.Fatalf("%+v after %+v: no error", d, c)
 	}
-	found := proposals.FindStringSubmatch(err.Error())
+	found := suggestionPattern.FindStringSubmatch(err.Error())
 	if found == nil {
 		t.Fatalf("%+v after %+v: %v", d, c, err)
 	}
@@ -308,7 +308,7 @@ func checkProposals(t *testing.T, err error, d sampler.Distributed, c sampler.Cu
 	}
 	after := number[3]
 	if found[3] == "" {
-		after = (end + c.Global - 1) / c.Global
+		after = (epochLen + c.Global - 1) / c.Global
 	}
 	if number[1] >= c.Step || after <= c.Step || number[2] != number[1]*c.Global || number[4] != number[3]*c.Global {
 		t.Fatalf("%v: wrong suggestions for step %d", err, c.Step)
@@ -345,7 +345,7 @@ func checkProposals(t *testing.T, err error, d sampler.Distributed, c sampler.Cu
 
 // Distributed yields the same indices as DistributedSampler in PyTorch 2.6.0. The expected indices in
 // testdata/torch.json were generated with internal/torchrand/testdata/trim.py.
-func TestTorchDistributedSampler(t *testing.T) {
+func TestDistributedMatchesPyTorch(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -379,7 +379,7 @@ func TestTorchDistributedSampler(t *testing.T) {
 		if d.Len()*g.World != g.Total {
 			t.Errorf("%+v: Len %d on each of %d ranks, want %d in all", d, d.Len(), g.World, g.Total)
 		}
-		if g.Sum == "" && !slices.Equal(got, g.Indices) || g.Sum != "" && sum(got) != g.Sum {
+		if g.Sum == "" && !slices.Equal(got, g.Indices) || g.Sum != "" && hashInts(got) != g.Sum {
 			t.Errorf("%+v, epoch %d: %v…, want %v", d, g.Epoch, got[:min(8, len(got))], g.Indices)
 		}
 	}
@@ -389,7 +389,7 @@ func TestTorchDistributedSampler(t *testing.T) {
 }
 
 // hashInts returns the hexadecimal SHA-256 hash of numbers, encoded as little-endian int64 values.
-func sum(numbers []int) string {
+func hashInts(numbers []int) string {
 	text := make([]byte, 0, 8*len(numbers))
 	for _, v := range numbers {
 		text = binary.LittleEndian.AppendUint64(text, uint64(v))
@@ -398,9 +398,9 @@ func sum(numbers []int) string {
 	return hex.EncodeToString(h[:])
 }
 
-func TestSeekIsArithmetic(t *testing.T) {
+func TestSeekDoesNotComputeSkippedSamples(t *testing.T) {
 	calls := 0
-	d := sampler.Distributed{Order: counted{sampler.Shuffled(1e9), &calls}, Rank: 3, World: 8}
+	d := sampler.Distributed{Order: countingOrder{sampler.Shuffled(1e9), &calls}, Rank: 3, World: 8}
 	k := 1e8
 	for sample := range d.Epoch(0, int(k)) {
 		if want := sampler.Shuffled(1e9).Epoch(0, 0)(3 + 8*int(k)); sample != want {
@@ -416,18 +416,18 @@ func TestSeekIsArithmetic(t *testing.T) {
 }
 
 // countingOrder wraps an Order and counts the positions that are computed.
-type counted struct {
+type countingOrder struct {
 	sampler.Order
 	calls *int
 }
 
-func (c counted) Epoch(seed uint64, epoch int) func(pos int) int {
+func (c countingOrder) Epoch(seed uint64, epoch int) func(pos int) int {
 	at := c.Order.Epoch(seed, epoch)
 	return func(pos int) int { *c.calls++; return at(pos) }
 }
 
 // Distributed handles dataset, world and batch sizes near math.MaxInt without integer overflow.
-func TestHugeLengths(t *testing.T) {
+func TestHugeLengthsDoNotOverflow(t *testing.T) {
 	const most = math.MaxInt
 	for _, tt := range []struct {
 		d           sampler.Distributed
@@ -473,7 +473,7 @@ func TestValidate(t *testing.T) {
 		"invalid Tail -1: must be Pad":                                  {Order: ten, Tail: -1},
 		"invalid Global -2: the global batch size must not be negative": {Order: ten, Global: -2},
 		"smaller than world size 4":                                     {Order: ten, World: 4, Global: 3},
-		"sampling order deck/1(-1) has negative length -1":              {Order: deck(-1)},
+		"sampling order deck/1(-1) has negative length -1":              {Order: traceableOrder(-1)},
 		"is too long to be padded; set Tail to Drop or Uneven":          {Order: sampler.Sequential(math.MaxInt), World: 2},
 		"invalid Rank 9 for world size 2: must be between 0 and 1; invalid Global -1: the global batch size must not be negative; Order is nil": {World: 2, Rank: 9, Global: -1},
 	} {
@@ -488,18 +488,18 @@ func TestValidate(t *testing.T) {
 			"Cursor":      func() { d.Cursor(0, 0) },
 			"Fingerprint": func() { d.Fingerprint(0) },
 		} {
-			if p := panics(f); fmt.Sprint(p) != fmt.Sprint(err) {
+			if p := recoverPanic(f); fmt.Sprint(p) != fmt.Sprint(err) {
 				t.Errorf("%+v: %s panics with %v, want %v", d, name, p, err)
 			}
 		}
 	}
-	if p := panics(func() { sampler.Distributed{Order: ten}.Epoch(0, -1) }); p != "sampler: invalid skip -1: must not be negative" {
+	if p := recoverPanic(func() { sampler.Distributed{Order: ten}.Epoch(0, -1) }); p != "sampler: invalid skip -1: must not be negative" {
 		t.Errorf("a skip of -1 panics with %v", p)
 	}
 }
 
 // recoverPanic calls f and returns the value that it panics with, or nil if it does not panic.
-func panics(f func()) (p any) {
+func recoverPanic(f func()) (p any) {
 	defer func() { p = recover() }()
 	f()
 	return nil
@@ -507,11 +507,11 @@ func panics(f func()) (p any) {
 
 // If Distributed.Global is 0, the methods that need a batch size panic or return an error that asks the user to set
 // it.
-func TestWithoutGlobal(t *testing.T) {
+func TestMissingGlobalBatchSizeIsReported(t *testing.T) {
 	d := sampler.Distributed{Order: sampler.Sequential(10), World: 2}
 	const want = "sampler: Distributed.Global is 0; set it to the global batch size"
 	for _, f := range []func(){func() { d.Batches() }, func() { d.Steps() }, func() { d.Cursor(0, 0) }} {
-		if p := panics(f); p != want {
+		if p := recoverPanic(f); p != want {
 			t.Errorf("panic %v, want %q", p, want)
 		}
 	}
@@ -521,7 +521,7 @@ func TestWithoutGlobal(t *testing.T) {
 }
 
 // For every tail policy and world size, Steps returns the number of batches that an epoch actually yields.
-func TestSteps(t *testing.T) {
+func TestStepsMatchesBatchCount(t *testing.T) {
 	for n := range 30 {
 		for _, tail := range tails {
 			for world := 1; world <= 4; world++ {
@@ -540,7 +540,7 @@ func TestSteps(t *testing.T) {
 	}
 }
 
-func TestPerRank(t *testing.T) {
+func TestPerRankSplitsBatchEvenly(t *testing.T) {
 	for global := range 50 {
 		for world := range 12 {
 			total := 0
@@ -562,7 +562,7 @@ func TestPerRank(t *testing.T) {
 }
 
 // fullOrShort returns short if the tests run with -short, as they do under the race detector, and full otherwise.
-func sized(full, short int) int {
+func fullOrShort(full, short int) int {
 	if testing.Short() {
 		return short
 	}

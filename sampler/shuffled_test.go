@@ -11,7 +11,7 @@ import (
 
 // chiSquareZScore computes the chi-square statistic of counts against a uniform distribution, and converts it to a
 // z-score with the normal approximation of Wilson and Hilferty (1931).
-func chiSquareZScore(counts []int, freedom int) float64 {
+func chiSquareZScore(counts []int, degreesOfFreedom int) float64 {
 	total := 0
 	for _, c := range counts {
 		total += c
@@ -20,25 +20,25 @@ func chiSquareZScore(counts []int, freedom int) float64 {
 	for _, c := range counts {
 		chi += (float64(c) - want) * (float64(c) - want) / want
 	}
-	variance := 2 / (9 * float64(freedom))
-	return (math.Cbrt(chi/float64(freedom)) - 1 + variance) / math.Sqrt(variance)
+	variance := 2 / (9 * float64(degreesOfFreedom))
+	return (math.Cbrt(chi/float64(degreesOfFreedom)) - 1 + variance) / math.Sqrt(variance)
 }
 
-const bound = 5
+const maxZScore = 5
 
 // weakShuffle is Shuffled with too few Feistel rounds. It shows that the statistical tests can detect a poor shuffle.
-type weak struct {
+type weakShuffle struct {
 	shuffled
 	pairs int
 }
 
-func (w weak) Epoch(seed uint64, epoch int) func(pos int) int {
+func (w weakShuffle) Epoch(seed uint64, epoch int) func(pos int) int {
 	f := w.permutation(seed, epoch)
 	f.pairs = w.pairs
 	return f.at
 }
 
-func list(o Order, seed uint64, epoch int) []int {
+func epochSamples(o Order, seed uint64, epoch int) []int {
 	at, all := o.Epoch(seed, epoch), make([]int, o.Len())
 	for pos := range all {
 		all[pos] = at(pos)
@@ -49,7 +49,7 @@ func list(o Order, seed uint64, epoch int) []int {
 func checkBijection(t *testing.T, n int, seed uint64, epoch int) {
 	t.Helper()
 	seen := make([]bool, n)
-	for pos, sample := range list(Shuffled(n), seed, epoch) {
+	for pos, sample := range epochSamples(Shuffled(n), seed, epoch) {
 		if sample < 0 || sample >= n || seen[sample] {
 			t.Fatalf("n %d, seed %d, epoch %d: position %d has sample %d, which is out of range or was there before", n, seed, epoch, pos, sample)
 		}
@@ -78,7 +78,7 @@ func FuzzShuffled(f *testing.F) {
 
 // Huge permutations cannot be enumerated, so this test checks at random positions that the inverse maps each sample
 // back to its position.
-func TestShuffledIsBijectiveForLongOrders(t *testing.T) {
+func TestShuffledIsBijectiveForHugeDatasets(t *testing.T) {
 	for _, n := range []int{1e9, 1<<40 - 1, 1 << 40, 1<<40 + 1, 1<<62 + 1, math.MaxInt - 1, math.MaxInt} {
 		f := shuffled(n).permutation(3, 4)
 		if domain := float64(f.radix) * math.Exp2(float64(f.lowBits)); domain < float64(n) || domain > 1.01*float64(n) || math.Abs(math.Log2(float64(f.radix))-float64(f.lowBits)) > 1.01 {
@@ -104,7 +104,7 @@ func TestShuffledIsBijectiveForLongOrders(t *testing.T) {
 // o.Len(). It returns the most extreme z-score over several lags.
 func differenceZScore(o Order, seed uint64, epoch int) (worst float64) {
 	const cells = 64
-	all, n := list(o, seed, epoch), o.Len()
+	all, n := epochSamples(o, seed, epoch), o.Len()
 	for _, lag := range []int{1, 2, 3, 4, 16, 255, 256, 1024, 4096, 65_536} {
 		if lag > n/2 {
 			break
@@ -120,17 +120,17 @@ func differenceZScore(o Order, seed uint64, epoch int) (worst float64) {
 	return worst
 }
 
-func TestShuffledNeighbours(t *testing.T) {
+func TestShuffledHasNoSerialCorrelation(t *testing.T) {
 	for _, n := range []int{1_000, 4_096, 4_097, 10_007, 65_536, 65_537, 262_145, 1_048_577} {
 		if testing.Short() && n > 10_007 {
 			break
 		}
 		for seed := range uint64(1 + 65_536/n) {
-			if z := differenceZScore(Shuffled(n), seed, 0); math.Abs(z) > bound {
+			if z := differenceZScore(Shuffled(n), seed, 0); math.Abs(z) > maxZScore {
 				t.Errorf("n %d, seed %d: differences of neighbours are %.1f deviations from chance", n, seed, z)
 			}
 		}
-		if z := differenceZScore(weak{shuffled(n), 1}, 0, 0); math.Abs(z) < bound {
+		if z := differenceZScore(weakShuffle{shuffled(n), 1}, 0, 0); math.Abs(z) < maxZScore {
 			t.Errorf("n %d: a single pair of rounds passes the test", n)
 		}
 	}
@@ -138,11 +138,11 @@ func TestShuffledNeighbours(t *testing.T) {
 
 // permutationZScore returns a z-score for the hypothesis that o, which has at most 5 samples, produces all
 // permutations equally often. trialParams returns the seed and epoch for each trial.
-func permutationZScore(o Order, trials int, draw func(i int) (seed uint64, epoch int)) float64 {
+func permutationZScore(o Order, trials int, trialParams func(i int) (seed uint64, epoch int)) float64 {
 	count := map[[5]int]int{}
 	for i := range trials {
-		seed, epoch := draw(i)
-		count[[5]int(append(list(o, seed, epoch), make([]int, 5-o.Len())...))]++
+		seed, epoch := trialParams(i)
+		count[[5]int(append(epochSamples(o, seed, epoch), make([]int, 5-o.Len())...))]++
 	}
 	all := 1
 	for k := range o.Len() {
@@ -157,7 +157,7 @@ func permutationZScore(o Order, trials int, draw func(i int) (seed uint64, epoch
 	return chiSquareZScore(counts, all-1)
 }
 
-func TestShuffledGivesEveryPermutation(t *testing.T) {
+func TestShuffledPermutationsAreEquallyLikely(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -165,12 +165,12 @@ func TestShuffledGivesEveryPermutation(t *testing.T) {
 	seeds := func(i int) (uint64, int) { return uint64(i), 5 }
 	for n, trials := range map[int]int{2: 20_000, 3: 30_000, 4: 50_000, 5: 60_000} {
 		for name, draw := range map[string]func(int) (uint64, int){"epochs": epochs, "seeds": seeds} {
-			if z := permutationZScore(Shuffled(n), trials, draw); math.Abs(z) > bound {
+			if z := permutationZScore(Shuffled(n), trials, draw); math.Abs(z) > maxZScore {
 				t.Errorf("%d elements over %d %s: %.1f deviations from chance", n, trials, name, z)
 			}
 		}
 	}
-	if z := permutationZScore(weak{4, 3}, 50_000, epochs); z < bound {
+	if z := permutationZScore(weakShuffle{4, 3}, 50_000, epochs); z < maxZScore {
 		t.Errorf("4 elements with 3 pairs of rounds pass the test: %.1f deviations", z)
 	}
 }
@@ -181,7 +181,7 @@ func positionZScore(o Order, trials int) float64 {
 	n := o.Len()
 	counts := make([]int, n*n)
 	for epoch := range trials {
-		for pos, sample := range list(o, 1, epoch) {
+		for pos, sample := range epochSamples(o, 1, epoch) {
 			counts[pos*n+sample]++
 		}
 	}
@@ -204,24 +204,24 @@ func firstPairZScore(o Order, trials int) float64 {
 	return chiSquareZScore(counts, len(counts)-1)
 }
 
-func TestShuffledPlaces(t *testing.T) {
+func TestShuffledPositionsAreUniform(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	for n := 2; n <= 40; n++ {
-		if z := positionZScore(Shuffled(n), 2_000); math.Abs(z) > bound {
+		if z := positionZScore(Shuffled(n), 2_000); math.Abs(z) > maxZScore {
 			t.Errorf("n %d: elements at positions are %.1f deviations from chance", n, z)
 		}
 		if n > 2 {
-			if z := firstPairZScore(Shuffled(n), 20*n*n); math.Abs(z) > bound {
+			if z := firstPairZScore(Shuffled(n), 20*n*n); math.Abs(z) > maxZScore {
 				t.Errorf("n %d: the first two elements are %.1f deviations from chance", n, z)
 			}
 		}
 	}
-	if z := positionZScore(weak{5, 1}, 2_000); z < bound {
+	if z := positionZScore(weakShuffle{5, 1}, 2_000); z < maxZScore {
 		t.Errorf("5 elements with one pair of rounds pass the test of places: %.1f deviations", z)
 	}
-	if z := firstPairZScore(weak{33, 2}, 20*33*33); z < bound {
+	if z := firstPairZScore(weakShuffle{33, 2}, 20*33*33); z < maxZScore {
 		t.Errorf("33 elements with 2 pairs of rounds pass the test of pairs: %.1f deviations", z)
 	}
 }
@@ -243,16 +243,16 @@ func adjacencyZScore(o Order, epochs int) float64 {
 	return (float64(same) - want) / math.Sqrt(want)
 }
 
-func TestShuffledForgetsDifferences(t *testing.T) {
+func TestShuffledSeparatesConsecutiveSamples(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	for _, n := range []int{16, 64, 256, 1024, 4096, 65_536} {
-		if z := adjacencyZScore(Shuffled(n), 1_000_000/n); math.Abs(z) > bound {
+		if z := adjacencyZScore(Shuffled(n), 1_000_000/n); math.Abs(z) > maxZScore {
 			t.Errorf("n %d: the number of consecutive samples is %.1f deviations from chance", n, z)
 		}
 	}
-	if z := adjacencyZScore(weak{64, 3}, 1_000_000/64); z < bound {
+	if z := adjacencyZScore(weakShuffle{64, 3}, 1_000_000/64); z < maxZScore {
 		t.Errorf("64 elements with 3 pairs of rounds pass the test: %.1f deviations", z)
 	}
 }
@@ -283,7 +283,7 @@ func similarityZScore(trials, n int, pair func(trial int) (p, q []int)) (worst f
 	return max(math.Abs(same-k)/math.Sqrt(k), math.Abs(correlation)*math.Sqrt(float64(n-1)/k), chiSquareZScore(counts, cells-1))
 }
 
-func TestShuffledOrdersAreUnrelated(t *testing.T) {
+func TestShufflesAreIndependentAcrossSeedsAndEpochs(t *testing.T) {
 	const n = 1024
 	trials := 300
 	if testing.Short() {
@@ -306,26 +306,26 @@ func TestShuffledOrdersAreUnrelated(t *testing.T) {
 			return func(trial int) (p, q []int) {
 				w := where{n, uint64(trial), 1000 + trial*trial}
 				v := other(w)
-				return list(o(w.n), w.seed, w.epoch), list(o(v.n), v.seed, v.epoch)
+				return epochSamples(o(w.n), w.seed, w.epoch), epochSamples(o(v.n), v.seed, v.epoch)
 			}
 		}
-		if d := similarityZScore(trials, n, pair(Shuffled)); d > bound {
+		if d := similarityZScore(trials, n, pair(Shuffled)); d > maxZScore {
 			t.Errorf("%s: %.1f deviations from chance", name, d)
 		}
 		// As a negative control, the test must detect the cases in which Torch produces identical permutations.
-		if d := similarityZScore(3, n, pair(Torch)); d < bound && name != "the next epoch" && name != "the next seed" {
+		if d := similarityZScore(3, n, pair(Torch)); d < maxZScore && name != "the next epoch" && name != "the next seed" {
 			t.Errorf("%s: equal orders of Torch pass the test: %.1f deviations", name, d)
 		}
 	}
 	// Permutations whose lengths differ by one must also be independent.
 	if d := similarityZScore(trials, n, func(trial int) (p, q []int) {
-		return list(Shuffled(n), uint64(trial), 0), list(Shuffled(n+1), uint64(trial), 0)[:n]
-	}); d > bound {
+		return epochSamples(Shuffled(n), uint64(trial), 0), epochSamples(Shuffled(n+1), uint64(trial), 0)[:n]
+	}); d > maxZScore {
 		t.Errorf("one sample more: %.1f deviations from chance", d)
 	}
 }
 
-func TestRounds(t *testing.T) {
+func TestFeistelRoundCountIsWithinBounds(t *testing.T) {
 	for width := range 64 {
 		p := pairsFor(width)
 		if p > maxPairs {

@@ -20,7 +20,7 @@ type stagedRun struct {
 
 // newStagedRun simulates a run over a mixture with four random stages. It calls newOrder to create the sampling order
 // of each source.
-func newStagedRun(t *testing.T, seed uint64, orderOf func(shards []int, global int, random *rand.Rand) sampler.Order) stagedRun {
+func newStagedRun(t *testing.T, seed uint64, newOrder func(shards []int, global int, random *rand.Rand) sampler.Order) stagedRun {
 	random := rand.New(rand.NewPCG(seed, 1))
 	global := 1 + random.IntN(40)
 	var run stagedRun
@@ -30,7 +30,7 @@ func newStagedRun(t *testing.T, seed uint64, orderOf func(shards []int, global i
 		for i := range shards {
 			shards[i] = 1 + random.IntN(1<<random.IntN(7))
 		}
-		order := orderOf(shards, global, random)
+		order := newOrder(shards, global, random)
 		run.rows = append(run.rows, order.Len())
 		sources = append(sources, sampler.Source{ID: id, Dataset: sampler.Dataset{Rows: order.Len(), Order: order}})
 	}
@@ -69,7 +69,7 @@ func newStagedRun(t *testing.T, seed uint64, orderOf func(shards []int, global i
 
 // Even when a mixture's sources and weights change, no row is repeated until every other row of its source has been
 // read.
-func TestStagesRepeatNoRowEarly(t *testing.T) {
+func TestStagedExhaustsSourceBeforeRepeatingRows(t *testing.T) {
 	for name, orderOf := range map[string]func([]int, int, *rand.Rand) sampler.Order{
 		"interleaved": func(shards []int, _ int, _ *rand.Rand) sampler.Order { return sampler.Interleaved(shards, 2) },
 		"streaming evenly": func(shards []int, global int, random *rand.Rand) sampler.Order {
@@ -91,7 +91,7 @@ func TestStagesRepeatNoRowEarly(t *testing.T) {
 }
 
 // Each rank reads at most 10% more than its share of a mixture's shards, even after the weights change.
-func TestStagesKeepShardsOnTheirRanks(t *testing.T) {
+func TestStagedPreservesShardLocality(t *testing.T) {
 	const world, global, shards, rows = 4, 64, 128, 50
 	stage := func(position int, weights ...int) sampler.Stage {
 		s := sampler.Stage{Position: position, Length: 3 * shards * rows}
@@ -119,7 +119,7 @@ func TestStagesKeepShardsOnTheirRanks(t *testing.T) {
 }
 
 // When a mixture of StreamingEvenly orders is nested in another mixture, an epoch still contains every sample.
-func TestEvenMixtureInMixture(t *testing.T) {
+func TestNestedMixtureYieldsEverySample(t *testing.T) {
 	source := func(weight int) sampler.Dataset {
 		return sampler.Dataset{Rows: 60, Weight: weight, Order: sampler.StreamingEvenly([]int{20, 25, 15}, 6, 2)}
 	}
@@ -134,7 +134,7 @@ func TestEvenMixtureInMixture(t *testing.T) {
 	}
 }
 
-func TestWrongStages(t *testing.T) {
+func TestStagedRejectsInvalidStages(t *testing.T) {
 	stage := func(epoch, position, rows int) sampler.Stage {
 		return sampler.Stage{Epoch: epoch, Position: position, Length: 10, Sources: []sampler.Source{{Dataset: sampler.Dataset{Rows: rows, Weight: 1}}}}
 	}

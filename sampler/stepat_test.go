@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestStepAtGivesTheStepsOfBatches(t *testing.T) {
+func TestStepAtMatchesSequentialIteration(t *testing.T) {
 	for _, name := range []string{"shuffled", "interleaved", "streaming", "torch", "sequential"} {
 		for _, global := range []int{7, 600, 2000, 3300} {
 			order, err := ForBatch(name, []int{1500, 1, 2500}, global, 0)
@@ -30,7 +30,7 @@ func TestStepAtGivesTheStepsOfBatches(t *testing.T) {
 	}
 }
 
-func TestShuffledIsTheSameInVectors(t *testing.T) {
+func TestVectorizedShuffleMatchesScalar(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for most := math.MaxInt; most > 0; most >>= 1 {
 		for _, n := range []int{most, most/2 + 1, most - random.IntN(most/2+1)} {

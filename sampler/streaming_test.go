@@ -11,18 +11,18 @@ import (
 )
 
 // randomShards returns random row counts for n shards, and the shard index of each sample.
-func someShards(random *rand.Rand, n, least, most int) (rows, shardOf []int) {
+func randomShards(random *rand.Rand, n, minRows, maxRows int) (rows, shardOf []int) {
 	for shard := range n {
-		rows = append(rows, least+random.IntN(most-least+1))
+		rows = append(rows, minRows+random.IntN(maxRows-minRows+1))
 		shardOf = append(shardOf, slices.Repeat([]int{shard}, rows[shard])...)
 	}
 	return rows, shardOf
 }
 
-func TestStreamingDealsEachSampleOnce(t *testing.T) {
+func TestStreamingYieldsEachSampleOnce(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 300 {
-		rows, shardOf := someShards(random, random.IntN(12), 0, 20)
+		rows, shardOf := randomShards(random, random.IntN(12), 0, 20)
 		d := sampler.Distributed{Global: 1 + random.IntN(24), Seed: random.Uint64(), Tail: sampler.Tail(random.IntN(3))}
 		d.Order, d.World = sampler.Streaming(rows, d.Global, random.IntN(6)), 1+random.IntN(d.Global)
 		if random.IntN(2) == 0 {
@@ -64,8 +64,8 @@ func TestStreamingDealsEachSampleOnce(t *testing.T) {
 	}
 }
 
-func TestStreamingKeepsShardsOnTheirRank(t *testing.T) {
-	rows, shardOf := someShards(rand.New(rand.NewPCG(3, 4)), 1024, 50, 150)
+func TestStreamingLimitsShardsFetchedPerRank(t *testing.T) {
+	rows, shardOf := randomShards(rand.New(rand.NewPCG(3, 4)), 1024, 50, 150)
 	half := slices.Index(shardOf, 512)
 	for world, bound := range map[int]float64{6: 1.15, 7: 1.15, 8: 1.15, 24: 1.15, 256: 2} {
 		global := 16 * world
@@ -77,7 +77,7 @@ func TestStreamingKeepsShardsOnTheirRank(t *testing.T) {
 			orders = append(orders, mixed)
 		}
 		for i, order := range orders {
-			for rank := 0; rank < world; rank += sized(1, 5) {
+			for rank := 0; rank < world; rank += fullOrShort(1, 5) {
 				d := sampler.Distributed{Order: order, Rank: rank, World: world, Global: global}
 				has, fetched := make([]bool, len(rows)), [2]int{}
 				for epoch := range fetched {
@@ -97,7 +97,7 @@ func TestStreamingKeepsShardsOnTheirRank(t *testing.T) {
 	}
 }
 
-func TestStreamingBoundsOpenShards(t *testing.T) {
+func TestStreamingLimitsNumberOfOpenShards(t *testing.T) {
 	const global = 1 << 16
 	order := sampler.Streaming(slices.Repeat([]int{100_000}, 100_000), global, 0)
 	open := map[int]bool{}
@@ -112,7 +112,7 @@ func TestStreamingBoundsOpenShards(t *testing.T) {
 	}
 }
 
-func TestStreamingResume(t *testing.T) {
+func TestStreamingRejectsBatchSizeChangeMidEpoch(t *testing.T) {
 	of := func(global int) sampler.Distributed {
 		return sampler.Distributed{Order: sampler.Streaming([]int{40, 60}, global, 0), Global: global}
 	}
@@ -129,14 +129,14 @@ func TestStreamingResume(t *testing.T) {
 	}
 }
 
-func TestStreamingMixture(t *testing.T) {
+func TestStreamingMixtureFollowsWeights(t *testing.T) {
 	random := rand.New(rand.NewPCG(5, 6))
-	for range sized(60, 15) {
+	for range fullOrShort(60, 15) {
 		global, sum := 1+random.IntN(130), 0
 		var sets []sampler.Dataset
 		var setOf []int
 		for i := range 2 + random.IntN(3) {
-			rows, shardOf := someShards(random, 1+random.IntN(9), 1, 100)
+			rows, shardOf := randomShards(random, 1+random.IntN(9), 1, 100)
 			sets = append(sets, sampler.Dataset{Rows: len(shardOf), Weight: 1 + random.IntN(9), Order: sampler.Streaming(rows, global, random.IntN(2)*8)})
 			setOf, sum = append(setOf, slices.Repeat([]int{i}, len(shardOf))...), sum+sets[i].Weight
 		}

@@ -11,22 +11,22 @@ import (
 
 // squaresOrder is an Order that is not a permutation: it squares each position modulo the length, so samples can be
 // repeated or omitted.
-type squares int
+type squaresOrder int
 
-func (n squares) Len() int       { return int(n) }
-func (n squares) String() string { return fmt.Sprintf("squares/1(%d)", int(n)) }
-func (n squares) Epoch(_ uint64, epoch int) func(pos int) int {
+func (n squaresOrder) Len() int       { return int(n) }
+func (n squaresOrder) String() string { return fmt.Sprintf("squares/1(%d)", int(n)) }
+func (n squaresOrder) Epoch(_ uint64, epoch int) func(pos int) int {
 	return func(pos int) int { return (pos*pos + epoch) % int(n) }
 }
 
 // SampleAt and Visits locate each sample at the step, rank and row where Epoch yields it.
-func TestVisits(t *testing.T) {
+func TestSampleLookupsMatchEpoch(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	const seed, epoch = 5, 3
 	for n := range 24 {
-		orders := []sampler.Order{sampler.Sequential(n), sampler.Shuffled(n), sampler.Torch(n), squares(n)}
+		orders := []sampler.Order{sampler.Sequential(n), sampler.Shuffled(n), sampler.Torch(n), squaresOrder(n)}
 		if n > 4 {
 			orders = append(orders, sampler.Interleaved([]int{n - 4, 0, 3, 1}, 2))
 		}
@@ -87,7 +87,7 @@ func checkVisits(t *testing.T, d sampler.Distributed, epoch int) {
 }
 
 // Visits finds a sample's step, rank and row even if the epoch is too long to enumerate.
-func TestVisitsOfLongOrders(t *testing.T) {
+func TestVisitsLocatesSampleInHugeDataset(t *testing.T) {
 	rows := slices.Repeat([]int{1 << 40}, 1000)
 	for _, order := range []sampler.Order{sampler.Shuffled(1000 << 40), sampler.Interleaved(rows, 0)} {
 		d := sampler.Distributed{Order: order, World: 7, Rank: 5, Global: 1000}

@@ -24,7 +24,7 @@ func must(order sampler.Order, err error) sampler.Order {
 
 // readWeightedGolden returns the expected PyTorch results in testdata/weighted.json, which testdata/weighted.py
 // generates.
-func readWeighted(t *testing.T) (golden struct {
+func readWeightedGolden(t *testing.T) (golden struct {
 	Weighted []struct {
 		Weights []float64
 		Count   int // if Weights is nil, the number of weights to generate with the formula in weighted.py
@@ -50,8 +50,8 @@ func readWeighted(t *testing.T) (golden struct {
 	return golden
 }
 
-func TestWeightedAsPyTorch(t *testing.T) {
-	for _, g := range readWeighted(t).Weighted {
+func TestWeightedMatchesPyTorch(t *testing.T) {
+	for _, g := range readWeightedGolden(t).Weighted {
 		weights := g.Weights
 		for i := range g.Count {
 			w := math.Pow(float64(i*7919%1009), 3) / 10
@@ -61,7 +61,7 @@ func TestWeightedAsPyTorch(t *testing.T) {
 			weights = append(weights, w)
 		}
 		const epoch = 3
-		got := list(must(sampler.Weighted(weights, g.N)), g.Seed-epoch, epoch)
+		got := epochSamples(must(sampler.Weighted(weights, g.N)), g.Seed-epoch, epoch)
 		if g.Samples != nil && !slices.Equal(got, g.Samples) {
 			t.Errorf("%v: %v, want %v", weights, got, g.Samples)
 		}
@@ -75,7 +75,7 @@ func TestWeightedAsPyTorch(t *testing.T) {
 	}
 }
 
-func TestWeightedErrors(t *testing.T) {
+func TestWeightedRejectsInvalidWeights(t *testing.T) {
 	for want, weights := range map[string][]float64{
 		"sampler: sample 1 has invalid weight -1: must be finite and non-negative":   {1, -1},
 		"sampler: sample 2 has invalid weight NaN: must be finite and non-negative":  {1, 0, math.NaN()},
@@ -89,24 +89,24 @@ func TestWeightedErrors(t *testing.T) {
 	}
 }
 
-func TestSubsetAsPyTorch(t *testing.T) {
-	for _, g := range readWeighted(t).Subset {
+func TestSubsetMatchesPyTorch(t *testing.T) {
+	for _, g := range readWeightedGolden(t).Subset {
 		order := must(sampler.Subset(sampler.Torch(len(g.Of)), g.Of))
-		if got := list(order, g.Seed, 0); !slices.Equal(got, g.Samples) {
+		if got := epochSamples(order, g.Seed, 0); !slices.Equal(got, g.Samples) {
 			t.Errorf("%v: %v, want %v", g.Of, got, g.Samples)
 		}
 	}
 }
 
-func TestExclude(t *testing.T) {
+func TestExcludePreservesOrderOfRemainingSamples(t *testing.T) {
 	for _, all := range []sampler.Order{
 		sampler.Sequential(50), sampler.Shuffled(50), sampler.Torch(50), sampler.Interleaved([]int{20, 0, 13, 17}, 2),
 	} {
-		for _, excluded := range [][]int{nil, {0}, {49, 0, 49}, {7, 8, 9, 10, 31}, list(sampler.Shuffled(50), 0, 0)[:49], list(sampler.Sequential(50), 0, 0)} {
+		for _, excluded := range [][]int{nil, {0}, {49, 0, 49}, {7, 8, 9, 10, 31}, epochSamples(sampler.Shuffled(50), 0, 0)[:49], epochSamples(sampler.Sequential(50), 0, 0)} {
 			order := must(sampler.Exclude(all, excluded))
 			for epoch := range 3 {
-				want := slices.DeleteFunc(list(all, 1, epoch), func(s int) bool { return slices.Contains(excluded, s) })
-				if got := list(order, 1, epoch); !slices.Equal(got, want) {
+				want := slices.DeleteFunc(epochSamples(all, 1, epoch), func(s int) bool { return slices.Contains(excluded, s) })
+				if got := epochSamples(order, 1, epoch); !slices.Equal(got, want) {
 					t.Errorf("%v: %v, want %v", order, got, want)
 				}
 			}
@@ -114,7 +114,7 @@ func TestExclude(t *testing.T) {
 	}
 }
 
-func TestSubsetErrors(t *testing.T) {
+func TestSubsetAndExcludeErrors(t *testing.T) {
 	for want, f := range map[string]func() (sampler.Order, error){
 		"sampler: the subset has 2 samples, but sampling order keyed/1(3) has 3; their lengths must match": func() (sampler.Order, error) { return sampler.Subset(sampler.Shuffled(3), []int{4, 5}) },
 		"sampler: element 1 of the subset is -5, but sample indices must not be negative":                  func() (sampler.Order, error) { return sampler.Subset(sampler.Shuffled(2), []int{4, -5}) },
@@ -133,7 +133,7 @@ func TestSubsetErrors(t *testing.T) {
 
 // Orders that yield different samples return different values from String, so that Resume can detect a changed order.
 // Equivalent orders return the same value.
-func TestNamesOfLists(t *testing.T) {
+func TestStringDistinguishesOrders(t *testing.T) {
 	seen := map[string]bool{}
 	for _, order := range []sampler.Order{
 		must(sampler.Weighted([]float64{1, 2}, 5)), must(sampler.Weighted([]float64{1, 3}, 5)), must(sampler.Weighted([]float64{1, 2}, 6)),

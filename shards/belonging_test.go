@@ -20,7 +20,7 @@ import (
 
 // compressByExtension compresses text with gzip or zstd, depending on the extension of the file name. For any other
 // extension, it returns text unchanged.
-func compressedAs(t *testing.T, name, text string) string {
+func compressByExtension(t *testing.T, name, text string) string {
 	var b bytes.Buffer
 	var w io.WriteCloser
 	switch {
@@ -40,17 +40,17 @@ func compressedAs(t *testing.T, name, text string) string {
 
 // filesWithContent returns a map from each of the space-separated file names to text, compressed according to the
 // file's extension.
-func filesWith(t *testing.T, text, names string) map[string]string {
+func filesWithContent(t *testing.T, text, names string) map[string]string {
 	files := map[string]string{}
 	for name := range strings.FieldsSeq(names) {
-		files[name] = compressedAs(t, name, text)
+		files[name] = compressByExtension(t, name, text)
 	}
 	return files
 }
 
 // rowCounters contains a function for each API that reads a dataset: Open, OpenStream and VerifyWith. Each function
 // returns the number of rows at path.
-var readers = map[string]func(path string, opts shards.Options) (int, error){
+var rowCounters = map[string]func(path string, opts shards.Options) (int, error){
 	"table": func(path string, opts shards.Options) (int, error) {
 		table, err := shards.Open(path, opts)
 		if err != nil {
@@ -89,11 +89,11 @@ var readers = map[string]func(path string, opts shards.Options) (int, error){
 
 // folderCase is a test case for checkFolders: the files in a directory, and the expected row count and messages.
 type folderCase struct {
-	files map[string]string
-	path  string // path to open, relative to the directory
-	opts  shards.Options
-	rows  int    // expected row count; 0 if an error is expected
-	said  string // regexp for the warnings and the error, with the directory removed; "" if none are expected
+	files   map[string]string
+	path    string // path to open, relative to the directory
+	opts    shards.Options
+	rows    int    // expected row count; 0 if an error is expected
+	message string // regexp for the warnings and the error, with the directory removed; "" if none are expected
 }
 
 // checkFolders reads each case with every function in rowCounters, from a local directory and from a mock Hugging
@@ -101,23 +101,23 @@ type folderCase struct {
 func checkFolders(t *testing.T, cases map[string]folderCase) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			for _, root := range (tree{texts: c.files}).roots(t) {
-				for reader, read := range readers {
+			for _, root := range (discoveryCase{texts: c.files}).createDatasets(t) {
+				for reader, read := range rowCounters {
 					var mu sync.Mutex
-					said, opts := "", c.opts
+					messages, opts := "", c.opts
 					opts.Context, opts.Cache = t.Context(), t.TempDir()
 					opts.Warn = func(message string) {
 						mu.Lock()
 						defer mu.Unlock()
-						said += message + "\n"
+						messages += message + "\n"
 					}
 					rows, err := read(root+"/"+c.path, opts)
 					if err != nil {
-						said += err.Error()
+						messages += err.Error()
 					}
-					said = strings.ReplaceAll(said, root, "")
-					if rows != c.rows || (said == "") != (c.said == "") || !regexp.MustCompile(c.said).MatchString(said) {
-						t.Errorf("%s of %s: got %d rows and %q, want %d and %q", reader, root, rows, said, c.rows, c.said)
+					messages = strings.ReplaceAll(messages, root, "")
+					if rows != c.rows || (messages == "") != (c.message == "") || !regexp.MustCompile(c.message).MatchString(messages) {
+						t.Errorf("%s of %s: got %d rows and %q, want %d and %q", reader, root, rows, messages, c.rows, c.message)
 					}
 				}
 			}
@@ -127,57 +127,57 @@ func checkFolders(t *testing.T, cases map[string]folderCase) {
 
 const twoLines = `{"n": 1}` + "\n" + `{"n": 2}` + "\n"
 
-func TestCopiesOfFiles(t *testing.T) {
-	archive, err := os.ReadFile(tarOf(t, "a.txt") + "/a.tar")
+func TestDuplicateFilesCauseWarning(t *testing.T) {
+	archive, err := os.ReadFile(writeTarWithNames(t, "a.txt") + "/a.tar")
 	if err != nil {
 		t.Fatal(err)
 	}
-	unpacked := filesWith(t, twoLines, "0.jsonl 0.jsonl.zst 1.jsonl.zst")
-	mnist := filesWith(t, "\x00\x00\x08\x03\x00\x00\x00\x01\x00\x00\x00\x01\x00\x00\x00\x01x", "a-images-idx3-ubyte a-images-idx3-ubyte.gz")
-	for name, text := range filesWith(t, "\x00\x00\x08\x01\x00\x00\x00\x01x", "a-labels-idx1-ubyte a-labels-idx1-ubyte.gz") {
+	unpacked := filesWithContent(t, twoLines, "0.jsonl 0.jsonl.zst 1.jsonl.zst")
+	mnist := filesWithContent(t, "\x00\x00\x08\x03\x00\x00\x00\x01\x00\x00\x00\x01\x00\x00\x00\x01x", "a-images-idx3-ubyte a-images-idx3-ubyte.gz")
+	for name, text := range filesWithContent(t, "\x00\x00\x08\x01\x00\x00\x00\x01x", "a-labels-idx1-ubyte a-labels-idx1-ubyte.gz") {
 		mnist[name] = text
 	}
 	checkFolders(t, map[string]folderCase{
-		"unpacked":         {files: unpacked, rows: 6, said: `/0.jsonl and /0.jsonl.zst .* duplicated; open '/\*.jsonl.zst'`},
+		"unpacked":         {files: unpacked, rows: 6, message: `/0.jsonl and /0.jsonl.zst .* duplicated; open '/\*.jsonl.zst'`},
 		"the cure":         {files: unpacked, path: "*.jsonl.zst", rows: 4},
-		"a pattern":        {files: unpacked, path: "*", rows: 6, said: "may be duplicated"},
+		"a pattern":        {files: unpacked, path: "*", rows: 6, message: "may be duplicated"},
 		"named":            {files: unpacked, path: "{0.jsonl,0.jsonl.zst}", rows: 4},
-		"two compressions": {files: filesWith(t, "n\n1\n", "0.csv.gz 0.csv.zst 1.csv 2.csv.gz"), rows: 4, said: "0.csv.gz and /0.csv.zst .*; move the copies elsewhere"},
-		"tgz":              {files: filesWith(t, string(archive), "0.tar 0.tgz"), rows: 2, said: "0.tar and /0.tgz"},
-		"two extensions":   {files: filesWith(t, twoLines, "0.json 0.jsonl"), rows: 4, said: "0.json and /0.jsonl"},
-		"mnist":            {files: mnist, rows: 2, said: `duplicated.*open '/\*.gz'`},
-		"other names":      {files: filesWith(t, twoLines, "0.jsonl 1.jsonl.gz a/b/0.jsonl.gz 0.1.jsonl"), rows: 8},
-		"folder below":     {files: filesWith(t, twoLines, "a.jsonl.gz unpacked/a.jsonl"), rows: 4, said: `/a.jsonl.gz and /unpacked/a.jsonl .* duplicated; open '/unpacked/\*.jsonl'`},
-		"folder above":     {files: filesWith(t, twoLines, "a.jsonl gz/a.jsonl.gz gz/b.jsonl.gz"), rows: 6, said: `duplicated; open '/gz/\*.jsonl.gz'`},
-		"not compressed":   {files: filesWith(t, twoLines, "a.jsonl more/a.jsonl b.jsonl.gz"), rows: 6},
-		"folders beside":   {files: filesWith(t, twoLines, "1/part-0.jsonl.gz 2/part-0.jsonl"), rows: 4},
-		"partitions":       {files: filesWith(t, twoLines, "day=1/part-0.jsonl.gz day=2/part-0.jsonl"), rows: 4},
-		"rotated":          {files: filesWith(t, twoLines, "a.jsonl 1/a.jsonl.gz 2/a.jsonl.gz"), rows: 6},
+		"two compressions": {files: filesWithContent(t, "n\n1\n", "0.csv.gz 0.csv.zst 1.csv 2.csv.gz"), rows: 4, message: "0.csv.gz and /0.csv.zst .*; move the copies elsewhere"},
+		"tgz":              {files: filesWithContent(t, string(archive), "0.tar 0.tgz"), rows: 2, message: "0.tar and /0.tgz"},
+		"two extensions":   {files: filesWithContent(t, twoLines, "0.json 0.jsonl"), rows: 4, message: "0.json and /0.jsonl"},
+		"mnist":            {files: mnist, rows: 2, message: `duplicated.*open '/\*.gz'`},
+		"other names":      {files: filesWithContent(t, twoLines, "0.jsonl 1.jsonl.gz a/b/0.jsonl.gz 0.1.jsonl"), rows: 8},
+		"folder below":     {files: filesWithContent(t, twoLines, "a.jsonl.gz unpacked/a.jsonl"), rows: 4, message: `/a.jsonl.gz and /unpacked/a.jsonl .* duplicated; open '/unpacked/\*.jsonl'`},
+		"folder above":     {files: filesWithContent(t, twoLines, "a.jsonl gz/a.jsonl.gz gz/b.jsonl.gz"), rows: 6, message: `duplicated; open '/gz/\*.jsonl.gz'`},
+		"not compressed":   {files: filesWithContent(t, twoLines, "a.jsonl more/a.jsonl b.jsonl.gz"), rows: 6},
+		"folders beside":   {files: filesWithContent(t, twoLines, "1/part-0.jsonl.gz 2/part-0.jsonl"), rows: 4},
+		"partitions":       {files: filesWithContent(t, twoLines, "day=1/part-0.jsonl.gz day=2/part-0.jsonl"), rows: 4},
+		"rotated":          {files: filesWithContent(t, twoLines, "a.jsonl 1/a.jsonl.gz 2/a.jsonl.gz"), rows: 6},
 	})
 }
 
-func TestFilesWithoutBytes(t *testing.T) {
+func TestZeroByteCompressedFilesAreReported(t *testing.T) {
 	withEmpty := func(empty, text, names string) map[string]string {
-		files := filesWith(t, text, names)
+		files := filesWithContent(t, text, names)
 		files[empty] = ""
 		return files
 	}
 	lines := withEmpty("1.jsonl.zst", twoLines, "0.jsonl.zst 2.jsonl.zst")
 	checkFolders(t, map[string]folderCase{
-		"zstd":           {files: lines, rows: 4, said: "/1.jsonl.zst.* has 0 bytes"},
-		"with SkipBad":   {files: lines, opts: shards.Options{SkipBad: 1}, rows: 4, said: "/1.jsonl.zst.* has 0 bytes"},
-		"named":          {files: lines, path: "{0,1}.jsonl.zst", rows: 2, said: "/1.jsonl.zst.* has 0 bytes"},
-		"first":          {files: withEmpty("0.csv.gz", "n\n1\n", "1.csv.gz"), rows: 1, said: "/0.csv.gz.* has 0 bytes"},
-		"text":           {files: withEmpty("1.txt.gz", "a b\n", "0.txt.gz"), rows: 1, said: "/1.txt.gz.* has 0 bytes"},
-		"gzip":           {files: withEmpty("1.jsonl.gzip", twoLines, "0.jsonl.gzip"), rows: 2, said: "/1.jsonl.gzip.* has 0 bytes"},
-		"another format": {files: withEmpty("1.parquet", twoLines, "0.jsonl"), rows: 2, said: "not read.*/1.parquet"},
+		"zstd":           {files: lines, rows: 4, message: "/1.jsonl.zst.* has 0 bytes"},
+		"with SkipBad":   {files: lines, opts: shards.Options{SkipBad: 1}, rows: 4, message: "/1.jsonl.zst.* has 0 bytes"},
+		"named":          {files: lines, path: "{0,1}.jsonl.zst", rows: 2, message: "/1.jsonl.zst.* has 0 bytes"},
+		"first":          {files: withEmpty("0.csv.gz", "n\n1\n", "1.csv.gz"), rows: 1, message: "/0.csv.gz.* has 0 bytes"},
+		"text":           {files: withEmpty("1.txt.gz", "a b\n", "0.txt.gz"), rows: 1, message: "/1.txt.gz.* has 0 bytes"},
+		"gzip":           {files: withEmpty("1.jsonl.gzip", twoLines, "0.jsonl.gzip"), rows: 2, message: "/1.jsonl.gzip.* has 0 bytes"},
+		"another format": {files: withEmpty("1.parquet", twoLines, "0.jsonl"), rows: 2, message: "not read.*/1.parquet"},
 		"not compressed": {files: withEmpty("1.jsonl", twoLines, "0.jsonl"), rows: 2},
 		"no rows":        {files: withEmpty("_SUCCESS", twoLines, "0.jsonl.gz"), rows: 2},
 	})
-	checkWarning(t, putFiles(t, t.TempDir(), lines), shards.Options{}, 4, "1.jsonl.zst is corrupt")
-	lines["3.jsonl.gz"] = compressedAs(t, ".gz", "")
+	checkWarning(t, writeFiles(t, t.TempDir(), lines), shards.Options{}, 4, "1.jsonl.zst is corrupt")
+	lines["3.jsonl.gz"] = compressByExtension(t, ".gz", "")
 	var bad []string
-	v, err := shards.Verify(putFiles(t, t.TempDir(), lines), nil, func(p shards.Problem) { bad = append(bad, p.File) })
+	v, err := shards.Verify(writeFiles(t, t.TempDir(), lines), nil, func(p shards.Problem) { bad = append(bad, p.File) })
 	if err != nil || v != (shards.Verified{Files: 4, Bad: 1, Rows: 4}) || !strings.HasSuffix(fmt.Sprint(bad), "/1.jsonl.zst]") {
 		t.Errorf("Verify = %+v, bad files %q, error %v; want 4 files and 4 rows, with only 1.jsonl.zst bad", v, bad, err)
 	}
@@ -185,7 +185,7 @@ func TestFilesWithoutBytes(t *testing.T) {
 
 // Opening a Zarr store, a Lance table or a similar directory causes an error or a warning, so that its metadata
 // files are not silently read as rows.
-func TestFilesOfOtherLibraries(t *testing.T) {
+func TestUnsupportedDirectoryLayoutsAreRecognized(t *testing.T) {
 	const object, binary = "{\n\"a\": 1\n}", "\x01\x00\x02\x00\x03\x00\x04\x00"
 	with := func(files map[string]string, text, names string) map[string]string {
 		for name := range strings.FieldsSeq(names) {
@@ -194,28 +194,28 @@ func TestFilesOfOtherLibraries(t *testing.T) {
 		return files
 	}
 	folder := func(objects, binaries string) map[string]string {
-		return with(filesWith(t, object, objects), strings.Repeat(binary, 10), binaries)
+		return with(filesWithContent(t, object, objects), strings.Repeat(binary, 10), binaries)
 	}
 	zarr := folder("zarr.json x/zarr.json", "x/c/0/0 x/c/1/0")
 	litdata := folder("index.json", "chunk-0-0.bin")
 	checkFolders(t, map[string]folderCase{
-		"zarr 3":         {files: zarr, said: "contains a Zarr store, whose files .such as /x/zarr.json"},
-		"zarr, pattern":  {files: zarr, path: "**/*.json", rows: 2, said: "belongs to a Zarr store"},
+		"zarr 3":         {files: zarr, message: "contains a Zarr store, whose files .such as /x/zarr.json"},
+		"zarr, pattern":  {files: zarr, path: "**/*.json", rows: 2, message: "belongs to a Zarr store"},
 		"zarr, named":    {files: zarr, path: "zarr.json", rows: 1},
-		"zarr 2":         {files: folder(".zgroup x/.zarray", "x/0.0 x/1.0"), said: "contains a Zarr store"},
-		"lance":          {files: folder("", "data/a.lance _versions/1.manifest"), said: "contains a Lance table"},
-		"litdata":        {files: litdata, said: "contains a litdata directory"},
-		"litdata tokens": {files: litdata, opts: shards.Options{Tokens: 20, TokenType: batch.Uint16}, rows: 2, said: "belongs to a litdata directory"},
-		"tfds":           {files: folder("a/1.0/dataset_info.json a/1.0/features.json", "a/1.0/a.array_record-00000-of-00001"), said: "contains a TFDS directory"},
-		"model":          {files: folder("config.json generation_config.json tokenizer.json", "model.safetensors"), said: "contains a model"},
-		"pickled model":  {files: folder("config.json", "pytorch_model.bin"), said: "contains a model"},
-		"beside rows":    {files: with(folder("tokens/tokenizer.json", ""), `[{"a": 2}]`, "data/0.json"), rows: 2, said: `/tokens/tokenizer.json: the file is read as rows.*open '/data/\*.json'`},
-		"unknown":        {files: folder("attributes.json", "0/0"), rows: 1, said: "come from /attributes.json, which may contain only metadata"},
+		"zarr 2":         {files: folder(".zgroup x/.zarray", "x/0.0 x/1.0"), message: "contains a Zarr store"},
+		"lance":          {files: folder("", "data/a.lance _versions/1.manifest"), message: "contains a Lance table"},
+		"litdata":        {files: litdata, message: "contains a litdata directory"},
+		"litdata tokens": {files: litdata, opts: shards.Options{Tokens: 20, TokenType: batch.Uint16}, rows: 2, message: "belongs to a litdata directory"},
+		"tfds":           {files: folder("a/1.0/dataset_info.json a/1.0/features.json", "a/1.0/a.array_record-00000-of-00001"), message: "contains a TFDS directory"},
+		"model":          {files: folder("config.json generation_config.json tokenizer.json", "model.safetensors"), message: "contains a model"},
+		"pickled model":  {files: folder("config.json", "pytorch_model.bin"), message: "contains a model"},
+		"beside rows":    {files: with(folder("tokens/tokenizer.json", ""), `[{"a": 2}]`, "data/0.json"), rows: 2, message: `/tokens/tokenizer.json: the file is read as rows.*open '/data/\*.json'`},
+		"unknown":        {files: folder("attributes.json", "0/0"), rows: 1, message: "come from /attributes.json, which may contain only metadata"},
 		"no marker":      {files: folder("vocab.json my_config.json features.json", ""), rows: 3},
 	})
 }
 
-func TestUnrelatedColumns(t *testing.T) {
+func TestFilesWithUnrelatedSchemasCauseWarning(t *testing.T) {
 	const document, attributes = `{"id": "a", "source": "s", "text": "t"}`, `{"id": "a", "source": "s", "attributes": {"x": 1}}`
 	const warning = "seem to belong to different tables"
 	type score struct {
@@ -236,20 +236,20 @@ func TestUnrelatedColumns(t *testing.T) {
 	dolma := map[string]string{"documents/0.jsonl": document, "attributes/a/0.jsonl": attributes}
 	onlyID := shards.Options{Columns: []string{"id"}}
 	checkFolders(t, map[string]folderCase{
-		"dolma":         {files: dolma, opts: onlyID, rows: 2, said: `/attributes/a/0.jsonl and /documents/0.jsonl .*\["attributes"\].*\["text"\]`},
-		"parquet":       {files: map[string]string{"a/0.parquet": parquetOf(t, text{"a", "t"}), "b/0.parquet": parquetOf(t, score{"a", 1})}, opts: onlyID, rows: 2, said: warning},
-		"csv":           {files: map[string]string{"orders.csv": "id,userId,sum\n1,a,2\n", "users.csv": "id,userId,age\n1,a,2\n"}, opts: onlyID, rows: 2, said: warning},
-		"keys between":  {files: jsonl(document, `{"id": "a"}`, attributes), opts: onlyID, rows: 3, said: warning},
+		"dolma":         {files: dolma, opts: onlyID, rows: 2, message: `/attributes/a/0.jsonl and /documents/0.jsonl .*\["attributes"\].*\["text"\]`},
+		"parquet":       {files: map[string]string{"a/0.parquet": encodeParquet(t, text{"a", "t"}), "b/0.parquet": encodeParquet(t, score{"a", 1})}, opts: onlyID, rows: 2, message: warning},
+		"csv":           {files: map[string]string{"orders.csv": "id,userId,sum\n1,a,2\n", "users.csv": "id,userId,age\n1,a,2\n"}, opts: onlyID, rows: 2, message: warning},
+		"keys between":  {files: jsonl(document, `{"id": "a"}`, attributes), opts: onlyID, rows: 3, message: warning},
 		"one more":      {files: jsonl(`{"id": 1}`, `{"id": 1, "a": 2}`, `{"id": 1, "a": 2, "b": 3}`), opts: onlyID, rows: 3},
 		"one each":      {files: jsonl(`{"id": 1, "text": "t", "a": 2}`, `{"id": 1, "text": "t", "b": 3, "c": 4}`), opts: onlyID, rows: 2},
 		"many numbers":  {files: jsonl(`{"id": 1, "x": 1, "y": 1, "a": 2}`, `{"id": 1, "x": 1, "y": 1, "b": 3}`), opts: onlyID, rows: 2},
 		"sensors":       {files: jsonl(`{"time": 1, "id": 1, "temp": 2.5, "battery": 3}`, `{"time": 1, "id": 1, "temp": 2.5, "rssi": 3}`), opts: shards.Options{Columns: []string{"id", "temp"}}, rows: 2},
 		"a label":       {files: jsonl(`{"id": 1, "label": 1, "width": 3, "height": 3}`, `{"id": 1, "label": 1, "score": 0.5, "by": "x"}`), opts: shards.Options{Columns: []string{"id", "label"}}, rows: 2},
-		"only a year":   {files: jsonl(`{"id": 1, "year": 1, "a": 1, "b": 1, "c": 1}`, `{"id": 1, "year": 1, "x": 1, "y": 1, "z": 1}`), opts: shards.Options{Columns: []string{"id", "year"}}, rows: 2, said: warning},
+		"only a year":   {files: jsonl(`{"id": 1, "year": 1, "a": 1, "b": 1, "c": 1}`, `{"id": 1, "year": 1, "x": 1, "y": 1, "z": 1}`), opts: shards.Options{Columns: []string{"id", "year"}}, rows: 2, message: warning},
 		"other members": {files: jsonl(`{"id": 1, "o": {"a": 2}}`, `{"id": 1, "o": {"b": 3}}`), opts: onlyID, rows: 2},
 	})
-	checkWarning(t, putFiles(t, t.TempDir(), dolma), shards.Options{Nulls: true}, 2, warning)
-	checkWarning(t, putFiles(t, t.TempDir(), dolma), shards.Options{Nulls: true, Columns: []string{"text"}}, 2, warning)
+	checkWarning(t, writeFiles(t, t.TempDir(), dolma), shards.Options{Nulls: true}, 2, warning)
+	checkWarning(t, writeFiles(t, t.TempDir(), dolma), shards.Options{Nulls: true, Columns: []string{"text"}}, 2, warning)
 	sparse := jsonl(`{"id": 1, "a": 1}`, `{"id": 1, "b": 1}`, `{"id": 1, "a": 1, "b": 1}`)
-	checkWarning(t, putFiles(t, t.TempDir(), sparse), shards.Options{Nulls: true}, 3, "")
+	checkWarning(t, writeFiles(t, t.TempDir(), sparse), shards.Options{Nulls: true}, 3, "")
 }

@@ -26,52 +26,52 @@ import (
 const partRows, partBytes = 8000, 66_000 // rows and cached size of each file that writeEqualParts writes
 
 // orderedTable pairs a table with the sampling order that was passed to its Follow method.
-type follower struct {
+type orderedTable struct {
 	*shards.Table
 	epoch func(epoch, skip int) iter.Seq[batch.Step]
 }
 
 // openWithStreamingOrder opens the dataset at path for one rank of a distributed job. The rank's streaming order
 // interleaves two files at a time, and takes 16 steps to finish them.
-func stream(t *testing.T, path string, opts shards.Options, rank, world int) follower {
+func openWithStreamingOrder(t *testing.T, path string, opts shards.Options, rank, world int) orderedTable {
 	t.Helper()
-	table, global := open(t, path, opts), 1024*world
+	table, global := mustOpen(t, path, opts), 1024*world
 	order := sampler.Distributed{Order: sampler.Streaming(table.Units(), global, 2*world), Global: global, Rank: rank, World: world}
 	if err := table.Follow(order.Batches().Epoch); err != nil {
 		t.Fatal(err)
 	}
-	return follower{table, order.Batches().Epoch}
+	return orderedTable{table, order.Batches().Epoch}
 }
 
 // steps returns the steps of the first two epochs.
-func (f follower) steps() []batch.Step {
+func (f orderedTable) steps() []batch.Step {
 	return slices.AppendSeq(slices.Collect(f.epoch(0, 0)), f.epoch(1, 0))
 }
 
 // writeEqualParts writes n IDX files of partRows rows each, and returns their directory.
 func writeEqualParts(t *testing.T, n int) string {
-	return writeParts(t, slices.Repeat([]int{partRows}, n)...)
+	return writeIDXFiles(t, slices.Repeat([]int{partRows}, n)...)
 }
 
 // checkCacheSizeLimit waits until all background goroutines are blocked. It then checks that the cache is within
 // opts.CacheSize, and that no evicted file is still open or mapped.
-func checkBudget(t *testing.T, opts shards.Options) {
+func checkCacheSizeLimit(t *testing.T, opts shards.Options) {
 	t.Helper()
 	synctest.Wait()
-	if size := sizeOf(opts.Cache); size > opts.CacheSize {
+	if size := dirSize(opts.Cache); size > opts.CacheSize {
 		t.Fatalf("the cache has %d bytes, its budget is %d", size, opts.CacheSize)
 	}
-	if i := slices.IndexFunc(held(t, opts.Cache), func(name string) bool { return strings.Contains(name, "deleted") }); i >= 0 {
-		t.Fatalf("an evicted file still takes space: %s", held(t, opts.Cache)[i])
+	if i := slices.IndexFunc(openFilesUnder(t, opts.Cache), func(name string) bool { return strings.Contains(name, "deleted") }); i >= 0 {
+		t.Fatalf("an evicted file still takes space: %s", openFilesUnder(t, opts.Cache)[i])
 	}
 }
 
 // A sampling order that keeps refetching evicted data causes a warning that reading is slow. Follow accepts this
 // order because the data for its first steps fits in the cache.
-func TestShuffleThatRefetchesWarns(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestCacheThrashingCausesWarning(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	var warned atomic.Bool
-	table := open(t, writeEqualParts(t, 24), shards.Options{Cache: t.TempDir(), CacheSize: 10 * partBytes, Warn: func(message string) {
+	table := mustOpen(t, writeEqualParts(t, 24), shards.Options{Cache: t.TempDir(), CacheSize: 10 * partBytes, Warn: func(message string) {
 		warned.CompareAndSwap(false, strings.Contains(message, "reading is slow"))
 	}})
 	epoch := func(epoch, skip int) iter.Seq[batch.Step] {
@@ -97,22 +97,22 @@ func TestShuffleThatRefetchesWarns(t *testing.T) {
 
 // Three tables that share a cache stay within its size limit together. They read in turn, like synchronized ranks,
 // but at different rates. A warning is expected only if the cache is smaller than their combined working set.
-func TestOneBudgetForAll(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestTablesShareCacheSizeLimit(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	a, b := writeEqualParts(t, 12), writeEqualParts(t, 6)
 	for _, parts := range []int64{4, 10} { // the combined working set is 6 parts
 		synctest.Test(t, func(t *testing.T) {
 			var warned atomic.Bool
 			opts := shards.Options{Cache: t.TempDir(), CacheSize: parts*partBytes + partBytes/2, Warn: func(string) { warned.Store(true) }}
-			tables := []follower{stream(t, a, opts, 0, 2), stream(t, a, opts, 1, 2), stream(t, b, opts, 0, 1)}
+			tables := []orderedTable{openWithStreamingOrder(t, a, opts, 0, 2), openWithStreamingOrder(t, a, opts, 1, 2), openWithStreamingOrder(t, b, opts, 0, 1)}
 			steps := [][]batch.Step{tables[0].steps(), tables[1].steps(), tables[2].steps()}
-			for turn := range sized(60, 24) {
+			for turn := range fullOrShort(60, 24) {
 				for i, every := range []int{1, 2, 10} {
 					if turn%every == 0 {
-						checkRows(t, tables[i].Table, steps[i][turn/every])
+						checkIDXRows(t, tables[i].Table, steps[i][turn/every])
 					}
 				}
-				checkBudget(t, opts)
+				checkCacheSizeLimit(t, opts)
 			}
 			if warned.Load() != (parts < 6) {
 				t.Errorf("cache of %d parts: warned = %t, want a warning only below 6 parts", parts, warned.Load())
@@ -123,8 +123,8 @@ func TestOneBudgetForAll(t *testing.T) {
 
 // Four ranks share a cache, and each needs a large fraction of it for a single batch. They neither deadlock nor
 // exceed the cache size limit.
-func TestRanksCompete(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestRanksSharingSmallCacheDoNotDeadlock(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	dir := writeEqualParts(t, 16)
 	opts := shards.Options{Cache: t.TempDir(), CacheSize: 9 * partBytes / 2, Warn: func(message string) {
 		if strings.Contains(message, "exceeding its size limit") {
@@ -133,12 +133,12 @@ func TestRanksCompete(t *testing.T) {
 	}}
 	var readers sync.WaitGroup
 	for rank := range 4 {
-		f := stream(t, dir, opts, rank, 4)
+		f := openWithStreamingOrder(t, dir, opts, rank, 4)
 		for worker := range 2 {
 			readers.Go(func() {
 				for i, step := range f.steps() {
 					if i%2 == worker {
-						checkRows(t, f.Table, step)
+						checkIDXRows(t, f.Table, step)
 					}
 				}
 			})
@@ -149,60 +149,60 @@ func TestRanksCompete(t *testing.T) {
 
 // When one dataset fills the cache, its data is evicted to make space for a second dataset. Both datasets remain
 // readable.
-func TestCompleteTableGivesRoom(t *testing.T) {
+func TestFullyCachedTableCanBeEvicted(t *testing.T) {
 	a, b := writeEqualParts(t, 6), writeEqualParts(t, 6)
 	synctest.Test(t, func(t *testing.T) {
 		opts := shards.Options{Cache: t.TempDir(), CacheSize: 13 * partBytes / 2}
-		first, second := stream(t, a, opts, 0, 1), stream(t, b, opts, 0, 1)
+		first, second := openWithStreamingOrder(t, a, opts, 0, 1), openWithStreamingOrder(t, b, opts, 0, 1)
 		for step := range first.epoch(0, 0) {
-			checkRows(t, first.Table, step)
-			checkRows(t, second.Table, step)
-			checkBudget(t, opts)
+			checkIDXRows(t, first.Table, step)
+			checkIDXRows(t, second.Table, step)
+			checkCacheSizeLimit(t, opts)
 		}
 	})
 }
 
 // The cache evicts data left by an earlier run before data that the current rank needs. The rank can therefore read
 // its second epoch after the source files are deleted.
-func TestShareStays(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestEarlierRunsAreEvictedFirst(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	dir := writeEqualParts(t, 12)
 	opts := shards.Options{Cache: t.TempDir(), CacheSize: 17 * partBytes / 2}
 	for rank := range 2 {
-		f := stream(t, dir, opts, rank, 2)
+		f := openWithStreamingOrder(t, dir, opts, rank, 2)
 		for _, step := range f.steps() {
 			if rank == 1 && step.Epoch == 1 {
 				os.RemoveAll(dir)
 			}
-			checkRows(t, f.Table, step)
+			checkIDXRows(t, f.Table, step)
 		}
 		f.Close()
 	}
 }
 
-func TestFewPartsAreMapped(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestCacheRespectsMappedFileLimit(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	t.Cleanup(shards.SetMaxFiles(16))
 	dir, opts := writeEqualParts(t, 16), shards.Options{Cache: t.TempDir()}
 	synctest.Test(t, func(t *testing.T) {
-		f := stream(t, dir, opts, 0, 1)
+		f := openWithStreamingOrder(t, dir, opts, 0, 1)
 		for step := range f.epoch(0, 0) {
-			checkRows(t, f.Table, step)
+			checkIDXRows(t, f.Table, step)
 		}
 		synctest.Wait()
-		if names, size := held(t, opts.Cache), sizeOf(opts.Cache); len(names) > 16 || size < 16*8*partRows {
+		if names, size := openFilesUnder(t, opts.Cache), dirSize(opts.Cache); len(names) > 16 || size < 16*8*partRows {
 			t.Errorf("the cache has %d bytes, and these files are open: %q", size, names)
 		}
-		if f.Close(); len(held(t, opts.Cache)) > 0 {
-			t.Errorf("after Close: %q", held(t, opts.Cache))
+		if f.Close(); len(openFilesUnder(t, opts.Cache)) > 0 {
+			t.Errorf("after Close: %q", openFilesUnder(t, opts.Cache))
 		}
 	})
 }
 
 // Prefetching looks past steps that read no rows from the table. Empty steps are common in a mixture, where most
 // steps may read from other datasets.
-func TestFetchAheadOverEmptySteps(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestPrefetchLooksPastEmptySteps(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	dir, opts := writeEqualParts(t, 8), shards.Options{Cache: t.TempDir()}
 	stepAt := func(epoch, i int) batch.Step {
 		if i%100 != 0 {
@@ -211,7 +211,7 @@ func TestFetchAheadOverEmptySteps(t *testing.T) {
 		return batch.Step{Epoch: epoch, Index: i, Samples: []int{(epoch%2*4 + i/100) * partRows}}
 	}
 	synctest.Test(t, func(t *testing.T) {
-		table := open(t, dir, opts)
+		table := mustOpen(t, dir, opts)
 		err := table.Follow(func(epoch, skip int) iter.Seq[batch.Step] {
 			return func(yield func(batch.Step) bool) {
 				for i := skip; i < 400 && yield(stepAt(epoch, i)); i++ {
@@ -222,9 +222,9 @@ func TestFetchAheadOverEmptySteps(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, want := range [][2]int{{1, 1}, {3, 4}, {4, 4}, {4, 4}} { // nothing is prefetched for the next epoch
-			checkRows(t, table, stepAt(0, 100*i))
+			checkIDXRows(t, table, stepAt(0, 100*i))
 			synctest.Wait()
-			if n := len(matches(t, opts.Cache, "*", "*", "shards")); n < want[0] || n > want[1] {
+			if n := len(mustGlob(t, opts.Cache, "*", "*", "shards")); n < want[0] || n > want[1] {
 				t.Errorf("after %d parts were read, %d are decoded, want %v", i+1, n, want)
 			}
 		}
@@ -232,13 +232,13 @@ func TestFetchAheadOverEmptySteps(t *testing.T) {
 }
 
 // Tables that share a cache download a shard only once, even if the Read that started the download is canceled.
-func TestSharedShard(t *testing.T) {
-	defer shards.SetSmall(0)()
-	server := testserver.Dir(t, writeParts(t, 50_000, 50_000))
+func TestSharedShardIsDownloadedOnce(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
+	server := testserver.Dir(t, writeIDXFiles(t, 50_000, 50_000))
 	opts := shards.Options{Cache: t.TempDir()}
 	var tables []*shards.Table
 	for range 4 {
-		tables = append(tables, open(t, server.URL+"/{000..001}.idx", opts))
+		tables = append(tables, mustOpen(t, server.URL+"/{000..001}.idx", opts))
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	resume := make(chan struct{})
@@ -251,12 +251,12 @@ func TestSharedShard(t *testing.T) {
 	}
 	var readers sync.WaitGroup
 	for _, table := range tables {
-		readers.Go(func() { checkRows(t, table, batch.Step{Samples: []int{1}}) })
+		readers.Go(func() { checkIDXRows(t, table, batch.Step{Samples: []int{1}}) })
 	}
 	close(resume)
 	readers.Wait()
 	together := len(server.Requests(""))
-	checkRows(t, tables[0], batch.Step{Samples: []int{50_000}})
+	checkIDXRows(t, tables[0], batch.Step{Samples: []int{50_000}})
 	if alone := len(server.Requests("")) - together; alone != together {
 		t.Errorf("4 tables take %d requests for a shard, one takes %d", together, alone)
 	}
@@ -272,7 +272,7 @@ func BenchmarkShare(b *testing.B) {
 		}
 	}
 	for name, small := range map[string]int64{"share": 0, "complete": 1 << 40} {
-		defer shards.SetSmall(small)()
+		defer shards.SetMaxEagerBytes(small)()
 		table, err := shards.Open(dir, shards.Options{Cache: b.TempDir()})
 		if err != nil {
 			b.Fatal(err)

@@ -14,7 +14,7 @@ import (
 
 // writeUserFiles creates the named files under dir, to simulate files that belong to the user. At the end of the
 // test, it checks that they are unchanged.
-func plant(t *testing.T, dir string, names ...string) {
+func writeUserFiles(t *testing.T, dir string, names ...string) {
 	t.Helper()
 	const text = `{"source": "mine", "parts": [{"dir": "a"}]}`
 	for _, name := range names {
@@ -31,7 +31,7 @@ func plant(t *testing.T, dir string, names ...string) {
 }
 
 // mustGlob joins the elements of pattern into a path, and returns the names of the matching files.
-func matches(t *testing.T, pattern ...string) []string {
+func mustGlob(t *testing.T, pattern ...string) []string {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(pattern...))
 	if err != nil {
@@ -42,26 +42,26 @@ func matches(t *testing.T, pattern ...string) []string {
 
 // newCacheEntry writes a small dataset and decodes it into a new cache. It returns the directories of the dataset,
 // the cache and the cache entry.
-func newEntry(t *testing.T) (data, cache, entry string) {
+func newCacheEntry(t *testing.T) (data, cache, entry string) {
 	t.Helper()
-	data, cache = writeParts(t, 3), t.TempDir()
-	open(t, data, shards.Options{Cache: cache}).Close()
-	return data, cache, matches(t, cache, "idx-*")[0]
+	data, cache = writeIDXFiles(t, 3), t.TempDir()
+	mustOpen(t, data, shards.Options{Cache: cache}).Close()
+	return data, cache, mustGlob(t, cache, "idx-*")[0]
 }
 
-func TestEvictionKeepsForeignFiles(t *testing.T) {
-	_, cache, entry := newEntry(t)
-	_, _, elsewhere := newEntry(t)
-	plant(t, cache, "experiment/about.json", "csv-exports-december/a.csv", "csv-0123456789abcdef/about.json",
+func TestCacheEvictionPreservesUserFiles(t *testing.T) {
+	_, cache, entry := newCacheEntry(t)
+	_, _, elsewhere := newCacheEntry(t)
+	writeUserFiles(t, cache, "experiment/about.json", "csv-exports-december/a.csv", "csv-0123456789abcdef/about.json",
 		"csv-1123456789abcdef/a.csv", "csv-2123456789abcdef/CACHEDIR.TAG", "datasets-0123456789abcdef/about.json")
-	plant(t, entry, "notes.txt", "00000/shards/mine.arrow", "mine/index.json")
+	writeUserFiles(t, entry, "notes.txt", "00000/shards/mine.arrow", "mine/index.json")
 	link, backup := filepath.Join(cache, filepath.Base(elsewhere)), filepath.Join(cache, "backup")
 	if err := errors.Join(os.Symlink(elsewhere, link), os.Symlink(filepath.Join(elsewhere, "00000"), filepath.Join(entry, "00001")), os.CopyFS(backup, os.DirFS(elsewhere))); err != nil {
 		t.Fatal(err)
 	}
-	open(t, writeParts(t, 4), shards.Options{Cache: cache, CacheSize: 1})
+	mustOpen(t, writeIDXFiles(t, 4), shards.Options{Cache: cache, CacheSize: 1})
 	for dir, want := range map[string]int{entry: 0, link: 1, backup: 1} {
-		if got := matches(t, dir, "00000", "shards", "part-*"); len(got) != want {
+		if got := mustGlob(t, dir, "00000", "shards", "part-*"); len(got) != want {
 			t.Errorf("%s has the shards %q, want %d", dir, got, want)
 		}
 	}
@@ -69,30 +69,30 @@ func TestEvictionKeepsForeignFiles(t *testing.T) {
 
 // A cache entry can be evicted even if it lacks CACHEDIR.TAG and about.json. The first release wrote no CACHEDIR.TAG,
 // and left no about.json if the process was killed.
-func TestEvictionOfUntaggedEntries(t *testing.T) {
+func TestUntaggedCacheEntriesAreEvicted(t *testing.T) {
 	for _, without := range []string{"", "CACHEDIR.TAG", "CACHEDIR.TAG about.json"} {
-		_, cache, entry := newEntry(t)
+		_, cache, entry := newCacheEntry(t)
 		for name := range strings.FieldsSeq(without) {
 			if err := errors.Join(os.RemoveAll(filepath.Join(entry, name)), os.Chtimes(entry, time.Time{}, time.Unix(1e9, 0))); err != nil {
 				t.Fatal(err)
 			}
 		}
-		open(t, writeParts(t, 4), shards.Options{Cache: cache, CacheSize: 1})
-		if matches(t, entry) != nil {
-			t.Errorf("without %q, the entry stays with %q", without, matches(t, entry, "*"))
+		mustOpen(t, writeIDXFiles(t, 4), shards.Options{Cache: cache, CacheSize: 1})
+		if mustGlob(t, entry) != nil {
+			t.Errorf("without %q, the entry stays with %q", without, mustGlob(t, entry, "*"))
 		}
 	}
 }
 
-func TestRepairKeepsForeignFiles(t *testing.T) {
+func TestCacheRepairPreservesUserFiles(t *testing.T) {
 	for _, part := range []string{"00000/shards", "columns"} {
-		data, cache, entry := newEntry(t)
+		data, cache, entry := newCacheEntry(t)
 		dir := filepath.Join(entry, part)
 		if err := errors.Join(os.Truncate(filepath.Join(dir, "part-00000.arrow"), 9), os.WriteFile(filepath.Join(dir, "notes"), nil, 0o666)); err != nil {
 			t.Fatal(err)
 		}
-		checkRows(t, open(t, data, shards.Options{Cache: cache}), batch.Step{Samples: []int{2, 0}})
-		if got := matches(t, dir+".kept-*", "*"); len(got) != 1 || filepath.Base(got[0]) != "notes" {
+		checkIDXRows(t, mustOpen(t, data, shards.Options{Cache: cache}), batch.Step{Samples: []int{2, 0}})
+		if got := mustGlob(t, dir+".kept-*", "*"); len(got) != 1 || filepath.Base(got[0]) != "notes" {
 			t.Errorf("%s: preserved files = %q, want only notes", part, got)
 		}
 	}
@@ -100,10 +100,10 @@ func TestRepairKeepsForeignFiles(t *testing.T) {
 
 // CACHEDIR.TAG is written to the directories that the cache creates, but not to an existing directory that the user
 // passes as Options.Cache.
-func TestCacheTag(t *testing.T) {
-	data, users, entry := newEntry(t)
+func TestCacheTagIsWrittenOnlyToNewDirectories(t *testing.T) {
+	data, users, entry := newCacheEntry(t)
 	ours := filepath.Join(t.TempDir(), "new")
-	open(t, data, shards.Options{Cache: ours})
+	mustOpen(t, data, shards.Options{Cache: ours})
 	for dir, want := range map[string]bool{users: false, entry: true, ours: true} {
 		if text, _ := os.ReadFile(filepath.Join(dir, "CACHEDIR.TAG")); strings.HasPrefix(string(text), "Signature: 8a477f597d28d172789f06886806bc55") != want {
 			t.Errorf("%s has the tag %q", dir, text)
@@ -111,27 +111,27 @@ func TestCacheTag(t *testing.T) {
 	}
 }
 
-func TestJoinKeepsFiles(t *testing.T) {
+func TestJoinDoesNotOverwriteExistingFiles(t *testing.T) {
 	for _, name := range []string{"part-00001.arrow", "index.json"} {
-		dir, table := t.TempDir(), small(10).write(t, 4, 0)
-		plant(t, dir, name)
+		dir, table := t.TempDir(), newImageTable(10).write(t, 4, 0)
+		writeUserFiles(t, dir, name)
 		if err := shards.Join(dir, table); !errors.Is(err, os.ErrExist) || !strings.Contains(err.Error(), name) {
 			t.Fatalf("Join over %s: %v", name, err)
 		}
-		open(t, table, shards.Options{Checksums: true}) // the failed Join must not have moved any shards
+		mustOpen(t, table, shards.Options{Checksums: true}) // the failed Join must not have moved any shards
 	}
 }
 
 // For a dataset without categorical columns, Categories returns nil with both a cold and a warm cache. The processes
 // of a distributed conversion compare their categories, and only the first process sees a cold cache.
-func TestCategoriesAreTheSameFromTheCache(t *testing.T) {
+func TestCategoriesMatchWithColdAndWarmCache(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "data.index")
 	opts := shards.Options{Cache: t.TempDir()}
-	if _, err := shards.WriteIndex(writeParts(t, 3), file, shards.IndexOptions{Options: opts}); err != nil {
+	if _, err := shards.WriteIndex(writeIDXFiles(t, 3), file, shards.IndexOptions{Options: opts}); err != nil {
 		t.Fatal(err)
 	}
 	for _, cache := range []string{"cold", "warm"} {
-		if got := open(t, file, opts).Categories(); got != nil {
+		if got := mustOpen(t, file, opts).Categories(); got != nil {
 			t.Errorf("%s cache: Categories() = %#v, want nil", cache, got)
 		}
 	}

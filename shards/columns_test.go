@@ -16,7 +16,7 @@ import (
 )
 
 // writeParquetValues writes a Parquet file with the columns ID and V. Each value is in a separate row group.
-func writeValues[T any](t *testing.T, name string, values ...T) {
+func writeParquetValues[T any](t *testing.T, name string, values ...T) {
 	t.Helper()
 	type row struct {
 		ID int64
@@ -32,7 +32,7 @@ func writeValues[T any](t *testing.T, name string, values ...T) {
 }
 
 // readInt64Column reads the given rows from table, and returns the values in the named column as int64.
-func integersIn(t *testing.T, table *shards.Table, column string, rows ...int) []int64 {
+func readInt64Column(t *testing.T, table *shards.Table, column string, rows ...int) []int64 {
 	t.Helper()
 	b, err := table.Read(t.Context(), batch.Step{Samples: rows})
 	if err != nil {
@@ -44,24 +44,24 @@ func integersIn(t *testing.T, table *shards.Table, column string, rows ...int) [
 
 // When a file is decoded lazily, its column types are fixed at Open. A later row group with an incompatible shape
 // makes Read fail, but only if the affected column is selected.
-func TestLateFault(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestLazyDecodingReportsTypeMismatchOnRead(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	defer func(old int64) { cache.MaxResolveBytes = old }(cache.MaxResolveBytes)
 	cache.MaxResolveBytes = 0
 	type item struct{ X []int64 }
 	name, dir := filepath.Join(t.TempDir(), "a.parquet"), t.TempDir()
-	writeValues(t, name, []item{{[]int64{1, 2}}}, []item{{[]int64{3}}})
-	table := open(t, name, shards.Options{Cache: dir, Columns: []string{"ID"}})
-	if got := integersIn(t, table, "ID", 1, 0); !slices.Equal(got, []int64{1, 0}) || !slices.Equal(table.Rows(), []int{1, 1}) {
+	writeParquetValues(t, name, []item{{[]int64{1, 2}}}, []item{{[]int64{3}}})
+	table := mustOpen(t, name, shards.Options{Cache: dir, Columns: []string{"ID"}})
+	if got := readInt64Column(t, table, "ID", 1, 0); !slices.Equal(got, []int64{1, 0}) || !slices.Equal(table.Rows(), []int{1, 1}) {
 		t.Errorf("IDs = %v, shard sizes = %v; want [1 0] and [1 1]", got, table.Rows())
 	}
-	if _, err := open(t, name, shards.Options{Cache: dir}).Read(t.Context(), batch.Step{Samples: []int{1}}); err == nil || !strings.Contains(err.Error(), `row group 1: column "V.X"`) {
+	if _, err := mustOpen(t, name, shards.Options{Cache: dir}).Read(t.Context(), batch.Step{Samples: []int{1}}); err == nil || !strings.Contains(err.Error(), `row group 1: column "V.X"`) {
 		t.Errorf("with all columns: %v", err)
 	}
 }
 
-func TestCategoriesOfSplits(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestCategoryCodesAreConsistentAcrossSplits(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	for _, c := range []struct{ train, other, path, split string }{
 		{"train.parquet", "test.parquet", "", "test"},
 		{"train/0.parquet", "val/0.parquet", "val", ""},
@@ -74,12 +74,12 @@ func TestCategoriesOfSplits(t *testing.T) {
 			if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
 				t.Fatal(err)
 			}
-			writeValues(t, name, values...)
+			writeParquetValues(t, name, values...)
 		}
 		opts := shards.Options{Cache: t.TempDir(), Split: c.split, Types: map[string]string{"V": "category"}, Warn: func(s string) { t.Error(s) }}
 		for range 2 { // the second iteration reads from the cache
-			table := open(t, filepath.Join(dir, c.path), opts)
-			if got := fmt.Sprint(integersIn(t, table, "V", 0, 1), table.Columns()[1].Classes); got != "[2 1] [a b c]" {
+			table := mustOpen(t, filepath.Join(dir, c.path), opts)
+			if got := fmt.Sprint(readInt64Column(t, table, "V", 0, 1), table.Columns()[1].Classes); got != "[2 1] [a b c]" {
 				t.Errorf("%s: codes and categories = %s, want [2 1] [a b c]", c.other, got)
 			}
 		}

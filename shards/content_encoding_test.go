@@ -19,24 +19,24 @@ import (
 )
 
 // encodingMode specifies how a mock bucket compresses its objects in storage and in HTTP responses.
-type encoding string
+type encodingMode string
 
 const (
-	asStored     encoding = "plain"
-	gzipped      encoding = "gzipped"      // stores gzipped objects, and sends them with Content-Encoding: gzip
-	transcoded   encoding = "transcoded"   // decompresses gzipped objects unless the client accepts gzip
-	rangeless    encoding = "rangeless"    // like transcoded, but always ignores the Range header
-	decompressed encoding = "decompressed" // decompresses gzipped objects for every client
-	compressing  encoding = "compressing"  // compresses plain objects if the client accepts gzip
+	asStored     encodingMode = "plain"
+	gzipped      encodingMode = "gzipped"      // stores gzipped objects, and sends them with Content-Encoding: gzip
+	transcoded   encodingMode = "transcoded"   // decompresses gzipped objects unless the client accepts gzip
+	rangeless    encodingMode = "rangeless"    // like transcoded, but always ignores the Range header
+	decompressed encodingMode = "decompressed" // decompresses gzipped objects for every client
+	compressing  encodingMode = "compressing"  // compresses plain objects if the client accepts gzip
 )
 
 // bucketURLs contains the s3:// URL and the HTTP URL of a mock bucket.
-type bucket struct{ url, web string }
+type bucketURLs struct{ url, web string }
 
 // gzipWriters pools gzip writers, because each new writer allocates about 1 MB.
 var gzipWriters = sync.Pool{New: func() any { return gzip.NewWriter(nil) }}
 
-func gzipOf(content []byte) []byte {
+func gzipCompress(content []byte) []byte {
 	var packed bytes.Buffer
 	z := gzipWriters.Get().(*gzip.Writer)
 	defer gzipWriters.Put(z)
@@ -47,12 +47,12 @@ func gzipOf(content []byte) []byte {
 }
 
 // startMockBucket starts a mock S3 server that serves the files in dir with the content encoding e.
-func newBucket(t *testing.T, dir string, e encoding) bucket {
+func startMockBucket(t *testing.T, dir string, e encodingMode) bucketURLs {
 	objects := new(testserver.Bucket)
 	server := testserver.StartS3(t, objects)
 	packed := e != asStored && e != compressing
 	plain, tags := map[string][]byte{}, map[string]string{} // keyed by URL path
-	for _, key := range filesBelow(t, dir) {
+	for _, key := range listFilesRecursively(t, dir) {
 		content, err := os.ReadFile(filepath.Join(dir, key))
 		if err != nil {
 			t.Fatal(err)
@@ -60,7 +60,7 @@ func newBucket(t *testing.T, dir string, e encoding) bucket {
 		path := "/" + objects.Name + "/" + key
 		plain[path] = content
 		if packed {
-			content = gzipOf(content)
+			content = gzipCompress(content)
 		}
 		objects.Put(key, content)
 		tags[path] = fmt.Sprintf(`W/"%x"`, md5.Sum(content))
@@ -73,7 +73,7 @@ func newBucket(t *testing.T, dir string, e encoding) bucket {
 			return w
 		case e == compressing && accepts:
 			w.Header().Set("Content-Encoding", "gzip")
-			content = gzipOf(content)
+			content = gzipCompress(content)
 			fallthrough
 		case e == decompressed, !accepts && (e == transcoded || e == rangeless):
 			w.Header().Set("ETag", tags[r.URL.Path])
@@ -88,10 +88,10 @@ func newBucket(t *testing.T, dir string, e encoding) bucket {
 		}
 		return w
 	})
-	return bucket{"s3://" + objects.Name + "/", server.URL + "/" + objects.Name + "/"}
+	return bucketURLs{"s3://" + objects.Name + "/", server.URL + "/" + objects.Name + "/"}
 }
 
-func TestContentEncoding(t *testing.T) {
+func TestContentEncodingDoesNotAffectRows(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes long with the race detector")
 	}
@@ -101,10 +101,10 @@ func TestContentEncoding(t *testing.T) {
 		fmt.Fprintf(&large, "{\"hash\":\"%x\"}\n", md5.Sum(fmt.Append(nil, i)))
 	}
 	dirs := map[string]string{
-		"large":    putFiles(t, t.TempDir(), map[string]string{"a.jsonl": large.String(), "c.jsonl.zst": string(zstdOf(t, []byte(`{"hash":"z"}`)))}),
-		"parquet":  putFiles(t, t.TempDir(), numberedFiles(t, ".parquet", 2)),
-		"captions": writeMedia(t, map[string]string{"1.wav": "", "1.txt": "one", "2.wav": "", "2.txt": "two"}),
-		"tokens":   putFiles(t, t.TempDir(), map[string]string{"train.bin": strings.Repeat("\x01\x10\x02\x20", 1024)}),
+		"large":    writeFiles(t, t.TempDir(), map[string]string{"a.jsonl": large.String(), "c.jsonl.zst": string(zstdCompress(t, []byte(`{"hash":"z"}`)))}),
+		"parquet":  writeFiles(t, t.TempDir(), numberedFiles(t, ".parquet", 2)),
+		"captions": writeMediaFiles(t, map[string]string{"1.wav": "", "1.txt": "one", "2.wav": "", "2.txt": "two"}),
+		"tokens":   writeFiles(t, t.TempDir(), map[string]string{"train.bin": strings.Repeat("\x01\x10\x02\x20", 1024)}),
 	}
 	formats := []string{"csv", "jsonl", "npy", "idx", "images", "described/jsonl", "webdataset", "tfrecord", "mds/plain"}
 	for _, name := range long.Pick(t, formats, formats[:1]) {
@@ -112,21 +112,21 @@ func TestContentEncoding(t *testing.T) {
 	}
 	opts := shards.Options{Nulls: true}
 	for name, dir := range dirs {
-		names := filesBelow(t, dir)
+		names := listFilesRecursively(t, dir)
 		named := strings.Join(names, ",")
 		if len(names) > 1 {
 			named = "{" + named + "}"
 		}
-		ofDir, ofNamed := mustContent(t, dir, opts), mustContent(t, dir+"/"+named, opts)
-		for _, e := range []encoding{gzipped, transcoded, rangeless, decompressed, compressing} {
+		ofDir, ofNamed := mustSummarizeDataset(t, dir, opts), mustSummarizeDataset(t, dir+"/"+named, opts)
+		for _, e := range []encodingMode{gzipped, transcoded, rangeless, decompressed, compressing} {
 			if (e == rangeless || e == compressing) && name != "large" && name != "parquet" {
 				continue
 			}
 			t.Run(name+"/"+string(e), func(t *testing.T) {
-				b := newBucket(t, dir, e)
+				b := startMockBucket(t, dir, e)
 				index := writeIndex(t, b.url, filepath.Join(t.TempDir(), "remote.index"), opts)
-				hasContent(t, ofDir, opts, b.url, index)
-				hasContent(t, ofNamed, opts, b.url+named, b.web+named)
+				checkSummary(t, ofDir, opts, b.url, index)
+				checkSummary(t, ofNamed, opts, b.url+named, b.web+named)
 			})
 		}
 	}
@@ -134,29 +134,29 @@ func TestContentEncoding(t *testing.T) {
 
 // A .gz file that is also stored with Content-Encoding: gzip is read correctly, whether or not the server
 // decompresses it.
-func TestEncodingInName(t *testing.T) {
+func TestGzipFileWithGzipContentEncoding(t *testing.T) {
 	text := strings.Repeat("{\"x\":1}\n", 100)
-	dir := putFiles(t, t.TempDir(), map[string]string{"a.jsonl.gz": text, "b.jsonl.gz": text})
-	for _, e := range thinned([]encoding{gzipped, transcoded, decompressed}) {
-		b := newBucket(t, dir, e)
+	dir := writeFiles(t, t.TempDir(), map[string]string{"a.jsonl.gz": text, "b.jsonl.gz": text})
+	for _, e := range subsampleIfShort([]encodingMode{gzipped, transcoded, decompressed}) {
+		b := startMockBucket(t, dir, e)
 		for _, path := range []string{b.url, b.url + "{a,b}.jsonl.gz", b.web + "{a,b}.jsonl.gz"} {
 			checkWarning(t, path, shards.Options{}, 200, "")
 		}
 	}
 }
 
-func TestEncodedShards(t *testing.T) {
-	dir := ragged(20).write(t, 7, 3)
-	want := mustContent(t, newBucket(t, dir, asStored).url, shards.Options{})
-	for _, e := range []encoding{gzipped, transcoded, decompressed} {
-		b := newBucket(t, dir, e)
-		hasContent(t, want, shards.Options{}, b.url, b.web+"index.json")
+func TestReadShardsWithGzipContentEncoding(t *testing.T) {
+	dir := newRaggedTable(20).write(t, 7, 3)
+	want := mustSummarizeDataset(t, startMockBucket(t, dir, asStored).url, shards.Options{})
+	for _, e := range []encodingMode{gzipped, transcoded, decompressed} {
+		b := startMockBucket(t, dir, e)
+		checkSummary(t, want, shards.Options{}, b.url, b.web+"index.json")
 	}
 }
 
 // Without a Content-Length header, a truncated download can be detected only when a second download is longer.
 // Reading must then fail with an error that mentions truncation.
-func TestUnsizedFileThatChanges(t *testing.T) {
+func TestTruncationIsDetectedWithoutContentLength(t *testing.T) {
 	var gets atomic.Int32
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rows := 0
@@ -166,7 +166,7 @@ func TestUnsizedFileThatChanges(t *testing.T) {
 		http.NewResponseController(w).Flush()
 		fmt.Fprint(w, strings.Repeat("{\"x\":1}\n", rows))
 	}))
-	_, _, err := readAndListen(t, server.URL+"/a.jsonl", shards.Options{})
+	_, _, err := readAllWithWarnings(t, server.URL+"/a.jsonl", shards.Options{})
 	if err == nil || !strings.Contains(err.Error(), "truncated") {
 		t.Errorf("got error %v, want one that contains %q", err, "truncated")
 	}
@@ -174,7 +174,7 @@ func TestUnsizedFileThatChanges(t *testing.T) {
 
 // A file without a Content-Length is replaced by a file of the same size between two downloads. Reading fails because
 // the ETag has changed.
-func TestUnsizedFileThatIsReplaced(t *testing.T) {
+func TestReplacedFileIsDetectedWithoutContentLength(t *testing.T) {
 	var gets atomic.Int32
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
@@ -185,7 +185,7 @@ func TestUnsizedFileThatIsReplaced(t *testing.T) {
 		http.NewResponseController(w).Flush()
 		fmt.Fprintf(w, "{\"x\":%d}\n", version)
 	}))
-	_, _, err := readAndListen(t, server.URL+"/a.jsonl", shards.Options{})
+	_, _, err := readAllWithWarnings(t, server.URL+"/a.jsonl", shards.Options{})
 	if err == nil || !strings.Contains(err.Error(), "changed") {
 		t.Errorf("got error %v, want one that contains %q", err, "changed")
 	}

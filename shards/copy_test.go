@@ -18,7 +18,7 @@ import (
 
 // copyRowsToShards copies the given rows of a table into new shard files, seven rows per call to Writer.Copy, and
 // returns the output directory.
-func writeRows(t *testing.T, from *shards.Table, rows []int, perShard int) (dir string) {
+func copyRowsToShards(t *testing.T, from *shards.Table, rows []int, perShard int) (dir string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "copy")
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: perShard})
@@ -26,8 +26,8 @@ func writeRows(t *testing.T, from *shards.Table, rows []int, perShard int) (dir 
 		t.Fatal(err)
 	}
 	defer w.Abort()
-	for i, some := range slices.Collect(slices.Chunk(rows, 7)) {
-		if err := w.Copy(t.Context(), from, batch.Step{Index: i, Samples: some}); err != nil {
+	for i, samples := range slices.Collect(slices.Chunk(rows, 7)) {
+		if err := w.Copy(t.Context(), from, batch.Step{Index: i, Samples: samples}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -39,7 +39,7 @@ func writeRows(t *testing.T, from *shards.Table, rows []int, perShard int) (dir 
 
 // formatRow returns the value and the null flag of each column in a row, as text for comparisons. Columns listed in
 // filled are reported as non-null, because Options.Fill has replaced their nulls.
-func rowOf(t *testing.T, table *shards.Table, row int, filled map[string]float64) (text string) {
+func formatRow(t *testing.T, table *shards.Table, row int, filled map[string]float64) (text string) {
 	t.Helper()
 	b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
 	if err != nil {
@@ -54,7 +54,7 @@ func rowOf(t *testing.T, table *shards.Table, row int, filled map[string]float64
 }
 
 // Writer.Copy preserves values, nulls, column kinds and class names.
-func TestCopy(t *testing.T) {
+func TestCopyPreservesRowsAndSchema(t *testing.T) {
 	for _, path := range []string{
 		"testdata/huggingface/images", "testdata/huggingface/tensors", "testdata/huggingface/mixed", "testdata/huggingface/nulls",
 		"internal/format/testdata/images", "internal/format/testdata/idx", "internal/format/testdata/jsonl", "internal/format/testdata/table.parquet",
@@ -63,12 +63,12 @@ func TestCopy(t *testing.T) {
 		if strings.HasSuffix(path, "nulls") {
 			opts.Fill = map[string]float64{"list": 7, "pair": 7} // these columns have null list elements
 		}
-		from := open(t, path, opts)
+		from := mustOpen(t, path, opts)
 		rows := make([]int, from.Len())
 		for i := range rows {
 			rows[i] = (i*7 + 3) % len(rows) // rows may repeat
 		}
-		to := open(t, writeRows(t, from, rows, 5), shards.Options{Nulls: true, Checksums: true})
+		to := mustOpen(t, copyRowsToShards(t, from, rows, 5), shards.Options{Nulls: true, Checksums: true})
 		if !reflect.DeepEqual(to.Columns(), from.Columns()) {
 			t.Errorf("%s: the columns are\n%+v, and were\n%+v", path, to.Columns(), from.Columns())
 		}
@@ -76,7 +76,7 @@ func TestCopy(t *testing.T) {
 			t.Errorf("%s: shards of %v rows", path, to.Rows())
 		}
 		for i, row := range rows {
-			if got, want := rowOf(t, to, i, nil), rowOf(t, from, row, opts.Fill); got != want {
+			if got, want := formatRow(t, to, i, nil), formatRow(t, from, row, opts.Fill); got != want {
 				t.Fatalf("%s: row %d is\n%s, want row %d:\n%s", path, i, got, row, want)
 			}
 		}
@@ -85,17 +85,17 @@ func TestCopy(t *testing.T) {
 
 // Writer.Copy preserves null list elements, so Options.Fill replaces the same elements in the copy as in the
 // original.
-func TestCopyNullInList(t *testing.T) {
+func TestCopyPreservesNullListElements(t *testing.T) {
 	const path = "testdata/huggingface/nulls"
-	from := open(t, path, shards.Options{Nulls: true})
+	from := mustOpen(t, path, shards.Options{Nulls: true})
 	rows := make([]int, 3*from.Len())
 	for i := range rows {
 		rows[i] = i % from.Len()
 	}
 	filled := shards.Options{Nulls: true, Fill: map[string]float64{"list": 77, "pair": 77}}
-	original, copied := open(t, path, filled), open(t, writeRows(t, from, rows, 10), filled)
+	original, copied := mustOpen(t, path, filled), mustOpen(t, copyRowsToShards(t, from, rows, 10), filled)
 	for i, row := range rows {
-		if got, want := rowOf(t, copied, i, nil), rowOf(t, original, row, nil); got != want {
+		if got, want := formatRow(t, copied, i, nil), formatRow(t, original, row, nil); got != want {
 			t.Fatalf("row %d is\n%s, want\n%s", i, got, want)
 		}
 	}
@@ -103,10 +103,10 @@ func TestCopyNullInList(t *testing.T) {
 
 // If the sampling order has only one epoch, each decoded file is removed from the cache as soon as no remaining step
 // needs it.
-func TestFollowOnce(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestSingleEpochOrderEvictsConsumedData(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	const parts, rows = 12, 100
-	dir, cache := writeParts(t, slices.Repeat([]int{rows}, parts)...), t.TempDir()
+	dir, cache := writeIDXFiles(t, slices.Repeat([]int{rows}, parts)...), t.TempDir()
 	steps := func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
 			for i := skip; epoch == 0 && i < 2*parts; i++ {
@@ -128,7 +128,7 @@ func TestFollowOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	for step := range steps(0, 0) {
-		checkRows(t, table, step)
+		checkIDXRows(t, table, step)
 		for part := range parts {
 			names, err := filepath.Glob(filepath.Join(cache, "*", fmt.Sprintf("%05d", part), "shards"))
 			if err != nil || part < (step.Index+1)/2 && len(names) > 0 || part == step.Index/2 && step.Index%2 == 0 && len(names) == 0 {
@@ -144,12 +144,12 @@ func TestFollowOnce(t *testing.T) {
 // Join concatenates the shards of its inputs in order, and can be rerun after a failed or a successful call. It
 // rejects inputs with different schemas.
 func TestJoin(t *testing.T) {
-	from := open(t, "testdata/huggingface/images", shards.Options{})
+	from := mustOpen(t, "testdata/huggingface/images", shards.Options{})
 	rows := make([]int, from.Len())
 	for i := range rows {
 		rows[i] = i
 	}
-	a, b := writeRows(t, from, rows[:10], 4), writeRows(t, from, rows[10:], 5)
+	a, b := copyRowsToShards(t, from, rows[:10], 4), copyRowsToShards(t, from, rows[10:], 5)
 	dir := filepath.Join(t.TempDir(), "joined")
 	if err := shards.Join(dir, a, filepath.Join(b, "missing")); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("a table is missing: %v", err)
@@ -158,12 +158,12 @@ func TestJoin(t *testing.T) {
 		if err := shards.Join(dir, a, b); err != nil {
 			t.Fatal(err)
 		}
-		table := open(t, dir, shards.Options{Checksums: true})
+		table := mustOpen(t, dir, shards.Options{Checksums: true})
 		if !slices.Equal(table.Rows(), []int{4, 4, 2, 5, 5, 4}) {
 			t.Fatalf("shard sizes = %v, want [4 4 2 5 5 4]", table.Rows())
 		}
 		for _, row := range rows {
-			if rowOf(t, table, row, nil) != rowOf(t, from, row, nil) {
+			if formatRow(t, table, row, nil) != formatRow(t, from, row, nil) {
 				t.Fatalf("row %d differs", row)
 			}
 		}
@@ -171,7 +171,7 @@ func TestJoin(t *testing.T) {
 	if names, _ := filepath.Glob(filepath.Join(dir, ".*")); len(names) > 0 {
 		t.Errorf("leftover temporary files: %v", names)
 	}
-	other := writeRows(t, open(t, "testdata/huggingface/tensors", shards.Options{}), rows[:3], 4)
+	other := copyRowsToShards(t, mustOpen(t, "testdata/huggingface/tensors", shards.Options{}), rows[:3], 4)
 	if err := shards.Join(filepath.Join(t.TempDir(), "joined"), other, a); err == nil || !strings.Contains(err.Error(), "schema mismatch") {
 		t.Errorf("tables with different columns: %v", err)
 	}
@@ -179,16 +179,16 @@ func TestJoin(t *testing.T) {
 
 // A glob or brace pattern can select several shard directories, and each directory is read only once. A missing shard
 // or a mix of file formats is an error.
-func TestOpenSeveral(t *testing.T) {
+func TestOpenMultipleShardDirectories(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a1", "a2", "b"} {
-		if err := os.Rename(small(5).write(t, 3, 0), filepath.Join(dir, name)); err != nil {
+		if err := os.Rename(newImageTable(5).write(t, 3, 0), filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	t.Setenv("SHARDFEED_CACHE", "/dev/null/none") // the shards must be read without a cache
 	for path, rows := range map[string]int{"{a1,b}": 10, "a*": 10, "a?": 10, "*": 15, "{b,b}": 5, "b/*": 5, "b*/part*": 5} {
-		if got := open(t, filepath.Join(dir, path), shards.Options{}).Len(); got != rows {
+		if got := mustOpen(t, filepath.Join(dir, path), shards.Options{}).Len(); got != rows {
 			t.Errorf("%s: %d rows, want %d", path, got, rows)
 		}
 	}
@@ -210,15 +210,15 @@ func TestOpenSeveral(t *testing.T) {
 }
 
 // Hive-style directory names, such as year=2025, add a partition column to the Arrow files inside them.
-func TestPartitions(t *testing.T) {
+func TestHivePartitionsAddColumnToArrowFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"year=2025", "year=2026"} {
-		if err := os.Rename(small(5).write(t, 3, 0), filepath.Join(dir, name)); err != nil {
+		if err := os.Rename(newImageTable(5).write(t, 3, 0), filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, path := range []string{"", "year=*", "*/*.arrow", "{year=2025,year=2026}"} {
-		table := open(t, filepath.Join(dir, path), shards.Options{Cache: t.TempDir()})
+		table := mustOpen(t, filepath.Join(dir, path), shards.Options{Cache: t.TempDir()})
 		if c := table.Columns(); table.Len() != 10 || c[len(c)-1].Name != "year" {
 			t.Errorf("%s: got %d rows with columns %v, want 10 rows with year as the last column", path, table.Len(), c)
 		}

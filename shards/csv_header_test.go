@@ -12,7 +12,7 @@ import (
 
 // generateLines expands pattern into 30 lines. Each # is replaced by a counter that starts at 11, and each {a/b}
 // cycles through its alternatives from line to line.
-func lines(pattern string) (text string) {
+func generateLines(pattern string) (text string) {
 	for i := range 30 {
 		line := strings.ReplaceAll(pattern, "#", fmt.Sprint(i+11))
 		for strings.Contains(line, "{") {
@@ -26,9 +26,9 @@ func lines(pattern string) (text string) {
 	return text
 }
 
-func TestMissingHeader(t *testing.T) {
+func TestMissingCSVHeaderCausesWarning(t *testing.T) {
 	const names = "{Ana/Ben/Cem/Dov/Eli/Fay/Gus}{berg/dal/ez/ford/gaard}"
-	for _, c := range thinned([]struct{ header, row string }{
+	for _, c := range subsampleIfShort([]struct{ header, row string }{
 		{"path|text", "wavs/clip-0#.wav|The bell rang # times, and stopped."},
 		{"clip|spoken|normalized", "LJ001-00#|printing in the sense of " + names + "|printing in the sense of " + names},
 		{"photo,animal", names + ".jpg,{cat/dog}"},
@@ -53,9 +53,9 @@ func TestMissingHeader(t *testing.T) {
 		{"file", names + ".wav"},
 	}) {
 		t.Run(c.header, func(t *testing.T) {
-			dir := putFiles(t, t.TempDir(), map[string]string{"with.csv": c.header + "\n" + lines(c.row), "without.csv": lines(c.row)})
+			dir := writeFiles(t, t.TempDir(), map[string]string{"with.csv": c.header + "\n" + generateLines(c.row), "without.csv": generateLines(c.row)})
 			for name, want := range map[string]int{"with.csv": 0, "without.csv": 1} {
-				rows, warnings, err := readAndListen(t, filepath.Join(dir, name), shards.Options{})
+				rows, warnings, err := readAllWithWarnings(t, filepath.Join(dir, name), shards.Options{})
 				warnings = slices.DeleteFunc(warnings, func(s string) bool { return !strings.Contains(s, "looks like a row of data") })
 				if err != nil || rows != 30-want || len(warnings) != want {
 					t.Errorf("%s: got %d rows, warnings %q, error %v; want %d rows and %d warnings", name, rows, warnings, err, 30-want, want)
@@ -63,7 +63,7 @@ func TestMissingHeader(t *testing.T) {
 			}
 		})
 	}
-	list := filepath.Join(putFiles(t, t.TempDir(), map[string]string{"list.txt": lines("wavs/#.wav|It rang # times.")}), "list.txt")
+	list := filepath.Join(writeFiles(t, t.TempDir(), map[string]string{"list.txt": generateLines("wavs/#.wav|It rang # times.")}), "list.txt")
 	checkWarning(t, list, shards.Options{}, 29, "line 1: the first row is read as the header, but looks like a row of data; set header=none")
 	checkWarning(t, list, shards.Options{CSV: map[string]string{"header": "none"}}, 30, "")
 	checkWarning(t, list, shards.Options{CSV: map[string]string{"header": "0"}}, 29, "")
@@ -72,7 +72,7 @@ func TestMissingHeader(t *testing.T) {
 // WriteIndex warns if a CSV file seems to have no header row, because the header option must be set when the index is
 // created.
 func TestIndexingWarnsOfMissingHeader(t *testing.T) {
-	dir := putFiles(t, t.TempDir(), map[string]string{"list.csv": lines("wavs/#.wav|It rang # times.")})
+	dir := writeFiles(t, t.TempDir(), map[string]string{"list.csv": generateLines("wavs/#.wav|It rang # times.")})
 	var warnings []string
 	opts := shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings = append(warnings, message) }}
 	_, err := shards.WriteIndex(dir, filepath.Join(t.TempDir(), "list.index"), shards.IndexOptions{Options: opts})
@@ -81,7 +81,7 @@ func TestIndexingWarnsOfMissingHeader(t *testing.T) {
 	}
 }
 
-func TestHeadersThatResembleData(t *testing.T) {
+func TestCSVHeadersResemblingDataCauseNoWarning(t *testing.T) {
 	for header, row := range map[string]string{
 		"text,spam":                   "call me at #,{spam/ham}",
 		"word,translation":            "{word/w#/x#/y#/z#/v#},t#",
@@ -101,8 +101,8 @@ func TestHeadersThatResembleData(t *testing.T) {
 		"smoker,age":                  "{smoker/never},#",
 		"Timestamp,Please tell us what you think of our new shop": "2020-01-# 10:00,the shop is fine and has # doors",
 	} {
-		dir := putFiles(t, t.TempDir(), map[string]string{"a.csv": header + "\n" + lines(row)})
-		rows, warnings, err := readAndListen(t, dir, shards.Options{})
+		dir := writeFiles(t, t.TempDir(), map[string]string{"a.csv": header + "\n" + generateLines(row)})
+		rows, warnings, err := readAllWithWarnings(t, dir, shards.Options{})
 		if rows != 30 || warnings != nil || err != nil {
 			t.Errorf("%s: got %d rows, warnings %q, error %v; want 30 rows and no warnings", header, rows, warnings, err)
 		}

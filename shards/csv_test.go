@@ -17,38 +17,38 @@ func TestCSVHeadersAndQuotes(t *testing.T) {
 		{"0,1\n4,5\n", "0=[4] 1=[5]", ""},
 		{"a,b\nx,y,\nz,w,\n", "", "the row ends with a separator"},
 	} {
-		checkJSON(t, jsonFolder(t, ".csv", c.text), shards.Options{}, c.want, c.say)
+		checkFirstRows(t, writeTextFiles(t, ".csv", c.text), shards.Options{}, c.want, c.say)
 	}
 }
 
-func TestCSVNamesWithSpaces(t *testing.T) {
-	dir := jsonFolder(t, ".csv", "a, b\n1, x\n")
-	checkJSON(t, dir, shards.Options{Columns: []string{"b"}}, "b=string|x", "")
-	checkJSON(t, dir, shards.Options{Columns: []string{" b"}}, " b=string| x", "")
+func TestCSVColumnNameWithLeadingSpace(t *testing.T) {
+	dir := writeTextFiles(t, ".csv", "a, b\n1, x\n")
+	checkFirstRows(t, dir, shards.Options{Columns: []string{"b"}}, "b=string|x", "")
+	checkFirstRows(t, dir, shards.Options{Columns: []string{" b"}}, " b=string| x", "")
 }
 
-func TestCSVEncodingOfOtherColumns(t *testing.T) {
+func TestCSVIgnoresInvalidUTF8InUnselectedColumns(t *testing.T) {
 	for line, texts := range map[string][]string{
 		"line 3":    {"n,c\n1,x\n1,K\xf6ln\n1,y\n"},
 		"line 2":    {"n,c\n1,5\n", "n,c\n1,\xf6\n1,\n", "n,c\n1,x\n"},
 		"line 2002": {"n,c\n" + strings.Repeat("1,"+strings.Repeat("x", 600)+"\n", 2000) + "1,\xf6\n"},
 	} {
-		dir := jsonFolder(t, ".csv", texts...)
-		if got, said := jsonHead(t, dir, shards.Options{Cache: t.TempDir(), Columns: []string{"n"}}); got != "n=[1 1 1]" {
+		dir := writeTextFiles(t, ".csv", texts...)
+		if got, said := formatFirstRows(t, dir, shards.Options{Cache: t.TempDir(), Columns: []string{"n"}}); got != "n=[1 1 1]" {
 			t.Errorf("%s: got %s (%s), want n=[1 1 1]", line, got, said)
 		}
-		checkJSON(t, dir, shards.Options{}, "", line+": the text is not valid UTF-8")
+		checkFirstRows(t, dir, shards.Options{}, "", line+": the text is not valid UTF-8")
 	}
 }
 
 // A fractional fill value converts integer and boolean CSV columns with missing values to float64. Column c has a
 // different type in each file, which forces the first file to be read again with the merged types.
-func TestCSVFillNeedsFloat(t *testing.T) {
-	dir := jsonFolder(t, ".csv", "a,b,c\n1,true,1\n,,2\n", "a,b,c\n3,false,0.5\n")
-	checkJSON(t, dir, shards.Options{Fill: map[string]float64{"*": 0.5}},
+func TestCSVFractionalFillConvertsColumnsToFloat(t *testing.T) {
+	dir := writeTextFiles(t, ".csv", "a,b,c\n1,true,1\n,,2\n", "a,b,c\n3,false,0.5\n")
+	checkFirstRows(t, dir, shards.Options{Fill: map[string]float64{"*": 0.5}},
 		"a=float[1 0.5 3] b=float[1 0.5 0] c=float[1 2 0.5]", `["a" "b"] are converted to float64`)
 }
 
-func TestCSVUnknownType(t *testing.T) {
-	checkJSON(t, jsonFolder(t, ".csv", "a\n1\n"), shards.Options{Types: map[string]string{"a": "u8"}}, "", "uint64 or category")
+func TestCSVRejectsUnknownTypeName(t *testing.T) {
+	checkFirstRows(t, writeTextFiles(t, ".csv", "a\n1\n"), shards.Options{Types: map[string]string{"a": "u8"}}, "", "uint64 or category")
 }

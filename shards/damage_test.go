@@ -19,19 +19,19 @@ import (
 )
 
 // eventLog collects strings, such as warnings. It is safe for concurrent use.
-type events struct {
+type eventLog struct {
 	mu  sync.Mutex
 	all []string
 }
 
-func (e *events) add(text string) {
+func (e *eventLog) add(text string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.all = append(e.all, text)
 }
 
 // drain returns the collected strings in sorted order, and clears the log.
-func (e *events) take() []string {
+func (e *eventLog) drain() []string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	all := e.all
@@ -41,7 +41,7 @@ func (e *events) take() []string {
 }
 
 // simulateReboot changes the boot ID that the cache sees until the end of the test.
-func reboot(t *testing.T) {
+func simulateReboot(t *testing.T) {
 	before := cachedir.BootID
 	cachedir.BootID = func() string { return before() + " again" }
 	t.Cleanup(func() { cachedir.BootID = before })
@@ -49,8 +49,8 @@ func reboot(t *testing.T) {
 
 // recordChecksumReads returns a log that receives the directory name of each cached shard that is opened for checksum
 // verification.
-func watchChecks(t *testing.T) *events {
-	parts := new(events)
+func recordChecksumReads(t *testing.T) *eventLog {
+	parts := new(eventLog)
 	cachedir.OpenToCheck = func(name string) (*os.File, error) {
 		if part, ok := strings.CutSuffix(filepath.ToSlash(name), "/shards/part-00000.arrow"); ok {
 			parts.add(filepath.Base(part))
@@ -63,7 +63,7 @@ func watchChecks(t *testing.T) *events {
 
 // rewriteFile replaces the content of a file with the result of change. If crash is true, it preserves the
 // modification time, to simulate corruption caused by a system crash.
-func rewrite(t *testing.T, name string, crash bool, change func([]byte) []byte) {
+func rewriteFile(t *testing.T, name string, crash bool, change func([]byte) []byte) {
 	t.Helper()
 	info, err := os.Stat(name)
 	if err != nil {
@@ -79,37 +79,37 @@ func rewrite(t *testing.T, name string, crash bool, change func([]byte) []byte) 
 }
 
 // zeroThirdQuarter overwrites the third quarter of content with zeros, and returns content.
-func withHole(content []byte) []byte {
+func zeroThirdQuarter(content []byte) []byte {
 	clear(content[len(content)/2 : len(content)*3/4])
 	return content
 }
 
 // sequentialStep returns a batch.Step that selects rows 0 to n-1.
-func stepOf(n int) (step batch.Step) {
+func sequentialStep(n int) (step batch.Step) {
 	for i := range n {
 		step.Samples = append(step.Samples, i)
 	}
 	return step
 }
 
-func TestDamagedShardIsDecodedAgain(t *testing.T) {
+func TestCorruptCachedShardIsDecodedAgain(t *testing.T) {
 	for _, small := range []int64{0, 1 << 30} {
 		for _, crash := range []bool{false, true} {
 			t.Run(fmt.Sprintf("small=%d,crash=%v", small, crash), func(t *testing.T) {
-				defer shards.SetSmall(small)()
-				var warnings events
-				data := writeParts(t, 2000, 2000, 2000)
+				defer shards.SetMaxEagerBytes(small)()
+				var warnings eventLog
+				data := writeIDXFiles(t, 2000, 2000, 2000)
 				opts := shards.Options{Cache: t.TempDir(), Warn: warnings.add}
-				checkRows(t, open(t, data, opts), stepOf(6000))
-				for _, name := range matches(t, opts.Cache, "*", "0000[12]", "shards", "*.arrow") {
-					rewrite(t, name, crash, withHole)
+				checkIDXRows(t, mustOpen(t, data, opts), sequentialStep(6000))
+				for _, name := range mustGlob(t, opts.Cache, "*", "0000[12]", "shards", "*.arrow") {
+					rewriteFile(t, name, crash, zeroThirdQuarter)
 				}
 				if crash {
-					reboot(t)
+					simulateReboot(t)
 				}
 				for _, want := range []int{1, 0} {
-					checkRows(t, open(t, data, opts), stepOf(6000))
-					got := warnings.take()
+					checkIDXRows(t, mustOpen(t, data, opts), sequentialStep(6000))
+					got := warnings.drain()
 					if len(got) != want || want > 0 && !strings.Contains(got[0], "contains corrupt files") {
 						t.Errorf("the warnings are %q, want %d", got, want)
 					}
@@ -121,94 +121,94 @@ func TestDamagedShardIsDecodedAgain(t *testing.T) {
 
 // A cached shard's checksum is verified only when the shard is first used after a reboot or a modification. If
 // several tables share the cache, only one of them verifies it.
-func TestChecksAreLazyAndShared(t *testing.T) {
-	defer shards.SetSmall(0)()
-	checked := watchChecks(t)
-	data := writeParts(t, 100, 100, 100)
+func TestCacheChecksumsAreVerifiedLazilyAndOnce(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
+	checked := recordChecksumReads(t)
+	data := writeIDXFiles(t, 100, 100, 100)
 	opts := shards.Options{Cache: t.TempDir(), Warn: func(text string) { t.Error(text) }}
 	expect := func(when string, step batch.Step, want ...string) {
 		t.Helper()
 		var ranks sync.WaitGroup
 		for range 4 {
-			table := open(t, data, opts)
-			ranks.Go(func() { checkRows(t, table, step) })
+			table := mustOpen(t, data, opts)
+			ranks.Go(func() { checkIDXRows(t, table, step) })
 		}
 		ranks.Wait()
-		if got := checked.take(); !slices.Equal(got, want) {
+		if got := checked.drain(); !slices.Equal(got, want) {
 			t.Errorf("%s, it reads the parts %q, want %q", when, got, want)
 		}
 	}
-	expect("at a cold start", stepOf(300))
-	expect("at a warm start", stepOf(300))
-	reboot(t)
+	expect("at a cold start", sequentialStep(300))
+	expect("at a warm start", sequentialStep(300))
+	simulateReboot(t)
 	opts.CacheSize = 1 // data that is already cached needs no additional space
 	expect("after a reboot", batch.Step{Samples: []int{150}}, "00001")
-	if err := open(t, data, opts).Follow(func(int, int) iter.Seq[batch.Step] { return slices.Values([]batch.Step{stepOf(300)}) }); err != nil {
+	if err := mustOpen(t, data, opts).Follow(func(int, int) iter.Seq[batch.Step] { return slices.Values([]batch.Step{sequentialStep(300)}) }); err != nil {
 		t.Error(err)
 	}
 	opts.CacheSize = 0
-	expect("for the other rows", stepOf(300), "00000", "00002")
-	expect("at the next start", stepOf(300))
-	rewrite(t, matches(t, opts.Cache, "*", "00002", "shards", "*.arrow")[0], false, slices.Clone)
-	expect("after a shard was touched", stepOf(300), "00002")
-	expect("at the last start", stepOf(300))
+	expect("for the other rows", sequentialStep(300), "00000", "00002")
+	expect("at the next start", sequentialStep(300))
+	rewriteFile(t, mustGlob(t, opts.Cache, "*", "00002", "shards", "*.arrow")[0], false, slices.Clone)
+	expect("after a shard was touched", sequentialStep(300), "00002")
+	expect("at the last start", sequentialStep(300))
 }
 
 // If a cached shard is corrupt and the server denies a new download, the error reports both problems. Reading
 // succeeds again once the server recovers.
-func TestDamageWithoutTheSource(t *testing.T) {
-	server := testserver.Dir(t, writeParts(t, 2000, 2000))
+func TestCorruptCacheWithUnavailableSource(t *testing.T) {
+	server := testserver.Dir(t, writeIDXFiles(t, 2000, 2000))
 	url := server.URL + "/{000..001}.idx"
 	opts := shards.Options{Cache: t.TempDir(), Warn: func(string) {}}
-	checkRows(t, open(t, url, opts), stepOf(4000))
-	shard := matches(t, opts.Cache, "*", "00001", "shards", "*.arrow")[0]
-	rewrite(t, shard, false, withHole)
-	table := open(t, url, opts)
+	checkIDXRows(t, mustOpen(t, url, opts), sequentialStep(4000))
+	shard := mustGlob(t, opts.Cache, "*", "00001", "shards", "*.arrow")[0]
+	rewriteFile(t, shard, false, zeroThirdQuarter)
+	table := mustOpen(t, url, opts)
 	server.SetFault(testserver.Status(403, ""))
-	checkRows(t, table, stepOf(2000))
+	checkIDXRows(t, table, sequentialStep(2000))
 	for range 2 {
-		_, err := table.Read(t.Context(), stepOf(4000))
+		_, err := table.Read(t.Context(), sequentialStep(4000))
 		if err == nil || !strings.Contains(err.Error(), shard+": the cache file is corrupt") || !strings.Contains(err.Error(), "403") {
 			t.Errorf("Read error = %v, want both the corrupt cache file and status 403", err)
 		}
 	}
 	server.SetFault(nil)
-	checkRows(t, table, stepOf(4000))
+	checkIDXRows(t, table, sequentialStep(4000))
 }
 
 // When a dataset gains a file, its new cache entry links to the shards of the old entry. Corruption in a linked shard
 // is still detected and repaired.
-func TestDamageInLinkedPart(t *testing.T) {
-	var warnings events
-	data := writeParts(t, 2000, 2000, 2000)
+func TestCorruptionInReusedShardIsDetected(t *testing.T) {
+	var warnings eventLog
+	data := writeIDXFiles(t, 2000, 2000, 2000)
 	last := filepath.Join(data, "002.idx")
 	aside := filepath.Join(t.TempDir(), "002.idx")
 	opts := shards.Options{Cache: t.TempDir(), Warn: warnings.add}
 	if err := os.Rename(last, aside); err != nil {
 		t.Fatal(err)
 	}
-	open(t, data, opts).Close()
-	rewrite(t, matches(t, opts.Cache, "*", "00001", "shards", "*.arrow")[0], false, withHole)
+	mustOpen(t, data, opts).Close()
+	rewriteFile(t, mustGlob(t, opts.Cache, "*", "00001", "shards", "*.arrow")[0], false, zeroThirdQuarter)
 	if err := os.Rename(aside, last); err != nil {
 		t.Fatal(err)
 	}
-	checked := watchChecks(t)
-	checkRows(t, open(t, data, opts), stepOf(6000))
-	if got := slices.Compact(checked.take()); !slices.Equal(got, []string{"00001"}) || len(warnings.take()) != 1 {
+	checked := recordChecksumReads(t)
+	checkIDXRows(t, mustOpen(t, data, opts), sequentialStep(6000))
+	if got := slices.Compact(checked.drain()); !slices.Equal(got, []string{"00001"}) || len(warnings.drain()) != 1 {
 		t.Errorf("it checks the parts %q, want only the damaged one, and a warning", got)
 	}
 }
 
 // formatTable opens the dataset at path, and returns its schema, shard sizes and values as text. If opening or
 // reading fails, it returns the error message instead.
-func describeRows(t *testing.T, path string, opts shards.Options) string {
+func formatTable(t *testing.T, path string, opts shards.Options) string {
 	t.Helper()
 	table, err := shards.Open(path, opts)
 	if err != nil {
 		return err.Error()
 	}
 	defer table.Close()
-	b, err := table.Read(t.Context(), stepOf(table.Len()))
+	b, err := table.Read(t.Context(), sequentialStep(table.Len()))
 	if err != nil {
 		return err.Error()
 	}
@@ -222,17 +222,17 @@ func describeRows(t *testing.T, path string, opts shards.Options) string {
 
 // Corrupting any single file in the cache does not change the rows that are read. This includes metadata, cached file
 // listings, and entries that a table reuses for a subset of their columns.
-func TestDamageInAnyFile(t *testing.T) {
+func TestCacheCorruptionDoesNotChangeRows(t *testing.T) {
 	files := map[string]string{}
 	for i := range 80 {
 		files[fmt.Sprint(i/40, ".jsonl")] += fmt.Sprintf(`{"id": %d, "kind": "k%d", "any": %s}`+"\n", 1000+i, i%3, []string{`1`, `{"a": [1]}`}[i%2])
 	}
-	url := newWatchedStore(t, putFiles(t, t.TempDir(), files)).url + "{0..1}.jsonl"
+	url := newRecordingServer(t, writeFiles(t, t.TempDir(), files)).url + "{0..1}.jsonl"
 	wide := shards.Options{Cache: t.TempDir(), Types: map[string]string{"kind": "category"}, Warn: func(string) {}}
 	narrow := wide
 	narrow.Columns = []string{"id", "kind"}
-	wantWide := describeRows(t, url, wide)
-	wantNarrow := describeRows(t, url, narrow)
+	wantWide := formatTable(t, url, wide)
+	wantNarrow := formatTable(t, url, narrow)
 	var names []string
 	_ = fs.WalkDir(os.DirFS(wide.Cache), ".", func(name string, e fs.DirEntry, _ error) error {
 		if e.Type().IsRegular() {
@@ -245,22 +245,22 @@ func TestDamageInAnyFile(t *testing.T) {
 			t.Fatalf("the cache has %q, without %s, for %s", names, want, wantNarrow)
 		}
 	}
-	reboot(t)
+	simulateReboot(t)
 	changes := map[string]func([]byte) []byte{
-		"a hole": withHole,
+		"a hole": zeroThirdQuarter,
 		"empty":  func([]byte) []byte { return nil },
 		"other digits": func(content []byte) []byte {
 			return []byte(strings.NewReplacer("40", "39", "k2", "k7", "true", "null").Replace(string(content)))
 		},
 	}
 	filled := wide.Cache
-	for _, name := range thinned(names) {
+	for _, name := range subsampleIfShort(names) {
 		for what, change := range changes {
-			wide.Cache = copyOfDir(t, filled)
+			wide.Cache = copyToTempDir(t, filled)
 			narrow.Cache = wide.Cache
-			rewrite(t, filepath.Join(wide.Cache, name), true, change)
-			if describeRows(t, url, narrow) != wantNarrow || describeRows(t, url, wide) != wantWide {
-				t.Errorf("%s, %s: the table is %.300s", name, what, describeRows(t, url, wide))
+			rewriteFile(t, filepath.Join(wide.Cache, name), true, change)
+			if formatTable(t, url, narrow) != wantNarrow || formatTable(t, url, wide) != wantWide {
+				t.Errorf("%s, %s: the table is %.300s", name, what, formatTable(t, url, wide))
 			}
 		}
 	}

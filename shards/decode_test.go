@@ -27,7 +27,7 @@ import (
 
 // writeIDXFiles writes one IDX file for each row count in rows, and returns their directory. Row i of the dataset
 // contains the values i and -i. Each file can be decoded independently.
-func writeParts(t *testing.T, rows ...int) (dir string) {
+func writeIDXFiles(t *testing.T, rows ...int) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	row := 0
@@ -48,7 +48,7 @@ func writeParts(t *testing.T, rows ...int) (dir string) {
 
 // checkIDXRows reads the samples of step from table, and checks that they contain the values that writeIDXFiles
 // wrote.
-func checkRows(t *testing.T, table *shards.Table, step batch.Step) {
+func checkIDXRows(t *testing.T, table *shards.Table, step batch.Step) {
 	t.Helper()
 	b, err := table.Read(t.Context(), step)
 	if err != nil {
@@ -64,19 +64,19 @@ func checkRows(t *testing.T, table *shards.Table, step batch.Step) {
 }
 
 // A lazily decoded table returns the correct rows whether its cache is cold, warm, truncated or deleted.
-func TestDecode(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestLazyDecodingReturnsCorrectRows(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	rows := []int{5, 1, 30, 7, 12, 100, 3, 3}
 	opts := shards.Options{Cache: t.TempDir()}
-	dir := writeParts(t, rows...)
+	dir := writeIDXFiles(t, rows...)
 	order := rand.New(rand.NewPCG(1, 2)).Perm(161)
 	for range 3 { // the first iteration decodes on demand, and later ones use the cache
-		table := open(t, dir, opts)
+		table := mustOpen(t, dir, opts)
 		if table.Len() != 161 || !slices.Equal(table.Rows(), rows) {
 			t.Fatalf("got %d rows in shards of %v, want 161 in shards of %v", table.Len(), table.Rows(), rows)
 		}
 		for i := 0; i < 161; i += 7 {
-			checkRows(t, table, batch.Step{Samples: order[i : i+7]})
+			checkIDXRows(t, table, batch.Step{Samples: order[i : i+7]})
 		}
 		if _, err := table.Read(t.Context(), batch.Step{Samples: []int{161}}); err == nil {
 			t.Error("reading the out-of-range row 161 succeeded")
@@ -93,25 +93,25 @@ func TestDecode(t *testing.T) {
 	if err := os.Truncate(files[3], 100); err != nil {
 		t.Fatal(err)
 	}
-	checkRows(t, open(t, dir, opts), batch.Step{Samples: order})
+	checkIDXRows(t, mustOpen(t, dir, opts), batch.Step{Samples: order})
 
 	// The cache directory may be deleted at any time.
-	table := open(t, dir, opts)
+	table := mustOpen(t, dir, opts)
 	if err := os.RemoveAll(opts.Cache); err != nil {
 		t.Fatal(err)
 	}
-	checkRows(t, table, batch.Step{Samples: order})
-	checkRows(t, open(t, dir, opts), batch.Step{Samples: order})
+	checkIDXRows(t, table, batch.Step{Samples: order})
+	checkIDXRows(t, mustOpen(t, dir, opts), batch.Step{Samples: order})
 }
 
 // Reading continues if another process removes the dataset's cache entry. The entry's metadata is recreated, so that
 // later runs can find the newly decoded data.
-func TestCacheRemovedWhileRead(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestReadSurvivesCacheEntryRemoval(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // limit prefetching to a few parts
 	rows, opts := slices.Repeat([]int{100}, 50), shards.Options{Cache: t.TempDir(), CacheSize: 10_000}
-	table := open(t, writeParts(t, rows...), opts)
-	checkRows(t, table, batch.Step{Samples: []int{0}})
+	table := mustOpen(t, writeIDXFiles(t, rows...), opts)
+	checkIDXRows(t, table, batch.Step{Samples: []int{0}})
 	names := func() []string {
 		all, err := filepath.Glob(filepath.Join(opts.Cache, "*", "about.json"))
 		if err != nil {
@@ -123,7 +123,7 @@ func TestCacheRemovedWhileRead(t *testing.T) {
 		_ = os.RemoveAll(filepath.Dir(name)) // may fail for a part that is being decoded, as it would in another process
 	}
 	for row := 4999; row > 0; row -= 500 {
-		checkRows(t, table, batch.Step{Samples: []int{row}})
+		checkIDXRows(t, table, batch.Step{Samples: []int{row}})
 	}
 	if got := names(); len(got) != 1 {
 		t.Errorf("metadata files in the cache = %q, want 1", got)
@@ -142,7 +142,7 @@ type micros struct {
 
 // If Parquet files store a timestamp column in different units, all values are converted to the finest unit. A value
 // that overflows is an error.
-func TestUnits(t *testing.T) {
+func TestMixedTimestampUnitsAreUnified(t *testing.T) {
 	dir := t.TempDir()
 	err := errors.Join(
 		parquet.WriteFile(filepath.Join(dir, "0.parquet"), []millis{{1000}, {-2000}}),
@@ -152,7 +152,7 @@ func TestUnits(t *testing.T) {
 		t.Fatal(err)
 	}
 	opts := shards.Options{Cache: t.TempDir()}
-	b, err := open(t, dir, opts).Read(t.Context(), batch.Step{Samples: []int{0, 1, 2, 3}})
+	b, err := mustOpen(t, dir, opts).Read(t.Context(), batch.Step{Samples: []int{0, 1, 2, 3}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +174,7 @@ type floatList struct {
 }
 
 // A null list element in a Parquet file is an error unless Options.Fill replaces it, as in Arrow files.
-func TestNullInList(t *testing.T) {
+func TestParquetNullListElementRequiresFill(t *testing.T) {
 	name, one := filepath.Join(t.TempDir(), "a.parquet"), 1.5
 	if err := parquet.WriteFile(name, []floatList{{[]*float64{&one}}, {nil}, {[]*float64{&one, nil, &one}}}, parquet.MaxRowsPerRowGroup(2)); err != nil {
 		t.Fatal(err)
@@ -184,7 +184,7 @@ func TestNullInList(t *testing.T) {
 		t.Errorf("a null in a list: %v", err)
 	}
 	opts.Fill = map[string]float64{"x": -1}
-	b, err := open(t, name, opts).Read(t.Context(), batch.Step{Samples: []int{2, 1, 0}})
+	b, err := mustOpen(t, name, opts).Read(t.Context(), batch.Step{Samples: []int{2, 1, 0}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func TestNullInList(t *testing.T) {
 }
 
 // The error for a null value reports the row number within the file, not within the record batch.
-func TestNullRow(t *testing.T) {
+func TestNullErrorReportsRowNumberInFile(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerBatch: 50})
 	if err != nil {
@@ -214,7 +214,7 @@ func TestNullRow(t *testing.T) {
 
 // When the cache needs space, it removes incomplete entries that killed processes left behind. It keeps recent
 // entries and unrelated directories.
-func TestCacheRemovesRemains(t *testing.T) {
+func TestCacheEvictsAbandonedEntries(t *testing.T) {
 	cache, old := t.TempDir(), time.Now().Add(-48*time.Hour)
 	for _, name := range []string{"csv-0123456789abcdef", "csv-00000000deadbeef", "photos", "trip-0123456789abcdef"} {
 		if err := os.MkdirAll(filepath.Join(cache, name, "00000"), 0o777); err != nil {
@@ -226,7 +226,7 @@ func TestCacheRemovesRemains(t *testing.T) {
 			}
 		}
 	}
-	open(t, writeParts(t, 3), shards.Options{Cache: cache, CacheSize: 1})
+	mustOpen(t, writeIDXFiles(t, 3), shards.Options{Cache: cache, CacheSize: 1})
 	got, err := filepath.Glob(filepath.Join(cache, "[^i.]*"))
 	if err != nil || len(got) != 3 || slices.Contains(got, filepath.Join(cache, "csv-0123456789abcdef")) {
 		t.Errorf("cache directories = %q, error %v; want only csv-0123456789abcdef removed", got, err)
@@ -235,45 +235,45 @@ func TestCacheRemovesRemains(t *testing.T) {
 
 // A dataset that is larger than the cache can be read in an interleaved order, and the cache stays near its size
 // limit. Follow rejects a full shuffle, which would need all files at once.
-func TestSmallCache(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestReadDatasetLargerThanCache(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	rows := slices.Repeat([]int{3000}, 20)
-	dir := writeParts(t, rows...)
+	dir := writeIDXFiles(t, rows...)
 	opts := shards.Options{Cache: t.TempDir(), CacheSize: 200_000} // each part takes 24 KB
 	order := sampler.Distributed{Order: sampler.Interleaved(rows, 2), Global: 100}
-	table := open(t, dir, opts)
+	table := mustOpen(t, dir, opts)
 	if err := table.Follow(order.Batches().Epoch); err != nil {
 		t.Fatal(err)
 	}
 	for epoch := range 3 {
 		for step := range order.Batches().Epoch(epoch, 0) {
-			checkRows(t, table, step)
+			checkIDXRows(t, table, step)
 		}
-		if size := sizeOf(opts.Cache); size > 300_000 {
+		if size := dirSize(opts.Cache); size > 300_000 {
 			t.Errorf("cache size = %d bytes, want at most 300000", size)
 		}
 	}
-	table = open(t, dir, opts)
-	checkRows(t, table, batch.Step{Samples: firstRows(rows)}) // needs all parts at once
+	table = mustOpen(t, dir, opts)
+	checkIDXRows(t, table, batch.Step{Samples: firstRowIndexes(rows)}) // needs all parts at once
 	for range 10 {
-		checkRows(t, table, batch.Step{Samples: []int{0}})
+		checkIDXRows(t, table, batch.Step{Samples: []int{0}})
 	}
-	if size := sizeOf(opts.Cache); size > 300_000 {
+	if size := dirSize(opts.Cache); size > 300_000 {
 		t.Errorf("cache size = %d bytes, want at most 300000", size)
 	}
 	large := sampler.Distributed{Order: order.Order, Global: 6000}
-	if err := open(t, dir, opts).Follow(large.Batches().Epoch); err != nil {
+	if err := mustOpen(t, dir, opts).Follow(large.Batches().Epoch); err != nil {
 		t.Errorf("Follow rejected an order that needs only two parts per step: %v", err)
 	}
 	order.Order = sampler.Shuffled(60_000)
-	err := open(t, dir, opts).Follow(order.Batches().Epoch)
+	err := mustOpen(t, dir, opts).Follow(order.Batches().Epoch)
 	if err == nil || !strings.Contains(err.Error(), "order streaming") {
 		t.Errorf("a shuffled order needs more than the cache has room for: %v", err)
 	}
 }
 
 // firstRowIndexes returns the index of the first row in each file, given the files' row counts.
-func firstRows(rows []int) (first []int) {
+func firstRowIndexes(rows []int) (first []int) {
 	row := 0
 	for _, n := range rows {
 		first, row = append(first, row), row+n
@@ -282,7 +282,7 @@ func firstRows(rows []int) (first []int) {
 }
 
 // dirSize returns the total size of the files under dir.
-func sizeOf(dir string) (bytes int64) {
+func dirSize(dir string) (bytes int64) {
 	filepath.WalkDir(dir, func(_ string, e os.DirEntry, err error) error {
 		if err != nil {
 			return nil // the file was removed concurrently
@@ -296,33 +296,33 @@ func sizeOf(dir string) (bytes int64) {
 }
 
 // Two ranks that share a cache on a small disk never use more space together than the disk has.
-func TestRanksFillDisk(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestSharedCacheStaysWithinDiskCapacity(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // each rank prefetches one part
 	const size = 300_000
 	opts := shards.Options{Cache: t.TempDir()}
 	// restored after the tables are closed
-	t.Cleanup(shards.SetDiskFree(func(string) (int64, int64) { return max(0, size-sizeOf(opts.Cache)), size }))
+	t.Cleanup(shards.SetDiskFree(func(string) (int64, int64) { return max(0, size-dirSize(opts.Cache)), size }))
 	// Each part takes 10 KB.
 	rows := slices.Repeat([]int{1000}, 60)
-	dir := writeParts(t, rows...)
+	dir := writeIDXFiles(t, rows...)
 	var tables []*shards.Table
 	for rank := range 2 {
 		order := sampler.Distributed{Order: sampler.Interleaved(rows, 2), Global: 40, Rank: rank, World: 2}
-		tables = append(tables, open(t, dir, opts))
+		tables = append(tables, mustOpen(t, dir, opts))
 		if err := tables[rank].Follow(order.Batches().Epoch); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for step := range sized(600, 300) {
+	for step := range fullOrShort(600, 300) {
 		for rank, table := range tables {
 			order := sampler.Distributed{Order: sampler.Interleaved(rows, 2), Global: 40, Rank: rank, World: 2}
 			for step := range order.Batches().Epoch(0, step) {
-				checkRows(t, table, step)
+				checkIDXRows(t, table, step)
 				break
 			}
 		}
-		if used := sizeOf(opts.Cache); used > size {
+		if used := dirSize(opts.Cache); used > size {
 			t.Fatalf("step %d: the cache has %d bytes", step, used)
 		}
 	}
@@ -330,8 +330,8 @@ func TestRanksFillDisk(t *testing.T) {
 
 // If the disk is full, Read waits for other processes to free space. If the disk stays full, Read returns ENOSPC with
 // advice on how to fix the problem.
-func TestFullDisk(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestReadWaitsForFreeDiskSpace(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	var full atomic.Int64 // number of remaining calls that report a full disk
 	t.Cleanup(shards.SetDiskFree(func(string) (int64, int64) {
 		if full.Add(-1) >= 0 {
@@ -339,14 +339,14 @@ func TestFullDisk(t *testing.T) {
 		}
 		return 1 << 29, 1 << 30
 	}))
-	dir := writeParts(t, 5, 5)
+	dir := writeIDXFiles(t, 5, 5)
 	for _, times := range []int64{5, math.MaxInt64} {
 		synctest.Test(t, func(t *testing.T) {
 			full.Store(0)
-			table := open(t, dir, shards.Options{Cache: t.TempDir()})
+			table := mustOpen(t, dir, shards.Options{Cache: t.TempDir()})
 			full.Store(times)
 			if times == 5 {
-				checkRows(t, table, batch.Step{Samples: []int{7}})
+				checkIDXRows(t, table, batch.Step{Samples: []int{7}})
 			} else if _, err := table.Read(t.Context(), batch.Step{Samples: []int{7}}); !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "free some space, or set SHARDFEED_CACHE") {
 				t.Errorf("a full disk: %v", err)
 			}
@@ -354,9 +354,9 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-func TestDecodeFails(t *testing.T) {
-	defer shards.SetSmall(0)()
-	dir := writeParts(t, 5, 5)
+func TestDecodingReportsTruncationAndCancellation(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
+	dir := writeIDXFiles(t, 5, 5)
 	name := filepath.Join(dir, "001.idx")
 	text, err := os.ReadFile(name)
 	if err != nil {
@@ -365,8 +365,8 @@ func TestDecodeFails(t *testing.T) {
 	if err := os.WriteFile(name, text[:len(text)-9], 0o666); err != nil {
 		t.Fatal(err)
 	}
-	table := open(t, dir, shards.Options{Cache: t.TempDir()})
-	checkRows(t, table, batch.Step{Samples: []int{4, 0}})
+	table := mustOpen(t, dir, shards.Options{Cache: t.TempDir()})
+	checkIDXRows(t, table, batch.Step{Samples: []int{4, 0}})
 	for range 2 {
 		if _, err := table.Read(t.Context(), batch.Step{Samples: []int{4, 5}}); err == nil || !strings.Contains(err.Error(), name+": row 3: the file is truncated") {
 			t.Errorf("a truncated file: %v", err)
@@ -379,8 +379,8 @@ func TestDecodeFails(t *testing.T) {
 	}
 }
 
-func TestSplits(t *testing.T) {
-	dir := writeParts(t, 2, 2, 2)
+func TestOpenReturnsSplitErrorForMultipleSplits(t *testing.T) {
+	dir := writeIDXFiles(t, 2, 2, 2)
 	for from, to := range map[string]string{"000.idx": "train-0.idx", "001.idx": "train-1.idx", "002.idx": "test-0.idx"} {
 		if err := os.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); err != nil {
 			t.Fatal(err)
@@ -392,13 +392,13 @@ func TestSplits(t *testing.T) {
 	if !ok || len(split.Splits) != 2 {
 		t.Fatalf("training and test data are mixed: %v", err)
 	}
-	if n := open(t, split.Splits["train"], opts).Len(); n != 4 {
+	if n := mustOpen(t, split.Splits["train"], opts).Len(); n != 4 {
 		t.Errorf("the training data has %d rows", n)
 	}
 }
 
 // Open detects train, validation and test splits even if the directory also contains files that belong to no split.
-func TestSplitsWithOthers(t *testing.T) {
+func TestSplitsAreDetectedAmongUnrelatedFiles(t *testing.T) {
 	for _, c := range []struct {
 		names string
 		want  int // number of splits
@@ -430,8 +430,8 @@ func TestSplitsWithOthers(t *testing.T) {
 
 // A column that contains numbers in one CSV file and text in another is read as text in both, so "007" keeps its
 // zeros. The result is the same after one file's cached data is deleted.
-func TestTypesOfSeveralFiles(t *testing.T) {
-	defer shards.SetSmall(0)()
+func TestColumnTypesAreUnifiedAcrossFiles(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
 	dir, opts := t.TempDir(), shards.Options{Cache: t.TempDir()}
 	for name, text := range map[string]string{"a.csv": "zip,n\n007,1\n", "b.csv": "zip,n\nK1A,2.5\n", "c.csv": "zip,n\ntrue,3\n"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o666); err != nil {
@@ -439,7 +439,7 @@ func TestTypesOfSeveralFiles(t *testing.T) {
 		}
 	}
 	for range 2 {
-		table := open(t, dir, opts)
+		table := mustOpen(t, dir, opts)
 		b, err := table.Read(t.Context(), batch.Step{Samples: []int{0, 1, 2}})
 		if err != nil {
 			t.Fatal(err)
@@ -463,14 +463,14 @@ func TestTypesOfSeveralFiles(t *testing.T) {
 	}
 }
 
-func TestSkipBad(t *testing.T) {
+func TestSkipBadSkipsMalformedRowsUpToLimit(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "data.jsonl")
 	if err := os.WriteFile(name, []byte("{\"a\": 1}\n{\"a\": 2, \"b\": \"x\", oh}\n{\"a\": 3}\nno\n{\"a\": 5}\n"), 0o666); err != nil {
 		t.Fatal(err)
 	}
 	var skipped []string
 	opts := shards.Options{Cache: t.TempDir(), SkipBad: 2, Skipped: func(err error) { skipped = append(skipped, err.Error()) }}
-	table := open(t, name, opts)
+	table := mustOpen(t, name, opts)
 	b, err := table.Read(t.Context(), batch.Step{Samples: []int{0, 1, 2}})
 	if err != nil {
 		t.Fatal(err)
@@ -489,7 +489,7 @@ func TestSkipBad(t *testing.T) {
 }
 
 // Empty files in a dataset add no rows and do not affect the schema. Opening only an empty file is an error.
-func TestEmptyFiles(t *testing.T) {
+func TestEmptyFilesAreIgnored(t *testing.T) {
 	for _, suffix := range []string{".csv", ".jsonl"} {
 		dir, opts := t.TempDir(), shards.Options{Cache: t.TempDir()}
 		for i, text := range map[int]string{1: map[string]string{".csv": "a,b\n1,2\n", ".jsonl": `{"a": 1, "b": 2}`}[suffix], 0: "", 2: ""} {
@@ -497,7 +497,7 @@ func TestEmptyFiles(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		table := open(t, dir, opts)
+		table := mustOpen(t, dir, opts)
 		if names := table.Columns(); table.Len() != 1 || len(names) != 2 || names[0].Name != "a" || names[1].Name != "b" {
 			t.Errorf("%s: %d rows of the columns %v", suffix, table.Len(), names)
 		}

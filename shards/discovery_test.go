@@ -21,17 +21,17 @@ import (
 
 // discoveryCase is a test case for file discovery: a directory tree, the options to open it with, and the expected
 // rows and messages.
-type tree struct {
+type discoveryCase struct {
 	files         string            // space-separated names; each file has one row, whose value is the file's position in this list
 	texts         map[string]string // contents of additional files, by name
 	path          string            // path to open, relative to the directory
 	split, config string
 	rows          string // expected result of readFirstColumn; "" if an error is expected
-	said          string // regexp for the warnings and the error; "" if none are expected
+	message       string // regexp for the warnings and the error; "" if none are expected
 }
 
 // encodeParquet returns the content of a Parquet file that contains rows.
-func parquetOf[T any](t *testing.T, rows ...T) string {
+func encodeParquet[T any](t *testing.T, rows ...T) string {
 	var b bytes.Buffer
 	if err := parquet.Write(&b, rows); err != nil {
 		t.Fatal(err)
@@ -41,7 +41,7 @@ func parquetOf[T any](t *testing.T, rows ...T) string {
 
 // createDatasets writes the test case's files to a local directory and to a mock Hugging Face Hub, and returns the
 // paths of both copies.
-func (c tree) roots(t *testing.T) []string {
+func (c discoveryCase) createDatasets(t *testing.T) []string {
 	dir, hub := filepath.Join(t.TempDir(), "set"), hubtest.Start(t)
 	put := func(name, text string) {
 		hub.Put(name, []byte(text))
@@ -55,7 +55,7 @@ func (c tree) roots(t *testing.T) []string {
 		case ".png":
 			put(name, "\x89PNG\r\n"+string(rune(i)))
 		case ".parquet":
-			put(name, parquetOf(t, struct{ N int64 }{int64(i)}))
+			put(name, encodeParquet(t, struct{ N int64 }{int64(i)}))
 		case ".mds": // the number of rows, their offsets, and the value
 			put(name, "\x01\x00\x00\x00\x0c\x00\x00\x00\x14\x00\x00\x00"+string([]byte{0: byte(i), 7: 0}))
 		default:
@@ -70,7 +70,7 @@ func (c tree) roots(t *testing.T) []string {
 
 // readFirstColumn opens a dataset, and returns the values in its first column, separated by spaces. An image is
 // represented by its file number, followed by its class name and label if it has one, as in "3:ant0".
-func rowsAt(t *testing.T, name string, opts shards.Options) (string, error) {
+func readFirstColumn(t *testing.T, name string, opts shards.Options) (string, error) {
 	table, err := shards.Open(name, opts)
 	if err != nil {
 		return "", err
@@ -96,24 +96,24 @@ func rowsAt(t *testing.T, name string, opts shards.Options) (string, error) {
 
 // checkDiscoveryCases opens each case locally and remotely, and checks the rows and messages. If Open returns a
 // SplitError, it also checks that each suggested path selects the same rows as Options.Split.
-func checkTrees(t *testing.T, trees []tree) {
-	for _, c := range thinned(trees) {
-		for _, root := range c.roots(t) {
-			said := ""
-			opts := shards.Options{Split: c.split, Config: c.config, Cache: t.TempDir(), Warn: func(s string) { said += s + "\n" }}
-			rows, err := rowsAt(t, root+"/"+c.path, opts)
+func checkDiscoveryCases(t *testing.T, cases []discoveryCase) {
+	for _, c := range subsampleIfShort(cases) {
+		for _, root := range c.createDatasets(t) {
+			messages := ""
+			opts := shards.Options{Split: c.split, Config: c.config, Cache: t.TempDir(), Warn: func(s string) { messages += s + "\n" }}
+			rows, err := readFirstColumn(t, root+"/"+c.path, opts)
 			if err != nil {
-				said += err.Error()
+				messages += err.Error()
 			}
-			if rows != c.rows || (said == "") != (c.said == "") || !regexp.MustCompile(c.said).MatchString(strings.ReplaceAll(said, root, "")) {
-				t.Errorf("%s: %+.200v:\ngot %q and %s", root, c, rows, said)
+			if rows != c.rows || (messages == "") != (c.message == "") || !regexp.MustCompile(c.message).MatchString(strings.ReplaceAll(messages, root, "")) {
+				t.Errorf("%s: %+.200v:\ngot %q and %s", root, c, rows, messages)
 			}
 			if split, ok := errors.AsType[*shards.SplitError](err); ok {
 				for name, path := range split.Splits {
 					opts.Split = ""
-					got, err := rowsAt(t, path, opts)
+					got, err := readFirstColumn(t, path, opts)
 					opts.Split = name
-					if want, _ := rowsAt(t, root, opts); got != want || err != nil {
+					if want, _ := readFirstColumn(t, root, opts); got != want || err != nil {
 						t.Errorf("%s gives %q, but the split %s %q: %v", path, got, name, want, err)
 					}
 				}
@@ -122,80 +122,80 @@ func checkTrees(t *testing.T, trees []tree) {
 	}
 }
 
-func TestFilesOfSplits(t *testing.T) {
+func TestSplitsAreInferredFromFileNames(t *testing.T) {
 	const imdb = "train-00000-of-00001.parquet test-00000-of-00001.parquet unsupervised-00000-of-00001.parquet"
-	checkTrees(t, []tree{
-		{files: imdb, said: `"test" "train" "unsupervised".*'/train\*'.*Options.Split`},
+	checkDiscoveryCases(t, []discoveryCase{
+		{files: imdb, message: `"test" "train" "unsupervised".*'/train\*'.*Options.Split`},
 		{files: imdb, split: "unsupervised+train", rows: "2 0"},
-		{files: "TrainingSet.csv TestSet.csv", rows: "1 0", said: "TrainingSet.csv and TestSet.csv are read together"},
-		{files: "trainset/a.csv valset/a.csv", rows: "0 1", said: "may be different splits"},
+		{files: "TrainingSet.csv TestSet.csv", rows: "1 0", message: "TrainingSet.csv and TestSet.csv are read together"},
+		{files: "trainset/a.csv valset/a.csv", rows: "0 1", message: "may be different splits"},
 		{files: "trainset.csv testset.csv", split: "*", rows: "1 0"},
 		{files: "strain.csv latest.csv", rows: "1 0"},
 		{files: imdb, split: "all", rows: "0 1 2"},
 		{files: imdb, split: "*", rows: "1 0 2"},
-		{files: imdb, split: "val", said: `no split "val"`},
+		{files: imdb, split: "val", message: `no split "val"`},
 		{files: imdb, path: "{train,test}*", rows: "1 0"},
-		{files: imdb, path: "*.parquet", rows: "1 0 2", said: "matches multiple splits"},
+		{files: imdb, path: "*.parquet", rows: "1 0 2", message: "matches multiple splits"},
 		{files: imdb, path: "*.parquet", split: "test", rows: "1"},
-		{files: "data/train-00000-of-00001.csv data/train_b-00000-of-00001.csv data/val-00000-of-00001.csv", said: `"train" "train_b" "validation"`},
-		{files: "train0.csv test0.csv", said: "has the splits"},
-		{files: "de/train.csv de/dev.csv en/train.csv", said: "has the splits"},
-		{files: "training_data/train.csv training_data/test.csv", said: "has the splits"},
-		{files: "train/a.csv test.csv", said: "has the splits"},
-		{files: "news_train.csv news_test.csv labels.csv", said: "has the splits"},
-		{files: "news.csv news_test.csv", said: "files that belong to no split, such as news.csv"},
-		{files: "train.csv holdout.csv", rows: "0", said: `not read \(1 .csv\)`},
+		{files: "data/train-00000-of-00001.csv data/train_b-00000-of-00001.csv data/val-00000-of-00001.csv", message: `"train" "train_b" "validation"`},
+		{files: "train0.csv test0.csv", message: "has the splits"},
+		{files: "de/train.csv de/dev.csv en/train.csv", message: "has the splits"},
+		{files: "training_data/train.csv training_data/test.csv", message: "has the splits"},
+		{files: "train/a.csv test.csv", message: "has the splits"},
+		{files: "news_train.csv news_test.csv labels.csv", message: "has the splits"},
+		{files: "news.csv news_test.csv", message: "files that belong to no split, such as news.csv"},
+		{files: "train.csv holdout.csv", rows: "0", message: `not read \(1 .csv\)`},
 		{files: "train.csv holdout.csv", split: "holdout", rows: "1"},
 		{files: "train.parquet test.csv", split: "test", rows: "1"},
 		{files: "train_val.csv test.py", rows: "0"},
-		{files: "blood-test.csv height.csv", rows: "0 1", said: "read together"},
+		{files: "blood-test.csv height.csv", rows: "0 1", message: "read together"},
 		{files: "val/a.csv", path: "val", split: "validation", rows: "0"},
 		{files: "a.csv x/b.csv x/y/c.csv", path: "**/*.csv", rows: "0 1 2"},
-		{files: "x_2.csv x_10.csv", rows: "1 0", said: "x_10.csv comes before /x_2.csv"},
-		{files: "a.csv b.xlsx c.XLSX d.csv.bz2 _old/e.csv a.py LICENSE _SUCCESS", rows: "0", said: `^[^\n]*\(2 .xlsx, 1 .csv, 1 .csv.bz2\)[^\n]*\n$`},
+		{files: "x_2.csv x_10.csv", rows: "1 0", message: "x_10.csv comes before /x_2.csv"},
+		{files: "a.csv b.xlsx c.XLSX d.csv.bz2 _old/e.csv a.py LICENSE _SUCCESS", rows: "0", message: `^[^\n]*\(2 .xlsx, 1 .csv, 1 .csv.bz2\)[^\n]*\n$`},
 	})
-	if n := open(t, "testdata/huggingface/splits", shards.Options{Split: "train"}).Len(); n != 5 {
+	if n := mustOpen(t, "testdata/huggingface/splits", shards.Options{Split: "train"}).Len(); n != 5 {
 		t.Errorf("the training split of a DatasetDict has %d rows", n)
 	}
 }
 
-func TestFilesOfConfigs(t *testing.T) {
+func TestHuggingFaceConfigSelectsFiles(t *testing.T) {
 	card := func(configs string) map[string]string {
 		return map[string]string{"README.md": "---\nconfigs: [" + configs + "]\n---\n# Data\n"}
 	}
 	const files, small = "data/x/a.csv data/y/b.csv sample/train.csv sample/test.csv", ", {config_name: small, data_dir: sample}"
-	checkTrees(t, []tree{
+	checkDiscoveryCases(t, []discoveryCase{
 		{files: files, texts: card("{config_name: default, data_files: data/*/*}" + small), rows: "0 1"},
 		{files: files, texts: card("{config_name: default, data_files: data/*/*}" + small), split: "*", rows: "0 1 3 2"},
 		{files: files, texts: card("{config_name: big, data_dir: data}" + small), config: "small", split: "test", rows: "3"},
-		{files: files, texts: card("{config_name: big, data_dir: data}" + small), said: `configs \["big" "small"\]`},
-		{files: files, texts: card("{config_name: big, data_dir: data}"), config: "tiny", said: `no config "tiny"`},
-		{files: files, texts: card("{config_name: a, data_files: [{split: one, path: '**/a.csv'}, {split: two, path: [data/y/**]}]}"), said: `splits \["one" "two"\]`},
-		{files: files, texts: card("{config_name: a, data_dir: data, names: [m]}"), rows: "0 1", said: `(?s)\["names"\].*ignored.*2 .csv`},
-		{files: files, texts: card("{config_name: a, data_files: [{path: x}]}"), said: "README.md.*line 2"},
+		{files: files, texts: card("{config_name: big, data_dir: data}" + small), message: `configs \["big" "small"\]`},
+		{files: files, texts: card("{config_name: big, data_dir: data}"), config: "tiny", message: `no config "tiny"`},
+		{files: files, texts: card("{config_name: a, data_files: [{split: one, path: '**/a.csv'}, {split: two, path: [data/y/**]}]}"), message: `splits \["one" "two"\]`},
+		{files: files, texts: card("{config_name: a, data_dir: data, names: [m]}"), rows: "0 1", message: `(?s)\["names"\].*ignored.*2 .csv`},
+		{files: files, texts: card("{config_name: a, data_files: [{path: x}]}"), message: "README.md.*line 2"},
 		{files: files, config: "data", rows: "0 1"},
 	})
-	converted := tree{files: "de/train/0.csv en/partial-holdout/0.csv en/train/0.csv"}.roots(t)[1] + "@~parquet"
+	converted := discoveryCase{files: "de/train/0.csv en/partial-holdout/0.csv en/train/0.csv"}.createDatasets(t)[1] + "@~parquet"
 	opts := shards.Options{Cache: t.TempDir(), Split: "holdout", Warn: func(string) {}}
-	if _, err := rowsAt(t, converted, opts); err == nil || !strings.Contains(err.Error(), `configs ["de" "en"]`) {
+	if _, err := readFirstColumn(t, converted, opts); err == nil || !strings.Contains(err.Error(), `configs ["de" "en"]`) {
 		t.Error(err)
 	}
 	opts.Config = "en"
-	if rows, err := rowsAt(t, converted, opts); rows != "1" {
+	if rows, err := readFirstColumn(t, converted, opts); rows != "1" {
 		t.Errorf("config en: got rows %q, error %v; want row 1", rows, err)
 	}
 }
 
-func TestClassesOfSplits(t *testing.T) {
+func TestClassLabelsAreConsistentAcrossSplits(t *testing.T) {
 	const insects = "train/ant/0.png train/bee/0.png train/wasp/0.png val/ant/0.png val/wasp/0.png"
-	checkTrees(t, []tree{
-		{files: insects, said: "has the splits"},
+	checkDiscoveryCases(t, []discoveryCase{
+		{files: insects, message: "has the splits"},
 		{files: insects, path: "val", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val*", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val/*/*.png", rows: "3:ant0 4:wasp2"},
 		{files: insects, path: "val", split: "*", rows: "3:ant0 4:wasp1"},
 		{files: insects + " val/aphid/0.png", split: "train", rows: "0:ant0 1:bee1 2:wasp2"},
-		{files: insects + " val/aphid/0.png test/adder/0.png", path: "val", rows: "3:ant0 5:aphid4 4:wasp2", said: "missing 1 of.*aphid"},
+		{files: insects + " val/aphid/0.png test/adder/0.png", path: "val", rows: "3:ant0 5:aphid4 4:wasp2", message: "missing 1 of.*aphid"},
 		{files: insects + " test/0.png", split: "test", rows: "5"},
 		{files: "Train2017/x/ant/0.png Train2017/x/bee/0.png Val2017/x/bee/0.png", split: "val", rows: "2:bee1"},
 		{files: "Train2017/x/ant/0.png Train2017/x/bee/0.png Val2017/x/bee/0.png", path: "Val2017", rows: "2:bee1"},
@@ -203,12 +203,12 @@ func TestClassesOfSplits(t *testing.T) {
 		{files: "cat/train/0.png dog/train/0.png dog/test/0.png", split: "test", rows: "2:dog1"},
 		{files: "bus/0.png train/0.png", rows: "0:bus0 1:train1"},
 		{files: "bullet_train/0.png cat/0.png test_tube/0.png", rows: "0:bullet_train0 1:cat1 2:test_tube2"},
-		{files: "10/0.png 2/0.png", rows: "0:100 1:21", said: "10 comes before 2"},
+		{files: "10/0.png 2/0.png", rows: "0:100 1:21", message: "10 comes before 2"},
 		{files: "train/0.png train/1.png", texts: map[string]string{"metadata.csv": "file_name\ntrain/1.png\ntrain/0.png\n"}, rows: "1 0"},
 	})
 }
 
-func TestMergedMDS(t *testing.T) {
+func TestMergedMDSIndexDeterminesShardOrder(t *testing.T) {
 	index := func(names ...string) string {
 		for i, name := range names {
 			names[i] = `{"column_encodings": ["int"], "column_names": ["n"], "column_sizes": [8], "samples": 1, "raw_data": {"bytes": 20, "basename": "` + name + `"}}`
@@ -216,16 +216,16 @@ func TestMergedMDS(t *testing.T) {
 		return `{"shards": [` + strings.Join(names, ",") + `]}`
 	}
 	texts := map[string]string{"a/index.json": index("0.mds"), "z/index.json": index("0.mds"), "index.json": index("z/0.mds", "a/0.mds")}
-	checkTrees(t, []tree{
+	checkDiscoveryCases(t, []discoveryCase{
 		{files: "a/0.mds z/0.mds", texts: texts, rows: "1 0"},
 		{files: "a/0.mds z/0.mds", texts: texts, split: "*", rows: "0 1 0 1"},
-		{files: "a/0.mds z/0.mds z/1.mds", texts: texts, rows: "1 0", said: "z/1.mds: skipping files"},
+		{files: "a/0.mds z/0.mds z/1.mds", texts: texts, rows: "1 0", message: "z/1.mds: skipping files"},
 	})
 }
 
 // Opening the directory of a Delta, Iceberg or Hudi table fails if the table's metadata shows that reading all its
 // Parquet files would return the wrong rows.
-func TestTableLogs(t *testing.T) {
+func TestDeltaIcebergAndHudiMetadataIsChecked(t *testing.T) {
 	const files, added = "k=1/a.parquet k=1/b.parquet", `{"add": {"path": "k%3D1/a.parquet"}}` + "\n" + `{"add": {"path": "k=1/b.parquet"}}`
 	const removed = `{"remove": {"path": "k=1/a.parquet"}}`
 	delta := func(second string) map[string]string {
@@ -237,49 +237,49 @@ func TestTableLogs(t *testing.T) {
 	type action struct {
 		Add *file `parquet:"add"`
 	}
-	checkpoint := map[string]string{"_delta_log/10.checkpoint.parquet": parquetOf(t, action{}, action{&file{"k=1/a.parquet"}})}
+	checkpoint := map[string]string{"_delta_log/10.checkpoint.parquet": encodeParquet(t, action{}, action{&file{"k=1/a.parquet"}})}
 	iceberg := func(files, deletes int) map[string]string {
 		return map[string]string{"metadata/v9.metadata.json": "{}", "metadata/snap.avro": "Obj", "metadata/v10.metadata.json": fmt.Sprintf(
 			`{"current-snapshot-id": 7, "snapshots": [{"snapshot-id": 7, "summary": {"total-data-files": "%d", "total-delete-files": "%d"}}]}`, files, deletes)}
 	}
 	const two = "data/0-01234567-0123-0123-0123-0123456789ab.parquet data/b.parquet"
 	hudi := map[string]string{".hoodie/100.commit": "{}", ".hoodie/timeline/200_201.commit": "{}"}
-	checkTrees(t, []tree{
+	checkDiscoveryCases(t, []discoveryCase{
 		{files: files, texts: delta("{}"), rows: "0 1"},
-		{files: files, texts: delta(removed), said: "Delta.*a.parquet is not part of table version 1"},
-		{files: files, texts: delta(removed), path: "k=1", said: "Delta"},
-		{files: files, texts: delta(removed), path: "**/*.parquet", rows: "0 1", said: "Delta"},
+		{files: files, texts: delta(removed), message: "Delta.*a.parquet is not part of table version 1"},
+		{files: files, texts: delta(removed), path: "k=1", message: "Delta"},
+		{files: files, texts: delta(removed), path: "**/*.parquet", rows: "0 1", message: "Delta"},
 		{files: files, texts: delta(removed), split: "*", rows: "0 1"},
 		{files: "k=1/b.parquet", texts: delta(removed), rows: "0"},
-		{files: "k=1/b.parquet", texts: delta("{}"), said: "a.parquet is missing"},
-		{files: files, texts: delta(`{"add": {"path": "k=1/a.parquet", "deletionVector": {}}}` + removed), said: "deletion vector"},
-		{files: files, texts: delta(`{"metaData": {"configuration": {"delta.columnMapping.mode": "name"}}}`), said: "column mapping"},
-		{files: files, texts: delta(`{"add`), said: "01.json"},
-		{files: files, texts: map[string]string{"_delta_log/01.json": added}, said: "is missing version 0"},
+		{files: "k=1/b.parquet", texts: delta("{}"), message: "a.parquet is missing"},
+		{files: files, texts: delta(`{"add": {"path": "k=1/a.parquet", "deletionVector": {}}}` + removed), message: "deletion vector"},
+		{files: files, texts: delta(`{"metaData": {"configuration": {"delta.columnMapping.mode": "name"}}}`), message: "column mapping"},
+		{files: files, texts: delta(`{"add`), message: "01.json"},
+		{files: files, texts: map[string]string{"_delta_log/01.json": added}, message: "is missing version 0"},
 		{files: "k=1/a.parquet", texts: checkpoint, rows: "0"},
-		{files: files, texts: checkpoint, said: "b.parquet is not part of table version 10"},
+		{files: files, texts: checkpoint, message: "b.parquet is not part of table version 10"},
 		{files: two, texts: iceberg(2, 0), rows: "0 1"},
-		{texts: iceberg(0, 0), said: "without data files"},
-		{files: two, texts: iceberg(1, 0), said: "Iceberg"},
-		{files: two, texts: iceberg(2, 1), path: "data", said: "Iceberg.*delete files"},
+		{texts: iceberg(0, 0), message: "without data files"},
+		{files: two, texts: iceberg(1, 0), message: "Iceberg"},
+		{files: two, texts: iceberg(2, 1), path: "data", message: "Iceberg.*delete files"},
 		{files: "a_0-1_100.parquet b_0-2_200.parquet", texts: hudi, rows: "0 1"},
-		{files: "a_0-1_100.parquet a_0-2_200.parquet", texts: hudi, said: "Hudi.*several versions"},
-		{files: "a_0-1_300.parquet", texts: hudi, said: "Hudi.*no commit"},
+		{files: "a_0-1_100.parquet a_0-2_200.parquet", texts: hudi, message: "Hudi.*several versions"},
+		{files: "a_0-1_300.parquet", texts: hudi, message: "Hudi.*no commit"},
 	})
 }
 
 // Table.OldRows returns a hint about how earlier releases read a dataset differently. The hint for each of CSV, JSON
 // and tar files must appear exactly once.
-func TestOldRowsOfFormats(t *testing.T) {
+func TestOldRowsReturnsFormatSpecificHint(t *testing.T) {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
 	if err := errors.Join(w.WriteHeader(&tar.Header{Name: "1.txt"}), w.Close()); err != nil {
 		t.Fatal(err)
 	}
 	for want, dir := range map[string]string{
-		"header=0":       jsonFolder(t, ".csv", "a\n1\n"),
-		"Options.Orient": jsonFolder(t, ".json", `{"data": [{"a": 1}]}`),
-		"not adjacent":   jsonFolder(t, ".tar", archive.String()),
+		"header=0":       writeTextFiles(t, ".csv", "a\n1\n"),
+		"Options.Orient": writeTextFiles(t, ".json", `{"data": [{"a": 1}]}`),
+		"not adjacent":   writeTextFiles(t, ".tar", archive.String()),
 	} {
 		table, err := shards.Open(dir, shards.Options{Cache: t.TempDir()})
 		if err != nil {

@@ -28,7 +28,7 @@ func writeCSVs(t *testing.T, files ...[]string) string {
 }
 
 // formatTypedRows returns one string per row, with the type and the bytes of the value in column "a".
-func typedRows(t *testing.T, table *shards.Table) (rows []string) {
+func formatTypedRows(t *testing.T, table *shards.Table) (rows []string) {
 	for row := range table.Len() {
 		b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
 		if err != nil {
@@ -43,7 +43,7 @@ func typedRows(t *testing.T, table *shards.Table) (rows []string) {
 
 // readFilesSeparately reads each file in dir with a separate Stream, as the parallel tasks of Python's
 // shardfeed.write do. It formats the rows with formatTypedRows.
-func dividedRows(t *testing.T, dir string, opts shards.Options) (rows []string, err error) {
+func readFilesSeparately(t *testing.T, dir string, opts shards.Options) (rows []string, err error) {
 	listing, err := shards.List(dir, opts)
 	if err != nil {
 		return nil, err
@@ -70,7 +70,7 @@ func dividedRows(t *testing.T, dir string, opts shards.Options) (rows []string, 
 		scanner := stream.Scan(t.Context(), []string{file.Name}, 0, shards.WindowLimit{})
 		w, err := scanner.Next()
 		for ; err == nil; w, err = scanner.Next() {
-			rows = append(rows, typedRows(t, w.Table)...)
+			rows = append(rows, formatTypedRows(t, w.Table)...)
 			w.Close()
 		}
 		if err != io.EOF {
@@ -82,7 +82,7 @@ func dividedRows(t *testing.T, dir string, opts shards.Options) (rows []string, 
 
 // Reading each CSV file with a separate Stream returns the same rows as Open. If a late value does not fit the
 // inferred column type, the read may instead fail with an error that suggests Options.Types.
-func TestDivisionEqualsOpen(t *testing.T) {
+func TestPerFileStreamsMatchOpen(t *testing.T) {
 	const inexact, unsigned = "9007199254740993", "18446744073709551615"
 	heads := []string{"1.5", "1e3", "3", "-3", inexact, unsigned, "true", "word", ""}
 	lates := []string{
@@ -93,7 +93,7 @@ func TestDivisionEqualsOpen(t *testing.T) {
 	for i, head := range heads {
 		for k, late := range lates {
 			// test every pair for floats, which accept the most values
-			if head != "1.5" && (i+k)%sized(4, 8) != 0 && !fits[[2]string{head, late}] {
+			if head != "1.5" && (i+k)%fullOrShort(4, 8) != 0 && !fits[[2]string{head, late}] {
 				continue
 			}
 			opts := shards.Options{Cache: t.TempDir(), Columns: []string{"a"}, Whole: true, Nulls: true, Warn: func(string) {}}
@@ -103,15 +103,15 @@ func TestDivisionEqualsOpen(t *testing.T) {
 				"the end of a file": {first, {head, head, head, late}},
 			} {
 				dir := writeCSVs(t, files...)
-				got, err := dividedRows(t, dir, opts)
+				got, err := readFilesSeparately(t, dir, opts)
 				if err != nil {
 					if fits[[2]string{head, late}] || !strings.Contains(err.Error(), "Options.Types") {
 						t.Errorf("%s, then %s in %s: %v", head, late, place, err)
 					}
 					continue
 				}
-				table := open(t, dir, opts)
-				if want := typedRows(t, table); !slices.Equal(got, want) {
+				table := mustOpen(t, dir, opts)
+				if want := formatTypedRows(t, table); !slices.Equal(got, want) {
 					t.Errorf("%s, then %s in %s: got %q, want %q", head, late, place, slices.Compact(got), slices.Compact(want))
 				}
 			}
@@ -121,16 +121,16 @@ func TestDivisionEqualsOpen(t *testing.T) {
 
 // Open infers uint64 only if a value above the int64 range appears near the start of a file. Reading the files with
 // separate Streams must match Open, or fail with an error that suggests Options.Types.
-func TestDivisionOfUnsigned(t *testing.T) {
+func TestPerFileStreamsMatchOpenForUint64(t *testing.T) {
 	const unsigned = "18446744073709551615"
 	opts := shards.Options{Cache: t.TempDir(), Columns: []string{"a"}, Whole: true}
-	_, err := dividedRows(t, writeCSVs(t, []string{"3", "3", "3", unsigned}, []string{"3"}), opts)
+	_, err := readFilesSeparately(t, writeCSVs(t, []string{"3", "3", "3", unsigned}, []string{"3"}), opts)
 	if err == nil || !strings.Contains(err.Error(), "Options.Types") {
 		t.Errorf("a late value: %v", err)
 	}
 	for _, dir := range []string{writeCSVs(t, []string{unsigned}, []string{"3"}), writeCSVs(t, []string{"3", "3", "3", unsigned})} {
-		got, err := dividedRows(t, dir, opts)
-		if want := typedRows(t, open(t, dir, opts)); err != nil || !slices.Equal(got, want) {
+		got, err := readFilesSeparately(t, dir, opts)
+		if want := formatTypedRows(t, mustOpen(t, dir, opts)); err != nil || !slices.Equal(got, want) {
 			t.Errorf("got %q and the error %v, want %q", got, err, want)
 		}
 	}

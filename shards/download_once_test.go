@@ -10,14 +10,14 @@ import (
 
 // generateTextFiles returns four files and their total size. Each file contains header and 20 lines, which formatLine
 // builds from the row number and 4000 bytes of filler text.
-func linesFiles(ending, head string, line func(row int, text string) string) (files map[string]string, size int64) {
+func generateTextFiles(ext, header string, formatLine func(row int, text string) string) (files map[string]string, size int64) {
 	files = map[string]string{}
 	for i := range 4 {
-		text := head
+		text := header
 		for row := 20 * i; row < 20*i+20; row++ {
-			text += line(row, strings.Repeat("a", 4000)) + "\n"
+			text += formatLine(row, strings.Repeat("a", 4000)) + "\n"
 		}
-		files[fmt.Sprint(i, ending)] = text
+		files[fmt.Sprint(i, ext)] = text
 		size += int64(len(text))
 	}
 	return files, size
@@ -26,15 +26,15 @@ func linesFiles(ending, head string, line func(row int, text string) string) (fi
 // checkSharedCache serves files over HTTP, and reads them through one shared cache with each set of options. Each
 // result must match the result with an empty cache. It returns the number of bytes downloaded into the shared cache,
 // and the cache directory.
-func sameAsAlone(t *testing.T, files map[string]string, all ...shards.Options) (bytes int64, cache string) {
+func checkSharedCache(t *testing.T, files map[string]string, optionSets ...shards.Options) (bytes int64, cache string) {
 	t.Helper()
-	store, cache := newWatchedStore(t, putFiles(t, t.TempDir(), files)), t.TempDir()
-	url := store.url + braced(files)
-	for i, opts := range all {
-		want, wantErr := contentOf(t, url, opts)
+	store, cache := newRecordingServer(t, writeFiles(t, t.TempDir(), files)), t.TempDir()
+	url := store.url + bracePattern(files)
+	for i, opts := range optionSets {
+		want, wantErr := summarizeDataset(t, url, opts)
 		store.Reset()
 		opts.Cache = cache
-		if got, err := contentOf(t, url, opts); got != want || (err == nil) != (wantErr == nil) {
+		if got, err := summarizeDataset(t, url, opts); got != want || (err == nil) != (wantErr == nil) {
 			t.Errorf("table %d: got %v\n%.600s\nwant %v\n%.600s", i, err, got, wantErr, want)
 		}
 		bytes += store.Bytes("")
@@ -44,26 +44,26 @@ func sameAsAlone(t *testing.T, files map[string]string, all ...shards.Options) (
 
 // With Options.KeepDownloads, remote JSON files are downloaded only once, even if they are read both with nested
 // objects intact and with objects flattened into columns.
-func TestWholeAndFlatTablesShareADownload(t *testing.T) {
+func TestNestedAndFlattenedTablesShareDownloads(t *testing.T) {
 	for name, member := range map[string]string{"flat": `[1,2]`, "objects": `{"a":1,"b":{"c":"x"}}`, "nulls": `null`} {
-		files, size := linesFiles(".jsonl", "", func(row int, text string) string {
+		files, size := generateTextFiles(".jsonl", "", func(row int, text string) string {
 			return fmt.Sprintf(`{"id":%d,"text":%q,"more":%s}`, row, text, member)
 		})
-		bytes, cache := sameAsAlone(t, files,
+		bytes, cache := checkSharedCache(t, files,
 			shards.Options{Nulls: true, Whole: true, KeepDownloads: true},
 			shards.Options{Nulls: true, Columns: []string{"id"}},
 			shards.Options{Nulls: true},
 			shards.Options{Nulls: true, Whole: true, Columns: []string{"text"}},
 			shards.Options{Nulls: true}, // all rows are decoded by now, so this removes the downloads
 		)
-		entries := matches(t, cache, "jsonl-*")
-		if kept := matches(t, cache, "downloads-*"); bytes > size*11/10 || kept != nil || name == "flat" && len(entries) != 1 {
+		entries := mustGlob(t, cache, "jsonl-*")
+		if kept := mustGlob(t, cache, "downloads-*"); bytes > size*11/10 || kept != nil || name == "flat" && len(entries) != 1 {
 			t.Errorf("%s: %d bytes were fetched for %d, and the cache has %q and %q", name, bytes, size, entries, kept)
 		}
 	}
 }
 
-func TestAnotherSkipBadKeepsTheCache(t *testing.T) {
+func TestCacheIsReusedWhenSkipBadLimitChanges(t *testing.T) {
 	limits := func(columns []string, limits ...int) (all []shards.Options) {
 		for _, limit := range limits {
 			all = append(all, shards.Options{SkipBad: limit, Columns: columns})
@@ -71,7 +71,7 @@ func TestAnotherSkipBadKeepsTheCache(t *testing.T) {
 		return all
 	}
 	lines := func(bad string) (map[string]string, int64) {
-		return linesFiles(".jsonl", "", func(row int, text string) string {
+		return generateTextFiles(".jsonl", "", func(row int, text string) string {
 			if bad != "" && row >= 78 {
 				return bad
 			}
@@ -79,23 +79,23 @@ func TestAnotherSkipBadKeepsTheCache(t *testing.T) {
 		})
 	}
 	good, size := lines("")
-	if bytes, _ := sameAsAlone(t, good, limits(nil, 5, 0, 6)...); bytes > size*11/10 {
+	if bytes, _ := checkSharedCache(t, good, limits(nil, 5, 0, 6)...); bytes > size*11/10 {
 		t.Errorf("without bad rows: %d bytes were fetched for %d", bytes, size)
 	}
 	parquet := numberedFiles(t, ".parquet", 4)
-	once, _ := sameAsAlone(t, parquet, shards.Options{})
-	if bytes, _ := sameAsAlone(t, parquet, limits(nil, 0, 5, 6)...); bytes > once {
+	once, _ := checkSharedCache(t, parquet, shards.Options{})
+	if bytes, _ := checkSharedCache(t, parquet, limits(nil, 0, 5, 6)...); bytes > once {
 		t.Errorf("Parquet: %d bytes were fetched, and %d for one table", bytes, once)
 	}
 
 	// Only the last file depends on the SkipBad limit. A limit that is too low must fail even with a warm cache.
 	malformed, size := lines(`{"id":`)
-	if bytes, _ := sameAsAlone(t, malformed, limits(nil, 2, 3, 1, 0, 2)...); bytes > size*3/2 {
+	if bytes, _ := checkSharedCache(t, malformed, limits(nil, 2, 3, 1, 0, 2)...); bytes > size*3/2 {
 		t.Errorf("with malformed rows: %d bytes were fetched for %d", bytes, size)
 	}
-	sameAsAlone(t, malformed, limits(nil, 0, 1, 2)...)
+	checkSharedCache(t, malformed, limits(nil, 0, 1, 2)...)
 
 	// Without SkipBad, an invalid value makes only its column unreadable. With SkipBad, the whole row is skipped.
 	spoiled, _ := lines("{\"id\":1,\"text\":\"\xff\"}")
-	sameAsAlone(t, spoiled, append(limits([]string{"id"}, 0, 2, 0), limits(nil, 2, 0)...)...)
+	checkSharedCache(t, spoiled, append(limits([]string{"id"}, 0, 2, 0), limits(nil, 2, 0)...)...)
 }

@@ -13,7 +13,7 @@ import (
 
 // Writer.Copy preserves each original JSON object in an extra __exact__ column. It omits that column only for
 // objects that contain a list truncated by Options.MaxLength.
-func TestCopyDropsOnlyTheExactColumnsOfCutLists(t *testing.T) {
+func TestCopyOmitsOriginalValuesOfTruncatedLists(t *testing.T) {
 	dir := t.TempDir()
 	source, out := filepath.Join(dir, "rows.jsonl"), filepath.Join(dir, "out")
 	lines := `{"cut":{"ids":[1,2,3]},"kept":{"a":1}}` + "\n" + `{"cut":{"ids":[4]},"kept":{"a":2}}` + "\n"

@@ -31,7 +31,7 @@ func SetMaxFiles(n int) (restore func()) {
 
 // SetMaxEagerBytes overrides the size of the largest dataset that Open decodes up front. Calling restore undoes the
 // change.
-func SetSmall(n int64) (restore func()) {
+func SetMaxEagerBytes(n int64) (restore func()) {
 	before := cache.MaxEagerBytes
 	cache.MaxEagerBytes = n
 	return func() { cache.MaxEagerBytes = before }
@@ -39,7 +39,7 @@ func SetSmall(n int64) (restore func()) {
 
 // SetMinJoinedChunks overrides cache.MinJoinedChunks, so that small files are merged into chunks of at most 1/n of
 // the dataset. Calling restore undoes the change.
-func SetJoinedParts(n int64) (restore func()) {
+func SetMinJoinedChunks(n int64) (restore func()) {
 	before := cache.MinJoinedChunks
 	cache.MinJoinedChunks = n
 	return func() { cache.MinJoinedChunks = before }
@@ -53,16 +53,16 @@ func (t *Table) AwaitCopy() bool { return t.rows.(*mapped.Table).AwaitCopy() }
 // indicates whether row r of column c is null.
 func (w *Writer) WritePacked(null [][]bool, columns ...batch.Column) error {
 	w.shards.Config.Pack = true
-	return w.shards.Write(columns, nullRows(null))
+	return w.shards.Write(columns, convertNullMasks(null))
 }
 
 // WriteMasked is like Write, but marks row r of column c as null if null[c][r] is true.
 func (w *Writer) WriteMasked(null [][]bool, columns ...batch.Column) error {
-	return w.shards.Write(columns, nullRows(null))
+	return w.shards.Write(columns, convertNullMasks(null))
 }
 
 // convertNullMasks converts each column's null mask to an ipcfile.Null.
-func nullRows(null [][]bool) (all []ipcfile.Null) {
+func convertNullMasks(null [][]bool) (all []ipcfile.Null) {
 	for _, rows := range null {
 		all = append(all, ipcfile.Null{Rows: rows})
 	}

@@ -28,7 +28,7 @@ const photoRows, photoBytes = 64, 16 << 10
 
 // encodeImageDataset returns the content of a file in the given format with two columns: "id" contains the row
 // number, and "photo" contains 16 KiB of random data.
-func photoFile(t *testing.T, format string) []byte {
+func encodeImageDataset(t *testing.T, format string) []byte {
 	var out bytes.Buffer
 	photos := make([]byte, photoRows*photoBytes)
 	rand.NewChaCha8([32]byte{}).Read(photos)
@@ -102,13 +102,13 @@ func serveCopies(t *testing.T, format string, file []byte) (*testserver.Server, 
 	return s, s.URL + "/{0..2}." + format
 }
 
-func TestFetchedBytes(t *testing.T) {
+func TestRemoteReadDownloadsOnlyNeededBytes(t *testing.T) {
 	for format, alone := range map[string]float64{"parquet": 0.02, "arrow": 0.02, "npz": 0.02, "tar": 1, "jsonl": 1} {
 		// Parquet covers range requests, and tar covers sequential reads
 		if testing.Short() && format != "parquet" && format != "tar" {
 			continue
 		}
-		file := photoFile(t, format)
+		file := encodeImageDataset(t, format)
 		s, url := serveCopies(t, format, file)
 		for _, c := range []struct {
 			columns []string
@@ -119,13 +119,13 @@ func TestFetchedBytes(t *testing.T) {
 			if !c.ranges {
 				s.SetFault(testserver.NoRanges())
 			}
-			table := open(t, url, shards.Options{Cache: t.TempDir(), Columns: c.columns})
+			table := mustOpen(t, url, shards.Options{Cache: t.TempDir(), Columns: c.columns})
 			var rows []int
 			var want []int64
 			for i := range 3 * photoRows {
 				rows, want = append(rows, i), append(want, int64(i%photoRows))
 			}
-			got := integersIn(t, table, "id", rows...)
+			got := readInt64Column(t, table, "id", rows...)
 			if share := float64(s.Bytes(format)) / float64(3*len(file)); share > c.most || !slices.Equal(got, want) {
 				t.Errorf("%s, %+v: %.4f of the bytes, and the rows %v", format, c, share, got)
 			}
@@ -137,11 +137,11 @@ func TestFetchedBytes(t *testing.T) {
 	}
 }
 
-func TestFooterRequests(t *testing.T) {
-	defer shards.SetSmall(0)()
-	file := photoFile(t, "parquet")
+func TestOpenDownloadsOnlyParquetFooters(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
+	file := encodeImageDataset(t, "parquet")
 	s, url := serveCopies(t, "parquet", file)
-	open(t, url, shards.Options{Cache: t.TempDir()})
+	mustOpen(t, url, shards.Options{Cache: t.TempDir()})
 	if len(s.Requests("parquet")) > 2*3+1 || s.Bytes("parquet") > int64(3*len(file)/50) { // one extra request detects the format
 		t.Errorf("%d requests with %d bytes", len(s.Requests("parquet")), s.Bytes("parquet"))
 	}

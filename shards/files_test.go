@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestFilesWithAndWithoutIndex(t *testing.T) {
+func TestFileListIsSameWithAndWithoutIndex(t *testing.T) {
 	root := t.TempDir()
 	want := map[string]int64{"01/a.jsonl": 8, "02/a.jsonl": 8}
 	for name := range want {
@@ -26,7 +26,7 @@ func TestFilesWithAndWithoutIndex(t *testing.T) {
 		data, index := filepath.Join(root, name), filepath.Join(t.TempDir(), "data.index")
 		writeIndex(t, data, index, opts)
 		for _, path := range []string{data, index} {
-			if got := maps.Collect(open(t, path, opts).Files()); !maps.Equal(got, want) {
+			if got := maps.Collect(mustOpen(t, path, opts).Files()); !maps.Equal(got, want) {
 				t.Errorf("%s has the files %v, want %v", path, got, want)
 			}
 		}
@@ -34,16 +34,16 @@ func TestFilesWithAndWithoutIndex(t *testing.T) {
 }
 
 // Options.SkipBad skips the same number of rows with an empty cache as with a cache that was filled without SkipBad.
-func TestSkippedRowsIgnoreTheCache(t *testing.T) {
+func TestSkippedRowsDoNotDependOnCacheState(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "a.jsonl")
 	if err := os.WriteFile(file, []byte("{\"y\":[0]}\n{\"y\":[1]}\n{\"y\":\"oops\"}\n{\"y\":[3]}\n{\"y\":[4]}\n{\"y\":[5]}\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	cold := open(t, file, quietly(t, shards.Options{Whole: true, SkipBad: 3})).Len()
-	opts := quietly(t, shards.Options{Whole: true})
-	all := open(t, file, opts).Len()
+	cold := mustOpen(t, file, quietOptions(t, shards.Options{Whole: true, SkipBad: 3})).Len()
+	opts := quietOptions(t, shards.Options{Whole: true})
+	all := mustOpen(t, file, opts).Len()
 	opts.SkipBad = 3
-	if warm := open(t, file, opts).Len(); cold != 5 || warm != 5 || all != 6 {
+	if warm := mustOpen(t, file, opts).Len(); cold != 5 || warm != 5 || all != 6 {
 		t.Errorf("%d rows with an empty cache, %d without SkipBad, and then %d: want 5, 6 and 5", cold, all, warm)
 	}
 }

@@ -23,7 +23,7 @@ import (
 
 // testTable is an in-memory table of random values. Tests write it to shards, and use it as the expected result when
 // reading them.
-type table struct {
+type testTable struct {
 	fields  []batch.Field
 	rows    int
 	columns [][]byte
@@ -32,8 +32,8 @@ type table struct {
 
 // newRandomTable returns a table with the given fields, filled with pseudorandom bytes. The row count determines the
 // seed.
-func newTable(rows int, fields ...batch.Field) table {
-	t := table{fields: fields, rows: rows}
+func newRandomTable(rows int, fields ...batch.Field) testTable {
+	t := testTable{fields: fields, rows: rows}
 	random := rand.NewChaCha8([32]byte{byte(rows)})
 	for _, f := range fields {
 		var ends []int
@@ -52,18 +52,18 @@ func newTable(rows int, fields ...batch.Field) table {
 }
 
 // newRaggedTable returns a random table with an ID column and three variable-length columns.
-func ragged(rows int) table {
-	return newTable(rows, batch.Field{Name: "tokens", Type: batch.Int32, Shape: []int{-1}}, batch.Field{Name: "id", Type: batch.Int64},
+func newRaggedTable(rows int) testTable {
+	return newRandomTable(rows, batch.Field{Name: "tokens", Type: batch.Int32, Shape: []int{-1}}, batch.Field{Name: "id", Type: batch.Int64},
 		batch.Field{Name: "boxes", Type: batch.Float32, Shape: []int{-1, 2, 2}}, batch.Field{Name: "text", Type: batch.Uint8, Shape: []int{-1}})
 }
 
 // newImageTable returns a random table of 3×5 images and integer labels.
-func small(rows int) table {
-	return newTable(rows, batch.Field{Name: "image", Type: batch.Uint8, Shape: []int{3, 5}}, batch.Field{Name: "label", Type: batch.Int32})
+func newImageTable(rows int) testTable {
+	return newRandomTable(rows, batch.Field{Name: "image", Type: batch.Uint8, Shape: []int{3, 5}}, batch.Field{Name: "label", Type: batch.Int32})
 }
 
 // valueBytes returns the raw bytes of the value at the given column and row.
-func (t table) row(column, row int) []byte {
+func (t testTable) valueBytes(column, row int) []byte {
 	n := t.fields[column].RowBytes()
 	begin, end := row*n, (row+1)*n
 	if ends := t.ends[column]; ends != nil {
@@ -76,17 +76,17 @@ func (t table) row(column, row int) []byte {
 }
 
 // allRows returns a copy of the whole table as batch columns.
-func (t table) all() []batch.Column { return t.slice(0, t.rows) }
+func (t testTable) allRows() []batch.Column { return t.slice(0, t.rows) }
 
 // slice returns a copy of the rows in [first, end) as batch columns.
-func (t table) slice(first, end int) (columns []batch.Column) {
+func (t testTable) slice(first, end int) (columns []batch.Column) {
 	for i, f := range t.fields {
 		c := batch.Column{Field: f, Rows: end - first}
 		if f.Ragged() {
 			c.Offsets = []int32{0}
 		}
 		for row := first; row < end; row++ {
-			c.Data = append(c.Data, t.row(i, row)...)
+			c.Data = append(c.Data, t.valueBytes(i, row)...)
 			if f.Ragged() {
 				c.Offsets = append(c.Offsets, int32(len(c.Data)/f.Item().RowBytes()))
 			}
@@ -97,7 +97,7 @@ func (t table) slice(first, end int) (columns []batch.Column) {
 }
 
 // write writes the table as shard files to a new temporary directory, and returns its path.
-func (t table) write(tb testing.TB, rowsPerShard, rowsPerBatch int) string {
+func (t testTable) write(tb testing.TB, rowsPerShard, rowsPerBatch int) string {
 	tb.Helper()
 	dir := filepath.Join(tb.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: rowsPerShard, RowsPerBatch: rowsPerBatch})
@@ -105,7 +105,7 @@ func (t table) write(tb testing.TB, rowsPerShard, rowsPerBatch int) string {
 		tb.Fatal(err)
 	}
 	defer w.Abort()
-	if err := w.Write(t.all()...); err != nil {
+	if err := w.Write(t.allRows()...); err != nil {
 		tb.Fatal(err)
 	}
 	if err := w.Close(); err != nil {
@@ -115,7 +115,7 @@ func (t table) write(tb testing.TB, rowsPerShard, rowsPerBatch int) string {
 }
 
 // mustOpen opens the dataset at path, and fails the test on error. The table is closed at the end of the test.
-func open(tb testing.TB, path string, opts shards.Options) *shards.Table {
+func mustOpen(tb testing.TB, path string, opts shards.Options) *shards.Table {
 	tb.Helper()
 	s, err := shards.Open(path, opts)
 	if err != nil {
@@ -131,7 +131,7 @@ func open(tb testing.TB, path string, opts shards.Options) *shards.Table {
 
 // checkSamples reads the given samples from s as one batch, and checks that they equal the corresponding rows in
 // want.
-func compare(tb testing.TB, s *shards.Table, want table, samples ...int) {
+func checkSamples(tb testing.TB, s *shards.Table, want testTable, samples ...int) {
 	tb.Helper()
 	step := batch.Step{Epoch: 3, Index: 4, Samples: samples}
 	b, err := s.Read(tb.Context(), step)
@@ -147,8 +147,8 @@ func compare(tb testing.TB, s *shards.Table, want table, samples ...int) {
 		column, size := b.Column(field.Name), 0
 		for k, sample := range samples {
 			got := column.Row(k).Data
-			if !bytes.Equal(got, want.row(c, sample)) {
-				tb.Fatalf("column %v, sample %d of %v: % x, want % x", field, sample, samples, got, want.row(c, sample))
+			if !bytes.Equal(got, want.valueBytes(c, sample)) {
+				tb.Fatalf("column %v, sample %d of %v: % x, want % x", field, sample, samples, got, want.valueBytes(c, sample))
 			}
 			size += len(got)
 		}
@@ -160,9 +160,9 @@ func compare(tb testing.TB, s *shards.Table, want table, samples ...int) {
 
 // readArrow reads the shards in dir with the Apache Arrow library. It returns their content and the row count of each
 // record batch.
-func readArrow(tb testing.TB, dir string, fields []batch.Field) (t table, batches []int) {
+func readArrow(tb testing.TB, dir string, fields []batch.Field) (t testTable, batches []int) {
 	tb.Helper()
-	t = newTable(0, fields...)
+	t = newRandomTable(0, fields...)
 	names, err := filepath.Glob(filepath.Join(dir, "*.arrow"))
 	if err != nil {
 		tb.Fatal(err)
@@ -184,11 +184,11 @@ func readArrow(tb testing.TB, dir string, fields []batch.Field) (t table, batche
 				tb.Fatal(err)
 			}
 			for i, f := range fields {
-				if got, want := record.Schema().Field(i), typeString(f); got.Name != f.Name || got.Type.String() != want {
+				if got, want := record.Schema().Field(i), arrowTypeName(f); got.Name != f.Name || got.Type.String() != want {
 					tb.Fatalf("column %d is %v, want %s %s", i, got, f.Name, want)
 				}
 				before := len(t.columns[i])
-				t.columns[i] = append(t.columns[i], values(record.Column(i))...)
+				t.columns[i] = append(t.columns[i], arrowValueBytes(record.Column(i))...)
 				for k := range record.NumRows() {
 					switch a := record.Column(i).(type) {
 					case *array.Binary:
@@ -208,7 +208,7 @@ func readArrow(tb testing.TB, dir string, fields []batch.Field) (t table, batche
 }
 
 // arrowTypeName returns the name that the Apache Arrow library uses for the type of f.
-func typeString(f batch.Field) string {
+func arrowTypeName(f batch.Field) string {
 	if f.Ragged() && f.Type == batch.Uint8 && len(f.Shape) == 1 {
 		return "binary"
 	}
@@ -223,10 +223,10 @@ func typeString(f batch.Field) string {
 }
 
 // arrowValueBytes returns the raw bytes of the values in an Arrow array, with nested lists flattened.
-func values(a arrow.Array) []byte {
+func arrowValueBytes(a arrow.Array) []byte {
 	switch a := a.(type) {
 	case array.ListLike:
-		return values(a.ListValues())
+		return arrowValueBytes(a.ListValues())
 	case *array.Binary:
 		return a.ValueBytes()
 	}
@@ -239,7 +239,7 @@ func values(a arrow.Array) []byte {
 
 // fullOrShort returns short if the tests run with -short, and full otherwise. CI passes -short when it uses the race
 // detector.
-func sized(full, short int) int {
+func fullOrShort(full, short int) int {
 	if testing.Short() {
 		return short
 	}
@@ -248,15 +248,15 @@ func sized(full, short int) int {
 
 // subsampleIfShort returns every third test case if the tests run with -short, and all cases otherwise. Use it when
 // all cases exercise the same concurrent code, so that a subset is enough for the race detector.
-func thinned[T any](cases []T) (some []T) {
-	for i := 0; i < len(cases); i += sized(1, 3) {
-		some = append(some, cases[i])
+func subsampleIfShort[T any](cases []T) (subset []T) {
+	for i := 0; i < len(cases); i += fullOrShort(1, 3) {
+		subset = append(subset, cases[i])
 	}
-	return some
+	return subset
 }
 
 // readAllWithWarnings reads all rows of the dataset at path. It returns the row count, the warnings and any error.
-func readAndListen(t *testing.T, path string, opts shards.Options) (rows int, warnings []string, err error) {
+func readAllWithWarnings(t *testing.T, path string, opts shards.Options) (rows int, warnings []string, err error) {
 	var mu sync.Mutex
 	opts.Warn = func(message string) {
 		mu.Lock()
@@ -271,7 +271,7 @@ func readAndListen(t *testing.T, path string, opts shards.Options) (rows int, wa
 		return 0, warnings, err
 	}
 	defer table.Close()
-	b, err := table.Read(t.Context(), all(table))
+	b, err := table.Read(t.Context(), allRowsStep(table))
 	if err == nil {
 		b.Release()
 	}
@@ -286,7 +286,7 @@ func checkWarning(t *testing.T, path string, opts shards.Options, rows int, want
 	index := writeIndex(t, path, filepath.Join(t.TempDir(), "data.index"), opts)
 	opts.Cache = t.TempDir()
 	for _, path := range []string{path, path, index, index} {
-		got, warnings, err := readAndListen(t, path, opts)
+		got, warnings, err := readAllWithWarnings(t, path, opts)
 		if err != nil || got != rows || len(warnings) != min(1, len(want)) || !strings.Contains(strings.Join(warnings, ""), want) {
 			t.Errorf("%s: got %d rows, %q and %v; want %d and %q", path, got, warnings, err, rows, want)
 			return
@@ -295,7 +295,7 @@ func checkWarning(t *testing.T, path string, opts shards.Options, rows int, want
 }
 
 // listFilesRecursively returns the paths of all files under dir, relative to dir.
-func filesBelow(t *testing.T, dir string) (names []string) {
+func listFilesRecursively(t *testing.T, dir string) (names []string) {
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() {
 			names = append(names, name)
@@ -309,13 +309,13 @@ func filesBelow(t *testing.T, dir string) (names []string) {
 }
 
 // writeZip writes files to a new zip archive, and returns its path. Empty content is replaced by fakeJPEG(name).
-func zipOf(t *testing.T, files map[string]string) string {
+func writeZip(t *testing.T, files map[string]string) string {
 	var archive bytes.Buffer
 	z := zip.NewWriter(&archive)
-	err := z.AddFS(os.DirFS(writeMedia(t, files)))
+	err := z.AddFS(os.DirFS(writeMediaFiles(t, files)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	z.Close()
-	return filepath.Join(putFiles(t, t.TempDir(), map[string]string{"all.zip": archive.String()}), "all.zip")
+	return filepath.Join(writeFiles(t, t.TempDir(), map[string]string{"all.zip": archive.String()}), "all.zip")
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // allRowsStep returns a batch.Step that selects every row of s, in order.
-func all(s *shards.Table) batch.Step {
+func allRowsStep(s *shards.Table) batch.Step {
 	samples := make([]int, s.Len())
 	for i := range samples {
 		samples[i] = i
@@ -28,7 +28,7 @@ func all(s *shards.Table) batch.Step {
 
 // Open reads the same values as the Hugging Face datasets library. testdata/huggingface/make.py generates the
 // datasets and the expected hashes.
-func TestDatasets(t *testing.T) {
+func TestRowsMatchHuggingFaceDatasets(t *testing.T) {
 	text, err := os.ReadFile("testdata/huggingface/expected.json")
 	if err != nil {
 		t.Fatal(err)
@@ -44,11 +44,11 @@ func TestDatasets(t *testing.T) {
 		if len(want.Columns) == 0 {
 			continue
 		}
-		s := open(t, "testdata/huggingface/"+name, shards.Options{})
+		s := mustOpen(t, "testdata/huggingface/"+name, shards.Options{})
 		if s.Len() != want.Rows || len(s.Columns()) != len(want.Columns) {
 			t.Errorf("%s: %d rows of %v, want %d", name, s.Len(), s.Fields(), want.Rows)
 		}
-		b, err := s.Read(t.Context(), all(s))
+		b, err := s.Read(t.Context(), allRowsStep(s))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -68,24 +68,24 @@ func TestDatasets(t *testing.T) {
 	}
 }
 
-func TestColumns(t *testing.T) {
-	s := open(t, "testdata/huggingface/images", shards.Options{})
+func TestHuggingFaceColumnTypesAndClassNames(t *testing.T) {
+	s := mustOpen(t, "testdata/huggingface/images", shards.Options{})
 	c := s.Columns()
 	if c[0].Kind != "image" || !c[0].Ragged() || c[1].Kind != "number" || !slices.Equal(c[1].Classes, []string{"cat", "dog", "owl"}) {
 		t.Errorf("columns = %v, want a variable-length image and a label with the classes cat, dog and owl", c)
 	}
-	s = open(t, "testdata/huggingface/images", shards.Options{Columns: []string{"label", "image.bytes"}})
+	s = mustOpen(t, "testdata/huggingface/images", shards.Options{Columns: []string{"label", "image.bytes"}})
 	if got := fmt.Sprint(s.Fields()); got != "[label int64 image.bytes uint8[-1]]" {
 		t.Errorf("fields = %s, want [label int64 image.bytes uint8[-1]]", got)
 	}
-	s = open(t, "testdata/huggingface/mixed", shards.Options{Columns: []string{"tags", "pos.deep.y"}})
+	s = mustOpen(t, "testdata/huggingface/mixed", shards.Options{Columns: []string{"tags", "pos.deep.y"}})
 	if c := s.Columns(); !slices.Equal(c[0].Classes, []string{"a", "b"}) || c[1].Kind != "bool" || c[1].Type != batch.Uint8 {
 		t.Errorf("columns = %v, want the classes a and b, and a bool stored as uint8", c)
 	}
 }
 
 // A null value makes Open fail with an error that reports its row, unless Options.Fill provides a replacement.
-func TestNulls(t *testing.T) {
+func TestNullsAreRejectedUnlessFilled(t *testing.T) {
 	const dir = "testdata/huggingface/nulls"
 	for column, want := range map[string]string{
 		"n": "row 0;", "ok": "row 0;", "text": "row 0;", "list": "row 0;", "pair": "row 0;", "image": "row 9; remove these rows",
@@ -101,8 +101,8 @@ func TestNulls(t *testing.T) {
 			t.Errorf("Fill %v: got %v, want an error about Options.Fill", fill, err)
 		}
 	}
-	s := open(t, dir, shards.Options{Fill: map[string]float64{"n": -100, "ok": 0, "text": 0, "list": 2.5, "pair": 7, "image": 0}})
-	step := all(s)
+	s := mustOpen(t, dir, shards.Options{Fill: map[string]float64{"n": -100, "ok": 0, "text": 0, "list": 2.5, "pair": 7, "image": 0}})
+	step := allRowsStep(s)
 	slices.Reverse(step.Samples)
 	b, err := s.Read(t.Context(), step)
 	if err != nil {
@@ -149,7 +149,7 @@ func TestNulls(t *testing.T) {
 
 // In a directory saved by Hugging Face datasets, Open reads the files in the order that state.json lists them. It
 // rejects an invalid state.json, and a directory with several splits.
-func TestDatasetFolders(t *testing.T) {
+func TestOpenHuggingFaceDirectory(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, content string) {
 		t.Helper()
@@ -170,11 +170,11 @@ func TestDatasetFolders(t *testing.T) {
 	if _, err := shards.Open(dir, shards.Options{}); err == nil || !strings.Contains(err.Error(), `several tables ["a-train" "b-test"]`) {
 		t.Error(err)
 	}
-	if s := open(t, filepath.Join(dir, "a-train*.arrow"), shards.Options{}); s.Len() != 5 {
+	if s := mustOpen(t, filepath.Join(dir, "a-train*.arrow"), shards.Options{}); s.Len() != 5 {
 		t.Errorf("got %d rows, want 5", s.Len())
 	}
 	write("state.json", `{"_split": null, "_data_files": [{"filename": "b-test.arrow"}, {"filename": "a-train-00000-of-00001.arrow"}]}`)
-	s := open(t, dir, shards.Options{})
+	s := mustOpen(t, dir, shards.Options{})
 	if !slices.Equal(s.Rows(), []int{2, 5}) {
 		t.Errorf("%v rows, want the order of state.json", s.Rows())
 	}
@@ -197,7 +197,7 @@ func TestDatasetFolders(t *testing.T) {
 }
 
 // Verify reports a tensor column whose inner lists have the wrong lengths, even though their total length is correct.
-func TestVerifyTensors(t *testing.T) {
+func TestVerifyDetectsIrregularTensorShape(t *testing.T) {
 	content, err := os.ReadFile("testdata/huggingface/tensors/data-00000-of-00002.arrow")
 	if err != nil {
 		t.Fatal(err)

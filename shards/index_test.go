@@ -21,20 +21,20 @@ import (
 )
 
 // recordingServer is an HTTP file server that records which files are downloaded.
-type watchedStore struct {
+type recordingServer struct {
 	*testserver.Server
 	url string // base URL, with a trailing slash
 }
 
 // newRecordingServer starts an HTTP server that serves the files in dir and records the requests.
-func newWatchedStore(t *testing.T, dir string) watchedStore {
+func newRecordingServer(t *testing.T, dir string) recordingServer {
 	s := testserver.Dir(t, dir)
-	return watchedStore{s, s.URL + "/"}
+	return recordingServer{s, s.URL + "/"}
 }
 
 // takeDownloads returns the sorted names of the data files that were downloaded since the last call, and clears the
 // request log.
-func (s watchedStore) touched() (names []string) {
+func (s recordingServer) takeDownloads() (names []string) {
 	for _, r := range s.Requests("") {
 		if r.Method == http.MethodGet && !strings.HasSuffix(r.Path, ".index") {
 			names = append(names, r.Path[1:])
@@ -46,7 +46,7 @@ func (s watchedStore) touched() (names []string) {
 }
 
 // writeFiles writes files, a map from relative path to content, under dir. It returns dir.
-func putFiles(t *testing.T, dir string, files map[string]string) string {
+func writeFiles(t *testing.T, dir string, files map[string]string) string {
 	t.Helper()
 	for name, text := range files {
 		name = filepath.Join(dir, name)
@@ -57,7 +57,7 @@ func putFiles(t *testing.T, dir string, files map[string]string) string {
 	return dir
 }
 
-func copyOfDir(t *testing.T, dir string) string {
+func copyToTempDir(t *testing.T, dir string) string {
 	t.Helper()
 	to := t.TempDir()
 	if err := os.CopyFS(to, os.DirFS(dir)); err != nil {
@@ -68,7 +68,7 @@ func copyOfDir(t *testing.T, dir string) string {
 
 // quietOptions returns a copy of opts that discards warnings. If opts.Cache is empty, the copy uses a new temporary
 // directory.
-func quietly(t *testing.T, opts shards.Options) shards.Options {
+func quietOptions(t *testing.T, opts shards.Options) shards.Options {
 	if opts.Warn = func(string) {}; opts.Cache == "" {
 		opts.Cache = t.TempDir()
 	}
@@ -78,7 +78,7 @@ func quietly(t *testing.T, opts shards.Options) shards.Options {
 // writeIndex writes an index for the dataset at path to file, and returns file.
 func writeIndex(t *testing.T, path, file string, opts shards.Options) string {
 	t.Helper()
-	if complete, err := shards.WriteIndex(path, file, shards.IndexOptions{Options: quietly(t, opts)}); err != nil || !complete {
+	if complete, err := shards.WriteIndex(path, file, shards.IndexOptions{Options: quietOptions(t, opts)}); err != nil || !complete {
 		t.Fatalf("WriteIndex(%s) = %v, %v", path, complete, err)
 	}
 	return file
@@ -86,13 +86,13 @@ func writeIndex(t *testing.T, path, file string, opts shards.Options) string {
 
 // summarizeDataset reads the dataset at path, and returns a string for comparisons that contains its shard sizes, its
 // schema and a hash of each column.
-func contentOf(t *testing.T, path string, opts shards.Options) (string, error) {
-	table, err := shards.Open(path, quietly(t, opts))
+func summarizeDataset(t *testing.T, path string, opts shards.Options) (string, error) {
+	table, err := shards.Open(path, quietOptions(t, opts))
 	if err != nil {
 		return "", err
 	}
 	defer table.Close()
-	b, err := table.Read(t.Context(), all(table))
+	b, err := table.Read(t.Context(), allRowsStep(table))
 	if err != nil {
 		return "", err
 	}
@@ -107,15 +107,15 @@ func contentOf(t *testing.T, path string, opts shards.Options) (string, error) {
 
 // checkSameContent checks that each dataset in paths, opened with opts, has the same content as the dataset at
 // wantPath, opened with wantOpts.
-func sameContent(t *testing.T, data string, of shards.Options, with shards.Options, others ...string) {
+func checkSameContent(t *testing.T, wantPath string, wantOpts shards.Options, opts shards.Options, paths ...string) {
 	t.Helper()
-	hasContent(t, mustContent(t, data, of), with, others...)
+	checkSummary(t, mustSummarizeDataset(t, wantPath, wantOpts), opts, paths...)
 }
 
 // mustSummarizeDataset is like summarizeDataset, but fails the test on error.
-func mustContent(t *testing.T, path string, opts shards.Options) string {
+func mustSummarizeDataset(t *testing.T, path string, opts shards.Options) string {
 	t.Helper()
-	content, err := contentOf(t, path, opts)
+	content, err := summarizeDataset(t, path, opts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,11 +123,11 @@ func mustContent(t *testing.T, path string, opts shards.Options) string {
 }
 
 // checkSummary checks that summarizeDataset returns want for each path.
-func hasContent(t *testing.T, want string, with shards.Options, paths ...string) {
+func checkSummary(t *testing.T, want string, opts shards.Options, paths ...string) {
 	t.Helper()
 	for _, path := range paths {
-		if got, err := contentOf(t, path, with); err != nil || got != want {
-			t.Errorf("%s, whole %v: got %v\n%.600s\nwant\n%.600s", path, with.Whole, err, got, want)
+		if got, err := summarizeDataset(t, path, opts); err != nil || got != want {
+			t.Errorf("%s, whole %v: got %v\n%.600s\nwant\n%.600s", path, opts.Whole, err, got, want)
 		}
 	}
 }
@@ -140,31 +140,31 @@ type idRow struct {
 
 // numberedFiles returns the contents of n single-row files, keyed by name. The names are even numbers (00, 02, ...)
 // with the extension ext.
-func numberedFiles(t *testing.T, ending string, n int) map[string]string {
+func numberedFiles(t *testing.T, ext string, n int) map[string]string {
 	files := map[string]string{}
 	for i := 0; i < 2*n; i += 2 {
-		files[fmt.Sprintf("%02d%s", i, ending)] = numberedFile(t, ending, i)
+		files[fmt.Sprintf("%02d%s", i, ext)] = encodeSingleRowFile(t, ext, i)
 	}
 	return files
 }
 
 // encodeSingleRowFile returns the content of a Parquet or JSON Lines file, depending on ext. Its only row has the ID
 // 100+i and 10 kB of text.
-func numberedFile(t *testing.T, ending string, i int) string {
+func encodeSingleRowFile(t *testing.T, ext string, i int) string {
 	row := idRow{int64(100 + i), strings.Repeat("a", 10_000)}
-	if ending == ".parquet" {
-		return parquetOf(t, row)
+	if ext == ".parquet" {
+		return encodeParquet(t, row)
 	}
 	return fmt.Sprintf("{\"id\":%d,\"text\":%q}\n", row.ID, row.Text)
 }
 
 // bracePattern returns a pattern, such as "{a.csv,b.csv}", that lists the names in files in sorted order.
-func braced(files map[string]string) string {
+func bracePattern(files map[string]string) string {
 	return "{" + strings.Join(slices.Sorted(maps.Keys(files)), ",") + "}"
 }
 
-func TestIndexOfEveryFormat(t *testing.T) {
-	dir := putFiles(t, copyOfDir(t, "internal/format/testdata"), map[string]string{
+func TestIndexMatchesDirectReadForEveryFormat(t *testing.T) {
+	dir := writeFiles(t, copyToTempDir(t, "internal/format/testdata"), map[string]string{
 		"hive/year=1/a b#.csv": "x,city\n1,Rome\n", "hive/year=new/b.csv": "x,city\n1.5,Bern\n2,\n",
 		"nested/a.jsonl": `{"a":{"b":1},"c":{"d":2},"n":null}`, "nested/b.jsonl": `{"a":{"b":2.5},"e":"x"}`, "nested/c.jsonl": "",
 		"mixed/a.jsonl": `{"a":1}`, "mixed/b.jsonl": `{"a":"x"}`,
@@ -173,10 +173,10 @@ func TestIndexOfEveryFormat(t *testing.T) {
 		"splits/train.csv": "c\nx\ny\n", "splits/test.csv": "c\ny\n",
 		"marked/0.bin": "\x07\x01\x02\x07", "marked/1.bin": "\x03\x07\x04", "text/a.txt": "one\ntwo\n",
 	})
-	if err := os.CopyFS(filepath.Join(dir, "ours"), os.DirFS(ragged(20).write(t, 7, 3))); err != nil {
+	if err := os.CopyFS(filepath.Join(dir, "ours"), os.DirFS(newRaggedTable(20).write(t, 7, 3))); err != nil {
 		t.Fatal(err)
 	}
-	store := newWatchedStore(t, dir)
+	store := newRecordingServer(t, dir)
 	for path, opts := range map[string]shards.Options{
 		"datasets.parquet": {}, "table.feather": {}, "arrays.npz": {}, "npy": {}, "idx": {}, "images": {}, "described/jsonl": {},
 		"mds/zstd": {}, "tfrecord": {}, "webdataset": {}, "ours": {}, "nested": {}, "mixed": {}, "spark": {}, "text": {}, "hive/year=1": {},
@@ -189,19 +189,19 @@ func TestIndexOfEveryFormat(t *testing.T) {
 		t.Run(path, func(t *testing.T) {
 			data, name := filepath.Join(dir, path), strings.ReplaceAll(path, "/", "-")+".index"
 			file := writeIndex(t, data, filepath.Join(dir, name), opts)
-			store.touched()
-			table := open(t, store.url+name, quietly(t, shards.Options{Nulls: true}))
-			if got := store.touched(); got != nil {
+			store.takeDownloads()
+			table := mustOpen(t, store.url+name, quietOptions(t, shards.Options{Nulls: true}))
+			if got := store.takeDownloads(); got != nil {
 				t.Errorf("Open has read %q", got)
 			}
 			opts.Nulls = true
-			sameContent(t, data, opts, shards.Options{Nulls: true}, file, store.url+name)
+			checkSameContent(t, data, opts, shards.Options{Nulls: true}, file, store.url+name)
 			if testing.Short() {
 				return // the remaining checks exercise no additional concurrent code
 			}
 			opts.Whole = true
-			sameContent(t, data, opts, opts, file)
-			if v, err := shards.VerifyWith(file, quietly(t, shards.Options{}), nil, func(p shards.Problem) { t.Error(p) }); err != nil || v.Rows != table.Len() {
+			checkSameContent(t, data, opts, opts, file)
+			if v, err := shards.VerifyWith(file, quietOptions(t, shards.Options{}), nil, func(p shards.Problem) { t.Error(p) }); err != nil || v.Rows != table.Len() {
 				t.Errorf("Verify = %+v, %v", v, err)
 			}
 		})
@@ -210,42 +210,42 @@ func TestIndexOfEveryFormat(t *testing.T) {
 		"nested": {Whole: true, Nulls: true, Columns: []string{"a.b", "c"}},
 		"spark":  {Types: map[string]string{"f0": "category"}},
 	} {
-		sameContent(t, filepath.Join(dir, path), opts, opts, filepath.Join(dir, path+".index"))
+		checkSameContent(t, filepath.Join(dir, path), opts, opts, filepath.Join(dir, path+".index"))
 	}
-	if _, err := contentOf(t, filepath.Join(dir, "splits.index"), shards.Options{Split: "train"}); err == nil || !strings.Contains(err.Error(), "Options.Split differs") {
+	if _, err := summarizeDataset(t, filepath.Join(dir, "splits.index"), shards.Options{Split: "train"}); err == nil || !strings.Contains(err.Error(), "Options.Split differs") {
 		t.Errorf("another split: %v", err)
 	}
 }
 
-func TestIndexReadsOnlyWhatIsNeeded(t *testing.T) {
+func TestIndexedDatasetDownloadsOnlyNeededFiles(t *testing.T) {
 	files := numberedFiles(t, ".parquet", 5)
-	store := newWatchedStore(t, putFiles(t, t.TempDir(), files))
-	data := store.url + braced(files)
-	table := open(t, writeIndex(t, data, filepath.Join(t.TempDir(), "any name"), shards.Options{}), quietly(t, shards.Options{}))
-	store.touched()
-	if ids, got := integersIn(t, table, "id", 3), store.touched(); ids[0] != 106 || !table.Remote() || !slices.Equal(got, []string{"06.parquet"}) {
+	store := newRecordingServer(t, writeFiles(t, t.TempDir(), files))
+	data := store.url + bracePattern(files)
+	table := mustOpen(t, writeIndex(t, data, filepath.Join(t.TempDir(), "any name"), shards.Options{}), quietOptions(t, shards.Options{}))
+	store.takeDownloads()
+	if ids, got := readInt64Column(t, table, "id", 3), store.takeDownloads(); ids[0] != 106 || !table.Remote() || !slices.Equal(got, []string{"06.parquet"}) {
 		t.Errorf("row 3 has ID %v and downloaded %q, want 106 from the remote file 06.parquet", ids, got)
 	}
 	cache := t.TempDir()
-	if open(t, data, shards.Options{Cache: cache}); matches(t, cache, "*", "*", "shards") != nil {
+	if mustOpen(t, data, shards.Options{Cache: cache}); mustGlob(t, cache, "*", "*", "shards") != nil {
 		t.Error("Open has decoded remote rows")
 	}
-	store.touched()
-	if open(t, data, shards.Options{Cache: cache, Columns: []string{"id"}}); store.touched() != nil {
+	store.takeDownloads()
+	if mustOpen(t, data, shards.Options{Cache: cache, Columns: []string{"id"}}); store.takeDownloads() != nil {
 		t.Error("another table has read footers again")
 	}
 }
 
-func TestFileDiffersFromIndex(t *testing.T) {
+func TestFileModifiedAfterIndexingIsDetected(t *testing.T) {
 	for _, ending := range []string{".jsonl", ".parquet"} {
 		files, name := numberedFiles(t, ending, 2), "02"+ending
-		dir := putFiles(t, t.TempDir(), files)
-		store := newWatchedStore(t, dir)
+		dir := writeFiles(t, t.TempDir(), files)
+		store := newRecordingServer(t, dir)
 		local := writeIndex(t, dir, filepath.Join(dir, "a.index"), shards.Options{})
-		remote := writeIndex(t, store.url+braced(files), filepath.Join(t.TempDir(), "b.index"), shards.Options{})
-		sameContent(t, dir, shards.Options{}, shards.Options{}, remote, filepath.Join(copyOfDir(t, dir), "a.index"))
+		remote := writeIndex(t, store.url+bracePattern(files), filepath.Join(t.TempDir(), "b.index"), shards.Options{})
+		checkSameContent(t, dir, shards.Options{}, shards.Options{}, remote, filepath.Join(copyToTempDir(t, dir), "a.index"))
 		for _, text := range []string{strings.Replace(files[name], "aaaa", "aaab", 1), files[name] + "\n", ""} {
-			putFiles(t, dir, map[string]string{name: text})
+			writeFiles(t, dir, map[string]string{name: text})
 			err := os.Chtimes(filepath.Join(dir, name), time.Time{}, time.Unix(1e9, 0))
 			if text == "" {
 				err = os.Remove(filepath.Join(dir, name))
@@ -254,8 +254,8 @@ func TestFileDiffersFromIndex(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, path := range []string{local, remote, store.url + "a.index"} {
-				table := open(t, path, quietly(t, shards.Options{}))
-				integersIn(t, table, "id", 0)
+				table := mustOpen(t, path, quietOptions(t, shards.Options{}))
+				readInt64Column(t, table, "id", 0)
 				if _, err := table.Read(t.Context(), batch.Step{Samples: []int{1}}); err == nil || !strings.Contains(err.Error(), name) {
 					t.Errorf("%s, with %d bytes in %s: %v", path, len(text), name, err)
 				}
@@ -264,7 +264,7 @@ func TestFileDiffersFromIndex(t *testing.T) {
 	}
 }
 
-func TestIndexOfAServerWithoutVersions(t *testing.T) {
+func TestWriteIndexWarnsIfServerSendsNoETag(t *testing.T) {
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		http.ServeContent(w, r, "", time.Time{}, strings.NewReader("x\n1\n"))
 	}))
@@ -274,28 +274,28 @@ func TestIndexOfAServerWithoutVersions(t *testing.T) {
 		t.Fatalf("got error %v, warnings %q; want a warning about the missing ETag", err, warnings)
 	}
 	server.SetFault(testserver.ETag("1"))
-	sameContent(t, data, shards.Options{}, shards.Options{}, file)
+	checkSameContent(t, data, shards.Options{}, shards.Options{}, file)
 }
 
-func TestIndexDoesNotSpoilItsFolder(t *testing.T) {
-	dir := putFiles(t, t.TempDir(), map[string]string{"a.json": `[{"x":1},{"x":2}]`})
-	if _, err := shards.WriteIndex(dir, filepath.Join(dir, "idx.json"), shards.IndexOptions{Options: quietly(t, shards.Options{})}); err == nil || !strings.Contains(err.Error(), "use the extension .index") {
+func TestIndexFileIsNeverMistakenForData(t *testing.T) {
+	dir := writeFiles(t, t.TempDir(), map[string]string{"a.json": `[{"x":1},{"x":2}]`})
+	if _, err := shards.WriteIndex(dir, filepath.Join(dir, "idx.json"), shards.IndexOptions{Options: quietOptions(t, shards.Options{})}); err == nil || !strings.Contains(err.Error(), "use the extension .index") {
 		t.Errorf("index named like a data file: got %v, want advice to use .index", err)
 	}
 	for _, file := range []string{filepath.Join(dir, "index.json"), dir + "-idx.json"} {
-		sameContent(t, dir, shards.Options{}, shards.Options{}, writeIndex(t, dir, file, shards.Options{}))
+		checkSameContent(t, dir, shards.Options{}, shards.Options{}, writeIndex(t, dir, file, shards.Options{}))
 	}
 }
 
-func TestRemoteIndexStaysOnItsHost(t *testing.T) {
+func TestRemoteIndexCannotReferToOtherHosts(t *testing.T) {
 	files, public := numberedFiles(t, ".jsonl", 2), t.TempDir()
-	private := putFiles(t, t.TempDir(), files)
-	other, host := newWatchedStore(t, private), newWatchedStore(t, public)
-	for _, data := range []string{private, other.url + braced(files)} {
+	private := writeFiles(t, t.TempDir(), files)
+	other, host := newRecordingServer(t, private), newRecordingServer(t, public)
+	for _, data := range []string{private, other.url + bracePattern(files)} {
 		opts := shards.Options{Cache: t.TempDir()}
-		sameContent(t, data, opts, opts, writeIndex(t, data, filepath.Join(public, "a.index"), opts)) // this fills the cache
-		other.touched()
-		if _, err := contentOf(t, host.url+"a.index", opts); err == nil || !strings.Contains(err.Error(), "only refer to its own host") || other.touched() != nil {
+		checkSameContent(t, data, opts, opts, writeIndex(t, data, filepath.Join(public, "a.index"), opts)) // this fills the cache
+		other.takeDownloads()
+		if _, err := summarizeDataset(t, host.url+"a.index", opts); err == nil || !strings.Contains(err.Error(), "only refer to its own host") || other.takeDownloads() != nil {
 			t.Errorf("an index of %s: %v", data, err)
 		}
 	}
@@ -303,21 +303,21 @@ func TestRemoteIndexStaysOnItsHost(t *testing.T) {
 
 // An index that is built by several partial jobs, in any order, equals an index that is built at once. Rerunning a
 // finished or canceled job does not download the indexed files again.
-func TestIndexInPartsAndAfterAnInterruption(t *testing.T) {
+func TestWriteIndexCanBePartitionedAndResumed(t *testing.T) {
 	for _, ending := range []string{".jsonl", ".parquet"} {
 		files, out := numberedFiles(t, ending, 6), t.TempDir()
-		store, file := newWatchedStore(t, putFiles(t, t.TempDir(), files)), filepath.Join(out, "a.index")
-		data, opts := store.url+braced(files), quietly(t, shards.Options{})
+		store, file := newRecordingServer(t, writeFiles(t, t.TempDir(), files)), filepath.Join(out, "a.index")
+		data, opts := store.url+bracePattern(files), quietOptions(t, shards.Options{})
 		want, _ := os.ReadFile(writeIndex(t, data, filepath.Join(t.TempDir(), "a.index"), opts))
-		store.touched()
+		store.takeDownloads()
 		for k, run := range []struct{ part, reads int }{{2, 2}, {0, 2}, {2, 0}, {1, 2}, {0, 0}} {
 			complete, err := shards.WriteIndex(data, file, shards.IndexOptions{Options: opts, Part: run.part, Parts: 3})
-			if got := store.touched(); err != nil || complete != (k >= 3) || len(got) != run.reads {
+			if got := store.takeDownloads(); err != nil || complete != (k >= 3) || len(got) != run.reads {
 				t.Fatalf("run %d: got %v, %v, and has read %q", k, complete, err, got)
 			}
 		}
-		if got, _ := os.ReadFile(file); string(got) != string(want) || len(list(t, out)) != 1 || matches(t, opts.Cache, "*", "*", "shards") != nil {
-			t.Errorf("the partial jobs built a different index or left files behind: %q", list(t, out))
+		if got, _ := os.ReadFile(file); string(got) != string(want) || len(listDir(t, out)) != 1 || mustGlob(t, opts.Cache, "*", "*", "shards") != nil {
+			t.Errorf("the partial jobs built a different index or left files behind: %q", listDir(t, out))
 		}
 		if ending == ".parquet" {
 			continue
@@ -331,11 +331,11 @@ func TestIndexInPartsAndAfterAnInterruption(t *testing.T) {
 		}
 		_, err := shards.WriteIndex(data, file, shards.IndexOptions{Options: stopping})
 		cancel()
-		store.touched()
-		if writeIndex(t, data, file, opts); !errors.Is(err, context.Canceled) || store.touched() != nil {
+		store.takeDownloads()
+		if writeIndex(t, data, file, opts); !errors.Is(err, context.Canceled) || store.takeDownloads() != nil {
 			t.Errorf("after %v, files were read again", err)
 		}
-		plant(t, out, "mine")
+		writeUserFiles(t, out, "mine")
 		if _, err := shards.WriteIndex(data, filepath.Join(out, "mine"), shards.IndexOptions{Options: opts}); !errors.Is(err, fs.ErrExist) {
 			t.Errorf("over another file: %v", err)
 		}
@@ -344,21 +344,21 @@ func TestIndexInPartsAndAfterAnInterruption(t *testing.T) {
 
 // WriteIndex takes the row counts from a WebDataset shard list (wids.json) instead of downloading every tar file. A
 // wrong count is detected when the file is read.
-func TestIndexUsesTheCountsOfWids(t *testing.T) {
+func TestWriteIndexUsesWebDatasetSampleCounts(t *testing.T) {
 	dir := t.TempDir()
-	store := newWatchedStore(t, dir)
-	writeArchive(t, filepath.Join(dir, "0.tar"), randomImages(2, 100))
-	writeArchive(t, filepath.Join(dir, "1.tar"), randomImages(3, 100))
+	store := newRecordingServer(t, dir)
+	writeImageTar(t, filepath.Join(dir, "0.tar"), randomImages(2, 100))
+	writeImageTar(t, filepath.Join(dir, "1.tar"), randomImages(3, 100))
 	for _, rows := range []int{3, 4} {
-		putFiles(t, dir, map[string]string{"wids.json": fmt.Sprintf(`{"wids_version":1,"shardlist":[{"url":"0.tar","nsamples":2},{"url":"1.tar","nsamples":%d}]}`, rows)})
-		store.touched()
+		writeFiles(t, dir, map[string]string{"wids.json": fmt.Sprintf(`{"wids_version":1,"shardlist":[{"url":"0.tar","nsamples":2},{"url":"1.tar","nsamples":%d}]}`, rows)})
+		store.takeDownloads()
 		file := writeIndex(t, store.url+"wids.json", filepath.Join(dir, "a.index"), shards.Options{})
-		if got := store.touched(); slices.Contains(got, "1.tar") {
+		if got := store.takeDownloads(); slices.Contains(got, "1.tar") {
 			t.Errorf("downloaded %q, want no download of 1.tar", got)
 		}
 		if rows == 3 {
-			sameContent(t, store.url+"{0,1}.tar", shards.Options{Nulls: true}, shards.Options{Nulls: true}, file, store.url+"wids.json", filepath.Join(dir, "wids.json"))
-		} else if _, err := contentOf(t, file, shards.Options{Nulls: true}); err == nil || !strings.Contains(err.Error(), "1.tar differs from the index") {
+			checkSameContent(t, store.url+"{0,1}.tar", shards.Options{Nulls: true}, shards.Options{Nulls: true}, file, store.url+"wids.json", filepath.Join(dir, "wids.json"))
+		} else if _, err := summarizeDataset(t, file, shards.Options{Nulls: true}); err == nil || !strings.Contains(err.Error(), "1.tar differs from the index") {
 			t.Errorf("a wrong count: %v", err)
 		}
 	}

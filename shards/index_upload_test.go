@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestIndexInAStore(t *testing.T) {
+func TestWriteIndexUploadsToObjectStorage(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	bucket := &testserver.Bucket{}
 	server := testserver.StartS3(t, bucket)
@@ -38,7 +38,7 @@ func TestIndexInAStore(t *testing.T) {
 	}
 	wantRows := func(url string, want int) {
 		t.Helper()
-		if rows, _, err := readAndListen(t, url, shards.Options{}); rows != want || err != nil {
+		if rows, _, err := readAllWithWarnings(t, url, shards.Options{}); rows != want || err != nil {
 			t.Errorf("%s: %d rows, error %v, want %d", url, rows, err, want)
 		}
 	}

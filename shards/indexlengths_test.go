@@ -9,18 +9,18 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestIndexStoresLengths(t *testing.T) {
-	defer shards.SetJoinedParts(2)()
-	defer shards.SetSmall(0)()
-	lines := jsonFolder(t, ".jsonl", "{\"tokens\":[1,2]}\n{\"tokens\":[3,4]}\n", "{\"tokens\":[]}\n", "{\"x\":1}\n", "{\"tokens\":null}\n{\"tokens\":[5,6,7]}\n", "{\"tokens\":[8]}\n")
-	tokens := putFiles(t, t.TempDir(), map[string]string{"train.bin": "\x01\x01\x02\x01\x07\x00\x03\x01\x07\x00"})
-	own := ragged(50).write(t, 20, 0)
+func TestIndexStoresSequenceLengths(t *testing.T) {
+	defer shards.SetMinJoinedChunks(2)()
+	defer shards.SetMaxEagerBytes(0)()
+	lines := writeTextFiles(t, ".jsonl", "{\"tokens\":[1,2]}\n{\"tokens\":[3,4]}\n", "{\"tokens\":[]}\n", "{\"x\":1}\n", "{\"tokens\":null}\n{\"tokens\":[5,6,7]}\n", "{\"tokens\":[8]}\n")
+	tokens := writeFiles(t, t.TempDir(), map[string]string{"train.bin": "\x01\x01\x02\x01\x07\x00\x03\x01\x07\x00"})
+	own := newRaggedTable(50).write(t, 20, 0)
 	for _, c := range []struct {
 		data    string
 		lengths []string
 		opts    shards.Options
 	}{
-		{data: tokenFiles(t), lengths: []string{"tokens"}},
+		{data: writeTokenFiles(t), lengths: []string{"tokens"}},
 		{data: lines, lengths: []string{"tokens"}},
 		{tokens, []string{"tokens"}, shards.Options{Documents: true, EndOfText: 7}},
 		{data: own},
@@ -29,17 +29,17 @@ func TestIndexStoresLengths(t *testing.T) {
 		for _, parts := range []int{1, 2} {
 			file := filepath.Join(t.TempDir(), "index")
 			for part := range parts {
-				if _, err := shards.WriteIndex(c.data, file, shards.IndexOptions{Options: quietly(t, c.opts), Part: part, Parts: parts, Lengths: c.lengths}); err != nil {
+				if _, err := shards.WriteIndex(c.data, file, shards.IndexOptions{Options: quietOptions(t, c.opts), Part: part, Parts: parts, Lengths: c.lengths}); err != nil {
 					t.Fatal(err)
 				}
 			}
-			s := open(t, file, quietly(t, shards.Options{Nulls: true}))
+			s := mustOpen(t, file, quietOptions(t, shards.Options{Nulls: true}))
 			for _, column := range append(c.lengths, "tokens") {
-				checkStored(t, s, column)
+				checkStoredLengths(t, s, column)
 			}
 		}
 	}
-	_, err := shards.WriteIndex(lines, filepath.Join(t.TempDir(), "index"), shards.IndexOptions{Options: quietly(t, shards.Options{}), Lengths: []string{"x"}})
+	_, err := shards.WriteIndex(lines, filepath.Join(t.TempDir(), "index"), shards.IndexOptions{Options: quietOptions(t, shards.Options{}), Lengths: []string{"x"}})
 	if err == nil || !strings.Contains(err.Error(), `one of ["tokens"]`) {
 		t.Errorf("lengths of numbers: got %v", err)
 	}
@@ -47,10 +47,10 @@ func TestIndexStoresLengths(t *testing.T) {
 
 // With an index, Version and StoredLengths work without the data files. Indexing different data changes the version,
 // and corrupt sequence lengths make Open fail.
-func TestVersionAndLengthsOfAnIndex(t *testing.T) {
-	defer shards.SetSmall(0)()
-	dir, file := ragged(50).write(t, 20, 0), filepath.Join(t.TempDir(), "index")
-	opened := func() *shards.Table { return open(t, file, quietly(t, shards.Options{})) }
+func TestIndexProvidesVersionAndSequenceLengths(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
+	dir, file := newRaggedTable(50).write(t, 20, 0), filepath.Join(t.TempDir(), "index")
+	opened := func() *shards.Table { return mustOpen(t, file, quietOptions(t, shards.Options{})) }
 	writeIndex(t, dir, file, shards.Options{})
 	before := opened().Version()
 	if err := os.RemoveAll(dir); err != nil {
@@ -59,14 +59,14 @@ func TestVersionAndLengthsOfAnIndex(t *testing.T) {
 	if counts, err := opened().StoredLengths(t.Context(), "tokens"); counts == nil || opened().Version() != before {
 		t.Errorf("without the data files, there is another version or no counts: %v", err)
 	}
-	if err := os.Rename(ragged(51).write(t, 20, 0), dir); err != nil {
+	if err := os.Rename(newRaggedTable(51).write(t, 20, 0), dir); err != nil {
 		t.Fatal(err)
 	}
 	if writeIndex(t, dir, file, shards.Options{}); opened().Version() == before {
 		t.Error("Version did not change after different data was indexed")
 	}
-	damage(t, file, []byte("lengths 1\n\x14"), []byte("lengths 1\n\x15"))
-	if _, err := shards.Open(file, quietly(t, shards.Options{})); err == nil || !strings.Contains(err.Error(), "the index is corrupt") {
+	replaceInFile(t, file, []byte("lengths 1\n\x14"), []byte("lengths 1\n\x15"))
+	if _, err := shards.Open(file, quietOptions(t, shards.Options{})); err == nil || !strings.Contains(err.Error(), "the index is corrupt") {
 		t.Errorf("damaged lengths: got %v", err)
 	}
 }

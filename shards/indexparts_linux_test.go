@@ -11,7 +11,7 @@ import (
 
 // An index is built by two partial jobs. Between the jobs, each data file is replaced by a file with the same size
 // and modification time, but fewer rows. The index must contain the new row counts.
-func TestIndexPartsOfReplacedFiles(t *testing.T) {
+func TestPartitionedIndexingDetectsReplacedFiles(t *testing.T) {
 	data, file := t.TempDir(), filepath.Join(t.TempDir(), "a.index")
 	for part, text := range []string{"n\n1\n2\n3\n4\n", "n\n100\n200\n"} {
 		for _, name := range []string{"a.csv", "b.csv"} {

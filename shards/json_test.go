@@ -15,10 +15,10 @@ import (
 
 // writeTextFiles writes each text to a numbered file with the extension ext in a new temporary directory, and returns
 // the directory.
-func jsonFolder(t *testing.T, ending string, texts ...string) string {
+func writeTextFiles(t *testing.T, ext string, texts ...string) string {
 	dir := t.TempDir()
 	for i, text := range texts {
-		if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("%03d%s", i, ending)), []byte(text), 0o666); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("%03d%s", i, ext)), []byte(text), 0o666); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -27,8 +27,8 @@ func jsonFolder(t *testing.T, ending string, texts ...string) string {
 
 // formatFirstRows opens the dataset in dir, and formats each column's name and first three values. messages contains
 // the warnings, or the error if Open fails.
-func jsonHead(t *testing.T, dir string, opts shards.Options) (got, said string) {
-	opts.Nulls, opts.Warn = true, func(message string) { said += message }
+func formatFirstRows(t *testing.T, dir string, opts shards.Options) (got, messages string) {
+	opts.Nulls, opts.Warn = true, func(message string) { messages += message }
 	table, err := shards.Open(dir, opts)
 	if err != nil {
 		return "", err.Error()
@@ -53,17 +53,17 @@ func jsonHead(t *testing.T, dir string, opts shards.Options) (got, said string) 
 			}
 		}
 	}
-	return got[1:], said
+	return got[1:], messages
 }
 
 // checkFirstRows checks that formatFirstRows returns want, with a warning or an error that contains wantMessage. The
 // message must also appear with a warm cache. If wantMessage is empty, no message is expected.
-func checkJSON(t *testing.T, dir string, opts shards.Options, want, say string) {
+func checkFirstRows(t *testing.T, dir string, opts shards.Options, want, wantMessage string) {
 	t.Helper()
 	opts.Cache = t.TempDir()
-	for range 1 + min(len(say), 1) {
-		if got, said := jsonHead(t, dir, opts); got != want || !strings.Contains(said, say) || say == "" && said != "" {
-			t.Errorf("got %.200s (%.300s), want %s (%s)", got, said, want, say)
+	for range 1 + min(len(wantMessage), 1) {
+		if got, messages := formatFirstRows(t, dir, opts); got != want || !strings.Contains(messages, wantMessage) || wantMessage == "" && messages != "" {
+			t.Errorf("got %.200s (%.300s), want %s (%s)", got, messages, want, wantMessage)
 			return
 		}
 	}
@@ -78,8 +78,8 @@ func numberedRows(n int, row string) (rows []string) {
 }
 
 // JSON columns get the expected types and values, whether the rows are in one file or in separate files.
-func TestJSONValues(t *testing.T) {
-	for _, c := range thinned([]struct{ rows, columns, want, say string }{
+func TestJSONTypeInference(t *testing.T) {
+	for _, c := range subsampleIfShort([]struct{ rows, columns, want, say string }{
 		{`{"a":"007"} {"a":52}`, "", `a=json|"007"|52`, ""},
 		{`{"a":true} {"a":1} {"a":1.0}`, "", `a=json|true|1|1.0`, ""},
 		{`{"a":{"b":1}} {"a":2}`, "", `a=json|{"b":1}|2`, ""},
@@ -108,25 +108,25 @@ func TestJSONValues(t *testing.T) {
 		{`{"a":1} {"a":2,"b":` + strings.Repeat("[", 2000) + strings.Repeat("]", 2000) + "}", "a", `a=[1 2]`, ""},
 	}) {
 		rows, opts := strings.Fields(c.rows), shards.Options{Columns: strings.Fields(c.columns)}
-		checkJSON(t, jsonFolder(t, ".jsonl", strings.Join(rows, "\n  ")), opts, c.want, c.say)
-		checkJSON(t, jsonFolder(t, ".jsonl", rows...), opts, c.want, c.say)
+		checkFirstRows(t, writeTextFiles(t, ".jsonl", strings.Join(rows, "\n  ")), opts, c.want, c.say)
+		checkFirstRows(t, writeTextFiles(t, ".jsonl", rows...), opts, c.want, c.say)
 	}
 }
 
-func TestJSONMaps(t *testing.T) {
-	rows := numberedRows(sized(20_000, 4000), `{"id":#,"s":{"u#":1}}`+"\n")
+func TestJSONObjectsUsedAsMapsAreNotFlattened(t *testing.T) {
+	rows := numberedRows(fullOrShort(20_000, 4000), `{"id":#,"s":{"u#":1}}`+"\n")
 	const want = `id=[0 1 2] s=json|{"u0":1}|{"u1":1}|{"u2":1}`
-	dir := jsonFolder(t, ".jsonl", strings.Join(rows, ""))
-	checkJSON(t, dir, shards.Options{}, want, "")
-	checkJSON(t, dir, shards.Options{Columns: []string{"s.u1"}}, "s.u1=[0 1 0]", "")
-	checkJSON(t, jsonFolder(t, ".jsonl", strings.Join(rows[:60], ""), strings.Join(rows[60:120], "")), shards.Options{}, want, "")
+	dir := writeTextFiles(t, ".jsonl", strings.Join(rows, ""))
+	checkFirstRows(t, dir, shards.Options{}, want, "")
+	checkFirstRows(t, dir, shards.Options{Columns: []string{"s.u1"}}, "s.u1=[0 1 0]", "")
+	checkFirstRows(t, writeTextFiles(t, ".jsonl", strings.Join(rows[:60], ""), strings.Join(rows[60:120], "")), shards.Options{}, want, "")
 
-	dir = jsonFolder(t, ".jsonl", strings.Join(numberedRows(11_000, `{"id":#,"u#":1}`), "\n"))
-	checkJSON(t, dir, shards.Options{}, "", "exceeds the column limit")
-	checkJSON(t, dir, shards.Options{Columns: []string{"id"}}, "id=[0 1 2]", "")
+	dir = writeTextFiles(t, ".jsonl", strings.Join(numberedRows(11_000, `{"id":#,"u#":1}`), "\n"))
+	checkFirstRows(t, dir, shards.Options{}, "", "exceeds the column limit")
+	checkFirstRows(t, dir, shards.Options{Columns: []string{"id"}}, "id=[0 1 2]", "")
 
 	wide := `{"s":{` + strings.Join(numberedRows(1500, `"u#":#`), ",") + "}}\n"
-	got, _ := jsonHead(t, jsonFolder(t, ".jsonl", wide+wide+`{"s":{"new":1}}`), shards.Options{Cache: t.TempDir()})
+	got, _ := formatFirstRows(t, writeTextFiles(t, ".jsonl", wide+wide+`{"s":{"new":1}}`), shards.Options{Cache: t.TempDir()})
 	if !strings.HasSuffix(got, "s.u1499=[1499 1499 0] s.new=[0 0 1]") {
 		t.Errorf("a wide object lost its columns: %.100s", got)
 	}
@@ -136,12 +136,12 @@ func TestJSONMaps(t *testing.T) {
 // still be read back correctly.
 func TestJSONWideRows(t *testing.T) {
 	row := "{" + strings.ReplaceAll(strings.Join(numberedRows(1000, `"n#":?,"s#":"row number ?"`), ","), "?", "#") + "}"
-	table, err := shards.Open(jsonFolder(t, ".jsonl", strings.Join(numberedRows(sized(150, 50), row), "\n")), shards.Options{Cache: t.TempDir(), Columns: []string{"n999", "s999"}})
+	table, err := shards.Open(writeTextFiles(t, ".jsonl", strings.Join(numberedRows(fullOrShort(150, 50), row), "\n")), shards.Options{Cache: t.TempDir(), Columns: []string{"n999", "s999"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer table.Close()
-	for i := range sized(150, 50) {
+	for i := range fullOrShort(150, 50) {
 		b, err := table.Read(t.Context(), batch.Step{Samples: []int{i}})
 		if err != nil {
 			t.Fatal(err)
@@ -152,7 +152,7 @@ func TestJSONWideRows(t *testing.T) {
 	}
 }
 
-func TestJSONInTar(t *testing.T) {
+func TestJSONFilesInTarAreParsedIntoColumns(t *testing.T) {
 	var file bytes.Buffer
 	w := tar.NewWriter(&file)
 	for i, text := range []string{`{"a":1,"b":1}`, `{"a":"x","b":2}`} {
@@ -160,16 +160,16 @@ func TestJSONInTar(t *testing.T) {
 		w.Write([]byte(text))
 	}
 	w.Close()
-	dir := jsonFolder(t, ".tar", file.String())
+	dir := writeTextFiles(t, ".tar", file.String())
 	if v, err := shards.Verify(dir, nil, func(p shards.Problem) { t.Error(p) }); err != nil || v.Rows != 2 {
 		t.Errorf("verified %+v, %v", v, err)
 	}
-	checkJSON(t, dir, shards.Options{}, `__key__=string|0|1 json.a=json|1|"x" json.b=[1 2]`, "")
+	checkFirstRows(t, dir, shards.Options{}, `__key__=string|0|1 json.a=json|1|"x" json.b=[1 2]`, "")
 }
 
 // A JSON file may store its table by row, by column or under a key. Open detects the layout, or takes it from
 // Options.Orient and Options.Field.
-func TestJSONLayouts(t *testing.T) {
+func TestJSONTableLayouts(t *testing.T) {
 	const rows, want = `[{"a":1,"b":"x"},{"a":2,"b":"y"}]`, "a=[1 2] b=string|x|y"
 	for _, c := range []struct{ text, field, orient, want, say string }{
 		{`{"a":{"0":1,"7":2},"b":{"0":"x","7":"y"}}`, "", "", want, ""},
@@ -195,17 +195,17 @@ func TestJSONLayouts(t *testing.T) {
 		{"// note\n" + rows, "", "", "", "line 1: invalid JSON"},
 		{rows, "", "sideways", "", "invalid Options.Orient"},
 	} {
-		checkJSON(t, jsonFolder(t, ".json", c.text), shards.Options{Field: c.field, Orient: c.orient}, c.want, c.say)
+		checkFirstRows(t, writeTextFiles(t, ".json", c.text), shards.Options{Field: c.field, Orient: c.orient}, c.want, c.say)
 	}
 	chat := `{"messages":[{"a":1}]}`
-	checkJSON(t, jsonFolder(t, ".jsonl", chat), shards.Options{}, `messages=json|[{"a":1}]`, "")
-	checkJSON(t, jsonFolder(t, ".json", chat, chat), shards.Options{}, `messages=json|[{"a":1}]|[{"a":1}]`, "")
+	checkFirstRows(t, writeTextFiles(t, ".jsonl", chat), shards.Options{}, `messages=json|[{"a":1}]`, "")
+	checkFirstRows(t, writeTextFiles(t, ".json", chat, chat), shards.Options{}, `messages=json|[{"a":1}]|[{"a":1}]`, "")
 }
 
-func TestStrayWordInJSON(t *testing.T) {
+func TestStringInNumericJSONColumnCausesWarning(t *testing.T) {
 	numbers := strings.Repeat(`{"id":1,"x":1.5}`+"\n", 20)
 	stray := `{"id":1,"x":"n/a"}` + "\n"
-	dir := jsonFolder(t, ".jsonl", numbers, numbers+stray+stray, stray)
+	dir := writeTextFiles(t, ".jsonl", numbers, numbers+stray+stray, stray)
 	want := `column "x": value "n/a" in line 21 of ` + filepath.Join(dir, "001.jsonl")
 	checkWarning(t, dir, shards.Options{}, 43, want)
 	checkWarning(t, dir, shards.Options{Whole: true}, 43, want)
@@ -219,11 +219,11 @@ func TestStrayWordInJSON(t *testing.T) {
 		`[{"a":[]},{"a":[]},{"a":["x"]}]`:                           "",
 		`[{"a":1},{"a":2},{"a":{"b":"x"}}]`:                         "",
 	} {
-		checkWarning(t, jsonFolder(t, ".json", text), shards.Options{}, 3, want)
+		checkWarning(t, writeTextFiles(t, ".json", text), shards.Options{}, 3, want)
 	}
 }
 
-func TestJSONWarnsOfLostEmptyObjects(t *testing.T) {
+func TestDroppedEmptyJSONObjectsCauseWarning(t *testing.T) {
 	for _, c := range []struct{ rows, columns, want, say string }{
 		{`{"n":1,"a":{"b":1}} {"n":2,"a":{}}`, "", `n=[1 2] a.b=[1 0]`, `key "a": an empty object`},
 		{`{"n":1,"a":{"move":{}}} {"n":2}`, "", `n=[1 2]`, `key "a.move": an empty object`},
@@ -231,7 +231,7 @@ func TestJSONWarnsOfLostEmptyObjects(t *testing.T) {
 		{`{"a":{}} {"a":2}`, "", `a=json|{}|2`, ""},
 		{`{"a":[{}]} {"a":[{"b":{}}]}`, "", `a=json|[{}]|[{"b":{}}]`, ""},
 	} {
-		dir := jsonFolder(t, ".jsonl", strings.ReplaceAll(c.rows, " ", "\n"))
-		checkJSON(t, dir, shards.Options{Columns: strings.Fields(c.columns)}, c.want, c.say)
+		dir := writeTextFiles(t, ".jsonl", strings.ReplaceAll(c.rows, " ", "\n"))
+		checkFirstRows(t, dir, shards.Options{Columns: strings.Fields(c.columns)}, c.want, c.say)
 	}
 }

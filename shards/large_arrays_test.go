@@ -39,7 +39,7 @@ func TestLargeArraysAreFetchedInSlices(t *testing.T) {
 	} {
 		url := server.URL + "/" + c.name
 		for _, path := range []string{url, writeIndex(t, url, filepath.Join(t.TempDir(), "index"), c.opts)} {
-			table := open(t, path, quietly(t, c.opts))
+			table := mustOpen(t, path, quietOptions(t, c.opts))
 			if !slices.Equal(table.Rows(), c.shards) || !slices.Equal(table.Units(), c.units) {
 				t.Errorf("%s: got the shards %v and the units %v", path, table.Rows(), table.Units())
 			} else if len(c.units) == 1 {

@@ -11,7 +11,7 @@ import (
 )
 
 // openFilesUnder lists this process's file descriptors and memory mappings that refer to files under dir.
-func held(t *testing.T, dir string) (held []string) {
+func openFilesUnder(t *testing.T, dir string) (descriptions []string) {
 	t.Helper()
 	fds, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
@@ -19,7 +19,7 @@ func held(t *testing.T, dir string) (held []string) {
 	}
 	for _, fd := range fds {
 		if name, err := os.Readlink("/proc/self/fd/" + fd.Name()); err == nil && strings.HasPrefix(name, dir) {
-			held = append(held, "descriptor of "+name)
+			descriptions = append(descriptions, "descriptor of "+name)
 		}
 	}
 	maps, err := os.ReadFile("/proc/self/maps")
@@ -28,26 +28,26 @@ func held(t *testing.T, dir string) (held []string) {
 	}
 	for line := range strings.Lines(string(maps)) {
 		if strings.Contains(line, dir) {
-			held = append(held, "mapping "+line)
+			descriptions = append(descriptions, "mapping "+line)
 		}
 	}
-	return held
+	return descriptions
 }
 
 // No file stays open or mapped after Table.Close, a failed Open, Verify, Writer.Close or Writer.Abort.
-func TestNothingLeft(t *testing.T) {
-	dir := small(30).write(t, 10, 5)
+func TestNoFileDescriptorOrMappingLeaks(t *testing.T) {
+	dir := newImageTable(30).write(t, 10, 5)
 	s, err := shards.Open(dir, shards.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := held(t, dir); len(got) != 3 {
+	if got := openFilesUnder(t, dir); len(got) != 3 {
 		t.Errorf("an open table holds %q, want one mapping for each shard", got)
 	}
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
-	if got := held(t, dir); len(got) > 0 {
+	if got := openFilesUnder(t, dir); len(got) > 0 {
 		t.Errorf("after Close: %q", got)
 	}
 
@@ -67,7 +67,7 @@ func TestNothingLeft(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if got := held(t, dir); len(got) > 0 {
+	if got := openFilesUnder(t, dir); len(got) > 0 {
 		t.Errorf("after failures: %q", got)
 	}
 
@@ -77,10 +77,10 @@ func TestNothingLeft(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(w.Write(small(25).all()...), end(w)); err != nil {
+		if err := errors.Join(w.Write(newImageTable(25).allRows()...), end(w)); err != nil {
 			t.Error(err)
 		}
-		if got := held(t, parent); len(got) > 0 {
+		if got := openFilesUnder(t, parent); len(got) > 0 {
 			t.Errorf("after a writer: %q", got)
 		}
 	}

@@ -10,12 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestLengths(t *testing.T) {
+func TestLengthsReturnsItemCountPerRow(t *testing.T) {
 	t.Cleanup(shards.SetMaxFiles(20)) // one table may use half of this limit
-	want := ragged(120)
+	want := newRaggedTable(120)
 	for _, rowsPerShard := range []int{0, 2} { // a single shard, then more shards than can be mapped at once
 		dir := want.write(t, rowsPerShard, 1)
-		s := open(t, dir, shards.Options{})
+		s := mustOpen(t, dir, shards.Options{})
 		for i, f := range want.fields {
 			got, err := s.Lengths(f.Name)
 			if !f.Ragged() {
@@ -26,13 +26,13 @@ func TestLengths(t *testing.T) {
 			}
 			var lengths []int
 			for row := range want.rows {
-				lengths = append(lengths, len(want.row(i, row))/f.Item().RowBytes())
+				lengths = append(lengths, len(want.valueBytes(i, row))/f.Item().RowBytes())
 			}
 			if err != nil || !slices.Equal(got, lengths) {
 				t.Errorf("column %v: %v, %v, want %v", f, got, err, lengths)
 			}
 		}
-		compare(t, s, want, 5, 100)
+		checkSamples(t, s, want, 5, 100)
 		name := filepath.Join(dir, "part-00000.arrow")
 		if err := os.Truncate(name, 100); err != nil {
 			t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 )
 
 // writeTokenFiles writes three Parquet files of 20 rows each, and returns their directory. Row i contains i%7 tokens.
-func tokenFiles(t *testing.T) (dir string) {
+func writeTokenFiles(t *testing.T) (dir string) {
 	type row struct {
 		Tokens []int32 `parquet:"tokens,list"`
 	}
@@ -24,7 +24,7 @@ func tokenFiles(t *testing.T) (dir string) {
 		for i := range 20 {
 			rows = append(rows, row{make([]int32, (20*file+i)%7)})
 		}
-		if err := os.WriteFile(filepath.Join(dir, fmt.Sprint(file, ".parquet")), []byte(parquetOf(t, rows...)), 0o666); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, fmt.Sprint(file, ".parquet")), []byte(encodeParquet(t, rows...)), 0o666); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -34,18 +34,18 @@ func tokenFiles(t *testing.T) (dir string) {
 // Table.LengthsIn returns the same sequence lengths as Read for a range of rows. It rejects an out-of-range row and
 // a scalar column.
 func TestLengthsIn(t *testing.T) {
-	defer shards.SetSmall(0)()
+	defer shards.SetMaxEagerBytes(0)()
 	t.Cleanup(shards.SetMaxFiles(4))
-	for _, dir := range []string{ragged(60).write(t, 7, 3), tokenFiles(t)} {
+	for _, dir := range []string{newRaggedTable(60).write(t, 7, 3), writeTokenFiles(t)} {
 		for _, most := range []int{0, 3} {
-			s := open(t, dir, shards.Options{MaxLength: most, Cache: t.TempDir()})
+			s := mustOpen(t, dir, shards.Options{MaxLength: most, Cache: t.TempDir()})
 			var group sync.WaitGroup
 			for _, span := range [][2]int{{0, 60}, {5, 6}, {19, 41}, {60, 60}} {
 				group.Go(func() {
 					got, err := s.LengthsIn(t.Context(), "tokens", span[0], span[1])
 					var want []int
 					for row := span[0]; row < span[1]; row++ {
-						step := all(s)
+						step := allRowsStep(s)
 						step.Samples = []int{row}
 						b, err := s.Read(t.Context(), step)
 						if err != nil {
@@ -63,7 +63,7 @@ func TestLengthsIn(t *testing.T) {
 			group.Wait()
 		}
 	}
-	s := open(t, small(9).write(t, 5, 0), shards.Options{})
+	s := mustOpen(t, newImageTable(9).write(t, 5, 0), shards.Options{})
 	if got, err := s.LengthsIn(t.Context(), "image", 4, 6); err != nil || !slices.Equal(got, []int{3, 3}) {
 		t.Errorf("lists of a fixed size: got %v, %v", got, err)
 	}
@@ -77,10 +77,10 @@ func TestLengthsIn(t *testing.T) {
 
 // Table.Version changes with a file's modification time and with Options.MaxLength, but is the same for relative and
 // absolute paths.
-func TestVersion(t *testing.T) {
-	for _, dir := range []string{ragged(60).write(t, 7, 3), tokenFiles(t)} {
+func TestTableVersionTracksFilesAndOptions(t *testing.T) {
+	for _, dir := range []string{newRaggedTable(60).write(t, 7, 3), writeTokenFiles(t)} {
 		version := func(path string, most int) string {
-			return open(t, path, shards.Options{MaxLength: most, Cache: t.TempDir()}).Version()
+			return mustOpen(t, path, shards.Options{MaxLength: most, Cache: t.TempDir()}).Version()
 		}
 		first := version(dir, 0)
 		t.Chdir(dir)
@@ -90,7 +90,7 @@ func TestVersion(t *testing.T) {
 		if version(dir, 3) == first {
 			t.Errorf("%s: MaxLength keeps the version", dir)
 		}
-		if err := os.Chtimes(matches(t, dir, "*1.*")[0], time.Time{}, time.Unix(1e9, 0)); err != nil {
+		if err := os.Chtimes(mustGlob(t, dir, "*1.*")[0], time.Time{}, time.Unix(1e9, 0)); err != nil {
 			t.Fatal(err)
 		}
 		if version(dir, 0) == first {

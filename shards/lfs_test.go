@@ -13,20 +13,20 @@ var lfsPointer = "version https://git-lfs.github.com/spec/v1\noid sha256:" + str
 
 // checkLFSPointerError checks that reading the dataset at path fails with an error that mentions the file name and
 // suggests "git lfs pull".
-func checkPointer(t *testing.T, path, name string, opts shards.Options) {
+func checkLFSPointerError(t *testing.T, path, name string, opts shards.Options) {
 	t.Helper()
-	_, _, err := readAndListen(t, path, opts)
+	_, _, err := readAllWithWarnings(t, path, opts)
 	if err == nil || !strings.Contains(err.Error(), "git lfs pull") || !strings.Contains(err.Error(), filepath.Base(name)) {
 		t.Errorf("%s, with the pointer %s: %v", path, name, err)
 	}
 }
 
-func TestOnlyLFSPointers(t *testing.T) {
+func TestLFSPointerIsDetectedInEveryFormat(t *testing.T) {
 	for _, name := range strings.Fields(`a.csv a.tsv.gz a.txt a.json a.jsonl a.jsonl.zst a.parquet a.arrow a.feather a.tar a.tgz a.npy a.npz
 		train.bin a.tfrecord a-images-idx3-ubyte.gz a.zip a.jpg a.tga a.wav a.mp4 a.index a.unknown`) {
-		dir := putFiles(t, t.TempDir(), map[string]string{name: lfsPointer, "README.md": "# Data"})
-		for _, path := range []string{dir, filepath.Join(dir, name), newWatchedStore(t, dir).url + name} {
-			checkPointer(t, path, name, shards.Options{})
+		dir := writeFiles(t, t.TempDir(), map[string]string{name: lfsPointer, "README.md": "# Data"})
+		for _, path := range []string{dir, filepath.Join(dir, name), newRecordingServer(t, dir).url + name} {
+			checkLFSPointerError(t, path, name, shards.Options{})
 		}
 		said := ""
 		_, err := shards.Verify(dir, nil, func(p shards.Problem) { said += p.String() })
@@ -34,52 +34,52 @@ func TestOnlyLFSPointers(t *testing.T) {
 			t.Errorf("verifying %s: %s, %v", name, said, err)
 		}
 	}
-	windows := putFiles(t, t.TempDir(), map[string]string{"a.csv": strings.ReplaceAll(lfsPointer, "\n", "\r\n")})
-	checkPointer(t, windows, "a.csv", shards.Options{})
-	prose := putFiles(t, t.TempDir(), map[string]string{"a.txt": lfsPointer + "That is a pointer.\n"})
+	windows := writeFiles(t, t.TempDir(), map[string]string{"a.csv": strings.ReplaceAll(lfsPointer, "\n", "\r\n")})
+	checkLFSPointerError(t, windows, "a.csv", shards.Options{})
+	prose := writeFiles(t, t.TempDir(), map[string]string{"a.txt": lfsPointer + "That is a pointer.\n"})
 	checkWarning(t, prose, shards.Options{}, 4, "")
 }
 
-func TestSomeLFSPointers(t *testing.T) {
+func TestLFSPointerIsDetectedAmongDataFiles(t *testing.T) {
 	dirs := []string{
-		ragged(20).write(t, 7, 3),
-		writeMedia(t, map[string]string{"yes/1.wav": "", "yes/1.txt": "yes", "no/2.wav": "", "no/2.txt": "no"}),
-		writeMedia(t, map[string]string{"1.wav": "", "2.wav": "", "metadata.csv": "file_name\n1.wav\n2.wav\n"}),
-		putFiles(t, t.TempDir(), numberedFiles(t, ".parquet", 2)),
+		newRaggedTable(20).write(t, 7, 3),
+		writeMediaFiles(t, map[string]string{"yes/1.wav": "", "yes/1.txt": "yes", "no/2.wav": "", "no/2.txt": "no"}),
+		writeMediaFiles(t, map[string]string{"1.wav": "", "2.wav": "", "metadata.csv": "file_name\n1.wav\n2.wav\n"}),
+		writeFiles(t, t.TempDir(), numberedFiles(t, ".parquet", 2)),
 	}
 	for _, name := range []string{"csv", "jsonl", "npy", "idx", "images", "webdataset", "mds/zstd"} {
 		dirs = append(dirs, filepath.Join("internal/format/testdata", name))
 	}
 	for _, original := range dirs {
-		for _, name := range filesBelow(t, original) {
+		for _, name := range listFilesRecursively(t, original) {
 			if name == ".lengths" { // only sequence packing reads this file
 				continue
 			}
-			dir := putFiles(t, copyOfDir(t, original), map[string]string{name: lfsPointer})
+			dir := writeFiles(t, copyToTempDir(t, original), map[string]string{name: lfsPointer})
 			opts := shards.Options{Nulls: true}
-			checkPointer(t, dir, name, opts)
-			checkPointer(t, newBucket(t, dir, asStored).url, name, opts)
+			checkLFSPointerError(t, dir, name, opts)
+			checkLFSPointerError(t, startMockBucket(t, dir, asStored).url, name, opts)
 		}
 	}
 }
 
-func TestLFSPointerAmongSmallFiles(t *testing.T) {
+func TestLFSPointerIsDetectedAmongSameSizeFiles(t *testing.T) {
 	files := map[string]string{"1.wav": lfsPointer}
 	for i := range 100 {
 		files[fmt.Sprintf("0%d.wav", i)] = strings.Repeat("x", len(lfsPointer))
 	}
-	checkPointer(t, putFiles(t, t.TempDir(), files), "1.wav", shards.Options{})
-	checkPointer(t, zipOf(t, files), "1.wav", shards.Options{})
+	checkLFSPointerError(t, writeFiles(t, t.TempDir(), files), "1.wav", shards.Options{})
+	checkLFSPointerError(t, writeZip(t, files), "1.wav", shards.Options{})
 }
 
 // Git LFS pointers in another format or split do not prevent reading, because users may pull only the files that they
 // need.
-func TestLFSPointersBesideData(t *testing.T) {
-	dir := putFiles(t, t.TempDir(), map[string]string{"a.csv": "x\n1\n", "a.parquet": lfsPointer})
-	rows, warnings, err := readAndListen(t, dir, shards.Options{})
+func TestUnusedLFSPointersDoNotPreventReading(t *testing.T) {
+	dir := writeFiles(t, t.TempDir(), map[string]string{"a.csv": "x\n1\n", "a.parquet": lfsPointer})
+	rows, warnings, err := readAllWithWarnings(t, dir, shards.Options{})
 	if rows != 1 || err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "git lfs pull") {
 		t.Errorf("got %d rows, warnings %q, error %v; want 1 row and one Git LFS warning", rows, warnings, err)
 	}
-	dir = putFiles(t, t.TempDir(), map[string]string{"train.csv": "x\n1\n", "test.csv": lfsPointer})
+	dir = writeFiles(t, t.TempDir(), map[string]string{"train.csv": "x\n1\n", "test.csv": lfsPointer})
 	checkWarning(t, dir, shards.Options{Split: "train"}, 1, "")
 }

@@ -18,7 +18,7 @@ import (
 
 // readRowsAllowingMissing returns each row of table as text. A row whose file is missing is returned as "lost:
 // <file>, <n> rows".
-func rowsOrLosses(t *testing.T, table *shards.Table) (rows []string) {
+func readRowsAllowingMissing(t *testing.T, table *shards.Table) (rows []string) {
 	t.Helper()
 	for row := range table.Len() {
 		b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
@@ -41,20 +41,20 @@ func rowsOrLosses(t *testing.T, table *shards.Table) (rows []string) {
 
 // expectedRowsWithoutFile returns the result that readRowsAllowingMissing should have after the named file is
 // deleted.
-func losing(t *testing.T, table *shards.Table, lost string) []string {
+func expectedRowsWithoutFile(t *testing.T, table *shards.Table, name string) []string {
 	t.Helper()
-	rows := rowsOrLosses(t, table)
+	rows := readRowsAllowingMissing(t, table)
 	var numbers []int
 	for row := range rows {
-		if strings.Contains(table.File(row), "/"+lost) {
+		if strings.Contains(table.File(row), "/"+name) {
 			numbers = append(numbers, row)
 		}
 	}
 	if len(numbers) == 0 || len(numbers) == len(rows) {
-		t.Fatalf("%s has %d of %d rows", lost, len(numbers), len(rows))
+		t.Fatalf("%s has %d of %d rows", name, len(numbers), len(rows))
 	}
 	for _, row := range numbers {
-		rows[row] = fmt.Sprintf("lost: %s, %d rows", lost, len(numbers))
+		rows[row] = fmt.Sprintf("lost: %s, %d rows", name, len(numbers))
 	}
 	return rows
 }
@@ -66,7 +66,7 @@ func removeFile(t *testing.T, name string) {
 	}
 }
 
-func TestLostFileOfAnIndex(t *testing.T) {
+func TestMissingIndexedFileAffectsOnlyItsRows(t *testing.T) {
 	testdata := func(name string) string {
 		content, err := os.ReadFile(filepath.Join("internal/format/testdata", name))
 		if err != nil {
@@ -106,27 +106,27 @@ func TestLostFileOfAnIndex(t *testing.T) {
 	} {
 		t.Run(c.lost, func(t *testing.T) {
 			root := t.TempDir()
-			dir := putFiles(t, filepath.Join(root, "data"), c.files)
+			dir := writeFiles(t, filepath.Join(root, "data"), c.files)
 			server := testserver.Dir(t, root)
 			local := writeIndex(t, dir, dir+".index", c.opts)
-			warm := quietly(t, c.opts)
-			before := open(t, local, warm)
-			whole, want := rowsOrLosses(t, before), losing(t, before, c.lost)
+			warm := quietOptions(t, c.opts)
+			before := mustOpen(t, local, warm)
+			whole, want := readRowsAllowingMissing(t, before), expectedRowsWithoutFile(t, before, c.lost)
 			before.Close()
 			// without CopyFiles, a memory-mapped token file would stay readable after its deletion
-			opened := open(t, local, quietly(t, shards.Options{Columns: c.opts.Columns, CopyFiles: true}))
+			opened := mustOpen(t, local, quietOptions(t, shards.Options{Columns: c.opts.Columns, CopyFiles: true}))
 			removeFile(t, filepath.Join(dir, c.lost))
 			for name, table := range map[string]*shards.Table{
 				"opened before": opened,
-				"local":         open(t, local, quietly(t, c.opts)),
-				"uploaded":      open(t, server.URL+"/data.index", quietly(t, c.opts)),
+				"local":         mustOpen(t, local, quietOptions(t, c.opts)),
+				"uploaded":      mustOpen(t, server.URL+"/data.index", quietOptions(t, c.opts)),
 			} {
-				if got := rowsOrLosses(t, table); !slices.Equal(got, want) {
+				if got := readRowsAllowingMissing(t, table); !slices.Equal(got, want) {
 					t.Errorf("%s: the rows are\n%q, want\n%q", name, got, want)
 				}
 			}
 			// A warm cache still returns the deleted file's rows, unless it stores only references into that file.
-			if got := rowsOrLosses(t, open(t, local, warm)); !slices.Equal(got, want) && !slices.Equal(got, whole) {
+			if got := readRowsAllowingMissing(t, mustOpen(t, local, warm)); !slices.Equal(got, want) && !slices.Equal(got, whole) {
 				t.Errorf("with a warm cache, the rows are\n%q, want\n%q", got, want)
 			}
 		})
@@ -135,15 +135,15 @@ func TestLostFileOfAnIndex(t *testing.T) {
 
 // A directory with a missing shard can be opened if Options.SkipBad is at least the shard's row count. Reading the
 // missing rows returns a LostError, and all other rows keep their indexes.
-func TestLostShardOfADirectory(t *testing.T) {
+func TestSkipBadToleratesMissingShard(t *testing.T) {
 	root := t.TempDir()
 	bucket := new(testserver.Bucket)
 	server := testserver.StartS3(t, bucket)
 	for _, part := range []string{"a", "b"} {
-		if err := os.CopyFS(filepath.Join(root, part), os.DirFS(ragged(20).write(t, 7, 3))); err != nil {
+		if err := os.CopyFS(filepath.Join(root, part), os.DirFS(newRaggedTable(20).write(t, 7, 3))); err != nil {
 			t.Fatal(err)
 		}
-		for _, name := range matches(t, root, part, "*") {
+		for _, name := range mustGlob(t, root, part, "*") {
 			content, err := os.ReadFile(name)
 			if err != nil {
 				t.Fatal(err)
@@ -156,8 +156,8 @@ func TestLostShardOfADirectory(t *testing.T) {
 	paths := []string{root, filepath.Join(root, "b"), prefix, prefix + "b/", server.URL + "/" + bucket.Name + "/b/index.json"}
 	before, want := map[string]*shards.Table{}, map[string][]string{}
 	for _, path := range paths {
-		before[path] = open(t, path, quietly(t, shards.Options{}))
-		rows := rowsOrLosses(t, before[path])
+		before[path] = mustOpen(t, path, quietOptions(t, shards.Options{}))
+		rows := readRowsAllowingMissing(t, before[path])
 		for row := len(rows) - 20; row < len(rows)-13; row++ {
 			rows[row] = "lost: " + lost + ", 7 rows"
 		}
@@ -166,15 +166,15 @@ func TestLostShardOfADirectory(t *testing.T) {
 	removeFile(t, filepath.Join(root, "b", lost))
 	bucket.Delete("b/" + lost)
 	for _, path := range paths {
-		if _, err := shards.Open(path, quietly(t, shards.Options{SkipBad: 6})); err == nil || !strings.Contains(err.Error(), "Options.SkipBad to 7 or more") {
+		if _, err := shards.Open(path, quietOptions(t, shards.Options{SkipBad: 6})); err == nil || !strings.Contains(err.Error(), "Options.SkipBad to 7 or more") {
 			t.Errorf("%s, with a low limit: %v", path, err)
 		}
 		for _, snapshot := range [][]byte{nil, before[path].Snapshot()} {
-			table := open(t, path, quietly(t, shards.Options{SkipBad: 7, Snapshot: snapshot}))
-			if got := rowsOrLosses(t, table); !slices.Equal(got, want[path]) || !slices.Equal(table.Units(), before[path].Units()) {
+			table := mustOpen(t, path, quietOptions(t, shards.Options{SkipBad: 7, Snapshot: snapshot}))
+			if got := readRowsAllowingMissing(t, table); !slices.Equal(got, want[path]) || !slices.Equal(table.Units(), before[path].Units()) {
 				t.Errorf("%s: the units are %v, and the rows\n%q, want\n%q", path, table.Units(), got, want[path])
 			}
-			open(t, path, quietly(t, shards.Options{SkipBad: 7, Snapshot: table.Snapshot()}))
+			mustOpen(t, path, quietOptions(t, shards.Options{SkipBad: 7, Snapshot: table.Snapshot()}))
 		}
 	}
 
@@ -182,21 +182,21 @@ func TestLostShardOfADirectory(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(root, "a")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := shards.Open(root, quietly(t, shards.Options{SkipBad: 100, Snapshot: before[root].Snapshot()})); err == nil || !strings.Contains(err.Error(), "is missing files") {
+	if _, err := shards.Open(root, quietOptions(t, shards.Options{SkipBad: 100, Snapshot: before[root].Snapshot()})); err == nil || !strings.Contains(err.Error(), "is missing files") {
 		t.Errorf("without a folder: %v", err)
 	}
 }
 
 // Read returns a LostError if an S3 object is missing, but an ordinary error if the whole bucket is missing.
-func TestMissingBucketIsNoLoss(t *testing.T) {
+func TestMissingBucketIsNotTreatedAsMissingFile(t *testing.T) {
 	bucket := new(testserver.Bucket)
 	server := testserver.StartS3(t, bucket)
 	for name, text := range numberedFiles(t, ".parquet", 3) {
 		bucket.Put(name, []byte(text))
 	}
 	index := writeIndex(t, "s3://"+bucket.Name+"/", filepath.Join(t.TempDir(), "a.index"), shards.Options{})
-	indexed := open(t, index, quietly(t, shards.Options{}))
-	listed := open(t, "s3://"+bucket.Name+"/", quietly(t, shards.Options{}))
+	indexed := mustOpen(t, index, quietOptions(t, shards.Options{}))
+	listed := mustOpen(t, "s3://"+bucket.Name+"/", quietOptions(t, shards.Options{}))
 	server.SetFault(testserver.Status(404, "NoSuchBucket"))
 	_, err := indexed.Read(t.Context(), batch.Step{Samples: []int{1}})
 	if _, lost := errors.AsType[*shards.LostError](err); lost || !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "no such bucket") {
@@ -212,16 +212,16 @@ func TestMissingBucketIsNoLoss(t *testing.T) {
 	}
 }
 
-func TestLostShardThatWasMapped(t *testing.T) {
+func TestShardDeletedAfterOpenAffectsOnlyItsRows(t *testing.T) {
 	most := mapped.MaxFiles
 	t.Cleanup(func() { mapped.MaxFiles = most })
 	mapped.MaxFiles = func() int { return 2 } // so that shards are repeatedly unmapped and remapped
-	dir := small(40).write(t, 5, 5)
-	table := open(t, dir, shards.Options{})
+	dir := newImageTable(40).write(t, 5, 5)
+	table := mustOpen(t, dir, shards.Options{})
 	const lost = "part-00002.arrow"
-	want := losing(t, table, lost)
+	want := expectedRowsWithoutFile(t, table, lost)
 	removeFile(t, filepath.Join(dir, lost))
-	if got := rowsOrLosses(t, table); !slices.Equal(got, want) {
+	if got := readRowsAllowingMissing(t, table); !slices.Equal(got, want) {
 		t.Errorf("the rows are\n%q, want\n%q", got, want)
 	}
 }

@@ -11,37 +11,37 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestIndexJSONStandsForItsShards(t *testing.T) {
+func TestOpeningManifestReadsListedShards(t *testing.T) {
 	const last = "part-00002.arrow"
 	var none shards.Options
-	dir := ragged(20).write(t, 7, 3)
-	store := newWatchedStore(t, dir)
+	dir := newRaggedTable(20).write(t, 7, 3)
+	store := newRecordingServer(t, dir)
 	local, remote := filepath.Join(dir, "index.json"), store.url+"index.json"
 	file := writeIndex(t, remote, filepath.Join(t.TempDir(), "a.index"), none)
-	open(t, remote, quietly(t, none))
-	if got := store.touched(); slices.Contains(got, last) {
+	mustOpen(t, remote, quietOptions(t, none))
+	if got := store.takeDownloads(); slices.Contains(got, last) {
 		t.Errorf("counting has read %q", got)
 	}
 	t.Chdir(dir)
-	sameContent(t, dir, none, none, local, "index.json", "./index.json", remote, file, writeIndex(t, local, file+"2", none))
-	if rows := open(t, local, quietly(t, shards.Options{Field: "shards"})).Len(); rows != 3 {
+	checkSameContent(t, dir, none, none, local, "index.json", "./index.json", remote, file, writeIndex(t, local, file+"2", none))
+	if rows := mustOpen(t, local, quietOptions(t, shards.Options{Field: "shards"})).Len(); rows != 3 {
 		t.Errorf("as JSON, it has %d rows", rows)
 	}
 	if err := os.Remove(last); err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range []string{local, remote} {
-		if _, err := contentOf(t, path, none); err == nil || !strings.Contains(err.Error(), last) {
+		if _, err := summarizeDataset(t, path, none); err == nil || !strings.Contains(err.Error(), last) {
 			t.Errorf("%s without a shard: %v", path, err)
 		}
 	}
 }
 
-func TestIndexJSONOpensOffline(t *testing.T) {
-	dir, opts := ragged(20).write(t, 7, 3), shards.Options{Cache: t.TempDir()}
+func TestCachedRemoteManifestOpensOffline(t *testing.T) {
+	dir, opts := newRaggedTable(20).write(t, 7, 3), shards.Options{Cache: t.TempDir()}
 	server := testserver.Dir(t, dir)
 	for range 2 {
-		sameContent(t, dir, opts, opts, server.URL+"/index.json")
+		checkSameContent(t, dir, opts, opts, server.URL+"/index.json")
 		server.Close()
 	}
 }

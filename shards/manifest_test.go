@@ -15,9 +15,9 @@ import (
 
 // writeShardsWithUnlistedFiles returns a new directory with two datasets of 10 rows, in the subdirectories "a" and
 // "b". Subdirectory "a" also contains files that its manifest does not list.
-func cluttered(t *testing.T) (root string) {
+func writeShardsWithUnlistedFiles(t *testing.T) (root string) {
 	t.Helper()
-	root, table := t.TempDir(), os.DirFS(small(10).write(t, 4, 0))
+	root, table := t.TempDir(), os.DirFS(newImageTable(10).write(t, 4, 0))
 	a := filepath.Join(root, "a")
 	err := errors.Join(os.CopyFS(a, table), os.CopyFS(filepath.Join(root, "b"), table), os.CopyFS(filepath.Join(a, "backup"), table),
 		copyFile(filepath.Join(a, "part-00001.arrow"), filepath.Join(a, "part-00003.arrow")),
@@ -26,14 +26,14 @@ func cluttered(t *testing.T) (root string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plant(t, a, "mds/index.json", "mds/shard.00000.mds", "lr=0.1/log.jsonl")
+	writeUserFiles(t, a, "mds/index.json", "mds/shard.00000.mds", "lr=0.1/log.jsonl")
 	return root
 }
 
-func TestIndexDecides(t *testing.T) {
-	t.Chdir(cluttered(t))
+func TestManifestDeterminesWhichFilesAreRead(t *testing.T) {
+	t.Chdir(writeShardsWithUnlistedFiles(t))
 	for path, want := range map[string]int{"a": 10, "./a/": 10, ".": 20, "*": 20, "a/backup": 10, "{a,a/backup}": 20, "a/*.csv": 1, "a/*.arrow": 14} {
-		if got := open(t, path, shards.Options{Cache: t.TempDir()}).Len(); got != want {
+		if got := mustOpen(t, path, shards.Options{Cache: t.TempDir()}).Len(); got != want {
 			t.Errorf("%s has %d rows, want %d", path, got, want)
 		}
 	}
@@ -44,19 +44,19 @@ func TestIndexDecides(t *testing.T) {
 	}
 }
 
-func TestUnlistedFilesWarn(t *testing.T) {
-	t.Chdir(cluttered(t))
+func TestFilesNotInManifestCauseWarning(t *testing.T) {
+	t.Chdir(writeShardsWithUnlistedFiles(t))
 	for path, want := range map[string]string{"a": "a/backup/index.json and 9 more: skipping files", "b": ""} {
 		got := ""
-		open(t, path, shards.Options{Warn: func(text string) { got += text }})
+		mustOpen(t, path, shards.Options{Warn: func(text string) { got += text }})
 		if before, _, _ := strings.Cut(got, " that are not listed"); before != want {
 			t.Errorf("%s: the warning is %q, want %q", path, got, want)
 		}
 	}
 }
 
-func TestRemoteIndexDecides(t *testing.T) {
-	files, hub := os.DirFS(cluttered(t)), hubtest.Start(t)
+func TestRemoteManifestDeterminesWhichFilesAreRead(t *testing.T) {
+	files, hub := os.DirFS(writeShardsWithUnlistedFiles(t)), hubtest.Start(t)
 	err := fs.WalkDir(files, ".", func(name string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() || name == "b/part-00001.arrow" {
 			return err
@@ -74,18 +74,18 @@ func TestRemoteIndexDecides(t *testing.T) {
 	}
 	for _, offline := range []string{"0", "1"} {
 		t.Setenv("HF_HUB_OFFLINE", offline)
-		if got := open(t, "hf://datasets/user/set/a", opts).Len(); got != 10 {
+		if got := mustOpen(t, "hf://datasets/user/set/a", opts).Len(); got != 10 {
 			t.Errorf("offline %s: %d rows, want 10", offline, got)
 		}
 	}
 
 	// Removing all entries, as the cache command does, must leave only the user's file.
-	plant(t, opts.Cache, "remote-listings/abc.list")
+	writeUserFiles(t, opts.Cache, "remote-listings/abc.list")
 	entries, err := cachedir.Describe(opts.Cache)
 	for _, e := range entries {
 		err = errors.Join(err, e.Remove())
 	}
-	if left := matches(t, opts.Cache, "*", "*"); err != nil || len(left) != 1 {
+	if left := mustGlob(t, opts.Cache, "*", "*"); err != nil || len(left) != 1 {
 		t.Errorf("remaining files = %q, error %v; want only the user's file", left, err)
 	}
 }

@@ -13,9 +13,9 @@ import (
 )
 
 // Read returns the correct rows when a table has more shards than can be memory-mapped at once.
-func TestManyShards(t *testing.T) {
+func TestReadWithMoreShardsThanMappingLimit(t *testing.T) {
 	t.Cleanup(shards.SetMaxFiles(20)) // one table may use half of this limit
-	want := ragged(120)
+	want := newRaggedTable(120)
 	dir := want.write(t, 2, 1) // 60 shards
 	s, err := shards.Open(dir, shards.Options{Checksums: true})
 	if err != nil {
@@ -26,12 +26,12 @@ func TestManyShards(t *testing.T) {
 		readers.Go(func() {
 			random := rand.New(rand.NewPCG(1, uint64(g)))
 			for range 200 {
-				compare(t, s, want, random.Perm(120)[:1+random.IntN(10)]...)
+				checkSamples(t, s, want, random.Perm(120)[:1+random.IntN(10)]...)
 			}
 		})
 	}
 	readers.Wait()
-	if n := len(held(t, dir)); n > 10 {
+	if n := len(openFilesUnder(t, dir)); n > 10 {
 		t.Errorf("%d shards are mapped at once", n)
 	}
 
@@ -44,7 +44,7 @@ func TestManyShards(t *testing.T) {
 	}
 
 	// Read detects files that changed while they were not mapped.
-	compare(t, s, want, 100, 102, 104, 106, 108, 110, 112, 114, 116, 118)
+	checkSamples(t, s, want, 100, 102, 104, 106, 108, 110, 112, 114, 116, 118)
 	cut, replaced, gone := filepath.Join(dir, "part-00000.arrow"), filepath.Join(dir, "part-00001.arrow"), filepath.Join(dir, "part-00002.arrow")
 	if err := os.Truncate(cut, 100); err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func TestManyShards(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if got := held(t, dir); len(got) > 0 {
+	if got := openFilesUnder(t, dir); len(got) > 0 {
 		t.Errorf("after Close: %q", got)
 	}
 }

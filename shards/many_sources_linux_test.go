@@ -9,32 +9,32 @@ import (
 
 // The limit on memory-mapped files applies to all open tables together, even if each table alone is below it. Closing
 // tables makes their mappings available to new tables.
-func TestSourcesShareMappings(t *testing.T) {
+func TestTablesShareProcessMappingLimit(t *testing.T) {
 	const limit = 64
 	t.Cleanup(shards.SetMaxFiles(limit))
-	want := ragged(48)
+	want := newRaggedTable(48)
 	dir := want.write(t, 2, 1) // 24 shards
 	random := rand.New(rand.NewPCG(1, 2))
 	var tables []*shards.Table
 	readAll := func() {
 		for _, table := range tables {
 			for rows := range 8 { // 8 shards exceed the mapping quota of the tables that are opened last
-				compare(t, table, want, random.Perm(48)[:1+rows]...)
-				if n := len(held(t, dir)); n > limit {
+				checkSamples(t, table, want, random.Perm(48)[:1+rows]...)
+				if n := len(openFilesUnder(t, dir)); n > limit {
 					t.Fatalf("%d tables have %d mappings", len(tables), n)
 				}
 			}
 		}
 	}
 	for range 6 {
-		tables = append(tables, open(t, dir, shards.Options{}))
+		tables = append(tables, mustOpen(t, dir, shards.Options{}))
 		readAll()
 	}
 	for _, table := range tables {
 		table.Close()
 	}
-	open(t, dir, shards.Options{})
-	if n := len(held(t, dir)); n != 24 {
+	mustOpen(t, dir, shards.Options{})
+	if n := len(openFilesUnder(t, dir)); n != 24 {
 		t.Errorf("after the others were closed, a table maps %d of its 24 shards", n)
 	}
 }

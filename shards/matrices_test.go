@@ -13,7 +13,7 @@ import (
 )
 
 // downgradeIndex rewrites an index file in the format of v0.5.0, and returns its path.
-func asReleased(t *testing.T, file string) string {
+func downgradeIndex(t *testing.T, file string) string {
 	x, err := index.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -35,19 +35,19 @@ func asReleased(t *testing.T, file string) string {
 
 // The columns of a feature matrix follow the order of the JSON keys, even if a key's first value is null. A warning
 // reports the order that earlier releases used.
-func TestMatrixHasTheOrderOfTheKeys(t *testing.T) {
+func TestMatrixColumnsFollowJSONKeyOrder(t *testing.T) {
 	for oldOrder, files := range map[string][]string{
 		`["b", "c", "a"]`:     {`{"a":null,"b":2,"c":3}`, `{"a":1,"b":2,"c":3}`},
 		`["c", "m.b", "m.a"]`: {`{"m":null,"c":3}`, `{"m":{"a":null,"b":2},"c":3}`, `{"m":{"a":1,"b":2},"c":3}`},
 	} {
-		dir := jsonFolder(t, ".jsonl", files...)
+		dir := writeTextFiles(t, ".jsonl", files...)
 		indexed := func() string { return writeIndex(t, dir, filepath.Join(t.TempDir(), "x.index"), shards.Options{}) }
-		released := asReleased(t, indexed())
+		released := downgradeIndex(t, indexed())
 		opts := shards.Options{Cache: t.TempDir(), Matrices: map[string][]string{"x": nil}, Fill: map[string]float64{"*": 0}}
 		for _, path := range []string{dir, dir, indexed(), released, released} {
 			heard := ""
 			opts.Warn = func(message string) { heard += message }
-			b, err := open(t, path, opts).Read(t.Context(), batch.Step{Samples: []int{len(files) - 1}})
+			b, err := mustOpen(t, path, opts).Read(t.Context(), batch.Step{Samples: []int{len(files) - 1}})
 			if err != nil {
 				t.Fatal(err)
 			}

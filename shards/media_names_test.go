@@ -12,15 +12,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestAdviceForLeRobot(t *testing.T) {
-	episode := parquetOf(t, idRow{1, "a"})
+func TestOpenSuggestsGlobPatternForLeRobotDataset(t *testing.T) {
+	episode := encodeParquet(t, idRow{1, "a"})
 	files := map[string]string{
 		"data/chunk-000/episode_0.parquet": episode, "data/chunk-001/episode_1.parquet": episode,
 		"meta/info.json": "{\n\"fps\": 30\n}", "meta/episodes.jsonl": strings.Repeat("{\"length\":1}\n", 1000),
 	}
-	dir := putFiles(t, t.TempDir(), files)
+	dir := writeFiles(t, t.TempDir(), files)
 	pattern := dir + "/data/**/*.parquet"
-	_, _, err := readAndListen(t, dir, shards.Options{})
+	_, _, err := readAllWithWarnings(t, dir, shards.Options{})
 	if err == nil || !strings.Contains(err.Error(), "'"+pattern+"'") {
 		t.Error(err)
 	}
@@ -28,9 +28,9 @@ func TestAdviceForLeRobot(t *testing.T) {
 
 	// Newer LeRobot datasets also have Parquet files in meta/.
 	delete(files, "meta/episodes.jsonl")
-	files["meta/tasks.parquet"] = parquetOf(t, struct{ Task string }{"push"})
-	dir = putFiles(t, t.TempDir(), files)
-	_, warnings, _ := readAndListen(t, dir, shards.Options{})
+	files["meta/tasks.parquet"] = encodeParquet(t, struct{ Task string }{"push"})
+	dir = writeFiles(t, t.TempDir(), files)
+	_, warnings, _ := readAllWithWarnings(t, dir, shards.Options{})
 	if !strings.Contains(fmt.Sprint(warnings), "'"+dir+"/data/**/*.parquet'") {
 		t.Errorf("warnings = %q, want a suggested pattern for data/", warnings)
 	}
@@ -38,7 +38,7 @@ func TestAdviceForLeRobot(t *testing.T) {
 
 // writeTarWithNames writes a.tar to a new temporary directory, and returns the directory. The archive contains a
 // one-byte file for each of the comma-separated names.
-func tarOf(t *testing.T, names string) string {
+func writeTarWithNames(t *testing.T, names string) string {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
 	for name := range strings.SplitSeq(names, ",") {
@@ -49,40 +49,40 @@ func tarOf(t *testing.T, names string) string {
 		w.Write([]byte("1"))
 	}
 	w.Close()
-	return putFiles(t, t.TempDir(), map[string]string{"a.tar": archive.String()})
+	return writeFiles(t, t.TempDir(), map[string]string{"a.tar": archive.String()})
 }
 
 // A WebDataset sample key ends at the first dot in the file name. An accidental dot, as in "Dr.No.png", causes an
 // error or a warning, but a compound extension, as in "a.left.png", does not.
-func TestDotCutsKey(t *testing.T) {
+func TestDotInWebDatasetSampleKeyIsReported(t *testing.T) {
 	for names, cut := range map[string]string{
 		"a.png,a.cls,no.3 east.png,no.3 east.cls,b.png,b.cls": "no.3 east.png",
 		"no.3 east.png,b.png":                         "no.3 east.png",
 		"a.png,a.cls,b.v2.png,b.v2.cls":               "b.v2.png",
 		"Dr.No.png,Dr.No.cls,St.Ives.png,St.Ives.cls": "Dr.No.png",
 	} {
-		dir := tarOf(t, names)
-		_, _, err := readAndListen(t, dir, shards.Options{})
+		dir := writeTarWithNames(t, names)
+		_, _, err := readAllWithWarnings(t, dir, shards.Options{})
 		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", cut)) || !strings.Contains(err.Error(), "first dot") {
 			t.Errorf("%s: got %v, want an error about the first dot in %q", names, err, cut)
 		}
 	}
-	checkWarning(t, tarOf(t, "no.3 east.png,no.4 west.png"), shards.Options{}, 1, "first dot")
+	checkWarning(t, writeTarWithNames(t, "no.3 east.png,no.4 west.png"), shards.Options{}, 1, "first dot")
 	for _, names := range []string{
 		"a.left.png,a.right.png,b.left.png,b.right.png",
 		"a.png,a.seg.png,b.png",
 		"a.left.png,a.depth.png,b.left.png",
 		"a.0.jpg,a.cls,b.0.jpg,b.1.jpg,b.cls",
 	} {
-		checkWarning(t, tarOf(t, names), shards.Options{Nulls: true}, 2, "")
+		checkWarning(t, writeTarWithNames(t, names), shards.Options{Nulls: true}, 2, "")
 	}
 }
 
 // readFileNameColumn returns the values in the dataset's file_name column, joined by commas. If a media column is
 // also selected, it checks that each row contains the named file.
-func fileNames(t *testing.T, path string, opts shards.Options) string {
+func readFileNameColumn(t *testing.T, path string, opts shards.Options) string {
 	t.Helper()
-	table, err := shards.Open(path, quietly(t, opts))
+	table, err := shards.Open(path, quietOptions(t, opts))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,8 +104,8 @@ func fileNames(t *testing.T, path string, opts shards.Options) string {
 	return strings.Join(names, ",")
 }
 
-func TestFileNameOnRequest(t *testing.T) {
-	for _, c := range thinned([]struct {
+func TestFileNameColumnIsIncludedOnlyIfSelected(t *testing.T) {
+	for _, c := range subsampleIfShort([]struct {
 		files         map[string]string
 		column, names string
 	}{
@@ -115,8 +115,8 @@ func TestFileNameOnRequest(t *testing.T) {
 		{map[string]string{"i/1.jpg": "", "i/2.jpg": "", "metadata.csv": "file_name,n\ni/2.jpg,2\ni/1.jpg,1\n"}, "image", "i/2.jpg,i/1.jpg"},
 		{map[string]string{"1.jpg": "", "metadata.jsonl": `{"left_file_name":"1.jpg"}`}, "left", "1.jpg"},
 	}) {
-		dir := writeMedia(t, c.files)
-		remote, zipped := newBucket(t, dir, asStored).url, zipOf(t, c.files)
+		dir := writeMediaFiles(t, c.files)
+		remote, zipped := startMockBucket(t, dir, asStored).url, writeZip(t, c.files)
 		paths := []string{dir, remote, zipped}
 		for _, path := range paths {
 			paths = append(paths, writeIndex(t, path, filepath.Join(t.TempDir(), "media.index"), shards.Options{}))
@@ -130,7 +130,7 @@ func TestFileNameOnRequest(t *testing.T) {
 				{Columns: []string{"file_name"}},
 			} {
 				opts.Cache = cache
-				got := fileNames(t, path, opts)
+				got := readFileNameColumn(t, path, opts)
 				if got != c.names {
 					t.Errorf("%s: got %s, want %s", path, got, c.names)
 				}
@@ -139,15 +139,15 @@ func TestFileNameOnRequest(t *testing.T) {
 			if strings.Contains(fmt.Sprint(plain.Fields(), again.Fields()), "file_name") {
 				t.Errorf("%s has the columns %v, then %v", path, plain.Fields(), again.Fields())
 			}
-			_, _, err := readAndListen(t, path, shards.Options{Columns: []string{"filename"}})
+			_, _, err := readAllWithWarnings(t, path, shards.Options{Columns: []string{"filename"}})
 			if err == nil || !strings.Contains(err.Error(), `"file_name" is also available if you add it to Options.Columns`) {
 				t.Errorf("%s: got %v, want an error that suggests file_name", path, err)
 			}
 		}
 	}
-	dir := writeMedia(t, map[string]string{"train/cat/a b.jpg": "", "train/dog/a b.jpg": "", "test/cat/3.jpg": ""})
-	for path, split := range map[string]string{dir: "train", dir + "/train/*/*.jpg": "", newWatchedStore(t, dir).url + "train/{cat,dog}/a%20b.jpg": ""} {
-		got := fileNames(t, path, shards.Options{Split: split, Columns: []string{"image", "file_name"}})
+	dir := writeMediaFiles(t, map[string]string{"train/cat/a b.jpg": "", "train/dog/a b.jpg": "", "test/cat/3.jpg": ""})
+	for path, split := range map[string]string{dir: "train", dir + "/train/*/*.jpg": "", newRecordingServer(t, dir).url + "train/{cat,dog}/a%20b.jpg": ""} {
+		got := readFileNameColumn(t, path, shards.Options{Split: split, Columns: []string{"image", "file_name"}})
 		if got != "cat/a b.jpg,dog/a b.jpg" {
 			t.Errorf("%s: file names = %s, want cat/a b.jpg,dog/a b.jpg", path, got)
 		}

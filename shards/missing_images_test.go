@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestAbsentImageIsOneBadRow(t *testing.T) {
+func TestMissingImageCountsAsOneSkippedRow(t *testing.T) {
 	for name, damage := range map[string]func(dir string) error{
 		"link": func(dir string) error { return os.Symlink("gone", filepath.Join(dir, "b.png")) },
 		"metadata": func(dir string) error {

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestNullsWithinLists(t *testing.T) {
+func TestBatchReportsNullListElements(t *testing.T) {
 	schema := arrow.NewSchema([]arrow.Field{
 		{Name: "list", Type: arrow.ListOf(arrow.PrimitiveTypes.Int32), Nullable: true},
 		{Name: "pair", Type: arrow.FixedSizeListOf(2, arrow.PrimitiveTypes.Float32), Nullable: true},

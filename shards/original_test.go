@@ -19,7 +19,7 @@ import (
 
 // writeImageTar writes a WebDataset tar file with one labeled sample for each element of images. If an element is
 // nil, its sample has only a label.
-func writeArchive(t *testing.T, name string, images [][]byte) {
+func writeImageTar(t *testing.T, name string, images [][]byte) {
 	t.Helper()
 	var text bytes.Buffer
 	w := tar.NewWriter(&text)
@@ -83,15 +83,15 @@ func checkImages(t *testing.T, table *shards.Table, images [][]byte) {
 
 // Large images are read directly from their tar archive, and only small images are copied into the cache. Shards that
 // are converted from the archive remain readable after it is deleted.
-func TestOriginals(t *testing.T) {
+func TestLargeTarMembersAreReadInPlace(t *testing.T) {
 	dir, cache := t.TempDir(), t.TempDir()
 	large, small := randomImages(50, 40_000), randomImages(50, 100)
-	writeArchive(t, filepath.Join(dir, "0.tar"), large)
-	writeArchive(t, filepath.Join(dir, "1.tar"), small)
+	writeImageTar(t, filepath.Join(dir, "0.tar"), large)
+	writeImageTar(t, filepath.Join(dir, "1.tar"), small)
 	all := slices.Concat(large, small)
 	opts := shards.Options{Cache: cache, Nulls: true}
 	for range 2 {
-		checkImages(t, open(t, dir, opts), all)
+		checkImages(t, mustOpen(t, dir, opts), all)
 	}
 	size := int64(0)
 	if err := filepath.WalkDir(cache, func(_ string, e os.DirEntry, err error) error {
@@ -105,7 +105,7 @@ func TestOriginals(t *testing.T) {
 		t.Errorf("the cache has %d bytes for images of 1.6 MB, %v", size, err)
 	}
 
-	table := open(t, dir, opts)
+	table := mustOpen(t, dir, opts)
 	lengths, err := table.Lengths("jpg")
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func TestOriginals(t *testing.T) {
 	for i := range rows {
 		rows[i] = i
 	}
-	converted := writeRows(t, table, rows, 30)
+	converted := copyRowsToShards(t, table, rows, 30)
 
 	// A part that is deleted from the cache is decoded again.
 	parts, err := filepath.Glob(filepath.Join(cache, "*", "00000*"))
@@ -129,22 +129,22 @@ func TestOriginals(t *testing.T) {
 	if _, err := shards.Open(parts[0], shards.Options{}); err == nil || !strings.Contains(err.Error(), "cache file, which cannot be read on its own") {
 		t.Errorf("a shard of the cache by itself: %v", err)
 	}
-	restore := shards.SetSmall(0)
+	restore := shards.SetMaxEagerBytes(0)
 	if err := os.RemoveAll(parts[0]); err != nil {
 		t.Fatal(err)
 	}
-	checkImages(t, open(t, dir, opts), all)
+	checkImages(t, mustOpen(t, dir, opts), all)
 	restore()
 
 	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)
 	}
-	checkImages(t, open(t, converted, shards.Options{Nulls: true}), all)
+	checkImages(t, mustOpen(t, converted, shards.Options{Nulls: true}), all)
 }
 
 // Read fails if a tar archive is modified or removed while a table reads images from it. Opening the archive again
 // sees its current state.
-func TestOriginalChanges(t *testing.T) {
+func TestTarModifiedAfterOpenIsDetected(t *testing.T) {
 	images := randomImages(20, 20_000)
 	last := len(images) - 1
 	for name, change := range map[string]func(name string) error{
@@ -168,8 +168,8 @@ func TestOriginalChanges(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			file, opts := filepath.Join(t.TempDir(), "a.tar"), shards.Options{Cache: t.TempDir(), Nulls: true}
-			writeArchive(t, file, images)
-			table := open(t, file, opts)
+			writeImageTar(t, file, images)
+			table := mustOpen(t, file, opts)
 			checkImages(t, table, images)
 			if err := change(file); err != nil {
 				t.Fatal(err)
@@ -204,10 +204,10 @@ func TestOriginalChanges(t *testing.T) {
 }
 
 // Labels are copied into the cache, so they remain readable after their tar archive is truncated.
-func TestWithoutOriginal(t *testing.T) {
+func TestCachedLabelsAreReadWithoutTarArchive(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "a.tar")
-	writeArchive(t, file, randomImages(20, 20_000))
-	table := open(t, file, shards.Options{Cache: t.TempDir(), Columns: []string{"cls"}})
+	writeImageTar(t, file, randomImages(20, 20_000))
+	table := mustOpen(t, file, shards.Options{Cache: t.TempDir(), Columns: []string{"cls"}})
 	if err := os.Truncate(file, 0); err != nil {
 		t.Fatal(err)
 	}

@@ -22,8 +22,8 @@ import (
 
 // Read returns the correct values for the variable-length list, binary and string types that PyArrow writes.
 // testdata/ragged.py generates the file.
-func TestGoldenRagged(t *testing.T) {
-	s := open(t, "testdata/ragged.arrow", shards.Options{})
+func TestReadRaggedColumnsWrittenByPyArrow(t *testing.T) {
+	s := mustOpen(t, "testdata/ragged.arrow", shards.Options{})
 	if got := fmt.Sprint(s.Fields()); got != "[list int32[-1] large_list float64[-1] pairs float32[-1 2] binary uint8[-1] large_binary uint8[-1] utf8 uint8[-1] large_utf8 uint8[-1]]" || s.Len() != 40 {
 		t.Fatalf("got %d rows with fields %s, want the 40 rows and 7 fields of testdata/ragged.py", s.Len(), got)
 	}
@@ -64,11 +64,11 @@ func TestGoldenRagged(t *testing.T) {
 
 // Options.MaxLength truncates lists, and Options.Pad pads them to the longest list in the batch. Open rejects invalid
 // uses of either option.
-func TestPad(t *testing.T) {
-	plain := open(t, "testdata/ragged.arrow", shards.Options{})
+func TestListPaddingAndTruncation(t *testing.T) {
+	plain := mustOpen(t, "testdata/ragged.arrow", shards.Options{})
 	pad := map[string]float64{"list": -1, "pairs": 0.5}
 	for _, most := range []int{0, 1, 3, 6, 100} {
-		padded := open(t, "testdata/ragged.arrow", shards.Options{Pad: pad, MaxLength: most})
+		padded := mustOpen(t, "testdata/ragged.arrow", shards.Options{Pad: pad, MaxLength: most})
 		for range 20 {
 			step := batch.Step{Samples: rand.Perm(plain.Len())[:rand.IntN(10)]}
 			a, errA := plain.Read(t.Context(), step)
@@ -115,12 +115,12 @@ func TestPad(t *testing.T) {
 }
 
 // Batches with variable-length columns are transferred to a device intact, even though their sizes differ.
-func TestRaggedToDevice(t *testing.T) {
-	want := ragged(100)
+func TestRaggedBatchesAreCopiedToDevice(t *testing.T) {
+	want := newRaggedTable(100)
 	dir := want.write(t, 40, 7)
 	dev := pinned.NewHost()
 	pool := pinned.NewPool(dev, pinned.PoolConfig{Poison: true})
-	s := open(t, dir, shards.Options{Alloc: pool})
+	s := mustOpen(t, dir, shards.Options{Alloc: pool})
 	order := sampler.Distributed{Order: sampler.Shuffled(s.Len()), Seed: 1, Global: 8}
 	feeder := pinned.NewFeeder(loader.New(order.Batches(), s.Read, loader.Config{}).Epochs, dev, pinned.FeederConfig{})
 	sizes := map[int]bool{}
@@ -135,8 +135,8 @@ func TestRaggedToDevice(t *testing.T) {
 				column := b.Column(f.Name)
 				for k, sample := range b.Samples {
 					seen[sample]++
-					if got := column.Row(k).Data; !bytes.Equal(got, want.row(c, sample)) {
-						t.Errorf("column %v, sample %d: % x, want % x", f, sample, got, want.row(c, sample))
+					if got := column.Row(k).Data; !bytes.Equal(got, want.valueBytes(c, sample)) {
+						t.Errorf("column %v, sample %d: % x, want % x", f, sample, got, want.valueBytes(c, sample))
 					}
 				}
 				if !f.Ragged() {
@@ -158,7 +158,7 @@ func TestRaggedToDevice(t *testing.T) {
 }
 
 // replaceInFile replaces old with new in the named file. It fails the test unless old occurs exactly once.
-func damage(t *testing.T, name string, old, new []byte) {
+func replaceInFile(t *testing.T, name string, old, new []byte) {
 	t.Helper()
 	content, err := os.ReadFile(name)
 	if err != nil {
@@ -174,7 +174,7 @@ func damage(t *testing.T, name string, old, new []byte) {
 
 // If a variable-length column has invalid offsets, Read fails for the affected rows only, and Verify reports the
 // file.
-func TestWrongOffsets(t *testing.T) {
+func TestInvalidListOffsetsAreDetected(t *testing.T) {
 	offsets := func(of ...int32) (b []byte) {
 		for _, v := range of {
 			b = binary.LittleEndian.AppendUint32(b, uint32(v))
@@ -202,10 +202,10 @@ func TestWrongOffsets(t *testing.T) {
 			t.Fatal(err)
 		}
 		name := filepath.Join(dir, "part-00000.arrow")
-		damage(t, name, offsets(0, 3, 5, 9), offsets(0, tt.second, tt.third, 9))
+		replaceInFile(t, name, offsets(0, 3, 5, 9), offsets(0, tt.second, tt.third, 9))
 		want := fmt.Sprintf(`shards: %s: record batch 0: column "x": malformed %s`, name, tt.want)
-		alloc := &slabs{}
-		s := open(t, dir, shards.Options{Alloc: alloc})
+		alloc := &countingAllocator{}
+		s := mustOpen(t, dir, shards.Options{Alloc: alloc})
 		for row := range 3 {
 			b, err := s.Read(t.Context(), batch.Step{Samples: []int{row}})
 			var at *batch.SampleError
@@ -218,11 +218,11 @@ func TestWrongOffsets(t *testing.T) {
 				b.Release()
 			}
 		}
-		if n := alloc.out.Load(); n != 0 {
+		if n := alloc.inUse.Load(); n != 0 {
 			t.Errorf("%d buffers were not released", n)
 		}
 		// The other column is still readable.
-		compare(t, open(t, dir, shards.Options{Columns: []string{"y"}}), table{fields: []batch.Field{y.Field}, rows: 3, columns: [][]byte{y.Data}, ends: make([][]int, 1)}, 0, 1, 2)
+		checkSamples(t, mustOpen(t, dir, shards.Options{Columns: []string{"y"}}), testTable{fields: []batch.Field{y.Field}, rows: 3, columns: [][]byte{y.Data}, ends: make([][]int, 1)}, 0, 1, 2)
 		// Otherwise Verify would report a checksum mismatch first.
 		if err := os.Remove(filepath.Join(dir, "index.json")); err != nil {
 			t.Fatal(err)
@@ -235,8 +235,8 @@ func TestWrongOffsets(t *testing.T) {
 }
 
 // If a shard with variable-length columns is truncated after Open, Read returns a SampleError and leaks no buffers.
-func TestCutShortRagged(t *testing.T) {
-	rows := ragged(3000)
+func TestRaggedShardTruncatedAfterOpenIsDetected(t *testing.T) {
+	rows := newRaggedTable(3000)
 	dir := rows.write(t, 0, 0)
 	name := filepath.Join(dir, "part-00000.arrow")
 	info, err := os.Stat(name)
@@ -244,8 +244,8 @@ func TestCutShortRagged(t *testing.T) {
 		t.Fatal(err)
 	}
 	for size := info.Size() - 1; size > 0; size -= 20_011 {
-		alloc := &slabs{}
-		s := open(t, dir, shards.Options{Alloc: alloc})
+		alloc := &countingAllocator{}
+		s := mustOpen(t, dir, shards.Options{Alloc: alloc})
 		if err := os.Truncate(name, size); err != nil {
 			t.Fatal(err)
 		}
@@ -253,7 +253,7 @@ func TestCutShortRagged(t *testing.T) {
 		if _, err := s.Read(t.Context(), batch.Step{Samples: []int{5, 2999, 17, 18}}); !errors.As(err, &at) || !strings.Contains(err.Error(), name+": record batch 0: ") {
 			t.Errorf("cut at %d of %d: %v", size, info.Size(), err)
 		}
-		if n := alloc.out.Load(); n != 0 {
+		if n := alloc.inUse.Load(); n != 0 {
 			t.Errorf("%d buffers were not released", n)
 		}
 		dir = rows.write(t, 0, 0)
@@ -263,7 +263,7 @@ func TestCutShortRagged(t *testing.T) {
 
 // With variable-length columns, the Writer starts a new record batch after about 1 MiB, and a new shard after
 // RowsPerShard rows.
-func TestRaggedWriter(t *testing.T) {
+func TestWriterLimitsRaggedRecordBatchSize(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 5})
 	if err != nil {

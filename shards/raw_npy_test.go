@@ -10,29 +10,29 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestRawTokensNamedNPY(t *testing.T) {
+func TestHeaderlessNPYFilesAreReadAsRawTokens(t *testing.T) {
 	const raw = "\x01\x00\x02\x00\x03\x00\x04\x00"
 	saved := fmt.Sprintf("\x93NUMPY\x01\x00\x76\x00%-117s\n", "{'descr': '<u2', 'fortran_order': False, 'shape': (4,), }") + raw
-	dolma := filesWith(t, "0,2,a\n2,4,b\n", "part-0-00000.csv.gz part-1-00000.csv.gz")
+	dolma := filesWithContent(t, "0,2,a\n2,4,b\n", "part-0-00000.csv.gz part-1-00000.csv.gz")
 	dolma["part-0-00000.npy"], dolma["part-1-00000.npy"] = raw, raw
 	typed, untyped := shards.Options{Tokens: 2, TokenType: batch.Uint16}, shards.Options{Tokens: 2}
 	one := func(content string) map[string]string { return map[string]string{"0.npy": content} }
 	checkFolders(t, map[string]folderCase{
 		"pattern":         {files: dolma, path: "*.npy", opts: typed, rows: 4},
-		"directory":       {files: dolma, opts: typed, rows: 4, said: `not read \(2 .csv.gz\)`},
-		"compressed":      {files: filesWith(t, raw, "0.npy.gz 1.npy.zst"), opts: typed, rows: 4},
+		"directory":       {files: dolma, opts: typed, rows: 4, message: `not read \(2 .csv.gz\)`},
+		"compressed":      {files: filesWithContent(t, raw, "0.npy.gz 1.npy.zst"), opts: typed, rows: 4},
 		"like a table":    {files: one("a,b\nc,d\n"), opts: typed, rows: 2},
 		"like IDX":        {files: one("\x00\x00\x08\x01\x00\x00\x00\x01"), opts: typed, rows: 2},
-		"no type":         {files: dolma, opts: untyped, said: "no .npy header.*Options.TokenType"},
-		"no option":       {files: dolma, path: "*.npy", said: "no .npy header.*Options.TokenType"},
+		"no type":         {files: dolma, opts: untyped, message: "no .npy header.*Options.TokenType"},
+		"no option":       {files: dolma, path: "*.npy", message: "no .npy header.*Options.TokenType"},
 		"header":          {files: one(saved), opts: typed, rows: 2},
-		"damaged magic":   {files: one("x" + saved[1:]), opts: typed, said: ".npy header is corrupt"},
-		"zeros":           {files: one(strings.Repeat("\x00", 100) + saved[100:]), opts: typed, said: ".npy header is corrupt"},
-		"header, renamed": {files: map[string]string{"0.bin": saved}, opts: typed, rows: 34, said: ".npy header, which will be misread as tokens"},
+		"damaged magic":   {files: one("x" + saved[1:]), opts: typed, message: ".npy header is corrupt"},
+		"zeros":           {files: one(strings.Repeat("\x00", 100) + saved[100:]), opts: typed, message: ".npy header is corrupt"},
+		"header, renamed": {files: map[string]string{"0.bin": saved}, opts: typed, rows: 34, message: ".npy header, which will be misread as tokens"},
 	})
 
-	table := open(t, putFiles(t, t.TempDir(), dolma)+"/*.npy", shards.Options{Tokens: 2, TokenType: batch.Uint16, Cache: t.TempDir()})
-	b, err := table.Read(t.Context(), all(table))
+	table := mustOpen(t, writeFiles(t, t.TempDir(), dolma)+"/*.npy", shards.Options{Tokens: 2, TokenType: batch.Uint16, Cache: t.TempDir()})
+	b, err := table.Read(t.Context(), allRowsStep(table))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestRawTokensNamedNPY(t *testing.T) {
 		{"0.npy": saved, "z.npy": raw + raw},
 		{"0.npy": raw, "1.npy": raw, "2.npy": raw, "3.npy": raw, "4.npy": raw, "5.npy": raw, "6.npy": raw, "7.npy": raw, "8.npy": raw, "9.npy": raw, "z.npy": saved},
 	} {
-		_, _, err := readAndListen(t, putFiles(t, t.TempDir(), files), typed)
+		_, _, err := readAllWithWarnings(t, writeFiles(t, t.TempDir(), files), typed)
 		if err == nil || !strings.Contains(err.Error(), "z.npy") || !strings.Contains(err.Error(), "header") {
 			t.Errorf("files with and without a header: %v", err)
 		}

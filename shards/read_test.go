@@ -23,12 +23,12 @@ import (
 )
 
 // Read returns the same rows and errors when the shards do not fit in memory.
-func TestReadOnDisk(t *testing.T) {
+func TestReadShardsLargerThanMemory(t *testing.T) {
 	defer shards.SetMemory(0)()
 	TestRead(t)
-	TestReadRefuses(t)
-	TestCutShort(t)
-	TestWrongOffsets(t)
+	TestReadErrors(t)
+	TestShardTruncatedAfterOpenIsDetected(t)
+	TestInvalidListOffsetsAreDetected(t)
 }
 
 // Read returns the correct rows for random batches, with various shard sizes, record batch sizes and column
@@ -38,7 +38,7 @@ func TestRead(t *testing.T) {
 	for _, tt := range []struct{ rows, perShard, perBatch int }{
 		{1, 0, 0}, {100, 0, 0}, {100, 100, 1}, {100, 1, 1}, {100, 33, 7}, {100, 7, 3}, {99, 50, 50}, {100, 51, 50},
 	} {
-		want := newTable(tt.rows,
+		want := newRandomTable(tt.rows,
 			batch.Field{Name: "a", Type: batch.Float64, Shape: []int{2}},
 			batch.Field{Name: "b", Type: batch.Uint8},
 			batch.Field{Name: "c", Type: batch.Int16, Shape: []int{3, 1, 5}},
@@ -46,11 +46,11 @@ func TestRead(t *testing.T) {
 			batch.Field{Name: "e", Type: batch.Uint16, Shape: []int{-1, 3}})
 		dir := want.write(t, tt.perShard, tt.perBatch)
 		for _, columns := range [][]string{nil, {}, {"b"}, {"c", "a"}, {"d"}, {"e", "b", "d"}} {
-			s := open(t, dir, shards.Options{Columns: columns})
+			s := mustOpen(t, dir, shards.Options{Columns: columns})
 			if len(columns) > 0 && !slices.EqualFunc(s.Fields(), columns, func(f batch.Field, name string) bool { return f.Name == name }) {
 				t.Errorf("fields = %v, want %q", s.Fields(), columns)
 			}
-			compare(t, s, want)
+			checkSamples(t, s, want)
 			for range 30 {
 				samples := make([]int, 1+random.IntN(40))
 				next := random.IntN(tt.rows)
@@ -61,18 +61,18 @@ func TestRead(t *testing.T) {
 					samples[k] = next
 					next = (next + 1) % tt.rows
 				}
-				compare(t, s, want, samples...)
+				checkSamples(t, s, want, samples...)
 			}
 		}
 	}
 }
 
 // Read returns the correct rows when shards and record batches vary widely in size, including empty shards.
-func TestReadUneven(t *testing.T) {
+func TestReadUnevenlySizedShards(t *testing.T) {
 	dir := t.TempDir()
-	want := newTable(0, small(0).fields...)
+	want := newRandomTable(0, newImageTable(0).fields...)
 	for i, rows := range []int{3, 0, 50, 1, 0, 17, 2} {
-		shard := small(rows)
+		shard := newImageTable(rows)
 		name := filepath.Join(shard.write(t, 0, max(1, rows/2)), "part-00000.arrow")
 		if err := os.Rename(name, filepath.Join(dir, fmt.Sprintf("%d.arrow", i))); err != nil {
 			t.Fatal(err)
@@ -82,42 +82,42 @@ func TestReadUneven(t *testing.T) {
 		}
 		want.rows += rows
 	}
-	s := open(t, dir, shards.Options{})
+	s := mustOpen(t, dir, shards.Options{})
 	if !slices.Equal(s.Rows(), []int{3, 0, 50, 1, 0, 17, 2}) || s.Len() != 73 {
 		t.Errorf("got %d rows in shards of %v, want 73 in shards of [3 0 50 1 0 17 2]", s.Len(), s.Rows())
 	}
 	for sample := range want.rows {
-		compare(t, s, want, sample)
+		checkSamples(t, s, want, sample)
 	}
-	compare(t, s, want, rand.New(rand.NewPCG(3, 4)).Perm(want.rows)...)
+	checkSamples(t, s, want, rand.New(rand.NewPCG(3, 4)).Perm(want.rows)...)
 }
 
 // countingAllocator is an Allocator that counts its unreleased buffers, so that tests can detect leaks.
-type slabs struct {
-	out  atomic.Int64
-	free sync.Pool
-	err  error
+type countingAllocator struct {
+	inUse atomic.Int64
+	free  sync.Pool
+	err   error
 }
 
-func (s *slabs) Get(n int) ([]byte, error) {
+func (s *countingAllocator) Get(n int) ([]byte, error) {
 	if s.err != nil {
 		return nil, s.err
 	}
-	s.out.Add(1)
+	s.inUse.Add(1)
 	if b, ok := s.free.Get().(*[]byte); ok && len(*b) == n {
 		return *b, nil
 	}
 	return make([]byte, n), nil
 }
 
-func (s *slabs) Put(b []byte) {
-	s.out.Add(-1)
+func (s *countingAllocator) Put(b []byte) {
+	s.inUse.Add(-1)
 	s.free.Put(&b)
 }
 
-func TestReadRefuses(t *testing.T) {
-	alloc := &slabs{}
-	s := open(t, small(10).write(t, 4, 2), shards.Options{Alloc: alloc})
+func TestReadErrors(t *testing.T) {
+	alloc := &countingAllocator{}
+	s := mustOpen(t, newImageTable(10).write(t, 4, 2), shards.Options{Alloc: alloc})
 	for _, sample := range []int{-1, 10, math.MaxInt, math.MinInt} {
 		_, err := s.Read(t.Context(), batch.Step{Samples: []int{3, sample, 4}})
 		var at *batch.SampleError
@@ -144,14 +144,14 @@ func TestReadRefuses(t *testing.T) {
 	if _, err := s.Read(t.Context(), batch.Step{Samples: []int{1}}); err == nil || err.Error() != "shards: the table is closed" {
 		t.Errorf("after Close: %v", err)
 	}
-	if n := alloc.out.Load(); n != 0 {
+	if n := alloc.inUse.Load(); n != 0 {
 		t.Errorf("%d slabs weren't released", n)
 	}
 }
 
 // The number of allocations per Read does not grow with the batch size.
-func TestReadAllocates(t *testing.T) {
-	s := open(t, small(1000).write(t, 100, 10), shards.Options{Alloc: &slabs{}})
+func TestReadAllocationsAreConstant(t *testing.T) {
+	s := mustOpen(t, newImageTable(1000).write(t, 100, 10), shards.Options{Alloc: &countingAllocator{}})
 	count := func(samples []int) float64 {
 		read := func() {
 			b, err := s.Read(t.Context(), batch.Step{Samples: samples})
@@ -177,8 +177,8 @@ func TestReadAllocates(t *testing.T) {
 	}
 }
 
-func TestOpenPaths(t *testing.T) {
-	want := small(10)
+func TestOpenAcceptsDirectoriesGlobsAndFiles(t *testing.T) {
+	want := newImageTable(10)
 	dir := want.write(t, 4, 0)
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, "notes.txt"), nil, 0o666), os.WriteFile(filepath.Join(dir, "._part-00000.arrow"), nil, 0o666)); err != nil {
 		t.Fatal(err)
@@ -187,33 +187,33 @@ func TestOpenPaths(t *testing.T) {
 	if err := os.Rename(dir, odd); err != nil {
 		t.Fatal(err)
 	}
-	compare(t, open(t, odd, shards.Options{Checksums: true}), want, 0, 9, 4)
+	checkSamples(t, mustOpen(t, odd, shards.Options{Checksums: true}), want, 0, 9, 4)
 
 	// A glob pattern selects shards. A single file may have any name.
 	dir = want.write(t, 4, 0)
-	compare(t, open(t, filepath.Join(dir, "part-0000[01].arrow"), shards.Options{Checksums: true}), want, 7, 3, 4)
-	compare(t, open(t, filepath.Join(dir, "part-00000.arrow"), shards.Options{Checksums: true}), want, 3, 0)
+	checkSamples(t, mustOpen(t, filepath.Join(dir, "part-0000[01].arrow"), shards.Options{Checksums: true}), want, 7, 3, 4)
+	checkSamples(t, mustOpen(t, filepath.Join(dir, "part-00000.arrow"), shards.Options{Checksums: true}), want, 3, 0)
 	if err := os.Rename(filepath.Join(dir, "part-00000.arrow"), filepath.Join(dir, "first")); err != nil {
 		t.Fatal(err)
 	}
-	compare(t, open(t, filepath.Join(dir, "first"), shards.Options{}), want, 3, 0)
+	checkSamples(t, mustOpen(t, filepath.Join(dir, "first"), shards.Options{}), want, 3, 0)
 
 	// Each directory has its own index.json.
 	root := t.TempDir()
 	for i, rows := range []int{2, 3} {
-		if err := os.Rename(small(rows).write(t, 0, 0), filepath.Join(root, fmt.Sprint(i))); err != nil {
+		if err := os.Rename(newImageTable(rows).write(t, 0, 0), filepath.Join(root, fmt.Sprint(i))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if s := open(t, filepath.Join(root, "*", "*.arrow"), shards.Options{Checksums: true}); !slices.Equal(s.Rows(), []int{2, 3}) {
+	if s := mustOpen(t, filepath.Join(root, "*", "*.arrow"), shards.Options{Checksums: true}); !slices.Equal(s.Rows(), []int{2, 3}) {
 		t.Errorf("shard sizes = %v, want [2 3]", s.Rows())
 	}
 }
 
-func TestOpenRefuses(t *testing.T) {
-	empty, good := t.TempDir(), small(3).write(t, 0, 0)
+func TestOpenRejectsInvalidPathsAndOptions(t *testing.T) {
+	empty, good := t.TempDir(), newImageTable(3).write(t, 0, 0)
 	bare := t.TempDir() // without index.json
-	if err := os.Rename(filepath.Join(small(3).write(t, 0, 0), "part-00000.arrow"), filepath.Join(bare, "x.arrow")); err != nil {
+	if err := os.Rename(filepath.Join(newImageTable(3).write(t, 0, 0), "part-00000.arrow"), filepath.Join(bare, "x.arrow")); err != nil {
 		t.Fatal(err)
 	}
 	prose := filepath.Join(t.TempDir(), "LICENSE")
@@ -250,7 +250,7 @@ func TestOpenRefuses(t *testing.T) {
 	}
 }
 
-func TestShardsDiffer(t *testing.T) {
+func TestOpenRejectsShardsWithDifferentSchemas(t *testing.T) {
 	a, b := batch.Field{Name: "a", Type: batch.Int32}, batch.Field{Name: "b", Type: batch.Uint8, Shape: []int{2}}
 	for _, tt := range []struct {
 		second []batch.Field
@@ -263,7 +263,7 @@ func TestShardsDiffer(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		for i, fields := range [][]batch.Field{{a, b}, tt.second} {
-			if err := os.Rename(filepath.Join(newTable(2, fields...).write(t, 0, 0), "part-00000.arrow"), filepath.Join(dir, fmt.Sprintf("%d.arrow", i))); err != nil {
+			if err := os.Rename(filepath.Join(newRandomTable(2, fields...).write(t, 0, 0), "part-00000.arrow"), filepath.Join(dir, fmt.Sprintf("%d.arrow", i))); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -281,7 +281,7 @@ func TestShardsDiffer(t *testing.T) {
 }
 
 // If a directory does not match its index.json, Open fails, and Verify reports the same problem.
-func TestManifestDisagrees(t *testing.T) {
+func TestManifestMismatchIsDetected(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		change func(dir string) error
@@ -295,14 +295,14 @@ func TestManifestDisagrees(t *testing.T) {
 		{"another shard with its name", func(dir string) error {
 			return copyFile(filepath.Join(dir, "part-00002.arrow"), filepath.Join(dir, "part-00001.arrow"))
 		}, "part-00001.arrow", " listed in DIR/index.json, so it was truncated or replaced"},
-		{"other rows", replace(`"rows": 2`, `"rows": 3`), "part-00002.arrow", "file has 2 rows, but DIR/index.json lists 3"},
-		{"another schema", replace(`"int32"`, `"int64"`), "part-00000.arrow", "column 1 is label int64 in file DIR/index.json, but label int32 in file DIR/part-00000.arrow"},
-		{"another version", replace(`"version": 1`, `"version": 9`), "index.json", "version 9: expected version 1 or 2"},
-		{"no JSON", replace(`{`, `<`), "index.json", "malformed JSON: invalid character"},
-		{"a path", replace(`part-00000.arrow`, `../part-00000.arrow`), "index.json", "must refer to a file in the same directory"},
+		{"other rows", replaceInManifest(`"rows": 2`, `"rows": 3`), "part-00002.arrow", "file has 2 rows, but DIR/index.json lists 3"},
+		{"another schema", replaceInManifest(`"int32"`, `"int64"`), "part-00000.arrow", "column 1 is label int64 in file DIR/index.json, but label int32 in file DIR/part-00000.arrow"},
+		{"another version", replaceInManifest(`"version": 1`, `"version": 9`), "index.json", "version 9: expected version 1 or 2"},
+		{"no JSON", replaceInManifest(`{`, `<`), "index.json", "malformed JSON: invalid character"},
+		{"a path", replaceInManifest(`part-00000.arrow`, `../part-00000.arrow`), "index.json", "must refer to a file in the same directory"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			dir := small(10).write(t, 4, 0)
+			dir := newImageTable(10).write(t, 4, 0)
 			if err := tt.change(dir); err != nil {
 				t.Fatal(err)
 			}
@@ -338,7 +338,7 @@ func copyFile(from, to string) error {
 
 // replaceInManifest returns a function that replaces the first occurrence of old with new in a directory's
 // index.json.
-func replace(old, new string) func(dir string) error {
+func replaceInManifest(old, new string) func(dir string) error {
 	return func(dir string) error {
 		name := filepath.Join(dir, "index.json")
 		b, err := os.ReadFile(name)
@@ -353,8 +353,8 @@ func replace(old, new string) func(dir string) error {
 }
 
 // A flipped bit in any byte of a shard is detected by Verify, and by Open with Options.Checksums.
-func TestChecksums(t *testing.T) {
-	dir := small(3).write(t, 0, 0)
+func TestChecksumsDetectBitFlips(t *testing.T) {
+	dir := newImageTable(3).write(t, 0, 0)
 	name := filepath.Join(dir, "part-00000.arrow")
 	content, err := os.ReadFile(name)
 	if err != nil {
@@ -366,7 +366,7 @@ func TestChecksums(t *testing.T) {
 	}
 	defer f.Close()
 	quiet := 0 // number of corruptions that only the checksum detects
-	for i := 0; i < len(content); i += sized(1, 5) {
+	for i := 0; i < len(content); i += fullOrShort(1, 5) {
 		b := content[i]
 		if _, err := f.WriteAt([]byte{b ^ 1<<(i%8)}, int64(i)); err != nil {
 			t.Fatal(err)
@@ -384,16 +384,16 @@ func TestChecksums(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if quiet < sized(57, 11) {
+	if quiet < fullOrShort(57, 11) {
 		t.Errorf("only the checksum found %d damaged bytes, want at least the 57 values", quiet)
 	}
-	open(t, dir, shards.Options{Checksums: true})
+	mustOpen(t, dir, shards.Options{Checksums: true})
 }
 
 // If a shard is truncated after Open, reading its rows fails. This includes truncation within the last memory page,
 // where the missing bytes read as zeros instead of causing a fault.
-func TestCutShort(t *testing.T) {
-	rows := newTable(400, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{50}}, batch.Field{Name: "y", Type: batch.Uint8, Shape: []int{50}})
+func TestShardTruncatedAfterOpenIsDetected(t *testing.T) {
+	rows := newRandomTable(400, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{50}}, batch.Field{Name: "y", Type: batch.Uint8, Shape: []int{50}})
 	const page = 4096
 	for _, at := range []func(size int) int{
 		func(size int) int { return 0 },
@@ -404,22 +404,22 @@ func TestCutShort(t *testing.T) {
 		func(size int) int { return size - 5000 },
 		func(size int) int { return size - 1 },
 	} {
-		testCutShort(t, rows, rows.write(t, 200, 20), at)
+		checkTruncationAfterOpen(t, rows, rows.write(t, 200, 20), at)
 		dir := filepath.Join(t.TempDir(), "packed")
 		w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 200, RowsPerBatch: 20})
 		if err == nil {
-			err = errors.Join(w.WritePacked(nil, rows.all()...), w.Close())
+			err = errors.Join(w.WritePacked(nil, rows.allRows()...), w.Close())
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		testCutShort(t, rows, dir, at)
+		checkTruncationAfterOpen(t, rows, dir, at)
 	}
 }
 
 // checkTruncationAfterOpen opens the shards in dir, and then truncates the second shard to the length that
 // truncatedSize returns. It checks that reading that shard fails, and that the first shard is still readable.
-func testCutShort(t *testing.T, rows table, dir string, at func(size int) int) {
+func checkTruncationAfterOpen(t *testing.T, rows testTable, dir string, truncatedSize func(size int) int) {
 	t.Helper()
 	name := filepath.Join(dir, "part-00001.arrow")
 	info, err := os.Stat(name)
@@ -427,16 +427,16 @@ func testCutShort(t *testing.T, rows table, dir string, at func(size int) int) {
 		t.Fatal(err)
 	}
 	size := int(info.Size())
-	alloc := &slabs{}
-	s := open(t, dir, shards.Options{Alloc: alloc})
-	if err := os.Truncate(name, int64(at(size))); err != nil {
+	alloc := &countingAllocator{}
+	s := mustOpen(t, dir, shards.Options{Alloc: alloc})
+	if err := os.Truncate(name, int64(truncatedSize(size))); err != nil {
 		t.Fatal(err)
 	}
 	for _, samples := range [][]int{{200}, {399}, {0, 399}, {399, 0}, {250, 399, 200}, {200, 201, 202, 203}, {399, 0, 1, 2, 250}, {200, 5000}} {
 		_, err := s.Read(t.Context(), batch.Step{Samples: samples})
 		var failed *batch.SampleError
 		if !errors.As(err, &failed) {
-			t.Fatalf("cut at %d of %d, samples %v: %v", at(size), size, samples, err)
+			t.Fatalf("cut at %d of %d, samples %v: %v", truncatedSize(size), size, samples, err)
 		}
 		if failed.Sample == 5000 { // either error may come first
 			continue
@@ -444,23 +444,23 @@ func testCutShort(t *testing.T, rows table, dir string, at func(size int) int) {
 		row, part := (failed.Sample-200)%20, (failed.Sample-200)/20
 		want := fmt.Sprintf("sample %d: shards: %s: record batch %d: row %d: the file was truncated, replaced or touched after it was opened", failed.Sample, name, part, row)
 		if !slices.Contains(samples, failed.Sample) || failed.Sample < 200 || !strings.HasPrefix(err.Error(), want) {
-			t.Errorf("cut at %d of %d, samples %v: %v, want %s", at(size), size, samples, err, want)
+			t.Errorf("cut at %d of %d, samples %v: %v, want %s", truncatedSize(size), size, samples, err, want)
 		}
 	}
-	compare(t, s, rows, 0, 199) // the other shard is unchanged
-	if n := alloc.out.Load(); n != 0 {
+	checkSamples(t, s, rows, 0, 199) // the other shard is unchanged
+	if n := alloc.inUse.Load(); n != 0 {
 		t.Errorf("%d slabs weren't released", n)
 	}
 }
 
 // Large batches use a copy routine that bypasses the CPU caches. It must also return the correct rows and detect a
 // truncated file.
-func TestLargeSlab(t *testing.T) {
-	rows := newTable(8, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{1<<20 + 3}})
+func TestReadLargeBatch(t *testing.T) {
+	rows := newRandomTable(8, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{1<<20 + 3}})
 	dir := rows.write(t, 0, 0)
-	s := open(t, dir, shards.Options{})
+	s := mustOpen(t, dir, shards.Options{})
 	all := []int{5, 2, 7, 0, 1, 3, 6, 4}
-	compare(t, s, rows, all...)
+	checkSamples(t, s, rows, all...)
 	if err := os.Truncate(filepath.Join(dir, "part-00000.arrow"), 3<<20); err != nil {
 		t.Fatal(err)
 	}
@@ -471,8 +471,8 @@ func TestLargeSlab(t *testing.T) {
 
 // Read recovers only from memory faults in mapped shards. A fault elsewhere, here in a read-only output buffer, must
 // cause a panic.
-func TestForeignFault(t *testing.T) {
-	dir := small(3).write(t, 0, 0)
+func TestReadPanicsOnMemoryFaultOutsideShards(t *testing.T) {
+	dir := newImageTable(3).write(t, 0, 0)
 	f, err := os.Open(filepath.Join(dir, "part-00000.arrow"))
 	if err != nil {
 		t.Fatal(err)
@@ -483,7 +483,7 @@ func TestForeignFault(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	s := open(t, dir, shards.Options{Alloc: readOnly(m.Bytes())})
+	s := mustOpen(t, dir, shards.Options{Alloc: readOnlyAllocator(m.Bytes())})
 	defer func() {
 		if p, ok := recover().(interface{ Addr() uintptr }); !ok {
 			t.Errorf("%v, want the fault", p)
@@ -494,22 +494,22 @@ func TestForeignFault(t *testing.T) {
 }
 
 // readOnlyAllocator is an Allocator that returns read-only memory, so that writing to a batch causes a memory fault.
-type readOnly []byte
+type readOnlyAllocator []byte
 
-func (r readOnly) Get(n int) ([]byte, error) { return r[:n], nil }
-func (readOnly) Put([]byte)                  {}
+func (r readOnlyAllocator) Get(n int) ([]byte, error) { return r[:n], nil }
+func (readOnlyAllocator) Put([]byte)                  {}
 
 // If Close runs concurrently with Read, each Read either returns the correct rows or reports that the table is
 // closed.
-func TestReadAndClose(t *testing.T) {
-	want := small(5000)
+func TestConcurrentReadAndClose(t *testing.T) {
+	want := newImageTable(5000)
 	dir := want.write(t, 1000, 100)
 	var orders [4][]int
 	var labels [4][]byte
 	for g := range orders {
 		orders[g] = rand.New(rand.NewPCG(uint64(g), 7)).Perm(5000)
 		for _, sample := range orders[g] {
-			labels[g] = append(labels[g], want.row(1, sample)...)
+			labels[g] = append(labels[g], want.valueBytes(1, sample)...)
 		}
 	}
 	for range 10 {
@@ -549,7 +549,7 @@ func TestReadAndClose(t *testing.T) {
 
 // Large rows are read correctly both in the first epoch, when Read prefetches them explicitly, and in later epochs,
 // when it relies on the kernel's read-ahead.
-func TestLongRows(t *testing.T) {
+func TestReadLargeRows(t *testing.T) {
 	const rows, size = 12, 20_000
 	data := make([]uint8, rows*size)
 	for i := range data {
@@ -563,7 +563,7 @@ func TestLongRows(t *testing.T) {
 	if err := errors.Join(w.Write(batch.Values("x", data, size)), w.Close()); err != nil {
 		t.Fatal(err)
 	}
-	table := open(t, dir, shards.Options{})
+	table := mustOpen(t, dir, shards.Options{})
 	for range 3 {
 		for _, sample := range rand.New(rand.NewPCG(1, 2)).Perm(rows) {
 			b, err := table.Read(t.Context(), batch.Step{Samples: []int{sample}})

@@ -17,23 +17,23 @@ import (
 
 // rowCopyFixture provides a cache directory for testing the row-major copies that speed up random access to Arrow
 // files.
-type rowCache struct {
+type rowCopyFixture struct {
 	*testing.T
 	dir string
 }
 
 // newRowCopyFixture returns a fixture with an empty cache. It lowers the thresholds for the duration of the test, so
 // that even a small table gets a row-major copy.
-func newRowCache(t *testing.T) rowCache {
+func newRowCopyFixture(t *testing.T) rowCopyFixture {
 	// No copy is made if the real disk is nearly full.
 	t.Cleanup(shards.SetDiskFree(func(string) (free, size int64) { return 1 << 40, 1 << 40 }))
 	after, least := mapped.CopyAfter, mapped.MinCopy
 	mapped.CopyAfter, mapped.MinCopy = 1, 1
 	t.Cleanup(func() { mapped.CopyAfter, mapped.MinCopy = after, least })
-	return rowCache{t, t.TempDir()}
+	return rowCopyFixture{t, t.TempDir()}
 }
 
-func (c rowCache) ok(err error) {
+func (c rowCopyFixture) requireNoError(err error) {
 	if c.Helper(); err != nil {
 		c.Fatal(err)
 	}
@@ -41,13 +41,13 @@ func (c rowCache) ok(err error) {
 
 // open opens the dataset at path, reads it in random order, and checks that it uses a row-major copy if and only if
 // wantCopy is true. The returned function checks that the table's rows still match the original files.
-func (c rowCache) open(path string, opts shards.Options, wantCopy bool) (_ *shards.Table, compare func()) {
+func (c rowCopyFixture) open(path string, opts shards.Options, wantCopy bool) (_ *shards.Table, compare func()) {
 	c.Helper()
 	opts.Cache = c.dir
-	table := open(c, path, opts)
+	table := mustOpen(c, path, opts)
 	opts.Cache, opts.CacheSize = c.TempDir(), 1
-	plain := open(c, path, opts)
-	compare = func() { sameRows(c.T, table, plain, rand.New(rand.NewPCG(1, 2)).Perm(table.Len())) }
+	plain := mustOpen(c, path, opts)
+	compare = func() { checkSameRows(c.T, table, plain, rand.New(rand.NewPCG(1, 2)).Perm(table.Len())) }
 	compare()
 	if got := table.AwaitCopy(); got != wantCopy || plain.AwaitCopy() {
 		c.Fatalf("a copy is read: %v, want %v", got, wantCopy)
@@ -57,7 +57,7 @@ func (c rowCache) open(path string, opts shards.Options, wantCopy bool) (_ *shar
 }
 
 // copyPath returns the path of the row-major copy in the cache. It fails the test unless there is exactly one.
-func (c rowCache) file() string {
+func (c rowCopyFixture) copyPath() string {
 	c.Helper()
 	files, _ := filepath.Glob(filepath.Join(c.dir, "*", "*rows*"))
 	if len(files) != 1 {
@@ -67,17 +67,17 @@ func (c rowCache) file() string {
 }
 
 // newInt32Table returns a random table with five int32 columns and one column of int32 vectors.
-func narrowTable(rows int) table {
+func newInt32Table(rows int) testTable {
 	var fields []batch.Field
 	for _, name := range "abcde" {
 		fields = append(fields, batch.Field{Name: string(name), Type: batch.Int32})
 	}
-	return newTable(rows, append(fields, batch.Field{Name: "v", Type: batch.Int32, Shape: []int{16}})...)
+	return newRandomTable(rows, append(fields, batch.Field{Name: "v", Type: batch.Int32, Shape: []int{16}})...)
 }
 
-func TestRowCopyHasTheSameRows(t *testing.T) {
-	c := newRowCache(t)
-	packed, plain := writeTwins(t, mixed(300), true)
+func TestRowMajorCopyMatchesOriginalShards(t *testing.T) {
+	c := newRowCopyFixture(t)
+	packed, plain := writePackedAndPlain(t, newMixedTypeTable(300), true)
 	for _, opts := range []shards.Options{
 		{Nulls: true},
 		{Nulls: true, Fill: map[string]float64{"int8": 7}},
@@ -89,29 +89,29 @@ func TestRowCopyHasTheSameRows(t *testing.T) {
 	c.open(plain, shards.Options{Nulls: true, Columns: []string{"int8", "large", "text"}}, false)
 	c.open(packed, shards.Options{Nulls: true}, false)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(8))
-	c.open(narrowTable(25_000).write(t, 11_000, 1000), shards.Options{}, true) // a row spans two blocks
+	c.open(newInt32Table(25_000).write(t, 11_000, 1000), shards.Options{}, true) // a row spans two blocks
 }
 
-func TestRowCopyIsMadeOnce(t *testing.T) {
-	c, dir := newRowCache(t), narrowTable(500).write(t, 200, 50)
-	first := open(t, dir, shards.Options{Cache: c.dir})
-	if sameRows(t, first, first, []int{1, 2, 3}); first.AwaitCopy() {
+func TestConcurrentTablesShareOneRowMajorCopy(t *testing.T) {
+	c, dir := newRowCopyFixture(t), newInt32Table(500).write(t, 200, 50)
+	first := mustOpen(t, dir, shards.Options{Cache: c.dir})
+	if checkSameRows(t, first, first, []int{1, 2, 3}); first.AwaitCopy() {
 		t.Error("reading in order made a copy")
 	}
 	var ranks sync.WaitGroup
 	var files [4]os.FileInfo
 	for i := range files {
-		table := open(t, dir, shards.Options{Cache: c.dir})
+		table := mustOpen(t, dir, shards.Options{Cache: c.dir})
 		ranks.Go(func() {
-			if sameRows(t, table, table, []int{9, 1}); table.AwaitCopy() {
-				files[i], _ = os.Stat(c.file())
+			if checkSameRows(t, table, table, []int{9, 1}); table.AwaitCopy() {
+				files[i], _ = os.Stat(c.copyPath())
 			}
 		})
 	}
 	ranks.Wait()
 	_, compare := c.open(dir, shards.Options{CacheSize: 1}, true)
 	for i, info := range files {
-		if now, _ := os.Stat(c.file()); !os.SameFile(info, now) {
+		if now, _ := os.Stat(c.copyPath()); !os.SameFile(info, now) {
 			t.Errorf("table %d had another copy, or none", i)
 		}
 	}
@@ -119,77 +119,79 @@ func TestRowCopyIsMadeOnce(t *testing.T) {
 	if err != nil || len(entries) != 1 || entries[0].Source != dir || entries[0].Stale != "" || entries[0].Bytes < 500*84 {
 		t.Fatalf("the cache has %+v, %v", entries, err)
 	}
-	c.ok(entries[0].Remove())
+	c.requireNoError(entries[0].Remove())
 	if left, _ := os.ReadDir(c.dir); len(left) > 0 {
 		t.Errorf("leftover files in the cache: %v", left)
 	}
 	compare()
 }
 
-func TestRowCopyIsNeverStale(t *testing.T) {
+func TestStaleOrCorruptRowMajorCopyIsNotUsed(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("it needs the change time of files")
 	}
-	c, dir := newRowCache(t), narrowTable(500).write(t, 500, 500)
+	c, dir := newRowCopyFixture(t), newInt32Table(500).write(t, 500, 500)
 	flip := func(name string) {
 		info, err := os.Stat(name)
-		c.ok(err)
+		c.requireNoError(err)
 		data, err := os.ReadFile(name)
-		c.ok(err)
+		c.requireNoError(err)
 		data[len(data)/2] ^= 1
-		c.ok(os.WriteFile(name, data, 0o666))
-		c.ok(os.Chtimes(name, info.ModTime(), info.ModTime()))
+		c.requireNoError(os.WriteFile(name, data, 0o666))
+		c.requireNoError(os.Chtimes(name, info.ModTime(), info.ModTime()))
 	}
 	for _, change := range []func(){
 		func() {},
-		func() { flip(c.file()) },
-		func() { c.ok(os.Truncate(c.file(), 100)) },
+		func() { flip(c.copyPath()) },
+		func() { c.requireNoError(os.Truncate(c.copyPath(), 100)) },
 		// The temporary file that a killed process leaves.
-		func() { c.ok(os.Rename(c.file(), filepath.Join(filepath.Dir(c.file()), ".rows-1"))) },
+		func() {
+			c.requireNoError(os.Rename(c.copyPath(), filepath.Join(filepath.Dir(c.copyPath()), ".rows-1")))
+		},
 		func() { flip(filepath.Join(dir, "part-00000.arrow")) },
 	} {
 		change()
 		c.open(dir, shards.Options{}, true)
-		c.file()
+		c.copyPath()
 	}
 	for _, size := range []int64{0, 500*88 - 100} {
 		table, compare := c.open(dir, shards.Options{}, true)
-		c.ok(os.Truncate(c.file(), size))
+		c.requireNoError(os.Truncate(c.copyPath(), size))
 		if compare(); table.AwaitCopy() {
 			t.Errorf("a copy of %d bytes is still read", size)
 		}
 	}
 }
 
-func TestCloseEndsRowCopy(t *testing.T) {
-	c, dir := newRowCache(t), narrowTable(500).write(t, 0, 0)
+func TestCloseRemovesUnfinishedRowMajorCopy(t *testing.T) {
+	c, dir := newRowCopyFixture(t), newInt32Table(500).write(t, 0, 0)
 	now := time.Now().Round(time.Second) // copying waits while a whole-second modification time is recent
-	c.ok(os.Chtimes(filepath.Join(dir, "part-00000.arrow"), now, now))
-	table := open(t, dir, shards.Options{Cache: c.dir})
+	c.requireNoError(os.Chtimes(filepath.Join(dir, "part-00000.arrow"), now, now))
+	table := mustOpen(t, dir, shards.Options{Cache: c.dir})
 	for files := []string(nil); files == nil; files, _ = filepath.Glob(filepath.Join(c.dir, "*", "*rows*")) {
-		if sameRows(t, table, table, []int{9, 1}); time.Since(now) > time.Minute {
+		if checkSameRows(t, table, table, []int{9, 1}); time.Since(now) > time.Minute {
 			t.Fatal("no copy was started")
 		}
 	}
-	c.ok(table.Close())
+	c.requireNoError(table.Close())
 	if left, _ := os.ReadDir(c.dir); len(left) > 0 && time.Since(now) < 2*time.Second {
 		t.Errorf("leftover files in the cache: %v", left)
 	}
 }
 
-func TestRowCopyKeepsTheBudget(t *testing.T) {
-	c, rows := newRowCache(t), narrowTable(500)
+func TestRowMajorCopyRespectsCacheSizeLimit(t *testing.T) {
+	c, rows := newRowCopyFixture(t), newInt32Table(500)
 	a, b, one := rows.write(t, 0, 0), rows.write(t, 0, 0), shards.Options{CacheSize: 60_000}
 	c.open(a, one, true)
 	c.open(b, one, false)
-	c.ok(os.Chtimes(filepath.Join(filepath.Dir(c.file()), "about.json"), time.Unix(1, 0), time.Unix(1, 0)))
+	c.requireNoError(os.Chtimes(filepath.Join(filepath.Dir(c.copyPath()), "about.json"), time.Unix(1, 0), time.Unix(1, 0)))
 	c.open(b, shards.Options{CacheSize: 1000}, false)
-	c.file() // the first copy is kept, because evicting it would not free enough space
+	c.copyPath() // the first copy is kept, because evicting it would not free enough space
 	c.open(b, one, true)
-	c.ok(os.RemoveAll(b))
+	c.requireNoError(os.RemoveAll(b))
 	c.open(a, one, true)
 
-	rowCache{t, filepath.Join(c.file(), "unwritable")}.open(a, shards.Options{}, false)
+	rowCopyFixture{t, filepath.Join(c.copyPath(), "unwritable")}.open(a, shards.Options{}, false)
 	defer shards.SetDiskFree(func(string) (free, size int64) { return 1e6, 1e7 })()
-	rowCache{t, t.TempDir()}.open(a, shards.Options{}, false)
+	rowCopyFixture{t, t.TempDir()}.open(a, shards.Options{}, false)
 }

@@ -17,7 +17,7 @@ import (
 
 // startSignedURLServer starts an HTTP server that requires a password and a per-path signature, and returns its base
 // URL with the credentials. A request selects a file by its path, or by the query parameter "id" or "file".
-func signedServer(t *testing.T, files map[string]string) string {
+func startSignedURLServer(t *testing.T, files map[string]string) string {
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, password, _ := r.BasicAuth()
 		if password != "hush" || !strings.HasPrefix(r.FormValue("sig"), "hush"+r.URL.Path[1:]) {
@@ -32,7 +32,7 @@ func signedServer(t *testing.T, files map[string]string) string {
 // Datasets can be opened through signed URLs, and a new signature reuses the cached data. Passwords and signatures
 // never appear in the cache, in progress reports or in errors.
 func TestSignedURLs(t *testing.T) {
-	root := signedServer(t, map[string]string{
+	root := startSignedURLServer(t, map[string]string{
 		"a.csv": "x\n1\n", "b.csv": "x\n2\n", "1": `{"one":1}`, "2": `{"two":2}`, "3": `{"two":3}`, "t.bin": "\x01\x01\x02\x02",
 		// declares uint8 tokens
 		"m.bin": "\x01\x01\x02\x02", "m.idx": "MMIDIDX\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x01" + strings.Repeat("\x00", 16),

@@ -12,11 +12,11 @@ import (
 
 // Many small files are merged into a few shards, and return the same rows as a single concatenated file, even if
 // later files add a column or change its type.
-func TestManySmallFiles(t *testing.T) {
-	defer shards.SetSmall(0)()
-	defer shards.SetJoinedParts(32)()
+func TestSmallFilesAreMergedIntoShards(t *testing.T) {
+	defer shards.SetMaxEagerBytes(0)()
+	defer shards.SetMinJoinedChunks(32)()
 	const files = 300
-	for _, c := range thinned([]struct {
+	for _, c := range subsampleIfShort([]struct {
 		suffix, header string
 		row            func(i int) string
 	}{
@@ -48,14 +48,14 @@ func TestManySmallFiles(t *testing.T) {
 		if err := os.WriteFile(one, []byte(strings.TrimSpace(strings.Join(all, "\n"))), 0o666); err != nil {
 			t.Fatal(err)
 		}
-		want := open(t, one, opts)
+		want := mustOpen(t, one, opts)
 		for range 2 {
-			got := open(t, dir, opts)
+			got := mustOpen(t, dir, opts)
 			if got.Len() != files || len(got.Rows()) > 50 {
 				t.Errorf("%s: %d rows in %d shards", c.suffix, got.Len(), len(got.Rows()))
 			}
 			for i := range files {
-				if a, b := rowOf(t, got, i, nil), rowOf(t, want, i, nil); a != b {
+				if a, b := formatRow(t, got, i, nil), formatRow(t, want, i, nil); a != b {
 					t.Fatalf("%s: row %d is\n%s, want\n%s", c.suffix, i, a, b)
 				}
 			}
@@ -76,8 +76,8 @@ func TestManySmallFiles(t *testing.T) {
 }
 
 // When several small files are decoded into one shard, an error still reports the file and row that caused it.
-func TestErrorsInSmallFiles(t *testing.T) {
-	defer shards.SetJoinedParts(10)()
+func TestErrorInMergedShardReportsSourceFile(t *testing.T) {
+	defer shards.SetMinJoinedChunks(10)()
 	write := func(bad string) (dir string) {
 		dir = t.TempDir()
 		for i := range 100 {

@@ -13,7 +13,7 @@ import (
 
 // checkStoredLengths checks that each shard's stored histogram of sequence lengths matches the actual lengths in the
 // named column.
-func checkStored(t *testing.T, s *shards.Table, column string) {
+func checkStoredLengths(t *testing.T, s *shards.Table, column string) {
 	t.Helper()
 	counts, err := s.StoredLengths(t.Context(), column)
 	if counts == nil {
@@ -36,22 +36,22 @@ func checkStored(t *testing.T, s *shards.Table, column string) {
 	}
 }
 
-func TestStoredLengths(t *testing.T) {
+func TestStoredSequenceLengthsMatchRows(t *testing.T) {
 	dir := t.TempDir()
-	if err := shards.Join(dir, ragged(50).write(t, 20, 3), ragged(0).write(t, 0, 0), ragged(31).write(t, 9, 0)); err != nil {
+	if err := shards.Join(dir, newRaggedTable(50).write(t, 20, 3), newRaggedTable(0).write(t, 0, 0), newRaggedTable(31).write(t, 9, 0)); err != nil {
 		t.Fatal(err)
 	}
-	checkStored(t, open(t, dir, shards.Options{}), "tokens")
-	checkStored(t, open(t, dir+"/*[15].arrow", shards.Options{MaxLength: 2}), "tokens")
-	checkStored(t, open(t, small(9).write(t, 5, 0), shards.Options{}), "image")
-	if counts, err := open(t, dir, shards.Options{}).StoredLengths(t.Context(), "boxes"); counts != nil || err != nil {
+	checkStoredLengths(t, mustOpen(t, dir, shards.Options{}), "tokens")
+	checkStoredLengths(t, mustOpen(t, dir+"/*[15].arrow", shards.Options{MaxLength: 2}), "tokens")
+	checkStoredLengths(t, mustOpen(t, newImageTable(9).write(t, 5, 0), shards.Options{}), "image")
+	if counts, err := mustOpen(t, dir, shards.Options{}).StoredLengths(t.Context(), "boxes"); counts != nil || err != nil {
 		t.Errorf("floats have stored lengths, or %v", err)
 	}
 
-	defer shards.SetSmall(0)()
-	defer shards.SetJoinedParts(2)()
+	defer shards.SetMaxEagerBytes(0)()
+	defer shards.SetMinJoinedChunks(2)()
 	server := testserver.Dir(t, dir)
-	s := open(t, server.URL+"/part-0000{0..7}.arrow", shards.Options{Cache: t.TempDir()})
+	s := mustOpen(t, server.URL+"/part-0000{0..7}.arrow", shards.Options{Cache: t.TempDir()})
 	if asked := server.Requests("/.lengths"); asked != nil || len(s.Rows()) >= 7 {
 		t.Errorf("Open has asked %d times for the lengths, and joined the files to %v", len(asked), s.Rows())
 	}
@@ -59,18 +59,18 @@ func TestStoredLengths(t *testing.T) {
 	if _, err := s.StoredLengths(t.Context(), "tokens"); err != nil || server.Requests(".arrow") != nil {
 		t.Errorf("requests for shards: %v, and %v", server.Requests(".arrow"), err)
 	}
-	checkStored(t, s, "tokens")
+	checkStoredLengths(t, s, "tokens")
 }
 
-func TestWrongStoredLengths(t *testing.T) {
-	dir, said := ragged(50).write(t, 20, 0), ""
-	s, name := open(t, dir, shards.Options{Warn: func(text string) { said = text }}), filepath.Join(dir, ".lengths")
+func TestStaleOrCorruptSequenceLengthsAreNotUsed(t *testing.T) {
+	dir, said := newRaggedTable(50).write(t, 20, 0), ""
+	s, name := mustOpen(t, dir, shards.Options{Warn: func(text string) { said = text }}), filepath.Join(dir, ".lengths")
 	for _, c := range []struct {
 		change func() error
 		want   string
 		bad    int
 	}{
-		{func() error { return copyFile(filepath.Join(ragged(51).write(t, 20, 0), ".lengths"), name) }, name + ": ignoring this file", 0},
+		{func() error { return copyFile(filepath.Join(newRaggedTable(51).write(t, 20, 0), ".lengths"), name) }, name + ": ignoring this file", 0},
 		{func() error { return os.Truncate(name, 40) }, name + ": cannot load the sequence length file: the stored sequence lengths are corrupt", 1},
 		{func() error { return os.Remove(name) }, "", 0},
 	} {

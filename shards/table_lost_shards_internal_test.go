@@ -10,7 +10,7 @@ import (
 
 // When a shard is missing, every SampleError from a read must report the sample's index in the full dataset, not its
 // index among the remaining shards.
-func TestLostShardsRenumberAllFailures(t *testing.T) {
+func TestSparseReaderRemapsSampleIndexesInErrors(t *testing.T) {
 	g := &sparseReader{shards: mapped.NewSubtables([]int{10, 10}), firstRows: []int{-1, 0}}
 	step := batch.Step{Samples: []int{11, 12}}
 	_, err := g.readRemapped(step, func(inner batch.Step) (*batch.Batch, error) {

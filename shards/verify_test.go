@@ -18,8 +18,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestVerify(t *testing.T) {
-	dir := small(25).write(t, 10, 3)
+func TestVerifyCountsFilesAndRows(t *testing.T) {
+	dir := newImageTable(25).write(t, 10, 3)
 	none := func(p shards.Problem) { t.Error(p) }
 	for _, path := range []string{dir, filepath.Join(dir, "*.arrow")} {
 		if v, err := shards.Verify(path, nil, none); err != nil || v != (shards.Verified{Files: 3, Rows: 25}) {
@@ -43,8 +43,8 @@ func TestVerify(t *testing.T) {
 }
 
 // Verify reports each missing or corrupt file exactly once, and does not report intact files.
-func TestVerifyBad(t *testing.T) {
-	dir := small(60).write(t, 10, 3)
+func TestVerifyReportsEachBadFileOnce(t *testing.T) {
+	dir := newImageTable(60).write(t, 10, 3)
 	shard := func(k string) string { return filepath.Join(dir, "part-0000"+k+".arrow") }
 	damage := func(name string, at int64) error {
 		f, err := os.OpenFile(name, os.O_RDWR, 0)
@@ -96,9 +96,9 @@ func TestVerifyBad(t *testing.T) {
 }
 
 // Table.Verify uses the checksums in index.json to detect a shard whose values were overwritten with zeros.
-func TestTableVerify(t *testing.T) {
-	dir := newTable(60, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{100}}).write(t, 20, 0)
-	s := open(t, dir, shards.Options{})
+func TestTableVerifyDetectsChecksumMismatch(t *testing.T) {
+	dir := newRandomTable(60, batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{100}}).write(t, 20, 0)
+	s := mustOpen(t, dir, shards.Options{})
 	if err := s.Verify(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -117,7 +117,7 @@ func TestTableVerify(t *testing.T) {
 	if _, err := f.WriteAt(make([]byte, 1000), 1000); err != nil { // half of the values
 		t.Fatal(err)
 	}
-	again := open(t, dir, shards.Options{}) // Open does not verify checksums by default
+	again := mustOpen(t, dir, shards.Options{}) // Open does not verify checksums by default
 	want := "shards: " + name + ": file is corrupt: its checksum is "
 	for _, s := range []*shards.Table{s, again} {
 		if err := s.Verify(t.Context()); err == nil || !strings.HasPrefix(err.Error(), want) || !strings.Contains(err.Error(), "shardfeed verify") {
@@ -127,16 +127,16 @@ func TestTableVerify(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "index.json")); err != nil {
 		t.Fatal(err)
 	}
-	if err := open(t, dir, shards.Options{}).Verify(t.Context()); err != nil {
+	if err := mustOpen(t, dir, shards.Options{}).Verify(t.Context()); err != nil {
 		t.Errorf("without checksums: %v", err)
 	}
 }
 
 // Verify reports an otherwise valid shard whose schema differs from that of the other shards.
-func TestVerifyDiffer(t *testing.T) {
+func TestVerifyReportsSchemaMismatch(t *testing.T) {
 	dir := t.TempDir()
 	for name, typ := range map[string]batch.Type{"a.arrow": batch.Int8, "b.arrow": batch.Int16, "c.arrow": batch.Int8} {
-		from := newTable(2, batch.Field{Name: "x", Type: typ}).write(t, 0, 0)
+		from := newRandomTable(2, batch.Field{Name: "x", Type: typ}).write(t, 0, 0)
 		if err := os.Rename(filepath.Join(from, "part-00000.arrow"), filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
@@ -150,7 +150,7 @@ func TestVerifyDiffer(t *testing.T) {
 
 // Verify reports ErrUnsupported for exactly the files whose column types Open rejects. Null values are not reported,
 // because Options can replace them.
-func TestVerifyUnsupported(t *testing.T) {
+func TestVerifyReportsUnsupportedColumnTypes(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	names, err := filepath.Glob("testdata/valid/*.arrow")
 	if err != nil || len(names) < 20 {
@@ -176,7 +176,7 @@ func TestVerifyUnsupported(t *testing.T) {
 
 // tryReadFile verifies, opens and reads a file that may be malformed. It returns the row count, 0 if Read fails, or
 // -1 if Open fails.
-func try(tb testing.TB, name string) (rows int) {
+func tryReadFile(tb testing.TB, name string) (rows int) {
 	v, err := shards.Verify(name, nil, func(p shards.Problem) {
 		if p.Err == nil || p.File != name {
 			tb.Errorf("problem = %+v, want an error for %s", p, name)
@@ -212,7 +212,7 @@ func try(tb testing.TB, name string) (rows int) {
 }
 
 // Reading a corrupt Arrow file or stream either fails or returns rows. It never panics or allocates more than 64 MiB.
-func TestMalformed(t *testing.T) {
+func TestMalformedArrowFilesAreHandledSafely(t *testing.T) {
 	names, err := filepath.Glob("testdata/valid/*.arrow")
 	if err != nil || len(names) < 20 {
 		t.Fatalf("test files = %q, error %v; want at least 20", names, err)
@@ -236,7 +236,7 @@ func TestMalformed(t *testing.T) {
 					var before, after runtime.MemStats
 					runtime.ReadMemStats(&before)
 					tried++
-					if try(t, name) < 0 {
+					if tryReadFile(t, name) < 0 {
 						refused++
 					}
 					runtime.ReadMemStats(&after)
@@ -252,8 +252,8 @@ func TestMalformed(t *testing.T) {
 	}
 }
 
-func TestTruncated(t *testing.T) {
-	content, err := os.ReadFile(filepath.Join(small(5).write(t, 0, 2), "part-00000.arrow"))
+func TestOpenRejectsTruncatedShard(t *testing.T) {
+	content, err := os.ReadFile(filepath.Join(newImageTable(5).write(t, 0, 2), "part-00000.arrow"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -261,14 +261,14 @@ func TestTruncated(t *testing.T) {
 	if err := os.WriteFile(name, content, 0o666); err != nil {
 		t.Fatal(err)
 	}
-	if rows := try(t, name); rows != 5 {
+	if rows := tryReadFile(t, name); rows != 5 {
 		t.Fatalf("the intact shard has %d rows, want 5", rows)
 	}
-	for n := len(content) - 1; n >= 0; n -= sized(1, 5) {
+	for n := len(content) - 1; n >= 0; n -= fullOrShort(1, 5) {
 		if err := os.Truncate(name, int64(n)); err != nil {
 			t.Fatal(err)
 		}
-		if rows := try(t, name); rows != -1 {
+		if rows := tryReadFile(t, name); rows != -1 {
 			t.Errorf("the first %d of %d bytes were opened as a shard of %d rows", n, len(content), rows)
 		}
 	}
@@ -291,7 +291,7 @@ func FuzzOpen(f *testing.F) {
 		}
 		f.Add(content)
 	}
-	for _, table := range []table{small(5), ragged(5)} {
+	for _, table := range []testTable{newImageTable(5), newRaggedTable(5)} {
 		content, err := os.ReadFile(filepath.Join(table.write(f, 0, 2), "part-00000.arrow"))
 		if err != nil {
 			f.Fatal(err)
@@ -309,15 +309,15 @@ func FuzzOpen(f *testing.F) {
 		if err := errors.Join(err, file.Truncate(int64(len(content)))); err != nil {
 			t.Fatal(err)
 		}
-		try(t, file.Name())
+		tryReadFile(t, file.Name())
 	})
 }
 
 // For formats other than Arrow, Verify decodes every row, reports each corrupt file, and writes nothing to the cache.
-func TestVerifyDecoded(t *testing.T) {
+func TestVerifyDecodesNonArrowFiles(t *testing.T) {
 	cache := t.TempDir()
 	t.Setenv("SHARDFEED_CACHE", cache)
-	dir := writeParts(t, 5, 5, 5, 5)
+	dir := writeIDXFiles(t, 5, 5, 5, 5)
 	none := func(p shards.Problem) { t.Error(p) }
 	if v, err := shards.Verify(dir, nil, none); err != nil || v != (shards.Verified{Files: 4, Rows: 20}) {
 		t.Errorf("Verify = %+v, %v; want 4 files and 20 rows", v, err)

@@ -19,12 +19,12 @@ import (
 
 // newMixedTypeTable returns a random table with scalar columns of every numeric type, several fixed-size array
 // columns, and a text column.
-func mixed(rows int) table {
+func newMixedTypeTable(rows int) testTable {
 	var fields []batch.Field
 	for typ := batch.Int8; typ <= batch.Float64; typ++ {
 		fields = append(fields, batch.Field{Name: typ.String(), Type: typ}, batch.Field{Name: fmt.Sprintf("%v again", typ), Type: typ})
 	}
-	return newTable(rows, append(fields,
+	return newRandomTable(rows, append(fields,
 		batch.Field{Name: "text", Type: batch.Uint8, Shape: []int{-1}},
 		batch.Field{Name: "pair", Type: batch.Int16, Shape: []int{2}},
 		batch.Field{Name: "bytes", Type: batch.Uint8, Shape: []int{2, 2}},
@@ -35,7 +35,7 @@ func mixed(rows int) table {
 
 // writePackedAndPlain writes want twice, in the packed row-major layout and as ordinary Arrow shards, and returns
 // both directories. If nulls is true, about a fifth of the values in every third column are null.
-func writeTwins(t *testing.T, want table, nulls bool) (packed, plain string) {
+func writePackedAndPlain(t *testing.T, want testTable, nulls bool) (packed, plain string) {
 	null := make([][]bool, len(want.fields))
 	for i := range null {
 		if nulls && i%3 == 0 {
@@ -53,7 +53,7 @@ func writeTwins(t *testing.T, want table, nulls bool) (packed, plain string) {
 			t.Fatal(err)
 		}
 		defer w.Abort()
-		if err := write(w, null, want.all()...); err != nil {
+		if err := write(w, null, want.allRows()...); err != nil {
 			t.Fatal(err)
 		}
 		if err := w.Close(); err != nil {
@@ -65,7 +65,7 @@ func writeTwins(t *testing.T, want table, nulls bool) (packed, plain string) {
 }
 
 // randomSamples returns a list of random row indexes, followed by a run of consecutive indexes.
-func someSamples(rows int) (samples []int) {
+func randomSamples(rows int) (samples []int) {
 	for range rand.IntN(100) {
 		samples = append(samples, rand.IntN(rows))
 	}
@@ -76,13 +76,13 @@ func someSamples(rows int) (samples []int) {
 }
 
 // Shards in the packed row-major layout have the same schema, nulls and values as ordinary Arrow shards.
-func TestPacked(t *testing.T) {
-	want := mixed(500)
+func TestPackedShardsMatchPlainShards(t *testing.T) {
+	want := newMixedTypeTable(500)
 	for _, nulls := range []bool{false, true} {
-		packed, plain := writeTwins(t, want, nulls)
+		packed, plain := writePackedAndPlain(t, want, nulls)
 		for _, columns := range [][]string{nil, {"int16", "float64"}, {"vector", "text", "int8", "int64 again", "large"}, {"bytes"}, {"pair", "uint64"}, {"large"}} {
 			opts := shards.Options{Columns: columns, Nulls: true}
-			a, b := open(t, packed, opts), open(t, plain, opts)
+			a, b := mustOpen(t, packed, opts), mustOpen(t, plain, opts)
 			if !slices.EqualFunc(a.Columns(), b.Columns(), func(a, b shards.Column) bool { return a.Field.Equal(b.Field) && a.Kind == b.Kind }) {
 				t.Fatalf("packed shards have the columns %v, want %v", a.Columns(), b.Columns())
 			}
@@ -90,7 +90,7 @@ func TestPacked(t *testing.T) {
 				t.Errorf("packed shards have %v nulls, want %v", a.Nulls(), b.Nulls())
 			}
 			for range 20 {
-				sameRows(t, a, b, someSamples(want.rows))
+				checkSameRows(t, a, b, randomSamples(want.rows))
 			}
 		}
 		if nulls { // Verify is checked only for shards without nulls
@@ -103,7 +103,7 @@ func TestPacked(t *testing.T) {
 }
 
 // checkSameRows reads the given samples from tables a and b, and checks that all columns are equal.
-func sameRows(t *testing.T, a, b *shards.Table, samples []int) {
+func checkSameRows(t *testing.T, a, b *shards.Table, samples []int) {
 	t.Helper()
 	x, errA := a.Read(t.Context(), batch.Step{Samples: samples})
 	y, errB := b.Read(t.Context(), batch.Step{Samples: samples})
@@ -121,8 +121,8 @@ func sameRows(t *testing.T, a, b *shards.Table, samples []int) {
 
 // Shards in the packed row-major layout report the same errors for null values as ordinary Arrow shards, and apply
 // Options.Fill in the same way.
-func TestPackedNulls(t *testing.T) {
-	packed, plain := writeTwins(t, mixed(500), true)
+func TestPackedShardsHandleNullsLikePlainShards(t *testing.T) {
+	packed, plain := writePackedAndPlain(t, newMixedTypeTable(500), true)
 	for _, column := range []string{"int16 again", "pair", "text"} { // the columns at indexes 3, 21 and 24 contain nulls
 		opts := shards.Options{Columns: []string{column}}
 		_, errA := shards.Open(packed, opts)
@@ -132,17 +132,17 @@ func TestPackedNulls(t *testing.T) {
 		}
 	}
 	opts := shards.Options{Columns: []string{"int16 again", "vector"}, Fill: map[string]float64{"int16 again": -7, "vector": 2.5}}
-	sameRows(t, open(t, packed, opts), open(t, plain, opts), someSamples(500))
+	checkSameRows(t, mustOpen(t, packed, opts), mustOpen(t, plain, opts), randomSamples(500))
 }
 
-func TestMatrices(t *testing.T) {
-	want := mixed(500)
-	packed, plain := writeTwins(t, want, true)
+func TestMatricesOptionConcatenatesColumns(t *testing.T) {
+	want := newMixedTypeTable(500)
+	packed, plain := writePackedAndPlain(t, want, true)
 	numbers := []string{"int8", "float16", "uint64", "pair", "float64 again", "float32", "vector", "bytes", "large"}
 	for _, dir := range []string{packed, plain} {
-		all := open(t, dir, shards.Options{Nulls: true})
-		table := open(t, dir, shards.Options{Nulls: true, Columns: []string{"x", "text", "same", "int16"}, Matrices: map[string][]string{"x": numbers, "same": {"uint32 again", "uint32"}}})
-		samples := someSamples(want.rows)
+		all := mustOpen(t, dir, shards.Options{Nulls: true})
+		table := mustOpen(t, dir, shards.Options{Nulls: true, Columns: []string{"x", "text", "same", "int16"}, Matrices: map[string][]string{"x": numbers, "same": {"uint32 again", "uint32"}}})
+		samples := randomSamples(want.rows)
 		a, err := all.Read(t.Context(), batch.Step{Samples: samples})
 		if err != nil {
 			t.Fatal(err)
@@ -159,7 +159,7 @@ func TestMatrices(t *testing.T) {
 		for row := range samples {
 			var want []float32
 			for _, name := range numbers {
-				want = append(want, floats(a.Column(name).Row(row))...)
+				want = append(want, toFloat32s(a.Column(name).Row(row))...)
 			}
 			if !slices.EqualFunc(got[36*row:36*row+36], want, func(a, b float32) bool { return a == b || a != a && b != b }) {
 				t.Fatalf("sample %d is %v, want %v", samples[row], got[36*row:36*row+36], want)
@@ -179,7 +179,7 @@ func TestMatrices(t *testing.T) {
 }
 
 // toFloat32s converts the values in c to float32.
-func floats(c batch.Column) (values []float32) {
+func toFloat32s(c batch.Column) (values []float32) {
 	if c.Type != batch.Float16 {
 		return batch.Append(values, c)
 	}
@@ -191,8 +191,8 @@ func floats(c batch.Column) (values []float32) {
 
 // A matrix in Options.Matrices contains the listed columns, or all remaining columns if its list is nil. Open
 // rejects conflicting or invalid selections.
-func TestMatrixOfOthers(t *testing.T) {
-	dir := newTable(9, batch.Field{Name: "a", Type: batch.Int32}, batch.Field{Name: "label", Type: batch.Int32}, batch.Field{Name: "b", Type: batch.Int32}).write(t, 5, 0)
+func TestMatrixColumnSelection(t *testing.T) {
+	dir := newRandomTable(9, batch.Field{Name: "a", Type: batch.Int32}, batch.Field{Name: "label", Type: batch.Int32}, batch.Field{Name: "b", Type: batch.Int32}).write(t, 5, 0)
 	for _, c := range []struct {
 		columns  []string
 		matrices map[string][]string
@@ -203,7 +203,7 @@ func TestMatrixOfOthers(t *testing.T) {
 		{[]string{"x", "label"}, map[string][]string{"x": nil}, "[x int32[2] label int32]"},
 		{[]string{"x"}, map[string][]string{"x": {"a"}}, "[x int32[1]]"},
 	} {
-		if got := fmt.Sprint(open(t, dir, shards.Options{Columns: c.columns, Matrices: c.matrices}).Fields()); got != c.want {
+		if got := fmt.Sprint(mustOpen(t, dir, shards.Options{Columns: c.columns, Matrices: c.matrices}).Fields()); got != c.want {
 			t.Errorf("columns %v and matrices %v are %s, want %s", c.columns, c.matrices, got, c.want)
 		}
 	}
@@ -221,7 +221,7 @@ func TestMatrixOfOthers(t *testing.T) {
 			t.Errorf("columns %v and matrices %v: %v, want an error with %s", c.columns, c.matrices, err, c.want)
 		}
 	}
-	dir = ragged(5).write(t, 0, 0)
+	dir = newRaggedTable(5).write(t, 0, 0)
 	if _, err := shards.Open(dir, shards.Options{Matrices: map[string][]string{"x": nil}}); err == nil || !strings.Contains(err.Error(), `"x" cannot include variable-length column tokens int32[-1]`) {
 		t.Errorf("a matrix of lists: %v", err)
 	}
@@ -239,7 +239,7 @@ func BenchmarkTable(b *testing.B) {
 		}
 		fields = append(fields, batch.Field{Name: fmt.Sprint(i), Type: typ})
 	}
-	columns := newTable(rows, fields...).all()
+	columns := newRandomTable(rows, fields...).allRows()
 	all, err := mmap.Anonymous(4 * rows * numbers) // uses huge pages, as NumPy does
 	if err != nil {
 		b.Fatal(err)
@@ -292,7 +292,7 @@ func BenchmarkTable(b *testing.B) {
 		{"columns-matrix", false, map[string][]string{"x": nil}},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			table := open(b, dirs[c.pack], shards.Options{Matrices: c.matrices, Alloc: &slabs{}})
+			table := mustOpen(b, dirs[c.pack], shards.Options{Matrices: c.matrices, Alloc: &countingAllocator{}})
 			read := func(samples []int) {
 				rows, err := table.Read(b.Context(), batch.Step{Samples: samples})
 				if err != nil {

@@ -16,7 +16,7 @@ import (
 
 // A CSV file with 3000 columns is divided into shards at the same rows as in commit 462510b. The decoder combines
 // several sections of a wide file into one block, and here a shard boundary falls inside a block.
-func TestShardsOfAWideTableEndWhereTheyDid(t *testing.T) {
+func TestWideCSVShardBoundariesAreStable(t *testing.T) {
 	long.Test(t)
 	if testing.Short() {
 		t.Skip("it decodes 128 MiB")

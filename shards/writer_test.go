@@ -19,11 +19,11 @@ import (
 
 // Both Table.Read and the Apache Arrow library read back the values that a Writer wrote, for every element type and
 // for scalar, fixed-size and variable-length shapes.
-func TestRoundTrip(t *testing.T) {
+func TestWriteReadRoundTrip(t *testing.T) {
 	for typ := batch.Int8; typ <= batch.Float64; typ++ {
 		for _, shape := range [][]int{nil, {1}, {3}, {2, 3}, {4, 1, 2}, {-1}, {-1, 1}, {-1, 3, 2}} {
 			t.Run(fmt.Sprint(typ, shape), func(t *testing.T) {
-				want := newTable(23, batch.Field{Name: "x", Type: typ, Shape: shape}, batch.Field{Name: "y", Type: batch.Uint8})
+				want := newRandomTable(23, batch.Field{Name: "x", Type: typ, Shape: shape}, batch.Field{Name: "y", Type: batch.Uint8})
 				dir := want.write(t, 10, 4)
 				got, batches := readArrow(t, dir, want.fields)
 				if !bytes.Equal(got.columns[0], want.columns[0]) || !bytes.Equal(got.columns[1], want.columns[1]) || !slices.Equal(got.ends[0], want.ends[0]) {
@@ -32,7 +32,7 @@ func TestRoundTrip(t *testing.T) {
 				if !slices.Equal(batches, []int{4, 4, 2, 4, 4, 2, 3}) {
 					t.Errorf("record batch sizes = %v, want [4 4 2 4 4 2 3]", batches)
 				}
-				s := open(t, dir, shards.Options{Checksums: true})
+				s := mustOpen(t, dir, shards.Options{Checksums: true})
 				if s.Len() != 23 || !slices.Equal(s.Rows(), []int{10, 10, 3}) || !slices.EqualFunc(s.Fields(), want.fields, batch.Field.Equal) {
 					t.Errorf("got %d rows in shards of %v with fields %v, want 23, [10 10 3] and %v", s.Len(), s.Rows(), s.Fields(), want.fields)
 				}
@@ -40,15 +40,15 @@ func TestRoundTrip(t *testing.T) {
 				for k := range all {
 					all[k] = k
 				}
-				compare(t, s, want, all...)
+				checkSamples(t, s, want, all...)
 			})
 		}
 	}
 }
 
 // The output files are identical regardless of how the rows are divided among calls to Write.
-func TestWriteInPieces(t *testing.T) {
-	for _, want := range []table{small(100), ragged(100)} {
+func TestOutputIsIndependentOfWriteSize(t *testing.T) {
+	for _, want := range []testTable{newImageTable(100), newRaggedTable(100)} {
 		whole := want.write(t, 33, 7)
 		for _, piece := range []int{1, 2, 7, 8, 33, 50} {
 			dir := filepath.Join(t.TempDir(), "shards")
@@ -80,8 +80,8 @@ func TestWriteInPieces(t *testing.T) {
 	}
 }
 
-func TestManifestOfWriter(t *testing.T) {
-	want := small(25)
+func TestWriterRecordsShardsInManifest(t *testing.T) {
+	want := newImageTable(25)
 	dir := want.write(t, 10, 0)
 	m, err := manifest.Read(dir)
 	if err != nil {
@@ -100,9 +100,9 @@ func TestManifestOfWriter(t *testing.T) {
 }
 
 // By default, the Writer limits a record batch to about 1 MiB.
-func TestWriterDefaults(t *testing.T) {
+func TestWriterDefaultRecordBatchSize(t *testing.T) {
 	row := batch.Field{Name: "x", Type: batch.Uint8, Shape: []int{300_000}}
-	dir := newTable(10, row).write(t, 0, 0)
+	dir := newRandomTable(10, row).write(t, 0, 0)
 	if _, batches := readArrow(t, dir, []batch.Field{row}); !slices.Equal(batches, []int{3, 3, 3, 1}) {
 		t.Errorf("record batch sizes = %v, want [3 3 3 1]", batches)
 	}
@@ -111,7 +111,7 @@ func TestWriterDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Write(small(2).all()...); err != nil {
+	if err := w.Write(newImageTable(2).allRows()...); err != nil {
 		t.Error(err)
 	}
 	if err := w.Close(); err != nil {
@@ -119,32 +119,32 @@ func TestWriterDefaults(t *testing.T) {
 	}
 }
 
-func TestNoRows(t *testing.T) {
-	want := small(0)
-	s := open(t, want.write(t, 10, 0), shards.Options{Checksums: true})
+func TestWriteAndReadEmptyTable(t *testing.T) {
+	want := newImageTable(0)
+	s := mustOpen(t, want.write(t, 10, 0), shards.Options{Checksums: true})
 	if s.Len() != 0 || !slices.Equal(s.Rows(), []int{0}) || len(s.Fields()) != 2 {
 		t.Errorf("got %d rows in shards of %v with fields %v, want one empty shard with 2 fields", s.Len(), s.Rows(), s.Fields())
 	}
-	compare(t, s, want)
+	checkSamples(t, s, want)
 	if _, err := s.Read(t.Context(), batch.Step{Samples: []int{0}}); err == nil || err.Error() != "sample 0: sample index is out of range: the dataset has 0 rows" {
 		t.Error(err)
 	}
 }
 
-func TestCreateErrors(t *testing.T) {
+func TestCreateRejectsNegativeRowLimits(t *testing.T) {
 	for _, cfg := range []shards.WriterConfig{{RowsPerShard: -1}, {RowsPerBatch: -1}} {
 		parent := t.TempDir()
 		if _, err := shards.Create(filepath.Join(parent, "shards"), cfg); err == nil || !strings.Contains(err.Error(), "must not be negative") {
 			t.Errorf("Create(%+v) = %v, want an error about the negative limit", cfg, err)
 		}
-		if left := list(t, parent); len(left) > 0 {
+		if left := listDir(t, parent); len(left) > 0 {
 			t.Errorf("%+v: %v is left", cfg, left)
 		}
 	}
 }
 
 // Write rejects invalid columns with a descriptive error, and the Writer remains usable afterwards.
-func TestWriteErrors(t *testing.T) {
+func TestWriteRejectsInvalidColumns(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{})
 	if err != nil {
@@ -169,8 +169,8 @@ func TestWriteErrors(t *testing.T) {
 	refuse("is not valid UTF-8", of("\xff", batch.Uint8))
 	refuse("more than 32 dimensions", of("x", batch.Uint8, slices.Repeat([]int{1}, 33)...))
 
-	want := ragged(2)
-	good := want.all() // tokens, id, boxes, text
+	want := newRaggedTable(2)
+	good := want.allRows() // tokens, id, boxes, text
 	changed := func(i int, change func(*batch.Column)) []batch.Column {
 		columns := slices.Clone(good)
 		columns[i].Offsets = slices.Clone(columns[i].Offsets)
@@ -202,15 +202,15 @@ func TestWriteErrors(t *testing.T) {
 	if err := w.Write(good...); err == nil || !strings.Contains(err.Error(), "after Close") {
 		t.Errorf("got error %v, want one that contains %q", err, "after Close")
 	}
-	s := open(t, dir, shards.Options{})
+	s := mustOpen(t, dir, shards.Options{})
 	if s.Len() != 4 {
 		t.Errorf("%d rows, want 4", s.Len())
 	}
-	compare(t, s, want, 0, 1)
+	checkSamples(t, s, want, 0, 1)
 }
 
 // Close fails and leaves no files if Write was never called, because the first Write defines the schema.
-func TestCloseWithoutWrite(t *testing.T) {
+func TestCloseWithoutWriteFails(t *testing.T) {
 	parent := t.TempDir()
 	w, err := shards.Create(filepath.Join(parent, "shards"), shards.WriterConfig{})
 	if err != nil {
@@ -221,13 +221,13 @@ func TestCloseWithoutWrite(t *testing.T) {
 			t.Errorf("got error %v, want one that contains %q", err, "Close called before Write")
 		}
 	}
-	if left := list(t, parent); len(left) > 0 {
+	if left := listDir(t, parent); len(left) > 0 {
 		t.Errorf("leftover files: %q", left)
 	}
 }
 
 // listDir returns the names of the entries in dir.
-func list(t *testing.T, dir string) (names []string) {
+func listDir(t *testing.T, dir string) (names []string) {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -239,15 +239,15 @@ func list(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-func TestAbort(t *testing.T) {
+func TestWriterAbortRemovesPartialOutput(t *testing.T) {
 	for _, rows := range []int{0, 1, 5, 25} {
 		parent := t.TempDir()
-		want := small(rows)
+		want := newImageTable(rows)
 		w, err := shards.Create(filepath.Join(parent, "shards"), shards.WriterConfig{RowsPerShard: 10, RowsPerBatch: 3})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := w.Write(want.all()...); err != nil {
+		if err := w.Write(want.allRows()...); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
@@ -255,10 +255,10 @@ func TestAbort(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if got := list(t, parent); len(got) > 0 {
+		if got := listDir(t, parent); len(got) > 0 {
 			t.Errorf("leftover files: %q", got)
 		}
-		if err := w.Write(want.all()...); err == nil || !strings.Contains(err.Error(), "aborted") {
+		if err := w.Write(want.allRows()...); err == nil || !strings.Contains(err.Error(), "aborted") {
 			t.Errorf("got error %v, want one that contains %q", err, "aborted")
 		}
 		if err := w.Close(); err == nil || !strings.Contains(err.Error(), "aborted") {
@@ -267,7 +267,7 @@ func TestAbort(t *testing.T) {
 	}
 }
 
-func TestCreateInTheWay(t *testing.T) {
+func TestCreateRejectsOccupiedOutputPath(t *testing.T) {
 	parent := t.TempDir()
 	full, file, link := filepath.Join(parent, "full"), filepath.Join(parent, "file"), filepath.Join(parent, "link")
 	if err := errors.Join(os.MkdirAll(filepath.Join(full, "x"), 0o777), os.WriteFile(file, nil, 0o666), os.Symlink(t.TempDir(), link)); err != nil {
@@ -283,25 +283,25 @@ func TestCreateInTheWay(t *testing.T) {
 			t.Errorf("Create(%s) = %v, want an error that mentions %s", below, err, file)
 		}
 	}
-	if got := list(t, parent); len(got) != 3 {
+	if got := listDir(t, parent); len(got) != 3 {
 		t.Errorf("directory contains %q, want only the 3 original entries", got)
 	}
 }
 
 // If the output directory appears between Create and Close, Close replaces it only if it is empty.
-func TestCloseInTheWay(t *testing.T) {
+func TestCloseDoesNotReplaceNonEmptyDirectory(t *testing.T) {
 	for _, files := range []bool{false, true} {
 		parent := t.TempDir()
 		dir := filepath.Join(parent, "shards")
-		want := small(5)
+		want := newImageTable(5)
 		w, err := shards.Create(dir, shards.WriterConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := w.Write(want.all()...); err != nil {
+		if err := w.Write(want.allRows()...); err != nil {
 			t.Fatal(err)
 		}
-		if got := list(t, parent); len(got) != 1 || got[0] == "shards" || got[0][0] != '.' {
+		if got := listDir(t, parent); len(got) != 1 || got[0] == "shards" || got[0][0] != '.' {
 			t.Errorf("before Close, directory contains %q, want one hidden entry", got)
 		}
 		if err := os.Mkdir(dir, 0o777); err != nil {
@@ -319,58 +319,58 @@ func TestCloseInTheWay(t *testing.T) {
 		if again := w.Close(); (again == nil) != (err == nil) {
 			t.Errorf("the second Close: %v after %v", again, err)
 		}
-		if got := list(t, parent); len(got) != 1 || got[0] != "shards" {
+		if got := listDir(t, parent); len(got) != 1 || got[0] != "shards" {
 			t.Errorf("parent directory contains %q, want only shards", got)
 		}
 		if !files {
-			compare(t, open(t, dir, shards.Options{}), want, 4, 0)
-		} else if got := list(t, dir); len(got) != 1 {
+			checkSamples(t, mustOpen(t, dir, shards.Options{}), want, 4, 0)
+		} else if got := listDir(t, dir); len(got) != 1 {
 			t.Errorf("output directory contains %q, want only the user's file", got)
 		}
 	}
 }
 
 // A Writer resolves a relative output path in Create, so a later change of the working directory does not affect it.
-func TestWriterChdir(t *testing.T) {
+func TestWriterIsUnaffectedByChdir(t *testing.T) {
 	start := t.TempDir()
 	t.Chdir(start)
-	want := small(3)
+	want := newImageTable(3)
 	w, err := shards.Create("shards/", shards.WriterConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Chdir(t.TempDir())
-	if err := w.Write(want.all()...); err != nil {
+	if err := w.Write(want.allRows()...); err != nil {
 		t.Error(err)
 	}
 	if err := w.Close(); err != nil {
 		t.Error(err)
 	}
-	compare(t, open(t, filepath.Join(start, "shards"), shards.Options{}), want, 2, 1)
+	checkSamples(t, mustOpen(t, filepath.Join(start, "shards"), shards.Options{}), want, 2, 1)
 }
 
 // After an I/O error, Write and Close keep returning that error, and no files are left behind.
-func TestWriteFails(t *testing.T) {
+func TestWriteErrorIsSticky(t *testing.T) {
 	parent := t.TempDir()
-	want := small(25)
+	want := newImageTable(25)
 	w, err := shards.Create(filepath.Join(parent, "shards"), shards.WriterConfig{RowsPerShard: 10})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.RemoveAll(filepath.Join(parent, list(t, parent)[0])); err != nil {
+	if err := os.RemoveAll(filepath.Join(parent, listDir(t, parent)[0])); err != nil {
 		t.Fatal(err)
 	}
-	first := w.Write(want.all()...)
+	first := w.Write(want.allRows()...)
 	if !errors.Is(first, fs.ErrNotExist) || !strings.Contains(first.Error(), "part-00000.arrow") {
 		t.Errorf("without its directory: %v", first)
 	}
-	if err := w.Write(small(1).all()...); err != first {
+	if err := w.Write(newImageTable(1).allRows()...); err != first {
 		t.Errorf("Write after that: %v", err)
 	}
 	if err := w.Close(); err != first {
 		t.Errorf("Close after that: %v", err)
 	}
-	if got := list(t, parent); len(got) > 0 {
+	if got := listDir(t, parent); len(got) > 0 {
 		t.Errorf("leftover files: %q", got)
 	}
 }

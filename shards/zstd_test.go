@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func zstdOf(t *testing.T, content []byte) []byte {
+func zstdCompress(t *testing.T, content []byte) []byte {
 	z, err := zstd.NewWriter(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -33,32 +33,32 @@ func TestZstdSkippableFrames(t *testing.T) {
 		}
 		var file []byte
 		for piece := range slices.Chunk(content, len(content)/2+1) {
-			frame := zstdOf(t, piece)
+			frame := zstdCompress(t, piece)
 			for _, word := range []int{0x184d2a50 + 3*i, 4, len(frame)} {
 				file = binary.LittleEndian.AppendUint32(file, uint32(word))
 			}
 			file = append(file, frame...)
 		}
 		packed := filepath.Base(name) + ".zst"
-		dir := putFiles(t, t.TempDir(), map[string]string{packed: string(file)})
+		dir := writeFiles(t, t.TempDir(), map[string]string{packed: string(file)})
 		opts := shards.Options{Nulls: true, Whole: true, Tokens: 4}
 		if name != "tokens/gpt2.bin" {
 			opts.Tokens = 0
 		}
-		sameContent(t, plain, opts, opts, dir, newWatchedStore(t, dir).url+packed)
+		checkSameContent(t, plain, opts, opts, dir, newRecordingServer(t, dir).url+packed)
 	}
 	// This token file happens to start with the magic number of a skippable frame, but is not compressed.
-	dir := putFiles(t, t.TempDir(), map[string]string{"train.bin": "\x50\x2a\x4d\x18\x02\x00\x00\x00\x01\x00\x02\x00\x03\x00\x04\x00"})
+	dir := writeFiles(t, t.TempDir(), map[string]string{"train.bin": "\x50\x2a\x4d\x18\x02\x00\x00\x00\x01\x00\x02\x00\x03\x00\x04\x00"})
 	checkWarning(t, dir, shards.Options{Tokens: 4}, 2, "")
 }
 
-func TestZstdWindow(t *testing.T) {
+func TestZstdWindowSizeLimit(t *testing.T) {
 	const text = "{\"a\":1}\n"
 	frame := func(windowLog byte) string { // a frame with one uncompressed block
 		return "\x28\xb5\x2f\xfd\x00" + string([]byte{(windowLog - 10) << 3, byte(len(text))<<3 | 1, 0, 0}) + text
 	}
-	checkWarning(t, putFiles(t, t.TempDir(), map[string]string{"a.jsonl.zst": frame(27)}), shards.Options{}, 1, "")
-	_, _, err := readAndListen(t, putFiles(t, t.TempDir(), map[string]string{"a.jsonl.zst": frame(31)}), shards.Options{})
+	checkWarning(t, writeFiles(t, t.TempDir(), map[string]string{"a.jsonl.zst": frame(27)}), shards.Options{}, 1, "")
+	_, _, err := readAllWithWarnings(t, writeFiles(t, t.TempDir(), map[string]string{"a.jsonl.zst": frame(31)}), shards.Options{})
 	if err == nil || !strings.Contains(err.Error(), "a.jsonl.zst: cannot decompress the file because its zstd window is larger than 1 GiB") {
 		t.Error(err)
 	}

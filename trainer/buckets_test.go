@@ -8,7 +8,7 @@ import (
 
 // planBuckets assigns gradients to buckets from the last parameter to the first, and omits parameters that are not
 // trained.
-func TestPlan(t *testing.T) {
+func TestPlanBuckets(t *testing.T) {
 	for _, c := range []struct {
 		values      []int // number of 4-byte values in each trained parameter
 		first, rest int   // sizes in bytes of the first bucket and of later buckets
@@ -42,7 +42,7 @@ func TestPlan(t *testing.T) {
 
 // Durations returns the total all-reduce time, and the portion that did not overlap the backward pass. Time that a
 // bucket spends waiting for the previous bucket is not counted twice.
-func TestTimes(t *testing.T) {
+func TestReducerDurations(t *testing.T) {
 	at := func(ms int) time.Time { return time.UnixMilli(int64(ms)) }
 	for _, c := range []struct {
 		name       string
@@ -67,7 +67,7 @@ func TestTimes(t *testing.T) {
 	}
 }
 
-func TestList(t *testing.T) {
+func TestJoinNames(t *testing.T) {
 	if got := joinNames([]string{"a", "b"}); got != "a, b" {
 		t.Errorf("joinNames = %q, want both names separated by a comma", got)
 	}

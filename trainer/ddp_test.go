@@ -16,31 +16,31 @@ import (
 )
 
 // pointBatch is a batch of inputs x and targets y for linearModel.
-type points struct {
+type pointBatch struct {
 	x      [][3]float32
 	y      []float32
 	padded int // number of trailing points that are padding
 }
 
-func (p points) Rows() int { return len(p.x) - p.padded }
+func (p pointBatch) Rows() int { return len(p.x) - p.padded }
 
 // linearModel is the model y = w·x + b with a squared error loss. The weights are split into two parameters, so that
 // the gradients can span several buckets.
-type plane struct {
+type linearModel struct {
 	params []*trainer.Param
 	// If reportGradients is set, Step calls it instead of calling ready for each parameter.
-	around func(ready func(int)) error
+	reportGradients func(ready func(int)) error
 }
 
-func newPlane() *plane {
-	return &plane{params: []*trainer.Param{
+func newLinearModel() *linearModel {
+	return &linearModel{params: []*trainer.Param{
 		{Name: "first.weight", Shape: []int{2}}, {Name: "second.weight", Shape: []int{1}}, {Name: "bias"},
 	}}
 }
 
-func (m *plane) Params() []*trainer.Param { return m.params }
+func (m *linearModel) Params() []*trainer.Param { return m.params }
 
-func (m *plane) Init(seed uint64) error {
+func (m *linearModel) Init(seed uint64) error {
 	r := rand.New(rand.NewPCG(seed, 1))
 	for _, p := range m.params {
 		for i := range p.Value.Host {
@@ -50,7 +50,7 @@ func (m *plane) Init(seed uint64) error {
 	return nil
 }
 
-func (m *plane) Step(_ context.Context, b points, scale float64, ready func(int)) (loss float64, err error) {
+func (m *linearModel) Step(_ context.Context, b pointBatch, scale float64, ready func(int)) (loss float64, err error) {
 	n := b.Rows()
 	for k := range n {
 		x, w := b.x[k], m.params
@@ -63,8 +63,8 @@ func (m *plane) Step(_ context.Context, b points, scale float64, ready func(int)
 			}
 		}
 	}
-	if m.around != nil {
-		return loss, m.around(ready)
+	if m.reportGradients != nil {
+		return loss, m.reportGradients(ready)
 	}
 	for i := len(m.params) - 1; i >= 0; i-- {
 		ready(i)
@@ -73,9 +73,9 @@ func (m *plane) Step(_ context.Context, b points, scale float64, ready func(int)
 }
 
 // momentumOptimizer is a minimal stateful optimizer: SGD with a fixed learning rate and momentum.
-type momentum struct{ v []float32 }
+type momentumOptimizer struct{ v []float32 }
 
-func (o *momentum) Update(u trainer.Update) error {
+func (o *momentumOptimizer) Update(u trainer.Update) error {
 	if o.v == nil {
 		o.v = make([]float32, len(u.Value.Host))
 	}
@@ -89,26 +89,26 @@ func (o *momentum) Update(u trainer.Update) error {
 	return nil
 }
 
-func (o *momentum) State() map[string]trainer.Floats {
+func (o *momentumOptimizer) State() map[string]trainer.Floats {
 	if o.v == nil {
 		return nil
 	}
 	return map[string]trainer.Floats{"momentum": {Host: o.v}}
 }
 
-func (o *momentum) Restore(state map[string][]float32) error {
+func (o *momentumOptimizer) Restore(state map[string][]float32) error {
 	o.v = state["momentum"]
 	return nil
 }
 
-type ddp = trainer.DDP[points]
+type ddp = trainer.DDP[pointBatch]
 
 func newDDP(ctx context.Context, g *local.Group, cfg trainer.Config) (*ddp, error) {
-	return trainer.New[points](ctx, g, newPlane(), &momentum{}, cfg)
+	return trainer.New[pointBatch](ctx, g, newLinearModel(), &momentumOptimizer{}, cfg)
 }
 
 // globalBatch returns 12 random points, using the step number as the seed.
-func whole(step int) (p points) {
+func globalBatch(step int) (p pointBatch) {
 	r := rand.New(rand.NewPCG(uint64(step), 2))
 	for range 12 {
 		x := [3]float32{r.Float32(), r.Float32(), r.Float32()}
@@ -118,8 +118,8 @@ func whole(step int) (p points) {
 }
 
 // sliceAndPad returns a copy of rows [from, to), followed by the given number of padding rows.
-func (p points) cut(from, to, padding int) points {
-	c := points{slices.Clone(p.x[from:to]), slices.Clone(p.y[from:to]), padding}
+func (p pointBatch) sliceAndPad(from, to, padding int) pointBatch {
+	c := pointBatch{slices.Clone(p.x[from:to]), slices.Clone(p.y[from:to]), padding}
 	for range padding { // these values would visibly change the loss if they were used
 		c.x, c.y = append(c.x, [3]float32{9, 9, 9}), append(c.y, -9)
 	}
@@ -128,7 +128,7 @@ func (p points) cut(from, to, padding int) points {
 
 // trainWithSplits trains a linearModel and returns the final checkpoint values and each step's loss. At step k, the
 // global batch is divided among the ranks at the row offsets splits[k%len(splits)].
-func run(t *testing.T, steps int, splits [][]int) (values []float32, losses []float64) {
+func trainWithSplits(t *testing.T, steps int, splits [][]int) (values []float32, losses []float64) {
 	t.Helper()
 	world := len(splits[0]) - 1
 	all := make([][]float32, world)
@@ -139,7 +139,7 @@ func run(t *testing.T, steps int, splits [][]int) (values []float32, losses []fl
 		}
 		for k := range steps {
 			at := splits[k%len(splits)]
-			loss, err := d.Step(ctx, whole(k).cut(at[g.Rank()], at[g.Rank()+1], g.Rank()))
+			loss, err := d.Step(ctx, globalBatch(k).sliceAndPad(at[g.Rank()], at[g.Rank()+1], g.Rank()))
 			if err != nil {
 				return err
 			}
@@ -166,8 +166,8 @@ func run(t *testing.T, steps int, splits [][]int) (values []float32, losses []fl
 
 // Training on several ranks matches training on one rank however the global batch is divided, even if the per-rank
 // batches are uneven, empty or padded.
-func TestSplitEqualsWhole(t *testing.T) {
-	wantValues, wantLosses := run(t, 20, [][]int{{0, 12}})
+func TestMultipleRanksMatchSingleRank(t *testing.T) {
+	wantValues, wantLosses := trainWithSplits(t, 20, [][]int{{0, 12}})
 	for _, splits := range [][][]int{
 		{{0, 6, 12}},
 		{{0, 4, 8, 12}},
@@ -175,7 +175,7 @@ func TestSplitEqualsWhole(t *testing.T) {
 		{{0, 1, 12}, {0, 11, 12}, {0, 0, 12}, {0, 12, 12}},
 		{{0, 5, 6, 12}, {0, 0, 0, 12}},
 	} {
-		values, losses := run(t, 20, splits)
+		values, losses := trainWithSplits(t, 20, splits)
 		for i := range values {
 			if math.Abs(float64(values[i]-wantValues[i])) > 1e-5*math.Abs(float64(wantValues[i])) {
 				t.Errorf("split %v: value %d is %v, want %v", splits, i, values[i], wantValues[i])
@@ -189,35 +189,35 @@ func TestSplitEqualsWhole(t *testing.T) {
 	}
 }
 
-func TestSameBitsInEveryRun(t *testing.T) {
+func TestTrainingIsDeterministic(t *testing.T) {
 	splits := [][]int{{0, 5, 6, 12}, {0, 3, 9, 12}}
-	values, losses := run(t, 10, splits)
-	again, lossesAgain := run(t, 10, splits)
+	values, losses := trainWithSplits(t, 10, splits)
+	again, lossesAgain := trainWithSplits(t, 10, splits)
 	if !slices.Equal(values, again) || !slices.Equal(losses, lossesAgain) {
 		t.Error("two runs with the same input have different results")
 	}
 }
 
 // If settings differ between ranks, New returns the same error on all of them.
-func TestRanksThatDiffer(t *testing.T) {
-	for want, change := range map[string]func(m *plane, cfg *trainer.Config){
-		"rank 1 has parameter 1: second.weight float32[4], but rank 0 has parameter 1: second.weight float32[1]":       func(m *plane, _ *trainer.Config) { m.params[1].Shape = []int{4} },
-		"rank 1 has parameter 0: other float32[2], but rank 0 has parameter 0: first.weight float32[2]":                func(m *plane, _ *trainer.Config) { m.params[0].Name = "other" },
-		"rank 1 has a model of 2 parameters, but rank 0 has a model of 3 parameters":                                   func(m *plane, _ *trainer.Config) { m.params = m.params[:2] },
-		"rank 1 has seed 8, but rank 0 has seed 0":                                                                     func(_ *plane, cfg *trainer.Config) { cfg.Seed = 8 },
-		"rank 1 has order b, but rank 0 has order a":                                                                   func(_ *plane, cfg *trainer.Config) { cfg.MustMatch = []string{"order b"} },
-		"rank 1 has parameter 2: bias float32[] (frozen), but rank 0 has parameter 2: bias float32[]":                  func(m *plane, _ *trainer.Config) { m.params[2].Role = trainer.Frozen },
-		"rank 1 has 3 accumulated steps, a global batch of 0, but rank 0 has 1 accumulated steps, a global batch of 0": func(_ *plane, cfg *trainer.Config) { cfg.Accumulate = 3 },
-		"rank 1 has nothing more, but rank 0 has order a":                                                              func(_ *plane, cfg *trainer.Config) { cfg.MustMatch = nil },
-		"rank 1 has buckets of 1048576 and 8 bytes, but rank 0 has buckets of 1048576 and 26214400 bytes":              func(_ *plane, cfg *trainer.Config) { cfg.Bucket = 8 },
+func TestNewRejectsConfigMismatchBetweenRanks(t *testing.T) {
+	for want, change := range map[string]func(m *linearModel, cfg *trainer.Config){
+		"rank 1 has parameter 1: second.weight float32[4], but rank 0 has parameter 1: second.weight float32[1]":       func(m *linearModel, _ *trainer.Config) { m.params[1].Shape = []int{4} },
+		"rank 1 has parameter 0: other float32[2], but rank 0 has parameter 0: first.weight float32[2]":                func(m *linearModel, _ *trainer.Config) { m.params[0].Name = "other" },
+		"rank 1 has a model of 2 parameters, but rank 0 has a model of 3 parameters":                                   func(m *linearModel, _ *trainer.Config) { m.params = m.params[:2] },
+		"rank 1 has seed 8, but rank 0 has seed 0":                                                                     func(_ *linearModel, cfg *trainer.Config) { cfg.Seed = 8 },
+		"rank 1 has order b, but rank 0 has order a":                                                                   func(_ *linearModel, cfg *trainer.Config) { cfg.MustMatch = []string{"order b"} },
+		"rank 1 has parameter 2: bias float32[] (frozen), but rank 0 has parameter 2: bias float32[]":                  func(m *linearModel, _ *trainer.Config) { m.params[2].Role = trainer.Frozen },
+		"rank 1 has 3 accumulated steps, a global batch of 0, but rank 0 has 1 accumulated steps, a global batch of 0": func(_ *linearModel, cfg *trainer.Config) { cfg.Accumulate = 3 },
+		"rank 1 has nothing more, but rank 0 has order a":                                                              func(_ *linearModel, cfg *trainer.Config) { cfg.MustMatch = nil },
+		"rank 1 has buckets of 1048576 and 8 bytes, but rank 0 has buckets of 1048576 and 26214400 bytes":              func(_ *linearModel, cfg *trainer.Config) { cfg.Bucket = 8 },
 	} {
 		errs := make([]error, 3)
 		_ = local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
-			m, cfg := newPlane(), trainer.Config{MustMatch: []string{"order a"}}
+			m, cfg := newLinearModel(), trainer.Config{MustMatch: []string{"order a"}}
 			if g.Rank() == 1 {
 				change(m, &cfg)
 			}
-			_, errs[g.Rank()] = trainer.New[points](ctx, g, m, &momentum{}, cfg)
+			_, errs[g.Rank()] = trainer.New[pointBatch](ctx, g, m, &momentumOptimizer{}, cfg)
 			return nil
 		}).Wait()
 		for rank, err := range errs {
@@ -229,26 +229,26 @@ func TestRanksThatDiffer(t *testing.T) {
 }
 
 // recordingGroup is a process group that records the length of each all-reduce as it starts.
-type recorder struct {
+type recordingGroup struct {
 	*local.Group
-	mu    sync.Mutex
-	spans []int
+	mu      sync.Mutex
+	lengths []int
 }
 
-func (r *recorder) AllReduce(ctx context.Context, v trainer.Floats) (func() error, error) {
+func (r *recordingGroup) AllReduce(ctx context.Context, v trainer.Floats) (func() error, error) {
 	r.mu.Lock()
-	r.spans = append(r.spans, v.Len())
+	r.lengths = append(r.lengths, v.Len())
 	r.mu.Unlock()
 	return r.Group.AllReduce(ctx, v)
 }
 
 // All-reduces start during the backward pass, and always in the same order, regardless of the order in which the
 // gradients become ready.
-func TestOverlap(t *testing.T) {
+func TestAllReduceOverlapsBackwardPass(t *testing.T) {
 	for _, order := range [][]int{{2, 1, 0}, {0, 1, 2}, {1, 0, 2}} {
 		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
-			m, r := newPlane(), &recorder{Group: g}
-			m.around = func(ready func(int)) error {
+			m, r := newLinearModel(), &recordingGroup{Group: g}
+			m.reportGradients = func(ready func(int)) error {
 				for k, i := range order {
 					ready(i)
 					// The buckets are, in order: bias (1 value), second.weight (1 value) and first.weight (2 values).
@@ -259,20 +259,20 @@ func TestOverlap(t *testing.T) {
 					for started < 3 && done[2-started] {
 						started++
 					}
-					if len(r.spans) != started {
-						return fmt.Errorf("order %v: %d all-reduces have started after %d gradients, want %d", order, len(r.spans), k+1, started)
+					if len(r.lengths) != started {
+						return fmt.Errorf("order %v: %d all-reduces have started after %d gradients, want %d", order, len(r.lengths), k+1, started)
 					}
 				}
-				if want := []int{1, 1, 2}; !slices.Equal(r.spans, want) {
-					return fmt.Errorf("order %v: buckets of %v values, want %v", order, r.spans, want)
+				if want := []int{1, 1, 2}; !slices.Equal(r.lengths, want) {
+					return fmt.Errorf("order %v: buckets of %v values, want %v", order, r.lengths, want)
 				}
 				return nil
 			}
-			d, err := trainer.New[points](ctx, r, m, &momentum{}, trainer.Config{FirstBucket: 4, Bucket: 8})
+			d, err := trainer.New[pointBatch](ctx, r, m, &momentumOptimizer{}, trainer.Config{FirstBucket: 4, Bucket: 8})
 			if err != nil {
 				return err
 			}
-			_, err = d.Step(ctx, whole(0))
+			_, err = d.Step(ctx, globalBatch(0))
 			return err
 		}).Wait()
 		if err != nil {
@@ -281,20 +281,20 @@ func TestOverlap(t *testing.T) {
 	}
 }
 
-func TestModelsThatMisreport(t *testing.T) {
+func TestStepRejectsMisreportedGradients(t *testing.T) {
 	for want, around := range map[string]func(ready func(int)) error{
 		"no gradient for first.weight, bias": func(ready func(int)) error { ready(1); return nil },
 		"parameter bias as ready twice":      func(ready func(int)) error { ready(2); ready(2); return nil },
 		"ready(3), but has 3 parameters":     func(ready func(int)) error { ready(3); return nil },
 	} {
 		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
-			m := newPlane()
-			m.around = around
-			d, err := trainer.New[points](ctx, g, m, &momentum{}, trainer.Config{})
+			m := newLinearModel()
+			m.reportGradients = around
+			d, err := trainer.New[pointBatch](ctx, g, m, &momentumOptimizer{}, trainer.Config{})
 			if err != nil {
 				return err
 			}
-			_, err = d.Step(ctx, whole(0))
+			_, err = d.Step(ctx, globalBatch(0))
 			return err
 		}).Wait()
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -303,18 +303,18 @@ func TestModelsThatMisreport(t *testing.T) {
 	}
 }
 
-func TestFailingModel(t *testing.T) {
+func TestModelErrorPropagatesToAllRanks(t *testing.T) {
 	cause, errs := errors.New("out of cheese"), make([]error, 3)
 	err := local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
-		m := newPlane()
+		m := newLinearModel()
 		if g.Rank() == 2 {
-			m.around = func(func(int)) error { return cause }
+			m.reportGradients = func(func(int)) error { return cause }
 		}
-		d, err := trainer.New[points](ctx, g, m, &momentum{}, trainer.Config{})
+		d, err := trainer.New[pointBatch](ctx, g, m, &momentumOptimizer{}, trainer.Config{})
 		if err != nil {
 			return err
 		}
-		_, errs[g.Rank()] = d.Step(ctx, whole(0))
+		_, errs[g.Rank()] = d.Step(ctx, globalBatch(0))
 		return errs[g.Rank()]
 	}).Wait()
 	if !errors.Is(err, cause) {
@@ -328,15 +328,15 @@ func TestFailingModel(t *testing.T) {
 }
 
 // A run that is saved and restored after any step produces bit-identical results to an uninterrupted run.
-func TestSaveRestore(t *testing.T) {
+func TestRestoreMatchesUninterruptedRun(t *testing.T) {
 	const steps = 5
 	split := [][]int{{0, 5, 12}}
-	want, _ := run(t, steps, split)
+	want, _ := trainWithSplits(t, steps, split)
 	for at := range steps + 1 {
 		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
 			step := func(d *ddp, from, to int) error {
 				for k := from; k < to; k++ {
-					if _, err := d.Step(ctx, whole(k).cut(split[0][g.Rank()], split[0][g.Rank()+1], g.Rank())); err != nil {
+					if _, err := d.Step(ctx, globalBatch(k).sliceAndPad(split[0][g.Rank()], split[0][g.Rank()+1], g.Rank())); err != nil {
 						return err
 					}
 				}
@@ -382,7 +382,7 @@ func TestSaveRestore(t *testing.T) {
 	}
 }
 
-func TestRestoreRefuses(t *testing.T) {
+func TestRestoreRejectsMismatchedCheckpoint(t *testing.T) {
 	good := func() []trainer.Tensor {
 		return []trainer.Tensor{
 			{Name: "first.weight", Shape: []int{2}, Data: make([]float32, 2)},
@@ -425,7 +425,7 @@ func TestRestoreRefuses(t *testing.T) {
 }
 
 // Restore fails on all ranks if the ranks pass tensors with the same values but different shapes.
-func TestRestoredShapesDiffer(t *testing.T) {
+func TestRestoreDetectsShapeMismatchBetweenRanks(t *testing.T) {
 	errs := make([]error, 2)
 	_ = local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
 		d, err := newDDP(ctx, g, trainer.Config{})
@@ -447,11 +447,11 @@ func TestRestoredShapesDiffer(t *testing.T) {
 	}
 }
 
-func TestStateOfAnotherLength(t *testing.T) {
+func TestSaveRejectsOptimizerStateOfWrongLength(t *testing.T) {
 	err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
-		m := newPlane()
+		m := newLinearModel()
 		m.params[1].Role = trainer.Frozen
-		d, err := trainer.New[points](ctx, g, m, &momentum{v: make([]float32, 4)}, trainer.Config{})
+		d, err := trainer.New[pointBatch](ctx, g, m, &momentumOptimizer{v: make([]float32, 4)}, trainer.Config{})
 		if err != nil {
 			return err
 		}
@@ -463,7 +463,7 @@ func TestStateOfAnotherLength(t *testing.T) {
 	}
 }
 
-func TestTotals(t *testing.T) {
+func TestTotalsSumsAcrossRanks(t *testing.T) {
 	err := local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
 		got, err := trainer.Totals(ctx, g, float64(g.Rank()), 1, 0.5)
 		if want := []float64{3, 3, 1.5}; err == nil && !slices.Equal(got, want) {
@@ -476,11 +476,11 @@ func TestTotals(t *testing.T) {
 	}
 }
 
-func TestRankWithFewerBatches(t *testing.T) {
+func TestRankWithFewerBatchesIsReported(t *testing.T) {
 	err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
 		d, err := newDDP(ctx, g, trainer.Config{})
 		for step := 0; step < 2-g.Rank() && err == nil; step++ {
-			_, err = d.Step(ctx, whole(step))
+			_, err = d.Step(ctx, globalBatch(step))
 		}
 		return err
 	}).Wait()

@@ -15,15 +15,15 @@ import (
 
 // runOnRanks creates a linearModel on each rank, applies change to it if change is not nil, wraps it in a DDP, and
 // calls f. It checks that all ranks end with the same parameter values, and returns those values.
-func on(t *testing.T, ranks int, cfg trainer.Config, change func(rank int, m *plane), f func(ctx context.Context, d *ddp, g *local.Group) error) []float32 {
+func runOnRanks(t *testing.T, ranks int, cfg trainer.Config, change func(rank int, m *linearModel), f func(ctx context.Context, d *ddp, g *local.Group) error) []float32 {
 	t.Helper()
 	all := make([][]float32, ranks)
 	err := local.Spawn(t.Context(), ranks, func(ctx context.Context, g *local.Group) error {
-		m := newPlane()
+		m := newLinearModel()
 		if change != nil {
 			change(g.Rank(), m)
 		}
-		d, err := trainer.New[points](ctx, g, m, &momentum{}, cfg)
+		d, err := trainer.New[pointBatch](ctx, g, m, &momentumOptimizer{}, cfg)
 		if err != nil {
 			return err
 		}
@@ -46,20 +46,20 @@ func on(t *testing.T, ranks int, cfg trainer.Config, change func(rank int, m *pl
 	return all[0]
 }
 
-func near(t *testing.T, what string, got, want []float32) {
+func checkClose(t *testing.T, label string, got, want []float32) {
 	t.Helper()
 	for i := range want {
 		if d := math.Abs(float64(got[i] - want[i])); !(d <= 1e-5*math.Abs(float64(want[i]))) {
-			t.Errorf("%s: value %d is %v, want %v", what, i, got[i], want[i])
+			t.Errorf("%s: value %d is %v, want %v", label, i, got[i], want[i])
 		}
 	}
 }
 
 // Splitting a global batch across ranks and gradient accumulation steps produces the same update and loss as
 // processing it all at once.
-func TestAccumulate(t *testing.T) {
+func TestGradientAccumulationMatchesFullBatch(t *testing.T) {
 	const updates = 20
-	want, losses := run(t, updates, [][]int{{0, 12}})
+	want, losses := trainWithSplits(t, updates, [][]int{{0, 12}})
 	for name, cuts := range map[string][2][]int{ // each rank's micro-batch boundaries within the 12 rows
 		"equal":         {{0, 2, 4, 6}, {6, 8, 10, 12}},
 		"uneven":        {{0, 1, 1, 5}, {5, 11, 12, 12}},
@@ -71,7 +71,7 @@ func TestAccumulate(t *testing.T) {
 				if byHand {
 					cfg.Accumulate = 0
 				}
-				got := on(t, 2, cfg, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
+				got := runOnRanks(t, 2, cfg, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
 					for k := range updates {
 						var loss float64
 						var err error
@@ -81,7 +81,7 @@ func TestAccumulate(t *testing.T) {
 								step = d.NoSync
 							}
 							at := cuts[g.Rank()]
-							if loss, err = step(ctx, whole(k).cut(at[micro], at[micro+1], micro)); err != nil {
+							if loss, err = step(ctx, globalBatch(k).sliceAndPad(at[micro], at[micro+1], micro)); err != nil {
 								return err
 							}
 							if want := (micro + 1) % 3; d.Pending() != want {
@@ -94,7 +94,7 @@ func TestAccumulate(t *testing.T) {
 					}
 					return nil
 				})
-				near(t, fmt.Sprintf("%s, global batch %d, by hand %v", name, global, byHand), got, want[:4])
+				checkClose(t, fmt.Sprintf("%s, global batch %d, by hand %v", name, global, byHand), got, want[:4])
 			}
 		}
 	}
@@ -102,18 +102,18 @@ func TestAccumulate(t *testing.T) {
 
 // Flush performs an optimizer update with the gradients accumulated so far, as needed at the end of an epoch. It does
 // nothing if no steps are pending.
-func TestFlush(t *testing.T) {
-	want := on(t, 2, trainer.Config{}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
-		_, err := d.Step(ctx, whole(1).cut(6*g.Rank(), 6*g.Rank()+6, 0))
+func TestFlushAppliesAccumulatedGradients(t *testing.T) {
+	want := runOnRanks(t, 2, trainer.Config{}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
+		_, err := d.Step(ctx, globalBatch(1).sliceAndPad(6*g.Rank(), 6*g.Rank()+6, 0))
 		return err
 	})
-	got := on(t, 2, trainer.Config{Accumulate: 5}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
+	got := runOnRanks(t, 2, trainer.Config{Accumulate: 5}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
 		if loss, err := d.Flush(ctx); loss != 0 || err != nil || d.Steps() != 0 {
 			return fmt.Errorf("Flush of nothing: loss %v, %v, %d updates", loss, err, d.Steps())
 		}
 		for half := range 2 {
 			at := 6*g.Rank() + 3*half
-			if _, err := d.Step(ctx, whole(1).cut(at, at+3, 0)); err != nil {
+			if _, err := d.Step(ctx, globalBatch(1).sliceAndPad(at, at+3, 0)); err != nil {
 				return err
 			}
 		}
@@ -122,18 +122,18 @@ func TestFlush(t *testing.T) {
 		}
 		return nil
 	})
-	near(t, "flushed", got, want)
+	checkClose(t, "flushed", got, want)
 }
 
 // A step that only accumulates gradients doesn't communicate with other ranks.
-func TestNoSyncIsSilent(t *testing.T) {
+func TestAccumulationStepDoesNotCommunicate(t *testing.T) {
 	err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
 		d, err := newDDP(ctx, g, trainer.Config{Accumulate: 3})
 		if err != nil || g.Rank() == 1 {
 			return errors.Join(err, trainer.Barrier(ctx, g))
 		}
 		for range 2 { // rank 1 never calls Step
-			if _, err := d.Step(ctx, whole(0)); err != nil {
+			if _, err := d.Step(ctx, globalBatch(0)); err != nil {
 				return err
 			}
 		}
@@ -146,10 +146,10 @@ func TestNoSyncIsSilent(t *testing.T) {
 
 // reportAllExcept returns a linearModel hook that reports every gradient as ready, except those of the parameters
 // whose indices are in omitted.
-func leaving(out ...int) func(ready func(int)) error {
+func reportAllExcept(omitted ...int) func(ready func(int)) error {
 	return func(ready func(int)) error {
 		for i := 2; i >= 0; i-- {
-			if !slices.Contains(out, i) {
+			if !slices.Contains(omitted, i) {
 				ready(i)
 			}
 		}
@@ -158,18 +158,18 @@ func leaving(out ...int) func(ready func(int)) error {
 }
 
 // If any rank produces no gradient for a parameter, every rank returns an error that names the parameter.
-func TestUnusedIsNamed(t *testing.T) {
+func TestUnusedParametersAreReported(t *testing.T) {
 	errs := make([]error, 2)
 	_ = local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
-		m := newPlane()
+		m := newLinearModel()
 		if g.Rank() == 1 {
-			m.around = leaving(0, 2)
+			m.reportGradients = reportAllExcept(0, 2)
 		}
-		d, err := trainer.New[points](ctx, g, m, &momentum{}, trainer.Config{})
+		d, err := trainer.New[pointBatch](ctx, g, m, &momentumOptimizer{}, trainer.Config{})
 		if err != nil {
 			return err
 		}
-		_, errs[g.Rank()] = d.Step(ctx, whole(0))
+		_, errs[g.Rank()] = d.Step(ctx, globalBatch(0))
 		return errs[g.Rank()]
 	}).Wait()
 	for rank, err := range errs {
@@ -184,20 +184,20 @@ func TestUnusedIsNamed(t *testing.T) {
 func TestFindUnused(t *testing.T) {
 	cfg := trainer.Config{Seed: 7, FindUnused: true, FirstBucket: 4, Bucket: 4}
 	steps := func(out [2][][]int) []float32 {
-		return on(t, 2, cfg, func(rank int, m *plane) {
+		return runOnRanks(t, 2, cfg, func(rank int, m *linearModel) {
 			calls := 0
-			m.around = func(ready func(int)) error {
+			m.reportGradients = func(ready func(int)) error {
 				for i := range m.params {
 					if slices.Contains(out[rank][calls], i) {
 						clear(m.params[i].Grad.Host)
 					}
 				}
 				calls++
-				return leaving(out[rank][calls-1]...)(ready)
+				return reportAllExcept(out[rank][calls-1]...)(ready)
 			}
 		}, func(ctx context.Context, d *ddp, g *local.Group) error {
 			for k := range out[0] {
-				if _, err := d.Step(ctx, whole(k).cut(6*g.Rank(), 6*g.Rank()+6, 0)); err != nil {
+				if _, err := d.Step(ctx, globalBatch(k).sliceAndPad(6*g.Rank(), 6*g.Rank()+6, 0)); err != nil {
 					return err
 				}
 			}
@@ -206,7 +206,7 @@ func TestFindUnused(t *testing.T) {
 	}
 	both := steps([2][][]int{{{}}, {{}}})
 	one := steps([2][][]int{{{2}}, {{}}})
-	first := on(t, 2, cfg, nil, func(context.Context, *ddp, *local.Group) error { return nil })
+	first := runOnRanks(t, 2, cfg, nil, func(context.Context, *ddp, *local.Group) error { return nil })
 	if one[3] == both[3] || one[3] == first[3] || !slices.Equal(one[:3], both[:3]) {
 		t.Errorf("left out by rank 0: %v; by none: %v; at first %v", one, both, first)
 	}
@@ -219,29 +219,29 @@ func TestFindUnused(t *testing.T) {
 
 // With FindUnused, a rank whose batch is all padding marks no parameter as used, even if its model reports every
 // gradient as ready.
-func TestPaddingUsesNothing(t *testing.T) {
+func TestFindUnusedIgnoresPaddingOnlyBatch(t *testing.T) {
 	steps := func(out ...int) []float32 {
-		return on(t, 2, trainer.Config{Seed: 7, FindUnused: true}, func(rank int, m *plane) {
+		return runOnRanks(t, 2, trainer.Config{Seed: 7, FindUnused: true}, func(rank int, m *linearModel) {
 			calls := 0
-			m.around = func(ready func(int)) error {
+			m.reportGradients = func(ready func(int)) error {
 				if calls++; rank == 1 || calls == 1 {
-					return leaving()(ready)
+					return reportAllExcept()(ready)
 				}
 				for _, i := range out {
 					clear(m.params[i].Grad.Host)
 				}
-				return leaving(out...)(ready)
+				return reportAllExcept(out...)(ready)
 			}
 		}, func(ctx context.Context, d *ddp, g *local.Group) error {
 			for k := range 2 {
-				if _, err := d.Step(ctx, whole(k).cut(0, 12*(1-g.Rank()), g.Rank())); err != nil {
+				if _, err := d.Step(ctx, globalBatch(k).sliceAndPad(0, 12*(1-g.Rank()), g.Rank())); err != nil {
 					return err
 				}
 			}
 			return nil
 		})
 	}
-	first, _ := run(t, 1, [][]int{{0, 12}})
+	first, _ := trainWithSplits(t, 1, [][]int{{0, 12}})
 	if got := steps(1); got[2] != first[2] || got[0] == first[0] {
 		t.Errorf("left out by the rank with rows: %v, after the step before %v", got, first)
 	}
@@ -249,19 +249,19 @@ func TestPaddingUsesNothing(t *testing.T) {
 
 // With FindUnused, each gradient accumulation step may use different parameters. Without it, every step must use all
 // parameters.
-func TestAccumulatedUse(t *testing.T) {
+func TestUnusedParametersWithGradientAccumulation(t *testing.T) {
 	for bad := range 2 {
 		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
-			m, calls := newPlane(), 0
-			m.around = func(ready func(int)) error {
+			m, calls := newLinearModel(), 0
+			m.reportGradients = func(ready func(int)) error {
 				if calls++; calls == bad+1 {
-					return leaving(1)(ready)
+					return reportAllExcept(1)(ready)
 				}
-				return leaving()(ready)
+				return reportAllExcept()(ready)
 			}
-			d, err := trainer.New[points](ctx, g, m, &momentum{}, trainer.Config{Accumulate: 2})
+			d, err := trainer.New[pointBatch](ctx, g, m, &momentumOptimizer{}, trainer.Config{Accumulate: 2})
 			for k := 0; k < 2 && err == nil; k++ {
-				_, err = d.Step(ctx, whole(k))
+				_, err = d.Step(ctx, globalBatch(k))
 			}
 			if calls != bad+1 {
 				return fmt.Errorf("step %d: %w", calls-1, err)
@@ -272,13 +272,13 @@ func TestAccumulatedUse(t *testing.T) {
 			t.Errorf("accumulated step %d leaves out a parameter: %v", bad, err)
 		}
 	}
-	first := on(t, 2, trainer.Config{Seed: 7}, nil, func(context.Context, *ddp, *local.Group) error { return nil })
-	got := on(t, 2, trainer.Config{Seed: 7, Accumulate: 2, FindUnused: true, FirstBucket: 4, Bucket: 4}, func(_ int, m *plane) {
+	first := runOnRanks(t, 2, trainer.Config{Seed: 7}, nil, func(context.Context, *ddp, *local.Group) error { return nil })
+	got := runOnRanks(t, 2, trainer.Config{Seed: 7, Accumulate: 2, FindUnused: true, FirstBucket: 4, Bucket: 4}, func(_ int, m *linearModel) {
 		calls := 0
-		m.around = func(ready func(int)) error { calls++; return leaving(calls % 2)(ready) } // omit parameter 1, then parameter 0
+		m.reportGradients = func(ready func(int)) error { calls++; return reportAllExcept(calls % 2)(ready) } // omit parameter 1, then parameter 0
 	}, func(ctx context.Context, d *ddp, _ *local.Group) error {
 		for k := range 2 {
-			if _, err := d.Step(ctx, whole(k)); err != nil {
+			if _, err := d.Step(ctx, globalBatch(k)); err != nil {
 				return err
 			}
 		}
@@ -293,13 +293,13 @@ func TestAccumulatedUse(t *testing.T) {
 
 // A frozen parameter is saved in checkpoints, but is never updated and has no optimizer state. A model whose
 // parameters are all frozen is rejected.
-func TestFrozen(t *testing.T) {
-	freeze := func(_ int, m *plane) {
+func TestFrozenParameterIsNotUpdated(t *testing.T) {
+	freeze := func(_ int, m *linearModel) {
 		m.params[1].Role = trainer.Frozen
-		m.around = leaving(1)
+		m.reportGradients = reportAllExcept(1)
 	}
 	var before []float32
-	got := on(t, 2, trainer.Config{Seed: 7}, freeze, func(ctx context.Context, d *ddp, g *local.Group) error {
+	got := runOnRanks(t, 2, trainer.Config{Seed: 7}, freeze, func(ctx context.Context, d *ddp, g *local.Group) error {
 		saved, err := d.Save()
 		if err != nil {
 			return err
@@ -307,7 +307,7 @@ func TestFrozen(t *testing.T) {
 		if g.Rank() == 0 {
 			before = saved[1].Data
 		}
-		if _, err := d.Step(ctx, whole(0).cut(6*g.Rank(), 6*g.Rank()+6, 0)); err != nil {
+		if _, err := d.Step(ctx, globalBatch(0).sliceAndPad(6*g.Rank(), 6*g.Rank()+6, 0)); err != nil {
 			return err
 		}
 		if saved, err = d.Save(); err != nil {
@@ -325,19 +325,19 @@ func TestFrozen(t *testing.T) {
 	if got[2] != before[0] {
 		t.Errorf("the frozen value was %v, is %v", before[0], got[2])
 	}
-	free := on(t, 2, trainer.Config{Seed: 7}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
-		_, err := d.Step(ctx, whole(0).cut(6*g.Rank(), 6*g.Rank()+6, 0))
+	free := runOnRanks(t, 2, trainer.Config{Seed: 7}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
+		_, err := d.Step(ctx, globalBatch(0).sliceAndPad(6*g.Rank(), 6*g.Rank()+6, 0))
 		return err
 	})
 	if got[0] != free[0] || got[3] != free[3] || got[2] == free[2] {
 		t.Errorf("with a frozen parameter %v, without %v: the others should be equal", got, free)
 	}
 	err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
-		m := newPlane()
+		m := newLinearModel()
 		for _, p := range m.params {
 			p.Role = trainer.Frozen
 		}
-		_, err := trainer.New[points](ctx, g, m, &momentum{}, trainer.Config{})
+		_, err := trainer.New[pointBatch](ctx, g, m, &momentumOptimizer{}, trainer.Config{})
 		return err
 	}).Wait()
 	if err == nil || !strings.Contains(err.Error(), "the model has no trainable parameters") {
@@ -346,15 +346,15 @@ func TestFrozen(t *testing.T) {
 }
 
 // After a step, the model's buffers are copied to all ranks from the lowest rank whose batch was not empty.
-func TestBuffers(t *testing.T) {
-	got := on(t, 3, trainer.Config{}, func(rank int, m *plane) {
+func TestBuffersAreBroadcastAfterStep(t *testing.T) {
+	got := runOnRanks(t, 3, trainer.Config{}, func(rank int, m *linearModel) {
 		m.params[0].Role = trainer.Buffer
-		m.around = func(ready func(int)) error {
+		m.reportGradients = func(ready func(int)) error {
 			m.params[0].Value.Host[0] = float32(rank) // simulates a per-rank batch statistic
-			return leaving(0)(ready)
+			return reportAllExcept(0)(ready)
 		}
 	}, func(ctx context.Context, d *ddp, g *local.Group) error {
-		_, err := d.Step(ctx, whole(0).cut(0, []int{0, 4, 8}[g.Rank()], 0))
+		_, err := d.Step(ctx, globalBatch(0).sliceAndPad(0, []int{0, 4, 8}[g.Rank()], 0))
 		return err
 	})
 	if got[0] != 1 {
@@ -363,24 +363,24 @@ func TestBuffers(t *testing.T) {
 }
 
 // countBatchesInBuffer makes m count its batches in a buffer, as BatchNorm does.
-func counting(_ int, m *plane) {
+func countBatchesInBuffer(_ int, m *linearModel) {
 	m.params[1].Role = trainer.Buffer
-	m.around = func(ready func(int)) error {
+	m.reportGradients = func(ready func(int)) error {
 		m.params[1].Value.Host[0]++
-		return leaving(1)(ready)
+		return reportAllExcept(1)(ready)
 	}
 }
 
 // When an update is skipped because it is not finite, the model's buffers are rolled back. Otherwise a NaN would stay
 // in a running mean forever.
-func TestSkippedBuffers(t *testing.T) {
+func TestSkippedUpdateRollsBackBuffers(t *testing.T) {
 	cfg := trainer.Config{SkipNonFinite: true}
-	start := on(t, 2, cfg, counting, func(context.Context, *ddp, *local.Group) error { return nil })
+	start := runOnRanks(t, 2, cfg, countBatchesInBuffer, func(context.Context, *ddp, *local.Group) error { return nil })
 	for _, accumulate := range []int{1, 2} {
 		cfg.Accumulate = accumulate
-		got := on(t, 2, cfg, counting, func(ctx context.Context, d *ddp, g *local.Group) error {
+		got := runOnRanks(t, 2, cfg, countBatchesInBuffer, func(ctx context.Context, d *ddp, g *local.Group) error {
 			for k := range 3 * accumulate {
-				b := whole(k)
+				b := globalBatch(k)
 				if k == 2*accumulate-1 {
 					b.y[0] = float32(math.Inf(g.Rank()))
 				}
@@ -397,22 +397,22 @@ func TestSkippedBuffers(t *testing.T) {
 }
 
 // Save omits gradient accumulation steps that have not been applied yet, and Restore discards them.
-func TestPendingIsNotSaved(t *testing.T) {
+func TestPendingStepsAreNotSaved(t *testing.T) {
 	cfg := trainer.Config{Seed: 7, Accumulate: 2}
 	updates := func(ctx context.Context, d *ddp, from, to int) error {
 		for k := 2 * from; k < 2*to; k++ {
-			if _, err := d.Step(ctx, whole(k)); err != nil {
+			if _, err := d.Step(ctx, globalBatch(k)); err != nil {
 				return err
 			}
 		}
 		return nil
 	}
-	want := on(t, 2, cfg, counting, func(ctx context.Context, d *ddp, _ *local.Group) error { return updates(ctx, d, 0, 2) })
-	got := on(t, 2, cfg, counting, func(ctx context.Context, d *ddp, _ *local.Group) error {
+	want := runOnRanks(t, 2, cfg, countBatchesInBuffer, func(ctx context.Context, d *ddp, _ *local.Group) error { return updates(ctx, d, 0, 2) })
+	got := runOnRanks(t, 2, cfg, countBatchesInBuffer, func(ctx context.Context, d *ddp, _ *local.Group) error {
 		if err := updates(ctx, d, 0, 1); err != nil {
 			return err
 		}
-		if _, err := d.NoSync(ctx, whole(9)); err != nil {
+		if _, err := d.NoSync(ctx, globalBatch(9)); err != nil {
 			return err
 		}
 		saved, err := d.Save()
@@ -433,39 +433,39 @@ func TestPendingIsNotSaved(t *testing.T) {
 }
 
 // Two DDPs can share a process group, as the generator and discriminator of a GAN do.
-func TestTwoOfAGroup(t *testing.T) {
-	want, _ := run(t, 5, [][]int{{0, 5, 12}})
-	both := on(t, 2, trainer.Config{Seed: 7, FirstBucket: 4, Bucket: 8}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
+func TestTwoDDPsCanShareGroup(t *testing.T) {
+	want, _ := trainWithSplits(t, 5, [][]int{{0, 5, 12}})
+	both := runOnRanks(t, 2, trainer.Config{Seed: 7, FirstBucket: 4, Bucket: 8}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
 		other, err := newDDP(ctx, g, trainer.Config{Seed: 1})
 		if err != nil {
 			return err
 		}
 		for k := range 5 {
 			for _, each := range []*ddp{other, d} {
-				if _, err := each.Step(ctx, whole(k).cut([]int{0, 5}[g.Rank()], []int{5, 12}[g.Rank()], 0)); err != nil {
+				if _, err := each.Step(ctx, globalBatch(k).sliceAndPad([]int{0, 5}[g.Rank()], []int{5, 12}[g.Rank()], 0)); err != nil {
 					return err
 				}
 			}
 		}
 		return nil
 	})
-	near(t, "sharing a group with another DDP", both, want[:4])
+	checkClose(t, "sharing a group with another DDP", both, want[:4])
 }
 
 // Ranks that run out of batches call StepEmpty until the other ranks finish. The result matches training on all rows
 // with a single rank.
-func TestStepEmpty(t *testing.T) {
+func TestStepEmptyAllowsUnevenBatchCounts(t *testing.T) {
 	batches := []int{2, 6, 4} // number of batches on each rank
 	cuts := [][]int{{0, 4, 8, 12}, {0, 4, 8, 12}, {0, 0, 6, 12}, {0, 0, 6, 12}, {0, 0, 12, 12}, {0, 0, 12, 12}}
-	want, _ := run(t, 6, [][]int{{0, 12}})
-	got := on(t, 3, trainer.Config{Seed: 7}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
+	want, _ := trainWithSplits(t, 6, [][]int{{0, 12}})
+	got := runOnRanks(t, 3, trainer.Config{Seed: 7}, nil, func(ctx context.Context, d *ddp, g *local.Group) error {
 		all, err := trainer.Gather(ctx, g, batches[g.Rank()])
 		if err != nil {
 			return err
 		}
 		for k := range slices.Max(all) {
 			if k < batches[g.Rank()] {
-				_, err = d.Step(ctx, whole(k).cut(cuts[k][g.Rank()], cuts[k][g.Rank()+1], 0))
+				_, err = d.Step(ctx, globalBatch(k).sliceAndPad(cuts[k][g.Rank()], cuts[k][g.Rank()+1], 0))
 			} else {
 				_, err = d.StepEmpty(ctx)
 			}
@@ -475,32 +475,35 @@ func TestStepEmpty(t *testing.T) {
 		}
 		return nil
 	})
-	near(t, "uneven batches", got, want[:4])
+	checkClose(t, "uneven batches", got, want[:4])
 }
 
 // If a loss or gradient is not finite, the parameters stay unchanged. Every rank returns an error that names the
 // offending rank and parameter or, with SkipNonFinite, skips the update.
-func TestNonFinite(t *testing.T) {
+func TestNonFiniteLossOrGradientIsDetected(t *testing.T) {
 	for _, c := range []struct {
 		name   string
-		change func(m *plane)
-		batch  func(b points)
+		change func(m *linearModel)
+		batch  func(b pointBatch)
 		want   trainer.NonFiniteError
 	}{
-		{"a gradient", func(m *plane) {
-			m.around = func(ready func(int)) error { m.params[0].Grad.Host[1] = float32(math.Inf(1)); return leaving()(ready) }
+		{"a gradient", func(m *linearModel) {
+			m.reportGradients = func(ready func(int)) error {
+				m.params[0].Grad.Host[1] = float32(math.Inf(1))
+				return reportAllExcept()(ready)
+			}
 		}, nil, trainer.NonFiniteError{Rank: 1, Param: "first.weight"}},
-		{"the loss", nil, func(b points) { b.y[2] = float32(math.NaN()) }, trainer.NonFiniteError{Rank: 1, Param: "bias", Loss: math.NaN()}},
+		{"the loss", nil, func(b pointBatch) { b.y[2] = float32(math.NaN()) }, trainer.NonFiniteError{Rank: 1, Param: "bias", Loss: math.NaN()}},
 	} {
 		for _, skip := range []bool{false, true} {
 			errs := make([]*trainer.NonFiniteError, 3)
 			var before, after [3][]float32
 			err := local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
-				m := newPlane()
+				m := newLinearModel()
 				if g.Rank() == 1 && c.change != nil {
 					c.change(m)
 				}
-				d, err := trainer.New[points](ctx, g, m, &momentum{}, trainer.Config{SkipNonFinite: skip, FirstBucket: 4, Bucket: 4})
+				d, err := trainer.New[pointBatch](ctx, g, m, &momentumOptimizer{}, trainer.Config{SkipNonFinite: skip, FirstBucket: 4, Bucket: 4})
 				if err != nil {
 					return err
 				}
@@ -510,7 +513,7 @@ func TestNonFinite(t *testing.T) {
 					}
 				}
 				values(&before[g.Rank()])
-				b := whole(0)
+				b := globalBatch(0)
 				if g.Rank() == 1 && c.batch != nil {
 					c.batch(b)
 				}
@@ -523,8 +526,8 @@ func TestNonFinite(t *testing.T) {
 					if s := d.Stats(); s.Skipped != 1 || s.Updates != 1 || d.Steps() != 1 || s.Reason.Rank != c.want.Rank || s.Reason.Param != c.want.Param {
 						return fmt.Errorf("%+v after a skipped update", s)
 					}
-					m.around = nil
-					if _, err := d.Step(ctx, whole(1)); err != nil {
+					m.reportGradients = nil
+					if _, err := d.Step(ctx, globalBatch(1)); err != nil {
 						return fmt.Errorf("the step after a skipped one: %w", err)
 					}
 					if slices.Equal(m.params[0].Value.Host, after[g.Rank()][:2]) {
@@ -549,9 +552,9 @@ func TestNonFinite(t *testing.T) {
 	}
 }
 
-func notFinite(t *testing.T, h []float32) int {
+func lastNonFiniteIndex(t *testing.T, values []float32) int {
 	t.Helper()
-	verdict, err := trainer.Floats{Host: h}.CheckFinite()
+	verdict, err := trainer.Floats{Host: values}.CheckFinite()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -562,20 +565,20 @@ func notFinite(t *testing.T, h []float32) int {
 	return last
 }
 
-func TestFinite(t *testing.T) {
+func TestCheckFiniteReturnsLastNonFiniteIndex(t *testing.T) {
 	for _, n := range []int{0, 1, 7, 64, 1000} {
 		h := make([]float32, n)
 		for i := range h {
 			h[i] = 1e30 // finite, but its square overflows
 		}
-		if at := notFinite(t, h); at != -1 {
+		if at := lastNonFiniteIndex(t, h); at != -1 {
 			t.Errorf("%d large values: %d is not finite", n, at)
 		}
 		for i := range h {
 			for _, bad := range []float64{math.Inf(1), math.Inf(-1), math.NaN()} {
 				was := h[i]
 				h[0], h[i] = float32(bad), float32(bad)
-				if at := notFinite(t, h); at != i {
+				if at := lastNonFiniteIndex(t, h); at != i {
 					t.Errorf("%d values with %v at 0 and %d: the last that is not finite is %d", n, bad, i, at)
 				}
 				h[0] = 1e30

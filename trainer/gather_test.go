@@ -37,7 +37,7 @@ func TestGather(t *testing.T) {
 
 // roundTripThroughGather sends value from rank 1 to rank 0 with Gather, and returns the value and error that rank 0
 // receives.
-func gatherFromSecond[T any](t *testing.T, value T) (got T, err error) {
+func roundTripThroughGather[T any](t *testing.T, value T) (got T, err error) {
 	failed := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
 		if g.Rank() == 1 {
 			trainer.Gather(ctx, g, value)
@@ -55,7 +55,7 @@ func gatherFromSecond[T any](t *testing.T, value T) (got T, err error) {
 	return got, err
 }
 
-func TestGatherLosesNothing(t *testing.T) {
+func TestGatherNeverSilentlyDropsStructFields(t *testing.T) {
 	type tally struct{ correct, rows int }
 	type inner struct{ Rows int }
 	type mixed struct {
@@ -69,7 +69,7 @@ func TestGatherLosesNothing(t *testing.T) {
 		struct{ tally }{tally{9, 10}},
 		struct{ Cause error }{errors.New("lost")},
 	} {
-		_, err := gatherFromSecond(t, value)
+		_, err := roundTripThroughGather(t, value)
 		wantError(t, err, "the value from rank 1: unexported field")
 	}
 
@@ -81,7 +81,7 @@ func TestGatherLosesNothing(t *testing.T) {
 		cache int `json:"-"`
 	}
 	sent := whole{inner{3}, mixed{Rows: 4}, time.Unix(5, 0).UTC(), big.NewInt(6), 7}
-	got, err := gatherFromSecond(t, sent)
+	got, err := roundTripThroughGather(t, sent)
 	sent.cache = 0
 	if err != nil || !reflect.DeepEqual(got, sent) {
 		t.Errorf("got %+v, want %+v: %v", got, sent, err)

@@ -17,10 +17,10 @@ import (
 
 // trainAndCaptureLog trains a model on each rank for one epoch of 48 samples, and returns the log output. Unless
 // sharded is true, all ranks read the same samples.
-func warningsOf[B any](t *testing.T, ranks, size int, sharded bool, model func() trainer.Model[B], read func(rank int, s batch.Step) (B, error)) string {
+func trainAndCaptureLog[B any](t *testing.T, ranks, batchSize int, sharded bool, model func() trainer.Model[B], read func(rank int, s batch.Step) (B, error)) string {
 	t.Helper()
-	var said bytes.Buffer
-	cfg := trainer.Config{Log: slog.New(slog.NewTextHandler(&said, nil))}
+	var logged bytes.Buffer
+	cfg := trainer.Config{Log: slog.New(slog.NewTextHandler(&logged, nil))}
 	err := local.Spawn(t.Context(), ranks, func(ctx context.Context, g *local.Group) error {
 		ddp, err := trainer.New(ctx, g, model(), new(optim.SGD), cfg)
 		if err != nil {
@@ -30,7 +30,7 @@ func warningsOf[B any](t *testing.T, ranks, size int, sharded bool, model func()
 		if sharded {
 			share.Rank, share.World = g.Rank(), g.Size()
 		}
-		for step := range (batch.Plan{Samples: share.Epoch, Size: size}).Epoch(0, 0) {
+		for step := range (batch.Plan{Samples: share.Epoch, Size: batchSize}).Epoch(0, 0) {
 			b, err := read(g.Rank(), step)
 			if err != nil {
 				return err
@@ -44,10 +44,10 @@ func warningsOf[B any](t *testing.T, ranks, size int, sharded bool, model func()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return said.String()
+	return logged.String()
 }
 
-func TestWarnsOfSameSamples(t *testing.T) {
+func TestWarnsWhenRanksReadSameSamples(t *testing.T) {
 	model := func() trainer.Model[*batch.Batch] { return &nn.Classifier{Net: nn.MLP(3, 4, 2)} }
 	for _, c := range []struct {
 		name                        string
@@ -62,7 +62,7 @@ func TestWarnsOfSameSamples(t *testing.T) {
 		{name: "own data", ranks: 2, size: 16, ownData: true},
 		{name: "alone", ranks: 1, size: 8},
 	} {
-		said := warningsOf(t, c.ranks, c.size, c.sharded, model, func(rank int, s batch.Step) (*batch.Batch, error) {
+		logged := trainAndCaptureLog(t, c.ranks, c.size, c.sharded, model, func(rank int, s batch.Step) (*batch.Batch, error) {
 			stored := batch.Step{}
 			for _, sample := range s.Samples {
 				if c.ownData {
@@ -70,7 +70,7 @@ func TestWarnsOfSameSamples(t *testing.T) {
 				}
 				stored.Samples = append(stored.Samples, sample)
 			}
-			b, err := clouds(0).Read(t.Context(), stored)
+			b, err := clusterDataset(0).Read(t.Context(), stored)
 			if err != nil {
 				return nil, err
 			}
@@ -80,37 +80,37 @@ func TestWarnsOfSameSamples(t *testing.T) {
 			}
 			return b, nil
 		})
-		if n := strings.Count(said, "the same sample indices"); n != c.warnings {
-			t.Errorf("%s: %d warnings, want %d: %s", c.name, n, c.warnings, said)
+		if n := strings.Count(logged, "the same sample indices"); n != c.warnings {
+			t.Errorf("%s: %d warnings, want %d: %s", c.name, n, c.warnings, logged)
 		}
 	}
 }
 
 // customBatch is a user-defined batch type.
-type ownBatch struct{ batch.Step }
+type customBatch struct{ batch.Step }
 
 // customBatchModel adapts linearModel to accept a customBatch.
-type ownModel struct{ *plane }
+type customBatchModel struct{ *linearModel }
 
-func (m ownModel) Step(ctx context.Context, _ ownBatch, scale float64, ready func(int)) (float64, error) {
-	return m.plane.Step(ctx, points{x: make([][3]float32, 1), y: []float32{1}}, scale, ready)
+func (m customBatchModel) Step(ctx context.Context, _ customBatch, scale float64, ready func(int)) (float64, error) {
+	return m.linearModel.Step(ctx, pointBatch{x: make([][3]float32, 1), y: []float32{1}}, scale, ready)
 }
 
-func TestWarnsOfSameSamplesInOwnBatches(t *testing.T) {
-	model := func() trainer.Model[ownBatch] { return ownModel{newPlane()} }
-	read := func(_ int, s batch.Step) (ownBatch, error) { return ownBatch{s}, nil }
+func TestDuplicateSampleWarningWithCustomBatchType(t *testing.T) {
+	model := func() trainer.Model[customBatch] { return customBatchModel{newLinearModel()} }
+	read := func(_ int, s batch.Step) (customBatch, error) { return customBatch{s}, nil }
 	for _, sharded := range []bool{false, true} {
-		if said := warningsOf(t, 2, 4, sharded, model, read); strings.Contains(said, "the same sample indices") == sharded {
-			t.Errorf("sharded %v: the log is %q", sharded, said)
+		if logged := trainAndCaptureLog(t, 2, 4, sharded, model, read); strings.Contains(logged, "the same sample indices") == sharded {
+			t.Errorf("sharded %v: the log is %q", sharded, logged)
 		}
 	}
 }
 
-func TestSaveWarnsOfPendingSteps(t *testing.T) {
+func TestSaveWarnsAboutPendingAccumulationSteps(t *testing.T) {
 	err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
-		var said bytes.Buffer
-		cfg := trainer.Config{Accumulate: 2, Log: slog.New(slog.NewTextHandler(&said, nil))}
-		ddp, err := trainer.New(ctx, g, newPlane(), new(optim.SGD), cfg)
+		var logged bytes.Buffer
+		cfg := trainer.Config{Accumulate: 2, Log: slog.New(slog.NewTextHandler(&logged, nil))}
+		ddp, err := trainer.New(ctx, g, newLinearModel(), new(optim.SGD), cfg)
 		if err != nil {
 			return err
 		}
@@ -118,10 +118,10 @@ func TestSaveWarnsOfPendingSteps(t *testing.T) {
 			if _, err := ddp.Save(); err != nil {
 				return err
 			}
-			if n := strings.Count(said.String(), "pending"); n != want {
+			if n := strings.Count(logged.String(), "pending"); n != want {
 				t.Errorf("rank %d after %d steps: %d warnings, want %d", g.Rank(), step, n, want)
 			}
-			if _, err := ddp.Step(ctx, points{x: make([][3]float32, 1), y: []float32{1}}); err != nil {
+			if _, err := ddp.Step(ctx, pointBatch{x: make([][3]float32, 1), y: []float32{1}}); err != nil {
 				return err
 			}
 		}

@@ -20,11 +20,11 @@ import (
 )
 
 // clusterDataset is a synthetic dataset with 3 features and 2 classes. Its value is the number of samples.
-type clouds int
+type clusterDataset int
 
-func (n clouds) Len() int { return int(n) }
+func (n clusterDataset) Len() int { return int(n) }
 
-func (clouds) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func (clusterDataset) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	var features []float32
 	var labels []int64
 	for _, sample := range step.Samples {
@@ -38,14 +38,14 @@ func (clouds) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 
 // inputSumLayer is a custom layer that accumulates the sum of its inputs in a buffer, even if the buffer is marked as
 // frozen.
-type tracker struct{ sum trainer.Param }
+type inputSumLayer struct{ sum trainer.Param }
 
-func (l *tracker) Params() []*trainer.Param                           { return []*trainer.Param{&l.sum} }
-func (*tracker) Init(*rand.Rand)                                      {}
-func (*tracker) Gradient(nn.Matrix)                                   {}
-func (*tracker) Backward(_ *nn.Pass, dy nn.Matrix) (nn.Matrix, error) { return dy, nil }
+func (l *inputSumLayer) Params() []*trainer.Param                           { return []*trainer.Param{&l.sum} }
+func (*inputSumLayer) Init(*rand.Rand)                                      {}
+func (*inputSumLayer) Gradient(nn.Matrix)                                   {}
+func (*inputSumLayer) Backward(_ *nn.Pass, dy nn.Matrix) (nn.Matrix, error) { return dy, nil }
 
-func (l *tracker) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
+func (l *inputSumLayer) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
 	for _, v := range x.Data {
 		if p.Train {
 			l.sum.Value.Host[0] += v
@@ -57,21 +57,21 @@ func (l *tracker) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
 // These are the user mistakes that a trainingProgram can make. Each value is a substring of the expected error.
 const (
 	noMistake       = ""
-	ownSchedule     = "learning rate mismatch"
+	perRankSchedule = "learning rate mismatch"
 	sharedOptimizer = "multiple ranks share the same optimizer"
 	frozenBuffer    = "tracker.sum; these parameters were modified although their Role is Frozen"
 )
 
 // trainingProgram describes a randomly generated, multi-stage training run.
-type program struct {
+type trainingProgram struct {
 	ranks   int
 	samples int
 	sync    bool // whether to use SyncBatchNorm
 	mistake string
-	stages  []programStage
+	stages  []trainingStage
 }
 
-type programStage struct {
+type trainingStage struct {
 	order      sampler.Distributed
 	accumulate int
 	dropLast   bool
@@ -80,11 +80,11 @@ type programStage struct {
 	newHead    bool
 }
 
-func randomProgram(r *rand.Rand) program {
-	p := program{ranks: 2 + r.IntN(3), samples: 25 + r.IntN(40), sync: r.IntN(2) == 0}
-	p.mistake = []string{noMistake, noMistake, ownSchedule, ownSchedule, sharedOptimizer, frozenBuffer}[r.IntN(6)]
+func randomTrainingProgram(r *rand.Rand) trainingProgram {
+	p := trainingProgram{ranks: 2 + r.IntN(3), samples: 25 + r.IntN(40), sync: r.IntN(2) == 0}
+	p.mistake = []string{noMistake, noMistake, perRankSchedule, perRankSchedule, sharedOptimizer, frozenBuffer}[r.IntN(6)]
 	for range 1 + r.IntN(3) {
-		s := programStage{accumulate: 1 + r.IntN(3), dropLast: r.IntN(2) == 0, adam: r.IntN(2) == 0, newHead: r.IntN(3) == 0}
+		s := trainingStage{accumulate: 1 + r.IntN(3), dropLast: r.IntN(2) == 0, adam: r.IntN(2) == 0, newHead: r.IntN(3) == 0}
 		s.order = sampler.Distributed{
 			Order:  sampler.Shuffled(p.samples),
 			Seed:   r.Uint64(),
@@ -102,7 +102,7 @@ func randomProgram(r *rand.Rand) program {
 // snapshot maps parameter names to copies of their values.
 type snapshot map[string][]float32
 
-func snapshotOf(m loop.Model) snapshot {
+func takeSnapshot(m loop.Model) snapshot {
 	s := snapshot{}
 	for _, p := range m.Params() {
 		s[p.Name] = slices.Clone(p.Value.Host)
@@ -111,14 +111,14 @@ func snapshotOf(m loop.Model) snapshot {
 }
 
 // run trains all stages and returns snapshots of the model, indexed by rank and then by update.
-func (p program) run(ctx context.Context) (history [][]snapshot, err error) {
+func (p trainingProgram) run(ctx context.Context) (history [][]snapshot, err error) {
 	history = make([][]snapshot, p.ranks)
 	shared := &optim.SGD{Momentum: 0.9}
 	err = local.Spawn(ctx, p.ranks, func(ctx context.Context, g *local.Group) error {
 		model := &nn.Classifier{Net: []nn.Layer{
 			&nn.Linear{Name: "body", In: 3, Out: 5},
 			&nn.BatchNorm{Name: "norm", Channels: 5},
-			&tracker{trainer.Param{Name: "tracker.sum", Role: trainer.Buffer}},
+			&inputSumLayer{trainer.Param{Name: "tracker.sum", Role: trainer.Buffer}},
 			&nn.Linear{Name: "head", In: 5, Out: 2},
 		}}
 		if p.sync {
@@ -130,8 +130,8 @@ func (p program) run(ctx context.Context) (history [][]snapshot, err error) {
 			}
 			stays := p.setRoles(model, s)
 			run := loop.Run{
-				Data: clouds(p.samples), Order: s.order, DropLast: s.dropLast, Epochs: 2, Model: model,
-				Optimizer: p.optimizer(s, g),
+				Data: clusterDataset(p.samples), Order: s.order, DropLast: s.dropLast, Epochs: 2, Model: model,
+				Optimizer: p.newOptimizer(s, g),
 				DDP:       trainer.Config{Accumulate: s.accumulate, KeepWeights: true},
 				Log:       slog.New(slog.DiscardHandler),
 			}
@@ -142,7 +142,7 @@ func (p program) run(ctx context.Context) (history [][]snapshot, err error) {
 				if !step.Updated {
 					return nil
 				}
-				now := snapshotOf(model)
+				now := takeSnapshot(model)
 				history[g.Rank()] = append(history[g.Rank()], now)
 				for name, values := range stays {
 					if !slices.Equal(now[name], values) {
@@ -162,7 +162,7 @@ func (p program) run(ctx context.Context) (history [][]snapshot, err error) {
 
 // setRoles freezes the layers listed in s, including their buffers. It returns a snapshot of the frozen weights and
 // biases that are already initialized.
-func (p program) setRoles(model loop.Model, s programStage) snapshot {
+func (p trainingProgram) setRoles(model loop.Model, s trainingStage) snapshot {
 	stays := snapshot{}
 	for _, param := range model.Params() {
 		layer, kind, _ := strings.Cut(param.Name, ".")
@@ -182,10 +182,10 @@ func (p program) setRoles(model loop.Model, s programStage) snapshot {
 	return stays
 }
 
-func (p program) optimizer(s programStage, g trainer.Group) trainer.Optimizer {
+func (p trainingProgram) newOptimizer(s trainingStage, g trainer.Group) trainer.Optimizer {
 	s.order.Rank, s.order.World = g.Rank(), g.Size()
 	steps := s.order.Steps()
-	if p.mistake == ownSchedule {
+	if p.mistake == perRankSchedule {
 		steps = s.order.Batches().Steps()
 	}
 	if s.adam {
@@ -196,11 +196,11 @@ func (p program) optimizer(s programStage, g trainer.Group) trainer.Optimizer {
 
 // Randomly generated training runs, with and without user mistakes, must either keep the parameters and buffers
 // identical on all ranks after every update, or fail with an error that names the cause.
-func TestRanksStayEqualOrFail(t *testing.T) {
+func TestRanksNeverDivergeSilently(t *testing.T) {
 	const oneRow = "norm" // BatchNorm can't train on a single row
 	outcomes := map[string]int{}
 	for seed := range uint64(300) {
-		p := randomProgram(rand.New(rand.NewPCG(seed, 1)))
+		p := randomTrainingProgram(rand.New(rand.NewPCG(seed, 1)))
 		history, err := p.run(t.Context())
 		for rank, updates := range history {
 			for i := range min(len(updates), len(history[0])) {
@@ -213,7 +213,7 @@ func TestRanksStayEqualOrFail(t *testing.T) {
 			}
 		}
 		switch {
-		case err == nil && (p.mistake == noMistake || p.mistake == ownSchedule):
+		case err == nil && (p.mistake == noMistake || p.mistake == perRankSchedule):
 			outcomes[noMistake]++
 		case err != nil && p.mistake != noMistake && strings.Contains(err.Error(), p.mistake):
 			outcomes[p.mistake]++
@@ -224,7 +224,7 @@ func TestRanksStayEqualOrFail(t *testing.T) {
 		}
 	}
 	t.Log(outcomes)
-	for _, outcome := range []string{noMistake, ownSchedule, sharedOptimizer, frozenBuffer} {
+	for _, outcome := range []string{noMistake, perRankSchedule, sharedOptimizer, frozenBuffer} {
 		if outcomes[outcome] == 0 {
 			t.Errorf("no program has the outcome %q: %v", outcome, outcomes)
 		}

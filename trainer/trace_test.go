@@ -7,10 +7,10 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/tracetest"
 )
 
-func TestAllReducesInATrace(t *testing.T) {
+func TestAllReducesAppearInExecutionTrace(t *testing.T) {
 	const steps, ranks, buckets = 5, 2, 3
 	got := map[string]int{}
-	for _, edge := range tracetest.Regions(t, func() { run(t, steps, [][]int{{0, 6, 12}}) }) {
+	for _, edge := range tracetest.Regions(t, func() { trainWithSplits(t, steps, [][]int{{0, 6, 12}}) }) {
 		got[edge]++
 	}
 	want := map[string]int{"+shardfeed.all-reduce": steps * ranks * buckets, "-shardfeed.all-reduce": steps * ranks * buckets}

@@ -15,12 +15,12 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-func newLog() (*slog.Logger, *bytes.Buffer) {
+func newBufferLogger() (*slog.Logger, *bytes.Buffer) {
 	text := new(bytes.Buffer)
 	return slog.New(slog.NewTextHandler(text, nil)), text
 }
 
-func pretrained() []trainer.Tensor {
+func pretrainedTensors() []trainer.Tensor {
 	return []trainer.Tensor{
 		{Name: "bias", Data: []float32{4}},
 		{Name: "optimizer.exp_avg.bias", Data: []float32{9}},
@@ -31,109 +31,109 @@ func pretrained() []trainer.Tensor {
 
 // trainStage wraps m in a new DDP and trains it on one rank. It returns the parameter values from before the first
 // update.
-func stage(t *testing.T, m *plane, opt trainer.Optimizer, cfg trainer.Config, updates int) (first []float32) {
+func trainStage(t *testing.T, m *linearModel, opt trainer.Optimizer, cfg trainer.Config, updates int) (initial []float32) {
 	t.Helper()
 	err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
-		d, err := trainer.New[points](ctx, g, m, opt, cfg)
+		d, err := trainer.New[pointBatch](ctx, g, m, opt, cfg)
 		if err != nil {
 			return err
 		}
-		first = valuesOf(m)
-		return steps(ctx, d, updates)
+		initial = paramValues(m)
+		return runSteps(ctx, d, updates)
 	}).Wait()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return first
+	return initial
 }
 
 // Once weights are loaded, later calls to New don't reinitialize the model, even without KeepWeights.
-func TestLoad(t *testing.T) {
-	m := newPlane()
-	tensors := pretrained()
+func TestNewKeepsLoadedWeights(t *testing.T) {
+	m := newLinearModel()
+	tensors := pretrainedTensors()
 	if err := trainer.Load(m, tensors); err != nil {
 		t.Fatal(err)
 	}
 	clear(tensors[2].Data) // Load must have made a copy
 	want := []float32{1, 2, 3, 4}
-	if got := valuesOf(m); !slices.Equal(got, want) {
+	if got := paramValues(m); !slices.Equal(got, want) {
 		t.Errorf("the model has %v, want %v", got, want)
 	}
-	log, text := newLog()
+	log, text := newBufferLogger()
 	for range 2 {
-		if first := stage(t, m, new(optim.SGD), trainer.Config{Log: log}, 3); !slices.Equal(first, want) {
+		if first := trainStage(t, m, new(optim.SGD), trainer.Config{Log: log}, 3); !slices.Equal(first, want) {
 			t.Errorf("a stage starts from %v, want %v", first, want)
 		}
-		want = valuesOf(m)
+		want = paramValues(m)
 	}
 	if text.Len() > 0 {
 		t.Errorf("unexpected log output: %s", text)
 	}
 }
 
-func TestLoadExcept(t *testing.T) {
-	drawn := stage(t, newPlane(), new(optim.SGD), trainer.Config{Seed: 5}, 0)
-	tensors := pretrained()
+func TestLoadSkipsExcludedLayers(t *testing.T) {
+	drawn := trainStage(t, newLinearModel(), new(optim.SGD), trainer.Config{Seed: 5}, 0)
+	tensors := pretrainedTensors()
 	tensors[3] = trainer.Tensor{Name: "second.weight", Shape: []int{2}, Data: []float32{7, 7}}
 	tensors = append(tensors, trainer.Tensor{Name: "second.bias", Data: []float32{7}})
 
-	m := newPlane()
+	m := newLinearModel()
 	if err := trainer.Load(m, tensors, "second"); err != nil {
 		t.Fatal(err)
 	}
 	if n := m.params[1].Value.Len(); n != 0 {
 		t.Errorf("a layer that was left out has %d values", n)
 	}
-	if first, want := stage(t, m, new(optim.SGD), trainer.Config{Seed: 5}, 0), []float32{1, 2, drawn[2], 4}; !slices.Equal(first, want) {
+	if first, want := trainStage(t, m, new(optim.SGD), trainer.Config{Seed: 5}, 0), []float32{1, 2, drawn[2], 4}; !slices.Equal(first, want) {
 		t.Errorf("training starts from %v, want %v", first, want)
 	}
 
 	// A second Load fills in the layer that the first Load excluded.
-	m = newPlane()
+	m = newLinearModel()
 	if err := trainer.Load(m, tensors, "second."); err != nil {
 		t.Fatal(err)
 	}
-	if err := trainer.Load(m, pretrained()[3:], "first", "bias"); err != nil || !slices.Equal(valuesOf(m), []float32{1, 2, 3, 4}) {
-		t.Errorf("after two files the model has %v: %v", valuesOf(m), err)
+	if err := trainer.Load(m, pretrainedTensors()[3:], "first", "bias"); err != nil || !slices.Equal(paramValues(m), []float32{1, 2, 3, 4}) {
+		t.Errorf("after two files the model has %v: %v", paramValues(m), err)
 	}
 }
 
 // Calling Load after New is equivalent to calling it before, just as PyTorch allows load_state_dict after wrapping a
 // model in DistributedDataParallel.
 func TestLoadAfterNew(t *testing.T) {
-	before := newPlane()
-	if err := trainer.Load(before, pretrained()); err != nil {
+	before := newLinearModel()
+	if err := trainer.Load(before, pretrainedTensors()); err != nil {
 		t.Fatal(err)
 	}
-	stage(t, before, new(momentum), trainer.Config{}, 2)
-	var after *plane
-	got := on(t, 1, trainer.Config{}, func(_ int, m *plane) { after = m }, func(ctx context.Context, d *ddp, _ *local.Group) error {
-		if err := trainer.Load(after, pretrained()); err != nil {
+	trainStage(t, before, new(momentumOptimizer), trainer.Config{}, 2)
+	var after *linearModel
+	got := runOnRanks(t, 1, trainer.Config{}, func(_ int, m *linearModel) { after = m }, func(ctx context.Context, d *ddp, _ *local.Group) error {
+		if err := trainer.Load(after, pretrainedTensors()); err != nil {
 			return err
 		}
-		return steps(ctx, d, 2)
+		return runSteps(ctx, d, 2)
 	})
-	if !slices.Equal(got, valuesOf(before)) {
-		t.Errorf("with Load after New the values are %v, and before it %v", got, valuesOf(before))
+	if !slices.Equal(got, paramValues(before)) {
+		t.Errorf("with Load after New the values are %v, and before it %v", got, paramValues(before))
 	}
 }
 
-func TestLoadWithoutTheCounterOfBatchNorm(t *testing.T) {
-	m := newPlane()
+func TestLoadAllowsMissingBatchNormCounter(t *testing.T) {
+	m := newLinearModel()
 	m.params = append(m.params, &trainer.Param{Name: "bn.num_batches_tracked", Role: trainer.Buffer})
-	if err := trainer.Load(m, pretrained()); err != nil || len(valuesOf(m)) != 5 {
-		t.Errorf("after Load: got values %v and error %v, want 5 values", valuesOf(m), err)
+	if err := trainer.Load(m, pretrainedTensors()); err != nil || len(paramValues(m)) != 5 {
+		t.Errorf("after Load: got values %v and error %v, want 5 values", paramValues(m), err)
 	}
 }
 
-func TestLoadRefuses(t *testing.T) {
-	all := pretrained()
+func TestLoadRejectsMismatchedTensors(t *testing.T) {
+	all := pretrainedTensors()
 	for want, c := range map[string]struct {
 		tensors []trainer.Tensor
 		except  []string
 	}{
-		"unexpected tensors: third.weight":                                  {append(pretrained(), trainer.Tensor{Name: "third.weight"}), nil},
-		"duplicate tensors: bias":                                           {append(pretrained(), all[0]), nil},
+		"unexpected tensors: third.weight":                                  {append(pretrainedTensors(), trainer.Tensor{Name: "third.weight"}), nil},
+		"duplicate tensors: bias":                                           {append(pretrainedTensors(), all[0]), nil},
 		"missing tensors: bias;":                                            {all[1:], nil},
 		"missing tensors: first.weight, second.weight, bias;":               {nil, nil},
 		"second.weight (got 1 values with shape [1 1], expected shape [1])": {append(all[:3:3], trainer.Tensor{Name: "second.weight", Shape: []int{1, 1}, Data: []float32{3}}), nil},
@@ -141,48 +141,48 @@ func TestLoadRefuses(t *testing.T) {
 		"not found in the model or the tensors: secon;":                     {all, []string{"secon"}},
 		"all of them were excluded":                                         {all, []string{"first", "second", "bias"}},
 	} {
-		m := newPlane()
-		before := stage(t, m, new(optim.SGD), trainer.Config{}, 0)
+		m := newLinearModel()
+		before := trainStage(t, m, new(optim.SGD), trainer.Config{}, 0)
 		wantError(t, trainer.Load(m, c.tensors, c.except...), want)
-		if !slices.Equal(valuesOf(m), before) {
+		if !slices.Equal(paramValues(m), before) {
 			t.Errorf("%s: the model has changed", want)
 		}
 	}
 }
 
-func TestKeepWeights(t *testing.T) {
-	log, text := newLog()
-	m := newPlane()
+func TestKeepWeightsPreventsReinitialization(t *testing.T) {
+	log, text := newBufferLogger()
+	m := newLinearModel()
 	m.params[0].Role = trainer.Frozen
-	m.around = leaving(0)
-	drawn := stage(t, m, new(optim.SGD), trainer.Config{Log: log}, 3)
-	want := valuesOf(m)
+	m.reportGradients = reportAllExcept(0)
+	drawn := trainStage(t, m, new(optim.SGD), trainer.Config{Log: log}, 3)
+	want := paramValues(m)
 
 	// Changing the roles moves the values in memory. Replacing the bias simulates adding a new head.
 	m.params[0].Role = trainer.Trained
 	m.params[1].Role = trainer.Frozen
 	m.params[2] = &trainer.Param{Name: "bias"}
-	m.around = leaving(1)
+	m.reportGradients = reportAllExcept(1)
 	want[3] = drawn[3]
-	if first := stage(t, m, new(optim.SGD), trainer.Config{Log: log, KeepWeights: true}, 3); !slices.Equal(first, want) || text.Len() > 0 {
+	if first := trainStage(t, m, new(optim.SGD), trainer.Config{Log: log, KeepWeights: true}, 3); !slices.Equal(first, want) || text.Len() > 0 {
 		t.Errorf("the second stage starts from %v, want %v: %s", first, want, text)
 	}
 	if n := m.params[1].Grad.Len(); n != 0 {
 		t.Errorf("a frozen parameter has %d gradients", n)
 	}
 
-	if first := stage(t, m, new(optim.SGD), trainer.Config{Log: log}, 1); !slices.Equal(first, drawn) || !strings.Contains(text.String(), "KeepWeights") {
+	if first := trainStage(t, m, new(optim.SGD), trainer.Config{Log: log}, 1); !slices.Equal(first, drawn) || !strings.Contains(text.String(), "KeepWeights") {
 		t.Errorf("without KeepWeights a stage starts from %v, want %v and a warning: %s", first, drawn, text)
 	}
 }
 
 // An optimizer that is reused for a new training stage discards its momentum, which may belong to different
 // parameters. Momentum that was explicitly restored for the new stage is kept.
-func TestOptimizerOfAnEarlierStage(t *testing.T) {
+func TestReusedOptimizerResetsMomentum(t *testing.T) {
 	result := func(opt trainer.Optimizer) []float32 {
-		m := newPlane()
-		stage(t, m, opt, trainer.Config{}, 3)
-		return valuesOf(m)
+		m := newLinearModel()
+		trainStage(t, m, opt, trainer.Config{}, 3)
+		return paramValues(m)
 	}
 	opt := &optim.SGD{LR: optim.Constant(0.1), Momentum: 0.9}
 	fresh := result(opt)
@@ -199,23 +199,23 @@ func TestOptimizerOfAnEarlierStage(t *testing.T) {
 
 // A restarted program restores its completed first training stage from a checkpoint. The later stages must then
 // produce the same weights as an uninterrupted run.
-func TestStageAfterARestoredStage(t *testing.T) {
-	log, text := newLog()
+func TestMultiStageResumeMatchesUninterruptedRun(t *testing.T) {
+	log, text := newBufferLogger()
 	var saved []trainer.Tensor
 	var results [][]float32
 	for _, restarted := range []bool{false, true} {
-		m := newPlane()
+		m := newLinearModel()
 		opt := &optim.SGD{LR: optim.Constant(0.1), Momentum: 0.9}
 		err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
 			m.params[0].Role = trainer.Frozen
-			m.around = leaving(0)
-			first, err := trainer.New[points](ctx, g, m, opt, trainer.Config{})
+			m.reportGradients = reportAllExcept(0)
+			first, err := trainer.New[pointBatch](ctx, g, m, opt, trainer.Config{})
 			if err != nil {
 				return err
 			}
 			if restarted {
 				err = first.Restore(ctx, 3, saved)
-			} else if err = steps(ctx, first, 3); err == nil {
+			} else if err = runSteps(ctx, first, 3); err == nil {
 				saved, err = first.Save()
 			}
 			if err != nil {
@@ -223,8 +223,8 @@ func TestStageAfterARestoredStage(t *testing.T) {
 			}
 
 			m.params[0].Role = trainer.Trained
-			m.around = nil
-			second, err := trainer.New[points](ctx, g, m, opt, trainer.Config{Log: log})
+			m.reportGradients = nil
+			second, err := trainer.New[pointBatch](ctx, g, m, opt, trainer.Config{Log: log})
 			if err == nil {
 				err = second.Restore(ctx, 0, saved[:3]) // only the weights, without the optimizer state
 			}
@@ -232,9 +232,9 @@ func TestStageAfterARestoredStage(t *testing.T) {
 				return err
 			}
 			// A model that is never trained may share the optimizer.
-			teacher, err := trainer.New[points](ctx, g, newPlane(), opt, trainer.Config{})
+			teacher, err := trainer.New[pointBatch](ctx, g, newLinearModel(), opt, trainer.Config{})
 			if err == nil {
-				err = steps(ctx, second, 3)
+				err = runSteps(ctx, second, 3)
 			}
 			if err != nil {
 				return err
@@ -242,7 +242,7 @@ func TestStageAfterARestoredStage(t *testing.T) {
 			if tensors, err := teacher.Save(); err != nil || len(tensors) != 3 {
 				return fmt.Errorf("the teacher has saved %d tensors: %w", len(tensors), err)
 			}
-			third, err := trainer.New[points](ctx, g, m, opt, trainer.Config{KeepWeights: true})
+			third, err := trainer.New[pointBatch](ctx, g, m, opt, trainer.Config{KeepWeights: true})
 			if err == nil && restarted {
 				var tensors []trainer.Tensor
 				if tensors, err = third.Save(); err == nil {
@@ -252,24 +252,24 @@ func TestStageAfterARestoredStage(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			return steps(ctx, third, 3)
+			return runSteps(ctx, third, 3)
 		}).Wait()
 		if err != nil {
 			t.Fatal(err)
 		}
-		results = append(results, valuesOf(m))
+		results = append(results, paramValues(m))
 	}
 	if !slices.Equal(results[0], results[1]) || text.Len() > 0 {
 		t.Errorf("uninterrupted and restarted runs = %v with log %q, want equal values and no log output", results, text)
 	}
 }
 
-func TestRestoredMomentaStayInTheirStage(t *testing.T) {
+func TestRestoredMomentumDoesNotLeakIntoNextStage(t *testing.T) {
 	opt := &optim.SGD{LR: optim.Constant(0.1), Momentum: 0.9}
 	err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
-		d, err := trainer.New[points](ctx, g, newPlane(), opt, trainer.Config{})
+		d, err := trainer.New[pointBatch](ctx, g, newLinearModel(), opt, trainer.Config{})
 		if err == nil {
-			err = steps(ctx, d, 3)
+			err = runSteps(ctx, d, 3)
 		}
 		tensors, _ := d.Save()
 		return errors.Join(err, d.Restore(ctx, 3, tensors))
@@ -277,10 +277,10 @@ func TestRestoredMomentaStayInTheirStage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	used, fresh := newPlane(), newPlane()
-	stage(t, used, opt, trainer.Config{}, 2)
-	stage(t, fresh, &optim.SGD{LR: optim.Constant(0.1), Momentum: 0.9}, trainer.Config{}, 2)
-	if !slices.Equal(valuesOf(used), valuesOf(fresh)) {
-		t.Errorf("a used optimizer gives %v, a new one %v", valuesOf(used), valuesOf(fresh))
+	used, fresh := newLinearModel(), newLinearModel()
+	trainStage(t, used, opt, trainer.Config{}, 2)
+	trainStage(t, fresh, &optim.SGD{LR: optim.Constant(0.1), Momentum: 0.9}, trainer.Config{}, 2)
+	if !slices.Equal(paramValues(used), paramValues(fresh)) {
+		t.Errorf("a used optimizer gives %v, a new one %v", paramValues(used), paramValues(fresh))
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // Every test in the repository must be run by at least one step of ".ci/run --all". This catches tests that are added
 // in a new module or directory, or behind a new build tag.
-func TestEveryTestIsInSomeStep(t *testing.T) {
+func TestCIRunsEveryTest(t *testing.T) {
 	t.Chdir("../..")
 	files, err := takeSnapshot()
 	if err != nil {
@@ -27,14 +27,14 @@ func TestEveryTestIsInSomeStep(t *testing.T) {
 	for _, each := range parts {
 		each.addSteps(p)
 	}
-	for _, test := range testsInNoStep(t, files, p.steps) {
+	for _, test := range findUnselectedTests(t, files, p.steps) {
 		t.Errorf("neither .ci/run nor .ci/run --all runs %s; move the test to a folder that a step runs, add a step in .ci/gate, or remove its skip", test)
 	}
 }
 
-func TestTestsInNoStepAreFound(t *testing.T) {
+func TestFindUnselectedTests(t *testing.T) {
 	const test = "package p\nfunc TestGPU(t *testing.T) {}\nfunc TestOther(t *testing.T) {}\n"
-	newClone(t, map[string]string{
+	newTestRepo(t, map[string]string{
 		"go.mod":                        "module example",
 		"a/a_test.go":                   test,
 		"a/cuda_test.go":                "//go:build cuda\n\n" + test,
@@ -55,7 +55,7 @@ func TestTestsInNoStepAreFound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := testsInNoStep(t, files, []step{
+	got := findUnselectedTests(t, files, []step{
 		{command: "go test ./..."},
 		{command: "go test -tags cuda -race -run GPU ./a"},
 		{command: "go -C listed test ./..."},
@@ -85,11 +85,11 @@ var (
 
 // findUnselectedTests returns the Go test functions and Python test files that none of the CI steps run, and the
 // files that skip a test unconditionally.
-func testsInNoStep(t *testing.T, files snapshot, steps []step) (tests []string) {
+func findUnselectedTests(t *testing.T, files snapshot, steps []step) (tests []string) {
 	var selections []goSelection
 	var pythonFiles []string
 	for _, s := range steps {
-		if selection, ok := parseGoTest(s.command); ok {
+		if selection, ok := parseGoTestCommand(s.command); ok {
 			selections = append(selections, selection)
 		}
 		if strings.Contains(s.command, "-m pytest") && !strings.Contains(s.command, withoutNightlyTests) {
@@ -134,7 +134,7 @@ type goSelection struct {
 	build    build.Context
 }
 
-func parseGoTest(command string) (s goSelection, ok bool) {
+func parseGoTestCommand(command string) (s goSelection, ok bool) {
 	match := goTestCommand.FindStringSubmatch(command)
 	if match == nil {
 		return s, false
@@ -164,7 +164,7 @@ func parseGoTest(command string) (s goSelection, ok bool) {
 // selects reports whether the "go test" command runs the named test function in file.
 func (s goSelection) selects(files snapshot, file, test string) bool {
 	dir := path.Dir(file)
-	if moduleOf(files, dir) != s.module || !s.run.MatchString(test) {
+	if findModuleRoot(files, dir) != s.module || !s.run.MatchString(test) {
 		return false
 	}
 	hasPackage := slices.ContainsFunc(s.packages, func(pattern string) bool {
@@ -185,7 +185,7 @@ func (s goSelection) selects(files snapshot, file, test string) bool {
 }
 
 // findModuleRoot returns the nearest directory at or above dir that contains a go.mod file.
-func moduleOf(files snapshot, dir string) string {
+func findModuleRoot(files snapshot, dir string) string {
 	for ; dir != "."; dir = path.Dir(dir) {
 		if _, ok := files[path.Join(dir, "go.mod")]; ok {
 			break

@@ -14,28 +14,28 @@ import (
 
 // A testRepo is a temporary Git repository in which a test runs CI steps. The steps append their names to the file
 // $TRACE, so that the test can check which of them ran.
-type clone struct {
+type testRepo struct {
 	*testing.T
-	outside string // directory outside the repository, for files that are not step inputs
-	ci      bool
-	ctx     context.Context
+	externalDir string // directory outside the repository, for files that are not step inputs
+	ci          bool
+	ctx         context.Context
 }
 
-func newClone(t *testing.T, files map[string]string) *clone {
-	c := &clone{T: t, outside: t.TempDir(), ctx: t.Context()}
+func newTestRepo(t *testing.T, files map[string]string) *testRepo {
+	c := &testRepo{T: t, externalDir: t.TempDir(), ctx: t.Context()}
 	t.Chdir(t.TempDir())
-	t.Setenv("TRACE", filepath.Join(c.outside, "trace"))
+	t.Setenv("TRACE", filepath.Join(c.externalDir, "trace"))
 	if _, err := commandOutput("git", "init", "-q"); err != nil {
 		t.Skip("it needs git:", err)
 	}
-	c.write(".gitignore", "__pycache__/\n")
+	c.writeFile(".gitignore", "__pycache__/\n")
 	for name, text := range files {
-		c.write(name, text)
+		c.writeFile(name, text)
 	}
 	return c
 }
 
-func (c *clone) write(name, text string) {
+func (c *testRepo) writeFile(name, text string) {
 	c.Helper()
 	if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
 		c.Fatal(err)
@@ -47,7 +47,7 @@ func (c *clone) write(name, text string) {
 
 // checkSteps runs the CI steps in order and returns the output. It fails the test unless the overall result equals
 // wantPassed and the names written to $TRACE, sorted and joined by spaces, equal wantTrace.
-func (c *clone) check(wantPassed bool, wantTrace string, steps ...step) string {
+func (c *testRepo) checkSteps(wantPassed bool, wantTrace string, steps ...step) string {
 	c.Helper()
 	return c.checkRun(wantPassed, wantTrace, func(g *gate) {
 		for _, s := range steps {
@@ -57,18 +57,18 @@ func (c *clone) check(wantPassed bool, wantTrace string, steps ...step) string {
 }
 
 // checkRun is like checkSteps, but takes a function that runs the steps.
-func (c *clone) checkRun(wantPassed bool, wantTrace string, run func(*gate)) string {
+func (c *testRepo) checkRun(wantPassed bool, wantTrace string, run func(*gate)) string {
 	c.Helper()
-	c.write(os.Getenv("TRACE"), "")
+	c.writeFile(os.Getenv("TRACE"), "")
 	var out strings.Builder
 	g := &gate{
 		ctx:                c.ctx,
 		out:                &out,
-		logDir:             filepath.Join(c.outside, "logs"),
-		recordDir:          filepath.Join(c.outside, "green"),
+		logDir:             filepath.Join(c.externalDir, "logs"),
+		recordDir:          filepath.Join(c.externalDir, "green"),
 		isCI:               c.ci,
 		started:            time.Now(),
-		fingerprintMachine: newMachineFingerprinter(filepath.Join(c.outside, "python"), c.outside),
+		fingerprintMachine: newMachineFingerprinter(filepath.Join(c.externalDir, "python"), c.externalDir),
 	}
 	if err := g.open(); err != nil {
 		c.Fatal(err)
@@ -82,7 +82,7 @@ func (c *clone) checkRun(wantPassed bool, wantTrace string, run func(*gate)) str
 	return out.String()
 }
 
-func (c *clone) contains(text string, parts ...string) {
+func (c *testRepo) checkContains(text string, parts ...string) {
 	c.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
@@ -93,113 +93,113 @@ func (c *clone) contains(text string, parts ...string) {
 
 // newTracedStep returns a CI step that appends its name to $TRACE and then runs command. Its inputs are the files
 // that match "<name>.*".
-func traced(name, command string, needs ...string) step {
+func newTracedStep(name, command string, needs ...string) step {
 	inputs := func(file string) bool { return strings.HasPrefix(file, name+".") }
 	return step{name: name, command: "echo " + name + ` >>"$TRACE"; ` + command, needs: needs, inputs: inputs}
 }
 
-func TestGoesOnAfterAFailure(t *testing.T) {
-	c := newClone(t, map[string]string{"a.txt": "the reason"})
-	steps := []step{traced("a", "cat a.txt; grep -q mended a.txt"), traced("b", "true", "a"), traced("c", "echo kept")}
-	out := c.check(false, "a c", steps...)
+func TestIndependentStepsRunAfterFailure(t *testing.T) {
+	c := newTestRepo(t, map[string]string{"a.txt": "the reason"})
+	steps := []step{newTracedStep("a", "cat a.txt; grep -q mended a.txt"), newTracedStep("b", "true", "a"), newTracedStep("c", "echo kept")}
+	out := c.checkSteps(false, "a c", steps...)
 	_, failed, _ := strings.Cut(out, "] failed:\n")
-	c.contains(out, "the output of a:\nthe reason")
-	c.contains(failed, "a: exit status 1", "logs/a.log", "b: not run, because it needs a")
-	c.contains(readLog(filepath.Join(c.outside, "logs/c.log")), "kept")
+	c.checkContains(out, "the output of a:\nthe reason")
+	c.checkContains(failed, "a: exit status 1", "logs/a.log", "b: not run, because it needs a")
+	c.checkContains(readLog(filepath.Join(c.externalDir, "logs/c.log")), "kept")
 
-	c.check(false, "a", steps...)
-	c.write("a.txt", "mended")
-	c.contains(c.check(true, "a b", steps...), "c: skipped, since it was green", "failed: nothing")
+	c.checkSteps(false, "a", steps...)
+	c.writeFile("a.txt", "mended")
+	c.checkContains(c.checkSteps(true, "a b", steps...), "c: skipped, since it was green", "failed: nothing")
 }
 
-func TestAnInnerCommandFailsItsStep(t *testing.T) {
-	c := newClone(t, nil)
+func TestStepFailsIfAnyShellCommandFails(t *testing.T) {
+	c := newTestRepo(t, nil)
 	for _, command := range []string{"false; true", "false | cat", "f() { false; true; }; f", "echo $UNSET_IN_THIS_TEST", "kill -KILL $$"} {
-		c.check(false, "a", traced("a", command))
+		c.checkSteps(false, "a", newTracedStep("a", command))
 	}
 }
 
-func TestRunsAgainAfterAChange(t *testing.T) {
-	c := newClone(t, map[string]string{"a.txt": "1"})
+func TestStepRerunsWhenInputsChange(t *testing.T) {
+	c := newTestRepo(t, map[string]string{"a.txt": "1"})
 	tools, corpus := t.TempDir(), t.TempDir()
 	t.Setenv("PATH", os.Getenv("PATH")+":"+tools)
-	a := traced("a", "echo 'SKIPPED a part: no tool'")
-	c.check(true, "a", a)
+	a := newTracedStep("a", "echo 'SKIPPED a part: no tool'")
+	c.checkSteps(true, "a", a)
 	for name, change := range map[string]func(){
-		"content":  func() { c.write("a.txt", "2") },
-		"new file": func() { c.write("a.new", "") },
+		"content":  func() { c.writeFile("a.txt", "2") },
+		"new file": func() { c.writeFile("a.new", "") },
 		"mode":     func() { os.Chmod("a.txt", 0o600) },
 		"command":  func() { a.command += "; true" },
 		"variable": func() { t.Setenv("SHARDFEED_CHAINS", "3:4") },
-		"tool":     func() { c.write(filepath.Join(tools, "versitygw"), "") },
-		"model":    func() { c.write(filepath.Join(c.outside, "numpy/3.9/numpy.whl"), "") },
+		"tool":     func() { c.writeFile(filepath.Join(tools, "versitygw"), "") },
+		"model":    func() { c.writeFile(filepath.Join(c.externalDir, "numpy/3.9/numpy.whl"), "") },
 	} {
 		t.Log(name)
 		change()
-		c.check(true, "a", a)
-		c.contains(c.check(true, "", a), "skipped, and why:\na part: no tool")
+		c.checkSteps(true, "a", a)
+		c.checkContains(c.checkSteps(true, "", a), "skipped, and why:\na part: no tool")
 	}
 	t.Setenv("SHARDFEED_CORPUS", corpus)
-	c.check(true, "a", a)
-	c.write(filepath.Join(corpus, "parquet/valid/new"), "")
-	c.check(true, "a", a)
+	c.checkSteps(true, "a", a)
+	c.writeFile(filepath.Join(corpus, "parquet/valid/new"), "")
+	c.checkSteps(true, "a", a)
 
-	c.write("b.txt", "no input")
+	c.writeFile("b.txt", "no input")
 	t.Setenv("OLDPWD", "/elsewhere")
-	c.check(true, "", a)
+	c.checkSteps(true, "", a)
 }
 
-func TestAnEditDuringAStepLeavesNoRecord(t *testing.T) {
-	c := newClone(t, map[string]string{"a.txt": "1\n"})
-	undone := traced("a", "echo 2 >a.txt; echo 1 >a.txt")
+func TestResultIsNotCachedIfInputChangesDuringRun(t *testing.T) {
+	c := newTestRepo(t, map[string]string{"a.txt": "1\n"})
+	undone := newTracedStep("a", "echo 2 >a.txt; echo 1 >a.txt")
 	if err := os.Chtimes("a.txt", time.Time{}, time.Unix(1, 0)); err != nil {
 		t.Fatal(err)
 	}
-	c.check(true, "a", undone)
-	c.check(true, "a", undone)
+	c.checkSteps(true, "a", undone)
+	c.checkSteps(true, "a", undone)
 
 	// The first step simulates a user who edits the file during the run.
-	c.check(true, "a", step{name: "editor", command: "echo 2 >a.txt"}, traced("a", "grep 2 a.txt"))
-	c.write("a.txt", "1\n")
-	c.check(false, "a", traced("a", "grep 2 a.txt"))
+	c.checkSteps(true, "a", step{name: "editor", command: "echo 2 >a.txt"}, newTracedStep("a", "grep 2 a.txt"))
+	c.writeFile("a.txt", "1\n")
+	c.checkSteps(false, "a", newTracedStep("a", "grep 2 a.txt"))
 }
 
-func TestCIRunsAllSteps(t *testing.T) {
-	c := newClone(t, nil)
-	flaky := traced("a", `test ! -e "$TRACE.fail"`)
+func TestCIIgnoresCachedResults(t *testing.T) {
+	c := newTestRepo(t, nil)
+	flaky := newTracedStep("a", `test ! -e "$TRACE.fail"`)
 	c.ci = true
-	c.check(true, "a", flaky)
-	c.check(true, "a", flaky)
+	c.checkSteps(true, "a", flaky)
+	c.checkSteps(true, "a", flaky)
 	c.ci = false
-	c.check(true, "", flaky)
+	c.checkSteps(true, "", flaky)
 
-	c.write(os.Getenv("TRACE")+".fail", "")
+	c.writeFile(os.Getenv("TRACE")+".fail", "")
 	c.ci = true
-	c.check(false, "a", flaky)
+	c.checkSteps(false, "a", flaky)
 	c.ci = false
-	c.check(false, "a", flaky)
+	c.checkSteps(false, "a", flaky)
 }
 
 func TestOptionalStepsAreRequiredInCI(t *testing.T) {
-	c := newClone(t, nil)
+	c := newTestRepo(t, nil)
 	install := step{name: "install", command: "false", optional: "the tests of S3"}
-	c.contains(c.check(true, "", install, traced("s3", "true", "install")), "the tests of S3: install has failed")
+	c.checkContains(c.checkSteps(true, "", install, newTracedStep("s3", "true", "install")), "the tests of S3: install has failed")
 	c.ci = true
-	c.check(false, "", install)
+	c.checkSteps(false, "", install)
 }
 
-func TestWithoutGitAllStepsRun(t *testing.T) {
-	c := newClone(t, nil)
-	t.Setenv("GIT_DIR", filepath.Join(c.outside, "none"))
-	c.check(true, "a", traced("a", "true"))
-	c.check(true, "a", traced("a", "true"))
+func TestResultsAreNotCachedWithoutGit(t *testing.T) {
+	c := newTestRepo(t, nil)
+	t.Setenv("GIT_DIR", filepath.Join(c.externalDir, "none"))
+	c.checkSteps(true, "a", newTracedStep("a", "true"))
+	c.checkSteps(true, "a", newTracedStep("a", "true"))
 }
 
-func TestAnInterruptLeavesNoProcess(t *testing.T) {
+func TestInterruptKillsAllChildProcesses(t *testing.T) {
 	if !commandSucceeds("command -v setsid && test -e /proc/$$/task/$$/children") {
 		t.Skip("it needs setsid and /proc")
 	}
-	c := newClone(t, nil)
+	c := newTestRepo(t, nil)
 	pipe := os.Getenv("TRACE") + ".pipe"
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 		t.Fatal(err)
@@ -219,8 +219,8 @@ func TestAnInterruptLeavesNoProcess(t *testing.T) {
 		}
 		ended <- err
 	}()
-	stubborn := traced("a", `exec >"$TRACE.pipe"; trap '' INT; sleep 100 & setsid sh -c 'echo; sleep 100' & wait`)
-	c.contains(c.check(false, "a", stubborn, traced("b", "true")), "a: interrupted", "all later steps: not run")
+	stubborn := newTracedStep("a", `exec >"$TRACE.pipe"; trap '' INT; sleep 100 & setsid sh -c 'echo; sleep 100' & wait`)
+	c.checkContains(c.checkSteps(false, "a", stubborn, newTracedStep("b", "true")), "a: interrupted", "all later steps: not run")
 	select {
 	case err := <-ended:
 		if err != nil {

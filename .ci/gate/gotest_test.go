@@ -9,7 +9,7 @@ import (
 
 // goTestSource returns the source of a Go test that appends its package name to the file $TRACE and then executes
 // code. The trace file is outside the module, so it does not affect Go's test cache.
-func goTestFile(name, imports, code string) string {
+func goTestSource(name, imports, code string) string {
 	return fmt.Sprintf(`package %s
 import ("os"; "testing"; %s)
 func Test(t *testing.T) {
@@ -19,11 +19,11 @@ func Test(t *testing.T) {
 }`, name, imports, code)
 }
 
-func TestGoRunsOnlyPackagesThatAreNotGreen(t *testing.T) {
-	c := newClone(t, map[string]string{
+func TestOnlyChangedOrFailedGoPackagesAreRerun(t *testing.T) {
+	c := newTestRepo(t, map[string]string{
 		"go.mod":      "module " + module + "\ngo 1.26\n",
-		"a/a_test.go": goTestFile("a", "", `t.Skip("no tool")`),
-		"b/b_test.go": goTestFile("b", `"os/exec"`, `if exec.Command("sh", "../script.sh").Run() != nil { t.Error("the script fails") }`),
+		"a/a_test.go": goTestSource("a", "", `t.Skip("no tool")`),
+		"b/b_test.go": goTestSource("b", `"os/exec"`, `if exec.Command("sh", "../script.sh").Run() != nil { t.Error("the script fails") }`),
 		"script.sh":   "true",
 	})
 	tools := t.TempDir()
@@ -33,22 +33,22 @@ func TestGoRunsOnlyPackagesThatAreNotGreen(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := cachedGoTest("go", "go test -vet=off", "./...", packages)
-	c.contains(c.check(true, "a b", s), "ok  \t"+module+"/a\t")
+	c.checkContains(c.checkSteps(true, "a b", s), "ok  \t"+module+"/a\t")
 
-	c.write("README.md", "no test reads this")
-	c.contains(c.check(true, "", s), "(cached)", "a Test: a_test.go:6: no tool")
+	c.writeFile("README.md", "no test reads this")
+	c.checkContains(c.checkSteps(true, "", s), "(cached)", "a Test: a_test.go:6: no tool")
 
-	c.write("script.sh", "false") // Go's test cache does not notice this change
-	c.contains(c.check(false, "b", s), "the script fails")
-	c.check(false, "b", s)
+	c.writeFile("script.sh", "false") // Go's test cache does not notice this change
+	c.checkContains(c.checkSteps(false, "b", s), "the script fails")
+	c.checkSteps(false, "b", s)
 
-	c.write("script.sh", "exit 0")
-	c.check(true, "b", s)
-	c.write(tools+"/versitygw", "")
-	c.check(true, "a b", s)
+	c.writeFile("script.sh", "exit 0")
+	c.checkSteps(true, "b", s)
+	c.writeFile(tools+"/versitygw", "")
+	c.checkSteps(true, "a b", s)
 }
 
-func TestGoInputs(t *testing.T) {
+func TestGoStepInputFiles(t *testing.T) {
 	inputs := goInputs("./pinned/cuda/... ./cmd/shardfeed")
 	for file, want := range map[string]bool{
 		"pinned/cuda/a_test.go":            true,
@@ -67,7 +67,7 @@ func TestGoInputs(t *testing.T) {
 	}
 }
 
-func TestQuickPackages(t *testing.T) {
+func TestQuickModeSelectsAffectedPackages(t *testing.T) {
 	var packages []goPackage
 	for _, name := range []string{"", "/loader", "/shards", "/shards/internal/scan", "/shards/images", "/trainer"} {
 		packages = append(packages, goPackage{ImportPath: module + name})
@@ -81,7 +81,7 @@ func TestQuickPackages(t *testing.T) {
 	}
 }
 
-func TestQuickPackagesOfStores(t *testing.T) {
+func TestQuickModeSelectsObjectStoragePackages(t *testing.T) {
 	const source = "shards/internal/source"
 	packages := []goPackage{{ImportPath: module + "/" + source}, {ImportPath: module + "/" + source + "/s3"}, {ImportPath: module + "/trainer"}}
 	want := []string{"./" + source, "./" + source + "/s3"}

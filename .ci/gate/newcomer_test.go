@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestReaches98(t *testing.T) {
+func TestAccuracyCheckRequires98Percent(t *testing.T) {
 	for summary, want := range map[string]bool{
 		"test accuracy  98.00 % of 10,000 images":  true,
 		"test accuracy  100.00 % of 10,000 images": true,
@@ -21,14 +21,14 @@ func TestReaches98(t *testing.T) {
 	}
 }
 
-func TestWhatANewcomerLacksIsTestedAgain(t *testing.T) {
+func TestSkippedTestsAreRerunInFullEnvironment(t *testing.T) {
 	const needsRoot = `t.Run("part", func(t *testing.T) { if os.Getenv("NEWCOMER") != "" { t.Skip("no root") }; f.WriteString("root ") })`
-	c := newClone(t, map[string]string{
+	c := newTestRepo(t, map[string]string{
 		"go.mod":                "module " + module + "\ngo 1.26\n",
 		"cmd/shardfeed/main.go": `package main; import "fmt"; func main() { fmt.Println("test accuracy  98.10") }`,
-		"a/a_test.go":           goTestFile("a", "", ""),
-		"b/b_test.go":           goTestFile("b", "", needsRoot),
-		"trainer/nn/nn_test.go": goTestFile("nn", "", ""),
+		"a/a_test.go":           goTestSource("a", "", ""),
+		"b/b_test.go":           goTestSource("b", "", needsRoot),
+		"trainer/nn/nn_test.go": goTestSource("nn", "", ""),
 	})
 	packages, err := listPackages()
 	if err != nil {
@@ -41,16 +41,16 @@ func TestWhatANewcomerLacksIsTestedAgain(t *testing.T) {
 		p.testREADME()
 		p.runSteps()
 	}
-	c.contains(c.checkRun(true, "a b b nn nn root", run), "skipped, and why: nothing")
-	c.contains(c.checkRun(true, "", run), "go: skipped, since it was green", "shardfeed/b\t(cached)")
+	c.checkContains(c.checkRun(true, "a b b nn nn root", run), "skipped, and why: nothing")
+	c.checkContains(c.checkRun(true, "", run), "go: skipped, since it was green", "shardfeed/b\t(cached)")
 
-	c.write("trainer/nn/nn_test.go", goTestFile("nn", "", `if os.Getenv("NEWCOMER") != "" { t.Error("no library") }`))
-	c.contains(c.checkRun(false, "nn nn", run), "FAILED go:", "go-skipped: ok")
+	c.writeFile("trainer/nn/nn_test.go", goTestSource("nn", "", `if os.Getenv("NEWCOMER") != "" { t.Error("no library") }`))
+	c.checkContains(c.checkRun(false, "nn nn", run), "FAILED go:", "go-skipped: ok")
 }
 
 // The as-newcomer script simulates a new user's machine. It must drop root privileges and hide every library that
 // install.sh installs, or CI could pass on code that fails for new users.
-func TestANewcomerHasNothingThatTheGateInstalls(t *testing.T) {
+func TestNewUserEnvironmentHidesInstalledLibraries(t *testing.T) {
 	if _, err := commandOutput("../as-newcomer", "true"); err != nil {
 		t.Skip(err)
 	}
@@ -71,12 +71,12 @@ func TestANewcomerHasNothingThatTheGateInstalls(t *testing.T) {
 	}
 }
 
-func TestPackagesThatDependOnTheUserAlsoRunAsRoot(t *testing.T) {
+func TestPrivilegeDependentTestsAlsoRunAsRoot(t *testing.T) {
 	const failsForRoot = `if os.Geteuid() >= 0 && os.Getenv("ROOT") != "" { t.Error("another message") }`
-	c := newClone(t, map[string]string{
+	c := newTestRepo(t, map[string]string{
 		"go.mod":      "module " + module + "\ngo 1.26\n",
-		"a/a_test.go": goTestFile("a", "", ""),
-		"b/b_test.go": goTestFile("b", "", failsForRoot),
+		"a/a_test.go": goTestSource("a", "", ""),
+		"b/b_test.go": goTestSource("b", "", failsForRoot),
 	})
 	packages, err := listPackages()
 	if err != nil {
@@ -89,7 +89,7 @@ func TestPackagesThatDependOnTheUserAlsoRunAsRoot(t *testing.T) {
 			p.testAsRoot()
 			p.runSteps()
 		})
-		c.contains(printed, "FAILED go-root:")
+		c.checkContains(printed, "FAILED go-root:")
 	}
 }
 
@@ -109,7 +109,7 @@ func TestContainerRootMatchesDockerDefaults(t *testing.T) {
 	}
 }
 
-func TestEntriesInTheUsersCacheFailAStep(t *testing.T) {
+func TestStepFailsIfItWritesToUserCache(t *testing.T) {
 	t.Setenv("GOCACHE", t.TempDir()) // on failure, the script clears Go's test cache
 	for command, want := range map[string]bool{
 		"true":  true,
@@ -125,7 +125,7 @@ func TestEntriesInTheUsersCacheFailAStep(t *testing.T) {
 	}
 }
 
-func TestTheREADMEsTestsRunAsBothUsers(t *testing.T) {
+func TestGoTestsRunAsRootAndNonRoot(t *testing.T) {
 	p := &plan{gate: &gate{}, asNewcomer: "newcomer ", asRoot: "root ", checkCache: "check "}
 	chosen, err := chooseParts("go")
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 )
 
 // Each part of the CI suite can be selected by name with .ci/run, and is listed in the GitHub Actions job matrix.
-func TestEveryPartRunsHereAndInTheWorkflow(t *testing.T) {
+func TestLocalCIPartsMatchGitHubWorkflow(t *testing.T) {
 	var names []string
 	for _, each := range parts {
 		names = append(names, each.name)
@@ -27,7 +27,7 @@ func TestEveryPartRunsHereAndInTheWorkflow(t *testing.T) {
 	}
 }
 
-func TestTheGateNoticesALongTestThatNoStepHasRun(t *testing.T) {
+func TestSkippedLongTestsAreReported(t *testing.T) {
 	p := &plan{gate: &gate{}}
 	check := func(want string) {
 		t.Helper()
@@ -52,15 +52,15 @@ func TestTheGateNoticesALongTestThatNoStepHasRun(t *testing.T) {
 	check("a TestHuge")
 }
 
-func TestNightlyStepsRunOnlyWithAll(t *testing.T) {
-	c := newClone(t, nil)
+func TestNightlyStepsAreSkippedByDefault(t *testing.T) {
+	c := newTestRepo(t, nil)
 	c.ci = true
 	run := func(all bool) func(*gate) {
 		return func(g *gate) {
-			p := &plan{gate: g, nightlySteps: all, steps: []step{traced("always", "true"), traced("nightly", "true").nightlyOnly()}}
+			p := &plan{gate: g, nightlySteps: all, steps: []step{newTracedStep("always", "true"), newTracedStep("nightly", "true").nightlyOnly()}}
 			p.runSteps()
 		}
 	}
-	c.contains(c.checkRun(true, "always", run(false)), "the step nightly: it runs nightly")
+	c.checkContains(c.checkRun(true, "always", run(false)), "the step nightly: it runs nightly")
 	c.checkRun(true, "always nightly", run(true))
 }

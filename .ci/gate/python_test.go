@@ -13,18 +13,18 @@ import (
 
 // pythonTestSource returns the source of a pytest test that appends name to the file $TRACE and then executes
 // statement.
-func pythonTestFile(name, statement string) string {
+func pythonTestSource(name, statement string) string {
 	return "import os, pytest\ndef test():\n    print('" + name + "', file=open(os.environ['TRACE'], 'a'))\n    " + statement + "\n"
 }
 
-func TestPytestRunsOnlyFilesThatAreNotGreen(t *testing.T) {
+func TestOnlyChangedOrFailedPythonTestsAreRerun(t *testing.T) {
 	python := shellQuote(cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3"))
 	if !commandSucceeds(python + " -c 'import pytest'") {
 		t.Skip("SHARDFEED_PYTHON may name a Python that has pytest")
 	}
-	c := newClone(t, map[string]string{
-		"python/tests/one/test_a.py":         pythonTestFile("a", "pytest.skip('no tool')"),
-		"python/tests/two/test_c_b.py":       pythonTestFile("b", "assert False"),
+	c := newTestRepo(t, map[string]string{
+		"python/tests/one/test_a.py":         pythonTestSource("a", "pytest.skip('no tool')"),
+		"python/tests/two/test_c_b.py":       pythonTestSource("b", "assert False"),
 		"python/tests/two/test_c.py":         "import missing",
 		"python/tests/three/test_skipped.py": "import pytest\npytest.importorskip('missing')",
 	})
@@ -35,37 +35,37 @@ func TestPytestRunsOnlyFilesThatAreNotGreen(t *testing.T) {
 		for _, folder := range []string{"one", "two", "three"} {
 			steps = append(steps, pytestStep(folder, command, pythonTests+folder+"/test_*.py", pythonInputs(folder)))
 		}
-		return c.check(passed, trace, steps...)
+		return c.checkSteps(passed, trace, steps...)
 	}
-	c.contains(check(false, "a b"), "in python/tests/two/test_c.py, python/tests/two/test_c_b.py,", "1 failed, 1 error in ")
+	c.checkContains(check(false, "a b"), "in python/tests/two/test_c.py, python/tests/two/test_c_b.py,", "1 failed, 1 error in ")
 
-	c.write("python/tests/two/test_c_b.py", pythonTestFile("b", "pass"))
-	c.write("python/tests/two/test_c.py", pythonTestFile("c", "pass"))
-	c.contains(check(true, "b c"), "one: skipped", "three: skipped", "2 passed in ", "no tool", "could not import 'missing'")
+	c.writeFile("python/tests/two/test_c_b.py", pythonTestSource("b", "pass"))
+	c.writeFile("python/tests/two/test_c.py", pythonTestSource("c", "pass"))
+	c.checkContains(check(true, "b c"), "one: skipped", "three: skipped", "2 passed in ", "no tool", "could not import 'missing'")
 	check(true, "")
 
 	for _, statement := range []string{"os._exit(0)", "pytest.exit('early', 0)", "raise KeyboardInterrupt"} {
-		c.write("python/tests/one/test_a.py", pythonTestFile("a", statement))
+		c.writeFile("python/tests/one/test_a.py", pythonTestSource("a", statement))
 		check(false, "a")
 	}
-	c.write("python/tests/one/test_a.py", pythonTestFile("a", "pass"))
-	c.write("python/shardfeed/new.py", "")
+	c.writeFile("python/tests/one/test_a.py", pythonTestSource("a", "pass"))
+	c.writeFile("python/shardfeed/new.py", "")
 	check(true, "a b c")
 }
 
-func TestAFileMayHaveOnlyNightlyTests(t *testing.T) {
+func TestPytestStepAllowsNightlyOnlyFiles(t *testing.T) {
 	python := shellQuote(cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3"))
 	if !commandSucceeds(python + " -c 'import pytest'") {
 		t.Skip("SHARDFEED_PYTHON may name a Python that has pytest")
 	}
-	c := newClone(t, map[string]string{"python/tests/test_a.py": "import pytest\n@pytest.mark.nightly\ndef test(): ..."})
+	c := newTestRepo(t, map[string]string{"python/tests/test_a.py": "import pytest\n@pytest.mark.nightly\ndef test(): ..."})
 	s := pytestStep("top", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 "+python+" -B -m pytest -p no:cacheprovider"+withoutNightlyTests, pythonTests+"test_*.py", nil)
-	c.check(false, "", s)
-	c.write(pythonTests+"nightly.txt", "test_a.py::test covered-by test_b.py\n")
-	c.check(true, "", s)
+	c.checkSteps(false, "", s)
+	c.writeFile(pythonTests+"nightly.txt", "test_a.py::test covered-by test_b.py\n")
+	c.checkSteps(true, "", s)
 }
 
-func TestInputsOfPythonTests(t *testing.T) {
+func TestPythonStepInputFiles(t *testing.T) {
 	for file, want := range map[string]bool{
 		"python/tests/write/test_write_rows.py":        true,
 		"python/tests/test_loader.py":                  true,
@@ -91,7 +91,7 @@ func TestInputsOfPythonTests(t *testing.T) {
 	}
 }
 
-func TestTestsOfAChange(t *testing.T) {
+func TestQuickModeSelectsChangedTestFiles(t *testing.T) {
 	t.Chdir("../..")
 	got := quickTests([]string{"README.md", pythonTests + "write/test_write_rows.py", pythonTests + "write/test_deleted.py"}, nil)
 	if len(got) != len(coreTests)+1 || !slices.Contains(got, "write/test_write_rows.py") {
@@ -104,7 +104,7 @@ func TestTestsOfAChange(t *testing.T) {
 	}
 }
 
-func TestQuickRunsTheTestsOfAChangedPackage(t *testing.T) {
+func TestQuickModeRunsTestsForChangedPackages(t *testing.T) {
 	t.Chdir("../..")
 	modules, _ := filepath.Glob("python/shardfeed/*/__init__.py")
 	for _, module := range modules {
@@ -134,7 +134,7 @@ func TestQuickRunsTheTestsOfAChangedPackage(t *testing.T) {
 	}
 }
 
-func TestNightlyListNamesTestsThatExist(t *testing.T) {
+func TestNightlyListHasNoStaleEntries(t *testing.T) {
 	t.Chdir("../../" + pythonTests)
 	list, err := os.ReadFile("nightly.txt")
 	if err != nil {
@@ -156,7 +156,7 @@ func TestNightlyListNamesTestsThatExist(t *testing.T) {
 	}
 }
 
-func TestEveryTestIsInAFolderThatRuns(t *testing.T) {
+func TestCICoversAllPythonTestDirectories(t *testing.T) {
 	t.Chdir("../..")
 	folders := pythonTestDirs()
 	err := filepath.WalkDir(pythonTests, func(file string, _ fs.DirEntry, err error) error {

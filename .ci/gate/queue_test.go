@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestTheQueueRunsPhasesInOrderAndSharedStepsSideBySide(t *testing.T) {
+func TestQueueRunsSerialAndParallelPhasesInOrder(t *testing.T) {
 	const workers = 5
 	var mu sync.Mutex
 	var order []string
@@ -35,7 +35,7 @@ func TestTheQueueRunsPhasesInOrderAndSharedStepsSideBySide(t *testing.T) {
 		steps = append(steps, noted("shared", name, phaseParallel))
 	}
 	steps = append(steps, noted("first", "f", phaseSerialFirst))
-	newClone(t, nil).checkRun(true, "", func(g *gate) { g.runQueue(steps, workers) })
+	newTestRepo(t, nil).checkRun(true, "", func(g *gate) { g.runQueue(steps, workers) })
 
 	if got, want := strings.Join(order, " "), "first shared shared shared shared shared last last"; got != want {
 		t.Errorf("the steps started in the order %q, want %q", got, want)
@@ -45,7 +45,7 @@ func TestTheQueueRunsPhasesInOrderAndSharedStepsSideBySide(t *testing.T) {
 	}
 }
 
-func TestALargeMachineRunsAllFoldersOfPythonAtOnce(t *testing.T) {
+func TestAllPythonTestDirsRunInParallelOn64Cores(t *testing.T) {
 	t.Chdir("../..")
 	if workers, folders := maxParallelSteps(64), len(pythonTestDirs()); workers < folders {
 		t.Errorf("64 cores run %d steps at a time, but Python has %d folders", workers, folders)

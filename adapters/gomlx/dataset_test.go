@@ -25,7 +25,7 @@ import (
 )
 
 // newIndexDataset returns a Dataset whose "id" column contains the index of each sample.
-func numbered(share sampler.Distributed) *gomlx.Dataset {
+func newIndexDataset(dist sampler.Distributed) *gomlx.Dataset {
 	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		var ids []float32
 		var classes, tokens []int32
@@ -38,11 +38,11 @@ func numbered(share sampler.Distributed) *gomlx.Dataset {
 		}
 		return batch.From(step, batch.Values("id", ids), batch.Values("class", classes), batch.Values("tokens", tokens, 3), batch.Ragged("text", texts))
 	}
-	return &gomlx.Dataset{Epoch: loader.New(share.Batches(), read, loader.Config{}).Epoch, Inputs: []string{"id"}, Labels: []string{"id"}}
+	return &gomlx.Dataset{Epoch: loader.New(dist.Batches(), read, loader.Config{}).Epoch, Inputs: []string{"id"}, Labels: []string{"id"}}
 }
 
 // readInputs calls d.Iter once and returns the concatenated inputs of at most n batches.
-func take(t *testing.T, d *gomlx.Dataset, n int) (ids []float32) {
+func readInputs(t *testing.T, d *gomlx.Dataset, n int) (ids []float32) {
 	t.Helper()
 	for b, err := range d.Iter() {
 		if err != nil {
@@ -56,51 +56,51 @@ func take(t *testing.T, d *gomlx.Dataset, n int) (ids []float32) {
 	return ids
 }
 
-var threeSteps = sampler.Distributed{Order: sampler.Shuffled(12), Global: 4}
+var threeStepSampler = sampler.Distributed{Order: sampler.Shuffled(12), Global: 4}
 
 // expectedIDs returns the sample indices that threeStepSampler yields in its first numEpochs epochs.
-func epochs(n int) (ids []float32) {
-	for epoch := range n {
-		for sample := range threeSteps.Epoch(epoch, 0) {
+func expectedIDs(numEpochs int) (ids []float32) {
+	for epoch := range numEpochs {
+		for sample := range threeStepSampler.Epoch(epoch, 0) {
 			ids = append(ids, float32(sample))
 		}
 	}
 	return ids
 }
 
-func TestEachIterHasItsOwnEpoch(t *testing.T) {
-	d, all := numbered(threeSteps), epochs(3)
+func TestEachIterCallStartsNewEpoch(t *testing.T) {
+	d, all := newIndexDataset(threeStepSampler), expectedIDs(3)
 	d.Skip = 1
-	got := slices.Concat(take(t, d, 9), take(t, d, 1), take(t, d, 9))
+	got := slices.Concat(readInputs(t, d, 9), readInputs(t, d, 1), readInputs(t, d, 9))
 	if want := slices.Concat(all[4:16], all[24:]); !slices.Equal(got, want) || d.Next != 3 {
 		t.Errorf("%v and then epoch %d, want %v and 3", got, d.Next, want)
 	}
 }
 
-func TestEndlessGoesOnAndResumes(t *testing.T) {
+func TestEndlessDatasetResumesFromAnyStep(t *testing.T) {
 	for stop := 1; stop < 9; stop++ {
-		first, resumed := numbered(threeSteps), numbered(threeSteps)
+		first, resumed := newIndexDataset(threeStepSampler), newIndexDataset(threeStepSampler)
 		first.Endless, resumed.Endless = true, true
 		if _, ok := first.Last(); ok {
 			t.Fatal("there is a last step before the first")
 		}
-		head := take(t, first, stop)
+		head := readInputs(t, first, stop)
 		step, _ := first.Last()
-		at, err := threeSteps.Resume(threeSteps.Cursor(step.Epoch, step.Index+1))
+		at, err := threeStepSampler.Resume(threeStepSampler.Cursor(step.Epoch, step.Index+1))
 		if err != nil {
 			t.Fatal(err)
 		}
 		resumed.Next, resumed.Skip = at.Epoch, at.Step
 		for _, d := range []*gomlx.Dataset{first, resumed} {
-			if got := slices.Concat(head, take(t, d, 9-stop)); !slices.Equal(got, epochs(3)) {
-				t.Errorf("with a stop after %d steps: %v, want %v", stop, got, epochs(3))
+			if got := slices.Concat(head, readInputs(t, d, 9-stop)); !slices.Equal(got, expectedIDs(3)) {
+				t.Errorf("with a stop after %d steps: %v, want %v", stop, got, expectedIDs(3))
 			}
 		}
 	}
 }
 
 func TestRunStepsAcrossEpochs(t *testing.T) {
-	d := numbered(threeSteps)
+	d := newIndexDataset(threeStepSampler)
 	d.Endless, d.LabelAxis = true, true
 	linear := func(scope *model.Scope, _ any, inputs []*Node) []*Node {
 		return []*Node{layers.Dense(scope, InsertAxes(inputs[0], -1), true, 1)}
@@ -119,12 +119,12 @@ func TestRunStepsAcrossEpochs(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if !slices.Equal(trained, epochs(3)) {
-		t.Errorf("trained on %v, want %v", trained, epochs(3))
+	if !slices.Equal(trained, expectedIDs(3)) {
+		t.Errorf("trained on %v, want %v", trained, expectedIDs(3))
 	}
 }
 
-func TestShapesOfLabels(t *testing.T) {
+func TestLabelAndMaskShapes(t *testing.T) {
 	for _, c := range []struct {
 		labels     []string
 		axis, mask bool
@@ -136,7 +136,7 @@ func TestShapesOfLabels(t *testing.T) {
 		{[]string{"tokens"}, false, true, "[[4 3] [4]]"},
 		{[]string{"tokens"}, true, true, "[[4 3 1] [4 3]]"},
 	} {
-		d := numbered(threeSteps)
+		d := newIndexDataset(threeStepSampler)
 		d.Labels, d.LabelAxis, d.Mask = c.labels, c.axis, c.mask
 		for b, err := range d.Iter() {
 			if err != nil {
@@ -156,7 +156,7 @@ func TestShapesOfLabels(t *testing.T) {
 func TestMaskCountsEachSampleOnce(t *testing.T) {
 	rows, tokens := 0, 0
 	for rank := range 3 {
-		d := numbered(sampler.Distributed{Order: sampler.Shuffled(100), Global: 12, Rank: rank, World: 3})
+		d := newIndexDataset(sampler.Distributed{Order: sampler.Shuffled(100), Global: 12, Rank: rank, World: 3})
 		d.Labels, d.LabelAxis, d.Mask = []string{"tokens"}, true, true
 		for b, err := range d.Iter() {
 			if err != nil {
@@ -175,7 +175,7 @@ func TestMaskCountsEachSampleOnce(t *testing.T) {
 
 // The mask excludes padding rows from each GoMLX loss function. In this test, rank 1 reads samples 1 and 3, followed
 // by sample 0 as padding.
-func TestLossesLeaveOutPadding(t *testing.T) {
+func TestLossesExcludePadding(t *testing.T) {
 	zero := func(_ *model.Scope, _ any, inputs []*Node) []*Node {
 		return []*Node{ZerosLike(InsertAxes(inputs[0], -1))}
 	}
@@ -201,7 +201,7 @@ func TestLossesLeaveOutPadding(t *testing.T) {
 		{"class", 2, id, loss.BinaryCrossentropyLogits, (math.Log1p(math.Exp(-1)) + math.Log1p(math.Exp(-3))) / 2},
 		{"class", 0, idAndZero, loss.SparseCategoricalCrossEntropyLogits, (math.Log1p(math.E) + math.Log1p(math.Exp(3))) / 2},
 	} {
-		d := numbered(sampler.Distributed{Order: sampler.Sequential(5), Global: 6, Rank: 1, World: 2})
+		d := newIndexDataset(sampler.Distributed{Order: sampler.Sequential(5), Global: 6, Rank: 1, World: 2})
 		d.Labels, d.LabelAxis, d.Mask, d.MaskAxes = []string{c.label}, true, true, c.axes
 		metrics, err := train.NewTrainer(compute.MustNew(), model.NewStore(), c.model, c.loss, optimizer.Adam().Done(), nil, nil).Eval(d)
 		if err != nil {
@@ -215,9 +215,9 @@ func TestLossesLeaveOutPadding(t *testing.T) {
 
 // When Mask is set, a batch that contains only padding is skipped. In this test, rank 1 reads samples 1 and 3, and
 // then a batch with only sample 0 as padding.
-func TestBatchOfOnlyPaddingIsLeftOut(t *testing.T) {
-	d := numbered(sampler.Distributed{Order: sampler.Sequential(5), Global: 4, Rank: 1, World: 2})
-	if got := take(t, d, 9); !slices.Equal(got, []float32{1, 3, 0}) {
+func TestPaddingOnlyBatchIsSkipped(t *testing.T) {
+	d := newIndexDataset(sampler.Distributed{Order: sampler.Sequential(5), Global: 4, Rank: 1, World: 2})
+	if got := readInputs(t, d, 9); !slices.Equal(got, []float32{1, 3, 0}) {
 		t.Errorf("without Mask: %v, want all rows", got)
 	}
 	d.Labels, d.LabelAxis, d.Mask = []string{"class"}, true, true
@@ -234,12 +234,12 @@ func TestBatchOfOnlyPaddingIsLeftOut(t *testing.T) {
 		t.Errorf("the accuracy is %v, want 0.5", got)
 	}
 	d.Endless = true
-	if got := slices.Concat(take(t, d, 1), take(t, d, 2)); !slices.Equal(got, []float32{1, 3, 1, 3, 1, 3}) {
+	if got := slices.Concat(readInputs(t, d, 1), readInputs(t, d, 2)); !slices.Equal(got, []float32{1, 3, 1, 3, 1, 3}) {
 		t.Errorf("with Endless: %v, want 1 and 3 three times", got)
 	}
 }
 
-func TestErrors(t *testing.T) {
+func TestIterReportsInvalidConfiguration(t *testing.T) {
 	for want, change := range map[string]func(*gomlx.Dataset){
 		`column "idd" not found; the available columns are [id float32`: func(d *gomlx.Dataset) { d.Inputs = []string{"idd"} },
 		`column "clas" not found`:                       func(d *gomlx.Dataset) { d.Labels = []string{"clas"} },
@@ -250,14 +250,14 @@ func TestErrors(t *testing.T) {
 		"Skip -1":                                       func(d *gomlx.Dataset) { d.Skip = -1 },
 		"require at least one column in Dataset.Labels": func(d *gomlx.Dataset) { d.Labels, d.Mask = nil, true },
 		"is empty or has too few": func(d *gomlx.Dataset) { // this rank receives only padding
-			d.Epoch = numbered(sampler.Distributed{Order: sampler.Sequential(1), Global: 2, Rank: 1, World: 2}).Epoch
+			d.Epoch = newIndexDataset(sampler.Distributed{Order: sampler.Sequential(1), Global: 2, Rank: 1, World: 2}).Epoch
 			d.Endless, d.Mask = true, true
 		},
 		"epoch 0 has no batches": func(d *gomlx.Dataset) {
-			d.Epoch, d.Endless = numbered(sampler.Distributed{Order: sampler.Sequential(0), Global: 4}).Epoch, true
+			d.Epoch, d.Endless = newIndexDataset(sampler.Distributed{Order: sampler.Sequential(0), Global: 4}).Epoch, true
 		},
 	} {
-		d := numbered(threeSteps)
+		d := newIndexDataset(threeStepSampler)
 		change(d)
 		var errs []error
 		for _, err := range d.Iter() {
@@ -269,7 +269,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-func TestABatchWithoutRowsIsSkipped(t *testing.T) {
+func TestEmptyBatchIsSkipped(t *testing.T) {
 	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		ids := []float32{float32(step.Index)}
 		if step.Index == 1 {
@@ -279,7 +279,7 @@ func TestABatchWithoutRowsIsSkipped(t *testing.T) {
 	}
 	plan := sampler.Distributed{Order: sampler.Sequential(4), Global: 1}.Batches()
 	d := &gomlx.Dataset{Epoch: loader.New(plan, read, loader.Config{}).Epoch, Inputs: []string{"id"}, Endless: true}
-	if got := take(t, d, 2); !slices.Equal(got, []float32{0, 2}) || d.Skip != 3 {
+	if got := readInputs(t, d, 2); !slices.Equal(got, []float32{0, 2}) || d.Skip != 3 {
 		t.Errorf("got %v and Skip %d, want [0 2] and 3", got, d.Skip)
 	}
 }

@@ -21,7 +21,7 @@ import (
 )
 
 // readPairs returns a batch in which each row is a pair of numbers, labeled with their sum.
-func read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func readPairs(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	var pairs, sums []float32
 	for _, n := range step.Samples {
 		x, y := float32(n%10)/10, float32(n/10)/10
@@ -35,7 +35,7 @@ func Example() {
 	plan := sampler.Distributed{Order: sampler.Shuffled(100), Global: 8}.Batches()
 	plan.DropLast = true
 	data := &gomlx.Dataset{
-		Epoch:  loader.New(plan, read, loader.Config{}).Epoch,
+		Epoch:  loader.New(plan, readPairs, loader.Config{}).Epoch,
 		Inputs: []string{"pair"}, Labels: []string{"sum"},
 	}
 	linear := func(scope *model.Scope, _ any, inputs []*Node) []*Node {

@@ -40,10 +40,10 @@ func Example_mnist() {
 	check(err)
 	defer os.RemoveAll(dir)
 
-	trainDigits(trainSet, dir, 200)
-	trainer := trainDigits(trainSet, dir, 350)
+	trainMNIST(trainSet, dir, 200)
+	trainer := trainMNIST(trainSet, dir, 350)
 
-	metrics, err := trainer.Eval(digits(testSet, sampler.Distributed{Order: sampler.Sequential(testSet.Count()), Global: 1000}))
+	metrics, err := trainer.Eval(newMNISTDataset(testSet, sampler.Distributed{Order: sampler.Sequential(testSet.Count()), Global: 1000}))
 	check(err)
 	accuracy := metrics[len(metrics)-1].Value().(float32)
 	log.Println("accuracy:", accuracy)
@@ -56,19 +56,19 @@ func Example_mnist() {
 
 // trainMNIST resumes from the checkpoint in dir, if there is one, trains for the given number of steps, and saves a
 // new checkpoint.
-func trainDigits(set *GoMNIST.Set, dir string, steps int) *train.Trainer {
+func trainMNIST(set *GoMNIST.Set, dir string, steps int) *train.Trainer {
 	store := model.NewStore()
 	store.SetParam(model.ParamInitialSeed, int64(1))
 	checkpoints, err := checkpoint.Build(store).Dir(dir).Done()
 	check(err)
 
-	share := sampler.Distributed{Order: sampler.Shuffled(set.Count()), Global: 100}
-	data := digits(set, share)
+	dist := sampler.Distributed{Order: sampler.Shuffled(set.Count()), Global: 100}
+	data := newMNISTDataset(set, dist)
 	data.Endless = true
 	if saved, ok := store.GetParam("/cursor"); ok {
 		var cursor sampler.Cursor
 		check(json.Unmarshal([]byte(saved.(string)), &cursor))
-		cursor, err = share.Resume(cursor)
+		cursor, err = dist.Resume(cursor)
 		check(err)
 		data.Next, data.Skip = cursor.Epoch, cursor.Step
 	}
@@ -82,7 +82,7 @@ func trainDigits(set *GoMNIST.Set, dir string, steps int) *train.Trainer {
 	fmt.Printf(" to epoch %d, step %d\n", data.Next, data.Skip)
 
 	last, _ := data.Last()
-	cursor, err := json.Marshal(share.Cursor(last.Epoch, last.Index+1)) // with a pipeline, call Cursor(last)
+	cursor, err := json.Marshal(dist.Cursor(last.Epoch, last.Index+1)) // with a pipeline, call Cursor(last)
 	check(err)
 	store.SetParam("/cursor", string(cursor))
 	check(checkpoints.Save())
@@ -90,7 +90,7 @@ func trainDigits(set *GoMNIST.Set, dir string, steps int) *train.Trainer {
 }
 
 // newMNISTDataset returns a Dataset that yields the images and labels in set, in the order chosen by the sampler.
-func digits(set *GoMNIST.Set, share sampler.Distributed) *gomlx.Dataset {
+func newMNISTDataset(set *GoMNIST.Set, dist sampler.Distributed) *gomlx.Dataset {
 	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		var pixels []uint8
 		var classes []int32
@@ -101,7 +101,7 @@ func digits(set *GoMNIST.Set, share sampler.Distributed) *gomlx.Dataset {
 		return batch.From(step, batch.Values("image", pixels, 28*28), batch.Values("label", classes))
 	}
 	return &gomlx.Dataset{
-		Epoch:     loader.New(share.Batches(), read, loader.Config{}).Epoch,
+		Epoch:     loader.New(dist.Batches(), read, loader.Config{}).Epoch,
 		Inputs:    []string{"image"},
 		Labels:    []string{"label"},
 		LabelAxis: true,

@@ -23,11 +23,11 @@ import (
 
 // reviewDataset is a synthetic dataset of texts that are 1 to 128 tokens long. Each occurrence of token 1 lowers the
 // text's score, and each occurrence of token 2 raises it.
-type reviews struct{}
+type reviewDataset struct{}
 
-func (reviews) Len() int { return 128 }
+func (reviewDataset) Len() int { return 128 }
 
-func (reviews) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func (reviewDataset) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	var texts [][]int32
 	var scores []float32
 	for _, n := range step.Samples {
@@ -39,9 +39,9 @@ func (reviews) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 
 // trainOnReviews trains a bag-of-words model for 500 steps with the given Options.PadMultiple, and returns the final
 // loss.
-func trainOnReviews(t *testing.T, multiple int) (float32, error) {
-	padding := shards.Options{Pad: map[string]float64{"tokens": 0}, PadMultiple: multiple}
-	p, err := pipeline.Own("reviews", reviews{}).Open(t.Context(), pipeline.Config{BatchSize: 4, Options: padding})
+func trainOnReviews(t *testing.T, padMultiple int) (float32, error) {
+	padding := shards.Options{Pad: map[string]float64{"tokens": 0}, PadMultiple: padMultiple}
+	p, err := pipeline.Own("reviews", reviewDataset{}).Open(t.Context(), pipeline.Config{BatchSize: 4, Options: padding})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -33,24 +33,24 @@ const (
 
 // A dataset describes how to generate and open test data in one file format.
 type dataset struct {
-	name    string
-	write   func(t *testing.T, dir string)
-	pattern string // glob for the files to open, or "" for the whole directory
-	options shards.Options
-	late    string // a file that is read near the end of a sequential epoch
-	eager   bool   // whether opening decodes all rows, as it does for small files
+	name     string
+	write    func(t *testing.T, dir string)
+	pattern  string // glob for the files to open, or "" for the whole directory
+	options  shards.Options
+	lateFile string // a file that is read near the end of a sequential epoch
+	eager    bool   // whether opening decodes all rows, as it does for small files
 }
 
 var (
-	photos      = dataset{name: "images", write: writePhotos, late: "3/251.jpg"}
-	arrowFiles  = dataset{name: "arrow", write: writeArrow, late: "40.arrow"}
-	ownShards   = dataset{name: "shards", write: writeShards, late: "part-00040.arrow"}
-	parquetData = dataset{name: "parquet", write: writeParquet, late: "40.parquet", eager: true}
-	indexed     = dataset{name: "indexed", write: writeIndexed, late: "40.parquet", pattern: "data.index"}
-	tokens      = dataset{name: "tokens", write: writeTokens, late: "40.bin", pattern: "*.bin", options: shards.Options{TokenType: batch.Uint16}}
+	imageFiles     = dataset{name: "images", write: writeJPEGImages, lateFile: "3/251.jpg"}
+	arrowFiles     = dataset{name: "arrow", write: writeArrow, lateFile: "40.arrow"}
+	shardFiles     = dataset{name: "shards", write: writeShards, lateFile: "part-00040.arrow"}
+	parquetData    = dataset{name: "parquet", write: writeParquet, lateFile: "40.parquet", eager: true}
+	indexedParquet = dataset{name: "indexed", write: writeIndexedParquet, lateFile: "40.parquet", pattern: "data.index"}
+	tokens         = dataset{name: "tokens", write: writeTokenFiles, lateFile: "40.bin", pattern: "*.bin", options: shards.Options{TokenType: batch.Uint16}}
 )
 
-func (d dataset) create(t *testing.T) string {
+func (d dataset) writeToTempDir(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), "data")
 	d.write(t, dir)
 	files, _ := filepath.Glob(dir + "/*")
@@ -61,7 +61,7 @@ func (d dataset) create(t *testing.T) string {
 	return dir
 }
 
-func noise(seed, size int) []byte {
+func randomBytes(seed, size int) []byte {
 	data := make([]byte, size)
 	rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)}).Read(data)
 	return data
@@ -72,17 +72,17 @@ func writeFile(t *testing.T, name string, data []byte) {
 	must(t, os.WriteFile(name, data, 0o666))
 }
 
-func writePhotos(t *testing.T, dir string) {
+func writeJPEGImages(t *testing.T, dir string) {
 	for i := range 256 {
 		var file bytes.Buffer
-		must(t, jpeg.Encode(&file, &image.Gray{Pix: noise(i, 16*16), Stride: 16, Rect: image.Rect(0, 0, 16, 16)}, nil))
+		must(t, jpeg.Encode(&file, &image.Gray{Pix: randomBytes(i, 16*16), Stride: 16, Rect: image.Rect(0, 0, 16, 16)}, nil))
 		writeFile(t, fmt.Sprintf("%s/%d/%03d.jpg", dir, i%4, i), file.Bytes())
 	}
 }
 
-func writeTokens(t *testing.T, dir string) {
+func writeTokenFiles(t *testing.T, dir string) {
 	for i := range tableFiles {
-		writeFile(t, fmt.Sprintf("%s/%02d.bin", dir, i), noise(i, fileRows*rowBytes))
+		writeFile(t, fmt.Sprintf("%s/%02d.bin", dir, i), randomBytes(i, fileRows*rowBytes))
 	}
 }
 
@@ -90,7 +90,7 @@ func writeShards(t *testing.T, dir string) {
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: fileRows})
 	must(t, err)
 	for i := range tableFiles {
-		must(t, w.Write(batch.Values("x", noise(i, fileRows*rowBytes), rowBytes)))
+		must(t, w.Write(batch.Values("x", randomBytes(i, fileRows*rowBytes), rowBytes)))
 	}
 	must(t, w.Close())
 }
@@ -101,7 +101,7 @@ func writeArrow(t *testing.T, dir string) {
 	builder := array.NewRecordBuilder(memory.DefaultAllocator, schema)
 	for i := range tableFiles {
 		for row := range fileRows {
-			builder.Field(0).(*array.BinaryBuilder).Append(noise(i*fileRows+row, rowBytes-row%8))
+			builder.Field(0).(*array.BinaryBuilder).Append(randomBytes(i*fileRows+row, rowBytes-row%8))
 		}
 		var file bytes.Buffer
 		w := ipc.NewWriter(&file, ipc.WithSchema(schema))
@@ -113,7 +113,7 @@ func writeArrow(t *testing.T, dir string) {
 
 // writeIndexedParquet writes Parquet files and an index for them. The index makes shardfeed decode the files on
 // demand, as it does for large files.
-func writeIndexed(t *testing.T, dir string) {
+func writeIndexedParquet(t *testing.T, dir string) {
 	files := filepath.Join(dir, "*.parquet")
 	writeParquet(t, dir)
 	_, err := shards.WriteIndex(files, filepath.Join(dir, "data.index"), shards.IndexOptions{Options: shards.Options{Cache: t.TempDir()}})
@@ -124,7 +124,7 @@ func writeParquet(t *testing.T, dir string) {
 	for i := range tableFiles {
 		rows := make([]struct{ X []byte }, fileRows)
 		for row := range rows {
-			rows[row].X = noise(i*fileRows+row, rowBytes/4)
+			rows[row].X = randomBytes(i*fileRows+row, rowBytes/4)
 		}
 		var file bytes.Buffer
 		must(t, parquet.Write(&file, rows))

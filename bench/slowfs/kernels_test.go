@@ -19,11 +19,11 @@ import (
 // subprocess because the filter cannot be removed.
 func TestOlderKernels(t *testing.T) {
 	const variable = "SLOWFS_TEST_ERRNO"
-	v := mount(t, sparseTokens.create(t), 50*time.Millisecond)
+	v := mount(t, sparseTokens.writeToTempDir(t), 50*time.Millisecond)
 	errno, err := strconv.Atoi(os.Getenv(variable))
 	if err != nil {
 		for _, errno := range []syscall.Errno{0, syscall.EINVAL} {
-			cmd := self("reader", "-test.run=^TestOlderKernels$")
+			cmd := testBinaryCommand("reader", "-test.run=^TestOlderKernels$")
 			cmd.Env = append(cmd.Env, fmt.Sprintf("%s=%d", variable, errno))
 			if out, err := cmd.CombinedOutput(); err != nil {
 				t.Errorf("with the result %d: %v\n%s", errno, err, out)
@@ -47,7 +47,7 @@ func TestOlderKernels(t *testing.T) {
 	if _, _, err := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_TSYNC, uintptr(unsafe.Pointer(&program))); err != 0 {
 		t.Fatal(err)
 	}
-	if got := readsOfRows(t, v, "shuffled").MostInFlight; got < 24 {
+	if got := measureRowReads(t, v, "shuffled").MostInFlight; got < 24 {
 		t.Errorf("shuffled rows had at most %d reads in flight", got)
 	}
 }

@@ -17,19 +17,19 @@ import (
 
 // roleEnv is the environment variable that selects whether a subprocess of the test binary serves the file system or
 // runs the tests.
-const role = "SLOWFS_TEST_ROLE"
+const roleEnv = "SLOWFS_TEST_ROLE"
 
 // namespaceErr is the error from creating a private mount namespace, or nil if that succeeded.
-var noNamespace error
+var namespaceErr error
 
 // TestMain runs the tests in a mount namespace, so that a crash leaves nothing mounted.
 func TestMain(m *testing.M) {
-	switch os.Getenv(role) {
+	switch os.Getenv(roleEnv) {
 	case "server":
 		main()
 		return
 	case "":
-		cmd := self("reader", os.Args[1:]...)
+		cmd := testBinaryCommand("reader", os.Args[1:]...)
 		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 		cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
 		if os.Getuid() != 0 {
@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 			cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}}
 			cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}}
 		}
-		if noNamespace = cmd.Start(); noNamespace == nil {
+		if namespaceErr = cmd.Start(); namespaceErr == nil {
 			cmd.Wait()
 			os.Exit(cmd.ProcessState.ExitCode())
 		}
@@ -47,9 +47,9 @@ func TestMain(m *testing.M) {
 
 // testBinaryCommand returns a command that reruns the test binary in the given role. It sets GOMAXPROCS=2, so that
 // code that issues only one request per core fails the concurrency checks on any machine.
-func self(as string, args ...string) *exec.Cmd {
+func testBinaryCommand(role string, args ...string) *exec.Cmd {
 	cmd := exec.Command(os.Args[0], args...)
-	cmd.Env = append(os.Environ(), role+"="+as, "GOMAXPROCS=2", "SHARDFEED_MAX_REQUESTS=")
+	cmd.Env = append(os.Environ(), roleEnv+"="+role, "GOMAXPROCS=2", "SHARDFEED_MAX_REQUESTS=")
 	return cmd
 }
 
@@ -62,22 +62,22 @@ func must(t *testing.T, err error) {
 
 // A testMount is a FUSE mount that starts with a cold cache. The test controls its server process through a pair of
 // JSON pipes.
-type view struct {
-	dir     string
-	input   *json.Encoder
-	answers *json.Decoder
+type testMount struct {
+	dir       string
+	input     *json.Encoder
+	responses *json.Decoder
 }
 
 // mount exposes folder through a FUSE file system with the given latency. The server runs in a subprocess to avoid a
 // deadlock: a page fault would block the garbage collector, which would in turn block the goroutine that serves the
 // fault.
-func mount(t *testing.T, folder string, latency time.Duration, flags ...string) view {
+func mount(t *testing.T, folder string, latency time.Duration, flags ...string) testMount {
 	t.Helper()
-	if noNamespace != nil {
-		t.Skipf("no mount namespace: %v", noNamespace)
+	if namespaceErr != nil {
+		t.Skipf("no mount namespace: %v", namespaceErr)
 	}
 	dir := t.TempDir()
-	cmd := self("server", append(flags, "-latency", latency.String(), folder, dir)...)
+	cmd := testBinaryCommand("server", append(flags, "-latency", latency.String(), folder, dir)...)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	stdin, err := cmd.StdinPipe()
@@ -85,8 +85,8 @@ func mount(t *testing.T, folder string, latency time.Duration, flags ...string) 
 	stdout, err := cmd.StdoutPipe()
 	must(t, err)
 	must(t, cmd.Start())
-	v := view{dir, json.NewEncoder(stdin), json.NewDecoder(stdout)}
-	if err := v.answers.Decode(new(counts)); err != nil {
+	v := testMount{dir, json.NewEncoder(stdin), json.NewDecoder(stdout)}
+	if err := v.responses.Decode(new(counts)); err != nil {
 		cmd.Wait()
 		if strings.HasPrefix(stderr.String(), "cannot create FUSE mount") {
 			t.Skip(&stderr)
@@ -103,22 +103,22 @@ func mount(t *testing.T, folder string, latency time.Duration, flags ...string) 
 }
 
 // injectFailure asks the file system server to simulate f, and returns the request counts in the server's response.
-func (v view) send(t *testing.T, f failure) (c counts) {
+func (v testMount) injectFailure(t *testing.T, f failure) (c counts) {
 	t.Helper()
 	must(t, v.input.Encode(f))
-	must(t, v.answers.Decode(&c))
+	must(t, v.responses.Decode(&c))
 	return c
 }
 
 // readAndResetCounts returns the server's request counters and resets them to zero.
-func (v view) counts(t *testing.T) counts {
+func (v testMount) readAndResetCounts(t *testing.T) counts {
 	t.Helper()
-	c := v.send(t, failure{})
+	c := v.injectFailure(t, failure{})
 	t.Logf("%+v", c)
 	return c
 }
 
-func TestHardLinksAreReadOnceEach(t *testing.T) {
+func TestHardLinksAreReadAsSeparateFiles(t *testing.T) {
 	const files = 8
 	folder := t.TempDir()
 	original := filepath.Join(folder, "original")
@@ -137,10 +137,10 @@ func TestHardLinksAreReadOnceEach(t *testing.T) {
 		})
 	}
 	group.Wait()
-	if c := v.counts(t); c.Reads.Total != files || c.Bytes != files*len(page) {
+	if c := v.readAndResetCounts(t); c.Reads.Total != files || c.Bytes != files*len(page) {
 		t.Errorf("want %d reads of a page", files)
 	}
-	if v.counts(t) != (counts{}) {
+	if v.readAndResetCounts(t) != (counts{}) {
 		t.Error("the counters were not reset")
 	}
 }

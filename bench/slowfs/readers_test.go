@@ -21,18 +21,18 @@ import (
 )
 
 // A readJob specifies which dataset to read, how many batches to read, and the hooks to call along the way.
-type job struct {
-	path     string
-	config   pipeline.Config
-	onDemand bool   // disables prefetching
-	batches  int    // maximum number of batches to read, or 0 for a whole epoch
-	indexed  func() // called after an index is written; may be nil
-	first    func() // called after the first batch; may be nil
-	opened   func() // called after opening the dataset, before reading it
+type readJob struct {
+	path            string
+	config          pipeline.Config
+	onDemand        bool   // disables prefetching
+	batches         int    // maximum number of batches to read, or 0 for a whole epoch
+	afterIndex      func() // called after an index is written; may be nil
+	afterFirstBatch func() // called after the first batch; may be nil
+	afterOpen       func() // called after opening the dataset, before reading it
 }
 
-func (d dataset) job(t *testing.T, dir string) job {
-	j := job{path: filepath.Join(dir, d.pattern), batches: 3, opened: func() {}}
+func (d dataset) newReadJob(t *testing.T, dir string) readJob {
+	j := readJob{path: filepath.Join(dir, d.pattern), batches: 3, afterOpen: func() {}}
 	j.config = pipeline.Config{BatchSize: 64, Options: d.options}
 	j.config.Cache = t.TempDir()
 	j.config.Warn = func(message string) { t.Log(message) }
@@ -40,15 +40,15 @@ func (d dataset) job(t *testing.T, dir string) job {
 }
 
 // A readFunc reads the dataset specified by j and returns a checksum for each batch.
-type reader func(j job, t *testing.T) ([]uint32, error)
+type readFunc func(j readJob, t *testing.T) ([]uint32, error)
 
-func (j job) read(t *testing.T, data pipeline.Dataset) (sums []uint32, err error) {
+func (j readJob) readBatchChecksums(t *testing.T, data pipeline.Dataset) (sums []uint32, err error) {
 	p, err := data.Open(t.Context(), j.config)
 	if err != nil {
 		return nil, err
 	}
 	defer p.Close()
-	j.opened()
+	j.afterOpen()
 	epoch := p.Epoch
 	if j.onDemand {
 		epoch = loader.New(p.Plan(), p.Read, loader.Config{Prefetch: -1}).Epoch
@@ -65,110 +65,110 @@ func (j job) read(t *testing.T, data pipeline.Dataset) (sums []uint32, err error
 		if sums = append(sums, sum.Sum32()); len(sums) == j.batches {
 			break
 		}
-		if len(sums) == 1 && j.first != nil {
-			j.first()
+		if len(sums) == 1 && j.afterFirstBatch != nil {
+			j.afterFirstBatch()
 		}
 	}
 	return sums, nil
 }
 
-func (j job) table(t *testing.T) ([]uint32, error) {
-	return j.read(t, pipeline.Files(j.path, shards.Options{}))
+func (j readJob) readAsTable(t *testing.T) ([]uint32, error) {
+	return j.readBatchChecksums(t, pipeline.Files(j.path, shards.Options{}))
 }
 
-func (j job) stream(t *testing.T) ([]uint32, error) {
-	return j.read(t, pipeline.Stream(j.path, pipeline.Streaming{Length: tableFiles * fileRows}))
+func (j readJob) readAsStream(t *testing.T) ([]uint32, error) {
+	return j.readBatchChecksums(t, pipeline.Stream(j.path, pipeline.Streaming{Length: tableFiles * fileRows}))
 }
 
 // indexAndRead writes an index for the dataset and then reads the dataset through that index. The requests that
 // WriteIndex makes are counted as part of opening the dataset.
-func (j job) index(t *testing.T) ([]uint32, error) {
+func (j readJob) indexAndRead(t *testing.T) ([]uint32, error) {
 	file := filepath.Join(t.TempDir(), "data.index")
 	if _, err := shards.WriteIndex(j.path, file, shards.IndexOptions{Options: j.config.Options}); err != nil {
 		return nil, err
 	}
-	if j.indexed != nil {
-		j.indexed()
+	if j.afterIndex != nil {
+		j.afterIndex()
 	}
 	j.path = file
-	return j.table(t)
+	return j.readAsTable(t)
 }
 
-func (j job) convert(t *testing.T) ([]uint32, error) {
+func (j readJob) convertAndRead(t *testing.T) ([]uint32, error) {
 	table, err := shards.Open(j.path, j.config.Options)
 	if err != nil {
 		return nil, err
 	}
 	defer table.Close()
-	j.opened()
+	j.afterOpen()
 	out := filepath.Join(t.TempDir(), "out")
 	if _, err := convert.Write(t.Context(), table, out, convert.Options{}); err != nil {
 		return nil, err
 	}
-	return dataset{}.job(t, out).table(t)
+	return dataset{}.newReadJob(t, out).readAsTable(t)
 }
 
 // A readerCase is a test case that pairs a read method with a file format.
-type use struct {
+type readerCase struct {
 	name string
-	read reader
+	read readFunc
 	data dataset
 	// opensAll reports whether opening the dataset reads from every file. If false, opening needs only file metadata.
 	opensAll bool
 }
 
-var uses = []use{
-	{"table", job.table, photos, false},
-	{"table", job.table, arrowFiles, true},
-	{"table", job.table, ownShards, true},
-	{"table", job.table, tokens, false},
-	{"table", job.table, parquetData, true},
-	{"table", job.table, indexed, false},
-	{"stream", job.stream, photos, false},
-	{"stream", job.stream, parquetData, false},
-	{"index", job.index, photos, true},
-	{"index", job.index, parquetData, true},
-	{"convert", job.convert, photos, false},
-	{"convert", job.convert, arrowFiles, true},
+var readerCases = []readerCase{
+	{"table", readJob.readAsTable, imageFiles, false},
+	{"table", readJob.readAsTable, arrowFiles, true},
+	{"table", readJob.readAsTable, shardFiles, true},
+	{"table", readJob.readAsTable, tokens, false},
+	{"table", readJob.readAsTable, parquetData, true},
+	{"table", readJob.readAsTable, indexedParquet, false},
+	{"stream", readJob.readAsStream, imageFiles, false},
+	{"stream", readJob.readAsStream, parquetData, false},
+	{"index", readJob.indexAndRead, imageFiles, true},
+	{"index", readJob.indexAndRead, parquetData, true},
+	{"convert", readJob.convertAndRead, imageFiles, false},
+	{"convert", readJob.convertAndRead, arrowFiles, true},
 }
 
-func TestReaders(t *testing.T) {
+func TestReadersOnSlowFileSystem(t *testing.T) {
 	mount(t, t.TempDir(), 0) // skip early if mounting is not possible
 	folders := map[string]string{}
-	for _, u := range uses {
+	for _, u := range readerCases {
 		if folders[u.data.name] == "" {
-			folders[u.data.name] = u.data.create(t)
+			folders[u.data.name] = u.data.writeToTempDir(t)
 		}
 		folder := folders[u.data.name]
 		t.Run(u.name+"-"+u.data.name, func(t *testing.T) {
-			want, err := u.read(u.data.job(t, folder), t)
+			want, err := u.read(u.data.newReadJob(t, folder), t)
 			must(t, err)
-			t.Run("many", func(t *testing.T) { u.testMany(t, folder, want) })
-			t.Run("few", func(t *testing.T) { u.testFew(t, folder, want) })
-			t.Run("errors", func(t *testing.T) { u.testErrors(t, folder) })
+			t.Run("many", func(t *testing.T) { u.testRequestsAreConcurrent(t, folder, want) })
+			t.Run("few", func(t *testing.T) { u.testMaxRequestsLimit(t, folder, want) })
+			t.Run("errors", func(t *testing.T) { u.testIOErrors(t, folder) })
 		})
 	}
 }
 
 // countRequests reads the dataset through a slow mount and checks that the batch checksums equal want. It returns
 // separate request counts for opening the dataset and for reading its rows.
-func (u use) requests(t *testing.T, folder string, want []uint32, latency time.Duration, flags ...string) (opening, rows counts) {
+func (u readerCase) countRequests(t *testing.T, folder string, want []uint32, latency time.Duration, flags ...string) (opening, rows counts) {
 	v := mount(t, folder, latency, flags...)
-	j := u.data.job(t, v.dir)
-	j.opened = func() { opening = v.counts(t) }
+	j := u.data.newReadJob(t, v.dir)
+	j.afterOpen = func() { opening = v.readAndResetCounts(t) }
 	got, err := u.read(j, t)
 	must(t, err)
 	if len(got) != j.batches || !slices.Equal(got, want) {
 		t.Errorf("the batches have the checksums %x, and %x on the local disk", got, want)
 	}
-	return opening, v.counts(t)
+	return opening, v.readAndResetCounts(t)
 }
 
-func (u use) testMany(t *testing.T, folder string, want []uint32) {
+func (u readerCase) testRequestsAreConcurrent(t *testing.T, folder string, want []uint32) {
 	const many = 12 // well above what 2 cores and kernel read-ahead would issue
 	// With this latency, requests overlap even on a busy machine.
-	opening, rows := u.requests(t, folder, want, 15*time.Millisecond)
-	if got := opening.Metadata.MostInFlight; got < many && u.data.name != indexed.name {
+	opening, rows := u.countRequests(t, folder, want, 15*time.Millisecond)
+	if got := opening.Metadata.MostInFlight; got < many && u.data.name != indexedParquet.name {
 		t.Errorf("opening had at most %d stats and opens in flight, want %d or more", got, many)
 	}
 	if got := opening.Reads.MostInFlight; u.opensAll && got < many {
@@ -180,12 +180,12 @@ func (u use) testMany(t *testing.T, folder string, want []uint32) {
 	}
 }
 
-func (u use) testFew(t *testing.T, folder string, want []uint32) {
+func (u readerCase) testMaxRequestsLimit(t *testing.T, folder string, want []uint32) {
 	const bound = 4
 	t.Setenv("SHARDFEED_MAX_REQUESTS", fmt.Sprint(bound))
 	// Disable kernel read-ahead, which continues in each open file after a request returns, by setting it to less
 	// than a page. The kernel then reads one page at a time, so use a short latency.
-	opening, rows := u.requests(t, folder, want, 500*time.Microsecond, "-readahead=1")
+	opening, rows := u.countRequests(t, folder, want, 500*time.Microsecond, "-readahead=1")
 	if got := max(opening.Metadata.MostInFlight, rows.Metadata.MostInFlight); got > bound {
 		t.Errorf("%d stats and opens were in flight, want at most %d", got, bound)
 	}
@@ -197,21 +197,21 @@ func (u use) testFew(t *testing.T, folder string, want []uint32) {
 
 // testIOErrors checks that an I/O error is reported with the file name, even if SkipBad is set. The error is injected
 // into one of the last files, so that it occurs mid-epoch despite prefetching.
-func (u use) testErrors(t *testing.T, folder string) {
-	info, err := os.Stat(filepath.Join(folder, u.data.late))
+func (u readerCase) testIOErrors(t *testing.T, folder string) {
+	info, err := os.Stat(filepath.Join(folder, u.data.lateFile))
 	must(t, err)
 	v := mount(t, folder, 0)
 	for _, errno := range []syscall.Errno{syscall.EIO, syscall.ESTALE} {
-		v.send(t, failure{File: u.data.late, Offset: info.Size() / 2, Errno: errno})
+		v.injectFailure(t, failure{File: u.data.lateFile, Offset: info.Size() / 2, Errno: errno})
 		for _, skipBad := range []int{0, 1 << 20} {
-			j := u.data.job(t, v.dir)
+			j := u.data.newReadJob(t, v.dir)
 			j.batches = 0
 			j.config.Order = "sequential"
 			j.config.SkipBad = skipBad
 			sums, err := u.read(j, t)
 			t.Logf("after %d batches: %v", len(sums), err)
-			if err == nil || !strings.Contains(err.Error(), u.data.late) {
-				t.Errorf("%q with SkipBad %d: got %v, want an error that names %s", errno.Error(), skipBad, err, u.data.late)
+			if err == nil || !strings.Contains(err.Error(), u.data.lateFile) {
+				t.Errorf("%q with SkipBad %d: got %v, want an error that names %s", errno.Error(), skipBad, err, u.data.lateFile)
 			}
 			if u.name == "table" && !u.data.eager && len(sums) == 0 {
 				t.Errorf("%q with SkipBad %d: no batch came before the error", errno.Error(), skipBad)
@@ -220,20 +220,20 @@ func (u use) testErrors(t *testing.T, folder string) {
 	}
 }
 
-func TestOneBatchOfTokensReadsLittle(t *testing.T) {
+func TestTokenFilesAreReadLazily(t *testing.T) {
 	const files, size = 16, 16 << 20
 	folder := t.TempDir()
 	first := filepath.Join(folder, "00.bin")
-	writeFile(t, first, noise(0, size))
+	writeFile(t, first, randomBytes(0, size))
 	for i := 1; i < files; i++ {
 		must(t, os.Link(first, fmt.Sprintf("%s/%02d.bin", folder, i)))
 	}
 	v := mount(t, folder, 2*time.Millisecond)
-	j := tokens.job(t, v.dir)
+	j := tokens.newReadJob(t, v.dir)
 	j.batches = 1
-	_, err := j.table(t)
+	_, err := j.readAsTable(t)
 	must(t, err)
-	if got := v.counts(t).Bytes; got > size {
+	if got := v.readAndResetCounts(t).Bytes; got > size {
 		t.Errorf("read %d bytes, which is more than one of the %d files", got, files)
 	}
 	var cached int64

@@ -13,7 +13,7 @@ import (
 )
 
 // makeSmallDataset generates a 50-row version of workload w in dir.
-func small(t *testing.T, w Workload, dir string, seed uint64) *Data {
+func makeSmallDataset(t *testing.T, w Workload, dir string, seed uint64) *Data {
 	t.Helper()
 	w.Rows = 50
 	d, err := w.Make(t.Context(), dir, seed)
@@ -23,10 +23,10 @@ func small(t *testing.T, w Workload, dir string, seed uint64) *Data {
 	return d
 }
 
-func TestSamplesAreFunctionsOfSeedAndIndex(t *testing.T) {
+func TestSamplesDependOnlyOnSeedAndIndex(t *testing.T) {
 	for _, w := range All() {
 		t.Run(w.Name, func(t *testing.T) {
-			d := small(t, w, t.TempDir(), 3)
+			d := makeSmallDataset(t, w, t.TempDir(), 3)
 			// Generate the samples in reverse order, to check that they do not depend on each other.
 			again, other := w.newGenerator(3), w.newGenerator(4)
 			for i := d.Rows - 1; i >= 0; i-- {
@@ -44,10 +44,10 @@ func TestSamplesAreFunctionsOfSeedAndIndex(t *testing.T) {
 	}
 }
 
-func TestVerify(t *testing.T) {
+func TestVerifyDetectsCorruptBatches(t *testing.T) {
 	for _, w := range All() {
 		t.Run(w.Name, func(t *testing.T) {
-			d := small(t, w, t.TempDir(), 1)
+			d := makeSmallDataset(t, w, t.TempDir(), 1)
 			set, err := d.Open(nil)
 			if err != nil {
 				t.Fatal(err)
@@ -81,25 +81,25 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-func TestShardsAreKeptAndRemoved(t *testing.T) {
+func TestGeneratedShardsAreReusedUntilRemoved(t *testing.T) {
 	dir, w := t.TempDir(), All()[2]
-	first := small(t, w, dir, 1)
+	first := makeSmallDataset(t, w, dir, 1)
 	before, err := os.Stat(first.Dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if second := small(t, w, dir, 1); second.Dir != first.Dir {
+	if second := makeSmallDataset(t, w, dir, 1); second.Dir != first.Dir {
 		t.Errorf("the same data in %s and %s", first.Dir, second.Dir)
 	}
 	if after, err := os.Stat(first.Dir); err != nil || !os.SameFile(before, after) {
 		t.Errorf("the shards were written again: %v", err)
 	}
-	if other := small(t, w, dir, 2); other.Dir == first.Dir {
+	if other := makeSmallDataset(t, w, dir, 2); other.Dir == first.Dir {
 		t.Error("data of two seeds in one directory")
 	}
 	in := All()[2]
 	in.Shards = 5
-	small(t, in, dir, 1)
+	makeSmallDataset(t, in, dir, 1)
 	mine := []string{"mnist-mine", w.Name + "-v1-seed9-100", filepath.Base(first.Dir) + "-mine"}
 	for _, name := range mine {
 		if err := os.Mkdir(filepath.Join(dir, name), 0o777); err != nil {
@@ -123,7 +123,7 @@ func TestShardsAreKeptAndRemoved(t *testing.T) {
 	}
 }
 
-func TestTooLarge(t *testing.T) {
+func TestMakeReportsInsufficientDiskSpace(t *testing.T) {
 	if _, ok := freeDisk(t.TempDir()); !ok {
 		t.Skip("free space is unknown here")
 	}
@@ -134,9 +134,9 @@ func TestTooLarge(t *testing.T) {
 	}
 }
 
-func TestRemoveKeepsAddedFiles(t *testing.T) {
+func TestRemovePreservesUserFiles(t *testing.T) {
 	dir := t.TempDir()
-	data := small(t, All()[0], dir, 1)
+	data := makeSmallDataset(t, All()[0], dir, 1)
 	if err := os.WriteFile(filepath.Join(data.Dir, "notes"), nil, 0o666); err != nil {
 		t.Fatal(err)
 	}

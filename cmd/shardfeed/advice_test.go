@@ -42,7 +42,7 @@ func writeNPZ(t *testing.T, path string, rows map[string]int) string {
 
 // Each command line that a new user is likely to try either succeeds or fails with an error that suggests a fix. The
 // output must not mention Go options, which a command-line user cannot set.
-func TestAdvice(t *testing.T) {
+func TestErrorsSuggestCommandLineFixes(t *testing.T) {
 	t.Parallel()
 	photos, arrays, badFirst := t.TempDir(), t.TempDir(), testimages.WriteImageDir(t)
 	for _, folder := range []string{"train/cat", "train/dog", "test/dog"} {
@@ -76,7 +76,7 @@ func TestAdvice(t *testing.T) {
 		{"train --nproc 1 --data", extra, 0, "of 2 images"},
 		{"train --drop-last --data", photos, 1, "--drop-last would drop all 20 training samples"},
 	} {
-		stdout, stderr, status := shardfeed(t, nil, append(strings.Fields(c.command), c.last)...)
+		stdout, stderr, status := runShardfeed(t, nil, append(strings.Fields(c.command), c.last)...)
 		out := stdout + stderr
 		namesGoOption := strings.Contains(out, "Options.") || strings.Contains(out, "Config.")
 		if status != c.status || !strings.Contains(out, c.want) || namesGoOption {
@@ -87,7 +87,7 @@ func TestAdvice(t *testing.T) {
 
 func TestTrainDropLast(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	for dropLast, steps := range map[bool]int{false: 32, true: 30} {
 		flag, dir := fmt.Sprint("--drop-last=", dropLast), t.TempDir()
 		whole := mustTrain(t, data, flag)

@@ -14,7 +14,7 @@ import (
 
 // The server stalls on the second file, so the benchmark waits for data until its time limit expires. It must report
 // downloading as the bottleneck, whether or not it received any batches.
-func TestBenchDataNamesDownload(t *testing.T) {
+func TestBenchReportsDownloadBottleneck(t *testing.T) {
 	t.Parallel()
 	env := []string{"SHARDFEED_CACHE=" + t.TempDir()}
 	dir := t.TempDir()
@@ -24,7 +24,7 @@ func TestBenchDataNamesDownload(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_, stderr, status := shardfeed(t, env, "index", dir, "--out", filepath.Join(dir, "train.index"))
+	_, stderr, status := runShardfeed(t, env, "index", dir, "--out", filepath.Join(dir, "train.index"))
 	if status != 0 {
 		t.Fatal(stderr)
 	}
@@ -35,7 +35,7 @@ func TestBenchDataNamesDownload(t *testing.T) {
 	measure := func(t *testing.T, order string) (stdout, stderr string, status int) {
 		t.Parallel()
 		env := []string{"SHARDFEED_CACHE=" + t.TempDir()}
-		return shardfeed(t, env, "bench", "--data", server.URL+"/train.index", "--order", order, "--batch-size", "20", "--time", "5s", "--json")
+		return runShardfeed(t, env, "bench", "--data", server.URL+"/train.index", "--order", order, "--batch-size", "20", "--time", "5s", "--json")
 	}
 	t.Run("some batches", func(t *testing.T) {
 		stdout, stderr, status := measure(t, "sequential")

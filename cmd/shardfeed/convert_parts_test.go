@@ -15,7 +15,7 @@ import (
 
 // Splitting a conversion across processes with --part produces the same files as a single process, even if an earlier
 // attempt was killed and each part is run twice concurrently.
-func TestConvertParts(t *testing.T) {
+func TestConvertInPartsMatchesSingleProcess(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	source := filepath.Join(dir, "values.jsonl")
@@ -62,7 +62,7 @@ func TestConvertParts(t *testing.T) {
 		if err := all.Wait(); err != nil {
 			t.Fatal(err)
 		}
-		if a, b := filesOf(t, one), filesOf(t, many); a != b {
+		if a, b := listFileHashes(t, one), listFileHashes(t, many); a != b {
 			t.Errorf("a single process wrote\n%s\nbut the --part processes wrote\n%s", a, b)
 		}
 		if left, _ := filepath.Glob(filepath.Join(dir, ".*")); len(left) > 0 {
@@ -72,7 +72,7 @@ func TestConvertParts(t *testing.T) {
 }
 
 // listFileHashes returns one line for each non-hidden file under dir, with the file's relative path and SHA-256 hash.
-func filesOf(t *testing.T, dir string) (list string) {
+func listFileHashes(t *testing.T, dir string) (list string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, e os.DirEntry, err error) error {
 		if err != nil || e.IsDir() || e.Name()[0] == '.' {

@@ -17,7 +17,7 @@ import (
 
 // For every input format, inspect reports the same column digests for the converted shards as for the original
 // dataset.
-func TestConvertDigests(t *testing.T) {
+func TestConvertPreservesDigests(t *testing.T) {
 	t.Parallel()
 	flags := map[string][]string{
 		"../../shards/testdata/huggingface/nulls":        {"--fill", "list=0,pair=0,image=0"}, // its lists contain nulls
@@ -60,7 +60,7 @@ func TestConvertDigests(t *testing.T) {
 }
 
 // pyarrow can read the converted shards, and Hugging Face datasets recognizes their class label and image columns.
-func TestConvertForPython(t *testing.T) {
+func TestConvertOutputIsReadableFromPython(t *testing.T) {
 	t.Parallel()
 	python := cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3")
 	if out, err := exec.Command(python, "-c", "import pyarrow").CombinedOutput(); err != nil {
@@ -75,25 +75,25 @@ func TestConvertForPython(t *testing.T) {
 	}
 }
 
-func TestFillFlag(t *testing.T) {
+func TestFillFlagReplacesMissingValues(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	in, out, env := filepath.Join(dir, "a.csv"), filepath.Join(dir, "out"), []string{"SHARDFEED_CACHE=" + t.TempDir()}
 	if err := os.WriteFile(in, []byte("age,city\n1,\n,Rome\n"), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	if _, stderr, status := shardfeed(t, env, "convert", in, "--out", out, "--fill", "7,city=none"); status != 0 {
+	if _, stderr, status := runShardfeed(t, env, "convert", in, "--out", out, "--fill", "7,city=none"); status != 0 {
 		t.Fatal(stderr)
 	}
-	if got, _, _ := shardfeed(t, env, "inspect", out); !strings.Contains(strings.Join(strings.Fields(got), " "), "age int64 1 7 city string none Rome") {
+	if got, _, _ := runShardfeed(t, env, "inspect", out); !strings.Contains(strings.Join(strings.Fields(got), " "), "age int64 1 7 city string none Rome") {
 		t.Errorf("inspect printed\n%s\nwant the missing age filled with 7 and the missing city with none", got)
 	}
-	if _, stderr, status := shardfeed(t, env, "inspect", in, "--fill", "age=9007199254740993"); status == 0 || !strings.Contains(stderr, "cannot be represented exactly") {
+	if _, stderr, status := runShardfeed(t, env, "inspect", in, "--fill", "age=9007199254740993"); status == 0 || !strings.Contains(stderr, "cannot be represented exactly") {
 		t.Errorf("status %d: %s", status, stderr)
 	}
 }
 
-func TestIndexCommand(t *testing.T) {
+func TestIndexCommandBuildsIndexInParts(t *testing.T) {
 	t.Parallel()
 	dir, env := t.TempDir(), []string{"SHARDFEED_CACHE=" + t.TempDir()}
 	data, file := filepath.Join(dir, "a.csv"), filepath.Join(dir, "a.index")
@@ -101,11 +101,11 @@ func TestIndexCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range [][2]string{{"2/2", "0 <= INDEX < COUNT"}, {"1/2", `"complete":false`}, {"0/2", `"complete":true`}} {
-		if out, stderr, _ := shardfeed(t, env, "index", data, "--out", file, "--types", "zip=string", "--json", "--part", c[0]); !strings.Contains(out+stderr, c[1]) {
+		if out, stderr, _ := runShardfeed(t, env, "index", data, "--out", file, "--types", "zip=string", "--json", "--part", c[0]); !strings.Contains(out+stderr, c[1]) {
 			t.Fatalf("--part %s: %s%s", c[0], out, stderr)
 		}
 	}
-	if out, stderr, _ := shardfeed(t, env, "inspect", file); !strings.Contains(strings.Join(strings.Fields(out), " "), "zip string 1 2") {
+	if out, stderr, _ := runShardfeed(t, env, "inspect", file); !strings.Contains(strings.Join(strings.Fields(out), " "), "zip string 1 2") {
 		t.Errorf("inspect printed\n%s%s\nwant a string column zip with the values 1 and 2", out, stderr)
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // The shardfeed binary must not depend on test-only packages. It includes the benchmarks, which could easily import
 // one by accident.
-func TestNoTestCodeInTheCommand(t *testing.T) {
+func TestCommandDoesNotImportTestPackages(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	forbidden := []string{"testing", "net/http/httptest", "github.com/shardfeed/shardfeed/internal/testsupport/testserver"}

@@ -21,7 +21,7 @@ const (
 
 // copyWithReplacements copies file into dir, applying the old, new string pairs to its contents, and returns the path
 // of the copy.
-func editedCopy(t *testing.T, dir, file string, pairs ...string) string {
+func copyWithReplacements(t *testing.T, dir, file string, pairs ...string) string {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -41,7 +41,7 @@ func editedCopy(t *testing.T, dir, file string, pairs ...string) string {
 
 // buildFaultyGPULibraries builds simulated CUDA driver and NCCL libraries in which environment variables can inject
 // faults. It returns the environment settings that make a process load these libraries.
-func faultyMachine(t *testing.T) []string {
+func buildFaultyGPULibraries(t *testing.T) []string {
 	t.Helper()
 	dir := t.TempDir()
 	const copies, sums, starts, launches = "memcpy(o->to, o->from, o->bytes);", "((float *)to)[i] = sum;", "\t\tread_settings();", "case CALL:"
@@ -52,26 +52,26 @@ func faultyMachine(t *testing.T) []string {
 		}
 	}
 	compile("libcuda.so.1", simulatorSource+"/memory.c",
-		editedCopy(t, dir, simulatorSource+"/driver.c", starts, starts+`if (getenv("STARTS")) write(open(getenv("STARTS"), O_WRONLY | O_APPEND), "x", 1);`),
-		editedCopy(t, dir, simulatorSource+"/streams.c",
+		copyWithReplacements(t, dir, simulatorSource+"/driver.c", starts, starts+`if (getenv("STARTS")) write(open(getenv("STARTS"), O_WRONLY | O_APPEND), "x", 1);`),
+		copyWithReplacements(t, dir, simulatorSource+"/streams.c",
 			copies, copies+`if (getenv("BAD_COPY") && o->bytes > 5000000 && strstr(o->what, "HtoD")) ((char *)o->to)[5000000] ^= 1;`,
 			launches, launches+`if (getenv("TRACE")) dprintf(2, "ran %s\n", o->what);`))
 	compile("libnccl.so.2",
-		editedCopy(t, dir, simulatorSource+"/ncclsim.c", sums, `if (i == 5000 && c->rank == 1 && getenv("BAD_SUM")) sum++;`+sums),
+		copyWithReplacements(t, dir, simulatorSource+"/ncclsim.c", sums, `if (i == 5000 && c->rank == 1 && getenv("BAD_SUM")) sum++;`+sums),
 		filepath.Join(dir, "libcuda.so.1"))
 	return []string{"LD_LIBRARY_PATH=" + dir + ":" + os.Getenv("LD_LIBRARY_PATH"), "SHARDFEED_NCCL=" + filepath.Join(dir, "libnccl.so.2")}
 }
 
-func TestDoctorOnGPUs(t *testing.T) {
+func TestDoctorDetectsGPUFaults(t *testing.T) {
 	t.Parallel()
 	if !cudasim.Present() {
 		t.Skip("it needs the simulated driver")
 	}
-	machine := faultyMachine(t)
+	machine := buildFaultyGPULibraries(t)
 	with := func(variables ...string) []string { return append(variables, machine...) }
 
 	t.Run("a healthy machine passes, and runs every kernel", func(t *testing.T) {
-		out, stderr, status := shardfeed(t, with("SIM_DEVICES=2", "TRACE=1"), "doctor", "--gpus", "--json")
+		out, stderr, status := runShardfeed(t, with("SIM_DEVICES=2", "TRACE=1"), "doctor", "--gpus", "--json")
 		passed := map[string]int{}
 		for line := range strings.Lines(out) {
 			var c struct {
@@ -108,7 +108,7 @@ func TestDoctorOnGPUs(t *testing.T) {
 			if err := os.WriteFile(file, nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			shardfeed(t, with("SIM_DEVICES=2", "STARTS="+file), arg)
+			runShardfeed(t, with("SIM_DEVICES=2", "STARTS="+file), arg)
 			if got, err := os.ReadFile(file); string(got) != want {
 				t.Errorf("%s starts it %d times, want %d: %v", arg, len(got), len(want), err)
 			}
@@ -123,7 +123,7 @@ func TestDoctorOnGPUs(t *testing.T) {
 		// The first add instruction is in the gemm kernel, which training does not use when cuBLAS is available.
 		before, _, _ := strings.Cut(string(ptx), "add.f32")
 		cmd := exec.Command("../../internal/cudasim/run", "shardfeed", "doctor", "--gpus")
-		cmd.Env = append(os.Environ(), "SIM_DEVICES=1", "SIM_PTX="+editedCopy(t, t.TempDir(), kernelsPTX, before+"add.f32", before+"sub.f32"))
+		cmd.Env = append(os.Environ(), "SIM_DEVICES=1", "SIM_PTX="+copyWithReplacements(t, t.TempDir(), kernelsPTX, before+"add.f32", before+"sub.f32"))
 		out, err := cmd.CombinedOutput()
 		if cmd.ProcessState.ExitCode() != 1 || !strings.Contains(string(out), "kernels: gemm: mismatch at index 0") {
 			t.Errorf("%v\n%s", err, out)
@@ -152,7 +152,7 @@ func TestDoctorOnGPUs(t *testing.T) {
 		{"a wrong path of cuBLAS", 1, []string{"SHARDFEED_CUBLAS=/nowhere"}, "doctor --need cublas", 1, "/nowhere"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			out, stderr, status := shardfeed(t, append(c.env, fmt.Sprint("SIM_DEVICES=", c.gpus)), strings.Fields(c.args)...)
+			out, stderr, status := runShardfeed(t, append(c.env, fmt.Sprint("SIM_DEVICES=", c.gpus)), strings.Fields(c.args)...)
 			if strings.Contains(out, "not all ranks joined") {
 				t.Errorf("a rank has waited for one that had ended:\n%s", out)
 			}

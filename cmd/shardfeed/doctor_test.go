@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-func TestDoctor(t *testing.T) {
+func TestDoctorReportsAvailableDependencies(t *testing.T) {
 	t.Parallel()
-	out, stderr, status := shardfeed(t, nil, "doctor", "--json")
+	out, stderr, status := runShardfeed(t, nil, "doctor", "--json")
 	if status != 0 || stderr != "" {
 		t.Errorf("status %d\n%s%s", status, out, stderr)
 	}
@@ -31,16 +31,16 @@ func TestDoctor(t *testing.T) {
 			t.Errorf("there is no line about %s in\n%s", name, out)
 		}
 	}
-	_, stderr, status = shardfeed(t, nil, "doctor", "--need", "gpu,nccl")
+	_, stderr, status = runShardfeed(t, nil, "doctor", "--need", "gpu,nccl")
 	if (status == 0) != (names["gpu"] == "ok" && names["nccl"] == "ok") || status == 1 && !strings.Contains(stderr, "missing on this machine: ") {
 		t.Errorf("--need: status %d\n%s", status, stderr)
 	}
-	_, stderr, status = shardfeed(t, nil, "doctor", "--need", "luck")
+	_, stderr, status = runShardfeed(t, nil, "doctor", "--need", "luck")
 	if status != 2 || !strings.Contains(stderr, "must be gpu, nccl, cublas, openblas, turbojpeg, deflate or webp") {
 		t.Errorf("--need luck: status %d\n%s", status, stderr)
 	}
 	if runtime.GOOS == "linux" {
-		out, _, _ := shardfeed(t, []string{"SHARDFEED_NCCL=libc.so.6"}, "doctor")
+		out, _, _ := runShardfeed(t, []string{"SHARDFEED_NCCL=libc.so.6"}, "doctor")
 		if !strings.Contains(out, "missing nccl") || !strings.Contains(out, "ncclGetVersion") {
 			t.Errorf("if SHARDFEED_NCCL is another library:\n%s", out)
 		}

@@ -26,11 +26,11 @@ type node struct {
 // runNodes starts the nodes and waits up to 30 seconds for all of them to exit.
 func runNodes(t *testing.T, nodes ...*node) {
 	t.Helper()
-	runNodesAnd(t, func() {}, nodes...)
+	runNodesWithHook(t, func() {}, nodes...)
 }
 
 // runNodesWithHook is like runNodes, but calls afterStart once all nodes have started.
-func runNodesAnd(t *testing.T, do func(), nodes ...*node) {
+func runNodesWithHook(t *testing.T, afterStart func(), nodes ...*node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -48,7 +48,7 @@ func runNodesAnd(t *testing.T, do func(), nodes ...*node) {
 			n.out, n.status = out.String(), n.command.ProcessState.ExitCode()
 		})
 	}
-	do()
+	afterStart()
 	all.Wait()
 	if ctx.Err() != nil {
 		t.Errorf("not all launchers have ended within 30 s")
@@ -57,12 +57,12 @@ func runNodesAnd(t *testing.T, do func(), nodes ...*node) {
 
 // newLaunchNode returns an unstarted node that runs program under "shardfeed launch", using addr as the rendezvous
 // address.
-func launchNode(rank, of int, at string, options []string, program ...string) *node {
-	args := append([]string{"launch", "--nnodes", fmt.Sprint(of), "--node-rank", fmt.Sprint(rank), "--rdzv", at, "--prefix=false"}, options...)
+func newLaunchNode(rank, numNodes int, addr string, options []string, program ...string) *node {
+	args := append([]string{"launch", "--nnodes", fmt.Sprint(numNodes), "--node-rank", fmt.Sprint(rank), "--rdzv", addr, "--prefix=false"}, options...)
 	return &node{args: append(append(args, "--"), program...)}
 }
 
-func (n *node) says(t *testing.T, status int, words ...string) {
+func (n *node) checkStatusAndOutput(t *testing.T, status int, words ...string) {
 	t.Helper()
 	if n.status != status {
 		t.Errorf("%v: status %d, want %d\n%s", n.args, n.status, status, n.out)
@@ -76,15 +76,15 @@ func (n *node) says(t *testing.T, status int, words ...string) {
 
 // Global and local ranks are numbered correctly when the nodes run different numbers of processes. All ranks receive
 // the same token, port and run ID.
-func TestNodes(t *testing.T) {
+func TestMultiNodeLaunchAssignsRanks(t *testing.T) {
 	t.Parallel()
 	at := freeport.Addr(t)
 	show := []string{"sh", "-c", "echo $RANK/$WORLD_SIZE $LOCAL_RANK/$LOCAL_WORLD_SIZE $GROUP_RANK/$GROUP_WORLD_SIZE $MASTER_ADDR; echo token $SHARDFEED_TOKEN $MASTER_PORT $TORCHELASTIC_RUN_ID"}
-	nodes := []*node{launchNode(0, 3, at, []string{"--nproc", "2"}, show...), launchNode(1, 3, at, []string{"--nproc", "1"}, show...), launchNode(2, 3, at, []string{"--nproc", "3"}, show...)}
+	nodes := []*node{newLaunchNode(0, 3, at, []string{"--nproc", "2"}, show...), newLaunchNode(1, 3, at, []string{"--nproc", "1"}, show...), newLaunchNode(2, 3, at, []string{"--nproc", "3"}, show...)}
 	runNodes(t, nodes...)
 	var ranks, tokens []string
 	for _, n := range nodes {
-		n.says(t, 0)
+		n.checkStatusAndOutput(t, 0)
 		for line := range strings.Lines(n.out) {
 			if strings.HasPrefix(line, "token") {
 				tokens = append(tokens, line)
@@ -105,19 +105,19 @@ func TestNodes(t *testing.T) {
 
 // When one rank fails, the ranks on all nodes are stopped, and every node reports the failed rank and its exit
 // status.
-func TestNodesFailTogether(t *testing.T) {
+func TestRankFailureStopsAllNodes(t *testing.T) {
 	t.Parallel()
 	for failing, at := range []string{freeport.Addr(t), freeport.Addr(t), freeport.Addr(t)} {
 		program := []string{"sh", "-c", fmt.Sprintf("test $RANK = %d && exit 3; exec sleep 60", 2*failing)}
 		began := time.Now()
-		nodes := []*node{launchNode(0, 3, at, nil, program...), launchNode(1, 3, at, nil, program...), launchNode(2, 3, at, nil, program...)}
+		nodes := []*node{newLaunchNode(0, 3, at, nil, program...), newLaunchNode(1, 3, at, nil, program...), newLaunchNode(2, 3, at, nil, program...)}
 		runNodes(t, nodes...)
 		for k, n := range nodes {
 			rank := fmt.Sprintf("rank %d (pid ", 2*failing)
 			if k == failing {
-				n.says(t, 1, rank, "exit status 3")
+				n.checkStatusAndOutput(t, 1, rank, "exit status 3")
 			} else {
-				n.says(t, 1, fmt.Sprintf("node %d (", failing), "has failed", rank, "exit status 3")
+				n.checkStatusAndOutput(t, 1, fmt.Sprintf("node %d (", failing), "has failed", rank, "exit status 3")
 			}
 		}
 		if d := time.Since(began); d > 10*time.Second {
@@ -127,48 +127,48 @@ func TestNodesFailTogether(t *testing.T) {
 }
 
 // When the launcher on one node is killed, the other node reports the lost connection and exits with an error.
-func TestNodesKilled(t *testing.T) {
+func TestKilledNodeStopsOtherNodes(t *testing.T) {
 	t.Parallel()
 	for _, victim := range []int{0, 1} {
 		at, came := freeport.Addr(t), t.TempDir()
 		program := []string{"sh", "-c", "touch " + came + "/$RANK; exec sleep 60"}
-		nodes := []*node{launchNode(0, 2, at, []string{"--nproc", "1"}, program...), launchNode(1, 2, at, []string{"--nproc", "1"}, program...)}
-		runNodesAnd(t, func() {
+		nodes := []*node{newLaunchNode(0, 2, at, []string{"--nproc", "1"}, program...), newLaunchNode(1, 2, at, []string{"--nproc", "1"}, program...)}
+		runNodesWithHook(t, func() {
 			eventually(10*time.Second, func() bool {
 				all, _ := os.ReadDir(came)
 				return len(all) == 2
 			})
 			nodes[victim].command.Process.Kill()
 		}, nodes...)
-		nodes[1-victim].says(t, 1, fmt.Sprintf("lost the connection to node %d (", victim), "has died")
+		nodes[1-victim].checkStatusAndOutput(t, 1, fmt.Sprintf("lost the connection to node %d (", victim), "has died")
 	}
 }
 
 // The launch command reports a specific error for a missing node, a duplicate node rank, mismatched secrets and
 // invalid multi-node flags.
-func TestNodesDoNotMeet(t *testing.T) {
+func TestMultiNodeRendezvousErrors(t *testing.T) {
 	t.Parallel()
 	soon := []string{"--rdzv-timeout", "1500ms"}
 	at := freeport.Addr(t)
-	alone := launchNode(0, 2, at, soon, "true")
+	alone := newLaunchNode(0, 2, at, soon, "true")
 	runNodes(t, alone)
-	alone.says(t, 1, "the 2 nodes failed to connect to each other at "+at, "rank 1")
+	alone.checkStatusAndOutput(t, 1, "the 2 nodes failed to connect to each other at "+at, "rank 1")
 
 	at = freeport.Addr(t)
-	first, second := launchNode(1, 3, at, soon, "true"), launchNode(1, 3, at, soon, "true")
-	zero := launchNode(0, 3, at, soon, "true")
+	first, second := newLaunchNode(1, 3, at, soon, "true"), newLaunchNode(1, 3, at, soon, "true")
+	zero := newLaunchNode(0, 3, at, soon, "true")
 	runNodes(t, zero, first, second)
 	if !strings.Contains(first.out+second.out, "rank 1") || first.status != 1 || second.status != 1 {
 		t.Errorf("two nodes with the same --node-rank must both fail, and one must mention rank 1; output:\n%s%s", first.out, second.out)
 	}
 
 	at = freeport.Addr(t)
-	zero, one := launchNode(0, 2, at, soon, "true"), launchNode(1, 2, at, soon, "true")
+	zero, one := newLaunchNode(0, 2, at, soon, "true"), newLaunchNode(1, 2, at, soon, "true")
 	one.env = []string{"SHARDFEED_RDZV_SECRET=guessed"}
 	zero.env = []string{"SHARDFEED_RDZV_SECRET=known"}
 	runNodes(t, zero, one)
-	zero.says(t, 1, "failed to connect")
-	one.says(t, 1, "failed to connect", "SHARDFEED_RDZV_SECRET")
+	zero.checkStatusAndOutput(t, 1, "failed to connect")
+	one.checkStatusAndOutput(t, 1, "failed to connect", "SHARDFEED_RDZV_SECRET")
 
 	for _, c := range []struct {
 		args []string
@@ -181,9 +181,9 @@ func TestNodesDoNotMeet(t *testing.T) {
 	} {
 		n := &node{args: append(append([]string{"launch"}, c.args...), "--", "true")}
 		runNodes(t, n)
-		n.says(t, 2, c.want)
+		n.checkStatusAndOutput(t, 2, c.want)
 	}
-	n := launchNode(0, 2, "nowhere", nil, "true")
+	n := newLaunchNode(0, 2, "nowhere", nil, "true")
 	runNodes(t, n)
-	n.says(t, 1, `got "nowhere"; specify the host:port of node 0`)
+	n.checkStatusAndOutput(t, 1, `got "nowhere"; specify the host:port of node 0`)
 }

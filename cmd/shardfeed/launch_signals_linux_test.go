@@ -9,7 +9,7 @@ import (
 )
 
 // The launch command forwards SIGUSR1 and SIGUSR2 to every rank.
-func TestLaunchSignals(t *testing.T) {
+func TestLaunchForwardsSignals(t *testing.T) {
 	t.Parallel()
 	cmd := exec.Command("shardfeed", "launch", "--", "sh", "-c", `trap 'echo one' USR1; trap 'echo two; exit' USR2; echo ready; while :; do sleep 0.01; done`)
 	out, err := cmd.StdoutPipe()

@@ -27,8 +27,8 @@ import (
 func TestMain(m *testing.M) {
 	launch.Init()
 	testscript.Main(suite{m}, map[string]func(){
-		"shardfeed": func() { os.Exit(run(os.Args[1:], plannedFault())) },
-		"rank":      rank,
+		"shardfeed": func() { os.Exit(run(os.Args[1:], failpointFromEnv())) },
+		"rank":      rankMain,
 		"lasting":   func() { <-time.After(time.Minute) },
 	})
 }
@@ -46,7 +46,7 @@ func (s suite) Run() int {
 
 // rankMain is the entry point of a helper program for the launch tests. It prints its rank, and exits with status 3
 // if that rank is listed in its arguments.
-func rank() {
+func rankMain() {
 	fmt.Printf("rank %s of %s, arguments %q\n", os.Getenv("RANK"), os.Getenv("WORLD_SIZE"), os.Args[1:])
 	for _, failing := range os.Args[1:] {
 		if failing == os.Getenv("RANK") {
@@ -56,7 +56,7 @@ func rank() {
 }
 
 // Control characters in file names are escaped in error messages.
-func TestEscaped(t *testing.T) {
+func TestErrorsEscapeControlCharacters(t *testing.T) {
 	t.Parallel()
 	name := filepath.Join(t.TempDir(), "\x1b[2J\u202egood")
 	if err := os.WriteFile(name, nil, 0o666); err != nil {
@@ -77,7 +77,7 @@ func TestEscaped(t *testing.T) {
 
 // runShardfeed runs the shardfeed command with args and the extra environment variables in env. It returns the output
 // and exit status.
-func shardfeed(t *testing.T, env []string, args ...string) (stdout, stderr string, status int) {
+func runShardfeed(t *testing.T, env []string, args ...string) (stdout, stderr string, status int) {
 	t.Helper()
 	cmd := exec.Command("shardfeed", args...)
 	cmd.Env = append(os.Environ(), env...)
@@ -90,7 +90,7 @@ func shardfeed(t *testing.T, env []string, args ...string) (stdout, stderr strin
 }
 
 // stdoutScanner returns a line scanner for the standard output of cmd.
-func lines(t *testing.T, cmd *exec.Cmd) *bufio.Scanner {
+func stdoutScanner(t *testing.T, cmd *exec.Cmd) *bufio.Scanner {
 	t.Helper()
 	out, err := cmd.StdoutPipe()
 	if err != nil {

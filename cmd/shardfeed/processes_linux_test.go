@@ -18,7 +18,7 @@ type process struct {
 	env         map[string]string
 }
 
-func processes(t *testing.T) (all []process) {
+func listProcesses(t *testing.T) (all []process) {
 	t.Helper()
 	dirs, err := filepath.Glob("/proc/[0-9]*")
 	if err != nil {
@@ -57,7 +57,7 @@ func descendants(all []process, pid int) (found []process) {
 }
 
 // childPIDs returns the IDs of the direct children of process pid.
-func children(pid int) (pids []int) {
+func childPIDs(pid int) (pids []int) {
 	tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
 	for _, name := range tasks {
 		text, _ := os.ReadFile(name) // the thread may have exited
@@ -72,10 +72,10 @@ func children(pid int) (pids []int) {
 }
 
 // eventually polls done and reports whether it returns true before the timeout.
-func eventually(limit time.Duration, done func() bool) bool {
+func eventually(timeout time.Duration, done func() bool) bool {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	deadline := time.Now().Add(limit)
+	deadline := time.Now().Add(timeout)
 	for !done() {
 		if time.Now().After(deadline) {
 			return false
@@ -87,22 +87,22 @@ func eventually(limit time.Duration, done func() bool) bool {
 
 // waitForExit waits up to timeout for all matching processes to exit. It returns the IDs of those that are still
 // running.
-func leftAfter(t *testing.T, limit time.Duration, match func(process) bool) (left []int) {
+func waitForExit(t *testing.T, timeout time.Duration, match func(process) bool) (running []int) {
 	t.Helper()
-	eventually(limit, func() bool {
-		left = nil
-		for _, p := range processes(t) {
+	eventually(timeout, func() bool {
+		running = nil
+		for _, p := range listProcesses(t) {
 			if match(p) {
-				left = append(left, p.pid)
+				running = append(running, p.pid)
 			}
 		}
-		return left == nil
+		return running == nil
 	})
-	return left
+	return running
 }
 
 // inProcessList returns a predicate that reports whether a process is in list.
-func among(list []process) func(process) bool {
+func inProcessList(list []process) func(process) bool {
 	return func(p process) bool {
 		return slices.ContainsFunc(list, func(q process) bool { return q.pid == p.pid })
 	}

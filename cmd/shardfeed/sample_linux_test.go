@@ -12,10 +12,10 @@ import (
 
 // Shuffling a billion samples takes at most 50 MiB, because the permutation is computed on demand. The test reads
 // peak memory from /proc, since the rusage of an exited process includes its parent's memory.
-func TestSampleMemory(t *testing.T) {
+func TestSampleMemoryIsBounded(t *testing.T) {
 	t.Parallel()
 	cmd := exec.Command("shardfeed", "sample", "--n", "1000000000", "--world", "8", "--rank", "3", "--skip", "100000000")
-	stdout := lines(t, cmd)
+	stdout := stdoutScanner(t, cmd)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // The sample command exits successfully and without an error message when its output pipe is closed early.
-func TestClosedPipe(t *testing.T) {
+func TestSampleExitsCleanlyOnClosedPipe(t *testing.T) {
 	t.Parallel()
 	cmd := exec.Command("shardfeed", "sample", "--n", "1000000000")
 	var errs bytes.Buffer

@@ -29,7 +29,7 @@ func TestScripts(t *testing.T) {
 	}
 	testscript.Run(t, testscript.Params{
 		Files: files,
-		Cmds:  map[string]func(*testscript.TestScript, bool, []string){"exits": exits, "idx": writeIDX, "digests": digestsOf},
+		Cmds:  map[string]func(*testscript.TestScript, bool, []string){"exits": runAndCheckExitStatus, "idx": writeIDX, "digests": checkDigests},
 		Setup: func(env *testscript.Env) error {
 			dir, err := filepath.Abs("../../shards/testdata/huggingface")
 			env.Setenv("GORACE", os.Getenv("GORACE"))
@@ -44,7 +44,7 @@ func TestScripts(t *testing.T) {
 
 // checkDigests implements the "digests" script command. It compares the column digests printed by "shardfeed inspect"
 // with reference digests computed using Hugging Face datasets.
-func digestsOf(ts *testscript.TestScript, _ bool, args []string) {
+func checkDigests(ts *testscript.TestScript, _ bool, args []string) {
 	dir := ts.Getenv("DATASETS")
 	ts.Check(ts.Exec("shardfeed", "inspect", "--json", "--digest", filepath.Join(dir, args[0])))
 	var got struct {
@@ -69,8 +69,8 @@ func digestsOf(ts *testscript.TestScript, _ bool, args []string) {
 }
 
 // runAndCheckExitStatus implements the "exits" script command, which runs a program and checks its exit status.
-func exits(ts *testscript.TestScript, not bool, args []string) {
-	if not || len(args) < 2 {
+func runAndCheckExitStatus(ts *testscript.TestScript, negated bool, args []string) {
+	if negated || len(args) < 2 {
 		ts.Fatalf("usage: exits N PROGRAM ARGUMENT…")
 	}
 	status := 0
@@ -87,8 +87,8 @@ func exits(ts *testscript.TestScript, not bool, args []string) {
 }
 
 // writeIDX implements the "idx" script command, which writes a file in MNIST's IDX format.
-func writeIDX(ts *testscript.TestScript, not bool, args []string) {
-	if not || len(args) < 3 {
+func writeIDX(ts *testscript.TestScript, negated bool, args []string) {
+	if negated || len(args) < 3 {
 		ts.Fatalf("usage: idx FILE BYTES DIM…")
 	}
 	var n []int
@@ -97,15 +97,15 @@ func writeIDX(ts *testscript.TestScript, not bool, args []string) {
 		ts.Check(err)
 		n = append(n, d)
 	}
-	ts.Check(os.WriteFile(ts.MkAbs(args[0]), idxFile(n[0], n[1:]...), 0o666))
+	ts.Check(os.WriteFile(ts.MkAbs(args[0]), makeIDXFile(n[0], n[1:]...), 0o666))
 }
 
-func idxFile(values int, dims ...int) []byte {
+func makeIDXFile(numValues int, dims ...int) []byte {
 	b := []byte{0, 0, 8, byte(len(dims))}
 	for _, d := range dims {
 		b = binary.BigEndian.AppendUint32(b, uint32(d))
 	}
-	for k := range values {
+	for k := range numValues {
 		b = append(b, byte(k))
 	}
 	return b

@@ -12,7 +12,7 @@ import (
 )
 
 // Building with -tags static produces a statically linked binary that does not need a C library.
-func TestStatic(t *testing.T) {
+func TestStaticTagBuildsStaticBinary(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	if testing.Short() {
@@ -40,7 +40,7 @@ func TestStatic(t *testing.T) {
 }
 
 // The noopenblas build tag, which earlier releases used, must select the same files as the static tag.
-func TestNoOpenBLASIsStatic(t *testing.T) {
+func TestNoOpenBLASTagIsAliasForStatic(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	files := func(tag string) string {

@@ -15,7 +15,7 @@ import (
 )
 
 // A dataset that is converted and indexed directly into S3, GCS or Azure storage reads back unchanged.
-func TestObjectStores(t *testing.T) {
+func TestObjectStorageRoundTrip(t *testing.T) {
 	const rows = 300
 	var text []byte
 	for i := range rows {
@@ -25,11 +25,11 @@ func TestObjectStores(t *testing.T) {
 	if err := os.WriteFile(source, text, 0o666); err != nil {
 		t.Fatal(err)
 	}
-	want := digestsAt(t, source)
+	want := computeTableDigests(t, source)
 	if want.Rows != rows || len(want.Columns) != 2 || want.Columns[0].SHA256 == "" {
 		t.Fatalf("the source has %+v", want)
 	}
-	local := summaryOf(t, source, filepath.Join(t.TempDir(), "table"))
+	local := convertToShards(t, source, filepath.Join(t.TempDir(), "table"))
 	if local.Rows != rows || local.Shards != 3 || local.Bytes < 20*rows {
 		t.Fatalf("a folder has %+v", local)
 	}
@@ -41,7 +41,7 @@ func TestObjectStores(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			folder := start(t) + "/a b%41+&#é"
 			table, index := folder+"/table", folder+"/table.index"
-			got := summaryOf(t, source, table)
+			got := convertToShards(t, source, table)
 			longerNames := got.Bytes - local.Bytes // index.json lists longer file names
 			if got.Rows != rows || got.Shards != 3 || got.Dir != table || longerNames < 0 || longerNames > 100 {
 				t.Errorf("the store has %+v, and a folder %+v", got, local)
@@ -49,7 +49,7 @@ func TestObjectStores(t *testing.T) {
 			mustRun(t, "index", table, "--out", index)
 			for _, url := range []string{table, index} {
 				t.Setenv("SHARDFEED_CACHE", t.TempDir()) // an empty cache forces a download
-				if got := digestsAt(t, url); !reflect.DeepEqual(got, want) {
+				if got := computeTableDigests(t, url); !reflect.DeepEqual(got, want) {
 					t.Errorf("%s has %+v, want %+v", url, got, want)
 				}
 			}
@@ -64,7 +64,7 @@ type convertSummary struct {
 }
 
 // convertToShards converts source to shards of 100 rows in out, and returns the command's parsed JSON summary.
-func summaryOf(t *testing.T, source, out string) (s convertSummary) {
+func convertToShards(t *testing.T, source, out string) (s convertSummary) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(mustRun(t, "convert", source, "--rows", "100", "--out", out, "--json")), &s); err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ type tableDigests struct {
 	Columns []struct{ Name, SHA256 string }
 }
 
-func digestsAt(t *testing.T, path string) (d tableDigests) {
+func computeTableDigests(t *testing.T, path string) (d tableDigests) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(mustRun(t, "inspect", "--json", "--digest", path)), &d); err != nil {
 		t.Fatal(err)

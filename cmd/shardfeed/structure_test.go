@@ -35,7 +35,7 @@ func parsePackages(t *testing.T, fset *token.FileSet) map[string][]*ast.File {
 
 // importedInternalDirs returns the set of directories directly under cmd/shardfeed/internal that contain a package
 // imported by files.
-func importedFolders(files []*ast.File) map[string]bool {
+func importedInternalDirs(files []*ast.File) map[string]bool {
 	folders := map[string]bool{}
 	for _, file := range files {
 		for _, spec := range file.Imports {
@@ -52,7 +52,7 @@ func importedFolders(files []*ast.File) map[string]bool {
 func TestCommandsAreIndependent(t *testing.T) {
 	t.Parallel()
 	packages := parsePackages(t, token.NewFileSet())
-	commands := importedFolders(packages["."])
+	commands := importedInternalDirs(packages["."])
 	delete(commands, "cli")
 	if !commands["train"] {
 		t.Fatalf("main imports %v, which can't be all commands", commands)
@@ -60,7 +60,7 @@ func TestCommandsAreIndependent(t *testing.T) {
 	delete(packages, ".")
 	for dir, files := range packages {
 		own := strings.Split(dir, "/")[1]
-		for other := range importedFolders(files) {
+		for other := range importedInternalDirs(files) {
 			if commands[other] && other != own && (own != "train" || other != "launch") {
 				t.Errorf("%s imports the command %s <- move what they share to cli, input or a new package", dir, other)
 			}
@@ -72,13 +72,13 @@ func TestNoMutableGlobals(t *testing.T) {
 	t.Parallel()
 	fset := token.NewFileSet()
 	for _, files := range parsePackages(t, fset) {
-		for _, pos := range globalState(fset, files) {
+		for _, pos := range findGlobalState(fset, files) {
 			t.Errorf("%v: global state <- pass a value to the functions that need it", fset.Position(pos))
 		}
 	}
 }
 
-func TestGlobalState(t *testing.T) {
+func TestFindGlobalState(t *testing.T) {
 	t.Parallel()
 	const header = `package p; import ("flag"; "os"; "sync"); var n = 1; var m = map[int]struct{ x []int }{}; `
 	for code, want := range map[string]int{
@@ -98,7 +98,7 @@ func TestGlobalState(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := globalState(fset, []*ast.File{file}); len(got) != want {
+		if got := findGlobalState(fset, []*ast.File{file}); len(got) != want {
 			t.Errorf("%s: %d findings, want %d", code, len(got), want)
 		}
 	}
@@ -106,7 +106,7 @@ func TestGlobalState(t *testing.T) {
 
 // findGlobalState returns the positions of init functions, package-level variables without an initializer, and code
 // that modifies a package-level variable or takes its address.
-func globalState(fset *token.FileSet, files []*ast.File) (found []token.Pos) {
+func findGlobalState(fset *token.FileSet, files []*ast.File) (found []token.Pos) {
 	// The type checker resolves names even though it cannot load the imports.
 	info := &types.Info{Uses: map[*ast.Ident]types.Object{}, Defs: map[*ast.Ident]types.Object{}}
 	pkg, _ := (&types.Config{Error: func(error) {}}).Check("", fset, files, info)

@@ -16,7 +16,7 @@ import (
 
 // A pure Go build produces exactly the same training losses as a build with -tags cuda, because the tag only changes
 // how the CUDA libraries are called.
-func TestGPUBindingsAgree(t *testing.T) {
+func TestGPULossesMatchWithAndWithoutCgo(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("it needs the simulated driver")
 	}
@@ -27,7 +27,7 @@ func TestGPUBindingsAgree(t *testing.T) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	for _, gpus := range []int{2, 8} {
 		lossesWith := func(program string) []float64 {
 			cmd := exec.CommandContext(t.Context(), program, "train", "--data", data, "--device", "cuda", "--steps", "6", "--epochs", "8", "--global-batch", "32", "--json")
@@ -38,7 +38,7 @@ func TestGPUBindingsAgree(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s on %d GPUs: %v\n%s", program, gpus, err, &stderr)
 			}
-			losses, s := lossesOf(t, string(out))
+			losses, s := parseLosses(t, string(out))
 			if len(losses) != 6 || s.World != gpus || s.Device != "cudasim device 0" {
 				t.Fatalf("%s on %d GPUs: %d losses, and the summary %+v", program, gpus, len(losses), s)
 			}

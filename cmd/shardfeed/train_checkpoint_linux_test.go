@@ -20,14 +20,14 @@ import (
 
 // A second run that uses the same checkpoint or log directory fails with an error that identifies the process holding
 // the lock. If the first run is killed, training can be resumed immediately.
-func TestTrainTwoRuns(t *testing.T) {
+func TestTrainLocksOutputDirectories(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("it takes long, above all with the race detector")
 	}
-	data, dir, logs := smallData(t), t.TempDir(), t.TempDir()
-	cmd := exec.Command("shardfeed", small(data, "--epochs", "100000", "--nproc", "3", "--checkpoint", dir, "--checkpoint-every", "3", "--samples-log", logs)...)
-	stdout := lines(t, cmd)
+	data, dir, logs := writeSmallDataset(t), t.TempDir(), t.TempDir()
+	cmd := exec.Command("shardfeed", trainArgs(data, "--epochs", "100000", "--nproc", "3", "--checkpoint", dir, "--checkpoint-every", "3", "--samples-log", logs)...)
+	stdout := stdoutScanner(t, cmd)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func TestTrainTwoRuns(t *testing.T) {
 	}
 	next(7)
 	var first string
-	for _, p := range descendants(processes(t), cmd.Process.Pid) {
+	for _, p := range descendants(listProcesses(t), cmd.Process.Pid) {
 		if p.env["RANK"] == "0" {
 			first = fmt.Sprintf("process %d on ", p.pid)
 		}
@@ -58,7 +58,7 @@ func TestTrainTwoRuns(t *testing.T) {
 		{[]string{"RANK=0", "WORLD_SIZE=1"}, []string{"--checkpoint", dir, "--resume"}, dir},
 		{nil, []string{"--samples-log", logs}, logs},
 	} {
-		out, says, status := shardfeed(t, c.env, small(data, append(c.args, "--steps", "5")...)...)
+		out, says, status := runShardfeed(t, c.env, trainArgs(data, append(c.args, "--steps", "5")...)...)
 		if status != 1 || out != "" || !strings.Contains(says, c.in+" is in use") || !strings.Contains(says, first) {
 			t.Errorf("%v %v: exit status %d, want one that names %q:\n%s%s", c.env, c.args, status, first, out, says)
 		}
@@ -71,20 +71,20 @@ func TestTrainTwoRuns(t *testing.T) {
 		all = append(all, stdout.Text())
 	}
 	cmd.Wait()
-	resumeAfterKill(t, data, dir, all)
+	checkResumeAfterKill(t, data, dir, all)
 }
 
 // The end-of-epoch checkpoint is saved before evaluation. If the process crashes during evaluation, the resumed run
 // starts by evaluating that epoch.
 func TestTrainSavesBeforeEvaluation(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	for last := range epochs {
 		more := []string{"--epochs", fmt.Sprint(last + 1)}
 		want, dir := mustTrain(t, data, more...), t.TempDir()
 		mark := fmt.Sprintf("exit 3 at evaluation on rank 0 noted in %s", t.TempDir()+"/noted")
 		args := append(more, "--checkpoint", dir, "--keep", "1")
-		if _, stderr, status := shardfeed(t, []string{faultVariable + "=" + mark}, small(data, args...)...); status != 1 {
+		if _, stderr, status := runShardfeed(t, []string{faultVariable + "=" + mark}, trainArgs(data, args...)...); status != 1 {
 			t.Fatalf("exit status %d: %s", status, stderr)
 		}
 		if text, err := os.ReadFile(filepath.Join(dir, "latest")); string(text) != fmt.Sprintf("step-%d\n", perEpoch) || err != nil {
@@ -102,11 +102,11 @@ func TestTrainSavesBeforeEvaluation(t *testing.T) {
 }
 
 // Resuming from a read-only checkpoint directory fails before the first training step.
-func TestTrainReadOnly(t *testing.T) {
+func TestTrainRejectsReadOnlyCheckpointDir(t *testing.T) {
 	t.Parallel()
-	data, dir := smallData(t), t.TempDir()
+	data, dir := writeSmallDataset(t), t.TempDir()
 	mustTrain(t, data, "--checkpoint", dir, "--steps", "3")
-	cmd := exec.Cmd{Path: "/proc/self/exe", Args: append([]string{"shardfeed"}, small(data, "--checkpoint", dir, "--resume", "--nproc", "1")...)}
+	cmd := exec.Cmd{Path: "/proc/self/exe", Args: append([]string{"shardfeed"}, trainArgs(data, "--checkpoint", dir, "--resume", "--nproc", "1")...)}
 	if os.Geteuid() == 0 { // root ignores file permissions
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 		for _, d := range []string{data, dir} {
@@ -131,9 +131,9 @@ func TestTrainReadOnly(t *testing.T) {
 }
 
 // If the file system does not support locking, training logs one warning and continues.
-func TestTrainWithoutLocks(t *testing.T) {
+func TestTrainWarnsIfLockingIsUnsupported(t *testing.T) {
 	t.Parallel()
-	data, dir := smallData(t), t.TempDir()
+	data, dir := writeSmallDataset(t), t.TempDir()
 	var stdout, stderr string
 	status := -1
 	ended := make(chan error)
@@ -141,7 +141,7 @@ func TestTrainWithoutLocks(t *testing.T) {
 		runtime.LockOSThread() // the thread ends with this goroutine
 		err := denyLocks()
 		if err == nil {
-			stdout, stderr, status = shardfeed(t, nil, small(data, "--checkpoint", dir)...)
+			stdout, stderr, status = runShardfeed(t, nil, trainArgs(data, "--checkpoint", dir)...)
 		}
 		ended <- err
 	}()
@@ -151,7 +151,7 @@ func TestTrainWithoutLocks(t *testing.T) {
 	if status != 0 || strings.Count(stderr, "level=WARN") != 1 || !strings.Contains(stderr, dir+" is on a file system that does not support locking") {
 		t.Fatalf("exit status %d: %s", status, stderr)
 	}
-	if got := parse(t, stdout); len(got.losses) != epochs*perEpoch {
+	if got := parseTrainOutput(t, stdout); len(got.losses) != epochs*perEpoch {
 		t.Errorf("got %d steps, want %d", len(got.losses), epochs*perEpoch)
 	}
 }

@@ -24,19 +24,19 @@ import (
 
 // clusterEnv contains environment variables that configure the scripts in examples/cluster with the same batch size,
 // seed and learning rate as trainArgs.
-var clusterOptions = []string{
+var clusterEnv = []string{
 	"SHARDFEED_JSON=true", "SHARDFEED_EPOCHS=20", fmt.Sprint("SHARDFEED_GLOBAL_BATCH=", globalBatch), "SHARDFEED_SEED=11", "SHARDFEED_LR=0.05",
 	"SHARDFEED_CHECKPOINT_EVERY=3",
 }
 
 // openMPIEnv allows Open MPI's mpirun to run as root and to use the loopback interface, which it ignores by default.
-var openMPIOptions = []string{"OMPI_ALLOW_RUN_AS_ROOT=1", "OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1", "OMPI_MCA_oob_tcp_if_include=lo", "OMPI_MCA_btl_tcp_if_include=lo"}
+var openMPIEnv = []string{"OMPI_ALLOW_RUN_AS_ROOT=1", "OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1", "OMPI_MCA_oob_tcp_if_include=lo", "OMPI_MCA_btl_tcp_if_include=lo"}
 
 // makeClusterWorkDir creates a working directory for the cluster examples, in which "shards" is a symbolic link to
 // dataDir.
-func clusterFolder(t *testing.T, data string) string {
+func makeClusterWorkDir(t *testing.T, dataDir string) string {
 	dir := t.TempDir()
-	if err := os.Symlink(data, filepath.Join(dir, "shards")); err != nil {
+	if err := os.Symlink(dataDir, filepath.Join(dir, "shards")); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -44,7 +44,7 @@ func clusterFolder(t *testing.T, data string) string {
 
 // readClusterExample reads a file from examples/cluster and adapts it to this machine by applying the old, new string
 // pairs in replace. It fails the test if an old string is not found.
-func clusterExample(t *testing.T, name string, replace ...string) string {
+func readClusterExample(t *testing.T, name string, replace ...string) string {
 	text, err := os.ReadFile(filepath.Join("..", "..", "examples", "cluster", name))
 	if err != nil {
 		t.Fatal(err)
@@ -63,14 +63,14 @@ func clusterExample(t *testing.T, name string, replace ...string) string {
 // killed, the other exits and reports it. After resuming, the losses match those of an uninterrupted run.
 //
 // The test isn't parallel: mpirun creates files in /dev/shm, and other tests would report them as leaks.
-func TestLaunchers(t *testing.T) {
+func TestClusterLaunchers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes long, above all with the race detector")
 	}
 	if !netns.Private(t) {
 		return
 	}
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	want := mustTrain(t, data, "--nproc", "2", "--epochs", "20")
 	const program = " shardfeed train --data shards --checkpoint runs/a --resume"
 	for _, c := range []struct {
@@ -83,21 +83,21 @@ func TestLaunchers(t *testing.T) {
 			// Use a long monitor interval. If torchrun polled just after the kill, it would stop rank 0 before rank 0
 			// could report that rank 1 died.
 			const options = " --nnodes 1 --nproc-per-node 2 --local-addr 127.0.0.1 --monitor-interval 3"
-			return clusterExample(t, "torchrun.sh", "torchrun --nnodes 2 --nproc-per-node 8", torchrun(t)+options, "node0:29400", freeport.Addr(t)), nil
+			return readClusterExample(t, "torchrun.sh", "torchrun --nnodes 2 --nproc-per-node 8", findTorchrun(t)+options, "node0:29400", freeport.Addr(t)), nil
 		}},
 		{"OpenMPI", "OMPI_COMM_WORLD_RANK", func(t *testing.T) (script string, env []string) {
-			return clusterExample(t, "mpirun.sh", "exec mpirun --host node0:8,node1:8", "exec "+installed(t, "mpirun.openmpi")+" --host localhost:2"), openMPIOptions
+			return readClusterExample(t, "mpirun.sh", "exec mpirun --host node0:8,node1:8", "exec "+lookPathOrSkip(t, "mpirun.openmpi")+" --host localhost:2"), openMPIEnv
 		}},
 		{"OpenMPI between machines", "OMPI_COMM_WORLD_RANK", func(t *testing.T) (script string, env []string) {
 			if !withMPI {
 				t.Skip("it needs -tags mpi")
 			}
-			host, _ := hostOnLoopback(t)
+			host, _ := requireLoopbackHostname(t)
 			// Make each rank believe that it is alone on its machine.
-			return clusterExample(t, "mpirun.sh", "node0:8,node1:8", "localhost:2", "node0", host, "shardfeed train", "env OMPI_COMM_WORLD_LOCAL_RANK=0 OMPI_COMM_WORLD_LOCAL_SIZE=1 shardfeed train"), openMPIOptions
+			return readClusterExample(t, "mpirun.sh", "node0:8,node1:8", "localhost:2", "node0", host, "shardfeed train", "env OMPI_COMM_WORLD_LOCAL_RANK=0 OMPI_COMM_WORLD_LOCAL_SIZE=1 shardfeed train"), openMPIEnv
 		}},
 		{"MPICH", "PMI_RANK", func(t *testing.T) (script string, env []string) {
-			return "exec " + installed(t, "mpirun.mpich") + " -n 2" + program, nil
+			return "exec " + lookPathOrSkip(t, "mpirun.mpich") + " -n 2" + program, nil
 		}},
 		{"Slurm", "SLURM_PROCID", func(t *testing.T) (script string, env []string) {
 			return "exec srun -N2 -n2" + program, startSlurm(t)
@@ -106,11 +106,11 @@ func TestLaunchers(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			script, env := c.start(t)
-			dir := clusterFolder(t, data)
-			run := func(more ...string) (*exec.Cmd, *begun) {
-				cmd, out := exec.Command("sh", "-c", script), &begun{steps: make(chan struct{})}
+			dir := makeClusterWorkDir(t, data)
+			run := func(more ...string) (*exec.Cmd, *outputWatcher) {
+				cmd, out := exec.Command("sh", "-c", script), &outputWatcher{steps: make(chan struct{})}
 				cmd.Dir, cmd.Stdout, cmd.Stderr = dir, out, &out.errors
-				cmd.Env = slices.Concat(os.Environ(), clusterOptions, env, more, []string{markVariable + "=" + dir})
+				cmd.Env = slices.Concat(os.Environ(), clusterEnv, env, more, []string{markVariable + "=" + dir})
 				if err := cmd.Start(); err != nil {
 					t.Fatal(err)
 				}
@@ -131,13 +131,13 @@ func TestLaunchers(t *testing.T) {
 				t.Fatalf("no steps after a minute: %s", &out.errors)
 			}
 			killed := time.Now()
-			ranks := slices.DeleteFunc(processes(t), func(p process) bool { return p.env[markVariable] != dir || p.env[c.rank] == "" })
+			ranks := slices.DeleteFunc(listProcesses(t), func(p process) bool { return p.env[markVariable] != dir || p.env[c.rank] == "" })
 			for _, p := range ranks {
 				if p.env[c.rank] == "1" {
 					syscall.Kill(p.pid, syscall.SIGKILL)
 				}
 			}
-			if left := leftAfter(t, 5*time.Second-time.Since(killed), among(ranks)); left != nil {
+			if left := waitForExit(t, 5*time.Second-time.Since(killed), inProcessList(ranks)); left != nil {
 				t.Fatalf("5 seconds after rank 1 was killed there are still the processes %v: %s", left, &out.errors)
 			}
 			took := time.Since(killed)
@@ -148,7 +148,7 @@ func TestLaunchers(t *testing.T) {
 				t.Errorf("the error output does not mention rank 1: %s", &out.errors)
 			}
 			steps, _, _ := strings.Cut(out.text.String(), "\n\n") // strip the message that MPICH appends
-			got := parse(t, steps)
+			got := parseTrainOutput(t, steps)
 			if restarted := c.name == "torchrun"; restarted != (err == nil) {
 				t.Fatalf("%v: %s", err, &out.errors)
 			} else if !restarted {
@@ -156,7 +156,7 @@ func TestLaunchers(t *testing.T) {
 				if err := cmd.Wait(); err != nil {
 					t.Fatalf("%v: %s", err, &out.errors)
 				}
-				maps.Copy(got.losses, parse(t, out.text.String()).losses)
+				maps.Copy(got.losses, parseTrainOutput(t, out.text.String()).losses)
 			}
 			if !maps.Equal(got.losses, want.losses) {
 				t.Errorf("the losses differ from those under shardfeed launch (got %d steps, want %d)", len(got.losses), len(want.losses))
@@ -168,18 +168,18 @@ func TestLaunchers(t *testing.T) {
 
 // A Slurm job that is about to reach its time limit saves a checkpoint and is requeued. Its samples and losses match
 // those of an uninterrupted run.
-func TestRequeue(t *testing.T) {
+func TestSlurmRequeue(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("it takes long, above all with the race detector")
 	}
-	installed(t, "sbatch")
+	lookPathOrSkip(t, "sbatch")
 	if !netns.Private(t) {
 		return
 	}
-	data := smallData(t)
-	dir, logs, wantLogs := clusterFolder(t, data), t.TempDir(), t.TempDir()
-	env := slices.Concat(os.Environ(), clusterOptions, startSlurm(t), []string{"SHARDFEED_SAMPLES_LOG=" + logs, holdVariable + "=SLURM_PROCID"})
+	data := writeSmallDataset(t)
+	dir, logs, wantLogs := makeClusterWorkDir(t, data), t.TempDir(), t.TempDir()
+	env := slices.Concat(os.Environ(), clusterEnv, startSlurm(t), []string{"SHARDFEED_SAMPLES_LOG=" + logs, holdVariable + "=SLURM_PROCID"})
 	slurm := func(command string, args ...string) string {
 		cmd := exec.Command(command, args...)
 		cmd.Dir, cmd.Env = dir, env
@@ -189,7 +189,7 @@ func TestRequeue(t *testing.T) {
 		}
 		return strings.TrimSpace(string(out))
 	}
-	if err := os.WriteFile(filepath.Join(dir, "job"), []byte(clusterExample(t, "train.sbatch", "#SBATCH --gpus-per-node=8\n", "", "--ntasks-per-node=8", "--ntasks-per-node=1")), 0o666); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "job"), []byte(readClusterExample(t, "train.sbatch", "#SBATCH --gpus-per-node=8\n", "", "--ntasks-per-node=8", "--ntasks-per-node=1")), 0o666); err != nil {
 		t.Fatal(err)
 	}
 	if out := slurm("srun", "-N2", "shardfeed", "doctor", "--ranks"); !strings.Contains(out, "connected   all 2, on ") {
@@ -225,7 +225,7 @@ func TestRequeue(t *testing.T) {
 	got := map[[2]int]float64{}
 	for line := range strings.Lines(out) {
 		if strings.HasPrefix(line, `{"epoch"`) {
-			maps.Copy(got, parse(t, line).losses)
+			maps.Copy(got, parseTrainOutput(t, line).losses)
 		}
 	}
 	want := mustTrain(t, data, "--nproc", "2", "--epochs", "20", "--samples-log", wantLogs)
@@ -251,14 +251,14 @@ const markVariable = "SHARDFEED_TEST_MARK"
 // Restarted ranks do not pause.
 const holdVariable = "SHARDFEED_TEST_HOLD"
 
-func isHeld() bool {
+func shouldPauseRank() bool {
 	torchRestarts, _ := strconv.Atoi(os.Getenv("TORCHELASTIC_RESTART_COUNT"))
 	slurmRestarts, _ := strconv.Atoi(os.Getenv("SLURM_RESTART_COUNT"))
 	return os.Getenv(os.Getenv(holdVariable)) == "1" && torchRestarts+slurmRestarts == 0
 }
 
 // newPauseFailpoint returns a failpoint that blocks the first evaluation until the process receives SIGUSR1.
-func hold() func(string) {
+func newPauseFailpoint() func(string) {
 	told := make(chan os.Signal, 1)
 	signal.Notify(told, syscall.SIGUSR1)
 	wait := sync.OnceFunc(func() { <-told })
@@ -270,13 +270,13 @@ func hold() func(string) {
 }
 
 // outputWatcher captures the output of a training run, and closes its steps channel once it has received 10 lines.
-type begun struct {
+type outputWatcher struct {
 	text, errors bytes.Buffer
 	steps        chan struct{}
 	once         sync.Once
 }
 
-func (b *begun) Write(text []byte) (int, error) {
+func (b *outputWatcher) Write(text []byte) (int, error) {
 	b.text.Write(text)
 	if bytes.Count(b.text.Bytes(), []byte("\n")) >= 10 {
 		b.once.Do(func() { close(b.steps) })
@@ -285,7 +285,7 @@ func (b *begun) Write(text []byte) (int, error) {
 }
 
 // lookPathOrSkip returns the path of the named program, or skips the test if the program is not installed.
-func installed(t *testing.T, name string) string {
+func lookPathOrSkip(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
@@ -296,13 +296,13 @@ func installed(t *testing.T, name string) string {
 
 // findTorchrun returns the path of torchrun in the same directory as $SHARDFEED_PYTHON, or skips the test if it is
 // not installed.
-func torchrun(t *testing.T) string {
-	return installed(t, filepath.Join(filepath.Dir(os.Getenv("SHARDFEED_PYTHON")), "torchrun"))
+func findTorchrun(t *testing.T) string {
+	return lookPathOrSkip(t, filepath.Join(filepath.Dir(os.Getenv("SHARDFEED_PYTHON")), "torchrun"))
 }
 
 // requireLoopbackHostname returns this machine's host name and IP address. It skips the test unless the name resolves
 // to a loopback address, because the test runs without any other network interface.
-func hostOnLoopback(t *testing.T) (string, *net.IPAddr) {
+func requireLoopbackHostname(t *testing.T) (string, *net.IPAddr) {
 	host, err := os.Hostname()
 	if err != nil {
 		t.Fatal(err)
@@ -317,12 +317,12 @@ func hostOnLoopback(t *testing.T) (string, *net.IPAddr) {
 // startSlurm runs a two-node Slurm cluster on this machine until the test finishes, and returns the environment
 // variables that Slurm commands need. Slurm listens on all interfaces, so the test must first call netns.Private.
 func startSlurm(t *testing.T) (env []string) {
-	controller, daemon := installed(t, "slurmctld"), installed(t, "slurmd")
+	controller, daemon := lookPathOrSkip(t, "slurmctld"), lookPathOrSkip(t, "slurmd")
 	who, err := user.Current()
 	if err != nil {
 		t.Fatal(err)
 	}
-	host, address := hostOnLoopback(t)
+	host, address := requireLoopbackHostname(t)
 	host, _, _ = strings.Cut(host, ".")
 	dir := t.TempDir()
 	// The nodes are named by loopback addresses, so that the ranks detect that they share a machine. Authentication

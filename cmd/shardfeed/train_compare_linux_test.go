@@ -15,18 +15,18 @@ import (
 
 // "train --compare 1,2" trains once with each world size. The losses of both runs match those of a standalone run
 // with the same options.
-func TestCompare(t *testing.T) {
+func TestCompareMatchesStandaloneRun(t *testing.T) {
 	t.Parallel()
-	data, out := smallData(t), filepath.Join(t.TempDir(), "out")
+	data, out := writeSmallDataset(t), filepath.Join(t.TempDir(), "out")
 	// The child runs must ignore SHARDFEED_COMPARE.
-	stdout, stderr, status := shardfeed(t, []string{"SHARDFEED_COMPARE=3"}, small(data, "--compare", "1,2", "--out", out)...)
+	stdout, stderr, status := runShardfeed(t, []string{"SHARDFEED_COMPARE=3"}, trainArgs(data, "--compare", "1,2", "--out", out)...)
 	if status != 0 {
 		t.Fatal(stderr)
 	}
 	if stderr != "" {
 		t.Errorf("stderr %q", stderr)
 	}
-	alone, stderr, status := shardfeed(t, nil, small(data, "--nproc", "1")...)
+	alone, stderr, status := runShardfeed(t, nil, trainArgs(data, "--nproc", "1")...)
 	if status != 0 {
 		t.Fatal(stderr)
 	}
@@ -47,7 +47,7 @@ func TestCompare(t *testing.T) {
 		t.Fatalf("%d trials, %v", len(trials), err)
 	}
 	printed := strings.Split(strings.TrimSpace(stdout), "\n")
-	want := parse(t, alone)
+	want := parseTrainOutput(t, alone)
 	for i, tr := range trials {
 		s := tr.Summary
 		if s.World != i+1 || tr.Ranks != i+1 || len(tr.Losses) != epochs*perEpoch || len(tr.Accuracies) != epochs {
@@ -66,12 +66,12 @@ func TestCompare(t *testing.T) {
 }
 
 // Killing "train --compare" leaves no child processes or output files behind.
-func TestCompareKilled(t *testing.T) {
+func TestKilledCompareLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
 		out := t.TempDir()
-		cmd := exec.Command("shardfeed", small(data, "--compare", "2", "--out", out, "--epochs", "100000")...)
+		cmd := exec.Command("shardfeed", trainArgs(data, "--compare", "2", "--out", out, "--epochs", "100000")...)
 		stderr, err := cmd.StderrPipe() // inherited by every process of the run
 		if err != nil {
 			t.Fatal(err)
@@ -82,10 +82,10 @@ func TestCompareKilled(t *testing.T) {
 		// Wait until the command's child has started two ranks.
 		child := 0
 		started := eventually(time.Minute, func() bool {
-			if own := children(cmd.Process.Pid); len(own) == 1 {
+			if own := childPIDs(cmd.Process.Pid); len(own) == 1 {
 				child = own[0]
 			}
-			return len(children(child)) >= 2
+			return len(childPIDs(child)) >= 2
 		})
 		if !started {
 			t.Fatal("no ranks after a minute")

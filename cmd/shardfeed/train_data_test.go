@@ -16,10 +16,10 @@ import (
 )
 
 // Training fails with a corruption error if image data in a shard has been zeroed, even though the labels are intact.
-func TestTrainDamaged(t *testing.T) {
+func TestTrainDetectsCorruptShard(t *testing.T) {
 	t.Parallel()
 	for _, damaged := range []string{"train", "test"} {
-		data := smallData(t)
+		data := writeSmallDataset(t)
 		name := filepath.Join(data, damaged, "part-00000.arrow")
 		set, err := shards.Open(name, shards.Options{Columns: []string{"image"}})
 		if err != nil {
@@ -42,7 +42,7 @@ func TestTrainDamaged(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, ranks := range []string{"1", "2"} {
-			_, stderr, status := shardfeed(t, nil, small(data, "--epochs", "1", "--nproc", ranks)...)
+			_, stderr, status := runShardfeed(t, nil, trainArgs(data, "--epochs", "1", "--nproc", ranks)...)
 			if status != 1 || !strings.Contains(stderr, name+": file is corrupt") || !strings.Contains(stderr, "shardfeed verify") {
 				t.Errorf("%s on %s ranks: status %d: %s", damaged, ranks, status, stderr)
 			}
@@ -51,7 +51,7 @@ func TestTrainDamaged(t *testing.T) {
 }
 
 // Training accepts shards that store PNG-encoded images, as Hugging Face datasets do.
-func TestTrainImageFiles(t *testing.T) {
+func TestTrainOnEncodedImages(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
 	for _, name := range []string{"train", "test"} {
@@ -78,19 +78,19 @@ func TestTrainImageFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	stdout, stderr, status := shardfeed(t, nil, "train", "--data", data, "--classes", "2", "--epochs", "4", "--global-batch", "16", "--nproc", "2")
+	stdout, stderr, status := runShardfeed(t, nil, "train", "--data", data, "--classes", "2", "--epochs", "4", "--global-batch", "16", "--nproc", "2")
 	if status != 0 || !strings.Contains(stdout, "100.00 % of 64 images") {
 		t.Errorf("status %d: %s%s", status, stdout, stderr)
 	}
 }
 
 // The --skip-bad limit applies to the total number of unreadable images across all ranks.
-func TestSkipBadOnRanks(t *testing.T) {
+func TestSkipBadLimitIsGlobal(t *testing.T) {
 	t.Parallel()
 	data := testimages.WriteImageDir(t, 3, 7, 20, 31, 40, 50)
 	for _, ranks := range []string{"1", "2", "3"} {
 		for limit, want := range map[string]int{"5": 1, "6": 0} {
-			_, stderr, status := shardfeed(t, nil, "train", "--data", data, "--epochs", "1", "--global-batch", "6", "--nproc", ranks, "--skip-bad", limit)
+			_, stderr, status := runShardfeed(t, nil, "train", "--data", data, "--epochs", "1", "--global-batch", "6", "--nproc", ranks, "--skip-bad", limit)
 			if status != want || want == 1 && !strings.Contains(stderr, "the number of unreadable samples exceeds --skip-bad 5") {
 				t.Errorf("--skip-bad %s on %s ranks: status %d, want %d: %s", limit, ranks, status, want, stderr)
 			}
@@ -100,7 +100,7 @@ func TestSkipBadOnRanks(t *testing.T) {
 
 // If the images differ in size, training fails with an error that identifies the mismatched file. With --image-size,
 // the images are resized and training succeeds.
-func TestImageSizes(t *testing.T) {
+func TestTrainWithMixedImageSizes(t *testing.T) {
 	t.Parallel()
 	data := testimages.WriteImageDir(t)
 	name := filepath.Join(data, "b", "45.png")
@@ -109,11 +109,11 @@ func TestImageSizes(t *testing.T) {
 		t.Fatal(err)
 	}
 	args := []string{"train", "--data", data, "--epochs", "1", "--global-batch", "6", "--nproc", "1"}
-	_, stderr, status := shardfeed(t, nil, args...)
+	_, stderr, status := runShardfeed(t, nil, args...)
 	if want := "row 45 (" + name + "): image size 9×8 does not match the size of the first image, 6×5; use --image-size"; status != 1 || !strings.Contains(stderr, want) {
 		t.Errorf("status %d: %s, want %s", status, stderr, want)
 	}
-	if _, stderr, status := shardfeed(t, nil, append(args, "--image-size", "8")...); status != 0 {
+	if _, stderr, status := runShardfeed(t, nil, append(args, "--image-size", "8")...); status != 0 {
 		t.Errorf("--image-size: status %d: %s", status, stderr)
 	}
 }

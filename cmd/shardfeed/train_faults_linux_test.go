@@ -37,9 +37,9 @@ const faultVariable = "SHARDFEED_TEST_FAULT"
 
 // failpointFromEnv returns a failpoint that injects the fault or pause requested by the environment, or a no-op if
 // none applies to this rank.
-func plannedFault() func(string) {
-	if isHeld() {
-		return hold()
+func failpointFromEnv() func(string) {
+	if shouldPauseRank() {
+		return newPauseFailpoint()
 	}
 	what, rest, _ := strings.Cut(os.Getenv(faultVariable), " at ")
 	where, rest, _ := strings.Cut(rest, " on rank ")
@@ -81,10 +81,10 @@ func plannedFault() func(string) {
 
 // When a rank crashes, exits early or hangs, the run fails, the launcher and the surviving ranks identify that rank,
 // and no process is left running. A rank that is only slow does not fail the run.
-func TestFaults(t *testing.T) {
+func TestRankFailuresAreDetected(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
-	var detected durations
+	data := writeSmallDataset(t)
+	var detected detectionTimes
 	for n, what := range faults {
 		for k, where := range places {
 			for victim := range 2 {
@@ -93,7 +93,7 @@ func TestFaults(t *testing.T) {
 				}
 				t.Run(fmt.Sprintf("%s at %s on rank %d", what, where, victim), func(t *testing.T) {
 					t.Parallel()
-					fault(t, data, what, where, victim, &detected)
+					testInjectedFault(t, data, what, where, victim, &detected)
 				})
 			}
 		}
@@ -102,24 +102,24 @@ func TestFaults(t *testing.T) {
 }
 
 // detectionTimes records how long it took to detect a failed rank, grouped by the kind of fault.
-type durations struct {
-	mu sync.Mutex
-	by map[string][]time.Duration
+type detectionTimes struct {
+	mu      sync.Mutex
+	byFault map[string][]time.Duration
 }
 
 // add records how long it took to detect one fault.
-func (d *durations) add(what string, took time.Duration) {
+func (d *detectionTimes) add(faultKind string, elapsed time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.by == nil {
-		d.by = map[string][]time.Duration{}
+	if d.byFault == nil {
+		d.byFault = map[string][]time.Duration{}
 	}
-	d.by[what] = append(d.by[what], took)
+	d.byFault[faultKind] = append(d.byFault[faultKind], elapsed)
 }
 
 // log prints the median and maximum detection time for each kind of fault.
-func (d *durations) log(t *testing.T) {
-	for what, all := range d.by {
+func (d *detectionTimes) log(t *testing.T) {
+	for what, all := range d.byFault {
 		slices.Sort(all)
 		t.Logf("%s: named after %v (median), %v (at most), of %d", what, all[len(all)/2].Round(time.Millisecond), all[len(all)-1].Round(time.Millisecond), len(all))
 	}
@@ -130,10 +130,10 @@ var rankMessage = regexp.MustCompile(`shardfeed: rank (\d+): (.*)`)
 
 // testInjectedFault runs a training job in which victimRank suffers a fault at the named failpoint, and checks how
 // the launcher and the other ranks respond. It records the time that they took to report the fault in detected.
-func fault(t *testing.T, data, what, where string, victim int, detected *durations) {
+func testInjectedFault(t *testing.T, dataDir, faultKind, failpointName string, victimRank int, detected *detectionTimes) {
 	file, dir := t.TempDir()+"/noted", t.TempDir()
-	mark := fmt.Sprintf("%s at %s on rank %d noted in %s", what, where, victim, file)
-	cmd := exec.Command("shardfeed", small(data, "--nproc", fmt.Sprint(faultRanks), "--timeout", faultTimeout.String(), "--grace", "1s",
+	mark := fmt.Sprintf("%s at %s on rank %d noted in %s", faultKind, failpointName, victimRank, file)
+	cmd := exec.Command("shardfeed", trainArgs(dataDir, "--nproc", fmt.Sprint(faultRanks), "--timeout", faultTimeout.String(), "--grace", "1s",
 		"--checkpoint", dir, "--checkpoint-every", "5")...)
 	// loading OpenBLAS would take a fifth of the test time
 	cmd.Env = append(os.Environ(), faultVariable+"="+mark, "SHARDFEED_BLAS=vek")
@@ -151,24 +151,24 @@ func fault(t *testing.T, data, what, where string, victim int, detected *duratio
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
 		fmt.Fprintln(&said, lines.Text())
 		// The output of the ranks is interleaved, so the message may start in the middle of a line.
-		if found := rankMessage.FindStringSubmatch(lines.Text()); found != nil && strings.Contains(found[2], fmt.Sprintf("rank %d", victim)) {
+		if found := rankMessage.FindStringSubmatch(lines.Text()); found != nil && strings.Contains(found[2], fmt.Sprintf("rank %d", victimRank)) {
 			rank, _ := strconv.Atoi(found[1])
 			named[rank] = time.Now()
 		}
 	}
 	waited, ended := cmd.Wait(), time.Now()
-	nothingLeft(t, mark)
+	checkNoLeakedProcesses(t, mark)
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatalf("the fault did not happen: %v\n%s", err, said.String())
 	}
 	ns, _ := strconv.ParseInt(string(text), 10, 64)
 	began := time.Unix(0, ns)
-	if what == "slow" {
+	if faultKind == "slow" {
 		if waited != nil {
 			t.Fatalf("%v\n%s", waited, said.String())
 		}
-		if r := parse(t, stdout.String()); len(r.losses) != epochs*perEpoch {
+		if r := parseTrainOutput(t, stdout.String()); len(r.losses) != epochs*perEpoch {
 			t.Errorf("got %d steps, want %d", len(r.losses), epochs*perEpoch)
 		}
 		return
@@ -179,55 +179,55 @@ func fault(t *testing.T, data, what, where string, victim int, detected *duratio
 	}
 	// The last line is the launcher's message. It starts with the first failure.
 	lines := strings.Split(strings.TrimSpace(said.String()), "\n")
-	if first, _, _ := strings.Cut(strings.TrimPrefix(lines[len(lines)-1], "shardfeed: launch: the first to fail was "), " ("); !strings.HasSuffix(first, fmt.Sprintf("rank %d", victim)) {
-		t.Errorf("the launcher does not name rank %d first:\n%s", victim, said.String())
+	if first, _, _ := strings.Cut(strings.TrimPrefix(lines[len(lines)-1], "shardfeed: launch: the first to fail was "), " ("); !strings.HasSuffix(first, fmt.Sprintf("rank %d", victimRank)) {
+		t.Errorf("the launcher does not name rank %d first:\n%s", victimRank, said.String())
 	}
 	// If a rank exits before the rendezvous, only the launcher can detect it.
-	if where == "rendezvous" && what != "stop" {
-		detected.add(what+", by the launcher", ended.Sub(began))
+	if failpointName == "rendezvous" && faultKind != "stop" {
+		detected.add(faultKind+", by the launcher", ended.Sub(began))
 		return
 	}
 	limit := 10 * time.Second // generous, so that only a hang exceeds it
-	if what == "stop" || where == "rendezvous" {
+	if faultKind == "stop" || failpointName == "rendezvous" {
 		limit += faultTimeout
 	}
 	for rank := range faultRanks {
 		at, ok := named[rank]
 		switch {
-		case rank == victim:
+		case rank == victimRank:
 		case !ok:
-			t.Errorf("rank %d does not name rank %d:\n%s", rank, victim, said.String())
+			t.Errorf("rank %d does not name rank %d:\n%s", rank, victimRank, said.String())
 		case at.Sub(began) > limit:
-			t.Errorf("rank %d names rank %d after %v", rank, victim, at.Sub(began))
+			t.Errorf("rank %d names rank %d after %v", rank, victimRank, at.Sub(began))
 		default:
-			detected.add(what, at.Sub(began))
+			detected.add(faultKind, at.Sub(began))
 		}
 	}
 }
 
 // checkNoLeakedProcesses fails the test if any process started with SHARDFEED_TEST_FAULT=faultSpec is still running
 // after 5 seconds.
-func nothingLeft(t *testing.T, mark string) {
+func checkNoLeakedProcesses(t *testing.T, faultSpec string) {
 	t.Helper()
-	if left := leftAfter(t, 5*time.Second, func(p process) bool { return p.env[faultVariable] == mark }); left != nil {
+	if left := waitForExit(t, 5*time.Second, func(p process) bool { return p.env[faultVariable] == faultSpec }); left != nil {
 		t.Fatalf("5 seconds after the run there are still the processes %v", left)
 	}
 }
 
 // The ranks exit if the launcher is killed, but keep training if it is only suspended with SIGSTOP.
-func TestLauncherFaults(t *testing.T) {
+func TestKilledOrSuspendedLauncher(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	for _, what := range []string{"kill", "stop"} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			// Delay one rank so that the run is still in progress when the signal arrives.
 			mark := fmt.Sprintf("slow at mid-epoch on rank 1 noted in %s", t.TempDir()+"/noted")
-			cmd := exec.Command("shardfeed", small(data, "--nproc", fmt.Sprint(faultRanks), "--timeout", faultTimeout.String())...)
+			cmd := exec.Command("shardfeed", trainArgs(data, "--nproc", fmt.Sprint(faultRanks), "--timeout", faultTimeout.String())...)
 			cmd.Env = append(os.Environ(), faultVariable+"="+mark)
 			var stderr bytes.Buffer
 			cmd.Stderr = &stderr
-			stdout := lines(t, cmd)
+			stdout := stdoutScanner(t, cmd)
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
@@ -254,7 +254,7 @@ func TestLauncherFaults(t *testing.T) {
 				steps++
 			}
 			err := cmd.Wait()
-			nothingLeft(t, mark)
+			checkNoLeakedProcesses(t, mark)
 			if what == "stop" && (err != nil || steps != epochs*(perEpoch+1)+1) {
 				t.Errorf("stopped and continued: %v after %d lines\n%s", err, steps, stderr.String())
 			}
@@ -264,16 +264,16 @@ func TestLauncherFaults(t *testing.T) {
 
 // With --max-restarts, training recovers from a killed rank and matches an uninterrupted run. The restarted ranks
 // must be able to lock the checkpoint directory even though the killed rank left a child process behind.
-func TestTrainRestarts(t *testing.T) {
+func TestTrainRestartsAfterRankIsKilled(t *testing.T) {
 	t.Parallel()
-	data, dir := smallData(t), t.TempDir()
+	data, dir := writeSmallDataset(t), t.TempDir()
 	want := mustTrain(t, data)
 	mark := fmt.Sprintf("kill at mid-epoch on rank 0 noted in %s", t.TempDir()+"/noted")
-	stdout, stderr, status := shardfeed(t, []string{faultVariable + "=" + mark}, small(data, "--max-restarts", "1", "--checkpoint", dir, "--checkpoint-every", "3")...)
+	stdout, stderr, status := runShardfeed(t, []string{faultVariable + "=" + mark}, trainArgs(data, "--max-restarts", "1", "--checkpoint", dir, "--checkpoint-every", "3")...)
 	if status != 0 || !strings.Contains(stderr, "restarting all ranks") {
 		t.Fatalf("exit status %d: %s", status, stderr)
 	}
-	if got := parse(t, stdout); !maps.Equal(got.losses, want.losses) || !maps.Equal(got.accuracy, want.accuracy) {
+	if got := parseTrainOutput(t, stdout); !maps.Equal(got.losses, want.losses) || !maps.Equal(got.accuracy, want.accuracy) {
 		t.Error("after the restart the run differs from an undisturbed one")
 	}
 }

@@ -3,4 +3,4 @@
 package main
 
 // failpointFromEnv returns a no-op failpoint, because the fault injection tests run only on Linux.
-func plannedFault() func(string) { return noFailpoint }
+func failpointFromEnv() func(string) { return noFailpoint }

@@ -23,7 +23,7 @@ import (
 
 // runOnSimulatedGPUs runs the shardfeed command with the given number of simulated GPUs. It skips the test if the
 // CUDA simulator is not available.
-func onGPUs(t *testing.T, gpus int, env []string, args ...string) (stdout, stderr string, status int) {
+func runOnSimulatedGPUs(t *testing.T, gpus int, env []string, args ...string) (stdout, stderr string, status int) {
 	t.Helper()
 	if !cudasim.Present() {
 		t.Skip("it needs the simulated driver")
@@ -40,7 +40,7 @@ func onGPUs(t *testing.T, gpus int, env []string, args ...string) (stdout, stder
 }
 
 // parseLosses extracts the per-step losses and the final summary from the output of "train --json".
-func lossesOf(t *testing.T, out string) (losses []float64, s summary) {
+func parseLosses(t *testing.T, out string) (losses []float64, s summary) {
 	t.Helper()
 	for line := range strings.Lines(out) {
 		var step struct {
@@ -63,7 +63,7 @@ func lossesOf(t *testing.T, out string) (losses []float64, s summary) {
 
 // For several world sizes, models and optimizers, GPU training reads the same samples as CPU training and produces
 // the same losses, up to rounding error.
-func TestGPUs(t *testing.T) {
+func TestGPUTrainingMatchesCPU(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
 	testimages.WriteShards(t, filepath.Join(data, "train"), trainRows, batch.Int32, 16, 16)
@@ -85,11 +85,11 @@ func TestGPUs(t *testing.T) {
 			run := func(device string, more ...string) ([]float64, summary, map[string]string) {
 				logs := t.TempDir()
 				args := append([]string{"train", "--data", data, "--classes", "10", "--device", device, "--nproc", fmt.Sprint(c.nproc), "--steps", "12", "--epochs", "8", "--global-batch", "32", "--json", "--samples-log", logs}, more...)
-				out, err, status := onGPUs(t, c.gpus, nil, args...)
+				out, err, status := runOnSimulatedGPUs(t, c.gpus, nil, args...)
 				if status != 0 {
 					t.Fatalf("%v: status %d\n%s", args, status, err)
 				}
-				losses, s := lossesOf(t, out)
+				losses, s := parseLosses(t, out)
 				samples := map[string]string{}
 				for rank := range c.nproc {
 					b, err := os.ReadFile(filepath.Join(logs, fmt.Sprintf("rank-%d.txt", rank)))
@@ -124,25 +124,25 @@ func TestGPUs(t *testing.T) {
 }
 
 // A checkpoint saved on GPUs can be resumed on CPUs, and vice versa.
-func TestGPUResumes(t *testing.T) {
+func TestResumeAcrossGPUAndCPU(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	for _, order := range [][2]string{{"cuda", "cpu"}, {"cpu", "cuda"}} {
 		dir := filepath.Join(t.TempDir(), "run")
 		args := []string{"train", "--data", data, "--nproc", "2", "--epochs", "8", "--global-batch", "32", "--json", "--optimizer", "adamw", "--checkpoint", dir, "--resume"}
 		for i, device := range order {
-			_, err, status := onGPUs(t, 2, nil, append(args, "--device", device, "--steps", fmt.Sprint(6*(i+1)))...)
+			_, err, status := runOnSimulatedGPUs(t, 2, nil, append(args, "--device", device, "--steps", fmt.Sprint(6*(i+1)))...)
 			if status != 0 {
 				t.Fatalf("%s: %s", device, err)
 			}
 		}
-		whole, _, _ := onGPUs(t, 2, nil, "train", "--data", data, "--nproc", "2", "--epochs", "8", "--global-batch", "32", "--json", "--optimizer", "adamw", "--device", "cpu", "--steps", "12")
-		_, want := lossesOf(t, whole)
-		out, err, status := onGPUs(t, 2, nil, append(args, "--device", order[1], "--steps", "12")...)
+		whole, _, _ := runOnSimulatedGPUs(t, 2, nil, "train", "--data", data, "--nproc", "2", "--epochs", "8", "--global-batch", "32", "--json", "--optimizer", "adamw", "--device", "cpu", "--steps", "12")
+		_, want := parseLosses(t, whole)
+		out, err, status := runOnSimulatedGPUs(t, 2, nil, append(args, "--device", order[1], "--steps", "12")...)
 		if status != 0 {
 			t.Fatal(err)
 		}
-		if _, got := lossesOf(t, out); math.Abs(got.Loss-want.Loss) > 1e-3 {
+		if _, got := parseLosses(t, out); math.Abs(got.Loss-want.Loss) > 1e-3 {
 			t.Errorf("%v: test loss %v, want %v as in a single run", order, got.Loss, want.Loss)
 		}
 	}
@@ -150,9 +150,9 @@ func TestGPUResumes(t *testing.T) {
 
 // For each combination of GPUs, driver and flags, train selects the expected device or explains why it cannot. In a
 // build with -tags cuda, "--device auto" selects GPUs if there is one for each rank.
-func TestGPUIsChosen(t *testing.T) {
+func TestGPUDeviceSelection(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	for _, c := range []struct {
 		name   string
 		gpus   int
@@ -192,7 +192,7 @@ func TestGPUIsChosen(t *testing.T) {
 		}
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			out, err, status := onGPUs(t, c.gpus, c.env, append([]string{"train", "--data", data, "--steps", "2", "--global-batch", "32", "--json"}, c.args...)...)
+			out, err, status := runOnSimulatedGPUs(t, c.gpus, c.env, append([]string{"train", "--data", data, "--steps", "2", "--global-batch", "32", "--json"}, c.args...)...)
 			if status != c.status {
 				t.Errorf("status %d, want %d\n%s", status, c.status, err)
 			}
@@ -202,7 +202,7 @@ func TestGPUIsChosen(t *testing.T) {
 				}
 			}
 			if c.world > 0 {
-				if _, s := lossesOf(t, out); s.World != c.world {
+				if _, s := parseLosses(t, out); s.World != c.world {
 					t.Errorf("%d ranks, want %d", s.World, c.world)
 				}
 			}
@@ -212,14 +212,14 @@ func TestGPUIsChosen(t *testing.T) {
 
 // Without --device, the default build trains on CPUs. If a CUDA driver is installed, it suggests "--device cuda"
 // exactly once.
-func TestGPUHint(t *testing.T) {
+func TestDefaultBuildSuggestsGPUFlag(t *testing.T) {
 	t.Parallel()
 	noDriver := t.TempDir()
 	// An empty file shadows any real driver.
 	if err := os.WriteFile(filepath.Join(noDriver, "libcuda.so.1"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	for _, c := range []struct {
 		env, args    []string
 		couldUseGPUs bool
@@ -231,7 +231,7 @@ func TestGPUHint(t *testing.T) {
 		{[]string{"LD_LIBRARY_PATH=" + noDriver}, []string{"--nproc", "1"}, false},
 		{[]string{"SIM_MIG=1", "PET_NPROC_PER_NODE=auto"}, nil, true},
 	} {
-		out, stderr, status := onGPUs(t, 2, c.env, append([]string{"train", "--data", data, "--steps", "1", "--global-batch", "32", "--json"}, c.args...)...)
+		out, stderr, status := runOnSimulatedGPUs(t, 2, c.env, append([]string{"train", "--data", data, "--steps", "1", "--global-batch", "32", "--json"}, c.args...)...)
 		if status != 0 {
 			t.Fatalf("%+v: status %d\n%s", c, status, stderr)
 		}
@@ -241,33 +241,33 @@ func TestGPUHint(t *testing.T) {
 		} else if c.couldUseGPUs {
 			hints = 1
 		}
-		if _, s := lossesOf(t, out); s.Device != device || strings.Count(stderr, "--device cuda") != hints {
+		if _, s := parseLosses(t, out); s.Device != device || strings.Count(stderr, "--device cuda") != hints {
 			t.Errorf("%+v: it trains on %s and says %q, want %s and %d hints", c, s.Device, stderr, device, hints)
 		}
 	}
 }
 
 // A non-finite loss or an out-of-range label causes the same error on GPUs as on CPUs.
-func TestGPUErrors(t *testing.T) {
+func TestGPUTrainingErrors(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
-	_, err, status := onGPUs(t, 2, nil, "train", "--data", data, "--device", "cuda", "--nproc", "2", "--global-batch", "32", "--lr", "1e30", "--json", "--steps", "20", "--epochs", "20")
+	data := writeSmallDataset(t)
+	_, err, status := runOnSimulatedGPUs(t, 2, nil, "train", "--data", data, "--device", "cuda", "--nproc", "2", "--global-batch", "32", "--lr", "1e30", "--json", "--steps", "20", "--epochs", "20")
 	if status != 1 || !strings.Contains(err, "not finite") || !strings.Contains(err, "--lr") {
 		t.Errorf("with a rate that is far too high: status %d\n%s", status, err)
 	}
-	_, err, status = onGPUs(t, 2, nil, "train", "--data", data, "--device", "cuda", "--nproc", "2", "--global-batch", "32", "--classes", "3", "--json", "--steps", "20")
+	_, err, status = runOnSimulatedGPUs(t, 2, nil, "train", "--data", data, "--device", "cuda", "--nproc", "2", "--global-batch", "32", "--classes", "3", "--json", "--steps", "20")
 	if status != 1 || !strings.Contains(err, "has label") || !strings.Contains(err, "out of range [0, 2]") {
 		t.Errorf("with labels above the classes: status %d\n%s", status, err)
 	}
 }
 
 // Two simulated nodes with one GPU each produce the same losses as a single GPU, up to rounding error.
-func TestGPUsOfTwoMachines(t *testing.T) {
+func TestMultiNodeGPUTraining(t *testing.T) {
 	t.Parallel()
 	if !cudasim.Present() {
 		t.Skip("it needs the simulated driver")
 	}
-	data, at := smallData(t), freeport.Addr(t)
+	data, at := writeSmallDataset(t), freeport.Addr(t)
 	var nodes []*node
 	for k := range 2 {
 		nodes = append(nodes, &node{
@@ -277,11 +277,11 @@ func TestGPUsOfTwoMachines(t *testing.T) {
 	}
 	runNodes(t, nodes...)
 	for _, n := range nodes {
-		n.says(t, 0)
+		n.checkStatusAndOutput(t, 0)
 	}
-	losses, s := lossesOf(t, nodes[0].out)
-	one, _, _ := onGPUs(t, 1, nil, "train", "--device", "cuda", "--nproc", "1", "--data", data, "--steps", "8", "--epochs", "8", "--global-batch", "32", "--json")
-	want, _ := lossesOf(t, one)
+	losses, s := parseLosses(t, nodes[0].out)
+	one, _, _ := runOnSimulatedGPUs(t, 1, nil, "train", "--device", "cuda", "--nproc", "1", "--data", data, "--steps", "8", "--epochs", "8", "--global-batch", "32", "--json")
+	want, _ := parseLosses(t, one)
 	if s.World != 2 || len(losses) != 8 {
 		t.Fatalf("%d ranks, losses %v", s.World, losses)
 	}
@@ -294,12 +294,12 @@ func TestGPUsOfTwoMachines(t *testing.T) {
 
 // A scheduler such as Slurm may set a different CUDA_VISIBLE_DEVICES for each rank. Training uses GPUs only if every
 // rank gets a separate one. Otherwise all ranks fall back to the CPU, or fail if "--device cuda" was set.
-func TestGPUOfEachTask(t *testing.T) {
+func TestPerRankGPUVisibility(t *testing.T) {
 	t.Parallel()
 	if !cudasim.Present() {
 		t.Skip("it needs the simulated driver")
 	}
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	for i, c := range []struct {
 		device  string
 		visible []string // CUDA_VISIBLE_DEVICES for each rank
@@ -326,9 +326,9 @@ func TestGPUOfEachTask(t *testing.T) {
 				})
 			}
 			runNodes(t, tasks...)
-			tasks[0].says(t, c.status, c.want...)
+			tasks[0].checkStatusAndOutput(t, c.status, c.want...)
 			for _, task := range tasks[1:] {
-				task.says(t, c.status)
+				task.checkStatusAndOutput(t, c.status)
 			}
 		})
 	}

@@ -21,20 +21,20 @@ import (
 
 // If a rank or the launcher is killed, all processes of the run exit within 5 seconds, and the error output
 // identifies any killed rank. After resuming, the losses match those of an uninterrupted run.
-func TestTrainKilled(t *testing.T) {
+func TestTrainCleansUpAndResumesAfterKill(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	shm, err := os.ReadDir("/dev/shm")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for k, victim := range long.PickNightly(t, []string{"rank 0", "rank 1", "rank 2", "launcher", "launcher"}, []string{"rank 0", "launcher"}) {
 		dir := t.TempDir()
-		args := small(data, "--epochs", "100000", "--nproc", "3", "--checkpoint", dir, "--checkpoint-every", "3")
+		args := trainArgs(data, "--epochs", "100000", "--nproc", "3", "--checkpoint", dir, "--checkpoint-every", "3")
 		cmd := exec.Command("shardfeed", args...)
 		var stderr bytes.Buffer
 		cmd.Stderr = &stderr
-		stdout := lines(t, cmd)
+		stdout := stdoutScanner(t, cmd)
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +45,7 @@ func TestTrainKilled(t *testing.T) {
 			}
 			all = append(all, stdout.Text())
 		}
-		run, port := descendants(processes(t), cmd.Process.Pid), ""
+		run, port := descendants(listProcesses(t), cmd.Process.Pid), ""
 		target := cmd.Process.Pid
 		for _, p := range run {
 			if "rank "+p.env["RANK"] == victim {
@@ -64,7 +64,7 @@ func TestTrainKilled(t *testing.T) {
 			all = append(all, stdout.Text())
 		}
 		waited := cmd.Wait()
-		if left := leftAfter(t, 5*time.Second-time.Since(killed), among(run)); left != nil {
+		if left := waitForExit(t, 5*time.Second-time.Since(killed), inProcessList(run)); left != nil {
 			t.Fatalf("%s killed: 5 seconds later there are still the processes %v", victim, left)
 		}
 		t.Logf("%s killed after %d lines: nothing left after %v", victim, len(all), time.Since(killed).Round(time.Millisecond))
@@ -84,13 +84,13 @@ func TestTrainKilled(t *testing.T) {
 				t.Errorf("%s killed: the others and the launcher do not name it:\n%s", victim, said)
 			}
 		}
-		resumeAfterKill(t, data, dir, all)
+		checkResumeAfterKill(t, data, dir, all)
 	}
 }
 
 // checkResumeAfterKill resumes from the checkpoint in dir and compares the losses with those of an uninterrupted run.
 // killedOutput contains the lines that the killed run printed.
-func resumeAfterKill(t *testing.T, data, dir string, before []string) {
+func checkResumeAfterKill(t *testing.T, data, dir string, killedOutput []string) {
 	t.Helper()
 	latest, err := os.ReadFile(filepath.Join(dir, "latest"))
 	if err != nil {
@@ -100,11 +100,11 @@ func resumeAfterKill(t *testing.T, data, dir string, before []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stop := fmt.Sprint(max(at, len(before)) + 20)
+	stop := fmt.Sprint(max(at, len(killedOutput)) + 20)
 	rest := mustTrain(t, data, "--epochs", "100000", "--nproc", "3", "--checkpoint", dir, "--resume", "--steps", stop)
 	want := mustTrain(t, data, "--epochs", "100000", "--nproc", "3", "--steps", stop)
 	got := maps.Clone(rest.losses)
-	for _, line := range before {
+	for _, line := range killedOutput {
 		var v struct {
 			Epoch, Step *int
 			Loss        float64

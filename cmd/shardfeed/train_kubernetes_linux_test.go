@@ -57,9 +57,9 @@ type (
 )
 
 // readManifests parses a YAML file in examples/cluster and returns its Kubernetes manifests, keyed by kind.
-func manifests(t *testing.T, name string) map[string]manifest {
+func readManifests(t *testing.T, name string) map[string]manifest {
 	all := map[string]manifest{}
-	for d := yaml.NewDecoder(strings.NewReader(clusterExample(t, name))); ; {
+	for d := yaml.NewDecoder(strings.NewReader(readClusterExample(t, name))); ; {
 		var m manifest
 		if err := d.Decode(&m); errors.Is(err, io.EOF) {
 			return all
@@ -72,22 +72,22 @@ func manifests(t *testing.T, name string) map[string]manifest {
 
 // TestKubernetesExamples runs each pod of the example manifests as a local process. The Job and JobSet examples must
 // produce the same losses as an ordinary two-rank run.
-func TestPods(t *testing.T) {
+func TestKubernetesExamples(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob(filepath.Join("..", "..", "examples", "cluster", "*.yaml"))
 	if err != nil || len(files) != 3 {
 		t.Errorf("%v, %v: add the example to this test", files, err)
 	}
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	want := mustTrain(t, data, "--nproc", "2")
 
-	both := manifests(t, "indexed-job.yaml")
+	both := readManifests(t, "indexed-job.yaml")
 	job, service := both["Job"], both["Service"]
 	pods := job.Spec.Template.Spec
 	if service.Metadata.Name != pods.Subdomain || service.Spec.ClusterIP != "None" || job.Spec.CompletionMode != "Indexed" {
 		t.Errorf("the pods have no names: %+v", both)
 	}
-	set := manifests(t, "jobset.yaml")["JobSet"]
+	set := readManifests(t, "jobset.yaml")["JobSet"]
 	for _, c := range []struct {
 		zero string // DNS name of pod 0
 		spec jobSpec
@@ -95,14 +95,14 @@ func TestPods(t *testing.T) {
 		{job.Metadata.Name + "-0." + pods.Subdomain, job.Spec.jobSpec},
 		{set.Metadata.Name + "-" + set.Spec.ReplicatedJobs[0].Name + "-0-0." + set.Metadata.Name, set.Spec.ReplicatedJobs[0].Template.Spec},
 	} {
-		dir, port := clusterFolder(t, data), fmt.Sprint(freeport.Port(t))
+		dir, port := makeClusterWorkDir(t, data), fmt.Sprint(freeport.Port(t))
 		outputs := make([]bytes.Buffer, c.spec.Completions)
 		var running sync.WaitGroup
 		for k := range outputs {
 			pod := c.spec.Template.Spec.Containers[0]
 			command := strings.Split(strings.ReplaceAll(strings.Join(pod.Command, "\n"), "/data/", dir+"/"), "\n")
 			cmd := exec.Command(command[0], command[1:]...)
-			cmd.Env = slices.Concat(os.Environ(), clusterOptions, []string{fmt.Sprint("SHARDFEED_EPOCHS=", epochs), fmt.Sprint("JOB_COMPLETION_INDEX=", k)})
+			cmd.Env = slices.Concat(os.Environ(), clusterEnv, []string{fmt.Sprint("SHARDFEED_EPOCHS=", epochs), fmt.Sprint("JOB_COMPLETION_INDEX=", k)})
 			for _, v := range pod.Env {
 				switch {
 				case v.Name == "MASTER_ADDR" && v.Value == c.zero:
@@ -120,19 +120,19 @@ func TestPods(t *testing.T) {
 			})
 		}
 		running.Wait()
-		if got := parse(t, outputs[0].String()); !maps.Equal(got.losses, want.losses) || got.summary.World != c.spec.Parallelism {
+		if got := parseTrainOutput(t, outputs[0].String()); !maps.Equal(got.losses, want.losses) || got.summary.World != c.spec.Parallelism {
 			t.Errorf("%s: %d losses of %d ranks, which are not those of shardfeed launch", c.zero, len(got.losses), got.summary.World)
 		}
 	}
 
 	// Kubeflow sets these variables. Multi-node training requires GPUs, so expect an error here.
 	// TestMultiNodeGPUTraining covers the successful case with simulated GPUs.
-	trainer := manifests(t, "trainjob.yaml")["TrainJob"].Spec.Trainer
+	trainer := readManifests(t, "trainjob.yaml")["TrainJob"].Spec.Trainer
 	env := []string{
 		fmt.Sprint("PET_NNODES=", trainer.NumNodes), fmt.Sprint("PET_NPROC_PER_NODE=", trainer.NumProcPerNode), "PET_NODE_RANK=1", "JOB_COMPLETION_INDEX=1",
 		"PET_MASTER_ADDR=train-node-0-0.train", "PET_MASTER_PORT=29400", "SHARDFEED_DEVICE=cpu",
 	}
-	if _, says, status := shardfeed(t, env, trainer.Command[1:]...); status != 1 || !strings.Contains(says, "on 2 machines requires GPUs, but the CPU was selected") {
+	if _, says, status := runShardfeed(t, env, trainer.Command[1:]...); status != 1 || !strings.Contains(says, "on 2 machines requires GPUs, but the CPU was selected") {
 		t.Errorf("the pod of the TrainJob: status %d, %s", status, says)
 	}
 }

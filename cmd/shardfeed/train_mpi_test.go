@@ -17,7 +17,7 @@ const withMPI = true
 
 // Training over MPI on two simulated machines with two ranks each produces the same losses as four ranks on one
 // machine.
-func TestMPI(t *testing.T) {
+func TestMPITrainingMatchesSingleNode(t *testing.T) {
 	mpirun, err := exec.LookPath("mpirun")
 	if err != nil {
 		t.Skip("it needs mpirun:", err)
@@ -25,11 +25,11 @@ func TestMPI(t *testing.T) {
 	if !netns.Private(t) {
 		return
 	}
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	script := `export RANK=${OMPI_COMM_WORLD_RANK:-$PMI_RANK} WORLD_SIZE=4 LOCAL_WORLD_SIZE=2
 export LOCAL_RANK=$((RANK % 2))
 exec shardfeed "$@"`
-	cmd := exec.CommandContext(t.Context(), mpirun, append([]string{"-n", "4", "sh", "-c", script, "sh"}, small(data)...)...)
+	cmd := exec.CommandContext(t.Context(), mpirun, append([]string{"-n", "4", "sh", "-c", script, "sh"}, trainArgs(data)...)...)
 	cmd.Env = append(os.Environ(), "SHARDFEED_ADDR="+freeport.Addr(t), "OMP_NUM_THREADS=1",
 		"OMPI_ALLOW_RUN_AS_ROOT=1", "OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1", "OMPI_MCA_rmaps_base_oversubscribe=1",
 		"OMPI_MCA_btl=self,tcp", "OMPI_MCA_btl_tcp_if_include=lo", "OMPI_MCA_oob_tcp_if_include=lo")
@@ -39,7 +39,7 @@ exec shardfeed "$@"`
 	if err != nil || errs.Len() > 0 {
 		t.Fatalf("%v\n%s", err, errs.String())
 	}
-	got, want := parse(t, string(out)), mustTrain(t, data, "--nproc", "4")
+	got, want := parseTrainOutput(t, string(out)), mustTrain(t, data, "--nproc", "4")
 	if got.summary.World != 4 || len(got.losses) != len(want.losses) {
 		t.Fatalf("%d ranks and %d losses, want 4 and %d", got.summary.World, len(got.losses), len(want.losses))
 	}

@@ -10,10 +10,10 @@ import (
 const withMPI = false
 
 // In a build without MPI, multi-node CPU training fails with an error that explains how to build with MPI support.
-func TestWithoutMPI(t *testing.T) {
+func TestMultiNodeCPUTrainingRequiresMPI(t *testing.T) {
 	t.Parallel()
 	env := []string{"RANK=0", "WORLD_SIZE=2", "LOCAL_RANK=0", "LOCAL_WORLD_SIZE=1", "MASTER_ADDR=127.0.0.1", "MASTER_PORT=1"}
-	_, errs, status := shardfeed(t, env, small(smallData(t))...)
+	_, errs, status := runShardfeed(t, env, trainArgs(writeSmallDataset(t))...)
 	if want := "CC=mpicc go build -tags mpi, and start it with mpirun"; status != 1 || !strings.Contains(errs, want) {
 		t.Errorf("status %d, want 1, and %q in\n%s", status, want, errs)
 	}

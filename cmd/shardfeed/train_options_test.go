@@ -18,16 +18,16 @@ import (
 
 // With "--tail pad" or "--tail uneven", every sample is used exactly once per epoch, regardless of the world size.
 // "--tail drop" omits the final samples that do not divide evenly among the ranks.
-func TestTrainTails(t *testing.T) {
+func TestTrainTailPolicies(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	for _, tail := range []string{"pad", "drop", "uneven"} {
-		var want trained
+		var want trainResult
 		for _, world := range long.PickNightly(t, []int{1, 3, 4}, []int{1, 3}) {
 			logs := t.TempDir()
 			got := mustTrain(t, data, "--tail", tail, "--nproc", fmt.Sprint(world), "--samples-log", logs, "--global-batch", "36")
 			visited := map[int]int{}
-			for step, samples := range logged(t, logs) {
+			for step, samples := range readSamplesLog(t, logs) {
 				for _, s := range samples {
 					if step[0] == 0 {
 						visited[s]++
@@ -63,9 +63,9 @@ func TestTrainTails(t *testing.T) {
 
 // Accumulating gradients over two steps produces the same losses as doubling the batch size. A run with accumulation
 // also resumes exactly.
-func TestTrainAccumulates(t *testing.T) {
+func TestTrainGradientAccumulation(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	large := mustTrain(t, data, "--global-batch", "64")
 	small := mustTrain(t, data, "--global-batch", "32", "--accumulate", "2")
 	if small.summary.Steps != epochs*perEpoch/2 || large.summary.Steps != small.summary.Steps || len(small.losses) != len(large.losses) {
@@ -93,9 +93,9 @@ func TestTrainAccumulates(t *testing.T) {
 
 // With each combination of model, optimizer and schedule flags, training reaches at least 50% accuracy, and a resumed
 // run produces exactly the same losses as an uninterrupted one.
-func TestTrainOptionsTrain(t *testing.T) {
+func TestTrainLearnsAndResumesWithVariousOptions(t *testing.T) {
 	t.Parallel()
-	data := largerData(t)
+	data := writeCNNDataset(t)
 	for _, options := range []string{
 		"--model cnn",
 		"--model cnn --syncbn --dropout 0.3",
@@ -133,14 +133,14 @@ func TestTrainOptionsTrain(t *testing.T) {
 }
 
 // With "--non-finite skip", updates that contain NaN or infinity are skipped and counted in the summary.
-func TestTrainSkipsNonFinite(t *testing.T) {
+func TestTrainSkipsNonFiniteUpdates(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
-	stdout, stderr, status := shardfeed(t, nil, small(data, "--lr", "1e30", "--non-finite", "skip", "--steps", "4")...)
+	data := writeSmallDataset(t)
+	stdout, stderr, status := runShardfeed(t, nil, trainArgs(data, "--lr", "1e30", "--non-finite", "skip", "--steps", "4")...)
 	if status != 0 {
 		t.Fatal(stderr)
 	}
-	if r := parse(t, stdout); r.summary.Skipped < 2 || r.summary.Steps != 4 {
+	if r := parseTrainOutput(t, stdout); r.summary.Skipped < 2 || r.summary.Steps != 4 {
 		t.Errorf("%d of %d updates are skipped", r.summary.Skipped, r.summary.Steps)
 	}
 	// Only rank 0 logs the skipped updates.
@@ -150,10 +150,10 @@ func TestTrainSkipsNonFinite(t *testing.T) {
 }
 
 // "train --compare" prints a table with one row per configuration, and writes the results as PNG, SVG and JSON files.
-func TestTrainCompares(t *testing.T) {
+func TestCompareWritesTableAndCharts(t *testing.T) {
 	t.Parallel()
-	data, out := largerData(t), filepath.Join(t.TempDir(), "new")
-	stdout, stderr, status := shardfeed(t, nil, "train", "--data", data, "--epochs", "1", "--global-batch", "32", "--model", "cnn", "--compare", "1,2,2+syncbn", "--out", out)
+	data, out := writeCNNDataset(t), filepath.Join(t.TempDir(), "new")
+	stdout, stderr, status := runShardfeed(t, nil, "train", "--data", data, "--epochs", "1", "--global-batch", "32", "--model", "cnn", "--compare", "1,2,2+syncbn", "--out", out)
 	if status != 0 {
 		t.Fatal(stderr)
 	}
@@ -169,15 +169,15 @@ func TestTrainCompares(t *testing.T) {
 
 // Command-line flags override environment variables, which override the config file. The checkpoint records the
 // resulting values.
-func TestTrainOptions(t *testing.T) {
+func TestTrainOptionPrecedence(t *testing.T) {
 	t.Parallel()
-	data, dir := smallData(t), t.TempDir()
+	data, dir := writeSmallDataset(t), t.TempDir()
 	file := filepath.Join(t.TempDir(), "train.toml")
 	text := fmt.Sprintf("data = %q\nepochs = 9\nglobal-batch = 16\nseed = 5\nsteps = 1\ncheckpoint = %q\n", data, dir)
 	if err := os.WriteFile(file, []byte(text), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	_, stderr, status := shardfeed(t, []string{"SHARDFEED_GLOBAL_BATCH=24", "SHARDFEED_SEED=6"}, "train", "--config", file, "--seed", "7", "--fill", "label=3")
+	_, stderr, status := runShardfeed(t, []string{"SHARDFEED_GLOBAL_BATCH=24", "SHARDFEED_SEED=6"}, "train", "--config", file, "--seed", "7", "--fill", "label=3")
 	if status != 0 {
 		t.Fatal(stderr)
 	}
@@ -194,23 +194,23 @@ func TestTrainOptions(t *testing.T) {
 
 // When an external launcher has set RANK and WORLD_SIZE, train runs as that rank instead of starting more processes.
 // It accepts both --local-rank and --local_rank.
-func TestTrainAsARank(t *testing.T) {
+func TestTrainUsesRankFromEnvironment(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	for _, option := range []string{"--seed=11", "--local-rank=0", "--local_rank=0"} {
-		stdout, stderr, status := shardfeed(t, []string{"RANK=0", "WORLD_SIZE=1", "LOCAL_RANK=0", "SHARDFEED_NPROC=4"}, small(data, "--steps", "2", option)...)
+		stdout, stderr, status := runShardfeed(t, []string{"RANK=0", "WORLD_SIZE=1", "LOCAL_RANK=0", "SHARDFEED_NPROC=4"}, trainArgs(data, "--steps", "2", option)...)
 		if status != 0 {
 			t.Fatal(stderr)
 		}
-		if r := parse(t, stdout); r.summary.World != 1 || len(r.losses) != 2 {
+		if r := parseTrainOutput(t, stdout); r.summary.World != 1 || len(r.losses) != 2 {
 			t.Errorf("%s: got world size %d and %d steps, want 1 and 2", option, r.summary.World, len(r.losses))
 		}
 	}
 }
 
-func TestTrainGivesTheSameLossesTwice(t *testing.T) {
+func TestTrainIsDeterministic(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	a, b := mustTrain(t, data), mustTrain(t, data)
 	if !maps.Equal(a.losses, b.losses) || !maps.Equal(a.accuracy, b.accuracy) {
 		t.Error("two runs differ")
@@ -219,31 +219,31 @@ func TestTrainGivesTheSameLossesTwice(t *testing.T) {
 
 // A class with no test samples has a null accuracy in the JSON summary, and is not reported as the least accurate
 // class.
-func TestTrainClassWithoutRows(t *testing.T) {
+func TestAccuracyOfClassWithNoTestSamples(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
-	writeLabelled(t, filepath.Join(data, "train"), slices.Repeat([]int8{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}, 10)...)
-	writeLabelled(t, filepath.Join(data, "test"), slices.Repeat([]int8{1, 4}, 10)...)
-	args := small(data, "--epochs", "50", "--lr", "0.5")
-	stdout, stderr, status := shardfeed(t, nil, args...)
+	writeLabeledImages(t, filepath.Join(data, "train"), slices.Repeat([]int8{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}, 10)...)
+	writeLabeledImages(t, filepath.Join(data, "test"), slices.Repeat([]int8{1, 4}, 10)...)
+	args := trainArgs(data, "--epochs", "50", "--lr", "0.5")
+	stdout, stderr, status := runShardfeed(t, nil, args...)
 	if want := `"per_class_accuracy":[null,1,null,null,1,null,null,null,null,null]`; status != 0 || !strings.Contains(stdout, want) {
 		t.Errorf("exit status %d, want %s:\n%s%s", status, want, stdout, stderr)
 	}
 	args = slices.DeleteFunc(args, func(arg string) bool { return arg == "--json" })
-	if stdout, stderr, status := shardfeed(t, nil, args...); status != 0 || !strings.Contains(stdout, "100.00 % of 20 images (lowest: class 1, 100.00 %)") {
+	if stdout, stderr, status := runShardfeed(t, nil, args...); status != 0 || !strings.Contains(stdout, "100.00 % of 20 images (lowest: class 1, 100.00 %)") {
 		t.Errorf("exit status %d:\n%s%s", status, stdout, stderr)
 	}
 }
 
 // The reported durations are positive even if the system clock is set back after the command starts.
-func TestTrainClockSetBack(t *testing.T) {
+func TestTrainToleratesBackwardClockJump(t *testing.T) {
 	t.Parallel()
 	later := fmt.Sprint(time.Now().Add(time.Hour).UnixNano())
-	stdout, stderr, status := shardfeed(t, []string{"RANK=0", "WORLD_SIZE=1", "SHARDFEED_TRAIN_BEGAN=" + later}, small(smallData(t), "--steps", "2")...)
+	stdout, stderr, status := runShardfeed(t, []string{"RANK=0", "WORLD_SIZE=1", "SHARDFEED_TRAIN_BEGAN=" + later}, trainArgs(writeSmallDataset(t), "--steps", "2")...)
 	if status != 0 {
 		t.Fatal(stderr)
 	}
-	if s := parse(t, stdout).summary; s.Seconds <= 0 || s.FirstStep <= 0 || s.FirstStep > s.Seconds {
+	if s := parseTrainOutput(t, stdout).summary; s.Seconds <= 0 || s.FirstStep <= 0 || s.FirstStep > s.Seconds {
 		t.Errorf("the first step came after %v s, the end after %v s", s.FirstStep, s.Seconds)
 	}
 }

@@ -17,15 +17,15 @@ import (
 
 // A run that is stopped and resumed one or more times produces exactly the same losses and accuracies as an
 // uninterrupted run.
-func TestTrainResumes(t *testing.T) {
+func TestResumeMatchesUninterruptedRun(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	want := mustTrain(t, data)
 	allStops := [][]int{{0}, {1}, {5}, {perEpoch - 1}, {perEpoch}, {perEpoch + 1}, {3, 7}, {perEpoch, perEpoch, 20}, {epochs * perEpoch}}
 	for _, stops := range long.PickNightly(t, allStops, [][]int{{5}, {perEpoch}}) {
 		dir := t.TempDir()
 		losses, accuracy := map[[2]int]float64{}, map[int]float64{}
-		collect := func(r trained) {
+		collect := func(r trainResult) {
 			for at, loss := range r.losses {
 				if was, ok := losses[at]; ok && was != loss {
 					t.Errorf("stops %v: loss at %v after resuming = %v, want %v as before", stops, at, loss, was)
@@ -68,9 +68,9 @@ func TestTrainResumes(t *testing.T) {
 }
 
 // If the checkpoint directory does not exist yet, --resume starts a new run.
-func TestTrainResumesFromNothing(t *testing.T) {
+func TestResumeWithoutCheckpointStartsNewRun(t *testing.T) {
 	t.Parallel()
-	data, dir := smallData(t), filepath.Join(t.TempDir(), "new", "dir")
+	data, dir := writeSmallDataset(t), filepath.Join(t.TempDir(), "new", "dir")
 	if r := mustTrain(t, data, "--checkpoint", dir, "--resume", "--steps", "2"); len(r.losses) != 2 {
 		t.Errorf("train --resume without a checkpoint ran %d steps, want 2", len(r.losses))
 	}
@@ -78,9 +78,9 @@ func TestTrainResumesFromNothing(t *testing.T) {
 
 // A run that resumes with a different world size reads exactly the remaining samples. Steps that were logged after
 // the checkpoint are removed from the sample logs.
-func TestTrainResumesOnAnotherWorld(t *testing.T) {
+func TestResumeWithDifferentWorldSize(t *testing.T) {
 	t.Parallel()
-	data, dir, logs, whole := smallData(t), t.TempDir(), t.TempDir(), t.TempDir()
+	data, dir, logs, whole := writeSmallDataset(t), t.TempDir(), t.TempDir(), t.TempDir()
 	mustTrain(t, data, "--nproc", "1", "--samples-log", whole)
 	mustTrain(t, data, "--nproc", "4", "--samples-log", logs, "--checkpoint", dir, "--steps", "9")
 	// Simulate a killed run that logged steps after its checkpoint and left an incomplete line.
@@ -96,16 +96,16 @@ func TestTrainResumesOnAnotherWorld(t *testing.T) {
 	}
 	mustTrain(t, data, "--nproc", "2", "--samples-log", logs, "--checkpoint", dir, "--resume", "--steps", "21")
 	mustTrain(t, data, "--nproc", "3", "--samples-log", logs, "--checkpoint", dir, "--resume")
-	sameSteps(t, "4, 2 and 3 ranks", logged(t, logs), logged(t, whole))
+	checkSameSamplesPerStep(t, "4, 2 and 3 ranks", readSamplesLog(t, logs), readSamplesLog(t, whole))
 }
 
 // A run that resumes from any step, with any world size, reads the same global batches as an uninterrupted run.
 func TestTrainResumesFromEveryStep(t *testing.T) {
 	t.Parallel()
-	data, whole, dir := smallData(t), t.TempDir(), t.TempDir()
+	data, whole, dir := writeSmallDataset(t), t.TempDir(), t.TempDir()
 	one := func(more ...string) []string { return append([]string{"--epochs", "1"}, more...) }
 	mustTrain(t, data, one("--samples-log", whole, "--checkpoint", dir, "--checkpoint-every", "1", "--keep", "0")...)
-	want := logged(t, whole)
+	want := readSamplesLog(t, whole)
 	for world := 1; world <= 4; world++ {
 		for at := range perEpoch + 1 {
 			// Test every world size at the start and end of the epoch, and rotate through the sizes in between.
@@ -122,7 +122,7 @@ func TestTrainResumesFromEveryStep(t *testing.T) {
 				rest := mustTrain(t, data, one("--nproc", fmt.Sprint(world), "--samples-log", logs, "--checkpoint", from, "--resume")...)
 				later := maps.Clone(want)
 				maps.DeleteFunc(later, func(step [2]int, _ []int) bool { return step[1] < at })
-				sameSteps(t, "resumed", logged(t, logs), later)
+				checkSameSamplesPerStep(t, "resumed", readSamplesLog(t, logs), later)
 				if rest.summary.Steps != perEpoch {
 					t.Errorf("train --resume reported %d steps, want %d", rest.summary.Steps, perEpoch)
 				}
@@ -133,11 +133,11 @@ func TestTrainResumesFromEveryStep(t *testing.T) {
 
 // A run can resume with a different global batch size if the number of samples already consumed is a multiple of the
 // new size. Otherwise it fails with an error that includes both numbers.
-func TestTrainResumesOnAnotherGlobalBatch(t *testing.T) {
+func TestResumeWithDifferentGlobalBatchSize(t *testing.T) {
 	t.Parallel()
-	data, dir, logs := smallData(t), t.TempDir(), t.TempDir()
+	data, dir, logs := writeSmallDataset(t), t.TempDir(), t.TempDir()
 	mustTrain(t, data, "--samples-log", logs, "--checkpoint", dir, "--steps", "6") // 192 samples
-	_, stderr, status := shardfeed(t, nil, small(data, "--checkpoint", dir, "--resume", "--global-batch", "40")...)
+	_, stderr, status := runShardfeed(t, nil, trainArgs(data, "--checkpoint", dir, "--resume", "--global-batch", "40")...)
 	if status != 1 || !strings.Contains(stderr, "192") || !strings.Contains(stderr, "40") {
 		t.Errorf("train --resume --global-batch 40 exited with status %d and stderr %q, want status 1 and an error that names 192 and 40",
 			status, stderr)
@@ -149,7 +149,7 @@ func TestTrainResumesOnAnotherGlobalBatch(t *testing.T) {
 	}
 	var visited []int
 	for _, dir := range []string{logs, rest} {
-		for _, samples := range logged(t, dir) {
+		for _, samples := range readSamplesLog(t, dir) {
 			visited = append(visited, samples...)
 		}
 	}
@@ -160,11 +160,11 @@ func TestTrainResumesOnAnotherGlobalBatch(t *testing.T) {
 }
 
 // Resuming a run that has already finished prints only the summary, with a null training loss.
-func TestTrainWithoutSteps(t *testing.T) {
+func TestResumeFinishedRun(t *testing.T) {
 	t.Parallel()
-	data, dir := smallData(t), t.TempDir()
+	data, dir := writeSmallDataset(t), t.TempDir()
 	mustTrain(t, data, "--checkpoint", dir, "--steps", "2")
-	stdout, stderr, status := shardfeed(t, nil, small(data, "--checkpoint", dir, "--resume", "--steps", "2")...)
+	stdout, stderr, status := runShardfeed(t, nil, trainArgs(data, "--checkpoint", dir, "--resume", "--steps", "2")...)
 	if status != 0 || !strings.Contains(stdout, `"loss":null`) || strings.Count(stdout, "\n") != 1 {
 		t.Errorf("train --resume --steps 2 exited with status %d, stdout %q and stderr %q; want status 0 and one line with a null loss",
 			status, stdout, stderr)
@@ -172,9 +172,9 @@ func TestTrainWithoutSteps(t *testing.T) {
 }
 
 // With --keep 1, the checkpoint with the best accuracy is kept in addition to the latest one.
-func TestTrainKeepsTheBest(t *testing.T) {
+func TestTrainKeepsBestCheckpoint(t *testing.T) {
 	t.Parallel()
-	data, dir := smallData(t), t.TempDir()
+	data, dir := writeSmallDataset(t), t.TempDir()
 	// With a high learning rate, the last checkpoint isn't always the best.
 	r := mustTrain(t, data, "--epochs", "6", "--checkpoint", dir, "--keep", "1", "--lr", "0.3")
 	best, accuracy := 0, 0.0
@@ -195,9 +195,9 @@ func TestTrainKeepsTheBest(t *testing.T) {
 
 // If the latest checkpoint is corrupt, the error explains how to resume from an earlier one. Following those
 // instructions reproduces the losses of an uninterrupted run.
-func TestTrainDamagedLatest(t *testing.T) {
+func TestResumeWithCorruptLatestCheckpoint(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	want := mustTrain(t, data)
 	saved := t.TempDir()
 	mustTrain(t, data, "--checkpoint", saved, "--checkpoint-every", "3", "--steps", "9", "--keep", "0")
@@ -213,7 +213,7 @@ func TestTrainDamagedLatest(t *testing.T) {
 		if err := errors.Join(os.CopyFS(dir, os.DirFS(saved)), damage(dir)); err != nil {
 			t.Fatal(err)
 		}
-		stdout, stderr, status := shardfeed(t, nil, small(data, "--checkpoint", dir, "--resume")...)
+		stdout, stderr, status := runShardfeed(t, nil, trainArgs(data, "--checkpoint", dir, "--resume")...)
 		latest := filepath.Join(dir, "latest")
 		if status != 1 || stdout != "" || !strings.Contains(stderr, "replace the contents of file "+latest+" with one of these names: step-0, step-3, step-6") {
 			t.Errorf("%s: train --resume exited with status %d, stdout %q and stderr %q; want status 1, no stdout, and advice to put step-0, step-3 or step-6 in %s",

@@ -21,7 +21,7 @@ import (
 )
 
 // writeMNISTFiles writes n synthetic 8×8 images and their labels to dir in MNIST's IDX format.
-func writeDigits(t *testing.T, dir, split string, n int) {
+func writeMNISTFiles(t *testing.T, dir, split string, n int) {
 	t.Helper()
 	r := rand.New(rand.NewPCG(1, uint64(n)))
 	images := binary.BigEndian.AppendUint32([]byte{0, 0, 8, 3}, uint32(n))
@@ -43,7 +43,7 @@ func writeDigits(t *testing.T, dir, split string, n int) {
 
 // Two ranks train from an S3 server behind a proxy that fails or truncates every third response. The losses must
 // match those of a run on local files, including after an earlier run was killed in the middle of a download.
-func TestTrainS3(t *testing.T) {
+func TestTrainFromUnreliableS3Server(t *testing.T) {
 	t.Parallel()
 	program, err := exec.LookPath("versitygw")
 	if err != nil {
@@ -54,8 +54,8 @@ func TestTrainS3(t *testing.T) {
 	if err := os.Mkdir(bucket, 0o777); err != nil {
 		t.Fatal(err)
 	}
-	writeDigits(t, bucket, "train", 640)
-	writeDigits(t, bucket, "test", 100)
+	writeMNISTFiles(t, bucket, "train", 640)
+	writeMNISTFiles(t, bucket, "test", 100)
 	server := exec.Command(program, "--quiet", "--port", addr, "posix", root)
 	server.Env = append(os.Environ(), "ROOT_ACCESS_KEY=key", "ROOT_SECRET_KEY=secret")
 	if err := server.Start(); err != nil {
@@ -85,13 +85,13 @@ func TestTrainS3(t *testing.T) {
 		return w
 	})
 	env := func(cache string) []string { return append(testserver.S3Env(front.URL), "SHARDFEED_CACHE="+cache) }
-	run := func(data, cache string) (trained, map[[2]int][]int) {
+	run := func(data, cache string) (trainResult, map[[2]int][]int) {
 		log := t.TempDir()
-		stdout, stderr, status := shardfeed(t, env(cache), small(data, "--nproc", "2", "--samples-log", log)...)
+		stdout, stderr, status := runShardfeed(t, env(cache), trainArgs(data, "--nproc", "2", "--samples-log", log)...)
 		if status != 0 {
 			t.Fatalf("%s: %s", data, stderr)
 		}
-		return parse(t, stdout), logged(t, log)
+		return parseTrainOutput(t, stdout), readSamplesLog(t, log)
 	}
 	want, samples := run(bucket, t.TempDir())
 	got, same := run("s3://bkt/", t.TempDir())
@@ -101,7 +101,7 @@ func TestTrainS3(t *testing.T) {
 
 	cache := t.TempDir()
 	killAt.Store(requests.Load() + 9)
-	killed := exec.Command("shardfeed", small("s3://bkt/", "--nproc", "2")...)
+	killed := exec.Command("shardfeed", trainArgs("s3://bkt/", "--nproc", "2")...)
 	killed.Env = append(os.Environ(), env(cache)...)
 	if err := killed.Start(); err != nil {
 		t.Fatal(err)
@@ -113,7 +113,7 @@ func TestTrainS3(t *testing.T) {
 		t.Errorf("after a kill in a download: losses %v, want %v", again.losses, want.losses)
 	}
 
-	_, stderr, status := shardfeed(t, env(cache), small("s3://none/")...)
+	_, stderr, status := runShardfeed(t, env(cache), trainArgs("s3://none/")...)
 	if status != 1 || !strings.Contains(stderr, "none") {
 		t.Errorf("a bucket that isn't there: status %d: %s", status, stderr)
 	}

@@ -11,10 +11,10 @@ import (
 )
 
 // Each rank logs one line per step, even for a step in which it received no samples.
-func TestSamplesLogOfIdleRanks(t *testing.T) {
+func TestSamplesLogIncludesEmptySteps(t *testing.T) {
 	t.Parallel()
 	logs := t.TempDir()
-	mustTrain(t, smallData(t), "--tail", "uneven", "--nproc", "4", "--global-batch", "127", "--samples-log", logs) // 509 = 4·127 + 1
+	mustTrain(t, writeSmallDataset(t), "--tail", "uneven", "--nproc", "4", "--global-batch", "127", "--samples-log", logs) // 509 = 4·127 + 1
 	for rank := range 4 {
 		text, err := os.ReadFile(filepath.Join(logs, fmt.Sprintf("rank-%d.txt", rank)))
 		if err != nil {
@@ -33,7 +33,7 @@ func TestSamplesLogOfIdleRanks(t *testing.T) {
 }
 
 // --samples-log does not modify unrelated files, even if the directory name contains glob characters.
-func TestSamplesLogTouchesItsOwn(t *testing.T) {
+func TestSamplesLogPreservesUnrelatedFiles(t *testing.T) {
 	t.Parallel()
 	parent := t.TempDir()
 	foreign := map[string]string{"exp1/rank-0.txt": "0 0 7\n", "exp2/rank-1.txt": "0 1 8\n", "exp[12]/rank-0-scores.txt": "3 4\n"}
@@ -46,7 +46,7 @@ func TestSamplesLogTouchesItsOwn(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	for range 2 { // the second run rewrites its logs
 		mustTrain(t, data, "--samples-log", filepath.Join(parent, "exp[12]"), "--steps", "3")
 	}

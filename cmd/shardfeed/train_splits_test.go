@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
 
-func TestTrainSplits(t *testing.T) {
+func TestTrainSelectsEvaluationSplit(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		folders []string // directories to fill with white images
@@ -35,7 +35,7 @@ func TestTrainSplits(t *testing.T) {
 		for _, folder := range c.folders {
 			testimages.WriteClass(t, filepath.Join(data, folder), 255, false)
 		}
-		stdout, stderr, status := shardfeed(t, nil, "train", "--data", data, "--global-batch", "6", "--nproc", "1", "--lr", "0.01")
+		stdout, stderr, status := runShardfeed(t, nil, "train", "--data", data, "--global-batch", "6", "--nproc", "1", "--lr", "0.01")
 		for _, want := range c.want {
 			if status != 0 || !strings.Contains(stdout+stderr, want) {
 				t.Errorf("%v, turned %t: status %d, want %q in\n%s%s", c.folders, c.turned, status, want, stdout, stderr)
@@ -46,23 +46,23 @@ func TestTrainSplits(t *testing.T) {
 
 // Data version 1 did not recognize a "val" directory as an evaluation split. A checkpoint saved with that version
 // must keep holding out the same training samples every time it is resumed.
-func TestResumeVersion1(t *testing.T) {
+func TestResumeFromDataVersion1KeepsHoldoutSet(t *testing.T) {
 	t.Parallel()
-	testKeepsHoldout(t, "val", func(state map[string]json.RawMessage) { delete(state, "options") })
+	testResumeKeepsHoldout(t, "val", func(state map[string]json.RawMessage) { delete(state, "options") })
 }
 
 // Data version 2 did not recognize a "testing" directory as an evaluation split. A checkpoint saved with that version
 // must keep holding out the same training samples every time it is resumed.
-func TestResumeVersion2(t *testing.T) {
+func TestResumeFromDataVersion2KeepsHoldoutSet(t *testing.T) {
 	t.Parallel()
-	testKeepsHoldout(t, "testing", func(state map[string]json.RawMessage) {
+	testResumeKeepsHoldout(t, "testing", func(state map[string]json.RawMessage) {
 		state["options"] = regexp.MustCompile(`("data-version":\s*)"3"`).ReplaceAll(state["options"], []byte(`$1"2"`))
 	})
 }
 
 // testResumeKeepsHoldout checks that a run resumed from an old checkpoint keeps its train/holdout split after
 // splitDir is added to the dataset. downgrade rewrites the saved state to an earlier data version.
-func testKeepsHoldout(t *testing.T, folder string, age func(state map[string]json.RawMessage)) {
+func testResumeKeepsHoldout(t *testing.T, splitDir string, downgrade func(state map[string]json.RawMessage)) {
 	data, first, second := t.TempDir(), t.TempDir(), t.TempDir()
 	writeImages(t, filepath.Join(data, "train"), trainRows, batch.Int32)
 	mustTrain(t, data, "--nproc", "1", "--steps", "1", "--checkpoint", first)
@@ -71,7 +71,7 @@ func testKeepsHoldout(t *testing.T, folder string, age func(state map[string]jso
 	if err != nil {
 		t.Fatal(err)
 	}
-	age(state)
+	downgrade(state)
 	saved.State = state
 	if err := errors.Join(checkpoint.Save(second, saved, 0), checkpoint.Unlock(second)); err != nil {
 		t.Fatal(err)
@@ -84,7 +84,7 @@ func testKeepsHoldout(t *testing.T, folder string, age func(state map[string]jso
 		return losses
 	}
 	want := resume(first)
-	writeImages(t, filepath.Join(data, folder), testRows, batch.Int32)
+	writeImages(t, filepath.Join(data, splitDir), testRows, batch.Int32)
 	if got := resume(second); len(got) != 2 || !maps.Equal(got, want) {
 		t.Errorf("losses %v, want %v", got, want)
 	}
@@ -92,16 +92,16 @@ func testKeepsHoldout(t *testing.T, folder string, age func(state map[string]jso
 
 // If a checkpoint was trained on all splits combined, resuming it without --split "*" fails with an error that
 // suggests that flag.
-func TestResumeJoinedSplits(t *testing.T) {
+func TestResumeOnCombinedSplitsRequiresFlag(t *testing.T) {
 	t.Parallel()
 	data, dir := t.TempDir(), t.TempDir()
 	writeImages(t, filepath.Join(data, "train2017"), trainRows, batch.Int32)
 	writeImages(t, filepath.Join(data, "val2017"), 2*trainRows, batch.Int32)
 	args := []string{"train", "--data", data, "--nproc", "1", "--checkpoint", dir, "--resume", "--steps", "1"}
-	if _, stderr, status := shardfeed(t, nil, append(args, "--split", "*")...); status != 0 {
+	if _, stderr, status := runShardfeed(t, nil, append(args, "--split", "*")...); status != 0 {
 		t.Fatal(stderr)
 	}
-	if _, stderr, status := shardfeed(t, nil, args...); status != 1 || !strings.Contains(stderr, `set --split to "*"`) {
+	if _, stderr, status := runShardfeed(t, nil, args...); status != 1 || !strings.Contains(stderr, `set --split to "*"`) {
 		t.Errorf("status %d: %s", status, stderr)
 	}
 }

@@ -18,7 +18,7 @@ import (
 
 // Unrelated connections to rank 0's port do not affect training. The test opens 2,000 connections, which exceeds the
 // run's limit of 1,024 open files. Most stay idle, and the rest replay a handshake from another run.
-func TestStrangers(t *testing.T) {
+func TestTrainIgnoresUnrelatedConnections(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	if testing.Short() {
@@ -28,10 +28,10 @@ func TestStrangers(t *testing.T) {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil || limit.Cur < 2500 {
 		t.Skipf("the test needs 2,500 open files: %+v, %v", limit, err)
 	}
-	data := smallData(t)
+	data := writeSmallDataset(t)
 	run := func(dir string) *exec.Cmd {
 		return exec.Command("sh", append([]string{"-c", `ulimit -n 1024; exec "$@"`, "sh", "shardfeed"},
-			small(data, "--epochs", "20", "--nproc", "2", "--checkpoint", dir, "--checkpoint-every", "100")...)...)
+			trainArgs(data, "--epochs", "20", "--nproc", "2", "--checkpoint", dir, "--checkpoint-every", "100")...)...)
 	}
 	alone, err := run(t.TempDir()).Output()
 	if err != nil {
@@ -61,7 +61,7 @@ func TestStrangers(t *testing.T) {
 	}
 	got := []string{stdout.Text()}
 	addr := ""
-	for _, p := range descendants(processes(t), cmd.Process.Pid) {
+	for _, p := range descendants(listProcesses(t), cmd.Process.Pid) {
 		if at := p.env["SHARDFEED_ADDR"]; at != "" {
 			addr = at
 		}
@@ -83,8 +83,8 @@ func TestStrangers(t *testing.T) {
 	if err := cmd.Wait(); err != nil || stderr.Len() > 0 {
 		t.Errorf("%v: %s", err, stderr.String())
 	}
-	want := parse(t, string(alone))
-	if had := parse(t, strings.Join(got, "\n")); fmt.Sprint(had.losses) != fmt.Sprint(want.losses) {
+	want := parseTrainOutput(t, string(alone))
+	if had := parseTrainOutput(t, strings.Join(got, "\n")); fmt.Sprint(had.losses) != fmt.Sprint(want.losses) {
 		t.Error("the unrelated connections changed the losses")
 	}
 }

@@ -28,7 +28,7 @@ const (
 
 // writeSmallDataset writes train and test splits of 8×8 images and returns their parent directory. Each of the 10
 // classes is a distinct pattern with added noise.
-func smallData(t *testing.T) string {
+func writeSmallDataset(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	writeImages(t, filepath.Join(dir, "train"), trainRows, batch.Int32)
@@ -36,19 +36,19 @@ func smallData(t *testing.T) string {
 	return dir
 }
 
-func writeImages(t *testing.T, dir string, rows int, label batch.Type) {
+func writeImages(t *testing.T, dir string, rows int, labelType batch.Type) {
 	t.Helper()
-	testimages.WriteShards(t, dir, rows, label, 8, 8)
+	testimages.WriteShards(t, dir, rows, labelType, 8, 8)
 }
 
 // trainArgs returns the command-line arguments for a short training run on dataDir, followed by extraArgs.
-func small(data string, more ...string) []string {
-	return append([]string{"train", "--json", "--data", data, "--epochs", fmt.Sprint(epochs),
-		"--global-batch", fmt.Sprint(globalBatch), "--seed", "11", "--lr", "0.05"}, more...)
+func trainArgs(dataDir string, extraArgs ...string) []string {
+	return append([]string{"train", "--json", "--data", dataDir, "--epochs", fmt.Sprint(epochs),
+		"--global-batch", fmt.Sprint(globalBatch), "--seed", "11", "--lr", "0.05"}, extraArgs...)
 }
 
 // trainResult is the parsed output of "train --json".
-type trained struct {
+type trainResult struct {
 	losses   map[[2]int]float64 // keyed by epoch and step
 	accuracy map[int]float64    // keyed by epoch
 	summary  summary
@@ -76,9 +76,9 @@ type summary struct {
 	BLAS      string    `json:"blas"`
 }
 
-func parse(t *testing.T, stdout string) trained {
+func parseTrainOutput(t *testing.T, stdout string) trainResult {
 	t.Helper()
-	r := trained{map[[2]int]float64{}, map[int]float64{}, summary{}}
+	r := trainResult{map[[2]int]float64{}, map[int]float64{}, summary{}}
 	lines := strings.Split(strings.TrimSpace(stdout), "\n")
 	for k, line := range lines {
 		var v struct {
@@ -109,18 +109,18 @@ func parse(t *testing.T, stdout string) trained {
 
 // mustTrain runs a short training job on dataDir and returns its parsed output. It fails the test if the command
 // fails.
-func mustTrain(t *testing.T, data string, more ...string) trained {
+func mustTrain(t *testing.T, dataDir string, extraArgs ...string) trainResult {
 	t.Helper()
-	stdout, stderr, status := shardfeed(t, nil, small(data, more...)...)
+	stdout, stderr, status := runShardfeed(t, nil, trainArgs(dataDir, extraArgs...)...)
 	if status != 0 {
-		t.Fatalf("train %v: exit status %d: %s", more, status, stderr)
+		t.Fatalf("train %v: exit status %d: %s", extraArgs, status, stderr)
 	}
-	return parse(t, stdout)
+	return parseTrainOutput(t, stdout)
 }
 
 // readSamplesLog reads the per-rank files that --samples-log wrote to dir. It returns the sorted sample indices of
 // each global batch, keyed by epoch and step.
-func logged(t *testing.T, dir string) map[[2]int][]int {
+func readSamplesLog(t *testing.T, dir string) map[[2]int][]int {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "rank-*.txt"))
 	if err != nil || len(files) == 0 {
@@ -161,29 +161,29 @@ func logged(t *testing.T, dir string) map[[2]int][]int {
 	return steps
 }
 
-func sameSteps(t *testing.T, what string, got, want map[[2]int][]int) {
+func checkSameSamplesPerStep(t *testing.T, description string, got, want map[[2]int][]int) {
 	t.Helper()
 	if len(got) != len(want) {
-		t.Errorf("%s: %d steps, want %d", what, len(got), len(want))
+		t.Errorf("%s: %d steps, want %d", description, len(got), len(want))
 	}
 	for at, samples := range want {
 		if !slices.Equal(got[at], samples) {
-			t.Errorf("%s: epoch and step %v: samples %v, want %v", what, at, got[at], samples)
+			t.Errorf("%s: epoch and step %v: samples %v, want %v", description, at, got[at], samples)
 		}
 	}
 }
 
 // With 1 to 4 ranks, each global batch contains the same samples and produces nearly the same loss.
-func TestTrainOnAnyWorld(t *testing.T) {
+func TestTrainIsIndependentOfWorldSize(t *testing.T) {
 	t.Parallel()
-	data := smallData(t)
-	var want trained
+	data := writeSmallDataset(t)
+	var want trainResult
 	var wantSteps map[[2]int][]int
 	for _, order := range long.Pick(t, []string{"keyed", "torch", "lanes"}, []string{"keyed"}) {
 		for world := 1; world <= 4; world++ {
 			logs := t.TempDir()
 			got := mustTrain(t, data, "--order", order, "--nproc", fmt.Sprint(world), "--samples-log", logs)
-			steps := logged(t, logs)
+			steps := readSamplesLog(t, logs)
 			s := got.summary
 			if s.World != world || s.Epochs != epochs || s.Steps != epochs*perEpoch || s.Samples != testRows ||
 				s.Rate <= 0 || s.Wait < 0 || s.Wait > 1 || s.Seconds <= 0 || s.FirstStep <= 0 || s.BLAS == "" {
@@ -209,7 +209,7 @@ func TestTrainOnAnyWorld(t *testing.T) {
 				}
 				continue
 			}
-			sameSteps(t, fmt.Sprintf("%s, world %d", order, world), steps, wantSteps)
+			checkSameSamplesPerStep(t, fmt.Sprintf("%s, world %d", order, world), steps, wantSteps)
 			for at, loss := range want.losses {
 				if d := got.losses[at] - loss; d > 1e-3*loss || -d > 1e-3*loss {
 					t.Errorf("world %d: the loss at %v is %v, %v on one rank", world, at, got.losses[at], loss)
@@ -222,7 +222,7 @@ func TestTrainOnAnyWorld(t *testing.T) {
 // With SyncBatchNorm, training on several ranks produces nearly the same losses as training on one.
 func TestTrainSyncBatchNorm(t *testing.T) {
 	t.Parallel()
-	data := largerData(t)
+	data := writeCNNDataset(t)
 	// The losses differ by rounding errors, which grow with each update.
 	want := mustTrain(t, data, "--model", "cnn", "--nproc", "1", "--steps", "8")
 	for world := 2; world <= 3; world++ {
@@ -236,7 +236,7 @@ func TestTrainSyncBatchNorm(t *testing.T) {
 }
 
 // writeCNNDataset is like writeSmallDataset, but writes 16×16 images, which are large enough for the CNN.
-func largerData(t *testing.T) string {
+func writeCNNDataset(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	testimages.WriteShards(t, filepath.Join(dir, "train"), trainRows, batch.Uint8, 16, 16)
@@ -245,7 +245,7 @@ func largerData(t *testing.T) string {
 }
 
 // writeLabeledImages writes a dataset to dir that contains one 8×8 image for each of the given labels.
-func writeLabelled(t *testing.T, dir string, labels ...int8) {
+func writeLabeledImages(t *testing.T, dir string, labels ...int8) {
 	t.Helper()
 	w, err := shards.Create(dir, shards.WriterConfig{})
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
-func TestURLsAreNoOutputs(t *testing.T) {
+func TestUnsupportedOutputURLIsRejected(t *testing.T) {
 	data := filepath.Join(t.TempDir(), "a.csv")
 	if err := os.WriteFile(data, []byte("n\n1\n2\n"), 0o666); err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func TestURLsAreNoOutputs(t *testing.T) {
 		if len(args) > 1 && args[1] == "DATA" {
 			args[1] = data
 		}
-		_, stderr, status := shardfeed(t, env, args...)
+		_, stderr, status := runShardfeed(t, env, args...)
 		if status == 0 || !strings.Contains(stderr, want) || strings.Contains(stderr, "secret") {
 			t.Errorf("%s: status %d: %s", line, status, stderr)
 		}

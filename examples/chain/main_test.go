@@ -23,11 +23,11 @@ import (
 // simulator:
 //
 //	SIM_DEVICES=3 internal/cudasim/run go test ./examples/chain
-func onGPUs() bool { return backend.DefaultGPU || cudasim.Present() }
+func usesGPUs() bool { return backend.DefaultGPU || cudasim.Present() }
 
 // requireDevice returns the name of the device that rank should use. It skips the test if there are too few GPUs.
-func deviceOf(t *testing.T, rank int) string {
-	if !onGPUs() {
+func requireDevice(t *testing.T, rank int) string {
+	if !usesGPUs() {
 		return "cpu"
 	}
 	if n, err := cuda.Count(); err == nil && rank >= n {
@@ -53,7 +53,7 @@ func TestMain(m *testing.M) {
 
 // A run that is stopped and resumed prints the same output as an uninterrupted PyTorch run. testdata/golden.py
 // generates the expected output.
-func TestEqualsPyTorch(t *testing.T) {
+func TestOutputMatchesPyTorch(t *testing.T) {
 	for ranks := 1; ranks <= 3; ranks++ {
 		t.Run(fmt.Sprint(ranks, " ranks"), func(t *testing.T) {
 			golden, err := os.ReadFile(fmt.Sprintf("testdata/ranks-%d.txt", ranks))
@@ -63,12 +63,12 @@ func TestEqualsPyTorch(t *testing.T) {
 			text := string(golden)
 			for rank := range ranks {
 				prefix := fmt.Sprintf("rank %d, test on ", rank)
-				text = strings.ReplaceAll(text, prefix+"cpu", prefix+deviceOf(t, rank))
+				text = strings.ReplaceAll(text, prefix+"cpu", prefix+requireDevice(t, rank))
 			}
-			want := byRank(text)
+			want := sortLinesByRank(text)
 			t.Chdir(t.TempDir())
-			first := mustRun(t, ranks, "-stop", "6")
-			got := byRank(first + mustRun(t, ranks))
+			first := mustRunExample(t, ranks, "-stop", "6")
+			got := sortLinesByRank(first + mustRunExample(t, ranks))
 			if len(got) != len(want) {
 				t.Fatalf("the program printed %d lines, want %d:\n%s", len(got), len(want), strings.Join(got, ""))
 			}
@@ -84,14 +84,14 @@ func TestEqualsPyTorch(t *testing.T) {
 }
 
 // A run whose world size changes mid-epoch has the same losses as an uninterrupted PyTorch run.
-func TestResumesOnOtherRanks(t *testing.T) {
+func TestResumeWithDifferentWorldSize(t *testing.T) {
 	golden, err := os.ReadFile("testdata/ranks-1.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Chdir(t.TempDir())
-	got := byRank(mustRun(t, 1, "-stop", "4") + mustRun(t, 3, "-stop", "8") + mustRun(t, 2))
-	for i, want := range byRank(string(golden)) {
+	got := sortLinesByRank(mustRunExample(t, 1, "-stop", "4") + mustRunExample(t, 3, "-stop", "8") + mustRunExample(t, 2))
+	for i, want := range sortLinesByRank(string(golden)) {
 		_, gotLoss := cutLoss(t, got[i])
 		_, wantLoss := cutLoss(t, want)
 		if math.Abs(gotLoss-wantLoss) > 3e-6 {
@@ -101,27 +101,27 @@ func TestResumesOnOtherRanks(t *testing.T) {
 }
 
 // A run that is resumed mid-epoch has the same samples and losses as an uninterrupted run.
-func TestResumesWithinAnEpoch(t *testing.T) {
+func TestResumeMidEpoch(t *testing.T) {
 	t.Chdir(t.TempDir())
-	want := byRank(mustRun(t, 2))
+	want := sortLinesByRank(mustRunExample(t, 2))
 	t.Chdir(t.TempDir())
-	first := mustRun(t, 2, "-stop", "4")
-	if n := len(byRank(first)); n != 2*4 {
+	first := mustRunExample(t, 2, "-stop", "4")
+	if n := len(sortLinesByRank(first)); n != 2*4 {
 		t.Fatalf("the first start printed %d lines, want 4 for each rank:\n%s", n, first)
 	}
-	if got := byRank(first + mustRun(t, 2)); !slices.Equal(got, want) {
+	if got := sortLinesByRank(first + mustRunExample(t, 2)); !slices.Equal(got, want) {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
 
 // The program must report a corrupt checkpoint instead of silently training from scratch.
-func TestDamagedCheckpoint(t *testing.T) {
+func TestCorruptCheckpointIsReported(t *testing.T) {
 	t.Chdir(t.TempDir())
-	mustRun(t, 1)
+	mustRunExample(t, 1)
 	if err := os.Truncate(folder+"/step-12/model.safetensors", 100); err != nil {
 		t.Fatal(err)
 	}
-	out, err := run(t, 1)
+	out, err := runExample(t, 1)
 	if err == nil || !strings.Contains(out, "model.safetensors") || strings.Contains(out, "loss") {
 		t.Errorf("the program ended with %v, want an error about model.safetensors and no training; output:\n%s", err, out)
 	}
@@ -129,13 +129,13 @@ func TestDamagedCheckpoint(t *testing.T) {
 
 // runExample runs the example program in the current directory, and returns its output. A single rank is started
 // directly, and multiple ranks with launch.Run.
-func run(t *testing.T, ranks int, args ...string) (string, error) {
+func runExample(t *testing.T, ranks int, args ...string) (string, error) {
 	t.Helper()
 	if ranks > 1 && runtime.GOOS != "linux" {
 		t.Skip("ranks are processes on linux only")
 	}
-	deviceOf(t, ranks-1)
-	if onGPUs() && !backend.DefaultGPU {
+	requireDevice(t, ranks-1)
+	if usesGPUs() && !backend.DefaultGPU {
 		args = append(args, "-gpu")
 	}
 	self, err := os.Executable()
@@ -162,9 +162,9 @@ func run(t *testing.T, ranks int, args ...string) (string, error) {
 	return string(out), failure
 }
 
-func mustRun(t *testing.T, ranks int, args ...string) string {
+func mustRunExample(t *testing.T, ranks int, args ...string) string {
 	t.Helper()
-	out, err := run(t, ranks, args...)
+	out, err := runExample(t, ranks, args...)
 	if err != nil {
 		t.Fatalf("%v:\n%s", err, out)
 	}
@@ -172,7 +172,7 @@ func mustRun(t *testing.T, ranks int, args ...string) string {
 }
 
 // sortLinesByRank splits text into lines and sorts them by rank, preserving the order of each rank's lines.
-func byRank(text string) []string {
+func sortLinesByRank(text string) []string {
 	return slices.SortedStableFunc(strings.Lines(text), func(a, b string) int {
 		rankA, _, _ := strings.Cut(a, ",")
 		rankB, _, _ := strings.Cut(b, ",")

@@ -26,10 +26,10 @@ func TestMain(m *testing.M) {
 
 // The example prints the same output with one rank as with two. When it is restarted after training has finished, it
 // prints nothing.
-func TestDDP(t *testing.T) {
+func TestTwoRanksMatchSingleProcess(t *testing.T) {
 	data := t.TempDir()
-	write(t, filepath.Join(data, "train"), 500)
-	write(t, filepath.Join(data, "test"), 50)
+	writeImageShards(t, filepath.Join(data, "train"), 500)
+	writeImageShards(t, filepath.Join(data, "test"), 50)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func TestDDP(t *testing.T) {
 
 // writeImageShards writes a dataset of 28×28 images in 10 classes. The position of a single white pixel determines
 // each image's class.
-func write(t *testing.T, dir string, rows int) {
+func writeImageShards(t *testing.T, dir string, rows int) {
 	t.Helper()
 	w, err := shards.Create(dir, shards.WriterConfig{})
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // With 300 rows, the example prints three batches for each of two epochs, and shuffles each epoch differently.
-func TestEmbed(t *testing.T) {
+func TestExamplePrintsTwoShuffledEpochs(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{})
 	if err != nil {

@@ -24,7 +24,7 @@ import (
 
 // writeImageFolder writes n noisy PNG images to dir, with one subdirectory per class. Images are red in class 0 and
 // green in class 1.
-func writePhotos(t *testing.T, dir string, n int) {
+func writeImageFolder(t *testing.T, dir string, n int) {
 	r := rand.New(rand.NewPCG(uint64(n), 0))
 	for i := range n {
 		photo := image.NewRGBA(image.Rect(0, 0, 40, 40))
@@ -63,12 +63,12 @@ func writeWeights(t *testing.T, dir string) (weights []trainer.Tensor) {
 	return weights
 }
 
-func TestFinetune(t *testing.T) {
+func TestFinetunedModelClassifiesImages(t *testing.T) {
 	long.Test(t)
 	t.Chdir(t.TempDir())
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
-	writePhotos(t, "photos/train", 99) // the last batch would give one rank a single row
-	writePhotos(t, "photos/val", 9)
+	writeImageFolder(t, "photos/train", 99) // the last batch would give one rank a single row
+	writeImageFolder(t, "photos/val", 9)
 	pretrained := writeWeights(t, "pretrained")
 	printed, err := os.Create("printed")
 	if err != nil {

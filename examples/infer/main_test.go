@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 
 // runInference runs the example on the given number of ranks. If kill is "rank:step", that rank is killed at that
 // step and the run must fail. If kill is empty, the run must succeed.
-func infer(t *testing.T, images, out string, ranks int, kill string) {
+func runInference(t *testing.T, images, out string, ranks int, kill string) {
 	t.Helper()
 	self, err := os.Executable()
 	must(t, err)
@@ -88,9 +88,9 @@ func writeImages(t *testing.T, n int, isDamaged func(i int) bool) (dir string, w
 
 // readPredictions reads the output files in outDir, and returns the prediction or "error" for each image path. It
 // fails the test if a path appears twice.
-func outcomes(t *testing.T, out string) map[string]string {
+func readPredictions(t *testing.T, outDir string) map[string]string {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(out, "*.jsonl"))
+	files, err := filepath.Glob(filepath.Join(outDir, "*.jsonl"))
 	must(t, err)
 	got := map[string]string{}
 	for _, file := range files {
@@ -111,12 +111,12 @@ func outcomes(t *testing.T, out string) map[string]string {
 	return got
 }
 
-func TestEachImageOnceAfterKills(t *testing.T) {
+func TestEachImageIsReportedOnceDespiteCrashes(t *testing.T) {
 	// Every image in step 2 is corrupt, and the last step is padded.
 	images, want := writeImages(t, 6*globalBatch+1, func(i int) bool { return i%17 == 0 || i/globalBatch == 2 })
 	out := filepath.Join(t.TempDir(), "out")
-	infer(t, images, out, 2, "1:0")
-	infer(t, images, out, 4, "3:3")
+	runInference(t, images, out, 2, "1:0")
+	runInference(t, images, out, 4, "3:3")
 	saved, err := loadCheckpoint(out)
 	must(t, err)
 	if saved.Cursor.Step < 2 || saved.Cursor.Step > 3 { // rank 0 may be stopped before it has saved step 2
@@ -128,14 +128,14 @@ func TestEachImageOnceAfterKills(t *testing.T) {
 	must(t, err)
 	must(t, torn.Close())
 	for _, ranks := range []int{3, 1} { // the second run has nothing left to do
-		infer(t, images, out, ranks, "")
-		if got := outcomes(t, out); !maps.Equal(got, want) {
+		runInference(t, images, out, ranks, "")
+		if got := readPredictions(t, out); !maps.Equal(got, want) {
 			t.Fatalf("after the run on %d ranks, the output has\n%v\nwant\n%v", ranks, got, want)
 		}
 	}
 }
 
-func TestSmallFolders(t *testing.T) {
+func TestInferenceWithFewOrNoReadableImages(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		images  int
@@ -144,15 +144,15 @@ func TestSmallFolders(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			images, want := writeImages(t, c.images, func(int) bool { return c.damaged })
 			out := t.TempDir()
-			infer(t, images, out, 2, "")
-			if got := outcomes(t, out); !maps.Equal(got, want) {
+			runInference(t, images, out, 2, "")
+			if got := readPredictions(t, out); !maps.Equal(got, want) {
 				t.Errorf("the output has\n%v\nwant\n%v", got, want)
 			}
 		})
 	}
 }
 
-func TestKeepsFilesOfOtherJobs(t *testing.T) {
+func TestNonEmptyOutputDirectoryIsRejected(t *testing.T) {
 	images, _ := writeImages(t, 2, func(int) bool { return false })
 	out := t.TempDir()
 	must(t, os.WriteFile(rankFile(out, 0), []byte("{}\n"), 0o666))

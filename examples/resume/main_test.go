@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func TestResume(t *testing.T) {
+func TestResumeExampleSucceeds(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("ranks are processes on linux only")
 	}
@@ -30,7 +30,7 @@ func TestResume(t *testing.T) {
 }
 
 // The ranks' sample logs are found even if the directory name contains glob metacharacters.
-func TestVisited(t *testing.T) {
+func TestLogDirectoryWithGlobCharacters(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run[12]")
 	if err := os.Mkdir(dir, 0o777); err != nil {
 		t.Fatal(err)

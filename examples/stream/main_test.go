@@ -28,7 +28,7 @@ func Example() {
 }
 
 // The tokenizer produces the same token IDs as Hugging Face's GPT-2 tokenizer.
-func TestTokenizerIsGPT2s(t *testing.T) {
+func TestTokenizerMatchesGPT2(t *testing.T) {
 	ids, _, err := gpt2.Encode("Hello world, it's\n    über")
 	if want := []uint{15496, 995, 11, 340, 338, 198, 220, 220, 220, 6184, 120, 527}; !slices.Equal(ids, want) || err != nil {
 		t.Errorf("Encode = %v, %v; want %v, nil", ids, err, want)

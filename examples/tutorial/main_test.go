@@ -22,7 +22,7 @@ import (
 func TestMain(m *testing.M) {
 	launch.Init()
 	if line, ok := os.LookupEnv("TUTORIAL_KILL_AT"); ok {
-		logger.SetOutput(killAt(line))
+		logger.SetOutput(killOnPrefix(line))
 		main()
 		return
 	}
@@ -33,9 +33,9 @@ func TestMain(m *testing.M) {
 
 // killOnPrefix is an io.Writer that copies log lines to standard output, but kills the process at the first line that
 // starts with its value. An empty value disables the kill.
-type killAt string
+type killOnPrefix string
 
-func (k killAt) Write(line []byte) (int, error) {
+func (k killOnPrefix) Write(line []byte) (int, error) {
 	if k != "" && strings.HasPrefix(string(line), string(k)) {
 		self, err := os.FindProcess(os.Getpid())
 		check(err)
@@ -47,36 +47,36 @@ func (k killAt) Write(line []byte) (int, error) {
 
 // The tutorial prints the same losses as PyTorch on one rank and on two. With two ranks, the last training batch (11
 // samples) and the last validation batch are padded.
-func TestEqualsPyTorch(t *testing.T) {
+func TestLossesMatchPyTorch(t *testing.T) {
 	for ranks := 1; ranks <= 2; ranks++ {
-		compare(t, run(t, t.TempDir(), ranks, ""), lines(t, "testdata/golden.txt"))
+		checkOutput(t, runTutorial(t, t.TempDir(), ranks, ""), readLines(t, "testdata/golden.txt"))
 	}
 }
 
 // The tutorial resumes with the expected losses after it is killed in the middle of an epoch, between epochs, or
 // during validation, even if the world size changes.
-func TestResumesAfterKills(t *testing.T) {
-	golden, dir := lines(t, "testdata/golden.txt"), t.TempDir()
+func TestResumesAfterBeingKilled(t *testing.T) {
+	golden, dir := readLines(t, "testdata/golden.txt"), t.TempDir()
 	resumed := func(update int, rest []string) []string {
 		return append([]string{fmt.Sprintf("resumed from %s after update %d", filepath.Join(dir, "checkpoints"), update)}, rest...)
 	}
-	compare(t, run(t, dir, 2, "epoch 0, update 2"), golden[:1])
-	compare(t, run(t, dir, 2, "epoch 1, update 4"), resumed(1, golden[1:4]))
-	compare(t, run(t, dir, 1, "epoch 1, validation"), resumed(3, golden[4:7]))
-	compare(t, run(t, dir, 2, ""), resumed(5, golden[6:]))
-	compare(t, run(t, dir, 1, ""), resumed(9, nil))
+	checkOutput(t, runTutorial(t, dir, 2, "epoch 0, update 2"), golden[:1])
+	checkOutput(t, runTutorial(t, dir, 2, "epoch 1, update 4"), resumed(1, golden[1:4]))
+	checkOutput(t, runTutorial(t, dir, 1, "epoch 1, validation"), resumed(3, golden[4:7]))
+	checkOutput(t, runTutorial(t, dir, 2, ""), resumed(5, golden[6:]))
+	checkOutput(t, runTutorial(t, dir, 1, ""), resumed(9, nil))
 }
 
-func TestPageShowsTheOutput(t *testing.T) {
-	page := lines(t, "../../docs/trainer/tutorial.md")
-	compare(t, page[slices.Index(page, "```text")+1:][:4], lines(t, "testdata/golden.txt")[:4])
+func TestDocumentedOutputMatchesGoldenFile(t *testing.T) {
+	page := readLines(t, "../../docs/trainer/tutorial.md")
+	checkOutput(t, page[slices.Index(page, "```text")+1:][:4], readLines(t, "testdata/golden.txt")[:4])
 }
 
 // runTutorial runs the program and returns its output lines. If kill is not empty, the program is killed at the first
 // line with that prefix. A single rank runs without launch.Run. Under the CUDA simulator, the program uses GPUs:
 //
 //	SIM_DEVICES=2 internal/cudasim/run go test ./examples/tutorial
-func run(t *testing.T, dir string, ranks int, kill string) []string {
+func runTutorial(t *testing.T, dir string, ranks int, kill string) []string {
 	t.Helper()
 	if ranks > 1 && runtime.GOOS != "linux" {
 		t.Skip("several ranks require Linux")
@@ -104,10 +104,10 @@ func run(t *testing.T, dir string, ranks int, kill string) []string {
 	if (err != nil) != (kill != "") {
 		t.Fatalf("on %d ranks, with a kill at %q, the program ended with %v", ranks, kill, err)
 	}
-	return lines(t, stdout.Name())
+	return readLines(t, stdout.Name())
 }
 
-func lines(t *testing.T, file string) []string {
+func readLines(t *testing.T, file string) []string {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -117,7 +117,7 @@ func lines(t *testing.T, file string) []string {
 }
 
 // checkOutput checks that got and want contain the same lines, allowing for rounding errors in the losses.
-func compare(t *testing.T, got, want []string) {
+func checkOutput(t *testing.T, got, want []string) {
 	t.Helper()
 	same := func(a, b string) bool {
 		textA, lossA, _ := strings.Cut(a, "loss ")

@@ -30,7 +30,7 @@ const (
 )
 
 // The exported API is backward compatible with every release, both with and without the cuda and mpi build tags.
-func TestAPI(t *testing.T) {
+func TestAPIIsBackwardCompatible(t *testing.T) {
 	long.Test(t)
 	standard := newImporter(nil)
 	forReleases(t, releases, func(t *testing.T, r release) {
@@ -38,8 +38,8 @@ func TestAPI(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				source := newImporter(standard, tags...)
 				file := r.path("api-" + name + ".zip")
-				folders := publicFolders(t, source.context)
-				if r.recording() {
+				folders := publicPackageDirs(t, source.context)
+				if r.isRecording() {
 					writeAPI(t, file, source, folders)
 				}
 				compareAPI(t, readAPI(t, file), source)
@@ -55,8 +55,8 @@ func compareAPI(t *testing.T, before []*types.Package, source *importer) {
 		check(t, err)
 		now = append(now, current)
 	}
-	adoptAliases(before, before)
-	adoptAliases(now, before)
+	renameAliasedTypes(before, before)
+	renameAliasedTypes(now, before)
 	for i, old := range before {
 		for _, change := range apidiff.Changes(old, now[i]).Changes {
 			if !change.Compatible {
@@ -99,7 +99,7 @@ func readAPI(t *testing.T, file string) (packages []*types.Package) {
 // renameAliasedTypes renames each type that is exported only through an alias, so that it takes the alias's name and
 // package. Otherwise, apidiff would report a type that moved behind an alias as changed, and would not compare its
 // fields and methods.
-func adoptAliases(packages, release []*types.Package) {
+func renameAliasedTypes(packages, release []*types.Package) {
 	public := map[string]bool{}
 	for _, p := range release {
 		for _, name := range p.Scope().Names() {
@@ -122,7 +122,7 @@ func adoptAliases(packages, release []*types.Package) {
 }
 
 // publicPackageDirs returns the directories of the packages that other modules can import.
-func publicFolders(t *testing.T, context build.Context) (folders []string) {
+func publicPackageDirs(t *testing.T, context build.Context) (folders []string) {
 	check(t, fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() || name == "." {
 			return err

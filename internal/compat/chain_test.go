@@ -14,32 +14,32 @@ import (
 
 // Each released version of examples/chain must build against the current packages and resume from its old
 // checkpoints, because users have copied that example.
-func TestReleasedChain(t *testing.T) {
+func TestReleasedChainExampleStillResumes(t *testing.T) {
 	long.Test(t)
 	if testing.Short() {
 		t.Skip("it builds programs")
 	}
-	since(t, fourth, func(t *testing.T, r release) {
-		if r.recording() {
+	forReleasesSince(t, fourth, func(t *testing.T, r release) {
+		if r.isRecording() {
 			check(t, os.MkdirAll(r.path("chain"), 0o777))
 			check(t, os.WriteFile(r.path("chain/main.go"), []byte(readText(t, "../../examples/chain/main.go")), 0o666))
 		}
 		program := filepath.Join(t.TempDir(), "chain.exe")
-		runIn(t, ".", "go", "build", "-buildvcs=false", "-ldflags=-s", "-o", program, r.path("chain/main.go"))
-		if r.recording() {
+		runInDir(t, ".", "go", "build", "-buildvcs=false", "-ldflags=-s", "-o", program, r.path("chain/main.go"))
+		if r.isRecording() {
 			dir := t.TempDir()
-			runIn(t, dir, program, "-stop", "3") // v0.3.0 has no flags, and trains two epochs
-			check(t, os.CopyFS(r.path("chain/saved"), os.DirFS(filepath.Join(dir, chainFolder(r)))))
+			runInDir(t, dir, program, "-stop", "3") // v0.3.0 has no flags, and trains two epochs
+			check(t, os.CopyFS(r.path("chain/saved"), os.DirFS(filepath.Join(dir, chainCheckpointDir(r)))))
 		}
-		resumeChain(t, program, r)
-		if r == fifth && !r.recording() {
-			resumeChain(t, program, fourth)
+		checkChainResumes(t, program, r)
+		if r == fifth && !r.isRecording() {
+			checkChainResumes(t, program, fourth)
 		}
 	})
 }
 
 // chainCheckpointDir returns the directory in which examples/chain saves checkpoints in release r.
-func chainFolder(r release) string {
+func chainCheckpointDir(r release) string {
 	if r == fourth || r == fifth {
 		return "chain-checkpoints"
 	}
@@ -48,11 +48,11 @@ func chainFolder(r release) string {
 
 // checkChainResumes runs program from a checkpoint that release r saved, and checks that the output matches the
 // output recorded for r.
-func resumeChain(t *testing.T, program string, r release) {
+func checkChainResumes(t *testing.T, program string, r release) {
 	dir := t.TempDir()
-	check(t, os.CopyFS(filepath.Join(dir, chainFolder(r)), os.DirFS(r.path("chain/saved"))))
-	out := strings.TrimSpace(runIn(t, dir, program))
-	released := strings.Join(r.lines(t, "chain/resumed.txt", []string{out}), "\n")
+	check(t, os.CopyFS(filepath.Join(dir, chainCheckpointDir(r)), os.DirFS(r.path("chain/saved"))))
+	out := strings.TrimSpace(runInDir(t, dir, program))
+	released := strings.Join(r.fixtureLines(t, "chain/resumed.txt", []string{out}), "\n")
 	got, want := strings.Fields(out), strings.Fields(released)
 	same := len(got) == len(want)
 	for i := 0; same && i < len(want); i++ {
@@ -66,7 +66,7 @@ func resumeChain(t *testing.T, program string, r release) {
 }
 
 // runInDir runs program in dir and returns its standard output. It fails the test if the program fails.
-func runIn(t *testing.T, dir, program string, args ...string) string {
+func runInDir(t *testing.T, dir, program string, args ...string) string {
 	t.Helper()
 	var stderr strings.Builder
 	cmd := exec.CommandContext(t.Context(), program, args...)

@@ -19,9 +19,11 @@ import (
 
 // Training that resumes from an earlier release's checkpoint reads the same rows and computes the same losses as that
 // release did. Matching losses show that the weights and the optimizer state were restored.
-func TestCheckpoint(t *testing.T) { since(t, first, testCheckpoint) }
+func TestResumeFromOldCheckpoint(t *testing.T) {
+	forReleasesSince(t, first, testResumeFromOldCheckpoint)
+}
 
-func testCheckpoint(t *testing.T, r release) {
+func testResumeFromOldCheckpoint(t *testing.T, r release) {
 	table, err := shards.Open(r.path("shards"), shards.Options{Columns: []string{"image", "label"}})
 	check(t, err)
 	defer table.Close()
@@ -50,19 +52,19 @@ func testCheckpoint(t *testing.T, r release) {
 		}).Wait())
 		return steps, losses
 	}
-	if r.recording() {
+	if r.isRecording() {
 		train(r.path("checkpoint"), 8)
 	}
-	steps, losses := train(r.copyOf(t, "checkpoint"), 0)
-	r.same(t, "checkpoint-rows.txt", steps)
-	r.sameLosses(t, "checkpoint-losses.txt", losses)
+	steps, losses := train(r.copyFixtureDir(t, "checkpoint"), 0)
+	r.checkFixture(t, "checkpoint-rows.txt", steps)
+	r.checkLosses(t, "checkpoint-losses.txt", losses)
 }
 
 // checkLosses compares got with the losses in the named fixture. It allows small differences, because rounding
 // depends on the CPU.
-func (r release) sameLosses(t *testing.T, name string, got []string) {
+func (r release) checkLosses(t *testing.T, name string, got []string) {
 	t.Helper()
-	want := r.lines(t, name, got)
+	want := r.fixtureLines(t, name, got)
 	if !slices.EqualFunc(got, want, func(a, b string) bool {
 		x, errA := strconv.ParseFloat(a, 64)
 		y, errB := strconv.ParseFloat(b, 64)

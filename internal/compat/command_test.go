@@ -12,26 +12,26 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
-func TestCommand(t *testing.T) {
+func TestCommandIsBackwardCompatible(t *testing.T) {
 	long.Test(t)
 	if testing.Short() {
 		t.Skip("it builds the command")
 	}
 	command := filepath.Join(t.TempDir(), "shardfeed.exe")
-	run(t, "go", "build", "-buildvcs=false", "-ldflags=-s", "-o", command, "../../cmd/shardfeed")
+	runProgram(t, "go", "build", "-buildvcs=false", "-ldflags=-s", "-o", command, "../../cmd/shardfeed")
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	forReleases(t, releases, func(t *testing.T, r release) {
-		t.Run("flags", func(t *testing.T) { testFlags(t, r, command) })
+		t.Run("flags", func(t *testing.T) { testFlagsAreUnchanged(t, r, command) })
 		if !slices.Contains(partialBaselines, r) {
-			t.Run("resume", func(t *testing.T) { testResume(t, r, command) })
+			t.Run("resume", func(t *testing.T) { testTrainCommandResumes(t, r, command) })
 		}
 	})
 }
 
 // runProgram runs program and returns its standard output. It fails the test if the program fails.
-func run(t *testing.T, program string, args ...string) string {
+func runProgram(t *testing.T, program string, args ...string) string {
 	t.Helper()
-	return runIn(t, ".", program, args...)
+	return runInDir(t, ".", program, args...)
 }
 
 var (
@@ -43,14 +43,14 @@ var (
 
 // testFlagsAreUnchanged checks that every flag in release r still has the same name, shorthand, type and default. New
 // flags are allowed.
-func testFlags(t *testing.T, r release, command string) {
+func testFlagsAreUnchanged(t *testing.T, r release, command string) {
 	var got []string
 	names := []string{"bench", "convert", "doctor", "inspect", "launch", "sample", "train", "verify"}
 	if r != first {
 		names = append(names, "cache", "index")
 	}
 	for _, name := range names {
-		for _, m := range flagHelp.FindAllStringSubmatch(run(t, command, name, "--help"), -1) {
+		for _, m := range flagHelp.FindAllStringSubmatch(runProgram(t, command, name, "--help"), -1) {
 			line := name + " " + m[2]
 			if value := flagDefault.FindStringSubmatch(strings.Join(strings.Fields(m[3]), " ")); value != nil && value[1] != "none" {
 				line += " = " + value[1]
@@ -60,27 +60,27 @@ func testFlags(t *testing.T, r release, command string) {
 			}
 		}
 	}
-	for _, want := range r.lines(t, "flags.txt", got) {
+	for _, want := range r.fixtureLines(t, "flags.txt", got) {
 		if !slices.Contains(got, want) {
 			t.Errorf("a released flag was removed or changed: shardfeed %s", want)
 		}
 	}
 	// These arguments do not appear in the flag lists above, but must still be accepted.
-	run(t, command, "--version")
-	run(t, command, "completion", "bash")
-	run(t, command, "train", "--local-rank=0", "--help")
+	runProgram(t, command, "--version")
+	runProgram(t, command, "completion", "bash")
+	runProgram(t, command, "train", "--local-rank=0", "--help")
 }
 
 // testTrainCommandResumes checks that "shardfeed train" resumes with the expected losses from a checkpoint that
 // release r wrote.
-func testResume(t *testing.T, r release, command string) {
+func testTrainCommandResumes(t *testing.T, r release, command string) {
 	train := strings.Fields("train --data " + r.path("shards") + " --device cpu --nproc 1 --order lanes --global-batch 4 --epochs 2 --lr 0.01 --keep 1 --json")
-	if r.recording() {
+	if r.isRecording() {
 		// The checkpoint stores the options, so clear the cache path.
-		run(t, command, append(train, "--checkpoint", r.path("train"), "--steps", "3", "--cache=")...)
+		runProgram(t, command, append(train, "--checkpoint", r.path("train"), "--steps", "3", "--cache=")...)
 	}
 	var losses []string
-	for line := range strings.Lines(run(t, command, append(train, "--checkpoint", r.copyOf(t, "train"), "--resume")...)) {
+	for line := range strings.Lines(runProgram(t, command, append(train, "--checkpoint", r.copyFixtureDir(t, "train"), "--resume")...)) {
 		var event struct {
 			Step *int
 			Loss float64
@@ -90,5 +90,5 @@ func testResume(t *testing.T, r release, command string) {
 			losses = append(losses, fmt.Sprintf("%.6f", event.Loss))
 		}
 	}
-	r.sameLosses(t, "train-losses.txt", losses)
+	r.checkLosses(t, "train-losses.txt", losses)
 }

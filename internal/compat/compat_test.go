@@ -42,7 +42,7 @@ var (
 
 // forReleasesSince runs test as a subtest for the release oldest, and for every later release that has a complete set
 // of fixtures.
-func since(t *testing.T, oldest release, test func(*testing.T, release)) {
+func forReleasesSince(t *testing.T, oldest release, test func(*testing.T, release)) {
 	all := []release{oldest}
 	for _, r := range releases[slices.Index(releases, oldest)+1:] {
 		if !slices.Contains(partialBaselines, r) {
@@ -59,13 +59,13 @@ func forReleases(t *testing.T, all []release, test func(*testing.T, release)) {
 		all = long.Pick(t, all, []release{all[0], all[len(all)-1]})
 	}
 	for _, r := range all {
-		if *record == "" || r.recording() {
+		if *record == "" || r.isRecording() {
 			t.Run(r.commit, func(t *testing.T) { test(t, r) })
 		}
 	}
 }
 
-func (r release) recording() bool { return *record == r.commit }
+func (r release) isRecording() bool { return *record == r.commit }
 
 func (r release) path(name string) string { return filepath.Join(r.dir, name) }
 
@@ -83,9 +83,9 @@ func readText(t *testing.T, file string) string {
 }
 
 // fixtureLines returns the lines of the named fixture. With -record, it first overwrites the fixture with current.
-func (r release) lines(t *testing.T, name string, current []string) []string {
+func (r release) fixtureLines(t *testing.T, name string, current []string) []string {
 	t.Helper()
-	if r.recording() {
+	if r.isRecording() {
 		check(t, os.WriteFile(r.path(name), []byte(strings.Join(current, "\n")+"\n"), 0o666))
 	}
 	text, err := os.ReadFile(r.path(name))
@@ -94,9 +94,9 @@ func (r release) lines(t *testing.T, name string, current []string) []string {
 }
 
 // checkFixture fails the test if got differs from the lines of the named fixture.
-func (r release) same(t *testing.T, name string, got []string) {
+func (r release) checkFixture(t *testing.T, name string, got []string) {
 	t.Helper()
-	want := r.lines(t, name, got)
+	want := r.fixtureLines(t, name, got)
 	if len(got) != len(want) {
 		t.Errorf("%s: %d lines, and the release has %d", name, len(got), len(want))
 	}
@@ -109,7 +109,7 @@ func (r release) same(t *testing.T, name string, got []string) {
 
 // copyFixtureDir copies the named fixture directory to a temporary directory that the test may modify, and returns
 // the new path.
-func (r release) copyOf(t *testing.T, name string) string {
+func (r release) copyFixtureDir(t *testing.T, name string) string {
 	t.Helper()
 	dir := t.TempDir()
 	check(t, os.CopyFS(dir, os.DirFS(r.path(name))))

@@ -9,7 +9,7 @@ import (
 )
 
 // allSamplingOrders returns an example of each kind of sampler.Order.
-func orders(t *testing.T) []sampler.Order {
+func allSamplingOrders(t *testing.T) []sampler.Order {
 	const n = 23
 	must := func(order sampler.Order, err error) sampler.Order {
 		check(t, err)
@@ -40,12 +40,14 @@ func orders(t *testing.T) []sampler.Order {
 
 // Resuming from a sampler cursor that an earlier release saved yields the same rows as in that release, with world
 // sizes 1 and 2.
-func TestCursors(t *testing.T) { since(t, first, testCursors) }
+func TestResumeFromOldSamplerCursors(t *testing.T) {
+	forReleasesSince(t, first, testResumeFromOldSamplerCursors)
+}
 
-func testCursors(t *testing.T, r release) {
+func testResumeFromOldSamplerCursors(t *testing.T, r release) {
 	var runs []sampler.Distributed
 	var cursors []string
-	for _, order := range orders(t) {
+	for _, order := range allSamplingOrders(t) {
 		for _, at := range []struct {
 			tail sampler.Tail
 			left int // steps until the end of the epoch
@@ -57,7 +59,7 @@ func testCursors(t *testing.T, r release) {
 		}
 	}
 	var got []string
-	for i, text := range r.lines(t, "cursors.jsonl", cursors) {
+	for i, text := range r.fixtureLines(t, "cursors.jsonl", cursors) {
 		var saved sampler.Cursor
 		check(t, json.Unmarshal([]byte(text), &saved))
 		d := runs[i]
@@ -79,5 +81,5 @@ func testCursors(t *testing.T, r release) {
 			}
 		}
 	}
-	r.same(t, "cursors.txt", got)
+	r.checkFixture(t, "cursors.txt", got)
 }

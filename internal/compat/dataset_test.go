@@ -18,7 +18,7 @@ import (
 
 // writeDataset writes generated rows as shard files and returns them as a Dataset. The cursors in the fixtures depend
 // on both the rows and the dataset's name.
-func writeRows(t *testing.T, name string, rows int, cfg shards.WriterConfig, row func(i int) []batch.Column) pipeline.Dataset {
+func writeDataset(t *testing.T, name string, rows int, cfg shards.WriterConfig, row func(i int) []batch.Column) pipeline.Dataset {
 	dir := filepath.Join(t.TempDir(), name)
 	w, err := shards.Create(dir, cfg)
 	check(t, err)
@@ -30,11 +30,11 @@ func writeRows(t *testing.T, name string, rows int, cfg shards.WriterConfig, row
 }
 
 // writeTokenDataset writes a dataset in which each row has 1 to 19 tokens. Token IDs start at firstToken.
-func documents(t *testing.T, name string, rows, perShard, first int) pipeline.Dataset {
-	return writeRows(t, name, rows, shards.WriterConfig{RowsPerShard: perShard}, func(i int) []batch.Column {
+func writeTokenDataset(t *testing.T, name string, rows, perShard, firstToken int) pipeline.Dataset {
+	return writeDataset(t, name, rows, shards.WriterConfig{RowsPerShard: perShard}, func(i int) []batch.Column {
 		tokens := make([]int32, 1+(i*i+i/7)%19)
 		for k := range tokens {
-			tokens[k] = int32(first + 20*i + k)
+			tokens[k] = int32(firstToken + 20*i + k)
 		}
 		return []batch.Column{batch.Ragged("input_ids", [][]int32{tokens})}
 	})
@@ -42,14 +42,14 @@ func documents(t *testing.T, name string, rows, perShard, first int) pipeline.Da
 
 // writeImageDataset writes a dataset of PNG images and masks in several sizes. Each pixel's value encodes its
 // coordinates.
-func photos(t *testing.T, name string, rows int) pipeline.Dataset {
+func writeImageDataset(t *testing.T, name string, rows int) pipeline.Dataset {
 	cfg := shards.WriterConfig{RowsPerShard: 5, Kinds: map[string]string{"image": "image", "mask": "image"}}
 	encode := func(column string, pixels image.Image) batch.Column {
 		var file bytes.Buffer
 		check(t, png.Encode(&file, pixels))
 		return batch.Ragged(column, [][]byte{file.Bytes()})
 	}
-	return writeRows(t, name, rows, cfg, func(i int) []batch.Column {
+	return writeDataset(t, name, rows, cfg, func(i int) []batch.Column {
 		bounds := image.Rect(0, 0, 40+i%3*9, 30+i%4*7)
 		photo := image.NewRGBA(bounds)
 		mask := image.NewGray(bounds)
@@ -65,7 +65,7 @@ func photos(t *testing.T, name string, rows int) pipeline.Dataset {
 
 // selectRowsUnevenly returns row indexes for a dataset with 1,000 rows per shard: a few rows from each of the first
 // 40 shards, and every row from the remaining shards. Packing then merges only the small shards.
-func unevenShards(rows int) (selected []int) {
+func selectRowsUnevenly(rows int) (selected []int) {
 	for row := range rows {
 		shard := row / 1000
 		if shard >= 40 || row%1000 < 5+shard*shard%23 {
@@ -83,11 +83,11 @@ type datasetCase struct {
 }
 
 func datasetCases(t *testing.T) []datasetCase {
-	web := documents(t, "web", 230, 17, 10_000)
-	code := documents(t, "code", 140, 11, 20_000)
-	books := documents(t, "books", 90, 8, 30_000)
-	long := documents(t, "long", 64_000, 1000, 40_000)
-	pictures := photos(t, "photos", 36)
+	web := writeTokenDataset(t, "web", 230, 17, 10_000)
+	code := writeTokenDataset(t, "code", 140, 11, 20_000)
+	books := writeTokenDataset(t, "books", 90, 8, 30_000)
+	long := writeTokenDataset(t, "long", 64_000, 1000, 40_000)
+	pictures := writeImageDataset(t, "photos", 36)
 	three := []pipeline.Dataset{web, code, books}
 	nine := append(append(three, three...), three...)
 	mix := func(sets ...pipeline.Dataset) pipeline.Dataset {
@@ -111,7 +111,7 @@ func datasetCases(t *testing.T) []datasetCase {
 	train, test := web.Split(0.7, 3, nil)
 	equalTrain, equalTest := web.Split(0.7, 3, equalClasses)
 	_, unequalTest := web.Split(0.7, 4, unequalClasses)
-	uneven := long.Select(unevenShards(64_000))
+	uneven := long.Select(selectRowsUnevenly(64_000))
 	augment := pipeline.Images{Height: 8, Width: 6, Crop: "random", Flip: true}
 	withMask := augment
 	withMask.Columns = map[string]pipeline.Images{"mask": {Mode: "labels"}}
@@ -150,12 +150,12 @@ func datasetCases(t *testing.T) []datasetCase {
 
 // For each kind of Dataset, resuming from a cursor that an earlier release saved yields the same rows and pixels as
 // in that release, with world sizes 1 and 2.
-func TestDatasets(t *testing.T) {
+func TestDatasetsResumeFromOldState(t *testing.T) {
 	cases := datasetCases(t)
-	since(t, second, func(t *testing.T, r release) { testDatasets(t, r, cases) })
+	forReleasesSince(t, second, func(t *testing.T, r release) { testDatasetsResumeFromOldState(t, r, cases) })
 }
 
-func testDatasets(t *testing.T, r release, cases []datasetCase) {
+func testDatasetsResumeFromOldState(t *testing.T, r release, cases []datasetCase) {
 	cache := t.TempDir()
 	open := func(c datasetCase, rank, world int) *pipeline.Pipeline {
 		cfg := pipeline.Config{GlobalBatch: 8, Rank: rank, World: world, Order: c.order, Seed: 1<<63 + 5, Images: c.images}
@@ -174,20 +174,20 @@ func testDatasets(t *testing.T, r release, cases []datasetCase) {
 		cursors = append(cursors, string(text))
 	}
 	var got []string
-	for i, text := range r.lines(t, "datasets.jsonl", cursors) {
+	for i, text := range r.fixtureLines(t, "datasets.jsonl", cursors) {
 		var saved sampler.Cursor
 		check(t, json.Unmarshal([]byte(text), &saved))
 		for _, place := range [][2]int{{0, 1}, {1, 2}} {
-			rows := nextRows(t, open(cases[i], place[0], place[1]), saved)
+			rows := describeResumedBatches(t, open(cases[i], place[0], place[1]), saved)
 			got = append(got, fmt.Sprintf("%s, rank %d of %d: %s", cases[i].name, place[0], place[1], rows))
 		}
 	}
-	r.same(t, "datasets.txt", got)
+	r.checkFixture(t, "datasets.txt", got)
 }
 
 // describeResumedBatches resumes p from saved, and returns the sample indexes and a hash of each batch, up to the
 // second step of the next epoch.
-func nextRows(t *testing.T, p *pipeline.Pipeline, saved sampler.Cursor) string {
+func describeResumedBatches(t *testing.T, p *pipeline.Pipeline, saved sampler.Cursor) string {
 	epoch, skip, err := p.Resume(saved)
 	check(t, err)
 	line := fmt.Sprintf("epoch %d, step %d:", epoch, skip)
@@ -197,7 +197,7 @@ func nextRows(t *testing.T, p *pipeline.Pipeline, saved sampler.Cursor) string {
 		for _, c := range p.Columns() {
 			columns = append(columns, b.Column(c.Name))
 		}
-		line += fmt.Sprint(" ", b.Samples, " ", digest(columns...)[:8])
+		line += fmt.Sprint(" ", b.Samples, " ", hashColumns(columns...)[:8])
 		if b.Epoch > epoch && b.Index == 1 {
 			break
 		}

@@ -39,7 +39,7 @@ func (r *markedRow) UnmarshalJSON(text []byte) error {
 
 // Shard files record the format that they were converted from. Scan uses that format to choose between UnmarshalJSON
 // and UnmarshalCSV.
-func TestSourceFormats(t *testing.T) {
+func TestScanUsesRecordedSourceFormat(t *testing.T) {
 	dir := t.TempDir()
 	writeFiles(t, dir, map[string]string{"a.jsonl": "{\"id\": 2}\n{\"id\": 3}\n", "a.csv": "id,name\n4,a\n5,b\n"})
 	jsonFile, csvFile, arrowFile := filepath.Join(dir, "a.jsonl"), filepath.Join(dir, "a.csv"), second.path("data/table.arrow")
@@ -54,11 +54,11 @@ func TestSourceFormats(t *testing.T) {
 		{"csv", []string{csvFile}, "[{4} {5}]", "[{204} {205}]"},
 		{"mixed", []string{arrowFile, csvFile}, "[{0} {1} {4} {5}]", ""},
 	}
-	since(t, eighth, func(t *testing.T, r release) {
+	forReleasesSince(t, eighth, func(t *testing.T, r release) {
 		for _, c := range cases {
 			t.Run(c.name, func(t *testing.T) {
 				path := r.path("formats/" + c.name)
-				if r.recording() {
+				if r.isRecording() {
 					copyIDs(t, path, c.sources)
 				}
 				b := readAll(t, path, shards.Options{})
@@ -86,7 +86,7 @@ func copyIDs(t *testing.T, path string, sources []string) {
 	for _, source := range sources {
 		table, err := shards.Open(source, shards.Options{Columns: []string{"id"}, Cache: t.TempDir()})
 		check(t, err)
-		check(t, w.Copy(t.Context(), table, batch.Step{Samples: count(2)}))
+		check(t, w.Copy(t.Context(), table, batch.Step{Samples: indexesUpTo(2)}))
 		check(t, table.Close())
 	}
 	check(t, w.Close())
@@ -98,7 +98,7 @@ func readAll(t *testing.T, path string, opts shards.Options) *batch.Batch {
 	table, err := shards.Open(path, opts)
 	check(t, err)
 	t.Cleanup(func() { check(t, table.Close()) })
-	b, err := table.Read(t.Context(), batch.Step{Samples: count(table.Len())})
+	b, err := table.Read(t.Context(), batch.Step{Samples: indexesUpTo(table.Len())})
 	check(t, err)
 	t.Cleanup(b.Release)
 	return b

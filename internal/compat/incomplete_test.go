@@ -13,25 +13,25 @@ import (
 
 // An index records whether its dataset is incomplete, for example because a shard is missing. Opening an index from
 // an earlier release repeats the warning and returns the same rows.
-func TestIndexesOfIncompleteData(t *testing.T) {
+func TestOldIndexWarnsAboutIncompleteData(t *testing.T) {
 	cases := []struct{ name, pattern, rows, warning string }{
 		{"gap", "*.jsonl", "[{0} {2}]", "only 2 of 3 shards"},
 		{"subset", "a-[02]-*.jsonl", "[{0} {2}]", ""}, // the pattern excludes the missing shard
 		{"concatenated", "*.tar", "[{7}]", "after its end marker"},
 	}
-	since(t, eighth, func(t *testing.T, r release) {
-		if r.recording() {
+	forReleasesSince(t, eighth, func(t *testing.T, r release) {
+		if r.isRecording() {
 			writeIncompleteData(t, r.path("incomplete/data"))
 		}
 		for _, c := range cases {
 			t.Run(c.name, func(t *testing.T) {
 				index := r.path("incomplete/" + c.name + ".index")
 				quiet := shards.Options{Cache: t.TempDir(), Warn: func(string) {}}
-				if r.recording() {
+				if r.isRecording() {
 					_, err := shards.WriteIndex(r.path("incomplete/data/"+c.pattern), index, shards.IndexOptions{Options: quiet})
 					check(t, err)
 				}
-				got := warningsOfOpen(t, index)
+				got := collectOpenWarnings(t, index)
 				if c.warning == "" && got != "" {
 					t.Errorf("Open warned %q, want no warning", got)
 				}
@@ -48,7 +48,7 @@ func TestIndexesOfIncompleteData(t *testing.T) {
 }
 
 // collectOpenWarnings opens the dataset at path without reading any rows, and returns the warnings, one per line.
-func warningsOfOpen(t *testing.T, path string) (warnings string) {
+func collectOpenWarnings(t *testing.T, path string) (warnings string) {
 	table, err := shards.Open(path, shards.Options{Cache: t.TempDir(), Warn: func(message string) { warnings += message + "\n" }})
 	check(t, err)
 	check(t, table.Close())

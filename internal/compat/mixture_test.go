@@ -19,9 +19,9 @@ type mixtureCase struct {
 
 func mixtureCases(t *testing.T) []mixtureCase {
 	sources := map[string]pipeline.Dataset{
-		"web":   documents(t, "web", 230, 7, 10_000),
-		"code":  documents(t, "code", 140, 11, 20_000),
-		"books": documents(t, "books", 90, 8, 30_000),
+		"web":   writeTokenDataset(t, "web", 230, 7, 10_000),
+		"code":  writeTokenDataset(t, "code", 140, 11, 20_000),
+		"books": writeTokenDataset(t, "books", 90, 8, 30_000),
 	}
 	web, code := sources["web"], sources["code"]
 	named := func(length int, weights map[string]float64) pipeline.Dataset {
@@ -58,9 +58,11 @@ func mixtureCases(t *testing.T) []mixtureCase {
 // Resuming a mixture from a cursor that an earlier release saved yields the same rows as in that release, including
 // in the next epoch. The cases cover the streaming:auto order, named sources, and mixtures that change before or at
 // the point of resuming.
-func TestMixtures(t *testing.T) { since(t, third, testMixtures) }
+func TestMixturesResumeFromOldState(t *testing.T) {
+	forReleasesSince(t, third, testMixturesResumeFromOldState)
+}
 
-func testMixtures(t *testing.T, r release) {
+func testMixturesResumeFromOldState(t *testing.T, r release) {
 	cache := t.TempDir()
 	open := func(data pipeline.Dataset, cfg pipeline.Config) *pipeline.Pipeline {
 		cfg.GlobalBatch = 8
@@ -84,19 +86,19 @@ func testMixtures(t *testing.T, r release) {
 		cursors = append(cursors, string(text))
 	}
 	var got []string
-	for i, text := range r.lines(t, "mixtures.jsonl", cursors) {
+	for i, text := range r.fixtureLines(t, "mixtures.jsonl", cursors) {
 		var saved sampler.Cursor
 		check(t, json.Unmarshal([]byte(text), &saved))
 		c := cases[i]
-		goOn := func(how string, data pipeline.Dataset, cfg pipeline.Config) {
+		resume := func(how string, data pipeline.Dataset, cfg pipeline.Config) {
 			cfg.Order = c.order
 			_, rows := readSteps(t, open(data, cfg), saved, 26)
 			got = append(got, fmt.Sprintf("%s, %s, %s:%s", c.name, c.order, how, rows))
 		}
-		goOn("rank 1 of 2", c.stages[len(c.stages)-1], pipeline.Config{Rank: 1, World: 2})
+		resume("rank 1 of 2", c.stages[len(c.stages)-1], pipeline.Config{Rank: 1, World: 2})
 		if len(c.stages) > 2 {
-			goOn("changed again", c.stages[1], pipeline.Config{AllowChanges: true})
+			resume("changed again", c.stages[1], pipeline.Config{AllowChanges: true})
 		}
 	}
-	r.same(t, "mixtures.txt", got)
+	r.checkFixture(t, "mixtures.txt", got)
 }

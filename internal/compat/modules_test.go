@@ -25,7 +25,7 @@ var requirement = regexp.MustCompile(`(?m)^\s*github\.com/shardfeed/shardfeed (v
 
 const howToRequire = "see docs/development/releasing.md"
 
-func TestNestedModulesRequireARelease(t *testing.T) {
+func TestNestedModulesRequireReleasedVersion(t *testing.T) {
 	for _, folder := range nestedModules {
 		t.Run(folder, func(t *testing.T) {
 			goMod := readText(t, root+folder+"/go.mod")
@@ -39,7 +39,7 @@ func TestNestedModulesRequireARelease(t *testing.T) {
 				t.Fatalf("go.mod requires %s, which is no release: %s", commit, howToRequire)
 			}
 			checkCommitTime(t, commit, time)
-			checkUsesOnly(t, folder, releases[i])
+			checkUsesOnlyReleasedAPI(t, folder, releases[i])
 			if !strings.HasPrefix(folder, "examples/") {
 				return
 			}
@@ -71,7 +71,7 @@ func checkCommitTime(t *testing.T, commit, time string) {
 
 // checkUsesOnlyReleasedAPI fails the test if the code in folder uses a shardfeed identifier that does not exist in
 // release r.
-func checkUsesOnly(t *testing.T, folder string, r release) {
+func checkUsesOnlyReleasedAPI(t *testing.T, folder string, r release) {
 	names, err := filepath.Glob(root + folder + "/*.go")
 	check(t, err)
 	positions := token.NewFileSet()
@@ -86,7 +86,7 @@ func checkUsesOnly(t *testing.T, folder string, r release) {
 	// Imports from other modules always fail here, so report only missing shardfeed packages, identifiers, fields and
 	// methods.
 	lacks := regexp.MustCompile(`undefined: \w+\.|undefined \(|unknown field|could not import ` + regexp.QuoteMeta(module))
-	config := types.Config{Importer: recorded(readAPI(t, r.path("api-default.zip"))), Error: func(err error) {
+	config := types.Config{Importer: releaseImporter(readAPI(t, r.path("api-default.zip"))), Error: func(err error) {
 		if lacks.MatchString(err.Error()) {
 			t.Errorf("with the release %s: %v: require a later one: %s", r.commit, err, howToRequire)
 		}
@@ -95,9 +95,9 @@ func checkUsesOnly(t *testing.T, folder string, r release) {
 }
 
 // releaseImporter is a types.Importer for the recorded public packages of a release.
-type recorded []*types.Package
+type releaseImporter []*types.Package
 
-func (all recorded) Import(path string) (*types.Package, error) {
+func (all releaseImporter) Import(path string) (*types.Package, error) {
 	for _, p := range all {
 		if p.Path() == path {
 			return p, nil

@@ -16,7 +16,7 @@ import (
 
 // Release 71d2427d ordered the columns differently if the first row of a JSON file contained nulls. Streaming such a
 // file must still produce the same cursors as that release, including their hashes.
-func TestCursorsOfMovedColumns(t *testing.T) {
+func TestCursorsAreUnaffectedByNewColumnOrder(t *testing.T) {
 	want, err := os.ReadFile(filepath.Join("testdata", "71d2427d", "moved-columns.jsonl"))
 	if err != nil {
 		t.Fatal(err)

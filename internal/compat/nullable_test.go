@@ -35,12 +35,12 @@ func (s *nullString) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, &s.text)
 }
 
-func TestShardsKeepNullsOfNullableTypes(t *testing.T) {
+func TestShardsDistinguishNullFromEmptyString(t *testing.T) {
 	type row struct{ Name nullString }
 	want := []row{{nullString{"a", true}}, {nullString{"", true}}, {}}
-	since(t, ninth, func(t *testing.T, r release) {
-		if r.recording() {
-			b, err := batch.FromStructs(batch.Step{Samples: count(len(want))}, want)
+	forReleasesSince(t, ninth, func(t *testing.T, r release) {
+		if r.isRecording() {
+			b, err := batch.FromStructs(batch.Step{Samples: indexesUpTo(len(want))}, want)
 			check(t, err)
 			w, err := shards.Create(r.path("nullable"), shards.WriterConfig{})
 			check(t, err)

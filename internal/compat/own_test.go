@@ -40,9 +40,9 @@ func (d ownDocuments) columns(rows []int) []batch.Column {
 	return columns
 }
 
-func ownCases(t *testing.T) []runCase {
+func customSourceCases(t *testing.T) []runCase {
 	own := pipeline.Own("own", ownDocuments{rows: 90, first: 50_000})
-	books := documents(t, "books", 90, 8, 30_000)
+	books := writeTokenDataset(t, "books", 90, 8, 30_000)
 	mix := func(weight float64) pipeline.Dataset {
 		return pipeline.MixNamed([]pipeline.Source{{Name: "a", Data: own, Weight: weight}, {Name: "b", Data: books, Weight: 1}}, 80)
 	}
@@ -76,8 +76,8 @@ func ownCases(t *testing.T) []runCase {
 
 // Resuming from cursors that an earlier release saved yields the same rows as in that release. The cases cover custom
 // data sources, Packing.Keep, and streams whose lane count changes.
-func TestOwnAndKept(t *testing.T) {
-	since(t, fifth, func(t *testing.T, r release) { testRuns(t, r, "own", ownCases(t)) })
+func TestCustomSourcesResumeFromOldState(t *testing.T) {
+	forReleasesSince(t, fifth, func(t *testing.T, r release) { checkResumedRunsMatchFixture(t, r, "own", customSourceCases(t)) })
 }
 
 // damagedDocuments is a custom data source that returns a SampleError for every 20th row.
@@ -90,7 +90,7 @@ func (d damagedDocuments) Read(ctx context.Context, step batch.Step) (*batch.Bat
 	return d.ownDocuments.Read(ctx, step)
 }
 
-func selectedOwnCases(t *testing.T) []runCase {
+func customSourceSubsetCases(t *testing.T) []runCase {
 	own := pipeline.Own("own", ownDocuments{rows: 600, first: 50_000})
 	var unsorted []int // contains duplicates
 	for i := range 120 {
@@ -98,7 +98,7 @@ func selectedOwnCases(t *testing.T) []runCase {
 	}
 	selected := own.Select(unsorted)
 	split, _ := own.Split(0.6, 3, nil)
-	joined, _ := pipeline.Concat(documents(t, "books", 90, 8, 30_000), own).Split(0.3, 3, nil)
+	joined, _ := pipeline.Concat(writeTokenDataset(t, "books", 90, 8, 30_000), own).Split(0.3, 3, nil)
 	damaged, _ := pipeline.Own("own", damagedDocuments{ownDocuments{rows: 200}}).Split(0.6, 3, nil)
 	packing := pipeline.Packing{Length: 16}
 	steps := func(data pipeline.Dataset) []stage {
@@ -119,6 +119,8 @@ func selectedOwnCases(t *testing.T) []runCase {
 
 // Packing or bucketing a subset of a custom data source yields the same batches as in earlier releases, including the
 // releases that also measured the lengths of unselected rows.
-func TestSelectedOwn(t *testing.T) {
-	since(t, fifth, func(t *testing.T, r release) { testRuns(t, r, "own-selected", selectedOwnCases(t)) })
+func TestCustomSourceSubsetsResumeFromOldState(t *testing.T) {
+	forReleasesSince(t, fifth, func(t *testing.T, r release) {
+		checkResumedRunsMatchFixture(t, r, "own-selected", customSourceSubsetCases(t))
+	})
 }

@@ -14,7 +14,7 @@ var mainPackage = regexp.MustCompile(`(?m)^package main$`)
 
 // listPrograms returns the paths of the programs that users can run from the repository: Go main packages, and
 // scripts that begin with "#!".
-func programs(t *testing.T) (all []string) {
+func listPrograms(t *testing.T) (all []string) {
 	check(t, fs.WalkDir(os.DirFS(root), ".", func(name string, entry fs.DirEntry, err error) error {
 		switch base := path.Base(name); {
 		case err != nil || name == ".":
@@ -33,13 +33,13 @@ func programs(t *testing.T) (all []string) {
 	return slices.Compact(all)
 }
 
-func TestPrograms(t *testing.T) {
-	got := programs(t)
+func TestReleasedProgramsStillExist(t *testing.T) {
+	got := listPrograms(t)
 	for _, r := range releases {
-		if *record != "" && !r.recording() {
+		if *record != "" && !r.isRecording() {
 			continue
 		}
-		for _, want := range r.lines(t, "programs.txt", got) {
+		for _, want := range r.fixtureLines(t, "programs.txt", got) {
 			if !slices.Contains(got, want) {
 				t.Errorf("a program of %s was removed: %s", r.commit, want)
 			}

@@ -31,7 +31,7 @@ type runCase struct {
 
 // copyWithEditedFile copies a directory created by writeTexts, and returns the new path. In the copy, the first file
 // has longer texts and one extra row.
-func repairedTexts(t *testing.T, dir string) string {
+func copyWithEditedFile(t *testing.T, dir string) string {
 	repaired := filepath.Join(t.TempDir(), filepath.Base(dir))
 	check(t, os.CopyFS(repaired, os.DirFS(dir)))
 	file := filepath.Join(repaired, "0.jsonl")
@@ -40,11 +40,11 @@ func repairedTexts(t *testing.T, dir string) string {
 	return repaired
 }
 
-func runCases(t *testing.T) []runCase {
+func trainingRunCases(t *testing.T) []runCase {
 	web := writeTexts(t, "web", 4, 60, 9)
 	code := writeTexts(t, "code", 3, 40, 9)
-	books := documents(t, "books", 90, 8, 30_000)
-	notes := documents(t, "notes", 50, 7, 40_000)
+	books := writeTokenDataset(t, "books", 90, 8, 30_000)
+	notes := writeTokenDataset(t, "notes", 50, 7, 40_000)
 	streaming := pipeline.Streaming{Transform: tokenize, Lanes: 2, Window: 20}
 	packed := func(path string, length int) pipeline.Dataset {
 		return pipeline.Stream(path, streaming).Pack(pipeline.Packing{Length: length})
@@ -54,7 +54,7 @@ func runCases(t *testing.T) []runCase {
 	}
 	steps := func(data pipeline.Dataset) stage { return stage{data: data, global: 8, accumulation: 2, batches: 6} }
 	begun := steps(packed(web, 32))
-	filtered := pipeline.Stream(web, pipeline.Streaming{Transform: tokenizeWithout(3), Lanes: 2, Window: 20})
+	filtered := pipeline.Stream(web, pipeline.Streaming{Transform: newFilteringTokenizer(3), Lanes: 2, Window: 20})
 	skipping := begun
 	skipping.skipped = 10
 	return []runCase{
@@ -70,7 +70,7 @@ func runCases(t *testing.T) []runCase {
 		{"other transform, packed", []stage{begun, steps(filtered.Pack(pipeline.Packing{Length: 32}))}},
 		{"other packed length", []stage{begun, steps(packed(web, 48))}},
 		{"other global batch", []stage{begun, {data: begun.data, global: 10, accumulation: 1, batches: 3}}},
-		{"repaired file", []stage{begun, steps(packed(repairedTexts(t, web), 32))}},
+		{"repaired file", []stage{begun, steps(packed(copyWithEditedFile(t, web), 32))}},
 		{"skip", []stage{begun, skipping}},
 		{"change after a skip", []stage{skipping, steps(packed(web, 48))}},
 		{"streams, other weights", []stage{steps(mix(begun.data, packed(code, 32), 3, 0)), steps(mix(begun.data, packed(code, 32), 0.5, 0))}},
@@ -80,7 +80,7 @@ func runCases(t *testing.T) []runCase {
 
 // runOnRanks runs the stage with the given world size, resuming from the cursors in from. It returns each rank's new
 // cursor, and text lines that describe the batches and the amount of data consumed.
-func (s stage) runOn(t *testing.T, world int, from []sampler.Cursor, allowChanges bool) (after []sampler.Cursor, lines []string) {
+func (s stage) runOnRanks(t *testing.T, world int, from []sampler.Cursor, allowChanges bool) (after []sampler.Cursor, lines []string) {
 	var joined sampler.Cursor
 	if from != nil {
 		var err error
@@ -97,7 +97,7 @@ func (s stage) runOn(t *testing.T, world int, from []sampler.Cursor, allowChange
 		check(t, err)
 		epoch, skip, err := p.Resume(joined)
 		check(t, err)
-		cursor, rows := readFrom(t, p, epoch, skip+s.skipped, s.batches)
+		cursor, rows := readStepsAt(t, p, epoch, skip+s.skipped, s.batches)
 		check(t, p.Close())
 		after = append(after, cursor)
 		lines = append(lines, fmt.Sprintf("rank %d of %d:%s", rank, world, rows))
@@ -116,11 +116,11 @@ func describeConsumed(t *testing.T, cursors []sampler.Cursor) string {
 }
 
 // recordCursors runs all stages of c on two ranks, and returns the cursors saved after each stage, encoded as JSON.
-func cursorsOf(t *testing.T, c runCase) string {
+func recordCursors(t *testing.T, c runCase) string {
 	var all [][]sampler.Cursor
 	var cursors []sampler.Cursor
 	for i, s := range c.stages {
-		cursors, _ = s.runOn(t, 2, cursors, i > 0)
+		cursors, _ = s.runOnRanks(t, 2, cursors, i > 0)
 		all = append(all, cursors)
 	}
 	text, err := json.Marshal(all)
@@ -131,26 +131,26 @@ func cursorsOf(t *testing.T, c runCase) string {
 // Resuming from cursors that an earlier release saved yields the same rows and consumption counts as in that release,
 // with the same or a different world size. The cases cover gradient accumulation, skipped steps, and streams that
 // change before or at the point of resuming.
-func TestRuns(t *testing.T) {
-	since(t, fourth, func(t *testing.T, r release) { testRuns(t, r, "runs", runCases(t)) })
+func TestTrainingRunsResumeFromOldState(t *testing.T) {
+	forReleasesSince(t, fourth, func(t *testing.T, r release) { checkResumedRunsMatchFixture(t, r, "runs", trainingRunCases(t)) })
 }
 
-func testRuns(t *testing.T, r release, fixture string, cases []runCase) {
+func checkResumedRunsMatchFixture(t *testing.T, r release, fixture string, cases []runCase) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	var cursors []string
-	if r.recording() {
+	if r.isRecording() {
 		for _, c := range cases {
-			cursors = append(cursors, cursorsOf(t, c))
+			cursors = append(cursors, recordCursors(t, c))
 		}
 	}
 	var got []string
-	for i, text := range r.lines(t, fixture+".jsonl", cursors) {
+	for i, text := range r.fixtureLines(t, fixture+".jsonl", cursors) {
 		var saved [][]sampler.Cursor
 		check(t, json.Unmarshal([]byte(text), &saved))
 		c, last := cases[i], len(saved)-1
-		goOn := func(how string, s stage, world int, from []sampler.Cursor, allowChanges bool) {
+		resume := func(how string, s stage, world int, from []sampler.Cursor, allowChanges bool) {
 			s.batches = 12
-			_, lines := s.runOn(t, world, from, allowChanges)
+			_, lines := s.runOnRanks(t, world, from, allowChanges)
 			for _, line := range lines {
 				got = append(got, fmt.Sprintf("%s, %s, %s", c.name, how, line))
 			}
@@ -158,18 +158,18 @@ func testRuns(t *testing.T, r release, fixture string, cases []runCase) {
 		got = append(got, fmt.Sprintf("%s, saved, %s", c.name, describeConsumed(t, saved[last])))
 		s := c.stages[last]
 		if last > 0 {
-			goOn("changed now", s, 2, saved[last-1], true)
+			resume("changed now", s, 2, saved[last-1], true)
 		}
 		s.skipped = 0
-		goOn("same shape", s, 2, saved[last], false)
+		resume("same shape", s, 2, saved[last], false)
 		if saved[last][0].Step%s.accumulation == 0 { // world size and accumulation can change only between optimizer steps
 			s.accumulation = 1
-			goOn("more ranks", s, 4, saved[last], false)
+			resume("more ranks", s, 4, saved[last], false)
 			if !s.buckets {
 				s.accumulation = 4
-				goOn("more accumulation", s, 1, saved[last], false)
+				resume("more accumulation", s, 1, saved[last], false)
 			}
 		}
 	}
-	r.same(t, fixture+".txt", got)
+	r.checkFixture(t, fixture+".txt", got)
 }

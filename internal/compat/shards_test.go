@@ -32,11 +32,13 @@ func writeShards(t *testing.T, dir string) {
 
 // Shard files that an earlier release wrote pass verification, and yield the same columns, shard sizes and values as
 // in that release.
-func TestShards(t *testing.T) { since(t, first, testShards) }
+func TestShardsFromOldReleasesAreReadable(t *testing.T) {
+	forReleasesSince(t, first, testShardsFromOldReleasesAreReadable)
+}
 
-func testShards(t *testing.T, r release) {
+func testShardsFromOldReleasesAreReadable(t *testing.T, r release) {
 	dir := r.path("shards")
-	if r.recording() {
+	if r.isRecording() {
 		writeShards(t, dir)
 	}
 	_, err := shards.Verify(dir, nil, func(p shards.Problem) { t.Error(p) })
@@ -58,5 +60,5 @@ func testShards(t *testing.T, r release) {
 		b.Release()
 		got = append(got, line)
 	}
-	r.same(t, "shards.txt", got)
+	r.checkFixture(t, "shards.txt", got)
 }

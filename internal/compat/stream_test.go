@@ -16,13 +16,13 @@ import (
 
 // writeTexts writes JSON Lines files of different sizes, and returns their directory. Each row contains a text of at
 // most maxWords words. The cursors in the fixtures depend on the exact file names and contents.
-func writeTexts(t *testing.T, name string, files, rows, words int) string {
+func writeTexts(t *testing.T, name string, files, rows, maxWords int) string {
 	dir := filepath.Join(t.TempDir(), name)
 	check(t, os.Mkdir(dir, 0o777))
 	for file := range files {
 		var lines []byte
 		for row := range rows + file%3*rows/4 {
-			text := strings.Repeat("word ", 1+(row*row+file)%words)
+			text := strings.Repeat("word ", 1+(row*row+file)%maxWords)
 			lines = fmt.Appendf(lines, "{\"id\": %d, \"text\": %q}\n", 100_000*file+row, text)
 		}
 		check(t, os.WriteFile(filepath.Join(dir, fmt.Sprint(file, ".jsonl")), lines, 0o666))
@@ -32,7 +32,7 @@ func writeTexts(t *testing.T, name string, files, rows, words int) string {
 
 // newFilteringTokenizer returns a transform that drops rows whose ID is a multiple of n. For every other row, it
 // emits the ID, a random number from the row's seed, the row's index within the call, and one zero per word.
-func tokenizeWithout(n int32) func(context.Context, pipeline.Rows) ([]batch.Column, error) {
+func newFilteringTokenizer(n int32) func(context.Context, pipeline.Rows) ([]batch.Column, error) {
 	return func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
 		var documents [][]int32
 		for i, id := range batch.Append[int32](nil, rows.Column("id")) {
@@ -45,7 +45,7 @@ func tokenizeWithout(n int32) func(context.Context, pipeline.Rows) ([]batch.Colu
 	}
 }
 
-var tokenize = tokenizeWithout(5)
+var tokenize = newFilteringTokenizer(5)
 
 type streamCase struct {
 	name   string
@@ -67,7 +67,7 @@ func streamCases(t *testing.T) []streamCase {
 		return pipeline.MixNamed([]pipeline.Source{
 			{Name: "web", Data: packed(web, pipeline.Streaming{}, ""), Weight: weights[0]},
 			{Name: "code", Data: packed(code, pipeline.Streaming{}, ""), Weight: weights[1]},
-			{Name: "books", Data: documents(t, "books", 90, 8, 30_000).Pack(pipeline.Packing{Length: 32}), Weight: weights[2]},
+			{Name: "books", Data: writeTokenDataset(t, "books", 90, 8, 30_000).Pack(pipeline.Packing{Length: 32}), Weight: weights[2]},
 		}, 0)
 	}
 	return []streamCase{
@@ -78,20 +78,22 @@ func streamCases(t *testing.T) []streamCase {
 		{name: "best fit", data: packed(web, pipeline.Streaming{Window: 20}, "")},
 		{name: "smallest packed window", data: packed(long, pipeline.Streaming{}, "concat")},
 		{name: "window by the packed length", data: pipeline.Stream(long, pipeline.Streaming{Transform: tokenize}).Pack(pipeline.Packing{Length: 1500})},
-		{name: "epochs", data: packed(web, pipeline.Streaming{Length: 8*savedAfter + 11}, "")},
+		{name: "epochs", data: packed(web, pipeline.Streaming{Length: 8*stepsBeforeSave + 11}, "")},
 		{name: "mixture", data: mix(0.5, 0.3, 0.2)},
 		{name: "changed mixture", data: mix(0.1, 0.6, 0.3), before: new(mix(0.5, 0.3, 0.2))},
 	}
 }
 
 // stepsBeforeSave is the number of steps that are read before a stream's cursor is saved.
-const savedAfter = 20
+const stepsBeforeSave = 20
 
 // For each kind of stream, resuming from a cursor that an earlier release saved yields the same rows as in that
 // release, even if the cursor's Bookmarks field is cleared.
-func TestStreams(t *testing.T) { since(t, third, testStreams) }
+func TestStreamsResumeFromOldState(t *testing.T) {
+	forReleasesSince(t, third, testStreamsResumeFromOldState)
+}
 
-func testStreams(t *testing.T, r release) {
+func testStreamsResumeFromOldState(t *testing.T, r release) {
 	cache := t.TempDir()
 	open := func(c streamCase, data pipeline.Dataset, rank, world int) *pipeline.Pipeline {
 		cfg := pipeline.Config{GlobalBatch: 8, Rank: rank, World: world, Order: c.order, Seed: 1<<63 + 5, AllowChanges: true}
@@ -107,15 +109,15 @@ func testStreams(t *testing.T, r release) {
 	for _, c := range cases {
 		var cursor sampler.Cursor
 		if c.before != nil {
-			cursor, _ = readSteps(t, open(c, *c.before, 0, 1), cursor, savedAfter)
+			cursor, _ = readSteps(t, open(c, *c.before, 0, 1), cursor, stepsBeforeSave)
 		}
-		cursor, _ = readSteps(t, open(c, c.data, 0, 1), cursor, savedAfter)
+		cursor, _ = readSteps(t, open(c, c.data, 0, 1), cursor, stepsBeforeSave)
 		text, err := json.Marshal(cursor)
 		check(t, err)
 		cursors = append(cursors, string(text))
 	}
 	var got []string
-	for i, text := range r.lines(t, "streams.jsonl", cursors) {
+	for i, text := range r.fixtureLines(t, "streams.jsonl", cursors) {
 		var saved sampler.Cursor
 		check(t, json.Unmarshal([]byte(text), &saved))
 		c := cases[i]
@@ -125,7 +127,7 @@ func testStreams(t *testing.T, r release) {
 		_, rows = readSteps(t, open(c, c.data, 1, 2), saved, 8)
 		got = append(got, fmt.Sprintf("%s, rank 1 of 2, without bookmarks:%s", c.name, rows))
 	}
-	r.same(t, "streams.txt", got)
+	r.checkFixture(t, "streams.txt", got)
 }
 
 // readSteps resumes p from a cursor and reads the given number of steps. It returns the final cursor, and a line with
@@ -133,18 +135,18 @@ func testStreams(t *testing.T, r release) {
 func readSteps(t *testing.T, p *pipeline.Pipeline, from sampler.Cursor, steps int) (after sampler.Cursor, line string) {
 	epoch, skip, err := p.Resume(from)
 	check(t, err)
-	return readFrom(t, p, epoch, skip, steps)
+	return readStepsAt(t, p, epoch, skip, steps)
 }
 
 // readStepsAt is like readSteps, but starts at step skip of the given epoch instead of at a cursor.
-func readFrom(t *testing.T, p *pipeline.Pipeline, epoch, skip, steps int) (after sampler.Cursor, line string) {
+func readStepsAt(t *testing.T, p *pipeline.Pipeline, epoch, skip, steps int) (after sampler.Cursor, line string) {
 	for b, err := range p.Epochs(t.Context(), epoch, skip, epoch+2) {
 		check(t, err)
 		var columns []batch.Column
 		for _, c := range p.Columns() {
 			columns = append(columns, b.Column(c.Name))
 		}
-		line += fmt.Sprintf(" %d/%d %.8s", b.Epoch, b.Index, digest(columns...))
+		line += fmt.Sprintf(" %d/%d %.8s", b.Epoch, b.Index, hashColumns(columns...))
 		after = p.Cursor(b.Step)
 		if steps--; steps == 0 {
 			break

@@ -27,8 +27,8 @@ func TestShardsFromStructs(t *testing.T) {
 		{ID: 1 << 60, Even: true, Tokens: []int32{}, Tags: []string{}, Counts: map[string]int{}},
 	}
 	step := batch.Step{Samples: []int{0, 1}}
-	since(t, sixth, func(t *testing.T, r release) {
-		if r.recording() {
+	forReleasesSince(t, sixth, func(t *testing.T, r release) {
+		if r.isRecording() {
 			b, err := batch.FromStructs(step, want)
 			check(t, err)
 			w, err := shards.Create(r.path("structs"), shards.WriterConfig{})

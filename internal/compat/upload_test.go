@@ -18,28 +18,30 @@ import (
 
 // An upload that an earlier release completed is readable. An upload that it left unfinished resumes after the last
 // recorded shard, and produces the same dataset.
-func TestUploads(t *testing.T) { since(t, third, testUploads) }
+func TestOldUploadsCanBeReadAndResumed(t *testing.T) {
+	forReleasesSince(t, third, testOldUploadsCanBeReadAndResumed)
+}
 
-func testUploads(t *testing.T, r release) {
+func testOldUploadsCanBeReadAndResumed(t *testing.T, r release) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	bucket := &testserver.Bucket{}
 	testserver.StartS3(t, bucket)
 	url := "s3://" + bucket.Name
-	if r.recording() {
-		uploadPart(t, url+"/finished", 0, shardsOfPart)
-		uploadPart(t, url+"/finished", 1, shardsOfPart)
-		uploadPart(t, url+"/unfinished", 0, shardsOfPart)
+	if r.isRecording() {
+		uploadPart(t, url+"/finished", 0, shardsPerPart)
+		uploadPart(t, url+"/finished", 1, shardsPerPart)
+		uploadPart(t, url+"/unfinished", 0, shardsPerPart)
 		uploadPart(t, url+"/unfinished", 1, 1)
 		saveBucket(t, bucket, r.path("uploads"))
 	}
 	fillBucket(t, bucket, r.path("uploads"))
-	r.same(t, "uploads.txt", describeTable(t, url+"/finished"))
+	r.checkFixture(t, "uploads.txt", describeTable(t, url+"/finished"))
 
 	if _, err := shards.Open(url+"/unfinished", shards.Options{}); err == nil {
 		t.Error("the unfinished upload opens")
 	}
-	if added := uploadPart(t, url+"/unfinished", 1, shardsOfPart); added != shardsOfPart-1 {
-		t.Errorf("the resumed part has added %d shards, want %d", added, shardsOfPart-1)
+	if added := uploadPart(t, url+"/unfinished", 1, shardsPerPart); added != shardsPerPart-1 {
+		t.Errorf("the resumed part has added %d shards, want %d", added, shardsPerPart-1)
 	}
 	if got, want := describeTable(t, url+"/unfinished"), describeTable(t, url+"/finished"); !slices.Equal(got, want) {
 		t.Errorf("the resumed upload has %q, want %q", got, want)
@@ -51,7 +53,7 @@ func testUploads(t *testing.T, r release) {
 	}
 }
 
-const shardsOfPart = 2
+const shardsPerPart = 2
 
 // uploadPart starts or resumes one part of a two-part upload, and adds shards until the part contains count shards.
 // If both parts are then complete, it finalizes the upload. It returns the number of shards added.
@@ -69,7 +71,7 @@ func uploadPart(t *testing.T, url string, part, count int) (added int) {
 		check(t, a.Add("", dir, json.RawMessage(fmt.Sprint(id))))
 		added++
 	}
-	if count == shardsOfPart {
+	if count == shardsPerPart {
 		check(t, a.Done(nil))
 	}
 	parts, err := a.Parts()

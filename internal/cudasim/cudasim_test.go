@@ -24,7 +24,7 @@ var sink byte
 
 // gpuFixture holds a simulated GPU, input and output buffers on the host (slab and out), and input and output buffers
 // on the device (slot and result).
-type bench struct {
+type gpuFixture struct {
 	*testing.T
 	d            *cuda.Device
 	slab, out    []byte
@@ -32,14 +32,14 @@ type bench struct {
 }
 
 // do runs f with Device.Do, and fails the test if f returns an error.
-func (b *bench) do(f func(t *cuda.Thread) error) {
+func (b *gpuFixture) do(f func(t *cuda.Thread) error) {
 	b.Helper()
 	if err := b.d.Do(f); err != nil {
 		b.Error(err)
 	}
 }
 
-func (b *bench) sync() {
+func (b *gpuFixture) sync() {
 	b.Helper()
 	if err := b.d.Sync(context.Background()); err != nil {
 		b.Error(err)
@@ -48,7 +48,7 @@ func (b *bench) sync() {
 
 // startCopyToDevice starts an asynchronous copy of the input buffer from the host to the device. The copy is delayed,
 // so that it is still pending when the function returns.
-func (b *bench) copyIn() (copied *cuda.Event) {
+func (b *gpuFixture) startCopyToDevice() (copied *cuda.Event) {
 	b.Helper()
 	b.do(func(t *cuda.Thread) (err error) {
 		if err = errors.Join(t.Pause(t.Copies(), 20*time.Millisecond), t.CopyIn(t.Copies(), b.slot.Addr, b.slab)); err == nil {
@@ -60,20 +60,20 @@ func (b *bench) copyIn() (copied *cuda.Event) {
 }
 
 // compute simulates a kernel by copying the device's input buffer to its output buffer on the compute stream.
-func (b *bench) compute() {
+func (b *gpuFixture) compute() {
 	b.Helper()
 	b.do(func(t *cuda.Thread) error { return t.CopyOn(t.Compute(), b.result.Addr, b.slot.Addr, size) })
 }
 
 // causesFault reports whether f accesses protected memory.
-func faults(f func()) (yes bool) {
+func causesFault(f func()) (faulted bool) {
 	debug.SetPanicOnFault(true)
 	defer func() {
 		debug.SetPanicOnFault(false)
-		yes = recover() != nil
+		faulted = recover() != nil
 	}()
 	f()
-	return yes
+	return faulted
 }
 
 // mistakes lists incorrect uses of CUDA that the simulator must detect. The field noticed is the expected prefix of
@@ -82,42 +82,42 @@ var mistakes = []struct {
 	name      string
 	detectors []string // the detectors that must be disabled for the mistake to go unreported
 	noticed   string
-	do        func(b *bench) (faulted bool)
+	do        func(b *gpuFixture) (faulted bool)
 }{
-	{"the host writes to a slab before its copy has ended", []string{"guard"}, "fault", func(b *bench) bool {
-		defer b.copyIn().Release()
-		return faults(func() { b.slab[100]++ })
+	{"the host writes to a slab before its copy has ended", []string{"guard"}, "fault", func(b *gpuFixture) bool {
+		defer b.startCopyToDevice().Release()
+		return causesFault(func() { b.slab[100]++ })
 	}},
-	{"the host writes to a slab before its copy has ended, unseen by the guard", []string{"checksum"}, "source changed: ", func(b *bench) bool {
+	{"the host writes to a slab before its copy has ended, unseen by the guard", []string{"checksum"}, "source changed: ", func(b *gpuFixture) bool {
 		defer cudasim.Detector("guard", false)()
-		defer b.copyIn().Release()
+		defer b.startCopyToDevice().Release()
 		b.slab[100]++
 		return false
 	}},
-	{"compute does not wait for the copy", []string{"clocks"}, "device race: cuMemcpyDtoDAsync", func(b *bench) bool {
-		defer b.copyIn().Release()
+	{"compute does not wait for the copy", []string{"clocks"}, "device race: cuMemcpyDtoDAsync", func(b *gpuFixture) bool {
+		defer b.startCopyToDevice().Release()
 		b.compute()
 		return false
 	}},
-	{"a copy fills a slot that compute still reads", []string{"clocks"}, "device race: cuMemcpyHtoDAsync", func(b *bench) bool {
+	{"a copy fills a slot that compute still reads", []string{"clocks"}, "device race: cuMemcpyHtoDAsync", func(b *gpuFixture) bool {
 		b.do(func(t *cuda.Thread) error { return t.Pause(t.Compute(), 5*time.Millisecond) })
 		b.compute()
-		b.copyIn().Release()
+		b.startCopyToDevice().Release()
 		return false
 	}},
-	{"the host reads a result before it is there", []string{"guard"}, "fault", func(b *bench) bool {
+	{"the host reads a result before it is there", []string{"guard"}, "fault", func(b *gpuFixture) bool {
 		b.do(func(t *cuda.Thread) error {
 			return errors.Join(t.Pause(t.Compute(), 5*time.Millisecond), t.CopyOut(t.Compute(), b.out, b.result.Addr))
 		})
-		return faults(func() { sink = b.out[7] })
+		return causesFault(func() { sink = b.out[7] })
 	}},
-	{"two copies write to one slab", []string{"clocks"}, "host memory race: ", func(b *bench) bool {
+	{"two copies write to one slab", []string{"clocks"}, "host memory race: ", func(b *gpuFixture) bool {
 		b.do(func(t *cuda.Thread) error {
 			return errors.Join(t.CopyOut(t.Compute(), b.out, b.result.Addr), t.CopyOut(t.Copies(), b.out, b.slot.Addr))
 		})
 		return false
 	}},
-	{"memory is used after it is freed", []string{"addresses"}, "bad address: cuMemcpyDtoDAsync", func(b *bench) bool {
+	{"memory is used after it is freed", []string{"addresses"}, "bad address: cuMemcpyDtoDAsync", func(b *gpuFixture) bool {
 		m, err := b.d.Alloc(size)
 		if err = errors.Join(err, b.d.Free(m)); err != nil {
 			b.Error(err)
@@ -125,11 +125,11 @@ var mistakes = []struct {
 		b.d.Do(func(t *cuda.Thread) error { return t.CopyOn(t.Compute(), b.result.Addr, m.Addr, size) })
 		return false
 	}},
-	{"memory is used beyond its end", []string{"addresses"}, "bad address: cuMemsetD8Async", func(b *bench) bool {
+	{"memory is used beyond its end", []string{"addresses"}, "bad address: cuMemsetD8Async", func(b *gpuFixture) bool {
 		b.d.Do(func(t *cuda.Thread) error { return t.Fill(t.Compute(), b.result.Addr, 1, size+1) })
 		return false
 	}},
-	{"a stream is used after it is destroyed", []string{"handles"}, "use after destroy: a stream", func(b *bench) bool {
+	{"a stream is used after it is destroyed", []string{"handles"}, "use after destroy: a stream", func(b *gpuFixture) bool {
 		b.d.Do(func(t *cuda.Thread) error {
 			s, err := t.NewStream()
 			if err == nil {
@@ -142,21 +142,21 @@ var mistakes = []struct {
 		})
 		return false
 	}},
-	{"an event is never released", []string{"leaks"}, "leak: events: 1", func(b *bench) bool {
+	{"an event is never released", []string{"leaks"}, "leak: events: 1", func(b *gpuFixture) bool {
 		b.do(func(t *cuda.Thread) error {
 			_, err := t.Record(t.Compute())
 			return err
 		})
 		return false
 	}},
-	{"an asynchronous copy from pageable memory", []string{"strict"}, "pageable: cuMemcpyHtoDAsync", func(b *bench) bool {
+	{"an asynchronous copy from pageable memory", []string{"strict"}, "pageable: cuMemcpyHtoDAsync", func(b *gpuFixture) bool {
 		b.do(func(t *cuda.Thread) error { return t.CopyIn(t.Compute(), b.result.Addr, make([]byte, 100)) })
 		return false
 	}},
 }
 
 // collectViolations runs f on a freshly reset simulated GPU, and returns the violations that the simulator reports.
-func on(t *testing.T, f func(b *bench) bool) (noticed []string) {
+func collectViolations(t *testing.T, f func(b *gpuFixture) bool) (violations []string) {
 	t.Helper()
 	cudasim.Reset()
 	defer cudasim.Reset()
@@ -164,7 +164,7 @@ func on(t *testing.T, f func(b *bench) bool) (noticed []string) {
 	if err != nil {
 		t.Skip(err)
 	}
-	b := &bench{T: t, d: d}
+	b := &gpuFixture{T: t, d: d}
 	var errs [4]error
 	b.slab, errs[0] = d.AllocHost(size)
 	b.out, errs[1] = d.AllocHost(size)
@@ -178,15 +178,15 @@ func on(t *testing.T, f func(b *bench) bool) (noticed []string) {
 	if err := errors.Join(append(errs[:], d.FreeHost(b.slab), d.FreeHost(b.out), d.Free(b.slot), d.Free(b.result), d.Close())...); err != nil {
 		t.Error(err)
 	}
-	if noticed = cudasim.Violations(); faulted {
-		noticed = append(noticed, "fault")
+	if violations = cudasim.Violations(); faulted {
+		violations = append(violations, "fault")
 	}
-	return noticed
+	return violations
 }
 
 // The simulator reports each incorrect use of CUDA, and stops reporting it when the corresponding detector is
 // disabled.
-func TestMistakesAreNoticed(t *testing.T) {
+func TestSimulatorDetectsCUDAMisuse(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
 	}
@@ -194,13 +194,13 @@ func TestMistakesAreNoticed(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			// The checksum detector would report the same mistakes as the guard detector, only later.
 			defer cudasim.Detector("checksum", m.detectors[0] == "checksum")()
-			if got := on(t, m.do); len(got) == 0 || !strings.HasPrefix(got[0], m.noticed) {
+			if got := collectViolations(t, m.do); len(got) == 0 || !strings.HasPrefix(got[0], m.noticed) {
 				t.Errorf("the driver reports %q, want %q", got, m.noticed)
 			}
 			for _, name := range m.detectors {
 				defer cudasim.Detector(name, false)()
 			}
-			if got := on(t, m.do); len(got) > 0 {
+			if got := collectViolations(t, m.do); len(got) > 0 {
 				t.Errorf("without %v, the driver still reports %q", m.detectors, got)
 			}
 		})
@@ -225,12 +225,12 @@ func TestRightProgram(t *testing.T) {
 		}
 		return
 	}
-	got := on(t, func(b *bench) bool {
+	got := collectViolations(t, func(b *gpuFixture) bool {
 		for round := range 20 {
 			for i := range b.slab {
 				b.slab[i] = byte(i + round)
 			}
-			copied := b.copyIn()
+			copied := b.startCopyToDevice()
 			b.do(func(t *cuda.Thread) error { return t.Join(t.Compute(), copied) })
 			b.compute()
 			var computed, read *cuda.Event
@@ -270,7 +270,7 @@ func TestFailAt(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
 	}
-	on(t, func(b *bench) bool {
+	collectViolations(t, func(b *gpuFixture) bool {
 		cudasim.FailAt(2, 2)
 		first := b.d.Do(func(t *cuda.Thread) error { return t.Fill(t.Compute(), b.slot.Addr, 0, size) })
 		err := b.d.Do(func(t *cuda.Thread) error { return t.Fill(t.Compute(), b.slot.Addr, 0, size) })

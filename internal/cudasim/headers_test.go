@@ -61,9 +61,9 @@ type assertions struct {
 
 // unsafeOnlyImporter is a types.Importer that resolves only package unsafe. Other imports need not be loaded, because
 // the test only needs the sizes of variables declared in the package being checked.
-type onlyUnsafe struct{}
+type unsafeOnlyImporter struct{}
 
-func (onlyUnsafe) Import(path string) (*types.Package, error) {
+func (unsafeOnlyImporter) Import(path string) (*types.Package, error) {
 	if path == "unsafe" {
 		return types.Unsafe, nil
 	}
@@ -76,7 +76,7 @@ func (a *assertions) add(at ast.Node, format string, args ...any) {
 
 func (a *assertions) addPackage(files ...*ast.File) {
 	a.info = &types.Info{Types: map[ast.Expr]types.TypeAndValue{}, Defs: map[*ast.Ident]types.Object{}, Uses: map[*ast.Ident]types.Object{}}
-	config := types.Config{Importer: onlyUnsafe{}, Error: func(error) {}}
+	config := types.Config{Importer: unsafeOnlyImporter{}, Error: func(error) {}}
 	config.Check("", a.files, files, a.info)
 	for _, file := range files {
 		for node := range ast.Preorder(file) {
@@ -88,9 +88,9 @@ func (a *assertions) addPackage(files ...*ast.File) {
 				}
 			case *ast.CallExpr:
 				callee := types.ExprString(node.Fun)
-				if name := functionIn(node, 0); name != "" && callByName.MatchString(callee) {
+				if name := nvidiaFunctionName(node, 0); name != "" && callByName.MatchString(callee) {
 					a.addCall(node, name)
-				} else if name := functionIn(node, 1); name != "" && strings.HasSuffix(callee, ".Bind") {
+				} else if name := nvidiaFunctionName(node, 1); name != "" && strings.HasSuffix(callee, ".Bind") {
 					a.addSignature(node, name)
 				}
 			}
@@ -100,7 +100,7 @@ func (a *assertions) addPackage(files ...*ast.File) {
 
 // nvidiaFunctionName returns argument i of call if it is a string literal that names an NVIDIA function. Otherwise,
 // it returns "".
-func functionIn(call *ast.CallExpr, i int) string {
+func nvidiaFunctionName(call *ast.CallExpr, i int) string {
 	if i >= len(call.Args) {
 		return ""
 	}
@@ -184,7 +184,7 @@ func newAssertions(t *testing.T) *assertions {
 // The Go calls to the CUDA driver, NCCL and cuBLAS match the declarations in NVIDIA's headers, and so does every
 // constant whose comment gives its NVIDIA name. The functions are looked up by name at run time, so no compiler
 // checks these calls, and the simulator could contain the same mistake as the bindings.
-func TestHeadersMatchOurCalls(t *testing.T) {
+func TestBindingsMatchNVIDIAHeaders(t *testing.T) {
 	a := newAssertions(t)
 	visit := func(folder string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.IsDir() {
@@ -217,7 +217,7 @@ func TestHeadersMatchOurCalls(t *testing.T) {
 	}
 }
 
-func TestHeadersRefuseMistakes(t *testing.T) {
+func TestWrongBindingsFailToCompileAgainstHeaders(t *testing.T) {
 	a := newAssertions(t)
 	mistakes := []struct{ code, want string }{
 		{`const half = 7 // ncclFloat16`, "mistake0.go"},

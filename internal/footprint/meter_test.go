@@ -9,22 +9,22 @@ import (
 const chunkRows, chunkBytes = 1000, 1 << 30
 
 // fakeTable is a Table whose chunks all have the same size.
-type table struct {
+type fakeTable struct {
 	Table
 	name   string
 	chunks int
 }
 
-func (t table) Chunks() (chunks []Chunk) {
+func (t fakeTable) Chunks() (chunks []Chunk) {
 	for i := range t.chunks {
 		chunks = append(chunks, Chunk{Dir: fmt.Sprint(t.name, i), Rows: chunkRows, Bytes: chunkBytes})
 	}
 	return chunks
 }
 
-func TestPeak(t *testing.T) {
+func TestPeakCacheUsageDependsOnReadOrder(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	a, b := table{name: "a", chunks: 10}, table{name: "b", chunks: 10}
+	a, b := fakeTable{name: "a", chunks: 10}, fakeTable{name: "b", chunks: 10}
 	for name, c := range map[string]struct {
 		tables []Table
 		steps  int
@@ -36,8 +36,8 @@ func TestPeak(t *testing.T) {
 		"two sources":        {[]Table{a, nil, b}, 10_000, func(step int) int { return step }, 2},
 		"one source twice":   {[]Table{a, a}, 10_000, func(step int) int { return step }, 1},
 		"begins in a chunk":  {[]Table{a}, 10_000, func(step int) int { return (step + 500) % 10_000 }, 1},
-		"long sequential":    {[]Table{table{chunks: 50_000}}, 5e7, func(step int) int { return step }, 1},
-		"shuffle of so many": {[]Table{table{chunks: 50_000}}, 5e7, func(int) int { return random.IntN(5e7) }, 50_000},
+		"long sequential":    {[]Table{fakeTable{chunks: 50_000}}, 5e7, func(step int) int { return step }, 1},
+		"shuffle of so many": {[]Table{fakeTable{chunks: 50_000}}, 5e7, func(int) int { return random.IntN(5e7) }, 50_000},
 	} {
 		steps := func(yield func([]int) bool) {
 			for step := 0; step < c.steps && yield([]int{c.row(step)}); step++ {

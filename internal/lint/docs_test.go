@@ -44,7 +44,7 @@ func readFiles(t *testing.T, extensions ...string) map[string]string {
 
 // Every Go snippet in a Markdown page must be an excerpt from a compiled source file. An HTML comment above the
 // snippet specifies the file.
-func TestGoInDocs(t *testing.T) {
+func TestGoSnippetsInDocsMatchSource(t *testing.T) {
 	program := regexp.MustCompile("(?s)(?:<!-- ([^ ]*) -->\n)?```go\n(.*?)```")
 	for page, text := range readFiles(t, ".md") {
 		for _, p := range program.FindAllStringSubmatch(text, -1) {
@@ -69,7 +69,7 @@ var (
 // link is the target of a Markdown link within the repository. The anchor may be empty.
 type link struct{ file, anchor string }
 
-func linksOf(page, text string) (links []link) {
+func extractLinks(page, text string) (links []link) {
 	prose := inlineCode.ReplaceAllString(fencedCode.ReplaceAllString(text, ""), "")
 	for _, match := range linkTarget.FindAllStringSubmatch(prose, -1) {
 		file, anchor, _ := strings.Cut(match[1], "#")
@@ -85,7 +85,7 @@ func linksOf(page, text string) (links []link) {
 }
 
 // headingAnchors returns the anchors that GitHub generates for the headings in a Markdown page.
-func anchorsOf(text string) (anchors []string) {
+func headingAnchors(text string) (anchors []string) {
 	for _, match := range heading.FindAllStringSubmatch(fencedCode.ReplaceAllString(text, ""), -1) {
 		words := punctuation.ReplaceAllString(strings.ToLower(match[1]), "")
 		anchors = append(anchors, strings.ReplaceAll(words, " ", "-"))
@@ -93,7 +93,7 @@ func anchorsOf(text string) (anchors []string) {
 	return anchors
 }
 
-func TestLinks(t *testing.T) {
+func TestMarkdownLinksResolve(t *testing.T) {
 	pages := readFiles(t, ".md")
 	const gatePage = ".ci/README.md" // readFiles omits hidden folders
 	gateText, err := fs.ReadFile(repository, gatePage)
@@ -102,20 +102,20 @@ func TestLinks(t *testing.T) {
 	}
 	pages[gatePage] = string(gateText)
 	for page, text := range pages {
-		for _, l := range linksOf(page, text) {
+		for _, l := range extractLinks(page, text) {
 			if _, err := fs.Stat(repository, l.file); err != nil {
 				t.Errorf("%s: a broken link: %v", page, err)
-			} else if anchors := anchorsOf(pages[l.file]); l.anchor != "" && !slices.Contains(anchors, l.anchor) {
+			} else if anchors := headingAnchors(pages[l.file]); l.anchor != "" && !slices.Contains(anchors, l.anchor) {
 				t.Errorf("%s: %s has no heading #%s <- use one of %q", page, l.file, l.anchor, anchors)
 			}
 		}
 	}
 }
 
-func TestContentsListEveryPage(t *testing.T) {
+func TestTableOfContentsListsEveryPage(t *testing.T) {
 	const contents = "docs/README.md"
 	pages := readFiles(t, ".md")
-	listed := linksOf(contents, pages[contents])
+	listed := extractLinks(contents, pages[contents])
 	for page := range pages {
 		if strings.HasPrefix(page, "docs/") && page != contents && !slices.Contains(listed, link{file: page}) {
 			t.Errorf("%s isn't in the contents <- link to it from %s", page, contents)
@@ -124,7 +124,7 @@ func TestContentsListEveryPage(t *testing.T) {
 }
 
 // Every docs/ page that is mentioned in a Go, Python or Markdown file must exist.
-func TestPagesNamedInCode(t *testing.T) {
+func TestReferencedDocPagesExist(t *testing.T) {
 	named := regexp.MustCompile(`\bdocs/[\w/-]+\.md`)
 	for file, text := range readFiles(t, ".go", ".py", ".md") {
 		for _, page := range named.FindAllString(text, -1) {
@@ -145,7 +145,7 @@ func unindent(text string) string {
 }
 
 // The embed and ddp examples must stay within their line limits. Error-handling blocks are not counted.
-func TestShortExamples(t *testing.T) {
+func TestExamplesStayShort(t *testing.T) {
 	for name, limit := range map[string]int{"embed": 12, "ddp": 30} {
 		f, err := parser.ParseFile(fset, filepath.Join("..", "..", "examples", name, "main.go"), nil, parser.SkipObjectResolution)
 		if err != nil {
@@ -154,10 +154,10 @@ func TestShortExamples(t *testing.T) {
 		lines := 0
 		for _, d := range f.Decls {
 			if d, ok := d.(*ast.FuncDecl); ok {
-				lines += linesOf(d.Body) - 2 // the braces
+				lines += countLines(d.Body) - 2 // the braces
 				ast.Inspect(d.Body, func(n ast.Node) bool {
-					if s, ok := n.(*ast.IfStmt); ok && strings.HasPrefix(render(s.Cond), "err != nil") {
-						lines -= linesOf(s)
+					if s, ok := n.(*ast.IfStmt); ok && strings.HasPrefix(formatNode(s.Cond), "err != nil") {
+						lines -= countLines(s)
 						return false
 					}
 					return true
@@ -170,7 +170,7 @@ func TestShortExamples(t *testing.T) {
 	}
 }
 
-func linesOf(n ast.Node) int {
+func countLines(n ast.Node) int {
 	line := func(p token.Pos) int { return fset.Position(p).Line }
 	return line(n.End()) - line(n.Pos()) + 1
 }

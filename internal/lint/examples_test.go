@@ -12,7 +12,7 @@ import (
 const plumbingMark = "\n\nDeprecated: This is shardfeed's own plumbing."
 
 func TestPublicPackagesHaveAnExample(t *testing.T) {
-	all := sources(t)
+	all := parseSources(t)
 	examples := map[string][]string{}
 	for _, s := range all {
 		if s.test {

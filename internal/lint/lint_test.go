@@ -68,7 +68,7 @@ var (
 )
 
 // sourceFile is a parsed Go source file.
-type source struct {
+type sourceFile struct {
 	path string // relative to the module, with slashes
 	pkg  string // the package directory
 	test bool
@@ -76,7 +76,7 @@ type source struct {
 	*ast.File
 }
 
-func (s source) imports() (paths []string) {
+func (s sourceFile) imports() (paths []string) {
 	for _, i := range s.Imports {
 		p, _ := strconv.Unquote(i.Path.Value)
 		paths = append(paths, p)
@@ -85,24 +85,24 @@ func (s source) imports() (paths []string) {
 }
 
 // hasBuildConstraint reports whether the file has a //go:build line.
-func (s source) tagged() bool {
+func (s sourceFile) hasBuildConstraint() bool {
 	return slices.ContainsFunc(s.Comments, func(c *ast.CommentGroup) bool { return constraint.IsGoBuild(c.List[0].Text) })
 }
 
 // isProgram reports whether the file belongs to a command, benchmark or example rather than a library.
-func (s source) program() bool {
+func (s sourceFile) isProgram() bool {
 	return s.pkg == "bench" || strings.HasPrefix(s.pkg, "bench/") || strings.HasPrefix(s.pkg, "cmd/") || strings.HasPrefix(s.pkg, "examples/")
 }
 
 var fset = token.NewFileSet()
 
 // cachedSources caches the result of parseSources across tests.
-var parsed []source
+var cachedSources []sourceFile
 
-func sources(t *testing.T) (all []source) {
+func parseSources(t *testing.T) (all []sourceFile) {
 	t.Helper()
-	if parsed != nil {
-		return slices.Clone(parsed)
+	if cachedSources != nil {
+		return slices.Clone(cachedSources)
 	}
 	root := filepath.Join("..", "..")
 	err := filepath.WalkDir(root, func(name string, d fs.DirEntry, err error) error {
@@ -129,7 +129,7 @@ func sources(t *testing.T) (all []source) {
 		if err != nil {
 			return err
 		}
-		all = append(all, source{rel, path.Dir(rel), strings.HasSuffix(rel, "_test.go"), text, f})
+		all = append(all, sourceFile{rel, path.Dir(rel), strings.HasSuffix(rel, "_test.go"), text, f})
 		return nil
 	})
 	if err != nil {
@@ -138,18 +138,18 @@ func sources(t *testing.T) (all []source) {
 	if len(all) < 10 {
 		t.Fatalf("only %d Go files found: the test looks in the wrong place", len(all))
 	}
-	parsed = slices.Clone(all)
+	cachedSources = slices.Clone(all)
 	return all
 }
 
-func TestImports(t *testing.T) {
+func TestImportsFollowPolicy(t *testing.T) {
 	allowed := map[string][]string{}
 	for line := range strings.Lines(policy) {
 		if folder, imports, ok := strings.Cut(line, "<"); ok {
 			allowed[strings.TrimSpace(folder)] = append(strings.Fields(imports), "golang.org/x")
 		}
 	}
-	for _, s := range sources(t) {
+	for _, s := range parseSources(t) {
 		if s.test {
 			continue
 		}
@@ -187,7 +187,7 @@ func TestImports(t *testing.T) {
 
 // The sampler, batch and loader packages may depend on no module other than golang.org/x/sync. A new dependency would
 // break the builds of programs that import only these packages.
-func TestCoreModules(t *testing.T) {
+func TestCorePackagesHaveMinimalDependencies(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}", module+"sampler", module+"batch", module+"loader").Output()
 	if err != nil {
 		t.Fatal(err)
@@ -225,7 +225,7 @@ indexing  < histogram source ipcfile manifest format index scanlog progress targ
 scan      < source ipcfile format index mapped retype decode discover cache
 `
 
-func TestLayersOfShards(t *testing.T) {
+func TestShardsImportsRespectLayering(t *testing.T) {
 	allowed := map[string][]string{}
 	for line := range strings.Lines(layers) {
 		if layer, imports, ok := strings.Cut(line, "<"); ok {
@@ -236,7 +236,7 @@ func TestLayersOfShards(t *testing.T) {
 		layer, _, _ := strings.Cut(strings.TrimPrefix(pkg, "shards/internal/"), "/")
 		return layer
 	}
-	for _, s := range sources(t) {
+	for _, s := range parseSources(t) {
 		if s.test || !strings.HasPrefix(s.pkg, "shards/internal/") || s.pkg == "shards/internal/format/formattest" || s.pkg == "shards/internal/scan/streamtest" {
 			continue
 		}
@@ -248,31 +248,31 @@ func TestLayersOfShards(t *testing.T) {
 	}
 }
 
-func TestUnsafeAndC(t *testing.T) {
-	for _, s := range sources(t) {
+func TestUnsafeAndCgoOnlyInAllowedPackages(t *testing.T) {
+	for _, s := range parseSources(t) {
 		if slices.Contains(s.imports(), "unsafe") && !s.test && !slices.Contains(mayUnsafe, s.pkg) {
 			t.Errorf("%s imports unsafe <- use batch.View, or move the code to one of %v", s.path, mayUnsafe)
 		}
 		if !slices.Contains(s.imports(), "C") {
 			continue
 		}
-		if !slices.Contains(mayC, s.pkg) || !s.tagged() {
+		if !slices.Contains(mayC, s.pkg) || !s.hasBuildConstraint() {
 			t.Errorf("%s imports C <- only behind a build tag, and only in %v: the default build is pure Go", s.path, mayC)
 		}
 	}
 }
 
-func TestFormat(t *testing.T) {
-	for _, s := range sources(t) {
+func TestSourcesAreFormatted(t *testing.T) {
+	for _, s := range parseSources(t) {
 		if want, err := format.Source(s.text); err != nil || !bytes.Equal(want, s.text) {
 			t.Errorf("%s is not formatted <- gofmt -w %s", s.path, s.path)
 		}
 	}
 }
 
-func TestComments(t *testing.T) {
+func TestExportedNamesAreDocumented(t *testing.T) {
 	documented := map[string]bool{}
-	all := sources(t)
+	all := parseSources(t)
 	for _, s := range all {
 		documented[s.pkg] = documented[s.pkg] || s.Doc != nil
 	}
@@ -287,7 +287,7 @@ func TestComments(t *testing.T) {
 		if s.Name.Name == "main" {
 			continue
 		}
-		for _, d := range exported(s.File) {
+		for _, d := range exportedDecls(s.File) {
 			if !d.documented {
 				t.Errorf("%v: %s has no comment <- say what it is, its units, its errors, who owns its memory", fset.Position(d.pos), d.name)
 			}
@@ -297,9 +297,9 @@ func TestComments(t *testing.T) {
 
 // Each public package must have exactly one package comment, in a file without build tags. go doc has no option to
 // set build tags, and concatenates the comments of all files that it reads.
-func TestPublicPackagesHaveOneCommentWithoutTags(t *testing.T) {
-	comments := map[string][]source{".": nil}
-	for _, s := range sources(t) {
+func TestPackageCommentIsInOneUntaggedFile(t *testing.T) {
+	comments := map[string][]sourceFile{".": nil}
+	for _, s := range parseSources(t) {
 		if s.test || slices.Contains(strings.Split(s.pkg, "/"), "internal") {
 			continue
 		}
@@ -312,14 +312,14 @@ func TestPublicPackagesHaveOneCommentWithoutTags(t *testing.T) {
 	for pkg, files := range comments {
 		if len(files) != 1 {
 			t.Errorf("package %s has a comment in %d files <- write one, whose first paragraph names what a user needs", pkg, len(files))
-		} else if files[0].tagged() {
+		} else if files[0].hasBuildConstraint() {
 			t.Errorf("%s has a build tag, so go doc can't show its package comment <- move that to a doc.go without a tag", files[0].path)
 		}
 	}
 }
 
-func TestHiddenTypes(t *testing.T) {
-	for _, s := range sources(t) {
+func TestAPIDoesNotExposeThirdPartyTypes(t *testing.T) {
+	for _, s := range parseSources(t) {
 		names := map[string]string{}
 		for _, i := range s.Imports {
 			p, _ := strconv.Unquote(i.Path.Value)
@@ -341,7 +341,7 @@ func TestHiddenTypes(t *testing.T) {
 		if s.pkg == "pinned/cuda/internal/cu" { // it stands in for gorgonia.org/cu, and is itself in the hidden list
 			continue
 		}
-		for _, d := range exported(s.File) {
+		for _, d := range exportedDecls(s.File) {
 			if s.pkg == "shards/internal/ipcfile" && d.name == "Typed" { // Typed receives Arrow arrays from another package
 				continue
 			}
@@ -359,11 +359,11 @@ func TestHiddenTypes(t *testing.T) {
 
 // Library packages must not print or log. They return errors, expose Stats or call hooks instead. The one exception
 // is slog.Warn, for conditions that put the user at risk.
-func TestQuiet(t *testing.T) {
+func TestLibrariesDoNotPrint(t *testing.T) {
 	prints := regexp.MustCompile(`^(fmt\.(Print|Printf|Println|Fprint.*)|log\..*|slog\.(Debug|Info|Error|Log)|print|println)$`)
 	toStd := regexp.MustCompile(`os\.(Stdout|Stderr)`)
-	for _, s := range sources(t) {
-		if s.test || s.program() || s.pkg == "internal/lint" {
+	for _, s := range parseSources(t) {
+		if s.test || s.isProgram() || s.pkg == "internal/lint" {
 			continue
 		}
 		ast.Inspect(s.File, func(n ast.Node) bool {
@@ -371,11 +371,11 @@ func TestQuiet(t *testing.T) {
 			if !ok {
 				return true
 			}
-			name := render(call.Fun)
+			name := formatNode(call.Fun)
 			if !prints.MatchString(name) {
 				return true
 			}
-			if strings.HasPrefix(name, "fmt.Fprint") && !toStd.MatchString(render(call.Args[0])) {
+			if strings.HasPrefix(name, "fmt.Fprint") && !toStd.MatchString(formatNode(call.Args[0])) {
 				return true // writes to a caller-supplied writer
 			}
 			t.Errorf("%v: a library calls %s <- return an error, count it in Stats, or call a hook", fset.Position(call.Pos()), name)
@@ -386,13 +386,13 @@ func TestQuiet(t *testing.T) {
 
 // Tests may call time.Sleep only in files that use testing/synctest, because real sleeps make tests slow, and flaky
 // on a busy machine.
-func TestNoSleeps(t *testing.T) {
-	for _, s := range sources(t) {
+func TestNoRealSleepsInTests(t *testing.T) {
+	for _, s := range parseSources(t) {
 		if !s.test || slices.Contains(s.imports(), "testing/synctest") || s.pkg == "internal/lint" {
 			continue
 		}
 		ast.Inspect(s.File, func(n ast.Node) bool {
-			if sel, ok := n.(*ast.SelectorExpr); ok && render(sel) == "time.Sleep" {
+			if sel, ok := n.(*ast.SelectorExpr); ok && formatNode(sel) == "time.Sleep" {
 				t.Errorf("%v: a test sleeps <- wait for what happens, or use testing/synctest", fset.Position(sel.Pos()))
 			}
 			return true
@@ -408,11 +408,11 @@ type declaration struct {
 	signature  ast.Node // the part that is visible to importers
 }
 
-func exported(f *ast.File) (all []declaration) {
+func exportedDecls(f *ast.File) (all []declaration) {
 	for _, d := range f.Decls {
 		switch d := d.(type) {
 		case *ast.FuncDecl:
-			if d.Recv != nil && !ast.IsExported(receiver(d)) {
+			if d.Recv != nil && !ast.IsExported(receiverTypeName(d)) {
 				continue
 			}
 			if d.Name.IsExported() {
@@ -423,7 +423,7 @@ func exported(f *ast.File) (all []declaration) {
 				switch spec := spec.(type) {
 				case *ast.TypeSpec:
 					if spec.Name.IsExported() {
-						all = append(all, declaration{spec.Name.Name, d.Doc != nil || spec.Doc != nil, spec.Pos(), visible(spec.Type)})
+						all = append(all, declaration{spec.Name.Name, d.Doc != nil || spec.Doc != nil, spec.Pos(), stripUnexportedFields(spec.Type)})
 					}
 				case *ast.ValueSpec:
 					for _, name := range spec.Names {
@@ -444,7 +444,7 @@ func exported(f *ast.File) (all []declaration) {
 }
 
 // stripUnexportedFields returns typ without its unexported fields if it is a struct type, and unchanged otherwise.
-func visible(typ ast.Expr) ast.Node {
+func stripUnexportedFields(typ ast.Expr) ast.Node {
 	s, ok := typ.(*ast.StructType)
 	if !ok {
 		return typ
@@ -458,7 +458,7 @@ func visible(typ ast.Expr) ast.Node {
 	return &ast.StructType{Fields: seen}
 }
 
-func receiver(d *ast.FuncDecl) string {
+func receiverTypeName(d *ast.FuncDecl) string {
 	typ := d.Recv.List[0].Type
 	for {
 		switch t := typ.(type) {
@@ -476,7 +476,7 @@ func receiver(d *ast.FuncDecl) string {
 	}
 }
 
-func render(n ast.Node) string {
+func formatNode(n ast.Node) string {
 	var b strings.Builder
 	if err := format.Node(&b, fset, n); err != nil {
 		return fmt.Sprint(err)
@@ -486,9 +486,9 @@ func render(n ast.Node) string {
 
 // An error whose message mentions an option must be created with fault.Optionf, because the Python package chooses
 // the exception type from the error's kind.
-func TestErrorsThatNameAnOptionCarryIt(t *testing.T) {
+func TestOptionErrorsUseOptionf(t *testing.T) {
 	namesOption := regexp.MustCompile(`\b(Options|Config|Images|Packing)\.[A-Z]|the csv option`)
-	for _, s := range sources(t) {
+	for _, s := range parseSources(t) {
 		if s.test || !strings.HasPrefix(s.pkg, "shards") && !strings.HasPrefix(s.pkg, "pipeline") {
 			continue
 		}
@@ -498,7 +498,7 @@ func TestErrorsThatNameAnOptionCarryIt(t *testing.T) {
 				return true
 			}
 			text, ok := call.Args[0].(*ast.BasicLit)
-			if ok && namesOption.MatchString(text.Value) && slices.Contains([]string{"fmt.Errorf", "errors.New"}, render(call.Fun)) {
+			if ok && namesOption.MatchString(text.Value) && slices.Contains([]string{"fmt.Errorf", "errors.New"}, formatNode(call.Fun)) {
 				t.Errorf("%v: an error names an option <- use fault.Optionf", fset.Position(call.Pos()))
 			}
 			return true

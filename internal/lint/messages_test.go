@@ -34,7 +34,7 @@ var (
 	pythonEscapes = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\'`, `'`)
 )
 
-func TestQuotedMessages(t *testing.T) {
+func TestTroubleshootingMessagesExistInSource(t *testing.T) {
 	const page = "docs/reference/troubleshooting.md"
 	quotes := quotedMessages(readFiles(t, ".md")[page])
 	if len(quotes) == 0 {
@@ -45,7 +45,7 @@ func TestQuotedMessages(t *testing.T) {
 	}
 }
 
-func TestQuotedMessageThatIsGone(t *testing.T) {
+func TestStaleQuotesDetectsRemovedMessages(t *testing.T) {
 	files := map[string]string{
 		"shards/open.go": `package shards
 // "in a Go comment"
@@ -98,7 +98,7 @@ func quotedMessages(page string) (quotes []string) {
 
 // isUserFacing reports whether the messages in the named source file can be shown to users. It is false for tests,
 // test helpers and developer tools.
-func isProduct(name string) bool {
+func isUserFacing(name string) bool {
 	if strings.HasSuffix(name, "_test.go") || developerTools.MatchString(name) {
 		return false
 	}
@@ -112,7 +112,7 @@ func staleQuotes(t *testing.T, quotes []string, files map[string]string) (stale 
 	t.Helper()
 	var templates []string
 	for name, code := range files {
-		if !isProduct(name) {
+		if !isUserFacing(name) {
 			continue
 		}
 		if path.Ext(name) == ".go" {

@@ -13,7 +13,7 @@ var codeBlock = regexp.MustCompile("(?sm)^(?:<!-- ([^\n]*) -->\n)?```(\\w*)\n(.*
 // Every "text" code block in the manual must be either a diagram or output that a test verifies. The output of a Go
 // snippet must match an Example in the snippet's package. Python and shell output is verified by
 // python/tests/manual/test_doc_outputs.py.
-func TestOutputInDocs(t *testing.T) {
+func TestOutputInDocsIsVerified(t *testing.T) {
 	files := readFiles(t, ".go", ".py")
 	needsOutput := regexp.MustCompile(`^docs/(start|guides|concepts)/`)
 	for page, text := range readFiles(t, ".md") {
@@ -32,7 +32,7 @@ func TestOutputInDocs(t *testing.T) {
 				case named:
 					compared = strings.Contains(files[test], strings.TrimSuffix(path.Base(page), ".md"))
 				case before[2] == "go":
-					compared = hasExample(files, path.Dir(before[1]), shown)
+					compared = hasExampleWithOutput(files, path.Dir(before[1]), shown)
 				case before[2] == "python" || before[2] == "sh":
 					compared = strings.Contains(text, before[0]+block[0]) && (comment == "" || comment == "numbers vary")
 				}
@@ -49,7 +49,7 @@ func TestOutputInDocs(t *testing.T) {
 }
 
 // hasExampleWithOutput reports whether an Example function in folder expects exactly the given output.
-func hasExample(files map[string]string, folder, output string) bool {
+func hasExampleWithOutput(files map[string]string, folder, output string) bool {
 	want := "\t// Output:\n"
 	for line := range strings.Lines(output) {
 		want += "\t" + strings.TrimSpace("// "+line) + "\n"

@@ -12,10 +12,10 @@ import (
 // Package-level variables must use lazy.Regexp instead of regexp.MustCompile, which would slow down the startup of
 // every process.
 func TestRegexpsAreLazy(t *testing.T) {
-	for _, s := range sources(t) {
+	for _, s := range parseSources(t) {
 		for _, d := range s.Decls {
 			if variables, ok := d.(*ast.GenDecl); ok && !s.test {
-				for _, call := range callsOf(variables, "regexp.MustCompile") {
+				for _, call := range findCalls(variables, "regexp.MustCompile") {
 					t.Errorf("%v: compiled at the start of each process <- use lazy.Regexp", fset.Position(call.Pos()))
 				}
 			}
@@ -27,9 +27,9 @@ func TestRegexpsAreLazy(t *testing.T) {
 // use, possibly in a rare code path.
 func TestLazyRegexpsCompile(t *testing.T) {
 	compiled := 0
-	for _, s := range sources(t) {
-		for _, call := range callsOf(s.File, "lazy.Regexp") {
-			expr, err := types.Eval(fset, nil, token.NoPos, render(call.Args[0]))
+	for _, s := range parseSources(t) {
+		for _, call := range findCalls(s.File, "lazy.Regexp") {
+			expr, err := types.Eval(fset, nil, token.NoPos, formatNode(call.Args[0]))
 			if err != nil {
 				continue // the pattern refers to identifiers, so only its package can test it
 			}
@@ -45,10 +45,10 @@ func TestLazyRegexpsCompile(t *testing.T) {
 }
 
 // findCalls returns all calls within node to the given package-qualified function.
-func callsOf(node ast.Node, function string) (calls []*ast.CallExpr) {
+func findCalls(node ast.Node, function string) (calls []*ast.CallExpr) {
 	for n := range ast.Preorder(node) {
 		if call, ok := n.(*ast.CallExpr); ok {
-			if name, ok := call.Fun.(*ast.SelectorExpr); ok && render(name) == function {
+			if name, ok := call.Fun.(*ast.SelectorExpr); ok && formatNode(name) == function {
 				calls = append(calls, call)
 			}
 		}

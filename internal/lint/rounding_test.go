@@ -29,9 +29,9 @@ var mayDiffer = []string{
 
 // allowlist maps functions, written as "directory:name", to the reason why architecture-dependent rounding is
 // harmless in them.
-type exceptions map[string]string
+type allowlist map[string]string
 
-var mayFuse = exceptions{
+var mayFuse = allowlist{
 	"internal/torchrand/normal:fma":               "the product is exact",
 	"loader:Add":                                  "it computes statistics",
 	"pipeline/internal/stream:countIsFarBelow":    "it only decides about a warning",
@@ -42,7 +42,7 @@ var mayFuse = exceptions{
 	"shards/images/internal/pixels:mulAdd32":      "it follows Pillow",
 }
 
-var mayUseInexactMath = exceptions{
+var mayUseInexactMath = allowlist{
 	"internal/torchrand/normal:fillSmall": "the values are rounded to float32",
 	"shards/images:RandomWithin":          "the sizes are rounded to whole pixels",
 	"shards/images:hamming":               "setExact reports a weight that depends on the last bits",
@@ -50,12 +50,12 @@ var mayUseInexactMath = exceptions{
 	"shards/images/augment:ratioBounds":   "as sampleBoxSize",
 }
 
-func mustRoundAlike(s source) bool {
+func requiresPortableRounding(s sourceFile) bool {
 	return !s.test && !slices.ContainsFunc(mayDiffer, func(folder string) bool { return strings.HasPrefix(s.pkg+"/", folder+"/") })
 }
 
 // coversLine reports whether the given line of s is inside an allowlisted function.
-func (e exceptions) cover(s source, line int) bool {
+func (e allowlist) coversLine(s sourceFile, line int) bool {
 	for _, declaration := range s.Decls {
 		function, ok := declaration.(*ast.FuncDecl)
 		if ok && fset.Position(function.Pos()).Line <= line && line <= fset.Position(function.End()).Line {
@@ -72,10 +72,10 @@ var (
 	inexactDraws = []string{"ExpFloat64", "NewZipf", "NormFloat64"}
 )
 
-func TestNoMathThatDependsOnTheProcessor(t *testing.T) {
+func TestNoArchitectureDependentMath(t *testing.T) {
 	found := 0
-	for _, s := range sources(t) {
-		if !mustRoundAlike(s) {
+	for _, s := range parseSources(t) {
+		if !requiresPortableRounding(s) {
 			continue
 		}
 		ast.Inspect(s.File, func(node ast.Node) bool {
@@ -90,7 +90,7 @@ func TestNoMathThatDependsOnTheProcessor(t *testing.T) {
 				return true
 			}
 			found++
-			if line := fset.Position(node.Pos()).Line; !mayUseInexactMath.cover(s, line) {
+			if line := fset.Position(node.Pos()).Line; !mayUseInexactMath.coversLine(s, line) {
 				t.Errorf("%s:%d: the last bits of %s depend on the processor: do without it, or say in mayUseInexactMath why they don't matter", s.path, line, name)
 			}
 			return true
@@ -109,11 +109,11 @@ func TestNoFusedArithmetic(t *testing.T) {
 	if !*fused {
 		t.Skip("it is slow: go test ./internal/lint -run Fused -fused")
 	}
-	byPath := map[string]source{}
+	byPath := map[string]sourceFile{}
 	arguments := []string{"build", "-trimpath", "-gcflags=-d=fmahash=vy"}
-	for _, s := range sources(t) {
+	for _, s := range parseSources(t) {
 		byPath[s.path] = s
-		if pkg := path.Join(module, s.pkg); mustRoundAlike(s) && !s.tagged() && !slices.Contains(arguments, pkg) {
+		if pkg := path.Join(module, s.pkg); requiresPortableRounding(s) && !s.hasBuildConstraint() && !slices.Contains(arguments, pkg) {
 			arguments = append(arguments, pkg)
 		}
 	}
@@ -127,7 +127,7 @@ func TestNoFusedArithmetic(t *testing.T) {
 	for _, match := range fusion.FindAllStringSubmatch(string(output), -1) {
 		place := match[1] + ":" + match[2]
 		line, _ := strconv.Atoi(match[2]) // the group matches only digits
-		if s := byPath[match[1]]; !seen[place] && mustRoundAlike(s) && !mayFuse.cover(s, line) {
+		if s := byPath[match[1]]; !seen[place] && requiresPortableRounding(s) && !mayFuse.coversLine(s, line) {
 			t.Errorf("%s: arm64 fuses a product with this sum: round the product first, as in float64(x*y) + z", place)
 		}
 		seen[place] = true

@@ -17,7 +17,7 @@ var systems = flag.String("systems", "", "operating systems for which to type-ch
 
 // The module must type-check for each operating system in the -systems flag. The test does not run a full build,
 // because recompiling all dependencies takes minutes.
-func TestOtherSystems(t *testing.T) {
+func TestTypeChecksOnOtherSystems(t *testing.T) {
 	if *systems == "" {
 		t.Skip("it is slow: go test ./internal/lint -systems darwin,windows")
 	}

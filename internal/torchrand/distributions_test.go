@@ -23,13 +23,13 @@ func TestFMARoundsOnce(t *testing.T) {
 	}
 }
 
-func TestUniformExcludesHigh(t *testing.T) {
+func TestUniformExcludesUpperBound(t *testing.T) {
 	if got := Between(1, 2, Fraction(math.MaxUint32)); got != 1 {
 		t.Errorf("a value that rounds to the upper limit becomes %v, want the lower one", got)
 	}
 }
 
-func TestDrawn(t *testing.T) {
+func TestDrawnCountsGeneratedValues(t *testing.T) {
 	m := New(1)
 	for _, n := range []int{0, 1, words - 1, words, words + 1, 3 * words} {
 		m.Seed(2)

@@ -55,7 +55,7 @@ func TestMain(m *testing.M) {
 }
 
 // hashAsInt64 returns the hex SHA-256 digest of the numbers, encoded as little-endian int64 values.
-func sum[T uint32 | int32 | int64](numbers []T) string {
+func hashAsInt64[T uint32 | int32 | int64](numbers []T) string {
 	h := sha256.New()
 	var buf []byte
 	for part := range slices.Chunk(numbers, 1<<16) {
@@ -68,14 +68,14 @@ func sum[T uint32 | int32 | int64](numbers []T) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-func TestWords(t *testing.T) {
+func TestMT19937MatchesPyTorch(t *testing.T) {
 	for _, g := range golden.MT {
 		m := New(g.Seed)
 		var words []uint32
 		for range 1400 {
 			words = append(words, m.Uint32())
 		}
-		if !slices.Equal(words[:len(g.First)], g.First) || sum(words) != g.Sum {
+		if !slices.Equal(words[:len(g.First)], g.First) || hashAsInt64(words) != g.Sum {
 			t.Errorf("seed %d: words %v…, want %v…, and the sum of 1,400", g.Seed, words[:4], g.First[:4])
 		}
 		m = New(g.Seed)
@@ -90,7 +90,7 @@ func TestWords(t *testing.T) {
 	}
 }
 
-func TestPerm(t *testing.T) {
+func TestPermMatchesPyTorch(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes long with the race detector")
 	}
@@ -103,7 +103,7 @@ func TestPerm(t *testing.T) {
 }
 
 // Perm matches torch.randperm on both sides of the length threshold at which PyTorch switches algorithms.
-func TestHugePerm(t *testing.T) {
+func TestHugePermMatchesPyTorch(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes a minute and 2 GB")
 	}
@@ -116,8 +116,8 @@ func TestHugePerm(t *testing.T) {
 func checkPerm(t *testing.T, g perm) {
 	t.Helper()
 	m := New(g.Seed)
-	p := read[int32](Perm(m, g.N), g.N)
-	if sum(p) != g.Sum {
+	p := permToSlice[int32](Perm(m, g.N), g.N)
+	if hashAsInt64(p) != g.Sum {
 		t.Errorf("Perm(%d) of seed %d is %v…, want %v", g.N, g.Seed, p[:min(8, len(p))], g.Values)
 	}
 	if next := strconv.FormatUint(m.Uint64(), 10); next != g.Next {
@@ -126,7 +126,7 @@ func checkPerm(t *testing.T, g perm) {
 }
 
 // permToSlice returns the values at(0) through at(n-1) as a slice.
-func read[T int32 | int64](at func(pos int) int, n int) []T {
+func permToSlice[T int32 | int64](at func(pos int) int, n int) []T {
 	p := make([]T, n)
 	for pos := range p {
 		p[pos] = T(at(pos))
@@ -134,11 +134,11 @@ func read[T int32 | int64](at func(pos int) int, n int) []T {
 	return p
 }
 
-func TestConsecutivePerms(t *testing.T) {
+func TestConsecutivePermsMatchPyTorch(t *testing.T) {
 	for _, g := range golden.Consecutive {
 		m := New(g.Seed)
 		for i, want := range g.Values {
-			if got := read[int64](Perm(m, g.N), g.N); !slices.Equal(got, want) {
+			if got := permToSlice[int64](Perm(m, g.N), g.N); !slices.Equal(got, want) {
 				t.Errorf("permutation %d of one generator is %v, want %v", i, got, want)
 			}
 		}
@@ -147,8 +147,8 @@ func TestConsecutivePerms(t *testing.T) {
 
 // The inside-out shuffle, which is normally used for n ≥ 214748364, matches PyTorch's algorithm on a short input. The
 // expected values come from a C++ program that runs PyTorch's loop with std::mt19937.
-func TestInsideOut(t *testing.T) {
-	p := read[int64](shuffleInsideOut(New(42), make([]int32, 10)), 10)
+func TestShuffleInsideOut(t *testing.T) {
+	p := permToSlice[int64](shuffleInsideOut(New(42), make([]int32, 10)), 10)
 	if want := []int64{6, 0, 5, 8, 7, 2, 3, 1, 9, 4}; !slices.Equal(p, want) {
 		t.Errorf("got %v, want %v", p, want)
 	}
@@ -156,9 +156,9 @@ func TestInsideOut(t *testing.T) {
 
 // A lazily computed permutation is the same regardless of the order in which its elements are accessed, including by
 // concurrent readers.
-func TestPermInAnyOrder(t *testing.T) {
+func TestPermIsIndependentOfAccessOrder(t *testing.T) {
 	for _, n := range []int{1, 2, words, words + 1, words + 2, 5000} {
-		want := read[int64](Perm(New(7), n), n)
+		want := permToSlice[int64](Perm(New(7), n), n)
 		for _, positions := range [][]int64{{int64(n) - 1}, {int64(n) / 2}, {0}, want} {
 			at := Perm(New(7), n)
 			for _, pos := range positions {
@@ -184,7 +184,7 @@ func TestPermInAnyOrder(t *testing.T) {
 }
 
 // Accessing a permutation out of range is a programming error, so it panics instead of returning the last element.
-func TestPermPanics(t *testing.T) {
+func TestPermPanicsOutOfRange(t *testing.T) {
 	for _, pos := range []int{-1, 3} {
 		func() {
 			defer func() {
@@ -198,13 +198,13 @@ func TestPermPanics(t *testing.T) {
 }
 
 // referenceMT is a straightforward scalar implementation of MT19937, used to check the optimized generator.
-type twin struct {
+type referenceMT struct {
 	state [words]uint32
 	next  int
 }
 
-func newTwin(seed uint64) *twin {
-	w := &twin{next: words}
+func newReferenceMT(seed uint64) *referenceMT {
+	w := &referenceMT{next: words}
 	w.state[0] = uint32(seed)
 	for j := uint32(1); j < words; j++ {
 		w.state[j] = 1812433253*(w.state[j-1]^w.state[j-1]>>30) + j
@@ -212,7 +212,7 @@ func newTwin(seed uint64) *twin {
 	return w
 }
 
-func (w *twin) uint32() uint32 {
+func (w *referenceMT) uint32() uint32 {
 	if w.next == words {
 		for k := range w.state {
 			y := w.state[k]&0x80000000 | w.state[(k+1)%words]&0x7fffffff
@@ -231,12 +231,12 @@ func (w *twin) uint32() uint32 {
 	return y ^ y>>18
 }
 
-func (w *twin) uint64() uint64 {
+func (w *referenceMT) uint64() uint64 {
 	high := uint64(w.uint32())
 	return high<<32 | uint64(w.uint32())
 }
 
-func identity(n int) []int64 {
+func identityPerm(n int) []int64 {
 	p := make([]int64, n)
 	for i := range p {
 		p[i] = int64(i)
@@ -245,14 +245,14 @@ func identity(n int) []int64 {
 }
 
 // shuffleBySwapping shuffles p with the Fisher-Yates loop from PyTorch's randperm_cpu.
-func (w *twin) swap(p []int64) {
+func (w *referenceMT) shuffleBySwapping(p []int64) {
 	for i := 0; i < len(p)-1; i++ {
 		z := int(w.uint32()) % (len(p) - i)
 		p[i], p[i+z] = p[i+z], p[i]
 	}
 }
 
-func (w *twin) insideOut(p []int64) {
+func (w *referenceMT) shuffleInsideOut(p []int64) {
 	for i := range p {
 		z := w.uint64() % uint64(i+1)
 		p[i] = p[z]
@@ -262,7 +262,7 @@ func (w *twin) insideOut(p []int64) {
 
 // The SIMD versions of renew and remainders match the generic ones. The dividends are adjacent to multiples of the
 // divisor, where a quotient is most likely to be wrong.
-func TestVectors(t *testing.T) {
+func TestSIMDMatchesGeneric(t *testing.T) {
 	m := New(3)
 	m.expandSeed()
 	for range 3 {
@@ -296,19 +296,19 @@ func FuzzPerm(f *testing.F) {
 	}
 	f.Add(uint64(math.MaxUint64), uint16(7), uint16(623))
 	f.Fuzz(func(t *testing.T, seed uint64, n, before uint16) {
-		m, w := New(seed), newTwin(seed)
+		m, w := New(seed), newReferenceMT(seed)
 		for range before { // start anywhere in a block
 			if got, want := m.Uint32(), w.uint32(); got != want {
 				t.Fatalf("seed %d: %d, want %d", seed, got, want)
 			}
 		}
-		got, want := read[int64](Perm(m, int(n)), int(n)), identity(int(n))
-		w.swap(want)
+		got, want := permToSlice[int64](Perm(m, int(n)), int(n)), identityPerm(int(n))
+		w.shuffleBySwapping(want)
 		if !slices.Equal(got, want) {
 			t.Fatalf("swap: seed %d, length %d, after %d words: %v, want %v", seed, n, before, got, want)
 		}
-		got, want = read[int64](shuffleInsideOut(m, make([]int32, n)), int(n)), make([]int64, n)
-		w.insideOut(want)
+		got, want = permToSlice[int64](shuffleInsideOut(m, make([]int32, n)), int(n)), make([]int64, n)
+		w.shuffleInsideOut(want)
 		if !slices.Equal(got, want) {
 			t.Fatalf("inside out: seed %d, length %d, after %d words: %v, want %v", seed, n, before, got, want)
 		}
@@ -327,7 +327,7 @@ func BenchmarkPerm(b *testing.B) {
 		}{
 			{"ours", func() { Perm(New(1), n)(n - 1) }},
 			{"torch", func() {
-				m, p := New(1), identity(n)
+				m, p := New(1), identityPerm(n)
 				for i := range n - 1 {
 					z := i + int(m.Uint32())%(n-i)
 					p[i], p[z] = p[z], p[i]

@@ -15,7 +15,7 @@ import (
 )
 
 // openGPUOrSkip opens GPU 0, or skips the test if it is unavailable.
-func open(t testing.TB) *cuda.Device {
+func openGPUOrSkip(t testing.TB) *cuda.Device {
 	t.Helper()
 	d, err := cuda.Open(0)
 	if err != nil {
@@ -24,27 +24,27 @@ func open(t testing.TB) *cuda.Device {
 	return d
 }
 
-func TestDevice(t *testing.T) {
-	devicetest.Suite{New: func(t *testing.T) devicetest.Device { return harness{open(t)} }}.Run(t)
+func TestDeviceConformance(t *testing.T) {
+	devicetest.Suite{New: func(t *testing.T) devicetest.Device { return gpuHarness{openGPUOrSkip(t)} }}.Run(t)
 }
 
 // gpuHarness adapts a cuda.Device to devicetest.Device. It simulates compute work with copies and pauses, so it needs
 // no kernels.
-type harness struct{ *cuda.Device }
+type gpuHarness struct{ *cuda.Device }
 
-func (h harness) Compute(dst, src pinned.Mem, busy time.Duration) error {
+func (h gpuHarness) Compute(dst, src pinned.Mem, busy time.Duration) error {
 	return h.Do(func(t *cuda.Thread) error {
 		return errors.Join(t.Pause(t.Compute(), busy), t.CopyOn(t.Compute(), dst.Addr, src.Addr, dst.Len))
 	})
 }
 
-func (h harness) Stall(busy time.Duration) error {
+func (h gpuHarness) Stall(busy time.Duration) error {
 	return h.Do(func(t *cuda.Thread) error { return t.Pause(t.Copies(), busy) })
 }
 
-func (h harness) Sync() error { return h.Device.Sync(context.Background()) }
+func (h gpuHarness) Sync() error { return h.Device.Sync(context.Background()) }
 
-func (h harness) Read(m pinned.Mem) ([]byte, error) {
+func (h gpuHarness) Read(m pinned.Mem) ([]byte, error) {
 	if err := h.Sync(); err != nil {
 		return nil, err
 	}
@@ -61,7 +61,7 @@ func (h harness) Read(m pinned.Mem) ([]byte, error) {
 
 // The devicetest suite detects skipped synchronization calls on the simulated CUDA driver, either from corrupted
 // batches or from the driver's race reports.
-func TestSelfTest(t *testing.T) {
+func TestSuiteDetectsMissingSync(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("a real GPU may hide the mistake")
 	}
@@ -78,18 +78,18 @@ func TestSelfTest(t *testing.T) {
 		}
 		return len(all) > 0
 	}
-	devicetest.Suite{New: func(t *testing.T) devicetest.Device { return harness{open(t)} }, Reported: reported}.SelfTest(t)
+	devicetest.Suite{New: func(t *testing.T) devicetest.Device { return gpuHarness{openGPUOrSkip(t)} }, Reported: reported}.SelfTest(t)
 	if races == 0 {
 		t.Error("no race was reported")
 	}
 }
 
 // Consecutive copies from pageable memory reuse one staging buffer, even if their sizes differ slightly.
-func TestStagingIsReused(t *testing.T) {
+func TestStagingBufferIsReused(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("only the simulated driver counts memory")
 	}
-	d, before := harness{open(t)}, cudasim.Now().PinnedBytes
+	d, before := gpuHarness{openGPUOrSkip(t)}, cudasim.Now().PinnedBytes
 	m, err := d.Alloc(1100)
 	if err != nil {
 		t.Fatal(err)

@@ -14,18 +14,18 @@ import (
 
 // openSubprocessEnv is the environment variable that makes the test binary run printOpenResults instead of the tests.
 // A process loads the driver only once, so each driver configuration needs a subprocess.
-const asVariable = "SHARDFEED_CUDA_TEST_OPENS"
+const openSubprocessEnv = "SHARDFEED_CUDA_TEST_OPENS"
 
 func TestMain(m *testing.M) {
-	if ordinal := os.Getenv(asVariable); ordinal != "" {
-		os.Exit(opens(ordinal))
+	if ordinal := os.Getenv(openSubprocessEnv); ordinal != "" {
+		os.Exit(printOpenResults(ordinal))
 	}
 	os.Exit(cudasim.Main(m))
 }
 
 // printOpenResults runs in a subprocess. It counts the GPUs, opens the given one and allocates memory on it, printing
 // each result. It returns the exit code.
-func opens(ordinal string) int {
+func printOpenResults(ordinal string) int {
 	n, err := cuda.Count()
 	fmt.Println("count:", n, err)
 	var k int
@@ -47,7 +47,7 @@ func opens(ordinal string) int {
 }
 
 // The errors from Count and Open explain why no GPU is available, and how to fix the problem.
-func TestOpenSays(t *testing.T) {
+func TestOpenErrorMessages(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
 	}
@@ -79,7 +79,7 @@ func TestOpenSays(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cmd := exec.Command(os.Args[0])
-			cmd.Env = append(append(os.Environ(), "SIM_DEVICES=2", asVariable+"="+c.ordinal), c.env...)
+			cmd.Env = append(append(os.Environ(), "SIM_DEVICES=2", openSubprocessEnv+"="+c.ordinal), c.env...)
 			out, err := cmd.CombinedOutput()
 			if err != nil {
 				t.Errorf("%v", err)

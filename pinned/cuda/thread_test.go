@@ -14,8 +14,8 @@ import (
 
 // Do propagates an error, a panic or runtime.Goexit from the callback to its caller. The Device remains usable
 // afterwards.
-func TestDo(t *testing.T) {
-	d := open(t)
+func TestDoPropagatesErrorsAndPanics(t *testing.T) {
+	d := openGPUOrSkip(t)
 	if err := errors.New("enough"); d.Do(func(*cuda.Thread) error { return err }) != err {
 		t.Error("Do does not return the function's error")
 	}
@@ -48,8 +48,8 @@ func TestDo(t *testing.T) {
 }
 
 // Join makes one CUDA stream wait for an event that was recorded on another stream.
-func TestStreams(t *testing.T) {
-	d := open(t)
+func TestJoinSynchronizesStreams(t *testing.T) {
+	d := openGPUOrSkip(t)
 	const n = 1 << 16
 	m, err := d.Alloc(3 * n)
 	if err != nil {
@@ -118,8 +118,8 @@ const addPTX = `
 
 // Loading invalid PTX, looking up an unknown kernel, and closing the device while a module is loaded all return
 // errors.
-func TestModules(t *testing.T) {
-	d := open(t)
+func TestModuleErrors(t *testing.T) {
+	d := openGPUOrSkip(t)
 	if err := d.Do(func(th *cuda.Thread) error {
 		_, err := th.Load([]byte("no PTX"))
 		return err
@@ -148,8 +148,8 @@ func TestModules(t *testing.T) {
 	}
 }
 
-func TestInfo(t *testing.T) {
-	d := open(t)
+func TestDeviceInfo(t *testing.T) {
+	d := openGPUOrSkip(t)
 	i := d.Info()
 	if i.Ordinal != 0 || i.Name == "" || !strings.HasPrefix(i.UUID, "GPU-") || i.Memory < 1<<20 || i.Major < 7 || i.Driver < 11080 {
 		t.Errorf("Info() has missing or implausible fields: %+v", i)

@@ -15,7 +15,7 @@ import (
 )
 
 // newSequenceTable returns a table of n rows in which row i contains the integer i, and a slice of the same integers.
-func numbers(t *testing.T, n int) (*shards.Table, []int64) {
+func newSequenceTable(t *testing.T, n int) (*shards.Table, []int64) {
 	t.Helper()
 	values := make([]int64, n)
 	for i := range values {
@@ -29,10 +29,10 @@ func numbers(t *testing.T, n int) (*shards.Table, []int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return open(t, dir), values
+	return openWithChecksums(t, dir), values
 }
 
-func open(t *testing.T, dir string) *shards.Table {
+func openWithChecksums(t *testing.T, dir string) *shards.Table {
 	t.Helper()
 	table, err := shards.Open(dir, shards.Options{Checksums: true})
 	if err != nil {
@@ -43,10 +43,10 @@ func open(t *testing.T, dir string) *shards.Table {
 }
 
 // readValues returns the values of column "i" from the datasets in dirs, in order.
-func valuesIn(t *testing.T, dirs ...string) (values []int64) {
+func readValues(t *testing.T, dirs ...string) (values []int64) {
 	t.Helper()
 	for _, dir := range dirs {
-		table := open(t, dir)
+		table := openWithChecksums(t, dir)
 		for row := range table.Len() {
 			b, err := table.Read(t.Context(), batch.Step{Samples: []int{row}})
 			if err != nil {
@@ -59,11 +59,11 @@ func valuesIn(t *testing.T, dirs ...string) (values []int64) {
 	return values
 }
 
-func TestZeroOptions(t *testing.T) {
+func TestWriteWithDefaultOptions(t *testing.T) {
 	for _, n := range []int{0, 1, 50} {
-		table, want := numbers(t, n)
+		table, want := newSequenceTable(t, n)
 		dirs, err := Write(t.Context(), table, t.TempDir(), Options{})
-		if got := valuesIn(t, dirs...); err != nil || len(dirs) != 1 || !slices.Equal(got, want) {
+		if got := readValues(t, dirs...); err != nil || len(dirs) != 1 || !slices.Equal(got, want) {
 			t.Errorf("%d rows: %v has %v, error %v", n, dirs, got, err)
 		}
 	}
@@ -71,8 +71,8 @@ func TestZeroOptions(t *testing.T) {
 
 // TestSplitsDoNotDependOnPartCount checks that every row is written to exactly one split, and that the output is the
 // same whether the conversion runs as one job or is divided into three parts.
-func TestSplitsAndParts(t *testing.T) {
-	table, all := numbers(t, 100)
+func TestSplitsDoNotDependOnPartCount(t *testing.T) {
+	table, all := newSequenceTable(t, 100)
 	for _, shuffle := range []bool{false, true} {
 		var results [][]int64
 		for _, parts := range []int{1, 3} {
@@ -91,14 +91,14 @@ func TestSplitsAndParts(t *testing.T) {
 				written += last
 			}
 			for i, want := range []int{10, 20, 70} {
-				if got := valuesIn(t, dirs[i]); len(got) != want || slices.IsSorted(got) == shuffle {
+				if got := readValues(t, dirs[i]); len(got) != want || slices.IsSorted(got) == shuffle {
 					t.Errorf("shuffle %t: %s has %v", shuffle, dirs[i], got)
 				}
 			}
 			if written != len(all) {
 				t.Errorf("Progress counted %d rows, want %d", written, len(all))
 			}
-			results = append(results, valuesIn(t, dirs...))
+			results = append(results, readValues(t, dirs...))
 		}
 		if !slices.Equal(results[0], results[1]) || !slices.Equal(slices.Sorted(slices.Values(results[0])), all) {
 			t.Errorf("one part wrote %v, and three %v", results[0], results[1])
@@ -106,8 +106,8 @@ func TestSplitsAndParts(t *testing.T) {
 	}
 }
 
-func TestInterrupted(t *testing.T) {
-	table, _ := numbers(t, 20_000)
+func TestCanceledWriteLeavesNoShards(t *testing.T) {
+	table, _ := newSequenceTable(t, 20_000)
 	for parts, want := range map[int][]string{1: nil, 2: {"job.json"}} {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -133,8 +133,8 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-func TestMistakes(t *testing.T) {
-	table, _ := numbers(t, 2)
+func TestWriteRejectsInvalidArguments(t *testing.T) {
+	table, _ := newSequenceTable(t, 2)
 	type shares = map[string]float64
 	for want, opts := range map[string]Options{
 		"Rows -1":            {Rows: -1},

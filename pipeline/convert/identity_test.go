@@ -16,12 +16,12 @@ import (
 // writeSourceFile writes 1,000 rows of equal size to dir/a.jsonl and returns their values. Row i contains i, except
 // that rows 100 and 900 contain marker (or null, if marker is -999). The file's modification time is fixed, and
 // conversion.measure does not sample those two rows, so only a full read can detect a different marker.
-func writeLines(t *testing.T, dir string, changed int64) (values []int64) {
+func writeSourceFile(t *testing.T, dir string, marker int64) (values []int64) {
 	t.Helper()
 	text := ""
 	for i := range int64(1000) {
 		if i == 100 || i == 900 {
-			i = changed
+			i = marker
 		}
 		values = append(values, i)
 		text += fmt.Sprintf("{\"i\": %4d}\n", i)
@@ -38,9 +38,9 @@ func writeLines(t *testing.T, dir string, changed int64) (values []int64) {
 
 // convertPart runs one part of a multi-part conversion from source to out. It uses an empty cache to simulate a
 // separate machine.
-func convertPart(t *testing.T, source, out string, reading shards.Options, opts Options) error {
-	reading.Cache = t.TempDir()
-	table, err := shards.Open(source, reading)
+func convertPart(t *testing.T, source, out string, readOpts shards.Options, opts Options) error {
+	readOpts.Cache = t.TempDir()
+	table, err := shards.Open(source, readOpts)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func convertPart(t *testing.T, source, out string, reading shards.Options, opts 
 	return err
 }
 
-func wantError(t *testing.T, err error, want string) {
+func checkErrorContains(t *testing.T, err error, want string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want an error with %q", err, want)
@@ -59,24 +59,24 @@ func wantError(t *testing.T, err error, want string) {
 
 // TestSourceChangeBetweenPartsIsDetected checks that the second part of a conversion fails if the source file was
 // modified after the first part, but succeeds with an unmodified copy of the file.
-func TestPartsOfAChangedFile(t *testing.T) {
+func TestSourceChangeBetweenPartsIsDetected(t *testing.T) {
 	defer func(n int64) { pieceBytes = n }(pieceBytes)
 	for _, pieceBytes = range []int64{1 << 20, 1000} {
 		source, out := t.TempDir(), filepath.Join(t.TempDir(), "out")
-		want := writeLines(t, source, -1)
+		want := writeSourceFile(t, source, -1)
 		if err := convertPart(t, source, out, shards.Options{}, Options{Parts: 2}); err != nil {
 			t.Fatal(err)
 		}
-		writeLines(t, source, -2)
+		writeSourceFile(t, source, -2)
 		last := Options{Part: 1, Parts: 2}
-		wantError(t, convertPart(t, source, out, shards.Options{}, last), "files has changed")
+		checkErrorContains(t, convertPart(t, source, out, shards.Options{}, last), "files has changed")
 		if exists(out) {
 			t.Fatal("the parts were joined")
 		}
 
 		// Simulate another machine that has a copy of the original file, with a different path and modification time.
 		t.Chdir(t.TempDir())
-		writeLines(t, ".", -1)
+		writeSourceFile(t, ".", -1)
 		if err := os.Chtimes("a.jsonl", time.Now(), time.Now()); err != nil {
 			t.Fatal(err)
 		}
@@ -85,10 +85,10 @@ func TestPartsOfAChangedFile(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := valuesIn(t, out); !slices.Equal(got, want) {
+		if got := readValues(t, out); !slices.Equal(got, want) {
 			t.Errorf("rows 100 and 900 are %d and %d", got[100], got[900])
 		}
-		wantError(t, convertPart(t, source, out, shards.Options{}, last), "already exists")
+		checkErrorContains(t, convertPart(t, source, out, shards.Options{}, last), "already exists")
 		if left, _ := os.ReadDir(filepath.Dir(out)); len(left) != 1 {
 			t.Errorf("the parent directory contains %v, want only the output", left)
 		}
@@ -97,32 +97,32 @@ func TestPartsOfAChangedFile(t *testing.T) {
 
 // TestPartsMustUseSameOptions checks that the second part of a conversion fails if its options differ from those of
 // the first part, or if an earlier version of shardfeed wrote the plan.
-func TestPartsWithOtherOptions(t *testing.T) {
+func TestPartsMustUseSameOptions(t *testing.T) {
 	source, out := t.TempDir(), filepath.Join(t.TempDir(), "out")
-	writeLines(t, source, -999)
+	writeSourceFile(t, source, -999)
 	fill := func(v float64) shards.Options { return shards.Options{Fill: map[string]float64{"i": v}} }
 	if err := convertPart(t, source, out, fill(-1), Options{Parts: 2}); err != nil {
 		t.Fatal(err)
 	}
 	last := Options{Part: 1, Parts: 2}
-	wantError(t, convertPart(t, source, out, fill(-2), last), `from Fill={"i":-1} to Fill={"i":-2};`)
-	wantError(t, convertPart(t, source, out, shards.Options{Nulls: true}, last), "to Nulls=true;")
-	wantError(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 2, Shuffle: true}), "Shuffle=true")
-	wantError(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 3}), "number of parts")
+	checkErrorContains(t, convertPart(t, source, out, fill(-2), last), `from Fill={"i":-1} to Fill={"i":-2};`)
+	checkErrorContains(t, convertPart(t, source, out, shards.Options{Nulls: true}, last), "to Nulls=true;")
+	checkErrorContains(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 2, Shuffle: true}), "Shuffle=true")
+	checkErrorContains(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 3}), "number of parts")
 
 	if err := os.WriteFile(filepath.Join(filepath.Dir(out), ".out.parts", planName), []byte(strings.Repeat("0f", 32)+"\n"), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, convertPart(t, source, out, fill(-1), last), "an earlier version of shardfeed")
+	checkErrorContains(t, convertPart(t, source, out, fill(-1), last), "an earlier version of shardfeed")
 }
 
 // TestConcurrentPartsMustUseSameOptions starts the four parts of a conversion concurrently. With identical options,
 // all parts must succeed. With two different fill values, two parts must fail and no output may be created.
-func TestPartsThatStartTogether(t *testing.T) {
+func TestConcurrentPartsMustUseSameOptions(t *testing.T) {
 	defer func(n int64) { pieceBytes = n }(pieceBytes)
 	pieceBytes = 1000
 	source := t.TempDir()
-	writeLines(t, source, -999)
+	writeSourceFile(t, source, -999)
 	for _, fills := range [][]float64{{1, 2, 1, 2}, {1, 1, 1, 1}} {
 		out := filepath.Join(t.TempDir(), "out")
 		errs := make([]error, len(fills))
@@ -143,7 +143,7 @@ func TestPartsThatStartTogether(t *testing.T) {
 
 // TestLabelChangeBetweenPartsIsDetected checks that a multi-part conversion of an IDX dataset fails if the label file
 // changes between parts, even though the source path refers only to the image file.
-func TestPartsWithChangedLabels(t *testing.T) {
+func TestLabelChangeBetweenPartsIsDetected(t *testing.T) {
 	dir, out := t.TempDir(), filepath.Join(t.TempDir(), "out")
 	images := filepath.Join(dir, "images-idx3-ubyte")
 	pixels := append([]byte{0, 0, 8, 3, 0, 0, 4, 0, 0, 0, 0, 1, 0, 0, 0, 1}, make([]byte, 1024)...)
@@ -162,5 +162,5 @@ func TestPartsWithChangedLabels(t *testing.T) {
 	if errs[0] != nil {
 		t.Fatal(errs[0])
 	}
-	wantError(t, errs[1], "files has changed")
+	checkErrorContains(t, errs[1], "files has changed")
 }

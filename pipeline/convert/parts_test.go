@@ -11,8 +11,8 @@ import (
 // TestUnfinishedLegacyConversionIsRejected checks that Write neither continues nor deletes an unfinished conversion
 // from an earlier version of shardfeed, which used different names for its temporary files. Write must succeed once
 // those files are removed.
-func TestUnfinishedPartsOfAnEarlierVersion(t *testing.T) {
-	table, want := numbers(t, 10)
+func TestUnfinishedLegacyConversionIsRejected(t *testing.T) {
+	table, want := newSequenceTable(t, 10)
 	parent := t.TempDir()
 	out, hidden := filepath.Join(parent, "out"), filepath.Join(parent, ".out.parts")
 	oldTable := filepath.Join(hidden, ".tables", "0")
@@ -21,7 +21,7 @@ func TestUnfinishedPartsOfAnEarlierVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := Write(t.Context(), table, out, Options{Rows: 3, Part: 1, Parts: 2})
-	wantError(t, err, hidden+" contains an unfinished conversion from an earlier version of shardfeed; finish the conversion with that version, or remove the directory")
+	checkErrorContains(t, err, hidden+" contains an unfinished conversion from an earlier version of shardfeed; finish the conversion with that version, or remove the directory")
 	if !exists(oldTable) {
 		t.Error("the earlier table was removed")
 	}
@@ -34,7 +34,7 @@ func TestUnfinishedPartsOfAnEarlierVersion(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := valuesIn(t, out); !slices.Equal(got, want) {
+	if got := readValues(t, out); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

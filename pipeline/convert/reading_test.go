@@ -22,7 +22,7 @@ const typedRows, textBytes = 12, 20000
 
 // writeTypedDataset writes an Arrow file with a variety of column types, including decimals, lists and structs, and
 // converts it to three shards. It returns the paths of the file and the shard directory.
-func typedTable(t *testing.T) (source, dir string) {
+func writeTypedDataset(t *testing.T) (source, dir string) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	field := func(name string, typ arrow.DataType) arrow.Field {
 		return arrow.Field{Name: name, Type: typ, Nullable: true}
@@ -57,7 +57,7 @@ func typedTable(t *testing.T) (source, dir string) {
 	must(t, err)
 	must(t, w.Write(record))
 	must(t, w.Close())
-	_, err = Write(t.Context(), openWith(t, source, shards.Options{Nulls: true}), dir, Options{Rows: typedRows / 3})
+	_, err = Write(t.Context(), openTable(t, source, shards.Options{Nulls: true}), dir, Options{Rows: typedRows / 3})
 	must(t, err)
 	return source, dir
 }
@@ -69,7 +69,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func openWith(t *testing.T, path string, opts shards.Options) *shards.Table {
+func openTable(t *testing.T, path string, opts shards.Options) *shards.Table {
 	t.Helper()
 	table, err := shards.Open(path, opts)
 	must(t, err)
@@ -78,7 +78,7 @@ func openWith(t *testing.T, path string, opts shards.Options) *shards.Table {
 }
 
 // formatBatch reads a fixed batch from table, and formats the schema and the batch as a string for comparison.
-func printBatch(t *testing.T, table *shards.Table) string {
+func formatBatch(t *testing.T, table *shards.Table) string {
 	t.Helper()
 	b, err := table.Read(t.Context(), batch.Step{Samples: []int{11, 5, 6, 0}})
 	must(t, err)
@@ -91,10 +91,10 @@ func printBatch(t *testing.T, table *shards.Table) string {
 	return text
 }
 
-func TestCopyHasTheBatchesOfItsSource(t *testing.T) {
-	source, dir := typedTable(t)
-	_, _, url := startBucket(t)
-	_, err := Write(t.Context(), openWith(t, source, shards.Options{Nulls: true}), url, Options{Rows: typedRows / 3})
+func TestConvertedBatchesMatchSource(t *testing.T) {
+	source, dir := writeTypedDataset(t)
+	_, _, url := startFakeS3(t)
+	_, err := Write(t.Context(), openTable(t, source, shards.Options{Nulls: true}), url, Options{Rows: typedRows / 3})
 	must(t, err)
 	index := filepath.Join(t.TempDir(), "rows.index")
 	_, err = shards.WriteIndex(dir, index, shards.IndexOptions{})
@@ -110,10 +110,10 @@ func TestCopyHasTheBatchesOfItsSource(t *testing.T) {
 		"matrix":       {Columns: []string{"x", "at"}, Matrices: map[string][]string{"x": {"n", "price"}}, Fill: map[string]float64{"price": 3, "n": 0}},
 		"whole fields": {Columns: []string{"meta.names", "meta.ids", "tags", "price"}, Whole: true, Nulls: true},
 	} {
-		want := printBatch(t, openWith(t, source, opts))
+		want := formatBatch(t, openTable(t, source, opts))
 		for _, path := range []string{dir, url, index} {
-			table := openWith(t, path, opts)
-			if got := printBatch(t, table); got != want {
+			table := openTable(t, path, opts)
+			if got := formatBatch(t, table); got != want {
 				t.Errorf("%s: %s has\n%s\nwant\n%s", name, path, got, want)
 			}
 			if got := table.Rows(); !slices.Equal(got, []int{4, 4, 4}) {
@@ -125,14 +125,14 @@ func TestCopyHasTheBatchesOfItsSource(t *testing.T) {
 
 // TestMaxLengthOnFixedShapeColumn checks that MaxLength truncates a fixed-shape column only if the column is
 // explicitly listed in Pad.
-func TestFixedShapesAreListsOnlyByName(t *testing.T) {
+func TestMaxLengthOnFixedShapeColumn(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "out")
 	w, err := shards.Create(dir, shards.WriterConfig{})
 	must(t, err)
 	must(t, w.Write(batch.Values("fixed", []int32{1, 2, 3, 4, 5, 6}, 3), batch.Ragged("ragged", [][]int32{{1}, {2}})))
 	must(t, w.Close())
 	for want, pad := range map[string]map[string]float64{"[1 2 3 4 5 6]": nil, "[1 2 4 5]": {"fixed": 0}} {
-		b, err := openWith(t, dir, shards.Options{MaxLength: 2, Pad: pad}).Read(t.Context(), batch.Step{Samples: []int{0, 1}})
+		b, err := openTable(t, dir, shards.Options{MaxLength: 2, Pad: pad}).Read(t.Context(), batch.Step{Samples: []int{0, 1}})
 		must(t, err)
 		if got := fmt.Sprint(batch.View[int32](b.Column("fixed"))); got != want {
 			t.Errorf("with Pad %v: got %s, want %s", pad, got, want)
@@ -141,7 +141,7 @@ func TestFixedShapesAreListsOnlyByName(t *testing.T) {
 }
 
 // totalArrowFileSize returns the total size in bytes of the .arrow files under dir.
-func bytesBelow(t *testing.T, dir string) (size int64) {
+func totalArrowFileSize(t *testing.T, dir string) (size int64) {
 	must(t, filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(name) != ".arrow" {
 			return err
@@ -157,16 +157,16 @@ func bytesBelow(t *testing.T, dir string) (size int64) {
 
 // TestOnlyDecodedColumnsAreCached checks that columns that can be memory-mapped from the shards use no cache space,
 // even when they are read together with columns that must be decoded.
-func TestPlainColumnsStayMapped(t *testing.T) {
-	_, dir := typedTable(t)
+func TestOnlyDecodedColumnsAreCached(t *testing.T) {
+	_, dir := writeTypedDataset(t)
 	cache := t.TempDir()
-	printBatch(t, openWith(t, dir, shards.Options{Cache: cache, Columns: []string{"text", "meta.ids", "at"}}))
-	if size := bytesBelow(t, cache); size > 0 {
+	formatBatch(t, openTable(t, dir, shards.Options{Cache: cache, Columns: []string{"text", "meta.ids", "at"}}))
+	if size := totalArrowFileSize(t, cache); size > 0 {
 		t.Errorf("the cache has %d bytes for plain columns", size)
 	}
-	table := openWith(t, dir, shards.Options{Cache: cache, Nulls: true, Checksums: true})
-	printBatch(t, table)
-	if size := bytesBelow(t, cache); size == 0 || size > textBytes {
+	table := openTable(t, dir, shards.Options{Cache: cache, Nulls: true, Checksums: true})
+	formatBatch(t, table)
+	if size := totalArrowFileSize(t, cache); size == 0 || size > textBytes {
 		t.Errorf("the cache has %d bytes for three small columns", size)
 	}
 	must(t, table.Verify(t.Context()))
@@ -184,8 +184,8 @@ func TestPlainColumnsStayMapped(t *testing.T) {
 	}
 }
 
-func TestWrongOptionsForTypedShards(t *testing.T) {
-	_, dir := typedTable(t)
+func TestOpenConvertedShardsRejectsInvalidOptions(t *testing.T) {
+	_, dir := writeTypedDataset(t)
 	for want, opts := range map[string]shards.Options{
 		`column "price": found 1 null`:                          {},
 		"requires a column of variable-length":                  {Columns: []string{"n", "tags"}, MaxLength: 2},
@@ -194,12 +194,12 @@ func TestWrongOptionsForTypedShards(t *testing.T) {
 		`no column "typo"`:                                      {Columns: []string{"tags", "typo"}},
 	} {
 		_, err := shards.Open(dir, opts)
-		wantError(t, err, want)
+		checkErrorContains(t, err, want)
 	}
 }
 
-func TestDamagedTypedShards(t *testing.T) {
-	_, dir := typedTable(t)
+func TestDamageToConvertedShardsIsDetected(t *testing.T) {
+	_, dir := writeTypedDataset(t)
 	problems := func() (all []string) {
 		_, err := shards.Verify(dir, nil, func(p shards.Problem) { all = append(all, p.String()) })
 		must(t, err)
@@ -214,25 +214,25 @@ func TestDamagedTypedShards(t *testing.T) {
 	content[len(content)/2] ^= 1
 	must(t, os.WriteFile(name, content, 0o666))
 	_, err = shards.Open(dir, shards.Options{Nulls: true, Checksums: true})
-	wantError(t, err, "part-00001.arrow: file is corrupt")
+	checkErrorContains(t, err, "part-00001.arrow: file is corrupt")
 	if got := problems(); len(got) != 1 || !strings.Contains(got[0], "file is corrupt") {
 		t.Errorf("Verify reports %q", got)
 	}
 
-	table := openWith(t, dir, shards.Options{Nulls: true})
+	table := openTable(t, dir, shards.Options{Nulls: true})
 	must(t, os.Truncate(name, 100))
 	_, err = table.Read(t.Context(), batch.Step{Samples: []int{6}})
-	wantError(t, err, "truncated")
+	checkErrorContains(t, err, "truncated")
 	_, err = shards.Open(dir, shards.Options{Nulls: true})
-	wantError(t, err, "part-00001.arrow")
+	checkErrorContains(t, err, "part-00001.arrow")
 
 	must(t, os.Remove(name))
-	table = openWith(t, dir, shards.Options{Columns: []string{"tags", "n"}, SkipBad: 4, Warn: func(string) {}})
+	table = openTable(t, dir, shards.Options{Columns: []string{"tags", "n"}, SkipBad: 4, Warn: func(string) {}})
 	b, err := table.Read(t.Context(), batch.Step{Samples: []int{9}})
 	must(t, err)
 	if got := fmt.Sprint(string(b.Column("tags").Data), batch.View[int64](b.Column("n"))); got != `["a","9"][9]` {
 		t.Errorf("behind a lost shard, row 9 is %s", got)
 	}
 	_, err = table.Read(t.Context(), batch.Step{Samples: []int{5}})
-	wantError(t, err, "part-00001.arrow")
+	checkErrorContains(t, err, "part-00001.arrow")
 }

@@ -18,7 +18,7 @@ import (
 
 // startFakeS3 starts a fake S3 server with an empty bucket. It returns the bucket, the server and an output URL in
 // the bucket.
-func startBucket(t *testing.T) (*testserver.Bucket, *testserver.Server, string) {
+func startFakeS3(t *testing.T) (*testserver.Bucket, *testserver.Server, string) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	bucket := &testserver.Bucket{}
 	server := testserver.StartS3(t, bucket)
@@ -26,7 +26,7 @@ func startBucket(t *testing.T) (*testserver.Bucket, *testserver.Server, string) 
 }
 
 // newMixedTypeTable returns a 40-row table with a nullable integer column, a text column and a list column.
-func mixed(t *testing.T) *shards.Table {
+func newMixedTypeTable(t *testing.T) *shards.Table {
 	var text strings.Builder
 	for i := range 40 {
 		n := fmt.Sprint(i)
@@ -49,7 +49,7 @@ func mixed(t *testing.T) *shards.Table {
 
 // checkBucketMatchesDir checks that bucket contains the same files as the local directory dir. It does not compare
 // the contents of index.json.
-func compareWithLocal(t *testing.T, bucket *testserver.Bucket, dir string) {
+func checkBucketMatchesDir(t *testing.T, bucket *testserver.Bucket, dir string) {
 	t.Helper()
 	var files []string
 	filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
@@ -71,10 +71,10 @@ func compareWithLocal(t *testing.T, bucket *testserver.Bucket, dir string) {
 	}
 }
 
-func TestUploadEqualsLocal(t *testing.T) {
+func TestUploadMatchesLocalConversion(t *testing.T) {
 	for _, opts := range []Options{{Rows: 7, Parts: 1}, {Rows: 7, Parts: 3, Shuffle: true, Split: map[string]float64{"val": 0.3}}, {Parts: 3}} {
-		bucket, _, url := startBucket(t)
-		table, dir := mixed(t), filepath.Join(t.TempDir(), "out")
+		bucket, _, url := startFakeS3(t)
+		table, dir := newMixedTypeTable(t), filepath.Join(t.TempDir(), "out")
 		var dirs []string
 		for part := range opts.Parts {
 			opts.Part = part
@@ -109,15 +109,15 @@ func TestUploadEqualsLocal(t *testing.T) {
 		if err := Check(url, Options{Parts: 2}); errors.Is(err, fs.ErrExist) != (opts.Parts == 1 || opts.Split != nil) {
 			t.Errorf("%+v: Check of different conversion: %v", opts, err)
 		}
-		compareWithLocal(t, bucket, dir)
+		checkBucketMatchesDir(t, bucket, dir)
 	}
 }
 
 // TestInterruptedUploadCanBeRetried interrupts the upload of a dataset with two splits at each write request in turn.
 // Opening the output must either fail or return all rows, and rerunning the conversion must complete the upload.
-func TestKilledUpload(t *testing.T) {
-	bucket, server, url := startBucket(t)
-	table, _ := numbers(t, 4)
+func TestInterruptedUploadCanBeRetried(t *testing.T) {
+	bucket, server, url := startFakeS3(t)
+	table, _ := newSequenceTable(t, 4)
 	opts := Options{Split: map[string]float64{"test": 0.5}}
 	dir := filepath.Join(t.TempDir(), "out")
 	if _, err := Write(t.Context(), table, dir, opts); err != nil {
@@ -149,7 +149,7 @@ func TestKilledUpload(t *testing.T) {
 				t.Fatalf("write %d: %v", n, err)
 			}
 		}
-		compareWithLocal(t, bucket, dir)
+		checkBucketMatchesDir(t, bucket, dir)
 		if killed == nil {
 			return
 		}
@@ -158,9 +158,9 @@ func TestKilledUpload(t *testing.T) {
 
 // TestResumeSkipsUploadedShards interrupts a two-part conversion after its first shard is uploaded, and checks that
 // the next run completes the output without uploading that shard again.
-func TestResumedPart(t *testing.T) {
-	bucket, server, url := startBucket(t)
-	table, dir := mixed(t), filepath.Join(t.TempDir(), "out")
+func TestResumeSkipsUploadedShards(t *testing.T) {
+	bucket, server, url := startFakeS3(t)
+	table, dir := newMixedTypeTable(t), filepath.Join(t.TempDir(), "out")
 	opts := Options{Rows: 7, Parts: 2}
 	isSecondShard := func(r *http.Request) bool { return strings.Contains(r.URL.Path, "part-00000-000001-") }
 	server.SetFault(testserver.If(isSecondShard, testserver.Status(http.StatusBadRequest, "Killed")))
@@ -180,18 +180,18 @@ func TestResumedPart(t *testing.T) {
 			t.Errorf("%s was uploaded again", r.Path)
 		}
 	}
-	compareWithLocal(t, bucket, dir)
+	checkBucketMatchesDir(t, bucket, dir)
 }
 
-func TestUploadWarns(t *testing.T) {
-	_, server, url := startBucket(t)
+func TestUploadWarnsAboutRetryDelay(t *testing.T) {
+	_, server, url := startFakeS3(t)
 	server.SetFault(testserver.First(1, func(_ int, w http.ResponseWriter, _ *http.Request) http.ResponseWriter {
 		w.Header().Set("Retry-After", "1")
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return nil
 	}))
 	var warning string
-	_, err := Write(t.Context(), mixed(t), url, Options{Warn: func(message string) { warning = message }})
+	_, err := Write(t.Context(), newMixedTypeTable(t), url, Options{Warn: func(message string) { warning = message }})
 	if err != nil || !strings.Contains(warning, "waiting 1s") {
 		t.Errorf("the warning is %q, and the error %v", warning, err)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
-func bySample(epoch, sample int) *rand.Rand {
+func newSampleRand(epoch, sample int) *rand.Rand {
 	return rand.New(rand.NewPCG(uint64(epoch), uint64(sample)))
 }
 
@@ -34,8 +34,8 @@ func floatAt(values []byte, i int) float32 {
 
 // A Decoder with Augment set produces the same pixels as the equivalent Recipe, for planar float32, interleaved
 // float16 and uint8 output.
-func TestAugmentAsRecipe(t *testing.T) {
-	file := read(t, "good/rgb8.png")
+func TestAugmentMatchesRecipe(t *testing.T) {
+	file := readTestdata(t, "good/rgb8.png")
 	const height, width = 11, 29
 	changes := augment.List{augment.RandomCrop{Height: height, Width: width, Padding: [4]int{2, 2, 2, 2}}, augment.RandAugment{}, usualJitter}
 	erasing := augment.List{augment.RandomApply{P: new(0.9), Then: augment.List{augment.RandomErasing{Noise: true}}}, augment.RandomErasing{Value: []float64{3}}}
@@ -44,7 +44,7 @@ func TestAugmentAsRecipe(t *testing.T) {
 		for sample := range 20 {
 			d := Decoder{
 				Height: height, Width: width, Mode: mode, Planar: true, Type: batch.Float32, Mean: []float64{0.5}, Std: []float64{0.25},
-				Augment: slices.Concat(changes, erasing), AugmentRand: bySample,
+				Augment: slices.Concat(changes, erasing), AugmentRand: newSampleRand,
 			}
 			seed := d.augmentSeed(0, sample)
 			want, _, err := runRecipe(Recipe{Ops: slices.Concat(augment.List{first}, changes, floats, erasing)}, file, seed)
@@ -74,9 +74,9 @@ func TestAugmentAsRecipe(t *testing.T) {
 
 // Setting Augment does not change the random crop or flip. The random choices of the augmentations are independent of
 // the flip, and of the choices made for another column.
-func TestAugmentSeeds(t *testing.T) {
-	file := read(t, "good/q50.420.jpeg")
-	plain := Decoder{Height: 8, Width: 8, Crop: Random(bySample), Flip: bySample, Type: batch.BFloat16, AugmentRand: bySample}
+func TestAugmentIsSeededIndependently(t *testing.T) {
+	file := readTestdata(t, "good/q50.420.jpeg")
+	plain := Decoder{Height: 8, Width: 8, Crop: Random(newSampleRand), Flip: newSampleRand, Type: batch.BFloat16, AugmentRand: newSampleRand}
 	same, first := plain, plain
 	same.Augment = augment.List{augment.Identity{}}
 	first.Augment = augment.List{augment.RandomSolarize{}}
@@ -89,14 +89,14 @@ func TestAugmentSeeds(t *testing.T) {
 		if changed(same) {
 			t.Fatalf("sample %d: Identity changes the image", sample)
 		}
-		seen[[3]bool{tossCoin(bySample(0, sample)), changed(first), changed(second)}] = true
+		seen[[3]bool{tossCoin(newSampleRand(0, sample)), changed(first), changed(second)}] = true
 	}
 	if len(seen) != 8 {
 		t.Errorf("the flip and the choices of two columns depend on each other: %v", seen)
 	}
 }
 
-func TestAugmentRefuses(t *testing.T) {
+func TestAugmentRejectsInvalidOptions(t *testing.T) {
 	with := func(ops ...augment.Op) func(*Decoder) { return func(d *Decoder) { d.Augment = ops } }
 	for want, change := range map[string]func(*Decoder){
 		"cannot be applied to a mask":              func(d *Decoder) { d.Mode = Labels },
@@ -114,20 +114,20 @@ func TestAugmentRefuses(t *testing.T) {
 		"must not change the image size":           with(augment.CenterCrop{Height: 2, Width: 2}),
 		"invalid operation type *augment.Identity": with(&augment.Identity{}),
 	} {
-		d := Decoder{Height: 11, Width: 29, Augment: augment.List{augment.RandAugment{}}, AugmentRand: bySample}
+		d := Decoder{Height: 11, Width: 29, Augment: augment.List{augment.RandAugment{}}, AugmentRand: newSampleRand}
 		change(&d)
 		dst := make([]byte, 11*29*d.Mode.channels()*d.valueType().Size())
-		if err := d.Decode(dst, read(t, "good/gray16.png"), 0, 0); err == nil || !strings.Contains(err.Error(), want) {
+		if err := d.Decode(dst, readTestdata(t, "good/gray16.png"), 0, 0); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got error %v, want one containing %q", err, want)
 		}
 	}
 }
 
 func BenchmarkAugment(b *testing.B) {
-	file := photo(b)
+	file := typicalJPEG(b)
 	d := Decoder{
-		Height: 224, Width: 224, Crop: Random(bySample), Flip: bySample, Planar: true, Type: batch.Float32, Mean: imageNetMean, Std: imageNetStd,
-		Augment: augment.List{augment.RandAugment{}, usualJitter, augment.RandomErasing{Noise: true}}, AugmentRand: bySample,
+		Height: 224, Width: 224, Crop: Random(newSampleRand), Flip: newSampleRand, Planar: true, Type: batch.Float32, Mean: imageNetMean, Std: imageNetStd,
+		Augment: augment.List{augment.RandAugment{}, usualJitter, augment.RandomErasing{Noise: true}}, AugmentRand: newSampleRand,
 	}
 	dst := make([]byte, 4*3*224*224)
 	b.ReportAllocs()

@@ -34,17 +34,17 @@ func baselineFiles(t testing.TB) map[string][]byte {
 		}
 	}
 	for _, name := range []string{"q50.410", "q50.411", "q50.440"} {
-		files[name] = read(t, "good/"+name+".jpeg")
+		files[name] = readTestdata(t, "good/"+name+".jpeg")
 	}
-	maps.Copy(files, quirks(t))
+	maps.Copy(files, nonstandardJPEGs(t))
 	return files
 }
 
 // nonstandardJPEGs returns JPEG files with irregularities that real cameras and image editors produce, keyed by
 // description.
-func quirks(t testing.TB) map[string][]byte {
-	file := read(t, "baseline/420.q90.jpeg") // 20 MCUs, with a restart marker after every two
-	gray := read(t, "baseline/gray.q90.jpeg")
+func nonstandardJPEGs(t testing.TB) map[string][]byte {
+	file := readTestdata(t, "baseline/420.q90.jpeg") // 20 MCUs, with a restart marker after every two
+	gray := readTestdata(t, "baseline/gray.q90.jpeg")
 	frame := bytes.Index(file, []byte{0xff, 0xc0})
 	tables := bytes.Index(file, []byte{0xff, 0xc4})
 	interval := bytes.Index(file, []byte{0xff, 0xdd})
@@ -70,7 +70,7 @@ func quirks(t testing.TB) map[string][]byte {
 	}
 }
 
-func needTurbo(t *testing.T) *turbo {
+func requireLibjpegTurbo(t *testing.T) *turbo {
 	library, err := findTurbo()
 	if err != nil {
 		t.Skip(err)
@@ -84,8 +84,8 @@ func reducedSize(size image.Point, reduced int) image.Point {
 
 // The baseline decoder produces exactly the same pixels as libjpeg-turbo for random regions at every reduction
 // factor. It rejects truncated files.
-func TestBaseline(t *testing.T) {
-	library := needTurbo(t)
+func TestBaselineMatchesLibjpegTurbo(t *testing.T) {
+	library := requireLibjpegTurbo(t)
 	var fast baseline.Decoder
 	for name, file := range baselineFiles(t) {
 		full, _, _ := library.header(file)
@@ -116,8 +116,8 @@ func TestBaseline(t *testing.T) {
 }
 
 // Common Decoder configurations produce the same pixels from baseline JPEG files with and without libjpeg-turbo.
-func TestSameWithoutLibrary(t *testing.T) {
-	needTurbo(t)
+func TestPixelsDoNotDependOnLibjpegTurbo(t *testing.T) {
+	requireLibjpegTurbo(t)
 	random := func(_, sample int) *rand.Rand { return rand.New(rand.NewPCG(1, uint64(sample))) }
 	recipes := map[string]Decoder{
 		"training":   {Width: 24, Height: 24, Crop: Random(random), Flip: random, Planar: true, Type: batch.Float32},
@@ -142,7 +142,7 @@ func TestSameWithoutLibrary(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			withoutTurbo(t)
+			disableLibjpegTurbo(t)
 			got, err := d.Batches(1)(t.Context(), in)
 			if err != nil || !bytes.Equal(got.Column("image").Data, want.Column("image").Data) {
 				t.Errorf("the pixels differ; error: %v", err)
@@ -153,19 +153,19 @@ func TestSameWithoutLibrary(t *testing.T) {
 
 // Even without libjpeg-turbo, a baseline JPEG file decodes to exactly the same pixels as in Pillow. Falling back to
 // image/jpeg would produce different pixels.
-func TestPillowWithoutLibrary(t *testing.T) {
+func TestJPEGMatchesPillowWithoutLibjpegTurbo(t *testing.T) {
 	if !FastBaseline() {
 		t.Skip("needs AVX2")
 	}
-	withoutTurbo(t)
+	disableLibjpegTurbo(t)
 	for _, name := range []string{"gray", "q50.410", "q50.411", "q50.420", "q50.422", "q50.440", "q50.444"} {
-		want, err := png.Decode(bytes.NewReader(read(t, "pillow/"+name+",99,70,150,103,51,33.png")))
+		want, err := png.Decode(bytes.NewReader(readTestdata(t, "pillow/"+name+",99,70,150,103,51,33.png")))
 		if err != nil {
 			t.Fatal(err)
 		}
 		got := image.NewRGBA(want.Bounds())
-		d := Decoder{Width: 51, Height: 33, Crop: only(image.Rect(99, 70, 150, 103)), Mode: RGBA}
-		err = d.Decode(got.Pix, read(t, "good/"+name+".jpeg"), 0, 0)
+		d := Decoder{Width: 51, Height: 33, Crop: fixedCrop(image.Rect(99, 70, 150, 103)), Mode: RGBA}
+		err = d.Decode(got.Pix, readTestdata(t, "good/"+name+".jpeg"), 0, 0)
 		if err != nil || !bytes.Equal(got.Pix, want.(*image.RGBA).Pix) {
 			t.Errorf("%s: the pixels differ; error: %v", name, err)
 		}
@@ -174,8 +174,8 @@ func TestPillowWithoutLibrary(t *testing.T) {
 
 // The baseline decoder rejects every corrupt file that libjpeg-turbo rejects, even if the corruption is outside the
 // requested region.
-func TestBaselineDamaged(t *testing.T) {
-	library := needTurbo(t)
+func TestBaselineRejectsCorruptFiles(t *testing.T) {
+	library := requireLibjpegTurbo(t)
 	var c codec
 	for name, good := range baselineFiles(t) {
 		if name == "no Huffman tables" { // If this file triggers a libjpeg-turbo warning, only the baseline decoder can read it.

@@ -14,7 +14,7 @@ import (
 
 // typicalJPEG returns a JPEG file that resembles an ImageNet sample: 500×375 pixels, 4:2:0 subsampling, about 110 KB.
 // Set SHARDFEED_PHOTO to the path of a file to use that file instead.
-func photo(b *testing.B) []byte {
+func typicalJPEG(b *testing.B) []byte {
 	b.Helper()
 	if name := os.Getenv("SHARDFEED_PHOTO"); name != "" {
 		file, err := os.ReadFile(name)
@@ -23,7 +23,7 @@ func photo(b *testing.B) []byte {
 		}
 		return file
 	}
-	small, err := png.Decode(bytes.NewReader(read(b, "pillow/q50.420,0,0,150,103,150,103.png")))
+	small, err := png.Decode(bytes.NewReader(readTestdata(b, "pillow/q50.420,0,0,150,103,150,103.png")))
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -58,13 +58,13 @@ func BenchmarkDecode(b *testing.B) {
 		benchmarkDecode(b)
 	})
 	b.Run("without", func(b *testing.B) {
-		withoutTurbo(b)
+		disableLibjpegTurbo(b)
 		benchmarkDecode(b)
 	})
 }
 
 func benchmarkDecode(b *testing.B) {
-	file := photo(b)
+	file := typicalJPEG(b)
 	random := func(_, sample int) *rand.Rand { return rand.New(rand.NewPCG(1, uint64(sample))) }
 	for _, c := range []struct {
 		name string

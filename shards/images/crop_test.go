@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestCenter(t *testing.T) {
+func TestCenterCrop(t *testing.T) {
 	for _, c := range []struct {
 		shorter  int
 		from, to image.Point
@@ -31,7 +31,7 @@ func TestCenter(t *testing.T) {
 
 // A random crop depends only on the epoch and the sample index. The areas and aspect ratios of the crops are in the
 // ranges that torchvision documents.
-func TestRandom(t *testing.T) {
+func TestRandomCrop(t *testing.T) {
 	crop := Random(func(epoch, sample int) *rand.Rand { return rand.New(rand.NewPCG(uint64(epoch), uint64(sample))) })
 	from := image.Pt(500, 375)
 	area, wide, seen := 0.0, 0, map[image.Rectangle]bool{}
@@ -64,7 +64,7 @@ func TestRandom(t *testing.T) {
 	}
 }
 
-func TestRandomWithin(t *testing.T) {
+func TestRandomWithinRespectsAreaAndRatioLimits(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	crop := RandomWithin(func(_, _ int) *rand.Rand { return r }, [2]float64{0.2, 0.3}, [2]float64{2, 3})
 	var areas, ratios []float64

@@ -20,7 +20,7 @@ import (
 	"testing"
 )
 
-func read(tb testing.TB, name string) []byte {
+func readTestdata(tb testing.TB, name string) []byte {
 	tb.Helper()
 	file, err := os.ReadFile(filepath.Join("testdata", name))
 	if err != nil {
@@ -30,20 +30,20 @@ func read(tb testing.TB, name string) []byte {
 }
 
 // fixedCrop returns a Crop that always selects the given rectangle.
-func only(part image.Rectangle) Crop {
+func fixedCrop(part image.Rectangle) Crop {
 	return func(_, _ int, _, _ image.Point) image.Rectangle { return part }
 }
 
 // disableLibjpegTurbo makes libjpeg-turbo unavailable until the test ends.
-func withoutTurbo(tb testing.TB) {
+func disableLibjpegTurbo(tb testing.TB) {
 	found := findTurbo
 	tb.Cleanup(func() { findTurbo = found })
 	findTurbo = func() (*turbo, error) { return nil, errors.New("not for this test") }
 }
 
 // disableLibraries makes libjpeg-turbo, libdeflate and libwebp unavailable until the test ends.
-func withoutLibraries(tb testing.TB) {
-	withoutTurbo(tb)
+func disableLibraries(tb testing.TB) {
+	disableLibjpegTurbo(tb)
 	deflate, webp := findDeflate, findWebP
 	tb.Cleanup(func() { findDeflate, findWebP = deflate, webp })
 	findDeflate = func() (*libdeflate, error) { return nil, errors.New("not for this test") }
@@ -52,10 +52,10 @@ func withoutLibraries(tb testing.TB) {
 
 // runWithAndWithoutLibraries runs test in two subtests: one with the installed C decoding libraries, and one with all
 // of them disabled.
-func both(t *testing.T, test func(*testing.T)) {
+func runWithAndWithoutLibraries(t *testing.T, test func(*testing.T)) {
 	t.Run("libraries", test)
 	t.Run("standard", func(t *testing.T) {
-		withoutLibraries(t)
+		disableLibraries(t)
 		for _, library := range []func() (string, error){Library, PNGLibrary, WebPLibrary} {
 			if name, err := library(); name != "" || err == nil {
 				t.Errorf("found the library %q, %v", name, err)
@@ -67,19 +67,19 @@ func both(t *testing.T, test func(*testing.T)) {
 
 // Decoded, cropped and resized images match the golden files that testdata/pillow.py generated with Pillow. Only JPEG
 // images may have small rounding differences.
-func TestPillow(t *testing.T) { both(t, testPillow) }
+func TestDecodeMatchesPillow(t *testing.T) { runWithAndWithoutLibraries(t, testDecodeMatchesPillow) }
 
-func testPillow(t *testing.T) {
-	mostJPEG := 3 // the standard library rounds luma and chroma differently
+func testDecodeMatchesPillow(t *testing.T) {
+	jpegTolerance := 3 // the standard library rounds luma and chroma differently
 	if _, err := Library(); err == nil {
-		mostJPEG = 2
+		jpegTolerance = 2
 	}
 	names, err := filepath.Glob("testdata/pillow/*.png")
 	if err != nil || len(names) < 10 {
 		t.Fatalf("found %d golden files, want at least 10 (error: %v)", len(names), err)
 	}
 	for _, name := range names {
-		m, err := png.Decode(bytes.NewReader(read(t, filepath.Join("pillow", filepath.Base(name)))))
+		m, err := png.Decode(bytes.NewReader(readTestdata(t, filepath.Join("pillow", filepath.Base(name)))))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,10 +87,10 @@ func testPillow(t *testing.T) {
 		draw.Draw(want, want.Rect, m, image.Point{}, draw.Src)
 
 		parts := strings.Split(strings.TrimSuffix(filepath.Base(name), ".png"), ",")
-		most := 0
+		tolerance := 0
 		if _, err := os.Stat("testdata/good/" + parts[0]); err != nil {
 			parts[0] += ".jpeg"
-			most = mostJPEG
+			tolerance = jpegTolerance
 		}
 		var n [6]int
 		for i := range n {
@@ -98,9 +98,9 @@ func testPillow(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		d := Decoder{Width: n[4], Height: n[5], Crop: only(image.Rect(n[0], n[1], n[2], n[3]))}
+		d := Decoder{Width: n[4], Height: n[5], Crop: fixedCrop(image.Rect(n[0], n[1], n[2], n[3]))}
 		got := make([]byte, 3*d.Width*d.Height)
-		if err := d.Decode(got, read(t, "good/"+parts[0]), 0, 0); err != nil {
+		if err := d.Decode(got, readTestdata(t, "good/"+parts[0]), 0, 0); err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
@@ -111,7 +111,7 @@ func testPillow(t *testing.T) {
 		}
 		mean := float64(sum) / float64(len(got))
 		t.Logf("%s: differs by %.3f of 255 in the mean, %d at most", filepath.Base(name), mean, worst)
-		if worst > most || mean > 0.4 {
+		if worst > tolerance || mean > 0.4 {
 			t.Errorf("%s: differs by %.3f of 255 in the mean, %d at most", name, mean, worst)
 		}
 	}
@@ -120,7 +120,7 @@ func testPillow(t *testing.T) {
 // Flip mirrors about half of the images. The decision is independent of the crop size, even if Flip and Crop use the
 // same random source.
 func TestFlip(t *testing.T) {
-	file := read(t, "good/q50.420.jpeg")
+	file := readTestdata(t, "good/q50.420.jpeg")
 	source := func(epoch, sample int) *rand.Rand { return rand.New(rand.NewPCG(uint64(epoch), uint64(sample))) }
 	small := map[bool]int{}
 	for sample := range 1000 {
@@ -164,8 +164,8 @@ func TestFlip(t *testing.T) {
 }
 
 // Neither the planar layout nor a Crop that selects the whole image changes the decoded pixel values.
-func TestSamePixels(t *testing.T) {
-	file := read(t, "good/q50.420.jpeg")
+func TestPlanarAndFullCropPreservePixels(t *testing.T) {
+	file := readTestdata(t, "good/q50.420.jpeg")
 	decode := func(d Decoder) []byte {
 		d.Width, d.Height = 150, 103
 		dst := make([]byte, 3*150*103)
@@ -186,16 +186,18 @@ func TestSamePixels(t *testing.T) {
 	}
 }
 
-func TestRefuses(t *testing.T) { both(t, testRefuses) }
+func TestDecodeRejectsInvalidInput(t *testing.T) {
+	runWithAndWithoutLibraries(t, testDecodeRejectsInvalidInput)
+}
 
-func testRefuses(t *testing.T) {
-	photo := read(t, "good/rgb8.png")
+func testDecodeRejectsInvalidInput(t *testing.T) {
+	photo := readTestdata(t, "good/rgb8.png")
 	bomb := bytes.Clone(photo)
 	copy(bomb[16:], []byte{0, 0, 0x20, 0, 0, 0, 0x20, 0}) // 8192×8192
 	binary.BigEndian.PutUint32(bomb[29:], crc32.ChecksumIEEE(bomb[12:29]))
 	damaged := bytes.Clone(photo)
 	damaged[len(damaged)/2] ^= 1
-	file := read(t, "good/q50.420.jpeg")
+	file := readTestdata(t, "good/q50.420.jpeg")
 	huge := bytes.Clone(file)
 	sof := bytes.Index(huge, []byte{0xff, 0xc0})
 	copy(huge[sof+5:], []byte{0xff, 0xdc, 0xff, 0xdc})
@@ -213,8 +215,8 @@ func testRefuses(t *testing.T) {
 		{Decoder{}, 0, file, "invalid Width 0 or Height 0"},
 		{exact, 3*150*103 - 1, file, "buffer has 46349 bytes, but the image requires 103×150×3"},
 		{Decoder{Width: 103, Height: 150}, 3 * 150 * 103, file, "image size is 150×103, expected 103×150; set Crop"},
-		{Decoder{Width: 150, Height: 103, Crop: only(image.Rect(1, 0, 151, 103))}, 3 * 150 * 103, file, "Crop returned rectangle (1,0)-(151,103), which is empty or out of bounds for a 150×103"},
-		{Decoder{Width: 150, Height: 103, Crop: only(image.Rect(9, 9, 9, 12))}, 3 * 150 * 103, file, "Crop returned rectangle"},
+		{Decoder{Width: 150, Height: 103, Crop: fixedCrop(image.Rect(1, 0, 151, 103))}, 3 * 150 * 103, file, "Crop returned rectangle (1,0)-(151,103), which is empty or out of bounds for a 150×103"},
+		{Decoder{Width: 150, Height: 103, Crop: fixedCrop(image.Rect(9, 9, 9, 12))}, 3 * 150 * 103, file, "Crop returned rectangle"},
 		{Decoder{Width: 150, Height: 103, MaxPixels: 15449}, 3 * 150 * 103, file, "exceeds the limit of 15449 pixels (MaxPixels)"},
 		{Decoder{Width: 150, Height: 103, MaxPixels: 15450}, 3 * 150 * 103, file, ""},
 		{exact, 3 * 150 * 103, huge, "65500×65500 exceeds the limit of 134217728 pixels (MaxPixels)"},
@@ -223,7 +225,7 @@ func testRefuses(t *testing.T) {
 		{exact, 3 * 150 * 103, file[:100], "images: "},
 		{exact, 3 * 150 * 103, nil, "images: the file is empty"},
 		{exact, 3 * 150 * 103, []byte("<svg width=150>"), `images: unknown image format (the file starts with "<svg width=1"`},
-		{exact, 3 * 150 * 103, bytes.Replace(read(t, "good/rgb.bmp"), []byte{24, 0}, []byte{16, 0}, 1), "images: bmp: unsupported BMP image; convert the image to PNG"},
+		{exact, 3 * 150 * 103, bytes.Replace(readTestdata(t, "good/rgb.bmp"), []byte{24, 0}, []byte{16, 0}, 1), "images: bmp: unsupported BMP image; convert the image to PNG"},
 		{exact, 3 * 150 * 103, []byte("\x89PNG\r\n\x1a\n and no more"), "images: "},
 		{exact, 3 * 150 * 103, photo, "image size is 29×11, expected 150×103"},
 		{Decoder{Width: 29, Height: 11}, 3 * 29 * 11, photo, ""},
@@ -239,11 +241,11 @@ func testRefuses(t *testing.T) {
 	}
 }
 
-func TestShort(t *testing.T) {
+func TestDecodeRejectsTruncatedFiles(t *testing.T) {
 	for _, name := range []string{"lossy.webp", "lossless.webp", "palette.gif", "inside.gif", "rgb.bmp", "palette.bmp", "rgb.tiff", "fax0.tiff", "rgb.ppm", "gray.pgm"} {
-		file := read(t, "good/"+name)
+		file := readTestdata(t, "good/"+name)
 		for end := range len(file) / 2 {
-			if err := odd(t, Decoder{Width: 9, Height: 7, Crop: Center(0)}, file[:end]); err == nil {
+			if err := decodeWithGuardBytes(t, Decoder{Width: 9, Height: 7, Crop: Center(0)}, file[:end]); err == nil {
 				t.Errorf("%s: no error for %d of %d bytes", name, end, len(file))
 				break
 			}
@@ -253,7 +255,7 @@ func TestShort(t *testing.T) {
 
 // A small file whose header claims 8192×8192 pixels is reported as truncated before memory is allocated for the
 // image.
-func TestClaims(t *testing.T) {
+func TestForgedImageSizeDoesNotAllocate(t *testing.T) {
 	for name, c := range map[string]struct{ size, claim string }{
 		"rgb.bmp":     {"\x1d\x00\x00\x00\x0b\x00", "\x00\x20\x00\x00\x00\x20"},
 		"palette.gif": {"\x1d\x00\x0b\x00", "\x00\x20\x00\x20"},
@@ -261,7 +263,7 @@ func TestClaims(t *testing.T) {
 		"rgb.tiff":    {"\x1d\x00\x00\x00\x01\x01\x03\x00\x01\x00\x00\x00\x0b\x00", "\x00\x20\x00\x00\x01\x01\x03\x00\x01\x00\x00\x00\x00\x20"},
 		"gray.pgm":    {"29 11", "8192 8192"},
 	} {
-		file := bytes.Replace(read(t, "good/"+name), []byte(c.size), []byte(c.claim), 1)
+		file := bytes.Replace(readTestdata(t, "good/"+name), []byte(c.size), []byte(c.claim), 1)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		err := Decoder{Width: 8192, Height: 8192}.Decode(make([]byte, 3*8192*8192), file, 0, 0)
@@ -274,7 +276,7 @@ func TestClaims(t *testing.T) {
 
 // solidProgressiveJPEG returns a single-color progressive JPEG file with the given number of scans. Each scan after
 // the first takes only a few bytes.
-func blank(width, height, scans int) []byte {
+func solidProgressiveJPEG(width, height, scans int) []byte {
 	file := []byte{0xff, 0xd8}
 	segment := func(marker byte, content ...byte) {
 		file = binary.BigEndian.AppendUint16(append(file, 0xff, marker), uint16(2+len(content)))
@@ -310,13 +312,13 @@ func blank(width, height, scans int) []byte {
 
 // A large progressive JPEG image with hundreds of scans is rejected before it is decoded. Small images and typical
 // scan counts are accepted.
-func TestScans(t *testing.T) { both(t, testScans) }
+func TestJPEGScanLimit(t *testing.T) { runWithAndWithoutLibraries(t, testJPEGScanLimit) }
 
-func testScans(t *testing.T) {
+func testJPEGScanLimit(t *testing.T) {
 	d := Decoder{Width: 1, Height: 1, Crop: Center(0)}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	err := d.Decode(make([]byte, 3), blank(2048, 2048, 499), 0, 0)
+	err := d.Decode(make([]byte, 3), solidProgressiveJPEG(2048, 2048, 499), 0, 0)
 	runtime.ReadMemStats(&after)
 	if err == nil || !strings.Contains(err.Error(), "too many scans (499) for a 2048×2048 image") {
 		t.Errorf("499 scans: %v", err)
@@ -325,22 +327,22 @@ func testScans(t *testing.T) {
 		t.Errorf("499 scans: %d bytes allocated", n)
 	}
 	for _, scans := range []int{1, maxTypicalScans} {
-		if err := d.Decode(make([]byte, 3), blank(2048, 1024, scans), 0, 0); err != nil {
+		if err := d.Decode(make([]byte, 3), solidProgressiveJPEG(2048, 1024, scans), 0, 0); err != nil {
 			t.Errorf("%d scans: %v", scans, err)
 		}
 	}
-	if err := d.Decode(make([]byte, 3), blank(100, 100, 499), 0, 0); err != nil {
+	if err := d.Decode(make([]byte, 3), solidProgressiveJPEG(100, 100, 499), 0, 0); err != nil {
 		t.Errorf("499 scans of a small image: %v", err)
 	}
-	if err := d.checkLimits(source{format: jpegFormat, size: image.Pt(11648, 8736), file: blank(11648, 8736, 18)}); err != nil {
+	if err := d.checkLimits(source{format: jpegFormat, size: image.Pt(11648, 8736), file: solidProgressiveJPEG(11648, 8736, 18)}); err != nil {
 		t.Errorf("a photo of 100 megapixels: %v", err)
 	}
 }
 
 // Scan markers inside a metadata segment (as in a thumbnail) or after the end of the image (as in an appended video)
 // do not count toward the JPEG scan limit.
-func TestOtherScans(t *testing.T) {
-	file := read(t, "good/q50.420.progressive.jpeg")
+func TestScanLimitIgnoresEmbeddedData(t *testing.T) {
+	file := readTestdata(t, "good/q50.420.progressive.jpeg")
 	marks := bytes.Repeat([]byte{0xff, 0xda, 0, 2}, 10_000)
 	comment := append([]byte{0xff, 0xfe, 0x9c, 0x42}, marks...) // 2+40,000 bytes
 	file = slices.Concat(file[:2], comment, file[2:], marks)
@@ -354,7 +356,7 @@ func TestOtherScans(t *testing.T) {
 
 // decodeWithGuardBytes decodes file and returns the error from Decode. It fails the test if Decode writes outside the
 // output buffer.
-func odd(t *testing.T, d Decoder, file []byte) error {
+func decodeWithGuardBytes(t *testing.T, d Decoder, file []byte) error {
 	t.Helper()
 	n := 3 * d.Width * d.Height
 	guarded := bytes.Repeat([]byte{0xa5}, n+200)
@@ -367,22 +369,24 @@ func odd(t *testing.T, d Decoder, file []byte) error {
 
 // A JPEG file with a few extra bytes before the end marker is accepted, because ImageNet contains thousands of them.
 // A file that lacks half of its image data is rejected.
-func TestWarnings(t *testing.T) { both(t, testWarnings) }
+func TestJPEGWithExtraOrMissingBytes(t *testing.T) {
+	runWithAndWithoutLibraries(t, testJPEGWithExtraOrMissingBytes)
+}
 
-func testWarnings(t *testing.T) {
-	file := read(t, "good/q50.444.jpeg")
+func testJPEGWithExtraOrMissingBytes(t *testing.T) {
+	file := readTestdata(t, "good/q50.444.jpeg")
 	d := Decoder{Width: 150, Height: 103}
 	end := len(file) - 2
-	if err := odd(t, d, slices.Concat(file[:end], []byte{0, 0, 0, 0, 0}, file[end:])); err != nil {
+	if err := decodeWithGuardBytes(t, d, slices.Concat(file[:end], []byte{0, 0, 0, 0, 0}, file[end:])); err != nil {
 		t.Errorf("5 bytes too many: %v", err)
 	}
-	if err := odd(t, d, slices.Concat(file[:end/2], file[end:])); err == nil {
+	if err := decodeWithGuardBytes(t, d, slices.Concat(file[:end/2], file[end:])); err == nil {
 		t.Error("half the image is missing: no error")
 	}
 }
 
 // The scaler matches a naive floating-point implementation of bilinear resizing, up to rounding.
-func TestScale(t *testing.T) {
+func TestScaleMatchesFloatReference(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 60 {
 		from, to := image.Pt(1+r.IntN(50), 1+r.IntN(50)), image.Pt(1+r.IntN(50), 1+r.IntN(50))
@@ -437,13 +441,13 @@ func FuzzDecode(f *testing.F) {
 		f.Fatalf("found no seed files (error: %v)", err)
 	}
 	for i, name := range names {
-		f.Add(read(f, "good/"+filepath.Base(name)), byte(20+i), byte(30-i), i%2 == 0)
+		f.Add(readTestdata(f, "good/"+filepath.Base(name)), byte(20+i), byte(30-i), i%2 == 0)
 	}
 	f.Fuzz(func(t *testing.T, file []byte, width, height byte, planar bool) {
 		d := Decoder{Width: 1 + int(width), Height: 1 + int(height), Planar: planar, MaxPixels: 1 << 20, Crop: Center(0), Upright: true}
-		_ = odd(t, d, file)
-		withoutTurbo(t)
-		_ = odd(t, d, file)
+		_ = decodeWithGuardBytes(t, d, file)
+		disableLibjpegTurbo(t)
+		_ = decodeWithGuardBytes(t, d, file)
 	})
 }
 

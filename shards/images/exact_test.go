@@ -13,7 +13,7 @@ import (
 
 // noiseImage returns the pseudorandom image that testdata/resize.py uses as input. Half of the channel values are 0
 // or 255.
-func noise(width, height int) *pixels.Image {
+func noiseImage(width, height int) *pixels.Image {
 	m := new(pixels.Image)
 	m.Reset(width, height)
 	for i := range 3 * width * height {
@@ -24,7 +24,7 @@ func noise(width, height int) *pixels.Image {
 	return m
 }
 
-func interleaved(m *pixels.Image) []byte {
+func toInterleavedRGB(m *pixels.Image) []byte {
 	rgb := make([]byte, 3*m.Width*m.Height)
 	pixels.Interleave(rgb, m, 3)
 	return rgb
@@ -41,19 +41,19 @@ type resizeCase struct {
 	CRC          uint32
 }
 
-func resizeCases(t *testing.T) (cases []resizeCase) {
-	if err := json.Unmarshal(read(t, "resize.json"), &cases); err != nil || len(cases) == 0 {
+func loadResizeCases(t *testing.T) (cases []resizeCase) {
+	if err := json.Unmarshal(readTestdata(t, "resize.json"), &cases); err != nil || len(cases) == 0 {
 		t.Fatalf("%d cases: %v", len(cases), err)
 	}
 	return cases
 }
 
 // The output of resize is bit-identical to the golden results from Pillow and torchvision.
-func TestResizeExactly(t *testing.T) {
+func TestResizeMatchesPillowAndTorchvision(t *testing.T) {
 	var c codec
 	var got pixels.Image
-	for _, want := range resizeCases(t) {
-		c.resize(&got, noise(want.Source[0], want.Source[1]), pixels.Resizing{
+	for _, want := range loadResizeCases(t) {
+		c.resize(&got, noiseImage(want.Source[0], want.Source[1]), pixels.Resizing{
 			Part:       image.Rect(want.Part[0], want.Part[1], want.Part[2], want.Part[3]),
 			Size:       image.Pt(want.Size[0], want.Size[1]),
 			Window:     image.Rect(want.Window[0], want.Window[1], want.Window[2], want.Window[3]),
@@ -62,13 +62,13 @@ func TestResizeExactly(t *testing.T) {
 			Tensor:     want.Library == "torch",
 			WidthFirst: want.Library == "pillow12",
 		})
-		if crc32.ChecksumIEEE(interleaved(&got)) != want.CRC {
+		if crc32.ChecksumIEEE(toInterleavedRGB(&got)) != want.CRC {
 			t.Errorf("wrong pixels for %+v", want)
 		}
 	}
 }
 
-func rectangleIn(r *rand.Rand, size image.Point) image.Rectangle {
+func randomRectWithin(r *rand.Rand, size image.Point) image.Rectangle {
 	x, y := r.IntN(size.X), r.IntN(size.Y)
 	return image.Rect(x, y, x+1+r.IntN(size.X-x), y+1+r.IntN(size.Y-y))
 }
@@ -78,7 +78,7 @@ func TestDecodeResized(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	var c codec
 	for _, name := range []string{"baseline/420.q90.jpeg", "good/q50.420.progressive.jpeg", "good/rgb8.png", "good/palette.gif"} {
-		s, err := openSource(read(t, name))
+		s, err := openSource(readTestdata(t, name))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -94,17 +94,17 @@ func TestDecodeResized(t *testing.T) {
 				copy(upright.Pix[4*i:][:3], stored[3*(p.Y*s.size.X+p.X):])
 			}
 			for i := range 24 {
-				to := pixels.Resizing{Part: rectangleIn(r, upright.Size()), Filter: pixels.Filter(i % 3), Mirror: i%2 == 0, Tensor: i%5 == 0}
+				to := pixels.Resizing{Part: randomRectWithin(r, upright.Size()), Filter: pixels.Filter(i % 3), Mirror: i%2 == 0, Tensor: i%5 == 0}
 				to.Size = image.Pt(1+r.IntN(40), 1+r.IntN(40))
 				if i < 2 {
 					to.Size = to.Part.Size()
 				}
-				to.Window = rectangleIn(r, to.Size)
+				to.Window = randomRectWithin(r, to.Size)
 				if err := c.decodeResized(&got, s, to); err != nil {
 					t.Fatal(err)
 				}
 				c.resize(&want, &upright, to)
-				if !bytes.Equal(interleaved(&got), interleaved(&want)) {
+				if !bytes.Equal(toInterleavedRGB(&got), toInterleavedRGB(&want)) {
 					t.Fatalf("%s with orientation %d: wrong pixels for %+v", name, s.orientation, to)
 				}
 			}
@@ -115,7 +115,7 @@ func TestDecodeResized(t *testing.T) {
 func TestResizeReusesMemory(t *testing.T) {
 	var c codec
 	var dst pixels.Image
-	src := noise(50, 40)
+	src := noiseImage(50, 40)
 	n := testing.AllocsPerRun(3, func() {
 		for i := range 6 {
 			c.resize(&dst, src, pixels.Resizing{
@@ -132,7 +132,7 @@ func TestResizeReusesMemory(t *testing.T) {
 // BenchmarkExact measures the workload of BenchmarkDecode's "training" case with resizing that is bit-identical to
 // Pillow's. It also measures the resize step alone.
 func BenchmarkExact(b *testing.B) {
-	s, err := openSource(photo(b))
+	s, err := openSource(typicalJPEG(b))
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -146,7 +146,7 @@ func BenchmarkExact(b *testing.B) {
 	var c codec
 	var m pixels.Image
 	norms := []pixels.Norm{{Std: [3]float32{0.229, 0.224, 0.225}}}
-	decoded, floats := noise(s.size.X, s.size.Y), make([]byte, 12*size.X*size.Y)
+	decoded, floats := noiseImage(s.size.X, s.size.Y), make([]byte, 12*size.X*size.Y)
 	run := func(name string, do func(pixels.Resizing)) {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()

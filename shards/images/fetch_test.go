@@ -21,14 +21,17 @@ import (
 )
 
 // countingAllocator is a batch.Allocator that counts the buffers that have not been released.
-type slabs struct{ out atomic.Int64 }
+type countingAllocator struct{ inUse atomic.Int64 }
 
-func (s *slabs) Get(n int) ([]byte, error) { s.out.Add(1); return bytes.Repeat([]byte{0xa5}, n), nil }
-func (s *slabs) Put([]byte)                { s.out.Add(-1) }
+func (s *countingAllocator) Get(n int) ([]byte, error) {
+	s.inUse.Add(1)
+	return bytes.Repeat([]byte{0xa5}, n), nil
+}
+func (s *countingAllocator) Put([]byte) { s.inUse.Add(-1) }
 
 // fetchFromFiles returns a fetch function that builds batches with text, image and label columns. The image of sample
 // i is files[i%len(files)].
-func files(alloc batch.Allocator, files ...[]byte) func(context.Context, batch.Step) (*batch.Batch, error) {
+func fetchFromFiles(alloc batch.Allocator, files ...[]byte) func(context.Context, batch.Step) (*batch.Batch, error) {
 	return func(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		fields := []batch.Field{
 			{Name: "text", Type: batch.Uint16, Shape: []int{-1, 2}},
@@ -60,7 +63,7 @@ func files(alloc batch.Allocator, files ...[]byte) func(context.Context, batch.S
 	}
 }
 
-func good(t *testing.T, name string) []byte {
+func readValidJPEG(t *testing.T, name string) []byte {
 	t.Helper()
 	file, err := os.ReadFile("testdata/good/" + name + ".jpeg")
 	if err != nil {
@@ -78,10 +81,10 @@ var plan = batch.Plan{Size: 5, Samples: func(epoch, skip int) iter.Seq[int] {
 
 // Fetch produces the same pixels as Decode and leaves the other columns unchanged. It decodes at most GOMAXPROCS
 // images concurrently, and releases all buffers.
-func TestFetch(t *testing.T) {
+func TestFetchMatchesDecode(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(3))
-	kinds := [][]byte{good(t, "q50.420"), good(t, "gray"), good(t, "rgb")}
-	in, out := &slabs{}, &slabs{}
+	kinds := [][]byte{readValidJPEG(t, "q50.420"), readValidJPEG(t, "gray"), readValidJPEG(t, "rgb")}
+	in, out := &countingAllocator{}, &countingAllocator{}
 	var now, most atomic.Int64
 	d := images.Decoder{Column: "image", Height: 30, Width: 20, Planar: true, Alloc: out}
 	d.Crop = func(epoch, sample int, from, _ image.Point) image.Rectangle {
@@ -97,7 +100,7 @@ func TestFetch(t *testing.T) {
 		return d.Crop(epoch, sample, from, to)
 	}
 	steps := 0
-	l := loader.New(plan, counting.Fetch(files(in, kinds...)), loader.Config{Workers: 6})
+	l := loader.New(plan, counting.Fetch(fetchFromFiles(in, kinds...)), loader.Config{Workers: 6})
 	for b, err := range l.Epoch(t.Context(), 4, 1) {
 		if err != nil {
 			t.Fatal(err)
@@ -122,14 +125,14 @@ func TestFetch(t *testing.T) {
 			}
 		}
 	}
-	if steps != 11 || in.out.Load() != 0 || out.out.Load() != 0 || most.Load() > 3 {
-		t.Errorf("%d steps; %d and %d slabs are left; %d images were decoded at once", steps, in.out.Load(), out.out.Load(), most.Load())
+	if steps != 11 || in.inUse.Load() != 0 || out.inUse.Load() != 0 || most.Load() > 3 {
+		t.Errorf("%d steps; %d and %d slabs are left; %d images were decoded at once", steps, in.inUse.Load(), out.inUse.Load(), most.Load())
 	}
 }
 
 // If an image cannot be decoded, the error includes the sample index, and no buffer is leaked.
-func TestFetchFails(t *testing.T) {
-	ok := good(t, "q50.420")
+func TestFetchErrorIdentifiesSample(t *testing.T) {
+	ok := readValidJPEG(t, "q50.420")
 	boom := errors.New("boom")
 	for name, c := range map[string]struct {
 		bad  []byte
@@ -137,7 +140,7 @@ func TestFetchFails(t *testing.T) {
 		want string
 	}{
 		"corrupt": {bad: ok[:500], want: "sample 7: images: "},
-		"size":    {bad: good(t, "gray"), want: "sample 7: images: image size is 150×103"},
+		"size":    {bad: readValidJPEG(t, "gray"), want: "sample 7: images: image size is 150×103"},
 		"panic": {bad: ok, want: "sample 7: panic: boom", crop: func(_, sample int, from, _ image.Point) image.Rectangle {
 			if sample == 7 {
 				panic(boom)
@@ -157,11 +160,11 @@ func TestFetchFails(t *testing.T) {
 				d.Height = 102
 				d.Crop = nil
 			}
-			in, out := &slabs{}, &slabs{}
+			in, out := &countingAllocator{}, &countingAllocator{}
 			d.Alloc = out
 			all := slices.Repeat([][]byte{ok}, 8)
 			all[7] = c.bad
-			fetch := d.Fetch(files(in, all...))
+			fetch := d.Fetch(fetchFromFiles(in, all...))
 			step := batch.Step{Samples: []int{7}}
 			for range 2*runtime.GOMAXPROCS(0) + 2 { // more calls than there are decoders
 				b, err := fetch(t.Context(), step)
@@ -170,15 +173,15 @@ func TestFetchFails(t *testing.T) {
 					t.Fatalf("fetch = %v, %v, want a SampleError containing %q", b, err, c.want)
 				}
 			}
-			if in.out.Load() != 0 || out.out.Load() != 0 {
-				t.Errorf("%d and %d slabs are left", in.out.Load(), out.out.Load())
+			if in.inUse.Load() != 0 || out.inUse.Load() != 0 {
+				t.Errorf("%d and %d slabs are left", in.inUse.Load(), out.inUse.Load())
 			}
 		})
 	}
 }
 
-func TestFetchRefuses(t *testing.T) {
-	ok := good(t, "q50.420")
+func TestFetchReportsBadColumnAndUpstreamError(t *testing.T) {
+	ok := readValidJPEG(t, "q50.420")
 	step := batch.Step{Samples: []int{1}}
 	for column, want := range map[string]string{
 		"":      `column "" not found`,
@@ -186,10 +189,10 @@ func TestFetchRefuses(t *testing.T) {
 		"label": "column label int32 does not contain image files",
 		"text":  "column text uint16[-1 2] does not contain image files",
 	} {
-		in := &slabs{}
-		_, err := images.Decoder{Column: column, Height: 103, Width: 150}.Fetch(files(in, ok))(t.Context(), step)
-		if err == nil || !strings.Contains(err.Error(), want) || in.out.Load() != 0 {
-			t.Errorf("%q: %v, want %q; %d slabs are left", column, err, want, in.out.Load())
+		in := &countingAllocator{}
+		_, err := images.Decoder{Column: column, Height: 103, Width: 150}.Fetch(fetchFromFiles(in, ok))(t.Context(), step)
+		if err == nil || !strings.Contains(err.Error(), want) || in.inUse.Load() != 0 {
+			t.Errorf("%q: %v, want %q; %d slabs are left", column, err, want, in.inUse.Load())
 		}
 	}
 	broken := errors.New("no such shard")
@@ -202,7 +205,7 @@ func TestFetchRefuses(t *testing.T) {
 // A canceled fetch returns the cancellation cause and releases its buffers, whether it was decoding or waiting for a
 // free decoder.
 func TestFetchCancelled(t *testing.T) {
-	in, out := &slabs{}, &slabs{}
+	in, out := &countingAllocator{}, &countingAllocator{}
 	ctx, cancel := context.WithCancelCause(t.Context())
 	enough := errors.New("enough")
 	d := images.Decoder{Column: "image", Height: 9, Width: 9, Alloc: out}
@@ -213,7 +216,7 @@ func TestFetchCancelled(t *testing.T) {
 		<-ctx.Done() // keep all decoders busy until cancellation
 		return image.Rectangle{Max: from}
 	}
-	fetch := d.Fetch(files(in, good(t, "q50.420")))
+	fetch := d.Fetch(fetchFromFiles(in, readValidJPEG(t, "q50.420")))
 	var wait sync.WaitGroup
 	for i := range 4 {
 		wait.Go(func() {
@@ -225,12 +228,12 @@ func TestFetchCancelled(t *testing.T) {
 		})
 	}
 	wait.Wait()
-	if in.out.Load() != 0 || out.out.Load() != 0 {
-		t.Errorf("%d and %d slabs are left", in.out.Load(), out.out.Load())
+	if in.inUse.Load() != 0 || out.inUse.Load() != 0 {
+		t.Errorf("%d and %d slabs are left", in.inUse.Load(), out.inUse.Load())
 	}
 }
 
-func TestLayout(t *testing.T) {
+func TestDecoderLayout(t *testing.T) {
 	in, err := batch.NewLayout([]batch.Field{{Name: "image", Type: batch.Uint8, Shape: []int{-1}}, {Name: "label", Type: batch.Int64}}, 64, 1<<20)
 	if err != nil {
 		t.Fatal(err)

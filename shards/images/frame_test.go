@@ -17,7 +17,7 @@ import (
 
 // When Decoder.Frame is set, the crop is chosen in an image of that size and mapped onto the actual image with
 // subpixel accuracy. The test covers every EXIF orientation, with 8-bit and 16-bit images.
-func TestFrame(t *testing.T) {
+func TestFrameCropHasSubpixelAccuracy(t *testing.T) {
 	const step, side = 10, 8 // adjacent pixel values differ by step
 	stored := image.Pt(24, 18)
 	shallow, deep := image.NewRGBA(image.Rectangle{Max: stored}), image.NewRGBA64(image.Rectangle{Max: stored})
@@ -73,24 +73,24 @@ func TestFrame(t *testing.T) {
 
 // Decoding succeeds for arbitrary values of Decoder.Frame, even if the crop maps to less than one source pixel or the
 // image is decoded at a reduced resolution.
-func TestAnyFrame(t *testing.T) {
+func TestDecodeWithRandomFrameSizes(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	random := func(_, _ int) *rand.Rand { return r }
 	for _, name := range []string{"good/q50.420.jpeg", "good/turned.png", "baseline/444.q75.jpeg"} {
-		file := read(t, name)
+		file := readTestdata(t, name)
 		for i := range 600 {
 			d := Decoder{Width: 1 + r.IntN(4), Height: 1 + r.IntN(4), Crop: Random(random), Flip: random, Upright: true}
 			d.Frame = image.Pt(1+r.IntN(3000), 1+r.IntN(3000))
 			d.Interpolation = []Interpolation{Bilinear, Bicubic, Nearest}[i%3]
-			if err := odd(t, d, file); err != nil {
+			if err := decodeWithGuardBytes(t, d, file); err != nil {
 				t.Fatalf("%s in a frame of %v: %v", name, d.Frame, err)
 			}
 		}
 	}
 }
 
-func TestFramesForOtherRows(t *testing.T) {
-	in, err := batch.From(batch.Step{Samples: []int{0}}, batch.Ragged("image", [][]byte{read(t, "good/rgb8.png")}))
+func TestFramedBatchesRejectsWrongFrameCount(t *testing.T) {
+	in, err := batch.From(batch.Step{Samples: []int{0}}, batch.Ragged("image", [][]byte{readTestdata(t, "good/rgb8.png")}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 // The SIMD grayscale conversion, run in place, produces the same values as the pure Go implementation.
-func TestGraySlowly(t *testing.T) {
+func TestGrayPixelsMatchesGeneric(t *testing.T) {
 	random := rand.NewChaCha8([32]byte{})
 	for n := range 200 {
 		line, want := make([]byte, 4*n), make([]byte, 4*n)

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/testsupport/mutate"
 )
 
-func TestLabels(t *testing.T) {
+func TestDecodeLabelMasks(t *testing.T) {
 	file := func(text string) batch.Column { return batch.Ragged("m", [][]byte{[]byte(text)}) }
 	cube := batch.Values("m", []int16{1, 2, 3, 4, 5, 6, 7, -8}, 2, 2, 2)
 	for _, c := range []struct {
@@ -37,7 +37,7 @@ func TestLabels(t *testing.T) {
 		{Decoder{}, file("P6 2 2 255 abcaaaaaaaaa"), "found color [97 98 99]"},
 	} {
 		d := c.d
-		d.Column, d.Mode, d.Height, d.Width, d.Crop = "m", Labels, 2, 1, only(image.Rect(1, 0, 2, 2))
+		d.Column, d.Mode, d.Height, d.Width, d.Crop = "m", Labels, 2, 1, fixedCrop(image.Rect(1, 0, 2, 2))
 		in, err := batch.From(batch.Step{Samples: []int{0}}, c.mask)
 		if err != nil {
 			t.Fatal(err)
@@ -55,7 +55,7 @@ func TestLabels(t *testing.T) {
 
 // With random Decoder options, decoding a valid file overwrites the whole output buffer, and decoding a corrupt file
 // either succeeds or returns an error.
-func TestAnyOptions(t *testing.T) {
+func TestDecodeWithRandomOptions(t *testing.T) {
 	names, _ := filepath.Glob("testdata/good/*")
 	r := rand.New(rand.NewPCG(5, 6))
 	random := func(_, sample int) *rand.Rand { return rand.New(rand.NewPCG(1, uint64(sample))) }
@@ -71,7 +71,7 @@ func TestAnyOptions(t *testing.T) {
 			d.Crop, d.Resize = nil, max(d.Width, d.Height)+r.IntN(9)
 		}
 		name, n := filepath.Base(names[i%len(names)]), d.Width*d.Height*d.Mode.channels()*d.valueType().Size()
-		file, zeros, ones := read(t, "good/"+name), make([]byte, n), []byte(strings.Repeat("\xff", n))
+		file, zeros, ones := readTestdata(t, "good/"+name), make([]byte, n), []byte(strings.Repeat("\xff", n))
 		for what, damaged := range mutate.Copies(file, uint64(i), 2) {
 			if err := d.Decode(make([]byte, n), damaged, 0, i); err != nil && !strings.HasPrefix(err.Error(), "images: ") {
 				t.Errorf("%s, %s: %v", name, what, err)

@@ -9,15 +9,15 @@ import (
 )
 
 // libwebp and the pure Go decoder produce the same pixels for random regions, with and without alpha.
-func TestLibwebp(t *testing.T) {
+func TestLibwebpMatchesGoDecoder(t *testing.T) {
 	if _, err := WebPLibrary(); err != nil {
 		t.Skip(err)
 	}
 	files := map[string][]byte{}
 	for _, name := range []string{"lossy.webp", "lossy.alpha.webp", "lossless.webp", "turned.webp"} {
-		files[name] = read(t, "good/"+name)
+		files[name] = readTestdata(t, "good/"+name)
 	}
-	for _, c := range pillowCases(t) {
+	for _, c := range loadPillowCases(t) {
 		if c.Native && strings.HasPrefix(c.Name, "WebP") {
 			files[c.Name] = c.File
 		}
@@ -31,11 +31,11 @@ func TestLibwebp(t *testing.T) {
 			r := rand.New(rand.NewPCG(1, 2))
 			parts := []image.Rectangle{{Max: s.size}}
 			for range min(40, s.size.X*s.size.Y) {
-				parts = append(parts, randomPart(r, s.size))
+				parts = append(parts, randomRegion(r, s.size))
 			}
 			decode := func() (all [][]byte) {
 				for i, part := range parts {
-					pix, err := partOf(new(codec), s, part, 4-i%2)
+					pix, err := decodeRegion(new(codec), s, part, 4-i%2)
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -47,7 +47,7 @@ func TestLibwebp(t *testing.T) {
 				t.Fatal("the library is not used")
 			}
 			got := decode()
-			withoutLibraries(t)
+			disableLibraries(t)
 			for i, want := range decode() {
 				if !bytes.Equal(got[i], want) {
 					t.Errorf("the part %v differs", parts[i])
@@ -58,11 +58,11 @@ func TestLibwebp(t *testing.T) {
 }
 
 // A truncated WebP file is rejected even if it contains all the data for the requested region.
-func TestShortWebP(t *testing.T) {
-	both(t, func(t *testing.T) {
-		d := Decoder{Width: 1, Height: 1, Crop: only(image.Rect(0, 0, 1, 1))}
+func TestTruncatedWebPIsRejected(t *testing.T) {
+	runWithAndWithoutLibraries(t, func(t *testing.T) {
+		d := Decoder{Width: 1, Height: 1, Crop: fixedCrop(image.Rect(0, 0, 1, 1))}
 		for _, name := range []string{"lossy.webp", "lossy.alpha.webp", "lossless.webp"} {
-			file := read(t, "good/"+name)
+			file := readTestdata(t, "good/"+name)
 			for _, n := range []int{len(file) / 2, len(file) - 20} {
 				if err := d.Decode(make([]byte, 3), file[:n], 0, 0); err == nil || !strings.Contains(err.Error(), "truncated") {
 					t.Errorf("%s with %d of %d bytes: %v", name, n, len(file), err)

@@ -13,11 +13,13 @@ import (
 
 // JPEG files with harmless irregularities are accepted, and structurally invalid files are rejected, both with and
 // without libjpeg-turbo.
-func TestOdd(t *testing.T) { both(t, testOdd) }
+func TestJPEGStructureValidation(t *testing.T) {
+	runWithAndWithoutLibraries(t, testJPEGStructureValidation)
+}
 
-func testOdd(t *testing.T) {
+func testJPEGStructureValidation(t *testing.T) {
 	const frame, huffman, scan, quantization = 0xc0, 0xc4, 0xda, 0xdb // markers
-	file, progressive := read(t, "good/q50.420.jpeg"), read(t, "good/q50.420.progressive.jpeg")
+	file, progressive := readTestdata(t, "good/q50.420.jpeg"), readTestdata(t, "good/q50.420.progressive.jpeg")
 	end := []byte{0xff, 0xd9}
 	at := func(marker byte) int { return bytes.Index(file, []byte{0xff, marker}) }
 	after := func(marker byte) int { return at(marker) + 2 + int(binary.BigEndian.Uint16(file[at(marker)+2:])) }
@@ -34,7 +36,7 @@ func testOdd(t *testing.T) {
 		"bytes after the end": slices.Concat(file, file[:50]),
 		"no JFIF header":      without(0xe0),
 	} {
-		if err := odd(t, d, file); err != nil {
+		if err := decodeWithGuardBytes(t, d, file); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -56,16 +58,16 @@ func testOdd(t *testing.T) {
 		"unknown component":          set(scan, 5, 77),
 		"unknown Huffman table":      set(scan, 6, 0x33),
 	} {
-		if odd(t, d, file) == nil {
+		if decodeWithGuardBytes(t, d, file) == nil {
 			t.Errorf("%s: no error", what)
 		}
 	}
 }
 
 // Decoding a randomly corrupted file of any format never panics or writes outside the output buffer.
-func TestMalformed(t *testing.T) { both(t, testMalformed) }
+func TestDecodeCorruptFiles(t *testing.T) { runWithAndWithoutLibraries(t, testDecodeCorruptFiles) }
 
-func testMalformed(t *testing.T) {
+func testDecodeCorruptFiles(t *testing.T) {
 	names, err := filepath.Glob("testdata/good/*.*")
 	if err != nil || len(names) < 40 {
 		t.Fatalf("found %d test images, want at least 40 (error: %v)", len(names), err)
@@ -73,8 +75,8 @@ func testMalformed(t *testing.T) {
 	d := Decoder{Width: 9, Height: 7, Crop: Center(0), MaxPixels: 1 << 20, Upright: true}
 	for _, name := range names {
 		refused := 0
-		for what, file := range mutate.Copies(read(t, "good/"+filepath.Base(name)), 1, 50) {
-			if err := odd(t, d, file); err != nil {
+		for what, file := range mutate.Copies(readTestdata(t, "good/"+filepath.Base(name)), 1, 50) {
+			if err := decodeWithGuardBytes(t, d, file); err != nil {
 				if refused++; !strings.HasPrefix(err.Error(), "images: ") {
 					t.Errorf("%s, %s: %v", name, what, err)
 				}

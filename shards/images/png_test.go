@@ -22,7 +22,7 @@ func pngChunk(kind string, data []byte) []byte {
 	return binary.BigEndian.AppendUint32(chunk, crc32.ChecksumIEEE(chunk[4:]))
 }
 
-func deflated(data []byte) []byte {
+func zlibCompress(data []byte) []byte {
 	var b bytes.Buffer
 	w, _ := zlib.NewWriterLevel(&b, zlib.HuffmanOnly)
 	w.Write(data)
@@ -31,7 +31,7 @@ func deflated(data []byte) []byte {
 }
 
 // buildPNG returns a PNG file with 8 bits per channel that contains the given chunks between IHDR and IEND.
-func pngOf(size image.Point, colorType byte, chunks ...[]byte) []byte {
+func buildPNG(size image.Point, colorType byte, chunks ...[]byte) []byte {
 	header := binary.BigEndian.AppendUint64(nil, uint64(size.X)<<32|uint64(size.Y))
 	header = append(header, 8, colorType, 0, 0, 0)
 	return slices.Concat([]byte(fastpng.Signature), pngChunk("IHDR", header), slices.Concat(chunks...), pngChunk("IEND", nil))
@@ -57,29 +57,29 @@ func randomPNG(r *rand.Rand) (file []byte, size image.Point) {
 		colors := 1 + r.IntN(256)
 		chunks = slices.Concat(pngChunk("PLTE", noise(3*colors)), pngChunk("tRNS", noise(1+r.IntN(colors))))
 	}
-	for data := range slices.Chunk(deflated(rows), 1+r.IntN(300)) {
+	for data := range slices.Chunk(zlibCompress(rows), 1+r.IntN(300)) {
 		chunks = append(chunks, pngChunk("IDAT", data)...)
 	}
-	return pngOf(size, colorType, chunks), size
+	return buildPNG(size, colorType, chunks), size
 }
 
-func randomPart(r *rand.Rand, size image.Point) image.Rectangle {
+func randomRegion(r *rand.Rand, size image.Point) image.Rectangle {
 	part := image.Rect(r.IntN(size.X), r.IntN(size.Y), r.IntN(size.X), r.IntN(size.Y))
 	part.Max = part.Max.Add(image.Pt(1, 1))
 	return part
 }
 
 // checkMatchesStdlibPNG decodes file with image/png, and checks that the result equals m within the given region.
-func samePNG(t *testing.T, m image.Image, file []byte, part image.Rectangle) {
+func checkMatchesStdlibPNG(t *testing.T, m image.Image, file []byte, region image.Rectangle) {
 	t.Helper()
 	want, err := png.Decode(bytes.NewReader(file))
 	if err != nil || want.Bounds() != m.Bounds() {
 		t.Fatalf("accepted with the size %v, but image/png differs: %v", m.Bounds(), err)
 	}
-	for y := part.Min.Y; y < part.Max.Y; y++ {
-		for x := part.Min.X; x < part.Max.X; x++ {
+	for y := region.Min.Y; y < region.Max.Y; y++ {
+		for x := region.Min.X; x < region.Max.X; x++ {
 			if got, want := color.NRGBAModel.Convert(m.At(x, y)), color.NRGBAModel.Convert(want.At(x, y)); got != want {
-				t.Fatalf("pixel (%d, %d) of %v is %v, want %v", x, y, part, got, want)
+				t.Fatalf("pixel (%d, %d) of %v is %v, want %v", x, y, region, got, want)
 			}
 		}
 	}
@@ -87,32 +87,32 @@ func samePNG(t *testing.T, m image.Image, file []byte, part image.Rectangle) {
 
 // The fast PNG decoder accepts non-interlaced 8-bit files, and produces the same pixels as image/png for random
 // regions.
-func TestFastPNG(t *testing.T) {
-	both(t, func(t *testing.T) {
+func TestFastPNGMatchesStdlib(t *testing.T) {
+	runWithAndWithoutLibraries(t, func(t *testing.T) {
 		r, c := rand.New(rand.NewPCG(1, 2)), new(codec)
 		for i := range 500 {
 			file, size := randomPNG(r)
-			part := randomPart(r, size)
+			part := randomRegion(r, size)
 			m := c.decodeFastPNG(file, part)
 			if m == nil {
 				t.Fatalf("file %d is declined", i)
 			}
-			samePNG(t, m, file, part)
+			checkMatchesStdlibPNG(t, m, file, part)
 		}
 	})
 }
 
 // A corrupt PNG file causes the same error as in image/png, even if the corruption is in rows below the requested
 // region.
-func TestDamagedPNG(t *testing.T) {
+func TestCorruptPNGErrorMatchesStdlib(t *testing.T) {
 	size, rows := image.Pt(2, 3), []byte{0, 1, 2, 4, 3, 4, 3, 5, 6}
-	stream := deflated(rows)
+	stream := zlibCompress(rows)
 	pixels := pngChunk("IDAT", stream)
-	gray := func(chunks ...[]byte) []byte { return pngOf(size, fastpng.Gray, chunks...) }
+	gray := func(chunks ...[]byte) []byte { return buildPNG(size, fastpng.Gray, chunks...) }
 	files := map[string][]byte{
-		"a row too few":      gray(pngChunk("IDAT", deflated(rows[:6]))),
-		"a bomb":             gray(pngChunk("IDAT", deflated(slices.Concat(rows, make([]byte, 1<<20))))),
-		"a bad filter":       gray(pngChunk("IDAT", deflated(slices.Concat(rows[:6], []byte{5, 0, 0})))),
+		"a row too few":      gray(pngChunk("IDAT", zlibCompress(rows[:6]))),
+		"a bomb":             gray(pngChunk("IDAT", zlibCompress(slices.Concat(rows, make([]byte, 1<<20))))),
+		"a bad filter":       gray(pngChunk("IDAT", zlibCompress(slices.Concat(rows[:6], []byte{5, 0, 0})))),
 		"a bad Adler sum":    gray(pngChunk("IDAT", slices.Concat(stream[:len(stream)-4], []byte{1, 2, 3, 4}))),
 		"no Adler sum":       gray(pngChunk("IDAT", stream[:len(stream)-4])),
 		"no pixels":          gray(),
@@ -124,14 +124,14 @@ func TestDamagedPNG(t *testing.T) {
 	for what, file := range mutate.Copies(gray(pixels), 1, 200) {
 		files[what] = file
 	}
-	both(t, func(t *testing.T) {
+	runWithAndWithoutLibraries(t, func(t *testing.T) {
 		for what, file := range files {
 			s, err := Decoder{}.open(file)
 			if err != nil {
 				continue
 			}
 			_, want := png.Decode(bytes.NewReader(file))
-			if _, err := partOf(new(codec), s, image.Rect(0, 0, 1, 1), 3); fmt.Sprint(err) != fmt.Sprint(want) {
+			if _, err := decodeRegion(new(codec), s, image.Rect(0, 0, 1, 1), 3); fmt.Sprint(err) != fmt.Sprint(want) {
 				t.Errorf("%s: got the error %v, want %v", what, err, want)
 			}
 		}
@@ -157,12 +157,12 @@ func FuzzPNG(f *testing.F) {
 			return
 		}
 		s.isPillowCompatible() // must not panic
-		part := randomPart(rand.New(rand.NewPCG(seed, 0)), s.size)
+		part := randomRegion(rand.New(rand.NewPCG(seed, 0)), s.size)
 		if m := c.decodeFastPNG(file, part); m != nil {
-			samePNG(t, m, file, part)
+			checkMatchesStdlibPNG(t, m, file, part)
 		}
 		if m := c.png.Decode(file, part, fastpng.Inflate); m != nil {
-			samePNG(t, m, file, part)
+			checkMatchesStdlibPNG(t, m, file, part)
 		}
 	})
 }

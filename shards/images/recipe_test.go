@@ -26,14 +26,14 @@ func runRecipe(r Recipe, file []byte, seed uint64) (pix []byte, result augment.R
 
 // noiseDiffersFromPyTorch reports whether op generates random noise whose low bits differ from PyTorch's on this
 // architecture.
-func hasOtherNoise(op augment.Op) bool {
+func noiseDiffersFromPyTorch(op augment.Op) bool {
 	erasing, ok := op.(augment.RandomErasing)
 	return ok && erasing.Noise && runtime.GOARCH == "arm64"
 }
 
 // Recipes produce the same pixels and consume as many random numbers as torchvision. The golden results come from
 // testdata/recipes.py.
-func TestRecipesAsTorchvision(t *testing.T) {
+func TestRecipesMatchTorchvision(t *testing.T) {
 	var golden struct {
 		Files []string
 		Cases []struct {
@@ -41,12 +41,12 @@ func TestRecipesAsTorchvision(t *testing.T) {
 			Results string
 		}
 	}
-	if err := json.Unmarshal(read(t, kerneltest.GoldenName("recipes.json")), &golden); err != nil {
+	if err := json.Unmarshal(readTestdata(t, kerneltest.GoldenName("recipes.json")), &golden); err != nil {
 		t.Fatal(err)
 	}
 	var files [][]byte
 	for _, name := range golden.Files {
-		files = append(files, read(t, name))
+		files = append(files, readTestdata(t, name))
 	}
 	for i, c := range golden.Cases {
 		var wrongSeeds []int
@@ -64,7 +64,7 @@ func TestRecipesAsTorchvision(t *testing.T) {
 				generator.Uint32()
 			}
 			got := fmt.Sprintf("%08x%04x", crc32.ChecksumIEEE(pix), generator.IntN(1<<16))
-			if slices.ContainsFunc(c.Ops, hasOtherNoise) { // only the RNG state must match
+			if slices.ContainsFunc(c.Ops, noiseDiffersFromPyTorch) { // only the RNG state must match
 				got, want = got[8:], want[8:]
 			}
 			if got != want {
@@ -87,7 +87,7 @@ func TestRecipesAsTorchvision(t *testing.T) {
 // With Strict set, a Recipe returns an error when its output might differ from torchvision's. In all other cases,
 // Strict does not change the output.
 func TestStrictRecipe(t *testing.T) {
-	file := read(t, "good/rgb8.png")
+	file := readTestdata(t, "good/rgb8.png")
 	noise := augment.List{augment.CenterCrop{Height: 3, Width: 3}, augment.ToFloats{}, augment.RandomErasing{P: new(1.0), Noise: true}}
 	// With a ratio of exactly 2, the crop height is 12.5, which is a rounding tie.
 	tie := augment.List{
@@ -117,8 +117,8 @@ func TestStrictRecipe(t *testing.T) {
 	}
 }
 
-func TestRecipeRefuses(t *testing.T) {
-	file := read(t, "good/rgb8.png") // 29×11
+func TestRecipeRejectsInvalidInput(t *testing.T) {
+	file := readTestdata(t, "good/rgb8.png") // 29×11
 	for want, r := range map[string]Recipe{
 		"operation 1 in the recipe: Normalize": {Ops: augment.List{augment.Identity{}, augment.Normalize{}}},
 		"set PadIfNeeded":                      {Ops: augment.List{augment.RandomCrop{Height: 12, Width: 4}}},
@@ -134,7 +134,7 @@ func TestRecipeRefuses(t *testing.T) {
 			t.Errorf("got error %v, want one containing %q", err, want)
 		}
 	}
-	if _, _, err := runRecipe(Recipe{OnlyRGB: true}, read(t, "good/gray8.png"), 0); err == nil || !strings.Contains(err.Error(), "not in RGB mode") {
+	if _, _, err := runRecipe(Recipe{OnlyRGB: true}, readTestdata(t, "good/gray8.png"), 0); err == nil || !strings.Contains(err.Error(), "not in RGB mode") {
 		t.Errorf("OnlyRGB and a gray file: %v", err)
 	}
 	if _, err := (Recipe{}).Run(file, 0, func(augment.Shape) []byte { return nil }); err == nil || !strings.Contains(err.Error(), "alloc returned 0 bytes") {
@@ -142,9 +142,9 @@ func TestRecipeRefuses(t *testing.T) {
 	}
 }
 
-func TestRecipeOnlyJPEG(t *testing.T) {
+func TestRecipeOnlyJPEGRejectsOtherFormats(t *testing.T) {
 	for _, name := range strings.Fields("gray.jpeg rgb.jpeg q50.420.jpeg q50.420.progressive.jpeg") {
-		file := read(t, "good/"+name)
+		file := readTestdata(t, "good/"+name)
 		want, _, plainErr := runRecipe(Recipe{}, file, 0)
 		got, _, err := runRecipe(Recipe{OnlyJPEG: true}, file, 0)
 		if plainErr != nil || err != nil || !bytes.Equal(got, want) {
@@ -152,15 +152,15 @@ func TestRecipeOnlyJPEG(t *testing.T) {
 		}
 	}
 	for _, name := range strings.Fields("cmyk.jpeg gray8.png rgb8.png lossy.webp palette.gif rgb.bmp rgb.ppm rgb.tiff") {
-		pix, _, err := runRecipe(Recipe{OnlyJPEG: true}, read(t, "good/"+name), 0)
+		pix, _, err := runRecipe(Recipe{OnlyJPEG: true}, readTestdata(t, "good/"+name), 0)
 		if pix != nil || err == nil || !strings.Contains(err.Error(), "not a grayscale or RGB JPEG image") {
 			t.Errorf("%s: %d bytes, and the error %v", name, len(pix), err)
 		}
 	}
 }
 
-func TestRecipeUpright(t *testing.T) {
-	file := read(t, "good/turned.png")
+func TestRecipeOrientationMatchesDecoder(t *testing.T) {
+	file := readTestdata(t, "good/turned.png")
 	for _, upright := range []bool{false, true} {
 		got, result, err := runRecipe(Recipe{Upright: upright}, file, 0)
 		if err != nil {
@@ -183,7 +183,7 @@ var (
 )
 
 func BenchmarkRecipe(b *testing.B) {
-	file := photo(b)
+	file := typicalJPEG(b)
 	crop := augment.List{augment.RandomResizedCrop{Height: 224, Width: 224}, augment.RandomHorizontalFlip{}}
 	floats := augment.List{augment.ToFloats{}, augment.Normalize{Mean: imageNetMean, Std: imageNetStd}}
 	for _, recipe := range []struct {

@@ -30,7 +30,7 @@ type replayCase struct {
 	}
 }
 
-func replayCases(t testing.TB) (cases []replayCase) {
+func loadReplayCases(t testing.TB) (cases []replayCase) {
 	packed, err := os.ReadFile(cmp.Or(os.Getenv("SHARDFEED_REPLAY"), "testdata/replay.jsonl.gz"))
 	if err != nil {
 		t.Fatal(err)
@@ -55,9 +55,9 @@ func replayCases(t testing.TB) (cases []replayCase) {
 // input builds the deferred.Input for this test case, with an output buffer for each expected result.
 func (c *replayCase) input(t testing.TB) deferred.Input {
 	s := deferred.Input{Width: c.Size[0], Height: c.Size[1]}
-	switch m := noise(s.Width, s.Height); {
+	switch m := noiseImage(s.Width, s.Height); {
 	case c.File != "":
-		s.Data = read(t, c.File)
+		s.Data = readTestdata(t, c.File)
 	case c.Gray:
 		s.Depth = deferred.Gray
 		s.Data = make([]byte, s.Width*s.Height)
@@ -73,10 +73,10 @@ func (c *replayCase) input(t testing.TB) deferred.Input {
 	return s
 }
 
-func TestReplayGivesPillowsPixels(t *testing.T) {
+func TestReplayMatchesPillow(t *testing.T) {
 	var replayer Replayer
 	results, doubts := 0, 0
-	for _, c := range replayCases(t) {
+	for _, c := range loadReplayCases(t) {
 		if c.File != "" && !FastBaseline() {
 			continue
 		}
@@ -102,7 +102,7 @@ func TestReplayGivesPillowsPixels(t *testing.T) {
 	}
 }
 
-func operation(op string, args ...float64) deferred.Operation {
+func newOp(op string, args ...float64) deferred.Operation {
 	return deferred.Operation{Op: op, Args: args}
 }
 
@@ -120,23 +120,23 @@ func replayPixels(t *testing.T, m *pixels.Image, size image.Point, operations ..
 // pillowFilters maps the filters that both Pillow and PyTorch support to Pillow's numeric constants.
 var pillowFilters = map[pixels.Filter]float64{pixels.Bilinear: 2, pixels.Bicubic: 3}
 
-func TestTensorResizeGivesPyTorchsPixels(t *testing.T) {
+func TestTensorResizeMatchesPyTorch(t *testing.T) {
 	crop := func(r [4]int) deferred.Operation {
-		return operation("crop", float64(r[0]), float64(r[1]), float64(r[2]), float64(r[3]))
+		return newOp("crop", float64(r[0]), float64(r[1]), float64(r[2]), float64(r[3]))
 	}
 	tested := 0
-	for _, c := range resizeCases(t) {
+	for _, c := range loadResizeCases(t) {
 		filter, ok := pillowFilters[c.Filter]
 		if !ok || c.Library != "torch" {
 			continue
 		}
 		tested++
-		operations := []deferred.Operation{crop(c.Part), operation("tensor_resize", float64(c.Size[0]), float64(c.Size[1]), filter), crop(c.Window)}
+		operations := []deferred.Operation{crop(c.Part), newOp("tensor_resize", float64(c.Size[0]), float64(c.Size[1]), filter), crop(c.Window)}
 		if c.Mirror {
-			operations = append(operations, operation("transpose", 0))
+			operations = append(operations, newOp("transpose", 0))
 		}
 		size := image.Pt(c.Window[2]-c.Window[0], c.Window[3]-c.Window[1])
-		if got := replayPixels(t, noise(c.Source[0], c.Source[1]), size, operations...); crc32.ChecksumIEEE(got) != c.CRC {
+		if got := replayPixels(t, noiseImage(c.Source[0], c.Source[1]), size, operations...); crc32.ChecksumIEEE(got) != c.CRC {
 			t.Errorf("wrong pixels for %+v", c)
 		}
 	}
@@ -146,11 +146,11 @@ func TestTensorResizeGivesPyTorchsPixels(t *testing.T) {
 }
 
 // When Pillow resizes and PyTorch resizes are chained, each step uses the rounding of the library that it emulates.
-func TestReplayMixesResizes(t *testing.T) {
+func TestReplayChainsPillowAndTensorResizes(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	var c codec
 	for range 100 {
-		source := noise(1+r.IntN(40), 1+r.IntN(40))
+		source := noiseImage(1+r.IntN(40), 1+r.IntN(40))
 		want := source
 		var operations []deferred.Operation
 		for range 3 {
@@ -163,12 +163,12 @@ func TestReplayMixesResizes(t *testing.T) {
 			if to.Tensor {
 				op = "tensor_resize"
 			}
-			operations = append(operations, operation(op, float64(size.X), float64(size.Y), pillowFilters[to.Filter]))
+			operations = append(operations, newOp(op, float64(size.X), float64(size.Y), pillowFilters[to.Filter]))
 			next := new(pixels.Image)
 			c.resize(next, want, to)
 			want = next
 		}
-		if !bytes.Equal(replayPixels(t, source, want.Size(), operations...), interleaved(want)) {
+		if !bytes.Equal(replayPixels(t, source, want.Size(), operations...), toInterleavedRGB(want)) {
 			t.Fatalf("wrong pixels of %v for %v", source.Size(), operations)
 		}
 	}
@@ -185,7 +185,7 @@ func fileInput(t testing.TB, file []byte, width, height int, operations ...defer
 	return deferred.Input{Data: file, Width: s.size.X, Height: s.size.Y, Results: []deferred.Result{result}}
 }
 
-func TestReplayKeepsTheLastFile(t *testing.T) {
+func TestReplayCachesLastDecodedFile(t *testing.T) {
 	if !FastBaseline() {
 		t.Skip("the processor has no AVX2")
 	}
@@ -202,8 +202,8 @@ func TestReplayKeepsTheLastFile(t *testing.T) {
 		{"420.q10", 0, true},
 		{"420.q90", 9, false}, // the previous file was used only once
 	} {
-		file := read(t, "baseline/"+c.name+".jpeg")
-		got, want := fileInput(t, file, 4, 4, operation("crop", c.left, 0, c.left+4, 4)), fileInput(t, file, 4, 4, operation("crop", c.left, 0, c.left+4, 4))
+		file := readTestdata(t, "baseline/"+c.name+".jpeg")
+		got, want := fileInput(t, file, 4, 4, newOp("crop", c.left, 0, c.left+4, 4)), fileInput(t, file, 4, 4, newOp("crop", c.left, 0, c.left+4, 4))
 		replayer.Replay([]deferred.Input{got}, false)
 		new(Replayer).Replay([]deferred.Input{want}, false)
 		if r := got.Results[0]; r.Refusal != nil || !bytes.Equal(r.Output, want.Results[0].Output) {
@@ -215,19 +215,19 @@ func TestReplayKeepsTheLastFile(t *testing.T) {
 	}
 }
 
-func TestReplayTellsFilesOfOneLengthApart(t *testing.T) {
+func TestReplayCacheDistinguishesEqualLengthFiles(t *testing.T) {
 	if !FastBaseline() {
 		t.Skip("the processor has no AVX2")
 	}
 	pixelsOf := func(r *Replayer, file []byte) []byte {
-		s := fileInput(t, file, 4, 4, operation("resize", 4, 4, 2))
+		s := fileInput(t, file, 4, 4, newOp("resize", 4, 4, 2))
 		r.Replay([]deferred.Input{s}, false)
 		if why := s.Results[0].Refusal; why != nil {
 			t.Fatal(why)
 		}
 		return s.Results[0].Output
 	}
-	file := read(t, "baseline/420.q90.jpeg")
+	file := readTestdata(t, "baseline/420.q90.jpeg")
 	other := bytes.Clone(file)
 	other[bytes.Index(other, []byte("\xff\xdb"))+5]-- // the first value of a quantization table
 	var replayer Replayer
@@ -241,18 +241,18 @@ func TestReplayTellsFilesOfOneLengthApart(t *testing.T) {
 	}
 }
 
-func TestReplayRefuses(t *testing.T) {
-	file := read(t, "baseline/420.q90.jpeg")
-	small := operation("resize", 4, 4, 2)
+func TestReplayRejectsInvalidInput(t *testing.T) {
+	file := readTestdata(t, "baseline/420.q90.jpeg")
+	small := newOp("resize", 4, 4, 2)
 	cut, wider := fileInput(t, file, 4, 4, small), fileInput(t, file, 4, 4, small)
 	cut.Data = file[:len(file)-40]
 	wider.Width++
 	sources := []deferred.Input{cut, wider}
 	for _, s := range []deferred.Operation{
-		operation("emboss"), operation("resize", 4, 4), operation("resize", 4, 4, 6), operation("resize", 4, 4, 2, 0, 0, 9999, 1), operation("resize", 60000, 60000, 2),
-		operation("crop", 2, 2, 2, 3), operation("crop", 0, 0, 1.5, 2), operation("point"), operation("brightness", 1e39), operation("gaussian_blur", -1, 1),
-		operation("affine", 4, 4, 1, 0, 0, 0, 1, 0, 1, 0, 0, 0),
-		operation("tensor_resize", 4, 4, 0), operation("tensor_resize", 4, 4, 4), operation("tensor_resize", 0, 4, 2), operation("tensor_resize", 4, 4, 2, 0, 0, 1, 1),
+		newOp("emboss"), newOp("resize", 4, 4), newOp("resize", 4, 4, 6), newOp("resize", 4, 4, 2, 0, 0, 9999, 1), newOp("resize", 60000, 60000, 2),
+		newOp("crop", 2, 2, 2, 3), newOp("crop", 0, 0, 1.5, 2), newOp("point"), newOp("brightness", 1e39), newOp("gaussian_blur", -1, 1),
+		newOp("affine", 4, 4, 1, 0, 0, 0, 1, 0, 1, 0, 0, 0),
+		newOp("tensor_resize", 4, 4, 0), newOp("tensor_resize", 4, 4, 4), newOp("tensor_resize", 0, 4, 2), newOp("tensor_resize", 4, 4, 2, 0, 0, 1, 1),
 	} {
 		sources = append(sources, fileInput(t, file, 4, 4, s, small))
 	}
@@ -265,9 +265,9 @@ func TestReplayRefuses(t *testing.T) {
 	}
 }
 
-func TestReplayForgetsHugeImages(t *testing.T) {
+func TestReplayReleasesLargeBuffers(t *testing.T) {
 	var replayer Replayer
-	result := deferred.Result{Operations: []deferred.Operation{operation("pad", 0, 0, 4100, 4100, 0, 0, 0), operation("crop", 0, 0, 1, 1)}, Channels: 1, Form: deferred.Image, Output: []byte{0}}
+	result := deferred.Result{Operations: []deferred.Operation{newOp("pad", 0, 0, 4100, 4100, 0, 0, 0), newOp("crop", 0, 0, 1, 1)}, Channels: 1, Form: deferred.Image, Output: []byte{0}}
 	replayer.Replay([]deferred.Input{{Data: []byte{7}, Depth: deferred.Gray, Width: 1, Height: 1, Results: []deferred.Result{result}}}, false)
 	if kept := replayer.idle[0].canvas.Capacity(); result.Output[0] != 7 || kept > 0 {
 		t.Errorf("the pixel is %d, and memory for %d pixels is left", result.Output[0], kept)
@@ -276,7 +276,7 @@ func TestReplayForgetsHugeImages(t *testing.T) {
 
 // FuzzReplay checks that Replay does not panic on arbitrary lists of operations.
 func FuzzReplay(f *testing.F) {
-	for _, c := range replayCases(f)[:40] {
+	for _, c := range loadReplayCases(f)[:40] {
 		text, _ := json.Marshal(c.Results[0].Operations)
 		f.Add(text, uint8(c.Size[0]), uint8(c.Size[1]))
 	}
@@ -287,7 +287,7 @@ func FuzzReplay(f *testing.F) {
 		if json.Unmarshal(text, &r.Operations) != nil {
 			return
 		}
-		m := noise(int(width), int(height))
+		m := noiseImage(int(width), int(height))
 		s := deferred.Input{Data: m.Pix, Depth: deferred.RGB, Width: m.Width, Height: m.Height, Results: []deferred.Result{r}}
 		replayer.Replay([]deferred.Input{s}, false)
 		// The empty output buffer must be rejected.
@@ -303,7 +303,7 @@ func FuzzReplayStrided(f *testing.F) {
 	f.Add(24, 5, 28, 9, 7, -4, 1, uint8(43))        // one mirrored channel, with gaps between rows
 	f.Add(1, 2, 0, 5, 5, 1<<62, 1, uint8(10))       // the source stride overflows
 	f.Add(136, 2, -28, 1, 3, 1, -1<<63, uint8(200)) // the target stride overflows
-	m := noise(7, 5)
+	m := noiseImage(7, 5)
 	var replayer Replayer
 	f.Fuzz(func(t *testing.T, origin, outerLength, outerSource, outerTarget, length, source, target int, size uint8) {
 		axes := []deferred.Axis{{Length: outerLength, Source: outerSource, Target: outerTarget}, {Length: length, Source: source, Target: target}}
@@ -320,7 +320,7 @@ func FuzzReplayStrided(f *testing.F) {
 
 // BenchmarkReplay measures converting a JPEG file to planar float32 with common training transforms.
 func BenchmarkReplay(b *testing.B) {
-	file := photo(b)
+	file := typicalJPEG(b)
 	whole := fileInput(b, file, 0, 0)
 	r := rand.New(rand.NewPCG(1, 2))
 	crop := Random(func(_, _ int) *rand.Rand { return r })
@@ -329,10 +329,10 @@ func BenchmarkReplay(b *testing.B) {
 	}
 	view := func(side int, more ...deferred.Operation) deferred.Result {
 		p := crop(0, 0, image.Pt(whole.Width, whole.Height), image.Pt(side, side))
-		operations := []deferred.Operation{operation("crop", float64(p.Min.X), float64(p.Min.Y), float64(p.Max.X), float64(p.Max.Y)), operation("resize", float64(side), float64(side), 3), operation("transpose", 0)}
+		operations := []deferred.Operation{newOp("crop", float64(p.Min.X), float64(p.Min.Y), float64(p.Max.X), float64(p.Max.Y)), newOp("resize", float64(side), float64(side), 3), newOp("transpose", 0)}
 		return result(side, side, append(operations, more...)...)
 	}
-	colors := []deferred.Operation{operation("brightness", 1.2), operation("contrast", 0.8), operation("color", 1.1), operation("hue", 9), operation("gaussian_blur", 1.1, 1.1)}
+	colors := []deferred.Operation{newOp("brightness", 1.2), newOp("contrast", 0.8), newOp("color", 1.1), newOp("hue", 9), newOp("gaussian_blur", 1.1, 1.1)}
 	views := []deferred.Result{view(224, colors...), view(224, colors...)}
 	for range 8 {
 		views = append(views, view(96, colors...))
@@ -354,7 +354,7 @@ func BenchmarkReplay(b *testing.B) {
 	run("crop", view(224))
 	run("two views", views[:2]...)
 	run("ten views", views...)
-	run("affine", view(224, operation("affine", 224, 224, 0.9, 0.4, -30, -0.4, 0.9, 50, 3, 124, 116, 104)))
-	run("enlarge", result(480, 480, operation("resize", 853, 640, 2), operation("transpose", 0), operation("crop", 99, 99, 579, 579)))
-	run("lanczos", result(512, 512, operation("resize", 682, 512, 1), operation("crop", 85, 0, 597, 512)))
+	run("affine", view(224, newOp("affine", 224, 224, 0.9, 0.4, -30, -0.4, 0.9, 50, 3, 124, 116, 104)))
+	run("enlarge", result(480, 480, newOp("resize", 853, 640, 2), newOp("transpose", 0), newOp("crop", 99, 99, 579, 579)))
+	run("lanczos", result(512, 512, newOp("resize", 682, 512, 1), newOp("crop", 85, 0, 597, 512)))
 }

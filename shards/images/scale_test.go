@@ -27,7 +27,7 @@ func randomAxis(r *rand.Rand, from, to int) *axis {
 
 // copyAxisToGuardedMemory returns a copy of the axis whose slices are allocated from m, so that out-of-bounds
 // accesses by a kernel are detected.
-func placeAxis(m *kerneltest.Memory, a *axis) *axis {
+func copyAxisToGuardedMemory(m *kerneltest.Memory, a *axis) *axis {
 	placed := *a
 	placed.first = kerneltest.Place(m, a.first)
 	placed.weights = kerneltest.Place(m, a.weights)
@@ -46,7 +46,7 @@ func TestScaleLineKernel(t *testing.T) {
 			line := kerneltest.HighContrastPixels(r, int(slices.Max(a.first))+a.n)
 			call := func() []byte {
 				dst := kerneltest.Place(m, make([]byte, 4*len(a.first)))
-				scaleLine(dst, kerneltest.Place(m, line), placeAxis(m, a))
+				scaleLine(dst, kerneltest.Place(m, line), copyAxisToGuardedMemory(m, a))
 				return dst
 			}
 			m.Compare(call, "%d pixels from %d", to, from)
@@ -67,7 +67,7 @@ func TestSumLinesKernel(t *testing.T) {
 				lines := kerneltest.HighContrastPixels(r, width*a.numWeights(y))
 				call := func() []byte {
 					dst := kerneltest.Place(m, make([]byte, 4*width))
-					sumLines(dst, kerneltest.Place(m, lines), placeAxis(m, a), y)
+					sumLines(dst, kerneltest.Place(m, lines), copyAxisToGuardedMemory(m, a), y)
 					return dst
 				}
 				m.Compare(call, "%d pixels with the weights %v", width, a.weights[y*a.n:][:a.n])

@@ -9,10 +9,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
-func TestStrictOrientation(t *testing.T) {
+func TestStrictModeRejectsAmbiguousOrientation(t *testing.T) {
 	const firstEntry, secondEntry = 22, 34 // offsets in the result of addEXIFOrientation
-	photo := read(t, "good/q50.420.jpeg")
-	turned := exif(photo, binary.BigEndian, 6)
+	photo := readTestdata(t, "good/q50.420.jpeg")
+	turned := addEXIFOrientation(photo, binary.BigEndian, 6)
 	with := func(at int, values ...byte) []byte {
 		file := slices.Clone(turned)
 		copy(file[at:], values)
@@ -25,7 +25,7 @@ func TestStrictOrientation(t *testing.T) {
 	}{
 		"no EXIF":             {photo, true},
 		"big-endian":          {turned, true},
-		"little-endian":       {exif(photo, binary.LittleEndian, 3), true},
+		"little-endian":       {addEXIFOrientation(photo, binary.LittleEndian, 3), true},
 		"EXIF before XMP":     {xmp(turned), true},
 		"only XMP":            {xmp(photo), false},
 		"32 bits":             {with(secondEntry+2, 0, 4), false},
@@ -49,7 +49,7 @@ func TestStrictOrientation(t *testing.T) {
 // FuzzPlainOrientation checks that parseOrientation returns the default orientation for well-formed EXIF data
 // without an orientation tag.
 func FuzzPlainOrientation(f *testing.F) {
-	f.Add(jpegEXIF(exif([]byte("\xff\xd8\xff\xda"), binary.BigEndian, 6)))
+	f.Add(jpegEXIF(addEXIFOrientation([]byte("\xff\xd8\xff\xda"), binary.BigEndian, 6)))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if has, plain := checkOrientationTag(data); plain && !has && parseOrientation(data) != 1 {
 			t.Errorf("found no orientation, and it is %d", parseOrientation(data))
@@ -59,9 +59,9 @@ func FuzzPlainOrientation(f *testing.F) {
 
 // Pillow ignores an eXIf chunk that follows the IEND chunk, but pngEXIF reads it. Strict mode must therefore report
 // that the orientation may differ from Pillow's.
-func TestStrictOrientationAfterTheEnd(t *testing.T) {
-	chunk := pngChunk("eXIf", jpegEXIF(exif(read(t, "good/q50.420.jpeg"), binary.BigEndian, 6)))
-	file := read(t, "good/rgb8.png")
+func TestStrictModeDetectsEXIFAfterIEND(t *testing.T) {
+	chunk := pngChunk("eXIf", jpegEXIF(addEXIFOrientation(readTestdata(t, "good/q50.420.jpeg"), binary.BigEndian, 6)))
+	file := readTestdata(t, "good/rgb8.png")
 	end := len(file) - len(pngChunk("IEND", nil))
 	for plain, file := range map[bool][]byte{true: slices.Concat(file[:end], chunk, file[end:]), false: slices.Concat(file, chunk)} {
 		if s, err := openSource(file); err != nil || s.orientationMatchesPillow() != plain {

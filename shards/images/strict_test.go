@@ -29,7 +29,7 @@ type pillowCase struct {
 
 // loadPillowCases reads the golden Pillow results from testdata, or from the file in SHARDFEED_PILLOW if that
 // variable is set.
-func pillowCases(tb testing.TB) (cases []pillowCase) {
+func loadPillowCases(tb testing.TB) (cases []pillowCase) {
 	tb.Helper()
 	file, err := os.ReadFile(cmp.Or(os.Getenv("SHARDFEED_PILLOW"), "testdata/"+kerneltest.GoldenName("strict.jsonl.gz")))
 	if err != nil {
@@ -50,16 +50,16 @@ func pillowCases(tb testing.TB) (cases []pillowCase) {
 }
 
 // decodeRegion decodes a region of an image, and returns its interleaved pixels with 3 or 4 channels.
-func partOf(c *codec, s source, part image.Rectangle, channels int) ([]byte, error) {
-	_, read, _, err := c.decodePixels(s, part, 1, channels == 4)
+func decodeRegion(c *codec, s source, region image.Rectangle, channels int) ([]byte, error) {
+	_, read, _, err := c.decodePixels(s, region, 1, channels == 4)
 	if err != nil {
 		return nil, err
 	}
 	var pix []byte
-	buffer := make([]byte, 4*part.Dx())
-	for y := part.Min.Y; y < part.Max.Y; y++ {
-		line := read(buffer, part.Min.X, y)
-		for x := range part.Dx() {
+	buffer := make([]byte, 4*region.Dx())
+	for y := region.Min.Y; y < region.Max.Y; y++ {
+		line := read(buffer, region.Min.X, y)
+		for x := range region.Dx() {
 			pix = append(pix, line[4*x:][:channels]...)
 		}
 	}
@@ -68,9 +68,9 @@ func partOf(c *codec, s source, part image.Rectangle, channels int) ([]byte, err
 
 // In strict mode, decoding either produces exactly the same pixels as Pillow or returns ErrNotAsPillow. A file that
 // Pillow rejects is rejected even if only one pixel is requested.
-func TestStrict(t *testing.T) {
-	cases := pillowCases(t)
-	both(t, func(t *testing.T) {
+func TestStrictModeMatchesPillow(t *testing.T) {
+	cases := loadPillowCases(t)
+	runWithAndWithoutLibraries(t, func(t *testing.T) {
 		_, noTurbo := Library()
 		_, noWebP := WebPLibrary()
 		c, accepted := new(codec), 0
@@ -83,8 +83,8 @@ func TestStrict(t *testing.T) {
 				continue
 			}
 			s.strict = true
-			_, cornerErr := partOf(c, s, image.Rect(0, 0, 1, 1), 3)
-			pix, err := partOf(c, s, image.Rectangle{Max: s.size}, 3)
+			_, cornerErr := decodeRegion(c, s, image.Rect(0, 0, 1, 1), 3)
+			pix, err := decodeRegion(c, s, image.Rectangle{Max: s.size}, 3)
 			missing := s.format == jpegFormat && noTurbo != nil || s.format == webpFormat && noWebP != nil
 			switch {
 			case cornerErr == nil && want.Error != "":
@@ -108,7 +108,7 @@ func TestStrict(t *testing.T) {
 
 func TestIsRGB(t *testing.T) {
 	compared := 0
-	for _, want := range pillowCases(t) {
+	for _, want := range loadPillowCases(t) {
 		s, err := openSource(want.File)
 		if err != nil || want.Error != "" {
 			continue
@@ -124,13 +124,13 @@ func TestIsRGB(t *testing.T) {
 
 // Strict mode rejects multi-image files, GIF files, reduced-resolution decoding and images above Pillow's size limit,
 // even though the pixels might match Pillow's.
-func TestStrictRefuses(t *testing.T) {
+func TestStrictModeRejectsUnsupportedImages(t *testing.T) {
 	refused := func(s source, reduced int) bool {
 		s.strict = true
 		_, _, _, err := new(codec).decodePixels(s, image.Rect(0, 0, 1, 1), reduced, false)
 		return errors.Is(err, ErrNotAsPillow)
 	}
-	for _, c := range pillowCases(t) {
+	for _, c := range loadPillowCases(t) {
 		if !strings.HasSuffix(c.Name, "with two images") && !strings.HasPrefix(c.Name, "GIF") {
 			continue
 		}
@@ -138,7 +138,7 @@ func TestStrictRefuses(t *testing.T) {
 			t.Errorf("%s: not refused: %v", c.Name, err)
 		}
 	}
-	s, err := openSource(read(t, "good/q50.420.jpeg"))
+	s, err := openSource(readTestdata(t, "good/q50.420.jpeg"))
 	if err != nil || !refused(s, 2) {
 		t.Error("a lower resolution is not refused:", err)
 	}

@@ -13,7 +13,7 @@ import (
 
 // exifTransposeResults lists, for each EXIF orientation, the result of Pillow's ImageOps.exif_transpose on an image
 // with the rows {0, 1, 2} and {3, 4, 5}.
-var upright = [][][]int{
+var exifTransposeResults = [][][]int{
 	1: {{0, 1, 2}, {3, 4, 5}},
 	2: {{2, 1, 0}, {5, 4, 3}},
 	3: {{5, 4, 3}, {2, 1, 0}},
@@ -24,8 +24,8 @@ var upright = [][][]int{
 	8: {{2, 5}, {1, 4}, {0, 3}},
 }
 
-func TestStored(t *testing.T) {
-	for o, rows := range upright {
+func TestOrientationMappingMatchesPillow(t *testing.T) {
+	for o, rows := range exifTransposeResults {
 		for y, row := range rows {
 			for x, want := range row {
 				if p := orientation(o).storedPoint(image.Pt(x, y), image.Pt(3, 2)); 3*p.Y+p.X != want {
@@ -37,7 +37,7 @@ func TestStored(t *testing.T) {
 }
 
 // addEXIFOrientation returns a copy of a JPEG file with an EXIF segment that specifies orientation o.
-func exif(file []byte, order binary.AppendByteOrder, o int) []byte {
+func addEXIFOrientation(file []byte, order binary.AppendByteOrder, o int) []byte {
 	tiff := order.AppendUint32([]byte("II*\x00"), 8)
 	if order.String() == "BigEndian" {
 		tiff = order.AppendUint32([]byte("MM\x00*"), 8)
@@ -53,10 +53,12 @@ func exif(file []byte, order binary.AppendByteOrder, o int) []byte {
 
 // With Upright set, a JPEG file with an EXIF orientation decodes to the same image as a file whose pixels were
 // rotated or flipped beforehand.
-func TestUpright(t *testing.T) { both(t, testUpright) }
+func TestUprightAppliesEXIFOrientation(t *testing.T) {
+	runWithAndWithoutLibraries(t, testUprightAppliesEXIFOrientation)
+}
 
-func testUpright(t *testing.T) {
-	file := read(t, "good/q50.420.jpeg")
+func testUprightAppliesEXIFOrientation(t *testing.T) {
+	file := readTestdata(t, "good/q50.420.jpeg")
 	size := image.Pt(150, 103)
 	pixels := make([]byte, 3*size.X*size.Y)
 	if err := (Decoder{Width: size.X, Height: size.Y}).Decode(pixels, file, 0, 0); err != nil {
@@ -83,7 +85,7 @@ func testUpright(t *testing.T) {
 		if o%2 == 0 {
 			order = binary.BigEndian
 		}
-		photo := exif(file, order, o)
+		photo := addEXIFOrientation(file, order, o)
 		whole := Decoder{Width: turned.Rect.Dx(), Height: turned.Rect.Dy(), Upright: true}
 		if got, err := whole.Size(photo); err != nil || got != turned.Rect.Max {
 			t.Fatalf("orientation %d: size %v, %v; want %v", o, got, err, turned.Rect.Max)
@@ -112,14 +114,14 @@ func testUpright(t *testing.T) {
 }
 
 // Upright also applies the EXIF orientation of PNG, WebP and TIFF files.
-func TestUprightFormats(t *testing.T) {
+func TestUprightSupportsNonJPEGFormats(t *testing.T) {
 	d := Decoder{Width: 11, Height: 29, Upright: true}
 	want, got := make([]byte, 3*11*29), make([]byte, 3*11*29)
-	if err := (Decoder{Width: 11, Height: 29}).Decode(want, read(t, "pillow/turned.tiff,0,0,11,29,11,29.png"), 0, 0); err != nil {
+	if err := (Decoder{Width: 11, Height: 29}).Decode(want, readTestdata(t, "pillow/turned.tiff,0,0,11,29,11,29.png"), 0, 0); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"turned.png", "turned.webp", "turned.tiff"} {
-		if err := d.Decode(got, read(t, "good/"+name), 0, 0); err != nil || !bytes.Equal(got, want) {
+		if err := d.Decode(got, readTestdata(t, "good/"+name), 0, 0); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s: %v, or other pixels than Pillow's", name, err)
 		}
 	}

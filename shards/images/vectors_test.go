@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
-func TestKernels(t *testing.T) {
+func TestKernelsReportsInstructionSet(t *testing.T) {
 	want := "scalar"
 	if runtime.GOARCH == "arm64" {
 		want = "NEON"

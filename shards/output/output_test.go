@@ -20,7 +20,7 @@ var (
 	errOtherJob = errors.New("another job")
 )
 
-const segmentsOfPart = 3
+const segmentsPerPart = 3
 
 // runPart runs one part of a two-part job, writes one row per segment, and returns the values written. It simulates a
 // crash just before segment killedAt; pass -1 to run to completion.
@@ -35,7 +35,7 @@ func runPart(t *testing.T, j Job, seed, part, killedAt int) (written []int64, co
 		return nil
 	}
 	write := func(a Attempt, recorded Part) error {
-		for segment := len(recorded.Segments); segment < segmentsOfPart && !recorded.Done; segment++ {
+		for segment := len(recorded.Segments); segment < segmentsPerPart && !recorded.Done; segment++ {
 			if segment == killedAt {
 				return errKilled
 			}
@@ -61,7 +61,7 @@ func runPart(t *testing.T, j Job, seed, part, killedAt int) (written []int64, co
 
 // Two parts of a job that ran with different plans must not be joined. If Job.Compare is not set, the mismatch can
 // only be detected when joining.
-func TestJoinRefusesPartsOfAnotherPlan(t *testing.T) {
+func TestJoinRejectsPartsWithDifferentPlans(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	j := Job{Out: filepath.Join(t.TempDir(), "out")}
 	if _, _, err := runPart(t, j, 1, 0, -1); err != nil {
@@ -74,7 +74,7 @@ func TestJoinRefusesPartsOfAnotherPlan(t *testing.T) {
 
 // A two-part job must behave the same in a directory, with or without locks, and on S3. Finished parts are not
 // rewritten, an interrupted part resumes, and a job with a different plan is rejected.
-func TestTargetsBehaveAlike(t *testing.T) {
+func TestJobResumesOnLocalDiskAndS3(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	bucket := &testserver.Bucket{}
 	testserver.StartS3(t, bucket)

@@ -15,7 +15,7 @@ import (
 
 // openSingleRowRecords splits record into one record per row, and opens a table that contains the given number of
 // copies of that sequence.
-func openRows(t *testing.T, record arrow.Record, copies int) *shards.Table {
+func openSingleRowRecords(t *testing.T, record arrow.Record, copies int) *shards.Table {
 	var rows []arrow.Record
 	for i := range record.NumRows() {
 		row := record.NewSlice(i, i+1)
@@ -30,14 +30,14 @@ func openRows(t *testing.T, record arrow.Record, copies int) *shards.Table {
 	return table
 }
 
-func TestJoinedRecordsKeepTheirRows(t *testing.T) {
-	for _, c := range columns {
-		record, _ := recordOf(t, c.typ, c.rows)
+func TestMergingRecordsPreservesValuesAndNulls(t *testing.T) {
+	for _, c := range testColumns {
+		record, _ := recordFromJSON(t, c.typ, c.rows)
 		want, err := records.ToBatch(record, shards.Options{Nulls: true})
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := openRows(t, record, 2).Read(t.Context(), batch.Step{Samples: []int{3, 1, 5}})
+		got, err := openSingleRowRecords(t, record, 2).Read(t.Context(), batch.Step{Samples: []int{3, 1, 5}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -51,10 +51,10 @@ func TestJoinedRecordsKeepTheirRows(t *testing.T) {
 	}
 }
 
-func TestSmallRecordsAreJoined(t *testing.T) {
+func TestOpenMergesSmallRecords(t *testing.T) {
 	const rows = 9000 // too many to merge into one record
-	record, _ := recordOf(t, number, `[1, 2, 3]`)
-	table := openRows(t, record, rows/3)
+	record, _ := recordFromJSON(t, number, `[1, 2, 3]`)
+	table := openSingleRowRecords(t, record, rows/3)
 	if limit := 2 * 4 * rows * record.NumCols(); table.Bytes() > limit {
 		t.Errorf("the table has %d bytes, want at most %d", table.Bytes(), limit)
 	}

@@ -21,7 +21,7 @@ import (
 var text, number = arrow.BinaryTypes.String, arrow.PrimitiveTypes.Int32
 
 // testColumns lists Arrow types to test, each with three rows of data in JSON.
-var columns = []struct {
+var testColumns = []struct {
 	typ  arrow.DataType
 	rows string
 }{
@@ -45,7 +45,7 @@ var columns = []struct {
 	{arrow.Null, `[null, null, null]`},
 }
 
-func recordOf(t *testing.T, typ arrow.DataType, rows string) (arrow.Record, memory.Allocator) {
+func recordFromJSON(t *testing.T, typ arrow.DataType, rows string) (arrow.Record, memory.Allocator) {
 	alloc := memory.NewCheckedAllocator(memory.DefaultAllocator)
 	t.Cleanup(func() { alloc.AssertSize(t, 0) })
 	values, _, err := array.FromJSON(alloc, typ, strings.NewReader(rows))
@@ -57,7 +57,7 @@ func recordOf(t *testing.T, typ arrow.DataType, rows string) (arrow.Record, memo
 }
 
 // formatBatch formats b as a string for comparison, and releases it. If err is not nil, it returns "refused".
-func describe(b *batch.Batch, err error) string {
+func formatBatch(b *batch.Batch, err error) string {
 	if err != nil {
 		return "refused"
 	}
@@ -69,9 +69,9 @@ func describe(b *batch.Batch, err error) string {
 	return all
 }
 
-func TestRecordsGiveTheBatchesOfAFile(t *testing.T) {
-	for _, c := range columns {
-		record, _ := recordOf(t, c.typ, c.rows)
+func TestRecordsAndArrowFileYieldSameBatches(t *testing.T) {
+	for _, c := range testColumns {
+		record, _ := recordFromJSON(t, c.typ, c.rows)
 		file, err := os.Create(filepath.Join(t.TempDir(), "a.arrow"))
 		check(err)
 		w, err := ipc.NewFileWriter(file, ipc.WithSchema(record.Schema()))
@@ -85,13 +85,13 @@ func TestRecordsGiveTheBatchesOfAFile(t *testing.T) {
 			opts.Cache, opts.Warn = t.TempDir(), func(string) {}
 			read := func(table *shards.Table, err error) string {
 				if err != nil {
-					return describe(nil, err)
+					return formatBatch(nil, err)
 				}
 				defer table.Close()
-				return describe(table.Read(t.Context(), batch.Step{Samples: []int{0, 1, 2}}))
+				return formatBatch(table.Read(t.Context(), batch.Step{Samples: []int{0, 1, 2}}))
 			}
 			want := read(shards.Open(file.Name(), opts))
-			table, single := read(records.Open(pieces, opts)), describe(records.ToBatch(record, opts))
+			table, single := read(records.Open(pieces, opts)), formatBatch(records.ToBatch(record, opts))
 			if table != want || single != want || opts.Nulls && opts.MaxLength == 0 && want == "refused" {
 				t.Errorf("%v: the table has\n%s, the batch\n%s, and the file\n%s", c.typ, table, single, want)
 			}
@@ -105,10 +105,10 @@ func TestRecordsGiveTheBatchesOfAFile(t *testing.T) {
 	}
 }
 
-func TestABatchComesBackFromItsRecord(t *testing.T) {
+func TestBatchToRecordRoundTrip(t *testing.T) {
 	opts := shards.Options{Nulls: true}
-	for _, c := range columns {
-		record, alloc := recordOf(t, c.typ, c.rows)
+	for _, c := range testColumns {
+		record, alloc := recordFromJSON(t, c.typ, c.rows)
 		b, err := records.ToBatch(record, opts)
 		check(err)
 		whole, err := records.FromBatch(b, alloc)
@@ -116,7 +116,7 @@ func TestABatchComesBackFromItsRecord(t *testing.T) {
 		b.Padded = 1
 		unpadded, err := records.FromBatch(b, alloc)
 		check(err)
-		if got, want := describe(records.ToBatch(whole, opts)), describe(b, nil); got != want || unpadded.NumRows() != 2 {
+		if got, want := formatBatch(records.ToBatch(whole, opts)), formatBatch(b, nil); got != want || unpadded.NumRows() != 2 {
 			t.Errorf("%v: got\n%s, want\n%s; %d rows without padding", c.typ, got, want, unpadded.NumRows())
 		}
 		whole.Release()
@@ -124,8 +124,8 @@ func TestABatchComesBackFromItsRecord(t *testing.T) {
 	}
 }
 
-func TestRecordsNeedOneSchema(t *testing.T) {
-	numbers, _ := recordOf(t, number, `[1, 2, 3]`)
+func TestOpenRejectsNilOrMismatchedRecords(t *testing.T) {
+	numbers, _ := recordFromJSON(t, number, `[1, 2, 3]`)
 	for _, bad := range [][]arrow.Record{nil, {nil}, {numbers, trees()}} {
 		if _, err := records.Open(bad, shards.Options{}); err == nil {
 			t.Errorf("%v was opened", bad)

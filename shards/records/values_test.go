@@ -34,13 +34,13 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func arrayOf(typ arrow.DataType, rows string) arrow.Array {
+func arrayFromJSON(typ arrow.DataType, rows string) arrow.Array {
 	values, _, err := array.FromJSON(memory.DefaultAllocator, typ, strings.NewReader(rows))
 	return must(values, err)
 }
 
 // recordFromArrays returns a record with the given arrays as columns, named c0, c1 and so on.
-func join(metadata map[string]string, arrays ...arrow.Array) arrow.Record {
+func recordFromArrays(metadata map[string]string, arrays ...arrow.Array) arrow.Record {
 	var fields []arrow.Field
 	for i, a := range arrays {
 		fields = append(fields, arrow.Field{Name: fmt.Sprint("c", i), Type: a.DataType(), Nullable: true})
@@ -48,7 +48,7 @@ func join(metadata map[string]string, arrays ...arrow.Array) arrow.Record {
 	return array.NewRecord(arrow.NewSchema(fields, new(arrow.MetadataFrom(metadata))), arrays, int64(arrays[0].Len()))
 }
 
-func streamOf(schema *arrow.Schema, all ...arrow.Record) []byte {
+func encodeIPCStream(schema *arrow.Schema, all ...arrow.Record) []byte {
 	var stream bytes.Buffer
 	w := ipc.NewWriter(&stream, ipc.WithSchema(schema))
 	for _, record := range all {
@@ -58,7 +58,7 @@ func streamOf(schema *arrow.Schema, all ...arrow.Record) []byte {
 	return stream.Bytes()
 }
 
-func arrowFileOf(t *testing.T, all ...arrow.Record) string {
+func writeArrowFile(t *testing.T, all ...arrow.Record) string {
 	file := must(os.Create(filepath.Join(t.TempDir(), "rows.arrow")))
 	w := must(ipc.NewFileWriter(file, ipc.WithSchema(all[0].Schema())))
 	for _, record := range all {
@@ -79,7 +79,7 @@ func readAll(t *testing.T, table *shards.Table) *batch.Batch {
 
 // readColumnAsJSON returns all rows of column c0 as a JSON array. If the column is not stored as JSON, it returns the
 // string "a tensor".
-func listsIn(t *testing.T, table *shards.Table) string {
+func readColumnAsJSON(t *testing.T, table *shards.Table) string {
 	b := readAll(t, table)
 	if b.Kinds["c0"] != "json" {
 		return "a tensor"
@@ -95,7 +95,7 @@ func listsIn(t *testing.T, table *shards.Table) string {
 	return string(must(json.Marshal(rows)))
 }
 
-func TestNullListsWithinListsStayNull(t *testing.T) {
+func TestNestedNullListsArePreserved(t *testing.T) {
 	list, pair := arrow.ListOf(number), arrow.FixedSizeListOf(2, number)
 	for _, c := range []struct {
 		typ    arrow.DataType
@@ -115,21 +115,21 @@ func TestNullListsWithinListsStayNull(t *testing.T) {
 		if c.tensor {
 			want = "a tensor"
 		}
-		whole := join(nil, arrayOf(c.typ, c.rows))
+		whole := recordFromArrays(nil, arrayFromJSON(c.typ, c.rows))
 		var rows []json.RawMessage
 		check(json.Unmarshal([]byte(c.rows), &rows))
 		var single []arrow.Record
 		for _, row := range rows {
-			single = append(single, join(nil, arrayOf(c.typ, "["+string(row)+"]")))
+			single = append(single, recordFromArrays(nil, arrayFromJSON(c.typ, "["+string(row)+"]")))
 		}
 		for _, all := range [][]arrow.Record{{whole}, single} {
 			opts := shards.Options{Nulls: true, Cache: t.TempDir(), Warn: func(message string) { t.Error(message) }}
 			for source, table := range map[string]*shards.Table{
 				"records": must(records.Open(all, opts)),
-				"file":    must(shards.Open(arrowFileOf(t, all...), opts)),
-				"stream":  must(records.OpenIPC(bytes.NewReader(streamOf(whole.Schema(), all...)), opts)),
+				"file":    must(shards.Open(writeArrowFile(t, all...), opts)),
+				"stream":  must(records.OpenIPC(bytes.NewReader(encodeIPCStream(whole.Schema(), all...)), opts)),
 			} {
-				if got := listsIn(t, table); got != want {
+				if got := readColumnAsJSON(t, table); got != want {
 					t.Errorf("%v in %d records of the %s: got %s, want %s", c.typ, len(all), source, got, want)
 				}
 			}
@@ -137,7 +137,7 @@ func TestNullListsWithinListsStayNull(t *testing.T) {
 	}
 }
 
-func TestNullListWithinAListOfParquetStaysNull(t *testing.T) {
+func TestNestedNullListInParquetIsPreserved(t *testing.T) {
 	schema := parquet.NewSchema("rows", parquet.Group{"c0": parquet.List(parquet.Optional(parquet.List(parquet.Int(32))))})
 	var file bytes.Buffer
 	w := parquet.NewWriter(&file, schema)
@@ -153,14 +153,14 @@ func TestNullListWithinAListOfParquetStaysNull(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "rows.parquet")
 	check(os.WriteFile(name, file.Bytes(), 0o600))
 	const want = `[[[5,6]],[null,[5,6]]]`
-	if got := listsIn(t, must(shards.Open(name, shards.Options{Cache: t.TempDir()}))); got != want {
+	if got := readColumnAsJSON(t, must(shards.Open(name, shards.Options{Cache: t.TempDir()}))); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
 
 // labeledImageRecord returns a record with PNG images in column c0 and class labels in column c1, in the format of
 // Hugging Face Datasets.
-func labelledImages() arrow.Record {
+func labeledImageRecord() arrow.Record {
 	files := array.NewBinaryBuilder(memory.DefaultAllocator, arrow.BinaryTypes.Binary)
 	for _, width := range []int{3, 5} {
 		gray := image.NewGray(image.Rect(0, 0, width, 4))
@@ -169,9 +169,9 @@ func labelledImages() arrow.Record {
 		check(png.Encode(&file, gray))
 		files.Append(file.Bytes())
 	}
-	images := must(array.NewStructArray([]arrow.Array{files.NewArray(), arrayOf(text, `["a.png","b.png"]`)}, []string{"bytes", "path"}))
+	images := must(array.NewStructArray([]arrow.Array{files.NewArray(), arrayFromJSON(text, `["a.png","b.png"]`)}, []string{"bytes", "path"}))
 	features := `{"info":{"features":{"c0":{"_type":"Image"},"c1":{"_type":"ClassLabel","names":["cat","dog"]}}}}`
-	return join(map[string]string{"huggingface": features}, images, arrayOf(arrow.PrimitiveTypes.Int64, `[0,1]`))
+	return recordFromArrays(map[string]string{"huggingface": features}, images, arrayFromJSON(arrow.PrimitiveTypes.Int64, `[0,1]`))
 }
 
 // firstBatch returns the first batch of a dataset, and the class names of its label columns.
@@ -188,23 +188,23 @@ func firstBatch(t *testing.T, data pipeline.Dataset, images pipeline.Images) (*b
 	return nil, nil
 }
 
-func TestOwnKeepsImagesAndClasses(t *testing.T) {
-	table := must(records.Open([]arrow.Record{labelledImages()}, shards.Options{}))
+func TestInMemoryTablePreservesImagesAndClassNames(t *testing.T) {
+	table := must(records.Open([]arrow.Record{labeledImageRecord()}, shards.Options{}))
 	defer table.Close()
-	own, file := pipeline.Own("images", table), pipeline.Files(arrowFileOf(t, labelledImages()), shards.Options{})
+	own, file := pipeline.Own("images", table), pipeline.Files(writeArrowFile(t, labeledImageRecord()), shards.Options{})
 	for _, images := range []pipeline.Images{{}, {Height: 2, Width: 2}, {Encoded: true}} {
 		for _, data := range []pipeline.Dataset{own, pipeline.Concat(own, file)} {
 			got, classes := firstBatch(t, data, images)
 			want, _ := firstBatch(t, file, images)
-			if got, want := describe(got, nil), describe(want, nil); got != want || !slices.Equal(classes["c1"], []string{"cat", "dog"}) {
+			if got, want := formatBatch(got, nil), formatBatch(want, nil); got != want || !slices.Equal(classes["c1"], []string{"cat", "dog"}) {
 				t.Errorf("%+v: got\n%s with the classes %q, want\n%s", images, got, classes, want)
 			}
 		}
 	}
 }
 
-func TestOwnRefusesOptionsThatCannotChangeItsTable(t *testing.T) {
-	record := join(nil, arrayOf(number, `[1,null]`))
+func TestPipelineRejectsOptionsThatConflictWithOpenTable(t *testing.T) {
+	record := recordFromArrays(nil, arrayFromJSON(number, `[1,null]`))
 	fill := shards.Options{Fill: map[string]float64{"c0": 7}}
 	for _, c := range []struct {
 		table, config shards.Options
@@ -227,7 +227,7 @@ func TestOwnRefusesOptionsThatCannotChangeItsTable(t *testing.T) {
 }
 
 func TestDecodedImagesAreStoredAsNumbers(t *testing.T) {
-	file := pipeline.Files(arrowFileOf(t, labelledImages()), shards.Options{})
+	file := pipeline.Files(writeArrowFile(t, labeledImageRecord()), shards.Options{})
 	for _, images := range []pipeline.Images{{}, {Type: batch.Float32}, {Height: 2, Width: 2}, {Encoded: true}} {
 		want, _ := firstBatch(t, file, images)
 		dir := filepath.Join(t.TempDir(), "shards")
@@ -255,14 +255,14 @@ func TestDecodedImagesAreStoredAsNumbers(t *testing.T) {
 	}
 }
 
-func TestPlansGiveTheBatchesOfATable(t *testing.T) {
+func TestToBatchFastPathMatchesSlowPath(t *testing.T) {
 	var all []arrow.Record
-	for _, c := range columns {
-		all = append(all, join(nil, arrayOf(c.typ, c.rows), arrayOf(number, `[4, 5, null]`)))
+	for _, c := range testColumns {
+		all = append(all, recordFromArrays(nil, arrayFromJSON(c.typ, c.rows), arrayFromJSON(number, `[4, 5, null]`)))
 	}
-	all = append(all, labelledImages(),
-		join(nil, arrayOf(arrow.PrimitiveTypes.Int64, `[16777217, null, -3]`), arrayOf(arrow.PrimitiveTypes.Float64, `[0.1, 1e300, null]`)),
-		join(nil, arrayOf(arrow.FixedSizeListOf(2, number), `[[1, 2], null, [5, null]]`), arrayOf(arrow.FixedWidthTypes.Float16, `[1.5, 2, 3]`)))
+	all = append(all, labeledImageRecord(),
+		recordFromArrays(nil, arrayFromJSON(arrow.PrimitiveTypes.Int64, `[16777217, null, -3]`), arrayFromJSON(arrow.PrimitiveTypes.Float64, `[0.1, 1e300, null]`)),
+		recordFromArrays(nil, arrayFromJSON(arrow.FixedSizeListOf(2, number), `[[1, 2], null, [5, null]]`), arrayFromJSON(arrow.FixedWidthTypes.Float16, `[1.5, 2, 3]`)))
 	matrix := map[string][]string{"m": nil}
 	for _, opts := range []shards.Options{
 		{}, {Nulls: true}, {Columns: []string{"c1"}}, {Columns: []string{"c1", "c0"}, Nulls: true},
@@ -277,7 +277,7 @@ func TestPlansGiveTheBatchesOfATable(t *testing.T) {
 			n := record.NumRows()
 			for _, rows := range [][2]int64{{0, n}, {0, 1}, {1, 2}, {0, 2}, {n - 1, n}, {1, 1}, {0, n}, {0, 1}} {
 				piece := record.NewSlice(rows[0], rows[1])
-				if got, want := describe(records.ToBatch(piece, opts)), describe(records.ReadAsTable(piece, opts)); got != want {
+				if got, want := formatBatch(records.ToBatch(piece, opts)), formatBatch(records.ReadAsTable(piece, opts)); got != want {
 					t.Errorf("%v with %+v: got\n%s, want\n%s", piece, opts, got, want)
 				}
 			}
@@ -285,10 +285,10 @@ func TestPlansGiveTheBatchesOfATable(t *testing.T) {
 	}
 }
 
-func floats(rows, columns int) arrow.Record {
+func newFloat64Record(rows, columns int) arrow.Record {
 	values := array.NewFloat64Builder(memory.DefaultAllocator)
 	values.AppendValues(make([]float64, rows), nil)
-	return join(nil, slices.Repeat([]arrow.Array{values.NewArray()}, columns)...)
+	return recordFromArrays(nil, slices.Repeat([]arrow.Array{values.NewArray()}, columns)...)
 }
 
 func bytesAllocatedBy(f func()) int {
@@ -310,15 +310,15 @@ func TestOpenCopiesRecordsOnce(t *testing.T) {
 		texts.AppendNull()
 	}
 	var sliced []arrow.Record
-	whole := floats(size/32, 4)
+	whole := newFloat64Record(size/32, 4)
 	for row := int64(0); row < whole.NumRows(); row += 8192 {
 		sliced = append(sliced, whole.NewSlice(row, row+8192))
 	}
 	for name, all := range map[string][]arrow.Record{
-		"narrow": slices.Repeat([]arrow.Record{floats(1<<15, 4)}, 64),
-		"wide":   {floats(size/8/256, 256)},
+		"narrow": slices.Repeat([]arrow.Record{newFloat64Record(1<<15, 4)}, 64),
+		"wide":   {newFloat64Record(size/8/256, 256)},
 		"sliced": sliced,
-		"text":   {join(nil, texts.NewArray())},
+		"text":   {recordFromArrays(nil, texts.NewArray())},
 	} {
 		var table *shards.Table
 		onHeap := bytesAllocatedBy(func() { table = must(records.Open(all, shards.Options{Nulls: true})) })
@@ -330,10 +330,10 @@ func TestOpenCopiesRecordsOnce(t *testing.T) {
 	}
 }
 
-func TestToBatchPlansASchemaOnce(t *testing.T) {
+func TestToBatchCachesSchemaAnalysis(t *testing.T) {
 	for _, opts := range []shards.Options{{}, {Matrices: map[string][]string{"x": nil}, Nulls: true}} {
-		must(records.ToBatch(floats(64, 300), opts)).Release()
-		record := floats(64, 300)
+		must(records.ToBatch(newFloat64Record(64, 300), opts)).Release()
+		record := newFloat64Record(64, 300)
 		planned := bytesAllocatedBy(func() { must(records.ToBatch(record, opts)).Release() })
 		unplanned := bytesAllocatedBy(func() { must(records.ReadAsTable(record, opts)).Release() })
 		if 5*planned > unplanned {
@@ -343,7 +343,7 @@ func TestToBatchPlansASchemaOnce(t *testing.T) {
 }
 
 func BenchmarkToBatch(b *testing.B) {
-	record := floats(64, 300)
+	record := newFloat64Record(64, 300)
 	for name, convert := range map[string]func(arrow.Record, shards.Options) (*batch.Batch, error){"planned": records.ToBatch, "unplanned": records.ReadAsTable} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
@@ -354,19 +354,19 @@ func BenchmarkToBatch(b *testing.B) {
 	}
 }
 
-func TestOpenIPCGivesTheRowsOfOpen(t *testing.T) {
+func TestOpenIPCReturnsSameRowsAsOpen(t *testing.T) {
 	opts := shards.Options{Nulls: true}
-	all := []arrow.Record{labelledImages()}
-	for _, c := range columns {
-		all = append(all, join(nil, arrayOf(c.typ, c.rows)))
+	all := []arrow.Record{labeledImageRecord()}
+	for _, c := range testColumns {
+		all = append(all, recordFromArrays(nil, arrayFromJSON(c.typ, c.rows)))
 	}
 	for _, record := range all {
-		in := bytes.NewBuffer(append(streamOf(record.Schema(), record, record), "next"...))
-		got := describe(readAll(t, must(records.OpenIPC(iotest.OneByteReader(in), opts))), nil)
-		if want := describe(readAll(t, must(records.Open([]arrow.Record{record, record}, opts))), nil); got != want || in.String() != "next" {
+		in := bytes.NewBuffer(append(encodeIPCStream(record.Schema(), record, record), "next"...))
+		got := formatBatch(readAll(t, must(records.OpenIPC(iotest.OneByteReader(in), opts))), nil)
+		if want := formatBatch(readAll(t, must(records.Open([]arrow.Record{record, record}, opts))), nil); got != want || in.String() != "next" {
 			t.Errorf("%v: got\n%s, want\n%s; %q is unread", record.Schema(), got, want, in)
 		}
-		empty := must(records.OpenIPC(bytes.NewReader(streamOf(record.Schema())), opts))
+		empty := must(records.OpenIPC(bytes.NewReader(encodeIPCStream(record.Schema())), opts))
 		if empty.Len() != 0 || len(empty.Columns()) == 0 {
 			t.Errorf("%v without records has %d rows and the columns %v", record.Schema(), empty.Len(), empty.Columns())
 		}
@@ -375,7 +375,7 @@ func TestOpenIPCGivesTheRowsOfOpen(t *testing.T) {
 }
 
 func TestOpenIPCFailsOnIncompleteStreams(t *testing.T) {
-	stream, failure := streamOf(trees().Schema(), trees(), trees()), errors.New("the query has failed")
+	stream, failure := encodeIPCStream(trees().Schema(), trees(), trees()), errors.New("the query has failed")
 	for n := range stream {
 		if _, err := records.OpenIPC(bytes.NewReader(stream[:n]), shards.Options{}); !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("%d of %d bytes give the error %v", n, len(stream), err)
@@ -384,7 +384,7 @@ func TestOpenIPCFailsOnIncompleteStreams(t *testing.T) {
 			t.Errorf("a failure after %d bytes gives the error %v", n, err)
 		}
 	}
-	file := must(os.ReadFile(arrowFileOf(t, trees())))
+	file := must(os.ReadFile(writeArrowFile(t, trees())))
 	if _, err := records.OpenIPC(bytes.NewReader(file), shards.Options{}); !strings.Contains(fmt.Sprint(err), "shards.Open") {
 		t.Errorf("a file gives the error %v", err)
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // leafValues lists sample values in tagged JSON. The values in each group can be widened to a common type.
-var leaves = [][]string{
+var leafValues = [][]string{
 	{`1`, `-7`, `2.5`, `9007199254740993`, `18446744073709551615`, `123456789012345678901234567890`},
 	{`true`, `false`},
 	{`""`, `"é\n"`},
@@ -31,11 +31,11 @@ var leaves = [][]string{
 
 // newValueGenerator picks a random structure, nested at most depth levels, and returns a generator of JSON values
 // with that structure. A few generated values are null or have a different structure.
-func drawShape(r *rand.Rand, depth int) func() string {
+func newValueGenerator(r *rand.Rand, depth int) func() string {
 	var usual func() string
 	switch kind := r.IntN(4); {
 	case depth > 0 && kind == 0:
-		item := drawShape(r, depth-1)
+		item := newValueGenerator(r, depth-1)
 		usual = func() string {
 			items := make([]string, r.IntN(3))
 			for i := range items {
@@ -44,9 +44,9 @@ func drawShape(r *rand.Rand, depth int) func() string {
 			return "[" + strings.Join(items, ",") + "]"
 		}
 	case depth > 0 && kind == 1:
-		usual = drawObject(r, depth-1)
+		usual = newObjectGenerator(r, depth-1)
 	default:
-		group := leaves[r.IntN(len(leaves))]
+		group := leafValues[r.IntN(len(leafValues))]
 		some := 1 + r.IntN(len(group))
 		usual = func() string { return group[r.IntN(some)] }
 	}
@@ -55,7 +55,7 @@ func drawShape(r *rand.Rand, depth int) func() string {
 		case 0, 1, 2:
 			return "null"
 		case 3:
-			return drawShape(r, depth)()
+			return newValueGenerator(r, depth)()
 		}
 		return usual()
 	}
@@ -63,8 +63,8 @@ func drawShape(r *rand.Rand, depth int) func() string {
 
 // newObjectGenerator returns a generator of random JSON objects with three keys. Occasionally, keys are omitted or
 // shuffled.
-func drawObject(r *rand.Rand, depth int) func() string {
-	shapes := []func() string{drawShape(r, depth), drawShape(r, depth), drawShape(r, depth)}
+func newObjectGenerator(r *rand.Rand, depth int) func() string {
+	shapes := []func() string{newValueGenerator(r, depth), newValueGenerator(r, depth), newValueGenerator(r, depth)}
 	return func() string {
 		var fields []string
 		for i, shape := range shapes {
@@ -87,7 +87,7 @@ func must(t *testing.T, err error) {
 }
 
 // parseRows converts tagged JSON values to rows with a single column, x. It marks the values as coming from Python.
-func rowsOf(texts []string) typed.Rows {
+func parseRows(texts []string) typed.Rows {
 	piece := typed.Values(len(texts), func(to *value.Buffer, row int) { to.ParseTagged([]byte(texts[row]), nil) })
 	piece.Origin.Facts = coltype.FromPython
 	return typed.Rows{Len: len(texts), Columns: []typed.Column{{Name: "x", Pieces: []typed.Piece{piece}}}}
@@ -96,13 +96,13 @@ func rowsOf(texts []string) typed.Rows {
 // writeTable writes JSON values to a new table, and returns its directory. Before each block, it calls next for the
 // number of rows. If isKilled is true, it saves a checkpoint after the block, simulates a crash, and restores the
 // checkpoint.
-func write(t *testing.T, texts []string, next func() (rows int, isKilled bool)) string {
+func writeTable(t *testing.T, texts []string, next func() (rows int, isKilled bool)) string {
 	dir := filepath.Join(t.TempDir(), "table")
 	var keys []coltype.Type
 	var w *typed.Writer
 	for len(texts) > 0 {
 		n, isKilled := next()
-		rows := rowsOf(texts[:min(n, len(texts))])
+		rows := parseRows(texts[:min(n, len(texts))])
 		texts = texts[rows.Len:]
 		types, err := rows.Types(0, rows.Len)
 		must(t, err)
@@ -148,7 +148,7 @@ func checkRows(t *testing.T, dir string, texts []string) {
 	if table.Len() != len(texts) {
 		t.Fatalf("got %d rows, want %d", table.Len(), len(texts))
 	}
-	given := rowsOf(texts).Columns[0]
+	given := parseRows(texts).Columns[0]
 	for row := range texts {
 		got, err := value.AppendTagged(nil, b.Column("x").Row(row).Data, nil)
 		must(t, err)
@@ -162,24 +162,24 @@ func checkRows(t *testing.T, dir string, texts []string) {
 
 // Random JSON objects must be read back unchanged, even if column types are widened or the writer is interrupted and
 // restored along the way.
-func TestObjectsComeBack(t *testing.T) {
+func TestRandomObjectsRoundTrip(t *testing.T) {
 	for seed := range uint64(60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 1))
-			draw := drawObject(r, 2)
+			draw := newObjectGenerator(r, 2)
 			texts := make([]string, 1+r.IntN(30))
 			for i := range texts {
 				texts[i] = draw()
 			}
-			checkRows(t, write(t, texts, func() (int, bool) { return len(texts), false }), texts)
-			checkRows(t, write(t, texts, func() (int, bool) { return 1 + r.IntN(6), r.IntN(4) == 0 }), texts)
+			checkRows(t, writeTable(t, texts, func() (int, bool) { return len(texts), false }), texts)
+			checkRows(t, writeTable(t, texts, func() (int, bool) { return 1 + r.IntN(6), r.IntN(4) == 0 }), texts)
 		})
 	}
 }
 
-func TestDamagedRowsAreNotRestored(t *testing.T) {
+func TestCorruptCheckpointIsNotRestored(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "table")
-	rows := rowsOf([]string{`{"a":"first"}`})
+	rows := parseRows([]string{`{"a":"first"}`})
 	keys, err := rows.Types(0, 1)
 	must(t, err)
 	w, err := typed.Create(dir, typed.Config{Keys: coltype.Fields(keys, true)})
@@ -214,13 +214,13 @@ func FuzzObjectsComeBack(f *testing.F) {
 			}
 			texts = append(texts, `{"k":`+text+`}`)
 		}
-		checkRows(t, write(t, texts, func() (int, bool) { return 1, true }), texts)
+		checkRows(t, writeTable(t, texts, func() (int, bool) { return 1, true }), texts)
 	})
 }
 
-func TestADamagedShardIsNotRestored(t *testing.T) {
+func TestCorruptShardIsNotRestored(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "table")
-	rows := rowsOf([]string{`"` + strings.Repeat("a", 1<<20) + `"`})
+	rows := parseRows([]string{`"` + strings.Repeat("a", 1<<20) + `"`})
 	keys, err := rows.Types(0, 1)
 	must(t, err)
 	w, err := typed.Create(dir, typed.Config{Keys: coltype.Fields(keys, true)})

@@ -21,15 +21,15 @@ import (
 )
 
 // testBucket is a bucket on a fake S3 server. Tests upload their output to url, which is the prefix "out".
-type store struct {
+type testBucket struct {
 	*testserver.Bucket
 	server *testserver.Server
 	url    string
 	temp   string // local directory in which upload attempts stage their shards
 }
 
-func newStore(t *testing.T) *store {
-	s := &store{Bucket: &testserver.Bucket{}, temp: t.TempDir()}
+func newTestBucket(t *testing.T) *testBucket {
+	s := &testBucket{Bucket: &testserver.Bucket{}, temp: t.TempDir()}
 	s.server = testserver.StartS3(t, s.Bucket)
 	s.url = "s3://" + s.Name + "/out"
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
@@ -39,7 +39,7 @@ func newStore(t *testing.T) *store {
 
 // proxyURL starts a proxy for the bucket and returns the output's URL on that proxy. The proxy injects fault into its
 // requests, so other clients of the bucket are unaffected.
-func (s *store) alias(t *testing.T, fault testserver.Fault) string {
+func (s *testBucket) proxyURL(t *testing.T, fault testserver.Fault) string {
 	front := &testserver.Bucket{}
 	testserver.StartS3(t, front).SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		r.URL.Path = strings.Replace(r.URL.Path, front.Name, s.Name, 1)
@@ -51,14 +51,14 @@ func (s *store) alias(t *testing.T, fault testserver.Fault) string {
 	return "s3://" + front.Name + "/out"
 }
 
-func (s *store) clear() {
+func (s *testBucket) deleteAllObjects() {
 	for _, key := range s.Keys() {
 		s.Delete(key)
 	}
 }
 
 // objects returns the contents of the bucket by key.
-func (s *store) objects() map[string]string {
+func (s *testBucket) objects() map[string]string {
 	all := map[string]string{}
 	for _, key := range s.Keys() {
 		content, _ := s.Get(key)
@@ -69,7 +69,7 @@ func (s *store) objects() map[string]string {
 
 // download copies every object in the bucket to a temporary directory, like "aws s3 sync", and returns the local path
 // of the output.
-func (s *store) download(t *testing.T) string {
+func (s *testBucket) download(t *testing.T) string {
 	dir := t.TempDir()
 	for key, content := range s.objects() {
 		name := filepath.Join(dir, key)
@@ -80,7 +80,7 @@ func (s *store) download(t *testing.T) string {
 }
 
 // rejectAsKilled simulates a killed client: its requests have no effect, and fail with a status that is not retried.
-var refuse = testserver.Status(http.StatusBadRequest, "Killed")
+var rejectAsKilled = testserver.Status(http.StatusBadRequest, "Killed")
 
 // killAt returns a fault that simulates a killed client by rejecting every request after the first n.
 func killAt(n int) testserver.Fault {
@@ -88,7 +88,7 @@ func killAt(n int) testserver.Fault {
 		if i < n {
 			return w
 		}
-		return refuse(i, w, r)
+		return rejectAsKilled(i, w, r)
 	}
 }
 
@@ -107,7 +107,7 @@ func wantError(t *testing.T, err error, text string) {
 }
 
 // newRaggedColumn returns a column with one row per value. The row for value v contains 1+v/100 copies of v.
-func column(values ...int64) batch.Column {
+func newRaggedColumn(values ...int64) batch.Column {
 	rows := make([][]int64, len(values))
 	for i, v := range values {
 		rows[i] = slices.Repeat([]int64{v}, 1+int(v/100))
@@ -116,20 +116,20 @@ func column(values ...int64) batch.Column {
 }
 
 // writeTable writes a table to path, storing each value in a separate single-row shard.
-func create(path string, values ...int64) error {
+func writeTable(path string, values ...int64) error {
 	w, err := shards.Create(path, shards.WriterConfig{RowsPerShard: 1})
 	if err != nil {
 		return err
 	}
 	defer w.Abort()
-	if err := w.Write(column(values...)); err != nil {
+	if err := w.Write(newRaggedColumn(values...)); err != nil {
 		return err
 	}
 	return w.Close()
 }
 
 // readValues opens the table at path and returns the first value in each row.
-func read(path string, opts shards.Options) (values []int64, err error) {
+func readValues(path string, opts shards.Options) (values []int64, err error) {
 	if opts.Warn == nil {
 		opts.Warn = func(string) {}
 	}
@@ -151,14 +151,14 @@ func read(path string, opts shards.Options) (values []int64, err error) {
 
 func wantRows(t *testing.T, path string, want ...int64) {
 	t.Helper()
-	got, err := read(path, shards.Options{})
+	got, err := readValues(path, shards.Options{})
 	if err != nil || !slices.Equal(got, want) {
 		t.Fatalf("%s has %v, error %v, want %v", path, got, err, want)
 	}
 }
 
 // partWriter uploads one part of a table as single-row shards. Shard i of part p contains the value base+10*p+i.
-type writer struct {
+type partWriter struct {
 	upload.Config
 	base   int64
 	shards int
@@ -167,18 +167,18 @@ type writer struct {
 
 // writeLocalTables writes a single-row table for each value that a partWriter with one of the given base values can
 // upload. It returns a map from each value to its table's directory.
-func localTables(t *testing.T, bases ...int64) map[int64]string {
+func writeLocalTables(t *testing.T, bases ...int64) map[int64]string {
 	dirs, root := map[int64]string{}, t.TempDir()
 	for _, base := range bases {
 		for _, v := range []int64{0, 1, 2, 10, 11, 12} {
 			dirs[base+v] = filepath.Join(root, fmt.Sprint(base+v))
-			check(t, create(dirs[base+v], base+v))
+			check(t, writeTable(dirs[base+v], base+v))
 		}
 	}
 	return dirs
 }
 
-func (w writer) add(a *upload.Attempt, i int) error {
+func (w partWriter) addShard(a *upload.Attempt, i int) error {
 	v := w.base + int64(10*w.Part+i)
 	dir := filepath.Join(a.Dir(), fmt.Sprint(v))
 	if err := os.CopyFS(dir, os.DirFS(w.local[v])); err != nil {
@@ -193,7 +193,7 @@ func (w writer) add(a *upload.Attempt, i int) error {
 
 // run uploads the part's remaining shards and, if all parts are done, joins them into the finished output. The join
 // also writes the notes of all shards to the file .notes.
-func (w writer) run(ctx context.Context, url string) (complete bool, err error) {
+func (w partWriter) run(ctx context.Context, url string) (complete bool, err error) {
 	a, err := upload.Begin(ctx, url, w.Config)
 	if err != nil {
 		return false, err
@@ -203,7 +203,7 @@ func (w writer) run(ctx context.Context, url string) (complete bool, err error) 
 		Finished: a.Finished,
 		Work: func() error {
 			for i := len(a.Part().Shards); i < w.shards; i++ {
-				if err := w.add(a, i); err != nil {
+				if err := w.addShard(a, i); err != nil {
 					return err
 				}
 			}
@@ -228,7 +228,7 @@ func (w writer) run(ctx context.Context, url string) (complete bool, err error) 
 }
 
 // manifestShardKeys returns the object keys of the shards listed in dir's index.json.
-func listedKeys(t *testing.T, objects map[string]string, dir string) (keys []string) {
+func manifestShardKeys(t *testing.T, objects map[string]string, dir string) (keys []string) {
 	t.Helper()
 	index, err := manifest.Parse(dir, []byte(objects[dir+"index.json"]))
 	check(t, err)

@@ -28,22 +28,22 @@ var seeds = flag.Int("seeds", 25, "number of runs of TestRandomAttempts, with SH
 
 // A Writer is killed at each of its requests in turn. Readers must see either all rows or none, and a new Writer must
 // succeed unless the table was already finished.
-func TestKillAtEveryRequest(t *testing.T) {
-	s := newStore(t)
+func TestKilledWriterLeavesNoPartialTable(t *testing.T) {
+	s := newTestBucket(t)
 	for n := 0; ; n++ {
-		s.clear()
+		s.deleteAllObjects()
 		s.server.SetFault(killAt(n))
-		killed := create(s.url, 100, 101)
+		killed := writeTable(s.url, 100, 101)
 		s.server.SetFault(nil)
 		_, finished := s.Get("out/index.json")
 		for _, path := range []string{s.url, s.url + "/*.arrow"} {
 			if finished {
 				wantRows(t, path, 100, 101)
-			} else if rows, err := read(path, shards.Options{}); err == nil {
+			} else if rows, err := readValues(path, shards.Options{}); err == nil {
 				t.Fatalf("request %d: %s has the rows %v", n, path, rows)
 			}
 		}
-		err := create(s.url, 200)
+		err := writeTable(s.url, 200)
 		want := 2
 		if finished && !errors.Is(err, fs.ErrExist) || !finished && err != nil {
 			t.Fatalf("request %d: finished is %t, and the next Writer has the error %v", n, finished, err)
@@ -52,7 +52,7 @@ func TestKillAtEveryRequest(t *testing.T) {
 			wantRows(t, s.url, 200)
 			want = 1
 		}
-		checkTable(t, s.objects(), "out/")
+		checkLengthsMatchShards(t, s.objects(), "out/")
 		if keys := s.Keys(); len(keys) != want+2 {
 			t.Fatalf("request %d: the bucket contains %q, want %d objects", n, keys, want+2)
 		}
@@ -63,7 +63,7 @@ func TestKillAtEveryRequest(t *testing.T) {
 }
 
 // checkLengthsMatchShards checks that the .lengths file in dir has the same shard checksums as index.json.
-func checkTable(t *testing.T, objects map[string]string, dir string) {
+func checkLengthsMatchShards(t *testing.T, objects map[string]string, dir string) {
 	t.Helper()
 	var index struct{ Shards []struct{ CRC32C string } }
 	check(t, json.Unmarshal([]byte(objects[dir+"index.json"]), &index))
@@ -78,7 +78,7 @@ func checkTable(t *testing.T, objects map[string]string, dir string) {
 
 // requestScheduler interleaves concurrent clients (actors). It lets one actor at a time make requests, and switches
 // actors after a random number of requests.
-type baton struct {
+type requestScheduler struct {
 	mu      sync.Mutex
 	changed *sync.Cond
 	random  *rand.Rand
@@ -86,7 +86,7 @@ type baton struct {
 }
 
 // runInTurn waits for the actor's turn and then calls f. It does nothing if the actor has already finished.
-func (b *baton) do(actor int, f func()) {
+func (b *requestScheduler) runInTurn(actor int, f func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for slices.Index(b.running, actor) > 0 {
@@ -103,7 +103,7 @@ func (b *baton) do(actor int, f func()) {
 	}
 }
 
-func (b *baton) leave(actor int) {
+func (b *requestScheduler) removeActor(actor int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.running = slices.DeleteFunc(b.running, func(a int) bool { return a == actor })
@@ -111,8 +111,8 @@ func (b *baton) leave(actor int) {
 }
 
 // uploadRound holds the schedule and the injected faults for one set of concurrent upload attempts.
-type round struct {
-	baton
+type uploadRound struct {
+	requestScheduler
 	killAt   map[int]int // number of requests that each actor can still make before it is killed
 	loseAt   int         // sequence number of the request whose response is dropped
 	requests int
@@ -121,13 +121,13 @@ type round struct {
 
 // serve handles a request when it is the actor's turn. It rejects the request if the actor has been killed, and drops
 // the response to request number r.loseAt.
-func (r *round) serve(s *store, actor int, w http.ResponseWriter, request *http.Request) {
+func (r *uploadRound) serve(s *testBucket, actor int, w http.ResponseWriter, request *http.Request) {
 	answer, lost := httptest.NewRecorder(), false
-	r.do(actor, func() {
+	r.runInTurn(actor, func() {
 		r.requests++
 		r.killAt[actor]--
 		if r.killAt[actor] < 0 {
-			refuse(0, answer, request)
+			rejectAsKilled(0, answer, request)
 			return
 		}
 		s.ServeHTTP(answer, request)
@@ -147,13 +147,13 @@ func (r *round) serve(s *store, actor int, w http.ResponseWriter, request *http.
 // change, and unrelated objects must survive.
 func TestRandomAttempts(t *testing.T) {
 	const actors, perPart = 4, 2
-	s := newStore(t)
-	local := localTables(t, 100, 200)
-	var current *round
+	s := newTestBucket(t)
+	local := writeLocalTables(t, 100, 200)
+	var current *uploadRound
 	var mu sync.Mutex
 	var urls []string
 	for actor := range actors {
-		urls = append(urls, s.alias(t, func(_ int, w http.ResponseWriter, request *http.Request) http.ResponseWriter {
+		urls = append(urls, s.proxyURL(t, func(_ int, w http.ResponseWriter, request *http.Request) http.ResponseWriter {
 			mu.Lock()
 			r := current
 			mu.Unlock()
@@ -163,7 +163,7 @@ func TestRandomAttempts(t *testing.T) {
 	}
 	for seed := range long.PickNightly(t, *seeds, 1+*seeds/4) {
 		random := rand.New(rand.NewPCG(uint64(seed), 0))
-		s.clear()
+		s.deleteAllObjects()
 		s.PageSize = []int{3, 1000, 1000}[random.IntN(3)]
 		others := []string{"out2/index.json", "out.txt", "out/"}
 		for _, key := range others {
@@ -179,13 +179,13 @@ func TestRandomAttempts(t *testing.T) {
 		resumes := random.IntN(3) == 0
 
 		final := map[string]string{}
-		r := &round{killAt: map[int]int{}, loseAt: random.IntN(600)}
+		r := &uploadRound{killAt: map[int]int{}, loseAt: random.IntN(600)}
 		r.changed, r.random = sync.NewCond(&r.mu), random
 		r.observe = func() {
 			objects := s.objects()
 			for _, dir := range dirs {
 				if _, ok := objects[dir+"index.json"]; ok && final[dir+"index.json"] == "" {
-					for _, key := range append(listedKeys(t, objects, dir), dir+"index.json") {
+					for _, key := range append(manifestShardKeys(t, objects, dir), dir+"index.json") {
 						final[key] = objects[key]
 					}
 				}
@@ -196,9 +196,9 @@ func TestRandomAttempts(t *testing.T) {
 				}
 			}
 		}
-		var writers []writer
+		var writers []partWriter
 		for actor := range actors {
-			w := writer{Config: cfg, base: 100, shards: perPart, local: local}
+			w := partWriter{Config: cfg, base: 100, shards: perPart, local: local}
 			w.Part, w.Resume = actor%cfg.Parts, resumes && random.IntN(2) == 0
 			w.Temporary = cfg.Parts == 1 && !w.Resume && random.IntN(3) == 0
 			if !resumes {
@@ -215,7 +215,7 @@ func TestRandomAttempts(t *testing.T) {
 		errs := make([]error, actors)
 		for actor, w := range writers {
 			group.Go(func() {
-				defer r.leave(actor)
+				defer r.removeActor(actor)
 				_, errs[actor] = w.run(t.Context(), urls[actor])
 			})
 		}
@@ -232,12 +232,12 @@ func TestRandomAttempts(t *testing.T) {
 		if !finished && !killed {
 			t.Errorf("seed %d: no attempt has finished: %v", seed, errs)
 		}
-		if rows, err := read(s.url, shards.Options{Split: "*"}); !finished && err == nil {
+		if rows, err := readValues(s.url, shards.Options{Split: "*"}); !finished && err == nil {
 			t.Errorf("seed %d: an unfinished output has the rows %v", seed, rows)
 		}
 
 		for part := range cfg.Parts {
-			w := writer{Config: cfg, base: 100, shards: perPart, local: local}
+			w := partWriter{Config: cfg, base: 100, shards: perPart, local: local}
 			w.Part, w.Resume = part, resumes
 			if _, err := w.run(t.Context(), s.url); err != nil {
 				t.Fatalf("seed %d: the last run of part %d: %v", seed, part, err)
@@ -252,9 +252,9 @@ func TestRandomAttempts(t *testing.T) {
 		}
 		keep := append(others, "out/.notes")
 		for d, dir := range dirs {
-			checkTable(t, objects, dir)
+			checkLengthsMatchShards(t, objects, dir)
 			keep = append(keep, dir+"index.json", dir+".lengths")
-			for k, key := range listedKeys(t, objects, dir) {
+			for k, key := range manifestShardKeys(t, objects, dir) {
 				i := k*len(dirs) + d
 				want := notes[i-i%perPart]/100*100 + int64(i/perPart*10+i%perPart)
 				content, err := os.ReadFile(filepath.Join(local[want], "part-00000.arrow"))

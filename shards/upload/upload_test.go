@@ -20,26 +20,26 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-func TestVersityGW(t *testing.T) { testEmulator(t, testserver.StartVersityGW(t)) }
-func TestGCS(t *testing.T)       { testEmulator(t, testserver.StartGCS(t)) }
+func TestUploadToVersityGW(t *testing.T)   { testUploadToEmulator(t, testserver.StartVersityGW(t)) }
+func TestUploadToGCSEmulator(t *testing.T) { testUploadToEmulator(t, testserver.StartGCS(t)) }
 
-func testEmulator(t *testing.T, bucket string) {
+func testUploadToEmulator(t *testing.T, bucket string) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	url := bucket + "/a b%20#+&é/out"
-	w := writer{Config: upload.Config{Parts: 2}, base: 100, shards: 2, local: localTables(t, 100)}
+	w := partWriter{Config: upload.Config{Parts: 2}, base: 100, shards: 2, local: writeLocalTables(t, 100)}
 	for _, part := range []int{1, 1, 0, 1} {
 		w.Part = part
 		_, err := w.run(t.Context(), url)
 		check(t, err)
 	}
 	wantRows(t, url, 100, 101, 110, 111)
-	if err := create(url, 1); !errors.Is(err, fs.ErrExist) {
+	if err := writeTable(url, 1); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("writing a second table: got %v, want fs.ErrExist", err)
 	}
 }
 
-func TestPlaces(t *testing.T) {
-	s := newStore(t)
+func TestCreateValidatesDestination(t *testing.T) {
+	s := newTestBucket(t)
 	bucket := "s3://" + s.Name
 	for _, c := range []struct{ object, url, want string }{
 		{"", bucket, ""},
@@ -67,7 +67,7 @@ func TestPlaces(t *testing.T) {
 		{"", "s3:/" + s.Name, "missing a slash"},
 		{"", "hf://datasets/a/b", "s3://, gs:// or az://"},
 	} {
-		s.clear()
+		s.deleteAllObjects()
 		if c.object != "" {
 			s.Put(c.object, nil)
 		}
@@ -75,7 +75,7 @@ func TestPlaces(t *testing.T) {
 		w, err := shards.Create(c.url, shards.WriterConfig{})
 		if c.want == "" {
 			check(t, err)
-			check(t, errors.Join(w.Write(column(7)), w.Close(), w.Close(), w.Abort()))
+			check(t, errors.Join(w.Write(newRaggedColumn(7)), w.Close(), w.Close(), w.Abort()))
 			wantRows(t, c.url, 7)
 			continue
 		}
@@ -86,31 +86,31 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
-func TestEmptyTable(t *testing.T) {
-	s := newStore(t)
-	check(t, create(s.url))
+func TestUploadEmptyTable(t *testing.T) {
+	s := newTestBucket(t)
+	check(t, writeTable(s.url))
 	wantRows(t, s.download(t))
 }
 
-func TestReadOnlyAndFull(t *testing.T) {
-	s := newStore(t)
+func TestUploadToReadOnlyOrFullBucketFails(t *testing.T) {
+	s := newTestBucket(t)
 	s.SetReadOnly(true)
 	if _, err := upload.Check(t.Context(), s.url, upload.Config{}); !errors.Is(err, fs.ErrPermission) {
 		t.Errorf("Check on a read-only bucket = %v, want fs.ErrPermission", err)
 	}
 	s.SetReadOnly(false)
 	s.SetCapacity(2000)
-	wantError(t, create(s.url, 1, 2, 3, 4, 5, 6), "cannot write "+s.url)
+	wantError(t, writeTable(s.url, 1, 2, 3, 4, 5, 6), "cannot write "+s.url)
 	if keys := s.Keys(); len(keys) > 0 {
 		t.Errorf("unexpected bucket contents after cleanup: %q", keys)
 	}
 	s.SetCapacity(0)
-	check(t, create(s.url, 1, 2))
+	check(t, writeTable(s.url, 1, 2))
 }
 
 // During an upload, the local disk holds only the shard being uploaded and the shard being written.
-func TestDiskIsBounded(t *testing.T) {
-	s := newStore(t)
+func TestLocalDiskUsageIsBounded(t *testing.T) {
+	s := newTestBucket(t)
 	s.server.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 		if !strings.HasSuffix(r.URL.Path, ".arrow") {
 			return
@@ -120,23 +120,23 @@ func TestDiskIsBounded(t *testing.T) {
 			t.Errorf("local shard files = %q, want 1 to 3 files", files)
 		}
 	}))
-	check(t, create(s.url, 1, 2, 3, 4, 5, 6, 7, 8))
+	check(t, writeTable(s.url, 1, 2, 3, 4, 5, 6, 7, 8))
 	if left, _ := os.ReadDir(s.temp); len(left) > 0 {
 		t.Errorf("temporary files were not removed: %v", left)
 	}
 }
 
-func TestObjectsThatAppearMeanwhile(t *testing.T) {
-	s := newStore(t)
+func TestObjectsAddedDuringUploadArePreserved(t *testing.T) {
+	s := newTestBucket(t)
 	for name, fails := range map[string]bool{
 		"notes.txt": false, "part-00000.arrow": false, "part-00000-000000-aaaaaaaaaaaaaaaa.arrow": false,
 		".upload/mine": false, "index.json": true, ".lengths": true,
 	} {
 		for _, abort := range []bool{false, true} {
-			s.clear()
+			s.deleteAllObjects()
 			w, err := shards.Create(s.url, shards.WriterConfig{RowsPerShard: 1})
 			check(t, err)
-			check(t, w.Write(column(1, 2)))
+			check(t, w.Write(newRaggedColumn(1, 2)))
 			s.Put("out/"+name, []byte("mine"))
 			switch {
 			case abort:
@@ -155,9 +155,9 @@ func TestObjectsThatAppearMeanwhile(t *testing.T) {
 	}
 }
 
-func TestResumeAndPlans(t *testing.T) {
-	s := newStore(t)
-	w := writer{Config: upload.Config{Parts: 2, Plan: json.RawMessage(`{"a": "<"}`), Resume: true}, base: 100, shards: 3, local: localTables(t, 100)}
+func TestUploadResumesOnlyWithSameSettings(t *testing.T) {
+	s := newTestBucket(t)
+	w := partWriter{Config: upload.Config{Parts: 2, Plan: json.RawMessage(`{"a": "<"}`), Resume: true}, base: 100, shards: 3, local: writeLocalTables(t, 100)}
 	begin := func(change func(*upload.Config)) (*upload.Attempt, error) {
 		cfg := w.Config
 		change(&cfg)
@@ -168,7 +168,7 @@ func TestResumeAndPlans(t *testing.T) {
 	wantError(t, err, "no upload in progress")
 	for _, end := range []func(*upload.Attempt) error{
 		(*upload.Attempt).Close,
-		func(a *upload.Attempt) error { return errors.Join(w.add(a, 0), a.Abort()) },
+		func(a *upload.Attempt) error { return errors.Join(w.addShard(a, 0), a.Abort()) },
 	} {
 		a, err := begin(same)
 		check(t, err)
@@ -182,13 +182,13 @@ func TestResumeAndPlans(t *testing.T) {
 	w.Announced = true
 	a, err := begin(same)
 	check(t, err)
-	check(t, errors.Join(w.add(a, 0), w.add(a, 1), a.Close()))
+	check(t, errors.Join(w.addShard(a, 0), w.addShard(a, 1), a.Close()))
 	before := s.objects()
 	_, err = begin(func(c *upload.Config) { c.Plan = nil })
 	wantError(t, err, "with different settings")
 	_, err = begin(func(c *upload.Config) { c.Parts = 3 })
 	wantError(t, err, "the number of parts was 2")
-	wantError(t, create(s.url, 1), "the number of parts was 2")
+	wantError(t, writeTable(s.url, 1), "the number of parts was 2")
 	if !maps.Equal(s.objects(), before) {
 		t.Errorf("refused attempts have changed the objects to %q", s.Keys())
 	}
@@ -212,7 +212,7 @@ func TestResumeAndPlans(t *testing.T) {
 	check(t, err)
 	check(t, a.Rewrite(&parts[0].Shards[1], func(from, to string) error {
 		wantRows(t, from, 101)
-		return create(to, 501)
+		return writeTable(to, 501)
 	}))
 	check(t, errors.Join(a.Join(parts, nil), a.Clean(), upload.Discard(t.Context(), s.url)))
 	wantRows(t, s.url, 100, 501, 102)
@@ -223,13 +223,13 @@ func TestResumeAndPlans(t *testing.T) {
 
 // Discard deletes only the upload's objects. An attempt that is still running then fails with ErrOvertaken, and none
 // of its shards appear in the next upload.
-func TestDiscard(t *testing.T) {
-	s := newStore(t)
-	w := writer{base: 100, shards: 3, local: localTables(t, 100, 200)}
+func TestDiscardInvalidatesRunningAttempt(t *testing.T) {
+	s := newTestBucket(t)
+	w := partWriter{base: 100, shards: 3, local: writeLocalTables(t, 100, 200)}
 	stale, err := upload.Begin(t.Context(), s.url, w.Config)
 	check(t, err)
 	defer stale.Close()
-	check(t, w.add(stale, 0))
+	check(t, w.addShard(stale, 0))
 	_, err = stale.Parts() // waits for the background upload
 	check(t, err)
 	s.Put("out/mine", nil)
@@ -237,8 +237,8 @@ func TestDiscard(t *testing.T) {
 	if keys := s.Keys(); !slices.Equal(keys, []string{"out/mine"}) {
 		t.Errorf("unexpected bucket contents after cleanup: %q", keys)
 	}
-	s.clear()
-	if err := errors.Join(w.add(stale, 1), stale.Done(nil), stale.Close()); !errors.Is(err, upload.ErrOvertaken) {
+	s.deleteAllObjects()
+	if err := errors.Join(w.addShard(stale, 1), stale.Done(nil), stale.Close()); !errors.Is(err, upload.ErrOvertaken) {
 		t.Errorf("stale attempt: got %v, want ErrOvertaken", err)
 	}
 	w.base = 200
@@ -247,9 +247,9 @@ func TestDiscard(t *testing.T) {
 	wantRows(t, s.url, 200, 201, 202)
 }
 
-func TestMistypedPrefix(t *testing.T) {
-	s := newStore(t)
-	check(t, create(s.url, 1))
+func TestOpenExplainsMistypedURL(t *testing.T) {
+	s := newTestBucket(t)
+	check(t, writeTable(s.url, 1))
 	start := s.url[:len(s.url)-1]
 	_, err := shards.Open(start, shards.Options{})
 	wantError(t, err, start+": no files found: file does not exist; check the spelling of the path, or append *")
@@ -273,9 +273,9 @@ func TestMistypedPrefix(t *testing.T) {
 	}
 }
 
-func TestReadersRefuse(t *testing.T) {
-	s := newStore(t)
-	w := writer{Config: upload.Config{Parts: 2}, base: 100, shards: 2, local: localTables(t, 100)}
+func TestReadersRejectUnfinishedUpload(t *testing.T) {
+	s := newTestBucket(t)
+	w := partWriter{Config: upload.Config{Parts: 2}, base: 100, shards: 2, local: writeLocalTables(t, 100)}
 	check(t, upload.Announce(t.Context(), s.url, w.Config))
 	_, err := shards.Open(s.url, shards.Options{})
 	wantError(t, err, "unfinished upload")
@@ -298,7 +298,7 @@ func TestReadersRefuse(t *testing.T) {
 	// The upload finishes after a reader has listed the bucket, but before it requests index.json.
 	w.Part = 1
 	var once sync.Once
-	racing := s.alias(t, testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
+	racing := s.proxyURL(t, testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "index.json") {
 			once.Do(func() { w.run(t.Context(), s.url) })
 		}
@@ -312,15 +312,15 @@ func TestReadersRefuse(t *testing.T) {
 	s.server.SetFault(testserver.Status(http.StatusServiceUnavailable, "Down"))
 	wantRows(t, s.url+"/part*.arrow", 100, 101, 110, 111)
 	for _, path := range []string{s.url, s.url + "/*.arrow"} {
-		if rows, err := read(path, shards.Options{Timeout: time.Millisecond}); err == nil {
+		if rows, err := readValues(path, shards.Options{Timeout: time.Millisecond}); err == nil {
 			t.Errorf("offline, %s has the rows %v", path, rows)
 		}
 	}
 }
 
-func TestOrphansAreNoRows(t *testing.T) {
-	s := newStore(t)
-	check(t, create(s.url, 1, 2))
+func TestReadersIgnoreOrphanedShards(t *testing.T) {
+	s := newTestBucket(t)
+	check(t, writeTable(s.url, 1, 2))
 	shard, _ := s.Get(s.Keys()[2])
 	s.Put("out/part-00000-000000-aaaaaaaaaaaaaaaa.arrow", shard)
 	copied := s.download(t)
@@ -334,14 +334,14 @@ func TestOrphansAreNoRows(t *testing.T) {
 	wantRows(t, copied+"/part-00000-000000-aaaaaaaaaaaaaaaa.arrow", 1)
 }
 
-func TestTableLikeAPattern(t *testing.T) {
-	s := newStore(t)
+func TestTableNameWithWildcardIsRejected(t *testing.T) {
+	s := newTestBucket(t)
 	_, err := upload.Check(t.Context(), s.url, upload.Config{Tables: []string{"val?"}})
 	wantError(t, err, "pattern")
 }
 
-func TestPlanThatIsTakenAndMissing(t *testing.T) {
-	s := newStore(t)
+func TestBeginFailsIfPlanFileCannotBeCreatedOrFound(t *testing.T) {
+	s := newTestBucket(t)
 	storesPlan := func(r *http.Request) bool {
 		return r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "plan.json")
 	}
@@ -353,8 +353,8 @@ func TestPlanThatIsTakenAndMissing(t *testing.T) {
 // outage fails the first four requests, which exceeds the retry limit for a bucket that has never responded.
 var outage = testserver.First(4, testserver.Status(http.StatusInternalServerError, "InternalError"))
 
-func TestOutages(t *testing.T) {
-	s := newStore(t)
+func TestRequestsAreRetriedDuringOutage(t *testing.T) {
+	s := newTestBucket(t)
 	check(t, upload.Announce(t.Context(), s.url, upload.Config{}))
 	session := func(url string) context.Context {
 		ctx := upload.WithSession(t.Context(), nil)
@@ -369,7 +369,7 @@ func TestOutages(t *testing.T) {
 	}
 	var group sync.WaitGroup // run the calls concurrently, so that their retry delays overlap
 	run := func(name string, fault testserver.Fault, call func(url string) error) {
-		url := s.alias(t, fault)
+		url := s.proxyURL(t, fault)
 		group.Go(func() {
 			if err := call(url); err != nil {
 				t.Errorf("%s: %v", name, err)
@@ -399,32 +399,32 @@ func TestOutages(t *testing.T) {
 
 // Two upload attempts write shards of equal size that differ only in their checksums. The second attempt must fail
 // with ErrOvertaken.
-func TestOtherRowsOfOneSize(t *testing.T) {
-	s := newStore(t)
-	local := localTables(t, 0)
+func TestConflictingShardOfSameSizeIsDetected(t *testing.T) {
+	s := newTestBucket(t)
+	local := writeLocalTables(t, 0)
 	first, err := upload.Begin(t.Context(), s.url, upload.Config{})
 	check(t, err)
 	defer first.Close()
 	second, err := upload.Begin(t.Context(), s.url, upload.Config{})
 	check(t, err)
 	defer second.Close()
-	check(t, errors.Join(writer{base: 1, local: local}.add(first, 0), first.Done(nil)))
-	if err := errors.Join(writer{base: 2, local: local}.add(second, 0), second.Done(nil)); !errors.Is(err, upload.ErrOvertaken) {
+	check(t, errors.Join(partWriter{base: 1, local: local}.addShard(first, 0), first.Done(nil)))
+	if err := errors.Join(partWriter{base: 2, local: local}.addShard(second, 0), second.Done(nil)); !errors.Is(err, upload.ErrOvertaken) {
 		t.Errorf("second attempt: got %v, want ErrOvertaken", err)
 	}
 }
 
 // Between one attempt's calls to Done and Join, a second attempt rewrites the part and finishes the upload. Join must
 // leave the output unchanged, and return ErrOvertaken unless both attempts wrote the same shards.
-func TestJoinAfterAnotherWrite(t *testing.T) {
-	s := newStore(t)
-	local := localTables(t, 0)
-	for _, other := range []writer{{shards: 2}, {shards: 2, base: 10}, {shards: 1}, {shards: 3}} {
-		s.clear()
-		w := writer{local: local}
+func TestJoinAfterAnotherAttemptFinished(t *testing.T) {
+	s := newTestBucket(t)
+	local := writeLocalTables(t, 0)
+	for _, other := range []partWriter{{shards: 2}, {shards: 2, base: 10}, {shards: 1}, {shards: 3}} {
+		s.deleteAllObjects()
+		w := partWriter{local: local}
 		a, err := upload.Begin(t.Context(), s.url, w.Config)
 		check(t, err)
-		check(t, errors.Join(w.add(a, 0), w.add(a, 1), a.Done(nil)))
+		check(t, errors.Join(w.addShard(a, 0), w.addShard(a, 1), a.Done(nil)))
 		parts, err := a.Parts()
 		check(t, err)
 		other.local = local
@@ -448,19 +448,19 @@ func TestJoinAfterAnotherWrite(t *testing.T) {
 
 // After a newer upload attempt replaces a part's first shard, the older attempt must fail to add a second shard.
 // Otherwise the table would mix rows from both attempts.
-func TestAddToRestartedPart(t *testing.T) {
-	s := newStore(t)
-	local := localTables(t, 0, 100)
-	older := writer{local: local}
-	newer := writer{base: 100, shards: 2, local: local}
+func TestAddToRestartedPartFails(t *testing.T) {
+	s := newTestBucket(t)
+	local := writeLocalTables(t, 0, 100)
+	older := partWriter{local: local}
+	newer := partWriter{base: 100, shards: 2, local: local}
 	// addAndWait adds a shard, waits for the background upload, and returns its error.
-	addAndWait := func(w writer, a *upload.Attempt, shard int) error {
-		check(t, w.add(a, shard))
+	addAndWait := func(w partWriter, a *upload.Attempt, shard int) error {
+		check(t, w.addShard(a, shard))
 		_, err := a.Parts()
 		return err
 	}
 	var attempts []*upload.Attempt
-	for _, w := range []writer{older, newer} {
+	for _, w := range []partWriter{older, newer} {
 		a, err := upload.Begin(t.Context(), s.url, w.Config)
 		check(t, err)
 		defer a.Close()

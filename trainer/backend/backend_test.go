@@ -21,14 +21,14 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-var alone = rendezvous.World{Size: 1, LocalSize: 1}
+var singleRankWorld = rendezvous.World{Size: 1, LocalSize: 1}
 
 // signDataset is a dataset of the numbers -1 and 1, labeled 0 and 1 respectively.
-type signs struct{}
+type signDataset struct{}
 
-func (signs) Len() int { return 4 }
+func (signDataset) Len() int { return 4 }
 
-func (signs) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func (signDataset) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	var numbers []float32
 	var labels []int64
 	for _, sample := range step.Samples {
@@ -43,7 +43,7 @@ func (signs) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 func TestTrainAndPredict(t *testing.T) {
 	for _, cfg := range []backend.Config{{GPU: cudasim.Present()}, {CPU: true}} {
 		ctx := t.Context()
-		b, err := cfg.Join(ctx, alone)
+		b, err := cfg.Join(ctx, singleRankWorld)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -53,7 +53,7 @@ func TestTrainAndPredict(t *testing.T) {
 		model := b.Classifier(nn.MLP(1, 2))
 		err = trainer.Run(b.Group, func() error {
 			_, err := loop.Run{
-				Data: signs{}, Order: sampler.Distributed{Global: 2}, Epochs: 10,
+				Data: signDataset{}, Order: sampler.Distributed{Global: 2}, Epochs: 10,
 				Device: b.Device, Model: model, Optimizer: &optim.SGD{LR: optim.Constant(1)},
 			}.Train(ctx, b.Group)
 			return err
@@ -63,7 +63,7 @@ func TestTrainAndPredict(t *testing.T) {
 		}
 
 		plan := sampler.Distributed{Order: sampler.Sequential(4), Global: 3}.Batches()
-		feeder := pinned.NewFeeder(loader.New(plan, signs{}.Read, loader.Config{}).Epochs, b.Device, pinned.FeederConfig{})
+		feeder := pinned.NewFeeder(loader.New(plan, signDataset{}.Read, loader.Config{}).Epochs, b.Device, pinned.FeederConfig{})
 		var classes []int
 		for next, err := range feeder.Epoch(ctx, 0, 0) {
 			if err != nil {
@@ -85,15 +85,15 @@ func TestTrainAndPredict(t *testing.T) {
 	}
 }
 
-func TestBFloat16NeedsGPUs(t *testing.T) {
-	_, err := backend.Config{CPU: true, BFloat16: true}.Join(t.Context(), alone)
+func TestBFloat16RequiresGPU(t *testing.T) {
+	_, err := backend.Config{CPU: true, BFloat16: true}.Join(t.Context(), singleRankWorld)
 	if err == nil || !strings.Contains(err.Error(), "BFloat16 requires a GPU") {
 		t.Errorf("Join = %v, want an error that BFloat16 requires a GPU", err)
 	}
 }
 
 // If RANK is set but WORLD_SIZE is not, Join must fail rather than silently train as a single rank.
-func TestIncompleteEnvironment(t *testing.T) {
+func TestJoinRejectsIncompleteEnvironment(t *testing.T) {
 	t.Setenv("RANK", "1")
 	if _, err := backend.Join(t.Context()); err == nil || !strings.Contains(err.Error(), "WORLD_SIZE") {
 		t.Errorf("Join = %v, want an error that mentions WORLD_SIZE", err)
@@ -102,9 +102,9 @@ func TestIncompleteEnvironment(t *testing.T) {
 
 // A classifier with loaded weights can predict without a call to trainer.New. Predict returns an error for a sample
 // whose output is NaN.
-func TestServe(t *testing.T) {
+func TestPredictWithLoadedWeights(t *testing.T) {
 	ctx := t.Context()
-	b, err := backend.Config{GPU: cudasim.Present()}.Join(ctx, alone)
+	b, err := backend.Config{GPU: cudasim.Present()}.Join(ctx, singleRankWorld)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ func TestUsesNCCL(t *testing.T) {
 
 // Without a GPU, Join fails instead of falling back to the CPU. The test uses a subprocess because the driver
 // enumerates GPUs only once per process.
-func TestNoGPU(t *testing.T) {
+func TestJoinFailsWithoutGPU(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestUsesNCCL$")
 	cmd.Env = append(os.Environ(), "SIM_DEVICES=0", "CUDA_VISIBLE_DEVICES=")
 	out, err := cmd.CombinedOutput()

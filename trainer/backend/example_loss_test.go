@@ -26,11 +26,11 @@ func binaryCrossEntropy(y nn.Matrix, b *batch.Batch, dy nn.Matrix) (loss float64
 }
 
 // circleDataset(n) is a dataset of n points on the unit circle. The targets are their coordinates, scaled to [0, 1].
-type circle int
+type circleDataset int
 
-func (c circle) Len() int { return int(c) }
+func (c circleDataset) Len() int { return int(c) }
 
-func (circle) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func (circleDataset) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	var points, targets []float32
 	for _, sample := range step.Samples {
 		y, x := math.Sincos(float64(sample))
@@ -51,7 +51,7 @@ func ExampleBackend_Model() {
 	result, err := loop.Run{
 		Model:     process.Model(nn.MLP(2, 8, 2), "point", binaryCrossEntropy),
 		Device:    process.Device,
-		Data:      circle(30),
+		Data:      circleDataset(30),
 		Order:     sampler.Distributed{Global: 8},
 		Epochs:    5,
 		Optimizer: &optim.SGD{LR: optim.Constant(0.1)},

@@ -15,23 +15,23 @@ import (
 
 // fakeMachine is a temporary directory that stands in for a machine's installed libraries. Initially it contains only
 // the simulated CUDA driver.
-type machine struct {
+type fakeMachine struct {
 	*testing.T
 	root string
 }
 
-func newMachine(t *testing.T) machine {
+func newFakeMachine(t *testing.T) fakeMachine {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
 	}
-	m := machine{t, t.TempDir()}
+	m := fakeMachine{t, t.TempDir()}
 	m.install("lib/libcuda.so.1", "")
 	return m
 }
 
 // install places a simulated library at path, relative to the machine's root, and returns its full path. C functions
 // defined in source override the simulator's versions.
-func (m machine) install(path, source string) string {
+func (m fakeMachine) install(path, source string) string {
 	m.Helper()
 	path = filepath.Join(m.root, path)
 	simulated := filepath.Join(filepath.Dir(os.Getenv("SIM_KERNELS")), filepath.Base(path))
@@ -54,7 +54,7 @@ func (m machine) install(path, source string) string {
 
 // run runs TestAsksForGPUs with the machine's libraries and the given environment variables. It uses a subprocess
 // because a process loads each library only once.
-func (m machine) run(variables ...string) (stdout, stderr string) {
+func (m fakeMachine) run(variables ...string) (stdout, stderr string) {
 	m.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestAsksForGPUs$")
 	cmd.Env = append(variables, "LD_LIBRARY_PATH="+m.root+"/lib", "VIRTUAL_ENV="+m.root+"/venv", "SIM_KERNELS="+os.Getenv("SIM_KERNELS"))
@@ -74,7 +74,7 @@ func TestAsksForGPUs(t *testing.T) {
 		t.Skip("not on the simulated driver")
 	}
 	for _, cfg := range []backend.Config{{}, {GPU: true}} {
-		b, err := cfg.Join(t.Context(), alone)
+		b, err := cfg.Join(t.Context(), singleRankWorld)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,40 +87,40 @@ func TestAsksForGPUs(t *testing.T) {
 	}
 }
 
-func TestAsksForBoth(t *testing.T) {
-	_, err := backend.Config{CPU: true, GPU: true}.Join(t.Context(), alone)
+func TestCPUAndGPUOptionsAreMutuallyExclusive(t *testing.T) {
+	_, err := backend.Config{CPU: true, GPU: true}.Join(t.Context(), singleRankWorld)
 	if err == nil || !strings.Contains(err.Error(), "cannot both be set") {
 		t.Errorf("Join = %v, want an error that CPU and GPU cannot both be set", err)
 	}
 }
 
 const (
-	pip           = "venv/lib/python3.11/site-packages/nvidia/"
+	pipLibraryDir = "venv/lib/python3.11/site-packages/nvidia/"
 	failingCuBLAS = "int cublasCreate_v2(void *handle) { return 1; }"
 )
 
 // NCCL and cuBLAS libraries installed by pip are found, even if unusable copies come earlier in the search order.
-func TestLibrariesOfPip(t *testing.T) {
-	m := newMachine(t)
-	m.install(pip+"nccl/lib/libnccl.so.2", "")
-	m.install(pip+"cublas/lib/libcublas.so.12", "")
+func TestFindsLibrariesInstalledByPip(t *testing.T) {
+	m := newFakeMachine(t)
+	m.install(pipLibraryDir+"nccl/lib/libnccl.so.2", "")
+	m.install(pipLibraryDir+"cublas/lib/libcublas.so.12", "")
 	check := func() {
 		t.Helper()
 		if out, log := m.run(); !strings.Contains(out, "cuBLAS 12.4 and NCCL 2.28.3") || log != "" {
 			t.Errorf("the program prints\n%s%s", out, log)
 		}
 	}
-	if out, _ := newMachine(t).run(); !strings.Contains(out, "a plain kernel and NCCL  nccl: cannot load") {
+	if out, _ := newFakeMachine(t).run(); !strings.Contains(out, "a plain kernel and NCCL  nccl: cannot load") {
 		t.Skipf("the system has libraries, which come first:\n%s", out)
 	}
 	check()
-	m.install(pip+"a/lib/libnccl.so.2", "int ncclGetVersion(int *v) { *v = 21800; return 0; }")
-	m.install(pip+"a/lib/libcublas.so.12", failingCuBLAS)
+	m.install(pipLibraryDir+"a/lib/libnccl.so.2", "int ncclGetVersion(int *v) { *v = 21800; return 0; }")
+	m.install(pipLibraryDir+"a/lib/libcublas.so.12", failingCuBLAS)
 	check()
 }
 
-func TestCuBLASIsLeftOut(t *testing.T) {
-	m := newMachine(t)
+func TestFallsBackWhenCuBLASIsUnavailable(t *testing.T) {
+	m := newFakeMachine(t)
 	noHandle := m.install("a/libcublas.so.12", failingCuBLAS)
 	noStream := m.install("b/libcublas.so.12", "int cublasSetStream_v2(void *h, void *s) { return 1; }")
 	for path, warning := range map[string]string{
@@ -139,8 +139,8 @@ func TestCuBLASIsLeftOut(t *testing.T) {
 
 // All of NCCL's debug output must reach stderr rather than stdout. Like the real library, the fake NCCL logs to the
 // stream that was stdout at load time, prints its version to the current stdout, and flushes neither.
-func TestLogOfNCCL(t *testing.T) {
-	m := newMachine(t)
+func TestNCCLLogIsRedirectedToStderr(t *testing.T) {
+	m := newFakeMachine(t)
 	library := "SHARDFEED_NCCL=" + m.install("a/libnccl.so.2", `#include <stdio.h>
 		static FILE *file;
 		__attribute__((constructor)) static void load(void) { file = stdout; }

@@ -30,7 +30,7 @@ import (
 
 // runOnRanks starts size ranks and calls f on each. The ranks use GPUs if the CUDA simulator is present, and the
 // build's default device otherwise.
-func onRanks(t *testing.T, size int, f func(*backend.Backend) error) {
+func runOnRanks(t *testing.T, size int, f func(*backend.Backend) error) {
 	if size > 1 && runtime.GOOS != "linux" {
 		t.Skip("several ranks require Linux")
 	}
@@ -57,12 +57,12 @@ func onRanks(t *testing.T, size int, f func(*backend.Backend) error) {
 }
 
 // gradientRecorder is an optimizer that records the gradients without updating the weights.
-type recorder struct{ gradients []float32 }
+type gradientRecorder struct{ gradients []float32 }
 
-func (*recorder) State() map[string]trainer.Floats   { return nil }
-func (*recorder) Restore(map[string][]float32) error { return nil }
+func (*gradientRecorder) State() map[string]trainer.Floats   { return nil }
+func (*gradientRecorder) Restore(map[string][]float32) error { return nil }
 
-func (r *recorder) Update(u trainer.Update) error {
+func (r *gradientRecorder) Update(u trainer.Update) error {
 	grad := make([]float32, u.Grad.Len())
 	err := u.Grad.Read(grad)
 	for _, g := range grad {
@@ -74,7 +74,7 @@ func (r *recorder) Update(u trainer.Update) error {
 
 // referenceRun holds the results of a PyTorch run, as recorded by testdata/losses.py. The last element of Losses is
 // the evaluation loss.
-type lossRun struct {
+type referenceRun struct {
 	Loss                       string
 	Samples                    int
 	Losses, Gradients, Outputs []float32
@@ -82,12 +82,12 @@ type lossRun struct {
 
 // compare repeats the reference run on backend b, and returns an error if the losses, gradients or outputs differ
 // from PyTorch's.
-func (want lossRun) compare(ctx context.Context, b *backend.Backend, weights []trainer.Tensor, tail sampler.Tail) error {
+func (want referenceRun) compare(ctx context.Context, b *backend.Backend, weights []trainer.Tensor, tail sampler.Tail) error {
 	model := b.Model(nn.MLP(2, 4, 2), "point", map[string]nn.Loss{"l1": l1, "bce": binaryCrossEntropy}[want.Loss])
 	if err := trainer.Load(model, weights); err != nil {
 		return err
 	}
-	data, opt := circle(want.Samples), new(recorder)
+	data, opt := circleDataset(want.Samples), new(gradientRecorder)
 	order := sampler.Distributed{Order: sampler.Sequential(want.Samples), Global: 6, Tail: tail}
 	var losses, outputs []float32
 	result, err := loop.Run{
@@ -120,20 +120,20 @@ func (want lossRun) compare(ctx context.Context, b *backend.Backend, weights []t
 
 // Training with a custom loss matches PyTorch on one and two ranks. The cases cover a short final batch in which rank
 // 1 gets partial padding, only padding, fewer rows, or no batch at all.
-func TestCustomLossEqualsPyTorch(t *testing.T) {
+func TestCustomLossMatchesPyTorch(t *testing.T) {
 	text, err := os.ReadFile("testdata/losses.json")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var golden struct {
 		Weights []trainer.Tensor
-		Runs    []lossRun
+		Runs    []referenceRun
 	}
 	if err := json.Unmarshal(text, &golden); err != nil {
 		t.Fatal(err)
 	}
 	for size := 1; size <= 2; size++ {
-		onRanks(t, size, func(b *backend.Backend) error {
+		runOnRanks(t, size, func(b *backend.Backend) error {
 			for _, run := range golden.Runs {
 				for _, tail := range []sampler.Tail{sampler.Pad, sampler.Uneven} {
 					if err := run.compare(t.Context(), b, golden.Weights, tail); err != nil {
@@ -168,7 +168,7 @@ func (hostEvaluate) Evaluate(_ context.Context, b *batch.Batch, score *nn.Score)
 	return nil
 }
 
-func TestModelErrors(t *testing.T) {
+func TestTrainReportsInvalidModelOrLoss(t *testing.T) {
 	failing := func(nn.Matrix, *batch.Batch, nn.Matrix) (float64, error) { return 0, errors.New("bad target") }
 	panicking := func(_ nn.Matrix, b *batch.Batch, _ nn.Matrix) (float64, error) {
 		return float64(batch.View[int8](b.Column("target"))[0]), nil
@@ -191,12 +191,12 @@ func TestModelErrors(t *testing.T) {
 		{"written for CPUs", true, func(b *backend.Backend) loop.Model { return hostStep{good(b)} }},
 		{"written for CPUs", true, func(b *backend.Backend) loop.Model { return hostEvaluate{good(b)} }},
 	} {
-		onRanks(t, 1, func(b *backend.Backend) error {
+		runOnRanks(t, 1, func(b *backend.Backend) error {
 			if c.onlyGPU && b.Name == "cpu" {
 				return nil
 			}
 			run := loop.Run{
-				Data: circle(4), Test: circle(4), Order: sampler.Distributed{Global: 4}, Epochs: 1,
+				Data: circleDataset(4), Test: circleDataset(4), Order: sampler.Distributed{Global: 4}, Epochs: 1,
 				Device: b.Device, Model: c.model(b), Optimizer: new(optim.SGD),
 			}
 			if _, err := run.Train(t.Context(), b.Group); err == nil || !strings.Contains(err.Error(), c.want) {

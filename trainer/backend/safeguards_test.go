@@ -29,11 +29,11 @@ func (readFunc) Len() int { return 16 }
 func (f readFunc) Read(_ context.Context, step batch.Step) (*batch.Batch, error) { return f(step) }
 
 // trainAndCaptureLog trains net on the input column "x" for two epochs, and returns the log output.
-func trainingLog(t *testing.T, data loop.Data, order sampler.Distributed, net []nn.Layer) string {
+func trainAndCaptureLog(t *testing.T, data loop.Data, order sampler.Distributed, net []nn.Layer) string {
 	var logged strings.Builder
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(&logged)
-	onRanks(t, 1, func(b *backend.Backend) error {
+	runOnRanks(t, 1, func(b *backend.Backend) error {
 		run := loop.Run{Data: data, Order: order, Epochs: 2, Device: b.Device, Model: b.Model(net, "x", l1),
 			Optimizer: &optim.SGD{LR: optim.Constant(0.1)}}
 		_, err := run.Train(t.Context(), b.Group)
@@ -43,17 +43,17 @@ func trainingLog(t *testing.T, data loop.Data, order sampler.Distributed, net []
 }
 
 // newZeroBatch returns an all-zero batch whose input column has element type T.
-func zeros[T bool | uint8 | float32](step batch.Step) (*batch.Batch, error) {
+func newZeroBatch[T bool | uint8 | float32](step batch.Step) (*batch.Batch, error) {
 	n := len(step.Samples)
 	return batch.From(step, batch.Values("x", make([]T, 2*n), 2), batch.Values("target", make([]float32, n)))
 }
 
 func TestRepeatedDropoutMasksWarnOnce(t *testing.T) {
 	eachTwice := func(step batch.Step) (*batch.Batch, error) {
-		return zeros[float32](batch.Step{Samples: []int{step.Index / 2}})
+		return newZeroBatch[float32](batch.Step{Samples: []int{step.Index / 2}})
 	}
 	unnumbered := func(step batch.Step) (*batch.Batch, error) {
-		return zeros[float32](batch.Step{Samples: make([]int, len(step.Samples))})
+		return newZeroBatch[float32](batch.Step{Samples: make([]int, len(step.Samples))})
 	}
 	for name, c := range map[string]struct {
 		data      readFunc
@@ -64,18 +64,18 @@ func TestRepeatedDropoutMasksWarnOnce(t *testing.T) {
 		"unnumbered batches":  {unnumbered, 8, 0.5, 1},
 		"unnumbered rows":     {unnumbered, 1, 0.5, 1},
 		"a new epoch in each": {unnumbered, 16, 0.5, 0},
-		"numbered batches":    {zeros[float32], 4, 0.5, 0},
+		"numbered batches":    {newZeroBatch[float32], 4, 0.5, 0},
 		"occasional repeats":  {eachTwice, 1, 0.5, 0},
 		"no dropout":          {unnumbered, 4, 0, 0},
 	} {
-		logged := trainingLog(t, c.data, sampler.Distributed{Global: c.batchSize}, append(nn.MLP(2, 1), &nn.Dropout{P: c.p}))
+		logged := trainAndCaptureLog(t, c.data, sampler.Distributed{Global: c.batchSize}, append(nn.MLP(2, 1), &nn.Dropout{P: c.p}))
 		if got := strings.Count(logged, "Dropout is repeating"); got != c.warnings {
 			t.Errorf("%s: got %d warnings, want %d", name, got, c.warnings)
 		}
 	}
 }
 
-func TestScaledBooleansWarnOnce(t *testing.T) {
+func TestWarnsOnceWhenBooleansAreScaledAsPixels(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "plans.csv")
 	check(os.WriteFile(path, []byte("free,paid,age,target\ntrue,false,3,0\nfalse,true,4,1\n"), 0o600))
 	matrix := func(members ...string) shards.Options {
@@ -90,12 +90,12 @@ func TestScaledBooleansWarnOnce(t *testing.T) {
 		return batch.From(b.Step, batch.Values(c.Name, batch.Append([]float32{}, c), c.Shape...), b.Column("target"))
 	}
 	expect := func(name string, data loop.Data, order sampler.Distributed, want int) {
-		if got := strings.Count(trainingLog(t, data, order, nn.MLP(2, 1)), "contains booleans"); got != want {
+		if got := strings.Count(trainAndCaptureLog(t, data, order, nn.MLP(2, 1)), "contains booleans"); got != want {
 			t.Errorf("%s: got %d warnings, want %d", name, got, want)
 		}
 	}
-	expect("booleans in memory", readFunc(zeros[bool]), sampler.Distributed{Global: 8}, 1)
-	expect("pixels in memory", readFunc(zeros[uint8]), sampler.Distributed{Global: 8}, 0)
+	expect("booleans in memory", readFunc(newZeroBatch[bool]), sampler.Distributed{Global: 8}, 1)
+	expect("pixels in memory", readFunc(newZeroBatch[uint8]), sampler.Distributed{Global: 8}, 0)
 	for name, c := range map[string]struct {
 		data     pipeline.Dataset
 		cfg      pipeline.Config
@@ -104,7 +104,7 @@ func TestScaledBooleansWarnOnce(t *testing.T) {
 		"matrix":        {oneHot, pipeline.Config{}, 1},
 		"concatenation": {pipeline.Concat(oneHot, pipeline.Files(path, matrix("free", "paid"))), pipeline.Config{}, 1},
 		"stream":        {pipeline.Stream(path, pipeline.Streaming{Length: 4}), pipeline.Config{Options: matrix("free", "paid")}, 1},
-		"custom data":   {pipeline.Own("flags", readFunc(zeros[bool])), pipeline.Config{}, 1},
+		"custom data":   {pipeline.Own("flags", readFunc(newZeroBatch[bool])), pipeline.Config{}, 1},
 		"rebuilt batch": {oneHot, pipeline.Config{Transform: rebuild}, 1},
 		"converted":     {oneHot, pipeline.Config{Transform: followAdvice}, 0},
 		"with a number": {pipeline.Files(path, matrix("free", "age")), pipeline.Config{}, 0},
@@ -119,8 +119,8 @@ func TestScaledBooleansWarnOnce(t *testing.T) {
 
 // When two DDPs share a layer, the second one moves the layer's parameters to new memory. Save and Restore on the
 // first DDP must use the new location.
-func TestSaveAndRestoreFollowASharedLayer(t *testing.T) {
-	onRanks(t, 1, func(b *backend.Backend) error {
+func TestSaveAndRestoreWithSharedLayer(t *testing.T) {
+	runOnRanks(t, 1, func(b *backend.Backend) error {
 		shared := &nn.Linear{Name: "shared", In: 1, Out: 1}
 		weight := shared.Params()[0]
 		weight.Role = trainer.Frozen

@@ -25,7 +25,7 @@ type cursor struct {
 }
 
 // newCheckpoint returns a checkpoint that has no metric and whose tensor values depend on step.
-func content(step int) Checkpoint {
+func newCheckpoint(step int) Checkpoint {
 	return Checkpoint{Step: step, Tensors: []trainer.Tensor{
 		{Name: "fc1.weight", Shape: []int{2, 3}, Data: []float32{1, 2, 3, 4, 5, float32(step)}},
 		{Name: "fc1.bias", Shape: []int{1}, Data: []float32{-float32(step)}},
@@ -33,13 +33,13 @@ func content(step int) Checkpoint {
 }
 
 // newCheckpointWithMetric is like newCheckpoint, but also sets the metric.
-func measured(step int, metric float64) Checkpoint {
-	c := content(step)
+func newCheckpointWithMetric(step int, metric float64) Checkpoint {
+	c := newCheckpoint(step)
 	c.Metric = &metric
 	return c
 }
 
-func save(t *testing.T, dir string, c Checkpoint, keep int) {
+func mustSave(t *testing.T, dir string, c Checkpoint, keep int) {
 	t.Helper()
 	if err := Save(dir, c, keep); err != nil {
 		t.Fatal(err)
@@ -47,7 +47,7 @@ func save(t *testing.T, dir string, c Checkpoint, keep int) {
 }
 
 // loadWithCursor loads the named checkpoint and decodes its State as a cursor.
-func load(dir, name string) (Checkpoint, error) {
+func loadWithCursor(dir, name string) (Checkpoint, error) {
 	var state cursor
 	c, err := Load(dir, name, &state)
 	if err == nil && c.State != any(&state) {
@@ -58,8 +58,8 @@ func load(dir, name string) (Checkpoint, error) {
 }
 
 // verifyCheckpoint loads the named checkpoint and returns an error unless it equals want.
-func whole(dir, name string, want Checkpoint) error {
-	got, err := load(dir, name)
+func verifyCheckpoint(dir, name string, want Checkpoint) error {
+	got, err := loadWithCursor(dir, name)
 	if err == nil && !reflect.DeepEqual(got, want) {
 		err = fmt.Errorf("%s is %+v, want %+v", name, got, want)
 	}
@@ -67,7 +67,7 @@ func whole(dir, name string, want Checkpoint) error {
 }
 
 // listDir returns the names of the entries in dir, except for the lock file.
-func names(t *testing.T, dir string) []string {
+func listDir(t *testing.T, dir string) []string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -85,12 +85,12 @@ func names(t *testing.T, dir string) []string {
 func TestSaveAndLoad(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run", "checkpoints")
 	for _, step := range []int{0, 5, 10, 10, 7} {
-		save(t, dir, content(step), 0)
-		if err := whole(dir, Latest, content(step)); err != nil {
+		mustSave(t, dir, newCheckpoint(step), 0)
+		if err := verifyCheckpoint(dir, Latest, newCheckpoint(step)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got, want := names(t, dir), []string{"latest", "step-0", "step-10", "step-5", "step-7"}; !slices.Equal(got, want) {
+	if got, want := listDir(t, dir), []string{"latest", "step-0", "step-10", "step-5", "step-7"}; !slices.Equal(got, want) {
 		t.Errorf("the directory holds %v, want %v", got, want)
 	}
 	steps, err := Steps(dir)
@@ -98,7 +98,7 @@ func TestSaveAndLoad(t *testing.T) {
 		t.Errorf("Steps: %v, %v, want %v", steps, err, want)
 	}
 	for _, step := range steps {
-		if err := whole(dir, fmt.Sprintf("step-%d", step), content(step)); err != nil {
+		if err := verifyCheckpoint(dir, fmt.Sprintf("step-%d", step), newCheckpoint(step)); err != nil {
 			t.Error(err)
 		}
 	}
@@ -108,16 +108,16 @@ func TestSaveAndLoad(t *testing.T) {
 }
 
 // Peek returns a checkpoint's step, metric and state even if the tensor file is missing.
-func TestPeek(t *testing.T) {
+func TestPeekDoesNotReadTensors(t *testing.T) {
 	dir := t.TempDir()
-	save(t, dir, measured(3, 0.5), 0)
+	mustSave(t, dir, newCheckpointWithMetric(3, 0.5), 0)
 	if err := os.Remove(filepath.Join(dir, "step-3", modelFileName)); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{Latest, Best, "step-3"} {
 		var state cursor
 		c, err := Peek(dir, name, &state)
-		if err != nil || c.Step != 3 || *c.Metric != 0.5 || c.Tensors != nil || state != content(3).State {
+		if err != nil || c.Step != 3 || *c.Metric != 0.5 || c.Tensors != nil || state != newCheckpoint(3).State {
 			t.Errorf("Peek(%s) = %+v with state %v, %v; want step 3, metric 0.5 and no tensors", name, c, state, err)
 		}
 		if _, err := Load(dir, name, &state); err == nil {
@@ -126,9 +126,9 @@ func TestPeek(t *testing.T) {
 	}
 }
 
-func TestNoCheckpoint(t *testing.T) {
+func TestLoadMissingCheckpoint(t *testing.T) {
 	empty, some := t.TempDir(), t.TempDir()
-	save(t, some, content(3), 0)
+	mustSave(t, some, newCheckpoint(3), 0)
 	for _, c := range [][2]string{{empty, Latest}, {empty, Best}, {empty, "step-3"}, {filepath.Join(empty, "missing"), Latest}, {some, Best}, {some, "step-4"}} {
 		for _, load := range []func(dir, name string, state any) (Checkpoint, error){Load, Peek} {
 			if _, err := load(c[0], c[1], nil); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), fmt.Sprintf("%s has no checkpoint %q", c[0], c[1])) {
@@ -147,19 +147,19 @@ func TestNoCheckpoint(t *testing.T) {
 }
 
 // If the file "latest" is missing, as can happen when the first Save is killed, Load uses the highest step.
-func TestNoLatest(t *testing.T) {
+func TestLoadWithoutLatestFile(t *testing.T) {
 	dir := t.TempDir()
-	save(t, dir, content(9), 0)
-	save(t, dir, content(10), 0)
+	mustSave(t, dir, newCheckpoint(9), 0)
+	mustSave(t, dir, newCheckpoint(10), 0)
 	if err := os.Remove(filepath.Join(dir, Latest)); err != nil {
 		t.Fatal(err)
 	}
-	if err := whole(dir, Latest, content(10)); err != nil {
+	if err := verifyCheckpoint(dir, Latest, newCheckpoint(10)); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestKeep(t *testing.T) {
+func TestSavePrunesOldCheckpoints(t *testing.T) {
 	for _, c := range []struct {
 		keep  int
 		saved []int
@@ -176,19 +176,19 @@ func TestKeep(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		for _, step := range c.saved {
-			save(t, dir, content(step), c.keep)
+			mustSave(t, dir, newCheckpoint(step), c.keep)
 		}
 		if got, err := Steps(dir); !slices.Equal(got, c.want) || err != nil {
 			t.Errorf("saved %v, kept %d: %v, %v, want %v", c.saved, c.keep, got, err, c.want)
 		}
-		if err := whole(dir, Latest, content(c.saved[len(c.saved)-1])); err != nil {
+		if err := verifyCheckpoint(dir, Latest, newCheckpoint(c.saved[len(c.saved)-1])); err != nil {
 			t.Error(err)
 		}
 	}
 }
 
 // The best checkpoint is kept in addition to the newest ones.
-func TestKeepBest(t *testing.T) {
+func TestSaveKeepsBestCheckpoint(t *testing.T) {
 	nan, inf := math.NaN(), math.Inf(1)
 	type saved struct {
 		step   int
@@ -217,11 +217,11 @@ func TestKeepBest(t *testing.T) {
 		dir := t.TempDir()
 		var last, top Checkpoint
 		for _, s := range c.saved {
-			last = measured(s.step, s.metric)
+			last = newCheckpointWithMetric(s.step, s.metric)
 			if s.metric == 0 {
-				last = content(s.step)
+				last = newCheckpoint(s.step)
 			}
-			save(t, dir, last, c.keep)
+			mustSave(t, dir, last, c.keep)
 			if s.step == c.best {
 				top = last
 			}
@@ -232,7 +232,7 @@ func TestKeepBest(t *testing.T) {
 		if m := last.Metric; m != nil && (math.IsNaN(*m) || math.IsInf(*m, 0)) {
 			last.Metric = nil
 		}
-		if err := whole(dir, Latest, last); err != nil {
+		if err := verifyCheckpoint(dir, Latest, last); err != nil {
 			t.Errorf("%v: %v", c.saved, err)
 		}
 		text, err := os.ReadFile(filepath.Join(dir, Best))
@@ -245,14 +245,14 @@ func TestKeepBest(t *testing.T) {
 		if string(text) != stepName(c.best)+"\n" || err != nil {
 			t.Errorf("%v: best holds %q, %v, want step-%d", c.saved, text, err, c.best)
 		}
-		if err := whole(dir, Best, top); err != nil {
+		if err := verifyCheckpoint(dir, Best, top); err != nil {
 			t.Errorf("%v: %v", c.saved, err)
 		}
 	}
 }
 
 // If the user removes or edits files between two calls to Save, the best checkpoint is chosen from those that remain.
-func TestBestOfWhatIsLeft(t *testing.T) {
+func TestBestIsChosenFromRemainingCheckpoints(t *testing.T) {
 	file := func(name, text string) func(dir string) error {
 		return func(dir string) error { return os.WriteFile(filepath.Join(dir, name), []byte(text), 0o666) }
 	}
@@ -275,7 +275,7 @@ func TestBestOfWhatIsLeft(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		for i, metric := range []float64{0.5, 0.9, 0.7} {
-			save(t, dir, measured(i+1, metric), 0)
+			mustSave(t, dir, newCheckpointWithMetric(i+1, metric), 0)
 		}
 		if err := c.change(dir); err != nil {
 			t.Fatal(err)
@@ -288,7 +288,7 @@ func TestBestOfWhatIsLeft(t *testing.T) {
 			}
 		}
 		check(c.before)
-		save(t, dir, content(4), 1)
+		mustSave(t, dir, newCheckpoint(4), 1)
 		check(c.after)
 		text, err := os.ReadFile(filepath.Join(dir, Best))
 		if c.after == noStep && !errors.Is(err, fs.ErrNotExist) || c.after != noStep && string(text) != stepName(c.after)+"\n" {
@@ -299,7 +299,7 @@ func TestBestOfWhatIsLeft(t *testing.T) {
 
 // Save neither removes a corrupt checkpoint nor counts it toward the number to keep. Load reports the corruption when
 // asked for the best checkpoint.
-func TestDamagedCheckpoints(t *testing.T) {
+func TestSaveIgnoresCorruptCheckpoints(t *testing.T) {
 	for name, damage := range map[string]func(dir string) error{
 		"state":    func(dir string) error { return os.WriteFile(filepath.Join(dir, stateFileName), []byte("{"), 0o666) },
 		"no state": func(dir string) error { return os.Remove(filepath.Join(dir, stateFileName)) },
@@ -310,7 +310,7 @@ func TestDamagedCheckpoints(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		for i, metric := range []float64{0.5, 0.4, 0.9} {
-			save(t, dir, measured(i+1, metric), 0)
+			mustSave(t, dir, newCheckpointWithMetric(i+1, metric), 0)
 		}
 		if err := damage(filepath.Join(dir, "step-3")); err != nil {
 			t.Fatal(err)
@@ -319,7 +319,7 @@ func TestDamagedCheckpoints(t *testing.T) {
 			step int
 			want []int // the two newest intact checkpoints, and the best one
 		}{{5, []int{1, 2, 5}}, {4, []int{1, 4, 5}}} {
-			save(t, dir, measured(c.step, 0.2), 2)
+			mustSave(t, dir, newCheckpointWithMetric(c.step, 0.2), 2)
 			if steps, err := Steps(dir); !slices.Equal(steps, c.want) || err != nil {
 				t.Errorf("%s: Steps returns %v, %v, want %v", name, steps, err, c.want)
 			}
@@ -327,7 +327,7 @@ func TestDamagedCheckpoints(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(dir, "step-3")); err != nil {
 			t.Errorf("%s: Save removed a damaged checkpoint: %v", name, err)
 		}
-		if err := whole(dir, Latest, measured(4, 0.2)); err != nil {
+		if err := verifyCheckpoint(dir, Latest, newCheckpointWithMetric(4, 0.2)); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		if text, err := os.ReadFile(filepath.Join(dir, Best)); string(text) != "step-1\n" || err != nil {
@@ -341,9 +341,9 @@ func TestDamagedCheckpoints(t *testing.T) {
 
 // If an old checkpoint can't be removed, as happens on NFS while another process is reading it, Save still writes the
 // new checkpoint and returns ErrCleanup.
-func TestCleanupFails(t *testing.T) {
+func TestCheckpointIsSavedWhenCleanupFails(t *testing.T) {
 	dir := t.TempDir()
-	save(t, dir, content(1), 0)
+	mustSave(t, dir, newCheckpoint(1), 0)
 	stuck := saver{hook: func(op, path string, f func() error) error {
 		if op == "remove" && strings.HasSuffix(path, "step-1") {
 			return errInjected
@@ -351,20 +351,20 @@ func TestCleanupFails(t *testing.T) {
 		return f()
 	}}
 	for step := 2; step < 5; step++ {
-		if err := stuck.save(dir, content(step), 1); !errors.Is(err, ErrCleanup) || !errors.Is(err, errInjected) {
+		if err := stuck.save(dir, newCheckpoint(step), 1); !errors.Is(err, ErrCleanup) || !errors.Is(err, errInjected) {
 			t.Fatal(err)
 		}
-		if err := whole(dir, Latest, content(step)); err != nil {
+		if err := verifyCheckpoint(dir, Latest, newCheckpoint(step)); err != nil {
 			t.Error(err)
 		}
 	}
-	if got := names(t, dir); !slices.Equal(got, []string{".tmp-step-1", Latest, "step-4"}) {
+	if got := listDir(t, dir); !slices.Equal(got, []string{".tmp-step-1", Latest, "step-4"}) {
 		t.Errorf("the directory contains %v, want .tmp-step-1, latest and step-4", got)
 	}
 }
 
 // Save never removes files that it didn't write, even if their names resemble checkpoints or temporary files.
-func TestForeignFiles(t *testing.T) {
+func TestSavePreservesUnrelatedFiles(t *testing.T) {
 	dir := t.TempDir()
 	foreign := []string{".replaced-notes", ".replaced-step-01", ".replaced-.tmp-step-1", ".tmp-notes", ".tmp-step-x", ".tmp-latest2", ".tmp-.replaced-step-1", "step-", "step-07", "step-1a", "notes"}
 	for k, name := range foreign {
@@ -379,17 +379,17 @@ func TestForeignFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	save(t, dir, measured(1, 0.5), 1)
-	save(t, dir, measured(2, 0.6), 1)
+	mustSave(t, dir, newCheckpointWithMetric(1, 0.5), 1)
+	mustSave(t, dir, newCheckpointWithMetric(2, 0.6), 1)
 	slices.Sort(foreign)
-	if got := slices.DeleteFunc(names(t, dir), func(name string) bool { return slices.Contains([]string{Best, Latest, "step-2"}, name) }); !slices.Equal(got, foreign) {
+	if got := slices.DeleteFunc(listDir(t, dir), func(name string) bool { return slices.Contains([]string{Best, Latest, "step-2"}, name) }); !slices.Equal(got, foreign) {
 		t.Errorf("remaining files = %q, want %q", got, foreign)
 	}
 }
 
 // If an unrelated file occupies a path that Save needs, such as "latest" or "step-2", Save returns an error and
 // leaves the file intact.
-func TestForeignFilesInTheWay(t *testing.T) {
+func TestSaveDoesNotOverwriteUnrelatedFiles(t *testing.T) {
 	for name, c := range map[string]struct {
 		file    string
 		cleanup bool // the checkpoint is saved, but ErrCleanup is returned
@@ -408,7 +408,7 @@ func TestForeignFilesInTheWay(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, metric := range []float64{math.NaN(), 0.5} {
-			if err := Save(dir, measured(2, metric), 1); err == nil || !strings.Contains(err.Error(), filepath.Join(dir, strings.Split(c.file, "/")[0])) || errors.Is(err, ErrCleanup) != c.cleanup {
+			if err := Save(dir, newCheckpointWithMetric(2, metric), 1); err == nil || !strings.Contains(err.Error(), filepath.Join(dir, strings.Split(c.file, "/")[0])) || errors.Is(err, ErrCleanup) != c.cleanup {
 				t.Errorf("%s: Save = %v, want an error that names the file (ErrCleanup: %t)", name, err, c.cleanup)
 			}
 		}
@@ -424,12 +424,12 @@ func TestSetMetric(t *testing.T) {
 		for keep := range 4 {
 			want, got := t.TempDir(), t.TempDir()
 			for k, metric := range metrics {
-				save(t, want, measured(k, metric), keep)
-				save(t, got, content(k), keep)
+				mustSave(t, want, newCheckpointWithMetric(k, metric), keep)
+				mustSave(t, got, newCheckpoint(k), keep)
 				if err := SetMetric(got, k, metric, keep); err != nil {
 					t.Fatal(err)
 				}
-				if a, b := files(t, want), files(t, got); !maps.Equal(a, b) {
+				if a, b := readAllFiles(t, want), readAllFiles(t, got); !maps.Equal(a, b) {
 					t.Errorf("%v, keep %d: after step %d there is\n%q, want\n%q", metrics, keep, k, b, a)
 				}
 			}
@@ -442,7 +442,7 @@ func TestSetMetric(t *testing.T) {
 }
 
 // readAllFiles returns the contents of all files under dir except the lock file, keyed by relative path.
-func files(t *testing.T, dir string) map[string]string {
+func readAllFiles(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
@@ -459,17 +459,17 @@ func files(t *testing.T, dir string) map[string]string {
 }
 
 // If any file operation in SetMetric fails, the checkpoint remains intact, either with or without the metric.
-func TestSetMetricFaults(t *testing.T) {
+func TestSetMetricIsAtomic(t *testing.T) {
 	for _, killed := range []bool{false, true} {
 		for k := 0; ; k++ {
 			dir, ops := t.TempDir(), 0
-			save(t, dir, measured(1, 0.5), 0)
-			save(t, dir, content(2), 0)
+			mustSave(t, dir, newCheckpointWithMetric(1, 0.5), 0)
+			mustSave(t, dir, newCheckpoint(2), 0)
 			s := saver{hook: func(op, path string, f func() error) error {
 				if ops++; ops-1 == k || killed && ops > k {
 					return errInjected
 				}
-				return unsynced(op, path, f)
+				return skipSync(op, path, f)
 			}}
 			err := s.setMetric(dir, 2, 0.6, 1)
 			if ops <= k {
@@ -482,20 +482,20 @@ func TestSetMetricFaults(t *testing.T) {
 			if !errors.Is(err, errInjected) {
 				t.Fatalf("%s: %v", name, err)
 			}
-			checkOneOf(t, name, dir, Latest, content(2), measured(2, 0.6))
-			checkOneOf(t, name, dir, Best, measured(1, 0.5), measured(2, 0.6))
+			checkOneOf(t, name, dir, Latest, newCheckpoint(2), newCheckpointWithMetric(2, 0.6))
+			checkOneOf(t, name, dir, Best, newCheckpointWithMetric(1, 0.5), newCheckpointWithMetric(2, 0.6))
 			if err := SetMetric(dir, 2, 0.6, 1); err != nil {
 				t.Fatalf("%s: again: %v", name, err)
 			}
-			checkOneOf(t, name+", again", dir, Best, measured(2, 0.6))
-			checkTidy(t, name, dir)
+			checkOneOf(t, name+", again", dir, Best, newCheckpointWithMetric(2, 0.6))
+			checkNoTempFiles(t, name, dir)
 		}
 	}
 }
 
 // To survive a power failure, Save must sync the data before each rename that publishes it, and sync the directory
 // afterwards. This test checks the exact sequence of file operations.
-func TestOperations(t *testing.T) {
+func TestSaveOrdersSyncsAndRenames(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "c")
 	var trace []string
 	s := saver{hook: func(op, path string, f func() error) error {
@@ -516,12 +516,12 @@ func TestOperations(t *testing.T) {
 		keep int
 		want string
 	}{
-		{content(1), 0, `mkdir c, sync ., ` + fill + `rename c/N, sync c` + latest},
-		{content(1), 0, fill + `rename c/.replaced-N, rename c/N, sync c` + latest + `, remove c/.replaced-N`},
-		{measured(2, 0.5), 1, fill + `rename c/N, sync c` + latest + best + `, rename c/.tmp-step-1, remove c/.tmp-step-1`},
-		{measured(3, 0.4), 1, fill + `rename c/N, sync c` + latest},
-		{measured(4, 0.6), 1, fill + `rename c/N, sync c` + latest + best + `, rename c/.tmp-step-2, rename c/.tmp-step-3, remove c/.tmp-step-2, remove c/.tmp-step-3`},
-		{content(4), 1, fill + `rename c/.replaced-N, rename c/N, sync c` + latest + `, remove c/best, remove c/.replaced-N`},
+		{newCheckpoint(1), 0, `mkdir c, sync ., ` + fill + `rename c/N, sync c` + latest},
+		{newCheckpoint(1), 0, fill + `rename c/.replaced-N, rename c/N, sync c` + latest + `, remove c/.replaced-N`},
+		{newCheckpointWithMetric(2, 0.5), 1, fill + `rename c/N, sync c` + latest + best + `, rename c/.tmp-step-1, remove c/.tmp-step-1`},
+		{newCheckpointWithMetric(3, 0.4), 1, fill + `rename c/N, sync c` + latest},
+		{newCheckpointWithMetric(4, 0.6), 1, fill + `rename c/N, sync c` + latest + best + `, rename c/.tmp-step-2, rename c/.tmp-step-3, remove c/.tmp-step-2, remove c/.tmp-step-3`},
+		{newCheckpoint(4), 1, fill + `rename c/.replaced-N, rename c/N, sync c` + latest + `, remove c/best, remove c/.replaced-N`},
 	} {
 		trace = nil
 		if err := s.save(dir, c.Checkpoint, c.keep); err != nil {
@@ -545,7 +545,7 @@ func TestOperations(t *testing.T) {
 var errInjected = errors.New("injected")
 
 // skipSync is a file operation hook that runs every operation except syncs, which are slow.
-func unsynced(op, path string, f func() error) error {
+func skipSync(op, path string, f func() error) error {
 	if op == "sync" {
 		return nil
 	}
@@ -555,7 +555,7 @@ func unsynced(op, path string, f func() error) error {
 // Each file operation in Save is made to fail in turn, either once (as on a full disk) or along with all later
 // operations (as if the process were killed). Load must then find either the previous checkpoint or the new one, and
 // the next Save must clean up.
-func TestEveryFault(t *testing.T) {
+func TestSaveIsAtomic(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		before func(t *testing.T, dir string)
@@ -564,48 +564,48 @@ func TestEveryFault(t *testing.T) {
 		old    Checkpoint   // the latest checkpoint before the Save
 		best   []Checkpoint // acceptable best checkpoints; the last is expected after a successful Save
 	}{
-		{"first", func(t *testing.T, dir string) {}, content(0), 2, absent, []Checkpoint{absent}},
-		{"next", func(t *testing.T, dir string) { save(t, dir, content(1), 0) }, content(2), 1, content(1), []Checkpoint{absent}},
-		{"another of the same step", func(t *testing.T, dir string) { save(t, dir, other(3), 0) }, content(3), 1, other(3), []Checkpoint{absent}},
+		{"first", func(t *testing.T, dir string) {}, newCheckpoint(0), 2, absent, []Checkpoint{absent}},
+		{"next", func(t *testing.T, dir string) { mustSave(t, dir, newCheckpoint(1), 0) }, newCheckpoint(2), 1, newCheckpoint(1), []Checkpoint{absent}},
+		{"another of the same step", func(t *testing.T, dir string) { mustSave(t, dir, newAlternateCheckpoint(3), 0) }, newCheckpoint(3), 1, newAlternateCheckpoint(3), []Checkpoint{absent}},
 		{"after a kill between the renames", func(t *testing.T, dir string) {
-			save(t, dir, content(1), 0)
-			save(t, dir, content(2), 0)
+			mustSave(t, dir, newCheckpoint(1), 0)
+			mustSave(t, dir, newCheckpoint(2), 0)
 			if err := os.WriteFile(filepath.Join(dir, Latest), []byte("step-1\n"), 0o666); err != nil {
 				t.Fatal(err)
 			}
-		}, content(2), 0, content(1), []Checkpoint{absent}},
+		}, newCheckpoint(2), 0, newCheckpoint(1), []Checkpoint{absent}},
 		{"after a kill while replacing", func(t *testing.T, dir string) {
-			save(t, dir, other(3), 0)
+			mustSave(t, dir, newAlternateCheckpoint(3), 0)
 			if err := os.Rename(filepath.Join(dir, "step-3"), filepath.Join(dir, replacedPrefix+"step-3")); err != nil {
 				t.Fatal(err)
 			}
 			if err := os.MkdirAll(filepath.Join(dir, tempPrefix+"step-3", "half"), 0o777); err != nil {
 				t.Fatal(err)
 			}
-		}, content(3), 0, other(3), []Checkpoint{absent}},
-		{"first with a metric", func(t *testing.T, dir string) {}, measured(0, 0.1), 2, absent, []Checkpoint{absent, measured(0, 0.1)}},
-		{"better", func(t *testing.T, dir string) { save(t, dir, measured(1, 0.5), 0) },
-			measured(2, 0.6), 1, measured(1, 0.5), []Checkpoint{measured(1, 0.5), measured(2, 0.6)}},
+		}, newCheckpoint(3), 0, newAlternateCheckpoint(3), []Checkpoint{absent}},
+		{"first with a metric", func(t *testing.T, dir string) {}, newCheckpointWithMetric(0, 0.1), 2, absent, []Checkpoint{absent, newCheckpointWithMetric(0, 0.1)}},
+		{"better", func(t *testing.T, dir string) { mustSave(t, dir, newCheckpointWithMetric(1, 0.5), 0) },
+			newCheckpointWithMetric(2, 0.6), 1, newCheckpointWithMetric(1, 0.5), []Checkpoint{newCheckpointWithMetric(1, 0.5), newCheckpointWithMetric(2, 0.6)}},
 		{"worse", func(t *testing.T, dir string) {
-			save(t, dir, measured(1, 0.5), 0)
-			save(t, dir, measured(2, 0.4), 0)
-		}, measured(3, 0.3), 1, measured(2, 0.4), []Checkpoint{measured(1, 0.5)}},
+			mustSave(t, dir, newCheckpointWithMetric(1, 0.5), 0)
+			mustSave(t, dir, newCheckpointWithMetric(2, 0.4), 0)
+		}, newCheckpointWithMetric(3, 0.3), 1, newCheckpointWithMetric(2, 0.4), []Checkpoint{newCheckpointWithMetric(1, 0.5)}},
 		{"the best replaced by a worse one", func(t *testing.T, dir string) {
-			save(t, dir, measured(1, 0.5), 0)
-			save(t, dir, measured(3, 0.9), 0)
-		}, measured(3, 0.1), 0, measured(3, 0.9), []Checkpoint{measured(3, 0.9), measured(1, 0.5)}},
+			mustSave(t, dir, newCheckpointWithMetric(1, 0.5), 0)
+			mustSave(t, dir, newCheckpointWithMetric(3, 0.9), 0)
+		}, newCheckpointWithMetric(3, 0.1), 0, newCheckpointWithMetric(3, 0.9), []Checkpoint{newCheckpointWithMetric(3, 0.9), newCheckpointWithMetric(1, 0.5)}},
 		{"the best replaced by a better one", func(t *testing.T, dir string) {
-			save(t, dir, measured(1, 0.5), 0)
-			save(t, dir, measured(3, 0.8), 0)
-		}, measured(3, 0.9), 0, measured(3, 0.8), []Checkpoint{measured(3, 0.8), measured(3, 0.9)}},
+			mustSave(t, dir, newCheckpointWithMetric(1, 0.5), 0)
+			mustSave(t, dir, newCheckpointWithMetric(3, 0.8), 0)
+		}, newCheckpointWithMetric(3, 0.9), 0, newCheckpointWithMetric(3, 0.8), []Checkpoint{newCheckpointWithMetric(3, 0.8), newCheckpointWithMetric(3, 0.9)}},
 		{"the best removed by its user", func(t *testing.T, dir string) {
-			save(t, dir, measured(1, 0.5), 0)
-			save(t, dir, measured(2, 0.9), 0)
-			save(t, dir, measured(3, 0.4), 0)
+			mustSave(t, dir, newCheckpointWithMetric(1, 0.5), 0)
+			mustSave(t, dir, newCheckpointWithMetric(2, 0.9), 0)
+			mustSave(t, dir, newCheckpointWithMetric(3, 0.4), 0)
 			if err := os.RemoveAll(filepath.Join(dir, "step-2")); err != nil {
 				t.Fatal(err)
 			}
-		}, content(4), 1, measured(3, 0.4), []Checkpoint{measured(1, 0.5)}},
+		}, newCheckpoint(4), 1, newCheckpointWithMetric(3, 0.4), []Checkpoint{newCheckpointWithMetric(1, 0.5)}},
 	} {
 		before := t.TempDir()
 		c.before(t, filepath.Join(before, "c"))
@@ -620,7 +620,7 @@ func TestEveryFault(t *testing.T) {
 					ops++
 					switch {
 					case ops-1 != k && !(killed && ops-1 > k):
-						return unsynced(op, path, f)
+						return skipSync(op, path, f)
 					case op == "write": // simulate a partial write
 						return errors.Join(errInjected, os.WriteFile(path, []byte("half"), 0o666))
 					}
@@ -644,9 +644,9 @@ func TestEveryFault(t *testing.T) {
 				}
 				checkOneOf(t, name, dir, Best, c.best...)
 				if !killed && !errors.Is(err, ErrCleanup) {
-					checkTidy(t, name, dir)
+					checkNoTempFiles(t, name, dir)
 				}
-				if err := (saver{unsynced}).save(dir, c.save, c.keep); err != nil {
+				if err := (saver{skipSync}).save(dir, c.save, c.keep); err != nil {
 					t.Fatalf("%s: the next Save: %v", name, err)
 				}
 				final := c.best[len(c.best)-1]
@@ -655,7 +655,7 @@ func TestEveryFault(t *testing.T) {
 				if text, _ := os.ReadFile(filepath.Join(dir, Best)); final.State != nil && string(text) != stepName(final.Step)+"\n" {
 					t.Fatalf("%s, and the next Save: best holds %q", name, text)
 				}
-				checkTidy(t, name, dir)
+				checkNoTempFiles(t, name, dir)
 			}
 		}
 	}
@@ -663,8 +663,8 @@ func TestEveryFault(t *testing.T) {
 
 // newAlternateCheckpoint returns a checkpoint for the given step whose values differ from those of
 // newCheckpoint(step). The step must not be 1.
-func other(step int) Checkpoint {
-	c := content(1)
+func newAlternateCheckpoint(step int) Checkpoint {
+	c := newCheckpoint(1)
 	c.Step = step
 	return c
 }
@@ -673,23 +673,23 @@ func other(step int) Checkpoint {
 var absent Checkpoint
 
 // checkOneOf fails the test unless the named checkpoint equals one of the candidates.
-func checkOneOf(t *testing.T, when, dir, name string, some ...Checkpoint) {
+func checkOneOf(t *testing.T, label, dir, name string, candidates ...Checkpoint) {
 	t.Helper()
-	got, err := load(dir, name)
+	got, err := loadWithCursor(dir, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		got, err = absent, nil
 	}
-	if err != nil || !slices.ContainsFunc(some, func(want Checkpoint) bool { return reflect.DeepEqual(got, want) }) {
-		t.Fatalf("%s: %s is %+v, %v; want one of %+v", when, name, got, err, some)
+	if err != nil || !slices.ContainsFunc(candidates, func(want Checkpoint) bool { return reflect.DeepEqual(got, want) }) {
+		t.Fatalf("%s: %s is %+v, %v; want one of %+v", label, name, got, err, candidates)
 	}
 }
 
-func checkTidy(t *testing.T, name, dir string) {
+func checkNoTempFiles(t *testing.T, name, dir string) {
 	t.Helper()
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	for _, entry := range names(t, dir) {
+	for _, entry := range listDir(t, dir) {
 		if strings.HasPrefix(entry, ".") {
 			t.Errorf("%s: temporary file %s was not removed", name, entry)
 		}
@@ -727,7 +727,7 @@ func TestSaveErrors(t *testing.T) {
 		if err == nil || !strings.HasPrefix(err.Error(), "checkpoint: ") || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.want)
 		}
-		if left := names(t, dir); len(left) > 0 {
+		if left := listDir(t, dir); len(left) > 0 {
 			t.Fatalf("%s: %v is left", c.name, left)
 		}
 	}
@@ -777,8 +777,8 @@ func TestLoadErrors(t *testing.T) {
 		{"model is another file", write(model, "hello world, this is no model"), model, "header"},
 	} {
 		dir := t.TempDir()
-		save(t, dir, content(1), 0)
-		save(t, dir, content(2), 0)
+		mustSave(t, dir, newCheckpoint(1), 0)
+		mustSave(t, dir, newCheckpoint(2), 0)
 		c.damage(t, dir)
 		_, err := Load(dir, Latest, &cursor{})
 		if err == nil || !strings.HasPrefix(err.Error(), "checkpoint: ") || !strings.Contains(err.Error(), c.want) ||
@@ -792,10 +792,10 @@ func TestLoadErrors(t *testing.T) {
 }
 
 // If a checkpoint file is truncated to any length, Load returns an error that names the file.
-func TestCutShort(t *testing.T) {
+func TestLoadReportsTruncatedFile(t *testing.T) {
 	for _, name := range []string{stateFileName, modelFileName} {
 		dir := t.TempDir()
-		save(t, dir, measured(1, 0.5), 0)
+		mustSave(t, dir, newCheckpointWithMetric(1, 0.5), 0)
 		path := filepath.Join(dir, "step-1", name)
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -806,16 +806,16 @@ func TestCutShort(t *testing.T) {
 			if err := os.WriteFile(path, text[:n], 0o666); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := load(dir, Latest); err == nil || !strings.Contains(err.Error(), path) {
+			if _, err := loadWithCursor(dir, Latest); err == nil || !strings.Contains(err.Error(), path) {
 				t.Errorf("%d of %d bytes of %s: %v", n, len(text), name, err)
 			}
 		}
 	}
 }
 
-func TestStateFile(t *testing.T) {
+func TestStateFileFormat(t *testing.T) {
 	dir := t.TempDir()
-	save(t, dir, measured(2, 0.25), 0)
+	mustSave(t, dir, newCheckpointWithMetric(2, 0.25), 0)
 	text, err := os.ReadFile(filepath.Join(dir, "step-2", "state.json"))
 	if err != nil {
 		t.Fatal(err)

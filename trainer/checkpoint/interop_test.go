@@ -20,7 +20,7 @@ import (
 
 // pythonCommand returns a command that runs a script in testdata with $SHARDFEED_PYTHON, or python3 by default. It
 // skips the test if any of the modules is missing.
-func python(t *testing.T, modules []string, script string, args ...string) *exec.Cmd {
+func pythonCommand(t *testing.T, modules []string, script string, args ...string) *exec.Cmd {
 	t.Helper()
 	name := cmp.Or(os.Getenv("SHARDFEED_PYTHON"), "python3")
 	const find = `import sys, importlib.util as u; sys.exit(", ".join("no module " + m for m in sys.argv[1:] if not u.find_spec(m)) or 0)`
@@ -54,7 +54,7 @@ func TestNumpyInterop(t *testing.T) {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
-	out, err := python(t, []string{"safetensors", "numpy"}, "numpy_interop.py", dir).Output()
+	out, err := pythonCommand(t, []string{"safetensors", "numpy"}, "numpy_interop.py", dir).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestNumpyInterop(t *testing.T) {
 	if err := json.Unmarshal(out, &theirs); err != nil {
 		t.Fatal(err)
 	}
-	checkPython(t, "go.safetensors", want, theirs.Read, "")
+	checkMatchesPython(t, "go.safetensors", want, theirs.Read, "")
 	got, err := readModel(filepath.Join(dir, "python.safetensors"), readTensors)
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +70,7 @@ func TestNumpyInterop(t *testing.T) {
 	if len(got) != len(want)+11 {
 		t.Errorf("python.safetensors has %d tensors", len(got))
 	}
-	checkPython(t, "python.safetensors", got, theirs.Written, "module.")
+	checkMatchesPython(t, "python.safetensors", got, theirs.Written, "module.")
 }
 
 // pythonTensor is a tensor as printed by the Python script: a shape and hex-encoded float32 values.
@@ -85,7 +85,7 @@ func (p *pythonTensor) UnmarshalJSON(text []byte) error {
 
 // checkMatchesPython checks that Go and Python report the same tensors for file. The Python tensor names may
 // additionally start with prefix.
-func checkPython(t *testing.T, file string, ours []trainer.Tensor, theirs map[string]pythonTensor, prefix string) {
+func checkMatchesPython(t *testing.T, file string, ours []trainer.Tensor, theirs map[string]pythonTensor, prefix string) {
 	t.Helper()
 	if len(ours) != len(theirs) {
 		t.Errorf("%s: %d tensors in Go, %d in Python", file, len(ours), len(theirs))
@@ -110,7 +110,7 @@ func checkPython(t *testing.T, file string, ours []trainer.Tensor, theirs map[st
 func TestTorchInterop(t *testing.T) {
 	dir := t.TempDir()
 	theirs, ours := filepath.Join(dir, "torch.safetensors"), filepath.Join(dir, "step-3", modelFileName)
-	cmd := python(t, []string{"safetensors", "torch"}, "torch_interop.py", theirs, ours)
+	cmd := pythonCommand(t, []string{"safetensors", "torch"}, "torch_interop.py", theirs, ours)
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		t.Fatal(err)

@@ -27,7 +27,7 @@ func TestReadFile(t *testing.T) {
 	}
 }
 
-func TestWrongFilesAreNamed(t *testing.T) {
+func TestErrorIdentifiesWrongFileType(t *testing.T) {
 	dir := t.TempDir()
 	if err := Save(dir, Checkpoint{Step: 1}, 0); err != nil {
 		t.Fatal(err)

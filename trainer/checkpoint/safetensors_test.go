@@ -16,16 +16,16 @@ import (
 )
 
 // buildSafetensors returns the bytes of a safetensors file with the given JSON header and tensor data.
-func file(header, data string) []byte {
+func buildSafetensors(header, data string) []byte {
 	return append(binary.LittleEndian.AppendUint64(nil, uint64(len(header))), header+data...)
 }
 
-func readBytes(data []byte) ([]trainer.Tensor, error) {
+func readTensorsFromBytes(data []byte) ([]trainer.Tensor, error) {
 	return readTensors(bytes.NewReader(data), int64(len(data)))
 }
 
 // bitwiseEqual reports whether a and b have the same names, shapes and bit patterns, so a NaN equals itself.
-func sameBits(a, b []trainer.Tensor) bool {
+func bitwiseEqual(a, b []trainer.Tensor) bool {
 	bits := func(tensors []trainer.Tensor) (all []any) {
 		for _, t := range tensors {
 			all = append(all, t.Name, append([]int{}, t.Shape...))
@@ -38,7 +38,7 @@ func sameBits(a, b []trainer.Tensor) bool {
 	return reflect.DeepEqual(bits(a), bits(b))
 }
 
-func TestRoundTrip(t *testing.T) {
+func TestSafetensorsRoundTrip(t *testing.T) {
 	long := make([]float32, 1<<18+3) // more than one block
 	for i := range long {
 		long[i] = float32(i)
@@ -58,38 +58,38 @@ func TestRoundTrip(t *testing.T) {
 		if n := binary.LittleEndian.Uint64(buf.Bytes()); n%8 != 0 {
 			t.Errorf("the values start at byte %d, want a multiple of 8", 8+n)
 		}
-		got, err := readBytes(buf.Bytes())
-		if err != nil || !sameBits(got, tensors) {
+		got, err := readTensorsFromBytes(buf.Bytes())
+		if err != nil || !bitwiseEqual(got, tensors) {
 			t.Errorf("read %v, %v, want %v", got, err, tensors)
 		}
 	}
 }
 
 // readTensors reads a file that testdata/make.py wrote with Python's safetensors library.
-func TestPythonsFile(t *testing.T) {
+func TestReadFileWrittenByPython(t *testing.T) {
 	data, err := os.ReadFile("testdata/python.safetensors")
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := readBytes(data)
+	got, err := readTensorsFromBytes(data)
 	want := []trainer.Tensor{
 		{Name: "fc1.bias", Shape: []int{2}, Data: []float32{float32(math.NaN()), float32(math.Copysign(0, -1))}},
 		{Name: "fc1.weight", Shape: []int{2, 3}, Data: []float32{0, 0.25, 0.5, 0.75, 1, 1.25}},
 		{Name: "none", Shape: []int{0, 4}, Data: []float32{}},
 		{Name: "scale", Data: []float32{1.5}},
 	}
-	if err != nil || !sameBits(got, want) {
+	if err != nil || !bitwiseEqual(got, want) {
 		t.Errorf("%v, %v, want %v", got, err, want)
 	}
 }
 
 // readTensors converts every supported dtype to float32. The input was written with PyTorch by testdata/make.py.
-func TestPythonsTypes(t *testing.T) {
+func TestReadConvertsAllDtypes(t *testing.T) {
 	data, err := os.ReadFile("testdata/types.safetensors")
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := readBytes(data)
+	got, err := readTensorsFromBytes(data)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +113,7 @@ func TestPythonsTypes(t *testing.T) {
 		if tensor.Name == "num_batches_tracked" {
 			shape = nil
 		}
-		if w := (trainer.Tensor{Name: tensor.Name, Shape: shape, Data: want[tensor.Name]}); !sameBits([]trainer.Tensor{tensor}, []trainer.Tensor{w}) {
+		if w := (trainer.Tensor{Name: tensor.Name, Shape: shape, Data: want[tensor.Name]}); !bitwiseEqual([]trainer.Tensor{tensor}, []trainer.Tensor{w}) {
 			t.Errorf("%v, want %v", tensor, w)
 		}
 	}
@@ -124,7 +124,7 @@ func TestPythonsTypes(t *testing.T) {
 
 // Every float16 bit pattern converts to the value that IEEE 754 defines: (-1)^sign · 2^(exponent-15) · (1 +
 // fraction/1024), or (-1)^sign · 2^-14 · fraction/1024 if the exponent is 0.
-func TestHalf(t *testing.T) {
+func TestFloat16ToFloat32(t *testing.T) {
 	for h := range 1 << 16 {
 		sign, exponent, fraction := h>>15, h>>10&31, h&1023
 		want := math.Ldexp(1+float64(fraction)/1024, exponent-15)
@@ -147,7 +147,7 @@ func TestHalf(t *testing.T) {
 }
 
 // Reading a value that float32 can't represent exactly returns an error.
-func TestLostValues(t *testing.T) {
+func TestReadRejectsLossyConversion(t *testing.T) {
 	for _, c := range []struct {
 		name, typ string
 		value     uint64
@@ -174,24 +174,24 @@ func TestLostValues(t *testing.T) {
 		value := make([]byte, size, 2*size)
 		value = append(value, binary.LittleEndian.AppendUint64(nil, c.value)[:size]...)
 		header := fmt.Sprintf(`{"a":{"dtype":%q,"shape":[2],"data_offsets":[0,%d]}}`, c.typ, 2*size)
-		_, err := readBytes(file(header, string(value)))
+		_, err := readTensorsFromBytes(buildSafetensors(header, string(value)))
 		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), `tensor "a"`)) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.want)
 		}
 	}
 }
 
-func TestModulePrefix(t *testing.T) {
-	got, err := readBytes(file(`{"module.a":{"dtype":"F32","shape":[],"data_offsets":[0,4]},"b":{"dtype":"F32","shape":[0],"data_offsets":[4,4]}}`, "\x00\x00\x80\x3f"))
+func TestReadStripsModulePrefixFromNames(t *testing.T) {
+	got, err := readTensorsFromBytes(buildSafetensors(`{"module.a":{"dtype":"F32","shape":[],"data_offsets":[0,4]},"b":{"dtype":"F32","shape":[0],"data_offsets":[4,4]}}`, "\x00\x00\x80\x3f"))
 	want := []trainer.Tensor{{Name: "a", Data: []float32{1}}, {Name: "b", Shape: []int{0}}}
-	if err != nil || !sameBits(got, want) {
+	if err != nil || !bitwiseEqual(got, want) {
 		t.Errorf("%v, %v, want %v", got, err, want)
 	}
 }
 
 const four, eight = "abcd", "abcdefgh"
 
-var malformed = []struct {
+var malformedFiles = []struct {
 	name, want string
 	data       []byte
 }{
@@ -199,58 +199,58 @@ var malformed = []struct {
 	{"shorter than the length", "7 bytes", []byte("1234567")},
 	{"header longer than the file", "header length 3 exceeds", append(binary.LittleEndian.AppendUint64(nil, 3), "{}"...)},
 	{"header of more than a file can have", "header length 18446744073709551615 exceeds", binary.LittleEndian.AppendUint64(nil, math.MaxUint64)},
-	{"no header", "truncated", file("", "")},
-	{"header of another type", "expected a JSON object", file("[]", "")},
-	{"header that says nothing", "expected a JSON object", file("null", "")},
-	{"header cut short", "malformed", file(`{"a":`, "")},
-	{"two headers", "malformed", file(`{}{}`, "")},
-	{"bytes of no tensor", "describes 0 bytes of tensor data, but the file contains 4", file(`{}`, four)},
-	{"tensor of another type", `tensor "a": malformed`, file(`{"a":1}`, "")},
-	{"tensor with more fields", `unknown field "strides"`, file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4],"strides":[1]}}`, four)},
-	{"tensor without a shape", "must have a shape", file(`{"a":{"dtype":"F32","shape":null,"data_offsets":[0,4]}}`, four)},
-	{"tensor without offsets", "offsets []", file(`{"a":{"dtype":"F32","shape":[1]}}`, "")},
-	{"tensor with three offsets", "offsets [0 4 8]", file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4,8]}}`, four)},
-	{"another type", `unsupported type "F8_E4M3"; save it as one of BF16, F16, F32, F64, I16, I32, I64, I8, U16, U32, U64, U8`, file(`{"a":{"dtype":"F8_E4M3","shape":[4],"data_offsets":[0,4]}}`, four)},
-	{"no type", `type ""`, file(`{"a":{"shape":[1],"data_offsets":[0,4]}}`, four)},
-	{"shape above the bytes", "end offset 4, but its type F32 and shape [2] require end offset 8", file(`{"a":{"dtype":"F32","shape":[2],"data_offsets":[0,4]}}`, four)},
-	{"shape below the bytes", "end offset 4, but its type F32 and shape [0] require end offset 0", file(`{"a":{"dtype":"F32","shape":[0],"data_offsets":[0,4]}}`, four)},
-	{"shape below zero", "invalid shape [-1 -1]", file(`{"a":{"dtype":"F32","shape":[-1,-1],"data_offsets":[0,4]}}`, four)},
-	{"shape that overflows", "invalid shape", file(`{"a":{"dtype":"F32","shape":[4294967296,4294967296],"data_offsets":[0,0]}}`, "")},
-	{"shape of fractions", "cannot unmarshal", file(`{"a":{"dtype":"F32","shape":[0.5],"data_offsets":[0,4]}}`, four)},
-	{"hole before", "starts at byte 4, expected 0", file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[4,8]}}`, eight)},
-	{"overlap", `tensor "b" starts at byte 0, expected 4`, file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"b":{"dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, four)},
-	{"backwards", "end offset 0, but its type F32 and shape [1] require end offset 8", file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[4,0]}}`, four)},
-	{"before the start", "starts at byte -4", file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[-4,0]}}`, "")},
-	{"cut short", "the file is truncated", file(`{"a":{"dtype":"F32","shape":[2],"data_offsets":[0,8]}}`, four)},
-	{"huge and cut short", "the file is truncated", file(`{"a":{"dtype":"F32","shape":[1000000000000],"data_offsets":[0,4000000000000]}}`, four)},
-	{"longer elements than the bytes", "end offset 4, but its type F64 and shape [1] require end offset 8", file(`{"a":{"dtype":"F64","shape":[1],"data_offsets":[0,4]}}`, four)},
-	{"a name twice", `duplicate object key "a"`, file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, four)},
-	{"a name twice, once escaped", `duplicate object key "a"`, file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"\u0061":{"dtype":"F32","shape":[1],"data_offsets":[4,8]}}`, eight)},
-	{"a field twice", `duplicate object key "dtype"`, file(`{"a":{"dtype":"F16","dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, four)},
-	{"metadata twice", `duplicate object key "__metadata__"`, file(`{"__metadata__":{},"__metadata__":{}}`, "")},
-	{"nested without end", "exceeded max depth", file(`{"a":{"shape":`+strings.Repeat("[", 1<<20), "")},
-	{"rest", "describes 4 bytes of tensor data, but the file contains 8", file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, eight)},
-	{"one name with and without module.", `duplicate tensor name "a"`, file(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"module.a":{"dtype":"F32","shape":[1],"data_offsets":[4,8]}}`, eight)},
+	{"no header", "truncated", buildSafetensors("", "")},
+	{"header of another type", "expected a JSON object", buildSafetensors("[]", "")},
+	{"header that says nothing", "expected a JSON object", buildSafetensors("null", "")},
+	{"header cut short", "malformed", buildSafetensors(`{"a":`, "")},
+	{"two headers", "malformed", buildSafetensors(`{}{}`, "")},
+	{"bytes of no tensor", "describes 0 bytes of tensor data, but the file contains 4", buildSafetensors(`{}`, four)},
+	{"tensor of another type", `tensor "a": malformed`, buildSafetensors(`{"a":1}`, "")},
+	{"tensor with more fields", `unknown field "strides"`, buildSafetensors(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4],"strides":[1]}}`, four)},
+	{"tensor without a shape", "must have a shape", buildSafetensors(`{"a":{"dtype":"F32","shape":null,"data_offsets":[0,4]}}`, four)},
+	{"tensor without offsets", "offsets []", buildSafetensors(`{"a":{"dtype":"F32","shape":[1]}}`, "")},
+	{"tensor with three offsets", "offsets [0 4 8]", buildSafetensors(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4,8]}}`, four)},
+	{"another type", `unsupported type "F8_E4M3"; save it as one of BF16, F16, F32, F64, I16, I32, I64, I8, U16, U32, U64, U8`, buildSafetensors(`{"a":{"dtype":"F8_E4M3","shape":[4],"data_offsets":[0,4]}}`, four)},
+	{"no type", `type ""`, buildSafetensors(`{"a":{"shape":[1],"data_offsets":[0,4]}}`, four)},
+	{"shape above the bytes", "end offset 4, but its type F32 and shape [2] require end offset 8", buildSafetensors(`{"a":{"dtype":"F32","shape":[2],"data_offsets":[0,4]}}`, four)},
+	{"shape below the bytes", "end offset 4, but its type F32 and shape [0] require end offset 0", buildSafetensors(`{"a":{"dtype":"F32","shape":[0],"data_offsets":[0,4]}}`, four)},
+	{"shape below zero", "invalid shape [-1 -1]", buildSafetensors(`{"a":{"dtype":"F32","shape":[-1,-1],"data_offsets":[0,4]}}`, four)},
+	{"shape that overflows", "invalid shape", buildSafetensors(`{"a":{"dtype":"F32","shape":[4294967296,4294967296],"data_offsets":[0,0]}}`, "")},
+	{"shape of fractions", "cannot unmarshal", buildSafetensors(`{"a":{"dtype":"F32","shape":[0.5],"data_offsets":[0,4]}}`, four)},
+	{"hole before", "starts at byte 4, expected 0", buildSafetensors(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[4,8]}}`, eight)},
+	{"overlap", `tensor "b" starts at byte 0, expected 4`, buildSafetensors(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"b":{"dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, four)},
+	{"backwards", "end offset 0, but its type F32 and shape [1] require end offset 8", buildSafetensors(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[4,0]}}`, four)},
+	{"before the start", "starts at byte -4", buildSafetensors(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[-4,0]}}`, "")},
+	{"cut short", "the file is truncated", buildSafetensors(`{"a":{"dtype":"F32","shape":[2],"data_offsets":[0,8]}}`, four)},
+	{"huge and cut short", "the file is truncated", buildSafetensors(`{"a":{"dtype":"F32","shape":[1000000000000],"data_offsets":[0,4000000000000]}}`, four)},
+	{"longer elements than the bytes", "end offset 4, but its type F64 and shape [1] require end offset 8", buildSafetensors(`{"a":{"dtype":"F64","shape":[1],"data_offsets":[0,4]}}`, four)},
+	{"a name twice", `duplicate object key "a"`, buildSafetensors(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, four)},
+	{"a name twice, once escaped", `duplicate object key "a"`, buildSafetensors(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"\u0061":{"dtype":"F32","shape":[1],"data_offsets":[4,8]}}`, eight)},
+	{"a field twice", `duplicate object key "dtype"`, buildSafetensors(`{"a":{"dtype":"F16","dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, four)},
+	{"metadata twice", `duplicate object key "__metadata__"`, buildSafetensors(`{"__metadata__":{},"__metadata__":{}}`, "")},
+	{"nested without end", "exceeded max depth", buildSafetensors(`{"a":{"shape":`+strings.Repeat("[", 1<<20), "")},
+	{"rest", "describes 4 bytes of tensor data, but the file contains 8", buildSafetensors(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]}}`, eight)},
+	{"one name with and without module.", `duplicate tensor name "a"`, buildSafetensors(`{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]},"module.a":{"dtype":"F32","shape":[1],"data_offsets":[4,8]}}`, eight)},
 }
 
-func TestMalformed(t *testing.T) {
-	for _, c := range malformed {
-		if _, err := readBytes(c.data); err == nil || !strings.Contains(err.Error(), c.want) {
+func TestReadRejectsMalformedFiles(t *testing.T) {
+	for _, c := range malformedFiles {
+		if _, err := readTensorsFromBytes(c.data); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.want)
 		}
 	}
 }
 
 // A header with a million invalid entries is rejected at the first entry, with at most 1 MiB allocated.
-func TestHeaderMemory(t *testing.T) {
+func TestHugeInvalidHeaderUsesBoundedMemory(t *testing.T) {
 	var nothing strings.Builder
 	for i := range 1 << 20 {
 		fmt.Fprintf(&nothing, `"%x":{},`, i)
 	}
-	data := file(`{`+nothing.String()+`"last":{}}`, "")
+	data := buildSafetensors(`{`+nothing.String()+`"last":{}}`, "")
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if _, err := readBytes(data); err == nil || !strings.Contains(err.Error(), `tensor "0" must have a shape`) {
+	if _, err := readTensorsFromBytes(data); err == nil || !strings.Contains(err.Error(), `tensor "0" must have a shape`) {
 		t.Errorf("got %v, want an error that the first tensor has no shape", err)
 	}
 	runtime.ReadMemStats(&after)
@@ -259,7 +259,7 @@ func TestHeaderMemory(t *testing.T) {
 	}
 }
 
-func TestManyTensors(t *testing.T) {
+func TestRoundTripWithManyTensors(t *testing.T) {
 	want := make([]trainer.Tensor, 100_000)
 	for i := range want {
 		want[i] = trainer.Tensor{Name: fmt.Sprintf("layers.%d.weight", i), Shape: []int{1, 2}, Data: []float32{float32(i), 1}}
@@ -268,8 +268,8 @@ func TestManyTensors(t *testing.T) {
 	if err := writeTensors(&buf, want); err != nil {
 		t.Fatal(err)
 	}
-	got, err := readBytes(buf.Bytes())
-	if err != nil || len(got) != len(want) || !sameBits(got[99_990:], want[99_990:]) {
+	got, err := readTensorsFromBytes(buf.Bytes())
+	if err != nil || len(got) != len(want) || !bitwiseEqual(got[99_990:], want[99_990:]) {
 		t.Errorf("read %d tensors, %v; want the %d that were written", len(got), err, len(want))
 	}
 }
@@ -277,11 +277,11 @@ func TestManyTensors(t *testing.T) {
 // FuzzSafetensors checks that reading arbitrary bytes never panics, and that successfully read tensors are
 // bit-identical after being written and read again.
 func FuzzSafetensors(f *testing.F) {
-	for _, c := range malformed {
+	for _, c := range malformedFiles {
 		f.Add(c.data)
 	}
 	var buf bytes.Buffer
-	tensors := content(1).Tensors
+	tensors := newCheckpoint(1).Tensors
 	if err := writeTensors(&buf, tensors); err != nil {
 		f.Fatal(err)
 	}
@@ -294,7 +294,7 @@ func FuzzSafetensors(f *testing.F) {
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		tensors, err := readBytes(data)
+		tensors, err := readTensorsFromBytes(data)
 		if err != nil {
 			return
 		}
@@ -302,7 +302,7 @@ func FuzzSafetensors(f *testing.F) {
 		if err := writeTensors(&buf, tensors); err != nil {
 			t.Fatalf("can't write the tensors %v: %v", tensors, err)
 		}
-		if again, err := readBytes(buf.Bytes()); err != nil || !sameBits(tensors, again) {
+		if again, err := readTensorsFromBytes(buf.Bytes()); err != nil || !bitwiseEqual(tensors, again) {
 			t.Fatalf("read %v and then %v, %v", tensors, again, err)
 		}
 	})

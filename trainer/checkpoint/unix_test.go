@@ -20,11 +20,11 @@ import (
 
 // If a checkpoint file is replaced by a named pipe, Load, Save and Steps must not block. If Load needs that file, its
 // error names the pipe.
-func TestNamedPipes(t *testing.T) {
+func TestNamedPipesDoNotBlock(t *testing.T) {
 	for _, name := range []string{Latest, Best, "step-2/state.json", "step-2/model.safetensors"} {
 		dir := t.TempDir()
-		save(t, dir, measured(1, 0.5), 0)
-		save(t, dir, measured(2, 0.6), 0)
+		mustSave(t, dir, newCheckpointWithMetric(1, 0.5), 0)
+		mustSave(t, dir, newCheckpointWithMetric(2, 0.6), 0)
 		pipe := filepath.Join(dir, filepath.FromSlash(name))
 		if err := errors.Join(os.Remove(pipe), syscall.Mkfifo(pipe, 0o666)); err != nil {
 			t.Fatal(err)
@@ -32,10 +32,10 @@ func TestNamedPipes(t *testing.T) {
 		ended := make(chan bool)
 		go func() {
 			defer close(ended)
-			if _, err := load(dir, Latest); name != Best && (err == nil || !strings.Contains(err.Error(), pipe)) {
+			if _, err := loadWithCursor(dir, Latest); name != Best && (err == nil || !strings.Contains(err.Error(), pipe)) {
 				t.Errorf("%s: Load returns %v", name, err)
 			}
-			if err := Save(dir, measured(3, 0.7), 0); (err != nil) != (name == Latest || name == Best) {
+			if err := Save(dir, newCheckpointWithMetric(3, 0.7), 0); (err != nil) != (name == Latest || name == Best) {
 				t.Errorf("%s: Save returns %v", name, err)
 			}
 			if _, err := Steps(dir); err != nil {
@@ -57,13 +57,13 @@ func TestSaveElsewhere(t *testing.T) {
 	if dir == "" {
 		t.Skip("TestLocked starts it")
 	}
-	fmt.Println("error:", Save(dir, other(7), 1))
+	fmt.Println("error:", Save(dir, newAlternateCheckpoint(7), 1))
 	bufio.NewReader(os.Stdin).ReadByte() // block until stdin is closed
 }
 
 // saveInSubprocess saves step 7 in a subprocess and returns the text of Save's error, or "<nil>". The subprocess
 // keeps running until kill is called.
-func saveElsewhere(t *testing.T, dir string) (says string, kill func()) {
+func saveInSubprocess(t *testing.T, dir string) (errText string, kill func()) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestSaveElsewhere$")
 	cmd.Env = append(os.Environ(), "CHECKPOINT_DIR="+dir)
@@ -85,8 +85,8 @@ func saveElsewhere(t *testing.T, dir string) (says string, kill func()) {
 	}
 	t.Cleanup(kill)
 	for lines := bufio.NewScanner(out); lines.Scan(); {
-		if says, ok := strings.CutPrefix(lines.Text(), "error: "); ok {
-			return says, kill
+		if errText, ok := strings.CutPrefix(lines.Text(), "error: "); ok {
+			return errText, kill
 		}
 	}
 	t.Fatal("no output from the other process")
@@ -98,16 +98,16 @@ func saveElsewhere(t *testing.T, dir string) (says string, kill func()) {
 func TestLocked(t *testing.T) {
 	t.Parallel() // most of the time is spent waiting for locks
 	dir := t.TempDir()
-	says, kill := saveElsewhere(t, dir)
-	if says != "<nil>" {
-		t.Fatal(says)
+	errText, kill := saveInSubprocess(t, dir)
+	if errText != "<nil>" {
+		t.Fatal(errText)
 	}
 	if err := errors.Join(os.Mkdir(filepath.Join(dir, ".tmp-step-8"), 0o777), os.WriteFile(filepath.Join(dir, ".tmp-step-8", "half"), nil, 0o666)); err != nil {
 		t.Fatal(err)
 	}
-	before := files(t, dir)
+	before := readAllFiles(t, dir)
 	for name, f := range map[string]func() error{
-		"Save":      func() error { return Save(dir, content(7), 1) },
+		"Save":      func() error { return Save(dir, newCheckpoint(7), 1) },
 		"SetMetric": func() error { return SetMetric(dir, 7, 0.5, 1) },
 		"Lock":      func() error { return Lock(dir) },
 	} {
@@ -115,41 +115,41 @@ func TestLocked(t *testing.T) {
 			t.Errorf("%s = %v, want an error that the directory is in use", name, err)
 		}
 	}
-	if after := files(t, dir); !maps.Equal(before, after) {
+	if after := readAllFiles(t, dir); !maps.Equal(before, after) {
 		t.Errorf("there were %q, now there are %q", slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)))
 	}
 	kill()
-	save(t, dir, content(8), 1)
-	if says, _ := saveElsewhere(t, dir); !strings.Contains(says, fmt.Sprintf("process %d on ", os.Getpid())) {
-		t.Errorf("Save in a subprocess = %s, want an error that names this process", says)
+	mustSave(t, dir, newCheckpoint(8), 1)
+	if errText, _ := saveInSubprocess(t, dir); !strings.Contains(errText, fmt.Sprintf("process %d on ", os.Getpid())) {
+		t.Errorf("Save in a subprocess = %s, want an error that names this process", errText)
 	}
 	if err := Unlock(dir); err != nil {
 		t.Error(err)
 	}
-	if says, _ := saveElsewhere(t, dir); says != "<nil>" {
-		t.Errorf("Save in a subprocess failed after Unlock: %s", says)
+	if errText, _ := saveInSubprocess(t, dir); errText != "<nil>" {
+		t.Errorf("Save in a subprocess failed after Unlock: %s", errText)
 	}
 }
 
 // Lock creates the directory if necessary, and leaves nothing in it except the lock file.
-func TestLock(t *testing.T) {
+func TestLockCreatesDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new", "dir")
 	if err := Lock(dir); err != nil {
 		t.Error(err)
 	}
-	if got := names(t, dir); len(got) > 0 {
+	if got := listDir(t, dir); len(got) > 0 {
 		t.Errorf("Lock left files behind: %v", got)
 	}
-	save(t, dir, content(1), 0)
+	mustSave(t, dir, newCheckpoint(1), 0)
 }
 
 // Claim, Lock, Save and SetMetric all report an unwritable directory with the same permission error.
-func TestUnwritableDirectory(t *testing.T) {
+func TestUnwritableDirectoryIsReported(t *testing.T) {
 	if os.Geteuid() == 0 {
 		t.Skip("root can write everywhere")
 	}
 	used, empty := t.TempDir(), t.TempDir()
-	save(t, used, content(1), 0)
+	mustSave(t, used, newCheckpoint(1), 0)
 	for _, dir := range []string{used, empty} {
 		if err := os.Chmod(dir, 0o555); err != nil {
 			t.Fatal(err)
@@ -162,7 +162,7 @@ func TestUnwritableDirectory(t *testing.T) {
 		for call, err := range map[string]error{
 			"Claim":     claimErr,
 			"Lock":      Lock(dir),
-			"Save":      Save(dir, content(2), 0),
+			"Save":      Save(dir, newCheckpoint(2), 0),
 			"SetMetric": SetMetric(dir, 1, 0.5, 0),
 		} {
 			if !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), want) {
@@ -172,10 +172,10 @@ func TestUnwritableDirectory(t *testing.T) {
 	}
 }
 
-func TestReadOnlyFileSystem(t *testing.T) {
+func TestSaveReportsReadOnlyFileSystem(t *testing.T) {
 	dir := t.TempDir()
 	readOnly := saver{hook: func(string, string, func() error) error { return syscall.EROFS }}
-	err := readOnly.save(dir, content(1), 0)
+	err := readOnly.save(dir, newCheckpoint(1), 0)
 	if want := "cannot write to directory " + dir; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("save on a read-only file system = %v, want %q", err, want)
 	}

@@ -13,8 +13,8 @@ import (
 
 // A run that resumes with a different world size and number of gradient accumulation steps, but the same global batch
 // size, produces the same losses as an uninterrupted run. This includes the partial batch at the end of each epoch.
-func TestResumesWithAnotherAccumulation(t *testing.T) {
-	path := stored(t, samples)
+func TestResumeWithDifferentGradientAccumulation(t *testing.T) {
+	path := writePointShards(t, samples)
 	for name, data := range map[string]pipeline.Dataset{
 		"files":  pipeline.Files(path, pipeline.Config{}.Options),
 		"stream": pipeline.Stream(path, pipeline.Streaming{Length: 41}),
@@ -41,7 +41,7 @@ func TestResumesWithAnotherAccumulation(t *testing.T) {
 	}
 }
 
-func TestRefusesTwoAccumulations(t *testing.T) {
+func TestConflictingAccumulationSettingsAreRejected(t *testing.T) {
 	_, err := train(t.Context(), 1, func(_ int, r *loop.Run) {
 		r.Data, r.Order = newPipeline(t, r.Data, pipeline.Config{BatchSize: 2, Accumulation: 3}), sampler.Distributed{}
 		r.DDP.Accumulate = 2

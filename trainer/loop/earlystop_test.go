@@ -15,12 +15,12 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-// ramp is a dataset of 12 rows whose target is the input plus 100.
-type ramp struct{}
+// rampDataset is a dataset of 12 rows whose target is the input plus 100.
+type rampDataset struct{}
 
-func (ramp) Len() int { return 12 }
+func (rampDataset) Len() int { return 12 }
 
-func (ramp) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func (rampDataset) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	var targets []float32
 	for _, sample := range step.Samples {
 		targets = append(targets, float32(sample+100))
@@ -30,8 +30,8 @@ func (ramp) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 
 // newImprovingRun returns a Run whose validation loss decreases in every epoch. It makes 3 updates per epoch and
 // saves checkpoints in dir.
-func improvingRun(dir string) loop.Run {
-	return loop.Run{Data: ramp{}, Test: ramp{}, Order: sampler.Distributed{Global: 4}, Epochs: 4,
+func newImprovingRun(dir string) loop.Run {
+	return loop.Run{Data: rampDataset{}, Test: rampDataset{}, Order: sampler.Distributed{Global: 4}, Epochs: 4,
 		Model: &nn.Regressor{Net: nn.MLP(1, 1)}, Optimizer: &optim.SGD{LR: optim.Constant(1e-4)},
 		Checkpoint: dir, Keep: 1, Resume: true}
 }
@@ -52,7 +52,7 @@ func TestEarlyStoppingKeepsTheLastEvaluation(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		err := local.Spawn(t.Context(), c.ranks, func(ctx context.Context, g *local.Group) error {
-			run, stop := improvingRun(dir), make(chan struct{})
+			run, stop := newImprovingRun(dir), make(chan struct{})
 			var last loop.Epoch
 			run.Stop = stop
 			run.OnEpoch = func(e loop.Epoch) error {
@@ -78,7 +78,7 @@ func TestEarlyStoppingKeepsTheLastEvaluation(t *testing.T) {
 			}
 
 			var epochs []int
-			run = improvingRun(dir)
+			run = newImprovingRun(dir)
 			run.OnEpoch = func(e loop.Epoch) error { epochs = append(epochs, e.Epoch); return nil }
 			_, err = run.Train(ctx, g)
 			if !slices.Equal(epochs, c.resumedEpochs) {
@@ -96,7 +96,7 @@ func TestResultIsCompleteAfterOnStepFails(t *testing.T) {
 	for updates := 1; updates <= 4; updates++ {
 		var result loop.Result
 		err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) (err error) {
-			run := improvingRun("")
+			run := newImprovingRun("")
 			run.Resume = false
 			run.OnStep = func(s loop.Step) error {
 				if 3*s.Epoch+s.Index+1 == updates {
@@ -117,7 +117,7 @@ func TestResultIsCompleteAfterOnStepFails(t *testing.T) {
 
 func TestStopAfterTheLastEpochIsNotAnInterruption(t *testing.T) {
 	err := local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
-		run, stop := improvingRun(t.TempDir()), make(chan struct{})
+		run, stop := newImprovingRun(t.TempDir()), make(chan struct{})
 		run.Epochs, run.Stop = 1, stop
 		run.OnEpoch = func(loop.Epoch) error { close(stop); return nil }
 		_, err := run.Train(ctx, g)

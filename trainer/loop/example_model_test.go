@@ -30,15 +30,15 @@ func (doubles) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Values("x", x), batch.Values("y", y))
 }
 
-// slope is the model y = w·x. Its loss is the squared error.
-type slope struct{ w trainer.Param }
+// linearModel is the model y = w·x. Its loss is the squared error.
+type linearModel struct{ w trainer.Param }
 
-func (m *slope) Params() []*trainer.Param { return []*trainer.Param{&m.w} }
+func (m *linearModel) Params() []*trainer.Param { return []*trainer.Param{&m.w} }
 
-func (m *slope) Init(seed uint64) error { return m.w.Value.Write([]float32{0}) }
+func (m *linearModel) Init(seed uint64) error { return m.w.Value.Write([]float32{0}) }
 
-// sums returns the loss of a batch and its gradient, summed over the rows.
-func (m *slope) sums(b *batch.Batch) (loss, gradient float64) {
+// lossAndGradient returns the loss of a batch and its gradient, summed over the rows.
+func (m *linearModel) lossAndGradient(b *batch.Batch) (loss, gradient float64) {
 	x := batch.View[float32](b.Column("x"))
 	y := batch.View[float32](b.Column("y"))
 	for i := range b.Rows() { // Rows excludes padding
@@ -49,16 +49,16 @@ func (m *slope) sums(b *batch.Batch) (loss, gradient float64) {
 	return loss, gradient
 }
 
-func (m *slope) Step(_ context.Context, b *batch.Batch, scale float64, ready func(param int)) (float64, error) {
-	loss, gradient := m.sums(b)
+func (m *linearModel) Step(_ context.Context, b *batch.Batch, scale float64, ready func(param int)) (float64, error) {
+	loss, gradient := m.lossAndGradient(b)
 	rows := float64(max(1, b.Rows()))
 	m.w.Grad.Host[0] += float32(scale * gradient / rows)
 	ready(0)
 	return loss / rows, nil
 }
 
-func (m *slope) Evaluate(_ context.Context, b *batch.Batch, score *nn.Score) error {
-	loss, _ := m.sums(b)
+func (m *linearModel) Evaluate(_ context.Context, b *batch.Batch, score *nn.Score) error {
+	loss, _ := m.lossAndGradient(b)
 	score.Loss += loss
 	score.Rows += b.Rows()
 	return nil
@@ -78,7 +78,7 @@ func ExampleRun_ownModel() {
 			Test:       doubles{},
 			Order:      sampler.Distributed{Global: 10},
 			Epochs:     5,
-			Model:      &slope{trainer.Param{Name: "w", Shape: []int{1}}},
+			Model:      &linearModel{trainer.Param{Name: "w", Shape: []int{1}}},
 			Optimizer:  &optim.SGD{LR: optim.Constant(1)},
 			Checkpoint: dir,
 			Best:       loop.Metric{Name: "rmse", Value: rmse, Lower: true},

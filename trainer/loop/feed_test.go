@@ -16,25 +16,25 @@ import (
 )
 
 // readFunc adapts a function to the loop.Data interface.
-type reading func(context.Context, batch.Step) (*batch.Batch, error)
+type readFunc func(context.Context, batch.Step) (*batch.Batch, error)
 
-func (reading) Len() int { return samples }
+func (readFunc) Len() int { return samples }
 
-func (r reading) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func (r readFunc) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	return r(ctx, step)
 }
 
 // A dataset's Read method may return a batch with a newly constructed batch.Step, for example to filter samples.
 // Train must still count epochs correctly, and produce the same losses on one rank as on three.
-func TestReadWithANewStep(t *testing.T) {
+func TestReadMayReplaceBatchStep(t *testing.T) {
 	for _, dropped := range []int{0, 20} { // samples with a lower index are filtered out
-		var data reading = func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+		var data readFunc = func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 			kept := slices.DeleteFunc(step.Samples, func(sample int) bool { return sample < dropped })
 			return points(samples).Read(ctx, batch.Step{Samples: kept})
 		}
 		want := mustTrain(t, 1, func(_ int, r *loop.Run) { r.Data = data })
 		got := mustTrain(t, 3, func(_ int, r *loop.Run) { r.Data = data })
-		if got.Epochs != 3 || got.Updates != perRun || want.Rows != 3*(samples-dropped) || !near(got.losses, want.losses) {
+		if got.Epochs != 3 || got.Updates != updatesPerRun || want.Rows != 3*(samples-dropped) || !approxEqual(got.losses, want.losses) {
 			t.Errorf("%d dropped: %+v\nwant %+v", dropped, got, want)
 		}
 	}
@@ -42,8 +42,8 @@ func TestReadWithANewStep(t *testing.T) {
 
 // Padding rows must not count as training rows, even if the dataset's Read method returns a new batch.Step that does
 // not mark them as padding.
-func TestNewStepKeepsThePadding(t *testing.T) {
-	var data reading = func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func TestPaddingIsExcludedWhenReadReplacesStep(t *testing.T) {
+	var data readFunc = func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 		return points(samples).Read(ctx, batch.Step{Samples: step.Samples})
 	}
 	rows := make([]int, 3)
@@ -56,23 +56,23 @@ func TestNewStepKeepsThePadding(t *testing.T) {
 	}
 }
 
-func TestOneBatchForAllSteps(t *testing.T) {
+func TestReadMayReturnSameBatchForEveryStep(t *testing.T) {
 	b, err := points(samples).Read(t.Context(), batch.Step{Samples: []int{1, 2}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var same reading = func(context.Context, batch.Step) (*batch.Batch, error) {
+	var same readFunc = func(context.Context, batch.Step) (*batch.Batch, error) {
 		b.Retain()
 		return b, nil
 	}
 	got := mustTrain(t, 2, func(_ int, r *loop.Run) { r.Data = same })
-	if got.Epochs != 3 || got.Updates != perRun || got.Rows != 2*perRun || b.Epoch != 0 || b.Index != 0 {
+	if got.Epochs != 3 || got.Updates != updatesPerRun || got.Rows != 2*updatesPerRun || b.Epoch != 0 || b.Index != 0 {
 		t.Errorf("%+v, and the shared batch is at %+v", got.Result, b.Step)
 	}
 }
 
-func TestReadWithoutABatch(t *testing.T) {
-	var none reading = func(context.Context, batch.Step) (*batch.Batch, error) { return nil, nil }
+func TestTrainFailsIfReadReturnsNilBatch(t *testing.T) {
+	var none readFunc = func(context.Context, batch.Step) (*batch.Batch, error) { return nil, nil }
 	for _, change := range []func(int, *loop.Run){
 		func(_ int, r *loop.Run) { r.Data = none },
 		func(_ int, r *loop.Run) { r.Test = none },
@@ -85,20 +85,20 @@ func TestReadWithoutABatch(t *testing.T) {
 }
 
 // slowPipeline wraps a pipeline and delays each Read by 3 seconds.
-type slowly struct{ *pipeline.Pipeline }
+type slowPipeline struct{ *pipeline.Pipeline }
 
-func (p slowly) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func (p slowPipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	time.Sleep(3 * time.Second)
 	return p.Pipeline.Read(ctx, step)
 }
 
-func TestStatsOfPipelines(t *testing.T) {
+func TestTrainUpdatesPipelineStats(t *testing.T) {
 	for _, device := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			data := newPipeline(t, points(samples), pipeline.Config{GlobalBatch: global, Seed: 5, Workers: 1})
 			test := newPipeline(t, points(37), pipeline.Config{BatchSize: 20})
 			got := mustTrain(t, 1, func(_ int, r *loop.Run) {
-				r.Data, r.Test = slowly{data}, test
+				r.Data, r.Test = slowPipeline{data}, test
 				r.OnStep = func(loop.Step) error { time.Sleep(time.Second); return nil }
 				if device {
 					host := pinned.NewHost()
@@ -107,7 +107,7 @@ func TestStatsOfPipelines(t *testing.T) {
 				}
 			})
 			s := data.Stats()
-			if s.Steps != perRun || s.Samples != 3*samples || s.Wait != got.Wait || s.Work != perRun*time.Second || s.Fetch != 3*perRun*time.Second {
+			if s.Steps != updatesPerRun || s.Samples != 3*samples || s.Wait != got.Wait || s.Work != updatesPerRun*time.Second || s.Fetch != 3*updatesPerRun*time.Second {
 				t.Errorf("device %t: %+v, the loop waited %v", device, s, got.Wait)
 			}
 			if stage, advice := s.Bottleneck(); stage == "none" {
@@ -121,18 +121,18 @@ func TestStatsOfPipelines(t *testing.T) {
 }
 
 // singleWorkerPipeline overrides a pipeline's Prefetch method to request one worker and one prefetched batch.
-type shallow struct{ slowly }
+type singleWorkerPipeline struct{ slowPipeline }
 
-func (shallow) Prefetch() loader.Config { return loader.Config{Workers: 1, Prefetch: 1} }
+func (singleWorkerPipeline) Prefetch() loader.Config { return loader.Config{Workers: 1, Prefetch: 1} }
 
-func TestTrainFollowsThePaceOfItsPipeline(t *testing.T) {
+func TestTrainAutotunesWorkersUnlessPrefetchIsOverridden(t *testing.T) {
 	for _, overrides := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			data := newPipeline(t, points(samples), pipeline.Config{GlobalBatch: global, Seed: 5, Workers: 1, AutoWorkers: true})
 			mustTrain(t, 1, func(_ int, r *loop.Run) {
-				r.Data = slowly{data}
+				r.Data = slowPipeline{data}
 				if overrides {
-					r.Data = shallow{slowly{data}}
+					r.Data = singleWorkerPipeline{slowPipeline{data}}
 				}
 			})
 			if workers := data.Stats().Pace.Workers; (workers == 1) != overrides {

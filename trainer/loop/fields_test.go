@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
 
-func TestEitherStop(t *testing.T) {
+func TestRunAndDDPStopChannelsBothStopTraining(t *testing.T) {
 	never := make(chan struct{})
 	for name, set := range map[string]func(r *loop.Run, stop <-chan struct{}){
 		"DDP":        func(r *loop.Run, stop <-chan struct{}) { r.DDP.Stop = stop },
@@ -26,7 +26,7 @@ func TestEitherStop(t *testing.T) {
 		}
 		_, err = train(t.Context(), 1, func(_ int, r *loop.Run) {
 			stop := make(chan struct{})
-			r.Test = stopping{points(37), stop}
+			r.Test = stopOnReadDataset{points(37), stop}
 			set(r, stop)
 		})
 		if !errors.Is(err, loop.ErrStopped) {
@@ -36,29 +36,29 @@ func TestEitherStop(t *testing.T) {
 }
 
 // spyModel wraps a model and records the seed passed to Init and the scale passed to Step.
-type spy struct {
+type spyModel struct {
 	loop.Model
 	seed  uint64
 	scale float64
 }
 
-func (m *spy) Init(seed uint64) error {
+func (m *spyModel) Init(seed uint64) error {
 	m.seed = seed
 	return m.Model.Init(seed)
 }
 
-func (m *spy) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(int)) (float64, error) {
+func (m *spyModel) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(int)) (float64, error) {
 	m.scale = scale
 	return m.Model.Step(ctx, b, scale, ready)
 }
 
-func TestSeedAndGlobalBatch(t *testing.T) {
+func TestDDPSeedAndGlobalBatchOverrideDefaults(t *testing.T) {
 	for _, c := range []struct {
 		seed, wantSeed uint64
 		global         int
 		wantScale      float64
 	}{{0, 5, 0, 1}, {9, 9, 40, 0.25}} {
-		m := &spy{Model: newRun().Model}
+		m := &spyModel{Model: newRun().Model}
 		mustTrain(t, 1, func(_ int, r *loop.Run) {
 			r.Model, r.MaxUpdates = m, 1
 			r.DDP.Seed, r.DDP.GlobalBatch = c.seed, c.global
@@ -69,11 +69,11 @@ func TestSeedAndGlobalBatch(t *testing.T) {
 	}
 }
 
-func TestRankAndWorldThatAgree(t *testing.T) {
+func TestCompatibleSamplerRankAndWorldSizeAreAccepted(t *testing.T) {
 	want := mustTrain(t, 2, nil)
 	for _, c := range []struct{ rank1, world, warnings int }{{1, 2, 0}, {0, 2, 0}, {1, 0, 0}, {0, 1, 1}} {
 		var log strings.Builder
-		logger := warnings(&log)
+		logger := newWarningLogger(&log)
 		got := mustTrain(t, 2, func(rank int, r *loop.Run) {
 			r.Order.Rank, r.Order.World, r.Log = rank*c.rank1, c.world, logger
 		})
@@ -83,7 +83,7 @@ func TestRankAndWorldThatAgree(t *testing.T) {
 	}
 }
 
-func TestConflicts(t *testing.T) {
+func TestConflictingRunFieldsAreRejected(t *testing.T) {
 	pipe := func(r *loop.Run) { r.Data = newPipeline(t, r.Data, pipeline.Config{GlobalBatch: global, Seed: 5}) }
 	for want, change := range map[string]func(*loop.Run){
 		"Rank 0 and World 4, but this is rank 0 of 1": func(r *loop.Run) { r.Order.World = 4 },

@@ -49,9 +49,9 @@ func (n points) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 // These sizes divide unevenly on purpose. The global batch cannot be split evenly among 3 ranks, and the last step of
 // an epoch has a single sample.
 const (
-	samples = 101
-	global  = 10
-	perRun  = 3 * 11 // 3 epochs of 11 updates
+	samples       = 101
+	global        = 10
+	updatesPerRun = 3 * 11 // 3 epochs of 11 updates
 )
 
 // newRun returns a Run that trains a small classifier for three epochs.
@@ -66,14 +66,14 @@ func newRun() loop.Run {
 }
 
 // trainOutcome holds the losses and the Result of a training run, as observed on rank 0.
-type outcome struct {
+type trainOutcome struct {
 	losses []float64 // one loss per update
 	loop.Result
 }
 
 // train runs the default training configuration from newRun on the given number of ranks. If change is not nil, each
 // rank calls it first to modify its Run.
-func train(ctx context.Context, ranks int, change func(rank int, r *loop.Run)) (o outcome, err error) {
+func train(ctx context.Context, ranks int, change func(rank int, r *loop.Run)) (o trainOutcome, err error) {
 	err = local.Spawn(ctx, ranks, func(ctx context.Context, g *local.Group) error {
 		r := newRun()
 		if change != nil {
@@ -98,7 +98,7 @@ func train(ctx context.Context, ranks int, change func(rank int, r *loop.Run)) (
 	return o, err
 }
 
-func mustTrain(t *testing.T, ranks int, change func(rank int, r *loop.Run)) outcome {
+func mustTrain(t *testing.T, ranks int, change func(rank int, r *loop.Run)) trainOutcome {
 	t.Helper()
 	o, err := train(t.Context(), ranks, change)
 	if err != nil {
@@ -108,18 +108,18 @@ func mustTrain(t *testing.T, ranks int, change func(rank int, r *loop.Run)) outc
 }
 
 // approxEqual reports whether a and b are elementwise equal within a relative tolerance of 1e-4.
-func near(a, b []float64) bool {
+func approxEqual(a, b []float64) bool {
 	return slices.EqualFunc(a, b, func(a, b float64) bool { return math.Abs(a-b) <= 1e-4*math.Abs(b) })
 }
 
 // recordingModel is a classifier that records the indices of the samples it evaluates.
-type recording struct {
+type recordingModel struct {
 	*nn.Classifier
 	mu      *sync.Mutex
 	samples *[]int
 }
 
-func (m recording) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error {
+func (m recordingModel) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error {
 	m.mu.Lock()
 	*m.samples = append(*m.samples, b.Samples[:b.Rows()]...)
 	m.mu.Unlock()
@@ -127,16 +127,16 @@ func (m recording) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score
 }
 
 // The losses do not depend on the number of ranks, and each test sample is evaluated exactly once per epoch.
-func TestRanks(t *testing.T) {
+func TestResultsAreIndependentOfWorldSize(t *testing.T) {
 	for _, accumulate := range []int{1, 4} {
-		var want outcome
+		var want trainOutcome
 		for _, tail := range []sampler.Tail{sampler.Pad, sampler.Uneven} {
 			for ranks := 1; ranks <= 3; ranks++ {
 				var mu sync.Mutex
 				var evaluated []int
 				got := mustTrain(t, ranks, func(_ int, r *loop.Run) {
 					r.Order.Tail, r.DDP.Accumulate = tail, accumulate
-					r.Model = recording{&nn.Classifier{Net: nn.MLP(2, 16, 4)}, &mu, &evaluated}
+					r.Model = recordingModel{&nn.Classifier{Net: nn.MLP(2, 16, 4)}, &mu, &evaluated}
 				})
 				if want.losses == nil {
 					want = got
@@ -145,7 +145,7 @@ func TestRanks(t *testing.T) {
 				if len(got.losses) != updates || got.Updates != updates || got.Epochs != 3 {
 					t.Errorf("%v, %d ranks: %d losses, %d updates and %d epochs, want %d, %[5]d and 3", tail, ranks, len(got.losses), got.Updates, got.Epochs, updates)
 				}
-				if !near(got.losses, want.losses) {
+				if !approxEqual(got.losses, want.losses) {
 					t.Errorf("%v, %d ranks: losses %v\nwant %v", tail, ranks, got.losses, want.losses)
 				}
 				if math.Abs(got.Score.Loss-want.Score.Loss) > 1e-3 || got.Score.All().Rows != 37 {
@@ -163,10 +163,10 @@ func TestRanks(t *testing.T) {
 }
 
 // A run that is canceled and then resumed produces the same losses as an uninterrupted run.
-func TestResume(t *testing.T) {
+func TestResumeMatchesUninterruptedRun(t *testing.T) {
 	want := mustTrain(t, 2, nil)
-	if len(want.losses) != perRun {
-		t.Fatalf("%d updates, want %d", len(want.losses), perRun)
+	if len(want.losses) != updatesPerRun {
+		t.Fatalf("%d updates, want %d", len(want.losses), updatesPerRun)
 	}
 	for _, c := range []struct {
 		name        string
@@ -206,8 +206,8 @@ func TestResume(t *testing.T) {
 			if got := slices.Concat(first.losses[:c.saved], second.losses); !slices.Equal(got, want.losses) {
 				t.Errorf("losses %v\nwant %v", got, want.losses)
 			}
-			if second.Updates != perRun || second.Score.Loss != want.Score.Loss {
-				t.Errorf("%d updates and score %+v, want %d and %+v", second.Updates, second.Score, perRun, want.Score)
+			if second.Updates != updatesPerRun || second.Score.Loss != want.Score.Loss {
+				t.Errorf("%d updates and score %+v, want %d and %+v", second.Updates, second.Score, updatesPerRun, want.Score)
 			}
 		})
 	}
@@ -215,7 +215,7 @@ func TestResume(t *testing.T) {
 
 // A run that ends at MaxUpdates and resumes with a different world size produces the same losses as an uninterrupted
 // run.
-func TestResumeOnOtherRanks(t *testing.T) {
+func TestResumeWithDifferentWorldSize(t *testing.T) {
 	want := mustTrain(t, 1, nil)
 	dir := t.TempDir()
 	var losses []float64
@@ -226,21 +226,21 @@ func TestResumeOnOtherRanks(t *testing.T) {
 		})
 		losses = append(losses, o.losses...)
 	}
-	if !near(losses, want.losses) {
+	if !approxEqual(losses, want.losses) {
 		t.Errorf("losses %v\nwant %v", losses, want.losses)
 	}
 }
 
 // Closing Run.Stop on one rank stops all ranks after the same update. The run can then resume from that update with a
 // different world size.
-func TestStop(t *testing.T) {
+func TestStopOnOneRankStopsAllRanks(t *testing.T) {
 	want := mustTrain(t, 1, nil)
 	for _, c := range []struct {
 		name       string
 		after      int // the number of updates before the run stops
 		accumulate int
 		evaluation bool
-	}{{"mid-epoch", 4, 1, false}, {"at the end of an epoch", 11, 1, false}, {"at the end of the run", perRun, 1, false}, {"while steps are pending", 2, 4, false}, {"in the evaluation", 11, 1, true}} {
+	}{{"mid-epoch", 4, 1, false}, {"at the end of an epoch", 11, 1, false}, {"at the end of the run", updatesPerRun, 1, false}, {"while steps are pending", 2, 4, false}, {"in the evaluation", 11, 1, true}} {
 		t.Run(c.name, func(t *testing.T) {
 			want := want
 			accumulate := func(r *loop.Run) { r.DDP.Accumulate = c.accumulate }
@@ -256,7 +256,7 @@ func TestStop(t *testing.T) {
 				}
 				r.Stop = stop
 				if c.evaluation {
-					r.Test = stopping{points(37), stop}
+					r.Test = stopOnReadDataset{points(37), stop}
 					return
 				}
 				updates := 0
@@ -278,7 +278,7 @@ func TestStop(t *testing.T) {
 				accumulate(r)
 				r.Checkpoint, r.Resume = dir, true
 			})
-			if got := slices.Concat(first.losses, second.losses); !near(got, want.losses) || second.Score.All().Rows != want.Score.All().Rows {
+			if got := slices.Concat(first.losses, second.losses); !approxEqual(got, want.losses) || second.Score.All().Rows != want.Score.All().Rows {
 				t.Errorf("losses %v\nwant %v", got, want.losses)
 			}
 		})
@@ -287,12 +287,12 @@ func TestStop(t *testing.T) {
 
 // stopOnReadDataset is a dataset whose Read method closes the stop channel and then blocks until its context is
 // canceled.
-type stopping struct {
+type stopOnReadDataset struct {
 	points
 	stop chan struct{}
 }
 
-func (d stopping) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func (d stopOnReadDataset) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	close(d.stop)
 	<-ctx.Done()
 	return nil, context.Cause(ctx)
@@ -300,7 +300,7 @@ func (d stopping) Read(ctx context.Context, step batch.Step) (*batch.Batch, erro
 
 // Setting Run.Device does not change the losses. Under the race detector, this test also catches missing
 // synchronization between device copies and computation.
-func TestDevice(t *testing.T) {
+func TestTrainingWithDeviceProducesSameLosses(t *testing.T) {
 	want := mustTrain(t, 2, nil)
 	hosts := []*pinned.Host{pinned.NewHost(), pinned.NewHost()}
 	got := mustTrain(t, 2, func(rank int, r *loop.Run) { r.Device = hosts[rank] })
@@ -314,7 +314,7 @@ func TestDevice(t *testing.T) {
 	}
 }
 
-func TestErrors(t *testing.T) {
+func TestTrainErrors(t *testing.T) {
 	dir := t.TempDir()
 	mustTrain(t, 1, func(_ int, r *loop.Run) { r.Checkpoint, r.Epochs = dir, 1 })
 	full := errors.New("disk full")
@@ -341,7 +341,7 @@ func TestErrors(t *testing.T) {
 				return nil
 			}
 		}},
-		{"evaluation: ", func(_ int, r *loop.Run) { r.Test = unlabeled{} }},
+		{"evaluation: ", func(_ int, r *loop.Run) { r.Test = floatLabelDataset{} }},
 		{"is not finite at step", func(_ int, r *loop.Run) { r.Optimizer = &optim.SGD{LR: optim.Constant(1e30)} }},
 	} {
 		_, err := train(t.Context(), 2, c.change)
@@ -352,11 +352,11 @@ func TestErrors(t *testing.T) {
 }
 
 // floatLabelDataset is a dataset with float labels instead of class indices, so evaluating a classifier on it fails.
-type unlabeled struct{}
+type floatLabelDataset struct{}
 
-func (unlabeled) Len() int { return 1 }
+func (floatLabelDataset) Len() int { return 1 }
 
-func (unlabeled) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func (floatLabelDataset) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	return batch.From(step, batch.Values("image", make([]float32, 2*len(step.Samples)), 2), batch.Values("label", make([]float32, len(step.Samples))))
 }
 

@@ -11,8 +11,8 @@ import (
 
 // If padding completes the last batch of an epoch, DropLast keeps that batch, even when the run resumes immediately
 // before it.
-func TestResumeBeforeAPaddedStep(t *testing.T) {
-	files := pipeline.Files(stored(t, 29), shards.Options{})
+func TestDropLastKeepsPaddedBatchAfterResume(t *testing.T) {
+	files := pipeline.Files(writePointShards(t, 29), shards.Options{})
 	mixture := pipeline.MixNamed([]pipeline.Source{{Name: "a", Data: files, Weight: 1}, {Name: "b", Data: files, Weight: 1}}, 29)
 	for name, c := range map[string]struct {
 		data  pipeline.Dataset
@@ -20,7 +20,7 @@ func TestResumeBeforeAPaddedStep(t *testing.T) {
 	}{"files": {files, ""}, "lanes": {files, pipeline.StreamingAuto}, "mixture": {mixture, ""}} {
 		run := func(updates int, dir string) []float64 {
 			return mustTrain(t, 2, func(rank int, r *loop.Run) {
-				r.Data = opened(t, c.data, pipeline.Config{Order: c.order, GlobalBatch: global, Seed: 5, DropLast: true, Rank: rank, World: 2})
+				r.Data = mustOpen(t, c.data, pipeline.Config{Order: c.order, GlobalBatch: global, Seed: 5, DropLast: true, Rank: rank, World: 2})
 				r.Checkpoint, r.Resume, r.MaxUpdates = dir, true, updates
 			}).losses
 		}

@@ -27,7 +27,7 @@ func newPipeline(t *testing.T, data loop.Data, cfg pipeline.Config) *pipeline.Pi
 
 // Training on a Pipeline produces the same losses and score as training directly on its dataset, with or without
 // Run.Device. Padding rows in the test pipeline are excluded from the score.
-func TestPipelines(t *testing.T) {
+func TestTrainingOnPipelineMatchesPlainDataset(t *testing.T) {
 	const ranks = 3
 	want, err := train(t.Context(), ranks, nil)
 	if err != nil {
@@ -48,7 +48,7 @@ func TestPipelines(t *testing.T) {
 	}
 }
 
-func TestPipelineMistakes(t *testing.T) {
+func TestMisconfiguredPipelineIsRejected(t *testing.T) {
 	for want, cfg := range map[string]pipeline.Config{
 		"rank 0 of 2, but this is rank 0 of 1": {GlobalBatch: global, Seed: 5, World: 2},
 		"Run.Test drops its last batch":        {GlobalBatch: global, Seed: 5, DropLast: true},
@@ -65,7 +65,7 @@ func TestPipelineMistakes(t *testing.T) {
 // A resumed run keeps the checkpoint's number of lanes (shard sequences that are read in parallel), even if the
 // default for the new world size differs. Its losses therefore match an uninterrupted run.
 func TestResumeKeepsLanes(t *testing.T) {
-	data := stored(t, samples)
+	data := writePointShards(t, samples)
 	run := func(ranks, updates int, dir string) []float64 {
 		return mustTrain(t, ranks, func(rank int, r *loop.Run) {
 			cfg := pipeline.Config{Order: pipeline.StreamingAuto, GlobalBatch: global, Rank: rank, World: ranks}
@@ -90,7 +90,7 @@ func TestResumeKeepsLanes(t *testing.T) {
 	}
 }
 
-func TestBadSamplesCountNoOtherTwice(t *testing.T) {
+func TestEvaluationWithSkipBadCountsOnlyGoodSamples(t *testing.T) {
 	const ranks = 2
 	isBad := func(sample int) bool { return sample < 8 || sample == 11 } // the whole first step is bad
 	want := newRun().Test.Len() - 9
@@ -111,21 +111,23 @@ func TestBadSamplesCountNoOtherTwice(t *testing.T) {
 }
 
 // datasetWithClasses wraps a dataset and adds class names for its "label" column.
-type named struct {
+type datasetWithClasses struct {
 	loop.Data
 	names []string
 }
 
-func (n named) Classes() map[string][]string { return map[string][]string{"label": n.names} }
+func (n datasetWithClasses) Classes() map[string][]string {
+	return map[string][]string{"label": n.names}
+}
 
 var _ interface{ Classes() map[string][]string } = (*pipeline.Pipeline)(nil)
 
-func TestOtherClassNumbersInTest(t *testing.T) {
+func TestWarnsIfTrainAndTestClassIndicesDiffer(t *testing.T) {
 	for want, names := range [][]string{{"ants"}, {"bees"}} {
 		var logged bytes.Buffer
 		_, err := train(t.Context(), 1, func(_ int, r *loop.Run) {
-			r.Data = named{r.Data, []string{"ants", "bees"}}
-			r.Test = named{r.Test, names}
+			r.Data = datasetWithClasses{r.Data, []string{"ants", "bees"}}
+			r.Test = datasetWithClasses{r.Test, names}
 			r.Log = slog.New(slog.NewTextHandler(&logged, nil))
 		})
 		if got := strings.Count(logged.String(), "class=bees Data=1 Test=0"); err != nil || got != want {

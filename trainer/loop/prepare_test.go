@@ -12,8 +12,8 @@ import (
 )
 
 // filterSteps returns a dataset that yields an empty batch for every step for which keep returns false.
-func onlyIn(keep func(batch.Step) bool) loop.Data {
-	return reading(func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func filterSteps(keep func(batch.Step) bool) loop.Data {
+	return readFunc(func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 		if !keep(step) {
 			step = batch.Step{}
 		}
@@ -21,12 +21,12 @@ func onlyIn(keep func(batch.Step) bool) loop.Data {
 	})
 }
 
-func never(batch.Step) bool { return false }
+func rejectAllSteps(batch.Step) bool { return false }
 
-func TestRunsWithoutTheirRows(t *testing.T) {
-	files := stored(t, 27)
+func TestTrainRejectsEmptyDataAndInconsistentSettings(t *testing.T) {
+	files := writePointShards(t, 27)
 	stream := func(rank, length int, dropLast bool) loop.Data {
-		return opened(t, pipeline.Stream(files, pipeline.Streaming{Length: length}), pipeline.Config{GlobalBatch: global, Seed: 5, DropLast: dropLast, Rank: rank, World: 2})
+		return mustOpen(t, pipeline.Stream(files, pipeline.Streaming{Length: length}), pipeline.Config{GlobalBatch: global, Seed: 5, DropLast: dropLast, Rank: rank, World: 2})
 	}
 	for _, c := range []struct {
 		want   string
@@ -37,9 +37,9 @@ func TestRunsWithoutTheirRows(t *testing.T) {
 		{"sampler.Drop discards all", func(_ int, r *loop.Run) { r.Data, r.Order.Tail = points(1), sampler.Drop }},
 		{"DropLast discards all 7 samples", func(_ int, r *loop.Run) { r.Data, r.DropLast = points(7), true }},
 		{"DropLast discards all 9 samples", func(rank int, r *loop.Run) { r.Data = stream(rank, 9, true) }},
-		{"no rows were used for training", func(_ int, r *loop.Run) { r.Data = onlyIn(never) }},
+		{"no rows were used for training", func(_ int, r *loop.Run) { r.Data = filterSteps(rejectAllSteps) }},
 		{"Run.Test has no samples", func(_ int, r *loop.Run) { r.Test = points(0) }},
-		{"no rows to evaluate", func(_ int, r *loop.Run) { r.Test = onlyIn(never) }},
+		{"no rows to evaluate", func(_ int, r *loop.Run) { r.Test = filterSteps(rejectAllSteps) }},
 		{"Run.Test drops its last batch", func(rank int, r *loop.Run) { r.Test = stream(rank, 27, true) }},
 		{"set the pipeline's Config.DropLast", func(rank int, r *loop.Run) { r.Data, r.DropLast = stream(rank, 27, false), true }},
 		{"rank 1 has DropLast true, but rank 0 has DropLast false", func(rank int, r *loop.Run) { r.DropLast = rank == 1 }},
@@ -57,14 +57,14 @@ func TestRunsWithoutTheirRows(t *testing.T) {
 
 // A resumed run fails with a "no rows" error only if no rows were used for training either before or after the
 // checkpoint.
-func TestNoRowsOverAResume(t *testing.T) {
+func TestEmptyTrainingDataIsDetectedAcrossResume(t *testing.T) {
 	for name, c := range map[string]struct {
 		data  loop.Data
 		fails bool
 	}{
-		"no rows":    {onlyIn(never), true},
-		"first step": {onlyIn(func(s batch.Step) bool { return s.Epoch == 0 && s.Index == 0 }), false},
-		"last step":  {onlyIn(func(s batch.Step) bool { return s.Epoch == 2 && s.Index == 10 }), false},
+		"no rows":    {filterSteps(rejectAllSteps), true},
+		"first step": {filterSteps(func(s batch.Step) bool { return s.Epoch == 0 && s.Index == 0 }), false},
+		"last step":  {filterSteps(func(s batch.Step) bool { return s.Epoch == 2 && s.Index == 10 }), false},
 	} {
 		dir := t.TempDir()
 		resume := func(_ int, r *loop.Run) { r.Data, r.Checkpoint, r.Resume = c.data, dir, true }

@@ -19,7 +19,7 @@ import (
 )
 
 // checkSavedCheckpoints checks that dir contains checkpoints for exactly the steps in want.
-func wantSteps(t *testing.T, dir string, want ...int) {
+func checkSavedCheckpoints(t *testing.T, dir string, want ...int) {
 	t.Helper()
 	if steps, err := checkpoint.Steps(dir); err != nil || !slices.Equal(steps, want) {
 		t.Errorf("checkpoints %v and the error %v, want %v", steps, err, want)
@@ -28,7 +28,7 @@ func wantSteps(t *testing.T, dir string, want ...int) {
 
 // Rank 1 modifies a weight between two of the trainer's periodic consistency checks. Train must report that the ranks
 // have diverged, and must not save the diverged weights in a checkpoint.
-func TestDriftIsNeverSaved(t *testing.T) {
+func TestDivergedWeightsAreNeverSaved(t *testing.T) {
 	for name, c := range map[string]struct {
 		after, every int
 		stop         bool
@@ -62,12 +62,12 @@ func TestDriftIsNeverSaved(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("diverged across ranks: after %d updates", c.after)) {
 				t.Errorf("error %v", err)
 			}
-			wantSteps(t, dir, c.saved...)
+			checkSavedCheckpoints(t, dir, c.saved...)
 		})
 	}
 }
 
-func TestRank0DecidesOnCheckpoints(t *testing.T) {
+func TestOnlyRank0CheckpointSettingsApply(t *testing.T) {
 	dir := t.TempDir()
 	mustTrain(t, 3, func(rank int, r *loop.Run) {
 		r.Test = nil
@@ -78,18 +78,18 @@ func TestRank0DecidesOnCheckpoints(t *testing.T) {
 			r.Checkpoint, r.SaveEvery = dir, 2
 		}
 	})
-	wantSteps(t, dir, 25, 30, 33)
+	checkSavedCheckpoints(t, dir, 25, 30, 33)
 }
 
 // Training the same model a second time reinitializes its weights and logs a warning, unless KeepWeights or Resume is
 // set.
-func TestSecondTrainOfAModel(t *testing.T) {
+func TestRetrainingWarnsAboutDiscardedWeights(t *testing.T) {
 	for name, warns := range map[string]bool{"anew": true, "KeepWeights": false, "Resume": false} {
 		model, dir := newRun().Model, t.TempDir()
 		first := mustTrain(t, 1, func(_ int, r *loop.Run) { r.Model, r.Checkpoint, r.Epochs = model, dir, 2 })
 		var log strings.Builder
 		second := mustTrain(t, 1, func(_ int, r *loop.Run) {
-			r.Model, r.Log, r.DDP.KeepWeights = model, warnings(&log), name == "KeepWeights"
+			r.Model, r.Log, r.DDP.KeepWeights = model, newWarningLogger(&log), name == "KeepWeights"
 			if name == "Resume" {
 				r.Checkpoint, r.Resume = dir, true
 			}
@@ -102,7 +102,7 @@ func TestSecondTrainOfAModel(t *testing.T) {
 
 // A run reaches its lowest validation loss when MaxUpdates ends it in the middle of an epoch. That checkpoint must be
 // selected as the best, even if its evaluation fails and is only repeated after resuming.
-func TestBestWithinAnEpoch(t *testing.T) {
+func TestMidEpochCheckpointCanBeBest(t *testing.T) {
 	want := mustTrain(t, 1, nil).losses
 	for _, c := range []struct {
 		name string
@@ -110,8 +110,8 @@ func TestBestWithinAnEpoch(t *testing.T) {
 		then []int // the MaxUpdates of each resumed run
 	}{
 		{"complete", func(*loop.Run) {}, []int{15, 0}},
-		{"killed, and ended again", failsAfter(15), []int{15, 0}},
-		{"killed, and continued", failsAfter(15), []int{0}},
+		{"killed, and ended again", failEvaluationAfter(15), []int{15, 0}},
+		{"killed, and continued", failEvaluationAfter(15), []int{0}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -123,7 +123,7 @@ func TestBestWithinAnEpoch(t *testing.T) {
 					r.Checkpoint, r.Resume, r.Keep, r.MaxUpdates = dir, true, 1, most
 					r.OnStep = func(loop.Step) error { updates++; return nil }
 					r.OnEpoch = func(e loop.Epoch) error { ended = append(ended, e.Epoch); return nil }
-					r.Model = scoring{r.Model, func(_ *batch.Batch, s *nn.Score) {
+					r.Model = stubEvalModel{r.Model, func(_ *batch.Batch, s *nn.Score) {
 						*s = nn.Score{Rows: 1, Loss: 1 + math.Abs(float64(updates-15))}
 					}}
 					if i == 0 {
@@ -139,40 +139,40 @@ func TestBestWithinAnEpoch(t *testing.T) {
 			if err != nil || best.Step != 15 || !slices.Equal(ended, []int{0, 1, 2}) || !slices.Equal(losses, want) {
 				t.Errorf("best %d, error %v, epochs %v, losses %v", best.Step, err, ended, losses)
 			}
-			wantSteps(t, dir, 15, 33)
+			checkSavedCheckpoints(t, dir, 15, 33)
 		})
 	}
 }
 
 // failEvaluationAfter returns a function that modifies a Run so that the evaluation after the given update fails.
-func failsAfter(update int) func(*loop.Run) {
+func failEvaluationAfter(update int) func(*loop.Run) {
 	return func(r *loop.Run) {
-		r.Model = &failing{Model: r.Model, left: update}
+		r.Model = &failingEvalModel{Model: r.Model, stepsLeft: update}
 	}
 }
 
 // failingEvalModel wraps a model and makes Evaluate fail after exactly stepsLeft calls to Step.
-type failing struct {
+type failingEvalModel struct {
 	loop.Model
-	left int
+	stepsLeft int
 }
 
-func (m *failing) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(int)) (float64, error) {
-	m.left--
+func (m *failingEvalModel) Step(ctx context.Context, b *batch.Batch, scale float64, ready func(int)) (float64, error) {
+	m.stepsLeft--
 	return m.Model.Step(ctx, b, scale, ready)
 }
 
-func (m *failing) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error {
-	if m.left == 0 {
+func (m *failingEvalModel) Evaluate(ctx context.Context, b *batch.Batch, score *nn.Score) error {
+	if m.stepsLeft == 0 {
 		return errors.New("killed")
 	}
 	return m.Model.Evaluate(ctx, b, score)
 }
 
-func TestBestOfAnEndlessStream(t *testing.T) {
-	files, dir := stored(t, 40), t.TempDir()
+func TestBestCheckpointIsSavedForInfiniteStream(t *testing.T) {
+	files, dir := writePointShards(t, 40), t.TempDir()
 	got := mustTrain(t, 2, func(rank int, r *loop.Run) {
-		r.Data = opened(t, pipeline.Stream(files, pipeline.Streaming{}), pipeline.Config{GlobalBatch: global, Seed: 5, Rank: rank, World: 2})
+		r.Data = mustOpen(t, pipeline.Stream(files, pipeline.Streaming{}), pipeline.Config{GlobalBatch: global, Seed: 5, Rank: rank, World: 2})
 		r.Checkpoint, r.MaxUpdates, r.Best = dir, 7, loop.Loss
 	})
 	best, err := checkpoint.Peek(dir, checkpoint.Best, nil)
@@ -183,8 +183,8 @@ func TestBestOfAnEndlessStream(t *testing.T) {
 
 // A run resumes with a shorter epoch length, so its saved position is already past the end of the epoch. OnEpoch must
 // still complete exactly once for that epoch, even if its first call fails and the run is resumed again.
-func TestOnEpochAfterAShorterEpoch(t *testing.T) {
-	files := stored(t, 40)
+func TestOnEpochIsCalledAfterResumeWithShorterEpoch(t *testing.T) {
+	files := writePointShards(t, 40)
 	part := pipeline.Files(files, shards.Options{})
 	for name, data := range map[string]func(length int) pipeline.Dataset{
 		"mixture": func(length int) pipeline.Dataset {
@@ -196,7 +196,7 @@ func TestOnEpochAfterAShorterEpoch(t *testing.T) {
 			var ended []loop.Epoch
 			run := func(dir string, length, most int, fails bool) []float64 {
 				o, err := train(t.Context(), 2, func(rank int, r *loop.Run) {
-					r.Data = opened(t, data(length), pipeline.Config{GlobalBatch: global, AllowChanges: true, Rank: rank, World: 2})
+					r.Data = mustOpen(t, data(length), pipeline.Config{GlobalBatch: global, AllowChanges: true, Rank: rank, World: 2})
 					r.Order, r.Test = sampler.Distributed{}, test
 					r.Checkpoint, r.Resume, r.MaxUpdates = dir, true, most
 					r.OnEpoch = func(e loop.Epoch) error {

@@ -21,7 +21,7 @@ import (
 
 // A run is interrupted in various ways after its first epoch, and then resumed. OnEpoch must receive each epoch
 // exactly once, with the same loss as in an uninterrupted run.
-func TestOnEpochOnce(t *testing.T) {
+func TestOnEpochIsCalledOncePerEpochAcrossResumes(t *testing.T) {
 	record := func(to *[]string) func(loop.Epoch) error {
 		return func(e loop.Epoch) error {
 			*to = append(*to, fmt.Sprint(e.Epoch, e.Loss))
@@ -35,11 +35,11 @@ func TestOnEpochOnce(t *testing.T) {
 		"MaxUpdates": func(r *loop.Run) { r.MaxUpdates = 11 },
 		"Stop":       func(r *loop.Run) { r.Stop = stopAfter(r, 11) },
 		"OnEpoch":    func(r *loop.Run) { r.OnEpoch = func(loop.Epoch) error { return errors.New("failed") } },
-		"evaluation": func(r *loop.Run) { r.Test = unlabeled{} },
+		"evaluation": func(r *loop.Run) { r.Test = floatLabelDataset{} },
 		"no Test":    func(r *loop.Run) { r.Epochs, r.Test = 1, nil },
 		"NaN": func(r *loop.Run) {
 			r.Epochs = 1
-			r.Model = scoring{r.Model, func(_ *batch.Batch, s *nn.Score) { s.Loss = math.NaN() }}
+			r.Model = stubEvalModel{r.Model, func(_ *batch.Batch, s *nn.Score) { s.Loss = math.NaN() }}
 		},
 	} {
 		for _, test := range []loop.Data{nil, points(37)} {
@@ -74,7 +74,7 @@ func stopAfter(r *loop.Run, update int) <-chan struct{} {
 
 // Checkpoints from older releases do not record whether OnEpoch was called. When a run resumes from one that has no
 // metric, it calls OnEpoch for the saved epoch only if Run.Test is set, because that epoch must then be evaluated.
-func TestOnEpochAfterAnOldCheckpoint(t *testing.T) {
+func TestOnEpochAfterResumeFromLegacyCheckpoint(t *testing.T) {
 	for test, want := range map[loop.Data][]int{nil: {1, 2}, points(37): {0, 1, 2}} {
 		dir := t.TempDir()
 		mustTrain(t, 1, func(_ int, r *loop.Run) { r.Checkpoint, r.Epochs = dir, 1 })
@@ -94,7 +94,7 @@ func TestOnEpochAfterAnOldCheckpoint(t *testing.T) {
 
 // User programs decode a checkpoint's state into structs that they declare themselves, so the state must remain
 // decodable into the fields Cursor, World and Options.
-func TestStateKeepsItsFields(t *testing.T) {
+func TestCheckpointStateFieldsAreStable(t *testing.T) {
 	dir := t.TempDir()
 	mustTrain(t, 1, func(_ int, r *loop.Run) { r.Checkpoint, r.Test = dir, nil })
 	var state struct {
@@ -109,7 +109,7 @@ func TestStateKeepsItsFields(t *testing.T) {
 
 // A process group can resume immediately after Train returns, because all ranks wait until rank 0 has finished the
 // previous run.
-func TestTwoRunsOfOneGroup(t *testing.T) {
+func TestConsecutiveRunsInSameProcessGroup(t *testing.T) {
 	dir := t.TempDir()
 	err := local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
 		for epochs := 1; epochs <= 3; epochs++ {
@@ -126,7 +126,7 @@ func TestTwoRunsOfOneGroup(t *testing.T) {
 	}
 }
 
-func TestOneRunInADirectory(t *testing.T) {
+func TestConcurrentRunsCannotShareCheckpointDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run")
 	link := filepath.Join(t.TempDir(), "link")
 	if err := os.Symlink(dir, link); err != nil {
@@ -152,7 +152,7 @@ func TestOneRunInADirectory(t *testing.T) {
 
 // Train releases the checkpoint directory's lock when it returns, even after an error, unless the caller already held
 // the lock.
-func TestLockIsReleased(t *testing.T) {
+func TestTrainReleasesCheckpointLock(t *testing.T) {
 	dir := t.TempDir()
 	open := func() (n int) {
 		lock, err := os.Stat(filepath.Join(dir, ".lock"))

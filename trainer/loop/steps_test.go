@@ -18,7 +18,7 @@ import (
 )
 
 // writePointShards writes a dataset of n random points as shard files, and returns their directory.
-func stored(t *testing.T, n int) string {
+func writePointShards(t *testing.T, n int) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "data")
 	all, err := points(n).Read(t.Context(), batch.Step{Samples: slices.Collect(sampler.Distributed{Order: sampler.Sequential(n)}.Epoch(0, 0))})
@@ -36,7 +36,7 @@ func stored(t *testing.T, n int) string {
 }
 
 // mustOpen opens data as a pipeline with warnings disabled, and closes it when the test ends.
-func opened(t *testing.T, data pipeline.Dataset, cfg pipeline.Config) *pipeline.Pipeline {
+func mustOpen(t *testing.T, data pipeline.Dataset, cfg pipeline.Config) *pipeline.Pipeline {
 	cfg.Warn = func(string) {}
 	p, err := data.Open(t.Context(), cfg)
 	if err != nil {
@@ -60,7 +60,7 @@ func torchBatches(n, size, rank, world int, tail sampler.Tail) [][]int {
 	return slices.Collect(slices.Chunk(mine, size))
 }
 
-func TestDropLastAsInPyTorch(t *testing.T) {
+func TestDropLastMatchesPyTorch(t *testing.T) {
 	const size, epochs = 2, 2
 	for _, how := range []string{"own data", "Config.DropLast", "Run.DropLast with a pipeline"} {
 		for _, tail := range []sampler.Tail{sampler.Pad, sampler.Drop, sampler.Uneven} {
@@ -104,7 +104,7 @@ func TestDropLastAsInPyTorch(t *testing.T) {
 
 // BatchNorm needs at least 2 rows per rank, but the last batch has only 3 samples for 2 ranks. DropLast discards that
 // batch, so training succeeds.
-func TestDropLastForBatchNorm(t *testing.T) {
+func TestDropLastAvoidsBatchTooSmallForBatchNorm(t *testing.T) {
 	got := mustTrain(t, 2, func(_ int, r *loop.Run) {
 		r.Data, r.Order.Global, r.DropLast = points(67), 32, true
 		r.Model = &nn.Classifier{Net: []nn.Layer{&nn.Linear{Name: "fc", In: 2, Out: 4}, &nn.BatchNorm{Name: "bn", Channels: 4}}}
@@ -116,14 +116,14 @@ func TestDropLastForBatchNorm(t *testing.T) {
 
 // A run with DropLast that is resumed several times with different world sizes produces the same losses as an
 // uninterrupted run.
-func TestDropLastResumes(t *testing.T) {
+func TestResumeWithDropLastMatchesUninterruptedRun(t *testing.T) {
 	const n = 27 // 4.5 global batches
-	files := stored(t, n)
+	files := writePointShards(t, n)
 	for name, data := range map[string]func(pipeline.Config) loop.Data{
 		"own data": nil,
-		"files":    func(cfg pipeline.Config) loop.Data { return opened(t, pipeline.Files(files, shards.Options{}), cfg) },
+		"files":    func(cfg pipeline.Config) loop.Data { return mustOpen(t, pipeline.Files(files, shards.Options{}), cfg) },
 		"stream": func(cfg pipeline.Config) loop.Data {
-			return opened(t, pipeline.Stream(files, pipeline.Streaming{Length: n}), cfg)
+			return mustOpen(t, pipeline.Stream(files, pipeline.Streaming{Length: n}), cfg)
 		},
 	} {
 		var ended []int
@@ -141,13 +141,13 @@ func TestDropLastResumes(t *testing.T) {
 		}
 		want, dir := run(2, 0, ""), t.TempDir()
 		got := slices.Concat(run(2, 3, dir), run(3, 4, dir), run(1, 7, dir), run(2, 0, dir))
-		if len(got) != 12 || !near(got, want) || !slices.Equal(ended, []int{0, 1, 2, 0, 1, 2}) {
+		if len(got) != 12 || !approxEqual(got, want) || !slices.Equal(ended, []int{0, 1, 2, 0, 1, 2}) {
 			t.Errorf("%s: epochs %v and losses %v\nwant 3 epochs twice and %v", name, ended, got, want)
 		}
 	}
 }
 
-func TestDropLastChangesAtAResume(t *testing.T) {
+func TestDropLastCanBeChangedOnResume(t *testing.T) {
 	for _, c := range []struct {
 		dropFirst   bool
 		pause, want int // the number of updates before the resume, and in total
@@ -182,7 +182,7 @@ func TestDropLastChangesAtAResume(t *testing.T) {
 
 // TotalUpdates must account for the pipeline's DropLast on every rank. This includes rank 1, which has no sample in
 // the dropped batch, and so has the same number of batches with or without DropLast.
-func TestTotalUpdatesOfAPipelineWithDropLast(t *testing.T) {
+func TestTotalUpdatesRespectsPipelineDropLast(t *testing.T) {
 	for rank := range 2 {
 		data := newPipeline(t, points(samples), pipeline.Config{GlobalBatch: global, Tail: sampler.Uneven, DropLast: true, Rank: rank, World: 2})
 		start, err := loop.FindStartOf("", data)

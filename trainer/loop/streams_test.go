@@ -13,8 +13,8 @@ import (
 
 // A checkpoint stores the stream positions of all ranks, so a run can resume with a different world size without
 // replaying the stream. The test also checks that an infinite stream is rejected as Run.Test.
-func TestResumesAStream(t *testing.T) {
-	data := stored(t, samples)
+func TestStreamResumesWithDifferentWorldSize(t *testing.T) {
+	data := writePointShards(t, samples)
 	open := func(rank, ranks int) *pipeline.Pipeline {
 		cfg := pipeline.Config{GlobalBatch: 6, Rank: rank, World: ranks}
 		cfg.Warn = func(message string) { t.Errorf("unexpected warning: %s", message) }

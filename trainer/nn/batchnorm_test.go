@@ -20,51 +20,51 @@ import (
 // single rows, and empty parts at the beginning, in the middle and at the end.
 var splits = [][]int{{0, 9}, {0, 4, 9}, {0, 1, 9}, {0, 0, 9}, {0, 9, 9}, {0, 3, 3, 9}, {0, 1, 2, 3, 9}, {0, 0, 0, 4, 5, 9}}
 
-func rows(m Matrix, from, to int) Matrix {
+func sliceRows(m Matrix, from, to int) Matrix {
 	return Matrix{to - from, m.Cols, m.Data[from*m.Cols : to*m.Cols]}
 }
 
 // No matter how a batch is split across ranks, the outputs, input gradients, running statistics and summed parameter
 // gradients match PyTorch's results for the whole batch.
-func TestSyncBatchNormIsPyTorchOnTheWholeBatch(t *testing.T) {
-	for _, c := range golden(t).Norm {
+func TestSyncBatchNormMatchesPyTorchOnWholeBatch(t *testing.T) {
+	for _, c := range readGoldenLayers(t).Norm {
 		for _, split := range splits {
 			ranks := len(split) - 1
 			layers := make([]*BatchNorm, ranks)
 			for i := range layers {
 				layers[i] = &BatchNorm{Name: "l", Channels: c.Channels}
-				allocate(layers[i].Params())
+				allocateParams(layers[i].Params())
 			}
 			for _, s := range c.Steps {
 				var mu sync.Mutex
-				y, dx := s.matrix(s.Y), s.matrix(s.Dx) // only the sizes matter; the values are overwritten
+				y, dx := s.toMatrix(s.Y), s.toMatrix(s.Dx) // only the sizes matter; the values are overwritten
 				clear(y.Data)
 				clear(dx.Data)
 				err := local.Spawn(t.Context(), ranks, func(ctx context.Context, g *local.Group) error {
 					l := layers[g.Rank()]
-					s.load(t, l.Params())
+					s.loadParams(t, l.Params())
 					l.Group = g
 					from, to := s.Rows*split[g.Rank()]/9, s.Rows*split[g.Rank()+1]/9
 					p := &Pass{Context: ctx, Train: s.Train}
-					part, err := l.Forward(p, rows(s.matrix(s.X), from, to))
+					part, err := l.Forward(p, sliceRows(s.toMatrix(s.X), from, to))
 					if err != nil {
 						return err
 					}
-					dy := rows(s.matrix(s.Dy), from, to)
+					dy := sliceRows(s.toMatrix(s.Dy), from, to)
 					l.Gradient(dy)
 					d, err := l.Backward(p, dy)
 					mu.Lock()
 					defer mu.Unlock()
-					copy(rows(y, from, to).Data, part.Data)
-					copy(rows(dx, from, to).Data, d.Data)
+					copy(sliceRows(y, from, to).Data, part.Data)
+					copy(sliceRows(dx, from, to).Data, d.Data)
 					return err
 				}).Wait()
 				if err != nil {
 					t.Fatal(err)
 				}
 				name := fmt.Sprintf("%d channels, %d rows cut at %v: ", c.Channels, s.Rows, split)
-				near(t, name+"y", y.Data, s.Y.floats(), 1e-5)
-				near(t, name+"dx", dx.Data, s.Dx.floats(), 1e-5)
+				checkClose(t, name+"y", y.Data, s.Y.floats(), 1e-5)
+				checkClose(t, name+"dx", dx.Data, s.Dx.floats(), 1e-5)
 				sum := layers[0].Params()
 				for _, l := range layers[1:] {
 					for i, p := range l.Params() {
@@ -74,7 +74,7 @@ func TestSyncBatchNormIsPyTorchOnTheWholeBatch(t *testing.T) {
 						}
 					}
 				}
-				s.compare(t, sum)
+				s.checkGradsAndBuffers(t, sum)
 			}
 		}
 	}
@@ -92,7 +92,7 @@ func TestBatchNormParams(t *testing.T) {
 }
 
 // BatchNorm computes the variance accurately even if the mean is much larger than the standard deviation.
-func TestBatchNormFarFromZero(t *testing.T) {
+func TestBatchNormIsAccurateWithLargeMean(t *testing.T) {
 	x := Matrix{Rows: 64, Cols: 1}
 	for i := range x.Rows {
 		x.Data = append(x.Data, 4096+float32(i%2)) // the variance is 1/4
@@ -100,10 +100,10 @@ func TestBatchNormFarFromZero(t *testing.T) {
 	for _, ranks := range []int{1, 4} {
 		err := local.Spawn(t.Context(), ranks, func(ctx context.Context, g *local.Group) error {
 			l := &BatchNorm{Name: "l", Channels: 1, Group: g}
-			allocate(l.Params())
+			allocateParams(l.Params())
 			l.Init(nil)
 			n := x.Rows / ranks
-			y, err := l.Forward(&Pass{Context: ctx, Train: true}, rows(x, g.Rank()*n, (g.Rank()+1)*n))
+			y, err := l.Forward(&Pass{Context: ctx, Train: true}, sliceRows(x, g.Rank()*n, (g.Rank()+1)*n))
 			if err != nil {
 				return err
 			}
@@ -123,11 +123,11 @@ func TestBatchNormFarFromZero(t *testing.T) {
 	}
 }
 
-func TestBatchNormOfASingleValue(t *testing.T) {
+func TestBatchNormRejectsSingleValueInTraining(t *testing.T) {
 	for _, split := range [][]int{{1}, {0, 1, 0}} {
 		err := local.Spawn(t.Context(), len(split), func(ctx context.Context, g *local.Group) error {
 			l := &BatchNorm{Name: "bn", Channels: 2, Group: g}
-			allocate(l.Params())
+			allocateParams(l.Params())
 			l.Init(nil)
 			n := split[g.Rank()]
 			_, err := l.Forward(&Pass{Context: ctx, Train: true}, Matrix{n, 2, make([]float32, 2*n)})
@@ -146,18 +146,18 @@ func TestBatchNormOfASingleValue(t *testing.T) {
 }
 
 // unusableGroup is a trainer.Group that panics if any of its methods is called.
-type nobody struct{ trainer.Group }
+type unusableGroup struct{ trainer.Group }
 
 // A frozen BatchNorm computes the same results in training mode as an ordinary BatchNorm in evaluation mode, and does
 // not communicate with other ranks.
 func TestFrozenBatchNorm(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
-	x, dy := random(r, 4, 6), random(r, 4, 6)
+	x, dy := randomMatrix(r, 4, 6), randomMatrix(r, 4, 6)
 	a := &BatchNorm{Name: "l", Channels: 3}
-	b := &BatchNorm{Name: "l", Channels: 3, Frozen: true, Group: nobody{}}
+	b := &BatchNorm{Name: "l", Channels: 3, Frozen: true, Group: unusableGroup{}}
 	var y, dx [2]Matrix
 	for i, l := range []*BatchNorm{a, b} {
-		allocate(l.Params())
+		allocateParams(l.Params())
 		l.Init(nil)
 		copy(l.Params()[bnMean].Value.Host, []float32{1, -1, 0})
 		copy(l.Params()[bnVar].Value.Host, []float32{2, 3, 4})
@@ -170,7 +170,7 @@ func TestFrozenBatchNorm(t *testing.T) {
 			t.Fatalf("Forward: %v; Backward: %v", err, err2)
 		}
 	}
-	if !slices.Equal(y[0].Data, y[1].Data) || !slices.Equal(dx[0].Data, dx[1].Data) || !slices.Equal(all(a.Params()), all(b.Params())) {
-		t.Errorf("evaluation and frozen training differ: outputs %v and %v, gradients %v and %v, parameters %v and %v", y[0], y[1], dx[0], dx[1], all(a.Params()), all(b.Params()))
+	if !slices.Equal(y[0].Data, y[1].Data) || !slices.Equal(dx[0].Data, dx[1].Data) || !slices.Equal(snapshotParams(a.Params()), snapshotParams(b.Params())) {
+		t.Errorf("evaluation and frozen training differ: outputs %v and %v, gradients %v and %v, parameters %v and %v", y[0], y[1], dx[0], dx[1], snapshotParams(a.Params()), snapshotParams(b.Params()))
 	}
 }

@@ -30,7 +30,7 @@ type Examples struct {
 	Samples []int
 }
 
-func (e Examples) batch() *batch.Batch {
+func (e Examples) toBatch() *batch.Batch {
 	rows := len(e.Labels)
 	step := batch.Step{Epoch: e.Epoch, Samples: e.Samples, Padded: rows - e.Rows}
 	if step.Samples == nil {
@@ -57,7 +57,7 @@ func (e Examples) batch() *batch.Batch {
 }
 
 // availableEngines returns the names of the matrix multiplication libraries that this machine supports.
-func engines(t testing.TB) (names []string) {
+func availableEngines(t testing.TB) (names []string) {
 	t.Helper()
 	t.Cleanup(func() { gemm.Use("", 1) })
 	for _, name := range []string{"go", "vek", "openblas"} {
@@ -71,7 +71,7 @@ func engines(t testing.TB) (names []string) {
 }
 
 // useEngine selects the named matrix multiplication library until the test ends.
-func use(t testing.TB, name string) {
+func useEngine(t testing.TB, name string) {
 	t.Cleanup(func() { gemm.Use("", 1) })
 	if err := gemm.Use(name, 1); err != nil {
 		t.Fatal(err)
@@ -79,10 +79,10 @@ func use(t testing.TB, name string) {
 }
 
 // newMLPClassifier returns an initialized Classifier for an MLP with the given layer sizes.
-func classifier(t testing.TB, sizes ...int) *Classifier { return model(t, MLP(sizes...)) }
+func newMLPClassifier(t testing.TB, sizes ...int) *Classifier { return newClassifier(t, MLP(sizes...)) }
 
 // newClassifier returns a Classifier for net, with its parameters allocated and initialized from seed 1.
-func model(t testing.TB, net []Layer) *Classifier {
+func newClassifier(t testing.TB, net []Layer) *Classifier {
 	t.Helper()
 	c := &Classifier{Net: net}
 	for _, p := range c.Params() {
@@ -94,7 +94,7 @@ func model(t testing.TB, net []Layer) *Classifier {
 	return c
 }
 
-func examples(rows, width, classes int) Examples {
+func randomExamples(rows, width, classes int) Examples {
 	r := rand.New(rand.NewPCG(3, 4))
 	e := Examples{Values: make([]float32, rows*width), Labels: make([]int, rows), Rows: rows}
 	for i := range e.Values {
@@ -106,9 +106,9 @@ func examples(rows, width, classes int) Examples {
 	return e
 }
 
-func step(t testing.TB, c *Classifier, e Examples, scale float64) float64 {
+func runStep(t testing.TB, c *Classifier, e Examples, scale float64) float64 {
 	t.Helper()
-	loss, err := c.Step(context.Background(), e.batch(), scale, func(int) {})
+	loss, err := c.Step(context.Background(), e.toBatch(), scale, func(int) {})
 	if err != nil {
 		t.Error(err)
 	}
@@ -117,14 +117,14 @@ func step(t testing.TB, c *Classifier, e Examples, scale float64) float64 {
 
 func evaluate(t testing.TB, c *Classifier, e Examples) (s Score) {
 	t.Helper()
-	if err := c.Evaluate(context.Background(), e.batch(), &s); err != nil {
+	if err := c.Evaluate(context.Background(), e.toBatch(), &s); err != nil {
 		t.Error(err)
 	}
 	return s
 }
 
 // copyGradients returns the gradients of all parameters of c, concatenated into a new slice.
-func gradients(c *Classifier) (g []float32) {
+func copyGradients(c *Classifier) (g []float32) {
 	for _, p := range c.Params() {
 		g = append(g, p.Grad.Host...)
 	}
@@ -133,7 +133,7 @@ func gradients(c *Classifier) (g []float32) {
 
 // referenceLoss computes the mean cross-entropy loss of an MLP in float64. params contains the weights and biases of
 // all layers.
-func meanLoss(params []float64, sizes []int, e Examples) float64 {
+func referenceLoss(params []float64, sizes []int, e Examples) float64 {
 	sum := 0.0
 	for row := range e.Rows {
 		rest, y := params, []float64{}
@@ -165,12 +165,12 @@ func meanLoss(params []float64, sizes []int, e Examples) float64 {
 
 // The loss that Step returns matches a float64 reference implementation, and the gradients match its central
 // differences.
-func TestStepIsTheFormula(t *testing.T) {
-	for _, e := range engines(t) {
-		use(t, e)
+func TestStepMatchesNumericalGradients(t *testing.T) {
+	for _, e := range availableEngines(t) {
+		useEngine(t, e)
 		for _, sizes := range [][]int{{3, 2}, {5, 7, 3}, {4, 33, 6, 3}} {
 			const scale, before = 0.7, 0.25 // Step must add scale times the gradient to the initial value
-			c, ex := classifier(t, sizes...), examples(9, sizes[0], sizes[len(sizes)-1])
+			c, ex := newMLPClassifier(t, sizes...), randomExamples(9, sizes[0], sizes[len(sizes)-1])
 			var params []float64
 			for _, p := range c.Params() {
 				for i, v := range p.Value.Host {
@@ -178,16 +178,16 @@ func TestStepIsTheFormula(t *testing.T) {
 					p.Grad.Host[i] = before
 				}
 			}
-			if loss, want := step(t, c, ex, scale), meanLoss(params, sizes, ex); math.Abs(loss-want) > 1e-6 {
+			if loss, want := runStep(t, c, ex, scale), referenceLoss(params, sizes, ex); math.Abs(loss-want) > 1e-6 {
 				t.Errorf("%s %v: loss %v, want %v", e, sizes, loss, want)
 			}
-			for i, got := range gradients(c) {
+			for i, got := range copyGradients(c) {
 				const h = 1e-5
 				at := params[i]
 				params[i] = at + h
-				up := meanLoss(params, sizes, ex)
+				up := referenceLoss(params, sizes, ex)
 				params[i] = at - h
-				down := meanLoss(params, sizes, ex)
+				down := referenceLoss(params, sizes, ex)
 				params[i] = at
 				if want := before + scale*(up-down)/(2*h); math.Abs(float64(got)-want) > 1e-6 {
 					t.Fatalf("%s %v: gradient %d is %v, want %v", e, sizes, i, got, want)
@@ -232,25 +232,25 @@ func TestCrossEntropy(t *testing.T) {
 
 // If a batch is split into unequal parts and each part is scaled by its fraction of the rows, the accumulated
 // gradients equal those of the whole batch.
-func TestSharesSumUp(t *testing.T) {
+func TestAccumulatedGradientsMatchWholeBatch(t *testing.T) {
 	const rows = 23
-	e := examples(rows, 20, 4)
-	whole := classifier(t, 20, 17, 4)
-	loss := step(t, whole, e, 1)
-	want := gradients(whole)
+	e := randomExamples(rows, 20, 4)
+	whole := newMLPClassifier(t, 20, 17, 4)
+	loss := runStep(t, whole, e, 1)
+	want := copyGradients(whole)
 	for _, cuts := range [][]int{{0, 23}, {0, 11, 23}, {0, 0, 23}, {0, 1, 2, 20, 23}} {
-		c := classifier(t, 20, 17, 4)
+		c := newMLPClassifier(t, 20, 17, 4)
 		sum := 0.0
 		for i, start := range cuts[:len(cuts)-1] {
 			n := cuts[i+1] - start
 			share := Examples{Values: e.Values[start*20 : (start+n)*20], Labels: e.Labels[start : start+n], Rows: n}
 			scale := float64(n) / rows
-			sum += scale * step(t, c, share, scale)
+			sum += scale * runStep(t, c, share, scale)
 		}
 		if math.Abs(sum-loss) > 1e-6 {
 			t.Errorf("cut at %v: loss %v, want %v", cuts, sum, loss)
 		}
-		for i, g := range gradients(c) {
+		for i, g := range copyGradients(c) {
 			if math.Abs(float64(g-want[i])) > 1e-6 {
 				t.Fatalf("cut at %v: gradient %d is %v, want %v", cuts, i, g, want[i])
 			}
@@ -259,16 +259,16 @@ func TestSharesSumUp(t *testing.T) {
 }
 
 // Padding rows do not affect the loss, the gradients or the score, even if they contain NaNs and invalid labels.
-func TestPaddingChangesNothing(t *testing.T) {
-	plain, padded := classifier(t, 6, 5, 3), classifier(t, 6, 5, 3)
-	e := examples(7, 6, 3)
+func TestPaddingIsIgnored(t *testing.T) {
+	plain, padded := newMLPClassifier(t, 6, 5, 3), newMLPClassifier(t, 6, 5, 3)
+	e := randomExamples(7, 6, 3)
 	long := e
 	long.Values = append(slices.Clone(e.Values), slices.Repeat([]float32{float32(math.NaN())}, 2*6)...)
 	long.Labels = append(slices.Clone(e.Labels), 99, -1)
-	if a, b := step(t, plain, e, 1), step(t, padded, long, 1); a != b {
+	if a, b := runStep(t, plain, e, 1), runStep(t, padded, long, 1); a != b {
 		t.Errorf("the loss is %v with padding, but %v without", b, a)
 	}
-	if !slices.Equal(gradients(plain), gradients(padded)) {
+	if !slices.Equal(copyGradients(plain), copyGradients(padded)) {
 		t.Error("the gradients differ")
 	}
 	if a, b := evaluate(t, plain, e), evaluate(t, padded, long); !reflect.DeepEqual(a, b) {
@@ -277,19 +277,19 @@ func TestPaddingChangesNothing(t *testing.T) {
 }
 
 // If all rows are padding, the loss and the gradients are zero, but Step still reports every parameter as ready.
-func TestNothingButPadding(t *testing.T) {
+func TestBatchWithOnlyPadding(t *testing.T) {
 	for _, e := range []Examples{
 		{},
 		{Values: []float32{1, 2, 3, 4, 5, 6}, Labels: []int{0}},
 		{Pixels: make([]uint8, 12), Labels: []int{0, 9}},
 	} {
-		c := classifier(t, 6, 5, 3)
+		c := newMLPClassifier(t, 6, 5, 3)
 		var order []int
-		loss, err := c.Step(t.Context(), e.batch(), 1, func(i int) { order = append(order, i) })
+		loss, err := c.Step(t.Context(), e.toBatch(), 1, func(i int) { order = append(order, i) })
 		if loss != 0 || err != nil || !slices.Equal(order, []int{3, 2, 1, 0}) {
 			t.Errorf("%+v: loss %v, error %v, ready in the order %v", e, loss, err, order)
 		}
-		for i, g := range gradients(c) {
+		for i, g := range copyGradients(c) {
 			if g != 0 {
 				t.Fatalf("gradient %d is %v, want 0", i, g)
 			}
@@ -302,11 +302,11 @@ func TestNothingButPadding(t *testing.T) {
 
 // Step calls the ready callback for each parameter in reverse order, after the parameter's gradient is complete and
 // before the gradients of earlier layers are computed.
-func TestReady(t *testing.T) {
-	c, e := classifier(t, 6, 5, 4, 3), examples(8, 6, 3)
+func TestParamsBecomeReadyInReverseOrder(t *testing.T) {
+	c, e := newMLPClassifier(t, 6, 5, 4, 3), randomExamples(8, 6, 3)
 	at := map[int][]float32{}
 	var order []int
-	if _, err := c.Step(t.Context(), e.batch(), 1, func(i int) {
+	if _, err := c.Step(t.Context(), e.toBatch(), 1, func(i int) {
 		order = append(order, i)
 		at[i] = slices.Clone(c.Params()[i].Grad.Host)
 		for below, p := range c.Params()[:i/2*2] { // each layer has two parameters
@@ -327,7 +327,7 @@ func TestReady(t *testing.T) {
 	}
 }
 
-func TestBadBatches(t *testing.T) {
+func TestClassifierRejectsInvalidBatches(t *testing.T) {
 	step := batch.Step{Samples: []int{7, 8}}
 	values, labels := batch.Values("image", make([]float32, 12), 6), batch.Values("label", []int8{0, 1})
 	half := batch.Values("image", make([]uint16, 12), 6)
@@ -347,11 +347,11 @@ func TestBadBatches(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := classifier(t, 6, 5, 3)
+		m := newMLPClassifier(t, 6, 5, 3)
 		if _, err := m.Step(t.Context(), b, 1, func(int) { t.Errorf("%s: ready was called for an invalid batch", want) }); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Step: got error %v, want %q", err, want)
 		}
-		if slices.ContainsFunc(gradients(m), func(g float32) bool { return g != 0 }) {
+		if slices.ContainsFunc(copyGradients(m), func(g float32) bool { return g != 0 }) {
 			t.Errorf("%s: gradients have changed", want)
 		}
 		var score Score
@@ -360,33 +360,33 @@ func TestBadBatches(t *testing.T) {
 		}
 	}
 	var label *LabelError
-	_, err := classifier(t, 6, 3).Step(t.Context(), Examples{Values: make([]float32, 12), Labels: []int{0, 7}, Rows: 2}.batch(), 1, nil)
+	_, err := newMLPClassifier(t, 6, 3).Step(t.Context(), Examples{Values: make([]float32, 12), Labels: []int{0, 7}, Rows: 2}.toBatch(), 1, nil)
 	if !errors.As(err, &label) || *label != (LabelError{Row: 1, Label: 7, Classes: 3}) {
 		t.Errorf("got %#v, want a LabelError for row 1, label 7 and 3 classes", err)
 	}
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cause := errors.New("enough")
 	cancel(cause)
-	if _, err := classifier(t, 6, 3).Step(ctx, Examples{}.batch(), 1, nil); !errors.Is(err, cause) {
+	if _, err := newMLPClassifier(t, 6, 3).Step(ctx, Examples{}.toBatch(), 1, nil); !errors.Is(err, cause) {
 		t.Errorf("with a cancelled context: %v", err)
 	}
 }
 
-func TestPixels(t *testing.T) {
-	a, b, e := classifier(t, 256, 3), classifier(t, 256, 3), Examples{Labels: []int{1}, Rows: 1}
+func TestUint8PixelsAreDividedBy255(t *testing.T) {
+	a, b, e := newMLPClassifier(t, 256, 3), newMLPClassifier(t, 256, 3), Examples{Labels: []int{1}, Rows: 1}
 	pixels, values := e, e
 	for p := range 256 {
 		pixels.Pixels = append(pixels.Pixels, uint8(p))
 		values.Values = append(values.Values, float32(p)/255)
 	}
-	if la, lb := step(t, a, pixels, 1), step(t, b, values, 1); la != lb || !slices.Equal(gradients(a), gradients(b)) {
+	if la, lb := runStep(t, a, pixels, 1), runStep(t, b, values, 1); la != lb || !slices.Equal(copyGradients(a), copyGradients(b)) {
 		t.Errorf("loss %v of pixels, %v of values", la, lb)
 	}
 }
 
 func TestPredictAndEvaluate(t *testing.T) {
 	// The only layer has an identity weight matrix and zero bias, so the logits equal the input.
-	c := classifier(t, 3, 3)
+	c := newMLPClassifier(t, 3, 3)
 	clear(c.Params()[1].Value.Host)
 	for i := range 9 {
 		c.Params()[0].Value.Host[i] = 0
@@ -395,7 +395,7 @@ func TestPredictAndEvaluate(t *testing.T) {
 		}
 	}
 	e := Examples{Values: []float32{1, 2, 3 /**/, 5, 4, 5 /**/, 0, 0, 0 /**/, -3, -2, -1 /* padding */, 0, 9, 0}, Labels: []int{2, 2, 1, 0, 1}, Rows: 4}
-	classes, err := c.Predict(t.Context(), e.batch(), []int{-7})
+	classes, err := c.Predict(t.Context(), e.toBatch(), []int{-7})
 	if want := []int{-7, 2, 0, 0, 2}; !slices.Equal(classes, want) || err != nil {
 		t.Errorf("Predict: %v, %v, want %v", classes, err, want)
 	}
@@ -405,34 +405,34 @@ func TestPredictAndEvaluate(t *testing.T) {
 		t.Errorf("Evaluate: %+v, want %v, loss %v", score, want, loss)
 	}
 	e.Labels = []int{99, 99, 99, 99, 99}
-	if _, err := c.Predict(t.Context(), e.batch(), nil); err != nil {
+	if _, err := c.Predict(t.Context(), e.toBatch(), nil); err != nil {
 		t.Errorf("Predict without labels: %v", err)
 	}
 }
 
 // Gradients are bitwise identical for every GOMAXPROCS setting, even when two models run concurrently.
-func TestDeterminism(t *testing.T) {
+func TestGradientsAreDeterministic(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
-	for _, e := range engines(t) {
-		use(t, e)
+	for _, e := range availableEngines(t) {
+		useEngine(t, e)
 		var want []float32
 		for _, procs := range []int{1, 2, 5} {
 			runtime.GOMAXPROCS(procs)
-			models := []*Classifier{classifier(t, 784, 100, 10), classifier(t, 784, 100, 10)}
+			models := []*Classifier{newMLPClassifier(t, 784, 100, 10), newMLPClassifier(t, 784, 100, 10)}
 			var ranks sync.WaitGroup
 			for _, c := range models {
 				ranks.Go(func() {
 					for n := range 4 {
-						step(t, c, examples(64-n, 784, 10), 1)
+						runStep(t, c, randomExamples(64-n, 784, 10), 1)
 					}
 				})
 			}
 			ranks.Wait()
 			for _, c := range models {
 				if want == nil {
-					want = gradients(c)
+					want = copyGradients(c)
 				}
-				if !slices.Equal(gradients(c), want) {
+				if !slices.Equal(copyGradients(c), want) {
 					t.Errorf("%s: the gradients differ with GOMAXPROCS %d", e, procs)
 				}
 			}
@@ -440,9 +440,9 @@ func TestDeterminism(t *testing.T) {
 	}
 }
 
-func TestInit(t *testing.T) {
+func TestClassifierInit(t *testing.T) {
 	values := func(seed uint64) (v []float32) {
-		c := classifier(t, 100, 50, 10)
+		c := newMLPClassifier(t, 100, 50, 10)
 		if err := c.Init(seed); err != nil {
 			t.Fatal(err)
 		}
@@ -471,9 +471,9 @@ func TestInit(t *testing.T) {
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestMLPParamNamesAndShapes(t *testing.T) {
 	var got []string
-	for _, p := range classifier(t, 784, 512, 10).Params() {
+	for _, p := range newMLPClassifier(t, 784, 512, 10).Params() {
 		got = append(got, fmt.Sprint(p.Name, p.Shape))
 	}
 	if want := []string{"fc1.weight[512 784]", "fc1.bias[512]", "fc2.weight[10 512]", "fc2.bias[10]"}; !slices.Equal(got, want) {
@@ -483,18 +483,18 @@ func TestNames(t *testing.T) {
 
 // Once a model has processed its largest batch, Step, Evaluate and Predict do not allocate. OpenBLAS is an exception:
 // each matrix multiplication allocates its argument list, and sometimes more under the race detector.
-func TestAllocations(t *testing.T) {
-	for _, e := range engines(t) {
-		use(t, e)
-		c, ready, ctx := classifier(t, 784, 32, 10), func(int) {}, t.Context()
-		large, small := examples(32, 784, 10), examples(5, 784, 10)
+func TestMLPDoesNotAllocateAfterWarmup(t *testing.T) {
+	for _, e := range availableEngines(t) {
+		useEngine(t, e)
+		c, ready, ctx := newMLPClassifier(t, 784, 32, 10), func(int) {}, t.Context()
+		large, small := randomExamples(32, 784, 10), randomExamples(5, 784, 10)
 		classes, score := make([]int, 0, 32), evaluate(t, c, large)
-		step(t, c, large, 1)
+		runStep(t, c, large, 1)
 		allowed := 0.0
 		if strings.HasPrefix(e, "openblas") {
 			allowed = 2 * 2 * (5 + 2 + 2)
 		}
-		batches := []*batch.Batch{large.batch(), small.batch()}
+		batches := []*batch.Batch{large.toBatch(), small.toBatch()}
 		if n := testing.AllocsPerRun(10, func() {
 			for _, b := range batches {
 				c.Step(ctx, b, 1, ready)
@@ -508,7 +508,7 @@ func TestAllocations(t *testing.T) {
 }
 
 func TestSetBLAS(t *testing.T) {
-	use(t, "")
+	useEngine(t, "")
 	automatic := BLAS()
 	for _, c := range []struct{ name, want string }{{"go", "go"}, {"vek", "vek (AVX2)"}, {"openblas", "openblas "}, {"", automatic}} {
 		if err := SetBLAS(c.name, 1); err != nil {
@@ -526,7 +526,7 @@ func TestSetBLAS(t *testing.T) {
 	}
 }
 
-func TestNetsPanic(t *testing.T) {
+func TestMLPAndCNNPanicOnInvalidSizes(t *testing.T) {
 	for _, sizes := range [][]int{nil, {3}, {3, 0}, {-1, 3}} {
 		func() {
 			defer func() {

@@ -7,21 +7,21 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-func TestInputsAreConverted(t *testing.T) {
+func TestNumericInputsAreConvertedToFloat32(t *testing.T) {
 	for _, column := range []batch.Column{
 		batch.Values("input", []int8{3, 100, 9}), batch.Values("input", []int16{3, 100, 9}),
 		batch.Values("input", []int32{3, 100, 9}), batch.Values("input", []int64{3, 100, 9}),
 		batch.Values("input", []uint16{3, 100, 9}), batch.Values("input", []uint32{3, 100, 9}),
 		batch.Values("input", []uint64{3, 100, 9}), batch.Values("input", []float64{3, 100, 9}),
 	} {
-		y, err := new(Regressor).Predict(t.Context(), rowsWith(t, column), nil)
+		y, err := new(Regressor).Predict(t.Context(), newPaddedBatch(t, column), nil)
 		if err != nil || !slices.Equal(y, []float32{3, 100}) {
 			t.Errorf("%v becomes %v, error %v", column.Field, y, err)
 		}
 	}
 }
 
-func TestNulls(t *testing.T) {
+func TestUnfilledNullLabelsAndTargetsAreRejected(t *testing.T) {
 	row := batch.Null{Row: true}
 	for name, c := range map[string]struct {
 		column string
@@ -38,15 +38,15 @@ func TestNulls(t *testing.T) {
 		"a target in padding": {"target", 2, row, ""},
 		"an input":            {"image", 1, row, ""},
 	} {
-		b := rowsWith(t, batch.Values("image", make([]float32, 6), 2), batch.Values("label", []int64{1, 0, 0}), batch.Values("target", []float32{5, 0, 0, 0, 0, 0}, 2))
+		b := newPaddedBatch(t, batch.Values("image", make([]float32, 6), 2), batch.Values("label", []int64{1, 0, 0}), batch.Values("target", []float32{5, 0, 0, 0, 0, 0}, 2))
 		b.SetNull(c.column, c.row, c.null)
 		reading := map[string][]string{"label": {"Step", "Evaluate"}, "target": {"Regressor.Step", "Regressor.Evaluate"}}[c.column]
-		for method, err := range calls(t, classifier(t, 2, 2).Net, b) {
+		for method, err := range callAllMethods(t, newMLPClassifier(t, 2, 2).Net, b) {
 			want := ""
 			if slices.Contains(reading, method) {
 				want = c.want
 			}
-			wantError(t, name+", "+method, err, want)
+			checkError(t, name+", "+method, err, want)
 		}
 	}
 }

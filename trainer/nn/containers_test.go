@@ -16,21 +16,21 @@ import (
 // Both types wrap another layer. visibleWrapper exposes the wrapped layer through a Layers method, and hiding does
 // not.
 type (
-	hiding struct{ Layer }
-	naming struct{ Layer }
+	hiding         struct{ Layer }
+	visibleWrapper struct{ Layer }
 )
 
-func (l naming) Layers() []Layer { return []Layer{l.Layer} }
+func (l visibleWrapper) Layers() []Layer { return []Layer{l.Layer} }
 
 // checkError fails the test unless the message of err contains want. If want is empty, err must be nil.
-func wantError(t *testing.T, what string, err error, want string) {
+func checkError(t *testing.T, label string, err error, want string) {
 	t.Helper()
 	if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-		t.Errorf("%s: got the error %v, want %q", what, err, want)
+		t.Errorf("%s: got the error %v, want %q", label, err, want)
 	}
 }
 
-func TestSyncBatchNormInsideLayers(t *testing.T) {
+func TestSyncBatchNormInsideCustomLayers(t *testing.T) {
 	type wrapper func(bn *BatchNorm, g *local.Group) Layer
 	with := func(wrap wrapper) func(g *local.Group) trainer.Model[*batch.Batch] {
 		return func(g *local.Group) trainer.Model[*batch.Batch] {
@@ -40,36 +40,36 @@ func TestSyncBatchNormInsideLayers(t *testing.T) {
 		}
 	}
 	for name, wrap := range map[string]wrapper{
-		"named":    func(bn *BatchNorm, _ *local.Group) Layer { return naming{naming{bn}} },
+		"named":    func(bn *BatchNorm, _ *local.Group) Layer { return visibleWrapper{visibleWrapper{bn}} },
 		"embedded": func(bn *BatchNorm, _ *local.Group) Layer { return struct{ *BatchNorm }{bn} },
 		"by hand":  func(bn *BatchNorm, g *local.Group) Layer { bn.Group = g; return hiding{bn} },
 		"frozen":   func(bn *BatchNorm, _ *local.Group) Layer { bn.Frozen = true; return hiding{bn} },
 	} {
-		t.Run(name, func(t *testing.T) { ranksAgree(t, []int{5}, with(wrap)) })
+		t.Run(name, func(t *testing.T) { checkMatchesSingleRank(t, []int{5}, with(wrap)) })
 	}
 	for name, wrap := range map[string]wrapper{
 		"hidden":      func(bn *BatchNorm, _ *local.Group) Layer { return hiding{bn} },
-		"hidden deep": func(bn *BatchNorm, _ *local.Group) Layer { return &Residual{Main: []Layer{hiding{naming{bn}}}} },
+		"hidden deep": func(bn *BatchNorm, _ *local.Group) Layer { return &Residual{Main: []Layer{hiding{visibleWrapper{bn}}}} },
 	} {
-		_, err := trainSplit(t, []int{0, 4, 9}, []int{5}, with(wrap))
-		wantError(t, name, err, "cannot synchronize bn.running_mean because its BatchNorm layer")
+		_, err := trainAcrossRanks(t, []int{0, 4, 9}, []int{5}, with(wrap))
+		checkError(t, name, err, "cannot synchronize bn.running_mean because its BatchNorm layer")
 
 		net := with(wrap)(new(local.Group)).(*Classifier).Net
-		allocate(collectParams(net))
+		allocateParams(collectParams(net))
 		_, err = net[0].Forward(&Pass{Train: true}, Matrix{2, 5, noise(0, 10)})
-		wantError(t, name+" in another model", err, "cannot synchronize bn.running_mean because its BatchNorm layer")
+		checkError(t, name+" in another model", err, "cannot synchronize bn.running_mean because its BatchNorm layer")
 	}
 }
 
 // initAndStep initializes a Classifier for net, runs one training step on pseudorandom input, and returns the first
 // error.
-func firstStep(t *testing.T, net []Layer, shape ...int) error {
+func initAndStep(t *testing.T, net []Layer, shape ...int) error {
 	c := &Classifier{Net: net}
-	allocate(c.Params())
+	allocateParams(c.Params())
 	if err := c.Init(1); err != nil {
 		return err
 	}
-	_, err := c.Step(t.Context(), noisy(0, 2, shape...), 1, func(int) {})
+	_, err := c.Step(t.Context(), newNoiseBatch(0, 2, shape...), 1, func(int) {})
 	return err
 }
 
@@ -79,7 +79,7 @@ type identity struct{ noParams }
 func (identity) Forward(_ *Pass, x Matrix) (Matrix, error)   { return x, nil }
 func (identity) Backward(_ *Pass, dy Matrix) (Matrix, error) { return dy, nil }
 
-func TestLayerUsedTwice(t *testing.T) {
+func TestReusedStatefulLayerIsRejected(t *testing.T) {
 	relu, fc, own := new(ReLU), &Linear{Name: "fc", In: 4, Out: 4}, &hiding{identity{}}
 	fc.Params()
 	twin := *fc
@@ -95,11 +95,11 @@ func TestLayerUsedTwice(t *testing.T) {
 		"parameters": {[]Layer{fc, &twin}, "parameter fc.weight is used twice"},
 		"no state":   {[]Layer{identity{}, new(identity), fc, identity{}, new(identity)}, ""},
 	} {
-		wantError(t, name, firstStep(t, c.net, 4), c.want)
+		checkError(t, name, initAndStep(t, c.net, 4), c.want)
 	}
 }
 
-func TestShapes(t *testing.T) {
+func TestInputShapesAreValidated(t *testing.T) {
 	conv := func(in, height, width int) Layer {
 		return &Conv2D{Name: "conv", In: in, Out: 4, Height: height, Width: width, Kernel: 1}
 	}
@@ -137,23 +137,25 @@ func TestShapes(t *testing.T) {
 		"residual":               {[]Layer{&Residual{Main: []Layer{conv(3, 2, 2)}}}, []int{3, 2, 2}, "Main ([4 2 2]) and Shortcut ([3 2 2]) do not match"},
 		"after a residual":       {[]Layer{&Residual{Main: []Layer{conv(4, 2, 2)}}, conv(2, 4, 2)}, []int{16}, "got [4 2 2]"},
 	} {
-		wantError(t, name, firstStep(t, c.net, c.shape...), c.want)
-		wantError(t, name+", Check", Check(c.net, c.shape), c.want)
-		wantError(t, name+", hidden", firstStep(t, []Layer{hiding{&Sequential{Net: c.net}}}, c.shape...), c.want)
+		checkError(t, name, initAndStep(t, c.net, c.shape...), c.want)
+		checkError(t, name+", Check", Check(c.net, c.shape), c.want)
+		checkError(t, name+", hidden", initAndStep(t, []Layer{hiding{&Sequential{Net: c.net}}}, c.shape...), c.want)
 	}
 }
 
 // failingLayer is a layer whose Backward method always returns an error.
-type failing struct{ identity }
+type failingLayer struct{ identity }
 
-func (failing) Backward(*Pass, Matrix) (Matrix, error) { return Matrix{}, errors.New("no way back") }
+func (failingLayer) Backward(*Pass, Matrix) (Matrix, error) {
+	return Matrix{}, errors.New("no way back")
+}
 
 // If the first layer is a container, Step reports backward errors from the layers inside it, even though the
 // container's Backward method is never called.
-func TestErrorInsideTheFirstLayer(t *testing.T) {
+func TestBackwardErrorInsideFirstLayerIsReported(t *testing.T) {
 	fc := &Linear{Name: "fc", In: 4, Out: 4}
-	wantError(t, "after the parameters", firstStep(t, []Layer{hiding{&Sequential{Net: []Layer{fc, failing{}}}}}, 4), "no way back")
-	wantError(t, "before the parameters", firstStep(t, []Layer{&Residual{Main: []Layer{failing{}, fc}}}, 4), "")
+	checkError(t, "after the parameters", initAndStep(t, []Layer{hiding{&Sequential{Net: []Layer{fc, failingLayer{}}}}}, 4), "no way back")
+	checkError(t, "before the parameters", initAndStep(t, []Layer{&Residual{Main: []Layer{failingLayer{}, fc}}}, 4), "")
 }
 
 // Freezing part of a ResNet does not change the gradients of the parameters that remain trainable.
@@ -166,7 +168,7 @@ func TestPartlyFrozenResNet(t *testing.T) {
 				p.Role = trainer.Frozen
 			}
 		}
-		if err := firstStep(t, net, 3, 19, 14); err != nil {
+		if err := initAndStep(t, net, 3, 19, 14); err != nil {
 			t.Fatal(err)
 		}
 		return params
@@ -175,7 +177,7 @@ func TestPartlyFrozenResNet(t *testing.T) {
 	for _, frozen := range [][]string{{"layer"}, {"conv1", "bn1", "layer1.0.conv1"}, {"layer2.0.conv1", "layer2.0.bn1", "layer2.0.down"}} {
 		for i, p := range run(frozen...) {
 			if isTrainable(p) {
-				near(t, p.Name, p.Grad.Host, want[i].Grad.Host, 0)
+				checkClose(t, p.Name, p.Grad.Host, want[i].Grad.Host, 0)
 			}
 		}
 	}
@@ -183,10 +185,10 @@ func TestPartlyFrozenResNet(t *testing.T) {
 
 // Three Dropout layers with P=0.5, in nested containers, use independent masks, so about one eighth of the values
 // survive.
-func TestNestedDropouts(t *testing.T) {
+func TestNestedDropoutsUseIndependentMasks(t *testing.T) {
 	nested := func() Layer { return &Sequential{Net: []Layer{&Dropout{P: 0.5}}} }
-	c := model(t, []Layer{&Dropout{P: 0.5}, &Sequential{Net: []Layer{nested(), nested()}}})
-	y, err := c.forward(t.Context(), noisy(0, 1, 4000), true)
+	c := newClassifier(t, []Layer{&Dropout{P: 0.5}, &Sequential{Net: []Layer{nested(), nested()}}})
+	y, err := c.forward(t.Context(), newNoiseBatch(0, 1, 4000), true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -197,12 +199,12 @@ func TestNestedDropouts(t *testing.T) {
 }
 
 // scaleLayer multiplies its input by a constant. It stores no activations, so it may appear twice in a network.
-type doubling struct {
+type scaleLayer struct {
 	noParams
 	factor float32
 }
 
-func (l *doubling) Forward(_ *Pass, x Matrix) (Matrix, error) {
+func (l *scaleLayer) Forward(_ *Pass, x Matrix) (Matrix, error) {
 	y := Matrix{}.Resize(x.Rows, x.Cols)
 	for i := range y.Data {
 		y.Data[i] = l.factor * x.Data[i]
@@ -210,11 +212,11 @@ func (l *doubling) Forward(_ *Pass, x Matrix) (Matrix, error) {
 	return y, nil
 }
 
-func (l *doubling) Backward(p *Pass, dy Matrix) (Matrix, error) { return l.Forward(p, dy) }
+func (l *scaleLayer) Backward(p *Pass, dy Matrix) (Matrix, error) { return l.Forward(p, dy) }
 
-func TestHarmlessSecondUse(t *testing.T) {
-	twice := &doubling{factor: 2}
-	if err := firstStep(t, []Layer{twice, &Linear{Name: "fc", In: 4, Out: 4}, twice}, 4); err != nil {
+func TestLayerReuseIsAllowedIfStatelessOrInInference(t *testing.T) {
+	twice := &scaleLayer{factor: 2}
+	if err := initAndStep(t, []Layer{twice, &Linear{Name: "fc", In: 4, Out: 4}, twice}, 4); err != nil {
 		t.Error(err)
 	}
 	relu := new(ReLU)
@@ -222,14 +224,14 @@ func TestHarmlessSecondUse(t *testing.T) {
 	if err := evaluated.Init(1); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := evaluated.Predict(t.Context(), noisy(0, 2, 4), nil); err != nil {
+	if _, err := evaluated.Predict(t.Context(), newNoiseBatch(0, 2, 4), nil); err != nil {
 		t.Error(err)
 	}
 }
 
 // A custom model calls its layers directly, which bypasses network validation. ReLU must therefore detect by itself
 // that the same instance is used twice.
-func TestReLUTwiceInAnotherModel(t *testing.T) {
+func TestReusedReLUIsDetectedInCustomModel(t *testing.T) {
 	relu, p, x := new(ReLU), &Pass{Train: true}, Matrix{Rows: 1, Cols: 1, Data: []float32{1}}
 	passes := func(forward, backward int) (err error) {
 		for range forward {
@@ -243,27 +245,27 @@ func TestReLUTwiceInAnotherModel(t *testing.T) {
 	if err := errors.Join(passes(1, 2), passes(2, 1), passes(1, 1)); err != nil {
 		t.Error(err)
 	}
-	wantError(t, "two uses", passes(2, 2), "ReLU: the same layer instance is used twice")
+	checkError(t, "two uses", passes(2, 2), "ReLU: the same layer instance is used twice")
 }
 
 // layerPair is a custom layer that runs two layers in sequence without using Sequential.
-type both struct {
+type layerPair struct {
 	noParams
 	a, b Layer
 	y    Matrix
 }
 
-func (l *both) Forward(p *Pass, x Matrix) (y Matrix, err error) {
+func (l *layerPair) Forward(p *Pass, x Matrix) (y Matrix, err error) {
 	if y, err = l.a.Forward(p, x); err == nil {
 		l.y, err = l.b.Forward(p, y)
 	}
 	return l.y, err
 }
 
-func (l *both) Backward(_ *Pass, dy Matrix) (Matrix, error) { return dy, nil }
+func (l *layerPair) Backward(_ *Pass, dy Matrix) (Matrix, error) { return dy, nil }
 
-func TestDropoutsInOneOwnLayerDiffer(t *testing.T) {
-	own, x := &both{a: &Dropout{P: 0.5}, b: &Dropout{P: 0.5}}, Matrix{Rows: 1, Cols: 4000, Data: slices.Repeat([]float32{1}, 4000)}
+func TestDropoutsInCustomLayerUseIndependentMasks(t *testing.T) {
+	own, x := &layerPair{a: &Dropout{P: 0.5}, b: &Dropout{P: 0.5}}, Matrix{Rows: 1, Cols: 4000, Data: slices.Repeat([]float32{1}, 4000)}
 	m := runner{pass: Pass{Train: true}}
 	y, err := m.forward([]Layer{own}, x, flatShape(4000))
 	if err != nil {
@@ -274,12 +276,12 @@ func TestDropoutsInOneOwnLayerDiffer(t *testing.T) {
 	}
 }
 
-func TestChannelsLastBehindAnOwnLayer(t *testing.T) {
+func TestChannelsLastInputAfterCustomLayerWarnsOnce(t *testing.T) {
 	defer log.SetOutput(log.Writer())
 	for want, input := range [][]int{{3, 4, 4}, {4, 4, 3}} {
-		var said strings.Builder
-		log.SetOutput(&said)
-		net := []Layer{&doubling{factor: 2}, &Conv2D{Name: "conv", In: 3, Out: 1, Kernel: 3, Height: 4, Width: 4}}
+		var logged strings.Builder
+		log.SetOutput(&logged)
+		net := []Layer{&scaleLayer{factor: 2}, &Conv2D{Name: "conv", In: 3, Out: 1, Kernel: 3, Height: 4, Width: 4}}
 		var m runner
 		for _, p := range collectParams(net) {
 			p.Value.Host = make([]float32, p.Len())
@@ -289,7 +291,7 @@ func TestChannelsLastBehindAnOwnLayer(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := strings.Count(said.String(), "Images.Planar"); got != want {
+		if got := strings.Count(logged.String(), "Images.Planar"); got != want {
 			t.Errorf("input shape %v: got %d warnings, want %d", input, got, want)
 		}
 	}
@@ -297,22 +299,22 @@ func TestChannelsLastBehindAnOwnLayer(t *testing.T) {
 
 // These faulty containers fail to forward Init or Params to the layer that they wrap.
 type (
-	withoutInit   struct{ naming }
-	withoutParams struct{ naming }
+	withoutInit   struct{ visibleWrapper }
+	withoutParams struct{ visibleWrapper }
 )
 
 func (withoutInit) Init(*rand.Rand)            {}
 func (withoutParams) Params() []*trainer.Param { return nil }
 
-func TestContainersThatForgetTheirLayers(t *testing.T) {
+func TestContainerMustForwardInitAndParams(t *testing.T) {
 	defer log.SetOutput(log.Writer())
-	var said strings.Builder
-	log.SetOutput(&said)
-	inner := func() naming { return naming{&Linear{Name: "fc", In: 4, Out: 4}} }
-	wantError(t, "Params", firstStep(t, []Layer{withoutParams{inner()}}, 4), "omits parameter fc.weight")
-	wantError(t, "neither", firstStep(t, []Layer{inner()}, 4), "")
-	wantError(t, "Init", firstStep(t, []Layer{withoutInit{inner()}}, 4), "")
-	if strings.Count(said.String(), "call Init") != 1 || !strings.Contains(said.String(), "withoutInit") {
-		t.Errorf("got warnings %q, want one that tells withoutInit to call Init", said.String())
+	var logged strings.Builder
+	log.SetOutput(&logged)
+	inner := func() visibleWrapper { return visibleWrapper{&Linear{Name: "fc", In: 4, Out: 4}} }
+	checkError(t, "Params", initAndStep(t, []Layer{withoutParams{inner()}}, 4), "omits parameter fc.weight")
+	checkError(t, "neither", initAndStep(t, []Layer{inner()}, 4), "")
+	checkError(t, "Init", initAndStep(t, []Layer{withoutInit{inner()}}, 4), "")
+	if strings.Count(logged.String(), "call Init") != 1 || !strings.Contains(logged.String(), "withoutInit") {
+		t.Errorf("got warnings %q, want one that tells withoutInit to call Init", logged.String())
 	}
 }

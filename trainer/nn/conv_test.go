@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
-func random(r *rand.Rand, rows, cols int) Matrix {
+func randomMatrix(r *rand.Rand, rows, cols int) Matrix {
 	m := Matrix{rows, cols, make([]float32, rows*cols)}
 	for i := range m.Data {
 		m.Data[i] = 2*r.Float32() - 1
@@ -22,7 +22,7 @@ func random(r *rand.Rand, rows, cols int) Matrix {
 }
 
 // referenceConv2D computes the output and the gradients of l with naive loops in float64.
-func convolve(l *Conv2D, x, dy Matrix) (y, dx, dw, db []float32) {
+func referenceConv2D(l *Conv2D, x, dy Matrix) (y, dx, dw, db []float32) {
 	weight, bias := l.Params()[0].Value.Host, l.Params()[1].Value.Host
 	height, width := l.Size()
 	stride := max(l.Stride, 1)
@@ -55,10 +55,10 @@ func convolve(l *Conv2D, x, dy Matrix) (y, dx, dw, db []float32) {
 			}
 		}
 	}
-	return narrow(ys), narrow(dxs), narrow(dws), narrow(dbs)
+	return toFloat32s(ys), toFloat32s(dxs), toFloat32s(dws), toFloat32s(dbs)
 }
 
-func narrow(v []float64) []float32 {
+func toFloat32s(v []float64) []float32 {
 	n := make([]float32, len(v))
 	for i, x := range v {
 		n[i] = float32(x)
@@ -68,7 +68,7 @@ func narrow(v []float64) []float32 {
 
 // Conv2D matches a naive reference implementation for random shapes. The cases include kernel positions that cover
 // only padding, and batches that need more than one matrix multiplication.
-func TestConv2DIsTheTwin(t *testing.T) {
+func TestConv2DMatchesReference(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for i := range 150 {
 		l := &Conv2D{Name: "l", In: 1 + r.IntN(3), Out: 1 + r.IntN(4), Height: 1 + r.IntN(9), Width: 1 + r.IntN(12), Kernel: 1 + r.IntN(4), Stride: r.IntN(4), Padding: r.IntN(4)}
@@ -76,16 +76,16 @@ func TestConv2DIsTheTwin(t *testing.T) {
 			l = &Conv2D{Name: "l", In: 1, Out: 1, Height: 1, Width: 1, Kernel: 2, Stride: 3, Padding: 1}
 		}
 		rows := 1 + r.IntN(12)
-		allocate(l.Params())
+		allocateParams(l.Params())
 		height, width := l.Size()
 		if height < 1 || width < 1 || l.Height+2*l.Padding < l.Kernel || l.Width+2*l.Padding < l.Kernel {
-			if _, err := l.Forward(&Pass{}, random(r, 1, l.In*l.Height*l.Width)); err == nil || !strings.Contains(err.Error(), "layer l: kernel size") {
+			if _, err := l.Forward(&Pass{}, randomMatrix(r, 1, l.In*l.Height*l.Width)); err == nil || !strings.Contains(err.Error(), "layer l: kernel size") {
 				t.Errorf("%+v: %v", l, err)
 			}
 			continue
 		}
 		l.Init(r)
-		x, dy := random(r, rows, l.In*l.Height*l.Width), random(r, rows, l.Out*height*width)
+		x, dy := randomMatrix(r, rows, l.In*l.Height*l.Width), randomMatrix(r, rows, l.Out*height*width)
 		y, err := l.Forward(&Pass{}, x)
 		if err != nil {
 			t.Fatal(err)
@@ -95,43 +95,43 @@ func TestConv2DIsTheTwin(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		wantY, wantDx, wantDw, wantDb := convolve(l, x, dy)
+		wantY, wantDx, wantDw, wantDb := referenceConv2D(l, x, dy)
 		name := fmt.Sprintf("%d rows of %d×%d×%d, %d kernels of %d, stride %d, padding %d: ", rows, l.In, l.Height, l.Width, l.Out, l.Kernel, l.Stride, l.Padding)
-		near(t, name+"y", y.Data, wantY, 1e-5)
-		near(t, name+"dx", dx.Data, wantDx, 1e-5)
-		near(t, name+"dw", l.Params()[0].Grad.Host, wantDw, 1e-5)
-		near(t, name+"db", l.Params()[1].Grad.Host, wantDb, 1e-5)
+		checkClose(t, name+"y", y.Data, wantY, 1e-5)
+		checkClose(t, name+"dx", dx.Data, wantDx, 1e-5)
+		checkClose(t, name+"dw", l.Params()[0].Grad.Host, wantDw, 1e-5)
+		checkClose(t, name+"db", l.Params()[1].Grad.Host, wantDb, 1e-5)
 	}
 }
 
 // When Conv2D processes two batches in turn, the first does not affect the outputs of the second, and the weight
 // gradients accumulate.
-func TestConv2DTwice(t *testing.T) {
+func TestConv2DAccumulatesGradients(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	l := &Conv2D{Name: "l", In: 2, Out: 3, Height: 5, Width: 6, Kernel: 3, Padding: 1}
-	allocate(l.Params())
+	allocateParams(l.Params())
 	l.Init(r)
 	var dws [][]float32
 	for _, rows := range []int{40, 3} {
-		x, dy := random(r, rows, 60), random(r, rows, 90)
+		x, dy := randomMatrix(r, rows, 60), randomMatrix(r, rows, 90)
 		y, _ := l.Forward(&Pass{}, x)
 		l.Gradient(dy)
 		dx, _ := l.Backward(&Pass{}, dy)
-		wantY, wantDx, dw, _ := convolve(l, x, dy)
-		near(t, "y", y.Data, wantY, 1e-5)
-		near(t, "dx", dx.Data, wantDx, 1e-5)
+		wantY, wantDx, dw, _ := referenceConv2D(l, x, dy)
+		checkClose(t, "y", y.Data, wantY, 1e-5)
+		checkClose(t, "dx", dx.Data, wantDx, 1e-5)
 		dws = append(dws, dw)
 	}
 	vek32.Add_Inplace(dws[0], dws[1])
-	near(t, "dw", l.Params()[0].Grad.Host, dws[0], 1e-5)
+	checkClose(t, "dw", l.Params()[0].Grad.Host, dws[0], 1e-5)
 }
 
-func TestMaxPool2DIsTheTwin(t *testing.T) {
+func TestMaxPool2DMatchesReference(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 100 {
 		l := &MaxPool2D{Height: 1 + r.IntN(9), Width: 1 + r.IntN(9), Size: 1 + r.IntN(3)}
 		planes := 1 + r.IntN(5)
-		x := random(r, 2, planes*l.Height*l.Width)
+		x := randomMatrix(r, 2, planes*l.Height*l.Width)
 		if min(l.Height, l.Width) < l.Size {
 			if _, err := l.Forward(&Pass{}, x); err == nil || !strings.Contains(err.Error(), "layer MaxPool2D: invalid window") {
 				t.Errorf("%+v: %v", l, err)
@@ -142,7 +142,7 @@ func TestMaxPool2DIsTheTwin(t *testing.T) {
 			x.Data[i] = float32(math.Round(3 * float64(x.Data[i]))) // rounding creates ties
 		}
 		height, width := l.Height/l.Size, l.Width/l.Size
-		dy := random(r, 2, planes*height*width)
+		dy := randomMatrix(r, 2, planes*height*width)
 		wantY, wantDx := []float32{}, make([]float32, len(x.Data))
 		for plane := range 2 * planes {
 			for oy := range height {
@@ -170,7 +170,7 @@ func TestMaxPool2DIsTheTwin(t *testing.T) {
 }
 
 // If a pooling window contains a NaN, the output is NaN, and the gradient flows to the first element of the window.
-func TestMaxPool2DKeepsNaN(t *testing.T) {
+func TestMaxPool2DPropagatesNaN(t *testing.T) {
 	l := &MaxPool2D{Height: 2, Width: 2, Size: 2}
 	for i := range 4 {
 		x := Matrix{1, 8, []float32{1, 2, 3, 4 /**/, 5, 6, 7, 8}}
@@ -188,7 +188,7 @@ func TestMaxPool2DKeepsNaN(t *testing.T) {
 
 // Each layer accepts an empty batch after a non-empty one. The output has the expected width, and the parameters and
 // gradients do not change.
-func TestNoRows(t *testing.T) {
+func TestLayersAcceptEmptyBatch(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for want, l := range map[int]Layer{
 		7:      &Linear{Name: "l", In: 48, Out: 7},
@@ -198,11 +198,11 @@ func TestNoRows(t *testing.T) {
 		-1:     &Dropout{P: 0.5},
 		-2:     new(ReLU),
 	} {
-		allocate(l.Params())
+		allocateParams(l.Params())
 		l.Init(r)
 		var before []float32
-		for _, x := range []Matrix{random(r, 4, 48), {Rows: 0, Cols: 48}, {}} {
-			before = all(l.Params())
+		for _, x := range []Matrix{randomMatrix(r, 4, 48), {Rows: 0, Cols: 48}, {}} {
+			before = snapshotParams(l.Params())
 			y, err := l.Forward(&Pass{Train: true}, x)
 			if err != nil || y.Rows != x.Rows || len(y.Data) != y.Rows*y.Cols || x.Cols > 0 && y.Cols != max(want, 0) && want > 0 {
 				t.Errorf("%T.Forward failed or returned the wrong shape: %v, %v", l, y, err)
@@ -211,7 +211,7 @@ func TestNoRows(t *testing.T) {
 			if dx, err := l.Backward(&Pass{Train: true}, y); err != nil || dx.Rows != x.Rows || len(dx.Data) != dx.Rows*dx.Cols {
 				t.Errorf("%T.Backward failed or returned the wrong shape: %v, %v", l, dx, err)
 			}
-			if x.Rows == 0 && !slices.Equal(before, all(l.Params())) {
+			if x.Rows == 0 && !slices.Equal(before, snapshotParams(l.Params())) {
 				t.Errorf("%T: a batch without rows changed parameters or gradients", l)
 			}
 		}
@@ -219,14 +219,14 @@ func TestNoRows(t *testing.T) {
 }
 
 // snapshotParams returns the values and gradients of params, concatenated into a new slice.
-func all(params []*trainer.Param) (v []float32) {
+func snapshotParams(params []*trainer.Param) (v []float32) {
 	for _, p := range params {
 		v = append(append(v, p.Value.Host...), p.Grad.Host...)
 	}
 	return v
 }
 
-func TestBadRows(t *testing.T) {
+func TestForwardRejectsInvalidInputOrConfiguration(t *testing.T) {
 	for want, l := range map[string]Layer{
 		"layer l expects 48 input values per row, but got 49":               &Conv2D{Name: "l", In: 3, Out: 5, Height: 4, Width: 4, Kernel: 3},
 		"layer MaxPool2D expects images of size 4×4, but got 49":            &MaxPool2D{Height: 4, Width: 4, Size: 2},
@@ -239,7 +239,7 @@ func TestBadRows(t *testing.T) {
 		"layer Dropout: invalid probability P=-0.1":                         &Dropout{P: -0.1},
 		"layer Dropout: invalid probability P=NaN":                          &Dropout{P: math.NaN()},
 	} {
-		allocate(l.Params())
+		allocateParams(l.Params())
 		if _, err := l.Forward(&Pass{Train: true}, Matrix{2, 49, make([]float32, 98)}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Forward: got error %v, want %q", err, want)
 		}

@@ -7,11 +7,11 @@ import (
 )
 
 // dropoutMasks applies Dropout with probability prob to a matrix of ones, and returns the result.
-func masks(t *testing.T, share float64, p Pass, rows, cols int) Matrix {
+func dropoutMasks(t *testing.T, prob float64, p Pass, rows, cols int) Matrix {
 	t.Helper()
 	x := Matrix{rows, cols, slices.Repeat([]float32{1}, rows*cols)}
 	p.Train = true
-	y, err := (&Dropout{P: share}).Forward(&p, x)
+	y, err := (&Dropout{P: prob}).Forward(&p, x)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -20,10 +20,10 @@ func masks(t *testing.T, share float64, p Pass, rows, cols int) Matrix {
 
 // The fraction of values that Dropout zeroes is within five standard deviations of P: overall, in each column, and
 // among values that follow a zero. The remaining values are scaled by 1/(1-P) to preserve the mean.
-func TestDropoutShare(t *testing.T) {
+func TestDropoutRate(t *testing.T) {
 	const rows, cols = 4000, 50
 	for _, share := range []float64{0, 0.1, 0.5, 0.9, 1} {
-		m := masks(t, share, Pass{Seed: 3}, rows, cols)
+		m := dropoutMasks(t, share, Pass{Seed: 3}, rows, cols)
 		zeros, after, pairs := make([]int, cols), 0, 0
 		for i, v := range m.Data {
 			if v == 0 {
@@ -55,19 +55,19 @@ func TestDropoutShare(t *testing.T) {
 
 // A dropout mask depends only on the seed, layer, epoch and sample index, not on the sample's position in the batch.
 // Changing any of those four produces an independent mask.
-func TestDropoutIsOfTheSample(t *testing.T) {
+func TestDropoutMaskIsSeededPerSample(t *testing.T) {
 	const cols = 2000
 	base := Pass{Seed: 1, Layer: 2, Epoch: 3, Samples: []int{10, 11, 12, 13}}
-	all := masks(t, 0.5, base, 4, cols)
+	all := dropoutMasks(t, 0.5, base, 4, cols)
 	other := base
 	other.Samples = []int{13, 10}
-	two := masks(t, 0.5, other, 2, cols)
+	two := dropoutMasks(t, 0.5, other, 2, cols)
 	if !slices.Equal(two.Row(0), all.Row(3)) || !slices.Equal(two.Row(1), all.Row(0)) {
 		t.Error("the mask of a sample depends on its row in the batch")
 	}
 	numbered := base
 	numbered.Samples = nil
-	if !slices.Equal(masks(t, 0.5, numbered, 12, cols).Row(11), all.Row(1)) {
+	if !slices.Equal(dropoutMasks(t, 0.5, numbered, 12, cols).Row(11), all.Row(1)) {
 		t.Error("without Samples, the mask is not that of the row's number")
 	}
 	differ := map[string][]float32{"the next sample": all.Row(1)}
@@ -78,7 +78,7 @@ func TestDropoutIsOfTheSample(t *testing.T) {
 		"seed and epoch":  {Seed: 3, Layer: 2, Epoch: 1, Samples: base.Samples},
 		"layer and epoch": {Seed: 1, Layer: 3, Epoch: 2, Samples: base.Samples},
 	} {
-		differ[name] = masks(t, 0.5, p, 1, cols).Row(0)
+		differ[name] = dropoutMasks(t, 0.5, p, 1, cols).Row(0)
 	}
 	for name, row := range differ {
 		same := 0
@@ -93,11 +93,11 @@ func TestDropoutIsOfTheSample(t *testing.T) {
 	}
 }
 
-func TestDropoutTwice(t *testing.T) {
+func TestDropoutMaskDoesNotDependOnEarlierCalls(t *testing.T) {
 	l, x := &Dropout{P: 0.5}, Matrix{3, 40, slices.Repeat([]float32{1}, 120)}
 	for epoch := range 3 {
 		p := Pass{Train: true, Epoch: epoch}
-		if y, err := l.Forward(&p, x); err != nil || !slices.Equal(y.Data, masks(t, 0.5, p, 3, 40).Data) {
+		if y, err := l.Forward(&p, x); err != nil || !slices.Equal(y.Data, dropoutMasks(t, 0.5, p, 3, 40).Data) {
 			t.Errorf("epoch %d: Forward = %v, %v; want the same mask as from a new layer", epoch, y, err)
 		}
 	}

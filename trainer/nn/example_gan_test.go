@@ -14,7 +14,7 @@ import (
 
 // binaryCrossEntropy computes the same loss as PyTorch's nn.BCEWithLogitsLoss. It reads the labels from the column
 // "real".
-func realOrFake(y nn.Matrix, b *batch.Batch, dy nn.Matrix) (loss float64, err error) {
+func binaryCrossEntropy(y nn.Matrix, b *batch.Batch, dy nn.Matrix) (loss float64, err error) {
 	n := float64(y.Rows)
 	for i, label := range batch.Append([]float64{}, b.Column("real")) {
 		z := float64(y.Data[i])
@@ -26,7 +26,7 @@ func realOrFake(y nn.Matrix, b *batch.Batch, dy nn.Matrix) (loss float64, err er
 
 // newLabeledBatch returns a batch with one input value and one label per row. It takes unique sample numbers from
 // counter, because Dropout derives its masks from them.
-func labeled(counter *int, inputs []float32, isReal ...bool) *batch.Batch {
+func newLabeledBatch(counter *int, inputs []float32, isReal ...bool) *batch.Batch {
 	var step batch.Step
 	for range inputs {
 		step.Samples = append(step.Samples, *counter)
@@ -53,8 +53,8 @@ func Example_gan() {
 			p.Role = trainer.Frozen
 		}
 		generator := &nn.Model{Net: []nn.Layer{&nn.Linear{Name: "generator", In: 1, Out: 1}}}
-		discriminator := &nn.Model{Net: []nn.Layer{newDiscriminator()}, Loss: realOrFake}
-		combined := &nn.Model{Net: append(generator.Net, frozen), Loss: realOrFake}
+		discriminator := &nn.Model{Net: []nn.Layer{newDiscriminator()}, Loss: binaryCrossEntropy}
+		combined := &nn.Model{Net: append(generator.Net, frozen), Loss: binaryCrossEntropy}
 
 		generatorDDP, err := trainer.New(ctx, group, combined, &optim.SGD{LR: optim.Constant(0.1)}, trainer.Config{Seed: 1})
 		panicOn(err)
@@ -63,10 +63,10 @@ func Example_gan() {
 
 		counter := group.Rank() << 24 // each rank has its own range of sample numbers
 		for step := range 4 {
-			noise := labeled(&counter, []float32{-1, float32(step)}, true, true) // the generator wants its outputs to pass as real
-			fakes, err := generator.Predict(ctx, noise, nil)                     // in evaluation mode, which matters for BatchNorm and Dropout
+			noise := newLabeledBatch(&counter, []float32{-1, float32(step)}, true, true) // the generator wants its outputs to pass as real
+			fakes, err := generator.Predict(ctx, noise, nil)                             // in evaluation mode, which matters for BatchNorm and Dropout
 			panicOn(err)
-			discriminatorLoss, err := discriminatorDDP.Step(ctx, labeled(&counter, append(fakes, 3, 5), false, false, true, true))
+			discriminatorLoss, err := discriminatorDDP.Step(ctx, newLabeledBatch(&counter, append(fakes, 3, 5), false, false, true, true))
 			panicOn(err)
 
 			weights, err := discriminatorDDP.Save()

@@ -16,11 +16,11 @@ import (
 )
 
 // lineImages is a dataset of 8×8 images, each showing a horizontal or a vertical line.
-type lines struct{}
+type lineImages struct{}
 
-func (lines) Len() int { return 16 }
+func (lineImages) Len() int { return 16 }
 
-func (lines) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+func (lineImages) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
 	pixels := make([]uint8, 64*len(step.Samples))
 	var labels []int64
 	for row, n := range step.Samples {
@@ -42,8 +42,8 @@ func ExampleSmallResNet() {
 	train := func(ctx context.Context, group *local.Group) error {
 		net := nn.SmallResNet(1, 8, 8, 2)
 		result, err := loop.Run{
-			Data:      lines{},
-			Test:      lines{},
+			Data:      lineImages{},
+			Test:      lineImages{},
 			Order:     sampler.Distributed{Global: 16},
 			Epochs:    40,
 			Model:     &nn.Classifier{Net: nn.SyncBatchNorm(net, group)},
@@ -147,31 +147,31 @@ func (l *gate) Forward(p *nn.Pass, x nn.Matrix) (y nn.Matrix, err error) {
 	if err != nil {
 		return y, err
 	}
-	return times(l.ya, l.yb), nil
+	return multiplyElementwise(l.ya, l.yb), nil
 }
 
 func (l *gate) Gradient(dy nn.Matrix) {
-	l.a.Gradient(times(dy, l.yb))
-	l.b.Gradient(times(dy, l.ya))
+	l.a.Gradient(multiplyElementwise(dy, l.yb))
+	l.b.Gradient(multiplyElementwise(dy, l.ya))
 }
 
 func (l *gate) Backward(p *nn.Pass, dy nn.Matrix) (nn.Matrix, error) {
-	da, err := l.a.Backward(p, times(dy, l.yb))
+	da, err := l.a.Backward(p, multiplyElementwise(dy, l.yb))
 	if err != nil {
 		return nn.Matrix{}, err
 	}
-	db, err := l.b.Backward(p, times(dy, l.ya))
+	db, err := l.b.Backward(p, multiplyElementwise(dy, l.ya))
 	if err != nil {
 		return nn.Matrix{}, err
 	}
-	return combine(da, db, func(a, b float32) float32 { return a + b }), nil
+	return applyElementwise(da, db, func(a, b float32) float32 { return a + b }), nil
 }
 
-func times(a, b nn.Matrix) nn.Matrix {
-	return combine(a, b, func(a, b float32) float32 { return a * b })
+func multiplyElementwise(a, b nn.Matrix) nn.Matrix {
+	return applyElementwise(a, b, func(a, b float32) float32 { return a * b })
 }
 
-func combine(a, b nn.Matrix, f func(a, b float32) float32) nn.Matrix {
+func applyElementwise(a, b nn.Matrix, f func(a, b float32) float32) nn.Matrix {
 	c := nn.Matrix{}.Resize(a.Rows, a.Cols)
 	for i := range c.Data {
 		c.Data[i] = f(a.Data[i], b.Data[i])

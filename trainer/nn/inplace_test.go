@@ -8,12 +8,12 @@ import (
 )
 
 // negatingLayer computes y = -2x. If inPlace is set, it overwrites its input.
-type negation struct {
+type negatingLayer struct {
 	noParams
 	inPlace bool
 }
 
-func (l negation) Forward(_ *Pass, x Matrix) (Matrix, error) {
+func (l negatingLayer) Forward(_ *Pass, x Matrix) (Matrix, error) {
 	if !l.inPlace {
 		x.Data = slices.Clone(x.Data)
 	}
@@ -23,9 +23,9 @@ func (l negation) Forward(_ *Pass, x Matrix) (Matrix, error) {
 	return x, nil
 }
 
-func (l negation) Backward(p *Pass, dy Matrix) (Matrix, error) { return l.Forward(p, dy) }
+func (l negatingLayer) Backward(p *Pass, dy Matrix) (Matrix, error) { return l.Forward(p, dy) }
 
-func TestLayersMayWorkInPlace(t *testing.T) {
+func TestCustomLayersMayModifyInputInPlace(t *testing.T) {
 	fc := func(name string) Layer { return &Linear{Name: name, In: 4, Out: 4} }
 	for name, net := range map[string]func(l Layer) []Layer{
 		"first":         func(l Layer) []Layer { return []Layer{l, fc("a")} },
@@ -37,21 +37,21 @@ func TestLayersMayWorkInPlace(t *testing.T) {
 			return []Layer{fc("a"), &Residual{Main: []Layer{fc("b")}, Shortcut: []Layer{l}}}
 		},
 	} {
-		plain, inPlace := model(t, net(negation{})), model(t, net(negation{inPlace: true}))
-		b := noisy(0, 3, 4)
+		plain, inPlace := newClassifier(t, net(negatingLayer{})), newClassifier(t, net(negatingLayer{inPlace: true}))
+		b := newNoiseBatch(0, 3, 4)
 		before := slices.Clone(b.Slab)
 		for _, c := range []*Classifier{plain, inPlace} {
 			if _, err := c.Step(t.Context(), b, 1, func(int) {}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if !slices.Equal(gradients(plain), gradients(inPlace)) || !slices.Equal(b.Slab, before) {
+		if !slices.Equal(copyGradients(plain), copyGradients(inPlace)) || !slices.Equal(b.Slab, before) {
 			t.Errorf("%s: the gradients differ, or the batch has changed", name)
 		}
 	}
 }
 
-func TestChannelsOfFeatures(t *testing.T) {
+func TestBatchNormAfterLinearValidatesChannelCount(t *testing.T) {
 	norm := func(channels int) Layer { return &BatchNorm{Name: "bn", Channels: channels} }
 	conv := func(in, side int) Layer {
 		return &Conv2D{Name: "conv", In: in, Out: 4, Height: side, Width: side, Kernel: 1}
@@ -74,15 +74,15 @@ func TestChannelsOfFeatures(t *testing.T) {
 		"a bad generator":  {[]Layer{norm(2), conv(4, 2)}, "layer bn expects 2 channels, but its input has 4"},
 		"an own unflatten": {[]Layer{identity{}, norm(4), head()}, ""},
 	} {
-		wantError(t, name, firstStep(t, append(MLP(3, 16), c.rest...), 3), c.want)
+		checkError(t, name, initAndStep(t, append(MLP(3, 16), c.rest...), 3), c.want)
 	}
 }
 
 // ResNet18 initializes its convolutions like PyTorch's kaiming_normal_ with mode="fan_out". Its final Linear layer
 // and all SmallResNet weights use PyTorch's default uniform distribution.
-func TestFirstValuesOfResNets(t *testing.T) {
+func TestResNetWeightInitialization(t *testing.T) {
 	for name, net := range map[string][]Layer{"18": ResNet18(3, 8, 8, 10), "small": SmallResNet(3, 8, 8, 10)} {
-		for _, p := range model(t, net).Params() {
+		for _, p := range newClassifier(t, net).Params() {
 			if len(p.Shape) < 2 {
 				continue
 			}

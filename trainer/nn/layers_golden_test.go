@@ -32,13 +32,13 @@ type sample struct {
 	Buffers       map[string]tensor // buffer values after the pass
 }
 
-func (s sample) matrix(t tensor) Matrix {
+func (s sample) toMatrix(t tensor) Matrix {
 	v := t.floats()
 	return Matrix{s.Rows, len(v) / s.Rows, v}
 }
 
 // readGoldenLayers reads the PyTorch results in testdata/layers.json, which testdata/layers.py generates.
-func golden(t *testing.T) (g struct {
+func readGoldenLayers(t *testing.T) (g struct {
 	Conv []struct {
 		Conv2D
 		sample
@@ -63,10 +63,10 @@ func golden(t *testing.T) (g struct {
 	return g
 }
 
-func head(v []float32) []float32 { return v[:min(len(v), 6)] }
+func firstFewValues(v []float32) []float32 { return v[:min(len(v), 6)] }
 
 // allocateParams allocates the values and gradients of params, as trainer.New does.
-func allocate(params []*trainer.Param) {
+func allocateParams(params []*trainer.Param) {
 	for _, p := range params {
 		p.Value.Host = make([]float32, p.Len())
 		if p.Role == trainer.Trained {
@@ -77,7 +77,7 @@ func allocate(params []*trainer.Param) {
 
 // loadParams sets params to the initial values that PyTorch used, and zeroes their gradients. The layer must be named
 // "l".
-func (s sample) load(t *testing.T, params []*trainer.Param) {
+func (s sample) loadParams(t *testing.T, params []*trainer.Param) {
 	t.Helper()
 	for _, p := range params {
 		from := s.Before[strings.TrimPrefix(p.Name, "l.")].floats()
@@ -92,67 +92,67 @@ func (s sample) load(t *testing.T, params []*trainer.Param) {
 }
 
 // checkGradsAndBuffers checks that the gradients and buffers in params match the recorded PyTorch results.
-func (s sample) compare(t *testing.T, params []*trainer.Param) {
+func (s sample) checkGradsAndBuffers(t *testing.T, params []*trainer.Param) {
 	t.Helper()
 	for _, p := range params {
 		name := strings.TrimPrefix(p.Name, "l.")
 		switch p.Role {
 		case trainer.Trained:
-			near(t, "gradient of "+name, p.Grad.Host, s.Grads[name].floats(), 1e-5)
+			checkClose(t, "gradient of "+name, p.Grad.Host, s.Grads[name].floats(), 1e-5)
 		case trainer.Buffer:
-			near(t, name, p.Value.Host, s.Buffers[name].floats(), 1e-5)
+			checkClose(t, name, p.Value.Host, s.Buffers[name].floats(), 1e-5)
 		}
 	}
 }
 
 // checkLayer runs a forward and a backward pass through l, and compares the results with those recorded from PyTorch.
-func (s sample) check(t *testing.T, l Layer) {
+func (s sample) checkLayer(t *testing.T, l Layer) {
 	t.Helper()
-	s.load(t, l.Params())
+	s.loadParams(t, l.Params())
 	p := &Pass{Context: t.Context(), Train: s.Train}
-	y, err := l.Forward(p, s.matrix(s.X))
+	y, err := l.Forward(p, s.toMatrix(s.X))
 	if err != nil {
 		t.Error(err)
 		return
 	}
-	near(t, "y", y.Data, s.Y.floats(), 1e-5)
-	l.Gradient(s.matrix(s.Dy))
-	dx, err := l.Backward(p, s.matrix(s.Dy))
+	checkClose(t, "y", y.Data, s.Y.floats(), 1e-5)
+	l.Gradient(s.toMatrix(s.Dy))
+	dx, err := l.Backward(p, s.toMatrix(s.Dy))
 	if err != nil {
 		t.Error(err)
 	}
-	near(t, "dx", dx.Data, s.Dx.floats(), 1e-5)
-	s.compare(t, l.Params())
+	checkClose(t, "dx", dx.Data, s.Dx.floats(), 1e-5)
+	s.checkGradsAndBuffers(t, l.Params())
 }
 
-func TestConv2DIsPyTorch(t *testing.T) {
+func TestConv2DMatchesPyTorch(t *testing.T) {
 	t.Cleanup(func() { gemm.Use("", 1) })
 	for _, engine := range []string{"go", "vek", "openblas"} {
 		if err := gemm.Use(engine, 1); err != nil {
 			t.Logf("without %s: %v", engine, err)
 			continue
 		}
-		for _, c := range golden(t).Conv {
+		for _, c := range readGoldenLayers(t).Conv {
 			l := &c.Conv2D
 			l.Name = "l"
-			allocate(l.Params())
-			c.check(t, l)
+			allocateParams(l.Params())
+			c.checkLayer(t, l)
 		}
 	}
 }
 
-func TestMaxPool2DIsPyTorch(t *testing.T) {
-	for _, c := range golden(t).Pool {
-		c.check(t, &c.MaxPool2D)
+func TestMaxPool2DMatchesPyTorch(t *testing.T) {
+	for _, c := range readGoldenLayers(t).Pool {
+		c.checkLayer(t, &c.MaxPool2D)
 	}
 }
 
-func TestBatchNormIsPyTorch(t *testing.T) {
-	for _, c := range golden(t).Norm {
+func TestBatchNormMatchesPyTorch(t *testing.T) {
+	for _, c := range readGoldenLayers(t).Norm {
 		l := &BatchNorm{Name: "l", Channels: c.Channels}
-		allocate(l.Params())
+		allocateParams(l.Params())
 		for _, s := range c.Steps {
-			s.check(t, l)
+			s.checkLayer(t, l)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // newSmallNet returns a small CNN with BatchNorm and Dropout layers, for 3×6×6 images and four classes.
-func small() []Layer {
+func newSmallNet() []Layer {
 	return []Layer{
 		&Conv2D{Name: "conv", In: 3, Out: 4, Height: 6, Width: 6, Kernel: 3, Padding: 1},
 		&MaxPool2D{Height: 6, Width: 6, Size: 2},
@@ -32,17 +32,17 @@ func small() []Layer {
 }
 
 // Calling Evaluate and Predict between training steps does not change the parameters or the training losses.
-func TestEvaluationChangesNothing(t *testing.T) {
-	e, other := examples(7, 108, 4), examples(20, 108, 4)
-	a, b := model(t, small()), model(t, small())
+func TestEvaluationDoesNotAffectTraining(t *testing.T) {
+	e, other := randomExamples(7, 108, 4), randomExamples(20, 108, 4)
+	a, b := newClassifier(t, newSmallNet()), newClassifier(t, newSmallNet())
 	for range 3 {
-		la := step(t, a, e, 1)
+		la := runStep(t, a, e, 1)
 		evaluate(t, b, other)
-		if _, err := b.Predict(t.Context(), other.batch(), nil); err != nil {
+		if _, err := b.Predict(t.Context(), other.toBatch(), nil); err != nil {
 			t.Fatal(err)
 		}
-		lb := step(t, b, e, 1)
-		if la != lb || !slices.Equal(all(a.Params()), all(b.Params())) {
+		lb := runStep(t, b, e, 1)
+		if la != lb || !slices.Equal(snapshotParams(a.Params()), snapshotParams(b.Params())) {
 			t.Errorf("loss %v without evaluation, %v with it, or other parameters", la, lb)
 		}
 	}
@@ -62,10 +62,10 @@ func TestEvaluationChangesNothing(t *testing.T) {
 
 // The training loss of a model with Dropout is reproducible, and changes if the seed, the epoch or a sample index
 // changes.
-func TestChance(t *testing.T) {
+func TestDropoutDependsOnSeedEpochAndSamples(t *testing.T) {
 	loss := func(seed uint64, epoch int, samples []int) float64 {
-		c, e := model(t, small()), examples(7, 108, 4)
-		values := all(c.Params())
+		c, e := newClassifier(t, newSmallNet()), randomExamples(7, 108, 4)
+		values := snapshotParams(c.Params())
 		if err := c.Init(seed); err != nil {
 			t.Fatal(err)
 		}
@@ -73,7 +73,7 @@ func TestChance(t *testing.T) {
 			values = values[copy(p.Value.Host, values)+len(p.Grad.Host):]
 		}
 		e.Epoch, e.Samples = epoch, samples
-		return step(t, c, e, 1)
+		return runStep(t, c, e, 1)
 	}
 	base := loss(1, 2, []int{3, 1, 4, 15, 9, 2, 6})
 	if again := loss(1, 2, []int{3, 1, 4, 15, 9, 2, 6}); again != base {
@@ -89,8 +89,8 @@ func TestChance(t *testing.T) {
 }
 
 // Two consecutive Dropout layers with P=0.5 use independent masks, so about a quarter of the values survive.
-func TestChanceIsOfTheLayer(t *testing.T) {
-	c := model(t, []Layer{&Dropout{P: 0.5}, &Dropout{P: 0.5}})
+func TestDropoutLayersUseIndependentMasks(t *testing.T) {
+	c := newClassifier(t, []Layer{&Dropout{P: 0.5}, &Dropout{P: 0.5}})
 	c.runner.pass = Pass{Train: true}
 	y, err := c.runner.forward(c.Net, Matrix{Rows: 1, Cols: 1000, Data: slices.Repeat([]float32{1}, 1000)}, shape{})
 	if err != nil {
@@ -109,9 +109,9 @@ func TestChanceIsOfTheLayer(t *testing.T) {
 
 // Step neither computes gradients for frozen parameters nor reports them as ready. The backward pass stops at the
 // earliest layer with a trainable parameter.
-func TestRoles(t *testing.T) {
+func TestBackwardSkipsFrozenParams(t *testing.T) {
 	for _, frozen := range [][]string{{"conv"}, {"conv", "bn.", "fc1"}, {"fc2"}, {"weight"}, {"bias"}, {"conv", "bn", "fc1", "fc2.weight"}, {""}} {
-		whole, c := model(t, small()), model(t, small())
+		whole, c := newClassifier(t, newSmallNet()), newClassifier(t, newSmallNet())
 		var want, got []string
 		for _, p := range c.Params() {
 			if slices.ContainsFunc(frozen, func(part string) bool { return strings.Contains(p.Name, part) }) && p.Role == trainer.Trained {
@@ -124,9 +124,9 @@ func TestRoles(t *testing.T) {
 			}
 		}
 		slices.Reverse(want)
-		e := examples(7, 108, 4)
-		step(t, whole, e, 1)
-		if _, err := c.Step(t.Context(), e.batch(), 1, func(i int) { got = append(got, c.Params()[i].Name) }); err != nil {
+		e := randomExamples(7, 108, 4)
+		runStep(t, whole, e, 1)
+		if _, err := c.Step(t.Context(), e.toBatch(), 1, func(i int) { got = append(got, c.Params()[i].Name) }); err != nil {
 			t.Error(err)
 		}
 		if !slices.Equal(got, want) {
@@ -152,16 +152,16 @@ func TestRoles(t *testing.T) {
 
 // Training produces the same parameters no matter how the batch is split across ranks, even if a rank receives an
 // empty batch or calls StepEmpty.
-func TestRanksTrainAsOne(t *testing.T) {
+func TestMultiRankTrainingMatchesSingleRank(t *testing.T) {
 	const steps = 20
-	e := examples(9, 108, 4)
+	e := randomExamples(9, 108, 4)
 	e.Samples, e.Epoch = []int{4, 8, 15, 16, 23, 42, 7, 9, 11}, 1
 	run := func(split []int, idle int) []float32 {
 		t.Helper()
 		var values []float32
 		err := local.Spawn(t.Context(), len(split)-1, func(ctx context.Context, g *local.Group) error {
-			c := &Classifier{Net: SyncBatchNorm(small(), g)}
-			ddp, err := trainer.New(ctx, g, c, descent(0.1), trainer.Config{Seed: 1, GlobalBatch: 9, FirstBucket: 4, Bucket: 4})
+			c := &Classifier{Net: SyncBatchNorm(newSmallNet(), g)}
+			ddp, err := trainer.New(ctx, g, c, plainSGD(0.1), trainer.Config{Seed: 1, GlobalBatch: 9, FirstBucket: 4, Bucket: 4})
 			if err != nil {
 				return err
 			}
@@ -171,7 +171,7 @@ func TestRanksTrainAsOne(t *testing.T) {
 				if g.Rank() == idle {
 					_, err = ddp.StepEmpty(ctx)
 				} else {
-					_, err = ddp.Step(ctx, mine.batch())
+					_, err = ddp.Step(ctx, mine.toBatch())
 				}
 				if err != nil {
 					return err
@@ -191,15 +191,15 @@ func TestRanksTrainAsOne(t *testing.T) {
 	}
 	one := run([]int{0, 9}, -1)
 	for _, split := range [][]int{{0, 4, 9}, {0, 1, 9}, {0, 0, 9}, {0, 9, 9}, {0, 3, 3, 9}, {0, 1, 2, 3, 9}, {0, 0, 0, 4, 5, 9}} {
-		near(t, fmt.Sprint("cut at ", split), run(split, -1), one, 1e-4)
+		checkClose(t, fmt.Sprint("cut at ", split), run(split, -1), one, 1e-4)
 	}
-	near(t, "with an idle rank", run([]int{0, 4, 4, 9}, 1), one, 1e-4)
+	checkClose(t, "with an idle rank", run([]int{0, 4, 4, 9}, 1), one, 1e-4)
 }
 
 // plainSGD is a minimal gradient descent optimizer. Its value is the learning rate.
-type descent float32
+type plainSGD float32
 
-func (d descent) Update(u trainer.Update) error {
+func (d plainSGD) Update(u trainer.Update) error {
 	for i, g := range u.Grad.Host {
 		u.Value.Host[i] -= float32(d) * float32(u.Scale) * g
 	}
@@ -207,8 +207,8 @@ func (d descent) Update(u trainer.Update) error {
 	return nil
 }
 
-func (descent) State() map[string]trainer.Floats   { return nil }
-func (descent) Restore(map[string][]float32) error { return nil }
+func (plainSGD) State() map[string]trainer.Floats   { return nil }
+func (plainSGD) Restore(map[string][]float32) error { return nil }
 
 // Like Step with an empty batch, StepEmpty takes part in all SyncBatchNorm collectives, but changes no parameters or
 // gradients.
@@ -216,55 +216,55 @@ func TestStepEmpty(t *testing.T) {
 	for name, pass := range map[string]func(*Classifier) error{
 		"StepEmpty": func(c *Classifier) error { return c.StepEmpty(t.Context(), func(int) {}) },
 		"Step": func(c *Classifier) error {
-			_, err := c.Step(t.Context(), Examples{}.batch(), 1, func(int) {})
+			_, err := c.Step(t.Context(), Examples{}.toBatch(), 1, func(int) {})
 			return err
 		},
 	} {
 		left := 4
-		c := model(t, SyncBatchNorm(small(), broken{left: &left}))
-		before := all(c.Params())
-		if err := pass(c); err != nil || left != 0 || !slices.Equal(all(c.Params()), before) {
+		c := newClassifier(t, SyncBatchNorm(newSmallNet(), faultyGroup{callsLeft: &left}))
+		before := snapshotParams(c.Params())
+		if err := pass(c); err != nil || left != 0 || !slices.Equal(snapshotParams(c.Params()), before) {
 			t.Errorf("%s: %v, %d exchanges left of 4, or parameters have changed", name, err, left)
 		}
 	}
 	cause := errors.New("enough")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(cause)
-	if err := model(t, small()).StepEmpty(ctx, func(int) {}); !errors.Is(err, cause) {
+	if err := newClassifier(t, newSmallNet()).StepEmpty(ctx, func(int) {}); !errors.Is(err, cause) {
 		t.Errorf("with a cancelled context: %v", err)
 	}
 }
 
 // faultyGroup is a fake two-rank group whose AllGather fails after *callsLeft calls. Until then, it returns peerData,
 // if set, as the message from rank 1.
-type broken struct {
+type faultyGroup struct {
 	trainer.Group
-	left  *int
-	bring []byte
+	callsLeft *int
+	peerData  []byte
 }
 
 var errDead = errors.New("rank 1 is dead")
 
-func (b broken) Rank() int { return 0 }
-func (b broken) Size() int { return 2 }
+func (b faultyGroup) Rank() int { return 0 }
+func (b faultyGroup) Size() int { return 2 }
 
-func (b broken) AllGather(_ context.Context, mine []byte) ([][]byte, error) {
-	if b.left == nil || *b.left == 0 {
+func (b faultyGroup) AllGather(_ context.Context, msg []byte) ([][]byte, error) {
+	if b.callsLeft == nil || *b.callsLeft == 0 {
 		return nil, errDead
 	}
-	*b.left--
-	if b.bring == nil {
-		return [][]byte{mine, mine}, nil
+	*b.callsLeft--
+	if b.peerData == nil {
+		return [][]byte{msg, msg}, nil
 	}
-	return [][]byte{mine, b.bring}, nil
+	return [][]byte{msg, b.peerData}, nil
 }
 
 // If a SyncBatchNorm collective fails in the forward or backward pass, Step returns an error that names the layer.
-func TestFailedExchange(t *testing.T) {
+func TestSyncBatchNormReportsFailedCollective(t *testing.T) {
 	for exchanges, layer := range []string{"bn1", "bn2", "bn2", "bn1", ""} {
 		left := exchanges
-		c := model(t, SyncBatchNorm(CNN(1, 16, 16, 3), broken{left: &left}))
-		_, err := c.Step(t.Context(), examples(5, 256, 3).batch(), 1, func(int) {})
+		c := newClassifier(t, SyncBatchNorm(CNN(1, 16, 16, 3), faultyGroup{callsLeft: &left}))
+		_, err := c.Step(t.Context(), randomExamples(5, 256, 3).toBatch(), 1, func(int) {})
 		if layer == "" && err != nil || layer != "" && (!errors.Is(err, errDead) || !strings.Contains(err.Error(), "layer "+layer)) {
 			t.Errorf("after %d exchanges: %v, want one of %s", exchanges, err, layer)
 		}
@@ -275,8 +275,8 @@ func TestFailedExchange(t *testing.T) {
 		}
 	}
 	left := 9
-	c := model(t, SyncBatchNorm(CNN(1, 16, 16, 3), broken{left: &left, bring: []byte("what?")}))
-	_, err := c.Step(t.Context(), examples(5, 256, 3).batch(), 1, func(int) {})
+	c := newClassifier(t, SyncBatchNorm(CNN(1, 16, 16, 3), faultyGroup{callsLeft: &left, peerData: []byte("what?")}))
+	_, err := c.Step(t.Context(), randomExamples(5, 256, 3).toBatch(), 1, func(int) {})
 	if want := "layer bn1: rank 1 sent 5 bytes of batch statistics, expected 200"; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("%v, want %q", err, want)
 	}
@@ -309,27 +309,27 @@ func TestScoreSum(t *testing.T) {
 	}
 	for _, bring := range [][]byte{{}, []byte("12345"), binary.LittleEndian.AppendUint64(nil, 1)[:7], make([]byte, 16)} {
 		left := 1
-		if _, err := none.Sum(t.Context(), broken{left: &left, bring: bring}); err == nil || !strings.Contains(err.Error(), "rank 1 sent") {
+		if _, err := none.Sum(t.Context(), faultyGroup{callsLeft: &left, peerData: bring}); err == nil || !strings.Contains(err.Error(), "rank 1 sent") {
 			t.Errorf("Sum with a %d-byte message: got %v, want an error that names rank 1", len(bring), err)
 		}
 	}
-	if _, err := none.Sum(t.Context(), broken{}); !errors.Is(err, errDead) {
+	if _, err := none.Sum(t.Context(), faultyGroup{}); !errors.Is(err, errDead) {
 		t.Errorf("Sum with a failed group: got %v, want %v", err, errDead)
 	}
 }
 
 // Once a CNN has processed its largest batch, Step and Evaluate do not allocate.
-func TestAllocationsOfAllLayers(t *testing.T) {
-	for _, e := range engines(t) {
+func TestCNNDoesNotAllocateAfterWarmup(t *testing.T) {
+	for _, e := range availableEngines(t) {
 		if strings.HasPrefix(e, "openblas") {
 			continue // see TestMLPDoesNotAllocateAfterWarmup
 		}
-		use(t, e)
-		c, ready, ctx := model(t, small()), func(int) {}, t.Context()
-		large, few := examples(32, 108, 4), examples(5, 108, 4)
-		step(t, c, large, 1)
+		useEngine(t, e)
+		c, ready, ctx := newClassifier(t, newSmallNet()), func(int) {}, t.Context()
+		large, few := randomExamples(32, 108, 4), randomExamples(5, 108, 4)
+		runStep(t, c, large, 1)
 		score := evaluate(t, c, large)
-		batches := []*batch.Batch{large.batch(), few.batch()}
+		batches := []*batch.Batch{large.toBatch(), few.toBatch()}
 		if n := testing.AllocsPerRun(10, func() {
 			for _, b := range batches {
 				c.Step(ctx, b, 1, ready)

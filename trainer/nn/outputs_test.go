@@ -13,7 +13,7 @@ import (
 )
 
 // newInferenceModel returns a Classifier with random weights and no gradient buffers.
-func predictor(t *testing.T, net []nn.Layer) *nn.Classifier {
+func newInferenceModel(t *testing.T, net []nn.Layer) *nn.Classifier {
 	t.Helper()
 	model := &nn.Classifier{Net: net}
 	for _, p := range model.Params() {
@@ -25,7 +25,7 @@ func predictor(t *testing.T, net []nn.Layer) *nn.Classifier {
 	return model
 }
 
-func logitsOfValues(t *testing.T, model *nn.Classifier, values []float32, rows int, shape ...int) []float32 {
+func computeLogits(t *testing.T, model *nn.Classifier, values []float32, rows int, shape ...int) []float32 {
 	t.Helper()
 	b, err := batch.From(batch.Step{Samples: make([]int, rows)}, batch.Values("image", values, shape...))
 	if err != nil {
@@ -39,15 +39,15 @@ func logitsOfValues(t *testing.T, model *nn.Classifier, values []float32, rows i
 }
 
 // retainedBytesPerRow measures how much heap memory a model retains after inference, per additional row in the batch.
-func keptForEachRow(t *testing.T, net []nn.Layer, rows int, shape ...int) int {
-	model := predictor(t, net)
+func retainedBytesPerRow(t *testing.T, net []nn.Layer, rows int, shape ...int) int {
+	model := newInferenceModel(t, net)
 	defer runtime.KeepAlive(model)
 	values := 1
 	for _, n := range shape {
 		values *= n
 	}
 	heapAfter := func(rows int) int {
-		logitsOfValues(t, model, make([]float32, rows*values), rows, shape...)
+		computeLogits(t, model, make([]float32, rows*values), rows, shape...)
 		var m runtime.MemStats
 		runtime.GC()
 		runtime.GC()
@@ -58,7 +58,7 @@ func keptForEachRow(t *testing.T, net []nn.Layer, rows int, shape ...int) int {
 	return (heapAfter(1+rows) - one) / rows
 }
 
-func TestPredictionKeepsFewOutputs(t *testing.T) {
+func TestInferenceDoesNotRetainAllActivations(t *testing.T) {
 	defer nn.SetBLAS("", 1)
 	// The vek library copies its operands, so test it even if it is not the default on this machine.
 	for library, threads := range map[string]int{"": 1, "vek": 16} {
@@ -67,25 +67,25 @@ func TestPredictionKeepsFewOutputs(t *testing.T) {
 			continue
 		}
 		// The largest activation in this network takes 64 KiB per image. All activations together take over 600 KiB.
-		if each := keptForEachRow(t, nn.ResNet18(3, 32, 32, 10), 16, 3, 32, 32); each > 5*64<<10 {
+		if each := retainedBytesPerRow(t, nn.ResNet18(3, 32, 32, 10), 16, 3, 32, 32); each > 5*64<<10 {
 			t.Errorf("%s: the model keeps %d KiB for each image, want at most 5 outputs of 64 KiB", nn.BLAS(), each>>10)
 		}
 		var deep []nn.Layer
 		for i := range 20 {
 			deep = append(deep, &nn.Linear{Name: strconv.Itoa(i), In: 100, Out: 100})
 		}
-		if each := keptForEachRow(t, deep, 1000, 100); each > 5*400 {
+		if each := retainedBytesPerRow(t, deep, 1000, 100); each > 5*400 {
 			t.Errorf("%s: linear layers keep %d bytes for each row, want at most 5 outputs of 400", nn.BLAS(), each)
 		}
 	}
 }
 
 // twoBranchLayer is a custom layer that holds on to the output of its first branch while the second branch runs.
-type twoPaths struct {
+type twoBranchLayer struct {
 	nn.Sequential // contains both branches, and provides their parameters
 }
 
-func (l *twoPaths) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
+func (l *twoBranchLayer) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
 	first, err := l.Net[0].Forward(p, x)
 	if err != nil {
 		return first, err
@@ -102,7 +102,7 @@ func (l *twoPaths) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
 
 // randomLayers returns up to three random layers, each with 4 inputs and 4 outputs. Containers are nested at most
 // depth levels deep.
-func randomChain(r *rand.Rand, depth int) (net []nn.Layer) {
+func randomLayers(r *rand.Rand, depth int) (net []nn.Layer) {
 	for range r.IntN(4) {
 		switch kind := r.IntN(4 + 3*min(depth, 1)); kind {
 		case 0, 1:
@@ -112,12 +112,12 @@ func randomChain(r *rand.Rand, depth int) (net []nn.Layer) {
 		case 3:
 			net = append(net, &nn.Dropout{P: 0.5})
 		case 4:
-			net = append(net, &nn.Sequential{Net: randomChain(r, depth-1)})
+			net = append(net, &nn.Sequential{Net: randomLayers(r, depth-1)})
 		case 5:
-			net = append(net, &nn.Residual{Main: randomChain(r, depth-1), Shortcut: randomChain(r, depth-1)})
+			net = append(net, &nn.Residual{Main: randomLayers(r, depth-1), Shortcut: randomLayers(r, depth-1)})
 		case 6:
-			paths := []nn.Layer{&nn.Sequential{Net: randomChain(r, depth-1)}, &nn.Residual{Main: randomChain(r, depth-1)}}
-			net = append(net, &twoPaths{nn.Sequential{Net: paths}})
+			paths := []nn.Layer{&nn.Sequential{Net: randomLayers(r, depth-1)}, &nn.Residual{Main: randomLayers(r, depth-1)}}
+			net = append(net, &twoBranchLayer{nn.Sequential{Net: paths}})
 		}
 	}
 	return net
@@ -125,17 +125,17 @@ func randomChain(r *rand.Rand, depth int) (net []nn.Layer) {
 
 // Classifier.Logits reuses output buffers between layers. Its results are bitwise identical to those of a direct
 // Forward call, in which each layer has a separate buffer.
-func TestSharedOutputsEqualOwnOutputs(t *testing.T) {
+func TestBufferReuseDoesNotChangeLogits(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		net := slices.Concat([]nn.Layer{&nn.Linear{Name: "first", In: 4, Out: 4}}, randomChain(r, 3), randomChain(r, 3))
-		model := predictor(t, net)
+		net := slices.Concat([]nn.Layer{&nn.Linear{Name: "first", In: 4, Out: 4}}, randomLayers(r, 3), randomLayers(r, 3))
+		model := newInferenceModel(t, net)
 		for _, rows := range []int{2, 5, 1} {
 			x := nn.Matrix{}.Resize(rows, 4)
 			for i := range x.Data {
 				x.Data[i] = float32(r.NormFloat64())
 			}
-			got := logitsOfValues(t, model, x.Data, rows, 4)
+			got := computeLogits(t, model, x.Data, rows, 4)
 			want, err := (&nn.Sequential{Net: net}).Forward(new(nn.Pass), x)
 			if err != nil || !slices.Equal(got, want.Data) {
 				t.Fatalf("seed %d, %d rows: got %v, want %v, error %v", seed, rows, got, want.Data, err)
@@ -148,7 +148,7 @@ func TestSharedOutputsEqualOwnOutputs(t *testing.T) {
 // for example.
 func TestBackwardAfterPrediction(t *testing.T) {
 	const rows, side = 2, 32
-	model := predictor(t, nn.ResNet18(3, side, side, 4))
+	model := newInferenceModel(t, nn.ResNet18(3, side, side, 4))
 	backward := func() (all []float32) {
 		for _, p := range model.Params() {
 			p.Grad.Host = make([]float32, p.Len())
@@ -172,7 +172,7 @@ func TestBackwardAfterPrediction(t *testing.T) {
 		for i := range x.Data {
 			x.Data[i] = r.Float32()
 		}
-		logitsOfValues(t, model, x.Data, rows, 3, side, side)
+		computeLogits(t, model, x.Data, rows, 3, side, side)
 		got := backward()
 		if _, err := (&nn.Sequential{Net: model.Net}).Forward(new(nn.Pass), x); err != nil {
 			t.Fatal(err)
@@ -184,9 +184,9 @@ func TestBackwardAfterPrediction(t *testing.T) {
 }
 
 // backwardInForwardLayer is a custom layer that runs a backward pass inside its Forward method.
-type probing struct{ nn.Sequential }
+type backwardInForwardLayer struct{ nn.Sequential }
 
-func (l *probing) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
+func (l *backwardInForwardLayer) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
 	y, err := l.Sequential.Forward(p, x)
 	if err != nil {
 		return y, err
@@ -195,8 +195,8 @@ func (l *probing) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
 	return l.Backward(p, y)
 }
 
-func TestBackwardWithinPredictionFails(t *testing.T) {
-	model := predictor(t, []nn.Layer{&probing{nn.Sequential{Net: []nn.Layer{new(nn.ReLU)}}}})
+func TestBackwardDuringInferenceReturnsError(t *testing.T) {
+	model := newInferenceModel(t, []nn.Layer{&backwardInForwardLayer{nn.Sequential{Net: []nn.Layer{new(nn.ReLU)}}}})
 	b, err := batch.From(batch.Step{Samples: []int{0}}, batch.Values("image", []float32{-1, 2}, 2))
 	if err != nil {
 		t.Fatal(err)

@@ -15,30 +15,30 @@ import (
 )
 
 // runSingleRank calls f with a process group of size 1.
-func alone(t *testing.T, f func(g *local.Group) error) error {
+func runSingleRank(t *testing.T, f func(g *local.Group) error) error {
 	return local.Spawn(t.Context(), 1, func(_ context.Context, g *local.Group) error { return f(g) }).Wait()
 }
 
 // trainOneStep trains c for one step on a batch with 5 input features, and returns the loss.
-func stage(t *testing.T, c *Classifier, cfg trainer.Config) (loss float64, err error) {
-	err = alone(t, func(g *local.Group) error {
-		ddp, err := trainer.New(t.Context(), g, c, descent(0.1), cfg)
+func trainOneStep(t *testing.T, c *Classifier, cfg trainer.Config) (loss float64, err error) {
+	err = runSingleRank(t, func(g *local.Group) error {
+		ddp, err := trainer.New(t.Context(), g, c, plainSGD(0.1), cfg)
 		if err == nil {
-			loss, err = ddp.Step(t.Context(), noisy(0, 4, 5))
+			loss, err = ddp.Step(t.Context(), newNoiseBatch(0, 4, 5))
 		}
 		return err
 	})
 	return loss, err
 }
 
-func tensorsOf(params []*trainer.Param) (tensors []trainer.Tensor) {
+func paramsToTensors(params []*trainer.Param) (tensors []trainer.Tensor) {
 	for _, p := range params {
 		tensors = append(tensors, trainer.Tensor{Name: p.Name, Shape: p.Shape, Data: slices.Clone(p.Value.Host)})
 	}
 	return tensors
 }
 
-func TestLoopOverRolesLeavesBuffers(t *testing.T) {
+func TestFreezingOrUnfreezingKeepsRunningStatsInSync(t *testing.T) {
 	for _, role := range []trainer.Role{trainer.Frozen, trainer.Trained} {
 		means := make([][]float32, 2)
 		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
@@ -49,11 +49,11 @@ func TestLoopOverRolesLeavesBuffers(t *testing.T) {
 					p.Role = role
 				}
 			}
-			ddp, err := trainer.New(ctx, g, c, descent(0.1), trainer.Config{})
+			ddp, err := trainer.New(ctx, g, c, plainSGD(0.1), trainer.Config{})
 			if err != nil {
 				return err
 			}
-			_, err = ddp.Step(ctx, noisy(4*g.Rank(), 4*g.Rank()+4, 5))
+			_, err = ddp.Step(ctx, newNoiseBatch(4*g.Rank(), 4*g.Rank()+4, 5))
 			means[g.Rank()] = bn.params[bnMean].Value.Host
 			return err
 		}).Wait()
@@ -65,7 +65,7 @@ func TestLoopOverRolesLeavesBuffers(t *testing.T) {
 
 // editableNet is a Classifier together with pointers to its layers, so that tests can modify them. The last layer is
 // nested in two containers.
-type headed struct {
+type editableNet struct {
 	*Classifier
 	bn    *BatchNorm
 	first *Linear
@@ -73,37 +73,37 @@ type headed struct {
 	block *Residual
 }
 
-func newHeaded() headed {
-	h := headed{first: &Linear{Name: "first", In: 5, Out: 4}, bn: &BatchNorm{Name: "bn", Channels: 4}, fc: &Linear{Name: "fc", In: 4, Out: 4}}
+func newEditableNet() editableNet {
+	h := editableNet{first: &Linear{Name: "first", In: 5, Out: 4}, bn: &BatchNorm{Name: "bn", Channels: 4}, fc: &Linear{Name: "fc", In: 4, Out: 4}}
 	h.block = &Residual{Main: []Layer{h.fc}}
 	h.Classifier = &Classifier{Net: []Layer{h.first, h.bn, &Sequential{Net: []Layer{h.block}}}}
 	return h
 }
 
-var changes = map[string]func(h headed){
-	"another head":    func(h headed) { h.Net[2] = &Linear{Name: "head", In: 4, Out: 6} },
-	"the same name":   func(h headed) { h.block.Main[0] = &Linear{Name: "fc", In: 4, Out: 4} },
-	"a shortcut":      func(h headed) { h.block.Shortcut = MLP(4, 4) },
-	"one more layer":  func(h headed) { h.Net = append(h.Net, MLP(4, 7)...) },
-	"one layer fewer": func(h headed) { h.Net = h.Net[:2] },
-	"another name":    func(h headed) { h.fc.Name = "head" },
-	"other sizes":     func(h headed) { h.first.Out, h.bn.Channels, h.fc.In, h.fc.Out = 6, 6, 6, 6 },
+var netEdits = map[string]func(h editableNet){
+	"another head":    func(h editableNet) { h.Net[2] = &Linear{Name: "head", In: 4, Out: 6} },
+	"the same name":   func(h editableNet) { h.block.Main[0] = &Linear{Name: "fc", In: 4, Out: 4} },
+	"a shortcut":      func(h editableNet) { h.block.Shortcut = MLP(4, 4) },
+	"one more layer":  func(h editableNet) { h.Net = append(h.Net, MLP(4, 7)...) },
+	"one layer fewer": func(h editableNet) { h.Net = h.Net[:2] },
+	"another name":    func(h editableNet) { h.fc.Name = "head" },
+	"other sizes":     func(h editableNet) { h.first.Out, h.bn.Channels, h.fc.In, h.fc.Out = 6, 6, 6, 6 },
 }
 
 // A network that is modified after a call to Params, or after a training run, trains exactly like a network that was
 // modified before its first use.
-func TestChangedNet(t *testing.T) {
-	for name, change := range changes {
-		fresh, listed, used := newHeaded(), newHeaded(), newHeaded()
+func TestNetCanBeModifiedBetweenRuns(t *testing.T) {
+	for name, change := range netEdits {
+		fresh, listed, used := newEditableNet(), newEditableNet(), newEditableNet()
 		listed.Params()
-		if _, err := stage(t, used.Classifier, trainer.Config{}); err != nil {
+		if _, err := trainOneStep(t, used.Classifier, trainer.Config{}); err != nil {
 			t.Fatal(err)
 		}
 		var want []trainer.Tensor
-		for _, h := range []headed{fresh, listed, used} {
+		for _, h := range []editableNet{fresh, listed, used} {
 			change(h)
-			_, err := stage(t, h.Classifier, trainer.Config{Log: quiet})
-			got := tensorsOf(h.Params())
+			_, err := trainOneStep(t, h.Classifier, trainer.Config{Log: discardLogger})
+			got := paramsToTensors(h.Params())
 			if want == nil {
 				want = got
 			}
@@ -114,38 +114,38 @@ func TestChangedNet(t *testing.T) {
 	}
 }
 
-func TestChangeAfterNew(t *testing.T) {
-	for name, change := range changes {
-		err := alone(t, func(g *local.Group) error {
-			h := newHeaded()
-			ddp, err := trainer.New(t.Context(), g, h.Classifier, descent(0.1), trainer.Config{})
+func TestStepRejectsNetModifiedAfterDDPIsCreated(t *testing.T) {
+	for name, change := range netEdits {
+		err := runSingleRank(t, func(g *local.Group) error {
+			h := newEditableNet()
+			ddp, err := trainer.New(t.Context(), g, h.Classifier, plainSGD(0.1), trainer.Config{})
 			if err != nil {
 				return err
 			}
 			change(h)
-			_, err = ddp.Step(t.Context(), noisy(0, 4, 5))
+			_, err = ddp.Step(t.Context(), newNoiseBatch(0, 4, 5))
 			return err
 		})
-		wantError(t, name, err, "changed")
+		checkError(t, name, err, "changed")
 	}
 }
 
 // Layers without parameters may be added between training steps. The next step validates the modified network.
-func TestChangeWithoutParameters(t *testing.T) {
-	c, e := classifier(t, 5, 4, 4), examples(3, 5, 4)
-	before := step(t, c, e, 1)
-	c.Net = append(c.Net, &doubling{factor: 1})
-	if after := step(t, c, e, 1); after != before {
+func TestParameterlessLayersCanBeAddedDuringTraining(t *testing.T) {
+	c, e := newMLPClassifier(t, 5, 4, 4), randomExamples(3, 5, 4)
+	before := runStep(t, c, e, 1)
+	c.Net = append(c.Net, &scaleLayer{factor: 1})
+	if after := runStep(t, c, e, 1); after != before {
 		t.Errorf("the loss is %v, and was %v", after, before)
 	}
 	own := &hiding{identity{}}
 	c.Net = append(c.Net, own, own)
-	_, err := c.Step(t.Context(), e.batch(), 1, func(int) {})
-	wantError(t, "a second use", err, "used twice")
+	_, err := c.Step(t.Context(), e.toBatch(), 1, func(int) {})
+	checkError(t, "a second use", err, "used twice")
 }
 
-func TestParamsKeepTheirState(t *testing.T) {
-	c := classifier(t, 5, 4)
+func TestParamStaysFrozenWhenLayerIsRenamedOrResized(t *testing.T) {
+	c := newMLPClassifier(t, 5, 4)
 	fc := c.Net[0].(*Linear)
 	if first := c.Params(); &first[0] != &c.Params()[0] {
 		t.Error("Params returns another slice for the same net")
@@ -163,7 +163,7 @@ func TestParamsKeepTheirState(t *testing.T) {
 
 // callAllMethods passes b to each Classifier and Regressor method that runs net, and returns the errors keyed by
 // method name.
-func calls(t *testing.T, net []Layer, b *batch.Batch) map[string]error {
+func callAllMethods(t *testing.T, net []Layer, b *batch.Batch) map[string]error {
 	c, r := &Classifier{Net: net}, &Regressor{Net: net, Input: "image"}
 	errs := map[string]error{}
 	_, errs["Step"] = c.Step(t.Context(), b, 1, func(int) {})
@@ -177,14 +177,14 @@ func calls(t *testing.T, net []Layer, b *batch.Batch) map[string]error {
 }
 
 // unusableDevice is a placeholder for a GPU. It panics if any of its methods is called.
-type someGPU struct{ trainer.Device }
+type unusableDevice struct{ trainer.Device }
 
-func TestModelsThatCannotRun(t *testing.T) {
-	ready := func() []Layer { return classifier(t, 5, 4).Net }
-	good, released := noisy(0, 2, 5), noisy(0, 2, 5)
+func TestInvalidModelOrBatchReturnsError(t *testing.T) {
+	ready := func() []Layer { return newMLPClassifier(t, 5, 4).Net }
+	good, released := newNoiseBatch(0, 2, 5), newNoiseBatch(0, 2, 5)
 	released.Release()
 	onGPU := ready()
-	onGPU[0].Params()[0].Value = trainer.OnDevice(someGPU{}, 64, 20)
+	onGPU[0].Params()[0].Value = trainer.OnDevice(unusableDevice{}, 64, 20)
 	for name, c := range map[string]struct {
 		net   []Layer
 		batch *batch.Batch
@@ -199,33 +199,33 @@ func TestModelsThatCannotRun(t *testing.T) {
 		"a released batch": {ready(), released, "released"},
 		"no columns":       {ready(), new(batch.Batch), "has no column"},
 	} {
-		for method, err := range calls(t, c.net, c.batch) {
-			wantError(t, name+", "+method, err, c.want)
+		for method, err := range callAllMethods(t, c.net, c.batch) {
+			checkError(t, name+", "+method, err, c.want)
 		}
 	}
-	wantError(t, "Init on a GPU", (&Classifier{Net: onGPU}).Init(1), "gpu.Classifier")
+	checkError(t, "Init on a GPU", (&Classifier{Net: onGPU}).Init(1), "gpu.Classifier")
 	for want, net := range map[string][]Layer{
 		"contains a nil layer":    SyncBatchNorm(append(MLP(5, 4), &Sequential{Net: []Layer{nil}}, nil), new(local.Group)),
 		"no trainable parameters": nil,
 		"In (4) and Out (-1)":     append(MLP(5, 4), &Linear{Name: "fc", In: 4, Out: -1}),
 	} {
-		_, err := stage(t, &Classifier{Net: net}, trainer.Config{})
-		wantError(t, "a run", err, want)
+		_, err := trainOneStep(t, &Classifier{Net: net}, trainer.Config{})
+		checkError(t, "a run", err, want)
 	}
 }
 
-func TestLoadedModelPredicts(t *testing.T) {
-	source, b := model(t, small()), noisy(0, 3, 108)
-	c := &Classifier{Net: small()}
-	if err := trainer.Load(c, tensorsOf(source.Params())); err != nil {
+func TestLoadedModelPredictsWithoutTrainer(t *testing.T) {
+	source, b := newClassifier(t, newSmallNet()), newNoiseBatch(0, 3, 108)
+	c := &Classifier{Net: newSmallNet()}
+	if err := trainer.Load(c, paramsToTensors(source.Params())); err != nil {
 		t.Fatal(err)
 	}
-	for method, err := range calls(t, c.Net, b) {
+	for method, err := range callAllMethods(t, c.Net, b) {
 		want := ""
 		if strings.HasSuffix(method, "Step") {
 			want = "call trainer.New before Step"
 		}
-		wantError(t, method, err, want)
+		checkError(t, method, err, want)
 	}
 	got, err := c.Logits(t.Context(), b, []float32{7})
 	want, wantErr := (&Regressor{Net: source.Net, Input: "image"}).Predict(t.Context(), b, []float32{7})
@@ -234,4 +234,4 @@ func TestLoadedModelPredicts(t *testing.T) {
 	}
 }
 
-var quiet = slog.New(slog.DiscardHandler)
+var discardLogger = slog.New(slog.DiscardHandler)

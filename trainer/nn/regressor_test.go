@@ -9,7 +9,7 @@ import (
 )
 
 // newPaddedBatch returns a three-row batch with the given columns. The last row is padding.
-func rowsWith(t *testing.T, columns ...batch.Column) *batch.Batch {
+func newPaddedBatch(t *testing.T, columns ...batch.Column) *batch.Batch {
 	t.Helper()
 	b, err := batch.From(batch.Step{Samples: []int{0, 1, 0}, Padded: 1}, columns...)
 	if err != nil {
@@ -18,8 +18,8 @@ func rowsWith(t *testing.T, columns ...batch.Column) *batch.Batch {
 	return b
 }
 
-func TestRegressorLeavesOutPadding(t *testing.T) {
-	b := rowsWith(t, batch.Values("input", []float32{1, 2, 3, 4, 50, 60}, 2), batch.Values("target", []uint8{0, 0, 0, 8, 0, 0}, 2))
+func TestRegressorIgnoresPadding(t *testing.T) {
+	b := newPaddedBatch(t, batch.Values("input", []float32{1, 2, 3, 4, 50, 60}, 2), batch.Values("target", []uint8{0, 0, 0, 8, 0, 0}, 2))
 	m := new(Regressor) // without layers, the output equals the input
 	const want = (1 + 4 + 9 + 16) / 4.0
 	var score Score
@@ -43,15 +43,15 @@ func TestRegressorLeavesOutPadding(t *testing.T) {
 
 // If a uint8 column is both the input and the target, as in an autoencoder, the target is scaled in the same way as
 // the input.
-func TestRegressorOfItsInput(t *testing.T) {
+func TestAutoencoderTargetIsScaledLikeInput(t *testing.T) {
 	m := &Regressor{Target: "input"}
-	loss, err := m.Step(t.Context(), rowsWith(t, batch.Values("input", []uint8{255, 100, 0})), 1, func(int) {})
+	loss, err := m.Step(t.Context(), newPaddedBatch(t, batch.Values("input", []uint8{255, 100, 0})), 1, func(int) {})
 	if err != nil || math.Abs(loss) > 1e-12 {
 		t.Errorf("Step = %v, %v; want 0, nil", loss, err)
 	}
 }
 
-func TestBadTargets(t *testing.T) {
+func TestRegressorRejectsInvalidTargets(t *testing.T) {
 	input := batch.Values("input", make([]float32, 3*12), 3, 2, 2)
 	half := batch.Values("target", make([]uint16, 3*12), 12)
 	half.Type = batch.Float16
@@ -61,6 +61,6 @@ func TestBadTargets(t *testing.T) {
 		"does not match the shape":     batch.Values("target", make([]float32, 3*12), 2, 2, 3),
 		"invalid target column":        half,
 	} {
-		wantError(t, target.Field.String(), new(Regressor).Evaluate(t.Context(), rowsWith(t, input, target), new(Score)), want)
+		checkError(t, target.Field.String(), new(Regressor).Evaluate(t.Context(), newPaddedBatch(t, input, target), new(Score)), want)
 	}
 }

@@ -60,7 +60,7 @@ func noise(seed, n int) []float32 {
 }
 
 // fillParams sets the trainable parameters to the same pseudorandom values that testdata/resnet.py uses.
-func fill(params []*trainer.Param) {
+func fillParams(params []*trainer.Param) {
 	seed := 0
 	for _, p := range params {
 		if !isTrainable(p) {
@@ -81,7 +81,7 @@ func fill(params []*trainer.Param) {
 
 // newNoiseBatch returns rows [from, to) of a fixed pseudorandom dataset, with labels and targets for a model with 4
 // outputs.
-func noisy(from, to int, shape ...int) *batch.Batch {
+func newNoiseBatch(from, to int, shape ...int) *batch.Batch {
 	width := batch.Field{Shape: shape}.Values()
 	samples := []int{}
 	labels := []int64{}
@@ -111,7 +111,7 @@ func tinyResNet() []Layer {
 	return b.finish()
 }
 
-func TestResNetIsPyTorch(t *testing.T) {
+func TestResNetMatchesPyTorch(t *testing.T) {
 	g := readJSON[resnetGolden](t, "testdata/resnet.json")
 	for _, c := range []struct {
 		golden    string
@@ -129,17 +129,17 @@ func TestResNetIsPyTorch(t *testing.T) {
 			if len(params) != len(want.After) {
 				t.Fatalf("%d parameters, PyTorch has %d", len(params), len(want.After))
 			}
-			allocate(params)
+			allocateParams(params)
 			if err := c.model.Init(1); err != nil {
 				t.Fatal(err)
 			}
-			fill(params)
+			fillParams(params)
 			ready := map[int]int{}
-			loss, err := c.model.Step(t.Context(), noisy(0, want.Shape[0], want.Shape[1:]...), 1, func(i int) { ready[i]++ })
+			loss, err := c.model.Step(t.Context(), newNoiseBatch(0, want.Shape[0], want.Shape[1:]...), 1, func(i int) { ready[i]++ })
 			if err != nil {
 				t.Fatal(err)
 			}
-			near(t, "loss", []float32{float32(loss)}, []float32{want.Loss}, 1e-5)
+			checkClose(t, "loss", []float32{float32(loss)}, []float32{want.Loss}, 1e-5)
 			for i, p := range params {
 				values, calls := p.Value.Host, 0
 				if isTrainable(p) {
@@ -152,26 +152,26 @@ func TestResNetIsPyTorch(t *testing.T) {
 				for chunk := range slices.Chunk(values, (len(values)+want.Most-1)/want.Most) {
 					kept = append(kept, chunk[0])
 				}
-				near(t, p.Name, kept, want.After[i].floats(), c.tolerance)
+				checkClose(t, p.Name, kept, want.After[i].floats(), c.tolerance)
 			}
 		})
 	}
 }
 
-func TestPoolingIsPyTorch(t *testing.T) {
+func TestPoolingMatchesPyTorch(t *testing.T) {
 	g := readJSON[resnetGolden](t, "testdata/resnet.json")
 	if len(g.Pool) == 0 || len(g.Mean) == 0 {
 		t.Fatal("resnet.json has no cases")
 	}
 	for _, c := range g.Pool {
-		c.check(t, &c.MaxPool2D)
+		c.checkLayer(t, &c.MaxPool2D)
 	}
 	for _, c := range g.Mean {
-		c.check(t, &c.GlobalAvgPool)
+		c.checkLayer(t, &c.GlobalAvgPool)
 	}
 }
 
-func TestResNetHasTorchvisionsNames(t *testing.T) {
+func TestResNetParamNamesMatchTorchvision(t *testing.T) {
 	g := readJSON[resnetGolden](t, "testdata/resnet.json")
 	for depth, net := range map[string][]Layer{"18": ResNet18(3, 224, 224, 1000), "34": ResNet34(3, 224, 224, 1000)} {
 		var got []string
@@ -203,12 +203,12 @@ func TestTrainedResNet18(t *testing.T) {
 	m := &Regressor{Net: ResNet18(3, 224, 224, 1000), Input: "image"}
 	var logits []float32
 	err = local.Spawn(t.Context(), 1, func(ctx context.Context, g *local.Group) error {
-		ddp, err := trainer.New(ctx, g, m, descent(0), trainer.Config{GlobalBatch: 2})
+		ddp, err := trainer.New(ctx, g, m, plainSGD(0), trainer.Config{GlobalBatch: 2})
 		if err == nil {
 			err = ddp.Restore(ctx, 0, weights)
 		}
 		if err == nil {
-			logits, err = m.Predict(ctx, noisy(0, 2, 3, 224, 224), nil)
+			logits, err = m.Predict(ctx, newNoiseBatch(0, 2, 3, 224, 224), nil)
 		}
 		return err
 	}).Wait()
@@ -216,21 +216,21 @@ func TestTrainedResNet18(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := readJSON[struct{ Logits tensor }](t, filepath.Join(from, "logits.json"))
-	near(t, "logits", logits, want.Logits.floats(), 1e-5)
+	checkClose(t, "logits", logits, want.Logits.floats(), 1e-5)
 }
 
 // trainAcrossRanks trains a model on 9 pseudorandom rows, and returns the values of its parameters and buffers. Rank
 // i gets rows [split[i], split[i+1]), and calls StepEmpty if that range is empty.
-func trainSplit(t *testing.T, split []int, shape []int, newModel func(g *local.Group) trainer.Model[*batch.Batch]) (values []float32, err error) {
+func trainAcrossRanks(t *testing.T, split []int, shape []int, newModel func(g *local.Group) trainer.Model[*batch.Batch]) (values []float32, err error) {
 	err = local.Spawn(t.Context(), len(split)-1, func(ctx context.Context, g *local.Group) error {
 		m := newModel(g)
-		ddp, err := trainer.New(ctx, g, m, descent(0.05), trainer.Config{Seed: 1, GlobalBatch: 9, FirstBucket: 4, Bucket: 4})
+		ddp, err := trainer.New(ctx, g, m, plainSGD(0.05), trainer.Config{Seed: 1, GlobalBatch: 9, FirstBucket: 4, Bucket: 4})
 		from, to := split[g.Rank()], split[g.Rank()+1]
 		for step := 0; step < 4 && err == nil; step++ {
 			if from == to {
 				_, err = ddp.StepEmpty(ctx)
 			} else {
-				_, err = ddp.Step(ctx, noisy(from, to, shape...))
+				_, err = ddp.Step(ctx, newNoiseBatch(from, to, shape...))
 			}
 		}
 		if g.Rank() == 0 {
@@ -244,26 +244,26 @@ func trainSplit(t *testing.T, split []int, shape []int, newModel func(g *local.G
 }
 
 // checkMatchesSingleRank checks that training on 2 or 3 ranks produces the same parameters as training on one rank.
-func ranksAgree(t *testing.T, shape []int, newModel func(g *local.Group) trainer.Model[*batch.Batch]) {
+func checkMatchesSingleRank(t *testing.T, shape []int, newModel func(g *local.Group) trainer.Model[*batch.Batch]) {
 	t.Helper()
-	one, err := trainSplit(t, []int{0, 9}, shape, newModel)
+	one, err := trainAcrossRanks(t, []int{0, 9}, shape, newModel)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, split := range [][]int{{0, 4, 9}, {0, 1, 6, 9}, {0, 4, 4, 9}} {
-		got, err := trainSplit(t, split, shape, newModel)
+		got, err := trainAcrossRanks(t, split, shape, newModel)
 		if err != nil {
 			t.Fatal(err)
 		}
-		near(t, fmt.Sprint("cut at ", split), got, one, 1e-5)
+		checkClose(t, fmt.Sprint("cut at ", split), got, one, 1e-5)
 	}
 }
 
-func TestRanksTrainOneResNet(t *testing.T) {
-	ranksAgree(t, []int{3, 19, 14}, func(g *local.Group) trainer.Model[*batch.Batch] {
+func TestMultiRankResNetMatchesSingleRank(t *testing.T) {
+	checkMatchesSingleRank(t, []int{3, 19, 14}, func(g *local.Group) trainer.Model[*batch.Batch] {
 		return &Classifier{Net: SyncBatchNorm(tinyResNet(), g)}
 	})
-	ranksAgree(t, []int{3, 19, 14}, func(g *local.Group) trainer.Model[*batch.Batch] {
+	checkMatchesSingleRank(t, []int{3, 19, 14}, func(g *local.Group) trainer.Model[*batch.Batch] {
 		net := append(tinyResNet(), &Residual{Main: []Layer{&Dropout{P: 0.5}}})
 		return &Regressor{Net: SyncBatchNorm(net, g), Input: "image"}
 	})

@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 
-func TestMeanLossWithoutClasses(t *testing.T) {
+func TestRegressionLossIsAveragedAcrossRanks(t *testing.T) {
 	scores := []nn.Score{{Loss: 6, Rows: 3}, {}, {Loss: 4, Rows: 1}}
 	err := local.Spawn(t.Context(), len(scores), func(ctx context.Context, g *local.Group) error {
 		sum, err := scores[g.Rank()].Sum(ctx, g)

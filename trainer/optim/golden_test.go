@@ -44,14 +44,14 @@ func readGolden(t *testing.T) (g golden) {
 }
 
 // flatten concatenates the values of all parameters into one slice.
-func (g golden) arena(values tensors) (all []float32) {
+func (g golden) flatten(values tensors) (all []float32) {
 	for _, p := range g.Parts {
 		all = append(all, values[p.Name]...)
 	}
 	return all
 }
 
-func TestTorch(t *testing.T) {
+func TestOptimizersMatchPyTorch(t *testing.T) {
 	g := readGolden(t)
 	late := map[int][]string{0: {"fc1.bias"}, 3: {"fc1.weight", "fc1.bias"}, 7: {"fc2.weight"}}
 	rate, slow := Constant(0.1), Constant(0.01)
@@ -79,9 +79,9 @@ func TestTorch(t *testing.T) {
 			if !ok {
 				t.Fatal("torch.json has a case that the test lacks")
 			}
-			value := g.arena(g.Start)
+			value := g.flatten(g.Start)
 			for step, after := range want.Steps {
-				u := update{Step: step, Value: value, Grad: g.arena(g.Grads[step]), Scale: 1}
+				u := hostUpdate{Step: step, Value: value, Grad: g.flatten(g.Grads[step]), Scale: 1}
 				for _, p := range g.Parts {
 					if slices.Contains(c.skip[step], p.Name) {
 						clear(u.Grad[p.From:p.To])
@@ -89,15 +89,15 @@ func TestTorch(t *testing.T) {
 						u.Params = append(u.Params, p)
 					}
 				}
-				if err := c.Update(u.of()); err != nil {
+				if err := c.Update(u.toTrainerUpdate()); err != nil {
 					t.Fatal(err)
 				}
 				for _, p := range g.Parts {
-					if got := value[p.From:p.To]; distance(got, after[p.Name]) > 1e-5 {
+					if got := value[p.From:p.To]; relativeError(got, after[p.Name]) > 1e-5 {
 						t.Fatalf("%s after step %d is %v, PyTorch has %v", p.Name, step, got, after[p.Name])
 					}
 				}
-				if norm := c.Optimizer.(interface{ Norm() float64 }).Norm(); want.Norms != nil && !near(norm, want.Norms[step], 1e-6) {
+				if norm := c.Optimizer.(interface{ Norm() float64 }).Norm(); want.Norms != nil && !isClose(norm, want.Norms[step], 1e-6) {
 					t.Fatalf("the norm of step %d is %v, PyTorch has %v", step, norm, want.Norms[step])
 				}
 			}
@@ -111,7 +111,7 @@ func TestTorch(t *testing.T) {
 	}
 }
 
-func TestTorchSchedules(t *testing.T) {
+func TestLearningRateSchedulesMatchPyTorch(t *testing.T) {
 	g := readGolden(t)
 	for name, at := range map[string]Schedule{
 		"linear":          Linear(0.1, 10),
@@ -126,7 +126,7 @@ func TestTorchSchedules(t *testing.T) {
 			t.Fatalf("%s: %d rates from PyTorch, want 20", name, len(want))
 		}
 		for step, w := range want {
-			if got := at(step); !near(got, w, 1e-12) {
+			if got := at(step); !isClose(got, w, 1e-12) {
 				t.Errorf("%s at %d: %v, PyTorch has %v", name, step, got, w)
 			}
 		}
@@ -134,11 +134,11 @@ func TestTorchSchedules(t *testing.T) {
 }
 
 // After its last step, Cosine stays at the minimum learning rate, whereas PyTorch's schedule rises again.
-func TestCosineStays(t *testing.T) {
+func TestCosineStaysAtMinimum(t *testing.T) {
 	at := Cosine(0.1, 10, 0.01)
 	for step, torch := range readGolden(t).Schedules["cosine past its end"] {
 		switch got := at(step); {
-		case step <= 10 && !near(got, torch, 1e-12):
+		case step <= 10 && !isClose(got, torch, 1e-12):
 			t.Errorf("at %d: %v, PyTorch has %v", step, got, torch)
 		case step > 10 && (got != 0.01 || torch <= got):
 			t.Errorf("at %d: %v, want 0.01; PyTorch has %v, which should be above it", step, got, torch)
@@ -147,10 +147,10 @@ func TestCosineStays(t *testing.T) {
 }
 
 // isClose reports whether got equals want within the relative tolerance relTol.
-func near(got, want, share float64) bool { return math.Abs(got-want) <= share*math.Abs(want) }
+func isClose(got, want, relTol float64) bool { return math.Abs(got-want) <= relTol*math.Abs(want) }
 
 // relativeError returns ‖a-b‖/‖b‖, or +Inf if the lengths differ.
-func distance(a, b []float32) float64 {
+func relativeError(a, b []float32) float64 {
 	if len(a) != len(b) {
 		return math.Inf(1)
 	}

@@ -27,7 +27,7 @@ var (
 )
 
 // optimizerFactories maps test case names to constructors for differently configured optimizers.
-var kinds = map[string]func() optimizer{
+var optimizerFactories = map[string]func() optimizer{
 	"sgd":          func() optimizer { return &SGD{LR: Linear(0.1, 9)} },
 	"sgd momentum": func() optimizer { return &SGD{LR: Linear(0.1, 9), Momentum: 0.9} },
 	"sgd decay":    func() optimizer { return &SGD{LR: Linear(0.1, 9), WeightDecay: 0.1, Decay: IsWeight} },
@@ -43,10 +43,10 @@ var kinds = map[string]func() optimizer{
 
 // referenceOptimizer is a scalar implementation of SGD and AdamW. Its explicit float32 conversions keep the compiler
 // from fusing multiplications and additions.
-type twin struct{ a, b map[int]float32 }
+type referenceOptimizer struct{ firstMoment, secondMoment map[int]float32 }
 
-func (w *twin) update(o optimizer, u update) {
-	set, scale := common(o), u.Scale
+func (w *referenceOptimizer) update(o optimizer, u hostUpdate) {
+	set, scale := commonSettings(o), u.Scale
 	var sum float64
 	for _, p := range u.Params {
 		for _, g := range u.Grad[p.From:p.To] {
@@ -68,30 +68,30 @@ func (w *twin) update(o optimizer, u update) {
 			}
 			switch o := o.(type) {
 			case *SGD:
-				w.sgd(o, i, &u.Value[i], g, float32(decay), float32(set.lr(u.Step)))
+				w.applySGD(o, i, &u.Value[i], g, float32(decay), float32(set.lr(u.Step)))
 			case *AdamW:
-				w.adamw(o, i, &u.Value[i], g, decay, set.lr(u.Step), u.Step+1)
+				w.applyAdamW(o, i, &u.Value[i], g, decay, set.lr(u.Step), u.Step+1)
 			}
 		}
 	}
 }
 
-func (w *twin) sgd(o *SGD, i int, v *float32, g, decay, rate float32) {
+func (w *referenceOptimizer) applySGD(o *SGD, i int, v *float32, g, decay, rate float32) {
 	if decay != 0 {
 		g += float32(decay * *v)
 	}
 	if mu := float32(o.Momentum); mu != 0 {
-		w.a[i] = float32(mu*w.a[i]) + g
+		w.firstMoment[i] = float32(mu*w.firstMoment[i]) + g
 		if o.Nesterov {
-			g += float32(mu * w.a[i])
+			g += float32(mu * w.firstMoment[i])
 		} else {
-			g = w.a[i]
+			g = w.firstMoment[i]
 		}
 	}
 	*v -= float32(rate * g)
 }
 
-func (w *twin) adamw(o *AdamW, i int, v *float32, g float32, decay, rate float64, t int) {
+func (w *referenceOptimizer) applyAdamW(o *AdamW, i int, v *float32, g float32, decay, rate float64, t int) {
 	betas, eps := o.Betas, o.Eps
 	if betas[1] == 0 {
 		betas, eps = [2]float64{0.9, 0.999}, 1e-8
@@ -99,14 +99,14 @@ func (w *twin) adamw(o *AdamW, i int, v *float32, g float32, decay, rate float64
 	if decay != 0 {
 		*v *= float32(1 - rate*decay)
 	}
-	w.a[i] += float32(float32(1-betas[0]) * (g - w.a[i]))
-	w.b[i] = float32(float32(betas[1])*w.b[i]) + float32(float32(float32(1-betas[1])*g)*g)
+	w.firstMoment[i] += float32(float32(1-betas[0]) * (g - w.firstMoment[i]))
+	w.secondMoment[i] = float32(float32(betas[1])*w.secondMoment[i]) + float32(float32(float32(1-betas[1])*g)*g)
 	root := math.Sqrt(1 - math.Pow(betas[1], float64(t)))
-	under := float32(math.Sqrt(float64(w.b[i]))) + float32(eps*root)
-	*v -= float32(float32(rate*root/(1-math.Pow(betas[0], float64(t)))) * (w.a[i] / under))
+	under := float32(math.Sqrt(float64(w.secondMoment[i]))) + float32(eps*root)
+	*v -= float32(float32(rate*root/(1-math.Pow(betas[0], float64(t)))) * (w.firstMoment[i] / under))
 }
 
-func common(o optimizer) settings {
+func commonSettings(o optimizer) settings {
 	switch o := o.(type) {
 	case *SGD:
 		return settings{o.LR, o.WeightDecay, o.Decay, o.Clip}
@@ -117,21 +117,21 @@ func common(o optimizer) settings {
 }
 
 // makeParams returns contiguous parameter ranges with the given lengths, alternating between weights and biases.
-func cut(lengths ...int) (parts []trainer.ParamRange) {
+func makeParams(lengths ...int) (params []trainer.ParamRange) {
 	end := 0
 	for i, n := range lengths {
 		shape := []int{n, 1}
 		if i%2 == 1 {
 			shape = []int{n}
 		}
-		parts = append(parts, trainer.ParamRange{Name: fmt.Sprint("p", i), Shape: shape, From: end, To: end + n})
+		params = append(params, trainer.ParamRange{Name: fmt.Sprint("p", i), Shape: shape, From: end, To: end + n})
 		end += n
 	}
-	return parts
+	return params
 }
 
 // fillGradients fills g with small random integers, so that the gradient norm does not depend on the summation order.
-func gradients(g []float32, step int) {
+func fillGradients(g []float32, step int) {
 	r := rand.New(rand.NewPCG(2, uint64(step)))
 	for i := range g {
 		g[i] = float32(r.IntN(9) - 4)
@@ -140,19 +140,19 @@ func gradients(g []float32, step int) {
 
 // runUpdates updates value in place for the given number of steps, starting at step first. The gradients are random,
 // and are seeded by the step number.
-func run(t *testing.T, o optimizer, value []float32, first, steps int, scale float64, parts []trainer.ParamRange) {
+func runUpdates(t *testing.T, o optimizer, value []float32, first, steps int, scale float64, params []trainer.ParamRange) {
 	t.Helper()
 	grad := make([]float32, len(value))
 	for step := first; step < first+steps; step++ {
-		gradients(grad, step)
-		if err := o.Update(update{Step: step, Value: value, Grad: grad, Scale: scale, Params: parts}.of()); err != nil {
+		fillGradients(grad, step)
+		if err := o.Update(hostUpdate{Step: step, Value: value, Grad: grad, Scale: scale, Params: params}.toTrainerUpdate()); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
 // initialValues returns n normally distributed values from a fixed seed.
-func start(n int) []float32 {
+func initialValues(n int) []float32 {
 	r, value := rand.New(rand.NewPCG(1, 1)), make([]float32, n)
 	for i := range value {
 		value[i] = float32(r.NormFloat64())
@@ -160,19 +160,19 @@ func start(n int) []float32 {
 	return value
 }
 
-func TestUpdateIsTheFormula(t *testing.T) {
-	for name, make := range kinds {
+func TestUpdateMatchesReferenceImplementation(t *testing.T) {
+	for name, make := range optimizerFactories {
 		for _, lengths := range [][]int{{0}, {1}, {7, 3}, {blockSize - 1}, {blockSize}, {blockSize + 1}, {40, 0, 2*blockSize + 33, 5}} {
-			parts := cut(lengths...)
-			o, slow := make(), &twin{map[int]float32{}, map[int]float32{}}
-			value := start(parts[len(parts)-1].To)
+			parts := makeParams(lengths...)
+			o, slow := make(), &referenceOptimizer{map[int]float32{}, map[int]float32{}}
+			value := initialValues(parts[len(parts)-1].To)
 			want, grad := slices.Clone(value), slices.Clone(value)
 			for step := range 10 {
-				gradients(grad, step)
-				u := update{Step: step, Value: want, Grad: slices.Clone(grad), Scale: 0.3, Params: parts}
+				fillGradients(grad, step)
+				u := hostUpdate{Step: step, Value: want, Grad: slices.Clone(grad), Scale: 0.3, Params: parts}
 				slow.update(o, u)
 				u.Value, u.Grad = value, grad
-				if err := o.Update(u.of()); err != nil {
+				if err := o.Update(u.toTrainerUpdate()); err != nil {
 					t.Fatal(err)
 				}
 				if !slices.Equal(value, want) {
@@ -188,49 +188,49 @@ func TestUpdateIsTheFormula(t *testing.T) {
 
 // SGD matches a worked example in which all numbers are exact in binary. With gradients 1, 2 and 4 and a momentum of
 // 0.5, the momentum buffer is 1, 2.5 and 5.25.
-func TestSGDByHand(t *testing.T) {
+func TestSGDMatchesWorkedExample(t *testing.T) {
 	o := &SGD{LR: Constant(0.25), Momentum: 0.5}
 	value, grad := []float32{1}, []float32{0}
 	for step, want := range []float32{0.75, 0.125, -1.1875} {
 		grad[0] = []float32{1, 2, 4}[step]
-		err := o.Update(update{Step: step, Value: value, Grad: grad, Scale: 1, Params: cut(1)}.of())
+		err := o.Update(hostUpdate{Step: step, Value: value, Grad: grad, Scale: 1, Params: makeParams(1)}.toTrainerUpdate())
 		if err != nil || value[0] != want {
 			t.Errorf("after step %d: %v, %v, want %v", step, value[0], err, want)
 		}
 	}
-	if got := kept(o)[momentumKey]; got[0] != 5.25 {
+	if got := hostState(o)[momentumKey]; got[0] != 5.25 {
 		t.Errorf("the momentum is %v, want 5.25", got)
 	}
 }
 
 // The zero values of SGD and AdamW use PyTorch's default learning rate of 0.001. AdamW's first step moves a parameter
 // by the learning rate, regardless of the gradient's magnitude.
-func TestZeroOptimizers(t *testing.T) {
+func TestDefaultLearningRate(t *testing.T) {
 	for _, c := range []struct {
 		optimizer
 		want float64
 	}{{new(SGD), 0.001 * 4}, {new(AdamW), 0.001}} {
 		value, grad := []float32{0}, []float32{4}
-		err := c.Update(update{Value: value, Grad: grad, Scale: 1, Params: cut(1)}.of())
-		if err != nil || !near(float64(value[0]), -c.want, 1e-6) {
+		err := c.Update(hostUpdate{Value: value, Grad: grad, Scale: 1, Params: makeParams(1)}.toTrainerUpdate())
+		if err != nil || !isClose(float64(value[0]), -c.want, 1e-6) {
 			t.Errorf("%T: %v, %v, want -%v: PyTorch's rate is 0.001", c.optimizer, value[0], err, c.want)
 		}
 	}
 }
 
 // An optimizer update produces bit-identical results regardless of how the values are divided into parameters.
-func TestPartsAreTheWhole(t *testing.T) {
+func TestUpdateIsIndependentOfParamBoundaries(t *testing.T) {
 	const n = 3*blockSize + 17
-	for name, make := range kinds {
-		if common(make()).decay != nil {
+	for name, make := range optimizerFactories {
+		if commonSettings(make()).decay != nil {
 			continue // selective weight decay depends on the parameter boundaries
 		}
-		whole, value := make(), start(n)
-		run(t, whole, value, 0, 8, 1, cut(n))
+		whole, value := make(), initialValues(n)
+		runUpdates(t, whole, value, 0, 8, 1, makeParams(n))
 		for _, lengths := range [][]int{{1, n - 1}, {blockSize, blockSize, blockSize, 17}, {33, 0, 2, 1500, n - 1535}, slices.Repeat([]int{1}, n)} {
-			parts, cutValue := make(), start(n)
-			run(t, parts, cutValue, 0, 8, 1, cut(lengths...))
-			if !slices.Equal(cutValue, value) || !maps.EqualFunc(kept(parts), kept(whole), slices.Equal[[]float32]) {
+			parts, cutValue := make(), initialValues(n)
+			runUpdates(t, parts, cutValue, 0, 8, 1, makeParams(lengths...))
+			if !slices.Equal(cutValue, value) || !maps.EqualFunc(hostState(parts), hostState(whole), slices.Equal[[]float32]) {
 				t.Errorf("%s: the result with %d parameters differs from that with one", name, len(lengths))
 			}
 		}
@@ -238,24 +238,24 @@ func TestPartsAreTheWhole(t *testing.T) {
 }
 
 // Adjacent parameters with the same weight decay are merged, and are updated in blocks of at most blockSize values.
-func TestRuns(t *testing.T) {
+func TestAdjacentParamsAreMergedIntoBlocks(t *testing.T) {
 	for _, c := range []struct {
 		weightDecay float64
 		decay       func(trainer.ParamRange) bool
 		parts       []trainer.ParamRange
 		want        [][2]int
 	}{
-		{1, nil, cut(3, 2, 4, 1), [][2]int{{0, 10}}},
-		{1, IsWeight, cut(3, 2, 4, 1), [][2]int{{0, 3}, {3, 5}, {5, 9}, {9, 10}}},
-		{0, IsWeight, cut(3, 2, 4, 1), [][2]int{{0, 10}}},
-		{1, func(p trainer.ParamRange) bool { return p.Name > "p1" }, cut(3, 2, 4, 1), [][2]int{{0, 5}, {5, 10}}},
-		{1, nil, slices.Delete(cut(3, 2, 4, 1), 1, 2), [][2]int{{0, 3}, {5, 10}}},
-		{1, nil, cut(blockSize, 5), [][2]int{{0, blockSize}, {blockSize, blockSize + 5}}},
-		{1, nil, cut(0, 0), nil},
+		{1, nil, makeParams(3, 2, 4, 1), [][2]int{{0, 10}}},
+		{1, IsWeight, makeParams(3, 2, 4, 1), [][2]int{{0, 3}, {3, 5}, {5, 9}, {9, 10}}},
+		{0, IsWeight, makeParams(3, 2, 4, 1), [][2]int{{0, 10}}},
+		{1, func(p trainer.ParamRange) bool { return p.Name > "p1" }, makeParams(3, 2, 4, 1), [][2]int{{0, 5}, {5, 10}}},
+		{1, nil, slices.Delete(makeParams(3, 2, 4, 1), 1, 2), [][2]int{{0, 3}, {5, 10}}},
+		{1, nil, makeParams(blockSize, 5), [][2]int{{0, blockSize}, {blockSize, blockSize + 5}}},
+		{1, nil, makeParams(0, 0), nil},
 		{1, nil, nil, nil},
 	} {
 		value := make([]float32, 2*blockSize)
-		u := update{Value: value, Grad: value, Params: c.parts}.of()
+		u := hostUpdate{Value: value, Grad: value, Params: c.parts}.toTrainerUpdate()
 		step, _, err := new(optimizerBase).prepareStep(u, settings{weightDecay: c.weightDecay, decay: c.decay})
 		if err != nil {
 			t.Fatal(err)
@@ -271,21 +271,21 @@ func TestRuns(t *testing.T) {
 }
 
 // A parameter that is omitted from Update.Params keeps its value, gradient and optimizer state.
-func TestOtherParametersStay(t *testing.T) {
-	for name, make := range kinds {
-		all := cut(5, 7, 40, 3)
-		o, value := make(), start(55)
-		run(t, o, value, 0, 2, 1, all)
+func TestOmittedParamsAreUnchanged(t *testing.T) {
+	for name, make := range optimizerFactories {
+		all := makeParams(5, 7, 40, 3)
+		o, value := make(), initialValues(55)
+		runUpdates(t, o, value, 0, 2, 1, all)
 		before, states := slices.Clone(value), map[string][]float32{}
-		for name, s := range kept(o) {
+		for name, s := range hostState(o) {
 			states[name] = slices.Clone(s)
 		}
-		u := update{Step: 2, Value: value, Grad: start(55), Scale: 1, Params: []trainer.ParamRange{all[0], all[2]}}
-		if err := o.Update(u.of()); err != nil {
+		u := hostUpdate{Step: 2, Value: value, Grad: initialValues(55), Scale: 1, Params: []trainer.ParamRange{all[0], all[2]}}
+		if err := o.Update(u.toTrainerUpdate()); err != nil {
 			t.Fatal(err)
 		}
-		states["value"], states["gradients"] = before, start(55)
-		now := kept(o)
+		states["value"], states["gradients"] = before, initialValues(55)
+		now := hostState(o)
 		if now == nil {
 			now = map[string][]float32{}
 		}
@@ -301,20 +301,20 @@ func TestOtherParametersStay(t *testing.T) {
 }
 
 // Setting Update.Scale is equivalent to multiplying the gradients by that factor beforehand.
-func TestScale(t *testing.T) {
-	for name, make := range kinds {
+func TestScaleMatchesPrescaledGradients(t *testing.T) {
+	for name, make := range optimizerFactories {
 		a, b := make(), make()
-		value, other := start(70), start(70)
+		value, other := initialValues(70), initialValues(70)
 		for step := range 5 {
-			u := update{Step: step, Value: value, Grad: start(70), Scale: -0.25, Params: cut(33, 37)}
-			if err := a.Update(u.of()); err != nil {
+			u := hostUpdate{Step: step, Value: value, Grad: initialValues(70), Scale: -0.25, Params: makeParams(33, 37)}
+			if err := a.Update(u.toTrainerUpdate()); err != nil {
 				t.Fatal(err)
 			}
-			u.Value, u.Grad, u.Scale = other, start(70), 1
+			u.Value, u.Grad, u.Scale = other, initialValues(70), 1
 			for i := range u.Grad {
 				u.Grad[i] *= -0.25
 			}
-			if err := b.Update(u.of()); err != nil {
+			if err := b.Update(u.toTrainerUpdate()); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -324,9 +324,9 @@ func TestScale(t *testing.T) {
 	}
 }
 
-func TestNorm(t *testing.T) {
+func TestNormReturnsScaledGradientNorm(t *testing.T) {
 	for _, n := range []int{0, 1, 3, 4, 5, 1003} {
-		u := update{Value: start(n), Grad: start(n), Scale: -3, Params: cut(n/3, n-n/3)}
+		u := hostUpdate{Value: initialValues(n), Grad: initialValues(n), Scale: -3, Params: makeParams(n/3, n-n/3)}
 		want := 0.0
 		for _, g := range u.Grad {
 			want = math.Hypot(want, 3*float64(g))
@@ -334,10 +334,10 @@ func TestNorm(t *testing.T) {
 		o := &SGD{Clip: Clip{Norm: math.Inf(1)}}
 		free := &SGD{}
 		value := slices.Clone(u.Value)
-		if err := free.Update(update{Value: value, Grad: slices.Clone(u.Grad), Scale: -3, Params: u.Params}.of()); err != nil {
+		if err := free.Update(hostUpdate{Value: value, Grad: slices.Clone(u.Grad), Scale: -3, Params: u.Params}.toTrainerUpdate()); err != nil {
 			t.Fatal(err)
 		}
-		if err := o.Update(u.of()); err != nil || !near(o.Norm(), want, 1e-12) {
+		if err := o.Update(u.toTrainerUpdate()); err != nil || !isClose(o.Norm(), want, 1e-12) {
 			t.Errorf("%d gradients: the norm is %v, %v, want %v", n, o.Norm(), err, want)
 		}
 		if !slices.Equal(u.Value, value) || free.Norm() != 0 {
@@ -362,46 +362,46 @@ func TestClipByNorm(t *testing.T) {
 		{1e-6, 1e-6, 0.5},
 		{0, 1, 1},
 	} {
-		u := update{Value: []float32{0}, Grad: []float32{-c.grad}, Scale: 1, Params: cut(1)}
+		u := hostUpdate{Value: []float32{0}, Grad: []float32{-c.grad}, Scale: 1, Params: makeParams(1)}
 		o := &SGD{LR: Constant(1), Clip: Clip{Norm: c.bound}}
-		if err := o.Update(u.of()); err != nil {
+		if err := o.Update(u.toTrainerUpdate()); err != nil {
 			t.Fatal(err)
 		}
-		if want := c.share * float64(c.grad); !near(float64(u.Value[0]), want, 1e-6) || o.Norm() != float64(c.grad) {
+		if want := c.share * float64(c.grad); !isClose(float64(u.Value[0]), want, 1e-6) || o.Norm() != float64(c.grad) {
 			t.Errorf("a gradient of %g with the bound %g: the norm is %g, the change %g, want %g", c.grad, c.bound, o.Norm(), u.Value[0], want)
 		}
 	}
 }
 
 // Optimizer updates are bit-identical with and without SIMD instructions.
-func TestAllProcessorsAgree(t *testing.T) {
+func TestSIMDMatchesScalar(t *testing.T) {
 	if !vek.Info().Acceleration {
 		t.Skip("this processor has no vector instructions that vek32 knows")
 	}
 	defer vek32.SetAcceleration(true)
-	for name, make := range kinds {
-		fast, slow := start(2*blockSize+45), start(2*blockSize+45)
+	for name, make := range optimizerFactories {
+		fast, slow := initialValues(2*blockSize+45), initialValues(2*blockSize+45)
 		a, b := make(), make()
 		vek32.SetAcceleration(true)
-		run(t, a, fast, 0, 8, 0.7, cut(33, 2, 2*blockSize+10))
+		runUpdates(t, a, fast, 0, 8, 0.7, makeParams(33, 2, 2*blockSize+10))
 		vek32.SetAcceleration(false)
-		run(t, b, slow, 0, 8, 0.7, cut(33, 2, 2*blockSize+10))
-		if !slices.Equal(fast, slow) || a.Norm() != b.Norm() || !maps.EqualFunc(kept(a), kept(b), slices.Equal[[]float32]) {
+		runUpdates(t, b, slow, 0, 8, 0.7, makeParams(33, 2, 2*blockSize+10))
+		if !slices.Equal(fast, slow) || a.Norm() != b.Norm() || !maps.EqualFunc(hostState(a), hostState(b), slices.Equal[[]float32]) {
 			t.Errorf("%s: the result differs without vector instructions", name)
 		}
 	}
 }
 
 // An optimizer restored from saved state produces bit-identical results to one that was never interrupted.
-func TestRestore(t *testing.T) {
-	for name, make := range kinds {
+func TestRestoreMatchesUninterruptedRun(t *testing.T) {
+	for name, make := range optimizerFactories {
 		for stop := range 4 {
 			whole, first, rest := make(), make(), make()
-			a, b := start(40), start(40)
-			run(t, whole, a, 0, 6, 1, cut(33, 7))
-			run(t, first, b, 0, stop, 1, cut(33, 7))
+			a, b := initialValues(40), initialValues(40)
+			runUpdates(t, whole, a, 0, 6, 1, makeParams(33, 7))
+			runUpdates(t, first, b, 0, stop, 1, makeParams(33, 7))
 			state := map[string][]float32{}
-			for name, v := range kept(first) {
+			for name, v := range hostState(first) {
 				state[name] = slices.Clone(v)
 			}
 			if err := rest.Restore(state); err != nil {
@@ -410,7 +410,7 @@ func TestRestore(t *testing.T) {
 			for _, v := range state {
 				clear(v) // Restore must have made a copy
 			}
-			run(t, rest, b, stop, 6-stop, 1, cut(33, 7))
+			runUpdates(t, rest, b, stop, 6-stop, 1, makeParams(33, 7))
 			if !slices.Equal(a, b) {
 				t.Errorf("%s restored at %d differs", name, stop)
 			}
@@ -418,18 +418,18 @@ func TestRestore(t *testing.T) {
 	}
 }
 
-func TestRestoreNothing(t *testing.T) {
-	for name, make := range kinds {
-		o, fresh, a, b := make(), make(), start(40), start(40)
-		run(t, o, start(40), 0, 3, 1, cut(40))
+func TestRestoringEmptyStateResetsOptimizer(t *testing.T) {
+	for name, make := range optimizerFactories {
+		o, fresh, a, b := make(), make(), initialValues(40), initialValues(40)
+		runUpdates(t, o, initialValues(40), 0, 3, 1, makeParams(40))
 		if err := o.Restore(map[string][]float32{}); err != nil {
 			t.Fatal(err)
 		}
-		if len(kept(o)) > 0 {
-			t.Errorf("%s: the state is %v after restoring an empty one", name, kept(o))
+		if len(hostState(o)) > 0 {
+			t.Errorf("%s: the state is %v after restoring an empty one", name, hostState(o))
 		}
-		run(t, o, a, 0, 3, 1, cut(40))
-		run(t, fresh, b, 0, 3, 1, cut(40))
+		runUpdates(t, o, a, 0, 3, 1, makeParams(40))
+		runUpdates(t, fresh, b, 0, 3, 1, makeParams(40))
 		if !slices.Equal(a, b) {
 			t.Errorf("%s: the old state still has an effect after restoring an empty one", name)
 		}
@@ -447,11 +447,11 @@ func TestState(t *testing.T) {
 		{&SGD{Momentum: 0.9}, []string{"momentum"}},
 		{new(AdamW), []string{"exp_avg", "exp_avg_sq"}},
 	} {
-		if got := kept(c.optimizer); len(got) > 0 {
+		if got := hostState(c.optimizer); len(got) > 0 {
 			t.Errorf("%T: the state before the first update is %v", c.optimizer, got)
 		}
-		run(t, c, start(9), 0, 1, 1, cut(4, 5))
-		state := kept(c.optimizer)
+		runUpdates(t, c, initialValues(9), 0, 1, 1, makeParams(4, 5))
+		state := hostState(c.optimizer)
 		if got := slices.Sorted(maps.Keys(state)); !slices.Equal(got, c.want) {
 			t.Errorf("%T: the state is %q, want %q", c.optimizer, got, c.want)
 		}
@@ -460,12 +460,12 @@ func TestState(t *testing.T) {
 				t.Errorf("%T: %d values of %s, want 9", c.optimizer, len(state[name]), name)
 			}
 			before := slices.Clone(state[name])
-			run(t, c, start(9), 1, 1, 1, cut(4, 5))
+			runUpdates(t, c, initialValues(9), 1, 1, 1, makeParams(4, 5))
 			if slices.Equal(state[name], before) {
 				t.Errorf("%T: the update did not change %s", c.optimizer, name)
 			}
 			delete(state, name)
-			if kept(c.optimizer)[name] == nil {
+			if hostState(c.optimizer)[name] == nil {
 				t.Errorf("%T: deleting %s from the map deleted it from the optimizer", c.optimizer, name)
 			}
 		}
@@ -476,60 +476,60 @@ func TestState(t *testing.T) {
 // reported gradient norm.
 func TestUpdateErrors(t *testing.T) {
 	nan, inf := math.NaN(), math.Inf(1)
-	for want, spoil := range map[string]func(*SGD, *update){
-		"values (5) does not match the number of gradients (4)": func(_ *SGD, u *update) { u.Grad = u.Grad[:4] },
-		`5 values for "momentum", but this model requires 4`:    func(_ *SGD, u *update) { u.Value, u.Grad, u.Params = u.Value[:4], u.Grad[:4], cut(4) },
-		"invalid Update.Scale NaN":                              func(_ *SGD, u *update) { u.Scale = nan },
-		"invalid Update.Scale -Inf":                             func(_ *SGD, u *update) { u.Scale = -inf },
-		"invalid Update.Scale 1e+39":                            func(_ *SGD, u *update) { u.Scale = 1e39 },
-		"p1 has invalid range [3:6]: must be within [3:":        func(_ *SGD, u *update) { u.Params[1].To = 6 },
-		"p1 has invalid range [2:5]: must be within [3:":        func(_ *SGD, u *update) { u.Params[1].From = 2 },
-		"p1 has invalid range [5:4]: must be within [3:":        func(_ *SGD, u *update) { u.Params[1].From, u.Params[1].To = 5, 4 },
-		"p0 has invalid range [-1:3]: must be within [0:":       func(_ *SGD, u *update) { u.Params[0].From = -1 },
-		"the learning rate at step 1 is NaN":                    func(o *SGD, _ *update) { o.LR = Constant(nan) },
-		"the learning rate at step 1 is +Inf":                   func(o *SGD, _ *update) { o.LR = Constant(inf) },
-		"the learning rate at step 1 is -0.1":                   func(o *SGD, _ *update) { o.LR = Constant(-0.1) },
-		"invalid Momentum -0.5":                                 func(o *SGD, _ *update) { o.Momentum = -0.5 },
-		"Nesterov requires a Momentum greater than 0":           func(o *SGD, _ *update) { o.Momentum, o.Nesterov = 0, true },
-		"invalid WeightDecay -1":                                func(o *SGD, _ *update) { o.WeightDecay = -1 },
-		"invalid Clip.Norm NaN":                                 func(o *SGD, _ *update) { o.Clip.Norm = nan },
-		"invalid Clip.Value -2":                                 func(o *SGD, _ *update) { o.Clip.Value = -2 },
-		"the gradient of p1 is not finite":                      func(_ *SGD, u *update) { u.Grad[4] = float32(nan) },
-		"the gradient of p0 is not finite":                      func(_ *SGD, u *update) { u.Grad[2], u.Grad[4] = float32(-inf), float32(nan) },
+	for want, corrupt := range map[string]func(*SGD, *hostUpdate){
+		"values (5) does not match the number of gradients (4)": func(_ *SGD, u *hostUpdate) { u.Grad = u.Grad[:4] },
+		`5 values for "momentum", but this model requires 4`:    func(_ *SGD, u *hostUpdate) { u.Value, u.Grad, u.Params = u.Value[:4], u.Grad[:4], makeParams(4) },
+		"invalid Update.Scale NaN":                              func(_ *SGD, u *hostUpdate) { u.Scale = nan },
+		"invalid Update.Scale -Inf":                             func(_ *SGD, u *hostUpdate) { u.Scale = -inf },
+		"invalid Update.Scale 1e+39":                            func(_ *SGD, u *hostUpdate) { u.Scale = 1e39 },
+		"p1 has invalid range [3:6]: must be within [3:":        func(_ *SGD, u *hostUpdate) { u.Params[1].To = 6 },
+		"p1 has invalid range [2:5]: must be within [3:":        func(_ *SGD, u *hostUpdate) { u.Params[1].From = 2 },
+		"p1 has invalid range [5:4]: must be within [3:":        func(_ *SGD, u *hostUpdate) { u.Params[1].From, u.Params[1].To = 5, 4 },
+		"p0 has invalid range [-1:3]: must be within [0:":       func(_ *SGD, u *hostUpdate) { u.Params[0].From = -1 },
+		"the learning rate at step 1 is NaN":                    func(o *SGD, _ *hostUpdate) { o.LR = Constant(nan) },
+		"the learning rate at step 1 is +Inf":                   func(o *SGD, _ *hostUpdate) { o.LR = Constant(inf) },
+		"the learning rate at step 1 is -0.1":                   func(o *SGD, _ *hostUpdate) { o.LR = Constant(-0.1) },
+		"invalid Momentum -0.5":                                 func(o *SGD, _ *hostUpdate) { o.Momentum = -0.5 },
+		"Nesterov requires a Momentum greater than 0":           func(o *SGD, _ *hostUpdate) { o.Momentum, o.Nesterov = 0, true },
+		"invalid WeightDecay -1":                                func(o *SGD, _ *hostUpdate) { o.WeightDecay = -1 },
+		"invalid Clip.Norm NaN":                                 func(o *SGD, _ *hostUpdate) { o.Clip.Norm = nan },
+		"invalid Clip.Value -2":                                 func(o *SGD, _ *hostUpdate) { o.Clip.Value = -2 },
+		"the gradient of p1 is not finite":                      func(_ *SGD, u *hostUpdate) { u.Grad[4] = float32(nan) },
+		"the gradient of p0 is not finite":                      func(_ *SGD, u *hostUpdate) { u.Grad[2], u.Grad[4] = float32(-inf), float32(nan) },
 	} {
 		o := &SGD{Momentum: 0.9, Clip: Clip{Norm: 1}}
-		fails(t, o, want, func(u *update) { spoil(o, u) })
+		checkUpdateFails(t, o, want, func(u *hostUpdate) { corrupt(o, u) })
 	}
-	for want, spoil := range map[string]func(*AdamW, *update){
-		", but this model requires 4":        func(_ *AdamW, u *update) { u.Value, u.Grad, u.Params = u.Value[:4], u.Grad[:4], cut(4) },
-		"belongs to a different model":       func(_ *AdamW, u *update) { u.Value, u.Grad, u.Params = u.Value[:4], u.Grad[:4], cut(4) },
-		"invalid Update.Step -1":             func(_ *AdamW, u *update) { u.Step = -1 },
-		"invalid Betas[0] -1":                func(o *AdamW, _ *update) { o.Betas = [2]float64{-1, 0.9} },
-		"invalid Betas[1] 1":                 func(o *AdamW, _ *update) { o.Betas = [2]float64{0.9, 1} },
-		"invalid Betas[1] NaN":               func(o *AdamW, _ *update) { o.Betas = [2]float64{0.9, nan} },
-		"invalid Eps -1":                     func(o *AdamW, _ *update) { o.Eps = -1 },
-		"the learning rate at step 1 is NaN": func(o *AdamW, _ *update) { o.LR = Constant(nan) },
-		"the gradient of p0 is not finite":   func(_ *AdamW, u *update) { u.Grad[0] = float32(inf) },
+	for want, corrupt := range map[string]func(*AdamW, *hostUpdate){
+		", but this model requires 4":        func(_ *AdamW, u *hostUpdate) { u.Value, u.Grad, u.Params = u.Value[:4], u.Grad[:4], makeParams(4) },
+		"belongs to a different model":       func(_ *AdamW, u *hostUpdate) { u.Value, u.Grad, u.Params = u.Value[:4], u.Grad[:4], makeParams(4) },
+		"invalid Update.Step -1":             func(_ *AdamW, u *hostUpdate) { u.Step = -1 },
+		"invalid Betas[0] -1":                func(o *AdamW, _ *hostUpdate) { o.Betas = [2]float64{-1, 0.9} },
+		"invalid Betas[1] 1":                 func(o *AdamW, _ *hostUpdate) { o.Betas = [2]float64{0.9, 1} },
+		"invalid Betas[1] NaN":               func(o *AdamW, _ *hostUpdate) { o.Betas = [2]float64{0.9, nan} },
+		"invalid Eps -1":                     func(o *AdamW, _ *hostUpdate) { o.Eps = -1 },
+		"the learning rate at step 1 is NaN": func(o *AdamW, _ *hostUpdate) { o.LR = Constant(nan) },
+		"the gradient of p0 is not finite":   func(_ *AdamW, u *hostUpdate) { u.Grad[0] = float32(inf) },
 	} {
 		o := &AdamW{Clip: Clip{Value: 1}}
-		fails(t, o, want, func(u *update) { spoil(o, u) })
+		checkUpdateFails(t, o, want, func(u *hostUpdate) { corrupt(o, u) })
 	}
 }
 
 // hostUpdate is like trainer.Update, but holds the values and gradients in plain slices.
-type update struct {
+type hostUpdate struct {
 	Step        int
 	Value, Grad []float32
 	Scale       float64
 	Params      []trainer.ParamRange
 }
 
-func (u update) of() trainer.Update {
+func (u hostUpdate) toTrainerUpdate() trainer.Update {
 	return trainer.Update{Step: u.Step, Value: trainer.Floats{Host: u.Value}, Grad: trainer.Floats{Host: u.Grad}, Scale: u.Scale, Params: u.Params}
 }
 
 // hostState returns the optimizer's state as plain slices.
-func kept(o optimizer) map[string][]float32 {
+func hostState(o optimizer) map[string][]float32 {
 	all := map[string][]float32{}
 	for name, s := range o.State() {
 		all[name] = s.Host
@@ -539,17 +539,17 @@ func kept(o optimizer) map[string][]float32 {
 
 // checkUpdateFails runs one valid update, and then an update modified by corrupt. The second update must return an
 // error containing want, and have no side effects.
-func fails(t *testing.T, o optimizer, want string, spoil func(*update)) {
+func checkUpdateFails(t *testing.T, o optimizer, want string, corrupt func(*hostUpdate)) {
 	t.Helper()
-	u := update{Value: start(5), Grad: start(5), Scale: 1, Params: cut(3, 2)}
-	if err := o.Update(u.of()); err != nil {
+	u := hostUpdate{Value: initialValues(5), Grad: initialValues(5), Scale: 1, Params: makeParams(3, 2)}
+	if err := o.Update(u.toTrainerUpdate()); err != nil {
 		t.Fatal(err)
 	}
-	u.Step, u.Grad = 1, start(5)
-	spoil(&u)
-	look := func() string { return fmt.Sprint(u.Value, u.Grad, kept(o), o.Norm()) }
+	u.Step, u.Grad = 1, initialValues(5)
+	corrupt(&u)
+	look := func() string { return fmt.Sprint(u.Value, u.Grad, hostState(o), o.Norm()) }
 	before := look()
-	err := o.Update(u.of())
+	err := o.Update(u.toTrainerUpdate())
 	if err == nil || !strings.HasPrefix(err.Error(), "optim: ") || !strings.Contains(err.Error(), want) {
 		t.Errorf("%T: %v, want %q", o, err, want)
 	}
@@ -558,18 +558,18 @@ func fails(t *testing.T, o optimizer, want string, spoil func(*update)) {
 	}
 }
 
-func TestFirstUpdateFails(t *testing.T) {
-	for name, make := range kinds {
+func TestFailedFirstUpdateLeavesStateEmpty(t *testing.T) {
+	for name, make := range optimizerFactories {
 		o := make()
-		if o.Update(update{Value: start(5), Grad: start(4), Scale: 1, Params: cut(5)}.of()) == nil || len(kept(o)) > 0 {
-			t.Errorf("%s: an update with too few gradients succeeded, or left the state %v", name, kept(o))
+		if o.Update(hostUpdate{Value: initialValues(5), Grad: initialValues(4), Scale: 1, Params: makeParams(5)}.toTrainerUpdate()) == nil || len(hostState(o)) > 0 {
+			t.Errorf("%s: an update with too few gradients succeeded, or left the state %v", name, hostState(o))
 		}
 	}
 }
 
-func TestRestoreErrors(t *testing.T) {
+func TestRestoreRejectsIncompatibleState(t *testing.T) {
 	type state = map[string][]float32
-	used := func(o optimizer) optimizer { run(t, o, start(2), 0, 1, 1, cut(2)); return o }
+	used := func(o optimizer) optimizer { runUpdates(t, o, initialValues(2), 0, 1, 1, makeParams(2)); return o }
 	for _, c := range []struct {
 		want string
 		optimizer
@@ -584,12 +584,12 @@ func TestRestoreErrors(t *testing.T) {
 		{`3 values for "exp_avg_sq" and 2 for "exp_avg"`, new(AdamW), state{"exp_avg": {1, 2}, "exp_avg_sq": {1, 2, 3}}},
 		{`3 values for "exp_avg", but the model requires 2`, used(new(AdamW)), state{"exp_avg": {1, 2, 3}, "exp_avg_sq": {1, 2, 3}}},
 	} {
-		before := fmt.Sprint(kept(c.optimizer))
+		before := fmt.Sprint(hostState(c.optimizer))
 		err := c.Restore(c.state)
 		if err == nil || !strings.HasPrefix(err.Error(), "optim: ") || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%v, want %q", err, c.want)
 		}
-		if now := fmt.Sprint(kept(c.optimizer)); now != before {
+		if now := fmt.Sprint(hostState(c.optimizer)); now != before {
 			t.Errorf("%q: the error changed the state to %s, want %s", c.want, now, before)
 		}
 	}
@@ -598,16 +598,16 @@ func TestRestoreErrors(t *testing.T) {
 	if err := o.Restore(state{"momentum": {1, 2, 3}}); err != nil {
 		t.Fatal(err)
 	}
-	err := o.Update(update{Value: start(2), Grad: start(2), Scale: 1, Params: cut(2)}.of())
+	err := o.Update(hostUpdate{Value: initialValues(2), Grad: initialValues(2), Scale: 1, Params: makeParams(2)}.toTrainerUpdate())
 	if err == nil || !strings.Contains(err.Error(), `3 values for "momentum", but this model requires 2`) {
 		t.Errorf("%v, want the two lengths", err)
 	}
 }
 
-func TestUpdateAllocates(t *testing.T) {
-	for name, make := range kinds {
-		o, u := make(), update{Value: start(3*blockSize + 5), Grad: start(3*blockSize + 5), Scale: 0.5, Params: cut(5, blockSize, 2*blockSize)}
-		if n := testing.AllocsPerRun(10, func() { o.Update(u.of()) }); n > 0 {
+func TestUpdateDoesNotAllocate(t *testing.T) {
+	for name, make := range optimizerFactories {
+		o, u := make(), hostUpdate{Value: initialValues(3*blockSize + 5), Grad: initialValues(3*blockSize + 5), Scale: 0.5, Params: makeParams(5, blockSize, 2*blockSize)}
+		if n := testing.AllocsPerRun(10, func() { o.Update(u.toTrainerUpdate()) }); n > 0 {
 			t.Errorf("%s: %v allocations per update", name, n)
 		}
 	}
@@ -618,7 +618,7 @@ func TestUpdateAllocates(t *testing.T) {
 // upper bound.
 func BenchmarkUpdate(b *testing.B) {
 	for _, n := range []int{784*512 + 512 + 512*10 + 10, 25_000_000} {
-		u := update{Value: make([]float32, n), Grad: make([]float32, n), Scale: 1, Params: cut(n)}
+		u := hostUpdate{Value: make([]float32, n), Grad: make([]float32, n), Scale: 1, Params: makeParams(n)}
 		move := func(spans int) {
 			b.Run(fmt.Sprintf("memmove/%d/%d", 8*spans, n), func(b *testing.B) {
 				from, to := make([]float32, spans*n), make([]float32, spans*n)
@@ -643,7 +643,7 @@ func BenchmarkUpdate(b *testing.B) {
 				b.SetBytes(int64(8 * c.spans * n))
 				b.ReportAllocs()
 				for b.Loop() {
-					if err := c.Update(u.of()); err != nil {
+					if err := c.Update(u.toTrainerUpdate()); err != nil {
 						b.Fatal(err)
 					}
 				}

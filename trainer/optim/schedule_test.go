@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestSchedules(t *testing.T) {
+func TestLearningRateSchedules(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		at   Schedule
@@ -45,7 +45,7 @@ func TestSchedules(t *testing.T) {
 	}
 }
 
-func TestSchedulePanics(t *testing.T) {
+func TestSchedulesPanicOnInvalidArguments(t *testing.T) {
 	for want, make := range map[string]func(){
 		"StepDecay interval 0":                 func() { StepDecay(0.1, 0, 0.5) },
 		"factor 1.5: must be between 0 and 1":  func() { Warmup(3, 1.5, Constant(0.1)) },

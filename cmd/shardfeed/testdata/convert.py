@@ -1,4 +1,4 @@
-"""Read with pyarrow what TestConvertForPython has converted. Run: python convert.py DIR"""
+"""Read with pyarrow what TestConvertOutputIsReadableFromPython has converted. Run: python convert.py DIR"""
 import glob, importlib.util, io, json, pathlib, sys
 import pyarrow as pa
 

@@ -2,7 +2,7 @@ package fault
 
 import "testing"
 
-func TestRespell(t *testing.T) {
+func TestRespellReplacesOnlyOptionNames(t *testing.T) {
 	rename := func(owner, field string) string {
 		if owner != "Options" {
 			return ""

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAKeyIsDoneAfterItsFunction(t *testing.T) {
+func TestDoRunsOnceAndBlocksConcurrentCallers(t *testing.T) {
 	var keys Keys
 	var others sync.WaitGroup
 	calls := 0

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestForCallsEachOnceWithinTheLimit(t *testing.T) {
+func TestForVisitsEachIndexOnceWithLimitedConcurrency(t *testing.T) {
 	for _, c := range []struct{ n, limit, rounds int }{{0, 4, 0}, {1, 4, 1}, {12, 4, 3}, {13, 4, 4}, {3, 0, 3}} {
 		synctest.Test(t, func(t *testing.T) {
 			calls := make([]int, c.n)
@@ -48,7 +48,7 @@ func TestForStopsAtTheFirstError(t *testing.T) {
 
 // If the context is canceled before all calls have started, For returns the cause. Otherwise, the caller would use
 // results that were never computed.
-func TestForReportsThatCallsWereLeftOut(t *testing.T) {
+func TestForReturnsErrorWhenCanceled(t *testing.T) {
 	cause := errors.New("cause")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	calls := 0

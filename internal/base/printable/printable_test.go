@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPrintable(t *testing.T) {
+func TestControlCharactersAreEscaped(t *testing.T) {
 	for _, c := range []struct{ in, text, line string }{
 		{"", "", ""},
 		{`C:\data "größe" 数据 😀`, `C:\data "größe" 数据 😀`, `C:\data "größe" 数据 😀`},

@@ -10,7 +10,7 @@ import (
 )
 
 // readObject parses text as a JSON object, skipping any member named "skip".
-func read(text string) (map[string]any, error) {
+func readObject(text string) (map[string]any, error) {
 	in := New(strings.NewReader(text))
 	all := map[string]any{}
 	err := in.Object(func(name string) error {
@@ -25,7 +25,7 @@ func read(text string) (map[string]any, error) {
 	return all, errors.Join(err, in.End())
 }
 
-func TestRead(t *testing.T) {
+func TestReadObject(t *testing.T) {
 	// These are far above the limit, because the limit also counts bytes that the decoder has read ahead.
 	spaces, long := strings.Repeat(" ", 4*maxValueBytes), strings.Repeat("x", 4*maxValueBytes)
 	for _, c := range []struct{ text, want string }{
@@ -47,13 +47,13 @@ func TestRead(t *testing.T) {
 		{`{` + spaces + `"a": 1}`, `a value exceeds the limit of 65536 bytes`},
 		{`{"a": 1` + spaces + `}`, `a value exceeds the limit of 65536 bytes`},
 	} {
-		if _, err := read(c.text); c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
+		if _, err := readObject(c.text); c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%.50s: %v, want %q", c.text, err, c.want)
 		}
 	}
 }
 
-func TestArray(t *testing.T) {
+func TestReadArray(t *testing.T) {
 	in := New(strings.NewReader(`[{"x": 1}, {"x": 2}]`))
 	sum := 0
 	err := in.Array(func() error {
@@ -72,7 +72,7 @@ func TestArray(t *testing.T) {
 }
 
 // Skipping through a 10 MiB array of small objects allocates at most 64 MiB in total.
-func TestMemory(t *testing.T) {
+func TestLongArrayHasBoundedAllocations(t *testing.T) {
 	text := "[" + strings.Repeat("{},", 10<<20/3) + "{}]"
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -93,7 +93,7 @@ func FuzzRead(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		got, err := read(text)
+		got, err := readObject(text)
 		var want map[string]any
 		unread := json.Unmarshal([]byte(text), &want)
 		if _, skipped := want["skip"]; skipped || err != nil && strings.Contains(err.Error(), "duplicate object key") || len(text) > maxValueBytes {

@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func newDir(t *testing.T, target string) *Dir {
+func newDirWithFile(t *testing.T, target string) *Dir {
 	t.Helper()
 	d, err := New(target)
 	if err != nil {
@@ -52,7 +52,7 @@ func newDir(t *testing.T, target string) *Dir {
 	return d
 }
 
-func names(t *testing.T, dir string) (names []string) {
+func listDir(t *testing.T, dir string) (names []string) {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -70,7 +70,7 @@ func TestRename(t *testing.T) {
 		if err := os.Mkdir("empty", 0o777); err != nil {
 			t.Fatal(err)
 		}
-		d := newDir(t, target)
+		d := newDirWithFile(t, target)
 		if _, err := os.Stat(filepath.Join(target, "file")); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s exists before Rename: %v", target, err)
 		}
@@ -80,7 +80,7 @@ func TestRename(t *testing.T) {
 		if got, err := os.ReadFile(filepath.Join(target, "file")); string(got) != "content" {
 			t.Errorf("%s: after Rename, ReadFile = %q, %v; want the written content", target, got, err)
 		}
-		for _, name := range names(t, filepath.Dir(target)) {
+		for _, name := range listDir(t, filepath.Dir(target)) {
 			if strings.HasPrefix(name, ".") {
 				t.Errorf("%s is left", name)
 			}
@@ -90,7 +90,7 @@ func TestRename(t *testing.T) {
 
 // Rename returns fs.ErrExist if a file, a non-empty directory or a symbolic link was created at the target path in
 // the meantime.
-func TestRenameExists(t *testing.T) {
+func TestRenameDoesNotReplaceExistingTarget(t *testing.T) {
 	for what, create := range map[string]func(target string) error{
 		"file":      func(target string) error { return os.WriteFile(target, []byte("mine"), 0o666) },
 		"directory": func(target string) error { return os.MkdirAll(filepath.Join(target, "mine"), 0o777) },
@@ -98,7 +98,7 @@ func TestRenameExists(t *testing.T) {
 	} {
 		parent := t.TempDir()
 		target := filepath.Join(parent, "target")
-		d := newDir(t, target)
+		d := newDirWithFile(t, target)
 		if err := create(target); err != nil {
 			t.Fatal(err)
 		}
@@ -108,26 +108,26 @@ func TestRenameExists(t *testing.T) {
 		if err := d.Remove(); err != nil {
 			t.Error(err)
 		}
-		if got := names(t, parent); len(got) != 1 || got[0] != "target" {
+		if got := listDir(t, parent); len(got) != 1 || got[0] != "target" {
 			t.Errorf("the target is a %s: %q is left", what, got)
 		}
 	}
 }
 
-func TestRemove(t *testing.T) {
+func TestRemoveIsIdempotent(t *testing.T) {
 	parent := t.TempDir()
-	d := newDir(t, filepath.Join(parent, "target"))
+	d := newDirWithFile(t, filepath.Join(parent, "target"))
 	for range 2 {
 		if err := d.Remove(); err != nil {
 			t.Error(err)
 		}
 	}
-	if got := names(t, parent); len(got) > 0 {
+	if got := listDir(t, parent); len(got) > 0 {
 		t.Errorf("%q is left", got)
 	}
 }
 
-func TestNewFails(t *testing.T) {
+func TestNewFailsIfParentIsAFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o666); err != nil {
 		t.Fatal(err)
@@ -141,7 +141,7 @@ func TestNewFails(t *testing.T) {
 
 // New removes the temporary directories that killed processes left behind. It keeps those that belong to running
 // processes or to other targets.
-func TestSweep(t *testing.T) {
+func TestNewRemovesAbandonedTempDirs(t *testing.T) {
 	if !canLock {
 		t.Skip("this system has no locks")
 	}
@@ -159,14 +159,14 @@ func TestSweep(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(parent, ".target.tmp-0123abcd"), nil, 0o666); err != nil {
 		t.Fatal(err)
 	}
-	before := names(t, parent)
+	before := listDir(t, parent)
 
-	killed, lives := hold(t, target), hold(t, target)
-	if got := names(t, parent); len(got) != len(before)+2 {
+	killed, lives := startHolderProcess(t, target), startHolderProcess(t, target)
+	if got := listDir(t, parent); len(got) != len(before)+2 {
 		t.Fatalf("got entries %q, want a new directory for each of the two processes", got)
 	}
 	killed.stop()
-	d := newDir(t, target)
+	d := newDirWithFile(t, target)
 	if _, err := os.Stat(killed.name); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the directory of a killed process remains: %v", err)
 	}
@@ -177,20 +177,20 @@ func TestSweep(t *testing.T) {
 	if err := d.Rename(target); err != nil {
 		t.Error(err)
 	}
-	newDir(t, target).Remove()
-	if got := names(t, parent); len(got) != len(before)+1 {
+	newDirWithFile(t, target).Remove()
+	if got := listDir(t, parent); len(got) != len(before)+1 {
 		t.Errorf("%q is left, before there were %q", got, before)
 	}
 }
 
-type holder struct {
+type holderProcess struct {
 	name string // the path of the process's temporary directory
 	stop func()
 }
 
 // startHolderProcess starts a child process that creates and locks a temporary directory for target. The result's
 // stop function kills the process.
-func hold(t *testing.T, target string) holder {
+func startHolderProcess(t *testing.T, target string) holderProcess {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), "ATOMICDIR_HOLD="+target)
@@ -215,12 +215,12 @@ func hold(t *testing.T, target string) holder {
 	if err != nil || !strings.HasPrefix(line, filepath.Dir(target)) {
 		t.Fatalf("the child process printed %q (error %v), want its temporary directory", line, err)
 	}
-	return holder{strings.TrimSpace(line), stop}
+	return holderProcess{strings.TrimSpace(line), stop}
 }
 
 // On NFS, other machines see locks on files, but not locks on directories. New must therefore lock a file, so that
 // another writer does not remove the temporary directory as abandoned.
-func TestSweepOnNFS(t *testing.T) {
+func TestNewKeepsActiveTempDirsOnNFS(t *testing.T) {
 	if !canLock {
 		t.Skip("this system has no locks")
 	}
@@ -233,36 +233,36 @@ func TestSweepOnNFS(t *testing.T) {
 		return local(f)
 	}
 	target := filepath.Join(t.TempDir(), "target")
-	theirs, ours := newDir(t, target), newDir(t, target)
+	theirs, ours := newDirWithFile(t, target), newDirWithFile(t, target)
 	if err := errors.Join(ours.Remove(), theirs.Rename(target)); err != nil {
 		t.Error(err)
 	}
-	if got := names(t, target); len(got) != 1 || got[0] != "file" {
+	if got := listDir(t, target); len(got) != 1 || got[0] != "file" {
 		t.Errorf("the target holds %q", got)
 	}
 }
 
 // On a file system without locks, New keeps the temporary directories of other writers, and Rename and Remove still
 // work.
-func TestNoLocks(t *testing.T) {
+func TestDirWorksWithoutFileLocking(t *testing.T) {
 	if !canLock {
 		t.Skip("all other tests run without locks here")
 	}
 	defer func(f func(*os.File) error) { flock = f }(flock)
 	flock = func(*os.File) error { return errors.ErrUnsupported }
 	target := filepath.Join(t.TempDir(), "target")
-	first, second := newDir(t, target), newDir(t, target)
+	first, second := newDirWithFile(t, target), newDirWithFile(t, target)
 	if err := errors.Join(first.Rename(target), second.Remove()); err != nil {
 		t.Error(err)
 	}
-	if got := names(t, target); len(got) != 1 || got[0] != "file" {
+	if got := listDir(t, target); len(got) != 1 || got[0] != "file" {
 		t.Errorf("the target holds %q", got)
 	}
 }
 
 // If many goroutines write to the same target, exactly one succeeds. The rest get fs.ErrExist and leave no files
 // behind.
-func TestMany(t *testing.T) {
+func TestOnlyOneConcurrentRenameSucceeds(t *testing.T) {
 	parent := t.TempDir()
 	target := filepath.Join(parent, "target")
 	var won atomic.Int64
@@ -290,7 +290,7 @@ func TestMany(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if got := names(t, parent); won.Load() != 1 || len(got) != 1 {
+	if got := listDir(t, parent); won.Load() != 1 || len(got) != 1 {
 		t.Errorf("%d succeeded and %q exists, want one", won.Load(), got)
 	}
 }

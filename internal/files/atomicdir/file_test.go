@@ -33,7 +33,7 @@ func TestWriteFile(t *testing.T) {
 	}
 }
 
-func TestFailedWriteFileLeavesNothing(t *testing.T) {
+func TestFailedWriteFileLeavesNoTempFile(t *testing.T) {
 	temp := t.TempDir()
 	err := WriteFile(filepath.Join(temp, "missing", "file"), []byte("text"), FileOptions{TempDir: temp})
 	if entries, _ := os.ReadDir(temp); err == nil || len(entries) > 0 {

@@ -38,7 +38,7 @@ func lockAndWait(dir string) {
 
 // lockInSubprocess tries to lock dir in a child process. It returns the child's first line of output, its PID, and a
 // function that kills the child but not the child's descendants.
-func lockElsewhere(t *testing.T, dir string, user *syscall.Credential) (says string, pid int, kill func()) {
+func lockInSubprocess(t *testing.T, dir string, user *syscall.Credential) (output string, pid int, kill func()) {
 	t.Helper()
 	cmd := exec.Command("/proc/self/exe")
 	if user == nil {
@@ -70,18 +70,18 @@ func lockElsewhere(t *testing.T, dir string, user *syscall.Credential) (says str
 		in.Close()
 	}
 	t.Cleanup(kill)
-	says, err = bufio.NewReader(out).ReadString('\n')
+	output, err = bufio.NewReader(out).ReadString('\n')
 	if err != nil {
 		t.Fatal(err)
 	}
-	return says, cmd.Process.Pid, kill
+	return output, cmd.Process.Pid, kill
 }
 
 // While another process holds the lock, Lock returns an error that identifies that process. Killing the holder
 // releases the lock, even if the holder's children are still running.
-func TestLock(t *testing.T) {
+func TestLockExcludesOtherProcesses(t *testing.T) {
 	dir := t.TempDir()
-	says, pid, kill := lockElsewhere(t, dir, nil)
+	says, pid, kill := lockInSubprocess(t, dir, nil)
 	if !strings.HasPrefix(says, "locked") {
 		t.Fatalf("the child process did not acquire the lock: %s", says)
 	}
@@ -102,7 +102,7 @@ func TestLock(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if says, _, _ := lockElsewhere(t, dir, nil); !strings.Contains(says, fmt.Sprintf("process %d on ", os.Getpid())) {
+	if says, _, _ := lockInSubprocess(t, dir, nil); !strings.Contains(says, fmt.Sprintf("process %d on ", os.Getpid())) {
 		t.Errorf("another process prints %q", says)
 	}
 	for range 2 {
@@ -110,7 +110,7 @@ func TestLock(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if says, _, _ := lockElsewhere(t, dir, nil); !strings.HasPrefix(says, "locked") {
+	if says, _, _ := lockInSubprocess(t, dir, nil); !strings.HasPrefix(says, "locked") {
 		t.Errorf("after Unlock, another process prints %q", says)
 	}
 }
@@ -134,7 +134,7 @@ func TestRemoveLocked(t *testing.T) {
 	}
 }
 
-func TestLockAfterRemoval(t *testing.T) {
+func TestRecreatedDirectoryCanBeLockedAgain(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "dir")
 	for range 2 {
 		if err := os.Mkdir(dir, 0o777); err != nil {
@@ -143,7 +143,7 @@ func TestLockAfterRemoval(t *testing.T) {
 		if err := Lock(dir); err != nil {
 			t.Fatal(err)
 		}
-		if says, _, _ := lockElsewhere(t, dir, nil); !strings.HasPrefix(says, "error: ") {
+		if says, _, _ := lockInSubprocess(t, dir, nil); !strings.HasPrefix(says, "error: ") {
 			t.Errorf("another process prints %q", says)
 		}
 		if err := os.RemoveAll(dir); err != nil {
@@ -153,7 +153,7 @@ func TestLockAfterRemoval(t *testing.T) {
 }
 
 // A lock file owned by another user blocks Lock only while that user holds the lock.
-func TestLockOfAnotherUser(t *testing.T) {
+func TestLockFileOwnedByAnotherUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can start a process of another user")
 	}
@@ -170,13 +170,13 @@ func TestLockOfAnotherUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	nobody := &syscall.Credential{Uid: 65534, Gid: 65534}
-	if says, _, _ := lockElsewhere(t, dir, nobody); !strings.Contains(says, fmt.Sprintf("process %d on ", os.Getpid())) {
+	if says, _, _ := lockInSubprocess(t, dir, nobody); !strings.Contains(says, fmt.Sprintf("process %d on ", os.Getpid())) {
 		t.Errorf("while root has the lock, another user's process prints %q", says)
 	}
 	if err := Unlock(dir); err != nil {
 		t.Fatal(err)
 	}
-	says, pid, _ := lockElsewhere(t, dir, nobody)
+	says, pid, _ := lockInSubprocess(t, dir, nobody)
 	if !strings.HasPrefix(says, "locked") {
 		t.Errorf("another user's process prints %q", says)
 	}
@@ -187,7 +187,7 @@ func TestLockOfAnotherUser(t *testing.T) {
 
 // Lock returns an error if the file system does not support locks, or if the lock file is a named pipe, which would
 // block when opened.
-func TestLockFails(t *testing.T) {
+func TestLockErrors(t *testing.T) {
 	dir := t.TempDir()
 	if err := syscall.Mkfifo(filepath.Join(dir, lockName), 0o666); err != nil {
 		t.Fatal(err)

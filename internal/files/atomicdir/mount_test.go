@@ -12,7 +12,7 @@ import (
 
 // injectRenameError makes every directory rename fail with errno. File renames also fail once maxFiles of them have
 // succeeded, unless maxFiles is negative. The returned slice collects the names of the renamed files.
-func refuse(t *testing.T, errno syscall.Errno, files int) (moved *[]string) {
+func injectRenameError(t *testing.T, errno syscall.Errno, maxFiles int) (moved *[]string) {
 	moved = new([]string)
 	t.Cleanup(func() { rename = os.Rename })
 	rename = func(from, to string) error {
@@ -20,7 +20,7 @@ func refuse(t *testing.T, errno syscall.Errno, files int) (moved *[]string) {
 		if err != nil {
 			return err
 		}
-		if info.IsDir() || len(*moved) == files {
+		if info.IsDir() || len(*moved) == maxFiles {
 			return &os.LinkError{Op: "rename", Old: from, New: to, Err: errno}
 		}
 		*moved = append(*moved, filepath.Base(from))
@@ -30,7 +30,7 @@ func refuse(t *testing.T, errno syscall.Errno, files int) (moved *[]string) {
 }
 
 // newDirWithDataset returns a temporary Dir for target that contains placeholder dataset files.
-func newFilled(t *testing.T, target string) *Dir {
+func newDirWithDataset(t *testing.T, target string) *Dir {
 	d, err := New(target)
 	if err == nil {
 		err = os.Mkdir(filepath.Join(d.Name, "train"), 0o777)
@@ -46,14 +46,14 @@ func newFilled(t *testing.T, target string) *Dir {
 	return d
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckDetectsUnsupportedRename(t *testing.T) {
 	parent := t.TempDir()
 	target := filepath.Join(parent, "out")
 	if err := Check(target); err != nil {
 		t.Error(err)
 	}
 	for _, errno := range []syscall.Errno{syscall.EMFILE, syscall.ENOTSUP, syscall.ENOSYS, syscall.EPERM, syscall.EXDEV} {
-		refuse(t, errno, 0)
+		injectRenameError(t, errno, 0)
 		if err := Check(target); err == nil || !strings.Contains(err.Error(), "write to a local disk") {
 			t.Errorf("%v: the error is %v", errno, err)
 		}
@@ -75,10 +75,10 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-func TestRenameMovesEachFile(t *testing.T) {
+func TestRenameFallsBackToMovingIndividualFiles(t *testing.T) {
 	parent := t.TempDir()
-	target, moved := filepath.Join(parent, "out"), refuse(t, syscall.EMFILE, -1)
-	if err := newFilled(t, target).Rename(target); err != nil {
+	target, moved := filepath.Join(parent, "out"), injectRenameError(t, syscall.EMFILE, -1)
+	if err := newDirWithDataset(t, target).Rename(target); err != nil {
 		t.Fatal(err)
 	}
 	text, _ := os.ReadFile(filepath.Join(target, "train/0.arrow"))
@@ -87,7 +87,7 @@ func TestRenameMovesEachFile(t *testing.T) {
 		t.Errorf("the files %q were moved, the shard has %q, and there are %v", *moved, text, left)
 	}
 
-	d := newFilled(t, target+"2")
+	d := newDirWithDataset(t, target+"2")
 	defer d.Remove()
 	d.Volatile = true
 	if err := d.Rename(target + "2"); err == nil || !strings.Contains(err.Error(), "SHARDFEED_CACHE") {
@@ -95,17 +95,17 @@ func TestRenameMovesEachFile(t *testing.T) {
 	}
 }
 
-func TestFilesThatCannotMoveAreKept(t *testing.T) {
+func TestFilesAreKeptIfRenameFails(t *testing.T) {
 	target := filepath.Join(t.TempDir(), "out")
-	refuse(t, syscall.EPERM, 1)
-	outer := newFilled(t, target)
+	injectRenameError(t, syscall.EPERM, 1)
+	outer := newDirWithDataset(t, target)
 	table := filepath.Join(outer.Name, "table")
-	inner := newFilled(t, table)
+	inner := newDirWithDataset(t, table)
 	err := inner.Rename(table)
 	if !errors.Is(err, ErrKept) || !strings.Contains(err.Error(), inner.Name) {
 		t.Fatalf("Rename = %v, want ErrKept with the path %s", err, inner.Name)
 	}
-	if err := errors.Join(inner.Remove(), outer.End(err), newFilled(t, target).End(nil)); err != nil {
+	if err := errors.Join(inner.Remove(), outer.End(err), newDirWithDataset(t, target).End(nil)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(inner.Name, "train/0.arrow")); err != nil {
@@ -113,13 +113,13 @@ func TestFilesThatCannotMoveAreKept(t *testing.T) {
 	}
 }
 
-func TestCheckInside(t *testing.T) {
+func TestCheckInsideDetectsUnsupportedRename(t *testing.T) {
 	dir := t.TempDir()
 	if err := CheckInside(dir, 2); err != nil {
 		t.Error(err)
 	}
 	for _, errno := range []syscall.Errno{syscall.EMFILE, syscall.ENOTSUP, syscall.ENOSYS, syscall.EPERM, syscall.EXDEV} {
-		refuse(t, errno, 0)
+		injectRenameError(t, errno, 0)
 		// The error must not match ErrUnsupported, which callers of checkpoint.Lock ignore because it means that
 		// locking is unavailable.
 		if err := CheckInside(dir, 2); err == nil || !strings.Contains(err.Error(), "--rename-dir-limit") || errors.Is(err, errors.ErrUnsupported) {

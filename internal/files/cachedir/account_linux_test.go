@@ -21,14 +21,14 @@ func openAccount(t *testing.T, root string, entry int, limit int64) *Account {
 }
 
 // simulateNewProcess makes the next OpenAccount call under root reopen the ledger file, as a separate process would.
-func newProcess(root string) {
+func simulateNewProcess(root string) {
 	ledgers.mu.Lock()
 	defer ledgers.mu.Unlock()
 	delete(ledgers.byRoot, root)
 }
 
 // simulateKill releases the file locks behind account a without any other cleanup, as if its process had been killed.
-func kill(a *Account) {
+func simulateKill(a *Account) {
 	l := a.ledger
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -38,15 +38,15 @@ func kill(a *Account) {
 
 // openTwoAccounts opens two accounts for the same cache entry, as if from separate processes. The cache size limit is
 // 100 bytes.
-func accounts(t *testing.T, root string) (a, b *Account) {
+func openTwoAccounts(t *testing.T, root string) (a, b *Account) {
 	a = openAccount(t, root, 0, 100)
-	newProcess(root)
+	simulateNewProcess(root)
 	return a, openAccount(t, root, 0, 100)
 }
 
-func TestReserve(t *testing.T) {
+func TestReserveSharesCacheLimitAcrossProcesses(t *testing.T) {
 	root := t.TempDir()
-	a, b := accounts(t, root)
+	a, b := openTwoAccounts(t, root)
 	reserve := func(a *Account, part string, bytes int64, urgency Urgency, want int64) {
 		t.Helper()
 		if got := a.Reserve([]Claim{{filepath.Join(root, part), bytes}}, urgency); got != want {
@@ -60,7 +60,7 @@ func TestReserve(t *testing.T) {
 		t.Errorf("Demand() = %+v, want 30 bytes with urgency Waiting", d)
 	}
 	reserve(a, "later", 10, Starved, 40)
-	kill(a)
+	simulateKill(a)
 	reserve(b, "large", 70, Waiting, 0)
 	b.Close()
 	if left, _ := os.ReadDir(root); len(left) > 0 {
@@ -68,13 +68,13 @@ func TestReserve(t *testing.T) {
 	}
 }
 
-func TestLedgerKeepsForeignFile(t *testing.T) {
+func TestLedgerDoesNotOverwriteUnrelatedFile(t *testing.T) {
 	root := t.TempDir()
 	name := filepath.Join(root, ledgerName)
 	if err := os.WriteFile(name, []byte("mine"), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	a, b := accounts(t, root)
+	a, b := openTwoAccounts(t, root)
 	if _, ok := a.ReserveOptional(filepath.Join(root, "large"), 101); ok {
 		t.Error("without a ledger, the budget is ignored")
 	}
@@ -87,7 +87,7 @@ func TestLedgerKeepsForeignFile(t *testing.T) {
 
 // The ledger file stays compatible with earlier releases, which encode account records with encoding/binary and lock
 // one slot per account.
-func TestLedgerOfReleasedVersions(t *testing.T) {
+func TestLedgerFormatIsBackwardCompatible(t *testing.T) {
 	root := t.TempDir()
 	theirs := accountRecord{Entry: 1 << 61, Limit: 100, Reserved: 30, Held: 4, Whole: 5, Want: 90, Urgency: Starved, Since: 7}
 	text, _ := binary.Append([]byte(ledgerMagic), binary.LittleEndian, totals{Counted: true})
@@ -110,7 +110,7 @@ func TestLedgerOfReleasedVersions(t *testing.T) {
 
 // All accounts in a process share one file descriptor. Each account is visible to other processes until it is closed
 // or its process is killed.
-func TestManyAccounts(t *testing.T) {
+func TestAccountsShareOneFileDescriptor(t *testing.T) {
 	root := t.TempDir()
 	var mixture []*Account
 	for entry := range 100 {
@@ -126,7 +126,7 @@ func TestManyAccounts(t *testing.T) {
 	if len(links) != 1 {
 		t.Errorf("100 accounts use %d file descriptors, want 1", len(links))
 	}
-	newProcess(root)
+	simulateNewProcess(root)
 	other := openAccount(t, root, 7, 1000)
 	wantOthers := func(active, peers int) {
 		t.Helper()
@@ -146,20 +146,20 @@ func TestManyAccounts(t *testing.T) {
 		t.Error("a new ledger lacks the claims")
 	}
 
-	kill(mixture[0])
+	simulateKill(mixture[0])
 	wantOthers(0, 0)
-	newProcess(root)
+	simulateNewProcess(root)
 	openAccount(t, root, 0, 1000) // reuses the first slots of the killed process
 	wantOthers(0, 0)
 }
 
 // An account that holds cache space is notified, without polling, when another account fails to reserve space.
-func TestDemandWakesHolder(t *testing.T) {
+func TestFailedReservationNotifiesOtherAccounts(t *testing.T) {
 	root := t.TempDir()
-	holder, other := accounts(t, root)
+	holder, other := openTwoAccounts(t, root)
 	holder.Hold(1)
 	for range 2 {
-		for !watcherSleeps() {
+		for !isWatcherBlocked() {
 			runtime.Gosched()
 		}
 		select {
@@ -178,23 +178,23 @@ func TestDemandWakesHolder(t *testing.T) {
 
 // isWatcherBlocked reports whether any goroutine is blocked waiting for a change notification for a ledger file, as
 // opposed to polling.
-func watcherSleeps() bool {
+func isWatcherBlocked() bool {
 	stacks := make([]byte, 1<<20)
 	return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("(*notifier).wait"))
 }
 
 // Two processes share a chunk, and the one that reserved its space is killed. EnsureReserved must then reserve the
 // space for the surviving process, or return false if the cache is full.
-func TestCover(t *testing.T) {
+func TestEnsureReservedTakesOverFromKilledProcess(t *testing.T) {
 	root := t.TempDir()
-	payer, waiter := accounts(t, root)
+	payer, waiter := openTwoAccounts(t, root)
 	shared, own := Claim{filepath.Join(root, "shared"), 60}, Claim{filepath.Join(root, "own"), 50}
 	payer.Reserve([]Claim{shared}, Waiting)
 	waiter.Reserve([]Claim{shared}, Waiting)
 	if !waiter.EnsureReserved(shared) || waiter.record.Reserved != 0 {
 		t.Errorf("while the other account lives, this one has reserved %d bytes", waiter.record.Reserved)
 	}
-	kill(payer)
+	simulateKill(payer)
 	waiter.Reserve([]Claim{own}, Waiting)
 	if waiter.EnsureReserved(shared) {
 		t.Error("110 bytes fit into a budget of 100")

@@ -10,7 +10,7 @@ import (
 )
 
 // setUpLimitedCache creates an empty cache with a size limit of 100 kB, and returns an Account for one entry in it.
-func limitedCache(t *testing.T) (table *Account) {
+func setUpLimitedCache(t *testing.T) (table *Account) {
 	root := t.TempDir()
 	t.Setenv("SHARDFEED_CACHE", root)
 	t.Setenv("SHARDFEED_CACHE_SIZE", "100000B")
@@ -22,19 +22,19 @@ func limitedCache(t *testing.T) (table *Account) {
 
 // storeCopy stores a 40 kB dataset copy in the cache under key. It calls onWrite after writing the data, but before
 // the copy is committed.
-func storeCopy(t *testing.T, key string, during func()) (dir, warnings string) {
+func storeCopy(t *testing.T, key string, onWrite func()) (dir, warnings string) {
 	t.Helper()
 	const size = 40_000
 	dir, all, err := Copy{Key: key, Bytes: size}.Store(t.Context(), func(dir string) error {
-		defer during()
+		defer onWrite()
 		return os.WriteFile(filepath.Join(dir, "data-00000-of-00001.arrow"), make([]byte, size), 0o666)
 	})
 	must(t, err)
 	return dir, strings.Join(all, "\n")
 }
 
-func TestCopyRespectsReservations(t *testing.T) {
-	table := limitedCache(t)
+func TestStoreRespectsReservedSpaceAndPinnedCopies(t *testing.T) {
+	table := setUpLimitedCache(t)
 	old, _ := storeCopy(t, "old", func() {})
 	if lacking := table.Reserve([]Claim{{filepath.Join(table.ledger.root, "chunk"), 50_000}}, Waiting); lacking > 0 {
 		t.Fatalf("%d bytes are lacking", lacking)
@@ -52,8 +52,8 @@ func TestCopyRespectsReservations(t *testing.T) {
 }
 
 // While a dataset copy is being written, its size counts against the cache size limit exactly once.
-func TestCopyReservesItsRoom(t *testing.T) {
-	table := limitedCache(t)
+func TestCopyReservesSpaceWhileWriting(t *testing.T) {
+	table := setUpLimitedCache(t)
 	storeCopy(t, "new", func() {
 		table.InvalidateUsage()
 		lacking := table.Reserve([]Claim{{filepath.Join(table.ledger.root, "chunk"), 70_000}}, Idle)
@@ -63,8 +63,8 @@ func TestCopyReservesItsRoom(t *testing.T) {
 	})
 }
 
-func TestCopyRespectsFreeSpace(t *testing.T) {
-	limitedCache(t)
+func TestStoreEvictsOldCopyWhenDiskIsNearlyFull(t *testing.T) {
+	setUpLimitedCache(t)
 	old, _ := storeCopy(t, "old", func() {})
 	defer func() { DiskFree = disk.Free }()
 	DiskFree = func(string) (free, size int64) {

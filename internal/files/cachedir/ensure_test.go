@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-func testLock(t *testing.T) Lock {
+func newTestLock(t *testing.T) Lock {
 	parent := filepath.Join(t.TempDir(), "entry")
 	return Lock{Dir: filepath.Join(parent, BuildLock), CreateParent: func() error { return os.MkdirAll(parent, 0o777) }}
 }
@@ -22,7 +22,7 @@ func testLock(t *testing.T) Lock {
 // reuse its result without building.
 func TestEnsureBuildsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lock := testLock(t)
+		lock := newTestLock(t)
 		var built atomic.Bool
 		var builds, failures atomic.Int32
 		use := func() error {
@@ -64,7 +64,7 @@ func TestEnsureBuildsOnce(t *testing.T) {
 // If the context is canceled, Ensure returns the cause instead of building, whether or not the lock is available.
 func TestEnsureCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lock := testLock(t)
+		lock := newTestLock(t)
 		unlock, err := lock.Acquire(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -10,28 +10,28 @@ import (
 	"time"
 )
 
-const partBytes = 10_000
+const testChunkBytes = 10_000
 
 // addChunk writes a chunk into a cache entry, sets its modification time to ageHours hours ago, and returns its
 // directory.
-func addPart(t *testing.T, entry string, number, age int) (dir string) {
+func addChunk(t *testing.T, entry string, number, ageHours int) (dir string) {
 	dir = filepath.Join(entry, fmt.Sprintf("%05d", number), "shards")
-	written := time.Now().Add(-time.Duration(age) * time.Hour)
-	must(t, createEntry(entry), os.MkdirAll(dir, 0o777), os.WriteFile(pinFile(dir), make([]byte, partBytes), 0o666), os.Chtimes(pinFile(dir), written, written))
+	written := time.Now().Add(-time.Duration(ageHours) * time.Hour)
+	must(t, createEntry(entry), os.MkdirAll(dir, 0o777), os.WriteFile(pinFile(dir), make([]byte, testChunkBytes), 0o666), os.Chtimes(pinFile(dir), written, written))
 	return dir
 }
 
 // evictionOrder reserves cache space until all the given chunks have been evicted, and returns their indexes in the
 // order of eviction.
-func evictions(t *testing.T, entry string, parts []string) (order []int) {
-	a, err := OpenAccount(entry, int64(len(parts))*partBytes+partBytes/2)
+func evictionOrder(t *testing.T, entry string, chunks []string) (order []int) {
+	a, err := OpenAccount(entry, int64(len(chunks))*testChunkBytes+testChunkBytes/2)
 	must(t, err)
 	defer a.Close()
-	for n := range parts {
-		if lacking := a.Reserve([]Claim{{filepath.Join(entry, fmt.Sprint("new", n)), partBytes}}, Waiting); lacking > 0 {
+	for n := range chunks {
+		if lacking := a.Reserve([]Claim{{filepath.Join(entry, fmt.Sprint("new", n)), testChunkBytes}}, Waiting); lacking > 0 {
 			t.Fatalf("after the evictions %v, %d bytes are lacking", order, lacking)
 		}
-		for i, dir := range parts {
+		for i, dir := range chunks {
 			if ChunkSize(dir) == 0 && !slices.Contains(order, i) {
 				order = append(order, i)
 			}
@@ -45,7 +45,7 @@ func evictions(t *testing.T, entry string, parts []string) (order []int) {
 
 // Closed cache entries are evicted first, least recently used first. Chunks of open entries are evicted next, oldest
 // first.
-func TestOrderOfEviction(t *testing.T) {
+func TestEvictionOrder(t *testing.T) {
 	root := t.TempDir()
 	own := filepath.Join(root, "csv-0123456789abcdef")
 	var parts []string
@@ -53,22 +53,22 @@ func TestOrderOfEviction(t *testing.T) {
 		entry := filepath.Join(root, fmt.Sprintf("csv-%016x", i))
 		about := filepath.Join(entry, metadataName)
 		used := time.Now().Add(-time.Duration(age) * time.Hour)
-		parts = append(parts, addPart(t, entry, 0, 10-age))
+		parts = append(parts, addChunk(t, entry, 0, 10-age))
 		must(t, os.WriteFile(about, nil, 0o666), os.Chtimes(about, used, used))
 	}
 	for i, age := range []int{20, 10, 30} {
-		parts = append(parts, addPart(t, own, i, age))
+		parts = append(parts, addChunk(t, own, i, age))
 	}
-	if got, want := evictions(t, own, parts), []int{1, 0, 2, 5, 3, 4}; !slices.Equal(got, want) {
+	if got, want := evictionOrder(t, own, parts), []int{1, 0, 2, 5, 3, 4}; !slices.Equal(got, want) {
 		t.Errorf("the order is %v, want %v", got, want)
 	}
 }
 
 // If a process is suspended while it holds the ledger lock, another process waits for 10 seconds once, and does not
 // wait again.
-func TestLedgerOutwaitsStoppedProcess(t *testing.T) {
+func TestLedgerLockTimesOutOnSuspendedProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		stopped, other := accounts(t, t.TempDir())
+		stopped, other := openTwoAccounts(t, t.TempDir())
 		stopped.ledger.lock()
 		began := time.Now()
 		other.Hold(1)
@@ -82,20 +82,20 @@ func TestLedgerOutwaitsStoppedProcess(t *testing.T) {
 
 // Reserve frees space by deleting temporary files that a killed process left in an open cache entry. It keeps the
 // files that a running process is writing.
-func TestRemainsOfKilledProcess(t *testing.T) {
+func TestReserveDeletesAbandonedTempFiles(t *testing.T) {
 	root := t.TempDir()
 	entry := filepath.Join(root, "csv-0000000000000000")
 	must(t, createEntry(entry))
 	write := func(chunk string) (dir string) {
 		dir = filepath.Join(entry, chunk, ".shards.tmp-0123abcd")
 		must(t, os.MkdirAll(dir, 0o777), os.WriteFile(filepath.Join(dir, ".lock"), nil, 0o666))
-		must(t, os.WriteFile(filepath.Join(dir, "part-00000.arrow"), make([]byte, partBytes), 0o666))
+		must(t, os.WriteFile(filepath.Join(dir, "part-00000.arrow"), make([]byte, testChunkBytes), 0o666))
 		return dir
 	}
 	killed, alive := write("00000"), write("00001")
 	release, _ := tryFlock(filepath.Join(alive, ".lock"), false)
 	defer release()
-	lacking := openAccount(t, root, 0, 5*partBytes/2).Reserve([]Claim{{filepath.Join(entry, "new"), partBytes}}, Waiting)
+	lacking := openAccount(t, root, 0, 5*testChunkBytes/2).Reserve([]Claim{{filepath.Join(entry, "new"), testChunkBytes}}, Waiting)
 	if lacking > 0 || ChunkSize(killed) > 0 || ChunkSize(alive) == 0 {
 		t.Errorf("%d bytes are lacking; the killed process has %d, and the living one %d", lacking, ChunkSize(killed), ChunkSize(alive))
 	}
@@ -103,29 +103,29 @@ func TestRemainsOfKilledProcess(t *testing.T) {
 
 // After a cache entry is evicted, its chunks are no longer eviction candidates, so files that the user put in a chunk
 // directory are kept.
-func TestEvictedEntryIsLeftAlone(t *testing.T) {
+func TestEvictionKeepsUserFiles(t *testing.T) {
 	root := t.TempDir()
 	closed := filepath.Join(root, "csv-0000000000000001")
-	users := filepath.Join(addPart(t, closed, 0, 1), "notes.txt")
+	users := filepath.Join(addChunk(t, closed, 0, 1), "notes.txt")
 	must(t, os.WriteFile(filepath.Join(closed, metadataName), nil, 0o666), os.WriteFile(users, nil, 0o666))
-	openAccount(t, root, 0, 1).Reserve([]Claim{{filepath.Join(root, "new"), partBytes}}, Waiting)
+	openAccount(t, root, 0, 1).Reserve([]Claim{{filepath.Join(root, "new"), testChunkBytes}}, Waiting)
 	_, err := os.Stat(users)
 	must(t, err)
 }
 
-func TestAChunkThatIsCountedBeforeItIsSettledCountsOnce(t *testing.T) {
+func TestCacheRescanDoesNotCountReservedChunkTwice(t *testing.T) {
 	root := t.TempDir()
 	entry := filepath.Join(root, fmt.Sprintf("csv-%016x", 0))
-	a := openAccount(t, root, 0, 3*partBytes/2)
-	settle, ok := a.ReserveOptional(filepath.Join(entry, "00000", "shards"), partBytes)
+	a := openAccount(t, root, 0, 3*testChunkBytes/2)
+	settle, ok := a.ReserveOptional(filepath.Join(entry, "00000", "shards"), testChunkBytes)
 	if !ok {
 		t.Fatal("an empty cache has no room")
 	}
-	dir := addPart(t, entry, 0, 0)
+	dir := addChunk(t, entry, 0, 0)
 	a.InvalidateUsage()
 	a.Reserve(nil, Idle)
 	settle()
-	if ChunkSize(dir) == 0 || a.ledger.Used > 3*partBytes/2 {
+	if ChunkSize(dir) == 0 || a.ledger.Used > 3*testChunkBytes/2 {
 		t.Errorf("the chunk has %d bytes, and the cache counts %d", ChunkSize(dir), a.ledger.Used)
 	}
 }

@@ -21,7 +21,7 @@ import (
 
 // Acquire keeps waiting while the process that holds the lock is running. If that process is suspended, Acquire
 // reports its PID in a warning, and then in an error.
-func TestStoppedHolder(t *testing.T) {
+func TestAcquireReportsSuspendedLockHolder(t *testing.T) {
 	other := exec.Command("cat")
 	input, err := other.StdinPipe()
 	must(t, err, other.Start())
@@ -32,7 +32,7 @@ func TestStoppedHolder(t *testing.T) {
 
 	// Make the child process appear to hold the lock: write its PID to the lock file, and lock the file through a
 	// separate descriptor.
-	lock := testLock(t)
+	lock := newTestLock(t)
 	name := filepath.Join(lock.Dir, ".lock")
 	must(t, os.MkdirAll(lock.Dir, 0o777), atomicdir.TryLock(lock.Dir), atomicdir.Unlock(lock.Dir))
 	record := strings.Replace(string(readFileOrNil(lock.Dir, ".lock")), fmt.Sprint(os.Getpid()), fmt.Sprint(pid), 1)
@@ -69,8 +69,8 @@ func TestStoppedHolder(t *testing.T) {
 	}
 }
 
-func TestCacheOnMountedBucket(t *testing.T) {
-	lock := testLock(t)
+func TestMountedBucketErrorsSuggestMovingTheCache(t *testing.T) {
+	lock := newTestLock(t)
 	chunk := filepath.Join(filepath.Dir(lock.Dir), "00000", "shards")
 	for cause, advised := range map[error]bool{
 		&os.LinkError{Op: "rename", New: chunk, Err: syscall.ENOSYS}:         true,
@@ -98,8 +98,8 @@ func TestCacheOnMountedBucket(t *testing.T) {
 
 // After waiting for another process to finish building, Ensure uses the result without trying to acquire the lock
 // again.
-func TestWaitersSkipTheLock(t *testing.T) {
-	lock := testLock(t)
+func TestEnsureDoesNotRelockAfterWaiting(t *testing.T) {
+	lock := newTestLock(t)
 	name := filepath.Join(lock.Dir, lockFile)
 	must(t, os.MkdirAll(lock.Dir, 0o777), os.WriteFile(name, nil, 0o666))
 	release, _ := tryFlock(name, false)

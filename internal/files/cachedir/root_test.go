@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-func TestFallbackIsPrivate(t *testing.T) {
+func TestFallbackCacheDirIsPrivate(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	t.Setenv("SHARDFEED_CACHE", "")
 	onNetwork = func(string) bool { return true }
@@ -42,7 +42,7 @@ func TestFallbackIsPrivate(t *testing.T) {
 	}
 }
 
-func TestOnlyANewRootIsPrivate(t *testing.T) {
+func TestOnlyNewlyCreatedCacheRootIsMadePrivate(t *testing.T) {
 	defer syscall.Umask(syscall.Umask(0o002))
 	shared := filepath.Join(t.TempDir(), "team")
 	if err := os.Mkdir(shared, 0o777); err != nil {

@@ -25,13 +25,13 @@ func must(t *testing.T, errs ...error) {
 
 // sealedDir is a test directory with one file, whose checksum Seal has recorded. Changing boot simulates a reboot,
 // and reads counts how often Check opens the file.
-type sealed struct {
+type sealedDir struct {
 	dir, file   string
 	boot, reads int
 }
 
-func newSealed(t *testing.T) *sealed {
-	s := &sealed{dir: t.TempDir()}
+func newSealedDir(t *testing.T) *sealedDir {
+	s := &sealedDir{dir: t.TempDir()}
 	s.file = filepath.Join(s.dir, "rows")
 	bootID := BootID
 	BootID = func() string { return fmt.Sprint(s.boot) }
@@ -47,64 +47,64 @@ func newSealed(t *testing.T) *sealed {
 	return s
 }
 
-func (s *sealed) check(t *testing.T, when string, reads int, want error) {
+func (s *sealedDir) expectCheckResult(t *testing.T, label string, wantReads int, want error) {
 	t.Helper()
 	s.reads = 0
-	if err := Check(t.Context(), s.dir); !errors.Is(err, want) || s.reads != reads {
-		t.Errorf("%s: %d reads and the error %v, want %d and %v", when, s.reads, err, reads, want)
+	if err := Check(t.Context(), s.dir); !errors.Is(err, want) || s.reads != wantReads {
+		t.Errorf("%s: %d reads and the error %v, want %d and %v", label, s.reads, err, wantReads, want)
 	}
 }
 
-func TestSeal(t *testing.T) {
-	s := newSealed(t)
-	s.check(t, "new", 0, nil)
+func TestChecksumsAreVerifiedOnlyAfterRebootOrChange(t *testing.T) {
+	s := newSealedDir(t)
+	s.expectCheckResult(t, "new", 0, nil)
 	s.boot++
-	s.check(t, "after a reboot", 1, nil)
-	s.check(t, "again", 0, nil)
+	s.expectCheckResult(t, "after a reboot", 1, nil)
+	s.expectCheckResult(t, "again", 0, nil)
 	s.boot--
-	s.check(t, "on another machine that has checked it", 0, nil)
+	s.expectCheckResult(t, "on another machine that has checked it", 0, nil)
 	info, err := os.Stat(s.file)
 	must(t, err, os.WriteFile(s.file, []byte("r0ws"), 0o666))
-	s.check(t, "with another time", 1, ErrDamaged)
-	s.check(t, "again", 1, ErrDamaged)
+	s.expectCheckResult(t, "with another time", 1, ErrDamaged)
+	s.expectCheckResult(t, "again", 1, ErrDamaged)
 	must(t, os.Truncate(s.file, 3), os.Chtimes(s.file, time.Time{}, info.ModTime()))
-	s.check(t, "with another size", 1, ErrDamaged)
+	s.expectCheckResult(t, "with another size", 1, ErrDamaged)
 	must(t, os.Remove(s.file))
-	s.check(t, "evicted", 0, fs.ErrNotExist)
+	s.expectCheckResult(t, "evicted", 0, fs.ErrNotExist)
 }
 
-func TestSealStaysSmall(t *testing.T) {
-	s := newSealed(t)
+func TestChecksumFileStaysSmallAcrossReboots(t *testing.T) {
+	s := newSealedDir(t)
 	for range maxStamps + 10 {
 		s.boot++
-		s.check(t, "after a reboot", 1, nil)
-		s.check(t, "again", 0, nil)
+		s.expectCheckResult(t, "after a reboot", 1, nil)
+		s.expectCheckResult(t, "again", 0, nil)
 	}
 	if stamps := bytes.Count(readFileOrNil(s.dir, sealName), []byte("\n")); stamps > maxStamps {
 		t.Errorf("the seal file contains %d stamps, want at most %d", stamps, maxStamps)
 	}
 }
 
-func TestReadOnlySeal(t *testing.T) {
+func TestCheckWorksWithReadOnlyChecksumFile(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	s := newSealed(t)
+	s := newSealedDir(t)
 	before := readFileOrNil(s.dir, sealName)
 	must(t, os.Chmod(filepath.Join(s.dir, sealName), 0o444))
 	runtime.LockOSThread() // never unlocked, so the thread that drops its capabilities exits with the test
 	must(t, unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &new([2]unix.CapUserData)[0]))
 	s.boot++
-	s.check(t, "after a reboot", 1, nil)
-	s.check(t, "again", 0, nil)
+	s.expectCheckResult(t, "after a reboot", 1, nil)
+	s.expectCheckResult(t, "again", 0, nil)
 	if !bytes.Equal(readFileOrNil(s.dir, sealName), before) {
 		t.Error("the seal could be written")
 	}
 	t.Setenv("TMPDIR", s.file)
-	s.check(t, "without a temp directory", 1, nil)
+	s.expectCheckResult(t, "without a temp directory", 1, nil)
 }
 
-func TestCheckOutwaitsStoppedProcess(t *testing.T) {
+func TestCheckDoesNotWaitForeverForLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSealed(t)
+		s := newSealedDir(t)
 		s.boot++
 		release, _ := tryFlock(filepath.Join(s.dir, sealName), false)
 		defer release()
@@ -114,14 +114,14 @@ func TestCheckOutwaitsStoppedProcess(t *testing.T) {
 			t.Errorf("while another process checks: %v", err)
 		}
 		began := time.Now()
-		s.check(t, "in the end", 1, nil)
+		s.expectCheckResult(t, "in the end", 1, nil)
 		if waited := time.Since(began); waited > 11*time.Second {
 			t.Errorf("Check took %v, want at most 11 seconds", waited)
 		}
 	})
 }
 
-func TestDamagedCopyIsSavedAgain(t *testing.T) {
+func TestCorruptCachedCopyIsRewritten(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	const name = "data-00000-of-00001.arrow"
 	store := func(wantSaves, wantWarnings int) (file string) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestFree(t *testing.T) {
+func TestFreeSpaceAndSharedFileSystemDetection(t *testing.T) {
 	dir := t.TempDir()
 	if free, size := Free(dir); free <= 0 || size > 0 && free > size {
 		t.Errorf("%d of %d bytes are free", free, size)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestWithHome(t *testing.T) {
+func TestExpandHome(t *testing.T) {
 	t.Setenv("HOME", "/home/me")
 	t.Chdir(t.TempDir())
 	if err := os.MkdirAll("~/checkpoints", 0o777); err != nil {

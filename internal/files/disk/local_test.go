@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestCheckOutput(t *testing.T) {
+func TestCheckOutputRejectsURLs(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for name, want := range map[string]string{
 		"s3://bucket/x":              "s3://bucket/x; specify a local path",

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestSpaceOfMounts(t *testing.T) {
+func TestSpaceFromStatfs(t *testing.T) {
 	for name, c := range map[string]struct {
 		stat       unix.Statfs_t
 		free, size int64
@@ -26,7 +26,7 @@ func TestSpaceOfMounts(t *testing.T) {
 }
 
 // fakeDiskStatfs is a fake statfs that reports the block size and block count of an ordinary disk.
-func diskSizes(_ string, s *unix.Statfs_t) error {
+func fakeDiskStatfs(_ string, s *unix.Statfs_t) error {
 	*s = unix.Statfs_t{Frsize: 4096, Blocks: 1 << 33}
 	return nil
 }
@@ -36,7 +36,7 @@ var (
 	copiedBucket = Mount{Remote: true, FUSE: true, Bucket: true, Copy: true}
 )
 
-func TestFUSE(t *testing.T) {
+func TestFUSEMountsAreRemoteExceptContainerRoot(t *testing.T) {
 	table := parseMountTable("30 1 0:41 / / rw shared:1 - fuse.fuse-overlayfs fuse-overlayfs rw\n31 30 0:4 / /data rw - fuse.gcsfuse bucket rw\n")
 	if table.isRemote(unix.Mkdev(0, 41), unix.FUSE_SUPER_MAGIC) || !table.isRemote(unix.Mkdev(0, 4), unix.FUSE_SUPER_MAGIC) {
 		t.Error("the root of a container must be local, and a bucket must not")
@@ -46,13 +46,13 @@ func TestFUSE(t *testing.T) {
 	}
 }
 
-func TestWekaIsShared(t *testing.T) {
+func TestWekaFileSystemIsRemote(t *testing.T) {
 	if !isRemote(t.TempDir(), &unix.Statfs_t{Type: 0x18031977}) {
 		t.Error("Weka counts as a local disk")
 	}
 }
 
-func TestKindsOfMounts(t *testing.T) {
+func TestMountsAreClassifiedByFileSystemType(t *testing.T) {
 	for system, want := range map[string]Mount{
 		"ext4 /dev/sda1":          {},
 		"fuseblk /dev/sdb1":       {},
@@ -73,13 +73,13 @@ func TestKindsOfMounts(t *testing.T) {
 		"fuse blobfuse2":          {Remote: true, FUSE: true, Bucket: true, Blobfuse: true},
 	} {
 		table := parseMountTable(`31 30 259:300 / /a\040-\040b rw shared:1 - ` + system + " rw\n")
-		if got := table.mountOf(unix.Mkdev(259, 300), diskSizes); got != want {
+		if got := table.mountOf(unix.Mkdev(259, 300), fakeDiskStatfs); got != want {
 			t.Errorf("%s: %+v, want %+v", system, got, want)
 		}
 	}
 }
 
-func TestGCSFuseOnGKE(t *testing.T) {
+func TestGCSFuseIsDetectedOnGKE(t *testing.T) {
 	table := parseMountTable(`30 1 0:1 / / rw - overlay overlay rw
 31 30 0:2 / /hung rw - fuse other rw
 32 30 0:3 / /covered rw - fuse bindfs rw
@@ -110,7 +110,7 @@ func TestGCSFuseOnGKE(t *testing.T) {
 	}
 }
 
-func TestSandboxes(t *testing.T) {
+func TestMountClassificationInSandboxesAndVMs(t *testing.T) {
 	const (
 		gVisor  = "9p none rw,trans=fd,rfdno=4,wfdno=4,aname=/,dcache=1000,cache=remote_revalidating"
 		overlay = "overlay overlay rw"
@@ -132,7 +132,7 @@ func TestSandboxes(t *testing.T) {
 			text, device = text+"31 30 0:2 / /home rw - "+c.home+"\n", unix.Mkdev(0, 2)
 		}
 		table := parseMountTable(text)
-		if got, want := table.mountOf(device, diskSizes), (Mount{Remote: c.remote}); got != want {
+		if got, want := table.mountOf(device, fakeDiskStatfs), (Mount{Remote: c.remote}); got != want {
 			t.Errorf("%s is %+v, want %+v", c.name, got, want)
 		}
 		if got := table.isRemote(device, c.kind); got != c.shared {
@@ -146,7 +146,7 @@ func FuzzMounts(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		table := parseMountTable(text)
 		for _, e := range table {
-			if m := table.mountOf(e.device, diskSizes); m.Copy && !m.Bucket || m.FUSE && !m.Remote {
+			if m := table.mountOf(e.device, fakeDiskStatfs); m.Copy && !m.Bucket || m.FUSE && !m.Remote {
 				t.Errorf("%+v contradicts itself", m)
 			}
 		}

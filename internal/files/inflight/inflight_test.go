@@ -13,27 +13,27 @@ import (
 )
 
 // fakeStorage simulates request latency on synctest's fake clock, and records the peak number of concurrent requests.
-type storage struct {
-	mu              sync.Mutex
-	now, most, done int
+type fakeStorage struct {
+	mu                 sync.Mutex
+	active, peak, done int
 }
 
-func (s *storage) request(ctx context.Context, l *Limiter, latency time.Duration) error {
+func (s *fakeStorage) request(ctx context.Context, l *Limiter, latency time.Duration) error {
 	return l.Do(ctx, "file", 0, func() error {
 		s.mu.Lock()
-		s.now++
-		s.most = max(s.most, s.now)
+		s.active++
+		s.peak = max(s.peak, s.active)
 		s.mu.Unlock()
 		<-time.After(latency)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.now--
+		s.active--
 		s.done++
 		return nil
 	})
 }
 
-func TestRequestsFollowTheLatency(t *testing.T) {
+func TestConcurrencyAdaptsToLatency(t *testing.T) {
 	quick := func(int) time.Duration { return 10 * time.Microsecond }
 	slow := func(int) time.Duration { return 5 * time.Millisecond }
 	every := func(n int) func(int) time.Duration {
@@ -55,12 +55,12 @@ func TestRequestsFollowTheLatency(t *testing.T) {
 		"one slot":      {slow, 1, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l, s := newLimiter(c.bound), new(storage)
+			l, s := newLimiter(c.bound), new(fakeStorage)
 			err := l.For(t.Context(), 3, 1, func(ctx context.Context, _ int) error {
 				return l.For(ctx, 500, 2, func(ctx context.Context, i int) error { return s.request(ctx, l, c.latency(i)) })
 			})
-			if err != nil || s.done != 1500 || s.most != c.want {
-				t.Errorf("%s: %d requests, up to %d at once, and the error %v: want 1500 and %d", name, s.done, s.most, err, c.want)
+			if err != nil || s.done != 1500 || s.peak != c.want {
+				t.Errorf("%s: %d requests, up to %d at once, and the error %v: want 1500 and %d", name, s.done, s.peak, err, c.want)
 			}
 			if len(l.slots)+len(l.extraGoroutines) > 0 {
 				t.Errorf("%s: %d slots and %d goroutines are still taken", name, len(l.slots), len(l.extraGoroutines))
@@ -69,7 +69,7 @@ func TestRequestsFollowTheLatency(t *testing.T) {
 	}
 }
 
-func TestTheWaitForASlotEndsWithItsContext(t *testing.T) {
+func TestLimiterWaitRespectsContextDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLimiter(1)
 		l.acquire(t.Context())
@@ -78,7 +78,7 @@ func TestTheWaitForASlotEndsWithItsContext(t *testing.T) {
 		file := make([]byte, 10)
 		pages := Pages{Limiter: l, Cold: true}
 		pages.Add(&Mapped{Name: "file", Data: file}, file)
-		for _, err := range []error{pages.Load(ctx), new(storage).request(ctx, l, 0)} {
+		for _, err := range []error{pages.Load(ctx), new(fakeStorage).request(ctx, l, 0)} {
 			if err != context.DeadlineExceeded {
 				t.Errorf("got %v, want context.DeadlineExceeded", err)
 			}
@@ -86,7 +86,7 @@ func TestTheWaitForASlotEndsWithItsContext(t *testing.T) {
 	})
 }
 
-func TestTheVariableLowersTheBound(t *testing.T) {
+func TestEnvironmentVariableLowersRequestLimit(t *testing.T) {
 	for text, want := range map[string]int{"": 64, "16": 4, "1": 1, "1000": 64, "0": 0, "-1": 0, "many": 0} {
 		t.Setenv(maxRequestsEnv, text)
 		l, err := New(4)
@@ -96,7 +96,7 @@ func TestTheVariableLowersTheBound(t *testing.T) {
 	}
 }
 
-func TestEachNeededBlockIsAnnouncedOnce(t *testing.T) {
+func TestCoalesceCoversEachRequestedBlockOnce(t *testing.T) {
 	const block = 32 << 10
 	random := rand.New(rand.NewPCG(1, 2))
 	memory := make([]byte, 4<<20)
@@ -131,15 +131,15 @@ func TestEachNeededBlockIsAnnouncedOnce(t *testing.T) {
 	}
 }
 
-func TestEachCallIsMadeOnceIfTheStorageTurnsSlow(t *testing.T) {
+func TestForVisitsEachIndexOnceWhenStorageSlowsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, s, calls := newLimiter(8), new(storage), make([]int, 100)
+		l, s, calls := newLimiter(8), new(fakeStorage), make([]int, 100)
 		l.For(t.Context(), len(calls), 1, func(ctx context.Context, i int) error {
 			calls[i]++
 			return s.request(ctx, l, time.Duration(i/50)*time.Second)
 		})
-		if slices.Min(calls) != 1 || slices.Max(calls) != 1 || s.most != 8 {
-			t.Errorf("got call counts %v and peak concurrency %d, want one call per index and 8", calls, s.most)
+		if slices.Min(calls) != 1 || slices.Max(calls) != 1 || s.peak != 8 {
+			t.Errorf("got call counts %v and peak concurrency %d, want one call per index and 8", calls, s.peak)
 		}
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
-func TestCellsShareTheirPages(t *testing.T) {
+func TestByteRangesInSamePageAreMerged(t *testing.T) {
 	const size = 64 * pageSize
 	data, err := mmap.Anonymous(size)
 	if err != nil {

@@ -50,7 +50,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-func TestChanges(t *testing.T) {
+func TestFingerprintChanges(t *testing.T) {
 	type facts = map[string]string
 	now := Fingerprint{facts{"seed": "1", "rows": "5"}, facts{"the code": "abc"}}
 	for want, stored := range map[string]Fingerprint{

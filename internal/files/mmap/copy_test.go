@@ -9,7 +9,7 @@ import (
 )
 
 // Closing a File created by Fill, even twice, and reusing its memory does not corrupt other open Files.
-func TestCopy(t *testing.T) {
+func TestCloseDoesNotCorruptOtherInMemoryFiles(t *testing.T) {
 	var open []*File
 	var want [][]byte
 	for i, size := range []int{5000, 5000, 4000, 1, 5100, 70_000, 70_000} {
@@ -35,7 +35,7 @@ func TestCopy(t *testing.T) {
 	}
 }
 
-func TestFillWithAWrongEstimate(t *testing.T) {
+func TestFillToleratesWrongSizeEstimate(t *testing.T) {
 	piece := bytes.Repeat([]byte("0123456789"), 100)
 	for _, estimate := range []int{1, 4_500, 1 << 20} {
 		f, err := Fill(estimate, func(w io.Writer) (err error) {

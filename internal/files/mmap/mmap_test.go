@@ -42,7 +42,7 @@ func TestMap(t *testing.T) {
 	}
 }
 
-func TestMapRefuses(t *testing.T) {
+func TestMapRejectsDirectoryAndClosedFile(t *testing.T) {
 	dir, err := os.Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func TestMapRefuses(t *testing.T) {
 	}
 }
 
-func TestAnonymous(t *testing.T) {
+func TestAnonymousReturnsZeroedPageAlignedMemory(t *testing.T) {
 	for _, n := range []int{1, 4096, 4097, hugePage, hugePage + 1} {
 		b, err := Anonymous(n)
 		if err != nil {
@@ -98,7 +98,7 @@ func TestAnonymous(t *testing.T) {
 }
 
 // Calling ReadAhead or WillNeed on a mapped file does not change its contents, even for empty or unaligned ranges.
-func TestAdvice(t *testing.T) {
+func TestMadviseDoesNotChangeContents(t *testing.T) {
 	want := bytes.Repeat([]byte("0123456789"), 5000)
 	name := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(name, want, 0o666); err != nil {
@@ -144,7 +144,7 @@ func BenchmarkAnonymous(b *testing.B) {
 
 // WillNeed is safe to call on heap memory during garbage collection. If it created a pointer into an adjacent freed
 // object, the garbage collector would crash the program.
-func TestAdviceForTheHeap(t *testing.T) {
+func TestWillNeedIsSafeOnHeapMemory(t *testing.T) {
 	all := make([][]byte, 2000)
 	for i := range all {
 		all[i] = bytes.Repeat([]byte{1}, 2200)

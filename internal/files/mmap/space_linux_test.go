@@ -13,7 +13,7 @@ import (
 
 // Four files share a Space that can map only two at a time. Loading a third file returns ErrFull until Clear is
 // called, and loading a truncated file returns ErrChanged.
-func TestSpace(t *testing.T) {
+func TestSpaceLimitsNumberOfMappedFiles(t *testing.T) {
 	dir := t.TempDir()
 	var names []string
 	for i, size := range []int{5000, 1, 0, 4096} {
@@ -75,7 +75,7 @@ func TestSpace(t *testing.T) {
 
 // The kernel returns ENOMEM when a process has too many mappings, so the error message must suggest increasing
 // vm.max_map_count.
-func TestExplain(t *testing.T) {
+func TestMapErrorMentionsMaxMapCount(t *testing.T) {
 	err := explainMapError(unix.ENOMEM)
 	if !errors.Is(err, unix.ENOMEM) || !strings.Contains(err.Error(), fmt.Sprintf("the process may have reached its limit of %d memory mappings; increase vm.max_map_count", maxMaps())) {
 		t.Errorf("got %v, want ENOMEM with advice to increase vm.max_map_count", err)
@@ -85,7 +85,7 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-func TestFileSystemWithoutSharedMappings(t *testing.T) {
+func TestMapFallsBackToPrivateMapping(t *testing.T) {
 	directIO := func(sharing int) error {
 		if sharing == unix.MAP_SHARED {
 			return unix.ENODEV

@@ -22,7 +22,7 @@ func touch(t *testing.T, path string) string {
 	return path
 }
 
-func TestCandidates(t *testing.T) {
+func TestLibrarySearchCoversPythonEnvironments(t *testing.T) {
 	for _, c := range []struct{ name, variable, value, folder string }{
 		{"venv", "VIRTUAL_ENV", "", "lib/python3.11/site-packages/nvidia/nccl/lib"},
 		{"CUDA 13", "VIRTUAL_ENV", "", "lib64/python3.14t/site-packages/nvidia/cu13/lib"},
@@ -48,7 +48,7 @@ func TestCandidates(t *testing.T) {
 	}
 }
 
-func TestCurrentFolderIsNotSearched(t *testing.T) {
+func TestLibrarySearchSkipsWorkingDirectory(t *testing.T) {
 	t.Chdir(t.TempDir())
 	touch(t, "lib/"+library)
 	t.Setenv("PYTHONPATH", ":.")

@@ -10,7 +10,7 @@ import (
 
 // The server listens on the loopback interface, records each request, and stops responding after Close. Hooks are
 // tested in package testserver.
-func TestServerRecordsUntilItIsClosed(t *testing.T) {
+func TestServerRecordsRequestsUntilClosed(t *testing.T) {
 	s, err := Start(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "hello") }))
 	if err != nil {
 		t.Fatal(err)

@@ -2,7 +2,7 @@ package redact
 
 import "testing"
 
-func TestPath(t *testing.T) {
+func TestURLCredentialsAreRedacted(t *testing.T) {
 	for path, want := range map[string]string{
 		"https://me:secret@host:8443/a.csv?sig=secret,secret#secret":  "https://host:8443/a.csv",
 		"https://secret@host/a@2x.png":                                "https://host/a@2x.png",

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAgainstSearchingAllRows(t *testing.T) {
+func TestBestFitMatchesBruteForceSearch(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	for range 500 {
 		length := 1 + random.IntN(200)

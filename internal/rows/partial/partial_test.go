@@ -7,7 +7,7 @@ import (
 	"weak"
 )
 
-func TestAttemptIsFreedWithItsError(t *testing.T) {
+func TestAttemptIsFreedWhenErrorIsGarbageCollected(t *testing.T) {
 	failures := []error{new(fs.PathError), new(fs.PathError)}
 	key := weak.Make(Attach[fs.PathError](failures[0], Attempt{Others: failures[1:]}).(*fs.PathError))
 	for range 10000 {

@@ -8,7 +8,7 @@ import (
 )
 
 // The address returned by Addr can be bound even while other goroutines are starting subprocesses.
-func TestPort(t *testing.T) {
+func TestPortIsFreeDuringConcurrentForks(t *testing.T) {
 	program, err := exec.LookPath("true")
 	if err != nil {
 		t.Skip(err)

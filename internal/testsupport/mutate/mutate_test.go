@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestCopies(t *testing.T) {
+func TestCopiesAreCorruptedDeterministically(t *testing.T) {
 	for _, size := range []int{8, 13, 5000} {
 		file := make([]byte, size)
 		copies := func(seed uint64) (all [][]byte) {

@@ -29,7 +29,7 @@ func TestPrivate(t *testing.T) {
 	}
 }
 
-func TestFailureReachesTheParent(t *testing.T) {
+func TestFailureInNamespaceFailsParentTest(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run=^TestPrivate$")
 	cmd.Env = append(os.Environ(), failVariable+"=1")
 	out, err := cmd.CombinedOutput()

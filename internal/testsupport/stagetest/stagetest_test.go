@@ -18,13 +18,13 @@ import (
 const items = 4
 
 // fakeStage is a minimal pipeline stage that prefetches one item. The fault field selects a bug to simulate.
-type toy struct {
+type fakeStage struct {
 	fault string
 	fail  func(item int) error
 	held  atomic.Int64
 }
 
-func (s *toy) make(item int) (v *int, err error) {
+func (s *fakeStage) produceItem(item int) (v *int, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v", p)
@@ -37,7 +37,7 @@ func (s *toy) make(item int) (v *int, err error) {
 	return &item, nil
 }
 
-func (s *toy) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*int, error] {
+func (s *fakeStage) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*int, error] {
 	return func(yield func(*int, error) bool) {
 		type result struct {
 			v   *int
@@ -58,7 +58,7 @@ func (s *toy) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*int, error]
 		producer.Go(func() {
 			defer close(results)
 			for item := skip; item < items; item++ {
-				v, err := s.make(item)
+				v, err := s.produceItem(item)
 				select {
 				case results <- result{v, err}:
 				case <-ahead.Done():
@@ -106,9 +106,9 @@ func (s *toy) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*int, error]
 	}
 }
 
-func endings(t *testing.T, fault string) {
+func runShutdownChecks(t *testing.T, fault string) {
 	stagetest.Endings(t, items, func(t *testing.T, fail func(int) error) stagetest.Stage[*int] {
-		s := &toy{fault: fault, fail: fail}
+		s := &fakeStage{fault: fault, fail: fail}
 		return stagetest.Stage[*int]{
 			Epoch: s.Epoch,
 			Close: func() error {
@@ -127,7 +127,7 @@ func endings(t *testing.T, fault string) {
 	})
 }
 
-func counting(fault string) func(epoch, skip int) iter.Seq[int] {
+func newCountingIterator(fault string) func(epoch, skip int) iter.Seq[int] {
 	return func(epoch, skip int) iter.Seq[int] {
 		return func(yield func(int) bool) {
 			if fault == "skips too much at the end" && skip == items {
@@ -142,14 +142,14 @@ func counting(fault string) func(epoch, skip int) iter.Seq[int] {
 	}
 }
 
-func TestGoodStage(t *testing.T) {
-	endings(t, "")
-	stagetest.Seek(t, counting(""), 0, 1, 7)
+func TestCorrectStagePassesAllChecks(t *testing.T) {
+	runShutdownChecks(t, "")
+	stagetest.Seek(t, newCountingIterator(""), 0, 1, 7)
 }
 
 // The Endings and Seek conformance checks detect each simulated bug. Every case runs in a subprocess, because a
 // goroutine leaked in a synctest bubble terminates the process.
-func TestBadStages(t *testing.T) {
+func TestFaultyStagesAreDetected(t *testing.T) {
 	for fault, want := range map[string]string{
 		"leaks a goroutine":            "blocked goroutines remain",
 		"leaks an item":                "leaked resources: 1 items",
@@ -179,7 +179,7 @@ func TestBadStages(t *testing.T) {
 // the bug specified in STAGETEST_FAULT.
 func TestFault(t *testing.T) {
 	if fault := os.Getenv("STAGETEST_FAULT"); fault != "" {
-		stagetest.Seek(t, counting(fault), 0)
-		endings(t, fault)
+		stagetest.Seek(t, newCountingIterator(fault), 0)
+		runShutdownChecks(t, fault)
 	}
 }

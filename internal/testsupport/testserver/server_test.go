@@ -9,7 +9,7 @@ import (
 
 // Each injected fault changes the response as intended, and the server logs the request. Error-recovery tests
 // elsewhere would still pass if a fault had no effect.
-func TestFaultsAndRecords(t *testing.T) {
+func TestFaultInjectionAndRequestLog(t *testing.T) {
 	b := &Bucket{Name: "b"}
 	b.Put("x", []byte("0123456789"))
 	s := Start(t, b)

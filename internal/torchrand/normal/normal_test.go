@@ -14,7 +14,7 @@ import (
 //
 //	torch.manual_seed(n)
 //	zlib.crc32(torch.empty(n).normal_().numpy().tobytes()), torch.randint(1 << 16, ())
-func TestFillAsPyTorch(t *testing.T) {
+func TestFillMatchesPyTorch(t *testing.T) {
 	for _, want := range []struct {
 		n        int
 		checksum uint32
@@ -46,7 +46,7 @@ func TestFillAsPyTorch(t *testing.T) {
 	}
 }
 
-func TestVectorsAsPlain(t *testing.T) {
+func TestBoxMullerSIMDMatchesGeneric(t *testing.T) {
 	words := make([]uint32, 1<<17+5)
 	torchrand.New(1).Fill(words)
 	// Use every pair of these edge cases as the random inputs for the radius and the angle.

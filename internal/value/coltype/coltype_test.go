@@ -14,7 +14,7 @@ import (
 
 // inferColumnType infers the type of a column named "x" from Python values that are encoded as tagged JSON, and sets
 // the given facts on it.
-func keyOf(facts coltype.Facts, texts ...string) []coltype.Type {
+func inferColumnType(facts coltype.Facts, texts ...string) []coltype.Type {
 	key := coltype.Type{Base: coltype.Base{Name: "x"}}
 	for _, text := range texts {
 		var v value.Buffer
@@ -27,7 +27,7 @@ func keyOf(facts coltype.Facts, texts ...string) []coltype.Type {
 
 // formatFieldType formats the storage type of f for comparison. Struct fields are sorted by name, and optional fields
 // are marked with "?".
-func describe(f coltype.Field) string {
+func formatFieldType(f coltype.Field) string {
 	text := string(f.Kind)
 	switch f.Kind {
 	case coltype.Number:
@@ -35,11 +35,11 @@ func describe(f coltype.Field) string {
 	case coltype.Decimal:
 		text = fmt.Sprintf("decimal(%d)", f.Scale)
 	case coltype.List:
-		text = fmt.Sprintf("[%.0d]%s", f.Size, describe(f.Of[0]))
+		text = fmt.Sprintf("[%.0d]%s", f.Size, formatFieldType(f.Of[0]))
 	case coltype.Struct:
 		var fields []string
 		for _, field := range f.Of {
-			fields = append(fields, field.Name+" "+describe(field))
+			fields = append(fields, field.Name+" "+formatFieldType(field))
 		}
 		slices.Sort(fields)
 		text = "{" + strings.Join(fields, ", ") + "}"
@@ -53,7 +53,9 @@ func describe(f coltype.Field) string {
 	return text
 }
 
-func stored(keys []coltype.Type) string { return describe(coltype.Fields(keys, true)[0]) }
+func formatStorageType(keys []coltype.Type) string {
+	return formatFieldType(coltype.Fields(keys, true)[0])
+}
 
 const (
 	wide   = `{"$$tensor":["int8",{"$$bytes":["AQI="]},1,2]}`
@@ -82,18 +84,18 @@ var examples = []struct{ values, want, before string }{
 	{wide + " " + tall, "[][]int8", "[][]int8 exact"},
 }
 
-func TestTheStoredTypeDependsOnNeitherOrderNorBlocks(t *testing.T) {
+func TestInferredTypeIgnoresRowOrderAndBlockSplit(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, e := range examples {
 		values := strings.Fields(e.values)
 		for range 20 {
 			random.Shuffle(len(values), func(i, j int) { values[i], values[j] = values[j], values[i] })
 			cut := random.IntN(len(values) + 1)
-			keys, err := coltype.WidenKeys(keyOf(coltype.Revised, values[:cut]...), keyOf(coltype.Revised, values[cut:]...))
+			keys, err := coltype.WidenKeys(inferColumnType(coltype.Revised, values[:cut]...), inferColumnType(coltype.Revised, values[cut:]...))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := stored(keys); got != e.want {
+			if got := formatStorageType(keys); got != e.want {
 				t.Errorf("%v and then %v are stored as %s, want %s", values[:cut], values[cut:], got, e.want)
 				break
 			}
@@ -101,28 +103,28 @@ func TestTheStoredTypeDependsOnNeitherOrderNorBlocks(t *testing.T) {
 	}
 }
 
-func TestAnUnfinishedWriteKeepsItsRecordedTypes(t *testing.T) {
+func TestResumedWriteKeepsLegacyColumnTypes(t *testing.T) {
 	for _, e := range examples {
 		if e.before == "" {
 			continue
 		}
 		values := strings.Fields(e.values)
-		old, revised := keyOf(0, values...), keyOf(coltype.Revised, values...)
+		old, revised := inferColumnType(0, values...), inferColumnType(coltype.Revised, values...)
 		for _, parts := range [][2][]coltype.Type{{old, revised}, {revised, old}} {
 			keys, err := coltype.WidenKeys(parts[0], parts[1])
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := stored(keys); got != e.before {
+			if got := formatStorageType(keys); got != e.before {
 				t.Errorf("%v are stored as %s, want %s", values, got, e.before)
 			}
 		}
 	}
 }
 
-func TestARecordKeepsTheFields(t *testing.T) {
+func TestColumnTypesSurviveJSONRoundTrip(t *testing.T) {
 	for _, e := range examples {
-		keys := keyOf(coltype.Revised, strings.Fields(e.values)...)
+		keys := inferColumnType(coltype.Revised, strings.Fields(e.values)...)
 		record, err := json.Marshal(keys)
 		if err != nil {
 			t.Fatal(err)
@@ -137,16 +139,16 @@ func TestARecordKeepsTheFields(t *testing.T) {
 	}
 }
 
-func TestValuesThatNoColumnHoldsTogether(t *testing.T) {
+func TestWidenKeysRejectsIncompatibleTypes(t *testing.T) {
 	for _, e := range [][3]string{
 		{`1`, `"a"`, `column "x" is text, but was int64 in earlier rows`},
 		{`0.5`, `9007199254740993`, "the integer 9007199254740993, which float64 cannot represent exactly"},
 		{wide, vector, "has shape [2], but earlier rows have shape [1 2]"},
 	} {
-		if _, err := coltype.WidenKeys(keyOf(0, e[0]), keyOf(0, e[1])); err == nil || !strings.Contains(err.Error(), e[2]) {
+		if _, err := coltype.WidenKeys(inferColumnType(0, e[0]), inferColumnType(0, e[1])); err == nil || !strings.Contains(err.Error(), e[2]) {
 			t.Errorf("%s and %s give the error %v, want %q", e[0], e[1], err, e[2])
 		}
-		if _, err := coltype.WidenKeys(keyOf(coltype.Mixed, e[0]), keyOf(0, e[1])); err != nil {
+		if _, err := coltype.WidenKeys(inferColumnType(coltype.Mixed, e[0]), inferColumnType(0, e[1])); err != nil {
 			t.Errorf("%s and %s from a source that allows any type: %v", e[0], e[1], err)
 		}
 	}

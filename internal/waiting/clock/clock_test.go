@@ -18,7 +18,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func TestBetweenProcesses(t *testing.T) {
+func TestParseTimestampFromAnotherProcess(t *testing.T) {
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), "CLOCK_SAY=1")
 	before := time.Now()
@@ -35,7 +35,7 @@ func TestBetweenProcesses(t *testing.T) {
 
 // Parse returns a time in the recent past even if the wall clock was set back after the timestamp was created. The
 // test simulates this with synctest, whose clock starts in the year 2000.
-func TestClockSetBack(t *testing.T) {
+func TestParseAfterClockIsSetBack(t *testing.T) {
 	began := time.Now()
 	text := Text(began)
 	synctest.Test(t, func(t *testing.T) {
@@ -46,7 +46,7 @@ func TestClockSetBack(t *testing.T) {
 	})
 }
 
-func TestParseFails(t *testing.T) {
+func TestParseRejectsMalformedOrFutureTimes(t *testing.T) {
 	for _, text := range []string{"", "now", Text(time.Now().Add(time.Hour))} {
 		if at, err := Parse(text); err == nil || !strings.HasPrefix(err.Error(), "clock: ") {
 			t.Errorf("Parse(%q) = %v, %v, want an error from package clock", text, at, err)

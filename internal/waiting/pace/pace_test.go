@@ -32,7 +32,7 @@ func TestDiagnose(t *testing.T) {
 	}
 }
 
-func TestWorkersThatComputeStopAtTheCores(t *testing.T) {
+func TestCPUBoundWorkersAreCappedAtCoreCount(t *testing.T) {
 	cores := runtime.GOMAXPROCS(0)
 	p := New(Settings{Workers: cores, Depth: 2 * cores, Auto: true, Grows: true, Bytes: DefaultBytes})
 	for i := range 50 * cores {
@@ -50,7 +50,7 @@ func TestWorkersThatComputeStopAtTheCores(t *testing.T) {
 //
 // Loading a batch takes Took + Each*max(0, workers-Served) seconds. Every training step computes for 50 ms and waits
 // at least Source seconds for data. There are 4 cores and at most 32 workers.
-func TestTraces(t *testing.T) {
+func TestWorkerTuningOnSimulatedWorkloads(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	text, err := os.ReadFile("testdata/traces.json")
 	if err != nil {

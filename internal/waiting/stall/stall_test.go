@@ -9,7 +9,7 @@ import (
 
 // Watch reports a stall only when a wait makes no progress for longer than the limit. Slow computation, repeated
 // short waits and slow but steady transfers are not stalls.
-func TestWatch(t *testing.T) {
+func TestWatchReportsOnlyWaitsWithoutProgress(t *testing.T) {
 	const limit = 3 * time.Second
 	pass := func(d time.Duration) { <-time.After(d) }
 	for name, c := range map[string]struct {

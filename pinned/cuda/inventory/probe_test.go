@@ -71,7 +71,7 @@ func TestProbe(t *testing.T) {
 
 // If an NVML query is unsupported or not permitted, the probe omits that property and records the reason in Missing.
 // It never calls a function that the library does not export.
-func TestProbeDegrades(t *testing.T) {
+func TestProbeDegradesGracefully(t *testing.T) {
 	d := &mock.Device{
 		GetNameFunc:       func() (string, nvml.Return) { return "old", nvml.SUCCESS },
 		GetUUIDFunc:       func() (string, nvml.Return) { return "GPU-1", nvml.SUCCESS },
@@ -105,7 +105,7 @@ func TestProbeDegrades(t *testing.T) {
 }
 
 // A GPU opened through the CUDA driver appears in the NVML inventory with the same UUID and name.
-func TestProbeIsOfTheDriver(t *testing.T) {
+func TestProbeMatchesDriverInfo(t *testing.T) {
 	n, err := cuda.Count()
 	if err != nil {
 		t.Skip(err)

@@ -42,7 +42,7 @@ func TestIdentifyDocuments(t *testing.T) {
 
 // Documents that differ only in floating-point values have the same fingerprint. Identify matches them by position if
 // the list is unchanged, and reports them as ambiguous if one was removed.
-func TestEqualFingerprintsAreIdentifiedOnlyByTheirPlaces(t *testing.T) {
+func TestIdentifyWithDuplicateFingerprints(t *testing.T) {
 	u := PartialInput{Fingerprints: []uint32{7, 5, 5, 9}, Bits: FullFingerprintBits}
 	if got := u.Identify(u.Fingerprints); !slices.Equal(got, []int{0, 1, 2, 3}) {
 		t.Errorf("the same documents are found at %v", got)
@@ -52,7 +52,7 @@ func TestEqualFingerprintsAreIdentifiedOnlyByTheirPlaces(t *testing.T) {
 	}
 }
 
-func TestIntSetsAgreeWithLists(t *testing.T) {
+func TestIntSetMatchesSliceImplementation(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		draw := func() []int { return slices.Sorted(slices.Values(random.Perm(20)[:random.IntN(21)])) }

@@ -34,15 +34,15 @@ func TestParseBookmark(t *testing.T) {
 
 // bookmarkForRows10To19 returns a bookmark that covers rows 10 to 19 of a lane, saved after training had consumed
 // rowsConsumed rows.
-func markOfRows10To19(lane, passed int) Bookmark {
-	return Bookmark{Lane: lane, FirstRow: 10, Rows: 10, WindowEnd: FileRow{Row: 20}, Passed: passed}
+func bookmarkForRows10To19(lane, rowsConsumed int) Bookmark {
+	return Bookmark{Lane: lane, FirstRow: 10, Rows: 10, WindowEnd: FileRow{Row: 20}, Passed: rowsConsumed}
 }
 
 // Resuming a stream with a changed configuration (CanChange) requires complete, up-to-date bookmarks. Resuming
 // without a new change (CanGoOn) also accepts stale ones. In all cases, the rank reads the first of two lanes.
-func TestBookmarksThatAChangeNeeds(t *testing.T) {
-	own := []Bookmark{markOfRows10To19(0, 15)}
-	both := []Bookmark{markOfRows10To19(0, 15), markOfRows10To19(1, 15)}
+func TestBookmarkRequirementsForResume(t *testing.T) {
+	own := []Bookmark{bookmarkForRows10To19(0, 15)}
+	both := []Bookmark{bookmarkForRows10To19(0, 15), bookmarkForRows10To19(1, 15)}
 	for _, c := range []struct {
 		name               string
 		start              Start
@@ -86,7 +86,7 @@ func TestRestartBeginsBeforeSkippedRows(t *testing.T) {
 		{"perhaps a skip before saving", 50, Coverage{}, 50, 52},
 		{"no skip, but stale bookmarks", 15, Coverage{Stale: true}, 50, 52},
 	} {
-		marks := List{markOfRows10To19(0, c.savedAt)}
+		marks := List{bookmarkForRows10To19(0, c.savedAt)}
 		st := Start{Marks: marks, Coverage: c.coverage, Passed: []int{50}, Reached: []int{52}}
 		if passed, reached := st.RewindToBookmarks().Delivered(0, marks); passed != c.passed || reached != c.reached {
 			t.Errorf("%s: got %d and %d, want %d and %d", c.name, passed, reached, c.passed, c.reached)
@@ -110,20 +110,20 @@ func exampleBookmark() Bookmark {
 }
 
 // encodedExample is the serialized form of exampleBookmark. Existing checkpoints depend on this format.
-const exampleWord = "3.2.0.0.0.a.7.0.0.0.0.0.1.1.1.2.3.4.5" +
+const encodedExample = "3.2.0.0.0.a.7.0.0.0.0.0.1.1.1.2.3.4.5" +
 	"/Y2kmxBnAJaSzQF8BpSKgqSAAFAATQAABaYAEAEaKPTYgzgEtJZoC-A0pFQVJAACgAJoAAAtMACACNCHJEj8" +
 	"/QkzYg4AAAAEAAAAEUBBTYgzgEtJZoC-A0pFQVJAACgAJoAAAtMACACNImhmE0jK4"
 
-func TestRecordsAndBacklogsAreAStoredFormat(t *testing.T) {
+func TestBookmarkEncodingIsStable(t *testing.T) {
 	want := exampleBookmark()
-	if got := want.String(); got != exampleWord || want.Size() != len(got) {
+	if got := want.String(); got != encodedExample || want.Size() != len(got) {
 		t.Errorf("the bookmark is stored as %s", got)
 	}
-	if got, err := Parse(exampleWord, 0); !reflect.DeepEqual(got, want) || err != nil {
+	if got, err := Parse(encodedExample, 0); !reflect.DeepEqual(got, want) || err != nil {
 		t.Errorf("the word gives %+v and the error %v, want %+v", got, err, want)
 	}
-	for i := strings.Index(exampleWord, "/") + 1; i < len(exampleWord); i++ {
-		if _, err := Parse(exampleWord[:i]+exampleWord[i+1:], 0); err == nil {
+	for i := strings.Index(encodedExample, "/") + 1; i < len(encodedExample); i++ {
+		if _, err := Parse(encodedExample[:i]+encodedExample[i+1:], 0); err == nil {
 			t.Errorf("it is accepted without byte %d", i)
 		}
 	}
@@ -132,7 +132,7 @@ func TestRecordsAndBacklogsAreAStoredFormat(t *testing.T) {
 // FuzzRecordsAndBacklogs checks that every Record or Backlog that decodes successfully survives an encoding round
 // trip. A valid checksum is added to the fuzzed payload, because nearly all inputs would otherwise be rejected.
 func FuzzRecordsAndBacklogs(f *testing.F) {
-	for _, text := range strings.Split(exampleWord, "/")[1:] {
+	for _, text := range strings.Split(encodedExample, "/")[1:] {
 		data, _ := base64.RawURLEncoding.DecodeString(text)
 		f.Add(data)
 	}

@@ -97,7 +97,7 @@ func TestPlanIsMadeOnce(t *testing.T) {
 
 // TestPlanWithUnwritableCache checks that Open keeps the packing plan in memory if the cache directory cannot be
 // created.
-func TestPlanWithoutCache(t *testing.T) {
+func TestPlanWithUnwritableCache(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o666); err != nil {
 		t.Fatal(err)
@@ -110,7 +110,7 @@ func TestPlanWithoutCache(t *testing.T) {
 	checkPlan(t, testConfig(dangling, func() error { return nil }))
 }
 
-func TestFailedPlanIsNotRepeated(t *testing.T) {
+func TestOpenDoesNotRetryAfterReadError(t *testing.T) {
 	errRead, reads := errors.New("can't read"), 0
 	_, err := Open(t.Context(), testConfig(t.TempDir(), func() error {
 		reads++

@@ -12,7 +12,7 @@ import (
 
 // TestPlansShareOpenFileLimit opens 20 packing plans, as a mixture of 20 datasets would. Together they may keep at
 // most maxOpen files open, plus one shared file that tracks cache usage.
-func TestPlansShareDescriptors(t *testing.T) {
+func TestPlansShareOpenFileLimit(t *testing.T) {
 	defer func(n int64) { maxOpen = n }(maxOpen)
 	maxOpen = 10
 	descriptors := func() int {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPackageCommentExample(t *testing.T) {
+func TestStrategiesMatchPackageDocExample(t *testing.T) {
 	lengths := []int{5, 10, 3, 1, 4}
 	for _, c := range []struct {
 		strategy Strategy

@@ -15,7 +15,7 @@ import (
 
 // runInReverseOrder wraps f in a callback for Each. The callback blocks as needed so that f runs for index n-1 first
 // and for index 0 last.
-func inReverse(n int, f func(ctx context.Context, i int) error) func(context.Context, int) error {
+func runInReverseOrder(n int, f func(ctx context.Context, i int) error) func(context.Context, int) error {
 	ready := make([]chan struct{}, n+1)
 	for i := range ready {
 		ready[i] = make(chan struct{})
@@ -28,7 +28,7 @@ func inReverse(n int, f func(ctx context.Context, i int) error) func(context.Con
 	}
 }
 
-func TestHooksKeepTheOrderOfTheSources(t *testing.T) {
+func TestHooksAreCalledInSourceOrder(t *testing.T) {
 	var calls []string
 	var last shards.Options
 	hooks := shards.Options{
@@ -36,8 +36,8 @@ func TestHooksKeepTheOrderOfTheSources(t *testing.T) {
 		Skipped:  func(err error) { calls = append(calls, err.Error()) },
 		Progress: func(p shards.Progress) { calls = append(calls, fmt.Sprint(p.Source, p.Done)) },
 	}
-	err := orderedopen.Each(t.Context(), 2, inReverse(2, func(ctx context.Context, i int) error {
-		return orderedopen.Each(ctx, 2, inReverse(2, func(ctx context.Context, k int) error {
+	err := orderedopen.Each(t.Context(), 2, runInReverseOrder(2, func(ctx context.Context, i int) error {
+		return orderedopen.Each(ctx, 2, runInReverseOrder(2, func(ctx context.Context, k int) error {
 			opts, name := hooks, "abcd"[2*i+k:][:1]
 			opts.Context = ctx
 			opts = orderedopen.Hooks(opts)
@@ -58,10 +58,10 @@ func TestHooksKeepTheOrderOfTheSources(t *testing.T) {
 	}
 }
 
-func TestTheFirstSourceWithAnErrorWins(t *testing.T) {
+func TestEachReturnsErrorWithLowestIndex(t *testing.T) {
 	var warnings []string
 	warn := func(message string) { warnings = append(warnings, message) }
-	failing := inReverse(3, func(ctx context.Context, i int) error {
+	failing := runInReverseOrder(3, func(ctx context.Context, i int) error {
 		orderedopen.Hooks(shards.Options{Context: ctx, Warn: warn}).Warn(fmt.Sprint(i))
 		if i == 0 {
 			return ctx.Err()
@@ -80,7 +80,7 @@ func TestTheFirstSourceWithAnErrorWins(t *testing.T) {
 	}
 }
 
-func TestNestedSourcesShareTheLimit(t *testing.T) {
+func TestNestedCallsShareConcurrencyLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var begun atomic.Int64
 		release := make(chan struct{})

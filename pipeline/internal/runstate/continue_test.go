@@ -10,14 +10,14 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-func TestContinue(t *testing.T) {
-	web, code, math := files(t, "web", 6), files(t, "code", 4), files(t, "math", 2)
-	grown := files(t, "web", 8)
-	named := mixture(t, 8, web, code)
-	nameless := mixture(t, 8, unnamed(web), unnamed(code))
+func TestContinueAfterDatasetChanges(t *testing.T) {
+	web, code, math := newSource(t, "web", 6), newSource(t, "code", 4), newSource(t, "math", 2)
+	grown := newSource(t, "web", 8)
+	named := mixtureData(t, 8, web, code)
+	nameless := mixtureData(t, 8, withoutName(web), withoutName(code))
 	shuffled := named
 	shuffled.Order = "shuffled"
-	selected := alone(grown)
+	selected := singleSourceData(grown)
 	selected.Selected = true
 	start, midway, between := EpochPosition{}, EpochPosition{Position: 4}, EpochPosition{Epoch: 1}
 	for _, c := range []struct {
@@ -28,27 +28,27 @@ func TestContinue(t *testing.T) {
 		want      string // substring of the reported changes or the error
 	}{
 		{"no change", named, named, midway, 1, ""},
-		{"the same ratio", named, mixture(t, 8, weighted(web, 5), weighted(code, 5)), midway, 1, ""},
+		{"the same ratio", named, mixtureData(t, 8, withWeight(web, 5), withWeight(code, 5)), midway, 1, ""},
 		{"sources get names", nameless, named, midway, 1, ""},
-		{"weights", named, mixture(t, 8, weighted(web, 3), code), midway, 2, "weights changed from [0.5 0.5] to [0.75 0.25]"},
-		{"weights at the start", named, mixture(t, 8, weighted(web, 3), code), start, 1, "the mixture weights changed"},
-		{"length", named, mixture(t, 12, web, code), midway, 2, "the epoch length changed from 8 to 12"},
-		{"added", named, mixture(t, 8, math, web, code), midway, 2, `source "math" was added`},
-		{"removed", named, mixture(t, 8, code), midway, 2, `source "web" was removed`},
-		{"swapped", named, mixture(t, 8, code, web), midway, 2, "order of the sources has changed"},
-		{"a first mixture", alone(web), named, midway, 2, "from a single source to a mixture"},
-		{"grown", named, mixture(t, 8, grown, code), between, 2, `source "web" has grown by 2 rows`},
-		{"grown without a mixture", alone(web), alone(grown), between, 1, "the dataset has grown by 2 rows"},
+		{"weights", named, mixtureData(t, 8, withWeight(web, 3), code), midway, 2, "weights changed from [0.5 0.5] to [0.75 0.25]"},
+		{"weights at the start", named, mixtureData(t, 8, withWeight(web, 3), code), start, 1, "the mixture weights changed"},
+		{"length", named, mixtureData(t, 12, web, code), midway, 2, "the epoch length changed from 8 to 12"},
+		{"added", named, mixtureData(t, 8, math, web, code), midway, 2, `source "math" was added`},
+		{"removed", named, mixtureData(t, 8, code), midway, 2, `source "web" was removed`},
+		{"swapped", named, mixtureData(t, 8, code, web), midway, 2, "order of the sources has changed"},
+		{"a first mixture", singleSourceData(web), named, midway, 2, "from a single source to a mixture"},
+		{"grown", named, mixtureData(t, 8, grown, code), between, 2, `source "web" has grown by 2 rows`},
+		{"grown without a mixture", singleSourceData(web), singleSourceData(grown), between, 1, "the dataset has grown by 2 rows"},
 
-		{"grown midway", named, mixture(t, 8, grown, code), midway, 0, "only between epochs"},
-		{"grown under a selection", alone(web), selected, between, 0, "would apply to different rows"},
-		{"shrunk", named, mixture(t, 8, files(t, "web", 4), code), between, 0, "has changed since the state was saved"},
-		{"removed without names", nameless, mixture(t, 8, unnamed(web)), midway, 0, "unnamed sources cannot be removed"},
-		{"swapped without names", nameless, mixture(t, 8, unnamed(code), unnamed(web)), midway, 0, "restore the original order or names"},
+		{"grown midway", named, mixtureData(t, 8, grown, code), midway, 0, "only between epochs"},
+		{"grown under a selection", singleSourceData(web), selected, between, 0, "would apply to different rows"},
+		{"shrunk", named, mixtureData(t, 8, newSource(t, "web", 4), code), between, 0, "has changed since the state was saved"},
+		{"removed without names", nameless, mixtureData(t, 8, withoutName(web)), midway, 0, "unnamed sources cannot be removed"},
+		{"swapped without names", nameless, mixtureData(t, 8, withoutName(code), withoutName(web)), midway, 0, "restore the original order or names"},
 		{"another order", named, shuffled, between, 0, "changed from sequential/1(6) to keyed/1(6)"},
-		{"no more mixture", named, alone(web), between, 0, "was saved with a mixture"},
+		{"no more mixture", named, singleSourceData(web), between, 0, "was saved with a mixture"},
 	} {
-		next, err := begin(t, c.then).saved(t).Continue(c.now, c.at)
+		next, err := startRun(t, c.then).savedState(t).Continue(c.now, c.at)
 		got, stages := strings.Join(next.Changes, "; "), len(next.Stages)
 		if err != nil {
 			got, stages = err.Error(), 0
@@ -61,14 +61,14 @@ func TestContinue(t *testing.T) {
 
 // TestResumeKeepsNestedMixtureLaneCounts resumes a mixture with different weights. A source that is itself a mixture
 // must keep its lane counts, while a plain source gets the same lane count as in a new run.
-func TestNestedMixtureKeepsItsLanes(t *testing.T) {
-	text := view.Source{Set: mixture(t, 16, files(t, "web", 96), files(t, "books", 96)).Set, Name: "text"}
-	code := files(t, "code", 96)
+func TestResumeKeepsNestedMixtureLaneCounts(t *testing.T) {
+	text := view.Source{Set: mixtureData(t, 16, newSource(t, "web", 96), newSource(t, "books", 96)).Set, Name: "text"}
+	code := newSource(t, "code", 96)
 	data := func(textWeight, codeWeight int) Data {
-		set := mixture(t, 64, weighted(text, textWeight), weighted(code, codeWeight)).Set
+		set := mixtureData(t, 64, withWeight(text, textWeight), withWeight(code, codeWeight)).Set
 		return Data{Set: set, Order: Auto, Global: 16, World: 1}
 	}
-	first := begin(t, data(7, 1))
+	first := startRun(t, data(7, 1))
 	second := first.resume(t, data(1, 7), EpochPosition{Position: 16})
 	for _, c := range []struct {
 		name       string
@@ -76,7 +76,7 @@ func TestNestedMixtureKeepsItsLanes(t *testing.T) {
 		text, code []int
 	}{
 		{"the first stage", first.last(), []int{7, 7}, []int{2}},
-		{"a new run", begin(t, data(1, 7)).last(), []int{1, 1}, []int{14}},
+		{"a new run", startRun(t, data(1, 7)).last(), []int{1, 1}, []int{14}},
 		{"the second stage", second.last(), []int{7, 7}, []int{14}},
 	} {
 		if parts := c.stage.Components; !slices.Equal(parts[0].Lanes, c.text) || !slices.Equal(parts[1].Lanes, c.code) {
@@ -87,26 +87,26 @@ func TestNestedMixtureKeepsItsLanes(t *testing.T) {
 
 // TestMixtureChangesPreserveRowOrder repeatedly resumes a mixture with random sources and weights, and checks that
 // each source still cycles through its rows in order, without skipping or repeating any.
-func TestSourcesGoOnThroughRandomStages(t *testing.T) {
+func TestMixtureChangesPreserveRowOrder(t *testing.T) {
 	const length = 12
-	sources := []view.Source{files(t, "a", 6), files(t, "b", 4), files(t, "c", 9)}
+	sources := []view.Source{newSource(t, "a", 6), newSource(t, "b", 4), newSource(t, "c", 9)}
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		randomMixture := func() Data {
 			var some []view.Source
 			for _, i := range random.Perm(3)[:1+random.IntN(3)] {
-				some = append(some, weighted(sources[i], 1+random.IntN(4)))
+				some = append(some, withWeight(sources[i], 1+random.IntN(4)))
 			}
-			return mixture(t, length, some...)
+			return mixtureData(t, length, some...)
 		}
-		r := begin(t, randomMixture())
+		r := startRun(t, randomMixture())
 		given := make([]int, len(sources))
 		for position := 0; position < 5*length; position += 4 {
 			at := EpochPosition{Epoch: position / length, Position: position % length}
 			if random.IntN(2) == 0 {
 				r = r.resume(t, randomMixture(), at)
 			}
-			for _, got := range strings.Fields(r.rows(at.Epoch, at.Position, at.Position+4)) {
+			for _, got := range strings.Fields(r.sampleNames(at.Epoch, at.Position, at.Position+4)) {
 				i := got[0] - 'a'
 				if want := sources[i].Name + strconv.Itoa(given[i]%sources[i].Rows()); got != want {
 					t.Fatalf("seed %d: the step at %+v has %s, want %s", seed, at, got, want)
@@ -117,7 +117,7 @@ func TestSourcesGoOnThroughRandomStages(t *testing.T) {
 	}
 }
 
-func TestRefusedCursors(t *testing.T) {
+func TestInvalidCursorsAreRejected(t *testing.T) {
 	const prefix = `keyed/1(6) over course/1 {"sources":[{"facts":["6 rows"]}],`
 	for order, want := range map[string]string{
 		`keyed/2(6)`:                                   "unsupported sampling order keyed/2",

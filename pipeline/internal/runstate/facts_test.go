@@ -2,7 +2,7 @@ package runstate
 
 import "testing"
 
-func TestFacts(t *testing.T) {
+func TestParseFact(t *testing.T) {
 	for text, want := range map[string]Fact{
 		"60000 rows":                                      {kind: table, count: 60000},
 		"source 1: source 10: 7 rows":                     {kind: table, count: 7, source: "source 1: source 10: "},
@@ -43,7 +43,7 @@ func TestSplitFacts(t *testing.T) {
 	}
 }
 
-func TestOrders(t *testing.T) {
+func TestParseOrder(t *testing.T) {
 	for text, want := range map[string]Order{
 		"keyed/1(80)": {Family: "keyed", Samples: 80, withoutBatch: "keyed/1(80)"},
 		"streaming-evenly/1(9 in 3 shards 0a, 2 lanes, global batch 8)": {Family: "streaming", Samples: 9, Global: 8, withoutBatch: "streaming-evenly/1(9 in 3 shards 0a)"},

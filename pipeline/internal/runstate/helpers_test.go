@@ -15,7 +15,7 @@ import (
 
 // newSource writes a dataset with two rows per file and returns it as a source of weight 1. Calling it again with the
 // same name and more rows simulates appending files to the dataset.
-func files(t *testing.T, name string, rows int) view.Source {
+func newSource(t *testing.T, name string, rows int) view.Source {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), name)
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 2})
@@ -37,19 +37,19 @@ func files(t *testing.T, name string, rows int) view.Source {
 	return view.Source{Set: set, Name: name, Weight: 1}
 }
 
-func weighted(source view.Source, weight int) view.Source {
+func withWeight(source view.Source, weight int) view.Source {
 	source.Weight = weight
 	return source
 }
 
-func unnamed(source view.Source) view.Source {
+func withoutName(source view.Source) view.Source {
 	source.Name = ""
 	return source
 }
 
 // mixtureData returns the Data for a mixture of sources with the given epoch length. The sources are read
 // sequentially by one rank, with a global batch size of 4.
-func mixture(t *testing.T, length int, sources ...view.Source) Data {
+func mixtureData(t *testing.T, length int, sources ...view.Source) Data {
 	t.Helper()
 	var sets []*view.Set
 	var names []string
@@ -65,37 +65,37 @@ func mixture(t *testing.T, length int, sources ...view.Source) Data {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return alone(view.Source{Set: set})
+	return singleSourceData(view.Source{Set: set})
 }
 
 // singleSourceData returns the Data for reading source sequentially on one rank, with a global batch size of 4.
-func alone(source view.Source) Data {
+func singleSourceData(source view.Source) Data {
 	return Data{Set: source.Set, Order: "sequential", Global: 4, World: 1}
 }
 
 // testRun simulates a training run. It holds the run's state, its dataset and the sampler built from them.
-type run struct {
+type testRun struct {
 	Next
 	data    Data
 	sampler sampler.Distributed
 }
 
-func begin(t *testing.T, data Data) run {
+func startRun(t *testing.T, data Data) testRun {
 	t.Helper()
-	return build(t, Next{State: New(data)}, data)
+	return buildRun(t, Next{State: New(data)}, data)
 }
 
-func build(t *testing.T, next Next, data Data) run {
+func buildRun(t *testing.T, next Next, data Data) testRun {
 	t.Helper()
 	order, err := next.Build(data)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return run{next, data, sampler.Distributed{Order: order, Global: data.Global, Data: next.Text(data.Set)}}
+	return testRun{next, data, sampler.Distributed{Order: order, Global: data.Global, Data: next.Text(data.Set)}}
 }
 
 // savedState saves the run's state in a cursor and parses it back, as resuming from a checkpoint would.
-func (r run) saved(t *testing.T) State {
+func (r testRun) savedState(t *testing.T) State {
 	t.Helper()
 	state, err := Parse(r.sampler.Cursor(0, 0).Order)
 	if err != nil {
@@ -105,18 +105,18 @@ func (r run) saved(t *testing.T) State {
 }
 
 // resume returns a new run that continues r from the given position, using data as its dataset.
-func (r run) resume(t *testing.T, data Data, at EpochPosition) run {
+func (r testRun) resume(t *testing.T, data Data, at EpochPosition) testRun {
 	t.Helper()
-	next, err := r.saved(t).Continue(data, at)
+	next, err := r.savedState(t).Continue(data, at)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return build(t, next, data)
+	return buildRun(t, next, data)
 }
 
 // sampleNames returns the space-separated names of the samples at positions [first, end) of an epoch. For example,
 // row 2 of the source "web" is named "web2".
-func (r run) rows(epoch, first, end int) string {
+func (r testRun) sampleNames(epoch, first, end int) string {
 	var all, names []string
 	for _, source := range r.data.Sources() {
 		for row := range source.Rows() {

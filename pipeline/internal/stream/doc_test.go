@@ -22,10 +22,10 @@ type exampleRank struct {
 
 // openExample opens the package documentation's example stream once for each rank. If rename is not nil, the stream's
 // transform applies it to the name of each row.
-func openExample(t *testing.T, world int, rename func(string) string) (ranks []exampleRank) {
+func openExample(t *testing.T, worldSize int, rename func(string) string) (ranks []exampleRank) {
 	cfg := Config{Path: writeFiles(t, 6, 3, 2), Window: 4}
 	if rename != nil {
-		cfg.Transform = renaming(rename)
+		cfg.Transform = renameTransform(rename)
 	}
 	order := &sampler.Endless{
 		Slots:   4,
@@ -33,9 +33,9 @@ func openExample(t *testing.T, world int, rename func(string) string) (ranks []e
 		Sources: []sampler.EndlessSource{{Lanes: 2}},
 		Stages:  []sampler.EndlessStage{{Length: sampler.LaneRows, Weights: []int{1}}},
 	}
-	for rank := range world {
-		s := open(t, cfg, nil, Order{Lanes: 2, Sequential: true})
-		ranks = append(ranks, exampleRank{s, order.Deal(0, rank, world, sampler.Pad)})
+	for rank := range worldSize {
+		s := openStream(t, cfg, nil, Order{Lanes: 2, Sequential: true})
+		ranks = append(ranks, exampleRank{s, order.Deal(0, rank, worldSize, sampler.Pad)})
 	}
 	return ranks
 }
@@ -45,7 +45,7 @@ func readStep(t *testing.T, ranks []exampleRank, step int) string {
 	t.Helper()
 	var batches []string
 	for _, r := range ranks {
-		batches = append(batches, read(t, r.Stream, r.steps.Step(0, step).Samples))
+		batches = append(batches, readNames(t, r.Stream, r.steps.Step(0, step).Samples))
 	}
 	return strings.Join(batches, " | ")
 }
@@ -59,7 +59,7 @@ func (r exampleRank) startAt(step int) bookmark.Start {
 
 // saveBookmarks returns the bookmarks of all ranks, as a checkpoint taken just before the given step would store
 // them.
-func save(ranks []exampleRank, step int) (marks []bookmark.Bookmark) {
+func saveBookmarks(ranks []exampleRank, step int) (marks []bookmark.Bookmark) {
 	for _, r := range ranks {
 		st := r.startAt(step)
 		for lane := st.FirstLane; lane < st.EndLane; lane++ {
@@ -72,7 +72,7 @@ func save(ranks []exampleRank, step int) (marks []bookmark.Bookmark) {
 	return marks
 }
 
-func resume(ranks []exampleRank, step int, marks []bookmark.Bookmark, allowChanges bool) {
+func resumeRanks(ranks []exampleRank, step int, marks []bookmark.Bookmark, allowChanges bool) {
 	for _, r := range ranks {
 		st := r.startAt(step)
 		st.Marks = marks
@@ -82,27 +82,27 @@ func resume(ranks []exampleRank, step int, marks []bookmark.Bookmark, allowChang
 }
 
 // bookmarksAfterStep2 reads steps 0 through 2 of the example stream on two ranks, and returns the ranks' bookmarks.
-func afterStep2(t *testing.T, rename func(string) string) []bookmark.Bookmark {
+func bookmarksAfterStep2(t *testing.T, rename func(string) string) []bookmark.Bookmark {
 	ranks := openExample(t, 2, rename)
 	for step := range 3 {
 		readStep(t, ranks, step)
 	}
-	return save(ranks, 3)
+	return saveBookmarks(ranks, 3)
 }
 
-func TestLanesRotateThroughTheGroups(t *testing.T) {
+func TestEachLaneCyclesThroughAllFiles(t *testing.T) {
 	s := openExample(t, 1, nil)[0].Stream
 	for lane, want := range []string{
 		"a0 a1 a2 a3 a4 a5 b0 b1 b2 c0 c1 a0",
 		"b0 b1 b2 c0 c1 a0 a1 a2 a3 a4 a5 b0",
 	} {
-		if got := read(t, s, laneRows(lane, 0, 12)); got != want {
+		if got := readNames(t, s, laneSamples(lane, 0, 12)); got != want {
 			t.Errorf("lane %d has %s, want %s", lane, got, want)
 		}
 	}
 }
 
-func TestStepsAreTheSameOnAnyRanks(t *testing.T) {
+func TestGlobalBatchesDoNotDependOnWorldSize(t *testing.T) {
 	for world, steps := range map[int][]string{
 		1: {"a0 a1 b0 b1", "a2 a3 b2 c0", "a4 a5 c1 a0", "b0 b1 a1 a2"},
 		2: {"a0 a1 | b0 b1", "a2 a3 | b2 c0", "a4 a5 | c1 a0", "b0 b1 | a1 a2"},
@@ -117,8 +117,8 @@ func TestStepsAreTheSameOnAnyRanks(t *testing.T) {
 	}
 }
 
-func TestBookmarksNameTheCurrentSections(t *testing.T) {
-	got := afterStep2(t, nil)
+func TestBookmarksRecordCurrentReadPositions(t *testing.T) {
+	got := bookmarksAfterStep2(t, nil)
 	if r := got[1].Record; len(got[0].Record.Windows) > 0 || !slices.Equal(r.Pending, bookmark.Between(6, 9)) || !slices.Equal(r.Windows[0].WholeRows, bookmark.Between(1, 4)) {
 		t.Errorf("records after step 2 = %+v and %+v, want no windows in the first, and Pending %v and WholeRows %v in the second",
 			got[0].Record, r, bookmark.Between(6, 9), bookmark.Between(1, 4))
@@ -137,22 +137,22 @@ func TestBookmarksNameTheCurrentSections(t *testing.T) {
 
 // TestResumeWithAndWithoutBookmarks checks that a resumed stream returns the same rows with or without bookmarks.
 // Without them, it must replay its input from the beginning.
-func TestBookmarksOnlySaveWork(t *testing.T) {
+func TestResumeWithAndWithoutBookmarks(t *testing.T) {
 	for _, c := range []struct {
 		marks []bookmark.Bookmark
 		first string // first row passed to the last rank's transform
 	}{
-		{afterStep2(t, unchanged), "a0"},
+		{bookmarksAfterStep2(t, keepName), "a0"},
 		{nil, "b0"},
 	} {
-		ranks := openExample(t, 4, unchanged)
+		ranks := openExample(t, 4, keepName)
 		var once sync.Once
 		var first string
-		ranks[3].Transform = renaming(func(name string) string {
+		ranks[3].Transform = renameTransform(func(name string) string {
 			once.Do(func() { first = name })
 			return name
 		})
-		resume(ranks, 3, c.marks, false)
+		resumeRanks(ranks, 3, c.marks, false)
 		if got, want := readStep(t, ranks, 3), "b0 | b1 | a1 | a2"; got != want {
 			t.Errorf("with the bookmarks %v, step 3 has %s, want %s", c.marks, got, want)
 		}
@@ -164,7 +164,7 @@ func TestBookmarksOnlySaveWork(t *testing.T) {
 
 // TestResumeWithChangedTransform checks that a stream resumed with a different transform continues at the next
 // undelivered row, and reports a change only if the transform affects a bookmarked window.
-func TestOnlyLanesThatDifferRestart(t *testing.T) {
+func TestResumeWithChangedTransform(t *testing.T) {
 	replacing := func(old string) func(string) string { return strings.NewReplacer(old, "x").Replace }
 	for _, c := range []struct {
 		name    string
@@ -173,7 +173,7 @@ func TestOnlyLanesThatDifferRestart(t *testing.T) {
 		want    string
 		changed bool
 	}{
-		{"no change", unchanged, 3, "b0 b1 | a1 a2", false},
+		{"no change", keepName, 3, "b0 b1 | a1 a2", false},
 		{"all rows differ", strings.ToUpper, 3, "B0 B1 | A1 A2", true},
 		{"a row of lane 1 differs", replacing("a2"), 3, "b0 b1 | a1 x", true},
 		{"a row of lane 0 differs", replacing("a5"), 3, "b0 b1 | a1 a2", true},
@@ -182,7 +182,7 @@ func TestOnlyLanesThatDifferRestart(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			ranks := openExample(t, 2, c.rename)
-			resume(ranks, c.step, afterStep2(t, unchanged), true)
+			resumeRanks(ranks, c.step, bookmarksAfterStep2(t, keepName), true)
 			if got := readStep(t, ranks, c.step); got != c.want {
 				t.Errorf("step %d has %s, want %s", c.step, got, c.want)
 			}
@@ -197,22 +197,22 @@ func TestOnlyLanesThatDifferRestart(t *testing.T) {
 
 // TestResumeWithoutRecordsSkipsRestOfWindow resumes a stream with a different transform, from bookmarks that do not
 // record which input rows are pending. The stream must skip the rest of the current shuffle window.
-func TestLanesWithoutRecordsLeaveOutTheirWindow(t *testing.T) {
-	marks := afterStep2(t, unchanged)
+func TestResumeWithoutRecordsSkipsRestOfWindow(t *testing.T) {
+	marks := bookmarksAfterStep2(t, keepName)
 	for i := range marks {
 		marks[i].Record, marks[i].IsRecent = nil, false
 	}
 	ranks := openExample(t, 2, strings.ToUpper)
-	resume(ranks, 3, marks, true)
+	resumeRanks(ranks, 3, marks, true)
 	if got, want := readStep(t, ranks, 3), "B0 B1 | A4 A5"; got != want {
 		t.Errorf("step 3 has %s, want %s", got, want)
 	}
 }
 
-func TestRefusedChanges(t *testing.T) {
+func TestResumeRejectsUnsupportedTransformChanges(t *testing.T) {
 	var calls atomic.Int64
 	numbering := func(name string) string { return fmt.Sprint(name, calls.Add(1)) }
-	marks := afterStep2(t, unchanged)
+	marks := bookmarksAfterStep2(t, keepName)
 	for _, c := range []struct {
 		rename       func(string) string
 		marks        []bookmark.Bookmark
@@ -225,7 +225,7 @@ func TestRefusedChanges(t *testing.T) {
 		{numbering, marks, true, 6, "is not deterministic"},
 	} {
 		ranks := openExample(t, 2, c.rename)
-		resume(ranks, 3, c.marks, c.allowChanges)
+		resumeRanks(ranks, 3, c.marks, c.allowChanges)
 		err := ranks[1].Await(t.Context(), sampler.LaneRows+c.row)
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("Await returned error %v, want one containing %q", err, c.want)

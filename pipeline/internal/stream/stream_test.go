@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func sized(sizes ...int64) (files []shards.StreamFile) {
+func filesWithSizes(sizes ...int64) (files []shards.StreamFile) {
 	for i, size := range sizes {
 		files = append(files, shards.StreamFile{Name: fmt.Sprint(i), Bytes: size})
 	}
@@ -18,7 +18,7 @@ func sized(sizes ...int64) (files []shards.StreamFile) {
 }
 
 func TestChooseLanes(t *testing.T) {
-	equal := func(n int) []shards.StreamFile { return sized(slices.Repeat([]int64{100}, n)...) }
+	equal := func(n int) []shards.StreamFile { return filesWithSizes(slices.Repeat([]int64{100}, n)...) }
 	for _, c := range []struct {
 		files       []shards.StreamFile
 		slots, want int
@@ -30,9 +30,9 @@ func TestChooseLanes(t *testing.T) {
 		{equal(8), 6, 2},
 		{equal(5), 6, 5},
 		{equal(1), 8, 1},
-		{sized(100, 100, 1), 12, 2},
-		{sized(1000, 1, 1, 1), 4, 1},
-		{sized(0, 0), 2, 2},
+		{filesWithSizes(100, 100, 1), 12, 2},
+		{filesWithSizes(1000, 1, 1, 1), 4, 1},
+		{filesWithSizes(0, 0), 2, 2},
 	} {
 		if got := ChooseLanes(c.files, c.slots, 64); got != c.want {
 			t.Errorf("%d files get %d lanes for %d slots, want %d", len(c.files), got, c.slots, c.want)
@@ -40,8 +40,8 @@ func TestChooseLanes(t *testing.T) {
 	}
 }
 
-func TestGroupsIgnoreTheOrderOfTheListing(t *testing.T) {
-	files := sized(5, 5, 5, 9, 1, 5, 5)
+func TestGroupFilesIgnoresListingOrder(t *testing.T) {
+	files := filesWithSizes(5, 5, 5, 9, 1, 5, 5)
 	want := groupFiles(Order{Seed: 3, Lanes: 3, Files: files}, 3)
 	slices.Reverse(files)
 	if got := groupFiles(Order{Seed: 3, Lanes: 3, Files: files}, 3); !slices.EqualFunc(got, want, slices.Equal) {
@@ -49,7 +49,7 @@ func TestGroupsIgnoreTheOrderOfTheListing(t *testing.T) {
 	}
 }
 
-func TestStallReportsLongWaits(t *testing.T) {
+func TestOnlyLongStallsAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var got []string
 		s := &stall{report: func(p shards.Progress, over bool) { got = append(got, fmt.Sprint(p.Elapsed, p.Rows, over)) }}

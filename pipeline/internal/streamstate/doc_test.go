@@ -16,7 +16,7 @@ import (
 
 // TestResumeWithDifferentGlobalBatchSize verifies the example in the package documentation: a stream resumes at the
 // same row position after the global batch size or the world size changes.
-func TestOtherGlobalBatch(t *testing.T) {
+func TestResumeWithDifferentGlobalBatchSize(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 4 {
 		if err := os.WriteFile(filepath.Join(dir, fmt.Sprint(i, ".jsonl")), []byte(`{"id": 1}`), 0o644); err != nil {

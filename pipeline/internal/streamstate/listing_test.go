@@ -11,7 +11,7 @@ import (
 
 // TestListingIdentifiesRemovedFiles removes random files from a dataset. If only a few are removed, the saved listing
 // must identify them in most trials. It must never report the wrong files.
-func TestListingNamesRemovedFiles(t *testing.T) {
+func TestListingIdentifiesRemovedFiles(t *testing.T) {
 	var all []shards.StreamFile
 	for i := range 300 {
 		all = append(all, shards.StreamFile{Name: fmt.Sprintf("part-%05d.jsonl", i), Bytes: 1 << 20})

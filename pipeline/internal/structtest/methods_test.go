@@ -144,29 +144,29 @@ var leavesWithMethods = []any{label(0), cents(0), grams(0), ordinal(0), marked("
 
 // writeRowsToFile writes rows to a temporary file, using the Go library for the file extension ext, and returns the
 // file's path.
-func written[T any](t *testing.T, ending string, rows ...T) string {
+func writeRowsToFile[T any](t *testing.T, ext string, rows ...T) string {
 	var file bytes.Buffer
 	back := make([]T, len(rows))
-	check(t, writers[ending](&file, reflect.ValueOf(rows), reflect.ValueOf(&back).Elem()))
-	name := filepath.Join(t.TempDir(), "rows."+ending)
-	check(t, os.WriteFile(name, file.Bytes(), 0o600))
+	must(t, writers[ext](&file, reflect.ValueOf(rows), reflect.ValueOf(&back).Elem()))
+	name := filepath.Join(t.TempDir(), "rows."+ext)
+	must(t, os.WriteFile(name, file.Bytes(), 0o600))
 	return name
 }
 
 // convertToShards converts the named file with convert.Write, and returns the resulting shards as a dataset.
-func converted(t *testing.T, name string) pipeline.Dataset {
+func convertToShards(t *testing.T, name string) pipeline.Dataset {
 	table, err := shards.Open(name, shards.Options{Nulls: true, Cache: t.TempDir()})
-	check(t, err)
+	must(t, err)
 	defer table.Close()
 	dir := filepath.Join(t.TempDir(), "shards")
 	_, err = convert.Write(t.Context(), table, dir, convert.Options{})
-	check(t, err)
+	must(t, err)
 	return pipeline.Files(dir, shards.Options{})
 }
 
 // TestScanUsesUnmarshalerOfSourceFormat checks that Scan selects unmarshal methods by the format of the original
 // file, even after the rows have been converted to shards or transformed.
-func TestMethodsFollowTheFormatThroughShardsAndTransforms(t *testing.T) {
+func TestScanUsesUnmarshalerOfSourceFormat(t *testing.T) {
 	type row struct {
 		Label   label
 		Price   cents
@@ -178,69 +178,69 @@ func TestMethodsFollowTheFormatThroughShardsAndTransforms(t *testing.T) {
 	rows := []row{{2, 1250, 2000, 0, "ash", span{3, 4}}, {0, 100, 15000, 7, "elm", span{1, 0}}}
 	for ending := range writers {
 		t.Run(ending, func(t *testing.T) {
-			name := written(t, ending, rows...)
+			name := writeRowsToFile(t, ending, rows...)
 			file := pipeline.Files(name, shards.Options{})
-			expect(t, converted(t, name), plain, rows...)
-			expect(t, file, plain, rows...)
-			expect(t, file, plain, &rows[0], &rows[1])
-			expect(t, file, copying, rows...)
-			expect(t, stored(t, stored(t, file, plain), copying), plain, rows...)
-			expect(t, pipeline.Concat(file, stored(t, file, plain)), plain, slices.Concat(rows, rows)...)
-			expect(t, file, throughStructs(func(rows []row) []row { return rows }), rows...)
+			checkScan(t, convertToShards(t, name), defaultConfig, rows...)
+			checkScan(t, file, defaultConfig, rows...)
+			checkScan(t, file, defaultConfig, &rows[0], &rows[1])
+			checkScan(t, file, copyConfig, rows...)
+			checkScan(t, copyToShards(t, copyToShards(t, file, defaultConfig), copyConfig), defaultConfig, rows...)
+			checkScan(t, pipeline.Concat(file, copyToShards(t, file, defaultConfig)), defaultConfig, slices.Concat(rows, rows)...)
+			checkScan(t, file, structTransformConfig(func(rows []row) []row { return rows }), rows...)
 		})
 	}
 }
 
-func TestACopyOfATableKeepsItsFormat(t *testing.T) {
+func TestWriterCopyPreservesSourceFormat(t *testing.T) {
 	name, dir := filepath.Join(t.TempDir(), "rows.csv"), filepath.Join(t.TempDir(), "copy")
-	check(t, os.WriteFile(name, []byte("x\n2.000\n"), 0o600))
+	must(t, os.WriteFile(name, []byte("x\n2.000\n"), 0o600))
 	table, err := shards.Open(name, shards.Options{Cache: t.TempDir()})
-	check(t, err)
+	must(t, err)
 	defer table.Close()
 	w, err := shards.Create(dir, shards.WriterConfig{})
-	check(t, err)
-	check(t, w.Copy(t.Context(), table, batch.Step{Samples: []int{0}}))
-	check(t, w.Close())
-	expect(t, pipeline.Files(dir, shards.Options{}), plain, one[grams]{2000})
+	must(t, err)
+	must(t, w.Copy(t.Context(), table, batch.Step{Samples: []int{0}}))
+	must(t, w.Close())
+	checkScan(t, pipeline.Files(dir, shards.Options{}), defaultConfig, one[grams]{2000})
 }
 
-func TestAnUnknownFormatPassesNumbersToUnmarshalJSON(t *testing.T) {
-	dollars := stored(t, pipeline.Own("rows", table[one[float64]]{{12.5}}), plain)
-	expect(t, dollars, plain, one[cents]{1250})
-	expect(t, pipeline.Concat(dollars, textFile(t, "a.jsonl", `{"X": 1.50}`)), plain, one[cents]{1250}, one[cents]{150})
+func TestUnknownSourceFormatUsesUnmarshalJSON(t *testing.T) {
+	dollars := copyToShards(t, pipeline.Own("rows", table[one[float64]]{{12.5}}), defaultConfig)
+	checkScan(t, dollars, defaultConfig, one[cents]{1250})
+	checkScan(t, pipeline.Concat(dollars, newTextDataset(t, "a.jsonl", `{"X": 1.50}`)), defaultConfig, one[cents]{1250}, one[cents]{150})
 }
 
 // TestArrowFilesAreDistinguishedFromLegacyShards checks that Scan calls UnmarshalJSON for shards that do not record
 // their source format, but not for a standalone Arrow file with the same contents.
-func TestArrowFilesAreToldFromShardsWithoutAFormat(t *testing.T) {
+func TestArrowFilesAreDistinguishedFromLegacyShards(t *testing.T) {
 	old := filepath.Join(t.TempDir(), "old")
 	w, err := shards.Create(old, shards.WriterConfig{}) // as in v0.6.0, Write records no source format
-	check(t, err)
-	check(t, w.Write(batch.Values("X", []int32{12})))
-	check(t, w.Close())
+	must(t, err)
+	must(t, w.Write(batch.Values("X", []int32{12})))
+	must(t, w.Close())
 	content, err := os.ReadFile(filepath.Join(old, "part-00000.arrow"))
-	check(t, err)
+	must(t, err)
 	foreign := t.TempDir()
-	check(t, os.WriteFile(filepath.Join(foreign, "prices.arrow"), content, 0o600))
+	must(t, os.WriteFile(filepath.Join(foreign, "prices.arrow"), content, 0o600))
 	for dir, want := range map[string]cents{old: 1200, foreign: 12} {
 		opts := shards.Options{Cache: t.TempDir()}
 		index := filepath.Join(t.TempDir(), "data.index")
 		_, err := shards.WriteIndex(dir, index, shards.IndexOptions{Options: opts})
-		check(t, err)
+		must(t, err)
 		files, _ := filepath.Glob(dir + "/*.arrow")
 		for _, path := range []string{dir, dir + "/*.arrow", files[0], index} {
-			expect(t, pipeline.Files(path, opts), plain, one[cents]{want})
+			checkScan(t, pipeline.Files(path, opts), defaultConfig, one[cents]{want})
 			stream, err := shards.OpenStream(path, opts)
-			check(t, err)
+			must(t, err)
 			if isBinary := stream.Traits().Format == traits.Binary; isBinary != (dir == foreign) {
 				t.Errorf("a stream of %s has the format %q", path, stream.Traits().Format)
 			}
-			check(t, stream.Close())
+			must(t, stream.Close())
 		}
 	}
 }
 
-func TestARecordKeepsTheFormatOfItsBatch(t *testing.T) {
+func TestArrowRecordRoundTripPreservesSourceFormat(t *testing.T) {
 	type row struct {
 		Price cents
 		Span  span
@@ -249,20 +249,20 @@ func TestARecordKeepsTheFormatOfItsBatch(t *testing.T) {
 	batches := map[string]*batch.Batch{}
 	var err error
 	batches["structs"], err = batch.FromStructs(batch.Step{Samples: []int{0}}, rows)
-	check(t, err)
+	must(t, err)
 	for _, ending := range []string{"jsonl", "parquet"} {
-		table, err := shards.Open(written(t, ending, rows...), shards.Options{Cache: t.TempDir()})
-		check(t, err)
+		table, err := shards.Open(writeRowsToFile(t, ending, rows...), shards.Options{Cache: t.TempDir()})
+		must(t, err)
 		defer table.Close()
 		batches[ending], err = table.Read(t.Context(), batch.Step{Samples: []int{0}})
-		check(t, err)
+		must(t, err)
 	}
 	for name, b := range batches {
 		record, err := records.FromBatch(b, nil)
-		check(t, err)
+		must(t, err)
 		for range 2 { // the second call reuses the cached conversion plan
 			back, err := records.ToBatch(record, shards.Options{})
-			check(t, err)
+			must(t, err)
 			if got, err := batch.Scan[row](back); err != nil || !slices.Equal(got, rows) {
 				t.Errorf("%s: got %v and the error %v, want %v", name, got, err, rows)
 			}
@@ -270,22 +270,22 @@ func TestARecordKeepsTheFormatOfItsBatch(t *testing.T) {
 	}
 }
 
-func TestFormatsThatDisagreeAreAnError(t *testing.T) {
-	lines, binary := textFile(t, "a.jsonl", `{"X": 12}`), parquetFile(t, one[int64]{1200})
-	refuse[one[cents]](t, pipeline.Concat(pipeline.Concat(lines, binary), lines), plain)
-	refuse[one[cents]](t, stored(t, pipeline.Concat(lines, binary), plain), plain)
-	expect(t, pipeline.Concat(lines, binary), plain, one[int]{12}, one[int]{1200})
+func TestScanFailsIfSourceFormatIsAmbiguous(t *testing.T) {
+	lines, binary := newTextDataset(t, "a.jsonl", `{"X": 12}`), newParquetDataset(t, one[int64]{1200})
+	checkScanFails[one[cents]](t, pipeline.Concat(pipeline.Concat(lines, binary), lines), defaultConfig)
+	checkScanFails[one[cents]](t, copyToShards(t, pipeline.Concat(lines, binary), defaultConfig), defaultConfig)
+	checkScan(t, pipeline.Concat(lines, binary), defaultConfig, one[int]{12}, one[int]{1200})
 	// With one row per batch, the first shard is already on disk when the Parquet rows are written.
 	for _, rowsPerBatch := range []int{0, 1} {
 		dir := filepath.Join(t.TempDir(), "shards")
 		w, err := shards.Create(dir, shards.WriterConfig{RowsPerBatch: rowsPerBatch})
-		check(t, err)
+		must(t, err)
 		for _, source := range []pipeline.Dataset{lines, lines, binary} {
-			check(t, eachBatch(t, source, plain, w.WriteBatch))
+			must(t, forEachBatch(t, source, defaultConfig, w.WriteBatch))
 		}
-		check(t, w.Close())
-		refuse[one[cents]](t, pipeline.Files(dir, shards.Options{}), plain)
-		expect(t, pipeline.Files(dir, shards.Options{}), plain, one[int]{12}, one[int]{12}, one[int]{1200})
+		must(t, w.Close())
+		checkScanFails[one[cents]](t, pipeline.Files(dir, shards.Options{}), defaultConfig)
+		checkScan(t, pipeline.Files(dir, shards.Options{}), defaultConfig, one[int]{12}, one[int]{12}, one[int]{1200})
 	}
 }
 
@@ -295,27 +295,27 @@ type received struct{ text string }
 func (r *received) UnmarshalJSON(text []byte) error { r.text = string(text); return nil }
 func (r *received) UnmarshalCSV(text string) error  { r.text = text; return nil }
 
-func TestWhatMethodsReceive(t *testing.T) {
-	lines := textFile(t, "a.jsonl", `{"id": 9007199254740993, "x": {"a": 2.50, "b": {"c": [true], "d": "<é>"}}}`, `{"id": 2, "x": null}`)
+func TestUnmarshalersReceiveExpectedInput(t *testing.T) {
+	lines := newTextDataset(t, "a.jsonl", `{"id": 9007199254740993, "x": {"a": 2.50, "b": {"c": [true], "d": "<é>"}}}`, `{"id": 2, "x": null}`)
 	const object = `{"a":2.5,"b":{"c":[true],"d":"<é>"}}`
-	expect(t, lines, plain, received{`{"id":9007199254740993,"x":` + object + "}"}, received{`{"id":2}`})
-	expect(t, lines, plain, one[received]{received{object}}, one[received]{received{"null"}})
-	expect(t, lines, plain, one[*received]{&received{object}}, one[*received]{})
-	expect(t, lines, plain, one[json.RawMessage]{json.RawMessage(object)}, one[json.RawMessage]{})
-	cells := textFile(t, "a.csv", "id,x", "1,2.50", "2,")
-	expect(t, cells, plain, one[received]{received{"2.5"}}, one[received]{})
-	expect(t, textFile(t, "a.csv", "id,x", "1,a", "2,"), plain, one[*received]{&received{"a"}}, one[*received]{})
-	refuse[one[grams]](t, cells, plain)
-	refuse[one[received]](t, parquetFile(t, one[span]{}), plain)
+	checkScan(t, lines, defaultConfig, received{`{"id":9007199254740993,"x":` + object + "}"}, received{`{"id":2}`})
+	checkScan(t, lines, defaultConfig, one[received]{received{object}}, one[received]{received{"null"}})
+	checkScan(t, lines, defaultConfig, one[*received]{&received{object}}, one[*received]{})
+	checkScan(t, lines, defaultConfig, one[json.RawMessage]{json.RawMessage(object)}, one[json.RawMessage]{})
+	cells := newTextDataset(t, "a.csv", "id,x", "1,2.50", "2,")
+	checkScan(t, cells, defaultConfig, one[received]{received{"2.5"}}, one[received]{})
+	checkScan(t, newTextDataset(t, "a.csv", "id,x", "1,a", "2,"), defaultConfig, one[*received]{&received{"a"}}, one[*received]{})
+	checkScanFails[one[grams]](t, cells, defaultConfig)
+	checkScanFails[one[received]](t, newParquetDataset(t, one[span]{}), defaultConfig)
 }
 
-func TestBytesFromParquetAreCopied(t *testing.T) {
+func TestParquetBytesBypassUnmarshalText(t *testing.T) {
 	type row struct {
 		One  net.IP
 		List []net.IP
 	}
 	want := row{net.IP{10, 0, 0, 1}, []net.IP{{10, 0, 0, 2}}}
-	expect(t, parquetFile(t, want), plain, want)
+	checkScan(t, newParquetDataset(t, want), defaultConfig, want)
 }
 
 // date is a time.Time that is decoded from YYYY-MM-DD in JSON and CSV. It also inherits UnmarshalText from time.Time,
@@ -331,16 +331,16 @@ func (d *date) UnmarshalCSV(text string) (err error) {
 	return err
 }
 
-func TestTheMethodOfTheFormatComesBeforeUnmarshalText(t *testing.T) {
+func TestFormatSpecificUnmarshalerTakesPrecedence(t *testing.T) {
 	want := one[date]{date{time.Date(2024, 3, 4, 0, 0, 0, 0, time.UTC)}}
-	expect(t, textFile(t, "a.jsonl", `{"x": "2024-03-04"}`), plain, want)
-	expect(t, textFile(t, "a.csv", "x", "2024-03-04"), plain, want)
+	checkScan(t, newTextDataset(t, "a.jsonl", `{"x": "2024-03-04"}`), defaultConfig, want)
+	checkScan(t, newTextDataset(t, "a.csv", "x", "2024-03-04"), defaultConfig, want)
 }
 
-func TestAFillAddsNoKeysOfAnotherKindToAMap(t *testing.T) {
-	lines := textFile(t, "a.jsonl", `{"text": "a", "x": {"up": 1}}`, `{"text": "b", "x": {"down": 2}}`)
+func TestFillTextDoesNotAddKeysToIntegerMap(t *testing.T) {
+	lines := newTextDataset(t, "a.jsonl", `{"text": "a", "x": {"up": 1}}`, `{"text": "b", "x": {"down": 2}}`)
 	filled := pipeline.Config{Options: shards.Options{FillText: map[string]string{"*": "?"}}}
-	expect(t, lines, filled, one[map[string]int]{map[string]int{"up": 1}}, one[map[string]int]{map[string]int{"down": 2}})
+	checkScan(t, lines, filled, one[map[string]int]{map[string]int{"up": 1}}, one[map[string]int]{map[string]int{"down": 2}})
 }
 
 func TestNestedFloatsMayBeNaNOrInfinite(t *testing.T) {
@@ -349,11 +349,11 @@ func TestNestedFloatsMayBeNaNOrInfinite(t *testing.T) {
 		Map  map[string]float64
 		List []score
 	}
-	file := parquetFile(t, scores{map[string]float64{"a": math.NaN(), "b": math.Inf(-1)}, []score{{math.Inf(1), math.NaN()}}})
+	file := newParquetDataset(t, scores{map[string]float64{"a": math.NaN(), "b": math.Inf(-1)}, []score{{math.Inf(1), math.NaN()}}})
 	got, err := scanAll[struct {
 		Map  map[string]float32
 		List []struct{ Kept float64 }
-	}](t, file, plain)
+	}](t, file, defaultConfig)
 	if want := "[{map[a:NaN b:-Inf] [{+Inf}]}]"; err != nil || fmt.Sprint(got) != want {
 		t.Errorf("got %v, %v, want %s", got, err, want)
 	}

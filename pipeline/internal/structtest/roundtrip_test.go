@@ -36,37 +36,37 @@ func (s *stars) UnmarshalJSON(text []byte) error {
 
 // checkRoundTrip checks that values are unchanged by FromStructs followed by Scan, both directly and after being
 // written to shards.
-func roundTrip[T any](t *testing.T, values ...T) {
+func checkRoundTrip[T any](t *testing.T, values ...T) {
 	t.Helper()
 	var rows table[one[T]]
 	for _, v := range values {
 		rows = append(rows, one[T]{v})
 	}
-	expect(t, pipeline.Own("rows", rows), plain, rows...)
-	expect(t, stored(t, pipeline.Own("rows", rows), plain), plain, rows...)
+	checkScan(t, pipeline.Own("rows", rows), defaultConfig, rows...)
+	checkScan(t, copyToShards(t, pipeline.Own("rows", rows), defaultConfig), defaultConfig, rows...)
 }
 
 // checkFromStructsFails checks that FromStructs rejects value with an error that contains advice.
-func refuseToStore[T any](t *testing.T, value T, advice string) {
+func checkFromStructsFails[T any](t *testing.T, value T, advice string) {
 	t.Helper()
 	if _, err := batch.FromStructs(batch.Step{}, []one[T]{{value}}); err == nil || !strings.Contains(err.Error(), advice) {
 		t.Errorf("%T: got the error %v, want one with %q", value, err, advice)
 	}
 }
 
-func TestFromStructsRejectsOnlyValuesThatScanWouldChange(t *testing.T) {
+func TestFromStructsRejectsValuesThatDoNotRoundTrip(t *testing.T) {
 	const advice = "add MarshalJSON"
-	refuseToStore(t, price(1250), advice)
-	refuseToStore(t, new(spam(true)), advice)
-	refuseToStore(t, stars(99), advice)
-	refuseToStore(t, []one[price]{{1}}, advice)
-	refuseToStore(t, map[string]price{"a": 1}, advice)
-	refuseToStore(t, optional[price]{1, true}, advice)
-	refuseToStore(t, received{"hidden"}, advice)
-	refuseToStore(t, prefixed("a"), "add MarshalText")
-	refuseToStore(t, map[prefixed]int{"a": 1}, "add MarshalText")
-	roundTrip(t, stars(4))
-	roundTrip(t, []*stars{new(stars(4)), nil}, nil)
+	checkFromStructsFails(t, price(1250), advice)
+	checkFromStructsFails(t, new(spam(true)), advice)
+	checkFromStructsFails(t, stars(99), advice)
+	checkFromStructsFails(t, []one[price]{{1}}, advice)
+	checkFromStructsFails(t, map[string]price{"a": 1}, advice)
+	checkFromStructsFails(t, optional[price]{1, true}, advice)
+	checkFromStructsFails(t, received{"hidden"}, advice)
+	checkFromStructsFails(t, prefixed("a"), "add MarshalText")
+	checkFromStructsFails(t, map[prefixed]int{"a": 1}, "add MarshalText")
+	checkRoundTrip(t, stars(4))
+	checkRoundTrip(t, []*stars{new(stars(4)), nil}, nil)
 }
 
 // optional is a nullable value. It is encoded as JSON null unless Valid is set.
@@ -120,32 +120,32 @@ func (n *nullWord) UnmarshalText(text []byte) error {
 
 func TestNullableTypesRoundTrip(t *testing.T) {
 	age, empty := optional[int]{41, true}, nullName{optional[string]{"", true}}
-	roundTrip(t, age, optional[int]{})
-	roundTrip(t, []one[optional[int]]{{age}, {}})
-	roundTrip(t, map[string]nullID{"a": {age}, "b": {}})
-	roundTrip(t, nullID{age}, nullID{})
-	roundTrip(t, empty, nullName{})
-	roundTrip(t, nullWord{})
-	refuseToStore(t, nullWord{empty}, "use a pointer")
-	refuse[one[label]](t, pipeline.Own("rows", table[one[optional[int]]]{{}}), plain) // label would decode null as 0
+	checkRoundTrip(t, age, optional[int]{})
+	checkRoundTrip(t, []one[optional[int]]{{age}, {}})
+	checkRoundTrip(t, map[string]nullID{"a": {age}, "b": {}})
+	checkRoundTrip(t, nullID{age}, nullID{})
+	checkRoundTrip(t, empty, nullName{})
+	checkRoundTrip(t, nullWord{})
+	checkFromStructsFails(t, nullWord{empty}, "use a pointer")
+	checkScanFails[one[label]](t, pipeline.Own("rows", table[one[optional[int]]]{{}}), defaultConfig) // label would decode null as 0
 }
 
-func TestEachRowHasTheFormatOfItsSource(t *testing.T) {
-	both := pipeline.Concat(textFile(t, "a.jsonl", `{"X": 4}`, `{"X": 99}`), parquetFile(t, one[int64]{3}))
-	for _, cfg := range []pipeline.Config{plain, copying} {
-		refuse[one[stars]](t, both, cfg)
-		expect(t, both, cfg, one[cents]{400}, one[cents]{9900}, one[cents]{3})
+func TestConcatTracksSourceFormatPerRow(t *testing.T) {
+	both := pipeline.Concat(newTextDataset(t, "a.jsonl", `{"X": 4}`, `{"X": 99}`), newParquetDataset(t, one[int64]{3}))
+	for _, cfg := range []pipeline.Config{defaultConfig, copyConfig} {
+		checkScanFails[one[stars]](t, both, cfg)
+		checkScan(t, both, cfg, one[cents]{400}, one[cents]{9900}, one[cents]{3})
 	}
 	relabel := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 		clear(b.Sources)
 		return b, nil
 	}
-	refuse[one[cents]](t, both, pipeline.Config{Transform: relabel})
+	checkScanFails[one[cents]](t, both, pipeline.Config{Transform: relabel})
 }
 
-func TestLongDecimalsAreExactOnlyAsText(t *testing.T) {
+func TestLongDecimalsAreRoundedUnlessReadAsStrings(t *testing.T) {
 	const long = "1.123456789012345678"
-	file := textFile(t, "a.csv", "id,x", "1,"+long)
-	expect(t, file, plain, one[json.Number]{"1.1234567890123457"})
-	expect(t, file, pipeline.Config{Options: shards.Options{Types: map[string]string{"x": "string"}}}, one[json.Number]{long})
+	file := newTextDataset(t, "a.csv", "id,x", "1,"+long)
+	checkScan(t, file, defaultConfig, one[json.Number]{"1.1234567890123457"})
+	checkScan(t, file, pipeline.Config{Options: shards.Options{Types: map[string]string{"x": "string"}}}, one[json.Number]{long})
 }

@@ -46,7 +46,7 @@ var writers = map[string]func(file *bytes.Buffer, rows, back reflect.Value) erro
 		return nil
 	},
 	"parquet": func(file *bytes.Buffer, rows, back reflect.Value) (err error) {
-		defer refusePanic(&err)
+		defer recoverAsError(&err)
 		w := parquet.NewWriter(file)
 		for i := range rows.Len() {
 			err = errors.Join(err, w.Write(rows.Index(i).Interface()))
@@ -61,12 +61,12 @@ var writers = map[string]func(file *bytes.Buffer, rows, back reflect.Value) erro
 		return err
 	},
 	"csv": func(file *bytes.Buffer, rows, back reflect.Value) (err error) {
-		defer refusePanic(&err)
+		defer recoverAsError(&err)
 		return errors.Join(gocsv.Marshal(rows.Interface(), file), gocsv.UnmarshalBytes(file.Bytes(), back.Addr().Interface()))
 	},
 }
 
-func refusePanic(err *error) {
+func recoverAsError(err *error) {
 	if p := recover(); p != nil {
 		*err = fmt.Errorf("%v", p)
 	}
@@ -92,8 +92,8 @@ func randomType(r *rand.Rand, leaves []any, depth int) reflect.Type {
 	return reflect.TypeOf(leaves[r.IntN(len(leaves))])
 }
 
-func randomStruct(r *rand.Rand, leaves []any, least, depth int) reflect.Type {
-	fields := make([]reflect.StructField, least+r.IntN(3))
+func randomStruct(r *rand.Rand, leaves []any, minFields, depth int) reflect.Type {
+	fields := make([]reflect.StructField, minFields+r.IntN(3))
 	for i := range fields {
 		f := reflect.StructField{Name: fmt.Sprint("Field", i), Type: randomType(r, leaves, depth)}
 		list := ""
@@ -152,7 +152,7 @@ func setRandom(r *rand.Rand, v reflect.Value, mayBeZero bool) {
 
 // isEmptyInJSON reports whether the JSON encoding of v consists only of nulls and objects, with no other values at
 // any depth.
-func hasNoValues(v reflect.Value) bool {
+func isEmptyInJSON(v reflect.Value) bool {
 	text, _ := json.Marshal(v.Interface())
 	var isEmpty func(any) bool
 	isEmpty = func(value any) bool {
@@ -168,26 +168,26 @@ func hasNoValues(v reflect.Value) bool {
 
 // equalValues reports whether got and want are deeply equal, treating nil and empty slices and maps as equal. If
 // ignoreEmpty is set, got may omit objects that contain only nulls, which is a documented limitation for JSON.
-func same(got, want reflect.Value, asDocumented bool) bool {
+func equalValues(got, want reflect.Value, ignoreEmpty bool) bool {
 	if !got.IsValid() || !want.IsValid() {
-		return !got.IsValid() && (!want.IsValid() || asDocumented && hasNoValues(want))
+		return !got.IsValid() && (!want.IsValid() || ignoreEmpty && isEmptyInJSON(want))
 	}
 	equal := true
 	switch kind := want.Kind(); {
 	case kind == reflect.Pointer:
-		return same(got.Elem(), want.Elem(), asDocumented)
+		return equalValues(got.Elem(), want.Elem(), ignoreEmpty)
 	case kind == reflect.Slice:
 		equal = got.Len() == want.Len()
 		for i := range want.Len() {
-			equal = equal && same(got.Index(i), want.Index(i), asDocumented)
+			equal = equal && equalValues(got.Index(i), want.Index(i), ignoreEmpty)
 		}
 	case kind == reflect.Map:
 		for _, key := range append(got.MapKeys(), want.MapKeys()...) {
-			equal = equal && same(got.MapIndex(key), want.MapIndex(key), asDocumented)
+			equal = equal && equalValues(got.MapIndex(key), want.MapIndex(key), ignoreEmpty)
 		}
 	case kind == reflect.Struct && want.Type() != reflect.TypeFor[time.Time]():
 		for i := range want.NumField() {
-			equal = equal && same(got.Field(i), want.Field(i), asDocumented)
+			equal = equal && equalValues(got.Field(i), want.Field(i), ignoreEmpty)
 		}
 	default:
 		return got.Equal(want)
@@ -195,13 +195,13 @@ func same(got, want reflect.Value, asDocumented bool) bool {
 	return equal
 }
 
-func scanFile(t *testing.T, ending string, content []byte, rows reflect.Type) (reflect.Value, error) {
-	name := filepath.Join(t.TempDir(), "rows."+ending)
+func scanFile(t *testing.T, ext string, content []byte, rows reflect.Type) (reflect.Value, error) {
+	name := filepath.Join(t.TempDir(), "rows."+ext)
 	if err := os.WriteFile(name, content, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	opts := shards.Options{Nulls: true, Cache: t.TempDir(), Warn: func(string) {}}
-	if ending == "csv" {
+	if ext == "csv" {
 		opts.CSV = map[string]string{"skip_blank_lines": "false"}
 	}
 	table, err := shards.Open(name, opts)
@@ -222,9 +222,9 @@ func scanFile(t *testing.T, ending string, content []byte, rows reflect.Type) (r
 	return scanRows(b, rows)
 }
 
-func TestRandomTypesComeBackFromTheirWriters(t *testing.T) { testRandomTypes(t, plainLeaves) }
+func TestRandomStructTypesRoundTrip(t *testing.T) { testRandomTypes(t, plainLeaves) }
 
-func TestRandomTypesWithMethodsComeBackFromTheirWriters(t *testing.T) {
+func TestRandomStructTypesWithMarshalersRoundTrip(t *testing.T) {
 	testRandomTypes(t, leavesWithMethods)
 }
 
@@ -244,7 +244,7 @@ func testRandomTypes(t *testing.T, leaves []any) {
 					setRandom(r, want.Index(i), true)
 				}
 				var file bytes.Buffer
-				if write(&file, want, back) != nil || !same(back, want, false) {
+				if write(&file, want, back) != nil || !equalValues(back, want, false) {
 					continue
 				}
 				types++
@@ -253,9 +253,9 @@ func testRandomTypes(t *testing.T, leaves []any) {
 					t.Logf("seed %d: %.400v", seed, err)
 				case err != nil:
 					t.Errorf("seed %d: %.400v", seed, err)
-				case same(got, want, false):
+				case equalValues(got, want, false):
 					equal++
-				case !same(got, want, ending == "jsonl"):
+				case !equalValues(got, want, ending == "jsonl"):
 					t.Errorf("seed %d: %v\ngot  %.300s\nwant %.300s", seed, list, fmt.Sprint(got), fmt.Sprint(want))
 				}
 			}

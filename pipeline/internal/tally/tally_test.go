@@ -10,7 +10,7 @@ func newHistory() *History {
 	return New(Plan{Steps: 100, Accumulation: 1, Ahead: 8, Taken: func(at Position) []int { return []int{2 * (100*at.Epoch + at.Step)} }})
 }
 
-func TestHistoryStaysSmallAndExact(t *testing.T) {
+func TestHistoryCountsExactlyWithBoundedMemory(t *testing.T) {
 	h := newHistory()
 	step := Counts{{Rows: 1, Tokens: 7, Padding: 1}}
 	at, ahead := Position{}, Position{}
@@ -38,7 +38,7 @@ func TestHistoryStaysSmallAndExact(t *testing.T) {
 	}
 }
 
-func TestStepsThatWereNotReadLoseTheShare(t *testing.T) {
+func TestUnrecordedStepsMarkCountsAsIncomplete(t *testing.T) {
 	if got, want := newHistory().At(Position{1, 5}), (Counts{{All: 210, Lost: true}}); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -47,7 +47,7 @@ func TestStepsThatWereNotReadLoseTheShare(t *testing.T) {
 // TestSavedCountsAreRedistributedAcrossRanks restores the counts of three ranks on two ranks, and checks that each
 // saved count is assigned exactly once. It also covers missing and malformed counts. Checkpoints store this encoding,
 // so the strings must not change.
-func TestEachShareIsTakenOverOnce(t *testing.T) {
+func TestSavedCountsAreRedistributedAcrossRanks(t *testing.T) {
 	saved, err := Parse("0:0.0 #0/3:10.c.2s.4,3.1 #2/3:10.c.2s.4,3.1 #1/3:10.c.2s.4,3 #0/3:10.c.2s.4,3.1", 3)
 	if err != nil {
 		t.Fatal(err)
@@ -67,7 +67,7 @@ func TestEachShareIsTakenOverOnce(t *testing.T) {
 	}
 }
 
-func TestPackageCommentExample(t *testing.T) {
+func TestShareOfMatchesPackageDocExample(t *testing.T) {
 	saved, err := Parse("#0/2:14.k.46.a #1/2:14.k.4b.5", 1)
 	if err != nil {
 		t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 // TestSplitMatchesFullShuffle checks both subsets of a random split against a full shuffle. It also compares them
 // with a stratified split with a single class, which iterates over the whole shuffle and so serves as a reference
 // implementation.
-func TestSplitStoresOneSideAndGivesBoth(t *testing.T) {
+func TestSplitMatchesFullShuffle(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for seed := range uint64(200) {
 		n := 2 + random.IntN(1500)

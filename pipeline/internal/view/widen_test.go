@@ -10,7 +10,7 @@ import (
 
 // TestCopyAsMatchesBatchAppend checks that copyAs converts every integer type to int64 in the same way as
 // batch.Append.
-func TestConvertIsAppend(t *testing.T) {
+func TestCopyAsMatchesBatchAppend(t *testing.T) {
 	values := batch.Values("", make([]int64, 40)).Data
 	rand.NewChaCha8([32]byte{}).Read(values)
 	for of := batch.Int8; of < batch.Float16; of++ {

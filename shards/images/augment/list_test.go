@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestSupported(t *testing.T) {
+func TestSupportedReportsInvalidOperation(t *testing.T) {
 	crop := CenterCrop{Height: 4, Width: 4}
 	// In each list, only the last operation is invalid.
 	for want, l := range map[string]List{
@@ -55,7 +55,7 @@ func TestSupported(t *testing.T) {
 	}
 }
 
-func TestShape(t *testing.T) {
+func TestListOutputShape(t *testing.T) {
 	crop := CenterCrop{Height: 4, Width: 6}
 	for _, c := range []struct {
 		list List
@@ -73,7 +73,7 @@ func TestShape(t *testing.T) {
 	}
 }
 
-func TestGeometric(t *testing.T) {
+func TestGeometricReturnsFirstGeometricOperation(t *testing.T) {
 	colors := List{ColorJitter{}, GaussianBlur{}, RandomErasing{}}
 	if name := colors.Geometric(); name != "" {
 		t.Errorf("Geometric() = %q for a list without geometric operations, want an empty string", name)
@@ -83,15 +83,15 @@ func TestGeometric(t *testing.T) {
 	}
 }
 
-const someJSON = `[{"Magnitude":0,"Op":"RandAugment"},{"Op":"RandomApply","P":0,"Then":[{"Hue":[0,0.1],"Op":"ColorJitter","V2":true}]}]`
+const exampleJSON = `[{"Magnitude":0,"Op":"RandAugment"},{"Op":"RandomApply","P":0,"Then":[{"Hue":[0,0.1],"Op":"ColorJitter","V2":true}]}]`
 
-func TestJSON(t *testing.T) {
+func TestListJSONEncoding(t *testing.T) {
 	want := List{RandAugment{Magnitude: new(0)}, RandomApply{P: new(0.0), Then: List{ColorJitter{Hue: &Range{0, 0.1}, V2: true}}}}
 	var got List
-	if err := json.Unmarshal([]byte(someJSON), &got); err != nil || !reflect.DeepEqual(got, want) {
+	if err := json.Unmarshal([]byte(exampleJSON), &got); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v: %v", got, err)
 	}
-	if text, err := json.Marshal(want); err != nil || string(text) != someJSON {
+	if text, err := json.Marshal(want); err != nil || string(text) != exampleJSON {
 		t.Errorf("got %s: %v", text, err)
 	}
 	for text, want := range map[string]string{
@@ -111,7 +111,7 @@ func TestJSON(t *testing.T) {
 
 // FuzzJSON checks that any List decoded from JSON can be validated, and is unchanged by another JSON round trip.
 func FuzzJSON(f *testing.F) {
-	f.Add(someJSON)
+	f.Add(exampleJSON)
 	f.Add(`[{"Op":"RandomCrop","Height":4,"Width":9,"Padding":[1,2,3,4]},{"Op":"Resize","Shorter":2,"MaxSize":3}]`)
 	f.Add(`[{"Op":"ToFloats"},{"Op":"Normalize","Mean":[0],"Std":[1]},{"Op":"RandomErasing","Value":[],"Scale":null}]`)
 	f.Fuzz(func(t *testing.T, text string) {

@@ -16,7 +16,7 @@ import (
 
 // TestWarmCacheReplaysWarnings checks that a dataset produces the same warnings with a warm cache as with a cold one,
 // whether it is decoded eagerly or on demand.
-func TestWarnings(t *testing.T) {
+func TestWarmCacheReplaysWarnings(t *testing.T) {
 	defer func(n int64) { MaxEagerBytes = n }(MaxEagerBytes)
 	for _, MaxEagerBytes = range []int64{0, 1 << 20} {
 		reads := 0
@@ -51,7 +51,7 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
-func TestSimilarWarnings(t *testing.T) {
+func TestSimilarWarningsAreLimited(t *testing.T) {
 	var got []string
 	warn := LimitWarnings(func(s string) { got = append(got, s) })
 	for i := range 26 {
@@ -63,7 +63,7 @@ func TestSimilarWarnings(t *testing.T) {
 	}
 }
 
-func TestSimilarWarningsWithoutColon(t *testing.T) {
+func TestSimilarWarningsWithoutColonAreLimited(t *testing.T) {
 	var got []string
 	warn := LimitWarnings(func(s string) { got = append(got, s) })
 	for i := range 26 {

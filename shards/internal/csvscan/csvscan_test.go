@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-func TestMarks(t *testing.T) {
+func TestFindMarksLocatesSpecialCharacters(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	for range 1000 {
 		var block [width]byte
@@ -59,12 +59,12 @@ func TestScan(t *testing.T) {
 
 // checkNumber parses text with Column.Ints and Column.Floats, with and without SIMD, and compares the results with
 // strconv. suffix follows text in the input buffer. It reports whether either portable parser accepted the text.
-func checkNumber(t *testing.T, text, behind string) (accepted bool) {
+func checkNumber(t *testing.T, text, suffix string) (accepted bool) {
 	if strings.ContainsAny(text, "\"\r") {
 		return false
 	}
 	defer func(had bool) { vector = had }(vector)
-	c := Column{[]byte(strings.Repeat("1", 40) + text + behind + strings.Repeat("1", Window+1)), []uint32{40, uint32(41 + len(text))}, 1}
+	c := Column{[]byte(strings.Repeat("1", 40) + text + suffix + strings.Repeat("1", Window+1)), []uint32{40, uint32(41 + len(text))}, 1}
 	for _, vector = range []bool{vector, false} {
 		got := make([]uint64, 2)
 		isInt, isFloat := c.Ints(got[:1]) == 1, c.Floats(got[1:], '.') == 1
@@ -79,7 +79,7 @@ func checkNumber(t *testing.T, text, behind string) (accepted bool) {
 	return accepted
 }
 
-func TestNumbers(t *testing.T) {
+func TestNumberParsingMatchesStrconv(t *testing.T) {
 	random, refused := rand.New(rand.NewPCG(1, 3)), 0
 	const rounds = 20_000
 	for range rounds {

@@ -11,7 +11,7 @@ import (
 
 // TestDuplicateImageWarning checks that two images are reported as duplicates only if one is a compressed version of
 // the other, such as b.jpg and b.jpg.gz, even when other files precede them.
-func TestCopiesOfImages(t *testing.T) {
+func TestDuplicateImageWarning(t *testing.T) {
 	for names, want := range map[string]string{
 		"a.jpg a.png b.jpg b.txt":     "",
 		"a.jpg b.jpg.gz":              "",

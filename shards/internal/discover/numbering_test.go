@@ -10,7 +10,7 @@ import (
 
 // TestShardNumberingCheckIgnoresImages checks that, in an image folder, a gap in names like "a-0-of-3" causes a
 // warning for zip archives, but not for individual images.
-func TestNumberedImages(t *testing.T) {
+func TestShardNumberingCheckIgnoresImages(t *testing.T) {
 	for names, want := range map[string]int{
 		"page-1-of-3.png page-1-of-4.png": 0,
 		"a-0-of-2.zip a-1-of-2.zip":       0,

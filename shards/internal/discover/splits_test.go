@@ -13,7 +13,7 @@ import (
 
 // TestEverySplitKeywordIsRecognized checks that splitsInName maps each keyword to its split. It guards against the
 // hard-coded substrings in mayHaveKeyword getting out of sync with the keyword list.
-func TestEveryKeywordNamesItsSplit(t *testing.T) {
+func TestEverySplitKeywordIsRecognized(t *testing.T) {
 	for word, split := range keywords {
 		for _, name := range []string{word, "é_" + strings.ToUpper(word) + "2017.jpg"} {
 			if got := splitsInName(name); !slices.Equal(got, []string{split}) {
@@ -25,7 +25,7 @@ func TestEveryKeywordNamesItsSplit(t *testing.T) {
 
 // TestDatasetDictWithCustomSplitNames checks that Find recognizes the splits of a saved Hugging Face DatasetDict even
 // if they have nonstandard names.
-func TestSavedSplitsNeedNoKeyword(t *testing.T) {
+func TestDatasetDictWithCustomSplitNames(t *testing.T) {
 	dir := t.TempDir()
 	for name, content := range map[string]string{
 		"dataset_dict.json": `{"splits": ["easy", "hard"]}`,

@@ -30,7 +30,7 @@ func writeFile(t *testing.T, cache, name, letter string) (*Entry, source.File) {
 }
 
 // readFirstLetter returns the first byte of the cached copy of f, or "no copy" if there is none.
-func firstLetter(t *testing.T, open source.CopyOpener, f source.File) string {
+func readFirstLetter(t *testing.T, open source.CopyOpener, f source.File) string {
 	t.Helper()
 	if open == nil {
 		return "no copy"
@@ -50,34 +50,34 @@ func firstLetter(t *testing.T, open source.CopyOpener, f source.File) string {
 func TestCopiesAreEvictedOnlyAfterClose(t *testing.T) {
 	cache, folder := t.TempDir(), t.TempDir()
 	first, a := writeFile(t, cache, filepath.Join(folder, "a"), "a")
-	if got := firstLetter(t, first.CopyOnDemand(t.Context(), fileSize), a); got != "a" {
+	if got := readFirstLetter(t, first.CopyOnDemand(t.Context(), fileSize), a); got != "a" {
 		t.Fatalf("the first file gives %q", got)
 	}
 	second, b := writeFile(t, cache, filepath.Join(folder, "b"), "b")
-	if got := firstLetter(t, second.CopyOnDemand(t.Context(), fileSize), b); got != "no copy" {
+	if got := readFirstLetter(t, second.CopyOnDemand(t.Context(), fileSize), b); got != "no copy" {
 		t.Errorf("while the cache is full, the second file gives %q", got)
 	}
 	second.Close()
 	first.Close()
 	second = New(b.Name, []source.File{b}, cache, cacheLimit)
 	defer second.Close()
-	if got := firstLetter(t, second.CopyOnDemand(t.Context(), fileSize), b); got != "b" {
+	if got := readFirstLetter(t, second.CopyOnDemand(t.Context(), fileSize), b); got != "b" {
 		t.Errorf("after the first entry was closed, the second file gives %q", got)
 	}
 }
 
-func TestRemoveIfUnusedSparesTheCopiesOfAnotherRank(t *testing.T) {
+func TestRemoveIfUnusedKeepsFilesUsedByAnotherRank(t *testing.T) {
 	cache := t.TempDir()
 	running, f := writeFile(t, cache, filepath.Join(t.TempDir(), "a"), "a")
-	firstLetter(t, running.CopyOnDemand(t.Context(), fileSize), f)
+	readFirstLetter(t, running.CopyOnDemand(t.Context(), fileSize), f)
 	starting := New(f.Name, []source.File{f}, cache, cacheLimit)
 	starting.RemoveIfUnused()
-	if got := firstLetter(t, starting.Open, f); got != "a" {
+	if got := readFirstLetter(t, starting.Open, f); got != "a" {
 		t.Errorf("while another rank has the entry open, the file gives %q", got)
 	}
 	running.Close()
 	starting.RemoveIfUnused()
-	if got := firstLetter(t, starting.Open, f); got != "no copy" {
+	if got := readFirstLetter(t, starting.Open, f); got != "no copy" {
 		t.Errorf("after the run has ended, the file gives %q", got)
 	}
 }

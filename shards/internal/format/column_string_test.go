@@ -11,7 +11,7 @@ import (
 
 // TestColumnString checks that similar column types are formatted differently, so that a type mismatch error never
 // shows the same name for both types.
-func TestNamesOfTypes(t *testing.T) {
+func TestColumnString(t *testing.T) {
 	times := func(unit time.Duration, shape ...int) format.Column {
 		c := format.NumberColumn("", batch.Int64, shape...)
 		c.Unit = unit

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-func TestMerge(t *testing.T) {
+func TestMergeColumnTypes(t *testing.T) {
 	number := func(typ batch.Type, shape ...int) format.Column {
 		return format.Column{Column: batch.Column{Field: batch.Field{Name: "x", Type: typ, Shape: shape}}, Kind: ipcfile.Number}
 	}
@@ -50,7 +50,7 @@ func TestMerge(t *testing.T) {
 	}
 }
 
-func TestMergeGuessed(t *testing.T) {
+func TestMergeInferredColumnTypes(t *testing.T) {
 	column := func(kind ipcfile.Kind, typ batch.Type, shape ...int) format.Column {
 		return format.Column{Column: batch.Column{Field: batch.Field{Name: "x", Type: typ, Shape: shape}}, Kind: kind}
 	}
@@ -76,7 +76,7 @@ func TestMergeGuessed(t *testing.T) {
 	}
 }
 
-func TestRows(t *testing.T) {
+func TestRowsWidensTypesAndFillsInNulls(t *testing.T) {
 	var blocks [][]format.Column
 	rows := format.NewRows("file", func(c []format.Column) error { blocks = append(blocks, c); return nil })
 	list := func(v ...int64) batch.Column { return batch.Ragged("", [][]int64{v}) }

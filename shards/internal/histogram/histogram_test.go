@@ -12,14 +12,14 @@ import (
 
 const example = "\x03\x02ab\x02" + "\x01x\x05\x00\x02\xac\x02\x01" + "\x01y\x00"
 
-func sealed(text string) []byte {
+func withChecksum(text string) []byte {
 	return binary.LittleEndian.AppendUint32([]byte(text), checksum([]byte(text)))
 }
 
-func TestFormat(t *testing.T) {
+func TestFormatAndParse(t *testing.T) {
 	counts := Encode(map[int]int{0: 2, 300: 1})
 	want := []Shard{{3, "ab", map[string]Counts{"x": counts, "y": counts}}}
-	data := sealed("shardfeed lengths 1\n" + example)
+	data := withChecksum("shardfeed lengths 1\n" + example)
 	if got, err := Parse(data, 1); err != nil || !reflect.DeepEqual(got, want) || !slices.Equal(Format(want), data) {
 		t.Errorf("got %v, %v and %q", got, err, Format(want))
 	}
@@ -32,7 +32,7 @@ func TestFormat(t *testing.T) {
 			}
 		}
 	}
-	if _, err := Parse(sealed(magicPrefix+"2\n"), 1); !errors.Is(err, ErrNewer) {
+	if _, err := Parse(withChecksum(magicPrefix+"2\n"), 1); !errors.Is(err, ErrNewer) {
 		t.Errorf("version 2: got %v, want ErrNewer", err)
 	}
 }
@@ -43,7 +43,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(example, 1)
 	f.Add(example+example, 2)
 	f.Fuzz(func(t *testing.T, body string, count int) {
-		shards, _ := Parse(sealed(magic+body), count)
+		shards, _ := Parse(withChecksum(magic+body), count)
 		if data := Format(shards); data != nil {
 			if _, err := Parse(data, count); err != nil {
 				t.Fatalf("written again: %v", err)

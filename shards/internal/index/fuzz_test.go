@@ -29,10 +29,10 @@ func FuzzIndex(f *testing.F) {
 	lengths := histogram.Format(shards)
 	lengths = lengths[:len(lengths)-4]
 	local := [2]string{`"s3://bucket/train/"`, `"/data/", "relative": "../../..", "crc32c": [1, 2], "tail_crc32c": [1, 2]`}
-	for _, c := range append(contradictions, local, [2]string{"bucket", "bucket2"}, [2]string{}) {
-		f.Add([]byte(strings.Replace(documented(f), c[0], c[1], 1)), lengths)
+	for _, c := range append(invalidEdits, local, [2]string{"bucket", "bucket2"}, [2]string{}) {
+		f.Add([]byte(strings.Replace(exampleIndexJSON(f), c[0], c[1], 1)), lengths)
 	}
-	f.Add(Forge([]byte(documented(f)), lengths), []byte{})
+	f.Add(Forge([]byte(exampleIndexJSON(f)), lengths), []byte{})
 	f.Fuzz(func(t *testing.T, text, lengths []byte) {
 		_, _ = parseFile(text) // must not panic
 		content := Forge(text, lengths)
@@ -40,14 +40,14 @@ func FuzzIndex(f *testing.F) {
 		if err != nil {
 			return
 		}
-		checkBucket(t, x)
+		checkFilesAreInSameBucket(t, x)
 		if x.lengthsSize > 0 {
-			checkLengths(t, x, content[len(content)-int(x.lengthsSize):])
+			checkHistogramTotals(t, x, content[len(content)-int(x.lengthsSize):])
 		}
 	})
 }
 
-func checkBucket(t *testing.T, x *Index) {
+func checkFilesAreInSameBucket(t *testing.T, x *Index) {
 	files, err := source.NewLocator(&x.Files, source.File{Name: "s3://bucket/a/a.index"})
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func checkBucket(t *testing.T, x *Index) {
 
 // checkHistogramTotals checks that the length histograms in data add up to the row count of each shard in x. It
 // ignores histograms that fail to parse.
-func checkLengths(t *testing.T, x *Index, data []byte) {
+func checkHistogramTotals(t *testing.T, x *Index, data []byte) {
 	stored, err := parseLengths("a.index", data, len(x.Flat.Shards))
 	if err != nil {
 		return

@@ -9,7 +9,7 @@ import (
 )
 
 // exampleIndexJSON returns the JSON of the example index in docs/reference/stored-formats.md.
-func documented(tb testing.TB) string {
+func exampleIndexJSON(tb testing.TB) string {
 	page, err := os.ReadFile("../../../docs/reference/stored-formats.md")
 	if err != nil {
 		tb.Fatal(err)
@@ -17,8 +17,8 @@ func documented(tb testing.TB) string {
 	return string(regexp.MustCompile("(?s)## Index.*?```json\n(.*?)```").FindSubmatch(page)[1])
 }
 
-func TestDamageIsRefused(t *testing.T) {
-	good := compressWithHeader([]byte(documented(t)))
+func TestCorruptIndexIsRejected(t *testing.T) {
+	good := compressWithHeader([]byte(exampleIndexJSON(t)))
 	if _, err := decode("a.index", good); err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestDamageIsRefused(t *testing.T) {
 }
 
 // invalidEdits lists {old, new} string replacements that each make the example index invalid.
-var contradictions = [][2]string{
+var invalidEdits = [][2]string{
 	{`"shards":`, `"units": [1401], "shards":`},
 	{`"0.parquet"`, `"../0.parquet"`}, {`"0.parquet"`, `"/0.parquet"`}, {`"0.parquet"`, `"s3://other/0.parquet"`},
 	{`/train/`, `/../other/`}, {`bucket/train/`, `bucket`}, {`9120`, `-1`}, {`9120, `, ``}, {`[1, 1]`, `[1, 5]`},
@@ -47,9 +47,9 @@ var contradictions = [][2]string{
 	{`"shared": {}`, `"lists": [[0], [2]]`}, {`"parquet"`, `"other"`}, {`"number"`, `"string"`}, {`"type": "int64", `, ``},
 }
 
-func TestContradictionsAreRefused(t *testing.T) {
-	for _, c := range contradictions {
-		if _, err := decode("a.index", compressWithHeader([]byte(strings.Replace(documented(t), c[0], c[1], 1)))); err == nil {
+func TestInconsistentIndexIsRejected(t *testing.T) {
+	for _, c := range invalidEdits {
+		if _, err := decode("a.index", compressWithHeader([]byte(strings.Replace(exampleIndexJSON(t), c[0], c[1], 1)))); err == nil {
 			t.Errorf("decode accepted %s in place of %s", c[1], c[0])
 		}
 	}

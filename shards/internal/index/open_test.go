@@ -14,7 +14,7 @@ import (
 
 // missingBaseDir is the base directory recorded in the seed indexes. It does not exist, so their data files are
 // located by relative path.
-const moved = "/no/such/directory/"
+const missingBaseDir = "/no/such/directory/"
 
 // addSeed builds an index for the dataset dir/name, and adds the index's JSON and length histograms to the seed
 // corpus. lengths lists the columns that get a histogram.
@@ -29,7 +29,7 @@ func addSeed(f *testing.F, dir, name string, lengths ...string) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	x.Files.Base = moved
+	x.Files.Base = missingBaseDir
 	text, err := json.Marshal(x)
 	if err != nil {
 		f.Fatal(err)
@@ -40,7 +40,7 @@ func addSeed(f *testing.F, dir, name string, lengths ...string) {
 		tail = histogram.Format([]histogram.Shard{{Rows: 2, Columns: map[string]histogram.Counts{lengths[0]: counts}}})
 		tail = tail[:len(tail)-4]
 	}
-	if err := read(f, dir, index.Forge(text, tail), false); err != nil {
+	if err := readThroughIndex(f, dir, index.Forge(text, tail), false); err != nil {
 		f.Fatalf("the seed of %s doesn't reach the rows: %v", name, err)
 	}
 	f.Add(text, tail, false)
@@ -49,13 +49,13 @@ func addSeed(f *testing.F, dir, name string, lengths ...string) {
 
 // readThroughIndex writes content to an index file in dir, opens it as a table, and reads the length histograms and
 // the first and last rows. It skips an index that refers to files outside dir.
-func read(tb testing.TB, dir string, content []byte, whole bool) error {
+func readThroughIndex(tb testing.TB, dir string, content []byte, whole bool) error {
 	file := filepath.Join(dir, "forged.index")
 	if err := os.WriteFile(file, content, 0o666); err != nil {
 		tb.Fatal(err)
 	}
 	x, err := index.ReadFile(file)
-	if err != nil || x.Files.Base != moved || !filepath.IsLocal(x.Files.Relative) {
+	if err != nil || x.Files.Base != missingBaseDir || !filepath.IsLocal(x.Files.Relative) {
 		return err
 	}
 	table, err := shards.Open(file, shards.Options{Cache: tb.TempDir(), Nulls: true, Whole: whole, Warn: func(string) {}})
@@ -95,6 +95,6 @@ func FuzzOpen(f *testing.F) {
 		addSeed(f, dir, name)
 	}
 	f.Fuzz(func(t *testing.T, text, lengths []byte, whole bool) {
-		_ = read(t, dir, index.Forge(text, lengths), whole)
+		_ = readThroughIndex(t, dir, index.Forge(text, lengths), whole)
 	})
 }

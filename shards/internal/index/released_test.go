@@ -14,7 +14,7 @@ import (
 
 // TestFieldsFromEarlierReleasesAreDecoded checks that decoding preserves every JSON field in the index files of
 // earlier releases. The decoder ignores unknown fields, so renaming a field would silently drop its value.
-func TestReleasedFields(t *testing.T) {
+func TestFieldsFromEarlierReleasesAreDecoded(t *testing.T) {
 	files, _ := filepath.Glob("../../../internal/compat/testdata/*/indexes/*.index")
 	if len(files) == 0 {
 		t.Fatal("the released indexes are missing")
@@ -24,13 +24,13 @@ func TestReleasedFields(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		checkRead(t, filepath.Base(file), storedJSON(t, file), x)
+		checkAllFieldsDecoded(t, filepath.Base(file), readIndexJSON(t, file), x)
 	}
 	var x Index
 	if err := json.Unmarshal([]byte(rareFields), &x); err != nil {
 		t.Fatal(err)
 	}
-	checkRead(t, "rare fields", []byte(rareFields), &x)
+	checkAllFieldsDecoded(t, "rare fields", []byte(rareFields), &x)
 }
 
 // rareFields contains the fields that earlier releases can write, but that the index fixtures lack, for example
@@ -43,7 +43,7 @@ const rareFields = `{
 }`
 
 // checkAllFieldsDecoded checks that the decoded index x contains every value in text, its original JSON.
-func checkRead(t *testing.T, name string, text []byte, x *Index) {
+func checkAllFieldsDecoded(t *testing.T, name string, text []byte, x *Index) {
 	again, err := json.Marshal(x)
 	if err != nil {
 		t.Fatal(err)
@@ -52,11 +52,11 @@ func checkRead(t *testing.T, name string, text []byte, x *Index) {
 	if err := errors.Join(json.Unmarshal(text, &stored), json.Unmarshal(again, &read)); err != nil {
 		t.Fatal(err)
 	}
-	checkKept(t, name, stored, read)
+	checkJSONSubset(t, name, stored, read)
 }
 
 // readIndexJSON returns the decompressed JSON body of an index file.
-func storedJSON(t *testing.T, file string) []byte {
+func readIndexJSON(t *testing.T, file string) []byte {
 	content, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -76,25 +76,25 @@ func storedJSON(t *testing.T, file string) []byte {
 
 // checkJSONSubset checks recursively that every value in the decoded JSON want also appears in got. got may have
 // additional fields.
-func checkKept(t *testing.T, path string, stored, read any) {
-	switch stored := stored.(type) {
+func checkJSONSubset(t *testing.T, path string, want, got any) {
+	switch want := want.(type) {
 	case map[string]any:
-		fields, _ := read.(map[string]any)
-		for name, value := range stored {
-			checkKept(t, path+" "+name, value, fields[name])
+		fields, _ := got.(map[string]any)
+		for name, value := range want {
+			checkJSONSubset(t, path+" "+name, value, fields[name])
 		}
 	case []any:
-		elements, _ := read.([]any)
-		if len(elements) != len(stored) {
-			t.Errorf("%s: %d elements are stored, and %d are read", path, len(stored), len(elements))
+		elements, _ := got.([]any)
+		if len(elements) != len(want) {
+			t.Errorf("%s: %d elements are stored, and %d are read", path, len(want), len(elements))
 			return
 		}
-		for i := range stored {
-			checkKept(t, path, stored[i], elements[i])
+		for i := range want {
+			checkJSONSubset(t, path, want[i], elements[i])
 		}
 	default:
-		if !reflect.DeepEqual(stored, read) {
-			t.Errorf("%s: %v is stored, and %v is read", path, stored, read)
+		if !reflect.DeepEqual(want, got) {
+			t.Errorf("%s: %v is stored, and %v is read", path, want, got)
 		}
 	}
 }

@@ -11,11 +11,11 @@ import (
 
 // fileSpec describes the raw layout of an Arrow IPC file with one record batch. Tests use it to build malformed or
 // unusual files that Arrow's writer cannot produce.
-type forged struct {
-	fields     []fieldOf
+type fileSpec struct {
+	fields     []fieldSpec
 	version    int16 // metadata version: 3 is V4, 4 is V5
-	big        bool  // whether the schema declares big-endian byte order
-	short      bool  // omit the continuation marker, as before Arrow 0.15
+	bigEndian  bool  // whether the schema declares big-endian byte order
+	noMarker   bool  // omit the continuation marker, as before Arrow 0.15
 	compressed bool
 
 	rows     int64
@@ -26,7 +26,7 @@ type forged struct {
 
 	bodyLength int64 // declared body length; 0 means the actual length
 	kind       byte  // message type; 0 means a record batch
-	again      int   // number of duplicate footer entries for the record batch
+	duplicates int   // number of duplicate footer entries for the record batch
 
 	// Optional hooks: footer modifies the encoded footer, and block overrides the record batch's location in the
 	// footer.
@@ -35,34 +35,34 @@ type forged struct {
 }
 
 // fieldSpec describes a field in an Arrow schema.
-type fieldOf struct {
+type fieldSpec struct {
 	name     string
 	kind     byte
 	typ      func(b *flatbuffers.Builder)
 	dict     bool
-	children []fieldOf
+	children []fieldSpec
 }
 
-func intOf(name string, bits int32, signed bool) fieldOf {
-	return fieldOf{name: name, kind: typeInt, typ: func(b *flatbuffers.Builder) {
+func intField(name string, bits int32, signed bool) fieldSpec {
+	return fieldSpec{name: name, kind: typeInt, typ: func(b *flatbuffers.Builder) {
 		b.PrependInt32Slot(0, bits, 0)
 		b.PrependBoolSlot(1, signed, false)
 	}}
 }
 
-func listsOf(size int32, of fieldOf) fieldOf {
-	f := fieldOf{name: of.name, kind: typeFixedSizeList, typ: func(b *flatbuffers.Builder) { b.PrependInt32Slot(0, size, 0) }}
-	of.name = "item"
-	f.children = []fieldOf{of}
+func fixedSizeListField(size int32, elem fieldSpec) fieldSpec {
+	f := fieldSpec{name: elem.name, kind: typeFixedSizeList, typ: func(b *flatbuffers.Builder) { b.PrependInt32Slot(0, size, 0) }}
+	elem.name = "item"
+	f.children = []fieldSpec{elem}
 	return f
 }
 
-func (f fieldOf) build(b *flatbuffers.Builder) flatbuffers.UOffsetT {
+func (f fieldSpec) build(b *flatbuffers.Builder) flatbuffers.UOffsetT {
 	var children []flatbuffers.UOffsetT
 	for _, c := range f.children {
 		children = append(children, c.build(b))
 	}
-	kids, name := vectorOf(b, children), b.CreateString(f.name)
+	kids, name := buildOffsetVector(b, children), b.CreateString(f.name)
 	b.StartObject(2)
 	if f.typ != nil {
 		f.typ(b)
@@ -81,27 +81,27 @@ func (f fieldOf) build(b *flatbuffers.Builder) flatbuffers.UOffsetT {
 	return b.EndObject()
 }
 
-func vectorOf(b *flatbuffers.Builder, of []flatbuffers.UOffsetT) flatbuffers.UOffsetT {
-	b.StartVector(4, len(of), 4)
-	for i := len(of) - 1; i >= 0; i-- {
-		b.PrependUOffsetT(of[i])
+func buildOffsetVector(b *flatbuffers.Builder, offsets []flatbuffers.UOffsetT) flatbuffers.UOffsetT {
+	b.StartVector(4, len(offsets), 4)
+	for i := len(offsets) - 1; i >= 0; i-- {
+		b.PrependUOffsetT(offsets[i])
 	}
-	return b.EndVector(len(of))
+	return b.EndVector(len(offsets))
 }
 
-func pairsOf(b *flatbuffers.Builder, of [][2]int64) flatbuffers.UOffsetT {
-	b.StartVector(16, len(of), 8)
-	for i := len(of) - 1; i >= 0; i-- {
-		b.PrependInt64(of[i][1])
-		b.PrependInt64(of[i][0])
+func buildPairVector(b *flatbuffers.Builder, pairs [][2]int64) flatbuffers.UOffsetT {
+	b.StartVector(16, len(pairs), 8)
+	for i := len(pairs) - 1; i >= 0; i-- {
+		b.PrependInt64(pairs[i][1])
+		b.PrependInt64(pairs[i][0])
 	}
-	return b.EndVector(len(of))
+	return b.EndVector(len(pairs))
 }
 
 // encodeMessage returns the record batch's length-prefixed metadata.
-func (f forged) message() []byte {
+func (f fileSpec) encodeMessage() []byte {
 	b := flatbuffers.NewBuilder(0)
-	nodes, buffers := pairsOf(b, f.nodes), pairsOf(b, f.buffers)
+	nodes, buffers := buildPairVector(b, f.nodes), buildPairVector(b, f.buffers)
 	b.StartVector(8, len(f.variadic), 8)
 	for i := len(f.variadic) - 1; i >= 0; i-- {
 		b.PrependInt64(f.variadic[i])
@@ -129,15 +129,15 @@ func (f forged) message() []byte {
 		meta = append(meta, 0)
 	}
 	prefix := []byte{0xff, 0xff, 0xff, 0xff}
-	if f.short {
+	if f.noMarker {
 		prefix = nil
 	}
 	return append(binary.LittleEndian.AppendUint32(prefix, uint32(len(meta))), meta...)
 }
 
-func (f forged) bytes() []byte {
+func (f fileSpec) encode() []byte {
 	file := []byte(magic + "\x00\x00")
-	offset, meta := int64(len(file)), f.message()
+	offset, meta := int64(len(file)), f.encodeMessage()
 	metaLength, bodyLength := int32(len(meta)), int64(len(f.body))
 	file = append(append(file, meta...), f.body...)
 	if f.block != nil {
@@ -148,21 +148,21 @@ func (f forged) bytes() []byte {
 	for _, field := range f.fields {
 		fields = append(fields, field.build(b))
 	}
-	all := vectorOf(b, fields)
+	all := buildOffsetVector(b, fields)
 	b.StartObject(4)
-	if f.big {
+	if f.bigEndian {
 		b.PrependInt16Slot(0, 1, 0)
 	}
 	b.PrependUOffsetTSlot(1, all, 0)
 	schema := b.EndObject()
-	b.StartVector(24, 1+f.again, 8)
-	for range 1 + f.again {
+	b.StartVector(24, 1+f.duplicates, 8)
+	for range 1 + f.duplicates {
 		b.PrependInt64(bodyLength)
 		b.Pad(4)
 		b.PrependInt32(metaLength)
 		b.PrependInt64(offset)
 	}
-	blocks := b.EndVector(1 + f.again)
+	blocks := b.EndVector(1 + f.duplicates)
 	b.StartObject(5)
 	b.PrependInt16Slot(0, f.version, 0)
 	b.PrependUOffsetTSlot(1, schema, 0)
@@ -172,17 +172,17 @@ func (f forged) bytes() []byte {
 	if f.footer != nil {
 		f.footer(footer)
 	}
-	return seal(file, footer)
+	return appendFooter(file, footer)
 }
 
 // appendFooter appends the footer, its length and the magic bytes to file.
-func seal(file, footer []byte) []byte {
+func appendFooter(file, footer []byte) []byte {
 	file = append(file, footer...)
 	file = binary.LittleEndian.AppendUint32(file, uint32(len(footer)))
 	return append(file, magic...)
 }
 
-func write(t testing.TB, content []byte) string {
+func writeTempFile(t testing.TB, content []byte) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "shard.arrow")
 	if err := os.WriteFile(name, content, 0o666); err != nil {

@@ -11,8 +11,8 @@ import (
 )
 
 // seedCorpus returns the contents of valid Arrow files and streams, for use as fuzz seeds.
-func seeds(tb testing.TB) [][]byte {
-	all := [][]byte{sample().bytes(), ragged().bytes(), packedFile(tb)}
+func seedCorpus(tb testing.TB) [][]byte {
+	all := [][]byte{int64File().encode(), raggedFile().encode(), packedFile(tb)}
 	for _, pattern := range []string{"../../testdata/valid/*", "../../testdata/huggingface/*/*.arrow"} {
 		names, err := filepath.Glob(pattern)
 		if err != nil || len(names) == 0 {
@@ -30,7 +30,7 @@ func seeds(tb testing.TB) [][]byte {
 }
 
 func FuzzRead(f *testing.F) {
-	for _, content := range seeds(f) {
+	for _, content := range seedCorpus(f) {
 		f.Add(content)
 	}
 	f.Fuzz(checkFile)
@@ -38,8 +38,8 @@ func FuzzRead(f *testing.F) {
 
 // TestReadMutatedFiles runs the checks of FuzzRead on randomly corrupted copies of the seed files. The copies are not
 // in the seed corpus, because they would take up all the time of a short fuzzing run.
-func TestDamagedCopies(t *testing.T) {
-	for _, content := range seeds(t) {
+func TestReadMutatedFiles(t *testing.T) {
+	for _, content := range seedCorpus(t) {
 		for _, damaged := range mutate.Copies(content, 1, 40) {
 			checkFile(t, damaged)
 		}
@@ -84,7 +84,7 @@ func checkColumn(t *testing.T, file *File, name string, fill []byte) {
 			continue
 		}
 		// Limit the row count, because even a small file can expand to a lot of memory.
-		if n := min(rows, 1000); len(rowsOf(values[0], c.Field, n)) != n {
+		if n := min(rows, 1000); len(copyRows(values[0], c.Field, n)) != n {
 			t.Errorf("some of the %d rows of %v are missing", rows, c.Field)
 		}
 		if f := c.Field; !f.Ragged() && rows > 0 {
@@ -110,7 +110,7 @@ func checkMessages(t *testing.T, stream []byte) {
 		}
 		stream = stream[len(message)+int(size):]
 		if projection == nil {
-			if projection = project(message); projection == nil {
+			if projection = projectSchema(message); projection == nil {
 				return
 			}
 			continue
@@ -129,7 +129,7 @@ func checkMessages(t *testing.T, stream []byte) {
 
 // projectSchema returns a Projection that selects a fixed subset of the fields in a schema message. It returns nil if
 // the message is malformed.
-func project(schema []byte) *Projection {
+func projectSchema(schema []byte) *Projection {
 	if _, err := ReadSchema(schema, nil); err != nil {
 		return nil
 	}

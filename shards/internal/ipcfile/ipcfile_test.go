@@ -24,7 +24,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-func open(t testing.TB, name string) *File {
+func mustOpen(t testing.TB, name string) *File {
 	t.Helper()
 	f, err := Open(t.Context(), name, nil)
 	if err != nil {
@@ -45,7 +45,7 @@ func validFiles(t *testing.T) []string {
 
 // For every column layout, the node and buffer counts that Values derives from the schema must match the counts
 // stored in the file.
-func TestCounts(t *testing.T) { testCounts(t, validFiles(t)) }
+func TestNodeAndBufferCountsMatchSchema(t *testing.T) { checkNodeAndBufferCounts(t, validFiles(t)) }
 
 // TestCorpus checks the node and buffer counts of files written by other Arrow versions. CONTRIBUTING.md explains how
 // to download the files.
@@ -58,10 +58,10 @@ func TestCorpus(t *testing.T) {
 	if err != nil || len(names) == 0 {
 		t.Fatalf("no Arrow files in %s: %v", dir, err)
 	}
-	testCounts(t, names)
+	checkNodeAndBufferCounts(t, names)
 }
 
-func testCounts(t *testing.T, names []string) {
+func checkNodeAndBufferCounts(t *testing.T, names []string) {
 	for _, name := range names {
 		file, err := Open(t.Context(), name, nil)
 		if strings.Contains(name, "bigendian") {
@@ -86,14 +86,14 @@ func testCounts(t *testing.T, names []string) {
 
 // Every supported column must contain the same values as the Arrow library reads. A column with an unsupported type,
 // nulls or a duplicate name must return an error.
-func TestColumns(t *testing.T) {
+func TestColumnsMatchArrowReader(t *testing.T) {
 	read, nulls := 0, 0
 	for _, name := range []string{
 		"integers", "floats", "text", "fixed_binary", "null", "no_batches", "no_rows", "metadata", "same_names", "times",
 		"intervals", "decimals", "lists", "structs", "maps", "runs", "extension", "dictionaries", "deep_dictionaries", "unions",
 	} {
 		name = "../../testdata/valid/" + name + ".arrow"
-		ours := open(t, name)
+		ours := mustOpen(t, name)
 		f, err := os.Open(name)
 		if err != nil {
 			t.Fatal(err)
@@ -108,7 +108,7 @@ func TestColumns(t *testing.T) {
 		}
 		for i, field := range arrows.Schema().Fields() {
 			columns, err := ours.Columns([]string{field.Name})
-			number := batchTypes[leafOf(field.Type).ID()]
+			number := batchTypes[leafType(field.Type).ID()]
 			if (number != 0) == errors.Is(err, ErrUnsupported) && len(arrows.Schema().FieldIndices(field.Name)) == 1 {
 				t.Errorf("%s: %v: got error %v, want ErrUnsupported: %t", name, field, err, number == 0)
 			}
@@ -129,15 +129,15 @@ func TestColumns(t *testing.T) {
 				values, rows, err := ours.Values(k, columns)
 				column := record.Column(i)
 				switch {
-				case nullsOf(column) > 0:
+				case countNulls(column) > 0:
 					nulls++
 					if !errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), "null") {
-						t.Errorf("%s: %v with %d nulls: %v", name, field, nullsOf(column), err)
+						t.Errorf("%s: %v with %d nulls: %v", name, field, countNulls(column), err)
 					}
 				case err != nil:
 					t.Error(err)
-				case rows != column.Len() || !reflect.DeepEqual(rowsOf(values[0], columns[0].Field, rows), arrowRows(column)):
-					t.Errorf("%s: record batch %d: %v: %d rows % x, want %d % x", name, k, field, rows, rowsOf(values[0], columns[0].Field, rows), column.Len(), arrowRows(column))
+				case rows != column.Len() || !reflect.DeepEqual(copyRows(values[0], columns[0].Field, rows), arrowRows(column)):
+					t.Errorf("%s: record batch %d: %v: %d rows % x, want %d % x", name, k, field, rows, copyRows(values[0], columns[0].Field, rows), column.Len(), arrowRows(column))
 				default:
 					read++
 				}
@@ -151,28 +151,28 @@ func TestColumns(t *testing.T) {
 
 // leafType returns the type of the scalar values in a column, unwrapping list types. For strings and binary data, it
 // returns uint8.
-func leafOf(typ arrow.DataType) arrow.DataType {
+func leafType(typ arrow.DataType) arrow.DataType {
 	switch typ := typ.(type) {
 	case *arrow.ListType:
-		return fixedLeafOf(typ.Elem())
+		return unwrapFixedSizeLists(typ.Elem())
 	case *arrow.LargeListType:
-		return fixedLeafOf(typ.Elem())
+		return unwrapFixedSizeLists(typ.Elem())
 	case *arrow.BinaryType, *arrow.StringType, *arrow.LargeBinaryType, *arrow.LargeStringType:
 		return arrow.PrimitiveTypes.Uint8
 	}
-	return fixedLeafOf(typ)
+	return unwrapFixedSizeLists(typ)
 }
 
-func fixedLeafOf(typ arrow.DataType) arrow.DataType {
+func unwrapFixedSizeLists(typ arrow.DataType) arrow.DataType {
 	if list, ok := typ.(*arrow.FixedSizeListType); ok {
-		return fixedLeafOf(list.Elem())
+		return unwrapFixedSizeLists(list.Elem())
 	}
 	return typ
 }
 
-func nullsOf(a arrow.Array) int {
+func countNulls(a arrow.Array) int {
 	if list, ok := a.(array.ListLike); ok {
-		return list.NullN() + nullsOf(list.ListValues())
+		return list.NullN() + countNulls(list.ListValues())
 	}
 	return a.NullN()
 }
@@ -180,12 +180,12 @@ func nullsOf(a arrow.Array) int {
 // arrowRows returns the bytes of each row, read with Arrow's library.
 func arrowRows(a arrow.Array) (rows [][]byte) {
 	for i := range a.Len() {
-		rows = append(rows, arrowRow(a, i))
+		rows = append(rows, arrowRowBytes(a, i))
 	}
 	return rows
 }
 
-func arrowRow(a arrow.Array, i int) []byte {
+func arrowRowBytes(a arrow.Array, i int) []byte {
 	switch a := a.(type) {
 	case *array.Binary:
 		return append([]byte{}, a.Value(i)...)
@@ -199,7 +199,7 @@ func arrowRow(a arrow.Array, i int) []byte {
 		row := []byte{}
 		begin, end := a.ValueOffsets(i)
 		for k := begin; k < end; k++ {
-			row = append(row, arrowRow(a.ListValues(), int(k))...)
+			row = append(row, arrowRowBytes(a.ListValues(), int(k))...)
 		}
 		return row
 	}
@@ -215,7 +215,7 @@ func arrowRow(a arrow.Array, i int) []byte {
 
 // copyRows returns the bytes of each of the first n rows of v, or nil if a row has invalid offsets. It panics if a
 // row lies outside v.Data.
-func rowsOf(v Values, f batch.Field, n int) (rows [][]byte) {
+func copyRows(v Values, f batch.Field, n int) (rows [][]byte) {
 	for i := range n {
 		begin, end, ok, size := i, i+1, true, f.RowBytes()
 		if f.Ragged() {
@@ -241,7 +241,7 @@ var batchTypes = map[arrow.Type]batch.Type{
 }
 
 // An int64 column must be read correctly, regardless of the type of the column stored before it.
-func TestColumnAfter(t *testing.T) {
+func TestColumnIsReadableAfterAnyType(t *testing.T) {
 	i32, str := arrow.PrimitiveTypes.Int32, arrow.BinaryTypes.String
 	fields := []arrow.Field{{Name: "a", Type: i32, Nullable: true}, {Name: "b", Type: str, Nullable: true}}
 	for _, typ := range []arrow.DataType{
@@ -258,7 +258,7 @@ func TestColumnAfter(t *testing.T) {
 		t.Run(typ.String(), func(t *testing.T) {
 			schema := arrow.NewSchema([]arrow.Field{{Name: "before", Type: typ, Nullable: true}, {Name: "x", Type: arrow.PrimitiveTypes.Int64}}, nil)
 			var file bytes.Buffer
-			w, err := ipc.NewFileWriter(&seeker{Buffer: &file}, ipc.WithSchema(schema))
+			w, err := ipc.NewFileWriter(&seekableBuffer{Buffer: &file}, ipc.WithSchema(schema))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -275,18 +275,18 @@ func TestColumnAfter(t *testing.T) {
 			if err := w.Close(); err != nil {
 				t.Fatal(err)
 			}
-			f := open(t, write(t, file.Bytes()))
+			f := mustOpen(t, writeTempFile(t, file.Bytes()))
 			columns, err := f.Columns([]string{"x"})
 			if err != nil {
 				t.Fatal(err)
 			}
 			for k := range 2 {
 				values, rows, err := f.Values(k, columns)
-				if err != nil || rows != 3 || !bytes.Equal(values[0].Data, int64s(int64(10*k), int64(10*k+1), int64(10*k+2))) {
+				if err != nil || rows != 3 || !bytes.Equal(values[0].Data, encodeInt64s(int64(10*k), int64(10*k+1), int64(10*k+2))) {
 					t.Errorf("record batch %d: %d rows %v, %v", k, rows, values, err)
 				}
 			}
-			if _, err := f.Columns([]string{"before"}); errors.Is(err, ErrUnsupported) == (batchTypes[leafOf(typ).ID()] != 0) && typ.String() != arrow.ListOf(arrow.ListOf(i32)).String() {
+			if _, err := f.Columns([]string{"before"}); errors.Is(err, ErrUnsupported) == (batchTypes[leafType(typ).ID()] != 0) && typ.String() != arrow.ListOf(arrow.ListOf(i32)).String() {
 				t.Errorf("a column of type %v: %v", typ, err)
 			}
 		})
@@ -294,11 +294,11 @@ func TestColumnAfter(t *testing.T) {
 }
 
 // seekableBuffer adds a stub Seek method to bytes.Buffer. Seek always returns the buffer's length.
-type seeker struct{ *bytes.Buffer }
+type seekableBuffer struct{ *bytes.Buffer }
 
-func (s *seeker) Seek(int64, int) (int64, error) { return int64(s.Len()), nil }
+func (s *seekableBuffer) Seek(int64, int) (int64, error) { return int64(s.Len()), nil }
 
-func int64s(values ...int64) (b []byte) {
+func encodeInt64s(values ...int64) (b []byte) {
 	for _, v := range values {
 		b = binary.LittleEndian.AppendUint64(b, uint64(v))
 	}
@@ -306,26 +306,26 @@ func int64s(values ...int64) (b []byte) {
 }
 
 // int64File returns a file with one int64 column, x, that contains the values 7 and 8.
-func sample() forged {
-	return forged{
+func int64File() fileSpec {
+	return fileSpec{
 		version: 4,
-		fields:  []fieldOf{intOf("x", 64, true)},
+		fields:  []fieldSpec{intField("x", 64, true)},
 		rows:    2, nodes: [][2]int64{{2, 0}}, buffers: [][2]int64{{0, 0}, {8, 16}},
-		body: int64s(1, 7, 8, 9),
+		body: encodeInt64s(1, 7, 8, 9),
 	}
 }
 
 // raggedFile returns a file with one column, x, that contains three int32 lists of lengths 2, 0 and 1.
-func ragged() forged {
-	f := sample()
-	f.fields = []fieldOf{{name: "x", kind: typeList, children: []fieldOf{intOf("item", 32, true)}}}
+func raggedFile() fileSpec {
+	f := int64File()
+	f.fields = []fieldSpec{{name: "x", kind: typeList, children: []fieldSpec{intField("item", 32, true)}}}
 	f.rows, f.nodes = 3, [][2]int64{{3, 0}, {4, 0}}
 	f.buffers = [][2]int64{{0, 0}, {0, 16}, {0, 0}, {16, 16}}
-	f.body = int32s(1, 3, 3, 4, 6, 7, 8, 9)
+	f.body = encodeInt32s(1, 3, 3, 4, 6, 7, 8, 9)
 	return f
 }
 
-func int32s(values ...int32) (b []byte) {
+func encodeInt32s(values ...int32) (b []byte) {
 	for _, v := range values {
 		b = binary.LittleEndian.AppendUint32(b, uint32(v))
 	}
@@ -334,29 +334,29 @@ func int32s(values ...int32) (b []byte) {
 
 // Variable-length columns must be read correctly in each valid layout: lists with 32-bit or 64-bit offsets, padded
 // buffers, strings and empty arrays.
-func TestRagged(t *testing.T) {
-	large := ragged()
+func TestRaggedColumnLayouts(t *testing.T) {
+	large := raggedFile()
 	large.fields[0].kind = typeLargeList
-	large.body = append(int64s(1, 3, 3, 4), int32s(6, 7, 8, 9)...)
+	large.body = append(encodeInt64s(1, 3, 3, 4), encodeInt32s(6, 7, 8, 9)...)
 	large.buffers = [][2]int64{{0, 0}, {0, 32}, {0, 0}, {32, 16}}
 
-	padded := ragged() // writers pad to 8 or 64 bytes
-	padded.buffers[1][1], padded.body = 24, append(int32s(1, 3, 3, 4, 0, 0), int32s(6, 7, 8, 9, 0, 0)...)
+	padded := raggedFile() // writers pad to 8 or 64 bytes
+	padded.buffers[1][1], padded.body = 24, append(encodeInt32s(1, 3, 3, 4, 0, 0), encodeInt32s(6, 7, 8, 9, 0, 0)...)
 	padded.buffers[3] = [2]int64{24, 24}
 
-	text := ragged()
-	text.fields[0] = fieldOf{name: "x", kind: typeUTF8}
+	text := raggedFile()
+	text.fields[0] = fieldSpec{name: "x", kind: typeUTF8}
 	text.nodes, text.buffers = text.nodes[:1], [][2]int64{{0, 0}, {0, 16}, {16, 4}}
 
 	for name, tt := range map[string]struct {
-		forged
+		fileSpec
 		want [][]byte
 	}{
-		"lists": {ragged(), [][]byte{int32s(7, 8), {}, int32s(9)}}, "large lists": {large, [][]byte{int32s(7, 8), {}, int32s(9)}},
-		"padded": {padded, [][]byte{int32s(7, 8), {}, int32s(9)}}, "text": {text, [][]byte{{0, 0}, {}, {0}}},
+		"lists": {raggedFile(), [][]byte{encodeInt32s(7, 8), {}, encodeInt32s(9)}}, "large lists": {large, [][]byte{encodeInt32s(7, 8), {}, encodeInt32s(9)}},
+		"padded": {padded, [][]byte{encodeInt32s(7, 8), {}, encodeInt32s(9)}}, "text": {text, [][]byte{{0, 0}, {}, {0}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := open(t, write(t, tt.bytes()))
+			f := mustOpen(t, writeTempFile(t, tt.encode()))
 			columns, err := f.Columns(nil)
 			if err != nil {
 				t.Fatal(err)
@@ -365,7 +365,7 @@ func TestRagged(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := rowsOf(values[0], columns[0].Field, rows); !reflect.DeepEqual(got, tt.want) {
+			if got := copyRows(values[0], columns[0].Field, rows); !reflect.DeepEqual(got, tt.want) {
 				t.Errorf("%v, want %v", got, tt.want)
 			}
 			if err := values[0].CheckRows(rows); err != nil {
@@ -375,9 +375,9 @@ func TestRagged(t *testing.T) {
 	}
 
 	// Arrow allows an empty array to omit its offsets.
-	none := ragged()
+	none := raggedFile()
 	none.rows, none.nodes, none.buffers = 0, [][2]int64{{0, 0}, {0, 0}}, make([][2]int64, 4)
-	f := open(t, write(t, none.bytes()))
+	f := mustOpen(t, writeTempFile(t, none.encode()))
 	columns, err := f.Columns(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -389,160 +389,162 @@ func TestRagged(t *testing.T) {
 
 // An int64 column must be readable from files that use features of older or newer Arrow versions, such as V4 unions,
 // string views and unknown types.
-func TestForged(t *testing.T) {
-	unionV4 := sample()
+func TestOlderAndNewerArrowVersions(t *testing.T) {
+	unionV4 := int64File()
 	unionV4.version = 3 // V4 unions have three buffers: validity, types and offsets
-	unionV4.fields = []fieldOf{{name: "u", kind: typeUnion, typ: func(b *flatbuffers.Builder) { b.PrependInt16Slot(0, 1, 0) }, children: []fieldOf{intOf("i", 8, true)}}, intOf("x", 64, true)}
+	unionV4.fields = []fieldSpec{{name: "u", kind: typeUnion, typ: func(b *flatbuffers.Builder) { b.PrependInt16Slot(0, 1, 0) }, children: []fieldSpec{intField("i", 8, true)}}, intField("x", 64, true)}
 	unionV4.nodes = [][2]int64{{2, 0}, {2, 0}, {2, 0}}
 	unionV4.buffers = [][2]int64{{0, 0}, {0, 2}, {0, 8}, {0, 0}, {0, 2}, {0, 0}, {8, 16}}
 
 	unionV5 := unionV4
 	unionV5.version, unionV5.buffers = 4, unionV4.buffers[1:]
 
-	views := sample() // two view columns, with 2 and 1 data buffers
-	views.fields = []fieldOf{{name: "v", kind: typeUTF8View}, {name: "w", kind: typeBinaryView}, intOf("x", 64, true)}
+	views := int64File() // two view columns, with 2 and 1 data buffers
+	views.fields = []fieldSpec{{name: "v", kind: typeUTF8View}, {name: "w", kind: typeBinaryView}, intField("x", 64, true)}
 	views.nodes = [][2]int64{{2, 0}, {2, 0}, {2, 0}}
 	views.buffers = [][2]int64{{0, 0}, {0, 32}, {0, 1}, {0, 1}, {0, 0}, {0, 32}, {0, 1}, {0, 0}, {8, 16}}
 	views.variadic = []int64{2, 1}
 
-	dictionary := sample() // dictionary-encoded structs, whose fields are not in the record batch
-	dictionary.fields = []fieldOf{{name: "d", kind: 13, dict: true, children: []fieldOf{intOf("a", 8, true), intOf("b", 8, true)}}, intOf("x", 64, true)}
+	dictionary := int64File() // dictionary-encoded structs, whose fields are not in the record batch
+	dictionary.fields = []fieldSpec{{name: "d", kind: 13, dict: true, children: []fieldSpec{intField("a", 8, true), intField("b", 8, true)}}, intField("x", 64, true)}
 	dictionary.nodes = [][2]int64{{2, 1}, {2, 0}}
 	dictionary.buffers = [][2]int64{{0, 1}, {0, 2}, {0, 0}, {8, 16}}
 
-	newer := sample() // a column of an unknown type after x
-	newer.fields = append(newer.fields, fieldOf{name: "new", kind: 99})
+	newer := int64File() // a column of an unknown type after x
+	newer.fields = append(newer.fields, fieldSpec{name: "new", kind: 99})
 	newer.nodes = append(newer.nodes, [2]int64{2, 0})
 
-	short := sample()
-	short.short = true
+	short := int64File()
+	short.noMarker = true
 
-	for name, f := range map[string]forged{
-		"plain": sample(), "union in metadata V4": unionV4, "union in V5": unionV5, "views": views,
+	for name, f := range map[string]fileSpec{
+		"plain": int64File(), "union in metadata V4": unionV4, "union in V5": unionV5, "views": views,
 		"dictionary of structs": dictionary, "a newer type after it": newer, "messages without a marker": short,
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := open(t, write(t, f.bytes()))
+			f := mustOpen(t, writeTempFile(t, f.encode()))
 			columns, err := f.Columns([]string{"x"})
 			if err != nil {
 				t.Fatal(err)
 			}
 			values, rows, err := f.Values(0, columns)
-			if err != nil || rows != 2 || !bytes.Equal(values[0].Data, int64s(7, 8)) {
+			if err != nil || rows != 2 || !bytes.Equal(values[0].Data, encodeInt64s(7, 8)) {
 				t.Errorf("got %d rows %v and error %v, want the values 7 and 8", rows, values, err)
 			}
 		})
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestMalformedOrUnsupportedFileIsRejected(t *testing.T) {
 	for _, tt := range []struct {
 		name        string
-		change      func(f *forged)
+		change      func(f *fileSpec)
 		unsupported bool
 		want        string
 	}{
-		{"big-endian", func(f *forged) { f.big = true }, true, "unsupported: the file's byte order"},
-		{"compressed", func(f *forged) { f.compressed = true }, true, "record batch 0: unsupported: the record batch is compressed"},
-		{"nulls", func(f *forged) { f.nodes[0][1] = 1 }, true, `record batch 0: column "x": found 1 null`},
-		{"negative nulls", func(f *forged) { f.nodes[0][1] = -1 }, false, `column "x": malformed record batch: found 2 values and -1 nulls`},
-		{"24 bits", func(f *forged) { f.fields[0] = intOf("x", 24, false) }, true, `column "x": type uint24 is unsupported: columns must contain numbers`},
-		{"float of no precision", func(f *forged) {
-			f.fields[0] = fieldOf{name: "x", kind: typeFloat, typ: func(b *flatbuffers.Builder) { b.PrependInt16Slot(0, 3, 0) }}
+		{"big-endian", func(f *fileSpec) { f.bigEndian = true }, true, "unsupported: the file's byte order"},
+		{"compressed", func(f *fileSpec) { f.compressed = true }, true, "record batch 0: unsupported: the record batch is compressed"},
+		{"nulls", func(f *fileSpec) { f.nodes[0][1] = 1 }, true, `record batch 0: column "x": found 1 null`},
+		{"negative nulls", func(f *fileSpec) { f.nodes[0][1] = -1 }, false, `column "x": malformed record batch: found 2 values and -1 nulls`},
+		{"24 bits", func(f *fileSpec) { f.fields[0] = intField("x", 24, false) }, true, `column "x": type uint24 is unsupported: columns must contain numbers`},
+		{"float of no precision", func(f *fileSpec) {
+			f.fields[0] = fieldSpec{name: "x", kind: typeFloat, typ: func(b *flatbuffers.Builder) { b.PrependInt16Slot(0, 3, 0) }}
 		}, true, `column "x": type number 3 is unsupported`},
-		{"lists of strings", func(f *forged) { f.fields[0] = listsOf(2, listsOf(3, fieldOf{name: "x", kind: 5})) }, true, `column "x": type fixed_size_list[2 3] of utf8 is unsupported`},
-		{"lists of nothing", func(f *forged) { f.fields[0] = listsOf(0, intOf("x", 8, true)) }, true, `column "x": unsupported: fixed-size lists of length 0 cannot be read`},
-		{"lists of a negative length", func(f *forged) { f.fields[0] = listsOf(-1, intOf("x", 8, true)) }, false, `column "x": malformed schema: invalid fixed list size -1`},
-		{"lists without a type", func(f *forged) { f.fields[0].kind = typeFixedSizeList }, false, `column "x": malformed schema: list type has 0 child fields`},
-		{"too large a row", func(f *forged) {
-			x := intOf("x", 64, true)
+		{"lists of strings", func(f *fileSpec) {
+			f.fields[0] = fixedSizeListField(2, fixedSizeListField(3, fieldSpec{name: "x", kind: 5}))
+		}, true, `column "x": type fixed_size_list[2 3] of utf8 is unsupported`},
+		{"lists of nothing", func(f *fileSpec) { f.fields[0] = fixedSizeListField(0, intField("x", 8, true)) }, true, `column "x": unsupported: fixed-size lists of length 0 cannot be read`},
+		{"lists of a negative length", func(f *fileSpec) { f.fields[0] = fixedSizeListField(-1, intField("x", 8, true)) }, false, `column "x": malformed schema: invalid fixed list size -1`},
+		{"lists without a type", func(f *fileSpec) { f.fields[0].kind = typeFixedSizeList }, false, `column "x": malformed schema: list type has 0 child fields`},
+		{"too large a row", func(f *fileSpec) {
+			x := intField("x", 64, true)
 			for range 4 {
-				x = listsOf(math.MaxInt32, x)
+				x = fixedSizeListField(math.MaxInt32, x)
 			}
 			f.fields[0] = x
 		}, false, "a dimension is negative or too large"},
-		{"a newer type", func(f *forged) { f.fields[0] = fieldOf{name: "x", kind: 99} }, true, `column "x": unsupported: unknown Arrow type number 99`},
-		{"after a newer type", func(f *forged) { f.fields = []fieldOf{{name: "new", kind: 99}, intOf("x", 64, true)} }, true, `column "x": cannot read the columns stored after column "new": unsupported: unknown Arrow type number 99`},
-		{"no type", func(f *forged) { f.fields[0].kind = 0 }, true, `column "x": unsupported: unknown Arrow type number 0`},
-		{"two of a name", func(f *forged) { f.fields = append(f.fields, f.fields[0]) }, true, `column "x": unsupported: duplicate column name`},
-		{"no such column", func(f *forged) { f.fields[0].name = "y" }, false, `the file has no column "x"; available columns: ["y"]`},
-		{"types too deep", func(f *forged) {
-			x := intOf("x", 64, true)
+		{"a newer type", func(f *fileSpec) { f.fields[0] = fieldSpec{name: "x", kind: 99} }, true, `column "x": unsupported: unknown Arrow type number 99`},
+		{"after a newer type", func(f *fileSpec) { f.fields = []fieldSpec{{name: "new", kind: 99}, intField("x", 64, true)} }, true, `column "x": cannot read the columns stored after column "new": unsupported: unknown Arrow type number 99`},
+		{"no type", func(f *fileSpec) { f.fields[0].kind = 0 }, true, `column "x": unsupported: unknown Arrow type number 0`},
+		{"two of a name", func(f *fileSpec) { f.fields = append(f.fields, f.fields[0]) }, true, `column "x": unsupported: duplicate column name`},
+		{"no such column", func(f *fileSpec) { f.fields[0].name = "y" }, false, `the file has no column "x"; available columns: ["y"]`},
+		{"types too deep", func(f *fileSpec) {
+			x := intField("x", 64, true)
 			for range 70 {
-				x = listsOf(1, x)
+				x = fixedSizeListField(1, x)
 			}
 			f.fields[0] = x
 		}, false, "malformed schema: column \"x\": the type is nested too deeply"},
-		{"fewer values", func(f *forged) { f.nodes[0][0] = 1 }, false, `malformed record batch: found 1 values and 0 nulls, expected 2`},
-		{"more rows than bytes", func(f *forged) { f.rows, f.nodes[0][0] = 3, 3 }, false, "malformed record batch: a buffer of 16 bytes is too small for 3 values of 8 bytes"},
-		{"the largest number of rows", func(f *forged) { f.rows, f.nodes[0][0] = math.MaxInt64, math.MaxInt64 }, false, "malformed record batch: a buffer of 16 bytes is too small for 9223372036854775807 values"},
-		{"more values than an int64 counts", func(f *forged) {
-			f.fields[0] = listsOf(4, intOf("x", 64, true))
+		{"fewer values", func(f *fileSpec) { f.nodes[0][0] = 1 }, false, `malformed record batch: found 1 values and 0 nulls, expected 2`},
+		{"more rows than bytes", func(f *fileSpec) { f.rows, f.nodes[0][0] = 3, 3 }, false, "malformed record batch: a buffer of 16 bytes is too small for 3 values of 8 bytes"},
+		{"the largest number of rows", func(f *fileSpec) { f.rows, f.nodes[0][0] = math.MaxInt64, math.MaxInt64 }, false, "malformed record batch: a buffer of 16 bytes is too small for 9223372036854775807 values"},
+		{"more values than an int64 counts", func(f *fileSpec) {
+			f.fields[0] = fixedSizeListField(4, intField("x", 64, true))
 			f.rows, f.nodes = 1<<62, [][2]int64{{1 << 62, 0}, {0, 0}}
 			f.buffers = append([][2]int64{{0, 0}}, f.buffers...)
 		}, false, "malformed record batch: the total size of 4611686018427387904 lists of 4 values"},
-		{"a negative number of rows", func(f *forged) { f.rows = -1 }, false, "malformed record batch: invalid row count -1"},
-		{"values before the body", func(f *forged) { f.buffers[1][0] = -8 }, false, "malformed record batch: the 16-byte values buffer at offset -8"},
-		{"values after the body", func(f *forged) { f.buffers[1][0] = 24 }, false, "malformed record batch: the 16-byte values buffer at offset 24 is out of range for a body of 32"},
-		{"values of a negative length", func(f *forged) { f.buffers[1][1] = -1 }, false, "values buffer at offset 8 is out of range for a body of 32"},
-		{"values of the largest length", func(f *forged) { f.buffers[1] = [2]int64{8, math.MaxInt64} }, false, "values buffer at offset 8 is out of range for a body of 32"},
-		{"no node", func(f *forged) { f.nodes = nil }, false, "corrupt: a record batch has 0 arrays and 2 buffers, but the schema requires 1 and 2"},
-		{"a buffer more", func(f *forged) { f.buffers = append(f.buffers, [2]int64{0, 0}) }, false, "corrupt: a record batch has 1 arrays and 3 buffers, but the schema requires 1 and 2"},
-		{"no node, a newer type after it", func(f *forged) { f.nodes, f.fields = nil, append(f.fields, fieldOf{name: "new", kind: 99}) }, false, "the metadata of a column is missing"},
-		{"no buffer, a newer type after it", func(f *forged) { f.buffers, f.fields = nil, append(f.fields, fieldOf{name: "new", kind: 99}) }, false, "a data buffer of a column is missing"},
-		{"views without buffer counts", func(f *forged) { f.fields = []fieldOf{{name: "v", kind: typeUTF8View}, f.fields[0]} }, false, "describes 0 string view or binary view columns, expected 1"},
-		{"a view of many buffers", func(f *forged) {
-			f.fields, f.variadic = []fieldOf{{name: "v", kind: typeUTF8View}, f.fields[0]}, []int64{-1}
+		{"a negative number of rows", func(f *fileSpec) { f.rows = -1 }, false, "malformed record batch: invalid row count -1"},
+		{"values before the body", func(f *fileSpec) { f.buffers[1][0] = -8 }, false, "malformed record batch: the 16-byte values buffer at offset -8"},
+		{"values after the body", func(f *fileSpec) { f.buffers[1][0] = 24 }, false, "malformed record batch: the 16-byte values buffer at offset 24 is out of range for a body of 32"},
+		{"values of a negative length", func(f *fileSpec) { f.buffers[1][1] = -1 }, false, "values buffer at offset 8 is out of range for a body of 32"},
+		{"values of the largest length", func(f *fileSpec) { f.buffers[1] = [2]int64{8, math.MaxInt64} }, false, "values buffer at offset 8 is out of range for a body of 32"},
+		{"no node", func(f *fileSpec) { f.nodes = nil }, false, "corrupt: a record batch has 0 arrays and 2 buffers, but the schema requires 1 and 2"},
+		{"a buffer more", func(f *fileSpec) { f.buffers = append(f.buffers, [2]int64{0, 0}) }, false, "corrupt: a record batch has 1 arrays and 3 buffers, but the schema requires 1 and 2"},
+		{"no node, a newer type after it", func(f *fileSpec) { f.nodes, f.fields = nil, append(f.fields, fieldSpec{name: "new", kind: 99}) }, false, "the metadata of a column is missing"},
+		{"no buffer, a newer type after it", func(f *fileSpec) { f.buffers, f.fields = nil, append(f.fields, fieldSpec{name: "new", kind: 99}) }, false, "a data buffer of a column is missing"},
+		{"views without buffer counts", func(f *fileSpec) { f.fields = []fieldSpec{{name: "v", kind: typeUTF8View}, f.fields[0]} }, false, "describes 0 string view or binary view columns, expected 1"},
+		{"a view of many buffers", func(f *fileSpec) {
+			f.fields, f.variadic = []fieldSpec{{name: "v", kind: typeUTF8View}, f.fields[0]}, []int64{-1}
 		}, false, "invalid buffer count 18446744073709551615"},
-		{"nulls among lists", func(f *forged) { *f = ragged(); f.nodes[0][1] = 1 }, true, `column "x": found 1 null`},
-		{"nulls in lists", func(f *forged) { *f = ragged(); f.nodes[1][1] = 1 }, true, `column "x": found 1 null`},
-		{"fewer lists", func(f *forged) { *f = ragged(); f.nodes[0][0] = 2 }, false, "malformed record batch: found 2 values and 0 nulls, expected 3"},
-		{"a negative number of items", func(f *forged) { *f = ragged(); f.nodes[1][0] = -1 }, false, "malformed record batch: found -1 values"},
-		{"too few offsets", func(f *forged) { *f = ragged(); f.buffers[1][1] = 15 }, false, "malformed record batch: a buffer of 15 bytes is too small for 4 offsets of 4 bytes"},
-		{"the largest number of lists", func(f *forged) {
-			*f = ragged()
+		{"nulls among lists", func(f *fileSpec) { *f = raggedFile(); f.nodes[0][1] = 1 }, true, `column "x": found 1 null`},
+		{"nulls in lists", func(f *fileSpec) { *f = raggedFile(); f.nodes[1][1] = 1 }, true, `column "x": found 1 null`},
+		{"fewer lists", func(f *fileSpec) { *f = raggedFile(); f.nodes[0][0] = 2 }, false, "malformed record batch: found 2 values and 0 nulls, expected 3"},
+		{"a negative number of items", func(f *fileSpec) { *f = raggedFile(); f.nodes[1][0] = -1 }, false, "malformed record batch: found -1 values"},
+		{"too few offsets", func(f *fileSpec) { *f = raggedFile(); f.buffers[1][1] = 15 }, false, "malformed record batch: a buffer of 15 bytes is too small for 4 offsets of 4 bytes"},
+		{"the largest number of lists", func(f *fileSpec) {
+			*f = raggedFile()
 			f.rows, f.nodes[0][0] = math.MaxInt64, math.MaxInt64
 		}, false, "malformed record batch: a buffer of 16 bytes is too small for 9223372036854775808 offsets"},
-		{"offsets after the body", func(f *forged) { *f = ragged(); f.buffers[1][0] = 17 }, false, "malformed record batch: the 16-byte offsets buffer at offset 17 is out of range for a body of 32"},
-		{"more items than bytes", func(f *forged) { *f = ragged(); f.nodes[1][0] = 5 }, false, "malformed record batch: a buffer of 16 bytes is too small for 5 values of 4 bytes"},
-		{"lists of two types", func(f *forged) {
-			*f = ragged()
-			f.fields[0].children = append(f.fields[0].children, intOf("item", 32, true))
+		{"offsets after the body", func(f *fileSpec) { *f = raggedFile(); f.buffers[1][0] = 17 }, false, "malformed record batch: the 16-byte offsets buffer at offset 17 is out of range for a body of 32"},
+		{"more items than bytes", func(f *fileSpec) { *f = raggedFile(); f.nodes[1][0] = 5 }, false, "malformed record batch: a buffer of 16 bytes is too small for 5 values of 4 bytes"},
+		{"lists of two types", func(f *fileSpec) {
+			*f = raggedFile()
+			f.fields[0].children = append(f.fields[0].children, intField("item", 32, true))
 		}, false, "malformed schema: list type has 2 child fields"},
-		{"lists of lists of different lengths", func(f *forged) {
-			*f = ragged()
-			f.fields[0].children[0] = fieldOf{name: "item", kind: typeList, children: []fieldOf{intOf("item", 32, true)}}
+		{"lists of lists of different lengths", func(f *fileSpec) {
+			*f = raggedFile()
+			f.fields[0].children[0] = fieldSpec{name: "item", kind: typeList, children: []fieldSpec{intField("item", 32, true)}}
 			f.rows, f.nodes = 1, [][2]int64{{1, 0}, {2, 0}, {3, 0}}
 			f.buffers = [][2]int64{{0, 0}, {0, 8}, {0, 0}, {8, 12}, {0, 0}, {20, 12}}
-			f.body = int32s(0, 2, 0, 1, 3, 7, 8, 9)
+			f.body = encodeInt32s(0, 2, 0, 1, 3, 7, 8, 9)
 		}, true, `column "x": unsupported: nested lists must have the same length`},
-		{"lists of pairs of text", func(f *forged) {
-			*f = ragged()
-			f.fields[0].children[0] = listsOf(2, fieldOf{name: "item", kind: typeUTF8})
+		{"lists of pairs of text", func(f *fileSpec) {
+			*f = raggedFile()
+			f.fields[0].children[0] = fixedSizeListField(2, fieldSpec{name: "item", kind: typeUTF8})
 		}, true, `type list of fixed_size_list[2] of utf8 is unsupported`},
-		{"another body", func(f *forged) { f.bodyLength = 40 }, false, "malformed record batch: the body has 40 bytes, but the footer declares 32"},
-		{"a dictionary instead of a record batch", func(f *forged) { f.kind = 4 }, false, "malformed Arrow file: expected a record batch, but got message type 4"},
-		{"a batch before the file", func(f *forged) {
+		{"another body", func(f *fileSpec) { f.bodyLength = 40 }, false, "malformed record batch: the body has 40 bytes, but the footer declares 32"},
+		{"a dictionary instead of a record batch", func(f *fileSpec) { f.kind = 4 }, false, "malformed Arrow file: expected a record batch, but got message type 4"},
+		{"a batch before the file", func(f *fileSpec) {
 			f.block = func(_ int64, m int32, b int64) (int64, int32, int64) { return -8, m, b }
 		}, false, "malformed Arrow footer: record batch 0 (offset -8"},
-		{"a batch after the end of the file", func(f *forged) {
+		{"a batch after the end of the file", func(f *fileSpec) {
 			f.block = func(_ int64, m int32, b int64) (int64, int32, int64) { return math.MaxInt64, m, b }
 		}, false, "malformed Arrow footer: record batch 0"},
-		{"metadata of a negative length", func(f *forged) {
+		{"metadata of a negative length", func(f *fileSpec) {
 			f.block = func(o int64, _ int32, b int64) (int64, int32, int64) { return o, -8, b }
 		}, false, "malformed Arrow footer: record batch 0"},
-		{"metadata too short", func(f *forged) {
+		{"metadata too short", func(f *fileSpec) {
 			f.block = func(o int64, _ int32, b int64) (int64, int32, int64) { return o, 16, b }
 		}, false, "(8 bytes available)"},
-		{"a batch twice", func(f *forged) { f.again = 1 }, false, "malformed Arrow footer: record batches 0 to 1 overlap"},
-		{"a body beyond the footer", func(f *forged) {
+		{"a batch twice", func(f *fileSpec) { f.duplicates = 1 }, false, "malformed Arrow footer: record batches 0 to 1 overlap"},
+		{"a body beyond the footer", func(f *fileSpec) {
 			f.block = func(o int64, m int32, b int64) (int64, int32, int64) { return o, m, b + 1 }
 		}, false, "malformed Arrow footer: record batch 0"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			forged := sample()
+			forged := int64File()
 			tt.change(&forged)
-			name := write(t, forged.bytes())
+			name := writeTempFile(t, forged.encode())
 			err := func() error {
 				f, err := Open(t.Context(), name, nil)
 				if err != nil {
@@ -566,9 +568,9 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-func TestNoFile(t *testing.T) {
+func TestOpenRejectsNonArrowFiles(t *testing.T) {
 	dir := t.TempDir()
-	whole := sample().bytes()
+	whole := int64File().encode()
 	for name, c := range map[string]struct {
 		content []byte
 		want    string
@@ -581,7 +583,7 @@ func TestNoFile(t *testing.T) {
 		"is magic":      {[]byte("ARROW1ARROW1"), "truncated Arrow file: no footer at the end of the file (12 bytes)"},
 		"is cut":        {whole[:len(whole)-8], "truncated Arrow "},
 		"has no end":    {append(append([]byte{}, whole...), 0), "truncated Arrow "},
-		"has no footer": {seal([]byte("ARROW1\x00\x00"), nil), "malformed Arrow footer: length 0 is out of range"},
+		"has no footer": {appendFooter([]byte("ARROW1\x00\x00"), nil), "malformed Arrow footer: length 0 is out of range"},
 	} {
 		file := filepath.Join(dir, name)
 		if err := os.WriteFile(file, c.content, 0o666); err != nil {
@@ -601,9 +603,9 @@ func TestNoFile(t *testing.T) {
 
 // Open must return an error if a field in the schema is its own child. The Arrow library follows this cycle until the
 // stack overflows.
-func TestCycle(t *testing.T) {
-	f := sample()
-	f.fields = []fieldOf{listsOf(1, intOf("x", 64, true))}
+func TestCyclicSchemaIsRejected(t *testing.T) {
+	f := int64File()
+	f.fields = []fieldSpec{fixedSizeListField(1, intField("x", 64, true))}
 	f.footer = func(footer []byte) {
 		top := rootTable(footer).table(6)
 		_, at := top.tables(6)
@@ -611,13 +613,13 @@ func TestCycle(t *testing.T) {
 		slot := list.Vector(flatbuffers.UOffsetT(list.Offset(slotChildren)))
 		binary.LittleEndian.PutUint32(footer[slot:], uint32(list.Pos)-uint32(slot))
 	}
-	if _, err := Open(t.Context(), write(t, f.bytes()), nil); err == nil || !strings.Contains(err.Error(), "type is nested too deeply") && !strings.Contains(err.Error(), "nested lists") {
+	if _, err := Open(t.Context(), writeTempFile(t, f.encode()), nil); err == nil || !strings.Contains(err.Error(), "type is nested too deeply") && !strings.Contains(err.Error(), "nested lists") {
 		t.Errorf("Open returned %v, want an error about nesting", err)
 	}
 }
 
 // A malicious schema that references the same field thousands of times must be rejected without large allocations.
-func TestAllocated(t *testing.T) {
+func TestMaliciousSchemaUsesBoundedMemory(t *testing.T) {
 	b := flatbuffers.NewBuilder(0)
 	name := b.CreateString(strings.Repeat("n", 50_000))
 	b.StartObject(7)
@@ -628,7 +630,7 @@ func TestAllocated(t *testing.T) {
 	for i := range all {
 		all[i] = field // copying the shared name for each field would take 100 MB
 	}
-	many := vectorOf(b, all)
+	many := buildOffsetVector(b, all)
 	b.StartObject(7)
 	b.PrependByteSlot(2, 13, 0)
 	b.PrependUOffsetTSlot(5, many, 0) // the same child many times
@@ -636,10 +638,10 @@ func TestAllocated(t *testing.T) {
 	for i := range all {
 		all[i] = wide
 	}
-	wider := vectorOf(b, all)
+	wider := buildOffsetVector(b, all)
 	b.StartObject(7)
 	b.PrependByteSlot(2, 13, 0)
-	columns := vectorOf(b, slices.Repeat([]flatbuffers.UOffsetT{b.EndObject()}, 100_000))
+	columns := buildOffsetVector(b, slices.Repeat([]flatbuffers.UOffsetT{b.EndObject()}, 100_000))
 	for name, fields := range map[string]flatbuffers.UOffsetT{"names": many, "children": wider, "columns": columns} {
 		b.StartObject(4)
 		b.PrependUOffsetTSlot(1, fields, 0)
@@ -647,8 +649,8 @@ func TestAllocated(t *testing.T) {
 		b.StartObject(5)
 		b.PrependUOffsetTSlot(1, schema, 0)
 		b.Finish(b.EndObject())
-		file := write(t, seal([]byte("ARROW1\x00\x00"), b.FinishedBytes()))
-		if grown := allocated(func() {
+		file := writeTempFile(t, appendFooter([]byte("ARROW1\x00\x00"), b.FinishedBytes()))
+		if grown := bytesAllocatedBy(func() {
 			if f, err := Open(t.Context(), file, nil); err == nil {
 				f.Close()
 				t.Errorf("%s: no error", name)
@@ -659,7 +661,7 @@ func TestAllocated(t *testing.T) {
 	}
 }
 
-func allocated(f func()) uint64 {
+func bytesAllocatedBy(f func()) uint64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	f()
@@ -668,17 +670,17 @@ func allocated(f func()) uint64 {
 }
 
 // Flipping any single bit of a file must never cause a panic or an out-of-bounds read.
-func TestBitFlips(t *testing.T) {
-	f := sample()
-	f.fields = []fieldOf{{name: "s", kind: 5}, listsOf(2, intOf("x", 32, true)), {name: "v", kind: typeUTF8View}}
+func TestBitFlipsDoNotPanic(t *testing.T) {
+	f := int64File()
+	f.fields = []fieldSpec{{name: "s", kind: 5}, fixedSizeListField(2, intField("x", 32, true)), {name: "v", kind: typeUTF8View}}
 	f.nodes = [][2]int64{{2, 0}, {2, 0}, {4, 0}, {2, 0}}
 	f.buffers = [][2]int64{{0, 0}, {0, 12}, {12, 4}, {0, 0}, {0, 0}, {8, 16}, {0, 0}, {0, 32}, {0, 1}}
-	f.variadic, f.body = []int64{1}, append(int32s(0, 1, 3, 0), int64s(8, 9)...)
-	content := f.bytes()
+	f.variadic, f.body = []int64{1}, append(encodeInt32s(0, 1, 3, 0), encodeInt64s(8, 9)...)
+	content := f.encode()
 	good := 0
 	for bit := range 8 * len(content) {
 		content[bit/8] ^= 1 << (bit % 8)
-		if tryAll(content, "x", "s") == nil {
+		if readColumns(content, "x", "s") == nil {
 			good++
 		}
 		content[bit/8] ^= 1 << (bit % 8)
@@ -688,13 +690,13 @@ func TestBitFlips(t *testing.T) {
 	}
 }
 
-func TestTruncated(t *testing.T) {
-	content := sample().bytes()
-	if err := tryAll(content, "x"); err != nil {
+func TestTruncatedFileIsRejected(t *testing.T) {
+	content := int64File().encode()
+	if err := readColumns(content, "x"); err != nil {
 		t.Fatal(err)
 	}
 	for n := range content {
-		if tryAll(content[:n:n], "x") == nil {
+		if readColumns(content[:n:n], "x") == nil {
 			t.Errorf("the first %d of %d bytes were read without an error", n, len(content))
 		}
 	}
@@ -702,31 +704,31 @@ func TestTruncated(t *testing.T) {
 
 // A nested list column is malformed if its outer offsets refer to inner lists that do not exist, even if the leaf
 // values are present.
-func TestMissingInnerLists(t *testing.T) {
-	f := ragged()
+func TestMissingInnerListsAreRejected(t *testing.T) {
+	f := raggedFile()
 	f.fields[0].children = slices.Clone(f.fields)
 	f.nodes = [][2]int64{{3, 0}, {2, 0}, {4, 0}}
 	f.buffers = [][2]int64{{0, 0}, {0, 16}, {0, 0}, {16, 12}, {0, 0}, {32, 16}}
-	f.body = int32s(0, 1, 1, 2, 0, 2, 4, 0, 6, 7, 8, 9)
-	if err := tryAll(f.bytes(), "x"); err != nil {
+	f.body = encodeInt32s(0, 1, 1, 2, 0, 2, 4, 0, 6, 7, 8, 9)
+	if err := readColumns(f.encode(), "x"); err != nil {
 		t.Fatal(err)
 	}
 	f.nodes[1][0] = 0
-	if err := tryAll(f.bytes(), "x"); err == nil || !strings.Contains(err.Error(), "malformed") {
+	if err := readColumns(f.encode(), "x"); err == nil || !strings.Contains(err.Error(), "malformed") {
 		t.Errorf("got error %v, want a malformed file error", err)
 	}
 }
 
 // List offsets need not start at 0. If the elements are fixed-size lists, the first offset must skip whole elements
 // rather than single values.
-func TestFixedSizeListsBelowAnOffset(t *testing.T) {
-	pairs := listsOf(2, intOf("item", 32, true))
-	f := sample()
-	f.fields = []fieldOf{{name: "x", kind: typeList, children: []fieldOf{{name: "item", kind: typeList, children: []fieldOf{pairs}}}}}
+func TestFixedSizeListsWithNonzeroOffset(t *testing.T) {
+	pairs := fixedSizeListField(2, intField("item", 32, true))
+	f := int64File()
+	f.fields = []fieldSpec{{name: "x", kind: typeList, children: []fieldSpec{{name: "item", kind: typeList, children: []fieldSpec{pairs}}}}}
 	f.nodes = [][2]int64{{2, 0}, {2, 0}, {3, 0}, {6, 0}}
 	f.buffers = [][2]int64{{0, 0}, {0, 12}, {0, 0}, {16, 12}, {0, 0}, {0, 0}, {32, 24}}
-	f.body = slices.Concat(int32s(0, 1, 2, 0), int32s(1, 2, 3, 0), int32s(10, 11, 20, 21, 30, 31))
-	file := open(t, write(t, f.bytes()))
+	f.body = slices.Concat(encodeInt32s(0, 1, 2, 0), encodeInt32s(1, 2, 3, 0), encodeInt32s(10, 11, 20, 21, 30, 31))
+	file := mustOpen(t, writeTempFile(t, f.encode()))
 	columns, err := file.Columns(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -735,15 +737,15 @@ func TestFixedSizeListsBelowAnOffset(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := [][]byte{int32s(20, 21), int32s(30, 31)}
-	if got := rowsOf(values[0], columns[0].Field, rows); !reflect.DeepEqual(got, want) {
+	want := [][]byte{encodeInt32s(20, 21), encodeInt32s(30, 31)}
+	if got := copyRows(values[0], columns[0].Field, rows); !reflect.DeepEqual(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }
 
 // readColumns parses content as an Arrow file, reads the named columns from every record batch, and returns the first
 // error.
-func tryAll(content []byte, names ...string) error {
+func readColumns(content []byte, names ...string) error {
 	f := &File{Data: content}
 	if err := Guard(func() error { return f.parse(f.newPageLoader(context.Background()), func(int) {}) }); err != nil {
 		return err
@@ -764,18 +766,18 @@ func tryAll(content []byte, names ...string) error {
 			if err := values[i].CheckRows(rows); err != nil {
 				return err
 			}
-			rowsOf(values[i], c.Field, rows)
+			copyRows(values[i], c.Field, rows)
 		}
 	}
 	return nil
 }
 
 // Reading a file that was truncated after Open is an error, not a crash.
-func TestShrinks(t *testing.T) {
-	content := sample()
+func TestFileTruncatedAfterOpen(t *testing.T) {
+	content := int64File()
 	content.body = append(content.body, make([]byte, 1<<20)...)
-	name := write(t, content.bytes())
-	f := open(t, name)
+	name := writeTempFile(t, content.encode())
+	f := mustOpen(t, name)
 	columns, err := f.Columns(nil)
 	if err != nil {
 		t.Fatal(err)

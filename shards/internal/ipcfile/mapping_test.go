@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-func TestAFailedCopyIsRetriedWithGrowingDelays(t *testing.T) {
+func TestFailedCacheCopyIsRetriedWithBackoff(t *testing.T) {
 	original, duplicate := filepath.Join(t.TempDir(), "original"), filepath.Join(t.TempDir(), "copy")
 	for name, content := range map[string]string{original: "mount", duplicate: "cache"} {
 		if err := os.WriteFile(name, []byte(content), 0o666); err != nil {

@@ -64,7 +64,7 @@ func readPacked(content []byte) (columns []Column, data [][]byte, err error) {
 	return columns, data, nil
 }
 
-func TestPacked(t *testing.T) {
+func TestPackedColumnsRoundTrip(t *testing.T) {
 	columns, data, err := readPacked(packedFile(t))
 	if err != nil {
 		t.Fatal(err)
@@ -86,7 +86,7 @@ func TestPacked(t *testing.T) {
 }
 
 // Invalid metadata for a packed column must cause a descriptive error, and no bit flip in the file may cause a panic.
-func TestPackedDamaged(t *testing.T) {
+func TestCorruptPackedColumnsAreRejected(t *testing.T) {
 	content := packedFile(t)
 	for _, c := range []struct{ old, new, want string }{
 		{`"offset":8`, `"offset":9`, ""}, // valid, because byte 9 is padding

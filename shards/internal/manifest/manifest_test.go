@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-func sample() *Manifest {
+func exampleManifest() *Manifest {
 	return &Manifest{
 		Schema: []batch.Field{{Name: "image", Type: batch.Uint8, Shape: []int{28, 28}}, {Name: "label", Type: batch.Int64}},
 		Shards: []Shard{{"part-00000.arrow", 10, 8_000, "00c0ffee"}, {"part-00001.arrow", 3, 2_500, "deadbeef"}},
@@ -25,7 +25,7 @@ func sample() *Manifest {
 }
 
 // exampleJSON is the encoding of exampleManifest. Other programs read this format, so it must not change.
-const text = `{
+const exampleJSON = `{
  "version": 1,
  "schema": [
   {
@@ -60,17 +60,17 @@ const text = `{
 
 func TestWriteAndRead(t *testing.T) {
 	dir := t.TempDir()
-	if err := sample().Write(dir, true); err != nil {
+	if err := exampleManifest().Write(dir, true); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := os.ReadFile(filepath.Join(dir, Name)); string(got) != text {
-		t.Errorf("the manifest file contains %s (error %v), want %s", got, err, text)
+	if got, err := os.ReadFile(filepath.Join(dir, Name)); string(got) != exampleJSON {
+		t.Errorf("the manifest file contains %s (error %v), want %s", got, err, exampleJSON)
 	}
 	m, err := Read(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := sample(); !reflect.DeepEqual(m.Schema, want.Schema) || !reflect.DeepEqual(m.Shards, want.Shards) || m.Path() != filepath.Join(dir, Name) {
+	if want := exampleManifest(); !reflect.DeepEqual(m.Schema, want.Schema) || !reflect.DeepEqual(m.Shards, want.Shards) || m.Path() != filepath.Join(dir, Name) {
 		t.Errorf("%+v, want %+v", m, want)
 	}
 	if s := m.Find("elsewhere/part-00001.arrow"); s == nil || s.Rows != 3 || s.CRC32C != FormatChecksum(0xdeadbeef) {
@@ -88,13 +88,13 @@ func TestWriteAndRead(t *testing.T) {
 	}
 }
 
-func TestChecksum(t *testing.T) {
+func TestFormatChecksum(t *testing.T) {
 	if got := FormatChecksum(0xff); got != "000000ff" {
 		t.Errorf("FormatChecksum(0xff) = %s, want 000000ff", got)
 	}
 }
 
-func TestRead(t *testing.T) {
+func TestReadRejectsInvalidManifest(t *testing.T) {
 	for _, tt := range []struct{ name, old, new, want string }{
 		{"no JSON", `{`, `[`, "malformed JSON: "},
 		{"more after the end", "]\n}\n", "]\n}\n{}", "malformed JSON: "},
@@ -119,8 +119,8 @@ func TestRead(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
-			changed := strings.Replace(text, tt.old, tt.new, 1)
-			if changed == text {
+			changed := strings.Replace(exampleJSON, tt.old, tt.new, 1)
+			if changed == exampleJSON {
 				t.Fatal("nothing is changed")
 			}
 			if err := os.WriteFile(filepath.Join(dir, Name), []byte(changed), 0o666); err != nil {
@@ -134,7 +134,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-func TestReadNone(t *testing.T) {
+func TestReadMissingManifest(t *testing.T) {
 	if _, err := Read(t.TempDir()); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Read of an empty directory returned %v, want fs.ErrNotExist", err)
 	}
@@ -147,10 +147,10 @@ func TestReadNone(t *testing.T) {
 	}
 }
 
-func TestTooLong(t *testing.T) {
+func TestReadRejectsOversizedManifest(t *testing.T) {
 	dir := t.TempDir()
 	name := filepath.Join(dir, Name)
-	if err := os.WriteFile(name, []byte(text), 0o666); err != nil {
+	if err := os.WriteFile(name, []byte(exampleJSON), 0o666); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Truncate(name, 1<<40); err != nil { // a sparse file
@@ -163,7 +163,7 @@ func TestTooLong(t *testing.T) {
 
 // TestInvalidManifestUsesBoundedMemory checks that parse rejects 10 MiB of empty entries without allocating more than
 // 1 MiB.
-func TestMemory(t *testing.T) {
+func TestInvalidManifestUsesBoundedMemory(t *testing.T) {
 	nothing := strings.TrimSuffix(strings.Repeat("{},", 10<<20/3), ",")
 	for _, list := range []string{"schema", "shards"} {
 		text := strings.NewReader(`{"version": 1, "` + list + `": [` + nothing + `]}`)
@@ -179,7 +179,7 @@ func TestMemory(t *testing.T) {
 	}
 }
 
-func TestManyShards(t *testing.T) {
+func TestLargeManifestRoundTrip(t *testing.T) {
 	dir := t.TempDir()
 	want := &Manifest{Schema: []batch.Field{{Name: "x", Type: batch.Int8}}}
 	long := strings.Repeat("x", 3000)
@@ -198,7 +198,7 @@ func TestManyShards(t *testing.T) {
 // FuzzParse checks that any manifest that parse accepts has a valid schema and valid shard entries, which Open relies
 // on, and that it can be marshaled and parsed again.
 func FuzzParse(f *testing.F) {
-	f.Add([]byte(text))
+	f.Add([]byte(exampleJSON))
 	f.Add([]byte(`{"version":1,"schema":[],"shards":[]}`))
 	f.Add([]byte(`{"version":1,"schema":[{"name":"x","type":"float16","shape":[0]}],"shards":[{"name":"a"}]}`))
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestOnlyAWaitWithoutPausesWarns(t *testing.T) {
+func TestStallTrackerWarnsOnlyOnContinuousStall(t *testing.T) {
 	for pause, want := range map[time.Duration]int{0: 1, time.Millisecond: 1, 100 * time.Millisecond: 0} {
 		var w stallTracker
 		now, warnings := time.Unix(1e9, 0), 0

@@ -12,7 +12,7 @@ import (
 
 // Open must reject files whose packed columns are at different offsets within a row. A table uses the first file's
 // offsets for all files, so it would otherwise swap values between columns.
-func TestOtherPackedOffsetsAreRefused(t *testing.T) {
+func TestMismatchedPackedOffsetsAreRejected(t *testing.T) {
 	x, y := batch.Values("x", []int64{1}), batch.Values("y", []int64{2})
 	files := Files{Indexes: manifest.NewSet()}
 	for _, columns := range [][]batch.Column{{x, y}, {y, x}} {

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 )
 
-func TestCounterCutsLikeAWriter(t *testing.T) {
+func TestCountingWriterPredictsShardSizes(t *testing.T) {
 	dir, cfg := t.TempDir(), WriterConfig{Volatile: true, RowsPerShard: 30_000}
 	w, err := Create(dir, cfg)
 	if err != nil {
@@ -36,7 +36,7 @@ func TestCounterCutsLikeAWriter(t *testing.T) {
 	}
 }
 
-func TestJoinedBlocksEndShardsLikeSingleOnes(t *testing.T) {
+func TestWriteJoinedUsesSameShardBoundariesAsWrite(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, columns := range []int{2, wideTableColumns} {
 		rowsOf := func(n int) []batch.Column {
@@ -70,7 +70,7 @@ func TestJoinedBlocksEndShardsLikeSingleOnes(t *testing.T) {
 	}
 }
 
-func TestJoinedBlockKeepsValuesAndNullsAcrossShards(t *testing.T) {
+func TestWriteJoinedPreservesValuesAndNullsAcrossShards(t *testing.T) {
 	dir := t.TempDir()
 	w, err := Create(dir, WriterConfig{Volatile: true, RowsPerShard: 4})
 	if err != nil {

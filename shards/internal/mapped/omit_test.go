@@ -9,7 +9,7 @@ import (
 )
 
 // Columns that ShouldStore excludes still count toward the shard size limit of 128 MiB.
-func TestOmittedColumnsEndShards(t *testing.T) {
+func TestOmittedColumnsCountTowardShardSize(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "out")
 	w, err := Create(dir, WriterConfig{Volatile: true, ShouldStore: func(name string) bool { return name == "id" }})
 	row := []batch.Column{batch.Ragged("photo", [][]byte{make([]byte, 4<<20)}), batch.Values("id", []int64{7})}

@@ -15,7 +15,7 @@ import (
 
 // TestMonitorReportsProgressWithinFile checks that the number of bytes read from a slow file is reported
 // periodically, both while a table is being opened and while a later read is waiting for data.
-func TestMonitor(t *testing.T) {
+func TestMonitorReportsProgressWithinFile(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "a")
 	if err := os.WriteFile(name, make([]byte, 4000), 0o666); err != nil {
 		t.Fatal(err)

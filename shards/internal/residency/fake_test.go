@@ -38,10 +38,10 @@ type fakeCache struct {
 
 // runWithCache runs test in a synctest bubble, with a fake cache that holds up to capacity chunks. It fails if a
 // goroutine or a memory mapping is leaked.
-func bubble(t *testing.T, room int, test func(t *testing.T, c *fakeCache)) {
+func runWithCache(t *testing.T, capacity int, test func(t *testing.T, c *fakeCache)) {
 	process, p := new(Process), new(Pipeline)
 	synctest.Test(t, func(t *testing.T) {
-		test(t, &fakeCache{t: t, limit: int64(room) * chunkBytes, process: process, pipeline: p, onDisk: map[string]int64{}})
+		test(t, &fakeCache{t: t, limit: int64(capacity) * chunkBytes, process: process, pipeline: p, onDisk: map[string]int64{}})
 	})
 	if process.mappings.Load() != 0 || process.loads.Load() != 0 || p.activeTables.Load() != 0 || p.loads != [2]int{} || p.startingTables != 0 || len(p.tables) > 0 {
 		t.Errorf("mappings, loads or tables were leaked; pipeline state: %+v", p)
@@ -57,11 +57,11 @@ type fakeTable struct {
 	size   int64                                      // size of a decoded chunk
 	decode func(ctx context.Context, chunk int) error // simulates decoding; may block or fail
 
-	mapped  map[string]bool
-	inUse   map[int]int // number of readers of each chunk
-	wholes  int         // number of open mappings from MapAll
-	waiters int
-	loads   []int
+	mapped       map[string]bool
+	inUse        map[int]int // number of readers of each chunk
+	fullMappings int         // number of open mappings from MapAll
+	waiters      int
+	loads        []int
 
 	demanded chan struct{}
 	claims   map[string]int64
@@ -98,21 +98,21 @@ func (c *fakeCache) open(name string, chunks int, options ...func(*Config)) *fak
 		}
 	})
 	c.t.Cleanup(f.close)
-	c.locked(func() { c.tables = append(c.tables, f) })
+	c.withLock(func() { c.tables = append(c.tables, f) })
 	go f.m.run()
 	return f
 }
 
-func (c *fakeCache) locked(f func()) {
+func (c *fakeCache) withLock(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f()
 }
 
 // read loads the chunks that step needs, and calls whileInUse before it releases them.
-func (f *fakeTable) read(ctx context.Context, step batch.Step, during func()) error {
+func (f *fakeTable) read(ctx context.Context, step batch.Step, whileInUse func()) error {
 	addReader := func(n int) {
-		f.cache.locked(func() {
+		f.cache.withLock(func() {
 			for _, row := range step.Samples {
 				i := row / chunkRows
 				f.inUse[i] += n
@@ -124,7 +124,7 @@ func (f *fakeTable) read(ctx context.Context, step batch.Step, during func()) er
 	}
 	return f.m.withChunks(ctx, step, func() error {
 		addReader(1)
-		during()
+		whileInUse()
 		addReader(-1)
 		return nil
 	})
@@ -145,8 +145,8 @@ func (f *fakeTable) mustFollow(order order) {
 }
 
 // cachedChunks returns the indexes of the table's chunks that are in the cache.
-func (f *fakeTable) onDisk() (chunks []int) {
-	f.cache.locked(func() {
+func (f *fakeTable) cachedChunks() (chunks []int) {
+	f.cache.withLock(func() {
 		for i, chunk := range f.m.Chunks {
 			if f.cache.onDisk[chunk.Dir] > 0 {
 				chunks = append(chunks, i)
@@ -157,13 +157,13 @@ func (f *fakeTable) onDisk() (chunks []int) {
 }
 
 // allWarnings returns a copy of the warnings that the cache's tables have reported.
-func (c *fakeCache) warned() (warnings []string) {
-	c.locked(func() { warnings = slices.Clone(c.warnings) })
+func (c *fakeCache) allWarnings() (warnings []string) {
+	c.withLock(func() { warnings = slices.Clone(c.warnings) })
 	return warnings
 }
 
 // stepForChunks returns step 0 of epoch 0, with one row from each of the given chunks.
-func stepOf(chunks ...int) (step batch.Step) {
+func stepForChunks(chunks ...int) (step batch.Step) {
 	for _, i := range chunks {
 		step.Samples = append(step.Samples, i*chunkRows)
 	}
@@ -172,7 +172,7 @@ func stepOf(chunks ...int) (step batch.Step) {
 
 // fixedOrder returns a sampling order that visits the given chunks in sequence in every epoch, and spends stepsEach
 // steps on each chunk.
-func orderOf(epochs, stepsEach int, chunks ...int) order {
+func fixedOrder(epochs, stepsEach int, chunks ...int) order {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
 			for i := skip; epoch < epochs && i < stepsEach*len(chunks); i++ {
@@ -189,7 +189,7 @@ func orderOf(epochs, stepsEach int, chunks ...int) order {
 
 func (f *fakeTable) Load(ctx context.Context, i int, _ int64) (*Mapping, error) {
 	c, dir := f.cache, f.m.Chunks[i].Dir
-	c.locked(func() {
+	c.withLock(func() {
 		f.loads = append(f.loads, i)
 		if _, ok := f.claims[dir]; !ok {
 			c.t.Errorf("%s is loaded without a reservation", dir)
@@ -200,13 +200,13 @@ func (f *fakeTable) Load(ctx context.Context, i int, _ int64) (*Mapping, error) 
 			return nil, err
 		}
 	}
-	c.locked(func() {
+	c.withLock(func() {
 		if c.onDisk[dir] == 0 {
 			c.decodes++
 			c.onDisk[dir] = f.size
 		}
-		if c.used() > c.limit && !c.mayExceed {
-			c.t.Errorf("with %s the cache has %d bytes, and a budget of %d", dir, c.used(), c.limit)
+		if c.usedBytes() > c.limit && !c.mayExceed {
+			c.t.Errorf("with %s the cache has %d bytes, and a budget of %d", dir, c.usedBytes(), c.limit)
 		}
 		if f.mapped[dir] {
 			c.t.Errorf("%s is mapped twice", dir)
@@ -214,7 +214,7 @@ func (f *fakeTable) Load(ctx context.Context, i int, _ int64) (*Mapping, error) 
 		f.mapped[dir] = true
 	})
 	unmap := func() error {
-		c.locked(func() {
+		c.withLock(func() {
 			if f.inUse[i] > 0 {
 				c.t.Errorf("%s is closed while it is read", dir)
 			}
@@ -226,26 +226,26 @@ func (f *fakeTable) Load(ctx context.Context, i int, _ int64) (*Mapping, error) 
 }
 
 func (f *fakeTable) MapAll() (*Mapping, error) {
-	f.cache.locked(func() { f.wholes++ })
+	f.cache.withLock(func() { f.fullMappings++ })
 	unmap := func() error {
-		f.cache.locked(func() { f.wholes-- })
+		f.cache.withLock(func() { f.fullMappings-- })
 		return nil
 	}
 	return &Mapping{Close: unmap}, nil
 }
 
 func (f *fakeTable) Size(i int) (size int64) {
-	f.cache.locked(func() { size = f.cache.onDisk[f.m.Chunks[i].Dir] })
+	f.cache.withLock(func() { size = f.cache.onDisk[f.m.Chunks[i].Dir] })
 	return size
 }
 
 func (f *fakeTable) StartWait() (end func()) {
-	f.cache.locked(func() { f.waiters++ })
-	return func() { f.cache.locked(func() { f.waiters-- }) }
+	f.cache.withLock(func() { f.waiters++ })
+	return func() { f.cache.withLock(func() { f.waiters-- }) }
 }
 
 func (f *fakeTable) Warn(message string) {
-	f.cache.locked(func() {
+	f.cache.withLock(func() {
 		if !slices.Contains(f.cache.warnings, message) {
 			f.cache.warnings = append(f.cache.warnings, message)
 		}
@@ -256,15 +256,15 @@ func (f *fakeTable) Warn(message string) {
 // decode a chunk that a second table has also claimed, the second table inherits the reservation. As a result, only
 // the manager can cause the cache to exceed its size limit.
 
-func (c *fakeCache) used() (bytes int64) {
+func (c *fakeCache) usedBytes() (bytes int64) {
 	for _, size := range c.onDisk {
 		bytes += size
 	}
 	return bytes
 }
 
-func (c *fakeCache) room() int64 {
-	room := c.limit - c.used()
+func (c *fakeCache) freeBytes() int64 {
+	room := c.limit - c.usedBytes()
 	for _, f := range c.tables {
 		for dir, cost := range f.claims {
 			if c.onDisk[dir] == 0 {
@@ -275,7 +275,7 @@ func (c *fakeCache) room() int64 {
 	return room
 }
 
-func (c *fakeCache) claimed(dir string) bool {
+func (c *fakeCache) isClaimed(dir string) bool {
 	return slices.ContainsFunc(c.tables, func(f *fakeTable) bool {
 		_, ok := f.claims[dir]
 		return ok
@@ -284,13 +284,13 @@ func (c *fakeCache) claimed(dir string) bool {
 
 // remove removes a chunk, unless a table has mapped or claimed it.
 func (c *fakeCache) remove(dir string) {
-	if !c.claimed(dir) && !slices.ContainsFunc(c.tables, func(f *fakeTable) bool { return f.mapped[dir] }) {
+	if !c.isClaimed(dir) && !slices.ContainsFunc(c.tables, func(f *fakeTable) bool { return f.mapped[dir] }) {
 		delete(c.onDisk, dir)
 	}
 }
 
 // hasWaitedLonger reports whether f has been waiting for cache space longer than other.
-func (f *fakeTable) before(other *fakeTable) bool {
+func (f *fakeTable) hasWaitedLonger(other *fakeTable) bool {
 	return f.turn != 0 && (other.turn == 0 || f.turn < other.turn)
 }
 
@@ -315,13 +315,13 @@ func (f *fakeTable) Reserve(claims []cachedir.Claim, urgency cachedir.Urgency) (
 	costs := map[string]int64{}
 	for _, claim := range claims {
 		costs[claim.Dir] = 0
-		if c.onDisk[claim.Dir] == 0 && !c.claimed(claim.Dir) {
+		if c.onDisk[claim.Dir] == 0 && !c.isClaimed(claim.Dir) {
 			costs[claim.Dir] = claim.Bytes
 			need += claim.Bytes
 		}
 	}
 	for _, other := range c.tables {
-		if other.before(f) {
+		if other.hasWaitedLonger(f) {
 			promised += other.want
 		}
 	}
@@ -332,11 +332,11 @@ func (f *fakeTable) Reserve(claims []cachedir.Claim, urgency cachedir.Urgency) (
 		}
 	} else if need > 0 || len(claims) == 0 {
 		for dir := range c.onDisk {
-			if _, wanted := costs[dir]; !wanted && urgency != cachedir.Idle && need+promised > c.room() {
+			if _, wanted := costs[dir]; !wanted && urgency != cachedir.Idle && need+promised > c.freeBytes() {
 				c.remove(dir)
 			}
 		}
-		lacking = need + promised - c.room()
+		lacking = need + promised - c.freeBytes()
 		if lacking > 0 {
 			f.want, f.urgency = need, urgency
 			for _, other := range c.tables {
@@ -353,7 +353,7 @@ func (f *fakeTable) Reserve(claims []cachedir.Claim, urgency cachedir.Urgency) (
 }
 
 // Withdraw cancels the table's pending request for cache space.
-func (f *fakeTable) Withdraw() { f.cache.locked(f.withdraw) }
+func (f *fakeTable) Withdraw() { f.cache.withLock(f.withdraw) }
 
 func (f *fakeTable) withdraw() {
 	f.want, f.urgency = 0, cachedir.Idle
@@ -363,7 +363,7 @@ func (f *fakeTable) withdraw() {
 // Settle releases the table's reservation for dir. It reports whether the table had reserved any space, and if so,
 // whether the cache is now over its size limit.
 func (f *fakeTable) Settle(dir string, _ int64, _ bool) (paid, over bool) {
-	f.cache.locked(func() {
+	f.cache.withLock(func() {
 		paid = f.claims[dir] > 0
 		for _, other := range f.cache.tables {
 			if _, ok := other.claims[dir]; ok && paid && f.cache.onDisk[dir] == 0 && other != f {
@@ -372,14 +372,14 @@ func (f *fakeTable) Settle(dir string, _ int64, _ bool) (paid, over bool) {
 			}
 		}
 		delete(f.claims, dir)
-		over = paid && f.cache.room() < 0
+		over = paid && f.cache.freeBytes() < 0
 	})
 	return paid, over
 }
 
 func (f *fakeTable) Release(dir string, _ int64, remove bool) {
 	if remove {
-		f.cache.locked(func() { f.cache.remove(dir) })
+		f.cache.withLock(func() { f.cache.remove(dir) })
 	}
 }
 
@@ -392,11 +392,11 @@ func (f *fakeTable) Demand() (d cachedir.Demand) {
 		if other == f {
 			continue
 		}
-		if len(other.mapped) > 0 || len(other.claims) > 0 || other.before(f) {
+		if len(other.mapped) > 0 || len(other.claims) > 0 || other.hasWaitedLonger(f) {
 			d.Active++
 		}
 		d.Loading = d.Loading || len(other.claims) > 0
-		if lacking := other.want - f.cache.room(); lacking > 0 && other.urgency > d.Urgency && !f.before(other) {
+		if lacking := other.want - f.cache.freeBytes(); lacking > 0 && other.urgency > d.Urgency && !f.hasWaitedLonger(other) {
 			d.Bytes, d.Urgency = lacking, other.urgency
 		}
 	}
@@ -405,9 +405,9 @@ func (f *fakeTable) Demand() (d cachedir.Demand) {
 
 func (f *fakeTable) Close() {
 	c := f.cache
-	c.locked(func() {
-		if len(f.mapped) > 0 || f.wholes > 0 {
-			c.t.Errorf("after Close, %v and %d whole tables are mapped", f.mapped, f.wholes)
+	c.withLock(func() {
+		if len(f.mapped) > 0 || f.fullMappings > 0 {
+			c.t.Errorf("after Close, %v and %d whole tables are mapped", f.mapped, f.fullMappings)
 		}
 		c.tables = slices.DeleteFunc(c.tables, func(other *fakeTable) bool { return other == f })
 	})

@@ -18,16 +18,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-func wantChunks(t *testing.T, what string, got []int, want ...int) {
+func checkChunks(t *testing.T, label string, got []int, want ...int) {
 	t.Helper()
 	if !slices.Equal(got, want) {
-		t.Errorf("%s: chunks %v, want %v", what, got, want)
+		t.Errorf("%s: chunks %v, want %v", label, got, want)
 	}
 }
 
-func wantWarning(t *testing.T, c *fakeCache, text string) {
+func checkSingleWarning(t *testing.T, c *fakeCache, text string) {
 	t.Helper()
-	if got := c.warned(); len(got) != 1 || !strings.Contains(got[0], text) {
+	if got := c.allWarnings(); len(got) != 1 || !strings.Contains(got[0], text) {
 		t.Errorf("the warnings are %q, want one with %q", got, text)
 	}
 }
@@ -37,7 +37,7 @@ func (f *fakeTable) hold(chunks ...int) (release func()) {
 	held, done := make(chan struct{}), make(chan struct{})
 	var reader sync.WaitGroup
 	reader.Go(func() {
-		err := f.read(f.cache.t.Context(), stepOf(chunks...), func() {
+		err := f.read(f.cache.t.Context(), stepForChunks(chunks...), func() {
 			close(held)
 			<-done
 		})
@@ -57,14 +57,14 @@ func (f *fakeTable) hold(chunks ...int) (release func()) {
 // channel receives the result of the read.
 func (f *fakeTable) startRead(ctx context.Context, chunks ...int) <-chan error {
 	result := make(chan error, 1)
-	go func() { result <- f.read(ctx, stepOf(chunks...), func() {}) }()
+	go func() { result <- f.read(ctx, stepForChunks(chunks...), func() {}) }()
 	synctest.Wait()
 	return result
 }
 
 // TestRandomizedConcurrentReads runs up to three ranks with concurrent readers, and injects decoding errors and
 // cancellations at random. The cache must stay within its size limit, and no chunk may be closed while it is in use.
-func TestRandomRuns(t *testing.T) {
+func TestRandomizedConcurrentReads(t *testing.T) {
 	for seed := range uint64(60) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
@@ -73,7 +73,7 @@ func TestRandomRuns(t *testing.T) {
 			lanes := 1 + r.IntN(3)
 			ranks := 1 + r.IntN(3)
 			room := 2*lanes + 1 + r.IntN(chunks) // the chunks of one step always fit
-			bubble(t, room, func(t *testing.T, c *fakeCache) {
+			runWithCache(t, room, func(t *testing.T, c *fakeCache) {
 				var running sync.WaitGroup
 				for rank := range ranks {
 					f := c.open(fmt.Sprint("data", r.IntN(2)), chunks, func(cfg *Config) {
@@ -89,8 +89,8 @@ func TestRandomRuns(t *testing.T) {
 					running.Go(func() { runRank(t, f, order, own) })
 				}
 				running.Wait()
-				if slices.ContainsFunc(c.warned(), func(w string) bool { return strings.Contains(w, "exceeding its size limit") }) {
-					t.Errorf("with room for %d chunks and %d lanes: %q", room, lanes, c.warned())
+				if slices.ContainsFunc(c.allWarnings(), func(w string) bool { return strings.Contains(w, "exceeding its size limit") }) {
+					t.Errorf("with room for %d chunks and %d lanes: %q", room, lanes, c.allWarnings())
 				}
 			})
 		})
@@ -177,58 +177,58 @@ func (f *fakeTable) checkIdle() {
 
 // The manager must decode at most 5% more chunks than an optimal eviction policy would, not counting the cache space
 // used for prefetching.
-func TestDecodesNearOptimum(t *testing.T) {
+func TestDecodeCountIsNearOptimal(t *testing.T) {
 	const epochs, chunks, room = 6, 48, 24
 	for seed := range uint64(3) {
 		order := sampler.Distributed{Order: sampler.Interleaved(slices.Repeat([]int{chunkRows}, chunks), 2), Seed: seed, Global: 10}.Batches().Epoch
 		run := newTrace(order, epochs)
-		bubble(t, room, func(t *testing.T, c *fakeCache) {
+		runWithCache(t, room, func(t *testing.T, c *fakeCache) {
 			f := c.open("data", chunks)
 			f.mustFollow(order)
 			for _, step := range run.steps {
 				f.mustRead(step)
 			}
 			f.close()
-			best := run.loads(room-f.m.Workers, run.neededLast)
-			if float64(c.decodes) > 1.05*float64(best) || len(c.warned()) > 0 {
-				t.Errorf("seed %d: %d decodes, the optimum has %d; warnings: %q", seed, c.decodes, best, c.warned())
+			best := run.countLoads(room-f.m.Workers, run.furthestNextUse)
+			if float64(c.decodes) > 1.05*float64(best) || len(c.allWarnings()) > 0 {
+				t.Errorf("seed %d: %d decodes, the optimum has %d; warnings: %q", seed, c.decodes, best, c.allWarnings())
 			}
 		})
 	}
 }
 
-func TestWithoutOrderOldestIsEvicted(t *testing.T) {
-	bubble(t, 3, func(t *testing.T, c *fakeCache) {
+func TestOldestChunkIsEvictedByDefault(t *testing.T) {
+	runWithCache(t, 3, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10)
 		for _, i := range []int{7, 2, 5, 9} {
-			f.mustRead(stepOf(i))
+			f.mustRead(stepForChunks(i))
 		}
-		wantChunks(t, "on disk", f.onDisk(), 2, 5, 9)
+		checkChunks(t, "on disk", f.cachedChunks(), 2, 5, 9)
 	})
 }
 
-func TestChunkInUseStays(t *testing.T) {
-	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+func TestChunkInUseIsNotEvicted(t *testing.T) {
+	runWithCache(t, 2, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10)
 		defer f.hold(7)()
 		for _, i := range []int{2, 5, 9} {
-			f.mustRead(stepOf(i))
-			wantChunks(t, "on disk", f.onDisk(), min(i, 7), max(i, 7))
+			f.mustRead(stepForChunks(i))
+			checkChunks(t, "on disk", f.cachedChunks(), min(i, 7), max(i, 7))
 		}
 	})
 }
 
 // With a known sampling order, reads wait only for the first chunk to be decoded. Without one, a sequential scan
 // still prefetches the next chunk.
-func TestPrefetchHidesDecoding(t *testing.T) {
+func TestPrefetchHidesDecodeLatency(t *testing.T) {
 	const decoding = 10 * time.Millisecond
-	bubble(t, 8, func(t *testing.T, c *fakeCache) {
+	runWithCache(t, 8, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 8)
 		f.decode = func(context.Context, int) error {
 			time.Sleep(decoding)
 			return nil
 		}
-		order := orderOf(2, 50, 3, 1, 4, 0, 7, 6)
+		order := fixedOrder(2, 50, 3, 1, 4, 0, 7, 6)
 		f.mustFollow(order)
 		began := time.Now()
 		for step := range order(0, 0) {
@@ -237,22 +237,22 @@ func TestPrefetchHidesDecoding(t *testing.T) {
 		if waited := time.Since(began) - 300*time.Millisecond; waited != decoding {
 			t.Errorf("the steps have waited for %v, want only the first decode", waited)
 		}
-		wantChunks(t, "on disk", f.onDisk(), 0, 1, 3, 4, 6, 7)
+		checkChunks(t, "on disk", f.cachedChunks(), 0, 1, 3, 4, 6, 7)
 	})
-	bubble(t, 8, func(t *testing.T, c *fakeCache) {
+	runWithCache(t, 8, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 8)
 		for i := range 3 {
-			f.mustRead(stepOf(i))
+			f.mustRead(stepForChunks(i))
 		}
-		wantChunks(t, "after a scan of three chunks", f.onDisk(), 0, 1, 2, 3)
+		checkChunks(t, "after a scan of three chunks", f.cachedChunks(), 0, 1, 2, 3)
 	})
 }
 
-func TestSinglePassRemovesChunks(t *testing.T) {
-	bubble(t, 100, func(t *testing.T, c *fakeCache) {
+func TestSingleEpochEvictsChunksAfterUse(t *testing.T) {
+	runWithCache(t, 100, func(t *testing.T, c *fakeCache) {
 		c.onDisk["data/1"] = chunkBytes
 		f := c.open("data", 10)
-		order := orderOf(1, 20, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
+		order := fixedOrder(1, 20, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
 		f.mustFollow(order)
 		for step := range order(0, 0) {
 			if step.Index == 110 {
@@ -260,15 +260,15 @@ func TestSinglePassRemovesChunks(t *testing.T) {
 			}
 			f.mustRead(step)
 		}
-		wantChunks(t, "in the middle of chunk 5", f.onDisk(), 1, 5, 6, 7)
+		checkChunks(t, "in the middle of chunk 5", f.cachedChunks(), 1, 5, 6, 7)
 		f.close()
-		wantChunks(t, "after Close", f.onDisk(), 1) // chunk 1 was cached before the table was opened
+		checkChunks(t, "after Close", f.cachedChunks(), 1) // chunk 1 was cached before the table was opened
 	})
 }
 
-func TestFollowRefusesLargeWorkingSet(t *testing.T) {
-	bubble(t, 3, func(t *testing.T, c *fakeCache) {
-		shuffled := orderOf(2, 1, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
+func TestWorkingSetLargerThanCacheIsRejected(t *testing.T) {
+	runWithCache(t, 3, func(t *testing.T, c *fakeCache) {
+		shuffled := fixedOrder(2, 1, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
 		err := c.open("data", 10).m.follow(shuffled)
 		if err == nil || !strings.Contains(err.Error(), "8 steps require") || !strings.Contains(err.Error(), "of the 10 shards") {
 			t.Errorf("follow returned %v, want an error that the working set is too large", err)
@@ -283,25 +283,25 @@ func TestFollowRefusesLargeWorkingSet(t *testing.T) {
 	})
 }
 
-func TestThrashingWarns(t *testing.T) {
-	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+func TestCacheThrashingLogsWarning(t *testing.T) {
+	runWithCache(t, 2, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 3, func(cfg *Config) { cfg.AnyOrder = true })
-		order := orderOf(2, 1, slices.Repeat([]int{0, 1, 2}, 20)...)
+		order := fixedOrder(2, 1, slices.Repeat([]int{0, 1, 2}, 20)...)
 		f.mustFollow(order)
 		for step := range order(0, 0) {
 			f.mustRead(step)
 		}
-		wantWarning(t, c, "reading is slow")
+		checkSingleWarning(t, c, "reading is slow")
 	})
 }
 
-func TestStepLargerThanBudget(t *testing.T) {
-	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+func TestOversizedBatchTemporarilyExceedsCacheLimit(t *testing.T) {
+	runWithCache(t, 2, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10)
 		release := f.hold(0, 4, 8)
-		wantWarning(t, c, "exceeding its size limit")
+		checkSingleWarning(t, c, "exceeding its size limit")
 		release()
-		if n := len(f.onDisk()); n != 2 {
+		if n := len(f.cachedChunks()); n != 2 {
 			t.Errorf("after the step, %d chunks are on disk", n)
 		}
 	})
@@ -309,30 +309,30 @@ func TestStepLargerThanBudget(t *testing.T) {
 
 // When chunks turn out larger than estimated, the manager reserves more space for later chunks, so the cache stays
 // within its size limit.
-func TestEstimatesLearn(t *testing.T) {
-	bubble(t, 7, func(t *testing.T, c *fakeCache) {
+func TestSizeEstimatesAdaptToLoadedChunks(t *testing.T) {
+	runWithCache(t, 7, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10)
 		f.size = 3 * chunkBytes
 		for _, i := range []int{0, 4, 8, 2} {
-			f.mustRead(stepOf(i))
+			f.mustRead(stepForChunks(i))
 		}
-		wantChunks(t, "on disk", f.onDisk(), 2, 8)
+		checkChunks(t, "on disk", f.cachedChunks(), 2, 8)
 	})
 }
 
 // A chunk that turns out larger than the cache size limit is evicted as soon as its last reader finishes.
-func TestChunkLargerThanEstimate(t *testing.T) {
-	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+func TestOversizedChunkIsEvictedAfterUse(t *testing.T) {
+	runWithCache(t, 2, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10)
 		f.size = 3 * chunkBytes
 		c.mayExceed = true
-		f.mustRead(stepOf(4))
-		wantChunks(t, "on disk", f.onDisk())
+		f.mustRead(stepForChunks(4))
+		checkChunks(t, "on disk", f.cachedChunks())
 	})
 }
 
-func TestFailedDecode(t *testing.T) {
-	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+func TestFailedDecodeIsRetriedByNextReader(t *testing.T) {
+	runWithCache(t, 2, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10)
 		errBroken := errors.New("broken")
 		fail := make(chan error)
@@ -357,8 +357,8 @@ func TestFailedDecode(t *testing.T) {
 }
 
 // A failed prefetch is not retried until a reader needs the chunk.
-func TestFailedPrefetch(t *testing.T) {
-	bubble(t, 10, func(t *testing.T, c *fakeCache) {
+func TestFailedPrefetchIsRetriedOnDemand(t *testing.T) {
+	runWithCache(t, 10, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 2, func(cfg *Config) { cfg.Workers = 1 })
 		errBroken := errors.New("broken")
 		f.decode = func(_ context.Context, i int) error {
@@ -368,7 +368,7 @@ func TestFailedPrefetch(t *testing.T) {
 			}
 			return nil
 		}
-		order := orderOf(2, 50, 0, 1)
+		order := fixedOrder(2, 50, 0, 1)
 		f.mustFollow(order)
 		for step := range order(0, 0) {
 			if step.Index < 50 {
@@ -381,25 +381,25 @@ func TestFailedPrefetch(t *testing.T) {
 			break
 		}
 		f.close()
-		wantChunks(t, "loaded", f.loads, 0, 1, 1)
+		checkChunks(t, "loaded", f.loads, 0, 1, 1)
 	})
 }
 
-func TestFullDisk(t *testing.T) {
-	bubble(t, 10, func(t *testing.T, c *fakeCache) {
+func TestFullDiskEvictsChunksBeforeFailing(t *testing.T) {
+	runWithCache(t, 10, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10)
 		f.decode = func(_ context.Context, i int) error {
-			if i == 9 || len(f.onDisk()) == 2 {
+			if i == 9 || len(f.cachedChunks()) == 2 {
 				return syscall.ENOSPC
 			}
 			return nil
 		}
 		for _, i := range []int{4, 2, 6} {
-			f.mustRead(stepOf(i))
+			f.mustRead(stepForChunks(i))
 		}
-		wantChunks(t, "on disk", f.onDisk(), 2, 6)
+		checkChunks(t, "on disk", f.cachedChunks(), 2, 6)
 		began := time.Now()
-		err := f.read(t.Context(), stepOf(9), func() {})
+		err := f.read(t.Context(), stepForChunks(9), func() {})
 		if waited := time.Since(began); !errors.Is(err, syscall.ENOSPC) || waited < stallTimeout || waited > stallTimeout+time.Second {
 			t.Errorf("read returned %v after %v, want ENOSPC after %v", err, waited, stallTimeout)
 		}
@@ -408,8 +408,8 @@ func TestFullDisk(t *testing.T) {
 
 // A canceled read returns immediately. The chunk that is already being decoded is still cached, but the queued chunk
 // is never loaded.
-func TestCancelledRead(t *testing.T) {
-	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+func TestCanceledReadDropsQueuedDecodes(t *testing.T) {
+	runWithCache(t, 2, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10, func(cfg *Config) { cfg.Workers = 1 })
 		resume := make(chan error)
 		f.decode = func(context.Context, int) error { return <-resume }
@@ -421,16 +421,16 @@ func TestCancelledRead(t *testing.T) {
 			t.Errorf("read returned %v, want the cancellation cause", err)
 		}
 		close(resume)
-		f.mustRead(stepOf(3))
-		wantChunks(t, "loaded", f.loads, 3)
+		f.mustRead(stepForChunks(3))
+		checkChunks(t, "loaded", f.loads, 3)
 		f.checkIdle()
 	})
 }
 
-func TestCloseEndsDecodesAndReads(t *testing.T) {
-	bubble(t, 2, func(t *testing.T, c *fakeCache) {
+func TestCloseCancelsDecodesAndReads(t *testing.T) {
+	runWithCache(t, 2, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10)
-		f.mustRead(stepOf(0))
+		f.mustRead(stepForChunks(0))
 		f.decode = func(ctx context.Context, i int) error {
 			<-ctx.Done()
 			time.Sleep(time.Second)
@@ -441,7 +441,7 @@ func TestCloseEndsDecodesAndReads(t *testing.T) {
 		}
 		decoding, withoutRoom := f.startRead(t.Context(), 3, 6), f.startRead(t.Context(), 8)
 		f.close()
-		wantChunks(t, "when Close returns", f.onDisk(), 3)
+		checkChunks(t, "when Close returns", f.cachedChunks(), 3)
 		for _, result := range []<-chan error{decoding, withoutRoom, f.startRead(t.Context(), 3)} {
 			if err := <-result; !errors.Is(err, mapped.ErrClosed) {
 				t.Errorf("read returned %v, want ErrClosed", err)
@@ -451,10 +451,10 @@ func TestCloseEndsDecodesAndReads(t *testing.T) {
 }
 
 // When another table needs cache space, an idle table evicts the chunks whose next use is furthest in the future.
-func TestEvictForOthers(t *testing.T) {
-	bubble(t, 4, func(t *testing.T, c *fakeCache) {
+func TestIdleTableFreesSpaceForOtherTables(t *testing.T) {
+	runWithCache(t, 4, func(t *testing.T, c *fakeCache) {
 		idle, other := c.open("idle", 4), c.open("other", 4)
-		order := orderOf(3, 20, 2, 0, 3, 1)
+		order := fixedOrder(3, 20, 2, 0, 3, 1)
 		idle.mustFollow(order)
 		for step := range order(0, 0) {
 			idle.mustRead(step)
@@ -463,21 +463,21 @@ func TestEvictForOthers(t *testing.T) {
 			t.Error("all chunks are open, but aren't mapped as one table")
 		}
 		began := time.Now()
-		other.mustRead(stepOf(0, 2))
+		other.mustRead(stepForChunks(0, 2))
 		if waited := time.Since(began); waited > 3*maxRetryDelay {
 			t.Errorf("the other table has waited for %v", waited)
 		}
-		wantChunks(t, "of the idle table", idle.onDisk(), 1, 2) // chunk 1 is the current one, and chunk 2 is needed next
-		if idle.m.combined.Load() != nil || len(c.warned()) > 0 {
-			t.Errorf("the whole table is %v, and the warnings are %q", idle.m.combined.Load(), c.warned())
+		checkChunks(t, "of the idle table", idle.cachedChunks(), 1, 2) // chunk 1 is the current one, and chunk 2 is needed next
+		if idle.m.combined.Load() != nil || len(c.allWarnings()) > 0 {
+			t.Errorf("the whole table is %v, and the warnings are %q", idle.m.combined.Load(), c.allWarnings())
 		}
 	})
 }
 
 // If a stalled process never releases its cache space, a reader times out, warns, and exceeds the cache size limit.
-func TestStoppedProcess(t *testing.T) {
+func TestStalledProcessDoesNotBlockReadsForever(t *testing.T) {
 	for _, downloading := range []bool{false, true} {
-		bubble(t, 1, func(t *testing.T, c *fakeCache) {
+		runWithCache(t, 1, func(t *testing.T, c *fakeCache) {
 			stopped, f := c.open("stopped", 2), c.open("data", 4)
 			want := stallTimeout
 			if downloading {
@@ -491,25 +491,25 @@ func TestStoppedProcess(t *testing.T) {
 				defer stopped.hold(0)()
 			}
 			began := time.Now()
-			f.mustRead(stepOf(2))
+			f.mustRead(stepForChunks(2))
 			if waited := time.Since(began); waited < want || waited > want+time.Second {
 				t.Errorf("the reader has waited for %v, want %v", waited, want)
 			}
-			wantWarning(t, c, "exceeding its size limit")
+			checkSingleWarning(t, c, "exceeding its size limit")
 		})
 	}
 }
 
 // Chunks that are unmapped to stay within MaxMappings remain in the disk cache.
-func TestLimitOfMappings(t *testing.T) {
-	bubble(t, 10, func(t *testing.T, c *fakeCache) {
+func TestMappingLimitKeepsChunksOnDisk(t *testing.T) {
+	runWithCache(t, 10, func(t *testing.T, c *fakeCache) {
 		f := c.open("data", 10, func(cfg *Config) { cfg.MaxMappings = func() int64 { return 3 } })
 		for _, i := range []int{9, 7, 5, 3, 1} {
-			f.mustRead(stepOf(i))
+			f.mustRead(stepForChunks(i))
 			if n := c.process.mappings.Load(); n > 3 {
 				t.Errorf("%d chunks are mapped, want at most 3", n)
 			}
 		}
-		wantChunks(t, "on disk", f.onDisk(), 1, 3, 5, 7, 9)
+		checkChunks(t, "on disk", f.cachedChunks(), 1, 3, 5, 7, 9)
 	})
 }

@@ -11,12 +11,12 @@ import (
 )
 
 // Tables with no readers must not keep polling the cache for space, even if their last prefetch did not fit.
-func TestIdleTablesRest(t *testing.T) {
+func TestIdleTablesDoNotPoll(t *testing.T) {
 	for _, room := range []int{3, 100} {
-		bubble(t, room, func(t *testing.T, c *fakeCache) {
+		runWithCache(t, room, func(t *testing.T, c *fakeCache) {
 			for source := range 3 {
 				f := c.open(fmt.Sprint(source), 4)
-				order := orderOf(2, 20, 0, 1, 2, 3)
+				order := fixedOrder(2, 20, 0, 1, 2, 3)
 				f.mustFollow(order)
 				for step := range order(0, 0) {
 					if step.Index == 15 {
@@ -26,9 +26,9 @@ func TestIdleTablesRest(t *testing.T) {
 				}
 			}
 			time.Sleep(time.Minute)
-			c.locked(func() { c.calls = 0 })
+			c.withLock(func() { c.calls = 0 })
 			time.Sleep(time.Hour)
-			c.locked(func() {
+			c.withLock(func() {
 				if c.calls > 0 {
 					t.Errorf("with room for %d chunks, idle tables polled the cache %d times in an hour, want 0", room, c.calls)
 				}
@@ -40,9 +40,9 @@ func TestIdleTablesRest(t *testing.T) {
 // Twenty tables in one pipeline share a single limit on concurrent loads, and each table prefetches one chunk ahead.
 func TestSourcesShareWorkers(t *testing.T) {
 	const sources, workers = 20, 4
-	bubble(t, 1000, func(t *testing.T, c *fakeCache) {
+	runWithCache(t, 1000, func(t *testing.T, c *fakeCache) {
 		var running atomic.Int32
-		order := orderOf(2, 10, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
+		order := fixedOrder(2, 10, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
 		var tables []*fakeTable
 		for source := range sources {
 			f := c.open(fmt.Sprint(source), 10, func(cfg *Config) { cfg.Workers = workers })
@@ -69,35 +69,35 @@ func TestSourcesShareWorkers(t *testing.T) {
 			time.Sleep(time.Minute) // let prefetching finish
 		}
 		for _, f := range tables {
-			wantChunks(t, "in the middle of chunk 2", f.onDisk(), 0, 1, 2, 3)
+			checkChunks(t, "in the middle of chunk 2", f.cachedChunks(), 0, 1, 2, 3)
 		}
 	})
 }
 
 // While the first batch is waiting for a slow source, the other sources must not start prefetching.
-func TestFirstBatchComesFirst(t *testing.T) {
-	bubble(t, 100, func(t *testing.T, c *fakeCache) {
+func TestPrefetchWaitsForFirstBatch(t *testing.T) {
+	runWithCache(t, 100, func(t *testing.T, c *fakeCache) {
 		fast, slow := c.open("fast", 4), c.open("slow", 4)
 		arrive := make(chan error)
 		slow.decode = func(context.Context, int) error { return <-arrive }
-		fast.mustFollow(orderOf(2, 1, 0, 1))
+		fast.mustFollow(fixedOrder(2, 1, 0, 1))
 		first := slow.startRead(t.Context(), 0)
-		fast.mustRead(stepOf(0))
-		wantChunks(t, "while the other source waits", fast.onDisk(), 0)
+		fast.mustRead(stepForChunks(0))
+		checkChunks(t, "while the other source waits", fast.cachedChunks(), 0)
 		close(arrive)
 		if err := <-first; err != nil {
 			t.Error(err)
 		}
 		synctest.Wait()
-		wantChunks(t, "while other ranks may wait", fast.onDisk(), 0)
+		checkChunks(t, "while other ranks may wait", fast.cachedChunks(), 0)
 		time.Sleep(time.Second)
-		wantChunks(t, "after the first batch", fast.onDisk(), 0, 1)
+		checkChunks(t, "after the first batch", fast.cachedChunks(), 0, 1)
 	})
 }
 
 // A table whose loads hang delays the other tables in its pipeline only until the stall timeout expires.
-func TestHangingLoadsLetOthersPass(t *testing.T) {
-	bubble(t, 100, func(t *testing.T, c *fakeCache) {
+func TestHungLoadsDoNotStarveOtherTables(t *testing.T) {
+	runWithCache(t, 100, func(t *testing.T, c *fakeCache) {
 		hanging, f := c.open("hanging", 4), c.open("data", 4)
 		hanging.decode = func(ctx context.Context, _ int) error {
 			<-ctx.Done()
@@ -105,7 +105,7 @@ func TestHangingLoadsLetOthersPass(t *testing.T) {
 		}
 		hanging.startRead(context.Background(), 0, 1)
 		began := time.Now()
-		f.mustRead(stepOf(0))
+		f.mustRead(stepForChunks(0))
 		if waited := time.Since(began); waited < stallTimeout || waited > 2*stallTimeout {
 			t.Errorf("the reader has waited for %v", waited)
 		}
@@ -113,11 +113,11 @@ func TestHangingLoadsLetOthersPass(t *testing.T) {
 }
 
 // An idle table unmaps chunks when an active table would otherwise push the process over MaxMappings.
-func TestIdleTableGivesMappings(t *testing.T) {
-	bubble(t, 100, func(t *testing.T, c *fakeCache) {
+func TestIdleTableReleasesMappings(t *testing.T) {
+	runWithCache(t, 100, func(t *testing.T, c *fakeCache) {
 		limit := func(cfg *Config) { cfg.MaxMappings = func() int64 { return 8 } }
 		idle, f := c.open("idle", 10, limit), c.open("data", 10, limit)
-		idle.mustRead(stepOf(0, 1, 2, 3, 4, 5, 6))
+		idle.mustRead(stepForChunks(0, 1, 2, 3, 4, 5, 6))
 		defer f.hold(0, 1, 2, 3, 4, 5)()
 		synctest.Wait()
 		if n := c.process.mappings.Load(); n > 8 {
@@ -126,8 +126,8 @@ func TestIdleTableGivesMappings(t *testing.T) {
 	})
 }
 
-func TestHangingLoadsDelayNoOtherPipeline(t *testing.T) {
-	bubble(t, 100, func(t *testing.T, c *fakeCache) {
+func TestHungLoadsDoNotDelayOtherPipelines(t *testing.T) {
+	runWithCache(t, 100, func(t *testing.T, c *fakeCache) {
 		hanging := c.open("hanging", 4, func(cfg *Config) { cfg.Pipeline = new(Pipeline) })
 		hanging.decode = func(ctx context.Context, _ int) error {
 			<-ctx.Done()
@@ -137,7 +137,7 @@ func TestHangingLoadsDelayNoOtherPipeline(t *testing.T) {
 		c.process.loads.Add(1 << 40) // simulate hung loads that hold all file descriptors
 		defer c.process.loads.Add(-1 << 40)
 		began := time.Now()
-		c.open("data", 4).mustRead(stepOf(0))
+		c.open("data", 4).mustRead(stepForChunks(0))
 		if waited := time.Since(began); waited > time.Millisecond { // mustRead itself takes a millisecond
 			t.Errorf("the reader has waited for %v", waited)
 		}

@@ -46,14 +46,14 @@ func visitChunks(rows []int, visit func(chunk int)) {
 
 // countLoads replays the trace on a cache that holds capacity chunks, and returns the number of cache misses. When
 // the cache is full, victim picks the chunk to evict from those that the current step does not need.
-func (run *trace) loads(room int, victim func(now int, idle []int) int) (n int) {
+func (run *trace) countLoads(capacity int, victim func(now int, idle []int) int) (n int) {
 	var cache []int
 	for now, needed := range run.chunks {
 		for _, i := range needed {
 			if slices.Contains(cache, i) {
 				continue
 			}
-			if len(cache) == room {
+			if len(cache) == capacity {
 				idle := slices.DeleteFunc(slices.Clone(cache), func(i int) bool { return slices.Contains(needed, i) })
 				k := slices.Index(cache, victim(now, idle))
 				cache = slices.Delete(cache, k, k+1)
@@ -67,7 +67,7 @@ func (run *trace) loads(room int, victim func(now int, idle []int) int) (n int) 
 
 // furthestNextUse returns the idle chunk whose next use is furthest in the future. This is Belady's optimal eviction
 // policy.
-func (run *trace) neededLast(now int, idle []int) int {
+func (run *trace) furthestNextUse(now int, idle []int) int {
 	next := func(i int) int {
 		k, _ := slices.BinarySearch(run.uses[i], now)
 		return append(slices.Clip(run.uses[i]), math.MaxInt)[k]
@@ -93,9 +93,9 @@ func TestSortForEviction(t *testing.T) {
 		room int
 		most float64 // maximum number of loads, relative to LRU
 	}{{chunks / 4, 0.80}, {chunks / 2, 0.63}} {
-		lru, best := run.loads(c.room, run.leastRecentlyUsed), run.loads(c.room, run.neededLast)
+		lru, best := run.countLoads(c.room, run.leastRecentlyUsed), run.countLoads(c.room, run.furthestNextUse)
 		s := schedule{order: order, chunksOf: visitChunks}
-		ours := run.loads(c.room, func(now int, idle []int) int {
+		ours := run.countLoads(c.room, func(now int, idle []int) int {
 			s.moveTo(position{run.steps[now].Epoch, run.steps[now].Index})
 			s.sortForEviction(idle)
 			return idle[0]
@@ -108,7 +108,7 @@ func TestSortForEviction(t *testing.T) {
 }
 
 // After the training loop skips ahead or restarts, nextMissing returns the chunk needed at the new position.
-func TestJumps(t *testing.T) {
+func TestNextMissingAfterSeek(t *testing.T) {
 	order := sampler.Distributed{Order: sampler.Sequential(100 * chunkRows), Global: chunkRows / 10}
 	s := schedule{order: order.Batches().Epoch, chunksOf: visitChunks}
 	defer s.close()

@@ -10,16 +10,16 @@ import (
 
 // singleValueParquet returns the contents of a Parquet file with one row and one column, x, of type T. The value is
 // given as JSON.
-func single[T any](t *testing.T, value string) string {
+func singleValueParquet[T any](t *testing.T, value string) string {
 	type row struct {
 		X T `parquet:"x"`
 	}
-	return parquetOf[row](t, `{"x": `+value+`}`, 1)
+	return buildParquet[row](t, `{"x": `+value+`}`, 1)
 }
 
 // A stream infers its schema from the first file. Each case adds a second file with different columns or types, and
 // checks the resulting values, warning or error.
-func TestLaterColumns(t *testing.T) {
+func TestSchemaDiffersBetweenFiles(t *testing.T) {
 	type options = shards.Options
 	whole := options{Whole: true, Nulls: true}
 	wholeX := options{Columns: []string{"x"}, Whole: true, Nulls: true}
@@ -64,7 +64,7 @@ func TestLaterColumns(t *testing.T) {
 		"whole mixture":          {"jsonl", `{"x": null}`, `{"x": 1}` + "\n" + `{"x": "a"}` + "\n" + `{"x": {"b": [true]}}`, whole, `null 1 a {"b":[true]}`, ""},
 		"whole files differ":     {"jsonl", `{"x": [1, 2]}`, `{"x": "a"}`, whole, "[1,2] a", ""},
 		"mixture in the head":    {"jsonl", `{"x": 1}` + "\n" + `{"x": "a"}`, `{"x": 2}`, options{}, `1 "a" 2`, ""},
-		"a word among numbers":   {"jsonl", lines(1, 3, `{"x": #}`) + `{"x": "n/a"}`, `{"x": 3}`, options{}, `1 2 "n/a" 3`, "to be read as JSON"},
+		"a word among numbers":   {"jsonl", numberedLines(1, 3, `{"x": #}`) + `{"x": "n/a"}`, `{"x": 3}`, options{}, `1 2 "n/a" 3`, "to be read as JSON"},
 		"whole metadata":         {"jsonl", `{"x": {"a": 1}}`, `{"x": {"b": "c"}}` + "\n" + `{"x": {}}`, whole, `{"a":1} {"b":"c"} {}`, ""},
 		"lists":                  {"jsonl", `{"x": []}`, `{"x": [1, 2]}`, options{}, " 1,2", ""},
 		"keys as data, not read": {"jsonl", `{"x": 1}`, `{"x": 2, ` + manyKeys[1:], onlyX, "1 2", ""},
@@ -86,29 +86,29 @@ func TestLaterColumns(t *testing.T) {
 		"csv: thousands":       {"csv", "x;y\n5;1\n", "x;y\n1,234;3\n", whole, "5 1.234", "thousands"},
 		"csv: leading zeros":   {"csv", "x,y\n5,1\n", "x,y\n007,3\n", whole, "5 7", "leading zeros"},
 
-		"parquet: narrow":       {"parquet", single[int8](t, `1`), single[int64](t, `-128`), options{}, "1 -128", ""},
-		"parquet: too wide":     {"parquet", single[int8](t, `1`), single[int64](t, `128`), options{}, "", "Options.Types"},
-		"parquet: negative":     {"parquet", single[uint64](t, `1`), single[int64](t, `-1`), options{}, "", "Options.Types"},
-		"parquet: rounded":      {"parquet", single[float32](t, `1`), single[float64](t, `0.1`), options{}, "", "Options.Types"},
-		"parquet: declared":     {"parquet", single[int8](t, `1`), single[int64](t, `128`), typed("int64"), "1 128", ""},
-		"parquet: whole":        {"parquet", single[int8](t, `1`), single[float64](t, `0.1`), whole, "1 0.1", ""},
-		"parquet: named text":   {"parquet", single[int8](t, `1`), single[string](t, `"a"`), wholeX, "", `"x"`},
-		"parquet: whole text":   {"parquet", single[int8](t, `1`), single[string](t, `"a"`), whole, "1 a", ""},
-		"parquet: other column": {"parquet", single[int8](t, `1`), parquetOf[document](t, `{"id": 1}`, 9), whole, "", "Options.Columns"},
+		"parquet: narrow":       {"parquet", singleValueParquet[int8](t, `1`), singleValueParquet[int64](t, `-128`), options{}, "1 -128", ""},
+		"parquet: too wide":     {"parquet", singleValueParquet[int8](t, `1`), singleValueParquet[int64](t, `128`), options{}, "", "Options.Types"},
+		"parquet: negative":     {"parquet", singleValueParquet[uint64](t, `1`), singleValueParquet[int64](t, `-1`), options{}, "", "Options.Types"},
+		"parquet: rounded":      {"parquet", singleValueParquet[float32](t, `1`), singleValueParquet[float64](t, `0.1`), options{}, "", "Options.Types"},
+		"parquet: declared":     {"parquet", singleValueParquet[int8](t, `1`), singleValueParquet[int64](t, `128`), typed("int64"), "1 128", ""},
+		"parquet: whole":        {"parquet", singleValueParquet[int8](t, `1`), singleValueParquet[float64](t, `0.1`), whole, "1 0.1", ""},
+		"parquet: named text":   {"parquet", singleValueParquet[int8](t, `1`), singleValueParquet[string](t, `"a"`), wholeX, "", `"x"`},
+		"parquet: whole text":   {"parquet", singleValueParquet[int8](t, `1`), singleValueParquet[string](t, `"a"`), whole, "1 a", ""},
+		"parquet: other column": {"parquet", singleValueParquet[int8](t, `1`), buildParquet[document](t, `{"id": 1}`, 9), whole, "", "Options.Columns"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := write(t, "a."+c.ending, c.first, "b."+c.ending, c.later)
+			dir := writeFiles(t, "a."+c.ending, c.first, "b."+c.ending, c.later)
 			if c.want == "" {
-				checkError(t, failure(t, dir, c.opts), "b."+c.ending, c.said)
+				checkErrorContains(t, openAndScan(t, dir, c.opts), "b."+c.ending, c.said)
 				return
 			}
-			s, h := open(t, dir, c.opts)
+			s, h := mustOpenStream(t, dir, c.opts)
 			for _, rows := range []int{1, 100} {
-				if got := strings.Join(valuesOf(t, s, c.opts.Whole, "x", rows), " "); got != c.want {
+				if got := strings.Join(columnStrings(t, s, c.opts.Whole, "x", rows), " "); got != c.want {
 					t.Errorf("windows of %d rows have %q, want %q", rows, got, c.want)
 				}
 			}
-			if c.said == "" && h.warnings != nil || c.said != "" && !h.has(c.said) {
+			if c.said == "" && h.warnings != nil || c.said != "" && !h.contains(c.said) {
 				t.Errorf("the warnings are %q, want %q", h.warnings, c.said)
 			}
 		})
@@ -117,32 +117,32 @@ func TestLaterColumns(t *testing.T) {
 
 // The nested field m.x must stay readable when a later file has a row in which m is a string rather than an object.
 // That row reads as null.
-func TestMemberOfIrregularObject(t *testing.T) {
-	dir := write(t, "a.jsonl", `{"m": {"x": 1}}`+"\n{}", "b.jsonl", `{"m": {"x": 2}}`+"\n"+`{"m": "none"}`)
-	s, _ := open(t, dir, shards.Options{Columns: []string{"m.x"}, Nulls: true})
-	if got := strings.Join(valuesOf(t, s, false, "m.x", 9), " "); got != "1 null 2 null" {
+func TestNestedFieldOfMixedTypeColumn(t *testing.T) {
+	dir := writeFiles(t, "a.jsonl", `{"m": {"x": 1}}`+"\n{}", "b.jsonl", `{"m": {"x": 2}}`+"\n"+`{"m": "none"}`)
+	s, _ := mustOpenStream(t, dir, shards.Options{Columns: []string{"m.x"}, Nulls: true})
+	if got := strings.Join(columnStrings(t, s, false, "m.x", 9), " "); got != "1 null 2 null" {
 		t.Errorf("m.x = %q, want 1 null 2 null", got)
 	}
 }
 
 // If JSON fields change type between the blocks used for schema inference, a stream must read them as raw JSON, as
 // shards.Open does.
-func TestIrregularHead(t *testing.T) {
-	text := `, "text": "` + long + `"}`
-	dir := write(t, "a.jsonl", lines(0, 44, `{"x": #, "m": {"a": #}`+text)+lines(0, 44, `{"x": "#", "m": #`+text)+lines(0, 44, `{"x": #, "m": {"b": #}`+text))
-	compare(t, dir, shards.Options{}, 100)
+func TestMixedTypesDuringSchemaInference(t *testing.T) {
+	text := `, "text": "` + longText + `"}`
+	dir := writeFiles(t, "a.jsonl", numberedLines(0, 44, `{"x": #, "m": {"a": #}`+text)+numberedLines(0, 44, `{"x": "#", "m": #`+text)+numberedLines(0, 44, `{"x": #, "m": {"b": #}`+text))
+	checkStreamMatchesTable(t, dir, shards.Options{}, 100)
 }
 
-func TestIrregularJSONThatIsNotRead(t *testing.T) {
-	dir := write(t, "a.tar", tarOf("0.txt", "a", "0.json", `{"a": 1}`, "1.txt", "b", "1.json", `{"a": "x"}`))
-	compare(t, dir, shards.Options{Columns: []string{"txt"}}, 1)
-	compare(t, dir, shards.Options{Whole: true}, 1)
+func TestMixedTypeJSONInTarDoesNotBlockOtherColumns(t *testing.T) {
+	dir := writeFiles(t, "a.tar", buildTar("0.txt", "a", "0.json", `{"a": 1}`, "1.txt", "b", "1.json", `{"a": "x"}`))
+	checkStreamMatchesTable(t, dir, shards.Options{Columns: []string{"txt"}}, 1)
+	checkStreamMatchesTable(t, dir, shards.Options{Whole: true}, 1)
 }
 
-func TestAdviceAboutColumns(t *testing.T) {
-	dir := write(t, "a.jsonl", `{"x": 1, "y": 1}`+"\n"+`{"x": 2}`)
-	checkError(t, failure(t, dir, shards.Options{}), "Options.Fill", "Options.Columns")
-	checkError(t, failure(t, dir, shards.Options{Types: map[string]string{"z": "list"}}), `unknown type "list"`, "json")
+func TestColumnErrorsSuggestFixes(t *testing.T) {
+	dir := writeFiles(t, "a.jsonl", `{"x": 1, "y": 1}`+"\n"+`{"x": 2}`)
+	checkErrorContains(t, openAndScan(t, dir, shards.Options{}), "Options.Fill", "Options.Columns")
+	checkErrorContains(t, openAndScan(t, dir, shards.Options{Types: map[string]string{"z": "list"}}), `unknown type "list"`, "json")
 }
 
 // With OmitOddColumns, a column that is missing or has a different type in the second file is omitted only from that
@@ -158,14 +158,14 @@ func TestOmitOddColumns(t *testing.T) {
 	}
 	const first, text = `{"x": 1, "y": 1}`, `{"x": 2, "y": "a"}` + "\n" + `{"x": 3, "y": "b"}`
 	for name, c := range map[string]struct{ ending, first, later string }{
-		"json lacks":   {"jsonl", first, lines(2, 4, `{"x": #}`)},
+		"json lacks":   {"jsonl", first, numberedLines(2, 4, `{"x": #}`)},
 		"json text":    {"jsonl", first, text},
 		"csv lacks":    {"csv", "x,y\n1,1\n", "x\n2\n3\n"},
 		"csv text":     {"csv", "x,y\n1,1\n", "x,y\n2,a\n3,b\n"},
-		"parquet text": {"parquet", parquetOf[both](t, first, 1), parquetOf[other](t, text, 1)},
+		"parquet text": {"parquet", buildParquet[both](t, first, 1), buildParquet[other](t, text, 1)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, _ := open(t, write(t, "a."+c.ending, c.first, "b."+c.ending, c.later), shards.Options{})
+			s, _ := mustOpenStream(t, writeFiles(t, "a."+c.ending, c.first, "b."+c.ending, c.later), shards.Options{})
 			s.OmitOddColumns()
 			for i, columns := range []int{2, 1} {
 				scanner := s.Scan(t.Context(), []string{s.Files()[i].Name}, i, shards.WindowLimit{})
@@ -179,7 +179,7 @@ func TestOmitOddColumns(t *testing.T) {
 					t.Fatalf("file %d has %d rows of %v, and omits %v", i, w.Len(), w.Columns(), w.Omitted)
 				}
 				if i == 1 {
-					checkError(t, w.Omitted, "b."+c.ending, `"y"`)
+					checkErrorContains(t, w.Omitted, "b."+c.ending, `"y"`)
 				}
 			}
 		})

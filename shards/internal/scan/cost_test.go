@@ -25,9 +25,9 @@ import (
 
 // repeatingFile is an io.ReaderAt that returns header followed by endless repetitions of text. It simulates a large
 // file without allocating it.
-type repeated struct{ header, text string }
+type repeatingFile struct{ header, text string }
 
-func (r repeated) ReadAt(b []byte, off int64) (n int, err error) {
+func (r repeatingFile) ReadAt(b []byte, off int64) (n int, err error) {
 	for n < len(b) {
 		if at := int(off) + n; at < len(r.header) {
 			n += copy(b[n:], r.header[at:])
@@ -39,7 +39,7 @@ func (r repeated) ReadAt(b []byte, off int64) (n int, err error) {
 }
 
 // serve starts an HTTP server that serves about 256 MB of r at every path, except for .idx files.
-func (r repeated) serve(t *testing.T) *testserver.Server {
+func (r repeatingFile) serve(t *testing.T) *testserver.Server {
 	size := int64(len(r.header) + 256_000_000/len(r.text)*len(r.text))
 	return testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if strings.Contains(req.URL.Path, ".idx") {
@@ -51,20 +51,20 @@ func (r repeated) serve(t *testing.T) *testserver.Server {
 	}))
 }
 
-func TestFirstWindowOfLargeFiles(t *testing.T) {
-	sample := tarOf("0.txt", long)
-	for ending, file := range map[string]repeated{
-		".jsonl": {"", documents(0, 1)},
-		".csv":   {"id,text\n", "1," + long + "\n"},
-		".txt":   {"", long + "\n"},
-		".tar":   {"", sample[:len(sample)-1024] + strings.TrimSuffix(tarOf("1.txt", long), sample[len(sample)-1024:])},
-		".bin":   {"", long},
+func TestFirstWindowDoesNotDownloadWholeFiles(t *testing.T) {
+	sample := buildTar("0.txt", longText)
+	for ending, file := range map[string]repeatingFile{
+		".jsonl": {"", documentLines(0, 1)},
+		".csv":   {"id,text\n", "1," + longText + "\n"},
+		".txt":   {"", longText + "\n"},
+		".tar":   {"", sample[:len(sample)-1024] + strings.TrimSuffix(buildTar("1.txt", longText), sample[len(sample)-1024:])},
+		".bin":   {"", longText},
 	} {
 		if testing.Short() && ending != ".txt" {
 			continue
 		}
 		server := file.serve(t)
-		opts, _ := listen(t, shards.Options{})
+		opts, _ := withWarningLog(t, shards.Options{})
 		if ending == ".bin" {
 			opts.TokenType = batch.Uint16
 		}
@@ -87,13 +87,13 @@ func TestFirstWindowOfLargeFiles(t *testing.T) {
 		if n := server.Bytes("37" + ending); n > 12<<20 {
 			t.Errorf("%s: a window of 3 MiB takes %d bytes", ending, n)
 		}
-		if n := bytesBelow(t, opts.Cache); n > 100<<10 {
+		if n := dirSize(t, opts.Cache); n > 100<<10 {
 			t.Errorf("%s: the cache has %d bytes", ending, n)
 		}
 	}
 }
 
-func bytesBelow(t *testing.T, dir string) (n int64) {
+func dirSize(t *testing.T, dir string) (n int64) {
 	must(t, filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
 		if err == nil && !info.IsDir() {
 			n += info.Size()
@@ -103,16 +103,16 @@ func bytesBelow(t *testing.T, dir string) (n int64) {
 	return n
 }
 
-func TestOpenTouchesOneFile(t *testing.T) {
+func TestOpenStreamReadsOnlyFirstFile(t *testing.T) {
 	bucket := &testserver.Bucket{PageSize: 20}
-	content := []byte(parquetOf[document](t, documents(0, 1), 9))
+	content := []byte(buildParquet[document](t, documentLines(0, 1), 9))
 	for i := range 50 {
 		bucket.Put(fmt.Sprintf("data/%04d.parquet", i), content)
 		bucket.Put(fmt.Sprintf("lines/%04d.jsonl", i), []byte(`{"id": 1}`))
 	}
 	server := testserver.StartS3(t, bucket)
 	for prefix, ending := range map[string]string{"data": ".parquet", "lines": ".jsonl"} {
-		s, _ := open(t, "s3://"+bucket.Name+"/"+prefix+"/", shards.Options{})
+		s, _ := mustOpenStream(t, "s3://"+bucket.Name+"/"+prefix+"/", shards.Options{})
 		for _, r := range server.Requests(ending) {
 			if !strings.HasSuffix(r.Path, "/0000"+ending) {
 				t.Errorf("opening asks for %s", r.Path)
@@ -124,10 +124,10 @@ func TestOpenTouchesOneFile(t *testing.T) {
 	}
 }
 
-func TestRowGroupsAreSkippedUnread(t *testing.T) {
-	content := parquetOf[document](t, documents(0, 100), 10)
-	server := testserver.Dir(t, write(t, "a.parquet", content, "b.parquet", content))
-	s, _ := open(t, server.URL+"/{a,b}.parquet", shards.Options{})
+func TestSkippedRowGroupsAreNotDownloaded(t *testing.T) {
+	content := buildParquet[document](t, documentLines(0, 100), 10)
+	server := testserver.Dir(t, writeFiles(t, "a.parquet", content, "b.parquet", content))
+	s, _ := mustOpenStream(t, server.URL+"/{a,b}.parquet", shards.Options{})
 	all, err := streamtest.Scan(t.Context(), s, []string{"b.parquet"}, shards.Span{Row: 95}, shards.WindowLimit{})
 	must(t, err)
 	if n := server.Bytes("b.parquet"); len(all[0].Rows) != 5 || n > int64(len(content))/4 {
@@ -145,15 +145,15 @@ func heapInUse() int64 {
 
 // Scanners that are paused in the middle of a file must not block each other, and must hold at most 5 MiB of memory
 // each.
-func TestPausedScanners(t *testing.T) {
+func TestPausedScannersUseBoundedMemory(t *testing.T) {
 	n := 2*runtime.GOMAXPROCS(0) + 2 // exceeds every concurrency limit that is based on the core count
-	dir := write(t,
-		"a.jsonl.zst", documents(0, 3*pastHead),
-		"a.csv", "id,text\n"+lines(0, 3*pastHead, "#,"+long),
-		"a.parquet", parquetOf[document](t, documents(0, 2*pastHead), 60))
+	dir := writeFiles(t,
+		"a.jsonl.zst", documentLines(0, 3*largeFileRows),
+		"a.csv", "id,text\n"+numberedLines(0, 3*largeFileRows, "#,"+longText),
+		"a.parquet", buildParquet[document](t, documentLines(0, 2*largeFileRows), 60))
 	remote := testserver.Dir(t, dir).URL
 	for _, path := range []string{dir + "/a.jsonl.zst", dir + "/a.csv", remote + "/a.parquet"} {
-		s, _ := open(t, path, shards.Options{})
+		s, _ := mustOpenStream(t, path, shards.Options{})
 		before := heapInUse()
 		scanners := make([]*shards.Scanner, n)
 		for round := range 2 {
@@ -186,7 +186,7 @@ func TestPausedScanners(t *testing.T) {
 
 // countOpenFiles returns the number of file descriptors that refer to files under dir. It returns 0 on systems
 // without /proc.
-func descriptorsIn(dir string) (n int) {
+func countOpenFiles(dir string) (n int) {
 	entries, _ := os.ReadDir("/proc/self/fd")
 	for _, entry := range entries {
 		if name, _ := os.Readlink("/proc/self/fd/" + entry.Name()); strings.HasPrefix(name, dir) {
@@ -198,12 +198,12 @@ func descriptorsIn(dir string) (n int) {
 
 // Closing the scanner, closing the stream or canceling the context must not leak goroutines, file descriptors or
 // cache files. synctest detects leaked goroutines.
-func TestNothingIsLeft(t *testing.T) {
+func TestScanDoesNotLeakResources(t *testing.T) {
 	errStopped := errors.New("stopped")
-	for _, files := range [][]string{{"a.jsonl", documents(0, pastHead)}, {"a.parquet", parquetOf[document](t, documents(0, 9), 3)}} {
-		dir := write(t, files...)
+	for _, files := range [][]string{{"a.jsonl", documentLines(0, largeFileRows)}, {"a.parquet", buildParquet[document](t, documentLines(0, 9), 3)}} {
+		dir := writeFiles(t, files...)
 		for _, end := range []string{"scanner", "stream", "context"} {
-			opts, _ := listen(t, shards.Options{})
+			opts, _ := withWarningLog(t, shards.Options{})
 			synctest.Test(t, func(t *testing.T) {
 				s, err := shards.OpenStream(dir, opts)
 				must(t, err)
@@ -223,36 +223,36 @@ func TestNothingIsLeft(t *testing.T) {
 					want = errStopped.Error()
 				}
 				synctest.Wait()
-				if n := descriptorsIn(dir); n > 0 {
+				if n := countOpenFiles(dir); n > 0 {
 					t.Errorf("after the end of the %s, %d files are open", end, n)
 				}
 				_, err = scanner.Next()
-				checkError(t, err, want)
+				checkErrorContains(t, err, want)
 				must(t, s.Close())
 				_, err = s.Scan(ctx, files[:1], 0, shards.WindowLimit{}).Next()
-				checkError(t, err, "closed")
+				checkErrorContains(t, err, "closed")
 				if rows, err := streamtest.Rows(context.Background(), w.Table); len(rows) != 2 {
 					t.Errorf("the window doesn't outlive its stream: %v", err)
 				}
 				must(t, w.Close())
 			})
-			if n := bytesBelow(t, opts.Cache); n > 0 {
+			if n := dirSize(t, opts.Cache); n > 0 {
 				t.Errorf("the cache has %d bytes", n)
 			}
 		}
 	}
 }
 
-func TestCloseEndsNext(t *testing.T) {
-	server := testserver.Dir(t, threeFiles(t))
-	s, h := open(t, server.URL+"/{a,b,c}.jsonl", shards.Options{SkipBad: 9})
+func TestScannerCloseUnblocksNext(t *testing.T) {
+	server := testserver.Dir(t, writeThreeJSONLFiles(t))
+	s, h := mustOpenStream(t, server.URL+"/{a,b,c}.jsonl", shards.Options{SkipBad: 9})
 	scanner := s.Scan(t.Context(), []string{"b.jsonl"}, 0, shards.WindowLimit{})
 	server.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 		go scanner.Close()
 		<-r.Context().Done()
 	}))
 	_, err := scanner.Next()
-	checkError(t, err, "closed")
+	checkErrorContains(t, err, "closed")
 	if h.warnings != nil {
 		t.Errorf("got warnings %q, want none", h.warnings)
 	}
@@ -260,7 +260,7 @@ func TestCloseEndsNext(t *testing.T) {
 
 // generateCorpus returns JSON Lines with random documents of about 1 KB each. The text contains escape sequences, and
 // compresses about as well as natural language.
-func corpus(documents int) string {
+func generateCorpus(documents int) string {
 	random := rand.New(rand.NewPCG(1, 2))
 	words := make([]string, 20_000)
 	for i := range words {
@@ -283,15 +283,15 @@ func corpus(documents int) string {
 
 func BenchmarkScan(b *testing.B) {
 	const documents = 40_000
-	text := corpus(documents)
+	text := generateCorpus(documents)
 	for _, name := range []string{"a.jsonl", "a.jsonl.zst", "a.jsonl.gz"} {
 		b.Run(name, func(b *testing.B) {
-			s, _ := open(b, write(b, name, text), shards.Options{Whole: true})
+			s, _ := mustOpenStream(b, writeFiles(b, name, text), shards.Options{Whole: true})
 			b.ReportAllocs()
 			b.SetBytes(int64(len(text)))
 			for b.Loop() {
 				scanner := s.Scan(b.Context(), []string{name}, 0, shards.WindowLimit{Bytes: 3 << 20})
-				for range windows(b, scanner) {
+				for range iterWindows(b, scanner) {
 				}
 				scanner.Close()
 			}

@@ -10,9 +10,9 @@ import (
 
 // TestWindowSpansMatchPackageDoc checks the example in the package documentation, in which three files are split into
 // windows of four rows.
-func TestSpansOfWindows(t *testing.T) {
+func TestWindowSpansMatchPackageDoc(t *testing.T) {
 	const row = `{"id": #}`
-	s, _ := open(t, write(t, "a.jsonl", lines(0, 6, row), "b.jsonl", lines(6, 9, row), "c.jsonl", lines(9, 11, row)), shards.Options{})
+	s, _ := mustOpenStream(t, writeFiles(t, "a.jsonl", numberedLines(0, 6, row), "b.jsonl", numberedLines(6, 9, row), "c.jsonl", numberedLines(9, 11, row)), shards.Options{})
 	want := [][]shards.Span{
 		{{File: 0, Row: 0, Rows: 4}},
 		{{File: 0, Row: 4, Rows: 2}, {File: 1, Row: 0, Rows: 2}},

@@ -24,20 +24,20 @@ import (
 
 // writeFiles creates files in a temporary directory, and returns the directory. The arguments alternate between a
 // file name and its content. Files ending in .gz or .zst are compressed.
-func write(t testing.TB, files ...string) string {
+func writeFiles(t testing.TB, files ...string) string {
 	t.Helper()
 	dir := t.TempDir()
 	for pair := range slices.Chunk(files, 2) {
 		name := filepath.Join(dir, pair[0])
 		must(t, os.MkdirAll(filepath.Dir(name), 0o777))
-		must(t, os.WriteFile(name, compressed(name, pair[1]), 0o666))
+		must(t, os.WriteFile(name, compressByExtension(name, pair[1]), 0o666))
 	}
 	return dir
 }
 
 var encoder, _ = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(1<<20), zstd.WithZeroFrames(true))
 
-func compressed(name, content string) []byte {
+func compressByExtension(name, content string) []byte {
 	switch filepath.Ext(name) {
 	case ".zst":
 		return encoder.EncodeAll([]byte(content), nil)
@@ -52,7 +52,7 @@ func compressed(name, content string) []byte {
 }
 
 // buildTar returns the contents of a tar archive. The arguments alternate between a file name and its content.
-func tarOf(files ...string) string {
+func buildTar(files ...string) string {
 	var b strings.Builder
 	w := tar.NewWriter(&b)
 	for pair := range slices.Chunk(files, 2) {
@@ -71,7 +71,7 @@ func must(t testing.TB, err error) {
 }
 
 // numberedLines returns one line for each number in [first, end). Each line is pattern with # replaced by the number.
-func lines(first, end int, pattern string) string {
+func numberedLines(first, end int, pattern string) string {
 	var b strings.Builder
 	for i := first; i < end; i++ {
 		b.WriteString(strings.ReplaceAll(pattern, "#", fmt.Sprint(i)) + "\n")
@@ -81,24 +81,24 @@ func lines(first, end int, pattern string) string {
 
 // longText pads rows so that largeFileRows of them span several blocks, and extend beyond the part of a file used for
 // schema inference.
-var long = strings.Repeat("lorem ipsum ", 1000)
+var longText = strings.Repeat("lorem ipsum ", 1000)
 
-const pastHead = 150
+const largeFileRows = 150
 
 // warningLog records the warnings and skipped rows that a stream reports.
-type heard struct {
+type warningLog struct {
 	mu                sync.Mutex
 	warnings, skipped []string
 }
 
-func (h *heard) has(warning string) bool {
+func (h *warningLog) contains(warning string) bool {
 	return slices.ContainsFunc(h.warnings, func(w string) bool { return strings.Contains(w, warning) })
 }
 
 // withWarningLog returns a copy of opts that uses an empty cache directory, and records warnings and skipped rows in
 // the returned log.
-func listen(t testing.TB, opts shards.Options) (shards.Options, *heard) {
-	h := new(heard)
+func withWarningLog(t testing.TB, opts shards.Options) (shards.Options, *warningLog) {
+	h := new(warningLog)
 	add := func(to *[]string, text string) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -110,28 +110,28 @@ func listen(t testing.TB, opts shards.Options) (shards.Options, *heard) {
 	return opts, h
 }
 
-func open(t testing.TB, path string, opts shards.Options) (*shards.Stream, *heard) {
+func mustOpenStream(t testing.TB, path string, opts shards.Options) (*shards.Stream, *warningLog) {
 	t.Helper()
-	opts, h := listen(t, opts)
+	opts, h := withWarningLog(t, opts)
 	s, err := shards.OpenStream(path, opts)
 	must(t, err)
 	t.Cleanup(func() { must(t, s.Close()) })
 	return s, h
 }
 
-func compare(t *testing.T, path string, opts shards.Options, rows int) {
+func checkStreamMatchesTable(t *testing.T, path string, opts shards.Options, windowRows int) {
 	t.Helper()
-	opts, _ = listen(t, opts)
-	streamtest.Compare(t, path, opts, rows)
+	opts, _ = withWarningLog(t, opts)
+	streamtest.Compare(t, path, opts, windowRows)
 }
 
-func scanAll(t *testing.T, s *shards.Stream, rows int) ([]streamtest.Window, error) {
-	return streamtest.Scan(t.Context(), s, streamtest.Names(s), shards.Span{}, shards.WindowLimit{Rows: rows})
+func scanAll(t *testing.T, s *shards.Stream, windowRows int) ([]streamtest.Window, error) {
+	return streamtest.Scan(t.Context(), s, streamtest.Names(s), shards.Span{}, shards.WindowLimit{Rows: windowRows})
 }
 
 // openAndScan opens path as a stream, reads all rows, and returns the first error.
-func failure(t *testing.T, path string, opts shards.Options) error {
-	opts, _ = listen(t, opts)
+func openAndScan(t *testing.T, path string, opts shards.Options) error {
+	opts, _ = withWarningLog(t, opts)
 	s, err := shards.OpenStream(path, opts)
 	if err != nil {
 		return err
@@ -141,7 +141,7 @@ func failure(t *testing.T, path string, opts shards.Options) error {
 	return err
 }
 
-func checkError(t *testing.T, err error, parts ...string) {
+func checkErrorContains(t *testing.T, err error, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if err == nil || !strings.Contains(err.Error(), part) {
@@ -151,24 +151,24 @@ func checkError(t *testing.T, err error, parts ...string) {
 }
 
 // columnStrings reads the whole stream, and returns the values of the named column formatted as strings.
-func valuesOf(t *testing.T, s *shards.Stream, whole bool, column string, rows int) (values []string) {
+func columnStrings(t *testing.T, s *shards.Stream, whole bool, column string, windowRows int) (values []string) {
 	t.Helper()
-	scanner := s.Scan(t.Context(), streamtest.Names(s), 0, shards.WindowLimit{Rows: rows})
+	scanner := s.Scan(t.Context(), streamtest.Names(s), 0, shards.WindowLimit{Rows: windowRows})
 	defer scanner.Close()
-	for w := range windows(t, scanner) {
-		b, err := w.Read(t.Context(), everyRow(w.Table))
+	for w := range iterWindows(t, scanner) {
+		b, err := w.Read(t.Context(), stepWithAllRows(w.Table))
 		must(t, err)
 		for i := range w.Len() {
 			row := b.Column(column).Row(i)
 			switch {
 			case whole:
-				values = append(values, render(t, row.Data))
+				values = append(values, formatValue(t, row.Data))
 			case b.Null(column, i).Row:
 				values = append(values, "null")
 			case row.Type == batch.Uint8:
 				values = append(values, string(row.Data))
 			default:
-				values = append(values, renderNumbers(row))
+				values = append(values, formatNumbers(row))
 			}
 		}
 		b.Release()
@@ -176,7 +176,7 @@ func valuesOf(t *testing.T, s *shards.Stream, whole bool, column string, rows in
 	return values
 }
 
-func everyRow(table *shards.Table) (step batch.Step) {
+func stepWithAllRows(table *shards.Table) (step batch.Step) {
 	for i := range table.Len() {
 		step.Samples = append(step.Samples, i)
 	}
@@ -185,7 +185,7 @@ func everyRow(table *shards.Table) (step batch.Step) {
 
 // formatValue formats a value that was read with Options.Whole. It strips quotes, so that a JSON string and plain
 // text compare equal.
-func render(t *testing.T, encoded []byte) string {
+func formatValue(t *testing.T, encoded []byte) string {
 	tag, body, _, err := value.Next(encoded)
 	must(t, err)
 	switch {
@@ -195,7 +195,7 @@ func render(t *testing.T, encoded []byte) string {
 		return fmt.Sprint(body[1] != 0)
 	case tag == value.Number || tag == value.Numbers:
 		typ := batch.Type(body[0])
-		text := renderNumbers(batch.Column{Field: batch.Field{Type: typ}, Rows: (len(body) - 1) / typ.Size(), Data: bytes.Clone(body[1:])})
+		text := formatNumbers(batch.Column{Field: batch.Field{Type: typ}, Rows: (len(body) - 1) / typ.Size(), Data: bytes.Clone(body[1:])})
 		if tag == value.Numbers {
 			return "[" + text + "]"
 		}
@@ -204,7 +204,7 @@ func render(t *testing.T, encoded []byte) string {
 	return strings.Trim(string(body), `"`)
 }
 
-func renderNumbers(c batch.Column) string {
+func formatNumbers(c batch.Column) string {
 	text := fmt.Sprint(batch.Append[float64](nil, c))
 	if c.Type < batch.Float16 {
 		text = fmt.Sprint(batch.Append[int64](nil, c))
@@ -213,7 +213,7 @@ func renderNumbers(c batch.Column) string {
 }
 
 // iterWindows returns an iterator over the scanner's windows. It closes each window after yielding it.
-func windows(t testing.TB, scanner *shards.Scanner) iter.Seq[*shards.Window] {
+func iterWindows(t testing.TB, scanner *shards.Scanner) iter.Seq[*shards.Window] {
 	return func(yield func(*shards.Window) bool) {
 		for {
 			w, err := scanner.Next()

@@ -19,10 +19,10 @@ import (
 )
 
 // buildParquet decodes each JSON line in rows into a T, and returns the contents of a Parquet file with those rows.
-func parquetOf[T any](t testing.TB, rows string, group int64) string {
+func buildParquet[T any](t testing.TB, rows string, rowGroupSize int64) string {
 	t.Helper()
 	var b strings.Builder
-	w := parquet.NewGenericWriter[T](&b, parquet.MaxRowsPerRowGroup(group))
+	w := parquet.NewGenericWriter[T](&b, parquet.MaxRowsPerRowGroup(rowGroupSize))
 	for line := range strings.Lines(rows) {
 		var row T
 		must(t, json.Unmarshal([]byte(line), &row))
@@ -39,37 +39,39 @@ type document struct {
 }
 
 // documentLines returns one JSON line for each ID in [first, end), with a text field of about 12 KB.
-func documents(first, end int) string { return lines(first, end, `{"id": #, "text": "# `+long+`"}`) }
+func documentLines(first, end int) string {
+	return numberedLines(first, end, `{"id": #, "text": "# `+longText+`"}`)
+}
 
 // Streaming must return the same rows as shards.Open for a mix of empty files and files that span several blocks. The
 // per-format conformance suites cover only small files.
-func TestLargeFiles(t *testing.T) {
-	table := func(first, end int) string { return "id,text\n" + lines(first, end, "#,"+long) }
+func TestStreamLargeAndEmptyFiles(t *testing.T) {
+	table := func(first, end int) string { return "id,text\n" + numberedLines(first, end, "#,"+longText) }
 	var members []string
-	for i := range pastHead {
-		members = append(members, fmt.Sprint(i, ".txt"), long, fmt.Sprint(i, ".json"), fmt.Sprintf(`{"n": %d}`, i))
+	for i := range largeFileRows {
+		members = append(members, fmt.Sprint(i, ".txt"), longText, fmt.Sprint(i, ".json"), fmt.Sprintf(`{"n": %d}`, i))
 	}
-	list := "[" + strings.ReplaceAll(strings.TrimSpace(documents(0, pastHead)), "\n", ",\n") + "]"
+	list := "[" + strings.ReplaceAll(strings.TrimSpace(documentLines(0, largeFileRows)), "\n", ",\n") + "]"
 	for name, files := range map[string][]string{
-		"lines":   {"a.jsonl", "", "b.jsonl.gz", "", "c.jsonl.zst", documents(0, pastHead), "d.jsonl.zst", "", "e.jsonl.gz", documents(0, 3), "f.jsonl", "\n"},
+		"lines":   {"a.jsonl", "", "b.jsonl.gz", "", "c.jsonl.zst", documentLines(0, largeFileRows), "d.jsonl.zst", "", "e.jsonl.gz", documentLines(0, 3), "f.jsonl", "\n"},
 		"list":    {"a.json", "[]", "b.json", list},
-		"csv":     {"a.csv", "", "b.csv", table(0, 0), "c.csv.zst", table(0, pastHead), "d.csv", table(0, 2)},
-		"text":    {"a.txt.gz", "", "b.txt", lines(0, pastHead, "# "+long), "c.txt", "\n\nlast"},
-		"tar":     {"a.tar", tarOf(), "b.tar", tarOf(members...), "c.tar.gz", tarOf(members[:8]...)},
-		"parquet": {"a.parquet", parquetOf[document](t, "", 1), "b.parquet", parquetOf[document](t, documents(0, pastHead), 40)},
+		"csv":     {"a.csv", "", "b.csv", table(0, 0), "c.csv.zst", table(0, largeFileRows), "d.csv", table(0, 2)},
+		"text":    {"a.txt.gz", "", "b.txt", numberedLines(0, largeFileRows, "# "+longText), "c.txt", "\n\nlast"},
+		"tar":     {"a.tar", buildTar(), "b.tar", buildTar(members...), "c.tar.gz", buildTar(members[:8]...)},
+		"parquet": {"a.parquet", buildParquet[document](t, "", 1), "b.parquet", buildParquet[document](t, documentLines(0, largeFileRows), 40)},
 	} {
 		if testing.Short() && name != "parquet" { // only the Parquet reader starts goroutines for the race detector to check
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
-			dir := write(t, files...)
-			compare(t, dir, shards.Options{}, 56)
-			compare(t, dir, shards.Options{Whole: true}, 100)
+			dir := writeFiles(t, files...)
+			checkStreamMatchesTable(t, dir, shards.Options{}, 56)
+			checkStreamMatchesTable(t, dir, shards.Options{Whole: true}, 100)
 		})
 	}
 }
 
-func TestNestedRows(t *testing.T) {
+func TestStreamNestedParquetColumns(t *testing.T) {
 	type nested struct {
 		ID int64 `parquet:"id"`
 		M  *struct {
@@ -78,8 +80,8 @@ func TestNestedRows(t *testing.T) {
 		L []*int32  `parquet:"l,list"`
 		T [][]int32 `parquet:"t,list"`
 	}
-	rows := lines(0, 7, `{"id": #, "m": {"x": #.5}, "l": [#, null, 2], "t": [[#, 1], [2, 3]]}`) + `{"id": 7}` + "\n" + `{"id": 8, "l": [5]}`
-	dir := write(t, "a.parquet", parquetOf[nested](t, rows, 4))
+	rows := numberedLines(0, 7, `{"id": #, "m": {"x": #.5}, "l": [#, null, 2], "t": [[#, 1], [2, 3]]}`) + `{"id": 7}` + "\n" + `{"id": 8, "l": [5]}`
+	dir := writeFiles(t, "a.parquet", buildParquet[nested](t, rows, 4))
 	for _, opts := range []shards.Options{
 		{Nulls: true},
 		{Whole: true, Nulls: true},
@@ -87,43 +89,43 @@ func TestNestedRows(t *testing.T) {
 		{Fill: map[string]float64{"*": 0.5}, Columns: []string{"l"}},
 		{Nulls: true, Matrices: map[string][]string{"x": {"m.x", "id"}}, Columns: []string{"l", "x"}},
 	} {
-		compare(t, dir, opts, 3)
+		checkStreamMatchesTable(t, dir, opts, 3)
 	}
 }
 
-func TestOwnShards(t *testing.T) {
+func TestStreamReadsShardFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 3})
 	must(t, err)
 	must(t, w.Write(batch.Values("id", []int16{0, 1, 2, 3, 4}), batch.Ragged("tokens", [][]int32{{1}, {}, {2, 3}, {4}, {5, 6}}), batch.Values("pair", make([]float32, 10), 2)))
 	must(t, w.Close())
-	compare(t, dir, shards.Options{}, 2)
-	compare(t, dir, shards.Options{Whole: true}, 2)
+	checkStreamMatchesTable(t, dir, shards.Options{}, 2)
+	checkStreamMatchesTable(t, dir, shards.Options{Whole: true}, 2)
 }
 
-func TestPartitionsAndSplits(t *testing.T) {
+func TestStreamPartitionedDatasetWithSplits(t *testing.T) {
 	var files []string
 	for _, part := range []string{"1", "2", "3", "4", "5", "x"} { // only the last value forces the column type to string
-		files = append(files, "train/part="+part+"/0.jsonl", lines(0, 2, `{"id": #}`))
+		files = append(files, "train/part="+part+"/0.jsonl", numberedLines(0, 2, `{"id": #}`))
 	}
-	dir := write(t, append(files, "test/part=9/0.jsonl", `{"id": 1}`)...)
-	compare(t, dir, shards.Options{Split: "train"}, 5)
-	s, _ := open(t, dir, shards.Options{Split: "train"})
+	dir := writeFiles(t, append(files, "test/part=9/0.jsonl", `{"id": 1}`)...)
+	checkStreamMatchesTable(t, dir, shards.Options{Split: "train"}, 5)
+	s, _ := mustOpenStream(t, dir, shards.Options{Split: "train"})
 	first := s.Files()[0]
 	if want := (shards.StreamFile{Name: "train/part=1/0.jsonl", Bytes: 20}); first != want || s.Path(first.Name) != filepath.Join(dir, want.Name) {
 		t.Errorf("the first file is %v at %s, want %v", first, s.Path(first.Name), want)
 	}
-	checkError(t, failure(t, dir, shards.Options{}), "train", "test")
+	checkErrorContains(t, openAndScan(t, dir, shards.Options{}), "train", "test")
 }
 
-func TestWindowsNameTheirFiles(t *testing.T) {
+func TestWindowReportsSourceFiles(t *testing.T) {
 	const jpeg = "\xff\xd8\xff"
 	for _, files := range [][]string{
 		{"a.jsonl", `{"id": 1}`, "b.jsonl", `{"id": 2}`},
 		{"cat/1.jpg", jpeg + "1", "dog/2.jpg", jpeg + "2"},
 	} {
-		dir := write(t, files...)
-		s, _ := open(t, dir, shards.Options{})
+		dir := writeFiles(t, files...)
+		s, _ := mustOpenStream(t, dir, shards.Options{})
 		all, err := scanAll(t, s, 0)
 		must(t, err)
 		if want := []string{filepath.Join(dir, files[0]), filepath.Join(dir, files[2])}; !slices.Equal(all[0].Files, want) {
@@ -134,7 +136,7 @@ func TestWindowsNameTheirFiles(t *testing.T) {
 
 // With random row and byte limits, window sizes must depend only on the data, and not on the file format or
 // Options.Whole.
-func TestRandomWindows(t *testing.T) {
+func TestWindowSizesAreIndependentOfFormat(t *testing.T) {
 	random := rand.New(rand.NewPCG(40, 1))
 	for range 8 {
 		var jsonl, columnar []string
@@ -143,12 +145,12 @@ func TestRandomWindows(t *testing.T) {
 			rows := `{"id": 0, "text": "first"}` + "\n"
 			sizes = append(sizes, 13)
 			for range random.IntN(12) {
-				text := long[:random.IntN(100)]
+				text := longText[:random.IntN(100)]
 				rows += fmt.Sprintf(`{"id": %d, "text": %q}`+"\n", len(sizes), text)
 				sizes = append(sizes, int64(8+len(text)))
 			}
 			jsonl = append(jsonl, fmt.Sprint(file, ".jsonl"), rows)
-			columnar = append(columnar, fmt.Sprint(file, ".parquet"), parquetOf[document](t, rows, 1+random.Int64N(5)))
+			columnar = append(columnar, fmt.Sprint(file, ".parquet"), buildParquet[document](t, rows, 1+random.Int64N(5)))
 		}
 		limit := shards.WindowLimit{Rows: random.IntN(9), Bytes: 1 + random.Int64N(400)}
 		want, rows := []int64{0}, 0
@@ -160,7 +162,7 @@ func TestRandomWindows(t *testing.T) {
 			rows++
 		}
 		for _, files := range [][]string{jsonl, columnar} {
-			s, _ := open(t, write(t, files...), shards.Options{Whole: random.IntN(2) == 0})
+			s, _ := mustOpenStream(t, writeFiles(t, files...), shards.Options{Whole: random.IntN(2) == 0})
 			var got []int64
 			for _, w := range streamtest.Resume(t, s, limit) {
 				got = append(got, w.Size)
@@ -172,9 +174,9 @@ func TestRandomWindows(t *testing.T) {
 	}
 }
 
-func TestSameOnAnyCores(t *testing.T) {
-	rows := lines(0, 100, `{"x": #, "text": "`+long+`"}`) + lines(0, 50, `{"x": "#", "text": "`+long+`"}`)
-	s, _ := open(t, write(t, "a.jsonl", rows), shards.Options{Whole: true})
+func TestScanIsIndependentOfGOMAXPROCS(t *testing.T) {
+	rows := numberedLines(0, 100, `{"x": #, "text": "`+longText+`"}`) + numberedLines(0, 50, `{"x": "#", "text": "`+longText+`"}`)
+	s, _ := mustOpenStream(t, writeFiles(t, "a.jsonl", rows), shards.Options{Whole: true})
 	want := streamtest.Resume(t, s, shards.WindowLimit{Bytes: 700_000})
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	got, err := streamtest.Scan(t.Context(), s, streamtest.Names(s), shards.Span{}, shards.WindowLimit{Bytes: 700_000})
@@ -186,16 +188,16 @@ func TestSameOnAnyCores(t *testing.T) {
 
 // If backslash-escaped quotes first appear late in a CSV file, the reader restarts from the beginning of the file. It
 // must not return any row twice.
-func TestNoRowComesTwice(t *testing.T) {
-	dir := write(t, "a.csv", "id,text\n"+lines(0, pastHead, "#,"+long)+lines(pastHead, pastHead+5, `#,"say \"a, b\" twice"`))
-	compare(t, dir, shards.Options{}, 80)
+func TestCSVRestartDoesNotDuplicateRows(t *testing.T) {
+	dir := writeFiles(t, "a.csv", "id,text\n"+numberedLines(0, largeFileRows, "#,"+longText)+numberedLines(largeFileRows, largeFileRows+5, `#,"say \"a, b\" twice"`))
+	checkStreamMatchesTable(t, dir, shards.Options{}, 80)
 }
 
-func TestRefusals(t *testing.T) {
+func TestStreamRejectsInvalidDataAndOptions(t *testing.T) {
 	var apart []string
 	for _, ending := range []string{".txt", ".cls"} {
-		for i := range pastHead {
-			apart = append(apart, fmt.Sprint(i, ending), map[string]string{".txt": long, ".cls": "1"}[ending])
+		for i := range largeFileRows {
+			apart = append(apart, fmt.Sprint(i, ending), map[string]string{".txt": longText, ".cls": "1"}[ending])
 		}
 	}
 	words := []string{"a.csv", "word\nx\ny\n"}
@@ -210,30 +212,32 @@ func TestRefusals(t *testing.T) {
 		"categories":       {words, shards.Options{Types: map[string]string{"word": "category"}}, []string{`"word"`, "Options.Categories"}},
 		"a new category":   {words, shards.Options{Categories: map[string][]string{"word": {"x"}}}, []string{"a.csv", `"y"`, "Options.Categories"}},
 		"checksums":        {words, shards.Options{Checksums: true}, []string{"shardfeed verify"}},
-		"unsorted archive": {[]string{"a.tar", tarOf(apart...)}, shards.Options{SkipBad: 9}, []string{"a.tar", "--sort=name"}},
-		"irregular tar":    {[]string{"a.tar", tarOf("0.json", `{"a": 1}`, "1.json", `{"a": "x"}`)}, shards.Options{}, []string{"a.tar", "shardfeed index"}},
+		"unsorted archive": {[]string{"a.tar", buildTar(apart...)}, shards.Options{SkipBad: 9}, []string{"a.tar", "--sort=name"}},
+		"irregular tar":    {[]string{"a.tar", buildTar("0.json", `{"a": 1}`, "1.json", `{"a": "x"}`)}, shards.Options{}, []string{"a.tar", "shardfeed index"}},
 		"a null":           {[]string{"a.csv", "n,m\n1,1\n", "b.csv", "n,m\n2,2\n3,\n"}, shards.Options{}, []string{"b.csv", "row 1", `"m"`}},
 		"a late fraction":  {[]string{"a.csv", "n,m\n1,1\n", "b.csv", "n,m\n3,\n"}, shards.Options{Fill: map[string]float64{"*": 0.5}}, []string{"b.csv", "Options.Types"}},
 	} {
-		t.Run(name, func(t *testing.T) { checkError(t, failure(t, write(t, c.files...), c.opts), c.want...) })
+		t.Run(name, func(t *testing.T) {
+			checkErrorContains(t, openAndScan(t, writeFiles(t, c.files...), c.opts), c.want...)
+		})
 	}
-	s, _ := open(t, write(t, words...), shards.Options{SkipBad: 9})
+	s, _ := mustOpenStream(t, writeFiles(t, words...), shards.Options{SkipBad: 9})
 	_, err := streamtest.Scan(t.Context(), s, []string{"a.csv"}, shards.Span{Row: 3}, shards.WindowLimit{})
-	checkError(t, err, "a.csv has only 2 rows")
+	checkErrorContains(t, err, "a.csv has only 2 rows")
 }
 
-func TestCategories(t *testing.T) {
-	dir := write(t, "a.csv", "word,n\n2,1\n,2\n", "b.csv", "word,n\nx,3\n")
+func TestFillTextIsAddedToCategories(t *testing.T) {
+	dir := writeFiles(t, "a.csv", "word,n\n2,1\n,2\n", "b.csv", "word,n\nx,3\n")
 	opts := shards.Options{Categories: map[string][]string{"word": {"x", "2"}}, FillText: map[string]string{"word": "none"}}
-	compare(t, dir, opts, 2)
-	s, _ := open(t, dir, opts)
+	checkStreamMatchesTable(t, dir, opts, 2)
+	s, _ := mustOpenStream(t, dir, opts)
 	if got := s.Head().Categories()["word"]; !slices.Equal(got, []string{"x", "2", "none"}) {
 		t.Errorf("categories of column word = %q, want [x 2 none]", got)
 	}
 }
 
 // A stream opened from an index uses the column types recorded there, instead of inferring them from the first rows.
-func TestIndexGivesTypes(t *testing.T) {
+func TestStreamUsesColumnTypesFromIndex(t *testing.T) {
 	category := map[string]string{"c": "category"}
 	for _, c := range []struct {
 		files []string
@@ -243,26 +247,26 @@ func TestIndexGivesTypes(t *testing.T) {
 		{[]string{"a.jsonl", `{"n": 1, "m": {"a": 1}}`, "b.jsonl", `{"n": "word", "m": 3, "more": 2.5}`}, nil},
 	} {
 		index := filepath.Join(t.TempDir(), "data.index")
-		opts, _ := listen(t, shards.Options{Nulls: true, Types: c.types})
-		_, err := shards.WriteIndex(write(t, c.files...), index, shards.IndexOptions{Options: opts})
+		opts, _ := withWarningLog(t, shards.Options{Nulls: true, Types: c.types})
+		_, err := shards.WriteIndex(writeFiles(t, c.files...), index, shards.IndexOptions{Options: opts})
 		must(t, err)
-		compare(t, index, shards.Options{Nulls: true}, 1)
-		compare(t, index, shards.Options{Nulls: true, Whole: true}, 1)
+		checkStreamMatchesTable(t, index, shards.Options{Nulls: true}, 1)
+		checkStreamMatchesTable(t, index, shards.Options{Nulls: true, Whole: true}, 1)
 	}
 }
 
 // OpenStream must not warn that 10.jsonl sorts before 2.jsonl, because a stream shuffles its files anyway.
-func TestNoWarningOfOrder(t *testing.T) {
+func TestStreamDoesNotWarnAboutFileOrder(t *testing.T) {
 	var files []string
 	for i := range 12 {
 		files = append(files, fmt.Sprint(i, ".jsonl"), `{"id": 1}`)
 	}
-	if _, h := open(t, write(t, files...), shards.Options{}); h.warnings != nil {
+	if _, h := mustOpenStream(t, writeFiles(t, files...), shards.Options{}); h.warnings != nil {
 		t.Errorf("opening the stream warned %q, want no warnings", h.warnings)
 	}
 }
 
 // A stream must read files written before Arrow 0.15, whose end-of-stream marker is only 4 bytes long.
-func TestLegacyArrow(t *testing.T) {
-	compare(t, "../../testdata/valid/legacy.arrow", shards.Options{Nulls: true}, 1000)
+func TestStreamReadsLegacyArrowFormat(t *testing.T) {
+	checkStreamMatchesTable(t, "../../testdata/valid/legacy.arrow", shards.Options{Nulls: true}, 1000)
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-func TestFillOfFloat16(t *testing.T) {
+func TestFloat16FillValueWarnsIfRounded(t *testing.T) {
 	for v, rounded := range map[float64]bool{7: false, 2049: true} {
 		f, err := Selection{Fill: map[string]float64{Wildcard: v}}.NullFill(Column{Field: batch.Field{Name: "x", Type: batch.Float16}, Kind: "number"})
 		if err != nil || len(f.Value) != 2 || (f.Warning != "") != rounded {

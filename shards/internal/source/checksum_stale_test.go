@@ -19,7 +19,7 @@ import (
 
 // If the server reports a wrong checksum for an intact file, the read fails with an error that suggests
 // SHARDFEED_IGNORE_CHECKSUMS, and succeeds once that variable is set. Malformed and composite checksums are ignored.
-func TestStaleChecksums(t *testing.T) {
+func TestStaleChecksumIsReported(t *testing.T) {
 	zeros := func(n int) string { return base64.StdEncoding.EncodeToString(make([]byte, n)) }
 	for name, c := range map[string]struct {
 		url       string
@@ -68,7 +68,7 @@ func TestStaleChecksums(t *testing.T) {
 
 // If every download is corrupted differently, the cause is the network rather than a stale checksum, so the read is
 // retried until it succeeds.
-func TestChangingDamageIsRetried(t *testing.T) {
+func TestVaryingCorruptionIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 100)
 		s.Put("x", want)

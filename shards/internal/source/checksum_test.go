@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
-func TestChecksumOfRangesInAnyOrder(t *testing.T) {
+func TestChecksumIsVerifiedForOutOfOrderRanges(t *testing.T) {
 	content, random := make([]byte, 20_000), rand.New(rand.NewPCG(1, 2))
 	rand.NewChaCha8([32]byte{}).Read(content)
 	v := &Inventory{Base: "/data/", Sums: []uint32{crc32.Checksum(content, remote.Castagnoli)}, Tails: []uint32{crc32.Checksum(content[len(content)-tailBytes:], remote.Castagnoli)}}

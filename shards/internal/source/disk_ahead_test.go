@@ -13,7 +13,7 @@ import (
 
 // On a slow disk, readAheadReader must read ahead, and return the same data as a bytes.Reader for a random sequence
 // of reads and seeks.
-func TestDiskAhead(t *testing.T) {
+func TestReadAheadMatchesBytesReader(t *testing.T) {
 	content := make([]byte, 12<<20)
 	rand.NewChaCha8([32]byte{}).Read(content)
 	name := filepath.Join(t.TempDir(), "file")

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-func TestDisk(t *testing.T) {
+func TestDiskBackendConformance(t *testing.T) {
 	root := t.TempDir() + "/"
 	sourcetest.TestBackend(t, root, true, func(name string, content []byte) {
 		file := filepath.Join(root, name)
@@ -23,7 +23,7 @@ func TestDisk(t *testing.T) {
 	})
 }
 
-func TestDiskLinks(t *testing.T) {
+func TestListFollowsSymlinks(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
 	for _, err := range []error{

@@ -16,7 +16,7 @@ import (
 
 // List falls back to the cached listing when the server is down, but not when the server returns 403 or 404, or when
 // the cached listing is corrupt.
-func TestStoredListing(t *testing.T) {
+func TestCachedListingIsUsedDuringOutage(t *testing.T) {
 	for _, path := range []string{"s3://bkt/", "http://store.test/bkt/x?sig=1"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := sourcetest.NewStore(t)
@@ -43,7 +43,7 @@ func TestStoredListing(t *testing.T) {
 					t.Errorf("%s: no error for %d", path, status)
 				}
 			}
-			stored, _ := filepath.Glob(source.StoredAt(ctx, "*"))
+			stored, _ := filepath.Glob(source.ListingsPath(ctx, "*"))
 			if err := os.WriteFile(stored[0], []byte(strings.Replace(remote.ReadText(stored[0]), `:10,`, `:11,`, 1)), 0o600); err != nil {
 				t.Fatal(err)
 			}

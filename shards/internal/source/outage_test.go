@@ -23,7 +23,7 @@ import (
 
 // startFlakyServer serves file at url, and returns a flag that simulates an outage. While the flag is set, new
 // connections fail with dialErr and the fault f is applied to requests. Either may be nil.
-func outage(t *testing.T, url string, file []byte, f testserver.Fault, dialing error) (down *atomic.Bool) {
+func startFlakyServer(t *testing.T, url string, file []byte, f testserver.Fault, dialErr error) (down *atomic.Bool) {
 	bucket, hub := sourcetest.NewBucket(), &hubtest.Hub{CDN: "http://store.test:81"}
 	bucket.Put("x.tar", file)
 	hub.Put("x.tar", file)
@@ -40,8 +40,8 @@ func outage(t *testing.T, url string, file []byte, f testserver.Fault, dialing e
 		return w
 	})
 	sourcetest.Connect(t, "http://store.test", func(ctx context.Context, network, address string) (net.Conn, error) {
-		if down.Load() && dialing != nil {
-			return nil, dialing
+		if down.Load() && dialErr != nil {
+			return nil, dialErr
 		}
 		return dial(ctx, network, address)
 	})
@@ -49,9 +49,9 @@ func outage(t *testing.T, url string, file []byte, f testserver.Fault, dialing e
 	return down
 }
 
-var stores = []string{"http://store.test/bkt/x.tar", "s3://bkt/x.tar", sourcetest.HubDatasetURL + "/x.tar"}
+var remoteURLs = []string{"http://store.test/bkt/x.tar", "s3://bkt/x.tar", sourcetest.HubDatasetURL + "/x.tar"}
 
-func TestOutage(t *testing.T) {
+func TestReadRecoversAfterOutage(t *testing.T) {
 	const lasts = 130 * time.Second
 	for name, c := range map[string]struct {
 		fault   testserver.Fault
@@ -68,10 +68,10 @@ func TestOutage(t *testing.T) {
 			return testserver.Status(503, "")(i, w, r)
 		}, nil},
 	} {
-		for _, url := range stores {
+		for _, url := range remoteURLs {
 			synctest.Test(t, func(t *testing.T) {
 				want := sourcetest.Content("x", 5000)
-				down := outage(t, url, want, c.fault, c.dialing)
+				down := startFlakyServer(t, url, want, c.fault, c.dialing)
 				ctx, said := sourcetest.CaptureWarnings(t)
 				files, err := source.List(ctx, url)
 				if err != nil {
@@ -90,10 +90,10 @@ func TestOutage(t *testing.T) {
 	}
 }
 
-func TestWrongAddress(t *testing.T) {
-	for _, url := range stores {
+func TestListFailsFastIfConnectionIsRefused(t *testing.T) {
+	for _, url := range remoteURLs {
 		synctest.Test(t, func(t *testing.T) {
-			outage(t, url, nil, nil, syscall.ECONNREFUSED).Store(true)
+			startFlakyServer(t, url, nil, nil, syscall.ECONNREFUSED).Store(true)
 			ctx, _ := sourcetest.CaptureWarnings(t)
 			start := time.Now()
 			if _, err := source.List(ctx, url); err == nil || time.Since(start) > 2*time.Second {
@@ -105,7 +105,7 @@ func TestWrongAddress(t *testing.T) {
 
 // If the server does not support range requests, an interrupted download cannot be resumed. It must restart, and
 // still return the correct content.
-func TestResetWithoutRanges(t *testing.T) {
+func TestDownloadRestartsWithoutRangeSupport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 100_000)
 		s.Put("x", want)
@@ -120,7 +120,7 @@ func TestResetWithoutRanges(t *testing.T) {
 	})
 }
 
-func TestChangedBeforeUse(t *testing.T) {
+func TestFileModifiedAfterListingIsDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		for _, ranges := range []bool{true, false} {
@@ -144,7 +144,7 @@ func TestChangedBeforeUse(t *testing.T) {
 	})
 }
 
-func TestTimeout(t *testing.T) {
+func TestTimeoutLimitsRetriesDuringOutage(t *testing.T) {
 	asksToWait := func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		w.Header().Set("Retry-After", "60")
 		return testserver.Status(429, "")(i, w, r)
@@ -152,11 +152,11 @@ func TestTimeout(t *testing.T) {
 	faults := map[string]testserver.Fault{"502": testserver.Status(502, ""), "hangs": testserver.Hang(), "asks to wait": asksToWait}
 	const lasts = 40 * time.Minute
 	for name, fault := range faults {
-		for _, url := range stores {
+		for _, url := range remoteURLs {
 			for _, timeout := range []time.Duration{2 * time.Second, 20 * time.Minute, time.Hour} {
 				for _, whileListing := range []bool{true, false} {
 					synctest.Test(t, func(t *testing.T) {
-						down := outage(t, url, sourcetest.Content("x", 5000), fault, nil)
+						down := startFlakyServer(t, url, sourcetest.Content("x", 5000), fault, nil)
 						ctx, _ := sourcetest.CaptureWarnings(t)
 						ctx = source.WithTimeout(ctx, timeout)
 						start := time.Now()
@@ -182,8 +182,8 @@ func TestTimeout(t *testing.T) {
 	}
 }
 
-func TestStrayRefusal(t *testing.T) {
-	for _, url := range stores[:2] {
+func TestSporadic4xxErrorsAreRetried(t *testing.T) {
+	for _, url := range remoteURLs[:2] {
 		for _, status := range []int{400, 401, 403} {
 			synctest.Test(t, func(t *testing.T) {
 				s, want := sourcetest.NewStore(t), sourcetest.Content("x", 5000)
@@ -202,7 +202,7 @@ func TestStrayRefusal(t *testing.T) {
 	}
 }
 
-func TestOutageIsReportedAsAWait(t *testing.T) {
+func TestOnWaitCallbackReportsOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		s.Put("x", sourcetest.Content("x", 5000))

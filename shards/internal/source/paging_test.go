@@ -18,7 +18,7 @@ import (
 )
 
 // List skips object keys that contain "//" or "/./". It warns about them only if they could be data files.
-func TestUncleanKeysThatAreNoData(t *testing.T) {
+func TestSkippedReadmeAndLicenseKeysCauseNoWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		for key := range strings.FieldsSeq("rows/a.jsonl rows//README.md rows/./LICENSE logs/a.log logs//b.log") {
@@ -33,7 +33,7 @@ func TestUncleanKeysThatAreNoData(t *testing.T) {
 	})
 }
 
-func TestUncleanKeys(t *testing.T) {
+func TestListSkipsKeysWithEmptyPathSegments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		for key, size := range map[string]int{
@@ -120,9 +120,9 @@ var pagers = map[string]pager{
 
 // checkListing starts a server that calls respond for each page of a listing. It checks that source.List, and
 // source.Objects where supported, return the space-separated names in want. If want is empty, they must fail.
-func (p pager) listPages(t *testing.T, want string, answer func(w http.ResponseWriter, token string)) {
+func (p pager) checkListing(t *testing.T, want string, respond func(w http.ResponseWriter, token string)) {
 	synctest.Test(t, func(t *testing.T) {
-		sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { answer(w, r.FormValue(p.parameter)) }))
+		sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { respond(w, r.FormValue(p.parameter)) }))
 		p.use(t)
 		check := func(files []source.File, err error) {
 			if got := sourcetest.RelativeNames(p.root, files); got != want || (err == nil) != (want != "") {
@@ -141,7 +141,7 @@ func (p pager) listPages(t *testing.T, want string, answer func(w http.ResponseW
 
 // A paginated listing must either return every object or fail, even if the server sends empty, overlapping, repeated
 // or malformed pages.
-func TestPages(t *testing.T) {
+func TestPaginatedListingIsCompleteOrFails(t *testing.T) {
 	type pages = map[string]string // maps a page token to "keys|next token"
 	for store, p := range pagers {
 		for name, c := range map[string]struct {
@@ -158,7 +158,7 @@ func TestPages(t *testing.T) {
 			"a missing page":    {pages{"": "a|1"}, ""},
 		} {
 			t.Run(store+"/"+name, func(t *testing.T) {
-				p.listPages(t, c.want, func(w http.ResponseWriter, token string) {
+				p.checkListing(t, c.want, func(w http.ResponseWriter, token string) {
 					keys, next, ok := strings.Cut(c.pages[token], "|")
 					if !ok {
 						w.WriteHeader(http.StatusNotFound)
@@ -172,7 +172,7 @@ func TestPages(t *testing.T) {
 			if testing.Short() {
 				t.Skip("thousands of requests")
 			}
-			p.listPages(t, "", func(w http.ResponseWriter, token string) {
+			p.checkListing(t, "", func(w http.ResponseWriter, token string) {
 				number, _ := strconv.Atoi(token)
 				p.write(w, nil, strconv.Itoa(number+1))
 			})
@@ -183,7 +183,7 @@ func TestPages(t *testing.T) {
 			p.noSize, p.noSize[:len(p.noSize)-1], p.noSize[:19],
 		} {
 			t.Run(store+"/no listing", func(t *testing.T) {
-				p.listPages(t, "", func(w http.ResponseWriter, token string) {
+				p.checkListing(t, "", func(w http.ResponseWriter, token string) {
 					if token == "" {
 						p.write(w, []string{"a"}, "1")
 						return

@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-func TestDataSetsShareTheirMemory(t *testing.T) {
+func TestRangeCachesShareMemoryLimit(t *testing.T) {
 	var caches [3]rangeCache
 	piece, kept := make([]byte, RangeSize), 0
 	for i := range caches {

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-func TestAcrossReconnect(t *testing.T) {
+func TestRetryOnReconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
 			outage        time.Duration

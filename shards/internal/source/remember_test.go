@@ -12,7 +12,7 @@ import (
 	storage "github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-func TestRememberReadsAgainOnlyAfterAChange(t *testing.T) {
+func TestCachedMetadataIsInvalidatedWhenFileChanges(t *testing.T) {
 	type request struct {
 		what, name string
 		version    storage.Version
@@ -35,7 +35,7 @@ func TestRememberReadsAgainOnlyAfterAChange(t *testing.T) {
 			cache := t.TempDir()
 			// Each call uses a new context, to simulate a restart of the program.
 			remember := func(r request, content string) string {
-				got, err := CachedMetadata(With(t.Context(), cache, nil), r.what, r.name, storage.Mount{}, r.version, returning(content))
+				got, err := CachedMetadata(With(t.Context(), cache, nil), r.what, r.name, storage.Mount{}, r.version, stubReadFunc(content))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -51,7 +51,7 @@ func TestRememberReadsAgainOnlyAfterAChange(t *testing.T) {
 	}
 }
 
-func TestRememberKeepsAFileWithAnUnknownTimeForOneRun(t *testing.T) {
+func TestMetadataIsNotPersistedIfModTimeIsUnreliable(t *testing.T) {
 	folder := t.TempDir()
 	ofFolder := time.Unix(1.7e9, 5)
 	if err := os.Chtimes(folder, ofFolder, ofFolder); err != nil {
@@ -74,7 +74,7 @@ func TestRememberKeepsAFileWithAnUnknownTimeForOneRun(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			remember := func(ctx context.Context, content string) string {
-				got, err := CachedMetadata(ctx, "head", folder+"/a", c.mount, storage.Version{Modified: c.modified.UnixNano()}, returning(content))
+				got, err := CachedMetadata(ctx, "head", folder+"/a", c.mount, storage.Version{Modified: c.modified.UnixNano()}, stubReadFunc(content))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -93,49 +93,49 @@ func TestRememberKeepsAFileWithAnUnknownTimeForOneRun(t *testing.T) {
 	}
 }
 
-func TestHeadersAreEvictedWithTheRestOfTheCache(t *testing.T) {
+func TestTrimCacheEvictsCachedMetadata(t *testing.T) {
 	header := strings.Repeat("x", 100_000)
 	for limit, want := range map[int64]string{1_000_000: header, 50_000: "read again"} {
 		cache := t.TempDir()
 		ctx := With(t.Context(), cache, nil)
-		checkRemembered(ctx, t, header, header)
+		checkCachedMetadata(ctx, t, header, header)
 		TrimCache(ctx, limit)
-		checkRemembered(With(t.Context(), cache, nil), t, "read again", want)
+		checkCachedMetadata(With(t.Context(), cache, nil), t, "read again", want)
 	}
 }
 
-func TestRememberDoesNotStoreAFailedRead(t *testing.T) {
+func TestFailedMetadataReadIsNotCached(t *testing.T) {
 	ctx := With(t.Context(), t.TempDir(), nil)
 	failure := errors.New("the mount is down")
 	_, err := CachedMetadata(ctx, "head", "/mount/a", storage.Mount{}, storage.Version{}, func() ([]byte, error) { return []byte("partial"), failure })
 	if !errors.Is(err, failure) {
 		t.Fatalf("got the error %v, want %v", err, failure)
 	}
-	checkRemembered(ctx, t, "whole", "whole")
+	checkCachedMetadata(ctx, t, "whole", "whole")
 }
 
-func TestRememberUsesMemoryIfTheCacheIsNotWritable(t *testing.T) {
+func TestMetadataIsCachedInMemoryIfCacheIsUnwritable(t *testing.T) {
 	notAFolder := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(notAFolder, nil, 0o666); err != nil {
 		t.Fatal(err)
 	}
 	ctx := With(t.Context(), notAFolder, nil)
-	checkRemembered(ctx, t, "old", "old")
-	checkRemembered(ctx, t, "new", "old")
+	checkCachedMetadata(ctx, t, "old", "old")
+	checkCachedMetadata(ctx, t, "new", "old")
 	Release(ctx)
-	checkRemembered(ctx, t, "new", "new")
+	checkCachedMetadata(ctx, t, "new", "new")
 }
 
 // checkCachedMetadata checks that CachedMetadata returns want. It always requests the same file, and supplies content
 // on a cache miss.
-func checkRemembered(ctx context.Context, t *testing.T, content, want string) {
+func checkCachedMetadata(ctx context.Context, t *testing.T, content, want string) {
 	t.Helper()
-	got, err := CachedMetadata(ctx, "head", "/mount/a", storage.Mount{}, storage.Version{}, returning(content))
+	got, err := CachedMetadata(ctx, "head", "/mount/a", storage.Mount{}, storage.Version{}, stubReadFunc(content))
 	if err != nil || string(got) != want {
 		t.Errorf("got %q and the error %v, want %q", got, err, want)
 	}
 }
 
-func returning(content string) func() ([]byte, error) {
+func stubReadFunc(content string) func() ([]byte, error) {
 	return func() ([]byte, error) { return []byte(content), nil }
 }

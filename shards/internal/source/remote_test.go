@@ -20,7 +20,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-func TestRecovers(t *testing.T) {
+func TestReadRecoversFromTransientFaults(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault  testserver.Fault
 		atMost time.Duration
@@ -59,7 +59,7 @@ func TestRecovers(t *testing.T) {
 
 // If a server fault persists, the read must fail within a bounded time, with an error that names the file and the
 // cause.
-func TestRefuses(t *testing.T) {
+func TestReadFailsOnPersistentFaults(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault  testserver.Fault
 		is     error
@@ -111,7 +111,7 @@ func TestRefuses(t *testing.T) {
 	}
 }
 
-func TestDamagedOnce(t *testing.T) {
+func TestCorruptDownloadIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 1000)
 		s.Put("x", want)
@@ -123,7 +123,7 @@ func TestDamagedOnce(t *testing.T) {
 
 // A request that takes much longer than earlier requests is sent a second time. The read fails if the server keeps
 // hanging.
-func TestHedge(t *testing.T) {
+func TestSlowRequestIsHedged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 12*source.SmallRead)
 		s.Put("x", want)
@@ -156,7 +156,7 @@ func TestHedge(t *testing.T) {
 
 // Small sequential reads must be combined into a few requests, and small scattered reads must not download much extra
 // data.
-func TestSmallReads(t *testing.T) {
+func TestBufferingAdaptsToAccessPattern(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 4<<20)
 		s.Put("x", want)
@@ -180,7 +180,7 @@ func TestSmallReads(t *testing.T) {
 	})
 }
 
-func TestCloseEarly(t *testing.T) {
+func TestCloseCancelsPendingDownloads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // synctest fails the test if a goroutine leaks
 		bucket, _ := sourcetest.SharedBucket(sourcetest.LargeSize)
 		s, _ := sourcetest.Serve(t, bucket)
@@ -206,7 +206,7 @@ func TestCloseEarly(t *testing.T) {
 }
 
 // An invalid URL, endpoint or credential setting must make List fail quickly with a descriptive error.
-func TestConfiguration(t *testing.T) {
+func TestListReportsConfigurationErrors(t *testing.T) {
 	for name, c := range map[string]struct {
 		path  string
 		env   map[string]string
@@ -256,7 +256,7 @@ func TestConfiguration(t *testing.T) {
 	}
 }
 
-func TestDataSetsShareTheLimitOfRequests(t *testing.T) {
+func TestDatasetsShareConcurrentRequestLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit, sets = 4, 20
 		s := sourcetest.NewStore(t)
@@ -298,7 +298,7 @@ type alwaysOK struct{ http.ResponseWriter }
 
 func (w alwaysOK) WriteHeader(int) { w.ResponseWriter.WriteHeader(http.StatusOK) }
 
-func TestRangeWithStatus200(t *testing.T) {
+func TestRangeResponseWithStatus200IsAccepted(t *testing.T) {
 	for _, root := range []string{"s3://bkt/", "http://store.test/bkt/"} {
 		synctest.Test(t, func(t *testing.T) {
 			bucket, want := sourcetest.SharedBucket(source.SmallRead + 7)

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-func TestNoCloudLinksNoCloudLibraries(t *testing.T) {
+func TestNoCloudBuildExcludesCloudSDKs(t *testing.T) {
 	long.Test(t)
 	const module = "github.com/shardfeed/shardfeed/"
 	cloud := regexp.MustCompile(`(?im)^(github\.com/(aws|azure|azuread)|cloud\.google\.com|golang\.org/x/oauth2)\b.*$`)
@@ -26,9 +26,9 @@ func TestNoCloudLinksNoCloudLibraries(t *testing.T) {
 	}
 }
 
-func TestNoCloudRefusesStores(t *testing.T) {
+func TestNoCloudBuildRejectsObjectStorageURLs(t *testing.T) {
 	sourcetest.NewStore(t).Put("x", []byte("x"))
-	source.UnlinkStores()
+	source.DisableObjectStores()
 	for _, url := range []string{"s3://bkt/x", "gs://bkt/x", "az://bkt/x"} {
 		_, listed := source.List(t.Context(), url)
 		for _, err := range []error{listed, source.CheckURL(url), source.Create(t.Context(), url, sourcetest.SectionOf(nil))} {
@@ -41,7 +41,7 @@ func TestNoCloudRefusesStores(t *testing.T) {
 }
 
 // The cache key for a URL's listing must not change, so that listings cached by earlier releases are still found.
-func TestIdentity(t *testing.T) {
+func TestListingCacheKeyIsStable(t *testing.T) {
 	sourcetest.NewStore(t)
 	t.Setenv("AWS_PROFILE", "mine")
 	t.Setenv("HF_ENDPOINT", "http://store.test")
@@ -57,7 +57,7 @@ func TestIdentity(t *testing.T) {
 }
 
 // A listed object must be readable even if its key contains a query string, as is common in website mirrors.
-func TestListedNameWithAQuery(t *testing.T) {
+func TestKeyWithQueryStringIsReadable(t *testing.T) {
 	s := sourcetest.NewStore(t)
 	s.Put("site/page?token=1", []byte("x"))
 	sourcetest.CheckReads(t, sourcetest.List(t, "s3://bkt/site/"), []byte("x"))

@@ -12,7 +12,7 @@ import (
 )
 
 // The HTTPS, S3 and Hugging Face backends must pass the conformance suite against TLS servers that prefer HTTP/2.
-func TestTLS(t *testing.T) {
+func TestBackendConformanceOverTLS(t *testing.T) {
 	certificate := filepath.Join(t.TempDir(), "certificate.pem")
 	t.Setenv("SSL_CERT_FILE", certificate)
 	start := func(t *testing.T, h http.Handler) string {

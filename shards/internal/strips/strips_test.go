@@ -11,7 +11,7 @@ import (
 
 // Copy and Floats must match a scalar implementation for every row size, and must not write to the gaps between
 // output rows.
-func TestCopyAndFloats(t *testing.T) {
+func TestCopyAndFloatsMatchScalarCode(t *testing.T) {
 	const rowSize, from, stride = 200, 8, 190
 	all := make([]byte, 37*rowSize)
 	rand.NewChaCha8([32]byte{}).Read(all)
@@ -41,7 +41,7 @@ func TestCopyAndFloats(t *testing.T) {
 
 // Split must transpose rows into columns, and Join must transpose them back. Neither may write outside its
 // destination range.
-func TestStrips(t *testing.T) {
+func TestSplitJoinRoundTrip(t *testing.T) {
 	const stride, begin = 40, 8
 	for _, size := range []int{4, 8} {
 		for n := range 40 {

@@ -25,7 +25,7 @@ import (
 
 // trainOneEpoch opens a GPU and an NCCL group, trains on two batches in pinned memory, and then closes all resources
 // in reverse order. It retries a failed Close once.
-func epoch(ctx context.Context) (err error) {
+func trainOneEpoch(ctx context.Context) (err error) {
 	var closers []func() error
 	closing := func(f func() error) { closers = append(closers, f) }
 	defer func() {
@@ -73,7 +73,7 @@ func epoch(ctx context.Context) (err error) {
 	}
 	feeder := pinned.NewFeeder(source, e.Device, pinned.FeederConfig{})
 	closing(feeder.Close)
-	model := &gpu.Classifier{Net: small()}
+	model := &gpu.Classifier{Net: smallCNN()}
 	ddp, err := trainer.New(ctx, g, model, &optim.SGD{Momentum: 0.9, Clip: optim.Clip{Norm: 1}}, trainer.Config{Bucket: 1000, FirstBucket: 100})
 	if err != nil {
 		return err
@@ -94,22 +94,22 @@ func epoch(ctx context.Context) (err error) {
 	return err
 }
 
-var every = flag.Int("every", 11, "test the failure of every n-th call of the driver; 1 takes minutes")
+var failureStride = flag.Int("every", 11, "test the failure of every n-th call of the driver; 1 takes minutes")
 
 // A model can still be evaluated after its process group is closed. After the GPU is closed, using the model returns
 // an error.
-func TestModelAfterClose(t *testing.T) {
-	e := open(t)
+func TestModelIsUsableUntilGPUIsClosed(t *testing.T) {
+	e := openGPU(t)
 	g, err := nccl.Join(t.Context(), rendezvous.World{Size: 1, LocalSize: 1}, e)
 	if err != nil {
 		t.Fatal(err)
 	}
-	model := &gpu.Classifier{Net: small()}
+	model := &gpu.Classifier{Net: smallCNN()}
 	ddp, err := trainer.New(t.Context(), g, model, &optim.SGD{Momentum: 0.9}, trainer.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := on(t, e, examples[uint8](t, 1, 10, 144, 4, 0))
+	b := copyToGPU(t, e, randomBatch[uint8](t, 1, 10, 144, 4, 0))
 	if _, err := ddp.Step(t.Context(), b); err != nil {
 		t.Fatal(err)
 	}
@@ -138,19 +138,19 @@ func TestModelAfterClose(t *testing.T) {
 
 // A failure is injected into CUDA driver calls throughout a training run, one call at a time. Each failure must be
 // returned as an error, without a hang or a resource leak.
-func TestEveryCallFails(t *testing.T) {
+func TestDriverFailuresAreReportedWithoutLeaks(t *testing.T) {
 	if !cudasim.Present() || testing.Short() {
 		t.Skip("it needs the simulated driver, and takes long")
 	}
-	if err := epoch(t.Context()); err != nil {
+	if err := trainOneEpoch(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	total := 0
-	for n := 1; ; n += *every {
+	for n := 1; ; n += *failureStride {
 		before := cudasim.Now()
 		cudasim.FailAt(n, 999)
 		done := make(chan error, 1)
-		go func() { done <- epoch(t.Context()) }()
+		go func() { done <- trainOneEpoch(t.Context()) }()
 		var err error
 		select {
 		case err = <-done:
@@ -193,7 +193,7 @@ func TestLostGPU(t *testing.T) {
 		t.Skip("it needs the simulated driver, and takes long")
 	}
 	if os.Getenv("SHARDFEED_LOST") != "" {
-		if err := epoch(t.Context()); err == nil {
+		if err := trainOneEpoch(t.Context()); err == nil {
 			t.Error("training succeeded although the GPU was lost")
 		} else {
 			fmt.Println("lost:", err)

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 }
 
 // openGPU opens GPU 0 and closes it when the test ends. It skips the test if no GPU is available.
-func open(t testing.TB) *gpu.Engine {
+func openGPU(t testing.TB) *gpu.Engine {
 	t.Helper()
 	if _, err := cuda.Count(); err != nil {
 		t.Skip(err)
@@ -44,7 +44,7 @@ func open(t testing.TB) *gpu.Engine {
 	return e
 }
 
-func alloc(t testing.TB, e *gpu.Engine, values []float32) trainer.Floats {
+func newGPUFloats(t testing.TB, e *gpu.Engine, values []float32) trainer.Floats {
 	t.Helper()
 	f, err := e.Alloc(len(values))
 	if err == nil {
@@ -56,7 +56,7 @@ func alloc(t testing.TB, e *gpu.Engine, values []float32) trainer.Floats {
 	return f
 }
 
-func read(t testing.TB, f trainer.Floats) []float32 {
+func readFloats(t testing.TB, f trainer.Floats) []float32 {
 	t.Helper()
 	v := make([]float32, f.Len())
 	if err := f.Read(v); err != nil {
@@ -65,7 +65,7 @@ func read(t testing.TB, f trainer.Floats) []float32 {
 	return v
 }
 
-func random(r *rand.Rand, n int) []float32 {
+func randomFloats(r *rand.Rand, n int) []float32 {
 	v := make([]float32, n)
 	for i := range v {
 		v[i] = float32(r.NormFloat64())
@@ -75,17 +75,17 @@ func random(r *rand.Rand, n int) []float32 {
 
 // Newly allocated GPU memory is zeroed, and written values can be read back, including through subslices and for
 // sizes that need several transfers. Alloc rejects invalid sizes.
-func TestMemory(t *testing.T) {
-	e, r := open(t), rand.New(rand.NewPCG(1, 2))
+func TestAllocWriteAndRead(t *testing.T) {
+	e, r := openGPU(t), rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{0, 1, 1000, 1<<18 - 1, 1 << 18, 1<<18 + 1, 1 << 19} {
 		f, err := e.Alloc(n)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if slices.ContainsFunc(read(t, f), func(x float32) bool { return x != 0 }) {
+		if slices.ContainsFunc(readFloats(t, f), func(x float32) bool { return x != 0 }) {
 			t.Errorf("%d new values are not zero", n)
 		}
-		want := random(r, n)
+		want := randomFloats(r, n)
 		if err := f.Write(want); err != nil {
 			t.Fatal(err)
 		}
@@ -95,7 +95,7 @@ func TestMemory(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if !slices.Equal(read(t, f), want) {
+		if !slices.Equal(readFloats(t, f), want) {
 			t.Errorf("Read returns other values than the %d that were written", n)
 		}
 	}
@@ -112,8 +112,8 @@ func TestMemory(t *testing.T) {
 
 // After the Engine is closed, every operation on its GPU memory returns an error.
 func TestUseAfterClose(t *testing.T) {
-	e := open(t)
-	f := alloc(t, e, []float32{1, 2, 3})
+	e := openGPU(t)
+	f := newGPUFloats(t, e, []float32{1, 2, 3})
 	all := []trainer.ParamRange{{Name: "w", Shape: []int{3}, From: 0, To: 3}}
 	adam := new(optim.AdamW)
 	if err := adam.Update(trainer.Update{Value: f, Grad: f, Scale: 1, Params: all}); err != nil {
@@ -147,9 +147,9 @@ func TestUseAfterClose(t *testing.T) {
 // CheckFinite returns the index of the last infinity or NaN, even if the memory is overwritten before the
 // asynchronous result is read.
 func TestCheckFinite(t *testing.T) {
-	e := open(t)
+	e := openGPU(t)
 	for _, n := range []int{1, 7, 1000, 5000} {
-		f := alloc(t, e, make([]float32, n))
+		f := newGPUFloats(t, e, make([]float32, n))
 		bads := []float64{1e38, math.Inf(1), math.Inf(-1), math.NaN()}
 		var verdicts []func() (int, error)
 		for _, bad := range bads {
@@ -181,7 +181,7 @@ func TestCheckFinite(t *testing.T) {
 
 // Each optimizer computes the same weights and state on the GPU as on the CPU, and state saved on either device can
 // be restored on the other.
-func TestOptimizers(t *testing.T) {
+func TestOptimizersMatchCPU(t *testing.T) {
 	const n = 3000
 	parts := []trainer.ParamRange{{Name: "a", Shape: []int{10, 100}, From: 0, To: 1000}, {Name: "b", Shape: []int{1000}, From: 1000, To: 2000}, {Name: "none", Shape: []int{0}, From: 2000, To: 2000}, {Name: "d", Shape: []int{20, 45}, From: 2100, To: n}}
 	half := optim.Constant(0.5)
@@ -199,13 +199,13 @@ func TestOptimizers(t *testing.T) {
 		"other betas": func() trainer.Optimizer { return &optim.AdamW{Betas: [2]float64{0.8, 0.9}, Eps: 1e-3} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			e, r := open(t), rand.New(rand.NewPCG(3, 4))
+			e, r := openGPU(t), rand.New(rand.NewPCG(3, 4))
 			host, device := make(), make()
-			v := random(r, n)
-			value, grad := alloc(t, e, v), alloc(t, e, v)
+			v := randomFloats(r, n)
+			value, grad := newGPUFloats(t, e, v), newGPUFloats(t, e, v)
 			update := func(step int) {
 				t.Helper()
-				g := random(r, n)
+				g := randomFloats(r, n)
 				if err := grad.Write(g); err != nil {
 					t.Fatal(err)
 				}
@@ -215,19 +215,19 @@ func TestOptimizers(t *testing.T) {
 				if err := host.Update(trainer.Update{Step: step, Value: trainer.Floats{Host: v}, Grad: trainer.Floats{Host: g}, Scale: 0.7, Params: parts}); err != nil {
 					t.Fatal(err)
 				}
-				near(t, fmt.Sprint("values after update ", step), read(t, value), v, 1e-6)
-				near(t, "gradients", read(t, grad), g, 1e-6)
+				checkClose(t, fmt.Sprint("values after update ", step), readFloats(t, value), v, 1e-6)
+				checkClose(t, "gradients", readFloats(t, grad), g, 1e-6)
 			}
 			for step := range 5 {
 				update(step)
 			}
 			states, hostStates := map[string][]float32{}, map[string][]float32{}
 			for name, s := range device.State() {
-				states[name] = read(t, s)
+				states[name] = readFloats(t, s)
 			}
 			for name, s := range host.State() {
 				hostStates[name] = s.Host
-				near(t, "state "+name, states[name], s.Host, 1e-6)
+				checkClose(t, "state "+name, states[name], s.Host, 1e-6)
 			}
 			if len(states) != len(hostStates) {
 				t.Errorf("%d states, want %d", len(states), len(hostStates))
@@ -247,10 +247,10 @@ func TestOptimizers(t *testing.T) {
 }
 
 // checkClose fails the test if ‖got-want‖ exceeds tolerance·‖want‖ plus a small absolute tolerance.
-func near(t *testing.T, what string, got, want []float32, tolerance float64) {
+func checkClose(t *testing.T, label string, got, want []float32, tolerance float64) {
 	t.Helper()
 	if len(got) != len(want) {
-		t.Errorf("%s: %d values, want %d", what, len(got), len(want))
+		t.Errorf("%s: %d values, want %d", label, len(got), len(want))
 		return
 	}
 	var diff, norm float64
@@ -261,6 +261,6 @@ func near(t *testing.T, what string, got, want []float32, tolerance float64) {
 	// The gradient of a bias that precedes batch norm is zero except for rounding errors, which depend on the BLAS
 	// library. A relative tolerance alone would therefore be too strict.
 	if !(math.Sqrt(diff) <= tolerance*math.Sqrt(norm)+4e-6*math.Sqrt(float64(len(want)))) {
-		t.Errorf("%s: the difference has norm %.2g, and the expected values have norm %.2g", what, math.Sqrt(diff), math.Sqrt(norm))
+		t.Errorf("%s: the difference has norm %.2g, and the expected values have norm %.2g", label, math.Sqrt(diff), math.Sqrt(norm))
 	}
 }

@@ -26,17 +26,17 @@ func must(t *testing.T, errs ...error) {
 	}
 }
 
-func wantError(t *testing.T, what string, err error, want string) {
+func wantError(t *testing.T, label string, err error, want string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("%s: %v, want %q", what, err, want)
+		t.Errorf("%s: %v, want %q", label, err, want)
 	}
 }
 
 // pretrainedTensors returns the weights and buffers of a smallCNN after one forward and backward pass on the CPU.
-func pretrained(t *testing.T, e *gpu.Engine) (tensors []trainer.Tensor) {
-	host := newPair(t, e, small, nil).host
-	_, err := host.Step(t.Context(), examples[int64](t, 1, 8, 144, 4, 0), 1, func(int) {})
+func pretrainedTensors(t *testing.T, e *gpu.Engine) (tensors []trainer.Tensor) {
+	host := newModelPair(t, e, smallCNN, nil).host
+	_, err := host.Step(t.Context(), randomBatch[int64](t, 1, 8, 144, 4, 0), 1, func(int) {})
 	must(t, err)
 	for _, p := range host.Params() {
 		tensors = append(tensors, trainer.Tensor{Name: p.Name, Shape: p.Shape, Data: p.Value.Host})
@@ -45,37 +45,37 @@ func pretrained(t *testing.T, e *gpu.Engine) (tensors []trainer.Tensor) {
 }
 
 // checkLogitsMatch checks that the CPU and GPU models compute approximately the same logits for b.
-func (p pair) sameLogits(t *testing.T, what string, e *gpu.Engine, b *batch.Batch) {
+func (p modelPair) checkLogitsMatch(t *testing.T, label string, e *gpu.Engine, b *batch.Batch) {
 	t.Helper()
-	got, err := p.device.Logits(t.Context(), on(t, e, b), []float32{7})
+	got, err := p.device.Logits(t.Context(), copyToGPU(t, e, b), []float32{7})
 	want, wantErr := p.host.Logits(t.Context(), b, []float32{7})
 	must(t, err, wantErr)
-	near(t, what, got, want, 1e-4)
+	checkClose(t, label, got, want, 1e-4)
 }
 
-func TestServesACheckpoint(t *testing.T) {
-	e := open(t)
-	p := pair{&nn.Classifier{Net: small()}, &gpu.Classifier{Net: small()}}
-	tensors := pretrained(t, e)
+func TestConcurrentInferenceWithLoadedWeights(t *testing.T) {
+	e := openGPU(t)
+	p := modelPair{&nn.Classifier{Net: smallCNN()}, &gpu.Classifier{Net: smallCNN()}}
+	tensors := pretrainedTensors(t, e)
 	must(t, trainer.Load(p.host, tensors), trainer.Load(p.device, tensors))
-	b := on(t, e, examples[int64](t, 2, 5, 144, 4, 1))
+	b := copyToGPU(t, e, randomBatch[int64](t, 2, 5, 144, 4, 1))
 	_, err := p.device.Predict(t.Context(), b, nil)
 	wantError(t, "without an Engine", err, "Classifier.Engine")
 
 	p.device.Engine = e
 	var clients sync.WaitGroup
 	for client := range 3 {
-		mine := examples[int64](t, uint64(client), 2+client, 144, 4, 1)
+		mine := randomBatch[int64](t, uint64(client), 2+client, 144, 4, 1)
 		want, err := p.host.Logits(t.Context(), mine, nil)
 		must(t, err)
-		mine = on(t, e, mine)
+		mine = copyToGPU(t, e, mine)
 		clients.Go(func() {
 			for range 5 {
 				got, err := p.device.Logits(t.Context(), mine, nil)
 				if err != nil {
 					t.Error(err)
 				}
-				near(t, "logits", got, want, 1e-4)
+				checkClose(t, "logits", got, want, 1e-4)
 			}
 		})
 	}
@@ -83,7 +83,7 @@ func TestServesACheckpoint(t *testing.T) {
 
 	_, err = p.device.Step(t.Context(), b, 1, func(int) {})
 	wantError(t, "Step", err, "trainer.New")
-	_, err = (&gpu.Classifier{Net: p.device.Net, Engine: open(t)}).Predict(t.Context(), b, nil)
+	_, err = (&gpu.Classifier{Net: p.device.Net, Engine: openGPU(t)}).Predict(t.Context(), b, nil)
 	wantError(t, "a second Engine", err, "a different Engine")
 	p.device.Net = append(p.device.Net, nil)
 	_, err = p.device.Predict(t.Context(), b, nil)
@@ -92,15 +92,15 @@ func TestServesACheckpoint(t *testing.T) {
 
 // Each stage of fine-tuning computes the same losses on the GPU as on the CPU, and frees the GPU memory of the
 // previous stage's network.
-func TestFineTuning(t *testing.T) {
-	e, ctx := open(t), t.Context()
+func TestFineTuningMatchesCPU(t *testing.T) {
+	e, ctx := openGPU(t), t.Context()
 	g, err := nccl.Join(ctx, rendezvous.World{Size: 1, LocalSize: 1}, e)
 	must(t, err)
 	defer g.Close()
-	p := pair{&nn.Classifier{Net: small()}, &gpu.Classifier{Net: small()}}
-	tensors := pretrained(t, e)
-	b := examples[int64](t, 2, 6, 144, 3, 0)
-	onGPU := on(t, e, b)
+	p := modelPair{&nn.Classifier{Net: smallCNN()}, &gpu.Classifier{Net: smallCNN()}}
+	tensors := pretrainedTensors(t, e)
+	b := randomBatch[int64](t, 2, 6, 144, 3, 0)
+	onGPU := copyToGPU(t, e, b)
 	var ddp *trainer.DDP[*batch.Batch]
 	for stage, prepare := range []func(m trainer.Model[*batch.Batch], net []nn.Layer){
 		func(m trainer.Model[*batch.Batch], _ []nn.Layer) {
@@ -129,7 +129,7 @@ func TestFineTuning(t *testing.T) {
 			wantError(t, "the old DDP", err, "trainer.New")
 		}
 		if stage == 2 {
-			p.sameLogits(t, "after Load", e, b)
+			p.checkLogitsMatch(t, "after Load", e, b)
 		}
 		cfg := trainer.Config{Seed: 3, KeepWeights: true}
 		before := cudasim.Now().Memories
@@ -152,36 +152,36 @@ func TestFineTuning(t *testing.T) {
 		}).Wait())
 	}
 	p.host.Net[3], p.device.Net[3] = new(nn.Sequential), new(nn.Sequential)
-	p.sameLogits(t, "without a ReLU", e, b)
+	p.checkLogitsMatch(t, "without a ReLU", e, b)
 
-	_, err = trainer.New(ctx, g, &nn.Classifier{Net: resnet()}, &optim.SGD{}, trainer.Config{})
+	_, err = trainer.New(ctx, g, &nn.Classifier{Net: smallResNet()}, &optim.SGD{}, trainer.Config{})
 	wantError(t, "the host's Classifier", err, "gpu.Classifier")
 	err = local.Spawn(ctx, 1, func(ctx context.Context, g *local.Group) error {
-		_, err := trainer.New(ctx, g, &gpu.Classifier{Net: mlp(), Engine: e}, &optim.SGD{}, trainer.Config{})
+		_, err := trainer.New(ctx, g, &gpu.Classifier{Net: smallMLP(), Engine: e}, &optim.SGD{}, trainer.Config{})
 		return err
 	}).Wait()
 	wantError(t, "a group on the CPU", err, "nccl.Join")
 }
 
-func TestInputsAreConverted(t *testing.T) {
-	e := open(t)
-	p := newPair(t, e, func() []nn.Layer { return nn.MLP(2, 3) }, nil)
+func TestNumericInputsAreConvertedToFloat32(t *testing.T) {
+	e := openGPU(t)
+	p := newModelPair(t, e, func() []nn.Layer { return nn.MLP(2, 3) }, nil)
 	for _, image := range []batch.Column{
 		batch.Values("image", []int8{1, -2, 3, 4, 5, 6}, 2),
 		batch.Values("image", []int64{300, -2, 3, 4, 5, 6}, 2),
 		batch.Values("image", []float64{0.5, -2, 3, 4, 5, 6}, 2),
 	} {
 		for _, padded := range []int{3, 1, 0} {
-			p.sameLogits(t, image.Field.String(), e, from(t, batch.Step{Samples: []int{0, 1, 2}, Padded: padded}, image))
+			p.checkLogitsMatch(t, image.Field.String(), e, newBatch(t, batch.Step{Samples: []int{0, 1, 2}, Padded: padded}, image))
 		}
 	}
 }
 
-func TestNullLabels(t *testing.T) {
-	e := open(t)
-	p := newPair(t, e, mlp, nil)
-	host := examples[int64](t, 1, 3, 144, 1, 1)
-	b := on(t, e, host)
+func TestNullLabelsAreRejectedExceptInPadding(t *testing.T) {
+	e := openGPU(t)
+	p := newModelPair(t, e, smallMLP, nil)
+	host := randomBatch[int64](t, 1, 3, 144, 1, 1)
+	b := copyToGPU(t, e, host)
 	b.SetNull("label", 2, batch.Null{Row: true}) // a null label is allowed in a padding row
 	must(t, p.device.Evaluate(t.Context(), b, new(nn.Score)))
 	b.SetNull("label", 1, batch.Null{Row: true})

@@ -26,9 +26,9 @@ func (m *slowModel) Params() []*trainer.Param { return m.params }
 
 func (m *slowModel) Init(uint64) error { return nil }
 
-func (m *slowModel) Step(_ context.Context, each time.Duration, _ float64, ready func(int)) (float64, error) {
+func (m *slowModel) Step(_ context.Context, pause time.Duration, _ float64, ready func(int)) (float64, error) {
 	for i := len(m.params) - 1; i >= 0; i-- {
-		if err := m.device.Do(func(t *cuda.Thread) error { return t.Pause(t.Compute(), each) }); err != nil {
+		if err := m.device.Do(func(t *cuda.Thread) error { return t.Pause(t.Compute(), pause) }); err != nil {
 			return 0, err
 		}
 		ready(i)
@@ -37,8 +37,8 @@ func (m *slowModel) Step(_ context.Context, each time.Duration, _ float64, ready
 }
 
 // Time that the GPU spends in the backward pass is not counted as all-reduce time.
-func TestOverlapOnDeviceClock(t *testing.T) {
-	needGPU(t)
+func TestAllReduceTimeExcludesBackwardPass(t *testing.T) {
+	requireSimulatedGPUs(t)
 	const each = 400 * time.Millisecond
 	e, err := gpu.Open(0)
 	if err != nil {
@@ -67,8 +67,8 @@ func TestOverlapOnDeviceClock(t *testing.T) {
 	}
 }
 
-func TestUnitOfDeviceClock(t *testing.T) {
-	needGPU(t)
+func TestGPUEventsMeasureElapsedTime(t *testing.T) {
+	requireSimulatedGPUs(t)
 	const pause = 200 * time.Millisecond
 	e, err := gpu.Open(0)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 )
 
 // connectOverPipes returns a Hub and one Client per rank, connected by in-memory pipes.
-func connect(t testing.TB, ranks int) (*Hub, []*Client) {
+func connectOverPipes(t testing.TB, ranks int) (*Hub, []*Client) {
 	h := NewHub("nccl", ranks)
 	clients := make([]*Client, ranks)
 	for rank := range clients {
@@ -36,19 +36,19 @@ func connect(t testing.TB, ranks int) (*Hub, []*Client) {
 }
 
 var (
-	sum      = collective.Op{Kind: collective.AllReduce, Length: 100}
-	exchange = collective.Op{Kind: collective.AllGather, Length: 3}
+	allReduceOp = collective.Op{Kind: collective.AllReduce, Length: 100}
+	allGatherOp = collective.Op{Kind: collective.AllGather, Length: 3}
 )
 
 // Await blocks until every rank has posted the collective call. For an all-gather, it returns the data from all
 // ranks.
-func TestAgreed(t *testing.T) {
+func TestAwaitBlocksUntilAllRanksPost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, clients := connect(t, 3)
+		_, clients := connectOverPipes(t, 3)
 		for n := uint64(1); n < 5; n++ {
-			p := sum
+			p := allReduceOp
 			if n%2 == 0 {
-				p = exchange
+				p = allGatherOp
 			}
 			var done sync.WaitGroup
 			agreed := 0
@@ -66,7 +66,7 @@ func TestAgreed(t *testing.T) {
 					if err != nil {
 						t.Error(err)
 					}
-					if p == exchange && !reflect.DeepEqual(all, [][]byte{{0, byte(n)}, {1, byte(n)}, {2, byte(n)}}) {
+					if p == allGatherOp && !reflect.DeepEqual(all, [][]byte{{0, byte(n)}, {1, byte(n)}, {2, byte(n)}}) {
 						t.Errorf("the exchange gives %v", all)
 					}
 					mu.Lock()
@@ -80,14 +80,14 @@ func TestAgreed(t *testing.T) {
 }
 
 // One rank can post thousands of collective calls before another rank posts its first.
-func TestRunsAhead(t *testing.T) {
-	_, clients := connect(t, 2)
+func TestRankCanRunFarAhead(t *testing.T) {
+	_, clients := connectOverPipes(t, 2)
 	const calls = 2000
 	for n := uint64(1); n <= calls; n++ {
-		clients[0].Post(n, sum, nil)
+		clients[0].Post(n, allReduceOp, nil)
 	}
 	for n := uint64(1); n <= calls; n++ {
-		clients[1].Post(n, sum, nil)
+		clients[1].Post(n, allReduceOp, nil)
 	}
 	for _, c := range clients {
 		for n := uint64(calls); n >= 1; n-- { // calls can be awaited in any order
@@ -100,13 +100,13 @@ func TestRunsAhead(t *testing.T) {
 
 // If the ranks post different collective operations, that call and all later calls fail with the same BrokenError on
 // every rank.
-func TestDiffer(t *testing.T) {
-	_, clients := connect(t, 3)
+func TestCollectiveMismatchBreaksGroup(t *testing.T) {
+	_, clients := connectOverPipes(t, 3)
 	for _, c := range clients {
-		c.Post(1, sum, nil)
+		c.Post(1, allReduceOp, nil)
 	}
 	for rank, c := range clients {
-		p := sum
+		p := allReduceOp
 		if rank == 2 {
 			p.Length = 99
 		}
@@ -129,10 +129,10 @@ func TestDiffer(t *testing.T) {
 
 // MissingRanks lists the ranks that have not posted a collective call yet. Await stops waiting for them when its
 // context is canceled.
-func TestLate(t *testing.T) {
-	_, clients := connect(t, 4)
-	clients[1].Post(1, sum, nil)
-	clients[2].Post(1, sum, nil)
+func TestMissingRanks(t *testing.T) {
+	_, clients := connectOverPipes(t, 4)
+	clients[1].Post(1, allReduceOp, nil)
+	clients[2].Post(1, allReduceOp, nil)
 	ctx, cancel := context.WithCancelCause(t.Context())
 	gone := errors.New("gone")
 	cancel(gone)
@@ -152,7 +152,7 @@ func TestLate(t *testing.T) {
 
 // Rank 0 may time out first and close the hub while another rank is asking which ranks are missing. That rank must
 // wait for rank 0's timeout error, rather than blame rank 0 for the closed connection.
-func TestHubEndsBeforeItNamesTheLateRank(t *testing.T) {
+func TestClosedHubDoesNotMaskTimeoutError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		here, hub := net.Pipe()
 		g := &Group{name: "nccl", timeout: time.Second, rank: 2, size: 3, client: NewClient(here, 3)}
@@ -161,7 +161,7 @@ func TestHubEndsBeforeItNamesTheLateRank(t *testing.T) {
 		g.calls = collective.NewQueue(func(*Call, uint64) error { return nil })
 		failed := make(chan error)
 		go func() {
-			_, err := g.waitForAllRanks(&Call{Ctx: t.Context(), Op: exchange}, 1)
+			_, err := g.waitForAllRanks(&Call{Ctx: t.Context(), Op: allGatherOp}, 1)
 			failed <- err
 		}()
 		if m, err := readMessage(hub, 0); err != nil || m.kind != msgQueryMissing {
@@ -179,14 +179,14 @@ func TestHubEndsBeforeItNamesTheLateRank(t *testing.T) {
 
 // When a rank leaves the group, a collective call fails on the remaining ranks, whether it was posted before or after
 // the departure.
-func TestLeave(t *testing.T) {
+func TestCollectiveFailsWhenRankLeaves(t *testing.T) {
 	for _, before := range []bool{true, false} {
-		h, clients := connect(t, 3)
+		h, clients := connectOverPipes(t, 3)
 		if before {
 			clients[1].Leave(t.Context())
-			clients[0].Post(1, exchange, nil)
+			clients[0].Post(1, allGatherOp, nil)
 		} else {
-			clients[0].Post(1, exchange, nil)
+			clients[0].Post(1, allGatherOp, nil)
 			clients[1].Leave(t.Context())
 		}
 		for _, rank := range []int{0, 2} {
@@ -212,12 +212,12 @@ func TestLeave(t *testing.T) {
 
 // Await returns ErrLost if the hub drops the connection, either because the same rank is already connected or because
 // the hub was closed.
-func TestLost(t *testing.T) {
-	h, clients := connect(t, 2)
+func TestAwaitReportsLostConnection(t *testing.T) {
+	h, clients := connectOverPipes(t, 2)
 	agree := func(n uint64) {
 		t.Helper()
 		for _, c := range clients {
-			c.Post(n, sum, nil)
+			c.Post(n, allReduceOp, nil)
 		}
 		for _, c := range clients {
 			if _, err := c.Await(t.Context(), n); err != nil {
@@ -229,7 +229,7 @@ func TestLost(t *testing.T) {
 	here, there := net.Pipe()
 	h.Serve(1, there)
 	second := NewClient(here, 2)
-	second.Post(2, sum, nil)
+	second.Post(2, allReduceOp, nil)
 	if _, err := second.Await(t.Context(), 2); !errors.Is(err, ErrLost) {
 		t.Errorf("second connection for rank 1: got %v, want ErrLost", err)
 	}
@@ -243,7 +243,7 @@ func TestLost(t *testing.T) {
 }
 
 // connectOverTCP returns a Hub and Clients for two ranks, connected over loopback TCP.
-func overTCP(t testing.TB) (*Hub, []*Client) {
+func connectOverTCP(t testing.TB) (*Hub, []*Client) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -265,11 +265,11 @@ func overTCP(t testing.TB) (*Hub, []*Client) {
 	return h, clients
 }
 
-func TestTCP(t *testing.T) {
-	h, clients := overTCP(t)
+func TestLargeAllGatherOverTCP(t *testing.T) {
+	h, clients := connectOverTCP(t)
 	big := bytes.Repeat([]byte("0123456789abcdef"), 1<<18)
 	for _, c := range clients {
-		c.Post(1, exchange, big)
+		c.Post(1, allGatherOp, big)
 	}
 	for _, c := range clients {
 		all, err := c.Await(t.Context(), 1)
@@ -283,7 +283,7 @@ func TestTCP(t *testing.T) {
 	h.Close(t.Context())
 }
 
-func TestWire(t *testing.T) {
+func TestMessageEncodingAndDecoding(t *testing.T) {
 	m := message{msgPost, 1 << 40, collective.Op{Kind: 3, Root: 2, Length: 1 << 50, Offset: 64}, []byte("hello")}
 	got, err := readMessage(bytes.NewReader(m.encode()), 5)
 	if err != nil || !reflect.DeepEqual(got, m) {
@@ -310,7 +310,7 @@ func TestWire(t *testing.T) {
 }
 
 func FuzzRead(f *testing.F) {
-	f.Add(message{msgPost, 7, sum, []byte("x")}.encode())
+	f.Add(message{msgPost, 7, allReduceOp, []byte("x")}.encode())
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := readMessage(bytes.NewReader(b), 1<<10)
@@ -335,10 +335,10 @@ func FuzzSplit(f *testing.F) {
 // BenchmarkExchange measures a small all-gather between two ranks over TCP. Every training step pays this latency
 // once.
 func BenchmarkExchange(b *testing.B) {
-	h, clients := overTCP(b)
+	h, clients := connectOverTCP(b)
 	for n := uint64(1); b.Loop(); n++ {
 		for _, c := range clients {
-			c.Post(n, exchange, []byte("loss"))
+			c.Post(n, allGatherOp, []byte("loss"))
 		}
 		for _, c := range clients {
 			if _, err := c.Await(b.Context(), n); err != nil {

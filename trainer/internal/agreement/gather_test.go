@@ -16,30 +16,30 @@ import (
 var manyRanks = flag.Bool("many-ranks", false, "let TestHubBytes also count a step on 1,024 ranks")
 
 // hubTraffic counts the bytes that a Hub sends and receives.
-type traffic struct{ sent, received atomic.Int64 }
+type hubTraffic struct{ sent, received atomic.Int64 }
 
 // countingConn is a net.Conn that counts the bytes written to it.
-type meter struct {
+type countingConn struct {
 	net.Conn
 	written *atomic.Int64
 }
 
-func (m meter) Write(b []byte) (int, error) {
+func (m countingConn) Write(b []byte) (int, error) {
 	m.written.Add(int64(len(b)))
 	return m.Conn.Write(b)
 }
 
 // runOnRanks runs f on each rank of a new group, and returns the number of bytes that the group's Hub sent and
 // received.
-func onRanks(t *testing.T, size int, f func(g *Group)) *traffic {
-	counts := new(traffic)
+func runOnRanks(t *testing.T, size int, f func(g *Group)) *hubTraffic {
+	counts := new(hubTraffic)
 	hub := NewHub("nccl", size)
 	defer hub.Close(t.Context())
 	var running sync.WaitGroup
 	for rank := range size {
 		here, there := net.Pipe()
-		hub.Serve(rank, meter{there, &counts.sent})
-		g := &Group{name: "nccl", rank: rank, size: size, client: NewClient(meter{here, &counts.received}, size)}
+		hub.Serve(rank, countingConn{there, &counts.sent})
+		g := &Group{name: "nccl", rank: rank, size: size, client: NewClient(countingConn{here, &counts.received}, size)}
 		g.ctx, g.cancel = context.WithCancel(t.Context())
 		g.calls = collective.NewQueue(func(c *Call, number uint64) error { return g.execute(c, number-1) })
 		running.Go(func() {
@@ -53,7 +53,7 @@ func onRanks(t *testing.T, size int, f func(g *Group)) *traffic {
 
 // An all-gather is delegated to the communication library (such as NCCL) only if the payloads are large and equal in
 // length. All ranks make the same choice.
-func TestWhoGathers(t *testing.T) {
+func TestOnlyLargeUniformAllGathersUseLibrary(t *testing.T) {
 	for _, c := range []struct {
 		lengths []int
 		library bool
@@ -70,7 +70,7 @@ func TestWhoGathers(t *testing.T) {
 		for rank, n := range c.lengths {
 			want = append(want, bytes.Repeat([]byte{byte(rank + 1)}, n))
 		}
-		onRanks(t, len(want), func(g *Group) {
+		runOnRanks(t, len(want), func(g *Group) {
 			called := false
 			g.Gather = func(*Call, uint64) ([]byte, error) {
 				called = true
@@ -92,8 +92,8 @@ func TestWhoGathers(t *testing.T) {
 // resNet34Collectives returns the collective calls in one ResNet-34 training step: five gradient all-reduces, an
 // all-gather of the step's status, and a buffer broadcast. With syncBatchNorm, each of the 36 batch norm layers adds
 // an all-gather to the forward pass and to the backward pass.
-func resNet34Step(syncBatchNorm bool) []collective.Op {
-	calls := slices.Repeat([]collective.Op{sum}, 5)
+func resNet34Collectives(syncBatchNorm bool) []collective.Op {
+	calls := slices.Repeat([]collective.Op{allReduceOp}, 5)
 	calls = append(calls, collective.Op{Kind: collective.AllGather, Length: 29}, collective.Op{Kind: collective.Broadcast})
 	if !syncBatchNorm {
 		return calls
@@ -115,11 +115,11 @@ func TestHubBytes(t *testing.T) {
 	zeros := make([]byte, 16<<20)
 	for name, calls := range map[string][]collective.Op{
 		"a barrier":                    {{Kind: collective.AllGather}},
-		"ResNet-34":                    resNet34Step(false),
-		"ResNet-34 with SyncBatchNorm": resNet34Step(true),
+		"ResNet-34":                    resNet34Collectives(false),
+		"ResNet-34 with SyncBatchNorm": resNet34Collectives(true),
 	} {
 		for _, size := range sizes {
-			counts := onRanks(t, size, func(g *Group) {
+			counts := runOnRanks(t, size, func(g *Group) {
 				g.Gather = func(c *Call, _ uint64) ([]byte, error) { return zeros[:size*len(c.Data)], nil }
 				for _, op := range calls {
 					c := &Call{Ctx: t.Context(), Op: op, Perform: func(uint64) error { return nil }}

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-func TestFailureEndsTheWaitForConnections(t *testing.T) {
+func TestFailedGroupStopsWaitingForConnections(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	address := freeport.Addr(t)

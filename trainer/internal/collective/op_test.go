@@ -2,7 +2,7 @@ package collective
 
 import "testing"
 
-func TestMismatch(t *testing.T) {
+func TestMismatchReportsRanksWithDifferentOps(t *testing.T) {
 	sum, shorter := Op{Kind: AllReduce, Length: 10, Offset: 64}, Op{Kind: AllReduce, Length: 9, Offset: 64}
 	elsewhere := sum
 	elsewhere.Offset = 128

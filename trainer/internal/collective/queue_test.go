@@ -11,7 +11,7 @@ import (
 )
 
 // mustStart enqueues the operation c, and returns its sequence number. It fails the test on error.
-func start[C any](t *testing.T, q *Queue[C], c C) uint64 {
+func mustStart[C any](t *testing.T, q *Queue[C], c C) uint64 {
 	t.Helper()
 	n, err := q.Start(c)
 	if err != nil {
@@ -22,7 +22,7 @@ func start[C any](t *testing.T, q *Queue[C], c C) uint64 {
 
 // Operations run one at a time in the order in which they were started, even if goroutines wait for them in a
 // different order.
-func TestQueueOrder(t *testing.T) {
+func TestQueueRunsOperationsInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ran []int
 		running := 0
@@ -38,7 +38,7 @@ func TestQueueOrder(t *testing.T) {
 		})
 		const ops = 20
 		for c := 1; c <= ops; c++ {
-			start(t, q, c)
+			mustStart(t, q, c)
 		}
 		var waiting sync.WaitGroup
 		for _, c := range rand.New(rand.NewPCG(1, 2)).Perm(ops) {
@@ -62,9 +62,9 @@ func TestQueueOrder(t *testing.T) {
 func TestQueueWait(t *testing.T) {
 	ran := 0
 	q := NewQueue(func(int, uint64) error { ran++; return nil })
-	start(t, q, 0)
-	second := start(t, q, 0)
-	start(t, q, 0)
+	mustStart(t, q, 0)
+	second := mustStart(t, q, 0)
+	mustStart(t, q, 0)
 	if err := q.Wait(second); err != nil || ran != 2 {
 		t.Errorf("after Wait for operation 2, %d have run, error %v", ran, err)
 	}
@@ -85,7 +85,7 @@ func TestQueueFail(t *testing.T) {
 		})
 		errs := make(chan error, 3)
 		for c := range cap(errs) {
-			n := start(t, q, c)
+			n := mustStart(t, q, c)
 			go func() { errs <- q.Wait(n) }()
 		}
 		synctest.Wait()
@@ -131,7 +131,7 @@ func TestQueueFail(t *testing.T) {
 }
 
 // After an operation fails, Start returns the same error. Operations that had already finished still report success.
-func TestQueueError(t *testing.T) {
+func TestQueueErrorIsSticky(t *testing.T) {
 	boom := errors.New("boom")
 	q := NewQueue(func(c int, _ uint64) error {
 		if c == 1 {
@@ -140,7 +140,7 @@ func TestQueueError(t *testing.T) {
 		return nil
 	})
 	for c, want := range []error{nil, boom} {
-		if err := q.Wait(start(t, q, c)); err != want {
+		if err := q.Wait(mustStart(t, q, c)); err != want {
 			t.Errorf("operation %d returns %v, want %v", c, err, want)
 		}
 	}
@@ -157,8 +157,8 @@ func TestQueueError(t *testing.T) {
 
 func TestQueueClose(t *testing.T) {
 	q := NewQueue(func(int, uint64) error { return nil })
-	start(t, q, 0)
-	start(t, q, 1)
+	mustStart(t, q, 0)
+	mustStart(t, q, 1)
 	if q.Closed() {
 		t.Error("Closed is true before Close")
 	}

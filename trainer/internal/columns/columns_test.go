@@ -9,7 +9,7 @@ import (
 
 // RejectNulls rejects a null that reads as 0, and accepts a null that was filled with another value. It must inspect
 // the correct element when each row has several values.
-func TestRefuseNullsInWideRows(t *testing.T) {
+func TestRejectNullsInWideRows(t *testing.T) {
 	b := &batch.Batch{Step: batch.Step{Samples: []int{7, 8}}}
 	b.SetNull("target", 1, batch.Null{Values: []bool{false, false, true}})
 

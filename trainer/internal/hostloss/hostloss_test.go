@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-func TestCallRemovesPadding(t *testing.T) {
+func TestLossFunctionReceivesBatchWithoutPadding(t *testing.T) {
 	b, err := batch.From(batch.Step{Samples: []int{5, 6, 5}, Padded: 1},
 		batch.Values("weight", []int32{1, 2, 1}), batch.Ragged("tags", [][]int32{{7, 8}, {9}, {7, 8}}))
 	if err != nil {

@@ -22,9 +22,9 @@ import (
 
 // printRestartEnv runs in a rank's process and prints the environment variables related to restarts. Rank 1 then
 // exits with status 3 if the restart count is less than os.Args[1].
-func count() {
+func printRestartEnv() {
 	attempt := os.Getenv("TORCHELASTIC_RESTART_COUNT")
-	say("count", rank, attempt, os.Getenv("TORCHELASTIC_MAX_RESTARTS"), os.Getenv("TORCHELASTIC_RUN_ID"),
+	printLine("count", rank, attempt, os.Getenv("TORCHELASTIC_MAX_RESTARTS"), os.Getenv("TORCHELASTIC_RUN_ID"),
 		os.Getenv("SHARDFEED_TOKEN"), os.Getenv("SHARDFEED_ADDR"))
 	if n, _ := strconv.Atoi(attempt); rank == "1" && strconv.Itoa(n) < os.Args[1] {
 		os.Exit(3)
@@ -36,7 +36,7 @@ func withoutPIDs(err error) string {
 	return regexp.MustCompile(`pid \d+`).ReplaceAllString(fmt.Sprint(err), "pid N")
 }
 
-func TestRestart(t *testing.T) {
+func TestFailedRunIsRetriedUpToMaxRestarts(t *testing.T) {
 	for _, c := range []struct {
 		restarts     int
 		well         string // the first attempt that succeeds
@@ -50,16 +50,16 @@ func TestRestart(t *testing.T) {
 		{1, "9", 2, "launch: attempt 0: rank 1 (pid N): exit status 3\nattempt 1: rank 1 (pid N): exit status 3", "1: launch: rank 1 (pid N): exit status 3\n"},
 	} {
 		hooked := ""
-		cfg := config("count", 2, c.well)
+		cfg := helperConfig("count", 2, c.well)
 		cfg.MaxRestarts = c.restarts
 		cfg.Restarted = func(attempt int, err error) { hooked += fmt.Sprintf("%d: %s\n", attempt, withoutPIDs(err)) }
-		s := start(t, cfg)
+		s := runInBackground(t, cfg)
 		var said [][]string
 		for range 2 * c.attempts {
-			_, words := s.next("count")
+			_, words := s.nextLine("count")
 			said = append(said, strings.Fields(words))
 		}
-		s.end()
+		s.checkAllExited()
 		err := <-s.result
 		if got := withoutPIDs(err); got != c.want {
 			t.Errorf("%d restarts, well in attempt %s:\n got %s\nwant %s", c.restarts, c.well, got, c.want)
@@ -82,17 +82,17 @@ func TestRestart(t *testing.T) {
 }
 
 // Run does not restart the ranks once its context is canceled.
-func TestRestartCancelled(t *testing.T) {
+func TestNoRestartAfterContextIsCanceled(t *testing.T) {
 	cause := errors.New("enough")
-	cfg := config("hold", 2)
+	cfg := helperConfig("hold", 2)
 	cfg.MaxRestarts = 5
-	s := start(t, cfg)
-	s.ranks(2)
+	s := runInBackground(t, cfg)
+	s.readRankPIDs(2)
 	s.cancel(cause)
-	if failed := s.failures(); !errors.Is(failed, cause) || len(failed.Earlier) != 0 {
+	if failed := s.waitForError(); !errors.Is(failed, cause) || len(failed.Earlier) != 0 {
 		t.Errorf("Run returned %v, want the cancellation cause and no restart", failed)
 	}
-	cfg = config("count", 2, "9")
+	cfg = helperConfig("count", 2, "9")
 	cfg.MaxRestarts = 5
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cfg.Restarted = func(int, error) { cancel(cause) }
@@ -105,8 +105,8 @@ func TestRestartCancelled(t *testing.T) {
 
 // If Run cannot start the ranks, it returns an error without retrying. The error includes the failures of earlier
 // attempts.
-func TestRestartImpossible(t *testing.T) {
-	cfg := config("count", 2, "9")
+func TestStartupFailureIsNotRetried(t *testing.T) {
+	cfg := helperConfig("count", 2, "9")
 	cfg.Stdout = cfg.Stderr
 	cfg.MaxRestarts = 5
 	cfg.LogDir = os.DevNull + "/logs"
@@ -132,17 +132,17 @@ func TestRestartImpossible(t *testing.T) {
 
 // waitForSignalByRank blocks until the process is signaled. Rank 0 handles the signal and exits successfully. The
 // other ranks do so only if os.Args[1] is "polite", and are otherwise killed by the signal.
-func late() {
+func waitForSignalByRank() {
 	if rank == "0" || os.Args[1] == "polite" {
-		polite()
+		waitForTerminationSignal()
 	} else {
-		hold()
+		sleepUntilKilled()
 	}
 }
 
 // Once one rank has exited successfully, Run terminates any rank that is still running after Config.Timeout, and
 // reports it as failed.
-func TestLate(t *testing.T) {
+func TestStragglerIsTerminatedAfterTimeout(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		how, want string
@@ -152,48 +152,48 @@ func TestLate(t *testing.T) {
 		{"hold", "signal: terminated", false},
 		{"hold", "signal: terminated", true},
 	} {
-		cfg := config("late", 2, c.how)
+		cfg := helperConfig("late", 2, c.how)
 		cfg.Timeout = 50 * time.Millisecond
 		if c.stop {
 			cfg.Timeout = time.Second
 		}
-		s := start(t, cfg)
-		pids := s.ranks(2)
+		s := runInBackground(t, cfg)
+		pids := s.readRankPIDs(2)
 		if c.stop {
 			syscall.Kill(pids["1"], syscall.SIGSTOP)
 		}
 		syscall.Kill(pids["0"], syscall.SIGTERM)
-		failed := s.failures()
+		failed := s.waitForError()
 		want := fmt.Sprintf("launch: rank 1 (pid N): still running %v after another rank had exited successfully; %s (after it was asked to terminate)", cfg.Timeout, c.want)
 		if got := withoutPIDs(failed); got != want {
 			t.Errorf("\n got %s\nwant %s", got, want)
 		}
 	}
 	// Timeout has no effect until a rank has succeeded, or if the other ranks exit in time.
-	cfg := config("hold", 2)
+	cfg := helperConfig("hold", 2)
 	cfg.Timeout = 50 * time.Millisecond
-	s := start(t, cfg)
-	syscall.Kill(s.ranks(2)["1"], syscall.SIGKILL)
-	if failed := s.failures(); failed.Failures[0].Rank != 1 || failed.Failures[0].Late != 0 || failed.Failures[1].Late != 0 {
+	s := runInBackground(t, cfg)
+	syscall.Kill(s.readRankPIDs(2)["1"], syscall.SIGKILL)
+	if failed := s.waitForError(); failed.Failures[0].Rank != 1 || failed.Failures[0].Late != 0 || failed.Failures[1].Late != 0 {
 		t.Errorf("Run returned %v, want rank 1 to fail first and no rank to time out", failed)
 	}
 	// After a failure, the other ranks have one second to exit, regardless of Timeout.
-	cfg = config("late", 3, "hold")
+	cfg = helperConfig("late", 3, "hold")
 	cfg.Timeout = time.Second
-	s = start(t, cfg)
-	pids := s.ranks(3)
+	s = runInBackground(t, cfg)
+	pids := s.readRankPIDs(3)
 	syscall.Kill(pids["0"], syscall.SIGTERM)
-	if !gone(pids["0"]) {
+	if !waitForExit(pids["0"]) {
 		t.Error("rank 0 is left")
 	}
 	syscall.Kill(pids["1"], syscall.SIGKILL)
-	if failed := s.failures(); len(failed.Failures) != 2 || failed.Failures[0].Rank != 1 || failed.Failures[1].Late != 0 {
+	if failed := s.waitForError(); len(failed.Failures) != 2 || failed.Failures[0].Rank != 1 || failed.Failures[1].Late != 0 {
 		t.Errorf("Run returned %v, want 2 failures, with rank 1 first and no timeout", failed)
 	}
-	cfg = config("well", 3)
+	cfg = helperConfig("well", 3)
 	cfg.Timeout = time.Minute
-	s = start(t, cfg)
-	s.end()
+	s = runInBackground(t, cfg)
+	s.checkAllExited()
 	if err := <-s.result; err != nil {
 		t.Error(err)
 	}
@@ -201,65 +201,65 @@ func TestLate(t *testing.T) {
 
 // printReceivedSignals starts a child process and waits for two SIGUSR1 or SIGUSR2 signals. It prints each signal and
 // whether the child is still running.
-func signalled() {
+func printReceivedSignals() {
 	got := make(chan os.Signal, 1)
 	signal.Notify(got, syscall.SIGUSR1, syscall.SIGUSR2)
 	child := exec.Command("sleep", "1000")
 	if err := child.Start(); err != nil {
 		panic(err)
 	}
-	say("rank", rank, os.Getpid())
+	printLine("rank", rank, os.Getpid())
 	for range 2 {
 		s := <-got
 		ended, err := syscall.Wait4(child.Process.Pid, nil, syscall.WNOHANG, nil)
-		say("signal", rank, s, ended == 0, err)
+		printLine("signal", rank, s, ended == 0, err)
 	}
 }
 
 // Run forwards Config.Signals to the ranks but not to their children.
-func TestSignals(t *testing.T) {
+func TestSignalsAreForwardedToRanks(t *testing.T) {
 	t.Parallel()
 	signals := make(chan os.Signal)
-	cfg := config("signalled", 2)
+	cfg := helperConfig("signalled", 2)
 	cfg.Signals = signals
-	s := start(t, cfg)
-	s.ranks(2)
+	s := runInBackground(t, cfg)
+	s.readRankPIDs(2)
 	for _, sent := range []os.Signal{syscall.SIGUSR2, syscall.SIGUSR1} {
 		signals <- sent
 		for range 2 {
-			if who, words := s.next("signal"); words != sent.String()+" true <nil>" {
+			if who, words := s.nextLine("signal"); words != sent.String()+" true <nil>" {
 				t.Errorf("rank %s: %s, want %v", who, words, sent)
 			}
 		}
 	}
 	close(signals)
-	s.end()
+	s.checkAllExited()
 	if err := <-s.result; err != nil {
 		t.Error(err)
 	}
 }
 
 // If a signal cancels the launcher's context, Run sends the same signal to the ranks.
-func TestInterrupted(t *testing.T) {
+func TestRanksReceiveSignalThatInterruptedLauncher(t *testing.T) {
 	for _, sent := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
-		out, cmd := launcher(t, "polite")
-		out.ranks(2)
+		out, cmd := startLauncher(t, "polite")
+		out.readRankPIDs(2)
 		cmd.Process.Signal(sent)
 		for range 2 {
-			if who, words := out.next("told"); words != sent.String() {
+			if who, words := out.nextLine("told"); words != sent.String() {
 				t.Errorf("rank %s was told %s, want %v", who, words, sent)
 			}
 		}
-		if _, words := out.next("returned"); words != fmt.Sprintf("launch: the ranks were terminated: %v signal received", sent) {
+		if _, words := out.nextLine("returned"); words != fmt.Sprintf("launch: the ranks were terminated: %v signal received", sent) {
 			t.Errorf("Run returned %q, want termination by the signal that was sent", words)
 		}
-		out.end()
+		out.checkAllExited()
 	}
 }
 
 // If a signal both kills the ranks and cancels the context, the signal is reported as the cause, regardless of which
 // event Run notices first.
-func TestInterruptedTogether(t *testing.T) {
+func TestSignalTakesPrecedenceOverRankFailures(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("interrupt signal received")) // like signal.NotifyContext
 	for range 100 {
@@ -274,9 +274,9 @@ func TestInterruptedTogether(t *testing.T) {
 
 // If the ranks exit while the launcher is suspended by SIGSTOP, the launcher still collects their exit statuses after
 // SIGCONT.
-func TestLauncherStopped(t *testing.T) {
-	out, cmd := launcher(t, "polite")
-	pids := out.ranks(2)
+func TestSuspendedLauncherCollectsExitStatuses(t *testing.T) {
+	out, cmd := startLauncher(t, "polite")
+	pids := out.readRankPIDs(2)
 	cmd.Process.Signal(syscall.SIGSTOP)
 	for stopped := false; !stopped; {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", cmd.Process.Pid))
@@ -288,18 +288,18 @@ func TestLauncherStopped(t *testing.T) {
 	for _, pid := range pids {
 		syscall.Kill(pid, syscall.SIGTERM)
 	}
-	out.next("told")
-	out.next("told")
+	out.nextLine("told")
+	out.nextLine("told")
 	cmd.Process.Signal(syscall.SIGCONT)
-	if _, words := out.next("returned"); words != "<nil>" {
+	if _, words := out.nextLine("returned"); words != "<nil>" {
 		t.Errorf("Run returned %q, want nil", words)
 	}
-	out.end()
+	out.checkAllExited()
 }
 
 // listenOnMasterPort makes rank 0 listen on MASTER_PORT, as programs that do not use package rendezvous do, and
 // prints the addresses from its environment.
-func bind() {
+func listenOnMasterPort() {
 	if rank != "0" {
 		return
 	}
@@ -307,48 +307,48 @@ func bind() {
 	if err != nil {
 		panic(err)
 	}
-	say("port", os.Getenv("MASTER_PORT"), os.Getenv("SHARDFEED_ADDR"), os.Getenv("MASTER_ADDR"))
+	printLine("port", os.Getenv("MASTER_PORT"), os.Getenv("SHARDFEED_ADDR"), os.Getenv("MASTER_ADDR"))
 	l.Close()
 }
 
 // The launched program can listen on MASTER_PORT. SHARDFEED_ADDR uses a different port, which the launcher keeps open
 // so that no other process can take it.
-func TestPort(t *testing.T) {
+func TestMasterPortIsAvailableToProgram(t *testing.T) {
 	for _, host := range []string{"", "localhost"} {
-		cfg := config("bind", 2)
+		cfg := helperConfig("bind", 2)
 		cfg.MasterAddr, cfg.MasterPort = host, freeport.Port(t)
 		if host == "" {
 			host = "127.0.0.1"
 		}
-		s := start(t, cfg)
-		port, words := s.next("port")
+		s := runInBackground(t, cfg)
+		port, words := s.nextLine("port")
 		ours, master, _ := strings.Cut(words, " ")
 		if port != strconv.Itoa(cfg.MasterPort) || master != host || strings.HasSuffix(ours, ":"+port) {
 			t.Errorf("MASTER_PORT=%s SHARDFEED_ADDR=%s MASTER_ADDR=%s", port, ours, master)
 		}
-		s.end()
+		s.checkAllExited()
 		if err := <-s.result; err != nil {
 			t.Error(err)
 		}
-		cfg.Args, cfg.Env = config("well", 2).Args, config("well", 2).Env
-		s = start(t, cfg)
-		s.ranks(2)
-		s.end()
+		cfg.Args, cfg.Env = helperConfig("well", 2).Args, helperConfig("well", 2).Env
+		s = runInBackground(t, cfg)
+		s.readRankPIDs(2)
+		s.checkAllExited()
 		if err := <-s.result; err != nil {
 			t.Error(err)
 		}
 	}
-	s := start(t, config("bind", 1))
-	if port, words := s.next("port"); strings.Contains(words, port) {
+	s := runInBackground(t, helperConfig("bind", 1))
+	if port, words := s.nextLine("port"); strings.Contains(words, port) {
 		t.Errorf("the listener of %s is in the way of port %s", words, port)
 	}
-	s.end()
+	s.checkAllExited()
 	if err := <-s.result; err != nil {
 		t.Error(err)
 	}
 }
 
-func TestPortTaken(t *testing.T) {
+func TestUnusableMasterAddressOrPortIsRejected(t *testing.T) {
 	if !netns.Private(t) {
 		return
 	}
@@ -357,7 +357,7 @@ func TestPortTaken(t *testing.T) {
 		if err != nil {
 			t.Skip(err)
 		}
-		cfg := config("hold", 2)
+		cfg := helperConfig("hold", 2)
 		cfg.MasterPort = l.Addr().(*net.TCPAddr).Port
 		comm, _ := os.ReadFile("/proc/self/comm")
 		want := fmt.Sprintf("launch: port %d on 127.0.0.1 is in use by %s (pid %d); choose a different port, or omit it to use a free one", cfg.MasterPort, strings.TrimSpace(string(comm)), os.Getpid())
@@ -376,7 +376,7 @@ func TestPortTaken(t *testing.T) {
 		{"192.0.2.1", 0, "launch: 192.0.2.1 is not an address of this machine"}, // reserved by RFC 5737
 		{"127.0.0.1:1", 0, "launch: listen tcp"},
 	} {
-		cfg := config("hold", 2)
+		cfg := helperConfig("hold", 2)
 		cfg.MasterAddr, cfg.MasterPort = c.addr, c.port
 		if err := Run(t.Context(), cfg); err == nil || !strings.HasPrefix(err.Error(), c.want) {
 			t.Errorf("%v, want %s", err, c.want)
@@ -384,7 +384,7 @@ func TestPortTaken(t *testing.T) {
 	}
 }
 
-func TestCPUs(t *testing.T) {
+func TestCPUCountRespectsGOMAXPROCS(t *testing.T) {
 	// GOMAXPROCS may exceed the number of CPUs.
 	more := runtime.NumCPU() + 3
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(more))

@@ -14,7 +14,7 @@ import (
 )
 
 // startDaemon starts an orphaned process in a new session and process group, and prints its pid.
-func escape() {
+func startDaemon() {
 	sh := exec.Command("sh", "-c", "sleep 1000 & echo child $RANK $!")
 	sh.Stdout = os.Stdout
 	sh.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -24,7 +24,7 @@ func escape() {
 }
 
 // Run kills daemons that a rank has started, even though they have left the rank's process group.
-func TestEscaped(t *testing.T) {
+func TestRunKillsDaemonsStartedByRanks(t *testing.T) {
 	for _, c := range []struct {
 		role, want string
 		cancel     bool
@@ -33,13 +33,13 @@ func TestEscaped(t *testing.T) {
 		{"escape that fails", "exit status 3", false},
 		{"escape that holds", "enough", true},
 	} {
-		s := start(t, config(c.role, 2))
-		s.pid("child")
-		s.pid("child")
+		s := runInBackground(t, helperConfig(c.role, 2))
+		s.nextPID("child")
+		s.nextPID("child")
 		if c.cancel {
 			s.cancel(errors.New("enough"))
 		}
-		s.end()
+		s.checkAllExited()
 		if err := <-s.result; !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: %v, want %s", c.role, err, c.want)
 		}
@@ -48,7 +48,7 @@ func TestEscaped(t *testing.T) {
 
 // If the launcher is killed, its watchdog process kills the ranks and any daemons that they started. This also
 // applies to nested launchers.
-func TestEscapedLauncherKilled(t *testing.T) {
+func TestWatchdogKillsDaemonsWhenLauncherDies(t *testing.T) {
 	for _, c := range []struct {
 		role  string
 		args  []string
@@ -57,22 +57,22 @@ func TestEscapedLauncherKilled(t *testing.T) {
 		{"escape that holds", nil, 2},
 		{"launcher", []string{"escape that holds"}, 4},
 	} {
-		out, cmd := launcher(t, c.role, c.args...)
+		out, cmd := startLauncher(t, c.role, c.args...)
 		var keepers []int
 		for range c.ranks {
-			_, pid := out.pid("rank")
-			keepers = append(keepers, children(t, parentOf(t, pid), "shardfeed-keeper")...)
+			_, pid := out.nextPID("rank")
+			keepers = append(keepers, findChildren(t, parentPID(t, pid), "shardfeed-keeper")...)
 		}
 		if len(keepers) != c.ranks { // each rank's launcher has one watchdog
 			t.Errorf("keepers: %v", keepers)
 		}
 		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 		out.pids = append(out.pids, keepers...)
-		out.end()
+		out.checkAllExited()
 	}
 }
 
-func parentOf(t *testing.T, pid int) (parent int) {
+func parentPID(t *testing.T, pid int) (parent int) {
 	t.Helper()
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -84,21 +84,21 @@ func parentOf(t *testing.T, pid int) (parent int) {
 }
 
 // If each rank is itself a launcher, interrupting the outer launcher also terminates the ranks of the inner ones.
-func TestNestedInterrupted(t *testing.T) {
-	out, cmd := launcher(t, "launcher", "escape that holds")
-	out.ranks(4)
+func TestInterruptReachesNestedLaunchers(t *testing.T) {
+	out, cmd := startLauncher(t, "launcher", "escape that holds")
+	out.readRankPIDs(4)
 	cmd.Process.Signal(os.Interrupt)
 	for range 3 {
-		if _, words := out.next("returned"); !strings.HasPrefix(words, "launch: the ranks were terminated: interrupt signal received") {
+		if _, words := out.nextLine("returned"); !strings.HasPrefix(words, "launch: the ranks were terminated: interrupt signal received") {
 			t.Errorf("Run returned %q, want termination by an interrupt", words)
 		}
 	}
-	out.end()
+	out.checkAllExited()
 }
 
 // HasMarker must not match any process if the environment marker is empty. The watchdog's marker is empty if the
 // launcher dies before it starts any ranks.
-func TestUnmarked(t *testing.T) {
+func TestEmptyMarkerMatchesNoProcess(t *testing.T) {
 	for _, dir := range []string{"/proc/self", "/proc/" + strconv.Itoa(os.Getppid())} {
 		if found, unsure := process.HasMarker(dir, ""); found || unsure {
 			t.Fatalf("%s is marked", dir)
@@ -107,7 +107,7 @@ func TestUnmarked(t *testing.T) {
 }
 
 // KillMarked kills a process only if its environment contains exactly the given NAME=value entry.
-func TestSweep(t *testing.T) {
+func TestKillMarkedRequiresExactMatch(t *testing.T) {
 	const mark = tokenVariable + "=ABC"
 	for _, c := range []struct {
 		env    []string

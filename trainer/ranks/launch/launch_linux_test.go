@@ -38,7 +38,7 @@ var rank = os.Getenv("RANK")
 
 // printLine prints words to standard output in a single write, so that lines from different processes do not
 // interleave.
-func say(words ...any) { os.Stdout.WriteString(fmt.Sprintln(words...)) }
+func printLine(words ...any) { os.Stdout.WriteString(fmt.Sprintln(words...)) }
 
 var roles = map[string]func(){
 	// "exit" takes one exit status per rank as arguments, and exits with the status for this rank.
@@ -48,40 +48,40 @@ var roles = map[string]func(){
 		os.Exit(status)
 	},
 	// "hold" runs until it is killed.
-	"hold": hold,
+	"hold": sleepUntilKilled,
 	// "stubborn" ignores SIGTERM.
 	"stubborn": func() {
 		signal.Ignore(syscall.SIGTERM)
-		hold()
+		sleepUntilKilled()
 	},
-	"polite":            polite,
-	"parent":            parent,
-	"parent that holds": func() { parent(); hold() },
-	"trainer":           trainer,
+	"polite":            waitForTerminationSignal,
+	"parent":            startSleepingChild,
+	"parent that holds": func() { startSleepingChild(); sleepUntilKilled() },
+	"trainer":           joinAndWaitForFailure,
 	// "panic" and "forget" are like "trainer", but rank 1 panics or exits without calling Close, respectively.
 	"panic": func() {
 		if rank == "1" {
-			joined()
+			mustJoinRendezvous()
 			panic("out of cheese")
 		}
-		trainer()
+		joinAndWaitForFailure()
 	},
 	// "fail" is like "trainer", but rank 1 calls Fail and exits only when it is signaled.
 	"fail": func() {
 		if rank == "1" {
-			store := joined()
+			store := mustJoinRendezvous()
 			store.Fail(errors.New("disk full"))
-			polite()
+			waitForTerminationSignal()
 			os.Exit(3)
 		}
-		trainer()
+		joinAndWaitForFailure()
 	},
 	"forget": func() {
 		if rank == "1" {
-			joined()
+			mustJoinRendezvous()
 			os.Exit(0)
 		}
-		trainer()
+		joinAndWaitForFailure()
 	},
 	// "absent" takes a rank and an exit status as arguments. That rank exits while the other ranks wait for it to
 	// join.
@@ -90,7 +90,7 @@ var roles = map[string]func(){
 			status, _ := strconv.Atoi(os.Args[2])
 			os.Exit(status)
 		}
-		joined()
+		mustJoinRendezvous()
 	},
 	// "absent politely" is like "absent", but the waiting rank exits successfully on SIGTERM.
 	"absent politely": func() {
@@ -99,51 +99,51 @@ var roles = map[string]func(){
 		}
 		told := make(chan os.Signal, 1)
 		signal.Notify(told, syscall.SIGTERM)
-		go joined()
+		go mustJoinRendezvous()
 		<-told
 	},
 	// "babble" writes more garbage to ReportFD than a pipe can buffer.
 	"babble": func() {
-		syscall.Write(reportFD(), []byte(strings.Repeat("z", 300_000)))
+		syscall.Write(reportFDFromEnv(), []byte(strings.Repeat("z", 300_000)))
 	},
 	// "well" joins the rendezvous and closes the store.
 	"well": func() {
-		if err := joined().Close(); err != nil {
+		if err := mustJoinRendezvous().Close(); err != nil {
 			panic(err)
 		}
 	},
 	"environment": func() {
 		for _, v := range os.Environ() {
-			say("env", rank, v)
+			printLine("env", rank, v)
 		}
 		if stdin, err := os.Stdin.Read(make([]byte, 1)); stdin != 0 || err == nil {
-			say("stdin", rank, stdin, err)
+			printLine("stdin", rank, stdin, err)
 		}
 	},
 	// "launcher" launches two ranks with the role given as its first argument.
 	"launcher": func() {
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 		defer stop()
-		say("launcher", "-", os.Getpid())
-		err := Run(ctx, config(os.Args[1], 2, os.Args[2:]...))
-		say("returned", "-", err)
+		printLine("launcher", "-", os.Getpid())
+		err := Run(ctx, helperConfig(os.Args[1], 2, os.Args[2:]...))
+		printLine("returned", "-", err)
 	},
-	"escape":            escape,
-	"escape that fails": func() { escape(); os.Exit(3) },
-	"escape that holds": func() { escape(); hold() },
-	"count":             count,
-	"late":              late,
-	"signalled":         signalled,
-	"bind":              bind,
-	"write":             write,
-	"flood":             flood,
-	"deaf":              deaf,
-	"long":              long,
-	"linger":            linger,
-	"piped launcher":    pipedLauncher,
+	"escape":            startDaemon,
+	"escape that fails": func() { startDaemon(); os.Exit(3) },
+	"escape that holds": func() { startDaemon(); sleepUntilKilled() },
+	"count":             printRestartEnv,
+	"late":              waitForSignalByRank,
+	"signalled":         printReceivedSignals,
+	"bind":              listenOnMasterPort,
+	"write":             printSampleOutput,
+	"flood":             printManyLines,
+	"deaf":              startUntrackedDaemon,
+	"long":              printLongLine,
+	"linger":            printUnterminatedLine,
+	"piped launcher":    launchUntilStdoutCloses,
 }
 
-func reportFD() int {
+func reportFDFromEnv() int {
 	fd, err := strconv.Atoi(os.Getenv("SHARDFEED_REPORT_FD"))
 	if err != nil {
 		panic(err)
@@ -151,39 +151,39 @@ func reportFD() int {
 	return fd
 }
 
-func hold() {
-	say("rank", rank, os.Getpid())
+func sleepUntilKilled() {
+	printLine("rank", rank, os.Getpid())
 	<-time.After(time.Hour) // select {} would trigger the deadlock detector
 }
 
 // waitForTerminationSignal prints the process ID, waits for SIGTERM, SIGINT or SIGHUP, and prints the signal.
-func polite() {
+func waitForTerminationSignal() {
 	told := make(chan os.Signal, 1)
 	signal.Notify(told, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
-	say("rank", rank, os.Getpid())
-	say("told", rank, <-told)
+	printLine("rank", rank, os.Getpid())
+	printLine("told", rank, <-told)
 }
 
 // startSleepingChild starts a long-running child process and prints its pid, without waiting for it.
-func parent() {
+func startSleepingChild() {
 	child := exec.Command("sleep", "1000")
 	child.Stdout = os.Stdout
 	if err := child.Start(); err != nil {
 		panic(err)
 	}
-	say("child", rank, child.Process.Pid)
+	printLine("child", rank, child.Process.Pid)
 }
 
 // joinAndWaitForFailure joins the rendezvous and waits until another rank fails. It then prints the error and exits
 // with status 1.
-func trainer() {
-	store := joined()
+func joinAndWaitForFailure() {
+	store := mustJoinRendezvous()
 	<-store.Failed()
-	say("error", rank, store.Err())
+	printLine("error", rank, store.Err())
 	os.Exit(1)
 }
 
-func joined() *rendezvous.Store {
+func mustJoinRendezvous() *rendezvous.Store {
 	world, err := rendezvous.FromEnv()
 	if err != nil {
 		panic(err)
@@ -194,7 +194,7 @@ func joined() *rendezvous.Store {
 	}
 	// The test kills a rank once it has read every pid, so all ranks must print their pid before any of them
 	// continues.
-	say("rank", rank, os.Getpid())
+	printLine("rank", rank, os.Getpid())
 	err = store.Set(context.Background(), rank, nil)
 	for other := 0; err == nil && other < world.Size; other++ {
 		_, err = store.Get(context.Background(), strconv.Itoa(other))
@@ -204,7 +204,7 @@ func joined() *rendezvous.Store {
 
 // helperConfig returns a Config that launches nproc copies of the test binary, each of which runs the function
 // roles[role].
-func config(role string, nproc int, args ...string) Config {
+func helperConfig(role string, nproc int, args ...string) Config {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "ROLE=") })
 	null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
 	if err != nil {
@@ -215,14 +215,14 @@ func config(role string, nproc int, args ...string) Config {
 
 // outputReader reads the combined standard output of a test's subprocesses. It reaches EOF when the last of them has
 // exited.
-type output struct {
+type outputReader struct {
 	t     testing.TB
 	read  *os.File
 	lines *bufio.Scanner
 	pids  []int
 }
 
-func listen(t testing.TB) (*output, *os.File) {
+func newOutputPipe(t testing.TB) (*outputReader, *os.File) {
 	t.Helper()
 	read, write, err := os.Pipe()
 	if err != nil {
@@ -230,11 +230,11 @@ func listen(t testing.TB) (*output, *os.File) {
 	}
 	t.Cleanup(func() { read.Close(); write.Close() })
 	read.SetReadDeadline(time.Now().Add(20 * time.Second))
-	return &output{t: t, read: read, lines: bufio.NewScanner(read)}, write
+	return &outputReader{t: t, read: read, lines: bufio.NewScanner(read)}, write
 }
 
 // nextLine skips to the next output line of the form "<tag> <sender> <text>", and returns the sender and the text.
-func (o *output) next(what string) (who, words string) {
+func (o *outputReader) nextLine(tag string) (sender, text string) {
 	o.t.Helper()
 	for o.lines.Scan() {
 		fields := strings.SplitN(o.lines.Text(), " ", 3)
@@ -245,38 +245,38 @@ func (o *output) next(what string) (who, words string) {
 			pid, _ := strconv.Atoi(fields[2])
 			o.pids = append(o.pids, pid)
 		}
-		if fields[0] == what {
+		if fields[0] == tag {
 			return fields[1], fields[2]
 		}
 	}
-	o.t.Fatalf("no %q was said: %v", what, o.lines.Err())
+	o.t.Fatalf("no %q was said: %v", tag, o.lines.Err())
 	return "", ""
 }
 
 // nextPID skips to the next output line of the form "<tag> <sender> <pid>", and returns the sender and the pid.
-func (o *output) pid(what string) (who string, pid int) {
+func (o *outputReader) nextPID(tag string) (sender string, pid int) {
 	o.t.Helper()
-	who, words := o.next(what)
+	sender, words := o.nextLine(tag)
 	pid, err := strconv.Atoi(words)
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	return who, pid
+	return sender, pid
 }
 
 // readRankPIDs waits until n ranks have printed their process IDs, and returns the IDs keyed by rank.
-func (o *output) ranks(n int) map[string]int {
+func (o *outputReader) readRankPIDs(n int) map[string]int {
 	o.t.Helper()
 	all := map[string]int{}
 	for range n {
-		who, pid := o.pid("rank")
+		who, pid := o.nextPID("rank")
 		all[who] = pid
 	}
 	return all
 }
 
 // checkAllExited reads the output to EOF, and fails the test if any subprocess is still running.
-func (o *output) end() {
+func (o *outputReader) checkAllExited() {
 	o.t.Helper()
 	for o.lines.Scan() {
 	}
@@ -284,7 +284,7 @@ func (o *output) end() {
 		o.t.Errorf("a process is left: %v", err)
 	}
 	for _, pid := range o.pids {
-		if !gone(pid) {
+		if !waitForExit(pid) {
 			o.t.Errorf("process %d is left", pid)
 			syscall.Kill(pid, syscall.SIGKILL)
 		}
@@ -292,7 +292,7 @@ func (o *output) end() {
 }
 
 // waitForExit waits up to 5 seconds for a process to exit, and reports whether it did. A zombie counts as exited.
-func gone(pid int) bool {
+func waitForExit(pid int) bool {
 	for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline); {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil || strings.Contains(string(stat), ") Z ") {
@@ -303,17 +303,17 @@ func gone(pid int) bool {
 }
 
 // backgroundRun is a call to Run that executes in a separate goroutine.
-type started struct {
-	*output
+type backgroundRun struct {
+	*outputReader
 	cancel context.CancelCauseFunc
 	result chan error
 }
 
-func start(t testing.TB, cfg Config) *started {
+func runInBackground(t testing.TB, cfg Config) *backgroundRun {
 	t.Helper()
 	ctx, cancel := context.WithCancelCause(t.Context())
-	out, write := listen(t)
-	s := &started{out, cancel, make(chan error, 1)}
+	out, write := newOutputPipe(t)
+	s := &backgroundRun{out, cancel, make(chan error, 1)}
 	cfg.Stdout = write
 	go func() {
 		err := Run(ctx, cfg)
@@ -325,9 +325,9 @@ func start(t testing.TB, cfg Config) *started {
 
 // waitForError waits for all processes to exit, and returns Run's error. It fails the test unless the error is an
 // *Error.
-func (s *started) failures() *Error {
+func (s *backgroundRun) waitForError() *Error {
 	s.t.Helper()
-	s.end()
+	s.checkAllExited()
 	err := <-s.result
 	failed, ok := errors.AsType[*Error](err)
 	if !ok {
@@ -336,7 +336,7 @@ func (s *started) failures() *Error {
 	return failed
 }
 
-func TestExits(t *testing.T) {
+func TestRunReportsRankExitStatus(t *testing.T) {
 	for _, c := range []struct {
 		statuses string
 		want     string // the text of the first failure
@@ -348,8 +348,8 @@ func TestExits(t *testing.T) {
 		{"255 0 0", "rank 0 (pid N): exit status 255"},
 	} {
 		statuses := strings.Fields(c.statuses)
-		s := start(t, config("exit", len(statuses), statuses...))
-		s.end()
+		s := runInBackground(t, helperConfig("exit", len(statuses), statuses...))
+		s.checkAllExited()
 		err := <-s.result
 		if c.want == "" {
 			if err != nil {
@@ -376,7 +376,7 @@ func TestExits(t *testing.T) {
 
 // Run returns nil if all ranks succeed. It leaves no open file descriptor and
 // no child process, not even a zombie.
-func TestWell(t *testing.T) {
+func TestSuccessfulRunLeaksNoResources(t *testing.T) {
 	descriptors := func() int {
 		all, err := os.ReadDir("/proc/self/fd")
 		if err != nil {
@@ -384,7 +384,7 @@ func TestWell(t *testing.T) {
 		}
 		return len(all)
 	}
-	cfg := config("exit", 2, "0", "0")
+	cfg := helperConfig("exit", 2, "0", "0")
 	before := 0
 	for range 3 {
 		if err := Run(t.Context(), cfg); err != nil {
@@ -400,11 +400,11 @@ func TestWell(t *testing.T) {
 		}
 	}
 	for nproc := 1; nproc <= 4; nproc++ {
-		s := start(t, config("well", nproc))
-		if got := s.ranks(nproc); len(got) != nproc {
+		s := runInBackground(t, helperConfig("well", nproc))
+		if got := s.readRankPIDs(nproc); len(got) != nproc {
 			t.Errorf("%d ranks: %v", nproc, got)
 		}
-		s.end()
+		s.checkAllExited()
 		if err := <-s.result; err != nil {
 			t.Errorf("%d ranks: %v", nproc, err)
 		}
@@ -412,7 +412,7 @@ func TestWell(t *testing.T) {
 }
 
 // If a rank dies, the surviving ranks receive an error that identifies it, and Run lists it first in Error.Failures.
-func TestDeath(t *testing.T) {
+func TestDeadRankIsReportedFirst(t *testing.T) {
 	for _, c := range []struct {
 		role, victim string
 		kill         bool
@@ -424,18 +424,18 @@ func TestDeath(t *testing.T) {
 		{"panic", "1", false, Failure{Rank: 1, Exit: 2}, "rank 1 ("},
 	} {
 		t.Run(c.role+" "+c.victim, func(t *testing.T) {
-			s := start(t, config(c.role, 3))
-			pids := s.ranks(3)
+			s := runInBackground(t, helperConfig(c.role, 3))
+			pids := s.readRankPIDs(3)
 			if c.kill {
 				syscall.Kill(pids[c.victim], syscall.SIGKILL)
 			}
 			for range 2 {
-				who, words := s.next("error")
+				who, words := s.nextLine("error")
 				if who == c.victim || !strings.HasPrefix(words, c.say) || !strings.Contains(words, fmt.Sprintf("pid %d) died", pids[c.victim])) {
 					t.Errorf("rank %s: %s", who, words)
 				}
 			}
-			failed := s.failures()
+			failed := s.waitForError()
 			c.want.PID = pids[c.victim]
 			if len(failed.Failures) != 3 || failed.Failures[0] != c.want {
 				t.Errorf("%v, want %v first", failed, c.want)
@@ -451,25 +451,25 @@ func TestDeath(t *testing.T) {
 
 // If a rank exits with status 0 without closing its rendezvous store, the other rank fails, and Run reports the early
 // exit as the first failure.
-func TestForgottenClose(t *testing.T) {
-	s := start(t, config("forget", 2))
-	pids := s.ranks(2)
-	if who, words := s.next("error"); who != "0" || !strings.Contains(words, fmt.Sprintf("pid %d) died or exited without calling Close", pids["1"])) {
+func TestExitWithoutCloseFailsRun(t *testing.T) {
+	s := runInBackground(t, helperConfig("forget", 2))
+	pids := s.readRankPIDs(2)
+	if who, words := s.nextLine("error"); who != "0" || !strings.Contains(words, fmt.Sprintf("pid %d) died or exited without calling Close", pids["1"])) {
 		t.Errorf("rank %s: %s", who, words)
 	}
-	failed := s.failures()
+	failed := s.waitForError()
 	if len(failed.Failures) != 2 || failed.Failures[0] != (Failure{Rank: 1, PID: pids["1"]}) || failed.Failures[1] != (Failure{Rank: 0, PID: pids["0"], Exit: 1}) {
 		t.Errorf("Run returned %v, want rank 1 with status 0, then rank 0 with status 1", failed)
 	}
 }
 
 // If a rank exits before joining the rendezvous, even with status 0, Run fails promptly and reports that rank first.
-func TestAbsent(t *testing.T) {
+func TestExitBeforeJoinFailsRun(t *testing.T) {
 	for _, absent := range []string{"0", "1"} {
 		for _, status := range []int{0, 3} {
 			began := time.Now()
 			var failed *Error
-			if err := Run(t.Context(), config("absent", 3, absent, strconv.Itoa(status))); !errors.As(err, &failed) {
+			if err := Run(t.Context(), helperConfig("absent", 3, absent, strconv.Itoa(status))); !errors.As(err, &failed) {
 				t.Fatalf("rank %s with status %d: %v", absent, status, err)
 			}
 			first := failed.Failures[0]
@@ -484,38 +484,38 @@ func TestAbsent(t *testing.T) {
 }
 
 // If a rank exits before joining the rendezvous, Run fails even though every rank exits with status 0.
-func TestAbsentPolitely(t *testing.T) {
-	err := Run(t.Context(), config("absent politely", 2))
+func TestExitBeforeJoinFailsRunDespiteZeroStatuses(t *testing.T) {
+	err := Run(t.Context(), helperConfig("absent politely", 2))
 	if want := "launch: rank 1 (pid N): exit status 0 (exited before the other ranks had finished)"; withoutPIDs(err) != want {
 		t.Errorf("\n got %v\nwant %s", err, want)
 	}
 }
 
 // Run succeeds even if the ranks write a large amount of garbage to the status pipe, SHARDFEED_REPORT_FD.
-func TestBabble(t *testing.T) {
-	s := start(t, config("babble", 2))
-	s.end()
+func TestGarbageOnReportFDIsIgnored(t *testing.T) {
+	s := runInBackground(t, helperConfig("babble", 2))
+	s.checkAllExited()
 	if err := <-s.result; err != nil {
 		t.Error(err)
 	}
 }
 
 // A rank that calls Store.Fail is listed first in Error.Failures, even if the other ranks exit before it does.
-func TestLastWords(t *testing.T) {
+func TestRankThatCallsFailIsReportedFirst(t *testing.T) {
 	t.Parallel()
-	s := start(t, config("fail", 3))
+	s := runInBackground(t, helperConfig("fail", 3))
 	for range 2 {
-		if who, words := s.next("error"); who == "1" || !strings.HasPrefix(words, "rank 1 (") || !strings.HasSuffix(words, "failed: disk full") {
+		if who, words := s.nextLine("error"); who == "1" || !strings.HasPrefix(words, "rank 1 (") || !strings.HasSuffix(words, "failed: disk full") {
 			t.Errorf("rank %s: %s", who, words)
 		}
 	}
-	failed := s.failures()
+	failed := s.waitForError()
 	if f := failed.Failures[0]; len(failed.Failures) != 3 || f.Rank != 1 || f.Exit != 3 || !f.Told {
 		t.Errorf("Run returned %v, want 3 failures, starting with rank 1, which exits with status 3 when signaled", failed)
 	}
 }
 
-func TestVerdict(t *testing.T) {
+func TestAttemptErrorMessage(t *testing.T) {
 	ends := []Failure{{Rank: 2}, {Rank: 0, PID: 10, Exit: 1}, {Rank: 1, PID: 11, Exit: -1, Signal: "killed"}, {Rank: 3, PID: 13, Exit: 143, Told: true}}
 	const others = "rank 3 (pid 13): exit status 143 (after it was asked to terminate)"
 	for _, c := range []struct {
@@ -542,12 +542,12 @@ func TestVerdict(t *testing.T) {
 }
 
 // After one rank fails, Run sends SIGTERM to the ranks that do not exit by themselves.
-func TestTold(t *testing.T) {
+func TestSurvivingRanksAreTerminatedAfterFailure(t *testing.T) {
 	t.Parallel()
-	s := start(t, config("hold", 2))
-	pids := s.ranks(2)
+	s := runInBackground(t, helperConfig("hold", 2))
+	pids := s.readRankPIDs(2)
 	syscall.Kill(pids["1"], syscall.SIGKILL)
-	failed := s.failures()
+	failed := s.waitForError()
 	if len(failed.Failures) != 2 || failed.Failures[0].Rank != 1 || failed.Failures[0].Told ||
 		failed.Failures[1] != (Failure{Rank: 0, PID: pids["0"], Exit: -1, Signal: "terminated", Told: true}) {
 		t.Errorf("Run returned %v, want rank 1 to fail first and rank 0 to be terminated", failed)
@@ -557,34 +557,34 @@ func TestTold(t *testing.T) {
 	}
 }
 
-func TestStubborn(t *testing.T) {
+func TestRankIgnoringSIGTERMIsKilledAfterGracePeriod(t *testing.T) {
 	t.Parallel()
-	cfg := config("stubborn", 2)
+	cfg := helperConfig("stubborn", 2)
 	cfg.Grace = 50 * time.Millisecond
-	s := start(t, cfg)
-	pids := s.ranks(2)
+	s := runInBackground(t, cfg)
+	pids := s.readRankPIDs(2)
 	syscall.Kill(pids["0"], syscall.SIGKILL)
-	failed := s.failures()
+	failed := s.waitForError()
 	if len(failed.Failures) != 2 || failed.Failures[1] != (Failure{Rank: 1, PID: pids["1"], Exit: -1, Signal: "killed", Told: true}) {
 		t.Errorf("Run returned %v, want 2 failures, with rank 1 killed by Run", failed)
 	}
 }
 
-func TestCancel(t *testing.T) {
+func TestContextCancellationTerminatesRanks(t *testing.T) {
 	cause := errors.New("enough")
 	for _, c := range []struct {
 		role string
 		want string
 	}{{"polite", ""}, {"hold", "terminated"}, {"stubborn", "killed"}} {
 		t.Run(c.role, func(t *testing.T) {
-			cfg := config(c.role, 2)
+			cfg := helperConfig(c.role, 2)
 			if c.want == "killed" {
 				cfg.Grace = -1
 			}
-			s := start(t, cfg)
-			s.ranks(2)
+			s := runInBackground(t, cfg)
+			s.readRankPIDs(2)
 			s.cancel(cause)
-			failed := s.failures()
+			failed := s.waitForError()
 			if !errors.Is(failed, cause) || !strings.HasPrefix(failed.Error(), "launch: the ranks were terminated: enough") {
 				t.Errorf("Run returned %v, want the cancellation cause", failed)
 			}
@@ -608,42 +608,42 @@ func TestCancel(t *testing.T) {
 
 // Run returns the cancellation cause if its context is already canceled. Canceling the context later terminates all
 // ranks, including one that is suspended by SIGSTOP.
-func TestCancelled(t *testing.T) {
+func TestCancelBeforeStartOrWithSuspendedRank(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("too late")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(cause)
-	if err := Run(ctx, config("hold", 1)); !errors.Is(err, cause) {
+	if err := Run(ctx, helperConfig("hold", 1)); !errors.Is(err, cause) {
 		t.Error(err)
 	}
-	s := start(t, config("hold", 2))
-	syscall.Kill(s.ranks(2)["1"], syscall.SIGSTOP)
+	s := runInBackground(t, helperConfig("hold", 2))
+	syscall.Kill(s.readRankPIDs(2)["1"], syscall.SIGSTOP)
 	s.cancel(cause)
-	if failed := s.failures(); len(failed.Failures) != 2 || failed.Failures[0].Signal != "terminated" || failed.Failures[1].Signal != "terminated" {
+	if failed := s.waitForError(); len(failed.Failures) != 2 || failed.Failures[0].Signal != "terminated" || failed.Failures[1].Signal != "terminated" {
 		t.Errorf("Run returned %v, want both ranks to be terminated by SIGTERM", failed)
 	}
 }
 
 // When a rank exits, Run kills the rank's child processes.
-func TestGrandchildren(t *testing.T) {
-	s := start(t, config("parent", 2))
-	s.pid("child")
-	s.pid("child")
-	s.end()
+func TestRunKillsChildProcessesOfRanks(t *testing.T) {
+	s := runInBackground(t, helperConfig("parent", 2))
+	s.nextPID("child")
+	s.nextPID("child")
+	s.checkAllExited()
 	if err := <-s.result; err != nil {
 		t.Error(err)
 	}
-	s = start(t, config("parent that holds", 2))
-	s.pid("child")
-	s.pid("child")
+	s = runInBackground(t, helperConfig("parent that holds", 2))
+	s.nextPID("child")
+	s.nextPID("child")
 	s.cancel(errors.New("enough"))
-	s.failures()
+	s.waitForError()
 }
 
 // startLauncher starts a subprocess that calls Run with two ranks, each of which runs the function roles[role].
-func launcher(t testing.TB, role string, args ...string) (*output, *exec.Cmd) {
+func startLauncher(t testing.TB, role string, args ...string) (*outputReader, *exec.Cmd) {
 	t.Helper()
-	out, write := listen(t)
+	out, write := newOutputPipe(t)
 	cmd := exec.Command("/proc/self/exe", append([]string{role}, args...)...)
 	cmd.Env = append(os.Environ(), "ROLE=launcher")
 	cmd.Stdout = write
@@ -657,61 +657,61 @@ func launcher(t testing.TB, role string, args ...string) (*output, *exec.Cmd) {
 }
 
 // If the launcher is killed, the ranks, their child processes and the watchdog process all exit.
-func TestLauncherKilled(t *testing.T) {
+func TestKilledLauncherLeavesNoProcesses(t *testing.T) {
 	for _, role := range []string{"trainer", "stubborn", "parent that holds"} {
 		t.Run(role, func(t *testing.T) {
-			out, cmd := launcher(t, role)
-			out.ranks(2)
-			keepers := children(t, cmd.Process.Pid, "shardfeed-keeper")
+			out, cmd := startLauncher(t, role)
+			out.readRankPIDs(2)
+			keepers := findChildren(t, cmd.Process.Pid, "shardfeed-keeper")
 			if len(keepers) != 1 {
 				t.Errorf("keepers: %v", keepers)
 			}
 			out.pids = append(out.pids, keepers...)
 			syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // the launcher's whole process group
-			out.end()
+			out.checkAllExited()
 		})
 	}
 }
 
-func killKeeper(t *testing.T, launcher int) {
+func killWatchdog(t *testing.T, launcherPID int) {
 	t.Helper()
-	for _, keeper := range children(t, launcher, "shardfeed-keeper") {
+	for _, keeper := range findChildren(t, launcherPID, "shardfeed-keeper") {
 		syscall.Kill(keeper, syscall.SIGKILL)
-		if !gone(keeper) {
+		if !waitForExit(keeper) {
 			t.Errorf("the keeper %d is left", keeper)
 		}
 	}
 }
 
 // Even if the watchdog process has been killed, the kernel kills the ranks when the launcher dies.
-func TestLauncherKilledWithoutKeeper(t *testing.T) {
-	out, cmd := launcher(t, "stubborn")
-	out.ranks(2)
-	killKeeper(t, cmd.Process.Pid)
+func TestRanksDieWithLauncherEvenWithoutWatchdog(t *testing.T) {
+	out, cmd := startLauncher(t, "stubborn")
+	out.readRankPIDs(2)
+	killWatchdog(t, cmd.Process.Pid)
 	cmd.Process.Kill()
-	out.end()
+	out.checkAllExited()
 }
 
 // If only the watchdog process is killed, the launcher keeps running and still shuts down normally on an interrupt.
-func TestKeeperKilled(t *testing.T) {
-	out, cmd := launcher(t, "polite")
-	out.ranks(2)
-	killKeeper(t, cmd.Process.Pid)
+func TestRunSurvivesKilledWatchdog(t *testing.T) {
+	out, cmd := startLauncher(t, "polite")
+	out.readRankPIDs(2)
+	killWatchdog(t, cmd.Process.Pid)
 	cmd.Process.Signal(os.Interrupt)
-	if _, words := out.next("returned"); words != "launch: the ranks were terminated: interrupt signal received" {
+	if _, words := out.nextLine("returned"); words != "launch: the ranks were terminated: interrupt signal received" {
 		t.Errorf("Run returned %q, want termination by an interrupt", words)
 	}
-	out.end()
+	out.checkAllExited()
 }
 
 // The watchdog process ignores SIGINT, SIGTERM, SIGHUP and SIGQUIT, so it can still clean up when the launcher is
 // killed afterwards.
-func TestKeeperStays(t *testing.T) {
-	out, cmd := launcher(t, "parent that holds")
-	out.ranks(2)
-	keepers := children(t, cmd.Process.Pid, "shardfeed-keeper")
+func TestWatchdogIgnoresTerminationSignals(t *testing.T) {
+	out, cmd := startLauncher(t, "parent that holds")
+	out.readRankPIDs(2)
+	keepers := findChildren(t, cmd.Process.Pid, "shardfeed-keeper")
 	for _, keeper := range keepers {
-		ignores(t, keeper, syscall.SIGTERM) // wait for the watchdog to initialize
+		waitUntilSignalIgnored(t, keeper, syscall.SIGTERM) // wait for the watchdog to initialize
 	}
 	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
 		for _, keeper := range keepers {
@@ -720,11 +720,11 @@ func TestKeeperStays(t *testing.T) {
 	}
 	cmd.Process.Kill()
 	out.pids = append(out.pids, keepers...)
-	out.end()
+	out.checkAllExited()
 }
 
 // waitUntilSignalIgnored polls /proc until the process with the given pid ignores the signal s.
-func ignores(t *testing.T, pid int, s syscall.Signal) {
+func waitUntilSignalIgnored(t *testing.T, pid int, s syscall.Signal) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); {
 		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
@@ -738,7 +738,7 @@ func ignores(t *testing.T, pid int, s syscall.Signal) {
 }
 
 // findChildren returns the pids of parent's child processes whose argv[0] is name.
-func children(t *testing.T, parent int, name string) (pids []int) {
+func findChildren(t *testing.T, parent int, name string) (pids []int) {
 	t.Helper()
 	all, err := filepath.Glob("/proc/[0-9]*")
 	if err != nil {
@@ -757,11 +757,11 @@ func children(t *testing.T, parent int, name string) (pids []int) {
 }
 
 // When one process calls Run twice concurrently, a failure in one run does not affect the other.
-func TestTwoRuns(t *testing.T) {
-	a, b := start(t, config("trainer", 2)), start(t, config("trainer", 2))
-	pids, others := a.ranks(2), b.ranks(2)
+func TestConcurrentRunsAreIndependent(t *testing.T) {
+	a, b := runInBackground(t, helperConfig("trainer", 2)), runInBackground(t, helperConfig("trainer", 2))
+	pids, others := a.readRankPIDs(2), b.readRankPIDs(2)
 	syscall.Kill(pids["1"], syscall.SIGKILL)
-	if failed := a.failures(); failed.Failures[0].PID != pids["1"] {
+	if failed := a.waitForError(); failed.Failures[0].PID != pids["1"] {
 		t.Errorf("the first Run returned %v, want its rank 1 to fail first", failed)
 	}
 	select {
@@ -770,16 +770,16 @@ func TestTwoRuns(t *testing.T) {
 	default:
 	}
 	syscall.Kill(others["0"], syscall.SIGKILL)
-	if failed := b.failures(); failed.Failures[0].PID != others["0"] {
+	if failed := b.waitForError(); failed.Failures[0].PID != others["0"] {
 		t.Errorf("the second Run returned %v, want its rank 0 to fail first", failed)
 	}
 }
 
-func TestEnvironment(t *testing.T) {
-	cfg := config("environment", 2)
+func TestRunSetsRankEnvironmentVariables(t *testing.T) {
+	cfg := helperConfig("environment", 2)
 	cfg.Env = append(cfg.Env, "RANK=7", "WORLD_SIZE=8", "SHARDFEED_TOKEN=outer", "SHARDFEED_LISTEN_FD=9", "MASTER_PORT=1",
 		"TORCHELASTIC_USE_AGENT_STORE=True", "TORCHELASTIC_RUN_ID=outer", "GROUP_RANK=3", "OMP_NUM_THREADS=", "KEPT=yes", "PWD=/", "SHARDFEED_RDZV_SECRET=secret")
-	s := start(t, cfg)
+	s := runInBackground(t, cfg)
 	env := map[string]map[string]string{"0": {}, "1": {}}
 	for s.lines.Scan() {
 		fields := strings.SplitN(s.lines.Text(), " ", 3)
@@ -821,7 +821,7 @@ func TestEnvironment(t *testing.T) {
 	}
 }
 
-func TestNothingStarted(t *testing.T) {
+func TestRunRejectsInvalidRankCountOrProgram(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "missing")
 	for _, c := range []struct {
 		cfg  Config
@@ -869,8 +869,8 @@ func TestReadGroups(t *testing.T) {
 // BenchmarkRun measures the time to launch two ranks that join the rendezvous and exit.
 func BenchmarkRun(b *testing.B) {
 	for b.Loop() {
-		s := start(b, config("well", 2))
-		s.end()
+		s := runInBackground(b, helperConfig("well", 2))
+		s.checkAllExited()
 		if err := <-s.result; err != nil {
 			b.Fatal(err)
 		}
@@ -881,8 +881,8 @@ func BenchmarkRun(b *testing.B) {
 func BenchmarkDeath(b *testing.B) {
 	var lasted time.Duration
 	for b.Loop() {
-		s := start(b, config("trainer", 2))
-		pids := s.ranks(2)
+		s := runInBackground(b, helperConfig("trainer", 2))
+		pids := s.readRankPIDs(2)
 		began := time.Now()
 		syscall.Kill(pids["1"], syscall.SIGKILL)
 		if err := <-s.result; err == nil {
@@ -897,11 +897,11 @@ func BenchmarkDeath(b *testing.B) {
 func BenchmarkLauncherKilled(b *testing.B) {
 	var lasted time.Duration
 	for b.Loop() {
-		out, cmd := launcher(b, "parent that holds")
-		out.ranks(2)
+		out, cmd := startLauncher(b, "parent that holds")
+		out.readRankPIDs(2)
 		began := time.Now()
 		cmd.Process.Kill()
-		out.end()
+		out.checkAllExited()
 		lasted += time.Since(began)
 	}
 	b.ReportMetric(float64(lasted.Microseconds())/1000/float64(b.N), "ms/death")

@@ -13,7 +13,7 @@ import (
 )
 
 // joinCluster returns an error if another node announces an invalid number of ranks.
-func TestInvalidNode(t *testing.T) {
+func TestJoinClusterRejectsInvalidRankCount(t *testing.T) {
 	for _, text := range []string{`{"Nproc":-1}`, `{"Nproc":0}`, `{"Nproc":9223372036854775807}`} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		addr, ended := freeport.Addr(t), make(chan error, 1)
@@ -39,7 +39,7 @@ func TestInvalidNode(t *testing.T) {
 	}
 }
 
-func TestRunWithoutInit(t *testing.T) {
+func TestRunFailsIfInitWasNotCalled(t *testing.T) {
 	initialized = false
 	defer Init()
 	if err := Run(t.Context(), Config{Nproc: 1, Args: []string{"true"}}); err == nil || !strings.Contains(err.Error(), "launch.Init was not called; call it at the start of main") {

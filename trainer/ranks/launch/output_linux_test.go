@@ -21,8 +21,8 @@ import (
 
 // printSampleOutput prints the sample text named by os.Args[1] to stdout, and a short message to stderr. Rank 1 then
 // kills itself to simulate a crash.
-func write() {
-	os.Stdout.WriteString(strings.ReplaceAll(texts()[os.Args[1]], "RANK", rank))
+func printSampleOutput() {
+	os.Stdout.WriteString(strings.ReplaceAll(sampleOutputs()[os.Args[1]], "RANK", rank))
 	os.Stderr.WriteString("error " + rank)
 	if rank == "1" {
 		syscall.Kill(os.Getpid(), syscall.SIGKILL)
@@ -31,7 +31,7 @@ func write() {
 
 // sampleOutputs returns the texts that the ranks print, keyed by test case name. It is a function rather than a
 // variable so that subprocesses do not all build these large strings at startup.
-func texts() map[string]string {
+func sampleOutputs() map[string]string {
 	return map[string]string{
 		"nothing":  "",
 		"a line":   "rank RANK\n",
@@ -46,13 +46,13 @@ func texts() map[string]string {
 
 // Run forwards all of a rank's output, even if the rank then crashes. Each line ends with a newline, and starts with
 // the rank if Config.Prefix is set. The log files contain the unmodified output.
-func TestOutput(t *testing.T) {
+func TestRankOutputIsForwardedAndLogged(t *testing.T) {
 	t.Parallel()
-	for name, text := range texts() {
+	for name, text := range sampleOutputs() {
 		for _, prefix := range []bool{true, false} {
-			cfg := config("write", 2, name)
+			cfg := helperConfig("write", 2, name)
 			cfg.Prefix, cfg.LogDir = prefix, t.TempDir()
-			cfg.Stdout, cfg.Stderr = temp(t), temp(t)
+			cfg.Stdout, cfg.Stderr = createTempFile(t), createTempFile(t)
 			failed, ok := errors.AsType[*Error](Run(t.Context(), cfg))
 			if !ok || len(failed.Failures) != 1 || failed.Failures[0].Signal != "killed" {
 				t.Errorf("%s: Run returned %v, want exactly one killed rank", name, failed)
@@ -75,7 +75,7 @@ func TestOutput(t *testing.T) {
 					}
 				}
 			}
-			for stream, c := range map[string][2]string{"stdout": {content(t, cfg.Stdout), wantOut}, "stderr": {content(t, cfg.Stderr), wantErr}} {
+			for stream, c := range map[string][2]string{"stdout": {readFileContents(t, cfg.Stdout), wantOut}, "stderr": {readFileContents(t, cfg.Stderr), wantErr}} {
 				got, want := sortedLines(c[0]), sortedLines(c[1])
 				if name == "too long" && stream == "stdout" { // Run splits overlong lines
 					for rank := range 2 {
@@ -95,7 +95,7 @@ func TestOutput(t *testing.T) {
 	}
 }
 
-func temp(t *testing.T) *os.File {
+func createTempFile(t *testing.T) *os.File {
 	t.Helper()
 	f, err := os.Create(filepath.Join(t.TempDir(), "output"))
 	if err != nil {
@@ -105,7 +105,7 @@ func temp(t *testing.T) *os.File {
 	return f
 }
 
-func content(t *testing.T, f *os.File) string {
+func readFileContents(t *testing.T, f *os.File) string {
 	t.Helper()
 	text, err := os.ReadFile(f.Name())
 	if err != nil {
@@ -122,7 +122,7 @@ func sortedLines(text string) string {
 
 // printManyLines prints numbered lines of varying length, alternating between stdout and stderr. It stops on SIGTERM
 // or after os.Args[1] lines, where 0 means no limit.
-func flood() {
+func printManyLines() {
 	told := make(chan os.Signal, 1)
 	signal.Notify(told, syscall.SIGTERM)
 	out := []*bufio.Writer{bufio.NewWriterSize(os.Stdout, 1000), bufio.NewWriterSize(os.Stderr, 3000)}
@@ -142,10 +142,10 @@ func flood() {
 
 // When several ranks print concurrently, each line stays intact and each stream's lines stay in order, even if stdout
 // and stderr are the same file.
-func TestFlood(t *testing.T) {
+func TestConcurrentOutputLinesStayIntact(t *testing.T) {
 	t.Parallel()
 	const ranks, lines = 3, 5000
-	cfg := config("flood", ranks, fmt.Sprint(lines))
+	cfg := helperConfig("flood", ranks, fmt.Sprint(lines))
 	cfg.Prefix = true
 	read, write, err := os.Pipe()
 	if err != nil {
@@ -183,8 +183,8 @@ func TestFlood(t *testing.T) {
 }
 
 // Each restart attempt writes separate log files under LogDir. A second call to Run appends to those files.
-func TestLogDir(t *testing.T) {
-	cfg := config("count", 2, "1")
+func TestEachAttemptHasSeparateLogFiles(t *testing.T) {
+	cfg := helperConfig("count", 2, "1")
 	cfg.LogDir = filepath.Join(t.TempDir(), "new", "logs")
 	cfg.MaxRestarts = 1
 	cfg.Stdout = cfg.Stderr
@@ -206,7 +206,7 @@ func TestLogDir(t *testing.T) {
 
 // startUntrackedDaemon starts a process that keeps the rank's stdout and stderr open. It has a new session and an
 // empty environment, so Run cannot find and kill it.
-func deaf() {
+func startUntrackedDaemon() {
 	child := exec.Command("sleep", "1000")
 	child.Env = []string{}
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -214,16 +214,16 @@ func deaf() {
 	if err := child.Start(); err != nil {
 		panic(err)
 	}
-	say("deaf", rank, child.Process.Pid)
+	printLine("deaf", rank, child.Process.Pid)
 	os.Stdout.WriteString("last words")
 }
 
 // If a leftover process keeps a rank's output pipe open, Run forwards the buffered output and returns without waiting
 // for that process.
-func TestPipeHeld(t *testing.T) {
+func TestRunDoesNotWaitForLeakedOutputPipe(t *testing.T) {
 	t.Parallel()
-	cfg := config("deaf", 1)
-	cfg.Prefix, cfg.Stdout = true, temp(t)
+	cfg := helperConfig("deaf", 1)
+	cfg.Prefix, cfg.Stdout = true, createTempFile(t)
 	began := time.Now()
 	if err := Run(t.Context(), cfg); err != nil {
 		t.Error(err)
@@ -232,7 +232,7 @@ func TestPipeHeld(t *testing.T) {
 		t.Errorf("it took %v", took)
 	}
 	var pid int
-	text := content(t, cfg.Stdout)
+	text := readFileContents(t, cfg.Stdout)
 	if _, err := fmt.Sscanf(text, "[0] deaf 0 %d\n[0] last words\n", &pid); err != nil {
 		t.Fatalf("unexpected output %q: %v", text, err)
 	}
@@ -243,8 +243,8 @@ func TestPipeHeld(t *testing.T) {
 
 // launchUntilStdoutCloses launches two ranks that print endlessly. It exits with status 42 if Run fails with EPIPE,
 // and panics otherwise.
-func pipedLauncher() {
-	cfg := config("flood", 2, "0")
+func launchUntilStdoutCloses() {
+	cfg := helperConfig("flood", 2, "0")
 	cfg.Prefix = true
 	err := Run(context.Background(), cfg)
 	if failed, ok := errors.AsType[*Error](err); ok && errors.Is(err, syscall.EPIPE) && len(failed.Failures) == 0 {
@@ -255,7 +255,7 @@ func pipedLauncher() {
 
 // printUnterminatedLine starts a daemon that inherits stdout, and prints text without a trailing newline. Run
 // therefore forwards the text only after both the rank and the daemon have exited.
-func linger() {
+func printUnterminatedLine() {
 	sh := exec.Command("sh", "-c", "sleep 1000 &")
 	sh.Stdout = os.Stdout
 	sh.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -266,7 +266,7 @@ func linger() {
 }
 
 // If the read end of the launcher's stdout is closed, Run terminates the ranks and returns EPIPE.
-func TestReaderGone(t *testing.T) {
+func TestClosedStdoutTerminatesRanks(t *testing.T) {
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = append(os.Environ(), "ROLE=piped launcher")
 	var errs bytes.Buffer
@@ -293,7 +293,7 @@ func TestReaderGone(t *testing.T) {
 	}
 	read.Close()
 	defer write.Close()
-	cfg := config("linger", 1)
+	cfg := helperConfig("linger", 1)
 	cfg.Prefix, cfg.Stdout = true, write
 	if err := Run(t.Context(), cfg); !errors.Is(err, syscall.EPIPE) {
 		t.Error(err)
@@ -301,7 +301,7 @@ func TestReaderGone(t *testing.T) {
 }
 
 // Canceling the context makes Run return even if it is blocked writing to a full stdout pipe.
-func TestReaderSlow(t *testing.T) {
+func TestCancelWhileStdoutIsBlocked(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("enough")
 	read, write, err := os.Pipe()
@@ -310,7 +310,7 @@ func TestReaderSlow(t *testing.T) {
 	}
 	defer read.Close()
 	defer write.Close()
-	cfg := config("flood", 2, "0")
+	cfg := helperConfig("flood", 2, "0")
 	cfg.Prefix, cfg.Stdout = true, write
 	ctx, cancel := context.WithCancelCause(t.Context())
 	result := make(chan error, 1)
@@ -331,14 +331,14 @@ func TestReaderSlow(t *testing.T) {
 }
 
 // printLongLine prints the process ID to stderr, and then a line that exceeds the pipe buffer to stdout.
-func long() {
+func printLongLine() {
 	fmt.Fprintln(os.Stderr, os.Getpid())
 	os.Stdout.WriteString(strings.Repeat("z", 100_000) + "\n")
 }
 
 // All ranks have succeeded, but Run is blocked writing their output to a pipe that is never read. Canceling the
 // context must make Run return an error, because output was lost.
-func TestReaderAsleep(t *testing.T) {
+func TestCancelWhileFlushingOutputReturnsError(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("enough")
 	asleep, out, err := os.Pipe()
@@ -353,13 +353,13 @@ func TestReaderAsleep(t *testing.T) {
 	}
 	defer read.Close()
 	defer errs.Close()
-	cfg := config("long", 1)
+	cfg := helperConfig("long", 1)
 	cfg.LogDir, cfg.Stdout, cfg.Stderr = t.TempDir(), out, errs
 	ctx, cancel := context.WithCancelCause(t.Context())
 	result := make(chan error, 1)
 	go func() { result <- Run(ctx, cfg) }()
 	var pid int
-	if _, err := fmt.Fscan(read, &pid); err != nil || !gone(pid) {
+	if _, err := fmt.Fscan(read, &pid); err != nil || !waitForExit(pid) {
 		t.Fatalf("rank 0, pid %d, is left: %v", pid, err)
 	}
 	<-time.After(100 * time.Millisecond) // give Run time to notice the exit
@@ -376,18 +376,18 @@ func TestReaderAsleep(t *testing.T) {
 
 // When Run pipes the ranks' output to add prefixes, it sets PYTHONUNBUFFERED=1 so that Python's output is not
 // delayed. An existing value is preserved.
-func TestUnbuffered(t *testing.T) {
+func TestPrefixDisablesPythonOutputBuffering(t *testing.T) {
 	for _, c := range []struct {
 		prefix    bool
 		set, want string
 	}{{false, "", ""}, {true, "", "1"}, {true, "x", "x"}} {
-		cfg := config("environment", 1)
+		cfg := helperConfig("environment", 1)
 		cfg.Env = append(slices.DeleteFunc(cfg.Env, func(v string) bool { return strings.HasPrefix(v, "PYTHONUNBUFFERED=") }), "PYTHONUNBUFFERED="+c.set)
-		cfg.Prefix, cfg.Stdout = c.prefix, temp(t)
+		cfg.Prefix, cfg.Stdout = c.prefix, createTempFile(t)
 		if err := Run(t.Context(), cfg); err != nil {
 			t.Error(err)
 		}
-		all := strings.Split(content(t, cfg.Stdout), "PYTHONUNBUFFERED=") // the last value is used
+		all := strings.Split(readFileContents(t, cfg.Stdout), "PYTHONUNBUFFERED=") // the last value is used
 		if got, _, _ := strings.Cut(all[len(all)-1], "\n"); got != c.want {
 			t.Errorf("case %+v: got PYTHONUNBUFFERED=%q", c, got)
 		}

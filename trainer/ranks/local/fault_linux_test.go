@@ -31,7 +31,7 @@ type fault struct {
 
 // rankReport is the result that a rank's process prints as JSON. A rank with an injected fault first prints an extra
 // report that records the time of the fault.
-type finding struct {
+type rankReport struct {
 	At    time.Time
 	Error string
 	Dead  *rendezvous.RankError `json:",omitempty"`
@@ -40,9 +40,9 @@ type finding struct {
 
 // faultMain is the main function of a rank's process in the fault injection tests. faultJSON is the JSON-encoded
 // fault to inject.
-func faultMain(name string) {
+func faultMain(faultJSON string) {
 	var f fault
-	err := json.Unmarshal([]byte(name), &f)
+	err := json.Unmarshal([]byte(faultJSON), &f)
 	w, wrong := rendezvous.FromEnv()
 	if err := errors.Join(err, wrong); err != nil {
 		panic(err)
@@ -62,15 +62,15 @@ func faultMain(name string) {
 			}
 			defer conn.Close()
 		}
-		f.happen(nil)
+		f.inject(nil)
 	}
 	if victim && f.When == "join" {
 		store, err := rendezvous.Join(ctx, w)
 		if err == nil {
-			f.happen(nil)
+			f.inject(nil)
 			err = cmp.Or(store.Close(), store.Err())
 		}
-		report(err)
+		printRankReport(err)
 		return
 	}
 	cfg := local.Config{Timeout: time.Minute}
@@ -80,14 +80,14 @@ func faultMain(name string) {
 	g, err := cfg.Join(ctx, w)
 	if err == nil {
 		g.SetTimeout(f.Timeout)
-		err = f.calls(ctx, g, victim)
+		err = f.runCollectives(ctx, g, victim)
 		defer g.Close()
 	}
-	report(err)
+	printRankReport(err)
 }
 
-func report(err error) {
-	found := finding{At: time.Now(), Error: fmt.Sprint(err)}
+func printRankReport(err error) {
+	found := rankReport{At: time.Now(), Error: fmt.Sprint(err)}
 	errors.As(err, &found.Dead)
 	errors.As(err, &found.Late)
 	json.NewEncoder(os.Stdout).Encode(found)
@@ -95,7 +95,7 @@ func report(err error) {
 
 // runCollectives runs a sequence of collective operations on g. If victim is true, it injects
 // the fault at the point that f.When specifies.
-func (f fault) calls(ctx context.Context, g *local.Group, victim bool) error {
+func (f fault) runCollectives(ctx context.Context, g *local.Group, victim bool) error {
 	v, err := g.Alloc(1000)
 	if err != nil {
 		return err
@@ -104,13 +104,13 @@ func (f fault) calls(ctx context.Context, g *local.Group, victim bool) error {
 		return err
 	}
 	if victim && (f.When == "between" || f.When == "end") {
-		f.happen(g)
+		f.inject(g)
 	}
 	if f.When == "end" {
 		return g.Close()
 	}
 	if victim && f.When == "inside" {
-		g.InReduce(func() { f.happen(g) })
+		g.SetReduceHook(func() { f.inject(g) })
 	}
 	wait, err := g.AllReduce(ctx, v)
 	if err == nil {
@@ -122,10 +122,10 @@ func (f fault) calls(ctx context.Context, g *local.Group, victim bool) error {
 	return err
 }
 
-const lateness = 300 * time.Millisecond
+const injectedDelay = 300 * time.Millisecond
 
-func (f fault) happen(g *local.Group) {
-	report(nil)
+func (f fault) inject(g *local.Group) {
+	printRankReport(nil)
 	switch f.How {
 	case "kill":
 		unix.Kill(os.Getpid(), unix.SIGKILL)
@@ -133,7 +133,7 @@ func (f fault) happen(g *local.Group) {
 		unix.Kill(os.Getpid(), unix.SIGSTOP)
 		<-time.After(200 * time.Millisecond) // the signal may take effect later
 	case "late":
-		<-time.After(lateness)
+		<-time.After(injectedDelay)
 	case "exit 0":
 		os.Exit(0)
 	case "exit 3":
@@ -150,7 +150,7 @@ func (f fault) happen(g *local.Group) {
 	}
 }
 
-func (p process) finding(t *testing.T) (found finding) {
+func (p rankProcess) readReport(t *testing.T) (found rankReport) {
 	t.Helper()
 	line, err := p.out.ReadString('\n')
 	if err == nil {
@@ -163,7 +163,7 @@ func (p process) finding(t *testing.T) (found finding) {
 }
 
 // checkFirstReportedFailure checks that victim is the first rank that is reported to the launcher as failed.
-func reported(t *testing.T, ranks []process, victim int) {
+func checkFirstReportedFailure(t *testing.T, ranks []rankProcess, victim int) {
 	t.Helper()
 	for {
 		line, err := ranks[0].reports.ReadString('\n')
@@ -177,19 +177,19 @@ func reported(t *testing.T, ranks []process, victim int) {
 	}
 }
 
-func startFault(t *testing.T, f fault) []process {
+func startRanksWithFault(t *testing.T, f fault) []rankProcess {
 	t.Helper()
 	name, err := json.Marshal(f)
 	if err != nil {
 		t.Fatal(err)
 	}
-	ranks, _ := start(t, 0, 3, "fault", string(name))
+	ranks, _ := startRanks(t, 0, 3, "fault", string(name))
 	return ranks
 }
 
 // If a rank crashes, exits or leaves the group early, the other ranks promptly get an error that identifies it,
 // without waiting for the timeout.
-func TestEarlyEnd(t *testing.T) {
+func TestEarlyRankExitIsDetectedPromptly(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"connect", "join", "between", "inside"} {
 		for _, how := range []string{"kill", "exit 0", "exit 3", "panic", "close"} {
@@ -201,13 +201,13 @@ func TestEarlyEnd(t *testing.T) {
 					continue // only rank 0 accepts connections
 				}
 				t.Run(fmt.Sprintf("%s/%s/%d", when, how, victim), func(t *testing.T) {
-					ranks := startFault(t, fault{how, when, []int{victim}, time.Minute})
-					at := ranks[victim].finding(t).At
+					ranks := startRanksWithFault(t, fault{how, when, []int{victim}, time.Minute})
+					at := ranks[victim].readReport(t).At
 					for rank, p := range ranks {
 						if rank == victim {
 							continue
 						}
-						found := p.finding(t)
+						found := p.readReport(t)
 						d := found.At.Sub(at)
 						t.Logf("rank %d after %v: %s", rank, d, found.Error)
 						if d > 5*time.Second {
@@ -225,7 +225,7 @@ func TestEarlyEnd(t *testing.T) {
 						}
 					}
 					if how != "close" {
-						reported(t, ranks, victim)
+						checkFirstReportedFailure(t, ranks, victim)
 					}
 				})
 			}
@@ -234,8 +234,8 @@ func TestEarlyEnd(t *testing.T) {
 }
 
 // If the shared memory cannot be opened because rank 0 has failed, Join returns rank 0's error.
-func TestMemoryGone(t *testing.T) {
-	_, w := start(t, 1, 1, "", "")
+func TestJoinReturnsRank0ErrorIfSharedMemoryIsMissing(t *testing.T) {
+	_, w := startRanks(t, 1, 1, "", "")
 	w.Size, w.LocalSize = 2, 2
 	joined := make(chan error)
 	go func() {
@@ -262,7 +262,7 @@ func TestMemoryGone(t *testing.T) {
 
 // If ranks are suspended by SIGSTOP, the remaining ranks time out with an error that lists them. This holds even if
 // rank 0, which hosts the rendezvous, is suspended. A suspended rank gets the timeout error after SIGCONT.
-func TestStopped(t *testing.T) {
+func TestTimeoutErrorListsSuspendedRanks(t *testing.T) {
 	t.Parallel()
 	const timeout = 2 * time.Second
 	tests := []fault{
@@ -275,16 +275,16 @@ func TestStopped(t *testing.T) {
 		{Victims: []int{0, 2}, When: "between"},
 		{Victims: []int{1, 2}, When: "inside"},
 	}
-	var runs [][]process // all cases run concurrently
+	var runs [][]rankProcess // all cases run concurrently
 	for i := range tests {
 		tests[i].How, tests[i].Timeout = "stop", timeout
-		runs = append(runs, startFault(t, tests[i]))
+		runs = append(runs, startRanksWithFault(t, tests[i]))
 	}
 	for i, f := range tests {
 		t.Run(fmt.Sprintf("%s/%v", f.When, f.Victims), func(t *testing.T) {
 			var at time.Time
 			for _, victim := range f.Victims {
-				if stopped := runs[i][victim].finding(t).At; stopped.After(at) {
+				if stopped := runs[i][victim].readReport(t).At; stopped.After(at) {
 					at = stopped
 				}
 			}
@@ -292,7 +292,7 @@ func TestStopped(t *testing.T) {
 				if slices.Contains(f.Victims, rank) {
 					continue
 				}
-				found := p.finding(t)
+				found := p.readReport(t)
 				d := found.At.Sub(at)
 				t.Logf("rank %d after %v: %s", rank, d, found.Error)
 				if f.When == "join" && strings.Contains(found.Error, "rank 0") {
@@ -311,12 +311,12 @@ func TestStopped(t *testing.T) {
 					t.Errorf("rank %d took %v to end", rank, d)
 				}
 			}
-			reported(t, runs[i], f.Victims[0])
+			checkFirstReportedFailure(t, runs[i], f.Victims[0])
 			for _, victim := range f.Victims {
 				runs[i][victim].Process.Signal(unix.SIGCONT)
 			}
 			for _, victim := range f.Victims {
-				found := runs[i][victim].finding(t)
+				found := runs[i][victim].readReport(t)
 				t.Logf("rank %d, which goes on: %s", victim, found.Error)
 				if f.When != "join" && (found.Late == nil || !slices.Contains(found.Late.Ranks, victim) || !strings.Contains(found.Error, "timed out waiting for this rank")) {
 					t.Errorf("rank %d goes on and gets %s", victim, found.Error)
@@ -330,18 +330,18 @@ func TestStopped(t *testing.T) {
 }
 
 // If a rank is delayed by less than the timeout, the other ranks wait for it and no error occurs.
-func TestLate(t *testing.T) {
+func TestDelayShorterThanTimeoutIsTolerated(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"between", "inside", "end"} {
 		t.Run(when, func(t *testing.T) {
-			ranks := startFault(t, fault{"late", when, []int{1}, time.Minute})
-			at := ranks[1].finding(t).At
+			ranks := startRanksWithFault(t, fault{"late", when, []int{1}, time.Minute})
+			at := ranks[1].readReport(t).At
 			for rank, p := range ranks {
-				found := p.finding(t)
+				found := p.readReport(t)
 				if found.Error != fmt.Sprint(nil) {
 					t.Errorf("rank %d: %s", rank, found.Error)
 				}
-				if waits := when != "end" || rank == 0; waits && found.At.Sub(at) < lateness {
+				if waits := when != "end" || rank == 0; waits && found.At.Sub(at) < injectedDelay {
 					t.Errorf("rank %d has not waited", rank)
 				}
 			}
@@ -350,15 +350,15 @@ func TestLate(t *testing.T) {
 }
 
 // If a rank never closes the group, Close on rank 0 times out with an error that identifies that rank.
-func TestCloseWithoutOthers(t *testing.T) {
+func TestCloseTimesOutWaitingForSuspendedRank(t *testing.T) {
 	t.Parallel()
 	const timeout = 2 * time.Second
-	ranks := startFault(t, fault{"stop", "end", []int{1}, timeout})
-	at := ranks[1].finding(t).At
-	if found := ranks[2].finding(t); found.Error != fmt.Sprint(nil) {
+	ranks := startRanksWithFault(t, fault{"stop", "end", []int{1}, timeout})
+	at := ranks[1].readReport(t).At
+	if found := ranks[2].readReport(t); found.Error != fmt.Sprint(nil) {
 		t.Errorf("rank 2: %s", found.Error)
 	}
-	found := ranks[0].finding(t)
+	found := ranks[0].readReport(t)
 	t.Logf("rank 0 after %v: %s", found.At.Sub(at), found.Error)
 	if found.Late == nil || !slices.Equal(found.Late.Ranks, []int{1}) || !strings.Contains(found.Error, "close of rank 0") {
 		t.Errorf("rank 0: %s", found.Error)
@@ -367,17 +367,17 @@ func TestCloseWithoutOthers(t *testing.T) {
 		t.Errorf("Close took %v", d)
 	}
 	ranks[1].Process.Signal(unix.SIGCONT)
-	if found := ranks[1].finding(t); found.Dead == nil || found.Dead.Rank != 0 || !strings.Contains(found.Error, "rank 1 has not arrived") {
+	if found := ranks[1].readReport(t); found.Dead == nil || found.Dead.Rank != 0 || !strings.Contains(found.Error, "rank 1 has not arrived") {
 		t.Errorf("rank 1: %s", found.Error)
 	}
 }
 
 // Time during which all ranks are suspended by SIGSTOP does not count toward the timeout.
-func TestSuspended(t *testing.T) {
+func TestSuspendingAllRanksDoesNotCauseTimeout(t *testing.T) {
 	t.Parallel()
 	const timeout = 2 * time.Second
-	ranks := startFault(t, fault{"late", "between", []int{1}, timeout})
-	ranks[1].finding(t)
+	ranks := startRanksWithFault(t, fault{"late", "between", []int{1}, timeout})
+	ranks[1].readReport(t)
 	for _, p := range ranks {
 		p.Process.Signal(unix.SIGSTOP)
 	}
@@ -386,7 +386,7 @@ func TestSuspended(t *testing.T) {
 		ranks[rank].Process.Signal(unix.SIGCONT)
 	}
 	for rank, p := range ranks {
-		if found := p.finding(t); found.Error != fmt.Sprint(nil) {
+		if found := p.readReport(t); found.Error != fmt.Sprint(nil) {
 			t.Errorf("rank %d: %s", rank, found.Error)
 		}
 	}

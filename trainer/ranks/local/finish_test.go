@@ -27,7 +27,7 @@ func (h hookedArena) At(offset, n uint64) []float32 {
 }
 
 // SetReduceHook makes this rank call f in the middle of every subsequent all-reduce.
-func (g *Group) InReduce(f func()) {
+func (g *Group) SetReduceHook(f func()) {
 	g.arenas = slices.Clone(g.arenas)
 	g.arenas[0] = hookedArena{g.arenas[0], f}
 }
@@ -37,11 +37,11 @@ func (g *Group) SetTimeout(d time.Duration) { g.timeout = d }
 
 // AllReduce must not return on a rank while another rank is still accessing its buffer, even after a timeout or a
 // call to Fail.
-func TestFailureWaitsForOthers(t *testing.T) {
+func TestFailedAllReduceWaitsUntilBufferIsUnused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newSharedState(2, time.Second)
 		reducing, resume := make(chan struct{}), make(chan struct{})
-		h.groups[1].InReduce(func() {
+		h.groups[1].SetReduceHook(func() {
 			reducing <- struct{}{}
 			<-resume
 		})
@@ -83,7 +83,7 @@ func TestFailureWaitsForOthers(t *testing.T) {
 
 // If the context is canceled while the ranks are entering AllGather, the call either succeeds on all ranks or fails
 // on all ranks.
-func TestAllOrNone(t *testing.T) {
+func TestCanceledAllGatherSucceedsOnAllRanksOrNone(t *testing.T) {
 	enough := errors.New("enough")
 	for trial := range 300 {
 		ctx, cancel := context.WithCancelCause(t.Context())

@@ -19,7 +19,7 @@ import (
 
 // This test runs the process group conformance suite with goroutines as ranks. It uses synctest, which also detects
 // leaked goroutines.
-func TestGoroutines(t *testing.T) {
+func TestGroupConformanceWithGoroutines(t *testing.T) {
 	grouptest.TestGroup(t, []int{1, 2, 3, 4}, func(t *testing.T, size int, c grouptest.Case) []error {
 		errs := make([]error, size)
 		synctest.Test(t, func(t *testing.T) {
@@ -33,7 +33,7 @@ func TestGoroutines(t *testing.T) {
 }
 
 // If a rank started by Spawn fails, panics or leaves early, Wait returns the first error, which identifies that rank.
-func TestSpawn(t *testing.T) {
+func TestSpawnReportsFirstRankError(t *testing.T) {
 	boom := errors.New("boom")
 	gather := func(ctx context.Context, g *local.Group) error {
 		_, err := g.AllGather(ctx, nil)
@@ -151,7 +151,7 @@ func TestSpawn(t *testing.T) {
 	}
 }
 
-func TestInvalidSizes(t *testing.T) {
+func TestInvalidRankOrWorldSizeIsRejected(t *testing.T) {
 	for _, size := range []int{-1, 0, 1025, 1 << 40} {
 		if err := local.Spawn(t.Context(), size, nil).Wait(); err == nil {
 			t.Errorf("Spawn of %d ranks returns no error", size)
@@ -165,7 +165,7 @@ func TestInvalidSizes(t *testing.T) {
 }
 
 // With a world size of 1, Join returns a working group without a rendezvous address.
-func TestJoinAlone(t *testing.T) {
+func TestJoinWithSingleRank(t *testing.T) {
 	g, err := local.Join(t.Context(), rendezvous.World{Size: 1, LocalSize: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -187,7 +187,7 @@ func TestJoinAlone(t *testing.T) {
 
 // AllReduce and Broadcast reject a buffer that was not allocated by the calling rank's Alloc. The group remains
 // usable afterwards.
-func TestForeignMemory(t *testing.T) {
+func TestCollectivesRejectBuffersNotFromAlloc(t *testing.T) {
 	vectors := make([]trainer.Floats, 2)
 	err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
 		v, err := g.Alloc(100)
@@ -219,7 +219,7 @@ func TestForeignMemory(t *testing.T) {
 
 // AllReduce returns immediately, and the operation completes in the background if another goroutine calls the
 // returned wait function.
-func TestOverlap(t *testing.T) {
+func TestAllReduceOverlapsWithComputation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
 			v, err := g.Alloc(10)
@@ -253,7 +253,7 @@ func TestOverlap(t *testing.T) {
 	})
 }
 
-func TestConcurrentCallers(t *testing.T) {
+func TestAllGatherIsSafeForConcurrentUse(t *testing.T) {
 	err := local.Spawn(t.Context(), 3, func(ctx context.Context, g *local.Group) error {
 		var callers sync.WaitGroup
 		errs := make(chan error, 8)
@@ -277,7 +277,7 @@ func TestConcurrentCallers(t *testing.T) {
 }
 
 // AllReduce makes only one heap allocation per call, for the wait function that it returns.
-func TestAllocations(t *testing.T) {
+func TestAllReduceAllocatesOnce(t *testing.T) {
 	if testing.CoverMode() != "" {
 		t.Skip("coverage counts allocate")
 	}

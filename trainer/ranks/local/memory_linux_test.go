@@ -12,7 +12,7 @@ import (
 
 // Two ranks that make the same allocations get the same offsets in their shared memory arenas, and can read each
 // other's buffers.
-func TestSharedMemory(t *testing.T) {
+func TestRanksCanReadEachOthersBuffers(t *testing.T) {
 	mem, err := shm.Create(firstArenaOffset(2) + 2<<20)
 	if err != nil {
 		t.Fatal(err)
@@ -60,7 +60,7 @@ func TestSharedMemory(t *testing.T) {
 }
 
 // The memory that Alloc returns is already backed by physical pages.
-func TestAllocReserves(t *testing.T) {
+func TestAllocPrefaultsPages(t *testing.T) {
 	mem, err := shm.Create(firstArenaOffset(2) + 64<<20)
 	if err != nil {
 		t.Fatal(err)

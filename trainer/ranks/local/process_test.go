@@ -48,11 +48,11 @@ func TestMain(m *testing.M) {
 }
 
 var roles = map[string]func(ctx context.Context, g *local.Group, name string) error{
-	"case":    runCase,
-	"limited": runCase,
-	"bench":   followBenchmark,
-	"busy":    busy,
-	"waiting": waiting,
+	"case":    runConformanceCase,
+	"limited": runConformanceCase,
+	"bench":   runNamedWorkload,
+	"busy":    allReduceUntilError,
+	"waiting": blockInAllReduce,
 }
 
 // rankMain is the main function of a rank's process. It calls role, and then prints the error text as a JSON string,
@@ -60,7 +60,7 @@ var roles = map[string]func(ctx context.Context, g *local.Group, name string) er
 func rankMain(role func(context.Context, *local.Group, string) error, name string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	words, err := "", rank(ctx, role, name)
+	words, err := "", joinAndRunRank(ctx, role, name)
 	if err != nil {
 		words = err.Error()
 	}
@@ -69,9 +69,9 @@ func rankMain(role func(context.Context, *local.Group, string) error, name strin
 
 // joinAndRunRank joins the process group and calls role with the group and name. It then closes
 // the group and checks for leaks.
-func rank(ctx context.Context, role func(context.Context, *local.Group, string) error, name string) error {
+func joinAndRunRank(ctx context.Context, role func(context.Context, *local.Group, string) error, name string) error {
 	if os.Getenv(roleVar) == "limited" {
-		if err := limitMemory(); err != nil {
+		if err := limitAddressSpace(); err != nil {
 			return err
 		}
 	}
@@ -83,7 +83,7 @@ func rank(ctx context.Context, role func(context.Context, *local.Group, string) 
 	if err != nil {
 		return err
 	}
-	if f := openFile(); f != "" {
+	if f := findOpenMemfd(); f != "" {
 		err = fmt.Errorf("open after Join: %s", f)
 	} else {
 		err = role(ctx, g, name)
@@ -94,14 +94,14 @@ func rank(ctx context.Context, role func(context.Context, *local.Group, string) 
 	if closing := g.Close(); err == nil {
 		err = closing
 	}
-	if left := leftovers(); left != "" {
+	if left := findLeak(); left != "" {
 		return errors.Join(err, fmt.Errorf("left behind after Close: %s", left))
 	}
 	return err
 }
 
 // limitAddressSpace lowers RLIMIT_AS so that shared memory arenas of the default size cannot be mapped.
-func limitMemory() error {
+func limitAddressSpace() error {
 	text, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
 		return err
@@ -116,12 +116,12 @@ func limitMemory() error {
 
 // findLeak describes a memory mapping, file descriptor or goroutine that a closed Group has leaked. It returns "" if
 // there is no leak.
-func leftovers() string {
+func findLeak() string {
 	maps, err := os.ReadFile("/proc/self/maps")
 	if err != nil || strings.Contains(string(maps), "memfd:shardfeed") {
 		return fmt.Sprintf("a mapping, %v", err)
 	}
-	if f := openFile(); f != "" {
+	if f := findOpenMemfd(); f != "" {
 		return f
 	}
 	for began := time.Now(); ; runtime.Gosched() { // a goroutine may be about to return
@@ -138,7 +138,7 @@ func leftovers() string {
 
 // findOpenMemfd returns a description of an open file descriptor that refers to the shared memory, or "" if there is
 // none.
-func openFile() string {
+func findOpenMemfd() string {
 	files, _ := filepath.Glob("/proc/self/fd/*")
 	for _, f := range files {
 		if to, _ := os.Readlink(f); strings.Contains(to, "memfd:shardfeed") {
@@ -148,7 +148,7 @@ func openFile() string {
 	return ""
 }
 
-func runCase(ctx context.Context, g *local.Group, name string) error {
+func runConformanceCase(ctx context.Context, g *local.Group, name string) error {
 	for _, c := range grouptest.Cases() {
 		if c.Name == name {
 			return c.Rank(ctx, g)
@@ -157,17 +157,17 @@ func runCase(ctx context.Context, g *local.Group, name string) error {
 	return fmt.Errorf("there is no case %q", name)
 }
 
-func followBenchmark(ctx context.Context, g *local.Group, name string) error {
-	for _, w := range works {
+func runNamedWorkload(ctx context.Context, g *local.Group, name string) error {
+	for _, w := range workloads {
 		if w.name == name {
-			return follow(ctx, g, w)
+			return runBenchmarkFollower(ctx, g, w)
 		}
 	}
 	return fmt.Errorf("there is no benchmark %q", name)
 }
 
 // rankProcess is a subprocess that runs one rank of a test.
-type process struct {
+type rankProcess struct {
 	*exec.Cmd
 	out     *bufio.Reader
 	reports *bufio.Reader // reads the ReportFD pipe, which all ranks share
@@ -175,7 +175,7 @@ type process struct {
 
 // startRanks starts a subprocess for each rank in [firstRank, size). If firstRank is 1, the test process acts as rank
 // 0, and the returned World contains its listening socket.
-func start(t testing.TB, from, size int, role, name string) ([]process, rendezvous.World) {
+func startRanks(t testing.TB, firstRank, size int, role, name string) ([]rankProcess, rendezvous.World) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -188,7 +188,7 @@ func start(t testing.TB, from, size int, role, name string) ([]process, rendezvo
 	}
 	w := rendezvous.World{Size: size, LocalSize: size, Addr: l.Addr().String(), Token: "only for this test"}
 	defer file.Close()
-	if from > 0 {
+	if firstRank > 0 {
 		if w.ListenFD, err = unix.FcntlInt(file.Fd(), unix.F_DUPFD_CLOEXEC, 0); err != nil {
 			t.Fatal(err)
 		}
@@ -200,8 +200,8 @@ func start(t testing.TB, from, size int, role, name string) ([]process, rendezvo
 	defer report.Close()
 	t.Cleanup(func() { reports.Close() })
 	reports.SetReadDeadline(time.Now().Add(time.Minute)) // a stopped rank keeps the pipe open
-	var ranks []process
-	for rank := from; rank < size; rank++ {
+	var ranks []rankProcess
+	for rank := firstRank; rank < size; rank++ {
 		cmd := exec.CommandContext(t.Context(), os.Args[0])
 		cmd.Env = append(os.Environ(), roleVar+"="+role, nameVar+"="+name,
 			"RANK="+strconv.Itoa(rank), "WORLD_SIZE="+strconv.Itoa(size), "LOCAL_RANK="+strconv.Itoa(rank), "LOCAL_WORLD_SIZE="+strconv.Itoa(size),
@@ -227,13 +227,13 @@ func start(t testing.TB, from, size int, role, name string) ([]process, rendezvo
 			cmd.Process.Kill()
 			cmd.Wait()
 		})
-		ranks = append(ranks, process{cmd, bufio.NewReader(out), bufio.NewReader(reports)})
+		ranks = append(ranks, rankProcess{cmd, bufio.NewReader(out), bufio.NewReader(reports)})
 	}
 	return ranks, w
 }
 
 // waitForResult waits for the process to exit, and returns the error that it reported, if any.
-func (p process) result(t *testing.T) error {
+func (p rankProcess) waitForResult(t *testing.T) error {
 	t.Helper()
 	line, err := p.out.ReadString('\n')
 	var words string
@@ -249,27 +249,27 @@ func (p process) result(t *testing.T) error {
 	return errors.New(words)
 }
 
-func runProcesses(role string) grouptest.Run {
+func newSubprocessRunner(role string) grouptest.Run {
 	return func(t *testing.T, size int, c grouptest.Case) []error {
-		ranks, _ := start(t, 0, size, role, c.Name)
+		ranks, _ := startRanks(t, 0, size, role, c.Name)
 		errs := make([]error, size)
 		for rank, p := range ranks {
-			errs[rank] = p.result(t)
+			errs[rank] = p.waitForResult(t)
 		}
 		return errs
 	}
 }
 
-func TestProcesses(t *testing.T) {
+func TestGroupConformanceWithProcesses(t *testing.T) {
 	t.Parallel()
-	grouptest.TestGroup(t, []int{1, 2, 3}, runProcesses("case"))
+	grouptest.TestGroup(t, []int{1, 2, 3}, newSubprocessRunner("case"))
 }
 
 // If RLIMIT_AS limits the address space, Join falls back to smaller shared memory arenas, and AllReduce still works.
-func TestLimitedAddressSpace(t *testing.T) {
+func TestJoinWithLimitedAddressSpace(t *testing.T) {
 	for _, c := range grouptest.Cases() {
 		if c.Name == "all-reduce" {
-			for rank, err := range runProcesses("limited")(t, 2, c) {
+			for rank, err := range newSubprocessRunner("limited")(t, 2, c) {
 				if err != nil {
 					t.Errorf("rank %d: %v", rank, err)
 				}
@@ -279,7 +279,7 @@ func TestLimitedAddressSpace(t *testing.T) {
 }
 
 // allReduceUntilError calls AllReduce in a loop until it fails.
-func busy(ctx context.Context, g *local.Group, _ string) error {
+func allReduceUntilError(ctx context.Context, g *local.Group, _ string) error {
 	v, err := g.Alloc(1 << 20)
 	if err != nil {
 		return err
@@ -294,14 +294,14 @@ func busy(ctx context.Context, g *local.Group, _ string) error {
 			err = wait()
 		}
 		if err != nil {
-			return dead(g, err)
+			return checkDeadRankError(g, err)
 		}
 	}
 }
 
 // blockInAllReduce blocks in an all-reduce that cannot complete, because the rank named by victim sleeps instead of
 // participating.
-func waiting(ctx context.Context, g *local.Group, victim string) error {
+func blockInAllReduce(ctx context.Context, g *local.Group, victim string) error {
 	v, err := g.Alloc(100)
 	if err != nil {
 		return err
@@ -318,12 +318,12 @@ func waiting(ctx context.Context, g *local.Group, victim string) error {
 		return err
 	}
 	fmt.Println("ready")
-	return dead(g, wait())
+	return checkDeadRankError(g, wait())
 }
 
 // checkDeadRankError checks that err is a RankError for another rank, and that the next operation on g returns the
 // same error. It returns err wrapped with the prefix "found" if so, and with a description of the problem otherwise.
-func dead(g *local.Group, err error) error {
+func checkDeadRankError(g *local.Group, err error) error {
 	var rank *rendezvous.RankError
 	if !errors.As(err, &rank) || rank.Rank == g.Rank() || rank.PID == 0 {
 		return fmt.Errorf("the error names no rank: %w", err)
@@ -336,13 +336,13 @@ func dead(g *local.Group, err error) error {
 
 // If a rank is killed, AllReduce fails on the other ranks with an error that contains the killed rank's number and
 // pid.
-func TestKill(t *testing.T) {
+func TestAllReduceErrorIdentifiesKilledRank(t *testing.T) {
 	t.Parallel()
 	const size = 3
 	for _, role := range []string{"busy", "waiting"} {
 		for victim := range size {
 			t.Run(fmt.Sprintf("%s/%d", role, victim), func(t *testing.T) {
-				ranks, _ := start(t, 0, size, role, strconv.Itoa(victim))
+				ranks, _ := startRanks(t, 0, size, role, strconv.Itoa(victim))
 				for _, p := range ranks {
 					if line, err := p.out.ReadString('\n'); line != "ready\n" {
 						t.Fatalf(`the rank printed %q (error %v), want "ready"`, line, err)
@@ -354,7 +354,7 @@ func TestKill(t *testing.T) {
 					if rank == victim {
 						continue
 					}
-					err := p.result(t)
+					err := p.waitForResult(t)
 					t.Logf("rank %d after %v: %v", rank, time.Since(began), err)
 					for _, words := range []string{"found", fmt.Sprintf("rank %d ", victim), fmt.Sprintf("pid %d", ranks[victim].Process.Pid)} {
 						if err == nil || !strings.Contains(err.Error(), words) {
@@ -368,13 +368,13 @@ func TestKill(t *testing.T) {
 }
 
 func init() {
-	onProcesses = func(b *testing.B, ranks int, w work) {
-		_, world := start(b, 1, ranks, "bench", w.name)
+	benchmarkProcesses = func(b *testing.B, ranks int, w workload) {
+		_, world := startRanks(b, 1, ranks, "bench", w.name)
 		g, err := local.Join(b.Context(), world)
 		if err != nil {
 			b.Fatal(err)
 		}
-		if err := errors.Join(lead(b.Context(), b, g, w), g.Close()); err != nil {
+		if err := errors.Join(runBenchmarkLeader(b.Context(), b, g, w), g.Close()); err != nil {
 			b.Error(err)
 		}
 	}
@@ -382,7 +382,7 @@ func init() {
 
 // Without a token, an attacker can impersonate rank 0 and advertise an ordinary file as the shared memory. Join must
 // fail without modifying that file.
-func TestImpostor(t *testing.T) {
+func TestJoinRejectsFileAdvertisedByFakeRank0(t *testing.T) {
 	victim := filepath.Join(t.TempDir(), "victim")
 	const size = 1 << 20
 	if err := os.WriteFile(victim, make([]byte, size+2<<20), 0o600); err != nil {

@@ -16,7 +16,7 @@ import (
 
 // Spawn returns immediately, and Wait blocks until all ranks have finished. Wait may be called repeatedly and
 // concurrently, and always returns the same error.
-func TestRanks(t *testing.T) {
+func TestWaitBlocksUntilAllRanksFinish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		boom, on := errors.New("boom"), make(chan struct{})
 		ranks := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
@@ -59,7 +59,7 @@ func TestRanks(t *testing.T) {
 }
 
 // Stop aborts pending collective operations and cancels the context of every rank.
-func TestStop(t *testing.T) {
+func TestStopCancelsAllRanks(t *testing.T) {
 	enough := errors.New("enough")
 	for _, cause := range []error{enough, nil} {
 		want := cause
@@ -99,7 +99,7 @@ func TestStop(t *testing.T) {
 
 // If ranks do not enter an all-reduce within the timeout, every rank gets a TimeoutError that contains the late
 // ranks, the operation and the timeout.
-func TestTimeout(t *testing.T) {
+func TestTimeoutErrorListsLateRanks(t *testing.T) {
 	const timeout = 10 * time.Second
 	for _, test := range []struct {
 		late   []int

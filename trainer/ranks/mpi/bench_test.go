@@ -19,7 +19,7 @@ import (
 // alternately, and prints the median time of each.
 func init() {
 	programs["bench"] = func(ctx context.Context, w rendezvous.World) map[string]error {
-		if err := onGroup(ctx, w, "bench", bench); err != nil {
+		if err := withNewGroup(ctx, w, "bench", compareWithMPIAllreduce); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -27,7 +27,7 @@ func init() {
 	}
 }
 
-func bench(ctx context.Context, g *mpi.Group) error {
+func compareWithMPIAllreduce(ctx context.Context, g *mpi.Group) error {
 	const times = 21
 	library, err := comm.Split(0, g.Rank())
 	if err != nil {

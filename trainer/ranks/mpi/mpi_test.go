@@ -73,7 +73,7 @@ func rankMain(name string) int {
 
 // runUnderMPI uses mpirun to run the named test program on size ranks, with ranksPerNode ranks on each simulated
 // machine. It returns the errors, indexed by case name and rank, and mpirun's output.
-func run(t *testing.T, program string, size, local int, env ...string) (errs map[string][]error, out string) {
+func runUnderMPI(t *testing.T, program string, size, ranksPerNode int, env ...string) (errs map[string][]error, out string) {
 	t.Helper()
 	mpirun, err := exec.LookPath("mpirun")
 	if err != nil {
@@ -85,7 +85,7 @@ func run(t *testing.T, program string, size, local int, env ...string) (errs map
 	cmd := exec.CommandContext(ctx, mpirun, "-n", strconv.Itoa(size), os.Args[0])
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // SIGTERM lets mpirun terminate the ranks
 	cmd.WaitDelay = 5 * time.Second
-	cmd.Env = append(os.Environ(), programVar+"="+program, dirVar+"="+dir, localVar+"="+strconv.Itoa(local),
+	cmd.Env = append(os.Environ(), programVar+"="+program, dirVar+"="+dir, localVar+"="+strconv.Itoa(ranksPerNode),
 		"OMPI_ALLOW_RUN_AS_ROOT=1", "OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1", "OMPI_MCA_rmaps_base_oversubscribe=1", "OMPI_MCA_hwloc_base_binding_policy=none",
 		"OMPI_MCA_btl=self,tcp", "OMPI_MCA_btl_tcp_if_include=lo", "OMPI_MCA_oob_tcp_if_include=lo")
 	cmd.Env = append(cmd.Env, env...)
@@ -118,13 +118,13 @@ func run(t *testing.T, program string, size, local int, env ...string) (errs map
 }
 
 // TestGroupConformance runs the process group conformance suite with one and with two ranks per machine.
-func TestGroup(t *testing.T) {
+func TestGroupConformance(t *testing.T) {
 	if !netns.Private(t) {
 		return
 	}
 	for _, world := range []struct{ size, local int }{{4, 1}, {4, 2}, {3, 2}} {
 		t.Run(fmt.Sprint(world), func(t *testing.T) {
-			errs, out := run(t, "cases", world.size, world.local)
+			errs, out := runUnderMPI(t, "cases", world.size, world.local)
 			if errs[""] != nil {
 				t.Errorf("ranks failed outside the test cases: %v\n%s", errs[""], out)
 			}
@@ -134,7 +134,7 @@ func TestGroup(t *testing.T) {
 }
 
 // withNewGroup joins a new process group, calls f with it, and closes it.
-func onGroup(ctx context.Context, w rendezvous.World, name string, f func(ctx context.Context, g *mpi.Group) error) error {
+func withNewGroup(ctx context.Context, w rendezvous.World, name string, f func(ctx context.Context, g *mpi.Group) error) error {
 	w.File = filepath.Join(os.Getenv(dirVar), strings.ReplaceAll(name, " ", "-")+".address")
 	g, err := mpi.Config{Timeout: 20 * time.Second}.Join(ctx, w)
 	if err != nil {
@@ -156,7 +156,7 @@ var programs = map[string]func(ctx context.Context, w rendezvous.World) map[stri
 		}
 		errs := map[string]error{}
 		for _, c := range grouptest.Cases() {
-			errs[c.Name] = onGroup(ctx, w, c.Name, func(ctx context.Context, g *mpi.Group) error {
+			errs[c.Name] = withNewGroup(ctx, w, c.Name, func(ctx context.Context, g *mpi.Group) error {
 				return c.Rank(ctx, grouptest.Unordered(g))
 			})
 		}
@@ -167,19 +167,19 @@ var programs = map[string]func(ctx context.Context, w rendezvous.World) map[stri
 	},
 	"train": func(ctx context.Context, w rendezvous.World) map[string]error {
 		again := func(ctx context.Context, g *mpi.Group) error { return trainer.Barrier(ctx, g) }
-		return map[string]error{"sums": onGroup(ctx, w, "sums", sums), "again": onGroup(ctx, w, "again", again)}
+		return map[string]error{"sums": withNewGroup(ctx, w, "sums", checkAllReduceSums), "again": withNewGroup(ctx, w, "again", again)}
 	},
 	"broadcasts": func(ctx context.Context, w rendezvous.World) map[string]error {
-		return map[string]error{"broadcasts": onGroup(ctx, w, "broadcasts", broadcasts)}
+		return map[string]error{"broadcasts": withNewGroup(ctx, w, "broadcasts", broadcastRepeatedly)}
 	},
 	"killed": func(ctx context.Context, w rendezvous.World) map[string]error {
-		return map[string]error{"killed": onGroup(ctx, w, "killed", killed)}
+		return map[string]error{"killed": withNewGroup(ctx, w, "killed", killRank1DuringAllReduce)}
 	},
 }
 
 // checkAllReduceSums all-reduces random floats, whose sum depends on the order of addition. It checks that the result
 // is accurate and bit-identical on all ranks.
-func sums(ctx context.Context, g *mpi.Group) error {
+func checkAllReduceSums(ctx context.Context, g *mpi.Group) error {
 	const n = 5 << 20 // large enough to be split into several MPI calls
 	v, err := g.Alloc(n)
 	if err != nil {
@@ -218,7 +218,7 @@ func sums(ctx context.Context, g *mpi.Group) error {
 	return err
 }
 
-func broadcasts(ctx context.Context, g *mpi.Group) error {
+func broadcastRepeatedly(ctx context.Context, g *mpi.Group) error {
 	v, err := g.Alloc(20000)
 	for i := 0; i < 500 && err == nil; i++ {
 		err = g.Broadcast(ctx, v.Slice(0, 1+i*7919%v.Len()), i%g.Size())
@@ -227,7 +227,7 @@ func broadcasts(ctx context.Context, g *mpi.Group) error {
 }
 
 // killRank1DuringAllReduce calls AllReduce in a loop until it fails. Rank 1 kills itself 10 ms after its first call.
-func killed(ctx context.Context, g *mpi.Group) error {
+func killRank1DuringAllReduce(ctx context.Context, g *mpi.Group) error {
 	v, err := g.Alloc(4 << 20)
 	if err != nil {
 		return err
@@ -248,11 +248,11 @@ func killed(ctx context.Context, g *mpi.Group) error {
 
 // Join initializes MPI and Close finalizes it. MPI cannot be initialized twice, so a second Join fails with
 // ErrFinalized.
-func TestJoin(t *testing.T) {
+func TestJoinSucceedsOnlyOncePerProcess(t *testing.T) {
 	if !netns.Private(t) {
 		return
 	}
-	errs, out := run(t, "train", 4, 2)
+	errs, out := runUnderMPI(t, "train", 4, 2)
 	if out != "" {
 		t.Errorf("unexpected output from mpirun: %s", out)
 	}
@@ -268,11 +268,11 @@ func TestJoin(t *testing.T) {
 
 // Broadcast must not hang when MPI still has unsent data on a rank whose call has already returned. Small TCP buffers
 // make that situation frequent.
-func TestBuffers(t *testing.T) {
+func TestBroadcastWithSmallTCPBuffers(t *testing.T) {
 	if !netns.Private(t) {
 		return
 	}
-	errs, out := run(t, "broadcasts", 2, 1, "OMPI_MCA_btl_tcp_sndbuf=4096", "OMPI_MCA_btl_tcp_rcvbuf=4096")
+	errs, out := runUnderMPI(t, "broadcasts", 2, 1, "OMPI_MCA_btl_tcp_sndbuf=4096", "OMPI_MCA_btl_tcp_rcvbuf=4096")
 	for rank, err := range errs["broadcasts"] {
 		if err != nil || out != "" {
 			t.Errorf("rank %d: %v\n%s", rank, err, out)
@@ -281,7 +281,7 @@ func TestBuffers(t *testing.T) {
 }
 
 // If a rank is killed, AllReduce promptly fails on the other ranks with an error that identifies the killed rank.
-func TestKilled(t *testing.T) {
+func TestAllReduceErrorIdentifiesKilledRank(t *testing.T) {
 	if !netns.Private(t) {
 		return
 	}
@@ -291,7 +291,7 @@ func TestKilled(t *testing.T) {
 	for _, local := range []int{1, 2} {
 		began := time.Now()
 		// keep mpirun from terminating the surviving ranks
-		errs, out := run(t, "killed", 4, local, "OMPI_MCA_orte_enable_recovery=1")
+		errs, out := runUnderMPI(t, "killed", 4, local, "OMPI_MCA_orte_enable_recovery=1")
 		for _, rank := range []int{0, 2, 3} {
 			if err := errs["killed"][rank]; err == nil || !strings.Contains(err.Error(), "rank 1 (") || !strings.Contains(err.Error(), "died") {
 				t.Errorf("%d ranks on a machine: rank %d returns %v\n%s", local, rank, err, out)
@@ -304,7 +304,7 @@ func TestKilled(t *testing.T) {
 }
 
 // If the ranks are started without mpirun, Join reports that MPI's process count does not match the world size.
-func TestWithoutMPIRun(t *testing.T) {
+func TestJoinFailsWithoutMPIRun(t *testing.T) {
 	if !netns.Private(t) {
 		return
 	}

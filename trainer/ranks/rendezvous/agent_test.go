@@ -16,7 +16,7 @@ import (
 
 // Ranks discover rank 0's address through the torchrun agent's store. This works across restarts, for different jobs
 // that share the agent, and when the store contains a stale address.
-func TestAgent(t *testing.T) {
+func TestJoinThroughTorchrunAgent(t *testing.T) {
 	agent := tcpstoretest.Serve(t)
 	for _, job := range []string{"a/0", "a/1", "b/0", "a/1"} {
 		var all []World
@@ -30,7 +30,7 @@ func TestAgent(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		stores := met(t, join(soon(t), all...))
+		stores := requireAllJoined(t, joinAll(testContext(t), all...))
 		if host, _, _ := net.SplitHostPort(stores[1].World().Addr); host != "127.0.0.1" {
 			t.Errorf("rank 0 is at %s", host)
 		}
@@ -38,7 +38,7 @@ func TestAgent(t *testing.T) {
 	}
 }
 
-func TestNoAgent(t *testing.T) {
+func TestJoinFailsIfTorchrunAgentIsUnreachable(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func TestNoAgent(t *testing.T) {
 
 // Ranks on one machine can join using only a job ID, even while other jobs are running. No temporary files remain
 // after they have joined.
-func TestJob(t *testing.T) {
+func TestJoinByJobID(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	var stores [][]*Store
 	for _, job := range []string{"srun-1.0", "srun-1.1", "../x y"} {
@@ -64,9 +64,9 @@ func TestJob(t *testing.T) {
 			all = append(all, World{Rank: rank, Size: 2, LocalRank: rank, LocalSize: 2, Job: job})
 		}
 		if job == "srun-1.1" { // simulate a file left behind by a killed run
-			leave(t, World{File: jobFile(job)}, "127.0.0.1:1")
+			writeStaleFile(t, World{File: jobFile(job)}, "127.0.0.1:1")
 		}
-		stores = append(stores, met(t, join(soon(t), all...)))
+		stores = append(stores, requireAllJoined(t, joinAll(testContext(t), all...)))
 	}
 	if left, err := filepath.Glob(filepath.Join(os.TempDir(), "*")); err != nil || len(left) > 0 {
 		t.Errorf("temporary files = %v (error %v), want none", left, err)
@@ -77,10 +77,10 @@ func TestJob(t *testing.T) {
 }
 
 // Rank 0 rejects a rank with a different job ID, even if both jobs use the same port.
-func TestOtherJob(t *testing.T) {
-	all := worlds(t, 2)
+func TestRankFromDifferentJobIsRejected(t *testing.T) {
+	all := tcpWorlds(t, 2)
 	all[0].Job, all[1].Job = "srun-1.0", "srun-2.0"
-	both := join(brief(t), all...)
+	both := joinAll(shortContext(t), all...)
 	if err := both[0].err; err == nil || !strings.Contains(err.Error(), "rank 1 (world size 2) did not join") {
 		t.Errorf("rank 0: %v", err)
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // fakeGetenv returns a replacement for os.Getenv that looks up variables in text, which has the form "A=1 B=2".
-func vars(text string) func(string) string {
+func fakeGetenv(text string) func(string) string {
 	values := map[string]string{}
 	for _, field := range strings.Fields(text) {
 		name, value, _ := strings.Cut(field, "=")
@@ -63,7 +63,7 @@ func TestFromEnv(t *testing.T) {
 		{"the arguments of another program", "RANK=1 WORLD_SIZE=2" + addr, "-- prog --local-rank=7", World{Rank: 1, Size: 2, LocalRank: 1, LocalSize: 2, Addr: "127.0.0.1:29500"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got, err := parseEnv(vars(c.env), strings.Fields(c.args))
+			got, err := parseEnv(fakeGetenv(c.env), strings.Fields(c.args))
 			if err != nil || got != c.want {
 				t.Errorf("parseEnv(%s) = %+v, %v, want %+v", c.env, got, err, c.want)
 			}
@@ -74,7 +74,7 @@ func TestFromEnv(t *testing.T) {
 // parseEnv must derive the correct World from the environment of each supported launcher. The files in testdata/env
 // were captured from real runs, except for the Kubernetes ones, which are based on Kubeflow's source. The Slurm nodes
 // are named 127.0.0.1 and 127.0.0.2, so their ranks count as being on one machine.
-func TestLaunchers(t *testing.T) {
+func TestParseEnvForSupportedLaunchers(t *testing.T) {
 	second := World{Rank: 1, Size: 2, LocalRank: 1, LocalSize: 2}
 	third := World{Rank: 1, Size: 3, LocalRank: 1, LocalSize: 2}
 	pod := World{Rank: 1, Size: 2, LocalSize: 1}
@@ -110,7 +110,7 @@ func TestLaunchers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			env := vars(string(text) + " " + c.more)
+			env := fakeGetenv(string(text) + " " + c.more)
 			job := cmp.Or(env("PMIX_NAMESPACE"), env("SLURM_JOB_ID"))
 			c.want.Job = strings.NewReplacer("NAMESPACE", job, "JOB", job).Replace(c.want.Job)
 			c.want.Addr = strings.ReplaceAll(c.want.Addr, "PORT", strconv.Itoa(defaultPort(c.want.Job)))
@@ -127,7 +127,7 @@ func TestLaunchers(t *testing.T) {
 
 // firstHost and tasksOnNode parse Slurm's compressed list syntax. The expected host names come from "scontrol show
 // hostnames".
-func TestHostList(t *testing.T) {
+func TestParseSlurmHostAndTaskLists(t *testing.T) {
 	for list, want := range map[string]string{
 		"n[01-03,07],m1": "n01", "rack[1-2]node[3-4],z": "rack1node3", "tux[008-010]": "tux008", "a-b[9,10]": "a-b9", "login": "login", "": "", "n[": "n",
 	} {
@@ -177,7 +177,7 @@ func TestFromEnvErrors(t *testing.T) {
 		{"no argument's value", "", "--local-rank", `--local-rank must be a non-negative integer, but got ""`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got, err := parseEnv(vars(c.env), strings.Fields(c.args))
+			got, err := parseEnv(fakeGetenv(c.env), strings.Fields(c.args))
 			if err == nil || !strings.HasPrefix(err.Error(), "rendezvous: "+c.want) && !strings.Contains(err.Error(), c.want) {
 				t.Errorf("parseEnv(%s) = %+v, %v, want an error with %q", c.env, got, err, c.want)
 			}

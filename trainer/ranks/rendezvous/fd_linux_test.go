@@ -17,7 +17,7 @@ import (
 
 // newInheritableListener returns the file descriptor and address of a new listening socket. Like a socket inherited
 // from a launcher, it is not close-on-exec.
-func handedDown(t *testing.T) (fd int, addr string) {
+func newInheritableListener(t *testing.T) (fd int, addr string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -34,11 +34,11 @@ func handedDown(t *testing.T) (fd int, addr string) {
 	return fd, l.Addr().String()
 }
 
-func TestListenerHandedDown(t *testing.T) {
-	fd, addr := handedDown(t)
+func TestStoreUsesAndClosesInheritedListener(t *testing.T) {
+	fd, addr := newInheritableListener(t)
 	world := []World{{Size: 2, Addr: addr, ListenFD: fd}, {Rank: 1, Size: 2, Addr: addr}}
 	var all []*Store
-	for _, j := range join(soon(t), world[1], world[0]) {
+	for _, j := range joinAll(testContext(t), world[1], world[0]) {
 		if j.err != nil {
 			t.Fatal(j.err)
 		}
@@ -53,8 +53,8 @@ func TestListenerHandedDown(t *testing.T) {
 }
 
 // FromEnv marks the inherited listening socket close-on-exec, so that it does not leak into child processes.
-func TestEnvMarksTheListener(t *testing.T) {
-	fd, addr := handedDown(t)
+func TestFromEnvSetsCloseOnExecOnListener(t *testing.T) {
+	fd, addr := newInheritableListener(t)
 	defer unix.Close(fd)
 	for name, value := range map[string]string{"RANK": "0", "WORLD_SIZE": "2", "LOCAL_RANK": "", "LOCAL_WORLD_SIZE": "", "SHARDFEED_ADDR": addr, "SHARDFEED_LISTEN_FD": strconv.Itoa(fd)} {
 		t.Setenv(name, value)
@@ -68,13 +68,13 @@ func TestEnvMarksTheListener(t *testing.T) {
 	}
 }
 
-func TestNoListenerHandedDown(t *testing.T) {
+func TestJoinRejectsInvalidListenFD(t *testing.T) {
 	file, err := unix.Open(os.DevNull, unix.O_RDONLY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, fd := range []int{file, 1 << 19} {
-		_, err := Join(soon(t), World{Size: 2, Addr: "127.0.0.1:1", ListenFD: fd})
+		_, err := Join(testContext(t), World{Size: 2, Addr: "127.0.0.1:1", ListenFD: fd})
 		if err == nil || !strings.Contains(err.Error(), "is not a listening socket") || !strings.Contains(err.Error(), "SHARDFEED_LISTEN_FD") {
 			t.Errorf("Join with ListenFD %d returned %v, want an error that it is not a listening socket", fd, err)
 		}
@@ -82,15 +82,15 @@ func TestNoListenerHandedDown(t *testing.T) {
 }
 
 // When several ranks fail, rank 0 reports only the first failure to the launcher through ReportFD.
-func TestReport(t *testing.T) {
+func TestFirstFailureIsReportedToLauncher(t *testing.T) {
 	read, write, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer read.Close()
-	world := worlds(t, 3)
+	world := tcpWorlds(t, 3)
 	world[0].ReportFD = int(write.Fd())
-	all := join(soon(t), world...)
+	all := joinAll(testContext(t), world...)
 	all[2].link.Close()
 	<-all[0].Failed()
 	all[1].Fail(errors.New("disk full"))
@@ -105,13 +105,13 @@ func TestReport(t *testing.T) {
 
 // If ReportFD refers to a regular file, as can happen when the descriptor number is reused, the Store must not write
 // to it.
-func TestReportIntoAFile(t *testing.T) {
+func TestReportFDIsIgnoredIfRegularFile(t *testing.T) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "data"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	s, err := Join(soon(t), World{Size: 1, ReportFD: int(f.Fd())})
+	s, err := Join(testContext(t), World{Size: 1, ReportFD: int(f.Fd())})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,7 +123,7 @@ func TestReportIntoAFile(t *testing.T) {
 
 // If a rank does not respond, the failure reported to the launcher identifies that rank, not the rank that timed out
 // waiting for it.
-func TestReportOfTheLate(t *testing.T) {
+func TestUnresponsiveRankIsReportedToLauncher(t *testing.T) {
 	soonOver := func() context.Context {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		t.Cleanup(cancel)
@@ -134,14 +134,14 @@ func TestReportOfTheLate(t *testing.T) {
 		run        func(world []World)
 	}{
 		{"blamed", "failed 1", func(world []World) {
-			all := join(soon(t), world...)
+			all := joinAll(testContext(t), world...)
 			all[0].FailRank(1, errors.New("it has not arrived"))
 			for _, s := range all {
 				s.Close()
 			}
 		}},
 		{"blamed for nothing, or too late", "", func(world []World) {
-			all := join(soon(t), world...)
+			all := joinAll(testContext(t), world...)
 			all[0].FailRank(1, nil)
 			for _, s := range all[1:] {
 				s.Close()
@@ -165,7 +165,7 @@ func TestReportOfTheLate(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		world := worlds(t, 3)
+		world := tcpWorlds(t, 3)
 		world[0].ReportFD = int(write.Fd())
 		c.run(world)
 		write.Close()

@@ -30,14 +30,14 @@ func fileWorlds(t *testing.T, n int) []World {
 }
 
 // shortContext returns a context with a 2-second timeout, for operations that are expected to time out.
-func brief(t *testing.T) context.Context {
+func shortContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	t.Cleanup(cancel)
 	return ctx
 }
 
 // writeStaleFile writes a rendezvous file that points to addr, as if a killed rank 0 had left it behind.
-func leave(t *testing.T, w World, addr string) addrfile.File {
+func writeStaleFile(t *testing.T, w World, addr string) addrfile.File {
 	t.Helper()
 	n := addrfile.New("node7", 4711)
 	n.Addr = addr
@@ -48,9 +48,9 @@ func leave(t *testing.T, w World, addr string) addrfile.File {
 }
 
 // waitForFile waits until rank 0 has written the rendezvous file, and returns its contents.
-func written(t *testing.T, w World) addrfile.File {
+func waitForFile(t *testing.T, w World) addrfile.File {
 	t.Helper()
-	for ctx := soon(t); ctx.Err() == nil; {
+	for ctx := testContext(t); ctx.Err() == nil; {
 		if n, err := addrfile.Read(w.File); err == nil {
 			return n
 		}
@@ -61,8 +61,8 @@ func written(t *testing.T, w World) addrfile.File {
 
 // dialFromFile connects to rank 0 as rank w.Rank, using the address and secret from the rendezvous file n. It returns
 // the connection and rank 0's reply.
-func knock(t *testing.T, n addrfile.File, w World) (*wire.Link, wire.Message, error) {
-	l, m, err := wire.Dial(soon(t), n.Addr, w.helloMessage(), wire.Secrets{Run: n.Secret, Token: w.Token})
+func dialFromFile(t *testing.T, n addrfile.File, w World) (*wire.Link, wire.Message, error) {
+	l, m, err := wire.Dial(testContext(t), n.Addr, w.helloMessage(), wire.Secrets{Run: n.Secret, Token: w.Token})
 	if err == nil {
 		t.Cleanup(func() { l.Close() })
 	}
@@ -70,7 +70,7 @@ func knock(t *testing.T, n addrfile.File, w World) (*wire.Link, wire.Message, er
 }
 
 // checkFileRemoved checks that the rendezvous file's directory is empty.
-func gone(t *testing.T, w World) {
+func checkFileRemoved(t *testing.T, w World) {
 	t.Helper()
 	if left, err := os.ReadDir(filepath.Dir(w.File)); err != nil || len(left) > 0 {
 		t.Errorf("%v, %v: something is left", left, err)
@@ -78,7 +78,7 @@ func gone(t *testing.T, w World) {
 }
 
 // requireAllJoined fails the test if any Join returned an error. It returns the Stores indexed by rank.
-func met(t *testing.T, all []joined) []*Store {
+func requireAllJoined(t *testing.T, all []joinResult) []*Store {
 	t.Helper()
 	stores := make([]*Store, len(all))
 	for _, j := range all {
@@ -92,74 +92,74 @@ func met(t *testing.T, all []joined) []*Store {
 
 // Ranks can join through a rendezvous file whether rank 0 starts first or last. The file no longer exists after
 // Close.
-func TestFile(t *testing.T) {
+func TestJoinThroughFile(t *testing.T) {
 	for _, late := range []bool{false, true} {
 		world := fileWorlds(t, 3)
-		first := make(chan []joined)
+		first := make(chan []joinResult)
 		if late {
-			go func() { first <- join(soon(t), world[1:]...) }()
-			all := append(join(soon(t), world[0]), <-first...)
-			closeAll(t, met(t, all))
+			go func() { first <- joinAll(testContext(t), world[1:]...) }()
+			all := append(joinAll(testContext(t), world[0]), <-first...)
+			closeAll(t, requireAllJoined(t, all))
 		} else {
-			go func() { first <- join(soon(t), world[0]) }()
-			n := written(t, world[0])
+			go func() { first <- joinAll(testContext(t), world[0]) }()
+			n := waitForFile(t, world[0])
 			if info, err := os.Stat(world[0].File); err != nil || info.Mode().Perm()&0o077 != 0 && filepath.Separator == '/' {
 				t.Errorf("%v, %v: others can read it", info.Mode(), err)
 			}
-			all := met(t, append(join(soon(t), world[1:]...), <-first...))
+			all := requireAllJoined(t, append(joinAll(testContext(t), world[1:]...), <-first...))
 			if addr := all[2].World().Addr; addr != n.Addr || !isLoopback(addr) {
 				t.Errorf("%s, want %s, of loopback", addr, n.Addr)
 			}
-			if err := all[2].Set(soon(t), "key", []byte("value")); err != nil {
+			if err := all[2].Set(testContext(t), "key", []byte("value")); err != nil {
 				t.Error(err)
 			}
-			if got, err := all[1].Get(soon(t), "key"); err != nil || string(got) != "value" {
+			if got, err := all[1].Get(testContext(t), "key"); err != nil || string(got) != "value" {
 				t.Errorf(`Get = %q, %v, want "value"`, got, err)
 			}
 			closeAll(t, all)
 		}
-		gone(t, world[0])
+		checkFileRemoved(t, world[0])
 	}
 }
 
 // An empty rendezvous file, such as one created by mktemp, is treated as if it did not exist.
-func TestEmptyFile(t *testing.T) {
+func TestEmptyFileIsTreatedAsMissing(t *testing.T) {
 	world := fileWorlds(t, 2)
 	if err := os.WriteFile(world[0].File, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	closeAll(t, met(t, join(soon(t), world...)))
-	gone(t, world[0])
+	closeAll(t, requireAllJoined(t, joinAll(testContext(t), world...)))
+	checkFileRemoved(t, world[0])
 }
 
 // In a multi-node run, rank 0 listens on all interfaces and writes its host name to the rendezvous file.
-func TestFileOfSeveralMachines(t *testing.T) {
+func TestMultiNodeFileContainsHostname(t *testing.T) {
 	if !netns.Private(t) {
 		return
 	}
 	world := fileWorlds(t, 2)
 	world[0].LocalSize = 1
-	first := make(chan []joined)
-	go func() { first <- join(soon(t), world[0]) }()
-	n := written(t, world[0])
+	first := make(chan []joinResult)
+	go func() { first <- joinAll(testContext(t), world[0]) }()
+	n := waitForFile(t, world[0])
 	if host, _, _ := net.SplitHostPort(n.Addr); host != hostname() {
 		t.Errorf("%s, want the machine's name %s", n.Addr, hostname())
 	}
 	// Dial the loopback address instead of calling Join, because the host name may not resolve.
 	_, port, _ := net.SplitHostPort(n.Addr)
 	n.Addr = net.JoinHostPort("127.0.0.1", port)
-	l, m, err := knock(t, n, world[1])
+	l, m, err := dialFromFile(t, n, world[1])
 	if err != nil || m.Kind != "accepted" {
 		t.Fatalf(`handshake reply = %+v, %v, want kind "accepted"`, m, err)
 	}
 	l.Send(wire.Message{Kind: "leave"})
-	closeAll(t, met(t, <-first))
-	gone(t, world[0])
+	closeAll(t, requireAllJoined(t, <-first))
+	checkFileRemoved(t, world[0])
 }
 
 // staleAddressCases returns addresses that a stale rendezvous file might contain, such as a closed port or an HTTP
 // server, each with the expected error text. The map is keyed by test case name.
-func stale(t *testing.T) map[string]struct{ addr, want string } {
+func staleAddressCases(t *testing.T) map[string]struct{ addr, want string } {
 	answer := func(serve func(net.Conn)) string {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -178,14 +178,14 @@ func stale(t *testing.T) map[string]struct{ addr, want string } {
 		}()
 		return l.Addr().String()
 	}
-	other := worlds(t, 2)
+	other := tcpWorlds(t, 2)
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan []joined)
-	go func() { ended <- join(ctx, other[0]) }()
+	ended := make(chan []joinResult)
+	go func() { ended <- joinAll(ctx, other[0]) }()
 	t.Cleanup(func() { cancel(); <-ended })
-	reach(t, other[0])
+	dialWhenListening(t, other[0])
 	return map[string]struct{ addr, want string }{
-		"nobody":          {worlds(t, 1)[0].Addr, "refused"},
+		"nobody":          {tcpWorlds(t, 1)[0].Addr, "refused"},
 		"another program": {answer(func(c net.Conn) { io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n") }), "invalid rendezvous protocol message"},
 		"another run":     {other[0].Addr, "in use by a different run"},
 		"silence":         {answer(func(net.Conn) {}), "accepted the connection but did not respond"},
@@ -194,34 +194,34 @@ func stale(t *testing.T) map[string]struct{ addr, want string } {
 
 // Rank 0 replaces a rendezvous file left behind by a killed run. Ranks that start before rank 0 retry until the file
 // is replaced.
-func TestStaleFile(t *testing.T) {
+func TestStaleFileIsReplaced(t *testing.T) {
 	t.Parallel()
-	for name, c := range stale(t) {
+	for name, c := range staleAddressCases(t) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			world := fileWorlds(t, 3)
-			leave(t, world[0], c.addr)
-			first := make(chan []joined)
-			go func() { first <- join(soon(t), world[1:]...) }()
-			all := append(join(soon(t), world[0]), <-first...)
-			closeAll(t, met(t, all))
-			gone(t, world[0])
+			writeStaleFile(t, world[0], c.addr)
+			first := make(chan []joinResult)
+			go func() { first <- joinAll(testContext(t), world[1:]...) }()
+			all := append(joinAll(testContext(t), world[0]), <-first...)
+			closeAll(t, requireAllJoined(t, all))
+			checkFileRemoved(t, world[0])
 		})
 	}
 }
 
 // If a rank finds only a stale rendezvous file, its error identifies the process that wrote the file, and the file is
 // left unchanged.
-func TestStaleFileFound(t *testing.T) {
+func TestErrorDescribesStaleFile(t *testing.T) {
 	t.Parallel()
-	for name, c := range stale(t) {
+	for name, c := range staleAddressCases(t) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := fileWorlds(t, 2)[1]
-			n := leave(t, w, c.addr)
-			ctx, wants := soon(t), []string{"the rendezvous file may be stale: it says that rank 0 (" + n.String() + ")", "for a multi-node run, set LOCAL_RANK"}
+			n := writeStaleFile(t, w, c.addr)
+			ctx, wants := testContext(t), []string{"the rendezvous file may be stale: it says that rank 0 (" + n.String() + ")", "for a multi-node run, set LOCAL_RANK"}
 			if name == "silence" {
-				ctx, wants = brief(t), []string{"rank 0 (" + n.String() + ")"}
+				ctx, wants = shortContext(t), []string{"rank 0 (" + n.String() + ")"}
 			}
 			_, again, err := newStore(w).dialFile(ctx)
 			if err != nil {
@@ -240,7 +240,7 @@ func TestStaleFileFound(t *testing.T) {
 }
 
 // If the rendezvous file never appears and the context has no deadline, Join times out after one minute.
-func TestNoFile(t *testing.T) {
+func TestJoinTimesOutIfFileNeverAppears(t *testing.T) {
 	world := fileWorlds(t, 2)
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
@@ -255,24 +255,24 @@ func TestNoFile(t *testing.T) {
 }
 
 // With a world size of 1, Join ignores the rendezvous file and leaves it unchanged.
-func TestFileOfOne(t *testing.T) {
+func TestSingleRankIgnoresFile(t *testing.T) {
 	w := fileWorlds(t, 1)[0]
 	if err := os.WriteFile(w.File, []byte("import torch\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	closeAll(t, met(t, join(soon(t), w)))
+	closeAll(t, requireAllJoined(t, joinAll(testContext(t), w)))
 	if text, err := os.ReadFile(w.File); err != nil || string(text) != "import torch\n" {
 		t.Errorf("the file contains %q (error %v), want it unchanged", text, err)
 	}
 }
 
 // If the rendezvous path refers to an unrelated file, Join fails on every rank and leaves the file unchanged.
-func TestForeignFile(t *testing.T) {
+func TestJoinDoesNotOverwriteUnrelatedFile(t *testing.T) {
 	world := fileWorlds(t, 2)
 	if err := os.WriteFile(world[0].File, []byte("import torch\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for rank, j := range join(soon(t), world...) {
+	for rank, j := range joinAll(testContext(t), world...) {
 		if want := world[0].File + ` is not a valid rendezvous file: unrecognized rendezvous data starting with "import torch\n"`; j.err == nil || !strings.Contains(j.err.Error(), want) || !strings.Contains(j.err.Error(), "a different path") {
 			t.Errorf("rank %d: %v, want %q", rank, j.err, want)
 		}
@@ -282,24 +282,24 @@ func TestForeignFile(t *testing.T) {
 	}
 }
 
-func TestFileCannotBeWritten(t *testing.T) {
+func TestJoinFailsIfRendezvousFileCannotBeWritten(t *testing.T) {
 	w := fileWorlds(t, 2)[0]
 	w.File = filepath.Join(w.File, "below")
-	if _, err := Join(soon(t), w); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "rank 0 cannot write the rendezvous file") {
+	if _, err := Join(testContext(t), w); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "rank 0 cannot write the rendezvous file") {
 		t.Error(err)
 	}
 }
 
 // If the rendezvous file belongs to an active run, a second rank 0 fails with an error that identifies the first. The
 // active run is unaffected, whether or not all of its ranks have joined.
-func TestFileOfALiveRun(t *testing.T) {
+func TestJoinFailsIfFileIsInUse(t *testing.T) {
 	world := fileWorlds(t, 2)
-	first := make(chan []joined)
-	go func() { first <- join(soon(t), world[0]) }()
-	n := written(t, world[0])
+	first := make(chan []joinResult)
+	go func() { first <- joinAll(testContext(t), world[0]) }()
+	n := waitForFile(t, world[0])
 	second := func(w World) {
 		t.Helper()
-		_, err := Join(soon(t), w)
+		_, err := Join(testContext(t), w)
 		for _, want := range []string{world[0].File + " is in use by another rank 0 process (" + n.String() + ") listening at " + n.Addr, "a separate file for each run"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%v, want %q", err, want)
@@ -310,31 +310,31 @@ func TestFileOfALiveRun(t *testing.T) {
 	other.Size, other.LocalSize, other.Token = 5, 5, "of another run"
 	second(other)
 	second(world[0])
-	all := met(t, append(join(soon(t), world[1]), <-first...))
+	all := requireAllJoined(t, append(joinAll(testContext(t), world[1]), <-first...))
 	second(world[0])
 	second(other)
 	closeAll(t, all)
-	gone(t, world[0])
+	checkFileRemoved(t, world[0])
 }
 
 // Two runs that start simultaneously may both write the same rendezvous file. The run whose file was overwritten must
 // fail on all of its ranks.
-func TestFileReplaced(t *testing.T) {
+func TestJoinFailsIfFileIsOverwritten(t *testing.T) {
 	t.Parallel()
 	world := fileWorlds(t, 3)
-	first := make(chan []joined)
-	go func() { first <- join(soon(t), world[0]) }()
-	n := written(t, world[0])
-	l, m, err := knock(t, n, world[1])
+	first := make(chan []joinResult)
+	go func() { first <- joinAll(testContext(t), world[0]) }()
+	n := waitForFile(t, world[0])
+	l, m, err := dialFromFile(t, n, world[1])
 	if err != nil || m.Kind != "accepted" {
 		t.Fatalf(`handshake reply = %+v, %v, want kind "accepted"`, m, err)
 	}
-	other := leave(t, world[0], "127.0.0.1:1")
+	other := writeStaleFile(t, world[0], "127.0.0.1:1")
 	want := "another rank 0 process (" + other.String() + ") replaced the rendezvous file " + world[0].File
 	if err := (<-first)[0].err; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("rank 0: %v, want %q", err, want)
 	}
-	if m := expect(t, l); m.Kind != "failed" || m.Rank != 0 || !strings.HasPrefix(m.Words, want) {
+	if m := mustReadMessage(t, l); m.Kind != "failed" || m.Rank != 0 || !strings.HasPrefix(m.Words, want) {
 		t.Errorf("rank 1: %+v, want %q", m, want)
 	}
 	if got, err := addrfile.Read(world[0].File); err != nil || got != other {
@@ -344,23 +344,23 @@ func TestFileReplaced(t *testing.T) {
 
 // PyTorch users often delete the rendezvous file before a run. If rank 0 has already written the file by then, it
 // recreates it.
-func TestFileRemoved(t *testing.T) {
+func TestRank0RecreatesDeletedFile(t *testing.T) {
 	t.Parallel()
 	world := fileWorlds(t, 2)
-	first := make(chan []joined)
-	go func() { first <- join(soon(t), world[0]) }()
-	n := written(t, world[0])
+	first := make(chan []joinResult)
+	go func() { first <- joinAll(testContext(t), world[0]) }()
+	n := waitForFile(t, world[0])
 	if err := n.Remove(world[0].File); err != nil {
 		t.Fatal(err)
 	}
-	all := append(join(soon(t), world[1]), <-first...)
-	closeAll(t, met(t, all))
-	gone(t, world[0])
+	all := append(joinAll(testContext(t), world[1]), <-first...)
+	closeAll(t, requireAllJoined(t, all))
+	checkFileRemoved(t, world[0])
 }
 
 // When rank 0 rejects a rank that joins through a rendezvous file, the reason appears both in that rank's error and
 // in rank 0's timeout error.
-func TestTurnedAwayByFile(t *testing.T) {
+func TestFileRendezvousReportsRejectionReason(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(*World)
@@ -373,16 +373,16 @@ func TestTurnedAwayByFile(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			world := fileWorlds(t, 3)
-			ctx := expiring{t.Context(), make(chan struct{})}
-			first := make(chan []joined)
-			go func() { first <- join(ctx, world[0]) }()
-			n := written(t, world[0])
-			if _, m, err := knock(t, n, world[1]); err != nil || m.Kind != "accepted" {
+			ctx := manualDeadlineContext{t.Context(), make(chan struct{})}
+			first := make(chan []joinResult)
+			go func() { first <- joinAll(ctx, world[0]) }()
+			n := waitForFile(t, world[0])
+			if _, m, err := dialFromFile(t, n, world[1]); err != nil || m.Kind != "accepted" {
 				t.Fatalf(`handshake reply = %+v, %v, want kind "accepted"`, m, err)
 			}
 			w := world[2]
 			c.change(&w)
-			_, err := Join(soon(t), w)
+			_, err := Join(testContext(t), w)
 			if err == nil || !strings.Contains(err.Error(), "rank 0 at "+n.Addr+" rejected rank") || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%v, want %q", err, c.want)
 			}
@@ -393,47 +393,47 @@ func TestTurnedAwayByFile(t *testing.T) {
 					t.Errorf("rank 0: %v, want %q", err, want)
 				}
 			}
-			gone(t, world[0])
+			checkFileRemoved(t, world[0])
 		})
 	}
 }
 
 // Knowing rank 0's address is not enough to join. A rank needs both the secret from the rendezvous file and the
 // correct token.
-func TestFileSecret(t *testing.T) {
+func TestJoinRequiresSecretFromFile(t *testing.T) {
 	world := fileWorlds(t, 2)
-	first := make(chan []joined)
-	go func() { first <- join(soon(t), world[0]) }()
-	n := written(t, world[0])
-	_, err := Join(soon(t), World{Rank: 1, Size: 2, Addr: n.Addr, Token: world[1].Token})
+	first := make(chan []joinResult)
+	go func() { first <- joinAll(testContext(t), world[0]) }()
+	n := waitForFile(t, world[0])
+	_, err := Join(testContext(t), World{Rank: 1, Size: 2, Addr: n.Addr, Token: world[1].Token})
 	if err == nil || !strings.Contains(err.Error(), "rejected rank 1: the joining rank belongs to a different run") {
 		t.Errorf("by the address alone: %v", err)
 	}
 	guessed := world[1]
 	guessed.Token = "guessed"
-	if _, m, err := knock(t, n, guessed); err != nil || m.Kind != "refused" {
+	if _, m, err := dialFromFile(t, n, guessed); err != nil || m.Kind != "refused" {
 		t.Errorf(`reply to a wrong token = %+v, %v, want kind "refused"`, m, err)
 	}
-	closeAll(t, met(t, append(join(soon(t), world[1]), <-first...)))
+	closeAll(t, requireAllJoined(t, append(joinAll(testContext(t), world[1]), <-first...)))
 }
 
 // If one rank never joins, Join fails on all other ranks with an error that identifies it, and rank 0 removes the
 // rendezvous file.
-func TestMissingByFile(t *testing.T) {
+func TestFileRendezvousReportsMissingRank(t *testing.T) {
 	t.Parallel()
 	world := fileWorlds(t, 4)
-	wrong := func(j joined) bool {
+	wrong := func(j joinResult) bool {
 		return j.err == nil || !strings.Contains(j.err.Error(), "rank 3 (world size 4) did not join within ")
 	}
-	all := join(brief(t), world[:3]...)
+	all := joinAll(shortContext(t), world[:3]...)
 	if slices.ContainsFunc(all, wrong) { // on a busy machine, retry with a longer timeout
 		world = fileWorlds(t, 4)
-		all = join(soon(t), world[:3]...)
+		all = joinAll(testContext(t), world[:3]...)
 	}
 	for rank, j := range all {
 		if wrong(j) {
 			t.Errorf("rank %d: %v", rank, j.err)
 		}
 	}
-	gone(t, world[0])
+	checkFileRemoved(t, world[0])
 }

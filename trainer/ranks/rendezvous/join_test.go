@@ -19,14 +19,14 @@ import (
 )
 
 // newHello returns the handshake message that rank w.Rank sends to rank 0.
-func hello(w World) wire.Message {
+func newHello(w World) wire.Message {
 	return wire.Message{Kind: "hello", Version: wire.Version, Size: w.Size, Rank: w.Rank, Host: "host", PID: 4711}
 }
 
 // dialWhenListening retries until rank 0 accepts a TCP connection at w.Addr, and returns the connection.
-func reach(t *testing.T, w World) net.Conn {
+func dialWhenListening(t *testing.T, w World) net.Conn {
 	t.Helper()
-	for ctx := soon(t); ctx.Err() == nil; {
+	for ctx := testContext(t); ctx.Err() == nil; {
 		if c, err := net.Dial("tcp", w.Addr); err == nil {
 			t.Cleanup(func() { c.Close() })
 			return c
@@ -38,10 +38,10 @@ func reach(t *testing.T, w World) net.Conn {
 
 // sendHello connects to rank 0 without calling Join, and sends the handshake message hello. It returns the connection
 // and rank 0's reply.
-func ask(t *testing.T, w World, hello wire.Message) (*wire.Link, wire.Message) {
+func sendHello(t *testing.T, w World, hello wire.Message) (*wire.Link, wire.Message) {
 	t.Helper()
-	reach(t, w).Close()
-	l, m, err := wire.Dial(soon(t), w.Addr, hello, wire.Secrets{Token: w.Token})
+	dialWhenListening(t, w).Close()
+	l, m, err := wire.Dial(testContext(t), w.Addr, hello, wire.Secrets{Token: w.Token})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func ask(t *testing.T, w World, hello wire.Message) (*wire.Link, wire.Message) {
 }
 
 // mustReadMessage reads the next message from l, and fails the test if none arrives within 20 seconds.
-func expect(t *testing.T, l *wire.Link) wire.Message {
+func mustReadMessage(t *testing.T, l *wire.Link) wire.Message {
 	t.Helper()
 	l.SetReadDeadline(time.Now().Add(20 * time.Second))
 	m, err := wire.Read(l, wire.MaxMessage)
@@ -62,11 +62,11 @@ func expect(t *testing.T, l *wire.Link) wire.Message {
 
 // Rank 0 rejects a process with a wrong token, a wrong world size or a duplicate rank, and sends it the reason. The
 // valid ranks can still join.
-func TestTurnedAway(t *testing.T) {
-	world := worlds(t, 3)
-	first := make(chan []joined)
-	go func() { first <- join(soon(t), world[0]) }()
-	l, m := ask(t, world[1], hello(world[1]))
+func TestRejectedRankReceivesReason(t *testing.T) {
+	world := tcpWorlds(t, 3)
+	first := make(chan []joinResult)
+	go func() { first <- joinAll(testContext(t), world[0]) }()
+	l, m := sendHello(t, world[1], newHello(world[1]))
 	if m.Kind != "accepted" {
 		t.Fatalf(`handshake reply = %+v, want kind "accepted"`, m)
 	}
@@ -86,33 +86,33 @@ func TestTurnedAway(t *testing.T) {
 		{"the rank of another", other(func(w *World) { w.Rank = 1 }), "rejected rank 1: rank 1 has already joined from host (pid 4711)"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			_, err := Join(soon(t), c.w)
+			_, err := Join(testContext(t), c.w)
 			if err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), c.w.Addr) {
 				t.Errorf("%v, want %q", err, c.want)
 			}
 		})
 	}
-	all := append(join(soon(t), world[2]), <-first...)
+	all := append(joinAll(testContext(t), world[2]), <-first...)
 	for _, j := range all {
 		if j.err != nil {
 			t.Fatal(j.err)
 		}
 	}
-	if m := expect(t, l); m.Kind != "start" {
+	if m := mustReadMessage(t, l); m.Kind != "start" {
 		t.Errorf("rank 1: %+v", m)
 	}
 	// A duplicate rank receives the reason even after all ranks have joined.
-	if _, err := Join(soon(t), world[2]); err == nil || !strings.Contains(err.Error(), "rank 2 has already joined") {
+	if _, err := Join(testContext(t), world[2]); err == nil || !strings.Contains(err.Error(), "rank 2 has already joined") {
 		t.Errorf("a late duplicate: %v", err)
 	}
 	l.Send(wire.Message{Kind: "leave"})
 	closeAll(t, []*Store{all[0].Store, all[1].Store})
 }
 
-func TestHello(t *testing.T) {
-	world := worlds(t, 2)
-	first := make(chan []joined)
-	go func() { first <- join(soon(t), world[0]) }()
+func TestInvalidHandshakeIsRejected(t *testing.T) {
+	world := tcpWorlds(t, 2)
+	first := make(chan []joinResult)
+	go func() { first <- joinAll(testContext(t), world[0]) }()
 	for _, c := range []struct {
 		change func(*wire.Message)
 		want   string
@@ -123,14 +123,14 @@ func TestHello(t *testing.T) {
 		{func(m *wire.Message) { m.Rank = 0 }, "rank 0 has already joined"},
 		{func(m *wire.Message) { m.Size = 0 }, "the joining rank has world size 0, but rank 0 has world size 2"},
 	} {
-		asked := hello(world[1])
+		asked := newHello(world[1])
 		c.change(&asked)
-		_, m := ask(t, world[1], asked)
+		_, m := sendHello(t, world[1], asked)
 		if m.Kind != "refused" || !strings.Contains(m.Words, c.want) {
 			t.Errorf("%+v, want %q", m, c.want)
 		}
 	}
-	last := join(soon(t), world[1])
+	last := joinAll(testContext(t), world[1])
 	all := append(<-first, last...)
 	for rank, j := range all {
 		if j.err != nil {
@@ -141,10 +141,10 @@ func TestHello(t *testing.T) {
 }
 
 // Rank 0 closes connections that use the wrong protocol, such as HTTP, and the ranks can still join afterwards.
-func TestGarbage(t *testing.T) {
-	world := worlds(t, 2)
-	first := make(chan []joined)
-	go func() { first <- join(soon(t), world[0]) }()
+func TestConnectionsWithWrongProtocolAreClosed(t *testing.T) {
+	world := tcpWorlds(t, 2)
+	first := make(chan []joinResult)
+	go func() { first <- joinAll(testContext(t), world[0]) }()
 	for name, text := range map[string][]byte{
 		"HTTP":         []byte("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"),
 		"TLS":          {22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3},
@@ -152,7 +152,7 @@ func TestGarbage(t *testing.T) {
 		"long":         {255, 255, 255, 255},
 		"a bare hello": append([]byte{0, 0, 0, 16}, `{"Kind":"hello"}`...),
 	} {
-		c := reach(t, world[0])
+		c := dialWhenListening(t, world[0])
 		if _, err := c.Write(text); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -162,9 +162,9 @@ func TestGarbage(t *testing.T) {
 		}
 		c.Close()
 	}
-	silent, short := reach(t, world[0]), reach(t, world[0])
+	silent, short := dialWhenListening(t, world[0]), dialWhenListening(t, world[0])
 	short.Write([]byte{0, 0})
-	last := join(soon(t), world[1])
+	last := joinAll(testContext(t), world[1])
 	all := append(<-first, last...)
 	for rank, j := range all {
 		if j.err != nil {
@@ -173,7 +173,7 @@ func TestGarbage(t *testing.T) {
 	}
 	// A rank that sends garbage is treated as dead. Idle connections do not delay Close.
 	all[1].link.Write([]byte("GET / HTTP/1.1\r\n\r\n"))
-	told(t, []*Store{all[0].Store}, 1, "")
+	checkRankFailure(t, []*Store{all[0].Store}, 1, "")
 	all[0].Close()
 	for _, c := range []net.Conn{silent, short} {
 		c.SetReadDeadline(time.Now().Add(20 * time.Second))
@@ -185,14 +185,16 @@ func TestGarbage(t *testing.T) {
 
 // manualDeadlineContext is a context that expires when the test closes done. Its Deadline method always returns a
 // time 30 seconds in the future.
-type expiring struct {
+type manualDeadlineContext struct {
 	context.Context
 	done chan struct{}
 }
 
-func (e expiring) Deadline() (time.Time, bool) { return time.Now().Add(30 * time.Second), true }
-func (e expiring) Done() <-chan struct{}       { return e.done }
-func (e expiring) Err() error {
+func (e manualDeadlineContext) Deadline() (time.Time, bool) {
+	return time.Now().Add(30 * time.Second), true
+}
+func (e manualDeadlineContext) Done() <-chan struct{} { return e.done }
+func (e manualDeadlineContext) Err() error {
 	select {
 	case <-e.done:
 		return context.DeadlineExceeded
@@ -202,7 +204,7 @@ func (e expiring) Err() error {
 }
 
 // If rank 0's deadline expires during Join, every connected rank gets an error that lists the missing ranks.
-func TestMissingRanks(t *testing.T) {
+func TestJoinTimeoutListsMissingRanks(t *testing.T) {
 	for _, c := range []struct {
 		size    int
 		present []int
@@ -212,14 +214,14 @@ func TestMissingRanks(t *testing.T) {
 		{4, []int{1}, "ranks 2, 3 (world size 4) did not join within 30s"},
 		{4, []int{2, 3}, "rank 1 (world size 4) did not join within 30s"},
 	} {
-		world := worlds(t, c.size)
-		ctx := expiring{t.Context(), make(chan struct{})}
-		first := make(chan []joined)
-		go func() { first <- join(ctx, world[0]) }()
-		reach(t, world[0])
+		world := tcpWorlds(t, c.size)
+		ctx := manualDeadlineContext{t.Context(), make(chan struct{})}
+		first := make(chan []joinResult)
+		go func() { first <- joinAll(ctx, world[0]) }()
+		dialWhenListening(t, world[0])
 		var others []*wire.Link
 		for _, rank := range c.present {
-			l, m := ask(t, world[rank], hello(world[rank]))
+			l, m := sendHello(t, world[rank], newHello(world[rank]))
 			if m.Kind != "accepted" {
 				t.Fatalf(`handshake reply = %+v, want kind "accepted"`, m)
 			}
@@ -230,7 +232,7 @@ func TestMissingRanks(t *testing.T) {
 			t.Errorf("rank 0 with %v: %v, want %q", c.present, err, c.want)
 		}
 		for i, l := range others {
-			if m := expect(t, l); m.Kind != "failed" || m.Rank != 0 || m.Words != c.want {
+			if m := mustReadMessage(t, l); m.Kind != "failed" || m.Rank != 0 || m.Words != c.want {
 				t.Errorf("rank %d: %+v, want %q", c.present[i], m, c.want)
 			}
 		}
@@ -238,31 +240,31 @@ func TestMissingRanks(t *testing.T) {
 }
 
 // If rank 1's deadline expires during Join, both rank 0 and rank 1 get an error that lists the missing ranks.
-func TestMissingRanksToldByRank1(t *testing.T) {
-	world := worlds(t, 3)
-	first := make(chan []joined)
-	go func() { first <- join(soon(t), world[0]) }()
-	l, _ := ask(t, world[1], hello(world[1]))
+func TestJoinTimeoutOnRank1ListsMissingRanks(t *testing.T) {
+	world := tcpWorlds(t, 3)
+	first := make(chan []joinResult)
+	go func() { first <- joinAll(testContext(t), world[0]) }()
+	l, _ := sendHello(t, world[1], newHello(world[1]))
 	l.Send(wire.Message{Kind: "expired", Words: "within 30s"})
 	const want = "rank 2 (world size 3) did not join within 30s"
 	if err := (<-first)[0].err; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("rank 0: %v", err)
 	}
-	if m := expect(t, l); m.Kind != "failed" || m.Words != want {
+	if m := mustReadMessage(t, l); m.Kind != "failed" || m.Words != want {
 		t.Errorf("rank 1: %+v", m)
 	}
 }
 
 // If a rank disconnects or reports an error before all ranks have joined, the waiting ranks get an error that
 // identifies it.
-func TestJoinEnds(t *testing.T) {
+func TestRankFailureAbortsJoin(t *testing.T) {
 	for _, words := range []string{"", "disk full"} {
 		t.Run(words, func(t *testing.T) {
-			world := worlds(t, 4)
-			first := make(chan []joined)
-			go func() { first <- join(soon(t), world[0]) }()
-			one, _ := ask(t, world[1], hello(world[1]))
-			two, m := ask(t, world[2], hello(world[2]))
+			world := tcpWorlds(t, 4)
+			first := make(chan []joinResult)
+			go func() { first <- joinAll(testContext(t), world[0]) }()
+			one, _ := sendHello(t, world[1], newHello(world[1]))
+			two, m := sendHello(t, world[2], newHello(world[2]))
 			if m.Kind != "accepted" {
 				t.Fatalf(`handshake reply = %+v, want kind "accepted"`, m)
 			}
@@ -271,7 +273,7 @@ func TestJoinEnds(t *testing.T) {
 			} else {
 				one.Close()
 			}
-			if m := expect(t, two); m.Kind != "failed" || newRankError(m) != (RankError{Rank: 1, Host: "host", PID: 4711, Words: words}) {
+			if m := mustReadMessage(t, two); m.Kind != "failed" || newRankError(m) != (RankError{Rank: 1, Host: "host", PID: 4711, Words: words}) {
 				t.Errorf("rank 2: %+v", m)
 			}
 			err := (<-first)[0].err
@@ -283,15 +285,15 @@ func TestJoinEnds(t *testing.T) {
 }
 
 // Canceling rank 0's context during Join makes all ranks fail with the cancellation cause.
-func TestJoinCancelled(t *testing.T) {
-	world := worlds(t, 3)
+func TestCanceledJoinFailsOnAllRanks(t *testing.T) {
+	world := tcpWorlds(t, 3)
 	ctx, cancel := context.WithCancelCause(t.Context())
-	first := make(chan []joined)
-	go func() { first <- join(ctx, world[0]) }()
-	l, _ := ask(t, world[1], hello(world[1]))
+	first := make(chan []joinResult)
+	go func() { first <- joinAll(ctx, world[0]) }()
+	l, _ := sendHello(t, world[1], newHello(world[1]))
 	cancel(errors.New("interrupt signal received"))
 	const want = "rank 2 (world size 3) did not join before rank 0 gave up: interrupt signal received"
-	if m := expect(t, l); m.Kind != "failed" || m.Rank != 0 || m.Words != want {
+	if m := mustReadMessage(t, l); m.Kind != "failed" || m.Rank != 0 || m.Words != want {
 		t.Errorf("rank 1: %+v", m)
 	}
 	if err := (<-first)[0].err; err == nil || !strings.Contains(err.Error(), want) {
@@ -303,9 +305,9 @@ func TestJoinCancelled(t *testing.T) {
 	}
 }
 
-func TestUnreachable(t *testing.T) {
+func TestJoinFailsIfRank0IsUnreachable(t *testing.T) {
 	t.Parallel()
-	world := worlds(t, 2)
+	world := tcpWorlds(t, 2)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	_, err := Join(ctx, world[1])
@@ -318,11 +320,11 @@ func TestUnreachable(t *testing.T) {
 	}
 }
 
-func TestLateRank0(t *testing.T) {
-	world := worlds(t, 2)
-	first := make(chan []joined)
-	go func() { first <- join(soon(t), world[1]) }()
-	last := join(soon(t), world[0])
+func TestJoinSucceedsIfRank0StartsLast(t *testing.T) {
+	world := tcpWorlds(t, 2)
+	first := make(chan []joinResult)
+	go func() { first <- joinAll(testContext(t), world[1]) }()
+	last := joinAll(testContext(t), world[0])
 	all := append(last, <-first...)
 	for rank, j := range all {
 		if j.err != nil {
@@ -334,7 +336,7 @@ func TestLateRank0(t *testing.T) {
 
 // If an unrelated server listens at rank 0's address, Join's error reports either the wrong protocol or the lack of a
 // response.
-func TestAnotherProgram(t *testing.T) {
+func TestJoinDetectsUnrelatedServer(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name  string
@@ -372,13 +374,13 @@ func TestAnotherProgram(t *testing.T) {
 	}
 }
 
-func TestOccupiedPort(t *testing.T) {
+func TestJoinFailsIfPortIsInUse(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	_, err = Join(soon(t), World{Size: 2, Addr: l.Addr().String()})
+	_, err = Join(testContext(t), World{Size: 2, Addr: l.Addr().String()})
 	for _, want := range []string{l.Addr().String(), "address already in use", "a free port in MASTER_PORT", "shardfeed launch"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
@@ -386,7 +388,7 @@ func TestOccupiedPort(t *testing.T) {
 	}
 }
 
-func TestWrongWorld(t *testing.T) {
+func TestJoinRejectsInvalidRankSizeOrAddress(t *testing.T) {
 	for _, c := range []struct {
 		w    World
 		want string
@@ -398,19 +400,19 @@ func TestWrongWorld(t *testing.T) {
 		{World{Size: 2}, "does not know the address of rank 0; set MASTER_ADDR and MASTER_PORT on all ranks"},
 		{World{Size: 2, Addr: "localhost"}, "localhost"},
 	} {
-		if _, err := Join(soon(t), c.w); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := Join(testContext(t), c.w); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %v, want %q", c.w, err, c.want)
 		}
 	}
 }
 
 // Rank 0 stops listening after Close, and after a failed Join.
-func TestPortIsFree(t *testing.T) {
-	all := stores(t, 2)
+func TestPortIsReleased(t *testing.T) {
+	all := newStores(t, 2)
 	closeAll(t, all)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	world := worlds(t, 2)
+	world := tcpWorlds(t, 2)
 	if _, err := Join(ctx, world[0]); err == nil {
 		t.Fatal("rank 0 joined alone")
 	}
@@ -423,7 +425,7 @@ func TestPortIsFree(t *testing.T) {
 }
 
 // Join logs a warning if rank 0 listens on a non-loopback address without an authentication token.
-func TestOpenToAll(t *testing.T) {
+func TestJoinWarnsAboutUnauthenticatedPublicPort(t *testing.T) {
 	if !netns.Private(t) {
 		return
 	}
@@ -437,10 +439,10 @@ func TestOpenToAll(t *testing.T) {
 		slog.SetDefault(slog.New(slog.NewTextHandler(&said, nil)))
 		ctx, cancel := context.WithCancel(t.Context())
 		w := World{Size: 2, Token: c.token, Addr: net.JoinHostPort(c.host, fmt.Sprint(freeport.Port(t)))}
-		ended := make(chan []joined)
-		go func() { ended <- join(ctx, w) }()
+		ended := make(chan []joinResult)
+		go func() { ended <- joinAll(ctx, w) }()
 		_, port, _ := net.SplitHostPort(w.Addr)
-		reach(t, World{Addr: "127.0.0.1:" + port})
+		dialWhenListening(t, World{Addr: "127.0.0.1:" + port})
 		cancel()
 		<-ended
 		if warns := strings.Contains(said.String(), "anyone who can reach it can join the run") && strings.Contains(said.String(), port); warns != c.warns {

@@ -21,7 +21,7 @@ import (
 )
 
 // testContext returns a context with a generous 20-second timeout, for operations that should finish quickly.
-func soon(t *testing.T) context.Context {
+func testContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	t.Cleanup(cancel)
 	return ctx
@@ -29,7 +29,7 @@ func soon(t *testing.T) context.Context {
 
 // tcpWorlds returns a World for each of n ranks. They share a free TCP port outside the ephemeral range, so that no
 // outgoing connection can take it.
-func worlds(t *testing.T, n int) []World {
+func tcpWorlds(t *testing.T, n int) []World {
 	addr := freeport.Addr(t)
 	all := make([]World, n)
 	for rank := range all {
@@ -39,14 +39,14 @@ func worlds(t *testing.T, n int) []World {
 }
 
 // joinResult holds the Store and the error that Join returned on one rank.
-type joined struct {
+type joinResult struct {
 	*Store
 	err error
 }
 
 // joinAll calls Join concurrently for each World, and returns the results in the same order.
-func join(ctx context.Context, worlds ...World) []joined {
-	all := make([]joined, len(worlds))
+func joinAll(ctx context.Context, worlds ...World) []joinResult {
+	all := make([]joinResult, len(worlds))
 	var joining sync.WaitGroup
 	for i, w := range worlds {
 		joining.Go(func() { all[i].Store, all[i].err = Join(ctx, w) })
@@ -56,10 +56,10 @@ func join(ctx context.Context, worlds ...World) []joined {
 }
 
 // newStores joins n ranks over TCP and returns their Stores. They are disconnected and closed when the test ends.
-func stores(t *testing.T, n int) []*Store {
+func newStores(t *testing.T, n int) []*Store {
 	t.Helper()
 	all := make([]*Store, n)
-	for rank, j := range join(soon(t), worlds(t, n)...) {
+	for rank, j := range joinAll(testContext(t), tcpWorlds(t, n)...) {
 		if j.err != nil {
 			t.Fatalf("rank %d: %v", rank, j.err)
 		}
@@ -86,39 +86,39 @@ func closeAll(t *testing.T, all []*Store) {
 
 // checkRankFailure waits until every Store in all has failed, and checks that each reports a RankError with the given
 // rank and message.
-func told(t *testing.T, all []*Store, rank int, words string) {
+func checkRankFailure(t *testing.T, all []*Store, rank int, message string) {
 	t.Helper()
 	for _, s := range all {
 		select {
 		case <-s.Failed():
-		case <-soon(t).Done():
+		case <-testContext(t).Done():
 			t.Fatalf("rank %d has not learned of the failure", s.World().Rank)
 		}
 		failure, ok := errors.AsType[*RankError](s.Err())
-		if !ok || failure.Rank != rank || failure.Words != words || failure.Host == "" || failure.PID == 0 {
-			t.Errorf("rank %d: %v, want rank %d with the words %q", s.World().Rank, s.Err(), rank, words)
+		if !ok || failure.Rank != rank || failure.Words != message || failure.Host == "" || failure.PID == 0 {
+			t.Errorf("rank %d: %v, want rank %d with the words %q", s.World().Rank, s.Err(), rank, message)
 		}
-		if _, err := s.Get(soon(t), "never set"); !errors.Is(err, failure) {
+		if _, err := s.Get(testContext(t), "never set"); !errors.Is(err, failure) {
 			t.Errorf("rank %d: Get: %v, want %v", s.World().Rank, err, failure)
 		}
 	}
 }
 
-func TestSetGet(t *testing.T) {
+func TestSetIsVisibleOnAllRanks(t *testing.T) {
 	for size := 1; size <= 4; size++ {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			all := stores(t, size)
+			all := newStores(t, size)
 			got := make([][]byte, 2*size)
 			var getting sync.WaitGroup
 			for i := range got { // two Gets per rank, which race with Set
 				getting.Go(func() {
 					var err error
-					if got[i], err = all[i/2].Get(soon(t), "key"); err != nil {
+					if got[i], err = all[i/2].Get(testContext(t), "key"); err != nil {
 						t.Error(err)
 					}
 				})
 			}
-			if err := all[size-1].Set(soon(t), "key", []byte("value")); err != nil {
+			if err := all[size-1].Set(testContext(t), "key", []byte("value")); err != nil {
 				t.Fatal(err)
 			}
 			getting.Wait()
@@ -133,22 +133,22 @@ func TestSetGet(t *testing.T) {
 	}
 }
 
-func TestValues(t *testing.T) {
-	all := stores(t, 2)
+func TestSetAndGetSizeLimitsAndErrors(t *testing.T) {
+	all := newStores(t, 2)
 	for _, value := range [][]byte{nil, {0}, bytes.Repeat([]byte{0xff}, wire.MaxValue)} {
 		key := strings.Repeat("\x00", wire.MaxKey) // the key with the longest JSON encoding
-		if err := all[1].Set(soon(t), key, value); err != nil {
+		if err := all[1].Set(testContext(t), key, value); err != nil {
 			t.Fatal(err)
 		}
 		// Rank 1 sees its write immediately. Rank 0 is only sure to see it after seeing a later write.
-		if err := all[1].Set(soon(t), fmt.Sprint(len(value)), nil); err != nil {
+		if err := all[1].Set(testContext(t), fmt.Sprint(len(value)), nil); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := all[0].Get(soon(t), fmt.Sprint(len(value))); err != nil {
+		if _, err := all[0].Get(testContext(t), fmt.Sprint(len(value))); err != nil {
 			t.Fatal(err)
 		}
 		for _, s := range all {
-			if got, err := s.Get(soon(t), key); err != nil || !bytes.Equal(got, value) {
+			if got, err := s.Get(testContext(t), key); err != nil || !bytes.Equal(got, value) {
 				t.Errorf("%d bytes, %v, want %d", len(got), err, len(value))
 			}
 		}
@@ -190,9 +190,9 @@ func TestValues(t *testing.T) {
 }
 
 // Get returns the context's cause if it times out waiting for a key. A later Get succeeds once the key is set.
-func TestGetGivesUp(t *testing.T) {
+func TestGetCanBeRetriedAfterTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := fake(t, 2)
+		all := newInMemoryStores(t, 2)
 		for range 10 {
 			ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, errors.New("too long"))
 			if _, err := all[1].Get(ctx, "key"); err == nil || err.Error() != `rendezvous: key "key": too long` {
@@ -211,13 +211,13 @@ func TestGetGivesUp(t *testing.T) {
 }
 
 // A Get that is waiting for a key returns an error if another rank dies or fails, or if the Store is closed.
-func TestGetEnds(t *testing.T) {
+func TestBlockedGetReturnsOnFailureOrClose(t *testing.T) {
 	for _, how := range []string{"rank 2 dies", "rank 2 fails", "rank 0 dies", "Close"} {
 		t.Run(how, func(t *testing.T) {
-			all := stores(t, 3)
+			all := newStores(t, 3)
 			getting := make(chan error)
 			go func() {
-				_, err := all[1].Get(soon(t), "key")
+				_, err := all[1].Get(testContext(t), "key")
 				getting <- err
 			}()
 			want := how
@@ -229,7 +229,7 @@ func TestGetEnds(t *testing.T) {
 				all[2].Fail(errors.New("disk full"))
 				want = "failed: disk full"
 			case "rank 0 dies":
-				die(all[0])
+				simulateCrash(all[0])
 				want = "rank 0 ("
 			case "Close":
 				go all[1].Close()
@@ -244,26 +244,26 @@ func TestGetEnds(t *testing.T) {
 
 // Rank 0 must be the last to be notified of a failure. If it exited before the other ranks were notified, they would
 // blame rank 0 instead of the rank that failed.
-func TestRank0ToldLast(t *testing.T) {
+func TestRank0IsNotifiedOfFailureLast(t *testing.T) {
 	for range 50 {
-		all := stores(t, 4)
+		all := newStores(t, 4)
 		go func() {
 			<-all[0].Failed()
-			die(all[0])
+			simulateCrash(all[0])
 		}()
 		all[2].link.Close()
-		told(t, []*Store{all[1], all[3]}, 2, "")
+		checkRankFailure(t, []*Store{all[1], all[3]}, 2, "")
 	}
 }
 
 // simulateCrash closes all of rank 0's connections, as if its process had died.
-func die(zero *Store) { zero.server.Abort() }
+func simulateCrash(rank0 *Store) { rank0.server.Abort() }
 
-func TestDeath(t *testing.T) {
+func TestDeadRankIsReportedToOtherRanks(t *testing.T) {
 	for _, size := range []int{2, 5} {
-		all := stores(t, size)
+		all := newStores(t, size)
 		all[1].link.Close()
-		told(t, append(all[:1:1], all[2:]...), 1, "")
+		checkRankFailure(t, append(all[:1:1], all[2:]...), 1, "")
 		for _, rank := range []int{0, size - 1} {
 			if err := all[rank].Close(); rank != 1 && !strings.Contains(fmt.Sprint(err), "rank 1 (") {
 				t.Errorf("rank %d: Close: %v", rank, err)
@@ -272,22 +272,22 @@ func TestDeath(t *testing.T) {
 	}
 }
 
-func TestDeathOfRank0(t *testing.T) {
-	all := stores(t, 3)
-	die(all[0])
-	told(t, all[1:], 0, "")
+func TestRank0CrashIsReportedToOtherRanks(t *testing.T) {
+	all := newStores(t, 3)
+	simulateCrash(all[0])
+	checkRankFailure(t, all[1:], 0, "")
 }
 
 // All ranks keep reporting the first failure, even after more ranks fail or disconnect.
-func TestFirstFailure(t *testing.T) {
-	all := stores(t, 4)
+func TestFirstFailureIsPreserved(t *testing.T) {
+	all := newStores(t, 4)
 	all[2].Fail(nil)
 	all[2].Fail(errors.New("disk full"))
-	told(t, all, 2, "disk full")
+	checkRankFailure(t, all, 2, "disk full")
 	all[1].Fail(fmt.Errorf("because of it: %w", all[1].Err()))
 	all[3].link.Close()
 	all[2].link.Close()
-	told(t, all, 2, "disk full")
+	checkRankFailure(t, all, 2, "disk full")
 	if err := all[1].Close(); !strings.Contains(fmt.Sprint(err), "failed: disk full") {
 		t.Errorf("Close: %v", err)
 	}
@@ -297,9 +297,9 @@ func TestFirstFailure(t *testing.T) {
 }
 
 // If several ranks fail at the same time, all ranks get the same error.
-func TestFailTogether(t *testing.T) {
+func TestRanksAgreeOnErrorAfterConcurrentFailures(t *testing.T) {
 	for range 20 {
-		all := stores(t, 4)
+		all := newStores(t, 4)
 		var failing sync.WaitGroup
 		for rank, s := range all {
 			failing.Go(func() { s.Fail(fmt.Errorf("words of %d", rank)) })
@@ -309,22 +309,22 @@ func TestFailTogether(t *testing.T) {
 		if !ok {
 			t.Fatalf("Err() = %v, want a *RankError", all[0].Err())
 		}
-		told(t, all, first.Rank, fmt.Sprintf("words of %d", first.Rank))
+		checkRankFailure(t, all, first.Rank, fmt.Sprintf("words of %d", first.Rank))
 		for _, s := range all {
 			s.link.Close()
 		}
 	}
 }
 
-func TestLongLastWords(t *testing.T) {
-	all := stores(t, 2)
+func TestLongFailureMessageIsTruncated(t *testing.T) {
+	all := newStores(t, 2)
 	all[1].Fail(errors.New(strings.Repeat("\n", 2*wire.MaxErrorText)))
-	told(t, all, 1, strings.Repeat("\n", wire.MaxErrorText)+" …")
+	checkRankFailure(t, all, 1, strings.Repeat("\n", wire.MaxErrorText)+" …")
 }
 
 // newInMemoryStores returns the Stores of n ranks that are connected by in-memory pipes, for use with synctest. The
 // ranks listed in stopped read no messages after joining.
-func fake(t *testing.T, n int, stopped ...int) []*Store {
+func newInMemoryStores(t *testing.T, n int, stopped ...int) []*Store {
 	server := server.New(wire.Message{Kind: "hello", Version: wire.Version, Size: n, Host: "host", PID: 1}, wire.Secrets{})
 	all := make([]*Store, n)
 	for rank := range all {
@@ -351,9 +351,9 @@ func fake(t *testing.T, n int, stopped ...int) []*Store {
 	return all
 }
 
-func TestRank0LeavesLast(t *testing.T) {
+func TestCloseOnRank0WaitsForOtherRanks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := fake(t, 3)
+		all := newInMemoryStores(t, 3)
 		left := make(chan error, 1)
 		go func() { left <- all[0].Close() }()
 		for _, s := range all[1:] {
@@ -373,9 +373,9 @@ func TestRank0LeavesLast(t *testing.T) {
 	})
 }
 
-func TestRank0DoesNotWaitForEver(t *testing.T) {
+func TestCloseOnRank0TimesOutIfRanksStayConnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := fake(t, 4)
+		all := newInMemoryStores(t, 4)
 		if err := all[2].Close(); err != nil {
 			t.Error(err)
 		}
@@ -393,9 +393,9 @@ func TestRank0DoesNotWaitForEver(t *testing.T) {
 }
 
 // After a rank has failed, Close immediately returns that rank's error on every rank.
-func TestCloseAfterFailure(t *testing.T) {
+func TestCloseReturnsImmediatelyAfterFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := fake(t, 4)
+		all := newInMemoryStores(t, 4)
 		all[2].Fail(errors.New("disk full"))
 		began := time.Now()
 		for _, s := range all {
@@ -412,9 +412,9 @@ func TestCloseAfterFailure(t *testing.T) {
 
 // A rank that has stopped reading its connection must not keep the other ranks from being notified of a failure. Only
 // rank 0, which is notified last, is delayed, by at most MessageTimeout.
-func TestStoppedRank(t *testing.T) {
+func TestUnresponsiveRankDoesNotBlockFailureNotification(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := fake(t, 4, 1)
+		all := newInMemoryStores(t, 4, 1)
 		began := time.Now()
 		go all[2].Fail(errors.New("disk full"))
 		<-all[3].Failed()
@@ -437,9 +437,9 @@ func TestStoppedRank(t *testing.T) {
 }
 
 // If a rank dies while rank 0 is closing its Store, the remaining rank is still notified of which rank died.
-func TestFailureWhileRank0Closes(t *testing.T) {
+func TestFailureIsReportedWhileRank0Closes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := fake(t, 3, 1)
+		all := newInMemoryStores(t, 3, 1)
 		go all[0].Close()
 		synctest.Wait()
 		all[2].link.Close()
@@ -453,10 +453,10 @@ func TestFailureWhileRank0Closes(t *testing.T) {
 }
 
 // Get returns the value that the same rank has just set, even while other goroutines are reading the same key.
-func TestGetAfterSet(t *testing.T) {
-	all := stores(t, 2)
+func TestReadAfterWriteConsistency(t *testing.T) {
+	all := newStores(t, 2)
 	for _, s := range all {
-		ctx, cancel := context.WithCancel(soon(t))
+		ctx, cancel := context.WithCancel(testContext(t))
 		if err := s.Set(ctx, "key", []byte{0, 0}); err != nil {
 			t.Fatal(err)
 		}
@@ -486,11 +486,11 @@ func TestGetAfterSet(t *testing.T) {
 // Store.Connect opens an additional connection to rank 0, but only for ranks that have joined. Closing the Stores
 // closes these connections.
 func TestConnect(t *testing.T) {
-	all := stores(t, 3)
+	all := newStores(t, 3)
 	echoed := make(chan error, len(all))
 	go func() {
 		for range all {
-			rank, c, err := all[0].Accept(soon(t))
+			rank, c, err := all[0].Accept(testContext(t))
 			if err == nil {
 				_, err = c.Write([]byte{byte(rank)})
 			}
@@ -499,7 +499,7 @@ func TestConnect(t *testing.T) {
 	}()
 	var last net.Conn
 	for rank, s := range all {
-		c, err := s.Connect(soon(t))
+		c, err := s.Connect(testContext(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -512,11 +512,11 @@ func TestConnect(t *testing.T) {
 		}
 		last = c
 	}
-	if _, _, err := all[1].Accept(soon(t)); err == nil || !strings.Contains(err.Error(), "can only be called on rank 0") {
+	if _, _, err := all[1].Accept(testContext(t)); err == nil || !strings.Contains(err.Error(), "can only be called on rank 0") {
 		t.Error(err)
 	}
 	all[2].password = "guessed"
-	if _, err := all[2].Connect(soon(t)); err == nil || !strings.Contains(err.Error(), "does not come from the process that joined as rank 2") {
+	if _, err := all[2].Connect(testContext(t)); err == nil || !strings.Contains(err.Error(), "does not come from the process that joined as rank 2") {
 		t.Errorf("without having joined: %v", err)
 	}
 	closeAll(t, all)
@@ -527,16 +527,16 @@ func TestConnect(t *testing.T) {
 }
 
 // Hundreds of idle connections to rank 0 neither prevent a rank from joining nor delay Close.
-func TestSilentConnections(t *testing.T) {
-	world := worlds(t, 2)
-	first := make(chan []joined)
-	go func() { first <- join(soon(t), world[0]) }()
+func TestIdleConnectionsDoNotBlockJoinOrClose(t *testing.T) {
+	world := tcpWorlds(t, 2)
+	first := make(chan []joinResult)
+	go func() { first <- joinAll(testContext(t), world[0]) }()
 	for range 500 {
-		reach(t, world[0])
+		dialWhenListening(t, world[0])
 	}
-	all := met(t, append(join(soon(t), world[1]), <-first...))
+	all := requireAllJoined(t, append(joinAll(testContext(t), world[1]), <-first...))
 	for range 500 {
-		reach(t, world[0])
+		dialWhenListening(t, world[0])
 	}
 	began := time.Now()
 	closeAll(t, all)

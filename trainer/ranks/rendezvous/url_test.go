@@ -41,7 +41,7 @@ func TestFromURL(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			c.want.File = filepath.FromSlash(c.want.File)
-			got, err := parseURL(c.url, vars(c.env), strings.Fields(c.args))
+			got, err := parseURL(c.url, fakeGetenv(c.env), strings.Fields(c.args))
 			if err != nil || got != c.want {
 				t.Errorf("parseURL(%q) with %s = %+v, %v, want %+v", c.url, c.env, got, err, c.want)
 			}
@@ -81,7 +81,7 @@ func TestFromURLErrors(t *testing.T) {
 		{"file:///tmp/run", "RANK=1 WORLD_SIZE=1", "RANK (1) must be less than WORLD_SIZE (1)"},
 	} {
 		t.Run(c.url, func(t *testing.T) {
-			got, err := parseURL(c.url, vars(c.env), nil)
+			got, err := parseURL(c.url, fakeGetenv(c.env), nil)
 			if err == nil || !strings.HasPrefix(err.Error(), `rendezvous: invalid URL "`+c.url+`": `) || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("FromURL with %s = %v, want %q", c.env, err, c.want)
 			}
@@ -90,7 +90,7 @@ func TestFromURLErrors(t *testing.T) {
 			}
 		})
 	}
-	if _, err := parseURL("tcp://localhost:1?rank=1&world_size=2", vars("LOCAL_RANK=1"), []string{"--local-rank=0"}); err == nil || !strings.Contains(err.Error(), "--local-rank=0 does not match") {
+	if _, err := parseURL("tcp://localhost:1?rank=1&world_size=2", fakeGetenv("LOCAL_RANK=1"), []string{"--local-rank=0"}); err == nil || !strings.Contains(err.Error(), "--local-rank=0 does not match") {
 		t.Error(err)
 	}
 }

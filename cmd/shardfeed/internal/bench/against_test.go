@@ -14,7 +14,7 @@ import (
 
 // simulateRun returns 100 benchmark results with 7% noise, of which about 5% are outliers. The result named slow is a
 // real regression, with half the throughput. Result 0 uses shardfeed itself as its baseline.
-func simulatedRun(random *rand.Rand, slow string) (results []bench.Result) {
+func simulateRun(random *rand.Rand, slow string) (results []bench.Result) {
 	vary := func() float64 { return 100 * math.Exp(0.07*random.NormFloat64()) }
 	for i := range 100 {
 		r := bench.Result{Measure: strconv.Itoa(i), Unit: "samples/s", Against: "memcpy", Value: vary(), AgainstValue: vary(), Spread: 0.03}
@@ -33,7 +33,7 @@ func simulatedRun(random *rand.Rand, slow string) (results []bench.Result) {
 	return results
 }
 
-func TestGateOnSimulatedRuns(t *testing.T) {
+func TestConfirmRegressionsToleratesNoise(t *testing.T) {
 	const trials = 50
 	for _, c := range []struct {
 		slow  string
@@ -42,8 +42,8 @@ func TestGateOnSimulatedRuns(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 2))
 		right := 0
 		for range trials {
-			worse, _, err := confirmRegressions(simulatedRun(random, ""), simulatedRun(random, c.slow), func([]bench.Result) ([]bench.Result, error) {
-				return simulatedRun(random, c.slow), nil
+			worse, _, err := confirmRegressions(simulateRun(random, ""), simulateRun(random, c.slow), func([]bench.Result) ([]bench.Result, error) {
+				return simulateRun(random, c.slow), nil
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -63,7 +63,7 @@ func TestGateOnSimulatedRuns(t *testing.T) {
 	}
 }
 
-func TestGateMeasuresOnlySuspectsAgain(t *testing.T) {
+func TestOnlySuspectedRegressionsAreRerun(t *testing.T) {
 	run := func(values ...float64) (results []bench.Result) {
 		for i, value := range values {
 			results = append(results, bench.Result{Measure: strconv.Itoa(i), Unit: "samples/s", Value: value})
@@ -86,7 +86,7 @@ func TestGateMeasuresOnlySuspectsAgain(t *testing.T) {
 	}
 }
 
-func TestSelection(t *testing.T) {
+func TestRerunSelector(t *testing.T) {
 	for want, r := range map[string]bench.Result{
 		"load/loader image": {Measure: "load/loader", Workload: "image"},
 		"ddp mnist":         {Measure: "ddp", Workload: "mnist, 2 ranks"},

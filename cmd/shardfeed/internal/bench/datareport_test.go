@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/bench"
 )
 
-func TestReportNamesBestSetting(t *testing.T) {
+func TestReportRecommendsFastestSetting(t *testing.T) {
 	given := bench.Speed{Workers: 2, Prefetch: 32, SamplesPerSecond: 1000}
 	best := bench.Speed{Workers: 4, Prefetch: 32, SamplesPerSecond: 1500, MedianWait: 1250 * time.Microsecond}
 	best.Stats.Wait = time.Second

@@ -17,7 +17,7 @@ import (
 // publishedResults holds the benchmark results in docs/reference/results.json. The file has the format that --results
 // writes, but omits error messages because they may contain local paths. Go benchmarks are stored as additional
 // entries in Recipes.
-type manualResults struct {
+type publishedResults struct {
 	Hardware string          `json:"hardware"`
 	Recipes  []*recipeResult `json:"recipes"`
 }
@@ -27,7 +27,7 @@ type recipeResult struct {
 	Name     string         `json:"name"`
 	Hardware string         `json:"hardware,omitempty"` // set only if it differs from the file's hardware
 	Commit   string         `json:"commit,omitempty"`   // the version of shardfeed that was measured
-	Rows     []figureResult `json:"rows"`
+	Rows     []metricResult `json:"rows"`
 	Searches map[string]struct {
 		Version string `json:"version,omitempty"`
 		Setting string `json:"setting,omitempty"`
@@ -45,7 +45,7 @@ func (r *recipeResult) requireCommit(t *testing.T) {
 }
 
 // metricResult holds every loader's measurements of one metric, such as CPU time.
-type figureResult struct {
+type metricResult struct {
 	Figure  string         `json:"figure"`
 	Unit    string         `json:"unit"`
 	Systems []systemResult `json:"systems"`
@@ -61,7 +61,7 @@ type systemResult struct {
 
 // metric returns the named metric, such as "CPU time", of a benchmark recipe. It returns the zero value if shardfeed
 // was not measured.
-func (m *manualResults) figure(recipe, figure string) figureResult {
+func (m *publishedResults) metric(recipe, figure string) metricResult {
 	for _, r := range m.Recipes {
 		for _, row := range r.Rows {
 			if r.Name == recipe && row.Figure == figure && row.Systems[0].Name == "shardfeed" {
@@ -69,10 +69,10 @@ func (m *manualResults) figure(recipe, figure string) figureResult {
 			}
 		}
 	}
-	return figureResult{}
+	return metricResult{}
 }
 
-func (f figureResult) values(system string) []float64 {
+func (f metricResult) values(system string) []float64 {
 	for _, s := range f.Systems {
 		if s.Name == system {
 			return s.Values
@@ -82,15 +82,15 @@ func (f figureResult) values(system string) []float64 {
 }
 
 // addRound records the result of one run of a Go benchmark.
-func (m *manualResults) addRound(r bench.Result) {
+func (m *publishedResults) addRound(r bench.Result) {
 	peer, _, _ := strings.Cut(r.Against, " ") // A version and a setting may follow.
 	name := r.Measure + ", " + r.Workload + ", " + peer
-	if m.figure(name, "").Systems == nil {
-		row := figureResult{Unit: r.Unit, Systems: []systemResult{{Name: "shardfeed"}, {Name: peer}}}
+	if m.metric(name, "").Systems == nil {
+		row := metricResult{Unit: r.Unit, Systems: []systemResult{{Name: "shardfeed"}, {Name: peer}}}
 		commit := m.Recipes[0].Commit // The Go benchmarks run in the same clone as the recipes.
-		m.Recipes = append(m.Recipes, &recipeResult{Name: name, Commit: commit, Rows: []figureResult{row}})
+		m.Recipes = append(m.Recipes, &recipeResult{Name: name, Commit: commit, Rows: []metricResult{row}})
 	}
-	systems := m.figure(name, "").Systems
+	systems := m.metric(name, "").Systems
 	systems[0].Values = append(systems[0].Values, r.Value)
 	systems[1].Values = append(systems[1].Values, r.AgainstValue)
 	systems[1].Ratios = append(systems[1].Ratios, r.Ratio)
@@ -99,21 +99,21 @@ func (m *manualResults) addRound(r bench.Result) {
 // gatherResults combines the benchmark outputs recipes.json, go.jsonl and structs.txt in dir, and returns the
 // contents of results.json. See bench/README.md for how to produce these files.
 func gatherResults(t *testing.T, dir string) []byte {
-	var m manualResults
-	noError(t, json.Unmarshal([]byte(readText(t, dir, "recipes.json")), &m))
+	var m publishedResults
+	requireNoError(t, json.Unmarshal([]byte(readText(t, dir, "recipes.json")), &m))
 	for _, recipe := range m.Recipes {
 		recipe.requireCommit(t)
 	}
 	for r, err := range bench.Read(strings.NewReader(readText(t, dir, "go.jsonl"))) {
-		noError(t, err)
+		requireNoError(t, err)
 		m.addRound(r)
 	}
 	line := regexp.MustCompile(`BenchmarkStructs/(numbers|text).*\s(\S+) rows/s\s+(\S+) speedup`)
 	for _, match := range line.FindAllStringSubmatch(readText(t, dir, "structs.txt"), -1) {
 		speed, err := strconv.ParseFloat(match[2], 64)
-		noError(t, err)
+		requireNoError(t, err)
 		ratio, err := strconv.ParseFloat(match[3], 64)
-		noError(t, err)
+		requireNoError(t, err)
 		m.addRound(bench.Result{
 			Measure: "structs", Workload: match[1], Value: speed, Unit: "rows/s",
 			Against: "parquet-go", AgainstValue: speed / ratio, Ratio: ratio,
@@ -125,9 +125,9 @@ func gatherResults(t *testing.T, dir string) []byte {
 // mergeResults merges the benchmark results in measuredJSON into storedJSON. A new result replaces a stored result
 // with the same name.
 func mergeResults(t *testing.T, storedJSON, measuredJSON string) []byte {
-	var stored, measured manualResults
-	noError(t, json.Unmarshal([]byte(storedJSON), &stored))
-	noError(t, json.Unmarshal([]byte(measuredJSON), &measured))
+	var stored, measured publishedResults
+	requireNoError(t, json.Unmarshal([]byte(storedJSON), &stored))
+	requireNoError(t, json.Unmarshal([]byte(measuredJSON), &measured))
 	for _, recipe := range measured.Recipes {
 		recipe.requireCommit(t)
 		if measured.Hardware != stored.Hardware {
@@ -143,44 +143,44 @@ func mergeResults(t *testing.T, storedJSON, measuredJSON string) []byte {
 }
 
 // provenanceTable returns a Markdown table of the machines and commits used for each section of the performance page.
-func (m *manualResults) originTable() string {
-	table := tableHead("Section", "Virtual machine", "Commit")
+func (m *publishedResults) provenanceTable() string {
+	table := tableHeader("Section", "Virtual machine", "Commit")
 	for _, section := range []struct {
 		title   string
 		recipes []string
 	}{
-		{"Data stalls on slow storage", recipesOf(waitRows)},
-		{"Slow samples and short epochs", recipesOf(paceRows)},
-		{"DataLoader", slices.Concat(m.shapes(), recipesOf(imageRows), recipesOf(otherDataRows))},
-		{"Loader, Stream and write", recipesOf(loaderRows)},
-		{"Go", recipesOf(goRows)},
+		{"Data stalls on slow storage", recipeNames(stallRows)},
+		{"Slow samples and short epochs", recipeNames(featureRows)},
+		{"DataLoader", slices.Concat(m.imageRecipes(), recipeNames(imageRows), recipeNames(otherDataRows))},
+		{"Loader, Stream and write", recipeNames(loaderRows)},
+		{"Go", recipeNames(goRows)},
 	} {
 		table += tableRow(section.title, m.hardwareOf(section.recipes), m.commitsOf(section.recipes))
 	}
 	return table
 }
 
-func (r waitRow) recipeName() string  { return r.recipe }
-func (r paceRow) recipeName() string  { return r.recipe }
-func (r ratioRow) recipeName() string { return r.recipe }
+func (r stallRow) recipeName() string   { return r.recipe }
+func (r featureRow) recipeName() string { return r.recipe }
+func (r speedupRow) recipeName() string { return r.recipe }
 
-func recipesOf[Row interface{ recipeName() string }](rows []Row) (recipes []string) {
+func recipeNames[Row interface{ recipeName() string }](rows []Row) (recipes []string) {
 	for _, row := range rows {
 		recipes = append(recipes, row.recipeName())
 	}
 	return recipes
 }
 
-func (m *manualResults) hardwareOf(recipes []string) string {
-	return m.distinct(recipes, func(r *recipeResult) string { return cmp.Or(r.Hardware, m.Hardware) })
+func (m *publishedResults) hardwareOf(recipes []string) string {
+	return m.joinDistinct(recipes, func(r *recipeResult) string { return cmp.Or(r.Hardware, m.Hardware) })
 }
 
-func (m *manualResults) commitsOf(recipes []string) string {
-	return m.distinct(recipes, func(r *recipeResult) string { return cmp.Or(r.Commit, "v0.7.0 or earlier") })
+func (m *publishedResults) commitsOf(recipes []string) string {
+	return m.joinDistinct(recipes, func(r *recipeResult) string { return cmp.Or(r.Commit, "v0.7.0 or earlier") })
 }
 
 // joinDistinct returns the distinct values of field among the given recipes, sorted and joined with ", or ".
-func (m *manualResults) distinct(recipes []string, field func(*recipeResult) string) string {
+func (m *publishedResults) joinDistinct(recipes []string, field func(*recipeResult) string) string {
 	var values []string
 	for _, r := range m.Recipes {
 		if slices.Contains(recipes, r.Name) {
@@ -194,8 +194,8 @@ func (m *manualResults) distinct(recipes []string, field func(*recipeResult) str
 func TestMergeResults(t *testing.T) {
 	stored := `{"hardware": "A", "recipes": [{"name": "again", "commit": "1"}, {"name": "kept", "commit": "1"}]}`
 	measured := `{"hardware": "B", "recipes": [{"name": "new", "commit": "2"}, {"name": "again", "commit": "2"}]}`
-	var m manualResults
-	noError(t, json.Unmarshal(mergeResults(t, stored, measured), &m))
+	var m publishedResults
+	requireNoError(t, json.Unmarshal(mergeResults(t, stored, measured), &m))
 	for names, want := range map[string]string{"kept": "A at 1", "new": "B at 2", "again": "B at 2", "again kept new": "A, or B at 1, or 2"} {
 		recipes := strings.Fields(names)
 		if got := m.hardwareOf(recipes) + " at " + m.commitsOf(recipes); got != want {
@@ -204,9 +204,9 @@ func TestMergeResults(t *testing.T) {
 	}
 }
 
-func (m *manualResults) encode(t *testing.T) []byte {
+func (m *publishedResults) encode(t *testing.T) []byte {
 	text, err := json.MarshalIndent(m, "", " ")
-	noError(t, err)
+	requireNoError(t, err)
 	return append(text, '\n')
 }
 
@@ -218,11 +218,11 @@ func medianOf(values []float64) float64 {
 func readText(t *testing.T, dir, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(dir, name))
-	noError(t, err)
+	requireNoError(t, err)
 	return string(text)
 }
 
-func noError(t *testing.T, err error) {
+func requireNoError(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -27,7 +27,7 @@ const referenceDir = "../../../../docs/reference"
 func TestPerformancePage(t *testing.T) {
 	expect := func(name string, want []byte) {
 		if *update {
-			noError(t, os.WriteFile(filepath.Join(referenceDir, name), want, 0o666))
+			requireNoError(t, os.WriteFile(filepath.Join(referenceDir, name), want, 0o666))
 		} else if readText(t, referenceDir, name) != string(want) {
 			t.Errorf("%s disagrees with the results; run this test with -update", filepath.Join("docs/reference", name))
 		}
@@ -38,41 +38,41 @@ func TestPerformancePage(t *testing.T) {
 	if *merged != "" {
 		expect("results.json", mergeResults(t, readText(t, referenceDir, "results.json"), readText(t, "", *merged)))
 	}
-	var m manualResults
-	noError(t, json.Unmarshal([]byte(readText(t, referenceDir, "results.json")), &m))
-	m.requireWaitResults(t)
+	var m publishedResults
+	requireNoError(t, json.Unmarshal([]byte(readText(t, referenceDir, "results.json")), &m))
+	m.requireStallResults(t)
 
 	for name, tables := range map[string]map[string]string{
 		"performance.md": {
-			"waits":      m.waitTable(m.timeLost),
-			"memory":     m.waitTable(m.memory),
-			"pace":       m.paceTable(t),
-			"medians":    m.medianTable(t),
-			"images":     m.ratioTable(t, imageRows),
-			"other data": m.ratioTable(t, otherDataRows),
-			"loader":     m.ratioTable(t, loaderRows),
-			"go":         m.ratioTable(t, goRows),
-			"origins":    m.originTable(),
+			"waits":      m.stallTable(m.formatStallTime),
+			"memory":     m.stallTable(m.formatMemoryUsage),
+			"pace":       m.featureTable(t),
+			"medians":    m.medianSpeedupTable(t),
+			"images":     m.speedupTable(t, imageRows),
+			"other data": m.speedupTable(t, otherDataRows),
+			"loader":     m.speedupTable(t, loaderRows),
+			"go":         m.speedupTable(t, goRows),
+			"origins":    m.provenanceTable(),
 		},
 		"../../bench/README.md": {"settings": m.settingsTable()},
 	} {
-		expect(name, withTables(t, name, tables))
+		expect(name, replaceTables(t, name, tables))
 	}
 	m.checkHeadlines(t)
 
-	for name, draw := range map[string]func(*testing.T) ([]byte, []byte, error){"waits": m.waitChart, "recipes": m.speedChart} {
+	for name, draw := range map[string]func(*testing.T) ([]byte, []byte, error){"waits": m.drawStallChart, "recipes": m.drawThroughputChart} {
 		png, svg, err := draw(t)
-		noError(t, err)
+		requireNoError(t, err)
 		expect(name+".svg", svg)
 		if *measured != "" {
-			noError(t, os.WriteFile(filepath.Join(*measured, name+".png"), png, 0o666))
+			requireNoError(t, os.WriteFile(filepath.Join(*measured, name+".png"), png, 0o666))
 		}
 	}
 }
 
 // replaceTables reads a Markdown file, and returns its text with the body of each "<!-- results: NAME -->" section
 // replaced by tables[NAME].
-func withTables(t *testing.T, file string, tables map[string]string) []byte {
+func replaceTables(t *testing.T, file string, tables map[string]string) []byte {
 	page := readText(t, referenceDir, file)
 	for name, table := range tables {
 		begin, end := "<!-- results: "+name+" -->\n\n", "\n<!-- end of results -->"
@@ -88,9 +88,9 @@ func withTables(t *testing.T, file string, tables map[string]string) []byte {
 
 // speedupRow describes one row of a speedup table. peer is the loader to compare with, or "" for the fastest
 // competitor.
-type ratioRow struct{ recipe, figure, peer, work string }
+type speedupRow struct{ recipe, figure, peer, work string }
 
-var imageRows = []ratioRow{
+var imageRows = []speedupRow{
 	{"imagefolder", "", "DataLoader", "JPEG images, random resized crop and flip"},
 	{"shape-timm", "CPU time", "", "timm's augmentation"},
 	{"shape-own", "CPU time", "", "a Dataset that calls `Image.open`"},
@@ -102,7 +102,7 @@ var imageRows = []ratioRow{
 	{"epoch-start-32", "CPU time", "", "starting 4 workers that load 32 images each"},
 }
 
-var otherDataRows = []ratioRow{
+var otherDataRows = []speedupRow{
 	{"tensors", "", "DataLoader", "a TensorDataset"},
 	{"tensors", "", "TurboLoader", "a TensorDataset"},
 	{"dl-large", "", "", "samples of 3×224×224 floats"},
@@ -113,7 +113,7 @@ var otherDataRows = []ratioRow{
 	{"own-audio", "CPU time", "", "a Dataset that decodes FLAC"},
 }
 
-var loaderRows = []ratioRow{
+var loaderRows = []speedupRow{
 	{"train", "", "", "JPEG images, random resized crop and flip"},
 	{"s3", "first epoch", "", "JPEG images from S3, first epoch"},
 	{"files", "first batch", "", "the first batch from 200,000 image files"},
@@ -130,7 +130,7 @@ var loaderRows = []ratioRow{
 	{"write-text", "", "", "filtering and splitting JSON lines"},
 }
 
-var goRows = []ratioRow{
+var goRows = []speedupRow{
 	{recipe: "load/loader, mnist, memcpy", work: "shuffled MNIST rows"},
 	{recipe: "load/loader, tokens, memcpy", work: "shuffled rows of 8 KiB"},
 	{recipe: "load/loader, ragged, memcpy", work: "shuffled rows of 64 B to 8 KiB"},
@@ -161,10 +161,10 @@ var systemNames = map[string]string{
 	"gloo":                    "PyTorch's gloo",
 }
 
-func shownName(system string) string { return cmp.Or(systemNames[system], system) }
+func displayName(system string) string { return cmp.Or(systemNames[system], system) }
 
 // competitors returns the results of the competing loaders, fastest first. It excludes variants of shardfeed.
-func (f figureResult) others() []systemResult {
+func (f metricResult) competitors() []systemResult {
 	systems := slices.DeleteFunc(slices.Clone(f.Systems), func(s systemResult) bool {
 		return s.Ratios == nil || strings.HasPrefix(s.Name, "shardfeed") || s.Name == "the tokenizer alone"
 	})
@@ -173,7 +173,7 @@ func (f figureResult) others() []systemResult {
 }
 
 // formatTwoDigits formats v with about two significant digits, such as 0.84, 2.0 or 19.
-func twoDigits(v float64) string {
+func formatTwoDigits(v float64) string {
 	switch {
 	case v < 0.995:
 		return fmt.Sprintf("%.2f", v)
@@ -184,7 +184,7 @@ func twoDigits(v float64) string {
 }
 
 // formatMedian formats the given system's median with its unit, or returns "" if the system was not measured.
-func (f figureResult) cell(system string) string {
+func (f metricResult) formatMedian(system string) string {
 	values := f.values(system)
 	switch {
 	case values == nil:
@@ -192,7 +192,7 @@ func (f figureResult) cell(system string) string {
 	case strings.HasSuffix(f.Unit, "/s"):
 		return chart.FormatNumber(medianOf(values)) + " " + f.Unit
 	case f.Figure == "CPU time":
-		return twoDigits(1000*medianOf(values)) + " ms CPU/sample"
+		return formatTwoDigits(1000*medianOf(values)) + " ms CPU/sample"
 	case medianOf(values) < 9.95:
 		return fmt.Sprintf("%.1f %s", medianOf(values), f.Unit)
 	}
@@ -201,8 +201,8 @@ func (f figureResult) cell(system string) string {
 
 // formatOverhead formats the extra time that shardfeed takes compared with competitor, or returns "" if shardfeed is
 // not slower.
-func (f figureResult) overhead(other systemResult) string {
-	ratio := medianOf(other.Ratios)
+func (f metricResult) formatOverhead(competitor systemResult) string {
+	ratio := medianOf(competitor.Ratios)
 	if ratio >= 0.995 {
 		return ""
 	}
@@ -217,29 +217,29 @@ func (f figureResult) overhead(other systemResult) string {
 	}
 	switch seconds *= 1 - ratio; {
 	case seconds >= 0.1:
-		return twoDigits(seconds) + " s" + each
+		return formatTwoDigits(seconds) + " s" + each
 	case seconds >= 1e-3:
-		return twoDigits(1e3*seconds) + " ms" + each
+		return formatTwoDigits(1e3*seconds) + " ms" + each
 	}
-	return twoDigits(1e6*seconds) + " µs" + each
+	return formatTwoDigits(1e6*seconds) + " µs" + each
 }
 
 func tableRow(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
 
-func tableHead(cells ...string) string {
+func tableHeader(cells ...string) string {
 	return tableRow(cells...) + strings.Repeat("|---", len(cells)) + "|\n"
 }
 
-func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
+func (m *publishedResults) speedupTable(t *testing.T, rows []speedupRow) string {
 	head := []string{"Workload", "shardfeed", "Compared with", "Speedup", "Range", "Overhead"}
 	hasRecipes := !slices.Equal(rows, goRows) // --recipes does not accept the names of Go benchmarks.
 	if hasRecipes {
 		head = append(head, "Recipe")
 	}
-	table := tableHead(head...)
+	table := tableHeader(head...)
 	for _, row := range rows {
-		f := m.figure(row.recipe, row.figure)
-		others := f.others()
+		f := m.metric(row.recipe, row.figure)
+		others := f.competitors()
 		i := slices.IndexFunc(others, func(s systemResult) bool { return row.peer == "" || s.Name == row.peer })
 		if i < 0 {
 			t.Log("left out:", row.recipe, row.peer)
@@ -247,8 +247,8 @@ func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
 		}
 		ratios := others[i].Ratios
 		cells := []string{
-			row.work, f.cell("shardfeed"), shownName(others[i].Name), twoDigits(medianOf(ratios)) + "×",
-			twoDigits(slices.Min(ratios)) + "–" + twoDigits(slices.Max(ratios)), f.overhead(others[i]),
+			row.work, f.formatMedian("shardfeed"), displayName(others[i].Name), formatTwoDigits(medianOf(ratios)) + "×",
+			formatTwoDigits(slices.Min(ratios)) + "–" + formatTwoDigits(slices.Max(ratios)), f.formatOverhead(others[i]),
 		}
 		if hasRecipes {
 			cells = append(cells, "`"+row.recipe+"`")
@@ -259,9 +259,9 @@ func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
 }
 
 // featureRow describes a table row that compares data stalls with and without a feature.
-type paceRow struct{ recipe, data, feature, with, without string }
+type featureRow struct{ recipe, data, feature, with, without string }
 
-var paceRows = []paceRow{
+var featureRows = []featureRow{
 	{"wait-go-8", "1 % slow samples in Go, 8 ranks", "automatic prefetch", "shardfeed", "shardfeed with Prefetch 32"},
 	{"wait-slow-samples", "1 % slow samples in Python", "`num_workers=\"auto\"`", `shardfeed DataLoader with "auto"`, "shardfeed DataLoader with 4 workers"},
 	{"wait-opening", "a Dataset that opens tiny files on the simulated mount", "`num_workers=\"auto\"`", "shardfeed", "shardfeed with 4 workers"},
@@ -269,23 +269,23 @@ var paceRows = []paceRow{
 }
 
 // featureTable returns a Markdown table of the data stalls with and without each feature in featureRows.
-func (m *manualResults) paceTable(t *testing.T) string {
-	table := tableHead("Workload", "Feature", "With the feature", "Without it", "PyTorch, 4 workers")
-	for _, row := range paceRows {
-		wait := m.figure(row.recipe, "wait")
+func (m *publishedResults) featureTable(t *testing.T) string {
+	table := tableHeader("Workload", "Feature", "With the feature", "Without it", "PyTorch, 4 workers")
+	for _, row := range featureRows {
+		wait := m.metric(row.recipe, "wait")
 		if wait.Systems == nil {
 			t.Log("left out:", row.recipe)
 			continue
 		}
-		table += tableRow(row.data, row.feature, wait.cell(row.with), wait.cell(row.without), wait.cell("DataLoader"))
+		table += tableRow(row.data, row.feature, wait.formatMedian(row.with), wait.formatMedian(row.without), wait.formatMedian("DataLoader"))
 	}
 	return table
 }
 
 var pyTorchColor = chart.Color(5)
 
-func (f figureResult) bar(system string) chart.Bar {
-	bar := chart.Bar{Name: shownName(system), Value: medianOf(f.values(system)), Color: referenceColor}
+func (f metricResult) chartBar(system string) chart.Bar {
+	bar := chart.Bar{Name: displayName(system), Value: medianOf(f.values(system)), Color: referenceColor}
 	if system == "shardfeed" {
 		bar.Color = shardfeedColor
 	} else if strings.HasPrefix(bar.Name, "PyTorch") {
@@ -294,7 +294,7 @@ func (f figureResult) bar(system string) chart.Bar {
 	return bar
 }
 
-func (m *manualResults) speedChart(t *testing.T) (png, svg []byte, err error) {
+func (m *publishedResults) drawThroughputChart(t *testing.T) (png, svg []byte, err error) {
 	var panels []chart.Panel
 	height := 0.0
 	for _, row := range []struct{ recipe, title string }{
@@ -305,14 +305,14 @@ func (m *manualResults) speedChart(t *testing.T) (png, svg []byte, err error) {
 		{"pack-images", "Chats with images, Qwen2-VL's processor"},
 		{"write-text", "Filtering and writing text"},
 	} {
-		f := m.figure(row.recipe, "")
+		f := m.metric(row.recipe, "")
 		if f.Systems == nil {
 			continue
 		}
-		panel := chart.Panel{Title: row.title, X: chart.Axis{Label: f.Unit}, Bars: []chart.Bar{f.bar("shardfeed")}}
-		for _, system := range f.others() {
+		panel := chart.Panel{Title: row.title, X: chart.Axis{Label: f.Unit}, Bars: []chart.Bar{f.chartBar("shardfeed")}}
+		for _, system := range f.competitors() {
 			// If a library was measured in several configurations, show only the fastest.
-			bar := f.bar(system.Name)
+			bar := f.chartBar(system.Name)
 			if !slices.ContainsFunc(panel.Bars, func(b chart.Bar) bool { return b.Name == bar.Name }) {
 				panel.Bars = append(panel.Bars, bar)
 			}

@@ -9,10 +9,10 @@ import (
 )
 
 // stallRow describes one row of the tables about data stalls on slow storage.
-type waitRow struct{ recipe, workload, storage string }
+type stallRow struct{ recipe, workload, storage string }
 
 // stallRows lists the benchmarks that measure data stalls on slow storage, in table order.
-var waitRows = []waitRow{
+var stallRows = []stallRow{
 	{"wait-imagefolder-sshfs", "`ImageFolder`", "sshfs"},
 	{"wait-imagefolder-rclone", "`ImageFolder`", "rclone"},
 	{"wait-imagefolder", "`ImageFolder`", "simulated mount"},
@@ -38,13 +38,13 @@ const (
 )
 
 // hasResult reports whether a data stall time was recorded for the given benchmark recipe and system.
-func (m *manualResults) hasResult(recipe, system string) bool {
-	return m.figure(recipe, "lost").values(system) != nil
+func (m *publishedResults) hasResult(recipe, system string) bool {
+	return m.metric(recipe, "lost").values(system) != nil
 }
 
 // requireStallResults fails the test if any loader's result is missing from a slow-storage benchmark.
-func (m *manualResults) requireWaitResults(t *testing.T) {
-	for _, row := range waitRows {
+func (m *publishedResults) requireStallResults(t *testing.T) {
+	for _, row := range stallRows {
 		systems := []string{"shardfeed", fourWorkers, moreWorkers, "Grain"}
 		if strings.HasPrefix(row.recipe, "wait-ahead-") { // Only the recipes for read_ahead run the thread pool.
 			systems = append(systems, threadPool)
@@ -54,7 +54,7 @@ func (m *manualResults) requireWaitResults(t *testing.T) {
 		}
 		for _, system := range systems {
 			for _, figure := range []string{"lost", "busy cores", "memory"} {
-				if m.figure(row.recipe, figure).values(system) == nil {
+				if m.metric(row.recipe, figure).values(system) == nil {
 					t.Fatalf("results.json lacks the figure %q of %s for %s", figure, system, row.recipe)
 				}
 			}
@@ -64,8 +64,8 @@ func (m *manualResults) requireWaitResults(t *testing.T) {
 
 // tunedPyTorch returns the name of the PyTorch configuration that spent the least time waiting for data in the given
 // benchmark recipe.
-func (m *manualResults) tunedPyTorch(recipe string) string {
-	lost := m.figure(recipe, "lost")
+func (m *publishedResults) tunedPyTorch(recipe string) string {
+	lost := m.metric(recipe, "lost")
 	if medianOf(lost.values(fourWorkers)) < medianOf(lost.values(moreWorkers)) {
 		return fourWorkers
 	}
@@ -74,24 +74,24 @@ func (m *manualResults) tunedPyTorch(recipe string) string {
 
 // formatStallTime formats the median time spent waiting for data. It appends a dagger if CPU utilization exceeded
 // 80%.
-func (m *manualResults) timeLost(recipe, system string) string {
-	text := twoDigits(medianOf(m.figure(recipe, "lost").values(system))) + " s"
-	if medianOf(m.figure(recipe, "busy cores").values(system)) > 80 {
+func (m *publishedResults) formatStallTime(recipe, system string) string {
+	text := formatTwoDigits(medianOf(m.metric(recipe, "lost").values(system))) + " s"
+	if medianOf(m.metric(recipe, "busy cores").values(system)) > 80 {
 		text += "†"
 	}
 	return text
 }
 
-func (m *manualResults) memory(recipe, system string) string {
-	return fmt.Sprintf("%.0f MB", medianOf(m.figure(recipe, "memory").values(system)))
+func (m *publishedResults) formatMemoryUsage(recipe, system string) string {
+	return fmt.Sprintf("%.0f MB", medianOf(m.metric(recipe, "memory").values(system)))
 }
 
 // stallTable returns a Markdown table with a row for each slow-storage benchmark and a column for each loader. It
 // calls format for each cell that has a result.
-func (m *manualResults) waitTable(format func(recipe, system string) string) string {
-	table := tableHead("Workload", "Storage", "shardfeed", "PyTorch, 4 workers", "PyTorch, tuned", "Grain, tuned",
+func (m *publishedResults) stallTable(format func(recipe, system string) string) string {
+	table := tableHeader("Workload", "Storage", "shardfeed", "PyTorch, 4 workers", "PyTorch, tuned", "Grain, tuned",
 		"PyTorch, thread pool")
-	for _, row := range waitRows {
+	for _, row := range stallRows {
 		cells := []string{row.workload, row.storage}
 		for _, system := range []string{"shardfeed", fourWorkers, m.tunedPyTorch(row.recipe), "Grain", threadPool} {
 			cell := ""
@@ -111,7 +111,7 @@ func (m *manualResults) waitTable(format func(recipe, system string) string) str
 
 // tunedSetting returns the number of workers or threads that a competing loader used in a benchmark recipe, and the
 // num_proc argument passed to Hugging Face datasets. Either may be empty.
-func (m *manualResults) setting(recipe, system string) (count, numProc string) {
+func (m *publishedResults) tunedSetting(recipe, system string) (count, numProc string) {
 	if system == fourWorkers {
 		return "4", ""
 	}
@@ -125,18 +125,18 @@ func (m *manualResults) setting(recipe, system string) (count, numProc string) {
 }
 
 // settingsTable returns a Markdown table of the tuned PyTorch and Grain settings for each slow-storage benchmark.
-func (m *manualResults) settingsTable() string {
-	table := tableHead("Workload", "Storage", "PyTorch workers", "PyTorch `num_proc`", "Grain threads", "Grain `num_proc`", "Recipe")
-	for _, row := range waitRows {
-		workers, torchNumProc := m.setting(row.recipe, m.tunedPyTorch(row.recipe))
-		threads, grainNumProc := m.setting(row.recipe, "Grain")
+func (m *publishedResults) settingsTable() string {
+	table := tableHeader("Workload", "Storage", "PyTorch workers", "PyTorch `num_proc`", "Grain threads", "Grain `num_proc`", "Recipe")
+	for _, row := range stallRows {
+		workers, torchNumProc := m.tunedSetting(row.recipe, m.tunedPyTorch(row.recipe))
+		threads, grainNumProc := m.tunedSetting(row.recipe, "Grain")
 		table += tableRow(row.workload, row.storage, workers, torchNumProc, threads, grainNumProc, "`"+row.recipe+"`")
 	}
 	return table
 }
 
 // drawStallChart draws the README's bar chart of the time spent waiting for data.
-func (m *manualResults) waitChart(*testing.T) (png, svg []byte, err error) {
+func (m *publishedResults) drawStallChart(*testing.T) (png, svg []byte, err error) {
 	var bars []chart.Bar
 	for _, group := range []struct{ recipe, title, change string }{
 		{"wait-imagefolder-sshfs", "ImageFolder", "only the import changes"},
@@ -152,8 +152,8 @@ func (m *manualResults) waitChart(*testing.T) (png, svg []byte, err error) {
 			systems = append(systems, threadPool)
 		}
 		for i, system := range systems {
-			bar := m.figure(group.recipe, "lost").bar(system)
-			bar.Label = twoDigits(bar.Value) + " s"
+			bar := m.metric(group.recipe, "lost").chartBar(system)
+			bar.Label = formatTwoDigits(bar.Value) + " s"
 			if i == 0 {
 				bar.Group, bar.Note = group.title, group.change
 			}

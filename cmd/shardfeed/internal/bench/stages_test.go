@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/bench"
 )
 
-func TestResultsArePrintedBesideTheirTargets(t *testing.T) {
+func TestPrintResultsMarksMissedTargets(t *testing.T) {
 	var out strings.Builder
 	err := printResults(&out, []bench.Result{
 		{Measure: "remote", Workload: "idle", Value: 0, Unit: "cores", Against: bench.Target, AgainstValue: 0.1},

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTicks(t *testing.T) {
+func TestAxisTickLabels(t *testing.T) {
 	for _, c := range []struct {
 		ticks     func(low, high float64) []Tick
 		low, high float64
@@ -31,7 +31,7 @@ func TestTicks(t *testing.T) {
 	}
 }
 
-func TestNumber(t *testing.T) {
+func TestFormatNumber(t *testing.T) {
 	for v, want := range map[float64]string{0: "0", 0.0312: "0.0312", 7.25: "7.25", 999: "999", 999.7: "1000", 999700: "1M", 1302: "1302", 54321: "54.3k", 1.2e6: "1.2M", 1e9: "1G"} {
 		if got := FormatNumber(v); got != want {
 			t.Errorf("FormatNumber(%v) = %s, want %s", v, got, want)

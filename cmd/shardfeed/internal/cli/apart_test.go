@@ -2,7 +2,7 @@ package cli
 
 import "testing"
 
-func TestCheckApart(t *testing.T) {
+func TestOutputInsideSourceIsRejected(t *testing.T) {
 	const raw = "s3://bucket/raw"
 	for _, end := range []string{"", "/", "/*", "/*/", "/**", "/**/*", "/*/**", "/*/*"} {
 		if CheckOutputOutsideSources([]string{raw + end}, raw+"/out") == nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func TestWithFlags(t *testing.T) {
+func TestTranslateMessageReplacesOptionsWithFlags(t *testing.T) {
 	cmd := &cobra.Command{Annotations: map[string]string{"Config.Images": "the image flags", "Images.Height": "--image-size"}}
 	for _, name := range []string{"skip-bad", "split", "data-split", "order"} {
 		cmd.Flags().String(name, "", "")
@@ -35,7 +35,7 @@ func TestWithFlags(t *testing.T) {
 	}
 }
 
-func TestHiddenCommandsKeepGoAdviceForPython(t *testing.T) {
+func TestHiddenCommandsKeepGoOptionNamesInMessages(t *testing.T) {
 	const message = "bad; set Options.Pad"
 	if got := TranslateMessage(&cobra.Command{Hidden: true}, message); got != message {
 		t.Errorf("got %q, want %q", got, message)

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestProgressInLog(t *testing.T) {
+func TestProgressIsRateLimitedWhenStderrIsRedirected(t *testing.T) {
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	if err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-func TestBudgetOfNearlyFullDisk(t *testing.T) {
+func TestCacheSizeLimitOnNearlyFullDisk(t *testing.T) {
 	defer func() { cachedir.DiskFree = disk.Free }()
 	cachedir.DiskFree = func(string) (free, size int64) { return 800e9, 10e12 }
 	if c := defaultBudgetCheck("", 0); c.Status != note || !strings.HasPrefix(c.Found, "400 GB (after reserving 400 GB") {

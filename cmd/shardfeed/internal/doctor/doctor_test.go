@@ -13,14 +13,14 @@ import (
 )
 
 // fakeProbeResult is the simulated result of probing a shared library.
-type finding struct {
+type fakeProbeResult struct {
 	Version string
 	Devices []string
 	Error   string
 }
 
 // fakeMachine returns a simulated machine with the given files, shared libraries and environment variables.
-func fakeMachine(files map[string]string, libraries map[string]finding, environ ...string) machine {
+func fakeMachine(files map[string]string, libraries map[string]fakeProbeResult, environ ...string) machine {
 	root := fstest.MapFS{}
 	for name, text := range files {
 		root[name] = &fstest.MapFile{Data: []byte(text)}
@@ -43,13 +43,13 @@ func fakeMachine(files map[string]string, libraries map[string]finding, environ 
 }
 
 // withCluster returns a copy of m with its cluster information set to p.
-func (m machine) at(p cluster) machine {
+func (m machine) withCluster(p cluster) machine {
 	m.cluster = p
 	return m
 }
 
-func TestDoctorExamines(t *testing.T) {
-	h200 := finding{Version: "CUDA 12.4", Devices: []string{"NVIDIA H200"}}
+func TestDoctorReportForSimulatedMachines(t *testing.T) {
+	h200 := fakeProbeResult{Version: "CUDA 12.4", Devices: []string{"NVIDIA H200"}}
 	locked := func(soft string) map[string]string {
 		return map[string]string{"proc/self/limits": "Limit                     Soft Limit           Hard Limit           Units     \n" +
 			"Max locked memory         " + soft + "              unlimited            bytes     \nMax address space         1    1     bytes\n"}
@@ -61,7 +61,7 @@ func TestDoctorExamines(t *testing.T) {
 		m.system, m.kernels, m.isPortable = system, kernels, isPortable
 		return m
 	}
-	container := fakeMachine(nil, map[string]finding{"cuda": h200})
+	container := fakeMachine(nil, map[string]fakeProbeResult{"cuda": h200})
 	container.shmBytes = 64 << 20
 	module := map[string]string{"proc/driver/nvidia/version": "NVRM version: 470.1\nGCC", "dev/nvidia0": "", "proc/meminfo": "MemTotal:  16 kB\nMemAvailable: 8 kB\n"}
 	for _, c := range []struct {
@@ -81,31 +81,31 @@ func TestDoctorExamines(t *testing.T) {
 		{"a Mac", on("darwin", "NEON", true), []string{"ok path portable", "ok kernels NEON"}},
 		{"Windows", on("windows", "AVX2", true), []string{"missing path", "WSL"}},
 		{"AVX2 without libjpeg-turbo", withAVX2, []string{"ok jpeg the built-in fast decoder", "only needed for progressive and CMYK JPEG files"}},
-		{"a GPU that runs no kernel", fakeMachine(module, map[string]finding{"cuda": h200, "products": {Version: "openblas 0.3.21 (Zen)"}, "openblas": {Version: "OpenBLAS 0.3.21"}}), []string{
+		{"a GPU that runs no kernel", fakeMachine(module, map[string]fakeProbeResult{"cuda": h200, "products": {Version: "openblas 0.3.21 (Zen)"}, "openblas": {Version: "OpenBLAS 0.3.21"}}), []string{
 			"ok products openblas 0.3.21 (Zen)", "ok openblas OpenBLAS 0.3.21", "ok size 16 kB, 8 kB available",
 			"ok driver CUDA 12.4", "missing gpu NVIDIA H200: kernel is not installed", "only required for training in Go",
 		}},
-		{"a GPU machine", fakeMachine(module, map[string]finding{"cuda": h200, "nccl": {Version: "2.21.5"}, "kernel": {Version: "cuBLAS 12.4"}}, "CUDA_VISIBLE_DEVICES=0"), []string{
+		{"a GPU machine", fakeMachine(module, map[string]fakeProbeResult{"cuda": h200, "nccl": {Version: "2.21.5"}, "kernel": {Version: "cuBLAS 12.4"}}, "CUDA_VISIBLE_DEVICES=0"), []string{
 			"ok gpu NVIDIA H200", "note inventory GPU 0: H200", "ok nccl 2.21.5", "ok cublas 12.4", `CUDA_VISIBLE_DEVICES is "0"`,
 		}},
 		{"a small /dev/shm", container, []string{"note /dev/shm", "--shm-size=1g"}},
-		{"a cuBLAS that loads but doesn't start", fakeMachine(module, map[string]finding{"cuda": h200, "kernel": {Version: "a plain kernel"}, "cublas": {Version: "13.1"}}), []string{"missing cublas matrix multiplication uses a plain kernel"}},
-		{"an old driver", fakeMachine(module, map[string]finding{"cuda": {Version: "CUDA 11.4", Error: "it supports CUDA 11.4, but 11.8 is needed: update the driver"}}), []string{
+		{"a cuBLAS that loads but doesn't start", fakeMachine(module, map[string]fakeProbeResult{"cuda": h200, "kernel": {Version: "a plain kernel"}, "cublas": {Version: "13.1"}}), []string{"missing cublas matrix multiplication uses a plain kernel"}},
+		{"an old driver", fakeMachine(module, map[string]fakeProbeResult{"cuda": {Version: "CUDA 11.4", Error: "it supports CUDA 11.4, but 11.8 is needed: update the driver"}}), []string{
 			"missing driver found kernel module NVRM version: 470.1 (device nodes: 1), but cannot use libcuda.so.1: it supports CUDA 11.4, but 11.8 is needed", "missing gpu no GPU is visible to this process",
 		}},
 		{"a container without the toolkit", fakeMachine(map[string]string{"proc/driver/nvidia/version": "NVRM 580"}, nil), []string{
 			"missing driver found kernel module NVRM 580 (device nodes: 0), but cannot use libcuda.so.1: cuda is not installed", "--gpus all",
 		}},
-		{"an old NCCL", fakeMachine(module, map[string]finding{"cuda": h200, "nccl": {Error: "version 2.10.3 is too old"}}), []string{"missing nccl version 2.10.3 is too old", "2.19 or later"}},
+		{"an old NCCL", fakeMachine(module, map[string]fakeProbeResult{"cuda": h200, "nccl": {Error: "version 2.10.3 is too old"}}), []string{"missing nccl version 2.10.3 is too old", "2.19 or later"}},
 		{"a high limit", fakeMachine(locked("1073741824"), nil), []string{"ok page-locked 1048576 KiB"}},
 		{"no limit", fakeMachine(locked("unlimited"), nil), []string{"ok page-locked no limit"}},
 		{"a low limit", fakeMachine(locked("65536"), nil), []string{"note page-locked at most 64 KiB", "LimitMEMLOCK=infinity"}},
 		{"a cluster", fakeMachine(nil, nil, "RANK=3", "SLURM_PROCID=3", "HOME=/root"), []string{"note variables RANK=3 SLURM_PROCID=3"}},
 		{"no cluster", fakeMachine(nil, nil), []string{"ok launcher none detected; shardfeed train would start its own ranks", "missing mpirun not installed"}},
-		{"Slurm", fakeMachine(nil, nil, "SLURM_JOB_ID=7", "SLURM_JOB_NODELIST=n[1-2]").at(cluster{
+		{"Slurm", fakeMachine(nil, nil, "SLURM_JOB_ID=7", "SLURM_JOB_NODELIST=n[1-2]").withCluster(cluster{
 			world: rendezvous.World{Rank: 3, Size: 4, LocalRank: 1, LocalSize: 2}, rankVariable: "SLURM_PROCID=3", host: "n2", dir: "/home/a", isSharedDir: true, mpirun: "mpirun (Open MPI) 4.1.4",
 		}), []string{"ok scheduler Slurm, job 7 on n[1-2]", "ok launcher this is rank 3 of 4 (SLURM_PROCID=3), with 2 running on n2", "ok mpirun mpirun (Open MPI) 4.1.4", "ok directory /home/a is on a network file system"}},
-		{"a pod without variables", fakeMachine(nil, nil, "KUBERNETES_SERVICE_HOST=10.0.0.1").at(cluster{worldErr: errors.New("WORLD_SIZE is not set"), host: "train-0", dir: "/"}), []string{
+		{"a pod without variables", fakeMachine(nil, nil, "KUBERNETES_SERVICE_HOST=10.0.0.1").withCluster(cluster{worldErr: errors.New("WORLD_SIZE is not set"), host: "train-0", dir: "/"}), []string{
 			"ok scheduler Kubernetes, pod train-0", "missing launcher WORLD_SIZE is not set", "ok directory / is not on a known network file system",
 		}},
 	} {
@@ -121,7 +121,7 @@ func TestDoctorExamines(t *testing.T) {
 	}
 }
 
-func TestCompareRanks(t *testing.T) {
+func TestCompareRanksReportsClockSkewAndFileAccess(t *testing.T) {
 	good := peer{Host: "n1", Sees: true}
 	for _, c := range []struct {
 		other  peer

@@ -12,7 +12,7 @@ import (
 
 // newTwoPixelRequest writes a 2×1 image to the input buffer, and returns a request for two results: the mirrored
 // image in Pillow's layout, and the red channel mapped through a lookup table.
-func (c *imageClient) twoPixels() *DeferredImages {
+func (c *imageClient) newTwoPixelRequest() *DeferredImages {
 	copy(c.input, []byte{1, 2, 3, 0, 4, 5, 6, 0})
 	for v := range 256 {
 		c.input[64+2*v], c.input[64+2*v+1] = byte(v), byte(10*v)
@@ -24,9 +24,9 @@ func (c *imageClient) twoPixels() *DeferredImages {
 	}}}}
 }
 
-func TestComputeWritesResultsAndListsRefusals(t *testing.T) {
-	c := dialImages(t)
-	d := c.twoPixels()
+func TestComputeWritesResultsAndReportsUnsupportedOps(t *testing.T) {
+	c := startImageServer(t)
+	d := c.newTwoPixelRequest()
 	if kind, answer := c.call(ImageCall{Deferred: d}); kind != resultAnswer || string(answer) != "[]" {
 		t.Fatalf("got response %s, want an empty list of rejected results", answer)
 	}
@@ -42,8 +42,8 @@ func TestComputeWritesResultsAndListsRefusals(t *testing.T) {
 }
 
 func TestComputeWritesStridedResults(t *testing.T) {
-	c := dialImages(t)
-	d := c.twoPixels()
+	c := startImageServer(t)
+	d := c.newTwoPixelRequest()
 	axes := []deferred.Axis{{Length: 2, Source: -4, Target: 3}, {Length: 2, Source: 1, Target: 1}}
 	d.Inputs[0].Results = []DeferredResult{{Channels: 3, Form: "strided", Origin: 5, Axes: axes, Output: ByteRange{1, len(c.input), 5}}}
 	c.output[2] = 99
@@ -55,8 +55,8 @@ func TestComputeWritesStridedResults(t *testing.T) {
 	}
 }
 
-func TestComputeFailsForMalformedRequests(t *testing.T) {
-	c := dialImages(t)
+func TestComputeRejectsMalformedRequests(t *testing.T) {
+	c := startImageServer(t)
 	for name, spoil := range map[string]func(*DeferredInput){
 		"depth":      func(s *DeferredInput) { s.Depth = 2 },
 		"width":      func(s *DeferredInput) { s.Width = 3 },
@@ -67,7 +67,7 @@ func TestComputeFailsForMalformedRequests(t *testing.T) {
 		"with table": func(s *DeferredInput) { s.Results[1].Form = "image" },
 		"output":     func(s *DeferredInput) { s.Results[0].Output.Offset = -8 },
 	} {
-		d := c.twoPixels()
+		d := c.newTwoPixelRequest()
 		spoil(&d.Inputs[0])
 		if kind, answer := c.call(ImageCall{Deferred: d}); kind != failureAnswer {
 			t.Errorf("%s: got response %s, want a failure", name, answer)

@@ -32,7 +32,7 @@ type imageClient struct {
 	input, output []byte
 }
 
-func dialImages(t *testing.T) *imageClient {
+func startImageServer(t *testing.T) *imageClient {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -43,12 +43,12 @@ func dialImages(t *testing.T) *imageClient {
 		t.Fatal(err)
 	}
 	defer unix.Close(calls[1])
-	if err := unix.Sendmsg(pair[0], frameOf(socketMessage), unixRights(calls[1]), nil, 0); err != nil {
+	if err := unix.Sendmsg(pair[0], encodeFrame(socketMessage), unixRights(calls[1]), nil, 0); err != nil {
 		t.Fatal(err)
 	}
 	page := os.Getpagesize()
 	memory, _, err := allocSharedMemory(new(tempFileName), 2*page, func(fd int) error {
-		return unix.Sendmsg(pair[0], frameOf(shareMessage, 1), unixRights(fd), nil, 0)
+		return unix.Sendmsg(pair[0], encodeFrame(shareMessage, 1), unixRights(fd), nil, 0)
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -56,7 +56,7 @@ func dialImages(t *testing.T) *imageClient {
 	c := &imageClient{t, os.NewFile(uintptr(calls[0]), "calls"), memory[:page], memory[page:]}
 	served := make(chan error, 1)
 	go func() { served <- ServeImages(pair[1], 0) }()
-	awaitArrival(t, c.calls)
+	awaitSocketAck(t, c.calls)
 	t.Cleanup(func() {
 		if err := errors.Join(c.calls.Close(), <-served, unix.Munmap(memory)); err != nil {
 			t.Error(err)
@@ -88,7 +88,7 @@ func (c *imageClient) call(call ImageCall) (kind int64, answer []byte) {
 
 // newDecodeRequest returns a request to decode files, each given as a path (string) or as contents ([]byte). Each
 // output row has space for a 3×2 RGB image.
-func (c *imageClient) jobs(files ...any) *FileImages {
+func (c *imageClient) newDecodeRequest(files ...any) *FileImages {
 	all := &FileImages{
 		Transforms: []images.Recipe{{Ops: augment.List{augment.RandomHorizontalFlip{}, augment.ToBytes{}}, Strict: true}},
 		Input:      ByteRange{1, 0, len(c.input)},
@@ -110,7 +110,7 @@ func (c *imageClient) jobs(files ...any) *FileImages {
 	return all
 }
 
-func grayFile(t *testing.T, width, height int, value byte) []byte {
+func encodeGrayPNG(t *testing.T, width, height int, value byte) []byte {
 	m := image.NewGray(image.Rect(0, 0, width, height))
 	for i := range m.Pix {
 		m.Pix[i] = value
@@ -124,13 +124,13 @@ func grayFile(t *testing.T, width, height int, value byte) []byte {
 
 // Images of the expected size are decoded into shared memory. An image of a different size, and the error for an
 // unreadable file, are returned in the response instead.
-func TestFileImagesWriteRowsAndAttachTheRest(t *testing.T) {
-	c := dialImages(t)
+func TestServeImagesDecodesIntoSharedMemory(t *testing.T) {
+	c := startImageServer(t)
 	path, pipe := filepath.Join(t.TempDir(), "a.png"), filepath.Join(t.TempDir(), "pipe.png")
-	if err := errors.Join(os.WriteFile(path, grayFile(t, 3, 2, 7), 0o600), unix.Mkfifo(pipe, 0o600)); err != nil {
+	if err := errors.Join(os.WriteFile(path, encodeGrayPNG(t, 3, 2, 7), 0o600), unix.Mkfifo(pipe, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	kind, answer := c.call(ImageCall{Files: c.jobs(path, grayFile(t, 2, 2, 8), pipe, grayFile(t, 3, 2, 9))})
+	kind, answer := c.call(ImageCall{Files: c.newDecodeRequest(path, encodeGrayPNG(t, 2, 2, 8), pipe, encodeGrayPNG(t, 3, 2, 9))})
 	if kind != resultAnswer {
 		t.Fatalf("the request failed: %s", answer)
 	}
@@ -153,8 +153,8 @@ func TestFileImagesWriteRowsAndAttachTheRest(t *testing.T) {
 	}
 }
 
-func TestFileImagesRefuseWrongJobs(t *testing.T) {
-	c := dialImages(t)
+func TestServeImagesRejectsInvalidDecodeRequests(t *testing.T) {
+	c := startImageServer(t)
 	for want, change := range map[string]func(*FileImages){
 		"must have the same length":                func(j *FileImages) { j.Rows = nil },
 		"transform index":                          func(j *FileImages) { j.Transform[0] = 1 },
@@ -163,7 +163,7 @@ func TestFileImagesRefuseWrongJobs(t *testing.T) {
 		"out of bounds for shared memory region 1": func(j *FileImages) { j.Output.Size++ },
 		"did not send shared memory region":        func(j *FileImages) { j.Input.Memory = 2 },
 	} {
-		all := c.jobs(grayFile(t, 3, 2, 1))
+		all := c.newDecodeRequest(encodeGrayPNG(t, 3, 2, 1))
 		change(all)
 		if kind, answer := c.call(ImageCall{Files: all}); kind != failureAnswer || !strings.Contains(string(answer), want) {
 			t.Errorf("got %q, want an error with %q", answer, want)
@@ -171,7 +171,7 @@ func TestFileImagesRefuseWrongJobs(t *testing.T) {
 	}
 }
 
-func TestAReaderTakesItsShare(t *testing.T) {
+func TestReaderProcessSetsGOMAXPROCS(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	runtime.SetDefaultGOMAXPROCS()
 	for share, want := range map[Share]int{{}: runtime.GOMAXPROCS(0), {LocalRanks: 8, RanksOnCores: 8, Readers: 4, Chosen: "96"}: 3} {
@@ -183,7 +183,7 @@ func TestAReaderTakesItsShare(t *testing.T) {
 	}
 }
 
-func TestReadersShareTheCores(t *testing.T) {
+func TestCoresAreDividedAmongReaderProcesses(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(24))
 	t.Setenv("GOMAXPROCS", "24")
 	for readers, want := range map[int]int{0: 12, 1: 12, 4: 3, 5: 3, 16: 1} {

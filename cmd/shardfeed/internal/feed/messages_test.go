@@ -18,7 +18,7 @@ import (
 )
 
 // newMessageSocketPair returns the Go end and the Python end of a connected message socket.
-func messagePair(t *testing.T) (ours *messageSocket, python *net.UnixConn) {
+func newMessageSocketPair(t *testing.T) (ours *messageSocket, python *net.UnixConn) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +37,7 @@ func messagePair(t *testing.T) (ours *messageSocket, python *net.UnixConn) {
 
 // Each file descriptor is received with the message that it was sent with, even if frames are split at arbitrary
 // offsets. A message that starts with an odd number carries a file of that size, which identifies the descriptor.
-func TestMessagesKeepTheirDescriptors(t *testing.T) {
+func TestFileDescriptorsArriveWithTheirMessages(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var messages [][]int64
 	for i := range 600 {
@@ -47,7 +47,7 @@ func TestMessagesKeepTheirDescriptors(t *testing.T) {
 		}
 		messages = append(messages, message)
 	}
-	ours, python := messagePair(t)
+	ours, python := newMessageSocketPair(t)
 	sent := make(chan error, 1)
 	go func() {
 		var errs error
@@ -81,8 +81,8 @@ func TestMessagesKeepTheirDescriptors(t *testing.T) {
 
 // sendInPieces sends message in two writes, split at byte splitAt. If message[0] is odd, it attaches the descriptor
 // of a file of that size.
-func sendInPieces(to *net.UnixConn, message []int64, first int) error {
-	frame := frameOf(message...)
+func sendInPieces(conn *net.UnixConn, message []int64, splitAt int) error {
+	frame := encodeFrame(message...)
 	var rights []byte
 	if message[0]%2 == 1 {
 		file, err := createUnlinkedFile(new(tempFileName))
@@ -95,12 +95,12 @@ func sendInPieces(to *net.UnixConn, message []int64, first int) error {
 		}
 		rights = unixRights(int(file.Fd()))
 	}
-	sent, _, err := to.WriteMsgUnix(frame[:first], rights, nil)
+	sent, _, err := conn.WriteMsgUnix(frame[:splitAt], rights, nil)
 	for errors.Is(err, unix.EMSGSIZE) {
-		sent, _, err = to.WriteMsgUnix(frame[:first], rights, nil)
+		sent, _, err = conn.WriteMsgUnix(frame[:splitAt], rights, nil)
 	}
 	if err == nil {
-		_, err = to.Write(frame[sent:])
+		_, err = conn.Write(frame[sent:])
 	}
 	return err
 }
@@ -108,14 +108,14 @@ func sendInPieces(to *net.UnixConn, message []int64, first int) error {
 // FuzzMessages checks that the messages decoded from arbitrary bytes re-encode to a prefix of those bytes, and that
 // an invalid frame length is an error.
 func FuzzMessages(f *testing.F) {
-	f.Add(slices.Concat(frameOf(1, 2, 3), frameOf(4)))
-	f.Add(frameOf(1, 2)[:20])
-	f.Add(frameOf())
-	f.Add(frameOf(make([]int64, maxFrame/8)...))
+	f.Add(slices.Concat(encodeFrame(1, 2, 3), encodeFrame(4)))
+	f.Add(encodeFrame(1, 2)[:20])
+	f.Add(encodeFrame())
+	f.Add(encodeFrame(make([]int64, maxFrame/8)...))
 	f.Add(appendInt64s(nil, 9, 1, 1))
 	f.Add(appendInt64s(nil, -8, 1))
 	f.Fuzz(func(t *testing.T, sent []byte) {
-		ours, python := messagePair(t)
+		ours, python := newMessageSocketPair(t)
 		go func() {
 			_, _ = python.Write(sent) // may fail, because the reader stops at its first error
 			python.Close()
@@ -131,7 +131,7 @@ func FuzzMessages(f *testing.F) {
 				}
 				return
 			}
-			rest, found := bytes.CutPrefix(data, frameOf(message...))
+			rest, found := bytes.CutPrefix(data, encodeFrame(message...))
 			if !found || len(message) == 0 {
 				t.Fatalf("received %v, want a non-empty message from the start of %v", message, data)
 			}
@@ -142,7 +142,7 @@ func FuzzMessages(f *testing.F) {
 
 // Freeing a buffer must not block while the arena is sending new shared memory to Python. Otherwise the processes
 // could deadlock, because Python may not read until Go has consumed its request to free the buffer.
-func TestFreeingDoesNotWaitForSharing(t *testing.T) {
+func TestArenaPutDoesNotBlockWhileSendingMemory(t *testing.T) {
 	sharing, read := make(chan struct{}), make(chan struct{})
 	a := &arena{TempFile: new(tempFileName), buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}, Share: func(int, int, int) error { return nil }}
 	small, err := a.Get(1)
@@ -165,7 +165,7 @@ func TestFreeingDoesNotWaitForSharing(t *testing.T) {
 	}
 }
 
-func TestPortableMemoryLeavesNoFile(t *testing.T) {
+func TestPortableSharedMemoryRemovesTempFile(t *testing.T) {
 	folder := t.TempDir()
 	t.Setenv(portable.Variable, "1")
 	var other []byte

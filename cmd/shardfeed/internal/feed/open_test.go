@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestCores(t *testing.T) {
+func TestCoresPerRank(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(12))
 	t.Setenv("GOMAXPROCS", "12")
 	for onCores, want := range map[float64]int{0: 3, 1: 12, 1.2: 10, 4: 3, 100: 1} {
@@ -20,7 +20,7 @@ func TestCores(t *testing.T) {
 
 // If GOMAXPROCS is lower than the number of available cores, as under a container's CPU quota, the quota is divided
 // among all local ranks.
-func TestCoresOfQuota(t *testing.T) {
+func TestCoresPerRankWithCPUQuota(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(8))
 	t.Setenv("GOMAXPROCS", "")
 	var r Request

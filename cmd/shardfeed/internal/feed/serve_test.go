@@ -25,7 +25,7 @@ import (
 )
 
 // loaderClient simulates the Python Loader, which talks to Serve over a socket.
-type client struct {
+type loaderClient struct {
 	*testing.T
 	socket  int
 	table   Table
@@ -37,7 +37,7 @@ type client struct {
 
 // writeShards writes a dataset with n rows and returns its directory. Row i contains the number i and a list of i
 // tokens.
-func write(t *testing.T, n int) string {
+func writeShards(t *testing.T, n int) string {
 	dir := filepath.Join(t.TempDir(), "data")
 	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: n/3 + 1})
 	if err != nil {
@@ -57,12 +57,12 @@ func write(t *testing.T, n int) string {
 }
 
 // startServer runs Serve in a goroutine and sends it request. It returns the client and the raw response.
-func dial(t *testing.T, o fields) (*client, []byte) {
+func startServer(t *testing.T, request requestFields) (*loaderClient, []byte) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &client{T: t, socket: pair[0], served: make(chan error, 1)}
+	c := &loaderClient{T: t, socket: pair[0], served: make(chan error, 1)}
 	show := func(opts *shards.Options) func() {
 		opts.Skipped = func(err error) { c.skipped = append(c.skipped, err.Error()) }
 		return func() {}
@@ -73,14 +73,14 @@ func dial(t *testing.T, o fields) (*client, []byte) {
 		t.Fatal(err)
 	}
 	defer unix.Close(calls[1])
-	if err := unix.Sendmsg(c.socket, frameOf(socketMessage), unixRights(calls[1]), nil, 0); err != nil {
+	if err := unix.Sendmsg(c.socket, encodeFrame(socketMessage), unixRights(calls[1]), nil, 0); err != nil {
 		t.Fatal(err)
 	}
 	socket := os.NewFile(uintptr(calls[0]), "calls")
 	defer socket.Close()
-	awaitArrival(t, socket)
+	awaitSocketAck(t, socket)
 	var head [2]int64
-	if err := errors.Join(json.NewEncoder(socket).Encode(o), binary.Read(socket, binary.NativeEndian, &head)); err != nil {
+	if err := errors.Join(json.NewEncoder(socket).Encode(request), binary.Read(socket, binary.NativeEndian, &head)); err != nil {
 		t.Fatal(err)
 	}
 	answer := make([]byte, head[1])
@@ -91,10 +91,10 @@ func dial(t *testing.T, o fields) (*client, []byte) {
 }
 
 // encodeFrame encodes values as a length-prefixed message.
-func frameOf(values ...int64) []byte { return appendFrame(nil, appendInt64s(nil, values...)) }
+func encodeFrame(values ...int64) []byte { return appendFrame(nil, appendInt64s(nil, values...)) }
 
 // awaitSocketAck waits for the server to acknowledge that it has received the socket.
-func awaitArrival(t *testing.T, calls io.Reader) {
+func awaitSocketAck(t *testing.T, calls io.Reader) {
 	var head [2]int64
 	if err := binary.Read(calls, binary.NativeEndian, &head); err != nil || head != [2]int64{arrivedAnswer, 0} {
 		t.Fatalf("the first response is %v, %v; want an acknowledgment", head, err)
@@ -102,25 +102,25 @@ func awaitArrival(t *testing.T, calls io.Reader) {
 }
 
 // requestFields holds the JSON fields of a Request, by name.
-type fields map[string]any
+type requestFields map[string]any
 
-func connect(t *testing.T, o fields) *client {
-	c, answer := dial(t, o)
+func mustOpenDataset(t *testing.T, request requestFields) *loaderClient {
+	c, answer := startServer(t, request)
 	if err := json.Unmarshal(answer, &c.table); err != nil || c.table.Columns == nil {
 		t.Fatalf("got response %s, want a table with columns; error: %v", answer, err)
 	}
 	return c
 }
 
-func (c *client) send(values ...int64) {
-	if _, err := unix.Write(c.socket, frameOf(values...)); err != nil {
+func (c *loaderClient) send(values ...int64) {
+	if _, err := unix.Write(c.socket, encodeFrame(values...)); err != nil {
 		c.Fatal(err)
 	}
 }
 
 // receive returns the next message from the server. Messages that announce new shared memory are not returned;
 // receive maps the memory and keeps reading.
-func (c *client) receive() []byte {
+func (c *loaderClient) receive() []byte {
 	for {
 		length, rights := make([]byte, lengthSize), make([]byte, 64)
 		n, r, flags, _, err := unix.Recvmsg(c.socket, length, rights, unix.MSG_WAITALL)
@@ -153,16 +153,16 @@ func (c *client) receive() []byte {
 }
 
 // disconnect closes the socket and waits for Serve to return.
-func (c *client) hangUp() {
+func (c *loaderClient) disconnect() {
 	unix.Close(c.socket)
 	if err := <-c.served; err != nil {
 		c.Error(err)
 	}
 }
 
-func TestServe(t *testing.T) {
-	c := connect(t, fields{"Path": write(t, 50), "BatchSize": 8, "Order": "sequential", "Tail": "pad", "Workers": 2, "PrefetchFactor": 2, "Pad": map[string]*string{"tokens": nil}})
-	defer c.hangUp()
+func TestServeSendsBatchesAndReusesBuffers(t *testing.T) {
+	c := mustOpenDataset(t, requestFields{"Path": writeShards(t, 50), "BatchSize": 8, "Order": "sequential", "Tail": "pad", "Workers": 2, "PrefetchFactor": 2, "Pad": map[string]*string{"tokens": nil}})
+	defer c.disconnect()
 	if c.table.Rows != 50 || c.table.Batches != 7 || c.table.Order != "sequential/1(50)" || len(c.table.Columns) != 2 {
 		t.Errorf("the table is %+v, want 50 rows in sequential order, 7 batches and 2 columns", c.table)
 	}
@@ -195,8 +195,8 @@ func TestServe(t *testing.T) {
 
 // If the client consumes batches but never releases them, each batch arrives in a new buffer, which stays valid after
 // the client disconnects.
-func TestServeKept(t *testing.T) {
-	c := connect(t, fields{"Path": write(t, 50), "BatchSize": 1, "Order": "shuffled", "Tail": "pad", "Columns": []string{"number"}})
+func TestServeDoesNotReuseRetainedBuffers(t *testing.T) {
+	c := mustOpenDataset(t, requestFields{"Path": writeShards(t, 50), "BatchSize": 1, "Order": "shuffled", "Tail": "pad", "Columns": []string{"number"}})
 	c.send(0, 1, 0, 0, 1)
 	buffers := map[int64]int64{} // maps each buffer to its sample
 	for range 50 {
@@ -207,7 +207,7 @@ func TestServeKept(t *testing.T) {
 		buffers[m[1]] = decodeInt64s(c.buffers[m[1]][m[4]:])[0]
 		c.send(2, 1, 1)
 	}
-	c.hangUp() // the memory stays mapped
+	c.disconnect() // the memory stays mapped
 	for buffer, sample := range buffers {
 		if got := decodeInt64s(c.buffers[buffer][:8])[0]; got != sample {
 			t.Errorf("buffer %d: number %d, want %d", buffer, got, sample)
@@ -216,9 +216,9 @@ func TestServeKept(t *testing.T) {
 }
 
 // After a stream of batches is stopped, it sends at most MaxAhead more batches, and does not affect a second stream.
-func TestServeStreams(t *testing.T) {
-	c := connect(t, fields{"Path": write(t, 50), "BatchSize": 5, "Order": "sequential", "Columns": []string{"number"}})
-	defer c.hangUp()
+func TestServeStopsStreamsIndependently(t *testing.T) {
+	c := mustOpenDataset(t, requestFields{"Path": writeShards(t, 50), "BatchSize": 5, "Order": "sequential", "Columns": []string{"number"}})
+	defer c.disconnect()
 	c.send(0, 1, 0, 0, math.MaxInt32)
 	c.send(1, 1)
 	c.send(1, 7) // no such stream
@@ -240,9 +240,9 @@ func TestServeStreams(t *testing.T) {
 
 // With a custom Python sampler, the indices of one batch may span several messages, and their number may exceed
 // BatchSize.
-func TestServeOwnSampler(t *testing.T) {
-	c := connect(t, fields{"Path": write(t, 50), "OwnSampler": true, "Columns": []string{"number"}})
-	defer c.hangUp()
+func TestServeWithCustomSampler(t *testing.T) {
+	c := mustOpenDataset(t, requestFields{"Path": writeShards(t, 50), "OwnSampler": true, "Columns": []string{"number"}})
+	defer c.disconnect()
 	half := slices.Repeat([]int64{7, 49, 0, 7}, 250)
 	c.send(0, 1, 0, 0, 1)
 	c.send(append([]int64{4, 1, 1}, half...)...)
@@ -257,7 +257,7 @@ func TestServeOwnSampler(t *testing.T) {
 
 // Each corrupt image is replaced by the next valid image, up to the SkipBad limit. The replacements do not depend on
 // where iteration starts or on which rows were read earlier.
-func TestServeBadImages(t *testing.T) {
+func TestServeReplacesCorruptImages(t *testing.T) {
 	var file bytes.Buffer
 	if err := png.Encode(&file, image.NewGray(image.Rect(0, 0, 3, 2))); err != nil {
 		t.Fatal(err)
@@ -273,8 +273,8 @@ func TestServeBadImages(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, size := range [][2]int{{}, {5, 4}} {
-		o := fields{"Path": data, "BatchSize": 4, "Order": "sequential", "Tail": "pad", "Workers": 2, "Images": fields{"Height": size[0], "Width": size[1]}, "SkipBad": 3}
-		c := connect(t, o)
+		o := requestFields{"Path": data, "BatchSize": 4, "Order": "sequential", "Tail": "pad", "Workers": 2, "Images": requestFields{"Height": size[0], "Width": size[1]}, "SkipBad": 3}
+		c := mustOpenDataset(t, o)
 		want := []int64{0, 1, 4, 4, 4, 5, 6, 7, 8, 9, 10, 0}
 		for stream, skip := range []int{2, 0, 1} {
 			c.send(0, int64(stream), 0, int64(skip), 1)
@@ -286,47 +286,47 @@ func TestServeBadImages(t *testing.T) {
 				c.send(2, int64(stream), 1, m[1])
 			}
 		}
-		c.hangUp()
+		c.disconnect()
 		slices.Sort(c.skipped)
 		if len(c.skipped) != 3 || !strings.HasPrefix(c.skipped[0], "sample 11: "+data+`/part-00000.arrow: column "image": images: the file is empty`) {
 			t.Errorf("skipped %q, want 3 samples, including the empty sample 11", c.skipped)
 		}
 		for limit, text := range []string{": " + data + "/part-00000.arrow: column", "too many bad samples (the limit is 1): sample "} {
 			o["SkipBad"], o["Workers"] = limit, 1 // one worker finds the corrupt images in order
-			c := connect(t, o)
+			c := mustOpenDataset(t, o)
 			c.send(0, 1, 0, 0, 1)
 			if m := string(c.receive()); !strings.Contains(m, text) || !strings.Contains(m, "skip_bad to skip bad rows)") {
 				t.Errorf("%d bad images allowed: %q, want %q", limit, m, text)
 			}
-			c.hangUp()
+			c.disconnect()
 		}
 	}
 }
 
-func TestServeFailures(t *testing.T) {
-	data := write(t, 10)
-	good := fields{"Path": data, "BatchSize": 1, "Order": "shuffled", "Tail": "pad", "Columns": []string{"number"}}
+func TestServeRejectsInvalidRequests(t *testing.T) {
+	data := writeShards(t, 10)
+	good := requestFields{"Path": data, "BatchSize": 1, "Order": "shuffled", "Tail": "pad", "Columns": []string{"number"}}
 	for _, test := range []struct {
-		change     fields
+		change     requestFields
 		kind, text string
 	}{
-		{fields{"Path": data + "x"}, "missing", "datax"},
-		{fields{"Columns": []string{"word"}}, "value", `no column "word"`},
-		{fields{"BatchSize": math.MaxInt}, "value", "batch_size"},
-		{fields{"Workers": 1 << 20}, "value", "invalid num_workers 1048576"},
-		{fields{"Workers": 64, "PrefetchFactor": math.MaxInt}, "value", "must be between 1 and 4096"},
-		{fields{"Order": "any"}, "value", `order "any"`},
-		{fields{"Tail": "any"}, "value", "any"},
-		{fields{"Rank": 3}, "value", "invalid Rank 3"},
-		{fields{"Colour": 3}, "value", "Colour"},
+		{requestFields{"Path": data + "x"}, "missing", "datax"},
+		{requestFields{"Columns": []string{"word"}}, "value", `no column "word"`},
+		{requestFields{"BatchSize": math.MaxInt}, "value", "batch_size"},
+		{requestFields{"Workers": 1 << 20}, "value", "invalid num_workers 1048576"},
+		{requestFields{"Workers": 64, "PrefetchFactor": math.MaxInt}, "value", "must be between 1 and 4096"},
+		{requestFields{"Order": "any"}, "value", `order "any"`},
+		{requestFields{"Tail": "any"}, "value", "any"},
+		{requestFields{"Rank": 3}, "value", "invalid Rank 3"},
+		{requestFields{"Colour": 3}, "value", "Colour"},
 	} {
 		o := maps.Clone(good)
 		maps.Copy(o, test.change)
-		c, answer := dial(t, o)
+		c, answer := startServer(t, o)
 		var f Failure
 		if err := json.Unmarshal(answer, &f); err != nil || f.Kind != test.kind || !strings.Contains(f.Error, test.text) {
 			t.Errorf("%s, %v: want %s and %q", answer, err, test.kind, test.text)
 		}
-		c.hangUp()
+		c.disconnect()
 	}
 }

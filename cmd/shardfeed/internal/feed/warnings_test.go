@@ -18,22 +18,22 @@ import (
 )
 
 // callFixture holds a server with a 10-row dataset, and both ends of the socket on which Python calls that server.
-type answering struct {
+type callFixture struct {
 	*testing.T
 	server
 	ours, python *net.UnixConn
 }
 
-func newAnswering(t *testing.T) *answering {
-	a := &answering{T: t}
+func newCallFixture(t *testing.T) *callFixture {
+	a := &callFixture{T: t}
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
-	a.must(err)
+	a.requireNoError(err)
 	a.ours, err = newUnixConn(pair[0])
-	a.must(err)
+	a.requireNoError(err)
 	a.python, err = newUnixConn(pair[1])
-	a.must(err)
+	a.requireNoError(err)
 	a.pipeline, err = pipeline.New(indexOnlyData{rows: 10}, pipeline.Config{BatchSize: 2})
-	a.must(err)
+	a.requireNoError(err)
 	t.Cleanup(func() {
 		a.ours.Close()
 		a.python.Close()
@@ -43,7 +43,7 @@ func newAnswering(t *testing.T) *answering {
 	return a
 }
 
-func (a *answering) must(err error) {
+func (a *callFixture) requireNoError(err error) {
 	a.Helper()
 	if err != nil {
 		a.Fatal(err)
@@ -52,45 +52,45 @@ func (a *answering) must(err error) {
 
 // startCall has the server handle call, and reads the response up to and including the result's header. It returns
 // the warnings that preceded the result, and the result's size in bytes.
-func (a *answering) begin(call Call) (warnings []string, size int64) {
+func (a *callFixture) startCall(call Call) (warnings []string, size int64) {
 	a.running.Go(func() { a.handleCall(a.Context(), callConn{socket: a.ours}, call) })
 	for {
 		var head [2]int64
-		a.must(binary.Read(a.python, binary.NativeEndian, &head))
+		a.requireNoError(binary.Read(a.python, binary.NativeEndian, &head))
 		if head[0] != warningAnswer {
 			return warnings, head[1]
 		}
-		warnings = append(warnings, a.text(head[1]))
+		warnings = append(warnings, a.readString(head[1]))
 	}
 }
 
-func (a *answering) text(size int64) string {
+func (a *callFixture) readString(size int64) string {
 	data := make([]byte, size)
 	_, err := io.ReadFull(a.python, data)
-	a.must(err)
+	a.requireNoError(err)
 	return string(data)
 }
 
 // A warning raised after the server has begun its response must be sent with the batches, because Python stops
 // reading the call's socket once it has the response. Here the response exceeds the socket buffer, so the call is
 // still running when the warning is raised.
-func TestWarningAfterAnAnswerGoesWithTheBatches(t *testing.T) {
-	a := newAnswering(t)
+func TestLateWarningIsSentWithBatches(t *testing.T) {
+	a := newCallFixture(t)
 	a.isDescribed = true
 	a.table.Order = strings.Repeat("x", 4<<20)
 	var withBatches []string
 	a.warnings.setSender(func(w warning) { withBatches = append(withBatches, w.text) })
 
-	a.begin(Call{Describe: true})
-	a.must(a.ours.SetWriteDeadline(time.Now().Add(10 * time.Second))) // avoids a hang if the warning is queued behind the response
+	a.startCall(Call{Describe: true})
+	a.requireNoError(a.ours.SetWriteDeadline(time.Now().Add(10 * time.Second))) // avoids a hang if the warning is queued behind the response
 	a.warnings.add("a file is lost")
 	if !slices.Equal(withBatches, []string{"a file is lost"}) {
 		t.Errorf("warnings sent with the batches = %q, want only the late warning", withBatches)
 	}
 }
 
-func TestWarningsWaitForTheLoop(t *testing.T) {
-	a := newAnswering(t)
+func TestWarningsStayQueuedUntilRequested(t *testing.T) {
+	a := newCallFixture(t)
 	a.warnings.add("first")
 	a.warnings.add("second")
 	for i, tt := range []struct {
@@ -103,8 +103,8 @@ func TestWarningsWaitForTheLoop(t *testing.T) {
 		{Call{Warnings: true}, []string{"first", "second"}},
 		{Call{Origin: new(3)}, nil},
 	} {
-		got, size := a.begin(tt.call)
-		a.text(size)
+		got, size := a.startCall(tt.call)
+		a.readString(size)
 		if !slices.Equal(got, tt.want) {
 			t.Errorf("call %d received warnings %q, want %q", i, got, tt.want)
 		}

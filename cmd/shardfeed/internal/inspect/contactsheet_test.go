@@ -14,7 +14,7 @@ import (
 
 // The contact sheet draws a 2×2 image and its label, whether the image is stored as HWC, CHW, grayscale or a PNG
 // file. A corrupt image is drawn as a pink placeholder.
-func TestContactSheet(t *testing.T) {
+func TestContactSheetDrawsEveryImageLayout(t *testing.T) {
 	red, green, blue, gray := color.RGBA{250, 0, 0, 255}, color.RGBA{0, 240, 0, 255}, color.RGBA{0, 0, 230, 255}, color.RGBA{100, 100, 100, 255}
 	var file bytes.Buffer
 	picture, err := imageFromRow(batch.Values("", []uint8{250, 0, 0, 0, 240, 0, 0, 0, 230, 100, 100, 100}, 2, 2, 3), shards.Column{Field: batch.Field{Type: batch.Uint8, Shape: []int{2, 2, 3}}})

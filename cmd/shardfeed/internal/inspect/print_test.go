@@ -6,7 +6,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-func TestCell(t *testing.T) {
+func TestFormatCell(t *testing.T) {
 	for _, c := range []struct {
 		values batch.Column
 		column columnInfo

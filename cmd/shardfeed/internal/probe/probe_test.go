@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-func TestCrashIsReported(t *testing.T) {
+func TestSubprocessCrashIsReported(t *testing.T) {
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -33,7 +33,7 @@ func TestCrashIsReported(t *testing.T) {
 	}
 }
 
-func TestLibrary(t *testing.T) {
+func TestProbeKnownAndUnknownLibraries(t *testing.T) {
 	t.Setenv("SHARDFEED_BLAS", "go")
 	if found, err := Library("products"); err != nil || !strings.HasPrefix(found.Version, "go") {
 		t.Errorf("Library(products) = %+v, %v; want the Go implementation", found, err)

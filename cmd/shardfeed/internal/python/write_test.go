@@ -16,7 +16,7 @@ import (
 
 // The write command converts blocks of rows from stdin to shards. The second block changes column x to variable
 // length, so the first block must be rewritten. Truncated input is an error and leaves no files.
-func TestWriteBlocks(t *testing.T) {
+func TestWriteConvertsBlocksToShards(t *testing.T) {
 	numbers := func(values ...int32) string {
 		data, _ := binary.Append(nil, binary.NativeEndian, values)
 		return string(data)

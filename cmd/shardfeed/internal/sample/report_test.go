@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-func TestMeasure(t *testing.T) {
+func TestMeasureShuffleQuality(t *testing.T) {
 	const shards, rows, batch = 50, 200, 100
 	sizes := slices.Repeat([]int{rows}, shards)
 	of := func(order sampler.Order, rank, world int) qualityReport {

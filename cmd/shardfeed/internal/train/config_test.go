@@ -13,7 +13,7 @@ import (
 )
 
 // parseTestFlags parses args with a flag set that contains integer, float, string and boolean flags.
-func testFlags(t *testing.T, args ...string) *pflag.FlagSet {
+func parseTestFlags(t *testing.T, args ...string) *pflag.FlagSet {
 	t.Helper()
 	f := pflag.NewFlagSet("test", pflag.ContinueOnError)
 	f.Int("global-batch", 128, "")
@@ -29,7 +29,7 @@ func testFlags(t *testing.T, args ...string) *pflag.FlagSet {
 	return f
 }
 
-func values(f *pflag.FlagSet) string {
+func formatNonDefaultFlags(f *pflag.FlagSet) string {
 	var all []string
 	f.VisitAll(func(f *pflag.Flag) {
 		if f.Value.String() != f.DefValue {
@@ -39,7 +39,7 @@ func values(f *pflag.FlagSet) string {
 	return strings.Join(all, " ")
 }
 
-func tomlFile(t *testing.T, text string) string {
+func writeTOMLFile(t *testing.T, text string) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "run.toml")
 	if err := os.WriteFile(name, []byte(text), 0o666); err != nil {
@@ -48,7 +48,7 @@ func tomlFile(t *testing.T, text string) string {
 	return name
 }
 
-func TestOverlay(t *testing.T) {
+func TestFlagEnvAndConfigFilePrecedence(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		args []string
@@ -94,32 +94,32 @@ func TestOverlay(t *testing.T) {
 		},
 		{name: "an empty file", file: "\n"},
 	} {
-		f, file := testFlags(t, c.args...), ""
+		f, file := parseTestFlags(t, c.args...), ""
 		if c.file != "" {
-			file = tomlFile(t, c.file)
+			file = writeTOMLFile(t, c.file)
 		}
 		if err := applyEnvAndConfig(f, func(k string) string { return c.env[k] }, file); err != nil {
 			t.Errorf("%s: %v", c.name, err)
 		}
-		if got := values(f); got != c.want {
+		if got := formatNonDefaultFlags(f); got != c.want {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
 		}
 	}
 }
 
-func TestOverlayFileFromVariable(t *testing.T) {
-	env := map[string]string{"SHARDFEED_CONFIG": tomlFile(t, "seed = 3\n")}
-	f := testFlags(t)
-	if err := applyEnvAndConfig(f, func(k string) string { return env[k] }, ""); err != nil || values(f) != "seed=3" {
-		t.Errorf("with SHARDFEED_CONFIG: got %s, error %v; want seed=3", values(f), err)
+func TestConfigFilePathFromEnvironment(t *testing.T) {
+	env := map[string]string{"SHARDFEED_CONFIG": writeTOMLFile(t, "seed = 3\n")}
+	f := parseTestFlags(t)
+	if err := applyEnvAndConfig(f, func(k string) string { return env[k] }, ""); err != nil || formatNonDefaultFlags(f) != "seed=3" {
+		t.Errorf("with SHARDFEED_CONFIG: got %s, error %v; want seed=3", formatNonDefaultFlags(f), err)
 	}
-	f = testFlags(t)
-	if err := applyEnvAndConfig(f, func(k string) string { return env[k] }, tomlFile(t, "seed = 4\n")); err != nil || values(f) != "seed=4" {
-		t.Errorf("with both --config and SHARDFEED_CONFIG: got %s, error %v; want seed=4", values(f), err)
+	f = parseTestFlags(t)
+	if err := applyEnvAndConfig(f, func(k string) string { return env[k] }, writeTOMLFile(t, "seed = 4\n")); err != nil || formatNonDefaultFlags(f) != "seed=4" {
+		t.Errorf("with both --config and SHARDFEED_CONFIG: got %s, error %v; want seed=4", formatNonDefaultFlags(f), err)
 	}
 }
 
-func TestOverlayErrors(t *testing.T) {
+func TestApplyEnvAndConfigErrors(t *testing.T) {
 	for _, c := range []struct {
 		env  map[string]string
 		file string
@@ -145,9 +145,9 @@ func TestOverlayErrors(t *testing.T) {
 	} {
 		file := ""
 		if c.file != "" {
-			file = tomlFile(t, c.file)
+			file = writeTOMLFile(t, c.file)
 		}
-		err := applyEnvAndConfig(testFlags(t), func(k string) string { return c.env[k] }, file)
+		err := applyEnvAndConfig(parseTestFlags(t), func(k string) string { return c.env[k] }, file)
 		if err == nil {
 			t.Errorf("%v %q: no error", c.env, c.file)
 			continue
@@ -162,7 +162,7 @@ func TestOverlayErrors(t *testing.T) {
 		}
 	}
 	missing := filepath.Join(t.TempDir(), "missing.toml")
-	if err := applyEnvAndConfig(testFlags(t), func(string) string { return "" }, missing); !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), missing) {
+	if err := applyEnvAndConfig(parseTestFlags(t), func(string) string { return "" }, missing); !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), missing) {
 		t.Errorf("missing file: got error %v, want os.ErrNotExist with the path", err)
 	}
 }

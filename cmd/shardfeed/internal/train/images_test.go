@@ -12,19 +12,19 @@ import (
 )
 
 // newTestOptions returns the default training options for the dataset at path, with a temporary cache directory.
-func optionsFor(t *testing.T, data string) *options {
+func newTestOptions(t *testing.T, path string) *options {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	cmd := new(cobra.Command)
-	return &options{cmd: cmd, input: input.New(cmd), data: data, dataVersion: currentDataVersion, order: "keyed", tail: "pad"}
+	return &options{cmd: cmd, input: input.New(cmd), data: path, dataVersion: currentDataVersion, order: "keyed", tail: "pad"}
 }
 
 // A corrupt image is replaced by an image from the same split, so that test images never leak into training.
-func TestReplacements(t *testing.T) {
+func TestReplacementImageComesFromSameSplit(t *testing.T) {
 	var bad []int
 	for row := 0; row < 60; row += 2 {
 		bad = append(bad, row)
 	}
-	o := optionsFor(t, testimages.WriteImageDir(t, bad...))
+	o := newTestOptions(t, testimages.WriteImageDir(t, bad...))
 	o.input.SkipBad = 30
 	var err error
 	if o.datasets, err = o.findDatasets(t.Context()); err != nil {
@@ -52,9 +52,9 @@ func TestReplacements(t *testing.T) {
 
 // When rows are held out for testing, the interleaved order with one lane still reads one shard at a time, and every
 // row belongs to exactly one split.
-func TestHoldoutInterleaved(t *testing.T) {
+func TestHoldoutPreservesShardLocality(t *testing.T) {
 	const trainRows = 509
-	o := optionsFor(t, t.TempDir())
+	o := newTestOptions(t, t.TempDir())
 	o.order, o.lanes = "interleaved", 1
 	testimages.WriteShards(t, o.data, trainRows, batch.Int32, 8, 8)
 	var err error

@@ -9,7 +9,7 @@ import (
 
 // With every schedule, the learning rate rises toward --lr at the usual rate, even if the run ends before the warmup
 // does.
-func TestWarmupOfAShortRun(t *testing.T) {
+func TestWarmupLongerThanRun(t *testing.T) {
 	for _, schedule := range schedules {
 		o := options{optimizer: "sgd", lr: 0.5, schedule: schedule, warmup: 10}
 		for _, updates := range []int{4, 10} {

@@ -13,7 +13,7 @@ import (
 
 // When Ctrl-C interrupts all ranks, the error reports the signal rather than the first rank that stopped. If only one
 // rank receives a signal, the error identifies that rank.
-func TestInterrupted(t *testing.T) {
+func TestInterruptIsNotReportedAsRankFailure(t *testing.T) {
 	signalled := errors.New("interrupt signal received") // the cause that signal.NotifyContext sets
 	other := func(words string) error {
 		return fmt.Errorf("step 3: %w", &rendezvous.RankError{Rank: 1, Host: "node7", PID: 4711, Words: words})

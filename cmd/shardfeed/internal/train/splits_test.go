@@ -9,12 +9,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func TestFindsEveryTestSplit(t *testing.T) {
+func TestHeldOutSplitIsFoundByDirectoryName(t *testing.T) {
 	for folders, want := range map[string]string{
 		"testing": "testing", "eval": "eval", "Test": "Test", "test2017": "test2017", "val2017": "val2017",
 		"val testing": "testing", "eval test": "test", "dev val": "val", "contest": "train",
 	} {
-		o := optionsFor(t, t.TempDir())
+		o := newTestOptions(t, t.TempDir())
 		for folder := range strings.FieldsSeq("train " + folders) {
 			testimages.WriteClass(t, filepath.Join(o.data, folder, "white"), 255, false)
 		}

@@ -29,7 +29,7 @@ import (
 const inputRows = 90
 
 // tokensForRow returns the tokens that the simulated transform produces for an input row, or nil if it drops the row.
-func tokens(row int) []int32 {
+func tokensForRow(row int) []int32 {
 	switch {
 	case row%4 == 1 || 30 <= row && row < 60:
 		return nil
@@ -39,13 +39,13 @@ func tokens(row int) []int32 {
 	return slices.Repeat([]int32{int32(row)}, 1+row%3)
 }
 
-func blockOf(first, end int) (b rowBatch) {
+func makeRowBatch(first, end int) (b rowBatch) {
 	var rows [][]int32
 	for row := first; row < end; row++ {
-		if tokens(row) == nil {
+		if tokensForRow(row) == nil {
 			b.Dropped = append(b.Dropped, row-first)
 		} else {
-			rows = append(rows, tokens(row))
+			rows = append(rows, tokensForRow(row))
 		}
 	}
 	if b.Rows = len(rows); b.Rows > 0 {
@@ -76,7 +76,7 @@ func appendBlock(out []byte, b rowBatch) ([]byte, error) {
 var jobVersion = currentVersion
 
 // forEachJobVersion runs test as a subtest with the legacy job format, and again with the current one.
-func inVersions(t *testing.T, test func(t *testing.T)) {
+func forEachJobVersion(t *testing.T, test func(t *testing.T)) {
 	jobVersion = legacyVersion
 	t.Run("released", test)
 	jobVersion = currentVersion
@@ -84,38 +84,38 @@ func inVersions(t *testing.T, test func(t *testing.T)) {
 }
 
 // encodedSize returns the number of bytes that fakePython sends for the given number of leading input rows.
-func bytesOf(rows int) int {
-	p := python{Job: Job{Parts: inputRows / rows, Version: jobVersion}, rows: 7}
-	_ = p.send(0) // any error recurs when the test sends the same rows
+func encodedSize(rows int) int {
+	p := fakePython{Job: Job{Parts: inputRows / rows, Version: jobVersion}, batchSize: 7}
+	_ = p.sendRemainingRows(0) // any error recurs when the test sends the same rows
 	return p.input.Len()
 }
 
 // fakePython simulates the Python process that feeds Write. When it receives a status message, it sends the remaining
 // rows of its part in batches of batchSize rows. To simulate a crash, its output ends after maxBytes bytes.
-type python struct {
+type fakePython struct {
 	Job
-	rows, bytes int
-	before      func(status) // if non-nil, called before each reply
-	blockOf     func(first, end int) rowBatch
-	input       bytes.Buffer
+	batchSize, maxBytes int
+	onStatus            func(status) // if non-nil, called before each reply
+	makeBatch           func(first, end int) rowBatch
+	input               bytes.Buffer
 }
 
-func (p *python) Write(line []byte) (int, error) {
+func (p *fakePython) Write(line []byte) (int, error) {
 	var s status
 	err := json.Unmarshal(line, &s)
-	if p.before != nil {
-		p.before(s)
+	if p.onStatus != nil {
+		p.onStatus(s)
 	}
 	p.input.WriteString("{}\n")
 	if !s.Done && err == nil {
-		err = p.send(s.Used)
+		err = p.sendRemainingRows(s.Used)
 	}
 	return len(line), err
 }
 
-func (p *python) send(used int) (err error) {
-	if p.blockOf == nil {
-		p.blockOf = blockOf
+func (p *fakePython) sendRemainingRows(rowsConsumed int) (err error) {
+	if p.makeBatch == nil {
+		p.makeBatch = makeRowBatch
 	}
 	appendTo := appendBlock
 	if p.isLegacy() {
@@ -123,36 +123,36 @@ func (p *python) send(used int) (err error) {
 	}
 	var input []byte
 	end := (p.Part + 1) * inputRows / p.Parts
-	for row := p.Part*inputRows/p.Parts + used; row < end && err == nil; row += p.rows {
-		input, err = appendTo(input, p.blockOf(row, min(row+p.rows, end)))
+	for row := p.Part*inputRows/p.Parts + rowsConsumed; row < end && err == nil; row += p.batchSize {
+		input, err = appendTo(input, p.makeBatch(row, min(row+p.batchSize, end)))
 	}
 	p.input.Write(append(input, "{}\n"...))
 	return err
 }
 
-func (p python) run(t *testing.T, out string) error {
-	p.rows, p.bytes = cmp.Or(p.rows, 7), cmp.Or(p.bytes, 1e6)
+func (p fakePython) runJob(t *testing.T, out string) error {
+	p.batchSize, p.maxBytes = cmp.Or(p.batchSize, 7), cmp.Or(p.maxBytes, 1e6)
 	p.Version = jobVersion
 	request := map[string]Job{"job": p.Job}
 	if p.isTemporary {
 		p.Version = currentVersion
 		request = nil
-		if err := p.send(0); err != nil {
+		if err := p.sendRemainingRows(0); err != nil {
 			return err
 		}
 	}
-	input := io.MultiReader(line(request), io.LimitReader(&p.input, int64(p.bytes)))
+	input := io.MultiReader(jsonLineReader(request), io.LimitReader(&p.input, int64(p.maxBytes)))
 	return Write(t.Context(), out, p.rowsPerShard, input, &p, nil)
 }
 
-func (p python) mustRun(t *testing.T, out string) {
+func (p fakePython) mustRunJob(t *testing.T, out string) {
 	t.Helper()
-	if err := p.run(t, out); err != nil {
+	if err := p.runJob(t, out); err != nil {
 		t.Fatalf("part %d: %v", p.Part, err)
 	}
 }
 
-func line(v any) io.Reader {
+func jsonLineReader(v any) io.Reader {
 	text, _ := json.Marshal(v)
 	return bytes.NewReader(append(text, '\n'))
 }
@@ -163,7 +163,7 @@ type destination struct {
 	files func() map[string]string // returns the contents of all files, keyed by path relative to out
 }
 
-func newFolder(t *testing.T) destination {
+func newLocalDestination(t *testing.T) destination {
 	parent := t.TempDir()
 	out := filepath.Join(parent, "out")
 	return destination{out, func() map[string]string {
@@ -179,12 +179,12 @@ func newFolder(t *testing.T) destination {
 	}}
 }
 
-func newStore(t *testing.T) destination {
-	p, _ := newBucket(t)
+func newS3Destination(t *testing.T) destination {
+	p, _ := newS3DestinationAndBucket(t)
 	return p
 }
 
-func newBucket(t *testing.T) (destination, *testserver.Bucket) {
+func newS3DestinationAndBucket(t *testing.T) (destination, *testserver.Bucket) {
 	temp := t.TempDir()
 	t.Setenv("TMPDIR", temp)
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
@@ -207,16 +207,16 @@ func newBucket(t *testing.T) (destination, *testserver.Bucket) {
 }
 
 // forEachDestination runs test against a local directory and a fake S3 bucket, with each job format version.
-func inBoth(t *testing.T, test func(t *testing.T, newPlace func(*testing.T) destination)) {
-	inVersions(t, func(t *testing.T) {
-		t.Run("folder", func(t *testing.T) { test(t, newFolder) })
-		t.Run("store", func(t *testing.T) { test(t, newStore) })
+func forEachDestination(t *testing.T, test func(t *testing.T, newPlace func(*testing.T) destination)) {
+	forEachJobVersion(t, func(t *testing.T) {
+		t.Run("folder", func(t *testing.T) { test(t, newLocalDestination) })
+		t.Run("store", func(t *testing.T) { test(t, newS3Destination) })
 	})
 }
 
 // verifyAndReadShards checks that the output contains the expected rows and no leftover files. It returns the
 // contents of the shard files, sorted by file name.
-func (p destination) checked(t *testing.T) (contents []string) {
+func (p destination) verifyAndReadShards(t *testing.T) (contents []string) {
 	t.Helper()
 	table, err := shards.Open(p.out, shards.Options{Checksums: true})
 	if err != nil {
@@ -228,7 +228,7 @@ func (p destination) checked(t *testing.T) (contents []string) {
 		t.Fatal(err)
 	}
 	defer b.Release()
-	if got, want := b.Column("x"), blockOf(0, inputRows).Data[0]; !bytes.Equal(got.Data, want.Data) || !slices.Equal(got.Offsets, want.Offsets) {
+	if got, want := b.Column("x"), makeRowBatch(0, inputRows).Data[0]; !bytes.Equal(got.Data, want.Data) || !slices.Equal(got.Offsets, want.Offsets) {
 		t.Fatalf("got %v, want %v", got, want)
 	}
 	files := p.files()
@@ -251,29 +251,29 @@ func (p destination) checkEmpty(t *testing.T) {
 	}
 }
 
-func (p destination) overviewOf(t *testing.T) (o jobSummary) {
+func (p destination) readJobSummary(t *testing.T) (o jobSummary) {
 	t.Helper()
 	var answer bytes.Buffer
-	if err := errors.Join(Watch(t.Context(), p.out, line(nil), &answer), json.Unmarshal(answer.Bytes(), &o)); err != nil {
+	if err := errors.Join(Watch(t.Context(), p.out, jsonLineReader(nil), &answer), json.Unmarshal(answer.Bytes(), &o)); err != nil {
 		t.Fatal(err)
 	}
 	return o
 }
 
-func checkRefused(t *testing.T, err error, text string) {
+func checkInputError(t *testing.T, err error, text string) {
 	t.Helper()
 	if _, refused := errors.AsType[InputError](err); !refused || !strings.Contains(err.Error(), text) {
 		t.Errorf("got %v, want an InputError that contains %q", err, text)
 	}
 }
 
-func planned(seed string) job.Fingerprint {
+func fingerprintWithSeed(seed string) job.Fingerprint {
 	return job.Fingerprint{Plan: map[string]string{"seed": seed}}
 }
 
 // corruptRowLog flips a random bit in one of the files in which an interrupted job saved its unfinished shard. It
 // does nothing if there are no such files.
-func damageLog(t *testing.T, out string, random *rand.Rand) {
+func corruptRowLog(t *testing.T, out string, random *rand.Rand) {
 	logs, _ := filepath.Glob(filepath.Join(filepath.Dir(out), "*/0/*", logName))
 	if saved, _ := filepath.Glob(filepath.Join(filepath.Dir(out), "*/0/*/*/saved")); saved != nil {
 		logs, _ = filepath.Glob(filepath.Join(filepath.Dir(saved[0]), "*"))
@@ -292,20 +292,20 @@ func damageLog(t *testing.T, out string, random *rand.Rand) {
 
 // A job that is repeatedly interrupted at random points and resumed writes the same shards as an uninterrupted job,
 // even if its recovery logs are corrupted between attempts.
-func TestResume(t *testing.T) {
+func TestResumedJobMatchesUninterruptedJob(t *testing.T) {
 	defer func(n int) { shardBytes = n }(shardBytes)
 	shardBytes = 100
-	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
+	forEachDestination(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		random := rand.New(rand.NewPCG(1, 2))
 		for _, rows := range []int{0, 11, 100} {
 			job := Job{Parts: 1, Resume: true, rowsPerShard: rows}
-			whole := newFolder(t)
-			python{Job: job, rows: inputRows}.mustRun(t, whole.out)
+			whole := newLocalDestination(t)
+			fakePython{Job: job, batchSize: inputRows}.mustRunJob(t, whole.out)
 			for range 2 {
 				p := newPlace(t)
-				most := bytesOf(30)
+				most := encodedSize(30)
 				for tries := 0; ; tries++ {
-					err := python{Job: job, rows: 1 + random.IntN(12), bytes: 1 + random.IntN(most)}.run(t, p.out)
+					err := fakePython{Job: job, batchSize: 1 + random.IntN(12), maxBytes: 1 + random.IntN(most)}.runJob(t, p.out)
 					if err == nil {
 						break
 					}
@@ -315,10 +315,10 @@ func TestResume(t *testing.T) {
 					if upload.IsURL(p.out) { // with object storage, an attempt makes progress only by completing a shard
 						most += 100
 					} else if random.IntN(5) == 0 {
-						damageLog(t, p.out, random)
+						corruptRowLog(t, p.out, random)
 					}
 				}
-				if !slices.Equal(p.checked(t), whole.checked(t)) {
+				if !slices.Equal(p.verifyAndReadShards(t), whole.verifyAndReadShards(t)) {
 					t.Errorf("with %d rows in a shard, the shards differ from those of one run", rows)
 				}
 				if !upload.IsURL(p.out) && !maps.Equal(p.files(), whole.files()) {
@@ -330,12 +330,12 @@ func TestResume(t *testing.T) {
 }
 
 // probeRecorder is a fake output.Attempt that records the Probe field of every progress record passed to Save.
-type savedProbes struct {
+type probeRecorder struct {
 	output.Attempt
 	probes []string
 }
 
-func (w *savedProbes) Save(text json.RawMessage) error {
+func (w *probeRecorder) Save(text json.RawMessage) error {
 	var n progressRecord
 	err := json.Unmarshal(text, &n)
 	w.probes = append(w.probes, string(n.Probe))
@@ -344,9 +344,9 @@ func (w *savedProbes) Save(text json.RawMessage) error {
 
 // A resumed job saves its first probe (a fingerprint of the transform's output) immediately. Otherwise, after a
 // crash, the new rows would be attributed to the code that originally started the job.
-func TestFirstProbeOfAResumeIsSavedAtOnce(t *testing.T) {
+func TestResumedJobSavesFirstProbeImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &savedProbes{}
+		w := &probeRecorder{}
 		p := &part{committer: tableCommitter{Attempt: w}, total: totals{Rows: 5}, savedAt: time.Now()}
 		err := errors.Join(p.setProbe([]byte("1")), p.setProbe([]byte("2")))
 		if err != nil || !slices.Equal(w.probes, []string{"1"}) {
@@ -357,37 +357,37 @@ func TestFirstProbeOfAResumeIsSavedAtOnce(t *testing.T) {
 
 // Six writers that each write one part of a job concurrently produce the complete dataset, even though parts 2 and 3
 // are empty and the column becomes variable-length in part 4.
-func TestPartsAtOnce(t *testing.T) {
-	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
+func TestPartsCanBeWrittenConcurrently(t *testing.T) {
+	forEachDestination(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		for range 3 {
 			p := newPlace(t)
 			var group sync.WaitGroup
 			for part := range 6 {
 				group.Go(func() {
-					if err := (python{Job: Job{Part: part, Parts: 6}}).run(t, p.out); err != nil {
+					if err := (fakePython{Job: Job{Part: part, Parts: 6}}).runJob(t, p.out); err != nil {
 						t.Errorf("part %d: %v", part, err)
 					}
 				})
 			}
 			group.Wait()
-			p.checked(t)
+			p.verifyAndReadShards(t)
 		}
 	})
 }
 
-func TestTemporary(t *testing.T) {
-	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
+func TestNonResumableWriteIsAtomicAndNeverOverwrites(t *testing.T) {
+	forEachDestination(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		p, job := newPlace(t), Job{Parts: 1, isTemporary: true, rowsPerShard: 10}
-		if err := (python{Job: job, bytes: 1000}).run(t, p.out); !errors.Is(err, errIncomplete) {
+		if err := (fakePython{Job: job, maxBytes: 1000}).runJob(t, p.out); !errors.Is(err, errIncomplete) {
 			t.Fatal(err)
 		}
 		p.checkEmpty(t)
-		python{Job: job}.mustRun(t, p.out)
-		if got := len(p.checked(t)); got != 5 {
+		fakePython{Job: job}.mustRunJob(t, p.out)
+		if got := len(p.verifyAndReadShards(t)); got != 5 {
 			t.Errorf("got %d shards, want 5", got)
 		}
 		before := p.files()
-		for _, err := range []error{python{Job: job}.run(t, p.out), python{Job: Job{Parts: 1}}.run(t, p.out), Check(t.Context(), p.out, true)} {
+		for _, err := range []error{fakePython{Job: job}.runJob(t, p.out), fakePython{Job: Job{Parts: 1}}.runJob(t, p.out), Check(t.Context(), p.out, true)} {
 			if !errors.Is(err, fs.ErrExist) {
 				t.Errorf("got %v for a finished output", err)
 			}
@@ -400,52 +400,52 @@ func TestTemporary(t *testing.T) {
 	})
 }
 
-func TestAnotherJob(t *testing.T) {
-	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
+func TestMismatchedJobIsRejectedWithoutLeakingSecrets(t *testing.T) {
+	forEachDestination(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		p := newPlace(t)
 		const secret = "https://user:password@host/a.csv?sig=signature"
 		for part := range 2 {
-			python{Job: Job{Part: part, Parts: 2, Fingerprint: planned(secret)}}.mustRun(t, p.out)
-			checkRefused(t, python{Job: Job{Part: 1, Parts: 2, Fingerprint: planned("2")}}.run(t, p.out), "seed changed from https://host/a.csv to 2")
-			checkRefused(t, python{Job: Job{Part: 1, Parts: 3, Fingerprint: planned(secret)}}.run(t, p.out), "parts changed from 2 to 3")
+			fakePython{Job: Job{Part: part, Parts: 2, Fingerprint: fingerprintWithSeed(secret)}}.mustRunJob(t, p.out)
+			checkInputError(t, fakePython{Job: Job{Part: 1, Parts: 2, Fingerprint: fingerprintWithSeed("2")}}.runJob(t, p.out), "seed changed from https://host/a.csv to 2")
+			checkInputError(t, fakePython{Job: Job{Part: 1, Parts: 3, Fingerprint: fingerprintWithSeed(secret)}}.runJob(t, p.out), "parts changed from 2 to 3")
 			for name, content := range p.files() {
 				if strings.Contains(content, "password") || strings.Contains(content, "signature") {
 					t.Errorf("%s has a secret", name)
 				}
 			}
 		}
-		p.checked(t)
+		p.verifyAndReadShards(t)
 	})
 }
 
-func TestNoRows(t *testing.T) {
-	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
+func TestJobWithoutRowsFailsAndLeavesNoFiles(t *testing.T) {
+	forEachDestination(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		p := newPlace(t)
-		none := func(first, end int) rowBatch { return blockOf(30, 31) }
-		python{Job: Job{Parts: 2}, blockOf: none}.mustRun(t, p.out)
-		checkRefused(t, python{Job: Job{Part: 1, Parts: 2}, blockOf: none}.run(t, p.out), "nothing to write")
+		none := func(first, end int) rowBatch { return makeRowBatch(30, 31) }
+		fakePython{Job: Job{Parts: 2}, makeBatch: none}.mustRunJob(t, p.out)
+		checkInputError(t, fakePython{Job: Job{Part: 1, Parts: 2}, makeBatch: none}.runJob(t, p.out), "nothing to write")
 		p.checkEmpty(t)
 	})
 }
 
-func TestDriver(t *testing.T) {
-	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
+func TestDriverCanBeginDiscardAndFinishJob(t *testing.T) {
+	forEachDestination(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		p, ctx := newPlace(t), t.Context()
 		begin := func(j Job) error {
 			j.Version = jobVersion
-			return Begin(ctx, p.out, line(j), io.Discard)
+			return Begin(ctx, p.out, jsonLineReader(j), io.Discard)
 		}
-		part := func(j Job, i int) python {
+		part := func(j Job, i int) fakePython {
 			j.Part, j.Driven, j.Resume, j.rowsPerShard = i, true, true, 5
 			j.Classes = map[string][]string{"x": {"a", "b"}}
-			return python{Job: j}
+			return fakePython{Job: j}
 		}
-		old, job := Job{Parts: 2, Fingerprint: planned("1")}, Job{Parts: 3, Fingerprint: planned("2")}
-		if err := part(old, 0).run(t, p.out); err == nil {
+		old, job := Job{Parts: 2, Fingerprint: fingerprintWithSeed("1")}, Job{Parts: 3, Fingerprint: fingerprintWithSeed("2")}
+		if err := part(old, 0).runJob(t, p.out); err == nil {
 			t.Error("a part has run without its driver")
 		}
-		if err := Check(ctx, p.out, false); err != nil || p.overviewOf(t).Parts != 0 {
-			t.Fatalf("before Begin: Check = %v with summary %+v, want nil and no parts", err, p.overviewOf(t))
+		if err := Check(ctx, p.out, false); err != nil || p.readJobSummary(t).Parts != 0 {
+			t.Fatalf("before Begin: Check = %v with summary %+v, want nil and no parts", err, p.readJobSummary(t))
 		}
 		p.checkEmpty(t)
 
@@ -453,41 +453,41 @@ func TestDriver(t *testing.T) {
 			if err := begin(old); err != nil {
 				t.Fatal(err)
 			}
-			if o := p.overviewOf(t); o.Parts != 2 || o.Plan["seed"] != "1" || len(o.Progress) != 0 {
+			if o := p.readJobSummary(t); o.Parts != 2 || o.Plan["seed"] != "1" || len(o.Progress) != 0 {
 				t.Errorf("before any part: %+v", o)
 			}
-			part(old, 0).mustRun(t, p.out)
+			part(old, 0).mustRunJob(t, p.out)
 			if discard {
-				if err := Discard(ctx, p.out, line(nil), io.Discard); err != nil {
+				if err := Discard(ctx, p.out, jsonLineReader(nil), io.Discard); err != nil {
 					t.Fatal(err)
 				}
 				p.checkEmpty(t)
 			}
 		}
-		checkRefused(t, begin(Job{Parts: 2, Resume: true, Fingerprint: job.Fingerprint}), "seed changed from 1")
+		checkInputError(t, begin(Job{Parts: 2, Resume: true, Fingerprint: job.Fingerprint}), "seed changed from 1")
 		if err := begin(job); err != nil {
 			t.Fatal(err)
 		}
-		checkRefused(t, part(old, 1).run(t, p.out), "parts changed from 3")
+		checkInputError(t, part(old, 1).runJob(t, p.out), "parts changed from 3")
 
-		part(job, 0).mustRun(t, p.out)
-		part(job, 1).mustRun(t, p.out)
-		checkRefused(t, Join(ctx, p.out, io.Discard), "some parts have not been written")
-		part(job, 2).mustRun(t, p.out)
+		part(job, 0).mustRunJob(t, p.out)
+		part(job, 1).mustRunJob(t, p.out)
+		checkInputError(t, Join(ctx, p.out, io.Discard), "some parts have not been written")
+		part(job, 2).mustRunJob(t, p.out)
 		job.Resume = true
 		for _, finished := range []bool{false, true} {
 			if err := begin(job); err != nil {
 				t.Fatal(err)
 			}
-			o := p.overviewOf(t)
+			o := p.readJobSummary(t)
 			if o.Finished != finished || o.Progress[0].progress != (progress{22, 30, true}) || o.Progress[1].progress != (progress{0, 30, true}) {
 				t.Errorf("finished is %v: %+v", finished, o)
 			}
-			if err := errors.Join(Join(ctx, p.out, io.Discard), Discard(ctx, p.out, line(nil), io.Discard)); err != nil {
+			if err := errors.Join(Join(ctx, p.out, io.Discard), Discard(ctx, p.out, jsonLineReader(nil), io.Discard)); err != nil {
 				t.Fatal(err)
 			}
-			part(job, 0).mustRun(t, p.out)
-			p.checked(t)
+			part(job, 0).mustRunJob(t, p.out)
+			p.verifyAndReadShards(t)
 		}
 		if err := Check(ctx, p.out, false); !errors.Is(err, fs.ErrExist) {
 			t.Errorf("got %v for a finished output", err)

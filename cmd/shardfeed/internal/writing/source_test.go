@@ -7,7 +7,7 @@ import (
 
 // Splitting a batch preserves the mapping from output rows to source rows, and the number of source rows consumed. A
 // resumed job relies on that number to find its starting row.
-func TestSplitKeepsTheRowsOfTheSource(t *testing.T) {
+func TestSplitPreservesSourceRowMapping(t *testing.T) {
 	// The seven source rows produce 0, 1, 0, 2, 0, 1 and 1 output rows.
 	whole := sourceRows{Rows: 5, Dropped: []int{0, 2, 5}, Continued: []int{1}}
 	sources := []int{1, 3, 3, 5, 6}

@@ -7,7 +7,7 @@ import (
 )
 
 // TestUnfilterMatchesGeneric checks that the SIMD and pure Go implementations agree for every PNG filter.
-func TestUnfilterSlowly(t *testing.T) {
+func TestUnfilterMatchesGeneric(t *testing.T) {
 	random := rand.NewChaCha8([32]byte{})
 	row := func(n int, mask byte) []byte {
 		b := make([]byte, n+rowPadding)
@@ -36,7 +36,7 @@ func TestUnfilterSlowly(t *testing.T) {
 
 // TestPaethPredict compares paethPredict with the PNG specification for all inputs. The predictor must select the
 // neighbor closest to left+above-corner, and break ties in that order.
-func TestPredict(t *testing.T) {
+func TestPaethPredict(t *testing.T) {
 	for i := range 1 << 24 {
 		left, above, corner := i&255, i>>8&255, i>>16
 		distance := func(v int) int { return max(left+above-corner-v, v-left-above+corner) }

@@ -2,7 +2,7 @@
 // Arm's manual and the arrangement of the result. The operands are vector register numbers in Go's
 // order, with the destination last: FSUB_4S(1, 2, 3) is V3 = V2 - V1.
 //
-// The comment after each macro is the instruction in Arm's syntax. TestEncodings checks it against a
+// The comment after each macro is the instruction in Arm's syntax. TestMacroEncodings checks it against a
 // disassembler. To add an instruction, use its encoding with V0 for every operand.
 
 // Instructions with one source.

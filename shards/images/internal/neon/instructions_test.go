@@ -14,7 +14,7 @@ import (
 // TestMacroEncodings checks that each macro in instructions.h encodes the instruction named in its comment. It
 // assembles the macros and decodes them with Go's disassembler, which supports all NEON instructions. The test runs
 // on any architecture.
-func TestEncodings(t *testing.T) {
+func TestMacroEncodings(t *testing.T) {
 	long.Test(t)
 	header, err := os.ReadFile("instructions.h")
 	if err != nil {

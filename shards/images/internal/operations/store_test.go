@@ -12,10 +12,10 @@ import (
 )
 
 // guardSize is the number of guard bytes on each side of an output buffer. Store must not modify them.
-const guard = 64
+const guardSize = 64
 
 // canaryByte fills an output buffer and its guard bytes before Store is called.
-const unwritten = 0xa5
+const canaryByte = 0xa5
 
 func fillRandomly(r *rand.Rand, data []byte) {
 	for i := range data {
@@ -33,13 +33,13 @@ func randomImage(r *rand.Rand, width, height int) *pixels.Image {
 // allocGuardedOutput sets result.Output to a buffer of size bytes surrounded by guard bytes, and returns the whole
 // allocation. The buffer's capacity includes the trailing guard, because a slice of shared memory can also have spare
 // capacity.
-func guarded(result *deferred.Result, size int) []byte {
-	memory := bytes.Repeat([]byte{unwritten}, size+2*guard)
-	result.Output = memory[guard : guard+size]
+func allocGuardedOutput(result *deferred.Result, size int) []byte {
+	memory := bytes.Repeat([]byte{canaryByte}, size+2*guardSize)
+	result.Output = memory[guardSize : guardSize+size]
 	return memory
 }
 
-func isUnwritten(memory []byte) bool { return bytes.Count(memory, []byte{unwritten}) == len(memory) }
+func isUnwritten(memory []byte) bool { return bytes.Count(memory, []byte{canaryByte}) == len(memory) }
 
 // randomView returns a random strided view of m with no output buffer, and the number of values that the buffer must
 // hold. The view may slice, flip, repeat and permute the image's dimensions, split them into patches, and leave gaps
@@ -89,7 +89,7 @@ func randomView(r *rand.Rand, m *pixels.Image) (result deferred.Result, values i
 
 // referenceStore is a reference implementation of Store for strided results that copies one value at a time. It
 // returns false if an index is out of bounds for the image, its channels or the output.
-func storeSlowly(r *deferred.Result, m *pixels.Image) bool {
+func referenceStore(r *deferred.Result, m *pixels.Image) bool {
 	steps, size := 1, r.ValueSize()
 	for _, a := range r.Axes {
 		steps *= a.Length
@@ -115,19 +115,19 @@ func storeSlowly(r *deferred.Result, m *pixels.Image) bool {
 
 // checkStore calls Store and returns its error. It fails the test if a successful call disagrees with referenceStore,
 // or if a failed call modifies the output.
-func storeBothWays(t *testing.T, result deferred.Result, size int, m *pixels.Image) error {
+func checkStore(t *testing.T, result deferred.Result, size int, m *pixels.Image) error {
 	t.Helper()
-	got, prepared := guarded(&result, size), false
+	got, prepared := allocGuardedOutput(&result, size), false
 	result.Prepare = func() { prepared = isUnwritten(got) }
 	err := Store(&result, m)
 	var fault string
-	switch want := guarded(&result, size); {
+	switch want := allocGuardedOutput(&result, size); {
 	case err != nil && (prepared || !isUnwritten(got)):
 		fault = "memory was touched in spite of an error"
 	case err != nil:
 	case !prepared:
 		fault = "Prepare wasn't called first"
-	case !storeSlowly(&result, m):
+	case !referenceStore(&result, m):
 		fault = "the axes leave their memory without an error"
 	case !bytes.Equal(got, want):
 		fault = "wrong values"
@@ -143,7 +143,7 @@ func TestStoreStrided(t *testing.T) {
 	for range 3000 {
 		m := randomImage(r, 1+r.IntN(40), 1+r.IntN(12))
 		result, values := randomView(r, m)
-		if err := storeBothWays(t, result, values*result.ValueSize(), m); err != nil {
+		if err := checkStore(t, result, values*result.ValueSize(), m); err != nil {
 			t.Fatalf("%v with origin %d and axes %v: %v", m.Size(), result.Origin, result.Axes, err)
 		}
 	}
@@ -151,7 +151,7 @@ func TestStoreStrided(t *testing.T) {
 
 // TestStoreWithMutatedViews changes the origin, a length or a stride of a valid view at random. Store must either
 // reject the mutated view or store it correctly.
-func TestStoreChangedViews(t *testing.T) {
+func TestStoreWithMutatedViews(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	const cases = 10000
 	refused := 0
@@ -166,7 +166,7 @@ func TestStoreChangedViews(t *testing.T) {
 		n := numbers[r.IntN(len(numbers))]
 		changed := []int{*n - 1, *n + 1, *n - 4, *n + 4, *n + 4*m.Width, -*n, 0, *n + 1<<62, math.MinInt, math.MaxInt}
 		*n = changed[r.IntN(len(changed))]
-		if storeBothWays(t, result, values*result.ValueSize(), m) != nil {
+		if checkStore(t, result, values*result.ValueSize(), m) != nil {
 			refused++
 		}
 	}
@@ -175,7 +175,7 @@ func TestStoreChangedViews(t *testing.T) {
 	}
 }
 
-func TestStoreRefusesAxes(t *testing.T) {
+func TestStoreRejectsInvalidAxes(t *testing.T) {
 	m := randomImage(rand.New(rand.NewPCG(5, 6)), 5, 2)
 	for name, c := range map[string]struct {
 		origin int
@@ -208,7 +208,7 @@ func TestStoreRefusesAxes(t *testing.T) {
 		for _, a := range c.axes {
 			result.Axes = append(result.Axes, deferred.Axis{Length: a[0], Source: a[1], Target: a[2]})
 		}
-		if storeBothWays(t, result, c.size, m) == nil {
+		if checkStore(t, result, c.size, m) == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}
@@ -216,7 +216,7 @@ func TestStoreRefusesAxes(t *testing.T) {
 
 // TestStorePlanarAndInterleaved checks that the planar and interleaved layouts match the equivalent strided views,
 // and that an output buffer of the wrong size is rejected.
-func TestStoreWholeImages(t *testing.T) {
+func TestStorePlanarAndInterleaved(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	for range 300 {
 		m := randomImage(r, 1+r.IntN(40), 1+r.IntN(12))
@@ -230,10 +230,10 @@ func TestStoreWholeImages(t *testing.T) {
 		} {
 			result.Form = form
 			result.Axes = axes
-			if err := storeBothWays(t, result, size, m); err != nil {
+			if err := checkStore(t, result, size, m); err != nil {
 				t.Fatal(err)
 			}
-			if storeBothWays(t, result, size-1, m) == nil || storeBothWays(t, result, size+1, m) == nil {
+			if checkStore(t, result, size-1, m) == nil || checkStore(t, result, size+1, m) == nil {
 				t.Fatalf("%s: no error for an output of another size", form)
 			}
 		}

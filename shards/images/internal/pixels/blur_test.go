@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-func TestBlurAsTorchvision(t *testing.T) {
+func TestBlurMatchesTorchvision(t *testing.T) {
 	want, err := os.ReadFile("testdata/blur.bin")
 	if err != nil {
 		t.Fatal(err)
 	}
-	onBothPaths(t, func(t *testing.T) {
+	runWithAndWithoutSIMD(t, func(t *testing.T) {
 		var got []byte
 		for _, c := range []struct {
 			width, height, kernelWidth, kernelHeight int
@@ -28,8 +28,8 @@ func TestBlurAsTorchvision(t *testing.T) {
 			{19, 30, 23, 23, 9, 1.1},
 		} {
 			var dst Image
-			Blur(&dst, colorNoise(c.width, c.height, 0, 256, false), c.kernelWidth, c.kernelHeight, c.sigmaX, c.sigmaY)
-			got = append(got, colorsOf(&dst)...)
+			Blur(&dst, noiseImage(c.width, c.height, 0, 256, false), c.kernelWidth, c.kernelHeight, c.sigmaX, c.sigmaY)
+			got = append(got, rgbBytes(&dst)...)
 		}
 		if len(got) != len(want) {
 			t.Fatalf("%d values, want %d", len(got), len(want))
@@ -50,18 +50,18 @@ func TestBlurAsTorchvision(t *testing.T) {
 
 // TestBlurIsIdenticalOnAllCPUs compares a blurred image with a fixed checksum. The image is large enough that a
 // difference in the last bits of the floating-point sums would change the result.
-func TestBlurIsTheSameOnEveryProcessor(t *testing.T) {
+func TestBlurIsIdenticalOnAllCPUs(t *testing.T) {
 	const want = 3334806754
-	onBothPaths(t, func(t *testing.T) {
+	runWithAndWithoutSIMD(t, func(t *testing.T) {
 		var dst Image
-		Blur(&dst, colorNoise(700, 500, 0, 256, false), 9, 23, 1.3, 1.9)
-		if got := crc32.ChecksumIEEE(colorsOf(&dst)); got != want {
+		Blur(&dst, noiseImage(700, 500, 0, 256, false), 9, 23, 1.3, 1.9)
+		if got := crc32.ChecksumIEEE(rgbBytes(&dst)); got != want {
 			t.Errorf("checksum %d, want %d", got, uint32(want))
 		}
 	})
 }
 
-func TestBell(t *testing.T) {
+func TestUnitGaussian(t *testing.T) {
 	for x := 0.0; x <= 5; x += 0.125 {
 		if got, want := unitGaussian(x), math.Exp(-x*x/2); math.Abs(got/want-1) > 1e-6 {
 			t.Errorf("unitGaussian(%v) = %v, want %v", x, got, want)

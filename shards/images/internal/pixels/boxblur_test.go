@@ -7,7 +7,7 @@ import (
 )
 
 // randomImagePair returns two identical images with random pixels. Many channel values are saturated at 0 or 255.
-func twins(r *rand.Rand) (a, b *Image) {
+func randomImagePair(r *rand.Rand) (a, b *Image) {
 	a, b = new(Image), new(Image)
 	a.Reset(1+r.IntN(40), 1+r.IntN(20))
 	b.Reset(a.Width, a.Height)
@@ -18,11 +18,11 @@ func twins(r *rand.Rand) (a, b *Image) {
 	return a, b
 }
 
-func TestBoxBlurSlowly(t *testing.T) {
+func TestBoxBlurMatchesGeneric(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	sigma := func() float32 { return r.Float32() * []float32{0, 2, 2, 8, 140}[r.IntN(5)] }
 	for range 1000 {
-		got, want := twins(r)
+		got, want := randomImagePair(r)
 		x, y := sigma(), sigma()
 		BoxBlur(got, x, y)
 		boxBlurGeneric(want, newBoxFilter(x), newBoxFilter(y))

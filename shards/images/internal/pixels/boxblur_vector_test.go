@@ -11,7 +11,7 @@ import (
 )
 
 // referenceConvolve is a scalar reference implementation of boxFilter.convolve.
-func (b boxFilter) weighSlowly(dst, src []byte, step int) {
+func (b boxFilter) referenceConvolve(dst, src []byte, step int) {
 	for i := range dst {
 		sum := b.outer * (uint32(src[i]) + uint32(src[i+2*(b.radius+1)*step]))
 		for k := 1; k <= 2*b.radius+1; k++ {
@@ -21,7 +21,7 @@ func (b boxFilter) weighSlowly(dst, src []byte, step int) {
 	}
 }
 
-func TestBoxKernel(t *testing.T) {
+func TestBoxFilterKernelMatchesReference(t *testing.T) {
 	m := kerneltest.NewMemory(t)
 	r := rand.New(rand.NewPCG(1, 2))
 	for radius := range maxVectorRadius + 1 {
@@ -35,7 +35,7 @@ func TestBoxKernel(t *testing.T) {
 			harsh := kerneltest.HighContrastPixels(r, (n+2*step*(radius+1))/4)
 			for _, src := range [][]byte{harsh, bytes.Repeat([]byte{255}, len(harsh))} {
 				call := func() []byte {
-					weigh := b.weighSlowly
+					weigh := b.referenceConvolve
 					if hasSIMD() {
 						weigh = b.convolve
 					}

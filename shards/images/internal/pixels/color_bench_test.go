@@ -8,7 +8,7 @@ import (
 
 // syntheticPhoto returns a square image of gradients with a little noise. As in a real photo, neighboring pixels are
 // often equal, which makes computing a histogram slower.
-func photoLike(side int) *Image {
+func syntheticPhoto(side int) *Image {
 	r := rand.New(rand.NewPCG(1, 2))
 	m := new(Image)
 	m.Reset(side, side)
@@ -41,7 +41,7 @@ var colorCalls = []struct {
 
 // BenchmarkColor measures each color operation on a 224×224 image. The times include copying the image.
 func BenchmarkColor(b *testing.B) {
-	src, dst := photoLike(224), photoLike(224)
+	src, dst := syntheticPhoto(224), syntheticPhoto(224)
 	for _, op := range colorCalls {
 		b.Run(op.name, func(b *testing.B) {
 			b.ReportAllocs()

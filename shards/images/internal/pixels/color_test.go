@@ -30,7 +30,7 @@ var colorOps = map[string]func(dst, src *Image, argument float64){
 
 // noiseImage returns an image of deterministic noise with values in [low, low+count). It matches the function noise
 // in testdata/color.py.
-func colorNoise(width, height int, low, count uint32, isGray bool) *Image {
+func noiseImage(width, height int, low, count uint32, isGray bool) *Image {
 	m := new(Image)
 	m.Reset(width, height)
 	for i := range m.Pix {
@@ -49,29 +49,29 @@ func colorNoise(width, height int, low, count uint32, isGray bool) *Image {
 }
 
 // rgbBytes returns the pixels of m as packed RGB, dropping the fourth byte of each pixel.
-func colorsOf(m *Image) []byte {
+func rgbBytes(m *Image) []byte {
 	colors := make([]byte, 3*m.Width*m.Height)
 	Interleave(colors, m, 3)
 	return colors
 }
 
 // applyColorOp applies op to a copy of src, and returns the result as packed RGB.
-func colorsAfter(op func(dst, src *Image, argument float64), src *Image, argument float64) []byte {
+func applyColorOp(op func(dst, src *Image, argument float64), src *Image, argument float64) []byte {
 	var dst Image
 	dst.Reset(src.Width, src.Height)
 	copy(dst.Pix, src.Pix)
 	op(&dst, src, argument)
-	return colorsOf(&dst)
+	return rgbBytes(&dst)
 }
 
 // runWithAndWithoutSIMD runs test as two subtests: one with the default implementation for this CPU, and one with the
 // portable implementation.
-func onBothPaths(t *testing.T, test func(t *testing.T)) {
+func runWithAndWithoutSIMD(t *testing.T, test func(t *testing.T)) {
 	t.Run("default", test)
 	kerneltest.WithoutSIMD(func() { t.Run("portable", test) })
 }
 
-func TestColorsAsPillow(t *testing.T) {
+func TestColorOpsMatchPillow(t *testing.T) {
 	golden, err := os.ReadFile("testdata/" + kerneltest.GoldenName("color.txt"))
 	if err != nil {
 		t.Fatal(err)
@@ -79,11 +79,11 @@ func TestColorsAsPillow(t *testing.T) {
 	var images []*Image
 	for _, size := range [][2]int{{1, 1}, {2, 2}, {1, 9}, {9, 1}, {3, 3}, {3, 40}, {17, 16}, {61, 47}} {
 		for _, values := range [][2]uint32{{0, 256}, {0, 1}, {255, 1}, {100, 3}, {31, 148}} {
-			images = append(images, colorNoise(size[0], size[1], values[0], values[1], false))
-			images = append(images, colorNoise(size[0], size[1], values[0], values[1], true))
+			images = append(images, noiseImage(size[0], size[1], values[0], values[1], false))
+			images = append(images, noiseImage(size[0], size[1], values[0], values[1], true))
 		}
 	}
-	onBothPaths(t, func(t *testing.T) {
+	runWithAndWithoutSIMD(t, func(t *testing.T) {
 		tested := map[string]bool{}
 		for line := range strings.Lines(string(golden)) {
 			var name string
@@ -93,7 +93,7 @@ func TestColorsAsPillow(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, m := range images {
-				got = crc32.Update(got, crc32.IEEETable, colorsAfter(colorOps[name], m, argument))
+				got = crc32.Update(got, crc32.IEEETable, applyColorOp(colorOps[name], m, argument))
 			}
 			if got != want {
 				t.Errorf("%s(%v) has checksum %d, want %d", name, argument, got, want)
@@ -106,12 +106,12 @@ func TestColorsAsPillow(t *testing.T) {
 	})
 }
 
-func TestHueOfAllColors(t *testing.T) {
+func TestHueMatchesPillowForAllColors(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes long with the race detector")
 	}
 	const want = 2541976220 // printed by testdata/color.py
-	onBothPaths(t, func(t *testing.T) {
+	runWithAndWithoutSIMD(t, func(t *testing.T) {
 		var m Image
 		m.Reset(256, 256)
 		var got uint32
@@ -120,7 +120,7 @@ func TestHueOfAllColors(t *testing.T) {
 				*(*[4]byte)(m.Pix[4*i:]) = [4]byte{byte(i), byte(i >> 8), byte(blue), byte(i * 37)}
 			}
 			Hue(&m, 17)
-			got = crc32.Update(got, crc32.IEEETable, colorsOf(&m))
+			got = crc32.Update(got, crc32.IEEETable, rgbBytes(&m))
 		}
 		if got != want {
 			t.Errorf("checksum %d, want %d", got, uint32(want))
@@ -130,7 +130,7 @@ func TestHueOfAllColors(t *testing.T) {
 
 // TestHueMatchesGenericForAllShifts checks that the SIMD and portable implementations of Hue agree for every HSV
 // value that can occur.
-func TestHueOfAllShifts(t *testing.T) {
+func TestHueMatchesGenericForAllShifts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes long with the race detector")
 	}
@@ -140,41 +140,41 @@ func TestHueOfAllShifts(t *testing.T) {
 		*(*[4]byte)(m.Pix[4*i:]) = [4]byte{byte(i), byte(i >> 8), byte(i >> 8)}
 	}
 	for shift := range 256 {
-		checkColorTwins(t, "Hue", colorOps["Hue"], &m, float64(shift))
+		checkSIMDMatchesGeneric(t, "Hue", colorOps["Hue"], &m, float64(shift))
 	}
 }
 
-func TestColorTwins(t *testing.T) {
+func TestColorOpsMatchWithAndWithoutSIMD(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for width := 1; width < 100; width++ {
 		low := r.Uint32N(256)
-		m := colorNoise(width, 1+r.IntN(20), low, 1+r.Uint32N(256-low), false)
+		m := noiseImage(width, 1+r.IntN(20), low, 1+r.Uint32N(256-low), false)
 		factor := 3 * r.Float64()
 		arguments := map[string]float64{
 			"Brightness": factor, "Contrast": factor, "Saturation": factor, "Sharpness": factor,
 			"Hue": float64(r.IntN(256)), "Posterize": float64(r.IntN(9)), "Solarize": 256 * r.Float64(),
 		}
 		for name, op := range colorOps {
-			checkColorTwins(t, name, op, m, arguments[name])
+			checkSIMDMatchesGeneric(t, name, op, m, arguments[name])
 		}
 		kernelWidth, kernelHeight := 2*r.IntN(m.Width)+1, 2*r.IntN(m.Height)+1
 		blur := func(dst, src *Image, sigma float64) { Blur(dst, src, kernelWidth, kernelHeight, sigma, 2*sigma) }
-		checkColorTwins(t, "Blur", blur, m, 0.1+factor)
+		checkSIMDMatchesGeneric(t, "Blur", blur, m, 0.1+factor)
 	}
 }
 
-func checkColorTwins(t *testing.T, name string, op func(dst, src *Image, argument float64), m *Image, argument float64) {
+func checkSIMDMatchesGeneric(t *testing.T, name string, op func(dst, src *Image, argument float64), m *Image, argument float64) {
 	t.Helper()
-	got := colorsAfter(op, m, argument)
+	got := applyColorOp(op, m, argument)
 	kerneltest.WithoutSIMD(func() {
-		if !bytes.Equal(got, colorsAfter(op, m, argument)) {
+		if !bytes.Equal(got, applyColorOp(op, m, argument)) {
 			t.Fatalf("%s(%v) of %v pixels differs from the portable code", name, argument, m.Size())
 		}
 	})
 }
 
-func TestColorsDoNotAllocate(t *testing.T) {
-	src, dst := photoLike(33), photoLike(33)
+func TestColorOpsDoNotAllocate(t *testing.T) {
+	src, dst := syntheticPhoto(33), syntheticPhoto(33)
 	for _, op := range colorCalls {
 		least := math.Inf(1)
 		for range 20 { // under the race detector, sync.Pool drops items at random

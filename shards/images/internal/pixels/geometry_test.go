@@ -15,7 +15,7 @@ import (
 
 // patternImage returns the same test image as testdata/geometry.py. Its green channel has only four levels, so
 // interpolated values are often within rounding error of an integer.
-func pattern(width, height int) *Image {
+func patternImage(width, height int) *Image {
 	m := new(Image)
 	m.Reset(width, height)
 	for i := range 3 * width * height {
@@ -26,13 +26,13 @@ func pattern(width, height int) *Image {
 	return m
 }
 
-func interleaved(m *Image) []byte {
+func toInterleavedRGB(m *Image) []byte {
 	rgb := make([]byte, 3*m.Width*m.Height)
 	Interleave(rgb, m, 3)
 	return rgb
 }
 
-func TestGeometryAsPillow(t *testing.T) {
+func TestGeometricOpsMatchPillow(t *testing.T) {
 	file, err := os.ReadFile("testdata/" + kerneltest.GoldenName("geometry.json"))
 	if err != nil {
 		t.Fatal(err)
@@ -49,7 +49,7 @@ func TestGeometryAsPillow(t *testing.T) {
 	fill := Color{9, 120, 250}
 	got := new(Image)
 	for _, c := range cases {
-		src := pattern(c.Width, c.Height)
+		src := patternImage(c.Width, c.Height)
 		switch a := c.Args; c.Op {
 		case "affine":
 			Affine(got, src, [6]float64(a), Filter(c.Kind), fill)
@@ -63,7 +63,7 @@ func TestGeometryAsPillow(t *testing.T) {
 			got = src
 			[]func(*Image){Mirror, FlipVertically}[c.Kind](got)
 		}
-		if crc32.ChecksumIEEE(interleaved(got)) != c.CRC {
+		if crc32.ChecksumIEEE(toInterleavedRGB(got)) != c.CRC {
 			t.Errorf("wrong pixels for %+v", c)
 		}
 	}
@@ -71,17 +71,17 @@ func TestGeometryAsPillow(t *testing.T) {
 
 // TestRotateMatchesPillowRounding compares Rotate with a checksum from Pillow, at an angle where a difference in the
 // last bit of the sine or cosine would change a pixel.
-func TestRotateRoundsAsPython(t *testing.T) {
+func TestRotateMatchesPillowRounding(t *testing.T) {
 	var got Image
-	Rotate(&got, pattern(11, 11), 74.1652350594344, Bilinear, Color{9, 120, 250})
-	if crc32.ChecksumIEEE(interleaved(&got)) != 2331730771 {
+	Rotate(&got, patternImage(11, 11), 74.1652350594344, Bilinear, Color{9, 120, 250})
+	if crc32.ChecksumIEEE(toInterleavedRGB(&got)) != 2331730771 {
 		t.Errorf("wrong pixels: %v", got.Pix)
 	}
 }
 
 // TestGeometricOpsMatchGeneric checks that the SIMD and pure Go implementations of interpolation, nearest-neighbor
 // sampling and mirroring produce the same pixels.
-func TestGeometrySlowly(t *testing.T) {
+func TestGeometricOpsMatchGeneric(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	number := func(most float64) float64 {
 		if r.IntN(100) == 0 {
@@ -92,12 +92,12 @@ func TestGeometrySlowly(t *testing.T) {
 	fill := Color{1, 2, 3}
 	var got, want Image
 	for range 3000 {
-		src := pattern(1+r.IntN(30), 1+r.IntN(30))
+		src := patternImage(1+r.IntN(30), 1+r.IntN(30))
 		got.Reset(1+r.IntN(50), 1)
 		want.Reset(got.Width, 1)
 		same := func(what ...any) {
 			t.Helper()
-			if !bytes.Equal(interleaved(&got), interleaved(&want)) {
+			if !bytes.Equal(toInterleavedRGB(&got), toInterleavedRGB(&want)) {
 				t.Fatalf("%v in %v: got %v, want %v", what, src.Size(), got.Pix, want.Pix)
 			}
 		}
@@ -120,7 +120,7 @@ func TestGeometrySlowly(t *testing.T) {
 // geometryCalls returns functions that each apply one operation to a 224×224 image, with arguments typical of data
 // augmentation. names[i] is the name of calls[i].
 func geometryCalls() (names []string, calls []func()) {
-	src, dst, out := pattern(224, 224), new(Image), make([]byte, 12*224*224)
+	src, dst, out := patternImage(224, 224), new(Image), make([]byte, 12*224*224)
 	add := func(name string, call func()) {
 		names = append(names, name)
 		calls = append(calls, call)
@@ -139,7 +139,7 @@ func geometryCalls() (names []string, calls []func()) {
 	return names, calls
 }
 
-func TestGeometryReusesMemory(t *testing.T) {
+func TestGeometricOpsDoNotAllocate(t *testing.T) {
 	names, calls := geometryCalls()
 	for i, call := range calls {
 		if n := testing.AllocsPerRun(2, call); n > 0 {

@@ -12,14 +12,14 @@ import (
 
 // compareKernel compares a SIMD kernel with its portable implementation on inputs of 0 to 139 pixels. newCall must
 // return a function that runs the kernel on pix with random arguments.
-func compareKernel(t *testing.T, name string, callFor func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call) {
+func compareKernel(t *testing.T, name string, newCall func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call) {
 	t.Run(name, func(t *testing.T) {
 		m := kerneltest.NewMemory(t)
 		r := rand.New(rand.NewPCG(1, 2))
 		for n := range 140 {
-			m.Compare(callFor(m, r, kerneltest.HighContrastPixels(r, n)), "%d pixels", n)
+			m.Compare(newCall(m, r, kerneltest.HighContrastPixels(r, n)), "%d pixels", n)
 		}
-		m.RequireKernel(callFor(m, r, kerneltest.HighContrastPixels(r, 128)), name)
+		m.RequireKernel(newCall(m, r, kerneltest.HighContrastPixels(r, 128)), name)
 	})
 }
 
@@ -51,7 +51,7 @@ func TestStoreKernels(t *testing.T) {
 }
 
 // stripAlpha returns a copy of pix without the fourth byte of each pixel, which kernels may set to any value.
-func colorsIn(pix []byte) []byte {
+func stripAlpha(pix []byte) []byte {
 	colors := make([]byte, len(pix)/4*3)
 	dropAlphaGeneric(colors, pix)
 	return colors
@@ -63,7 +63,7 @@ func randomFactor(r *rand.Rand) float32 {
 	return []float32{0, 256, -256, 3 * r.Float32(), float32(r.IntN(40)-10) / 10, float32(r.IntN(20)) / 10}[r.IntN(6)]
 }
 
-func TestKernelsInPlace(t *testing.T) {
+func TestInPlaceKernels(t *testing.T) {
 	// Each entry picks random arguments, and returns a function that modifies pixels in place.
 	for name, operation := range map[string]func(r *rand.Rand) func(pix []byte){
 		"reverse": func(*rand.Rand) func([]byte) { return reverse },
@@ -92,7 +92,7 @@ func TestKernelsInPlace(t *testing.T) {
 			return func() []byte {
 				placed := kerneltest.Place(m, pix)
 				change(placed)
-				return colorsIn(placed)
+				return stripAlpha(placed)
 			}
 		})
 	}
@@ -111,7 +111,7 @@ func TestBlendSmoothKernel(t *testing.T) {
 		return func() []byte {
 			dst := kerneltest.Place(m, pix)
 			blendSmooth(dst, kerneltest.Place(m, src), 4*width, factor)
-			return colorsIn(dst)
+			return stripAlpha(dst)
 		}
 	})
 }
@@ -134,12 +134,12 @@ func TestBicubicKernel(t *testing.T) {
 		return func() []byte {
 			line := kerneltest.Place(m, slices.Concat(pix, make([]byte, spare)))[:len(pix)]
 			interpolate(line, &Image{kerneltest.Place(m, src), width, height}, &p, Bicubic, Color{1, 2, 3})
-			return colorsIn(line)
+			return stripAlpha(line)
 		}
 	})
 }
 
-func bytesOf(values []float32) []byte {
+func float32sToBytes(values []float32) []byte {
 	data, _ := binary.Append(nil, binary.NativeEndian, values)
 	return data
 }
@@ -150,7 +150,7 @@ func TestBlurKernels(t *testing.T) {
 		return func() []byte {
 			dst := kerneltest.Place(m, make([]float32, len(values)))
 			widen(dst, kerneltest.Place(m, values))
-			return bytesOf(dst)
+			return float32sToBytes(dst)
 		}
 	})
 	compareKernel(t, "narrow", func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call {
@@ -161,7 +161,7 @@ func TestBlurKernels(t *testing.T) {
 		return func() []byte {
 			dst := kerneltest.Place(m, pix)
 			narrow(dst, kerneltest.Place(m, src))
-			return colorsIn(dst)
+			return stripAlpha(dst)
 		}
 	})
 }
@@ -182,7 +182,7 @@ func TestConvolveKernel(t *testing.T) {
 		m.Compare(func() []byte {
 			dst := kerneltest.Place(m, src[:n])
 			convolve(dst, kerneltest.Place(m, src), taps)
-			return bytesOf(dst)
+			return float32sToBytes(dst)
 		}, "%d values with %v", n, taps)
 		m.RequireKernel(func() []byte {
 			convolve(make([]float32, n), kerneltest.Place(m, src), taps)
@@ -209,7 +209,7 @@ func TestBlendSmoothKernelWithAllSums(t *testing.T) {
 		m.Compare(func() []byte {
 			dst := kerneltest.Place(m, make([]byte, 4*count))
 			blendSmooth(dst, kerneltest.Place(m, src), stride, 0)
-			return colorsIn(dst)
+			return stripAlpha(dst)
 		}, "a sum of %d", sum)
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // newLookUpCall returns a function that maps n random pixels through the lookup table, and returns the planar output.
-func lookUpCall(m *kerneltest.Memory, r *rand.Rand, n int, table []byte) kerneltest.Call {
+func newLookUpCall(m *kerneltest.Memory, r *rand.Rand, n int, table []byte) kerneltest.Call {
 	channels := len(table) / (4 * 256)
 	pix := kerneltest.HighContrastPixels(r, n+1)[:4*n+channels-1] // includes padding for reading the last channel
 	return func() []byte {
@@ -28,14 +28,14 @@ func TestLookUpKernel(t *testing.T) {
 	for _, multiply := range []bool{false, true} {
 		for _, table := range [][]byte{floatTable(1, multiply, nil), floatTable(3, multiply, imageNet)} {
 			for n := minFormulaPixels - 2; n < minFormulaPixels+70; n++ {
-				m.Compare(lookUpCall(m, r, n, table), "%d pixels, multiply %v", n, multiply)
+				m.Compare(newLookUpCall(m, r, n, table), "%d pixels, multiply %v", n, multiply)
 			}
-			m.RequireKernel(lookUpCall(m, r, minFormulaPixels, table), "lookUp")
+			m.RequireKernel(newLookUpCall(m, r, minFormulaPixels, table), "lookUp")
 		}
 	}
 }
 
-func TestLookUpKernelFindsNorms(t *testing.T) {
+func TestFindFormulaRecognizesNormalizationTables(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for i := range 2000 {
 		norm := Norm{Mean: [3]float32{r.Float32()}, Std: [3]float32{0.01 + r.Float32()}}
@@ -47,7 +47,7 @@ func TestLookUpKernelFindsNorms(t *testing.T) {
 	}
 }
 
-func TestLookUpKernelLeavesOtherTables(t *testing.T) {
+func TestFindFormulaRejectsNonNormalizationTables(t *testing.T) {
 	refuse := func(what string, table [256]int32) {
 		t.Helper()
 		if f, ok := findFormula(&table); ok {

@@ -11,7 +11,7 @@ import (
 func TestLookUp(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
-		m, _ := twins(r)
+		m, _ := randomImagePair(r)
 		size, channels, planar, n := 1<<r.IntN(4), 1+2*r.IntN(2), r.IntN(2) == 0, m.Width*m.Height
 		table := make([]byte, channels*256*size)
 		for i := range table {
@@ -34,7 +34,7 @@ func TestLookUp(t *testing.T) {
 }
 
 func TestSpreadGray(t *testing.T) {
-	m, _ := twins(rand.New(rand.NewPCG(1, 2)))
+	m, _ := randomImagePair(rand.New(rand.NewPCG(1, 2)))
 	for n := range min(len(m.Pix), 40) {
 		got, want := make([]byte, 4*n), make([]byte, 4*n)
 		SpreadGray(got, m.Pix[:n])

@@ -8,7 +8,7 @@ import (
 
 // TestInterleaveAndStorePlanar checks the interleaved and planar output of the SIMD and portable implementations, and
 // that they do not write past the end of the destination.
-func TestStores(t *testing.T) {
+func TestInterleaveAndStorePlanar(t *testing.T) {
 	source := rand.NewChaCha8([32]byte{})
 	var m Image
 	for width := 1; width < 100; width++ {

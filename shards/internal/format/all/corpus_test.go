@@ -13,7 +13,7 @@ import (
 
 // firstColumnError returns the error of the first unreadable column, or nil. A user who selects all columns would see
 // this error.
-func firstFault(columns []format.Column) error {
+func firstColumnError(columns []format.Column) error {
 	for _, c := range columns {
 		if c.Fault != "" {
 			return errors.New(c.Fault)
@@ -30,7 +30,7 @@ func TestCorpus(t *testing.T) {
 		t.Skip("SHARDFEED_CORPUS is not set")
 	}
 	// wantErrors maps a substring of a file name to a substring of the expected error.
-	refused := map[string]string{
+	wantErrors := map[string]string{
 		"corrupt-checksum":       "checksum mismatch",
 		"duplicate_fieldnames":   "duplicate column name",
 		"endian/generated_union": "duplicate column name",
@@ -48,17 +48,17 @@ func TestCorpus(t *testing.T) {
 					continue
 				}
 				want := ""
-				for part, message := range refused {
+				for part, message := range wantErrors {
 					if strings.Contains(filepath.ToSlash(name), part) {
 						want = message
 					}
 				}
-				parts, err := open(name, format.Options{})
+				parts, err := detectAndOpen(name, format.Options{})
 				if err == nil {
 					_, err = parttest.ReadAll(parts)
 				}
 				for i := 0; err == nil && i < len(parts); i++ {
-					err = parts[i].Read(t.Context(), firstFault)
+					err = parts[i].Read(t.Context(), firstColumnError)
 				}
 				if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 					t.Errorf("%s: the error is %v, want %q", name, err, want)

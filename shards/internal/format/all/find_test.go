@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-func TestFind(t *testing.T) {
+func TestFindDetectsFormatAndDataFiles(t *testing.T) {
 	for _, c := range []struct {
 		files map[string]string // file contents by name
 		want  string            // the format and the selected files, or a substring of the error
@@ -78,7 +78,7 @@ func TestFind(t *testing.T) {
 }
 
 // detectAndOpen detects the format of the files at path, opens them, and returns their parts.
-func open(path string, opts format.Options) ([]format.Part, error) {
+func detectAndOpen(path string, opts format.Options) ([]format.Part, error) {
 	files, err := source.List(context.Background(), path)
 	if err != nil {
 		return nil, err

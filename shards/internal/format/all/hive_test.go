@@ -12,7 +12,7 @@ import (
 )
 
 // TestHivePartitionsBecomeColumns checks that key=value directory names, such as year=2025, are read as columns.
-func TestHive(t *testing.T) {
+func TestHivePartitionsBecomeColumns(t *testing.T) {
 	root := t.TempDir()
 	for name, text := range map[string]string{
 		"year=2025/kind=a%20b/0.csv":                        "a\n1\n2\n",
@@ -27,7 +27,7 @@ func TestHive(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	parts, err := open(root, format.Options{})
+	parts, err := detectAndOpen(root, format.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func TestHive(t *testing.T) {
 
 	// The partition columns are the same whether the path is a subdirectory, a glob pattern or a single file.
 	for path, want := range map[string]string{"year=2025": "a year kind", "year=*": "a year kind", "*/*/*.csv": "a year kind", "year=2026/kind=7/0.csv": "a year kind"} {
-		parts, err := open(filepath.Join(root, path), format.Options{})
+		parts, err := detectAndOpen(filepath.Join(root, path), format.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}

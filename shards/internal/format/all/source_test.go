@@ -19,7 +19,7 @@ const formatPackage = "github.com/shardfeed/shardfeed/shards/internal/format"
 
 // parseGoFiles parses the Go files that match pattern, and returns them keyed by path. It selects only test files if
 // tests is true, and only non-test files otherwise.
-func parse(t *testing.T, pattern string, tests bool) map[string]*ast.File {
+func parseGoFiles(t *testing.T, pattern string, tests bool) map[string]*ast.File {
 	t.Helper()
 	names, _ := filepath.Glob(pattern)
 	files := map[string]*ast.File{}
@@ -52,25 +52,25 @@ func formatImports(f *ast.File) map[string]string {
 }
 
 // formatRef identifies the declaration of a file format, such as csv.Format, by its package directory and name.
-type variable struct{ dir, name string }
+type formatRef struct{ dir, name string }
 
 // resolveFormatRef resolves an expression in f, such as csv.Format, to a formatRef. It returns the zero value if e
 // does not refer to a subpackage of package format.
-func variableOf(f *ast.File, e ast.Expr) variable {
+func resolveFormatRef(f *ast.File, e ast.Expr) formatRef {
 	pkg, name, _ := strings.Cut(strings.Trim(types.ExprString(e), "&()"), ".")
 	if dir := formatImports(f)[pkg]; dir != "" {
-		return variable{dir, name}
+		return formatRef{dir, name}
 	}
-	return variable{}
+	return formatRef{}
 }
 
 // registeredFormats parses all.go and returns the formats that are registered there.
-func listed(t *testing.T) (all []variable) {
-	f := parse(t, "all.go", false)["all.go"]
+func registeredFormats(t *testing.T) (all []formatRef) {
+	f := parseGoFiles(t, "all.go", false)["all.go"]
 	for n := range ast.Preorder(f) {
 		if list, ok := n.(*ast.CompositeLit); ok {
 			for _, e := range list.Elts {
-				all = append(all, variableOf(f, e))
+				all = append(all, resolveFormatRef(f, e))
 			}
 		}
 	}
@@ -80,14 +80,14 @@ func listed(t *testing.T) (all []variable) {
 	return all
 }
 
-func TestEachFormatRunsTheSuite(t *testing.T) {
-	for _, v := range listed(t) {
+func TestEveryFormatHasConformanceAndFuzzTests(t *testing.T) {
+	for _, v := range registeredFormats(t) {
 		var runs, fuzzes bool
-		for _, f := range parse(t, filepath.Join("../conformance", v.dir+"_*.go"), true) {
+		for _, f := range parseGoFiles(t, filepath.Join("../conformance", v.dir+"_*.go"), true) {
 			for n := range ast.Preorder(f) {
 				switch n := n.(type) {
 				case *ast.CallExpr:
-					runs = runs || types.ExprString(n.Fun) == "formattest.Run" && variableOf(f, n.Args[1]) == v
+					runs = runs || types.ExprString(n.Fun) == "formattest.Run" && resolveFormatRef(f, n.Args[1]) == v
 				case *ast.FuncDecl:
 					fuzzes = fuzzes || strings.HasPrefix(n.Name.Name, "Fuzz")
 				}
@@ -103,18 +103,18 @@ func TestEachFormatRunsTheSuite(t *testing.T) {
 // Version. Otherwise, a fix in the imported format would not invalidate the importer's cache entries.
 func TestVersionsIncludeImportedFormats(t *testing.T) {
 	dirs := map[string]bool{}
-	for _, v := range listed(t) {
+	for _, v := range registeredFormats(t) {
 		dirs[v.dir] = true
 	}
 	for dir := range dirs {
 		imported, counted := map[string]bool{}, map[string]bool{}
-		for _, f := range parse(t, filepath.Join("..", dir, "*.go"), false) {
+		for _, f := range parseGoFiles(t, filepath.Join("..", dir, "*.go"), false) {
 			for _, other := range formatImports(f) {
 				imported[other] = dirs[other]
 			}
 			for n := range ast.Preorder(f) {
 				if s, ok := n.(*ast.SelectorExpr); ok && s.Sel.Name == "Version" {
-					counted[variableOf(f, s).dir] = true
+					counted[resolveFormatRef(f, s).dir] = true
 				}
 			}
 		}
@@ -131,16 +131,16 @@ var nameLike = regexp.MustCompile(`(?i)(\.name|format|kind)$`)
 
 // findFormatComparisons returns the expressions in f that compare a value with a specific file format or its name,
 // such as x == csv.Format.
-func identityTests(f *ast.File, formats []variable) (found []string) {
+func findFormatComparisons(f *ast.File, formats []formatRef) (found []string) {
 	isName := func(e ast.Expr) bool {
 		name, err := strconv.Unquote(types.ExprString(e))
 		return err == nil && Lookup(name) != nil
 	}
 	isFormat := func(e ast.Expr) bool {
-		v := variableOf(f, e)
+		v := resolveFormatRef(f, e)
 		v.name = strings.TrimSuffix(v.name, ".Name")
 		call, _ := e.(*ast.CallExpr)
-		return slices.Contains(formats, v) || call != nil && variableOf(f, call.Fun) == variable{"all", "Lookup"} && isName(call.Args[0])
+		return slices.Contains(formats, v) || call != nil && resolveFormatRef(f, call.Fun) == formatRef{"all", "Lookup"} && isName(call.Args[0])
 	}
 	compare := func(a, b ast.Expr) {
 		if isFormat(b) || isName(b) && nameLike.MatchString(types.ExprString(a)) {
@@ -179,12 +179,12 @@ func identityTests(f *ast.File, formats []variable) (found []string) {
 // TestNoPackageSpecialCasesAFormat checks that no code compares a format with a specific one, such as csv.Format,
 // instead of using the fields of format.Format. It scans only packages under shards, since no other package can
 // import the formats.
-func TestNoPackageKnowsAnotherFormat(t *testing.T) {
-	formats, files := listed(t), 0
+func TestNoPackageSpecialCasesAFormat(t *testing.T) {
+	formats, files := registeredFormats(t), 0
 	for _, pattern := range []string{"../../../*.go", "../../*/*.go", "../*/*.go"} {
-		for name, f := range parse(t, pattern, false) {
+		for name, f := range parseGoFiles(t, pattern, false) {
 			files++
-			for _, found := range identityTests(f, formats) {
+			for _, found := range findFormatComparisons(f, formats) {
 				t.Errorf("%s: %s <- ask a field of format.Format, or add one", name, found)
 			}
 		}
@@ -194,7 +194,7 @@ func TestNoPackageKnowsAnotherFormat(t *testing.T) {
 	}
 }
 
-func TestIdentityTestsAreFound(t *testing.T) {
+func TestFindFormatComparisons(t *testing.T) {
 	for code, want := range map[string]int{
 		`_ = d.format.Name == "csv"`:                          1,
 		`_ = "parquet" != x.Format`:                           1,
@@ -210,7 +210,7 @@ func TestIdentityTestsAreFound(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if found := identityTests(f, listed(t)); len(found) != want {
+		if found := findFormatComparisons(f, registeredFormats(t)); len(found) != want {
 			t.Errorf("%s: found %q, want %d", code, found, want)
 		}
 	}

@@ -17,15 +17,15 @@ import (
 )
 
 // idxFile returns an IDX header with the given type code and dimensions, followed by dataSize zero bytes.
-func idxFile(typ byte, values int, dims ...uint32) []byte {
+func idxFile(typ byte, dataSize int, dims ...uint32) []byte {
 	b := []byte{0, 0, typ, byte(len(dims))}
 	for _, d := range dims {
 		b = binary.BigEndian.AppendUint32(b, d)
 	}
-	return append(b, make([]byte, values)...)
+	return append(b, make([]byte, dataSize)...)
 }
 
-func zipped(b []byte) []byte {
+func gzipBytes(b []byte) []byte {
 	var out bytes.Buffer
 	z := gzip.NewWriter(&out)
 	z.Write(b)
@@ -33,7 +33,7 @@ func zipped(b []byte) []byte {
 	return out.Bytes()
 }
 
-func TestBadIDX(t *testing.T) {
+func TestMalformedIDXIsRejected(t *testing.T) {
 	good := idxFile(8, 6, 3, 2)
 	const huge = 1<<32 - 1
 	for _, c := range []struct {
@@ -53,10 +53,10 @@ func TestBadIDX(t *testing.T) {
 		{"row cut", good[:len(good)-1], "row 2: the file is truncated"},
 		{"a byte too many", append(slices.Clone(good), 0), "unexpected data after the end of the array (3 rows)"},
 		{"gzip header", []byte{0x1f, 0x8b, 9}, "the file is truncated"},
-		{"gzip cut", zipped(good)[:20], "is not an IDX file"},
-		{"gzip checksum cut", zipped(good)[:len(zipped(good))-4], "the file is truncated"},
-		{"gzip checksum", parttest.Flip(zipped(good), -5), "gzip: invalid checksum"},
-		{"gzip tail", append(zipped(good), "more bytes than a gzip header"...), "gzip: invalid header"},
+		{"gzip cut", gzipBytes(good)[:20], "is not an IDX file"},
+		{"gzip checksum cut", gzipBytes(good)[:len(gzipBytes(good))-4], "the file is truncated"},
+		{"gzip checksum", parttest.Flip(gzipBytes(good), -5), "gzip: invalid checksum"},
+		{"gzip tail", append(gzipBytes(good), "more bytes than a gzip header"...), "gzip: invalid header"},
 	} {
 		name := filepath.Join(t.TempDir(), "values.idx")
 		if err := os.WriteFile(name, c.content, 0o666); err != nil {
@@ -70,7 +70,7 @@ func TestBadIDX(t *testing.T) {
 
 // TestIDXLabelsMustMatchImages checks that reading IDX images fails if the label file is missing, is truncated, has a
 // different row count, or is swapped with the image file.
-func TestBadLabels(t *testing.T) {
+func TestIDXLabelsMustMatchImages(t *testing.T) {
 	for _, c := range []struct {
 		images, labels []byte
 		want           string

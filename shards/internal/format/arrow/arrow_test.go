@@ -15,7 +15,7 @@ import (
 //
 //	pl.DataFrame({"text": ["x", None, "a longer text than 12 bytes"], "number": [1, 2, 3],
 //	  "list": [[1.5], [], [2.5, 3.5]]}).write_ipc("polars.arrow", compression="zstd")
-func TestPolars(t *testing.T) {
+func TestReadPolarsFile(t *testing.T) {
 	parts, err := parttest.Open(Format, "../testdata/polars.arrow", format.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -36,7 +36,7 @@ func TestPolars(t *testing.T) {
 	}
 }
 
-func TestMalformed(t *testing.T) {
+func TestReadMalformedFiles(t *testing.T) {
 	parttest.CheckMalformed(t, Format,
 		"../testdata/views.arrow", "../testdata/polars.arrow",
 		"../../../testdata/valid/maps.arrow", "../../../testdata/valid/deep.arrow", "../../../testdata/valid/dictionaries.arrow",
@@ -46,7 +46,7 @@ func TestMalformed(t *testing.T) {
 
 // TestColumnProjectionMatchesFullRead checks that reading a single column returns the same values as reading the
 // whole file. It uses Arrow files written by other libraries.
-func TestWanted(t *testing.T) {
+func TestColumnProjectionMatchesFullRead(t *testing.T) {
 	names, _ := filepath.Glob("../../../testdata/valid/*.arrow")
 	compared := 0
 	for _, name := range append(names, "../testdata/polars.arrow") {
@@ -64,6 +64,6 @@ func TestWanted(t *testing.T) {
 	}
 }
 
-func TestWantedOfDamagedFiles(t *testing.T) {
+func TestColumnProjectionOnCorruptFiles(t *testing.T) {
 	parttest.CheckCorruptProjection(t, Format, "../testdata/views.arrow", "../testdata/table.feather")
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestWriteTextEqualsEncodingJSON(t *testing.T) {
+func TestWriteTextMatchesEncodingJSON(t *testing.T) {
 	pieces := []string{"a", "plain words ", "\"", "\\", "\n", "\t", "\r", "é", "漢", "<&", "\x7f", "!#[]", "\x00", "\b", "\x1f", "\u2028", "\u2029", "\xff"}
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 5_000 {
@@ -14,17 +14,17 @@ func TestWriteTextEqualsEncodingJSON(t *testing.T) {
 		for range random.IntN(20) {
 			text += pieces[random.IntN(kinds)]
 		}
-		checkText(t, text)
+		checkWriteText(t, text)
 	}
 }
 
 func FuzzWriteText(f *testing.F) {
 	f.Add("a \"quoted\" line\nand a \\ in 漢字\x01")
-	f.Fuzz(checkText)
+	f.Fuzz(checkWriteText)
 }
 
 // checkWriteText checks that writeText produces the same JSON string as the general-purpose writeValue.
-func checkText(t *testing.T, text string) {
+func checkWriteText(t *testing.T, text string) {
 	var got, want bytes.Buffer
 	if writeText(&got, text) != nil || writeValue(&want, text) != nil || got.String() != want.String() {
 		t.Fatalf("%q gives %s, want %s", text, &got, &want)

@@ -27,16 +27,16 @@ func TestArrayConformance(t *testing.T) {
 }
 
 // structuredDtypeCase is an NPY file whose dtype has nested fields and padding.
-var structured = formattest.Case{
+var structuredDtypeCase = formattest.Case{
 	Files: []string{"a.npy", parttest.NPY("[('a', '>U1', (2,)), ('', '|V1'), ('b', [('c', '<c8')])]", "(1,)", strings.Repeat("\x00", 17))},
 	Want:  `a=["",""] b.c=0 0`,
 }
 
-func TestStructured(t *testing.T) {
-	formattest.Check(t, map[string]formattest.Case{"structured": structured})
+func TestNPYStructuredDtype(t *testing.T) {
+	formattest.Check(t, map[string]formattest.Case{"structured": structuredDtypeCase})
 }
 
-func TestNumberedFiles(t *testing.T) {
+func TestNPYFilesArePairedByNumber(t *testing.T) {
 	one, two := parttest.NPY("'|u1'", "(1,)", "\x01"), parttest.NPY("'|u1'", "(2,)", "\x02\x03")
 	formattest.Check(t, map[string]formattest.Case{
 		"alike":          {Files: []string{"x_0.npy", one, "x_1.npy", two, "y_0.npy", one, "y_1.npy", two}, Want: "x=1|2|3 y=1|2|3"},
@@ -46,7 +46,7 @@ func TestNumberedFiles(t *testing.T) {
 }
 
 func FuzzNPY(f *testing.F) {
-	formattest.Fuzz(f, array.NPY, append(formattest.RecordedCases(f, "x.npy"), structured)...)
+	formattest.Fuzz(f, array.NPY, append(formattest.RecordedCases(f, "x.npy"), structuredDtypeCase)...)
 }
 func FuzzNPZ(f *testing.F) { formattest.Fuzz(f, array.NPZ, formattest.RecordedCases(f, "*.npz")...) }
 func FuzzIDX(f *testing.F) { formattest.Fuzz(f, array.IDX, formattest.RecordedCases(f, "*idx")...) }
@@ -54,7 +54,7 @@ func FuzzTokens(f *testing.F) {
 	formattest.Fuzz(f, array.Tokens, formattest.RecordedCases(f, "tokens/*")...)
 }
 
-func TestTokenFiles(t *testing.T) {
+func TestReadTokenFiles(t *testing.T) {
 	train := func(tokens ...uint16) []string { return []string{"train.bin", parttest.LittleEndian(tokens...)} }
 	llmc := []string{"a.bin", parttest.LittleEndian[uint32](20240520, 1, 5) + strings.Repeat("\x00", 1012) + parttest.LittleEndian[uint16](1, 9, 2, 9, 3)}
 	pairs, documents := format.Options{Tokens: 2, TokenType: batch.Uint16}, format.Options{Documents: true, EndOfText: 9}

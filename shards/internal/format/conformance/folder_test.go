@@ -13,12 +13,12 @@ func TestFolderConformance(t *testing.T) {
 	formattest.Run(t, folder.RareImages(), formattest.Case{Files: []string{"a.tga", "A", "b.ico", "B"}, Want: "image=<A>|<B>"})
 	formattest.Run(t, folder.Audio(), formattest.Case{Files: []string{"no/1.wav", "1,2\n", "yes/0.FLAC", "F"}, Want: "audio=1,2\n|F label=0|1"})
 	formattest.Run(t, folder.Video(), formattest.Case{Files: []string{"a.mp4", "V", "a.txt", "waves"}, Want: "video=V text=waves"})
-	formattest.Run(t, folder.Zips, zipped)
+	formattest.Run(t, folder.Zips, zipCase)
 }
 
-var zipped = formattest.Case{Files: []string{"a.zip", parttest.Zip("a/0.wav", "W", "a/0.txt", "w", "b/0.wav", "V", "b/0.txt", "v")}, Want: "audio=W|V label=0|1 text=w|v"}
+var zipCase = formattest.Case{Files: []string{"a.zip", parttest.Zip("a/0.wav", "W", "a/0.txt", "w", "b/0.wav", "V", "b/0.txt", "v")}, Want: "audio=W|V label=0|1 text=w|v"}
 
-func FuzzZip(f *testing.F) { formattest.Fuzz(f, folder.Zips, zipped) }
+func FuzzZip(f *testing.F) { formattest.Fuzz(f, folder.Zips, zipCase) }
 
 // FuzzMetadata checks that reading an audio folder with an arbitrary metadata.jsonl does not panic.
 func FuzzMetadata(f *testing.F) {
@@ -32,7 +32,7 @@ func FuzzMetadata(f *testing.F) {
 	})
 }
 
-func TestMediaFolders(t *testing.T) {
+func TestReadMediaFolders(t *testing.T) {
 	two := func(more ...string) []string {
 		return append(more, "a.jpg", parttest.JPEG+"A", "b.png", parttest.PNG+"B")
 	}

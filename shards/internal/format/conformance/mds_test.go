@@ -16,7 +16,7 @@ func TestMDSConformance(t *testing.T) {
 
 // mdsFiles returns alternating file names and contents for an MDS dataset whose only column, "x", has the given
 // encoding and values.
-func mdsOf(encoding string, values ...string) []string {
+func mdsFiles(encoding string, values ...string) []string {
 	offsets, rows := []uint32{uint32(len(values)), uint32(4*len(values) + 8)}, []byte{}
 	for _, v := range values {
 		rows = append(rows, parttest.LittleEndian(uint32(len(v)))+v...)
@@ -26,21 +26,21 @@ func mdsOf(encoding string, values ...string) []string {
 	return []string{"index.json", fmt.Sprintf(index, encoding, len(values), offsets[len(offsets)-1]), "0.mds", parttest.LittleEndian(offsets...) + string(rows)}
 }
 
-func TestEncodings(t *testing.T) {
+func TestMDSColumnEncodings(t *testing.T) {
 	formattest.Check(t, map[string]formattest.Case{
-		"rows like gzip": {Files: mdsOf("str", make([]string, 35615)...), Want: "x=" + strings.Repeat("|", 35614)},
-		"pickles":        {Files: mdsOf("pkl", "N."), Want: "x=N.", WantMessage: "returned as raw bytes"},
-		"jpeg_array":     {Files: mdsOf("jpeg_array", parttest.LittleEndian[uint32](2, 1, 1)+"AB"), Want: `x=["QQ==","Qg=="]`},
-		"list[png]":      {Files: mdsOf("list[png]", parttest.LittleEndian[uint32](0, 1, 1)+"A"), Want: `x=["QQ=="]`},
-		"short decimals": {Files: mdsOf("str_decimal", "1.10", "2E+3"), Want: "x=1.1|2000"},
-		"long decimals":  {Files: mdsOf("str_decimal", "9007199254740993"), Want: "x=9007199254740992", WantMessage: "rounded"},
-		"huge integers":  {Files: mdsOf("str_int", "9223372036854775808"), Want: "x=null", WantMessage: "as a 64-bit integer"},
+		"rows like gzip": {Files: mdsFiles("str", make([]string, 35615)...), Want: "x=" + strings.Repeat("|", 35614)},
+		"pickles":        {Files: mdsFiles("pkl", "N."), Want: "x=N.", WantMessage: "returned as raw bytes"},
+		"jpeg_array":     {Files: mdsFiles("jpeg_array", parttest.LittleEndian[uint32](2, 1, 1)+"AB"), Want: `x=["QQ==","Qg=="]`},
+		"list[png]":      {Files: mdsFiles("list[png]", parttest.LittleEndian[uint32](0, 1, 1)+"A"), Want: `x=["QQ=="]`},
+		"short decimals": {Files: mdsFiles("str_decimal", "1.10", "2E+3"), Want: "x=1.1|2000"},
+		"long decimals":  {Files: mdsFiles("str_decimal", "9007199254740993"), Want: "x=9007199254740992", WantMessage: "rounded"},
+		"huge integers":  {Files: mdsFiles("str_int", "9223372036854775808"), Want: "x=null", WantMessage: "as a 64-bit integer"},
 	})
 }
 
 // FuzzImageLists checks that reading an arbitrary MDS shard with a list[pil] column does not panic.
 func FuzzImageLists(f *testing.F) {
-	files := mdsOf("list[pil]", parttest.LittleEndian[uint32](0, 1, 14, 1, 1, 1)+"1\x80")
+	files := mdsFiles("list[pil]", parttest.LittleEndian[uint32](0, 1, 14, 1, 1, 1)+"1\x80")
 	f.Add(files[3])
 	f.Fuzz(func(t *testing.T, shard string) {
 		got, said := formattest.Case{Files: append(files[:3:3], shard)}.Read(t)

@@ -9,13 +9,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-var lines = formattest.Case{Files: []string{"a.txt", "one\r\ntwo\rthree\n"}, Want: "text=one|two|three"}
+var lineEndingsCase = formattest.Case{Files: []string{"a.txt", "one\r\ntwo\rthree\n"}, Want: "text=one|two|three"}
 
-func TestTextConformance(t *testing.T) { formattest.Run(t, text.Format, lines) }
+func TestTextConformance(t *testing.T) { formattest.Run(t, text.Format, lineEndingsCase) }
 
-func FuzzText(f *testing.F) { formattest.Fuzz(f, text.Format, lines) }
+func FuzzText(f *testing.F) { formattest.Fuzz(f, text.Format, lineEndingsCase) }
 
-func TestPlainText(t *testing.T) {
+func TestReadPlainText(t *testing.T) {
 	formattest.Check(t, map[string]formattest.Case{
 		"prose":            {Files: []string{"a.txt", "Slowly, it came.\nOne\u2029part, too.\n\"Wait, she said.\n"}, Want: "text=Slowly, it came.|One\u2029part, too.|\"Wait, she said."},
 		"line ends":        {Files: []string{"a.txt", "\ufeffa \r\n\nb\rc", "b.txt.gz", parttest.Compress(gzip.NewWriter, "d\n"), "README.txt", "no"}, Want: "text=a ||b|c|d"},

@@ -11,20 +11,20 @@ import (
 
 // TestTFRecordStreamWithChangingFeatures streams two files, the first of which has only the text feature "x". The
 // second file may add features, but reading fails if it lacks a selected column or if "x" is no longer valid UTF-8.
-func TestLaterFeatures(t *testing.T) {
+func TestTFRecordStreamWithChangingFeatures(t *testing.T) {
 	onlyX := []string{"x"}
 	for _, c := range []struct {
 		later   string
 		columns []string
 		want    string // substring of the error, or "" for success
 	}{
-		{recordOf("x", "b") + recordOf("y", "c"), nil, ""},
-		{recordOf("x", "b") + recordOf("y", "c"), onlyX, ""},
-		{recordOf("y", "c"), onlyX, `is missing column "x"`},
-		{recordOf("x", "\xff"), nil, "shardfeed index"},
+		{encodeTFRecord("x", "b") + encodeTFRecord("y", "c"), nil, ""},
+		{encodeTFRecord("x", "b") + encodeTFRecord("y", "c"), onlyX, ""},
+		{encodeTFRecord("y", "c"), onlyX, `is missing column "x"`},
+		{encodeTFRecord("x", "\xff"), nil, "shardfeed index"},
 	} {
 		dir := t.TempDir()
-		parttest.Write(t, dir, "a.tfrecord", recordOf("x", "a"), "b.tfrecord", c.later)
+		parttest.Write(t, dir, "a.tfrecord", encodeTFRecord("x", "a"), "b.tfrecord", c.later)
 		s, err := shards.OpenStream(dir, shards.Options{Columns: c.columns, Nulls: true, SkipBad: 9})
 		if err != nil {
 			t.Fatal(err)

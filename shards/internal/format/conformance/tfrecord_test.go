@@ -24,7 +24,7 @@ func FuzzTFRecord(f *testing.F) {
 }
 
 // encodeTFRecord returns a TFRecord that contains one tf.Example with a single bytes feature.
-func recordOf(name, content string) string {
+func encodeTFRecord(name, content string) string {
 	field := func(number byte, body string) string {
 		return string(binary.AppendUvarint([]byte{number<<3 | 2}, uint64(len(body)))) + body
 	}
@@ -36,18 +36,18 @@ func recordOf(name, content string) string {
 	return summed(parttest.LittleEndian(uint64(len(example)))) + summed(example)
 }
 
-func TestRecords(t *testing.T) {
+func TestTFRecordEdgeCases(t *testing.T) {
 	var keys strings.Builder
 	for i := range format.MaxAbsent + 2 {
-		keys.WriteString(recordOf(fmt.Sprint("user", i), ""))
+		keys.WriteString(encodeTFRecord(fmt.Sprint("user", i), ""))
 	}
 	cases := map[string]formattest.Case{
-		"zlib":              {Files: []string{"a.tfrecord", parttest.Compress(zlib.NewWriter, recordOf("x", "a"))}, Want: "x=a"},
+		"zlib":              {Files: []string{"a.tfrecord", parttest.Compress(zlib.NewWriter, encodeTFRecord("x", "a"))}, Want: "x=a"},
 		"ever new features": {Files: []string{"a.tfrecord", keys.String()}, WantMessage: "too many distinct feature names"},
 	}
 	for _, size := range []uint16{35615, 0xfeff} { // lengths that look like the gzip magic number and a UTF-16 BOM
 		text := strings.Repeat("a", int(size)-23)
-		record := recordOf("x", text)
+		record := encodeTFRecord("x", text)
 		if record[:2] != parttest.LittleEndian(size) {
 			t.Fatalf("the record begins with %x", record[:2])
 		}

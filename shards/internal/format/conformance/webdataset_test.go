@@ -12,23 +12,25 @@ import (
 )
 
 // mixedExtensionsCase is a tar archive with a .jpg image, a .png image and a NumPy array.
-var mixed = formattest.Case{
+var mixedExtensionsCase = formattest.Case{
 	Files:       []string{"a.tar", parttest.Tar("0.jpg", "A", "0.npy", parttest.NPY("'|S1'", "(1, 2)", "ab"), "1.png", "B")},
 	Want:        `__key__=0|1 jpg=<A>|<B> npy=[["a","b"]]|null`,
 	WantMessage: "the .png file is read into",
 }
 
-func cases(t testing.TB) []formattest.Case {
+func webDatasetCases(t testing.TB) []formattest.Case {
 	all := formattest.RecordedCases(t, "webdataset", "webdataset/*")
 	all[0].StreamTypes = map[string]string{"txt.gz": "string"} // only the first archive has this column
-	return append(all, mixed)
+	return append(all, mixedExtensionsCase)
 }
 
-func TestWebDatasetConformance(t *testing.T) { formattest.Run(t, webdataset.Format, cases(t)...) }
+func TestWebDatasetConformance(t *testing.T) {
+	formattest.Run(t, webdataset.Format, webDatasetCases(t)...)
+}
 
-func FuzzWebDataset(f *testing.F) { formattest.Fuzz(f, webdataset.Format, cases(f)...) }
+func FuzzWebDataset(f *testing.F) { formattest.Fuzz(f, webdataset.Format, webDatasetCases(f)...) }
 
-func TestTarSamples(t *testing.T) {
+func TestWebDatasetGroupsFilesIntoSamples(t *testing.T) {
 	one := func(files ...string) []string { return []string{"0.tar", parttest.Tar(files...)} }
 	unsorted := parttest.Tar("2.png", "c", "0.jpg", "A", "1.png", "b", "2.jpg", "C", "0.png", "a", "1.jpg", "B")
 	joined := "__key__=2|0|1 png=<c>|<a>|<b> jpg=<C>|<A>|<B>"

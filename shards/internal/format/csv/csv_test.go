@@ -15,7 +15,7 @@ import (
 
 // TestCSVLateTextValueChangesColumnType checks that a column is read as strings if its first non-numeric value comes
 // after 300,000 numbers. Earlier values such as "007" must keep their original spelling.
-func TestCSVLateText(t *testing.T) {
+func TestCSVLateTextValueChangesColumnType(t *testing.T) {
 	text := "zip,n\n007,1\n" + strings.Repeat("12,2\n", 300_000) + "K1A,2.5\n"
 	columns, err := parttest.ReadText(t, Format, "a.csv", text)
 	if err != nil {
@@ -29,7 +29,7 @@ func TestCSVLateText(t *testing.T) {
 	}
 }
 
-func TestCSV(t *testing.T) {
+func TestCSVSchemaInference(t *testing.T) {
 	for _, c := range []struct {
 		text string
 		want string // column names and types, or a substring of the error
@@ -72,7 +72,7 @@ func TestCSV(t *testing.T) {
 
 // TestCSVSkipBadRows checks that malformed single-line rows can be skipped, but that an unterminated quote that spans
 // several lines is an error. Skipping it would drop the rest of the file as one bad row.
-func TestSkipCSV(t *testing.T) {
+func TestCSVSkipBadRows(t *testing.T) {
 	for text, want := range map[string]int{"a,b\n1,2\n3\n\"4": 1, "a,b\n1,2\n\"3\n4,5\n": -1} {
 		name := filepath.Join(t.TempDir(), "a.csv")
 		if err := os.WriteFile(name, []byte(text), 0o666); err != nil {
@@ -99,7 +99,7 @@ func TestSkipCSV(t *testing.T) {
 
 // TestNumericHeaderDetection checks that an all-numeric first line is treated as a header only if it is the same in
 // every file.
-func TestNumbersInFirstLines(t *testing.T) {
+func TestNumericHeaderDetection(t *testing.T) {
 	for _, c := range []struct {
 		files []string
 		rows  int

@@ -8,7 +8,7 @@ import (
 
 // TestHeadRowsMatchesSplitHeadRows checks that the sampled start of a CSV file yields the same rows as a direct call
 // to splitHeadRows, when one sample is parsed with many random dialects.
-func TestCSVHeadEqualsRowsOf(t *testing.T) {
+func TestHeadRowsMatchesSplitHeadRows(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {
 		text := make([]byte, random.IntN(24))

@@ -80,7 +80,7 @@ func compareCSV(t *testing.T, name, text, settings string, skipBad bool) {
 
 // randomCSV returns about size bytes of random CSV, and random reader settings. After the first cleanBytes bytes, it
 // occasionally inserts unusual or malformed fields.
-func randomCSV(seed uint64, clean, size int) (text, settings string) {
+func randomCSV(seed uint64, cleanBytes, size int) (text, settings string) {
 	random := rand.New(rand.NewPCG(seed, 1))
 	pick := func(list string) string {
 		all := strings.Split(list, "|")
@@ -100,7 +100,7 @@ func randomCSV(seed uint64, clean, size int) (text, settings string) {
 	for rare := 10 << random.IntN(8); all.Len() < size; {
 		all.WriteString(strings.Join(row, separator) + end)
 		for i, kind := range columns {
-			if row[i] = pick(kind); all.Len() > clean && random.IntN(rare) == 0 {
+			if row[i] = pick(kind); all.Len() > cleanBytes && random.IntN(rare) == 0 {
 				row[i] = pick(odd)
 			}
 		}
@@ -108,7 +108,7 @@ func randomCSV(seed uint64, clean, size int) (text, settings string) {
 	return all.String()[:all.Len()-random.IntN(2)], pick(`||||||c0=int64|c0=float64|na_values=7|decimal=,|thousands=,|quoting=none|skipfooter=1|skip_blank_lines=false`)
 }
 
-func TestCSVRunsEqualRows(t *testing.T) {
+func TestCSVFastPathMatchesRowByRowParser(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "a.csv")
 	for seed := range uint64(150) {
 		clean, size := 100, 1500
@@ -135,7 +135,7 @@ func FuzzCSVRuns(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text, settings string, skipBad bool) { compareCSV(t, name, text, settings, skipBad) })
 }
 
-func TestBoolOf(t *testing.T) {
+func TestParseBool(t *testing.T) {
 	words := map[string]uint64{"true": 1, "True": 1, "TRUE": 1, "false": 0, "False": 0, "FALSE": 0}
 	for word := range words {
 		for bit := range 8 * len(word) {

@@ -131,11 +131,11 @@ func readCSVText(t *testing.T, text, settings string) ([]format.Column, string) 
 }
 
 // formatColumns formats the name and values of each column, starting at firstRow, as in "a[1 2] b[3 null]".
-func csvValues(columns []format.Column, from int) string {
+func formatColumns(columns []format.Column, firstRow int) string {
 	var all []string
 	for _, c := range columns {
 		var values []any
-		for i := from; i < c.Rows; i++ {
+		for i := firstRow; i < c.Rows; i++ {
 			switch {
 			case c.Null != nil && c.Null[i]:
 				values = append(values, "null")
@@ -154,10 +154,10 @@ func csvValues(columns []format.Column, from int) string {
 	return strings.Join(all, " ")
 }
 
-func TestCSVValues(t *testing.T) {
+func TestCSVValuesAndWarnings(t *testing.T) {
 	for _, c := range csvCases {
 		columns, said := readCSVText(t, c.text, c.settings)
-		if got := csvValues(columns, 0); got != c.want || !strings.Contains(said, c.said) || c.said == "" && said != "" {
+		if got := formatColumns(columns, 0); got != c.want || !strings.Contains(said, c.said) || c.said == "" && said != "" {
 			t.Errorf("%q %s:\ngot  %s (%s)\nwant %s (%s)", c.text, c.settings, got, said, c.want, c.said)
 		}
 	}
@@ -165,7 +165,7 @@ func TestCSVValues(t *testing.T) {
 
 // TestCSVInferenceUsesAllRows checks that rows after the first MiB still affect the inferred types, the quoting style
 // and the warnings.
-func TestCSVLateRows(t *testing.T) {
+func TestCSVInferenceUsesAllRows(t *testing.T) {
 	const rows = 1100
 	head := "n\tx\tt\n" + strings.Repeat("1\t0.5\t"+strings.Repeat("a", 1000)+"\n", rows)
 	for _, c := range []struct{ tail, want, said string }{
@@ -176,13 +176,13 @@ func TestCSVLateRows(t *testing.T) {
 		{"1\t1\t" + `"a\"b"`, `n[1] x[1] t["a\"b"]`, ""},
 	} {
 		columns, said := readCSVText(t, head+c.tail, "")
-		if got := csvValues(columns, rows); got != c.want || !strings.Contains(said, c.said) {
+		if got := formatColumns(columns, rows); got != c.want || !strings.Contains(said, c.said) {
 			t.Errorf("%q: got %s (%s), want %s (%s)", c.tail, got, said, c.want, c.said)
 		}
 	}
 }
 
-func TestCSVWide(t *testing.T) {
+func TestCSVWithManyColumns(t *testing.T) {
 	columns, said := readCSVText(t, strings.Repeat("name;", 20_000)+"y\n"+strings.Repeat("1;", 20_000)+"2\n", "")
 	if len(columns) != 20_001 || columns[19_999].Name != "name.19999" {
 		t.Errorf("%d columns: %s", len(columns), said)

@@ -7,7 +7,7 @@ import (
 
 // TestDetectRowsUnderDataKey checks that an array under the top-level key "data" is treated as the list of rows,
 // unless a sibling array suggests that it may be one of several columns.
-func TestListOfRowsBesideOtherMembers(t *testing.T) {
+func TestDetectRowsUnderDataKey(t *testing.T) {
 	data := memberSummary{key: "data", kind: '[', firstEntryKind: '{', numEntries: 2}
 	for _, c := range []struct {
 		name          string

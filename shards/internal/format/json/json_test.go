@@ -14,30 +14,30 @@ import (
 
 func TestJSONLErrors(t *testing.T) {
 	for text, want := range map[string]string{
-		"{\"a\":1}\n\n{\"a\":x}\n":          `row 1: line 3: invalid JSON: found "x}", expected a value`,
-		"{\"a\":1}\n{\"a\":1":               "row 1: line 2: unexpected end of JSON value",
-		"{\"a\":1}\n{\"a\":1\r\n{}":         "row 1: line 2: unexpected end of JSON value",
-		"{\"a\":1}\n{\"a\":\"x\"}":          `row 1: line 2: column "a" has incompatible types int64 and string`,
-		"{\"a\":1}\n{\"a\":{\"b\":1}}":      `row 1: line 2: column "a" contains objects in some rows, but non-object values in others`,
-		"{\"a\":1}\n[1]":                    `row 1: line 2: invalid JSON: found "[1]", expected an object`,
-		"{\"a\":1} {\"a\":2}":               "row 0: line 1: invalid JSON: found \"{\\\"a\\\":2}\", expected the end of the input",
-		"{\"a\":1,\"a\":2}":                 `row 0: line 1: the row has two values for column "a"`,
-		"{\"\":1}":                          "row 0: line 1: the JSON object has an empty key",
-		"{\"a\":01}":                        `invalid JSON: found "01}", expected a value`,
-		"{\"a\":1e999}":                     "the number 1e999 is too large",
-		"{\"a\":\"\xff\"}":                  "is not valid UTF-8",
-		"{\"a\":\"\\ud83d\"}":               `lone surrogate \ud83d`,
-		"{\"a\":\"\\x\"}":                   `invalid JSON: bad escape sequence "\\x"`,
-		"{\"a\":\"\t\"}":                    "unescaped control character 0x9",
-		"[{\"a\":1},\n{\"a\":1}":            "the file is truncated",
-		"[{\"a\":1},\n{\"a\":1}]\n{}":       "line 3: unexpected data after the JSON array",
-		"[{\"a\":1},\n{\"a\":\n tru}]":      "row 1: line 3: invalid JSON",
-		"[{\"a\":1},]":                      "line 1: the JSON array has a trailing comma",
-		"{}\n{}":                            "all rows are empty",
-		"{\n\"a\": 1}\n{\"a\": x}":          "row 1: line 3: invalid JSON",
-		"{\n\"a\": 1":                       "row 0: line 2: unexpected end of JSON value",
-		"{\"a\":" + nested("[", 5000):       "maximum nesting depth of 1000",
-		"{\"a\":" + nested("{\"a\":", 5000): "maximum nesting depth of 1000",
+		"{\"a\":1}\n\n{\"a\":x}\n":                    `row 1: line 3: invalid JSON: found "x}", expected a value`,
+		"{\"a\":1}\n{\"a\":1":                         "row 1: line 2: unexpected end of JSON value",
+		"{\"a\":1}\n{\"a\":1\r\n{}":                   "row 1: line 2: unexpected end of JSON value",
+		"{\"a\":1}\n{\"a\":\"x\"}":                    `row 1: line 2: column "a" has incompatible types int64 and string`,
+		"{\"a\":1}\n{\"a\":{\"b\":1}}":                `row 1: line 2: column "a" contains objects in some rows, but non-object values in others`,
+		"{\"a\":1}\n[1]":                              `row 1: line 2: invalid JSON: found "[1]", expected an object`,
+		"{\"a\":1} {\"a\":2}":                         "row 0: line 1: invalid JSON: found \"{\\\"a\\\":2}\", expected the end of the input",
+		"{\"a\":1,\"a\":2}":                           `row 0: line 1: the row has two values for column "a"`,
+		"{\"\":1}":                                    "row 0: line 1: the JSON object has an empty key",
+		"{\"a\":01}":                                  `invalid JSON: found "01}", expected a value`,
+		"{\"a\":1e999}":                               "the number 1e999 is too large",
+		"{\"a\":\"\xff\"}":                            "is not valid UTF-8",
+		"{\"a\":\"\\ud83d\"}":                         `lone surrogate \ud83d`,
+		"{\"a\":\"\\x\"}":                             `invalid JSON: bad escape sequence "\\x"`,
+		"{\"a\":\"\t\"}":                              "unescaped control character 0x9",
+		"[{\"a\":1},\n{\"a\":1}":                      "the file is truncated",
+		"[{\"a\":1},\n{\"a\":1}]\n{}":                 "line 3: unexpected data after the JSON array",
+		"[{\"a\":1},\n{\"a\":\n tru}]":                "row 1: line 3: invalid JSON",
+		"[{\"a\":1},]":                                "line 1: the JSON array has a trailing comma",
+		"{}\n{}":                                      "all rows are empty",
+		"{\n\"a\": 1}\n{\"a\": x}":                    "row 1: line 3: invalid JSON",
+		"{\n\"a\": 1":                                 "row 0: line 2: unexpected end of JSON value",
+		"{\"a\":" + deeplyNestedJSON("[", 5000):       "maximum nesting depth of 1000",
+		"{\"a\":" + deeplyNestedJSON("{\"a\":", 5000): "maximum nesting depth of 1000",
 	} {
 		if _, err := parttest.ReadText(t, Lines(), "a.jsonl", text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.60q: %v, want %s", text, err, want)
@@ -45,7 +45,7 @@ func TestJSONLErrors(t *testing.T) {
 	}
 }
 
-func TestLongObjects(t *testing.T) {
+func TestObjectsMaySpanMultipleLines(t *testing.T) {
 	for _, text := range []string{
 		"{\n  \"a\": 1,\n  \"b\": {\n\"c\": \"} {\\\"\"\n}\n}\n{\n\"a\":2}{\"a\":3}\n",
 		" \n{\r\n\t\"a\": 1,\"b\":{\"c\":\"} {\\\"\"}}\r\n\r\n{\"a\":2}\n{\"a\":3}\n\n",
@@ -59,7 +59,7 @@ func TestLongObjects(t *testing.T) {
 	}
 }
 
-func nested(open string, n int) string { return strings.Repeat(open, n) + "}" }
+func deeplyNestedJSON(open string, n int) string { return strings.Repeat(open, n) + "}" }
 
 // FuzzJSON checks that the decoder agrees with encoding/json on which inputs are valid, and on the decoded values.
 // NaN and Infinity are allowed as extensions.
@@ -97,7 +97,7 @@ func FuzzJSON(f *testing.F) {
 	})
 }
 
-func TestListsOfSeveralTypes(t *testing.T) {
+func TestMixedTypeListsBecomeJSONColumn(t *testing.T) {
 	c, err := parttest.ReadText(t, Lines(), "a.jsonl", `{"a":[1.5,2]}
 {"a":null}
 {"a":[]}

@@ -17,7 +17,7 @@ import (
 
 // generateJSONLines returns n lines with one JSON object each. One column is always null, and another appears only in
 // the second half of the lines.
-func long(n int) []string {
+func generateJSONLines(n int) []string {
 	all := make([]string, n)
 	for i := range all {
 		all[i] = fmt.Sprintf(`{"id":%d,"text":%q,"rare":null`, i, strings.Repeat("é", rand.IntN(100)))
@@ -30,7 +30,7 @@ func long(n int) []string {
 }
 
 // readRows reads the JSON file f, and formats the non-null values of each row as sorted name=value pairs.
-func valuesOf(t *testing.T, f *file) (rows []string, err error) {
+func readRows(t *testing.T, f *file) (rows []string, err error) {
 	err = f.read(t.Context(), func(columns []format.Column) error {
 		for row := range columns[0].Rows {
 			var values []string
@@ -49,7 +49,7 @@ func valuesOf(t *testing.T, f *file) (rows []string, err error) {
 
 // TestParallelReadMatchesSequentialRead checks that decoding a JSON file in parallel produces the same rows and
 // errors as decoding it sequentially.
-func TestInParallel(t *testing.T) {
+func TestParallelReadMatchesSequentialRead(t *testing.T) {
 	const n = 20_000
 	for name, change := range map[string]func(lines []string){
 		"good":       func([]string) {},
@@ -62,7 +62,7 @@ func TestInParallel(t *testing.T) {
 		if testing.Short() && name != "malformed" && name != "a value" {
 			continue
 		}
-		lines := long(n)
+		lines := generateJSONLines(n)
 		change(lines)
 		for _, text := range []string{strings.Join(lines, "\n"), "[" + strings.Join(slices.DeleteFunc(lines, func(s string) bool { return s == "" }), ",\n") + "]"} {
 			path := filepath.Join(t.TempDir(), "a.json")
@@ -78,11 +78,11 @@ func TestInParallel(t *testing.T) {
 			together.needsSequentialRead.Store(true)
 			for _, mode := range []format.Mode{{}, {Skip: func(*format.RowError) error { return nil }}} {
 				parallel.mode, together.mode = mode, mode
-				got, errGot := valuesOf(t, parallel)
+				got, errGot := readRows(t, parallel)
 				if errors.Is(errGot, format.ErrAgain) {
-					got, errGot = valuesOf(t, parallel)
+					got, errGot = readRows(t, parallel)
 				}
-				want, errWant := valuesOf(t, together)
+				want, errWant := readRows(t, together)
 				if fmt.Sprint(errGot) != fmt.Sprint(errWant) {
 					t.Errorf("%s: %v, want %v", name, errGot, errWant)
 				} else if errWant == nil && !reflect.DeepEqual(got, want) {
@@ -95,7 +95,7 @@ func TestInParallel(t *testing.T) {
 
 // TestBadRowDoesNotAffectLaterRows checks that only the invalid row is skipped, even if it is the first row of a
 // segment that is decoded in parallel.
-func TestOneBadRow(t *testing.T) {
+func TestBadRowDoesNotAffectLaterRows(t *testing.T) {
 	large := `{"text":"` + strings.Repeat("x", format.BlockBytes/2) + `"}`
 	for bad, lines := range map[int][]string{
 		0: {`{"a":{"b":1},}`, `{"a":1}`, `{"a":2}`},
@@ -117,9 +117,9 @@ func TestOneBadRow(t *testing.T) {
 			}
 			return nil
 		}
-		rows, err := valuesOf(t, f)
+		rows, err := readRows(t, f)
 		if errors.Is(err, format.ErrAgain) {
-			rows, err = valuesOf(t, f)
+			rows, err = readRows(t, f)
 		}
 		if err != nil || len(rows) != len(lines)-1 {
 			t.Errorf("read %d of %d rows with error %v, want all but one", len(rows), len(lines), err)

@@ -26,7 +26,7 @@ func checkString(t *testing.T, body string) {
 	}
 }
 
-func TestStrings(t *testing.T) {
+func TestStringParsingMatchesEncodingJSON(t *testing.T) {
 	pieces := []string{
 		"a", "word ", "several words", "!#[]\x7f", "é", "語", "¢\xdc\xa0", `\n`, `\"`, `\\`, `\/`, `\u00E4`, `\ufffd`, `\u0000`, `\ud83d\ude00`,
 		`"`, `\`, "\n", "\x1f", "\xc3", "\xa9", `\x`, `\u12`, `\u12G4`, `\u12@4`, `\ud83d`, `\ude00`,

@@ -28,7 +28,7 @@ func readMDS(t *testing.T, index, shard []byte) error {
 	return err
 }
 
-func plainMDS(t testing.TB) (index, shard []byte) {
+func loadUncompressedFixture(t testing.TB) (index, shard []byte) {
 	for name, text := range map[string]*[]byte{"index.json": &index, "shard.00000.mds": &shard} {
 		var err error
 		if *text, err = os.ReadFile("../testdata/mds/plain/" + name); err != nil {
@@ -40,8 +40,8 @@ func plainMDS(t testing.TB) (index, shard []byte) {
 
 // TestCorruptMDSShardIsDetected checks that reading fails if a shard is truncated or has a flipped bit, which changes
 // its hash.
-func TestDamagedMDS(t *testing.T) {
-	index, shard := plainMDS(t)
+func TestCorruptMDSShardIsDetected(t *testing.T) {
+	index, shard := loadUncompressedFixture(t)
 	if err := readMDS(t, index, shard); err != nil {
 		t.Fatal(err)
 	}
@@ -58,8 +58,8 @@ func TestDamagedMDS(t *testing.T) {
 	}
 }
 
-func TestCompressedMDS(t *testing.T) {
-	index, _ := plainMDS(t)
+func TestBrotliCompressedMDSIsRejected(t *testing.T) {
+	index, _ := loadUncompressedFixture(t)
 	index = bytes.Replace(index, []byte(`"zip_data": null`), []byte(`"zip_data": {"basename": "shard.00000.mds.br"}`), 1)
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "index.json"), index, 0o666); err != nil {
@@ -71,7 +71,7 @@ func TestCompressedMDS(t *testing.T) {
 }
 
 func FuzzMDS(f *testing.F) {
-	index, shard := plainMDS(f)
+	index, shard := loadUncompressedFixture(f)
 	f.Add(bytes.ReplaceAll(index, []byte("sha1"), []byte("none")), shard)
 	f.Fuzz(func(t *testing.T, index, shard []byte) { readMDS(t, index, shard) })
 }

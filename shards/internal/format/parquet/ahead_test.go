@@ -4,7 +4,7 @@ import "testing"
 
 // TestPrefetch checks that prefetch yields all values in order, and stops the underlying iterator if the caller
 // breaks out of the loop.
-func TestAhead(t *testing.T) {
+func TestPrefetch(t *testing.T) {
 	for _, most := range []int{0, 1, 5, 10, 11} {
 		reading, got := false, 0
 		values := func(yield func(int, error) bool) {

@@ -10,7 +10,7 @@ import (
 
 // TestIndexDecoder checks that dictionary indices encoded by package rle are decoded correctly, for every bit width
 // and with random read sizes.
-func TestIndices(t *testing.T) {
+func TestIndexDecoder(t *testing.T) {
 	var x indexDecoder
 	for width := range 33 {
 		var want []int32

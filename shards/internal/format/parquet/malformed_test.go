@@ -53,10 +53,10 @@ func TestMalformedLevels(t *testing.T) {
 	}
 }
 
-func TestMalformed(t *testing.T) {
+func TestReadMalformedFiles(t *testing.T) {
 	parttest.CheckMalformed(t, Format, "../testdata/table.parquet", "../testdata/datasets.parquet", "../testdata/deltas.parquet")
 }
 
-func TestWantedOfDamagedFiles(t *testing.T) {
+func TestColumnProjectionOnCorruptFiles(t *testing.T) {
 	parttest.CheckCorruptProjection(t, Format, "../testdata/table.parquet")
 }

@@ -28,7 +28,7 @@ type parquetRow struct {
 
 // TestParquetRoundTrip writes rows that span many pages and two row groups with parquet-go, and checks that they are
 // read back unchanged with both data page versions.
-func TestParquetRows(t *testing.T) {
+func TestParquetRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	rows := make([]parquetRow, 5000)
 	for i := range rows {
@@ -119,7 +119,7 @@ func TestParquetRows(t *testing.T) {
 
 // TestParquetReadsDoNotShareBuffers checks that the rows passed to a Read callback are not overwritten if other row
 // groups are read before the callback returns.
-func TestParquetPartsApart(t *testing.T) {
+func TestParquetReadsDoNotShareBuffers(t *testing.T) {
 	type row struct{ N int64 }
 	name := filepath.Join(t.TempDir(), "rows.parquet")
 	rows := make([]row, 5000)
@@ -161,7 +161,7 @@ func TestParquetPartsApart(t *testing.T) {
 //	copy (select (i*2654435761 % 4294967296 - 2147483648)::int a,
 //	             (i*2654435761 % 4294967296)::uinteger b from range(300) t(i))
 //	to 'deltas.parquet' (format parquet, parquet_version v2)
-func TestParquetDeltas(t *testing.T) {
+func TestParquet33BitDeltas(t *testing.T) {
 	parts, err := parttest.Open(Format, "../testdata/deltas.parquet", format.Options{})
 	if err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 //
 // Each test segment holds two one-byte records. A digit is an ordinary value, 's' is skipped, 'f' makes the column
 // unreadable, 'j' is a JSON value, 'e' causes a decoding error, and 'E' causes a read error.
-func TestParallelJoinsOnlyPassagesWithoutDefects(t *testing.T) {
+func TestParallelDecoderMergesOnlyCleanSegments(t *testing.T) {
 	failure := errors.New("failure")
 	type written struct {
 		values string

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 )
 
-func TestStalledFilesHoldOnlyTheirPipeline(t *testing.T) {
+func TestStalledReadsDoNotBlockOtherPipelines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stalling := ParallelDecoder{Next: func(ctx context.Context) (*Segment, error) {
 			<-ctx.Done()

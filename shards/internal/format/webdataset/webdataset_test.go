@@ -30,14 +30,14 @@ func TestTruncatedWebDataset(t *testing.T) {
 
 // TestRefsMatchCopiedValues checks that the byte ranges returned with Options.Refs point to the same data that a
 // normal read copies out of the tar archive. Sparse files must be copied instead of referenced.
-func TestRefs(t *testing.T) {
+func TestRefsMatchCopiedValues(t *testing.T) {
 	defer func(size int64) { minRefSize = size }(minRefSize)
 	minRefSize = 0
 	var sparse bytes.Buffer
 	w := tar.NewWriter(&sparse)
 	for i, records := range []map[string]string{nil, {"GNU_sparse.major": "0", "GNU_sparse.minor": "1", "GNU_sparse.numblocks": "1", "GNU_sparse.size": "9", "GNU_sparse.map": "4,3"}} {
 		h := &tar.Header{Name: fmt.Sprint(i, ".bin"), Size: 3, Mode: 0o666, PAXRecords: records}
-		if err := errors.Join(w.WriteHeader(h), second(w.Write([]byte("abc")))); err != nil {
+		if err := errors.Join(w.WriteHeader(h), discardCount(w.Write([]byte("abc")))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -93,4 +93,4 @@ func TestRefs(t *testing.T) {
 	}
 }
 
-func second(_ int, err error) error { return err }
+func discardCount(_ int, err error) error { return err }

@@ -38,7 +38,7 @@ var azureConnections = map[string]string{
 	"AccountName=abc;EndpointSuffix=net AccountKey=c2VjcmV0": "the endpoint must",
 }
 
-func TestAzureConnectionStrings(t *testing.T) {
+func TestAzureConnectionStringParsing(t *testing.T) {
 	for text, want := range azureConnections {
 		t.Setenv("AZURE_STORAGE_CONNECTION_STRING", text)
 		a, err := azureAccountFromEnv()
@@ -52,7 +52,7 @@ func TestAzureConnectionStrings(t *testing.T) {
 	}
 }
 
-func TestAzureVariables(t *testing.T) {
+func TestAzureAccountFromEnv(t *testing.T) {
 	s := New(remote.Network.Client)
 	t.Setenv("AZURE_STORAGE_ACCOUNT_NAME", "abc")
 	if a, err := azureAccountFromEnv(); err != nil || !a.usesTokens || s.Identity() != "https://abc.blob.core.windows.net" {
@@ -90,7 +90,7 @@ func FuzzAzureConnectionString(f *testing.F) {
 
 // If a request is denied in the same second in which its SAS token expires, the error must say that the token
 // expired. This happens when a token expires during a write.
-func TestAzureTokenThatHasJustExpired(t *testing.T) {
+func TestAzureReportsJustExpiredSASToken(t *testing.T) {
 	now := time.Now().UTC().Truncate(time.Second)
 	account := azureAccount{sas: url.Values{"se": {now.Format(time.RFC3339)}}}
 	header := http.Header{"Date": {now.Format(http.TimeFormat)}}

@@ -36,7 +36,7 @@ func startAzure(t *testing.T) (root string, proxy *testserver.Server) {
 
 // setAccountEnv configures the Azure account with individual environment variables instead of a connection string.
 // variables lists additional names and values, alternating.
-func useAccount(t *testing.T, server string, variables ...string) {
+func setAccountEnv(t *testing.T, server string, variables ...string) {
 	t.Setenv("AZURE_STORAGE_CONNECTION_STRING", "")
 	t.Setenv("AZURE_STORAGE_ACCOUNT", testserver.AzureAccount)
 	t.Setenv("AZURE_STORAGE_SERVICE_ENDPOINT", server+"/"+testserver.AzureAccount)
@@ -47,7 +47,7 @@ func useAccount(t *testing.T, server string, variables ...string) {
 
 func isAzureListing(r *http.Request) bool { return r.URL.Query().Get("comp") == "list" }
 
-func TestAzurite(t *testing.T) {
+func TestAzuriteConformance(t *testing.T) {
 	root, _ := startAzure(t)
 	container, _ := remote.SplitURL(root)
 	sourcetest.TestBackend(t, root, true, func(name string, content []byte) {
@@ -62,9 +62,9 @@ func TestAzurite(t *testing.T) {
 
 // The Azure backend must pass the conformance suite when every third request fails and listing pages are short. The
 // test uses a SAS token, which stays valid when the proxy adds a page size to the query.
-func TestAzuriteWithFaults(t *testing.T) {
+func TestAzuriteConformanceWithFaults(t *testing.T) {
 	root, proxy := startAzure(t)
-	useAccount(t, proxy.URL, "AZURE_STORAGE_SAS_TOKEN", "?"+testserver.AzureSAS("rlcwd", time.Now().Add(time.Hour)))
+	setAccountEnv(t, proxy.URL, "AZURE_STORAGE_SAS_TOKEN", "?"+testserver.AzureSAS("rlcwd", time.Now().Add(time.Hour)))
 	spoil := sourcetest.FailEveryThird(isAzureListing)
 	proxy.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		if isAzureListing(r) {
@@ -78,7 +78,7 @@ func TestAzuriteWithFaults(t *testing.T) {
 
 // If another writer stores the blob just before the block list is committed, Create and Replace must return
 // fs.ErrExist and leave that writer's content intact.
-func TestAzuriteBlocksOfTwoWriters(t *testing.T) {
+func TestAzuriteDetectsConcurrentWriter(t *testing.T) {
 	root, proxy := startAzure(t)
 	ours, theirs := sourcetest.Content("ours", 700<<10), sourcetest.Content("theirs", 700<<10)
 	container, _ := remote.SplitURL(root)
@@ -95,7 +95,7 @@ func TestAzuriteBlocksOfTwoWriters(t *testing.T) {
 	sourcetest.CheckReads(t, sourcetest.List(t, root+"x"), theirs)
 }
 
-func TestAzuriteRefusesDamagedUploads(t *testing.T) {
+func TestAzuriteRejectsCorruptUploads(t *testing.T) {
 	root, proxy := startAzure(t)
 	isUpload := func(r *http.Request) bool {
 		return r.Method == http.MethodPut && r.URL.Query().Get("comp") != "blocklist"
@@ -138,7 +138,7 @@ func TestAzuriteSpecialBlobs(t *testing.T) {
 	}
 }
 
-func TestAzuriteCredentials(t *testing.T) {
+func TestAzuriteKeyAndSASAuthentication(t *testing.T) {
 	root, proxy := startAzure(t)
 	sourcetest.Putter(t, root)("x", []byte("content"))
 	const wrongKey = "d3JvbmcgYnV0IHNlY3JldA=="
@@ -156,7 +156,7 @@ func TestAzuriteCredentials(t *testing.T) {
 		{"AZURE_STORAGE_KEY", "", "no credentials found", "no credentials found"},
 	} {
 		t.Run(c.variable, func(t *testing.T) {
-			useAccount(t, proxy.URL, c.variable, c.value)
+			setAccountEnv(t, proxy.URL, c.variable, c.value)
 			_, listed := source.List(t.Context(), root)
 			_, _, got := source.Get(t.Context(), root+"x")
 			written := source.Create(t.Context(), root+"new", sourcetest.SectionOf(nil))
@@ -174,18 +174,18 @@ func TestAzuriteCredentials(t *testing.T) {
 	}
 }
 
-func TestAzuritePublicContainer(t *testing.T) {
+func TestAzuritePublicContainerNeedsNoCredentials(t *testing.T) {
 	_, proxy := startAzure(t)
 	name := fmt.Sprint("public", time.Now().UnixNano())
 	testserver.PutAzurite(t, name+"?restype=container", http.Header{"X-Ms-Blob-Public-Access": {"container"}}, nil)
 	testserver.PutAzurite(t, name+"/train/x", nil, []byte("content"))
-	useAccount(t, proxy.URL)
+	setAccountEnv(t, proxy.URL)
 	sourcetest.CheckReads(t, sourcetest.List(t, "az://"+name+"/train"), []byte("content"))
 }
 
 // Keys and signatures must not appear in errors, warnings or cache files, even if the server echoes signatures in its
 // responses.
-func TestAzureKeepsSecrets(t *testing.T) {
+func TestAzureDoesNotLeakSecrets(t *testing.T) {
 	root, proxy := startAzure(t)
 	sourcetest.Putter(t, root)("x", []byte("content"))
 	for variable, value := range map[string]string{
@@ -193,7 +193,7 @@ func TestAzureKeepsSecrets(t *testing.T) {
 		"AZURE_STORAGE_SAS_TOKEN": testserver.AzureSAS("rlcwd", time.Now().Add(time.Hour)),
 	} {
 		t.Run(variable, func(t *testing.T) {
-			useAccount(t, proxy.URL, variable, value)
+			setAccountEnv(t, proxy.URL, variable, value)
 			var mu sync.Mutex
 			secrets := []string{value}
 			var shown []string

@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-const Searches = maxTokenAttempts
+const MaxTokenAttempts = maxTokenAttempts
 
 type Store = azureStore
 
-type Tokens = tokenCache
+type TokenCache = tokenCache
 
 var ParseAzureListing = parseAzureListing
 
 // SetLastTokenFetch sets the time at which a token was last requested from the credential chain.
-func (s *azureStore) SetTokenAsked(when time.Time) { s.tokens.lastFetch = when }
+func (s *azureStore) SetLastTokenFetch(when time.Time) { s.tokens.lastFetch = when }
 
 func (t *tokenCache) Get(ctx context.Context, refused string) (string, error) {
 	return t.get(ctx, refused)

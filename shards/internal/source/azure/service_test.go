@@ -22,14 +22,14 @@ import (
 // The tests in this file simulate documented Azure responses that the Azurite emulator does not produce.
 
 // azureErrorHandler returns a handler that responds with the given HTTP status and Azure error code.
-func azureRefusal(status int, code string) http.HandlerFunc {
+func azureErrorHandler(status int, code string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("X-Ms-Error-Code", code)
 		w.WriteHeader(status)
 	}
 }
 
-func TestAzureListings(t *testing.T) {
+func TestAzureListingParsing(t *testing.T) {
 	blob := func(name, properties string) string {
 		return "<Blob>" + name + "<Properties><Etag>0x8D1</Etag><Content-Length>0</Content-Length>" + properties + "</Properties><Metadata/></Blob>"
 	}
@@ -60,7 +60,7 @@ func TestAzureListings(t *testing.T) {
 	}
 }
 
-func TestAzureRefusals(t *testing.T) {
+func TestAzureErrorMessagesAndRetries(t *testing.T) {
 	const key, sas = "AccountKey=" + testserver.AzureKey, "SharedAccessSignature=se=2999-01-01&sig=a"
 	for _, c := range []struct {
 		credentials string
@@ -83,7 +83,7 @@ func TestAzureRefusals(t *testing.T) {
 		{sas, 403, "AuthorizationPermissionMismatch", "has the permissions r, l, c, w and d", false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s, _ := sourcetest.Serve(t, azureRefusal(c.status, c.code))
+			s, _ := sourcetest.Serve(t, azureErrorHandler(c.status, c.code))
 			t.Setenv("AZURE_STORAGE_CONNECTION_STRING", "AccountName=tests;BlobEndpoint=http://store.test;"+c.credentials)
 			err := source.Create(t.Context(), "az://bkt/x", sourcetest.SectionOf(nil))
 			sourcetest.WantError(t, err, "az://bkt/x", c.want)
@@ -97,9 +97,9 @@ func TestAzureRefusals(t *testing.T) {
 	}
 }
 
-func TestAzureWrongClock(t *testing.T) {
+func TestAzureReportsClockSkew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := sourcetest.Serve(t, azureRefusal(403, "AuthenticationFailed"))
+		s, _ := sourcetest.Serve(t, azureErrorHandler(403, "AuthenticationFailed"))
 		s.SetFault(testserver.Hook(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Date", time.Now().Add(time.Hour).UTC().Format(http.TimeFormat))
 		}))
@@ -110,7 +110,7 @@ func TestAzureWrongClock(t *testing.T) {
 }
 
 // A wrong Content-MD5 header fails the download, but a header that is too long to be an MD5 hash is ignored.
-func TestAzureChecksums(t *testing.T) {
+func TestAzureVerifiesContentMD5(t *testing.T) {
 	for sum, damaged := range map[string]bool{strings.Repeat("A", 22) + "==": true, strings.Repeat("A", 43) + "=": false} {
 		synctest.Test(t, func(t *testing.T) {
 			sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -127,7 +127,7 @@ func TestAzureChecksums(t *testing.T) {
 
 // A missing or misspelled account name, or a host name in place of the container, must cause a descriptive error. The
 // in-memory network resolves only store.test.
-func TestAzureWrongNames(t *testing.T) {
+func TestAzureReportsInvalidAccountNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sourcetest.Serve(t, nil)
 		_, err := source.List(t.Context(), "az://bkt/x")

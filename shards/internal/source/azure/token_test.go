@@ -28,12 +28,12 @@ import (
 
 // fakeCredential is an azcore.TokenCredential that issues "token1", "token2" and so on. Each token is valid for one
 // hour.
-type testChain struct {
+type fakeCredential struct {
 	calls atomic.Int64
 	err   error // if set, GetToken fails with this error
 }
 
-func (c *testChain) GetToken(_ context.Context, o policy.TokenRequestOptions) (azcore.AccessToken, error) {
+func (c *fakeCredential) GetToken(_ context.Context, o policy.TokenRequestOptions) (azcore.AccessToken, error) {
 	if !slices.Equal(o.Scopes, []string{"https://storage.azure.com/.default"}) {
 		return azcore.AccessToken{}, fmt.Errorf("the scopes are %q", o.Scopes)
 	}
@@ -41,8 +41,8 @@ func (c *testChain) GetToken(_ context.Context, o policy.TokenRequestOptions) (a
 }
 
 // useFakeCredential replaces the Azure credential chain with a fake until the test ends.
-func useChain(t *testing.T) *testChain {
-	chain, before := new(testChain), azure.Chain
+func useFakeCredential(t *testing.T) *fakeCredential {
+	chain, before := new(fakeCredential), azure.Chain
 	azure.Chain = func() (azcore.TokenCredential, error) { return chain, nil }
 	t.Cleanup(func() { azure.Chain = before })
 	return chain
@@ -55,15 +55,15 @@ func startTokenServer(t *testing.T, valid func(token string) bool) (*testserver.
 		token, signed := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 		switch {
 		case !signed && !strings.Contains(r.URL.Path, "/public/"):
-			azureRefusal(401, "NoAuthenticationInformation")(w, r)
+			azureErrorHandler(401, "NoAuthenticationInformation")(w, r)
 		case signed && !valid(token):
-			azureRefusal(401, "InvalidAuthenticationInfo")(w, r)
+			azureErrorHandler(401, "InvalidAuthenticationInfo")(w, r)
 		case r.Method == http.MethodPut:
-			azureRefusal(403, "AuthorizationPermissionMismatch")(w, r)
+			azureErrorHandler(403, "AuthorizationPermissionMismatch")(w, r)
 		}
 	}))
 	sourcetest.Connect(t, s.URL, nil)
-	useAccount(t, s.URL)
+	setAccountEnv(t, s.URL)
 	store := azure.New(s.Client()).(*azure.Store)
 	source.ObjectStores()["az"].Store = store
 	return s, store
@@ -71,8 +71,8 @@ func startTokenServer(t *testing.T, valid func(token string) bool) (*testserver.
 
 // A bearer token is fetched only when the server requires one, is reused until it is revoked, and is never sent to
 // the target of a redirect.
-func TestAzureTokens(t *testing.T) {
-	chain := useChain(t)
+func TestAzureBearerTokenAuthentication(t *testing.T) {
+	chain := useFakeCredential(t)
 	var revoked sync.Map
 	server, store := startTokenServer(t, func(token string) bool {
 		_, is := revoked.Load(token)
@@ -91,7 +91,7 @@ func TestAzureTokens(t *testing.T) {
 	get("az://private/y", 1, 1)
 
 	revoked.Store("token1", true)
-	store.SetTokenAsked(time.Now().Add(-remote.MaxWait))
+	store.SetLastTokenFetch(time.Now().Add(-remote.MaxWait))
 	get("az://private/x", 2, 2)
 	sourcetest.WantError(t, source.Create(t.Context(), "az://private/x", sourcetest.SectionOf(nil)), "az://private/x", "Storage Blob Data Contributor")
 
@@ -107,14 +107,14 @@ func TestAzureTokens(t *testing.T) {
 	}
 }
 
-func TestAzureWithoutTokens(t *testing.T) {
+func TestAzureLoginFailureAffectsOnlyPrivateContainers(t *testing.T) {
 	t.Setenv("AZURE_CLIENT_SECRET", "hunter2")
-	chain := useChain(t)
+	chain := useFakeCredential(t)
 	chain.err = errors.New("no login:\n\thunter2 is wrong, and eyJhbGciOiJub25lIn0.e30.c2ln is malformed")
 	startTokenServer(t, func(string) bool { return true })
 	_, err := source.List(t.Context(), "az://private/")
 	sourcetest.WantError(t, err, "az://private/", "run az login", "no login: *** is wrong, and *** is malformed")
-	if !errors.Is(err, fs.ErrPermission) || chain.calls.Load() < azure.Searches {
+	if !errors.Is(err, fs.ErrPermission) || chain.calls.Load() < azure.MaxTokenAttempts {
 		t.Errorf("%d calls of the chain: %v", chain.calls.Load(), err)
 	}
 	if _, _, err := source.Get(t.Context(), "az://public/x"); err != nil {
@@ -124,9 +124,9 @@ func TestAzureWithoutTokens(t *testing.T) {
 
 func TestAzureSendsNoTokenOverHTTP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		chain := useChain(t)
-		sourcetest.Serve(t, azureRefusal(401, "NoAuthenticationInformation"))
-		useAccount(t, "http://store.test")
+		chain := useFakeCredential(t)
+		sourcetest.Serve(t, azureErrorHandler(401, "NoAuthenticationInformation"))
+		setAccountEnv(t, "http://store.test")
 		sourcetest.WantError(t, source.Create(t.Context(), "az://bkt/x", sourcetest.SectionOf(nil)), "https://")
 		if chain.calls.Load() > 0 {
 			t.Error("a token was requested for an unencrypted endpoint")
@@ -136,8 +136,8 @@ func TestAzureSendsNoTokenOverHTTP(t *testing.T) {
 
 func TestAzureRenewsTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		chain := useChain(t)
-		var tokens azure.Tokens
+		chain := useFakeCredential(t)
+		var tokens azure.TokenCache
 		down := errors.New("the login server is down")
 		for i, step := range []struct {
 			after time.Duration

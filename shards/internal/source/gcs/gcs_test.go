@@ -29,7 +29,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-const leastChunk = 256 << 10
+const minChunkSize = 256 << 10
 
 // startGCS starts fake-gcs-server behind a proxy.
 func startGCS(t *testing.T) (root string, proxy *testserver.Server) {
@@ -37,11 +37,11 @@ func startGCS(t *testing.T) (root string, proxy *testserver.Server) {
 	proxy = testserver.Proxy(t, os.Getenv("STORAGE_EMULATOR_HOST"))
 	sourcetest.Connect(t, proxy.URL, nil)
 	t.Setenv("STORAGE_EMULATOR_HOST", strings.TrimPrefix(proxy.URL, "http://"))
-	remote.Network.UploadPartSize = leastChunk
+	remote.Network.UploadPartSize = minChunkSize
 	return root, proxy
 }
 
-func TestGCS(t *testing.T) {
+func TestGCSConformance(t *testing.T) {
 	root, proxy := startGCS(t)
 	proxy.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Has("prefix") {
@@ -51,17 +51,17 @@ func TestGCS(t *testing.T) {
 	sourcetest.TestBackend(t, root, true, sourcetest.Putter(t, root))
 	sourcetest.TestWrites(t, root)
 	sourcetest.TestUncleanKeys(t, root, "/b.bin", "sub//b.bin", "./b.bin", "sub/../b.bin", "b.bin/")
-	sourcetest.TestRace(t, root+"race", leastChunk+1)
+	sourcetest.TestRace(t, root+"race", minChunkSize+1)
 }
 
-func TestGCSWithFaults(t *testing.T) {
+func TestGCSConformanceWithFaults(t *testing.T) {
 	root, proxy := startGCS(t)
-	remote.Network.UploadPartSize = 8 * leastChunk
+	remote.Network.UploadPartSize = 8 * minChunkSize
 	faults := sourcetest.FailEveryThird(func(r *http.Request) bool { return !r.URL.Query().Has("alt") })
 	// Do not fail intermediate chunks: unlike GCS, the emulator would store a retried chunk twice.
 	// TestGCSResumableUpload covers those failures.
 	proxy.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-		if moreChunksFollow(r) {
+		if isIntermediateChunk(r) {
 			return w
 		}
 		return faults(i, w, r)
@@ -71,13 +71,13 @@ func TestGCSWithFaults(t *testing.T) {
 }
 
 // isIntermediateChunk reports whether r carries a chunk of a resumable upload other than the last.
-func moreChunksFollow(r *http.Request) bool {
+func isIntermediateChunk(r *http.Request) bool {
 	var first, last, size int
 	_, err := fmt.Sscanf(r.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size)
 	return err == nil && last+1 < size
 }
 
-func TestGCSChecksums(t *testing.T) {
+func TestGCSChecksumsDetectCorruption(t *testing.T) {
 	root, proxy := startGCS(t)
 	remote.Network.UploadPartSize = 2 * source.RangeSize
 	var damaged atomic.Bool
@@ -101,7 +101,7 @@ func TestGCSChecksums(t *testing.T) {
 
 // For an object with Content-Encoding: gzip, file reads must return the stored bytes, and Get must return the
 // decompressed bytes. GCS decompresses these objects unless the client accepts gzip.
-func TestGCSTranscoding(t *testing.T) {
+func TestGCSReadsGzipEncodedObjects(t *testing.T) {
 	root, proxy := startGCS(t)
 	plain := append(sourcetest.Content("x", 2*source.SmallRead), make([]byte, 5000)...)
 	var stored bytes.Buffer
@@ -123,7 +123,7 @@ func TestGCSTranscoding(t *testing.T) {
 
 // startFakeGCS sends GCS requests to an in-memory server with the handler h. If metadata is not nil, it supplies
 // tokens in place of the GCE metadata server.
-func serveGoogle(t *testing.T, h http.HandlerFunc, metadata func() (*oauth2.Token, error)) *testserver.Server {
+func startFakeGCS(t *testing.T, h http.HandlerFunc, metadata func() (*oauth2.Token, error)) *testserver.Server {
 	s, _ := sourcetest.Serve(t, h)
 	endpoint, before := gcs.Endpoint, gcs.Metadata
 	t.Cleanup(func() { gcs.Endpoint, gcs.Metadata = endpoint, before })
@@ -135,17 +135,17 @@ func serveGoogle(t *testing.T, h http.HandlerFunc, metadata func() (*oauth2.Toke
 	return s
 }
 
-func refuseAsGoogle(w http.ResponseWriter, status int, reason, message string) {
+func writeGCSError(w http.ResponseWriter, status int, reason, message string) {
 	w.WriteHeader(status)
 	fmt.Fprintf(w, `{"error":{"message":%q,"errors":[{"reason":%q}]}}`, message, reason)
 }
 
 // privateBucketHandler returns a handler that lists a bucket with one object. It responds with 401 unless the
 // request's bearer token equals token().
-func private(token func() string) http.HandlerFunc {
+func privateBucketHandler(token func() string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if got := r.Header.Get("Authorization"); strings.TrimPrefix(got, "Bearer ") != token() {
-			refuseAsGoogle(w, 401, "authError", "not "+got)
+			writeGCSError(w, 401, "authError", "not "+got)
 			return
 		}
 		fmt.Fprint(w, `{"items":[{"name":"x","size":"1","generation":"1"}]}`)
@@ -154,16 +154,16 @@ func private(token func() string) http.HandlerFunc {
 
 // A resumable upload must succeed against a server that, like GCS, may store only part of a chunk, ignores bytes that
 // it already has, and requires chunks to be multiples of 256 KiB.
-func TestGCSChunks(t *testing.T) {
+func TestGCSResumableUpload(t *testing.T) {
 	for name, fault := range map[string]testserver.Fault{
 		"no fault":   nil,
 		"some fault": sourcetest.FailEveryThird(nil),
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				want := sourcetest.Content("x", 5*leastChunk+1)
+				want := sourcetest.Content("x", 5*minChunkSize+1)
 				var kept []byte
-				s := serveGoogle(t, func(w http.ResponseWriter, r *http.Request) {
+				s := startFakeGCS(t, func(w http.ResponseWriter, r *http.Request) {
 					body, _ := io.ReadAll(r.Body)
 					if r.Method == http.MethodPost {
 						w.Header().Set("Location", "http://store.test/session?upload_id=hush")
@@ -171,11 +171,11 @@ func TestGCSChunks(t *testing.T) {
 					}
 					var first, last, size int
 					fmt.Sscanf(r.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size)
-					if first > len(kept) || last+1-first != len(body) || last+1 < size && len(body)%leastChunk != 0 {
+					if first > len(kept) || last+1-first != len(body) || last+1 < size && len(body)%minChunkSize != 0 {
 						t.Errorf("%s after %d bytes", r.Header.Get("Content-Range"), len(kept))
 					}
 					fresh := body[min(len(kept)-first, len(body)):]
-					kept = append(kept, fresh[:min(len(fresh), leastChunk)]...)
+					kept = append(kept, fresh[:min(len(fresh), minChunkSize)]...)
 					if len(kept) < size {
 						w.Header().Set("Range", fmt.Sprint("bytes=0-", len(kept)-1))
 						w.WriteHeader(http.StatusPermanentRedirect)
@@ -184,7 +184,7 @@ func TestGCSChunks(t *testing.T) {
 					sum, _ := remote.HashOf(crc32.New(remote.Castagnoli), sourcetest.SectionOf(kept))
 					fmt.Fprintf(w, `{"size":"%d","generation":"1","crc32c":%q}`, size, sum)
 				}, nil)
-				remote.Network.UploadPartSize = 2 * leastChunk
+				remote.Network.UploadPartSize = 2 * minChunkSize
 				s.SetFault(fault)
 				if err := source.Create(t.Context(), "gs://bkt/x", sourcetest.SectionOf(want)); err != nil || !bytes.Equal(kept, want) {
 					t.Errorf("%d bytes are stored: %v", len(kept), err)
@@ -194,7 +194,7 @@ func TestGCSChunks(t *testing.T) {
 	}
 }
 
-func TestGCSRefusesWrites(t *testing.T) {
+func TestGCSFailedUploadReportsCauseAndDeletesSession(t *testing.T) {
 	for _, c := range []struct {
 		status                int
 		reason, message, says string
@@ -207,13 +207,13 @@ func TestGCSRefusesWrites(t *testing.T) {
 		{200, "", "", "server stored 0 bytes"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := serveGoogle(t, func(w http.ResponseWriter, r *http.Request) {
+			s := startFakeGCS(t, func(w http.ResponseWriter, r *http.Request) {
 				io.Copy(io.Discard, r.Body)
 				if r.Method == http.MethodPost {
 					w.Header().Set("Location", "http://store.test/session?upload_id=hush")
 					return
 				}
-				refuseAsGoogle(w, c.status, c.reason, c.message)
+				writeGCSError(w, c.status, c.reason, c.message)
 			}, nil)
 			err := source.Create(t.Context(), "gs://bkt/x", sourcetest.SectionOf([]byte("x")))
 			if err == nil || !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), "gs://bkt/x") || strings.Contains(err.Error(), "hush") {
@@ -228,7 +228,7 @@ func TestGCSRefusesWrites(t *testing.T) {
 
 func TestGCSRequesterPays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := serveGoogle(t, private(func() string { return "" }), nil)
+		s := startFakeGCS(t, privateBucketHandler(func() string { return "" }), nil)
 		s.SetFault(sourcetest.RejectUnless(400, "", func(r *http.Request) bool { return r.FormValue("userProject") == "mine" }))
 		t.Setenv("GOOGLE_CLOUD_QUOTA_PROJECT", "mine")
 		sourcetest.List(t, "gs://bkt/")
@@ -240,7 +240,7 @@ func TestGCSRequesterPays(t *testing.T) {
 func TestGCSWithoutCredentials(t *testing.T) {
 	for _, token := range []string{"", "needed"} {
 		synctest.Test(t, func(t *testing.T) {
-			serveGoogle(t, private(func() string { return token }), func() (*oauth2.Token, error) {
+			startFakeGCS(t, privateBucketHandler(func() string { return token }), func() (*oauth2.Token, error) {
 				time.Sleep(3 * time.Second)
 				return nil, errors.New("not on GCE")
 			})
@@ -258,11 +258,11 @@ func TestGCSWithoutCredentials(t *testing.T) {
 }
 
 // The client waits for a slow metadata server, and renews a token that is about to expire or has been revoked.
-func TestGCSMetadataServer(t *testing.T) {
+func TestGCSRenewsMetadataServerTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var issued atomic.Int64
 		token := func() string { return fmt.Sprint("hush", issued.Load()) }
-		s := serveGoogle(t, private(token), func() (*oauth2.Token, error) {
+		s := startFakeGCS(t, privateBucketHandler(token), func() (*oauth2.Token, error) {
 			time.Sleep(3 * time.Second)
 			issued.Add(1)
 			return &oauth2.Token{AccessToken: token(), Expiry: time.Now().Add(time.Hour)}, nil
@@ -279,7 +279,7 @@ func TestGCSMetadataServer(t *testing.T) {
 	})
 }
 
-func TestGCSCredentialsFile(t *testing.T) {
+func TestGCSValidAndInvalidCredentialsFiles(t *testing.T) {
 	const user = `{"type":"authorized_user","client_id":"id","client_secret":"hush","refresh_token":"hush","token_uri":"http://store.test/token"}`
 	for name, c := range map[string]struct {
 		file   string
@@ -298,9 +298,9 @@ func TestGCSCredentialsFile(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				serveGoogle(t, func(w http.ResponseWriter, r *http.Request) {
+				startFakeGCS(t, func(w http.ResponseWriter, r *http.Request) {
 					if r.URL.Path != "/token" {
-						private(func() string { return "hush" })(w, r)
+						privateBucketHandler(func() string { return "hush" })(w, r)
 						return
 					}
 					w.Header().Set("Content-Type", "application/json")
@@ -332,7 +332,7 @@ func TestGCSCredentialsFile(t *testing.T) {
 // equivalent spellings of the host, but not for a different host.
 func TestGCSEmulatorHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := serveGoogle(t, private(func() string { return "" }), nil)
+		s := startFakeGCS(t, privateBucketHandler(func() string { return "" }), nil)
 		t.Setenv("GOOGLE_APPLICATION_CREDENTIALS", "missing")
 		cache := t.TempDir()
 		ctx := source.With(context.Background(), cache, nil)

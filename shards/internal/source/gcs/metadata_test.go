@@ -53,7 +53,7 @@ func TestGCSMetadataServerStartsLate(t *testing.T) {
 					}
 					return dial(ctx, network, address)
 				}}
-				serveGoogle(t, private(func() string { return "hush" }), func() (*oauth2.Token, error) { return gcs.MetadataToken(transport) })
+				startFakeGCS(t, privateBucketHandler(func() string { return "hush" }), func() (*oauth2.Token, error) { return gcs.MetadataToken(transport) })
 				_, err := source.List(t.Context(), "gs://bkt/")
 				if text := fmt.Sprint(err); (err == nil) != (c.says == "") || !strings.Contains(text, c.says) || strings.Contains(text, "hush") {
 					t.Errorf("got error %v, want %q (empty means success) without secrets", err, c.says)

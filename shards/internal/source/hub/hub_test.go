@@ -23,25 +23,25 @@ import (
 
 // newHub starts a fake Hugging Face Hub in memory. To simulate an incomplete mirror, pass a regular expression for
 // the paths that should return 404.
-func newHub(t *testing.T, lacks ...string) *hubtest.Hub {
+func newHub(t *testing.T, missingPaths ...string) *hubtest.Hub {
 	s := &hubtest.Hub{CDN: "http://store.test:81"}
 	server, _ := sourcetest.Serve(t, s)
-	if len(lacks) > 0 {
-		lacking := func(r *http.Request) bool { return regexp.MustCompile(lacks[0]).MatchString(r.URL.Path) }
+	if len(missingPaths) > 0 {
+		lacking := func(r *http.Request) bool { return regexp.MustCompile(missingPaths[0]).MatchString(r.URL.Path) }
 		server.SetFault(testserver.If(lacking, testserver.Status(404, "")))
 	}
 	hubtest.Use(t, "http://store.test/")
 	return s
 }
 
-func TestHub(t *testing.T) {
+func TestHubConformance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { sourcetest.TestBackend(t, sourcetest.HubDatasetURL+"/", true, newHub(t).Put) })
 	synctest.Test(t, func(t *testing.T) {
 		sourcetest.TestBackend(t, sourcetest.HubDatasetURL+"@refs/convert/parquet/", true, newHub(t).Put)
 	})
 }
 
-func TestHubMirrors(t *testing.T) {
+func TestHubMirrorWithMissingEndpoints(t *testing.T) {
 	for _, lacks := range []string{"/revision/|/set$", "/tree/"} {
 		synctest.Test(t, func(t *testing.T) {
 			sourcetest.TestBackend(t, sourcetest.HubDatasetURL+"/", true, newHub(t, lacks).Put)
@@ -49,7 +49,7 @@ func TestHubMirrors(t *testing.T) {
 	}
 }
 
-func TestHubErrors(t *testing.T) {
+func TestHubReportsBadURLsAndMissingToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHub(t)
 		s.Put("a.csv", []byte("a\n1\n"))
@@ -77,7 +77,7 @@ func TestHubErrors(t *testing.T) {
 	})
 }
 
-func TestHubRevisions(t *testing.T) {
+func TestHubRevisionSyntaxAndPartialSplitWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		newHub(t).Put("en/partial-train/0.parquet", sourcetest.Content("x", 100))
 		for revision, warnings := range map[string]int{"~parquet": 1, "refs/convert/parquet": 1, "refs%2Fconvert%2Fparquet": 1, "refs/pr/1": 0, "main": 0} {
@@ -93,7 +93,7 @@ func TestHubRevisions(t *testing.T) {
 	})
 }
 
-func TestHubPinsCommit(t *testing.T) {
+func TestHubReadsArePinnedToListedCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHub(t)
 		s.Put("a.bin", sourcetest.Content("old", 100))
@@ -112,7 +112,7 @@ func TestHubPinsCommit(t *testing.T) {
 }
 
 // A file's download URL is resolved once, and is resolved again only after its signature expires.
-func TestHubResolves(t *testing.T) {
+func TestHubCachesResolvedURLs(t *testing.T) {
 	for size, want := range map[int]int{10: 1, source.RangeSize + 1: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			s, data := newHub(t), sourcetest.Content("x", size)
@@ -129,7 +129,7 @@ func TestHubResolves(t *testing.T) {
 
 // A file that the Hub serves without a CDN redirect must be read completely, even if every response is cut off after
 // 15 bytes.
-func TestHubBreaksOff(t *testing.T) {
+func TestHubResumesInterruptedDownload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := new(hubtest.Hub)
 		server, _ := sourcetest.Serve(t, s)
@@ -140,7 +140,7 @@ func TestHubBreaksOff(t *testing.T) {
 	})
 }
 
-func TestHubRateLimit(t *testing.T) {
+func TestHubWaitsForRateLimitReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, data := newHub(t), sourcetest.Content("x", source.RangeSize+1)
 		s.Limit = 5 * time.Minute
@@ -164,7 +164,7 @@ func TestHubRateLimit(t *testing.T) {
 	})
 }
 
-func TestHubToken(t *testing.T) {
+func TestHubTokenIsTrimmedAndRefreshed(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("needs a shell")
 	}
@@ -193,7 +193,7 @@ func TestHubToken(t *testing.T) {
 	})
 }
 
-func TestHubMirrorWithManyFiles(t *testing.T) {
+func TestHubWarnsIfMirrorListingMayBeTruncated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if strings.Contains(r.URL.Path, "/tree/") {

@@ -18,7 +18,7 @@ import (
 
 // If a server rejects path-style requests, the error must suggest virtual-hosted addressing, and that setting must
 // work. Requests must not include the x-id parameter, which such a server may reject.
-func TestS3VirtualHosts(t *testing.T) {
+func TestS3VirtualHostedAddressing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := sourcetest.NewBucket()
 		s, dial := sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -42,14 +42,14 @@ func TestS3VirtualHosts(t *testing.T) {
 		sourcetest.Connect(t, "http://store.test", func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return dial(ctx, network, "store.test:80")
 		})
-		awsFile(t, "AWS_CONFIG_FILE", "[default]\naws_access_key_id = k\naws_secret_access_key = s\ns3 =\n  addressing_style = virtual\n")
+		useAWSConfigFile(t, "AWS_CONFIG_FILE", "[default]\naws_access_key_id = k\naws_secret_access_key = s\ns3 =\n  addressing_style = virtual\n")
 		remote.Network.UploadPartSize = 1000
 		sourcetest.TestBackend(t, "s3://bkt/", true, b.Put)
 		sourcetest.TestWrites(t, "s3://bkt/")
 	})
 }
 
-func TestAddressingStyle(t *testing.T) {
+func TestAddressingStyleIsReadFromAWSConfig(t *testing.T) {
 	const virtual = "s3 =\n    addressing_style = virtual\n"
 	for _, c := range []struct {
 		profile, file, text string
@@ -71,7 +71,7 @@ func TestAddressingStyle(t *testing.T) {
 		sourcetest.Connect(t, "http://store.test", nil)
 		t.Setenv("AWS_DEFAULT_PROFILE", "")
 		t.Setenv("AWS_PROFILE", c.profile)
-		awsFile(t, "AWS_"+c.file+"_FILE", c.text)
+		useAWSConfigFile(t, "AWS_"+c.file+"_FILE", c.text)
 		ctx, said := sourcetest.CaptureWarnings(t)
 		atAWS, elsewhere := s3.UsePathStyle(ctx, false), s3.UsePathStyle(ctx, true)
 		if atAWS != (c.want == "path") || elsewhere != (c.want != "virtual") || strings.Contains(said.String(), "addressing_style") != (c.want == "unknown") {

@@ -20,7 +20,7 @@ import (
 // tokenlessListingHandler serves b like an S3 server that does not support continuation tokens. A listing resumes
 // after the key in the named query parameter. In responses, element replaces NextContinuationToken, with $1 expanded
 // to the page's last key.
-func withoutTokens(b *testserver.Bucket, parameter, element string) http.HandlerFunc {
+func tokenlessListingHandler(b *testserver.Bucket, parameter, element string) http.HandlerFunc {
 	token := regexp.MustCompile(`<NextContinuationToken>(.*)</NextContinuationToken>`)
 	return func(w http.ResponseWriter, r *http.Request) {
 		query := r.URL.Query()
@@ -38,7 +38,7 @@ func withoutTokens(b *testserver.Bucket, parameter, element string) http.Handler
 	}
 }
 
-func TestS3ListingsWithoutTokens(t *testing.T) {
+func TestS3ListingWithoutContinuationTokens(t *testing.T) {
 	for name, c := range map[string]struct {
 		parameter, element string
 		fault              testserver.Fault
@@ -51,7 +51,7 @@ func TestS3ListingsWithoutTokens(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := sourcetest.NewBucket()
-				s, _ := sourcetest.Serve(t, withoutTokens(b, c.parameter, c.element))
+				s, _ := sourcetest.Serve(t, tokenlessListingHandler(b, c.parameter, c.element))
 				s.SetFault(c.fault)
 				sourcetest.TestBackend(t, "s3://bkt/", true, b.Put)
 				remote.Network.UploadPartSize = 1000
@@ -61,7 +61,7 @@ func TestS3ListingsWithoutTokens(t *testing.T) {
 	}
 }
 
-func TestS3OddListings(t *testing.T) {
+func TestS3NonstandardListingResponses(t *testing.T) {
 	const truncated, whole = "<IsTruncated>true</IsTruncated>", "<IsTruncated>false</IsTruncated>"
 	objects := func(keys ...string) string {
 		return sourcetest.FormatAndJoin("<Contents><Key>%s</Key><Size>1</Size></Contents>", keys, "")

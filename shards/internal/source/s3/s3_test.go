@@ -22,7 +22,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-func TestS3Servers(t *testing.T) {
+func TestS3ReadsTolerateServerQuirks(t *testing.T) {
 	for name, f := range map[string]testserver.Fault{
 		"Google rewrites Accept-Encoding": sourcetest.RejectUnless(403, "SignatureDoesNotMatch", func(r *http.Request) bool {
 			return !strings.Contains(r.Header.Get("Authorization"), "accept-encoding") && r.Header.Get("Accept-Encoding") == "identity"
@@ -46,7 +46,7 @@ func TestS3Servers(t *testing.T) {
 	}
 }
 
-func TestRequesterPays(t *testing.T) {
+func TestRequesterPaysRequiresOptIn(t *testing.T) {
 	for _, payer := range []string{"", "requester"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := sourcetest.NewStore(t)
@@ -66,7 +66,7 @@ func TestRequesterPays(t *testing.T) {
 
 // useAWSConfigFile writes text to a temporary file, and sets the named environment variable to its path. It clears
 // AWS_ACCESS_KEY_ID, which would take precedence over the file.
-func awsFile(t *testing.T, variable, text string) {
+func useAWSConfigFile(t *testing.T, variable, text string) {
 	name := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -77,12 +77,12 @@ func awsFile(t *testing.T, variable, text string) {
 
 // When a session token expires, the client reloads the credentials file, which another program may have updated. If
 // the token is still expired, the error must not reveal it.
-func TestExpiredToken(t *testing.T) {
+func TestExpiredTokenReloadsCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		s.Put("x", sourcetest.Content("x", 10))
 		rotate := func(token string) {
-			awsFile(t, "AWS_SHARED_CREDENTIALS_FILE", "[default]\naws_access_key_id=k\naws_secret_access_key=s\naws_session_token="+token)
+			useAWSConfigFile(t, "AWS_SHARED_CREDENTIALS_FILE", "[default]\naws_access_key_id=k\naws_secret_access_key=s\naws_session_token="+token)
 			s.SetFault(sourcetest.RejectUnless(400, "ExpiredToken", func(r *http.Request) bool { return r.Header.Get("X-Amz-Security-Token") == token }))
 		}
 		rotate("one")
@@ -99,11 +99,11 @@ func TestExpiredToken(t *testing.T) {
 }
 
 // Web identity credentials are requested again if the first attempt fails, and are renewed before they expire.
-func TestRole(t *testing.T) {
+func TestRoleCredentialsAreRetriedAndRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		s.Put("x", sourcetest.Content("x", 10))
-		awsFile(t, "AWS_WEB_IDENTITY_TOKEN_FILE", "identity")
+		useAWSConfigFile(t, "AWS_WEB_IDENTITY_TOKEN_FILE", "identity")
 		t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/reader")
 		t.Setenv("AWS_ENDPOINT_URL_STS", "http://store.test")
 		var fetches atomic.Int64
@@ -129,17 +129,17 @@ func TestRole(t *testing.T) {
 
 // The output of a credential_process may contain secrets, so it must not appear in errors, although the AWS SDK
 // quotes it.
-func TestCredentialProcess(t *testing.T) {
+func TestCredentialProcessOutputIsRedacted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sourcetest.NewStore(t).SetFault(testserver.Status(403, "AccessDenied"))
-		awsFile(t, "AWS_CONFIG_FILE", "[default]\ncredential_process = echo hush\n")
+		useAWSConfigFile(t, "AWS_CONFIG_FILE", "[default]\ncredential_process = echo hush\n")
 		if _, err := source.List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "credential_process") || strings.Contains(err.Error(), "hush") {
 			t.Errorf("got error %v, want one that mentions credential_process but not its output", err)
 		}
 	})
 }
 
-func TestChecksumsOnlyWhenRequired(t *testing.T) {
+func TestChecksumValidationSettingIsHonored(t *testing.T) {
 	for setting, want := range map[string]string{"": "ENABLED", "when_supported": "ENABLED", "when_required": ""} {
 		synctest.Test(t, func(t *testing.T) {
 			s := sourcetest.NewStore(t)
@@ -157,7 +157,7 @@ func TestChecksumsOnlyWhenRequired(t *testing.T) {
 	}
 }
 
-func TestS3(t *testing.T) {
+func TestS3Conformance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sourcetest.TestBackend(t, "s3://bkt/", true, sourcetest.NewStore(t).Put)
 		remote.Network.UploadPartSize = 1000
@@ -170,7 +170,7 @@ func TestS3(t *testing.T) {
 
 // Without credentials, a public bucket is read with unsigned requests. An unresponsive EC2 metadata service delays
 // the read by at most two seconds.
-func TestAnonymous(t *testing.T) {
+func TestAnonymousAccessToPublicBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		t.Setenv("AWS_ACCESS_KEY_ID", "")
@@ -191,7 +191,7 @@ func TestAnonymous(t *testing.T) {
 
 // The client follows a redirect to the bucket's region. If the redirect names no region, the error suggests setting
 // AWS_REGION.
-func TestRegion(t *testing.T) {
+func TestRegionRedirectIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		s.Put("x", sourcetest.Content("x", 10))

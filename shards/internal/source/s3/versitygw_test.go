@@ -23,7 +23,7 @@ func startS3(t *testing.T) (root, dir string) {
 	return bucket + "/", dir
 }
 
-func TestVersityGW(t *testing.T) {
+func TestVersityGWConformance(t *testing.T) {
 	root, dir := startS3(t)
 	sourcetest.TestBackend(t, root, true, sourcetest.Putter(t, root))
 	sourcetest.TestWrites(t, root)
@@ -43,7 +43,7 @@ func TestVersityGW(t *testing.T) {
 	}
 }
 
-func TestVersityGWWithFaults(t *testing.T) {
+func TestVersityGWConformanceWithFaults(t *testing.T) {
 	root, _ := startS3(t)
 	proxy := testserver.Proxy(t, os.Getenv("AWS_ENDPOINT_URL"))
 	proxy.SetFault(sourcetest.FailEveryThird(func(r *http.Request) bool { return r.URL.Query().Has("list-type") }))

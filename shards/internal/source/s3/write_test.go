@@ -24,7 +24,7 @@ import (
 )
 
 // isCommit reports whether r creates an object, either with a single PUT or by completing a multipart upload.
-func commits(r *http.Request) bool {
+func isCommit(r *http.Request) bool {
 	inParts := r.URL.Query().Has("uploadId")
 	return r.Method == http.MethodPut && !inParts || r.Method == http.MethodPost && inParts
 }
@@ -32,14 +32,14 @@ func commits(r *http.Request) bool {
 func isPut(r *http.Request) bool { return r.Method == http.MethodPut }
 
 // faultOnFirstMatch returns a fault that applies f only to the first request for which match returns true.
-func onceIf(match func(*http.Request) bool, f testserver.Fault) testserver.Fault {
+func faultOnFirstMatch(match func(*http.Request) bool, f testserver.Fault) testserver.Fault {
 	var used atomic.Bool
 	return testserver.If(func(r *http.Request) bool { return match(r) && !used.Swap(true) }, f)
 }
 
 // runSingleAndMultipart runs test twice: with content that fits in a single PUT, and with content that needs a
 // multipart upload. It fails if an unfinished upload remains.
-func forWholeAndParts(t *testing.T, name string, test func(t *testing.T, s sourcetest.Store, want []byte)) {
+func runSingleAndMultipart(t *testing.T, name string, test func(t *testing.T, s sourcetest.Store, want []byte)) {
 	for _, size := range []int{100, 2500} {
 		t.Run(fmt.Sprint(name, " ", size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -54,26 +54,26 @@ func forWholeAndParts(t *testing.T, name string, test func(t *testing.T, s sourc
 	}
 }
 
-func TestS3WriteRecovers(t *testing.T) {
+func TestS3WriteRecoversFromTransientFaults(t *testing.T) {
 	for name, c := range map[string]struct {
 		match func(*http.Request) bool
 		fault testserver.Fault
 	}{
-		"a lost answer":    {commits, testserver.DropResponse()},
-		"a conflict":       {commits, testserver.Status(409, "ConditionalRequestConflict")},
+		"a lost answer":    {isCommit, testserver.DropResponse()},
+		"a conflict":       {isCommit, testserver.Status(409, "ConditionalRequestConflict")},
 		"a hanging part":   {isPut, testserver.Hang()},
-		"a hanging commit": {commits, testserver.Hang()},
+		"a hanging commit": {isCommit, testserver.Hang()},
 		"damage":           {isPut, testserver.Hook(func(_ http.ResponseWriter, r *http.Request) { sourcetest.CorruptRequest(r) })},
 		"an error with status 200": {
-			func(r *http.Request) bool { return commits(r) && !isPut(r) }, testserver.Status(200, "InternalError"),
+			func(r *http.Request) bool { return isCommit(r) && !isPut(r) }, testserver.Status(200, "InternalError"),
 		},
 		"an empty answer with status 200": {
-			func(r *http.Request) bool { return commits(r) && !isPut(r) },
+			func(r *http.Request) bool { return isCommit(r) && !isPut(r) },
 			func(int, http.ResponseWriter, *http.Request) http.ResponseWriter { return nil },
 		},
 	} {
-		forWholeAndParts(t, name, func(t *testing.T, s sourcetest.Store, want []byte) {
-			s.SetFault(onceIf(c.match, c.fault))
+		runSingleAndMultipart(t, name, func(t *testing.T, s sourcetest.Store, want []byte) {
+			s.SetFault(faultOnFirstMatch(c.match, c.fault))
 			err := source.Create(t.Context(), "s3://bkt/x", sourcetest.SectionOf(want))
 			if got, _ := s.Get("x"); err != nil || !bytes.Equal(got, want) {
 				t.Errorf("%d bytes are stored: %v", len(got), err)
@@ -84,10 +84,10 @@ func TestS3WriteRecovers(t *testing.T) {
 
 // If another writer creates the object after the existence check, Create must return fs.ErrExist and leave the object
 // intact, even if the response to the first write attempt is lost.
-func TestS3WriteLoses(t *testing.T) {
-	forWholeAndParts(t, "", func(t *testing.T, s sourcetest.Store, mine []byte) {
+func TestS3CreateDetectsConcurrentWriter(t *testing.T) {
+	runSingleAndMultipart(t, "", func(t *testing.T, s sourcetest.Store, mine []byte) {
 		theirs := sourcetest.Content("theirs", len(mine))
-		s.SetFault(onceIf(commits, func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+		s.SetFault(faultOnFirstMatch(isCommit, func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			s.Put("x", theirs)
 			return testserver.DropResponse()(i, w, r)
 		}))
@@ -98,7 +98,7 @@ func TestS3WriteLoses(t *testing.T) {
 	})
 }
 
-func TestS3WithoutConditions(t *testing.T) {
+func TestS3WritesWithoutConditionalRequestSupport(t *testing.T) {
 	for name, fault := range map[string]testserver.Fault{
 		"ignored": testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 			r.Header.Del("If-Match")
@@ -120,7 +120,7 @@ func TestS3WithoutConditions(t *testing.T) {
 
 // Writes must work under an access policy that is limited to a prefix, where S3 returns 403 instead of 404 for a
 // missing object.
-func TestS3WritesUnderAPolicy(t *testing.T) {
+func TestS3WritesUnderPrefixPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		s.SetFault(sourcetest.RejectUnless(403, "AccessDenied", func(r *http.Request) bool {
@@ -133,7 +133,7 @@ func TestS3WritesUnderAPolicy(t *testing.T) {
 	})
 }
 
-func TestS3RefusesWrites(t *testing.T) {
+func TestS3RejectedWriteReportsCause(t *testing.T) {
 	for says, prepare := range map[string]func(*testing.T, sourcetest.Store){
 		"the credentials do not have write permission": func(_ *testing.T, s sourcetest.Store) { s.SetReadOnly(true) },
 		"the object storage is full":                   func(_ *testing.T, s sourcetest.Store) { s.SetCapacity(99) },
@@ -147,7 +147,7 @@ func TestS3RefusesWrites(t *testing.T) {
 			s.SetFault(testserver.Status(403, "AccessDenied"))
 		},
 	} {
-		forWholeAndParts(t, says, func(t *testing.T, s sourcetest.Store, content []byte) {
+		runSingleAndMultipart(t, says, func(t *testing.T, s sourcetest.Store, content []byte) {
 			prepare(t, s)
 			start := time.Now()
 			err := source.Create(t.Context(), "s3://bkt/x", sourcetest.SectionOf(content))
@@ -161,15 +161,15 @@ func TestS3RefusesWrites(t *testing.T) {
 	}
 }
 
-func TestS3ErrorBreaksOff(t *testing.T) {
+func TestS3DetectsMissingBucketAfterTruncatedResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sourcetest.NewStore(t).SetFault(testserver.First(1, testserver.Cut(10)))
 		sourcetest.TestMissingBucket(t, "s3://bkt/")
 	})
 }
 
-func TestS3WriteIsCanceled(t *testing.T) {
-	forWholeAndParts(t, "", func(t *testing.T, s sourcetest.Store, content []byte) {
+func TestS3WriteHonorsContextDeadline(t *testing.T) {
+	runSingleAndMultipart(t, "", func(t *testing.T, s sourcetest.Store, content []byte) {
 		s.SetFault(testserver.If(isPut, testserver.Hang()))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -179,8 +179,8 @@ func TestS3WriteIsCanceled(t *testing.T) {
 	})
 }
 
-func TestContentIsShorterThanItsSize(t *testing.T) {
-	forWholeAndParts(t, "", func(t *testing.T, s sourcetest.Store, content []byte) {
+func TestCreateFailsOnShortRead(t *testing.T) {
+	runSingleAndMultipart(t, "", func(t *testing.T, s sourcetest.Store, content []byte) {
 		short := io.NewSectionReader(bytes.NewReader(content), 0, int64(len(content))+1)
 		if err := source.Create(t.Context(), "s3://bkt/x", short); !errors.Is(err, io.ErrUnexpectedEOF) || len(s.Keys()) > 0 {
 			t.Errorf("Create returned %v, want io.ErrUnexpectedEOF and no stored object", err)
@@ -189,7 +189,7 @@ func TestContentIsShorterThanItsSize(t *testing.T) {
 }
 
 // An upload must not time out as long as it makes progress.
-func TestSlowUpload(t *testing.T) {
+func TestSlowUploadDoesNotTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		s.SetFault(testserver.If(isPut, testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
@@ -205,7 +205,7 @@ func TestSlowUpload(t *testing.T) {
 	})
 }
 
-func TestPartsOf(t *testing.T) {
+func TestSplitParts(t *testing.T) {
 	unit := remote.Network.UploadPartSize
 	for _, size := range []int64{0, 1, unit, unit + 1, unit * s3.MaxS3Parts, unit*s3.MaxS3Parts + 1, 5 << 40} {
 		parts, end := remote.SplitParts(io.NewSectionReader(nil, 0, size), s3.MaxS3Parts), int64(0)

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
-func TestWeb(t *testing.T) {
+func TestWebBackendConformance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sourcetest.TestBackend(t, "http://store.test/bkt/", false, sourcetest.NewStore(t).Put)
 	})
@@ -21,7 +21,7 @@ func TestWeb(t *testing.T) {
 
 // The HTTP backend must pass the conformance suite against a server that ignores Range headers, such as Python's
 // http.server.
-func TestWebWithoutRanges(t *testing.T) {
+func TestWebServerWithoutRangeSupport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sourcetest.NewStore(t)
 		s.SetFault(testserver.NoRanges())
@@ -31,7 +31,7 @@ func TestWebWithoutRanges(t *testing.T) {
 
 // A presigned GET URL must be readable although the server rejects HEAD requests. Errors must not reveal the URL's
 // signature or password.
-func TestWebWithoutHead(t *testing.T) {
+func TestWebPresignedURL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bucket, want := sourcetest.SharedBucket(sourcetest.LargeSize)
 		s, _ := sourcetest.Serve(t, bucket)

@@ -12,7 +12,7 @@ import (
 
 // Changing one instruction in kernels.ptx must make TestProducts fail. This shows that the GPU simulator executes the
 // PTX rather than the CUDA source.
-func TestWrongInstructionIsNoticed(t *testing.T) {
+func TestWrongPTXInstructionIsDetected(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("it needs the simulated driver")
 	}

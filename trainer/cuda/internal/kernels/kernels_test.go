@@ -17,7 +17,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(cudasim.Main(m)) }
 
-func open(t *testing.T) *gpu.Engine {
+func openGPUOrSkip(t *testing.T) *gpu.Engine {
 	t.Helper()
 	if _, err := cuda.Count(); err != nil {
 		t.Skip(err)
@@ -37,12 +37,12 @@ func open(t *testing.T) *gpu.Engine {
 // TestProducts checks the matrix multiplications NT, NN and TN against a naive CPU implementation. One case has more
 // rows than fit in the Y dimension of a CUDA grid.
 func TestProducts(t *testing.T) {
-	e := open(t)
+	e := openGPUOrSkip(t)
 	r := rand.New(rand.NewPCG(1, 1))
 	for _, size := range [][3]int{{1, 1, 1}, {2, 3, 4}, {5, 1, 7}, {33, 17, 65}, {64, 128, 30}, {3, 4, 0}, {65535*8 + 9, 1, 1}} {
 		m, n, k := size[0], size[1], size[2]
 		for _, kind := range []string{"NT", "NN", "TN"} {
-			a, b, c := random(r, m*k), random(r, k*n), random(r, m*n)
+			a, b, c := randomFloats(r, m*k), randomFloats(r, k*n), randomFloats(r, m*n)
 			want := make([]float32, m*n)
 			for i := range m {
 				for j := range n {
@@ -63,7 +63,7 @@ func TestProducts(t *testing.T) {
 					want[i*n+j] = float32(sum)
 				}
 			}
-			fa, fb, fc := put(t, e, a), put(t, e, b), put(t, e, c)
+			fa, fb, fc := copyToGPU(t, e, a), copyToGPU(t, e, b), copyToGPU(t, e, c)
 			err := e.Device.Do(func(th *cuda.Thread) error {
 				f := map[string]func(*cuda.Thread, uintptr, uintptr, uintptr, int, int, int) error{"NT": e.Kernels().NT, "NN": e.Kernels().NN, "TN": e.Kernels().TN}[kind]
 				return f(th, fc.Addr(), fa.Addr(), fb.Addr(), m, n, k)
@@ -88,7 +88,7 @@ func TestProducts(t *testing.T) {
 // TestWithoutBLAS reruns the matrix multiplication test in a subprocess with cuBLAS disabled, to check the fallback
 // gemm kernel.
 func TestWithoutBLAS(t *testing.T) {
-	e := open(t)
+	e := openGPUOrSkip(t)
 	if os.Getenv("SHARDFEED_CUBLAS") == "none" {
 		if e.BLAS != "a plain kernel" {
 			t.Errorf("without cuBLAS, BLAS is %s", e.BLAS)
@@ -106,8 +106,8 @@ func TestWithoutBLAS(t *testing.T) {
 }
 
 // Launch must return an error for an unknown kernel or invalid arguments. A launch with zero elements succeeds.
-func TestLaunchChecks(t *testing.T) {
-	e := open(t)
+func TestLaunchValidatesArguments(t *testing.T) {
+	e := openGPUOrSkip(t)
 	for _, c := range []struct {
 		name string
 		args []any
@@ -132,7 +132,7 @@ func TestLaunchChecks(t *testing.T) {
 	}
 }
 
-func put(t *testing.T, e *gpu.Engine, v []float32) trainer.Floats {
+func copyToGPU(t *testing.T, e *gpu.Engine, v []float32) trainer.Floats {
 	t.Helper()
 	f, err := e.Alloc(len(v))
 	if err == nil {
@@ -144,7 +144,7 @@ func put(t *testing.T, e *gpu.Engine, v []float32) trainer.Floats {
 	return f
 }
 
-func random(r *rand.Rand, n int) []float32 {
+func randomFloats(r *rand.Rand, n int) []float32 {
 	v := make([]float32, n)
 	for i := range v {
 		v[i] = float32(r.NormFloat64())

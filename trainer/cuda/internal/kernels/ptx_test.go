@@ -12,7 +12,7 @@ import (
 
 // kernels.ptx must have been generated from the current kernels.cu, and each kernel must have the same parameter
 // types in both files.
-func TestPTXIsOfTheSource(t *testing.T) {
+func TestPTXIsUpToDate(t *testing.T) {
 	source, err := os.ReadFile("kernels.cu")
 	if err != nil {
 		t.Fatal(err)
@@ -49,7 +49,7 @@ func TestPTXIsOfTheSource(t *testing.T) {
 	}
 }
 
-func TestCapability(t *testing.T) {
+func TestPTXTargetMatchesComputeCapability(t *testing.T) {
 	if want := fmt.Sprintf(".target sm_%d\n", Capability); !strings.Contains(string(ptx), want) {
 		t.Errorf("kernels.ptx lacks %q", want)
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // availableEngines returns the matrix multiplication implementations that this machine supports.
-func engines(t testing.TB) []*Engine {
+func availableEngines(t testing.TB) []*Engine {
 	t.Helper()
 	all := []*Engine{newGoEngine()}
 	for name, load := range map[string]func() (*Engine, error){"vek": vek, "openblas": openBLAS} {
@@ -28,7 +28,7 @@ func engines(t testing.TB) []*Engine {
 }
 
 // referenceMatMul computes c + a·b in float64, where a is an m×k matrix and b is a k×n matrix.
-func product(c []float32, m, n, k int, a, b func(i, j int) float32) []float64 {
+func referenceMatMul(c []float32, m, n, k int, a, b func(i, j int) float32) []float64 {
 	sum := make([]float64, m*n)
 	for i := range m {
 		for j := range n {
@@ -41,7 +41,7 @@ func product(c []float32, m, n, k int, a, b func(i, j int) float32) []float64 {
 	return sum
 }
 
-func random(r *rand.Rand, n int) []float32 {
+func randomFloats(r *rand.Rand, n int) []float32 {
 	v := make([]float32, n)
 	for i := range v {
 		v[i] = 2*r.Float32() - 1
@@ -49,26 +49,26 @@ func random(r *rand.Rand, n int) []float32 {
 	return v
 }
 
-func closeTo(t *testing.T, what string, got []float32, want []float64, k int) {
+func checkClose(t *testing.T, label string, got []float32, want []float64, k int) {
 	t.Helper()
 	for i := range want {
 		// Each term has a magnitude of at most 1, and each of the k additions adds a rounding error.
 		if d := math.Abs(float64(got[i]) - want[i]); !(d <= 1e-7*float64(k+1)) {
-			t.Fatalf("%s: value %d is %v, want %v", what, i, got[i], want[i])
+			t.Fatalf("%s: value %d is %v, want %v", label, i, got[i], want[i])
 		}
 	}
 }
 
 // Every engine's matrix products match a float64 reference. The shapes are chosen near the vector register widths and
 // the libraries' block sizes.
-func TestProducts(t *testing.T) {
+func TestMatMulMatchesReference(t *testing.T) {
 	shapes := [][3]int{{1, 1, 1}, {2, 3, 4}, {3, 1, 64}, {4, 5, 31}, {5, 4, 32}, {6, 33, 33}, {7, 16, 63}, {16, 17, 1},
 		{33, 10, 65}, {1, 50, 784}, {64, 10, 512}, {64, 512, 10}, {19, 96, 130}, {3, 7, 40_000}, {50_001, 2, 3}}
-	for _, e := range engines(t) {
+	for _, e := range availableEngines(t) {
 		g, r := e.New(), rand.New(rand.NewPCG(1, 2))
 		for _, s := range shapes {
 			m, n, k := s[0], s[1], s[2]
-			a, b := random(r, m*k), random(r, k*n)
+			a, b := randomFloats(r, m*k), randomFloats(r, k*n)
 			zero, nan := make([]float32, m*n), make([]float32, m*n)
 			for i := range nan {
 				nan[i] = float32(math.NaN()) // NT and NN must overwrite it
@@ -82,30 +82,30 @@ func TestProducts(t *testing.T) {
 			name := func(op string) string { return fmt.Sprintf("%s %s %v", e.Name, op, s) }
 			c := slices.Clone(nan)
 			g.NT(c, a, b, m, n, k)
-			closeTo(t, name("NT"), c, product(zero, m, n, k, row(a, k), column(b, k)), k)
+			checkClose(t, name("NT"), c, referenceMatMul(zero, m, n, k, row(a, k), column(b, k)), k)
 			c = slices.Clone(nan)
 			g.NN(c, a, b, m, n, k)
-			closeTo(t, name("NN"), c, product(zero, m, n, k, row(a, k), row(b, n)), k)
-			start := random(r, m*n)
+			checkClose(t, name("NN"), c, referenceMatMul(zero, m, n, k, row(a, k), row(b, n)), k)
+			start := randomFloats(r, m*n)
 			c = slices.Clone(start)
 			g.TN(c, a, b, m, n, k)
-			closeTo(t, name("TN"), c, product(start, m, n, k, column(a, m), row(b, n)), k)
+			checkClose(t, name("TN"), c, referenceMatMul(start, m, n, k, column(a, m), row(b, n)), k)
 		}
 	}
 }
 
 // The vek and pure Go engines compute identical matrix products with any number of threads. All shapes are large
 // enough to be split across threads.
-func TestThreads(t *testing.T) {
+func TestResultsAreIndependentOfThreadCount(t *testing.T) {
 	shapes := [][3]int{{129, 251, 127}, {64, 128, 512}, {1, 2053, 2053}, {2053, 1, 2053}, {2, 11, 200_003}, {70_001, 12, 5}, {5, 70_001, 12}}
-	for _, e := range engines(t) {
+	for _, e := range availableEngines(t) {
 		if strings.HasPrefix(e.Name, "openblas") {
 			continue
 		}
 		r := rand.New(rand.NewPCG(1, 2))
 		for _, s := range shapes {
 			m, n, k := s[0], s[1], s[2]
-			a, b, start := random(r, m*k), random(r, k*n), random(r, m*n)
+			a, b, start := randomFloats(r, m*k), randomFloats(r, k*n), randomFloats(r, m*n)
 			var want [3][]float32
 			for _, threads := range []int{1, 2, 3, 7} {
 				synctest.Test(t, func(t *testing.T) { // fails if a goroutine leaks
@@ -128,7 +128,7 @@ func TestThreads(t *testing.T) {
 
 // After a warm-up call, matrix multiplication with the vek engine doesn't allocate. It would allocate if the vek
 // library started goroutines itself.
-func TestProductsDontAllocate(t *testing.T) {
+func TestMatMulDoesNotAllocate(t *testing.T) {
 	e, err := vek()
 	if err != nil {
 		t.Skip(err)
@@ -148,7 +148,7 @@ func TestProductsDontAllocate(t *testing.T) {
 	}
 }
 
-func TestOpenBLAS(t *testing.T) {
+func TestOpenBLASNameIncludesVersion(t *testing.T) {
 	e, err := openBLAS()
 	if err != nil {
 		t.Skip(err) // the error says what to install
@@ -162,7 +162,7 @@ func TestOpenBLAS(t *testing.T) {
 // linear layer with batch sizes 64 and 128, and the CNN's second convolution with batch size 8. Each runs on one
 // thread and on all processors.
 func BenchmarkProducts(b *testing.B) {
-	for _, e := range engines(b) {
+	for _, e := range availableEngines(b) {
 		r := rand.New(rand.NewPCG(1, 2))
 		for _, s := range []struct {
 			op      string
@@ -172,7 +172,7 @@ func BenchmarkProducts(b *testing.B) {
 			{"NT", 128, 512, 784}, {"NN", 128, 784, 512}, {"TN", 512, 784, 128},
 			{"NN", 32, 512, 300}, {"NT", 32, 300, 512}, {"TN", 300, 512, 32},
 		} {
-			c, x, y := random(r, s.m*s.n), random(r, s.m*s.k), random(r, s.k*s.n)
+			c, x, y := randomFloats(r, s.m*s.n), randomFloats(r, s.m*s.k), randomFloats(r, s.k*s.n)
 			for _, threads := range slices.Compact([]int{1, runtime.GOMAXPROCS(0)}) {
 				b.Run(fmt.Sprintf("%s/%s/%dx%dx%d/threads=%d", e.Name, s.op, s.m, s.n, s.k, threads), func(b *testing.B) {
 					e.setThreads(threads)

@@ -10,7 +10,7 @@ import (
 
 // The vek engine must round exactly like the vek32 library, because the golden loss values and reproducibility with
 // older releases depend on it.
-func TestVekRoundsLikeVek32(t *testing.T) {
+func TestVekEngineMatchesVek32Exactly(t *testing.T) {
 	e, err := vek()
 	if err != nil {
 		t.Skip(err)
@@ -18,7 +18,7 @@ func TestVekRoundsLikeVek32(t *testing.T) {
 	g, r := e.New(), rand.New(rand.NewPCG(1, 2))
 	for range 200 {
 		m, n, k := 1+r.IntN(70), 2+r.IntN(70), 1+r.IntN(100)
-		a, b, start := random(r, m*k), random(r, k*n), random(r, m*n)
+		a, b, start := randomFloats(r, m*k), randomFloats(r, k*n), randomFloats(r, m*n)
 		check := func(op string, c, want []float32) {
 			t.Helper()
 			if !slices.Equal(c, want) {

@@ -13,21 +13,21 @@ import (
 )
 
 // fakeWorker simulates a Python worker that receives jobs from a Queue and sends back results.
-type worker struct {
+type fakeWorker struct {
 	net.Conn
 	jobs chan string
 }
 
 // registerWorker registers a fake worker with q, and requests its first job.
-func enlist(t *testing.T, q *Queue, number int) worker {
+func registerWorker(t *testing.T, q *Queue, number int) fakeWorker {
 	ours, theirs := net.Pipe()
-	w := worker{ours, make(chan string, 1)}
+	w := fakeWorker{ours, make(chan string, 1)}
 	go q.Register(t.Context(), number, theirs, func(job ...[]byte) { w.jobs <- string(job[0]) })()
-	w.send("")
+	w.sendResult("")
 	return w
 }
 
-func (w worker) send(result string) error {
+func (w fakeWorker) sendResult(result string) error {
 	_, err := w.Write(append(binary.NativeEndian.AppendUint64(nil, uint64(len(result))), result...))
 	return err
 }
@@ -46,38 +46,38 @@ func submit(ctx context.Context, q *Queue, name string) <-chan string {
 	return done
 }
 
-func expect(t *testing.T, got, want string) {
+func requireEqual(t *testing.T, got, want string) {
 	t.Helper()
 	if got != want {
 		t.Fatalf("got %q, want %q", got, want)
 	}
 }
 
-func TestJobsGoOutInOrder(t *testing.T) {
+func TestJobsAreDispatchedInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q Queue
 		cancelled, cancel := context.WithCancel(t.Context())
 		a, b, c := submit(t.Context(), &q, "a"), submit(cancelled, &q, "b"), submit(t.Context(), &q, "c")
-		expect(t, q.DescribePending(), "a worker to start doing a")
+		requireEqual(t, q.DescribePending(), "a worker to start doing a")
 		cancel()
-		expect(t, <-b, "context canceled")
-		w := enlist(t, &q, 0)
-		expect(t, <-w.jobs, "a")
-		expect(t, q.DescribePending(), "doing a")
-		w.send("A")
-		expect(t, <-w.jobs, "c")
-		w.send("C")
-		expect(t, <-a+<-c, "AC")
-		expect(t, q.DescribePending(), "")
+		requireEqual(t, <-b, "context canceled")
+		w := registerWorker(t, &q, 0)
+		requireEqual(t, <-w.jobs, "a")
+		requireEqual(t, q.DescribePending(), "doing a")
+		w.sendResult("A")
+		requireEqual(t, <-w.jobs, "c")
+		w.sendResult("C")
+		requireEqual(t, <-a+<-c, "AC")
+		requireEqual(t, q.DescribePending(), "")
 	})
 }
 
-func TestAJobOutlastsItsWorker(t *testing.T) {
+func TestJobIsRequeuedWhenWorkerExits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q Queue
-		first := enlist(t, &q, 0)
+		first := registerWorker(t, &q, 0)
 		a := submit(t.Context(), &q, "a")
-		second := enlist(t, &q, 1)
+		second := registerWorker(t, &q, 1)
 		ctx, stop := q.Watch(t.Context())
 		defer stop()
 		first.Close()
@@ -87,16 +87,16 @@ func TestAJobOutlastsItsWorker(t *testing.T) {
 			t.Fatalf("got cause %v, want a WorkerExitError for job a", context.Cause(ctx))
 		}
 		synctest.Wait()
-		if second.send("") == nil {
+		if second.sendResult("") == nil {
 			t.Error("the other worker wasn't dismissed")
 		}
 
-		next := enlist(t, &q, 0)
+		next := registerWorker(t, &q, 0)
 		ctx, stop = q.Watch(t.Context())
 		defer stop()
-		expect(t, <-next.jobs, "a")
-		next.send("A")
-		expect(t, <-a, "A")
+		requireEqual(t, <-next.jobs, "a")
+		next.sendResult("A")
+		requireEqual(t, <-a, "A")
 		if ctx.Err() != nil {
 			t.Error(context.Cause(ctx))
 		}
@@ -107,21 +107,21 @@ func TestAJobOutlastsItsWorker(t *testing.T) {
 
 // When the main process takes over from the workers, or disconnects in the middle of a job, the job is dispatched
 // again and no failure is reported.
-func TestAnInterruptedLoopAndDismissedWorkersAreNoFailure(t *testing.T) {
+func TestExpectedDisconnectsAreNotFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q Queue
 		a := submit(t.Context(), &q, "a")
-		expect(t, <-enlist(t, &q, 0).jobs, "a")
+		requireEqual(t, <-registerWorker(t, &q, 0).jobs, "a")
 		ctx, stop := q.Watch(t.Context())
 		defer stop()
-		loop := enlist(t, &q, MainProcess)
-		expect(t, <-loop.jobs, "a")
+		loop := registerWorker(t, &q, MainProcess)
+		requireEqual(t, <-loop.jobs, "a")
 		loop.Close()
 		synctest.Wait()
-		loop = enlist(t, &q, MainProcess)
-		expect(t, <-loop.jobs, "a")
-		loop.send("A")
-		expect(t, <-a, "A")
+		loop = registerWorker(t, &q, MainProcess)
+		requireEqual(t, <-loop.jobs, "a")
+		loop.sendResult("A")
+		requireEqual(t, <-a, "A")
 		if ctx.Err() != nil {
 			t.Error(context.Cause(ctx))
 		}
@@ -129,8 +129,8 @@ func TestAnInterruptedLoopAndDismissedWorkersAreNoFailure(t *testing.T) {
 }
 
 // encodeResult encodes a worker's result message: a JSON header, followed by the offsets and data of each column.
-func result(text string, columns ...batch.Column) []byte {
-	message := appendSection(nil, []byte(text))
+func encodeResult(header string, columns ...batch.Column) []byte {
+	message := appendSection(nil, []byte(header))
 	for _, c := range columns {
 		message = appendSection(appendSection(message, batch.Values("", c.Offsets).Data), c.Data)
 	}
@@ -145,7 +145,7 @@ var (
 )
 
 func TestParseResult(t *testing.T) {
-	whole := result(twoColumns, columnA, columnB)
+	whole := encodeResult(twoColumns, columnA, columnB)
 	r, columns, err := parseResult(whole, 3)
 	if err != nil || len(r.Bad) != 1 || len(columns) != 2 {
 		t.Fatalf("parseResult = %v, %v, %v; want 1 bad row and 2 columns", r, columns, err)
@@ -156,12 +156,12 @@ func TestParseResult(t *testing.T) {
 	unsorted := columnB
 	unsorted.Offsets = []int32{0, 4, 3}
 	malformed := [][]byte{
-		result(twoColumns, columnA, unsorted),
-		result(twoColumns, columnB, columnB),
-		result(twoColumns, columnA, batch.Ragged("b", [][]uint8{{4}})),
-		result(twoColumns, columnA, columnB, columnB),
-		result(`{"Columns": [{"name": "a"}]}`, columnB),
-		result(`{"Bad": [{"Row": 3}]}`),
+		encodeResult(twoColumns, columnA, unsorted),
+		encodeResult(twoColumns, columnB, columnB),
+		encodeResult(twoColumns, columnA, batch.Ragged("b", [][]uint8{{4}})),
+		encodeResult(twoColumns, columnA, columnB, columnB),
+		encodeResult(`{"Columns": [{"name": "a"}]}`, columnB),
+		encodeResult(`{"Bad": [{"Row": 3}]}`),
 	}
 	for n := range whole {
 		malformed = append(malformed, whole[:n])
@@ -174,8 +174,8 @@ func TestParseResult(t *testing.T) {
 }
 
 func FuzzParseResult(f *testing.F) {
-	f.Add(result(twoColumns, columnA, columnB))
-	f.Add(result(`{}`))
+	f.Add(encodeResult(twoColumns, columnA, columnB))
+	f.Add(encodeResult(`{}`))
 	f.Fuzz(func(t *testing.T, message []byte) {
 		_, columns, _ := parseResult(message, 3)
 		for _, c := range columns {
@@ -190,31 +190,31 @@ func FuzzParseResult(f *testing.F) {
 	})
 }
 
-func TestOnlyTheFirstWorkerGetsTrials(t *testing.T) {
+func TestTrialJobsRunOnlyOnFirstWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q Queue
-		first := enlist(t, &q, 0)
+		first := registerWorker(t, &q, 0)
 		a := submit(t.Context(), &q, "a")
-		expect(t, <-first.jobs, "a")
-		second := enlist(t, &q, 1)
+		requireEqual(t, <-first.jobs, "a")
+		second := registerWorker(t, &q, 1)
 		trial, b := submit(WithTrial(t.Context()), &q, "trial"), submit(t.Context(), &q, "b")
-		expect(t, <-second.jobs, "b")
-		second.send("B")
-		first.send("A")
-		expect(t, <-first.jobs, "trial")
-		first.send("T")
-		expect(t, <-a+<-b+<-trial, "ABT")
+		requireEqual(t, <-second.jobs, "b")
+		second.sendResult("B")
+		first.sendResult("A")
+		requireEqual(t, <-first.jobs, "trial")
+		first.sendResult("T")
+		requireEqual(t, <-a+<-b+<-trial, "ABT")
 	})
 }
 
-func TestRunsInLoop(t *testing.T) {
+func TestIsMainProcessBusy(t *testing.T) {
 	for _, number := range []int{MainProcess, 0} {
 		synctest.Test(t, func(t *testing.T) {
 			var q Queue
-			w := enlist(t, &q, number)
+			w := registerWorker(t, &q, number)
 			done := submit(t.Context(), &q, "a")
 			during := q.IsMainProcessBusy()
-			w.send(<-w.jobs)
+			w.sendResult(<-w.jobs)
 			<-done
 			if during != (number == MainProcess) || q.IsMainProcessBusy() {
 				t.Errorf("worker %d: IsMainProcessBusy is %t during its job, and %t afterwards", number, during, q.IsMainProcessBusy())

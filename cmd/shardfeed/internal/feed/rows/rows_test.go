@@ -31,7 +31,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func TestPixelsAreThoseOfBatches(t *testing.T) {
+func TestRowImagesMatchPipelineBatches(t *testing.T) {
 	dir, random := t.TempDir(), rand.NewChaCha8([32]byte{})
 	for i := range 3 {
 		photo, file := image.NewGray(image.Rect(0, 0, 40+i, 30)), new(bytes.Buffer)
@@ -66,7 +66,7 @@ func TestPixelsAreThoseOfBatches(t *testing.T) {
 }
 
 // writeChatFile writes an Arrow IPC stream with a list-of-structs column, and returns the file's path and contents.
-func chats(t *testing.T) (path string, content []byte) {
+func writeChatFile(t *testing.T) (path string, content []byte) {
 	message := arrow.StructOf(arrow.Field{Name: "text", Type: arrow.BinaryTypes.String}, arrow.Field{Name: "ids", Type: arrow.ListOf(arrow.PrimitiveTypes.Int32)})
 	schema := arrow.NewSchema([]arrow.Field{{Name: "chat", Type: arrow.ListOf(message)}, {Name: "id", Type: arrow.PrimitiveTypes.Int8}}, nil)
 	record, _, err := array.RecordFromJSON(memory.DefaultAllocator, schema, strings.NewReader(`[{"chat": [{"text": "hello", "ids": [1, 2]}, null], "id": 0}, {"chat": null, "id": 1}]`))
@@ -80,8 +80,8 @@ func chats(t *testing.T) (path string, content []byte) {
 	return path, file.Bytes()
 }
 
-func TestDamagedFiles(t *testing.T) {
-	path, content := chats(t)
+func TestCorruptFileErrorsIncludePath(t *testing.T) {
+	path, content := writeChatFile(t)
 	cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir()}}
 	read := func(opened func()) ([]byte, error) {
 		r, err := Open(t.Context(), pipeline.Files(path, shards.Options{}), cfg)
@@ -108,8 +108,8 @@ func TestDamagedFiles(t *testing.T) {
 	}
 }
 
-func TestOptionsWithoutEffect(t *testing.T) {
-	path, _ := chats(t)
+func TestOpenRejectsInapplicableOptions(t *testing.T) {
+	path, _ := writeChatFile(t)
 	id := []string{"id"}
 	for want, cfg := range map[string]pipeline.Config{
 		"no column contains images":                  {Options: shards.Options{Columns: id}, Images: pipeline.Images{Flip: true}},
@@ -123,7 +123,7 @@ func TestOptionsWithoutEffect(t *testing.T) {
 	}
 }
 
-func TestUndecodedImages(t *testing.T) {
+func TestRowsReturnsEncodedImagesOnRequest(t *testing.T) {
 	photo := image.NewGray(image.Rect(0, 0, 40, 30))
 	rand.NewChaCha8([32]byte{}).Read(photo.Pix)
 	dir, file := t.TempDir(), new(bytes.Buffer)

@@ -8,7 +8,7 @@ import (
 )
 
 // An unwritable output directory is reported before training starts.
-func TestCompareChecksItsDirectory(t *testing.T) {
+func TestComparisonRejectsUnwritableOutputDir(t *testing.T) {
 	c := Comparison{Entries: []Entry{{1, false}}, Out: "/proc", Train: func(context.Context, Entry, io.Writer) error {
 		t.Error("Train was called despite the unwritable output directory")
 		return nil

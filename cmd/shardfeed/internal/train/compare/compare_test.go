@@ -65,7 +65,7 @@ func TestParseEntries(t *testing.T) {
 }
 
 // The losses, accuracies and summary are parsed from a training run's JSON output. Unknown objects are ignored.
-func TestTrialRead(t *testing.T) {
+func TestReadOutputParsesMetrics(t *testing.T) {
 	const printed = `{"epoch":0,"step":0,"loss":2.5}
 {"epoch":0,"step":1,"loss":1.5}
 {"checkpoint":"step-2"}
@@ -96,7 +96,7 @@ null
 
 // The accuracy in a run's summary is recorded as a separate point only if the run stopped mid-epoch. Otherwise it
 // would duplicate the last epoch's accuracy.
-func TestTrialAccuracies(t *testing.T) {
+func TestReadOutputDoesNotDuplicateFinalAccuracy(t *testing.T) {
 	for printed, want := range map[string][]stepAccuracy{
 		`{"epoch":0,"step":0,"loss":1}
 {"epoch":0,"test_accuracy":0.5}
@@ -118,7 +118,7 @@ func TestTrialAccuracies(t *testing.T) {
 }
 
 // A null loss in the JSON output is treated as missing, not as 0.
-func TestTrialLossNull(t *testing.T) {
+func TestReadOutputSkipsNullLoss(t *testing.T) {
 	var tr trial
 	const printed = `{"epoch":0,"step":0,"loss":null}
 {"test_accuracy":0.1,"test_loss":null,"world":1}
@@ -128,7 +128,7 @@ func TestTrialLossNull(t *testing.T) {
 	}
 }
 
-func TestTrialReadFails(t *testing.T) {
+func TestReadOutputRejectsMalformedOutput(t *testing.T) {
 	const step, end = `{"epoch":0,"step":0,"loss":1}` + "\n", `{"test_accuracy":0.5,"world":1}` + "\n"
 	for printed, says := range map[string][]string{
 		"":                                 {"without printing a summary"},
@@ -189,7 +189,7 @@ func fakeComparison(t *testing.T, list string) *Comparison {
 	return &Comparison{Entries: entries, Out: filepath.Join(t.TempDir(), "below", "out"), Steps: fakeSteps, Train: fakeTrain}
 }
 
-func TestComparison(t *testing.T) {
+func TestComparisonPrintsTableAndWritesCharts(t *testing.T) {
 	c := fakeComparison(t, "1,2,4,4+syncbn")
 	var out strings.Builder
 	if err := c.Run(t.Context(), &out); err != nil {
@@ -229,7 +229,7 @@ entry     ranks  accuracy    loss  seconds  samples/s  speed-up
 	}
 }
 
-func TestComparisonJSON(t *testing.T) {
+func TestComparisonPrintsJSON(t *testing.T) {
 	c := fakeComparison(t, "2,1+syncbn")
 	c.JSON = true
 	var out strings.Builder
@@ -246,7 +246,7 @@ func TestComparisonJSON(t *testing.T) {
 
 // A comparison stops at the first training run that fails. The error identifies that run, and existing charts are not
 // overwritten.
-func TestComparisonFails(t *testing.T) {
+func TestComparisonStopsAtFirstFailure(t *testing.T) {
 	errDisk := errors.New("disk full")
 	for what, fail := range map[string]func(context.Context, io.Writer) error{
 		"at once": func(context.Context, io.Writer) error { return errDisk },
@@ -289,7 +289,7 @@ func TestComparisonFails(t *testing.T) {
 
 // A training run that prints invalid output is stopped before Run returns, even if it hangs or keeps printing.
 // Canceling the context also stops the run.
-func TestComparisonEnds(t *testing.T) {
+func TestComparisonStopsRunOnBadOutputOrCancellation(t *testing.T) {
 	c := fakeComparison(t, "1")
 	for what, goOn := range map[string]func(context.Context, io.Writer) error{
 		"waits": func(ctx context.Context, _ io.Writer) error { <-ctx.Done(); return context.Cause(ctx) },
@@ -328,7 +328,7 @@ func TestComparisonEnds(t *testing.T) {
 }
 
 // If the --out directory cannot be created, Run returns an error before training starts.
-func TestComparisonOut(t *testing.T) {
+func TestComparisonFailsIfOutputDirCannotBeCreated(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o666); err != nil {
 		t.Fatal(err)
@@ -360,7 +360,7 @@ func fakeTrials(t *testing.T, entries ...Entry) (trials []*trial) {
 }
 
 // Each panel of the PNG chart shows every training run in its assigned color, and the SVG chart contains all labels.
-func TestPicture(t *testing.T) {
+func TestChartShowsAllRunsAndLabels(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow, and has no concurrency for the race detector to check")
 	}
@@ -378,7 +378,7 @@ func TestPicture(t *testing.T) {
 		t.Errorf("the chart's size is %v, want (2400,600)", size)
 	}
 	for panel, want := range []struct{ top, dots int }{{size.Y / 3, 100}, {size.Y / 3, 100}, {0, 300}} { // top excludes the legend
-		count := dots(picture, panel, want.top)
+		count := countPixelsByColor(picture, panel, want.top)
 		for i := range trials {
 			if n := count[chart.Color(i)]; n < want.dots {
 				t.Errorf("panel %d has %d dots in the colour of trial %d", panel, n, i)
@@ -412,7 +412,7 @@ func TestPicture(t *testing.T) {
 }
 
 // countPixelsByColor counts the pixels of each color in one of the chart's three panels, ignoring the rows above top.
-func dots(picture image.Image, panel, top int) map[color.NRGBA]int {
+func countPixelsByColor(picture image.Image, panel, top int) map[color.NRGBA]int {
 	count, size := map[color.NRGBA]int{}, picture.Bounds().Size()
 	for x := panel * size.X / 3; x < (panel+1)*size.X/3; x++ {
 		for y := top; y < size.Y; y++ {
@@ -424,7 +424,7 @@ func dots(picture image.Image, panel, top int) map[color.NRGBA]int {
 
 // Charts can be drawn for a run without results, for a single step with a loss of 0, and for many long runs, whose
 // SVG must stay small.
-func TestPictureExtremes(t *testing.T) {
+func TestChartEdgeCases(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow, and has no concurrency for the race detector to check")
 	}
@@ -441,7 +441,7 @@ func TestPictureExtremes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := dots(picture, 1, 0)[chart.Color(0)]; n < 50 {
+	if n := countPixelsByColor(picture, 1, 0)[chart.Color(0)]; n < 50 {
 		t.Errorf("a single accuracy has %d pixels", n)
 	}
 

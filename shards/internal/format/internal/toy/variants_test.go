@@ -17,7 +17,7 @@ import (
 
 // openWithModifiedParts returns a Format.Open function that opens each file with the toy format, and applies change
 // to the resulting parts.
-func changed(change func([]format.Part) []format.Part) func(context.Context, *format.Set) ([]format.Part, error) {
+func openWithModifiedParts(change func([]format.Part) []format.Part) func(context.Context, *format.Set) ([]format.Part, error) {
 	open := toy.Format.Open
 	return format.EachFile(func(ctx context.Context, in *format.File, _ *format.Set) ([]format.Part, error) {
 		parts, err := open(ctx, &format.Set{Files: []source.File{in.File}})
@@ -27,7 +27,7 @@ func changed(change func([]format.Part) []format.Part) func(context.Context, *fo
 
 // openInReverse wraps open to simulate a format that opens all files together instead of using format.EachFile. The
 // wrapper visits the files in reverse order, and sets only the required fields of each Part.
-func withoutEachFile(open func(context.Context, *format.Set) ([]format.Part, error)) func(context.Context, *format.Set) ([]format.Part, error) {
+func openInReverse(open func(context.Context, *format.Set) ([]format.Part, error)) func(context.Context, *format.Set) ([]format.Part, error) {
 	return func(ctx context.Context, set *format.Set) (parts []format.Part, err error) {
 		for _, file := range slices.Backward(set.Files) {
 			own, err := open(ctx, &format.Set{Files: []source.File{file}})
@@ -44,20 +44,20 @@ func withoutEachFile(open func(context.Context, *format.Set) ([]format.Part, err
 
 // TestConformanceWithOptionalFieldsUnset runs the conformance suite on variants of the toy format that omit different
 // optional fields of Format and Part, and that open their files either separately or together.
-func TestVariants(t *testing.T) {
-	uncounted := changed(func(parts []format.Part) []format.Part {
+func TestConformanceWithOptionalFieldsUnset(t *testing.T) {
+	uncounted := openWithModifiedParts(func(parts []format.Part) []format.Part {
 		for i := range parts {
 			parts[i].Rows = -1
 		}
 		return parts
 	})
-	described := changed(func(parts []format.Part) []format.Part {
+	described := openWithModifiedParts(func(parts []format.Part) []format.Part {
 		for i := range parts {
 			parts[i].Columns = []format.Column{format.NumberColumn("n", batch.Int64)}
 		}
 		return slices.DeleteFunc(parts, func(p format.Part) bool { return p.Rows == 0 })
 	})
-	mixed := changed(func(parts []format.Part) []format.Part {
+	mixed := openWithModifiedParts(func(parts []format.Part) []format.Part {
 		if len(parts) > 0 {
 			parts[0].Columns = []format.Column{format.NumberColumn("n", batch.Int64)}
 			parts[1].Rows = -1
@@ -74,8 +74,8 @@ func TestVariants(t *testing.T) {
 		"known columns":            {func(f *format.Format) { f.Open = described }, inOrder},
 		"some known columns":       {func(f *format.Format) { f.Open = mixed }, inOrder},
 		"footers":                  {func(f *format.Format) { f.Open, f.Footers = described, true }, inOrder},
-		"files together":           {func(f *format.Format) { f.Open = withoutEachFile(f.Open) }, reversed},
-		"uncounted files together": {func(f *format.Format) { f.Open = withoutEachFile(uncounted) }, reversed},
+		"files together":           {func(f *format.Format) { f.Open = openInReverse(f.Open) }, reversed},
+		"uncounted files together": {func(f *format.Format) { f.Open = openInReverse(uncounted) }, reversed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			defer func(f format.Format) { *toy.Format = f }(*toy.Format)
@@ -88,7 +88,7 @@ func TestVariants(t *testing.T) {
 }
 
 // readValues opens the table at path, and returns the values of column "n" and the table's version.
-func values(t *testing.T, path, cache string) (n []int64, version string) {
+func readValues(t *testing.T, path, cache string) (n []int64, version string) {
 	t.Helper()
 	table, err := shards.Open(path, shards.Options{Cache: cache})
 	if err != nil {
@@ -108,27 +108,27 @@ func values(t *testing.T, path, cache string) (n []int64, version string) {
 
 // TestModifiedFileInvalidatesCache checks that modifying one file invalidates the cached rows, even if the format
 // opens all files together and does not record which file each part came from.
-func TestChangedFile(t *testing.T) {
+func TestModifiedFileInvalidatesCache(t *testing.T) {
 	defer func(f format.Format) { *toy.Format = f }(*toy.Format)
-	toy.Format.Open = withoutEachFile(toy.Format.Open)
+	toy.Format.Open = openInReverse(toy.Format.Open)
 	dir, cache := t.TempDir(), t.TempDir()
 	parttest.Write(t, dir, example.Files...)
-	values(t, dir, cache)
+	readValues(t, dir, cache)
 	parttest.Write(t, dir, "b.twopart", "2PRT\x00\x01\x09 ")
-	if got, _ := values(t, dir, cache); !slices.Equal(got, []int64{9, 1, 2, 3, 4}) {
+	if got, _ := readValues(t, dir, cache); !slices.Equal(got, []int64{9, 1, 2, 3, 4}) {
 		t.Errorf("the rows are %v", got)
 	}
 }
 
 // TestFormatVersionInvalidatesCache checks that incrementing a format's Version replaces its cache entries, but
 // affects neither index files nor the cache entries of other formats.
-func TestVersion(t *testing.T) {
+func TestFormatVersionInvalidatesCache(t *testing.T) {
 	dir, cache := t.TempDir(), t.TempDir()
 	toys, table := filepath.Join(dir, "toys"), filepath.Join(dir, "a.csv")
 	parttest.Write(t, toys, example.Files...)
 	parttest.Write(t, dir, "a.csv", "n\n7\n")
 	state := func() (toyEntries, csvEntries []string, index string) {
-		values(t, table, cache)
+		readValues(t, table, cache)
 		toyEntries, _ = filepath.Glob(filepath.Join(cache, "twopart-*"))
 		csvEntries, _ = filepath.Glob(filepath.Join(cache, "csv-*"))
 		name := filepath.Join(dir, "toys.index")
@@ -137,11 +137,11 @@ func TestVersion(t *testing.T) {
 		}
 		return toyEntries, csvEntries, parttest.Content(t, name)
 	}
-	_, oldVersion := values(t, toys, cache)
+	_, oldVersion := readValues(t, toys, cache)
 	_, oldCSV, oldIndex := state()
 
 	defer func(f format.Format) { *toy.Format = f }(*toy.Format)
-	toy.Format.Open = changed(func(parts []format.Part) []format.Part {
+	toy.Format.Open = openWithModifiedParts(func(parts []format.Part) []format.Part {
 		for i, p := range parts {
 			parts[i].Read = func(ctx context.Context, write func([]format.Column) error) error {
 				return p.Read(ctx, func(block []format.Column) error {
@@ -152,11 +152,11 @@ func TestVersion(t *testing.T) {
 		}
 		return parts
 	})
-	if got, _ := values(t, toys, cache); !slices.Equal(got, []int64{1, 2, 3, 4, 5}) {
+	if got, _ := readValues(t, toys, cache); !slices.Equal(got, []int64{1, 2, 3, 4, 5}) {
 		t.Fatalf("the rows %v don't come from the cache", got)
 	}
 	toy.Format.Version++
-	got, version := values(t, toys, cache)
+	got, version := readValues(t, toys, cache)
 	if !slices.Equal(got, []int64{0, 2, 0, 4, 0}) || version == oldVersion {
 		t.Errorf("the new version has the rows %v, and the table's version %s after %s", got, version, oldVersion)
 	}
@@ -171,15 +171,15 @@ func TestVersion(t *testing.T) {
 
 // TestChecksVersionInvalidatesCache checks that incrementing a format's ChecksVersion replaces its cache entry, so
 // that cached files are validated again. Table.Version must not change, because unfinished writes store it.
-func TestChecksVersion(t *testing.T) {
+func TestChecksVersionInvalidatesCache(t *testing.T) {
 	dir, cache := t.TempDir(), t.TempDir()
 	parttest.Write(t, dir, example.Files...)
-	_, oldVersion := values(t, dir, cache)
+	_, oldVersion := readValues(t, dir, cache)
 	oldEntries, _ := filepath.Glob(filepath.Join(cache, "twopart-*"))
 
 	defer func(f format.Format) { *toy.Format = f }(*toy.Format)
 	toy.Format.ChecksVersion++
-	if _, version := values(t, dir, cache); version != oldVersion {
+	if _, version := readValues(t, dir, cache); version != oldVersion {
 		t.Errorf("the table's version is %s, want %s", version, oldVersion)
 	}
 	entries, _ := filepath.Glob(filepath.Join(cache, "twopart-*"))

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPattern(t *testing.T) {
+func TestPatternMatching(t *testing.T) {
 	for _, c := range []struct {
 		pattern, base   string
 		selects, leaves string // paths that must and must not match, relative to base

@@ -14,16 +14,16 @@ func TestMain(m *testing.M) { os.Exit(cudasim.Main(m)) }
 
 // NCCL enqueues a collective asynchronously, so an event recorded before WaitReady may precede the collective on the
 // stream. The simulator must report a race without WaitReady, and no race with it.
-func TestSettle(t *testing.T) {
+func TestWaitReadyPreventsStreamRace(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
 	}
 	defer cudasim.Reset()
-	if noticed := summed(t, true); noticed != "" {
+	if noticed := runAllReduce(t, true); noticed != "" {
 		t.Errorf("the driver reports %q", noticed)
 	}
 	for range 100 { // the race does not occur on every run
-		if strings.Contains(summed(t, false), "device race: ") {
+		if strings.Contains(runAllReduce(t, false), "device race: ") {
 			return
 		}
 	}
@@ -31,7 +31,7 @@ func TestSettle(t *testing.T) {
 }
 
 // The simulator must report an NCCL call made from a thread that has no current CUDA context.
-func TestCallWithoutContext(t *testing.T) {
+func TestCallWithoutContextIsReported(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
 	}
@@ -67,7 +67,7 @@ func TestCallWithoutContext(t *testing.T) {
 // runAllReduce starts an all-reduce, records an event, and clears the result on another stream that waits for the
 // event. If waitReady is true, it calls WaitReady before recording the event. It returns the violations that the
 // simulated driver reports.
-func summed(t *testing.T, settled bool) (noticed string) {
+func runAllReduce(t *testing.T, waitReady bool) (violations string) {
 	t.Helper()
 	const n = 1000
 	cudasim.Reset()
@@ -96,7 +96,7 @@ func summed(t *testing.T, settled bool) (noticed string) {
 			return c.AllReduce(from.Addr, to.Addr, n, Float32, t.Copies())
 		}))
 	})
-	if settled {
+	if waitReady {
 		err = errors.Join(err, c.WaitReady(t.Context(), "ncclAllReduce"))
 	}
 	err = errors.Join(err, d.Do(func(t *cuda.Thread) error {

@@ -14,7 +14,7 @@ import (
 
 // If a collective starts by the third poll, Started and WaitReady must return in under a millisecond, which rules out
 // a sleep. Only the fastest of many attempts counts, so that a busy machine does not fail the test.
-func TestStartDoesNotSleep(t *testing.T) {
+func TestInitialPollsDoNotSleep(t *testing.T) {
 	if !cudasim.Present() {
 		t.Skip("not on the simulated driver")
 	}

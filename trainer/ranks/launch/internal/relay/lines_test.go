@@ -7,7 +7,7 @@ import (
 )
 
 // prefixLines prepends prefix to each line of text, and adds a final newline if it is missing.
-func prefixed(prefix, text string) (all string) {
+func prefixLines(prefix, text string) (all string) {
 	for line := range strings.Lines(text) {
 		all += prefix + strings.TrimSuffix(line, "\n") + "\n"
 	}
@@ -33,12 +33,12 @@ func FuzzLines(f *testing.F) {
 				t.Fatalf("add returned the incomplete line %q", passed)
 			}
 			got, rest = got+passed, rest[n:]
-			if done := text[:len(text)-len(rest)]; got != prefixed(prefix, done[:strings.LastIndexByte(done, '\n')+1]) {
+			if done := text[:len(text)-len(rest)]; got != prefixLines(prefix, done[:strings.LastIndexByte(done, '\n')+1]) {
 				t.Fatalf("after input %q: got %q, want all complete lines with their prefixes", done, got)
 			}
 		}
-		if got += string(l.flush()); got != prefixed(prefix, text) {
-			t.Fatalf("%q: %q, want %q", text, got, prefixed(prefix, text))
+		if got += string(l.flush()); got != prefixLines(prefix, text) {
+			t.Fatalf("%q: %q, want %q", text, got, prefixLines(prefix, text))
 		}
 		if again := l.flush(); len(again) > 0 {
 			t.Fatalf("second flush = %q, want no output", again)
@@ -47,7 +47,7 @@ func FuzzLines(f *testing.F) {
 }
 
 // A line longer than maxLine is split to bound memory use, and no bytes are lost.
-func TestLongLine(t *testing.T) {
+func TestLongLineIsSplit(t *testing.T) {
 	l := lineBuffer{prefix: "[1] "}
 	piece, got, most := bytes.Repeat([]byte("x"), 1000), 0, 0
 	for range 5 * maxLine / len(piece) {

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-func pipe(t *testing.T) (read, write *os.File) {
+func newPipe(t *testing.T) (read, write *os.File) {
 	t.Helper()
 	read, write, err := os.Pipe()
 	if err != nil {
@@ -22,14 +22,14 @@ func pipe(t *testing.T) (read, write *os.File) {
 	return read, write
 }
 
-func none(t *testing.T) func(error) {
+func failTestOnError(t *testing.T) func(error) {
 	return func(err error) { t.Errorf("the relay has failed: %v", err) }
 }
 
 // A slow reader receives all output, even if it starts reading long after the ranks have exited.
-func TestSlowReader(t *testing.T) {
-	read, write := pipe(t)
-	r, err := New(write, write, none(t))
+func TestDrainWaitsForSlowReader(t *testing.T) {
+	read, write := newPipe(t)
+	r, err := New(write, write, failTestOnError(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,8 +62,8 @@ func TestSlowReader(t *testing.T) {
 
 // Drain waits for a blocked reader until the channel passed to it is closed. It then reports that not all output was
 // delivered.
-func TestHurry(t *testing.T) {
-	_, write := pipe(t)
+func TestDrainCanBeInterrupted(t *testing.T) {
+	_, write := newPipe(t)
 	r, err := New(write, write, func(error) {}) // a write error is expected when the cleanup closes the pipe
 	if err != nil {
 		t.Fatal(err)
@@ -96,8 +96,8 @@ func TestHurry(t *testing.T) {
 
 // If writing to standard output fails, the relay reports the error, but still drains the ranks' pipes and writes
 // complete log files.
-func TestNoReader(t *testing.T) {
-	read, write := pipe(t)
+func TestLogFilesAreCompleteWhenStdoutFails(t *testing.T) {
+	read, write := newPipe(t)
 	read.Close()
 	failed := make(chan error, 10_000)
 	r, err := New(write, write, func(err error) { failed <- err })
@@ -124,7 +124,7 @@ func TestNoReader(t *testing.T) {
 	}
 }
 
-func TestFullDisk(t *testing.T) {
+func TestLogFileWriteErrorIsReported(t *testing.T) {
 	if _, err := os.Stat("/dev/full"); err != nil {
 		t.Skip("there is no /dev/full")
 	}
@@ -135,7 +135,7 @@ func TestFullDisk(t *testing.T) {
 	if err := os.Symlink("/dev/full", filepath.Join(dir, "rank-0", "stderr.log")); err != nil {
 		t.Fatal(err)
 	}
-	_, write := pipe(t)
+	_, write := newPipe(t)
 	failed := make(chan error, 10)
 	r, err := New(write, write, func(err error) { failed <- err })
 	if err != nil {
@@ -161,17 +161,17 @@ func TestFullDisk(t *testing.T) {
 }
 
 // New returns an error for a closed output file, and Open returns an error if it can't create the log directory.
-func TestNothing(t *testing.T) {
-	_, write := pipe(t)
+func TestUnusableOutputsAreRejected(t *testing.T) {
+	_, write := newPipe(t)
 	closed, err := os.Open(os.DevNull)
 	if err != nil {
 		t.Fatal(err)
 	}
 	closed.Close()
-	if _, err := New(write, closed, none(t)); err == nil || !strings.HasPrefix(err.Error(), "stderr: ") {
+	if _, err := New(write, closed, failTestOnError(t)); err == nil || !strings.HasPrefix(err.Error(), "stderr: ") {
 		t.Errorf("New = %v, want an error that names stderr", err)
 	}
-	r, err := New(write, write, none(t))
+	r, err := New(write, write, failTestOnError(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,15 +9,15 @@ import (
 )
 
 // newMappedPair returns two views of the same 1 MiB arena: one for the rank that owns it, and one for a peer.
-func mapped() (own, others *Mapped) {
+func newMappedPair() (owner, peer *Mapped) {
 	heap, _ := new(Heap).Alloc(1 << 18)
 	mem := unsafe.Slice((*byte)(unsafe.Pointer(&heap[0])), 4*len(heap))
 	return NewMapped(mem, func(i, j int) error { return nil }), NewMapped(mem, nil)
 }
 
-func TestOffset(t *testing.T) {
+func TestAllocationIsAddressableByOffset(t *testing.T) {
 	heap := new(Heap)
-	own, others := mapped()
+	own, others := newMappedPair()
 	for name, a := range map[string][2]Arena{"heap": {heap, heap}, "mapped": {own, others}} {
 		t.Run(name, func(t *testing.T) {
 			for k, n := range []int{3, 0, 17, 1000} {
@@ -60,8 +60,8 @@ func TestOffset(t *testing.T) {
 	}
 }
 
-func TestAllocTooMuch(t *testing.T) {
-	m, _ := mapped()
+func TestAllocFailsBeyondCapacity(t *testing.T) {
+	m, _ := newMappedPair()
 	for range 4 {
 		if _, err := m.Alloc(1 << 16); err != nil {
 			t.Fatal(err)
@@ -79,8 +79,8 @@ func TestAllocTooMuch(t *testing.T) {
 }
 
 // If reserving memory fails, Alloc returns that error and consumes no space in the arena.
-func TestReserveFails(t *testing.T) {
-	m, _ := mapped()
+func TestAllocReturnsReserveError(t *testing.T) {
+	m, _ := newMappedPair()
 	none := errors.New("no memory")
 	m.reserve = func(i, j int) error {
 		if i != 0 || j != 400 {

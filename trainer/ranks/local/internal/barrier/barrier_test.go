@@ -11,7 +11,7 @@ import (
 
 // The barrier lives in memory shared between processes, so its struct sizes must not depend on the word size. The
 // per-rank buffers must not overlap each other or the rank states.
-func TestLayout(t *testing.T) {
+func TestSharedMemoryLayout(t *testing.T) {
 	if n := unsafe.Sizeof(header{}); n != 64 {
 		t.Errorf("the header has %d bytes, want 64", n)
 	}
@@ -37,7 +37,7 @@ func TestLayout(t *testing.T) {
 }
 
 // A message longer than BufferSize is delivered intact over several barrier rounds.
-func TestMessages(t *testing.T) {
+func TestLongMessageSpansSeveralRounds(t *testing.T) {
 	b := New(3)
 	data := [][]byte{make([]byte, 2*BufferSize+1), nil, make([]byte, BufferSize)}
 	for rank, d := range data {
@@ -64,7 +64,7 @@ func TestMessages(t *testing.T) {
 }
 
 // Op returns the collective operation that a rank posted in either the current or the previous barrier round.
-func TestOp(t *testing.T) {
+func TestOpIsAvailableForPreviousRound(t *testing.T) {
 	b := New(1)
 	for round := range uint64(5) {
 		b.Arrive(0, round, collective.Op{Length: 100 + round})
@@ -85,7 +85,7 @@ func checkState(t *testing.T, b Barrier, round uint64, complete, broken bool) {
 	}
 }
 
-func TestComplete(t *testing.T) {
+func TestRoundCompletesAfterAllRanksArrive(t *testing.T) {
 	b := New(2)
 	b.Arrive(0, 0, collective.Op{})
 	if b.TryComplete(0, false) {
@@ -109,7 +109,7 @@ func TestComplete(t *testing.T) {
 
 // Abort cancels a barrier round for all ranks and records which ranks were missing, even if they arrive later. It has
 // no effect once all ranks have arrived.
-func TestAbort(t *testing.T) {
+func TestAbortRecordsMissingRanks(t *testing.T) {
 	const ranks = 130
 	b := New(ranks)
 	for rank := range ranks {
@@ -171,7 +171,7 @@ func TestBreak(t *testing.T) {
 	checkState(t, b, 0, true, true)
 }
 
-func TestLeave(t *testing.T) {
+func TestLeaveRecordsDepartedRanks(t *testing.T) {
 	b := New(4)
 	b.Leave(1, true)
 	b.Leave(3, true)

@@ -8,7 +8,7 @@ import (
 
 // Wake interrupts a Sleep in progress. Sleep also returns immediately if Wake was called after the caller read
 // WakeCount.
-func TestSleep(t *testing.T) {
+func TestWakeInterruptsSleep(t *testing.T) {
 	b := New(2)
 	b.Wake()
 	awake := make(chan struct{})

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func create(t *testing.T, size int) *Memory {
+func createSharedMemory(t *testing.T, size int) *Memory {
 	t.Helper()
 	m, err := Create(size)
 	if err != nil {
@@ -26,8 +26,8 @@ func create(t *testing.T, size int) *Memory {
 
 // A write through one mapping is visible through another, even after the file descriptor is closed. The shared memory
 // cannot be resized.
-func TestShared(t *testing.T) {
-	m := create(t, 1<<40)
+func TestMappingsShareMemory(t *testing.T) {
+	m := createSharedMemory(t, 1<<40)
 	other, err := Open(m.Ticket())
 	if err != nil {
 		t.Fatal(err)
@@ -61,7 +61,7 @@ func TestShared(t *testing.T) {
 
 // If Open cannot find or verify the shared memory, its error explains the cause and suggests a fix.
 func TestOpenErrors(t *testing.T) {
-	m, strange := create(t, 1<<20), create(t, 1<<20)
+	m, strange := createSharedMemory(t, 1<<20), createSharedMemory(t, 1<<20)
 	file, err := os.CreateTemp(t.TempDir(), "")
 	if err != nil {
 		t.Fatal(err)
@@ -94,7 +94,7 @@ func TestOpenErrors(t *testing.T) {
 
 // A ticket identifies shared memory by pid and file descriptor. Open must reject, without blocking, a forged ticket
 // that refers to a regular file, a pipe or an unsealed memfd.
-func TestForgedTicket(t *testing.T) {
+func TestOpenRejectsForgedTicket(t *testing.T) {
 	const size = 1 << 20
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, make([]byte, hugePageSize+size), 0o400); err != nil {
@@ -133,11 +133,11 @@ func TestForgedTicket(t *testing.T) {
 	}
 }
 
-func TestMemoryOfAnotherUser(t *testing.T) {
+func TestOpenRejectsMemoryOwnedByAnotherUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can change the owner")
 	}
-	m := create(t, 1<<20)
+	m := createSharedMemory(t, 1<<20)
 	if err := m.file.Chown(65534, -1); err != nil {
 		t.Fatal(err)
 	}
@@ -147,9 +147,9 @@ func TestMemoryOfAnotherUser(t *testing.T) {
 }
 
 // After Close(from, to), the bytes in that range keep their contents but are no longer shared with other mappings.
-func TestCloseKeeps(t *testing.T) {
+func TestCloseKeepsPrivateCopyOfRange(t *testing.T) {
 	const size, from, to = 64 << 20, 12345, 40<<20 + 5
-	m := create(t, size)
+	m := createSharedMemory(t, size)
 	other, err := Open(m.Ticket())
 	if err != nil {
 		t.Fatal(err)
@@ -172,7 +172,7 @@ func TestCloseKeeps(t *testing.T) {
 	}
 }
 
-func TestTooLarge(t *testing.T) {
+func TestCreateFailsIfSizeIsTooLarge(t *testing.T) {
 	if m, err := Create(1 << 60); err == nil {
 		t.Errorf("Create returns %d bytes, want an error", len(m.Bytes))
 	}

@@ -66,7 +66,7 @@ func sameBits(a, b float32) bool {
 	return math.Float32bits(a) == math.Float32bits(b) || a != a && b != b
 }
 
-func TestSpecialValues(t *testing.T) {
+func TestAllReduceHandlesInfNaNAndNegativeZero(t *testing.T) {
 	inf, nan, negative := float32(math.Inf(1)), float32(math.NaN()), float32(math.Copysign(0, -1))
 	vectors := [][]float32{{inf, inf, 1, negative, negative}, {1, -inf, nan, negative, 0}}
 	AllReduce(vectors)
@@ -80,7 +80,7 @@ func TestSpecialValues(t *testing.T) {
 }
 
 // The results of AllReduce and Reduce are bit-identical to a sequential sum in rank order.
-func TestAllReduce(t *testing.T) {
+func TestAllReduceMatchesSequentialSum(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{0, 1, 7, 8, 9, blockLen - 1, blockLen, blockLen + 1, 3*blockLen + 5} {
 		for ranks := 1; ranks <= 5; ranks++ {

@@ -13,28 +13,28 @@ import (
 	"time"
 )
 
-func fresh(addr string) File {
+func newFileWithAddr(addr string) File {
 	n := New("node7", 4711)
 	n.Addr = addr
 	return n
 }
 
-func post(t *testing.T, n File, path string) {
+func mustWriteFile(t *testing.T, n File, path string) {
 	t.Helper()
 	if err := n.Write(path); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestPostReadRemove(t *testing.T) {
+func TestWriteReadAndRemove(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "run")
-	first, second := fresh("127.0.0.1:1"), fresh("node7:2")
+	first, second := newFileWithAddr("127.0.0.1:1"), newFileWithAddr("node7:2")
 	if first.Secret == second.Secret {
 		t.Fatal("two runs have one secret")
 	}
 	for _, n := range []File{first, second} {
-		post(t, n, path)
+		mustWriteFile(t, n, path)
 		if got, err := Read(path); err != nil || got != n {
 			t.Errorf("%+v, %v, want %+v", got, err, n)
 		}
@@ -72,7 +72,7 @@ func TestPostReadRemove(t *testing.T) {
 
 func TestReadErrors(t *testing.T) {
 	dir := t.TempDir()
-	good, err := json.Marshal(fresh("node7:1"))
+	good, err := json.Marshal(newFileWithAddr("node7:1"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,12 +109,12 @@ func TestReadErrors(t *testing.T) {
 	}
 }
 
-func TestOthersFile(t *testing.T) {
+func TestReadRejectsFileOwnedByAnotherUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give a file to another user")
 	}
 	path := filepath.Join(t.TempDir(), "run")
-	post(t, fresh("127.0.0.1:1"), path)
+	mustWriteFile(t, newFileWithAddr("127.0.0.1:1"), path)
 	if err := os.Chown(path, 65534, -1); err != nil {
 		t.Fatal(err)
 	}
@@ -124,15 +124,15 @@ func TestOthersFile(t *testing.T) {
 }
 
 // Read never sees a partially written file, even while two goroutines keep replacing the file.
-func TestWhole(t *testing.T) {
+func TestWriteIsAtomic(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "run")
-	post(t, fresh("node7:1"), path)
+	mustWriteFile(t, newFileWithAddr("node7:1"), path)
 	done := make(chan error)
 	for range 2 {
 		go func() {
 			var err error
 			for i := 0; i < 100 && err == nil; i++ {
-				err = fresh("node7:2").Write(path)
+				err = newFileWithAddr("node7:2").Write(path)
 			}
 			done <- err
 		}()
@@ -151,9 +151,9 @@ func TestWhole(t *testing.T) {
 	}
 }
 
-func TestWatch(t *testing.T) {
+func TestWatchRestoresDeletedFileAndDetectsReplacement(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "run")
-	own, other := fresh("node7:1"), fresh("node8:1")
+	own, other := newFileWithAddr("node7:1"), newFileWithAddr("node8:1")
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	watched := make(chan File, 1)
@@ -170,7 +170,7 @@ func TestWatch(t *testing.T) {
 			break // Watch has restored the file
 		}
 	}
-	post(t, other, path)
+	mustWriteFile(t, other, path)
 	if n := <-watched; n != other {
 		t.Errorf("%+v, want %+v", n, other)
 	}
@@ -189,7 +189,7 @@ func TestWatch(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	good, err := json.Marshal(fresh("[::1]:65535"))
+	good, err := json.Marshal(newFileWithAddr("[::1]:65535"))
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -13,11 +13,11 @@ import (
 )
 
 // rank0Hello is rank 0's handshake message for a world size of 3.
-var zero = wire.Message{Kind: "hello", Version: wire.Version, Size: 3, Host: "host", PID: 1}
+var rank0Hello = wire.Message{Kind: "hello", Version: wire.Version, Size: 3, Host: "host", PID: 1}
 
 // connectRank connects to s through an in-memory pipe and sends the handshake message hello. It returns the
 // connection and the server's reply.
-func newcomer(t *testing.T, s *Server, hello wire.Message, secrets wire.Secrets) (*wire.Link, wire.Message) {
+func connectRank(t *testing.T, s *Server, hello wire.Message, secrets wire.Secrets) (*wire.Link, wire.Message) {
 	t.Helper()
 	l := s.Pipe()
 	t.Cleanup(func() { l.Close() })
@@ -29,16 +29,16 @@ func newcomer(t *testing.T, s *Server, hello wire.Message, secrets wire.Secrets)
 }
 
 // helloForRank returns the handshake message for the given rank.
-func as(rank int) wire.Message {
-	m := zero
+func helloForRank(rank int) wire.Message {
+	m := rank0Hello
 	m.Rank, m.PID = rank, rank+1
 	return m
 }
 
 // The server closes a connection that sends no handshake message within MessageTimeout.
-func TestSilentStranger(t *testing.T) {
+func TestIdleConnectionIsClosedAfterTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := New(zero, wire.Secrets{})
+		s := New(rank0Hello, wire.Secrets{})
 		defer s.Abort()
 		ours := s.Pipe()
 		began := time.Now()
@@ -51,14 +51,14 @@ func TestSilentStranger(t *testing.T) {
 // A rank that connects after another rank has failed receives that failure as the reply to its handshake.
 func TestJoinAfterFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := New(zero, wire.Secrets{})
+		s := New(rank0Hello, wire.Secrets{})
 		defer s.Abort()
-		first, _ := newcomer(t, s, zero, wire.Secrets{})
+		first, _ := connectRank(t, s, rank0Hello, wire.Secrets{})
 		go first.Send(wire.Message{Kind: "fail", Words: "disk full"})
 		if m, err := wire.Read(first, wire.MaxMessage); err != nil || m.Kind != "failed" {
 			t.Fatalf(`Read = %+v, %v, want kind "failed"`, m, err)
 		}
-		_, m := newcomer(t, s, as(1), wire.Secrets{})
+		_, m := connectRank(t, s, helloForRank(1), wire.Secrets{})
 		if m.Kind != "failed" || m.Rank != 0 || m.Host != "host" || m.PID != 1 || m.Words != "disk full" {
 			t.Errorf("reply = %+v, want the failure of rank 0", m)
 		}
@@ -66,11 +66,11 @@ func TestJoinAfterFailure(t *testing.T) {
 }
 
 // If a rank requests the same missing key repeatedly, the server stores only one pending request.
-func TestAskedTwice(t *testing.T) {
+func TestPendingGetsAreDeduplicated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := New(zero, wire.Secrets{})
+		s := New(rank0Hello, wire.Secrets{})
 		defer s.Abort()
-		l, _ := newcomer(t, s, zero, wire.Secrets{})
+		l, _ := connectRank(t, s, rank0Hello, wire.Secrets{})
 		for range 3 {
 			l.Send(wire.Message{Kind: "get", Key: "key"})
 		}
@@ -83,13 +83,13 @@ func TestAskedTwice(t *testing.T) {
 
 // The server checks the run's secret before the token, so a client with neither is rejected as belonging to a
 // different run.
-func TestStranger(t *testing.T) {
+func TestRankFromDifferentRunIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := New(zero, wire.Secrets{Run: "one", Token: "token"})
+		s := New(rank0Hello, wire.Secrets{Run: "one", Token: "token"})
 		defer s.Abort()
-		newcomer(t, s, zero, s.secrets)
+		connectRank(t, s, rank0Hello, s.secrets)
 		for _, run := range []string{"", "other"} {
-			if _, m := newcomer(t, s, as(1), wire.Secrets{Run: run}); m.Kind != "stranger" {
+			if _, m := connectRank(t, s, helloForRank(1), wire.Secrets{Run: run}); m.Kind != "stranger" {
 				t.Errorf("run %q: %+v", run, m)
 			}
 		}
@@ -97,12 +97,12 @@ func TestStranger(t *testing.T) {
 }
 
 // If joining times out because a rank was rejected, the timeout error includes the reason for the rejection.
-func TestMissingAndTurnedAway(t *testing.T) {
+func TestTimeoutErrorIncludesRejectionReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := New(zero, wire.Secrets{})
+		s := New(rank0Hello, wire.Secrets{})
 		defer s.Abort()
-		first, _ := newcomer(t, s, zero, wire.Secrets{})
-		if _, m := newcomer(t, s, as(1), wire.Secrets{Token: "other"}); m.Kind != "refused" {
+		first, _ := connectRank(t, s, rank0Hello, wire.Secrets{})
+		if _, m := connectRank(t, s, helloForRank(1), wire.Secrets{Token: "other"}); m.Kind != "refused" {
 			t.Fatalf(`reply to a wrong token = %+v, want kind "refused"`, m)
 		}
 		go first.Send(wire.Message{Kind: "expired", Words: "within 30s"})
@@ -115,17 +115,17 @@ func TestMissingAndTurnedAway(t *testing.T) {
 
 // The server limits the number of idle, unauthenticated connections, and still answers new handshakes when it has
 // reached the limit.
-func TestPlaces(t *testing.T) {
+func TestUnauthenticatedConnectionsAreLimited(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := New(zero, wire.Secrets{})
+	s := New(rank0Hello, wire.Secrets{})
 	defer s.Abort()
 	if err := s.Listen(l); err != nil {
 		t.Fatal(err)
 	}
-	newcomer(t, s, zero, wire.Secrets{})
+	connectRank(t, s, rank0Hello, wire.Secrets{})
 	const most = maxUnauthenticated + 3
 	for n := range 3 * most {
 		c, err := net.Dial("tcp", l.Addr().String())
@@ -134,7 +134,7 @@ func TestPlaces(t *testing.T) {
 		}
 		defer c.Close()
 		if n%most == 0 {
-			l, m, err := wire.Dial(t.Context(), l.Addr().String(), as(1), wire.Secrets{Token: "guessed"})
+			l, m, err := wire.Dial(t.Context(), l.Addr().String(), helloForRank(1), wire.Secrets{Token: "guessed"})
 			if err != nil || m.Kind != "refused" {
 				t.Errorf("after %d silent connections: %+v, %v", n, m, err)
 			} else {
@@ -170,10 +170,10 @@ func (l *slowListener) Close() error {
 }
 
 // Stop and Abort return only after the listener is closed, so that the port can be reused immediately.
-func TestEndWaitsForListener(t *testing.T) {
+func TestShutdownWaitsForListenerToClose(t *testing.T) {
 	for name, end := range map[string]func(*Server){"Stop": func(s *Server) { s.Stop() }, "Abort": (*Server).Abort} {
 		synctest.Test(t, func(t *testing.T) {
-			s := New(zero, wire.Secrets{})
+			s := New(rank0Hello, wire.Secrets{})
 			l := &slowListener{closing: make(chan struct{})}
 			if err := s.Listen(l); err != nil {
 				t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/tcpstore/tcpstoretest"
 )
 
-func TestStore(t *testing.T) {
+func TestSetAndGet(t *testing.T) {
 	addr := tcpstoretest.Serve(t)
 	got := make(chan string)
 	go func() {
@@ -43,7 +43,7 @@ func TestStore(t *testing.T) {
 
 // Get returns an error if the server's response is empty, truncated or in a different protocol. It rejects an
 // oversized value without allocating memory for it.
-func TestOtherPrograms(t *testing.T) {
+func TestGetRejectsMalformedResponses(t *testing.T) {
 	for answer, want := range map[string]string{
 		"":                                     "closed the connection",
 		"HTTP/1.1 400":                         "wait request: expected 0, but got 72",

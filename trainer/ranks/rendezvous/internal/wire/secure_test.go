@@ -12,7 +12,7 @@ import (
 
 // startServer listens on a loopback port until the test ends, and calls serve for each connection. It returns the
 // server's address.
-func listen(t *testing.T, serve func(net.Conn)) (addr string) {
+func startServer(t *testing.T, serve func(net.Conn)) (addr string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func listen(t *testing.T, serve func(net.Conn)) (addr string) {
 
 // fakeRank0Handler returns a connection handler that performs rank 0's side of the handshake with the secrets s. It
 // calls onHello with each handshake message that it receives.
-func zeroOf(t *testing.T, s Secrets, see func(Message)) func(net.Conn) {
+func fakeRank0Handler(t *testing.T, s Secrets, onHello func(Message)) func(net.Conn) {
 	cert, err := Certificate()
 	if err != nil {
 		t.Fatal(err)
@@ -45,7 +45,7 @@ func zeroOf(t *testing.T, s Secrets, see func(Message)) func(net.Conn) {
 		if err != nil {
 			return
 		}
-		see(hello)
+		onHello(hello)
 		if run, token := s.Check(l, hello); !run || !token {
 			l.Send(Message{Kind: "refused"})
 			return
@@ -55,7 +55,7 @@ func zeroOf(t *testing.T, s Secrets, see func(Message)) func(net.Conn) {
 	}
 }
 
-func soon(t *testing.T) context.Context {
+func contextWithTimeout(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	t.Cleanup(cancel)
 	return ctx
@@ -68,7 +68,7 @@ var (
 
 // Dial returns an error and closes the connection if the server uses a different protocol, or does not respond before
 // the context is canceled.
-func TestKnock(t *testing.T) {
+func TestDialFailsOnWrongProtocolOrNoResponse(t *testing.T) {
 	for _, c := range []struct {
 		answer string
 		want   error
@@ -79,7 +79,7 @@ func TestKnock(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
-		addr := listen(t, func(conn net.Conn) {
+		addr := startServer(t, func(conn net.Conn) {
 			conn.SetDeadline(time.Now().Add(20 * time.Second))
 			conn.Read(make([]byte, 1))
 			if c.answer == "" {
@@ -101,9 +101,9 @@ func TestKnock(t *testing.T) {
 
 // The handshake succeeds only if the client and the server prove that they know the same secrets. Dial does not trust
 // an "accepted" reply without valid proofs.
-func TestSecrets(t *testing.T) {
-	addr := listen(t, zeroOf(t, secrets, func(Message) {}))
-	if _, m, err := Dial(soon(t), addr, hello, secrets); err != nil || m.Kind != "accepted" || m.Words != "welcome" {
+func TestHandshakeRequiresMutualAuthentication(t *testing.T) {
+	addr := startServer(t, fakeRank0Handler(t, secrets, func(Message) {}))
+	if _, m, err := Dial(contextWithTimeout(t), addr, hello, secrets); err != nil || m.Kind != "accepted" || m.Words != "welcome" {
 		t.Errorf("Dial with the correct secrets = %+v, %v, want it to be accepted", m, err)
 	}
 	// An attacker answers "accepted".
@@ -112,7 +112,7 @@ func TestSecrets(t *testing.T) {
 		t.Fatal(err)
 	}
 	var proof Message
-	impostor := listen(t, func(c net.Conn) {
+	impostor := startServer(t, func(c net.Conn) {
 		if l, err := Accept(c, cert); err == nil {
 			theirs, _ := Read(l, MaxHello)
 			answer := Message{Kind: "accepted", Words: "come in", Run: proof.Run, Token: proof.Token}
@@ -133,7 +133,7 @@ func TestSecrets(t *testing.T) {
 		{"an impostor", impostor, secrets, "stranger", ReasonWrongRun},
 		{"an impostor without a file", impostor, Secrets{Token: "token"}, "stranger", ReasonWrongRun},
 	} {
-		_, m, err := Dial(soon(t), c.addr, hello, c.Secrets)
+		_, m, err := Dial(contextWithTimeout(t), c.addr, hello, c.Secrets)
 		if err != nil || m.Kind != c.want || m.Words != c.words {
 			t.Errorf("%s: Dial = %+v, %v, want a rejection for belonging to a different run", c.name, m, err)
 		}
@@ -142,14 +142,14 @@ func TestSecrets(t *testing.T) {
 
 // The authentication proofs in a handshake are bound to one TLS connection, so they can be neither replayed nor
 // relayed by a man in the middle.
-func TestReplay(t *testing.T) {
+func TestHandshakeCannotBeReplayed(t *testing.T) {
 	seen := make(chan Message, 10)
-	addr := listen(t, zeroOf(t, secrets, func(m Message) { seen <- m }))
-	if _, m, err := Dial(soon(t), addr, hello, secrets); err != nil || m.Kind != "accepted" {
+	addr := startServer(t, fakeRank0Handler(t, secrets, func(m Message) { seen <- m }))
+	if _, m, err := Dial(contextWithTimeout(t), addr, hello, secrets); err != nil || m.Kind != "accepted" {
 		t.Fatalf(`handshake reply = %+v, %v, want kind "accepted"`, m, err)
 	}
 	heard := <-seen
-	l, _, err := Dial(soon(t), addr, hello, secrets)
+	l, _, err := Dial(contextWithTimeout(t), addr, hello, secrets)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +161,7 @@ func TestReplay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	middle := listen(t, func(c net.Conn) {
+	middle := startServer(t, func(c net.Conn) {
 		l, err := Accept(c, cert)
 		if err != nil {
 			return
@@ -175,14 +175,14 @@ func TestReplay(t *testing.T) {
 			return
 		}
 		defer out.Close()
-		zero, err := connect(soon(t), out)
+		zero, err := connect(contextWithTimeout(t), out)
 		if err == nil && zero.Send(theirs) == nil {
 			if answer, err := Read(zero, MaxMessage); err == nil {
 				l.Send(answer)
 			}
 		}
 	})
-	if _, m, err := Dial(soon(t), middle, hello, secrets); err != nil || m.Kind == "accepted" {
+	if _, m, err := Dial(contextWithTimeout(t), middle, hello, secrets); err != nil || m.Kind == "accepted" {
 		t.Errorf("through a stranger: %+v, %v", m, err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // EnableKeepAlive sets TCP_USER_TIMEOUT as well as the keepalive options, so that a connection with unacknowledged
 // data fails after DeadTimeout instead of TCP's default of 15 minutes.
-func TestUserTimeout(t *testing.T) {
+func TestEnableKeepAliveSetsSocketOptions(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

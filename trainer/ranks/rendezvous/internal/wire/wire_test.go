@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-func encode(t testing.TB, m Message) []byte {
-	var b buffer
+func encodeMessage(t testing.TB, m Message) []byte {
+	var b bufferConn
 	if err := (&Link{Conn: &b}).Send(m); err != nil {
 		t.Fatal(err)
 	}
@@ -21,23 +21,23 @@ func encode(t testing.TB, m Message) []byte {
 }
 
 // bufferConn is a net.Conn that reads from and writes to an in-memory buffer.
-type buffer struct {
+type bufferConn struct {
 	bytes.Buffer
 	net.Conn
 }
 
-func (b *buffer) Read(p []byte) (int, error)       { return b.Buffer.Read(p) }
-func (b *buffer) Write(p []byte) (int, error)      { return b.Buffer.Write(p) }
-func (b *buffer) SetWriteDeadline(time.Time) error { return nil }
+func (b *bufferConn) Read(p []byte) (int, error)       { return b.Buffer.Read(p) }
+func (b *bufferConn) Write(p []byte) (int, error)      { return b.Buffer.Write(p) }
+func (b *bufferConn) SetWriteDeadline(time.Time) error { return nil }
 
-func TestMessages(t *testing.T) {
+func TestMessageRoundTrip(t *testing.T) {
 	for _, m := range []Message{
 		{Kind: "leave"},
 		{Kind: "hello", Version: 1, Size: 4, Rank: 3, Host: "node", PID: 7, Token: bytes.Repeat([]byte{7}, 32)},
 		{Kind: "value", Key: strings.Repeat("\x00", MaxKey), Value: make([]byte, MaxValue)},
 		{Kind: "failed", Rank: 1, Words: strings.Repeat("\n", MaxErrorText)},
 	} {
-		text := encode(t, m)
+		text := encodeMessage(t, m)
 		if got, err := Read(bytes.NewReader(text), MaxMessage); err != nil || fmt.Sprint(got) != fmt.Sprint(m) {
 			t.Errorf("message %.100s did not round-trip (error %v)", fmt.Sprint(m), err)
 		}
@@ -50,7 +50,7 @@ func TestMessages(t *testing.T) {
 }
 
 // The write deadline that Send sets must not affect later writes to the connection.
-func TestSendDeadline(t *testing.T) {
+func TestSendClearsWriteDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
 		go io.Copy(io.Discard, theirs)
@@ -67,7 +67,7 @@ func TestSendDeadline(t *testing.T) {
 
 func FuzzRead(f *testing.F) {
 	for _, m := range []Message{{}, {Kind: "hello", Token: []byte{1}}, {Kind: "failed", Rank: -1, Words: "x"}} {
-		text := encode(f, m)
+		text := encodeMessage(f, m)
 		f.Add(text)
 	}
 	f.Add([]byte("GET / HTTP/1.1\r\n\r\n"))
@@ -80,14 +80,14 @@ func FuzzRead(f *testing.F) {
 		if n > MaxHello || len(text) < 4+int(n) {
 			t.Fatalf("%d bytes of %d were read", len(text), n)
 		}
-		again := encode(t, m)
+		again := encodeMessage(t, m)
 		if got, err := Read(bytes.NewReader(again), MaxMessage); err != nil || fmt.Sprint(got) != fmt.Sprint(m) {
 			t.Errorf("%+v, then %+v, %v", m, got, err)
 		}
 	})
 }
 
-func TestLastWords(t *testing.T) {
+func TestSanitizeErrorText(t *testing.T) {
 	long := strings.Repeat("é", MaxErrorText)
 	for _, c := range []struct{ text, want string }{
 		{"disk full", "disk full"},
