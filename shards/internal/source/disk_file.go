@@ -147,11 +147,14 @@ func (f *diskFile) readUncached(b []byte, off int64) (n int, err error) {
 	var h *handle
 	attempts := 0
 	mayBeReconnecting := func(err error) bool {
-		isFinal := err == io.EOF || errors.Is(err, remote.ErrChanged) || f.ctx.Err() != nil
+		isFinal := err == io.EOF || errors.Is(err, remote.ErrChanged)
 		if !f.mount.Remote || isFinal {
 			return false
 		}
-		return attempts == 1 || fault.IsTransient(err) // a stale handle can fail with any error
+		if attempts == 1 { // a stale handle can fail with any error
+			return true
+		}
+		return fault.IsTransient(err) && f.ctx.Err() == nil
 	}
 	err = retryOnReconnect(mayBeReconnecting, func() (err error) {
 		attempts++

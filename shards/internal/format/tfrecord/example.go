@@ -32,13 +32,13 @@ func eachField(message []byte, do func(field, number uint64, data []byte) error)
 		message = message[n:]
 		var number uint64
 		var data []byte
-		switch field, wireType := protowire.DecodeTag(tag); wireType {
+		switch wireType := protowire.Type(tag & 7); wireType {
 		case protowire.VarintType:
 			number, n = protowire.ConsumeVarint(message)
 		case protowire.BytesType:
 			data, n = protowire.ConsumeBytes(message)
 		case protowire.Fixed32Type, protowire.Fixed64Type:
-			n = protowire.ConsumeFieldValue(field, wireType, message)
+			n = protowire.ConsumeFieldValue(protowire.Number(tag>>3), wireType, message)
 			data = message[:max(n, 0)]
 		default:
 			return errExample
