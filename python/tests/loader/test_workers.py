@@ -323,9 +323,9 @@ def test_loader_exposes_dataloader_attributes():
 def test_unpicklable_code_falls_back_to_main_process(monkeypatch):
     monkeypatch.setattr(multiprocessing, "get_start_method", lambda allow_none=False: "spawn")  # as under mp.spawn
     loader = Loader(range(4), 2, shuffle=False, collate_fn=lambda rows: rows[1])
-    with pytest.warns(UserWarning, match="could not start workers.*picklable"):
+    with pytest.warns(UserWarning, match="could not start workers.*requires picklable code"):
         assert [*loader, *loader] == [1, 3, 1, 3]
-    with pytest.raises(TypeError, match="picklable"):
+    with pytest.raises(TypeError, match="requires picklable code"):
         list(Loader(range(4), collate_fn=loader.collate_fn, num_workers=1))
 
 

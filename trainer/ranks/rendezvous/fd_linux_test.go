@@ -117,7 +117,7 @@ func TestReportFDIsIgnoredIfRegularFile(t *testing.T) {
 	}
 	s.Close()
 	if info, err := f.Stat(); err != nil || info.Size() != 0 {
-		t.Errorf("file size = %v (error %v), want 0", info.Size(), err)
+		t.Errorf("file info = %+v (error %v), want size 0", info, err)
 	}
 }
 

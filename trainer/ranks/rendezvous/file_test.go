@@ -104,7 +104,7 @@ func TestJoinThroughFile(t *testing.T) {
 			go func() { first <- joinAll(testContext(t), world[0]) }()
 			n := waitForFile(t, world[0])
 			if info, err := os.Stat(world[0].File); err != nil || info.Mode().Perm()&0o077 != 0 && filepath.Separator == '/' {
-				t.Errorf("%v, %v: others can read it", info.Mode(), err)
+				t.Errorf("file info = %+v (error %v), want no access for other users", info, err)
 			}
 			all := requireAllJoined(t, append(joinAll(testContext(t), world[1:]...), <-first...))
 			if addr := all[2].World().Addr; addr != n.Addr || !isLoopback(addr) {

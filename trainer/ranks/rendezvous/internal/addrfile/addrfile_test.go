@@ -40,7 +40,7 @@ func TestWriteReadAndRemove(t *testing.T) {
 		}
 	}
 	if info, err := os.Stat(path); err != nil || runtime.GOOS != "windows" && info.Mode() != 0o600 {
-		t.Errorf("file mode = %v (error %v), want 0600", info.Mode(), err)
+		t.Errorf("file info = %+v (error %v), want mode 0600", info, err)
 	}
 	// Remove does not delete a file that another run wrote.
 	if err := first.Remove(path); err != nil {
