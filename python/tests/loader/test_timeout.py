@@ -147,7 +147,7 @@ def test_timeout_error_identifies_suspended_process(store, index):
     store.fault = stop
     first._feed.start(0, 0, 1)
     assert asked.acquire(timeout=60)
-    assert_times_out(partial(Loader, index, 16, shuffle=False), f"{pid}", "stopped")
+    assert_times_out(partial(Loader, index, 16, shuffle=False), f"process {pid}, which is suspended")
 
 
 @pytest.mark.parametrize("timeout, seconds", [(0, None), (60, 300), (3600, 3600)])
