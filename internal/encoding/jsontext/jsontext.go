@@ -140,10 +140,11 @@ func unescape(text string) (char rune, size int) {
 	if i := strings.IndexByte(`"\/bfnrt`, text[1]); i >= 0 {
 		return rune("\"\\/\b\f\n\r\t"[i]), 2
 	}
-	if char, size = DecodeEscapedRune(text); size > 0 {
+	escape := []byte(text[:min(len(text), 12)]) // long enough for a surrogate pair
+	if char, size = DecodeEscapedRune(escape); size > 0 {
 		return char, size
 	}
-	if _, isLoneSurrogate := ParseUnicodeEscape(text); isLoneSurrogate {
+	if _, isLoneSurrogate := ParseUnicodeEscape(escape); isLoneSurrogate {
 		return utf8.RuneError, 6
 	}
 	return 0, 0

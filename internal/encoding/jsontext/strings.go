@@ -9,12 +9,12 @@ import (
 
 // PlainPrefixLen returns the number of bytes before the first quote, backslash or control character in text. If ascii
 // is true, those bytes are all ASCII.
-func PlainPrefixLen[T string | []byte](text T) (n int, ascii bool) {
+func PlainPrefixLen(text []byte) (n int, ascii bool) {
 	const ones, highs = 0x0101010101010101, 0x8080808080808080
 	var all uint64
 	rest := text
 	for ; len(rest) >= 8; rest = rest[8:] {
-		word := binary.LittleEndian.Uint64([]byte(rest[:8]))
+		word := binary.LittleEndian.Uint64(rest)
 		all |= word
 		// Each subtraction sets the high bit of any byte that underflows. A borrow may also set it in later bytes.
 		quotes, backslashes := word^('"'*ones), word^('\\'*ones)
@@ -31,7 +31,7 @@ func PlainPrefixLen[T string | []byte](text T) (n int, ascii bool) {
 
 // DecodeEscapedRune decodes a \uXXXX escape, or a surrogate pair of them, at the start of text. It returns the rune
 // and the number of bytes used, which is 0 if there is no valid escape.
-func DecodeEscapedRune[T string | []byte](text T) (r rune, size int) {
+func DecodeEscapedRune(text []byte) (r rune, size int) {
 	r, ok := ParseUnicodeEscape(text)
 	if !ok {
 		return 0, 0
@@ -48,12 +48,12 @@ func DecodeEscapedRune[T string | []byte](text T) (r rune, size int) {
 
 // ParseUnicodeEscape parses a \uXXXX escape at the start of raw. It returns the UTF-16 code unit, and whether the
 // escape is valid.
-func ParseUnicodeEscape[T string | []byte](raw T) (rune, bool) {
+func ParseUnicodeEscape(raw []byte) (rune, bool) {
 	if len(raw) < 6 || raw[0] != '\\' || raw[1] != 'u' {
 		return 0, false
 	}
 	var r rune
-	for _, c := range []byte(raw[2:6]) {
+	for _, c := range raw[2:6] {
 		switch {
 		case c-'0' <= 9:
 			r = r<<4 | rune(c-'0')

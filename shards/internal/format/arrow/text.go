@@ -19,7 +19,7 @@ func writeText(to *bytes.Buffer, text string) error {
 	}
 	to.Grow(len(text) + len(text)/8 + 2)
 	out := append(to.AvailableBuffer(), '"')
-	for rest := text; ; {
+	for rest := []byte(text); ; { // the compiler omits this copy, since rest is only read
 		n, _ := jsontext.PlainPrefixLen(rest)
 		out = append(out, rest[:n]...)
 		if n == len(rest) {
