@@ -405,8 +405,7 @@ func withWorkers(setting loader.Config, workers int) loader.Config {
 }
 
 // isWithinLimits reports whether setting is small enough to benchmark. It may use at most 4,096 workers, and prefetch
-// at most 4,096 batches and 2 GiB. The prefetch limits are waived if the prefetch depth equals that of tried, a
-// setting that has already run.
+// at most 4,096 batches and 2 GiB. tried is a setting that has already run, so its prefetch depth is always allowed.
 func isWithinLimits(setting, tried loader.Config, batchBytes int64) bool {
 	const maxBatches, maxBytes = 4096, 2 << 30
 	small := setting.Prefetch <= maxBatches && int64(setting.Prefetch)*batchBytes <= maxBytes

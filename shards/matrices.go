@@ -11,8 +11,8 @@ import (
 )
 
 // checkMatrix warns if a feature matrix with automatically selected columns may not match a trained model. It
-// compares the columns with those of the training split, and their order with that of types, which lists the decoded
-// columns in the order that earlier releases used (see format.Key).
+// compares the columns with the training split's columns. It also compares their order with types, which lists the
+// decoded columns in the order that earlier releases used (see format.Key).
 func (t *Table) checkMatrix(path string, types []format.Column, opts Options) {
 	name := opts.readOptions().CatchAllMatrix()
 	members := t.traits.Members[name]

@@ -86,7 +86,7 @@ func (s *search) assignClasses(ctx context.Context, d *Found, splits splitFiles,
 }
 
 // warnNestedMasks warns if directory names suggest that images and their segmentation masks are both read as samples.
-// It checks every directory level except that of the classes.
+// It checks every directory level except the class directories.
 func (s *search) warnNestedMasks(ctx context.Context, d *Found) {
 	if folder.HasMetadata(d.Files) {
 		return

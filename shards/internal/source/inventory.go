@@ -26,7 +26,7 @@ type Inventory struct {
 	// Depths holds the number of path elements in each name that follow the directory specified by the user. It is 0
 	// for a file that the user specified directly.
 	Depths []int `json:"depths"`
-	// For local files, Sums holds the CRC-32C of the whole file, and Tails that of its last 4,096 bytes.
+	// For local files, Sums holds the CRC-32C of the whole file, and Tails holds the CRC-32C of its last 4,096 bytes.
 	Sums  []uint32 `json:"crc32c,omitempty"`
 	Tails []uint32 `json:"tail_crc32c,omitempty"`
 	// NumSiblings is the number of companion files, such as Megatron's .idx files, at the end of the lists.

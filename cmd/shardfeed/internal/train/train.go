@@ -251,7 +251,7 @@ func (o *options) maxLocalRanks() (n int) {
 }
 
 // isRank reports whether this process was started as a rank of a distributed job. With --nnodes, a process started by
-// a tool such as srun is instead the launcher for its machine.
+// a tool such as srun is not a rank: it starts its machine's ranks.
 func (o *options) isRank() bool {
 	variable := rendezvous.RankVariable()
 	if o.launch.Nodes > 1 && !strings.HasPrefix(variable, "RANK=") {

@@ -32,7 +32,7 @@ func tryComputePlane[T any](dst []T, pix []byte, table *[256]T) bool {
 type tableFormula struct{ extra, mean, high, low float32 }
 
 // extraCandidates lists the values to try for tableFormula.extra. The first reproduces the rounding of a division by
-// 255 for every byte, and the second that of a multiplication by 1/255.
+// 255 for every byte. The second reproduces the rounding of a multiplication by 1/255.
 var extraCandidates = [...]float32{1.0 / 255, 256*float32(1.0/255) - 1}
 
 // compute evaluates the formula for the first channel of each pixel in pix, and stores the float32 bit patterns in
