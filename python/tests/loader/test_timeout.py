@@ -140,6 +140,9 @@ def test_timeout_error_identifies_suspended_process(store, index):
     def stop(request):
         if request.command == "GET":
             os.kill(pid, signal.SIGSTOP)
+            # Signals are asynchronous. Respond only once the process has stopped, or it could finish the download
+            # and release its lock first.
+            os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOWAIT)
             asked.release()
 
     first = Loader(index, 16, as_="numpy", shuffle=False)
