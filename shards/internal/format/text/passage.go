@@ -3,6 +3,7 @@ package text
 import (
 	"context"
 	"io"
+	"slices"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -58,7 +59,12 @@ var segmentPool = sync.Pool{New: func() any { return new(Segment) }}
 
 // joinSegments returns a new Segment that contains the records of all the given segments, in order.
 func joinSegments(segments []*Segment) *Segment {
+	size := 0
+	for _, p := range segments {
+		size += len(p.Text)
+	}
 	all := newSegment(segments[0].Row)
+	all.Text = slices.Grow(all.Text, size) // append alone would copy a wide table's text several times
 	for _, p := range segments {
 		for _, end := range p.Ends {
 			all.Ends = append(all.Ends, len(all.Text)+end)
