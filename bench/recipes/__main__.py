@@ -26,6 +26,7 @@ from . import (
     remote,
     remote_streams,
     report,
+    restarts,
     shapes,
     starts,
     store,
@@ -42,7 +43,7 @@ from .recipe import Job
 
 MODULES = (
     *(shapes, starts, unchanged, images, remote, tokens, streams, remote_streams, packed_images),
-    *(tables, parquet, user_code, annotated, drop_in, stored, preparing, waits, pace),
+    *(tables, parquet, user_code, annotated, restarts, drop_in, stored, preparing, waits, pace),
 )
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
 GROUPS = {

@@ -47,7 +47,7 @@ def memory_after_an_epoch(is_shared: bool, job: Job) -> Iterator[Turn]:
     dataset: Any = Conversations(shared(generate_conversations(count)) if is_shared else generate_conversations(count))
     kind = DataLoader if is_shared else torch.utils.data.DataLoader
     loader = kind(dataset, 64, shuffle=True, num_workers=WORKERS, persistent_workers=True)
-    require(sum(int(ids.sum()) for ids, _ in loader) == sum(range(count)), "the epoch has other rows")
+    require(sum(int(ids.sum()) for ids, _ in loader) == sum(range(count)), "the epoch did not contain each row once")
     yield {"": Figure(memory().value - before, "MB")}
 
 

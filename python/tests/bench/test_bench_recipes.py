@@ -16,7 +16,7 @@ import pytest
 psutil = pytest.importorskip("psutil")
 sys.path.append(str(Path(__file__).parents[3] / "bench"))
 
-from recipes import contest, drop_in, meter, photos, report, runner, store, tables, tokens, unchanged
+from recipes import contest, drop_in, meter, photos, report, restarts, runner, store, tables, tokens, unchanged
 from recipes.images import check_native
 from recipes.recipe import Figure, Job, Recipe, System, shardfeed_system
 
@@ -193,3 +193,12 @@ def test_memory_meter_counts_memfd_once_mapped_or_not():
         with mmap.mmap(file.fileno(), 0) as mapping:
             assert mapping.find(b"x") == -1  # touches every page
             assert meter.memory().value - before == pytest.approx(100, abs=20)
+
+
+def test_restart_recipe_reports_pauses_for_fixed_and_automatic_workers(job):
+    pytest.importorskip("torch")
+    result = contest.measure(restarts.RECIPES[0], job, 1, {})
+    assert result["missing"] == {}
+    medians, longest = (row["systems"] for row in result["rows"])
+    assert len(medians) == 2
+    assert all(0 < median["median"] <= maximum["median"] for median, maximum in zip(medians, longest))
