@@ -219,6 +219,7 @@ SHORT_EPOCHS = {
     "shardfeed": short_epochs(LOADER, overlap_epochs=True),
     "shardfeed without overlap_epochs": short_epochs(LOADER),
     "shardfeed DataLoader with batches()": short_epochs(SHARDFEED, by_number=True),
+    "shardfeed DataLoader without batches()": short_epochs(SHARDFEED, persistent_workers=True),
     "DataLoader": short_epochs(TORCH, persistent_workers=True),
 }
 COMPUTING: dict[str, Work] = {
