@@ -180,6 +180,8 @@ def run_program(seed, photos, kind):
 
 @pytest.mark.parametrize("seed", range(PROGRAMS))
 def test_random_program_matches_pytorch(seed, photos, torch_seeds):
+    # Some programs save a state just before they break out of an epoch, so this warning is correct for them.
+    warnings.filterwarnings("ignore", ".* that the program left unfinished", shardfeed.ResumeWarning)
     assert run_program(seed, photos, DataLoader) == run_program(seed, photos, data.DataLoader)
 
 
