@@ -171,6 +171,9 @@ def run_program(seed, photos, kind):
                 seen.append((describe(batches), draw_from_global_rngs()))
                 if kind is DataLoader and len(seen) % 5 == 0:
                     group[0].state_dict()
+            saved_in_last_step = kind is DataLoader and len(seen) % 5 == 0
+            if saved_in_last_step and not streams:  # islice or zip may have cut the saved iteration short
+                warnings.filterwarnings("ignore", ".* that the program left unfinished", shardfeed.ResumeWarning)
     return [
         *seen,
         repr(generators()),
@@ -180,8 +183,6 @@ def run_program(seed, photos, kind):
 
 @pytest.mark.parametrize("seed", range(PROGRAMS))
 def test_random_program_matches_pytorch(seed, photos, torch_seeds):
-    # Some programs save a state just before they break out of an epoch, so this warning is correct for them.
-    warnings.filterwarnings("ignore", ".* that the program left unfinished", shardfeed.ResumeWarning)
     assert run_program(seed, photos, DataLoader) == run_program(seed, photos, data.DataLoader)
 
 
