@@ -151,6 +151,7 @@ func (m *publishedResults) provenanceTable() string {
 	}{
 		{"Data stalls on slow storage", recipeNames(stallRows)},
 		{"Slow samples and short epochs", recipeNames(featureRows)},
+		{"Worker memory and restarts", []string{"annotations", "restart"}},
 		{"DataLoader", slices.Concat(m.imageRecipes(), recipeNames(imageRows), recipeNames(otherDataRows))},
 		{"Loader, Stream and write", recipeNames(loaderRows)},
 		{"Go", recipeNames(goRows)},

@@ -47,6 +47,8 @@ func TestPerformancePage(t *testing.T) {
 			"waits":      m.stallTable(m.formatStallTime),
 			"memory":     m.stallTable(m.formatMemoryUsage),
 			"pace":       m.featureTable(t),
+			"shared":     m.sharedMemoryTable(t),
+			"restart":    m.restartTable(t),
 			"medians":    m.medianSpeedupTable(t),
 			"images":     m.speedupTable(t, imageRows),
 			"other data": m.speedupTable(t, otherDataRows),
@@ -265,7 +267,8 @@ var featureRows = []featureRow{
 	{"wait-go-8", "1 % slow samples in Go, 8 ranks", "automatic prefetch", "shardfeed", "shardfeed with Prefetch 32"},
 	{"wait-slow-samples", "1 % slow samples in Python", "`num_workers=\"auto\"`", `shardfeed DataLoader with "auto"`, "shardfeed DataLoader with 4 workers"},
 	{"wait-opening", "a Dataset that opens tiny files on the simulated mount", "`num_workers=\"auto\"`", "shardfeed", "shardfeed with 4 workers"},
-	{"wait-epochs", "epochs of 24 steps", "`overlap_epochs`", "shardfeed", "shardfeed without overlap_epochs"},
+	{"wait-epochs", "epochs of 24 steps", "`Loader(overlap_epochs=True)`", "shardfeed", "shardfeed without overlap_epochs"},
+	{"wait-epochs", "epochs of 24 steps", "`DataLoader.batches()`", "shardfeed DataLoader with batches()", "shardfeed DataLoader without batches()"},
 }
 
 // featureTable returns a Markdown table of the data stalls with and without each feature in featureRows.
@@ -277,7 +280,8 @@ func (m *publishedResults) featureTable(t *testing.T) string {
 			t.Log("left out:", row.recipe)
 			continue
 		}
-		table += tableRow(row.data, row.feature, wait.formatMedian(row.with), wait.formatMedian(row.without), wait.formatMedian("DataLoader"))
+		with, without := m.requiredMedian(t, row.recipe, "wait", row.with), m.requiredMedian(t, row.recipe, "wait", row.without)
+		table += tableRow(row.data, row.feature, with, without, wait.formatMedian("DataLoader"))
 	}
 	return table
 }

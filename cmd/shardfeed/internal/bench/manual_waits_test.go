@@ -54,9 +54,7 @@ func (m *publishedResults) requireStallResults(t *testing.T) {
 		}
 		for _, system := range systems {
 			for _, figure := range []string{"lost", "busy cores", "memory"} {
-				if m.metric(row.recipe, figure).values(system) == nil {
-					t.Fatalf("results.json lacks the figure %q of %s for %s", figure, system, row.recipe)
-				}
+				m.requiredMedian(t, row.recipe, figure, system)
 			}
 		}
 	}
