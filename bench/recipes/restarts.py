@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import random
 import statistics
-import time
 from collections.abc import Iterator
 from functools import partial
 from typing import Any, Literal
 
+from .meter import timed
 from .recipe import Figure, Job, Recipe, System, Turn, require, shardfeed_system
 
 BATCHES_PER_KILL = 200
@@ -20,12 +20,7 @@ ROWS: Any = range(1_000_000)
 
 def longest_wait(iterator: Any) -> float:
     """Read the batches up to the next kill, and return the longest wait in milliseconds."""
-    waits = []
-    for _ in range(BATCHES_PER_KILL):
-        began = time.perf_counter()
-        next(iterator)
-        waits.append(time.perf_counter() - began)
-    return 1000 * max(waits)
+    return 1000 * max(timed(iterator.__next__, 1) for _ in range(BATCHES_PER_KILL))
 
 
 def kill_workers(workers: int | Literal["auto"], job: Job) -> Iterator[Turn]:

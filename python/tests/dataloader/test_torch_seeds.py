@@ -167,11 +167,12 @@ def run_program(seed, photos, kind):
             steps = (
                 itertools.zip_longest(*group) if streams else itertools.islice(zip(*group), rng.choice([None, None, 2]))
             )
+            saved_in_last_step = False
             for batches in steps:
                 seen.append((describe(batches), draw_from_global_rngs()))
-                if kind is DataLoader and len(seen) % 5 == 0:
+                saved_in_last_step = kind is DataLoader and len(seen) % 5 == 0
+                if saved_in_last_step:
                     group[0].state_dict()
-            saved_in_last_step = kind is DataLoader and len(seen) % 5 == 0
             if saved_in_last_step and not streams:  # islice or zip may have cut the saved iteration short
                 warnings.filterwarnings("ignore", ".* that the program left unfinished", shardfeed.ResumeWarning)
     return [
