@@ -108,7 +108,7 @@ func gatherResults(t *testing.T, dir string) []byte {
 		requireNoError(t, err)
 		m.addRound(r)
 	}
-	line := regexp.MustCompile(`BenchmarkStructs/(numbers|text).*\s(\S+) rows/s\s+(\S+) speedup`)
+	line := regexp.MustCompile(`BenchmarkStructs/(numbers|text|chats).*\s(\S+) rows/s\s+(\S+) speedup`)
 	for _, match := range line.FindAllStringSubmatch(readText(t, dir, "structs.txt"), -1) {
 		speed, err := strconv.ParseFloat(match[2], 64)
 		requireNoError(t, err)
@@ -142,54 +142,14 @@ func mergeResults(t *testing.T, storedJSON, measuredJSON string) []byte {
 	return stored.encode(t)
 }
 
-// provenanceTable returns a Markdown table of the machines and commits used for each section of the performance page.
-func (m *publishedResults) provenanceTable() string {
-	table := tableHeader("Section", "Virtual machine", "Commit")
-	for _, section := range []struct {
-		title   string
-		recipes []string
-	}{
-		{"Data stalls on slow storage", recipeNames(stallRows)},
-		{"Slow samples and short epochs", recipeNames(featureRows)},
-		{"Worker memory and restarts", []string{"annotations", "restart"}},
-		{"DataLoader", slices.Concat(m.imageRecipes(), recipeNames(imageRows), recipeNames(otherDataRows))},
-		{"Loader, Stream and write", recipeNames(loaderRows)},
-		{"Go", recipeNames(goRows)},
-	} {
-		table += tableRow(section.title, m.hardwareOf(section.recipes), m.commitsOf(section.recipes))
-	}
-	return table
-}
-
-func (r stallRow) recipeName() string   { return r.recipe }
-func (r featureRow) recipeName() string { return r.recipe }
-func (r speedupRow) recipeName() string { return r.recipe }
-
-func recipeNames[Row interface{ recipeName() string }](rows []Row) (recipes []string) {
-	for _, row := range rows {
-		recipes = append(recipes, row.recipeName())
-	}
-	return recipes
-}
-
-func (m *publishedResults) hardwareOf(recipes []string) string {
-	return m.joinDistinct(recipes, func(r *recipeResult) string { return cmp.Or(r.Hardware, m.Hardware) })
-}
-
-func (m *publishedResults) commitsOf(recipes []string) string {
-	return m.joinDistinct(recipes, func(r *recipeResult) string { return cmp.Or(r.Commit, "v0.7.0 or earlier") })
-}
-
-// joinDistinct returns the distinct values of field among the given recipes, sorted and joined with ", or ".
-func (m *publishedResults) joinDistinct(recipes []string, field func(*recipeResult) string) string {
-	var values []string
+// provenanceList returns a Markdown list of the distinct pairs of commit and machine among the results.
+func (m *publishedResults) provenanceList() string {
+	var lines []string
 	for _, r := range m.Recipes {
-		if slices.Contains(recipes, r.Name) {
-			values = append(values, field(r))
-		}
+		lines = append(lines, "- Commit "+r.Commit+", on a virtual machine with "+cmp.Or(r.Hardware, m.Hardware)+".\n")
 	}
-	slices.Sort(values)
-	return strings.Join(slices.Compact(values), ", or ")
+	slices.Sort(lines)
+	return strings.Join(slices.Compact(lines), "")
 }
 
 func TestMergeResults(t *testing.T) {
@@ -197,11 +157,16 @@ func TestMergeResults(t *testing.T) {
 	measured := `{"hardware": "B", "recipes": [{"name": "new", "commit": "2"}, {"name": "again", "commit": "2"}]}`
 	var m publishedResults
 	requireNoError(t, json.Unmarshal(mergeResults(t, stored, measured), &m))
-	for names, want := range map[string]string{"kept": "A at 1", "new": "B at 2", "again": "B at 2", "again kept new": "A, or B at 1, or 2"} {
-		recipes := strings.Fields(names)
-		if got := m.hardwareOf(recipes) + " at " + m.commitsOf(recipes); got != want {
-			t.Errorf("hardware and commits of %s: got %q, want %q", names, got, want)
-		}
+	var got []string
+	for _, r := range m.Recipes {
+		got = append(got, r.Name+" at "+r.Commit)
+	}
+	if want := []string{"again at 2", "kept at 1", "new at 2"}; !slices.Equal(got, want) {
+		t.Errorf("merged recipes: got %q, want %q", got, want)
+	}
+	want := "- Commit 1, on a virtual machine with A.\n- Commit 2, on a virtual machine with B.\n"
+	if got := m.provenanceList(); got != want {
+		t.Errorf("provenance: got %q, want %q", got, want)
 	}
 }
 

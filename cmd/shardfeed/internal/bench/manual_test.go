@@ -54,7 +54,7 @@ func TestPerformancePage(t *testing.T) {
 			"other data": m.speedupTable(t, otherDataRows),
 			"loader":     m.speedupTable(t, loaderRows),
 			"go":         m.speedupTable(t, goRows),
-			"origins":    m.provenanceTable(),
+			"origins":    m.provenanceList(),
 		},
 		"../../bench/README.md": {"settings": m.settingsTable()},
 	} {
@@ -138,6 +138,7 @@ var goRows = []speedupRow{
 	{recipe: "load/loader, ragged, memcpy", work: "shuffled rows of 64 B to 8 KiB"},
 	{recipe: "structs, numbers, parquet-go", work: "cached Parquet rows as shuffled structs of numbers"},
 	{recipe: "structs, text, parquet-go", work: "cached Parquet rows as shuffled structs with strings and lists"},
+	{recipe: "structs, chats, parquet-go", work: "cached Parquet rows as shuffled structs with lists of structs"},
 	{recipe: "allreduce, 2 processes, 64 MiB, openmpi", work: "an all-reduce of 64 MiB between two processes"},
 	{recipe: "allreduce, 2 processes, 64 MiB, gloo", work: "an all-reduce of 64 MiB between two processes"},
 	{recipe: "allreduce, 2 processes, 1 KiB, openmpi", work: "an all-reduce of 1 KiB"},
