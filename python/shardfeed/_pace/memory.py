@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import mmap
 import os
 import re
@@ -12,7 +13,7 @@ from . import procfs
 
 _INTERVAL_FACTOR = 200  # the interval between measurements, as a multiple of the time that one measurement takes
 _MIN_BYTES = 8 << 20  # the memory that any worker copies at startup
-SMALL_WORKER_BYTES = 24 << 20  # up to this size, a worker's memory is only estimated, and causes no advice
+SMALL_WORKER_BYTES = 24 << 20  # up to this size plus its batches, a worker is only estimated, and causes no advice
 _REMEASURE_FACTOR = 9 / 8  # without a limit, a worker is measured again once it may have grown by this factor
 _EXACT_SHARE = 1 / 32  # a worker that uses more than this fraction of its limit is measured exactly, which is slower
 # Shared memory that counts as the worker's own, because it is freed when the worker exits. The names are those in
@@ -39,28 +40,32 @@ class MemoryWatch:
         self._bytes_per_fault = 0.0  # the growth between the last two measurements
         self._next_measurement = 0.0  # the time at which a new measurement is due
 
-    def approximate_bytes(self) -> int:
-        """Return the private memory of a worker that has no limit. A small or steady worker is rarely measured."""
+    def approximate_bytes(self, batch_bytes: int) -> int:
+        """Return the private memory of a worker that has no limit. A small or steady worker is rarely measured.
+
+        batch_bytes is the memory that the worker's batches may take. It doesn't count toward a worker being large.
+        """
+        small_bytes = SMALL_WORKER_BYTES + batch_bytes
         if not self._bytes:  # nothing has been measured yet
             peak, faults = _peak_and_faults()
             upper_bound = max(faults * mmap.PAGESIZE, peak - self._inherited)  # copying a page takes a fault
-            if upper_bound <= SMALL_WORKER_BYTES:
+            if upper_bound <= small_bytes:
                 return upper_bound
-        remeasure_above = max(SMALL_WORKER_BYTES, int(_REMEASURE_FACTOR * self._bytes))
-        return self.own_bytes(remeasure_above)
+        return self._measure(remeasure_above=max(small_bytes, _REMEASURE_FACTOR * self._bytes), exact_above=small_bytes)
 
     def own_bytes(self, limit: int) -> int:
-        """Return the private memory in bytes. limit is the worker's memory limit in bytes, or 0 for none.
+        """Return the private memory in bytes. limit is the worker's memory limit in bytes, or 0 for none."""
+        ceiling = limit or math.inf
+        return self._measure(remeasure_above=ceiling, exact_above=_EXACT_SHARE * ceiling)
 
-        A recent measurement is reused, unless the limit may have been exceeded since.
-        """
+    def _measure(self, remeasure_above: float, exact_above: float) -> int:
+        """Return _private_bytes(exact_above). Reuse a recent result, unless the memory may exceed remeasure_above."""
         peak, faults = _peak_and_faults()
         began = perf_counter()
         estimate = self._bytes + self._bytes_per_fault * (faults - self._faults)
-        may_exceed_limit = 0 < limit < estimate
-        if began < self._next_measurement and not may_exceed_limit:
+        if began < self._next_measurement and estimate <= remeasure_above:
             return self._bytes
-        size = _private_bytes(limit) or max(_MIN_BYTES, peak - self._inherited)
+        size = _private_bytes(exact_above) or max(_MIN_BYTES, peak - self._inherited)
         self._bytes_per_fault = max(0, size - self._bytes) / max(1, faults - self._faults)
         self._bytes = size
         self._faults = faults
@@ -68,11 +73,15 @@ class MemoryWatch:
         return size
 
 
-def _private_bytes(limit: int) -> int:
-    """Return this process's private memory, or 0 if unknown. Far below the limit, a quick upper bound is enough."""
+def held_batch_bytes(prefetch_factor: int, largest_batch: int) -> int:
+    """Estimate a worker's memory for its prefetched batches, the one in training, and the samples of the next."""
+    return (prefetch_factor + 2) * largest_batch
+
+
+def _private_bytes(exact_above: float) -> int:
+    """Return this process's private memory, or 0 if unknown. Up to exact_above bytes, it is a quick upper bound."""
     upper_bound = 1024 * procfs.field("/proc/self/smaps_rollup", "Private_Dirty")
-    may_be_near_limit = 0 < _EXACT_SHARE * limit < upper_bound
-    if may_be_near_limit:
+    if upper_bound > exact_above:
         return _private_bytes_without_files()
     return upper_bound
 

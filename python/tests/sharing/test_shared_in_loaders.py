@@ -1,5 +1,7 @@
 """Loaders and write() treat a shared list like a plain list. Loaders recommend shared() when it helps."""
 
+import itertools
+import mmap
 import multiprocessing
 import signal
 from types import SimpleNamespace
@@ -11,6 +13,7 @@ from shared_rows import chats, private_bytes
 from torch.utils import data
 
 from shardfeed import DataLoader, Dataset, Loader, shared, write
+from shardfeed._pace import memory
 from shardfeed._workers.large_containers import describe_largest_containers
 from shardfeed._writing.digest import DataDigest
 from shardfeed._writing.fingerprint import hash_data
@@ -147,6 +150,33 @@ def test_large_batches_do_not_trigger_shared_recommendation(many_rows):
     list(loader)
     assert loader.stats()["worker_bytes"] > 2 * (32 << 20)
     assert "shared()" not in str(loader.stats())
+
+
+def test_large_first_batch_does_not_trigger_slow_memory_measurement(monkeypatch):
+    monkeypatch.setattr("shardfeed._pace.memory._private_bytes", lambda _: pytest.fail("the worker was measured"))
+    loader = DataLoader([0], num_workers=1, multiprocessing_context="fork", collate_fn=lambda _: torch.ones(8 << 20))
+    assert len(list(loader)) == 1
+    assert loader.stats()["worker_bytes"] > 32 << 20
+
+
+def test_memory_watch_uses_slower_measurements_only_as_the_worker_grows(monkeypatch):
+    """Each of the three measurements gives a different size, so the result shows which one was used."""
+    mib = {"faulted": 0}
+    monkeypatch.setattr(memory, "perf_counter", itertools.count().__next__)
+    monkeypatch.setattr(memory, "_peak_and_faults", lambda: (0, (mib["faulted"] << 20) // mmap.PAGESIZE))
+    monkeypatch.setattr(memory.procfs, "field", lambda *_: mib["rollup"] << 10)
+    monkeypatch.setattr(memory, "_private_bytes_without_files", lambda: mib["exact"] << 20)
+    watch = memory.MemoryWatch(is_fork=True)
+
+    def reported_mib(**sizes):
+        mib.update(sizes)
+        return watch.approximate_bytes(batch_bytes=(100 << 20) - memory.SMALL_WORKER_BYTES) >> 20
+
+    assert reported_mib(faulted=100, rollup=50, exact=40) == 100
+    assert reported_mib(faulted=120, rollup=60, exact=50) == 60
+    assert reported_mib(faulted=180, rollup=90, exact=80) == 60  # still small, so the last result is reused
+    assert reported_mib(faulted=300, rollup=150, exact=140) == 140
+    assert reported_mib(faulted=310, rollup=155, exact=145) == 140  # large, but it has hardly grown
 
 
 def test_memory_advice_mentions_list_used_as_dataset(many_rows):
