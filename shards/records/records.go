@@ -49,7 +49,7 @@ func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
 // the records of arrow-go v18, which DuckDB and ADBC return, or for the output of another process.
 //
 // OpenIPC reads r up to the stream's end marker, and no further. A stream without that marker may have lost rows, so
-// it is an error. Until OpenIPC returns, the rows are in memory twice.
+// it is an error. Until OpenIPC returns, it needs memory for several copies of the rows.
 func OpenIPC(r io.Reader, opts shards.Options) (*shards.Table, error) {
 	part, err := arrowfile.PartFromStream(cmp.Or(opts.Context, context.Background()), "IPC stream", r)
 	if err != nil {

@@ -281,7 +281,7 @@ func (m *publishedResults) featureTable(t *testing.T) string {
 			t.Log("left out:", row.recipe)
 			continue
 		}
-		with, without := m.requiredMedian(t, row.recipe, "wait", row.with), m.requiredMedian(t, row.recipe, "wait", row.without)
+		with, without := m.mustFormatMedian(t, row.recipe, "wait", row.with), m.mustFormatMedian(t, row.recipe, "wait", row.without)
 		table += tableRow(row.data, row.feature, with, without, wait.formatMedian("DataLoader"))
 	}
 	return table

@@ -54,7 +54,7 @@ func (m *publishedResults) requireStallResults(t *testing.T) {
 		}
 		for _, system := range systems {
 			for _, figure := range []string{"lost", "busy cores", "memory"} {
-				m.requiredMedian(t, row.recipe, figure, system)
+				m.mustFormatMedian(t, row.recipe, figure, system) // fails the test if the result is missing
 			}
 		}
 	}

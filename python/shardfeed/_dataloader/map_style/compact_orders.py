@@ -1,4 +1,4 @@
-"""Reduce the memory that PyTorch's samplers use for their list of indices from 47 to 4 bytes per row.
+"""Reduce the memory that PyTorch's samplers use for their list of indices from 48 to 4 bytes per row.
 
 The samplers build that list with randperm(...).tolist() or list(range(...)), and then only extend, slice and iterate
 over it. An array.array supports the same operations. So while a loader takes indices from a sampler, we shadow the
