@@ -21,10 +21,10 @@ class Footprint:
         self._bytes_by_worker = {}
         self._describe_containers = cache(describe_containers)
 
-    def note(self, worker: int, private_bytes: int, batch_bytes: int = 0) -> None:
-        """Record a worker's private memory. Up to batch_bytes of it is attributed to batches, not to copied objects."""
+    def note(self, worker: int, private_bytes: int, bytes_for_batches: int = 0) -> None:
+        """Record a worker's private memory. Up to bytes_for_batches of it is not attributed to copied objects."""
         self._bytes_by_worker[worker] = private_bytes
-        if private_bytes - batch_bytes > SMALL_WORKER_BYTES:
+        if private_bytes - bytes_for_batches > SMALL_WORKER_BYTES:
             self._peak_bytes = max(self._peak_bytes, private_bytes)
 
     def total_bytes(self) -> int:

@@ -13,7 +13,7 @@ from . import procfs
 
 _INTERVAL_FACTOR = 200  # the interval between measurements, as a multiple of the time that one measurement takes
 _MIN_BYTES = 8 << 20  # the memory that any worker copies at startup
-SMALL_WORKER_BYTES = 24 << 20  # up to this size plus its batches, a worker is only estimated, and causes no advice
+SMALL_WORKER_BYTES = 24 << 20  # up to this size, a worker's memory is only estimated, and causes no advice
 _REMEASURE_FACTOR = 9 / 8  # without a limit, a worker is measured again once it may have grown by this factor
 _EXACT_SHARE = 1 / 32  # a worker that uses more than this fraction of its limit is measured exactly, which is slower
 # Shared memory that counts as the worker's own, because it is freed when the worker exits. The names are those in
@@ -40,21 +40,21 @@ class MemoryWatch:
         self._bytes_per_fault = 0.0  # the growth between the last two measurements
         self._next_measurement = 0.0  # the time at which a new measurement is due
 
-    def approximate_bytes(self, batch_bytes: int) -> int:
-        """Return the private memory of a worker that has no limit. A small or steady worker is rarely measured.
+    def approximate_bytes(self, bytes_for_batches: int) -> int:
+        """Return the private memory for stats(), with a fixed num_workers. A small or steady worker is rarely measured.
 
-        batch_bytes is the memory that the worker's batches may take. It doesn't count toward a worker being large.
+        The slow, exact measurement is used only if the worker is large enough for Footprint to give advice.
         """
-        small_bytes = SMALL_WORKER_BYTES + batch_bytes
         if not self._bytes:  # nothing has been measured yet
             peak, faults = _peak_and_faults()
             upper_bound = max(faults * mmap.PAGESIZE, peak - self._inherited)  # copying a page takes a fault
-            if upper_bound <= small_bytes:
+            if upper_bound <= SMALL_WORKER_BYTES:
                 return upper_bound
-        return self._measure(remeasure_above=max(small_bytes, _REMEASURE_FACTOR * self._bytes), exact_above=small_bytes)
+        remeasure_above = max(SMALL_WORKER_BYTES, _REMEASURE_FACTOR * self._bytes)
+        return self._measure(remeasure_above, exact_above=SMALL_WORKER_BYTES + bytes_for_batches)
 
     def own_bytes(self, limit: int) -> int:
-        """Return the private memory in bytes. limit is the worker's memory limit in bytes, or 0 for none."""
+        """Return the private memory with num_workers="auto". limit is the worker's limit in bytes, or 0 for none."""
         ceiling = limit or math.inf
         return self._measure(remeasure_above=ceiling, exact_above=_EXACT_SHARE * ceiling)
 
@@ -73,9 +73,9 @@ class MemoryWatch:
         return size
 
 
-def held_batch_bytes(prefetch_factor: int, largest_batch: int) -> int:
+def held_batch_bytes(prefetch_factor: int, bytes_per_batch: int) -> int:
     """Estimate a worker's memory for its prefetched batches, the one in training, and the samples of the next."""
-    return (prefetch_factor + 2) * largest_batch
+    return (prefetch_factor + 2) * bytes_per_batch
 
 
 def _private_bytes(exact_above: float) -> int:

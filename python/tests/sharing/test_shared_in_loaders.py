@@ -152,31 +152,36 @@ def test_large_batches_do_not_trigger_shared_recommendation(many_rows):
     assert "shared()" not in str(loader.stats())
 
 
-def test_large_first_batch_does_not_trigger_slow_memory_measurement(monkeypatch):
-    monkeypatch.setattr("shardfeed._pace.memory._private_bytes", lambda _: pytest.fail("the worker was measured"))
+def test_large_batch_does_not_trigger_exact_memory_measurement(monkeypatch):
+    monkeypatch.setattr(memory, "_private_bytes_without_files", lambda: pytest.fail("the worker parsed its smaps"))
     loader = DataLoader([0], num_workers=1, multiprocessing_context="fork", collate_fn=lambda _: torch.ones(8 << 20))
     assert len(list(loader)) == 1
     assert loader.stats()["worker_bytes"] > 32 << 20
 
 
-def test_memory_watch_uses_slower_measurements_only_as_the_worker_grows(monkeypatch):
-    """Each of the three measurements gives a different size, so the result shows which one was used."""
-    mib = {"faulted": 0}
+@pytest.mark.parametrize(
+    "method, argument_mib, expected_mib",
+    [
+        ("approximate_bytes", 100, [20, 60, 60, 140]),
+        ("approximate_bytes", 0, [20, 50, 50, 140]),
+        ("own_bytes", 0, [10, 10, 10, 10]),
+        ("own_bytes", 40, [8, 50, 52, 140]),
+        ("own_bytes", 1000, [10, 10, 10, 10]),
+    ],
+)
+def test_memory_watch_chooses_measurement_as_worker_grows(method, argument_mib, expected_mib, monkeypatch):
+    """The three ways to measure give different sizes, so a result shows which one was used, and when."""
+    mib = {}
     monkeypatch.setattr(memory, "perf_counter", itertools.count().__next__)
     monkeypatch.setattr(memory, "_peak_and_faults", lambda: (0, (mib["faulted"] << 20) // mmap.PAGESIZE))
     monkeypatch.setattr(memory.procfs, "field", lambda *_: mib["rollup"] << 10)
     monkeypatch.setattr(memory, "_private_bytes_without_files", lambda: mib["exact"] << 20)
-    watch = memory.MemoryWatch(is_fork=True)
-
-    def reported_mib(**sizes):
-        mib.update(sizes)
-        return watch.approximate_bytes(batch_bytes=(100 << 20) - memory.SMALL_WORKER_BYTES) >> 20
-
-    assert reported_mib(faulted=100, rollup=50, exact=40) == 100
-    assert reported_mib(faulted=120, rollup=60, exact=50) == 60
-    assert reported_mib(faulted=180, rollup=90, exact=80) == 60  # still small, so the last result is reused
-    assert reported_mib(faulted=300, rollup=150, exact=140) == 140
-    assert reported_mib(faulted=310, rollup=155, exact=145) == 140  # large, but it has hardly grown
+    measure = getattr(memory.MemoryWatch(is_fork=False), method)
+    reported_mib = []
+    for faulted, rollup, exact in (20, 10, 8), (120, 60, 50), (124, 62, 52), (300, 150, 140):
+        mib.update(faulted=faulted, rollup=rollup, exact=exact)
+        reported_mib.append(measure(argument_mib << 20) >> 20)
+    assert reported_mib == expected_mib
 
 
 def test_memory_advice_mentions_list_used_as_dataset(many_rows):
