@@ -115,7 +115,7 @@ type Config struct {
 	// A step without any good sample yields a batch that has the usual columns and no rows. To make that
 	// batch, Data.Read and Transform are called without samples.
 	//
-	// DropBad is not supported with [Stream], [Dataset.Pack] or [Dataset.Bucket].
+	// DropBad is not supported with [Stream] or [Dataset.Pack].
 	DropBad bool
 	// Images says how to decode the columns of image files.
 	Images Images
@@ -126,9 +126,15 @@ type Config struct {
 	// Transform may drop, repeat and reorder rows. The result keeps the position of b, and the sources and nulls
 	// of its samples. Padding rows must stay at the end; otherwise they are treated as data, with a warning. A
 	// new batch is copied to memory from Options.Alloc, unless batch.New has already allocated it there.
+	//
+	// The dataset's own columns are padded before Transform. Options.Pad may also name columns that Transform creates,
+	// such as the tokens of a text. Those are padded afterwards, with Options.PadMultiple, and Options.MaxLength then
+	// also truncates the other ragged lists in the result. With buckets, those lists are padded too, and input_ids gets an
+	// attention_mask (int64) unless Transform returns one. If the result lacks a named column, the batch fails.
 	Transform func(ctx context.Context, b *batch.Batch) (*batch.Batch, error)
 
 	// Workers is the number of batches that are read at once. 0 means this rank's share of GOMAXPROCS.
+	// It also limits the reads with which Open measures the rows of [Own] data. For those, 0 means at least 4.
 	Workers int
 	// Prefetch is the number of batches that are read ahead of the training loop. 0 chooses it automatically:
 	//

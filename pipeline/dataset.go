@@ -27,8 +27,14 @@ type Dataset struct {
 	// open opens the files as tables, and applies the operations. common has the default options for all tables.
 	// use says how later operations will read the rows: view.Direct if they only renumber rows, and a higher value if
 	// they copy, bucket or pack them.
-	open   func(common shards.Options, use view.Use) (*view.Set, error)
+	open   func(common openOptions, use view.Use) (*view.Set, error)
 	frozen func() Dataset // returns a copy with a fixed list of files; nil if there is nothing to freeze
+}
+
+// openOptions contains the settings of a Config that all sources of a Dataset share.
+type openOptions struct {
+	shards.Options
+	customReads view.ReadLimit
 }
 
 // Select returns the samples with these numbers, in this order. Keep them ascending for the
@@ -201,6 +207,8 @@ func (d Dataset) Pack(p Packing) Dataset {
 // same default as Packing.Column.
 //
 // Config.BatchSize then counts buckets. A batch contains their padded rows and an attention_mask column.
+// Tokenize without padding, because a generated mask marks every token of a row as real. The pipeline warns if the
+// rows appear to be padded already.
 func (d Dataset) Bucket(tokens int, column string) Dataset {
 	return d.BucketBy(Bucketing{Size: float64(tokens), Column: column})
 }
@@ -220,6 +228,9 @@ type Bucketing struct {
 // above Size is an error. Batches get an attention_mask only if they have the column input_ids.
 // Options.PadMultiple still pads the batches. That padding does not count toward Size if the lengths come from a
 // numeric column or from Lengths, since their unit may not be tokens.
+//
+// Open never runs Config.Transform to measure lengths. To bucket text that the transform tokenizes, provide the
+// lengths here, and name input_ids in Options.Pad.
 func (d Dataset) BucketBy(b Bucketing) Dataset {
 	d = d.refusingStreams("bucket", "to batch rows of different lengths, pack the stream or pad its batches")
 	return d.then(view.Bucketed, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })
@@ -259,7 +270,7 @@ func compose(sets []Dataset, use view.Use, operation func([]*view.Set) (*view.Se
 		}
 		return compose(parts, use, operation)
 	}
-	open := func(common shards.Options, laterUse view.Use) (*view.Set, error) {
+	open := func(common openOptions, laterUse view.Use) (*view.Set, error) {
 		parts, err := openAll(sets, common, max(laterUse, use))
 		if err != nil {
 			return nil, err
@@ -275,7 +286,7 @@ func compose(sets []Dataset, use view.Use, operation func([]*view.Set) (*view.Se
 }
 
 // openAll opens datasets in parallel, but delivers their warnings in order. If one fails, it closes the others.
-func openAll(sets []Dataset, common shards.Options, use view.Use) ([]*view.Set, error) {
+func openAll(sets []Dataset, common openOptions, use view.Use) ([]*view.Set, error) {
 	parts := make([]*view.Set, len(sets))
 	err := orderedopen.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
 		if sets[i].open == nil {

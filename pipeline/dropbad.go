@@ -23,13 +23,11 @@ func (d *openData) checkDropBad() error {
 		kind = "a Stream"
 	case d.set.Packed():
 		kind = "packed rows"
-	case d.hasBuckets():
-		kind = "buckets"
 	default:
 		return nil
 	}
 	return fault.Optionf("pipeline: Config.DropBad is not supported with %s; remove that option, "+
-		"or use a Dataset that is not streamed, packed or bucketed", kind)
+		"or use a Dataset that is not streamed or packed", kind)
 }
 
 // readDropping reads a step without its unreadable samples, and lists them in Batch.Dropped. If all samples are

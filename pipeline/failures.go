@@ -86,7 +86,7 @@ func (f *failureLog) limit(losses *view.Losses) int { return max(f.cfg.SkipBad, 
 
 // addLoss counts the rows of a lost shard. If they cannot be skipped, it returns an error with advice for the user.
 func (f *failureLog) addLoss(lost *shards.LostError) error {
-	if f.hasBuckets() { // a dataset that is batched by length (Dataset.Bucket) cannot skip whole shards
+	if f.hasBuckets() && !f.cfg.DropBad { // the rows of a whole shard can be dropped from buckets, but not replaced
 		return errors.New(view.BucketsNeedAll)
 	}
 	f.mu.Lock()

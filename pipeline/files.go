@@ -26,7 +26,9 @@ func Files(path string, opts shards.Options) Dataset {
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func Borrowed(t *shards.Table, path string) Dataset {
-	return Dataset{open: func(opts shards.Options, _ view.Use) (*view.Set, error) { return view.Borrowed(t, path, opts), nil }}
+	return Dataset{open: func(common openOptions, _ view.Use) (*view.Set, error) {
+		return view.Borrowed(t, path, common.Options), nil
+	}}
 }
 
 // listing holds a list of files from shards.Table.Snapshot, or nil if the files have not been listed yet.
@@ -43,8 +45,8 @@ type files struct {
 func (f files) dataset() Dataset { return Dataset{open: f.open, frozen: f.frozen} }
 
 // open opens the files that exist now, and remembers their listing.
-func (f files) open(common shards.Options, use view.Use) (*view.Set, error) {
-	set, err := view.Files(f.path, withDefaults(f.opts, common), use)
+func (f files) open(common openOptions, use view.Use) (*view.Set, error) {
+	set, err := view.Files(f.path, withDefaults(f.opts, common.Options), use)
 	if err != nil {
 		return nil, err
 	}
@@ -73,8 +75,8 @@ type frozenFiles struct {
 func (f frozenFiles) dataset() Dataset { return Dataset{open: f.open, frozen: f.dataset} }
 
 // open opens the files of the fixed listing. If there is none yet, it opens the files that exist now, and fixes those.
-func (f frozenFiles) open(common shards.Options, use view.Use) (*view.Set, error) {
-	opts := withDefaults(f.original.opts, common)
+func (f frozenFiles) open(common openOptions, use view.Use) (*view.Set, error) {
+	opts := withDefaults(f.original.opts, common.Options)
 	if fixed := f.fixed.Load(); fixed != nil {
 		opts.Snapshot = *fixed
 	}
@@ -102,6 +104,10 @@ func withDefaults(own, common shards.Options) shards.Options {
 		if field.IsExported() && v.IsZero() {
 			v.Set(reflect.ValueOf(common).FieldByIndex(field.Index))
 		}
+	}
+	// Without Pad, nothing is truncated after Config.Transform, so MaxLength must still find a list in the files.
+	if len(merged.Pad) == 0 {
+		merged.LoosePad = own.LoosePad
 	}
 	// The context and the allocator always come from the pipeline.
 	merged.Context = common.Context

@@ -3,7 +3,10 @@ package pipeline
 import (
 	"context"
 	"errors"
+	"fmt"
+	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
@@ -35,7 +38,7 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	}
 	ctx = cores.With(ctx, cores.RankShare(cfg.localRanks())) // decode with only this rank's share of the cores
 	ctx, p.cancel = context.WithCancel(ctx)
-	if p.set, err = p.openDataset(ctx, d); err != nil {
+	if p.set, err = p.openDataset(ctx, d, view.NewReadLimit(cfg.Workers)); err != nil {
 		p.cancel()
 		return nil, err
 	}
@@ -46,9 +49,12 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 }
 
 // openDataset opens the files of d, and applies its operations, followed by Config.Select.
-func (p *Pipeline) openDataset(ctx context.Context, d Dataset) (*view.Set, error) {
+func (p *Pipeline) openDataset(ctx context.Context, d Dataset, customReads view.ReadLimit) (*view.Set, error) {
 	ctx = stream.WithWarnResume(ctx, p.cfg.WarnResume)
-	opts := p.cfg.Options
+	opts := openOptions{Options: p.cfg.Options, customReads: customReads}
+	if p.cfg.Transform != nil {
+		opts.LoosePad = true // Pad may name columns that the transform creates
+	}
 	opts.Context = timing.With(ctx, &p.batches.times.tables) // the tables report their times for Stats
 	opts.Alloc = p.tableAlloc
 	// A table is opened for the most demanding view.Use of its rows. Config.Select and the training loop both accept
@@ -78,7 +84,8 @@ func (p *Pipeline) prepareReading(ctx context.Context) (err error) {
 
 // New returns a pipeline for a custom dataset. To pad, split, mix or pack the data, use [Own] instead.
 //
-// New uses only the SkipBad, Skipped and Alloc fields of Config.Options. Setting FillText or Images is an error.
+// New uses only the SkipBad, Skipped, Alloc and Warn fields of Config.Options, and warns if others are set.
+// Setting FillText, or Images options that change pixels, is an error.
 func New(data Data, cfg Config) (*Pipeline, error) {
 	p, err := newPipeline(cfg)
 	if err != nil {
@@ -87,6 +94,10 @@ func New(data Data, cfg Config) (*Pipeline, error) {
 	if len(cfg.FillText) > 0 || cfg.Images.options().ChangesPixels() {
 		return nil, fault.Optionf("pipeline: Config.FillText and Config.Images are not supported by New; " +
 			"omit them, or use Open to read files")
+	}
+	if ignored := cfg.ignoredByNew(); len(ignored) > 0 {
+		p.cfg.Warn(fmt.Sprintf("pipeline.New ignores %s; to select, pad or truncate columns, use pipeline.Own instead, "+
+			"and omit the options that apply only to files", strings.Join(ignored, ", ")))
 	}
 	p.isCustomData = true
 	if p.set, err = cfg.restrict(view.Own(ownData{data, p.cfg})); err != nil {
@@ -99,6 +110,24 @@ func New(data Data, cfg Config) (*Pipeline, error) {
 		return nil, err
 	}
 	return p, nil
+}
+
+// ignoredByNew returns the names of the options that are set, but have no effect with New.
+func (c Config) ignoredByNew() (names []string) {
+	used := []string{"SkipBad", "Skipped", "Alloc", "Warn"}
+	for field, v := range reflect.ValueOf(c.Options).Fields() {
+		isCollection := v.Kind() == reflect.Map || v.Kind() == reflect.Slice
+		if isCollection && v.Len() == 0 {
+			continue
+		}
+		if !v.IsZero() && !slices.Contains(used, field.Name) {
+			names = append(names, "Options."+field.Name)
+		}
+	}
+	if !reflect.ValueOf(c.Images).IsZero() {
+		names = append(names, "Config.Images")
+	}
+	return names
 }
 
 // newPipeline checks the options, and returns a pipeline without data.
@@ -153,7 +182,9 @@ func (p *Pipeline) assemble() (err error) {
 	p.current.Store(p.fresh)
 	p.warnOfLanes(p.fresh)
 	if p.cfg.Transform != nil {
-		p.batches.addTransform()
+		if err := p.batches.addTransform(); err != nil {
+			return err
+		}
 	}
 	userPrefetch := p.cfg.Prefetch // the loader needs the original value, because 0 allows it to tune the depth
 	if userPrefetch == 0 {

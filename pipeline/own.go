@@ -7,7 +7,6 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // Data is a custom dataset for [New] and [Own], with samples numbered from 0. loop.Data is the same interface,
@@ -31,10 +30,10 @@ type Data interface {
 // Pack and Bucket read the selected rows at each Open to measure their lengths, and use no cache. The lengths
 // must be the same in every epoch. With Pack, a changed length makes its packed row fail with a *batch.SampleError.
 // Bucket only warns, and can notice the change only if the measured column is included in the batches. With
-// Bucketing.Lengths, nothing is measured or checked.
+// Bucketing.Lengths, nothing is measured or checked. Config.Workers limits the concurrent reads.
 //
 // With Options.SkipBad, a row that fails while its length is measured is treated as empty. Pack drops it, and
-// reports it to Options.Skipped with its index in data. Bucket replaces it like any bad sample. Each rank
+// reports it to Options.Skipped with its index in data. Bucket treats it like any bad sample. Each rank
 // measures independently, so the same rows must fail on all ranks. Otherwise, valid rows may be duplicated or
 // skipped.
 //
@@ -52,8 +51,8 @@ type Data interface {
 // applied later, so Open returns an error if Config.Options would change the table's values.
 func Own(name string, data Data) Dataset {
 	rows := data.Len()
-	return Dataset{open: func(opts shards.Options, use view.Use) (*view.Set, error) {
-		return view.OpenOwn(name, data, rows, orderedopen.Hooks(opts), use)
+	return Dataset{open: func(common openOptions, use view.Use) (*view.Set, error) {
+		return view.OpenOwn(name, data, rows, orderedopen.Hooks(common.Options), use, common.customReads)
 	}}
 }
 

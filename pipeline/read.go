@@ -20,7 +20,7 @@ import (
 //
 //  1. resolve expands any buckets of the step (see Dataset.Bucket) into their rows.
 //  2. gather copies those rows from the tables into a batch.
-//  3. The processors modify the batch: they decode images, and call Config.Transform.
+//  3. The processors modify the batch: they decode images, call Config.Transform, and pad its new columns.
 //
 // It returns an error for an unreadable sample, which its caller may replace. It is safe for concurrent use.
 type batchReader struct {
@@ -153,9 +153,22 @@ func (s processor) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, 
 	return s.apply(ctx, in)
 }
 
-// addTransform appends the processor that calls Config.Transform.
-func (r *batchReader) addTransform() {
+// addTransform appends the processor that calls Config.Transform and, if necessary, one that pads its new columns.
+func (r *batchReader) addTransform() error {
 	r.processors = append(r.processors, processor{r.cfg.transform, &r.times.transform})
+	padder, err := r.reader.NewTransformPadder()
+	if padder == nil {
+		return err
+	}
+	pad := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		padded, err := padder.Pad(b)
+		if err != nil {
+			return nil, err
+		}
+		return padded.Move(r.cfg.Alloc)
+	}
+	r.processors = append(r.processors, processor{pad, &r.times.gather})
+	return nil
 }
 
 // addImageDecoder appends the processor that decodes images.

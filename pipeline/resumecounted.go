@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -93,6 +94,10 @@ func (r resumer) resumeRunState(c sampler.Cursor) (*plan, sampler.Cursor, error)
 	resumed, err := saved.Continue(data, at)
 	if err == nil {
 		err = r.checkChanges(resumed.Changes)
+	}
+	if fault.KindOf(err) == fault.BatchMismatch {
+		return nil, c, fmt.Errorf("sampler: the saved state has global batch size %d, but the current size is %d: %w",
+			c.Global, data.Global, err)
 	}
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the saved state is from a different dataset: %w", r.withOldReleaseAdvice(err))

@@ -77,11 +77,11 @@ type Streaming struct {
 //
 // Stream is unrelated to the "streaming" value of Config.Order, which is for datasets with known row counts.
 func Stream(path string, s Streaming) Dataset {
-	return Dataset{open: func(common shards.Options, use view.Use) (*view.Set, error) {
+	return Dataset{open: func(common openOptions, use view.Use) (*view.Set, error) {
 		if err := s.check(); err != nil {
 			return nil, err
 		}
-		return view.OpenStream(s.config(path, common), s.Length, use)
+		return view.OpenStream(s.config(path, common.Options), s.Length, use)
 	}}
 }
 
@@ -176,7 +176,7 @@ func (r Rows) LeaveOut(column string) { r.input.LeaveOut(column) }
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (r Rows) Head() Dataset {
-	return Dataset{open: func(shards.Options, view.Use) (*view.Set, error) { return view.Head(r.input.Stream()), nil }}
+	return Dataset{open: func(openOptions, view.Use) (*view.Set, error) { return view.Head(r.input.Stream()), nil }}
 }
 
 // HasStreams reports whether the data is a [Stream], or a mixture with one.

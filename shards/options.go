@@ -44,6 +44,9 @@ type Options struct {
 	// Pad maps the names of list columns to padding values. Rows are padded to the length of the longest row
 	// in the batch. A fixed-shape column that is named here is read as a list column.
 	Pad map[string]float64
+	// LoosePad ignores the names in Pad that are not columns or are text columns, and allows MaxLength without a
+	// list column. A pipeline with a Config.Transform sets it, and pads those columns after the transform.
+	LoosePad bool
 	// PadMultiple rounds the length of padded rows up to a multiple, for frameworks that compile a model
 	// for each shape. With 64, a batch whose longest row has 70 items gets 128. MaxLength applies first,
 	// so if both are equal, all batches have that length. 0 means no rounding.
@@ -228,7 +231,7 @@ func (o Options) hasUntrimmedColumnName() bool {
 // readOptions returns the subset of o that controls how rows are read from memory-mapped shards.
 func (o Options) readOptions() mapped.Options {
 	return mapped.Options{
-		Selection: schema.Selection{Columns: o.Columns, AsLists: slices.Concat(o.Lists, o.Optional), Optional: o.Optional, Matrices: o.Matrices, Fill: o.Fill, FillText: o.FillText, LooseFill: o.LooseFill, Pad: o.Pad, PadMultiple: o.PadMultiple, MaxLength: o.MaxLength, Nulls: o.Nulls, Whole: o.Whole},
+		Selection: schema.Selection{Columns: o.Columns, AsLists: slices.Concat(o.Lists, o.Optional), Optional: o.Optional, Matrices: o.Matrices, Fill: o.Fill, FillText: o.FillText, LooseFill: o.LooseFill, LoosePad: o.LoosePad, Pad: o.Pad, PadMultiple: o.PadMultiple, MaxLength: o.MaxLength, Nulls: o.Nulls, Whole: o.Whole},
 		Checksums: o.Checksums,
 		Alloc:     o.Alloc,
 		Types:     o.Types,

@@ -13,12 +13,12 @@ import (
 
 // OpenOwn returns a set with the given number of rows of custom data. It reads nothing: the columns are discovered
 // later, when an operation needs them.
-func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*Set, error) {
+func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use, limit ReadLimit) (*Set, error) {
 	if opts.Whole || len(opts.Matrices) > 0 {
 		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are not supported for custom "+
 			"datasets; remove them from Config (to use them for other sources, pass them to Files)", name)
 	}
-	source := &customSource{name: name, data: data, rows: rows, isPacked: use.packs(), unmeasured: map[int]bool{}}
+	source := &customSource{name: name, data: data, rows: rows, isPacked: use.packs(), limit: limit, unmeasured: map[int]bool{}}
 	source.shardsTable, _ = data.(*shards.Table)
 	// The data may be an open shards.Table, to which some options can no longer be applied. With packing, skip that
 	// check, because Options.Fill then also declares the columns that documents may omit.

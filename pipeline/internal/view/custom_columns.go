@@ -78,7 +78,7 @@ func (s *customSource) findFields(opts shards.Options) error {
 	}
 	var firstErr error
 	for _, rows := range attempts {
-		b, err := s.read(opts.Context, batch.Step{Samples: rows})
+		b, err := s.limit.call(opts.Context, s.read, rows)
 		if err == nil {
 			s.recordFields(b, opts)
 			b.Release()

@@ -8,6 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/rows/partial"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 )
 
@@ -55,7 +56,7 @@ func (t *table) countUnmeasuredRow(bad *batch.SampleError) error {
 		return fault.Optionf("pipeline: the number of bad rows exceeds Options.SkipBad (%d): %w", t.opts.SkipBad, bad)
 	}
 	s.unmeasured[bad.Sample] = true
-	t.opts.Warn(fmt.Sprintf("treating a bad row as empty (it is dropped when packing and replaced when bucketing): %v", bad.Err))
+	t.opts.Warn(fmt.Sprintf("treating a bad row as empty (it is dropped when packing, and replaced or dropped when bucketing): %v", bad.Err))
 	// Packing drops the row for good, so report it now. A bucketed row is reported later, when its batch is read.
 	if t.use.packs() && t.opts.Skipped != nil {
 		t.opts.Skipped(bad)
@@ -91,7 +92,8 @@ func (t *customTable) lengthsOf(ctx context.Context, column string, rows []int, 
 
 // measureInChunks reads rows in parallel chunks, and returns their lengths.
 func (t *customTable) measureInChunks(ctx context.Context, column string, rows []int, onBadRow badRowHandler) ([]int, error) {
-	const readers = 4
+	const minDefaultReaders = 4
+	readers := t.limit.readers(ctx, minDefaultReaders)
 	lengths := make([]int, len(rows))
 	chunks := (len(rows) + customChunkRows - 1) / customChunkRows
 	err := parallel.For(ctx, chunks, readers, func(ctx context.Context, chunk int) error {
@@ -108,13 +110,13 @@ func (t *customTable) measureInChunks(ctx context.Context, column string, rows [
 	return lengths, err
 }
 
-// readGoodRows reads rows, and retries without each bad row. It then calls use with the batch of the remaining rows.
+// readGoodRows reads rows, and retries without the bad rows. It then calls use with the batch of the remaining rows.
 // Row k of that batch is rows[goodIndexes[k]]. If every row is bad, use is not called.
 func (t *customTable) readGoodRows(ctx context.Context, rows []int, onBadRow badRowHandler, use func(b *batch.Batch, goodIndexes []int)) error {
 	remaining := rowRange(0, len(rows)) // indexes into rows
 	for len(remaining) > 0 {
 		requested := rowsAt(rows, remaining)
-		b, err := t.Read(ctx, batch.Step{Samples: requested})
+		b, err := t.limit.call(ctx, t.Read, requested)
 		if err == nil {
 			use(b, remaining)
 			b.Release()
@@ -123,14 +125,38 @@ func (t *customTable) readGoodRows(ctx context.Context, rows []int, onBadRow bad
 		if ctx.Err() != nil { // check this first, because user code may misreport cancellation as a bad row
 			return context.Cause(ctx)
 		}
-		bad, isBadRow := asBadRow(err)
-		if !isBadRow || !slices.Contains(requested, bad.Sample) {
+		badRows := badRowsIn(err, requested)
+		if len(badRows) == 0 {
 			return fmt.Errorf("%w (while reading the row lengths)", err)
 		}
-		if err := onBadRow(bad); err != nil {
-			return err
+		for _, bad := range badRows {
+			if err := onBadRow(bad); err != nil {
+				return err
+			}
+			remaining = slices.DeleteFunc(remaining, func(i int) bool { return rows[i] == bad.Sample })
 		}
-		remaining = slices.DeleteFunc(remaining, func(i int) bool { return rows[i] == bad.Sample })
 	}
 	return nil
+}
+
+// badRowsIn returns all requested rows that err reports as bad, possibly with duplicates. The result is empty unless the
+// first failure is such a row. Later failures of another kind are left to the next read.
+func badRowsIn(err error, requested []int) (badRows []*batch.SampleError) {
+	asRequestedRow := func(err error) (*batch.SampleError, bool) {
+		bad, isBadRow := asBadRow(err)
+		return bad, isBadRow && slices.Contains(requested, bad.Sample)
+	}
+	first, ok := asRequestedRow(err)
+	if !ok {
+		return nil
+	}
+	if attempt := partial.Take[batch.SampleError](err); attempt.Describes(requested) {
+		for _, other := range attempt.Others {
+			if bad, ok := asRequestedRow(other); ok {
+				badRows = append(badRows, bad)
+			}
+		}
+	}
+	// The message of a joined error lists all rows. It comes last, so that each row is reported with its own message.
+	return append(badRows, first)
 }

@@ -23,6 +23,7 @@ type customSource struct {
 	shardsTable *shards.Table // data itself if it is a *shards.Table, and otherwise nil
 	rows        int
 	isPacked    bool         // whether the rows will be packed; text is then treated as plain bytes
+	limit       ReadLimit    // applies to inspecting and measuring the rows, but not to reading batches
 	reading     timing.Clock // the time that batches have spent in Data.Read
 
 	// Set.discoverCustomColumns sets these fields.

@@ -95,9 +95,10 @@ func (t *customTable) Read(ctx context.Context, step batch.Step) (*batch.Batch, 
 	return b, nil
 }
 
-// truncated returns a copy of a ragged column with each row truncated to the given number of items.
+// truncated returns a ragged copy of a column of lists, with each row truncated to the given number of items.
 func truncated(c batch.Column, maxItems int) batch.Column {
-	short := batch.Column{Field: c.Field, Rows: c.Rows, Offsets: make([]int32, c.Rows+1)}
+	short := batch.Column{Field: c.Field, Rows: c.Rows, Offsets: make([]int32, c.Rows+1), Bool: c.Bool}
+	short.Shape = withLength(c.Shape, -1)
 	from := cellsOf(c)
 	for row := range c.Rows {
 		values, n := from.row(row)
@@ -158,7 +159,7 @@ func (h selectedHead) Len() int { return len(h.firstRows) }
 
 func (h selectedHead) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	rows := rowsAt(h.firstRows, step.Samples) // if firstRows is [40 7 12], sample 1 is row 7 of the data
-	return h.customTable.Read(ctx, batch.Step{Samples: rows})
+	return h.limit.call(ctx, h.customTable.Read, rows)
 }
 
 func (h selectedHead) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {

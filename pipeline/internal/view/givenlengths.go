@@ -118,7 +118,12 @@ func (s *Set) readLengthColumn(ctx context.Context, column string) ([]float64, e
 		defer lengthTable.Close()
 		lengthTables[t] = lengthTable
 	}
-	const chunkRows, readers = 1 << 14, 8
+	chunkRows, readers := 1<<14, 8
+	for t := range lengthTables {
+		if t.isCustom() { // user code may be slow, so divide even a few rows among the readers
+			chunkRows, readers = customChunkRows, t.customSource().limit.readers(ctx, readers)
+		}
+	}
 	lengths := make([]float64, s.n)
 	chunks := (s.n + chunkRows - 1) / chunkRows
 	err := parallel.For(ctx, chunks, readers, func(ctx context.Context, chunk int) error {
@@ -136,14 +141,11 @@ func (s *Set) readLengthColumn(ctx context.Context, column string) ([]float64, e
 }
 
 // rowsOfOneTable maps samples first to end-1 to table rows, and stops at the first sample that is in a different
-// table. For custom data (a user's pipeline.Data), it returns at most customChunkRows rows, the limit for one read.
+// table.
 func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
 	for sample := first; sample < end; sample++ {
 		leaf, row := s.find(sample)
 		if t != nil && leaf.table != t {
-			break
-		}
-		if len(rows) == customChunkRows && t.isCustom() {
 			break
 		}
 		t, rows = leaf.table, append(rows, row)

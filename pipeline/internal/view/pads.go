@@ -27,6 +27,9 @@ func (r *Reader) setPads(defaults map[string]float64, canPad func(shards.Column)
 	maps.Copy(pad, requested)
 	r.pads = make([][]byte, len(r.Columns))
 	for _, name := range slices.Sorted(maps.Keys(pad)) {
+		if r.leavesUnpadded(name) {
+			continue
+		}
 		i := columnIndex(r.Columns, name)
 		if i < 0 || !canPad(r.Columns[i]) {
 			return fault.Optionf("pipeline: invalid Options.Pad: "+
@@ -34,11 +37,21 @@ func (r *Reader) setPads(defaults map[string]float64, canPad func(shards.Column)
 		}
 		r.pads[i] = value.EncodeNumber(r.Columns[i].Type, pad[name])
 		if r.pads[i] == nil {
-			return fault.Optionf("pipeline: invalid Options.Pad for column %q: value %v cannot be represented as %v",
-				name, pad[name], r.Columns[i].Type)
+			return invalidPadError(r.Columns[i], pad[name])
 		}
 	}
 	return nil
+}
+
+// leavesUnpadded reports whether Options.LoosePad applies to a name in Options.Pad, so that the Reader ignores it.
+func (r *Reader) leavesUnpadded(name string) bool {
+	i := columnIndex(r.Columns, name)
+	isMissingOrText := i < 0 || r.Columns[i].Kind == "string"
+	return isMissingOrText && slices.ContainsFunc(r.tables, func(t *table) bool { return t.opts.LoosePad })
+}
+
+func invalidPadError(c shards.Column, pad float64) error {
+	return fault.Optionf("pipeline: invalid Options.Pad for column %q: value %v cannot be represented as %v", c.Name, pad, c.Type)
 }
 
 // requestedPads merges the Options.Pad of all tables. It fails if they disagree.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
 )
 
 // This file determines the columns of unpacked batches, whose rows may be plain or bucketed. merge.go builds those
@@ -109,14 +110,17 @@ func (r *Reader) widenTokenColumns() {
 func (r *Reader) defaultBucketPads() map[string]float64 {
 	pads := map[string]float64{}
 	for _, c := range r.Columns {
-		if !isRagged(c) {
-			continue
-		}
-		if c.Name == labels && hasTokens(c) {
-			pads[c.Name] = ignoredLabel
-		} else {
-			pads[c.Name] = 0
+		if isRagged(c) {
+			pads[c.Name] = defaultBucketPad(c)
 		}
 	}
 	return pads
+}
+
+// defaultBucketPad returns the value that pads a column of bucketed rows, unless Options.Pad has another.
+func defaultBucketPad(c shards.Column) float64 {
+	if c.Name == labels && hasTokens(c) {
+		return ignoredLabel
+	}
+	return 0
 }

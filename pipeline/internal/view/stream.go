@@ -65,6 +65,9 @@ func streamFileOptions(cfg stream.Config, use Use) shards.Options {
 	if use.packs() {
 		opts.LooseFill = true // Fill may name columns that these files lack; the Reader checks the names later
 	}
+	if cfg.Transform != nil {
+		opts.LoosePad = false // MaxLength does not apply to the result of a stream's transform, so it needs stored lists
+	}
 	// Without a transform, the user's column names refer to the stored columns.
 	if cfg.Transform == nil {
 		if use.packs() {

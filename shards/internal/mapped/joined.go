@@ -76,7 +76,7 @@ func Join(t *Table, decoded Reader) (*Joined, error) {
 	}
 	j.fields = mergeByColumn(t.isDecoded, t.fields, decoded.Fields())
 	j.columns = mergeByColumn(t.isDecoded, t.columnInfo, decoded.Columns())
-	_, err := schema.Selection{MaxLength: t.opts.MaxLength, Whole: t.opts.Whole}.Lists(j.columns)
+	_, err := schema.Selection{MaxLength: t.opts.MaxLength, LoosePad: t.opts.LoosePad, Whole: t.opts.Whole}.Lists(j.columns)
 	return j, err
 }
 

@@ -23,6 +23,7 @@ type Selection struct {
 	FillText    map[string]string
 	LooseFill   bool
 	MaxLength   int
+	LoosePad    bool
 	PadMultiple int
 	Nulls       bool
 	Whole       bool
@@ -143,13 +144,17 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 		}
 		hasLists = hasLists || o.KeepsNested(c.Kind)
 	}
-	if o.MaxLength > 0 && !hasLists && !o.isPartial {
+	needsLists := o.MaxLength > 0 && !o.isPartial && !o.LoosePad
+	if needsLists && !hasLists {
 		return nil, fault.Optionf("shards: Options.MaxLength requires a column of variable-length lists, but none is selected; " +
 			"omit the option, or select a column such as a list of token IDs")
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Pad)) {
 		i := slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })
+		isMissingOrText := i < 0 || columns[i].Kind == "string"
 		switch {
+		case o.LoosePad && isMissingOrText:
+			continue
 		case i < 0:
 			return nil, fault.Optionf("shards: Options.Pad specifies column %q, but the batches have no such column", name)
 		case !columns[i].isList():

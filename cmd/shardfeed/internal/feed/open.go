@@ -119,6 +119,9 @@ func (s *server) open(ctx context.Context, c callConn) error {
 	}
 	switch {
 	case r.Length != nil:
+		// Python reads and pads the rows itself, so omit the options that New would warn about.
+		cfg.Options = shards.Options{SkipBad: cfg.SkipBad, Skipped: cfg.Skipped, Alloc: cfg.Alloc, Warn: cfg.Warn}
+		cfg.Images = pipeline.Images{}
 		s.pipeline, err = pipeline.New(indexOnlyData{*r.Length, s.arena}, cfg)
 	case r.AsRows:
 		if s.rows, err = rows.Open(ctx, data, cfg); err == nil {

@@ -1,0 +1,191 @@
+package view
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/padding"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// TransformPadder pads the columns of Options.Pad that the tables lack, because pipeline.Config.Transform creates
+// them. It is safe for concurrent use.
+type TransformPadder struct {
+	pads      map[string]float64 // the padding value of each such column
+	maxLength int                // Options.MaxLength
+	multiple  int                // Options.PadMultiple
+	bucketed  bool               // if so, all lists are padded, and input_ids gets an attention mask
+	warn      func(string)
+	prepadded prepaddedCheck
+}
+
+// NewTransformPadder returns a TransformPadder, or nil if the tables have all columns of Options.Pad.
+func (r *Reader) NewTransformPadder() (*TransformPadder, error) {
+	if r.Columns == nil { // only user code knows the columns
+		return nil, nil
+	}
+	pads, err := r.requestedPads()
+	if err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(pads, func(name string, _ float64) bool { return !r.leavesUnpadded(name) })
+	if len(pads) == 0 {
+		return nil, nil
+	}
+	opts := r.tables[0].opts
+	for _, t := range r.tables {
+		if t.opts.MaxLength != opts.MaxLength {
+			return nil, fault.Optionf("pipeline: Options.MaxLength is %d for source %d (%s), but %d for source 0; "+
+				"use the same value for all sources, because it also applies to the columns from Config.Transform",
+				t.opts.MaxLength, t.number, t.name, opts.MaxLength)
+		}
+	}
+	return &TransformPadder{pads: pads, maxLength: opts.MaxLength, multiple: opts.PadMultiple, bucketed: r.set.buckets, warn: opts.Warn}, nil
+}
+
+// Pad returns a truncated and padded copy of the transform's result, on the Go heap. It does not release b.
+func (p *TransformPadder) Pad(b *batch.Batch) (*batch.Batch, error) {
+	described := p.describeColumns(b)
+	if len(b.Samples) > 0 { // a transform may return a batch without rows unchanged
+		if err := p.checkColumns(described); err != nil {
+			return nil, err
+		}
+	}
+	var columns []batch.Column
+	for _, c := range described {
+		column, err := p.resize(c, b.Column(c.Name))
+		if err != nil {
+			return nil, err
+		}
+		columns = append(columns, column)
+	}
+	if p.needsMask(described) {
+		columns = append(columns, p.attentionMask(b.Column(inputIDs)))
+	}
+	out, err := batch.From(b.Step, columns...)
+	if err != nil {
+		return nil, err
+	}
+	out.Sources, out.Origins, out.Dropped = b.Sources, b.Origins, b.Dropped
+	out.Nulls, out.Kinds, out.Traits = b.Nulls, b.Kinds, b.Traits
+	return out, nil
+}
+
+// describeColumns returns the columns of b with their kinds. As in custom data, ragged uint8 columns are byte strings
+// unless they are known to be lists.
+func (p *TransformPadder) describeColumns(b *batch.Batch) (columns []shards.Column) {
+	for _, f := range b.Layout.Fields() {
+		c := shards.Column{Field: f, Kind: "number"}
+		_, isNamed := p.pads[f.Name]
+		isKnownList := isNamed || f.Name == attentionMask || b.Column(f.Name).Bool
+		switch kind := b.Kinds[f.Name]; {
+		case !f.Equal(encodedField(f.Name)): // the column cannot contain byte strings
+		case kind != "" && kind != "binary":
+			c.Kind = kind
+		case !isKnownList:
+			c.Kind = "binary"
+		}
+		columns = append(columns, c)
+	}
+	return columns
+}
+
+// checkColumns fails unless the transform has returned lists for each column that is to be padded.
+func (p *TransformPadder) checkColumns(columns []shards.Column) error {
+	for _, name := range slices.Sorted(maps.Keys(p.pads)) {
+		i := columnIndex(columns, name)
+		if i < 0 {
+			return fault.Optionf("pipeline: Options.Pad specifies column %q, but the batches have no such column; "+
+				"Config.Transform returned the columns %q", name, columnNames(columns))
+		}
+		if !isList(columns[i]) {
+			return fault.Optionf("pipeline: Options.Pad cannot be applied to column %s from Config.Transform, "+
+				"which does not contain lists of numbers", describeColumn(columns[i]))
+		}
+	}
+	return nil
+}
+
+// padValue returns the value that pads a column, if it is padded.
+func (p *TransformPadder) padValue(c shards.Column) (pad float64, isPadded bool) {
+	if !isList(c) {
+		return 0, false
+	}
+	if pad, ok := p.pads[c.Name]; ok {
+		return pad, true
+	}
+	// The mask must stay as long as the tokens, even if the transform has returned it with a fixed shape.
+	_, padsTokens := p.pads[inputIDs]
+	followsTokens := padsTokens && c.Name == attentionMask
+	return defaultBucketPad(c), p.bucketed && (c.Ragged() || followsTokens)
+}
+
+// resize truncates and pads the data of column c, as far as the options apply to it.
+func (p *TransformPadder) resize(c shards.Column, data batch.Column) (batch.Column, error) {
+	pad, isPadded := p.padValue(c)
+	if isPadded || isRagged(c) {
+		data = p.truncate(data)
+	}
+	if !isPadded {
+		return data, nil
+	}
+	encoded := value.EncodeNumber(c.Type, pad)
+	if encoded == nil {
+		return data, invalidPadError(c, pad)
+	}
+	return p.pad(data, encoded), nil
+}
+
+// truncate applies Options.MaxLength to a column of lists.
+func (p *TransformPadder) truncate(lists batch.Column) batch.Column {
+	if p.maxLength <= 0 {
+		return lists
+	}
+	return truncated(lists, p.maxLength)
+}
+
+// pad returns a column of lists with a fixed shape, in which the encoded value fills the rest of each row.
+func (p *TransformPadder) pad(lists batch.Column, encoded []byte) batch.Column {
+	from, refs := []cells{cellsOf(lists)}, allRows(lists)
+	_, longest := countItems(from, refs)
+	padded := batch.Column{Field: lists.Field, Rows: lists.Rows, Bool: lists.Bool}
+	padded.Shape = withLength(lists.Shape, padding.Length(max(1, longest), p.multiple))
+	padded.Data = make([]byte, padded.Rows*padded.RowBytes())
+	const writeOnes = false
+	copyRows(cellsOf(padded), from, refs, encoded, writeOnes)
+	return padded
+}
+
+// needsMask reports whether a batch with these columns gets a generated attention mask.
+func (p *TransformPadder) needsMask(columns []shards.Column) bool {
+	i := columnIndex(columns, inputIDs)
+	if i < 0 || hasColumn(columns, attentionMask) {
+		return false
+	}
+	_, padsTokens := p.padValue(columns[i])
+	return p.bucketed && padsTokens
+}
+
+// attentionMask returns the padded mask for tokens, which have not been truncated or padded yet.
+func (p *TransformPadder) attentionMask(tokens batch.Column) batch.Column {
+	lists := cellsOf(p.truncate(tokens))
+	p.prepadded.inspect(lists, "Config.Transform", p.warn)
+	ones := make([][]int64, lists.Rows)
+	for row := range ones {
+		_, length := lists.row(row)
+		ones[row] = slices.Repeat([]int64{1}, length)
+	}
+	return p.pad(batch.Ragged(attentionMask, ones), value.EncodeNumber(batch.Int64, 0))
+}
+
+// allRows returns a reference to each row of c, as if c were the only table.
+func allRows(c batch.Column) []rowRef {
+	refs := make([]rowRef, c.Rows)
+	for row := range refs {
+		refs[row].row = row
+	}
+	return refs
+}
