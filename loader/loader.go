@@ -24,7 +24,6 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"runtime/debug"
 	"sync"
 	"time"
 
@@ -101,13 +100,3 @@ func (e *Error) Error() string {
 
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
-
-// panicError returns an error with the recovered value and the stack. It wraps
-// the value if that is an error.
-func panicError(value any) error {
-	err, ok := value.(error)
-	if !ok {
-		err = fmt.Errorf("%v", value)
-	}
-	return fmt.Errorf("panic: %w\n%s", err, debug.Stack())
-}

@@ -9,7 +9,7 @@ import (
 
 // Map calls prepare on the items of a source in parallel, ahead of the loop, and yields the results in the
 // source's order. Use it for data of unknown length, such as the [Rows] of a query or a [Channel].
-// To group the items into batches, wrap the source in batch.Chunk.
+// To group the items into batches, wrap the source in batch.Chunk or batch.ChunkBy.
 //
 // Each loop calls source once and reads it on a separate goroutine, while up to cfg.Workers goroutines call
 // prepare. The source must therefore not reuse an item's memory, unless the item is reference counted.

@@ -3,6 +3,8 @@ package loader
 import (
 	"context"
 	"errors"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
 // A planner lists the steps of a run, which is one range loop over a loader's batches. It has its own goroutine.
@@ -21,7 +23,7 @@ func (r *run[T]) runPlanner(ctx context.Context, at stepPosition, plan planner[T
 	err := errors.New("cannot get the next step because the step iterator called runtime.Goexit instead of returning")
 	defer func() {
 		if p := recover(); p != nil {
-			err = panicError(p)
+			err = fault.FromPanic(p)
 		}
 		if err != nil {
 			r.planErr = &Error{Epoch: at.Epoch, Step: at.Step, Err: err}

@@ -7,6 +7,7 @@ import (
 	"runtime/trace"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 )
 
@@ -45,7 +46,7 @@ func (r *run[T]) complete(ctx context.Context, t *task[T], idle time.Duration, b
 	res.err = errors.New("cannot load the batch because the fetch function called runtime.Goexit instead of returning") // replaced if it returns or panics
 	defer func() {
 		if p := recover(); p != nil {
-			res.err = panicError(p)
+			res.err = fault.FromPanic(p)
 		}
 		res.took = time.Since(began)
 		r.loader.recordFetch(idle, res.took)

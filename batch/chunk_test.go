@@ -1,0 +1,171 @@
+package batch_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+type intSource = func(context.Context) iter.Seq2[int, error]
+
+func sourceOf(run func(ctx context.Context, yield func(int, error) bool)) intSource {
+	return func(ctx context.Context) iter.Seq2[int, error] {
+		return func(yield func(int, error) bool) { run(ctx, yield) }
+	}
+}
+
+// itemsThen returns a source that yields items, and then the error that end returns, if any.
+func itemsThen(items []int, end func() error) intSource {
+	return sourceOf(func(_ context.Context, yield func(int, error) bool) {
+		for _, item := range items {
+			if !yield(item, nil) {
+				return
+			}
+		}
+		if err := end(); err != nil {
+			yield(0, err)
+		}
+	})
+}
+
+func noError() error           { return nil }
+func valueAsCost(item int) int { return item }
+
+func collectChunks(ctx context.Context, source intSource, limits batch.Limits[int]) (chunks [][]int, _ error) {
+	for chunk, err := range batch.ChunkBy(source, limits)(ctx) {
+		if err != nil {
+			return chunks, err
+		}
+		chunks = append(chunks, chunk)
+	}
+	return chunks, nil
+}
+
+// TestChunkByFillsBatchesUpToTheLimits checks that no batch exceeds a limit, and that none had space for the next item.
+func TestChunkByFillsBatchesUpToTheLimits(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 300 {
+		limits := batch.Limits[int]{MaxItems: random.IntN(5), MaxCost: 1 + random.IntN(20), Cost: valueAsCost}
+		fits := func(chunk []int) bool {
+			total := 0.0
+			for _, cost := range chunk {
+				total += float64(cost)
+			}
+			return total <= float64(limits.MaxCost) && (limits.MaxItems == 0 || len(chunk) <= limits.MaxItems)
+		}
+		items := make([]int, random.IntN(30))
+		for i := range items {
+			items[i] = []int{0, 1, 2, 3, 5, 8, 13, math.MaxInt}[random.IntN(8)]
+		}
+		chunks, err := collectChunks(t.Context(), itemsThen(items, noError), limits)
+		if err != nil || !slices.Equal(slices.Concat(chunks...), items) {
+			t.Fatalf("got %v and %v, want the items %v", chunks, err, items)
+		}
+		for i, chunk := range chunks {
+			isTooLarge := len(chunk) > 1 && !fits(chunk)
+			// A batch that has spent its budget does not wait for items that cost nothing.
+			endedEarly := i+1 < len(chunks) && fits(append(slices.Clone(chunk), max(1, chunks[i+1][0])))
+			if len(chunk) == 0 || isTooLarge || endedEarly {
+				t.Fatalf("with at most %d items and cost %d, batch %d of %v is wrong", limits.MaxItems, limits.MaxCost, i, chunks)
+			}
+		}
+	}
+}
+
+func TestChunkByDeliveryTimes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		source := sourceOf(func(_ context.Context, yield func(int, error) bool) {
+			for _, arrival := range []struct{ second, cost int }{
+				{30, 1}, {38, 2}, // the wait starts with the first item
+				{50, 1}, {51, 1}, {52, 1}, // a full batch does not wait
+				{55, 6}, {62, 7}, // an item that does not fit starts a new wait
+				{80, 99}, {90, 10}, {95, 1},
+			} {
+				<-time.After(time.Until(start.Add(time.Duration(arrival.second) * time.Second)))
+				yield(arrival.cost, nil)
+			}
+		})
+		limits := batch.Limits[int]{MaxItems: 3, MaxCost: 10, Cost: valueAsCost, MaxWait: 10 * time.Second}
+		var got []string
+		for chunk, err := range batch.ChunkBy(source, limits)(t.Context()) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, fmt.Sprint(time.Since(start).Seconds(), chunk))
+		}
+		if want := []string{"40 [1 2]", "52 [1 1 1]", "62 [6]", "72 [7]", "80 [99]", "90 [10]", "95 [1]"}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
+func TestChunkByYieldsItemsBeforeAnError(t *testing.T) {
+	items := []int{4, 5, 6}
+	ctx, cancel := context.WithCancelCause(t.Context())
+	defer cancel(nil)
+	for _, c := range []struct {
+		want   string
+		source intSource
+	}{
+		{"broken", itemsThen(items, func() error { return errors.New("broken") })},
+		{"panic: bug", itemsThen(items, func() error { panic("bug") })},
+		{"Goexit", itemsThen(items, func() error { runtime.Goexit(); return nil })},
+		{"Cost returned -1", itemsThen([]int{4, 5, 6, -1, 1}, noError)},
+		{"shutting down", sourceOf(func(_ context.Context, yield func(int, error) bool) { // ignores its context
+			for item := 4; item < 20 && yield(item, nil); item++ {
+				if item == 5 {
+					cancel(errors.New("shutting down"))
+				}
+			}
+		})},
+	} {
+		chunks, err := collectChunks(ctx, c.source, batch.Limits[int]{MaxCost: 10, Cost: valueAsCost})
+		if fmt.Sprint(chunks) != "[[4 5] [6]]" || !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("got %v and %v, want [[4 5] [6]] and an error with %q", chunks, err, c.want)
+		}
+	}
+}
+
+func TestChunkByWaitsForTheCancelledSource(t *testing.T) {
+	for _, available := range []int{2, 100} { // the source is blocked in a read, or in yield
+		synctest.Test(t, func(t *testing.T) {
+			hasReturned := false
+			source := sourceOf(func(ctx context.Context, yield func(int, error) bool) {
+				for i := 0; i < available && yield(i, nil); i++ {
+				}
+				<-ctx.Done()
+				<-time.After(time.Minute)
+				hasReturned = true
+			})
+			for range batch.ChunkBy(source, batch.Limits[int]{MaxItems: 2})(t.Context()) {
+				synctest.Wait()
+				break
+			}
+			if !hasReturned {
+				t.Error("the loop ended before the source had returned")
+			}
+		})
+	}
+}
+
+func TestChunkByRejectsInvalidLimits(t *testing.T) {
+	for _, limits := range []batch.Limits[int]{
+		{}, {MaxItems: -1, MaxWait: 1}, {MaxItems: 1, MaxWait: -1}, {MaxItems: 1, MaxCost: -1}, {MaxCost: 1}, {MaxItems: 1, Cost: valueAsCost},
+	} {
+		if chunks, err := collectChunks(t.Context(), itemsThen([]int{1}, noError), limits); err == nil || chunks != nil {
+			t.Errorf("%+v: got %v and %v, want only an error", limits, chunks, err)
+		}
+	}
+}
