@@ -2,7 +2,6 @@ package convert
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -10,7 +9,7 @@ import (
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/internal/files/job"
-	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/pipeline/internal/filesum"
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
@@ -50,8 +49,8 @@ func (c *conversion) identify(ctx context.Context, opts Options) (id identity, e
 	if opts.Shuffle || len(opts.Split) > 0 {
 		id.Options += fmt.Sprintf(" Shuffle=%t Split=%v Seed=%d", opts.Shuffle, opts.Split, opts.Seed)
 	}
-	id.Layout = hashOf(c.layout.hash, c.table.Categories()) // parts must also agree on the names of categories
-	id.Listing = listingOf(origin.Files)
+	id.Layout = filesum.Hash(c.layout.hash, c.table.Categories()) // parts must also agree on the names of categories
+	id.Listing = filesum.Listing(origin.Files)
 	id.Stamp, err = origin.Stamp()
 	if err != nil || isOnlyPart {
 		return id, err
@@ -75,23 +74,9 @@ func (c *conversion) identify(ctx context.Context, opts Options) (id identity, e
 			return id, nil
 		}
 	}
-	contents, err := checksum(ctx, origin.Files, sumsDir, c.job.Part, c.job.Parts)
-	id.Files = hashOf(id.Listing, contents)
+	contents, err := filesum.Contents(ctx, origin.Files, sumsDir, c.job.Part, c.job.Parts)
+	id.Files = filesum.Hash(id.Listing, contents)
 	return id, err
-}
-
-// hashOf returns a hash of the Go representation of values.
-func hashOf(values ...any) string {
-	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%#v", values)))
-}
-
-// listingOf hashes the names, sizes and versions of files. Copies of the files have the same hash.
-func listingOf(files []shards.OriginFile) string {
-	hash := sha256.New()
-	for _, f := range files {
-		fmt.Fprintf(hash, "%q %d %q\n", f.Name, f.Size, f.Version)
-	}
-	return fmt.Sprintf("%.16x", hash.Sum(nil))
 }
 
 // firstIdentity returns the identity stored by the first part, or the zero identity if there is none. It also

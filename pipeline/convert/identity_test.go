@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/filesum"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -60,8 +61,8 @@ func checkErrorContains(t *testing.T, err error, want string) {
 // TestSourceChangeBetweenPartsIsDetected checks that the second part of a conversion fails if the source file was
 // modified after the first part, but succeeds with an unmodified copy of the file.
 func TestSourceChangeBetweenPartsIsDetected(t *testing.T) {
-	defer func(n int64) { pieceBytes = n }(pieceBytes)
-	for _, pieceBytes = range []int64{1 << 20, 1000} {
+	defer func(n int64) { filesum.PieceBytes = n }(filesum.PieceBytes)
+	for _, filesum.PieceBytes = range []int64{1 << 20, 1000} {
 		source, out := t.TempDir(), filepath.Join(t.TempDir(), "out")
 		want := writeSourceFile(t, source, -1)
 		if err := convertPart(t, source, out, shards.Options{}, Options{Parts: 2}); err != nil {
@@ -119,8 +120,8 @@ func TestPartsMustUseSameOptions(t *testing.T) {
 // TestConcurrentPartsMustUseSameOptions starts the four parts of a conversion concurrently. With identical options,
 // all parts must succeed. With two different fill values, two parts must fail and no output may be created.
 func TestConcurrentPartsMustUseSameOptions(t *testing.T) {
-	defer func(n int64) { pieceBytes = n }(pieceBytes)
-	pieceBytes = 1000
+	defer func(n int64) { filesum.PieceBytes = n }(filesum.PieceBytes)
+	filesum.PieceBytes = 1000
 	source := t.TempDir()
 	writeSourceFile(t, source, -999)
 	for _, fills := range [][]float64{{1, 2, 1, 2}, {1, 1, 1, 1}} {

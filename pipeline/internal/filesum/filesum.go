@@ -1,7 +1,10 @@
-package convert
+// Package filesum hashes the files of a dataset, so that the processes or runs of one job can verify that they read
+// the same data. The hashes are stored with the job's output, so they must not change between releases.
+package filesum
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -13,11 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file hashes the source files, so that the processes of a conversion (its "parts") can verify that they
-// read the same data. The files are divided into pieces of similar size, which are hashed independently.
-
-// pieceBytes is the size of a piece. Tests change it.
-var pieceBytes int64 = 256 << 20
+// PieceBytes is the size of the pieces that Contents hashes independently. Tests change it.
+var PieceBytes int64 = 256 << 20
 
 // minFileCost is the minimum size charged for a file in a piece, to account for the cost of opening it.
 const minFileCost = 64 << 10
@@ -30,12 +30,36 @@ type section struct {
 	offset, size int64
 }
 
-// checksum returns a hash of the contents of the local files. Modification times wouldn't do:
+// Hash returns a hash of the Go representation of values.
+func Hash(values ...any) string {
+	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%#v", values)))
+}
+
+// Listing hashes the names, sizes and versions of files. Copies of the files have the same hash.
+func Listing(files []shards.OriginFile) string {
+	hash := sha256.New()
+	for _, f := range files {
+		fmt.Fprintf(hash, "%q %d %q\n", f.Name, f.Size, f.Version)
+	}
+	return fmt.Sprintf("%.16x", hash.Sum(nil))
+}
+
+// Cost estimates the work of Contents, in bytes. It includes an allowance for opening each file.
+func Cost(files []shards.OriginFile) (bytes int64) {
+	for _, f := range files {
+		if isLocal := f.Path != ""; isLocal {
+			bytes += max(f.Size, minFileCost)
+		}
+	}
+	return bytes
+}
+
+// Contents returns a hash of the contents of the local files. Modification times wouldn't do:
 // copies on several machines have different ones, and a changed file may keep its time.
 //
-// Parts that start together share the work. Each begins at a different piece, and stores its checksums in
-// sumsDir for the others to reuse. An empty sumsDir disables sharing.
-func checksum(ctx context.Context, files []shards.OriginFile, sumsDir string, part, parts int) (string, error) {
+// Processes (parts) that start together share the work. Each begins at a different piece, and stores its checksums
+// in sumsDir for the others to reuse. An empty sumsDir disables sharing.
+func Contents(ctx context.Context, files []shards.OriginFile, sumsDir string, part, parts int) (string, error) {
 	pieces := piecesOf(files)
 	if len(pieces) < 2 { // there is no work to divide, so disable sharing
 		sumsDir = ""
@@ -48,7 +72,7 @@ func checksum(ctx context.Context, files []shards.OriginFile, sumsDir string, pa
 		sums[i], err = sharedSum(ctx, pieces[i], sumsDir)
 		return err
 	})
-	return hashOf(sums), err
+	return Hash(sums), err
 }
 
 // piecesOf splits large local files and groups small ones.
@@ -61,7 +85,7 @@ func piecesOf(files []shards.OriginFile) (pieces [][]section) {
 		for offset := int64(0); offset < f.Size; {
 			if bytesLeft <= 0 {
 				pieces = append(pieces, nil)
-				bytesLeft = pieceBytes
+				bytesLeft = PieceBytes
 			}
 			size := min(bytesLeft, f.Size-offset)
 			last := len(pieces) - 1
@@ -88,7 +112,7 @@ func sharedSum(ctx context.Context, piece []section, sumsDir string) (string, er
 		if err != nil {
 			return "", err
 		}
-		key = hashOf(key, s.file.Name, s.offset, s.size, stamp)
+		key = Hash(key, s.file.Name, s.offset, s.size, stamp)
 	}
 	name := filepath.Join(sumsDir, key)
 	const sumLength = 2 * crc32.Size // in hexadecimal digits
