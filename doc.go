@@ -32,13 +32,14 @@
 //
 // # Supporting packages
 //
-//	pipeline        combines sampler, batch and loader for files on disk, in object storage or on the Hub
-//	shards          reads Arrow, Parquet, JSON lines, CSV, images and others, and writes shards
-//	shards/images   decodes images; shards/records converts Arrow's records
-//	trainer/loop    epochs, evaluation, checkpoints and resuming
-//	trainer/nn      layers and nets, up to a ResNet
-//	trainer/optim   SGD, AdamW and learning rate schedules
-//	bench           Measure finds the speed and the bottleneck of a pipeline
+//	pipeline          combines sampler, batch and loader for files on disk, in object storage or on the Hub
+//	pipeline/results  writes the results of batch inference exactly once, across kills
+//	shards            reads Arrow, Parquet, JSON lines, CSV, images and others, and writes shards
+//	shards/images     decodes images; shards/records converts Arrow's records
+//	trainer/loop      epochs, evaluation, checkpoints and resuming
+//	trainer/nn        layers and nets, up to a ResNet
+//	trainer/optim     SGD, AdamW and learning rate schedules
+//	bench             Measure finds the speed and the bottleneck of a pipeline
 //
 // # GPUs and several machines
 //

@@ -53,6 +53,13 @@ func (p *Pipeline) Version() string { return p.set.Version() }
 // before Select, Pack and the other operations. The pipeline closes it.
 func (p *Pipeline) Table() *shards.Table { return p.firstTable() }
 
+// Tables is like [Pipeline.Table], but returns the tables of all sources in a mixture or concatenation.
+func (p *Pipeline) Tables() []*shards.Table { return p.set.Tables() }
+
+// Config returns the pipeline's configuration, in which some defaults are filled in. The caller must not change
+// its maps and slices.
+func (p *Pipeline) Config() Config { return p.cfg }
+
 // Origins returns the files and rows that the given samples come from: see batch.Batch.Origins. It accepts
 // sample numbers from a batch, and does not require Config.Origins. For a stream, samples from an earlier batch
 // may have to be read and transformed again.

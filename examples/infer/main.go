@@ -5,19 +5,19 @@
 //
 // It writes one JSON line for each image to OUT/*.jsonl, with its "path" and either a "result" or
 // an "error". Corrupt images never stop it. After a kill, the same command resumes from the last
-// step that all ranks have finished, and discards later output. The number of ranks may change.
+// checkpoint, and discards later output. The number of ranks may change.
 package main
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"log"
 	"math"
 	"os"
+	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/pipeline/results"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
@@ -27,6 +27,9 @@ const (
 	globalBatch = 64 // images in a step of all ranks together, so that steps don't depend on their number
 	side        = 64 // height and width of the model's input
 )
+
+// commitInterval is about how much work is repeated after a kill.
+var commitInterval = time.Second
 
 func main() {
 	log.SetFlags(0)
@@ -44,19 +47,19 @@ type model func(images *batch.Batch) []any
 // meanColor stands in for a real model. It returns the mean red, green and blue of each image.
 func meanColor(images *batch.Batch) []any {
 	pixels := batch.View[uint8](images.Column("image"))
-	results := make([]any, images.Rows())
-	for row := range results {
+	means := make([]any, images.Rows())
+	for row := range means {
 		var mean [3]float64
 		for i, value := range pixels[row*side*side*3:][:side*side*3] {
 			mean[i%3] += float64(value) / (side * side)
 		}
-		results[row] = mean
+		means[row] = mean
 	}
-	return results
+	return means
 }
 
 // run processes this rank's share of the images that have no line in dir yet.
-func run(ctx context.Context, images, dir string, predict model) (err error) {
+func run(ctx context.Context, images, dir string, predict model) error {
 	world, err := rendezvous.FromEnv()
 	if err != nil {
 		return err
@@ -80,32 +83,10 @@ func run(ctx context.Context, images, dir string, predict model) (err error) {
 	}
 	defer data.Close()
 
-	saved, err := loadCheckpoint(dir)
-	if err != nil {
-		return err
-	}
-	epoch, skip, err := data.Resume(saved.Cursor) // fails if the images have changed
-	if err != nil {
-		return err
-	}
-	out, err := openOutput(ctx, group, dir, saved)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, out.file.Close()) }()
-	for b, err := range data.Epochs(ctx, epoch, skip, 1) {
-		if err != nil {
-			return err
-		}
-		lines, err := linesOf(ctx, data, b, predict)
-		if err != nil {
-			return err
-		}
-		if err := out.commit(ctx, lines, data.Cursor(b.Step)); err != nil {
-			return err
-		}
-	}
-	return nil
+	cfg := results.Config{Group: group, Interval: commitInterval}
+	return results.Write(ctx, dir, data, cfg, func(ctx context.Context, b *batch.Batch) ([]line, error) {
+		return linesOf(ctx, data, b, predict)
+	})
 }
 
 // line is the output for one image.
@@ -115,11 +96,8 @@ type line struct {
 	Error  string `json:"error,omitempty"`
 }
 
-// linesOf returns the JSON lines of a batch: one for each row but padding, and one for each dropped image.
-func linesOf(ctx context.Context, data *pipeline.Pipeline, b *batch.Batch, predict model) ([]byte, error) {
-	if b.Rows()+len(b.Dropped) == 0 {
-		return nil, nil
-	}
+// linesOf returns the output of a batch: one for each row but padding, and one for each dropped image.
+func linesOf(ctx context.Context, data *pipeline.Pipeline, b *batch.Batch, predict model) ([]line, error) {
 	var lines []line
 	var samples []int
 	if b.Rows() > 0 {
@@ -136,14 +114,8 @@ func linesOf(ctx context.Context, data *pipeline.Pipeline, b *batch.Batch, predi
 	if err != nil {
 		return nil, err
 	}
-	var text []byte
-	for i, l := range lines {
-		l.Path = origins[i][0].File
-		encoded, err := json.Marshal(l)
-		if err != nil {
-			return nil, err
-		}
-		text = append(append(text, encoded...), '\n')
+	for i := range lines {
+		lines[i].Path = origins[i][0].File
 	}
-	return text, nil
+	return lines, nil
 }

@@ -13,10 +13,12 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testcache"
@@ -31,6 +33,7 @@ func TestMain(m *testing.M) {
 	if !isRank {
 		os.Exit(testcache.Run(m))
 	}
+	commitInterval = time.Nanosecond // so that a killed run leaves committed steps
 	predict := func(b *batch.Batch) []any {
 		if kill == os.Getenv("RANK")+":"+strconv.Itoa(b.Index) {
 			log.Fatal(syscall.Kill(os.Getpid(), syscall.SIGKILL))
@@ -56,6 +59,10 @@ func runInference(t *testing.T, images, out string, ranks int, kill string) {
 		text, _ := os.ReadFile(stderr.Name())
 		t.Fatalf("%d ranks with the kill %q: the error is %v\n%s", ranks, kill, err, text)
 	}
+}
+
+func rankFile(dir string, rank int) string {
+	return filepath.Join(dir, fmt.Sprintf("rank-%d.jsonl", rank))
 }
 
 func must(t *testing.T, err error) {
@@ -117,8 +124,10 @@ func TestEachImageIsReportedOnceDespiteCrashes(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
 	runInference(t, images, out, 2, "1:0")
 	runInference(t, images, out, 4, "3:3")
-	saved, err := loadCheckpoint(out)
+	var saved struct{ Cursor struct{ Step int } }
+	text, err := os.ReadFile(filepath.Join(out, "checkpoint.json"))
 	must(t, err)
+	must(t, json.Unmarshal(text, &saved))
 	if saved.Cursor.Step < 2 || saved.Cursor.Step > 3 { // rank 0 may be stopped before it has saved step 2
 		t.Fatalf("after a kill in step 3, the checkpoint has step %d", saved.Cursor.Step)
 	}
@@ -132,6 +141,26 @@ func TestEachImageIsReportedOnceDespiteCrashes(t *testing.T) {
 		if got := readPredictions(t, out); !maps.Equal(got, want) {
 			t.Fatalf("after the run on %d ranks, the output has\n%v\nwant\n%v", ranks, got, want)
 		}
+	}
+}
+
+// TestResumesReleasedDirectory resumes testdata/930686b6, which that release wrote on two ranks before it was killed in
+// step 1. The images' directory is renamed to /corpus/images in its lines.
+func TestResumesReleasedDirectory(t *testing.T) {
+	images, all := writeImages(t, 2*globalBatch+1, func(i int) bool { return i%17 == 0 })
+	want := map[string]string{}
+	for i, path := range slices.Sorted(maps.Keys(all)) {
+		prediction := all[path]
+		if isCommitted := i < globalBatch; isCommitted {
+			path = "/corpus/images/" + filepath.Base(path)
+		}
+		want[path] = prediction
+	}
+	out := t.TempDir()
+	must(t, os.CopyFS(out, os.DirFS("testdata/930686b6")))
+	runInference(t, images, out, 3, "")
+	if got := readPredictions(t, out); !maps.Equal(got, want) {
+		t.Errorf("the output has\n%v\nwant\n%v", got, want)
 	}
 }
 

@@ -1,0 +1,257 @@
+package results
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// The output directory is a stored format: see docs/reference/stored-formats.md.
+const (
+	checkpointName = "checkpoint.json"
+	inputName      = "input.json"
+)
+
+var (
+	rankFilePattern = lazy.Regexp(`^rank-(\d+)\.jsonl$`)
+	tempFilePattern = lazy.Regexp(`^` + atomicdir.TempFile + `$`)
+)
+
+// checkpoint describes the output after a step that all ranks have finished.
+type checkpoint struct {
+	Cursor sampler.Cursor `json:"cursor"`
+	// Sizes has the length of each rank's file after that step. It also covers the ranks of earlier runs.
+	Sizes []int64 `json:"sizes"`
+}
+
+func (c checkpoint) hasSteps() bool { return c.Cursor != sampler.Cursor{} }
+
+// directory is the locked output directory of a job.
+type directory struct {
+	name        string
+	unlock      func() error
+	files       []*os.File // the open file of each rank of this run
+	written     checkpoint // the state after the last step that was appended completely
+	committed   checkpoint // the contents of the file checkpointName
+	committedAt time.Time
+	// commitFailed prevents a second attempt, because fsync may then succeed although the data is lost.
+	commitFailed bool
+}
+
+// lockDirectory creates and locks a directory, and loads its checkpoint. The caller must call close.
+func lockDirectory(name string, warn func(string)) (*directory, error) {
+	if err := disk.CheckOutput(name); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(name, 0o777); err != nil {
+		return nil, atomicdir.Unwritable(name, err)
+	}
+	unlock, err := atomicdir.Reserve(name)
+	if err != nil {
+		return nil, err
+	}
+	d := &directory{name: name, unlock: unlock}
+	if err := atomicdir.Lock(name); errors.Is(err, errors.ErrUnsupported) {
+		warn(fmt.Sprintf("results: %v; make sure that only one job at a time uses this directory", err))
+	} else if err != nil {
+		return nil, errors.Join(d.explainFullDisk(err), unlock())
+	}
+	if err := d.loadCheckpoint(); err != nil {
+		return nil, errors.Join(err, unlock())
+	}
+	return d, nil
+}
+
+// loadCheckpoint reads the checkpoint, if there is one, and checks it against the files.
+func (d *directory) loadCheckpoint() error {
+	if err := d.readJSON(checkpointName, &d.committed); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for rank, size := range d.committed.Sizes {
+		lacksCursor := size > 0 && !d.committed.hasSteps()
+		if lacksCursor || size < 0 {
+			return d.corruptFile(checkpointName, errors.New("it has no cursor, or a negative size"))
+		}
+		if err := checkSize(d.rankPath(rank), size); err != nil {
+			return err
+		}
+	}
+	return d.checkOtherFiles()
+}
+
+// checkSize returns an error if the file at path has lost committed lines.
+func checkSize(path string, committedSize int64) error {
+	size := int64(0)
+	if info, err := os.Stat(path); err == nil {
+		size = info.Size()
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if size < committedSize {
+		return fmt.Errorf("%s is missing or truncated: it has %d bytes, but %s expects %d; "+
+			"restore the file, or use an empty output directory", path, size, checkpointName, committedSize)
+	}
+	return nil
+}
+
+// checkOtherFiles returns an error if the job could overwrite a file that it did not write. It also removes the
+// temporary files of commits that were killed.
+func (d *directory) checkOtherFiles() error {
+	entries, err := os.ReadDir(d.name)
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		path := d.path(entry.Name())
+		if d.isForeign(entry.Name()) {
+			return fmt.Errorf("file %s exists, but does not belong to a job that can be resumed; use an empty output directory", path)
+		}
+		if tempFilePattern().MatchString(entry.Name()) {
+			_ = os.Remove(path) // a leftover does no harm
+		}
+	}
+	return nil
+}
+
+// isForeign reports whether name is one of a job's file names, although the checkpoint does not account for it.
+func (d *directory) isForeign(name string) bool {
+	if name == checkpointName || name == inputName {
+		return len(d.committed.Sizes) == 0
+	}
+	match := rankFilePattern().FindStringSubmatch(name)
+	if match == nil {
+		return false
+	}
+	rank, err := strconv.Atoi(match[1])
+	return err != nil || rank >= len(d.committed.Sizes)
+}
+
+// start discards the uncommitted lines of earlier runs, records the input, and opens a file for each rank.
+func (d *directory) start(ranks int, in *input) (err error) {
+	defer func() { err = d.explainFullDisk(err) }()
+	d.written = d.committed
+	if err := d.truncateFiles(); err != nil {
+		return err
+	}
+	// The checkpoint must list a file before the file exists, or the next run would take it for someone else's.
+	for len(d.written.Sizes) < ranks {
+		d.written.Sizes = append(d.written.Sizes, 0)
+	}
+	if err := d.saveCheckpoint(); err != nil {
+		return err
+	}
+	if err := d.writeJSON(inputName, in); err != nil {
+		return err
+	}
+	for rank := range ranks {
+		file, err := os.OpenFile(d.rankPath(rank), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o666)
+		if err != nil {
+			return err
+		}
+		d.files = append(d.files, file)
+	}
+	return atomicdir.SyncDir(d.name)
+}
+
+// truncateFiles cuts each rank's file to its size in d.written.
+func (d *directory) truncateFiles() error {
+	for rank, size := range d.written.Sizes {
+		if err := os.Truncate(d.rankPath(rank), size); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// appendStep appends the lines of one step, or none of them if it fails. after is the position after the step.
+func (d *directory) appendStep(linesByRank [][]byte, after sampler.Cursor) error {
+	sizes := slices.Clone(d.written.Sizes)
+	for rank, lines := range linesByRank {
+		if _, err := d.files[rank].Write(lines); err != nil {
+			return errors.Join(d.explainFullDisk(err), d.truncateFiles())
+		}
+		sizes[rank] += int64(len(lines))
+	}
+	d.written = checkpoint{Cursor: after, Sizes: sizes}
+	return nil
+}
+
+// commit syncs the appended steps to disk, and then records them in the checkpoint.
+func (d *directory) commit() (err error) {
+	if d.commitFailed || d.written.Cursor == d.committed.Cursor {
+		return nil
+	}
+	defer func() { d.commitFailed = err != nil }()
+	for rank, file := range d.files {
+		if err := file.Sync(); err != nil {
+			return d.explainFullDisk(err)
+		}
+		if err := checkSize(file.Name(), d.written.Sizes[rank]); err != nil { // writes to a deleted file succeed
+			return err
+		}
+	}
+	return d.explainFullDisk(d.saveCheckpoint())
+}
+
+func (d *directory) saveCheckpoint() error {
+	if err := d.writeJSON(checkpointName, d.written); err != nil {
+		return err
+	}
+	d.committed, d.committedAt = d.written, time.Now()
+	return atomicdir.SyncDir(d.name)
+}
+
+func (d *directory) close() (err error) {
+	for _, file := range d.files {
+		err = errors.Join(err, file.Close())
+	}
+	return errors.Join(err, d.unlock())
+}
+
+func (d *directory) path(name string) string { return filepath.Join(d.name, name) }
+
+func (d *directory) rankPath(rank int) string { return d.path(fmt.Sprintf("rank-%d.jsonl", rank)) }
+
+func (d *directory) readJSON(name string, value any) error {
+	text, err := os.ReadFile(d.path(name))
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(text, value); err != nil {
+		return d.corruptFile(name, err)
+	}
+	return nil
+}
+
+// writeJSON replaces a file atomically.
+func (d *directory) writeJSON(name string, value any) error {
+	text, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	return atomicdir.WriteFile(d.path(name), append(text, '\n'), atomicdir.FileOptions{})
+}
+
+func (d *directory) corruptFile(name string, cause error) error {
+	return fmt.Errorf("%s is corrupt: %w; restore the file, or use an empty output directory", d.path(name), cause)
+}
+
+// explainFullDisk adds advice to err if the disk or the user's quota is full. It returns other errors unchanged.
+func (d *directory) explainFullDisk(err error) error {
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return fmt.Errorf("%w; the committed results in %s are intact, so free some space and run the job again", err, d.name)
+	}
+	return err
+}

@@ -1,0 +1,98 @@
+package results
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/pipeline/internal/filesum"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// maxChecksumBytes limits how much a job reads to compute input.Contents, which delays its start. Tests change it.
+var maxChecksumBytes int64 = 1 << 30
+
+// input identifies what a job's results are computed from. A cursor would not reveal an edited row. The exported
+// fields are hashes, and are stored in the file inputName.
+type input struct {
+	// Fingerprint covers Config.Fingerprint, and the rows of pipeline.Config.Select, which cursors do not record.
+	Fingerprint string `json:"fingerprint"`
+	// Listing covers the relative names and the sizes of the files, and the versions of remote files.
+	Listing string `json:"listing"`
+	// Stamp covers the timestamps of the local files, so it also changes if a file is only copied.
+	Stamp string `json:"stamp"`
+	// Contents covers the bytes of the local files, and lets a job resume with a copy of them. It is empty if the
+	// files are too large, or if one is unreadable.
+	Contents string `json:"contents,omitempty"`
+
+	files []shards.OriginFile
+}
+
+// describeInput returns the input of a job without Stamp and Contents, which only rank 0 needs.
+func describeInput(data *pipeline.Pipeline, fingerprint string) *input {
+	in := &input{Fingerprint: filesum.Hash(fingerprint, data.Config().Select)}
+	for _, table := range data.Tables() {
+		in.files = append(in.files, table.Origin().Files...)
+	}
+	in.Listing = filesum.Listing(in.files)
+	return in
+}
+
+// verify fills in Stamp and Contents, and returns an error if out has results that came from a different input.
+func (in *input) verify(ctx context.Context, out *directory) error {
+	var saved input
+	err := out.readJSON(inputName, &saved)
+	isRecorded := !errors.Is(err, fs.ErrNotExist)
+	if isRecorded && err != nil {
+		return err
+	}
+	if err := in.hashLocalFiles(ctx, saved); err != nil {
+		return err
+	}
+	if !isRecorded || !out.committed.hasSteps() {
+		return nil
+	}
+	if change := in.changeSince(saved); change != "" {
+		return fmt.Errorf("the input has changed since the job in %s began: %s; restore the input or use an empty output "+
+			"directory, or delete %s if you are sure that the committed results are still right", out.name, change, out.path(inputName))
+	}
+	return nil
+}
+
+// hashLocalFiles sets Stamp and Contents. It does not read the files again if they are the ones that saved describes.
+func (in *input) hashLocalFiles(ctx context.Context, saved input) (err error) {
+	if in.Stamp, err = (shards.Origin{Files: in.files}).Stamp(); err != nil {
+		return err
+	}
+	if in.Stamp == saved.Stamp {
+		in.Contents = saved.Contents
+		return nil
+	}
+	if filesum.Cost(in.files) > maxChecksumBytes {
+		return nil
+	}
+	// An unreadable file may be just a bad row, so reporting it is left to the pipeline.
+	if contents, err := filesum.Contents(ctx, in.files, "", 0, 1); err == nil {
+		in.Contents = contents
+	}
+	return context.Cause(ctx)
+}
+
+// changeSince describes how in differs from saved. It returns "" if they are the same input.
+func (in *input) changeSince(saved input) string {
+	switch {
+	case in.Listing != saved.Listing:
+		return "a file was added, removed, renamed or modified"
+	case in.Fingerprint != saved.Fingerprint:
+		return "the model or other settings differ (results.Config.Fingerprint or pipeline.Config.Select)"
+	case in.Stamp == saved.Stamp:
+		return ""
+	case in.Contents == "" || saved.Contents == "":
+		return "a file has a new timestamp, so it was modified or copied"
+	case in.Contents != saved.Contents:
+		return "a file was modified"
+	}
+	return ""
+}

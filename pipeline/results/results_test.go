@@ -1,0 +1,369 @@
+package results
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testcache"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/trainer/ranks/local"
+)
+
+func TestMain(m *testing.M) { testcache.Run(m) }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func wantError(t *testing.T, err error, want string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Fatalf("got the error %v, want one with %q", err, want)
+	}
+}
+
+// writeInput writes the numbers first to first+rows-1 to dir/numbers.csv, and returns that path.
+func writeInput(t *testing.T, dir string, first, rows int) string {
+	text := "x\n"
+	for i := range rows {
+		text += fmt.Sprintln(first + i)
+	}
+	path := filepath.Join(dir, "numbers.csv")
+	must(t, os.WriteFile(path, []byte(text), 0o666))
+	return path
+}
+
+func files(path string) pipeline.Dataset { return pipeline.Files(path, shards.Options{}) }
+
+// testJob is a job whose result for a row is the row's number.
+type testJob struct {
+	input   pipeline.Dataset
+	out     string
+	ranks   int
+	reading pipeline.Config
+	writing Config
+	onRank  func(*testJob) // changes one rank's copy of the job
+	onBatch func(*batch.Batch) error
+}
+
+func newJob(t *testing.T, rows int) testJob {
+	return testJob{
+		input:   files(writeInput(t, t.TempDir(), 100, rows)),
+		out:     filepath.Join(t.TempDir(), "out"),
+		reading: pipeline.Config{GlobalBatch: 4, Order: "sequential"},
+	}
+}
+
+func (j testJob) run(ctx context.Context) error {
+	errs := make([]error, max(1, j.ranks))
+	err := local.Spawn(ctx, len(errs), func(ctx context.Context, group *local.Group) error {
+		errs[group.Rank()] = j.runRank(ctx, group) // not returned, because Write itself must stop the other ranks
+		return nil
+	}).Wait()
+	return cmp.Or(errs[0], errors.Join(errs...), err)
+}
+
+func (j testJob) runRank(ctx context.Context, group *local.Group) error {
+	j.reading.Rank, j.reading.World, j.writing.Group = group.Rank(), group.Size(), group
+	j.reading.Warn = func(string) {}
+	if j.onRank != nil {
+		j.onRank(&j)
+	}
+	data, err := j.input.Open(ctx, j.reading)
+	if err != nil {
+		return err
+	}
+	defer data.Close()
+	return Write(ctx, j.out, data, j.writing, func(_ context.Context, b *batch.Batch) ([]int, error) {
+		if j.onBatch != nil {
+			if err := j.onBatch(b); err != nil {
+				return nil, err
+			}
+		}
+		rows := slices.Clone(b.Samples[:b.Rows()])
+		for _, bad := range b.Dropped {
+			rows = append(rows, bad.Sample)
+		}
+		return rows, nil
+	})
+}
+
+// runUntil runs the job, whose last rank fails at the given step.
+func (j testJob) runUntil(t *testing.T, step int) {
+	t.Helper()
+	j.onRank = func(j *testJob) {
+		j.onBatch = func(b *batch.Batch) error {
+			if b.Index == step && j.reading.Rank == j.reading.World-1 {
+				return errors.New("interrupted")
+			}
+			return nil
+		}
+	}
+	wantError(t, j.run(t.Context()), "interrupted")
+}
+
+// contents returns the files in dir, without the lock file.
+func contents(t *testing.T, dir string) map[string]string {
+	entries, err := os.ReadDir(dir)
+	must(t, err)
+	byName := map[string]string{}
+	for _, entry := range entries {
+		text, err := os.ReadFile(filepath.Join(dir, entry.Name()))
+		must(t, err)
+		byName[entry.Name()] = string(text)
+	}
+	delete(byName, ".lock")
+	return byName
+}
+
+// wantRows checks that dir has one line for each of the rows 0 to n-1.
+func wantRows(t *testing.T, dir string, n int) {
+	t.Helper()
+	var got, want []int
+	for name, text := range contents(t, dir) {
+		if !strings.HasSuffix(name, ".jsonl") {
+			continue
+		}
+		for line := range strings.Lines(text) {
+			row, err := strconv.Atoi(strings.TrimSpace(line))
+			must(t, err)
+			got = append(got, row)
+		}
+	}
+	for row := range n {
+		want = append(want, row)
+	}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		t.Fatalf("got the rows %v, want each of %d rows once", got, n)
+	}
+}
+
+// wantRefused checks that the job fails without changing its directory.
+func (j testJob) wantRefused(t *testing.T, want string) {
+	t.Helper()
+	before := contents(t, j.out)
+	wantError(t, j.run(t.Context()), want)
+	if after := contents(t, j.out); !maps.Equal(before, after) {
+		t.Errorf("the directory changed from %q to %q", before, after)
+	}
+}
+
+// TestEachRowIsWrittenOnce resumes random jobs from copies of their directory, as a kill would have left it.
+func TestEachRowIsWrittenOnce(t *testing.T) {
+	for seed := range uint64(30) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		rows := 1 + random.IntN(30)
+		j := newJob(t, rows)
+		j.reading.Tail = []sampler.Tail{sampler.Pad, sampler.Uneven}[random.IntN(2)]
+		j.reading.Order = []string{"sequential", "shuffled"}[random.IntN(2)]
+		j.reading.SkipBad, j.reading.DropBad = rows, true
+		j.reading.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+			if slices.Contains(b.Samples, 5) {
+				return nil, &batch.SampleError{Sample: 5, Err: errors.New("bad")}
+			}
+			return b, nil
+		}
+		for range 4 {
+			var copies []string
+			j.ranks = 1 + random.IntN(4)
+			j.writing.Interval = []time.Duration{time.Nanosecond, time.Hour}[random.IntN(2)]
+			j.writing.Progress = func(int, int) {
+				copies = append(copies, t.TempDir())
+				must(t, os.CopyFS(copies[len(copies)-1], os.DirFS(j.out)))
+			}
+			must(t, j.run(t.Context()))
+			wantRows(t, j.out, rows)
+			j.out = copies[random.IntN(len(copies))]
+		}
+	}
+}
+
+func TestCommitsFollowTheInterval(t *testing.T) {
+	for interval, want := range map[time.Duration]string{
+		time.Hour:       "0/3:0 1/3:0 1/3:1 2/3:1 3/3:1 3/3:3 ",
+		time.Nanosecond: "0/3:0 1/3:1 1/3:1 2/3:2 3/3:3 3/3:3 ",
+	} {
+		j, got := newJob(t, 12), ""
+		j.writing.Interval = interval
+		j.writing.Progress = func(done, total int) {
+			var saved checkpoint
+			must(t, (&directory{name: j.out}).readJSON(checkpointName, &saved))
+			got += fmt.Sprintf("%d/%d:%d ", done, total, saved.Cursor.Epoch*total+saved.Cursor.Step)
+		}
+		j.runUntil(t, 1) // an error commits the finished steps
+		j.ranks = 2
+		must(t, j.run(t.Context()))
+		must(t, j.run(t.Context()))
+		if got != want {
+			t.Errorf("interval %v: the done/total:committed steps are %s, want %s", interval, got, want)
+		}
+	}
+}
+
+func TestErrorOnOneRankReachesRankZero(t *testing.T) {
+	j := newJob(t, 12)
+	j.ranks = 3
+	j.runUntil(t, 1)
+	must(t, j.run(t.Context()))
+	wantRows(t, j.out, 12)
+}
+
+func TestChangedInputIsRefused(t *testing.T) {
+	j, dir := newJob(t, 6), t.TempDir()
+	first := j.input
+	setSecond := func(path string) { j.input = pipeline.Concat(first, files(path)) }
+	setSecond(writeInput(t, dir, 100, 6))
+	j.writing.Fingerprint = "a model that never ran"
+	j.runUntil(t, 0)
+	j.writing.Fingerprint = "model" // allowed, because nothing is committed
+	j.runUntil(t, 1)
+	j.runUntil(t, 2)
+
+	changed := j
+	changed.writing.Fingerprint = "another model"
+	changed.wantRefused(t, "Config.Fingerprint")
+	changed = j
+	changed.reading.Order = "shuffled"
+	changed.wantRefused(t, "cannot resume")
+	writeInput(t, dir, 200, 6)
+	j.wantRefused(t, "a file was modified")
+	writeInput(t, dir, 100, 7)
+	j.wantRefused(t, "added, removed")
+
+	setSecond(writeInput(t, t.TempDir(), 100, 6)) // a copy of the original
+	must(t, j.run(t.Context()))
+	wantRows(t, j.out, 12)
+}
+
+func TestChangedSelectionIsRefused(t *testing.T) {
+	j := newJob(t, 12)
+	j.reading.Select = []int{0, 1, 2, 3, 4}
+	j.runUntil(t, 1)
+	j.reading.Select = []int{4, 3, 2, 1, 0}
+	j.wantRefused(t, "Config.Select")
+}
+
+func TestLargeInputIsComparedByTimestamps(t *testing.T) {
+	defer func(limit int64) { maxChecksumBytes = limit }(maxChecksumBytes)
+	maxChecksumBytes = 1
+	j := newJob(t, 12)
+	j.runUntil(t, 1)
+	j.runUntil(t, 2)
+	j.input = newJob(t, 12).input
+	j.wantRefused(t, "modified or copied")
+	must(t, os.Remove(filepath.Join(j.out, inputName))) // as the error advises
+	must(t, j.run(t.Context()))
+	wantRows(t, j.out, 12)
+}
+
+func TestSecondJobIsRefused(t *testing.T) {
+	j := newJob(t, 8)
+	second := j
+	j.writing.Progress = func(int, int) { second.wantRefused(t, "is in use") }
+	must(t, j.run(t.Context()))
+	wantRows(t, j.out, 8)
+}
+
+func TestDamagedDirectoryIsRefused(t *testing.T) {
+	for _, c := range []struct{ name, text, want string }{
+		{"rank-0.jsonl", "0\n", "missing or truncated"},
+		{"rank-1.jsonl", "0\n", "does not belong"},
+		{checkpointName, `{"cursor":`, "is corrupt"},
+		{checkpointName, `{"sizes":[8]}`, "is corrupt"},
+		{checkpointName, `{"sizes":[-1]}`, "is corrupt"},
+		{checkpointName, `{"weights":[1]}`, "does not belong"},
+		{inputName, ``, "is corrupt"},
+	} {
+		j := newJob(t, 8)
+		j.runUntil(t, 1)
+		must(t, os.WriteFile(filepath.Join(j.out, c.name), []byte(c.text), 0o666))
+		j.wantRefused(t, c.want)
+	}
+}
+
+func TestFileDeletedDuringTheRunIsReported(t *testing.T) {
+	j := newJob(t, 4)
+	j.onBatch = func(*batch.Batch) error { return os.Remove(filepath.Join(j.out, "rank-0.jsonl")) }
+	wantError(t, j.run(t.Context()), "missing or truncated")
+}
+
+func TestFullDiskKeepsFinishedSteps(t *testing.T) {
+	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
+	if err != nil {
+		t.Skip("this system has no /dev/full")
+	}
+	out, err := lockDirectory(t.TempDir(), nil)
+	must(t, err)
+	defer out.close()
+	must(t, out.start(2, &input{}))
+	must(t, out.appendStep([][]byte{[]byte("0\n"), []byte("1\n")}, sampler.Cursor{Step: 1}))
+	must(t, out.files[1].Close())
+	out.files[1] = full
+	wantError(t, out.appendStep([][]byte{[]byte("2\n"), []byte("3\n")}, sampler.Cursor{Step: 2}), "free some space")
+	wantRows(t, out.name, 2)
+}
+
+func TestSettingsThatLoseOrRepeatRowsAreRefused(t *testing.T) {
+	other := writeInput(t, t.TempDir(), 1000, 8)
+	for want, change := range map[string]func(*testJob){
+		"reads for rank 0 of 1": func(j *testJob) { j.reading.Rank, j.reading.World = 0, 0 },
+		"Config.DropLast":       func(j *testJob) { j.reading.DropLast = true },
+		"sampler.Drop":          func(j *testJob) { j.reading.Tail = sampler.Drop },
+		"set Config.DropBad":    func(j *testJob) { j.reading.SkipBad = 1 },
+		"sampler settings":      func(j *testJob) { j.reading.Seed = 1 },
+		"different input files": func(j *testJob) { j.input = files(other) },
+		"different values of":   func(j *testJob) { j.writing.Fingerprint = "other" },
+		"returned 3 results, but 2": func(j *testJob) {
+			j.onBatch = func(b *batch.Batch) error {
+				b.Dropped = append(b.Dropped, &batch.SampleError{})
+				return nil
+			}
+		},
+	} {
+		j := newJob(t, 8)
+		j.ranks = 2
+		j.onRank = func(j *testJob) {
+			if j.reading.Rank == 1 {
+				change(j)
+			}
+		}
+		wantError(t, j.run(t.Context()), want)
+	}
+}
+
+// TestStoredDirectoryResumes resumes testdata/v0.10.0, which two ranks left after one step. Never change that directory.
+func TestStoredDirectoryResumes(t *testing.T) {
+	j := newJob(t, 10)
+	j.writing.Fingerprint = "model"
+	must(t, os.CopyFS(j.out, os.DirFS("testdata/v0.10.0")))
+	changed := j
+	changed.input = files(writeInput(t, t.TempDir(), 200, 10))
+	changed.wantRefused(t, "a file was modified")
+	var steps []int
+	j.onBatch = func(b *batch.Batch) error {
+		steps = append(steps, b.Index)
+		return nil
+	}
+	must(t, j.run(t.Context()))
+	wantRows(t, j.out, 10)
+	if !slices.Equal(steps, []int{1, 2}) {
+		t.Errorf("the job ran the steps %v, want 1 and 2", steps)
+	}
+}
