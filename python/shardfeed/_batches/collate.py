@@ -19,6 +19,7 @@ import numpy
 from .._base.devices import default_device_type, is_forked_from_cuda
 from .._options.images import bfloat16
 from .batch import Batch
+from .prepadded import warn_if_padded
 from .stored import StoredList, stored_type
 
 if TYPE_CHECKING:
@@ -217,6 +218,7 @@ def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Bat
     all_have_tokens = all(isinstance(row, Mapping) and column in row for row in rows)
     if not all_have_tokens:  # A transform has removed the column, or returned rows that are not dicts.
         return join(rows, stack)
+    warn_if_padded(column, [row[column] for row in rows if "attention_mask" not in row])
     rows = [{**row, "attention_mask": row.get("attention_mask", [1] * len(row[column]))} for row in rows]
     default_pad = {}
     for name, value in rows[0].items():

@@ -122,8 +122,8 @@ def check_drop_bad(source: Source, native: bool) -> None:
         )
     if native:
         raise ValueError("drop_bad=True is not supported with native=True. Remove native=True.")
-    if source.files and (source.files.streams() or source.files.groups):
+    if source.files and (source.files.streams() or source.files.groups == "pack"):
         raise ValueError(
-            "drop_bad=True is not supported with a Stream, pack() or bucket(). Remove drop_bad, or read the files as a "
+            "drop_bad=True is not supported with a Stream or pack(). Remove drop_bad, or read the files as a "
             "plain shardfeed.Dataset."
         )
