@@ -1,11 +1,12 @@
 // Package bench measures the throughput of your data pipeline, and of shardfeed itself. Most programs
-// need only [Measure], [Options] and [Report]. The rest of the package implements the
+// need only [Measure] or [MeasureLoader], [Options] and [Report]. The rest of the package implements the
 // "shardfeed bench" command.
 //
 // # Your pipeline
 //
 // [Measure] reports the throughput and the bottleneck of any pipeline, and recommends a number of
 // workers and a prefetch depth. "shardfeed bench --data" calls it to measure a dataset stored in files.
+// [MeasureLoader] does the same for a plain loader, and takes the arguments of loader.New.
 //
 // # shardfeed itself
 //

@@ -12,11 +12,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// Options configure [Measure]. The zero Options read as fast as possible.
+// Options configure [Measure] and [MeasureLoader]. The zero Options read as fast as possible.
 type Options struct {
 	// Time limits the duration of the whole measurement. 0 means 50 s. If the data loads quickly,
 	// the measurement takes about a third of the limit, unless adding workers keeps improving throughput.
@@ -30,7 +31,7 @@ type Options struct {
 	Progress func(doing string)
 }
 
-// Report is the result of [Measure].
+// Report is the result of [Measure] or [MeasureLoader].
 type Report struct {
 	// FirstBatch is the time from calling open to receiving the first batch, or 0 if no batch arrived.
 	FirstBatch time.Duration
@@ -48,9 +49,9 @@ type Report struct {
 	Note string
 }
 
-// Speed describes the performance of a pipeline with one setting of workers and prefetch depth.
+// Speed describes the performance of a pipeline or loader with one setting of workers and prefetch depth.
 type Speed struct {
-	Workers, Prefetch int // as in pipeline.Config
+	Workers, Prefetch int // as in pipeline.Config and loader.Config
 
 	SamplesPerSecond float64 // throughput in samples, excluding padding
 	BytesPerSecond   float64 // throughput in bytes of delivered batches
@@ -67,11 +68,15 @@ type Speed struct {
 // Measure benchmarks a pipeline with the number of workers and the prefetch depth in cfg, and with a few
 // other settings, and reports which is best. It calls open several times, each time with cfg adjusted to
 // one setting, and closes the returned pipelines. You can pass the Open method of a pipeline.Dataset as open.
+// For a plain loader.Loader, use [MeasureLoader].
 //
 // The first epoch warms up the caches. Measure then runs one trial for each setting, and repeats the trials
 // in reverse order. Each trial continues where the previous one stopped, and consumes the prefetched batches
 // before timing starts. A small dataset is read for many epochs. With a pipeline.Stream, each trial restarts
 // from the first row, and must wait for the first rows of all stream lanes.
+//
+// Opening a bucketed dataset may read every row to measure its length, and each trial repeats that work. If the rows
+// are slow to read, compute their lengths once, and pass them as pipeline.Bucketing.Lengths.
 //
 // If the setting with the most workers is the fastest, Measure keeps doubling the number of workers while
 // throughput improves, up to Options.MaxWorkers. If it has to stop earlier, Report.Note explains why.
@@ -80,27 +85,52 @@ type Speed struct {
 // partial Report. If open, Read or Transform ignores the cancellation of its context, Measure returns
 // two seconds later, and the pipeline is closed once that call returns.
 func Measure(ctx context.Context, open func(context.Context, pipeline.Config) (*pipeline.Pipeline, error), cfg pipeline.Config, opts Options) (Report, error) {
-	if opts.Time < 0 {
-		return Report{}, fmt.Errorf("bench: invalid Options.Time %v: must be a positive duration, such as 30s", opts.Time)
+	cfg = deduplicateWarnings(cfg)
+	cfg.Workers, cfg.AutoWorkers = opts.limitWorkers(cfg.Workers, cfg.AutoWorkers)
+	m := &measurement[*batch.Batch]{
+		Options:          opts,
+		slowBatchAdvice:  "reduce Config.BatchSize",
+		hasShuffledOrder: cfg.Sampler == nil && slices.Contains([]string{"", "shuffled", "keyed", "torch"}, cfg.Order),
 	}
-	opts.Time = cmp.Or(opts.Time, 50*time.Second)
-	if opts.StepTime < 0 || opts.StepTime >= opts.Time {
-		return Report{}, fmt.Errorf("bench: invalid Options.StepTime %v: must be non-negative and less than Options.Time (%v)", opts.StepTime, opts.Time)
+	m.open = func(ctx context.Context, setting loader.Config) (subject[*batch.Batch], error) {
+		adjusted := cfg
+		adjusted.Workers = cmp.Or(setting.Workers, cfg.Workers)
+		adjusted.Prefetch = cmp.Or(setting.Prefetch, cfg.Prefetch)
+		p, err := open(ctx, adjusted)
+		return pipelineSubject{p}, err
 	}
-	if opts.MaxWorkers < 0 {
-		return Report{}, fmt.Errorf("bench: invalid Options.MaxWorkers %d: must be positive, or 0 for no limit", opts.MaxWorkers)
+	return m.measure(ctx)
+}
+
+// limitWorkers applies MaxWorkers to the Workers and AutoWorkers of a Config.
+func (o Options) limitWorkers(workers int, auto bool) (int, bool) {
+	if o.MaxWorkers == 0 {
+		return workers, auto
 	}
-	cfg.AutoWorkers = cfg.AutoWorkers && opts.MaxWorkers == 0
-	opts.MaxWorkers = cmp.Or(opts.MaxWorkers, math.MaxInt)
-	if cmp.Or(cfg.Workers, runtime.GOMAXPROCS(0)) > opts.MaxWorkers {
-		cfg.Workers = opts.MaxWorkers
+	if cmp.Or(workers, runtime.GOMAXPROCS(0)) > o.MaxWorkers {
+		workers = o.MaxWorkers
 	}
-	if opts.Progress == nil {
-		opts.Progress = func(string) {}
+	return workers, false
+}
+
+// measure validates the options, runs the measurement within its time limit, and returns the report.
+func (m *measurement[T]) measure(ctx context.Context) (Report, error) {
+	if m.Time < 0 {
+		return Report{}, fmt.Errorf("bench: invalid Options.Time %v: must be a positive duration, such as 30s", m.Time)
 	}
-	timeoutCtx, cancel := context.WithTimeout(ctx, opts.Time)
+	m.Time = cmp.Or(m.Time, 50*time.Second)
+	if m.StepTime < 0 || m.StepTime >= m.Time {
+		return Report{}, fmt.Errorf("bench: invalid Options.StepTime %v: must be non-negative and less than Options.Time (%v)", m.StepTime, m.Time)
+	}
+	if m.MaxWorkers < 0 {
+		return Report{}, fmt.Errorf("bench: invalid Options.MaxWorkers %d: must be positive, or 0 for no limit", m.MaxWorkers)
+	}
+	m.MaxWorkers = cmp.Or(m.MaxWorkers, math.MaxInt)
+	if m.Progress == nil {
+		m.Progress = func(string) {}
+	}
+	timeoutCtx, cancel := context.WithTimeout(ctx, m.Time)
 	defer cancel()
-	m := &measurement{Options: opts, open: open, cfg: deduplicateWarnings(cfg)}
 	done := make(chan error, 1)
 	go func() { done <- m.run(timeoutCtx) }()
 	var err error
@@ -151,7 +181,7 @@ const (
 
 // timeoutNote returns the Report.Note to use when there was not enough time to try all settings. The caller must hold
 // m.mu.
-func (m *measurement) timeoutNote() string {
+func (m *measurement[T]) timeoutNote() string {
 	// Each of the ten trials takes about five times as long as the first batch, and less than half of the time limit
 	// is available for trials.
 	needed := 120 * m.report.FirstBatch
@@ -186,12 +216,15 @@ const (
 // minImprovement is the factor by which a setting must outperform the best setting so far in order to replace it.
 const minImprovement = 1.05
 
-// A measurement holds the state of one call to Measure.
-type measurement struct {
+// A measurement holds the state of one call to Measure or MeasureLoader, for batches of type T.
+type measurement[T any] struct {
 	Options
-	open     func(context.Context, pipeline.Config) (*pipeline.Pipeline, error)
-	cfg      pipeline.Config
-	nextStep int // step at which the next trial starts, counted across epochs
+	// open opens the subject with the given workers and prefetch depth. The zero setting keeps the user's Config.
+	open func(ctx context.Context, setting loader.Config) (subject[T], error)
+
+	slowBatchAdvice  string // how to get the first batch sooner, unless the dataset has streams
+	hasShuffledOrder bool   // whether pipeline.Config.Order selects a full shuffle
+	nextStep         int    // step at which the next trial starts, counted across epochs
 
 	mu         sync.Mutex
 	isWarm     bool   // whether the first epoch was read completely, warming the caches
@@ -200,14 +233,14 @@ type measurement struct {
 }
 
 // update calls change on the report while holding m.mu.
-func (m *measurement) update(change func(*Report)) {
+func (m *measurement[T]) update(change func(*Report)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	change(&m.report)
 }
 
 // currentReport returns a snapshot of the results so far.
-func (m *measurement) currentReport() Report {
+func (m *measurement[T]) currentReport() Report {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.report
@@ -215,7 +248,7 @@ func (m *measurement) currentReport() Report {
 
 // noteFailure records in Report.Note that the trial with the given setting failed. It does nothing if the deadline of
 // ctx has passed.
-func (m *measurement) noteFailure(ctx context.Context, setting loader.Config) {
+func (m *measurement[T]) noteFailure(ctx context.Context, setting loader.Config) {
 	if timeLeft(ctx) <= 0 {
 		return
 	}
@@ -228,13 +261,13 @@ func (m *measurement) noteFailure(ctx context.Context, setting loader.Config) {
 }
 
 // firstBatchTimeoutError returns the error to report when the time limit expires before the first batch arrives.
-func (m *measurement) firstBatchTimeoutError() error {
+func (m *measurement[T]) firstBatchTimeoutError() error {
 	first := m.report.FirstPass
 	if first.Workers == 0 {
 		return fmt.Errorf("bench: timed out after %v while opening the dataset; "+
 			"increase Options.Time, or run shardfeed index or shardfeed convert first", m.Time)
 	}
-	remedy := "reduce Config.BatchSize"
+	remedy := m.slowBatchAdvice
 	if m.hasStreams {
 		remedy = slowStartAdvice
 	}
@@ -243,8 +276,7 @@ func (m *measurement) firstBatchTimeoutError() error {
 		_, advice := first.Stats.Bottleneck()
 		message += ". " + advice
 	}
-	usesBuiltinOrder := !m.hasStreams && m.cfg.Sampler == nil
-	isFullyShuffled := usesBuiltinOrder && slices.Contains([]string{"", "shuffled", "keyed", "torch"}, m.cfg.Order)
+	isFullyShuffled := m.hasShuffledOrder && !m.hasStreams
 	if isFullyShuffled && first.Stats.Transform == 0 {
 		message += ` A fully shuffled batch reads from most of the files; ` +
 			`set Config.Order to "interleaved" or "streaming" to start with only a few`
@@ -253,7 +285,7 @@ func (m *measurement) firstBatchTimeoutError() error {
 }
 
 // run reads the first epoch to warm up, and then compares different worker counts and prefetch depths.
-func (m *measurement) run(ctx context.Context) error {
+func (m *measurement[T]) run(ctx context.Context) error {
 	m.Progress("reading the first epoch")
 	first, err := m.readFirstEpoch(ctx)
 	if err != nil {
@@ -276,7 +308,7 @@ func (m *measurement) run(ctx context.Context) error {
 // tryMoreWorkers keeps doubling the best setting's worker count until throughput stops improving or a limit is
 // reached. Each candidate is measured both before and after the best setting, so that a gradual change in speed
 // favors neither.
-func (m *measurement) tryMoreWorkers(ctx context.Context, batchBytes int64) error {
+func (m *measurement[T]) tryMoreWorkers(ctx context.Context, batchBytes int64) error {
 	for {
 		report := m.currentReport()
 		if report.Best.Workers >= m.MaxWorkers || slices.ContainsFunc(report.Settings, func(s Speed) bool { return s.Workers > report.Best.Workers }) {
@@ -313,7 +345,7 @@ func (m *measurement) tryMoreWorkers(ctx context.Context, batchBytes int64) erro
 // compare runs two trials of each setting, in the order A B C C B A, so that a gradual change in speed favors none of
 // them. It omits settings that would exceed the time limit. steady is false if the first setting was much faster in
 // its second trial.
-func (m *measurement) compare(ctx context.Context, settings []loader.Config) (steady bool, err error) {
+func (m *measurement[T]) compare(ctx context.Context, settings []loader.Config) (steady bool, err error) {
 	trials := make([][]trial, len(settings))
 	n := len(settings)
 	for k := 0; k < 2*n; k++ {
@@ -384,11 +416,15 @@ func (r *Report) setSettings(trialsBySetting [][]trial) {
 // candidateSettings returns the initial loader setting, followed by the alternatives to compare it with, most
 // promising first.
 func candidateSettings(initial loader.Config, batchBytes int64) []loader.Config {
+	deeper := loader.Config{Workers: initial.Workers, Prefetch: 4 * initial.Prefetch}
+	if initial.Prefetch < 0 { // prefetching is disabled, so try the default depth
+		deeper = withWorkers(initial, initial.Workers)
+	}
 	all := []loader.Config{initial}
 	for _, other := range []loader.Config{
 		withWorkers(initial, 2*initial.Workers),
 		withWorkers(initial, 4*initial.Workers),
-		{Workers: initial.Workers, Prefetch: 4 * initial.Prefetch},
+		deeper,
 		{Workers: initial.Workers / 2, Prefetch: initial.Prefetch},
 	} {
 		if other.Workers > 0 && isWithinLimits(other, initial, batchBytes) {

@@ -18,7 +18,7 @@ import (
 //
 // The first burst is excluded, because its wait includes startup. If training steps are simulated, the second burst
 // is excluded too: prefetching has only just begun, so the consumer waits even if the lanes are fast enough.
-func (m *measurement) readStream(ctx context.Context, p *pipeline.Pipeline, t *trial) error {
+func (m *measurement[T]) readStream(ctx context.Context, p subject[T], t *trial) error {
 	var began, burstStart time.Time
 	var longestWait time.Duration
 	var before pipeline.Stats

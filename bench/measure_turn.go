@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// A trial holds the measurements from one timed run of a pipeline, with one worker count and prefetch depth.
+// A trial holds the measurements from one timed run of a subject, with one worker count and prefetch depth.
 type trial struct {
 	setting        loader.Config
 	stats          pipeline.Stats
@@ -59,10 +59,10 @@ func (t *trial) simulateStep(ctx context.Context, duration time.Duration) {
 
 // readFirstEpoch opens the dataset and reads as much of the first epoch as time allows. It updates the report even if
 // reading fails.
-func (m *measurement) readFirstEpoch(ctx context.Context) (t trial, err error) {
+func (m *measurement[T]) readFirstEpoch(ctx context.Context) (t trial, err error) {
 	peak := watchMemory()
 	began := time.Now()
-	p, err := m.open(ctx, m.cfg)
+	p, err := m.open(ctx, loader.Config{})
 	if err != nil {
 		peak()
 		return t, err
@@ -78,9 +78,10 @@ func (m *measurement) readFirstEpoch(ctx context.Context) (t trial, err error) {
 	err = errors.Join(err, p.Close())
 	t.stats = p.Stats()                     // read after Close, because background work is counted when it finishes
 	t.stats.Wait = t.elapsed - t.stats.Work // includes opening the dataset, and any interrupted wait
-	m.nextStep = t.batches + t.setting.Prefetch
+	m.nextStep = t.batches + max(0, t.setting.Prefetch)
+	isComplete := err == nil && p.stepsUpTo(t.batches+1) == t.batches
 	m.update(func(r *Report) {
-		m.isWarm = t.batches == p.Steps()
+		m.isWarm = isComplete
 		r.FirstPass = summarizeTrials(t)
 		r.Best = r.FirstPass
 	})
@@ -90,10 +91,7 @@ func (m *measurement) readFirstEpoch(ctx context.Context) (t trial, err error) {
 // firstEpochLoop consumes the batches of epoch 0 and records their timing in t. It stops early when the time allotted
 // to the first epoch expires, unless downloading is the bottleneck and the dataset has no streams. began is the time
 // at which opening the dataset started.
-func (m *measurement) firstEpochLoop(ctx context.Context, p *pipeline.Pipeline, t *trial, began time.Time) error {
-	if p.Steps() == 0 {
-		return errors.New("bench: the epoch has no batches: the dataset is empty or has too few samples for one step")
-	}
+func (m *measurement[T]) firstEpochLoop(ctx context.Context, p subject[T], t *trial, began time.Time) error {
 	var end time.Time
 	var startupStats pipeline.Stats
 	requestedAt := time.Now()
@@ -127,16 +125,17 @@ func (m *measurement) firstEpochLoop(ctx context.Context, p *pipeline.Pipeline, 
 		}
 		requestedAt = time.Now()
 	}
+	if t.batches == 0 {
+		return errors.New("bench: the epoch has no batches: the dataset is empty or has too few samples for one step")
+	}
 	return nil
 }
 
-// runTrial opens the pipeline with the given setting, measures it for a fraction of the time limit, and closes it.
-func (m *measurement) runTrial(ctx context.Context, setting loader.Config) (t trial, err error) {
+// runTrial opens the subject with the given setting, measures it for a fraction of the time limit, and closes it.
+func (m *measurement[T]) runTrial(ctx context.Context, setting loader.Config) (t trial, err error) {
 	peak := watchMemory()
 	defer func() { t.peakMemory = peak() }()
-	cfg := m.cfg
-	cfg.Workers, cfg.Prefetch = setting.Workers, setting.Prefetch
-	p, err := m.open(ctx, cfg)
+	p, err := m.open(ctx, setting)
 	if err != nil {
 		return t, err
 	}
@@ -154,28 +153,22 @@ func (m *measurement) runTrial(ctx context.Context, setting loader.Config) (t tr
 	return t, err
 }
 
-var errNoMoreBatches = errors.New("bench: the reopened dataset has no batches; the open function must return the same data on every call")
+var errNoMoreBatches = errors.New("bench: a trial ran out of batches; the data must be the same in every trial, and no epoch may be empty")
 
-// read runs one timed trial on a non-streaming pipeline, and stores the results in t. Timing starts once the workers
+// read runs one timed trial on a non-streaming subject, and stores the results in t. Timing starts once the workers
 // have warmed up and the batches prefetched in the meantime have been consumed. Workers tend to deliver their batches
 // together, so the trial measures a whole number of batches per worker where possible.
-func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *trial) error {
+func (m *measurement[T]) read(ctx context.Context, p subject[T], t *trial) error {
 	var fetched atomic.Int64
-	fetch := func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	fetch := func(ctx context.Context, step batch.Step) (T, error) {
 		defer fetched.Add(1)
 		return p.Read(ctx, step)
 	}
 	batches := loader.New(p.Plan(), fetch, t.setting)
-	stats := func() pipeline.Stats {
-		s := p.Stats()
-		s.Stats = batches.Stats()
-		s.Pace = batches.Pace()
-		return s
-	}
-	inFlight := t.setting.Prefetch + 1
+	inFlight := max(0, t.setting.Prefetch) + 1
 	group := min(t.setting.Workers, inFlight)
 	duration := m.Time / trialDivisor
-	steps := max(1, p.Steps())
+	steps := max(1, p.stepsUpTo(m.nextStep+1))
 
 	var began, requestedAt time.Time
 	var before pipeline.Stats
@@ -193,14 +186,14 @@ func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *trial) 
 				continue
 			}
 			began = now
-			before = stats()
+			before = p.statsWith(batches)
 		} else {
 			t.addWait(now.Sub(requestedAt))
 			t.elapsed = now.Sub(began)
 		}
 		wholeGroups := t.batches%group == 0 || t.targetStepTime > 2*duration // with long steps, whole groups would take too long
 		if t.elapsed > duration && wholeGroups {
-			t.stats = addStats(stats(), before, -1)
+			t.stats = addStats(p.statsWith(batches), before, -1)
 			m.nextStep += received + inFlight // skip the prefetched rows too, because they are now cached
 			return nil
 		}
