@@ -2,6 +2,7 @@ package batch
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"reflect"
 	"strings"
@@ -34,6 +35,10 @@ func (p *parser) parse(dst reflect.Value, text string) error {
 	if err == nil {
 		p.End() // sets p.Err if text remains
 	}
+	if p.Err != nil && dst.Type() == durationType {
+		return errors.New("cannot store raw bytes, such as a Parquet interval, in a time.Duration; " +
+			"use a []byte field, or convert the column to a number of seconds and use a float64")
+	}
 	if p.Err != nil {
 		return fmt.Errorf("cannot decode the value as JSON into type %v: %w; "+
 			"if the column contains plain text or binary data, use a string or []byte field", dst.Type(), p.Err)
@@ -55,6 +60,9 @@ func (p *parser) decodeValue(dst reflect.Value) error {
 		return p.decodeValue(pointToNew(dst))
 	case first != '[' && first != '{':
 		return p.decodeScalar(dst)
+	case first == '{' && t == durationType: // Arrow's intervals are converted to objects
+		return fmt.Errorf("cannot store the interval or object %.100s in a time.Duration; "+
+			"use a struct with one field per key, or convert the column to a number of seconds and use a float64", p.Raw())
 	case hasOwnEncoding(t) && p.keepsUnmarshalMethods(t, first): // t has its own JSON or text form, which applies here
 		return unmarshal(dst, p.Raw())
 	case first == '[' && isList(dst):

@@ -83,6 +83,22 @@ func BenchmarkStructs(b *testing.B) {
 		}
 		benchmarkAgainstParquetGo(b, 50_000, 256, draw, func(c *chat) int64 { return int64(len(c.Messages[3].Content)) })
 	})
+	b.Run("boxes", func(b *testing.B) {
+		type box struct {
+			X, Y, Width, Height float32
+			Class               int64
+		}
+		type annotation struct {
+			Boxes []box `parquet:",list"`
+		}
+		draw := func() (a annotation) {
+			for range 1 + r.IntN(8) {
+				a.Boxes = append(a.Boxes, box{r.Float32(), r.Float32(), r.Float32(), r.Float32(), r.Int64N(80)})
+			}
+			return a
+		}
+		benchmarkAgainstParquetGo(b, 100_000, 256, draw, func(a *annotation) int64 { return a.Boxes[len(a.Boxes)-1].Class })
+	})
 	b.Run("300 columns", func(b *testing.B) {
 		type ten[T any] struct{ A, B, C, D, E, F, G, H, I, J T }
 		type wide struct{ X, Y, Z ten[ten[float32]] }

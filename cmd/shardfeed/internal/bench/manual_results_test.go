@@ -108,7 +108,7 @@ func gatherResults(t *testing.T, dir string) []byte {
 		requireNoError(t, err)
 		m.addRound(r)
 	}
-	line := regexp.MustCompile(`BenchmarkStructs/(numbers|text|chats).*\s(\S+) rows/s\s+(\S+) speedup`)
+	line := regexp.MustCompile(`BenchmarkStructs/(numbers|text|chats|boxes).*\s(\S+) rows/s\s+(\S+) speedup`)
 	for _, match := range line.FindAllStringSubmatch(readText(t, dir, "structs.txt"), -1) {
 		speed, err := strconv.ParseFloat(match[2], 64)
 		requireNoError(t, err)
