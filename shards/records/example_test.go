@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 
@@ -48,6 +50,26 @@ func ExampleOpenIPC() {
 	table, err := records.OpenIPC(r, shards.Options{Nulls: true})
 	r.Close() // stops the writer if OpenIPC has failed
 	writer.Wait()
+	check(err)
+	defer table.Close()
+	fmt.Println(table.Len(), "rows of", table.Fields())
+	// Output: 6 rows of [name uint8[-1]]
+}
+
+// This example writes a large query result to a file, which is memory-mapped instead of copied to memory.
+func Example_largeResult() {
+	result, err := array.NewRecordReader(trees().Schema(), []arrow.Record{trees(), trees()})
+	check(err)
+	defer result.Release()
+	dir, err := os.MkdirTemp("", "result")
+	check(err)
+	defer os.RemoveAll(dir)
+
+	file, err := os.Create(filepath.Join(dir, "result.arrow"))
+	check(err)
+	check(writeIPC(file, result))
+	check(file.Close())
+	table, err := shards.Open(file.Name(), shards.Options{Nulls: true})
 	check(err)
 	defer table.Close()
 	fmt.Println(table.Len(), "rows of", table.Fields())

@@ -49,7 +49,8 @@ func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
 // the records of arrow-go v18, which DuckDB and ADBC return, or for the output of another process.
 //
 // OpenIPC reads r up to the stream's end marker, and no further. A stream without that marker may have lost rows, so
-// it is an error. Until OpenIPC returns, it needs memory for several copies of the rows.
+// it is an error. Until OpenIPC returns, it needs memory for two to three copies of the rows. For a large result, write
+// the stream to a file named *.arrow instead, and open it with [shards.Open], which memory-maps the file.
 func OpenIPC(r io.Reader, opts shards.Options) (*shards.Table, error) {
 	part, err := arrowfile.PartFromStream(cmp.Or(opts.Context, context.Background()), "IPC stream", r)
 	if err != nil {
