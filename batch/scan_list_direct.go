@@ -16,10 +16,12 @@ import (
 
 // A directField decodes one column into the same field of every struct in a slice.
 type directField struct {
-	*scanner        // the field's leaf scanner
-	isString   bool // each row of the column is a JSON list of strings; otherwise it is a list of numbers or tensors
-	isSameType bool // the field is a number whose bytes can be copied from the column
-	skipsNull  bool // a null leaves the field zero, and has no other effect
+	*scanner       // the field's leaf scanner
+	isString  bool // each row of the column is a JSON list of strings; otherwise it is a list of numbers or tensors
+	skipsNull bool // a null leaves the field zero, and has no other effect
+
+	isCopyable     bool    // the structs are contiguous, and the field is a number of the column's type
+	offset, stride uintptr // if isCopyable, the field's offset in its struct, and the size of the struct
 }
 
 // findDirectFields returns one directField per child of s, or nil if the fast path does not support s.
@@ -30,13 +32,15 @@ func (s *scanner) findDirectFields() (fields []directField) {
 	}
 	hasPointers := list.Elem().Kind() == reflect.Pointer // an element is then nil if all its fields are null
 	for _, child := range s.fields {
-		t := indirect(list.Elem()).Field(child.index).Type
+		structField := indirect(list.Elem()).Field(child.index)
+		t := structField.Type
 		if !child.canStoreDirectly(indirect(t)) {
 			return nil
 		}
 		field := directField{scanner: child, isString: child.isByteStringColumn()}
 		if isPlainNumber(t) && child.numbers.isPlainFor(t) {
-			field.isSameType = memoryOf(reflect.New(t).Elem(), child.values.Type) != nil
+			field.isCopyable = !hasPointers && memoryOf(reflect.New(t).Elem(), child.values.Type) != nil
+			field.offset, field.stride = structField.Offset, list.Elem().Size()
 		}
 		omitsNull := child.omitsEmpty && !child.hasFillOption
 		field.skipsNull = !hasPointers && (canBeNil(t) || omitsNull)
@@ -86,16 +90,40 @@ func (f directField) store(dst reflect.Value, row int) (length int, ok bool) {
 	case f.isNull(row):
 		return 0, false
 	case f.isString:
-		return f.storeStrings(dst, f.values.Row(row).Data)
+		return f.storeStrings(dst, f.rowData(row))
+	case f.isCopyable && f.nullsIn(row) == nil:
+		return f.copyNumbers(dst, f.rowData(row)), true
 	}
 	return f.storeNumbers(dst, row)
 }
 
-// storeNumbers implements store for a numeric column.
+// rowData is a faster f.values.Row(row).Data, for a column whose rows have one dimension.
+func (f directField) rowData(row int) []byte {
+	c, size := &f.values, f.values.Type.Size()
+	if c.Ragged() {
+		return c.Data[int(c.Offsets[row])*size : int(c.Offsets[row+1])*size]
+	}
+	return c.Data[row*c.Shape[0]*size:][:c.Shape[0]*size]
+}
+
+// copyNumbers implements store for numbers that need no conversion.
+func (f directField) copyNumbers(dst reflect.Value, data []byte) (length int) {
+	size := f.values.Type.Size()
+	length = len(data) / size
+	extendSlice(dst, length)
+	structs := dst.UnsafePointer()
+	for i := range length {
+		target := unsafe.Add(structs, uintptr(i)*f.stride+f.offset)
+		copy(unsafe.Slice((*byte)(target), size), data[i*size:])
+	}
+	return length
+}
+
+// storeNumbers implements store for any numeric column.
 func (f directField) storeNumbers(dst reflect.Value, row int) (length int, ok bool) {
 	items, nulls := f.values.Row(row), f.nullsIn(row)
 	size := items.Type.Size()
-	f.numbers.wasText = !f.isSameType && f.isFromTextFile(row)
+	f.numbers.wasText = f.isFromTextFile(row)
 	extendSlice(dst, items.Rows)
 	for i := range items.Rows {
 		var err error
@@ -107,8 +135,6 @@ func (f directField) storeNumbers(dst reflect.Value, row int) (length int, ok bo
 			if !f.skipsNull {
 				return 0, false
 			}
-		case f.isSameType:
-			copy(unsafe.Slice((*byte)(unsafe.Pointer(target.UnsafeAddr())), size), items.Data[i*size:])
 		default:
 			err = f.numbers.set(target, items.Data[i*size:][:size])
 		}

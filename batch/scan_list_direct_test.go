@@ -135,6 +135,22 @@ func TestListFastPathMatchesGeneralPath(t *testing.T) {
 	}
 }
 
+func TestListFastPathReadsEachRow(t *testing.T) {
+	type item struct {
+		A int16
+		B float64
+	}
+	type row struct{ Items []item }
+	b, err := From(Step{Samples: []int{0, 1}}, Values("Items.A", []int16{1, 2, 3, 4}, 2), Ragged("Items.B", [][]float64{{5, 6}, {7, 8}}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []row{{[]item{{1, 5}, {2, 6}}}, {[]item{{3, 7}, {4, 8}}}}
+	if got, err := Scan[row](b); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, %v, want %v", got, err, want)
+	}
+}
+
 func FuzzListFastPath(f *testing.F) {
 	for seed, item := range jsonListItems {
 		f.Add(uint16(seed), item)
