@@ -65,6 +65,7 @@ func writeWeights(t *testing.T, dir string) (weights []trainer.Tensor) {
 
 func TestFinetunedModelClassifiesImages(t *testing.T) {
 	long.Test(t)
+	loadInPyTorch := pytorchCodeInGuide(t)
 	t.Chdir(t.TempDir())
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	writeImageFolder(t, "photos/train", 99) // the last batch would give one rank a single row
@@ -91,6 +92,8 @@ func TestFinetunedModelClassifiesImages(t *testing.T) {
 			t.Errorf("the program didn't print %q:\n%s", want, text)
 		}
 	}
+
+	t.Run("PyTorch", func(t *testing.T) { runPyTorch(t, loadInPyTorch+classifyInPyTorch) })
 
 	// The second fine-tuning stage must change the first layer, but only slightly.
 	saved, err := checkpoint.Load(*out, checkpoint.Latest, nil)
