@@ -33,11 +33,12 @@ var (
 	seventh = release{"4b2b8afc", "testdata/4b2b8afc"}
 	eighth  = release{"6d25c446", "testdata/6d25c446"}
 	ninth   = release{"58873604", "testdata/58873604"}
+	tenth   = release{"930686b6", "testdata/930686b6"}
 
-	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth}
+	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth}
 
 	// partialBaselines lists the releases whose fixtures cover only their API and the formats that they introduced.
-	partialBaselines = []release{eighth, ninth}
+	partialBaselines = []release{eighth, ninth, tenth}
 )
 
 // forReleasesSince runs test as a subtest for the release oldest, and for every later release that has a complete set

@@ -19,6 +19,7 @@ import sys
 import tempfile
 
 import pytest
+from compat_faulty import FaultyRows
 from test_compat import RELEASES, all_since, since
 
 import shardfeed
@@ -35,10 +36,12 @@ NAMES = {
     "39bebf54": "accumulating after-skip changed-stream origins with-consumed resumed-dataloader".split(),
     "0c057455": "kept kept-stream with-all-ranks".split(),
     "6d25c446": "auto auto-dataloader stateful resumed-stateful drop-bad dropped with-read-ahead".split(),
+    "930686b6": "shared-list shared-slice shared-dict shared-dataloader recovering recovering-stateful".split(),
 }
 # The library that each pickle needs, if any.
 LIBRARIES = {
     **dict.fromkeys("list dataloader resumed-dataloader auto-dataloader stateful resumed-stateful".split(), "torch"),
+    **dict.fromkeys("shared-dataloader recovering recovering-stateful".split(), "torch"),
     "with-jax": "jax",
 }
 
@@ -147,6 +150,20 @@ def make_auto_and_stateful():
         "drop-bad": dropping(),
         "dropped": started(dropping()).dropped,
         "with-read-ahead": [shardfeed.read_ahead],
+    }
+
+
+def make_shared_and_recovering():
+    """Return objects to pickle that cover shared(), restart_workers and skip_bad."""
+    rows = shardfeed.shared([{"id": i, "name": f"row {i}"} for i in range(6)])
+    recovery = {"num_workers": 1, "restart_workers": True, "skip_bad": 2}
+    return {
+        "shared-list": rows,
+        "shared-slice": rows[4:0:-2],
+        "shared-dict": shardfeed.shared({"b": [1, 2], 7: "seven", ("a", b"c"): None}).items(),
+        "shared-dataloader": shardfeed.DataLoader(rows, 2, sampler=[5, 3, 0, 2]),
+        "recovering": shardfeed.DataLoader(FaultyRows(), 2, **recovery),
+        "recovering-stateful": shardfeed.StatefulDataLoader(FaultyRows(), 2, **recovery),
     }
 
 
@@ -261,6 +278,8 @@ if __name__ == "__main__":
             objects |= make_kept()
         if release in since("6d25c446"):
             objects |= make_auto_and_stateful()
+        if release in since("930686b6"):
+            objects |= make_shared_and_recovering()
         for name, value in objects.items():
             pickled = pickle.dumps(value, 2)
             cases[name] = (
