@@ -122,6 +122,26 @@ install_nvidia() {
 	echo "$folder/nvidia"
 }
 
+# install_embeddings fetches the model and ONNX Runtime for the tests of examples/embeddings, and prints their directory.
+install_embeddings() {
+	local folder=${bin%/*}/embeddings
+	local runtime=1.32.0 revision=751bff37182d3f1213fa05d7196b954e230abad9
+	local installed=$folder/installed-$runtime-$revision
+	# This file is created last. If it is missing, an earlier run was interrupted.
+	if ! [ -e "$installed" ]; then
+		rm -rf "$folder"
+		"$python" -m pip install -q --no-deps --target "$folder" "onnxruntime==$runtime" >&2
+		"$python" - "$revision" "$folder/minilm" <<-'EOF'
+			import sys
+			from huggingface_hub import hf_hub_download
+			for name in "tokenizer.json", "onnx/model.onnx":
+			    hf_hub_download("Xenova/all-MiniLM-L6-v2", name, revision=sys.argv[1], local_dir=sys.argv[2])
+		EOF
+		touch "$installed"
+	fi
+	echo "$folder"
+}
+
 case ${1:-} in
 system) install_system_packages "${2:-}" ;;
 python) [ -n "${SHARDFEED_PYTHON:-}" ] || install_python ;;
@@ -134,5 +154,6 @@ fake-gcs-server) install_go github.com/fsouza/fake-gcs-server v1.56.1 ;;
 azurite) install_azurite ;;
 gcsfuse) install_gcsfuse ;;
 nvidia) install_nvidia ;;
-*) echo "usage: .ci/install.sh system [all]|python|downloads|versitygw|fake-gcs-server|azurite|gcsfuse|nvidia" >&2 && exit 2 ;;
+embeddings) install_embeddings ;;
+*) echo "usage: .ci/install.sh system [all]|python|downloads|versitygw|fake-gcs-server|azurite|gcsfuse|nvidia|embeddings" >&2 && exit 2 ;;
 esac

@@ -127,6 +127,7 @@ func TestStepFailsIfItWritesToUserCache(t *testing.T) {
 
 func TestGoTestsRunAsRootAndNonRoot(t *testing.T) {
 	p := &plan{gate: &gate{}, asNewcomer: "newcomer ", asRoot: "root ", checkCache: "check "}
+	p.hasTool = func(string) bool { return true }
 	chosen, err := chooseParts("go")
 	if err != nil {
 		t.Fatal(err)

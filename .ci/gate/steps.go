@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"sync"
@@ -81,9 +82,12 @@ func (p *plan) install() {
 			if p.hasPython {
 				p.run(step{name: "downloads", command: ".ci/install.sh downloads"})
 			}
+			if p.hasPython && p.nightlySteps {
+				p.run(step{name: "install-embeddings", command: ".ci/install.sh embeddings"})
+			}
 		},
 		func() {
-			p.run(step{name: "modules", command: "go mod download; for module in . adapters/gomlx examples/stream examples/sqlite bench/slowfs; do go -C $module list -deps -test ./...; done"})
+			p.run(step{name: "modules", command: "go mod download; for module in . adapters/gomlx examples/stream examples/sqlite examples/embeddings bench/slowfs; do CGO_ENABLED=1 go -C $module list -deps -test ./...; done"})
 		},
 	)
 }
@@ -174,9 +178,24 @@ func (p *plan) testGo() {
 	p.addAfterBuild(uncachedGoTest("gomlx", p.isolationPrefix()+p.checkCache+"go -C adapters/gomlx test ./...", goInputs("./adapters/gomlx/...")))
 	p.addAfterBuild(uncachedGoTest("stream-example", p.isolationPrefix()+p.checkCache+"go -C examples/stream test ./...", goInputs("./examples/stream/...")))
 	p.addAfterBuild(uncachedGoTest("sqlite-example", p.isolationPrefix()+p.checkCache+"go -C examples/sqlite test ./...", goInputs("./examples/sqlite/...")))
+	p.testEmbeddings()
 	p.testMount()
 	p.testTrainedResNet()
 	p.testGate()
+}
+
+// testEmbeddings queues the tests of examples/embeddings, which needs cgo. With --all, they also run the real model,
+// which the "install-embeddings" step fetches.
+func (p *plan) testEmbeddings() {
+	if !p.hasTool(`command -v "${CC:-gcc}"`) {
+		p.skipOrFail("the tests of examples/embeddings", "they need a C compiler")
+		return
+	}
+	command := p.isolationPrefix() + p.checkCache + withCgo + "go -C examples/embeddings test ./..."
+	if p.hasPython && p.nightlySteps {
+		command += " -downloads " + shellQuote(filepath.Join(p.cacheDir, "embeddings"))
+	}
+	p.addAfterBuild(uncachedGoTest("embeddings-example", command, goInputs("./examples/embeddings/...")))
 }
 
 // testTrainedResNet queues a nightly step that compares the trainer's layers with PyTorch's, using the pretrained

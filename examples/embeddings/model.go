@@ -1,0 +1,102 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"os"
+
+	ort "github.com/yalue/onnxruntime_go"
+)
+
+// inputNames lists the model's inputs, in the order in which embed passes them.
+var inputNames = []string{"input_ids", "attention_mask", "token_type_ids"}
+
+// A model is a BERT encoder that runs in ONNX Runtime.
+type model struct {
+	session *ort.DynamicAdvancedSession
+}
+
+// loadModel loads ONNX Runtime from library, and the model from path. A process can call it only once.
+func loadModel(path, library string, threads int) (*model, error) {
+	// By default, Microsoft's builds send usage data.
+	if err := os.Setenv("ORT_DISABLE_TELEMETRY", "1"); err != nil {
+		return nil, err
+	}
+	ort.SetSharedLibraryPath(library)
+	if err := ort.InitializeEnvironment(); err != nil {
+		return nil, fmt.Errorf("%w; set -runtime to the shared library of ONNX Runtime 1.31 or later", err)
+	}
+	options, err := ort.NewSessionOptions()
+	if err != nil {
+		return nil, err
+	}
+	defer options.Destroy()
+	if err := options.SetIntraOpNumThreads(threads); err != nil {
+		return nil, err
+	}
+	session, err := ort.NewDynamicAdvancedSession(path, inputNames, []string{"last_hidden_state"}, options)
+	if err != nil {
+		return nil, fmt.Errorf("loading the model: %w", err)
+	}
+	return &model{session: session}, nil
+}
+
+func (m *model) close() {
+	m.session.Destroy()
+	ort.DestroyEnvironment()
+}
+
+// embed returns a unit vector for each row of b.
+func (m *model) embed(b bucket) ([][]float32, error) {
+	rows, length := len(b.rows), b.length
+	tokenTypes := make([]int64, len(b.ids))
+	var inputs []ort.Value
+	for _, values := range [][]int64{b.ids, b.mask, tokenTypes} {
+		tensor, err := ort.NewTensor(ort.NewShape(int64(rows), int64(length)), values)
+		if err != nil {
+			return nil, err
+		}
+		defer tensor.Destroy()
+		inputs = append(inputs, tensor)
+	}
+	outputs := []ort.Value{nil} // Run allocates the tensor
+	if err := m.session.Run(inputs, outputs); err != nil {
+		return nil, err
+	}
+	defer outputs[0].Destroy()
+	output, ok := outputs[0].(*ort.Tensor[float32])
+	if !ok {
+		return nil, fmt.Errorf("the model returned a %T, but a float32 tensor is required", outputs[0])
+	}
+
+	states := output.GetData()
+	rowSize := len(states) / rows
+	vectors := make([][]float32, rows)
+	for row := range vectors {
+		vectors[row] = meanPool(states[row*rowSize:][:rowSize], b.mask[row*length:][:length])
+	}
+	return vectors, nil
+}
+
+// meanPool returns the normalized mean of the hidden states of one row's tokens, without its padding.
+func meanPool(states []float32, mask []int64) []float32 {
+	width := len(states) / len(mask)
+	vector := make([]float32, width)
+	for token := range mask {
+		if mask[token] == 0 {
+			continue
+		}
+		for i, value := range states[token*width:][:width] {
+			vector[i] += value
+		}
+	}
+	// The sum has the direction of the mean, so it can be normalized directly.
+	var norm float64
+	for _, value := range vector {
+		norm = math.Hypot(norm, float64(value))
+	}
+	for i := range vector {
+		vector[i] /= float32(norm)
+	}
+	return vector
+}
