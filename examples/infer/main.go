@@ -96,7 +96,7 @@ type line struct {
 	Error  string `json:"error,omitempty"`
 }
 
-// linesOf returns the output of a batch: one for each row but padding, and one for each dropped image.
+// linesOf returns one line for each row of b that is not padding, and one for each dropped image.
 func linesOf(ctx context.Context, data *pipeline.Pipeline, b *batch.Batch, predict model) ([]line, error) {
 	var lines []line
 	var samples []int

@@ -141,8 +141,35 @@ func checkPipeline(data *pipeline.Pipeline, group Group) error {
 		return errors.New("the pipeline may omit the last rows; remove Config.DropLast, and don't set Config.Tail to sampler.Drop")
 	case cfg.SkipBad > 0 && !cfg.DropBad:
 		return errReplacesRows
+	case cfg.AllowChanges: // a finished job would ignore appended rows
+		return errors.New("the input of a job must not change; remove Config.AllowChanges")
+	case !readsEachSampleOnce(data):
+		return errors.New("the pipeline's sampling order repeats or omits rows; " +
+			"use pipeline.Concat instead of Mix, and remove Dataset.Weighted and Config.Sampler")
 	}
 	return nil
+}
+
+// readsEachSampleOnce reports whether the order of the first epoch is a permutation of the samples.
+func readsEachSampleOnce(data *pipeline.Pipeline) bool {
+	order, samples := data.Sampler().Order, data.Len()
+	if order.Len() != samples {
+		return false
+	}
+	if _, isPermutation := order.(sampler.Invertible); isPermutation {
+		return true
+	}
+	sampleAt := order.Epoch(data.Config().Seed, 0)
+	isRead := make([]bool, samples)
+	for position := range samples {
+		sample := sampleAt(position)
+		isInRange := 0 <= sample && sample < samples
+		if !isInRange || isRead[sample] {
+			return false
+		}
+		isRead[sample] = true
+	}
+	return true
 }
 
 // resume moves the pipeline to the last commit, and prepares the directory for appending. It returns the number of

@@ -172,7 +172,14 @@ func TestEachRowIsWrittenOnce(t *testing.T) {
 		rows := 1 + random.IntN(30)
 		j := newJob(t, rows)
 		j.reading.Tail = []sampler.Tail{sampler.Pad, sampler.Uneven}[random.IntN(2)]
-		j.reading.Order = []string{"sequential", "shuffled"}[random.IntN(2)]
+		j.reading.Order = []string{"sequential", "shuffled", "torch", "interleaved", "streaming:auto"}[seed%5]
+		if seed%3 == 0 {
+			lengths := make([]float64, rows)
+			for row := range lengths {
+				lengths[row] = float64(1 + random.IntN(4))
+			}
+			j.input = j.input.BucketBy(pipeline.Bucketing{Size: 6, Lengths: lengths})
+		}
 		j.reading.SkipBad, j.reading.DropBad = rows, true
 		j.reading.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
 			if slices.Contains(b.Samples, 5) {
@@ -327,6 +334,7 @@ func TestSettingsThatLoseOrRepeatRowsAreRefused(t *testing.T) {
 		"Config.DropLast":       func(j *testJob) { j.reading.DropLast = true },
 		"sampler.Drop":          func(j *testJob) { j.reading.Tail = sampler.Drop },
 		"set Config.DropBad":    func(j *testJob) { j.reading.SkipBad = 1 },
+		"Config.AllowChanges":   func(j *testJob) { j.reading.AllowChanges = true },
 		"sampler settings":      func(j *testJob) { j.reading.Seed = 1 },
 		"different input files": func(j *testJob) { j.input = files(other) },
 		"different values of":   func(j *testJob) { j.writing.Fingerprint = "other" },
@@ -346,6 +354,75 @@ func TestSettingsThatLoseOrRepeatRowsAreRefused(t *testing.T) {
 		}
 		wantError(t, j.run(t.Context()), want)
 	}
+}
+
+func TestOrdersThatLoseOrRepeatRowsAreRefused(t *testing.T) {
+	for name, change := range map[string]func(*testJob){
+		"Mix":       func(j *testJob) { j.input = pipeline.Mix([]pipeline.Dataset{j.input, j.input}, []float64{3, 1}, 0) },
+		"short Mix": func(j *testJob) { j.input = pipeline.Mix([]pipeline.Dataset{j.input, j.input}, []float64{1, 1}, 4) },
+		"Weighted":  func(j *testJob) { j.input = j.input.Weighted([]float64{1, 0, 1, 1}, 0) },
+		"Sampler": func(j *testJob) {
+			j.reading.Sampler = func([]int) (sampler.Order, error) { return sampler.Shuffled(3), nil }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			j := newJob(t, 4)
+			j.reading.Order = ""
+			change(&j)
+			wantError(t, j.run(t.Context()), "repeats or omits rows")
+		})
+	}
+}
+
+// With SkipBad on the source alone, the pipeline would read other rows in place of the missing shard's.
+func TestReplacingMissingShardIsRefused(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "shards")
+	writer, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 4})
+	must(t, err)
+	must(t, errors.Join(writer.Write(batch.Values("x", make([]int64, 12))), writer.Close()))
+	paths, err := filepath.Glob(filepath.Join(dir, "*.arrow"))
+	must(t, err)
+	must(t, os.Remove(paths[1]))
+	j := newJob(t, 12)
+	j.input = pipeline.Files(dir, shards.Options{SkipBad: 4})
+	wantError(t, j.run(t.Context()), "set Config.DropBad")
+
+	j.reading.SkipBad, j.reading.DropBad = 4, true
+	must(t, j.run(t.Context()))
+	wantRows(t, j.out, 12)
+}
+
+func TestChangedBucketsAreRefused(t *testing.T) {
+	j := newJob(t, 4)
+	rows := j.input
+	j.reading.GlobalBatch = 1
+	j.input = rows.BucketBy(pipeline.Bucketing{Size: 6, Lengths: []float64{2, 2, 3, 3}})
+	j.runUntil(t, 1)
+	j.input = rows.BucketBy(pipeline.Bucketing{Size: 6, Lengths: []float64{3, 2, 3, 2}})
+	j.wantRefused(t, "cannot resume")
+}
+
+// Without a Group, only the pipeline can report the cancellation.
+func TestCancelledJobResumes(t *testing.T) {
+	j := newJob(t, 400)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	cancelled := j
+	cancelled.onRank = func(j *testJob) { j.writing.Group = nil }
+	cancelled.onBatch = func(*batch.Batch) error {
+		cancel()
+		return nil
+	}
+	wantError(t, cancelled.run(ctx), "results: ")
+	must(t, j.run(t.Context()))
+	wantRows(t, j.out, 400)
+}
+
+func TestEmptySelectionWritesNothing(t *testing.T) {
+	j := newJob(t, 4)
+	j.reading.Select = []int{}
+	must(t, j.run(t.Context()))
+	wantRows(t, j.out, 0)
 }
 
 // TestStoredDirectoryResumes resumes testdata/v0.10.0, which two ranks left after one step. Never change that directory.
