@@ -142,3 +142,25 @@ func TestNewWarnsOfIgnoredOptions(t *testing.T) {
 		}
 	}
 }
+
+// A tokenizer that pads its own batches returns fixed shapes. Its mask must still be resized with the tokens.
+func TestPadAfterTransformResizesFixedShapeMask(t *testing.T) {
+	cfg := pipeline.Config{Options: shards.Options{Pad: map[string]float64{"input_ids": 9}, MaxLength: 2, PadMultiple: 4}}
+	cfg.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		return batch.From(b.Step, batch.Values("input_ids", []int64{1, 2, 3, 4, 9, 9}, 3),
+			batch.Values("attention_mask", []int64{1, 1, 1, 1, 0, 0}, 3))
+	}
+	b, err := openDataset(t, byTextLength(filesDataset(writeTextLines(t, 2)), 2), cfg).Read(t.Context(), batch.Step{Samples: []int{0}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Release()
+	for name, want := range map[string][]int64{
+		"input_ids":      {1, 2, 9, 9, 4, 9, 9, 9},
+		"attention_mask": {1, 1, 0, 0, 1, 0, 0, 0},
+	} {
+		if got := batch.View[int64](b.Column(name)); !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+}
