@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -136,15 +137,15 @@ func checkPipeline(data *pipeline.Pipeline, group Group) error {
 		return fmt.Errorf("the pipeline reads for rank %d of %d, but this is rank %d of %d in the job; "+
 			"set results.Config.Group, and pass its rank and size to the pipeline", cfg.Rank, world, group.Rank(), group.Size())
 	case data.HasStreams():
-		return errors.New("a Stream is not supported; open the data with pipeline.Files")
+		return fault.Optionf("a Stream is not supported; open the data with pipeline.Files")
 	case cfg.DropLast || cfg.Tail == sampler.Drop:
-		return errors.New("the pipeline may omit the last rows; remove Config.DropLast, and don't set Config.Tail to sampler.Drop")
+		return fault.Optionf("the pipeline may omit the last rows; remove Config.DropLast, and don't set Config.Tail to sampler.Drop")
 	case cfg.SkipBad > 0 && !cfg.DropBad:
 		return errReplacesRows
 	case cfg.AllowChanges: // a finished job would ignore appended rows
-		return errors.New("the input of a job must not change; remove Config.AllowChanges")
+		return fault.Optionf("the input of a job must not change; remove Config.AllowChanges")
 	case !readsEachSampleOnce(data):
-		return errors.New("the pipeline's sampling order repeats or omits rows; " +
+		return fault.Optionf("the pipeline's sampling order repeats or omits rows; " +
 			"use pipeline.Concat instead of Mix, and remove Dataset.Weighted and Config.Sampler")
 	}
 	return nil
