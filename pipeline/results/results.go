@@ -83,7 +83,7 @@ func encodeResults[T any](process func(context.Context, *batch.Batch) ([]T, erro
 		for i := range results {
 			// Passing a pointer lets the encoder find a MarshalJSON method with a pointer receiver.
 			if err := encoder.Encode(&results[i]); err != nil {
-				return nil, fmt.Errorf("cannot encode result %d of the batch: %w", i, err)
+				return nil, fmt.Errorf("cannot encode result %d of the batch with the samples %v as JSON: %w", i, b.Samples[:b.Rows()], err)
 			}
 		}
 		return lines.Bytes(), nil
@@ -116,7 +116,7 @@ func (j *job) run(ctx context.Context, dir string) (err error) {
 	j.reportProgress(doneSteps)
 	err = j.runSteps(ctx, doneSteps)
 	if j.out != nil { // also after an error, to keep the steps that all ranks have finished
-		err = errors.Join(err, j.out.commit())
+		err = cmp.Or(err, j.out.commit())
 	}
 	if err != nil {
 		return err
@@ -190,7 +190,8 @@ func (j *job) resume(ctx context.Context) (doneSteps int, err error) {
 	}
 	epoch, doneSteps, err := j.data.Resume(cursors[0])
 	if err != nil {
-		return 0, fmt.Errorf("cannot resume the job: %w; to start again, use an empty output directory", err)
+		return 0, fmt.Errorf("cannot resume the job: %w; restore the original data and sampler settings, "+
+			"including the global batch size, or use an empty output directory", err)
 	}
 	if j.totalSteps, err = compareRanks(ctx, j.Group, j.data, current); err != nil {
 		return 0, err
