@@ -202,3 +202,16 @@ func TestScanRejectsMismatchedListLengths(t *testing.T) {
 		b.Release()
 	}
 }
+
+func TestFromStructsKeepsNilItemsOfLists(t *testing.T) {
+	type row struct{ X []*int }
+	b, err := batch.FromStructs(batch.Step{Samples: []int{0, 1}}, []row{{[]*int{new(1), nil, new(0)}}, {[]*int{nil}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	rows, err := batch.Scan[row](b)
+	got, _ := json.Marshal(rows)
+	if want := `[{"X":[1,null,0]},{"X":[null]}]`; err != nil || string(got) != want {
+		t.Errorf("got %s and %v, want %s", got, err, want)
+	}
+}

@@ -494,6 +494,8 @@ func TestNonFiniteLossOrGradientIsDetected(t *testing.T) {
 			}
 		}, nil, trainer.NonFiniteError{Rank: 1, Param: "first.weight"}},
 		{"the loss", nil, func(b pointBatch) { b.y[2] = float32(math.NaN()) }, trainer.NonFiniteError{Rank: 1, Param: "bias", Loss: math.NaN()}},
+		// The squared error overflows float32, but its gradient does not.
+		{"only the loss", nil, func(b pointBatch) { b.y[2] = 1e25 }, trainer.NonFiniteError{Rank: 1}},
 	} {
 		for _, skip := range []bool{false, true} {
 			errs := make([]*trainer.NonFiniteError, 3)
