@@ -7,14 +7,20 @@ import mmap
 import os
 import re
 import sys
+from collections.abc import Callable
 from time import perf_counter
+from typing import NamedTuple
 
 from . import procfs
 
 _INTERVAL_FACTOR = 200  # the interval between measurements, as a multiple of the time that one measurement takes
 _MIN_BYTES = 8 << 20  # the memory that any worker copies at startup
 SMALL_WORKER_BYTES = 24 << 20  # up to this size, a worker's memory is only estimated, and causes no advice
-_REMEASURE_FACTOR = 9 / 8  # without a limit, a worker is measured again once it may have grown by this factor
+# Page faults also count memory that has been freed, so an estimate from them may be too high. With a fixed num_workers,
+# these multiples of the last measurement keep the error within a fifth, whether or not the worker has really grown.
+_MAX_ESTIMATE_FACTOR = 1.15  # no higher estimate is reported
+_RECHECK_FACTOR = 1.4  # a higher estimate is checked against the kernel's totals
+_NEGLIGIBLE_SHARE = 1 / 16  # mapped files may add this fraction to a worker's size without causing an exact measurement
 _EXACT_SHARE = 1 / 32  # a worker that uses more than this fraction of its limit is measured exactly, which is slower
 # Shared memory that counts as the worker's own, because it is freed when the worker exits. The names are those in
 # /proc/self/smaps for the worker's batches, for mmap(-1), and for torch's shared tensors.
@@ -28,6 +34,14 @@ _CGROUP_LIMITS = {
 }
 
 
+class _Totals(NamedTuple):
+    """Sums over all of a process's mappings, in bytes. They are much faster to read than the list of mappings."""
+
+    upper_bound: int  # of the private memory; it includes modified pages of files that no other process has mapped
+    lower_bound: int  # of the private memory; it is negative if the process shares many modified pages of files
+    anonymous: int  # the memory that belongs to no file, whether private or inherited
+
+
 class MemoryWatch:
     """Measures a worker's private memory. If the system does not report it, the growth of the peak RSS is used.
 
@@ -39,6 +53,10 @@ class MemoryWatch:
         self._bytes = self._faults = 0  # the values at the last measurement
         self._bytes_per_fault = 0.0  # the growth between the last two measurements
         self._next_measurement = 0.0  # the time at which a new measurement is due
+        # With a fixed num_workers, exact measurements have their own time budget.
+        self._next_exact = 0.0
+        self._exact_bytes = 0
+        self._totals_at_exact = _Totals(0, 0, 0)
 
     def approximate_bytes(self, bytes_for_batches: int) -> int:
         """Return the private memory for stats(), with a fixed num_workers. A small or steady worker is rarely measured.
@@ -50,27 +68,47 @@ class MemoryWatch:
             upper_bound = max(faults * mmap.PAGESIZE, peak - self._inherited)  # copying a page takes a fault
             if upper_bound <= SMALL_WORKER_BYTES:
                 return upper_bound
-        remeasure_above = max(SMALL_WORKER_BYTES, _REMEASURE_FACTOR * self._bytes)
-        return self._measure(remeasure_above, exact_above=SMALL_WORKER_BYTES + bytes_for_batches)
+        advice_above = SMALL_WORKER_BYTES + bytes_for_batches
+        remeasure_above = max(SMALL_WORKER_BYTES, _RECHECK_FACTOR * self._bytes)
+        if self._bytes <= advice_above:  # page faults alone must not cause advice
+            remeasure_above = min(remeasure_above, advice_above)
+        estimate = self._update(remeasure_above, lambda: self._bytes_within_budget(exact_above=advice_above))
+        return int(min(estimate, _MAX_ESTIMATE_FACTOR * self._bytes))
 
     def own_bytes(self, limit: int) -> int:
         """Return the private memory with num_workers="auto". limit is the worker's limit in bytes, or 0 for none."""
         ceiling = limit or math.inf
-        return self._measure(remeasure_above=ceiling, exact_above=_EXACT_SHARE * ceiling)
+        self._update(ceiling, lambda: _private_bytes(exact_above=_EXACT_SHARE * ceiling))
+        return self._bytes
 
-    def _measure(self, remeasure_above: float, exact_above: float) -> int:
-        """Return _private_bytes(exact_above). Reuse a recent result, unless the memory may exceed remeasure_above."""
+    def _update(self, remeasure_above: float, measure: Callable[[], int]) -> float:
+        """Estimate the private memory. Call measure instead if it is due, or the estimate exceeds remeasure_above."""
         peak, faults = _peak_and_faults()
         began = perf_counter()
         estimate = self._bytes + self._bytes_per_fault * (faults - self._faults)
         if began < self._next_measurement and estimate <= remeasure_above:
-            return self._bytes
-        size = _private_bytes(exact_above) or max(_MIN_BYTES, peak - self._inherited)
+            return estimate
+        size = measure() or max(_MIN_BYTES, peak - self._inherited)
         self._bytes_per_fault = max(0, size - self._bytes) / max(1, faults - self._faults)
         self._bytes = size
         self._faults = faults
         self._next_measurement = began + _INTERVAL_FACTOR * (perf_counter() - began)
         return size
+
+    def _bytes_within_budget(self, exact_above: int) -> int:
+        """Return the private memory, or 0 if unknown. Measure exactly only if needed, and if the time budget allows."""
+        totals = _read_totals()
+        bounds_agree = totals.upper_bound - totals.lower_bound <= _NEGLIGIBLE_SHARE * totals.upper_bound
+        if totals.upper_bound <= exact_above or bounds_agree:
+            return totals.upper_bound
+        began = perf_counter()
+        if began >= self._next_exact:
+            self._exact_bytes, self._totals_at_exact = _private_bytes_without_files(), totals
+            self._next_exact = began + _INTERVAL_FACTOR * (perf_counter() - began)
+        # Reading a mapped file raises neither of these totals, so it is not mistaken for growth.
+        earlier = self._totals_at_exact
+        growth = max(totals.lower_bound - earlier.lower_bound, totals.anonymous - earlier.anonymous)
+        return min(totals.upper_bound, max(_MIN_BYTES, self._exact_bytes + growth))
 
 
 def held_batch_bytes(prefetch_factor: int, bytes_per_batch: int) -> int:
@@ -78,9 +116,17 @@ def held_batch_bytes(prefetch_factor: int, bytes_per_batch: int) -> int:
     return (prefetch_factor + 2) * bytes_per_batch
 
 
+def _read_totals() -> _Totals:
+    """Return this process's totals, which are 0 if the system does not report them."""
+    fields = re.findall(r"(\w+): +(\d+) kB", procfs.text("/proc/self/smaps_rollup"))
+    sizes = {name: 1024 * int(kb) for name, kb in fields}
+    anonymous = sizes.get("Anonymous", 0)
+    return _Totals(sizes.get("Private_Dirty", 0), anonymous - sizes.get("Shared_Dirty", 0), anonymous)
+
+
 def _private_bytes(exact_above: float) -> int:
     """Return this process's private memory, or 0 if unknown. Up to exact_above bytes, it is a quick upper bound."""
-    upper_bound = 1024 * procfs.field("/proc/self/smaps_rollup", "Private_Dirty")
+    upper_bound = _read_totals().upper_bound
     if upper_bound > exact_above:
         return _private_bytes_without_files()
     return upper_bound

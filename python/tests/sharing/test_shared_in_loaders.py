@@ -5,6 +5,7 @@ import mmap
 import multiprocessing
 import signal
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -162,8 +163,8 @@ def test_large_batch_does_not_trigger_exact_memory_measurement(monkeypatch):
 @pytest.mark.parametrize(
     "method, argument_mib, expected_mib",
     [
-        ("approximate_bytes", 100, [20, 60, 60, 140]),
-        ("approximate_bytes", 0, [20, 50, 50, 140]),
+        ("approximate_bytes", 100, [20, 60, 62, 140]),
+        ("approximate_bytes", 0, [20, 50, 51, 140]),
         ("own_bytes", 0, [10, 10, 10, 10]),
         ("own_bytes", 40, [8, 50, 52, 140]),
         ("own_bytes", 1000, [10, 10, 10, 10]),
@@ -174,7 +175,7 @@ def test_memory_watch_chooses_measurement_as_worker_grows(method, argument_mib, 
     mib = {}
     monkeypatch.setattr(memory, "perf_counter", itertools.count().__next__)
     monkeypatch.setattr(memory, "_peak_and_faults", lambda: (0, (mib["faulted"] << 20) // mmap.PAGESIZE))
-    monkeypatch.setattr(memory.procfs, "field", lambda *_: mib["rollup"] << 10)
+    monkeypatch.setattr(memory, "_read_totals", lambda: memory._Totals(mib["rollup"] << 20, mib["exact"] << 20, 0))
     monkeypatch.setattr(memory, "_private_bytes_without_files", lambda: mib["exact"] << 20)
     measure = getattr(memory.MemoryWatch(is_fork=False), method)
     reported_mib = []
@@ -182,6 +183,40 @@ def test_memory_watch_chooses_measurement_as_worker_grows(method, argument_mib, 
         mib.update(faulted=faulted, rollup=rollup, exact=exact)
         reported_mib.append(measure(argument_mib << 20) >> 20)
     assert reported_mib == expected_mib
+
+
+@pytest.mark.parametrize(
+    "copied, freed, mapped, exact_measurements",
+    [(2, 0, 0, 0), (0, 30, 0, 0), (2, 30, 0, 0), (0, 0, 20, 1), (2, 0, 20, 1)],
+)
+def test_memory_estimate_is_accurate_within_time_budget(copied, freed, mapped, exact_measurements, monkeypatch):
+    """For each batch, a simulated worker copies, temporarily allocates, and maps from /dev/shm the given MiB."""
+    own = faulted = 30 << 20
+    files = 0
+    exact = Mock(side_effect=lambda: own)
+    totals = Mock(side_effect=lambda: memory._Totals(own + files, own, 1 << 30))
+    monkeypatch.setattr(memory, "perf_counter", itertools.count().__next__)
+    monkeypatch.setattr(memory, "_peak_and_faults", lambda: (0, faulted // mmap.PAGESIZE))
+    monkeypatch.setattr(memory, "_read_totals", totals)
+    monkeypatch.setattr(memory, "_private_bytes_without_files", exact)
+    watch = memory.MemoryWatch(is_fork=False)
+    for _ in range(60):
+        assert watch.approximate_bytes(0) == pytest.approx(own, rel=0.25)
+        own += copied << 20
+        files += mapped << 20
+        faulted += (copied + freed + mapped) << 20
+    assert exact.call_count == exact_measurements
+    assert totals.call_count <= 6
+
+
+def test_growing_worker_parses_its_memory_map_at_most_once(many_rows, monkeypatch):
+    exact = Mock(wraps=memory._private_bytes_without_files)
+    monkeypatch.setattr(memory, "_private_bytes_without_files", exact)
+    monkeypatch.setattr(memory, "_INTERVAL_FACTOR", 1e9)  # no measurement becomes due, even on a slow machine
+    options = {"num_workers": 1, "multiprocessing_context": "fork", "collate_fn": lambda _: exact.call_count}
+    loader = DataLoader(Chats(many_rows), 100, **options)
+    assert max(loader) <= 1
+    assert "shardfeed.shared()" in loader.stats()["advice"]
 
 
 def test_memory_advice_mentions_list_used_as_dataset(many_rows):
