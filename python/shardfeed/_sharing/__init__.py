@@ -7,7 +7,8 @@ containers.py  defines shared and its two containers, and how they are pickled
 records.py     pickles items into a block, and reads them back
 blocks.py      keeps a block in an anonymous file, which other processes can map
 ranks.py       lets the ranks of a machine use one file for identical blocks
-edits.py       warns if a loop edits items, and then drops them
+edits.py       warns if an edit to an item is lost
+calls.py       attaches sampled items to one call of __getitem__
 
 A block exists only in memory, so its layout may change. The stored format is a container's pickle, which is a call of
 shardfeed.shared with a plain list or dict.

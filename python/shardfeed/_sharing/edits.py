@@ -1,14 +1,16 @@
-"""Warn if a loop edits the items of a shared container, and then drops them.
+"""Warn if the program edits an item of a shared container, and the edit is lost.
 
 The reader keeps a sample of the items that it has returned. If the same function reads further items, and nothing else
 refers to a sampled item any more, the reader compares that item with a new copy. A difference is a lost edit.
 
-Edits while a batch is being loaded are meant to be temporary, so those items are never sampled.
+Edits while a batch is being loaded are meant to be temporary, so they count as lost only if the same call of
+__getitem__ reads the edited item again.
 """
 
 from __future__ import annotations
 
 import sys
+import weakref
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property, partial
@@ -16,11 +18,17 @@ from types import CodeType, FrameType
 from typing import Any, TypeVar
 
 from .._base.warning import warn
+from . import calls
 from .records import ItemPickler, Records
 
 _Item = TypeVar("_Item")
 
-_WARNING = (
+_REREAD_WARNING = (
+    "__getitem__ modified an item from shardfeed.shared() and then read that item again. The second read does not "
+    "include the change, because each read returns a new copy. Read the item once, into a variable, and use only that "
+    'variable: row = self.rows[index]; row["text"] = ...; return row["text"]'
+)
+_LOOP_WARNING = (
     "An item from shardfeed.shared() was modified, but the change is lost, because each read returns a new copy. Make "
     "permanent changes before you call shared(). If the change is meant to be temporary, make it on a copy of the item."
 )
@@ -32,6 +40,9 @@ _MAX_BURSTS = 16
 _MIN_INTERVAL = 128
 _BYTES_PER_SKIPPED_READ = 8
 _MAX_READS_HELD = 4  # an item that is still referenced after this many further reads is one that the program keeps
+_INTERVAL_SPREAD = 7  # intervals vary, or else they could always select the same one of a function's several reads
+_MAX_REPEATS = 128  # this many times, reading an item twice in a row causes the next read to be sampled
+_MAX_COMPARISONS = 8  # for each sample, if one call of __getitem__ keeps reading that item
 
 _IMMUTABLE = frozenset({str, bytes, int, float, bool, type(None)})
 _DATASET_METHODS = "__getitem__", "__getitems__", "__iter__", "__next__"
@@ -68,6 +79,9 @@ class WatchingReader:
     def __init__(self, records: Records) -> None:
         self.records = records
         self._samples: list[_Sample] = []
+        self._getitem_samples: set[weakref.ref[_Sample]] = set()  # each is removed when its call of __getitem__ ends
+        self._last_number = -1
+        self._repeats_left = _MAX_REPEATS
         self._reads = 0
         self._next_sample = 0  # the count of reads from which the next item is sampled
         self._burst_end = _BURST_READS
@@ -84,8 +98,14 @@ class WatchingReader:
             self._begin_burst()
         if self._samples:
             self._check_samples()
+        if self._getitem_samples:
+            self._check_reread(number)
         if self._reads >= self._next_sample:
             self._take_sample(number, item)
+        if number == self._last_number and self._repeats_left > 0:
+            self._repeats_left -= 1
+            self._next_sample = self._reads
+        self._last_number = number
         return item
 
     def watching_loop(self, items: Iterator[_Item]) -> Iterator[_Item]:
@@ -103,10 +123,31 @@ class WatchingReader:
 
     def _take_sample(self, number: int, item: object) -> None:
         if self._reads >= self._burst_end:
-            self._next_sample = self._reads + _MIN_INTERVAL + self.records.size_of(number) // _BYTES_PER_SKIPPED_READ
+            interval = _MIN_INTERVAL + self.records.size_of(number) // _BYTES_PER_SKIPPED_READ
+            self._next_sample = self._reads + interval + hash((self._reads,)) % _INTERVAL_SPREAD
+        if type(item) in _IMMUTABLE:
+            return
         caller = _calling_frame()
-        if type(item) not in _IMMUTABLE and not _is_loading_batch(caller):
-            self._samples.append(_Sample(number, item, caller.f_code))
+        sample = _Sample(number, item, caller.f_code)
+        getitem = _getitem_frame(caller)
+        if getitem is not None:
+            calls.attach(getitem, sample)
+            self._getitem_samples.add(weakref.ref(sample, self._getitem_samples.discard))
+        elif not _is_loading_batch(caller):
+            self._samples.append(sample)
+
+    def _check_reread(self, number: int) -> None:
+        """Warn if a call of __getitem__ that is still running in this thread has edited its copy of an item."""
+        for reference in self._getitem_samples.copy():
+            sample = reference()
+            if sample is None or sample.number != number:
+                continue
+            sample.later_reads += 1
+            if sample.later_reads >= _MAX_COMPARISONS:
+                self._getitem_samples.discard(reference)
+            if calls.is_attached(_calling_frame(), sample) and self._was_edited(sample, ignore_kept=False):
+                self._warn_and_stop(_REREAD_WARNING)
+                return
 
     def _check_samples(self) -> None:
         samples, self._samples = self._samples, []
@@ -116,21 +157,36 @@ class WatchingReader:
             if sample.caller is not caller or sample.is_held_by_program():
                 if sample.later_reads < _MAX_READS_HELD:
                     self._samples.append(sample)
-            elif self._was_edited(sample):
-                self._samples, self._bursts_left, self._next_sample = [], 0, sys.maxsize
-                warn(_WARNING)
+            elif self._was_edited(sample, ignore_kept=True):
+                self._warn_and_stop(_LOOP_WARNING)
                 return
 
-    def _was_edited(self, sample: _Sample) -> bool:
+    def _was_edited(self, sample: _Sample, ignore_kept: bool) -> bool:
         load = partial(self.records.load, sample.number)
+        if not _has_edit(sample.item, load(), ignore_kept, set()):
+            return False
         # Some values, such as tensors with gradients, have different pickles even in two untouched copies.
-        return _has_lost_edit(sample.item, load(), set()) and not _has_lost_edit(load(), load(), set())
+        return not _has_edit(load(), load(), ignore_kept, set())
+
+    def _warn_and_stop(self, message: str) -> None:
+        self._samples = []
+        self._getitem_samples.clear()
+        self._bursts_left = self._repeats_left = 0
+        self._next_sample = sys.maxsize
+        warn(message)
 
 
 def _calling_frame() -> FrameType:
     """Return the frame of the function that has asked for an item."""
     frame = sys._getframe(1)
     while frame.f_back is not None and _module_of(frame).startswith(_FORWARDING_MODULES):
+        frame = frame.f_back
+    return frame
+
+
+def _getitem_frame(frame: FrameType | None) -> FrameType | None:
+    """Return the innermost call of __getitem__ among a frame and its callers, or None."""
+    while frame is not None and frame.f_code.co_name != "__getitem__":
         frame = frame.f_back
     return frame
 
@@ -148,15 +204,16 @@ def _module_of(frame: FrameType) -> str:
     return str(frame.f_globals.get("__name__"))
 
 
-def _has_lost_edit(value: Any, original: Any, visited: set[int]) -> bool:
-    """Report whether a value differs from its original, apart from parts that the program still refers to."""
+def _has_edit(value: Any, original: Any, ignore_kept: bool, visited: set[int]) -> bool:
+    """Report whether a value differs from its original. ignore_kept omits parts that the program still refers to."""
     if type(value) is not type(original):
         return True
     if isinstance(value, (set, frozenset)):  # the order in a set's pickle may depend on addresses
         return len(value) != len(original)
     if _have_same_pickle(value, original):
         return False
-    if isinstance(value, dict) and _has_kept_copy(value, original):
+    is_copied = isinstance(value, dict) and _has_kept_copy(value, original)
+    if ignore_kept and is_copied:
         return False
     if id(value) in visited:  # the item has a cycle
         return False
@@ -167,7 +224,9 @@ def _has_lost_edit(value: Any, original: Any, visited: set[int]) -> bool:
     for key in parts:
         has_more_references = sys.getrefcount(parts[key]) > sys.getrefcount(original_parts[key])
         is_kept = has_more_references and type(parts[key]) not in _IMMUTABLE
-        if not is_kept and _has_lost_edit(parts[key], original_parts[key], visited):
+        if ignore_kept and is_kept:
+            continue
+        if _has_edit(parts[key], original_parts[key], ignore_kept, visited):
             return True
     return False
 
