@@ -18,6 +18,8 @@ from contextlib import suppress
 USE_WSL = "On Windows, install shardfeed in WSL, the Windows Subsystem for Linux (wsl --install)"
 
 _TARGET_FILE_LIMIT = 4096
+_OOM_SCORE_FILE = "/proc/self/oom_score_adj"
+_MAX_OOM_SCORE = 1000
 
 
 def is_unix() -> bool:
@@ -64,6 +66,13 @@ def allow_more_files() -> None:
     if soft != resource.RLIM_INFINITY and soft < wanted:
         with suppress(OSError, ValueError):  # the kernel may enforce a lower limit
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+
+
+def raise_oom_score() -> None:
+    """Make this process the first choice of Linux's out-of-memory (OOM) killer, if the system allows that."""
+    if is_linux():
+        with suppress(OSError), open(_OOM_SCORE_FILE, "w") as file:
+            file.write(str(_MAX_OOM_SCORE))
 
 
 spawn_by_default()

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import errno
 import inspect
+import os
 import re
 import signal
 import sys
 import traceback
 from collections.abc import Iterator
+from contextlib import suppress
 from types import FrameType
 
 from .._feed.calls import is_reader_error
@@ -97,6 +99,10 @@ _SIGKILL_RETURN_CODE = (
 )  # The return code of a subprocess that received SIGKILL, typically from the out-of-memory killer.
 _ENVIRONMENT_STATUSES = (401, 407, 408, 429, 500, *range(502, 600))  # 501 means that the request is not supported.
 
+_PYAV_UNNAMED_FILE = "<none>"  # PyAV's file name for an object such as a BytesIO.
+_PLAYLIST_PREFIXES = (b"#EXTM3U", b"ffconcat", b"<?xml", b"<MPD")  # These files make FFmpeg read other files or URLs.
+_READ_BYTES = 1 << 20
+
 
 def is_bad_row(error: BaseException) -> bool:
     """Report whether skip_bad may skip a row that raised this exception while it was read or transformed.
@@ -122,9 +128,17 @@ def as_exception(error: BaseException) -> Exception:
         return error
     if _is_environment_error(error):
         raise error
-    wrapped = RuntimeError(f"{type(error).__name__}: {error}")
+    wrapped = RuntimeError(f"{type(error).__name__}: {message_of(error)}")
     wrapped.__cause__ = error
     return wrapped
+
+
+def message_of(error: BaseException) -> str:
+    """Return str(error), or the exception's class and arguments if its __str__ method fails."""
+    for describe in str, repr:
+        with suppress(Exception):
+            return describe(error)
+    return type(error).__name__
 
 
 def is_from_signal(error: BaseException) -> bool:
@@ -158,8 +172,31 @@ def _is_environment_error(error: BaseException) -> bool:
     if vars(error).get("returncode") == _SIGKILL_RETURN_CODE:
         return True
     if isinstance(error, OSError) and error.errno in _ENVIRONMENT_ERRNOS:
-        return True
+        return not _is_truncated_media(error)
     return _has_environment_response(error) or _has_environment_message(error) or is_from_signal(error)
+
+
+def _is_truncated_media(error: BaseException) -> bool:
+    """Report whether error is an EIO from PyAV that storage did not cause.
+
+    FFmpeg also returns EIO if a file ends too early, as in a Matroska header. Reading the file tells the two apart.
+    """
+    if _package_of(type(error)) != "av" or getattr(error, "errno", None) != errno.EIO:
+        return False
+    path = getattr(error, "filename", None)
+    if path == _PYAV_UNNAMED_FILE:
+        return True  # If reading a file object fails, PyAV raises that object's exception instead.
+    if not isinstance(path, str) or not os.path.isfile(path):
+        return False
+    try:
+        with open(path, "rb") as file:
+            if file.read(_READ_BYTES).startswith(_PLAYLIST_PREFIXES):
+                return False
+            while file.read(_READ_BYTES):
+                pass
+    except OSError:
+        return False
+    return True
 
 
 def _has_environment_class(error: BaseException) -> bool:
@@ -212,7 +249,9 @@ def _has_environment_message(error: BaseException) -> bool:
     lacks_errno = isinstance(error, OSError) and error.errno is None
     has_generic_type = isinstance(error, RuntimeError) or _package_of(type(error)) in ("cv2", "sqlite3", "urllib3")
     if lacks_errno or has_generic_type or not isinstance(error, Exception):
-        message = str(error)
+        message = message_of(error)
+        if any(map(_is_truncated_media, _exception_chain(error))):  # The message may quote that cause.
+            message = message.replace(os.strerror(errno.EIO), "")
         status = _STATUS_IN_MESSAGE.search(message)
         if status and int(status[1] or status[2]) in _ENVIRONMENT_STATUSES:
             return True

@@ -101,7 +101,8 @@ def import_library(as_: str) -> None:
 def context(given: object) -> str | None:
     """Return the start method of the multiprocessing_context argument, which is a context, a method's name or None."""
     method = given.get_start_method() if hasattr(given, "get_start_method") else given
-    if method not in (None, *multiprocessing.get_all_start_methods()):
+    registered = multiprocessing.context._concrete_contexts  # type: ignore[attr-defined]  # joblib adds "loky"
+    if method not in (None, *registered):
         raise ValueError(f'multiprocessing_context must be "fork", "spawn" or "forkserver", but got {given!r}.')
     return None if method is None else str(method)
 

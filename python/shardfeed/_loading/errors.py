@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from .._data.blame import message_of
 from .._feed.calls import WorkerEnded
 from .._feed.process import Feed
 from .._workers.errors import Failure
@@ -28,5 +29,5 @@ def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
     local_transform = feed.in_loop()  # None unless this process runs that transform
     failure: Failure = error if local_transform is None else local_transform.original(error)
     is_from_worker = bool(failure.trace)  # only workers send their traceback as text
-    used_cuda_in_fork = is_from_worker and _CUDA_IN_FORK.search(str(failure.error))
+    used_cuda_in_fork = is_from_worker and _CUDA_IN_FORK.search(message_of(failure.error))
     return failure.explained(_NO_CUDA if used_cuda_in_fork else "")

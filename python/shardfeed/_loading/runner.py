@@ -277,7 +277,7 @@ class Runner:
             return feed.connect() if needs_reader_process else None
 
         reader_pid = feed.process.pid if needs_reader_process else 0
-        files = InheritedFiles(code_of(spec.source), feed.warned)
+        files = InheritedFiles(code_of(spec.source), feed.warned, skips_bad_rows=bool(spec.source.skip_bad))
         diagnostics = Diagnostics(spec.rank, weak_attribute(reader, "source.data"), files)
         new_pool = partial(Pool, self._timeout, pacer, reader_pid, diagnostics)
         pool = self._worker_options().start(spec, pacer.workers, connect, new_pool)

@@ -22,6 +22,7 @@ from functools import partial
 from typing import Any
 
 from .._base.hints import Json
+from .._data.blame import message_of
 from .._data.streamed import StreamTransform
 from .._feed import jobs
 from .._imaging.report import Settings, is_enabled
@@ -224,7 +225,7 @@ class FailureLog:
         if len(self._by_message) > self._capacity:
             oldest = next(iter(self._by_message))
             del self._by_message[oldest]
-        why = f"{type(bad.error).__name__}: {bad.error}"[:1000].encode(errors="replace").decode()
+        why = f"{type(bad.error).__name__}: {message_of(bad.error)}"[:1000].encode(errors="replace").decode()
         pickled = b64encode(pickle.dumps(failure)).decode()
         return {"Row": bad.row, "Why": why, "Pickle": pickled, "Fatal": bad.is_fatal}
 

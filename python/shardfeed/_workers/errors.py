@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
+from .._data.blame import message_of
+
 
 class Failure(Exception):
     """Wraps an exception from the user's code. A Failure can be pickled even if the exception can't.
@@ -16,7 +18,7 @@ class Failure(Exception):
     """
 
     def __init__(self, error: BaseException, where: str, trace: str = "") -> None:
-        super().__init__(f"{where}: {type(error).__name__}: {error}")
+        super().__init__(f"{where}: {type(error).__name__}: {message_of(error)}")
         self.error, self.where, self.trace = error, where, trace
 
     def __reduce__(self) -> tuple[object, ...]:
@@ -25,7 +27,7 @@ class Failure(Exception):
         trace = self.trace or _trace(error)
         classes = [(_name(kind), id(kind)) for kind in type(error).__mro__]
         attributes = {name: _dumps(value) for name, value in vars(error).items()}
-        return _rebuild, (_PickledError(_dumps(error), classes, str(error), attributes), self.where, trace)
+        return _rebuild, (_PickledError(_dumps(error), classes, message_of(error), attributes), self.where, trace)
 
     def note(self) -> str:
         """Return a sentence that says where the error occurred."""
@@ -42,19 +44,26 @@ class Failure(Exception):
         note = self.note() + advice + (f" Worker traceback:\n{self.trace}" if self.trace else "")
         # Most exceptions build their message from args, so put the note there. An OSError builds it from strerror,
         # which gets only the location.
-        if isinstance(error, OSError) and error.strerror:
-            error.strerror += f" (in {self.where})"
-        else:
-            error.args = (_Text(f"{error}\n{note}"),)
-        with suppress(Exception):  # a custom __str__ may fail with the new args
-            if note in str(error):
-                return error
+        with suppress(Exception):  # these attributes may be read-only, as in PyAV's errors and frozen dataclasses
+            if isinstance(error, OSError) and error.strerror:
+                error.strerror += f" (in {self.where})"
+            else:
+                error.args = (_Text(f"{message_of(error)}\n{note}"),)
+                if shows(error, note):
+                    return error
+                error.args = original_args
         # The message lacks the note, because this is an OSError or has a custom __str__. Attach the note as the cause.
-        error.args = original_args
         cause = RuntimeError(note)
         cause.__cause__ = error.__cause__
-        error.__cause__ = cause
+        BaseException.__setattr__(error, "__cause__", cause)  # bypasses the __setattr__ of a frozen class
         return error
+
+
+def shows(error: BaseException, text: str) -> bool:
+    """Report whether str(error) succeeds and contains text. A custom __str__ may fail with unexpected args."""
+    with suppress(Exception):
+        return text in str(error)
+    return False
 
 
 def _trace(error: BaseException) -> str:
@@ -63,7 +72,9 @@ def _trace(error: BaseException) -> str:
     is_from_shardfeed = error.__cause__ is None and all(module.startswith("shardfeed.") for module in modules)
     if is_from_shardfeed and isinstance(error, (OSError, TypeError, ValueError)):
         return ""
-    return "".join(traceback.format_exception(type(error), error, error.__traceback__))
+    trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
+    message = message_of(error)
+    return trace if shows(error, message) else f"{trace}{message}\n"
 
 
 class _Text(str):
@@ -88,7 +99,7 @@ class _PickledError(NamedTuple):
         """Return the exception, or a substitute of the closest class that exists in this process."""
         with suppress(Exception):  # if an attempt fails, try the next one
             error: BaseException = pickle.loads(self.whole)
-            if str(error) == self.text:  # unpickling calls the constructor again, which may garble the message
+            if message_of(error) == self.text:  # unpickling calls the constructor again, which may garble the message
                 return error
         for kind in self._candidate_classes():
             with suppress(Exception):

@@ -66,8 +66,8 @@ class WorkerGroup:
     ) -> None:
         """Start the first workers with a multiprocessing context. spec is the code that they run."""
         method = context.get_start_method()
-        # Without fork, spec is pickled. The check makes that fail if spec refers to code that workers cannot import.
-        code = spec if method == "fork" else main_module.checked(spec)
+        # These methods pickle code by name. The check makes that fail if spec has code that workers cannot import.
+        code = main_module.checked(spec) if method in ("spawn", "forkserver") else spec
         try:
             for number in range(count):
                 with (
@@ -92,7 +92,7 @@ class WorkerGroup:
         ):
             handle.channel.socket.setblocking(True)  # requests to the template use Channel.send, which must block
             # Unpickling spec may run the user's code, so Sealing has the template pass it to its workers still pickled.
-            code = spec if method == "fork" else Sealing(spec)
+            code = spec if method == "fork" else Sealing(spec, context)
             queue = self._copy_queue(to_close)
             handle.process = process.start(context, template.main, child_socket, lifeline, code, queue, method)
 

@@ -9,6 +9,7 @@ in a list outside the pickle, and multiprocessing transfers that list to each wo
 
 from __future__ import annotations
 
+import importlib
 import io
 import pickle
 from dataclasses import dataclass
@@ -40,13 +41,14 @@ class Sealed:
 
 
 class Sealing:
-    """Wraps a WorkerSpec, so that a new process receives it as a Sealed.
+    """Wraps a WorkerSpec, so that a new process of a multiprocessing context receives it as a Sealed.
 
     The work is done in __reduce__, because locks and queues can only be pickled while a process is being started.
     """
 
-    def __init__(self, spec: WorkerSpec) -> None:
+    def __init__(self, spec: WorkerSpec, context: Any) -> None:
         self._spec = spec
+        self._context = context
 
     def __reduce__(self) -> tuple[Any, ...]:
         handles: list[object] = []
@@ -56,15 +58,26 @@ class Sealing:
             return _Handle, (len(handles) - 1,)
 
         file = io.BytesIO()
-        pickler: Any = ForkingPickler(file)
+        pickler = _pickler_class(self._context)(file)
         # _extra_reducers lists the types that multiprocessing pickles specially. Apart from the callable ones
         # (methods and partial functions), they are all handles.
-        for kind in pickler._extra_reducers:
+        for kind in ForkingPickler._extra_reducers:  # type: ignore[attr-defined]
             is_handle = "__call__" not in vars(kind)
             if is_handle:
                 pickler.dispatch_table[kind] = set_aside
         pickler.dump(self._spec)
         return Sealed, (file.getvalue(), handles)
+
+
+def _pickler_class(context: Any) -> Any:
+    """Return the class that pickles the arguments of a context's processes.
+
+    joblib's context, loky, does not import the main module again. Its pickler sends that module's code by value.
+    """
+    package = type(context).__module__.rpartition(".")[0]
+    if package.endswith("loky.backend"):
+        return importlib.import_module(f"{package}.reduction").get_loky_pickler()
+    return ForkingPickler
 
 
 class _Handle(int):

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from .._base.hints import Array
 from .._batches.memory import is_dense
 from .._feed import lazy_images, originals
+from .._data.blame import message_of
 from .errors import Failure
 
 if TYPE_CHECKING:
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 
 def explain_numpy(error: RuntimeError) -> bool:
     """Report whether torch failed because it was built for a different NumPy version. If so, add advice to error."""
-    if str(error) != "Numpy is not available":
+    if message_of(error) != "Numpy is not available":
         return False
     error.args = (
         f"{error}. The installed version of torch is not compatible with the installed version of NumPy. "

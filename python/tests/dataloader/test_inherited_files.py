@@ -12,6 +12,7 @@ from torch.utils import data
 
 from faults import faulty_decoder
 from shardfeed import DataLoader, Loader
+from videos import write_video
 from warned import does_not_warn, warns_once
 
 pytestmark = pytest.mark.parametrize("kind", [DataLoader, Loader])
@@ -105,3 +106,31 @@ def test_seeking_through_the_descriptor_warns(kind, path):
 
     with open(path, "rb") as file, warns_once(str(path)):
         list(kind(Records(file, seek_repeatedly), 1, num_workers=1))
+
+
+needs_proc = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="requires /proc")
+
+
+@needs_proc
+def test_skip_bad_reports_decoder_that_was_opened_before_the_fork(kind, tmp_path):
+    av = pytest.importorskip("av")
+    path = write_video(tmp_path / "recording.mp4", frames=120, size=128)
+
+    def read(video, index):
+        video.seek(index * 12 * 1024, stream=video.streams.video[0])
+        return next(video.demux()).size
+
+    with av.open(path) as video, warns_once(path, "skip_bad may also skip good rows"):
+        list(kind(Records(video, read), 1, num_workers=1, skip_bad=8))
+
+
+@needs_proc
+def test_skip_bad_ignores_files_that_only_the_training_loop_moves(kind, path):
+    descriptor = os.open(path, os.O_RDONLY)
+    dataset = Records(descriptor, lambda descriptor, index: os.pread(descriptor, 1, index))
+    with open(path, "rb", 0) as unrelated, does_not_warn():
+        batches = iter(kind(dataset, 1, num_workers=1, skip_bad=8))
+        assert unrelated.read(1)
+        for _ in batches:
+            assert os.read(descriptor, 1)
+    os.close(descriptor)

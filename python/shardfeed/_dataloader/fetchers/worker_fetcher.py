@@ -12,6 +12,7 @@ them. The Pacer collects timings for stats(), and tunes num_workers="auto".
 
 from __future__ import annotations
 
+import copy
 import multiprocessing
 import pickle
 import traceback
@@ -30,9 +31,10 @@ from ..._base.hints import Collated
 from ..._base.indices import copy_indices
 from ..._base.system import is_unix, spawn_by_default
 from ..._batches.device import pin, pin_thread
+from ..._data.blame import message_of
 from ..._imaging.report import SharedVerdicts
 from ..._workers.diagnostics import Diagnostics, weak_attribute
-from ..._workers.errors import Failure
+from ..._workers.errors import Failure, shows
 from ..._workers.inherited_files import InheritedFiles
 from ..._workers.pool import Pool
 from ..reading.reader_spec import ReaderSpec, ReaderTask, Result
@@ -149,15 +151,22 @@ class WorkerFetcher:
         return result.batch.result()
 
     def error(self, failure: Failure, worker: int) -> BaseException:
-        """Return the exception that PyTorch would raise."""
+        """Return the exception that PyTorch would raise, or one of the same class if that would hide the message."""
         wrapper = ExceptionWrapper((type(failure.error), failure.error, None), f"in DataLoader worker process {worker}")  # type: ignore[no-untyped-call]
         # Errors raised by shardfeed itself have no traceback.
-        trace = failure.trace or f"{type(failure.error).__name__}: {failure.error}\n"
+        trace = failure.trace or f"{type(failure.error).__name__}: {message_of(failure.error)}\n"
         wrapper.exc_msg = trace + failure.note()
         try:
             wrapper.reraise()  # type: ignore[no-untyped-call]
         except Exception as error:
-            return error.with_traceback(None)  # the traceback would make a cycle that keeps the workers alive
+            error.with_traceback(None)  # the traceback would make a cycle that keeps the workers alive
+            # PyTorch passes its text to the class's constructor, which may expect something else, such as a code.
+            escaped = repr(wrapper.exc_msg)[1:-1]  # as a subclass of KeyError prints it
+            if shows(error, wrapper.exc_msg) or shows(error, escaped):
+                return error
+            original = copy.copy(failure).error  # a new exception, since raising failure.error would make a cycle too
+            # If the constructor has raised an error of its own, the program's except clauses expect that class.
+            return Failure(original if isinstance(original, type(error)) else error, failure.where, trace).explained()
         return failure.error  # not reached, since reraise always raises
 
     def wake(self) -> None:
@@ -293,7 +302,8 @@ def _new_pool(loader: TorchLoader, spec: ReaderSpec, position: Position) -> Pool
     """Return a pool for local workers, which has not been started."""
     # The workers of an IterableDataset may share a file's position on purpose, to divide its rows among them.
     is_iterable = isinstance(spec.dataset, IterableDataset)
-    files = None if is_iterable else InheritedFiles([spec.dataset, spec.collate_fn], position.warned)
+    code = [spec.dataset, spec.collate_fn]
+    files = None if is_iterable else InheritedFiles(code, position.warned, skips_bad_rows=bool(spec.recovery.skip_bad))
     has_process_group = spec.world_size > 1
     rank = spec.rank if has_process_group else SamplerStack.of(loader).rank() or 0
     diagnostics = Diagnostics(rank, weak_attribute(loader, "dataset"), files)

@@ -19,6 +19,7 @@ from torch.utils.data import IterDataPipe, MapDataPipe, dataloader, default_coll
 from torch.utils.data._utils import collate, worker
 
 from ..._base.hints import Collated, Collator, UserDataset, WorkerInit
+from ..._base.system import raise_oom_score
 from ..._data.bad_rows import ALL
 from ..._imaging import NativeRunner, Report, Settings
 from ..._workers.context import CONTROL_BATCH_BUILT, Status, WorkerContext, prepare_worker
@@ -97,6 +98,10 @@ class ReaderSpec:
 
     def start(self, context: WorkerContext) -> Callable[[ReaderTask], Result]:
         """Prepare a worker as PyTorch does, and return the function that does its tasks."""
+        if self.recovery.restart_workers:
+            # Linux kills the process with the largest resident size, which copying inherited pages doesn't increase.
+            raise_oom_score()
+
         # Seed the global generators. context.serial is a number that is different for each worker process.
         seed = self.base_seed + context.serial
         random.seed(seed)
