@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass
 from functools import partial
-from itertools import islice, repeat
+from itertools import repeat
 from typing import Any
 
 import torch
@@ -21,6 +21,7 @@ from .._running.lifetime import Loop
 from .._running.numbered.changes import ChangeCheck
 from .._running.numbered.delivery import NumberedLoop, deliver
 from .._running.numbered.epochs import Epochs
+from .._running.numbered.lengths import LengthCheck
 from .._running.numbered.refusals import Refusal, check_dataset
 from .._running.numbered.sharding import ShardingCheck
 from .._running.samplers import remaining_items
@@ -54,7 +55,8 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
     sharding = ShardingCheck(epochs, loader.dataset, rows_in(loader.dataset), (rank, world_size), times)
     changes = ChangeCheck(epochs.watch(draws_ahead=loader.num_workers > 0), partial(_code_in_workers, loader))
     shard = shard_of(loader, SamplerStack.of(loader), rank if loader.worker_init_fn else 0)
-    sampled = times.sampled(islice(epochs.batches(start, times, len, _batches_of), count))
+    lengths = LengthCheck(times, loader.dataset, seed, start)
+    sampled = times.sampled(epochs.batches(start, count, lengths, len, _batches_of))
     places: deque[tuple[int, int]] = deque()  # the epoch of each undelivered batch, and its number in that epoch
 
     def tasks() -> Iterator[BatchTask]:
@@ -65,7 +67,8 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
             yield BatchTask(number, indices, fingerprint(indices), batch_key(seed, epoch, 0, shard, number_in_epoch))
 
     fetched = _fetch(loader, position, tasks(), seed, before_delivery=lambda: changes.note_batch(*places.popleft()))
-    return NumberedLoop(deliver(fetched, times, partial(_check_request, loader, position)), position.lifetime, count)
+    delivered = deliver(fetched, times, partial(_check_request, loader, position))
+    return NumberedLoop(delivered, position.lifetime, count, lengths)
 
 
 def _code_in_workers(loader: TorchLoader) -> dict[str, object]:

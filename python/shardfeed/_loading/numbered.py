@@ -13,9 +13,10 @@ from .._frameworks import resumes
 from .._random.seeds import keeping_seeds, seeder
 from .._random.threads import owns_generators
 from .._running.lifetime import Loop
-from .._running.numbered.changes import ChangeCheck, check_length
+from .._running.numbered.changes import ChangeCheck
 from .._running.numbered.delivery import NumberedLoop, deliver
 from .._running.numbered.epochs import Epochs
+from .._running.numbered.lengths import LengthCheck
 from .._running.numbered.refusals import Refusal, check_dataset
 from .._running.numbered.sharding import ShardingCheck
 from .._running.stats import Times, are_shown
@@ -49,21 +50,24 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> Loop:
     runner = None if parts.runner is None else parts.runner.for_numbered_batches()
     _check_data(reader)
     _check_request(parts, runner)
+    source = reader.source
+    paths = [] if source.files is None else [leaf.path for leaf in source.files.leaves()]
+    lengths = LengthCheck(times, source.dataset, reader.request["Seed"], start, paths)
+    if parts.sampler is None:
+        lengths.check(reader.table["batches"], rows=None if source.data is None else len(source.data))
     sampler_watch = None
     if parts.sampler is not None:
-        epochs = parts.sampler.epochs(reader.source.dataset, reader.request["Seed"])
+        epochs = parts.sampler.epochs(source.dataset, reader.request["Seed"])
         sampler_watch = epochs.watch(draws_ahead=runner is None or runner.wants_workers())
-        steps = times.sampled(itertools.islice(_custom_steps(parts, parts.sampler, epochs, start), count))
+        steps = times.sampled(_custom_steps(parts, parts.sampler, epochs, start, count, lengths))
         read = reader.batches_of(steps) if runner is None else runner.batches(reader, 0, steps, times)
     elif runner is not None:
-        if reader.source.data is not None:  # a custom Dataset
-            check_length(times, reader.request["Seed"], len(reader.source.data), begins_run=(start == 0))
         read = runner.batches(reader, 0, _across_epochs(reader.steps, reader.table["batches"], start, count), times)
     else:
         read = _across_epochs(reader.batches, reader.table["batches"], start, count)
     changes = ChangeCheck(sampler_watch, partial(_code_in_workers, reader, runner))
     ready = _moved_and_collated(parts, read, changes, next_is_ready=(runner or reader).has_batch)
-    return NumberedLoop(deliver(ready, times, partial(_check_request, parts, runner)), reader.lifetime, count)
+    return NumberedLoop(deliver(ready, times, partial(_check_request, parts, runner)), reader.lifetime, count, lengths)
 
 
 def _code_in_workers(reader: Reader, runner: Runner | None) -> dict[str, object]:
@@ -110,15 +114,18 @@ def _across_epochs(
         skip = 0
 
 
-def _custom_steps(parts: LoaderParts, own: OwnSampler, epochs: Epochs, start: int) -> Iterator[Step]:
-    """Return the steps of a custom sampler from number `start` on."""
+def _custom_steps(
+    parts: LoaderParts, own: OwnSampler, epochs: Epochs, start: int, count: int | None, lengths: LengthCheck
+) -> Iterator[Step]:
+    """Return `count` steps of a custom sampler from number `start` on."""
     reader = parts.reader
     place = reader.place.rank, reader.place.world_size
     sharding = ShardingCheck(epochs, reader.source.dataset, reader.table["rows"], place, parts.times)
     rows_if_skip_bad = reader.table["rows"] if reader.source.skip_bad else 0
     numbered = epochs.batches(
         start,
-        parts.times,
+        count,
+        lengths,
         length_of=lambda sampler: own.with_sampler(sampler).batches(),
         batches_of=lambda sampler, epoch: own.with_sampler(sampler).steps(epoch, rows_if_skip_bad),
     )

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
 from .._data.source import Source
-from .._workers.attributes import Attributes, Change, Item, attribute_names
+from .._workers.attributes import Attributes, Change, Item, attribute_names, is_within
 from .._workers.code_usage import CodeUsage
 from .._workers.reach import code_of, reachable
 
@@ -73,10 +73,15 @@ class EpochWatch:
         methods = (*READING_METHODS, "set_epoch") if self._sets_epochs else READING_METHODS
         usage = CodeUsage(classes, methods, current.functions)
         modified_by_reads = usage.modified()
+        # A collator may hold the model, whose code rarely builds batches, and which changes when it is merely saved.
+        models = current.models | self._copied.models
+        if models:
+            usage = CodeUsage(current.classes(outside=models), methods, current.functions)
         missed = []
         for change in changes:
             if modified_by_reads.isdisjoint(attribute_names(change.path)):
-                missed.append(MissedChange(change, _certainly_matters(change, usage.mentioned)))
+                is_certain = not is_within(change.path, models) and _certainly_matters(change, usage.mentioned)
+                missed.append(MissedChange(change, is_certain))
             elif not change.is_addition:  # an addition means that a cache was filled, or a file opened
                 missed.append(MissedChange(change, is_certain=False))
         return max(missed, key=lambda each: each.is_certain, default=None)

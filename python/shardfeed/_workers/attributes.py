@@ -1,8 +1,8 @@
 """Summarize the values that a user's objects hold, so that a later summary shows which of them have changed.
 
-Long lists, dicts and arrays are only sampled, so the cost does not grow with the dataset. Values are compared by
-content where possible: a transform that was replaced by an equal one has not changed. The contents of shared memory are
-ignored, because changes there do reach the workers.
+Long lists, dicts, arrays and DataFrames are only sampled, so the cost does not grow with the dataset. Values are
+compared by content where possible: a transform that was replaced by an equal one has not changed. The contents of
+arrays in shared memory are ignored, because changes there do reach the workers.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from zlib import crc32
 
 import numpy
 
-from .._base.stand_ins import plain_type
+from .._base.stand_ins import StandIn, plain_type
 from .._batches.memory import is_dense
 from .._data.summary import dataset_name
 from .._data.wrappers import torch_class
@@ -33,6 +33,7 @@ _MAX_VALUES = 3000
 _MAX_ITEMS = 64  # a container up to this length is compared in full
 _SAMPLED_ITEMS = 16  # for longer containers
 _SAMPLED_NUMBERS = 4096  # for arrays and tensors
+_SAMPLED_OBJECTS = 512  # for arrays of Python objects, such as a column of strings
 _SCALARS = str, bytes, int, float, type(None), range, PurePath, numpy.generic
 
 
@@ -84,26 +85,34 @@ class Attributes:
     def __init__(self, roots: Mapping[str, object], opaque: Collection[int] = ()) -> None:
         self.summaries: dict[Path, Summary] = {}
         self._steps: dict[Path, Collection[object]] = {}  # the steps that lead on from each entered value
+        self.models: set[Path] = set()  # the torch modules that have parameters
+        copying: set[Path] = set()  # the containers that return a new object for each read, whose id means nothing
         entered: dict[int, object] = {}  # keeps the values alive, so that their ids aren't reused
         waiting = deque[tuple[Path, Any]](((name,), value) for name, value in roots.items())
         while waiting and len(self.summaries) < _MAX_VALUES:
             path, value = waiting.popleft()
             if issubclass(type(value), _SCALARS):
-                self.summaries[path] = Summary(type(value), repr(value[:256] if type(value) in (str, bytes) else value))
+                self.summaries[path] = Summary(type(value), _scalar_text(value))
                 continue
             if id(value) in opaque:
                 self.summaries[path] = Summary(type(value), content=id(value))
                 continue
             with suppress(Exception):  # a value that cannot be inspected is not watched
-                self.summaries[path], parts = _inspect(value, is_root=len(path) == 1)
+                summary, parts = _inspect(value, is_root=len(path) == 1)
+                self.summaries[path] = summary._replace(identity=None) if is_within(path, copying) else summary
+                if issubclass(type(value), (StandIn, *_table_classes("DataFrame"))):
+                    copying.add(path)
+                elif _is_model(value):
+                    self.models.add(path)
                 if id(value) not in entered:
                     entered[id(value)] = value
                     self._steps[path] = set(parts)
                     waiting += (((*path, step), part) for step, part in parts.items())
         self.functions = [value for value in entered.values() if type(value) is FunctionType]  # such as a collate_fn
 
-    def classes(self) -> set[type]:
-        return {summary.kind for summary in self.summaries.values()}
+    def classes(self, outside: Collection[Path] = ()) -> set[type]:
+        """Return the types of the values, except for the values at or below the paths in `outside`."""
+        return {summary.kind for path, summary in self.summaries.items() if not is_within(path, outside)}
 
     def changes_since(self, earlier: Attributes) -> Iterator[Change]:
         """Yield the values that differ from an earlier summary of the same roots, outermost first."""
@@ -128,6 +137,26 @@ def attribute_names(path: Path) -> list[str]:
     return [step for step in path[1:] if type(step) is not Item]
 
 
+def is_within(path: Path, ancestors: Collection[Path]) -> bool:
+    """Report whether a path equals one of `ancestors`, or leads through one."""
+    return bool(ancestors) and any(path[: end + 1] in ancestors for end in range(len(path)))
+
+
+def _is_model(value: object) -> bool:
+    module_class: Any = torch_class("Module", "torch.nn")
+    return issubclass(type(value), module_class) and next(module_class.parameters(value), None) is not None
+
+
+def _table_classes(name: str) -> tuple[type, ...]:
+    """Return the classes of this name in pandas and Polars, without importing either."""
+    classes = (getattr(sys.modules.get(library), name, None) for library in ("pandas", "polars"))
+    return tuple(filter(None, classes))
+
+
+def _scalar_text(value: Any) -> str:
+    return repr(value[:256] if type(value) in (str, bytes) else value)
+
+
 def _inspect(value: Any, is_root: bool) -> tuple[Summary, dict[Any, object]]:
     """Return a value's summary, and the values inside it by their steps."""
     kind = plain_type(value)
@@ -135,6 +164,10 @@ def _inspect(value: Any, is_root: bool) -> tuple[Summary, dict[Any, object]]:
         return _inspect_container(value, kind)
     if issubclass(kind, (numpy.ndarray, torch_class("Tensor", "torch"))):
         return _summarize_array(value), {}
+    if issubclass(kind, _table_classes("DataFrame")):
+        return _inspect_frame(value)
+    if issubclass(kind, _table_classes("Series")):
+        return _summarize_column(value), {}
     if issubclass(kind, (type, ModuleType, Enum)):
         return Summary(kind, repr(value)), {}
     if kind is FunctionType:
@@ -150,7 +183,7 @@ def _inspect(value: Any, is_root: bool) -> tuple[Summary, dict[Any, object]]:
     if is_standard or not has_attributes:  # such as a lock, a file or a random number generator
         return Summary(kind, identity=id(value)), {}
     attributes = _attributes_of(value, with_private=is_root or is_users(kind))
-    has_only_private_state = bool(_own_attributes(value)) and not attributes  # as a DataFrame has
+    has_only_private_state = bool(_own_attributes(value)) and not attributes
     return Summary(kind, identity=id(value) if has_only_private_state else None), attributes
 
 
@@ -166,7 +199,41 @@ def _inspect_container(value: Any, kind: type) -> tuple[Summary, dict[Any, objec
         indices = range(0, base.__len__(value), 1 if is_short else length // _SAMPLED_ITEMS)
         items = ((index, base.__getitem__(value, index)) for index in indices)
     parts = {Item(key): item for key, item in items}
-    return Summary(kind, length=length, identity=None if len(parts) == length else id(value)), parts
+    is_compared_in_full = len(parts) == length and not isinstance(value, StandIn)
+    return Summary(kind, length=length, identity=None if is_compared_in_full else id(value)), parts
+
+
+def _inspect_frame(frame: Any) -> tuple[Summary, dict[Any, object]]:
+    """Return a DataFrame's summary and columns. Of a wide one, return the outer columns, where labels usually are."""
+    names = list(frame.columns)
+    numbers = list(range(len(names)))
+    del numbers[_MAX_ITEMS // 2 : -_MAX_ITEMS // 2]
+    is_pandas = hasattr(frame, "iloc")
+    columns = {Item(names[each]): frame.iloc[:, each] if is_pandas else frame.to_series(each) for each in numbers}
+    # A new column may only record results, so the names are not part of the content.
+    return Summary(type(frame), length=len(frame), identity=(id(frame), repr(names))), columns
+
+
+def _summarize_column(column: Any) -> Summary:
+    step = len(column) // _SAMPLED_NUMBERS + 1
+    sample = column.iloc[::step] if hasattr(column, "iloc") else column.gather_every(step)
+    return Summary(type(column), (len(column), _checksum(sample.to_numpy())), identity=id(column))
+
+
+def _checksum(array: Any) -> int:
+    """Return a checksum of evenly spaced elements of a NumPy array."""
+    if not array.dtype.hasobject:
+        return crc32(array.flat[:: array.size // _SAMPLED_NUMBERS + 1].tobytes())
+    cells = array.flat[:: array.size // _SAMPLED_OBJECTS + 1]
+    return crc32(ascii([_cell_texts(cell) for cell in cells]).encode())
+
+
+def _cell_texts(cell: Any) -> list[str]:
+    """Describe a scalar, or the first scalars in a list or array, such as a row's soft labels."""
+    if type(cell) is numpy.ndarray:
+        cell = cell.flat[:_SAMPLED_ITEMS].tolist()
+    items = cell[:_SAMPLED_ITEMS] if type(cell) in (list, tuple) else [cell]
+    return [_scalar_text(item) for item in items if issubclass(type(item), _SCALARS)]
 
 
 def _summarize_array(value: Any) -> Summary:
@@ -176,14 +243,14 @@ def _summarize_array(value: Any) -> Summary:
         is_private = is_dense(value) and not value.is_shared()
     else:
         owner = value.base if isinstance(value.base, numpy.ndarray) else value
-        is_private = owner.base is None and not value.dtype.hasobject
+        is_private = value.dtype == object if value.dtype.hasobject else owner.base is None
     if not is_private:
         is_shared_tensor = is_tensor and is_dense(value)
         return Summary(type(value), tuple(value.shape), identity=id(value), is_shared_tensor=is_shared_tensor)
     array = value.numpy() if is_tensor else value
-    step = array.size // _SAMPLED_NUMBERS + 1
-    identity = (id(value), getattr(value, "_version", 0)) if step > 1 else None  # torch counts in-place changes
-    return Summary(type(value), (array.shape, crc32(array.flat[::step].tobytes())), identity=identity)
+    is_sampled = array.size >= _SAMPLED_NUMBERS or array.dtype.hasobject
+    identity = (id(value), getattr(value, "_version", 0)) if is_sampled else None  # torch counts in-place changes
+    return Summary(type(value), (array.shape, _checksum(array)), identity=identity)
 
 
 def _attributes_of(value: object, with_private: bool) -> dict[str, object]:

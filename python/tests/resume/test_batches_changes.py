@@ -1,14 +1,18 @@
 """batches() warns about a change between epochs only if it cannot apply that change."""
 
+import gc
 import random
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
+from types import SimpleNamespace
 
+import numpy as np
 import pytest
 
 torch = pytest.importorskip("torch")
 from augmented_rows import ByEpoch, to_lists
-from shardfeed import DataLoader, Loader, ResumeWarning
+from shardfeed import DataLoader, Loader, ResumeWarning, shared
 from warned import does_not_warn, warns_once
 
 STEPS = 3
@@ -230,3 +234,143 @@ def test_appended_lambda_is_not_mistaken_for_a_cache():
 
     with DataLoader(data, 4, num_workers=1) as loader, pytest.raises(ResumeWarning, match="transforms"):
         train(loader, extend)
+
+
+class AllRows(torch.utils.data.SequentialSampler):
+    def set_epoch(self, epoch):
+        pass
+
+
+@both_loaders
+@pytest.mark.parametrize("has_sampler", [False, True])
+@pytest.mark.parametrize("is_new_loader", [False, True])
+@pytest.mark.parametrize("rows", [4, 20])  # with 4 rows, the second call is empty
+def test_changed_length_is_reported(cls, has_sampler, is_new_loader, rows):
+    data = ScaledDataset()
+    options = {"num_workers": 0, "sampler": AllRows(data) if has_sampler else None}
+    loader = cls(data, 4, **options)
+    list(seeded_batches(loader, 0, STEPS))
+    data.count = rows
+    if is_new_loader:
+        loader = cls(data, 4, **options)
+    with pytest.raises(ResumeWarning, match=f"changed from (12 to {rows} rows|3 to {rows // 4} batches)"):
+        list(seeded_batches(loader, STEPS, 2 * rows // 4))
+
+
+@both_loaders
+@pytest.mark.parametrize("make_data", [ScaledDataset, lambda: list(range(12))])
+def test_new_subset_after_an_unfinished_call_is_reported(cls, make_data):
+    data = make_data()
+    list(islice(seeded_batches(cls(data, 2, num_workers=0), 0, None), 6))
+    with pytest.raises(ResumeWarning, match="length has changed"):
+        seeded_batches(cls(torch.utils.data.Subset(data, range(10)), 2, num_workers=0), 6)
+
+
+def test_added_file_is_reported(tmp_path):
+    np.savez(tmp_path / "a.npz", id=np.arange(12))
+    list(Loader(f"{tmp_path}/*.npz", 4).batches(0, 3))
+    np.savez(tmp_path / "b.npz", id=np.arange(4))
+    with pytest.raises(ResumeWarning, match="from 3 to 4 batches"):
+        Loader(f"{tmp_path}/*.npz", 4).batches(3, 8)
+
+
+def test_unrelated_loaders_may_differ_in_length():
+    data = ScaledDataset()
+    with does_not_warn():
+        for start in 3, 6:  # two loaders side by side, in a resumed run
+            for batch_size in 2, 4:
+                list(DataLoader(data, batch_size).batches(start, start + 3, seed=0))
+        list(DataLoader(data, 3).batches(9, 10, seed=1))
+        list(DataLoader(ScaledDataset(), 3).batches(9, 10, seed=0))
+
+
+def test_length_check_does_not_keep_the_dataset_alive():
+    data = ScaledDataset()
+    list(seeded_batches(DataLoader(data, 4)))
+    reference = weakref.ref(data)
+    del data
+    gc.collect()
+    assert reference() is None
+
+
+class Labels:
+    def __init__(self, table):
+        self.table = table
+
+    def __len__(self):
+        return 12
+
+    def __getitem__(self, row):
+        return len(str(self.table["label"][row]))
+
+
+@both_loaders
+def test_shared_items_are_reported_only_if_replaced(cls):
+    def items(first):
+        return shared([{"label": list(range(first, 128)), "tags": {1}, "mask": np.ones(5000)} for _ in range(12)])
+
+    data = Labels({"label": items(0), "by_name": shared({"a": list(range(128))})})
+    with cls(data, 4, num_workers=1) as loader:
+        with does_not_warn():
+            train(loader, lambda epoch: None)
+        with pytest.raises(ResumeWarning, match="label"):
+            train(loader, lambda epoch: data.table.update(label=items(epoch)))
+
+
+@both_loaders
+@pytest.mark.parametrize("library", ["pandas", "polars"])
+@pytest.mark.parametrize("label", [int, str, lambda epoch: [epoch, 1]], ids=["int", "str", "list"])
+def test_dataframe_is_reported_only_if_its_labels_change(cls, library, label):
+    tables = pytest.importorskip(library)
+    features = {f"x{number}": np.full(5000, np.nan) for number in range(70)}
+    frame = tables.DataFrame({**features, "label": [label(0)] * 5000})
+
+    def relabel(epoch):
+        if library == "pandas":
+            frame["label"] = [label(epoch)] * 5000
+        else:
+            frame.replace_column(70, tables.Series("label", [label(epoch)] * 5000))
+
+    with cls(Labels(frame), 4, num_workers=1) as loader:
+        with does_not_warn():
+            train(loader, lambda epoch: relabel(0))
+        with pytest.raises(ResumeWarning, match=r"dataset.table\['label'\]"):
+            train(loader, relabel)
+
+
+@pytest.mark.parametrize("dtype", ["Int64", "category", "object"])
+def test_one_edited_cell_is_reported(dtype):
+    frame = pytest.importorskip("pandas").DataFrame({"label": range(12)}).astype(dtype)
+
+    def relabel(epoch):
+        frame.loc[7, "label"] = epoch
+
+    with DataLoader(Labels(frame), 4, num_workers=1) as loader, pytest.raises(ResumeWarning, match="label"):
+        train(loader, relabel)
+
+
+class Model(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.linear = torch.nn.Linear(1, 1)
+        self.config = SimpleNamespace(start_token=0, dtype=None)
+
+    def forward(self, inputs):
+        return self.linear(inputs.to(self.config.dtype))
+
+
+@both_loaders
+@pytest.mark.parametrize("dataset_holds_config", [False, True])
+def test_model_in_a_collator_does_not_stop_a_strict_run(cls, dataset_holds_config):
+    data, model = ScaledDataset(), Model()
+    if dataset_holds_config:
+        data.config = model.config
+
+    def collate(rows):
+        return torch.tensor(rows) + model.config.start_token
+
+    with cls(data, 4, num_workers=1, collate_fn=collate) as loader:
+        with warns_once("config.dtype appears to have changed"):
+            train(loader, lambda epoch: setattr(model.config, "dtype", str(epoch)))
+        with pytest.raises(ResumeWarning, match="offset"):
+            train(loader, lambda epoch: setattr(data, "offset", epoch))

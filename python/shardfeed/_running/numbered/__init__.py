@@ -7,6 +7,7 @@ refusals.py        lists the cases in which a number cannot describe the positio
 sampler_copies.py  copies samplers without copying their Dataset
 epochs.py          seeds each epoch's copy, and finds the epoch of a batch number
 changes.py         warns about changes to the Dataset, collator or samplers that the batches do not follow
+lengths.py         warns if the length of an epoch changes within a run
 sharding.py        warns if ranks get the same batches
 delivery.py        passes the batches to the training loop, and times it for stats()
 

@@ -3,21 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from weakref import WeakKeyDictionary
 
 from ..._base.warning import ResumeWarning, warn
 from ..._random.threads import owns_generators
 from ..._transforms.epochs import EpochWatch
-from ..stats import Times
 
 _ADVICE = (
     "One call of batches() keeps using the Dataset, collator and samplers as they were at its start. Call batches() "
     "once for each epoch, after you make your changes."
 )
 _CHECKED_BATCHES = 2  # at the start of each epoch; a prefetcher takes the first before the program makes its changes
-
-# For each loader, which is known by its Times, the latest seed and the length of an epoch with that seed.
-_lengths: WeakKeyDictionary[Times, tuple[int, int]] = WeakKeyDictionary()
 
 
 class ChangeCheck:
@@ -55,17 +50,3 @@ class ChangeCheck:
             if not self._has_warned:
                 self._has_warned = True
                 warn(f"{name} appears to have changed. That is harmless unless it should affect the batches. {_ADVICE}")
-
-
-def check_length(times: Times, seed: int, length: int, begins_run: bool) -> None:
-    """Warn if the length by which a loader finds its batches has changed. Batch 0 begins a new run."""
-    old_seed, old_length = _lengths.get(times, (seed, length))
-    _lengths[times] = seed, length
-    is_same_run = seed == old_seed and not begins_run
-    if is_same_run and length != old_length:
-        warn(
-            "The loader's length has changed since an earlier call. batches() finds a batch by dividing its "
-            "number by that length, so rows may be lost or repeated. If the dataset grows or shrinks, iterate over the "
-            "loader itself, and resume with state_dict() and load_state_dict().",
-            ResumeWarning,
-        )

@@ -11,6 +11,7 @@ from ..._base.warning import warn
 from ..._options.checks import integer
 from ..lifetime import Lifetime, Loop
 from ..stats import Times
+from .lengths import LengthCheck
 
 _CLOSED_EARLY = (
     "This iterator of batches() yields nothing more, because its close() method was called before its end. A wrapper "
@@ -22,7 +23,10 @@ _CLOSED_EARLY = (
 class NumberedLoop(Loop):
     """The iterator that batches() returns. count is the number of its batches, or None if they are endless."""
 
-    def __init__(self, batches: Generator[Any, None, None], lifetime: Lifetime, count: int | None) -> None:
+    def __init__(
+        self, batches: Generator[Any, None, None], lifetime: Lifetime, count: int | None, lengths: LengthCheck
+    ) -> None:
+        self._lengths = lengths
         self._batches_left = math.inf if count is None else count
         self._was_closed_early = False
         super().__init__(batches, lifetime)
@@ -32,6 +36,7 @@ class NumberedLoop(Loop):
             warn(_CLOSED_EARLY)
         batch = super().__next__()
         self._batches_left -= 1
+        self._lengths.note_batch()
         return batch
 
     def close(self) -> None:

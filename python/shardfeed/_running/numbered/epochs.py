@@ -21,8 +21,7 @@ from ..._random.threads import gpu_draws, owns_generators, private_generator, se
 from ..._transforms.epochs import EpochWatch
 from ..._workers.copying import copy_row
 from ..samplers import declared_rank, exceeds_share, has_rank, remaining_items
-from ..stats import Times
-from .changes import check_length
+from .lengths import LengthCheck
 from .refusals import Refusal, check_sampler
 from .sampler_copies import SamplerTemplate, samplers_in
 
@@ -68,25 +67,29 @@ class Epochs:
     def batches(
         self,
         start: int,
-        times: Times,
+        count: int | None,
+        lengths: LengthCheck,
         length_of: Callable[[Any], int],
         batches_of: Callable[[Any, int], Iterator[_Batch]],
     ) -> Iterator[tuple[int, int, _Batch]]:
-        """Return the epoch, the number within that epoch and the indices of every batch from number `start` on.
+        """Return the epoch, the number within that epoch and the indices of `count` batches from number `start` on.
 
-        length_of(sampler) counts the batches of an epoch's sampler, and batches_of(sampler, epoch) yields them. `times`
-        identifies the loader, whose length is compared between calls.
+        length_of(sampler) counts the batches of an epoch's sampler, and batches_of(sampler, epoch) yields them.
         """
         epoch, skip = 0, start
         if self._template.is_standard:  # all epochs are equally long
-            epoch, skip = divmod(start, _nonzero(length_of(self.sampler(0)), epoch))
-        return self._batches_from(epoch, skip, times, length_of, batches_of)
+            length = _nonzero(length_of(self.sampler(0)), epoch)
+            lengths.check(length)
+            epoch, skip = divmod(start, length)
+        elif count == 0:  # no epoch will be drawn, possibly because the dataset has shrunk
+            lengths.check(length_of(self.sampler(0)))
+        return itertools.islice(self._batches_from(epoch, skip, lengths, length_of, batches_of), count)
 
     def _batches_from(
         self,
         first_epoch: int,
         skip: int,
-        times: Times,
+        lengths: LengthCheck,
         length_of: Callable[[Any], int],
         batches_of: Callable[[Any, int], Iterator[_Batch]],
     ) -> Iterator[tuple[int, int, _Batch]]:
@@ -94,7 +97,7 @@ class Epochs:
             sampler = self.sampler(epoch)
             length = _nonzero(length_of(sampler), epoch)
             if self._template.is_standard or epoch == 0:  # a custom sampler's epochs may differ in length
-                check_length(times, self._seed, length, begins_run=(epoch == 0 and skip == 0))
+                lengths.check(length)
             if skip < length:
                 yield from itertools.islice(_numbered(batches_of(sampler, epoch), epoch, length), skip, None)
             skip = max(0, skip - length)

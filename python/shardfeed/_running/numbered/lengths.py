@@ -1,0 +1,82 @@
+"""Warn if the length of an epoch changes within a run, because batches() finds its start from that length."""
+
+from __future__ import annotations
+
+import weakref
+from collections import deque
+from collections.abc import Iterable
+
+from ..._base.hints import UserDataset
+from ..._base.warning import ResumeWarning, warn
+from ..._data.wrappers import nested_datasets
+from ..stats import Times
+
+_CHANGED = (
+    "The loader's length has changed from %d to %d %s during this run. batches() finds a batch by dividing its number "
+    "by the length of an epoch, so rows may be lost or repeated. If the dataset grows or shrinks, iterate over the "
+    "loader itself, and resume with state_dict() and load_state_dict()."
+)
+
+_latest_calls: weakref.WeakKeyDictionary[Times, LengthCheck] = weakref.WeakKeyDictionary()  # one for each loader
+_recent_calls: deque[LengthCheck] = deque(maxlen=16)  # of all loaders, including deleted ones
+
+
+class LengthCheck:
+    """Compares the epochs of one call of batches() with each other, and with the call that it continues.
+
+    `times` identifies the loader, and `paths` names the files that a Loader reads. A LengthCheck outlives its call, so
+    it keeps neither the loader nor the Dataset alive.
+    """
+
+    def __init__(self, times: Times, dataset: UserDataset, seed: int, start: int, paths: Iterable[str] = ()) -> None:
+        self._times = weakref.ref(times)
+        self._data = _DataIdentity(dataset, paths)
+        self._seed = seed
+        self._start = self._end = start  # the range of batches that were delivered
+        self._lengths: dict[str, int] = {}  # by unit
+
+    def note_batch(self) -> None:
+        """Count a batch that the training loop receives."""
+        self._end += 1
+
+    def check(self, batches: int, rows: int | None = None) -> None:
+        """Record an epoch's length, and warn if it has changed. Pass `rows` if `batches` was counted only once."""
+        lengths = {"batches": batches} if rows is None else {"rows": rows, "batches": batches}
+        expected = self._lengths
+        if not expected and (times := self._times()) is not None:
+            expected = self._earlier_lengths(_latest_calls.get(times), batches)
+            _latest_calls[times] = self
+            _recent_calls.append(self)
+        self._lengths = lengths
+        for unit, length in lengths.items():
+            if expected.get(unit, length) != length:
+                warn(_CHANGED % (expected[unit], length, unit), ResumeWarning)
+                return
+
+    def _earlier_lengths(self, previous: LengthCheck | None, batches: int) -> dict[str, int]:
+        """Return the lengths of the call that this one continues, or {}. `previous` is the same loader's last call."""
+        if self._start == 0:  # a new run
+            return {}
+        if previous is not None and previous._seed == self._seed:
+            return previous._lengths
+        related = [call for call in _recent_calls.copy() if call._seed == self._seed and call._data.matches(self._data)]
+        # Loaders of different lengths may read one Dataset side by side, such as its labeled and unlabeled rows.
+        if any(call._lengths.get("batches") == batches for call in related):
+            return {}
+        return next((call._lengths for call in reversed(related) if call._start < call._end == self._start), {})
+
+
+class _DataIdentity:
+    """Recognizes a loader's data in another loader, even inside a new Subset or ConcatDataset."""
+
+    def __init__(self, dataset: UserDataset, paths: Iterable[str]) -> None:
+        self._keys: set[int | str] = set(paths)
+        self._datasets = weakref.WeakValueDictionary[int, object]()  # by id, since a Dataset may be unhashable
+        for each in nested_datasets(dataset):
+            if type(each).__weakrefoffset__:
+                self._datasets[id(each)] = each
+            elif isinstance(each, (list, dict)):  # these support no weak references
+                self._keys.add(id(each))
+
+    def matches(self, other: _DataIdentity) -> bool:
+        return not self._keys.union(self._datasets).isdisjoint([*other._keys, *other._datasets])
