@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
@@ -30,7 +31,12 @@ type skipper struct {
 	failures  *failureLog   // the unreadable samples found so far
 	replacer  view.Replacer // chooses the replacements for lost samples
 	allowed   allowedRows   // finds the rows that may serve as replacements, which excludes held-out rows
+
+	badRunWarning sync.Once
 }
+
+// longBadRun is the number of consecutive bad samples that causes a warning. Python's Loader uses the same number.
+const longBadRun = 10
 
 // newSkipper returns a skipper that reads from batches, and knows of no unreadable samples yet.
 func newSkipper(batches *batchReader) *skipper {
@@ -125,7 +131,7 @@ func (s *skipper) readWithReplacements(ctx context.Context, step batch.Step, los
 		}
 		return b, readErr
 	}
-	replacements := func(_, sample int) iter.Seq[int] { return s.replacementsOf(sample, eligible, losses) }
+	replacements := func(_, sample int) iter.Seq[int] { return s.replacementsOf(ctx, sample, eligible, losses) }
 
 	// After each bad sample, the retry loop calls addBad, picks a replacement, and makes another attempt.
 	retryLoop := batch.ReplaceBadFrom(attempt, replacements, s.failures.addBad)
@@ -138,12 +144,40 @@ func (s *skipper) readWithReplacements(ctx context.Context, step batch.Step, los
 func (s *skipper) bucketsMayShrink() bool { return !s.cfg.Whole }
 
 // replacementsOf yields the eligible rows that are not known to be unreadable, in the order in which to try them.
-func (s *skipper) replacementsOf(sample int, eligible *view.Allowed, losses *view.Losses) iter.Seq[int] {
+// It warns if sample begins a long run of bad samples, because they all get the same replacement.
+func (s *skipper) replacementsOf(ctx context.Context, sample int, eligible *view.Allowed, losses *view.Losses) iter.Seq[int] {
 	candidates := eligible.After(sample)
 	if !s.bucketsMayShrink() {
 		candidates = s.allowed.fittingFirst(eligible, sample)
 	}
-	return filterSamples(candidates, func(other int) bool { return !losses.Has(other) && s.failures.knownError(other) == nil })
+	return func(yield func(int) bool) {
+		runLength := 1                  // sample and the bad candidates that directly follow it
+		countsRun := !isEvaluation(ctx) // an evaluation repeats no sample
+		for other := range candidates {
+			switch {
+			case losses.Has(other): // a lost sample gets its replacement from s.replacer
+			case s.failures.knownError(other) == nil:
+				countsRun = false
+				if !yield(other) {
+					return
+				}
+			case countsRun:
+				if runLength++; runLength == longBadRun {
+					s.badRunWarning.Do(func() { s.warnOfBadRun(sample) })
+				}
+			}
+		}
+	}
+}
+
+// warnOfBadRun warns that one row replaces the run of bad samples that contains sample.
+func (s *skipper) warnOfBadRun(sample int) {
+	name, advice := fmt.Sprintf("row %d", sample), "exclude them with Dataset.Select (select() in Python)"
+	if origin := s.reader.Origin(sample); origin != "" {
+		name, advice = origin, "exclude them in the stream's transform"
+	}
+	s.cfg.Warn(fmt.Sprintf("one row replaces %d or more consecutive bad rows, including %s, "+
+		"so training sees that replacement many times; repair the bad rows, or %s", longBadRun, name, advice))
 }
 
 // tryRead reads a step once. It returns a *batch.SampleError only for a sample that should be replaced or dropped.
