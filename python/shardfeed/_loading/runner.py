@@ -146,6 +146,9 @@ class Runner:
                     self._warn_about_user_code(result)
                     if result.skipped:
                         count_bad_rows(result.skipped, self._skipped, spec.source.skip_bad)
+                    if result.long_run_warning and not times.has_warned_of_long_run:
+                        times.has_warned_of_long_run = True
+                        warn(result.long_run_warning)
                     step = _as_built(step, result, reader)
                     if result.has_pending_warnings:
                         feed.calls().call({"Warnings": True})  # this request emits Go's pending warnings

@@ -108,6 +108,7 @@ class Times:
         self.collated = 0.0  # time in collate_fn in the main process
         self.restarts = 0
         self.skipped_rows: set[int | str] = set()  # the rows that count toward a DataLoader's skip_bad
+        self.has_warned_of_long_run = False  # whether a Loader has reported many consecutive bad rows
         self.native = Tally()
         self.read_ahead = ReadAheadTotals()
         self.executor: dict[str, int] | None = None  # the entry of that name in Stats

@@ -10,12 +10,13 @@ rows. The training process checks that limit for all workers together, using Bad
 from __future__ import annotations
 
 import numbers
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
 from .._base.hints import Index, Sample
 from .._batches.step import Step
+from .._data.blame import as_exception
 from .._workers.context import CURRENT_ROW, Status
 from .._workers.errors import Failure
 from .._workers.skipping import Skipper
@@ -24,6 +25,8 @@ from .row_reader import AllowedRowsMissing, RowReader
 
 if TYPE_CHECKING:
     from .batch_spec import BatchSpec
+
+_LONG_RUN = 10  # the number of consecutive bad rows that causes a warning, as in Go's package pipeline
 
 
 class BadRows(Skipper):
@@ -40,18 +43,19 @@ class BadRows(Skipper):
     def begin_batch(self) -> None:
         """Forget the bad rows of the previous batch."""
         self.skipped = {}
+        self.long_run_warning = ""  # set if one row replaces many consecutive bad rows
         self.dropped: dict[int, str] = {}  # the error messages of the rows that drop_bad omits, by k
 
-    def skip(self, row: Index, error: BaseException) -> Failure:
+    def skip(self, row: Index, error: BaseException) -> None:
         """Record a bad row that gets no replacement. Checking the limit is left to the training process."""
         failure = self._failure_or_raise(row, error)
         self.skipped[int(row)] = failure
-        return failure
 
     def drop(self, k: int, row: Index, error: BaseException) -> None:
         """Record a bad row that drop_bad omits from the batch."""
-        failure = self.skip(row, error)
-        self.dropped[k] = f"{type(failure.error).__name__}: {failure.error}"
+        self.skip(row, error)
+        error = as_exception(error)
+        self.dropped[k] = f"{type(error).__name__}: {error}"
 
     def without_dropped(self, rows: list[Index]) -> list[Index]:
         """Return the batch's row numbers, except for those that were dropped."""
@@ -63,8 +67,20 @@ class BadRows(Skipper):
             self.skip(row, error)
             return int(row), None
         failure = self._failure_or_raise(row, error)
-        candidates = self._reader.replacements(step, int(row))
+        candidates = self._candidates(step, int(row))
         return self._first_replacement(row, failure, candidates, partial(self._load_replacement, step, seed))
+
+    def _candidates(self, step: Step, row: int) -> Iterator[int]:
+        """Yield the rows that may replace a bad row. Set long_run_warning if many of them are bad too."""
+        for bad_so_far, candidate in enumerate(self._reader.replacements(step, row), 1):
+            if bad_so_far == _LONG_RUN and not self.long_run_warning:
+                _, name = self._key_and_name(row)
+                how = "in the Stream's transform" if self._reader.has_streams else "with Dataset.select() or a Subset"
+                self.long_run_warning = (
+                    f"One row replaces {_LONG_RUN} or more consecutive bad rows, including {name}, so training sees "
+                    f"that replacement many times. Repair the bad rows, or exclude them {how}."
+                )
+            yield candidate
 
     def _load_replacement(self, step: Step, seed: Callable[[], None], candidate: int) -> tuple[int, Sample]:
         """Read and transform a candidate. Return the number of the row that was read, and its sample."""

@@ -78,6 +78,7 @@ class Result(NamedTuple):
     read_ahead: ReadAheadReport | None = None
     used_new_seeds: bool = False  # whether a generator that was reseeded after a resume has been used
     drops: Drops | None = None  # the rows that drop_bad has omitted, if any
+    long_run_warning: str = ""  # set if one row replaces many consecutive bad rows
 
 
 class BatchBuilder:
@@ -164,6 +165,7 @@ class BatchBuilder:
         return Result(
             batch=batch,
             skipped=bad_rows.skipped,
+            long_run_warning=bad_rows.long_run_warning,
             samples=rows if bad_rows.skipped or reader.has_lost_rows else None,
             user_seconds=perf_counter() - began - reader.wait_seconds - decode_seconds,
             decode_seconds=decode_seconds,

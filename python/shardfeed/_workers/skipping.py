@@ -6,7 +6,11 @@ checks the limit for all batches together, with count_bad_rows.
 
 from __future__ import annotations
 
+import inspect
+import pickle
+import traceback
 from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
 from typing import TypeVar
 
 from .._base.hints import Index, UserDataset
@@ -18,6 +22,7 @@ from .errors import Failure
 from .row_names import describe_row
 
 _Loaded = TypeVar("_Loaded")
+_RESUMABLE_CODE = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 
 
 class Skipper:
@@ -43,7 +48,7 @@ class Skipper:
             except BaseException as error:
                 bad_row, failure = candidate, self._failure_or_raise(candidate, error)
         where = f"{first_failure.where} (skip_bad cannot skip this row, because {self._why_no_replacement()})"
-        raise Failure(first_failure.error, where)
+        raise Failure(first_failure.error, where, first_failure.trace)
 
     def _failure_or_raise(self, row: Index, raised: BaseException) -> Failure:
         """Return the Failure of a row, or raise it if skip_bad doesn't cover the error."""
@@ -53,7 +58,15 @@ class Skipper:
         _, name = self._key_and_name(row)
         if not self._limit or not is_bad_row(error):
             raise Failure(error, name)
-        return Failure(error, name)
+        # The Failure is kept until its batch is delivered, but the error's traceback, causes and attributes refer to
+        # the row's data and open files. A pickled copy has the traceback and the causes only as text.
+        failure: Failure = pickle.loads(pickle.dumps(Failure(error, name)))
+        _clear_frames(raised, seen=set())
+        # The frame that caught the error is still running, so it cannot be cleared. Break its cycles with the error.
+        raised.with_traceback(None)
+        with suppress(AttributeError):  # an exception may be immutable
+            raised.__cause__ = raised.__context__ = None
+        return failure
 
     def _key_and_name(self, row: Index) -> tuple[int | str, str]:
         """Return the key under which a row counts toward the limit, and the row's name for messages."""
@@ -61,6 +74,23 @@ class Skipper:
 
     def _why_no_replacement(self) -> str:
         return "no readable row was found to replace it"
+
+
+def _clear_frames(error: BaseException | None, seen: set[int]) -> None:
+    """Free the local variables in the tracebacks of an error and its causes.
+
+    Code that stores an exception in a variable, as a retry loop does, creates a reference cycle with those variables.
+    """
+    if error is None or id(error) in seen:
+        return
+    seen.add(id(error))
+    for frame, _ in traceback.walk_tb(error.__traceback__):
+        if not frame.f_code.co_flags & _RESUMABLE_CODE:  # clearing would close a generator that is still in use
+            with suppress(RuntimeError):  # the frame is still running
+                frame.clear()
+                _ = frame.f_locals  # before Python 3.13, this refreshes a cached copy of the variables
+    _clear_frames(error.__cause__, seen)
+    _clear_frames(error.__context__, seen)
 
 
 def count_bad_rows(skipped: dict[int | str, Failure], seen: set[int | str], limit: int) -> None:

@@ -160,7 +160,7 @@ def test_crashing_and_hanging_rows_are_replaced_and_resumable():
     first = next(iterator)
     state = loader.state_dict()
     rest = list(iterator)
-    assert rows_of([first, *rest]) == torch_rows({36: 39, 37: 39, 38: 39, 50: 51})
+    assert rows_of([first, *rest]) == torch_rows({36: 21, 37: 39, 38: 39, 50: 51})
 
     resumed = seeded_loader(Rows({**faults, 37: "raise", 50: "raise"}), num_workers="auto", **options)
     resumed.load_state_dict(state)
@@ -194,8 +194,8 @@ def test_temporary_storage_hang_does_not_skip_rows(tmp_path):
         (ReadAheadRows({BAD: "SIGSEGV"}), {}, "read_ahead"),
         (Rows({BAD: "SIGSEGV"}), {"batch_size": 1, "batch_sampler": [[BAD]]}, "custom sampler"),
         (Rows({BAD: "raise"}), {"batch_size": 1, "batch_sampler": [[BAD]]}, "custom sampler"),
-        (Rows({BAD: "SIGSEGV", 39: "outage"}), {}, "storage may be unavailable"),
-        (Rows(dict.fromkeys(range(ROWS), "SIGSEGV")), {}, "rest of the batch"),
+        (Rows({**dict.fromkeys(range(ROWS), "outage"), 0: "SIGSEGV"}), {}, "storage may be unavailable"),
+        (Rows(dict.fromkeys(range(ROWS), "SIGSEGV")), {}, "most rows may be bad"),
     ],
 )
 def test_error_says_why_a_row_cannot_be_replaced(dataset, options, reason):

@@ -99,6 +99,9 @@ class InLoopFetcher:
         if self._has_indices and failure.note() not in notes:
             with suppress(AttributeError):  # notes require Python 3.11, and an exception may be immutable
                 failure.error.add_note(failure.note())
+        if failure.trace:  # skip_bad keeps the traceback of a bad row only as text
+            with suppress(AttributeError):
+                failure.error.__cause__ = RuntimeError(f"The original traceback was:\n{failure.trace}")
         return failure.error
 
     def abort(self) -> None:

@@ -6,8 +6,9 @@ A task contains its seeds, so any worker builds the same batch from it. New work
 With skip_bad, the pool also finds the rows that cause such failures, and lists them in the task:
 
  1. A worker crashes or hangs while it loads a row. The row becomes a "suspect".
- 2. The next worker first builds the batch without the suspects, and discards it. If the storage is frozen, this
-    "control batch" hangs as well, so no row is blamed.
+ 2. The next worker first builds a "control batch" from a distant "control row", and discards it. If that fails as
+    well, the control row becomes a suspect too, and the next worker tries another. With frozen storage, they all hang,
+    so no row is replaced.
  3. That worker then builds the real batch. If it fails on a suspect, the row becomes "fatal".
  4. The next worker replaces the fatal row without reading it.
 
@@ -31,6 +32,7 @@ from ..._workers.worker import Activity, Worker
 from ..reading.bad_rows import NO_ROW_IN_BATCH
 from ..reading.reader_spec import Recovery
 from ..seeding.batch_seeds import BatchTask
+from .control_batch import choose_control_row
 
 _MAX_FAILURES = 3  # the number of workers that may fail on one batch, or consecutively without building any batch
 _MAX_SUSPECTS = 8  # a batch in which more rows crash probably has a problem other than its rows
@@ -121,6 +123,7 @@ class RestartingPool(Pool):
         obstacle = _why_no_row_is_blamed(worker, activity)
         if self._recovery.skip_bad and not obstacle:
             self._blame_row(worker, activity)
+            self._update_control_row(ticket)
         else:
             self._batch_failures[ticket] += 1
         if self._batch_failures[ticket] < _MAX_FAILURES:
@@ -137,7 +140,8 @@ class RestartingPool(Pool):
         assert worker.status is not None
         ticket = activity.ticket
         task = cast(BatchTask, self._tasks[ticket])
-        row = worker.row_of(activity)
+        has_control_failed = task.control_row is not None and not worker.status[CONTROL_BATCH_BUILT]
+        row = task.control_row if has_control_failed else worker.row_of(activity)
         other_suspects = tuple(each for each in task.suspect_rows if row_key(each) != row_key(row))
         is_new_suspect = len(other_suspects) == len(task.suspect_rows)
         if is_new_suspect:
@@ -153,16 +157,19 @@ class RestartingPool(Pool):
             return
         self._batch_failures[ticket] += 1
 
+    def _update_control_row(self, ticket: int) -> None:
+        task = cast(BatchTask, self._tasks[ticket])
+        allowed = task.allowed_rows or self._recovery.allowed_rows
+        control_row = choose_control_row(task, allowed) if task.suspect_rows else None
+        self._tasks[ticket] = task._replace(control_row=control_row)
+
     def _why_no_control_batch(self, ticket: int) -> str:
         task = cast(BatchTask, self._tasks[ticket])
         blamed = set(map(row_key, task.suspect_rows + task.fatal_rows))
         has_custom_sampler = self._recovery.allowed_rows.bitmap is None
         if has_custom_sampler and blamed.issuperset(map(row_key, task.indices)):
             return NO_ROW_IN_BATCH
-        return (
-            "no worker has built the rest of the batch. The storage may be unavailable, other rows may be at "
-            f"fault, or the number of bad rows may exceed skip_bad={self._recovery.skip_bad}"
-        )
+        return "workers have also failed on other rows. The storage may be unavailable, or most rows may be bad"
 
 
 def _why_no_row_is_blamed(worker: Worker, activity: Activity) -> str:

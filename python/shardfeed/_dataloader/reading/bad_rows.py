@@ -8,18 +8,22 @@ A row is an index from the sampler, and its offset is its place in the batch.
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import chain, islice
 
 from ..._base.hints import Index, Sample
 from ..._base.indices import row_key
-from ..._data.bad_rows import replacement_candidates
+from ..._data.bad_rows import bitmap_contains, replacement_candidates
 from ..._data.blame import is_bad_row
 from ..._workers.context import CURRENT_OFFSET, CURRENT_ROW, Status, row_in_status
 from ..._workers.read_ahead.scheduler import Scheduler
 from ..._workers.skipping import Skipper
 from ..seeding.batch_seeds import BatchTask, Seeder, sample_seed_text
 from .reader_spec import ReaderSpec
+
+_NEIGHBORS = 2  # the number of following rows to try before drawing a replacement
 
 NO_ROW_IN_BATCH = (
     "a custom sampler's row is only replaced by another row of the same batch, and this batch has no readable one"
@@ -77,7 +81,7 @@ class BadRows(Skipper):
         length, bitmap = self._allowed
         if bitmap is not None and isinstance(row_key(row), int):
             zero = row * 0  # keeps the index's type, since a Dataset may expect a NumPy integer or a tensor
-            yield from (zero + other for other in replacement_candidates(int(row), length, bitmap))
+            yield from (zero + other for other in _spread_candidates(int(row), length, bitmap))
             return
         # A custom sampler may hold out rows or group them by shape, so stay within its batch.
         rows = list(self._task.indices)
@@ -88,3 +92,20 @@ class BadRows(Skipper):
 
     def _why_no_replacement(self) -> str:
         return NO_ROW_IN_BATCH if self._allowed.bitmap is None else super()._why_no_replacement()
+
+
+def _spread_candidates(row: int, length: int, bitmap: bytes) -> Iterator[int]:
+    """Yield every other allowed row once: first the row's next neighbors, and then rows in a random order.
+
+    Bad rows are often adjacent, as in a corrupt folder. Taking the next good row would give them all one replacement.
+    Resumed runs depend on this order, so it must not change.
+    """
+    following = replacement_candidates(row, length, bitmap)
+    # A batch's seed would vary with the world size. Python keeps the results of random() stable, unlike randrange().
+    generator = random.Random(row % length)
+    drawn = (int(generator.random() * length) for _ in range(length))
+    tried = {row % length}
+    for other in chain(islice(following, _NEIGHBORS), drawn, following):  # the draws may miss the only good row
+        if other not in tried and bitmap_contains(bitmap, other):
+            tried.add(other)
+            yield other

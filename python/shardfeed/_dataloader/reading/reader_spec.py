@@ -19,8 +19,10 @@ from torch.utils.data import IterDataPipe, MapDataPipe, dataloader, default_coll
 from torch.utils.data._utils import collate, worker
 
 from ..._base.hints import Collated, Collator, UserDataset, WorkerInit
+from ..._base.indices import indices_like
 from ..._base.system import raise_oom_score
 from ..._data.bad_rows import ALL
+from ..._data.blame import is_bad_row
 from ..._imaging import NativeRunner, Report, Settings
 from ..._workers.context import CONTROL_BATCH_BUILT, Status, WorkerContext, prepare_worker
 from ..._workers.errors import Failure
@@ -171,11 +173,14 @@ def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: Reader
 
 
 def _read_after_control_batch(read: Callable[[ReaderTask], Result], status: Status, task: ReaderTask) -> Result:
-    """Run a map-style task. If it has suspect rows, first try it without them, as restarting_pool.py explains."""
+    """Run a map-style task. If it has a control row, first read that row, as restarting_pool.py explains."""
     status[CONTROL_BATCH_BUILT] = False
-    if task.suspect_rows:
-        without_suspects = task._replace(fatal_rows=task.fatal_rows + task.suspect_rows)
-        status[CONTROL_BATCH_BUILT] = read(without_suspects).failure is None
+    if task.control_row is not None:
+        # Repeat the row, because collate_fn may require the usual batch size.
+        rows = indices_like(task.indices, [task.control_row for _ in task.indices])
+        failure = read(task._replace(indices=rows, fatal_rows=task.fatal_rows + task.suspect_rows)).failure
+        # An error about the row's contents also shows that the storage responds.
+        status[CONTROL_BATCH_BUILT] = failure is None or is_bad_row(failure.error)
     return read(task)
 
 

@@ -57,10 +57,11 @@ class BatchTask(NamedTuple):
     checksum: int  # the checksum of the indices
     key: str  # "ROOT EPOCH REPEAT SHARD BATCH", from which the seeds are derived
 
-    # The remaining fields are used only with skip_bad. restarting_pool.py defines suspect and fatal rows.
+    # The remaining fields are used only with skip_bad. restarting_pool.py defines suspect, fatal and control rows.
     suspect_rows: tuple[Index, ...] = ()
     fatal_rows: tuple[Index, ...] = ()
     allowed_rows: AllowedRows | None = None  # set if the sampler's rows have changed since the workers started
+    control_row: Index | None = None
 
     def describe(self) -> str:
         """Name the batch and its rows, for an error."""
