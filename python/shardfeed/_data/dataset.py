@@ -31,7 +31,7 @@ from .._options.reading import normalize_fill
 from .._options.sequences import is_sequence
 from . import operations
 from .bad_rows import bitmap_contains, may_skip, replacement_candidates, payload_row_indices
-from .blame import is_bad_row
+from .blame import is_bad_row, message_of
 from .files import Files
 from .holdout import allowed_replacements
 from .operations import Operation
@@ -476,7 +476,7 @@ class Dataset(_Base):
                 if row_index not in self._skipped:
                     self._skipped.add(row_index)
                     warn(
-                        f"Skipping row {row_index}: {error}. Row {replacement} is used instead. "
+                        f"Skipping row {row_index}: {message_of(error)}. Row {replacement} is used instead. "
                         "Replacements can come from "
                         "anywhere in this Dataset, so make sure that it contains no validation rows if you train on "
                         "it. Dataset.select() or Dataset.split() can remove them."

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from .._base.hints import Index, Sample
 from .._batches.step import Step
-from .._data.blame import as_exception
+from .._data.blame import as_exception, message_of
 from .._workers.context import CURRENT_ROW, Status
 from .._workers.errors import Failure
 from .._workers.skipping import Skipper
@@ -55,7 +55,7 @@ class BadRows(Skipper):
         """Record a bad row that drop_bad omits from the batch."""
         self.skip(row, error)
         error = as_exception(error)
-        self.dropped[k] = f"{type(error).__name__}: {error}"
+        self.dropped[k] = f"{type(error).__name__}: {message_of(error)}"
 
     def without_dropped(self, rows: list[Index]) -> list[Index]:
         """Return the batch's row numbers, except for those that were dropped."""

@@ -241,9 +241,11 @@ def _summarize_array(value: Any) -> Summary:
     is_tensor = not isinstance(value, numpy.ndarray)
     if is_tensor:
         is_private = is_dense(value) and not value.is_shared()
+    elif value.dtype.hasobject:  # never in shared memory, but _checksum cannot read objects in a structured dtype
+        is_private = value.dtype == object
     else:
         owner = value.base if isinstance(value.base, numpy.ndarray) else value
-        is_private = value.dtype == object if value.dtype.hasobject else owner.base is None
+        is_private = owner.base is None
     if not is_private:
         is_shared_tensor = is_tensor and is_dense(value)
         return Summary(type(value), tuple(value.shape), identity=id(value), is_shared_tensor=is_shared_tensor)

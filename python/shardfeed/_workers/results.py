@@ -17,7 +17,7 @@ from typing import NamedTuple
 import numpy
 
 from .._base.hints import Sample, Transform
-from .._data.blame import as_exception, is_bad_row
+from .._data.blame import as_exception, is_bad_row, message_of
 from .._feed.originals import is_image
 from .copying import copy_row
 
@@ -57,7 +57,7 @@ def call_with_rows(function: Transform, rows: list[Sample]) -> Sample:
     try:
         return drained(function(rows))
     except (TypeError, AttributeError) as error:
-        if _LIST_AS_DICT.search(str(error)):
+        if _LIST_AS_DICT.search(message_of(error)):
             error.args = (f"{error}. {_BATCHED_HINT}",)
         raise
 

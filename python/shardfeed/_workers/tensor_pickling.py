@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from .._base.hints import Array
 from .._batches.memory import is_dense
-from .._feed import lazy_images, originals
 from .._data.blame import message_of
+from .._feed import lazy_images, originals
 from .errors import Failure
 
 if TYPE_CHECKING:

@@ -79,6 +79,13 @@ def test_clips_of_a_crashing_or_hanging_video_are_replaced_like_other_bad_rows(f
     assert first_batch(fault) == first_batch("raise")
 
 
+def test_restarted_worker_reads_only_the_samplers_rows():
+    dataset = Rows(dict.fromkeys(range(3, ROWS), "SIGABRT"))
+    loader = seeded_loader(dataset, 4, 1, sampler=range(4), restart_workers=True, skip_bad=1)
+    assert len(list(loader)) == 1
+    assert loader.stats()["skipped_rows"] == 1
+
+
 def test_frozen_storage_ends_the_run_after_three_timeouts():
     dataset = Rows(dict.fromkeys(range(ROWS), "hang"))
     loader = seeded_loader(dataset, num_workers=1, restart_workers=True, skip_bad=ROWS, timeout=TIMEOUT)

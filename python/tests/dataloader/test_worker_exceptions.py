@@ -114,6 +114,13 @@ def test_missing_video_shows_row_and_message(kind, tmp_path):
     assert_shows(error_of(kind, lambda: av.open(str(tmp_path / "missing.mkv"))), "No such file")
 
 
+@pytest.mark.parametrize("kind, options", [(DataLoader, {}), (Loader, {}), (Loader, {"drop_bad": True})])
+def test_unprintable_error_is_skipped(kind, options):
+    with pytest.warns(UserWarning, match="row 3.*code 42"):
+        (batch,) = kind(FailsAtRow3(raising(Unprintable, "code 42")), 4, num_workers=0, skip_bad=1, **options)
+    assert set(batch.tolist()) == {0, 1, 2}
+
+
 def test_original_error_does_not_keep_the_iterator_alive():
     batches = iter(DataLoader(FailsAtRow3(raising(TakesCode, 42)), 4, num_workers=1))
     reference = weakref.ref(batches)

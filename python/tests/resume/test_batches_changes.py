@@ -284,6 +284,24 @@ def test_unrelated_loaders_may_differ_in_length():
         list(DataLoader(ScaledDataset(), 3).batches(9, 10, seed=0))
 
 
+def test_new_loader_that_continues_no_call_may_differ_in_length():
+    data = ScaledDataset()
+    list(DataLoader(data, 4).batches(0, 3, seed=0))
+    with does_not_warn():
+        list(DataLoader(data, 2).batches(5, 6, seed=0))
+
+
+def test_unrelated_list_at_the_same_address_may_differ_in_length():
+    rows = [{"text": f"question {number}"} for number in range(12)]
+    list(DataLoader(rows, 4).batches(0, 3, seed=0))
+    rows[:] = [{"text": f"caption {number}"} for number in range(20)]  # as if a new list had reused the id
+    with does_not_warn():
+        list(DataLoader(rows, 4).batches(3, 5, seed=0))
+    del rows[::2]
+    with pytest.raises(ResumeWarning, match="from 5 to 3 batches"):
+        DataLoader(rows, 4).batches(5, 6, seed=0)
+
+
 def test_length_check_does_not_keep_the_dataset_alive():
     data = ScaledDataset()
     list(seeded_batches(DataLoader(data, 4)))

@@ -209,6 +209,18 @@ def test_memory_estimate_is_accurate_within_time_budget(copied, freed, mapped, e
     assert totals.call_count <= 6
 
 
+def test_memory_estimate_follows_allocations_while_workers_map_the_same_file(monkeypatch):
+    """Pages of a file in /dev/shm that several workers have read reduce the lower bound, which then hides growth."""
+    own = 0
+    monkeypatch.setattr(memory, "perf_counter", itertools.count().__next__)
+    monkeypatch.setattr(memory, "_peak_and_faults", lambda: (0, own // mmap.PAGESIZE))
+    monkeypatch.setattr(memory, "_read_totals", lambda: memory._Totals(2 * own, -own, own))
+    monkeypatch.setattr(memory, "_private_bytes_without_files", lambda: own)
+    watch = memory.MemoryWatch(is_fork=False)
+    for own in 50 << 20, 100 << 20, 200 << 20:
+        assert watch.approximate_bytes(0) == pytest.approx(own, rel=0.25)
+
+
 def test_growing_worker_parses_its_memory_map_at_most_once(many_rows, monkeypatch):
     exact = Mock(wraps=memory._private_bytes_without_files)
     monkeypatch.setattr(memory, "_private_bytes_without_files", exact)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import weakref
 from collections import deque
 from collections.abc import Iterable
+from itertools import islice
 
 from ..._base.hints import UserDataset
 from ..._base.warning import ResumeWarning, warn
 from ..._data.wrappers import nested_datasets
+from ..._workers.attributes import Attributes
 from ..stats import Times
 
 _CHANGED = (
@@ -16,6 +18,7 @@ _CHANGED = (
     "by the length of an epoch, so rows may be lost or repeated. If the dataset grows or shrinks, iterate over the "
     "loader itself, and resume with state_dict() and load_state_dict()."
 )
+_COMPARED_ROWS = 8  # a plain list or dict is recognized by any one of its first rows, since others may be removed
 
 _latest_calls: weakref.WeakKeyDictionary[Times, LengthCheck] = weakref.WeakKeyDictionary()  # one for each loader
 _recent_calls: deque[LengthCheck] = deque(maxlen=16)  # of all loaders, including deleted ones
@@ -40,7 +43,10 @@ class LengthCheck:
         self._end += 1
 
     def check(self, batches: int, rows: int | None = None) -> None:
-        """Record an epoch's length, and warn if it has changed. Pass `rows` if `batches` was counted only once."""
+        """Record an epoch's length, and warn if it has changed.
+
+        A Loader counts its batches only once, so it also passes its Dataset's current number of rows.
+        """
         lengths = {"batches": batches} if rows is None else {"rows": rows, "batches": batches}
         expected = self._lengths
         if not expected and (times := self._times()) is not None:
@@ -63,20 +69,31 @@ class LengthCheck:
         # Loaders of different lengths may read one Dataset side by side, such as its labeled and unlabeled rows.
         if any(call._lengths.get("batches") == batches for call in related):
             return {}
-        return next((call._lengths for call in reversed(related) if call._start < call._end == self._start), {})
+        for call in reversed(related):
+            has_delivered = call._end > call._start
+            if has_delivered and call._end == self._start:
+                return call._lengths
+        return {}
 
 
 class _DataIdentity:
     """Recognizes a loader's data in another loader, even inside a new Subset or ConcatDataset."""
 
     def __init__(self, dataset: UserDataset, paths: Iterable[str]) -> None:
-        self._keys: set[int | str] = set(paths)
+        self._keys: set[object] = set(paths)
         self._datasets = weakref.WeakValueDictionary[int, object]()  # by id, since a Dataset may be unhashable
         for each in nested_datasets(dataset):
             if type(each).__weakrefoffset__:
                 self._datasets[id(each)] = each
-            elif isinstance(each, (list, dict)):  # these support no weak references
-                self._keys.add(id(each))
+            elif isinstance(each, (list, dict)):
+                # These support no weak references, and a new one may reuse a freed one's id. So a row must match too.
+                rows = islice(each.values() if isinstance(each, dict) else each, _COMPARED_ROWS)
+                self._keys.update((id(each), _fingerprint(row)) for row in rows)
 
     def matches(self, other: _DataIdentity) -> bool:
         return not self._keys.union(self._datasets).isdisjoint([*other._keys, *other._datasets])
+
+
+def _fingerprint(row: object) -> int:
+    """Return a hash of a sample of a row's contents."""
+    return hash(repr(Attributes({"row": row}).summaries))
