@@ -266,6 +266,16 @@ def test_new_subset_after_an_unfinished_call_is_reported(cls, make_data):
         seeded_batches(cls(torch.utils.data.Subset(data, range(10)), 2, num_workers=0), 6)
 
 
+@both_loaders
+def test_pruning_under_a_distributed_sampler_is_reported(cls):
+    data = ScaledDataset()
+    loader = cls(data, 2, sampler=torch.utils.data.DistributedSampler(data, 1, 0), num_workers=0)
+    list(seeded_batches(loader, 0, 6))
+    data.count = 8
+    with pytest.raises(ResumeWarning, match="changed from 12 to 8 rows"):
+        list(seeded_batches(loader, 6, 12))
+
+
 def test_added_file_is_reported(tmp_path):
     np.savez(tmp_path / "a.npz", id=np.arange(12))
     list(Loader(f"{tmp_path}/*.npz", 4).batches(0, 3))

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from ..._base.devices import global_cuda_generators
 from ..._base.hints import Index, RandomGenerator, UserDataset
 from ..._base.warning import ResumeWarning, warn
+from ..._data.wrappers import torch_class
 from ..._random.seeds import keeping_seeds, seed_from, seed_generator, torch_seed
 from ..._random.states import States, generator_state, get_states, set_generator_state, set_states
 from ..._random.threads import gpu_draws, owns_generators, private_generator, settable_torch_generator
@@ -51,6 +52,9 @@ class Epochs:
         except (TypeError, RuntimeError, pickle.PicklingError) as error:
             raise Refusal.SAMPLER_NOT_COPYABLE.error(samplers_in(sampler)[-1], error) from error
         self._originals = samplers_in(sampler)
+        # DistributedSampler keeps its length if its dataset changes, by repeating or omitting rows.
+        distributed = [each for each in self._originals if type(each) is torch_class("DistributedSampler")]
+        self._distributed_rows = len(distributed[0].dataset) if distributed else None
         self._seed = seed
 
     def sampler(self, epoch: int) -> Any:
@@ -79,10 +83,10 @@ class Epochs:
         epoch, skip = 0, start
         if self._template.is_standard:  # all epochs are equally long
             length = _nonzero(length_of(self.sampler(0)), epoch)
-            lengths.check(length)
+            lengths.check(length, self._distributed_rows)
             epoch, skip = divmod(start, length)
         elif count == 0:  # no epoch will be drawn, possibly because the dataset has shrunk
-            lengths.check(length_of(self.sampler(0)))
+            lengths.check(length_of(self.sampler(0)), self._distributed_rows)
         return itertools.islice(self._batches_from(epoch, skip, lengths, length_of, batches_of), count)
 
     def _batches_from(
@@ -97,7 +101,7 @@ class Epochs:
             sampler = self.sampler(epoch)
             length = _nonzero(length_of(sampler), epoch)
             if self._template.is_standard or epoch == 0:  # a custom sampler's epochs may differ in length
-                lengths.check(length)
+                lengths.check(length, self._distributed_rows)
             if skip < length:
                 yield from itertools.islice(_numbered(batches_of(sampler, epoch), epoch, length), skip, None)
             skip = max(0, skip - length)

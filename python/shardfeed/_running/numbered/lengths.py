@@ -45,7 +45,7 @@ class LengthCheck:
     def check(self, batches: int, rows: int | None = None) -> None:
         """Record an epoch's length, and warn if it has changed.
 
-        A Loader counts its batches only once, so it also passes its Dataset's current number of rows.
+        Pass the Dataset's current number of rows if the batches are counted only once, as a Loader does.
         """
         lengths = {"batches": batches} if rows is None else {"rows": rows, "batches": batches}
         expected = self._lengths
