@@ -1,6 +1,7 @@
 package shards
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -68,6 +69,7 @@ func cacheOptionsForIndex(path string, x *index.Index, opts Options, r retype.Op
 // value stored in the index. name is "" if there is no conflict.
 func (o Options) findIndexConflict(x *index.Index) (name string, stored any) {
 	s, f := x.Options, all.Lookup(x.Format)
+	explicit, _ := all.Explicit(o.Format) // discovery has validated the name
 	contradicts := func(given, stored map[string]string) bool {
 		for key, value := range given {
 			if value != stored[key] && value != "category" {
@@ -82,6 +84,7 @@ func (o Options) findIndexConflict(x *index.Index) (name string, stored any) {
 		stored  any
 	}{
 		{"Split", conflicts(o.Split, s.Split) && (s.Split != "" || !slices.Contains([]string{"train", "all", discover.EveryFile}, o.Split)), s.Split},
+		{"Format", explicit != nil && explicit.Name != x.Format, cmp.Or(s.Format, x.Format)},
 		{"Config", conflicts(o.Config, s.Config), s.Config},
 		{"Tokens", conflicts(o.Tokens, s.Tokens) && (s.Tokens != 0 || o.Tokens != f.DefaultTokens), s.Tokens},
 		{"TokenType", conflicts(o.TokenType, s.TokenType) && o.TokenType != x.Flat.Columns[0].Type, x.Flat.Columns[0].Type},

@@ -82,6 +82,7 @@ func Open(path string, opts Options) (*Table, error) {
 	t.findLoss = (*Table).detectLostFile
 	t.locate = newLocator(rows)
 	t.files = listFiles(found)
+	t.explicitFormat = explicitFormat(found, opts)
 	if lazy, ok := lazyReader(rows); ok {
 		t.footprint = lazy
 	}

@@ -79,6 +79,10 @@ type Options struct {
 	// Image columns then have the kind "value". It has no effect when opening an index.
 	ImageNames bool
 
+	// Format specifies the format of text files, regardless of their extensions and contents: "text" for one row per
+	// line, including blank lines, "csv" for a table with any separator, or "json" for JSON and JSON Lines. If it is
+	// empty, the format is detected. Compression is always detected. See docs/formats/files.md.
+	Format string
 	// Split selects a split, such as "train". "train+test" concatenates two splits, and "all" concatenates all.
 	// If Split is empty and a directory has several splits, Open returns a *[SplitError]. "*" reads every file,
 	// ignoring splits, dataset cards and table logs. See docs/formats/files.md.
@@ -248,7 +252,7 @@ func (o Options) cacheOptions() cache.Options {
 	return cache.Options{
 		Dir:           o.Cache,
 		Size:          o.CacheSize,
-		Format:        format.Options{Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types, CSV: o.CSV, Field: o.Field, Orient: o.Orient},
+		Format:        format.Options{Format: o.Format, Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker, Types: o.Types, CSV: o.CSV, Field: o.Field, Orient: o.Orient},
 		Read:          o.readOptions(),
 		Split:         o.Split,
 		Config:        o.Config,

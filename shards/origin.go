@@ -37,6 +37,17 @@ type OriginFile struct {
 // Origin returns the files and options that the table was opened with.
 func (t *Table) Origin() Origin { return t.origin() }
 
+// ExplicitFormat returns the Options.Format that the table was opened with, or that its index was built with. It
+// returns "" if the format was detected.
+func (t *Table) ExplicitFormat() string { return t.explicitFormat }
+
+func explicitFormat(found *discover.Found, opts Options) string {
+	if found.Index != nil {
+		return found.Index.Options.Format
+	}
+	return opts.Format
+}
+
 // Stamp returns a hash that changes if one of the local files is written or replaced. On Linux it
 // does so even if the size and modification time are preserved. Copies of the files have a different stamp.
 func (o Origin) Stamp() (string, error) {

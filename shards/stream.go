@@ -92,6 +92,7 @@ func newStream(path string, opts Options, mode openMode, cfg scan.Config) (_ *St
 		isRemote:       isRemote(found),
 		origin:         lazyOrigin(found, opts),
 		files:          listFiles(found),
+		explicitFormat: explicitFormat(found, opts),
 		snapshot:       found.Snapshot,
 		maxLength:      opts.MaxLength,
 		loadHistograms: func(context.Context) ([]histogram.Shard, error) { return nil, nil },

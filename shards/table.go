@@ -73,6 +73,7 @@ type Table struct {
 	locate         locator // nil for the rows of a stream
 	files          iter.Seq2[string, int64]
 	snapshot       []byte
+	explicitFormat string // see ExplicitFormat
 	maxLength      int
 	loadHistograms histogramLoader
 	categories     map[string][]string

@@ -32,7 +32,9 @@ func (c *comparison) checkSourceGrowth(id int, saved, now Source, set *view.Set)
 	if err := c.checkGrowth(label, saved, now, midEpoch); err != nil {
 		return 0, err
 	}
-	if len(now.Facts) > 1 { // a source that reads files directly has a single fact, its row count
+	// The facts of a source that reads files directly are its row count, and possibly its format.
+	isDerived := slices.ContainsFunc(now.Facts[1:], func(f Fact) bool { return !f.is(fileFormat) })
+	if isDerived {
 		return 0, fmt.Errorf("%s has grown since the state was saved (saved: [%s], current: [%s]), "+
 			"but rows cannot be added to a mixture source that is packed, concatenated or otherwise derived; %s",
 			label, saved.factsText(), now.factsText(), newSourceAdvice)

@@ -19,7 +19,7 @@ import (
 const namesSeparator = "; the sources "
 
 // Describe returns the set's description, which a cursor stores in sampler.Distributed.Data. It is "" for a single
-// table to which no operation has been applied.
+// table whose format was detected, and to which no operation has been applied.
 func (s *Set) Describe() string {
 	if len(s.facts) < 2 { // a table starts with one fact, its number of rows, and each operation adds more
 		return ""

@@ -52,6 +52,7 @@ func openStreamSet(cfg stream.Config, length int, use Use) (*Set, error) {
 	}
 	// Describe the stream for saved states, so that resuming can detect a different dataset.
 	s.addFact("a stream")
+	s.addFormatFact()
 	if cfg.Window > 0 { // the user has chosen the size of the shuffle windows
 		s.addFact("windows of %d rows", cfg.Window)
 	}

@@ -78,7 +78,7 @@ class Dataset(_Base):
 
     Dataset(dataset, **options) overrides the options of an existing Dataset, and None removes an option. Options passed
     to a Loader also override the Dataset's, even default values such as image_flip=False. Passing None to a Loader
-    keeps the Dataset's value, except for split, config, csv, field, orient, marker and copy_files.
+    keeps the Dataset's value, except for the options that Loader accepts through **options, such as split.
 
     The timeout option limits how long to wait for rows. While the dataset is being opened, it only counts time during
     which remote storage sends nothing or a stopped process blocks the cache, so listing, decoding and packing can take

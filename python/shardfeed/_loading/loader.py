@@ -145,7 +145,7 @@ class Loader:
         accumulation: The number of batches in an optimizer step. The order then belongs to the optimizer's
             batch, batch_size * world_size * accumulation, and each such step has the same rows however
             that is split. The loop still gets, and len and the state still count, batches of batch_size.
-        **options: More options for reading files: split, config, csv, field, orient, marker and copy_files.
+        **options: More options for reading files: split, config, format, csv, field, orient, marker and copy_files.
     """
 
     # As on the loaders of Accelerate.

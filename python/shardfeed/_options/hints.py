@@ -62,6 +62,7 @@ class _SharedOptions(TypedDict, total=False):
 
     split: str | Sequence[str] | None
     config: str | None
+    format: Literal["text", "csv", "json"] | None
     copy_files: bool | None
     pad_multiple: int | None
     csv: Mapping[str, object] | None

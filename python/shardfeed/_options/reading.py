@@ -78,6 +78,7 @@ def _csv_config(settings: object) -> dict[str, object]:
 OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
     "split": lambda v: {"Split": "+".join(map(str, v)) if is_sequence(v) else str(v)},
     "config": lambda v: {"Config": str(v)},
+    "format": lambda v: {"Format": str(v)},
     "columns": _columns_config,
     "matrices": lambda v: {"Matrices": {name: list(of or ()) for name, of in v.items()}},
     "fill": _fill_config,

@@ -36,6 +36,10 @@ type Options struct {
 	Snapshot      []byte // Found.Snapshot from an earlier search, or nil
 }
 
+// describesText reports whether the options say how to read rows from text. A JSON file is then data, even if it
+// looks like a list of shards.
+func (o Options) describesText() bool { return o.Format.Format+o.Format.Field+o.Format.Orient != "" }
+
 // Found is the result of a search: the files of a dataset, their format and related metadata.
 type Found struct {
 	Files []source.File // the files to read, including placeholders for missing shards
@@ -184,7 +188,9 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	d := s.common
 	d.Files, d.Manifests.FullDirs = chosen, map[string]bool{}
 	allSelected := len(chosen) == len(s.files)
-	if err := d.findShards(ctx, allSelected && (s.Split == "" || s.Split == EveryFile)); err != nil {
+	if s.Format.Format != "" {
+		chosen = s.excludeAuxiliaryMatches(chosen)
+	} else if err := d.findShards(ctx, allSelected && (s.Split == "" || s.Split == EveryFile)); err != nil {
 		return nil, err
 	}
 	if d.Shards != nil {

@@ -41,7 +41,7 @@ func (s *search) tryOpenIndex(ctx context.Context) (*Found, error) {
 		warnEmptyFilesInIndex(ctx, x)
 		s.emitNumberingWarnings(ctx, indexNumberingWarnings(ctx, x))
 		return &Found{Index: x}, nil
-	} else if s.Format.Field+s.Format.Orient == "" && (s.Indexing || bytes.Contains(head, []byte(`"wids_version"`))) {
+	} else if !s.describesText() && (s.Indexing || bytes.Contains(head, []byte(`"wids_version"`))) {
 		return findFromWids(ctx, f)
 	}
 	return nil, nil

@@ -20,7 +20,7 @@ func listPath(ctx context.Context, name string, opts Options) ([]source.File, er
 	if err != nil {
 		return nil, explainNotFound(ctx, name, err)
 	}
-	if len(files) != 1 || opts.Format.Field+opts.Format.Orient != "" {
+	if len(files) != 1 || opts.describesText() {
 		return files, nil
 	}
 	f := files[0]

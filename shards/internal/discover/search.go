@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -37,6 +38,9 @@ type search struct {
 func startSearch(ctx context.Context, name string, opts Options) (*search, error) {
 	if name == "" {
 		return nil, errors.New("shards: the dataset path is empty")
+	}
+	if _, err := all.Explicit(opts.Format.Format); err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
 	}
 	var lost, broken []Lost
 	var on source.LostHandlers
@@ -125,6 +129,16 @@ func newSearch(name string, files []source.File) *search {
 func (s *search) isExplicitFileList() bool {
 	inDir := func(f source.File) bool { return f.Root != f.Name }
 	return !strings.ContainsAny(s.pattern, "*?[") && !slices.ContainsFunc(s.files, inDir)
+}
+
+// excludeAuxiliaryMatches removes documentation, source code and checksums from files if the path is a pattern such as
+// data/*, which does not ask for them by name or extension. It keeps them if there are no other files.
+func (s *search) excludeAuxiliaryMatches(files []source.File) []source.File {
+	matchesAnyName := s.pattern != "" && strings.Trim(path.Base(s.pattern), "*.") == ""
+	if !matchesAnyName || !slices.ContainsFunc(files, isData) {
+		return files
+	}
+	return source.Filter(files, func(f *source.File) bool { return !source.IsAuxiliary(filepath.Base(f.Name)) })
 }
 
 // cleanPath cleans a local path and converts it to forward slashes. URLs are returned unchanged.

@@ -39,7 +39,7 @@ type snapshot struct {
 
 // fingerprint contains the hashes used to detect whether a dataset's selected files have changed.
 type fingerprint struct {
-	Choice uint64 // hash of Options.Split and Options.Config
+	Choice uint64 // hash of the options that select files; see hashSelection
 	Files  uint64 // hash of the file names and sizes, and the versions of remote files
 	Times  uint64 // hash of the modification times of local files
 	Host   uint64 // hash of the host name; Times is compared only on the same host
@@ -270,7 +270,13 @@ func (r *snapshotRecorder) computeFingerprint(selected []source.File, opts Optio
 	}
 }
 
-func hashSelection(opts Options) uint64 { return xxh3.HashString(opts.Split + "\x00" + opts.Config) }
+func hashSelection(opts Options) uint64 {
+	selection := opts.Split + "\x00" + opts.Config
+	if opts.Format.Format != "" { // it may select more of a pattern's files; all formats select the same ones
+		selection += "\x00format"
+	}
+	return xxh3.HashString(selection)
+}
 
 // typeName returns "Stream" or "Dataset", for use in messages.
 func (r *snapshotRecorder) typeName() string {

@@ -24,6 +24,8 @@ func WithFileName(columns []Stored) []Stored {
 // Options holds the settings for formats whose files are not self-describing. The field names must not change,
 // because they are hashed into stored keys.
 type Options struct {
+	// Format is "text", "csv" or "json" if the user has specified the format. If it is empty, the format is detected.
+	Format string `json:"format,omitempty"`
 	// Tokens is the number of tokens per row in token files. 0 means 1024.
 	Tokens int `json:"tokens,omitempty"`
 	// TokenType is the type of the tokens in files that do not declare it. 0 means uint16 for nanoGPT's train.bin and

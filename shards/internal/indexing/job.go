@@ -95,7 +95,9 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	j.inputsKey = scanlog.Key(listing, fmt.Sprintf("%#v %#v %d %q", j.Options.Format, j.Options.Retype, j.Options.SkipBad, j.Lengths))
+	// An unset Options.Format is omitted, so that the key matches those of releases without that option.
+	options := strings.Replace(fmt.Sprintf("%#v", j.Options.Format), `{Format:"", `, "{", 1)
+	j.inputsKey = scanlog.Key(listing, fmt.Sprintf("%s %#v %d %q", options, j.Options.Retype, j.Options.SkipBad, j.Lengths))
 	defer os.Remove(j.workDir()) // succeeds only if the directory is empty
 	j.storage = folderStorage{j}
 	if source.IsRemote(j.Out) {

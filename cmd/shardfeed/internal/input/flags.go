@@ -49,6 +49,8 @@ func (f *Flags) Define(set *pflag.FlagSet, reserved ...string) {
 	}
 	set.StringVar(&f.Split, flagName("split"), "", "split to read, such as train, train+test or all")
 	set.StringVar(&f.Config, flagName("config"), "", "config (subset) to read, as listed in the Hugging Face dataset card")
+	set.StringVar(&f.Format, "format", "", "for text files: the `FORMAT` of the input, regardless of its extension: "+
+		"text (one row per line), csv or json (default: detected)")
 	set.Var(&columnsValue{kind: "NUMBER", set: f.setFill, allowAll: true}, "fill", "replace nulls with a number or string, "+
 		"such as age=0,city=unknown; a value without a column name applies to all columns")
 	set.IntVar(&f.SkipBad, "skip-bad", 0, "skip up to this many samples that cannot be read")

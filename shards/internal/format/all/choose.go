@@ -14,11 +14,15 @@ import (
 )
 
 // Choose detects the format of files, and returns it with the files to read. Unlike Find, it also considers the
-// Fallbacks, and includes the captions and metadata of an image, audio or video folder.
+// Fallbacks, and includes the captions and metadata of an image, audio or video folder. opts.Format overrides the
+// detection.
 //
 // If opts.TokenType is set, files of unknown format are treated as token files. Headerless .npy files are treated as
 // token files even without that option, but opening them then fails.
 func Choose(ctx context.Context, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
+	if opts.Format != "" {
+		return chooseExplicit(ctx, files, opts)
+	}
 	f, read, err := choose(ctx, files, opts)
 	if err != nil && !errors.Is(err, ErrUnknown) {
 		return nil, nil, err

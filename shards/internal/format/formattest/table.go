@@ -22,7 +22,7 @@ func (d *caseRunner) options(t *testing.T) shards.Options {
 	return shards.Options{
 		Cache: t.TempDir(), Nulls: true, Warn: func(string) {},
 		Tokens: o.Tokens, TokenType: o.TokenType, Documents: o.Documents, EndOfText: o.EndOfText, Marker: o.Marker,
-		Types: o.Types, CSV: o.CSV, Field: o.Field, Orient: o.Orient,
+		Format: o.Format, Types: o.Types, CSV: o.CSV, Field: o.Field, Orient: o.Orient,
 	}
 }
 
