@@ -38,6 +38,9 @@ type Column struct {
 	// LooseUnit indicates that Unit comes from the file's metadata, not from the column's type. The same column may
 	// then hold plain numbers in other files, and in indexes written by earlier releases.
 	LooseUnit bool
+	// Blank indicates that the column has the kind ipcfile.Bytes only because all its values are empty. The same column
+	// may then hold images in other files.
+	Blank bool
 	// Unsure is set in Part.Columns if reading the rows may show that the column needs a different type.
 	Unsure bool
 	// Fault is the error message if the column cannot be read. Note is a warning that its values were altered, for
@@ -106,7 +109,7 @@ func (c Column) Refs() bool {
 
 // Empty returns a column with the same name and type as c, but no rows.
 func (c Column) Empty() Column {
-	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Photo: c.Photo, OneLength: c.OneLength, LooseUnit: c.LooseUnit, Unsure: c.Unsure, Fault: c.Fault, Exact: c.Exact, Encodings: c.Encodings}
+	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Photo: c.Photo, OneLength: c.OneLength, LooseUnit: c.LooseUnit, Blank: c.Blank, Unsure: c.Unsure, Fault: c.Fault, Exact: c.Exact, Encodings: c.Encodings}
 }
 
 // WithoutLooseUnit returns c without its time unit if that unit comes only from file metadata. See Column.LooseUnit.
@@ -162,6 +165,7 @@ func Merge(a, b Column) (Column, error) {
 		return a, fmt.Errorf("column %q has conflicting class names: %q and %q", a.Name, a.Classes, b.Classes)
 	}
 	to := a.Empty()
+	to.Blank = a.Blank && b.Blank
 	to.Field.Type = promoteTypes(a.Field.Type, b.Field.Type)
 	if a.Unit != b.Unit {
 		to.Field.Type, to.Unit = batch.Int64, min(a.Unit, b.Unit)
@@ -182,6 +186,12 @@ func MergeInferred(a, b Column) (Column, error) {
 	if err == nil {
 		return to, nil
 	}
+	if a.Blank && b.Kind == ipcfile.Image {
+		return b.Empty(), nil
+	} else if b.Blank && a.Kind == ipcfile.Image {
+		return a.Empty(), nil
+	}
+	to.Blank = false
 	for _, kind := range []ipcfile.Kind{ipcfile.JSON, ipcfile.Bytes, ipcfile.Image, ipcfile.Text} {
 		if a.Kind == kind || b.Kind == kind {
 			if kind == ipcfile.Image { // a mix of images and text becomes bytes

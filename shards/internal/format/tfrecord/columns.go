@@ -27,7 +27,20 @@ const (
 	notImage                       // a byte string is not an image
 	notText                        // a byte string is not text
 	predeclared                    // the type was passed to Part.Typed, so the file may lack the feature
+	hasEmpty                       // a byte string is empty
+	hasContent                     // a byte string is not empty
 )
+
+// isBlank reports whether the feature consists of single byte strings that are all empty.
+func (t traits) isBlank() bool { return t == hasEmpty }
+
+// accepts reports whether a value with the given traits fits the column type that t implies.
+func (t traits) accepts(value traits) bool {
+	if !t.isBlank() {
+		t |= hasEmpty | hasContent
+	}
+	return value&^t == 0
+}
 
 // featuresOf returns the schema with which a file is read as the given columns.
 func featuresOf(columns []format.Column) features {
@@ -56,7 +69,12 @@ func traitsOf(steps []feature, inSequence bool) (t traits) {
 		t = multiValued
 	}
 	for _, v := range steps[0].bytes {
-		if len(v) > 0 && !format.IsImage(v) {
+		if len(v) == 0 {
+			t |= hasEmpty
+			continue
+		}
+		t |= hasContent
+		if !format.IsImage(v) {
 			t |= notImage
 		}
 		if !utf8.Valid(v) || bytes.IndexByte(v, 0) >= 0 {
@@ -69,7 +87,12 @@ func traitsOf(steps []feature, inSequence bool) (t traits) {
 // read decodes all records of file using this schema, and passes them to write in blocks. It returns a
 // *format.TypeError if a feature does not match the schema.
 func (all features) read(ctx context.Context, file *format.File, set *format.Set, write func([]format.Column) error) error {
-	rows := format.NewRows(file.Name, write)
+	rows := format.NewRows(file.Name, func(columns []format.Column) error {
+		for i := range columns {
+			columns[i].Blank = all[columns[i].Name].isBlank()
+		}
+		return write(columns)
+	})
 	names := slices.Sorted(maps.Keys(all)) // features are unordered in the file
 	values := map[string]any{}
 	err := eachRecord(ctx, file, math.MaxInt, func(example []byte) error {
@@ -82,7 +105,7 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 			case set.Mode.Streamed && !ok: // the stream reports the new column
 				list, err := multiValued.value(steps, inSequence)
 				return cmp.Or(err, rows.Set(name, list))
-			case !ok || traitsOf(steps, inSequence)&^t != 0:
+			case !ok || !t.accepts(traitsOf(steps, inSequence)):
 				return &format.TypeError{Column: name, Err: fmt.Errorf("feature %q: %w", name, format.ErrType)}
 			}
 			values[name], err = t.value(steps, inSequence)
@@ -126,6 +149,8 @@ func (t traits) value(steps []feature, inSequence bool) (any, error) {
 		return batch.Values("", f.floats), nil
 	case len(f.bytes) == 0:
 		return nil, nil
+	case t.isBlank():
+		return f.bytes[0], nil
 	case t&notImage == 0:
 		return format.Image(f.bytes[0]), nil
 	case t&notText == 0:

@@ -22,15 +22,16 @@ const Version = 0
 //
 // A feature with at most one value per record becomes a scalar column, which is null where the value is missing.
 // Other features become lists. A bytes feature is read as images if all its values are images, or as text if they are
-// all text.
+// all text. Empty values fit both, but a feature that is always empty is read as bytes.
 var Format = &format.Format{
-	Name:      "tfrecord",
-	Version:   Version,
-	Suffixes:  []string{"tfrecord", "tfrecords", ".tfrec"},
-	Sniff:     sniff,
-	Open:      openAll,
-	Uncounted: true,
-	Flat:      format.Always,
+	Name:          "tfrecord",
+	Version:       Version,
+	ChecksVersion: 1,
+	Suffixes:      []string{"tfrecord", "tfrecords", ".tfrec"},
+	Sniff:         sniff,
+	Open:          openAll,
+	Uncounted:     true,
+	Flat:          format.Always,
 }
 
 func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
