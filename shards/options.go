@@ -191,6 +191,7 @@ func (o Options) withDefaults() Options {
 	if o.Warn == nil {
 		o.Warn = func(message string) { slog.Warn(message) }
 	}
+	o.Warn = format.LimitMixedSplits(o.Warn, o.Split == "all" || o.Split == discover.EveryFile)
 	if o.Unread == nil {
 		o.Unread = func(string) {}
 	}

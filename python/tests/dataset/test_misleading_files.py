@@ -67,6 +67,73 @@ def test_warns_if_tar_archives_contain_multiple_splits(tmp_path):
         assert len(Dataset(tmp_path / "shards", split="train")) == 2
 
 
+def coco_names(folder, suffix=".png"):
+    return [f"{folder}/COCO_{split}2014_1{suffix}" for split in ("train", "val")]
+
+
+def test_warning_about_tar_keys_comes_once_and_can_be_avoided(tmp_path):
+    for number in range(6):
+        write_archive(tmp_path / f"train/{number}.tar", *coco_names(number))
+    for read in Dataset, Dataset, Stream:  # the second Dataset reads the cache
+        with warns_once("COCO_val2014", 'set split to "*"'):
+            assert len(first_batch(read(tmp_path, split="train", columns=["__key__"]), 12)["__key__"]) == 12
+        for split in "*", "all":
+            with does_not_warn():
+                data = read(tmp_path / "train", split=split, columns=["__key__"])
+                assert len(set(first_batch(data, 12)["__key__"])) == 12
+
+
+@pytest.mark.parametrize("path", ["train", ".", "train/*/*.png"])
+def test_sample_names_do_not_silently_divide_a_split_directory(tmp_path, path):
+    write_files(tmp_path, *coco_names("train/other"), *coco_names("train/person"))
+    with warns_once("only 2 of the 4 files", "COCO_val2014", 'set split to "*"'):
+        assert len(Dataset(tmp_path / path, split="train")) == 2
+    with does_not_warn():
+        assert Dataset(tmp_path / path).column("label").tolist() == [0, 0, 1, 1]
+        assert Dataset(tmp_path / "train", split="*").column("label").tolist() == [0, 0, 1, 1]
+        assert Dataset(tmp_path / "train/*/COCO_train*").column("label").tolist() == [0, 1]
+
+
+@pytest.mark.parametrize("others", [[], ["cat", "dog"]])
+def test_warns_if_class_names_select_a_split(tmp_path, others):
+    classes = ["bullet_train", *others, "test_tube"]
+    write_files(tmp_path, *(f"{name}/1.png" for name in classes))
+    with pytest.warns(UserWarning, match="a word in names such as bullet_train"):
+        assert len(Dataset(tmp_path, split="train")) == 1
+    with does_not_warn():
+        assert Dataset(tmp_path, split="*").column("label").tolist() == list(range(len(classes)))
+
+
+def test_warns_if_data_file_names_divide_a_split_directory(tmp_path):
+    write_files(tmp_path, *coco_names("train", ".jsonl"), content=b'{"id": 1}\n')
+    with warns_once("only 1 of the 2 files"):
+        assert len(Dataset(tmp_path / "train", split="train")) == 1
+    with does_not_warn():
+        assert len(Dataset(tmp_path / "train", split="*")) == 2
+
+
+@pytest.mark.parametrize("layout", ["{}/0.png", "seg_{}/0.png", "{}_0.png", "training/{}/cat/0.png", "cat/{}/0.png"])
+def test_ordinary_splits_are_selected_without_a_warning(tmp_path, layout):
+    write_files(tmp_path, layout.format("train"), layout.format("test"))
+    with does_not_warn():
+        assert len(Dataset(tmp_path, split="train")) == 1
+    with pytest.raises(ValueError, match="has the splits"):
+        Dataset(tmp_path)
+
+
+def test_warns_if_arrays_of_images_and_masks_are_concatenated(tmp_path):
+    for value, name in enumerate(["image", "mask"]):
+        (tmp_path / f"{name}s").mkdir()
+        np.save(tmp_path / f"{name}s/scan_0.npy", np.full((1, 2), value))
+    with warns_once('"images" and "masks"', "image_0.npy and mask_0.npy"):
+        assert len(Dataset(tmp_path)) == 2
+    for name in "image", "mask":
+        (tmp_path / f"{name}s/scan_0.npy").rename(tmp_path / f"{name}_0.npy")
+    with does_not_warn():
+        batch = first_batch(Dataset(tmp_path), 2)
+    assert (batch["image"].tolist(), batch["mask"].tolist()) == ([[0, 0]], [[1, 1]])
+
+
 def test_warns_if_class_indices_differ_between_zip_archives(tmp_path):
     for split, classes in {"train": "abc", "val": "ac", "test": "ab"}.items():
         write_archive(tmp_path / f"{split}.zip", *(f"{name}/0.png" for name in classes))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -91,11 +92,37 @@ func (s *search) warnNestedMasks(ctx context.Context, d *Found) {
 	if folder.HasMetadata(d.Files) {
 		return
 	}
+	for _, names := range s.dirNamesByDepth(d.Files, format.IsMediaFile) {
+		if !slices.Contains(d.Classes, names[0]) { // package folder checks the class directories
+			folder.WarnIfMaskDirs(ctx, names, "together")
+		}
+	}
+}
+
+// warnArrayMasks warns if directory names suggest that NumPy files of images and of their masks are concatenated.
+func (s *search) warnArrayMasks(ctx context.Context, files []source.File) {
+	isArray := func(name string) bool { return array.NPY.HasSuffix(name) || array.NPZ.HasSuffix(name) }
+	if len(files) == 0 || !isArray(files[0].Name) {
+		return
+	}
+	for _, names := range s.dirNamesByDepth(files, isArray) {
+		if images, masks, found := folder.FindMaskDirs(names); found {
+			format.Warn(ctx, fmt.Sprintf("%s: the arrays in the directories %q and %q are read as separate rows; "+
+				"to pair images with masks, save them in one directory with names such as image_0.npy and mask_0.npy",
+				s.path, images, masks))
+			return
+		}
+	}
+}
+
+// dirNamesByDepth returns the sorted directory names at each level below the dataset path. It considers only the
+// files whose names satisfy include.
+func (s *search) dirNamesByDepth(files []source.File, include func(name string) bool) (levels [][]string) {
 	namesByDepth := map[int]map[string]bool{}
 	lastDir := ""
-	for _, f := range d.Files {
+	for _, f := range files {
 		dir, _ := filepath.Split(f.Name)
-		if dir == lastDir || !format.IsMediaFile(f.Name) {
+		if dir == lastDir || !include(f.Name) {
 			continue
 		}
 		lastDir = dir
@@ -107,11 +134,9 @@ func (s *search) warnNestedMasks(ctx context.Context, d *Found) {
 		}
 	}
 	for depth := range len(namesByDepth) {
-		names := slices.Sorted(maps.Keys(namesByDepth[depth]))
-		if !slices.Contains(d.Classes, names[0]) { // package folder checks the class directories
-			folder.WarnIfMaskDirs(ctx, names, "together")
-		}
+		levels = append(levels, slices.Sorted(maps.Keys(namesByDepth[depth])))
 	}
+	return levels
 }
 
 // pickRepresentatives returns one sample file per directory, which is enough to find the classes because all files in

@@ -44,7 +44,7 @@
 //     unsupervised-00000-of-00001.csv next to similarly named training shards.
 //   - A keyword may be an ordinary word. blood-test.csv and height.csv are read together, with a warning,
 //     but news_test.csv next to news_train.csv or news.csv is a split. An image directory train/ next to
-//     bus/ is a class.
+//     bus/ is a class. Selecting a split by such a word causes a warning (doubtful_splits.go).
 //   - The outermost directory is the class, as in torchvision, and a dataset with one class still has labels.
 //     A class that is absent from the training split does not renumber the other classes (classes.go).
 //   - Reader settings in a card, such as sep, are ignored with a warning. .huggingface.yaml is not read.

@@ -239,6 +239,9 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 		s.warnNestedMasks(ctx, &d)
 		warnRawTextFile(ctx, d.Files[0])
 	}
+	if !f.Folder {
+		s.warnArrayMasks(ctx, d.Files)
+	}
 	if f.ArchiveClasses != nil {
 		s.warnIfArchiveClassesDiffer(ctx, &d, splits)
 	}

@@ -92,6 +92,9 @@ func (s *search) inferSplits(ctx context.Context, files []source.File, dir strin
 	if err != nil {
 		return nil, err
 	}
+	if s.Split == "" && filePerSample && s.dividesOneSplit(guess, dir, relPaths) {
+		return singleSplit, nil
+	}
 	expectsOnlyTraining := keywords[s.Split] == "train" || s.Split == "" && s.isDir
 	if len(guess.names) == 0 && expectsOnlyTraining {
 		if warned := s.warnCompoundSplitNames(ctx, relPaths); !warned {
@@ -99,6 +102,7 @@ func (s *search) inferSplits(ctx context.Context, files []source.File, dir strin
 		}
 	}
 	if s.Split != "" && s.Split != allSplits {
+		s.warnDoubtfulSelection(ctx, guess, dir, relPaths, filePerSample)
 		guess.rule = s.withUserSplits(guess)
 	} else if use, err := s.checkGuess(ctx, guess, filePerSample); err != nil {
 		return nil, err

@@ -185,16 +185,24 @@ var (
 	maskDirPattern  = lazy.Regexp(`(?i)mask|label|annot|segment|trimap|ground.?truth|depth|target|(^|[-_ ])(gt|seg|ann)(s|fine)?($|[-_ ])`)
 )
 
-// WarnIfMaskDirs warns if two of the directory names suggest images and their segmentation masks. how is a phrase for
-// the message that says how the directories are read, such as "as classes".
-func WarnIfMaskDirs(ctx context.Context, dirs []string, how string) {
+// FindMaskDirs returns two of the directory names that suggest images and their segmentation masks.
+func FindMaskDirs(dirs []string) (imageDir, maskDir string, found bool) {
 	masks := slices.IndexFunc(dirs, maskDirPattern().MatchString)
 	images := slices.IndexFunc(dirs, func(name string) bool {
 		return imageDirPattern().MatchString(name) && !maskDirPattern().MatchString(name)
 	})
-	if masks >= 0 && images >= 0 && len(dirs) <= 8 {
+	if masks < 0 || images < 0 || len(dirs) > 8 {
+		return "", "", false
+	}
+	return dirs[images], dirs[masks], true
+}
+
+// WarnIfMaskDirs warns if two of the directory names suggest images and their segmentation masks. how is a phrase for
+// the message that says how the directories are read, such as "as classes".
+func WarnIfMaskDirs(ctx context.Context, dirs []string, how string) {
+	if images, masks, found := FindMaskDirs(dirs); found {
 		format.Warn(ctx, fmt.Sprintf("the directories %q and %q are read %s, with one row per file; "+
 			"to pair images with masks, add a metadata.csv with the columns file_name and mask_file_name",
-			dirs[images], dirs[masks], how))
+			images, masks, how))
 	}
 }

@@ -184,9 +184,7 @@ func (r *tarReader) checkSplit(ctx context.Context) {
 	}
 	if found && !r.hasMixedSplits {
 		r.hasMixedSplits = true
-		format.Warn(ctx, fmt.Sprintf("%s: %q and %q are read together, although they may be different splits; "+
-			"to read only the training data, extract the archive, or select rows by the column __key__",
-			r.Name, training, heldOut))
+		format.WarnMixedSplits(ctx, r.Name, training, heldOut)
 	}
 }
 
