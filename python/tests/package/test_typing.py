@@ -3,6 +3,7 @@
 import ast
 import inspect
 import os
+import re
 import subprocess
 import sys
 import typing
@@ -56,12 +57,18 @@ def test_every_option_has_a_type_annotation():
     }
 
 
-def test_json_orient_type_hint_matches_accepted_values(tmp_path):
+def test_loader_documents_every_option_without_a_parameter():
+    for name in OPTIONS.keys() - inspect.signature(Loader).parameters.keys():
+        assert re.search(rf"^ *({name}:|\*\*options:[^.]*\b{name}\b)", Loader.__doc__, re.MULTILINE), name
+
+
+@pytest.mark.parametrize("option", ["format", "orient"])
+def test_type_hint_matches_accepted_values(tmp_path, option):
     (tmp_path / "a.json").write_text('[{"a": 1}]')
     with pytest.raises(
-        ValueError, match=f"must be one of {', '.join(string_literals(declared_annotations()['orient']))}$"
+        ValueError, match=f"must be one of {', '.join(string_literals(declared_annotations()[option]))}($|;)"
     ):
-        Dataset(tmp_path / "a.json", orient="other")
+        Dataset(tmp_path / "a.json", **{option: "other"})
 
 
 @pytest.mark.skipif(sys.version_info < (3, 10), reason="the annotations use |")
