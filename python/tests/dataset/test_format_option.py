@@ -114,6 +114,22 @@ def test_rejects_binary_files(tmp_path, format):
             len(Dataset(tmp_path / name, format=format, skip_bad=100))
 
 
+def test_rejects_text_that_is_not_json(tmp_path):
+    (tmp_path / "a.txt").write_text(SAMPLES["csv"][0])
+    with pytest.raises(ValueError, match="a.txt: row 0: line 1: invalid JSON"):
+        len(Dataset(tmp_path, format="json"))
+
+
+def test_ragged_table_below_a_title_is_not_silently_read_as_lines(tmp_path):
+    (tmp_path / "a.txt").write_text("title\na\tb\tc\n3\t4\t5\n1\tx\nend\n")
+    with warns_once("read as one column", "skiprows"):
+        assert len(Dataset(tmp_path, format="csv")) == 4
+    with does_not_warn():
+        assert Dataset(tmp_path, format="csv", csv={"sep": ","})[0] == {"title": "a\tb\tc"}
+        table = Dataset(tmp_path, format="csv", csv={"skiprows": 1, "skipfooter": 2})
+        assert list(table) == [{"a": 3, "b": 4, "c": 5}]
+
+
 def test_cache_distinguishes_formats(tmp_path):
     dataset = Dataset(write_records(tmp_path / "a.txt"))
     for format in None, "text", "json", "text", None:

@@ -115,7 +115,8 @@ func rejectBinary(ctx context.Context, files []source.File, opts format.Options)
 			return err
 		}
 		if looksBinary(head) {
-			return fault.Optionf("%s: Options.Format is %q, but the file contains binary data instead of UTF-8 text; "+
+			return fault.Optionf("%s: Options.Format is %q, but the file contains binary data instead of UTF-8 text "+
+				"(only gzip and zstd compression is supported); "+
 				"omit the option to detect the format, or select only the text files with a pattern", file.Name, opts.Format)
 		}
 	}

@@ -86,11 +86,37 @@ func (t *rowReader) findHeader(ctx context.Context) error {
 				title, t.Lines.NextLine, t.Lines.NextLine-1)
 		}
 	}
+	if t.csv.set.isFormatNamed && t.opts.separator == 0 {
+		t.warnIfTabsAreIgnored(head[l.tableOffset:])
+	}
 	t.notation = t.opts.notation
 	if t.separator != ';' {
 		t.notation.decimal = cmp.Or(t.notation.decimal, '.')
 	}
 	return nil
+}
+
+// warnIfTabsAreIgnored warns if the table that begins with head gets a single column, although at least half of its
+// lines contain tabs. That happens if a title is followed by rows of different lengths.
+func (t *rowReader) warnIfTabsAreIgnored(head []byte) {
+	first, _, _ := bytes.Cut(bytes.TrimLeft(head, "\r\n"), newline)
+	if t.separator != ',' || bytes.ContainsRune(first, ',') { // the comma is the default if no separator is found
+		return
+	}
+	lines, linesWithTabs := 0, 0
+	for line := range bytes.Lines(head) {
+		if isBlankLine(line) {
+			continue
+		}
+		lines++
+		if bytes.ContainsRune(line, '\t') {
+			linesWithTabs++
+		}
+	}
+	if linesWithTabs > 0 && 2*linesWithTabs >= lines {
+		t.warnings.add(t.Lines.NextLine, "", "the file is read as one column because this line has no separator, "+
+			`but other lines contain tabs; set skiprows in the csv option to skip a title, or sep="," to confirm`)
+	}
 }
 
 // layout holds the properties detected from the start of a CSV file. It is cached for later reads of the file.
