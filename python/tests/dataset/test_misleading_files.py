@@ -172,9 +172,9 @@ def test_warns_if_image_folder_contains_segmentation_masks(tmp_path, layout):
 
 def test_text_file_with_wrong_extension_suggests_txt(tmp_path):
     text = "Ein Hund läuft.\n".encode() * 500
-    with pytest.raises(ValueError, match="ends in .txt"):
+    with pytest.raises(ValueError, match='format.* "text".*ends in .txt'):
         len(Dataset(write_files(tmp_path, "a.de.gz", content=gzip.compress(text)) / "a.de.gz"))
-    with warns_once("read as audio", "ends in .txt"):
+    with warns_once("read as audio", '"text"', "ends in .txt"):
         len(Dataset(write_files(tmp_path, "wiki.raw", content=text) / "wiki.raw"))
     with does_not_warn():
         len(Dataset(write_files(tmp_path, "clip.raw", content=bytes(range(256))) / "clip.raw"))

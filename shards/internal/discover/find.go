@@ -207,7 +207,7 @@ func (s *search) findInConfig(ctx context.Context, c config, seen map[string]boo
 	if err := s.checkForeign(ctx, f, d.Files); err != nil {
 		return nil, err
 	}
-	f.WarnUnused(ctx, s.Format)
+	f.WarnUnused(ctx, s.Format, d.Files)
 	if !f.Folder && !f.HasManifest && !s.Streaming {
 		warnNonNumericOrder(ctx, d.Files)
 	}

@@ -50,7 +50,8 @@ func (s *search) detectFormat(ctx context.Context, selected []source.File) (*for
 	return nil, nil, err
 }
 
-const textAdvice = "to read plain text with one row per line, rename the file so that it ends in .txt, .txt.gz or .txt.zst"
+const textAdvice = `to read plain text with one row per line, set Options.Format to "text" and specify the files by name or pattern, ` +
+	"or rename the file so that it ends in .txt, .txt.gz or .txt.zst"
 
 // warnRawTextFile warns if f is a text file with the extension .raw, such as WikiText's wiki.train.raw. Files with
 // that extension are read as headerless audio.

@@ -61,7 +61,8 @@ func (s *search) reportUnread(ctx context.Context, found []*Found) {
 		}
 		advice := "run shardfeed inspect to list them, or specify them in the path to read them"
 		if areNamed {
-			advice = "their names or extensions do not match the format of the other files, so rename them or open them separately"
+			advice = "their names or extensions do not match the format of the other files; " +
+				"set Options.Format if all are text files of one format, or else rename them or open them separately"
 		}
 		message := fmt.Sprintf("%s: some files are not read (%s), such as %s; %s", s.path, strings.Join(endings, ", "), names[0], advice)
 		if len(found) == 1 && mayBeMetadataOnly(found[0], files) {

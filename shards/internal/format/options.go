@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // FileName is the name of the column that Options.FileNames adds to a folder dataset.
@@ -88,8 +89,15 @@ const (
 	TakesCSV                          // CSV and Types
 )
 
-// WarnUnused warns if o sets token or JSON options that the format does not support.
-func (f *Format) WarnUnused(ctx context.Context, o Options) {
+// WarnUnused warns if o sets CSV, JSON or token options that have no effect on files, which are in format f.
+func (f *Format) WarnUnused(ctx context.Context, o Options, files []source.File) {
+	if len(o.CSV) > 0 && !f.mayReadCSV(files) {
+		advice := "omit the option"
+		if f.Name == "text" && o.Format == "" {
+			advice = `set Options.Format to "csv" to read the files as a table, or omit the csv option to read them as plain text`
+		}
+		Warn(ctx, fmt.Sprintf("ignoring the csv option: this option applies only to CSV files, but the format is %s; %s", f.Name, advice))
+	}
 	if f.Takes&TakesJSON == 0 && o.Field+o.Orient != "" {
 		Warn(ctx, fmt.Sprintf("ignoring Options.Field and Options.Orient: these options apply only to JSON files, "+
 			"but the format is %s", f.Name))
@@ -97,4 +105,13 @@ func (f *Format) WarnUnused(ctx context.Context, o Options) {
 	if names := o.TokenOptions(); f.Takes&TakesTokens == 0 && names != "" {
 		Warn(ctx, fmt.Sprintf("ignoring %s: token options apply only to token files, but the format is %s", names, f.Name))
 	}
+}
+
+// mayReadCSV reports whether reading files in format f may involve a CSV file, such as the metadata of images.
+func (f *Format) mayReadCSV(files []source.File) bool {
+	if f.Folder {
+		return slices.ContainsFunc(files, func(file source.File) bool { return strings.HasSuffix(file.Name, "metadata.csv") })
+	}
+	isArchivedFolder := f.ArchiveClasses != nil
+	return f.Takes&TakesCSV != 0 || isArchivedFolder
 }

@@ -21,11 +21,18 @@ import (
 // Version is the format.Format.Version of this package's formats.
 const Version = 0 + text.Version
 
+// checksVersion is the format.Format.ChecksVersion of this package's formats.
+const checksVersion = 1
+
+// suffixes lists the extensions that identify a CSV file regardless of its contents.
+var suffixes = []string{".csv", ".tsv"}
+
 // Format reads files with the extension .csv or .tsv.
 var Format = &format.Format{
 	Name:           "csv",
 	Version:        Version,
-	Suffixes:       []string{".csv", ".tsv"},
+	ChecksVersion:  checksVersion,
+	Suffixes:       suffixes,
 	Open:           open,
 	Uncounted:      true,
 	Takes:          format.TakesCSV,
@@ -37,6 +44,7 @@ var Format = &format.Format{
 var ByContent = &format.Format{
 	Name:           "csv",
 	Version:        Version,
+	ChecksVersion:  checksVersion,
 	Suffixes:       []string{".txt", ".tab", ".data"},
 	Sniff:          looksLikeTable,
 	Open:           open,

@@ -25,6 +25,9 @@
 // Blank lines are skipped, and so are rows of only separators, with a warning. Columns without a name are
 // f0, f1 and so on, and are left out if they are empty. A repeated name a becomes a.1.
 //
+// doubts.go warns if blank lines divide the rows into groups, or if a file that was recognized only by its
+// contents may not be a table.
+//
 // The text is UTF-8, or UTF-16 with a byte order mark. Other bytes are an error in the header and in the
 // columns that are read. If bad rows are skipped, such bytes make a row bad in any column.
 //

@@ -76,6 +76,10 @@ func (t *rowReader) findHeader(ctx context.Context) error {
 	t.numericHeads = l.numericHeads
 	t.quoteAll = l.quoteAll
 	t.firstRowIsDataLike = l.firstRowIsDataLike
+	if l.doubt != "" {
+		t.warnings.add(t.Lines.NextLine, "", `the file is read as a table with the separator %q, but %s, or to "csv" to confirm`,
+			string(rune(t.separator)), l.doubt)
+	}
 	if l.tableOffset > 0 {
 		line, title := t.Lines.NextLine, bytes.TrimSpace(head[:text.EndOfLine(head)])
 		t.discard(l.tableOffset)
@@ -125,7 +129,8 @@ type layout struct {
 	headSize, tableOffset   int // the number of bytes examined, and the offset of the table within them
 	textHeads, numericHeads int // how many numeric columns have text, or a number, in the first row
 	quoteAll                bool
-	firstRowIsDataLike      bool // whether the first row resembles data rather than a header
+	firstRowIsDataLike      bool   // whether the first row resembles data rather than a header
+	doubt                   string // the result of formatDoubt, if the format was guessed
 }
 
 func (t *rowReader) detectLayout(head fileHead, isWholeFile bool) *layout {
@@ -146,6 +151,9 @@ func (t *rowReader) detectLayout(head fileHead, isWholeFile bool) *layout {
 	l.textHeads, l.numericHeads = rows.countNumericColumnHeads()
 	l.firstRowIsDataLike = !t.opts.isSet("header") && !t.csv.set.firstRowsMatch && rows.firstRowLooksLikeData()
 	l.quoteAll = !slices.ContainsFunc(rows, func(r headRow) bool { return !r.allQuoted })
+	if t.csv.isFormatGuessed() {
+		l.doubt = l.formatDoubt(t.File.Name, head)
+	}
 	return l
 }
 

@@ -98,7 +98,7 @@ func voteOnTextColumn(first string, values []string, repeats int, isOnlyColumn b
 	isCategorical := 2*len(slices.Compact(slices.Sorted(slices.Values(values)))) <= len(values)+1
 	isCommonName := isCommonColumnName(first)
 	switch {
-	case isCategorical && repeats > 1 && !isOnlyColumn:
+	case repeats > 1 && (isCategorical || !isCommonName) && !isOnlyColumn:
 		return voteData
 	case isCommonName:
 		return voteHeader

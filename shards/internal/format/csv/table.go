@@ -2,6 +2,7 @@ package csv
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,7 @@ type rowReader struct {
 	pending           []savedText // rows that were read ahead, but not returned yet
 	lastRow           savedText   // a prefix of the most recently returned row
 	firstBlankLine    int         // the number of the first blank line after the header, or 0
+	gaps              gapTracker  // the blank lines between rows
 	numEmptyRows      int         // the number of skipped rows that contained only separators
 	firstEmptyRowLine int         // the line number of the first separator-only row
 	rowHasQuote       bool        // whether the current row contains a quote, and so was split into fields
@@ -78,6 +80,7 @@ func (t *rowReader) saveLastRow(row []byte) {
 // nextRow returns the text of the next row, or io.EOF. It skips the lines listed in the skiprows option and, by
 // default, empty rows.
 func (t *rowReader) nextRow(ctx context.Context) ([]byte, error) {
+	gapLine := 0 // the first blank line before the row
 	for {
 		for t.opts.skipLines[t.Lines.NextLine] {
 			if _, err := t.Record(ctx, text.EndOfLine); err != nil {
@@ -108,8 +111,12 @@ func (t *rowReader) nextRow(ctx context.Context) ([]byte, error) {
 			return nil, t.File.Err(optionErrorf("line %d: the text is not valid %s; specify a different encoding in the csv option",
 				t.Line, t.opts.raw["encoding"]))
 		case !t.isEmptyRow(row):
+			if gapLine > 0 {
+				t.checkGap(gapLine)
+			}
 			return row, nil
 		case isBlankLine(row):
+			gapLine = cmp.Or(gapLine, t.Line)
 			if len(t.names) == 1 && t.opts.keepEmpty {
 				return newline, nil
 			} else if t.firstBlankLine == 0 && t.names != nil {
@@ -210,6 +217,9 @@ func (t *rowReader) fieldCountError(fields int, text []byte, isFirstRow bool) er
 		cause = "quote values that contain the separator, or set sep in the csv option"
 	default:
 		cause = "if the row is a comment, a total or a footer, set skiprows or skipfooter in the csv option"
+	}
+	if t.csv.isFormatGuessed() {
+		cause += `; if the file is not a table, set Options.Format to "text" or "json"`
 	}
 	return optionErrorf("the row has %d fields, but the first line has %d; %s", fields, len(t.names), cause)
 }

@@ -177,7 +177,7 @@ func open(ctx context.Context, path string, opts format.Options) (*format.Format
 	if err != nil {
 		return nil, nil, err
 	}
-	f.WarnUnused(ctx, opts)
+	f.WarnUnused(ctx, opts, files)
 	parts, err := f.Parts(ctx, &format.Set{Files: files, Options: opts})
 	return f, parts, err
 }

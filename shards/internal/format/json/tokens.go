@@ -64,13 +64,17 @@ func (s *tokenReader) expect(c byte) {
 
 // readValue consumes the next JSON value, and returns its text without validating it. The result is valid only until
 // the next read.
-func (s *tokenReader) readValue() (text []byte) {
+func (s *tokenReader) readValue() (value []byte) {
 	if s.peek() == 0 || bytes.ContainsAny(s.Text[:1], ",]}") {
 		s.failUnexpected("a value")
 		return nil
 	}
-	text, s.err = s.Record(s.ctx, valueLength)
-	return text
+	value, s.err = s.Record(s.ctx, valueLength)
+	if s.err != nil && s.ctx.Err() == nil && len(s.Text) > text.MaxLine {
+		s.err = s.File.Err(fmt.Errorf("line %d: the column or row exceeds the size limit of %d bytes; "+
+			"save column-oriented data as JSON Lines, or check for a missing closing quote", s.NextLine, text.MaxLine))
+	}
+	return value
 }
 
 // entries iterates over the next JSON object or array. It yields each key, or "" for each array element. The caller
