@@ -114,6 +114,12 @@ def test_rejects_binary_files(tmp_path, format):
             len(Dataset(tmp_path / name, format=format, skip_bad=100))
 
 
+def test_accepts_text_with_a_stray_nul(tmp_path):
+    lines = ["scraped\0text", "more text"]
+    (tmp_path / "a.txt").write_text("\n".join(lines))
+    assert [row["text"] for row in Dataset(tmp_path, format="text")] == lines
+
+
 def test_rejects_text_that_is_not_json(tmp_path):
     (tmp_path / "a.txt").write_text(SAMPLES["csv"][0])
     with pytest.raises(ValueError, match="a.txt: row 0: line 1: invalid JSON"):
@@ -154,6 +160,17 @@ def test_state_distinguishes_formats_with_equal_row_counts(tmp_path, make, saved
         loader.load_state_dict(state)
         assert list(next(iter(loader))["text"]) == expected
     with Loader(make(file, format=other), 2, as_="numpy") as loader, pytest.raises(ValueError, match="the format text"):
+        loader.load_state_dict(state)
+
+
+def test_state_records_the_format_of_an_index(tmp_path, command):
+    file = write_records(tmp_path / "a.txt")
+    for format in "text", "json":
+        subprocess.run([command, "index", file, "--format", format, "--out", tmp_path / format], check=True)
+    with Loader(tmp_path / "text", 2, as_="numpy") as loader:
+        next(iter(loader))
+        state = loader.state_dict()
+    with Loader(tmp_path / "json", 2, as_="numpy") as loader, pytest.raises(ValueError, match="the format text"):
         loader.load_state_dict(state)
 
 

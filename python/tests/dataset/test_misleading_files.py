@@ -94,6 +94,14 @@ def test_sample_names_do_not_silently_divide_a_split_directory(tmp_path, path):
         assert Dataset(tmp_path / "train/*/COCO_train*").column("label").tolist() == [0, 1]
 
 
+def test_sample_names_do_not_silently_divide_one_class_of_a_split(tmp_path):
+    write_files(tmp_path, *coco_names("train/person"))
+    with warns_once("only 1 of the 2 files", 'set split to "*"'):
+        assert len(Dataset(tmp_path / "train/person", split="train")) == 1
+    with does_not_warn():
+        assert len(Dataset(tmp_path / "train/person", split="*")) == 2
+
+
 @pytest.mark.parametrize("others", [[], ["cat", "dog"]])
 def test_warns_if_class_names_select_a_split(tmp_path, others):
     classes = ["bullet_train", *others, "test_tube"]

@@ -44,9 +44,11 @@ func (r splitRule) findKeywordPlace(relPaths []string, filePerSample bool) keywo
 			}
 		case !filePerSample || element != path.Base(path.Dir(rel)):
 			return inSplitNames
-		default:
+		default: // the keyword is in the name of a sample's own directory
 			name := topic(element)
-			if other, seen := splitOfTopic[name]; name == "" || seen && other != splits[0] {
+			other, seen := splitOfTopic[name]
+			topicHasTwoSplits := seen && other != splits[0]
+			if name == "" || topicHasTwoSplits {
 				return inSplitNames
 			}
 			place, splitOfTopic[name] = inClassNames, splits[0]
@@ -59,18 +61,25 @@ func (r splitRule) findKeywordPlace(relPaths []string, filePerSample bool) keywo
 // relative to dir. It returns "" if there is none. It looks above the dataset's directory only if that is named
 // "images", because a parent such as ~/dev says nothing about the data.
 func (s *search) enclosingSplitDir(dir string, relPaths []string) string {
-	base := s.base
-	if abs, err := filepath.Abs(base); err == nil && !source.IsRemote(base) {
-		base = filepath.ToSlash(abs)
-	}
-	base = strings.TrimSuffix(path.Clean(base), "/images")
+	base := strings.TrimSuffix(s.absoluteBase(), "/images")
 	for name := range strings.SplitSeq(path.Base(base)+"/"+dir+commonDir(relPaths), "/") {
-		if len(splitsInName(name)) == 1 && topic(name) == "" {
+		if isSplitDirName(name) {
 			return name
 		}
 	}
 	return ""
 }
+
+// absoluteBase returns the dataset's directory in a form that includes the names of its parents.
+func (s *search) absoluteBase() string {
+	if abs, err := filepath.Abs(s.base); err == nil && !source.IsRemote(s.base) {
+		return filepath.ToSlash(abs)
+	}
+	return path.Clean(s.base)
+}
+
+// isSplitDirName reports whether name denotes one split and has no topic, like train or val2017.
+func isSplitDirName(name string) bool { return len(splitsInName(name)) == 1 && topic(name) == "" }
 
 // mayContainAllSplits reports whether a directory has a name such as training_data, which people also use for a whole
 // dataset.
@@ -83,7 +92,8 @@ func mayContainAllSplits(name string) bool {
 // or their classes. relPaths lists the samples, relative to dir.
 func (s *search) dividesOneSplit(g splitGuess, dir string, relPaths []string) bool {
 	assigned := len(relPaths) - len(g.unassigned)
-	if !slices.ContainsFunc(g.names, func(name string) bool { return g.counts[name] < assigned }) {
+	omitsAssignedSamples := func(split string) bool { return g.counts[split] < assigned }
+	if !slices.ContainsFunc(g.names, omitsAssignedSamples) {
 		return false
 	}
 	splitDir := s.enclosingSplitDir(dir, relPaths)
@@ -101,16 +111,19 @@ func (s *search) warnDoubtfulSelection(ctx context.Context, g splitGuess, dir st
 		requested = append(requested, split)
 	}
 	isRequested := func(split string) bool { return slices.Contains(requested, split) }
+	isRequestedDir := func(name string) bool {
+		return isSplitDirName(name) && isRequested(splitsInName(name)[0]) && !mayContainAllSplits(name)
+	}
 
 	splitDir, isDoubtful := s.enclosingSplitDir(dir, relPaths), !g.isUnambiguous
 	switch g.rule.findKeywordPlace(relPaths, filePerSample) {
 	case inClassNames:
 		isDoubtful = true
 	case inSampleNames:
-		isDoubtful = isDoubtful || splitDir != "" || g.unassigned != nil
+		isClassOfRequestedSplit := isRequestedDir(path.Base(path.Dir(s.absoluteBase()))) // such as train/person
+		isDoubtful = isDoubtful || splitDir != "" || isClassOfRequestedSplit || g.unassigned != nil
 	case inDataFileNames:
-		isInRequestedDir := slices.ContainsFunc(splitsInName(splitDir), isRequested) && !mayContainAllSplits(splitDir)
-		isDoubtful = isDoubtful || isInRequestedDir
+		isDoubtful = isDoubtful || isRequestedDir(splitDir)
 	}
 	if !isDoubtful {
 		return

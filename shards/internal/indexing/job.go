@@ -95,9 +95,7 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// An unset Options.Format is omitted, so that the key matches those of releases without that option.
-	options := strings.Replace(fmt.Sprintf("%#v", j.Options.Format), `{Format:"", `, "{", 1)
-	j.inputsKey = scanlog.Key(listing, fmt.Sprintf("%s %#v %d %q", options, j.Options.Retype, j.Options.SkipBad, j.Lengths))
+	j.inputsKey = scanlog.Key(listing, j.describeOptions())
 	defer os.Remove(j.workDir()) // succeeds only if the directory is empty
 	j.storage = folderStorage{j}
 	if source.IsRemote(j.Out) {
@@ -109,6 +107,13 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 		Join:     func() (bool, error) { return j.join(ctx) },
 		Clean:    func() error { return j.storage.clean(ctx) },
 	})
+}
+
+// describeOptions returns the text that represents the options in inputsKey. Indexes store that key, so an option
+// that earlier releases lack must be omitted unless it is set.
+func (j *Job) describeOptions() string {
+	formatOptions := strings.Replace(fmt.Sprintf("%#v", j.Options.Format), `{Format:"", `, "{", 1)
+	return fmt.Sprintf("%s %#v %d %q", formatOptions, j.Options.Retype, j.Options.SkipBad, j.Lengths)
 }
 
 func (j *Job) localFiles() (names []string) {
