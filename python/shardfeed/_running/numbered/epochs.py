@@ -53,7 +53,7 @@ class Epochs:
             raise Refusal.SAMPLER_NOT_COPYABLE.error(samplers_in(sampler)[-1], error) from error
         self._originals = samplers_in(sampler)
         # DistributedSampler keeps its length if its dataset changes, by repeating or omitting rows.
-        distributed = [each for each in self._originals if type(each) is torch_class("DistributedSampler")]
+        distributed: list[Any] = [each for each in self._originals if type(each) is torch_class("DistributedSampler")]
         self._distributed_rows = len(distributed[0].dataset) if distributed else None
         self._seed = seed
 
