@@ -188,3 +188,22 @@ def test_mixture_source_can_grow_between_epochs(tmp_path):
     with open_loader() as loader:
         loader.load_state_dict(state)
         assert sum(len(batch["text"]) for batch in loader) == 20
+
+
+def test_warns_if_quotes_join_space_separated_lines(tmp_path):
+    (tmp_path / "a.conll").write_text('said O\n" O\nhi O\n" O\n')
+    options = {"sep": " ", "header": None}
+    with warns_once("read as one row; set quoting=none"):
+        assert len(Dataset(tmp_path / "a.conll", format="csv", csv=options)) == 2
+    with does_not_warn():
+        rows = loaded_rows(tmp_path / "a.conll", format="csv", csv={**options, "quoting": "none"})
+    assert [row["f0"] for row in rows] == ["said", '"', "hi", '"']
+
+
+def test_warns_if_a_pattern_matches_one_name_with_several_extensions(tmp_path):
+    for extension in "de", "en":
+        (tmp_path / f"news.{extension}").write_text(f"{extension}\n")
+    with warns_once("may be different splits, languages or copies"):
+        assert len(Dataset(f"{tmp_path}/news.*", format="text")) == 2
+    with does_not_warn():
+        assert loaded_rows(f"{tmp_path}/news.{{de,en}}", format="text") == [{"text": "de"}, {"text": "en"}]

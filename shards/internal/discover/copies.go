@@ -48,8 +48,15 @@ func (s *search) warnDuplicateFiles(ctx context.Context, f *format.Format, selec
 	if copies == nil {
 		return
 	}
+	original := originals[key(copies[0])]
+	extensionsDiffer := path.Ext(trimCompressionExt(original)) != path.Ext(trimCompressionExt(copies[0]))
+	if s.Format.Format != "" && extensionsDiffer { // any extension is read, as in eng.train and eng.testa
+		format.Warn(ctx, fmt.Sprintf("%s and %s differ only in their extensions, so they may be different splits, languages or "+
+			"copies, but both are read; specify the file to read, or list several in braces", original, copies[0]))
+		return
+	}
 	message := fmt.Sprintf("%s and %s seem to be copies of the same data; both are read, so rows may be duplicated",
-		originals[key(copies[0])], copies[0])
+		original, copies[0])
 	if len(copies) > 1 {
 		message += fmt.Sprintf(" (%d files seem to be duplicates)", len(copies))
 	}

@@ -52,6 +52,9 @@ type Format struct {
 	// generic.
 	LastResort bool
 
+	// Unparsed indicates that each line is a row of text, so the files may be tables that were not recognized.
+	Unparsed bool
+
 	// Select adjusts found, the subset of all files that matched Suffixes and Sniff, and returns the files to read.
 	// It returns nil if the files turn out not to be in this format.
 	Select func(ctx context.Context, all, found []source.File) []source.File

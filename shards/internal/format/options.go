@@ -93,7 +93,7 @@ const (
 func (f *Format) WarnUnused(ctx context.Context, o Options, files []source.File) {
 	if len(o.CSV) > 0 && !f.mayReadCSV(files) {
 		advice := "omit the option"
-		if f.Name == "text" && o.Format == "" {
+		if f.Unparsed && o.Format == "" {
 			advice = `set Options.Format to "csv" to read the files as a table, or omit the csv option to read them as plain text`
 		}
 		Warn(ctx, fmt.Sprintf("ignoring the csv option: this option applies only to CSV files, but the format is %s; %s", f.Name, advice))

@@ -58,7 +58,7 @@ func chooseExplicit(ctx context.Context, files []source.File, opts format.Option
 		return nil, nil, fault.Optionf("Options.Format is %q, but the directory has no data files; "+
 			"to read documentation, source code or logs, select them with a pattern such as '*.log'", opts.Format)
 	}
-	if err := rejectBinary(ctx, read, opts); err != nil {
+	if err := rejectBinary(ctx, f, read, opts); err != nil {
 		return nil, nil, err
 	}
 	return f, read, nil
@@ -104,8 +104,8 @@ func firstOfEachExt(files []source.File, limit int) (examples []source.File) {
 
 // rejectBinary returns an error if a sample of files includes binary data. The readers would not always notice,
 // because a tar archive can be valid UTF-8, and Options.SkipBad skips the lines that are not.
-func rejectBinary(ctx context.Context, files []source.File, opts format.Options) error {
-	if opts.Format == "csv" && opts.CSV["encoding"] != "" { // UTF-16 has NUL bytes
+func rejectBinary(ctx context.Context, f *format.Format, files []source.File, opts format.Options) error {
+	if f.Takes&format.TakesCSV != 0 && opts.CSV["encoding"] != "" { // UTF-16 has NUL bytes
 		return nil
 	}
 	const maxSampledFiles = 16

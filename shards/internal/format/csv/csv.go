@@ -107,7 +107,7 @@ type dataset struct {
 	opts   *options
 	types  map[string]columnType // the parsed Options.Types
 
-	isFormatNamed bool // whether Options.Format is set
+	hasExplicitFormat bool // whether Options.Format is set
 
 	// Whether the sampled files all start with the same row, or with different rows. Both are false for a single
 	// file.
@@ -141,7 +141,7 @@ func open(ctx context.Context, set *format.Set) ([]format.Part, error) {
 		return nil, err
 	}
 	s := &dataset{opts: opts, mode: set.Mode, wanted: set.Wanted, types: map[string]columnType{}, reported: map[string][]string{}}
-	s.isFormatNamed = set.Format != ""
+	s.hasExplicitFormat = set.Format != ""
 	for column, name := range set.Types {
 		t := fieldType(slices.Index(fieldTypeNames, name))
 		if t < 0 {

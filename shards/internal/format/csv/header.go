@@ -90,7 +90,7 @@ func (t *rowReader) findHeader(ctx context.Context) error {
 				title, t.Lines.NextLine, t.Lines.NextLine-1)
 		}
 	}
-	if t.csv.set.isFormatNamed && t.opts.separator == 0 {
+	if t.csv.set.hasExplicitFormat && t.opts.separator == 0 {
 		t.warnIfTabsAreIgnored(head[l.tableOffset:])
 	}
 	t.notation = t.opts.notation

@@ -46,7 +46,7 @@ func (t *rowReader) appendRowsFast(p *text.Segment, size int) {
 	s.Allowed = t.fastScanSyntax()
 	if t.quoting == unknownQuotes { // leave these rows to checkQuotes
 		s.Allowed &^= csvscan.Doubled | csvscan.Newlines
-	} else if t.separator == '\t' {
+	} else if t.separator == '\t' || t.separator == ' ' {
 		s.Allowed &^= csvscan.Newlines
 	}
 	s.Scan(t.Text, min(size-len(p.Text), t.scanLimit))

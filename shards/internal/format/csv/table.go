@@ -180,7 +180,8 @@ func (t *rowReader) checkQuotes(text []byte) error {
 				return format.ErrAgain
 			}
 		}
-		quotesMayBeLiteral := t.hasTextAfterQuote || inferred == bareQuotes
+		mayListWords := t.separator == ' ' // as in CoNLL files, where a quote is a word
+		quotesMayBeLiteral := t.hasTextAfterQuote || inferred == bareQuotes || mayListWords
 		if t.rowIsComplete && quotesMayBeLiteral && isMultiline(text) {
 			t.warnings.add(t.Line, "", "a quoted field continues until line %d, so these lines are read as one row; "+
 				"set quoting=none in the csv option to read quotes as text, or quoting=minimal to confirm", t.Lines.NextLine-1)

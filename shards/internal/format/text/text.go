@@ -27,6 +27,7 @@ var Format = &format.Format{
 	Open:          openAll,
 	Uncounted:     true,
 	LastResort:    true,
+	Unparsed:      true,
 	OnlyJSONNests: true,
 }
 
