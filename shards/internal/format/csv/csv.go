@@ -24,15 +24,16 @@ const Version = 0 + text.Version
 // checksVersion is the format.Format.ChecksVersion of this package's formats.
 const checksVersion = 1
 
-// suffixes lists the extensions that identify a CSV file regardless of its contents.
-var suffixes = []string{".csv", ".tsv"}
+// These extensions identify a CSV file regardless of its contents. If Format referred to a variable instead, it would
+// be initialized at startup, and every program would link this package's reader.
+const csvSuffix, tsvSuffix = ".csv", ".tsv"
 
 // Format reads files with the extension .csv or .tsv.
 var Format = &format.Format{
 	Name:           "csv",
 	Version:        Version,
 	ChecksVersion:  checksVersion,
-	Suffixes:       suffixes,
+	Suffixes:       []string{csvSuffix, tsvSuffix},
 	Open:           open,
 	Uncounted:      true,
 	Takes:          format.TakesCSV,

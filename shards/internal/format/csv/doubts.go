@@ -20,7 +20,7 @@ var specialToken = lazy.Regexp(`<\|\w+\|>`)
 
 // isFormatGuessed reports whether the file is read as CSV only because of its contents.
 func (f *file) isFormatGuessed() bool {
-	return !f.set.hasExplicitFormat && !f.set.opts.isSet("sep") && !format.HasSuffix(f.Name, suffixes)
+	return !f.set.hasExplicitFormat && !f.set.opts.isSet("sep") && !format.HasSuffix(f.Name, []string{csvSuffix, tsvSuffix})
 }
 
 // formatDoubt returns a reason to doubt that the named file is a table, followed by advice. It returns "" if there is
