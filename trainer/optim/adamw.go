@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/viterin/vek/vek32"
-
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
@@ -92,33 +90,6 @@ type AdamWStep struct {
 	DecayRate                             float64
 	Rate, Eps                             float32
 	FreshAverage, KeptSquare, FreshSquare float32
-}
-
-func (s *AdamWStep) runOnHost() {
-	var scratch [blockSize]float32
-	for p := range s.blocks {
-		t, m, sq := scratch[:len(p.grad)], s.Averages.Host[p.from:p.to], s.Squares.Host[p.from:p.to]
-		if p.decay != 0 {
-			vek32.MulNumber_Inplace(p.value, float32(1-s.DecayRate*p.decay))
-		}
-		vek32.Sub_Into(t, p.grad, m)
-		vek32.MulNumber_Inplace(t, s.FreshAverage)
-		vek32.Add_Inplace(m, t)
-		vek32.MulNumber_Into(t, p.grad, s.FreshSquare)
-		vek32.Mul_Inplace(t, p.grad)
-		vek32.MulNumber_Inplace(sq, s.KeptSquare)
-		vek32.Add_Inplace(sq, t)
-		applyAdamUpdate(p.value, m, sq, s.Rate, s.Eps)
-	}
-}
-
-// applyAdamUpdate subtracts rate·m/(√s + eps) from v, element by element. It avoids package vek32, whose square root
-// and division are approximate and vary between processors.
-func applyAdamUpdate(v, m, s []float32, rate, eps float32) {
-	m, s = m[:len(v)], s[:len(v)]
-	for i := range v {
-		v[i] -= float32(rate * (m[i] / (float32(math.Sqrt(float64(s[i]))) + eps)))
-	}
 }
 
 // Restore copies a state that State returned. An empty state resets the

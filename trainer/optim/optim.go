@@ -3,7 +3,8 @@
 // [Cosine]. Apart from [Clip], the other types are needed only to implement a [Device].
 //
 // Every operation rounds to float32, so updates are bitwise identical on all processors, regardless of how the
-// parameters are partitioned.
+// parameters are partitioned. Unlike in PyTorch, a subnormal value (below about 1.2e-38) in the optimizer's state is
+// stored as 0, because many CPUs are slow on such numbers.
 package optim
 
 import (
@@ -12,8 +13,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-
-	"github.com/viterin/vek/vek32"
 
 	"github.com/shardfeed/shardfeed/trainer"
 )
@@ -287,36 +286,4 @@ func sumSquares(x []float32) float64 {
 		a += float64(v) * float64(v)
 	}
 	return a + b + (c + d)
-}
-
-// blockSize is the number of parameter values to update at a time, chosen so that they stay in the CPU cache.
-const blockSize = 1024
-
-// paramBlock is a range [from, to) of parameter values and their gradients in host memory.
-type paramBlock struct {
-	from, to    int
-	value, grad []float32 // grad has already been scaled and clipped
-	decay       float64
-}
-
-// blocks iterates over the parameters to update, in blocks of at most blockSize values. It scales and clips each
-// block's gradients before yielding it, and zeroes them afterwards. The values must be in host memory.
-func (s *Step) blocks(yield func(paramBlock) bool) {
-	for _, r := range s.Runs {
-		for from := r.From; from < r.To; from += blockSize {
-			to := min(from+blockSize, r.To)
-			p := paramBlock{from, to, s.Value.Host[from:to], s.Grad.Host[from:to], r.Decay}
-			if s.Scale != 1 {
-				vek32.MulNumber_Inplace(p.grad, s.Scale)
-			}
-			if s.Bound > 0 {
-				vek32.MinimumNumber_Inplace(p.grad, s.Bound)
-				vek32.MaximumNumber_Inplace(p.grad, -s.Bound)
-			}
-			if !yield(p) {
-				return
-			}
-			clear(p.grad)
-		}
-	}
 }

@@ -9,9 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/viterin/vek"
-	"github.com/viterin/vek/vek32"
-
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
@@ -151,6 +148,9 @@ func runUpdates(t *testing.T, o optimizer, value []float32, first, steps int, sc
 	}
 }
 
+// largeParam is a parameter length that fills many vector registers exactly.
+const largeParam = 1024
+
 // initialValues returns n normally distributed values from a fixed seed.
 func initialValues(n int) []float32 {
 	r, value := rand.New(rand.NewPCG(1, 1)), make([]float32, n)
@@ -162,7 +162,7 @@ func initialValues(n int) []float32 {
 
 func TestUpdateMatchesReferenceImplementation(t *testing.T) {
 	for name, make := range optimizerFactories {
-		for _, lengths := range [][]int{{0}, {1}, {7, 3}, {blockSize - 1}, {blockSize}, {blockSize + 1}, {40, 0, 2*blockSize + 33, 5}} {
+		for _, lengths := range [][]int{{0}, {1}, {7, 3}, {largeParam - 1}, {largeParam}, {largeParam + 1}, {40, 0, 2*largeParam + 33, 5}} {
 			parts := makeParams(lengths...)
 			o, slow := make(), &referenceOptimizer{map[int]float32{}, map[int]float32{}}
 			value := initialValues(parts[len(parts)-1].To)
@@ -220,14 +220,14 @@ func TestDefaultLearningRate(t *testing.T) {
 
 // An optimizer update produces bit-identical results regardless of how the values are divided into parameters.
 func TestUpdateIsIndependentOfParamBoundaries(t *testing.T) {
-	const n = 3*blockSize + 17
+	const n = 3*largeParam + 17
 	for name, make := range optimizerFactories {
 		if commonSettings(make()).decay != nil {
 			continue // selective weight decay depends on the parameter boundaries
 		}
 		whole, value := make(), initialValues(n)
 		runUpdates(t, whole, value, 0, 8, 1, makeParams(n))
-		for _, lengths := range [][]int{{1, n - 1}, {blockSize, blockSize, blockSize, 17}, {33, 0, 2, 1500, n - 1535}, slices.Repeat([]int{1}, n)} {
+		for _, lengths := range [][]int{{1, n - 1}, {largeParam, largeParam, largeParam, 17}, {33, 0, 2, 1500, n - 1535}, slices.Repeat([]int{1}, n)} {
 			parts, cutValue := make(), initialValues(n)
 			runUpdates(t, parts, cutValue, 0, 8, 1, makeParams(lengths...))
 			if !slices.Equal(cutValue, value) || !maps.EqualFunc(hostState(parts), hostState(whole), slices.Equal[[]float32]) {
@@ -237,8 +237,8 @@ func TestUpdateIsIndependentOfParamBoundaries(t *testing.T) {
 	}
 }
 
-// Adjacent parameters with the same weight decay are merged, and are updated in blocks of at most blockSize values.
-func TestAdjacentParamsAreMergedIntoBlocks(t *testing.T) {
+// Adjacent parameters with the same weight decay are merged into one Run.
+func TestAdjacentParamsAreMerged(t *testing.T) {
 	for _, c := range []struct {
 		weightDecay float64
 		decay       func(trainer.ParamRange) bool
@@ -250,19 +250,18 @@ func TestAdjacentParamsAreMergedIntoBlocks(t *testing.T) {
 		{0, IsWeight, makeParams(3, 2, 4, 1), [][2]int{{0, 10}}},
 		{1, func(p trainer.ParamRange) bool { return p.Name > "p1" }, makeParams(3, 2, 4, 1), [][2]int{{0, 5}, {5, 10}}},
 		{1, nil, slices.Delete(makeParams(3, 2, 4, 1), 1, 2), [][2]int{{0, 3}, {5, 10}}},
-		{1, nil, makeParams(blockSize, 5), [][2]int{{0, blockSize}, {blockSize, blockSize + 5}}},
-		{1, nil, makeParams(0, 0), nil},
+		{1, nil, makeParams(0, 0), [][2]int{{0, 0}}},
 		{1, nil, nil, nil},
 	} {
-		value := make([]float32, 2*blockSize)
+		value := make([]float32, 2*largeParam)
 		u := hostUpdate{Value: value, Grad: value, Params: c.parts}.toTrainerUpdate()
 		step, _, err := new(optimizerBase).prepareStep(u, settings{weightDecay: c.weightDecay, decay: c.decay})
 		if err != nil {
 			t.Fatal(err)
 		}
 		var got [][2]int
-		for b := range step.blocks {
-			got = append(got, [2]int{b.from, b.to})
+		for _, r := range step.Runs {
+			got = append(got, [2]int{r.From, r.To})
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%v: pieces %v, want %v", c.parts, got, c.want)
@@ -373,21 +372,26 @@ func TestClipByNorm(t *testing.T) {
 	}
 }
 
-// Optimizer updates are bit-identical with and without SIMD instructions.
-func TestSIMDMatchesScalar(t *testing.T) {
-	if !vek.Info().Acceleration {
-		t.Skip("this processor has no vector instructions that vek32 knows")
-	}
-	defer vek32.SetAcceleration(true)
-	for name, make := range optimizerFactories {
-		fast, slow := initialValues(2*blockSize+45), initialValues(2*blockSize+45)
-		a, b := make(), make()
-		vek32.SetAcceleration(true)
-		runUpdates(t, a, fast, 0, 8, 0.7, makeParams(33, 2, 2*blockSize+10))
-		vek32.SetAcceleration(false)
-		runUpdates(t, b, slow, 0, 8, 0.7, makeParams(33, 2, 2*blockSize+10))
-		if !slices.Equal(fast, slow) || a.Norm() != b.Norm() || !maps.EqualFunc(hostState(a), hostState(b), slices.Equal[[]float32]) {
-			t.Errorf("%s: the result differs without vector instructions", name)
+// Without gradients, the state decays to exactly 0, instead of getting stuck at a subnormal number.
+func TestStateNeverBecomesSubnormal(t *testing.T) {
+	const n, smallestNormal = 11, 0x1p-126 // 11 values reach both the assembly and the plain loop
+	for _, o := range []optimizer{&SGD{Momentum: 0.9}, &AdamW{Betas: [2]float64{0.9, 0.9}}} {
+		u := hostUpdate{Value: initialValues(n), Grad: initialValues(n), Scale: 1, Params: makeParams(n)}
+		smallest := math.Inf(1)
+		for ; u.Step < 1000; u.Step++ {
+			if err := o.Update(u.toTrainerUpdate()); err != nil {
+				t.Fatal(err)
+			}
+			for _, state := range hostState(o) {
+				for _, v := range state {
+					if v != 0 {
+						smallest = min(smallest, math.Abs(float64(v)))
+					}
+				}
+			}
+		}
+		if smallest < smallestNormal || smallest > 2*smallestNormal {
+			t.Errorf("%T: the smallest nonzero state was %g, want just above %g", o, smallest, smallestNormal)
 		}
 	}
 }
@@ -606,7 +610,7 @@ func TestRestoreRejectsIncompatibleState(t *testing.T) {
 
 func TestUpdateDoesNotAllocate(t *testing.T) {
 	for name, make := range optimizerFactories {
-		o, u := make(), hostUpdate{Value: initialValues(3*blockSize + 5), Grad: initialValues(3*blockSize + 5), Scale: 0.5, Params: makeParams(5, blockSize, 2*blockSize)}
+		o, u := make(), hostUpdate{Value: initialValues(3*largeParam + 5), Grad: initialValues(3*largeParam + 5), Scale: 0.5, Params: makeParams(5, largeParam, 2*largeParam)}
 		if n := testing.AllocsPerRun(10, func() { o.Update(u.toTrainerUpdate()) }); n > 0 {
 			t.Errorf("%s: %v allocations per update", name, n)
 		}

@@ -3,8 +3,6 @@ package optim
 import (
 	"errors"
 
-	"github.com/viterin/vek/vek32"
-
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
@@ -63,27 +61,6 @@ type SGDStep struct {
 	Momenta        trainer.Floats // momentum of each value; empty if Momentum is 0
 	Rate, Momentum float32
 	Nesterov       bool
-}
-
-func (s *SGDStep) runOnHost() {
-	var scratch [blockSize]float32
-	for p := range s.blocks {
-		t, change := scratch[:len(p.grad)], p.grad
-		if p.decay != 0 {
-			vek32.Add_Inplace(p.grad, vek32.MulNumber_Into(t, p.value, float32(p.decay)))
-		}
-		if s.Momentum > 0 {
-			m := s.Momenta.Host[p.from:p.to]
-			vek32.MulNumber_Inplace(m, s.Momentum)
-			vek32.Add_Inplace(m, p.grad)
-			if s.Nesterov {
-				vek32.Add_Inplace(p.grad, vek32.MulNumber_Into(t, m, s.Momentum))
-			} else {
-				change = m
-			}
-		}
-		vek32.Sub_Inplace(p.value, vek32.MulNumber_Into(t, change, s.Rate))
-	}
 }
 
 // Restore copies a state that State returned. An empty state resets the

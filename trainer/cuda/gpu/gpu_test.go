@@ -242,6 +242,21 @@ func TestOptimizersMatchCPU(t *testing.T) {
 			if more := cudasim.Now().Memories - before; more > 0 {
 				t.Errorf("Restore has allocated memory on the GPU %d times", more)
 			}
+
+			// As on the CPU, subnormal state becomes 0.
+			for name := range states {
+				states[name] = slices.Repeat([]float32{1e-40}, n)
+			}
+			zeros := slices.Repeat([]float32{0}, n)
+			withoutGradient := trainer.Update{Step: 6, Value: value, Grad: grad, Scale: 1, Params: parts[:1]}
+			if err := errors.Join(device.Restore(states), value.Write(zeros), grad.Write(zeros), device.Update(withoutGradient)); err != nil {
+				t.Fatal(err)
+			}
+			for name, s := range device.State() {
+				if got := readFloats(t, s)[0]; got != 0 {
+					t.Errorf("the subnormal state %s became %g, want 0", name, got)
+				}
+			}
 		})
 	}
 }

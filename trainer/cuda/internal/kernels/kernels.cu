@@ -92,12 +92,14 @@ static __device__ float bounded(float grad, float scale, float clip) {
 	return grad;
 }
 
+static __device__ float flush_subnormal(float x) { return (__float_as_int(x) & 0x7f800000) ? x : 0; }
+
 extern "C" __global__ void sgd(float *value, float *grad, float *momenta, float scale, float clip, float decay, float rate, float mu, int nesterov, int n) {
 	FOR(i, n);
 	float g = bounded(grad[i], scale, clip);
 	if (decay != 0) g = __fadd_rn(g, __fmul_rn(value[i], decay));
 	if (momenta) {
-		const float m = __fadd_rn(__fmul_rn(momenta[i], mu), g);
+		const float m = flush_subnormal(__fadd_rn(__fmul_rn(momenta[i], mu), g));
 		momenta[i] = m;
 		g = nesterov ? __fadd_rn(g, __fmul_rn(m, mu)) : m;
 	}
@@ -114,8 +116,8 @@ extern "C" __global__ void adamw(float *value, float *grad, float *average, floa
 	if (keep != 1) v = __fmul_rn(v, keep);
 	const float m = __fadd_rn(average[i], __fmul_rn(__fadd_rn(g, -average[i]), fresh));
 	const float s = __fadd_rn(__fmul_rn(squared[i], kept), __fmul_rn(__fmul_rn(g, fresh_square), g));
-	average[i] = m;
-	squared[i] = s;
+	average[i] = flush_subnormal(m);
+	squared[i] = flush_subnormal(s);
 	value[i] = __fadd_rn(v, -__fmul_rn(rate, m / __fadd_rn(sqrtf(s), small)));
 	grad[i] = 0;
 }
