@@ -21,7 +21,7 @@ func (p *plan) vetDarwin() {
 }
 
 const (
-	// arm64KernelPackages lists the packages with arm64 assembly, which can only be tested in the emulator.
+	// arm64KernelPackages lists the image packages with arm64 assembly, which can only be tested in the emulator.
 	arm64KernelPackages = "./shards/images/internal/..."
 	// arm64NightlyPackages lists the packages that call the arm64 assembly, or that use floating-point arithmetic to
 	// compute sampling orders.
@@ -40,6 +40,7 @@ func (p *plan) testArm64() {
 	command := p.isolationPrefix() + "env GOARCH=arm64 CGO_ENABLED=0 QEMU_LD_PREFIX=" + libraries + " go test -vet=off -short -exec qemu-aarch64 "
 	p.addAfterBuild(uncachedGoTest("arm64", command+arm64KernelPackages, goInputs(arm64KernelPackages)))
 	p.addAfterBuild(uncachedGoTest("arm64-resizing", command+"-run Kernel ./shards/images", goInputs("./shards/images")))
+	p.addAfterBuild(uncachedGoTest("arm64-gemm", command+"-run Kernel ./trainer/nn/internal/gemm", goInputs("./trainer/nn/internal/gemm")))
 	p.addAfterBuild(uncachedGoTest("arm64-repeats", command+arm64NightlyPackages, goInputs(arm64NightlyPackages)).nightlyOnly())
 	p.addAfterBuild(uncachedGoTest("arm64-baselines", command+"-run 'Cursors|Mixtures|Shards|Lengths' ./internal/compat", goInputs("./internal/compat")).nightlyOnly())
 }

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
 )
 
 // BatchNorm normalizes each channel: y = (x-mean)/√(var+1e-5)·weight + bias. In
@@ -153,10 +154,7 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 	weight, bias := l.params[bnWeight].Value.Host, l.params[bnBias].Value.Host
 	l.forEachPlane(func(c, from, to int) {
 		mean, scale, shift := float32(l.mean[c]), float32(l.invstd[c]*float64(weight[c])), bias[c]
-		plane := y.Data[from:to]
-		for i, v := range x.Data[from:to] {
-			plane[i] = (v-mean)*scale + shift
-		}
+		simd.Normalize(y.Data[from:to], x.Data[from:to], mean, scale, shift)
 	})
 	return y, nil
 }
@@ -165,8 +163,11 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 // in l.x.Data.
 func (l *BatchNorm) forEachPlane(f func(c, from, to int)) {
 	size := l.x.Cols / l.Channels
-	for i := range l.x.Rows * l.Channels {
-		f(i%l.Channels, i*size, (i+1)*size)
+	for row := range l.x.Rows {
+		for c := range l.Channels {
+			from := row*l.x.Cols + c*size
+			f(c, from, from+size)
+		}
 	}
 }
 
@@ -176,11 +177,14 @@ func (l *BatchNorm) computeMoments() {
 	l.count = float64(l.x.Rows * (l.x.Cols / l.Channels))
 	clear(l.mean)
 	clear(l.m2)
-	l.forEachPlane(func(c, from, to int) { l.mean[c] += sum(l.x.Data[from:to]) })
+	l.forEachPlane(func(c, from, to int) { l.mean[c] += simd.Sum(l.x.Data[from:to]) })
 	for c := range l.mean {
 		l.mean[c] /= max(l.count, 1)
 	}
-	l.forEachPlane(func(c, from, to int) { l.m2[c] += sumSquaredDeviations(l.x.Data[from:to], l.mean[c]) })
+	l.forEachPlane(func(c, from, to int) {
+		plane := l.x.Data[from:to]
+		l.m2[c] += simd.CenteredDot(plane, plane, l.mean[c], l.mean[c])
+	})
 }
 
 // syncMoments replaces this rank's batch statistics with the combined statistics of all ranks. It does nothing if
@@ -251,9 +255,8 @@ func (l *BatchNorm) Gradient(dy Matrix) {
 	l.gradient.record(dy)
 	clear(l.gradSums)
 	l.forEachPlane(func(c, from, to int) {
-		a, b := gradientSums(dy.Data[from:to], l.x.Data[from:to], l.mean[c])
-		l.sumDy[c] += a
-		l.sumDyXmu[c] += b
+		l.sumDy[c] += simd.Sum(dy.Data[from:to])
+		l.sumDyXmu[c] += simd.CenteredDot(dy.Data[from:to], l.x.Data[from:to], 0, l.mean[c])
 	})
 	weight, bias := l.params[bnWeight], l.params[bnBias]
 	for c := range l.Channels {
@@ -294,11 +297,8 @@ func (l *BatchNorm) Backward(p *Pass, dy Matrix) (Matrix, error) {
 			shift = total[c] / l.count
 			slope = total[l.Channels+c] / l.count * l.invstd[c] * l.invstd[c]
 		}
-		shift32, slope32, scale32, mean := float32(shift), float32(slope), float32(scale), float32(l.mean[c])
-		x, dx := l.x.Data[from:to], l.dx.Data[from:to]
-		for i, v := range dy.Data[from:to] {
-			dx[i] = (v - shift32 - (x[i]-mean)*slope32) * scale32
-		}
+		simd.NormalizeGradient(l.dx.Data[from:to], dy.Data[from:to], l.x.Data[from:to],
+			float32(l.mean[c]), float32(scale), float32(shift), float32(slope))
 	})
 	return l.dx, nil
 }
@@ -308,45 +308,4 @@ func appendFloats(b []byte, v ...float64) []byte {
 		b = binary.LittleEndian.AppendUint64(b, math.Float64bits(f))
 	}
 	return b
-}
-
-// sum returns the sum of v. It uses four independent accumulators, so that the CPU can overlap the additions.
-func sum(v []float32) float64 {
-	var s0, s1, s2, s3 float64
-	for len(v) >= 4 {
-		s0 += float64(v[0])
-		s1 += float64(v[1])
-		s2 += float64(v[2])
-		s3 += float64(v[3])
-		v = v[4:]
-	}
-	for _, x := range v {
-		s0 += float64(x)
-	}
-	return s0 + s1 + s2 + s3
-}
-
-// sumSquaredDeviations returns the sum of (x-mean)² over all x in v.
-func sumSquaredDeviations(v []float32, mean float64) float64 {
-	var s0, s1 float64
-	for len(v) >= 2 {
-		d0, d1 := float64(v[0])-mean, float64(v[1])-mean
-		s0 += d0 * d0
-		s1 += d1 * d1
-		v = v[2:]
-	}
-	for _, x := range v {
-		s0 += (float64(x) - mean) * (float64(x) - mean)
-	}
-	return s0 + s1
-}
-
-// gradientSums returns the sum of dy and the sum of dy·(x-mean), which BatchNorm's backward pass needs.
-func gradientSums(dy, x []float32, mean float64) (sumDy, sumDyXmu float64) {
-	x = x[:len(dy)]
-	for i, d := range dy {
-		sumDy += float64(d)
-		sumDyXmu += float64(d) * (float64(x[i]) - mean)
-	}
-	return sumDy, sumDyXmu
 }

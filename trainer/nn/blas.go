@@ -9,12 +9,13 @@ import (
 // SetBLAS chooses the library for matrix products:
 //
 //	openblas  the system's OpenBLAS, loaded at run time
-//	vek       Go assembly for AVX2
+//	vek       Go assembly for AVX-512, AVX2 and NEON
 //	go        plain Go
 //
 // The empty name selects the first one that this machine supports; that is also
 // the default. Libraries round differently. If results must have the same bits
-// on all machines, select one by name.
+// on all machines, select one by name: vek computes the same products with each
+// instruction set.
 //
 // threads is the number of threads for a large product. The default is 1, which
 // is best if several ranks share the processors. The number doesn't change the

@@ -510,7 +510,7 @@ func TestMLPDoesNotAllocateAfterWarmup(t *testing.T) {
 func TestSetBLAS(t *testing.T) {
 	useEngine(t, "")
 	automatic := BLAS()
-	for _, c := range []struct{ name, want string }{{"go", "go"}, {"vek", "vek (AVX2)"}, {"openblas", "openblas "}, {"", automatic}} {
+	for _, c := range []struct{ name, want string }{{"go", "go"}, {"vek", "vek ("}, {"openblas", "openblas "}, {"", automatic}} {
 		if err := SetBLAS(c.name, 1); err != nil {
 			t.Logf("without %s: %v", c.name, err)
 			if c.name == "go" || c.name == "" || !strings.Contains(err.Error(), c.name) {

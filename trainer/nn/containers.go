@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/viterin/vek/vek32"
+
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
@@ -226,7 +228,7 @@ func (l *Residual) Backward(p *Pass, dy Matrix) (Matrix, error) {
 
 // add stores the element-wise sum of a and b in dst.
 func add(dst, a, b Matrix) {
-	for i := range dst.Data {
-		dst.Data[i] = a.Data[i] + b.Data[i]
+	if n := len(dst.Data); n > 0 {
+		vek32.Add_Into(dst.Data, a.Data[:n], b.Data[:n])
 	}
 }

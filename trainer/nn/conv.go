@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
+	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
 )
 
 // Conv2D is a two-dimensional convolution, as PyTorch's nn.Conv2d. Its
@@ -29,13 +30,15 @@ type Conv2D struct {
 	useFanOutInit bool // whether to use Kaiming fan-out initialization, as torchvision's ResNets do
 	x, y, dx      Matrix
 	convScratch
-	weightGrad []float32 // scratch buffer for the weight gradient
 }
 
 // convScratch holds the scratch matrices with which Conv2D computes a convolution as a matrix product: cols is the
 // unfolded (im2col) input, and byChannel is the output or its gradient, with one row per channel. During inference,
 // all of a model's convolutions share one convScratch.
-type convScratch struct{ cols, byChannel []float32 }
+type convScratch struct {
+	cols, byChannel []float32
+	regions         []inputRegion
+}
 
 func (s *convScratch) swap(other *convScratch) { *s, *other = *other, *s }
 
@@ -113,28 +116,23 @@ func (l *Conv2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 		l.swap(&p.trace.pool.conv)
 		defer l.swap(&p.trace.pool.conv)
 	}
-	area := l.outputArea()
 	l.x = x
 	l.recordForward(p)
 	y := p.allocOutput(&l.y, x.Rows, out)
 	weight := l.Params()[0].Value.Host
-	for from := 0; from < x.Rows; from += l.samplesPerProduct() {
-		to := min(from+l.samplesPerProduct(), x.Rows)
-		width := (to - from) * area
-		l.unfold(from, to)
-		l.byChannel = gemm.Grow(l.byChannel, l.Out*width)
-		p.multiplier(&l.affine).NN(l.byChannel, weight, l.cols, l.Out, width, l.fanIn())
-		for row := from; row < to; row++ {
-			for o := range l.Out {
-				dst := y.Row(row)[o*area:]
-				src := l.byChannel[o*width+(row-from)*area:][:area]
-				if l.NoBias {
-					copy(dst, src)
-				} else {
-					vek32.AddNumber_Into(dst, src, l.params[1].Value.Host[o])
-				}
+	for chunk := range l.chunks {
+		l.unfold(chunk)
+		l.byChannel = gemm.Grow(l.byChannel, l.Out*chunk.pixels())
+		p.multiplier(&l.affine).Multiply(gemm.Product{
+			Layout: gemm.NN, C: l.byChannel, A: weight, B: l.cols,
+			M: l.Out, N: chunk.pixels(), K: l.fanIn(),
+		})
+		if !l.NoBias {
+			for channel, bias := range l.params[1].Value.Host {
+				vek32.AddNumber_Inplace(l.byChannel[channel*chunk.pixels():][:chunk.pixels()], bias)
 			}
 		}
+		l.groupBySample(y, chunk)
 	}
 	return y, nil
 }
@@ -150,7 +148,7 @@ func (l *Conv2D) Gradient(dy Matrix) {
 		for o := range l.Out {
 			total := 0.0
 			for row := range dy.Rows {
-				total += sum(dy.Row(row)[o*area:][:area])
+				total += simd.Sum(dy.Row(row)[o*area:][:area])
 			}
 			bias.Grad.Host[o] += float32(total)
 		}
@@ -158,13 +156,13 @@ func (l *Conv2D) Gradient(dy Matrix) {
 	if weight.Role != trainer.Trained {
 		return
 	}
-	l.weightGrad = gemm.Grow(l.weightGrad, len(weight.Grad.Host))
-	for from := 0; from < dy.Rows; from += l.samplesPerProduct() {
-		to := min(from+l.samplesPerProduct(), dy.Rows)
-		l.unfold(from, to)
-		l.groupByChannel(dy, from, to)
-		l.mul.NT(l.weightGrad, l.byChannel, l.cols, l.Out, l.fanIn(), (to-from)*area)
-		vek32.Add_Inplace(weight.Grad.Host, l.weightGrad)
+	for chunk := range l.chunks {
+		l.unfold(chunk)
+		l.groupByChannel(dy, chunk)
+		l.mul.Multiply(gemm.Product{
+			Layout: gemm.NT, Mode: gemm.Accumulate, C: weight.Grad.Host, A: l.byChannel, B: l.cols,
+			M: l.Out, N: l.fanIn(), K: chunk.pixels(),
+		})
 	}
 }
 
@@ -175,101 +173,14 @@ func (l *Conv2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 	}
 	l.dx = l.dx.Resize(dy.Rows, l.In*l.Height*l.Width)
 	clear(l.dx.Data)
-	for from := 0; from < dy.Rows; from += l.samplesPerProduct() {
-		to := min(from+l.samplesPerProduct(), dy.Rows)
-		width := (to - from) * l.outputArea()
-		l.groupByChannel(dy, from, to)
-		l.cols = gemm.Grow(l.cols, l.fanIn()*width)
-		clear(l.cols)
-		l.mul.TN(l.cols, l.params[0].Value.Host, l.byChannel, l.fanIn(), width, l.Out)
-		l.fold(from, to)
+	for chunk := range l.chunks {
+		l.groupByChannel(dy, chunk)
+		l.cols = gemm.Grow(l.cols, l.fanIn()*chunk.pixels())
+		l.mul.Multiply(gemm.Product{
+			Layout: gemm.TN, C: l.cols, A: l.params[0].Value.Host, B: l.byChannel,
+			M: l.fanIn(), N: chunk.pixels(), K: l.Out,
+		})
+		l.fold(chunk)
 	}
 	return l.dx, nil
-}
-
-// samplesPerProduct returns the number of samples to process in each matrix multiplication. It aims for matrices that
-// are wide enough to be efficient, but still fit in the CPU cache.
-func (l *Conv2D) samplesPerProduct() int {
-	const targetWidth = 512
-	return max(1, targetWidth/l.outputArea())
-}
-
-// groupByChannel copies the samples [from, to) of dy into l.byChannel, so that row i of that matrix holds channel i
-// of all those samples.
-func (l *Conv2D) groupByChannel(dy Matrix, from, to int) {
-	area := l.outputArea()
-	width := (to - from) * area
-	l.byChannel = gemm.Grow(l.byChannel, l.Out*width)
-	for row := from; row < to; row++ {
-		for o := range l.Out {
-			copy(l.byChannel[o*width+(row-from)*area:], dy.Row(row)[o*area:][:area])
-		}
-	}
-}
-
-// unfold expands the input samples [from, to) into l.cols (im2col), like PyTorch's nn.Unfold. Each row of l.cols
-// holds the input values that one kernel weight multiplies, with zeros for padding.
-func (l *Conv2D) unfold(from, to int) {
-	l.cols = gemm.Grow(l.cols, l.fanIn()*(to-from)*l.outputArea())
-	clear(l.cols)
-	stride := l.stride()
-	l.forEachSegment(from, to, func(col, offset, n int) {
-		dst, src := l.cols[col:col+n], l.x.Data[offset:]
-		if stride == 1 {
-			copy(dst, src)
-			return
-		}
-		for i := range dst {
-			dst[i] = src[i*stride]
-		}
-	})
-}
-
-// fold is the backward pass of unfold (col2im): it accumulates the gradients in l.cols into the samples [from, to) of
-// l.dx.
-func (l *Conv2D) fold(from, to int) {
-	stride := l.stride()
-	l.forEachSegment(from, to, func(col, offset, n int) {
-		src, dst := l.cols[col:col+n], l.dx.Data[offset:]
-		for i, v := range src {
-			dst[i*stride] += v
-		}
-	})
-}
-
-// forEachSegment enumerates the mapping between the input samples [from, to) and the im2col matrix l.cols, skipping
-// padding. Each call to f describes one segment: l.cols[col:col+n] corresponds to n input values that start at
-// l.x.Data[offset] and are one stride apart.
-func (l *Conv2D) forEachSegment(from, to int, f func(col, offset, n int)) {
-	height, width := l.Size()
-	stride, col := l.stride(), 0
-	for in := range l.In {
-		for ky := range l.Kernel {
-			for kx := range l.Kernel {
-				left, right := l.unpaddedRange(kx, l.Width, width)
-				for row := from; row < to; row++ {
-					for oy := range height {
-						if y := oy*stride + ky - l.Padding; 0 <= y && y < l.Height && left < right {
-							offset := ((row*l.In+in)*l.Height+y)*l.Width + left*stride + kx - l.Padding
-							f(col+left, offset, right-left)
-						}
-						col += width
-					}
-				}
-			}
-		}
-	}
-}
-
-// unpaddedRange returns the range [from, to) of output columns for which kernel column k falls inside the image
-// rather than in the padding.
-func (l *Conv2D) unpaddedRange(k, inWidth, outWidth int) (from, to int) {
-	stride, skip := l.stride(), k-l.Padding // output column i reads input column i·stride + skip
-	if skip < 0 {
-		from = (-skip + stride - 1) / stride
-	}
-	if skip < inWidth {
-		to = min(outWidth, (inWidth-1-skip)/stride+1)
-	}
-	return from, to
 }

@@ -126,6 +126,37 @@ func TestConv2DAccumulatesGradients(t *testing.T) {
 	checkClose(t, "dw", l.Params()[0].Grad.Host, dws[0], 1e-5)
 }
 
+// A large image is divided into chunks of lines. Small integers make all sums exact.
+func TestConv2DMatchesReferenceOnLargeImages(t *testing.T) {
+	r := rand.New(rand.NewPCG(7, 8))
+	for range 12 {
+		stride := 1 + r.IntN(3)
+		l := &Conv2D{Name: "l", In: 2, Out: 3, Height: stride*37 + r.IntN(20), Width: stride*37 + r.IntN(20), Kernel: 1 + r.IntN(5), Stride: stride, Padding: r.IntN(4)}
+		allocateParams(l.Params())
+		weight, bias := l.Params()[0], l.Params()[1]
+		x, dy := randomMatrix(r, 2, l.In*l.Height*l.Width), randomMatrix(r, 2, l.Out*l.outputArea())
+		for _, values := range [][]float32{x.Data, dy.Data, weight.Value.Host, bias.Value.Host} {
+			for i := range values {
+				values[i] = float32(r.IntN(9) - 4)
+			}
+		}
+		y, err := l.Forward(&Pass{}, x)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if chunks := len(slices.Collect(l.chunks)); chunks <= x.Rows {
+			t.Fatalf("%d samples were divided into only %d chunks", x.Rows, chunks)
+		}
+		l.Gradient(dy)
+		dx, _ := l.Backward(&Pass{}, dy)
+		wantY, wantDx, wantDw, wantDb := referenceConv2D(l, x, dy)
+		checkClose(t, "y", y.Data, wantY, 0)
+		checkClose(t, "dx", dx.Data, wantDx, 0)
+		checkClose(t, "dw", weight.Grad.Host, wantDw, 0)
+		checkClose(t, "db", bias.Grad.Host, wantDb, 0)
+	}
+}
+
 func TestMaxPool2DMatchesReference(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 100 {
@@ -180,7 +211,9 @@ func TestMaxPool2DPropagatesNaN(t *testing.T) {
 			t.Errorf("Forward(%v) = %v, %v; want [NaN 8], nil", x.Data, y.Data, err)
 		}
 		dx, _ := l.Backward(&Pass{}, Matrix{1, 2, []float32{1, 2}})
-		if want := []float32{1, 0, 0, 0 /**/, 0, 0, 0, 2}; !slices.Equal(dx.Data, want) {
+		want := []float32{0, 0, 0, 0 /**/, 0, 0, 0, 2}
+		want[i] = 1 // as in PyTorch, the NaN receives the gradient
+		if !slices.Equal(dx.Data, want) {
 			t.Errorf("%v: dx %v, want %v", x.Data, dx.Data, want)
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
 )
 
 // negatingLayer computes y = -2x. If inPlace is set, it overwrites its input.
@@ -91,7 +93,7 @@ func TestResNetWeightInitialization(t *testing.T) {
 			if normal {
 				want = math.Sqrt(2 / float64(p.Len()/p.Shape[1]))
 			}
-			got := math.Sqrt(sumSquaredDeviations(p.Value.Host, 0) / float64(p.Len()))
+			got := math.Sqrt(simd.CenteredDot(p.Value.Host, p.Value.Host, 0, 0) / float64(p.Len()))
 			hasTail := float64(slices.Max(p.Value.Host)) > 2*want
 			if math.Abs(got/want-1) > 0.08 || hasTail != normal {
 				t.Errorf("%s: %s has the deviation %.4f, want %.4f; it has a tail: %v", name, p.Name, got, want, hasTail)

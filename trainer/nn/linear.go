@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/nn/internal/gemm"
+	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
 )
 
 // Linear computes y = x·Wᵀ + b, as PyTorch's nn.Linear. Its parameters are
@@ -58,7 +59,10 @@ func (l *Linear) Forward(p *Pass, x Matrix) (Matrix, error) {
 		return y, nil
 	}
 	weight, bias := l.Params()[0].Value.Host, l.Params()[1].Value.Host
-	p.multiplier(&l.affine).NT(y.Data, x.Data, weight, x.Rows, l.Out, l.In)
+	p.multiplier(&l.affine).Multiply(gemm.Product{
+		Layout: gemm.NT, C: y.Data, A: x.Data, B: weight,
+		M: x.Rows, N: l.Out, K: l.In,
+	})
 	for i := range y.Rows {
 		vek32.Add_Inplace(y.Row(i), bias)
 	}
@@ -78,7 +82,10 @@ func (l *Linear) Gradient(dy Matrix) {
 		}
 	}
 	if weight.Role == trainer.Trained && dy.Rows > 0 {
-		l.mul.TN(weight.Grad.Host, dy.Data, l.x.Data, l.Out, l.In, dy.Rows)
+		l.mul.Multiply(gemm.Product{
+			Layout: gemm.TN, Mode: gemm.Accumulate, C: weight.Grad.Host, A: dy.Data, B: l.x.Data,
+			M: l.Out, N: l.In, K: dy.Rows,
+		})
 	}
 }
 
@@ -89,7 +96,10 @@ func (l *Linear) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 	}
 	l.dx = l.dx.Resize(dy.Rows, l.In)
 	if dy.Rows > 0 {
-		l.mul.NN(l.dx.Data, dy.Data, l.params[0].Value.Host, dy.Rows, l.In, l.Out)
+		l.mul.Multiply(gemm.Product{
+			Layout: gemm.NN, C: l.dx.Data, A: dy.Data, B: l.params[0].Value.Host,
+			M: dy.Rows, N: l.In, K: l.Out,
+		})
 	}
 	return l.dx, nil
 }
@@ -151,9 +161,7 @@ func (l *ReLU) Forward(p *Pass, x Matrix) (Matrix, error) {
 	l.isOverwritten = false
 	l.recordForward(p)
 	y := p.allocOutput(&l.y, x.Rows, out)
-	for i, v := range x.Data[:len(y.Data)] {
-		y.Data[i] = max(v, 0)
-	}
+	simd.ReLU(y.Data, x.Data)
 	return y, nil
 }
 
@@ -168,13 +176,6 @@ func (l *ReLU) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 	l.isOverwritten = l.numForwards > 1
 	l.numForwards = 0
 	l.dx = l.dx.Resize(dy.Rows, dy.Cols)
-	y := l.y.Data[:len(l.dx.Data)]
-	for i, v := range dy.Data[:len(y)] {
-		// A branch would be ten times slower here, since its outcome is random. If y
-		// is above 0, -y has its sign bit set; the shift copies that bit to all
-		// others.
-		mask := uint32(-int32(math.Float32bits(y[i])) >> 31)
-		l.dx.Data[i] = math.Float32frombits(math.Float32bits(v) & mask)
-	}
+	simd.ReLUGradient(l.dx.Data, dy.Data, l.y.Data)
 	return l.dx, nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/internal/claim"
 	"github.com/shardfeed/shardfeed/trainer/internal/columns"
+	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
 )
 
 // runner executes forward and backward passes through a network. It contains the logic shared by Classifier,
@@ -163,22 +164,12 @@ func (m *runner) inputMatrix(b *batch.Batch, column batch.Column) (Matrix, error
 	case column.Type == batch.Uint8:
 		m.booleans.WarnIfBoolean(b, column.Name)
 		m.x = m.x.Resize(rows, width)
-		for i, p := range column.Data[:len(m.x.Data)] {
-			m.x.Data[i] = pixelValue[p]
-		}
+		simd.ScalePixels(m.x.Data, column.Data)
 		return m.x, nil
 	}
 	m.x = Matrix{Rows: rows, Cols: width, Data: batch.Append(m.x.Data[:0], column)[:rows*width]}
 	return m.x, nil
 }
-
-// pixelValue is a lookup table that maps each 8-bit pixel value p to p/255.
-var pixelValue = func() (s [256]float32) {
-	for p := range s {
-		s[p] = float32(p) / 255
-	}
-	return s
-}()
 
 // forward passes x, whose rows have shape inShape, through every layer of net, and returns the last layer's output.
 func (m *runner) forward(net []Layer, x Matrix, inShape shape) (Matrix, error) {

@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/trainer/nn/internal/simd"
 )
 
 // MaxPool2D returns the maximum of each Size×Size window, like PyTorch's
@@ -16,7 +19,7 @@ type MaxPool2D struct {
 
 	recomputer
 	x, y, dx Matrix
-	argmax   []int // index in x.Data of each window's maximum; covers only one output row if isTiled
+	argmax   []int // index in x.Data of each window's maximum
 }
 
 // OutputSize returns the height and width of an output image. A dimension is 0 if
@@ -26,10 +29,6 @@ func (l *MaxPool2D) OutputSize() (height, width int) {
 }
 
 func (l *MaxPool2D) stride() int { return max(cmp.Or(l.Stride, l.Size), 1) }
-
-// isTiled reports whether the pooling windows tile the input with no overlap, gaps or padding, which enables a fast
-// path.
-func (l *MaxPool2D) isTiled() bool { return l.stride() == l.Size && l.Padding == 0 }
 
 func (l *MaxPool2D) name() string { return "MaxPool2D" }
 
@@ -57,48 +56,55 @@ func (l *MaxPool2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 	l.x = x
 	l.recordForward(p)
 	y := p.allocOutput(&l.y, x.Rows, out)
-	if !l.isTiled() {
-		l.findMaxima(y, !p.isPooling())
-		return y, nil
-	}
-	l.forEachOutputLine(func(line []float32, first int) {
-		for j := range line {
-			line[j] = float32(math.Inf(-1))
-		}
-		for k := range l.Size * l.Size {
-			src := x.Data[l.inputIndex(first, k):]
-			for j, v := range line {
-				line[j] = max(v, src[j*l.Size])
-			}
-		}
-	}, y.Data)
+	l.findMaxima(y.Data, !p.isPooling())
 	return y, nil
 }
 
-// findMaxima writes the maximum of each pooling window to out, for any stride and padding. If saveIndices is true, it
-// also records their positions in l.argmax for the backward pass.
-func (l *MaxPool2D) findMaxima(out Matrix, saveIndices bool) {
+// findMaxima writes the maximum of each pooling window to out. If saveIndices is true, it also records their positions
+// in l.argmax for the backward pass. Otherwise, l.argmax is only scratch memory for one line.
+func (l *MaxPool2D) findMaxima(out []float32, saveIndices bool) {
 	height, width := l.OutputSize()
-	l.argmax = l.argmax[:0]
-	for i := range out.Data {
-		plane := i / (height * width) * l.Height * l.Width
-		top := i/width%height*l.stride() - l.Padding
-		left := i%width*l.stride() - l.Padding
-		best := -1
-		for y := max(top, 0); y < min(top+l.Size, l.Height); y++ {
-			for x := max(left, 0); x < min(left+l.Size, l.Width); x++ {
-				at := plane + y*l.Width + x
-				v := l.x.Data[at]
-				if best < 0 || v > l.x.Data[best] || math.IsNaN(float64(v)) {
-					best = at
-				}
+	stride, numIndices := l.stride(), width
+	if saveIndices {
+		numIndices = len(out)
+	}
+	l.argmax = slices.Grow(l.argmax[:0], numIndices)[:numIndices]
+	argmax := l.argmax
+	for plane := 0; len(out) > 0; plane += l.Height * l.Width {
+		for line := range height {
+			top := line*stride - l.Padding
+			from, to := plane+max(top, 0)*l.Width, plane+min(top+l.Size, l.Height)*l.Width
+			for i := range width {
+				left := i*stride - l.Padding
+				first, end := max(left, 0), min(left+l.Size, l.Width)
+				out[i], argmax[i] = windowMaximum(l.x.Data[:to], from+first, end-first, l.Width)
+			}
+			out = out[width:]
+			if saveIndices {
+				argmax = argmax[width:]
 			}
 		}
-		out.Data[i] = l.x.Data[best]
-		if saveIndices {
-			l.argmax = append(l.argmax, best)
+	}
+}
+
+// windowMaximum returns the first maximum of a window and its index in image, or the window's last NaN, as PyTorch
+// does. The window starts at image[corner], and extends down to the last line of image.
+func windowMaximum(image []float32, corner, width, imageWidth int) (float32, int) {
+	// Keeping the maximum in an integer lets the compiler use conditional moves instead of an unpredictable branch.
+	best, bestIndex := math.Float32bits(image[corner]), corner
+	for start := corner; start < len(image); start += imageWidth {
+		for i := start; i < start+width; i++ {
+			v := image[i]
+			bits := math.Float32bits(v)
+			if v > math.Float32frombits(best) {
+				best, bestIndex = bits, i
+			}
+			if isNaN := v != v; isNaN {
+				best, bestIndex = bits, i
+			}
 		}
 	}
+	return math.Float32frombits(best), bestIndex
 }
 
 // Backward returns dy at the indexes of the maxima, and 0 elsewhere. If a
@@ -109,56 +115,10 @@ func (l *MaxPool2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
 	}
 	l.dx = l.dx.Resize(l.x.Rows, l.x.Cols)
 	clear(l.dx.Data)
-	if !l.isTiled() {
-		for i, at := range l.argmax {
-			l.dx.Data[at] += dy.Data[i]
-		}
-		return l.dx, nil
+	for i, at := range l.argmax {
+		l.dx.Data[at] += dy.Data[i]
 	}
-	if len(l.argmax) < l.Width/l.Size {
-		l.argmax = make([]int, l.Width/l.Size)
-	}
-	y := l.y.Data
-	l.forEachOutputLine(func(dy []float32, first int) {
-		at := l.argmax[:len(dy)]
-		for j := range at {
-			at[j] = first + j*l.Size
-		}
-		for k := l.Size*l.Size - 1; k >= 0; k-- {
-			i := l.inputIndex(first, k)
-			src := l.x.Data[i:]
-			for j, v := range y[:len(dy)] {
-				a := at[j]
-				if src[j*l.Size] == v {
-					a = i + j*l.Size
-				}
-				at[j] = a
-			}
-		}
-		for j, v := range dy {
-			l.dx.Data[at[j]] = v
-		}
-		y = y[len(dy):]
-	}, dy.Data)
 	return l.dx, nil
-}
-
-// forEachOutputLine calls f for each row of pixels in data, which is laid out like the layer's output. The second
-// argument to f is the index in l.x.Data at which the row's first pooling window starts.
-func (l *MaxPool2D) forEachOutputLine(f func(line []float32, first int), data []float32) {
-	width := l.Width / l.Size
-	for plane := 0; plane < len(l.x.Data); plane += l.Height * l.Width {
-		for i := range l.Height / l.Size {
-			f(data[:width:width], plane+i*l.Size*l.Width)
-			data = data[width:]
-		}
-	}
-}
-
-// inputIndex returns the index in l.x.Data of the k-th element, in row-major order, of the pooling window that starts
-// at windowStart.
-func (l *MaxPool2D) inputIndex(windowStart, k int) int {
-	return windowStart + k/l.Size*l.Width + k%l.Size
 }
 
 // GlobalAvgPool returns the mean of each channel, as PyTorch's
@@ -186,7 +146,7 @@ func (l *GlobalAvgPool) Forward(p *Pass, x Matrix) (Matrix, error) {
 	y := p.allocOutput(&l.y, x.Rows, out)
 	plane := l.Height * l.Width
 	for i := range y.Data {
-		y.Data[i] = float32(sum(x.Data[i*plane:][:plane]) / float64(plane))
+		y.Data[i] = float32(simd.Sum(x.Data[i*plane:][:plane]) / float64(plane))
 	}
 	return y, nil
 }

@@ -1,6 +1,5 @@
-// Package gemm multiplies float32 matrices for package nn. An [Engine] is one implementation: OpenBLAS, AVX2 assembly
-// ("vek") or pure Go. It creates [Multiplier] values, which compute the products. As in BLAS, T in a method name
-// marks a transposed operand, and N an operand that is not transposed.
+// Package gemm multiplies float32 matrices for package nn. An [Engine] is one implementation: OpenBLAS, assembly
+// kernels for AVX-512, AVX2 and NEON ("vek"), or pure Go. It creates [Multiplier] values, which compute the products.
 package gemm
 
 import (
@@ -8,16 +7,37 @@ import (
 	"sync/atomic"
 )
 
-// Multiplier computes the matrix products that the forward and backward passes need. Matrices are row-major, and must
-// not overlap or be empty. Results are bitwise deterministic. A Multiplier holds scratch memory, and is not safe for
-// concurrent use.
+// Product describes the multiplication of an M×K matrix by a K×N matrix. C receives the M×N result. The matrices are
+// row-major, and must not overlap or be empty.
+type Product struct {
+	Layout  Layout
+	Mode    Mode
+	C, A, B []float32
+	M, N, K int
+}
+
+// Layout indicates which operand of a Product is stored transposed. As in BLAS, T marks a transposed operand, and N
+// one that is not.
+type Layout int
+
+const (
+	NN Layout = iota // A·B
+	NT               // A·Bᵀ, where B is N×K
+	TN               // Aᵀ·B, where A is K×M
+)
+
+// Mode indicates what happens to the previous contents of Product.C.
+type Mode int
+
+const (
+	Overwrite  Mode = iota // the product replaces them
+	Accumulate             // the product is added to them
+)
+
+// Multiplier computes matrix products. Results are bitwise deterministic. A Multiplier holds scratch memory, and is
+// not safe for concurrent use.
 type Multiplier interface {
-	// NT computes c = a·bᵀ. c is m×n, a is m×k and b is n×k.
-	NT(c, a, b []float32, m, n, k int)
-	// NN computes c = a·b. c is m×n, a is m×k and b is k×n.
-	NN(c, a, b []float32, m, n, k int)
-	// TN computes c += aᵀ·b. c is m×n, a is k×m and b is k×n.
-	TN(c, a, b []float32, m, n, k int)
+	Multiply(Product)
 }
 
 // Engine is a matrix multiplication backend, such as OpenBLAS.

@@ -16,33 +16,71 @@ import (
 func availableEngines(t testing.TB) []*Engine {
 	t.Helper()
 	all := []*Engine{newGoEngine()}
-	for name, load := range map[string]func() (*Engine, error){"vek": vek, "openblas": openBLAS} {
-		if e, err := load(); err != nil {
-			t.Logf("without %s: %v", name, err)
-		} else {
-			all = append(all, e)
-		}
+	for _, k := range supportedKernels() {
+		all = append(all, newBlockedEngine(k))
 	}
-	slices.SortFunc(all, func(a, b *Engine) int { return len(a.Name) - len(b.Name) })
-	return all
+	e, err := openBLAS()
+	if err != nil {
+		t.Log(err)
+		return all
+	}
+	return append(all, e)
 }
 
-// referenceMatMul computes c + a·b in float64, where a is an m×k matrix and b is a k×n matrix.
-func referenceMatMul(c []float32, m, n, k int, a, b func(i, j int) float32) []float64 {
-	sum := make([]float64, m*n)
-	for i := range m {
-		for j := range n {
-			sum[i*n+j] = float64(c[i*n+j])
-			for l := range k {
-				sum[i*n+j] += float64(a(i, l)) * float64(b(l, j))
-			}
+// randomProducts returns a product of the given size for each layout and mode. If the mode is Overwrite, C contains
+// NaNs.
+func randomProducts(r *rand.Rand, m, n, k int) (products []Product) {
+	a, b := randomFloats(r, m*k), randomFloats(r, k*n)
+	for _, layout := range []Layout{NN, NT, TN} {
+		products = append(products,
+			Product{layout, Overwrite, slices.Repeat([]float32{float32(math.NaN())}, m*n), a, b, m, n, k},
+			Product{layout, Accumulate, randomFloats(r, m*n), a, b, m, n, k})
+	}
+	return products
+}
+
+func (p Product) String() string {
+	return fmt.Sprintf("%s%s/%dx%dx%d", []string{"NN", "NT", "TN"}[p.Layout], []string{"", "+"}[p.Mode], p.M, p.N, p.K)
+}
+
+// term returns the l-th term of the sum for element (i, j) of p's result. It is exact.
+func (p *Product) term(i, j, l int) float64 {
+	a, b := i*p.K+l, l*p.N+j
+	switch p.Layout {
+	case NT:
+		b = j*p.K + l
+	case TN:
+		a = l*p.M + i
+	}
+	return float64(p.A[a]) * float64(p.B[b])
+}
+
+// result computes p in a copy of p.C.
+func result(g Multiplier, p Product) []float32 {
+	p.C = slices.Clone(p.C)
+	g.Multiply(p)
+	return p.C
+}
+
+// referenceMatMul computes p in float64.
+func referenceMatMul(p Product) []float64 {
+	sum := make([]float64, p.M*p.N)
+	for at := range sum {
+		if p.Mode == Accumulate {
+			sum[at] = float64(p.C[at])
+		}
+		i, j := at/p.N, at%p.N
+		for l := range p.K {
+			sum[at] += p.term(i, j, l)
 		}
 	}
 	return sum
 }
 
+// randomFloats returns n values between -1 and 1, at a random offset from the start of a cache line.
 func randomFloats(r *rand.Rand, n int) []float32 {
-	v := make([]float32, n)
+	offset := r.IntN(16)
+	v := make([]float32, offset+n)[offset:]
 	for i := range v {
 		v[i] = 2*r.Float32() - 1
 	}
@@ -67,29 +105,9 @@ func TestMatMulMatchesReference(t *testing.T) {
 	for _, e := range availableEngines(t) {
 		g, r := e.New(), rand.New(rand.NewPCG(1, 2))
 		for _, s := range shapes {
-			m, n, k := s[0], s[1], s[2]
-			a, b := randomFloats(r, m*k), randomFloats(r, k*n)
-			zero, nan := make([]float32, m*n), make([]float32, m*n)
-			for i := range nan {
-				nan[i] = float32(math.NaN()) // NT and NN must overwrite it
+			for _, p := range randomProducts(r, s[0], s[1], s[2]) {
+				checkClose(t, fmt.Sprint(e.Name, " ", p), result(g, p), referenceMatMul(p), p.K)
 			}
-			row := func(v []float32, cols int) func(i, j int) float32 {
-				return func(i, j int) float32 { return v[i*cols+j] }
-			}
-			column := func(v []float32, rows int) func(i, j int) float32 {
-				return func(i, j int) float32 { return v[j*rows+i] }
-			}
-			name := func(op string) string { return fmt.Sprintf("%s %s %v", e.Name, op, s) }
-			c := slices.Clone(nan)
-			g.NT(c, a, b, m, n, k)
-			checkClose(t, name("NT"), c, referenceMatMul(zero, m, n, k, row(a, k), column(b, k)), k)
-			c = slices.Clone(nan)
-			g.NN(c, a, b, m, n, k)
-			checkClose(t, name("NN"), c, referenceMatMul(zero, m, n, k, row(a, k), row(b, n)), k)
-			start := randomFloats(r, m*n)
-			c = slices.Clone(start)
-			g.TN(c, a, b, m, n, k)
-			checkClose(t, name("TN"), c, referenceMatMul(start, m, n, k, column(a, m), row(b, n)), k)
 		}
 	}
 }
@@ -97,37 +115,30 @@ func TestMatMulMatchesReference(t *testing.T) {
 // The vek and pure Go engines compute identical matrix products with any number of threads. All shapes are large
 // enough to be split across threads.
 func TestResultsAreIndependentOfThreadCount(t *testing.T) {
-	shapes := [][3]int{{129, 251, 127}, {64, 128, 512}, {1, 2053, 2053}, {2053, 1, 2053}, {2, 11, 200_003}, {70_001, 12, 5}, {5, 70_001, 12}}
+	shapes := [][3]int{{229, 251, 257}, {64, 128, 512}, {1, 2053, 2053}, {2053, 1, 2053}, {2, 11, 200_003}, {70_001, 12, 5}, {5, 70_001, 12}}
 	for _, e := range availableEngines(t) {
 		if strings.HasPrefix(e.Name, "openblas") {
 			continue
 		}
 		r := rand.New(rand.NewPCG(1, 2))
 		for _, s := range shapes {
-			m, n, k := s[0], s[1], s[2]
-			a, b, start := randomFloats(r, m*k), randomFloats(r, k*n), randomFloats(r, m*n)
-			var want [3][]float32
-			for _, threads := range []int{1, 2, 3, 7} {
-				synctest.Test(t, func(t *testing.T) { // fails if a goroutine leaks
-					e.setThreads(threads)
-					g := e.New()
-					for i, f := range []func(c, a, b []float32, m, n, k int){g.NT, g.NN, g.TN} {
-						c := slices.Clone(start)
-						f(c, a, b, m, n, k)
-						if threads == 1 {
-							want[i] = c
-						} else if !slices.Equal(c, want[i]) {
-							t.Errorf("%s %s %v: %d threads compute other values than one", e.Name, []string{"NT", "NN", "TN"}[i], s, threads)
+			for _, p := range randomProducts(r, s[0], s[1], s[2]) {
+				e.setThreads(1)
+				want := result(e.New(), p)
+				for _, threads := range []int{2, 3, 7} {
+					synctest.Test(t, func(t *testing.T) { // fails if a goroutine leaks
+						e.setThreads(threads)
+						if !slices.Equal(result(e.New(), p), want) {
+							t.Errorf("%s %v: the results with %d threads and with one differ", e.Name, p, threads)
 						}
-					}
-				})
+					})
+				}
 			}
 		}
 	}
 }
 
-// After a warm-up call, matrix multiplication with the vek engine doesn't allocate. It would allocate if the vek
-// library started goroutines itself.
+// After a warm-up call, matrix multiplication with the vek engine doesn't allocate.
 func TestMatMulDoesNotAllocate(t *testing.T) {
 	e, err := vek()
 	if err != nil {
@@ -136,12 +147,10 @@ func TestMatMulDoesNotAllocate(t *testing.T) {
 	for _, threads := range []int{1, 3} {
 		e.setThreads(threads)
 		for _, s := range [][3]int{{4, 64, 50_000}, {4, 500, 784}, {300, 40, 300}, {2, 33_000, 20}} {
-			m, n, k := s[0], s[1], s[2]
-			g, a, b, c := e.New(), make([]float32, m*k), make([]float32, k*n), make([]float32, m*n)
-			for op, f := range map[string]func(c, a, b []float32, m, n, k int){"NT": g.NT, "NN": g.NN, "TN": g.TN} {
-				f(c, a, b, m, n, k) // allocates the scratch memory
-				if allocs := testing.AllocsPerRun(3, func() { f(c, a, b, m, n, k) }); allocs > 0 {
-					t.Errorf("%s %v on %d threads: %v allocations", op, s, threads, allocs)
+			g := e.New()
+			for _, p := range randomProducts(rand.New(rand.NewPCG(1, 2)), s[0], s[1], s[2]) {
+				if allocs := testing.AllocsPerRun(5, func() { g.Multiply(p) }); allocs > 0 {
+					t.Errorf("%v on %d threads: %v allocations", p, threads, allocs)
 				}
 			}
 		}
@@ -165,23 +174,22 @@ func BenchmarkProducts(b *testing.B) {
 	for _, e := range availableEngines(b) {
 		r := rand.New(rand.NewPCG(1, 2))
 		for _, s := range []struct {
-			op      string
+			layout  Layout
 			m, n, k int
 		}{
-			{"NT", 64, 512, 784}, {"NN", 64, 784, 512}, {"TN", 512, 784, 64},
-			{"NT", 128, 512, 784}, {"NN", 128, 784, 512}, {"TN", 512, 784, 128},
-			{"NN", 32, 512, 300}, {"NT", 32, 300, 512}, {"TN", 300, 512, 32},
+			{NT, 64, 512, 784}, {NN, 64, 784, 512}, {TN, 512, 784, 64},
+			{NT, 128, 512, 784}, {NN, 128, 784, 512}, {TN, 512, 784, 128},
+			{NN, 32, 512, 300}, {NT, 32, 300, 512}, {TN, 300, 512, 32},
 		} {
-			c, x, y := randomFloats(r, s.m*s.n), randomFloats(r, s.m*s.k), randomFloats(r, s.k*s.n)
+			p := Product{s.layout, Overwrite, make([]float32, s.m*s.n), randomFloats(r, s.m*s.k), randomFloats(r, s.k*s.n), s.m, s.n, s.k}
 			for _, threads := range slices.Compact([]int{1, runtime.GOMAXPROCS(0)}) {
-				b.Run(fmt.Sprintf("%s/%s/%dx%dx%d/threads=%d", e.Name, s.op, s.m, s.n, s.k, threads), func(b *testing.B) {
+				b.Run(fmt.Sprintf("%s/%v/threads=%d", e.Name, p, threads), func(b *testing.B) {
 					e.setThreads(threads)
 					defer e.setThreads(1)
 					g := e.New()
-					f := map[string]func(c, a, b []float32, m, n, k int){"NT": g.NT, "NN": g.NN, "TN": g.TN}[s.op]
 					b.ReportAllocs()
 					for b.Loop() {
-						f(c, x, y, s.m, s.n, s.k)
+						g.Multiply(p)
 					}
 					b.ReportMetric(2*float64(s.m*s.n*s.k*b.N)/1e9/b.Elapsed().Seconds(), "GFLOP/s")
 				})

@@ -5,51 +5,51 @@ func newGoEngine() *Engine {
 	return &Engine{"go", func() Multiplier { return goGemm{newTaskRunner(threads)} }, func(n int) { threads = n }}
 }
 
-// goGemm is a portable Multiplier written in pure Go, and the reference implementation in tests. For speed, its inner
-// loops process four rows at a time.
+// goGemm is a portable Multiplier written in pure Go. For speed, its inner loops process four rows at a time.
 type goGemm struct{ *taskRunner }
 
-func (g goGemm) NT(c, a, b []float32, m, n, k int) {
-	g.run(args{c, a, b, m, n, k, nil}, (n+3)/4, goNT)
+func (g goGemm) Multiply(p Product) {
+	if p.Mode == Overwrite {
+		clear(p.C[:p.M*p.N])
+	}
+	switch p.Layout {
+	case NT:
+		g.run(p, ceilDiv(p.N, 4), goNT)
+	case NN:
+		g.run(p, p.M, goNN)
+	case TN:
+		g.run(p, p.M, goTN)
+	}
 }
 
-func (g goGemm) NN(c, a, b []float32, m, n, k int) {
-	g.run(args{c, a, b, m, n, k, nil}, m, goNN)
-}
-
-func (g goGemm) TN(c, a, b []float32, m, n, k int) {
-	g.run(args{c, a, b, m, n, k, nil}, m, goTN)
-}
-
-// goNT computes columns 4i through 4i+3 of c = a·bᵀ, so that the corresponding rows of b stay in the CPU cache while
+// goNT computes columns 4i through 4i+3 of c += a·bᵀ, so that the corresponding rows of b stay in the CPU cache while
 // it iterates over a. Column indices past the end of c are clamped to the last column.
-func goNT(p *args, i int) {
-	n, k, j := p.n, p.k, 4*i
+func goNT(p *Product, i, _ int) {
+	n, k, j := p.N, p.K, 4*i
 	j1, j2, j3 := min(j+1, n-1), min(j+2, n-1), min(j+3, n-1)
-	b0, b1, b2, b3 := p.b[j*k:][:k], p.b[j1*k:][:k], p.b[j2*k:][:k], p.b[j3*k:][:k]
-	for i := range p.m {
+	b0, b1, b2, b3 := p.B[j*k:][:k], p.B[j1*k:][:k], p.B[j2*k:][:k], p.B[j3*k:][:k]
+	for i := range p.M {
 		var s0, s1, s2, s3 float32
-		for l, v := range p.a[i*k:][:k] {
+		for l, v := range p.A[i*k:][:k] {
 			s0 += v * b0[l]
 			s1 += v * b1[l]
 			s2 += v * b2[l]
 			s3 += v * b3[l]
 		}
-		row := p.c[i*n:][:n]
-		row[j], row[j1], row[j2], row[j3] = s0, s1, s2, s3
+		row := p.C[i*n:][:n]
+		// A single assignment adds to a clamped column only once.
+		row[j], row[j1], row[j2], row[j3] = row[j]+s0, row[j1]+s1, row[j2]+s2, row[j3]+s3
 	}
 }
 
-// goNN computes row i of c = a·b.
-func goNN(p *args, i int) {
-	row := p.c[i*p.n:][:p.n]
-	clear(row)
-	addRows(row, p.a[i*p.k:], 1, p.b, p.k)
+// goNN computes row i of c += a·b.
+func goNN(p *Product, i, _ int) {
+	addRows(p.C[i*p.N:][:p.N], p.A[i*p.K:], 1, p.B, p.K)
 }
 
 // goTN computes row i of c += aᵀ·b.
-func goTN(p *args, i int) {
-	addRows(p.c[i*p.n:][:p.n], p.a[i:], p.m, p.b, p.k)
+func goTN(p *Product, i, _ int) {
+	addRows(p.C[i*p.N:][:p.N], p.A[i:], p.M, p.B, p.K)
 }
 
 // addRows adds a linear combination of the first k rows of b to the vector c. Row l is weighted by factor[l*stride].

@@ -66,19 +66,20 @@ type openGemm struct {
 	transA, transB         [1]byte
 }
 
-func (g *openGemm) NT(c, a, b []float32, m, n, k int) {
-	g.setArgs(n, m, k, 'T', 'N', k, k, 0)
-	g.call(c, b, a)
-}
-
-func (g *openGemm) NN(c, a, b []float32, m, n, k int) {
-	g.setArgs(n, m, k, 'N', 'N', n, k, 0)
-	g.call(c, b, a)
-}
-
-func (g *openGemm) TN(c, a, b []float32, m, n, k int) {
-	g.setArgs(n, m, k, 'N', 'T', n, m, 1)
-	g.call(c, b, a)
+func (g *openGemm) Multiply(p Product) {
+	var beta float32
+	if p.Mode == Accumulate {
+		beta = 1
+	}
+	switch p.Layout {
+	case NT:
+		g.setArgs(p.N, p.M, p.K, 'T', 'N', p.K, p.K, beta)
+	case NN:
+		g.setArgs(p.N, p.M, p.K, 'N', 'N', p.N, p.K, beta)
+	case TN:
+		g.setArgs(p.N, p.M, p.K, 'N', 'T', p.N, p.M, beta)
+	}
+	g.call(p.C, p.B, p.A)
 }
 
 // setArgs stores the sgemm_ arguments for computing c = beta·c + op(a)·op(b) on column-major matrices.
