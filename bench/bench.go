@@ -85,6 +85,7 @@ var measures = []measure{
 
 // largeMeasures are the expensive benchmarks, which run only if they are listed in Config.Measures.
 var largeMeasures = []measure{
+	{"resnet18", "training ResNet-18 on one thread (only if named, or with --peers)", noWorkload, measureResNet},
 	{"shares", "the fraction of 1,024 indexed 2 MB shards that each of 6 to 256 machines downloads (only if named)", noWorkload, measureShares},
 	{"many-shards", "the time to the first batch on one of 1,000 ranks, for 100,000 indexed shards with 10 billion rows (only if named)", noWorkload, measureManyShards},
 	{"remote/start", "the bytes that one of 8 ranks downloads before its first batch of 256 rows, from 1,024 shards of 128 MiB (only if named)", noWorkload, measureRemoteStart},

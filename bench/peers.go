@@ -23,6 +23,7 @@ import (
 var peerMeasures = []measure{
 	{"load/loader", "", everyWorkload, withPipeline(comparePeerLoaders)},
 	{"ddp", "", "mnist", withPipeline(comparePeerDDP)},
+	{"resnet18", "", noWorkload, measureResNet},
 	{"order/epoch", "", noWorkload, comparePeerOrders},
 	{"allreduce", "", noWorkload, comparePeerAllReduce},
 }

@@ -3,6 +3,7 @@
     run.py load NAME --data DIR --order FILE --batch N [--check N]
     run.py photos NAME --data DIR --order FILE --batch N [--check N] --part LEFT,TOP,RIGHT,BOTTOM --size HEIGHT,WIDTH
     run.py train NAME --data DIR --batch N --ranks N [--fixed]
+    run.py resnet NAME --batch N --size HEIGHT,WIDTH
     run.py order NAME --samples N --seed N
     run.py allreduce NAME --bytes N
 
@@ -51,7 +52,7 @@ def main():
         os.execve(sys.executable, [sys.executable, *sys.argv], os.environ | TUNING)  # the C library reads them at the start
     os.dup2(2, 1)
     parser = argparse.ArgumentParser()
-    parser.add_argument("work", choices=["load", "photos", "train", "order", "allreduce"])
+    parser.add_argument("work", choices=["load", "photos", "train", "resnet", "order", "allreduce"])
     parser.add_argument("peer")
     parser.add_argument("--data", help="directory of Arrow shards")
     parser.add_argument("--order", help="file with the samples to deliver, in order, as int64")
@@ -73,6 +74,8 @@ def main():
             import photos as work
         elif args.work == "train":
             import train as work
+        elif args.work == "resnet":
+            import resnet as work
         elif args.work == "order":
             import order as work
         else:

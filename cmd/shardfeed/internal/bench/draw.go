@@ -27,7 +27,7 @@ func drawResults(dir string, results []bench.Result) (err error) {
 	}{
 		{"loading", 3, 400, barPanels, func(r bench.Result) bool { return strings.HasPrefix(r.Measure, "load/") && !isPeerComparison(r) }},
 		{"loaders", 3, 400, loaderPanels, func(r bench.Result) bool { return r.Measure == "load/loader" && isPeerComparison(r) }},
-		{"training", 2, 440, barPanels, func(r bench.Result) bool { return strings.HasPrefix(r.Measure, "ddp") }},
+		{"training", 2, 440, barPanels, func(r bench.Result) bool { return strings.HasPrefix(r.Measure, "ddp") || r.Measure == "resnet18" }},
 		{"allreduce", 1, 640, linePanels, func(r bench.Result) bool { return r.Measure == "allreduce" }},
 		{"scale", 4, 360, linePanels, func(r bench.Result) bool {
 			return strings.HasPrefix(r.Measure, "scale/") && r.Measure != "scale/cold" && !strings.HasPrefix(r.Unit, "growth")

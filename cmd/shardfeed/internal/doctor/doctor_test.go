@@ -70,7 +70,7 @@ func TestDoctorReportForSimulatedMachines(t *testing.T) {
 		want []string
 	}{
 		{"a laptop", fakeMachine(nil, nil), []string{
-			"missing openblas openblas is not installed", "twice as fast", "missing turbojpeg turbojpeg is not installed", "decodes JPEG files", "missing jpeg",
+			"missing openblas openblas is not installed", "OpenBLAS is optional", "missing turbojpeg turbojpeg is not installed", "decodes JPEG files", "missing jpeg",
 			"missing deflate deflate is not installed", "only used for PNG files", "missing webp webp is not installed", "only used for WebP files",
 			"missing driver cuda is not installed", "to use NVIDIA GPUs",
 			"missing gpu no GPU is visible to this process", "missing nccl", "nvidia-nccl-cu12", "missing cublas", "SHARDFEED_CUBLAS",
