@@ -14,7 +14,7 @@ import (
 //
 // The empty name selects the first one that this machine supports; that is also
 // the default. Libraries round differently. If results must have the same bits
-// on all machines, select one by name: vek computes the same products with each
+// on all machines, select vek, which computes the same products with each
 // instruction set.
 //
 // threads is the number of threads for a large product. The default is 1, which

@@ -6,8 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/viterin/vek/vek32"
-
 	"github.com/shardfeed/shardfeed/trainer"
 )
 
@@ -226,9 +224,11 @@ func (l *Residual) Backward(p *Pass, dy Matrix) (Matrix, error) {
 	return l.dx, nil
 }
 
-// add stores the element-wise sum of a and b in dst.
+// add stores the element-wise sum of a and b in dst, which may be one of them.
 func add(dst, a, b Matrix) {
-	if n := len(dst.Data); n > 0 {
-		vek32.Add_Into(dst.Data, a.Data[:n], b.Data[:n])
+	sums := dst.Data
+	x, y := a.Data[:len(sums)], b.Data[:len(sums)]
+	for i := range sums {
+		sums[i] = x[i] + y[i]
 	}
 }

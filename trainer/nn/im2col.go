@@ -26,11 +26,12 @@ func (c convChunk) pixels() int { return c.samples * c.area() }
 // in the CPU cache.
 func (l *Conv2D) chunks(yield func(convChunk) bool) {
 	const maxPixels = 512
+	// Large images usually have few channels, so unfolding takes more of the time. Smaller chunks speed it up.
+	const maxPixelsOfPartialImage = 256
 	height, width := l.Size()
 	samples, lines := maxPixels/(height*width), height
 	if samples == 0 {
-		// Large images have few channels, so unfolding takes a larger share of the time. Smaller chunks speed it up.
-		samples, lines = 1, max(1, maxPixels/2/width)
+		samples, lines = 1, max(1, maxPixelsOfPartialImage/width)
 	}
 	for sample := 0; sample < l.x.Rows; sample += samples {
 		for line := 0; line < height; line += lines {

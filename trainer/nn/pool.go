@@ -56,7 +56,8 @@ func (l *MaxPool2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 	l.x = x
 	l.recordForward(p)
 	y := p.allocOutput(&l.y, x.Rows, out)
-	l.findMaxima(y.Data, !p.isPooling())
+	saveIndices := !p.isPooling() // inference with pooled buffers keeps nothing for a backward pass
+	l.findMaxima(y.Data, saveIndices)
 	return y, nil
 }
 
@@ -74,10 +75,14 @@ func (l *MaxPool2D) findMaxima(out []float32, saveIndices bool) {
 		for line := range height {
 			top := line*stride - l.Padding
 			from, to := plane+max(top, 0)*l.Width, plane+min(top+l.Size, l.Height)*l.Width
-			for i := range width {
-				left := i*stride - l.Padding
-				first, end := max(left, 0), min(left+l.Size, l.Width)
-				out[i], argmax[i] = windowMaximum(l.x.Data[:to], from+first, end-first, l.Width)
+			if l.Size == 2 && l.Padding == 0 {
+				pool2x2(out[:width], argmax, l.x.Data, from, l.Width, stride)
+			} else {
+				for i := range width {
+					left := i*stride - l.Padding
+					first, end := max(left, 0), min(left+l.Size, l.Width)
+					out[i], argmax[i] = windowMaximum(l.x.Data[:to], from+first, end-first, l.Width)
+				}
 			}
 			out = out[width:]
 			if saveIndices {
@@ -87,24 +92,52 @@ func (l *MaxPool2D) findMaxima(out []float32, saveIndices bool) {
 	}
 }
 
-// windowMaximum returns the first maximum of a window and its index in image, or the window's last NaN, as PyTorch
-// does. The window starts at image[corner], and extends down to the last line of image.
+// windowMaximum returns the maximum of a window and its index in image. The window starts at image[corner], and extends
+// down to the last line of image.
 func windowMaximum(image []float32, corner, width, imageWidth int) (float32, int) {
-	// Keeping the maximum in an integer lets the compiler use conditional moves instead of an unpredictable branch.
-	best, bestIndex := math.Float32bits(image[corner]), corner
+	best := candidateAt(image, corner)
 	for start := corner; start < len(image); start += imageWidth {
 		for i := start; i < start+width; i++ {
-			v := image[i]
-			bits := math.Float32bits(v)
-			if v > math.Float32frombits(best) {
-				best, bestIndex = bits, i
-			}
-			if isNaN := v != v; isNaN {
-				best, bestIndex = bits, i
-			}
+			best = larger(best, candidateAt(image, i))
 		}
 	}
-	return math.Float32frombits(best), bestIndex
+	return best.value(), best.index
+}
+
+// pool2x2 is windowMaximum, unrolled for one line of the most common windows. The first starts at image[corner].
+func pool2x2(out []float32, argmax []int, image []float32, corner, imageWidth, stride int) {
+	for i := range out {
+		upper := larger(candidateAt(image, corner), candidateAt(image, corner+1))
+		lower := larger(candidateAt(image, corner+imageWidth), candidateAt(image, corner+imageWidth+1))
+		best := larger(upper, lower)
+		out[i], argmax[i] = best.value(), best.index
+		corner += stride
+	}
+}
+
+// candidate is a value in a pooling window. Storing it as an integer lets the compiler choose between candidates with
+// conditional moves, instead of unpredictable branches.
+type candidate struct {
+	bits  uint32
+	index int
+}
+
+func candidateAt(image []float32, index int) candidate {
+	return candidate{math.Float32bits(image[index]), index}
+}
+
+func (c candidate) value() float32 { return math.Float32frombits(c.bits) }
+
+// larger returns next if it is larger than best or is NaN, and best otherwise.
+func larger(best, next candidate) candidate {
+	v := next.value()
+	if v > best.value() {
+		best = next
+	}
+	if isNaN := v != v; isNaN {
+		best = next
+	}
+	return best
 }
 
 // Backward returns dy at the indexes of the maxima, and 0 elsewhere. If a

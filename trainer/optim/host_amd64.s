@@ -32,10 +32,10 @@
 	VMULPS  (SI)(AX*4), SCALE, GRADIENT     \
 	VMOVUPS ZERO, (SI)(AX*4)                \
 	TESTL   R8, R8                          \
-	JZ      clipped                         \
+	JZ      afterClip                       \
 	VMINPS  GRADIENT, UPPER_BOUND, GRADIENT \
 	VMAXPS  GRADIENT, LOWER_BOUND, GRADIENT \
-clipped:
+afterClip:
 
 #define FLUSH_SUBNORMAL(x) \
 	VPAND    EXPONENT_MASK, x, TEMP \

@@ -23,9 +23,14 @@ func TestAssemblyMatchesPlainLoops(t *testing.T) {
 				state := hostState(o)
 				return slices.Concat(values, state[momentumKey], state[expAvgKey], state[expAvgSqKey])
 			}
-			if slices.Compare(valuesAndState(true), valuesAndState(false)) != 0 { // Compare treats NaNs as equal
+			if !slices.EqualFunc(valuesAndState(true), valuesAndState(false), sameBitsOrBothNaN) {
 				t.Errorf("%s with Scale %g: the result differs without AVX2", name, scale)
 			}
 		}
 	}
+}
+
+func sameBitsOrBothNaN(a, b float32) bool {
+	bothNaN := math.IsNaN(float64(a)) && math.IsNaN(float64(b))
+	return bothNaN || math.Float32bits(a) == math.Float32bits(b)
 }

@@ -71,7 +71,7 @@ func (e *Engine) AdamW(s optim.AdamWStep) error {
 			offset := uintptr(4 * r.From)
 			err := e.kernels.Launch(t, t.Compute(), "adamw", r.To-r.From,
 				s.Value.Addr()+offset, s.Grad.Addr()+offset, s.Averages.Addr()+offset, s.Squares.Addr()+offset,
-				s.Scale, s.Bound, float32(1-float64(s.DecayRate*r.Decay)), s.FreshAverage, s.KeptSquare, s.FreshSquare, s.Rate, s.Eps)
+				s.Scale, s.Bound, float32(1-s.DecayRate*r.Decay), s.FreshAverage, s.KeptSquare, s.FreshSquare, s.Rate, s.Eps)
 			if err != nil {
 				return err
 			}

@@ -75,7 +75,7 @@ func (m machine) runChecks() (checks []check) {
 
 	add("processors", "cores", ok, fmt.Sprintf("%d of %d available to this process", m.cpus, runtime.NumCPU()), "")
 	m.checkLibrary(add, "processors", "products", "to multiply matrices without a system library, set SHARDFEED_BLAS to vek or go")
-	m.checkLibrary(add, "processors", "openblas", "OpenBLAS is optional, and mainly speeds up training in Go on CPUs without AVX2 or NEON")
+	m.checkLibrary(add, "processors", "openblas", "OpenBLAS is optional; without it, training in Go uses built-in matrix kernels")
 	m.checkImageKernels(add)
 	m.checkJPEG(add)
 	m.checkLibrary(add, "processors", "deflate", "libdeflate is only used for PNG files, which it decodes about three times as fast")

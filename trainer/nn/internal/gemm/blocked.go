@@ -47,6 +47,10 @@ func newBlockedGemm(k kernel, threads int) *blockedGemm {
 }
 
 func (g *blockedGemm) Multiply(p Product) {
+	if p.Layout == NT && p.N == 1 {
+		// Tiles are wider than they are tall, so it wastes less work to compute a single column as a row.
+		p.A, p.B, p.M, p.N = p.B, p.A, 1, p.M
+	}
 	// Give each thread the same number of blocks. Prefer to divide the columns, because blocks that share columns
 	// each have to pack them.
 	threads := g.runner.threadsFor(&p)

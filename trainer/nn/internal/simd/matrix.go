@@ -51,7 +51,7 @@ func Subsample(dst, src Strided, rows, cols, step int) {
 	}
 	done := 0
 	if step == 2 {
-		done = wholeVectors(2*cols) / 2
+		done = wholeVectors(2*cols) / 2 // each 8 source columns yield 4 values
 	}
 	if done > 0 {
 		copyEvenColumnsAVX2(dst.Pointer(rows, done), src.Pointer(rows, 2*done-1), dst.Stride, src.Stride, rows, done)
