@@ -20,6 +20,7 @@ UNKNOWN = "of an unknown cause (this system does not report whether workers are 
 BURSTS = "the training loop requests more batches at once than are prefetched, as with gradient accumulation"
 SAMPLER = "the sampler is slow"
 NO_DATA = "some workers have no data"
+_CACHING_GUIDE = "https://github.com/shardfeed/shardfeed/blob/main/docs/guides/waiting.md#cache-decoded-samples"
 _SATURATING_READS = 32  # with this many row reads in flight, more workers do not make a file system faster
 
 
@@ -167,6 +168,9 @@ def _cpu_bound_advice(stage: str, report: Report, setup: Setup) -> str:
     }
     reduce_work = setup.for_images or fix_by_stage.get(stage, "read fewer columns in larger batches")
     advice = f"{add_cpus}, or {reduce_work}"
+    dataset_is_slow = stage == "user code" and setup.has_custom_dataset
+    if dataset_is_slow and not setup.for_images:
+        advice += f". If every epoch repeats those steps, you can cache their results (see {_CACHING_GUIDE})"
     if setup.for_executor and report.workers >= cores:
         advice += f". To use the cores of other machines through a Dask executor, {setup.for_executor}"
     return advice

@@ -197,7 +197,7 @@ def test_cause_is_reported_as_unknown_without_schedstat(kind, monkeypatch):
 @pytest.mark.parametrize("workers, fix", [(1, "set num_workers=2"), (2, "use more cores")])
 def test_advice_for_cpu_bound_dataset(kind, workers, fix, two_cores):
     loader = kind(Rows(20, burn_cpu), num_workers=workers, persistent_workers=True)
-    assert_advice(loader, "CPU-bound", fix, "precompute the deterministic preprocessing steps")
+    assert_advice(loader, "CPU-bound", fix, "precompute the deterministic preprocessing steps", "cache their results")
     is_dataloader = isinstance(loader, shardfeed.DataLoader)
     assert ("executor" in loader.stats()["advice"]) == (is_dataloader and workers == 2)
 
