@@ -17,6 +17,7 @@ from .._imaging.engine import Unavailable
 from .._imaging.interception import Diversion, diverting, recording_into, thread
 from .._imaging.report import CHEAP_CALLS, FEW_CALLS, NO_CALLS, NO_GAIN, ON_TRIAL, SMALL_FILES, Report, Verdict
 from .._imaging.runner import NativeRunner
+from .._imaging.whole_files import WholeFiles
 from . import check, handlers, rounding
 from .recording import Recording
 from .specs import has_torchvision
@@ -57,6 +58,7 @@ class Recorder:
         self._batches_to_wait = 0  # batches left in the current pause
         self._reason_to_pause = ""
         self._trials = Trials()
+        self._whole_files = WholeFiles()
         self._permanent_obstacle = ""
         self._has_seen_calls = False  # whether any batch has called an intercepted function
         self._samples = runner.earlier_samples  # samples loaded so far, including the loader's earlier iterations
@@ -81,7 +83,7 @@ class Recorder:
         min_file_pixels = _SMALL_FILE_PIXELS if self._samples < _SAMPLES_BEFORE_SMALL_FILES else 0
         self._samples += rows
         if reason:
-            return nullcontext()
+            return self._unrecorded()
         return self._record(min_file_pixels) if self._trials.should_record() else self._measure_unrecorded()
 
     def report(self, report: Report | None = None) -> Report:
@@ -127,12 +129,20 @@ class Recorder:
 
         return collate_samples
 
+    def _unrecorded(self) -> AbstractContextManager[None]:
+        """Return the context manager for a batch that is not recorded.
+
+        Only recorded batches look for slow storage, so that the others cost nothing extra unless it was found.
+        """
+        return self._whole_files.batch() if self._whole_files.is_useful() else nullcontext()
+
     @contextmanager
     def _measure_unrecorded(self) -> Iterator[None]:
         """Measure the CPU time of loading one batch with recording turned off."""
         self._last.reason = ON_TRIAL if self._trials.recording_wins else NO_GAIN
         start_time = cpu_time(self._runner)
-        yield
+        with self._unrecorded():
+            yield
         self._trials.add(cpu_time(self._runner) - start_time, self._last.rows, has_saved_time=False)
 
     @contextmanager
@@ -146,7 +156,7 @@ class Recorder:
         recording.min_file_pixels = min_file_pixels
         has_ended = False
         try:
-            with diverting(diversions), recording_into(recording):
+            with diverting(diversions), recording_into(recording), self._whole_files.batch():
                 try:
                     yield
                 except Exception as error:

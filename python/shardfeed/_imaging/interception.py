@@ -11,6 +11,7 @@ import os
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from types import CodeType, FunctionType
 from typing import Any
 
@@ -38,9 +39,12 @@ class Diversion:
     The function must not have a closure. _frameworks.wrapping.wrap_in_place also replaces code, but permanently,
     and it changes the function's defaults too. A Diversion is switched on and off for each batch while other
     threads may be calling the function, so it must switch with a single assignment.
+
+    If needs_recording is false, the handler receives the calls of all threads. Its first argument is then the original
+    function, which it must call itself.
     """
 
-    def __init__(self, function: FunctionType, handler: Handler) -> None:
+    def __init__(self, function: FunctionType, handler: Handler, needs_recording: bool = True) -> None:
         self._function = function
         self._original_code = function.__code__
         self.original = FunctionType(
@@ -48,7 +52,10 @@ class Diversion:
         )
         self.original.__kwdefaults__ = function.__kwdefaults__
         key = f"{function.__module__}.{function.__qualname__} {len(dispatchers)}"
-        dispatchers[key] = _make_dispatcher(self.original, handler)
+        if needs_recording:
+            dispatchers[key] = _make_dispatcher(self.original, handler)
+        else:
+            dispatchers[key] = partial(handler, self.original)
         self._forwarding_code = _make_forwarding_code(key, self._original_code.co_name)
         _original_codes[id(self._forwarding_code)] = self._original_code
 
@@ -78,7 +85,7 @@ def undiverted_code(function: FunctionType) -> CodeType:
 def diverting(diversions: Sequence[Diversion]) -> Iterator[None]:
     """Intercept the functions in diversions for the duration of the with block.
 
-    Their handlers run only in threads that have an active recording.
+    By default, their handlers run only in threads that have an active recording.
     """
     with lock:
         for diversion in diversions:
