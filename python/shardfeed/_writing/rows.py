@@ -17,6 +17,7 @@ from .._base.warning import warn
 from .._batches.step import Step
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
+from .._pace.meter import Sums
 from .._transforms.stateful import Finding
 from .._workers.results import WriteTransforms
 from . import fingerprint, without_loader
@@ -160,6 +161,10 @@ class Rows:
         """The number of worker processes, or 0 if no Loader has been created."""
         return self._loader.num_workers if "_loader" in vars(self) else 0
 
+    def _worker_times(self) -> Sums:
+        """Return the time spent on all blocks so far. A write has no training steps, so the Pacer never resets it."""
+        return self._loader._times.pacer.latest if "_loader" in vars(self) else Sums()
+
     def compute_identity(self) -> None:
         """Collect the options and hashes used to detect a changed source or transform on resume.
 
@@ -246,7 +251,7 @@ class Rows:
             self._generate_blocks([span], False, lambda: BLOCK_ROWS if self.is_legacy else sizer.rows)
         ) as blocks:
             for block in blocks:
-                sizer.note(min(block.rows, block.used), self.workers)
+                sizer.note(min(block.rows, block.used), self.workers, self._worker_times())
                 if block.images is not None:
                     self._columns |= block.images.columns
                     self._emit_image_warnings(block.images.warnings)

@@ -11,6 +11,7 @@ import random
 import pytest
 
 from shardfeed import Dataset, Stream, write
+from shardfeed._pace.meter import Sums
 from shardfeed._writing import pace
 
 pa = pytest.importorskip("pyarrow")
@@ -43,7 +44,7 @@ def block_rows(monkeypatch):
     def set_block_sizes(sizes):
         seen = []
 
-        def note(self, rows, workers):
+        def note(self, rows, workers, worker_times):
             seen.append(rows)
             self.rows = sizes[len(seen) % len(sizes)]
 
@@ -147,16 +148,45 @@ def test_dropped_rows_do_not_increase_block_size(tmp_path, source, block_rows):
     assert sum(seen) == 30
 
 
-def test_block_size_grows_only_for_fast_transforms(monkeypatch):
-    def simulate_block_sizes(seconds_a_row, workers):
-        now, watch, found = [0.0], pace.BlockSizer(), []
-        monkeypatch.setattr(pace, "perf_counter", lambda: now[0])
-        for _ in range(400):
-            found.append(watch.rows)
-            now[0] += watch.rows * seconds_a_row / workers
-            watch.note(watch.rows, workers)
-        return found
+@pytest.fixture
+def simulate_block_sizes(monkeypatch):
+    """Return a function that lists the block sizes of a write whose workers wait for cores by the factor `slowdown`."""
 
+    def simulate(seconds_a_row, workers, slowdown=1, uses_cpu=True):
+        times, sizer, sizes = Sums(), pace.BlockSizer(), []
+        monkeypatch.setattr(pace, "perf_counter", lambda: times.need)
+        for _ in range(400):
+            sizes.append(sizer.rows)
+            times.need += sizer.rows * seconds_a_row * slowdown / workers
+            if uses_cpu:
+                times.computing, times.running = times.need, times.need / slowdown
+            sizer.note(sizer.rows, workers, times)
+        return sizes
+
+    return simulate
+
+
+def test_busy_machine_gets_the_same_block_sizes(simulate_block_sizes):
+    on_idle_machine = simulate_block_sizes(1e-4, 2)
+    assert on_idle_machine[-1] == 576
+    assert simulate_block_sizes(1e-4, 2, slowdown=10) == on_idle_machine
+
+
+def test_blocks_stay_small_if_a_failure_would_lose_much_time(simulate_block_sizes):
+    assert set(simulate_block_sizes(1e-3, 2, uses_cpu=False)) == {64}
+    assert set(simulate_block_sizes(1e-4, 2, slowdown=200)) == {64}
+
+
+@pytest.mark.parametrize("num_workers", [0, 2])
+def test_block_sizer_receives_running_totals(tmp_path, source, monkeypatch, num_workers):
+    totals = []
+    monkeypatch.setattr(pace.BlockSizer, "note", lambda self, rows, workers, times: totals.append(times.need))
+    write(tmp_path / "out", source, transform=lambda row: row, num_workers=num_workers)
+    assert totals == sorted(totals)
+    assert 0 < totals[0] < totals[-1]
+
+
+def test_block_size_grows_only_for_fast_transforms(simulate_block_sizes):
     quick = simulate_block_sizes(1e-6, 2)
     assert quick[:32] == [64] * 32
     assert quick[-1] == pace.MAX_BLOCK_ROWS
