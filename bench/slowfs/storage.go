@@ -27,6 +27,7 @@ type storage struct {
 type counts struct {
 	Reads, Metadata requests
 	Bytes           int
+	FailedLookups   int // lookups of names that do not exist
 }
 
 // requests holds the counters for one kind of request. Requests that are blocked by the concurrency limit also count
@@ -70,7 +71,13 @@ func (s *storage) delay(counter *requests, size int) {
 
 func (s *storage) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	s.delay(&s.counts.Metadata, 0)
-	return s.RawFileSystem.Lookup(cancel, in, name, out)
+	status := s.RawFileSystem.Lookup(cancel, in, name, out)
+	if status == fuse.ENOENT {
+		s.mu.Lock()
+		s.counts.FailedLookups++
+		s.mu.Unlock()
+	}
+	return status
 }
 
 func (s *storage) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {

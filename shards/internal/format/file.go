@@ -192,6 +192,9 @@ func CopyToTempFile(in io.Reader) (*os.File, int64, error) {
 // Sibling finds the file with the given name in f's directory. It also tries the name with each compression suffix.
 func (f *File) Sibling(ctx context.Context, name string) (*File, error) {
 	for _, suffix := range CompressionSuffixes {
+		if source.LacksCompanion(ctx, f.File, name+suffix) {
+			continue
+		}
 		if file, err := source.Sibling(ctx, f.File, name+suffix); err == nil {
 			return &File{file}, nil
 		} else if !errors.Is(err, fs.ErrNotExist) {

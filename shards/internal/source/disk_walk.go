@@ -76,7 +76,7 @@ func (w walker) listDir(ctx context.Context, rel string, ancestors []fs.FileInfo
 		return nil, nil // a symbolic link cycle
 	}
 	ancestors = append(slices.Clip(ancestors), info)
-	files, unvisited, err := w.listRegularFiles(ctx, rel)
+	files, unvisited, err := w.listRegularFiles(ctx, rel, w.limiter.Mount(info).Remote)
 	if err != nil {
 		return nil, err
 	}
@@ -100,8 +100,11 @@ func mergeRuns(files, nested [][]File) (runs [][]File) {
 }
 
 // listRegularFiles returns the matching regular files directly in the directory rel, as sorted runs. It also returns
-// the relative paths of the entries that still need to be visited, such as subdirectories.
-func (w walker) listRegularFiles(ctx context.Context, rel string) (runs [][]File, unvisited []string, err error) {
+// the relative paths of the entries that still need to be visited, such as subdirectories. On a network mount,
+// it records the extensions of all entries for LacksCompanion.
+func (w walker) listRegularFiles(
+	ctx context.Context, rel string, isNetworkMount bool,
+) (runs [][]File, unvisited []string, err error) {
 	var dir *os.File
 	var names []string
 	path := cmp.Or(w.Base+rel, ".")
@@ -117,6 +120,9 @@ func (w walker) listRegularFiles(ctx context.Context, rel string) (runs [][]File
 	}
 	slices.Sort(names)
 	prefix, root := strings.TrimSuffix(filepath.Join(w.Base, rel, "x"), "x"), filepath.Clean(w.Root(rel+"x"))
+	if isNetworkMount {
+		sessionOf(ctx).extensionsIn(prefix).record(names)
+	}
 	isDirSelected := w.Elems == nil || w.Selects(strings.TrimSuffix(rel, "/")) // if so, all files share root
 	isSelected := func(name string) bool {
 		return isDirSelected && name[0] != '.' && name[0] != '_' || w.Selects(rel+name)

@@ -19,6 +19,7 @@ type session struct {
 	idle           idleHandles
 	unsavedHeaders sync.Map          // file headers that could not be cached on disk, by cache key
 	measured       remote.Memo[File] // memoized results of Measure
+	extensions     sync.Map          // maps a directory to its *dirExtensions
 
 	touchHeaders  sync.Once   // marks the on-disk header cache as recently used
 	hasNewHeaders atomic.Bool // whether headers were written to disk since the last TrimCache
@@ -45,6 +46,7 @@ func Release(ctx context.Context) {
 	s.copies.clear()
 	s.idle.trim(0)
 	s.unsavedHeaders.Clear()
+	s.extensions.Clear()
 }
 
 func sessionOf(ctx context.Context) *session {

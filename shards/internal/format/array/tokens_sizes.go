@@ -25,12 +25,15 @@ func (f *tokenFile) checkSizeAgainstIndex(ctx context.Context, size int64) error
 		if path.Ext(format.TrimCompression(f.Name)) != ".ds" {
 			return nil
 		}
-		file := f.File.File
+		file, indexName := f.File.File, path.Base(datatroveIndexName(f.Name))
+		if source.LacksCompanion(ctx, file, indexName) {
+			return nil
+		}
 		if !source.IsRemote(f.Name) {
 			// Force a lookup on disk, because dataset indexes from earlier releases do not list the .index file.
 			file = source.File{Name: f.Name}
 		}
-		ends, err := source.Sibling(ctx, file, path.Base(datatroveIndexName(f.Name)))
+		ends, err := source.Sibling(ctx, file, indexName)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		} else if err != nil {
