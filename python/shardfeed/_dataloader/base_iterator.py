@@ -294,7 +294,7 @@ class BaseIterator(_BaseDataLoaderIter):
             world_size=record.world_size,
             # Looking for generators that we don't seed takes time, so only the loader's first readers do it.
             watches=has_our_seeds and position.times.batches == 0,
-            native=reader_settings.native_settings(loader, position.times.native),
+            native=reader_settings.native_settings(loader, position.times.native, pacer.settings.auto),
             sampled=reader_settings.sampled_rows(loader),
             torch_seeds=self._torch_seeds,
             # Whether the reader reports its first batch that used random numbers, to compare between iterations.

@@ -154,7 +154,7 @@ def _start_fetcher(loader: TorchLoader, position: Position, seed: int) -> Fetche
         rank=rank,
         world_size=world_size,
         watches=True,
-        native=reader_settings.native_settings(loader, position.times.native),
+        native=reader_settings.native_settings(loader, position.times.native, position.times.pacer.settings.auto),
         sampled=reader_settings.sampled_rows(loader),
     )
     fetcher = new_fetcher(loader, spec, _can_pin_memory(loader), None, position)

@@ -169,7 +169,7 @@ def _load_file(recording: Recording, self: Any) -> object:
         return _load(recording, self)
     mode, size = self.mode, self.size
     is_jpeg = (
-        type(self) is pillow("JpegImagePlugin").JpegImageFile
+        type(self) is getattr(sys.modules.get("PIL.JpegImagePlugin"), "JpegImageFile", None)
         and isinstance(self.fp, io.IOBase)
         and not self.decoderconfig
     )
@@ -628,7 +628,7 @@ def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
 @functools.cache
 def _functions_to_divert(with_torchvision: bool) -> list[tuple[str, str]]:
     """Import the required Pillow modules, and return (module, path) for each function to intercept."""
-    for module in ("ImageColor", "ImageEnhance", "ImageFile", "ImageFilter", "ImageOps", "JpegImagePlugin"):
+    for module in ("ImageColor", "ImageEnhance", "ImageFile", "ImageFilter", "ImageOps"):
         importlib.import_module(f"PIL.{module}")
     return [
         (module, path)

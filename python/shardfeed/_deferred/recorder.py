@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import sys
 import time
 from collections.abc import Iterator
@@ -49,12 +50,15 @@ class Recorder:
     Recording has overhead. After a batch on which it certainly saved no time, the recorder pauses for one batch,
     then for two, four and so on. Otherwise, timing measurements (Trials) decide whether to record. The batches are
     identical either way.
+
+    The next iteration's Recorder always records its first batch, since the program may have changed its transforms. If
+    that saves no time either, the pauses continue to grow from their earlier length.
     """
 
     def __init__(self, runner: NativeRunner) -> None:
         self._runner = runner
         self._recording: Recording | None = None
-        self._pause = 0  # the length of the last pause, in batches
+        self._pause = runner.earlier_pause  # the length of the last pause, in batches
         self._batches_to_wait = 0  # batches left in the current pause
         self._reason_to_pause = ""
         self._trials = Trials()
@@ -93,6 +97,7 @@ class Recorder:
         """
         report = report or self._runner.take_report()
         last, self._last = self._last, _BatchStats()
+        report.pause = self._pause
         report.has_images = bool(self._has_seen_calls or report.reason or report.transforms)
         if report.reason or not report.transforms:
             report.forced = last.forced
@@ -181,6 +186,7 @@ class Recorder:
         runner = self._runner
         key = f"deferred images, with torchvision: {has_torchvision()}"
         with recording_into(None):
+            importlib.import_module("PIL.JpegImagePlugin")  # Go replaces its decoder, so the search must include it
             if obstacle := runner.obstacle():
                 return obstacle
             try:

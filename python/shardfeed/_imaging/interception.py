@@ -65,6 +65,9 @@ class Diversion:
 
     def begin(self) -> None:
         """Start intercepting calls by installing the replacement code in the function."""
+        # A Diversion outlives an iteration, so the program may have changed the default arguments.
+        self.original.__defaults__ = self._function.__defaults__
+        self.original.__kwdefaults__ = self._function.__kwdefaults__
         vars(self._function)["__wrapped__"] = self.original  # inspect reads the signature and the source from it
         self._function.__code__ = self._forwarding_code
 

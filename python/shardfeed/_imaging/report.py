@@ -111,6 +111,7 @@ class Settings(NamedTuple):
     verdicts: dict[str, Verdict]  # cached self-check results from the loader's earlier batches
     shared: SharedVerdicts | None = None  # shares new self-check results; set only for forked workers
     earlier_samples: int = 0  # the number of samples that the loader has already produced
+    earlier_pause: int = 0  # Report.pause of the loader's latest batch
 
 
 @dataclass
@@ -128,6 +129,8 @@ class Report:
     warning: str = ""
     verdicts: dict[str, Verdict] = field(default_factory=dict)  # self-check results obtained since the last report
     has_images: bool = False  # whether any image processing has been seen
+    has_searched: bool = False  # whether the libraries had to be searched for monkey patches
+    pause: int = 0  # the length of the Recorder's latest pause in batches, or 0 if recording may be saving time
 
 
 class Tally:
@@ -142,8 +145,15 @@ class Tally:
     def settings(self, local_ranks: int, ranks_on_cores: float) -> Settings:
         """Return the Settings for a new NativeRunner, including the self-check results collected so far."""
         obstacle = "" if is_enabled() else "SHARDFEED_NATIVE is 0"
-        samples = 0 if self.total is None else self.total.samples + self.total.python_samples
-        return Settings(obstacle, local_ranks, ranks_on_cores, dict(self._verdicts), earlier_samples=samples)
+        total = self.total or Report()
+        return Settings(
+            obstacle,
+            local_ranks,
+            ranks_on_cores,
+            dict(self._verdicts),
+            earlier_samples=total.samples + total.python_samples,
+            earlier_pause=total.pause,
+        )
 
     def add(self, report: Report | None, begins_iteration: bool = False) -> None:
         """Add report to the totals, and issue its warning unless it was issued before.
@@ -161,6 +171,8 @@ class Tally:
         total.reason = report.reason if begins_iteration else report.reason or total.reason
         total.refused = report.refused or total.refused
         total.has_images = total.has_images or report.has_images
+        total.has_searched = total.has_searched or report.has_searched
+        total.pause = report.pause
         if report.forced:
             self._forced.update(report.forced)
         for key, verdict in report.verdicts.items():

@@ -43,6 +43,7 @@ class NativeRunner:
         self.report = Report()  # statistics for the current batch
         self.readers = max(1, workers) * settings.local_ranks  # the number of loading processes on this machine
         self.earlier_samples = settings.earlier_samples
+        self.earlier_pause = settings.earlier_pause
         self._settings = settings
         self._workers = workers
         self._verdicts = dict(settings.verdicts)
@@ -171,4 +172,5 @@ class NativeRunner:
     def _find_obstacle(self) -> str:
         if self._settings.obstacle:
             return self._settings.obstacle
+        self.report.has_searched = True
         return stock.changed() if is_unix() else f"native transforms require Linux or macOS. {USE_WSL}"

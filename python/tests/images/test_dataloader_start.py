@@ -122,6 +122,74 @@ def test_patch_detection_rescans_only_changed_or_new_modules(monkeypatch):
     assert stock.changed() == "torchvision.transforms.added.resize is patched"
 
 
+@pytest.mark.parametrize(
+    "dataset, options, expected",
+    [
+        (range(6), {"num_workers": 2}, [0, 0]),
+        (range(6), {"num_workers": 3}, [1, 1]),
+        (range(6), {"num_workers": "auto"}, [1, 1]),
+        (range(6), {"num_workers": 2, "persistent_workers": True}, [1, 1]),
+        (JPEGDataset(), {"num_workers": 2}, [0, 1]),
+        (JPEGDataset(PATCHES["method"]), {"num_workers": 2}, [0, 1]),
+        (JPEGDataset(PATCHES["function"]), {"num_workers": 3}, [1, 2]),
+    ],
+)
+def test_main_process_searches_for_patches_only_if_workers_may_benefit(monkeypatch, dataset, options, expected):
+    searches = []
+    monkeypatch.setattr(stock, "search_before_forks", lambda: searches.append(None))
+    loader = DataLoader(dataset, 2, multiprocessing_context="fork", **options)
+    for searches_so_far in expected:
+        list(loader)
+        assert len(searches) == searches_so_far
+
+
+WORKERS_WITHOUT_IMAGES = """
+import sys, shardfeed
+from PIL import Image
+from shardfeed._imaging import originals
+
+def setup_so_far(rows=None):
+    return sorted(name for name in sys.modules if name.startswith("PIL.")), originals._module_code.cache_info().misses
+
+loader = shardfeed.DataLoader(range(2), num_workers=2, collate_fn=setup_so_far, multiprocessing_context="fork")
+in_workers = list(loader)
+assert in_workers == 2 * [setup_so_far()], in_workers
+assert Image.ID == [], Image.ID
+"""
+
+
+def test_workers_inherit_the_hooks_and_no_pillow_plugin_is_registered():
+    subprocess.run([sys.executable, "-c", WORKERS_WITHOUT_IMAGES], check=True)
+
+
+def test_default_arguments_changed_between_epochs_are_used(monkeypatch):
+    def new_pixel(rows):
+        return Image.new("L", (1, 1)).getpixel((0, 0))
+
+    loader = DataLoader([0], num_workers=1, collate_fn=new_pixel, multiprocessing_context="fork")
+    assert list(loader) == [0]
+    monkeypatch.setattr(Image.new, "__defaults__", (7,))
+    assert list(loader) == [7]
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_pauses_in_recording_keep_growing_across_epochs(workers):
+    loader = DataLoader(range(4), num_workers=workers, collate_fn=lambda _: recorder.thread.recording is not None)
+    assert list(loader) == [True, False, True, False]
+    assert list(loader) == [True, False, False, False]
+
+
+@pytest.mark.parametrize("is_patched", [False, True])
+def test_dataset_that_starts_loading_images_in_a_later_epoch(monkeypatch, is_patched):
+    dataset = torch.utils.data.Subset(range(6), range(6))
+    loader = DataLoader(dataset, 2, num_workers=1)
+    assert assert_matches_torch(loader)["samples"] == 0
+    dataset.dataset = JPEGDataset()
+    if is_patched:
+        monkeypatch.setattr(Image.Image, "transpose", unchanged)
+    assert assert_matches_torch(loader)["samples"] == (0 if is_patched else 6)
+
+
 def test_pillow_self_check_runs_once_for_all_workers(tmp_path, monkeypatch):
     def difference(runner, differing):
         with open(tmp_path / "log", "a") as log:

@@ -63,10 +63,10 @@ def sampled_rows(loader: TorchLoader) -> bytes:
     return known_rows(loader._index_sampler, len(dataset)) or ALL
 
 
-def native_settings(loader: TorchLoader, tally: Tally) -> Settings:
+def native_settings(loader: TorchLoader, tally: Tally, is_auto: bool) -> Settings:
     """Return the settings for image transforms in Go, and do the setup that forked workers can inherit.
 
-    `tally` has what earlier iterations found out about those transforms.
+    `tally` has what earlier iterations found out about those transforms. is_auto is true for num_workers="auto".
     """
     if is_tensor_dataset(loader.dataset):
         return tally.settings(local_ranks=1, ranks_on_cores=1)  # Go is not used, so these do not matter
@@ -74,21 +74,37 @@ def native_settings(loader: TorchLoader, tally: Tally) -> Settings:
     settings = tally.settings(local, ranks_on_my_cores(local))
     can_use_go = not settings.obstacle
     if can_use_go and loader.num_workers:
-        # There are verdicts if an earlier iteration has checked Go's results against Python's.
-        _prepare_for_forks(loader.dataset, has_used_go=bool(settings.verdicts))
+        _prepare_for_forks(loader, tally, settings, is_auto)
     return settings
 
 
-def _prepare_for_forks(dataset: UserDataset, has_used_go: bool) -> None:
-    """Do the setup for image transforms once, in the main process, instead of in every worker."""
-    expects_go = has_used_go or has_image_folder(dataset) or uses_array_reader(dataset)
+def _prepare_for_forks(loader: TorchLoader, tally: Tally, settings: Settings, is_auto: bool) -> None:
+    """Do the setup for image transforms once, in the main process, instead of in every worker.
+
+    The workers still check that the results are up to date, so this affects only their startup time and memory.
+    """
+    has_pillow = hasattr(sys.modules.get("PIL.Image"), "Image")
+    has_used_go = bool(settings.verdicts)  # an earlier iteration has checked Go's results against Python's
+    expects_go = has_used_go or has_image_folder(loader.dataset) or uses_array_reader(loader.dataset)
     if has_used_go:
-        # Prepare the hooks with which workers redirect image functions to Go. This imports Pillow's JPEG plugin, so it
-        # waits until Go is known to be used.
-        all_diversions(in_worker=True)
-    if expects_go or "PIL.Image" in sys.modules:
-        # Search for patched library functions now. In a forked worker, that would copy about 8 MB of shared pages.
+        importlib.import_module("PIL.JpegImagePlugin")  # not earlier, because it affects the order of Pillow's plugins
+    if has_pillow or has_used_go:
+        all_diversions(in_worker=True)  # every worker needs these hooks, to find out whether it processes images
+    if expects_go or (has_pillow and _should_search_early(loader, tally, is_auto)):
         stock.search_before_forks()
     if expects_go:
         importlib.import_module("..._deferred.tensors", __package__)  # saves an import in every new worker
         check_version_before_fork()
+
+
+def _should_search_early(loader: TorchLoader, tally: Tally, is_auto: bool) -> bool:
+    """Report whether to search for patched libraries on behalf of workers that may have no images for Go.
+
+    Many programs import Pillow without loading images, and the search is then wasted. But a worker that has to search
+    by itself copies about 8 MB of shared pages.
+    """
+    if tally.total is not None:  # an earlier iteration has shown whether the workers need the search
+        return tally.total.has_searched
+    # With two workers, an early search can save only as much time as it can waste.
+    may_have_many_workers = is_auto or loader.num_workers > 2
+    return may_have_many_workers or bool(loader.persistent_workers)  # persistent workers would keep the copied pages
