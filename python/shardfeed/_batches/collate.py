@@ -8,10 +8,11 @@ group of rows of similar length. A packed row contains several documents, concat
 
 from __future__ import annotations
 
+import struct
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
+from operator import countOf
 from typing import TYPE_CHECKING, Any
 
 import numpy
@@ -51,10 +52,11 @@ def torch_collator(stack: Stack) -> Callable[[Sequence[Any]], Any]:
         return default_collate_fn_map[numpy.ndarray](values, collate_fn_map=collate_fn_map)
 
     def collate_integers(values: Sequence[int], collate_fn_map: object) -> torch.Tensor:
-        if set(map(type, values)) == {int}:
-            with suppress(OverflowError):
-                # Converting through NumPy is several times faster than torch.tensor.
-                return torch.from_numpy(numpy.array(values, numpy.int64))
+        if countOf(map(type, values), int) == len(values):
+            try:  # Packing the integers is several times faster than torch.tensor.
+                return torch.frombuffer(bytearray(struct.pack(f"{len(values)}q", *values)), dtype=torch.int64)
+            except struct.error:
+                pass  # An integer does not fit in int64, for which torch raises its own error.
         return torch.tensor(values)
 
     functions: Any = {
@@ -68,8 +70,12 @@ def torch_collator(stack: Stack) -> Callable[[Sequence[Any]], Any]:
         # Tuples are the most common samples, but torch checks for them last, so they get a fast path.
         # Skip it if the program has registered its own collate function for tuples.
         is_plain_tuple = type(samples[0]) is tuple and tuple not in functions
-        if is_plain_tuple and len(set(map(len, samples))) == 1:
-            return [collate(values, collate_fn_map=functions) for values in zip(*samples)]
+        if is_plain_tuple and countOf(map(len, samples), len(samples[0])) == len(samples):
+            fields = []
+            for values in zip(*samples):
+                collate_field = functions.get(type(values[0]), collate)  # This is also the first step of collate.
+                fields.append(collate_field(values, collate_fn_map=functions))
+            return fields
         return collate(samples, collate_fn_map=functions)
 
     def join_on_cpu(samples: Sequence[Any]) -> Any:

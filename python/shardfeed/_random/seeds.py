@@ -15,13 +15,13 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from hashlib import blake2b
-from typing import Any
+from typing import Any, Optional
 
 import numpy.random
 
 from .._base.warning import warn
-from .states import get_states, keep_states, seed_torch
-from .threads import BySample, claim_warning, claiming_generators, owns_generators
+from .states import get_states, restore_states, save_states, seed_torch
+from .threads import BySample, claiming_generators, this_thread
 from .twisters import RANDOM
 
 _BACKGROUND_THREAD_WARNING = (
@@ -35,6 +35,10 @@ _REWIND_WARNING = (
     "give the %s its own generator."
 )
 
+_SavedSeeds = tuple[Optional[tuple[Any, ...]], Optional[int]]  # the result of save_states, and sample_seed
+
+_NOT_WATCHING = nullcontext()
+_EMPTY_HASH = blake2b(digest_size=24)  # copying it is faster than creating a hash
 _split = struct.Struct("<QQII").unpack  # splits a 24-byte hash into two 64-bit and two 32-bit seeds
 _seed_random = super(random.Random, RANDOM).seed  # like random.seed, but without its slow type checks
 _current: BySample[int] = BySample()  # the value that sample_seed returns
@@ -89,7 +93,7 @@ def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
     """
     for_random, for_torch, for_numpy, for_sample = _derive_seeds(text)
     _current.replace(for_sample)
-    if not owns_generators():
+    if not this_thread.owns:
         return
     _seed_random(for_random)
     RANDOM.gauss_next = None  # discards the number that random.gauss may have cached
@@ -141,29 +145,32 @@ def _template(key: tuple[object, ...]) -> bytes:
 def _derive_seeds(text: bytes) -> tuple[int, ...]:
     """Return the seeds for random, torch, numpy and sample_seed. Resumed runs rely on these exact values."""
     # Each generator needs a different seed, because numpy and torch produce the same numbers from the same seed.
-    return _split(blake2b(text, digest_size=24).digest())
+    hashed = _EMPTY_HASH.copy()
+    hashed.update(text)
+    return _split(hashed.digest())
 
 
-class keeping_sample_seed:
-    """A context that clears sample_seed, and restores it on exit. It is a class because @contextmanager is slower."""
+def save_seeds(with_generators: bool) -> _SavedSeeds:
+    """Clear sample_seed. Return its earlier value for restore_seeds, optionally with the global generators' states."""
+    return save_states() if with_generators else None, _current.replace(None)
 
-    def __enter__(self) -> None:
-        self._seed = _current.replace(None)
 
-    def __exit__(self, *error: object) -> None:
-        _current.replace(self._seed)
+def restore_seeds(saved: _SavedSeeds) -> None:
+    """Undo all seeding since a call of save_seeds."""
+    states, seed = saved
+    _current.replace(seed)
+    if states is not None:
+        restore_states(states)
 
 
 class keeping_seeds:
-    """Like keeping_sample_seed, but also restores the global generators on exit."""
+    """A context that clears sample_seed, and restores it and the global generators on exit."""
 
     def __enter__(self) -> None:
-        self._restore = keep_states()
-        self._seed = _current.replace(None)
+        self._saved = save_seeds(with_generators=True)
 
     def __exit__(self, *error: object) -> None:
-        _current.replace(self._seed)
-        self._restore()
+        restore_seeds(self._saved)
 
 
 class ThreadWarning:
@@ -179,12 +186,12 @@ class ThreadWarning:
     def watching(self) -> AbstractContextManager[None]:
         """Return a context for the user's code, which warns if any thread uses a global generator meanwhile."""
         if not self._has_warned:
-            message = claim_warning()  # "" unless this thread has claimed the generators with a warning
+            message = this_thread.claim_warning  # "" unless this thread has claimed the generators with a warning
             if message:
                 self._has_warned = True
                 warn(message)
-        if self._has_warned or owns_generators():
-            return nullcontext()
+        if self._has_warned or this_thread.owns:
+            return _NOT_WATCHING
         return self._warning_if_generators_change()
 
     @contextmanager

@@ -13,7 +13,7 @@ import ctypes
 import functools
 import random
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
@@ -24,7 +24,7 @@ from .._base.devices import global_cuda_generators
 from .._base.hints import RandomGenerator
 from .._base.importing import after_import
 from . import twisters
-from .threads import owns_generators, private_generator
+from .threads import owns_generators, private_generator, this_thread
 from .twisters import NUMPY, RANDOM, WORDS_AND_INDEX, arrays_to_lists
 
 if TYPE_CHECKING:
@@ -71,37 +71,43 @@ def set_states(states: States) -> None:
         twisters.set_numpy(*states.numpy)
 
 
-def keep_states() -> Callable[[], None]:
-    """Return a function that restores the global generators to their current states.
+def save_states() -> tuple[Any, ...]:
+    """Return the states of the global generators, in a form that only restore_states understands.
 
-    This is equivalent to get_states and set_states, but usually faster, because it skips conversions and validation.
+    The pair is equivalent to get_states and set_states, but usually faster, because it skips conversions and checks.
     """
     torch = sys.modules.get("torch")
-    random_memory = twisters.memory_of_random()
-    bit_generator = NUMPY._bit_generator
-    numpy_memory = twisters.memory_of_numpy(bit_generator)
-    # The fast path restores all three global generators, random and numpy through their raw memory.
-    uses_global_generators = owns_generators() and private_generator() is None
-    if torch is None or not uses_global_generators:
-        return functools.partial(set_states, get_states())
-    if random_memory is None or numpy_memory is None:  # the raw memory is not accessible
-        return functools.partial(set_states, get_states())
+    if not this_thread.owns or this_thread.generator is not None:
+        return get_states()
+    memory = twisters.memory_of_both(NUMPY._bit_generator)
+    if torch is None or memory is None:
+        return get_states()
+    generator = torch.default_generator
+    return (
+        memory,
+        memory.random.raw,
+        RANDOM.gauss_next,
+        memory.numpy.raw,
+        memory.numpy_normal.raw,
+        generator,
+        generator.get_state(),
+    )
 
-    random_data, random_normal = random_memory.raw, RANDOM.gauss_next
-    numpy_data, numpy_normal = twisters.get_numpy()
-    torch_data = torch.default_generator.get_state()
 
-    def restore() -> None:
-        torch.default_generator.set_state(torch_data)
-        random_memory.raw = random_data
-        RANDOM.gauss_next = random_normal
-        if numpy_normal is None and NUMPY._bit_generator is bit_generator:
-            twisters.pop_cached_normal(numpy_memory)  # discards any number that was cached in the meantime
-            numpy_memory.raw = numpy_data
-        else:  # a cached normal must be restored, or the program has replaced numpy's bit generator
-            twisters.set_numpy(numpy_data, numpy_normal)
-
-    return restore
+def restore_states(saved: tuple[Any, ...]) -> None:
+    """Restore the global generators to a result of save_states."""
+    if type(saved) is States:
+        set_states(saved)
+        return
+    memory, random_data, random_normal, numpy_data, numpy_normal, torch_generator, torch_data = saved
+    torch_generator.set_state(torch_data)
+    memory.random.raw = random_data
+    RANDOM.gauss_next = random_normal
+    if NUMPY._bit_generator is memory.bit_generator:
+        memory.numpy.raw = numpy_data
+        memory.numpy_normal.raw = numpy_normal
+    else:  # the program has replaced numpy's bit generator
+        twisters.set_numpy(numpy_data, twisters.unpack_numpy_normal(numpy_normal))
 
 
 @contextmanager

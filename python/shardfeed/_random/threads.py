@@ -48,19 +48,19 @@ class _GeneratorAccess(threading.local):
         self.gpu_draws = 0
 
 
-_thread = _GeneratorAccess()
+this_thread = _GeneratorAccess()  # code that runs for every batch reads this directly, to save function calls
 
 
 @after_fork
 def _after_fork() -> None:
     """Make the forking thread the owner of the global generators, since it is the child's main thread."""
-    _thread.owns = True
-    _thread.claim_warning = ""
+    this_thread.owns = True
+    this_thread.claim_warning = ""
 
 
 def owns_generators() -> bool:
     """Report whether this thread may seed and set the global generators."""
-    return _thread.owns
+    return this_thread.owns
 
 
 @contextmanager
@@ -70,44 +70,39 @@ def claiming_generators(warning: str = "") -> Iterator[None]:
     Outside the main thread, this risks rewinding the training loop's generators. So if the thread did not already
     own them, `warning` is stored, and a loader issues it when it runs user code in this thread.
     """
-    before = _thread.owns, _thread.claim_warning
-    _thread.claim_warning = "" if owns_generators() else warning
-    _thread.owns = True
+    before = this_thread.owns, this_thread.claim_warning
+    this_thread.claim_warning = "" if owns_generators() else warning
+    this_thread.owns = True
     try:
         yield
     finally:
-        _thread.owns, _thread.claim_warning = before
-
-
-def claim_warning() -> str:
-    """Return the warning stored by the enclosing claiming_generators context, or "" if there is none."""
-    return _thread.claim_warning
+        this_thread.owns, this_thread.claim_warning = before
 
 
 def private_generator() -> torch.Generator | None:
     """Return the generator that an enclosing `with private_torch_generator()` has installed, or None outside one."""
-    return _thread.generator
+    return this_thread.generator
 
 
 def gpu_draws() -> int:
     """Return how often this thread has used a GPU's global generator inside `with private_torch_generator()`."""
-    return _thread.gpu_draws
+    return this_thread.gpu_draws
 
 
 @contextmanager
 def private_torch_generator() -> Iterator[torch.Generator]:
     """Make this thread use a copy of torch's global generator, and yield that copy. Other threads are unaffected."""
     torch = sys.modules["torch"]
-    before = _thread.generator
+    before = this_thread.generator
     generator = torch.Generator()
     generator.set_state((before or torch.default_generator).get_state())
-    _thread.generator = generator
+    this_thread.generator = generator
     try:
         redirection_class = _redirection_mode_class()
-        with redirection_class():  # makes torch's random functions use _thread.generator
+        with redirection_class():  # makes torch's random functions use this_thread.generator
             yield generator
     finally:
-        _thread.generator = before
+        this_thread.generator = before
 
 
 def settable_torch_generator() -> AbstractContextManager[object]:
@@ -133,9 +128,9 @@ def _redirection_mode_class() -> Any:
             is_random = name in _RANDOM_FUNCTIONS or name in _RANDOM_WITHOUT_ARGUMENT
             if is_random and kwargs.get("generator") is None:
                 if not _is_on_cpu(args, kwargs):
-                    _thread.gpu_draws += 1
+                    this_thread.gpu_draws += 1
                 elif name in _RANDOM_FUNCTIONS:
-                    kwargs = {**kwargs, "generator": _thread.generator}
+                    kwargs = {**kwargs, "generator": this_thread.generator}
             return function(*args, **kwargs)
 
     return Redirection
@@ -173,6 +168,6 @@ class BySample(Generic[_T]):
         """Set this thread's value, and return the previous one."""
         before: _T | None = self._of_thread.value
         self._of_thread.value = value
-        if _thread.owns:
+        if this_thread.owns:
             self._of_owner = value
         return before

@@ -5,7 +5,7 @@ as loading a small batch. Both generators are Mersenne Twisters, so we copy thei
 layout once. If the layout is unexpected, we use the official functions.
 
 Both libraries generate normally distributed numbers in pairs, and cache the second one for the next call. This "cached
-normal" is stored outside the memory that we copy. A state is therefore a pair: (raw memory, cached normal or None).
+normal" is stored outside the twister's memory. A state is therefore a pair: (raw memory, cached normal or None).
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ import functools
 import random
 import struct
 import sys
+from dataclasses import dataclass
 from typing import Any
 
 import numpy.random
-
-from .threads import owns_generators
 
 # A Mersenne Twister's state is 624 words and an index into them.
 # The index comes last in numpy, and first in `random`.
 _WORDS = 624
 WORDS_AND_INDEX = struct.Struct(f"<{_WORDS + 1}I")
+_CACHED_NORMAL = struct.Struct("id")  # whether numpy has cached a normal, and its value
 RANDOM = vars(random)["_inst"]  # the instance behind the functions of the random module
 NUMPY = numpy.random.mtrand._rand  # the instance behind the functions of numpy.random
 
@@ -56,39 +56,28 @@ def get_numpy() -> Any:
     memory = memory_of_numpy(NUMPY._bit_generator)
     if memory is None:
         return arrays_to_lists(NUMPY.get_state(legacy=False))
-    data = memory.raw
-    # The fast path below temporarily changes the generator. A thread that doesn't own it must use get_state instead.
-    if not owns_generators():
-        *_, has_normal, cached = NUMPY.get_state()
-        return data, cached if has_normal else None
-    # The fast way to read the cached normal is to draw a number. Then undo that draw.
-    normal = pop_cached_normal(memory)
-    if normal is None:
-        memory.raw = data
-    else:
-        set_numpy(data, normal)
-    return data, normal
+    normal_memory = memory_of_numpy_normal()
+    if normal_memory is not None:
+        return memory.raw, unpack_numpy_normal(normal_memory.raw)
+    *_, has_normal, normal = NUMPY.get_state()
+    return memory.raw, normal if has_normal else None
 
 
 def set_numpy(data: bytes, normal: float | None) -> None:
     _check_state(data, index=data[-4:])
-    memory = memory_of_numpy(NUMPY._bit_generator)
-    if memory is None or normal is not None:  # only set_state can store a cached normal
+    memory, normal_memory = memory_of_numpy(NUMPY._bit_generator), memory_of_numpy_normal()
+    if memory is None or normal_memory is None:
         *words, index = WORDS_AND_INDEX.unpack(data)
         NUMPY.set_state(("MT19937", words, index, normal is not None, normal or 0.0))  # type: ignore[arg-type]
         return
-    pop_cached_normal(memory)  # empties the cache, since the new state has no cached normal
     memory.raw = data
+    normal_memory.raw = _CACHED_NORMAL.pack(normal is not None, normal or 0.0)
 
 
-def pop_cached_normal(memory: ctypes.Array[ctypes.c_char]) -> float | None:
-    """Remove and return numpy's cached normal. If there is none, return None, and leave the generator advanced."""
-    before = memory.raw
-    normal: float = NUMPY.standard_normal()
-    if memory.raw == before:  # the generator didn't advance, so the number came from the cache
-        return normal
-    NUMPY.standard_normal()  # discards the number that the call above has just cached
-    return None
+def unpack_numpy_normal(data: bytes) -> float | None:
+    """Return the cached normal, if any, from a copy of memory_of_numpy_normal()."""
+    has_normal, normal = _CACHED_NORMAL.unpack(data)
+    return normal if has_normal else None
 
 
 def arrays_to_lists(state: Any) -> Any:
@@ -121,6 +110,41 @@ def memory_of_numpy(generator: numpy.random.BitGenerator) -> ctypes.Array[ctypes
         return None
     state = generator.state["state"]
     return _memory_if_equal(WORDS_AND_INDEX.pack(*state["key"], state["pos"]), generator.ctypes.state_address)
+
+
+@functools.cache
+def memory_of_numpy_normal() -> ctypes.Array[ctypes.c_char] | None:
+    """Return the memory in which numpy's global generator caches a normal, or None if its layout is unexpected."""
+    if sys.implementation.name != "cpython":
+        return None
+    # Find the place in another generator of the same type, by filling its cache and then emptying it.
+    probe = type(NUMPY)(0)
+    probe.standard_normal()
+    when_filled = ctypes.string_at(id(probe), type(probe).__basicsize__)
+    cached_normal = probe.standard_normal()
+    offset = when_filled.find(_CACHED_NORMAL.pack(True, cached_normal))
+    if offset < 0 or _memory_if_equal(_CACHED_NORMAL.pack(False, 0.0), id(probe) + offset) is None:
+        return None
+    return (ctypes.c_char * _CACHED_NORMAL.size).from_address(id(NUMPY) + offset)
+
+
+@dataclass
+class Memory:
+    """Writable views of the raw states of both global generators."""
+
+    random: ctypes.Array[ctypes.c_char]
+    numpy: ctypes.Array[ctypes.c_char]
+    numpy_normal: ctypes.Array[ctypes.c_char]
+    bit_generator: object  # the owner of the memory in `numpy`
+
+
+@functools.lru_cache(maxsize=1)
+def memory_of_both(bit_generator: numpy.random.BitGenerator) -> Memory | None:
+    """Return all raw states, given numpy's current bit generator, or None if any of them is not accessible."""
+    of_random, of_numpy, of_normal = memory_of_random(), memory_of_numpy(bit_generator), memory_of_numpy_normal()
+    if of_random is None or of_numpy is None:
+        return None
+    return None if of_normal is None else Memory(of_random, of_numpy, of_normal, bit_generator)
 
 
 def _memory_if_equal(data: bytes, address: int) -> ctypes.Array[ctypes.c_char] | None:

@@ -16,7 +16,8 @@ from torch.utils.data import BatchSampler, ConcatDataset, DistributedSampler, Su
 
 import shardfeed
 from shardfeed import DataLoader
-from shardfeed._random.states import get_states, keep_states, set_states
+from shardfeed._random import twisters
+from shardfeed._random.states import get_states, restore_states, save_states, set_states
 
 
 def run_epochs(first=0, seed=0, rank=0, sampler=DistributedSampler, data=None, **options):
@@ -121,7 +122,7 @@ def test_training_loop_rng_matches_pytorch_with_workers(normals):
 
 @pytest.mark.parametrize("before", [0, 1])
 @pytest.mark.parametrize("between", [0, 1, 2, 701])
-def test_keep_states_restores_cached_gaussian_values(before, between):
+def test_restore_states_restores_cached_gaussian_values(before, between):
     def normals(count):
         return [(random.gauss(0, 1), numpy.random.standard_normal(), torch.randn(()).item()) for _ in range(count)]
 
@@ -129,10 +130,29 @@ def test_keep_states_restores_cached_gaussian_values(before, between):
     wanted = normals(before + 3)[before:]
     seed_all(3)
     normals(before)
-    restore = keep_states()
+    saved = save_states()
     normals(between)
-    restore()
+    restore_states(saved)
     assert normals(3) == wanted
+
+
+@pytest.mark.parametrize("normals", [0, 1, 2])
+@pytest.mark.parametrize("is_layout_known", [True, False])
+def test_cached_normal_matches_numpy(monkeypatch, normals, is_layout_known):
+    assert twisters.memory_of_numpy_normal() is not None
+    if not is_layout_known:
+        monkeypatch.setattr(twisters, "memory_of_numpy_normal", lambda: None)
+        monkeypatch.setattr(twisters, "memory_of_both", twisters.memory_of_both.__wrapped__)
+    seed_all(3)
+    numpy.random.standard_normal(normals)
+    expected = numpy.random.get_state()
+    *_, has_normal, normal = expected
+    assert get_states().numpy[1] == (normal if has_normal else None)
+    for save, restore in (get_states, set_states), (save_states, restore_states):
+        saved = save()
+        numpy.random.standard_normal(3)
+        restore(saved)
+        numpy.testing.assert_equal(numpy.random.get_state(), expected)
 
 
 def test_state_dict_keeps_order_if_sampler_shuffles_in_len():

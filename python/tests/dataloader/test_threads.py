@@ -157,9 +157,12 @@ def test_sample_seed_is_unaffected_by_loader_in_other_thread():
 def test_get_states_does_not_modify_rngs_in_background_thread():
     for normals in 0, 1, 1:
         numpy.random.standard_normal(normals)
-        with mock.patch("shardfeed._random.twisters.pop_cached_normal", side_effect=AssertionError):
+        read_only = mock.Mock(wraps=numpy.random.mtrand._rand, spec=["get_state"])
+        read_only._bit_generator = numpy.random.mtrand._rand._bit_generator
+        expected = get_states()  # also locates the real generator's memory
+        with mock.patch("shardfeed._random.twisters.NUMPY", read_only):
             states = run_in_thread(get_states)
-        assert states == get_states()
+        assert states == expected == get_states()
 
 
 class PausingSampler:

@@ -111,7 +111,8 @@ class MapIteration:
         With in_order=False, batches may arrive out of order. After batches 0, 1 and 3, `given` is 2 and `early` is {3}.
         When batch 2 arrives, `given` becomes 4 and `early` becomes empty.
         """
-        given, early = self.record.progress[:2]
+        progress = self.record.progress
+        given, early = progress.given, progress.early
         if task.number == given and not early:  # the usual case: the batches arrive in order
             given += 1
         else:
@@ -142,7 +143,7 @@ class MapIteration:
             if task.number == 0:  # the first batch also serves to detect epochs that repeat the same order
                 self._position.history.note_first_batch()
                 self._position.repeated_epochs.add(record, task.checksum)
-            if task.number >= record.given:  # earlier batches count as delivered, so they are skipped
+            if task.number >= record.progress.given:  # earlier batches count as delivered, so they are skipped
                 return task
         return None
 

@@ -7,15 +7,13 @@ the batch or its error together with statistics.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import AbstractContextManager
 from functools import partial
 from time import perf_counter
 
 from ..._data.holdout import Holdout
 from ..._deferred import Recorder
 from ..._imaging import NativeRunner, Report
-from ..._random.seeds import keeping_sample_seed, keeping_seeds
+from ..._random.seeds import restore_seeds, save_seeds
 from ..._workers.context import CURRENT_OFFSET, CURRENT_ROW, WorkerContext, clear_row
 from ..._workers.errors import Failure
 from ..._workers.generators import GeneratorWatch
@@ -54,11 +52,11 @@ class MapReader:
         are_fast_paths_disabled = bool(spec.native.obstacle)
         self._may_gather = is_plain_tensor_dataset and not are_fast_paths_disabled
 
-        # Without workers, seeding a batch would disturb the training loop's random number generators. Each batch then
-        # runs inside this context manager, which restores their state afterward.
-        self._restoring_seeds: Callable[[], AbstractContextManager[None]] | None = None
-        if needs_seeds and not context.workers:
-            self._restoring_seeds = keeping_sample_seed if spec.torch_seeds else keeping_seeds
+        # Without workers, seeding a batch would disturb the training loop's random number generators, so their states
+        # are restored afterward.
+        self._restores_seeds = needs_seeds and not context.workers
+        self._seeds_generators = not spec.torch_seeds  # otherwise, only sample_seed() is set
+        self._skips_bad_rows = spec.recovery.skip_bad > 0
 
     def __call__(self, task: BatchTask) -> Result:
         if self._may_gather:
@@ -67,10 +65,13 @@ class MapReader:
             if batch is not None:  # None means that the rows must be read one by one after all
                 # The fields `failure`, `unseeded` and `mark` are empty. Positional arguments are faster than keywords.
                 return Result(batch, None, perf_counter() - began, "", None, Report(len(task.indices)))
-        if self._restoring_seeds is None:
+        if not self._restores_seeds:
             return self._run_task(task)
-        with self._restoring_seeds():
+        saved = save_seeds(self._seeds_generators)
+        try:
             return self._run_task(task)
+        finally:
+            restore_seeds(saved)
 
     def search_for_random_batch(self) -> None:
         """See Reader."""
@@ -94,7 +95,7 @@ class MapReader:
             if self._seeds_whole_batch:
                 self.seeder.seed(batch_seed_text(task))
             with self._recorder.batch(self._size_of(task)), self._holdout:
-                if self._spec.recovery.skip_bad:
+                if self._skips_bad_rows:
                     bad_rows = BadRows(self._spec, task, context.status, self.seeder, self.read_ahead)
                     batch = self._builder.build_skipping(task, bad_rows)
                     skipped = bad_rows.skipped
