@@ -37,6 +37,8 @@ class _ThreadState(threading.local):
 
 
 _thread = _ThreadState()
+# Python records the warnings that it has shown in the caller's globals, which _open_image discards after each call.
+_shown_warnings: dict[object, object] = {}
 
 
 class WholeFiles:
@@ -125,7 +127,7 @@ def _open_image(original: FunctionType, /, *args: object, **kwargs: object) -> o
     whole_files = _thread.whole_files
     if whole_files is None or original.__globals__.get("builtins") is not builtins:
         return original(*args, **kwargs)
-    variables = {**original.__globals__, "builtins": _Builtins(whole_files)}
+    variables = {"__warningregistry__": _shown_warnings, **original.__globals__, "builtins": _Builtins(whole_files)}
     function = FunctionType(original.__code__, variables, original.__name__, original.__defaults__)
     function.__kwdefaults__ = original.__kwdefaults__
     return function(*args, **kwargs)

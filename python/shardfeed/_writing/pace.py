@@ -29,7 +29,7 @@ class _Progress(NamedTuple):
 
     time: float
     rows: int
-    worker_seconds: float  # time that a worker has spent on blocks, on average
+    worker_seconds: float  # the time spent on all blocks so far, averaged over the workers
     queued_seconds: float  # the part of worker_seconds spent waiting for a core
 
 

@@ -219,3 +219,15 @@ def test_spawned_worker_runs_and_exits_cleanly_without_fork(tmp_path):
     )
     done = subprocess.run([sys.executable, tmp_path / "program.py"], capture_output=True, text=True)
     assert (done.stdout, done.stderr, done.returncode) == ("([0, 1], 9)\n", "", 0)
+
+
+@pytest.mark.parametrize("second", [-1, -(2**63), 2**63 - 1, 2**63, True, 0.5, None], ids=repr)
+def test_integers_are_collated_as_in_pytorch(second):
+    def outcome(loader_class):
+        try:
+            [[column]] = loader_class([(1,), (second,)], 2)
+        except (RuntimeError, TypeError, ValueError) as error:
+            return type(error)
+        return column.dtype, column.tolist()
+
+    assert outcome(DataLoader) == outcome(torch.utils.data.DataLoader)

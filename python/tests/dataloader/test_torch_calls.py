@@ -214,3 +214,13 @@ def test_auto_env_var_keeps_prefetch_depth_for_stateful_sampler(kind, monkeypatc
         assert count_prefetched_batches(kind) == count_prefetched_batches(TorchLoader) == 4
     with does_not_warn():
         assert count_prefetched_batches(DataLoader, "auto") == 64
+
+
+@pytest.mark.parametrize("loader_class", [DataLoader, TorchLoader])
+def test_next_patched_in_mid_iteration_takes_effect(loader_class, monkeypatch):
+    batches, original = iter(loader_class(range(4))), BASE.__next__
+    assert next(batches).item() == 0
+    with monkeypatch.context() as patch:
+        patch.setattr(BASE, "__next__", lambda self: -original(self))
+        assert [next(batches).item(), next(batches).item()] == [-1, -2]
+    assert next(batches).item() == 3

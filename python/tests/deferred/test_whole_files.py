@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 
 import numpy
@@ -152,3 +153,22 @@ def test_pixels_and_errors_match_pillow(tmp_path, monkeypatch, name, options, ke
     else:
         os.truncate(path, int(kept_share * path.stat().st_size))
     assert load(lambda _: describe(path), count=4) == 4 * [describe(path)]
+
+
+@pytest.mark.skipif(not hasattr(Image, "WARN_POSSIBLE_FORMATS"), reason="requires a newer Pillow")
+def test_warning_of_image_open_is_not_repeated(tmp_path, monkeypatch):
+    path = write_image(tmp_path / "truncated.png", side=8)
+    os.truncate(path, 10)
+    monkeypatch.setattr(Image, "WARN_POSSIBLE_FORMATS", True)
+    monkeypatch.delattr(Image, "__warningregistry__", raising=False)
+
+    def warnings_of_three_calls(index):
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("default")
+            for _ in range(3):
+                describe(path)
+        return [str(each.message) for each in caught if each.category is UserWarning]
+
+    [messages] = load(warnings_of_three_calls, count=1)
+    assert messages
+    assert messages == warnings_of_three_calls(0)

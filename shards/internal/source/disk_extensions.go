@@ -18,7 +18,8 @@ import (
 const lookupsBeforeListing = 32
 
 // dirExtensions records which file name extensions occur in one directory of a network mount. Extensions take much
-// less memory than whole names, and can be compared without knowing how the server normalizes Unicode.
+// less memory than whole names, and can be compared without knowing how the server normalizes Unicode. Files that are
+// created later are unknown until the directory is listed again.
 type dirExtensions struct {
 	present  atomic.Pointer[map[string]bool] // nil until the directory has been listed
 	lookups  atomic.Int64                    // calls to LacksCompanion while present was nil
