@@ -1,7 +1,7 @@
 """Subclasses of list, int and float that remember the dtype that they had in the file.
 
 Plain Python numbers have no dtype, so an int16 column would become int64 on its way through a transform. These classes
-preserve the dtype of values that a transform returns unchanged. See _transforms/passing.py.
+preserve the dtype of values that a transform returns unchanged. See _transforms/values/passing.py.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ from torch.utils.data.dataloader import _BaseDataLoaderIter
 
 from .._random.states import keeping_cuda_states
 from .._running import ranks
-from .._workers.init_generators import Reseeding
+from .._workers.inspection.init_generators import Reseeding
 from . import pacing
 from .fetchers.fetching import Fetcher, new_fetcher
 from .fetchers.worker_fetcher import WorkerFetcher

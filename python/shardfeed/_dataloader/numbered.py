@@ -26,7 +26,7 @@ from .._running.numbered.refusals import Refusal, check_dataset
 from .._running.numbered.sharding import ShardingCheck
 from .._running.samplers import remaining_items
 from .._running.stats import are_shown
-from .._workers.init_generators import Reseeding
+from .._workers.inspection.init_generators import Reseeding
 from . import pacing
 from .base_iterator import WithoutSampler
 from .fetchers.fetching import Fetcher, new_fetcher

@@ -19,7 +19,7 @@ from .._pace.advice import Setup
 from .._pace.pacer import Settings
 from .._pace.usage import cpu_quota
 from .._running.ranks import local_ranks, ranks_on_my_cores
-from .._workers.reach import has_custom_dataset
+from .._workers.inspection.reach import has_custom_dataset
 from .state.sampler_stack import SamplerStack, TorchLoader
 from .tracking.position import Position
 from .tracking.torch_iterator import has_threads_as_workers

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Any
 
 from .._batches.step import Step
-from .._workers.errors import Failure
+from .._workers.outputs.errors import Failure
 from .._workers.pool import Pool
 
 

@@ -7,7 +7,7 @@ import re
 from .._data.blame import message_of
 from .._feed.calls import WorkerEnded
 from .._feed.process import Feed
-from .._workers.errors import Failure
+from .._workers.outputs.errors import Failure
 
 _CUDA_IN_FORK = re.compile("CUDA in forked subprocess|CUDA error: initialization error")
 _NO_CUDA = " CUDA cannot be used in a forked worker. Pass num_workers=0 to run your code in the main process."

@@ -35,8 +35,8 @@ from .._feed.process import Stream as BatchQueue
 from .._random.seeds import ThreadWarning
 from .._running.lifetime import Lifetime
 from .._running.ranks import Ranks, local_ranks, ranks_on_my_cores
-from .._transforms.stream_worker import TransformSpec
-from .._workers.errors import Failure
+from .._transforms.streams.stream_worker import TransformSpec
+from .._workers.outputs.errors import Failure
 from .bookmarks import Bookmarks, as_own
 from .errors import explained
 from .starting import Workers

@@ -27,19 +27,19 @@ from .._pace.pacer import FIRST_WORKERS, Pacer, Settings
 from .._pace.usage import Stopwatch
 from .._random.seeds import like_a_worker
 from .._running.stats import Times
-from .._transforms import epochs
-from .._transforms.batch_spec import BatchSpec
-from .._transforms.builder import BatchBuilder, Result
-from .._transforms.stateful import Finding
-from .._workers import generators, init_generators
-from .._workers.context import WorkerContext
-from .._workers.diagnostics import Diagnostics, weak_attribute
-from .._workers.errors import Failure
-from .._workers.inherited_files import InheritedFiles
-from .._workers.init_generators import Reseeding
+from .._transforms.batches.batch_spec import BatchSpec
+from .._transforms.batches.builder import BatchBuilder, Result
+from .._transforms.state_checks import epochs
+from .._transforms.state_checks.stateful import Finding
+from .._workers.inspection import generators, init_generators
+from .._workers.inspection.init_generators import Reseeding
+from .._workers.inspection.reach import code_of
+from .._workers.monitoring.diagnostics import Diagnostics, weak_attribute
+from .._workers.monitoring.inherited_files import InheritedFiles
+from .._workers.outputs.errors import Failure
 from .._workers.pool import Pool
-from .._workers.reach import code_of
-from .._workers.skipping import count_bad_rows
+from .._workers.tasks.context import WorkerContext
+from .._workers.tasks.skipping import count_bad_rows
 from .dealing import Dealer
 from .errors import explained
 from .reader import Reader

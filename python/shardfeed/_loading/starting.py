@@ -9,9 +9,9 @@ from typing import Literal, NamedTuple
 
 from .._base.system import default_start_method, is_linux, spawn_by_default
 from .._base.warning import warn
-from .._workers import main_module
-from .._workers.context import WorkerSpec
 from .._workers.pool import Connect, Pool
+from .._workers.processes import main_module
+from .._workers.tasks.context import WorkerSpec
 
 
 class Workers(NamedTuple):

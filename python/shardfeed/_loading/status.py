@@ -13,10 +13,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from .._data.dataset import close_dataset_files
-from .._data.summary import format_count, dataset_name
+from .._data.summary import dataset_name, format_count
 from .._pace.advice import Setup
 from .._running.stats import Stats, Times
-from .._workers.reach import has_custom_dataset
+from .._workers.inspection.reach import has_custom_dataset
 from .position import Position
 from .reader import Reader, has_streams, is_endless
 from .runner import Runner

@@ -10,7 +10,7 @@ from typing import Any
 from .._batches.step import Step
 from .._feed.calls import Calls
 from .._running.stats import Times
-from .._transforms.stateful import Finding
+from .._transforms.state_checks.stateful import Finding
 from .reader import Reader
 from .runner import Runner
 

@@ -23,12 +23,12 @@ from .._feed import jobs
 from .._feed.calls import Calls, Ended
 from .._feed.process import Feed
 from .._random.seeds import ThreadWarning, like_a_worker
-from .._transforms.jobs import Transformer
-from .._transforms.stream_worker import TransformSpec
-from .._workers.context import NO_ROW
-from .._workers.diagnostics import Diagnostics
-from .._workers.errors import Failure
+from .._transforms.streams.jobs import Transformer
+from .._transforms.streams.stream_worker import TransformSpec
+from .._workers.monitoring.diagnostics import Diagnostics
+from .._workers.outputs.errors import Failure
 from .._workers.pool import Pool
+from .._workers.tasks.context import NO_ROW
 from .starting import Workers
 
 

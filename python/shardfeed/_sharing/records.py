@@ -21,7 +21,7 @@ import numpy
 
 from .._base.stand_ins import StandIn
 from .._base.system import is_linux
-from .._workers import tensor_pickling
+from .._workers.memory import tensor_pickling
 from .blocks import Block, BlockWriter
 
 

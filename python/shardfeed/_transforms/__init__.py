@@ -11,9 +11,9 @@ It has two entry points:
     A TransformSpec (stream_worker.py) sets it up in a worker.
 
 A batch must not depend on which worker builds it. User code can break this rule in three ways, and each causes a
-warning: a random number generator of its own (_workers/generators.py), a set_epoch call that persistent workers miss
+warning: a random number generator of its own (_workers/inspection/generators.py), a set_epoch call that persistent workers miss
 (epochs.py), and a stateful transform (stateful.py). These checks never call the user's code. They only inspect its
-objects, which _workers/reach.py finds, before and after the real calls.
+objects, which _workers/inspection/reach.py finds, before and after the real calls.
 
 The user's code runs once per row, with the exceptions listed in docs/guides/transforms.md. One of them is the
 detection of a Stream's output columns, which calls the transform in a throwaway process (stream_trials.py, trial.py).

@@ -24,10 +24,10 @@ from typing import Any
 from .._base.warning import warn
 from .._pace.budget import WorkerUsage
 from .._pace.pacer import Pacer
-from .context import MEMORY_LIMIT, PAUSED, WorkerSpec
-from .group import Connect, WorkerGroup
-from .process import WorkerConfig
-from .worker import Worker
+from .processes.group import Connect, WorkerGroup
+from .processes.process import WorkerConfig
+from .processes.worker import Worker
+from .tasks.context import MEMORY_LIMIT, PAUSED, WorkerSpec
 
 _NO_LIMIT = 0
 _LIMIT_TO_RETIRE = 1  # a surplus worker gets a limit of one byte, so that it pauses after its next batch

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from .diagnostics import Diagnostics
-from .worker import Activity, Worker
+from .monitoring.diagnostics import Diagnostics
+from .processes.worker import Activity, Worker
 
 REPORT_SECONDS = 60.0  # the length of the first stall that is reported; each report doubles the threshold
 _SAMPLE_SECONDS = 0.1  # the time spent waiting between two looks at the workers

@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Any
 import numpy
 
 from .._base.stand_ins import is_instance, plain_type
-from .._workers.reach import origin, origin_of
+from .._workers.inspection.reach import origin, origin_of
 from .fingerprint import spaced_indices
 
 if TYPE_CHECKING:

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
-from .._transforms.copies import MarkedColumns, SourceRow, Tracking, columns_of
+from .._transforms.values.copies import MarkedColumns, SourceRow, Tracking, columns_of
 from .block import Block, encode
 from .images import LOSSLESS, ImageFormat, ImageNotes
-from .pieces import Column, Piece, encode_column, array_to_piece
+from .pieces import Column, Piece, array_to_piece, encode_column
 from .program import BLOCK_ROWS
 from .values import CONVERSION_ERRORS, RowError, named, numbers
 

@@ -2,7 +2,7 @@
 
 This is one of four value hashers. All of their results are persisted, so they can be neither changed nor merged.
 Reuse one rather than adding a fifth. The other three are _writing/digest.py (complete data, and code),
-_dataloader/state/fingerprint.py (batches and indices) and _transforms/pickled.py (a Stream's rows).
+_dataloader/state/fingerprint.py (batches and indices) and _transforms/streams/pickled.py (a Stream's rows).
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from typing import Any
 
 from .._base.forks import cached_property
 from .._base.warning import warn
-from .._workers.copying import copy_row
+from .._workers.outputs.copying import copy_row
 from .program import BLOCK_ROWS
 
 NO_END = sys.maxsize  # the stop value of an open-ended row range

@@ -26,7 +26,7 @@ from .._batches.stored import Code, ConvertedCode
 from .._feed import stored_times
 from .._feed.originals import is_image
 from .._options.sequences import is_sequence
-from .._transforms.copies import Copy
+from .._transforms.values.copies import Copy
 from . import tagged
 from .values import CONVERSION_ERRORS, RowError, first_item, item_types, numbers, offsets, stack
 

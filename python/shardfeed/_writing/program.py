@@ -14,7 +14,7 @@ from typing import IO, Any
 from .. import _command
 from .._base.forks import after_fork, starting_child
 from .._base.system import is_linux, is_unix
-from .._workers.results import CALL_ROWS
+from .._workers.outputs.results import CALL_ROWS
 
 BLOCK_ROWS = CALL_ROWS  # default number of rows encoded together
 

@@ -18,8 +18,8 @@ from .._batches.step import Step
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
 from .._pace.meter import Sums
-from .._transforms.stateful import Finding
-from .._workers.results import WriteTransforms
+from .._transforms.state_checks.stateful import Finding
+from .._workers.outputs.results import WriteTransforms
 from . import fingerprint, without_loader
 from .block import Block
 from .digest import CodeDigest, DataDigest
@@ -28,7 +28,7 @@ from .file_sources import CountedFiles, UncountedFiles
 from .held import ReaderProcessSession
 from .images import LOSSLESS, ImageFormat
 from .pace import MAX_BLOCK_ROWS, BlockSizer
-from .program import BLOCK_ROWS, WriterSession, SubprocessSession
+from .program import BLOCK_ROWS, SubprocessSession, WriterSession
 from .source import Excerpt, SourceOptions
 from .sources import make_source
 from .target import VERSION

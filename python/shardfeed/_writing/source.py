@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from .._batches.step import Step
 from .._feed.calls import ColumnInfo
 from .._loading.stepper import Stepper
-from .._transforms.copies import Tracking
-from .._workers.copying import copy_row
+from .._transforms.values.copies import Tracking
+from .._workers.outputs.copying import copy_row
 from .images import wrap_for_pickling
 from .program import BLOCK_ROWS
 from .target import LEGACY_VERSION

@@ -21,15 +21,15 @@ from .._data.stream import Stream
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
 from .._options.sequences import is_sequence
-from .._transforms.copies import source_row
+from .._transforms.values.copies import source_row
 from . import fingerprint, image_sources, series, views
-from .division import FilePartitioner, make_partitioner, get_stream_files
+from .division import FilePartitioner, get_stream_files, make_partitioner
 from .file_sources import CountedFiles, UncountedFiles
 from .images import wrap_for_pickling
 from .iterable import SequentialRows
 from .program import BLOCK_ROWS
 from .scanning import FileShare
-from .source import Blocks, Excerpt, CallableDataset, SourceOptions, WriteSource, is_columnar, is_array
+from .source import Blocks, CallableDataset, Excerpt, SourceOptions, WriteSource, is_array, is_columnar
 from .target import UNTYPED_STREAMS_VERSION, UNTYPED_VIEWS_VERSION
 from .values import is_arrow
 

@@ -13,8 +13,8 @@ import numpy
 import pyarrow  # type: ignore[import-untyped, unused-ignore]
 from datasets.arrow_writer import TypedSequence  # type: ignore[import-untyped, import-not-found, unused-ignore]
 
-from .._transforms.copies import source_row
-from .._workers.copying import copy_row
+from .._transforms.values.copies import source_row
+from .._workers.outputs.copying import copy_row
 from .arrow import ArrowSource, column_error_context
 from .arrow_rows import decodes_audio, has_images, leaf_features, map_leaves
 from .program import BLOCK_ROWS

@@ -21,12 +21,12 @@ from .._base.forks import after_fork
 from .._data.blame import as_exception, is_from_signal
 from .._random import executor_random
 from .._random.threads import claiming_generators
-from .._transforms.stateful import Finding
+from .._transforms.state_checks.stateful import Finding
 from .._version import __version__
-from .._workers.errors import Failure
+from .._workers.outputs.errors import Failure
 from . import job, task_pickling
 from .images import ImageFormat
-from .probes import ProbeRecord, verify_part, is_repeatable
+from .probes import ProbeRecord, is_repeatable, verify_part
 from .program import Overtaken
 from .rows import Identity, Rows, WriteDiagnostics
 from .target import PartStatus, StatusWatcher, is_url

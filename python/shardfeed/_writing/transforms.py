@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 from .._base.warning import warn
 from .._data.stream import Stream
 from .._data.streamed import Streamed
-from .._transforms.copies import Copy, MarkedColumns
-from .._transforms.passing import call_by_column
-from .._workers.results import BOOLEANS_WARNING, WriteTransform, WriteTransforms, is_boolean
+from .._transforms.values.copies import Copy, MarkedColumns
+from .._transforms.values.passing import call_by_column
+from .._workers.outputs.results import BOOLEANS_WARNING, WriteTransform, WriteTransforms, is_boolean
 from .block import Block
 from .encoder import BlockSender
 from .values import RowError

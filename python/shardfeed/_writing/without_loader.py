@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Union
 
 from .._random.seeds import like_a_worker, seeder
-from .._workers.copying import copy_row
-from .._workers.errors import Failure
+from .._workers.outputs.copying import copy_row
+from .._workers.outputs.errors import Failure
 from .block import Block
 from .program import BLOCK_ROWS
 from .values import RowError

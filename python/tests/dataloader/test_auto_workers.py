@@ -29,8 +29,8 @@ from shardfeed._pace import budget, procfs
 from shardfeed._pace.memory import MemoryWatch
 from shardfeed._pace.meter import Sums
 from shardfeed._pace.pacer import Pacer, Settings
-from shardfeed._workers import group
-from shardfeed._workers.shared_memory import Outbox
+from shardfeed._workers.processes import group
+from shardfeed._workers.memory.shared_memory import Outbox
 
 
 def is_running(process):

@@ -11,7 +11,7 @@ torch = pytest.importorskip("torch")
 from warned import does_not_warn, warns_once
 
 from shardfeed import DataLoader, Loader, sample_seed
-from shardfeed._workers import init_generators
+from shardfeed._workers.inspection import init_generators
 
 BOTH = pytest.mark.parametrize("kind", [DataLoader, Loader])
 

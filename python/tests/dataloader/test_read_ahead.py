@@ -33,7 +33,7 @@ import shardfeed
 from shardfeed import DataLoader, Loader, read_ahead
 from shardfeed._data import holdout
 from shardfeed._data.holdout import Holdout
-from shardfeed._workers.context import WorkerContext
+from shardfeed._workers.tasks.context import WorkerContext
 from shardfeed._workers.read_ahead.scheduler import Scheduler
 
 WORKERS = pytest.mark.parametrize("workers", [0, 2])

@@ -31,7 +31,7 @@ from faults import (
 )
 from shardfeed import DataLoader, Loader, Stream
 from shardfeed._workers import stalls
-from shardfeed._workers.diagnostics import Diagnostics
+from shardfeed._workers.monitoring.diagnostics import Diagnostics
 
 both_loaders = pytest.mark.parametrize("kind", [DataLoader, Loader])
 

@@ -26,8 +26,9 @@ import numpy
 import pytest
 
 from shardfeed import Dataset, Loader, Stream, mix, sample_seed, write
-from shardfeed._transforms import stateful, trial, variables
-from shardfeed._transforms.trial import TrialProcess
+from shardfeed._transforms.state_checks import stateful, variables
+from shardfeed._transforms.streams import trial
+from shardfeed._transforms.streams.trial import TrialProcess
 
 ROWS = [{"n": n} for n in range(300)]
 SEEN = set()

@@ -16,7 +16,7 @@ import pytest
 import shardfeed
 from shardfeed import Images, Loader
 from shardfeed._native.batch import NativeBatch
-from shardfeed._workers.stack import Stacker
+from shardfeed._workers.memory.stack import Stacker
 
 torch = pytest.importorskip("torch")
 T = pytest.importorskip("torchvision.transforms")

@@ -20,8 +20,8 @@ import pytest
 
 from shardfeed import DataLoader, Dataset, Loader, Stream, write
 from shardfeed._data.blame import is_bad_row
-from shardfeed._workers.diagnostics import Diagnostics
-from shardfeed._workers.worker import Worker
+from shardfeed._workers.monitoring.diagnostics import Diagnostics
+from shardfeed._workers.processes.worker import Worker
 from test_workers import Samples, torch
 
 Image = pytest.importorskip("PIL.Image")

@@ -10,7 +10,7 @@ import urllib.request
 import pytest
 
 from shardfeed._data.blame import is_bad_row
-from shardfeed._workers.errors import Failure
+from shardfeed._workers.outputs.errors import Failure
 
 
 class ErrorHandler(http.server.BaseHTTPRequestHandler):

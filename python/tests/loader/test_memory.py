@@ -13,7 +13,7 @@ import pytest
 
 import shardfeed
 from shardfeed import Loader
-from shardfeed._workers.shared_memory import OwnMemory
+from shardfeed._workers.memory.shared_memory import OwnMemory
 from test_loader_bad import left
 
 pytest.importorskip("torch")

@@ -7,8 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import shardfeed
-from shardfeed._workers.reach import origin
+from shardfeed._workers.inspection.reach import origin
 
 ROOT = Path(shardfeed.__file__).parent
 # Each layer may import only the layers listed before it.
@@ -41,8 +43,12 @@ LAYERS = [
     "_launcher",
     "__main__",
 ]
-# The same rule applies to the subpackages of _dataloader. The modules directly in _dataloader come last.
-DATALOADER_LAYERS = ["state", "seeding", "tracking", "reading", "remote", "fetchers", "map_style", "iterable"]
+# The same rule applies to these subpackages. The modules directly in each parent package come last.
+SUBPACKAGE_LAYERS = {
+    "_dataloader": ["state", "seeding", "tracking", "reading", "remote", "fetchers", "map_style", "iterable"],
+    "_workers": ["outputs", "inspection", "memory", "tasks", "read_ahead", "monitoring", "processes"],
+    "_transforms": ["state_checks", "values", "batches", "packing", "streams"],
+}
 
 
 def layer_of(file):
@@ -82,15 +88,16 @@ def test_no_module_imports_a_higher_layer():
     assert not upward
 
 
-def test_no_dataloader_module_imports_a_higher_layer():
-    package = ROOT / "_dataloader"
-    assert {file.parent.name for file in package.glob("*/*.py")} == set(DATALOADER_LAYERS)
+@pytest.mark.parametrize("parent", SUBPACKAGE_LAYERS)
+def test_no_subpackage_imports_a_higher_layer(parent):
+    package, layers = ROOT / parent, SUBPACKAGE_LAYERS[parent]
+    assert {file.parent.name for file in package.glob("*/*.py")} == set(layers)
     upward = [
         (str(file), ".".join(name))
-        for number, layer in enumerate(DATALOADER_LAYERS)
+        for number, layer in enumerate(layers)
         for file in (package / layer).rglob("*.py")
         for name in imported_names(file)
-        if name[:1] == ["_dataloader"] and name[1] not in DATALOADER_LAYERS[: number + 1]
+        if name[:1] == [parent] and name[1] not in layers[: number + 1]
     ]
     assert not upward
 

@@ -194,7 +194,7 @@ def test_disk_full_error_mentions_tmpdir(folder, tmp_path, how):
 
 
 def test_in_process_column_detection_handles_empty_documents(folder, monkeypatch):
-    monkeypatch.setattr("shardfeed._transforms.trial.TrialProcess.call", lambda *_: None)
+    monkeypatch.setattr("shardfeed._transforms.streams.trial.TrialProcess.call", lambda *_: None)
     data = shardfeed.Stream(
         f"{folder}/part-0.jsonl.gz", lambda row: {"input_ids": [row["id"]] * 4 * (row["id"] > 2)}
     ).pack(4)

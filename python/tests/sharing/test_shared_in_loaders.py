@@ -15,7 +15,7 @@ from torch.utils import data
 
 from shardfeed import DataLoader, Dataset, Loader, shared, write
 from shardfeed._pace import memory
-from shardfeed._workers.large_containers import describe_largest_containers
+from shardfeed._workers.inspection.large_containers import describe_largest_containers
 from shardfeed._writing.digest import DataDigest
 from shardfeed._writing.fingerprint import hash_data
 
@@ -114,7 +114,7 @@ def test_stats_recommend_shared_when_worker_memory_grows(kind, many_rows):
 
 
 def test_dataset_is_not_scanned_unless_worker_memory_grows(many_rows, monkeypatch):
-    monkeypatch.setattr("shardfeed._workers.diagnostics.describe_largest_containers", pytest.fail)
+    monkeypatch.setattr("shardfeed._workers.monitoring.diagnostics.describe_largest_containers", pytest.fail)
     loader = DataLoader(Chats(many_rows), sampler=range(9), num_workers=1)
     list(loader)
     assert "shared()" not in str(loader.stats())

@@ -13,7 +13,7 @@ import pytest
 
 import shardfeed
 from shardfeed import Dataset, Images, Stream, mix
-from shardfeed._transforms.pickled import digest
+from shardfeed._transforms.streams.pickled import digest
 from stream_data import (
     FEW_LANES,
     SIZES,

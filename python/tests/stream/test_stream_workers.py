@@ -23,9 +23,9 @@ from PIL import Image
 
 import shardfeed
 from shardfeed import Loader, Stream
-from shardfeed._transforms.draws import DrawWatch
-from shardfeed._transforms.pickled import digest
-from shardfeed._transforms.tokens import Tokens
+from shardfeed._transforms.streams.draws import DrawWatch
+from shardfeed._transforms.streams.pickled import digest
+from shardfeed._transforms.packing.tokens import Tokens
 from test_loader_bad import left
 
 FILES, ROWS = 4, 100  # the number of files, and the rows per file

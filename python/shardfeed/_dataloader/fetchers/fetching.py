@@ -25,7 +25,7 @@ from ..._pace.pacer import Pacer
 from ..._pace.usage import Stopwatch
 from ..._random.seeds import ThreadWarning
 from ..._running.lifetime import Lifetime
-from ..._workers.errors import Failure
+from ..._workers.outputs.errors import Failure
 from ..._workers.read_ahead.scheduler import Scheduler
 from ..reading.reader_spec import ReaderSpec, ReaderTask, Result
 from ..state.sampler_stack import TorchLoader

@@ -1,7 +1,7 @@
 """The worker pool for restart_workers. It replaces workers that crash or hang, and sends their tasks again.
 
 A task contains its seeds, so any worker builds the same batch from it. New workers come from the template process
-(_workers/template.py), so the training process is never forked in the middle of an epoch.
+(_workers/processes/template.py), so the training process is never forked in the middle of an epoch.
 
 With skip_bad, the pool also finds the rows that cause such failures, and lists them in the task:
 
@@ -25,10 +25,10 @@ from typing import Any, cast
 from ..._base.indices import row_key
 from ..._base.warning import warn
 from ..._running.stats import Times
-from ..._workers.context import CONTROL_BATCH_BUILT, READS_AHEAD, Task, WorkerSpec
-from ..._workers.diagnostics import Diagnostics
+from ..._workers.monitoring.diagnostics import Diagnostics
 from ..._workers.pool import Connect, Pool
-from ..._workers.worker import Activity, Worker
+from ..._workers.processes.worker import Activity, Worker
+from ..._workers.tasks.context import CONTROL_BATCH_BUILT, READS_AHEAD, Task, WorkerSpec
 from ..reading.bad_rows import NO_ROW_IN_BATCH
 from ..reading.reader_spec import Recovery
 from ..seeding.batch_seeds import BatchTask

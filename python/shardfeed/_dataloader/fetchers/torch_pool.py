@@ -22,8 +22,8 @@ from torch.utils.data import dataloader, get_worker_info
 from ..._base.devices import default_device_type
 from ..._pace.pacer import Pacer
 from ..._pace.usage import Cost, Stopwatch
-from ..._workers.context import WorkerContext
-from ..._workers.errors import Failure
+from ..._workers.outputs.errors import Failure
+from ..._workers.tasks.context import WorkerContext
 from ..reading.reader_spec import ReaderSpec, ReaderTask, Result
 from ..state.sampler_stack import TorchLoader
 

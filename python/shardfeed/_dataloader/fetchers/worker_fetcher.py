@@ -33,9 +33,9 @@ from ..._base.system import is_unix, spawn_by_default
 from ..._batches.device import pin, pin_thread
 from ..._data.blame import message_of
 from ..._imaging.report import SharedVerdicts
-from ..._workers.diagnostics import Diagnostics, weak_attribute
-from ..._workers.errors import Failure, shows
-from ..._workers.inherited_files import InheritedFiles
+from ..._workers.monitoring.diagnostics import Diagnostics, weak_attribute
+from ..._workers.monitoring.inherited_files import InheritedFiles
+from ..._workers.outputs.errors import Failure, shows
 from ..._workers.pool import Pool
 from ..reading.reader_spec import ReaderSpec, ReaderTask, Result
 from ..seeding.batch_seeds import BatchTask

@@ -28,8 +28,8 @@ from torch.utils.data._utils import fetch
 from ..._base.hints import Collated
 from ..._deferred import Recorder
 from ..._random.states import get_states, set_states
-from ..._workers.context import WorkerContext
-from ..._workers.errors import Failure
+from ..._workers.outputs.errors import Failure
+from ..._workers.tasks.context import WorkerContext
 from ..reading.reader_spec import ReaderSpec
 from ..seeding import augmenters
 from ..state.dataset_state import DatasetState

@@ -21,10 +21,10 @@ from ..._imaging import NativeRunner
 from ..._random.seeds import borrowing_generators
 from ..._random.states import States, get_states, keeping_cuda_states, set_states
 from ..._random.threads import owns_generators
-from ..._workers.context import WorkerContext
-from ..._workers.errors import Failure
-from ..._workers.generators import GeneratorWatch
+from ..._workers.inspection.generators import GeneratorWatch
+from ..._workers.outputs.errors import Failure
 from ..._workers.read_ahead.scheduler import Scheduler
+from ..._workers.tasks.context import WorkerContext
 from ..reading.reader_spec import ReaderSpec, Result
 from ..state.record import Bookmark, Mark
 from .iterable_cursor import Cursor

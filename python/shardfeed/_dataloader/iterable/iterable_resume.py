@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 from ..._base.warning import ResumeWarning, warn
 from ..._random.seeds import keeping_seeds
-from ..._workers.context import WorkerContext
+from ..._workers.tasks.context import WorkerContext
 from ..reading.reader_spec import ReaderSpec
 from ..state.record import Mark
 from .bookmarks import bookmarked_after_first_batch, has_state_after_first_batch, mid_iteration_state

@@ -21,7 +21,7 @@ from time import perf_counter
 from torch.utils.data import DataLoader, Sampler, Subset
 
 from ..._base.hints import Index
-from ..._workers.copying import copy_row
+from ..._workers.outputs.copying import copy_row
 from ..fetchers.fetching import Fetcher
 from ..reading.reader_spec import Result
 from ..seeding.batch_seeds import BatchTask, batch_key

@@ -14,11 +14,11 @@ from ..._data.holdout import Holdout
 from ..._deferred import Recorder
 from ..._imaging import NativeRunner, Report
 from ..._random.seeds import restore_seeds, save_seeds
-from ..._workers.context import CURRENT_OFFSET, CURRENT_ROW, WorkerContext, clear_row
-from ..._workers.errors import Failure
-from ..._workers.generators import GeneratorWatch
+from ..._workers.inspection.generators import GeneratorWatch
+from ..._workers.outputs.errors import Failure
 from ..._workers.read_ahead.scheduler import Scheduler
-from ..._workers.row_names import current_index, describe_row, describe_task
+from ..._workers.tasks.context import CURRENT_OFFSET, CURRENT_ROW, WorkerContext, clear_row
+from ..._workers.tasks.row_names import current_index, describe_row, describe_task
 from ..reading.bad_rows import BadRows
 from ..reading.batch_builders import builder_for, rows_of
 from ..reading.collating import collation_for

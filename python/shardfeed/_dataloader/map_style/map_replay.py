@@ -21,7 +21,7 @@ from __future__ import annotations
 from ..._random.seeds import borrowing_generators, keeping_seeds
 from ..._random.states import States, get_states, set_states
 from ..._random.threads import owns_generators, settable_torch_generator
-from ..._workers.copying import copy_row
+from ..._workers.outputs.copying import copy_row
 from ..state import sampler_states
 from ..state.fingerprint import dataset_checksum, matches
 from ..state.record import Record, SamplerStates

@@ -19,8 +19,8 @@ import torch
 
 from ..._base.devices import is_own_cuda_generator
 from ..._random.states import generator_state, set_generator_state
-from ..._workers.generators import is_non_global_generator
-from ..._workers.reach import origin_of
+from ..._workers.inspection.generators import is_non_global_generator
+from ..._workers.inspection.reach import origin_of
 from ..state.sampler_stack import SamplerStack
 
 # Limits of the breadth-first search from the samplers. Objects beyond them are usually the data or the trainer.

@@ -28,7 +28,7 @@ from typing import NamedTuple
 from ..._base.hints import Index
 from ..._base.warning import ResumeWarning, warn
 from ..._running.samplers import remaining_items
-from ..._workers.copying import copy_row
+from ..._workers.outputs.copying import copy_row
 from ..state import sampler_states
 from ..state.fingerprint import full_fingerprint
 from ..state.record import Record

@@ -17,9 +17,9 @@ from ..._base.hints import Index, Sample
 from ..._base.indices import row_key
 from ..._data.bad_rows import bitmap_contains, replacement_candidates
 from ..._data.blame import is_bad_row
-from ..._workers.context import CURRENT_OFFSET, CURRENT_ROW, Status, row_in_status
 from ..._workers.read_ahead.scheduler import Scheduler
-from ..._workers.skipping import Skipper
+from ..._workers.tasks.context import CURRENT_OFFSET, CURRENT_ROW, Status, row_in_status
+from ..._workers.tasks.skipping import Skipper
 from ..seeding.batch_seeds import BatchTask, Seeder, sample_seed_text
 from .reader_spec import ReaderSpec
 

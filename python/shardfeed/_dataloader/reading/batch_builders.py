@@ -20,8 +20,16 @@ from ..._base.indices import indices_like
 from ..._data.blame import is_bad_row
 from ..._imaging import NativeRunner
 from ..._random.seeds import torch_seed
-from ..._workers.context import CURRENT_OFFSET, CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, clear_row, row_in_status
-from ..._workers.errors import Failure
+from ..._workers.outputs.errors import Failure
+from ..._workers.tasks.context import (
+    CURRENT_OFFSET,
+    CURRENT_ROW,
+    MUST_EXIT,
+    NO_ROW,
+    WorkerContext,
+    clear_row,
+    row_in_status,
+)
 from ..seeding.batch_seeds import TORCH_MASK, BatchTask, Seeder, batch_seed_text, sample_seed_text
 from .bad_rows import BadRows
 from .collating import Collation

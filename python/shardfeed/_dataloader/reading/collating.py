@@ -19,7 +19,7 @@ from ..._base.hints import Collated, Collator, Sample
 from ..._batches.collate import torch_collator
 from ..._batches.memory import is_dense
 from ..._deferred import Recorder, is_pending
-from ..._workers.context import WorkerContext
+from ..._workers.tasks.context import WorkerContext
 
 
 class Collation(NamedTuple):

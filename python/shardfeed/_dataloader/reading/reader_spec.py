@@ -24,12 +24,12 @@ from ..._base.system import raise_oom_score
 from ..._data.bad_rows import ALL
 from ..._data.blame import is_bad_row
 from ..._imaging import NativeRunner, Report, Settings
-from ..._workers.context import CONTROL_BATCH_BUILT, Status, WorkerContext, prepare_worker
-from ..._workers.errors import Failure
-from ..._workers.generators import GeneratorWatch
-from ..._workers.init_generators import InitGenerators, Reseeding
+from ..._workers.inspection.generators import GeneratorWatch
+from ..._workers.inspection.init_generators import InitGenerators, Reseeding
+from ..._workers.outputs.errors import Failure
 from ..._workers.read_ahead.report import ReadAheadReport
 from ..._workers.read_ahead.scheduler import Scheduler
+from ..._workers.tasks.context import CONTROL_BATCH_BUILT, Status, WorkerContext, prepare_worker
 from ..seeding.first_batch import FirstBatch
 from ..state.allowed_rows import AllowedRows
 from ..state.record import Mark

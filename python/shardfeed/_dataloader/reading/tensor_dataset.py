@@ -10,8 +10,8 @@ from ..._base.hints import Array, Index, UserDataset
 from ..._base.stand_ins import plain_type
 from ..._batches.memory import is_dense
 from ..._imaging import originals
-from ..._workers.context import WorkerContext
-from ..._workers.shared_memory import LARGE as LARGE_BYTES
+from ..._workers.memory.shared_memory import LARGE as LARGE_BYTES
+from ..._workers.tasks.context import WorkerContext
 from ..state.fingerprint import as_int64
 
 _INTEGERS = frozenset({int, numpy.int32, numpy.int64})

@@ -19,9 +19,9 @@ from torch.utils.data._utils import worker
 
 from ..._pace.usage import Stopwatch
 from ..._random.states import get_states, set_states
-from ..._workers.context import WorkerContext
-from ..._workers.errors import Failure
+from ..._workers.outputs.errors import Failure
 from ..._workers.pool import Pool
+from ..._workers.tasks.context import WorkerContext
 from ..reading.reader_spec import Reader, ReaderSpec, ReaderTask, Result
 from .comparison import environment, profile_of
 from .messages import Broken, Job, Profile, Reply

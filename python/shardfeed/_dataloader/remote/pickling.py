@@ -19,8 +19,8 @@ import torch
 
 from ..._base.hints import Array
 from ..._random.pickling import reductions_by_id
-from ..._workers import tensor_pickling
-from ..._workers.shared_memory import LARGE
+from ..._workers.memory import tensor_pickling
+from ..._workers.memory.shared_memory import LARGE
 from ..reading.reader_spec import ReaderSpec
 
 _PIECE_BYTES = 4 << 20

@@ -15,8 +15,8 @@ import cloudpickle
 import distributed.utils
 
 from ..._base.hints import Array
-from ..._workers.context import MUST_EXIT, WorkerContext
-from ..._workers.shared_memory import LARGE
+from ..._workers.memory.shared_memory import LARGE
+from ..._workers.tasks.context import MUST_EXIT, WorkerContext
 from ..reading.reader_spec import ReaderTask
 from .dispatch import Dispatcher
 from .messages import Broken, Delivery, Health, RelaySettings, Reply

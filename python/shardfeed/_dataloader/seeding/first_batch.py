@@ -15,7 +15,7 @@ from torch.utils import dlpack
 from ..._base.hints import Collated
 from ..._batches.containers import leaves
 from ..._random.states import States, checksums, get_states
-from ..._workers.generators import drawn_from
+from ..._workers.inspection.generators import drawn_from
 from ..state.fingerprint import fingerprint
 from . import augmenters
 

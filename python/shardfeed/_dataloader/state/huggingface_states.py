@@ -11,7 +11,7 @@ import sys
 from typing import NamedTuple
 
 from ..._base.hints import UserDataset
-from ..._workers.reach import reachable
+from ..._workers.inspection.reach import reachable
 
 SHUFFLE_BUFFER = "the state_dict of a Hugging Face IterableDataset does not include its shuffle buffer"
 

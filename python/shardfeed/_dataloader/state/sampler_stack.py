@@ -20,7 +20,7 @@ from ..._base.hints import RandomGenerator, Sample, UserDataset
 from ..._random.states import States, generator_state, get_states, keeping_cuda_states, set_generator_state, set_states
 from ..._random.threads import settable_torch_generator
 from ..._running.samplers import getattr_or_none, instance_dict, nested_samplers, wrapped_samplers
-from ..._workers.generators import is_non_global_generator
+from ..._workers.inspection.generators import is_non_global_generator
 
 TorchLoader = DataLoader[Sample]  # PyTorch's class or ours
 _GeneratorState = Any  # the format depends on the type of generator

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from ..._base.warning import ResumeWarning, warn
 from ..._random.threads import owns_generators
-from ..._transforms.epochs import EpochWatch
+from ..._transforms.state_checks.epochs import EpochWatch
 
 _ADVICE = (
     "One call of batches() keeps using the Dataset, collator and samplers as they were at its start. Call batches() "

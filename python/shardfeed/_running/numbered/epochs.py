@@ -19,8 +19,8 @@ from ..._data.wrappers import torch_class
 from ..._random.seeds import keeping_seeds, seed_from, seed_generator, torch_seed
 from ..._random.states import States, generator_state, get_states, set_generator_state, set_states
 from ..._random.threads import gpu_draws, owns_generators, private_generator, settable_torch_generator
-from ..._transforms.epochs import EpochWatch
-from ..._workers.copying import copy_row
+from ..._transforms.state_checks.epochs import EpochWatch
+from ..._workers.outputs.copying import copy_row
 from ..samplers import declared_rank, exceeds_share, has_rank, remaining_items
 from .lengths import LengthCheck
 from .refusals import Refusal, check_sampler

@@ -10,7 +10,7 @@ from itertools import islice
 from ..._base.hints import UserDataset
 from ..._base.warning import ResumeWarning, warn
 from ..._data.wrappers import nested_datasets
-from ..._workers.attributes import Attributes
+from ..._workers.inspection.attributes import Attributes
 from ..stats import Times
 
 _CHANGED = (

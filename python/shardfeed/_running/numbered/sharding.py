@@ -13,9 +13,9 @@ from weakref import WeakSet
 from ..._base.hints import Index, UserDataset
 from ..._base.indices import index_list, row_key
 from ..._base.warning import warn
-from ..._transforms.epochs import READING_METHODS
-from ..._workers.attributes import Attributes, attribute_names
-from ..._workers.code_usage import CodeUsage
+from ..._transforms.state_checks.epochs import READING_METHODS
+from ..._workers.inspection.attributes import Attributes, attribute_names
+from ..._workers.inspection.code_usage import CodeUsage
 from .. import detection
 from ..gathering import first_value
 from ..stats import Times

@@ -26,7 +26,7 @@ from ..._data.holdout import Holdout
 from ..._random.seeds import seed_uses
 from ..._random.states import States, get_states
 from ..._random.threads import owns_generators
-from ..context import CURRENT_ROW, MUST_EXIT, NO_ROW, READS_AHEAD, WorkerContext, row_in_status
+from ..tasks.context import CURRENT_ROW, MUST_EXIT, NO_ROW, READS_AHEAD, WorkerContext, row_in_status
 from .check import RepeatCheck
 from .datasets import MarkedDatasets
 from .decorator import CallHandler, Mark, this_thread

@@ -10,7 +10,7 @@ from typing import Any
 import numpy
 
 from ..._feed.calls import ColumnInfo
-from ..._transforms.passing import Known
+from ..._transforms.values.passing import Known
 from .. import tagged
 from ..block import Block
 from ..images import LOSSLESS

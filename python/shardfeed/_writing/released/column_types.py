@@ -12,7 +12,7 @@ import numpy
 from ..._base.hints import Array
 from ..._batches.stored import Code, ConvertedCode, StoredFloat, StoredInt, StoredList
 from ..._feed.calls import ColumnInfo
-from ..._transforms.passing import Known
+from ..._transforms.values.passing import Known
 from .columns import Column
 
 _Fact = TypeVar("_Fact")

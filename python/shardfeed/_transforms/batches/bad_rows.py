@@ -1,0 +1,107 @@
+"""Handle the bad rows of one batch. A row is "bad" if reading or transforming it raises an error.
+
+Without skip_bad, that error is raised as a Failure, which adds the row's number. With skip_bad, the row is either
+replaced by a different row or, with drop_bad, omitted from the batch. The value of skip_bad limits the number of bad
+rows. The training process checks that limit for all workers together, using BadRows.skipped.
+
+`row` is a row's number in the dataset, and k is its index in the batch.
+"""
+
+from __future__ import annotations
+
+import numbers
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING
+
+from ..._base.hints import Index, Sample
+from ..._batches.step import Step
+from ..._data.blame import as_exception, message_of
+from ..._workers.outputs.errors import Failure
+from ..._workers.tasks.context import CURRENT_ROW, Status
+from ..._workers.tasks.skipping import Skipper
+from .calling import transform_row
+from .row_reader import AllowedRowsMissing, RowReader
+
+if TYPE_CHECKING:
+    from .batch_spec import BatchSpec
+
+_LONG_RUN = 10  # the number of consecutive bad rows that causes a warning, as in Go's package pipeline
+
+
+class BadRows(Skipper):
+    """Records the bad rows of a batch. skip, drop and replace raise a Failure if skip_bad doesn't cover the error."""
+
+    def __init__(self, spec: BatchSpec, reader: RowReader, status: Status) -> None:
+        super().__init__(spec.source.skip_bad, spec.source.data)
+        self._source = spec.source
+        self._for_write = spec.for_write
+        self._reader = reader
+        self._status = status  # tells the training process which row is being loaded
+        self.begin_batch()
+
+    def begin_batch(self) -> None:
+        """Forget the bad rows of the previous batch."""
+        self.skipped = {}
+        self.long_run_warning = ""  # set if one row replaces many consecutive bad rows
+        self.dropped: dict[int, str] = {}  # the error messages of the rows that drop_bad omits, by k
+
+    def skip(self, row: Index, error: BaseException) -> None:
+        """Record a bad row that gets no replacement. Checking the limit is left to the training process."""
+        failure = self._failure_or_raise(row, error)
+        self.skipped[int(row)] = failure
+
+    def drop(self, k: int, row: Index, error: BaseException) -> None:
+        """Record a bad row that drop_bad omits from the batch."""
+        self.skip(row, error)
+        error = as_exception(error)
+        self.dropped[k] = f"{type(error).__name__}: {message_of(error)}"
+
+    def without_dropped(self, rows: list[Index]) -> list[Index]:
+        """Return the batch's row numbers, except for those that were dropped."""
+        return [row for k, row in enumerate(rows) if k not in self.dropped]
+
+    def replace(self, step: Step, row: Index, error: BaseException, seed: Callable[[], None]) -> tuple[int, Sample]:
+        """Find a good row to replace a bad one, and return its number and sample. seed is called before each try."""
+        if self._for_write:  # a replacement would be written twice, so the row becomes None
+            self.skip(row, error)
+            return int(row), None
+        failure = self._failure_or_raise(row, error)
+        candidates = self._candidates(step, int(row))
+        return self._first_replacement(row, failure, candidates, partial(self._load_replacement, step, seed))
+
+    def _candidates(self, step: Step, row: int) -> Iterator[int]:
+        """Yield the rows that may replace a bad row. Set long_run_warning if many of them are bad too."""
+        for bad_so_far, candidate in enumerate(self._reader.replacements(step, row), 1):
+            if bad_so_far == _LONG_RUN and not self.long_run_warning:
+                _, name = self._key_and_name(row)
+                how = "in the Stream's transform" if self._reader.has_streams else "with Dataset.select() or a Subset"
+                self.long_run_warning = (
+                    f"One row replaces {_LONG_RUN} or more consecutive bad rows, including {name}, so training sees "
+                    f"that replacement many times. Repair the bad rows, or exclude them {how}."
+                )
+            yield candidate
+
+    def _load_replacement(self, step: Step, seed: Callable[[], None], candidate: int) -> tuple[int, Sample]:
+        """Read and transform a candidate. Return the number of the row that was read, and its sample."""
+        self._status[CURRENT_ROW] = candidate
+        seed()
+        rows_read = [candidate]  # if its shard is unreadable, read() substitutes another row and updates this list
+        samples = self._reader.read(step, rows_read)
+        if self._source.transform is not None:
+            return rows_read[0], transform_row(self._source.transform, samples[0])
+        if self._reader.uses_getitems:  # only the number is needed, because the caller reads the whole batch again
+            return rows_read[0], None
+        return rows_read[0], samples[0]
+
+    def _failure_or_raise(self, row: Index, raised: BaseException) -> Failure:
+        if isinstance(raised, AllowedRowsMissing):  # this asks for a retry of the batch, and is no error
+            raise raised
+        failure = super()._failure_or_raise(row, raised)
+        if not isinstance(row, numbers.Integral):
+            raise failure
+        return failure
+
+    def _key_and_name(self, row: Index) -> tuple[int | str, str]:
+        origin = self._reader.stream_origin(row)  # the file and row, or "" unless the data is a Stream
+        return (origin, origin) if origin else super()._key_and_name(row)

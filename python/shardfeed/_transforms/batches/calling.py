@@ -1,0 +1,63 @@
+"""Wrap the transform of a Loader or of write(), so that values that it leaves unchanged keep their stored types.
+
+A stored type, such as uint16, is lost when a value is converted to Python. There are two ways to preserve it:
+
+  - Restore the types after the call (passing.py). In write(), the `known` argument lists the source's column types.
+  - Mark the unchanged values, so that Go copies them from the source. Only write() does this, if it has a Tracking.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from ..._base.hints import Sample, Transform
+from ..._workers.outputs.copying import copy_row
+from ..._workers.outputs.results import advise_column
+from ..values import passing
+from ..values.copies import Tracking
+
+
+def for_write(
+    transform: Transform, is_batched: bool, tracking: Tracking | None, known: passing.Known
+) -> Callable[[Sample], Sample]:
+    """Return a function that applies write()'s transform to a row, or to a list of rows if it is batched."""
+    if is_batched:
+        if tracking is None:
+            return partial(_call_batched_and_copy, transform, known)
+        return partial(tracking.call_batched, transform)
+    call = partial(transform_row, transform, may_drop=True, known=known)
+    if tracking is None:
+        return call
+    # A dict of functions changes only the columns in its keys. None means that any column may change.
+    transformed_columns = None if callable(transform) else transform
+    return partial(tracking.call, call, transformed_columns)
+
+
+def _call_batched_and_copy(transform: Transform, known: passing.Known, rows: list[Sample]) -> Sample:
+    """Call a batched transform, and copy its result, since the transform may reuse those objects in its next call."""
+    return copy_row(passing.call_batched(transform, rows, known))
+
+
+def transform_row(
+    transform: Transform, row: Sample, may_drop: bool = False, known: passing.Known = passing.NOTHING
+) -> Sample:
+    """Apply a function, or a dict of per-column functions, to a row.
+
+    With may_drop, the function may return None to drop the row.
+    """
+    if callable(transform):
+        try:
+            row = passing.call(transform, row, known)
+        except Exception as error:
+            advise_column(error, row)  # adds a hint if the transform expected an image instead of a row
+            raise
+        if row is None and not may_drop:
+            raise TypeError("The transform returned None. It must return the transformed row.")
+        return row
+    if not isinstance(row, Mapping):
+        raise TypeError(
+            f"A dict of per-column transforms requires samples that are dicts, but got {type(row).__name__}. "
+            "Pass a single function that transforms the whole sample instead."
+        )
+    return passing.call_by_column(transform, row, known)

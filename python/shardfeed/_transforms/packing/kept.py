@@ -1,0 +1,137 @@
+"""Collect the columns that are listed in pack's `keep` option from the output rows of a Stream's transform.
+
+Such a column, for example pixel_values, accompanies a document through sequence packing. Each row's value is an array,
+and its "items" are the entries along the first axis. For example, two rows with shapes [2, 3, 8, 8] and [1, 3, 8, 8]
+make a column of 3 items of shape [3, 8, 8], with offsets [0, 2, 3]. The Go side is pipeline/internal/keep.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from numbers import Number
+
+import numpy
+
+from ..._base.hints import Array, Sample
+from ..._feed.jobs import Column
+
+_POSITIONS = "position_ids"  # its shape is [tokens], or [axes, tokens] if a token has several coordinates
+
+
+class Kept:
+    """One kept column. Its rows have any number of items, all of one type and shape."""
+
+    def __init__(self, name: str) -> None:
+        self.is_in_some_row = False  # whether any row has had this column, even with an empty value
+        self._name = name
+        self._item_type: tuple[str, tuple[int, ...]] | None = None  # the dtype and shape of an item, once known
+        self._offsets = [0]
+        self._data = bytearray()
+
+    def add(self, row: Mapping[str, Sample]) -> None:
+        """Copy the values of a row, if it has any."""
+        self.is_in_some_row = self.is_in_some_row or self._name in row
+        value = row.get(self._name)
+        items = 0
+        if not is_empty(value):
+            dtype, array = self._as_array(value)
+            items = self._add_array(dtype, array)
+        self._offsets.append(self._offsets[-1] + items)
+
+    def joined(self) -> Column:
+        """Return the values of all rows as one column."""
+        dtype, shape = self._item_type or ("uint8", ())  # the default is for a column without items
+        return Column(self._name, dtype, numpy.array(self._offsets, "int32"), self._data, shape)
+
+    def _add_array(self, dtype: str, array: Array) -> int:
+        """Add the items of an array, and return their number."""
+        if not array.size:
+            return 0
+        if self._name == _POSITIONS:  # a special case: its items are tokens, but models put the token axis last
+            dtype, array = "int64", _with_tokens_first(dtype, array)
+        if self._item_type is None:
+            self._item_type = dtype, array.shape[1:]
+        first_type, first_shape = self._item_type
+        if array.shape[1:] != first_shape and self._name == _POSITIONS:
+            raise ValueError(
+                f"Column {_POSITIONS!r} has incompatible shapes in different documents. Use shape [tokens] in every "
+                "document, or shape [axes, tokens] with the same number of axes in every document."
+            )
+        if array.shape[1:] != first_shape:
+            raise ValueError(
+                f"Column {self._name!r} has trailing dimensions {list(array.shape[1:])} in this document, but "
+                f"{list(first_shape)} in earlier documents. Columns listed in `keep` may differ only in their first "
+                "dimension. Resize, pad or flatten the other dimensions."
+            )
+        if dtype != first_type:
+            raise ValueError(
+                f"Column {self._name!r} has dtype {dtype} in this document, but {first_type} in earlier documents. "
+                "Use the same dtype for all documents."
+            )
+        self._data += numpy.ascontiguousarray(array).reshape(-1).view("uint8").data
+        return len(array)
+
+    def _as_array(self, value: Sample) -> tuple[str, Array]:
+        """Return the name of a value's dtype, and the value as an array with at least one axis.
+
+        NumPy has no bfloat16 of its own, so such values become an int16 array with the same bits.
+        """
+        torch = sys.modules.get("torch")
+        try:
+            if torch is not None and isinstance(value, (list, tuple)) and isinstance(value[0], torch.Tensor):
+                value = torch.stack(list(value))
+            if torch is not None and isinstance(value, torch.Tensor):
+                if value.dtype == torch.bfloat16:
+                    return "bfloat16", numpy.atleast_1d(value.detach().view(torch.int16).numpy(force=True))
+                value = value.numpy(force=True)
+            array = numpy.atleast_1d(value)
+        except (ValueError, RuntimeError) as error:
+            raise ValueError(
+                f"Cannot convert column {self._name!r} to a single array, because its elements have different shapes. "
+                "Resize or pad them to the same shape."
+            ) from error
+        if array.dtype.name == "bfloat16":
+            return "bfloat16", array.view("int16")
+        if array.dtype.kind not in "biuf" or array.dtype.itemsize > 8:
+            raise TypeError(
+                f"Columns listed in `keep` must contain numbers or numeric arrays, but column {self._name!r} contains "
+                f"{value!r:.60}. Convert the column, or remove it from `keep`."
+            )
+        # Go expects booleans as bytes, and numbers in this machine's byte order.
+        go_dtype = "uint8" if array.dtype == bool else array.dtype.newbyteorder("=")
+        array = array.astype(go_dtype, copy=False)
+        return array.dtype.name, array
+
+
+def _with_tokens_first(dtype: str, positions: Array) -> Array:
+    """Convert position IDs of shape [tokens], [axes, tokens] or [axes, 1, tokens], so that tokens come first."""
+    if positions.ndim == 3 and positions.shape[1] == 1:
+        positions = positions[:, 0]
+    if positions.ndim > 2 or "int" not in dtype:
+        raise ValueError(
+            f"Expected column {_POSITIONS!r} to contain integers with shape [tokens] or [axes, tokens], but got dtype "
+            f"{dtype} and shape {list(positions.shape)}."
+        )
+    if positions.ndim == 2 and len(positions) == 1:  # treat [1, tokens] like [tokens]
+        positions = positions[0]
+    return positions.T.astype("int64")
+
+
+def is_empty(value: Sample) -> bool:
+    """Report whether a value is None, or a list or an array without items."""
+    is_empty_list = isinstance(value, (list, tuple)) and not value
+    return value is None or is_empty_list or 0 in getattr(value, "shape", ())
+
+
+def is_array(value: Sample) -> bool:
+    """Report whether a value is an array or a tensor with an axis, or a list that begins with a number or an array."""
+    is_list = isinstance(value, (list, tuple))
+    first = value  # the first element of the innermost list, or else the value itself
+    while isinstance(first, (list, tuple)) and first:
+        first = first[0]
+    if isinstance(first, numpy.ndarray) and first.dtype.kind in "OSU":  # objects or strings
+        return False
+    if is_list:
+        return isinstance(first, Number) or hasattr(first, "ndim")
+    return bool(getattr(value, "ndim", 0))

@@ -1,0 +1,108 @@
+"""Detect changes that the program makes between epochs, while a loader still works with older copies of the objects.
+
+Persistent workers keep their copies of the Dataset and the collator. One call of batches() does too, and it also keeps
+a copy of the samplers.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Collection, Mapping
+from typing import NamedTuple
+
+from ..._data.source import Source
+from ..._workers.inspection.attributes import Attributes, Change, Item, attribute_names, is_within
+from ..._workers.inspection.code_usage import CodeUsage
+from ..._workers.inspection.reach import code_of, reachable
+
+WARNING = (
+    "%s.set_epoch() has no effect on persistent workers, because they keep the copy of the object that they started "
+    "with. Pass persistent_workers=False to the Loader to start new workers for each epoch."
+)
+
+# The methods that run when a Dataset, transform, collator or sampler is used.
+READING_METHODS = "__getitem__", "__getitems__", "__call__", "forward", "__iter__", "__next__", "__len__"
+
+
+class MissedChange(NamedTuple):
+    """A change that the copies do not have."""
+
+    change: Change
+    is_certain: bool  # False if it may be a side effect of reading, or may not affect any batch
+
+
+class EpochWatch:
+    """Compares objects with their state at the time when they were copied.
+
+    Args:
+        roots: Returns the objects by name. It is called for each comparison, since the program may replace one.
+        opaque: The ids of objects whose contents the copies share.
+        sets_epochs: Whether the copies get their own calls of set_epoch, so that the program's calls are redundant.
+    """
+
+    def __init__(
+        self, roots: Callable[[], Mapping[str, object]], opaque: Collection[int] = (), sets_epochs: bool = False
+    ) -> None:
+        self._roots = roots
+        self._opaque = opaque
+        self._sets_epochs = sets_epochs
+        self._copied = Attributes(roots(), opaque)
+
+    @staticmethod
+    def of_objects_with_epochs(source: Source) -> EpochWatch:
+        """Watch the objects in a Loader's code that have a set_epoch method."""
+        found = filter(_has_set_epoch, reachable(code_of(source)))
+        roots = {str(number): each for number, each in enumerate(found)}
+        return EpochWatch(lambda: roots)
+
+    def changed_class(self) -> str:
+        """Return the class name of a root that has changed, or ""."""
+        missed = self.missed_change()
+        return "" if missed is None else self._copied.summaries[missed.change.path[:1]].kind.__name__
+
+    def missed_change(self) -> MissedChange | None:
+        """Return a change since the objects were copied, preferring one that certainly matters, or None."""
+        current = Attributes(self._roots(), self._opaque)
+        changes = list(current.changes_since(self._copied))
+        classes = current.classes()
+        if changes and self._sets_epochs:
+            epoch_attributes = CodeUsage(classes, ["set_epoch"]).modified()
+            changes = [each for each in changes if epoch_attributes.isdisjoint(attribute_names(each.path))]
+        if not changes:
+            return None
+        methods = (*READING_METHODS, "set_epoch") if self._sets_epochs else READING_METHODS
+        usage = CodeUsage(classes, methods, current.functions)
+        modified_by_reads = usage.modified()
+        # A collator may hold the model, whose code rarely builds batches, and which changes when it is merely saved.
+        models = current.models | self._copied.models
+        if models:
+            usage = CodeUsage(current.classes(outside=models), methods, current.functions)
+        missed = []
+        for change in changes:
+            if modified_by_reads.isdisjoint(attribute_names(change.path)):
+                is_certain = not is_within(change.path, models) and _certainly_matters(change, usage.mentioned)
+                missed.append(MissedChange(change, is_certain))
+            elif not change.is_addition:  # an addition means that a cache was filled, or a file opened
+                missed.append(MissedChange(change, is_certain=False))
+        return max(missed, key=lambda each: each.is_certain, default=None)
+
+
+def _certainly_matters(change: Change, mentioned: set[str]) -> bool:
+    """Report whether a value has really changed, cannot be a cache, and is named by the code that builds batches."""
+    is_new_entry = change.old is None or type(change.path[-1]) is Item or issubclass(change.new.kind, (dict, set))
+    may_be_cache = change.is_addition and is_new_entry
+    if may_be_cache or not change.has_other_value:
+        return False
+    # A Dataset may hold the program's whole configuration, of which it reads only some attributes or keys.
+    keys = [step.key if type(step) is Item else step for step in change.path[1:]]
+    names = [key for key in keys if isinstance(key, str)]
+    attributes = filter(str.isidentifier, attribute_names(change.path))  # nn.Sequential names its layers by numbers
+    return mentioned.issuperset([*attributes, *names[-1:]])
+
+
+def _has_set_epoch(value: object) -> bool:
+    """Report whether an object has a set_epoch method, and is neither a sampler nor part of shardfeed."""
+    kind = type(value)
+    if inspect.getattr_static(kind, "set_epoch", None) is None or str(kind.__module__).startswith("shardfeed."):
+        return False
+    return not any("Sampler" in base.__name__ for base in kind.__mro__)  # samplers run in the training process

@@ -1,0 +1,126 @@
+"""Pickle the output rows of a Stream's transform, so that the Go reader process can buffer and shuffle them.
+
+Each row also gets a checksum, its digest, with which a resumed run verifies that the transform gives the same rows.
+Saved states contain digests, so the algorithm must not change. _writing/fingerprint.py lists the other such hashes.
+"""
+
+from __future__ import annotations
+
+import struct
+import sys
+from collections.abc import Mapping, Sequence
+from itertools import accumulate
+from zlib import crc32
+
+import numpy
+
+from ..._base.hints import Array, Sample
+from ..._batches.memory import is_dense
+from ..._feed.jobs import Column
+from ..._workers.memory.tensor_pickling import dumps
+from ..._workers.outputs.errors import Failure
+
+_MAX_DEPTH = 16  # the maximum nesting of containers that a digest covers
+_INTEGERS = (int, numpy.integer, numpy.bool_)
+
+
+class PickledRows:
+    """Collects rows of any type, and their digests."""
+
+    def __init__(self) -> None:
+        self._pickles: list[bytes] = []
+        self._digests: list[int] = []
+
+    def add(self, row: Sample) -> None:
+        """Pickle a row."""
+        try:
+            self._pickles.append(dumps(row, in_band=None))
+        except Failure as failure:  # means that the installed torch and NumPy are incompatible, so don't blame the row
+            raise failure.error from None
+        except Exception as error:
+            raise TypeError(
+                f"The transform returned a row that cannot be pickled: {error}. "
+                "Return picklable values such as dicts, lists, numbers, strings or arrays."
+            ) from error
+        self._digests.append(digest(row))
+
+    def add_all(self, rows: list[Sample]) -> None:
+        """Pickle several rows."""
+        for row in rows:
+            self.add(row)
+
+    def columns(self) -> list[Column]:
+        """Return the pickles and the digests, as two columns of bytes with the offset at which each row starts."""
+        offsets = numpy.array([0, *accumulate(map(len, self._pickles))])
+        if offsets[-1] >= 2**31:
+            raise ValueError(
+                f"The transform's output is too large: it returned {offsets[-1]} bytes for one batch of input rows, "
+                "but the limit is 2 GiB. Return fewer or smaller rows."
+            )
+        digests = numpy.array(self._digests, "<u4")
+        digest_offsets = numpy.arange(0, digests.nbytes + 1, 4, dtype="int32")
+        return [
+            Column("row", "uint8", offsets.astype("int32"), b"".join(self._pickles)),
+            Column("digest", "uint8", digest_offsets, digests),
+        ]
+
+
+def digest(value: Sample, depth: int = _MAX_DEPTH) -> int:
+    """Return a checksum of a value that is the same in every process and on every machine.
+
+    Strings, bytes and integers are hashed by value. Floats and images may be rounded differently on other machines, so
+    only their shape is hashed. For other objects, only the type is hashed. Here and in the helpers, the constants
+    1 to 6 are arbitrary tags that distinguish the types.
+    """
+    if isinstance(value, str):
+        return crc32(value.encode(errors="surrogatepass"), 1)
+    if isinstance(value, (bytes, bytearray)):
+        return crc32(value, 2)
+    if isinstance(value, _INTEGERS):
+        return crc32(b"%x" % int(value), 3)
+    if isinstance(value, (float, numpy.floating)):
+        return 4
+    if isinstance(value, (list, tuple)):
+        return _of_list(value, depth)
+    if isinstance(value, numpy.ndarray):
+        return _of_array(value)
+    if isinstance(value, Mapping):
+        if not depth:
+            return 0
+        total = 0  # a sum doesn't depend on the order of the keys
+        for key, item in value.items():
+            item_digest = digest(item, depth - 1).to_bytes(4, "little")
+            total += crc32(item_digest, digest(key, depth - 1))
+        return total & 0xFFFFFFFF
+    if is_dense(value):  # a torch tensor
+        is_integer = not (value.is_floating_point() or value.is_complex())
+        return _of_array(value.numpy(force=True)) if is_integer else _of_shape(value.shape)
+    pillow = sys.modules.get("PIL.Image")
+    if pillow is not None and isinstance(value, pillow.Image):
+        return _of_shape(value.size)
+    return crc32(type(value).__name__.encode())
+
+
+def _of_list(items: Sequence[Sample], depth: int) -> int:
+    """Return the digest of a list. A list of integers has the same digest as the equivalent array."""
+    if items and isinstance(items[0], _INTEGERS):
+        try:
+            return crc32(struct.pack(f"<{len(items)}q", *items), _of_shape([len(items)]))
+        except (struct.error, TypeError):  # not all items are 64-bit integers
+            pass
+    if not depth or set(map(type, items)) == {float}:  # nested too deeply, or all floats
+        return _of_shape([len(items)])
+    return crc32(struct.pack(f"<{len(items)}I", *[digest(item, depth - 1) for item in items]), 5)
+
+
+def _of_array(values: Array) -> int:
+    """Return the digest of an array: of its values if they are integers other than pixels, or else of its shape."""
+    is_image = values.ndim > 1 and values.dtype.kind == "u" and values.itemsize <= 2  # uint8 or uint16
+    has_integers = values.dtype.kind in "biu"  # boolean, signed or unsigned
+    if is_image or not has_integers:
+        return _of_shape(values.shape)
+    return crc32(numpy.ascontiguousarray(values, "<i8").tobytes(), _of_shape(values.shape))
+
+
+def _of_shape(shape: Sequence[int]) -> int:
+    return crc32(struct.pack(f"<{len(shape)}q", *shape), 6)

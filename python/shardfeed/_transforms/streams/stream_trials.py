@@ -1,0 +1,133 @@
+"""Detect a Stream transform's output columns in a separate process, so that the detection has no side effects.
+
+To learn the columns for sequence packing, the Go reader process sends "trial jobs", which transform some rows that
+will be transformed again later. A stateful transform, such as a deduplication filter, would drop those rows the second
+time. So trial jobs run in a TrialProcess, which is then discarded.
+
+Some code can't be sent to that process, or fails there, for example because it uses a GPU. The job then runs in this
+process, which also shows the user any real error in the transform.
+
+Without packing, rows are pickled into a fixed set of columns, so a trial job doesn't call the transform at all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from ..._base.hints import Json
+from ..._base.system import is_linux
+from ..._data.streamed import StreamTransform
+from ..._feed import jobs
+from ..._workers.inspection.reach import has_shared_queue
+from .pickled import PickledRows
+from .trial import TrialProcess
+
+_MAX_EMPTY_JOBS = 8  # about 1,000 rows
+
+RunJob = Callable[[jobs.Job], tuple[Json, list[jobs.Column]]]  # runs a job, and returns its description and columns
+
+
+class _Answer(NamedTuple):
+    """The outcome of a job in the TrialProcess."""
+
+    result: bytes  # the encoded reply for Go
+    has_rows: bool
+    has_bad_rows: bool
+    keys: list[str]  # the keys of the output rows
+
+
+class StreamTrials:
+    """Runs all trial jobs in one TrialProcess. Trial jobs arrive before any regular job."""
+
+    def __init__(self, transforms: Sequence[StreamTransform]) -> None:
+        self._transforms = transforms
+        self._undetected = set(range(len(transforms)))  # the transforms whose columns are still unknown
+        self._empty_jobs = 0  # the number of consecutive jobs without output rows
+        self._trial: TrialProcess | None = None
+        self._unverified_keys: dict[int, list[str]] = {}  # each transform's output keys in the trial
+
+    def do(self, job: jobs.Job, run_job: RunJob) -> list[Any]:
+        """Return the encoded result of a trial job. run_job runs a job in whichever process calls it."""
+        if not job.packed:
+            self._undetected.discard(job.transform)
+            return _result_without_call()
+        answer = self._ask_trial_process(job, run_job)
+        # If the job failed there, or produced only errors, the TrialProcess itself may be the cause.
+        if answer is None or (answer.has_bad_rows and not answer.has_rows):
+            return _run_here(job, run_job)
+        if answer.has_rows:  # the usual case
+            self._note_columns_found(job.transform, answer.keys)
+            return [answer.result]
+        # The transform dropped every row. Accept a few such results, since it may just be a filter.
+        self._empty_jobs += 1
+        if self._empty_jobs <= _MAX_EMPTY_JOBS:
+            return [answer.result]
+        # After that many, suspect that it drops the rows because of errors that occur only in the TrialProcess.
+        return _run_here(job, run_job)
+
+    def _ask_trial_process(self, job: jobs.Job, run_job: RunJob) -> _Answer | None:
+        """Run a job in the TrialProcess, starting it if necessary. Return None if the job cannot run there."""
+        if has_shared_queue([self._transforms[job.transform].function]):
+            # Items that a TrialProcess puts into a multiprocessing queue would take up space there, but never arrive.
+            return None
+        self._trial = self._trial or TrialProcess(partial(_in_trial, run_job))
+        picklable_job = job._replace(payload=bytearray(job.payload))
+        answer: _Answer | None = self._trial.call(picklable_job)
+        return answer
+
+    def _note_columns_found(self, transform: int, keys: list[str]) -> None:
+        """Record that the transform with this index has produced rows. End the TrialProcess once all have."""
+        # On Linux, the TrialProcess is a fork. Elsewhere it is spawned and may behave differently, so verify its keys.
+        if not is_linux():
+            self._unverified_keys[transform] = keys
+        self._empty_jobs = 0
+        self._undetected.discard(transform)
+        if not self._undetected:
+            self.end()
+
+    def verify_keys(self, transform: int, keys: list[str]) -> ValueError | None:
+        """Return an error if a transform's first real rows have different keys than in the trial.
+
+        Without this check, Go would silently omit the columns that the trial didn't show.
+        """
+        if not keys:  # there are no real rows to compare yet
+            return None
+        if transform not in self._unverified_keys:  # the keys have been verified already, or need no verification
+            return None
+        trial_keys = self._unverified_keys.pop(transform)
+        if trial_keys == keys:
+            return None
+        return ValueError(
+            f"The transform returned rows with keys {keys}, but it returned keys {trial_keys} during a trial run in "
+            "another process. Make the transform return the same keys in every process."
+        )
+
+    def end(self) -> None:
+        """End the TrialProcess, if there is one."""
+        if self._trial is not None:
+            self._trial.close()
+            self._trial = None
+
+
+def _run_here(job: jobs.Job, run_job: RunJob) -> list[Any]:
+    """Run a job in this process, and return its encoded result."""
+    description, columns = run_job(job)
+    return jobs.encode(description, columns)
+
+
+def _in_trial(run_job: RunJob, job: jobs.Job) -> _Answer:
+    """Run a job in the TrialProcess. Omit errors and warnings, since the real calls will report any genuine ones."""
+    description, columns = run_job(job)
+    # Of the description, keep only the time spent and "LeftOut", which names the array columns that packing omits.
+    result = b"".join(jobs.encode({"Seconds": description["Seconds"], "LeftOut": description["LeftOut"]}, columns))
+    has_rows = any(len(column.values) for column in columns)
+    return _Answer(result, has_rows, has_bad_rows=bool(description["Bad"]), keys=description["Keys"])
+
+
+def _result_without_call() -> list[Any]:
+    """Return the result of a trial job without packing: the fixed columns that pickled rows always have."""
+    rows = PickledRows()
+    rows.add(None)  # any row will do
+    return jobs.encode({}, rows.columns())

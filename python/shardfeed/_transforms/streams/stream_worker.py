@@ -1,0 +1,87 @@
+"""Set up a worker process that runs the transforms of Streams, and run its main loop.
+
+The worker is connected to the reader process, the Go process that reads the files. It repeatedly requests a "job",
+which is a group of rows, passes it to a Transformer (jobs.py), and sends back the result.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
+
+from ..._base.hints import UserDataset, WorkerInit
+from ..._data.streamed import StreamTransform
+from ..._feed import jobs
+from ..._feed.calls import Calls, Ended
+from ..._random.seeds import seed_loader_worker
+from ..._workers.outputs.errors import Failure
+from ..._workers.processes.process import flush_output
+from ..._workers.tasks.context import WorkerContext, expect_many_rows, prepare_worker
+from .jobs import Transformer
+
+
+@dataclass
+class TransformSpec:
+    """The transforms of a Loader's Streams and their settings. It is pickled for workers that aren't forked."""
+
+    transforms: Sequence[StreamTransform]
+    seed: int
+    epoch: int  # the epoch in which the workers start
+    rank: int
+    tensors: bool  # whether the Loader returns torch tensors, in which case the workers set up torch
+    init: WorkerInit | None  # the worker_init_fn
+    dataset: UserDataset  # for torch's get_worker_info
+
+    def start(self, context: WorkerContext) -> Callable[[object], bool]:
+        """Prepare a worker, and return the function that does its jobs."""
+        calls = context.calls
+        assert calls is not None
+        # Go detects this worker's exit by the socket closing, so no child process may inherit the socket.
+        calls.socket.set_inheritable(False)
+        os.register_at_fork(after_in_child=calls.socket.close)
+        try:
+            transformer = self._prepare(context)
+        except BaseException:
+            calls.socket.close()
+            raise
+        return lambda _: _serve(calls, transformer)  # the worker's only task is to serve all jobs
+
+    def _prepare(self, context: WorkerContext) -> Transformer:
+        """Set up this process like a PyTorch worker, call worker_init_fn, and return the Transformer."""
+        os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
+        expect_many_rows()  # tunes malloc and the garbage collector
+        # A Transformer may spawn a "trial process", in which it detects a transform's output columns without side
+        # effects (stream_trials.py). That process calls recreate to get its own Transformer.
+        recreate = partial(self._prepare_trial, context.number, context.workers)
+        transformer = Transformer(self.transforms, context.status, in_loop=False, recreate=recreate)
+        seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
+        prepare_worker(context, seed, self.dataset, self.init, transformer.generators, needs_torch=self.tensors)
+        return transformer
+
+    def _prepare_trial(self, number: int, workers: int) -> Transformer:
+        """Prepare a trial process like the worker that has spawned it, but without importing torch just for setup."""
+        context = WorkerContext.without_pool(number=number, workers=workers)
+        return replace(self, tensors=False)._prepare(context)
+
+
+def _serve(calls: Calls, transformer: Transformer) -> bool:
+    """Run jobs until the reader process exits or dismisses this worker. In both cases, calls raises Ended.
+
+    The return value is always True, because the training process takes None to mean that the worker is still running.
+    """
+    with calls.socket, suppress(Ended):
+        # Sending a result also requests the next job. The first request has an empty result.
+        result: list[Any] = []
+        while True:
+            jobs.send(calls, result)
+            job = jobs.receive(calls)
+            try:
+                result = transformer.do(job)
+            except Exception as error:
+                raise Failure(error, "a worker that runs the transform of a Stream") from None
+            flush_output()
+    return True

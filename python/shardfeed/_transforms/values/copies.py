@@ -1,0 +1,402 @@
+"""Find the values that a transform has left unchanged, so that write() can copy them directly from the source.
+
+Converting a value to Python can lose information, such as its exact type or a timestamp's nanoseconds. So we "mark"
+each row that the transform returns: every unchanged value is replaced by a Copy, which names a source column and row.
+The Go writer then takes the value from the source. Python encodes all other values.
+
+For example, source row 3 is {"id": 9000, "text": "Hi"}, and the transform lowercases the text. The marked result is
+{"id": Copy(column="id", row=3), "text": "hi"}.
+
+How we recognize an unchanged value depends on its type:
+
+  - Immutable values, such as numbers, are recognized by identity, even under a different key. Strings and None are
+    recognized only under their original key.
+  - Mutable values, such as lists, dicts, arrays and images, may be modified in place. We compare snapshots from before
+    and after the call (snapshots.py). If in doubt, we treat the value as new.
+  - Booleans and small integers are interned, so a new value can have the same identity as a source value. Under the
+    original key that is harmless, since the column just keeps its type. Under a new key, we require evidence of a
+    rename: the same row had the value under a key that was removed.
+  - Class labels are never matched by identity, because a false match would attach the wrong class names. The transform
+    receives each label as a Code, which is an int subclass that remembers its column.
+
+Batched transforms have a fast path. If all input rows have the same keys, and so do all output rows, we work column by
+column. The result is then a MarkedColumns, which needs no Copy object for each unchanged value.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime, time, timedelta
+from itertools import compress
+from operator import not_
+from typing import Any, NamedTuple
+
+from ..._base.hints import Sample
+from ..._batches.stored import Code, ConvertedCode
+from ..._feed import originals
+from ..._workers.outputs.copying import copy_row
+from .passing import is_integer_scalar
+from .snapshots import Snapshots, can_change
+
+_Row = dict[Any, Sample]
+# The mutable values of one column: (column name, row numbers, values, snapshots from before the call).
+_Watched = tuple[str, Sequence[int], Sequence[Sample], Sequence[Hashable]]
+
+_SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
+_TIMES = frozenset({datetime, time, timedelta})  # these types can't represent the source's nanoseconds
+_INTERNED_INTS = range(-5, 257)  # the integers that CPython interns
+
+
+class SourceRow(dict[Any, Sample]):
+    """An input row whose values Go can copy. The user's code only ever sees a plain dict made from it."""
+
+    __slots__ = ("number",)
+    number: int  # the row's index among the source rows that Go has for this batch, or in the Arrow data
+
+
+def source_row(values: Mapping[Any, Sample], number: int) -> SourceRow:
+    row = SourceRow(values)
+    row.number = number
+    return row
+
+
+class Copy:
+    """A placeholder for an unchanged value, which refers to its column and row in the source."""
+
+    __slots__ = ("column", "row", "value")
+
+    def __init__(self, column: str, row: int, value: Sample) -> None:
+        self.column = column
+        self.row = row
+        self.value = value  # the Python value that the transform received
+
+
+class MarkedValues(NamedTuple):
+    """One output column of a batched call."""
+
+    rows: list[int | None]  # for each output row, the source row to copy this column from, or None
+    values: Sequence[Sample]  # the value to use where rows has None; it may be a Copy of a different column
+
+
+@dataclass
+class MarkedColumns:
+    """The output rows of a batched call, stored by column. There is at least one row."""
+
+    columns: dict[Any, MarkedValues]
+    count: int
+
+    def __len__(self) -> int:
+        return self.count
+
+    def as_rows(self) -> list[Sample]:
+        """Convert the columns to a list of marked rows."""
+        marked = []  # the values of each column
+        for name, (source_rows, values) in self.columns.items():
+            marked.append([value if row is None else Copy(name, row, value) for row, value in zip(source_rows, values)])
+        return [dict(zip(self.columns, values)) for values in zip(*marked)]
+
+
+def columns_of(rows: Sequence[Any], kind: type) -> Iterable[tuple[Any, Sequence[Sample]]] | None:
+    """Transpose rows into (key, values) pairs, so that [{"a": 1}, {"a": 2}] gives ("a", (1, 2)).
+
+    Return None unless there are several rows, all of the type `kind`, with the same keys in the same order.
+    """
+    if len(rows) < 2 or set(map(type, rows)) != {kind}:
+        return None
+    key_orders = set(map(tuple, rows))
+    if len(key_orders) != 1 or not rows[0]:
+        return None
+    return zip(rows[0], zip(*map(dict.values, rows)))
+
+
+@dataclass
+class Tracking:
+    """Calls write()'s transform and marks its results, using what is known about the source's columns."""
+
+    classes: Mapping[str, str] = field(default_factory=dict)  # the stored type of each class label column
+    # The columns from which an interned value may have been renamed: booleans, and integer types that fit in int64.
+    small: Collection[str] = ()
+    only: Collection[str] | None = None  # the columns that Go can copy, or None for all
+    changes_images: bool = False  # whether reading alters the stored images, or converts them to arrays
+
+    def call(self, function: Callable[[Sample], Sample], touched: Collection[str] | None, row: Sample) -> Sample:
+        """Transform a row, and return the marked result. touched lists the keys that may change, or is None for all."""
+        inputs = _CallInputs(self, touched)
+        result = function(inputs.add(row))
+        if inputs.watched:  # the row has mutable values
+            inputs.compare_snapshots()
+        return inputs.mark(result, row)
+
+    def call_batched(
+        self, function: Callable[[list[Sample]], list[Sample]], rows: list[Sample]
+    ) -> list[Sample] | MarkedColumns:
+        """Transform a list of rows, and return the marked results."""
+        inputs = _CallInputs(self, touched=None)
+        results = function(inputs.add_all(rows))
+        inputs.compare_snapshots()
+        columns = inputs.mark_by_column(results)
+        if columns is not None:
+            return columns
+        return list(map(inputs.mark, results, inputs.input_rows_of(results)))
+
+    def all_copied(self, row: SourceRow) -> _Row:
+        """Mark a row for a write() without a transform."""
+        if self.only is None and not self.changes_images:
+            return {name: Copy(name, row.number, value) for name, value in row.items()}
+        # Some values cannot be copied. Apply the usual rules, with dict as a transform that changes nothing.
+        result: _Row = self.call(dict, touched=(), row=row)
+        return result
+
+
+class _CallInputs:
+    """The input values of one transform call. It keeps them alive, so that their ids aren't reused.
+
+    It is used in three stages:
+
+      1. Before the call, add or add_all records immutable values in _unchanged, and mutable ones in `watched`.
+      2. After the call, compare_snapshots adds the watched values that were not modified to _unchanged.
+      3. mark or mark_by_column looks up each output value in _unchanged.
+    """
+
+    def __init__(self, tracking: Tracking, touched: Collection[str] | None) -> None:
+        self._tracking = tracking
+        self._touched = touched  # the keys that the transform may change, or None for all
+        self._rows: list[SourceRow] = []  # the input rows
+        self._unchanged: dict[Any, dict[int, int]] = defaultdict(dict)  # column name -> value id -> row number
+        self.watched: list[_Watched] = []
+        self._snapshots: Snapshots | None = None
+        # Indexes of the mutable values, which _find_equal builds on first use.
+        self._sizes: set[tuple[type, int]] | None = None  # their types and lengths
+        self._by_snapshot: dict[Hashable, list[Copy]] | None = None  # by their snapshots from before the call
+
+    def add(self, row: Sample) -> Sample:
+        """Record an input row's values, and return the dict to pass to the transform."""
+        if type(row) is not SourceRow:  # the row comes from Python code, so Go has nothing to copy from
+            originals.prepare(row)  # links the row's images to their files
+            return row
+        self._rows.append(row)
+        for name, value in row.items():
+            if not self._is_tracked(name):
+                continue
+            is_immutable = type(value) in _SCALARS or not can_change(type(value))
+            if is_immutable or self._needs_no_snapshot(name):
+                self._unchanged[name][id(value)] = row.number
+            else:
+                snapshot = self._snapshotter().of(value)
+                self.watched.append((name, (row.number,), (value,), (snapshot,)))
+        return self._with_codes(dict(row))
+
+    def add_all(self, rows: list[Sample]) -> list[Sample]:
+        """Like add for each row, but faster, because it works column by column where possible."""
+        columns = columns_of(rows, SourceRow)
+        if columns is None:
+            return list(map(self.add, rows))
+        self._rows += rows
+        numbers = [row.number for row in rows]
+        for name, values in columns:
+            if self._is_tracked(name):
+                self._add_column(name, values, numbers)
+        plain = list(map(dict, rows))
+        return list(map(self._with_codes, plain)) if self._tracking.classes else plain
+
+    def _add_column(self, name: str, values: Sequence[Sample], row_numbers: list[int]) -> None:
+        """Take snapshots of a column's mutable values, and record the others by identity."""
+        ids_and_rows: Iterable[tuple[int, int]] = zip(map(id, values), row_numbers)
+        mutable_types = set(filter(can_change, set(map(type, values))))
+        if mutable_types:
+            is_mutable = list(map(mutable_types.__contains__, map(type, values)))  # one flag per value
+            mutable_values = list(compress(values, is_mutable))
+            mutable_rows = list(compress(row_numbers, is_mutable))
+            self.watched.append((name, mutable_rows, mutable_values, self._snapshotter().of_each(mutable_values)))
+            ids_and_rows = compress(ids_and_rows, map(not_, is_mutable))
+        self._unchanged[name].update(ids_and_rows)
+
+    def _is_tracked(self, name: str) -> bool:
+        """Report whether to look for a column's values in the output. Labels that become Codes need no tracking."""
+        only = self._tracking.only
+        return (only is None or name in only) and not self._has_codes(name)
+
+    def _has_codes(self, name: str) -> bool:
+        """Report whether a column has class labels that the transform may see."""
+        return name in self._tracking.classes and (self._touched is None or name in self._touched)
+
+    def _with_codes(self, row: _Row) -> _Row:
+        """Replace a row's class labels with Codes, in place, and return the row."""
+        for name, stored in self._tracking.classes.items():
+            if type(row.get(name)) is int and self._has_codes(name):
+                row[name] = Code.of(row[name], stored, name)
+        return row
+
+    def _needs_no_snapshot(self, name: str) -> bool:
+        """Report whether a column is known to match the source: neither the transform nor reading can change it."""
+        is_untouched = self._touched is not None and name not in self._touched
+        return is_untouched and not self._tracking.changes_images
+
+    def _snapshotter(self) -> Snapshots:
+        if self._snapshots is None:
+            # An array may be an image that reading has converted. Without a snapshot, it counts as new.
+            self._snapshots = Snapshots(takes_arrays=not self._tracking.changes_images)
+        return self._snapshots
+
+    def compare_snapshots(self) -> None:
+        """After the call, add the mutable values whose snapshots still match to _unchanged."""
+        for name, rows, values, old_snapshots in self.watched:
+            unchanged = self._unchanged[name]
+            for row, value, old, new in zip(rows, values, old_snapshots, self._snapshotter().of_each(values)):
+                if old is not None and old == new:  # None means that no snapshot could be taken
+                    unchanged[id(value)] = row
+
+    def input_rows_of(self, results: Sequence[Sample]) -> Sequence[_Row | None]:
+        """Guess each output row's input row by position. If the number of rows has changed, return None for each."""
+        return self._rows if len(self._rows) == len(results) else [None] * len(results)
+
+    def mark(self, result: Sample, input_row: _Row | None) -> Sample:
+        """Return a copy of a row, or of a list of rows, with a Copy in place of each unchanged value."""
+        if not self._rows:  # no input row came from the source, so there is nothing to mark
+            return copy_row(result)
+        kind = type(result)
+        if kind is dict:
+            marked = {}
+            for name, value in result.items():
+                row_number = self._unchanged[name].get(id(value))
+                if row_number is None:
+                    marked[name] = self._mark_unmatched(name, value, result, input_row)
+                else:
+                    marked[name] = Copy(name, row_number, value)
+            return marked
+        if kind is list:
+            return [self.mark(row, input_row) for row in result]
+        if kind is tuple:  # a row without keys
+            return tuple([self._mark_unmatched(None, value, (), input_row) for value in result])
+        return self.mark(dict(result), input_row) if isinstance(result, Mapping) else copy_row(result)
+
+    def mark_by_column(self, results: list[Sample]) -> MarkedColumns | None:
+        """Mark a batched call's results column by column. Return None if the rows aren't uniform."""
+        columns = columns_of(results, dict)
+        if columns is None:
+            return None
+        # A call with one input row may be the retry of a failed batch. The caller joins such results as lists of rows.
+        if len(self._rows) < 2:
+            return None
+        marked = {}
+        for name, values in columns:
+            row_numbers = list(map(self._unchanged[name].get, map(id, values)))
+            has_unmatched = None in row_numbers
+            # Examine the unmatched values one by one. For a column of strings, that would change nothing.
+            if has_unmatched and set(map(type, values)) != {str}:
+                output_keys = results[0].keys()  # the same in every row
+                values = [
+                    self._mark_unmatched(name, value, output_keys, input_row) if row_number is None else value
+                    for row_number, value, input_row in zip(row_numbers, values, self.input_rows_of(results))
+                ]
+            marked[name] = MarkedValues(row_numbers, values)
+        return MarkedColumns(marked, len(results))
+
+    def _mark_unmatched(
+        self, name: object, value: Sample, output_keys: Collection[object], input_row: _Row | None
+    ) -> Sample:
+        """Mark an output value that wasn't found by identity under its own key.
+
+        It may still be a source value that was renamed or duplicated. If it is new, return a clone from copy_row.
+        output_keys are all keys of the output row, and input_row is the corresponding input row, if known.
+        """
+        kind = type(value)
+        if kind is str or kind is Code or value is None:  # Python encodes these, and they need no clone
+            return value
+        if len(self._rows) == 1:  # with a single input row, we can compare by value
+            # A label loses its Code in int(label) or torch.tensor(label). Restore the Code if the number is the same.
+            is_label = kind is not bool and name in self._tracking.classes
+            if is_label and (code := self._as_code(str(name), value)) is not None:
+                return code
+            if kind in _TIMES and self._equals_input_time(name, value):
+                return Copy(str(name), self._rows[0].number, value)
+        is_interned = kind is bool or (kind is int and value in _INTERNED_INTS)
+        if is_interned:  # its identity alone proves nothing, so it stays a plain value unless its key was renamed
+            return self._find_renamed(name, value, output_keys, input_row) or value
+        # Look for the same object in any source column, and then for an equal object.
+        for column, row_by_id in self._unchanged.items():
+            if id(value) in row_by_id and not _is_tiny_sequence(value):  # unrelated rows may share a tiny one
+                return Copy(column, row_by_id[id(value)], value)
+        if self.watched and can_change(kind):
+            return self._find_equal(name, value) or copy_row(value)
+        return copy_row(value)  # the usual case: the value is new
+
+    def _equals_input_time(self, name: object, value: Sample) -> bool:
+        """Report whether a time equals the one under the same key of the only input row, as after a deepcopy."""
+        if not self._unchanged.get(name):
+            return False
+        return repr(value) == repr(self._rows[0][name])
+
+    def _find_renamed(self, name: object, value: int, output_keys: Collection[object], input_row: Any) -> Copy | None:
+        """Return a Copy for a boolean or small integer under a new key, if a removed key had the same value.
+
+        input_row is the dict that produced this output row, or None if that is unknown.
+        """
+        input_keys = self._rows[0]  # used only for its keys, since input_row may be None
+        if name in input_keys:  # the key is not new
+            return None
+        # If the input row is unknown, a boolean may still be copied from any row, but an integer counts as new.
+        if input_row is None and type(value) is not bool:
+            return None
+        removed = [column for column in input_keys if column in self._tracking.small and column not in output_keys]
+        # Try the key at the same position first. If {"a": 1, "b": 1} became {"x": 1, "y": 1}, "y" came from "b".
+        is_ambiguous = len(removed) > 1
+        if is_ambiguous and name in output_keys and len(output_keys) == len(input_keys):
+            position = list(output_keys).index(name)
+            old_key = list(input_keys)[position]
+            if old_key in removed:
+                removed.insert(0, old_key)
+        for column in removed:
+            # Any source row with this value in the column will do for the Copy. It need not be input_row.
+            row_number = self._unchanged[column].get(id(value))
+            if row_number is None:
+                continue
+            if input_row is None or input_row.get(column) is value:  # input_row is the evidence of the rename
+                return Copy(column, row_number, value)
+        return None
+
+    def _as_code(self, name: str, value: Sample) -> Code | None:
+        """Return a Code if a value equals the only input row's label, as after int(label) or torch.tensor(label)."""
+        before = self._rows[0].get(name)
+        if type(value) is int and value == before:
+            return Code.of(value, self._tracking.classes[name], name)
+        if is_integer_scalar(value) and int(value) == before:
+            return ConvertedCode.around(value, name)
+        return None
+
+    def _find_equal(self, name: object, value: Sample) -> Copy | None:
+        """Return a Copy for a new object whose snapshot equals that of an input value before the call."""
+        if self._sizes is None:
+            self._sizes = {_size(given) for _, _, values, _ in self.watched for given in values}
+        if _size(value) not in self._sizes:
+            return None
+        snapshot = self._snapshotter().of(value)
+        if snapshot is None:
+            return None
+        if self._by_snapshot is None:
+            self._by_snapshot = _index_by_snapshot(self.watched)
+        equal = self._by_snapshot.get(snapshot, ())
+        # A value under a new key may come from any column, unless it is a list or dict: those may be equal by chance.
+        may_be_renamed = name not in self._rows[0] and type(value) not in (list, dict)
+        return next((copy for copy in equal if copy.column == name or may_be_renamed), None)
+
+
+def _index_by_snapshot(watched: list[_Watched]) -> dict[Hashable, list[Copy]]:
+    """Return a Copy for each mutable input value, grouped by its snapshot from before the call."""
+    index: dict[Hashable, list[Copy]] = {}
+    for column, rows, values, snapshots in watched:
+        for row, value, snapshot in zip(rows, values, snapshots):
+            index.setdefault(snapshot, []).append(Copy(column, row, value))
+    return index
+
+
+def _is_tiny_sequence(value: Sample) -> bool:
+    """Report whether a value is bytes or a tuple so short that CPython may share it between unrelated rows."""
+    return type(value) in (bytes, tuple) and len(value) < 2
+
+
+def _size(value: Sample) -> tuple[type, int]:
+    """Return a cheap key that equal values share, to avoid taking unnecessary snapshots."""
+    return (type(value), len(value)) if type(value) in (list, dict) else (object, 0)

@@ -1,0 +1,293 @@
+"""Summarize the values that a user's objects hold, so that a later summary shows which of them have changed.
+
+Long lists, dicts, arrays and DataFrames are only sampled, so the cost does not grow with the dataset. Values are
+compared by content where possible: a transform that was replaced by an equal one has not changed. The contents of
+arrays in shared memory are ignored, because changes there do reach the workers.
+"""
+
+from __future__ import annotations
+
+import dis
+import sys
+from argparse import Namespace
+from collections import deque
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from enum import Enum
+from functools import partial
+from itertools import islice
+from pathlib import PurePath
+from types import FunctionType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
+from typing import Any, NamedTuple
+from zlib import crc32
+
+import numpy
+
+from ..._base.stand_ins import StandIn, plain_type
+from ..._batches.memory import is_dense
+from ..._data.summary import dataset_name
+from ..._data.wrappers import torch_class
+from .reach import is_users, origin_of
+
+_MAX_VALUES = 3000
+_MAX_ITEMS = 64  # a container up to this length is compared in full
+_SAMPLED_ITEMS = 16  # for longer containers
+_SAMPLED_NUMBERS = 4096  # for arrays and tensors
+_SAMPLED_OBJECTS = 512  # for arrays of Python objects, such as a column of strings
+_SCALARS = str, bytes, int, float, type(None), range, PurePath, numpy.generic
+
+
+class Item(NamedTuple):
+    """The step from a container to one of its items. The step to an attribute is just that attribute's name."""
+
+    key: object
+
+
+Path = tuple[Any, ...]  # a root's name, followed by steps
+
+
+class Summary(NamedTuple):
+    """Describes one value, without the values inside it."""
+
+    kind: type
+    content: object = None  # the same in every process, for equal values
+    length: int | None = None  # of a container
+    identity: object = None  # for a value that was not compared in full; if this differs, the value may have changed
+    is_shared_tensor: bool = False
+
+
+class Change(NamedTuple):
+    path: Path
+    old: Summary | None  # None for a new attribute
+    new: Summary
+
+    @property
+    def is_addition(self) -> bool:
+        """Whether a value has appeared where there was none, or a container has grown, as when a cache is filled."""
+        if self.old is None or self.old.kind is type(None):
+            return True
+        return self.old.length is not None and (self.new.length or 0) > self.old.length
+
+    @property
+    def has_other_value(self) -> bool:
+        """Whether the value is known to differ, rather than merely to be another object."""
+        return self.old is None or self.old._replace(identity=None) != self.new._replace(identity=None)
+
+    def describe(self) -> str:
+        """Return an expression such as "dataset.transform.transforms[0].size"."""
+        root, *steps = self.path
+        return str(root) + "".join(f"[{step.key!r}]" if type(step) is Item else f".{step}" for step in steps)
+
+
+class Attributes:
+    """Summarizes the values that are reachable from named roots. Objects whose id is in `opaque` are not entered."""
+
+    def __init__(self, roots: Mapping[str, object], opaque: Collection[int] = ()) -> None:
+        self.summaries: dict[Path, Summary] = {}
+        self._steps: dict[Path, Collection[object]] = {}  # the steps that lead on from each entered value
+        self.models: set[Path] = set()  # the torch modules that have parameters
+        copying: set[Path] = set()  # the containers that return a new object for each read, whose id means nothing
+        entered: dict[int, object] = {}  # keeps the values alive, so that their ids aren't reused
+        waiting = deque[tuple[Path, Any]](((name,), value) for name, value in roots.items())
+        while waiting and len(self.summaries) < _MAX_VALUES:
+            path, value = waiting.popleft()
+            if issubclass(type(value), _SCALARS):
+                self.summaries[path] = Summary(type(value), _scalar_text(value))
+                continue
+            if id(value) in opaque:
+                self.summaries[path] = Summary(type(value), content=id(value))
+                continue
+            with suppress(Exception):  # a value that cannot be inspected is not watched
+                summary, parts = _inspect(value, is_root=len(path) == 1)
+                self.summaries[path] = summary._replace(identity=None) if is_within(path, copying) else summary
+                if issubclass(type(value), (StandIn, *_table_classes("DataFrame"))):
+                    copying.add(path)
+                elif _is_model(value):
+                    self.models.add(path)
+                if id(value) not in entered:
+                    entered[id(value)] = value
+                    self._steps[path] = set(parts)
+                    waiting += (((*path, step), part) for step, part in parts.items())
+        self.functions = [value for value in entered.values() if type(value) is FunctionType]  # such as a collate_fn
+
+    def classes(self, outside: Collection[Path] = ()) -> set[type]:
+        """Return the types of the values, except for the values at or below the paths in `outside`."""
+        return {summary.kind for path, summary in self.summaries.items() if not is_within(path, outside)}
+
+    def changes_since(self, earlier: Attributes) -> Iterator[Change]:
+        """Yield the values that differ from an earlier summary of the same roots, outermost first."""
+        for path, summary in self.summaries.items():
+            old = earlier.summaries.get(path)
+            if old is None and earlier._lacks_attribute(path):
+                yield Change(path, None, summary)
+            elif old is not None and old != summary:
+                # Pickling a tensor for a spawned worker moves it into shared memory.
+                was_moved = summary.is_shared_tensor and not old.is_shared_tensor
+                if not was_moved:
+                    yield Change(path, old, summary)
+
+    def _lacks_attribute(self, path: Path) -> bool:
+        """Report whether an attribute did not exist, as opposed to being beyond the limits of this summary."""
+        steps = self._steps.get(path[:-1])
+        return steps is not None and type(path[-1]) is not Item and path[-1] not in steps
+
+
+def attribute_names(path: Path) -> list[str]:
+    """Return the names of the attributes along a path."""
+    return [step for step in path[1:] if type(step) is not Item]
+
+
+def is_within(path: Path, ancestors: Collection[Path]) -> bool:
+    """Report whether a path equals one of `ancestors`, or leads through one."""
+    return bool(ancestors) and any(path[: end + 1] in ancestors for end in range(len(path)))
+
+
+def _is_model(value: object) -> bool:
+    module_class: Any = torch_class("Module", "torch.nn")
+    return issubclass(type(value), module_class) and next(module_class.parameters(value), None) is not None
+
+
+def _table_classes(name: str) -> tuple[type, ...]:
+    """Return the classes of this name in pandas and Polars, without importing either."""
+    classes = (getattr(sys.modules.get(library), name, None) for library in ("pandas", "polars"))
+    return tuple(filter(None, classes))
+
+
+def _scalar_text(value: Any) -> str:
+    return repr(value[:256] if type(value) in (str, bytes) else value)
+
+
+def _inspect(value: Any, is_root: bool) -> tuple[Summary, dict[Any, object]]:
+    """Return a value's summary, and the values inside it by their steps."""
+    kind = plain_type(value)
+    if issubclass(kind, (list, tuple, dict, set, frozenset, deque)):
+        return _inspect_container(value, kind)
+    if issubclass(kind, (numpy.ndarray, torch_class("Tensor", "torch"))):
+        return _summarize_array(value), {}
+    if issubclass(kind, _table_classes("DataFrame")):
+        return _inspect_frame(value)
+    if issubclass(kind, _table_classes("Series")):
+        return _summarize_column(value), {}
+    if issubclass(kind, (type, ModuleType, Enum)):
+        return Summary(kind, repr(value)), {}
+    if kind is FunctionType:
+        return Summary(kind, (value.__qualname__, value.__code__.co_firstlineno)), _variables_of(value)
+    if kind is MethodType:
+        return Summary(kind), {Item("function"): value.__func__, Item("self"): value.__self__}
+    if kind is partial:
+        return Summary(kind), {Item("function"): value.func, Item("arguments"): value.args, **value.keywords}
+    if kind.__module__.partition(".")[0] == "shardfeed":
+        return Summary(kind, dataset_name(value), identity=id(value)), {}
+    is_standard = origin_of(sys.modules.get(kind.__module__)) == "standard" and kind not in (Namespace, SimpleNamespace)
+    has_attributes = hasattr(value, "__dict__") or hasattr(kind, "__slots__")
+    if is_standard or not has_attributes:  # such as a lock, a file or a random number generator
+        return Summary(kind, identity=id(value)), {}
+    attributes = _attributes_of(value, with_private=is_root or is_users(kind))
+    has_only_private_state = bool(_own_attributes(value)) and not attributes
+    return Summary(kind, identity=id(value) if has_only_private_state else None), attributes
+
+
+def _inspect_container(value: Any, kind: type) -> tuple[Summary, dict[Any, object]]:
+    length = len(value)
+    is_short = length <= _MAX_ITEMS
+    items: Iterable[tuple[object, object]] = ()
+    if issubclass(kind, dict):
+        items = islice(value.items(), _MAX_ITEMS if is_short else _SAMPLED_ITEMS)
+    elif issubclass(kind, (list, tuple)):
+        # A subclass may be a Dataset, whose __getitem__ must not run.
+        base: Any = next((each for each in (list, tuple) if isinstance(value, each)), type(value))
+        indices = range(0, base.__len__(value), 1 if is_short else length // _SAMPLED_ITEMS)
+        items = ((index, base.__getitem__(value, index)) for index in indices)
+    parts = {Item(key): item for key, item in items}
+    is_compared_in_full = len(parts) == length and not isinstance(value, StandIn)
+    return Summary(kind, length=length, identity=None if is_compared_in_full else id(value)), parts
+
+
+def _inspect_frame(frame: Any) -> tuple[Summary, dict[Any, object]]:
+    """Return a DataFrame's summary and columns. Of a wide one, return the outer columns, where labels usually are."""
+    names = list(frame.columns)
+    numbers = list(range(len(names)))
+    del numbers[_MAX_ITEMS // 2 : -_MAX_ITEMS // 2]
+    is_pandas = hasattr(frame, "iloc")
+    columns = {Item(names[each]): frame.iloc[:, each] if is_pandas else frame.to_series(each) for each in numbers}
+    # A new column may only record results, so the names are not part of the content.
+    return Summary(type(frame), length=len(frame), identity=(id(frame), repr(names))), columns
+
+
+def _summarize_column(column: Any) -> Summary:
+    step = len(column) // _SAMPLED_NUMBERS + 1
+    sample = column.iloc[::step] if hasattr(column, "iloc") else column.gather_every(step)
+    return Summary(type(column), (len(column), _checksum(sample.to_numpy())), identity=id(column))
+
+
+def _checksum(array: Any) -> int:
+    """Return a checksum of evenly spaced elements of a NumPy array."""
+    if not array.dtype.hasobject:
+        return crc32(array.flat[:: array.size // _SAMPLED_NUMBERS + 1].tobytes())
+    cells = array.flat[:: array.size // _SAMPLED_OBJECTS + 1]
+    return crc32(ascii([_cell_texts(cell) for cell in cells]).encode())
+
+
+def _cell_texts(cell: Any) -> list[str]:
+    """Describe a scalar, or the first scalars in a list or array, such as a row's soft labels."""
+    if type(cell) is numpy.ndarray:
+        cell = cell.flat[:_SAMPLED_ITEMS].tolist()
+    items = cell[:_SAMPLED_ITEMS] if type(cell) in (list, tuple) else [cell]
+    return [_scalar_text(item) for item in items if issubclass(type(item), _SCALARS)]
+
+
+def _summarize_array(value: Any) -> Summary:
+    """Summarize a NumPy array or a tensor. A model's parameters, and tensors on a GPU, are known only by identity."""
+    is_tensor = not isinstance(value, numpy.ndarray)
+    if is_tensor:
+        is_private = is_dense(value) and not value.is_shared()
+    elif value.dtype.hasobject:  # never in shared memory, but _checksum cannot read objects in a structured dtype
+        is_private = value.dtype == object
+    else:
+        owner = value.base if isinstance(value.base, numpy.ndarray) else value
+        is_private = owner.base is None
+    if not is_private:
+        is_shared_tensor = is_tensor and is_dense(value)
+        return Summary(type(value), tuple(value.shape), identity=id(value), is_shared_tensor=is_shared_tensor)
+    array = value.numpy() if is_tensor else value
+    is_sampled = array.size >= _SAMPLED_NUMBERS or array.dtype.hasobject
+    identity = (id(value), getattr(value, "_version", 0)) if is_sampled else None  # torch counts in-place changes
+    return Summary(type(value), (array.shape, _checksum(array)), identity=identity)
+
+
+def _attributes_of(value: object, with_private: bool) -> dict[str, object]:
+    """Return an object's attributes, with the constants of its user-defined classes."""
+    attributes = {
+        name: constant
+        for base in filter(is_users, reversed(type(value).__mro__))
+        for name, constant in vars(base).items()
+        if not name.startswith(("__", "_abc")) and not hasattr(type(constant), "__get__")
+    }
+    attributes.update(_own_attributes(value))
+    module_class: Any = torch_class("Module", "torch.nn")
+    if isinstance(value, module_class):
+        # A collator may hold the model. Its mode, parameters and buffers change all the time.
+        attributes.update(vars(value)["_modules"])
+        for name in vars(module_class()):
+            attributes.pop(name, None)
+    return {name: each for name, each in attributes.items() if with_private or not name.startswith("_")}
+
+
+def _own_attributes(value: object) -> dict[str, object]:
+    """Return the contents of an object's __dict__ and __slots__."""
+    slotted = [base for base in type(value).__mro__ if "__slots__" in vars(base)]
+    slots = [name for base in slotted for name, member in vars(base).items() if type(member) is MemberDescriptorType]
+    return {**getattr(value, "__dict__", {}), **{name: getattr(value, name, None) for name in slots}}
+
+
+def _variables_of(function: FunctionType) -> dict[str, object]:
+    """Return a function's closure variables and defaults and, if the user wrote it, the globals that it reads."""
+    code = function.__code__
+    variables = dict(zip(reversed(code.co_varnames[: code.co_argcount]), reversed(function.__defaults__ or ())))
+    for name, cell in zip(code.co_freevars, function.__closure__ or ()):
+        with suppress(ValueError):  # the variable has no value yet
+            variables[name] = cell.cell_contents
+    if is_users(function):
+        names = (each.argval for each in dis.get_instructions(code) if each.opname == "LOAD_GLOBAL")
+        variables.update({name: function.__globals__.get(name) for name in names})
+    return variables

@@ -1,0 +1,102 @@
+"""Stack the arrays of samples directly into the batch's final memory, which a worker shares with its parent."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import numpy
+
+from ..._base.hints import Array, Collated, Sample
+from ..._batches.memory import is_dense
+from .shared_memory import LARGE
+from .tensor_pickling import explain_numpy
+
+_MIN_EARLY_BYTES = 2 * LARGE  # the size from which stack_early moves a sample's array into the batch
+
+
+class _PartialStack:
+    """The stacked tensor or array of a batch, while its rows are being filled."""
+
+    def __init__(self, whole: Collated) -> None:
+        self.whole = whole
+        self.filled = 0  # the number of rows written so far
+        self._array = numpy.asarray(whole)  # NumPy copies faster than torch
+        self.rows = list(whole)  # a view of each row
+        self._kind = type(whole)
+        self._row_dtype_and_shape = self._array.dtype, self._array.shape[1:]
+
+    def put(self, row: int, value: Sample) -> Sample:
+        """Copy a value into a row, and return the row's view. If its type or shape differs, return the value itself."""
+        if type(value) is not self._kind:
+            return value
+        try:
+            array = value if self._kind is numpy.ndarray else value.numpy()
+        except (TypeError, RuntimeError):  # NumPy cannot view this tensor, for example because it requires grad
+            return value
+        if (array.dtype, array.shape) != self._row_dtype_and_shape:
+            return value
+        self._array[row] = array
+        self.filled += 1
+        return self.rows[row]
+
+
+class Stacker:
+    """Stacks tensors and NumPy arrays. allocate(size) provides the memory, as an array of bytes."""
+
+    def __init__(self, allocate: Callable[[int], Array]) -> None:
+        self._allocate = allocate
+        self.partial_stacks: dict[tuple[object, ...], _PartialStack] = {}  # by the path of keys and indices in a sample
+
+    def stack_early(self, value: Sample, row: int, rows: int, path: tuple[object, ...] = ()) -> Sample:
+        """Move the large arrays of a sample to their row of the batch, and return the sample with views of that row.
+
+        That frees the original arrays, so the next sample reuses their memory, which is several times faster than
+        touching new pages. When the collator later calls stack with the views, it gets the batch without another copy.
+
+        row is the sample's index in the batch, rows is the batch size, and path locates value within a nested sample.
+        """
+        kind = type(value)
+        if kind is dict:
+            return {key: self.stack_early(item, row, rows, (*path, key)) for key, item in value.items()}
+        if kind in (tuple, list) and len(value) <= 32:  # a longer list is probably data, such as token IDs
+            return kind([self.stack_early(item, row, rows, (*path, i)) for i, item in enumerate(value)])
+        # The first sample decides which of its arrays get a stack. Later samples only fill their rows.
+        if row == 0 and _is_plain(value) and value.nbytes >= _MIN_EARLY_BYTES:
+            with suppress(TypeError):  # numpy has no bfloat16
+                self.partial_stacks[path] = _PartialStack(self.empty(rows, value))
+        partial = self.partial_stacks.get(path)
+        return value if partial is None else partial.put(row, value)
+
+    def stack(self, values: Sequence[Sample], collate_fn_map: object = None) -> Collated:
+        """Stack tensors, or arrays. collate_fn_map is unused, but torch passes it to every collate function."""
+        # If the values are the views that stack_early returned, their batch is already complete.
+        for partial in self.partial_stacks.values():
+            if partial.rows[0] is values[0] and partial.filled == len(values):
+                return partial.whole
+        first = values[0]
+        library = numpy if isinstance(first, numpy.ndarray) else sys.modules["torch"]
+        is_large = _is_plain(first) and first.nbytes >= LARGE
+        if is_large and all(type(v) is type(first) and v.dtype == first.dtype for v in values):
+            return library.stack(values, out=self.empty(len(values), first))
+        # Small or unusual values are stacked in ordinary memory, and copied when the batch is sent.
+        return library.stack(values)
+
+    def empty(self, rows: int, like: Sample) -> Collated:
+        """Return an uninitialized batch whose rows have the type, dtype and shape of `like`."""
+        memory = self._allocate(rows * like.nbytes)
+        if not isinstance(like, numpy.ndarray):
+            try:
+                memory = sys.modules["torch"].from_numpy(memory)
+            except RuntimeError as error:
+                explain_numpy(error)  # adds advice if the versions of torch and NumPy are incompatible
+                raise
+        return memory.view(like.dtype).reshape(rows, *like.shape)
+
+
+def _is_plain(value: Sample) -> bool:
+    """Report whether a value is a numeric array or a dense tensor, and not a subclass of either."""
+    if type(value) is numpy.ndarray:
+        return value.dtype.kind in "biufc"
+    return is_dense(value) and type(value) is sys.modules["torch"].Tensor

@@ -1,0 +1,86 @@
+"""Pickle tensors as NumPy arrays, whose memory can be sent out of band with pickle protocol 5."""
+
+from __future__ import annotations
+
+import io
+import pickle
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from ..._base.hints import Array
+from ..._batches.memory import is_dense
+from ..._data.blame import message_of
+from ..._feed import lazy_images, originals
+from ..outputs.errors import Failure
+
+if TYPE_CHECKING:
+    import torch
+
+
+def explain_numpy(error: RuntimeError) -> bool:
+    """Report whether torch failed because it was built for a different NumPy version. If so, add advice to error."""
+    if message_of(error) != "Numpy is not available":
+        return False
+    error.args = (
+        f"{error}. The installed version of torch is not compatible with the installed version of NumPy. "
+        "Run pip install 'numpy<2', or upgrade torch to 2.3 or later.",
+    )
+    return True
+
+
+def dumps(value: object, in_band: Callable[[pickle.PickleBuffer], bool] | None) -> bytes:
+    """Pickle a value. in_band decides for each buffer whether to copy it into the pickle. By default, all are."""
+    file = io.BytesIO()
+    _Pickler(file, 5, buffer_callback=in_band).dump(value)
+    return file.getvalue()
+
+
+class _Pickler(pickle.Pickler):
+    def reducer_override(self, value: Any) -> Any:
+        """Pickle ordinary ("dense") CPU tensors as NumPy arrays, and shardfeed's own images without decoding them."""
+        if not is_dense(value):  # an image, or any other value
+            is_from_pillow = type(value).__module__.startswith("PIL.")
+            original = originals.untouched(value) if is_from_pillow else None
+            if original is not None:  # neither decoded nor edited, so send its file; unpickling calls original.image()
+                return type(original).image, (original,)
+            # This handles lazily decoded images. For other values, it tells pickle to proceed as usual.
+            return lazy_images.reduce_lazy_image(value)
+        import torch
+
+        subclass = None if type(value) is torch.Tensor else type(value)  # such as torchvision's BoundingBoxes
+        tensor = value if subclass is None else value.as_subclass(torch.Tensor)
+        order = None  # the permutation that was applied to the dimensions, if any
+        dtype = None  # the original dtype, if NumPy doesn't support it
+        if not tensor.is_contiguous():
+            # Sort the dimensions into their order in memory, so that layouts such as channels_last survive.
+            order = sorted(range(tensor.ndim), key=tensor.stride, reverse=True)
+            tensor = tensor.permute(order).contiguous()
+        try:
+            array = tensor.numpy(force=True)
+        except TypeError:  # numpy has no bfloat16 or float8
+            dtype = tensor.dtype
+            same_size_integer = getattr(torch, f"int{8 * tensor.element_size()}")
+            array = tensor.view(same_size_integer).numpy()
+        except RuntimeError as error:
+            if explain_numpy(error):  # raise a Failure, so that the value isn't reported as unpicklable
+                raise Failure(error, "a worker while it was sending a tensor") from None
+            raise
+        return _tensor, (array, order, dtype, subclass, vars(value))
+
+
+def _tensor(
+    array: Array, order: list[int] | None, dtype: torch.dtype | None, subclass: Any, attributes: dict[str, object]
+) -> torch.Tensor:
+    """Rebuild a tensor that _Pickler has converted to an array."""
+    import torch
+
+    tensor = torch.from_numpy(array)
+    if dtype is not None:
+        tensor = tensor.view(dtype)
+    if order is not None:
+        inverse_order = [order.index(i) for i in range(len(order))]
+        tensor = tensor.permute(inverse_order)
+    if subclass is not None:
+        tensor = tensor.as_subclass(subclass)
+    vars(tensor).update(attributes)
+    return tensor

@@ -1,0 +1,58 @@
+"""Send pickled messages and file descriptors over a stream socket."""
+
+from __future__ import annotations
+
+import pickle
+import socket
+from collections.abc import Sequence
+from typing import Any
+
+from ..._base import frames
+
+_PICKLE_PROTOCOL = 5
+
+
+class Channel:
+    """One end of the socket between the training process and a worker.
+
+    The worker uses send, which may block. The training process must never block, so it uses post and flush.
+    """
+
+    def __init__(self, end: socket.socket, blocks: bool) -> None:
+        # Set the mode on the socket, because macOS ignores the per-call flag (MSG_DONTWAIT) when sending.
+        end.setblocking(blocks)
+        self.socket = end
+        self.unsent = bytearray()  # posted bytes that did not fit into the socket yet
+        self._receiver = frames.Receiver(end, 1 << 16)  # splits the incoming bytes into messages
+        self.descriptors = self._receiver.descriptors  # the file descriptors received so far
+
+    def send(self, message: object, descriptors: Sequence[int] = ()) -> None:
+        """Send a message, and wait if the socket is full."""
+        frames.send(self.socket, pickle.dumps(message, _PICKLE_PROTOCOL), descriptors)
+
+    def post(self, message: object) -> None:
+        """Send a message without waiting. Call flush while something is unsent."""
+        self.unsent += frames.frame_of(pickle.dumps(message, _PICKLE_PROTOCOL))
+        self.flush()
+
+    def flush(self) -> None:
+        """Send as much of the unsent data as possible without blocking."""
+        try:
+            sent = self.socket.send(self.unsent, frames.NO_SIGNAL)
+            del self.unsent[:sent]
+        except BlockingIOError:
+            pass  # the socket is full
+        except OSError as error:
+            if not frames.has_hung_up(error):
+                raise
+            self.unsent.clear()  # the other end has closed, which receive will report as EOFError
+
+    def receive(self) -> list[Any]:
+        """Return the complete messages after one non-blocking read. Raise EOFError if the other end is closed."""
+        try:
+            self._receiver.read(frames.DONT_WAIT)
+        except BlockingIOError:
+            return []
+        messages = [pickle.loads(message) for message in self._receiver.messages]
+        self._receiver.messages.clear()
+        return messages

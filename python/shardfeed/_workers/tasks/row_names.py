@@ -1,0 +1,66 @@
+"""Name rows in messages. For a Subset or ConcatDataset, also name the rows of the underlying Datasets."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from ..._base.hints import Index, UserDataset
+from ..._base.indices import format_rows, index_list
+from ..._data.wrappers import is_concatenation, torch_class, unwrap_index
+from .context import NO_ROW, Task
+
+
+def describe_row(index: Index, dataset: UserDataset) -> str:
+    """Return a phrase such as "row 7", or for a Subset, "row 7 (row 37 of Videos)"."""
+    return format_rows([index]) + _underlying_rows([index], dataset)
+
+
+def describe_task(task: Task, dataset: UserDataset) -> str:
+    """Return the task's own description, followed by the underlying rows of its indices."""
+    return task.describe() + _underlying_rows(_indices_of(task), dataset)
+
+
+def current_index(row: int, offset: int, task: Task | None) -> Index:
+    """Return the index that a worker is loading, given its CURRENT_ROW and CURRENT_OFFSET, or None if it is unknown."""
+    if row != NO_ROW:
+        return row
+    indices = _indices_of(task)
+    return indices[offset] if 0 <= offset < len(indices) else None
+
+
+def _indices_of(task: Task | None) -> list[Index]:
+    """Return the sampler's indices in a task. The tasks of Streams and IterableDatasets have none."""
+    return index_list(getattr(task, "indices", []))
+
+
+def _underlying_rows(indices: list[Index], dataset: UserDataset) -> str:
+    """Return the rows that a Subset or ConcatDataset reads for the indices, in parentheses, or else ""."""
+    if not indices or not _forwards_rows(dataset):
+        return ""
+    rows_by_name = defaultdict(list)
+    try:
+        for index in indices:
+            name, row = _locate(index, dataset)
+            rows_by_name[name].append(row)
+    except Exception:  # an invalid index may be the very error that is being reported
+        return ""
+    return " (" + "; ".join(f"{format_rows(rows)} of {name}" for name, rows in rows_by_name.items()) + ")"
+
+
+def _locate(index: Index, dataset: UserDataset) -> tuple[str, Index]:
+    """Return the name of the innermost Dataset that contains a row, and the row's index in that Dataset."""
+    parts = []  # the row's part in each ConcatDataset
+    while _forwards_rows(dataset) and (location := unwrap_index(dataset, index)) is not None:
+        inner, index = location
+        if is_concatenation(dataset):
+            number = list(map(id, dataset.datasets)).index(id(inner))
+            parts.append(f"datasets[{number}]")
+        dataset = inner
+    name = type(dataset).__name__
+    return f"{name} in {'.'.join(parts)}" if parts else name, index
+
+
+def _forwards_rows(dataset: UserDataset) -> bool:
+    """Report whether a Dataset has the __getitem__ of Subset or ConcatDataset. An override may read any row."""
+    wrappers = filter(None, map(torch_class, ("Subset", "ConcatDataset")))
+    return any(getattr(type(dataset), "__getitem__", None) is vars(each)["__getitem__"] for each in wrappers)
