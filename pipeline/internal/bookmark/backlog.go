@@ -33,24 +33,24 @@ func (b Backlog) Start(i int) Position {
 }
 
 // IndexOf returns the index in b.Ranges of the range that contains a position. It is the inverse of Start.
-func (b Backlog) IndexOf(at Position) int { return len(b.Ranges) - at.RangesLeft }
+func (b Backlog) IndexOf(pos Position) int { return len(b.Ranges) - pos.RangesLeft }
 
 // NextRange returns where a lane continues once it has finished the range or the regular pass that contains at.
-func (b Backlog) NextRange(at Position) Position {
-	if at.InBacklog() {
-		return b.Start(b.IndexOf(at) + 1)
+func (b Backlog) NextRange(pos Position) Position {
+	if pos.InBacklog() {
+		return b.Start(b.IndexOf(pos) + 1)
 	}
-	return at.NextPass()
+	return pos.NextPass()
 }
 
 // After returns the rest of the backlog, starting with the window that contains at. The result has no UsedNumbers.
-func (b Backlog) After(at Position) Backlog {
-	if !at.InBacklog() {
-		return Backlog{Next: at}
+func (b Backlog) After(pos Position) Backlog {
+	if !pos.InBacklog() {
+		return Backlog{Next: pos}
 	}
-	ranges := slices.Clone(b.Ranges[b.IndexOf(at):])
+	ranges := slices.Clone(b.Ranges[b.IndexOf(pos):])
 	current := &ranges[0]
-	current.From = at.WindowStart()
+	current.From = pos.WindowStart()
 	// A range may be restricted to selected rows of some windows. Drop the finished windows, and then the range
 	// itself if none is left.
 	if current.SelectsRows() {

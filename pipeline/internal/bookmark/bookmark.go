@@ -65,7 +65,7 @@ func (b Bookmark) AfterChange() Bookmark {
 func (b Bookmark) Agrees(other Bookmark) bool {
 	sameStart := b.Position == other.Position && b.FirstRow == other.FirstRow
 	sameSize := b.Rows == other.Rows && b.PackedLength == other.PackedLength
-	return sameStart && sameSize && hashesAgree(b.Hash, other.Hash)
+	return sameStart && sameSize && hashesMatch(b.Hash, other.Hash)
 }
 
 // These are the kinds of rows that a section can have. A section's kind is Bookmark.Hash modulo RowKinds.
@@ -77,8 +77,8 @@ const (
 	RowKinds               // the number of kinds
 )
 
-// hashesAgree reports whether two values of Bookmark.Hash may stand for the same rows.
-func hashesAgree(a, b int) bool {
+// hashesMatch reports whether two values of Bookmark.Hash may stand for the same rows.
+func hashesMatch(a, b int) bool {
 	kindA, kindB := a%RowKinds, b%RowKinds
 	if kindA == kindB {
 		return a == b

@@ -35,16 +35,16 @@ func decode(text string, read func(*bitReader)) error {
 }
 
 func (r *Record) readFrom(in *bitReader) {
-	r.Pending = in.intSet()
-	r.Windows = readList(in, in.selection)
-	in.numbers(&r.Documents, &r.Omitted.LeftOut, &r.Omitted.UncountedSkips)
-	r.RestOfWindow = readList(in, in.selection)
+	r.Pending = in.readIntSet()
+	r.Windows = readList(in, in.readSelection)
+	in.readInts(&r.Documents, &r.Omitted.LeftOut, &r.Omitted.UncountedSkips)
+	r.RestOfWindow = readList(in, in.readSelection)
 }
 
 func (b *Backlog) readFrom(in *bitReader) {
-	b.Ranges = readList(in, in.fileRange)
-	in.numbers(&b.Next.Pass, &b.Next.File, &b.Next.Row)
-	b.UsedNumbers = in.intSet()
+	b.Ranges = readList(in, in.readFileRange)
+	in.readInts(&b.Next.Pass, &b.Next.File, &b.Next.Row)
+	b.UsedNumbers = in.readIntSet()
 }
 
 // bitReader reads bits from a slice. After the first failure it returns only zeros, so callers need to check failed
@@ -60,63 +60,63 @@ func (in *bitReader) require(ok bool) { in.failed = in.failed || !ok }
 
 // readList reads a length, and then that many elements. It returns nil for an empty list.
 func readList[T any](in *bitReader, readElement func() T) (list []T) {
-	length := in.number()
+	length := in.readInt()
 	for len(list) < length && !in.failed {
 		list = append(list, readElement())
 	}
 	return list
 }
 
-func (in *bitReader) fileRange() (r FileRange) {
-	in.numbers(&r.Lanes, &r.Lane, &r.Pass, &r.From.File, &r.From.Row, &r.EndFile, &r.Share.Below, &r.Share.Above, &r.PackedLength)
+func (in *bitReader) readFileRange() (r FileRange) {
+	in.readInts(&r.Lanes, &r.Lane, &r.Pass, &r.From.File, &r.From.Row, &r.EndFile, &r.Share.Below, &r.Share.Above, &r.PackedLength)
 	in.require(r.Lane < r.Lanes && r.Lanes <= MaxLanes)
-	r.Windows = readList(in, in.selection)
+	r.Windows = readList(in, in.readSelection)
 	return r
 }
 
-// selection reads the spans of files that make up a shuffle window, and then which of their rows are selected.
-func (in *bitReader) selection() (s Selection) {
+// readSelection reads the spans of files that make up a shuffle window, and then which of their rows are selected.
+func (in *bitReader) readSelection() (s Selection) {
 	file, totalRows := 0, 0
 	s.Spans = readList(in, func() (span shards.Span) {
-		file += in.number() // a file is written as its distance from the previous one
+		file += in.readInt() // a file is written as its distance from the previous one
 		span.File = file
-		in.numbers(&span.Row, &span.Rows)
+		in.readInts(&span.Row, &span.Rows)
 		totalRows += span.Rows
 		in.require(file < 1<<maxNumberBits && totalRows <= maxWindowRows)
 		return span
 	})
 	in.require(totalRows > 0)
-	s.WholeRows = in.intSet()
-	s.Partial = readList(in, in.partialInput)
+	s.WholeRows = in.readIntSet()
+	s.Partial = readList(in, in.readPartialInput)
 	return s
 }
 
-// partialInput reads input rows of whose output only a part remains. Each of their documents has a fingerprint
+// writePartialInput reads input rows of whose output only a part remains. Each of their documents has a fingerprint
 // of p.Bits bits.
-func (in *bitReader) partialInput() (p PartialInput) {
-	p.Positions = in.intSet()
-	p.Bits = in.number()
+func (in *bitReader) readPartialInput() (p PartialInput) {
+	p.Positions = in.readIntSet()
+	p.Bits = in.readInt()
 	in.require(p.Bits > 0 && p.Bits <= FullFingerprintBits)
-	p.Fingerprints = readList(in, func() uint32 { return uint32(in.bits(p.Bits)) })
+	p.Fingerprints = readList(in, func() uint32 { return uint32(in.readBits(p.Bits)) })
 	numDocuments := len(p.Fingerprints)
-	p.WholeDocuments = in.intSet()
+	p.WholeDocuments = in.readIntSet()
 	outOfRange := p.WholeDocuments.Within(numDocuments, NoLimit)
 	in.require(numDocuments > 0 && len(outOfRange) == 0)
 	p.Pieces = readList(in, func() (piece Piece) {
-		in.numbers(&piece.Document, &piece.Offset, &piece.Length)
+		in.readInts(&piece.Document, &piece.Offset, &piece.Length)
 		in.require(piece.Document < numDocuments && piece.Length > 0)
 		return piece
 	})
 	return p
 }
 
-// intSet reads ascending ranges of integers. Each is written as two numbers: its distance from its earliest possible
+// writeIntSet reads ascending ranges of integers. Each is written as two numbers: its distance from its earliest possible
 // start, and its length minus one. So [2, 5) and [7, 8) are written as 2, 2, 1, 0.
-func (in *bitReader) intSet() IntSet {
+func (in *bitReader) readIntSet() IntSet {
 	earliest := 0
 	return readList(in, func() Range {
-		first := earliest + in.number()
-		length := in.number() + 1
+		first := earliest + in.readInt()
+		length := in.readInt() + 1
 		end := first + length
 		in.require(end < 1<<maxNumberBits)
 		earliest = end + 1 // ranges never touch
@@ -124,29 +124,29 @@ func (in *bitReader) intSet() IntSet {
 	})
 }
 
-// numbers reads a number into each field.
-func (in *bitReader) numbers(fields ...*int) {
+// readInts reads a number into each field.
+func (in *bitReader) readInts(fields ...*int) {
 	for _, field := range fields {
-		*field = in.number()
+		*field = in.readInt()
 	}
 }
 
-// number reads a number n. It is written as k zeros, followed by the k+1 binary digits of n+1.
-func (in *bitReader) number() int {
+// readInt reads a number n. It is written as k zeros, followed by the k+1 binary digits of n+1.
+func (in *bitReader) readInt() int {
 	zeros := 0
-	for !in.failed && in.bits(1) == 0 {
+	for !in.failed && in.readBits(1) == 0 {
 		zeros++
 		in.require(zeros <= maxNumberBits)
 	}
 	if in.failed {
 		return 0
 	}
-	nPlusOne := 1<<zeros | in.bits(zeros) // the loop has already consumed the leading 1
+	nPlusOne := 1<<zeros | in.readBits(zeros) // the loop has already consumed the leading 1
 	return int(nPlusOne) - 1
 }
 
-// bits reads n bits, most significant first.
-func (in *bitReader) bits(n int) (value uint64) {
+// readBits reads n bits, most significant first.
+func (in *bitReader) readBits(n int) (value uint64) {
 	in.require(in.numBits+n <= 8*len(in.data))
 	if in.failed {
 		return 0

@@ -66,7 +66,7 @@ func (r Record) withShortFingerprints() Record {
 	for _, w := range r.Windows {
 		w.Partial = slices.Clone(w.Partial)
 		for i, partial := range w.Partial {
-			w.Partial[i] = partial.shortened()
+			w.Partial[i] = partial.truncateFingerprints()
 		}
 		smaller.Windows = append(smaller.Windows, w)
 	}

@@ -23,20 +23,20 @@ func encode(write func(*bitWriter)) string {
 }
 
 func (r *Record) writeTo(w *bitWriter) {
-	w.intSet(r.Pending)
-	w.selections(r.Windows)
-	w.numbers(r.Documents, r.Omitted.LeftOut, r.Omitted.UncountedSkips)
-	w.selections(r.RestOfWindow)
+	w.writeIntSet(r.Pending)
+	w.writeSelections(r.Windows)
+	w.writeInts(r.Documents, r.Omitted.LeftOut, r.Omitted.UncountedSkips)
+	w.writeSelections(r.RestOfWindow)
 }
 
 func (b *Backlog) writeTo(w *bitWriter) {
-	w.numbers(len(b.Ranges))
+	w.writeInts(len(b.Ranges))
 	for _, r := range b.Ranges {
-		w.numbers(r.Lanes, r.Lane, r.Pass, r.From.File, r.From.Row, r.EndFile, r.Share.Below, r.Share.Above, r.PackedLength)
-		w.selections(r.Windows)
+		w.writeInts(r.Lanes, r.Lane, r.Pass, r.From.File, r.From.Row, r.EndFile, r.Share.Below, r.Share.Above, r.PackedLength)
+		w.writeSelections(r.Windows)
 	}
-	w.numbers(b.Next.Pass, b.Next.File, b.Next.Row)
-	w.intSet(b.UsedNumbers)
+	w.writeInts(b.Next.Pass, b.Next.File, b.Next.Row)
+	w.writeIntSet(b.UsedNumbers)
 }
 
 // bitWriter appends bits to a slice, filling each byte from its most significant bit down.
@@ -45,63 +45,63 @@ type bitWriter struct {
 	numBits int // the number of bits written so far
 }
 
-func (w *bitWriter) selections(selections []Selection) {
-	w.numbers(len(selections))
+func (w *bitWriter) writeSelections(selections []Selection) {
+	w.writeInts(len(selections))
 	for _, s := range selections {
-		w.numbers(len(s.Spans))
+		w.writeInts(len(s.Spans))
 		previousFile := 0
 		for _, span := range s.Spans {
-			w.numbers(span.File-previousFile, span.Row, span.Rows)
+			w.writeInts(span.File-previousFile, span.Row, span.Rows)
 			previousFile = span.File
 		}
-		w.intSet(s.WholeRows)
-		w.numbers(len(s.Partial))
+		w.writeIntSet(s.WholeRows)
+		w.writeInts(len(s.Partial))
 		for _, p := range s.Partial {
-			w.partialInput(p)
+			w.writePartialInput(p)
 		}
 	}
 }
 
-func (w *bitWriter) partialInput(p PartialInput) {
-	w.intSet(p.Positions)
-	w.numbers(p.Bits, len(p.Fingerprints))
+func (w *bitWriter) writePartialInput(p PartialInput) {
+	w.writeIntSet(p.Positions)
+	w.writeInts(p.Bits, len(p.Fingerprints))
 	for _, fingerprint := range p.Fingerprints {
-		w.bits(uint64(fingerprint), p.Bits)
+		w.writeBits(uint64(fingerprint), p.Bits)
 	}
-	w.intSet(p.WholeDocuments)
-	w.numbers(len(p.Pieces))
+	w.writeIntSet(p.WholeDocuments)
+	w.writeInts(len(p.Pieces))
 	for _, piece := range p.Pieces {
-		w.numbers(piece.Document, piece.Offset, piece.Length)
+		w.writeInts(piece.Document, piece.Offset, piece.Length)
 	}
 }
 
-// intSet writes a set as a list of ranges. Each is written as its distance from its earliest possible start, and
+// writeIntSet writes a set as a list of ranges. Each is written as its distance from its earliest possible start, and
 // its length minus one. A random half of the numbers below 1000 takes about 1100 bits.
 //
 // For example, take the set 1, 2, 3, 7. The first range could start at 0, so it is written as (1, 2). Ranges never
 // touch, so the second could start at 5, and is written as (2, 0).
-func (w *bitWriter) intSet(set IntSet) {
-	w.numbers(len(set))
+func (w *bitWriter) writeIntSet(set IntSet) {
+	w.writeInts(len(set))
 	earliest := 0
 	for _, r := range set {
-		w.numbers(r.First-earliest, r.End-r.First-1)
+		w.writeInts(r.First-earliest, r.End-r.First-1)
 		earliest = r.End + 1
 	}
 }
 
-// numbers writes numbers that are not negative, using few bits for small ones. A number n is written as the Elias
+// writeInts writes numbers that are not negative, using few bits for small ones. A number n is written as the Elias
 // gamma code of n+1: its binary digits, preceded by one zero for each digit but the first. So 0 is written as 1,
 // 1 as 010, and 4 as 00101.
-func (w *bitWriter) numbers(numbers ...int) {
+func (w *bitWriter) writeInts(numbers ...int) {
 	for _, n := range numbers {
 		digits := bits.Len64(uint64(n + 1))
-		w.bits(0, digits-1)
-		w.bits(uint64(n+1), digits)
+		w.writeBits(0, digits-1)
+		w.writeBits(uint64(n+1), digits)
 	}
 }
 
-// bits writes the lowest n bits of value, most significant first.
-func (w *bitWriter) bits(value uint64, n int) {
+// writeBits writes the lowest n bits of value, most significant first.
+func (w *bitWriter) writeBits(value uint64, n int) {
 	for n > 0 {
 		if w.numBits%8 == 0 {
 			w.data = append(w.data, 0)

@@ -41,7 +41,7 @@ type Share struct {
 const ShareNumbers = 1 << 32
 
 // Has reports whether the row with this number belongs to the share.
-func (s Share) Has(number int) bool { return s.Below <= number && number < ShareNumbers-s.Above }
+func (s Share) Has(hash int) bool { return s.Below <= hash && hash < ShareNumbers-s.Above }
 
 // IsAll reports whether the share contains all rows of the file.
 func (s Share) IsAll() bool { return s == Share{} }

@@ -22,8 +22,8 @@ const (
 	numbersInV030 = 12
 )
 
-// numbers returns pointers to the numeric fields, in their saved order.
-func (b *Bookmark) numbers() []*int {
+// numericFields returns pointers to the numeric fields, in their saved order.
+func (b *Bookmark) numericFields() []*int {
 	return []*int{
 		&b.Lane, &b.Pass, &b.File, &b.Row, &b.Offset, &b.FirstRow, &b.Rows, &b.Hash,
 		// Added in v0.3.0:
@@ -39,10 +39,10 @@ func (b *Bookmark) numbers() []*int {
 // the older formats (IsRecent is false) lacks the newer fields, and is written in the format of v0.3.0.
 func (b Bookmark) String() string {
 	if !b.IsRecent {
-		return joinNumbers(b.numbers()[:numbersInV030])
+		return joinNumbers(b.numericFields()[:numbersInV030])
 	}
 	record, backlog := b.encodedParts()
-	return joinNumbers(b.numbers()) + "/" + record + "/" + backlog
+	return joinNumbers(b.numericFields()) + "/" + record + "/" + backlog
 }
 
 // Size returns len(b.String()), without copying the long strings of the Record and the Backlog.
@@ -80,7 +80,7 @@ func Parse(text string, defaultPackedLength int) (b Bookmark, err error) {
 	b.PackedLength = defaultPackedLength
 	parts := strings.Split(text, "/") // the numbers, the Record and the Backlog
 	numbers := strings.Split(parts[0], ".")
-	fields := b.numbers()
+	fields := b.numericFields()
 	b.IsRecent = len(parts) == 3 && len(numbers) == len(fields)
 	isOldFormat := len(parts) == 1 && (len(numbers) == numbersInV020 || len(numbers) == numbersInV030)
 	if !b.IsRecent && !isOldFormat {

@@ -32,23 +32,23 @@ func (p PartialInput) Identify(newFingerprints []uint32) []int {
 }
 
 // isUnique reports whether no other element equals element i.
-func isUnique(all []uint32, i int) bool {
-	return slices.Index(all, all[i]) == i && !slices.Contains(all[i+1:], all[i])
+func isUnique(values []uint32, i int) bool {
+	return slices.Index(values, values[i]) == i && !slices.Contains(values[i+1:], values[i])
 }
 
 // alignSubsequence handles the case that documents were only added or only removed, as by a changed filter. It returns
 // the index in now of each element of before, or -1. width is the number of bits in a fingerprint.
-func alignSubsequence(before, now []uint32, width int) []int {
-	newIndex := slices.Repeat([]int{-1}, len(before))
-	shortLen, longLen := min(len(before), len(now)), max(len(before), len(now))
+func alignSubsequence(saved, current []uint32, width int) []int {
+	newIndex := slices.Repeat([]int{-1}, len(saved))
+	shortLen, longLen := min(len(saved), len(current)), max(len(saved), len(current))
 	if !isSignificant(shortLen, longLen, width) {
 		return newIndex
 	}
-	if len(now) > len(before) { // documents may have been added
-		copy(newIndex, findSubsequence(before, now)) // without a match, this copies nothing
+	if len(current) > len(saved) { // documents may have been added
+		copy(newIndex, findSubsequence(saved, current)) // without a match, this copies nothing
 		return newIndex
 	}
-	for i, oldIndex := range findSubsequence(now, before) { // documents may have been removed
+	for i, oldIndex := range findSubsequence(current, saved) { // documents may have been removed
 		if oldIndex >= 0 {
 			newIndex[oldIndex] = i
 		}

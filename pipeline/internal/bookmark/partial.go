@@ -53,10 +53,10 @@ const (
 	minMatchBits        = 32 // how many bits of such a sequence must agree before its documents count as identified
 )
 
-// shortened returns a copy with truncated fingerprints, to make the saved state smaller. It aims for a total of
+// truncateFingerprints returns a copy with truncated fingerprints, to make the saved state smaller. It aims for a total of
 // just over twice minMatchBits, so that a match is still possible if some documents change. For example, 10 documents
 // keep 7 bits each.
-func (p PartialInput) shortened() PartialInput {
+func (p PartialInput) truncateFingerprints() PartialInput {
 	bitsEach := 2*minMatchBits/len(p.Fingerprints) + 1
 	p.Bits = min(p.Bits, max(minFingerprintBits, bitsEach))
 	p.Fingerprints = lowBits(p.Fingerprints, p.Bits)

@@ -21,7 +21,7 @@ func TestIdentifyDocuments(t *testing.T) {
 		}
 		for _, c := range []struct{ before, now []uint32 }{{all, all}, {all, fewer}, {fewer, all}, {all, others}} {
 			long := PartialInput{Fingerprints: c.before, Bits: FullFingerprintBits}
-			for _, u := range []PartialInput{long, long.shortened()} {
+			for _, u := range []PartialInput{long, long.truncateFingerprints()} {
 				missed := 0
 				for i, got := range u.Identify(c.now) {
 					want := slices.Index(c.now, c.before[i])

@@ -61,22 +61,22 @@ func fewestLaneChanges(marks []Bookmark) int {
 // ByLane merges the bookmarks of all ranks into one list for each lane. If some are from before a change of the
 // number of lanes and some from after it, it uses only the earlier ones, to which the resume applies that change again.
 func (st Start) ByLane(numLanes int) []List {
-	oldestDeal := fewestLaneChanges(st.Marks)
+	fewestChanges := fewestLaneChanges(st.Marks)
 	unmerged := make([][]Bookmark, numLanes)
 	for _, mark := range st.Marks {
-		if mark.Deal == oldestDeal && mark.Lane < numLanes {
+		if mark.Deal == fewestChanges && mark.Lane < numLanes {
 			unmerged[mark.Lane] = append(unmerged[mark.Lane], mark)
 		}
 	}
 	merged := make([]List, numLanes)
 	for lane, marks := range unmerged {
-		merged[lane] = merge(marks)
+		merged[lane] = mergeLaneBookmarks(marks)
 	}
 	return merged
 }
 
-// merge combines the bookmarks that different ranks have saved for one lane.
-func merge(marks []Bookmark) (merged List) {
+// mergeLaneBookmarks combines the bookmarks that different ranks have saved for one lane.
+func mergeLaneBookmarks(marks []Bookmark) (merged List) {
 	for _, mark := range marks {
 		if i, exists := merged.Search(mark.FirstRow); !exists || mark.supersedes(merged[i]) {
 			merged = merged.With(mark)

@@ -24,7 +24,7 @@ func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 	lanesWhenSaved := laneCounts[laneChangesWhenSaved]
 	byLane := saved.ByLane(lanesWhenSaved)
 	if saved.LaneCountChanged() { // the bookmarks belong to the old lanes, but delivered describes the new ones
-		delivered = deliveredWhenSaved(byLane)
+		delivered = savedRowCounts(byLane)
 	}
 
 	passes := make([]int, len(byLane))
@@ -51,8 +51,8 @@ func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 	return summary
 }
 
-// deliveredWhenSaved returns the number of rows that each lane had delivered when its bookmarks were saved.
-func deliveredWhenSaved(byLane []List) []int {
+// savedRowCounts returns the number of rows that each lane had delivered when its bookmarks were saved.
+func savedRowCounts(byLane []List) []int {
 	delivered := make([]int, len(byLane))
 	for lane, marks := range byLane {
 		if len(marks) > 0 {

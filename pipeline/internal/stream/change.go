@@ -22,14 +22,14 @@ import (
 // A rank compares its own lanes with their bookmarks. It also compares a few common lanes, which are the same on every
 // rank, so that the ranks can agree on whether the stream has changed.
 
-// runCheck compares the lanes with their bookmarks, and restarts those that need it. It fails if they differ and
+// runChangeCheck compares the lanes with their bookmarks, and restarts those that need it. It fails if they differ and
 // may not restart.
-func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck) error {
-	start := check.start // the loaded state
-	if start.LaneCountChanged() {
+func (s *Stream) runChangeCheck(ctx context.Context, set *laneSet, check *changeCheck) error {
+	state := check.state // the loaded state
+	if state.LaneCountChanged() {
 		return s.rebalanceLanes(ctx, set, check)
 	}
-	compared, err := compareLanes(ctx, set, start)
+	compared, err := compareLanes(ctx, set, state)
 	if err != nil {
 		return err
 	}
@@ -39,33 +39,33 @@ func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck)
 	case anyDiffers:
 		// A restart is exact if the bookmarks are complete and up to date. Otherwise it is approximate, and
 		// needs AllowChanges.
-		coverageErr := start.CanChange() // nil if the bookmarks allow an exact restart
-		if coverageErr != nil && !start.AllowChanges {
+		coverageErr := state.CanChange() // nil if the bookmarks allow an exact restart
+		if coverageErr != nil && !state.AllowChanges {
 			return fmt.Errorf("pipeline: stream %s produces different rows than when the state was saved: %w", s.name, coverageErr)
 		}
 		if err := set.lanes[lane].checkDeterministic(ctx, compared.mismatches[lane]); err != nil {
 			return err
 		}
 		outcome.isApproximate = coverageErr != nil
-	case start.Changed:
+	case state.Changed:
 		// Nothing differs now, but the stream changed at an earlier resume. Each lane that has delivered rows needs a
 		// bookmark, or its position must be estimated. A rank that resumes from its own state (OwnOnly) skips that check.
-		if !start.OwnOnly {
-			missingBookmarksErr := start.CanGoOn()
+		if !state.OwnOnly {
+			missingBookmarksErr := state.CanGoOn()
 			outcome.isApproximate = missingBookmarksErr != nil
 		}
 	default: // the stream has never changed
 		return nil
 	}
 
-	methods := chooseRestartMethods(start, compared, outcome.isApproximate)
-	outcome.lacksRecords = slices.Contains(methods, atNextWindow)
-	restarts, err := s.planRestarts(ctx, set, start, compared.marks, methods)
+	methods := chooseRestartMethods(state, compared, outcome.isApproximate)
+	outcome.hasLegacyBookmarks = slices.Contains(methods, atNextWindow)
+	restarts, err := s.planRestarts(ctx, set, state, compared.marks, methods)
 	if err != nil {
 		return err
 	}
 	if set.applyRestarts(check, restarts) {
-		s.warnOfChange(start, restarts, outcome)
+		s.warnStreamChanged(state, restarts, outcome)
 	}
 	return nil
 }
@@ -74,44 +74,44 @@ func (s *Stream) runCheck(ctx context.Context, set *laneSet, check *changeCheck)
 type restartMethod int
 
 const (
-	noRestart    restartMethod = iota
-	fromRecords                // read only the undelivered input rows (restart.go)
-	atNextWindow               // skip the current window of shuffled rows, since an old release saved no records (legacy.go)
-	fromEstimate               // guess the position, since the lane's bookmarks are missing (estimate.go)
+	noRestart         restartMethod = iota
+	fromPendingInputs               // read only the undelivered input rows (restart.go)
+	atNextWindow                    // skip the current window of shuffled rows, since an old release saved no records (legacy.go)
+	fromEstimate                    // guess the position, since the lane's bookmarks are missing (estimate.go)
 )
 
 // chooseRestartMethods returns a method for each lane. The lanes of other ranks get noRestart. isApproximate says
 // that the saved state lacks bookmarks that this resume needs.
-func chooseRestartMethods(start bookmark.Start, compared comparison, isApproximate bool) []restartMethod {
+func chooseRestartMethods(state bookmark.Start, compared laneComparison, isApproximate bool) []restartMethod {
 	// Rows that a lane delivered beyond its last bookmark have no hash to compare. If the state may have such rows,
 	// assume that they differ whenever a common lane does. This affects only lanes without records.
-	bookmarksCoverAllRows := start.Coverage.Exact
+	bookmarksCoverAllRows := state.Coverage.Exact
 	distrustUncomparedRows := !bookmarksCoverAllRows && slices.ContainsFunc(compared.commonLanes, compared.differs)
 
 	methods := make([]restartMethod, len(compared.marks))
-	for lane := start.FirstLane; lane < start.EndLane; lane++ {
+	for lane := state.FirstLane; lane < state.EndLane; lane++ {
 		marks := compared.marks[lane]
-		deliveredEnd := start.Reached[lane] // the row after the highest delivered one
+		deliveredEnd := state.Reached[lane] // the row after the highest delivered one
 		bookmarksMissing := len(marks) == 0 && deliveredEnd > 0
-		hasRecords := savedWithRecords(marks, start.Marks)
+		isCurrentFormat := savedInCurrentFormat(marks, state.Marks)
 		const toleranceRows = 0
 		hasUncomparedRows := !marks.Cover(deliveredEnd, toleranceRows)
 		assumedToDiffer := distrustUncomparedRows && hasUncomparedRows
 		switch {
 		case bookmarksMissing && isApproximate:
 			methods[lane] = fromEstimate
-		case hasRecords && compared.differs(lane):
-			methods[lane] = fromRecords
-		case !hasRecords && (compared.differs(lane) || assumedToDiffer):
+		case isCurrentFormat && compared.differs(lane):
+			methods[lane] = fromPendingInputs
+		case !isCurrentFormat && (compared.differs(lane) || assumedToDiffer):
 			methods[lane] = atNextWindow
 		}
 	}
 	return methods
 }
 
-// savedWithRecords reports whether a lane was saved by a release that stores records. If the lane has no
+// savedInCurrentFormat reports whether a lane was saved by a release that stores records. If the lane has no
 // bookmarks, it goes by those of the other lanes.
-func savedWithRecords(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bool {
+func savedInCurrentFormat(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bool {
 	if len(laneMarks) > 0 {
 		return laneMarks[len(laneMarks)-1].IsRecent // the recent format is the one with records
 	}
@@ -119,22 +119,22 @@ func savedWithRecords(laneMarks bookmark.List, allMarks []bookmark.Bookmark) boo
 }
 
 // planRestarts computes the restart of each lane by its method. It is nil for a lane that doesn't restart.
-func (s *Stream) planRestarts(ctx context.Context, set *laneSet, start bookmark.Start, marks []bookmark.List, methods []restartMethod) ([]*restart, error) {
+func (s *Stream) planRestarts(ctx context.Context, set *laneSet, state bookmark.Start, marks []bookmark.List, methods []restartMethod) ([]*restartPlan, error) {
 	estimateRestart := s.restartEstimator(ctx, set, marks)
-	restarts := make([]*restart, set.Lanes)
+	restarts := make([]*restartPlan, set.Lanes)
 	group, groupCtx := errgroup.WithContext(ctx)
 	for lane, method := range methods {
 		switch method {
-		case fromRecords:
-			restarts[lane] = new(set.restartFromRecords(set.Lanes, marks[lane]))
+		case fromPendingInputs:
+			restarts[lane] = new(set.planExactRestart(set.Lanes, marks[lane]))
 		case atNextWindow:
 			group.Go(func() error { // this method may have to read the window
-				r, err := set.lanes[lane].restartAtNextWindow(groupCtx, start, marks[lane])
+				r, err := set.lanes[lane].planLegacyRestart(groupCtx, state, marks[lane])
 				restarts[lane] = &r
 				return err
 			})
 		case fromEstimate:
-			firstUndeliveredRow := start.Passed[lane]
+			firstUndeliveredRow := state.Passed[lane]
 			r, err := estimateRestart(lane, firstUndeliveredRow)
 			if err != nil {
 				return nil, errors.Join(err, group.Wait())
@@ -147,7 +147,7 @@ func (s *Stream) planRestarts(ctx context.Context, set *laneSet, start bookmark.
 
 // applyRestarts marks the stream as changed, and applies each restart that isn't nil to its lane. If another
 // Resume has replaced the check meanwhile, it does nothing and returns false.
-func (set *laneSet) applyRestarts(check *changeCheck, restarts []*restart) bool {
+func (set *laneSet) applyRestarts(check *changeCheck, restarts []*restartPlan) bool {
 	set.checkMu.Lock()
 	defer set.checkMu.Unlock()
 	if set.check.Load() != check {
@@ -157,7 +157,7 @@ func (set *laneSet) applyRestarts(check *changeCheck, restarts []*restart) bool 
 	for lane, r := range restarts {
 		if r != nil {
 			l := set.lanes[lane]
-			l.replaceBookmarks(bookmark.List{r.bookmark(l)})
+			l.replaceBookmarks(bookmark.List{r.toBookmark(l)})
 		}
 	}
 	return true

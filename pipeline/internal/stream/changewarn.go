@@ -29,17 +29,17 @@ func (s *Stream) warnResume(message string) {
 
 // resumeOutcome describes what was found when the lanes were compared with the saved state.
 type resumeOutcome struct {
-	rowsDiffer    bool // some lane produces different rows than when it was saved
-	lacksRecords  bool // a lane that restarts was saved by an older release, which did not record the undelivered rows
-	isApproximate bool // the positions of some rank or step are missing, so lanes resume only approximately
+	rowsDiffer         bool // some lane produces different rows than when it was saved
+	hasLegacyBookmarks bool // a lane that restarts was saved by an older release, which did not record the undelivered rows
+	isApproximate      bool // the positions of some rank or step are missing, so lanes resume only approximately
 }
 
 const reportInputsAdvice = "make the transform report the input row of each output row (with the __input__ key in a " +
 	"batched Python transform, or with Rows.SetInputs in Go)"
 
-// warnOfChange tells the user how a changed stream continues, and whether its restarts lose or repeat
+// warnStreamChanged tells the user how a changed stream continues, and whether its restarts lose or repeat
 // documents.
-func (s *Stream) warnOfChange(start bookmark.Start, restarts []*restart, outcome resumeOutcome) {
+func (s *Stream) warnStreamChanged(state bookmark.Start, restarts []*restartPlan, outcome resumeOutcome) {
 	// The last two cases share this text. Its second %s explains how reading continues.
 	const changedStreamFormat = "stream %s produces different rows than when the state was saved, because its transform, " +
 		"its packed length or a file has changed. %s. From now on, resuming exactly requires the saved states of all ranks"
@@ -48,7 +48,7 @@ func (s *Stream) warnOfChange(start bookmark.Start, restarts []*restart, outcome
 		s.warnResume(fmt.Sprintf("stream %s is resuming from an approximate position after a change to its files, "+
 			"transform or settings, so documents may be repeated or skipped. "+
 			"To resume exactly, load the saved states of all ranks", s.name))
-	case outcome.lacksRecords:
+	case outcome.hasLegacyBookmarks:
 		s.warnResume(fmt.Sprintf(changedStreamFormat, s.name, "The state was saved by an older version of shardfeed, "+
 			"so each affected lane (parallel reader) skips the rest of its current shuffle window (in a mixture, "+
 			"also some rows after it). A lane that reaches the end of its files starts its next pass"))
@@ -57,19 +57,19 @@ func (s *Stream) warnOfChange(start bookmark.Start, restarts []*restart, outcome
 			"yet. The rest of a partially delivered row may be skipped; "+
 			"the consumption statistics report how many documents are affected"))
 	}
-	s.warnOfLosses(start, restarts, outcome)
+	s.warnSkippedDocuments(state, restarts, outcome)
 }
 
-// warnOfLosses warns about the documents that the restarts omit, and about training steps that the program skips.
+// warnSkippedDocuments warns about the documents that the restarts omit, and about training steps that the program skips.
 // restarts has one entry per lane, which is nil if the lane does not restart.
-func (s *Stream) warnOfLosses(start bookmark.Start, restarts []*restart, outcome resumeOutcome) {
+func (s *Stream) warnSkippedDocuments(state bookmark.Start, restarts []*restartPlan, outcome resumeOutcome) {
 	var omitted bookmark.Losses
 	lanesShowSkippedSteps := false
 	for _, r := range restarts {
 		if r == nil {
 			continue
 		}
-		omitted = omitted.Plus(r.omitted)
+		omitted = omitted.Plus(r.newDrops)
 		lanesShowSkippedSteps = lanesShowSkippedSteps || r.skippedSteps
 	}
 	omitsUnknownNumber := omitted.UncountedSkips > 0
@@ -82,7 +82,7 @@ func (s *Stream) warnOfLosses(start bookmark.Start, restarts []*restart, outcome
 			"could not record them; to reduce the size of the state, %s", s.name, omitted.LeftOut, reportInputsAdvice))
 	}
 	// The lanes infer skipped steps from gaps in the saved positions, which is reliable only if none are missing.
-	if start.SkippedSteps || (lanesShowSkippedSteps && !outcome.isApproximate) {
+	if state.SkippedSteps || (lanesShowSkippedSteps && !outcome.isApproximate) {
 		s.warnResume(fmt.Sprintf("stream %s has changed since the state was saved, so the skipped steps may not contain the documents you meant to skip; "+
 			"to exclude specific documents, filter them out in the transform instead of skipping steps", s.name))
 	}

@@ -35,29 +35,29 @@ func (e *mismatchError) Unwrap() error { return e.err }
 func mismatchWithoutDetails() *mismatchError { return &mismatchError{} }
 
 // newMismatchError returns the error for a section that differs from its bookmark.
-func (s *Stream) newMismatchError(sec *section, produced bookmark.Bookmark) error {
+func (s *Stream) newMismatchError(chunk *outputChunk, produced bookmark.Bookmark) error {
 	const advice = "if the change is intended, set Config.AllowChanges and resume from the states that all ranks saved " +
 		"at the end of an optimizer step"
 	if s.Transform == nil {
 		return &mismatchError{produced, fault.Optionf("pipeline: the rows of a shuffle window (starting at row %d of "+
 			"file %s) have changed since they were last read; undo any change to the stream's files or settings; %s",
-			sec.Row, sec.file, advice)}
+			chunk.Row, chunk.file, advice)}
 	}
 	return &mismatchError{produced, fault.Optionf("pipeline: cannot resume exactly because the output of transform %s has "+
 		"changed for the shuffle window starting at row %d of file %s; "+
-		"use the original file and a transform that is unchanged and deterministic; %s", s.Name, sec.Row, sec.file, advice)}
+		"use the original file and a transform that is unchanged and deterministic; %s", s.Name, chunk.Row, chunk.file, advice)}
 }
 
-// comparison is the outcome of compareLanes.
-type comparison struct {
+// laneComparison is the outcome of compareLanes.
+type laneComparison struct {
 	marks       []bookmark.List  // the saved bookmarks of each lane
 	mismatches  []*mismatchError // the first mismatch of each lane; nil if it has none, or was not compared
 	commonLanes []int            // the lanes that every rank compares
 }
 
-func (c comparison) differs(lane int) bool { return c.mismatches[lane] != nil }
+func (c laneComparison) differs(lane int) bool { return c.mismatches[lane] != nil }
 
-func (c comparison) firstDifferingLane() (lane int, ok bool) {
+func (c laneComparison) firstDifferingLane() (lane int, ok bool) {
 	lane = slices.IndexFunc(c.mismatches, func(m *mismatchError) bool { return m != nil })
 	return lane, lane >= 0
 }
@@ -66,25 +66,25 @@ func (c comparison) firstDifferingLane() (lane int, ok bool) {
 const maxCommonLanes = 8
 
 // compareLanes compares this rank's lanes and the common lanes with their bookmarks, in parallel.
-func compareLanes(ctx context.Context, set *laneSet, start bookmark.Start) (comparison, error) {
-	c := comparison{marks: start.ByLane(set.Lanes), mismatches: make([]*mismatchError, set.Lanes)}
+func compareLanes(ctx context.Context, set *laneSet, state bookmark.Start) (laneComparison, error) {
+	c := laneComparison{marks: state.ByLane(set.Lanes), mismatches: make([]*mismatchError, set.Lanes)}
 	group, groupCtx := errgroup.WithContext(ctx)
 	for number, l := range set.lanes {
 		marks := c.marks[number]
-		isCommon := len(c.commonLanes) < maxCommonLanes && canBeCommonLane(start, number, marks)
+		isCommon := len(c.commonLanes) < maxCommonLanes && canBeCommonLane(state, number, marks)
 		if isCommon {
 			c.commonLanes = append(c.commonLanes, number)
 		}
-		if !isCommon && !start.Owns(number) {
+		if !isCommon && !state.Owns(number) {
 			continue
 		}
 		group.Go(func() (err error) {
 			// Find the sections that training was reading when the state was saved.
-			firstUnusedRow, endOfUsedRows := start.Passed[number], start.Reached[number]
-			current := marks.Current(firstUnusedRow, endOfUsedRows, start.Changed)
+			firstUnusedRow, endOfUsedRows := state.Passed[number], state.Reached[number]
+			current := marks.Current(firstUnusedRow, endOfUsedRows, state.Changed)
 			// A state may omit bookmarks to save space, so compare only the essential ones, which it always keeps.
 			c.mismatches[number], err = l.findMismatch(groupCtx, current.Essential())
-			if !start.Owns(number) {
+			if !state.Owns(number) {
 				l.pause() // this rank needs no more rows from the lane
 			}
 			return err
@@ -95,14 +95,14 @@ func compareLanes(ctx context.Context, set *laneSet, start bookmark.Start) (comp
 }
 
 // canBeCommonLane reports whether a lane's bookmarks are up to date, and at least one of them qualifies.
-func canBeCommonLane(start bookmark.Start, lane int, marks bookmark.List) bool {
+func canBeCommonLane(state bookmark.Start, lane int, marks bookmark.List) bool {
 	// A bookmark qualifies if it describes a section to compare, rather than only a position. In the format of an
 	// earlier release, any bookmark qualifies.
 	qualifies := func(b bookmark.Bookmark) bool {
 		hasOldFormat := !b.IsRecent
 		return b.HasRows() || hasOldFormat
 	}
-	return slices.ContainsFunc(marks, qualifies) && start.IsUpToDate(lane, marks)
+	return slices.ContainsFunc(marks, qualifies) && state.IsUpToDate(lane, marks)
 }
 
 // findMismatch produces the sections of some bookmarks again. It returns the first mismatch, or nil.
@@ -110,11 +110,11 @@ func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatch
 	if !slices.ContainsFunc(marks, bookmark.Bookmark.HasRows) {
 		return nil, nil // there is no section to compare
 	}
-	if slices.ContainsFunc(marks, l.stream.hasDifferentLength) {
+	if slices.ContainsFunc(marks, l.stream.packedLengthDiffers) {
 		return mismatchWithoutDetails(), nil
 	}
 	for row := marks[0].FirstRow; row <= marks[len(marks)-1].FirstRow; {
-		sec, err := l.awaitSection(ctx, row)
+		chunk, err := l.awaitChunk(ctx, row)
 		if mismatch, ok := errors.AsType[*mismatchError](err); ok {
 			return mismatch, nil
 		}
@@ -125,17 +125,17 @@ func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatch
 			return nil, err
 		}
 		// If a bookmark begins in the middle of the new section, the boundaries of the sections have moved.
-		markOfLastRow, _ := marks.At(sec.end() - 1) // always found, since the loop starts at the first bookmark
-		if markOfLastRow.FirstRow > sec.firstRow {
+		markOfLastRow, _ := marks.At(chunk.end() - 1) // always found, since the loop starts at the first bookmark
+		if markOfLastRow.FirstRow > chunk.firstRow {
 			return mismatchWithoutDetails(), nil
 		}
-		row = sec.end()
+		row = chunk.end()
 	}
 	return nil, nil // all sections match
 }
 
-// hasDifferentLength reports whether a bookmark was saved with a different packed length.
-func (s *Stream) hasDifferentLength(b bookmark.Bookmark) bool {
+// packedLengthDiffers reports whether a bookmark was saved with a different packed length.
+func (s *Stream) packedLengthDiffers(b bookmark.Bookmark) bool {
 	return b.HasRows() && b.PackedLength != s.packedLength()
 }
 
@@ -145,8 +145,8 @@ func (l *lane) checkDeterministic(ctx context.Context, first *mismatchError) err
 	if first.produced == (bookmark.Bookmark{}) { // a mismatchWithoutDetails names no section to repeat
 		return nil
 	}
-	l.forgetFailure()
-	_, err := l.awaitSection(ctx, first.produced.FirstRow)
+	l.clearError()
+	_, err := l.awaitChunk(ctx, first.produced.FirstRow)
 	second, isMismatch := errors.AsType[*mismatchError](err)
 	if err != nil && !isMismatch {
 		return err

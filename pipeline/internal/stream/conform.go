@@ -17,100 +17,100 @@ import (
 //  3. The late columns: optional per-token columns that the first documents lacked (see AddOptional).
 //  4. The per-document columns of Packing.Keep.
 
-// conformColumns puts the columns of a result into the stream's order, so that later code can find them by index.
+// normalizeColumns puts the columns of a result into the stream's order, so that later code can find them by index.
 // It fails if a required column is missing or has a different type. An extra column is dropped with packing, and is an
 // error without.
-func (s *Stream) conformColumns(r *result) error {
+func (s *Stream) normalizeColumns(output *transformOutput) error {
 	switch {
-	case r.rows() == 0:
+	case output.rows() == 0:
 		return nil
 	case s.packing != nil:
-		return s.conformPacked(r)
+		return s.normalizePackedColumns(output)
 	case s.Transform != nil:
-		return s.conformUnpacked(r)
+		return s.normalizeUnpackedColumns(output)
 	}
 	return nil // the rows come straight from the files
 }
 
-func (s *Stream) conformUnpacked(r *result) error {
-	if len(r.columns) > len(s.columns) {
-		return s.columnMismatchError(r)
+func (s *Stream) normalizeUnpackedColumns(output *transformOutput) error {
+	if len(output.columns) > len(s.columns) {
+		return s.columnMismatchError(output)
 	}
 	columns := make([]batch.Column, len(s.columns))
 	for i, want := range s.columns {
-		k := r.columnIndex(want.Name)
-		if k < 0 || !r.columns[k].Field.Equal(want.Field) {
-			return s.columnMismatchError(r)
+		k := output.columnIndex(want.Name)
+		if k < 0 || !output.columns[k].Field.Equal(want.Field) {
+			return s.columnMismatchError(output)
 		}
-		columns[i] = r.columns[k]
+		columns[i] = output.columns[k]
 	}
-	r.columns = columns
+	output.columns = columns
 	return nil
 }
 
-func (s *Stream) conformPacked(r *result) error {
+func (s *Stream) normalizePackedColumns(output *transformOutput) error {
 	columns := make([]batch.Column, 0, len(s.columns))
 	for i, want := range s.columns[:s.numTokenColumns()] {
-		k := r.columnIndex(want.Name)
+		k := output.columnIndex(want.Name)
 		isTokens := i == 0
 		switch {
-		case k >= 0 && canPackInto(r.columns[k].Field, want.Field):
-			columns = append(columns, r.columns[k])
-		case !isTokens && s.lacksOptional(r, want.Name):
+		case k >= 0 && canPackInto(output.columns[k].Field, want.Field):
+			columns = append(columns, output.columns[k])
+		case !isTokens && s.lacksOptional(output, want.Name):
 			// The column is optional, and no document in this result has it.
-			columns = append(columns, emptyColumn(want.Field, r.rows()))
+			columns = append(columns, emptyColumn(want.Field, output.rows()))
 		default:
-			return s.columnMismatchError(r)
+			return s.columnMismatchError(output)
 		}
 	}
 	// Size limits decide which documents are packed together, and states saved by earlier releases assume sizes
 	// without the late columns. Count their bytes, so that they can be subtracted from the result's size.
 	lateColumns := columns[len(columns)-s.numLateColumns:]
 	for _, c := range lateColumns {
-		r.lateColumnBytes += len(c.Data)
+		output.lateColumnBytes += len(c.Data)
 	}
 	if s.keepsColumns() {
-		kept, err := s.collectKeptColumns(r)
+		kept, err := s.collectKeptColumns(output)
 		if err != nil {
 			return err
 		}
 		columns = append(columns, kept...)
 	}
-	s.reportLeftOut(r)
-	r.columns = columns
+	s.reportDroppedColumns(output)
+	output.columns = columns
 	return nil
 }
 
 // canPackInto reports whether a per-token column of a result, got, can be copied into the stream's column want.
-func canPackInto(got, want batch.Field) bool {
+func canPackInto(src, dst batch.Field) bool {
 	// The types below Uint64 are those whose values all fit into an Int64.
-	widens := want.Type == batch.Int64 && got.Type < batch.Uint64
-	if got.Type != want.Type && !widens {
+	widens := dst.Type == batch.Int64 && src.Type < batch.Uint64
+	if src.Type != dst.Type && !widens {
 		return false
 	}
-	return len(got.Shape) > 0 && slices.Equal(got.Shape[1:], want.Shape[1:]) // only the number of tokens may differ
+	return len(src.Shape) > 0 && slices.Equal(src.Shape[1:], dst.Shape[1:]) // only the number of tokens may differ
 }
 
 // columnMismatchError returns the error for a result whose columns differ from the first result's.
-func (s *Stream) columnMismatchError(r *result) error {
+func (s *Stream) columnMismatchError(output *transformOutput) error {
 	var first, now []batch.Field
 	for _, c := range s.columns[:s.numTokenColumns()] {
 		first = append(first, c.Field)
 	}
-	for _, c := range r.columns {
+	for _, c := range output.columns {
 		now = append(now, c.Field)
 	}
 	return fault.Optionf("pipeline: transform %s returned columns %v for the first rows, "+
 		"but columns %v for rows of file %s; every call must return the same columns",
-		s.Name, first, now, s.files.Path(r.origins[0].file))
+		s.Name, first, now, s.files.Path(output.origins[0].file))
 }
 
-// reportLeftOut notifies Packing.LeftOut of each array column that packing drops from a result.
-func (s *Stream) reportLeftOut(r *result) {
-	for _, name := range r.leftOut { // the transform has already dropped these
+// reportDroppedColumns notifies Packing.LeftOut of each array column that packing drops from a result.
+func (s *Stream) reportDroppedColumns(output *transformOutput) {
+	for _, name := range output.omittedColumns { // the transform has already dropped these
 		s.packing.LeftOut(name)
 	}
-	for _, c := range r.columns {
+	for _, c := range output.columns {
 		isPacked := slices.ContainsFunc(s.columns, func(packed shards.Column) bool { return packed.Name == c.Name })
 		isText := c.Type == batch.Uint8 && c.Ragged() && len(c.Shape) == 1 // a list of bytes is probably text
 		if isPacked || isText {

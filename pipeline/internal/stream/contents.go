@@ -17,17 +17,17 @@ import (
 // partly delivered, so its pieces are tracked one by one. For example, row A yields a short document, and row B yields
 // one that packing cuts in two. A is described by its position alone. B becomes a trackedInput with two inputParts.
 
-// contents maps the output rows of a section back to its input rows. It holds no column data, so it is small enough
+// chunkContents maps the output rows of a section back to its input rows. It holds no column data, so it is small enough
 // to keep after the section is evicted. A section belongs to a lane, one of the stream's parallel readers, whose
 // mutex guards the contents.
-type contents struct {
-	rowLayout                 // says which pieces each output row has
-	windows   []sectionWindow // the shuffle windows that the input rows come from
-	sources   []pieceSource   // one for each piece of the section
+type chunkContents struct {
+	rowLayout               // says which pieces each output row has
+	windows   []chunkWindow // the shuffle windows that the input rows come from
+	sources   []pieceSource // one for each piece of the section
 	inputs    []trackedInput
 	parts     []inputPart // the pieces of all tracked inputs
 
-	records []*bookmark.Record // caches the latest result of Records
+	cachedVariants []*bookmark.Record // caches the latest result of Records
 }
 
 // pieceSource says where a piece comes from. There is one for every buffered piece, so it is kept to 8 bytes.
@@ -56,18 +56,18 @@ type inputPart struct {
 	piece bookmark.Piece // Length is 0 for a whole document
 }
 
-// contentsOf describes a finished section.
-func (s *Stream) contentsOf(sec *section) *contents {
-	c := &contents{rowLayout: sec.rowLayout, windows: sec.windows, sources: make([]pieceSource, len(sec.pieces))}
+// describeChunk describes a finished section.
+func (s *Stream) describeChunk(chunk *outputChunk) *chunkContents {
+	c := &chunkContents{rowLayout: chunk.rowLayout, windows: chunk.windows, sources: make([]pieceSource, len(chunk.pieces))}
 	indexOf := map[inputRef]int{} // the index of each input in c.inputs
-	for i, p := range sec.pieces {
+	for i, p := range chunk.pieces {
 		// p.result is the output of the transform call that returned the piece's document. p.row is that document's
 		// index in p.result, rather than the number of an input row or of an output row of the section.
 		input := s.traceInput(p)
-		isWholeDocument := s.packing == nil || !p.isPart()
+		isWholeDocument := s.packing == nil || !p.isPartial()
 		if isWholeDocument && input.hasOneDocument() { // the usual case
-			position := p.result.origins[input.index].position
-			c.sources[i] = pieceSource{window: int32(p.result.windowIndex), index: int32(position)}
+			position := p.output.origins[input.index].position
+			c.sources[i] = pieceSource{window: int32(p.output.windowIndex), index: int32(position)}
 			continue
 		}
 		// Track the input, unless an earlier piece has done so, and add this piece as one of its parts.
@@ -77,8 +77,8 @@ func (s *Stream) contentsOf(sec *section) *contents {
 			indexOf[input] = index
 			c.inputs = append(c.inputs, trackedInput{
 				description:        s.describeInput(input, p.row),
-				window:             p.result.windowIndex,
-				wasPartlyDelivered: p.result.wasPartlyDelivered,
+				window:             p.output.windowIndex,
+				wasPartlyDelivered: p.output.wasPartlyDelivered,
 			})
 		}
 		c.inputs[index].numParts++
@@ -93,23 +93,23 @@ func (s *Stream) contentsOf(sec *section) *contents {
 }
 
 // Pieces returns the number of pieces in the section. It implements [bookmark.Contents].
-func (c *contents) Pieces() int { return len(c.sources) }
+func (c *chunkContents) Pieces() int { return len(c.sources) }
 
-// Records returns several versions of recordOf(pendingRows), from the smallest to the complete one, so that the caller
+// Records returns several versions of findPendingInputs(pendingRows), from the smallest to the complete one, so that the caller
 // can limit the size of a saved state. It implements [bookmark.Contents].
-func (c *contents) Records(pendingRows bookmark.IntSet) []*bookmark.Record {
-	isCached := c.records != nil && slices.Equal(c.records[0].Pending, pendingRows)
+func (c *chunkContents) Records(pendingRows bookmark.IntSet) []*bookmark.Record {
+	isCached := c.cachedVariants != nil && slices.Equal(c.cachedVariants[0].Pending, pendingRows)
 	if !isCached {
-		c.records = c.recordOf(pendingRows).DetailLevels()
+		c.cachedVariants = c.findPendingInputs(pendingRows).DetailLevels()
 	}
-	return c.records
+	return c.cachedVariants
 }
 
-// recordOf lists the input rows behind the given pending output rows. An input row is listed as a whole if none of its
+// findPendingInputs lists the input rows behind the given pending output rows. An input row is listed as a whole if none of its
 // output was delivered, with its pending pieces if some was, and not at all if everything was.
 // Record.Documents counts the documents of the rows that are listed as a whole.
-func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
-	record := bookmark.Record{Pending: pendingRows}
+func (c *chunkContents) findPendingInputs(pendingRows bookmark.IntSet) *bookmark.Record {
+	inputs := bookmark.Record{Pending: pendingRows}
 	isPending := c.pendingPieces(pendingRows)
 	begun := make([][]int, len(c.windows))                     // for each window, the positions of the rows with any delivered output
 	partial := make([][]bookmark.PartialInput, len(c.windows)) // for each window, the partly delivered inputs
@@ -120,18 +120,18 @@ func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
 			continue
 		}
 		if isPending[i] {
-			record.Documents++
+			inputs.Documents++
 		} else {
 			begun[source.window] = append(begun[source.window], int(source.index))
 		}
 	}
 	// Then handle the tracked inputs.
-	for i, pending := range c.pendingOutputOfInputs(isPending) {
+	for i, pending := range c.pendingOutputByInput(isPending) {
 		input := c.inputs[i]
 		numPendingParts := pending.Size()
 		nothingDelivered := numPendingParts == input.numParts && !input.wasPartlyDelivered
 		if nothingDelivered { // its rows can simply be read again, like any other pending row
-			record.Documents += pending.Documents()
+			inputs.Documents += pending.Documents()
 			continue
 		}
 		// Some or all of the input's output was delivered.
@@ -146,19 +146,19 @@ func (c *contents) recordOf(pendingRows bookmark.IntSet) *bookmark.Record {
 		for i, w := range c.windows {
 			// w.taken has all positions that the section passed to the transform. So the rows that the transform has
 			// dropped count as undelivered, and a new transform gets them again.
-			undelivered := w.taken.Without(bookmark.SetOf(begun[i]))
+			undelivered := w.transformed.Without(bookmark.SetOf(begun[i]))
 			selection := bookmark.Selection{Spans: w.spans, WholeRows: undelivered, Partial: partial[i]}
-			record.Windows = bookmark.AppendSelection(record.Windows, selection)
+			inputs.Windows = bookmark.AppendSelection(inputs.Windows, selection)
 		}
 	}
 	// The section may end in the middle of its last window.
 	last := c.windows[len(c.windows)-1]
-	record.RestOfWindow = bookmark.AppendSelection(nil, bookmark.Selection{Spans: last.spans, WholeRows: last.remaining})
-	return record.Encoded()
+	inputs.RestOfWindow = bookmark.AppendSelection(nil, bookmark.Selection{Spans: last.spans, WholeRows: last.remaining})
+	return inputs.Encoded()
 }
 
 // pendingPieces reports for each piece whether it lies in one of the pending rows.
-func (c *contents) pendingPieces(pendingRows bookmark.IntSet) []bool {
+func (c *chunkContents) pendingPieces(pendingRows bookmark.IntSet) []bool {
 	isPending := make([]bool, len(c.sources))
 	for row := range pendingRows.All() {
 		first, end := c.pieceRange(row)
@@ -169,8 +169,8 @@ func (c *contents) pendingPieces(pendingRows bookmark.IntSet) []bool {
 	return isPending
 }
 
-// pendingOutputOfInputs returns the description of each of c.inputs, with its pending documents and pieces filled in.
-func (c *contents) pendingOutputOfInputs(isPending []bool) []bookmark.PartialInput {
+// pendingOutputByInput returns the description of each of c.inputs, with its pending documents and pieces filled in.
+func (c *chunkContents) pendingOutputByInput(isPending []bool) []bookmark.PartialInput {
 	wholeDocuments := make([][]int, len(c.inputs))
 	pieces := make([][]bookmark.Piece, len(c.inputs))
 	for i, source := range c.sources {

@@ -19,7 +19,7 @@ func (s *Stream) Describe(ctx context.Context) error {
 	if s.columns != nil {
 		return nil
 	}
-	search := newColumnSearch(s) // passes each result to learnColumns
+	search := newColumnSearch(s) // passes each result to inferColumnsFrom
 	search.isDone = func() bool { return s.columns != nil }
 	if err := search.run(ctx); err != nil {
 		return err
@@ -33,33 +33,33 @@ func (s *Stream) Describe(ctx context.Context) error {
 	return s.noRowsError("the input files")
 }
 
-// learnColumns updates the stream's columns from a result. Without packing, they are simply the result's columns.
+// inferColumnsFrom updates the stream's columns from a result. Without packing, they are simply the result's columns.
 //
 // A packed stream gets the per-token columns that Packing.Choose selects, followed by the per-document columns of
 // Packing.Keep. Later results may add per-token columns that only some documents have.
-func (s *Stream) learnColumns(r *result) error {
+func (s *Stream) inferColumnsFrom(output *transformOutput) error {
 	if s.packing == nil {
-		if r.rows() > 0 {
-			s.columns = s.describeColumns(r)
+		if output.rows() > 0 {
+			s.columns = s.describeColumns(output)
 		}
 		return nil
 	}
-	if r.rows() > 0 {
-		if err := s.learnPackedColumns(r); err != nil {
+	if output.rows() > 0 {
+		if err := s.inferPackedColumns(output); err != nil {
 			return err
 		}
 	}
 	if s.columns != nil {
-		s.learnOptional(r) // adds the columns that only some documents have
+		s.detectOptionalColumns(output) // adds the columns that only some documents have
 	}
 	return nil
 }
 
 // describeColumns returns the columns of a result. Their Kind is "number" by default. A column with the name, type
 // and shape of one in the files inherits that column's Kind, unless the transform is foreign (runs in another process).
-func (s *Stream) describeColumns(r *result) (columns []shards.Column) {
+func (s *Stream) describeColumns(output *transformOutput) (columns []shards.Column) {
 	stored := s.Head().Columns() // the columns of the files
-	for _, c := range r.columns {
+	for _, c := range output.columns {
 		column := shards.Column{Field: c.Field, Kind: "number"}
 		i := slices.IndexFunc(stored, func(other shards.Column) bool { return other.Field.Equal(c.Field) })
 		if i >= 0 && !s.Foreign {
@@ -70,29 +70,29 @@ func (s *Stream) describeColumns(r *result) (columns []shards.Column) {
 	return columns
 }
 
-// learnPackedColumns records the column names of a result, and the types of its Packing.Keep columns. It then chooses
+// inferPackedColumns records the column names of a result, and the types of its Packing.Keep columns. It then chooses
 // the stream's columns, unless they are already chosen.
-func (s *Stream) learnPackedColumns(r *result) error {
-	columns := s.describeColumns(r)
+func (s *Stream) inferPackedColumns(output *transformOutput) error {
+	columns := s.describeColumns(output)
 	for _, c := range columns {
 		s.seenColumns[c.Name] = true
 	}
-	for _, name := range r.leftOut { // columns that the transform computed, but did not return
+	for _, name := range output.omittedColumns { // columns that the transform computed, but did not return
 		s.seenColumns[name] = true
 	}
-	if _, err := s.collectKeptColumns(r); err != nil { // records their types in s.keptTypes
+	if _, err := s.collectKeptColumns(output); err != nil { // records their types in s.keptTypes
 		return err
 	}
 	if s.columns != nil {
 		return nil
 	}
-	return s.choosePackedColumns(r, columns)
+	return s.choosePackedColumns(output, columns)
 }
 
 // choosePackedColumns sets the columns of a packed stream from a result and the description of its columns. It
 // leaves them unset if the result contains no token, so that the search continues.
-func (s *Stream) choosePackedColumns(r *result, columns []shards.Column) error {
-	names, err := s.packing.Choose(columns, r.columns)
+func (s *Stream) choosePackedColumns(output *transformOutput, columns []shards.Column) error {
+	names, err := s.packing.Choose(columns, output.columns)
 	if err != nil {
 		return err
 	}
@@ -100,7 +100,7 @@ func (s *Stream) choosePackedColumns(r *result, columns []shards.Column) error {
 	for _, name := range names {
 		i := slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == name })
 		isFirstColumn := len(packed) == 0 // the first chosen column is the tokens
-		if isFirstColumn && len(r.columns[i].Data) == 0 {
+		if isFirstColumn && len(output.columns[i].Data) == 0 {
 			return nil
 		}
 		c := columns[i]

@@ -23,29 +23,29 @@ import (
 // for the lane's next output row. If no lane has made progress, there is no reference, and the function returns nil, nil.
 //
 // marks has the bookmarks of each lane. Measuring the reference lane reads a whole file, so only the first call does it.
-func (s *Stream) restartEstimator(ctx context.Context, set *laneSet, marks []bookmark.List) func(lane, firstRow int) (*restart, error) {
-	estimateOnce := sync.OnceValues(func() (*estimate, error) { return s.newEstimate(ctx, set, marks) })
-	return func(lane, firstRow int) (*restart, error) {
+func (s *Stream) restartEstimator(ctx context.Context, set *laneSet, marks []bookmark.List) func(lane, firstRow int) (*restartPlan, error) {
+	estimateOnce := sync.OnceValues(func() (*progressEstimate, error) { return s.estimateProgress(ctx, set, marks) })
+	return func(lane, firstRow int) (*restartPlan, error) {
 		e, err := estimateOnce()
 		if e == nil {
 			return nil, err
 		}
 		position := e.positionIn(set.fileOffsets(len(marks), lane, e.pass))
 		unknownLoss := bookmark.Losses{UncountedSkips: 1} // the restart may skip any number of documents
-		return &restart{backlog: bookmark.Backlog{Next: position}, firstRow: firstRow, losses: unknownLoss}, nil
+		return &restartPlan{backlog: bookmark.Backlog{Next: position}, firstRow: firstRow, totalDrops: unknownLoss}, nil
 	}
 }
 
-// estimate describes how far the reference lane has read.
-type estimate struct {
+// progressEstimate describes how far the reference lane has read.
+type progressEstimate struct {
 	pass         int
 	fractionRead float64 // the fraction of the pass's bytes
 	offset       int     // the number of rows that it had used of its current shuffle window
 	rowsPerByte  float64 // converts bytes to rows; measured in its current file
 }
 
-// newEstimate takes the first lane whose bookmarks show progress as the reference. It returns nil if there is none.
-func (s *Stream) newEstimate(ctx context.Context, set *laneSet, marks []bookmark.List) (*estimate, error) {
+// estimateProgress takes the first lane whose bookmarks show progress as the reference. It returns nil if there is none.
+func (s *Stream) estimateProgress(ctx context.Context, set *laneSet, marks []bookmark.List) (*progressEstimate, error) {
 	showsProgress := func(b bookmark.Bookmark) bool { return b.HasRows() || b.Position != bookmark.Position{} }
 	lane := slices.IndexFunc(marks, func(all bookmark.List) bool { return slices.ContainsFunc(all, showsProgress) })
 	if lane < 0 {
@@ -70,7 +70,7 @@ func (s *Stream) newEstimate(ctx context.Context, set *laneSet, marks []bookmark
 	rowsPerByte := float64(max(1, fileRows)) / float64(fileBytes)
 	bytesRead := float64(offsets[at.File]) + float64(at.Row)/rowsPerByte
 	totalBytes := float64(offsets[len(files)])
-	return &estimate{
+	return &progressEstimate{
 		pass: current.Pass, fractionRead: bytesRead / totalBytes, offset: mark.Offset, rowsPerByte: rowsPerByte,
 	}, nil
 }
@@ -105,7 +105,7 @@ func (s *Stream) countRows(ctx context.Context, file string) (rows int, err erro
 }
 
 // positionIn returns the corresponding position in another lane's files, given their cumulative sizes.
-func (e estimate) positionIn(offsets []int64) bookmark.Position {
+func (e progressEstimate) positionIn(offsets []int64) bookmark.Position {
 	numFiles := len(offsets) - 1
 	// The explicit float64 conversions prevent fused multiply-add, so that every CPU computes the same position.
 	targetByte := float64(e.fractionRead * float64(offsets[numFiles]))

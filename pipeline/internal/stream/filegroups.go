@@ -24,7 +24,7 @@ import (
 // groupFiles divides the files into one group for each lane, and returns their names. It takes the files from largest
 // to smallest, and adds each to the group with the fewest bytes.
 func groupFiles(order Order, numLanes int) [][]string {
-	bySize := largestFirst(order)
+	bySize := sortFilesBySize(order)
 	members := make([][]int, numLanes)    // for each group, the indexes of its files
 	sizes := descendingSizes(order.Files) // sizes[i] is the size of file bySize[i]
 	assignToSmallest(sizes, numLanes, func(i, group int) {
@@ -42,15 +42,15 @@ func groupFiles(order Order, numLanes int) [][]string {
 	return names
 }
 
-// largestFirst returns the indexes of order.Files, from the largest file to the smallest. Unless the order is
+// sortFilesBySize returns the indexes of order.Files, from the largest file to the smallest. Unless the order is
 // sequential, a hash of the name breaks ties, so the order of the listing doesn't matter.
-func largestFirst(order Order) []int {
+func sortFilesBySize(order Order) []int {
 	indexes := make([]int, len(order.Files))
 	tieBreaker := make([]uint64, len(order.Files))
 	for i, f := range order.Files {
 		indexes[i] = i
 		if !order.Sequential {
-			tieBreaker[i] = hashOf(order.Seed, "deal", f.Name)
+			tieBreaker[i] = deriveSeed(order.Seed, "deal", f.Name)
 		}
 	}
 	slices.SortStableFunc(indexes, func(a, b int) int {
@@ -82,15 +82,15 @@ func assignToSmallest(sizes []int64, groups int, add func(i, group int)) []int64
 	return sums
 }
 
-// groupOfPass returns the index of the group that a lane reads in a pass.
-func groupOfPass(numLanes, lane, pass int) int { return (lane + pass) % numLanes }
+// groupForPass returns the index of the group that a lane reads in a pass.
+func groupForPass(numLanes, lane, pass int) int { return (lane + pass) % numLanes }
 
 // maxEmptyPasses returns how many passes a lane needs to read every file: one per group, plus one because the first
 // may start midway. If that many passes in a row produce nothing, no later pass will.
 func (set *laneSet) maxEmptyPasses() int { return set.Lanes + 1 }
 
-// filesOfGroup returns the names of the files in a group.
-func (set *laneSet) filesOfGroup(numLanes, group int) []string {
+// filesInGroup returns the names of the files in a group.
+func (set *laneSet) filesInGroup(numLanes, group int) []string {
 	set.groupsMu.Lock()
 	defer set.groupsMu.Unlock()
 	if set.groups[numLanes] == nil {
@@ -101,10 +101,10 @@ func (set *laneSet) filesOfGroup(numLanes, group int) []string {
 
 // passFiles returns the full names of the files that a lane reads in a pass, in reading order.
 func (set *laneSet) passFiles(numLanes, lane, pass int) []string {
-	group := groupOfPass(numLanes, lane, pass)
-	names := set.filesOfGroup(numLanes, group)
+	group := groupForPass(numLanes, lane, pass)
+	names := set.filesInGroup(numLanes, group)
 	shuffled := make([]string, len(names))
-	for i, k := range set.shuffle(len(names), "files", pass, group) {
+	for i, k := range set.permutation(len(names), "files", pass, group) {
 		shuffled[i] = set.Folder + names[k]
 	}
 	return shuffled
@@ -128,25 +128,25 @@ func (set *laneSet) fileOffsets(numLanes, lane, pass int) []int64 {
 
 // wholePass returns the range of all files that a lane reads in a pass.
 func (set *laneSet) wholePass(numLanes, lane, pass int) bookmark.FileRange {
-	files := set.filesOfGroup(numLanes, groupOfPass(numLanes, lane, pass))
+	files := set.filesInGroup(numLanes, groupForPass(numLanes, lane, pass))
 	return bookmark.FileRange{Lanes: numLanes, Lane: lane, Pass: pass, EndFile: len(files)}
 }
 
 // rangeAt returns the range of files that a lane is reading at a position, which is normally a whole pass. After a run
 // has resumed with a change, such as a new transform, the lane first reads the ranges left over from before: its backlog.
-func (set *laneSet) rangeAt(backlog bookmark.Backlog, numLanes, lane int, at bookmark.Position) bookmark.FileRange {
-	if at.InBacklog() {
-		return backlog.Ranges[backlog.IndexOf(at)]
+func (set *laneSet) rangeAt(backlog bookmark.Backlog, numLanes, lane int, pos bookmark.Position) bookmark.FileRange {
+	if pos.InBacklog() {
+		return backlog.Ranges[backlog.IndexOf(pos)]
 	}
-	return set.wholePass(numLanes, lane, at.Pass)
+	return set.wholePass(numLanes, lane, pos.Pass)
 }
 
-// shuffle returns a permutation of 0 to n-1 that depends only on the seed and a key. In a
+// permutation returns a permutation of 0 to n-1 that depends only on the seed and a key. In a
 // sequential order, it is the identity.
-func (set *laneSet) shuffle(n int, key ...any) []int {
+func (set *laneSet) permutation(n int, key ...any) []int {
 	at := func(i int) int { return i }
 	if !set.Sequential && n > 1 {
-		at = sampler.Shuffled(n).Epoch(hashOf(set.Seed, key...), 0)
+		at = sampler.Shuffled(n).Epoch(deriveSeed(set.Seed, key...), 0)
 	}
 	numbers := make([]int, n)
 	for i := range numbers {
@@ -155,8 +155,8 @@ func (set *laneSet) shuffle(n int, key ...any) []int {
 	return numbers
 }
 
-// hashOf derives an independent seed for a key. Saved states rely on its values.
-func hashOf(seed uint64, key ...any) uint64 {
+// deriveSeed derives an independent seed for a key. Saved states rely on its values.
+func deriveSeed(seed uint64, key ...any) uint64 {
 	sum := sha256.Sum256(fmt.Appendln(fmt.Appendln(nil, seed), key...))
 	return binary.BigEndian.Uint64(sum[:])
 }

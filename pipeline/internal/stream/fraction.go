@@ -11,20 +11,20 @@ import (
 // lanes' work. Adjacent fractions never overlap, and leave no gap.
 
 // fraction is a range within a whole, from first/of to end/of. For example, {2, 3, 3} is the last third.
-type fraction struct{ first, end, of int }
+type fraction struct{ first, end, denominator int }
 
 // overlap returns the fraction of [start, start+size) that lies in [first, end). For example, the part of [10, 20) that
 // lies in [0, 14) is {0, 4, 10}.
 func overlap(start, size, first, end int) fraction {
-	return fraction{first: max(0, first-start), end: min(size, end-start), of: size}
+	return fraction{first: max(0, first-start), end: min(size, end-start), denominator: size}
 }
 
 func (f fraction) isEmpty() bool { return f.first >= f.end }
-func (f fraction) isWhole() bool { return f.end-f.first == f.of }
+func (f fraction) isWhole() bool { return f.end-f.first == f.denominator }
 
-// apply returns the fraction's part of the numbers from 0 to n-1. For the last third of 9, it returns 6 and 9.
-func (f fraction) apply(n int) (first, end int) {
-	return mulDiv(n, f.first, f.of), mulDiv(n, f.end, f.of)
+// scale returns the fraction's part of the numbers from 0 to n-1. For the last third of 9, it returns 6 and 9.
+func (f fraction) scale(n int) (first, end int) {
+	return mulDiv(n, f.first, f.denominator), mulDiv(n, f.end, f.denominator)
 }
 
 // mulDiv returns a*b/d without overflow in the product. The result must fit in an int.
@@ -34,19 +34,19 @@ func mulDiv(a, b, d int) int {
 	return int(quotient)
 }
 
-// partOfRange returns the ranges that make up a fraction of r.
-func (set *laneSet) partOfRange(r bookmark.FileRange, f fraction) (parts []bookmark.FileRange) {
+// sliceFileRange returns the ranges that make up a fraction of r.
+func (set *laneSet) sliceFileRange(r bookmark.FileRange, f fraction) (parts []bookmark.FileRange) {
 	switch {
 	case r.From.File >= r.EndFile: // r is empty
 		return nil
 	case f.isWhole():
 		return []bookmark.FileRange{r}
 	case r.SelectsRows(): // r lists individual rows in r.Windows, rather than whole files
-		return partOfSelectedRows(r, f)
+		return sliceSelectedRows(r, f)
 	}
 	// Files are divided by their bytes. A partly read file has an unknown number left, so divide it on its own.
 	if r.From.Row > 0 {
-		parts = append(parts, partOfFile(r, r.From, f))
+		parts = append(parts, sliceFile(r, r.From, f))
 		r.From = bookmark.FileRow{File: r.From.File + 1}
 	}
 	// In the list of files that r refers to, file i covers the bytes from offsets[i] to offsets[i+1]-1.
@@ -58,11 +58,11 @@ func (set *laneSet) partOfRange(r bookmark.FileRange, f fraction) (parts []bookm
 	}
 	// Apply the fraction to the total bytes of the unread files, and take the part of each file that it overlaps.
 	base := offsets[r.From.File]
-	firstByte, endByte := f.apply(int(offsets[r.EndFile] - base))
+	firstByte, endByte := f.scale(int(offsets[r.EndFile] - base))
 	for file := r.From.File; file < r.EndFile; file++ {
 		start, size := int(offsets[file]-base), int(offsets[file+1]-offsets[file])
 		if inFile := overlap(start, size, firstByte, endByte); !inFile.isEmpty() {
-			parts = appendFile(parts, partOfFile(r, bookmark.FileRow{File: file}, inFile))
+			parts = appendFile(parts, sliceFile(r, bookmark.FileRow{File: file}, inFile))
 		}
 	}
 	return parts
@@ -79,31 +79,31 @@ func appendFile(ranges []bookmark.FileRange, file bookmark.FileRange) []bookmark
 	return append(ranges, file)
 }
 
-// partOfFile returns a fraction of the rows that r has in one file, starting at from.
+// sliceFile returns a fraction of the rows that r has in one file, starting at from.
 //
 // A file cannot be cut at a byte, so each lane reads all of it, and keeps only its share: the rows whose hashes lie
 // in an interval. A Share excludes the lowest Below and the highest Above hashes. r may already be limited to a share,
 // which is then subdivided. If there were 100 hashes, {Below: 20, Above: 40} would be the interval [20, 60), and its
 // second half would be {Below: 40, Above: 40}.
-func partOfFile(r bookmark.FileRange, from bookmark.FileRow, f fraction) bookmark.FileRange {
+func sliceFile(r bookmark.FileRange, from bookmark.FileRow, f fraction) bookmark.FileRange {
 	part := r
 	part.From = from
 	part.EndFile = from.File + 1
 	width := bookmark.ShareNumbers - r.Share.Below - r.Share.Above
-	first, end := f.apply(width)
+	first, end := f.scale(width)
 	part.Share = bookmark.Share{Below: r.Share.Below + first, Above: r.Share.Above + width - end}
 	return part
 }
 
-// partOfSelectedRows returns a fraction of the rows in r.Windows. A window is a set of rows that were shuffled together.
+// sliceSelectedRows returns a fraction of the rows in r.Windows. A window is a set of rows that were shuffled together.
 // It lists the rows whose output training has not received at all (WholeRows), or only in part (Partial). Each of
 // these lists is divided separately.
-func partOfSelectedRows(r bookmark.FileRange, f fraction) []bookmark.FileRange {
+func sliceSelectedRows(r bookmark.FileRange, f fraction) []bookmark.FileRange {
 	var windows []bookmark.Selection
 	for _, w := range r.Windows {
-		first, end := f.apply(w.WholeRows.Size())
+		first, end := f.scale(w.WholeRows.Size())
 		w.WholeRows = w.WholeRows.Slice(first, end)
-		w.Partial = partOfPartialInputs(w.Partial, f)
+		w.Partial = slicePartialInputs(w.Partial, f)
 		windows = bookmark.AppendSelection(windows, w)
 	}
 	if windows == nil {
@@ -114,13 +114,13 @@ func partOfSelectedRows(r bookmark.FileRange, f fraction) []bookmark.FileRange {
 	return []bookmark.FileRange{r}
 }
 
-// partOfPartialInputs returns a fraction of the remaining documents of partly delivered rows.
-func partOfPartialInputs(inputs []bookmark.PartialInput, f fraction) (parts []bookmark.PartialInput) {
+// slicePartialInputs returns a fraction of the remaining documents of partly delivered rows.
+func slicePartialInputs(inputs []bookmark.PartialInput, f fraction) (parts []bookmark.PartialInput) {
 	total := 0
 	for _, input := range inputs {
 		total += input.Size()
 	}
-	first, end := f.apply(total)
+	first, end := f.scale(total)
 	for _, input := range inputs {
 		if part := input.Slice(first, end); part.Size() > 0 {
 			parts = append(parts, part)

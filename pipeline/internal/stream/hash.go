@@ -16,13 +16,13 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// hash returns the checksum of a section, given the result of each call of the transform. It covers the random
+// hashOutputs returns the checksum of a section, given the result of each call of the transform. It covers the random
 // seeds of the input rows, which identify those rows, and the output values. It omits floats, which other
 // processors may round differently.
-func (s *Stream) hash(results []*result) int {
+func (s *Stream) hashOutputs(outputs []*transformOutput) int {
 	h := crc32.New(castagnoli)
 	var header []byte // a result's number of rows, and the seeds of its input rows
-	for _, r := range results {
+	for _, r := range outputs {
 		header = binary.LittleEndian.AppendUint64(header[:0], uint64(r.rows()))
 		for _, o := range r.origins {
 			header = binary.LittleEndian.AppendUint64(header, o.seed)
@@ -60,24 +60,24 @@ func withRowKind(checksum uint32, kind int) int {
 }
 
 // hashedColumns returns the columns of a result that are hashed, which is usually all of them.
-func (s *Stream) hashedColumns(r *result) []batch.Column {
+func (s *Stream) hashedColumns(output *transformOutput) []batch.Column {
 	switch {
 	case s.Opaque():
 		// The transform runs in another process, and returns two columns: the rows in its own encoding, and a digest
 		// of each row. Use the digest, which is the same in every process.
-		return r.columns[1:]
+		return output.columns[1:]
 	case s.packing != nil:
 		// The columns are in this order, and only the first group is hashed:
 		//  1. Per-token columns that the stream's first documents had.
 		//  2. Per-token columns that appeared late. Earlier releases dropped them, so saved hashes exclude them.
 		//  3. The columns of Packing.Keep. They are large, and may have pixels that another decoder rounds differently.
-		return r.columns[:s.numTokenColumns()-s.numLateColumns]
+		return output.columns[:s.numTokenColumns()-s.numLateColumns]
 	case s.Transform == nil && s.Traits().Moves != nil:
 		// The reader has reordered the columns, but hashes use the order in the file: see moved.go.
-		r.storedOrderOnce.Do(func() { r.storedOrder = s.restoreStoredOrder(r.columns) })
-		return r.storedOrder
+		output.storedOrderOnce.Do(func() { output.storedOrder = s.restoreStoredOrder(output.columns) })
+		return output.storedOrder
 	}
-	return r.columns
+	return output.columns
 }
 
 // rowKind returns the kind of rows that the stream makes.
@@ -93,10 +93,10 @@ func (s *Stream) rowKind() int {
 	return bookmark.StoredRows
 }
 
-// fingerprintOf hashes one document, so that it can be recognized after a change: see [bookmark.PartialInput]. Like
+// hashDocument hashes one document, so that it can be recognized after a change: see [bookmark.PartialInput]. Like
 // Stream.hash, it omits floats.
-func (s *Stream) fingerprintOf(r *result, row int) (sum uint32) {
-	for _, c := range s.hashedColumns(r) {
+func (s *Stream) hashDocument(output *transformOutput, row int) (sum uint32) {
+	for _, c := range s.hashedColumns(output) {
 		if isFloat(c) {
 			continue
 		}

@@ -14,38 +14,38 @@ import (
 // This file reads the input for one call of the user's transform from a window, which is a table of rows that were
 // loaded and shuffled together. It also tracks the file and row that each input row came from.
 
-// origin identifies an input row, and has the row's random seed for the current pass over the files.
-type origin struct {
+// rowOrigin identifies an input row, and has the row's random seed for the current pass over the files.
+type rowOrigin struct {
 	file     string
 	row      int
 	seed     uint64
 	position int // the row's index in its shuffled window
 }
 
-// sample returns the row's value in Batch.Samples, as the transform sees it. It has 53 random bits,
+// sampleID returns the row's value in Batch.Samples, as the transform sees it. It has 53 random bits,
 // so it is almost surely unique, and fits into a float64.
-func (o origin) sample() int { return int(o.seed >> 11) }
+func (o rowOrigin) sampleID() int { return int(o.seed >> 11) }
 
-// readInput returns the given rows of a window as a batch for the transform. It omits incomplete rows: see readComplete.
-func (s *Stream) readInput(ctx context.Context, w *window, rows []int) (*TransformBatch, error) {
-	b, err := s.readComplete(ctx, w, rows)
+// readInput returns the given rows of a window as a batch for the transform. It omits incomplete rows: see readCompleteRows.
+func (s *Stream) readInput(ctx context.Context, w *shuffleWindow, rows []int) (*TransformBatch, error) {
+	b, err := s.readCompleteRows(ctx, w, rows)
 	if err == nil {
-		b, err = s.asInput(b) // reorders the columns if necessary
+		b, err = s.reorderInput(b) // reorders the columns if necessary
 	}
 	if err != nil {
 		return nil, err
 	}
-	input := &TransformBatch{Batch: b, stream: s, origins: make([]origin, len(b.Samples))}
+	input := &TransformBatch{Batch: b, stream: s, origins: make([]rowOrigin, len(b.Samples))}
 	for i, row := range b.Samples {
 		input.origins[i] = w.originOf(row)
-		b.Samples[i] = input.origins[i].sample()
+		b.Samples[i] = input.origins[i].sampleID()
 	}
 	return input, nil
 }
 
-// readComplete returns a batch with some rows of a window. It omits incomplete rows, such as a
+// readCompleteRows returns a batch with some rows of a window. It omits incomplete rows, such as a
 // sample of a tar archive that lacks a member, as far as Options.SkipBad allows.
-func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batch.Batch, error) {
+func (s *Stream) readCompleteRows(ctx context.Context, w *shuffleWindow, rows []int) (*batch.Batch, error) {
 	rows = slices.Clone(rows)
 	for {
 		b, err := w.Read(ctx, batch.Step{Epoch: w.start.Pass, Samples: rows})
@@ -65,13 +65,13 @@ func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batc
 }
 
 // rowName names a row in a message.
-func (s *Stream) rowName(o origin) string {
+func (s *Stream) rowName(o rowOrigin) string {
 	file, row := s.locateRow(o)
 	return fmt.Sprintf("row %d of %s", row, file)
 }
 
 // locateRow returns the path of the file that has a row, without credentials, and the number of the row there.
-func (s *Stream) locateRow(o origin) (file string, row int) {
+func (s *Stream) locateRow(o rowOrigin) (file string, row int) {
 	listedFile := s.files.Path(o.file)
 	actualFile, actualRow := s.files.Locate(o.file, o.row)
 	// Usually these are the same file. But in a directory of images, o.file stands for several files that are read

@@ -36,50 +36,50 @@ type readSession struct {
 	cancel context.CancelFunc // stops the producer
 	wake   chan struct{}      // tells the producer that another section may be needed
 
-	sections   []*section // the buffered sections, in order
-	first, end int        // the buffered rows are first to end-1
-	err        error      // the error that stopped the producer, if any
+	chunks     []*outputChunk // the buffered sections, in order
+	first, end int            // the buffered rows are first to end-1
+	err        error          // the error that stopped the producer, if any
 
 	// These fields determine how far the producer works ahead: see prefetch.go.
 	firstRequested int // the row whose request started the session
 	maxRequested   int // the highest row requested so far
 	inFlight       int // the number of sections that are being produced
-	totalSections  int // the number of sections produced so far
+	totalChunks    int // the number of sections produced so far
 	totalRows      int // the number of rows in those sections
 }
 
-// sectionWith returns the section that contains row, which must be buffered.
-func (session *readSession) sectionWith(row int) *section {
-	next := sort.Search(len(session.sections), func(i int) bool { return session.sections[i].firstRow > row })
-	return session.sections[next-1]
+// findChunk returns the section that contains row, which must be buffered.
+func (session *readSession) findChunk(row int) *outputChunk {
+	next := sort.Search(len(session.chunks), func(i int) bool { return session.chunks[i].firstRow > row })
+	return session.chunks[next-1]
 }
 
 // bufferedSection returns the section that contains a row, or nil if it isn't in memory.
-func (l *lane) bufferedSection(row int) *section {
+func (l *lane) bufferedChunk(row int) *outputChunk {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if session := l.session; session != nil && session.first <= row && row < session.end {
-		return session.sectionWith(row)
+		return session.findChunk(row)
 	}
 	return nil
 }
 
-// want requests a row without waiting. It returns the section that contains the row, or nil if that isn't ready.
-func (l *lane) want(row int) *section {
+// requestChunk requests a row without waiting. It returns the section that contains the row, or nil if that isn't ready.
+func (l *lane) requestChunk(row int) *outputChunk {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	session := l.request(row)
+	session := l.sessionForRow(row)
 	if row < session.end {
-		return session.sectionWith(row)
+		return session.findChunk(row)
 	}
 	return nil
 }
 
 // awaitSection requests a row, and waits for the section that contains it.
-func (l *lane) awaitSection(ctx context.Context, row int) (*section, error) {
+func (l *lane) awaitChunk(ctx context.Context, row int) (*outputChunk, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	session := l.request(row)
+	session := l.sessionForRow(row)
 	if row >= session.end {
 		l.waiting = append(l.waiting, row)
 		defer l.stopWaiting(row)
@@ -91,9 +91,9 @@ func (l *lane) awaitSection(ctx context.Context, row int) (*section, error) {
 		if err := l.awaitUpdate(ctx); err != nil {
 			return nil, err
 		}
-		session = l.request(row) // another consumer may have replaced the session
+		session = l.sessionForRow(row) // another consumer may have replaced the session
 	}
-	return session.sectionWith(row), nil
+	return session.findChunk(row), nil
 }
 
 // awaitUpdate releases the mutex until the next call of wakeConsumers.
@@ -119,9 +119,9 @@ func (l *lane) stopWaiting(row int) {
 	}
 }
 
-// request returns a session that has buffered the given row or will reach it, and starts one if necessary. The
+// sessionForRow returns a session that has buffered the given row or will reach it, and starts one if necessary. The
 // caller holds the mutex.
-func (l *lane) request(row int) *readSession {
+func (l *lane) sessionForRow(row int) *readSession {
 	if l.needsNewSession(row) {
 		l.startSession(row)
 	}
@@ -216,8 +216,8 @@ func (l *lane) retire() {
 	l.stopSession()
 }
 
-// forgetFailure drops a failed session, so that the next request starts a new one.
-func (l *lane) forgetFailure() {
+// clearError drops a failed session, so that the next request starts a new one.
+func (l *lane) clearError() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.session != nil && l.session.err != nil {

@@ -50,14 +50,14 @@ type Pace struct {
 // laneSet contains the lanes for one Order, and the state that they share.
 type laneSet struct {
 	Order
-	lanes []*lane
-	pace  atomic.Pointer[Pace]
+	lanes     []*lane
+	buffering atomic.Pointer[Pace]
 
 	groupsMu      sync.Mutex
 	groups        map[int][][]string // caches the results of groupFiles, by the number of lanes
 	fileSizesOnce sync.Once
-	fileSizes     map[string]int64 // the size of each file, by name
-	yields        groupYields      // row counts, for the warning about unevenly divided files
+	fileSizes     map[string]int64  // the size of each file, by name
+	imbalance     imbalanceDetector // row counts, for the warning about unevenly divided files
 
 	// These fields describe the last resume: see resume.go.
 	hasChanged         atomic.Bool                 // whether the stream (its transform or a file, say) changed during the run
@@ -68,14 +68,14 @@ type laneSet struct {
 
 // Arrange sets the order and the pace. If the order stays the same, the lanes keep their buffered rows
 // and read positions. Otherwise new lanes replace them.
-func (s *Stream) Arrange(order Order, pace Pace) {
+func (s *Stream) Arrange(order Order, buffering Pace) {
 	old := s.laneSet.Load()
 	if old != nil && old.equal(order) {
-		old.pace.Store(&pace)
+		old.buffering.Store(&buffering)
 		return
 	}
 	set := &laneSet{Order: order, groups: map[int][][]string{}}
-	set.pace.Store(&pace)
+	set.buffering.Store(&buffering)
 	for number := range order.Lanes {
 		set.lanes = append(set.lanes, &lane{stream: s, set: set, number: number, updated: make(chan struct{})})
 	}
@@ -90,13 +90,13 @@ func (s *Stream) Arrange(order Order, pace Pace) {
 func (s *Stream) Retry() {
 	set := s.laneSet.Load()
 	for _, l := range set.lanes {
-		l.forgetFailure()
+		l.clearError()
 	}
-	set.retryCheck() // set.check may have failed too
+	set.resetFailedChangeCheck() // set.check may have failed too
 }
 
-// laneOf splits a sample index, which is lane*sampler.LaneRows + row, into the lane and the row.
-func (s *Stream) laneOf(sample int) (*lane, int, error) {
+// locateSample splits a sample index, which is lane*sampler.LaneRows + row, into the lane and the row.
+func (s *Stream) locateSample(sample int) (*lane, int, error) {
 	lanes := s.laneSet.Load().lanes
 	number := sample / sampler.LaneRows
 	if number >= len(lanes) {

@@ -19,14 +19,14 @@ import (
 // Input rows are the rows of the files. Output rows are what the lane makes of them, by transforming them and
 // possibly packing the resulting documents into rows of a fixed length (the packed length).
 
-// restartAtNextWindow returns where a lane restarts if its bookmarks are in an old format, or if it has none.
-func (l *lane) restartAtNextWindow(ctx context.Context, start bookmark.Start, marks bookmark.List) (restart, error) {
+// planLegacyRestart returns where a lane restarts if its bookmarks are in an old format, or if it has none.
+func (l *lane) planLegacyRestart(ctx context.Context, state bookmark.Start, marks bookmark.List) (restartPlan, error) {
 	// Rows may be delivered out of order. The lane has delivered all output rows below contiguousEnd, and none from
 	// deliveredEnd on.
-	contiguousEnd, deliveredEnd := start.Delivered(l.number, marks)
+	contiguousEnd, deliveredEnd := state.Delivered(l.number, marks)
 	next, err := l.firstUnusedWindow(ctx, marks, deliveredEnd)
 	unknownLoss := bookmark.Losses{UncountedSkips: 1} // the restart skips an unknown number of documents
-	return restart{backlog: bookmark.Backlog{Next: next}, firstRow: contiguousEnd, losses: unknownLoss}, err
+	return restartPlan{backlog: bookmark.Backlog{Next: next}, firstRow: contiguousEnd, totalDrops: unknownLoss}, err
 }
 
 // firstUnusedWindow returns the start of the first window that has no output row below deliveredEnd.

@@ -19,9 +19,9 @@ import (
 // makeSection transforms some rows of a window, and returns their documents as a section that is not packed yet.
 // w.selected lists the rows that need transforming, normally all, in shuffled order. The section takes the entries
 // first to end-1 of that list.
-func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*section, error) {
-	taken := w.selected.Slice(first, end)
-	batches := slices.Collect(slices.Chunk(w.rowsAt(taken), s.transformBatchRows(w)))
+func (s *Stream) makeChunk(ctx context.Context, w *shuffleWindow, first, end int) (*outputChunk, error) {
+	positions := w.selected.Slice(first, end)
+	batches := slices.Collect(slices.Chunk(w.rowsAt(positions), s.transformBatchRows(w)))
 	numRegular := len(batches)
 	// After a resume with a change, such as a new transform, the window may have partial inputs: rows, or batches of
 	// rows, whose output training has received only in part. The window's first section delivers the rest. Each
@@ -31,47 +31,47 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*s
 			batches = append(batches, w.rowsAt(input.Positions.Within(0, len(w.shuffledRows))))
 		}
 	}
-	results, err := s.transformAll(ctx, w, batches)
+	outputs, err := s.transformAll(ctx, w, batches)
 	if err != nil {
 		return nil, err
 	}
 
-	sec := &section{
+	chunk := &outputChunk{
 		Position:   w.start,
-		windows:    []sectionWindow{{spans: w.Spans, taken: taken, remaining: w.selected.Slice(end, bookmark.NoLimit)}},
+		windows:    []chunkWindow{{spans: w.Spans, transformed: positions, remaining: w.selected.Slice(end, bookmark.NoLimit)}},
 		windowEnd:  bookmark.EndOf(w.Spans),
 		file:       s.files.Path(w.spanFiles[0]),
 		inputRows:  end - first,
 		inputBytes: w.Size * int64(end-first) / int64(w.Len()), // these rows' share of the window's bytes
-		hash:       s.hash(results),
+		hash:       s.hashOutputs(outputs),
 	}
-	sec.Offset = first // where in the window the section begins
-	for _, r := range results[:numRegular] {
-		s.addAllDocuments(sec, r)
+	chunk.Offset = first // where in the window the section begins
+	for _, r := range outputs[:numRegular] {
+		s.addAllDocuments(chunk, r)
 	}
-	for i, r := range results[numRegular:] {
-		s.addPendingDocuments(sec, r, w.partial[i])
+	for i, r := range outputs[numRegular:] {
+		s.addPendingDocuments(chunk, r, w.partial[i])
 	}
 	if s.packing == nil {
-		return sec, nil
+		return chunk, nil
 	}
 
 	// The remaining fields help to decide which documents are packed together.
-	for _, r := range results {
-		sec.outputBytes += r.bytes() - r.lateColumnBytes // omits the columns that the stream's first documents lacked
+	for _, r := range outputs {
+		chunk.outputBytes += r.bytes() - r.lateColumnBytes // omits the columns that the stream's first documents lacked
 	}
-	sec.shuffle = w.shuffle
-	sec.firstWindowRows = w.Len()
-	err = s.measureDocuments(sec)               // also counts the documents that Packing.Drop omits, in sec.tooLong
-	sec.hash = addToHash(sec.hash, sec.tooLong) // so that a resume detects a change of Packing.Drop
-	return sec, err
+	chunk.permutation = w.permutation
+	chunk.firstWindowRows = w.Len()
+	err = s.measureDocuments(chunk)                   // also counts the documents that Packing.Drop omits, in sec.tooLong
+	chunk.hash = addToHash(chunk.hash, chunk.tooLong) // so that a resume detects a change of Packing.Drop
+	return chunk, err
 }
 
 // transformAll calls the transform for each batch of rows, in parallel. Of several errors, it returns the earliest.
-func (s *Stream) transformAll(ctx context.Context, w *window, batches [][]int) ([]*result, error) {
-	results := make([]*result, len(batches))
+func (s *Stream) transformAll(ctx context.Context, w *shuffleWindow, batches [][]int) ([]*transformOutput, error) {
+	outputs := make([]*transformOutput, len(batches))
 	errs := make([]error, len(batches))
-	workers := w.set.pace.Load().Workers
+	workers := w.set.buffering.Load().Workers
 	group, untilFirstError := errgroup.WithContext(ctx)
 	for i, rows := range batches {
 		if errs[i] = workers.Acquire(untilFirstError, 1); errs[i] != nil {
@@ -79,10 +79,10 @@ func (s *Stream) transformAll(ctx context.Context, w *window, batches [][]int) (
 		}
 		group.Go(func() error {
 			defer workers.Release(1)
-			results[i], errs[i] = s.transform(ctx, w, rows)
+			outputs[i], errs[i] = s.transform(ctx, w, rows)
 			s.stall.rows.Add(int64(len(rows))) // for progress reports
 			if errs[i] == nil {
-				errs[i] = s.conformColumns(results[i])
+				errs[i] = s.normalizeColumns(outputs[i])
 			}
 			return errs[i]
 		})
@@ -91,26 +91,26 @@ func (s *Stream) transformAll(ctx context.Context, w *window, batches [][]int) (
 	if err := cmp.Or(errs...); err != nil {
 		return nil, s.explainOmittedColumn(w, err)
 	}
-	return results, nil
+	return outputs, nil
 }
 
 // addAllDocuments adds each document of a result to a section.
-func (s *Stream) addAllDocuments(sec *section, r *result) {
-	s.groupByInput(r)
-	for row := range r.rows() {
-		sec.pieces = append(sec.pieces, piece{result: r, row: row})
+func (s *Stream) addAllDocuments(chunk *outputChunk, output *transformOutput) {
+	s.groupByInput(output)
+	for row := range output.rows() {
+		chunk.pieces = append(chunk.pieces, documentPiece{output: output, row: row})
 	}
 }
 
 // addPendingDocuments adds the undelivered output of a partial input to a section. r is the result of
 // transforming that input again.
-func (s *Stream) addPendingDocuments(sec *section, r *result, input bookmark.PartialInput) {
-	r.wasPartlyDelivered = true
+func (s *Stream) addPendingDocuments(chunk *outputChunk, output *transformOutput, input bookmark.PartialInput) {
+	output.wasPartlyDelivered = true
 	// Don't trace each document to its input row: a later saved state must again treat the input's rows as one group.
-	r.isUntraced = true
-	pieces, numMissing := s.findPending(r, input)
-	sec.pieces = append(sec.pieces, pieces...)
-	sec.leftOut += numMissing // undelivered documents that can't be found in r are skipped
+	output.isUntraced = true
+	pieces, numMissing := s.findPendingPieces(output, input)
+	chunk.pieces = append(chunk.pieces, pieces...)
+	chunk.skipped += numMissing // undelivered documents that can't be found in r are skipped
 	// Warn only if a batch of rows had several undelivered documents, and all of them are skipped.
 	isBatch := input.Positions.Size() > 1
 	foundNone := len(pieces) == 0
@@ -123,12 +123,12 @@ func (s *Stream) addPendingDocuments(sec *section, r *result, input bookmark.Par
 	}
 }
 
-// findPending looks up the undelivered documents and pieces of input in r, by their fingerprints (hashes). It also
+// findPendingPieces looks up the undelivered documents and pieces of input in r, by their fingerprints (hashes). It also
 // returns the number of documents that it can't find there.
-func (s *Stream) findPending(r *result, input bookmark.PartialInput) (pieces []piece, numMissing int) {
-	fingerprints := make([]uint32, r.rows())
+func (s *Stream) findPendingPieces(output *transformOutput, input bookmark.PartialInput) (pieces []documentPiece, numMissing int) {
+	fingerprints := make([]uint32, output.rows())
 	for row := range fingerprints {
-		fingerprints[row] = s.fingerprintOf(r, row)
+		fingerprints[row] = s.hashDocument(output, row)
 	}
 	rowOf := input.Identify(fingerprints) // the row in r of each saved document, or -1
 	var missing bookmark.PartialInput     // the undelivered output that is not in r
@@ -137,10 +137,10 @@ func (s *Stream) findPending(r *result, input bookmark.PartialInput) (pieces []p
 			missing.WholeDocuments = bookmark.AppendRange(missing.WholeDocuments, document, document+1)
 			continue
 		}
-		pieces = append(pieces, piece{result: r, row: rowOf[document]})
+		pieces = append(pieces, documentPiece{output: output, row: rowOf[document]})
 	}
 	for _, saved := range input.Pieces {
-		p := piece{result: r, row: rowOf[saved.Document], offset: saved.Offset, length: saved.Length}
+		p := documentPiece{output: output, row: rowOf[saved.Document], offset: saved.Offset, length: saved.Length}
 		if p.row < 0 || p.offset+p.length > p.documentLength() { // the document is missing, or now too short
 			missing.Pieces = append(missing.Pieces, saved)
 			continue

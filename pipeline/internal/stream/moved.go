@@ -21,9 +21,9 @@ func (s *Stream) sortColumns(columns []batch.Column) []batch.Column {
 	return slices.SortedStableFunc(slices.Values(columns), func(a, b batch.Column) int { return places[a.Name] - places[b.Name] })
 }
 
-// asInput returns b in the stored order if a Go transform or packing receives it next, and otherwise b itself.
+// reorderInput returns b in the stored order if a Go transform or packing receives it next, and otherwise b itself.
 // It takes ownership of b.
-func (s *Stream) asInput(b *batch.Batch) (*batch.Batch, error) {
+func (s *Stream) reorderInput(b *batch.Batch) (*batch.Batch, error) {
 	isProcessed := s.Transform != nil || s.packing != nil
 	isProcessedInGo := isProcessed && !s.Foreign // a foreign transform runs in another process
 	isReordered := s.Traits().Moves != nil

@@ -8,41 +8,41 @@ import (
 
 // This file reports a stream that produces no rows, usually because its transform filters out all of them.
 
-// manyDropped is how many consecutive rows a filter may drop before it is suspected of dropping everything.
-const manyDropped = 1_000_000
+// droppedRowsThreshold is how many consecutive rows a filter may drop before it is suspected of dropping everything.
+const droppedRowsThreshold = 1_000_000
 
-// dropWatch keeps a lane (one of a stream's parallel readers) from reading its files forever without producing a row.
+// emptyOutputMonitor keeps a lane (one of a stream's parallel readers) from reading its files forever without producing a row.
 // A pass is one reading of the lane's files.
-type dropWatch struct {
+type emptyOutputMonitor struct {
 	lane               *lane
 	lastPassWithOutput int // the last pass that produced a row; initially the starting pass
 	droppedRows        int // the number of input rows read since the last output row
 }
 
-// check examines the lane's next section (chunk of transformed rows). It warns after manyDropped input rows without
+// check examines the lane's next section (chunk of transformed rows). It warns after droppedRowsThreshold input rows without
 // output, and returns an error once the lane has read all of the stream's files without output.
-func (w *dropWatch) check(sec *section) error {
+func (w *emptyOutputMonitor) check(chunk *outputChunk) error {
 	stream := w.lane.stream
-	hasOutput := len(sec.pieces) > 0
-	if stream.Packed() && sec.tokens == 0 { // empty documents fill no packed row
+	hasOutput := len(chunk.pieces) > 0
+	if stream.Packed() && chunk.tokens == 0 { // empty documents fill no packed row
 		hasOutput = false
 	}
 	// A backlog has the input rows left over from before a resume. It is normal for the transform to drop all of
 	// them, so a section of the backlog counts as progress too.
-	if hasOutput || sec.InBacklog() {
-		w.lastPassWithOutput = sec.Pass
+	if hasOutput || chunk.InBacklog() {
+		w.lastPassWithOutput = chunk.Pass
 		w.droppedRows = 0
 		return nil
 	}
 	// Files rotate among the lanes with each pass, so this lane has seen them all only after maxEmptyPasses passes.
-	if sec.Pass > w.lastPassWithOutput+w.lane.set.maxEmptyPasses() {
+	if chunk.Pass > w.lastPassWithOutput+w.lane.set.maxEmptyPasses() {
 		return stream.noRowsError("the input files")
 	}
-	alreadyWarned := w.droppedRows >= manyDropped
-	w.droppedRows += sec.inputRows
-	if w.droppedRows >= manyDropped && !alreadyWarned {
+	alreadyWarned := w.droppedRows >= droppedRowsThreshold
+	w.droppedRows += chunk.inputRows
+	if w.droppedRows >= droppedRowsThreshold && !alreadyWarned {
 		stream.Options.Warn(fmt.Sprintf("%s: loading is stalled because %d consecutive input rows produced no output "+
-			"(now reading file %s); exclude files whose rows are all filtered out", stream.name, manyDropped, sec.file))
+			"(now reading file %s); exclude files whose rows are all filtered out", stream.name, droppedRowsThreshold, chunk.file))
 	}
 	return nil
 }

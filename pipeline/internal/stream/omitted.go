@@ -12,7 +12,7 @@ import (
 // If a column is inconsistent between files, the window omits it, and w.Omitted says why (see
 // shards.Stream.OmitOddColumns). That is not an error by itself, since the run may not need the column. But if
 // something then fails, the missing column is the probable cause.
-func (s *Stream) explainOmittedColumn(w *window, err error) error {
+func (s *Stream) explainOmittedColumn(w *shuffleWindow, err error) error {
 	switch {
 	case w.Omitted == nil || errors.Is(err, context.Canceled):
 		return err

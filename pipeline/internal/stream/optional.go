@@ -30,12 +30,12 @@ func (s *Stream) isOptional(name string) bool {
 
 // lacksOptional reports whether a column is optional, and is absent from all documents in r, the result of one
 // call of the transform.
-func (s *Stream) lacksOptional(r *result, name string) bool {
+func (s *Stream) lacksOptional(output *transformOutput, name string) bool {
 	if !s.isOptional(name) {
 		return false
 	}
-	if k := r.columnIndex(name); k >= 0 {
-		return len(r.columns[k].Data) == 0
+	if k := output.columnIndex(name); k >= 0 {
+		return len(output.columns[k].Data) == 0
 	}
 	if s.Transform != nil { // the transform did not return the column
 		return true
@@ -66,24 +66,24 @@ func (s *Stream) FindOptional(ctx context.Context, name string) error {
 	return s.searchUntil(ctx, func() bool { return slices.Contains(s.TokenColumns(), name) })
 }
 
-// learnOptional adds the optional columns that first appear in a result. It adds a column only if it seems
+// detectOptionalColumns adds the optional columns that first appear in a result. It adds a column only if it seems
 // to have one value for each token. Each document with values votes on that, by comparing the two lengths.
-func (s *Stream) learnOptional(r *result) {
+func (s *Stream) detectOptionalColumns(output *transformOutput) {
 	// The stream's first column contains the tokens.
-	tokenColumn := r.columnIndex(s.columns[0].Name)
+	tokenColumn := output.columnIndex(s.columns[0].Name)
 	if tokenColumn < 0 {
 		return
 	}
-	for i, c := range s.describeColumns(r) {
+	for i, c := range s.describeColumns(output) {
 		isNumericArray := len(c.Shape) > 0 && keep.Check(c) == nil
 		isNewOptional := s.isOptional(c.Name) && !slices.Contains(s.TokenColumns(), c.Name)
 		if !isNumericArray || !isNewOptional {
 			continue
 		}
 		votes := 0
-		for row := range r.rows() {
-			_, numTokens := itemsOf(&r.columns[tokenColumn], row)
-			if _, numValues := itemsOf(&r.columns[i], row); numValues > 0 {
+		for row := range output.rows() {
+			_, numTokens := rowItemRange(&output.columns[tokenColumn], row)
+			if _, numValues := rowItemRange(&output.columns[i], row); numValues > 0 {
 				votes += keep.LengthVote(numValues, numTokens) // +1 if they are equal, and otherwise -1
 			}
 		}

@@ -22,13 +22,13 @@ func (c *TransformBatch) SetInputs(inputs []int) { c.inputs = slices.Clone(input
 
 // checkInputs checks the argument of SetInputs against the columns that the transform returned. There is nothing to
 // check if it didn't call SetInputs, or returned no columns.
-func (c *TransformBatch) checkInputs(result []batch.Column) error {
-	if c.inputs == nil || len(result) == 0 {
+func (c *TransformBatch) checkInputs(columns []batch.Column) error {
+	if c.inputs == nil || len(columns) == 0 {
 		return nil
 	}
-	if len(c.inputs) != result[0].Rows {
+	if len(c.inputs) != columns[0].Rows {
 		return fmt.Errorf("the transform returned %d rows, but passed %d indexes to SetInputs; pass one index per output row",
-			result[0].Rows, len(c.inputs))
+			columns[0].Rows, len(c.inputs))
 	}
 	for _, input := range c.inputs {
 		isInputRow := 0 <= input && input < len(c.origins) // c.origins has one entry per input row
@@ -39,17 +39,17 @@ func (c *TransformBatch) checkInputs(result []batch.Column) error {
 	return nil
 }
 
-// inputOf returns which input of a transform call (an index in r.origins) produced an output row, or unknownInput.
-func (s *Stream) inputOf(r *result, row int) int {
+// inputIndex returns which input of a transform call (an index in r.origins) produced an output row, or unknownInput.
+func (s *Stream) inputIndex(output *transformOutput, row int) int {
 	switch {
 	case s.Transform == nil:
 		return row
-	case len(r.origins) == 1: // the only input produced all output rows
+	case len(output.origins) == 1: // the only input produced all output rows
 		return 0
-	case r.inputs == nil: // SetInputs was not called
+	case output.inputs == nil: // SetInputs was not called
 		return unknownInput
 	}
-	return r.inputs[row]
+	return output.inputs[row]
 }
 
 // Origins waits for a sample, and returns the file and row of each of its documents. If a document's input
@@ -63,32 +63,32 @@ func (s *Stream) Origins(ctx context.Context, sample int, newOrigin func(file st
 		return nil, err
 	}
 	// locate converts the stream's internal reference to a row into the public form.
-	locate := func(o origin) batch.Origin { return newOrigin(s.files.Locate(o.file, o.row)) }
+	locate := func(o rowOrigin) batch.Origin { return newOrigin(s.files.Locate(o.file, o.row)) }
 	origins := make([]batch.Origin, len(pieces))
 	// The documents of a sample are scattered in memory. For speed, this first loop only fetches the internal file
 	// and row of each, so that the processor can overlap the cache misses. It stores them in origins temporarily.
 	for i, p := range pieces {
 		origins[i].Row = unknownInput
-		if input := s.inputOf(p.result, p.row); input != unknownInput {
-			origins[i].File = p.result.origins[input].file
-			origins[i].Row = p.result.origins[input].row
+		if input := s.inputIndex(p.output, p.row); input != unknownInput {
+			origins[i].File = p.output.origins[input].file
+			origins[i].Row = p.output.origins[input].row
 		}
 	}
 	// The second loop replaces each fetched file and row with its public form.
 	for i, p := range pieces {
 		if o := origins[i]; o.Row != unknownInput {
-			origins[i] = locate(origin{file: o.File, row: o.Row})
+			origins[i] = locate(rowOrigin{file: o.File, row: o.Row})
 			continue
 		}
 		origins[i] = newOrigin("", -1) // the file and row are unknown
-		origins[i].Candidates = p.result.locateAll(locate)
+		origins[i].Candidates = p.output.resolveOrigins(locate)
 	}
 	return origins, nil
 }
 
-// locateAll returns the origins of all input rows of a result. It computes them once, for all of its
+// resolveOrigins returns the origins of all input rows of a result. It computes them once, for all of its
 // documents.
-func (r *result) locateAll(locate func(origin) batch.Origin) []batch.Origin {
+func (r *transformOutput) resolveOrigins(locate func(rowOrigin) batch.Origin) []batch.Origin {
 	r.locateOnce.Do(func() {
 		r.located = make([]batch.Origin, len(r.origins))
 		for i, o := range r.origins {

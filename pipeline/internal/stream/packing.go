@@ -34,12 +34,12 @@ type Packing struct {
 
 // measureDocuments sets the length of each document of a section, and sums the tokens. It fails if the per-token
 // columns of a document differ in length, or if its values in the columns of Packing.Keep cannot be packed.
-func (s *Stream) measureDocuments(sec *section) error {
-	for i, doc := range sec.pieces {
+func (s *Stream) measureDocuments(chunk *outputChunk) error {
+	for i, doc := range chunk.pieces {
 		// Column 0 contains the tokens. The other per-token columns, such as labels, follow it.
-		_, length := itemsOf(&doc.result.columns[0], doc.row)
-		for _, c := range doc.result.columns[1:s.numTokenColumns()] {
-			_, n := itemsOf(&c, doc.row)
+		_, length := rowItemRange(&doc.output.columns[0], doc.row)
+		for _, c := range doc.output.columns[1:s.numTokenColumns()] {
+			_, n := rowItemRange(&c, doc.row)
 			willBeFilled := n == 0 && s.isOptional(c.Name)
 			if n != length && !willBeFilled {
 				return fault.Optionf("pipeline: %s: column %q has %d values, but the document has %d tokens; "+
@@ -48,27 +48,27 @@ func (s *Stream) measureDocuments(sec *section) error {
 			}
 		}
 		if s.packing.Drop && length > s.packing.Length {
-			s.warnOfTooLong(doc, length)
-			sec.tooLong++
-			sec.pieces[i].length = 0 // an empty document is not packed
+			s.warnDocumentTooLong(doc, length)
+			chunk.tooLong++
+			chunk.pieces[i].length = 0 // an empty document is not packed
 			continue
 		}
-		if err := s.checkKept(doc, length); err != nil {
+		if err := s.validateKeptValues(doc, length); err != nil {
 			return err
 		}
 		// A whole document arrives here with its length still unset. Only the remainder of a document that was
 		// partly delivered before a resume already has a length, which must be preserved.
 		isWholeDocument := doc.length == 0
 		if isWholeDocument {
-			sec.pieces[i].length = length
+			chunk.pieces[i].length = length
 		}
-		sec.tokens += sec.pieces[i].length
+		chunk.tokens += chunk.pieces[i].length
 	}
 	return nil
 }
 
-// warnOfTooLong warns about the first document that is left out for its length.
-func (s *Stream) warnOfTooLong(doc piece, length int) {
+// warnDocumentTooLong warns about the first document that is left out for its length.
+func (s *Stream) warnDocumentTooLong(doc documentPiece, length int) {
 	s.tooLongWarning.Do(func() {
 		s.Options.Warn(fmt.Sprintf("%s: dropping documents that exceed the packed length of %d tokens; for example, "+
 			"%s has %d tokens", s.name, s.packing.Length, s.documentName(doc), length))
@@ -76,43 +76,43 @@ func (s *Stream) warnOfTooLong(doc piece, length int) {
 }
 
 // planPackedRows plans the packed rows for the documents of a section.
-func (s *Stream) planPackedRows(sec *section) [][]groups.Segment {
-	lengths := make([]int, len(sec.pieces))
-	for i, doc := range sec.pieces {
+func (s *Stream) planPackedRows(chunk *outputChunk) [][]groups.Segment {
+	lengths := make([]int, len(chunk.pieces))
+	for i, doc := range chunk.pieces {
 		lengths[i] = doc.length
 	}
 	return s.packing.Strategy.Rows(lengths, s.packing.Length)
 }
 
 // pack replaces the documents of a section by packed rows, in a random order.
-func (sec *section) pack(rows [][]groups.Segment) {
-	documents := sec.pieces
-	sec.pieces = make([]piece, 0, len(documents)+len(rows))
-	shuffledRows := sec.shuffle(len(rows), "packed")
+func (chunk *outputChunk) pack(rows [][]groups.Segment) {
+	documents := chunk.pieces
+	chunk.pieces = make([]documentPiece, 0, len(documents)+len(rows))
+	shuffledRows := chunk.permutation(len(rows), "packed")
 	for _, i := range shuffledRows {
 		for _, segment := range rows[i] {
 			doc := documents[segment.Document]
-			sec.pieces = append(sec.pieces, piece{result: doc.result, row: doc.row, offset: doc.offset + segment.Offset, length: segment.Length})
+			chunk.pieces = append(chunk.pieces, documentPiece{output: doc.output, row: doc.row, offset: doc.offset + segment.Offset, length: segment.Length})
 		}
-		sec.rowEnds = append(sec.rowEnds, len(sec.pieces))
+		chunk.rowEnds = append(chunk.rowEnds, len(chunk.pieces))
 	}
-	sec.shuffle = nil // this function value would keep the input rows in memory
+	chunk.permutation = nil // this function value would keep the input rows in memory
 }
 
 // documentName describes a document for a message, by the input row that it comes from. If a transform has made that
 // row impossible to tell, it names only the file.
-func (s *Stream) documentName(doc piece) string {
+func (s *Stream) documentName(doc documentPiece) string {
 	if s.Transform == nil {
-		return s.rowName(doc.result.origins[doc.row])
+		return s.rowName(doc.output.origins[doc.row])
 	}
-	if input := s.inputOf(doc.result, doc.row); input != unknownInput {
-		return fmt.Sprintf("the output of transform %s for %s", s.Name, s.rowName(doc.result.origins[input]))
+	if input := s.inputIndex(doc.output, doc.row); input != unknownInput {
+		return fmt.Sprintf("the output of transform %s for %s", s.Name, s.rowName(doc.output.origins[input]))
 	}
-	return fmt.Sprintf("an output row of transform %s for file %s", s.Name, s.files.Path(doc.result.origins[0].file))
+	return fmt.Sprintf("an output row of transform %s for file %s", s.Name, s.files.Path(doc.output.origins[0].file))
 }
 
-// itemsOf returns the index of a row's first item in the column, and its number of items. A scalar is one item.
-func itemsOf(c *batch.Column, row int) (first, n int) {
+// rowItemRange returns the index of a row's first item in the column, and its number of items. A scalar is one item.
+func rowItemRange(c *batch.Column, row int) (first, n int) {
 	switch {
 	case len(c.Shape) == 0:
 		return row, 1

@@ -12,67 +12,67 @@ import "fmt"
 // user has set Streaming.Window, or an older shardfeed version started the run.
 
 const (
-	maxPadding = 0.02 // the fraction of padding above which the user is warned
-	enoughRows = 50   // in a section of this many rows, one partly filled row stays within maxPadding
+	maxPadding     = 0.02 // the fraction of padding above which the user is warned
+	largeChunkRows = 50   // in a section of this many rows, one partly filled row stays within maxPadding
 
-	minRowsToJudge = 25 // the packed rows needed to judge a pass from only a part of it
+	minRowsToCheck = 25 // the packed rows needed to judge a pass from only a part of it
 )
 
-// paddingWatch sums up what a lane (one of a stream's parallel readers) has packed in its current pass over its files.
-type paddingWatch struct {
+// paddingMonitor sums up what a lane (one of a stream's parallel readers) has packed in its current pass over its files.
+type paddingMonitor struct {
 	lane            *lane
 	fromStartOfPass bool // false if the lane began counting in the middle of the pass, as after a resume
 
 	inputRows, documents int // the rows that the transform received, and those that it returned
-	sections, packedRows int
+	chunks, packedRows   int
 	tokens               int
 }
 
 // countDocuments counts the input and output of the transform for a section that is not packed yet.
-func (w *paddingWatch) countDocuments(sec *section) {
-	if sec.InBacklog() { // rows left over from before a resume are not typical of the data
+func (w *paddingMonitor) countDocuments(chunk *outputChunk) {
+	if chunk.InBacklog() { // rows left over from before a resume are not typical of the data
 		return
 	}
-	w.inputRows += sec.inputRows
-	w.documents += len(sec.pieces)
+	w.inputRows += chunk.inputRows
+	w.documents += len(chunk.pieces)
 }
 
 // countPackedRows counts the result of packing one section.
-func (w *paddingWatch) countPackedRows(rows, tokens int) {
+func (w *paddingMonitor) countPackedRows(rows, tokens int) {
 	if rows > 0 {
-		w.sections++
+		w.chunks++
 	}
 	w.packedRows += rows
 	w.tokens += tokens
 }
 
-// checkSoFar checks the padding in the part of the pass that has been counted.
-func (w *paddingWatch) checkSoFar() {
+// checkPartialPass checks the padding in the part of the pass that has been counted.
+func (w *paddingMonitor) checkPartialPass() {
 	if w.lane.set.FullRows { // sections are merged, so only a whole pass can be too small
 		return
 	}
-	if w.packedRows >= minRowsToJudge {
+	if w.packedRows >= minRowsToCheck {
 		w.check()
 	}
 }
 
 // endPass checks the padding of the pass that has ended, and resets the counts.
-func (w *paddingWatch) endPass() {
+func (w *paddingMonitor) endPass() {
 	if w.fromStartOfPass {
 		w.check()
 	} else {
-		w.checkSoFar()
+		w.checkPartialPass()
 	}
-	*w = paddingWatch{lane: w.lane, fromStartOfPass: true}
+	*w = paddingMonitor{lane: w.lane, fromStartOfPass: true}
 }
 
 // check warns, once per stream, if a filter has caused too much padding.
-func (w *paddingWatch) check() {
+func (w *paddingMonitor) check() {
 	s := w.lane.stream
-	padding := s.padding(w.tokens, w.packedRows) // a fraction from 0 to 1
-	sectionsAreSmall := w.packedRows < enoughRows*w.sections
+	padding := s.paddingFraction(w.tokens, w.packedRows) // a fraction from 0 to 1
+	chunksAreSmall := w.packedRows < largeChunkRows*w.chunks
 	dropsMostRows := 2*w.documents < w.inputRows
-	causedByFilter := sectionsAreSmall && dropsMostRows
+	causedByFilter := chunksAreSmall && dropsMostRows
 	if padding <= maxPadding || !causedByFilter {
 		return
 	}
@@ -83,7 +83,7 @@ func (w *paddingWatch) check() {
 	})
 }
 
-func (w *paddingWatch) advice() string {
+func (w *paddingMonitor) advice() string {
 	switch {
 	case w.lane.set.FullRows:
 		return "reduce Streaming.Lanes, use more data, or filter the dataset in advance with shardfeed.write"

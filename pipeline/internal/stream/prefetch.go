@@ -16,7 +16,7 @@ import "context"
 func (l *lane) acquirePermit(ctx context.Context, session *readSession) error {
 	for {
 		l.mu.Lock()
-		needed := l.needsSection(session)
+		needed := l.needsChunk(session)
 		if needed {
 			session.inFlight++
 		}
@@ -45,7 +45,7 @@ func (l *lane) releasePermit(session *readSession) {
 
 // wakeProducer wakes the producer if another section is needed. The caller holds the mutex.
 func (l *lane) wakeProducer() {
-	if session := l.session; l.needsSection(session) {
+	if session := l.session; l.needsChunk(session) {
 		select {
 		case session.wake <- struct{}{}:
 		default:
@@ -54,9 +54,9 @@ func (l *lane) wakeProducer() {
 }
 
 // needsSection reports whether the sections in flight are too few for the requested rows and the prefetch.
-func (l *lane) needsSection(session *readSession) bool {
-	pace := l.set.pace.Load()
-	if session.inFlight >= pace.Sections { // the concurrency limit
+func (l *lane) needsChunk(session *readSession) bool {
+	buffering := l.set.buffering.Load()
+	if session.inFlight >= buffering.Sections { // the concurrency limit
 		return false
 	}
 	requestedEnd, bufferedEnd := session.maxRequested+1, session.end
@@ -65,35 +65,35 @@ func (l *lane) needsSection(session *readSession) bool {
 	if l.stream.keepsColumns() {
 		return missingRows > 0
 	}
-	finishedSections, finishedRows := session.totalSections, session.totalRows
-	if finishedSections == 0 && session.inFlight > 0 { // wait for the first section, to learn the typical size
+	finishedChunks, finishedRows := session.totalChunks, session.totalRows
+	if finishedChunks == 0 && session.inFlight > 0 { // wait for the first section, to learn the typical size
 		return false
 	}
-	rowsPerSection := finishedRows / max(1, finishedSections)
+	rowsPerChunk := finishedRows / max(1, finishedChunks)
 	// Prefetch one section or a quarter of the slack, whichever is more. But first wait until the requests have
 	// advanced by a quarter of a section, so that at startup every lane produces one section before any starts a second.
 	prefetchRows := 0
-	if advanced := session.maxRequested - session.firstRequested; 4*advanced >= max(1, rowsPerSection) {
-		prefetchRows = max(rowsPerSection, pace.Slack/4)
+	if advanced := session.maxRequested - session.firstRequested; 4*advanced >= max(1, rowsPerChunk) {
+		prefetchRows = max(rowsPerChunk, buffering.Slack/4)
 	}
-	rowsInFlight := session.inFlight * rowsPerSection
+	rowsInFlight := session.inFlight * rowsPerChunk
 	return rowsInFlight < missingRows+prefetchRows
 }
 
 // evict drops the sections that will not be requested any more. The caller holds the mutex.
 func (l *lane) evict() {
 	session := l.session
-	slack := l.set.pace.Load().Slack
-	oldestNeeded := session.maxRequested - slack
+	retainedRows := l.set.buffering.Load().Slack
+	oldestNeeded := session.maxRequested - retainedRows
 	for _, row := range l.waiting { // the rows that consumers are waiting for
 		oldestNeeded = min(oldestNeeded, row)
 	}
-	for len(session.sections) > 0 && session.sections[0].end() <= oldestNeeded {
-		session.first = session.sections[0].end()
-		session.sections[0] = nil
-		session.sections = session.sections[1:]
+	for len(session.chunks) > 0 && session.chunks[0].end() <= oldestNeeded {
+		session.first = session.chunks[0].end()
+		session.chunks[0] = nil
+		session.chunks = session.chunks[1:]
 		// Keep the sections' bookmarks (read positions) for another 8 times the slack, because a program may save
 		// the state of an earlier step.
-		l.marks = l.marks.Trim(session.first - 8*slack)
+		l.marks = l.marks.Trim(session.first - 8*retainedRows)
 	}
 }

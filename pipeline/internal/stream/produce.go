@@ -19,16 +19,16 @@ import (
 //
 // A session is one run of the producer, and buffers its sections. When the lane seeks, it starts a new session.
 
-// task is a message from the scheduler to the assembler. It is either a section that is being computed, or a
+// chunkTask is a message from the scheduler to the assembler. It is either a section that is being computed, or a
 // request to flush.
-type task struct {
+type chunkTask struct {
 	// flush means that the scheduler has finished a list of files, so the assembler must hand over any rows
 	// that it has held back. Such a task has no section and no done channel.
 	flush bool
 
-	done    chan struct{} // closed once section or err is set
-	section *section
-	err     error
+	done  chan struct{} // closed once section or err is set
+	chunk *outputChunk
+	err   error
 
 	afterLostFile bool // whether the scheduler skipped a missing file at any time before this task
 }
@@ -36,7 +36,7 @@ type task struct {
 // produce adds sections to session, starting at the saved position from, until an error occurs or ctx is done.
 // backlog lists rows that must be read before the lane's regular files, and is usually empty.
 func (l *lane) produce(ctx context.Context, session *readSession, from bookmark.Bookmark, backlog bookmark.Backlog) {
-	tasks := make(chan *task, l.set.pace.Load().Sections)
+	tasks := make(chan *chunkTask, l.set.buffering.Load().Sections)
 	var background sync.WaitGroup
 	defer background.Wait()
 
@@ -71,31 +71,31 @@ func (l *lane) failSession(session *readSession, err error) {
 //
 // The lane keeps a bookmark for each section, with its position in the files and its hash. If it already has one for
 // these rows, as after a resume, the section must match it. That is how a changed transform or file is detected.
-func (l *lane) addSection(session *readSession, sec *section, t *task) error {
-	mark := l.markOf(sec)
+func (l *lane) addChunk(session *readSession, chunk *outputChunk, t *chunkTask) error {
+	mark := l.bookmarkForChunk(chunk)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.session != session { // the session was stopped or replaced
 		return context.Canceled
 	}
-	if expected, ok := l.existingBookmark(sec); ok && !expected.Agrees(mark) {
+	if expected, ok := l.existingBookmark(chunk); ok && !expected.Agrees(mark) {
 		if !l.toleratesMismatch(expected, t) {
-			return l.stream.newMismatchError(sec, mark)
+			return l.stream.newMismatchError(chunk, mark)
 		}
-		isOutdated := func(m bookmark.Bookmark) bool { return m.FirstRow >= sec.firstRow }
+		isOutdated := func(m bookmark.Bookmark) bool { return m.FirstRow >= chunk.firstRow }
 		l.marks = slices.DeleteFunc(l.marks, isOutdated)
 	}
-	if sec.rows() > 0 {
+	if chunk.rows() > 0 {
 		l.marks = l.marks.With(mark)
-		session.sections = append(session.sections, sec)
+		session.chunks = append(session.chunks, chunk)
 	}
-	session.end = sec.end()
+	session.end = chunk.end()
 	// inFlight counts the sections being produced. The assembler stops counting a section when it holds it back.
 	if wasHeldBack := t.flush; !wasHeldBack {
 		session.inFlight--
 	}
-	session.totalSections++
-	session.totalRows += sec.rows()
+	session.totalChunks++
+	session.totalRows += chunk.rows()
 	l.evict()
 	l.wakeProducer()
 	l.wakeConsumers()
@@ -103,17 +103,17 @@ func (l *lane) addSection(session *readSession, sec *section, t *task) error {
 }
 
 // existingBookmark returns the bookmark that the lane already has for a section, if any.
-func (l *lane) existingBookmark(sec *section) (bookmark.Bookmark, bool) {
-	mark, ok := l.marks.At(sec.firstRow) // the last bookmark that begins at or before that row
-	isForSection := ok && mark.HasRows() // a bookmark without rows only records a position
-	if !isForSection || mark.FirstRow != sec.firstRow {
+func (l *lane) existingBookmark(chunk *outputChunk) (bookmark.Bookmark, bool) {
+	mark, ok := l.marks.At(chunk.firstRow) // the last bookmark that begins at or before that row
+	isForChunk := ok && mark.HasRows()     // a bookmark without rows only records a position
+	if !isForChunk || mark.FirstRow != chunk.firstRow {
 		return mark, false
 	}
-	if sec.rows() > 0 {
+	if chunk.rows() > 0 {
 		return mark, true
 	}
 	// An empty section has the same first row as the next one. Only the position in the files tells them apart.
-	return mark, mark.Position == sec.Position
+	return mark, mark.Position == chunk.Position
 }
 
 // toleratesMismatch reports whether the lane accepts the section of task t, although it differs from its bookmark.
@@ -121,7 +121,7 @@ func (l *lane) existingBookmark(sec *section) (bookmark.Bookmark, bool) {
 //
 // There is one exception, during the check that follows a resume (change.go). If the bookmark has a Record of its
 // undelivered rows, reporting the mismatch is better, because the check then restarts the lane at exactly those rows.
-func (l *lane) toleratesMismatch(expected bookmark.Bookmark, t *task) bool {
+func (l *lane) toleratesMismatch(expected bookmark.Bookmark, t *chunkTask) bool {
 	isChecking := l.set.check.Load() != nil
 	canRestartExactly := isChecking && expected.Record != nil
 	return t.afterLostFile && !canRestartExactly

@@ -8,9 +8,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// stall reports a stream's progress once a second while any goroutine waits for one of its rows, so that a
+// stallReporter reports a stream's progress once a second while any goroutine waits for one of its rows, so that a
 // long wait does not look like a hang.
-type stall struct {
+type stallReporter struct {
 	source string
 	report func(p shards.Progress, over bool) // shards.Options.Stalled
 	rows   atomic.Int64                       // the rows transformed since the wait began
@@ -23,7 +23,7 @@ type stall struct {
 }
 
 // begin records that a goroutine starts waiting.
-func (s *stall) begin() {
+func (s *stallReporter) begin() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.waiters++
@@ -41,7 +41,7 @@ func (s *stall) begin() {
 
 // end records that a goroutine has stopped waiting. After the last one, it reports that a reported wait is
 // over.
-func (s *stall) end() {
+func (s *stallReporter) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.waiters--
@@ -56,7 +56,7 @@ func (s *stall) end() {
 }
 
 // tick reports the progress, and schedules the next report.
-func (s *stall) tick() {
+func (s *stallReporter) tick() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.waiters > 0 {
@@ -66,6 +66,6 @@ func (s *stall) tick() {
 	}
 }
 
-func (s *stall) progress() shards.Progress {
+func (s *stallReporter) progress() shards.Progress {
 	return shards.Progress{Source: s.source, Rows: int(s.rows.Load()), Elapsed: time.Since(s.began)}
 }

@@ -26,37 +26,37 @@ import (
 
 // rebalanceLanes restarts this rank's lanes from check.start, a state that was saved with a different number of lanes.
 func (s *Stream) rebalanceLanes(ctx context.Context, set *laneSet, check *changeCheck) error {
-	start := check.start
-	oldLanes, isApproximate, err := s.workOfOldLanes(ctx, set, start)
+	state := check.state
+	oldLanes, isApproximate, err := s.collectRemainingWork(ctx, set, state)
 	if err != nil {
 		return err
 	}
-	restarts := make([]*restart, set.Lanes)
-	for lane := start.FirstLane; lane < start.EndLane; lane++ {
-		restarts[lane] = new(set.workOfNewLane(oldLanes, lane))
+	restarts := make([]*restartPlan, set.Lanes)
+	for lane := state.FirstLane; lane < state.EndLane; lane++ {
+		restarts[lane] = new(set.assignRemainingWork(oldLanes, lane))
 	}
 	if applied := set.applyRestarts(check, restarts); applied { // false if a later resume has superseded this one
-		s.warnOfChange(start, restarts, resumeOutcome{isApproximate: isApproximate})
+		s.warnStreamChanged(state, restarts, resumeOutcome{isApproximate: isApproximate})
 	}
 	return nil
 }
 
-// workOfOldLanes returns the remaining work of each old lane. isApproximate reports whether some of their bookmarks
+// collectRemainingWork returns the remaining work of each old lane. isApproximate reports whether some of their bookmarks
 // (saved positions) are missing or out of date.
-func (s *Stream) workOfOldLanes(ctx context.Context, set *laneSet, start bookmark.Start) (_ []restart, isApproximate bool, _ error) {
+func (s *Stream) collectRemainingWork(ctx context.Context, set *laneSet, state bookmark.Start) (_ []restartPlan, isApproximate bool, _ error) {
 	// EarlierLanes lists the run's earlier numbers of lanes, oldest first.
-	numOldLanes := set.EarlierLanes[start.LaneChangesWhenSaved()]
-	marks := start.ByLane(numOldLanes)
+	numOldLanes := set.EarlierLanes[state.LaneChangesWhenSaved()]
+	marks := state.ByLane(numOldLanes)
 	estimateRestart := s.restartEstimator(ctx, set, marks)
-	isApproximate = start.CanChange() != nil // CanChange fails if bookmarks are missing or out of date
-	work := make([]restart, numOldLanes)     // the zero restart is a lane at its start, with all its work remaining
+	isApproximate = state.CanChange() != nil // CanChange fails if bookmarks are missing or out of date
+	work := make([]restartPlan, numOldLanes) // the zero restart is a lane at its start, with all its work remaining
 	for lane := range work {
 		if len(marks[lane]) > 0 {
-			work[lane] = set.restartFromRecords(numOldLanes, marks[lane])
+			work[lane] = set.planExactRestart(numOldLanes, marks[lane])
 			continue
 		}
 		// This lane has no bookmarks. If the state is known to be complete, that means it has delivered nothing.
-		if start.Coverage.Exact {
+		if state.Coverage.Exact {
 			continue
 		}
 		// Otherwise its bookmarks may be missing, so estimate its position from the other lanes.
@@ -73,10 +73,10 @@ func (s *Stream) workOfOldLanes(ctx context.Context, set *laneSet, start bookmar
 	return work, isApproximate, nil
 }
 
-// workOfNewLane returns a new lane's part of the work of the old lanes.
-func (set *laneSet) workOfNewLane(oldLanes []restart, lane int) restart {
+// assignRemainingWork returns a new lane's part of the work of the old lanes.
+func (set *laneSet) assignRemainingWork(oldLanes []restartPlan, lane int) restartPlan {
 	freshPass := firstUnstartedPass(oldLanes)
-	work := restart{backlog: bookmark.Backlog{Next: bookmark.Position{Pass: freshPass}}}
+	work := restartPlan{backlog: bookmark.Backlog{Next: bookmark.Position{Pass: freshPass}}}
 	// To keep the arithmetic in integers, divide the work into (old lanes) * (new lanes) units. From 2 lanes to 3, there
 	// are 6 units. The old lanes cover [0, 3) and [3, 6), and the new lanes cover [0, 2), [2, 4) and [4, 6).
 	oldWidth := set.Lanes     // all units, divided by the number of old lanes
@@ -86,13 +86,13 @@ func (set *laneSet) workOfNewLane(oldLanes []restart, lane int) restart {
 		old := oldLanes[oldLane]
 		part := overlap(oldLane*oldWidth, oldWidth, first, end) // the fraction of the old lane that this lane takes
 		for _, r := range set.unreadRanges(oldLanes, oldLane, freshPass) {
-			work.backlog.Ranges = append(work.backlog.Ranges, set.partOfRange(r, part)...)
+			work.backlog.Ranges = append(work.backlog.Ranges, set.sliceFileRange(r, part)...)
 		}
 		work.skippedSteps = work.skippedSteps || old.skippedSteps // only for the warning about skipped training steps
 		// The old lane's dropped documents must be counted once, so they go to the new lane that takes its first part.
 		if part.first == 0 {
-			work.losses = work.losses.Plus(old.losses)
-			work.omitted = work.omitted.Plus(old.omitted) // the part of the losses that this resume causes
+			work.totalDrops = work.totalDrops.Plus(old.totalDrops)
+			work.newDrops = work.newDrops.Plus(old.newDrops) // the part of the losses that this resume causes
 		}
 	}
 	slices.SortStableFunc(work.backlog.Ranges, func(a, b bookmark.FileRange) int { return cmp.Compare(a.Pass, b.Pass) })
@@ -100,7 +100,7 @@ func (set *laneSet) workOfNewLane(oldLanes []restart, lane int) restart {
 }
 
 // firstUnstartedPass returns the first pass that no old lane has begun.
-func firstUnstartedPass(oldLanes []restart) (pass int) {
+func firstUnstartedPass(oldLanes []restartPlan) (pass int) {
 	for _, old := range oldLanes {
 		next := old.backlog.Next
 		pass = max(pass, next.Pass)
@@ -112,7 +112,7 @@ func firstUnstartedPass(oldLanes []restart) (pass int) {
 }
 
 // unreadRanges returns what an old lane still had to read before endPass: its backlog, and then the rest of each pass.
-func (set *laneSet) unreadRanges(oldLanes []restart, lane, endPass int) []bookmark.FileRange {
+func (set *laneSet) unreadRanges(oldLanes []restartPlan, lane, endPass int) []bookmark.FileRange {
 	backlog := oldLanes[lane].backlog
 	ranges := slices.Clone(backlog.Ranges)
 	for at := backlog.Next; at.Pass < endPass; at = at.NextPass() {

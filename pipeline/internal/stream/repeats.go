@@ -14,15 +14,15 @@ import (
 // group yields few rows, for example because of a filter, its lane moves on early, and repeats rows that another lane
 // has delivered.
 //
-// To detect this, the rows of each group are counted in a groupYield, and groupYields compares them (see yield.go).
+// To detect this, the rows of each group are counted in a fileGroupStats, and imbalanceDetector compares them (see yield.go).
 
 // maxExtrapolation limits how far an estimate extrapolates: 1 MB that was read is taken as typical of at most 8 MB.
 const maxExtrapolation = 8
 
-// repeatWatch counts the rows of a lane's current pass, one section (chunk of rows) at a time.
-type repeatWatch struct {
+// repeatMonitor counts the rows of a lane's current pass, one section (chunk of rows) at a time.
+type repeatMonitor struct {
 	lane  *lane
-	yield groupYield
+	stats fileGroupStats
 
 	from            bookmark.Position // the position of the first section that was counted in this pass
 	firstRow        int               // the row of the lane from which yield.rows counts
@@ -31,62 +31,62 @@ type repeatWatch struct {
 	comparedBytes   int64             // yield.sampleBytes at the last comparison
 }
 
-// count adds the lane's next section, and warns if the groups are uneven.
-func (w *repeatWatch) count(sec *section) {
+// countChunk adds the lane's next section, and warns if the groups are uneven.
+func (w *repeatMonitor) countChunk(chunk *outputChunk) {
 	// A single lane has only one group. A backlog has rows left over from before a resume, which form no group.
-	if w.lane.set.Lanes == 1 || sec.InBacklog() {
+	if w.lane.set.Lanes == 1 || chunk.InBacklog() {
 		return
 	}
 	switch {
 	case w.offsets == nil: // the first section, which may lie in the middle of a pass after a resume
-		w.startPass(sec)
-	case sec.Pass != w.from.Pass: // the previous pass has ended
-		w.yield.complete = w.countsWholePass // its row count is final, and exact unless its start was missed
-		w.compare()
-		w.startPass(sec)
+		w.startPass(chunk)
+	case chunk.Pass != w.from.Pass: // the previous pass has ended
+		w.stats.complete = w.countsWholePass // its row count is final, and exact unless its start was missed
+		w.checkBalance()
+		w.startPass(chunk)
 		w.countsWholePass = true // the new pass is counted from its start
 	}
-	w.yield.rows = sec.end() - w.firstRow
-	w.yield.sampleRows += sec.rows()
-	w.yield.sampleBytes += sec.inputBytes
+	w.stats.rows = chunk.end() - w.firstRow
+	w.stats.sampleRows += chunk.rows()
+	w.stats.sampleBytes += chunk.inputBytes
 	// Estimate what fraction of the group the rows so far (the sample) are typical of. They say nothing about unopened
 	// files, and little about a large file that was barely begun.
-	openedBytes := w.offsets[sec.windowEnd.File+1] - w.offsets[w.from.File]
-	coveredBytes := min(openedBytes, maxExtrapolation*w.yield.sampleBytes)
-	w.yield.coverage = float64(coveredBytes) / float64(w.yield.storedBytes)
+	openedBytes := w.offsets[chunk.windowEnd.File+1] - w.offsets[w.from.File]
+	coveredBytes := min(openedBytes, maxExtrapolation*w.stats.sampleBytes)
+	w.stats.coverage = float64(coveredBytes) / float64(w.stats.storedBytes)
 	// A comparison visits all groups, so repeat it only after the sample has grown by a sixteenth.
-	if w.yield.sampleBytes > w.comparedBytes+w.comparedBytes/16 {
-		w.compare()
+	if w.stats.sampleBytes > w.comparedBytes+w.comparedBytes/16 {
+		w.checkBalance()
 	}
 }
 
 // startPass resets the counts for the pass that sec belongs to.
-func (w *repeatWatch) startPass(sec *section) {
+func (w *repeatMonitor) startPass(chunk *outputChunk) {
 	set := w.lane.set
-	offsets := set.fileOffsets(set.Lanes, w.lane.number, sec.Pass)
-	*w = repeatWatch{lane: w.lane, from: sec.Position, firstRow: sec.firstRow, offsets: offsets}
-	w.yield.storedBytes = offsets[len(offsets)-1]
+	offsets := set.fileOffsets(set.Lanes, w.lane.number, chunk.Pass)
+	*w = repeatMonitor{lane: w.lane, from: chunk.Position, firstRow: chunk.firstRow, offsets: offsets}
+	w.stats.storedBytes = offsets[len(offsets)-1]
 	// The first pass starts at row 0, so its count is known even if the run was resumed in the middle. That does not
 	// hold if the run resumed with a change, such as a new transform.
-	if sec.Pass == 0 && !set.hasChanged.Load() {
+	if chunk.Pass == 0 && !set.hasChanged.Load() {
 		w.firstRow = 0
 		w.countsWholePass = true
 	}
 }
 
-// compare records the yield of the lane's current group, and warns if it is far from another group's.
-func (w *repeatWatch) compare() {
+// checkBalance records the yield of the lane's current group, and warns if it is far from another group's.
+func (w *repeatMonitor) checkBalance() {
 	set := w.lane.set
-	w.comparedBytes = w.yield.sampleBytes
-	if isUneven := set.yields.record(groupOfPass(set.Lanes, w.lane.number, w.from.Pass), w.yield); isUneven {
-		w.lane.stream.warnOfRepeats()
+	w.comparedBytes = w.stats.sampleBytes
+	if isUneven := set.imbalance.record(groupForPass(set.Lanes, w.lane.number, w.from.Pass), w.stats); isUneven {
+		w.lane.stream.warnEarlyRepeats()
 	}
 }
 
-// savedYieldBounds returns bounds for the rows per byte that a lane has yielded up to its last bookmark. The bytes are
+// rowsPerByteBounds returns bounds for the rows per byte that a lane has yielded up to its last bookmark. The bytes are
 // only known to the nearest file. For example, a lane has produced about 600 rows, and is in its third file of 10 MB.
 // It has read between 20 and 30 MB, so low is 600 rows in 30 MB, and high is 600 rows in 20 MB.
-func (l *lane) savedYieldBounds(groupBytes []int64) (low, high groupYield, ok bool) {
+func (l *lane) rowsPerByteBounds(groupBytes []int64) (low, high fileGroupStats, ok bool) {
 	l.mu.Lock()
 	mark, ok := l.marks.At(bookmark.NoLimit) // the last bookmark
 	l.mu.Unlock()
@@ -102,21 +102,21 @@ func (l *lane) savedYieldBounds(groupBytes []int64) (low, high groupYield, ok bo
 	if max(mark.File, mark.WindowEnd.File) >= numFiles { // the bookmark does not match the current files
 		return low, high, false
 	}
-	earlierPassBytes := bytesOfPasses(groupBytes, l.number, mark.Pass)
-	low = groupYield{storedBytes: earlierPassBytes + offsets[mark.WindowEnd.File+1], rows: mark.End()}
-	high = groupYield{storedBytes: earlierPassBytes + offsets[mark.File], rows: mark.FirstRow}
+	earlierPassBytes := bytesReadInPasses(groupBytes, l.number, mark.Pass)
+	low = fileGroupStats{storedBytes: earlierPassBytes + offsets[mark.WindowEnd.File+1], rows: mark.End()}
+	high = fileGroupStats{storedBytes: earlierPassBytes + offsets[mark.File], rows: mark.FirstRow}
 	// Only a count that cannot grow (is complete) can be found too small. That holds for an upper bound, even though
 	// the pass has not ended.
 	high.complete = true
 	return low, high, true
 }
 
-// bytesOfPasses returns how many bytes a lane reads in its first passes, given the size of each group.
-func bytesOfPasses(groupBytes []int64, lane, passes int) (total int64) {
+// bytesReadInPasses returns how many bytes a lane reads in its first passes, given the size of each group.
+func bytesReadInPasses(groupBytes []int64, lane, passes int) (total int64) {
 	numLanes := len(groupBytes)
 	for pass := range min(passes, numLanes) {
 		timesRead := (passes-pass-1)/numLanes + 1
-		total += int64(timesRead) * groupBytes[groupOfPass(numLanes, lane, pass)]
+		total += int64(timesRead) * groupBytes[groupForPass(numLanes, lane, pass)]
 	}
 	return total
 }
@@ -129,9 +129,9 @@ func bytesOfPasses(groupBytes []int64, lane, passes int) (total int64) {
 func (s *Stream) CompareBookmarks() {
 	set := s.laneSet.Load()
 	groupBytes := assignToSmallest(descendingSizes(set.Files), set.Lanes, func(int, int) {})
-	var lows, highs []groupYield
+	var lows, highs []fileGroupStats
 	for _, l := range set.lanes {
-		low, high, ok := l.savedYieldBounds(groupBytes)
+		low, high, ok := l.rowsPerByteBounds(groupBytes)
 		if !ok {
 			continue
 		}
@@ -142,13 +142,13 @@ func (s *Stream) CompareBookmarks() {
 	}
 	for _, high := range highs {
 		if slices.ContainsFunc(lows, high.countIsFarBelow) {
-			s.warnOfRepeats()
+			s.warnEarlyRepeats()
 			return
 		}
 	}
 }
 
-func (s *Stream) warnOfRepeats() {
+func (s *Stream) warnEarlyRepeats() {
 	s.Options.Warn(fmt.Sprintf("%s: files of similar size produce very different numbers of rows, "+
 		"so some rows will be repeated long before all rows have been read (this evens out over a long run). "+
 		"To reduce early repeats, start a new run with a lower value of Streaming.Lanes",

@@ -16,7 +16,7 @@ import (
 
 // selectUndelivered sets w.selected and w.partial from the selections in saved.Windows. Their spans identify a file
 // by its index in files.
-func (w *window) selectUndelivered(saved bookmark.FileRange, files []string) {
+func (w *shuffleWindow) selectUndelivered(saved bookmark.FileRange, files []string) {
 	// Usually, one selection has exactly the same rows as w, so its positions apply directly.
 	hasSameSpans := func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }
 	if i := slices.IndexFunc(saved.Windows, hasSameSpans); i >= 0 {
@@ -48,13 +48,13 @@ func (w *window) selectUndelivered(saved bookmark.FileRange, files []string) {
 }
 
 // overlaps reports whether w has any rows in common with the window of a selection.
-func (w *window) overlaps(old bookmark.Selection) bool {
+func (w *shuffleWindow) overlaps(old bookmark.Selection) bool {
 	start, end := w.start.WindowStart(), bookmark.EndOf(w.Spans)
 	return old.End().Compare(start) > 0 && old.Start().Compare(end) < 0
 }
 
 // positionsByFileRow maps each row of a file in w to its position.
-func (w *window) positionsByFileRow() map[bookmark.FileRow]int {
+func (w *shuffleWindow) positionsByFileRow() map[bookmark.FileRow]int {
 	positions := make(map[bookmark.FileRow]int, len(w.shuffledRows))
 	for position := range w.shuffledRows {
 		positions[w.fileRowAt(position)] = position
@@ -64,7 +64,7 @@ func (w *window) positionsByFileRow() map[bookmark.FileRow]int {
 
 // translatePositions maps each position in oldWindow to a row of a file, and that row to its new position. It omits
 // the rows that are not in the new window.
-func translatePositions(positions bookmark.IntSet, oldWindow *window, newPositions map[bookmark.FileRow]int) bookmark.IntSet {
+func translatePositions(positions bookmark.IntSet, oldWindow *shuffleWindow, newPositions map[bookmark.FileRow]int) bookmark.IntSet {
 	var translated []int
 	for position := range positions.Within(0, len(oldWindow.shuffledRows)).All() {
 		if newPosition, ok := newPositions[oldWindow.fileRowAt(position)]; ok {

@@ -13,46 +13,46 @@ import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 // backlog: file ranges that it reads before it returns to its regular files. The new output rows are numbered from
 // 6 on, and skip the used number 7.
 
-// restart describes how a lane continues after a change.
-type restart struct {
-	backlog  bookmark.Backlog
-	firstRow int             // the number of the lane's first new output row
-	losses   bookmark.Losses // the documents that the lane has lost during the whole run
-	omitted  bookmark.Losses // the part of losses that this restart causes: pending documents that no record lists
+// restartPlan describes how a lane continues after a change.
+type restartPlan struct {
+	backlog    bookmark.Backlog
+	firstRow   int             // the number of the lane's first new output row
+	totalDrops bookmark.Losses // the documents that the lane has lost during the whole run
+	newDrops   bookmark.Losses // the part of losses that this restart causes: pending documents that no record lists
 	// skippedSteps reports whether the program has skipped training steps whose rows are still pending.
 	// After the change, those steps contain different documents, so the user gets a warning.
 	skippedSteps bool
 }
 
-// bookmark returns a bookmark without rows that makes l continue as r describes.
-func (r restart) bookmark(l *lane) bookmark.Bookmark {
+// toBookmark returns a bookmark without rows that makes l continue as r describes.
+func (r restartPlan) toBookmark(l *lane) bookmark.Bookmark {
 	mark := l.newBookmark()
 	mark.Position = r.backlog.Start(0)
 	mark.FirstRow = r.firstRow
 	mark.Passed = r.firstRow
-	mark.EarlierLosses = r.losses
+	mark.EarlierLosses = r.totalDrops
 	mark.Backlog = &r.backlog
 	return mark
 }
 
-// restartFromRecords builds a lane's restart from its bookmarks. numLanes is the number of lanes when they were saved.
-func (set *laneSet) restartFromRecords(numLanes int, marks bookmark.List) restart {
+// planExactRestart builds a lane's restart from its bookmarks. numLanes is the number of lanes when they were saved.
+func (set *laneSet) planExactRestart(numLanes int, marks bookmark.List) restartPlan {
 	saved := newSavedLane(marks)
 	last := saved.last
 	if !last.HasRows() { // the lane has delivered nothing since its previous restart, which is therefore still valid
 		backlog := saved.backlog.After(last.Position)
 		backlog.UsedNumbers = saved.backlog.UsedNumbers // After does not copy them
-		return restart{backlog: backlog, firstRow: last.FirstRow, losses: last.EarlierLosses}
+		return restartPlan{backlog: backlog, firstRow: last.FirstRow, totalDrops: last.EarlierLosses}
 	}
-	r := restart{firstRow: saved.firstPendingRow(), omitted: saved.omittedDocuments()}
-	r.losses = last.TotalLosses().Plus(r.omitted)
-	r.losses.TooLong = max(0, r.losses.TooLong-saved.tooLongToRecount())
+	r := restartPlan{firstRow: saved.firstPendingRow(), newDrops: saved.omittedDocuments()}
+	r.totalDrops = last.TotalLosses().Plus(r.newDrops)
+	r.totalDrops.TooLong = max(0, r.totalDrops.TooLong-saved.countOverlongRereads())
 
 	// The new backlog has the pending rows, followed by whatever the lane had left of an earlier backlog. The lane then
 	// continues with its regular files.
 	r.backlog = saved.backlog.After(positionAfterWindow(last))
 	r.backlog.Ranges = append(saved.pendingRanges(set, numLanes), r.backlog.Ranges...)
-	r.backlog.UsedNumbers = saved.usedNumbers().Within(r.firstRow, bookmark.NoLimit)
+	r.backlog.UsedNumbers = saved.usedRowNumbers().Within(r.firstRow, bookmark.NoLimit)
 
 	// If training has moved past a row that was never delivered, the program must have skipped that row's step.
 	passedButUndelivered := r.backlog.UsedNumbers.Gaps(r.firstRow, saved.passed)
@@ -98,15 +98,15 @@ func (saved savedLane) firstPendingRow() int {
 	first := min(saved.passed, saved.last.End())
 	for _, mark := range saved.unfinished {
 		if mark.Record != nil && len(mark.Record.Pending) > 0 {
-			firstInSection := mark.Record.Pending[0].First // Pending has ranges of output rows
-			first = min(first, firstInSection)
+			firstInChunk := mark.Record.Pending[0].First // Pending has ranges of output rows
+			first = min(first, firstInChunk)
 		}
 	}
 	return first
 }
 
-// usedNumbers returns the numbers of the output rows that were delivered, and that new rows must not reuse.
-func (saved savedLane) usedNumbers() bookmark.IntSet {
+// usedRowNumbers returns the numbers of the output rows that were delivered, and that new rows must not reuse.
+func (saved savedLane) usedRowNumbers() bookmark.IntSet {
 	used := saved.backlog.UsedNumbers
 	for _, mark := range saved.unfinished {
 		if mark.Record != nil {
@@ -141,9 +141,9 @@ func (saved savedLane) omittedDocuments() (omitted bookmark.Losses) {
 	return omitted
 }
 
-// tooLongToRecount returns how many documents the unfinished sections dropped for being longer than a packed row. The
+// countOverlongRereads returns how many documents the unfinished sections dropped for being longer than a packed row. The
 // lane will read and count them again, so the restart subtracts them.
-func (saved savedLane) tooLongToRecount() (n int) {
+func (saved savedLane) countOverlongRereads() (n int) {
 	for _, mark := range saved.unfinished {
 		if willBeReread := mark.Record != nil && len(mark.Record.Windows) > 0; willBeReread {
 			n += mark.SectionLosses.TooLong
@@ -155,7 +155,7 @@ func (saved savedLane) tooLongToRecount() (n int) {
 // pendingRanges returns the pending input rows of each unfinished section, followed by the rows of the last window
 // that no section had reached.
 func (saved savedLane) pendingRanges(set *laneSet, numLanes int) []bookmark.FileRange {
-	b := rangeBuilder{set: set, numLanes: numLanes, oldBacklog: saved.backlog}
+	b := backlogBuilder{set: set, numLanes: numLanes, oldBacklog: saved.backlog}
 	for _, mark := range saved.unfinished {
 		if mark.Record != nil {
 			b.add(mark, mark.Record.Windows)
@@ -167,8 +167,8 @@ func (saved savedLane) pendingRanges(set *laneSet, numLanes int) []bookmark.File
 	return b.ranges
 }
 
-// rangeBuilder collects pending rows into the file ranges of a new backlog.
-type rangeBuilder struct {
+// backlogBuilder collects pending rows into the file ranges of a new backlog.
+type backlogBuilder struct {
 	set        *laneSet
 	numLanes   int              // the number of lanes when the bookmarks were saved
 	oldBacklog bookmark.Backlog // the lane's backlog at that time
@@ -179,7 +179,7 @@ type rangeBuilder struct {
 
 // add appends the input rows that windows selects from a bookmark's section. A range refers to a single list of files,
 // so a section that was read from a different list starts a new range.
-func (b *rangeBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selection) {
+func (b *backlogBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selection) {
 	if len(windows) == 0 {
 		return
 	}
@@ -195,7 +195,7 @@ func (b *rangeBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selection)
 }
 
 // startRange appends a copy of the range that a bookmark's section was read from, with no rows selected yet.
-func (b *rangeBuilder) startRange(mark bookmark.Bookmark, from bookmark.FileRow) {
+func (b *backlogBuilder) startRange(mark bookmark.Bookmark, from bookmark.FileRow) {
 	r := b.set.rangeAt(b.oldBacklog, b.numLanes, mark.Lane, mark.Position)
 	// The size of a window depends on PackedLength (the tokens per packed row), so a range stores the value that its
 	// windows were first read with. A range that already selects rows got that value from an earlier change.

@@ -16,19 +16,19 @@ import (
 
 // Resume gives the lanes the bookmarks of a saved state. Call it after Arrange has created the lanes.
 // Resume reads nothing: if a check is needed, the first request for a row begins it.
-func (s *Stream) Resume(start bookmark.Start) {
+func (s *Stream) Resume(state bookmark.Start) {
 	set := s.laneSet.Load()
-	needsCheck := s.needsCheck(start)
-	hasLatestBookmarks := !start.Coverage.Stale
-	set.loadedAllBookmarks.Store(hasLatestBookmarks && !start.LacksNeededRank())
+	needsCheck := s.needsChangeCheck(state)
+	hasLatestBookmarks := !state.Coverage.Stale
+	set.loadedAllBookmarks.Store(hasLatestBookmarks && !state.LacksNeededRank())
 
 	// A lane normally keeps the rows and bookmarks that it has in memory. A restart renumbers the rows, so the lane
 	// discards both if this process or the saved run has restarted, or if the check is able to restart it now.
-	changedInSavedRun := start.Changed
+	changedInSavedRun := state.Changed
 	changedInThisProcess := set.hasChanged.Swap(changedInSavedRun)
 	hasRestarted := changedInThisProcess || changedInSavedRun
-	mayRestart := needsCheck && start.CanChange() == nil // CanChange returns an error if documents could be repeated
-	for number, marks := range usableBookmarks(start, set.Lanes) {
+	mayRestart := needsCheck && state.CanChange() == nil // CanChange returns an error if documents could be repeated
+	for number, marks := range usableBookmarks(state, set.Lanes) {
 		if hasRestarted || mayRestart {
 			set.lanes[number].replaceBookmarks(marks)
 		} else {
@@ -40,27 +40,27 @@ func (s *Stream) Resume(start bookmark.Start) {
 	defer set.checkMu.Unlock()
 	set.check.Store(nil)
 	if needsCheck {
-		set.check.Store(newChangeCheck(start))
+		set.check.Store(newChangeCheck(state))
 	}
 }
 
-// needsCheck reports whether the lane count or the packed length has changed, or the user allows other changes.
-func (s *Stream) needsCheck(start bookmark.Start) bool {
-	if start.LaneCountChanged() || slices.ContainsFunc(start.Marks, s.hasDifferentLength) {
+// needsChangeCheck reports whether the lane count or the packed length has changed, or the user allows other changes.
+func (s *Stream) needsChangeCheck(state bookmark.Start) bool {
+	if state.LaneCountChanged() || slices.ContainsFunc(state.Marks, s.packedLengthDiffers) {
 		return true
 	}
-	hasHistory := start.Changed || len(start.Marks) > 0 // otherwise there is nothing to compare the stream with
-	return start.AllowChanges && hasHistory
+	hasHistory := state.Changed || len(state.Marks) > 0 // otherwise there is nothing to compare the stream with
+	return state.AllowChanges && hasHistory
 }
 
 // usableBookmarks returns the bookmarks from which each lane can start reading.
-func usableBookmarks(start bookmark.Start, numLanes int) []bookmark.List {
-	if start.LaneCountChanged() { // the bookmarks belong to the old lanes, and only the check uses them
+func usableBookmarks(state bookmark.Start, numLanes int) []bookmark.List {
+	if state.LaneCountChanged() { // the bookmarks belong to the old lanes, and only the check uses them
 		return make([]bookmark.List, numLanes)
 	}
-	byLane := start.ByLane(numLanes)
+	byLane := state.ByLane(numLanes)
 	// A bookmark without rows says where a lane has restarted, so only a changed stream needs such bookmarks.
-	if !start.Changed {
+	if !state.Changed {
 		for lane, marks := range byLane {
 			byLane[lane] = slices.DeleteFunc(marks, func(b bookmark.Bookmark) bool { return !b.HasRows() })
 		}
@@ -100,14 +100,14 @@ func (s *Stream) Changed() bool { return s.laneSet.Load().hasChanged.Load() }
 // changeCheck is the state of the check for changes. Resume stores it in laneSet.check. If the check succeeds, it
 // removes itself. If it fails, it stays there with its error until Retry or Resume replaces it.
 type changeCheck struct {
-	start bookmark.Start
-	begun bool
-	done  chan struct{}
-	err   error // set before done is closed
+	state   bookmark.Start
+	started bool
+	done    chan struct{}
+	err     error // set before done is closed
 }
 
-func newChangeCheck(start bookmark.Start) *changeCheck {
-	return &changeCheck{start: start, done: make(chan struct{})}
+func newChangeCheck(state bookmark.Start) *changeCheck {
+	return &changeCheck{state: state, done: make(chan struct{})}
 }
 
 // IsUnchecked reports whether the check has yet to succeed, so that lanes may still restart. A state that is saved
@@ -118,7 +118,7 @@ func (s *Stream) IsUnchecked() bool { return s.laneSet.Load().check.Load() != ni
 // every stream, even if the step reads nothing from it. Otherwise a state that is saved later could contain
 // bookmarks from before a change.
 func (s *Stream) AwaitCheck(ctx context.Context) error {
-	for check := s.beginCheck(); check != nil; check = s.beginCheck() {
+	for check := s.startChangeCheck(); check != nil; check = s.startChangeCheck() {
 		s.stall.begin()
 		err := s.await(ctx, check.done)
 		s.stall.end()
@@ -133,8 +133,8 @@ func (s *Stream) AwaitCheck(ctx context.Context) error {
 	return nil
 }
 
-// beginCheck begins the check unless it has begun, and returns it. It returns nil if there is none to wait for.
-func (s *Stream) beginCheck() *changeCheck {
+// startChangeCheck begins the check unless it has begun, and returns it. It returns nil if there is none to wait for.
+func (s *Stream) startChangeCheck() *changeCheck {
 	set := s.laneSet.Load()
 	if set.check.Load() == nil { // the usual case needs no lock
 		return nil
@@ -142,28 +142,28 @@ func (s *Stream) beginCheck() *changeCheck {
 	set.checkMu.Lock()
 	defer set.checkMu.Unlock()
 	check := set.check.Load()
-	if check == nil || check.begun {
+	if check == nil || check.started {
 		return check
 	}
-	check.begun = true
+	check.started = true
 	s.goUnlessClosed(func() {
 		defer close(check.done)
-		if check.err = s.runCheck(s.ctx, set, check); check.err == nil {
+		if check.err = s.runChangeCheck(s.ctx, set, check); check.err == nil {
 			set.check.CompareAndSwap(check, nil)
 		}
 	})
 	return check
 }
 
-// retryCheck lets a check that has failed begin again.
-func (set *laneSet) retryCheck() {
+// resetFailedChangeCheck lets a check that has failed begin again.
+func (set *laneSet) resetFailedChangeCheck() {
 	check := set.check.Load()
 	if check == nil {
 		return
 	}
 	select {
 	case <-check.done: // it has failed, since a successful check removes itself
-		set.check.CompareAndSwap(check, newChangeCheck(check.start))
+		set.check.CompareAndSwap(check, newChangeCheck(check.state))
 	default: // it has not finished
 	}
 }

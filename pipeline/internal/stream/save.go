@@ -35,7 +35,7 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 		return []bookmark.Forms{bookmark.Only(l.newBookmark())}
 	}
 	for i, mark := range marks {
-		records := l.recordsOf(mark, progress)
+		pending := l.pendingVariants(mark, progress)
 		mark.Passed = progress.Passed
 		mark.Contents = nil // needed only to build the records, and never saved
 		// The backlog has the input rows left over from an earlier change. It is saved once, with the first bookmark.
@@ -43,18 +43,18 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 		if i == 0 {
 			mark.Backlog = l.backlog.ToSave(mark)
 		}
-		forms := withEachRecord(mark, records)
+		variants := makeVariants(mark, pending)
 		if !marks.IsEssential(i) {
-			forms[0] = nil // at the lowest level of detail, the bookmark is omitted
+			variants[0] = nil // at the lowest level of detail, the bookmark is omitted
 		}
-		all = append(all, forms)
+		all = append(all, variants)
 	}
 	return all
 }
 
-// recordsOf returns the record for a bookmark at each level of detail. It returns nil if the bookmark
+// pendingVariants returns the record for a bookmark at each level of detail. It returns nil if the bookmark
 // cannot have a record. The caller holds the lane's mutex.
-func (l *lane) recordsOf(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.Record {
+func (l *lane) pendingVariants(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.Record {
 	if !mark.HasRows() {
 		return nil
 	}
@@ -79,17 +79,17 @@ func (l *lane) recordsOf(mark bookmark.Bookmark, progress bookmark.Progress) []*
 	return bookmark.BlankRecord(pending, l.stream.packsWholeWindows()).DetailLevels()
 }
 
-// withEachRecord returns a form (a copy of mark) for each level of detail, with that level's record. If there are no
+// makeVariants returns a form (a copy of mark) for each level of detail, with that level's record. If there are no
 // records, every form is mark itself.
-func withEachRecord(mark bookmark.Bookmark, records []*bookmark.Record) bookmark.Forms {
-	forms := bookmark.Only(mark)
-	for level, record := range records {
-		form := mark
-		form.Record = record
-		form.IsRecent = true // use the current format, even if the bookmark was loaded from an older one
-		forms[level] = &form
+func makeVariants(mark bookmark.Bookmark, pending []*bookmark.Record) bookmark.Forms {
+	variants := bookmark.Only(mark)
+	for level, inputs := range pending {
+		variant := mark
+		variant.Record = inputs
+		variant.IsRecent = true // use the current format, even if the bookmark was loaded from an older one
+		variants[level] = &variant
 	}
-	return forms
+	return variants
 }
 
 // newBookmark returns a bookmark in the current format that has no rows, and points to the start of the lane.
@@ -101,18 +101,18 @@ func (l *lane) newBookmark() bookmark.Bookmark {
 	}
 }
 
-// markOf returns the bookmark of a finished section.
-func (l *lane) markOf(sec *section) bookmark.Bookmark {
+// bookmarkForChunk returns the bookmark of a finished section.
+func (l *lane) bookmarkForChunk(chunk *outputChunk) bookmark.Bookmark {
 	mark := l.newBookmark()
-	mark.Position = sec.Position
-	mark.WindowEnd = sec.windowEnd
-	mark.FirstRow = sec.firstRow
-	mark.Rows = sec.end() - sec.firstRow
-	mark.Hash = sec.hash
+	mark.Position = chunk.Position
+	mark.WindowEnd = chunk.windowEnd
+	mark.FirstRow = chunk.firstRow
+	mark.Rows = chunk.end() - chunk.firstRow
+	mark.Hash = chunk.hash
 	mark.PackedLength = l.stream.packedLength()
-	mark.EarlierLosses, mark.SectionLosses = sec.earlierLosses, sec.losses()
+	mark.EarlierLosses, mark.SectionLosses = chunk.earlierDrops, chunk.dropCounts()
 	if mark.HasRows() {
-		mark.Contents = l.stream.contentsOf(sec)
+		mark.Contents = l.stream.describeChunk(chunk)
 	}
 	return mark
 }

@@ -27,7 +27,7 @@ type scheduler struct {
 	lane       *lane
 	session    *readSession // the session that receives the sections
 	backlog    bookmark.Backlog
-	tasks      chan<- *task
+	tasks      chan<- *chunkTask
 	background *sync.WaitGroup // tracks the goroutines that the scheduler starts
 
 	// hasPermit says that the lane has asked for another section, and no task has been started for it yet. Each task
@@ -67,7 +67,7 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 			return err
 		}
 		// Tell the receiver that the range has ended, so that it delivers the rows that it has held back.
-		s.tasks <- &task{flush: true, afterLostFile: s.afterLostFile}
+		s.tasks <- &chunkTask{flush: true, afterLostFile: s.afterLostFile}
 
 		if windows > 0 || from.InBacklog() {
 			emptyPasses = 0 // an empty backlog range does not count, because it is not a full pass
@@ -92,7 +92,7 @@ func (s *scheduler) readRange(ctx context.Context, fileRange bookmark.FileRange,
 	scanner := stream.files.Scan(ctx, files[from.File:], from.Row, s.windowLimitOf(fileRange))
 	defer scanner.Close()
 
-	sorting := sortCheck{watch: &stream.sorting} // only warns about files that are sorted by class
+	sorting := sortDetector{notifier: &stream.sorting} // only warns about files that are sorted by class
 	for {
 		if err := s.awaitPermit(ctx); err != nil { // do not load a window until the lane needs its rows
 			return windows, err
@@ -110,7 +110,7 @@ func (s *scheduler) readRange(ctx context.Context, fileRange bookmark.FileRange,
 		}
 		windows++
 		s.afterLostFile = s.afterLostFile || loaded.Gaps
-		sorting.add(ctx, loaded)
+		sorting.checkWindow(ctx, loaded)
 
 		w := s.prepareWindow(loaded, files, fileRange, from)
 		// A backlog range may select rows from particular windows, and then ends with the last of those.
@@ -132,7 +132,7 @@ func (s *scheduler) windowLimitOf(fileRange bookmark.FileRange) shards.WindowLim
 
 // prepareWindow shuffles the loaded rows, and determines which of them to transform. from is the position at
 // which the scanner started.
-func (s *scheduler) prepareWindow(loaded *shards.Window, files []string, fileRange bookmark.FileRange, from bookmark.Position) *window {
+func (s *scheduler) prepareWindow(loaded *shards.Window, files []string, fileRange bookmark.FileRange, from bookmark.Position) *shuffleWindow {
 	shiftFileIndexes(loaded, from.File)
 	w := newWindow(s.lane.set, loaded, files, from.Pass, fileRange.Share)
 	w.start.RangesLeft = from.RangesLeft // the position in the backlog, or 0
@@ -156,7 +156,7 @@ func shiftFileIndexes(w *shards.Window, first int) {
 }
 
 // startTasks starts a task for each section of a window. The window is closed once these tasks have finished.
-func (s *scheduler) startTasks(ctx context.Context, w *window) error {
+func (s *scheduler) startTasks(ctx context.Context, w *shuffleWindow) error {
 	var running sync.WaitGroup
 	closeWhenDone := func() {
 		running.Wait()
@@ -165,7 +165,7 @@ func (s *scheduler) startTasks(ctx context.Context, w *window) error {
 	defer s.background.Go(closeWhenDone)
 
 	stream := s.lane.stream
-	sectionRows := stream.sectionRows(w)
+	chunkRows := stream.inputRowsPerChunk(w)
 	selectedRows := w.selected.Size()
 	offsetLimit := selectedRows // sections begin at offsets below this
 	if len(w.partial) > 0 {
@@ -173,15 +173,15 @@ func (s *scheduler) startTasks(ctx context.Context, w *window) error {
 		// them, so it is needed even if no other rows are selected.
 		offsetLimit = max(offsetLimit, 1)
 	}
-	for offset := w.start.Offset; offset < offsetLimit; offset += sectionRows {
+	for offset := w.start.Offset; offset < offsetLimit; offset += chunkRows {
 		if err := s.awaitPermit(ctx); err != nil {
 			return err
 		}
 		s.hasPermit = false // this task uses it
-		t := &task{done: make(chan struct{}), afterLostFile: s.afterLostFile}
+		t := &chunkTask{done: make(chan struct{}), afterLostFile: s.afterLostFile}
 		running.Go(func() {
 			defer close(t.done)
-			t.section, t.err = stream.makeSection(ctx, w, offset, min(offset+sectionRows, selectedRows))
+			t.chunk, t.err = stream.makeChunk(ctx, w, offset, min(offset+chunkRows, selectedRows))
 		})
 		s.tasks <- t
 	}

@@ -19,13 +19,13 @@ const (
 	largeOutput   = 1 << 24 // after this many bytes of output, calls shrink to smallCallRows again, to save memory
 
 	// The search gives up after reading this much.
-	maxSearchRows  = manyDropped // a filter that drops this many rows probably drops all
+	maxSearchRows  = droppedRowsThreshold // a filter that drops this many rows probably drops all
 	maxSearchBytes = 1 << 30
 )
 
 var searchWindow = shards.WindowLimit{Rows: 256, Bytes: 1 << 20}
 
-// columnSearch passes the transform's output to Stream.learnColumns until isDone returns true.
+// columnSearch passes the transform's output to Stream.inferColumnsFrom until isDone returns true.
 type columnSearch struct {
 	stream     *Stream
 	isDone     func() bool
@@ -92,7 +92,7 @@ func (s *columnSearch) searchFiles(ctx context.Context, files []string, maxWindo
 
 // searchRows searches a window, and closes it. The calls of the transform double in size, so that the usual
 // search is short, and a selective filter needs few calls.
-func (s *columnSearch) searchRows(ctx context.Context, w *window) error {
+func (s *columnSearch) searchRows(ctx context.Context, w *shuffleWindow) error {
 	defer w.Close()
 	s.inputBytes += w.Size
 	rest := w.shuffledRows // in stored order here, because of s.unshuffled
@@ -106,7 +106,7 @@ func (s *columnSearch) searchRows(ctx context.Context, w *window) error {
 		if err != nil {
 			return err
 		}
-		if err := s.stream.learnColumns(r); err != nil {
+		if err := s.stream.inferColumnsFrom(r); err != nil {
 			return err
 		}
 		s.outputBytes += r.bytes()

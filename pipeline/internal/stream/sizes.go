@@ -27,7 +27,7 @@ func (s *Stream) windowLimit(packedLength int) shards.WindowLimit {
 
 // transformBatchRows returns how many rows of a window are transformed together. The number is a power of two, and
 // the rows take about 256 KiB at most.
-func (s *Stream) transformBatchRows(w *window) int {
+func (s *Stream) transformBatchRows(w *shuffleWindow) int {
 	// Use fewer rows where the output may be far larger than the input, as decoded images are. That is the case if a
 	// transform's output is not packed, or if packed rows keep columns such as images (Packing.Keep).
 	maxRows := 256
@@ -44,9 +44,9 @@ func (s *Stream) transformBatchRows(w *window) int {
 	return min(maxRows, powerOfTwo)
 }
 
-// sectionRows returns how many input rows of a window go into one section. A packed section
+// inputRowsPerChunk returns how many input rows of a window go into one section. A packed section
 // may later be merged with the following ones: see fullrows.go.
-func (s *Stream) sectionRows(w *window) int {
+func (s *Stream) inputRowsPerChunk(w *shuffleWindow) int {
 	if s.packsWholeWindows() { // true for packing without Packing.Keep; the window is then one section
 		return max(1, len(w.shuffledRows))
 	}

@@ -28,19 +28,19 @@ const (
 	maxSortedOverlap = 0.25 // the files are sorted if two histograms have at most this fraction in common
 )
 
-// bookkeeping matches the names of columns that hold a row's ID, source or time. Such columns are
+// metadataColumnPattern matches the names of columns that hold a row's ID, source or time. Such columns are
 // sorted in well-shuffled data too, so probe ignores them.
-var bookkeeping = lazy.Regexp(`[a-z]I[dD]$|(?i)(^|[-_. ])(id|idx|index|key|file|filename|path|url|shard|part|dump|date|day|month|year|time|timestamp|created|added|at)_*$`)
+var metadataColumnPattern = lazy.Regexp(`[a-z]I[dD]$|(?i)(^|[-_. ])(id|idx|index|key|file|filename|path|url|shard|part|dump|date|day|month|year|time|timestamp|created|added|at)_*$`)
 
-// classID matches the exceptions to bookkeeping, such as class_id.
-var classID = lazy.Regexp(`(?i)class|label|category|target`)
+// classColumnPattern matches the exceptions to bookkeeping, such as class_id.
+var classColumnPattern = lazy.Regexp(`(?i)class|label|category|target`)
 
-// histograms describes the columns of a window that hold classes. It maps a column's name and a value to
+// classHistograms describes the columns of a window that hold classes. It maps a column's name and a value to
 // the fraction of the probed rows that have this value.
-type histograms map[string]map[string]float64
+type classHistograms map[string]map[string]float64
 
-// probe returns the histograms of rows first to end-1. It returns nil if the rows are too few or can't be read.
-func probe(ctx context.Context, t *shards.Table, first, end int) histograms {
+// sampleHistograms returns the histograms of rows first to end-1. It returns nil if the rows are too few or can't be read.
+func sampleHistograms(ctx context.Context, t *shards.Table, first, end int) classHistograms {
 	rows := make([]int, min(probedRows, end-first))
 	if len(rows) < minProbedRows {
 		return nil
@@ -53,9 +53,9 @@ func probe(ctx context.Context, t *shards.Table, first, end int) histograms {
 		return nil
 	}
 	defer b.Release()
-	byColumn := histograms{}
+	byColumn := classHistograms{}
 	for _, c := range columnsOf(b) {
-		if bookkeeping().MatchString(c.Name) && !classID().MatchString(c.Name) {
+		if metadataColumnPattern().MatchString(c.Name) && !classColumnPattern().MatchString(c.Name) {
 			continue
 		}
 		if histogram := histogramOf(c, b.Nulls[c.Name]); histogram != nil {
@@ -87,7 +87,7 @@ func histogramOf(c batch.Column, nulls []batch.Null) map[string]float64 {
 
 // sortedColumn returns a column whose histogram is very different in a later window, or "" if there is
 // none. Of several, it returns the first by name.
-func (h histograms) sortedColumn(later histograms) (column string) {
+func (h classHistograms) sortedColumn(later classHistograms) (column string) {
 	for name, histogram := range later {
 		if h[name] == nil { // there is nothing to compare with
 			continue
@@ -106,14 +106,14 @@ func (h histograms) sortedColumn(later histograms) (column string) {
 	return column
 }
 
-// sortWatch holds the callback that was passed to Stream.WatchSorting.
-type sortWatch struct {
-	began  atomic.Bool                         // whether WatchSorting has been called
-	report atomic.Pointer[func(column string)] // the callback; set to nil when it is used
+// sortNotifier holds the callback that was passed to Stream.WatchSorting.
+type sortNotifier struct {
+	started atomic.Bool                         // whether WatchSorting has been called
+	report  atomic.Pointer[func(column string)] // the callback; set to nil when it is used
 }
 
 // notify calls the callback, unless column is "" or it was called before.
-func (w *sortWatch) notify(column string) {
+func (w *sortNotifier) notify(column string) {
 	if column == "" {
 		return
 	}
@@ -126,7 +126,7 @@ func (w *sortWatch) notify(column string) {
 // checks the stream's first rows before it returns, if they fill two windows. After that, each
 // window is checked as it is read. Only the first call of WatchSorting has an effect.
 func (s *Stream) WatchSorting(report func(column string)) {
-	if s.sorting.began.Swap(true) {
+	if s.sorting.started.Swap(true) {
 		return
 	}
 	s.sorting.report.Store(&report)
@@ -138,31 +138,31 @@ func (s *Stream) WatchSorting(report func(column string)) {
 		return
 	}
 	// Compare the first window with the second and the last.
-	first := probe(s.ctx, head, 0, rows)
+	first := sampleHistograms(s.ctx, head, 0, rows)
 	for _, end := range []int{2 * rows, head.Len()} {
-		later := probe(s.ctx, head, end-rows, end)
+		later := sampleHistograms(s.ctx, head, end-rows, end)
 		s.sorting.notify(first.sortedColumn(later))
 	}
 }
 
-// sortCheck compares the windows of one pass over the files with the first of them.
-type sortCheck struct {
-	watch *sortWatch
-	first histograms // nil until a window has been probed; empty if that window has no class column
+// sortDetector compares the windows of one pass over the files with the first of them.
+type sortDetector struct {
+	notifier *sortNotifier
+	first    classHistograms // nil until a window has been probed; empty if that window has no class column
 }
 
-// add probes the next window, and notifies the watch if it is very different from the first.
-func (c *sortCheck) add(ctx context.Context, w *shards.Window) {
+// checkWindow probes the next window, and notifies the watch if it is very different from the first.
+func (c *sortDetector) checkWindow(ctx context.Context, w *shards.Window) {
 	hasFirstWindow := c.first != nil
 	hasNoClassColumn := hasFirstWindow && len(c.first) == 0
-	isWatching := c.watch.report.Load() != nil
+	isWatching := c.notifier.report.Load() != nil
 	if !isWatching || hasNoClassColumn {
 		return
 	}
-	now := probe(ctx, w.Table, 0, w.Len())
+	now := sampleHistograms(ctx, w.Table, 0, w.Len())
 	if !hasFirstWindow {
 		c.first = now // if probe returned nil, the next window is tried
 		return
 	}
-	c.watch.notify(c.first.sortedColumn(now))
+	c.notifier.notify(c.first.sortedColumn(now))
 }

@@ -52,7 +52,7 @@ func TestGroupFilesIgnoresListingOrder(t *testing.T) {
 func TestOnlyLongStallsAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var got []string
-		s := &stall{report: func(p shards.Progress, over bool) { got = append(got, fmt.Sprint(p.Elapsed, p.Rows, over)) }}
+		s := &stallReporter{report: func(p shards.Progress, over bool) { got = append(got, fmt.Sprint(p.Elapsed, p.Rows, over)) }}
 		for _, wait := range []time.Duration{900 * time.Millisecond, 2500 * time.Millisecond} {
 			s.begin()
 			s.rows.Add(7)

@@ -25,47 +25,47 @@ type provenance struct {
 }
 
 // groupByInput sets r.siblings. If the input of any document is unknown, it sets r.isUntraced instead.
-func (s *Stream) groupByInput(r *result) {
+func (s *Stream) groupByInput(output *transformOutput) {
 	if s.Transform == nil { // each input row is exactly one document
 		return
 	}
-	firstDocument := slices.Repeat([]int{-1}, len(r.origins)) // for each input row; -1 until it has one
-	for row := range r.rows() {
-		input := s.inputOf(r, row)
+	firstDocument := slices.Repeat([]int{-1}, len(output.origins)) // for each input row; -1 until it has one
+	for row := range output.rows() {
+		input := s.inputIndex(output, row)
 		switch {
 		case input == unknownInput:
-			r.isUntraced = true
+			output.isUntraced = true
 			return
 		case firstDocument[input] < 0:
 			firstDocument[input] = row
-		case r.siblings[input] == nil: // the input's second document
-			if r.siblings == nil {
-				r.siblings = map[int][]int{}
+		case output.siblings[input] == nil: // the input's second document
+			if output.siblings == nil {
+				output.siblings = map[int][]int{}
 			}
-			r.siblings[input] = []int{firstDocument[input], row}
+			output.siblings[input] = []int{firstDocument[input], row}
 		default:
-			r.siblings[input] = append(r.siblings[input], row)
+			output.siblings[input] = append(output.siblings[input], row)
 		}
 	}
 }
 
 // inputRef identifies the input that a document was made from.
 type inputRef struct {
-	result *result
+	output *transformOutput
 	index  int // the input row, as an index in result.origins; unknownInput stands for all of them together
 }
 
 // traceInput returns the input of a piece, which is a document or a part of one.
-func (s *Stream) traceInput(p piece) inputRef {
-	if p.result.isUntraced {
-		return inputRef{p.result, unknownInput}
+func (s *Stream) traceInput(p documentPiece) inputRef {
+	if p.output.isUntraced {
+		return inputRef{p.output, unknownInput}
 	}
-	return inputRef{p.result, s.inputOf(p.result, p.row)}
+	return inputRef{p.output, s.inputIndex(p.output, p.row)}
 }
 
 // hasOneDocument reports whether the input is a single row that produced a single document.
 func (in inputRef) hasOneDocument() bool {
-	return in.index != unknownInput && in.result.siblings[in.index] == nil
+	return in.index != unknownInput && in.output.siblings[in.index] == nil
 }
 
 // documentIndex returns the index of a row of the result among the documents of the input.
@@ -73,15 +73,15 @@ func (in inputRef) documentIndex(row int) int {
 	if in.index == unknownInput {
 		return row
 	}
-	i, _ := slices.BinarySearch(in.result.siblings[in.index], row) // 0 if the document has no siblings
+	i, _ := slices.BinarySearch(in.output.siblings[in.index], row) // 0 if the document has no siblings
 	return i
 }
 
 // describeInput returns the positions of an input's rows in their shuffled window, and a fingerprint (hash) of each
 // of its documents. documentRow is the row of any one of those documents in the result.
 func (s *Stream) describeInput(in inputRef, documentRow int) bookmark.PartialInput {
-	r := in.result
-	var inputRows []origin
+	r := in.output
+	var inputRows []rowOrigin
 	var documentRows []int
 	switch {
 	case in.index == unknownInput:
@@ -96,7 +96,7 @@ func (s *Stream) describeInput(in inputRef, documentRow int) bookmark.PartialInp
 		described.Positions = bookmark.AppendRange(described.Positions, o.position, o.position+1)
 	}
 	for _, row := range documentRows {
-		described.Fingerprints = append(described.Fingerprints, s.fingerprintOf(r, row))
+		described.Fingerprints = append(described.Fingerprints, s.hashDocument(r, row))
 	}
 	return described
 }

@@ -21,10 +21,10 @@ import (
 // TransformBatch contains the input rows for one call of the transform.
 type TransformBatch struct {
 	*batch.Batch
-	stream  *Stream
-	origins []origin // the file, row number and seed of each row
-	inputs  []int    // the input row of each output row, if the transform has called SetInputs
-	leftOut []string // the array columns that the transform computed, but did not return
+	stream         *Stream
+	origins        []rowOrigin // the file, row number and seed of each row
+	inputs         []int       // the input row of each output row, if the transform has called SetInputs
+	omittedColumns []string    // the array columns that the transform computed, but did not return
 }
 
 // Stream returns the stream that has read the rows.
@@ -40,21 +40,21 @@ func (c *TransformBatch) Origin(i int) (file string, row int) {
 
 // LeaveOut records an array column that the transform has computed, but omits because packing would drop it.
 // The stream reports the column's name to Packing.LeftOut.
-func (c *TransformBatch) LeaveOut(column string) { c.leftOut = append(c.leftOut, column) }
+func (c *TransformBatch) LeaveOut(column string) { c.omittedColumns = append(c.omittedColumns, column) }
 
 // Skip counts row i as bad. It returns an error if Options.SkipBad doesn't allow that.
-func (c *TransformBatch) Skip(i int, why error) error {
-	return c.stream.files.Skip(c.origins[i].file, c.origins[i].row, why)
+func (c *TransformBatch) Skip(i int, cause error) error {
+	return c.stream.files.Skip(c.origins[i].file, c.origins[i].row, cause)
 }
 
-// result holds the output of one call of the transform. Without a transform, it holds the input rows
+// transformOutput holds the output of one call of the transform. Without a transform, it holds the input rows
 // themselves. It owns its memory.
-type result struct {
-	columns []batch.Column
-	nulls   map[string][]batch.Null // nil after a transform
-	origins []origin                // one for each input row
-	inputs  []int                   // see TransformBatch.SetInputs; nil if the transform hasn't called it
-	leftOut []string                // see TransformBatch.LeaveOut
+type transformOutput struct {
+	columns        []batch.Column
+	nulls          map[string][]batch.Null // nil after a transform
+	origins        []rowOrigin             // one for each input row
+	inputs         []int                   // see TransformBatch.SetInputs; nil if the transform hasn't called it
+	omittedColumns []string                // see TransformBatch.LeaveOut
 
 	// lateColumnBytes is the size of the columns that the stream's first documents did not have. The size limits for
 	// packing exclude these bytes: see optional.go.
@@ -66,10 +66,10 @@ type result struct {
 	storedOrder     []batch.Column // the columns in the file's order, if the reader reordered them; see hashedColumns
 
 	locateOnce sync.Once
-	located    []batch.Origin // origins in the form that is reported to the user, cached by locateAll
+	located    []batch.Origin // origins in the form that is reported to the user, cached by resolveOrigins
 }
 
-func (r *result) rows() int {
+func (r *transformOutput) rows() int {
 	if len(r.columns) == 0 {
 		return 0
 	}
@@ -77,12 +77,12 @@ func (r *result) rows() int {
 }
 
 // columnIndex returns the index of a column in r.columns, or -1.
-func (r *result) columnIndex(name string) int {
+func (r *transformOutput) columnIndex(name string) int {
 	return slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == name })
 }
 
 // bytes returns the size of the values of all columns.
-func (r *result) bytes() int {
+func (r *transformOutput) bytes() int {
 	size := 0
 	for _, c := range r.columns {
 		size += len(c.Data)
@@ -92,7 +92,7 @@ func (r *result) bytes() int {
 
 // transform reads some rows of a window, and transforms them. If the transform rejects rows with a
 // batch.SampleError each, and Options.SkipBad allows it, the call is repeated without those rows.
-func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result, error) {
+func (s *Stream) transform(ctx context.Context, w *shuffleWindow, rows []int) (*transformOutput, error) {
 	for len(rows) > 0 {
 		input, err := s.readInput(ctx, w, rows)
 		if err != nil {
@@ -100,9 +100,9 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 		}
 		if s.Transform == nil || len(input.origins) == 0 {
 			// The result takes over the input's memory, which is on the heap and needs no Release.
-			return &result{columns: columnsOf(input.Batch), nulls: input.Nulls, origins: input.origins}, nil
+			return &transformOutput{columns: columnsOf(input.Batch), nulls: input.Nulls, origins: input.origins}, nil
 		}
-		r, err := s.callSafely(ctx, input)
+		r, err := s.callWithRecover(ctx, input)
 		_, isBad := errors.AsType[*batch.SampleError](err)
 		canSkip := isBad && !fault.IsTransient(err) // a "passing" error is transient, and so not the row's fault
 		if !canSkip || ctx.Err() != nil {
@@ -114,18 +114,18 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 		}
 		rows = slices.DeleteFunc(slices.Clone(rows), func(row int) bool { return skipped[w.originOf(row)] })
 	}
-	return new(result), nil // no rows are left
+	return new(transformOutput), nil // no rows are left
 }
 
 // skipRejected counts the rows that the transform's error identifies against Options.SkipBad, and returns them.
-func (s *Stream) skipRejected(input *TransformBatch, rejection error) (map[origin]bool, error) {
-	skipped := map[origin]bool{}
+func (s *Stream) skipRejected(input *TransformBatch, rejection error) (map[rowOrigin]bool, error) {
+	skipped := map[rowOrigin]bool{}
 	for _, failure := range partial.Split[batch.SampleError](rejection) {
 		bad, ok := errors.AsType[*batch.SampleError](failure)
 		if !ok {
 			continue // the repeated call reports this failure
 		}
-		i := slices.IndexFunc(input.origins, func(o origin) bool { return o.sample() == bad.Sample })
+		i := slices.IndexFunc(input.origins, func(o rowOrigin) bool { return o.sampleID() == bad.Sample })
 		if i < 0 {
 			return nil, fmt.Errorf("%w; cannot skip the bad row because the transform's error does not identify "+
 				"one of its input rows; set SampleError.Sample to a value from Rows.Samples", fault.Opaque(failure))
@@ -147,10 +147,10 @@ func columnsOf(b *batch.Batch) []batch.Column {
 	return columns
 }
 
-// callSafely runs callAndCheck, and releases c. A panic in the transform becomes an error.
-func (s *Stream) callSafely(ctx context.Context, c *TransformBatch) (*result, error) {
-	defer c.Release()
-	var r *result
+// callWithRecover runs callTransform, and releases c. A panic in the transform becomes an error.
+func (s *Stream) callWithRecover(ctx context.Context, input *TransformBatch) (*transformOutput, error) {
+	defer input.Release()
+	var r *transformOutput
 	finished := make(chan error, 1)
 	go func() { // a separate goroutine, since the transform may call runtime.Goexit
 		// This error remains only if the transform neither returns nor panics.
@@ -162,31 +162,31 @@ func (s *Stream) callSafely(ctx context.Context, c *TransformBatch) (*result, er
 			s.Transforming.Add(int64(time.Since(began)))
 			finished <- err
 		}(time.Now())
-		r, err = s.callAndCheck(ctx, c)
+		r, err = s.callTransform(ctx, input)
 	}()
 	if err := <-finished; err != nil {
-		return nil, fmt.Errorf("pipeline: transform %s failed on rows of file %s: %w", s.Name, s.files.Path(c.origins[0].file), err)
+		return nil, fmt.Errorf("pipeline: transform %s failed on rows of file %s: %w", s.Name, s.files.Path(input.origins[0].file), err)
 	}
 	return r, nil
 }
 
-// callAndCheck runs the user's transform on c, and validates its output.
-func (s *Stream) callAndCheck(ctx context.Context, c *TransformBatch) (*result, error) {
-	columns, err := s.Transform(ctx, c)
+// callTransform runs the user's transform on c, and validates its output.
+func (s *Stream) callTransform(ctx context.Context, input *TransformBatch) (*transformOutput, error) {
+	columns, err := s.Transform(ctx, input)
 	if err != nil {
 		return nil, err
 	}
 	if err := checkColumns(columns); err != nil {
 		return nil, err
 	}
-	if err := c.checkInputs(columns); err != nil {
+	if err := input.checkInputs(columns); err != nil {
 		return nil, err
 	}
 	mayReuseMemory := !s.Foreign // a foreign transform must return new memory from each call
 	if mayReuseMemory {
 		columns = cloneColumns(columns)
 	}
-	return &result{columns: columns, origins: c.origins, inputs: c.inputs, leftOut: c.leftOut}, nil
+	return &transformOutput{columns: columns, origins: input.origins, inputs: input.inputs, omittedColumns: input.omittedColumns}, nil
 }
 
 // checkColumns checks that the columns are well formed, and have the same number of rows.

@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// window is a shuffle window: consecutive rows of the files that are loaded into one table and shuffled
+// shuffleWindow is a shuffle window: consecutive rows of the files that are loaded into one table and shuffled
 // together. The rows that come from one file form a span. A row can be identified in three ways:
 //
 //   - by its file row, which is its number in its file,
@@ -17,7 +17,7 @@ import (
 //
 // For example, a window has rows 8 and 9 of file a, and row 0 of file b. These are table rows 0, 1 and 2.
 // If they are shuffled to 2, 0, 1, the row from b has position 0.
-type window struct {
+type shuffleWindow struct {
 	*shards.Window                   // the table and its spans
 	set            *laneSet          // has the stream's seed
 	start          bookmark.Position // where in the files the window begins, and how many shuffled rows to skip
@@ -40,22 +40,22 @@ type window struct {
 // can also recompute the order of a window that is no longer in memory.
 //
 // If several readers divide a file, each passes its share of the rows. The other rows get no position.
-func newWindow(set *laneSet, loaded *shards.Window, files []string, pass int, share bookmark.Share) *window {
+func newWindow(set *laneSet, loaded *shards.Window, files []string, pass int, partition bookmark.Share) *shuffleWindow {
 	first := loaded.Spans[0]
-	w := &window{Window: loaded, set: set, start: bookmark.Position{Pass: pass, File: first.File, Row: first.Row}}
+	w := &shuffleWindow{Window: loaded, set: set, start: bookmark.Position{Pass: pass, File: first.File, Row: first.Row}}
 	numRows := 0
 	for _, span := range loaded.Spans {
 		file := files[span.File]
 		numRows += span.Rows
 		w.spanEnds = append(w.spanEnds, numRows)
 		w.spanFiles = append(w.spanFiles, file)
-		w.spanSeeds = append(w.spanSeeds, hashOf(set.Seed, "rows", pass, strings.TrimPrefix(file, set.Folder)))
+		w.spanSeeds = append(w.spanSeeds, deriveSeed(set.Seed, "rows", pass, strings.TrimPrefix(file, set.Folder)))
 	}
-	w.shuffledRows = w.shuffle(numRows, "window")
-	if !share.IsAll() {
+	w.shuffledRows = w.permutation(numRows, "window")
+	if !partition.IsAll() {
 		w.shuffledRows = slices.DeleteFunc(w.shuffledRows, func(tableRow int) bool {
 			randomNumber := int(w.randomState(w.locate(tableRow)) >> 32)
-			return !share.Has(randomNumber)
+			return !partition.Has(randomNumber)
 		})
 	}
 	w.positions = make([]int32, numRows)
@@ -67,7 +67,7 @@ func newWindow(set *laneSet, loaded *shards.Window, files []string, pass int, sh
 }
 
 // rowsAt returns the table rows at some positions.
-func (w *window) rowsAt(positions bookmark.IntSet) []int {
+func (w *shuffleWindow) rowsAt(positions bookmark.IntSet) []int {
 	if len(positions) == 1 { // a single range needs no copy
 		return w.shuffledRows[positions[0].First:positions[0].End]
 	}
@@ -78,36 +78,36 @@ func (w *window) rowsAt(positions bookmark.IntSet) []int {
 	return rows
 }
 
-// shuffle returns a permutation of 0 to n-1 that depends on the seed, the pass, and the file and row at
+// permutation returns a permutation of 0 to n-1 that depends on the seed, the pass, and the file and row at
 // which the window begins. Each purpose, such as "window", gives an independent permutation.
-func (w *window) shuffle(n int, purpose string) []int {
-	return w.set.shuffle(n, purpose, w.spanSeeds[0], w.start.Row)
+func (w *shuffleWindow) permutation(n int, purpose string) []int {
+	return w.set.permutation(n, purpose, w.spanSeeds[0], w.start.Row)
 }
 
 // locate returns the span and the file row of a table row.
-func (w *window) locate(tableRow int) (span, fileRow int) {
+func (w *shuffleWindow) locate(tableRow int) (span, fileRow int) {
 	span, _ = slices.BinarySearch(w.spanEnds, tableRow+1) // the first span that ends after the row
 	spanStart := w.spanEnds[span] - w.Spans[span].Rows
 	return span, w.Spans[span].Row + tableRow - spanStart
 }
 
 // fileRowAt returns the file and the file row at a position.
-func (w *window) fileRowAt(position int) bookmark.FileRow {
+func (w *shuffleWindow) fileRowAt(position int) bookmark.FileRow {
 	span, fileRow := w.locate(w.shuffledRows[position])
 	return bookmark.FileRow{File: w.Spans[span].File, Row: fileRow}
 }
 
 // originOf returns the file, the file row, the seed and the position of a table row.
-func (w *window) originOf(tableRow int) origin {
+func (w *shuffleWindow) originOf(tableRow int) rowOrigin {
 	span, fileRow := w.locate(tableRow)
 	seed := scramble(w.randomState(span, fileRow))
-	return origin{file: w.spanFiles[span], row: fileRow, seed: seed, position: int(w.positions[tableRow])}
+	return rowOrigin{file: w.spanFiles[span], row: fileRow, seed: seed, position: int(w.positions[tableRow])}
 }
 
 // randomState returns the state of the random generator SplitMix64 for a row of a span's file. It has two
 // uses: scramble turns it into the row's seed, and its top 32 bits assign the row to a share. The states of
 // consecutive rows spread very evenly, so a share of one half gets close to half of any run of rows.
-func (w *window) randomState(span, fileRow int) uint64 {
+func (w *shuffleWindow) randomState(span, fileRow int) uint64 {
 	return w.spanSeeds[span] + uint64(fileRow)*0x9e3779b97f4a7c15
 }
 

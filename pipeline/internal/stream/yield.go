@@ -9,19 +9,19 @@ import "sync"
 // group is a pass. A filter or a difference in compression can make one group yield far fewer rows than another.
 
 const (
-	// unevenCounts is the threshold of the warning: one group yields this many times the rows per byte of another.
-	unevenCounts = 1.5
-	// unevenEstimates is the higher threshold for rates that are estimated from a part of the files.
-	unevenEstimates = 2
+	// countRatioThreshold is the threshold of the warning: one group yields this many times the rows per byte of another.
+	countRatioThreshold = 1.5
+	// estimateRatioThreshold is the higher threshold for rates that are estimated from a part of the files.
+	estimateRatioThreshold = 2
 	// significantRows is the least number of rows to compare. Smaller counts may differ by chance.
 	significantRows = 100
 )
 
-// groupYield is the number of rows that a group of files has given in one pass, so far.
+// fileGroupStats is the number of rows that a group of files has given in one pass, so far.
 //
 // Yields are compared in two ways. Once a group has been read completely, its exact count is used. To warn
 // sooner, the rows per byte are also estimated from a sample, which is the part that has been read.
-type groupYield struct {
+type fileGroupStats struct {
 	// These fields are for the exact count.
 	storedBytes int64 // the size of the group's files
 	rows        int   // the rows known so far, which may include those from before a resume
@@ -34,24 +34,24 @@ type groupYield struct {
 }
 
 // isFarBelow reports whether y yields far fewer rows per byte than the other group.
-func (y groupYield) isFarBelow(other groupYield) bool {
+func (y fileGroupStats) isFarBelow(other fileGroupStats) bool {
 	return y.countIsFarBelow(other) || y.estimateIsFarBelow(other)
 }
 
 // countIsFarBelow compares the final row count of y, if known, with the rows that other has yielded so far.
 // other need not be complete, since its count can only grow.
-func (y groupYield) countIsFarBelow(other groupYield) bool {
+func (y fileGroupStats) countIsFarBelow(other fileGroupStats) bool {
 	if !y.complete || other.rows < significantRows {
 		return false
 	}
 	// Allow for chance with a margin of some rows.
 	const noiseMargin = significantRows / 4
 	expected := float64(y.rows) * float64(other.storedBytes) / float64(y.storedBytes) // other's rows at the rate of y
-	return float64(other.rows) >= unevenCounts*expected+noiseMargin
+	return float64(other.rows) >= countRatioThreshold*expected+noiseMargin
 }
 
 // estimateIsFarBelow compares the rows per byte of both groups, as estimated from the parts read so far.
-func (y groupYield) estimateIsFarBelow(other groupYield) bool {
+func (y fileGroupStats) estimateIsFarBelow(other fileGroupStats) bool {
 	if y.sampleBytes == 0 || other.sampleBytes == 0 {
 		return false
 	}
@@ -68,32 +68,32 @@ func (y groupYield) estimateIsFarBelow(other groupYield) bool {
 	mean := (y.coverage*rate + other.coverage*otherRate) / (y.coverage + other.coverage)
 	rate = mean + y.coverage*(rate-mean)
 	otherRate = mean + other.coverage*(otherRate-mean)
-	return otherRate >= unevenEstimates*rate
+	return otherRate >= estimateRatioThreshold*rate
 }
 
-// groupYields compares the groups that one rank has read.
-type groupYields struct {
+// imbalanceDetector compares the groups that one rank has read.
+type imbalanceDetector struct {
 	mu     sync.Mutex
-	groups map[int]groupYield // each group's latest yield; a complete one is never replaced
+	groups map[int]fileGroupStats // each group's latest yield; a complete one is never replaced
 	warned bool
 }
 
 // record stores the yield of a group, and compares it with those of the other groups. It reports whether to warn,
 // which is true only the first time that one yield is far below another.
-func (all *groupYields) record(group int, y groupYield) bool {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if all.warned || all.groups[group].complete {
+func (d *imbalanceDetector) record(group int, stats fileGroupStats) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.warned || d.groups[group].complete {
 		return false
 	}
-	if all.groups == nil {
-		all.groups = map[int]groupYield{}
+	if d.groups == nil {
+		d.groups = map[int]fileGroupStats{}
 	}
-	all.groups[group] = y
-	for number, other := range all.groups {
-		if number != group && (y.isFarBelow(other) || other.isFarBelow(y)) {
-			all.warned = true
+	d.groups[group] = stats
+	for number, other := range d.groups {
+		if number != group && (stats.isFarBelow(other) || other.isFarBelow(stats)) {
+			d.warned = true
 		}
 	}
-	return all.warned
+	return d.warned
 }

@@ -27,7 +27,7 @@ type Bookmarks struct {
 	// resume allowed changes, since a change could hide in another rank's lanes. This release only preserves the list.
 	Allowed []int
 	// OwnOnly means that the rank needs only the bookmarks of its own lanes, because it resumes from its own cursor
-	// in a new reader process. Python requests this by adding ownWord, which is never saved.
+	// in a new reader process. Python requests this by adding ownLanesFlag, which is never saved.
 	OwnOnly bool
 }
 
@@ -48,37 +48,37 @@ func (b Bookmarks) AreRecent() bool {
 
 // The words that aren't bookmarks. Package tally parses those that begin with countPrefix.
 const (
-	changedWord = "changed" // stored as "ID:changed"
-	allowedWord = "allowed" // stored as "ID:allowed"
-	ownWord     = "own"
-	countPrefix = "#"
+	changedFlag  = "changed" // stored as "ID:changed"
+	allowedFlag  = "allowed" // stored as "ID:allowed"
+	ownLanesFlag = "own"
+	countPrefix  = "#"
 )
 
 // String returns the stored form, which omits OwnOnly. Each word is the ID of a source, a colon, and
 // a bookmark, "changed" or "allowed".
 func (b Bookmarks) String() string {
-	var words []string
+	var entries []string
 	for _, m := range b.Marks {
-		words = append(words, fmt.Sprintf("%d:%v", m.ID, m.Bookmark))
+		entries = append(entries, fmt.Sprintf("%d:%v", m.ID, m.Bookmark))
 	}
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(b.Changed))) {
-		words = append(words, fmt.Sprintf("%d:%s", id, changedWord))
+		entries = append(entries, fmt.Sprintf("%d:%s", id, changedFlag))
 	}
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(b.Allowed))) {
-		words = append(words, fmt.Sprintf("%d:%s", id, allowedWord))
+		entries = append(entries, fmt.Sprintf("%d:%s", id, allowedFlag))
 	}
-	return strings.Join(words, " ")
+	return strings.Join(entries, " ")
 }
 
 // Bookmarks parses the output of Bookmarks.String, and validates it against the state's sources.
 func (s State) Bookmarks(text string) (b Bookmarks, err error) {
-	for word := range strings.FieldsSeq(text) {
+	for entry := range strings.FieldsSeq(text) {
 		switch {
-		case word == ownWord:
+		case entry == ownLanesFlag:
 			b.OwnOnly = true
-		case strings.HasPrefix(word, countPrefix): // left to package tally
+		case strings.HasPrefix(entry, countPrefix): // left to package tally
 		default:
-			if err := b.addWord(word, s.Sources); err != nil {
+			if err := b.parseEntry(entry, s.Sources); err != nil {
 				return b, err
 			}
 		}
@@ -93,23 +93,23 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 	return b, nil
 }
 
-// addWord parses a word that begins with the ID of one of the sources, and adds it to b.
-func (b *Bookmarks) addWord(word string, sources []Source) error {
-	idText, rest, _ := strings.Cut(word, ":")
+// parseEntry parses a word that begins with the ID of one of the sources, and adds it to b.
+func (b *Bookmarks) parseEntry(entry string, sources []Source) error {
+	idText, rest, _ := strings.Cut(entry, ":")
 	id, err := strconv.Atoi(idText)
 	if err != nil || id < 0 || id >= len(sources) {
-		return unknownLaneError(word)
+		return unknownLaneError(entry)
 	}
 	switch rest {
-	case changedWord:
+	case changedFlag:
 		b.Changed = append(b.Changed, id)
 		return nil
-	case allowedWord:
+	case allowedFlag:
 		b.Allowed = append(b.Allowed, id)
 		return nil
 	}
 	// A bookmark stores the length of the stream's packed rows. Old ones do not, and get the stream's original length.
-	originalPackedLength := sources[id].firstLength()
+	originalPackedLength := sources[id].initialPackedLength()
 	mark, err := bookmark.Parse(rest, originalPackedLength)
 	if err != nil {
 		return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
@@ -118,12 +118,12 @@ func (b *Bookmarks) addWord(word string, sources []Source) error {
 	// mark.Deal is 0 for a bookmark from before the change, and 1 for a later one.
 	laneCounts := sources[id].AllLanes()
 	if mark.Deal >= len(laneCounts) || mark.Lane >= laneCounts[mark.Deal] {
-		return unknownLaneError(word)
+		return unknownLaneError(entry)
 	}
 	b.Marks = append(b.Marks, Bookmark{id, mark})
 	return nil
 }
 
-func unknownLaneError(word string) error {
-	return fmt.Errorf("sampler: the saved state is corrupt: stream read position %.80q refers to an unknown source or lane (parallel reader)", word)
+func unknownLaneError(entry string) error {
+	return fmt.Errorf("sampler: the saved state is corrupt: stream read position %.80q refers to an unknown source or lane (parallel reader)", entry)
 }

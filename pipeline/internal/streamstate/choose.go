@@ -13,12 +13,12 @@ import (
 // Each bookmark comes in several forms, one per level of detail. If a run resumes with a changed stream, such as a new
 // transform, more detail means that fewer documents are lost. But the cursor may have no space for the larger forms.
 
-// stateBytes is the size limit of a rank's cursor. It leaves space below 64 KB for the rest of the saved state.
-const stateBytes = 60_000
+// maxCursorBytes is the size limit of a rank's cursor. It leaves space below 64 KB for the rest of the saved state.
+const maxCursorBytes = 60_000
 
-// spareBytes is the part of stateBytes that must remain free after an upgrade to the highest level of detail. That
+// reservedBytes is the part of maxCursorBytes that must remain free after an upgrade to the highest level of detail. That
 // level gains little, and a later change of the stream needs the space to list the input rows that it leaves over.
-const spareBytes = 36_000
+const reservedBytes = 36_000
 
 // Choice has the forms of one bookmark, and the ID of its source. Forms[0] is the smallest form, and is nil if the
 // bookmark may be omitted.
@@ -27,11 +27,11 @@ type Choice struct {
 	bookmark.Forms
 }
 
-// Choose adds bookmarks to b, in as much detail as stateBytes allows. otherBytes is the size of the cursor
+// Choose adds bookmarks to b, in as much detail as maxCursorBytes allows. otherBytes is the size of the cursor
 // without b. All bookmarks start at the lowest level of detail, and are upgraded one level at a time, cheapest
 // first.
 func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
-	freeBytes := stateBytes - otherBytes - len(b.String())
+	freeBytes := maxCursorBytes - otherBytes - len(b.String())
 	candidates := make([]candidate, len(choices))     // stays in the order of choices
 	cheapestFirst := make([]*candidate, len(choices)) // points to the same candidates; upgrade sorts it
 	for i, choice := range choices {
@@ -42,9 +42,9 @@ func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
 	const highestDetail = len(bookmark.Forms{}) - 1
 	for detail := 1; detail <= highestDetail; detail++ {
 		if detail == highestDetail {
-			freeBytes -= spareBytes
+			freeBytes -= reservedBytes
 		}
-		freeBytes -= upgrade(cheapestFirst, detail, freeBytes)
+		freeBytes -= upgradeCheapestFirst(cheapestFirst, detail, freeBytes)
 	}
 	for _, c := range candidates {
 		if c.chosen != nil {
@@ -60,9 +60,9 @@ type candidate struct {
 	cost   int                // the extra bytes for the level of detail that is being considered
 }
 
-// upgrade sorts the candidates by the cost of a level of detail, and raises as many as fit to that level. It returns
+// upgradeCheapestFirst sorts the candidates by the cost of a level of detail, and raises as many as fit to that level. It returns
 // the bytes spent. An upgrade that costs nothing is made even if freeBytes is negative.
-func upgrade(candidates []*candidate, detail, freeBytes int) (spent int) {
+func upgradeCheapestFirst(candidates []*candidate, detail, freeBytes int) (spent int) {
 	for _, c := range candidates {
 		c.cost = storedSize(c.Forms[detail]) - storedSize(c.chosen)
 	}

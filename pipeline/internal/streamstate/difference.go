@@ -12,8 +12,8 @@ import (
 // A listing is a table of cells. In the XOR of two listings, the common files cancel out, and a few differing files
 // can be decoded: see listing.go.
 
-// difference describes how the current files differ from a listing.
-type difference struct {
+// fileListDiff describes how the current files differ from a listing.
+type fileListDiff struct {
 	removed     []shards.StreamFile
 	resized     []resizedFile
 	unsupported []string // describes the changes that prevent a resume: new files, or too many changes to decode
@@ -30,18 +30,18 @@ func (f resizedFile) String() string {
 }
 
 // compare returns how files differs from the listing.
-func (l *listing) compare(files []shards.StreamFile) (d difference) {
+func (l *fileListDigest) compare(files []shards.StreamFile) (d fileListDiff) {
 	// Appended files are recognized directly, since there may be too many to decode.
-	if l.Files < len(files) && l.has(files[:l.Files]) {
-		return difference{unsupported: []string{fmt.Sprintf("new files were added, starting with %s", files[l.Files].Name)}}
+	if l.Files < len(files) && l.matches(files[:l.Files]) {
+		return fileListDiff{unsupported: []string{fmt.Sprintf("new files were added, starting with %s", files[l.Files].Name)}}
 	}
-	cells := newListing(files, len(l.Cells)).Cells
+	cells := newFileListDigest(files, len(l.Cells)).Cells
 	for i := range cells {
 		cells[i] = xor(cells[i], l.Cells[i])
 	}
 	// Each differing file is either current but not saved, or the reverse. A resized file appears once as each.
 	var added []shards.StreamFile
-	differing := peel(cells) // decodes as many files as it can, and removes them from cells
+	differing := decodeFiles(cells) // decodes as many files as it can, and removes them from cells
 	for _, f := range differing {
 		if slices.Contains(files, f) {
 			added = append(added, f)
@@ -63,7 +63,7 @@ func (l *listing) compare(files []shards.StreamFile) (d difference) {
 }
 
 // add records a file that is not in the listing. It counts as resized if d.removed has its name, and otherwise as new.
-func (d *difference) add(f shards.StreamFile) {
+func (d *fileListDiff) add(f shards.StreamFile) {
 	i := slices.IndexFunc(d.removed, func(old shards.StreamFile) bool { return old.Name == f.Name })
 	if i < 0 {
 		d.unsupported = append(d.unsupported, f.Name+" is new")
@@ -74,7 +74,7 @@ func (d *difference) add(f shards.StreamFile) {
 }
 
 // String lists the changes.
-func (d difference) String() string {
+func (d fileListDiff) String() string {
 	var all []string
 	for _, f := range d.removed {
 		all = append(all, f.Name+" is missing")
@@ -85,8 +85,8 @@ func (d difference) String() string {
 	return strings.Join(append(all, d.unsupported...), "; ")
 }
 
-// withRemoved returns a copy of files with the removed ones inserted again, in the order of their names.
-func (d difference) withRemoved(files []shards.StreamFile) []shards.StreamFile {
+// restoreRemoved returns a copy of files with the removed ones inserted again, in the order of their names.
+func (d fileListDiff) restoreRemoved(files []shards.StreamFile) []shards.StreamFile {
 	files = slices.Clone(files)
 	for _, gone := range d.removed {
 		i := slices.IndexFunc(files, func(f shards.StreamFile) bool { return f.Name > gone.Name })

@@ -33,7 +33,7 @@ func TestResumeWithDifferentGlobalBatchSize(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cursor := sampler.Cursor{Order: first.text(), Global: 4, Step: 3}
+	cursor := sampler.Cursor{Order: first.encode(), Global: 4, Step: 3}
 	saved, err := Parse(cursor.Order)
 	if err != nil {
 		t.Fatal(err)
@@ -51,9 +51,9 @@ func TestResumeWithDifferentGlobalBatchSize(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if next.Slots != 4 || next.At.Position != c.step*c.global || next.Changes != nil || !strings.HasSuffix(next.text(), c.stages+"}") {
+		if next.Slots != 4 || next.At.Position != c.step*c.global || next.Changes != nil || !strings.HasSuffix(next.encode(), c.stages+"}") {
 			t.Errorf("%+v: resuming gave %d slots, position %d, changes %q and state %s; want 4 slots, position %d, no changes and stages %s",
-				c, next.Slots, next.At.Position, next.Changes, next.text(), c.step*c.global, c.stages)
+				c, next.Slots, next.At.Position, next.Changes, next.encode(), c.step*c.global, c.stages)
 		}
 	}
 }

@@ -31,13 +31,13 @@ func (n *Next) originalFiles(source view.Source, saved *Source, current []shards
 	resized := map[string]fileSizes{}
 	maps.Copy(resized, saved.Resized)
 	for _, f := range diff.resized {
-		// So far, the file has been seen only with its original size. noteNewSizes records the new one.
+		// So far, the file has been seen only with its original size. recordSizeChanges records the new one.
 		resized[f.name] = fileSizes{originalSize: f.oldSize, lastSeenSize: f.oldSize}
 	}
-	n.noteNewSizes(source, resized, current)
+	n.recordSizeChanges(source, resized, current)
 	saved.Resized = resized
 	existing := withOriginalSizes(current, resized)
-	return diff.withRemoved(existing), nil // puts the missing files back into the list
+	return diff.restoreRemoved(existing), nil // puts the missing files back into the list
 }
 
 // withOriginalSizes returns a copy of files in which the resized ones have their original sizes.
@@ -52,7 +52,7 @@ func withOriginalSizes(files []shards.StreamFile, resized map[string]fileSizes) 
 }
 
 // checkFileList fails if files were added, or too many are missing. If only a few are missing, it adds a warning.
-func (n *Next) checkFileList(source view.Source, diff difference) error {
+func (n *Next) checkFileList(source view.Source, diff fileListDiff) error {
 	if len(diff.unsupported) > 0 { // files were added, or there are too many changes to identify
 		return fault.Optionf("the file list of %s has changed: %v; restore the original files, "+
 			"or select only those files with a glob pattern. To read new files as well, "+
@@ -65,14 +65,14 @@ func (n *Next) checkFileList(source view.Source, diff difference) error {
 	if len(diff.removed) > 0 {
 		n.Warnings.Inexact = append(n.Warnings.Inexact, fmt.Sprintf("resuming %s without some of its files: %v. "+
 			"If a missing file was being read when the state was saved, or the stream must be replayed from the start, "+
-			"some rows of other files may be repeated or skipped", source.Label(), difference{removed: diff.removed}))
+			"some rows of other files may be repeated or skipped", source.Label(), fileListDiff{removed: diff.removed}))
 	}
 	return nil
 }
 
-// noteNewSizes finds the files in resized whose current size differs from their last seen size. It adds each to
+// recordSizeChanges finds the files in resized whose current size differs from their last seen size. It adds each to
 // n.Changes, and updates its last seen size.
-func (n *Next) noteNewSizes(source view.Source, resized map[string]fileSizes, current []shards.StreamFile) {
+func (n *Next) recordSizeChanges(source view.Source, resized map[string]fileSizes, current []shards.StreamFile) {
 	for _, f := range current {
 		sizes, ok := resized[f.Name]
 		if !ok || f.Bytes == sizes[lastSeenSize] {

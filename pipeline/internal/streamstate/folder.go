@@ -22,9 +22,9 @@ func commonFolder(files []shards.StreamFile) string {
 	return folder
 }
 
-// relativeTo returns a copy of files with the names made relative to a directory. Relative to d/a/, the name d/a/1
+// makeNamesRelative returns a copy of files with the names made relative to a directory. Relative to d/a/, the name d/a/1
 // becomes 1. A name outside the directory first climbs all the way up, so d/b/2 becomes ../../d/b/2.
-func relativeTo(folder string, files []shards.StreamFile) []shards.StreamFile {
+func makeNamesRelative(folder string, files []shards.StreamFile) []shards.StreamFile {
 	files = slices.Clone(files)
 	for i, f := range files {
 		if name, ok := strings.CutPrefix(f.Name, folder); ok {
@@ -36,19 +36,19 @@ func relativeTo(folder string, files []shards.StreamFile) []shards.StreamFile {
 	return files
 }
 
-// folderOf returns the directory that the current file names must be made relative to, so that they can be
+// baseDirectory returns the directory that the current file names must be made relative to, so that they can be
 // compared with l, the saved fingerprint of the files. That is normally their common directory.
 //
 // But adding or removing files can change the common directory: if d/a/1 and d/b/2 were saved and the second is
 // gone, it is d/a/ instead of d/. The saved name a/1 would become 1 and look like a new file, so the saved
 // directory, l.Folder, is used instead.
-func (l *listing) folderOf(files []shards.StreamFile) string {
+func (l *fileListDigest) baseDirectory(files []shards.StreamFile) string {
 	common := commonFolder(files)
 	inFolder := func(f shards.StreamFile) bool { return strings.HasPrefix(f.Name, l.Folder) }
 	if !slices.ContainsFunc(files, inFolder) { // the data has moved
 		return common
 	}
-	diff := l.compare(relativeTo(common, files))
+	diff := l.compare(makeNamesRelative(common, files))
 	if noFileLooksNew := len(diff.unsupported) == 0; noFileLooksNew {
 		return common
 	}

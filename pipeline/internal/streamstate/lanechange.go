@@ -17,15 +17,15 @@ import (
 // warns and keeps the saved number.
 func (n *Next) updateLanes(d Data, component Component) {
 	saved := &n.Sources[component.ID]
-	asked := component.Stream().Lanes
-	lanes := min(asked, len(component.Files)) // each lane needs a file
-	if lanes == 0 || lanes == saved.Lanes {   // unspecified or unchanged
+	requested := component.Stream().Lanes
+	lanes := min(requested, len(component.Files)) // each lane needs a file
+	if lanes == 0 || lanes == saved.Lanes {       // unspecified or unchanged
 		return
 	}
 	advice := d.LaneChangeAdvice(component.ID) // "" if the number may change now
 	if advice != "" {
 		n.Warnings.Notes = append(n.Warnings.Notes, fmt.Sprintf("%s continues to use the %d stream lanes from the saved state "+
-			"instead of the requested %d; to change the number of lanes, %s", component.Label(), saved.Lanes, asked, advice))
+			"instead of the requested %d; to change the number of lanes, %s", component.Label(), saved.Lanes, requested, advice))
 		return
 	}
 	saved.EarlierLanes = saved.AllLanes() // appends the saved number to the history
@@ -46,7 +46,7 @@ func (n *Next) applyLaneChanges(d Data, saved []Source, stage sampler.EndlessSta
 	stage.Restarts = changedIDs
 	// Until a stream is restarted, its files are divided among the run's initial slots. So if the run now has more
 	// slots than that, also restart the streams that this resume adds.
-	if newSlots > n.firstSlots() {
+	if newSlots > n.initialSlots() {
 		firstAddedID := len(saved)
 		for id := firstAddedID; id < len(n.Sources); id++ {
 			if isStream := n.Sources[id].Lanes > 0; isStream {

@@ -13,24 +13,24 @@ import (
 // shuffle windows (groups of rows that are shuffled together) in memory, and the first batch waits for one window
 // from each lane. The limits must not depend on the number of ranks, because the lanes determine the row order.
 const (
-	usualLanes = 64 // the usual limit for one stream
-	fewLanes   = 8  // no limit is lower than this
+	defaultLaneLimit = 64 // the usual limit for one stream
+	minLaneLimit     = 8  // no limit is lower than this
 
 	mixtureFactor = 4 // a mixture's limit is this multiple of the limit for one stream
 )
 
-// laneLimit returns the maximum number of lanes for one stream, which is normally usualLanes.
+// laneLimit returns the maximum number of lanes for one stream, which is normally defaultLaneLimit.
 //
 // If documents are packed into rows, each rank takes only a few rows per step, so a large global batch (d.Global)
 // implies many ranks to supply. The limit then rises to one lane per 8 rows of the global batch.
 func (d Data) laneLimit() int {
 	if d.Set.Keeps() { // packed rows keep columns such as images, so each lane may buffer hundreds of megabytes
-		return min(max(fewLanes, d.Global/8), bookmark.MaxLanes)
+		return min(max(minLaneLimit, d.Global/8), bookmark.MaxLanes)
 	}
 	if d.Set.Packed() {
-		return min(max(usualLanes, d.Global/8), bookmark.MaxLanes)
+		return min(max(defaultLaneLimit, d.Global/8), bookmark.MaxLanes)
 	}
-	return usualLanes
+	return defaultLaneLimit
 }
 
 // chooseLanes returns the number of lanes for a stream that is new to the run.
@@ -48,7 +48,7 @@ func (d Data) chooseLanes(source view.Source, slots int) int {
 	}
 	mixtureLimit := mixtureFactor * d.laneLimit()
 	// The streams share that limit by weight. If it is 4*64, an eighth of the weight gets at most 32 lanes.
-	share := max(fewLanes, mixtureLimit*source.Weight/totalWeight)
+	share := max(minLaneLimit, mixtureLimit*source.Weight/totalWeight)
 	return stream.ChooseLanes(s.Files(), slots, min(d.laneLimit(), share))
 }
 

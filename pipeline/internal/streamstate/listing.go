@@ -11,24 +11,24 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// listing is a fixed-size fingerprint of the names and sizes of a stream's files. A saved state contains it,
+// fileListDigest is a fixed-size fingerprint of the names and sizes of a stream's files. A saved state contains it,
 // so that a resumed run can tell which files were added, removed or resized.
 //
 // It is an invertible Bloom lookup table (Goodrich and Mitzenmacher, 2011). Each file is encoded as a record
 // and hashed to three cells, and a cell is the XOR of its records. In the XOR of two listings, the common
 // files cancel out. The remaining files can be recovered if there are fewer of them than about half the number
 // of cells: see peel.
-type listing struct {
+type fileListDigest struct {
 	// Folder is the common directory of all files. Records contain names relative to it, so the data can be moved.
 	Folder string   `json:"folder,omitempty"`
 	Files  int      `json:"files"`
 	Cells  [][]byte `json:"cells"`
 }
 
-// cellsFor returns the number of cells per listing in a run with the given number of sources. A cell takes
+// cellsPerDigest returns the number of cells per listing in a run with the given number of sources. A cell takes
 // about 50 bytes, so the sources share a budget of cells to keep the state small. If that leaves too few for
 // decoding, a listing gets a single cell, which can still detect a change.
-func cellsFor(sources int) int {
+func cellsPerDigest(sources int) int {
 	const totalCells, minCells, maxCells = 96, 6, 36
 	cells := min(maxCells, totalCells/sources)
 	cells -= cells % 3 // the table has three equal parts
@@ -38,24 +38,24 @@ func cellsFor(sources int) int {
 	return 1
 }
 
-// newListing returns the fingerprint of the files, with the given number of cells.
-func newListing(files []shards.StreamFile, cells int) *listing {
-	l := &listing{Files: len(files), Cells: make([][]byte, cells)}
+// newFileListDigest returns the fingerprint of the files, with the given number of cells.
+func newFileListDigest(files []shards.StreamFile, cells int) *fileListDigest {
+	l := &fileListDigest{Files: len(files), Cells: make([][]byte, cells)}
 	for _, f := range files {
-		toggle(l.Cells, f)
+		toggleFile(l.Cells, f)
 	}
 	return l
 }
 
-// has reports whether the listing has exactly these files.
-func (l *listing) has(files []shards.StreamFile) bool {
-	return l.Files == len(files) && slices.EqualFunc(l.Cells, newListing(files, len(l.Cells)).Cells, bytes.Equal)
+// matches reports whether the listing has exactly these files.
+func (l *fileListDigest) matches(files []shards.StreamFile) bool {
+	return l.Files == len(files) && slices.EqualFunc(l.Cells, newFileListDigest(files, len(l.Cells)).Cells, bytes.Equal)
 }
 
-// toggle adds a file to the table, or removes it if it is present. The table is divided into three parts, and
+// toggleFile adds a file to the table, or removes it if it is present. The table is divided into three parts, and
 // one byte of the file's checksum selects a cell in each.
-func toggle(cells [][]byte, f shards.StreamFile) {
-	encoded := record(f)        // begins with the checksum
+func toggleFile(cells [][]byte, f shards.StreamFile) {
+	encoded := encodeFile(f)    // begins with the checksum
 	parts := min(3, len(cells)) // a table with a single cell has one part
 	cellsPerPart := len(cells) / parts
 	for part := range parts {
@@ -71,8 +71,8 @@ const (
 	nameOffset = 12
 )
 
-// record encodes a file.
-func record(f shards.StreamFile) []byte {
+// encodeFile encodes a file.
+func encodeFile(f shards.StreamFile) []byte {
 	checksum := sha256.Sum256(fmt.Appendf(nil, "%d %s", f.Bytes, f.Name))
 	head := binary.BigEndian.AppendUint64(checksum[:sizeOffset], uint64(f.Bytes))
 	return append(head, f.Name...)
@@ -88,15 +88,15 @@ func xor(a, b []byte) []byte {
 	return bytes.TrimRight(sum, "\x00")
 }
 
-// peel decodes the XOR of two listings. As long as some cell has the record of a single file, it removes that file
+// decodeFiles decodes the XOR of two listings. As long as some cell has the record of a single file, it removes that file
 // from all its cells, which may leave a single record in others. It returns the removed files, sorted by name.
-func peel(cells [][]byte) (files []shards.StreamFile) {
+func decodeFiles(cells [][]byte) (files []shards.StreamFile) {
 	for len(files) < len(cells) { // each file empties a cell, so the limit only stops a corrupt table from looping
 		f, ok := findSingleRecord(cells)
 		if !ok {
 			break
 		}
-		toggle(cells, f)
+		toggleFile(cells, f)
 		files = append(files, f)
 	}
 	slices.SortFunc(files, func(a, b shards.StreamFile) int { return strings.Compare(a.Name, b.Name) })
@@ -110,7 +110,7 @@ func findSingleRecord(cells [][]byte) (shards.StreamFile, bool) {
 			continue
 		}
 		f := shards.StreamFile{Name: string(cell[nameOffset:]), Bytes: int64(binary.BigEndian.Uint64(cell[sizeOffset:]))}
-		if bytes.Equal(record(f), cell) { // the checksum would not match for a mix of several records
+		if bytes.Equal(encodeFile(f), cell) { // the checksum would not match for a mix of several records
 			return f, true
 		}
 	}

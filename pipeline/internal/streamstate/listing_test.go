@@ -17,7 +17,7 @@ func TestListingIdentifiesRemovedFiles(t *testing.T) {
 		all = append(all, shards.StreamFile{Name: fmt.Sprintf("part-%05d.jsonl", i), Bytes: 1 << 20})
 	}
 	for _, c := range []struct{ sources, removed, atLeast int }{{1, 2, 99}, {1, 15, 85}, {1, 100, 0}, {8, 2, 90}, {100, 1, 100}} {
-		saved, named := newListing(all, cellsFor(c.sources)), 0
+		saved, named := newFileListDigest(all, cellsPerDigest(c.sources)), 0
 		for seed := range uint64(100) {
 			gone := rand.New(rand.NewPCG(seed, 0)).Perm(len(all))[:c.removed]
 			var left []shards.StreamFile
@@ -28,8 +28,8 @@ func TestListingIdentifiesRemovedFiles(t *testing.T) {
 			}
 			if d := saved.compare(left); len(d.unsupported) == 0 {
 				named++
-				if !slices.Equal(d.withRemoved(left), all) {
-					t.Fatalf("%+v, seed %d: withRemoved = %v, want %v", c, seed, d.withRemoved(left), all)
+				if !slices.Equal(d.restoreRemoved(left), all) {
+					t.Fatalf("%+v, seed %d: withRemoved = %v, want %v", c, seed, d.restoreRemoved(left), all)
 				}
 			}
 		}

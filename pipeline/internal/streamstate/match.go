@@ -24,7 +24,7 @@ func (n *Next) matchSources(d Data) error {
 		if isNew := ids[i] < 0; isNew {
 			err = n.addSource(d, source)
 		} else {
-			err = n.continueSource(d, source, ids[i])
+			err = n.resumeSource(d, source, ids[i])
 		}
 		if err != nil {
 			return err
@@ -49,7 +49,7 @@ func (n *Next) findSavedIDs(d Data, sources []view.Source) []int {
 	sameName := func(i, id int) bool { return sources[i].Name != "" && sources[i].Name == n.Sources[id].Name }
 	oneUnnamed := func(i, id int) bool { return sources[i].Name == "" || n.Sources[id].Name == "" }
 	samePath := func(i, id int) bool { return oneUnnamed(i, id) && pathOf(sources[i]) == n.Sources[id].Path }
-	sameData := func(i, id int) bool { return oneUnnamed(i, id) && n.hasData(d, sources[i], id) }
+	sameData := func(i, id int) bool { return oneUnnamed(i, id) && n.hasSameData(d, sources[i], id) }
 	samePathAndData := func(i, id int) bool { return samePath(i, id) && sameData(i, id) }
 	samePosition := func(i, id int) bool { return i == id && sources[i].Name == "" && n.Sources[id].Name == "" }
 
@@ -67,26 +67,26 @@ func (n *Next) findSavedIDs(d Data, sources []view.Source) []int {
 	return ids
 }
 
-// hasData reports whether a source has the data of the saved source id. A stream must have its files. Any other
+// hasSameData reports whether a source has the data of the saved source id. A stream must have its files. Any other
 // source must have the same facts: a text that describes its number of rows and its settings.
-func (n *Next) hasData(d Data, source view.Source, id int) bool {
+func (n *Next) hasSameData(d Data, source view.Source, id int) bool {
 	saved := n.Sources[id]
 	if s := source.Stream(); s != nil {
-		return saved.Listing != nil && saved.Listing.has(relativeTo(commonFolder(s.Files()), s.Files()))
+		return saved.Listing != nil && saved.Listing.matches(makeNamesRelative(commonFolder(s.Files()), s.Files()))
 	}
-	facts, _ := d.facts(source, n.firstSlots(), saved.AutoLanes) // addSource or continueSource reports the error later
-	return facts == saved.Facts
+	properties, _ := d.describeSource(source, n.initialSlots(), saved.AutoLanes) // addSource or resumeSource reports the error later
+	return properties == saved.Facts
 }
 
-// continueSource checks that a current source can resume as the saved source id, and adds its component.
-func (n *Next) continueSource(d Data, source view.Source, id int) error {
+// resumeSource checks that a current source can resume as the saved source id, and adds its component.
+func (n *Next) resumeSource(d Data, source view.Source, id int) error {
 	saved := &n.Sources[id]
 	saved.Name = cmp.Or(source.Name, saved.Name)
-	facts, err := d.facts(source, n.firstSlots(), saved.AutoLanes)
+	properties, err := d.describeSource(source, n.initialSlots(), saved.AutoLanes)
 	if err != nil {
 		return err
 	}
-	if err := n.updateFacts(source, saved, facts); err != nil {
+	if err := n.updateProperties(source, saved, properties); err != nil {
 		return err
 	}
 	if path := pathOf(source); path != saved.Path {
@@ -95,8 +95,8 @@ func (n *Next) continueSource(d Data, source view.Source, id int) error {
 	}
 	component := Component{Source: source, ID: id}
 	if s := source.Stream(); s != nil {
-		component.Folder = saved.Listing.folderOf(s.Files())
-		currentFiles := relativeTo(component.Folder, s.Files())
+		component.Folder = saved.Listing.baseDirectory(s.Files())
+		currentFiles := makeNamesRelative(component.Folder, s.Files())
 		if component.Files, err = n.originalFiles(source, saved, currentFiles); err != nil {
 			return err
 		}
@@ -106,30 +106,30 @@ func (n *Next) continueSource(d Data, source view.Source, id int) error {
 	return nil
 }
 
-// updateFacts compares a source's facts with the saved ones. If only a stream's packed length or Packing.TooLong
+// updateProperties compares a source's facts with the saved ones. If only a stream's packed length or Packing.TooLong
 // differs, it records the change and saves the new facts. Any other difference is an error.
-func (n *Next) updateFacts(source view.Source, saved *Source, facts string) error {
-	if facts == saved.Facts {
+func (n *Next) updateProperties(source view.Source, saved *Source, properties string) error {
+	if properties == saved.Facts {
 		return nil
 	}
-	savedFacts, currentFacts := runstate.SplitFacts(saved.Facts), runstate.SplitFacts(facts)
-	onlyPackingDiffers := savedFacts.EqualExceptPacking(currentFacts)
+	old, current := runstate.SplitFacts(saved.Facts), runstate.SplitFacts(properties)
+	onlyPackingDiffers := old.EqualExceptPacking(current)
 	if !onlyPackingDiffers {
 		return fault.Optionf("the settings of %s have changed since the state was saved (saved: [%s], current: [%s]); "+
-			"restore the original settings. %s", source.Label(), saved.Facts, facts, newSourceAdvice)
+			"restore the original settings. %s", source.Label(), saved.Facts, properties, newSourceAdvice)
 	}
-	if savedFacts.PackedLength() != currentFacts.PackedLength() {
+	if old.PackedLength() != current.PackedLength() {
 		n.Changes = append(n.Changes, fmt.Sprintf("the packed length of %s changed from %d to %d",
-			source.Label(), savedFacts.PackedLength(), currentFacts.PackedLength()))
+			source.Label(), old.PackedLength(), current.PackedLength()))
 		if saved.FirstLength == 0 { // this is the first change, so the saved length is the original one
-			saved.FirstLength = savedFacts.PackedLength()
+			saved.FirstLength = old.PackedLength()
 		}
 	}
-	if savedFacts.DropsLong() != currentFacts.DropsLong() {
+	if old.DropsLong() != current.DropsLong() {
 		n.Changes = append(n.Changes, fmt.Sprintf("the Packing.TooLong setting of %s has changed", source.Label()))
 		saved.Repacked = true
 	}
-	saved.Facts = facts
+	saved.Facts = properties
 	return nil
 }
 

@@ -38,7 +38,7 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 		return n, err
 	}
 	newStage := n.currentStage(d)
-	mixChanged := n.noteMixChanges(newStage, d.epochLength())
+	mixChanged := n.recordMixChanges(newStage, d.epochLength())
 	newStage = n.applyLaneChanges(d, s.Sources, newStage)
 	if isEndless := d.epochLength() == 0; isEndless && at.epoch() > 0 {
 		return n, errors.New("the state was saved after the first epoch had ended, but the current stream is endless " +
@@ -46,7 +46,7 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	}
 	n.Length = d.epochLength() // until here, n.Length was the saved epoch length
 	at = n.updateStages(d, c.Tail, newStage, at, mixChanged)
-	step := n.last().Step(d.Global, at)
+	step := n.lastStage().Step(d.Global, at)
 	n.At = runstate.EpochPosition{Epoch: at.epoch(), Position: step * d.Global}
 	return n, nil
 }
@@ -61,9 +61,9 @@ func (p position) before(other position) bool { return slices.Compare(p[:], othe
 
 // positionOf converts the step of a cursor to a position. The end of an epoch becomes row 0 of the next epoch.
 func (s State) positionOf(c sampler.Cursor) (position, error) {
-	last := s.last()
+	last := s.lastStage()
 	rowsPerStep := c.Global      // the global batch size
-	if isTiedToBatchSize(last) { // the stage works only with the global batch size that it stores
+	if hasFixedBatchSize(last) { // the stage works only with the global batch size that it stores
 		rowsPerStep = last.Global
 	}
 	at := position(last.Position(rowsPerStep, c.Epoch, c.Step))
@@ -84,20 +84,20 @@ func (s State) positionOf(c sampler.Cursor) (position, error) {
 
 // allowsBatchSize reports whether the last stage can be read with a global batch size.
 func (s State) allowsBatchSize(global int) bool {
-	if last := s.last(); isTiedToBatchSize(last) {
+	if last := s.lastStage(); hasFixedBatchSize(last) {
 		return global == last.Global
 	}
 	return global%s.Slots == 0 // the batch must divide into s.Slots equal shares
 }
 
-// noteMixChanges adds to n.Changes how the weights of newStage and the new epoch length differ from the saved ones.
+// recordMixChanges adds to n.Changes how the weights of newStage and the new epoch length differ from the saved ones.
 // It reports whether they differ at all. Weights that go from [1, 2] to [2, 4] differ, but are not listed as a change.
-func (n *Next) noteMixChanges(newStage sampler.EndlessStage, newLength int) (differ bool) {
+func (n *Next) recordMixChanges(newStage sampler.EndlessStage, newLength int) (differ bool) {
 	savedLength := n.Length
-	saved := n.mix(n.last(), savedLength)
+	saved := n.mix(n.lastStage(), savedLength)
 	current := n.mix(newStage, newLength)
 	n.Changes = append(n.Changes, saved.Changes(current)...)
-	return savedLength != newLength || !slices.Equal(n.weights(n.last()), newStage.Weights)
+	return savedLength != newLength || !slices.Equal(n.weights(n.lastStage()), newStage.Weights)
 }
 
 // mix returns the weights of a stage and an epoch length (0 if unlimited), in a form that can be compared.

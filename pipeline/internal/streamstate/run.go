@@ -12,7 +12,7 @@ import (
 //
 // A stream is divided into lanes, which are independent sequences of rows. The global batch is divided into slots,
 // which take rows from the lanes. A resume may add slots, but the order of a counted dataset is always built for the
-// run's initial number (firstSlots). A stage is a period of the run with fixed weights and epoch length.
+// run's initial number (initialSlots). A stage is a period of the run with fixed weights and epoch length.
 
 // Data is the dataset that a pipeline currently reads, with the options that determine its order.
 type Data struct {
@@ -57,18 +57,18 @@ func (r *Run) addSource(d Data, source view.Source) (err error) {
 	component := Component{Source: source, ID: len(r.Sources)}
 	if s := source.Stream(); s != nil {
 		component.Folder = commonFolder(s.Files())
-		component.Files = relativeTo(component.Folder, s.Files()) // makes the names relative
+		component.Files = makeNamesRelative(component.Folder, s.Files()) // makes the names relative
 		// To fill its rows, packing may merge shuffle windows, unless the user has chosen a window size.
 		added.FullRows = s.Packed() && s.Window == 0
 		added.Lanes = d.chooseLanes(source, r.Slots)
 		// The listing is a fingerprint of the files. The more sources there are, the less space (cells) each one gets.
-		added.Listing = newListing(component.Files, cellsFor(len(d.Sources())))
+		added.Listing = newFileListDigest(component.Files, cellsPerDigest(len(d.Sources())))
 		added.Listing.Folder = component.Folder
 	} else {
 		// A counted dataset has lanes only with the order "streaming:auto". Save them, so that a resume uses the same.
-		added.AutoLanes = d.countedData(source, r.firstSlots()).ChooseLanes()
+		added.AutoLanes = d.indexedData(source, r.initialSlots()).ChooseLanes()
 	}
-	if added.Facts, err = d.facts(source, r.firstSlots(), added.AutoLanes); err != nil {
+	if added.Facts, err = d.describeSource(source, r.initialSlots(), added.AutoLanes); err != nil {
 		return err
 	}
 	r.Sources = append(r.Sources, added)
@@ -99,7 +99,7 @@ func (r *Run) currentStage(d Data) sampler.EndlessStage {
 
 // Order returns the sampling order of the run. It has an entry for every source ID, even of removed sources.
 func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
-	o := &sampler.Endless{Name: r.text(), Slots: r.Slots, Global: d.Global, Stages: r.Stages}
+	o := &sampler.Endless{Name: r.encode(), Slots: r.Slots, Global: d.Global, Stages: r.Stages}
 	for _, source := range r.Sources {
 		o.Sources = append(o.Sources, sampler.EndlessSource{Lanes: source.Lanes})
 	}
@@ -112,16 +112,16 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 			continue
 		}
 		// A counted dataset that is being read needs a sampling order of its own.
-		counted := d.countedData(component.Source, r.firstSlots())
-		if source.Order, err = counted.OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
+		indexed := d.indexedData(component.Source, r.initialSlots())
+		if source.Order, err = indexed.OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
 			return nil, err
 		}
 	}
 	return o, o.Validate()
 }
 
-// countedData returns the runstate.Data that orders one counted dataset of the mixture. Every slot takes rows
+// indexedData returns the runstate.Data that orders one counted dataset of the mixture. Every slot takes rows
 // from that order, so its global batch size is the number of slots.
-func (d Data) countedData(source view.Source, slots int) runstate.Data {
+func (d Data) indexedData(source view.Source, slots int) runstate.Data {
 	return runstate.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
 }

@@ -22,8 +22,8 @@ type Source struct {
 	Path  string `json:"path"`  // the abbreviated path, used to match a source that has no name
 	Facts string `json:"facts"` // the settings as text; only the packing settings may change
 
-	Lanes   int      `json:"lanes,omitempty"`   // the number of lanes of a stream; a counted dataset uses AutoLanes instead
-	Listing *listing `json:"listing,omitempty"` // a fingerprint of a stream's files; nil for a counted dataset
+	Lanes   int             `json:"lanes,omitempty"`   // the number of lanes of a stream; a counted dataset uses AutoLanes instead
+	Listing *fileListDigest `json:"listing,omitempty"` // a fingerprint of a stream's files; nil for a counted dataset
 
 	// These fields of a stream were added in format stream/2.
 	FullRows    bool `json:"full_rows,omitempty"`    // whether packing may combine several shuffle windows to reduce padding
@@ -67,8 +67,8 @@ func (s Source) AllLanes() []int { return append(slices.Clip(s.EarlierLanes), s.
 // PackedLength returns the length of a stream's packed rows, or 0.
 func (s Source) PackedLength() int { return runstate.SplitFacts(s.Facts).PackedLength() }
 
-// firstLength returns the packed length with which a stream began, or 0.
-func (s Source) firstLength() int { return cmp.Or(s.FirstLength, s.PackedLength()) }
+// initialPackedLength returns the packed length with which a stream began, or 0.
+func (s Source) initialPackedLength() int { return cmp.Or(s.FirstLength, s.PackedLength()) }
 
 // Rows returns the rows of a dataset, or 0 for a stream.
 func (s Source) Rows() int { return runstate.SplitFacts(s.Facts).Rows() }
@@ -86,16 +86,16 @@ func (s Source) isValid() bool {
 // pathOf returns the value for Source.Path.
 func pathOf(source view.Source) string { return source.Paths()[0] }
 
-// facts returns the text for Source.Facts: a stream's settings, or a counted dataset's row count and a checksum
+// describeSource returns the text for Source.Facts: a stream's settings, or a counted dataset's row count and a checksum
 // of its settings and order. slots is the run's initial number of slots, for which that order is built.
-func (d Data) facts(source view.Source, slots int, autoLanes []int) (string, error) {
-	facts := strings.Join(source.Facts(), ", ")
+func (d Data) describeSource(source view.Source, slots int, autoLanes []int) (string, error) {
+	properties := strings.Join(source.Facts(), ", ")
 	if source.Stream() == nil {
-		order, err := d.countedData(source, slots).OrderWith(autoLanes)
-		return fmt.Sprintf("%d rows in the order %.4x", source.Rows(), sha256.Sum256(fmt.Append(nil, facts, order))), err
+		order, err := d.indexedData(source, slots).OrderWith(autoLanes)
+		return fmt.Sprintf("%d rows in the order %.4x", source.Rows(), sha256.Sum256(fmt.Append(nil, properties, order))), err
 	}
 	if d.Order == "sequential" {
-		facts += ", not shuffled"
+		properties += ", not shuffled"
 	}
-	return facts, nil
+	return properties, nil
 }

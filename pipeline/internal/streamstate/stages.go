@@ -20,49 +20,49 @@ import (
 // Below, n is the state with which the run resumes, and d has the current settings, such as the global batch size
 // d.Global. tail says how an epoch ends if its rows do not divide evenly among the ranks.
 
-// isTiedToBatchSize reports whether a stage works with only one global batch size, which it then stores in Global.
-func isTiedToBatchSize(stage sampler.EndlessStage) bool { return stage.Global > 0 }
+// hasFixedBatchSize reports whether a stage works with only one global batch size, which it then stores in Global.
+func hasFixedBatchSize(stage sampler.EndlessStage) bool { return stage.Global > 0 }
 
 // updateStages appends newStage to n.Stages, unless the last stage can simply continue from position at. It returns
 // the position of the next step. mixChanged means that the weights or the epoch length differ from the last stage's.
 //
 // The last stage continues if the settings are the same, and it suits the current batch size.
-func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessStage, at position, mixChanged bool) position {
-	last := n.last()
+func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessStage, pos position, mixChanged bool) position {
+	last := n.lastStage()
 	sameSettings := !mixChanged && newStage.Length == last.Length && !newStage.Renumbers()
-	// If firstRow moves the start forward to a whole step, only a new stage can record that jump.
-	needsNoRounding := d.firstRow(tail, at.row()) == at.row()
-	tiedToSameBatch := last.Global == d.Global
-	if sameSettings && tiedToSameBatch && needsNoRounding {
-		return at // the last stage continues
+	// If alignStartRow moves the start forward to a whole step, only a new stage can record that jump.
+	needsNoRounding := d.alignStartRow(tail, pos.row()) == pos.row()
+	sameFixedBatchSize := last.Global == d.Global
+	if sameSettings && sameFixedBatchSize && needsNoRounding {
+		return pos // the last stage continues
 	}
-	if n.lastStageIsUnused(at) {
+	if n.lastStageIsUnused(pos) {
 		// For example, a run was resumed with a new batch size, and saved again before its first step. Undo
 		// that resume, and decide as if it had never happened.
 		previousEnd := n.removeLastStage()
-		weightsChanged := !slices.Equal(n.weights(n.last()), newStage.Weights)
+		weightsChanged := !slices.Equal(n.weights(n.lastStage()), newStage.Weights)
 		return n.updateStages(d, tail, newStage, previousEnd, weightsChanged)
 	}
-	newStage = n.placeStage(d, tail, newStage, at)
-	neitherIsTied := !isTiedToBatchSize(last) && !isTiedToBatchSize(newStage)
-	if sameSettings && neitherIsTied {
-		return at // the last stage continues, because newStage would serve the same batch sizes
+	newStage = n.setStageStart(d, tail, newStage, pos)
+	neitherIsFixed := !hasFixedBatchSize(last) && !hasFixedBatchSize(newStage)
+	if sameSettings && neitherIsFixed {
+		return pos // the last stage continues, because newStage would serve the same batch sizes
 	}
-	n.appendStage(newStage, at)
+	n.appendStage(newStage, pos)
 	return newStage.From
 }
 
 // lastStageIsUnused reports whether the last stage can be undone: it is a tied stage that was added in this epoch,
 // and has not taken a step yet.
-func (n *Next) lastStageIsUnused(at position) bool {
-	last := n.last()
+func (n *Next) lastStageIsUnused(pos position) bool {
+	last := n.lastStage()
 	if len(n.Stages) < 2 || last.Renumbers() { // a change of the lanes or slots cannot be undone
 		return false
 	}
 	previous := n.Stages[len(n.Stages)-2]
-	addedInThisEpoch := position(previous.To).epoch() == at.epoch()
-	isEmpty := last.From == at
-	return isTiedToBatchSize(last) && isEmpty && addedInThisEpoch
+	addedInThisEpoch := position(previous.To).epoch() == pos.epoch()
+	isEmpty := last.From == pos
+	return hasFixedBatchSize(last) && isEmpty && addedInThisEpoch
 }
 
 // removeLastStage removes the last stage, and reopens the one before it. It returns where that one had ended.
@@ -74,24 +74,24 @@ func (n *Next) removeLastStage() (previousEnd position) {
 	return previousEnd
 }
 
-// placeStage returns stage with its start at or after position at, and tied to the batch size if necessary.
-func (n *Next) placeStage(d Data, tail sampler.Tail, stage sampler.EndlessStage, at position) sampler.EndlessStage {
-	startRow := at.row()
-	if n.mustTieToBatch(d, tail, stage, at.row()) {
+// setStageStart returns stage with its start at or after position at, and tied to the batch size if necessary.
+func (n *Next) setStageStart(d Data, tail sampler.Tail, stage sampler.EndlessStage, pos position) sampler.EndlessStage {
+	startRow := pos.row()
+	if n.needsFixedBatchSize(d, tail, stage, pos.row()) {
 		stage.Global = d.Global
-		startRow = d.firstRow(tail, at.row())
+		startRow = d.alignStartRow(tail, pos.row())
 	}
 	if startRow < stage.Length {
-		stage.From = position{at.epoch(), startRow}
+		stage.From = position{pos.epoch(), startRow}
 	} else {
-		stage.From = position{at.epoch() + 1, 0}
+		stage.From = position{pos.epoch() + 1, 0}
 	}
 	return stage
 }
 
-// mustTieToBatch reports whether newStage, starting at the given row, must be tied to the batch size. A stage that is
+// needsFixedBatchSize reports whether newStage, starting at the given row, must be tied to the batch size. A stage that is
 // not tied needs both a batch that divides evenly among the slots, and a start at a multiple of the batch size.
-func (n *Next) mustTieToBatch(d Data, tail sampler.Tail, newStage sampler.EndlessStage, row int) bool {
+func (n *Next) needsFixedBatchSize(d Data, tail sampler.Tail, newStage sampler.EndlessStage, row int) bool {
 	if d.Global%n.Slots != 0 {
 		return true
 	}
@@ -110,7 +110,7 @@ func (n *Next) mustTieToBatch(d Data, tail sampler.Tail, newStage sampler.Endles
 // epochEnd returns the row from which an epoch of the given length counts as finished. That is its length, except
 // in an untied stage with sampler.Drop, where the rows that the ranks drop do not count.
 func (n *Next) epochEnd(d Data, tail sampler.Tail, length int) int {
-	if tail != sampler.Drop || isTiedToBatchSize(n.last()) {
+	if tail != sampler.Drop || hasFixedBatchSize(n.lastStage()) {
 		return length
 	}
 	// For example, 43 rows in batches of 32 end with a step of 11 rows. 4 ranks drop 3 of them, so the end is row 40.
@@ -119,12 +119,12 @@ func (n *Next) epochEnd(d Data, tail sampler.Tail, length int) int {
 	return length - droppedRows
 }
 
-// firstRow returns the row at which a tied stage begins. That is normally the given row.
+// alignStartRow returns the row at which a tied stage begins. That is normally the given row.
 //
 // But if the last step of an epoch may be dropped or is split into batches, that step must have the same size in
 // every epoch. The row is then rounded up to a whole step: 40 becomes 64 for a global batch size of 32. This only
 // makes the current epoch shorter. It skips no data, since each source continues where it was.
-func (d Data) firstRow(tail sampler.Tail, row int) int {
+func (d Data) alignStartRow(tail sampler.Tail, row int) int {
 	needsFixedLastStep := d.DropLast || d.Accumulates || tail == sampler.Drop
 	if d.Set.Endless() || !needsFixedLastStep {
 		return row

@@ -27,11 +27,11 @@ type State struct {
 	Mixed []int `json:"mixed,omitempty"`
 }
 
-func (s State) last() sampler.EndlessStage { return s.Stages[len(s.Stages)-1] }
+func (s State) lastStage() sampler.EndlessStage { return s.Stages[len(s.Stages)-1] }
 
-// firstSlots returns the run's initial number of slots. Later stages may split the slots, but the sampling orders of
+// initialSlots returns the run's initial number of slots. Later stages may split the slots, but the sampling orders of
 // non-stream sources are always built for this number.
-func (s State) firstSlots() int {
+func (s State) initialSlots() int {
 	return (&sampler.Endless{Slots: s.Slots, Stages: s.Stages}).FirstSlots()
 }
 
@@ -45,11 +45,11 @@ const (
 	format3    = formatName + "3 "
 )
 
-// text encodes the state for sampler.Cursor.Order.
+// encode encodes the state for sampler.Cursor.Order.
 //
 // A run whose batch size ramps up has many stages with the same weights and length. To save space, such a stage omits
 // both fields if it continues the previous stage (see sampler.EndlessStage.Continues).
-func (s State) text() string {
+func (s State) encode() string {
 	stages := s.Stages
 	s.Stages = slices.Clone(stages)
 	for i := 1; i < len(stages); i++ {
@@ -58,17 +58,17 @@ func (s State) text() string {
 		}
 	}
 	text, _ := json.Marshal(s) // cannot fail, since the state has only strings and integers
-	return s.prefix() + string(text)
+	return s.formatPrefix() + string(text)
 }
 
-// prefix returns the oldest format that can hold the state.
-func (s State) prefix() string {
+// formatPrefix returns the oldest format that can hold the state.
+func (s State) formatPrefix() string {
 	isRepacked := func(source Source) bool { return source.Repacked } // Packing.TooLong has changed
 	lanesChanged := slices.ContainsFunc(s.Stages, sampler.EndlessStage.Renumbers)
 	if lanesChanged || slices.ContainsFunc(s.Sources, isRepacked) {
 		return format3
 	}
-	if slices.ContainsFunc(s.Sources, Source.needsFormat2) || slices.ContainsFunc(s.Stages, isTiedToBatchSize) {
+	if slices.ContainsFunc(s.Sources, Source.needsFormat2) || slices.ContainsFunc(s.Stages, hasFixedBatchSize) {
 		return format2
 	}
 	return format1
@@ -138,7 +138,7 @@ func (s *State) validate() error {
 	// that the last stage supports. If that stage stores none, one row per slot will do.
 	o := sampler.Endless{
 		Slots:   s.Slots,
-		Global:  cmp.Or(s.last().Global, s.Slots),
+		Global:  cmp.Or(s.lastStage().Global, s.Slots),
 		Sources: make([]sampler.EndlessSource, len(s.Sources)),
 		Stages:  s.Stages,
 	}
