@@ -2,28 +2,27 @@ package bookmark
 
 import "slices"
 
-// Backlog lists the leftover input rows that a lane (one of a stream's parallel readers) must read first when a run
-// resumes with a change. The lane then returns to its regular passes over its files.
+// Backlog lists the input rows that were still unread when a run resumed with a changed stream. A lane (one of the
+// stream's parallel readers) reads its backlog first and then returns to its own files.
 //
-// If the transform has changed, the leftovers are the rows that training has not received from the current window
-// (a run of rows that are shuffled together). If the number of lanes has changed, they are a part of the old lanes'
-// unread files. A Backlog is immutable.
+// After a change of transform, the backlog holds the rows of the current shuffle window that training has not received.
+// After a change in the number of lanes, it holds part of the old lanes' unread files. A Backlog is immutable.
 type Backlog struct {
 	Ranges []FileRange // the leftover rows, in reading order
 	Next   Position    // the position at which the lane continues after the last range
 
-	// UsedNumbers contains the numbers of output rows that were delivered out of order before the change. They will
-	// not be requested again, so new rows must skip them. If rows 0 to 5 and 7 were delivered, it contains 7, and
-	// the new rows are numbered 6, 8, 9 and so on.
+	// UsedRowNumbers contains the numbers of output rows that were delivered out of order before the change. They will
+	// not be requested again, so new rows must skip them. If rows 0 to 5 and 7 were delivered, it contains 7, and the
+	// new rows are numbered 6, 8, 9 and so on.
 	UsedNumbers IntSet
 
-	encoded string // the serialized form; set only in the results of ToSave and Parse
+	encoded string // the serialized form; set only in the results of ForCheckpoint and Parse
 }
 
-// Start returns the position at which b.Ranges[i] begins. It returns b.Next if i is len(b.Ranges).
+// RangeStart returns the read position at which b.Ranges[i] begins, or b.Next if i is len(b.Ranges).
 //
-// A position identifies its range by RangesLeft, which counts from the end and so stays valid when finished ranges
-// are removed. With 3 ranges, RangesLeft is 3 in the first, 1 in the last, and 0 after the backlog.
+// The position identifies its range by RangesLeft, which counts from the end and so stays valid when finished ranges
+// are removed.
 func (b Backlog) Start(i int) Position {
 	if i == len(b.Ranges) {
 		return b.Next
@@ -32,10 +31,11 @@ func (b Backlog) Start(i int) Position {
 	return Position{RangesLeft: len(b.Ranges) - i, Pass: r.Pass, File: r.From.File, Row: r.From.Row}
 }
 
-// IndexOf returns the index in b.Ranges of the range that contains a position. It is the inverse of Start.
+// IndexOf returns the index in b.Ranges of the range that contains pos. It is the inverse of RangeStart.
 func (b Backlog) IndexOf(pos Position) int { return len(b.Ranges) - pos.RangesLeft }
 
-// NextRange returns where a lane continues once it has finished the range or the regular pass that contains at.
+// NextRange returns the position at which reading continues after the file range that contains pos. If pos is not in
+// the backlog, that is the start of the next pass over the files.
 func (b Backlog) NextRange(pos Position) Position {
 	if pos.InBacklog() {
 		return b.Start(b.IndexOf(pos) + 1)
@@ -43,7 +43,7 @@ func (b Backlog) NextRange(pos Position) Position {
 	return pos.NextPass()
 }
 
-// After returns the rest of the backlog, starting with the window that contains at. The result has no UsedNumbers.
+// RemainingFrom returns the part of the backlog from the shuffle window at pos onward. It does not copy UsedRowNumbers.
 func (b Backlog) After(pos Position) Backlog {
 	if !pos.InBacklog() {
 		return Backlog{Next: pos}
@@ -63,8 +63,8 @@ func (b Backlog) After(pos Position) Backlog {
 	return Backlog{Ranges: ranges, Next: b.Next}
 }
 
-// ToSave returns the part of the backlog that must be saved with mark, the lane's first bookmark (saved
-// position). It drops the ranges and UsedNumbers before mark, and returns nil if none are left.
+// ForCheckpoint returns the unfinished part of the backlog, encoded for a checkpoint. It drops the file ranges and used
+// row numbers that precede the read position mark, and returns nil if nothing remains.
 func (b Backlog) ToSave(mark Bookmark) *Backlog {
 	numFinished := max(0, b.IndexOf(mark.Position)) // the index is negative if mark's range was already removed
 	rest := Backlog{Ranges: b.Ranges[numFinished:], Next: b.Next, UsedNumbers: b.UsedNumbers.Within(mark.FirstRow, NoLimit)}
@@ -75,7 +75,7 @@ func (b Backlog) ToSave(mark Bookmark) *Backlog {
 	return &rest
 }
 
-// isLongerThan reports whether b has more ranges or more used numbers than other.
+// isLongerThan reports whether b contains more file ranges or more used row numbers than other.
 func (b Backlog) isLongerThan(other *Backlog) bool {
 	return len(b.Ranges) > len(other.Ranges) || b.UsedNumbers.Size() > other.UsedNumbers.Size()
 }

@@ -2,7 +2,7 @@ package bookmark
 
 import "testing"
 
-// Backlog.Start preserves the row offset of a range that begins in the middle of a file. Resuming at row 0 instead
+// RangeStart preserves the row offset of a range that begins in the middle of a file. Resuming at row 0 instead
 // would repeat rows that were already delivered.
 func TestBacklogStart(t *testing.T) {
 	backlog := Backlog{

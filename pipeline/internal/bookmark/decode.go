@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file reads and validates the two variable-length parts of a bookmark, a stream's saved position. A Record lists
-// the input rows whose output training has not received. A Backlog lists the rows left over after a configuration
+// This file reads and validates the two variable-length parts of a bookmark, a stream's saved position. PendingInputs
+// lists the input rows whose output training has not received. Backlog lists the rows left over after a configuration
 // change. Both are stored as base64 of a sequence of bits and its CRC. encode.go writes them, and has examples.
 
 const (
@@ -18,7 +18,8 @@ const (
 	maxWindowRows = 1 << 30 // exceeds the size of any real shuffle window
 )
 
-// decode verifies the checksum of a result of encode, and calls read with a reader for its bits.
+// decode decodes the base64 text produced by encode, verifies its checksum and calls read to parse the payload. It
+// returns an error if the text is corrupt or truncated.
 func decode(text string, read func(*bitReader)) error {
 	data, err := base64.RawURLEncoding.DecodeString(text)
 	end := len(data) - crc32.Size
@@ -55,10 +56,10 @@ type bitReader struct {
 	failed  bool // whether the data is truncated or invalid
 }
 
-// require makes the reader fail unless ok is true.
+// require marks the input as invalid if ok is false.
 func (in *bitReader) require(ok bool) { in.failed = in.failed || !ok }
 
-// readList reads a length, and then that many elements. It returns nil for an empty list.
+// readList reads a length-prefixed list, calling readElement for each element. It returns nil for an empty list.
 func readList[T any](in *bitReader, readElement func() T) (list []T) {
 	length := in.readInt()
 	for len(list) < length && !in.failed {
@@ -74,7 +75,7 @@ func (in *bitReader) readFileRange() (r FileRange) {
 	return r
 }
 
-// readSelection reads the spans of files that make up a shuffle window, and then which of their rows are selected.
+// readSelection decodes a Selection: the file spans of a shuffle window, followed by the rows selected from it.
 func (in *bitReader) readSelection() (s Selection) {
 	file, totalRows := 0, 0
 	s.Spans = readList(in, func() (span shards.Span) {
@@ -91,8 +92,7 @@ func (in *bitReader) readSelection() (s Selection) {
 	return s
 }
 
-// writePartialInput reads input rows of whose output only a part remains. Each of their documents has a fingerprint
-// of p.Bits bits.
+// readPartialInput decodes and validates a PartialInput written by writePartialInput.
 func (in *bitReader) readPartialInput() (p PartialInput) {
 	p.Positions = in.readIntSet()
 	p.Bits = in.readInt()
@@ -110,8 +110,8 @@ func (in *bitReader) readPartialInput() (p PartialInput) {
 	return p
 }
 
-// writeIntSet reads ascending ranges of integers. Each is written as two numbers: its distance from its earliest possible
-// start, and its length minus one. So [2, 5) and [7, 8) are written as 2, 2, 1, 0.
+// readIntSet decodes a set of integers stored as ascending ranges. It is the inverse of writeIntSet, which describes
+// the format.
 func (in *bitReader) readIntSet() IntSet {
 	earliest := 0
 	return readList(in, func() Range {
@@ -124,14 +124,15 @@ func (in *bitReader) readIntSet() IntSet {
 	})
 }
 
-// readInts reads a number into each field.
+// readInts reads one integer into each of fields, in order.
 func (in *bitReader) readInts(fields ...*int) {
 	for _, field := range fields {
 		*field = in.readInt()
 	}
 }
 
-// readInt reads a number n. It is written as k zeros, followed by the k+1 binary digits of n+1.
+// readInt reads a non-negative integer n, stored as the Elias gamma code of n+1. It returns 0 if the reader has already
+// failed.
 func (in *bitReader) readInt() int {
 	zeros := 0
 	for !in.failed && in.readBits(1) == 0 {

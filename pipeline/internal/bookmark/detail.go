@@ -2,23 +2,24 @@ package bookmark
 
 import "slices"
 
-// This file makes smaller versions of a Record, so that a saved state can stay within its size limit.
+// This file makes smaller versions of PendingInputs, so that a checkpoint can stay within its size limit.
 //
-// A transform turns each input row of a stream into documents. A Record lists, for each shuffle window, the input rows
-// whose documents have not all been delivered yet. If the run resumes with a change, such as a new transform, only the
-// listed rows are read again. So a less detailed Record loses more documents, which it counts in Omitted.LeftOut.
+// A transform turns each input row of a stream into documents. PendingInputs lists, for each shuffle window, the input
+// rows whose documents have not all been delivered yet. If the run resumes with a changed stream (for example, a new
+// transform), only the listed rows are read again. So a less detailed version loses more documents, which it counts in
+// Omitted.Skipped.
 
-// numDetailLevels is the number of versions that [Record.DetailLevels] returns.
+// numDetailLevels is the number of versions that [PendingInputs.DetailLevels] returns.
 const numDetailLevels = 4
 
-// Forms holds the versions of one bookmark, with its Record at each level of detail from the smallest to the largest.
-// The first is nil if the saved state may omit the bookmark.
+// Variants holds versions of one bookmark (saved read position) at increasing levels of detail, so that a checkpoint
+// can use the largest that fits. The first element is nil if the bookmark may be omitted.
 type Forms [numDetailLevels]*Bookmark
 
-// Only returns Forms that are all b.
+// UniformVariants returns Variants that use b at every level of detail.
 func Only(b Bookmark) Forms { return Forms{&b, &b, &b, &b} }
 
-// DetailLevels returns four versions of the record, from the smallest to the largest. They list:
+// DetailLevels returns four versions of r, from the smallest to the largest. They list:
 //
 //  1. no input rows at all,
 //  2. only the input rows of which nothing was delivered,
@@ -35,8 +36,8 @@ func (r *Record) DetailLevels() []*Record {
 	return []*Record{minimal.Encoded(), wholeRowsOnly.Encoded(), r.withShortFingerprints().Encoded(), r}
 }
 
-// withoutPartialRows returns a copy that lacks the partly delivered rows, and counts their remaining documents
-// as omitted.
+// withoutPartialRows returns a copy of r without the input rows whose output was partly delivered. Their undelivered
+// documents are added to Omitted.
 func (r Record) withoutPartialRows() Record {
 	smaller := r
 	smaller.Windows = nil
@@ -49,8 +50,8 @@ func (r Record) withoutPartialRows() Record {
 	return smaller
 }
 
-// withoutWholeRows takes a result of withoutPartialRows. It returns a copy that lacks the other rows too, and counts
-// their documents as omitted.
+// withoutWholeRows returns a copy of r with Windows cleared and the documents of those rows added to Omitted. Partly
+// delivered rows must already have been removed by withoutPartialRows.
 func (r Record) withoutWholeRows() Record {
 	smaller := r
 	smaller.Windows = nil
@@ -59,7 +60,7 @@ func (r Record) withoutWholeRows() Record {
 	return smaller
 }
 
-// withShortFingerprints returns a copy in which the partly delivered rows have truncated fingerprints.
+// withShortFingerprints returns a copy of r with its document hashes truncated to save space.
 func (r Record) withShortFingerprints() Record {
 	smaller := r
 	smaller.Windows = nil

@@ -7,14 +7,14 @@ import (
 	"math/bits"
 )
 
-// This file serializes a Record or a Backlog, the two variable-length parts of a bookmark, as a compact sequence of
-// bits. decode.go reads them back. Saved states rely on this format, so it must not change.
+// This file serializes PendingInputs and Backlog, the two variable-length parts of a bookmark, as a compact sequence of
+// bits. decode.go reads them back. Checkpoints rely on this format, so it must not change.
 //
 // A list is written as its length, followed by its elements.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// encode calls write, and returns the written bits and their CRC-32C in base64.
+// encode calls write to produce a bit string, appends a CRC-32C checksum and returns the result in base64.
 func encode(write func(*bitWriter)) string {
 	var w bitWriter
 	write(&w)
@@ -89,9 +89,8 @@ func (w *bitWriter) writeIntSet(set IntSet) {
 	}
 }
 
-// writeInts writes numbers that are not negative, using few bits for small ones. A number n is written as the Elias
-// gamma code of n+1: its binary digits, preceded by one zero for each digit but the first. So 0 is written as 1,
-// 1 as 010, and 4 as 00101.
+// writeInts writes non-negative integers in a variable-length encoding. Each n is written as the Elias gamma code of
+// n+1, so 0 becomes 1, 1 becomes 010, and 4 becomes 00101.
 func (w *bitWriter) writeInts(numbers ...int) {
 	for _, n := range numbers {
 		digits := bits.Len64(uint64(n + 1))

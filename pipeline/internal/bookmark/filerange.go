@@ -1,10 +1,9 @@
 package bookmark
 
-// FileRange describes input rows that a lane (one of a stream's parallel readers) reads in sequence. They lie in
-// consecutive files of one pass, which is one reading of the files that are assigned to a lane.
+// FileRange describes a range of input rows in consecutive files of a stream.
 //
-// A regular pass is a single FileRange with all rows of those files. The other fields matter only in a [Backlog],
-// which lists the rows that are left over when a run resumes with a change.
+// Normally it covers all files that one lane (parallel reader) reads in one pass. Narrower ranges occur only in a
+// [Backlog], which lists the rows left unread when a run resumes with a changed stream.
 type FileRange struct {
 	// These identify a list of files: those that lane Lane reads in pass Pass, when the stream has Lanes lanes.
 	// After a change of the number of lanes, they refer to one of the old lanes.
@@ -13,7 +12,7 @@ type FileRange struct {
 	From    FileRow // the first row of the range
 	EndFile int     // the index of the file after the range
 
-	// Share restricts the range to a fraction of its rows, if several lanes divide a file.
+	// Partition restricts the range to a fraction of its rows, if several lanes divide a file.
 	Share Share
 
 	// Windows, if set, restricts the range to selected rows of the shuffle windows that the change interrupted.
@@ -25,23 +24,23 @@ type FileRange struct {
 // SelectsRows reports whether the range is restricted to the rows in r.Windows.
 func (r FileRange) SelectsRows() bool { return r.Windows != nil }
 
-// SelectionEnd returns the row after the last window in r.Windows, which must not be empty.
+// SelectionEnd returns the input row just past the last shuffle window in r.Windows, which must not be empty.
 func (r FileRange) SelectionEnd() FileRow { return r.Windows[len(r.Windows)-1].End() }
 
-// Share is one lane's part of a file that several lanes divide. Each row gets a pseudorandom 32-bit number, and a
-// share excludes the rows with the lowest and the highest numbers.
+// RowPartition selects a pseudorandom subset of a file's rows, so that several readers can split one file. Each row has
+// a 32-bit hash, and a partition contains the rows whose hashes fall in an interval.
 //
-// So the zero Share contains all rows, and Share{Above: 1 << 31} contains about half of them.
+// The zero value contains all rows. RowPartition{Above: 1 << 31} contains about half of them.
 type Share struct {
-	Below int // how many of the lowest numbers are excluded
-	Above int // how many of the highest numbers are excluded
+	Below int // the number of hash values below the interval
+	Above int // the number of hash values above the interval
 }
 
-// ShareNumbers is how many different numbers a row can get.
+// NumRowHashes is the number of possible values of the 32-bit hash that assigns a row to a partition.
 const ShareNumbers = 1 << 32
 
-// Has reports whether the row with this number belongs to the share.
+// Contains reports whether a row with the given hash belongs to the partition.
 func (s Share) Has(hash int) bool { return s.Below <= hash && hash < ShareNumbers-s.Above }
 
-// IsAll reports whether the share contains all rows of the file.
+// IsAll reports whether the partition contains every row of the file.
 func (s Share) IsAll() bool { return s == Share{} }

@@ -7,14 +7,14 @@ import (
 	"strings"
 )
 
-// A bookmark is a saved read position in a stream. It has 19 numbers and two optional parts, a Record and a Backlog.
-// This file converts a bookmark to and from the text in a saved state. The text has one of three formats:
+// A bookmark is a saved read position in a stream. It consists of 19 integers and two optional parts, PendingInputs and
+// Backlog. This file converts a bookmark to and from the text in a checkpoint. The text has one of three formats:
 //
 //	v0.2.0    the first 8 numbers
 //	v0.3.0    the first 12 numbers
-//	current   all 19 numbers, a slash, the Record, a slash, and the Backlog
+//	current   all 19 numbers, a slash, the PendingInputs, a slash, and the Backlog
 //
-// The numbers are in base 36, and are separated by dots. A nil Record or Backlog is an empty string. Saved states
+// The numbers are in base 36, and are separated by dots. A nil PendingInputs or Backlog is an empty string. Checkpoints
 // rely on these formats, so they must not change.
 
 const (
@@ -22,7 +22,7 @@ const (
 	numbersInV030 = 12
 )
 
-// numericFields returns pointers to the numeric fields, in their saved order.
+// numericFields returns pointers to b's integer fields in serialization order.
 func (b *Bookmark) numericFields() []*int {
 	return []*int{
 		&b.Lane, &b.Pass, &b.File, &b.Row, &b.Offset, &b.FirstRow, &b.Rows, &b.Hash,
@@ -35,8 +35,8 @@ func (b *Bookmark) numericFields() []*int {
 	}
 }
 
-// String returns the text of the bookmark, normally in the current format. A bookmark that was parsed from either of
-// the older formats (IsRecent is false) lacks the newer fields, and is written in the format of v0.3.0.
+// String serializes b for a checkpoint. A bookmark parsed from an older format lacks the newer fields, so it is written
+// in the v0.3.0 format.
 func (b Bookmark) String() string {
 	if !b.IsRecent {
 		return joinNumbers(b.numericFields()[:numbersInV030])
@@ -45,7 +45,7 @@ func (b Bookmark) String() string {
 	return joinNumbers(b.numericFields()) + "/" + record + "/" + backlog
 }
 
-// Size returns len(b.String()), without copying the long strings of the Record and the Backlog.
+// Size returns len(b.String()) without copying the potentially long encodings of b.PendingInputs and b.Backlog.
 func (b Bookmark) Size() int {
 	record, backlog := b.encodedParts()
 	b.Record, b.Backlog = nil, nil
@@ -63,7 +63,7 @@ func joinNumbers(numbers []*int) string {
 	return string(text)
 }
 
-// encodedParts returns the text of the Record and of the Backlog, or "" for one that is nil.
+// encodedParts returns the serialized forms of b.PendingInputs and b.Backlog. A nil field yields "".
 func (b Bookmark) encodedParts() (record, backlog string) {
 	if b.Record != nil {
 		record = b.Record.encoded
@@ -74,11 +74,11 @@ func (b Bookmark) encodedParts() (record, backlog string) {
 	return record, backlog
 }
 
-// Parse reads a bookmark in any of the three formats. The format of v0.2.0 has no packed length, so such a bookmark
-// gets defaultPackedLength.
+// Parse decodes a bookmark serialized by this release or an earlier one. The v0.2.0 format does not store the length of
+// packed rows, so defaultPackedLength is used for it.
 func Parse(text string, defaultPackedLength int) (b Bookmark, err error) {
 	b.PackedLength = defaultPackedLength
-	parts := strings.Split(text, "/") // the numbers, the Record and the Backlog
+	parts := strings.Split(text, "/") // the numbers, the PendingInputs and the Backlog
 	numbers := strings.Split(parts[0], ".")
 	fields := b.numericFields()
 	b.IsRecent = len(parts) == 3 && len(numbers) == len(fields)

@@ -5,12 +5,13 @@ import (
 	"slices"
 )
 
-// This file recognizes documents after the transform has changed. A saved state has a fingerprint (a hash) of each
+// This file recognizes documents after the transform has changed. A checkpoint contains a fingerprint (a hash) of each
 // document that some input rows produced. Those rows are transformed again, and the two lists of fingerprints are
 // aligned. The saved fingerprints may be truncated to a few bits each, so short matches can occur by chance.
 
-// Identify returns the index in newFingerprints of each of p's saved documents, or -1 if the document is missing or
-// ambiguous. If A, B, C became A, C, it returns 0, -1, 1.
+// MatchDocuments locates p's saved documents in the output of a new transform, whose document hashes are
+// newFingerprints. It returns each document's new index, or -1 if it is missing or ambiguous. For example, if documents
+// A, B, C became A, C, it returns [0, -1, 1].
 func (p PartialInput) Identify(newFingerprints []uint32) []int {
 	before := p.Fingerprints
 	now := lowBits(newFingerprints, p.Bits) // truncated like the saved ones
@@ -31,13 +32,14 @@ func (p PartialInput) Identify(newFingerprints []uint32) []int {
 	return newIndex
 }
 
-// isUnique reports whether no other element equals element i.
+// isUnique reports whether values[i] occurs exactly once in values.
 func isUnique(values []uint32, i int) bool {
 	return slices.Index(values, values[i]) == i && !slices.Contains(values[i+1:], values[i])
 }
 
-// alignSubsequence handles the case that documents were only added or only removed, as by a changed filter. It returns
-// the index in now of each element of before, or -1. width is the number of bits in a fingerprint.
+// alignSubsequence aligns two lists of width-bit document hashes, assuming that documents were only added or only
+// removed, as when a filter changes. It returns the index in current of each element of saved, or -1 if there is no
+// reliable match.
 func alignSubsequence(saved, current []uint32, width int) []int {
 	newIndex := slices.Repeat([]int{-1}, len(saved))
 	shortLen, longLen := min(len(saved), len(current)), max(len(saved), len(current))
@@ -56,13 +58,12 @@ func alignSubsequence(saved, current []uint32, width int) []int {
 	return newIndex
 }
 
-// isSignificant reports whether a sequence of shortLen fingerprints is very unlikely to be a subsequence of
-// longLen fingerprints by chance.
+// isSignificant reports whether a sequence of shortLen hashes, each width bits long, is very unlikely to occur by
+// chance as a subsequence of longLen hashes.
 //
-// A match provides shortLen*width bits of evidence. But the short sequence can be placed in the long one in many
-// ways, and each doubling of that number costs one bit. For example, 9 fingerprints of 7 bits provide 63 bits.
-// There are 10 ways to place them among 10, which log2Binomial overestimates as 6 bits. The remaining 57 are more than
-// the required minMatchBits.
+// A match provides shortLen*width bits of evidence, minus log2 of the number of possible alignments. At least
+// minMatchBits must remain. For example, 9 hashes of 7 bits provide 63 bits, and aligning them with 10 hashes costs at
+// most 6.
 func isSignificant(shortLen, longLen, width int) bool {
 	return shortLen*width-log2Binomial(longLen, shortLen) >= minMatchBits
 }

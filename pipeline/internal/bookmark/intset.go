@@ -6,11 +6,11 @@ import (
 	"slices"
 )
 
-// IntSet is a set of numbers, stored as ascending ranges that don't touch. For example, the set 1, 2, 3, 7
-// is IntSet{{1, 4}, {7, 8}}. No method changes its receiver.
+// IntSet is a set of integers stored as sorted, non-adjacent ranges. For example, {1, 2, 3, 7} is IntSet{{1, 4}, {7,
+// 8}}. Its methods never modify the receiver.
 type IntSet []Range
 
-// Range is the range of numbers from First to End-1.
+// Range is the half-open integer interval [First, End).
 type Range struct{ First, End int }
 
 // NoLimit is the End of a range that has no upper bound. It exceeds every row number of a stream.
@@ -25,11 +25,11 @@ func SetOf(numbers []int) (set IntSet) {
 	return set
 }
 
-// Between returns the numbers from first to end-1.
+// RangeSet returns the set of integers in [first, end).
 func Between(first, end int) IntSet { return AppendRange(nil, first, end) }
 
-// AppendRange adds the numbers from first to end-1 to set. They must not begin before set's last range. If they
-// touch that range, AppendRange extends it in place.
+// AppendRange adds the integers in [first, end) to set and returns the updated set. first must not precede the start of
+// the set's last range, which is extended in place if the two overlap or are adjacent.
 func AppendRange(set IntSet, first, end int) IntSet {
 	if first >= end {
 		return set
@@ -41,7 +41,7 @@ func AppendRange(set IntSet, first, end int) IntSet {
 	return append(set, Range{first, end})
 }
 
-// Size returns how many numbers the set has.
+// Size returns the number of integers in the set.
 func (set IntSet) Size() (n int) {
 	for _, r := range set {
 		n += r.End - r.First
@@ -49,7 +49,7 @@ func (set IntSet) Size() (n int) {
 	return n
 }
 
-// All yields the numbers in ascending order.
+// All returns an iterator over the set's elements in ascending order.
 func (set IntSet) All() iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for _, r := range set {
@@ -62,7 +62,7 @@ func (set IntSet) All() iter.Seq[int] {
 	}
 }
 
-// Within returns the numbers of the set that lie from first to end-1.
+// Clip returns the interchunk of set with the interval [first, end).
 func (set IntSet) Within(first, end int) (subset IntSet) {
 	for _, r := range set {
 		subset = AppendRange(subset, max(first, r.First), min(end, r.End))
@@ -70,8 +70,8 @@ func (set IntSet) Within(first, end int) (subset IntSet) {
 	return subset
 }
 
-// Slice selects numbers by their index in ascending order, like list[first:end]. For the set 1, 2, 3, 7,
-// Slice(2, 4) is 3, 7. Indexes out of range are clipped.
+// Slice returns the elements at indexes [first, end) of the sorted set. For example, Slice(2, 4) of {1, 2, 3, 7} is {3,
+// 7}. Out-of-range indexes are clamped.
 func (set IntSet) Slice(first, end int) (subset IntSet) {
 	for _, r := range set {
 		size := r.End - r.First
@@ -83,10 +83,10 @@ func (set IntSet) Slice(first, end int) (subset IntSet) {
 	return subset
 }
 
-// Gaps returns the numbers from first to end-1 that are not in the set.
+// Gaps returns the integers in [first, end) that are not in the set.
 func (set IntSet) Gaps(first, end int) IntSet { return Between(first, end).Without(set) }
 
-// Without returns the numbers of set that aren't in other.
+// Difference returns the elements of set that are not in other.
 func (set IntSet) Without(other IntSet) (rest IntSet) {
 	for _, r := range set {
 		from := r.First // the numbers of r below from are already handled

@@ -5,21 +5,18 @@ import (
 	"slices"
 )
 
-// List contains the bookmarks of one lane (one of a stream's parallel readers), sorted by FirstRow.
-//
-// A lane produces its output rows in chunks called sections. Each bookmark says where in the files one section comes
-// from. That section consists of the output rows from FirstRow to End()-1.
-//
-// A "change" means that a run resumes with a modified stream, such as one with a new transform. The lane then
-// restarts with a new list of bookmarks.
+// List holds the bookmarks (saved read positions) of one of a stream's parallel readers, sorted by FirstRow. Each
+// bookmark locates the output rows [FirstRow, End()) in the files. A reader that restarts because the stream has
+// changed begins a new list.
 type List []Bookmark
 
-// Search returns the index of the first bookmark that begins at or after a row, and whether it begins at that row.
+// Search returns the index of the first bookmark whose FirstRow is at least row, and reports whether it equals row.
 func (marks List) Search(row int) (int, bool) {
 	return slices.BinarySearchFunc(marks, row, func(b Bookmark, row int) int { return cmp.Compare(b.FirstRow, row) })
 }
 
-// At returns the last bookmark that begins at or before a row.
+// Floor returns the last bookmark whose FirstRow is at most row. It returns the zero Bookmark and false if there is
+// none.
 func (marks List) At(row int) (Bookmark, bool) {
 	next, _ := marks.Search(row + 1)
 	if next == 0 {
@@ -28,7 +25,7 @@ func (marks List) At(row int) (Bookmark, bool) {
 	return marks[next-1], true
 }
 
-// With adds a bookmark, or replaces the one that begins at the same row.
+// Insert adds b in sorted order, replacing any bookmark with the same FirstRow, and returns the updated list.
 func (marks List) With(b Bookmark) List {
 	i, exists := marks.Search(b.FirstRow)
 	if exists {
@@ -38,8 +35,8 @@ func (marks List) With(b Bookmark) List {
 	return slices.Insert(marks, i, b)
 }
 
-// Backlog returns the leftover input rows that the lane must read first after a change.
-// The first bookmark stores them.
+// Backlog returns the leftover input rows to read first after resuming with a changed stream. They are stored in the
+// first bookmark; the result is empty if there are none.
 func (marks List) Backlog() Backlog {
 	if len(marks) == 0 || marks[0].Backlog == nil {
 		return Backlog{}
@@ -47,13 +44,13 @@ func (marks List) Backlog() Backlog {
 	return *marks[0].Backlog
 }
 
-// beginsAt reports whether there is a first bookmark, and it begins at row.
+// beginsAt reports whether the list is non-empty and its first bookmark starts at row.
 func (marks List) beginsAt(row int) bool {
 	return len(marks) > 0 && marks[0].FirstRow == row
 }
 
-// Cover reports whether the bookmarks show where a lane continues after it has delivered the given number of rows.
-// The last delivered row may lie up to tolerance rows beyond the end of a bookmarked section.
+// Covers reports whether the saved read positions in marks extend far enough to resume after the given number of
+// delivered rows. They may fall short by up to tolerance rows.
 func (marks List) Cover(delivered, tolerance int) bool {
 	if delivered == 0 { // the lane is at its start
 		return true
@@ -66,18 +63,18 @@ func (marks List) Cover(delivered, tolerance int) bool {
 	return ok && delivered <= mark.End()+tolerance
 }
 
-// Current returns the bookmarks of the sections that training is in. Later sections are omitted, because whether they
-// exist yet depends on timing.
+// Current returns the bookmarks of the chunks that training is currently consuming. Chunks that were only prefetched
+// are excluded, because their existence depends on timing.
 //
-// Training may use rows out of order: passed is the first row that it has not used, and reached-1 is the highest row
-// that it has used. The result runs from the section of passed-1, the last row before any gap, to the section of
-// reached-1. For example, if sections begin at rows 0, 10, 20 and 30, and training has used rows 0 to 14 and row 21,
-// then passed is 15, reached is 22, and the result has the bookmarks at 10 and 20.
+// Rows may be consumed out of order: passed is the first unconsumed row, and reached is one past the highest consumed
+// row. The result spans rows passed-1 through reached-1. For example, if chunks start at rows 0, 10, 20 and 30, passed
+// is 15 and reached is 22, it contains the bookmarks at 10 and 20. If streamHasChanged, a first bookmark that starts
+// exactly at passed is included too.
 func (marks List) Current(passed, reached int, streamHasChanged bool) List {
 	first, _ := marks.Search(passed) // in the example, the bookmark at 20
 	end, _ := marks.Search(reached)  // the one at 30
 	if first > 0 {
-		first-- // step back to the section that contains row passed-1
+		first-- // step back to the chunk that contains row passed-1
 	} else if streamHasChanged && marks.beginsAt(passed) {
 		// No bookmark precedes row passed, because a change restarted the lane there. Include the first new
 		// bookmark, even if none of its rows was used.
@@ -86,11 +83,12 @@ func (marks List) Current(passed, reached int, streamHasChanged bool) List {
 	return slices.Clone(marks[first:end])
 }
 
-// IsEssential reports whether bookmark i is the first or one of the last five. A saved state always keeps these,
-// and a resume uses them to detect a changed transform. The state may omit the others to stay small.
+// IsEssential reports whether a checkpoint must keep marks[i] even when short of space. The first bookmark and the last
+// five are always kept, and are used on resume to detect a changed transform.
 func (marks List) IsEssential(i int) bool { return i == 0 || i >= len(marks)-5 }
 
-// Essential returns the bookmarks for which IsEssential is true.
+// Essential returns the bookmarks that a checkpoint must keep even when short of space: the first one and the last
+// five.
 func (marks List) Essential() (essential List) {
 	for i, mark := range marks {
 		if marks.IsEssential(i) {
@@ -100,21 +98,21 @@ func (marks List) Essential() (essential List) {
 	return essential
 }
 
-// A lane reads ahead of the training loop, which may therefore save its state in a section that the lane has
-// finished. So the lane keeps the bookmarks of finished sections, up to these limits. Most of their memory is in
-// Bookmark.Contents, which describes each piece (document, or part of one) of the section.
+// A stream reads ahead of the training loop, so a checkpoint may refer to rows that have already been evicted. Their
+// bookmarks (read positions) are retained up to these limits. Most of the memory is in Bookmark.Contents, which has an
+// entry for each document or fragment.
 const (
 	maxFinishedBookmarks = 64
 	maxFinishedPieces    = 1 << 14 // the total for the Contents of those bookmarks
 )
 
-// Trim applies the limits above to the finished sections, which are those that begin before row. It frees the oldest
-// Contents and bookmarks first.
+// Trim limits the memory held by the bookmarks that start before row and returns the updated list. It keeps at most
+// maxFinishedBookmarks of them, and releases the Contents of the oldest once they exceed maxFinishedPieces.
 func (marks List) Trim(row int) List {
 	numFinished, _ := marks.Search(row)
-	older := marks[:max(0, numFinished-1)] // the newest finished section always keeps its Contents
-	// Sum the pieces from the newest section to the oldest, and free all Contents beyond the limit. A nil Contents
-	// ends the loop, because an earlier call has freed everything from there on.
+	older := marks[:max(0, numFinished-1)] // the newest finished chunk always keeps its Contents
+	// Sum the pieces from the newest chunk to the oldest, and free all Contents beyond the limit. A nil Contents ends
+	// the loop, because an earlier call has freed everything from there on.
 	pieces := 0
 	for i := len(older) - 1; i >= 0 && older[i].Contents != nil; i-- {
 		pieces += older[i].Contents.Pieces()

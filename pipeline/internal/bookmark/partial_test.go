@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Identify never matches a saved fingerprint to the wrong document when documents are added, removed or replaced.
+// MatchDocuments never matches a saved fingerprint to the wrong document when documents are added, removed or replaced.
 // With truncated fingerprints, it may leave a few documents unmatched.
 func TestIdentifyDocuments(t *testing.T) {
 	for seed := range uint64(200) {
@@ -40,7 +40,7 @@ func TestIdentifyDocuments(t *testing.T) {
 	}
 }
 
-// Documents that differ only in floating-point values have the same fingerprint. Identify matches them by position if
+// Documents that differ only in floating-point values have the same fingerprint. MatchDocuments matches them by position if
 // the list is unchanged, and reports them as ambiguous if one was removed.
 func TestIdentifyWithDuplicateFingerprints(t *testing.T) {
 	u := PartialInput{Fingerprints: []uint32{7, 5, 5, 9}, Bits: FullFingerprintBits}

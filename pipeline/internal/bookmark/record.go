@@ -2,35 +2,34 @@ package bookmark
 
 import "cmp"
 
-// Record lists the input rows of a section whose output is pending, meaning that training has not received it yet.
-// A section is a chunk of a stream's output rows. Its input rows are read from the files, and shuffled one window at
-// a time.
+// PendingInputs lists the input rows whose output training has not yet received, for one chunk of a stream's output.
 //
-// A run may resume with a change, such as a new transform. The numbers of output rows then lose their meaning, but
-// input rows stay the same. So a saved state has a Record for each current section, which lets the run continue
-// without repeating documents. To stay small, a Record may omit input rows. A change then skips their documents.
+// If a run resumes with a changed stream, such as one with a new transform, output row numbers lose their meaning but
+// input rows stay the same. Saving this list lets the run continue without repeating documents. Rows may be omitted to
+// keep the checkpoint small; a changed stream then skips their documents.
 type Record struct {
-	Pending IntSet      // the numbers of the section's pending output rows
+	Pending IntSet      // the numbers of the chunk's pending output rows
 	Windows []Selection // for each window, the input rows that those output rows were made from
 
 	Documents int    // the number of documents from the input rows whose output is entirely pending
 	Omitted   Losses // the pending documents whose input rows are omitted from Windows
 
-	// RestOfWindow lists the input rows of the section's last window that are left for later sections. It has at
-	// most one element.
+	// RestOfWindow lists the input rows of the chunk's last window that are left for later chunks. It has at most one
+	// element.
 	RestOfWindow []Selection
 
-	encoded string // the serialized form; set only in the results of Encoded and Parse
+	encoded string // the serialized form; set only in the results of Encode and Parse
 }
 
-// Encoded returns a copy of the record that is ready to be saved. The copy must not be modified.
+// Encode returns a copy of r with its serialized form cached, ready to be saved. The copy must not be modified.
 func (r Record) Encoded() *Record {
 	r.encoded = encode(r.writeTo)
 	return &r
 }
 
-// BlankRecord returns the record of a section whose input rows are unknown, and so are all omitted. A change skips
-// whatever is left of the section and its window. endsWithWindow says that no rows of the window follow the section.
+// UnknownPendingInputs returns a placeholder for a chunk whose undelivered output rows, pending, cannot be traced to
+// input rows. Resuming from it with a changed stream skips the rest of the chunk and its shuffle window. endsWithWindow
+// indicates that the chunk extends to the end of that window.
 func BlankRecord(pending IntSet, endsWithWindow bool) *Record {
 	r := Record{Pending: pending}
 	nothingIsLeft := len(pending) == 0 && endsWithWindow
@@ -40,14 +39,14 @@ func BlankRecord(pending IntSet, endsWithWindow bool) *Record {
 	return r.Encoded()
 }
 
-// isBetterThan reports whether r is preferable to another rank's record of the same section. Either may be nil,
-// which is the worst.
+// isBetterThan reports whether r is more recent or more detailed than other, which another rank saved for the same
+// output rows. Ties are broken deterministically, and any non-nil value is better than nil.
 func (r *Record) isBetterThan(other *Record) bool {
 	if r == nil || other == nil {
 		return r != nil
 	}
 	return cmp.Or(
-		// Prefer the more recent record, which has fewer pending rows.
+		// Prefer the more recent list, which has fewer pending rows.
 		cmp.Compare(r.Pending.Size(), other.Pending.Size()),
 		// Then prefer the more detailed one, which omits fewer documents, or has the longer encoding.
 		cmp.Compare(r.Omitted.UncountedSkips, other.Omitted.UncountedSkips),
@@ -58,14 +57,14 @@ func (r *Record) isBetterThan(other *Record) bool {
 	) < 0
 }
 
-// Losses counts documents that never reach training.
+// DropCounts counts the documents that a stream dropped instead of delivering them to training, by cause.
 type Losses struct {
-	LeftOut        int // the documents that a change has skipped, entirely or in part
-	TooLong        int // the documents that were longer than a packed row
-	UncountedSkips int // how often a change has skipped an unknown number of documents
+	LeftOut        int // documents skipped, wholly or partly, when resuming with a changed stream
+	TooLong        int // documents longer than a packed row
+	UncountedSkips int // the number of times that an unknown number of documents was skipped
 }
 
-// Plus returns the sum of two counts.
+// Plus returns the field-wise sum of a and b.
 func (a Losses) Plus(b Losses) Losses {
 	return Losses{
 		LeftOut:        a.LeftOut + b.LeftOut,

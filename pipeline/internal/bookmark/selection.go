@@ -6,8 +6,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Selection lists the input rows of one shuffle window whose output has not been fully delivered to training.
-// It is part of a saved state. A window consists of consecutive rows of the files that are shuffled together.
+// Selection lists the input rows of one shuffle window whose output has not been fully delivered to training. It is
+// part of a checkpoint. A window consists of consecutive rows of the files that are shuffled together.
 //
 // A row is identified by its position, which is its index in the window after shuffling. Rows are transformed
 // in that order, so the undelivered positions tend to form ranges, which are compact to store.
@@ -18,20 +18,20 @@ type Selection struct {
 	Partial   []PartialInput // the rows whose output was partly delivered
 }
 
-// Start returns the first input row of the window.
+// Start returns the first input row of the selection's shuffle window.
 func (s Selection) Start() FileRow { return FileRow{s.Spans[0].File, s.Spans[0].Row} }
 
-// End returns the input row after the window.
+// End returns the input row just past the selection's shuffle window.
 func (s Selection) End() FileRow { return EndOf(s.Spans) }
 
-// EndOf returns the input row after the window that consists of spans.
+// EndOf returns the input row just past the last of spans, which must not be empty.
 func EndOf(spans []shards.Span) FileRow {
 	last := spans[len(spans)-1]
 	return FileRow{File: last.File, Row: last.Row + last.Rows}
 }
 
-// AppendSelection appends s to a list in reading order, unless s is empty. If the last element selects
-// from the same window, it merges s into that element in place.
+// AppendSelection appends s to list unless s selects no rows, and returns the updated list. If the last element refers
+// to the same shuffle window, s is merged into it in place.
 func AppendSelection(list []Selection, s Selection) []Selection {
 	if len(s.WholeRows) == 0 && len(s.Partial) == 0 {
 		return list

@@ -2,21 +2,23 @@ package bookmark
 
 import "slices"
 
-// This file accounts for skipped training steps when a stream resumes with a change, such as a new transform.
+// This file accounts for skipped training steps when a run resumes with a changed stream (for example, a new
+// transform).
 //
 // A lane is one of the stream's parallel readers, and a bookmark is its saved read position in the files. After a
 // change, a lane restarts: it produces new rows from the input that training had not received.
 //
-// A program skips steps by raising the step number of a saved state. Start.Passed and Start.Reached are computed from
-// that number. For each lane, they say that all rows below Passed were used, and none from Reached on.
-// So they include the rows of the skipped steps, which the lane never produced.
+// A program skips steps by raising the step number of a checkpoint. ResumeState.Passed and ResumeState.Reached are
+// computed from that number. For each lane, they say that all rows below Passed were used, and none from Reached on. So
+// they include the rows of the skipped steps, which the lane never produced.
 //
 // For example, a lane was saved at row 15, which its bookmark stores as Bookmark.Passed. The raised step makes
-// Start.Passed 50, but no bookmark says where row 50 is in the files. So the lane must restart at row 15. Training
-// still continues at row 50, so the new rows 15 to 49 are never used.
+// ResumeState.Passed 50, but no bookmark records where row 50 is in the files. So the lane must restart at row 15.
+// Training still continues at row 50, so the new rows 15 to 49 are never used.
 
-// RewindToBookmarks handles steps that were skipped after the state was saved. It returns a copy with Passed and
-// Reached as they were when the bookmarks were saved. The copy's SkippedSteps says whether any steps were skipped.
+// RewindToBookmarks returns a copy of st with its row counters, Passed and Reached, reset to their values when the
+// checkpoint was saved. They differ if the program raised the checkpoint's step number to skip steps, in which case the
+// copy has SkippedSteps set.
 func (st Start) RewindToBookmarks() Start {
 	if st.Coverage.Stale { // the bookmarks are out of date, so the steps since then were delivered, not skipped
 		return st
@@ -36,7 +38,7 @@ func (st Start) RewindToBookmarks() Start {
 			continue
 		}
 		st.SkippedSteps = true
-		if !last.HasWindowEnd() { // the bookmark is only a position, and already says where the lane restarts
+		if !last.HasWindowEnd() { // the bookmark is only a position, and already records where the lane restarts
 			continue
 		}
 		st.Passed[lane] = last.Passed
@@ -46,7 +48,8 @@ func (st Start) RewindToBookmarks() Start {
 	return st
 }
 
-// storesPassed reports whether b.Passed is set. Bookmarks that were saved by v0.2.0 lack it.
+// storesPassed reports whether b records how many rows training had consumed (b.Passed). Bookmarks saved by v0.2.0 do
+// not.
 func (b Bookmark) storesPassed() bool {
 	if b.IsRecent { // the current format
 		return true
@@ -55,9 +58,9 @@ func (b Bookmark) storesPassed() bool {
 	return b.HasWindowEnd()
 }
 
-// Delivered handles steps that were skipped before the state was saved. Given a lane and its bookmarks, it returns
-// the lane's Passed and Reached without the rows of those steps. That is possible only if the bookmarks are known to
-// cover every delivered row (Coverage.Exact). Otherwise it returns the two numbers unchanged.
+// DeliveredBounds returns the given lane's first undelivered row and one past its highest delivered row, excluding
+// steps that were skipped before the checkpoint. Skipped steps can be detected only if the read positions in marks
+// cover every delivered row. Otherwise it returns st.Passed[lane] and st.Reached[lane] unchanged.
 func (st Start) Delivered(lane int, marks List) (passed, reached int) {
 	if !st.Coverage.Exact || len(marks) == 0 {
 		return st.Passed[lane], st.Reached[lane]

@@ -94,7 +94,7 @@ func TestRestartBeginsBeforeSkippedRows(t *testing.T) {
 	}
 }
 
-// exampleBookmark returns a Bookmark whose optional Record and Backlog fields are populated.
+// exampleBookmark returns a Bookmark whose optional PendingInputs and Backlog fields are populated.
 func exampleBookmark() Bookmark {
 	windows := []Selection{{
 		Spans:     []shards.Span{{File: 2, Row: 7, Rows: 5}, {File: 4, Rows: 300}},
@@ -129,7 +129,7 @@ func TestBookmarkEncodingIsStable(t *testing.T) {
 	}
 }
 
-// FuzzRecordsAndBacklogs checks that every Record or Backlog that decodes successfully survives an encoding round
+// FuzzRecordsAndBacklogs checks that every PendingInputs or Backlog that decodes successfully survives an encoding round
 // trip. A valid checksum is added to the fuzzed payload, because nearly all inputs would otherwise be rejected.
 func FuzzRecordsAndBacklogs(f *testing.F) {
 	for _, text := range strings.Split(encodedExample, "/")[1:] {

@@ -5,18 +5,18 @@ import "slices"
 // This file computes statistics from the bookmarks (saved read positions) of a stream. A lane is one of the stream's
 // parallel readers, and a pass is one reading of a lane's files.
 
-// Summary reports how far a stream has been read, and how many documents it has dropped. A field is -1 if it is unknown.
+// Summary reports how far a stream has been read and how many documents it has dropped. Unknown values are -1.
 type Summary struct {
-	Passes  int // the passes that the slowest lane has completed
-	LeftOut int // the documents that were skipped because the run resumed with a change
-	TooLong int // the documents that were longer than a packed row
+	Passes  int // complete passes over its files by the slowest lane (parallel reader)
+	LeftOut int // documents skipped when resuming with a changed stream
+	TooLong int // documents longer than a packed row
 }
 
 const unknown = -1
 
-// Summarize returns the Summary of a stream. laneCounts[i] is the number of lanes after the run's first i changes of
-// that number, so [4, 8] means that it began with 4 lanes and now has 8. delivered has the number of rows that each
-// current lane has delivered.
+// Summarize computes a stream's statistics from its saved read positions, marks. laneCounts is the history of its
+// number of lanes (parallel readers), oldest first. delivered holds the number of rows that each current lane has
+// delivered.
 func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 	laneChangesNow := len(laneCounts) - 1
 	saved := Start{Marks: marks, LaneChanges: laneChangesNow}
@@ -51,7 +51,8 @@ func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 	return summary
 }
 
-// savedRowCounts returns the number of rows that each lane had delivered when its bookmarks were saved.
+// savedRowCounts returns the number of rows that each lane had delivered at the time of the checkpoint, according to
+// its read positions in byLane.
 func savedRowCounts(byLane []List) []int {
 	delivered := make([]int, len(byLane))
 	for lane, marks := range byLane {
@@ -62,7 +63,8 @@ func savedRowCounts(byLane []List) []int {
 	return delivered
 }
 
-// passAt returns the highest pass among the bookmarks that start at or before a row, or unknown if there are none.
+// passAt returns which pass over the files was in progress at the given output row, or -1 if no bookmark starts at or
+// before that row.
 func (marks List) passAt(row int) int {
 	pass := unknown
 	for _, mark := range marks {
@@ -73,8 +75,8 @@ func (marks List) passAt(row int) int {
 	return pass
 }
 
-// HasRecords reports whether every bookmark with rows has a [Record] (a list of its undelivered rows), and no
-// Record omits an unknown number of documents.
+// ListsPendingInputs reports whether the saved read positions in marks account for all undelivered documents, either by
+// listing their input rows or by counting them as omitted. Only the first numLanes lanes are checked.
 func HasRecords(marks []Bookmark, numLanes int) bool {
 	lacksRecord := func(b Bookmark) bool {
 		isUnaccounted := b.Record == nil || b.Record.Omitted.UncountedSkips > 0

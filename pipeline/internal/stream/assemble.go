@@ -2,24 +2,25 @@ package stream
 
 import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 
-// assembler is the last stage in producing the rows of a lane (one of a stream's parallel readers). It receives
-// chunks of transformed documents, called sections, from tasks that run in parallel. It takes them in order, packs
-// the documents into fixed-length rows if the stream is packed, numbers the rows, and hands them to the lane.
+// assembler performs the last step in producing rows for a lane (one of a stream's parallel readers). It collects
+// chunks of transformed documents from parallel tasks in their original order, packs them into fixed-length rows if
+// packing is enabled, numbers the rows and adds them to the lane's buffer.
 type assembler struct {
 	lane    *lane
-	session *readSession // the lane's current reading of its files, which buffers the finished sections
+	session *readSession // buffers the finished chunks
 
 	usedRowNumbers bookmark.IntSet // row numbers to skip, because they were delivered before a resume; usually empty
 	dropped        bookmark.Losses // the documents that the lane has dropped so far
-	heldBack       *outputChunk    // a section that needs more documents before it is packed, or nil
+	heldBack       *outputChunk    // a chunk that needs more documents before it is packed, or nil
 
-	// These only detect problems to report to the user.
+	// These monitors detect problems to report to the user.
 	emptyOutput emptyOutputMonitor // a transform that drops every row
 	padding     paddingMonitor     // too much padding
 	repeats     repeatMonitor      // some rows being repeated before others have been read once
 }
 
-// newAssembler returns an assembler for a session that starts at the saved position from.
+// newAssembler returns an assembler that adds l's output rows to session, beginning at the read position start. New
+// rows skip the numbers in usedRowNumbers, which were delivered before the run resumed.
 func newAssembler(l *lane, session *readSession, start bookmark.Bookmark, usedRowNumbers bookmark.IntSet) *assembler {
 	startOfPass := bookmark.Position{Pass: start.Pass}
 	return &assembler{
@@ -33,7 +34,7 @@ func newAssembler(l *lane, session *readSession, start bookmark.Bookmark, usedRo
 	}
 }
 
-// run handles the tasks in order. It returns the first error, or nil once the channel is closed.
+// run processes tasks in order until the channel is closed, stopping at the first error.
 func (a *assembler) run(tasks <-chan *chunkTask) error {
 	for t := range tasks {
 		if err := a.handleTask(t); err != nil {
@@ -43,7 +44,8 @@ func (a *assembler) run(tasks <-chan *chunkTask) error {
 	return nil
 }
 
-// handleTask waits for a task, and processes its result.
+// handleTask waits for t to finish transforming its rows and passes them on for packing and publishing. If t is a flush
+// request, it publishes any held-back rows instead.
 func (a *assembler) handleTask(t *chunkTask) error {
 	if t.flush {
 		return a.flush(t)
@@ -61,8 +63,8 @@ func (a *assembler) handleTask(t *chunkTask) error {
 	return a.publish(t.chunk, t)
 }
 
-// packOrHoldBack packs and publishes a task's section. If the section has too few documents to pack well, it is held
-// back instead, and merged with the next one.
+// packOrHoldBack packs the documents produced by t into fixed-length rows and publishes them. If there are too few to
+// pack efficiently, it holds them back to be merged with the next task's output.
 func (a *assembler) packOrHoldBack(t *chunkTask) error {
 	stream := a.lane.stream
 	chunk := t.chunk
@@ -75,7 +77,7 @@ func (a *assembler) packOrHoldBack(t *chunkTask) error {
 	rows := stream.planPackedRows(chunk)
 	if !stream.isReadyToPack(a.lane.set.Order, chunk, len(rows)) {
 		a.heldBack = chunk
-		// The lane limits the number of sections in flight. Stop counting this one, so that the next can start.
+		// The lane limits the number of chunks in flight. Stop counting this one, so that the next can start.
 		a.lane.releasePermit(a.session)
 		return nil
 	}
@@ -85,8 +87,8 @@ func (a *assembler) packOrHoldBack(t *chunkTask) error {
 	return a.publish(chunk, t)
 }
 
-// flush packs and publishes the section that was held back, if any. It is called at the end of each pass over the
-// lane's files, so that a section never mixes documents from two passes.
+// flush packs and publishes any documents that were held back. It is called at the end of each pass over the files, so
+// that documents from different passes are never packed together.
 func (a *assembler) flush(t *chunkTask) error {
 	chunk := a.heldBack
 	if chunk == nil {
@@ -101,7 +103,8 @@ func (a *assembler) flush(t *chunkTask) error {
 	return a.publish(chunk, t)
 }
 
-// publish numbers the rows of a section, and adds the section to the lane. t is the task that finished it.
+// publish assigns row numbers to chunk and makes its rows available to consumers. t is the task that completed the
+// chunk.
 func (a *assembler) publish(chunk *outputChunk, t *chunkTask) error {
 	chunk.numberRows(a.session.end, a.usedRowNumbers) // no lock is needed, because only this goroutine writes session.end
 	chunk.earlierDrops = a.dropped

@@ -14,16 +14,16 @@ import (
 // This file decides how each lane (one of a stream's parallel readers) continues when a run resumes, and the
 // transform, the packed length or a file may have changed.
 //
-// The saved state has bookmarks for each lane, with the position and the hash of its current rows. A lane that still
-// produces those rows simply continues. Any other lane must restart: it reads on from a position near its bookmarks,
-// and produces new rows. A restart is "exact" if it neither repeats nor skips input rows. For that purpose, a bookmark
-// has a record of the input rows that were not delivered yet.
+// The checkpoint contains bookmarks for each lane, with the position and the hash of its current rows. A lane that
+// still produces those rows simply continues. Any other lane must restart: it continues from a position near its
+// bookmarks and produces new rows. A restart is "exact" if it neither repeats nor skips input rows. For that purpose, a
+// bookmark lists the input rows that have not been delivered yet.
 //
 // A rank compares its own lanes with their bookmarks. It also compares a few common lanes, which are the same on every
 // rank, so that the ranks can agree on whether the stream has changed.
 
-// runChangeCheck compares the lanes with their bookmarks, and restarts those that need it. It fails if they differ and
-// may not restart.
+// runChangeCheck verifies that a resumed stream still produces the rows recorded in its checkpoint, and restarts each
+// lane (parallel reader) that does not. It returns an error if a restart is needed but not allowed.
 func (s *Stream) runChangeCheck(ctx context.Context, set *laneSet, check *changeCheck) error {
 	state := check.state // the loaded state
 	if state.LaneCountChanged() {
@@ -49,7 +49,8 @@ func (s *Stream) runChangeCheck(ctx context.Context, set *laneSet, check *change
 		outcome.isApproximate = coverageErr != nil
 	case state.Changed:
 		// Nothing differs now, but the stream changed at an earlier resume. Each lane that has delivered rows needs a
-		// bookmark, or its position must be estimated. A rank that resumes from its own state (OwnOnly) skips that check.
+		// bookmark, or its position must be estimated. A rank that resumes from its own state (OwnLanesOnly) skips that
+		// check.
 		if !state.OwnOnly {
 			missingBookmarksErr := state.CanGoOn()
 			outcome.isApproximate = missingBookmarksErr != nil
@@ -70,21 +71,23 @@ func (s *Stream) runChangeCheck(ctx context.Context, set *laneSet, check *change
 	return nil
 }
 
-// restartMethod says how a lane finds the position at which it restarts.
+// restartMethod specifies how to find the position at which reading continues when a stream has changed since its
+// checkpoint.
 type restartMethod int
 
 const (
 	noRestart         restartMethod = iota
 	fromPendingInputs               // read only the undelivered input rows (restart.go)
-	atNextWindow                    // skip the current window of shuffled rows, since an old release saved no records (legacy.go)
+	atNextWindow                    // skip the current window of shuffled rows, since an old release saved no pending input lists (legacy.go)
 	fromEstimate                    // guess the position, since the lane's bookmarks are missing (estimate.go)
 )
 
-// chooseRestartMethods returns a method for each lane. The lanes of other ranks get noRestart. isApproximate says
-// that the saved state lacks bookmarks that this resume needs.
+// chooseRestartMethods decides how each lane (parallel reader) of a changed stream continues, based on the mismatches
+// in compared. Lanes that this rank does not read get noRestart. isApproximate indicates that the checkpoint lacks read
+// positions needed for an exact resume.
 func chooseRestartMethods(state bookmark.Start, compared laneComparison, isApproximate bool) []restartMethod {
 	// Rows that a lane delivered beyond its last bookmark have no hash to compare. If the state may have such rows,
-	// assume that they differ whenever a common lane does. This affects only lanes without records.
+	// assume that they differ whenever a common lane does. This affects only lanes without pending input lists.
 	bookmarksCoverAllRows := state.Coverage.Exact
 	distrustUncomparedRows := !bookmarksCoverAllRows && slices.ContainsFunc(compared.commonLanes, compared.differs)
 
@@ -109,16 +112,18 @@ func chooseRestartMethods(state bookmark.Start, compared laneComparison, isAppro
 	return methods
 }
 
-// savedInCurrentFormat reports whether a lane was saved by a release that stores records. If the lane has no
-// bookmarks, it goes by those of the other lanes.
+// savedInCurrentFormat reports whether a lane's read positions, laneMarks, use the current checkpoint format, which
+// lists undelivered input rows. If laneMarks is empty, the format is inferred from allMarks, the positions of all
+// lanes.
 func savedInCurrentFormat(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bool {
 	if len(laneMarks) > 0 {
-		return laneMarks[len(laneMarks)-1].IsRecent // the recent format is the one with records
+		return laneMarks[len(laneMarks)-1].IsRecent // only the current format lists pending inputs
 	}
 	return slices.ContainsFunc(allMarks, func(b bookmark.Bookmark) bool { return b.IsRecent })
 }
 
-// planRestarts computes the restart of each lane by its method. It is nil for a lane that doesn't restart.
+// planRestarts computes where each lane (parallel reader) of a changed stream continues. Lane i uses methods[i] and the
+// saved read positions marks[i]. Its plan is nil if it does not restart.
 func (s *Stream) planRestarts(ctx context.Context, set *laneSet, state bookmark.Start, marks []bookmark.List, methods []restartMethod) ([]*restartPlan, error) {
 	estimateRestart := s.restartEstimator(ctx, set, marks)
 	restarts := make([]*restartPlan, set.Lanes)
@@ -145,8 +150,8 @@ func (s *Stream) planRestarts(ctx context.Context, set *laneSet, state bookmark.
 	return restarts, group.Wait()
 }
 
-// applyRestarts marks the stream as changed, and applies each restart that isn't nil to its lane. If another
-// Resume has replaced the check meanwhile, it does nothing and returns false.
+// applyRestarts marks the stream as changed and moves each lane i to the position in restarts[i], ignoring nil entries.
+// If a later call to Resume has superseded check, it does nothing and returns false.
 func (set *laneSet) applyRestarts(check *changeCheck, restarts []*restartPlan) bool {
 	set.checkMu.Lock()
 	defer set.checkMu.Unlock()

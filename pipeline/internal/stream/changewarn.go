@@ -8,7 +8,8 @@ import (
 )
 
 // This file warns the user when a run resumes with a changed stream, for example with a new transform. Each affected
-// lane (one of the stream's parallel readers) then restarts near its saved position, which may skip or repeat documents.
+// lane (one of the stream's parallel readers) then restarts near its saved position, which may skip or repeat
+// documents.
 
 type warnResumeKey struct{}
 
@@ -18,7 +19,8 @@ func WithWarnResume(ctx context.Context, warn func(string)) context.Context {
 	return context.WithValue(ctx, warnResumeKey{}, warn)
 }
 
-// warnResume warns that a resume may lose, repeat or reorder rows.
+// warnResume reports message, a warning that resuming may lose, repeat or reorder rows. It uses the callback set by
+// WithWarnResume, if any, and Options.Warn otherwise.
 func (s *Stream) warnResume(message string) {
 	warn, _ := s.Options.Context.Value(warnResumeKey{}).(func(string))
 	if warn == nil {
@@ -27,18 +29,18 @@ func (s *Stream) warnResume(message string) {
 	warn(message)
 }
 
-// resumeOutcome describes what was found when the lanes were compared with the saved state.
+// resumeOutcome summarizes the result of comparing a resumed stream with its checkpoint.
 type resumeOutcome struct {
-	rowsDiffer         bool // some lane produces different rows than when it was saved
-	hasLegacyBookmarks bool // a lane that restarts was saved by an older release, which did not record the undelivered rows
-	isApproximate      bool // the positions of some rank or step are missing, so lanes resume only approximately
+	rowsDiffer         bool // the stream now produces different rows
+	hasLegacyBookmarks bool // the checkpoint is from an older release, which did not list undelivered rows
+	isApproximate      bool // some read positions are missing or outdated, so the resume is not exact
 }
 
 const reportInputsAdvice = "make the transform report the input row of each output row (with the __input__ key in a " +
 	"batched Python transform, or with Rows.SetInputs in Go)"
 
-// warnStreamChanged tells the user how a changed stream continues, and whether its restarts lose or repeat
-// documents.
+// warnStreamChanged warns the user that the stream differs from its checkpoint, explaining where reading continues and
+// whether documents may be skipped or repeated.
 func (s *Stream) warnStreamChanged(state bookmark.Start, restarts []*restartPlan, outcome resumeOutcome) {
 	// The last two cases share this text. Its second %s explains how reading continues.
 	const changedStreamFormat = "stream %s produces different rows than when the state was saved, because its transform, " +
@@ -60,8 +62,8 @@ func (s *Stream) warnStreamChanged(state bookmark.Start, restarts []*restartPlan
 	s.warnSkippedDocuments(state, restarts, outcome)
 }
 
-// warnSkippedDocuments warns about the documents that the restarts omit, and about training steps that the program skips.
-// restarts has one entry per lane, which is nil if the lane does not restart.
+// warnSkippedDocuments warns if resuming a changed stream skips documents, or if training steps that the program skips
+// may now contain different documents. Nil entries in restarts are ignored.
 func (s *Stream) warnSkippedDocuments(state bookmark.Start, restarts []*restartPlan, outcome resumeOutcome) {
 	var omitted bookmark.Losses
 	lanesShowSkippedSteps := false
@@ -77,7 +79,7 @@ func (s *Stream) warnSkippedDocuments(state bookmark.Start, restarts []*restartP
 		s.warnResume(fmt.Sprintf("%s: resuming skips the remaining rows of some shuffle windows because the "+
 			"saved state does not record which rows were already used", s.name))
 	}
-	if omitted.LeftOut > 0 { // documents that did not fit into the saved state
+	if omitted.LeftOut > 0 { // documents that did not fit into the checkpoint
 		s.warnResume(fmt.Sprintf("%s: this rank skips %d documents because the saved state reached its size limit and "+
 			"could not record them; to reduce the size of the state, %s", s.name, omitted.LeftOut, reportInputsAdvice))
 	}

@@ -13,28 +13,30 @@ import (
 
 // This file detects whether a stream still produces the rows that it produced when its state was saved.
 //
-// A stream is read by parallel readers, called lanes, which produce their rows in chunks called sections. For each
-// current section, the state has a bookmark with its position and hash. Whenever a lane produces a section for which
-// it has a bookmark, it compares the two, and fails with a mismatchError if they differ. So to detect a change, it is
-// enough to request the bookmarked rows again.
+// A stream is read by parallel readers, called lanes, which produce their rows in chunks. For each current chunk, the
+// state contains a bookmark with its position and hash. Whenever a lane produces a chunk for which it has a bookmark,
+// it compares the two, and fails with a mismatchError if they differ. So to detect a change, it is enough to request
+// the bookmarked rows again.
 //
-// Each rank compares the lanes that it owns (reads). All ranks also compare a few common lanes, so that a rank learns
-// of a change that its own lanes don't show.
+// Each rank compares the lanes that it reads. All ranks also compare a few common lanes, so that a rank learns of a
+// change that its own lanes do not show.
 
-// mismatchError reports a section that differs from its bookmark.
+// mismatchError reports that a chunk of output rows no longer matches the position, size or hash recorded for it
+// earlier.
 type mismatchError struct {
-	produced bookmark.Bookmark // describes the new section; zero in a mismatchWithoutDetails
+	produced bookmark.Bookmark // describes the new chunk; zero if there are no details
 	err      error
 }
 
 func (e *mismatchError) Error() string { return e.err.Error() }
 func (e *mismatchError) Unwrap() error { return e.err }
 
-// mismatchWithoutDetails returns a mismatch that only marks a lane as different. It has no bookmark and no message,
-// so it must not be returned as an error.
+// mismatchWithoutDetails returns a placeholder indicating that a stream's output has changed. It has no message, so it
+// must not be returned as an error.
 func mismatchWithoutDetails() *mismatchError { return &mismatchError{} }
 
-// newMismatchError returns the error for a section that differs from its bookmark.
+// newMismatchError returns an error explaining that chunk has changed since it was last read. produced holds the
+// chunk's new position and hash.
 func (s *Stream) newMismatchError(chunk *outputChunk, produced bookmark.Bookmark) error {
 	const advice = "if the change is intended, set Config.AllowChanges and resume from the states that all ranks saved " +
 		"at the end of an optimizer step"
@@ -48,7 +50,7 @@ func (s *Stream) newMismatchError(chunk *outputChunk, produced bookmark.Bookmark
 		"use the original file and a transform that is unchanged and deterministic; %s", s.Name, chunk.Row, chunk.file, advice)}
 }
 
-// laneComparison is the outcome of compareLanes.
+// laneComparison holds the result of checking a stream's lanes (parallel readers) against a checkpoint.
 type laneComparison struct {
 	marks       []bookmark.List  // the saved bookmarks of each lane
 	mismatches  []*mismatchError // the first mismatch of each lane; nil if it has none, or was not compared
@@ -62,10 +64,12 @@ func (c laneComparison) firstDifferingLane() (lane int, ok bool) {
 	return lane, lane >= 0
 }
 
-// maxCommonLanes limits the number of lanes that every rank compares.
+// maxCommonLanes is the maximum number of lanes (parallel readers) that all ranks check against a checkpoint in
+// addition to their own, so that they agree on whether the stream has changed.
 const maxCommonLanes = 8
 
-// compareLanes compares this rank's lanes and the common lanes with their bookmarks, in parallel.
+// compareLanes checks, in parallel, whether this rank's lanes still produce the rows recorded in the checkpoint state.
+// It also checks a few lanes common to all ranks, to detect changes that do not affect this rank's own.
 func compareLanes(ctx context.Context, set *laneSet, state bookmark.Start) (laneComparison, error) {
 	c := laneComparison{marks: state.ByLane(set.Lanes), mismatches: make([]*mismatchError, set.Lanes)}
 	group, groupCtx := errgroup.WithContext(ctx)
@@ -79,7 +83,7 @@ func compareLanes(ctx context.Context, set *laneSet, state bookmark.Start) (lane
 			continue
 		}
 		group.Go(func() (err error) {
-			// Find the sections that training was reading when the state was saved.
+			// Find the chunks that training was reading when the state was saved.
 			firstUnusedRow, endOfUsedRows := state.Passed[number], state.Reached[number]
 			current := marks.Current(firstUnusedRow, endOfUsedRows, state.Changed)
 			// A state may omit bookmarks to save space, so compare only the essential ones, which it always keeps.
@@ -94,10 +98,11 @@ func compareLanes(ctx context.Context, set *laneSet, state bookmark.Start) (lane
 	return c, err
 }
 
-// canBeCommonLane reports whether a lane's bookmarks are up to date, and at least one of them qualifies.
+// canBeCommonLane reports whether all ranks can use the given lane to detect a changed stream. Its saved read
+// positions, marks, must be up to date, and at least one must have rows to compare or be in an older format.
 func canBeCommonLane(state bookmark.Start, lane int, marks bookmark.List) bool {
-	// A bookmark qualifies if it describes a section to compare, rather than only a position. In the format of an
-	// earlier release, any bookmark qualifies.
+	// A bookmark qualifies if it describes a chunk to compare, rather than only a position. In the format of an earlier
+	// release, any bookmark qualifies.
 	qualifies := func(b bookmark.Bookmark) bool {
 		hasOldFormat := !b.IsRecent
 		return b.HasRows() || hasOldFormat
@@ -105,10 +110,11 @@ func canBeCommonLane(state bookmark.Start, lane int, marks bookmark.List) bool {
 	return slices.ContainsFunc(marks, qualifies) && state.IsUpToDate(lane, marks)
 }
 
-// findMismatch produces the sections of some bookmarks again. It returns the first mismatch, or nil.
+// findMismatch regenerates the rows at the saved read positions in marks and compares them with the saved sizes and
+// hashes. It returns the first mismatch, or nil if there is none.
 func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatchError, error) {
 	if !slices.ContainsFunc(marks, bookmark.Bookmark.HasRows) {
-		return nil, nil // there is no section to compare
+		return nil, nil // there is no chunk to compare
 	}
 	if slices.ContainsFunc(marks, l.stream.packedLengthDiffers) {
 		return mismatchWithoutDetails(), nil
@@ -124,25 +130,25 @@ func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatch
 		if err != nil {
 			return nil, err
 		}
-		// If a bookmark begins in the middle of the new section, the boundaries of the sections have moved.
+		// If a bookmark begins in the middle of the new chunk, the boundaries of the chunks have moved.
 		markOfLastRow, _ := marks.At(chunk.end() - 1) // always found, since the loop starts at the first bookmark
 		if markOfLastRow.FirstRow > chunk.firstRow {
 			return mismatchWithoutDetails(), nil
 		}
 		row = chunk.end()
 	}
-	return nil, nil // all sections match
+	return nil, nil // all chunks match
 }
 
-// packedLengthDiffers reports whether a bookmark was saved with a different packed length.
+// packedLengthDiffers reports whether b describes rows that were packed to a different length than s now uses.
 func (s *Stream) packedLengthDiffers(b bookmark.Bookmark) bool {
 	return b.HasRows() && b.PackedLength != s.packedLength()
 }
 
-// checkDeterministic distinguishes a changed transform from a nondeterministic one. It produces the section of a
-// mismatch a second time, and fails if the result is different again.
+// checkDeterministic distinguishes a changed transform from a nondeterministic one. It regenerates the rows that caused
+// the mismatch first, and returns an error if the two attempts disagree.
 func (l *lane) checkDeterministic(ctx context.Context, first *mismatchError) error {
-	if first.produced == (bookmark.Bookmark{}) { // a mismatchWithoutDetails names no section to repeat
+	if first.produced == (bookmark.Bookmark{}) { // a mismatchWithoutDetails names no chunk to repeat
 		return nil
 	}
 	l.clearError()

@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file checks each result (the output of one call of the transform) against the stream's columns, which were
-// learned from the first rows.
+// This file checks the output of each transform call against the stream's columns, which were inferred from the first
+// rows.
 //
 // The columns of a packed stream are, in this order:
 //  1. The tokens.
@@ -17,9 +17,9 @@ import (
 //  3. The late columns: optional per-token columns that the first documents lacked (see AddOptional).
 //  4. The per-document columns of Packing.Keep.
 
-// normalizeColumns puts the columns of a result into the stream's order, so that later code can find them by index.
-// It fails if a required column is missing or has a different type. An extra column is dropped with packing, and is an
-// error without.
+// normalizeColumns reorders the columns of output to match the stream's schema, so that they can be accessed by index.
+// It returns an error if a required column is missing or has the wrong type. Extra columns are dropped if the stream is
+// packed, and are an error otherwise.
 func (s *Stream) normalizeColumns(output *transformOutput) error {
 	switch {
 	case output.rows() == 0:
@@ -57,14 +57,14 @@ func (s *Stream) normalizePackedColumns(output *transformOutput) error {
 		case k >= 0 && canPackInto(output.columns[k].Field, want.Field):
 			columns = append(columns, output.columns[k])
 		case !isTokens && s.lacksOptional(output, want.Name):
-			// The column is optional, and no document in this result has it.
+			// The column is optional, and no document in this output has it.
 			columns = append(columns, emptyColumn(want.Field, output.rows()))
 		default:
 			return s.columnMismatchError(output)
 		}
 	}
-	// Size limits decide which documents are packed together, and states saved by earlier releases assume sizes
-	// without the late columns. Count their bytes, so that they can be subtracted from the result's size.
+	// Size limits decide which documents are packed together, and states saved by earlier releases assume sizes without
+	// the late columns. Count their bytes, so that they can be subtracted from the output's size.
 	lateColumns := columns[len(columns)-s.numLateColumns:]
 	for _, c := range lateColumns {
 		output.lateColumnBytes += len(c.Data)
@@ -81,7 +81,8 @@ func (s *Stream) normalizePackedColumns(output *transformOutput) error {
 	return nil
 }
 
-// canPackInto reports whether a per-token column of a result, got, can be copied into the stream's column want.
+// canPackInto reports whether a per-token column described by src can be copied into the packed column dst, widening
+// integers if necessary.
 func canPackInto(src, dst batch.Field) bool {
 	// The types below Uint64 are those whose values all fit into an Int64.
 	widens := dst.Type == batch.Int64 && src.Type < batch.Uint64
@@ -91,7 +92,8 @@ func canPackInto(src, dst batch.Field) bool {
 	return len(src.Shape) > 0 && slices.Equal(src.Shape[1:], dst.Shape[1:]) // only the number of tokens may differ
 }
 
-// columnMismatchError returns the error for a result whose columns differ from the first result's.
+// columnMismatchError returns an error explaining that the columns of output differ from those the transform returned
+// for the stream's first rows.
 func (s *Stream) columnMismatchError(output *transformOutput) error {
 	var first, now []batch.Field
 	for _, c := range s.columns[:s.numTokenColumns()] {
@@ -105,7 +107,8 @@ func (s *Stream) columnMismatchError(output *transformOutput) error {
 		s.Name, first, now, s.files.Path(output.origins[0].file))
 }
 
-// reportDroppedColumns notifies Packing.LeftOut of each array column that packing drops from a result.
+// reportDroppedColumns calls the Packing.LeftOut callback for each array column of output that is not included in the
+// packed rows.
 func (s *Stream) reportDroppedColumns(output *transformOutput) {
 	for _, name := range output.omittedColumns { // the transform has already dropped these
 		s.packing.LeftOut(name)

@@ -6,63 +6,65 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file works out which input rows are behind the pending output of a stream, meaning the output that training
-// has not received yet. A saved state lists those input rows, so that the run can resume with a different transform.
+// This file works out which input rows are behind the pending output of a stream, meaning the output that training has
+// not received yet. A checkpoint lists those input rows, so that the run can resume with a different transform.
 //
 // Input rows are shuffled within a window, and are identified by their position in the shuffled window. The transform
-// turns them into documents. Packing may cut a document into several pieces; otherwise it is a single piece. The
-// pieces form the output rows, which are produced in chunks called sections.
+// turns them into documents. Packing may cut a document into several pieces; otherwise it is a single piece. The pieces
+// form the output rows, which are produced in chunks.
 //
 // Most input rows yield one piece, so they are either delivered or pending. A row that yields several pieces may be
 // partly delivered, so its pieces are tracked one by one. For example, row A yields a short document, and row B yields
 // one that packing cuts in two. A is described by its position alone. B becomes a trackedInput with two inputParts.
 
-// chunkContents maps the output rows of a section back to its input rows. It holds no column data, so it is small enough
-// to keep after the section is evicted. A section belongs to a lane, one of the stream's parallel readers, whose
-// mutex guards the contents.
+// chunkContents maps a chunk's output rows back to its input rows, so that a checkpoint can list the inputs that
+// training has not consumed. It holds no column data and is small enough to keep after the chunk is evicted. It is
+// guarded by lane.mu.
 type chunkContents struct {
-	rowLayout               // says which pieces each output row has
+	rowLayout               // records which pieces each output row has
 	windows   []chunkWindow // the shuffle windows that the input rows come from
-	sources   []pieceSource // one for each piece of the section
+	sources   []pieceSource // one for each piece of the chunk
 	inputs    []trackedInput
 	parts     []inputPart // the pieces of all tracked inputs
 
-	cachedVariants []*bookmark.Record // caches the latest result of Records
+	cachedVariants []*bookmark.Record // caches the latest result of PendingVariants
 }
 
-// pieceSource says where a piece comes from. There is one for every buffered piece, so it is kept to 8 bytes.
+// pieceSource identifies the input that produced a document or document fragment. One is stored for each buffered
+// fragment, so it is limited to 8 bytes.
 //
-// A piece that is the entire output of one input row is described by that row: {window: 0, index: 5} is position 5 of
-// contents.windows[0]. Any other piece has an inputPart: {window: noWindow, index: 5} refers to contents.parts[5].
+// If the fragment is the entire output of one input row, window identifies the row's shuffle window and index is its
+// position there. Otherwise window is noWindow, and index refers to chunkContents.parts.
 type pieceSource struct{ window, index int32 }
 
 const noWindow = -1
 
-// isWholeRow reports whether the piece is the entire output of one input row.
+// isWholeRow reports whether source refers to the entire output of one input row.
 func (source pieceSource) isWholeRow() bool { return source.window != noWindow }
 
-// trackedInput is an input whose pieces are tracked one by one. It is one input row, or all rows of one call if the
-// transform does not report which row produced each document.
+// trackedInput is an input row whose output may be delivered in several parts, which a checkpoint must track
+// individually. If the transform does not report which row produced each document, it represents all input rows of one
+// call.
 type trackedInput struct {
-	description        bookmark.PartialInput // has the positions of the rows and hashes of their documents
-	window             int                   // an index in contents.windows
-	numParts           int                   // how many of the input's pieces the section has
-	wasPartlyDelivered bool                  // whether other pieces were delivered before the run resumed
+	description        bookmark.PartialInput // the rows' positions and the hashes of their documents
+	window             int                   // an index into chunkContents.windows
+	numParts           int                   // the number of its parts in this chunk
+	wasPartlyDelivered bool                  // whether other parts were delivered before the run resumed
 }
 
-// inputPart describes one of the pieces of a trackedInput.
+// inputPart is one document or document fragment from an input row whose output is delivered in several parts.
 type inputPart struct {
-	input int            // an index in contents.inputs
+	input int            // an index into chunkContents.inputs
 	piece bookmark.Piece // Length is 0 for a whole document
 }
 
-// describeChunk describes a finished section.
+// describeChunk builds the mapping from a finished chunk's output rows to the input rows that produced them.
 func (s *Stream) describeChunk(chunk *outputChunk) *chunkContents {
 	c := &chunkContents{rowLayout: chunk.rowLayout, windows: chunk.windows, sources: make([]pieceSource, len(chunk.pieces))}
 	indexOf := map[inputRef]int{} // the index of each input in c.inputs
 	for i, p := range chunk.pieces {
-		// p.result is the output of the transform call that returned the piece's document. p.row is that document's
-		// index in p.result, rather than the number of an input row or of an output row of the section.
+		// p.output is the output of the transform call that returned the piece's document. p.row is that document's
+		// index into p.output, rather than the number of an input row or of an output row of the chunk.
 		input := s.traceInput(p)
 		isWholeDocument := s.packing == nil || !p.isPartial()
 		if isWholeDocument && input.hasOneDocument() { // the usual case
@@ -92,11 +94,12 @@ func (s *Stream) describeChunk(chunk *outputChunk) *chunkContents {
 	return c
 }
 
-// Pieces returns the number of pieces in the section. It implements [bookmark.Contents].
+// NumPieces returns the number of documents and document fragments in the chunk. It implements [bookmark.Contents].
 func (c *chunkContents) Pieces() int { return len(c.sources) }
 
-// Records returns several versions of findPendingInputs(pendingRows), from the smallest to the complete one, so that the caller
-// can limit the size of a saved state. It implements [bookmark.Contents].
+// PendingVariants lists the input rows that produced the undelivered output rows pendingRows. It returns several
+// versions in increasing detail, so that the caller can limit the size of a checkpoint. It implements
+// [bookmark.Contents].
 func (c *chunkContents) Records(pendingRows bookmark.IntSet) []*bookmark.Record {
 	isCached := c.cachedVariants != nil && slices.Equal(c.cachedVariants[0].Pending, pendingRows)
 	if !isCached {
@@ -105,9 +108,8 @@ func (c *chunkContents) Records(pendingRows bookmark.IntSet) []*bookmark.Record 
 	return c.cachedVariants
 }
 
-// findPendingInputs lists the input rows behind the given pending output rows. An input row is listed as a whole if none of its
-// output was delivered, with its pending pieces if some was, and not at all if everything was.
-// Record.Documents counts the documents of the rows that are listed as a whole.
+// findPendingInputs lists the input rows that must be read again to reproduce the undelivered output rows pendingRows.
+// For an input row whose output was partly delivered, it also lists the remaining documents and fragments.
 func (c *chunkContents) findPendingInputs(pendingRows bookmark.IntSet) *bookmark.Record {
 	inputs := bookmark.Record{Pending: pendingRows}
 	isPending := c.pendingPieces(pendingRows)
@@ -141,23 +143,24 @@ func (c *chunkContents) findPendingInputs(pendingRows bookmark.IntSet) *bookmark
 		}
 	}
 
-	// List the undelivered input rows of each window. If all output was delivered, the section needs no rereading.
+	// List the undelivered input rows of each window. If all output was delivered, the chunk needs no rereading.
 	if len(pendingRows) > 0 {
 		for i, w := range c.windows {
-			// w.taken has all positions that the section passed to the transform. So the rows that the transform has
-			// dropped count as undelivered, and a new transform gets them again.
+			// w.transformed contains all positions that the chunk passed to the transform. So the rows that the
+			// transform has dropped count as undelivered, and a new transform gets them again.
 			undelivered := w.transformed.Without(bookmark.SetOf(begun[i]))
 			selection := bookmark.Selection{Spans: w.spans, WholeRows: undelivered, Partial: partial[i]}
 			inputs.Windows = bookmark.AppendSelection(inputs.Windows, selection)
 		}
 	}
-	// The section may end in the middle of its last window.
+	// The chunk may end in the middle of its last window.
 	last := c.windows[len(c.windows)-1]
 	inputs.RestOfWindow = bookmark.AppendSelection(nil, bookmark.Selection{Spans: last.spans, WholeRows: last.remaining})
 	return inputs.Encoded()
 }
 
-// pendingPieces reports for each piece whether it lies in one of the pending rows.
+// pendingPieces reports, for each document or fragment in the chunk, whether it belongs to one of the output rows in
+// pendingRows.
 func (c *chunkContents) pendingPieces(pendingRows bookmark.IntSet) []bool {
 	isPending := make([]bool, len(c.sources))
 	for row := range pendingRows.All() {
@@ -169,7 +172,8 @@ func (c *chunkContents) pendingPieces(pendingRows bookmark.IntSet) []bool {
 	return isPending
 }
 
-// pendingOutputByInput returns the description of each of c.inputs, with its pending documents and pieces filled in.
+// pendingOutputByInput returns the undelivered documents and fragments of each element of c.inputs. isPending marks the
+// undelivered elements of c.sources.
 func (c *chunkContents) pendingOutputByInput(isPending []bool) []bookmark.PartialInput {
 	wholeDocuments := make([][]int, len(c.inputs))
 	pieces := make([][]bookmark.Piece, len(c.inputs))

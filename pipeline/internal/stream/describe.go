@@ -10,16 +10,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file determines the output columns of a stream before training starts, by running the user's transform on
-// some rows. The output of one call of the transform is a result.
+// This file determines the output columns of a stream before training starts, by running the user's transform on some
+// rows.
 
-// Describe determines the stream's columns, unless they are known. It transforms rows until the transform
-// returns one, so it fails if the transform drops everything.
+// InferColumns determines the stream's output columns, if they are not yet known, by running the transform until it
+// produces a row. It returns an error if the transform drops every row.
 func (s *Stream) Describe(ctx context.Context) error {
 	if s.columns != nil {
 		return nil
 	}
-	search := newColumnSearch(s) // passes each result to inferColumnsFrom
+	search := newColumnSearch(s) // passes each output to inferColumnsFrom
 	search.isDone = func() bool { return s.columns != nil }
 	if err := search.run(ctx); err != nil {
 		return err
@@ -33,10 +33,11 @@ func (s *Stream) Describe(ctx context.Context) error {
 	return s.noRowsError("the input files")
 }
 
-// inferColumnsFrom updates the stream's columns from a result. Without packing, they are simply the result's columns.
+// inferColumnsFrom updates the stream's schema from output. Without packing, the stream adopts output's columns as they
+// are.
 //
-// A packed stream gets the per-token columns that Packing.Choose selects, followed by the per-document columns of
-// Packing.Keep. Later results may add per-token columns that only some documents have.
+// A packed stream uses the per-token columns selected by Packing.Choose, followed by the per-document columns in
+// Packing.Keep. Later calls may add per-token columns that only some documents have.
 func (s *Stream) inferColumnsFrom(output *transformOutput) error {
 	if s.packing == nil {
 		if output.rows() > 0 {
@@ -55,8 +56,8 @@ func (s *Stream) inferColumnsFrom(output *transformOutput) error {
 	return nil
 }
 
-// describeColumns returns the columns of a result. Their Kind is "number" by default. A column with the name, type
-// and shape of one in the files inherits that column's Kind, unless the transform is foreign (runs in another process).
+// describeColumns returns the schema of output. Each column's Kind defaults to "number". A column with the same name,
+// type and shape as one in the files inherits that column's Kind, unless the transform runs in another process.
 func (s *Stream) describeColumns(output *transformOutput) (columns []shards.Column) {
 	stored := s.Head().Columns() // the columns of the files
 	for _, c := range output.columns {
@@ -70,8 +71,8 @@ func (s *Stream) describeColumns(output *transformOutput) (columns []shards.Colu
 	return columns
 }
 
-// inferPackedColumns records the column names of a result, and the types of its Packing.Keep columns. It then chooses
-// the stream's columns, unless they are already chosen.
+// inferPackedColumns records the names of output's columns and the types of those listed in Packing.Keep. It then
+// chooses the columns to pack, if that has not been done yet.
 func (s *Stream) inferPackedColumns(output *transformOutput) error {
 	columns := s.describeColumns(output)
 	for _, c := range columns {
@@ -89,8 +90,8 @@ func (s *Stream) inferPackedColumns(output *transformOutput) error {
 	return s.choosePackedColumns(output, columns)
 }
 
-// choosePackedColumns sets the columns of a packed stream from a result and the description of its columns. It
-// leaves them unset if the result contains no token, so that the search continues.
+// choosePackedColumns sets the schema of a packed stream from a sample of the transform's output, whose schema is
+// columns. If output contains no tokens, it leaves s.columns nil so that the caller tries more rows.
 func (s *Stream) choosePackedColumns(output *transformOutput, columns []shards.Column) error {
 	names, err := s.packing.Choose(columns, output.columns)
 	if err != nil {
@@ -105,7 +106,8 @@ func (s *Stream) choosePackedColumns(output *transformOutput, columns []shards.C
 		}
 		c := columns[i]
 		c.Shape = append([]int{-1}, c.Shape[1:]...) // documents vary in length
-		// A foreign (Python) transform may return a different integer width from each call, so declare the widest.
+		// An out-of-process (Python) transform may return a different integer width from each call, so declare the
+		// widest.
 		fitsInInt64 := c.Type < batch.Uint64 // excludes Uint64 and the floats, which follow it
 		if s.Foreign && fitsInInt64 {
 			c.Type = batch.Int64

@@ -1,5 +1,6 @@
-// Package stream numbers the rows of files that were never counted, so that a sampler can order
-// them by arithmetic and a run can resume at any step.
+// Package stream reads datasets whose row counts are not known in advance. It shuffles, transforms and numbers their
+// rows deterministically, so that a sampler can refer to them by index and a run can resume at any step. For an
+// introduction to the terms, see "Slots, lanes, stages and bookmarks" in package sampler.
 //
 // An input row is a row of a file. The transform is the user's function that turns input rows into documents. Each
 // document becomes one row of the stream, unless packing combines the documents into rows of a fixed length. A row
@@ -10,12 +11,12 @@
 //
 // This package runs the lanes, and produces the row for a given sample number. Other packages do the rest:
 //
-//   - sampler.Endless decides which samples a step has.
+//   - sampler.Endless decides which samples belong to each step.
 //   - shards.Scanner decodes the files.
 //   - Package streamstate stores the choices of a run, such as the number of lanes.
 //   - Package bookmark defines the stored position of a lane.
 //
-// # Lanes, passes, windows and sections
+// # Lanes, passes, windows and chunks
 //
 // The files are divided into one group for each lane, with about equal bytes (filegroups.go).
 //
@@ -28,19 +29,18 @@
 // memory and shuffled. It may span files, but not passes. Its shuffled rows go to the transform
 // a few at a time, as a [TransformBatch], and the transform may return any number of rows for each.
 //
-// A section (section.go) is a run of consecutive rows of a lane that are produced and buffered together. Without
-// packing, it is the result of one TransformBatch. With packing, it is normally the packed rows of one window. A
-// packed row consists of pieces, each a document or a part of one.
+// A chunk (chunk.go) is a run of consecutive rows of a lane that are produced and buffered together. Without packing,
+// it is the result of one TransformBatch. With packing, it is normally the packed rows of one window. A packed row
+// consists of pieces, each a document or a part of one.
 //
 // With packing, there are two exceptions (fullrows.go). If other columns, such as images, are kept with the tokens
-// (Packing.Keep), a section may cover only part of a window, to limit memory. If a window produces too few packed
-// rows, a section may cover several windows.
+// (Packing.Keep), a chunk may cover only part of a window, to limit memory. If a window produces too few packed rows, a
+// chunk may cover several windows.
 //
-// Nothing carries over from one section to the next. So row r of a lane depends only on the files,
-// the [Config], the [Packing] and the [Order], and never on the rank, the timing or an earlier
-// resume. Everything below relies on that. Saved states also rely on the exact groups, window
-// limits, transform batch sizes and seeds: to change one of them, add a format version in package
-// streamstate.
+// Nothing carries over from one chunk to the next. So row r of a lane depends only on the files, the [Config], the
+// [Packing] and the [Order], and never on the rank, the timing or an earlier resume. Everything below relies on that.
+// Checkpoints also rely on the exact groups, window limits, transform batch sizes and seeds: to change one of them, add
+// a format version in package streamstate.
 //
 // # Slots and ranks
 //
@@ -52,9 +52,8 @@
 // The slots need not divide evenly. A slot on the border between two lanes alternates between them, so that all
 // lanes are read equally fast. A slot on the border between two ranks has its rows split between them.
 //
-// For example, take the files a, b and c with 6, 3 and 2 rows of one size, two lanes and windows of
-// 4 rows, without shuffling or a transform. The groups are {a} and {b, c}. Each window is one
-// section, shown in brackets:
+// For example, take the files a, b and c with 6, 3 and 2 rows of one size, two lanes and windows of 4 rows, without
+// shuffling or a transform. The groups are {a} and {b, c}. Each window is one chunk, shown in brackets:
 //
 //	row      0  1  2  3    4  5    6  7  8  9    10
 //	lane 0  [a0 a1 a2 a3] [a4 a5] [b0 b1 b2 c0] [c1] ...    pass 1 begins at row 6
@@ -72,89 +71,86 @@
 //
 // # Reading
 //
-// A pipeline calls [Open], [Stream.Pack] if it packs, [Stream.Describe], [Stream.Arrange] and
-// [Stream.Resume]. For each step, it then calls [Stream.Want] for all samples so that their lanes
-// work at once, [Stream.Await], and [Stream.Read], which copies the rows into a batch.
+// A pipeline calls [Open], [Stream.Pack] if it packs, [Stream.InferColumns], [Stream.ConfigureLanes] and
+// [Stream.Resume]. For each step, it then calls [Stream.Prefetch] for all samples so that their lanes work at once,
+// [Stream.Await], and [Stream.Read], which copies the rows into a batch.
 //
 // A lane is idle until one of its rows is requested. It then starts a read session (lane.go) at its last bookmark
-// (saved file position) before that row, or at row 0 if it has none. The session's producer (produce.go) reads
-// windows, transforms their rows in parallel, and adds the sections in order. The producer stays about one section
-// ahead of the requests, and the lane evicts the sections behind them. A request for an evicted row starts a new
-// session. After an error, the lane returns that error for all later rows until [Stream.Retry].
+// (saved file position) before that row, or at row 0 if it has none. The session's producer (produce.go) reads windows,
+// transforms their rows in parallel, and adds the chunks in order. The producer stays about one chunk ahead of the
+// requests, and the lane evicts the chunks behind them. A request for an evicted row starts a new session. After an
+// error, the lane returns that error for all later rows until [Stream.Retry].
 //
 // # Bookmarks and resuming
 //
-// The step of a saved state determines the number of each lane's next row. It does not determine where that row is
-// in the files, because the rows were never counted and the transform may drop some. A [bookmark.Bookmark]
-// provides that link for one section. It has the pass, the file and row at which the window begins, the range
-// of the lane's rows in the section, and a hash of these rows.
+// The step of a checkpoint determines the number of each lane's next row. It does not determine where that row is in
+// the files, because the rows were never counted and the transform may drop some. A [bookmark.Bookmark] provides that
+// link for one chunk. It has the pass, the file and row at which the window begins, the range of the lane's rows in the
+// chunk, and a hash of these rows.
 //
-// A lane records a bookmark for each section that it makes. A rank's saved state has the current bookmarks of
-// that rank's lanes ([Stream.Bookmarks]), and pipeline.JoinCursors joins the states of all ranks.
+// A lane records a bookmark for each chunk that it produces. A rank's checkpoint contains the current bookmarks of that
+// rank's lanes ([Stream.Bookmarks]), and pipeline.JoinCursors joins the states of all ranks.
 //
-// [Stream.Resume] only hands the bookmarks to the lanes. The first request then makes the
-// bookmarked section again, and the lane compares it with its bookmark. A lane without a bookmark
-// replays all its rows from row 0, which is slow but gives the same rows. A resume on another
-// number of ranks needs nothing more: the lanes and slots stay, and each rank uses the bookmarks of
-// the lanes that it now reads.
+// [Stream.Resume] only hands the bookmarks to the lanes. The first request then regenerates the bookmarked chunk, and
+// the lane compares it with its bookmark. A lane without a bookmark replays all its rows from row 0, which is slow but
+// produces the same rows. A resume on another number of ranks needs nothing more: the lanes and slots stay, and each
+// rank uses the bookmarks of the lanes that it now reads.
 //
-// In the example, the saved states after step 2 have these bookmarks:
+// In the example, the checkpoints after step 2 have these bookmarks:
 //
 //	lane 0: pass 0, file 0, row 4; 4 rows before it; 2 rows    [a4 a5]
 //	lane 1: pass 1, file 0, row 0; 5 rows before it; 4 rows    [a0 a1 a2 a3]
 //
-// If the run resumes on four ranks, ranks 2 and 3 share lane 1. Both make [a0 a1 a2 a3] again, and
-// in step 3 they take rows 6 and 7 of the lane, which are a1 and a2.
+// If the run resumes on four ranks, ranks 2 and 3 share lane 1. Both regenerate [a0 a1 a2 a3], and in step 3 they take
+// rows 6 and 7 of the lane, which are a1 and a2.
 //
 // # Changing the transform, the packed length or a file
 //
-// A section that differs from its bookmark is an error, unless the resume allows changes. Then,
-// before any row is read, a check produces the bookmarked sections again (compare.go). That is the
-// only way to detect a new transform. A lane whose sections agree with their bookmarks continues
-// exactly.
+// A chunk that differs from its bookmark is an error, unless the resume allows changes. Then, before any row is read, a
+// check produces the bookmarked chunks again (compare.go). That is the only way to detect a new transform. A lane whose
+// chunks match their bookmarks continues exactly.
 //
-// A lane that differs cannot reproduce its old rows. So each saved bookmark has a record ([bookmark.Record]), which
-// lists the pending part of the section in terms of input rows (contents.go). Most input rows are delivered either
+// A lane that differs cannot reproduce its old rows. So each saved bookmark stores [bookmark.PendingInputs], which
+// describes the pending part of the chunk in terms of input rows (contents.go). Most input rows are delivered either
 // entirely or not at all, and take one bit.
 //
-// An input row can also be partly delivered, because packing split its document, or because it produced
-// several documents. For such a row, the record has a fingerprint of each document, and lists the pending
-// pieces ([bookmark.PartialInput]). They are delivered if the new transform produces the same documents, and are
-// otherwise counted as left out. If the transform does not say which row produced each document
-// ([TransformBatch.SetInputs]), all rows of one call are tracked together.
+// An input row can also be partly delivered, because packing split its document, or because it produced several
+// documents. For such a row, the bookmark stores a fingerprint of each document, and lists the pending pieces
+// ([bookmark.PartialInput]). They are delivered if the new transform produces the same documents, and are otherwise
+// counted as skipped. If the transform does not say which row produced each document ([TransformBatch.SetInputs]), all
+// rows of one call are tracked together.
 //
-// A state that would be too large stores less detailed records, so that a change skips more documents.
+// A state that would be too large stores less detail, so that a change skips more documents.
 //
 // A lane that differs restarts (restart.go): it reads its pending input rows first, and then continues with its own
 // passes. The rows to read first are its backlog ([bookmark.Backlog]), which is stored as a list of file ranges.
-// Usually there is one range: the current window, restricted to the rows that the record lists as pending.
+// Usually there is one range: the current window, restricted to the rows that the bookmark lists as pending.
 //
 // After a restart, the new rows take the row numbers that have not been delivered yet. These may have gaps, because
 // some slots take rows ahead of others. If rows 0 to 5 and 7 were delivered, the new rows are numbered 6, 8, 9 and
 // so on.
 //
-// If the example resumes after step 2 with a transform that gives capitals, lane 1 has the backlog a1 a2
-// a3, and step 3 is B0 B1 | A1 A2.
+// If the example resumes after step 2 with a transform that converts to upper case, lane 1 has the backlog a1 a2 a3,
+// and step 3 is B0 B1 | A1 A2.
 //
-// A restart depends only on the bookmarks, so ranks that share a lane restart in the same way. The point of the
-// restart is stored as a bookmark without rows. Saved states include the backlog until the lane has read all of it.
-// The backlog's sections have records like any others, so a second change is handled like the first.
+// A restart depends only on the bookmarks, so ranks that share a lane restart in the same way. The point of the restart
+// is stored as a bookmark without rows. Checkpoints include the backlog until the lane has read all of it. The
+// backlog's chunks have pending input lists like any others, so a second change is handled like the first.
 //
-// If the number of lanes changes, all lanes restart, with backlogs that divide the rest of the current
-// pass (rebalance.go). Lanes may then read the same file, and each takes a share of its rows
-// ([bookmark.Share]).
+// If the number of lanes changes, all lanes restart, with backlogs that divide the rest of the current pass
+// (rebalance.go). Lanes may then read the same file, and each takes a share of its rows ([bookmark.RowPartition]).
 //
-// Bookmarks of earlier releases have no records. legacy.go handles those.
+// Bookmarks of earlier releases have no pending input lists. legacy.go handles those.
 //
-// After a restart, a replay from row 0 would no longer reproduce the run's rows. So the saved state marks
-// the stream as changed, and each later resume needs a bookmark for every lane ([bookmark.Start.CanGoOn]). If the
-// resume allows changes, a lane without a bookmark restarts at an estimated position instead (estimate.go).
+// After a restart, a replay from row 0 would no longer reproduce the run's rows. So the checkpoint marks the stream as
+// changed, and each later resume needs a bookmark for every lane ([bookmark.ResumeState.CheckResumable]). If the resume
+// allows changes, a lane without a bookmark restarts at an estimated position instead (estimate.go).
 //
-// A change may not show in a rank's own lanes. So each rank also checks the first few lanes that have bookmarks,
-// even if it doesn't read them.
+// A change may not show in a rank's own lanes. So each rank also checks the first few lanes that have bookmarks, even
+// if it does not read them.
 //
-// Package streamstate handles changes to the list of files. It rejects new files. It keeps a lost or replaced file
-// in [Order] with its old size, so that the groups stay the same. A lane that skips a lost file produces a section
-// that differs from its bookmark. The lane accepts that section even if the resume allows no changes, and drops its
-// bookmarks from there on.
+// Package streamstate handles changes to the list of files. It rejects new files. It keeps a lost or replaced file in
+// [Order] with its old size, so that the groups stay the same. A lane that skips a lost file produces a chunk that
+// differs from its bookmark. The lane accepts that chunk even if the resume allows no changes, and drops its bookmarks
+// from there on.
 package stream

@@ -50,7 +50,7 @@ func readStep(t *testing.T, ranks []exampleRank, step int) string {
 	return strings.Join(batches, " | ")
 }
 
-// startAt returns the bookmark.Start for resuming this rank at the given step. It leaves the Marks field empty.
+// startAt returns the bookmark.ResumeState for resuming this rank at the given step. It leaves the Marks field empty.
 func (r exampleRank) startAt(step int) bookmark.Start {
 	st := bookmark.Start{Passed: r.steps.Passed(0, step)[0], Reached: r.steps.Reached(0, step)[0]}
 	st.FirstLane, st.EndLane = r.steps.Lanes(2)

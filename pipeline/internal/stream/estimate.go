@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file is the fallback for resuming a changed stream from an incomplete saved state. A stream is read by parallel
+// This file is the fallback for resuming a changed stream from an incomplete checkpoint. A stream is read by parallel
 // readers, called lanes. Each reads one group of files per pass, and saves its position in bookmarks.
 //
 // A lane whose bookmarks are missing cannot find its position by producing its rows again, because the change has
@@ -19,10 +19,12 @@ import (
 // and have about equal bytes. If the reference lane is 40 % through the bytes of pass 2, the others are probably near
 // 40 % of pass 2 as well.
 
-// restartEstimator returns a function that estimates where a lane without bookmarks restarts. firstRow is the number
-// for the lane's next output row. If no lane has made progress, there is no reference, and the function returns nil, nil.
+// restartEstimator returns a function that estimates where to resume a lane (parallel reader) whose position is missing
+// from the checkpoint, based on the other lanes' positions in marks. firstRow is the number to give the lane's next
+// output row.
 //
-// marks has the bookmarks of each lane. Measuring the reference lane reads a whole file, so only the first call does it.
+// The function returns a nil plan if no lane has made progress. Its first call reads a whole file; later calls reuse
+// the measurement.
 func (s *Stream) restartEstimator(ctx context.Context, set *laneSet, marks []bookmark.List) func(lane, firstRow int) (*restartPlan, error) {
 	estimateOnce := sync.OnceValues(func() (*progressEstimate, error) { return s.estimateProgress(ctx, set, marks) })
 	return func(lane, firstRow int) (*restartPlan, error) {
@@ -36,15 +38,17 @@ func (s *Stream) restartEstimator(ctx context.Context, set *laneSet, marks []boo
 	}
 }
 
-// progressEstimate describes how far the reference lane has read.
+// progressEstimate describes approximately how far one of a stream's parallel readers has advanced through its files.
+// It is used to position readers that are missing from a checkpoint.
 type progressEstimate struct {
 	pass         int
-	fractionRead float64 // the fraction of the pass's bytes
-	offset       int     // the number of rows that it had used of its current shuffle window
-	rowsPerByte  float64 // converts bytes to rows; measured in its current file
+	fractionRead float64 // the fraction of the bytes read in this pass over the files
+	offset       int     // the number of rows consumed from the current shuffle window
+	rowsPerByte  float64 // measured in the current file
 }
 
-// estimateProgress takes the first lane whose bookmarks show progress as the reference. It returns nil if there is none.
+// estimateProgress estimates how far the stream had been read, using the first lane whose saved positions in marks show
+// any progress. It returns nil if there is no such lane.
 func (s *Stream) estimateProgress(ctx context.Context, set *laneSet, marks []bookmark.List) (*progressEstimate, error) {
 	showsProgress := func(b bookmark.Bookmark) bool { return b.HasRows() || b.Position != bookmark.Position{} }
 	lane := slices.IndexFunc(marks, func(all bookmark.List) bool { return slices.ContainsFunc(all, showsProgress) })
@@ -75,9 +79,9 @@ func (s *Stream) estimateProgress(ctx context.Context, set *laneSet, marks []boo
 	}, nil
 }
 
-// approximateInputRow returns roughly how far a bookmark's lane has consumed its files. Rows are shuffled within a
-// window, so the answer is one of the window's edges, usually its start. The end is closer if the bookmark covers the
-// whole window, and over half of its output rows were delivered.
+// approximateInputRow estimates how far the files had been consumed at the read position mark. Rows are shuffled within
+// a window, so it returns a window boundary: the end if mark covers the whole window and over half of its rows were
+// delivered, and the start otherwise.
 func (s *Stream) approximateInputRow(mark bookmark.Bookmark) bookmark.FileRow {
 	deliveredRows := mark.Passed - mark.FirstRow // training has moved past the output rows below Passed
 	pastHalf := 2*deliveredRows > mark.Rows
@@ -87,7 +91,7 @@ func (s *Stream) approximateInputRow(mark bookmark.Bookmark) bookmark.FileRow {
 	return mark.WindowStart()
 }
 
-// countRows reads a file, and returns the number of its rows.
+// countRows reads the whole file and returns its row count.
 func (s *Stream) countRows(ctx context.Context, file string) (rows int, err error) {
 	scanner := s.files.Scan(ctx, []string{file}, 0, shards.WindowLimit{Bytes: 8 << 20})
 	defer scanner.Close()
@@ -104,7 +108,8 @@ func (s *Stream) countRows(ctx context.Context, file string) (rows int, err erro
 	}
 }
 
-// positionIn returns the corresponding position in another lane's files, given their cumulative sizes.
+// positionIn returns the read position that lies e.fractionRead of the way through a list of files whose cumulative
+// sizes are offsets.
 func (e progressEstimate) positionIn(offsets []int64) bookmark.Position {
 	numFiles := len(offsets) - 1
 	// The explicit float64 conversions prevent fused multiply-add, so that every CPU computes the same position.

@@ -21,8 +21,8 @@ import (
 // Several functions take the number of lanes as a parameter, because a resumed run may have to finish a pass that
 // began with a different number.
 
-// groupFiles divides the files into one group for each lane, and returns their names. It takes the files from largest
-// to smallest, and adds each to the group with the fewest bytes.
+// groupFiles partitions order.Files into numLanes groups of similar total size and returns the file names in each. It
+// assigns files from largest to smallest, each to the group with the fewest bytes so far.
 func groupFiles(order Order, numLanes int) [][]string {
 	bySize := sortFilesBySize(order)
 	members := make([][]int, numLanes)    // for each group, the indexes of its files
@@ -42,8 +42,8 @@ func groupFiles(order Order, numLanes int) [][]string {
 	return names
 }
 
-// sortFilesBySize returns the indexes of order.Files, from the largest file to the smallest. Unless the order is
-// sequential, a hash of the name breaks ties, so the order of the listing doesn't matter.
+// sortFilesBySize returns the indexes of order.Files sorted by descending size. Unless order.Sequential is set, ties
+// are broken by a hash of the name, so the result does not depend on the order in which files were listed.
 func sortFilesBySize(order Order) []int {
 	indexes := make([]int, len(order.Files))
 	tieBreaker := make([]uint64, len(order.Files))
@@ -69,9 +69,9 @@ func descendingSizes(files []shards.StreamFile) []int64 {
 	return sizes
 }
 
-// assignToSmallest assigns each size in turn to the group with the smallest sum, reports the assignment to
-// add, and returns the sums. The sizes must be in descending order. Empty files count as 1 byte, so that they do not
-// all go to one group.
+// assignToSmallest greedily assigns each of sizes, which must be in descending order, to the group with the smallest
+// total so far. It calls add for each assignment and returns the totals. A size of 0 counts as 1, so that empty files
+// do not all end up in one group.
 func assignToSmallest(sizes []int64, groups int, add func(i, group int)) []int64 {
 	sums := make([]int64, groups)
 	for i, size := range sizes {
@@ -82,14 +82,16 @@ func assignToSmallest(sizes []int64, groups int, add func(i, group int)) []int64
 	return sums
 }
 
-// groupForPass returns the index of the group that a lane reads in a pass.
+// groupForPass returns the index of the file group that a lane (parallel reader) reads in the given pass. Lanes rotate
+// through the groups, one per pass.
 func groupForPass(numLanes, lane, pass int) int { return (lane + pass) % numLanes }
 
-// maxEmptyPasses returns how many passes a lane needs to read every file: one per group, plus one because the first
-// may start midway. If that many passes in a row produce nothing, no later pass will.
+// maxEmptyPasses returns the number of consecutive passes without output after which the stream is known to be empty. A
+// reader needs one pass per file group to see every file, plus one because the first pass may start midway.
 func (set *laneSet) maxEmptyPasses() int { return set.Lanes + 1 }
 
-// filesInGroup returns the names of the files in a group.
+// filesInGroup returns the file names in the given group when the stream's files are partitioned into numLanes groups.
+// The partition is cached.
 func (set *laneSet) filesInGroup(numLanes, group int) []string {
 	set.groupsMu.Lock()
 	defer set.groupsMu.Unlock()
@@ -99,7 +101,8 @@ func (set *laneSet) filesInGroup(numLanes, group int) []string {
 	return set.groups[numLanes][group]
 }
 
-// passFiles returns the full names of the files that a lane reads in a pass, in reading order.
+// passFiles returns the paths of the files that the given lane, one of numLanes parallel readers, reads in the given
+// pass. They are in reading order.
 func (set *laneSet) passFiles(numLanes, lane, pass int) []string {
 	group := groupForPass(numLanes, lane, pass)
 	names := set.filesInGroup(numLanes, group)
@@ -110,8 +113,8 @@ func (set *laneSet) passFiles(numLanes, lane, pass int) []string {
 	return shuffled
 }
 
-// fileOffsets returns the cumulative sizes of the files of passFiles. For files of 10, 30 and 5 bytes, it
-// returns 0, 10, 40 and 45.
+// fileOffsets returns the cumulative sizes of the files that passFiles returns for the same arguments. For files of 10,
+// 30 and 5 bytes, the result is [0, 10, 40, 45].
 func (set *laneSet) fileOffsets(numLanes, lane, pass int) []int64 {
 	set.fileSizesOnce.Do(func() {
 		set.fileSizes = make(map[string]int64, len(set.Files))
@@ -126,14 +129,15 @@ func (set *laneSet) fileOffsets(numLanes, lane, pass int) []int64 {
 	return offsets
 }
 
-// wholePass returns the range of all files that a lane reads in a pass.
+// wholePass returns a FileRange covering every file that the given lane, one of numLanes parallel readers, reads in the
+// given pass.
 func (set *laneSet) wholePass(numLanes, lane, pass int) bookmark.FileRange {
 	files := set.filesInGroup(numLanes, groupForPass(numLanes, lane, pass))
 	return bookmark.FileRange{Lanes: numLanes, Lane: lane, Pass: pass, EndFile: len(files)}
 }
 
-// rangeAt returns the range of files that a lane is reading at a position, which is normally a whole pass. After a run
-// has resumed with a change, such as a new transform, the lane first reads the ranges left over from before: its backlog.
+// rangeAt returns the file range that contains the given lane's read position pos. This is normally a whole pass over
+// the lane's files. If pos is among the rows left over from before a resume, the range comes from backlog.
 func (set *laneSet) rangeAt(backlog bookmark.Backlog, numLanes, lane int, pos bookmark.Position) bookmark.FileRange {
 	if pos.InBacklog() {
 		return backlog.Ranges[backlog.IndexOf(pos)]
@@ -141,8 +145,8 @@ func (set *laneSet) rangeAt(backlog bookmark.Backlog, numLanes, lane int, pos bo
 	return set.wholePass(numLanes, lane, pos.Pass)
 }
 
-// permutation returns a permutation of 0 to n-1 that depends only on the seed and a key. In a
-// sequential order, it is the identity.
+// permutation returns a pseudorandom permutation of [0, n) determined by the stream's seed and key. It returns the
+// identity permutation if shuffling is disabled.
 func (set *laneSet) permutation(n int, key ...any) []int {
 	at := func(i int) int { return i }
 	if !set.Sequential && n > 1 {
@@ -155,7 +159,8 @@ func (set *laneSet) permutation(n int, key ...any) []int {
 	return numbers
 }
 
-// deriveSeed derives an independent seed for a key. Saved states rely on its values.
+// deriveSeed derives an independent random seed from seed and key. Checkpoints depend on the result, so it must not
+// change.
 func deriveSeed(seed uint64, key ...any) uint64 {
 	sum := sha256.Sum256(fmt.Appendln(fmt.Appendln(nil, seed), key...))
 	return binary.BigEndian.Uint64(sum[:])

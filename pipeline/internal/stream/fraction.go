@@ -10,7 +10,8 @@ import (
 // a run resumes with a different number of lanes (parallel readers), each new lane gets such fractions of the old
 // lanes' work. Adjacent fractions never overlap, and leave no gap.
 
-// fraction is a range within a whole, from first/of to end/of. For example, {2, 3, 3} is the last third.
+// fraction is the subinterval [first/denominator, end/denominator) of the unit interval. For example, {2, 3, 3} is the
+// last third.
 type fraction struct{ first, end, denominator int }
 
 // overlap returns the fraction of [start, start+size) that lies in [first, end). For example, the part of [10, 20) that
@@ -22,7 +23,8 @@ func overlap(start, size, first, end int) fraction {
 func (f fraction) isEmpty() bool { return f.first >= f.end }
 func (f fraction) isWhole() bool { return f.end-f.first == f.denominator }
 
-// scale returns the fraction's part of the numbers from 0 to n-1. For the last third of 9, it returns 6 and 9.
+// scale maps f onto [0, n) and returns the resulting interval, rounding down. For example, the last third of [0, 9) is
+// [6, 9).
 func (f fraction) scale(n int) (first, end int) {
 	return mulDiv(n, f.first, f.denominator), mulDiv(n, f.end, f.denominator)
 }
@@ -34,7 +36,8 @@ func mulDiv(a, b, d int) int {
 	return int(quotient)
 }
 
-// sliceFileRange returns the ranges that make up a fraction of r.
+// sliceFileRange returns the file ranges that make up the fraction f of r. It is used to divide unread rows among
+// several readers.
 func (set *laneSet) sliceFileRange(r bookmark.FileRange, f fraction) (parts []bookmark.FileRange) {
 	switch {
 	case r.From.File >= r.EndFile: // r is empty
@@ -68,7 +71,8 @@ func (set *laneSet) sliceFileRange(r bookmark.FileRange, f fraction) (parts []bo
 	return parts
 }
 
-// appendFile appends a range with a single file. It merges consecutive undivided files into one range.
+// appendFile appends the single-file range file to ranges. If neither it nor the last range is limited to a subset of
+// its rows, the last range is extended instead.
 func appendFile(ranges []bookmark.FileRange, file bookmark.FileRange) []bookmark.FileRange {
 	last := len(ranges) - 1
 	followsUndividedFile := last >= 0 && ranges[last].Share.IsAll()
@@ -79,12 +83,11 @@ func appendFile(ranges []bookmark.FileRange, file bookmark.FileRange) []bookmark
 	return append(ranges, file)
 }
 
-// sliceFile returns a fraction of the rows that r has in one file, starting at from.
+// sliceFile returns a range covering the fraction f of r's rows in a single file, starting at from.
 //
-// A file cannot be cut at a byte, so each lane reads all of it, and keeps only its share: the rows whose hashes lie
-// in an interval. A Share excludes the lowest Below and the highest Above hashes. r may already be limited to a share,
-// which is then subdivided. If there were 100 hashes, {Below: 20, Above: 40} would be the interval [20, 60), and its
-// second half would be {Below: 40, Above: 40}.
+// A file cannot be split at an arbitrary byte, so each reader scans all of it and keeps the rows whose hashes fall in
+// an interval. If r is already limited to an interval, that interval is subdivided: the second half of [20, 60) is [40,
+// 60).
 func sliceFile(r bookmark.FileRange, from bookmark.FileRow, f fraction) bookmark.FileRange {
 	part := r
 	part.From = from
@@ -95,9 +98,8 @@ func sliceFile(r bookmark.FileRange, from bookmark.FileRow, f fraction) bookmark
 	return part
 }
 
-// sliceSelectedRows returns a fraction of the rows in r.Windows. A window is a set of rows that were shuffled together.
-// It lists the rows whose output training has not received at all (WholeRows), or only in part (Partial). Each of
-// these lists is divided separately.
+// sliceSelectedRows returns r restricted to the fraction f of the rows listed in r.Windows, or nil if no rows remain.
+// Within each shuffle window, undelivered and partly delivered rows are divided separately.
 func sliceSelectedRows(r bookmark.FileRange, f fraction) []bookmark.FileRange {
 	var windows []bookmark.Selection
 	for _, w := range r.Windows {
@@ -114,7 +116,8 @@ func sliceSelectedRows(r bookmark.FileRange, f fraction) []bookmark.FileRange {
 	return []bookmark.FileRange{r}
 }
 
-// slicePartialInputs returns a fraction of the remaining documents of partly delivered rows.
+// slicePartialInputs treats the undelivered documents and fragments of inputs as one list and returns the fraction f of
+// that list.
 func slicePartialInputs(inputs []bookmark.PartialInput, f fraction) (parts []bookmark.PartialInput) {
 	total := 0
 	for _, input := range inputs {

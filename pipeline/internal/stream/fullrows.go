@@ -1,32 +1,31 @@
 package stream
 
-// This file decides how many documents are packed together. The documents that are packed together form a
-// section. A section normally comes from one window, which is a chunk of input rows that are shuffled
-// together.
+// This file decides how many documents are packed together. Those documents form a chunk, which normally comes from one
+// shuffle window.
 //
-// The last row of a section is half empty on average. That is 0.5% padding in 100 rows, but 25% if a selective
-// filter leaves only 2 rows. So with Order.FullRows, a section is merged with the following windows until it
-// packs well. It never extends into the next pass over the files, which would repeat documents early.
+// The last row of a chunk is half empty on average. That is 0.5% padding in 100 rows, but 25% if a selective filter
+// leaves only 2 rows. So with Order.FullRows, a chunk is merged with the following windows until it packs well. It
+// never extends into the next pass over the files, which would repeat documents early.
 
-// A section takes in no further window once it has reached any of these limits.
+// Documents are accumulated for packing until one of these limits is reached.
 const (
 	targetPadding   = 0.0025  // the padding has fallen to this fraction
 	targetChunkRows = 100     // the number of packed rows
 	maxChunkTokens  = 1 << 25 // limits the memory if rows are very long
 )
 
-// chunkMemoryLimits bound the memory of a section with kept columns (Packing.Keep), which may contain large images.
-// Such a section grows by a few documents at a time. From 32 MiB on, it ends if it has at most 3 %
-// padding. From 128 MiB on, it accepts 10 %, and at 256 MiB it always ends.
+// chunkMemoryLimits bounds the size of a chunk of documents waiting to be packed when they carry large values such as
+// images (Packing.Keep). The chunk is packed once it reaches an entry's size with no more than that entry's fraction of
+// padding. At 256 MiB, it is always packed.
 var chunkMemoryLimits = [...]struct {
 	bytes   int
 	padding float64
 }{{32 << 20, 0.03}, {128 << 20, 0.1}, {256 << 20, 1}}
 
-// isReadyToPack reports whether a section should end now, rather than take in more input rows. rows
-// is the number of packed rows that its documents fill.
+// isReadyToPack reports whether chunk should be packed now rather than wait for more documents. rows is the number of
+// packed rows it would fill.
 //
-// A section normally ends with its window. Kept columns may end it sooner, and merging windows may end it later.
+// A chunk normally ends with its shuffle window. It may end sooner to limit memory, or later to reduce padding.
 func (s *Stream) isReadyToPack(order Order, chunk *outputChunk, rows int) bool {
 	if s.keepsColumns() && s.reachedMemoryLimit(chunk, rows) {
 		return true
@@ -36,17 +35,18 @@ func (s *Stream) isReadyToPack(order Order, chunk *outputChunk, rows int) bool {
 		return false
 	}
 	// When a run resumes with a changed stream, it first reads the input rows that were not delivered before (the
-	// backlog). A window may have only a few of them, which would pack badly. So even without FullRows, such a
-	// section may grow until it has as many input rows as a whole window.
+	// backlog). A window may have only a few of them, which would pack badly. So even without FullRows, such a chunk
+	// may grow until it has as many input rows as a whole window.
 	isSparse := chunk.InBacklog() && chunk.inputRows < chunk.firstWindowRows
 	mayMergeWindows := order.FullRows || isSparse
 	if mayMergeWindows {
 		return s.reachedMergeLimit(chunk, rows)
 	}
-	return true // the section ends with its window
+	return true // the chunk ends with its window
 }
 
-// reachedMemoryLimit reports whether a section with kept columns has many rows, or has reached one of chunkMemoryLimits.
+// reachedMemoryLimit reports whether chunk, whose documents may carry large values such as images, should stop growing.
+// It should if it has reached one of chunkMemoryLimits, or if rows, its packed row count, is at least targetChunkRows.
 func (s *Stream) reachedMemoryLimit(chunk *outputChunk, rows int) bool {
 	padding := s.paddingFraction(chunk.tokens, rows)
 	for _, limit := range chunkMemoryLimits {
@@ -57,12 +57,14 @@ func (s *Stream) reachedMemoryLimit(chunk *outputChunk, rows int) bool {
 	return rows >= targetChunkRows
 }
 
-// reachedMergeLimit reports whether a section that packs into the given number of rows is large or dense enough.
+// reachedMergeLimit reports whether chunk, which would fill the given number of packed rows, is large enough or has so
+// little padding that it needs no more documents.
 func (s *Stream) reachedMergeLimit(chunk *outputChunk, rows int) bool {
 	return rows >= targetChunkRows || chunk.tokens >= maxChunkTokens || s.paddingFraction(chunk.tokens, rows) <= targetPadding
 }
 
-// paddingFraction returns the fraction of the packed rows that the tokens leave empty.
+// paddingFraction returns the fraction of positions that are padding when the given number of tokens is packed into the
+// given number of rows.
 func (s *Stream) paddingFraction(tokens, rows int) float64 {
 	if rows == 0 {
 		return 0

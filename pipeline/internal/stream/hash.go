@@ -8,20 +8,20 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file hashes the output of the transform. A saved position (a bookmark) stores the hash of the current
-// chunk of rows (a section), so that a resumed run can detect that the transform or the data has changed.
+// This file hashes the output of the transform. A saved position (a bookmark) stores the hash of the current chunk of
+// rows, so that a resumed run can detect that the transform or the data has changed.
 //
-// A hash has 32 bits. The lowest two store one of four kinds of rows, such as bookmark.PackedRows. bookmark.RowKinds
-// is 4, so hash%bookmark.RowKinds is the kind.
+// A hash has 32 bits. The lowest two store one of four kinds of rows, such as bookmark.PackedRows. bookmark.NumRowKinds
+// is 4, so hash%bookmark.NumRowKinds is the kind.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// hashOutputs returns the checksum of a section, given the result of each call of the transform. It covers the random
-// seeds of the input rows, which identify those rows, and the output values. It omits floats, which other
-// processors may round differently.
+// hashOutputs returns a checksum of outputs, used on resume to detect a changed transform or file. It covers the output
+// values and the input rows' random seeds, which identify those rows. Floating-point values are excluded because
+// rounding can differ between processors.
 func (s *Stream) hashOutputs(outputs []*transformOutput) int {
 	h := crc32.New(castagnoli)
-	var header []byte // a result's number of rows, and the seeds of its input rows
+	var header []byte // the output's number of rows, and the seeds of its input rows
 	for _, r := range outputs {
 		header = binary.LittleEndian.AppendUint64(header[:0], uint64(r.rows()))
 		for _, o := range r.origins {
@@ -43,23 +43,24 @@ func (s *Stream) hashOutputs(outputs []*transformOutput) int {
 
 func isFloat(c batch.Column) bool { return c.Type >= batch.Float16 } // the float types come last
 
-// combineHashes returns the hash of two merged sections, given their 32-bit hashes.
+// combineHashes returns the checksum for two merged chunks of rows, given the 32-bit checksum of each.
 func combineHashes(first, second int) int {
 	both := binary.LittleEndian.AppendUint64(nil, uint64(first)<<32|uint64(second))
 	kind := first % bookmark.RowKinds
 	return withRowKind(crc32.Checksum(both, castagnoli), kind)
 }
 
-// addToHash returns a 32-bit hash that also depends on n. It adds a multiple of 4, which preserves the kind.
+// addToHash mixes n into a 32-bit checksum, preserving the two low bits, which hold a type tag.
 func addToHash(hash, n int) int { return (hash + n*bookmark.RowKinds) % (1 << 32) }
 
-// withRowKind replaces the lowest two bits of a checksum with kind, a result of rowKind.
+// withRowKind returns checksum with its two low bits replaced by kind, a tag such as bookmark.PackedRows.
 func withRowKind(checksum uint32, kind int) int {
 	lowBits := int(checksum) % bookmark.RowKinds
 	return int(checksum) - lowBits + kind
 }
 
-// hashedColumns returns the columns of a result that are hashed, which is usually all of them.
+// hashedColumns returns the columns of output that contribute to the checksums stored in checkpoints. This is usually
+// all of them.
 func (s *Stream) hashedColumns(output *transformOutput) []batch.Column {
 	switch {
 	case s.Opaque():
@@ -73,14 +74,15 @@ func (s *Stream) hashedColumns(output *transformOutput) []batch.Column {
 		//  3. The columns of Packing.Keep. They are large, and may have pixels that another decoder rounds differently.
 		return output.columns[:s.numTokenColumns()-s.numLateColumns]
 	case s.Transform == nil && s.Traits().Moves != nil:
-		// The reader has reordered the columns, but hashes use the order in the file: see moved.go.
+		// The reader has reordered the columns, but hashes use the order in the file: see columnorder.go.
 		output.storedOrderOnce.Do(func() { output.storedOrder = s.restoreStoredOrder(output.columns) })
 		return output.storedOrder
 	}
 	return output.columns
 }
 
-// rowKind returns the kind of rows that the stream makes.
+// rowKind returns the tag, such as bookmark.PackedRows, that indicates whether the stream's rows are transformed,
+// packed or unmodified.
 func (s *Stream) rowKind() int {
 	switch {
 	case s.Transform != nil:
@@ -93,15 +95,15 @@ func (s *Stream) rowKind() int {
 	return bookmark.StoredRows
 }
 
-// hashDocument hashes one document, so that it can be recognized after a change: see [bookmark.PartialInput]. Like
-// Stream.hash, it omits floats.
+// hashDocument hashes the document in the given row of output, so that it can be recognized after resuming with a
+// different transform. Like hashOutputs, it ignores floating-point columns.
 func (s *Stream) hashDocument(output *transformOutput, row int) (sum uint32) {
 	for _, c := range s.hashedColumns(output) {
 		if isFloat(c) {
 			continue
 		}
 		values := c.Row(row)
-		// A Foreign (Python) transform may return its tokens with a different integer width from each call, so
+		// An out-of-process (Python) transform may return its tokens with a different integer width from each call, so
 		// convert them to 4 bytes each.
 		widthMayVary := s.Foreign && s.packing != nil
 		if widthMayVary && c.Type.Size() != 4 {
@@ -110,7 +112,7 @@ func (s *Stream) hashDocument(output *transformOutput, row int) (sum uint32) {
 		}
 		sum = crc32.Update(sum, castagnoli, values.Data)
 	}
-	// A saved state may keep only the lowest bits of a fingerprint. In a plain CRC, similar documents could all have
-	// the same lowest bits, so scramble it.
+	// A checkpoint may keep only the lowest bits of a fingerprint. In a plain CRC, similar documents could all have the
+	// same lowest bits, so scramble it.
 	return uint32(scramble(uint64(sum)))
 }

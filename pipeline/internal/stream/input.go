@@ -14,7 +14,8 @@ import (
 // This file reads the input for one call of the user's transform from a window, which is a table of rows that were
 // loaded and shuffled together. It also tracks the file and row that each input row came from.
 
-// rowOrigin identifies an input row, and has the row's random seed for the current pass over the files.
+// rowOrigin identifies an input row by file and row number, and holds its random seed for the current pass over the
+// files.
 type rowOrigin struct {
 	file     string
 	row      int
@@ -22,11 +23,12 @@ type rowOrigin struct {
 	position int // the row's index in its shuffled window
 }
 
-// sampleID returns the row's value in Batch.Samples, as the transform sees it. It has 53 random bits,
-// so it is almost surely unique, and fits into a float64.
+// sampleID returns the ID that the transform sees for this row in Batch.Samples. It consists of 53 random bits, so it
+// is almost certainly unique and fits exactly in a float64.
 func (o rowOrigin) sampleID() int { return int(o.seed >> 11) }
 
-// readInput returns the given rows of a window as a batch for the transform. It omits incomplete rows: see readCompleteRows.
+// readInput reads the given rows of w into a batch for the transform, skipping incomplete rows as readCompleteRows
+// does.
 func (s *Stream) readInput(ctx context.Context, w *shuffleWindow, rows []int) (*TransformBatch, error) {
 	b, err := s.readCompleteRows(ctx, w, rows)
 	if err == nil {
@@ -43,8 +45,8 @@ func (s *Stream) readInput(ctx context.Context, w *shuffleWindow, rows []int) (*
 	return input, nil
 }
 
-// readCompleteRows returns a batch with some rows of a window. It omits incomplete rows, such as a
-// sample of a tar archive that lacks a member, as far as Options.SkipBad allows.
+// readCompleteRows reads the given rows of w into a batch. Incomplete rows, such as tar samples with a missing member,
+// are skipped up to the limit set by Options.SkipBad.
 func (s *Stream) readCompleteRows(ctx context.Context, w *shuffleWindow, rows []int) (*batch.Batch, error) {
 	rows = slices.Clone(rows)
 	for {
@@ -64,13 +66,13 @@ func (s *Stream) readCompleteRows(ctx context.Context, w *shuffleWindow, rows []
 	}
 }
 
-// rowName names a row in a message.
+// rowName formats o as "row N of FILE" for use in messages.
 func (s *Stream) rowName(o rowOrigin) string {
 	file, row := s.locateRow(o)
 	return fmt.Sprintf("row %d of %s", row, file)
 }
 
-// locateRow returns the path of the file that has a row, without credentials, and the number of the row there.
+// locateRow returns the path of the file that contains o, with credentials removed, and o's row number in that file.
 func (s *Stream) locateRow(o rowOrigin) (file string, row int) {
 	listedFile := s.files.Path(o.file)
 	actualFile, actualRow := s.files.Locate(o.file, o.row)

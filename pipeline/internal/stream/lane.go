@@ -11,11 +11,11 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// lane is one of a stream's parallel readers. It provides an endless sequence of numbered rows to the consumers,
-// which are the goroutines that build batches. This file has the methods that consumers call.
+// lane is one of a stream's parallel readers. It provides an endless sequence of numbered rows to consumers, the
+// goroutines that build batches.
 //
-// A background producer (produce.go) adds the rows in chunks called sections. For each section, the lane keeps a
-// bookmark with its position in the files, so that it can later seek back to that section.
+// A background producer (produce.go) adds rows in chunks. The lane keeps a bookmark with each chunk's position in the
+// files, so that it can seek back to the chunk later.
 type lane struct {
 	stream *Stream
 	set    *laneSet // the settings and state that all lanes of the stream share
@@ -30,31 +30,31 @@ type lane struct {
 	retired bool             // whether a new sampling order has replaced the lane
 }
 
-// readSession is one sequential reading of a lane, starting at a bookmark. Seeking replaces it with a new
-// session. It buffers the sections around the rows that are being read. The lane's mutex guards the fields.
+// readSession holds the buffered rows and prefetch state of one sequential read through a lane's files. Seeking
+// replaces it with a new session. Its fields are guarded by lane.mu.
 type readSession struct {
 	cancel context.CancelFunc // stops the producer
-	wake   chan struct{}      // tells the producer that another section may be needed
+	wake   chan struct{}      // tells the producer that another chunk may be needed
 
-	chunks     []*outputChunk // the buffered sections, in order
+	chunks     []*outputChunk // the buffered chunks, in order
 	first, end int            // the buffered rows are first to end-1
 	err        error          // the error that stopped the producer, if any
 
 	// These fields determine how far the producer works ahead: see prefetch.go.
 	firstRequested int // the row whose request started the session
 	maxRequested   int // the highest row requested so far
-	inFlight       int // the number of sections that are being produced
-	totalChunks    int // the number of sections produced so far
-	totalRows      int // the number of rows in those sections
+	inFlight       int // the number of chunks that are being produced
+	totalChunks    int // the number of chunks produced so far
+	totalRows      int // the number of rows in those chunks
 }
 
-// findChunk returns the section that contains row, which must be buffered.
+// findChunk returns the chunk that contains row, which must be buffered.
 func (session *readSession) findChunk(row int) *outputChunk {
 	next := sort.Search(len(session.chunks), func(i int) bool { return session.chunks[i].firstRow > row })
 	return session.chunks[next-1]
 }
 
-// bufferedSection returns the section that contains a row, or nil if it isn't in memory.
+// bufferedChunk returns the chunk that contains row, or nil if it is not in memory.
 func (l *lane) bufferedChunk(row int) *outputChunk {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -64,7 +64,8 @@ func (l *lane) bufferedChunk(row int) *outputChunk {
 	return nil
 }
 
-// requestChunk requests a row without waiting. It returns the section that contains the row, or nil if that isn't ready.
+// requestChunk asks the background producer for row without blocking. It returns the chunk that contains row, or nil if
+// that chunk is not ready.
 func (l *lane) requestChunk(row int) *outputChunk {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -75,7 +76,7 @@ func (l *lane) requestChunk(row int) *outputChunk {
 	return nil
 }
 
-// awaitSection requests a row, and waits for the section that contains it.
+// awaitChunk asks the background producer for row, blocks until it is available and returns the chunk that contains it.
 func (l *lane) awaitChunk(ctx context.Context, row int) (*outputChunk, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -96,7 +97,8 @@ func (l *lane) awaitChunk(ctx context.Context, row int) (*outputChunk, error) {
 	return session.findChunk(row), nil
 }
 
-// awaitUpdate releases the mutex until the next call of wakeConsumers.
+// awaitUpdate blocks until wakeConsumers is called, ctx is done or the stream is closed. The caller must hold l.mu,
+// which is released while waiting.
 func (l *lane) awaitUpdate(ctx context.Context) error {
 	updated := l.updated
 	l.mu.Unlock()
@@ -104,13 +106,13 @@ func (l *lane) awaitUpdate(ctx context.Context) error {
 	return l.stream.await(ctx, updated)
 }
 
-// wakeConsumers wakes all waiting consumers. The caller holds the mutex.
+// wakeConsumers wakes all goroutines that are waiting for rows from l. The caller must hold l.mu.
 func (l *lane) wakeConsumers() {
 	close(l.updated)
 	l.updated = make(chan struct{})
 }
 
-// stopWaiting removes a consumer's row from l.waiting. The caller holds the mutex.
+// stopWaiting records that one goroutine is no longer waiting for row. The caller must hold l.mu.
 func (l *lane) stopWaiting(row int) {
 	i := slices.Index(l.waiting, row)
 	l.waiting = slices.Delete(l.waiting, i, i+1)
@@ -119,21 +121,22 @@ func (l *lane) stopWaiting(row int) {
 	}
 }
 
-// sessionForRow returns a session that has buffered the given row or will reach it, and starts one if necessary. The
-// caller holds the mutex.
+// sessionForRow marks row as requested and returns a read session that has buffered it or will reach it, starting a new
+// session if necessary. The caller must hold l.mu.
 func (l *lane) sessionForRow(row int) *readSession {
 	if l.needsNewSession(row) {
 		l.startSession(row)
 	}
 	if row > l.session.maxRequested {
 		l.session.maxRequested = row
-		l.evict() // drops the buffered sections that are no longer needed
+		l.evict() // drops the buffered chunks that are no longer needed
 		l.wakeProducer()
 	}
 	return l.session
 }
 
-// needsNewSession reports whether the lane must seek to reach a row, or would reach it sooner by seeking.
+// needsNewSession reports whether l should seek to reach row: it is idle, row has been evicted, or seeking is faster
+// than reading forward.
 func (l *lane) needsNewSession(row int) bool {
 	if l.session == nil || row < l.session.first {
 		return true
@@ -151,11 +154,11 @@ func (l *lane) needsNewSession(row int) bool {
 	return !slices.ContainsFunc(l.waiting, isBeforeMark)
 }
 
-// startSession replaces the session by one that begins at the last bookmark at or before a row, or
-// else at row 0. If the lane can't produce the row, the new session has only an error.
+// startSession restarts background reading from the last saved position at or before row, or from the beginning if
+// there is none. If row is unreachable, it stores the error in the new session instead.
 func (l *lane) startSession(row int) {
 	l.stopSession()
-	from, _ := l.marks.At(row) // if there is none, At returns the zero Bookmark, which begins at row 0
+	from, _ := l.marks.At(row) // if there is none, Floor returns the zero Bookmark, which begins at row 0
 	ctx, cancel := context.WithCancel(l.stream.ctx)
 	session := &readSession{
 		cancel:         cancel,
@@ -175,7 +178,8 @@ func (l *lane) startSession(row int) {
 
 var errRetired = errors.New("pipeline: Resume changed the sampling order while an iteration was in progress; start a new iteration")
 
-// checkReachable returns an error if the lane can't produce a row.
+// checkReachable returns an error if l cannot produce row, either because l was shut down or because the stream has
+// changed and row precedes all saved read positions.
 func (l *lane) checkReachable(row int) error {
 	if l.retired {
 		return errRetired
@@ -192,7 +196,7 @@ func (l *lane) checkReachable(row int) error {
 	return nil
 }
 
-// stopSession cancels the session, and drops its sections. The caller holds the mutex.
+// stopSession cancels background reading and discards the buffered rows. The caller must hold l.mu.
 func (l *lane) stopSession() {
 	if l.session != nil {
 		l.session.cancel()
@@ -201,14 +205,14 @@ func (l *lane) stopSession() {
 	}
 }
 
-// pause stops the lane until the next request.
+// pause stops background reading and discards the buffered rows. The next request for a row starts reading again.
 func (l *lane) pause() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.stopSession()
 }
 
-// retire stops the lane permanently. Its consumers get errRetired.
+// retire shuts l down permanently. Waiting and future requests for rows fail with errRetired.
 func (l *lane) retire() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -216,7 +220,7 @@ func (l *lane) retire() {
 	l.stopSession()
 }
 
-// clearError drops a failed session, so that the next request starts a new one.
+// clearError discards the read session if it has failed, so that the next request for a row retries.
 func (l *lane) clearError() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -10,17 +10,16 @@ import (
 // files at a time, so the groups should be about equally large. Otherwise, the lane with the smallest group moves on
 // early, and repeats rows before other rows have been read at all.
 
-// minEvenness defines a balanced number of lanes: the smallest group has at least this percentage of the mean size.
+// minEvenness is the minimum size of the smallest file group, as a percentage of the mean, for a partition of the files
+// to count as balanced.
 const minEvenness = 85
 
-// ChooseLanes returns a number of lanes, up to limit, among which the files can be divided evenly. slots is the
-// number of parts that the global batch is divided into.
+// ChooseLanes returns a number of lanes (parallel readers), at most limit, among which files can be divided evenly by
+// size. slots is the number of parts in the global batch.
 //
-// It prefers the largest balanced number that divides slots, so that each part of the batch reads one lane. If that
-// would cost more than half of the lanes, it returns the largest balanced number instead.
-//
-// For example, with 64 slots and at most 40 balanced lanes, it returns 32 if that is balanced too. Otherwise it returns
-// 40, because the next divisor, 16, is less than half of 40.
+// It prefers the largest such number that divides slots, so that each part reads from one lane, unless that would give
+// up more than half of the lanes. For example, with 64 slots and files that balance across at most 40 lanes, it returns
+// 32 if they also balance across 32, and 40 otherwise.
 func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
 	sizes := descendingSizes(files)
 	isBalanced := func(lanes int) bool { return evenness(sizes, lanes) >= minEvenness }
@@ -39,13 +38,15 @@ func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
 	return largest
 }
 
-// Evenness returns the size of the smallest group of files, in percent of the mean. About that fraction of all
-// rows has been read when the first lane begins its second pass.
+// Evenness measures how evenly files divide among the given number of parallel readers. It returns the smallest
+// reader's bytes as a percentage of the mean, which is roughly how much of the data has been read when rows first
+// repeat.
 func Evenness(files []shards.StreamFile, lanes int) int {
 	return evenness(descendingSizes(files), lanes)
 }
 
-// evenness is Evenness for file sizes in descending order.
+// evenness partitions the file sizes, which must be in descending order, into one group per lane and returns the
+// smallest group's size as a percentage of the mean.
 func evenness(sizes []int64, lanes int) int {
 	ignoreAssignment := func(_, _ int) {}
 	groupSizes := assignToSmallest(sizes, lanes, ignoreAssignment) // each file joins the smallest group so far

@@ -13,9 +13,10 @@ import (
 )
 
 // This file sets up the lanes of a stream. A lane is one of the stream's parallel readers. It reads its own group of
-// files, and produces an endless sequence of rows, in chunks called sections.
+// files, and produces an endless sequence of rows, in chunks.
 
-// Order contains the settings that determine the rows of each lane. It is unrelated to sampler.Order.
+// Order holds the settings that determine which rows each of a stream's lanes (parallel readers) produces, and in what
+// order. It is unrelated to sampler.Order.
 type Order struct {
 	Seed  uint64
 	Lanes int
@@ -36,18 +37,19 @@ func (o Order) equal(other Order) bool {
 	return sameLanes && sameSettings && sameFiles
 }
 
-// Pace controls buffering and concurrency. It does not affect which rows the lanes produce.
+// Buffering controls a stream's memory use and concurrency. It does not affect which rows are produced.
 type Pace struct {
-	// Slack is the number of rows that a lane keeps behind the highest row requested so far. Several batches are
+	// RetainedRows is the number of rows that a lane keeps behind the highest row requested so far. Several batches are
 	// read at the same time, so requests for these rows may still arrive.
 	Slack int
 	// Workers limits the number of concurrent transform calls. The streams of a pipeline share it.
 	Workers *semaphore.Weighted
-	// Sections is the maximum number of sections that a lane produces concurrently.
+	// MaxChunksInFlight is the maximum number of chunks that a lane produces concurrently.
 	Sections int
 }
 
-// laneSet contains the lanes for one Order, and the state that they share.
+// laneSet holds a stream's lanes (parallel readers) and their shared state. It is replaced when the stream's Order
+// changes.
 type laneSet struct {
 	Order
 	lanes     []*lane
@@ -66,8 +68,8 @@ type laneSet struct {
 	checkMu            sync.Mutex                  // held while starting, replacing or applying that check
 }
 
-// Arrange sets the order and the pace. If the order stays the same, the lanes keep their buffered rows
-// and read positions. Otherwise new lanes replace them.
+// ConfigureLanes creates the stream's lanes (parallel readers) for order and applies the buffering limits. If order is
+// unchanged, the existing lanes are kept, along with their buffered rows and read positions.
 func (s *Stream) Arrange(order Order, buffering Pace) {
 	old := s.laneSet.Load()
 	if old != nil && old.equal(order) {
@@ -86,7 +88,7 @@ func (s *Stream) Arrange(order Order, buffering Pace) {
 	}
 }
 
-// Retry makes the lanes that have failed try again.
+// Retry clears the stream's read errors, so that the next request for a row tries again.
 func (s *Stream) Retry() {
 	set := s.laneSet.Load()
 	for _, l := range set.lanes {
@@ -95,7 +97,8 @@ func (s *Stream) Retry() {
 	set.resetFailedChangeCheck() // set.check may have failed too
 }
 
-// locateSample splits a sample index, which is lane*sampler.LaneRows + row, into the lane and the row.
+// locateSample returns the lane (parallel reader) that produces sample, and the sample's row number in that lane. A
+// sample index is lane*sampler.LaneRows + row.
 func (s *Stream) locateSample(sample int) (*lane, int, error) {
 	lanes := s.laneSet.Load().lanes
 	number := sample / sampler.LaneRows

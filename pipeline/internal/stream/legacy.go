@@ -13,13 +13,14 @@ import (
 // for example by getting a new transform.
 //
 // Each lane (one of a stream's parallel readers) shuffles one window of input rows at a time. Its saved positions,
-// called bookmarks, normally record which rows of the window were delivered to training. Older bookmarks don't. To
+// called bookmarks, normally record which rows of the window were delivered to training. Older bookmarks do not. To
 // avoid repeating documents, the lane then restarts at the beginning of the next window.
 //
 // Input rows are the rows of the files. Output rows are what the lane makes of them, by transforming them and
 // possibly packing the resulting documents into rows of a fixed length (the packed length).
 
-// planLegacyRestart returns where a lane restarts if its bookmarks are in an old format, or if it has none.
+// planLegacyRestart plans how l resumes a changed stream from an old checkpoint, whose read positions, marks, do not
+// list the undelivered rows. To avoid repeating documents, it skips to the next shuffle window.
 func (l *lane) planLegacyRestart(ctx context.Context, state bookmark.Start, marks bookmark.List) (restartPlan, error) {
 	// Rows may be delivered out of order. The lane has delivered all output rows below contiguousEnd, and none from
 	// deliveredEnd on.
@@ -29,7 +30,8 @@ func (l *lane) planLegacyRestart(ctx context.Context, state bookmark.Start, mark
 	return restartPlan{backlog: bookmark.Backlog{Next: next}, firstRow: contiguousEnd, totalDrops: unknownLoss}, err
 }
 
-// firstUnusedWindow returns the start of the first window that has no output row below deliveredEnd.
+// firstUnusedWindow returns the start of the first shuffle window from which training has received no rows, estimating
+// it if the saved positions in marks fall short. deliveredEnd is one past the highest delivered output row.
 func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliveredEnd int) (bookmark.Position, error) {
 	if len(marks) == 0 { // assume that the lane is in its first window
 		return l.skipWindow(ctx, bookmark.Position{}, l.stream.packedLength(), noMinRows)
@@ -49,8 +51,8 @@ func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliv
 	return l.endOfBookmarkedWindow(ctx, last)
 }
 
-// skipBeyondBookmark handles a lane that has delivered rowsBeyond output rows after those of its last bookmark. It
-// guesses how many windows they came from, and returns the position after those.
+// skipBeyondBookmark estimates where to resume when training consumed rowsBeyond more rows than the last saved read
+// position covers. It guesses how many shuffle windows those rows came from and returns the position after them.
 func (l *lane) skipBeyondBookmark(ctx context.Context, last bookmark.Bookmark, rowsBeyond int) (bookmark.Position, error) {
 	if isUnpacked := last.PackedLength <= 0; isUnpacked {
 		// Assume that the delivered rows came from the first assumedInputRows input rows after the start of the
@@ -69,7 +71,8 @@ func (l *lane) skipBeyondBookmark(ctx context.Context, last bookmark.Bookmark, r
 	return next, err
 }
 
-// endOfBookmarkedWindow returns the position after the window of mark. It reads the window only if necessary.
+// endOfBookmarkedWindow returns the position just past the shuffle window that mark points into. If mark does not store
+// that position, it reads the window to find it.
 func (l *lane) endOfBookmarkedWindow(ctx context.Context, mark bookmark.Bookmark) (bookmark.Position, error) {
 	if mark.HasWindowEnd() {
 		return bookmark.Position{Pass: mark.Pass, File: mark.WindowEnd.File, Row: mark.WindowEnd.Row}, nil
@@ -77,12 +80,12 @@ func (l *lane) endOfBookmarkedWindow(ctx context.Context, mark bookmark.Bookmark
 	return l.skipWindow(ctx, mark.Position, mark.PackedLength, noMinRows)
 }
 
-// noMinRows makes skipWindow skip exactly one window.
+// noMinRows is the value of skipWindow's minRows argument that skips exactly one shuffle window, however small.
 const noMinRows = 0
 
-// skipWindow reads the window that begins at a position, and returns the position after it. packedLength
-// is the packed length before the change, on which the size of the window depends. If the window
-// has fewer than minRows rows, skipWindow skips the next one too.
+// skipWindow reads the shuffle window that starts at from and returns the position after it. If the window has fewer
+// than minRows rows, the next one is skipped too. packedLength is the checkpoint's packed row length, which determines
+// the window size.
 func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, packedLength, minRows int) (bookmark.Position, error) {
 	// The files are divided into one group per lane, and a lane reads another group in each pass. If no rows are
 	// left in this pass, try the following ones, until every group has been tried.

@@ -11,21 +11,20 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file turns input rows into a section, which is a chunk of a stream's output. The input rows come from a window:
-// consecutive rows of the files that are loaded and shuffled together. They are passed to the user's transform in
-// batches, and each call returns a result with any number of documents. A section lists its output as pieces, each of
-// which is a document or a range of its tokens.
+// This file turns input rows into a chunk of a stream's output. The input rows come from a window: consecutive rows of
+// the files that are loaded and shuffled together. They are passed to the user's transform in batches, and each call
+// returns any number of documents. A chunk lists its output as pieces, each of which is a document or a range of its
+// tokens.
 
-// makeSection transforms some rows of a window, and returns their documents as a section that is not packed yet.
-// w.selected lists the rows that need transforming, normally all, in shuffled order. The section takes the entries
-// first to end-1 of that list.
+// makeChunk runs the transform on the selected rows of w with indexes [first, end) in shuffled order, and returns the
+// resulting documents as a chunk that is not yet packed.
 func (s *Stream) makeChunk(ctx context.Context, w *shuffleWindow, first, end int) (*outputChunk, error) {
 	positions := w.selected.Slice(first, end)
 	batches := slices.Collect(slices.Chunk(w.rowsAt(positions), s.transformBatchRows(w)))
 	numRegular := len(batches)
-	// After a resume with a change, such as a new transform, the window may have partial inputs: rows, or batches of
-	// rows, whose output training has received only in part. The window's first section delivers the rest. Each
-	// partial input gets its own batch, so that its documents can be identified.
+	// After a resume with a changed stream (for example, a new transform), the window may have partial inputs: rows, or
+	// batches of rows, whose output training has received only in part. The window's first chunk delivers the rest.
+	// Each partial input gets its own batch, so that its documents can be identified.
 	if first == 0 {
 		for _, input := range w.partial {
 			batches = append(batches, w.rowsAt(input.Positions.Within(0, len(w.shuffledRows))))
@@ -45,7 +44,7 @@ func (s *Stream) makeChunk(ctx context.Context, w *shuffleWindow, first, end int
 		inputBytes: w.Size * int64(end-first) / int64(w.Len()), // these rows' share of the window's bytes
 		hash:       s.hashOutputs(outputs),
 	}
-	chunk.Offset = first // where in the window the section begins
+	chunk.Offset = first // where in the window the chunk begins
 	for _, r := range outputs[:numRegular] {
 		s.addAllDocuments(chunk, r)
 	}
@@ -62,12 +61,13 @@ func (s *Stream) makeChunk(ctx context.Context, w *shuffleWindow, first, end int
 	}
 	chunk.permutation = w.permutation
 	chunk.firstWindowRows = w.Len()
-	err = s.measureDocuments(chunk)                   // also counts the documents that Packing.Drop omits, in sec.tooLong
+	err = s.measureDocuments(chunk)                   // also counts the documents that Packing.Drop omits, in chunk.tooLong
 	chunk.hash = addToHash(chunk.hash, chunk.tooLong) // so that a resume detects a change of Packing.Drop
 	return chunk, err
 }
 
-// transformAll calls the transform for each batch of rows, in parallel. Of several errors, it returns the earliest.
+// transformAll runs the transform in parallel on each of batches, which list rows of w. If several calls fail, it
+// returns the error of the earliest batch.
 func (s *Stream) transformAll(ctx context.Context, w *shuffleWindow, batches [][]int) ([]*transformOutput, error) {
 	outputs := make([]*transformOutput, len(batches))
 	errs := make([]error, len(batches))
@@ -87,14 +87,14 @@ func (s *Stream) transformAll(ctx context.Context, w *shuffleWindow, batches [][
 			return errs[i]
 		})
 	}
-	_ = group.Wait() // errs has the errors
+	_ = group.Wait() // the errors are collected in errs
 	if err := cmp.Or(errs...); err != nil {
 		return nil, s.explainOmittedColumn(w, err)
 	}
 	return outputs, nil
 }
 
-// addAllDocuments adds each document of a result to a section.
+// addAllDocuments appends every document in output to chunk and records which input row produced it.
 func (s *Stream) addAllDocuments(chunk *outputChunk, output *transformOutput) {
 	s.groupByInput(output)
 	for row := range output.rows() {
@@ -102,15 +102,15 @@ func (s *Stream) addAllDocuments(chunk *outputChunk, output *transformOutput) {
 	}
 }
 
-// addPendingDocuments adds the undelivered output of a partial input to a section. r is the result of
-// transforming that input again.
+// addPendingDocuments appends to chunk the documents and fragments of input that training had not received before the
+// checkpoint. output is the result of transforming that input again.
 func (s *Stream) addPendingDocuments(chunk *outputChunk, output *transformOutput, input bookmark.PartialInput) {
 	output.wasPartlyDelivered = true
-	// Don't trace each document to its input row: a later saved state must again treat the input's rows as one group.
+	// Don't trace each document to its input row: a later checkpoint must again treat the input's rows as one group.
 	output.isUntraced = true
 	pieces, numMissing := s.findPendingPieces(output, input)
 	chunk.pieces = append(chunk.pieces, pieces...)
-	chunk.skipped += numMissing // undelivered documents that can't be found in r are skipped
+	chunk.skipped += numMissing // undelivered documents that cannot be found in output are skipped
 	// Warn only if a batch of rows had several undelivered documents, and all of them are skipped.
 	isBatch := input.Positions.Size() > 1
 	foundNone := len(pieces) == 0
@@ -123,15 +123,15 @@ func (s *Stream) addPendingDocuments(chunk *outputChunk, output *transformOutput
 	}
 }
 
-// findPendingPieces looks up the undelivered documents and pieces of input in r, by their fingerprints (hashes). It also
-// returns the number of documents that it can't find there.
+// findPendingPieces locates the undelivered documents and fragments of input in output by comparing hashes. It returns
+// those it finds and the number of documents that are missing.
 func (s *Stream) findPendingPieces(output *transformOutput, input bookmark.PartialInput) (pieces []documentPiece, numMissing int) {
 	fingerprints := make([]uint32, output.rows())
 	for row := range fingerprints {
 		fingerprints[row] = s.hashDocument(output, row)
 	}
-	rowOf := input.Identify(fingerprints) // the row in r of each saved document, or -1
-	var missing bookmark.PartialInput     // the undelivered output that is not in r
+	rowOf := input.Identify(fingerprints) // the row in output of each saved document, or -1
+	var missing bookmark.PartialInput     // the undelivered documents and pieces that were not found
 	for document := range input.WholeDocuments.All() {
 		if rowOf[document] < 0 {
 			missing.WholeDocuments = bookmark.AppendRange(missing.WholeDocuments, document, document+1)

@@ -12,17 +12,17 @@ import (
 // The reader delivers JSON columns in the order of their keys. v0.5.0 used the "stored order", in which each column
 // appears at its first non-null value. If the two differ, traits.Moves maps one to the other.
 //
-// Saved states contain hashes that depend on the stored order. So that order is restored in two places: before a Go
+// Checkpoints contain hashes that depend on the stored order. So that order is restored in two places: before a Go
 // transform or packing, whose output may depend on it, and before hashing untransformed rows.
 
-// sortColumns returns the columns of the files in their stored order. It does not change their values.
+// sortColumns returns a copy of columns sorted into the order in which the files store them.
 func (s *Stream) sortColumns(columns []batch.Column) []batch.Column {
 	places := s.Traits().Moves.Places // the stored index of each column, by name
 	return slices.SortedStableFunc(slices.Values(columns), func(a, b batch.Column) int { return places[a.Name] - places[b.Name] })
 }
 
-// reorderInput returns b in the stored order if a Go transform or packing receives it next, and otherwise b itself.
-// It takes ownership of b.
+// reorderInput restores b's columns to the order in which the files store them if b is about to be transformed or
+// packed in this process. Otherwise it returns b unchanged. It takes ownership of b.
 func (s *Stream) reorderInput(b *batch.Batch) (*batch.Batch, error) {
 	isProcessed := s.Transform != nil || s.packing != nil
 	isProcessedInGo := isProcessed && !s.Foreign // a foreign transform runs in another process
@@ -51,7 +51,7 @@ func (s *Stream) restoreStoredOrder(columns []batch.Column) []batch.Column {
 	}
 	columns = s.sortColumns(columns)
 	for i, c := range columns {
-		if c.Name != moves.Matrix || isFloat(c) { // floats aren't hashed
+		if c.Name != moves.Matrix || isFloat(c) { // floats are not hashed
 			continue
 		}
 		columns[i].Data = alignedCopy(c.Data)

@@ -8,27 +8,28 @@ import (
 
 // This file reports a stream that produces no rows, usually because its transform filters out all of them.
 
-// droppedRowsThreshold is how many consecutive rows a filter may drop before it is suspected of dropping everything.
+// droppedRowsThreshold is the number of consecutive rows that a filter may drop before it is suspected of dropping
+// everything.
 const droppedRowsThreshold = 1_000_000
 
-// emptyOutputMonitor keeps a lane (one of a stream's parallel readers) from reading its files forever without producing a row.
-// A pass is one reading of the lane's files.
+// emptyOutputMonitor detects a transform that drops every row, so that a stream does not loop over its files forever
+// without producing output.
 type emptyOutputMonitor struct {
 	lane               *lane
 	lastPassWithOutput int // the last pass that produced a row; initially the starting pass
 	droppedRows        int // the number of input rows read since the last output row
 }
 
-// check examines the lane's next section (chunk of transformed rows). It warns after droppedRowsThreshold input rows without
-// output, and returns an error once the lane has read all of the stream's files without output.
+// check records whether chunk contains any output. It warns after droppedRowsThreshold consecutive input rows produce
+// none, and returns an error once all of the stream's files have been read without output.
 func (w *emptyOutputMonitor) check(chunk *outputChunk) error {
 	stream := w.lane.stream
 	hasOutput := len(chunk.pieces) > 0
 	if stream.Packed() && chunk.tokens == 0 { // empty documents fill no packed row
 		hasOutput = false
 	}
-	// A backlog has the input rows left over from before a resume. It is normal for the transform to drop all of
-	// them, so a section of the backlog counts as progress too.
+	// A backlog contains the input rows left over from before a resume. It is normal for the transform to drop all of
+	// them, so a chunk of the backlog counts as progress too.
 	if hasOutput || chunk.InBacklog() {
 		w.lastPassWithOutput = chunk.Pass
 		w.droppedRows = 0

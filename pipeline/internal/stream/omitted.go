@@ -6,12 +6,10 @@ import (
 	"fmt"
 )
 
-// explainOmittedColumn adds the likely cause to an error from packing or from the transform. w is the window
-// (chunk of input rows) that was being processed.
+// explainOmittedColumn adds a likely cause to err, an error from transforming or packing the rows of w.
 //
-// If a column is inconsistent between files, the window omits it, and w.Omitted says why (see
-// shards.Stream.OmitOddColumns). That is not an error by itself, since the run may not need the column. But if
-// something then fails, the missing column is the probable cause.
+// A column that is inconsistent between files is omitted from w, with the reason in w.Omitted. That is not an error in
+// itself, since the run may not need the column, but it probably explains a subsequent failure.
 func (s *Stream) explainOmittedColumn(w *shuffleWindow, err error) error {
 	switch {
 	case w.Omitted == nil || errors.Is(err, context.Canceled):

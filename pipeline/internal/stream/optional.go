@@ -18,7 +18,8 @@ import (
 // releases dropped late columns. To keep the states that they saved valid, late columns are ignored in hashes, and
 // in the size limits that decide which documents are packed together.
 
-// Optional returns the names of the token columns that a document of a packed stream may lack.
+// OptionalColumns returns the sorted names of the per-token columns that documents may omit because Packing.Fills
+// provides a default value.
 func (s *Stream) Optional() []string {
 	return slices.Sorted(maps.Keys(s.packing.Fills))
 }
@@ -28,8 +29,7 @@ func (s *Stream) isOptional(name string) bool {
 	return ok
 }
 
-// lacksOptional reports whether a column is optional, and is absent from all documents in r, the result of one
-// call of the transform.
+// lacksOptional reports whether the named column is optional and absent from every document in output.
 func (s *Stream) lacksOptional(output *transformOutput, name string) bool {
 	if !s.isOptional(name) {
 		return false
@@ -40,14 +40,15 @@ func (s *Stream) lacksOptional(output *transformOutput, name string) bool {
 	if s.Transform != nil { // the transform did not return the column
 		return true
 	}
-	// Without a transform, r comes straight from the file reader, which omits a column whose type is inconsistent.
-	// Fill values must not replace such a column's real values. So check whether the files are known to have
-	// the column, from their first rows (Head).
+	// Without a transform, output comes straight from the file reader, which omits a column whose type is inconsistent.
+	// Fill values must not replace such a column's real values. So check whether the files are known to have the
+	// column, from their first rows (Head).
 	isInFiles := slices.ContainsFunc(s.Head().Columns(), func(c shards.Column) bool { return c.Name == name })
 	return !isInFiles
 }
 
-// AddOptional adds a late column. Call it after Describe, and before any rows are read.
+// AddOptional adds c to a packed stream's schema as a per-token column that the first documents lacked. It must be
+// called after InferColumns and before any rows are read.
 func (s *Stream) AddOptional(c shards.Column) {
 	c.Field = keep.Ragged(c.Field)                             // documents vary in length
 	fitsInInt64 := c.Kind == "number" && c.Type < batch.Uint64 // the types before Uint64 are the other integers
@@ -61,13 +62,14 @@ func (s *Stream) AddOptional(c shards.Column) {
 	s.files.Need(c.Name)
 }
 
-// FindOptional transforms more rows until it sees the optional column name. Giving up is not an error.
+// FindOptional runs the transform on more rows until the named optional column appears or a search limit is reached. It
+// is not an error if the column is never found.
 func (s *Stream) FindOptional(ctx context.Context, name string) error {
 	return s.searchUntil(ctx, func() bool { return slices.Contains(s.TokenColumns(), name) })
 }
 
-// detectOptionalColumns adds the optional columns that first appear in a result. It adds a column only if it seems
-// to have one value for each token. Each document with values votes on that, by comparing the two lengths.
+// detectOptionalColumns adds to the stream's schema any optional columns that first appear in output. A column is added
+// only if it appears to hold one value per token, judging by the majority of the documents that have it.
 func (s *Stream) detectOptionalColumns(output *transformOutput) {
 	// The stream's first column contains the tokens.
 	tokenColumn := output.columnIndex(s.columns[0].Name)

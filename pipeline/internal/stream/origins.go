@@ -12,16 +12,16 @@ import (
 // transform gets several input rows per call, in a TransformBatch, and may return any number of output rows. So the
 // stream relies on the transform to report the mapping with SetInputs.
 
-// unknownInput replaces the index of an input row if the transform hasn't said which input made an output
-// row.
+// unknownInput is used in place of an input row index when the transform has not reported which input produced an
+// output row.
 const unknownInput = -1
 
-// SetInputs says which row of c has made each row of the transform's result. For example, 0, 0, 2 means
-// that row 0 gave two rows, row 1 was dropped, and row 2 gave one.
+// SetInputs records which input row produced each of the transform's output rows. For example, [0, 0, 2] means that row
+// 0 produced two rows, row 1 was dropped, and row 2 produced one.
 func (c *TransformBatch) SetInputs(inputs []int) { c.inputs = slices.Clone(inputs) }
 
-// checkInputs checks the argument of SetInputs against the columns that the transform returned. There is nothing to
-// check if it didn't call SetInputs, or returned no columns.
+// checkInputs verifies that SetInputs was given one valid index for each row of columns, the transform's output. It
+// returns nil if SetInputs was not called or columns is empty.
 func (c *TransformBatch) checkInputs(columns []batch.Column) error {
 	if c.inputs == nil || len(columns) == 0 {
 		return nil
@@ -39,7 +39,8 @@ func (c *TransformBatch) checkInputs(columns []batch.Column) error {
 	return nil
 }
 
-// inputIndex returns which input of a transform call (an index in r.origins) produced an output row, or unknownInput.
+// inputIndex returns the index in output.origins of the input row that produced the given output row, or unknownInput
+// if the transform did not report it.
 func (s *Stream) inputIndex(output *transformOutput, row int) int {
 	switch {
 	case s.Transform == nil:
@@ -52,10 +53,11 @@ func (s *Stream) inputIndex(output *transformOutput, row int) int {
 	return output.inputs[row]
 }
 
-// Origins waits for a sample, and returns the file and row of each of its documents. If a document's input
-// is unknown, its origin lists all rows of that call of the transform as candidates.
+// Origins returns the source file and row of each document in sample, waiting until the sample is available. If a
+// document's input row is unknown, all rows of that transform call are listed as candidates.
 //
-// newOrigin builds the origin for a row of a file. Its results are cached, so each call must pass an equivalent function.
+// newOrigin builds the origin for a file and row. Its results are cached, so every call must pass an equivalent
+// function.
 func (s *Stream) Origins(ctx context.Context, sample int, newOrigin func(file string, row int) batch.Origin) ([]batch.Origin, error) {
 	// There is one piece for each document in the sample. It refers to an output row of one transform call.
 	pieces, err := s.awaitPieces(ctx, sample)
@@ -86,8 +88,8 @@ func (s *Stream) Origins(ctx context.Context, sample int, newOrigin func(file st
 	return origins, nil
 }
 
-// resolveOrigins returns the origins of all input rows of a result. It computes them once, for all of its
-// documents.
+// resolveOrigins returns the file and row of each of r's input rows, as resolved by locate. The result is computed once
+// and cached.
 func (r *transformOutput) resolveOrigins(locate func(rowOrigin) batch.Origin) []batch.Origin {
 	r.locateOnce.Do(func() {
 		r.located = make([]batch.Origin, len(r.origins))

@@ -10,13 +10,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file packs tokenized documents into rows of a fixed length. It works on one section (a chunk of documents) at a
-// time: measureDocuments finds the lengths, planPackedRows plans the rows, and pack applies the plan.
+// This file packs tokenized documents into rows of a fixed length. It works on one chunk of documents at a time:
+// measureDocuments finds the lengths, planPackedRows plans the rows, and pack applies the plan.
 //
-// Before packing, each element of section.pieces is a document. Afterwards, it is the part of a document that lies in
-// one row.
+// Before packing, each element of outputChunk.pieces is a document. Afterwards, it is the part of a document that lies
+// in one row.
 
-// Packing says how to pack the result of the transform.
+// Packing configures how tokenized documents are packed into fixed-length rows.
 type Packing struct {
 	Length   int // the number of tokens in a packed row
 	Strategy groups.Strategy
@@ -24,7 +24,7 @@ type Packing struct {
 	Drop     bool     // whether to leave out documents that are longer than a row
 	// Fills maps each per-token column that a document may omit to its fill value. The caller does the filling.
 	Fills map[string]float64
-	// Choose looks at a few transformed rows, and returns the names of the columns to pack, the tokens first.
+	// Choose examines a few transformed rows and returns the names of the columns to pack, token column first.
 	Choose func(columns []shards.Column, rows []batch.Column) ([]string, error)
 	// LeftOut is called for each array column that is not packed.
 	LeftOut func(column string)
@@ -32,8 +32,9 @@ type Packing struct {
 	Split func()
 }
 
-// measureDocuments sets the length of each document of a section, and sums the tokens. It fails if the per-token
-// columns of a document differ in length, or if its values in the columns of Packing.Keep cannot be packed.
+// measureDocuments records the token count of each document in chunk and the total, dropping overlong documents if
+// Packing.Drop is set. It returns an error if a document's per-token columns differ in length or its Packing.Keep
+// values cannot be packed.
 func (s *Stream) measureDocuments(chunk *outputChunk) error {
 	for i, doc := range chunk.pieces {
 		// Column 0 contains the tokens. The other per-token columns, such as labels, follow it.
@@ -67,7 +68,8 @@ func (s *Stream) measureDocuments(chunk *outputChunk) error {
 	return nil
 }
 
-// warnDocumentTooLong warns about the first document that is left out for its length.
+// warnDocumentTooLong warns, once per stream, that documents longer than a packed row are being dropped. It cites doc
+// and its length as an example.
 func (s *Stream) warnDocumentTooLong(doc documentPiece, length int) {
 	s.tooLongWarning.Do(func() {
 		s.Options.Warn(fmt.Sprintf("%s: dropping documents that exceed the packed length of %d tokens; for example, "+
@@ -75,7 +77,8 @@ func (s *Stream) warnDocumentTooLong(doc documentPiece, length int) {
 	})
 }
 
-// planPackedRows plans the packed rows for the documents of a section.
+// planPackedRows assigns the documents in chunk to fixed-length rows using the packing strategy, and returns the
+// segments that make up each row.
 func (s *Stream) planPackedRows(chunk *outputChunk) [][]groups.Segment {
 	lengths := make([]int, len(chunk.pieces))
 	for i, doc := range chunk.pieces {
@@ -84,7 +87,7 @@ func (s *Stream) planPackedRows(chunk *outputChunk) [][]groups.Segment {
 	return s.packing.Strategy.Rows(lengths, s.packing.Length)
 }
 
-// pack replaces the documents of a section by packed rows, in a random order.
+// pack rearranges the chunk's documents into the packed rows described by rows, and shuffles those rows.
 func (chunk *outputChunk) pack(rows [][]groups.Segment) {
 	documents := chunk.pieces
 	chunk.pieces = make([]documentPiece, 0, len(documents)+len(rows))
@@ -99,8 +102,8 @@ func (chunk *outputChunk) pack(rows [][]groups.Segment) {
 	chunk.permutation = nil // this function value would keep the input rows in memory
 }
 
-// documentName describes a document for a message, by the input row that it comes from. If a transform has made that
-// row impossible to tell, it names only the file.
+// documentName identifies doc in messages by its source file and row. If the transform did not report the row, only the
+// file is named.
 func (s *Stream) documentName(doc documentPiece) string {
 	if s.Transform == nil {
 		return s.rowName(doc.output.origins[doc.row])
@@ -111,7 +114,8 @@ func (s *Stream) documentName(doc documentPiece) string {
 	return fmt.Sprintf("an output row of transform %s for file %s", s.Name, s.files.Path(doc.output.origins[0].file))
 }
 
-// rowItemRange returns the index of a row's first item in the column, and its number of items. A scalar is one item.
+// rowItemRange returns the index of the given row's first element in c and the number of elements in the row. A scalar
+// counts as one element.
 func rowItemRange(c *batch.Column, row int) (first, n int) {
 	switch {
 	case len(c.Shape) == 0:

@@ -5,30 +5,32 @@ import "fmt"
 // This file warns if a selective filter makes the packed rows of a stream contain much padding. It does not affect
 // the output.
 //
-// Documents are packed in chunks called sections, and the last row of each section is only partly filled. If the
-// transform drops most documents, the sections are small, so many rows are such last rows.
+// Documents are packed in chunks, and the last row of each chunk is only partly filled. If the transform drops most
+// documents, the chunks are small, and many rows are only partly filled.
 //
-// The setting FullRows avoids that by merging small sections, up to a whole pass over the files. It is on unless the
-// user has set Streaming.Window, or an older shardfeed version started the run.
+// The setting FullRows avoids that by merging small chunks, up to a whole pass over the files. It is on unless the user
+// has set Streaming.Window, or an older shardfeed version started the run.
 
 const (
 	maxPadding     = 0.02 // the fraction of padding above which the user is warned
-	largeChunkRows = 50   // in a section of this many rows, one partly filled row stays within maxPadding
+	largeChunkRows = 50   // in a chunk of this many rows, one partly filled row stays within maxPadding
 
 	minRowsToCheck = 25 // the packed rows needed to judge a pass from only a part of it
 )
 
-// paddingMonitor sums up what a lane (one of a stream's parallel readers) has packed in its current pass over its files.
+// paddingMonitor collects packing statistics for one pass over a reader's files, in order to warn when a filter causes
+// excessive padding.
 type paddingMonitor struct {
 	lane            *lane
-	fromStartOfPass bool // false if the lane began counting in the middle of the pass, as after a resume
+	fromStartOfPass bool // false if counting began midway through the pass, as after a resume
 
 	inputRows, documents int // the rows that the transform received, and those that it returned
 	chunks, packedRows   int
 	tokens               int
 }
 
-// countDocuments counts the input and output of the transform for a section that is not packed yet.
+// countDocuments adds chunk's input rows and output documents to the statistics. It must be called before chunk is
+// packed.
 func (w *paddingMonitor) countDocuments(chunk *outputChunk) {
 	if chunk.InBacklog() { // rows left over from before a resume are not typical of the data
 		return
@@ -37,7 +39,7 @@ func (w *paddingMonitor) countDocuments(chunk *outputChunk) {
 	w.documents += len(chunk.pieces)
 }
 
-// countPackedRows counts the result of packing one section.
+// countPackedRows adds the row and token counts of one packed chunk to the statistics.
 func (w *paddingMonitor) countPackedRows(rows, tokens int) {
 	if rows > 0 {
 		w.chunks++
@@ -46,9 +48,10 @@ func (w *paddingMonitor) countPackedRows(rows, tokens int) {
 	w.tokens += tokens
 }
 
-// checkPartialPass checks the padding in the part of the pass that has been counted.
+// checkPartialPass checks for excessive padding partway through a pass over the files, provided that enough rows have
+// been packed. It does nothing if Order.FullRows is set.
 func (w *paddingMonitor) checkPartialPass() {
-	if w.lane.set.FullRows { // sections are merged, so only a whole pass can be too small
+	if w.lane.set.FullRows { // chunks are merged, so only a whole pass can be too small
 		return
 	}
 	if w.packedRows >= minRowsToCheck {
@@ -56,7 +59,7 @@ func (w *paddingMonitor) checkPartialPass() {
 	}
 }
 
-// endPass checks the padding of the pass that has ended, and resets the counts.
+// endPass checks for excessive padding at the end of a pass over the files and resets the statistics.
 func (w *paddingMonitor) endPass() {
 	if w.fromStartOfPass {
 		w.check()

@@ -10,31 +10,31 @@ import (
 
 // This file starts the producer of a lane: the background goroutines that turn files into rows.
 //
-// A lane is one of a stream's parallel readers. Its rows are produced in chunks called sections, in three stages:
+// A lane is one of a stream's parallel readers. Its rows are produced in chunks, in three stages:
 //
 //  1. The scheduler (schedule.go) reads the files, and starts a task whenever the lane needs more rows.
-//  2. Each task runs the user's transform on some rows, which yields a section. Tasks run in parallel.
-//  3. The assembler (assemble.go) collects the sections in their original order, packs them if the stream is
+//  2. Each task runs the user's transform on some rows, which yields a chunk. Tasks run in parallel.
+//  3. The assembler (assemble.go) collects the chunks in their original order, packs them if the stream is
 //     packed, and hands them to the lane.
 //
-// A session is one run of the producer, and buffers its sections. When the lane seeks, it starts a new session.
+// A session is one run of the producer and buffers its chunks. When the lane seeks, it starts a new session.
 
-// chunkTask is a message from the scheduler to the assembler. It is either a section that is being computed, or a
-// request to flush.
+// chunkTask is a unit of work passed from the goroutine that reads files to the one that assembles output rows. It is
+// either a chunk being transformed in the background or a request to flush.
 type chunkTask struct {
-	// flush means that the scheduler has finished a list of files, so the assembler must hand over any rows
-	// that it has held back. Such a task has no section and no done channel.
+	// flush indicates that the scheduler has finished a list of files, so the assembler must hand over any rows that it
+	// has held back. Such a task has no chunk and no done channel.
 	flush bool
 
-	done  chan struct{} // closed once section or err is set
+	done  chan struct{} // closed once chunk or err is set
 	chunk *outputChunk
 	err   error
 
 	afterLostFile bool // whether the scheduler skipped a missing file at any time before this task
 }
 
-// produce adds sections to session, starting at the saved position from, until an error occurs or ctx is done.
-// backlog lists rows that must be read before the lane's regular files, and is usually empty.
+// produce reads and transforms rows into session's buffer, starting at the saved position from, until an error occurs
+// or ctx is done. backlog lists leftover rows to read before the regular files, and is usually empty.
 func (l *lane) produce(ctx context.Context, session *readSession, from bookmark.Bookmark, backlog bookmark.Backlog) {
 	tasks := make(chan *chunkTask, l.set.buffering.Load().Sections)
 	var background sync.WaitGroup
@@ -58,7 +58,7 @@ func (l *lane) produce(ctx context.Context, session *readSession, from bookmark.
 	}
 }
 
-// failSession ends a session. Requests for the rows that it hasn't produced get err.
+// failSession stops session and wakes its consumers. Requests for rows that it has not produced fail with err.
 func (l *lane) failSession(session *readSession, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -67,10 +67,10 @@ func (l *lane) failSession(session *readSession, err error) {
 	l.wakeConsumers()
 }
 
-// addSection makes a finished section available to the lane's consumers. t is the task that finished it.
+// addChunk adds chunk, completed by task t, to session's buffer and records its file position and hash.
 //
-// The lane keeps a bookmark for each section, with its position in the files and its hash. If it already has one for
-// these rows, as after a resume, the section must match it. That is how a changed transform or file is detected.
+// If a position and hash were already recorded for these rows, as after a resume, it returns an error unless they match
+// or a missing file explains the difference. This is how a changed transform or file is detected.
 func (l *lane) addChunk(session *readSession, chunk *outputChunk, t *chunkTask) error {
 	mark := l.bookmarkForChunk(chunk)
 	l.mu.Lock()
@@ -90,7 +90,7 @@ func (l *lane) addChunk(session *readSession, chunk *outputChunk, t *chunkTask) 
 		session.chunks = append(session.chunks, chunk)
 	}
 	session.end = chunk.end()
-	// inFlight counts the sections being produced. The assembler stops counting a section when it holds it back.
+	// inFlight counts the chunks being produced. The assembler stops counting a chunk when it holds it back.
 	if wasHeldBack := t.flush; !wasHeldBack {
 		session.inFlight--
 	}
@@ -102,7 +102,7 @@ func (l *lane) addChunk(session *readSession, chunk *outputChunk, t *chunkTask) 
 	return nil
 }
 
-// existingBookmark returns the bookmark that the lane already has for a section, if any.
+// existingBookmark returns the read position and hash previously recorded for chunk, and reports whether they exist.
 func (l *lane) existingBookmark(chunk *outputChunk) (bookmark.Bookmark, bool) {
 	mark, ok := l.marks.At(chunk.firstRow) // the last bookmark that begins at or before that row
 	isForChunk := ok && mark.HasRows()     // a bookmark without rows only records a position
@@ -112,15 +112,15 @@ func (l *lane) existingBookmark(chunk *outputChunk) (bookmark.Bookmark, bool) {
 	if chunk.rows() > 0 {
 		return mark, true
 	}
-	// An empty section has the same first row as the next one. Only the position in the files tells them apart.
+	// An empty chunk has the same first row as the next one. Only the position in the files tells them apart.
 	return mark, mark.Position == chunk.Position
 }
 
-// toleratesMismatch reports whether the lane accepts the section of task t, although it differs from its bookmark.
-// The lane does so if a file has gone missing, which explains the difference.
+// toleratesMismatch reports whether to accept the output of t even though it does not match expected. A mismatch is
+// accepted if a missing file was skipped, which explains it.
 //
-// There is one exception, during the check that follows a resume (change.go). If the bookmark has a Record of its
-// undelivered rows, reporting the mismatch is better, because the check then restarts the lane at exactly those rows.
+// The exception is while a resumed stream is being checked for changes and expected lists its undelivered rows.
+// Reporting the mismatch then lets reading restart at exactly those rows.
 func (l *lane) toleratesMismatch(expected bookmark.Bookmark, t *chunkTask) bool {
 	isChecking := l.set.check.Load() != nil
 	canRestartExactly := isChecking && expected.Record != nil

@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// stallReporter reports a stream's progress once a second while any goroutine waits for one of its rows, so that a
-// long wait does not look like a hang.
+// stallReporter reports a stream's progress once per second while any goroutine is waiting for a row, so that a long
+// wait does not look like a hang.
 type stallReporter struct {
 	source string
 	report func(p shards.Progress, over bool) // shards.Options.Stalled
@@ -22,7 +22,7 @@ type stallReporter struct {
 	reported bool // whether the current wait has been reported
 }
 
-// begin records that a goroutine starts waiting.
+// begin records that a goroutine has started waiting for a row. The first waiter starts the progress timer.
 func (s *stallReporter) begin() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -39,8 +39,8 @@ func (s *stallReporter) begin() {
 	}
 }
 
-// end records that a goroutine has stopped waiting. After the last one, it reports that a reported wait is
-// over.
+// end records that a goroutine has stopped waiting for a row. The last waiter stops the timer and sends a final
+// progress report if any were sent during the wait.
 func (s *stallReporter) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,7 +55,7 @@ func (s *stallReporter) end() {
 	}
 }
 
-// tick reports the progress, and schedules the next report.
+// tick reports progress and schedules the next report, as long as any goroutine is still waiting.
 func (s *stallReporter) tick() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

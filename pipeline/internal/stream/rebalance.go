@@ -11,9 +11,9 @@ import (
 // This file lets a run resume with a different number of lanes. A lane is one of a stream's parallel readers, and
 // reads one group of files per pass.
 //
-// The new lanes can't just begin their own groups of files, because they would repeat the rows that the
-// old lanes have read in the current pass. So they first finish that pass, and any later one that an old
-// lane has begun. Each new lane takes an equal part of the old lanes. From 2 lanes to 3:
+// The new lanes cannot just begin their own groups of files, because they would repeat the rows that the old lanes have
+// read in the current pass. So they first finish that pass, and any later one that an old lane has begun. Each new lane
+// takes an equal part of the old lanes. From 2 lanes to 3:
 //
 //	old  |     0     |     1     |
 //	new  |   0   |   1   |   2   |
@@ -21,10 +21,11 @@ import (
 // New lane 1 takes the last third of old lane 0's remaining work, and the first third of old lane 1's. So all new
 // lanes reach the next pass at about the same time.
 //
-// The remaining work of a lane, old or new, is described by a restart. It has a backlog of file ranges to read
+// The remaining work of a lane, old or new, is described by a restartPlan. It has a backlog of file ranges to read
 // first, and the position backlog.Next, at which the lane's regular passes continue.
 
-// rebalanceLanes restarts this rank's lanes from check.start, a state that was saved with a different number of lanes.
+// rebalanceLanes resumes from a checkpoint that was saved with a different number of lanes (parallel readers). It
+// divides the old lanes' unread rows among the new ones and restarts those that this rank reads.
 func (s *Stream) rebalanceLanes(ctx context.Context, set *laneSet, check *changeCheck) error {
 	state := check.state
 	oldLanes, isApproximate, err := s.collectRemainingWork(ctx, set, state)
@@ -41,15 +42,15 @@ func (s *Stream) rebalanceLanes(ctx context.Context, set *laneSet, check *change
 	return nil
 }
 
-// collectRemainingWork returns the remaining work of each old lane. isApproximate reports whether some of their bookmarks
-// (saved positions) are missing or out of date.
+// collectRemainingWork returns what each lane (parallel reader) in the checkpoint had left to read, so that it can be
+// redistributed. isApproximate reports whether any saved read positions were missing or outdated.
 func (s *Stream) collectRemainingWork(ctx context.Context, set *laneSet, state bookmark.Start) (_ []restartPlan, isApproximate bool, _ error) {
 	// EarlierLanes lists the run's earlier numbers of lanes, oldest first.
 	numOldLanes := set.EarlierLanes[state.LaneChangesWhenSaved()]
 	marks := state.ByLane(numOldLanes)
 	estimateRestart := s.restartEstimator(ctx, set, marks)
-	isApproximate = state.CanChange() != nil // CanChange fails if bookmarks are missing or out of date
-	work := make([]restartPlan, numOldLanes) // the zero restart is a lane at its start, with all its work remaining
+	isApproximate = state.CanChange() != nil // CheckExactRestart fails if bookmarks are missing or out of date
+	work := make([]restartPlan, numOldLanes) // the zero plan is a lane at its start, with all its work remaining
 	for lane := range work {
 		if len(marks[lane]) > 0 {
 			work[lane] = set.planExactRestart(numOldLanes, marks[lane])
@@ -73,12 +74,13 @@ func (s *Stream) collectRemainingWork(ctx context.Context, set *laneSet, state b
 	return work, isApproximate, nil
 }
 
-// assignRemainingWork returns a new lane's part of the work of the old lanes.
+// assignRemainingWork returns a plan that gives the specified lane an equal share of the rows left unread by oldLanes.
+// It is used when a run resumes with a different number of parallel readers.
 func (set *laneSet) assignRemainingWork(oldLanes []restartPlan, lane int) restartPlan {
 	freshPass := firstUnstartedPass(oldLanes)
 	work := restartPlan{backlog: bookmark.Backlog{Next: bookmark.Position{Pass: freshPass}}}
-	// To keep the arithmetic in integers, divide the work into (old lanes) * (new lanes) units. From 2 lanes to 3, there
-	// are 6 units. The old lanes cover [0, 3) and [3, 6), and the new lanes cover [0, 2), [2, 4) and [4, 6).
+	// To keep the arithmetic in integers, divide the work into (old lanes) * (new lanes) units. From 2 lanes to 3,
+	// there are 6 units. The old lanes cover [0, 3) and [3, 6), and the new lanes cover [0, 2), [2, 4) and [4, 6).
 	oldWidth := set.Lanes     // all units, divided by the number of old lanes
 	newWidth := len(oldLanes) // all units, divided by the number of new lanes
 	first, end := lane*newWidth, (lane+1)*newWidth
@@ -92,14 +94,15 @@ func (set *laneSet) assignRemainingWork(oldLanes []restartPlan, lane int) restar
 		// The old lane's dropped documents must be counted once, so they go to the new lane that takes its first part.
 		if part.first == 0 {
 			work.totalDrops = work.totalDrops.Plus(old.totalDrops)
-			work.newDrops = work.newDrops.Plus(old.newDrops) // the part of the losses that this resume causes
+			work.newDrops = work.newDrops.Plus(old.newDrops) // the drops that this resume causes
 		}
 	}
 	slices.SortStableFunc(work.backlog.Ranges, func(a, b bookmark.FileRange) int { return cmp.Compare(a.Pass, b.Pass) })
 	return work
 }
 
-// firstUnstartedPass returns the first pass that no old lane has begun.
+// firstUnstartedPass returns the number of the first pass over the files that none of the readers in oldLanes has
+// started.
 func firstUnstartedPass(oldLanes []restartPlan) (pass int) {
 	for _, old := range oldLanes {
 		next := old.backlog.Next
@@ -111,7 +114,8 @@ func firstUnstartedPass(oldLanes []restartPlan) (pass int) {
 	return pass
 }
 
-// unreadRanges returns what an old lane still had to read before endPass: its backlog, and then the rest of each pass.
+// unreadRanges returns the file ranges that oldLanes[lane] had yet to read before pass number endPass, starting with
+// any left over from an earlier resume.
 func (set *laneSet) unreadRanges(oldLanes []restartPlan, lane, endPass int) []bookmark.FileRange {
 	backlog := oldLanes[lane].backlog
 	ranges := slices.Clone(backlog.Ranges)

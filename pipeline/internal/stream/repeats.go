@@ -14,31 +14,35 @@ import (
 // group yields few rows, for example because of a filter, its lane moves on early, and repeats rows that another lane
 // has delivered.
 //
-// To detect this, the rows of each group are counted in a fileGroupStats, and imbalanceDetector compares them (see yield.go).
+// To detect this, the rows of each group are counted in a fileGroupStats, and imbalanceDetector compares them (see
+// imbalance.go).
 
-// maxExtrapolation limits how far an estimate extrapolates: 1 MB that was read is taken as typical of at most 8 MB.
+// maxExtrapolation limits how far a rows-per-byte estimate is extrapolated: each byte read is assumed to represent at
+// most this many bytes of the files.
 const maxExtrapolation = 8
 
-// repeatMonitor counts the rows of a lane's current pass, one section (chunk of rows) at a time.
+// repeatMonitor counts the rows that a reader produces in its current pass over a group of files, in order to warn when
+// unbalanced groups would cause some rows to repeat before others are read.
 type repeatMonitor struct {
 	lane  *lane
 	stats fileGroupStats
 
-	from            bookmark.Position // the position of the first section that was counted in this pass
-	firstRow        int               // the row of the lane from which yield.rows counts
+	from            bookmark.Position // the position of the first chunk that was counted in this pass
+	firstRow        int               // the row of the lane from which stats.rows counts
 	countsWholePass bool              // whether firstRow is the first row of the pass
-	offsets         []int64           // the cumulative sizes of the files of the pass; nil before the first section
-	comparedBytes   int64             // yield.sampleBytes at the last comparison
+	offsets         []int64           // the cumulative sizes of the files of the pass; nil before the first chunk
+	comparedBytes   int64             // stats.sampleBytes at the last comparison
 }
 
-// countChunk adds the lane's next section, and warns if the groups are uneven.
+// countChunk adds chunk to the statistics for the current group of files, and warns if the groups produce very
+// different numbers of rows.
 func (w *repeatMonitor) countChunk(chunk *outputChunk) {
 	// A single lane has only one group. A backlog has rows left over from before a resume, which form no group.
 	if w.lane.set.Lanes == 1 || chunk.InBacklog() {
 		return
 	}
 	switch {
-	case w.offsets == nil: // the first section, which may lie in the middle of a pass after a resume
+	case w.offsets == nil: // the first chunk, which may lie in the middle of a pass after a resume
 		w.startPass(chunk)
 	case chunk.Pass != w.from.Pass: // the previous pass has ended
 		w.stats.complete = w.countsWholePass // its row count is final, and exact unless its start was missed
@@ -60,21 +64,22 @@ func (w *repeatMonitor) countChunk(chunk *outputChunk) {
 	}
 }
 
-// startPass resets the counts for the pass that sec belongs to.
+// startPass resets the statistics for a new pass over the files, of which chunk is the first output seen.
 func (w *repeatMonitor) startPass(chunk *outputChunk) {
 	set := w.lane.set
 	offsets := set.fileOffsets(set.Lanes, w.lane.number, chunk.Pass)
 	*w = repeatMonitor{lane: w.lane, from: chunk.Position, firstRow: chunk.firstRow, offsets: offsets}
 	w.stats.storedBytes = offsets[len(offsets)-1]
 	// The first pass starts at row 0, so its count is known even if the run was resumed in the middle. That does not
-	// hold if the run resumed with a change, such as a new transform.
+	// hold if the run resumed with a changed stream (for example, a new transform).
 	if chunk.Pass == 0 && !set.hasChanged.Load() {
 		w.firstRow = 0
 		w.countsWholePass = true
 	}
 }
 
-// checkBalance records the yield of the lane's current group, and warns if it is far from another group's.
+// checkBalance records the statistics for the current group of files, and warns if it produces far more or far fewer
+// rows per byte than another group.
 func (w *repeatMonitor) checkBalance() {
 	set := w.lane.set
 	w.comparedBytes = w.stats.sampleBytes
@@ -83,17 +88,19 @@ func (w *repeatMonitor) checkBalance() {
 	}
 }
 
-// rowsPerByteBounds returns bounds for the rows per byte that a lane has yielded up to its last bookmark. The bytes are
-// only known to the nearest file. For example, a lane has produced about 600 rows, and is in its third file of 10 MB.
-// It has read between 20 and 30 MB, so low is 600 rows in 30 MB, and high is 600 rows in 20 MB.
+// rowsPerByteBounds returns lower and upper bounds on the rows per byte that l produced up to its last saved read
+// position. groupBytes holds the size of each file group. ok is false if there is no usable position.
+//
+// The bytes read are known only to the nearest file. For example, a reader in its third 10 MB file has read between 20
+// and 30 MB.
 func (l *lane) rowsPerByteBounds(groupBytes []int64) (low, high fileGroupStats, ok bool) {
 	l.mu.Lock()
 	mark, ok := l.marks.At(bookmark.NoLimit) // the last bookmark
 	l.mu.Unlock()
-	if !ok || !mark.HasWindowEnd() { // WindowEnd says how far the lane has read
+	if !ok || !mark.HasWindowEnd() { // WindowEnd records how far the lane has read
 		return low, high, false
 	}
-	laneCountChanges := mark.Deal                 // how often the number of lanes has changed
+	laneCountChanges := mark.Deal                 // how many times the number of lanes has changed
 	if mark.InBacklog() || laneCountChanges > 0 { // after a change, row numbers no longer reflect the bytes read
 		return low, high, false
 	}
@@ -111,7 +118,8 @@ func (l *lane) rowsPerByteBounds(groupBytes []int64) (low, high fileGroupStats, 
 	return low, high, true
 }
 
-// bytesReadInPasses returns how many bytes a lane reads in its first passes, given the size of each group.
+// bytesReadInPasses returns the total bytes that the given lane reads in its first passes as it rotates through file
+// groups whose sizes are groupBytes.
 func bytesReadInPasses(groupBytes []int64, lane, passes int) (total int64) {
 	numLanes := len(groupBytes)
 	for pass := range min(passes, numLanes) {
@@ -121,11 +129,11 @@ func bytesReadInPasses(groupBytes []int64, lane, passes int) (total int64) {
 	return total
 }
 
-// CompareBookmarks warns if the lanes' saved positions (bookmarks) show uneven yields. After a resume from the
-// states of all ranks, this also covers the lanes that other ranks read.
+// WarnIfUnbalanced warns if saved read positions show that some lanes (parallel readers) produce far fewer rows per
+// byte than others. After resuming from the states of all ranks, this includes other ranks' lanes.
 //
-// It warns only if one lane's upper bound is far below another's lower bound. Two upper bounds can differ widely
-// for equal yields, if one lane has just begun a file while the other is near the end of one.
+// The bytes read are known only to the nearest file, so it warns only if one lane's upper bound is far below another's
+// lower bound.
 func (s *Stream) CompareBookmarks() {
 	set := s.laneSet.Load()
 	groupBytes := assignToSmallest(descendingSizes(set.Files), set.Lanes, func(int, int) {})

@@ -7,15 +7,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file restricts a window to the rows that were still undelivered when a run resumed with a change, such as a
-// new transform. A window is a run of rows that are shuffled together. It has one span (range of rows) per file.
+// This file restricts a window to the rows that were still undelivered when a run resumed with a changed stream (for
+// example, a new transform). A window is a run of rows that are shuffled together. It has one span (range of rows) per
+// file.
 //
-// The saved state has a selection for each window that was being read. A selection identifies rows by their positions,
-// which are their indexes in the shuffled window. It lists the entirely undelivered rows (WholeRows), and the partly
-// delivered ones (Partial).
+// The checkpoint contains a selection for each window that was being read. A selection identifies rows by their
+// positions, which are their indexes in the shuffled window. It lists the entirely undelivered rows (WholeRows), and
+// the partly delivered ones (Partial).
 
-// selectUndelivered sets w.selected and w.partial from the selections in saved.Windows. Their spans identify a file
-// by its index in files.
+// selectUndelivered restricts w to the rows that a checkpoint lists as undelivered in saved.Windows, by setting
+// w.selected and w.partial. The file indexes in saved refer to files.
 func (w *shuffleWindow) selectUndelivered(saved bookmark.FileRange, files []string) {
 	// Usually, one selection has exactly the same rows as w, so its positions apply directly.
 	hasSameSpans := func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }
@@ -26,7 +27,7 @@ func (w *shuffleWindow) selectUndelivered(saved bookmark.FileRange, files []stri
 	}
 
 	// If a file has changed, the windows may have different boundaries, and thus a different shuffle. Recompute the
-	// shuffle of each old window that overlaps w, and translate its positions.
+	// shuffle of each old window that overlaps w and translate its positions.
 	w.selected = nil
 	newPositions := w.positionsByFileRow()
 	for _, old := range saved.Windows {
@@ -47,13 +48,13 @@ func (w *shuffleWindow) selectUndelivered(saved bookmark.FileRange, files []stri
 	}
 }
 
-// overlaps reports whether w has any rows in common with the window of a selection.
+// overlaps reports whether w shares any input rows with the shuffle window described by old.
 func (w *shuffleWindow) overlaps(old bookmark.Selection) bool {
 	start, end := w.start.WindowStart(), bookmark.EndOf(w.Spans)
 	return old.End().Compare(start) > 0 && old.Start().Compare(end) < 0
 }
 
-// positionsByFileRow maps each row of a file in w to its position.
+// positionsByFileRow returns a map from each row's file and row number to its index in w's shuffled order.
 func (w *shuffleWindow) positionsByFileRow() map[bookmark.FileRow]int {
 	positions := make(map[bookmark.FileRow]int, len(w.shuffledRows))
 	for position := range w.shuffledRows {
@@ -62,8 +63,8 @@ func (w *shuffleWindow) positionsByFileRow() map[bookmark.FileRow]int {
 	return positions
 }
 
-// translatePositions maps each position in oldWindow to a row of a file, and that row to its new position. It omits
-// the rows that are not in the new window.
+// translatePositions converts positions, which are indexes into oldWindow's shuffled order, to the indexes of the same
+// rows in a new window, as given by newPositions. Rows that are not in the new window are omitted.
 func translatePositions(positions bookmark.IntSet, oldWindow *shuffleWindow, newPositions map[bookmark.FileRow]int) bookmark.IntSet {
 	var translated []int
 	for position := range positions.Within(0, len(oldWindow.shuffledRows)).All() {

@@ -2,29 +2,30 @@ package stream
 
 import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 
-// This file computes where a lane (one of a stream's parallel readers) restarts when a run resumes with a change,
-// such as a new transform.
+// This file computes where a lane (one of a stream's parallel readers) restarts when a run resumes with a changed
+// stream (for example, a new transform).
 //
-// A lane reads input rows from files, shuffles them one window at a time, and turns them into numbered output rows.
-// The saved state has a bookmark for each chunk of output rows (a section) that training was in.
+// A lane reads input rows from files, shuffles them one window at a time, and turns them into numbered output rows. The
+// checkpoint contains a bookmark for each chunk of output rows that training was in.
 //
-// For example, a section has output rows 5 to 8, of which 5 and 7 were delivered. The Record in its bookmark lists
-// 6 and 8 in Pending, and the input rows that they were made from in Windows. Those input rows become the lane's
-// backlog: file ranges that it reads before it returns to its regular files. The new output rows are numbered from
-// 6 on, and skip the used number 7.
+// For example, a chunk has output rows 5 to 8, of which 5 and 7 were delivered. Its bookmark's PendingInputs lists 6
+// and 8 in OutputRows, and the input rows that they were made from in Windows. Those input rows become the lane's
+// backlog: file ranges that it reads before it returns to its regular files. The new output rows are numbered from 6
+// on, and skip the used number 7.
 
-// restartPlan describes how a lane continues after a change.
+// restartPlan describes where a lane (parallel reader) continues when a run resumes with a changed stream, such as one
+// with a new transform.
 type restartPlan struct {
 	backlog    bookmark.Backlog
 	firstRow   int             // the number of the lane's first new output row
-	totalDrops bookmark.Losses // the documents that the lane has lost during the whole run
-	newDrops   bookmark.Losses // the part of losses that this restart causes: pending documents that no record lists
+	totalDrops bookmark.Losses // the documents dropped during the whole run
+	newDrops   bookmark.Losses // the part of totalDrops caused by this restart
 	// skippedSteps reports whether the program has skipped training steps whose rows are still pending.
 	// After the change, those steps contain different documents, so the user gets a warning.
 	skippedSteps bool
 }
 
-// toBookmark returns a bookmark without rows that makes l continue as r describes.
+// toBookmark converts the plan to a read position from which l can start. The result covers no output rows.
 func (r restartPlan) toBookmark(l *lane) bookmark.Bookmark {
 	mark := l.newBookmark()
 	mark.Position = r.backlog.Start(0)
@@ -35,13 +36,14 @@ func (r restartPlan) toBookmark(l *lane) bookmark.Bookmark {
 	return mark
 }
 
-// planExactRestart builds a lane's restart from its bookmarks. numLanes is the number of lanes when they were saved.
+// planExactRestart plans how one lane resumes a changed stream: it first rereads the input rows that marks list as
+// undelivered, then continues with its files. numLanes is the lane count when marks were saved.
 func (set *laneSet) planExactRestart(numLanes int, marks bookmark.List) restartPlan {
 	saved := newSavedLane(marks)
 	last := saved.last
 	if !last.HasRows() { // the lane has delivered nothing since its previous restart, which is therefore still valid
 		backlog := saved.backlog.After(last.Position)
-		backlog.UsedNumbers = saved.backlog.UsedNumbers // After does not copy them
+		backlog.UsedNumbers = saved.backlog.UsedNumbers // RemainingFrom does not copy them
 		return restartPlan{backlog: backlog, firstRow: last.FirstRow, totalDrops: last.EarlierLosses}
 	}
 	r := restartPlan{firstRow: saved.firstPendingRow(), newDrops: saved.omittedDocuments()}
@@ -60,7 +62,7 @@ func (set *laneSet) planExactRestart(numLanes int, marks bookmark.List) restartP
 	return r
 }
 
-// positionAfterWindow returns the position in the files that follows the last window of a bookmark's section.
+// positionAfterWindow returns the read position just past the last shuffle window that mark covers.
 func positionAfterWindow(mark bookmark.Bookmark) bookmark.Position {
 	end := mark.WindowEnd
 	if !mark.HasWindowEnd() { // v0.2.0 did not save it, so continue with the next file
@@ -69,8 +71,8 @@ func positionAfterWindow(mark bookmark.Bookmark) bookmark.Position {
 	return bookmark.Position{RangesLeft: mark.RangesLeft, Pass: mark.Pass, File: end.File, Row: end.Row}
 }
 
-// savedLane is the saved state of one lane. A bookmark's Record may be nil. It is then unknown which of the section's
-// rows are pending, so the methods below skip that section, and omittedDocuments counts it as lost.
+// savedLane is the checkpointed state of one of a stream's parallel readers. If a bookmark does not list its pending
+// inputs, the rest of its rows are skipped and counted as dropped.
 type savedLane struct {
 	passed     int               // training had received or skipped all output rows below this number
 	unfinished bookmark.List     // the bookmarks that have output rows numbered passed or higher
@@ -93,19 +95,19 @@ func newSavedLane(marks bookmark.List) savedLane {
 
 // firstPendingRow returns the number of the first output row that was not delivered.
 func (saved savedLane) firstPendingRow() int {
-	// Start at the row that training had reached, but not beyond the last bookmark. A record may list an earlier
+	// Start at the row that training had reached, but not beyond the last bookmark. A bookmark may list an earlier
 	// pending row, whose step was skipped.
 	first := min(saved.passed, saved.last.End())
 	for _, mark := range saved.unfinished {
 		if mark.Record != nil && len(mark.Record.Pending) > 0 {
-			firstInChunk := mark.Record.Pending[0].First // Pending has ranges of output rows
+			firstInChunk := mark.Record.Pending[0].First // the start of the first range
 			first = min(first, firstInChunk)
 		}
 	}
 	return first
 }
 
-// usedRowNumbers returns the numbers of the output rows that were delivered, and that new rows must not reuse.
+// usedRowNumbers returns the numbers of already delivered output rows that new rows must not reuse.
 func (saved savedLane) usedRowNumbers() bookmark.IntSet {
 	used := saved.backlog.UsedNumbers
 	for _, mark := range saved.unfinished {
@@ -117,10 +119,8 @@ func (saved savedLane) usedRowNumbers() bookmark.IntSet {
 	return used
 }
 
-// omittedDocuments counts the pending documents that are lost, because no record lists their input rows.
-//
-// A section without a bookmark or a record loses all its remaining rows, since it is unknown which of them were
-// delivered. The size of such a loss is unknown too, so it adds 1 to UncountedSkips.
+// omittedDocuments counts the undelivered documents that will be skipped because the checkpoint does not list their
+// input rows. A chunk with no such list loses an unknown number of documents and adds 1 to UncountedSkips.
 func (saved savedLane) omittedDocuments() (omitted bookmark.Losses) {
 	previousEnd := saved.passed
 	for _, mark := range saved.unfinished {
@@ -133,7 +133,7 @@ func (saved savedLane) omittedDocuments() (omitted bookmark.Losses) {
 		}
 		previousEnd = mark.End()
 	}
-	// Even if the last section is finished, its window may have further rows that its record fails to list.
+	// Even if the last chunk is finished, its window may have further rows that its bookmark fails to list.
 	lastIsFinished := saved.last.End() <= saved.passed
 	if lastIsFinished && saved.last.Record != nil {
 		omitted.UncountedSkips += saved.last.Record.Omitted.UncountedSkips
@@ -141,8 +141,8 @@ func (saved savedLane) omittedDocuments() (omitted bookmark.Losses) {
 	return omitted
 }
 
-// countOverlongRereads returns how many documents the unfinished sections dropped for being longer than a packed row. The
-// lane will read and count them again, so the restart subtracts them.
+// countOverlongRereads returns the number of documents that were dropped for exceeding the packed length and will be
+// read again on resume. The caller subtracts it to avoid counting them twice.
 func (saved savedLane) countOverlongRereads() (n int) {
 	for _, mark := range saved.unfinished {
 		if willBeReread := mark.Record != nil && len(mark.Record.Windows) > 0; willBeReread {
@@ -152,8 +152,8 @@ func (saved savedLane) countOverlongRereads() (n int) {
 	return n
 }
 
-// pendingRanges returns the pending input rows of each unfinished section, followed by the rows of the last window
-// that no section had reached.
+// pendingRanges returns the input rows to read again on resume: those whose output was not delivered, followed by the
+// untransformed rest of the last shuffle window. numLanes is the checkpoint's lane count.
 func (saved savedLane) pendingRanges(set *laneSet, numLanes int) []bookmark.FileRange {
 	b := backlogBuilder{set: set, numLanes: numLanes, oldBacklog: saved.backlog}
 	for _, mark := range saved.unfinished {
@@ -167,18 +167,18 @@ func (saved savedLane) pendingRanges(set *laneSet, numLanes int) []bookmark.File
 	return b.ranges
 }
 
-// backlogBuilder collects pending rows into the file ranges of a new backlog.
+// backlogBuilder groups the undelivered input rows listed in a checkpoint into file ranges to read first on resume.
 type backlogBuilder struct {
 	set        *laneSet
 	numLanes   int              // the number of lanes when the bookmarks were saved
 	oldBacklog bookmark.Backlog // the lane's backlog at that time
 
 	ranges    []bookmark.FileRange
-	lastStart bookmark.Position // the position of the section that started the last range
+	lastStart bookmark.Position // the position of the chunk that started the last range
 }
 
-// add appends the input rows that windows selects from a bookmark's section. A range refers to a single list of files,
-// so a section that was read from a different list starts a new range.
+// add appends the input rows selected by windows, which were read at the position mark. It extends the last range if
+// that refers to the same list of files, and starts a new range otherwise.
 func (b *backlogBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selection) {
 	if len(windows) == 0 {
 		return
@@ -194,7 +194,8 @@ func (b *backlogBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selectio
 	}
 }
 
-// startRange appends a copy of the range that a bookmark's section was read from, with no rows selected yet.
+// startRange appends a range over the files that were being read at mark. The range begins at from and has no rows
+// selected yet.
 func (b *backlogBuilder) startRange(mark bookmark.Bookmark, from bookmark.FileRow) {
 	r := b.set.rangeAt(b.oldBacklog, b.numLanes, mark.Lane, mark.Position)
 	// The size of a window depends on PackedLength (the tokens per packed row), so a range stores the value that its

@@ -7,15 +7,15 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file loads a saved state into the lanes, which are the parallel readers of a stream. The state has bookmarks
-// for each lane. A bookmark says where in the files a chunk of rows (a section) comes from, and has its hash.
+// This file loads a checkpoint into the lanes, which are the parallel readers of a stream. The state contains bookmarks
+// for each lane. A bookmark records where in the files a chunk of rows comes from and stores its hash.
 //
-// If the transform or a file may have changed, a background check must finish before any row is read. This file
-// starts the check and waits for it. The check itself is in change.go. A lane that no longer matches its bookmarks
-// is restarted: it reads on from a position near them, and produces new rows.
+// If the transform or a file may have changed, a background check must finish before any row is read. This file starts
+// the check and waits for it. The check itself is in change.go. A lane that no longer matches its bookmarks is
+// restarted: it continues from a position near them and produces new rows.
 
-// Resume gives the lanes the bookmarks of a saved state. Call it after Arrange has created the lanes.
-// Resume reads nothing: if a check is needed, the first request for a row begins it.
+// Resume restores the stream's read positions from a checkpoint. It must be called after ConfigureLanes. Resume reads
+// no data; if the stream must be checked for changes, the first request for a row starts the check.
 func (s *Stream) Resume(state bookmark.Start) {
 	set := s.laneSet.Load()
 	needsCheck := s.needsChangeCheck(state)
@@ -27,7 +27,7 @@ func (s *Stream) Resume(state bookmark.Start) {
 	changedInSavedRun := state.Changed
 	changedInThisProcess := set.hasChanged.Swap(changedInSavedRun)
 	hasRestarted := changedInThisProcess || changedInSavedRun
-	mayRestart := needsCheck && state.CanChange() == nil // CanChange returns an error if documents could be repeated
+	mayRestart := needsCheck && state.CanChange() == nil // CheckExactRestart returns an error if documents could be repeated
 	for number, marks := range usableBookmarks(state, set.Lanes) {
 		if hasRestarted || mayRestart {
 			set.lanes[number].replaceBookmarks(marks)
@@ -44,7 +44,8 @@ func (s *Stream) Resume(state bookmark.Start) {
 	}
 }
 
-// needsChangeCheck reports whether the lane count or the packed length has changed, or the user allows other changes.
+// needsChangeCheck reports whether the stream must be compared with the checkpoint before any row is read. That is
+// necessary if the lane count or the packed length has changed, or if the user allows other changes.
 func (s *Stream) needsChangeCheck(state bookmark.Start) bool {
 	if state.LaneCountChanged() || slices.ContainsFunc(state.Marks, s.packedLengthDiffers) {
 		return true
@@ -53,13 +54,14 @@ func (s *Stream) needsChangeCheck(state bookmark.Start) bool {
 	return state.AllowChanges && hasHistory
 }
 
-// usableBookmarks returns the bookmarks from which each lane can start reading.
+// usableBookmarks returns, for each lane, the positions in the checkpoint from which it can resume reading. All lists
+// are empty if the lane count has changed.
 func usableBookmarks(state bookmark.Start, numLanes int) []bookmark.List {
 	if state.LaneCountChanged() { // the bookmarks belong to the old lanes, and only the check uses them
 		return make([]bookmark.List, numLanes)
 	}
 	byLane := state.ByLane(numLanes)
-	// A bookmark without rows says where a lane has restarted, so only a changed stream needs such bookmarks.
+	// A bookmark without rows records where a lane has restarted, so only a changed stream needs such bookmarks.
 	if !state.Changed {
 		for lane, marks := range byLane {
 			byLane[lane] = slices.DeleteFunc(marks, func(b bookmark.Bookmark) bool { return !b.HasRows() })
@@ -68,7 +70,7 @@ func usableBookmarks(state bookmark.Start, numLanes int) []bookmark.List {
 	return byLane
 }
 
-// replaceBookmarks discards everything that the lane has in memory, and gives it new bookmarks.
+// replaceBookmarks discards l's buffered rows and replaces its saved read positions with marks.
 func (l *lane) replaceBookmarks(marks bookmark.List) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -77,7 +79,8 @@ func (l *lane) replaceBookmarks(marks bookmark.List) {
 	l.backlog = marks.Backlog()
 }
 
-// mergeBookmarks adds bookmarks to those that the lane already has.
+// mergeBookmarks adds marks to l's saved read positions. If one conflicts with an existing entry, the buffered rows are
+// discarded so that they are regenerated and verified.
 func (l *lane) mergeBookmarks(marks bookmark.List) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -85,7 +88,7 @@ func (l *lane) mergeBookmarks(marks bookmark.List) {
 		if i, exists := l.marks.Search(mark.FirstRow); exists {
 			own := l.marks[i]
 			if !own.Agrees(mark) {
-				l.stopSession() // discard the buffered section, so that it is produced again and compared with mark
+				l.stopSession() // discard the buffered chunk, so that it is produced again and compared with mark
 			} else if own.Contents != nil {
 				continue // the lane's own bookmark is more detailed
 			}
@@ -94,11 +97,11 @@ func (l *lane) mergeBookmarks(marks bookmark.List) {
 	}
 }
 
-// Changed reports whether the stream is known to have changed since the run began.
+// Changed reports whether the stream's transform, files or settings are known to have changed since the run began.
 func (s *Stream) Changed() bool { return s.laneSet.Load().hasChanged.Load() }
 
-// changeCheck is the state of the check for changes. Resume stores it in laneSet.check. If the check succeeds, it
-// removes itself. If it fails, it stays there with its error until Retry or Resume replaces it.
+// changeCheck tracks the background job that compares a resumed stream with its checkpoint. It is stored in
+// laneSet.check and removed on success. A failed check stays there until Retry or Resume replaces it.
 type changeCheck struct {
 	state   bookmark.Start
 	started bool
@@ -110,13 +113,13 @@ func newChangeCheck(state bookmark.Start) *changeCheck {
 	return &changeCheck{state: state, done: make(chan struct{})}
 }
 
-// IsUnchecked reports whether the check has yet to succeed, so that lanes may still restart. A state that is saved
-// meanwhile must copy the loaded bookmarks unchanged, so that resuming from it gives the same restarts.
+// IsChangeCheckPending reports whether a resumed stream has yet to be successfully compared with its checkpoint. A
+// checkpoint saved in the meantime must copy the loaded read positions unchanged, so that it resumes in the same way.
 func (s *Stream) IsUnchecked() bool { return s.laneSet.Load().check.Load() != nil }
 
-// AwaitCheck waits until each lane has either matched its bookmarks or restarted. Before a step, call it for
-// every stream, even if the step reads nothing from it. Otherwise a state that is saved later could contain
-// bookmarks from before a change.
+// AwaitChangeCheck waits until a resumed stream has been compared with its checkpoint and repositioned if necessary.
+// Call it on every stream before a step, even one that the step does not read; otherwise a later checkpoint could
+// contain outdated read positions.
 func (s *Stream) AwaitCheck(ctx context.Context) error {
 	for check := s.startChangeCheck(); check != nil; check = s.startChangeCheck() {
 		s.stall.begin()
@@ -133,7 +136,8 @@ func (s *Stream) AwaitCheck(ctx context.Context) error {
 	return nil
 }
 
-// startChangeCheck begins the check unless it has begun, and returns it. It returns nil if there is none to wait for.
+// startChangeCheck starts comparing a resumed stream with its checkpoint in the background, unless that has already
+// started. It returns the check to wait for, or nil if none is pending.
 func (s *Stream) startChangeCheck() *changeCheck {
 	set := s.laneSet.Load()
 	if set.check.Load() == nil { // the usual case needs no lock
@@ -155,7 +159,8 @@ func (s *Stream) startChangeCheck() *changeCheck {
 	return check
 }
 
-// resetFailedChangeCheck lets a check that has failed begin again.
+// resetFailedChangeCheck allows the comparison of a resumed stream with its checkpoint to run again if it ended with an
+// error.
 func (set *laneSet) resetFailedChangeCheck() {
 	check := set.check.Load()
 	if check == nil {

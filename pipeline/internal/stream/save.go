@@ -6,18 +6,19 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file provides the read position of a lane (one of a stream's parallel readers) for a saved state.
+// This file provides the read position of a lane (one of a stream's parallel readers) for a checkpoint.
 //
-// A lane produces its rows in chunks called sections, and keeps a bookmark for each, which says where in the files the
-// section comes from. A saved state has the bookmarks of the current sections, whose rows training is receiving.
+// A lane produces its rows in chunks, and keeps a bookmark for each, which records where in the files the chunk comes
+// from. A checkpoint contains the bookmarks of the current chunks, whose rows training is receiving.
 //
-// That is enough unless the run resumes with a change, such as a new transform. For that case, a saved bookmark also
-// has a record, which lists the input rows whose output training has not received yet.
+// That is enough unless the run resumes with a changed stream (for example, a new transform). For that case, a saved
+// bookmark also lists the input rows whose output training has not received yet.
 
-// Bookmarks returns the bookmarks to save for a lane. Each comes in several levels of detail, so that the caller
-// can choose one that fits its size limit.
+// Bookmarks returns the read positions to checkpoint for the given lane. Each comes in several levels of detail, so
+// that the caller can choose one that fits its size limit.
 //
-// progress says which rows of the lane were delivered. streamHasBegun says that some lane has delivered a row.
+// progress describes which of the lane's rows were delivered, and streamHasBegun indicates whether any lane has
+// delivered a row.
 func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun bool) (all []bookmark.Forms) {
 	set := s.laneSet.Load()
 	l := set.lanes[lane]
@@ -25,9 +26,9 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	defer l.mu.Unlock()
 	streamHasChanged := set.hasChanged.Load()
 	marks := l.marks.Current(progress.Passed, progress.Reached(), streamHasChanged)
-	// A lane at its start may have no current section. Once the stream has begun or changed, a resume must be able to
-	// tell such a lane from one whose bookmarks are missing. So it gets a bookmark that points to its start.
-	// The next two differ if, for example, the training step in progress has received the lane's first rows.
+	// A lane at its start may have no current chunk. Once the stream has begun or changed, a resume must be able to
+	// tell such a lane from one whose bookmarks are missing. So it gets a bookmark that points to its start. The next
+	// two differ if, for example, the training step in progress has received the lane's first rows.
 	noFinishedStepUsedFirstRow := progress.Passed == 0
 	noRowDelivered := progress.Reached() == 0
 	needsBookmark := (streamHasChanged && noFinishedStepUsedFirstRow) || (streamHasBegun && noRowDelivered)
@@ -37,8 +38,9 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	for i, mark := range marks {
 		pending := l.pendingVariants(mark, progress)
 		mark.Passed = progress.Passed
-		mark.Contents = nil // needed only to build the records, and never saved
-		// The backlog has the input rows left over from an earlier change. It is saved once, with the first bookmark.
+		mark.Contents = nil // needed only to build the pending input lists, and never saved
+		// The backlog contains the input rows left over from an earlier change. It is saved once, with the first
+		// bookmark.
 		mark.Backlog = nil
 		if i == 0 {
 			mark.Backlog = l.backlog.ToSave(mark)
@@ -52,8 +54,8 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	return all
 }
 
-// pendingVariants returns the record for a bookmark at each level of detail. It returns nil if the bookmark
-// cannot have a record. The caller holds the lane's mutex.
+// pendingVariants lists the input rows covered by mark that are still undelivered according to progress, at each level
+// of detail. It returns nil if mark covers no rows or was saved by v0.2.0. The caller must hold l.mu.
 func (l *lane) pendingVariants(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.Record {
 	if !mark.HasRows() {
 		return nil
@@ -61,26 +63,26 @@ func (l *lane) pendingVariants(mark bookmark.Bookmark, progress bookmark.Progres
 	if !mark.HasWindowEnd() { // the bookmark was saved by v0.2.0, and does not say where its input rows end
 		return nil
 	}
-	// The pending rows are the section's output rows that training has not received.
+	// The pending rows are the chunk's output rows that training has not received.
 	pending := progress.PendingOf(mark)
-	if mark.Contents != nil { // this process produced the section, so it can build an exact record
+	if mark.Contents != nil { // this process produced the chunk, so it can build an exact list
 		return mark.Contents.Records(pending)
 	}
-	// Otherwise the bookmark may have a record from the loaded state, which is outdated if rows were delivered since.
+	// Otherwise the bookmark may have a list from the loaded state, which is outdated if rows were delivered since.
 	if mark.Record != nil {
-		// If the loaded state had the bookmarks of all ranks, an outdated record does no harm: the rank
-		// that delivered those rows saves a newer one, which takes precedence.
+		// If the loaded state had the bookmarks of all ranks, an outdated list does no harm: the rank that delivered
+		// those rows saves a newer one, which takes precedence.
 		outdatedIsSafe := l.set.loadedAllBookmarks.Load()
 		if outdatedIsSafe || slices.Equal(mark.Record.Pending, pending) {
 			return mark.Record.DetailLevels()
 		}
 	}
-	// The record is missing, or is outdated and could repeat documents. Save one that lists no input rows.
+	// The list is missing, or is outdated and could repeat documents. Save one that lists no input rows.
 	return bookmark.BlankRecord(pending, l.stream.packsWholeWindows()).DetailLevels()
 }
 
-// makeVariants returns a form (a copy of mark) for each level of detail, with that level's record. If there are no
-// records, every form is mark itself.
+// makeVariants returns a copy of mark for each level of detail, with PendingInputs set to the corresponding element of
+// pending. If pending is empty, every variant equals mark.
 func makeVariants(mark bookmark.Bookmark, pending []*bookmark.Record) bookmark.Forms {
 	variants := bookmark.Only(mark)
 	for level, inputs := range pending {
@@ -92,16 +94,17 @@ func makeVariants(mark bookmark.Bookmark, pending []*bookmark.Record) bookmark.F
 	return variants
 }
 
-// newBookmark returns a bookmark in the current format that has no rows, and points to the start of the lane.
+// newBookmark returns a read position in the current format that points to the beginning of l and covers no rows.
 func (l *lane) newBookmark() bookmark.Bookmark {
 	return bookmark.Bookmark{
 		Lane:     l.number,
 		IsRecent: true,                    // the current format
-		Deal:     len(l.set.EarlierLanes), // how often the number of lanes has changed
+		Deal:     len(l.set.EarlierLanes), // how many times the number of lanes has changed
 	}
 }
 
-// bookmarkForChunk returns the bookmark of a finished section.
+// bookmarkForChunk returns a bookmark that records the file position, row numbers and hash of a finished chunk, so that
+// it can be reproduced and verified later.
 func (l *lane) bookmarkForChunk(chunk *outputChunk) bookmark.Bookmark {
 	mark := l.newBookmark()
 	mark.Position = chunk.Position
@@ -117,8 +120,8 @@ func (l *lane) bookmarkForChunk(chunk *outputChunk) bookmark.Bookmark {
 	return mark
 }
 
-// Replay returns how many rows a lane must produce and discard before it reaches a row. It counts from the
-// end of the last bookmarked section before that row, or from row 0 if there is none.
+// RowsToReplay returns the number of rows that the given lane must regenerate and discard to reach row. It counts from
+// the end of the nearest preceding chunk with a saved position, or from row 0 if there is none.
 func (s *Stream) Replay(lane, row int) int {
 	l := s.laneSet.Load().lanes[lane]
 	l.mu.Lock()

@@ -18,27 +18,28 @@ import (
 //
 //   - run loops over ranges of files.
 //   - readRange loops over windows. A window is as many rows as are loaded and shuffled together.
-//   - startTasks loops over sections. A section is the part of a window that one task transforms.
+//   - startTasks loops over chunks. A chunk is the part of a window that one task transforms.
 //
-// Normally, each range is one full pass over the files assigned to the lane. If the run was resumed with a
-// change, such as a new transform, the lane first reads its backlog: extra ranges with the rows that had not
-// been delivered before the change.
+// Normally, each range is one full pass over the files assigned to the lane. If the run was resumed with a changed
+// stream (for example, a new transform), the lane first reads its backlog: extra ranges with the rows that had not been
+// delivered before the change.
 type scheduler struct {
 	lane       *lane
-	session    *readSession // the session that receives the sections
+	session    *readSession // the session that receives the chunks
 	backlog    bookmark.Backlog
 	tasks      chan<- *chunkTask
 	background *sync.WaitGroup // tracks the goroutines that the scheduler starts
 
-	// hasPermit says that the lane has asked for another section, and no task has been started for it yet. Each task
+	// hasPermit indicates that the lane has asked for another chunk, and no task has been started for it yet. Each task
 	// needs such a permit, which limits how far the scheduler reads ahead.
 	hasPermit bool
-	// afterLostFile says that a missing file has been skipped. Later sections may then differ from those in a saved
-	// state, so each task gets a copy of this flag.
+	// afterLostFile indicates that a missing file has been skipped. Later chunks may then differ from those in a
+	// checkpoint, so each task gets a copy of this flag.
 	afterLostFile bool
 }
 
-// awaitPermit blocks until the scheduler has a permit.
+// awaitPermit blocks until the read-ahead limit allows another chunk of rows to be started. It returns immediately if
+// an earlier permit is still unused.
 func (s *scheduler) awaitPermit(ctx context.Context) error {
 	if s.hasPermit {
 		return nil
@@ -47,8 +48,8 @@ func (s *scheduler) awaitPermit(ctx context.Context) error {
 	return s.lane.acquirePermit(ctx, s.session)
 }
 
-// run reads one range after another, beginning at start. A lane is endless, so run returns only on an error. In
-// particular, it fails once consecutive passes have covered all of the stream's files without finding a row.
+// run reads files and starts transform tasks indefinitely, beginning at start. It returns only on error, including when
+// it has cycled through all of the stream's files without finding a row.
 func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 	set := s.lane.set
 	from := start.Position
@@ -56,8 +57,8 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 		fileRange := set.rangeAt(s.backlog, set.Lanes, s.lane.number, from)
 		windows, err := s.readRange(ctx, fileRange, from)
 
-		// ErrShortened means that the file was replaced by one that ends before from.Row. Normally, continue with
-		// the next file. But if the saved state has rows at this very position, the lane must reproduce them, and fails.
+		// ErrShortened means that the file was replaced by one that ends before from.Row. Normally, continue with the
+		// next file. But if the checkpoint has rows at this very position, the lane must reproduce them, and fails.
 		mustReproduce := from == start.Position && start.HasRows()
 		if errors.Is(err, fault.ErrShortened) && !mustReproduce {
 			nextFile := bookmark.Position{RangesLeft: from.RangesLeft, Pass: from.Pass, File: from.File + 1}
@@ -80,8 +81,8 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 		"restore any files that were deleted, emptied or corrupted", s.lane.stream.name)
 }
 
-// readRange reads a range from the given position to its end, and starts the tasks for each window. It
-// returns the number of windows read.
+// readRange reads fileRange one shuffle window at a time, starting at from, and launches the tasks that transform each
+// window. It returns the number of windows read.
 func (s *scheduler) readRange(ctx context.Context, fileRange bookmark.FileRange, from bookmark.Position) (windows int, err error) {
 	stream := s.lane.stream
 	files := s.lane.set.passFiles(fileRange.Lanes, fileRange.Lane, fileRange.Pass)
@@ -121,7 +122,8 @@ func (s *scheduler) readRange(ctx context.Context, fileRange bookmark.FileRange,
 	}
 }
 
-// windowLimitOf returns the size of the windows in a range. That size depends on the length of packed rows.
+// windowLimitOf returns the maximum size of a shuffle window in fileRange. Windows that are reread after a resume keep
+// their original size, even if the packed length has changed.
 func (s *scheduler) windowLimitOf(fileRange bookmark.FileRange) shards.WindowLimit {
 	stream := s.lane.stream
 	if fileRange.SelectsRows() { // the range selects rows from windows that were read before the change
@@ -130,8 +132,8 @@ func (s *scheduler) windowLimitOf(fileRange bookmark.FileRange) shards.WindowLim
 	return stream.windowLimit(stream.packedLength())
 }
 
-// prepareWindow shuffles the loaded rows, and determines which of them to transform. from is the position at
-// which the scanner started.
+// prepareWindow shuffles the rows in loaded and selects those that fileRange includes. from is the position in files at
+// which scanning started.
 func (s *scheduler) prepareWindow(loaded *shards.Window, files []string, fileRange bookmark.FileRange, from bookmark.Position) *shuffleWindow {
 	shiftFileIndexes(loaded, from.File)
 	w := newWindow(s.lane.set, loaded, files, from.Pass, fileRange.Share)
@@ -140,7 +142,7 @@ func (s *scheduler) prepareWindow(loaded *shards.Window, files []string, fileRan
 		w.selectUndelivered(fileRange, files)
 	}
 	// A resumed run may skip the first from.Offset shuffled rows of its first window. If that window has shrunk, keep
-	// at least one row, so that there is a section to compare with the saved state.
+	// at least one row, so that there is a chunk to compare with the checkpoint.
 	if w.start.WindowStart() == from.WindowStart() {
 		lastOffset := w.selected.Size() - 1
 		w.start.Offset = max(0, min(from.Offset, lastOffset))
@@ -148,14 +150,16 @@ func (s *scheduler) prepareWindow(loaded *shards.Window, files []string, fileRan
 	return w
 }
 
-// shiftFileIndexes converts the file indexes of a window that was read from files[first:] to indexes in files.
+// shiftFileIndexes adds first to each file index in w, converting indexes into files[first:] to indexes into the full
+// file list.
 func shiftFileIndexes(w *shards.Window, first int) {
 	for i := range w.Spans {
 		w.Spans[i].File += first
 	}
 }
 
-// startTasks starts a task for each section of a window. The window is closed once these tasks have finished.
+// startTasks splits w into chunks and starts a goroutine to transform each, subject to the read-ahead limit. w is
+// closed once they have all finished.
 func (s *scheduler) startTasks(ctx context.Context, w *shuffleWindow) error {
 	var running sync.WaitGroup
 	closeWhenDone := func() {
@@ -167,9 +171,9 @@ func (s *scheduler) startTasks(ctx context.Context, w *shuffleWindow) error {
 	stream := s.lane.stream
 	chunkRows := stream.inputRowsPerChunk(w)
 	selectedRows := w.selected.Size()
-	offsetLimit := selectedRows // sections begin at offsets below this
+	offsetLimit := selectedRows // chunks begin at offsets below this
 	if len(w.partial) > 0 {
-		// w.partial has the input rows whose output was partly delivered before a change. The first section finishes
+		// w.partial has the input rows whose output was partly delivered before a change. The first chunk finishes
 		// them, so it is needed even if no other rows are selected.
 		offsetLimit = max(offsetLimit, 1)
 	}

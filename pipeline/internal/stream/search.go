@@ -10,7 +10,7 @@ import (
 
 // This file searches for the output columns of a stream, by running the user's transform on rows from the start of the
 // files. The first row usually suffices. But a filter may drop many rows, and some columns appear only in some
-// documents. The rows are loaded in small chunks, called windows.
+// documents. The rows are loaded in small windows.
 
 const (
 	sampleFiles = 32 // the search first samples about this many files, since a filter may drop whole files
@@ -25,7 +25,8 @@ const (
 
 var searchWindow = shards.WindowLimit{Rows: 256, Bytes: 1 << 20}
 
-// columnSearch passes the transform's output to Stream.inferColumnsFrom until isDone returns true.
+// columnSearch discovers a stream's output columns by running the transform on rows from the start of its files until
+// isDone returns true.
 type columnSearch struct {
 	stream     *Stream
 	isDone     func() bool
@@ -36,12 +37,13 @@ type columnSearch struct {
 	outputBytes int   // the bytes that the transform has returned so far
 }
 
-// newColumnSearch returns a search. The caller sets isDone.
+// newColumnSearch returns a search for the output columns of s. The caller must set isDone before running it.
 func newColumnSearch(s *Stream) *columnSearch {
 	return &columnSearch{stream: s, unshuffled: &laneSet{Order: Order{Sequential: true}}}
 }
 
-// run tries the first window of evenly spaced files. If that isn't enough, it reads all files in order.
+// run transforms the first rows of evenly spaced files. If that does not reveal the wanted columns, it scans all files
+// in order, up to the search limits.
 func (s *columnSearch) run(ctx context.Context) error {
 	var names []string
 	for _, f := range s.stream.Files() {
@@ -61,12 +63,12 @@ func (s *columnSearch) run(ctx context.Context) error {
 	return s.searchFiles(ctx, names, maxWindows)
 }
 
-// reachedLimit reports whether the search must give up.
+// reachedLimit reports whether the search has read its maximum number of rows or bytes.
 func (s *columnSearch) reachedLimit() bool {
 	return s.rows >= maxSearchRows || s.inputBytes >= maxSearchBytes
 }
 
-// searchFiles searches at most maxWindows windows from the start of some files.
+// searchFiles looks for output columns in the first rows of files, loading at most maxWindows blocks of rows.
 func (s *columnSearch) searchFiles(ctx context.Context, files []string, maxWindows int) error {
 	const firstRow, pass = 0, 0
 	scanner := s.stream.files.Scan(ctx, files, firstRow, searchWindow)
@@ -82,7 +84,7 @@ func (s *columnSearch) searchFiles(ctx context.Context, files []string, maxWindo
 		if err != nil {
 			return err
 		}
-		allRows := bookmark.Share{} // a Share selects some rows of a window, and the zero Share selects all
+		allRows := bookmark.Share{} // the zero value selects every row
 		if err := s.searchRows(ctx, newWindow(s.unshuffled, loaded, files, pass, allRows)); err != nil {
 			return err
 		}
@@ -90,8 +92,8 @@ func (s *columnSearch) searchFiles(ctx context.Context, files []string, maxWindo
 	return nil
 }
 
-// searchRows searches a window, and closes it. The calls of the transform double in size, so that the usual
-// search is short, and a selective filter needs few calls.
+// searchRows transforms the rows of w until the wanted columns are found, then closes w. The batch size doubles as it
+// goes, so that a typical search is short and a selective filter needs few calls.
 func (s *columnSearch) searchRows(ctx context.Context, w *shuffleWindow) error {
 	defer w.Close()
 	s.inputBytes += w.Size

@@ -6,12 +6,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file has the sizes in which a stream processes its input rows. Saved states rely on them, so they must not change.
+// This file defines the sizes in which a stream processes its input rows. Checkpoints rely on them, so they must not
+// change.
 //
-// The rows are loaded and shuffled one window at a time. A window is divided into sections, which are produced and
-// buffered independently. The rows of a section are passed to the user's transform in batches.
+// The rows are loaded and shuffled one window at a time. A window is divided into chunks, which are produced and
+// buffered independently. The rows of a chunk are passed to the user's transform in batches.
 
-// windowLimit returns the maximum size of a window. packedLength is the number of tokens in a packed row, or 0
+// windowLimit returns the maximum size of a shuffle window. packedLength is the number of tokens in a packed row, or 0
 // without packing.
 func (s *Stream) windowLimit(packedLength int) shards.WindowLimit {
 	switch {
@@ -25,8 +26,8 @@ func (s *Stream) windowLimit(packedLength int) shards.WindowLimit {
 	return shards.WindowLimit{Rows: 1 << 13, Bytes: 8 << 20}
 }
 
-// transformBatchRows returns how many rows of a window are transformed together. The number is a power of two, and
-// the rows take about 256 KiB at most.
+// transformBatchRows returns the number of rows from w to pass to each call of the transform. It is a power of two,
+// chosen to keep the input within about 256 KiB.
 func (s *Stream) transformBatchRows(w *shuffleWindow) int {
 	// Use fewer rows where the output may be far larger than the input, as decoded images are. That is the case if a
 	// transform's output is not packed, or if packed rows keep columns such as images (Packing.Keep).
@@ -44,10 +45,10 @@ func (s *Stream) transformBatchRows(w *shuffleWindow) int {
 	return min(maxRows, powerOfTwo)
 }
 
-// inputRowsPerChunk returns how many input rows of a window go into one section. A packed section
-// may later be merged with the following ones: see fullrows.go.
+// inputRowsPerChunk returns the number of rows from w that one background task transforms into a chunk of output. With
+// packing, small chunks may be merged later.
 func (s *Stream) inputRowsPerChunk(w *shuffleWindow) int {
-	if s.packsWholeWindows() { // true for packing without Packing.Keep; the window is then one section
+	if s.packsWholeWindows() { // true for packing without Packing.Keep; the window is then one chunk
 		return max(1, len(w.shuffledRows))
 	}
 	return s.transformBatchRows(w)

@@ -15,31 +15,33 @@ import (
 // A stream shuffles only within a window of consecutive rows. If its files are sorted by class, each window
 // contains only a few classes, and so does each batch. That harms training.
 //
-// To detect this, probe reads some rows of a window, and builds a histogram for each column that has few
-// distinct values. The files count as sorted if a later window has a very different histogram than the
-// first. For example, label is always 0 in the first window, and 3 or 4 in a later one. A column of
-// IDs has too many values to get a histogram. Shuffled labels have similar histograms in all windows.
+// To detect this, sampleHistograms reads some rows of a window, and builds a histogram for each column that has few
+// distinct values. The files count as sorted if a later window has a very different histogram than the first. For
+// example, label is always 0 in the first window, and 3 or 4 in a later one. A column of IDs has too many values to get
+// a histogram. Shuffled labels have similar histograms in all windows.
 
 const (
-	probedRows       = 64   // how many evenly spaced rows probe reads from a window
-	minProbedRows    = 32   // a window with fewer rows isn't probed
+	probedRows       = 64   // how many evenly spaced rows sampleHistograms reads from a window
+	minProbedRows    = 32   // a window with fewer rows is not probed
 	maxClassBytes    = 64   // a longer value is not a class
 	minRowsPerClass  = 4    // a column with fewer rows per distinct value does not contain classes
 	maxSortedOverlap = 0.25 // the files are sorted if two histograms have at most this fraction in common
 )
 
-// metadataColumnPattern matches the names of columns that hold a row's ID, source or time. Such columns are
-// sorted in well-shuffled data too, so probe ignores them.
+// metadataColumnPattern matches the names of columns that hold a row's ID, source or timestamp. Such columns can be
+// sorted even in well-shuffled data, so they are ignored when checking whether files are sorted by class.
 var metadataColumnPattern = lazy.Regexp(`[a-z]I[dD]$|(?i)(^|[-_. ])(id|idx|index|key|file|filename|path|url|shard|part|dump|date|day|month|year|time|timestamp|created|added|at)_*$`)
 
-// classColumnPattern matches the exceptions to bookkeeping, such as class_id.
+// classColumnPattern matches column names that suggest a class label, such as class_id. It takes precedence over
+// metadataColumnPattern.
 var classColumnPattern = lazy.Regexp(`(?i)class|label|category|target`)
 
-// classHistograms describes the columns of a window that hold classes. It maps a column's name and a value to
-// the fraction of the probed rows that have this value.
+// classHistograms holds the value distribution of each column that looks like a class label. It maps a column name and
+// a value to the fraction of sampled rows with that value.
 type classHistograms map[string]map[string]float64
 
-// sampleHistograms returns the histograms of rows first to end-1. It returns nil if the rows are too few or can't be read.
+// sampleHistograms samples evenly spaced rows in [first, end) of t and returns a histogram for each column that looks
+// like a class label. It returns nil if there are too few rows or they cannot be read.
 func sampleHistograms(ctx context.Context, t *shards.Table, first, end int) classHistograms {
 	rows := make([]int, min(probedRows, end-first))
 	if len(rows) < minProbedRows {
@@ -65,8 +67,8 @@ func sampleHistograms(ctx context.Context, t *shards.Table, first, end int) clas
 	return byColumn
 }
 
-// histogramOf returns the fraction of rows that have each value. It returns nil if the column doesn't look
-// like classes: a value is null, empty or long, or there are too many distinct values.
+// histogramOf returns the relative frequency of each value in c. It returns nil if c does not look like a class label,
+// because it has null, empty or long values, or too many distinct ones.
 func histogramOf(c batch.Column, nulls []batch.Null) map[string]float64 {
 	if slices.ContainsFunc(nulls, func(null batch.Null) bool { return null.Row }) {
 		return nil
@@ -85,8 +87,8 @@ func histogramOf(c batch.Column, nulls []batch.Null) map[string]float64 {
 	return histogram
 }
 
-// sortedColumn returns a column whose histogram is very different in a later window, or "" if there is
-// none. Of several, it returns the first by name.
+// sortedColumn returns the name of a column whose distributions in h and later barely overlap, which suggests that the
+// files are sorted by it. It returns the alphabetically first such column, or "" if there is none.
 func (h classHistograms) sortedColumn(later classHistograms) (column string) {
 	for name, histogram := range later {
 		if h[name] == nil { // there is nothing to compare with
@@ -106,13 +108,14 @@ func (h classHistograms) sortedColumn(later classHistograms) (column string) {
 	return column
 }
 
-// sortNotifier holds the callback that was passed to Stream.WatchSorting.
+// sortNotifier holds the one-shot callback that is invoked if a stream's files appear to be sorted by class.
 type sortNotifier struct {
 	started atomic.Bool                         // whether WatchSorting has been called
 	report  atomic.Pointer[func(column string)] // the callback; set to nil when it is used
 }
 
-// notify calls the callback, unless column is "" or it was called before.
+// notify reports that the files are sorted by column. It does nothing if column is empty or the callback has already
+// been invoked.
 func (w *sortNotifier) notify(column string) {
 	if column == "" {
 		return
@@ -122,9 +125,9 @@ func (w *sortNotifier) notify(column string) {
 	}
 }
 
-// WatchSorting calls report at most once, with the name of a column that the files are sorted by. It
-// checks the stream's first rows before it returns, if they fill two windows. After that, each
-// window is checked as it is read. Only the first call of WatchSorting has an effect.
+// WatchSorting arranges for report to be called at most once, with a column name, if the files appear to be sorted by
+// that column. The first rows are checked immediately if they fill two shuffle windows, and later windows as they are
+// read. Only the first call has any effect.
 func (s *Stream) WatchSorting(report func(column string)) {
 	if s.sorting.started.Swap(true) {
 		return
@@ -145,13 +148,15 @@ func (s *Stream) WatchSorting(report func(column string)) {
 	}
 }
 
-// sortDetector compares the windows of one pass over the files with the first of them.
+// sortDetector detects files that are sorted by class, by comparing the label distribution of each shuffle window with
+// that of the first.
 type sortDetector struct {
 	notifier *sortNotifier
 	first    classHistograms // nil until a window has been probed; empty if that window has no class column
 }
 
-// checkWindow probes the next window, and notifies the watch if it is very different from the first.
+// checkWindow samples the class labels in w and reports the files as sorted if their distribution differs sharply from
+// that of the first window.
 func (c *sortDetector) checkWindow(ctx context.Context, w *shards.Window) {
 	hasFirstWindow := c.first != nil
 	hasNoClassColumn := hasFirstWindow && len(c.first) == 0
@@ -161,7 +166,7 @@ func (c *sortDetector) checkWindow(ctx context.Context, w *shards.Window) {
 	}
 	now := sampleHistograms(ctx, w.Table, 0, w.Len())
 	if !hasFirstWindow {
-		c.first = now // if probe returned nil, the next window is tried
+		c.first = now // if sampleHistograms returned nil, the next window is tried
 		return
 	}
 	c.notifier.notify(c.first.sortedColumn(now))

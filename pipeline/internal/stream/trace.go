@@ -6,25 +6,26 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file traces the documents that the user's transform returns back to its input rows, so that a saved state can
+// This file traces the documents that the user's transform returns back to its input rows, so that a checkpoint can
 // list the input rows that still have undelivered documents.
 
-// provenance is the part of a result that says where its documents come from. A result is the output of one call of
-// the transform. It has one row per document, and one entry in result.origins per input row.
+// provenance records which input rows produced the documents returned by one call of the transform, so that a
+// checkpoint can list the inputs that are not fully consumed.
 type provenance struct {
-	windowIndex int // the input rows' window (rows that are shuffled together), as an index in section.windows
+	windowIndex int // the input rows' window (rows that are shuffled together), as an index into outputChunk.windows
 
-	// wasPartlyDelivered says that some output of the input rows was delivered before the run resumed with a
-	// change, such as a new transform.
+	// wasPartlyDelivered indicates that some output of the input rows was delivered before the run resumed with a
+	// changed stream (for example, a new transform).
 	wasPartlyDelivered bool
-	// isUntraced says that the input rows must be tracked together, because a document may be from any of them.
+	// isUntraced indicates that the input rows must be tracked together, because a document may be from any of them.
 	isUntraced bool
-	// siblings maps the index of each input row that produced several documents to their rows in the result. If
-	// input 0 produced rows 0 and 1, and input 1 produced row 2, it is {0: [0, 1]}.
+	// siblings maps the index of each input row that produced several documents to their rows in the output. If input 0
+	// produced rows 0 and 1, and input 1 produced row 2, it is {0: [0, 1]}.
 	siblings map[int][]int
 }
 
-// groupByInput sets r.siblings. If the input of any document is unknown, it sets r.isUntraced instead.
+// groupByInput records in output.siblings which documents came from the same input row. If any document's input row is
+// unknown, it sets output.isUntraced instead.
 func (s *Stream) groupByInput(output *transformOutput) {
 	if s.Transform == nil { // each input row is exactly one document
 		return
@@ -49,13 +50,14 @@ func (s *Stream) groupByInput(output *transformOutput) {
 	}
 }
 
-// inputRef identifies the input that a document was made from.
+// inputRef identifies the input row from which the transform produced a document.
 type inputRef struct {
 	output *transformOutput
-	index  int // the input row, as an index in result.origins; unknownInput stands for all of them together
+	index  int // an index into output.origins, or unknownInput for all input rows of the call
 }
 
-// traceInput returns the input of a piece, which is a document or a part of one.
+// traceInput returns the input row that produced p, or a reference to all rows of the transform call if that is
+// unknown.
 func (s *Stream) traceInput(p documentPiece) inputRef {
 	if p.output.isUntraced {
 		return inputRef{p.output, unknownInput}
@@ -68,7 +70,8 @@ func (in inputRef) hasOneDocument() bool {
 	return in.index != unknownInput && in.output.siblings[in.index] == nil
 }
 
-// documentIndex returns the index of a row of the result among the documents of the input.
+// documentIndex converts row, an index into the transform's output, to an index among the documents produced by this
+// input.
 func (in inputRef) documentIndex(row int) int {
 	if in.index == unknownInput {
 		return row
@@ -77,8 +80,9 @@ func (in inputRef) documentIndex(row int) int {
 	return i
 }
 
-// describeInput returns the positions of an input's rows in their shuffled window, and a fingerprint (hash) of each
-// of its documents. documentRow is the row of any one of those documents in the result.
+// describeInput returns the information that a checkpoint needs to recognize the input again: its rows' positions in
+// the shuffle window and a hash of each document it produced. documentRow is the output row of any one of those
+// documents.
 func (s *Stream) describeInput(in inputRef, documentRow int) bookmark.PartialInput {
 	r := in.output
 	var inputRows []rowOrigin

@@ -14,9 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/partial"
 )
 
-// This file calls the user's transform, and validates its output. The input rows come from a window, a chunk
-// of rows that are loaded and shuffled together. A foreign transform runs in another process, such as a Python
-// worker.
+// This file calls the user's transform and validates its output. The input rows come from a shuffle window. The
+// transform may run in another process, such as a Python worker.
 
 // TransformBatch contains the input rows for one call of the transform.
 type TransformBatch struct {
@@ -27,22 +26,23 @@ type TransformBatch struct {
 	omittedColumns []string    // the array columns that the transform computed, but did not return
 }
 
-// Stream returns the stream that has read the rows.
+// Stream returns the stream from which the batch was read.
 func (c *TransformBatch) Stream() *Stream { return c.stream }
 
-// Seed returns the seed of row i.
+// Seed returns the random seed for row i.
 func (c *TransformBatch) Seed(i int) uint64 { return c.origins[i].seed }
 
-// Origin returns the file that has row i, and the number of the row there.
+// Origin returns the source file of row i and its row number in that file.
 func (c *TransformBatch) Origin(i int) (file string, row int) {
 	return c.stream.locateRow(c.origins[i])
 }
 
-// LeaveOut records an array column that the transform has computed, but omits because packing would drop it.
-// The stream reports the column's name to Packing.LeftOut.
+// OmitColumn records that the transform computed the named array column but did not return it, because packing would
+// drop it. The name is later passed to the Packing.LeftOut callback.
 func (c *TransformBatch) LeaveOut(column string) { c.omittedColumns = append(c.omittedColumns, column) }
 
-// Skip counts row i as bad. It returns an error if Options.SkipBad doesn't allow that.
+// Skip records that row i is being skipped because of cause. It returns an error if Options.SkipBad does not allow
+// another bad row.
 func (c *TransformBatch) Skip(i int, cause error) error {
 	return c.stream.files.Skip(c.origins[i].file, c.origins[i].row, cause)
 }
@@ -53,14 +53,14 @@ type transformOutput struct {
 	columns        []batch.Column
 	nulls          map[string][]batch.Null // nil after a transform
 	origins        []rowOrigin             // one for each input row
-	inputs         []int                   // see TransformBatch.SetInputs; nil if the transform hasn't called it
-	omittedColumns []string                // see TransformBatch.LeaveOut
+	inputs         []int                   // see TransformBatch.SetInputs; nil if the transform has not called it
+	omittedColumns []string                // see TransformBatch.OmitColumn
 
 	// lateColumnBytes is the size of the columns that the stream's first documents did not have. The size limits for
 	// packing exclude these bytes: see optional.go.
 	lateColumnBytes int
 
-	provenance // traces the output rows to their inputs, for saved states
+	provenance // traces the output rows to their inputs, for checkpoints
 
 	storedOrderOnce sync.Once
 	storedOrder     []batch.Column // the columns in the file's order, if the reader reordered them; see hashedColumns
@@ -76,12 +76,12 @@ func (r *transformOutput) rows() int {
 	return r.columns[0].Rows
 }
 
-// columnIndex returns the index of a column in r.columns, or -1.
+// columnIndex returns the index of the named column in r.columns, or -1 if there is none.
 func (r *transformOutput) columnIndex(name string) int {
 	return slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == name })
 }
 
-// bytes returns the size of the values of all columns.
+// bytes returns the total size of r's column data.
 func (r *transformOutput) bytes() int {
 	size := 0
 	for _, c := range r.columns {
@@ -90,8 +90,8 @@ func (r *transformOutput) bytes() int {
 	return size
 }
 
-// transform reads some rows of a window, and transforms them. If the transform rejects rows with a
-// batch.SampleError each, and Options.SkipBad allows it, the call is repeated without those rows.
+// transform reads the given rows of w and runs the user's transform on them. If the transform rejects rows with
+// batch.SampleError and Options.SkipBad allows it, the call is retried without those rows.
 func (s *Stream) transform(ctx context.Context, w *shuffleWindow, rows []int) (*transformOutput, error) {
 	for len(rows) > 0 {
 		input, err := s.readInput(ctx, w, rows)
@@ -104,7 +104,7 @@ func (s *Stream) transform(ctx context.Context, w *shuffleWindow, rows []int) (*
 		}
 		r, err := s.callWithRecover(ctx, input)
 		_, isBad := errors.AsType[*batch.SampleError](err)
-		canSkip := isBad && !fault.IsTransient(err) // a "passing" error is transient, and so not the row's fault
+		canSkip := isBad && !fault.IsTransient(err) // a transient error is not the row's fault
 		if !canSkip || ctx.Err() != nil {
 			return r, err // this includes the usual case, success
 		}
@@ -117,7 +117,8 @@ func (s *Stream) transform(ctx context.Context, w *shuffleWindow, rows []int) (*
 	return new(transformOutput), nil // no rows are left
 }
 
-// skipRejected counts the rows that the transform's error identifies against Options.SkipBad, and returns them.
+// skipRejected returns the set of input rows identified by rejection, the transform's error, and counts them toward the
+// Options.SkipBad limit. It returns an error if the limit is exceeded or a rejected row is not in input.
 func (s *Stream) skipRejected(input *TransformBatch, rejection error) (map[rowOrigin]bool, error) {
 	skipped := map[rowOrigin]bool{}
 	for _, failure := range partial.Split[batch.SampleError](rejection) {
@@ -147,7 +148,8 @@ func columnsOf(b *batch.Batch) []batch.Column {
 	return columns
 }
 
-// callWithRecover runs callTransform, and releases c. A panic in the transform becomes an error.
+// callWithRecover runs the user's transform on input, converting a panic or runtime.Goexit into an error. It releases
+// input before returning.
 func (s *Stream) callWithRecover(ctx context.Context, input *TransformBatch) (*transformOutput, error) {
 	defer input.Release()
 	var r *transformOutput
@@ -170,7 +172,7 @@ func (s *Stream) callWithRecover(ctx context.Context, input *TransformBatch) (*t
 	return r, nil
 }
 
-// callTransform runs the user's transform on c, and validates its output.
+// callTransform runs the user's transform on input and validates its output.
 func (s *Stream) callTransform(ctx context.Context, input *TransformBatch) (*transformOutput, error) {
 	columns, err := s.Transform(ctx, input)
 	if err != nil {
@@ -189,7 +191,7 @@ func (s *Stream) callTransform(ctx context.Context, input *TransformBatch) (*tra
 	return &transformOutput{columns: columns, origins: input.origins, inputs: input.inputs, omittedColumns: input.omittedColumns}, nil
 }
 
-// checkColumns checks that the columns are well formed, and have the same number of rows.
+// checkColumns returns an error unless all columns are well formed and have the same number of rows.
 func checkColumns(columns []batch.Column) error {
 	for _, c := range columns {
 		if c.Rows != columns[0].Rows {
@@ -221,7 +223,7 @@ func isWellFormed(c batch.Column) bool {
 	return int(c.Offsets[c.Rows])*c.Item().RowBytes() == len(c.Data)
 }
 
-// cloneColumns copies the result of the transform, because the transform or the input batch may reuse its
+// cloneColumns copies the data and offsets of columns, so that the transform or the input batch can safely reuse their
 // memory.
 func cloneColumns(columns []batch.Column) []batch.Column {
 	clones := make([]batch.Column, len(columns))
@@ -231,7 +233,7 @@ func cloneColumns(columns []batch.Column) []batch.Column {
 	return clones
 }
 
-// alignedCopy returns a copy of some bytes that is aligned for every element type.
+// alignedCopy returns a copy of data that is suitably aligned for any element type.
 func alignedCopy(data []byte) []byte {
 	clone := batch.Values("", make([]int64, (len(data)+7)/8)).Data[:len(data)]
 	copy(clone, data)

@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// shuffleWindow is a shuffle window: consecutive rows of the files that are loaded into one table and shuffled
-// together. The rows that come from one file form a span. A row can be identified in three ways:
+// shuffleWindow holds consecutive rows of the files that are loaded into one table and shuffled together. The rows that
+// come from one file form a span. A row can be identified in three ways:
 //
 //   - by its file row, which is its number in its file,
 //   - by its table row, which is its number in the table,
@@ -19,27 +19,28 @@ import (
 // If they are shuffled to 2, 0, 1, the row from b has position 0.
 type shuffleWindow struct {
 	*shards.Window                   // the table and its spans
-	set            *laneSet          // has the stream's seed
+	set            *laneSet          // provides the stream's seed
 	start          bookmark.Position // where in the files the window begins, and how many shuffled rows to skip
 
 	shuffledRows []int   // the table row at each position
 	positions    []int32 // the position of each table row
 
-	// Normally all rows are selected for the transform. If a run resumes with a change, such as a new transform,
-	// only the undelivered rows are (see reselect.go).
+	// Normally all rows are selected for the transform. If a run resumes with a changed stream (for example, a new
+	// transform), only the undelivered rows are (see reselect.go).
 	selected bookmark.IntSet         // the positions of the rows whose entire output is needed
 	partial  []bookmark.PartialInput // the rows whose output was partly delivered before the resume
 
-	// These have an element for each span.
+	// These slices have one element per span.
 	spanFiles []string // the name of the span's file
 	spanSeeds []uint64 // the file's seed in this pass over the files; the seeds of its rows derive from it
 	spanEnds  []int    // the table row after the span
 }
 
-// newWindow shuffles the rows of loaded. Each span's File is an index in files. It uses only loaded.Spans, so it
-// can also recompute the order of a window that is no longer in memory.
+// newWindow computes the shuffled order of the rows in loaded for the given pass over files. Rows outside partition,
+// which belong to other readers of the same file, are excluded.
 //
-// If several readers divide a file, each passes its share of the rows. The other rows get no position.
+// Only loaded.Spans is used, with file indexes that refer to files, so the order can be recomputed for a window that is
+// no longer in memory.
 func newWindow(set *laneSet, loaded *shards.Window, files []string, pass int, partition bookmark.Share) *shuffleWindow {
 	first := loaded.Spans[0]
 	w := &shuffleWindow{Window: loaded, set: set, start: bookmark.Position{Pass: pass, File: first.File, Row: first.Row}}
@@ -66,7 +67,7 @@ func newWindow(set *laneSet, loaded *shards.Window, files []string, pass int, pa
 	return w
 }
 
-// rowsAt returns the table rows at some positions.
+// rowsAt maps positions in the shuffled order to row indexes in w's table. The result may alias w.shuffledRows.
 func (w *shuffleWindow) rowsAt(positions bookmark.IntSet) []int {
 	if len(positions) == 1 { // a single range needs no copy
 		return w.shuffledRows[positions[0].First:positions[0].End]
@@ -78,35 +79,36 @@ func (w *shuffleWindow) rowsAt(positions bookmark.IntSet) []int {
 	return rows
 }
 
-// permutation returns a permutation of 0 to n-1 that depends on the seed, the pass, and the file and row at
-// which the window begins. Each purpose, such as "window", gives an independent permutation.
+// permutation returns a permutation of [0, n) determined by the stream's seed, the pass number and the window's
+// location in the files. Each purpose string yields an independent permutation.
 func (w *shuffleWindow) permutation(n int, purpose string) []int {
 	return w.set.permutation(n, purpose, w.spanSeeds[0], w.start.Row)
 }
 
-// locate returns the span and the file row of a table row.
+// locate maps a row of w's table to its source, returning an index into w.Spans and the row number within that span's
+// file.
 func (w *shuffleWindow) locate(tableRow int) (span, fileRow int) {
 	span, _ = slices.BinarySearch(w.spanEnds, tableRow+1) // the first span that ends after the row
 	spanStart := w.spanEnds[span] - w.Spans[span].Rows
 	return span, w.Spans[span].Row + tableRow - spanStart
 }
 
-// fileRowAt returns the file and the file row at a position.
+// fileRowAt returns the file and row number of the row at the given position in the shuffled order.
 func (w *shuffleWindow) fileRowAt(position int) bookmark.FileRow {
 	span, fileRow := w.locate(w.shuffledRows[position])
 	return bookmark.FileRow{File: w.Spans[span].File, Row: fileRow}
 }
 
-// originOf returns the file, the file row, the seed and the position of a table row.
+// originOf returns the source location, random seed and shuffled position of the given row of w's table.
 func (w *shuffleWindow) originOf(tableRow int) rowOrigin {
 	span, fileRow := w.locate(tableRow)
 	seed := scramble(w.randomState(span, fileRow))
 	return rowOrigin{file: w.spanFiles[span], row: fileRow, seed: seed, position: int(w.positions[tableRow])}
 }
 
-// randomState returns the state of the random generator SplitMix64 for a row of a span's file. It has two
-// uses: scramble turns it into the row's seed, and its top 32 bits assign the row to a share. The states of
-// consecutive rows spread very evenly, so a share of one half gets close to half of any run of rows.
+// randomState returns the SplitMix64 state for row fileRow of the file in w.Spans[span]. The row's seed is derived from
+// it, and its top 32 bits decide which reader gets the row when several split a file. Consecutive rows have evenly
+// spread states, so such splits are well balanced.
 func (w *shuffleWindow) randomState(span, fileRow int) uint64 {
 	return w.spanSeeds[span] + uint64(fileRow)*0x9e3779b97f4a7c15
 }

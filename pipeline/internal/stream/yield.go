@@ -9,7 +9,8 @@ import "sync"
 // group is a pass. A filter or a difference in compression can make one group yield far fewer rows than another.
 
 const (
-	// countRatioThreshold is the threshold of the warning: one group yields this many times the rows per byte of another.
+	// countRatioThreshold is the threshold of the warning: one group yields this many times the rows per byte of
+	// another.
 	countRatioThreshold = 1.5
 	// estimateRatioThreshold is the higher threshold for rates that are estimated from a part of the files.
 	estimateRatioThreshold = 2
@@ -17,10 +18,11 @@ const (
 	significantRows = 100
 )
 
-// fileGroupStats is the number of rows that a group of files has given in one pass, so far.
+// fileGroupStats records how many output rows a group of files has produced so far in one pass, for detecting
+// unbalanced groups.
 //
-// Yields are compared in two ways. Once a group has been read completely, its exact count is used. To warn
-// sooner, the rows per byte are also estimated from a sample, which is the part that has been read.
+// Once a group has been read completely, its exact row count is used. To warn sooner, its rows per byte are also
+// estimated from the part read so far.
 type fileGroupStats struct {
 	// These fields are for the exact count.
 	storedBytes int64 // the size of the group's files
@@ -33,13 +35,13 @@ type fileGroupStats struct {
 	coverage    float64 // the fraction of the group that the sample is assumed to be typical of, up to 1
 }
 
-// isFarBelow reports whether y yields far fewer rows per byte than the other group.
+// isFarBelow reports whether y's files produce far fewer rows per byte than other's.
 func (y fileGroupStats) isFarBelow(other fileGroupStats) bool {
 	return y.countIsFarBelow(other) || y.estimateIsFarBelow(other)
 }
 
-// countIsFarBelow compares the final row count of y, if known, with the rows that other has yielded so far.
-// other need not be complete, since its count can only grow.
+// countIsFarBelow reports whether y's files have been read completely and produced far fewer rows per byte than
+// other's. other need not be complete, since its count can only grow.
 func (y fileGroupStats) countIsFarBelow(other fileGroupStats) bool {
 	if !y.complete || other.rows < significantRows {
 		return false
@@ -50,7 +52,8 @@ func (y fileGroupStats) countIsFarBelow(other fileGroupStats) bool {
 	return float64(other.rows) >= countRatioThreshold*expected+noiseMargin
 }
 
-// estimateIsFarBelow compares the rows per byte of both groups, as estimated from the parts read so far.
+// estimateIsFarBelow reports whether y's files appear to produce far fewer rows per byte than other's, judging by the
+// data read so far. It returns false if either sample is too small.
 func (y fileGroupStats) estimateIsFarBelow(other fileGroupStats) bool {
 	if y.sampleBytes == 0 || other.sampleBytes == 0 {
 		return false
@@ -71,15 +74,15 @@ func (y fileGroupStats) estimateIsFarBelow(other fileGroupStats) bool {
 	return otherRate >= estimateRatioThreshold*rate
 }
 
-// imbalanceDetector compares the groups that one rank has read.
+// imbalanceDetector detects when the groups of files read by one rank produce very different numbers of rows per byte.
 type imbalanceDetector struct {
 	mu     sync.Mutex
-	groups map[int]fileGroupStats // each group's latest yield; a complete one is never replaced
+	groups map[int]fileGroupStats // the latest statistics by group index; complete ones are never replaced
 	warned bool
 }
 
-// record stores the yield of a group, and compares it with those of the other groups. It reports whether to warn,
-// which is true only the first time that one yield is far below another.
+// record stores stats for the given file group and reports whether the caller should warn. It returns true only the
+// first time that one group produces far fewer rows per byte than another.
 func (d *imbalanceDetector) record(group int, stats fileGroupStats) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -9,29 +9,31 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file formats and parses sampler.Cursor.Bookmarks, the rank-specific part of a saved state. It is a list
-// of space-separated words. Most are bookmarks: the positions in the files of the rank's lanes, which are the
+// This file formats and parses sampler.Cursor.Bookmarks, the rank-specific part of a checkpoint. It is a list of
+// space-separated entries. Most are bookmarks: the positions in the files of the rank's lanes, which are the
 // independent sequences of rows that a stream is divided into.
 
-// Bookmark is a lane's bookmark, with the ID of its source.
+// Bookmark is a saved read position in a stream, tagged with the ID of the source it belongs to.
 type Bookmark struct {
 	ID int
 	bookmark.Bookmark
 }
 
-// Bookmarks is the parsed form of sampler.Cursor.Bookmarks, without the row and token counts of package tally.
+// Bookmarks holds the stream read positions and change flags stored in a checkpoint. It is the parsed form of
+// sampler.Cursor.Bookmarks, except for the row and token counts, which package tally parses.
 type Bookmarks struct {
 	Marks   []Bookmark
 	Changed []int // the IDs of the sources that are known to have changed
-	// Allowed has the IDs of the sources that may have changed unnoticed. Older releases listed a source here when a
-	// resume allowed changes, since a change could hide in another rank's lanes. This release only preserves the list.
+	// PossiblyChanged lists the IDs of the sources that may have changed unnoticed. Older releases listed a source here
+	// when a resume allowed changes, since a change could hide in another rank's lanes. This release only preserves the
+	// list.
 	Allowed []int
-	// OwnOnly means that the rank needs only the bookmarks of its own lanes, because it resumes from its own cursor
-	// in a new reader process. Python requests this by adding ownLanesFlag, which is never saved.
+	// OwnLanesOnly indicates that the rank needs only the bookmarks of its own lanes, because it resumes from its own
+	// cursor in a new reader process. Python requests this by adding ownLanesFlag, which is never saved.
 	OwnOnly bool
 }
 
-// Of returns the bookmarks of a source.
+// ForSource returns the saved read positions of the source with the given ID.
 func (b Bookmarks) Of(id int) (marks []bookmark.Bookmark) {
 	for _, m := range b.Marks {
 		if m.ID == id {
@@ -41,12 +43,14 @@ func (b Bookmarks) Of(id int) (marks []bookmark.Bookmark) {
 	return marks
 }
 
-// AreRecent reports whether any bookmark was saved by a release that supports changing the number of lanes.
+// HasCurrentFormat reports whether any read position in b was saved in the current format, which is required for
+// changing a stream's number of parallel readers.
 func (b Bookmarks) AreRecent() bool {
 	return slices.ContainsFunc(b.Marks, func(m Bookmark) bool { return m.IsRecent })
 }
 
-// The words that aren't bookmarks. Package tally parses those that begin with countPrefix.
+// Special entries that a checkpoint stores alongside stream read positions. Package tally parses those that begin with
+// countPrefix.
 const (
 	changedFlag  = "changed" // stored as "ID:changed"
 	allowedFlag  = "allowed" // stored as "ID:allowed"
@@ -54,8 +58,8 @@ const (
 	countPrefix  = "#"
 )
 
-// String returns the stored form, which omits OwnOnly. Each word is the ID of a source, a colon, and
-// a bookmark, "changed" or "allowed".
+// String serializes b as space-separated "ID:value" entries, where ID identifies a source and value is a read position,
+// "changed" or "allowed". OwnLanesOnly is not serialized.
 func (b Bookmarks) String() string {
 	var entries []string
 	for _, m := range b.Marks {
@@ -70,7 +74,7 @@ func (b Bookmarks) String() string {
 	return strings.Join(entries, " ")
 }
 
-// Bookmarks parses the output of Bookmarks.String, and validates it against the state's sources.
+// ParseBookmarks parses text, as written by Bookmarks.String, and validates it against the sources in s.
 func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 	for entry := range strings.FieldsSeq(text) {
 		switch {
@@ -83,8 +87,8 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 			}
 		}
 	}
-	// A bookmark counts the documents that were skipped because its source changed, but those from older releases
-	// do not. AfterChange marks their count as unknown, and leaves recent bookmarks as they are.
+	// A bookmark counts the documents that were skipped because its source changed, but those from older releases do
+	// not. WithLegacySkip marks their count as unknown, and leaves bookmarks in the current format unchanged.
 	for i, mark := range b.Marks {
 		if slices.Contains(b.Changed, mark.ID) {
 			b.Marks[i].Bookmark = mark.AfterChange()
@@ -93,7 +97,7 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 	return b, nil
 }
 
-// parseEntry parses a word that begins with the ID of one of the sources, and adds it to b.
+// parseEntry parses one "ID:value" entry written by String and adds it to b. ID must be a valid index into sources.
 func (b *Bookmarks) parseEntry(entry string, sources []Source) error {
 	idText, rest, _ := strings.Cut(entry, ":")
 	id, err := strconv.Atoi(idText)
@@ -115,7 +119,7 @@ func (b *Bookmarks) parseEntry(entry string, sources []Source) error {
 		return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 	}
 	// The number of lanes may have changed during the run. If it went from 4 to 8, laneCounts is [4, 8], and
-	// mark.Deal is 0 for a bookmark from before the change, and 1 for a later one.
+	// mark.LaneCountChanges is 0 for a bookmark from before the change, and 1 for a later one.
 	laneCounts := sources[id].AllLanes()
 	if mark.Deal >= len(laneCounts) || mark.Lane >= laneCounts[mark.Deal] {
 		return unknownLaneError(entry)

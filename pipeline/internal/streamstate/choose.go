@@ -7,33 +7,35 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file fits a rank's bookmarks into its cursor, which is the rank's position in a saved state. A bookmark is the
+// This file fits a rank's bookmarks into its cursor, which is the rank's position in a checkpoint. A bookmark is the
 // position of one lane (a sequence of a stream's files).
 //
-// Each bookmark comes in several forms, one per level of detail. If a run resumes with a changed stream, such as a new
-// transform, more detail means that fewer documents are lost. But the cursor may have no space for the larger forms.
+// Each bookmark comes in several variants, one per level of detail. If a run resumes with a changed stream, such as a
+// new transform, more detail means that fewer documents are lost. But the cursor may have no space for the larger
+// variants.
 
-// maxCursorBytes is the size limit of a rank's cursor. It leaves space below 64 KB for the rest of the saved state.
+// maxCursorBytes is the size limit for one rank's checkpointed position. It leaves room for the rest of the loader's
+// state within 64 KB.
 const maxCursorBytes = 60_000
 
-// reservedBytes is the part of maxCursorBytes that must remain free after an upgrade to the highest level of detail. That
-// level gains little, and a later change of the stream needs the space to list the input rows that it leaves over.
+// reservedBytes is the part of maxCursorBytes that may not be spent on saving read positions at the highest level of
+// detail. That level gains little, and the space is needed to list leftover input rows if the stream changes later.
 const reservedBytes = 36_000
 
-// Choice has the forms of one bookmark, and the ID of its source. Forms[0] is the smallest form, and is nil if the
-// bookmark may be omitted.
+// BookmarkVariants holds one read position at each level of detail, along with the ID of its source. Variants[0] is the
+// smallest, and is nil if the position may be omitted from the checkpoint.
 type Choice struct {
 	ID int
 	bookmark.Forms
 }
 
-// Choose adds bookmarks to b, in as much detail as maxCursorBytes allows. otherBytes is the size of the cursor
-// without b. All bookmarks start at the lowest level of detail, and are upgraded one level at a time, cheapest
-// first.
+// AddWithinLimit adds the read positions in choices to b, in as much detail as fits in maxCursorBytes, of which
+// otherBytes are already used outside b. All positions start at the lowest level of detail and are upgraded one level
+// at a time, cheapest first.
 func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
 	freeBytes := maxCursorBytes - otherBytes - len(b.String())
 	candidates := make([]candidate, len(choices))     // stays in the order of choices
-	cheapestFirst := make([]*candidate, len(choices)) // points to the same candidates; upgrade sorts it
+	cheapestFirst := make([]*candidate, len(choices)) // points to the same candidates; sorted by cost
 	for i, choice := range choices {
 		candidates[i] = candidate{Choice: choice, chosen: choice.Forms[0]}
 		cheapestFirst[i] = &candidates[i]
@@ -53,15 +55,15 @@ func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
 	}
 }
 
-// candidate is a Choice with the form that has been chosen so far.
+// candidate tracks which variant of a bookmark is selected while bookmarks are fitted into a checkpoint's size limit.
 type candidate struct {
 	Choice
 	chosen *bookmark.Bookmark // nil if the bookmark is omitted
 	cost   int                // the extra bytes for the level of detail that is being considered
 }
 
-// upgradeCheapestFirst sorts the candidates by the cost of a level of detail, and raises as many as fit to that level. It returns
-// the bytes spent. An upgrade that costs nothing is made even if freeBytes is negative.
+// upgradeCheapestFirst raises as many candidates to the given level of detail as fit in freeBytes, and returns the
+// number of bytes spent. It sorts candidates by cost in place. Free upgrades are applied even if freeBytes is negative.
 func upgradeCheapestFirst(candidates []*candidate, detail, freeBytes int) (spent int) {
 	for _, c := range candidates {
 		c.cost = storedSize(c.Forms[detail]) - storedSize(c.chosen)
@@ -76,7 +78,7 @@ func upgradeCheapestFirst(candidates []*candidate, detail, freeBytes int) (spent
 	return spent
 }
 
-// storedSize returns the bytes that a bookmark takes in a cursor, or 0 for nil.
+// storedSize returns the approximate number of bytes that mark occupies in a checkpoint, or 0 if mark is nil.
 func storedSize(mark *bookmark.Bookmark) int {
 	if mark == nil {
 		return 0

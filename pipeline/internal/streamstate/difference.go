@@ -8,11 +8,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file compares the current files of a stream with a listing, the saved fingerprint of their names and sizes.
-// A listing is a table of cells. In the XOR of two listings, the common files cancel out, and a few differing files
-// can be decoded: see listing.go.
+// This file compares the current files of a stream with the saved digest of their names and sizes. A digest is a table
+// of cells. In the XOR of two digests, the common files cancel out, and a few differing files can be decoded: see
+// digest.go.
 
-// fileListDiff describes how the current files differ from a listing.
+// fileListDiff describes how a stream's current files differ from those recorded in a checkpoint.
 type fileListDiff struct {
 	removed     []shards.StreamFile
 	resized     []resizedFile
@@ -29,7 +29,7 @@ func (f resizedFile) String() string {
 	return fmt.Sprintf("file %s changed size from %d to %d bytes", f.name, f.oldSize, f.newSize)
 }
 
-// compare returns how files differs from the listing.
+// compare returns the differences between files and the file list from which l was computed.
 func (l *fileListDigest) compare(files []shards.StreamFile) (d fileListDiff) {
 	// Appended files are recognized directly, since there may be too many to decode.
 	if l.Files < len(files) && l.matches(files[:l.Files]) {
@@ -49,7 +49,8 @@ func (l *fileListDigest) compare(files []shards.StreamFile) (d fileListDiff) {
 			d.removed = append(d.removed, f)
 		}
 	}
-	// If all changes were decoded, undoing them gives the saved number of files. Count now, since d.add alters d.removed.
+	// If all changes were decoded, undoing them gives the saved number of files. Count now, since d.add alters
+	// d.removed.
 	countsMatch := len(files)-len(added)+len(d.removed) == l.Files
 	hasUndecodedCells := slices.ContainsFunc(cells, func(cell []byte) bool { return len(cell) > 0 })
 	for _, f := range added {
@@ -62,7 +63,8 @@ func (l *fileListDigest) compare(files []shards.StreamFile) (d fileListDiff) {
 	return d
 }
 
-// add records a file that is not in the listing. It counts as resized if d.removed has its name, and otherwise as new.
+// add records a current file f that does not match any saved file. If d.removed contains a file with the same name, f
+// is recorded as resized; otherwise it is recorded as new.
 func (d *fileListDiff) add(f shards.StreamFile) {
 	i := slices.IndexFunc(d.removed, func(old shards.StreamFile) bool { return old.Name == f.Name })
 	if i < 0 {
@@ -73,7 +75,7 @@ func (d *fileListDiff) add(f shards.StreamFile) {
 	d.removed = slices.Delete(d.removed, i, i+1)
 }
 
-// String lists the changes.
+// String returns a semicolon-separated description of the changes, for use in messages.
 func (d fileListDiff) String() string {
 	var all []string
 	for _, f := range d.removed {
@@ -85,7 +87,7 @@ func (d fileListDiff) String() string {
 	return strings.Join(append(all, d.unsupported...), "; ")
 }
 
-// restoreRemoved returns a copy of files with the removed ones inserted again, in the order of their names.
+// restoreRemoved returns a copy of files with the entries of d.removed reinserted in name order.
 func (d fileListDiff) restoreRemoved(files []shards.StreamFile) []shards.StreamFile {
 	files = slices.Clone(files)
 	for _, gone := range d.removed {

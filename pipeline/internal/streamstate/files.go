@@ -51,7 +51,8 @@ func withOriginalSizes(files []shards.StreamFile, resized map[string]fileSizes) 
 	return files
 }
 
-// checkFileList fails if files were added, or too many are missing. If only a few are missing, it adds a warning.
+// checkFileList returns an error if diff shows that files were added to source, or that more are missing than
+// Options.SkipBad allows. If the number of missing files is within that limit, it records a warning.
 func (n *Next) checkFileList(source view.Source, diff fileListDiff) error {
 	if len(diff.unsupported) > 0 { // files were added, or there are too many changes to identify
 		return fault.Optionf("the file list of %s has changed: %v; restore the original files, "+
@@ -70,8 +71,8 @@ func (n *Next) checkFileList(source view.Source, diff fileListDiff) error {
 	return nil
 }
 
-// recordSizeChanges finds the files in resized whose current size differs from their last seen size. It adds each to
-// n.Changes, and updates its last seen size.
+// recordSizeChanges adds an entry to n.Changes for each file in resized whose size in current differs from its last
+// known size, and stores the new size in resized.
 func (n *Next) recordSizeChanges(source view.Source, resized map[string]fileSizes, current []shards.StreamFile) {
 	for _, f := range current {
 		sizes, ok := resized[f.Name]

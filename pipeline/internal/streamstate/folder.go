@@ -8,10 +8,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A saved state identifies the files of a stream by their names relative to a common directory, so that the data can
-// be moved. This file chooses that directory.
+// A checkpoint identifies the files of a stream by their names relative to a common directory, so that the data can be
+// moved. This file chooses that directory.
 
-// commonFolder returns the longest prefix of all names that ends with a slash, or "".
+// commonFolder returns the deepest directory that contains all files, with a trailing slash, or "" if there is none.
 func commonFolder(files []shards.StreamFile) string {
 	folder, _ := path.Split(files[0].Name)
 	for _, f := range files {
@@ -22,8 +22,8 @@ func commonFolder(files []shards.StreamFile) string {
 	return folder
 }
 
-// makeNamesRelative returns a copy of files with the names made relative to a directory. Relative to d/a/, the name d/a/1
-// becomes 1. A name outside the directory first climbs all the way up, so d/b/2 becomes ../../d/b/2.
+// makeNamesRelative returns a copy of files with names relative to folder. For example, relative to d/a/, the name
+// d/a/1 becomes 1, and d/b/2 becomes ../../d/b/2.
 func makeNamesRelative(folder string, files []shards.StreamFile) []shards.StreamFile {
 	files = slices.Clone(files)
 	for i, f := range files {
@@ -36,12 +36,11 @@ func makeNamesRelative(folder string, files []shards.StreamFile) []shards.Stream
 	return files
 }
 
-// baseDirectory returns the directory that the current file names must be made relative to, so that they can be
-// compared with l, the saved fingerprint of the files. That is normally their common directory.
+// baseDirectory returns the directory to strip from the names in files before comparing them with the saved digest l.
+// This is normally their common directory.
 //
-// But adding or removing files can change the common directory: if d/a/1 and d/b/2 were saved and the second is
-// gone, it is d/a/ instead of d/. The saved name a/1 would become 1 and look like a new file, so the saved
-// directory, l.Folder, is used instead.
+// Adding or removing files can change the common directory, however. If d/a/1 and d/b/2 were saved and the second was
+// deleted, a/1 would become 1 and look like a new file. In that case the saved directory, l.Folder, is returned.
 func (l *fileListDigest) baseDirectory(files []shards.StreamFile) string {
 	common := commonFolder(files)
 	inFolder := func(f shards.StreamFile) bool { return strings.HasPrefix(f.Name, l.Folder) }

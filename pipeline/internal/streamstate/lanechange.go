@@ -13,8 +13,8 @@ import (
 // number in n.Sources. applyLaneChanges then describes the change in a new stage (a period with fixed settings). That
 // stage restarts the stream's row numbers, and may split each slot into several.
 
-// updateLanes applies an explicit number of lanes to a resumed stream. If the number cannot be changed now, it
-// warns and keeps the saved number.
+// updateLanes applies the user's requested number of lanes (parallel readers) to the resumed stream in component. If
+// the number cannot be changed now, it records a warning and keeps the checkpoint's value.
 func (n *Next) updateLanes(d Data, component Component) {
 	saved := &n.Sources[component.ID]
 	requested := component.Stream().Lanes
@@ -32,8 +32,9 @@ func (n *Next) updateLanes(d Data, component Component) {
 	saved.Lanes = lanes
 }
 
-// applyLaneChanges returns stage with its Restarts and Split set for any streams whose number of lanes has changed. It
-// also updates n.Slots. saved has the sources as they were before updateLanes.
+// applyLaneChanges returns stage updated to restart every stream whose number of parallel readers differs from that in
+// saved, the checkpoint's sources. If the new readers need the global batch divided into more slots, it also sets
+// stage.Split and updates n.Slots.
 func (n *Next) applyLaneChanges(d Data, saved []Source, stage sampler.EndlessStage) sampler.EndlessStage {
 	var changedIDs []int
 	for id := range saved {
@@ -61,12 +62,13 @@ func (n *Next) applyLaneChanges(d Data, saved []Source, stage sampler.EndlessSta
 	return stage
 }
 
-// splitFactor returns the factor by which the number of slots grows if the given streams have new numbers of lanes.
+// splitFactor returns how many ways to split each slot (fixed part of the global batch) after the streams in changedIDs
+// change their number of parallel readers. Ranks divide work by slot, so extra readers help only if there are enough
+// slots.
 //
-// The work is divided among ranks by slot, so more lanes help only if there are enough slots. splitFactor picks the
-// smallest factor that makes the slots a multiple of each new number of lanes. If there is none, it picks the largest
-// possible factor, which leaves each slot at least one row of the global batch.
-// For example, with 4 slots and a global batch of 32, a change to 16 lanes gives the factor 4.
+// It picks the smallest factor that makes the slot count a multiple of every new reader count or, failing that, the
+// largest that leaves each slot at least one row. For example, with 4 slots, a global batch size of 32 and 16 readers,
+// it returns 4.
 func (n *Next) splitFactor(d Data, changedIDs []int) int {
 	slotsDivideBatch := d.Global%n.Slots == 0
 	isSuitable := func(slots int) bool {

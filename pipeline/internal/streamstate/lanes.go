@@ -19,10 +19,10 @@ const (
 	mixtureFactor = 4 // a mixture's limit is this multiple of the limit for one stream
 )
 
-// laneLimit returns the maximum number of lanes for one stream, which is normally defaultLaneLimit.
+// laneLimit returns the maximum number of lanes (parallel readers) to choose for one stream, normally defaultLaneLimit.
 //
-// If documents are packed into rows, each rank takes only a few rows per step, so a large global batch (d.Global)
-// implies many ranks to supply. The limit then rises to one lane per 8 rows of the global batch.
+// With sequence packing, each rank takes only a few rows per step, so a large global batch implies many ranks. The
+// limit then scales as one lane per 8 rows of the global batch.
 func (d Data) laneLimit() int {
 	if d.Set.Keeps() { // packed rows keep columns such as images, so each lane may buffer hundreds of megabytes
 		return min(max(minLaneLimit, d.Global/8), bookmark.MaxLanes)
@@ -33,7 +33,8 @@ func (d Data) laneLimit() int {
 	return defaultLaneLimit
 }
 
-// chooseLanes returns the number of lanes for a stream that is new to the run.
+// chooseLanes returns the number of lanes (parallel readers) for source, a stream being added to the run. slots is the
+// number of parts into which the global batch is divided.
 func (d Data) chooseLanes(source view.Source, slots int) int {
 	s := source.Stream()
 	switch {
@@ -52,11 +53,12 @@ func (d Data) chooseLanes(source view.Source, slots int) int {
 	return stream.ChooseLanes(s.Files(), slots, min(d.laneLimit(), share))
 }
 
-// chooseSlots returns the number of slots for a new run. That is the largest divisor of the global batch up to
-// laneLimit, such as 48 for a batch of 96. For the order "sequential", it is 1.
+// chooseSlots returns the number of slots (equal parts) into which a new run divides its global batch. This is normally
+// the largest divisor of the batch size up to laneLimit, such as 48 for a batch of 96, or 1 if the order is
+// "sequential".
 //
-// The slots must also divide evenly among the lanes that each stream prefers. If they don't, as with 48 slots and 32
-// lanes, chooseSlots instead returns one slot per row of the global batch.
+// If that number is not a multiple of each stream's preferred number of parallel readers, it returns the batch size
+// instead, giving one slot per row.
 func chooseSlots(d Data) int {
 	slots := min(d.Global, d.laneLimit())
 	if d.Order == "sequential" {

@@ -11,13 +11,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// fileListDigest is a fixed-size fingerprint of the names and sizes of a stream's files. A saved state contains it,
-// so that a resumed run can tell which files were added, removed or resized.
+// fileListDigest is a compact summary of the names and sizes of a stream's files. It is stored in checkpoints so that a
+// resumed run can tell which files were added, removed or resized.
 //
-// It is an invertible Bloom lookup table (Goodrich and Mitzenmacher, 2011). Each file is encoded as a record
-// and hashed to three cells, and a cell is the XOR of its records. In the XOR of two listings, the common
-// files cancel out. The remaining files can be recovered if there are fewer of them than about half the number
-// of cells: see peel.
+// It is an invertible Bloom lookup table (Goodrich and Mitzenmacher, 2011). Each file is encoded as a record and XORed
+// into three cells. When two digests are XORed, the files they share cancel out, and decodeFiles can recover the rest
+// if they number less than about half the cells.
 type fileListDigest struct {
 	// Folder is the common directory of all files. Records contain names relative to it, so the data can be moved.
 	Folder string   `json:"folder,omitempty"`
@@ -25,9 +24,9 @@ type fileListDigest struct {
 	Cells  [][]byte `json:"cells"`
 }
 
-// cellsPerDigest returns the number of cells per listing in a run with the given number of sources. A cell takes
-// about 50 bytes, so the sources share a budget of cells to keep the state small. If that leaves too few for
-// decoding, a listing gets a single cell, which can still detect a change.
+// cellsPerDigest returns the number of hash table cells in each stream's file list digest, given the number of sources
+// in the run. A cell takes about 50 bytes, so the sources share a budget to keep checkpoints small. If that leaves too
+// few cells to identify changed files, it returns 1, which is still enough to detect a change.
 func cellsPerDigest(sources int) int {
 	const totalCells, minCells, maxCells = 96, 6, 36
 	cells := min(maxCells, totalCells/sources)
@@ -38,7 +37,7 @@ func cellsPerDigest(sources int) int {
 	return 1
 }
 
-// newFileListDigest returns the fingerprint of the files, with the given number of cells.
+// newFileListDigest computes a digest of the names and sizes of files, using a table with the given number of cells.
 func newFileListDigest(files []shards.StreamFile, cells int) *fileListDigest {
 	l := &fileListDigest{Files: len(files), Cells: make([][]byte, cells)}
 	for _, f := range files {
@@ -47,13 +46,13 @@ func newFileListDigest(files []shards.StreamFile, cells int) *fileListDigest {
 	return l
 }
 
-// matches reports whether the listing has exactly these files.
+// matches reports whether l is the digest of exactly the given files.
 func (l *fileListDigest) matches(files []shards.StreamFile) bool {
 	return l.Files == len(files) && slices.EqualFunc(l.Cells, newFileListDigest(files, len(l.Cells)).Cells, bytes.Equal)
 }
 
-// toggleFile adds a file to the table, or removes it if it is present. The table is divided into three parts, and
-// one byte of the file's checksum selects a cell in each.
+// toggleFile XORs f into the invertible Bloom lookup table cells, which adds f if it is absent and removes it if it is
+// present. The file's checksum selects one cell in each third of the table.
 func toggleFile(cells [][]byte, f shards.StreamFile) {
 	encoded := encodeFile(f)    // begins with the checksum
 	parts := min(3, len(cells)) // a table with a single cell has one part
@@ -65,20 +64,20 @@ func toggleFile(cells [][]byte, f shards.StreamFile) {
 	}
 }
 
-// A record consists of a 4-byte checksum, the 8-byte file size and the file name.
+// An encoded file consists of a 4-byte checksum, the 8-byte file size and the file name.
 const (
 	sizeOffset = 4
 	nameOffset = 12
 )
 
-// encodeFile encodes a file.
+// encodeFile serializes f as a 4-byte checksum, followed by its 8-byte size and its name.
 func encodeFile(f shards.StreamFile) []byte {
 	checksum := sha256.Sum256(fmt.Appendf(nil, "%d %s", f.Bytes, f.Name))
 	head := binary.BigEndian.AppendUint64(checksum[:sizeOffset], uint64(f.Bytes))
 	return append(head, f.Name...)
 }
 
-// xor returns the XOR of two cells, without zeros at its end.
+// xor returns the bytewise XOR of a and b with trailing zero bytes removed. The shorter input is padded with zeros.
 func xor(a, b []byte) []byte {
 	sum := make([]byte, max(len(a), len(b)))
 	copy(sum, a)
@@ -88,8 +87,9 @@ func xor(a, b []byte) []byte {
 	return bytes.TrimRight(sum, "\x00")
 }
 
-// decodeFiles decodes the XOR of two listings. As long as some cell has the record of a single file, it removes that file
-// from all its cells, which may leave a single record in others. It returns the removed files, sorted by name.
+// decodeFiles extracts as many files as possible from the invertible Bloom lookup table cells and returns them sorted
+// by name. It repeatedly finds a cell that holds a single file and removes that file from the table, which may expose
+// others.
 func decodeFiles(cells [][]byte) (files []shards.StreamFile) {
 	for len(files) < len(cells) { // each file empties a cell, so the limit only stops a corrupt table from looping
 		f, ok := findSingleRecord(cells)
@@ -103,7 +103,8 @@ func decodeFiles(cells [][]byte) (files []shards.StreamFile) {
 	return files
 }
 
-// findSingleRecord decodes the first cell that contains exactly one record.
+// findSingleRecord finds the first cell that holds exactly one encoded file, rather than the XOR of several, and
+// returns that file. It returns false if there is no such cell.
 func findSingleRecord(cells [][]byte) (shards.StreamFile, bool) {
 	for _, cell := range cells {
 		if len(cell) <= nameOffset {

@@ -10,11 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// This file matches the current sources of a run with those in its saved state, and checks what has changed. A
-// source's ID is its index in the saved list of all sources that the run has ever had. In a Next, that list is
-// n.Sources, and n.Components collects the current sources.
+// This file matches the current sources of a run with those in its checkpoint and checks what has changed. A source's
+// ID is its index in the saved list of all sources that the run has ever had. In a ResumedRun, that list is n.Sources,
+// and n.Components collects the current sources.
 
-// matchSources finds the ID of each current source, checks the known sources, and adds the new ones.
+// matchSources pairs each data source in d with its entry in the checkpoint and checks that it can resume. Sources
+// without an entry are added to the run.
 func (n *Next) matchSources(d Data) error {
 	sources := d.Sources()
 	ids := n.findSavedIDs(d, sources)
@@ -42,7 +43,7 @@ func (n *Next) matchSources(d Data) error {
 	return nil
 }
 
-// findSavedIDs returns the ID of the saved source that each current source corresponds to, or -1 if it is new.
+// findSavedIDs returns, for each of sources, the ID of the matching source in the checkpoint, or -1 if it is new.
 func (n *Next) findSavedIDs(d Data, sources []view.Source) []int {
 	ids := slices.Repeat([]int{-1}, len(sources))
 	// Each rule compares the current source i with the saved source id. Two named sources match only by name.
@@ -67,8 +68,8 @@ func (n *Next) findSavedIDs(d Data, sources []view.Source) []int {
 	return ids
 }
 
-// hasSameData reports whether a source has the data of the saved source id. A stream must have its files. Any other
-// source must have the same facts: a text that describes its number of rows and its settings.
+// hasSameData reports whether source appears to hold the same data as the checkpointed source with the given ID.
+// Streams are compared by file names and sizes, and other datasets by row count and settings.
 func (n *Next) hasSameData(d Data, source view.Source, id int) bool {
 	saved := n.Sources[id]
 	if s := source.Stream(); s != nil {
@@ -78,7 +79,8 @@ func (n *Next) hasSameData(d Data, source view.Source, id int) bool {
 	return properties == saved.Facts
 }
 
-// resumeSource checks that a current source can resume as the saved source id, and adds its component.
+// resumeSource checks that source is compatible with the checkpointed source with the given ID, and appends it to
+// n.Components.
 func (n *Next) resumeSource(d Data, source view.Source, id int) error {
 	saved := &n.Sources[id]
 	saved.Name = cmp.Or(source.Name, saved.Name)
@@ -106,8 +108,9 @@ func (n *Next) resumeSource(d Data, source view.Source, id int) error {
 	return nil
 }
 
-// updateProperties compares a source's facts with the saved ones. If only a stream's packed length or Packing.TooLong
-// differs, it records the change and saves the new facts. Any other difference is an error.
+// updateProperties compares properties, a description of source's current settings, with the description in saved. If
+// only the packed length or Packing.TooLong differs, it records the change and updates saved. Any other difference is
+// an error.
 func (n *Next) updateProperties(source view.Source, saved *Source, properties string) error {
 	if properties == saved.Facts {
 		return nil

@@ -13,10 +13,11 @@ import (
 
 // This file resumes a run that has streams from a cursor (its saved position).
 //
-// The history of a run is a list of stages: periods with fixed weights and epoch length. Continue describes the
+// The history of a run is a list of stages: periods with fixed weights and epoch length. State.Resume describes the
 // current settings as a new stage, and stages.go decides whether the history needs that stage.
 
-// Next is the result of [State.Continue].
+// ResumedRun is a run restored from a checkpoint by [State.Resume], along with the position at which it continues and
+// what has changed since it was saved.
 type Next struct {
 	Run
 	At       runstate.EpochPosition // where to resume; Position is the next step times the new global batch size
@@ -24,8 +25,8 @@ type Next struct {
 	Warnings runstate.Warnings
 }
 
-// Continue returns the run that resumes from cursor c with the current data. s is the state stored in c, and
-// is not modified.
+// Resume restores a run from the checkpointed position c, using the current dataset and options in d. s must be the
+// state parsed from c, and is not modified.
 func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	n := Next{Run: Run{State: s}}
 	n.Sources = slices.Clone(s.Sources)
@@ -51,7 +52,7 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	return n, nil
 }
 
-// position is an epoch, and the number of rows consumed in it. It is an array, as in sampler.EndlessStage.
+// position is an (epoch, rows consumed in that epoch) pair. It is an array for compatibility with sampler.EndlessStage.
 type position [2]int
 
 func (p position) epoch() int { return p[0] }
@@ -59,7 +60,8 @@ func (p position) row() int   { return p[1] }
 
 func (p position) before(other position) bool { return slices.Compare(p[:], other[:]) < 0 }
 
-// positionOf converts the step of a cursor to a position. The end of an epoch becomes row 0 of the next epoch.
+// positionOf converts the epoch and step in c to an epoch and row, treating the end of an epoch as row 0 of the next.
+// It returns an error if c is inconsistent with s or precedes the run's last change of settings.
 func (s State) positionOf(c sampler.Cursor) (position, error) {
 	last := s.lastStage()
 	rowsPerStep := c.Global      // the global batch size
@@ -82,7 +84,7 @@ func (s State) positionOf(c sampler.Cursor) (position, error) {
 	return at, nil
 }
 
-// allowsBatchSize reports whether the last stage can be read with a global batch size.
+// allowsBatchSize reports whether the run's most recent sampling settings support the given global batch size.
 func (s State) allowsBatchSize(global int) bool {
 	if last := s.lastStage(); hasFixedBatchSize(last) {
 		return global == last.Global
@@ -90,8 +92,9 @@ func (s State) allowsBatchSize(global int) bool {
 	return global%s.Slots == 0 // the batch must divide into s.Slots equal shares
 }
 
-// recordMixChanges adds to n.Changes how the weights of newStage and the new epoch length differ from the saved ones.
-// It reports whether they differ at all. Weights that go from [1, 2] to [2, 4] differ, but are not listed as a change.
+// recordMixChanges compares the mixture weights in newStage and the epoch length newLength with the checkpoint's,
+// describes the differences in n.Changes and reports whether there are any. Rescaled weights, such as [1, 2] and [2,
+// 4], count as different but are not added to n.Changes.
 func (n *Next) recordMixChanges(newStage sampler.EndlessStage, newLength int) (differ bool) {
 	savedLength := n.Length
 	saved := n.mix(n.lastStage(), savedLength)
@@ -100,7 +103,7 @@ func (n *Next) recordMixChanges(newStage sampler.EndlessStage, newLength int) (d
 	return savedLength != newLength || !slices.Equal(n.weights(n.lastStage()), newStage.Weights)
 }
 
-// mix returns the weights of a stage and an epoch length (0 if unlimited), in a form that can be compared.
+// mix builds a runstate.Mix from the mixture weights in stage and the given epoch length, where 0 means unlimited.
 func (s State) mix(stage sampler.EndlessStage, length int) runstate.Mix {
 	const unlimited = -1 // how a Mix stores an unlimited length
 	m := runstate.Mix{Weights: s.weights(stage), Length: cmp.Or(length, unlimited)}
@@ -110,7 +113,7 @@ func (s State) mix(stage sampler.EndlessStage, length int) runstate.Mix {
 	return m
 }
 
-// weights returns the weights of a stage, with 0 for the sources that came later.
+// weights returns the mixture weights in stage, padded with zeros for sources that were added to the run later.
 func (s State) weights(stage sampler.EndlessStage) []int {
 	return append(slices.Clip(stage.Weights), make([]int, len(s.Sources)-len(stage.Weights))...)
 }

@@ -7,29 +7,29 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file starts a new run that has streams, and builds its sampling order. Streams may be mixed with counted
-// datasets, whose number of rows is known.
+// This file starts a new run with streams and builds its sampling order. Streams may be mixed with indexed datasets,
+// whose number of rows is known.
 //
 // A stream is divided into lanes, which are independent sequences of rows. The global batch is divided into slots,
-// which take rows from the lanes. A resume may add slots, but the order of a counted dataset is always built for the
+// which take rows from the lanes. A resume may add slots, but the order of an indexed dataset is always built for the
 // run's initial number (initialSlots). A stage is a period of the run with fixed weights and epoch length.
 
-// Data is the dataset that a pipeline currently reads, with the options that determine its order.
+// Data holds a pipeline's current dataset and the options that determine its sampling order.
 type Data struct {
 	runstate.Data
 	DropLast bool
 	// LaneChangeAdvice returns "" if the number of lanes of a saved source may be changed now. Otherwise it returns
-	// advice on how to make that possible. Only Continue calls it.
+	// advice on how to make that possible. Only State.Resume calls it.
 	LaneChangeAdvice func(id int) string
 }
 
-// Run is a State with the sources that are read now.
+// Run combines a training run's checkpointed State with the data sources that are currently open.
 type Run struct {
 	State
 	Components []Component // in the order of the mixture
 }
 
-// Component is a source that is read now.
+// Component is one open data source in a run's mixture. ID is its index in State.Sources.
 type Component struct {
 	view.Source
 	ID int
@@ -38,7 +38,7 @@ type Component struct {
 	Folder string
 }
 
-// New returns a new run over the given data.
+// New returns the initial state of a training run over the dataset in d.
 func New(d Data) (Run, error) {
 	r := Run{State: State{Slots: chooseSlots(d)}}
 	for _, source := range d.Sources() {
@@ -51,7 +51,8 @@ func New(d Data) (Run, error) {
 	return r, nil
 }
 
-// addSource adds a source that is new to the run. Its description goes to r.Sources, and its data to r.Components.
+// addSource registers source with the run under the next free ID. It appends the description to be checkpointed to
+// r.Sources, and the open source to r.Components.
 func (r *Run) addSource(d Data, source view.Source) (err error) {
 	added := Source{Name: source.Name, Path: pathOf(source)}
 	component := Component{Source: source, ID: len(r.Sources)}
@@ -61,11 +62,11 @@ func (r *Run) addSource(d Data, source view.Source) (err error) {
 		// To fill its rows, packing may merge shuffle windows, unless the user has chosen a window size.
 		added.FullRows = s.Packed() && s.Window == 0
 		added.Lanes = d.chooseLanes(source, r.Slots)
-		// The listing is a fingerprint of the files. The more sources there are, the less space (cells) each one gets.
+		// The more sources there are, the less space each file list digest gets.
 		added.Listing = newFileListDigest(component.Files, cellsPerDigest(len(d.Sources())))
 		added.Listing.Folder = component.Folder
 	} else {
-		// A counted dataset has lanes only with the order "streaming:auto". Save them, so that a resume uses the same.
+		// An indexed dataset has lanes only with the order "streaming:auto". Save them, so that a resume uses the same.
 		added.AutoLanes = d.indexedData(source, r.initialSlots()).ChooseLanes()
 	}
 	if added.Facts, err = d.describeSource(source, r.initialSlots(), added.AutoLanes); err != nil {
@@ -76,7 +77,7 @@ func (r *Run) addSource(d Data, source view.Source) (err error) {
 	return nil
 }
 
-// epochLength returns the epoch length before DropLast, or 0 if it is unlimited.
+// epochLength returns the number of rows per epoch before DropLast is applied, or 0 if the dataset is endless.
 func (d Data) epochLength() int {
 	if d.Set.Endless() {
 		return 0
@@ -84,8 +85,9 @@ func (d Data) epochLength() int {
 	return d.Set.Len()
 }
 
-// currentStage returns a stage with the current weights and epoch length. It leaves the stage's start unset.
-// With DropLast, it rounds the length down to whole steps. That loses no rows, since the next epoch reads them.
+// currentStage returns a stage (a period of the run with fixed settings) with the current mixture weights and epoch
+// length, leaving its start unset. With DropLast, the length is rounded down to whole steps. No rows are lost, because
+// the next epoch reads them.
 func (r *Run) currentStage(d Data) sampler.EndlessStage {
 	s := sampler.EndlessStage{Length: d.Set.Len(), Weights: make([]int, len(r.Sources))}
 	if d.DropLast && !d.Set.Endless() && s.Length >= d.Global {
@@ -97,7 +99,8 @@ func (r *Run) currentStage(d Data) sampler.EndlessStage {
 	return s
 }
 
-// Order returns the sampling order of the run. It has an entry for every source ID, even of removed sources.
+// Order builds the run's sampling order. The order has an entry for every source ID, including sources that have been
+// removed.
 func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 	o := &sampler.Endless{Name: r.encode(), Slots: r.Slots, Global: d.Global, Stages: r.Stages}
 	for _, source := range r.Sources {
@@ -111,7 +114,7 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 		if component.Stream() != nil || component.Weight == 0 {
 			continue
 		}
-		// A counted dataset that is being read needs a sampling order of its own.
+		// An indexed dataset that is being read needs a sampling order of its own.
 		indexed := d.indexedData(component.Source, r.initialSlots())
 		if source.Order, err = indexed.OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
 			return nil, err
@@ -120,8 +123,9 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 	return o, o.Validate()
 }
 
-// indexedData returns the runstate.Data that orders one counted dataset of the mixture. Every slot takes rows
-// from that order, so its global batch size is the number of slots.
+// indexedData returns the settings for building the sampling order of source, a random-access dataset that is mixed
+// with streams. Each slot (fixed part of the global batch) takes rows from that order, so slots serves as its global
+// batch size.
 func (d Data) indexedData(source view.Source, slots int) runstate.Data {
 	return runstate.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
 }

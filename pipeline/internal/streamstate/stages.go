@@ -11,22 +11,22 @@ import (
 // A stage records the positions at which it began (From) and ended (To). A position is an epoch and a row in it.
 //
 // The global batch is divided into a fixed number of slots. Normally, a step takes the same number of rows from each
-// slot, so the stage suits any batch size that is a multiple of the number of slots. Otherwise the stage is "tied" to
-// one batch size. With 4 slots, one stage can serve the batch sizes 4, 8 and 12, but 6 needs a tied stage.
+// slot, so the stage suits any batch size that is a multiple of the number of slots. Otherwise the stage has a fixed
+// batch size. With 4 slots, one stage can serve the batch sizes 4, 8 and 12, but 6 needs a stage with a fixed batch
+// size.
 //
 // A stage "renumbers" if it splits each slot into several, or restarts the row numbers of a stream. That happens when
 // a stream's number of lanes (parallel readers) changes.
 //
 // Below, n is the state with which the run resumes, and d has the current settings, such as the global batch size
-// d.Global. tail says how an epoch ends if its rows do not divide evenly among the ranks.
+// d.Global. tail specifies how an epoch ends if its rows do not divide evenly among the ranks.
 
-// hasFixedBatchSize reports whether a stage works with only one global batch size, which it then stores in Global.
+// hasFixedBatchSize reports whether stage is valid for only one global batch size, stage.Global.
 func hasFixedBatchSize(stage sampler.EndlessStage) bool { return stage.Global > 0 }
 
-// updateStages appends newStage to n.Stages, unless the last stage can simply continue from position at. It returns
-// the position of the next step. mixChanged means that the weights or the epoch length differ from the last stage's.
-//
-// The last stage continues if the settings are the same, and it suits the current batch size.
+// updateStages appends newStage to the run's history of settings, unless the settings are unchanged and the last stage
+// supports the current batch size. pos is the checkpointed position, and mixChanged indicates that the mixture weights
+// or the epoch length have changed. It returns the position of the next step.
 func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessStage, pos position, mixChanged bool) position {
 	last := n.lastStage()
 	sameSettings := !mixChanged && newStage.Length == last.Length && !newStage.Renumbers()
@@ -52,8 +52,8 @@ func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessS
 	return newStage.From
 }
 
-// lastStageIsUnused reports whether the last stage can be undone: it is a tied stage that was added in this epoch,
-// and has not taken a step yet.
+// lastStageIsUnused reports whether the run's most recent change of settings can be undone when resuming at pos. The
+// change must have set a fixed batch size in the current epoch, with no step taken since and no stream restarted.
 func (n *Next) lastStageIsUnused(pos position) bool {
 	last := n.lastStage()
 	if len(n.Stages) < 2 || last.Renumbers() { // a change of the lanes or slots cannot be undone
@@ -65,7 +65,8 @@ func (n *Next) lastStageIsUnused(pos position) bool {
 	return hasFixedBatchSize(last) && isEmpty && addedInThisEpoch
 }
 
-// removeLastStage removes the last stage, and reopens the one before it. It returns where that one had ended.
+// removeLastStage undoes the run's most recent change of settings by removing the last element of n.Stages. It clears
+// the end position of the preceding stage and returns the old value.
 func (n *Next) removeLastStage() (previousEnd position) {
 	n.Stages = n.Stages[:len(n.Stages)-1]
 	previous := &n.Stages[len(n.Stages)-1]
@@ -74,7 +75,8 @@ func (n *Next) removeLastStage() (previousEnd position) {
 	return previousEnd
 }
 
-// setStageStart returns stage with its start at or after position at, and tied to the batch size if necessary.
+// setStageStart returns stage with From set to the first valid starting position at or after pos. It also sets
+// stage.Global if the stage can support only the current batch size.
 func (n *Next) setStageStart(d Data, tail sampler.Tail, stage sampler.EndlessStage, pos position) sampler.EndlessStage {
 	startRow := pos.row()
 	if n.needsFixedBatchSize(d, tail, stage, pos.row()) {
@@ -89,8 +91,9 @@ func (n *Next) setStageStart(d Data, tail sampler.Tail, stage sampler.EndlessSta
 	return stage
 }
 
-// needsFixedBatchSize reports whether newStage, starting at the given row, must be tied to the batch size. A stage that is
-// not tied needs both a batch that divides evenly among the slots, and a start at a multiple of the batch size.
+// needsFixedBatchSize reports whether newStage must be restricted to the current global batch size if it starts at the
+// given row. That is necessary if the batch size is not a multiple of n.Slots, or if the stage would start at a row
+// that is not a multiple of the batch size.
 func (n *Next) needsFixedBatchSize(d Data, tail sampler.Tail, newStage sampler.EndlessStage, row int) bool {
 	if d.Global%n.Slots != 0 {
 		return true
@@ -99,7 +102,7 @@ func (n *Next) needsFixedBatchSize(d Data, tail sampler.Tail, newStage sampler.E
 		return false
 	}
 	// The row is not a multiple of the batch size, such as row 40 with a global batch size of 32.
-	if newStage.Split > 1 { // only a tied stage can split the slots at such a row
+	if newStage.Split > 1 { // only a stage with a fixed batch size can split the slots at such a row
 		return true
 	}
 	// If the epoch is over, the next step starts at row 0 of the next epoch, which suits any batch size.
@@ -107,8 +110,9 @@ func (n *Next) needsFixedBatchSize(d Data, tail sampler.Tail, newStage sampler.E
 	return epochHasRowsLeft
 }
 
-// epochEnd returns the row from which an epoch of the given length counts as finished. That is its length, except
-// in an untied stage with sampler.Drop, where the rows that the ranks drop do not count.
+// epochEnd returns the row at which an epoch of the given length is considered finished. This is normally length. If
+// tail is sampler.Drop and the batch size is not fixed, it excludes the final rows that cannot be divided evenly among
+// the ranks.
 func (n *Next) epochEnd(d Data, tail sampler.Tail, length int) int {
 	if tail != sampler.Drop || hasFixedBatchSize(n.lastStage()) {
 		return length
@@ -119,11 +123,11 @@ func (n *Next) epochEnd(d Data, tail sampler.Tail, length int) int {
 	return length - droppedRows
 }
 
-// alignStartRow returns the row at which a tied stage begins. That is normally the given row.
+// alignStartRow returns the row of the epoch at which a new batch size takes effect, normally row itself.
 //
-// But if the last step of an epoch may be dropped or is split into batches, that step must have the same size in
-// every epoch. The row is then rounded up to a whole step: 40 becomes 64 for a global batch size of 32. This only
-// makes the current epoch shorter. It skips no data, since each source continues where it was.
+// If an epoch's last step may be dropped or is split for gradient accumulation, it must have the same size in every
+// epoch, so row is rounded up to a multiple of the global batch size. This shortens the current epoch but skips no
+// data, because each source continues where it left off.
 func (d Data) alignStartRow(tail sampler.Tail, row int) int {
 	needsFixedLastStep := d.DropLast || d.Accumulates || tail == sampler.Drop
 	if d.Set.Endless() || !needsFixedLastStep {
@@ -132,8 +136,8 @@ func (d Data) alignStartRow(tail sampler.Tail, row int) int {
 	return intmath.CeilDiv(row, d.Global) * d.Global
 }
 
-// appendStage ends the last stage at lastEnd, and appends newStage. If the last stage has neither read a row nor
-// renumbered, newStage replaces it instead.
+// appendStage records a change of settings by ending the run's last stage at lastEnd and appending newStage. If the
+// last stage read no rows and restarted no streams, newStage replaces it instead.
 func (n *Next) appendStage(newStage sampler.EndlessStage, lastEnd position) {
 	last := &n.Stages[len(n.Stages)-1]
 	hasEffect := lastEnd != last.From || last.Renumbers()

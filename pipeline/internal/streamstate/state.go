@@ -11,11 +11,12 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// This file defines the saved state of a run that has streams, and its encoding. A stream is divided into
-// lanes, which are independent sequences of rows. The global batch is divided into slots, which take rows from
-// the lanes. A stage is a period of the run with fixed weights and epoch length.
+// This file defines and encodes the checkpointed state of a run that reads streams. A stream is divided into lanes,
+// which are independent sequences of rows. The global batch is divided into slots, which take rows from the lanes. A
+// stage is a period of the run with fixed weights and epoch length.
 
-// State contains the settings and the history of a run. It is the same on all ranks, and its JSON is a stored format.
+// State holds the settings and history of a training run that reads streams. It is the same on all ranks. Checkpoints
+// store it as JSON, so the encoding must remain compatible.
 type State struct {
 	Slots   int                    `json:"slots"`
 	Length  int                    `json:"length,omitempty"` // the epoch length before DropLast; 0 if unlimited
@@ -29,8 +30,8 @@ type State struct {
 
 func (s State) lastStage() sampler.EndlessStage { return s.Stages[len(s.Stages)-1] }
 
-// initialSlots returns the run's initial number of slots. Later stages may split the slots, but the sampling orders of
-// non-stream sources are always built for this number.
+// initialSlots returns the number of slots (fixed parts of the global batch) with which the run began. Slots may be
+// split later, but the sampling orders of indexed datasets always use this number.
 func (s State) initialSlots() int {
 	return (&sampler.Endless{Slots: s.Slots, Stages: s.Stages}).FirstSlots()
 }
@@ -45,10 +46,10 @@ const (
 	format3    = formatName + "3 "
 )
 
-// encode encodes the state for sampler.Cursor.Order.
+// encode serializes s as a format prefix followed by JSON, for sampler.Cursor.Order.
 //
-// A run whose batch size ramps up has many stages with the same weights and length. To save space, such a stage omits
-// both fields if it continues the previous stage (see sampler.EndlessStage.Continues).
+// A run that ramps up its batch size has many stages with the same weights and epoch length. To save space, both fields
+// are omitted from a stage that continues the previous one; see sampler.EndlessStage.Continues.
 func (s State) encode() string {
 	stages := s.Stages
 	s.Stages = slices.Clone(stages)
@@ -61,7 +62,7 @@ func (s State) encode() string {
 	return s.formatPrefix() + string(text)
 }
 
-// formatPrefix returns the oldest format that can hold the state.
+// formatPrefix returns the prefix of the oldest checkpoint format that can represent s.
 func (s State) formatPrefix() string {
 	isRepacked := func(source Source) bool { return source.Repacked } // Packing.TooLong has changed
 	lanesChanged := slices.ContainsFunc(s.Stages, sampler.EndlessStage.Renumbers)
@@ -74,10 +75,11 @@ func (s State) formatPrefix() string {
 	return format1
 }
 
-// Describes reports whether a sampler.Cursor.Order is from a run with streams.
+// IsStreamOrder reports whether cursorOrder, the Order field of a sampler.Cursor, was saved by a run that reads
+// streams.
 func Describes(cursorOrder string) bool { return strings.HasPrefix(cursorOrder, formatName) }
 
-// Parse returns the state of a sampler.Cursor.Order.
+// Parse decodes and validates the State stored in cursorOrder, the Order field of a sampler.Cursor.
 func Parse(cursorOrder string) (s State, err error) {
 	if !Describes(cursorOrder) {
 		return s, errors.New("sampler: the saved state is from a different dataset: " +
@@ -95,7 +97,8 @@ func Parse(cursorOrder string) (s State, err error) {
 	return s, nil
 }
 
-// cutFormat returns the JSON that follows the prefix of a known format.
+// cutFormat removes the format prefix, such as "stream/1 ", from cursorOrder and returns the remaining JSON. found is
+// false if the prefix is not recognized.
 func cutFormat(cursorOrder string) (text string, found bool) {
 	for _, format := range []string{format1, format2, format3} {
 		if text, found := strings.CutPrefix(cursorOrder, format); found {
@@ -105,7 +108,8 @@ func cutFormat(cursorOrder string) (text string, found bool) {
 	return "", false
 }
 
-// decode parses the JSON that the text method writes, and restores the omitted weights and lengths.
+// decode parses and validates the JSON written by encode, restoring the weights and epoch lengths that were omitted to
+// save space.
 func (s *State) decode(text string) error {
 	if err := json.Unmarshal([]byte(text), s); err != nil {
 		return err
