@@ -15,22 +15,22 @@ const emptyJSON = "[]"
 
 // reconcileEmptyLists compares column c of table t with r.Columns[commonIndex], the same column in the earlier
 // tables. If one side contains only empty lists, it returns the type of the other side.
-func (r *Reader) reconcileEmptyLists(t *table, c shards.Column, commonIndex int) (common shards.Column, ok bool) {
+func (r *Reader) reconcileEmptyLists(t *sourceTable, c shards.Column, outputIndex int) (common shards.Column, ok bool) {
 	if r.set.packing != nil {
 		return c, false
 	}
-	earlierTables, earlierColumn := r.tables[:t.number], r.Columns[commonIndex]
-	var emptyTables []*table
+	earlierTables, earlierColumn := r.tables[:t.index], r.Columns[outputIndex]
+	var emptyTables []*sourceTable
 	switch {
-	case canHoldLists(earlierColumn) && t.firstRowsAreEmpty(c.Name):
-		common, emptyTables = earlierColumn, []*table{t}
-	case canHoldLists(c) && allAreEmpty(earlierTables, c.Name):
+	case canHoldLists(earlierColumn) && t.startsWithEmptyLists(c.Name):
+		common, emptyTables = earlierColumn, []*sourceTable{t}
+	case canHoldLists(c) && allStartWithEmptyLists(earlierTables, c.Name):
 		common, emptyTables = c, earlierTables
 	default:
 		return c, false
 	}
 	for _, empty := range emptyTables { // tell retypeEmptyLists to convert their rows
-		empty.emptyColumns = append(empty.emptyColumns, commonIndex)
+		empty.emptyColumns = append(empty.emptyColumns, outputIndex)
 	}
 	common.Shape = withLength(common.Shape, -1) // the lists now vary in length, since some are empty
 	return common, true
@@ -39,21 +39,21 @@ func (r *Reader) reconcileEmptyLists(t *table, c shards.Column, commonIndex int)
 // canHoldLists reports whether a column's type can represent lists.
 func canHoldLists(c shards.Column) bool { return isList(c) || isNested(c) }
 
-// allAreEmpty reports whether firstRowsAreEmpty is true for every table.
-func allAreEmpty(tables []*table, column string) bool {
+// allStartWithEmptyLists reports whether startsWithEmptyLists is true for every table.
+func allStartWithEmptyLists(tables []*sourceTable, column string) bool {
 	for _, t := range tables {
-		if !t.firstRowsAreEmpty(column) {
+		if !t.startsWithEmptyLists(column) {
 			return false
 		}
 	}
 	return true
 }
 
-// firstRowsAreEmpty reports whether the first rows of a column are all empty lists. Checking every row would
+// startsWithEmptyLists reports whether the first rows of a column are all empty lists. Checking every row would
 // download the whole table, so retypeEmptyLists checks the remaining rows as they are read.
 //
 // It returns false if the rows cannot be read. The types of the column then count as incompatible.
-func (t *table) firstRowsAreEmpty(column string) bool {
+func (t *sourceTable) startsWithEmptyLists(column string) bool {
 	reopened, err := t.openLists(column) // has only this column
 	if err != nil {
 		return false
@@ -70,7 +70,7 @@ func (t *table) firstRowsAreEmpty(column string) bool {
 		return false
 	}
 	defer b.Release()
-	lists := cellsOf(b.Column(column))
+	lists := newListColumn(b.Column(column))
 	for _, row := range rows {
 		if !isEmptyList(&lists, reopened.Columns()[0], row) {
 			return false
@@ -80,39 +80,39 @@ func (t *table) firstRowsAreEmpty(column string) bool {
 }
 
 // isEmptyList reports whether a row of lists, the data of column c, is an empty list.
-func isEmptyList(lists *cells, c shards.Column, row int) bool {
+func isEmptyList(lists *listColumn, schema shards.Column, row int) bool {
 	values, items := lists.row(row)
-	isEmptyJSON := c.Kind == "json" && string(values) == emptyJSON
+	isEmptyJSON := schema.Kind == "json" && string(values) == emptyJSON
 	return items == 0 || isEmptyJSON
 }
 
 // retypeEmptyLists converts placeholder empty lists to the type of r.Columns[commonIndex]. g has the rows of one
 // step. byTable has their data in that column for each table, and is updated in place. It fails if a list turns out
 // not to be empty.
-func (r *Reader) retypeEmptyLists(g *gather, commonIndex int, byTable []cells) error {
-	if r.whole { // with Options.Whole, each value carries its own type, so the types need not agree
+func (r *Reader) retypeEmptyLists(g *rowGatherer, outputIndex int, byTable []listColumn) error {
+	if r.encodesValues { // with Options.Whole, each value carries its own type, so the types need not agree
 		return nil
 	}
-	common := r.Columns[commonIndex]
+	common := r.Columns[outputIndex]
 	for _, t := range r.tables {
-		if !slices.Contains(t.emptyColumns, commonIndex) {
+		if !slices.Contains(t.emptyColumns, outputIndex) {
 			continue
 		}
 		for _, ref := range g.refs {
-			if ref.table == t.number && !isEmptyList(&byTable[t.number], t.mappedColumn(commonIndex), ref.row) {
+			if ref.table == t.index && !isEmptyList(&byTable[t.index], t.mappedColumn(outputIndex), ref.row) {
 				return g.errorAt(&ref, "the list type of column %q differs between sources; "+
 					"convert one of the sources, or exclude the column with the Options.Columns option", common.Name)
 			}
 		}
-		byTable[t.number] = emptyLists(common, len(g.rows[t.number]))
+		byTable[t.index] = emptyLists(common, len(g.rows[t.index]))
 	}
 	return nil
 }
 
 // emptyLists returns data for column c in which every row is an empty list.
-func emptyLists(c shards.Column, rows int) cells {
+func emptyLists(c shards.Column, numRows int) listColumn {
 	if c.Kind == "json" {
-		return cellsOf(batch.Ragged(c.Name, slices.Repeat([][]byte{[]byte(emptyJSON)}, rows)))
+		return newListColumn(batch.Ragged(c.Name, slices.Repeat([][]byte{[]byte(emptyJSON)}, numRows)))
 	}
-	return cellsOf(batch.Column{Field: c.Field, Offsets: make([]int32, rows+1)})
+	return newListColumn(batch.Column{Field: c.Field, Offsets: make([]int32, numRows+1)})
 }

@@ -15,9 +15,9 @@ import (
 // floatTypes maps the names in Options.Types to the types that a Reader can convert to.
 var floatTypes = map[string]batch.Type{"float32": batch.Float32, "float64": batch.Float64}
 
-// openForFloats calls open. If a Reader will copy the rows, it lets that Reader convert them to the types in opts.
-func openForFloats(opts shards.Options, use Use, open func(shards.Options) (*Set, error)) (*Set, error) {
-	if isCopied := use == Copied || use == Bucketed; !isCopied || opts.Whole {
+// openWithFloatConversion calls open. If a Reader will copy the rows, it lets that Reader convert them to the types in opts.
+func openWithFloatConversion(opts shards.Options, mode Use, open func(shards.Options) (*Set, error)) (*Set, error) {
+	if isCopied := mode == Copied || mode == Bucketed; !isCopied || opts.Whole {
 		return open(opts)
 	}
 	deferFloatWarnings(&opts)
@@ -29,7 +29,7 @@ func openForFloats(opts shards.Options, use Use, open func(shards.Options) (*Set
 }
 
 // deferFloatWarnings hides a table's warnings that it ignores a float type in Options.Types, because the Reader may
-// still convert the column. warnOfUnconvertedFloats warns later if it does not.
+// still convert the column. warnUnconvertedFloats warns later if it does not.
 func deferFloatWarnings(opts *shards.Options) {
 	warn, types := opts.Warn, opts.Types
 	if warn == nil {
@@ -52,44 +52,44 @@ func (r *Reader) markAsFloat(column string) (changed bool) {
 	return changed
 }
 
-func (t *table) markAsFloat(column string) (changed bool) {
+func (t *sourceTable) markAsFloat(column string) (changed bool) {
 	to, i := floatTypes[t.requestedTypes[column]], columnIndex(t.Columns(), column)
-	if to == t.floats[column] || i < 0 {
+	if to == t.floatColumns[column] || i < 0 {
 		return false
 	}
 	if c := t.Columns()[i]; c.Type == to || !t.hasTextNumbers(c) {
 		return false
 	}
-	t.floats[column] = to
+	t.floatColumns[column] = to
 	return true
 }
 
 // hasTextNumbers reports whether column c of t contains numbers that were parsed from JSON or CSV.
-func (t *table) hasTextNumbers(c shards.Column) bool {
+func (t *sourceTable) hasTextNumbers(c shards.Column) bool {
 	isParsedType := c.Kind == "number" && c.Type.Size() == 8
 	return isParsedType && t.batchTraits().FormatOf(c.Name).IsText()
 }
 
-// floatAdvice returns advice if Options.Types can give column a of table ta the type of column b, and otherwise "".
-func (r *Reader) floatAdvice(ta *table, a, b shards.Column) string {
-	if r.whole || r.set.packing != nil {
+// floatConversionAdvice returns advice if Options.Types can give column a of table ta the type of column b, and otherwise "".
+func (r *Reader) floatConversionAdvice(t *sourceTable, got, want shards.Column) string {
+	if r.encodesValues || r.set.packing != nil {
 		return ""
 	}
-	isOtherFloat := b.Type != a.Type && b.Type == batch.Float64
-	isConvertible := ta.hasTextNumbers(a) && len(a.Shape) == len(b.Shape)
+	isOtherFloat := want.Type != got.Type && want.Type == batch.Float64
+	isConvertible := t.hasTextNumbers(got) && len(got.Shape) == len(want.Shape)
 	if !isOtherFloat || !isConvertible {
 		return ""
 	}
-	return fmt.Sprintf("set the type of column %q to %q in Options.Types for each source", a.Name, b.Type.String())
+	return fmt.Sprintf("set the type of column %q to %q in Options.Types for each source", got.Name, want.Type.String())
 }
 
-// warnOfUnconvertedFloats warns about each column that does not get the float type in Options.Types.
-func (r *Reader) warnOfUnconvertedFloats() {
+// warnUnconvertedFloats warns about each column that does not get the float type in Options.Types.
+func (r *Reader) warnUnconvertedFloats() {
 	for _, t := range r.typedTables() {
 		for _, c := range t.Columns() {
 			name := t.requestedTypes[c.Name]
 			want, isFloat := floatTypes[name]
-			isHonored := c.Type == want || t.floats[c.Name] == want
+			isHonored := c.Type == want || t.floatColumns[c.Name] == want
 			if isFloat && !isHonored {
 				r.set.warn(fmt.Sprintf("%s: Options.Types has no effect on column %q: it is converted to %s only if "+
 					"it is a top-level column of numbers from JSON, and its type differs between the sources", t.name, c.Name, name))
@@ -100,8 +100,8 @@ func (r *Reader) warnOfUnconvertedFloats() {
 
 // convertFloats converts a column to its type in t.floats, and returns other columns unchanged. On failure, it also
 // returns the row that caused the error.
-func (t *table) convertFloats(c batch.Column) (_ batch.Column, badRow int, err error) {
-	to, count := t.floats[c.Name], len(c.Data)/c.Type.Size()
+func (t *sourceTable) convertFloats(c batch.Column) (_ batch.Column, badRow int, err error) {
+	to, count := t.floatColumns[c.Name], len(c.Data)/c.Type.Size()
 	switch {
 	case to == 0:
 		return c, 0, nil

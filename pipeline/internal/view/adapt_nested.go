@@ -26,7 +26,7 @@ func (r *Reader) markForNesting(column string) (changed bool) {
 	}
 	for i, t := range tables {
 		if t.storesFlattened(top, fieldsByTable[i]) {
-			t.nested[top] = fieldsByTable[i]
+			t.nestedFields[top] = fieldsByTable[i]
 			changed = true
 		}
 	}
@@ -35,7 +35,7 @@ func (r *Reader) markForNesting(column string) (changed bool) {
 
 // topLevelColumn returns the top-level column that contains a flat column. It uses the path in the schema of some table.
 // If no schema has one, it guesses from the part of the name before the first dot.
-func topLevelColumn(tables []*table, column string) string {
+func topLevelColumn(tables []*sourceTable, column string) string {
 	for _, t := range tables {
 		if path := t.Paths()[column]; path != nil {
 			return path[0]
@@ -47,20 +47,20 @@ func topLevelColumn(tables []*table, column string) string {
 
 // rebuildableFields returns the fields of top in each table. ok is true if top is nested in at least one table, and
 // every table can rebuild it.
-func (r *Reader) rebuildableFields(tables []*table, top string) (fieldsByTable [][]flatField, ok bool) {
+func (r *Reader) rebuildableFields(tables []*sourceTable, parent string) (fieldsByTable [][]flatField, ok bool) {
 	classes := map[string][]string{} // the class names seen so far, by flat column
 	isNestedAnywhere := false
 	for _, t := range tables {
-		fields := t.fieldsOf(top)
+		fields := t.flattenedFields(parent)
 		if fields == nil { // the fields are unknown, or the user has selected some of them by name
 			return nil, false
 		}
-		if t.nested[top] != nil { // top is rebuilt already, and the sources still do not match
+		if t.nestedFields[parent] != nil { // top is rebuilt already, and the sources still do not match
 			return nil, false
 		}
 		for _, f := range fields {
 			c := t.Columns()[f.column]
-			rebuildsAsJSON := !r.whole               // with Options.Whole, the rebuilt column has a binary encoding instead
+			rebuildsAsJSON := !r.encodesValues       // with Options.Whole, the rebuilt column has a binary encoding instead
 			if c.Kind == "image" && rebuildsAsJSON { // images in JSON could not be decoded
 				return nil, false
 			}
@@ -70,7 +70,7 @@ func (r *Reader) rebuildableFields(tables []*table, top string) (fieldsByTable [
 			if c.Classes != nil {
 				classes[c.Name] = c.Classes
 			}
-			if isInsideTop := len(f.path) > 0; isInsideTop || isNested(c) {
+			if isSubfield := len(f.path) > 0; isSubfield || isNested(c) {
 				isNestedAnywhere = true
 			}
 		}
@@ -81,21 +81,21 @@ func (r *Reader) rebuildableFields(tables []*table, top string) (fieldsByTable [
 
 // storesFlattened reports whether the table has flattened top into the given fields: into several columns, into one
 // column such as "top.a", or into a ragged array that stands for lists of lists.
-func (t *table) storesFlattened(top string, fields []flatField) bool {
+func (t *sourceTable) storesFlattened(parent string, fields []flatField) bool {
 	if len(fields) > 1 {
 		return true
 	}
 	c := t.Columns()[fields[0].column]
 	isListOfLists := isRagged(c) && len(c.Shape) > 1
-	return c.Name != top || isListOfLists
+	return c.Name != parent || isListOfLists
 }
 
 // isPartOfRebuiltColumn reports whether a column that was read from the table goes into a rebuilt nested column.
-func (t *table) isPartOfRebuiltColumn(name string) bool {
+func (t *sourceTable) isPartOfRebuiltColumn(name string) bool {
 	if t.adapted == nil { // t.adapted lists the columns after rebuilding, and is nil if none have changed
 		return false
 	}
-	isFieldOfTop := !hasColumn(t.adapted, name) // top has replaced it
-	isTop := t.nested[name] != nil
-	return isFieldOfTop || isTop
+	isSubfield := !hasColumn(t.adapted, name) // top has replaced it
+	isParent := t.nestedFields[name] != nil
+	return isSubfield || isParent
 }

@@ -12,11 +12,11 @@ import (
 // This file finds the flat columns that a nested column was flattened into, and the path of each within it. For
 // example, the flat column meta.author has the path [meta, author], and meta is its top-level column, called top.
 
-// fieldsOf returns the flat columns of top, each with its path below top. A column that was not flattened is its own
+// flattenedFields returns the flat columns of top, each with its path below top. A column that was not flattened is its own
 // only field. The result is nil if top cannot be rebuilt from its fields, as when a path is unknown.
-func (t *table) fieldsOf(top string) (fields []flatField) {
-	isBelowTop := func(name string) bool { return strings.HasPrefix(name, top+".") }
-	if slices.ContainsFunc(t.opts.Columns, isBelowTop) { // the user asked for a field as a column of its own
+func (t *sourceTable) flattenedFields(parent string) (fields []flatField) {
+	isSubfield := func(name string) bool { return strings.HasPrefix(name, parent+".") }
+	if slices.ContainsFunc(t.opts.Columns, isSubfield) { // the user asked for a field as a column of its own
 		return nil
 	}
 	schemaPaths := t.Paths()
@@ -24,14 +24,14 @@ func (t *table) fieldsOf(top string) (fields []flatField) {
 	for i, c := range t.Columns() {
 		schemaPath := schemaPaths[c.Name]
 		switch {
-		case c.Name == top:
+		case c.Name == parent:
 			fields = append(fields, flatField{column: i})
-		case schemaPath != nil && schemaPath[0] == top:
+		case schemaPath != nil && schemaPath[0] == parent:
 			fields = append(fields, flatField{column: i, path: schemaPath[1:]})
-		case isBelowTop(c.Name):
+		case isSubfield(c.Name):
 			// The schema has no path. Splitting the name would not work, because a JSON key may contain dots.
 			if dataPaths == nil {
-				dataPaths = t.readKeyPaths(top)
+				dataPaths = t.readKeyPaths(parent)
 			}
 			dataPath := lookUpPath(dataPaths, c.Name)
 			if dataPath == nil { // one unknown path is enough to prevent rebuilding top
@@ -45,19 +45,19 @@ func (t *table) fieldsOf(top string) (fields []flatField) {
 
 // readKeyPaths reads the first rows of a column of JSON objects, and maps each flat name, such as "a.b", to its path
 // of keys. The map is empty if the column cannot be read.
-func (t *table) readKeyPaths(top string) map[string][]string {
+func (t *sourceTable) readKeyPaths(column string) map[string][]string {
 	paths := map[string][]string{}
 	if t.openStream == nil { // the table has no files
 		return paths
 	}
-	opts := t.rawValueOptions(top)
+	opts := t.rawValueOptions(column)
 	files, err := t.openStream(t.path, opts)
 	if err != nil {
 		return paths
 	}
 	defer files.Close()
 	head := files.Head()
-	if !hasColumn(head.Columns(), top) {
+	if !hasColumn(head.Columns(), column) {
 		return paths
 	}
 	rows := rowRange(0, head.Len())
@@ -66,10 +66,10 @@ func (t *table) readKeyPaths(top string) map[string][]string {
 		return paths
 	}
 	defer b.Release()
-	paths[top] = []string{top}
-	objects := b.Column(top)
+	paths[column] = []string{column}
+	objects := b.Column(column)
 	for _, row := range rows {
-		value.Keys(objects.Row(row).Data, []string{top}, func(path []string) {
+		value.Keys(objects.Row(row).Data, []string{column}, func(path []string) {
 			paths[strings.Join(path, ".")] = slices.Clone(path)
 		})
 	}
@@ -77,7 +77,7 @@ func (t *table) readKeyPaths(top string) map[string][]string {
 }
 
 // rawValueOptions returns options that read one column as encoded values, without conversions or callbacks.
-func (t *table) rawValueOptions(column string) shards.Options {
+func (t *sourceTable) rawValueOptions(column string) shards.Options {
 	opts := t.opts
 	opts.Columns = []string{column}
 	opts.Whole = true // don't flatten nested values

@@ -16,17 +16,17 @@ import (
 
 // flatBatch holds the rows that were read from a table, before any column is rebuilt.
 type flatBatch struct {
-	table   *table
-	columns []batch.Column
-	nulls   map[string][]batch.Null // by column name and row
-	encoded bool                    // whether each cell is already an encoded value (Options.Whole)
+	table     *sourceTable
+	columns   []batch.Column
+	nulls     map[string][]batch.Null // by column name and row
+	isEncoded bool                    // whether each cell is already an encoded value (Options.Whole)
 }
 
 // nestColumn rebuilds the named nested column. The result contains encoded values if the flat columns do, and
 // otherwise JSON. On failure, it also returns the row that caused the error.
 func (b flatBatch) nestColumn(name string) (nested batch.Column, badRow int, err error) {
-	fields := b.table.nested[name]
-	nested = batch.Column{Field: encodedField(name), Rows: b.columns[0].Rows, Offsets: []int32{0}}
+	fields := b.table.nestedFields[name]
+	nested = batch.Column{Field: bytesField(name), Rows: b.columns[0].Rows, Offsets: []int32{0}}
 	for row := range nested.Rows {
 		nested.Data, err = b.appendNestedValue(nested.Data, fields, row)
 		if err != nil {
@@ -47,7 +47,7 @@ func (b flatBatch) appendNestedValue(data []byte, fields []flatField, row int) (
 	if err != nil {
 		return data, err
 	}
-	if b.encoded {
+	if b.isEncoded {
 		return append(data, v...), nil
 	}
 	return value.AppendJSON(data, v)
@@ -79,11 +79,11 @@ func (b flatBatch) joinFields(fields []flatField, row int) (v value.Buffer, err 
 // encodedCell returns one cell of a flat column as an encoded value.
 func (b flatBatch) encodedCell(column, row int) (v value.Buffer) {
 	c := b.columns[column]
-	if b.encoded {
+	if b.isEncoded {
 		return c.Row(row).Data
 	}
 	kind := b.table.Columns()[column].Kind
-	switch null := b.unfilledNull(c.Name, row); {
+	switch null := b.nullFlags(c.Name, row); {
 	case !null.Any():
 		v.Row(c, kind, row, nil)
 	case null.Row: // the whole cell is null
@@ -96,9 +96,9 @@ func (b flatBatch) encodedCell(column, row int) (v value.Buffer) {
 	return v
 }
 
-// unfilledNull returns the nulls of a cell. The result is zero if it has none, or if a fill value has replaced them.
-func (b flatBatch) unfilledNull(column string, row int) batch.Null {
-	_, hasFillNumber := b.table.fillOf(column)
+// nullFlags returns the nulls of a cell. The result is zero if it has none, or if a fill value has replaced them.
+func (b flatBatch) nullFlags(column string, row int) batch.Null {
+	_, hasFillNumber := b.table.fillValue(column)
 	_, hasFillText := b.table.opts.FillText[column]
 	nulls := b.nulls[column]
 	if nulls == nil || hasFillNumber || hasFillText {

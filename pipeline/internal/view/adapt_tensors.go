@@ -16,12 +16,12 @@ func isTensor(c shards.Column) bool { return c.Kind == "number" && len(c.Shape) 
 
 // reconcileTensor compares column c of table t with r.Columns[commonIndex], the same column in the earlier tables. If
 // one side is a tensor and the other has fixed-size lists of the same shape and type, it returns the tensor column.
-func (r *Reader) reconcileTensor(t *table, c shards.Column, commonIndex int) (_ shards.Column, ok bool) {
-	if !r.whole {
+func (r *Reader) reconcileTensor(t *sourceTable, c shards.Column, outputIndex int) (_ shards.Column, ok bool) {
+	if !r.encodesValues {
 		return c, false
 	}
 	if isTensor(c) { // all earlier tables must have matching lists
-		for _, earlier := range r.tables[:t.number] {
+		for _, earlier := range r.tables[:t.index] {
 			if !earlier.hasFixedLists(c.Field) {
 				return c, false
 			}
@@ -29,12 +29,12 @@ func (r *Reader) reconcileTensor(t *table, c shards.Column, commonIndex int) (_ 
 		return c, true
 	}
 	// Otherwise the earlier tables must have the tensors, and t the matching lists.
-	earlierColumn := r.Columns[commonIndex]
+	earlierColumn := r.Columns[outputIndex]
 	return earlierColumn, isTensor(earlierColumn) && t.hasFixedLists(earlierColumn.Field)
 }
 
 // hasFixedLists reports whether the table has a column of fixed-size lists with the name, shape and type of field.
-func (t *table) hasFixedLists(field batch.Field) bool {
+func (t *sourceTable) hasFixedLists(field batch.Field) bool {
 	i := columnIndex(t.Columns(), field.Name)
 	mayHaveLists := i >= 0 && t.Columns()[i].Kind == "value"
 	if !mayHaveLists {
@@ -53,14 +53,14 @@ func (t *table) hasFixedLists(field batch.Field) bool {
 
 // retypeFixedLists converts lists to tensors if r.Columns[commonIndex] is a tensor. g has the rows of one step. byTable
 // has their data in that column for each table, and is updated in place.
-func (r *Reader) retypeFixedLists(g *gather, commonIndex int, byTable []cells) {
-	common := r.Columns[commonIndex]
-	if !r.whole || !isTensor(common) {
+func (r *Reader) retypeFixedLists(g *rowGatherer, outputIndex int, byTable []listColumn) {
+	common := r.Columns[outputIndex]
+	if !r.encodesValues || !isTensor(common) {
 		return
 	}
 	for i, t := range r.tables {
 		rowCount := len(g.rows[i])
-		if rowCount == 0 || t.mappedColumn(commonIndex).Kind != "value" {
+		if rowCount == 0 || t.mappedColumn(outputIndex).Kind != "value" {
 			continue // the table has no rows in this batch, or already has tensors
 		}
 		tensors := make([][]byte, rowCount)
@@ -68,7 +68,7 @@ func (r *Reader) retypeFixedLists(g *gather, commonIndex int, byTable []cells) {
 			list, _ := byTable[i].row(row)
 			tensors[row] = listToTensor(list)
 		}
-		byTable[i] = cellsOf(batch.Ragged(common.Name, tensors))
+		byTable[i] = newListColumn(batch.Ragged(common.Name, tensors))
 	}
 }
 

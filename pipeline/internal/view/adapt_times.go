@@ -14,22 +14,22 @@ import (
 // This file reconciles time columns. In a batch, a time is a number in the unit that its files use, such as
 // milliseconds. If the sources use different units, all are scaled to the finest one.
 
-// timeSource is a table together with the units of its columns.
-type timeSource struct {
-	*table
+// tableWithUnits is a table together with the units of its columns.
+type tableWithUnits struct {
+	*sourceTable
 	units map[string]time.Duration // by column; positive only for time columns
 }
 
 // chooseTimeScales sets the scale factors of each table. With Options.Whole it does nothing, because each value
 // then carries its own unit.
 func (r *Reader) chooseTimeScales() error {
-	tables := slices.DeleteFunc(r.typedTables(), (*table).isTransformed) // a transform chooses its own units
-	if r.whole || len(tables) < 2 {
+	tables := slices.DeleteFunc(r.typedTables(), (*sourceTable).isTransformed) // a transform chooses its own units
+	if r.encodesValues || len(tables) < 2 {
 		return nil
 	}
-	sources := make([]timeSource, len(tables))
+	sources := make([]tableWithUnits, len(tables))
 	for i, t := range tables {
-		sources[i] = timeSource{table: t, units: t.batchTraits().Units}
+		sources[i] = tableWithUnits{sourceTable: t, units: t.batchTraits().Units}
 	}
 	finest := finestSources(sources)
 	for _, column := range slices.Sorted(maps.Keys(finest)) {
@@ -43,11 +43,11 @@ func (r *Reader) chooseTimeScales() error {
 }
 
 // finestSources returns, for each time column, the source that has the finest unit.
-func finestSources(sources []timeSource) map[string]timeSource {
-	finest := map[string]timeSource{}
+func finestSources(sources []tableWithUnits) map[string]tableWithUnits {
+	finest := map[string]tableWithUnits{}
 	for _, source := range sources {
 		for column, unit := range source.units {
-			if unit <= 0 || !source.reads(column) {
+			if unit <= 0 || !source.outputsColumn(column) {
 				continue
 			}
 			if best, ok := finest[column]; !ok || unit < best.units[column] {
@@ -59,14 +59,14 @@ func finestSources(sources []timeSource) map[string]timeSource {
 }
 
 // chooseTimeScale sets the factor that converts a column of source to the unit that it has in finest.
-func (r *Reader) chooseTimeScale(column string, source, finest timeSource) error {
-	unit, finestUnit := source.units[column], finest.units[column]
+func (r *Reader) chooseTimeScale(column string, source, target tableWithUnits) error {
+	unit, targetUnit := source.units[column], target.units[column]
 	switch {
-	case unit == finestUnit || !source.reads(column): // nothing to convert
+	case unit == targetUnit || !source.outputsColumn(column): // nothing to convert
 	case unit <= 0: // not a time column in this source
 		r.set.warn(fmt.Sprintf("column %q contains times in units of %v in source %d (%s), "+
 			"but plain numbers in source %d (%s); the numbers are not rescaled, so make sure they use the same unit",
-			column, finestUnit, finest.number, finest.name, source.number, source.name))
+			column, targetUnit, target.index, target.name, source.index, source.name))
 	case !source.canScale(column):
 		reason := "its type is not int64 or a smaller integer type"
 		if source.inMatrix(column) {
@@ -75,21 +75,21 @@ func (r *Reader) chooseTimeScale(column string, source, finest timeSource) error
 		return fault.Optionf("pipeline: cannot convert time column %q from units of %v in source %d (%s) to the units of %v "+
 			"used by source %d (%s), because %s; "+
 			"store both sources in the same unit, or exclude the column with the Options.Columns option",
-			column, unit, source.number, source.name, finestUnit, finest.number, finest.name, reason)
+			column, unit, source.index, source.name, targetUnit, target.index, target.name, reason)
 	default:
-		source.scales[column] = int64(unit / finestUnit)
+		source.timeScales[column] = int64(unit / targetUnit)
 	}
 	return nil
 }
 
-// reads reports whether a stored column ends up in the batches, directly or as part of a matrix
+// outputsColumn reports whether a stored column ends up in the batches, directly or as part of a matrix
 // (Options.Matrices).
-func (t *table) reads(column string) bool {
+func (t *sourceTable) outputsColumn(column string) bool {
 	return columnIndex(t.Columns(), column) >= 0 || t.inMatrix(column)
 }
 
 // inMatrix reports whether a stored column is stacked with others into a matrix.
-func (t *table) inMatrix(column string) bool {
+func (t *sourceTable) inMatrix(column string) bool {
 	for _, members := range t.opts.Matrices {
 		// An empty list of members stands for all stored columns that the table does not return separately.
 		isImpliedMember := len(members) == 0 && columnIndex(t.Columns(), column) < 0
@@ -101,7 +101,7 @@ func (t *table) inMatrix(column string) bool {
 }
 
 // canScale reports whether a column is outside any matrix and contains integers that fit in an int64.
-func (t *table) canScale(column string) bool {
+func (t *sourceTable) canScale(column string) bool {
 	if t.inMatrix(column) {
 		return false
 	}
@@ -111,12 +111,12 @@ func (t *table) canScale(column string) bool {
 
 // scaleTimes converts a time column to the common unit, and returns other columns unchanged. On failure, it also
 // returns the row that caused the error.
-func (t *table) scaleTimes(c batch.Column) (_ batch.Column, badRow int, err error) {
-	factor := t.scales[c.Name]
+func (t *sourceTable) scaleTimes(c batch.Column) (_ batch.Column, badRow int, err error) {
+	factor := t.timeScales[c.Name]
 	if factor == 0 { // the column needs no conversion
 		return c, 0, nil
 	}
-	fill, _ := t.fillOf(c.Name) // the number that has replaced nulls, or 0 if there is none
+	fill, _ := t.fillValue(c.Name) // the number that has replaced nulls, or 0 if there is none
 	times := make([]int64, 0, len(c.Data)/c.Type.Size())
 	for row := range c.Rows {
 		rowStart := len(times)

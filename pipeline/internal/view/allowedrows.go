@@ -25,26 +25,26 @@ type Allowed struct {
 
 // Allowed returns the rows that the Reader may use as replacements. If the user has a custom sampler, bySampler has
 // the samples that it allows. Otherwise bySampler is nil.
-func (r *Reader) Allowed(ctx context.Context, bySampler *Allowed) (*Allowed, error) {
-	if r.set.buckets {
-		return r.allowedInBuckets(ctx, bySampler)
+func (r *Reader) Allowed(ctx context.Context, filter *Allowed) (*Allowed, error) {
+	if r.set.isBucketed {
+		return r.eligibleRowsInBuckets(ctx, filter)
 	}
-	if bySampler != nil { // without buckets, samples are rows
-		return bySampler, nil
+	if filter != nil { // without buckets, samples are rows
+		return filter, nil
 	}
 	set := r.set
 	return &Allowed{
-		Has:   func(row int) bool { return set.nextAllowed(row) == row },
-		After: skipping.From(set.nextAllowed).After,
+		Has:   func(row int) bool { return set.nextEligible(row) == row },
+		After: skipping.From(set.nextEligible).After,
 	}, nil
 }
 
-// allowedInBuckets returns the rows of the allowed buckets. The samples of r.set and of bySampler are buckets.
-func (r *Reader) allowedInBuckets(ctx context.Context, bySampler *Allowed) (*Allowed, error) {
-	allowedRows := make(skipping.Bits, r.rows.n/8+1) // one bit per row
-	bucketRows := make([]int32, r.rows.n)            // for each row, the number of rows in its bucket
-	for bucket := r.set.nextAllowed(0); bucket != skipping.None; bucket = r.set.nextAllowed(bucket + 1) {
-		if bySampler != nil && !bySampler.Has(bucket) {
+// eligibleRowsInBuckets returns the rows of the allowed buckets. The samples of r.set and of bySampler are buckets.
+func (r *Reader) eligibleRowsInBuckets(ctx context.Context, filter *Allowed) (*Allowed, error) {
+	allowedRows := make(skipping.Bits, r.rows.numSamples/8+1) // one bit per row
+	bucketRows := make([]int32, r.rows.numSamples)            // for each row, the number of rows in its bucket
+	for bucket := r.set.nextEligible(0); bucket != skipping.None; bucket = r.set.nextEligible(bucket + 1) {
+		if filter != nil && !filter.Has(bucket) {
 			continue
 		}
 		rows, err := r.appendBucketRows(ctx, nil, bucket)
@@ -74,7 +74,7 @@ func (r *Reader) allowedInBuckets(ctx context.Context, bySampler *Allowed) (*All
 func (r *Reader) bucketLimit(ctx context.Context) (*grouplimit.Limit, error) {
 	var lengths []float64 // by row
 	var sizes []float64   // by source
-	for _, buckets := range r.set.collect(hasPlan) {
+	for _, buckets := range r.set.findNodes(isGrouping) {
 		sourceLengths, size, err := buckets.plan.Lengths(ctx)
 		if err != nil {
 			return nil, err
@@ -91,25 +91,25 @@ func (r *Reader) bucketLimit(ctx context.Context) (*grouplimit.Limit, error) {
 	}, nil
 }
 
-// nextAllowed returns the first sample at or after start that an epoch can read, or skipping.None. It skips the
+// nextEligible returns the first sample at or after start that an epoch can read, or skipping.None. It skips the
 // samples and sources with a weight of 0.
-func (s *Set) nextAllowed(start int) int {
+func (s *Set) nextEligible(start int) int {
 	switch {
-	case start >= s.n:
+	case start >= s.numSamples:
 		return skipping.None
-	case s.drawableSamples != nil:
-		return s.nextAllowedInWeighted(start)
+	case s.positiveWeightSamples != nil:
+		return s.nextEligibleInWeighted(start)
 	case s.children != nil:
-		return s.nextAllowedInJoin(start)
+		return s.nextEligibleInJoin(start)
 	}
 	return start // an epoch reads every sample of such a set; held-out rows are not among its samples
 }
 
-// nextAllowedInWeighted implements nextAllowed for a set with a weight for each sample.
-func (s *Set) nextAllowedInWeighted(start int) int {
+// nextEligibleInWeighted implements nextEligible for a set with a weight for each sample.
+func (s *Set) nextEligibleInWeighted(start int) int {
 	const anyEpoch = 0 // the weights are the same in all epochs
 	// After yields the samples that follow start-1, and then wraps around to sample 0. Only its first result matters.
-	for sample := range s.drawableSamples.After(anyEpoch, start-1) {
+	for sample := range s.positiveWeightSamples.After(anyEpoch, start-1) {
 		if wrapped := sample < start; wrapped {
 			break
 		}
@@ -118,15 +118,15 @@ func (s *Set) nextAllowedInWeighted(start int) int {
 	return skipping.None
 }
 
-// nextAllowedInJoin implements nextAllowed for a mixture or concatenation. It searches the child that contains
+// nextEligibleInJoin implements nextEligible for a mixture or concatenation. It searches the child that contains
 // start, and then the later children.
-func (s *Set) nextAllowedInJoin(start int) int {
+func (s *Set) nextEligibleInJoin(start int) int {
 	for i := intervalIndex(s.childStarts, start); i < len(s.children); i++ {
 		if s.weights != nil && s.weights[i] == 0 {
 			continue
 		}
 		childStart := s.childStarts[i]
-		inChild := s.children[i].nextAllowed(max(0, start-childStart))
+		inChild := s.children[i].nextEligible(max(0, start-childStart))
 		if inChild != skipping.None {
 			return childStart + inChild
 		}

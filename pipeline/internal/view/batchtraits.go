@@ -18,7 +18,7 @@ func (r *Reader) BatchTraits() (all rowtraits.Traits) {
 
 // sourceFormats returns the file format of each source of the outermost mixture or concatenation.
 func (r *Reader) sourceFormats() []rowtraits.Format {
-	joins := r.rows.collect(isJoin)
+	joins := r.rows.findNodes(isJoin)
 	if len(joins) == 0 || r.rows.Packed() { // a packed row may have documents from several sources
 		return nil
 	}
@@ -36,7 +36,7 @@ func (r *Reader) sourceFormats() []rowtraits.Format {
 }
 
 // batchTraits returns the traits that apply to the table's rows in a batch.
-func (t *table) batchTraits() rowtraits.Traits {
+func (t *sourceTable) batchTraits() rowtraits.Traits {
 	if t.isTransformed() { // the columns come from the transform, not from the files
 		return rowtraits.Traits{}
 	}
@@ -44,7 +44,7 @@ func (t *table) batchTraits() rowtraits.Traits {
 }
 
 // fileTraits returns the traits of the table's files, if it has any.
-func (t *table) fileTraits() rowtraits.Traits {
+func (t *sourceTable) fileTraits() rowtraits.Traits {
 	switch {
 	case t.stream != nil:
 		return t.stream.Traits()

@@ -45,8 +45,8 @@ func (s *Set) Bucket(b Bucketing) (*Set, error) {
 			t.customSource().bucketedBy = cmp.Or(b.Column, t.tokenColumn)
 		}
 	}
-	bucketed.buckets = true                 // each sample is a bucket
-	bucketed.sorted = true                  // neighboring buckets have similar lengths
+	bucketed.isBucketed = true              // each sample is a bucket
+	bucketed.sortedByLength = true          // neighboring buckets have similar lengths
 	bucketed.scatteredBy = "calling bucket" // the rows of a bucket may come from any shard
 	return bucketed, nil
 }
@@ -94,10 +94,10 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 			strconv.FormatFloat(b.Size, 'f', -1, 64), groups.MaxSize)
 	}
 	maxTokens := int(b.Size)
-	rows := s.freezeDrawFor("bucket") // the plan requires the same rows in every epoch, even if s is weighted
+	rows := s.freezeWithWarning("bucket") // the plan requires the same rows in every epoch, even if s is weighted
 	cfg := rows.groupConfig(groups.Buckets, maxTokens)
 	// PadMultiple rounds the lengths up, which changes the buckets. So record it in the plan's cache key (Version),
-	// and in saved states (addFact).
+	// and in saved states (addProperty).
 	rounding := ""
 	if multiple := cfg.Options.PadMultiple; multiple > 1 {
 		rounding = fmt.Sprintf(" in multiples of %d", multiple)
@@ -107,12 +107,12 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
-	buckets.addFact("%d buckets of %d tokens%s (%08x)", buckets.n, maxTokens, rounding, buckets.plan.Checksum())
+	buckets.addProperty("%d buckets of %d tokens%s (%08x)", buckets.numSamples, maxTokens, rounding, buckets.plan.Checksum())
 	return buckets, nil
 }
 
 // Sorted reports whether the samples are buckets, and whether neighboring buckets have similar lengths.
-func (s *Set) Sorted() (hasBuckets, sortedByLength bool) { return s.buckets, s.sorted }
+func (s *Set) Sorted() (hasBuckets, sortedByLength bool) { return s.isBucketed, s.sortedByLength }
 
 // expandBuckets replaces the buckets of a step by their rows. The result's Groups marks the boundaries: buckets of 2
 // and 3 rows give [0, 2, 5].
@@ -137,7 +137,7 @@ func (r *Reader) expandBuckets(ctx context.Context, step batch.Step) (batch.Step
 
 // appendBucketRows appends the rows of a bucket, with the numbers that they have in batches.
 func (r *Reader) appendBucketRows(ctx context.Context, rows []int, bucket int) ([]int, error) {
-	bucketed, bucketInSource := r.set.find(bucket)
+	bucketed, bucketInSource := r.set.resolveSample(bucket)
 	members, err := bucketed.plan.Group(ctx, bucketInSource)
 	if err != nil {
 		return nil, err

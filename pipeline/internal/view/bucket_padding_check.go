@@ -9,12 +9,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// prepaddedCheck detects rows that the tokenizer has already padded, for which a generated attention mask is wrong.
-// There is no stored mask to consult, unlike in paddingCheck. So it looks for the trace that padding leaves: many rows
+// paddingDetector detects rows that the tokenizer has already padded, for which a generated attention mask is wrong.
+// There is no stored mask to consult, unlike in paddedDocumentCheck. So it looks for the trace that padding leaves: many rows
 // of one length begin or end with a run of the same token. The zero value is ready, and safe for concurrent use.
 //
 // Python applies a similar rule to the rows of its transforms, in _batches/prepadded.py.
-type prepaddedCheck struct {
+type paddingDetector struct {
 	mu   sync.Mutex
 	done bool // whether the check has warned, or has inspected enough rows
 	rows int  // the number of rows inspected so far
@@ -23,11 +23,11 @@ type prepaddedCheck struct {
 
 // These limits keep the repeated tokens of ordinary text from causing a warning.
 const (
-	prepaddedCheckRows = 4096 // the check ends after this many rows
-	minRunLength       = 4    // shorter runs are ignored
-	minRunTokens       = 16   // the minimum total length of the matching runs
-	maxRowsPerRun      = 8    // at least one in this many rows must have a matching run
-	minEqualRuns       = 64   // the number of rows that is required if all their runs are equally long
+	maxPaddingDetectorRows = 4096 // the check ends after this many rows
+	minRunLength           = 4    // shorter runs are ignored
+	minRunTokens           = 16   // the minimum total length of the matching runs
+	maxRowsPerRun          = 8    // at least one in this many rows must have a matching run
+	minEqualRuns           = 64   // the number of rows that is required if all their runs are equally long
 )
 
 // runKey is equal for runs that the same padding may have produced.
@@ -49,8 +49,8 @@ func (c runCounts) looksLikePadding(inspectedRows int) bool {
 }
 
 // inspect examines the tokens of one batch, and warns at most once. source names their origin in the warning.
-func (c *prepaddedCheck) inspect(tokens cells, source string, warn func(string)) {
-	if !hasTokens(shards.Column{Field: tokens.Field, Kind: "number"}) {
+func (c *paddingDetector) inspect(tokens listColumn, source string, warn func(string)) {
+	if !isIntegerList(shards.Column{Field: tokens.Field, Kind: "number"}) {
 		return
 	}
 	if run, found := c.findPadding(tokens); found {
@@ -62,7 +62,7 @@ func (c *prepaddedCheck) inspect(tokens cells, source string, warn func(string))
 }
 
 // findPadding counts the runs in tokens, and returns one that looks like padding in all rows so far.
-func (c *prepaddedCheck) findPadding(tokens cells) (run runKey, found bool) {
+func (c *paddingDetector) findPadding(tokens listColumn) (run runKey, found bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.done {
@@ -72,10 +72,10 @@ func (c *prepaddedCheck) findPadding(tokens cells) (run runKey, found bool) {
 		c.runs = map[runKey]runCounts{}
 	}
 	c.rows += tokens.Rows
-	c.done = c.rows >= prepaddedCheckRows
+	c.done = c.rows >= maxPaddingDetectorRows
 	for row := range tokens.Rows {
 		for _, edge := range [...]string{"end", "begin"} {
-			key, length := runAt(tokens.Row(row), edge)
+			key, length := repeatedTokenAt(tokens.Row(row), edge)
 			if length == 0 {
 				continue
 			}
@@ -91,8 +91,8 @@ func (c *prepaddedCheck) findPadding(tokens cells) (run runKey, found bool) {
 	return run, false
 }
 
-// runAt returns the run of one token at an edge of a row. length is 0 if the run is too short, or is the whole row.
-func runAt(row batch.Column, edge string) (key runKey, length int) {
+// repeatedTokenAt returns the run of one token at an edge of a row. length is 0 if the run is too short, or is the whole row.
+func repeatedTokenAt(row batch.Column, edge string) (key runKey, length int) {
 	fromEdge := func(i int) batch.Column {
 		if edge == "end" {
 			i = row.Rows - 1 - i

@@ -16,8 +16,8 @@ const replacementSalt = 0x6c6f73745f726f77
 
 // candidates yields the samples of a set that may replace the given one, in order of preference.
 func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
-	pool := r.poolOf(s)
-	if pool.drawnSampleAt != nil {
+	pool := r.poolFor(s)
+	if pool.weightedSampleAt != nil {
 		return r.weightedCandidates(pool, sample, epoch)
 	}
 	return r.unweightedCandidates(pool, sample, epoch)
@@ -25,25 +25,25 @@ func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
 
 // candidatePool caches what a Replacer needs to know about a set.
 type candidatePool struct {
-	samples int // the number of samples in the set
+	numSamples int // the number of samples in the set
 
 	// unitStarts lists the first sample of each non-empty unit, followed by the number of samples. A unit is the
 	// data that is downloaded at once, typically a shard.
 	unitStarts []int
 
 	// These fields are set only for a weighted or mixed set. They describe one epoch that is drawn by weight.
-	drawnSampleAt func(pos int) int
-	epochLength   int
+	weightedSampleAt func(pos int) int
+	epochLength      int
 }
 
-// poolOf returns the candidatePool of a set, which it computes on first use.
-func (r *Replacer) poolOf(s *Set) candidatePool {
+// poolFor returns the candidatePool of a set, which it computes on first use.
+func (r *Replacer) poolFor(s *Set) candidatePool {
 	get, _ := r.pools.LoadOrStore(s, sync.OnceValue(func() candidatePool {
 		unitStarts := slices.Compact(prefixSums(s.sizes.Units)) // Compact drops the empty units
-		pool := candidatePool{samples: s.n, unitStarts: unitStarts}
+		pool := candidatePool{numSamples: s.numSamples, unitStarts: unitStarts}
 		if s.isWeightedOrMixed() {
-			order, _ := s.draw(sequential) // cannot fail: Mix or Weighted has already validated the arguments
-			pool.drawnSampleAt = order.Epoch(r.Seed^replacementSalt, 0)
+			order, _ := s.weightedOrder(sequentialOrder) // cannot fail: Mix or Weighted has already validated the arguments
+			pool.weightedSampleAt = order.Epoch(r.Seed^replacementSalt, 0)
 			pool.epochLength = order.Len()
 		}
 		return pool
@@ -59,7 +59,7 @@ func (r *Replacer) weightedCandidates(pool candidatePool, sample, epoch int) ite
 		shuffle := sampler.Shuffled(pool.epochLength).Epoch(seed, epoch)
 		for try := range pool.epochLength {
 			pos := shuffle((sample + try) % pool.epochLength)
-			if !yield(pool.drawnSampleAt(pos)) {
+			if !yield(pool.weightedSampleAt(pos)) {
 				return
 			}
 		}
@@ -76,10 +76,10 @@ func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) i
 	seed := r.Seed ^ replacementSalt
 	return func(yield func(int) bool) {
 		unitCount := len(pool.unitStarts) - 1
-		shiftOfTry := sampler.Shuffled(unitCount).Epoch(seed, epoch)        // a permutation of the distances, in units
-		randomSample := sampler.Shuffled(pool.samples).Epoch(seed+1, epoch) // a permutation of all samples
+		shiftForAttempt := sampler.Shuffled(unitCount).Epoch(seed, epoch)      // a permutation of the distances, in units
+		randomSample := sampler.Shuffled(pool.numSamples).Epoch(seed+1, epoch) // a permutation of all samples
 		for try := range unitCount {
-			candidate := pool.shiftByUnits(sample, shiftOfTry(try))
+			candidate := pool.shiftByUnits(sample, shiftForAttempt(try))
 			if r.Everywhere { // the run's sampler reads from all units at once, so keeping to one saves no download
 				candidate = randomSample(candidate)
 			}
@@ -87,8 +87,8 @@ func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) i
 				return
 			}
 		}
-		for try := range pool.samples {
-			if !yield(randomSample((sample + try) % pool.samples)) {
+		for try := range pool.numSamples {
+			if !yield(randomSample((sample + try) % pool.numSamples)) {
 				return
 			}
 		}
@@ -102,5 +102,5 @@ func (p candidatePool) shiftByUnits(sample, shift int) int {
 	unit := intervalIndex(p.unitStarts, sample)
 	offset := sample - p.unitStarts[unit]
 	targetUnit := (unit + shift) % unitCount
-	return (p.unitStarts[targetUnit] + offset) % p.samples // spills into the following units if targetUnit is shorter
+	return (p.unitStarts[targetUnit] + offset) % p.numSamples // spills into the following units if targetUnit is shorter
 }

@@ -2,23 +2,23 @@ package view
 
 import "github.com/shardfeed/shardfeed/batch"
 
-// cells is a column with quick access to its rows. Each row is a list of items, and a scalar counts as one item.
+// listColumn is a column with quick access to its rows. Each row is a list of items, and a scalar counts as one item.
 // For example, a row of shape [3, 2] has 3 items of 2 numbers each.
-type cells struct {
+type listColumn struct {
 	batch.Column
 	itemBytes   int // the size of one item in bytes
 	itemsPerRow int // not used if the column is ragged
 }
 
-func cellsOf(c batch.Column) cells {
+func newListColumn(c batch.Column) listColumn {
 	if len(c.Shape) == 0 {
-		return cells{Column: c, itemBytes: c.Type.Size(), itemsPerRow: 1}
+		return listColumn{Column: c, itemBytes: c.Type.Size(), itemsPerRow: 1}
 	}
-	return cells{Column: c, itemBytes: c.Item().RowBytes(), itemsPerRow: c.Shape[0]}
+	return listColumn{Column: c, itemBytes: c.Item().RowBytes(), itemsPerRow: c.Shape[0]}
 }
 
 // row returns the bytes of row k, and its number of items.
-func (c *cells) row(k int) (data []byte, items int) {
+func (c *listColumn) row(k int) (data []byte, items int) {
 	first, end := k*c.itemsPerRow, (k+1)*c.itemsPerRow
 	if c.Offsets != nil { // the column is ragged
 		first, end = int(c.Offsets[k]), int(c.Offsets[k+1])
@@ -26,8 +26,8 @@ func (c *cells) row(k int) (data []byte, items int) {
 	return c.Data[first*c.itemBytes : end*c.itemBytes], end - first
 }
 
-// repeat fills dst with copies of value. It doubles the filled part in each iteration.
-func repeat(dst, value []byte) {
+// fillWith fills dst with copies of value. It doubles the filled part in each iteration.
+func fillWith(dst, value []byte) {
 	for filled := copy(dst, value); filled < len(dst); filled *= 2 {
 		copy(dst[filled:], dst[:filled])
 	}

@@ -51,8 +51,8 @@ func isList(c shards.Column) bool {
 // isRagged reports whether a column contains lists of varying length.
 func isRagged(c shards.Column) bool { return isList(c) && c.Ragged() }
 
-// hasTokens reports whether a column contains lists of integers.
-func hasTokens(c shards.Column) bool {
+// isIntegerList reports whether a column contains lists of integers.
+func isIntegerList(c shards.Column) bool {
 	isInteger := c.Kind == "number" && c.Type < batch.Float16 // the integer types come before the floats
 	return isInteger && len(c.Shape) == 1
 }
@@ -69,15 +69,15 @@ func asNumbers(c shards.Column) shards.Column {
 	return c
 }
 
-// int64Lists returns a column of int64 lists of varying length.
-func int64Lists(name string) shards.Column {
+// int64ListColumn returns a column of int64 lists of varying length.
+func int64ListColumn(name string) shards.Column {
 	return shards.Column{Field: batch.Field{Name: name, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"}
 }
 
 // withLength returns a copy of a list's shape with a different first dimension. A length of -1 means that it varies.
 func withLength(shape []int, length int) []int { return append([]int{length}, shape[1:]...) }
 
-// encodedField returns the field of a column whose cells are encoded as bytes, as with shards.Options.Whole.
-func encodedField(name string) batch.Field {
+// bytesField returns the field of a column whose cells are encoded as bytes, as with shards.Options.Whole.
+func bytesField(name string) batch.Field {
 	return batch.Field{Name: name, Type: batch.Uint8, Shape: []int{-1}}
 }

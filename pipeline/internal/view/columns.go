@@ -14,24 +14,24 @@ import (
 // This file checks that all sources of a dataset have compatible columns, and finds a common type for each column.
 // Every table is compared with the first one, which is called the reference.
 
-// columnMismatch is the error for a column that sources have in different forms.
-type columnMismatch struct {
+// columnMismatchError is the error for a column that sources have in different forms.
+type columnMismatchError struct {
 	error
 	column string
 }
 
-func (c columnMismatch) Unwrap() error { return c.error }
+func (c columnMismatchError) Unwrap() error { return c.error }
 
 // matchColumns appends the columns that the tables have in common to r.Columns, and records in each table's columnMap
 // where it has them. It ignores the columns for which skip returns true, and fails if any others are incompatible.
-func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
+func (r *Reader) matchColumns(skip func(t *sourceTable, name string) bool) error {
 	tables := r.typedTables() // all but streams of opaque bytes, which have no columns
 	m := columnMatcher{
 		reader:           r,
 		skip:             skip,
 		reference:        tables[0],
 		referencePaths:   tables[0].Paths(),
-		firstWithClasses: map[string]*table{},
+		firstWithClasses: map[string]*sourceTable{},
 	}
 	for _, t := range tables {
 		if err := m.matchTable(t); err != nil {
@@ -47,14 +47,14 @@ func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 // columnMatcher holds the state of one call to matchColumns.
 type columnMatcher struct {
 	reader           *Reader
-	skip             func(t *table, name string) bool
-	reference        *table
-	referencePaths   map[string][]string // for each column that is a field of a struct, its path in the reference
-	firstWithClasses map[string]*table   // for each label column, the first table that names its classes
+	skip             func(t *sourceTable, name string) bool
+	reference        *sourceTable
+	referencePaths   map[string][]string     // for each column that is a field of a struct, its path in the reference
+	firstWithClasses map[string]*sourceTable // for each label column, the first table that names its classes
 }
 
 // matchTable checks that t has the same columns as the reference, in any order.
-func (m *columnMatcher) matchTable(t *table) error {
+func (m *columnMatcher) matchTable(t *sourceTable) error {
 	paths := t.Paths()
 	unmatched := map[string]int{} // the indices of t's columns that have not been matched yet, by name
 	for i, c := range t.effectiveColumns() {
@@ -69,7 +69,7 @@ func (m *columnMatcher) matchTable(t *table) error {
 		i, ok := unmatched[want.Name]
 		if !ok {
 			got := fmt.Sprintf("no column %q (available columns: %q)", want.Name, columnNames(t.effectiveColumns()))
-			return m.mismatchWithReference(want.Name, t, got, "that column")
+			return m.mismatchError(want.Name, t, got, "that column")
 		}
 		if err := m.mergeColumn(t, i, want); err != nil {
 			return err
@@ -81,14 +81,14 @@ func (m *columnMatcher) matchTable(t *table) error {
 	}
 	if len(unmatched) > 0 {
 		extra := slices.Sorted(maps.Keys(unmatched))
-		return m.mismatchWithReference(extra[0], t, fmt.Sprintf("the columns %q", extra), "none of them")
+		return m.mismatchError(extra[0], t, fmt.Sprintf("the columns %q", extra), "none of them")
 	}
 	return nil
 }
 
 // mergeColumn merges column i of t into the corresponding entry of r.Columns, and widens the type of that entry if
 // necessary. want is the same column in the reference.
-func (m *columnMatcher) mergeColumn(t *table, i int, want shards.Column) error {
+func (m *columnMatcher) mergeColumn(t *sourceTable, i int, want shards.Column) error {
 	r := m.reader
 	c := t.effectiveColumns()[i]
 	if r.set.packing != nil {
@@ -96,26 +96,26 @@ func (m *columnMatcher) mergeColumn(t *table, i int, want shards.Column) error {
 	}
 	// t.columnMap[k] is the index in t of r.Columns[k]. The columns are merged in the order of r.Columns.
 	t.columnMap = append(t.columnMap, i)
-	commonIndex := len(t.columnMap) - 1
+	outputIndex := len(t.columnMap) - 1
 	if t == m.reference { // the reference comes first, and creates the entries
 		r.Columns = append(r.Columns, c)
 	}
-	common, ok := r.reconcileColumn(t, c, commonIndex)
+	common, ok := r.reconcileColumn(t, c, outputIndex)
 	if !ok {
-		if advice := cmp.Or(r.floatAdvice(t, c, want), r.floatAdvice(m.reference, want, c)); advice != "" {
-			err := fault.Option("Options.Types", fmt.Errorf(columnsDiffer+"%s",
-				t.number, t.name, describeColumn(c), m.reference.number, m.reference.name, describeColumn(want), advice))
-			return columnMismatch{error: err, column: c.Name}
+		if advice := cmp.Or(r.floatConversionAdvice(t, c, want), r.floatConversionAdvice(m.reference, want, c)); advice != "" {
+			err := fault.Option("Options.Types", fmt.Errorf(columnsDifferFormat+"%s",
+				t.index, t.name, describeColumn(c), m.reference.index, m.reference.name, describeColumn(want), advice))
+			return columnMismatchError{error: err, column: c.Name}
 		}
-		return m.mismatchWithReference(c.Name, t, describeColumn(c), describeColumn(want))
+		return m.mismatchError(c.Name, t, describeColumn(c), describeColumn(want))
 	}
-	r.Columns[commonIndex] = common
-	return m.checkClasses(t, c, commonIndex)
+	r.Columns[outputIndex] = common
+	return m.checkClasses(t, c, outputIndex)
 }
 
 // checkClasses fails if column c of t has different class names than in an earlier table. Tables without class
 // names are not compared.
-func (m *columnMatcher) checkClasses(t *table, c shards.Column, commonIndex int) error {
+func (m *columnMatcher) checkClasses(t *sourceTable, c shards.Column, outputIndex int) error {
 	if c.Classes == nil {
 		return nil
 	}
@@ -124,55 +124,55 @@ func (m *columnMatcher) checkClasses(t *table, c shards.Column, commonIndex int)
 		m.firstWithClasses[c.Name] = t
 		return nil
 	}
-	firstClasses := first.mappedColumn(commonIndex).Classes
+	firstClasses := first.mappedColumn(outputIndex).Classes
 	if bothSetAndDifferent(c.Classes, firstClasses) {
 		shortened := func(classes []string) []string { return classes[:min(20, len(classes))] }
 		got := fmt.Sprintf("the classes %q in column %q", shortened(c.Classes), c.Name)
-		return m.errorComparing(t, got, first, fmt.Sprintf("%q", shortened(firstClasses)))
+		return m.schemaError(t, got, first, fmt.Sprintf("%q", shortened(firstClasses)))
 	}
 	return nil
 }
 
 // checkPath fails if a column is a different struct field in t than in the reference. For example, the column "a.b" may
 // have the path [a, b] or [a.b].
-func (m *columnMatcher) checkPath(t *table, column string, path []string) error {
+func (m *columnMatcher) checkPath(t *sourceTable, column string, path []string) error {
 	// Paths matter only for unpacked rows with Options.Whole, which are rebuilt into the structs of the reference.
-	rebuildsStructs := m.reader.whole && m.reader.set.packing == nil
+	rebuildsStructs := m.reader.encodesValues && m.reader.set.packing == nil
 	wantPath := m.referencePaths[column]
 	if rebuildsStructs && bothSetAndDifferent(path, wantPath) {
 		got := fmt.Sprintf("column %q at field path %q", column, path)
-		return m.mismatchWithReference(column, t, got, fmt.Sprintf("that column at field path %q", wantPath))
+		return m.mismatchError(column, t, got, fmt.Sprintf("that column at field path %q", wantPath))
 	}
 	return nil
 }
 
 // checkCategories checks that the categorical columns of t have the same categories as in the reference. Packed rows
 // are exempt.
-func (m *columnMatcher) checkCategories(t *table) error {
+func (m *columnMatcher) checkCategories(t *sourceTable) error {
 	rowsArePacked := m.reader.set.packing != nil
 	if rowsArePacked || maps.EqualFunc(t.Categories(), m.reference.Categories(), slices.Equal) {
 		return nil
 	}
 	return fault.Optionf("pipeline: the categorical columns of source %d (%s) and source 0 (%s) have different categories; "+
-		"pass the same category list for both in Options.Types", t.number, t.name, m.reference.name)
+		"pass the same category list for both in Options.Types", t.index, t.name, m.reference.name)
 }
 
-// mismatchWithReference returns a columnMismatch that says "t has got, but the reference has want".
-func (m *columnMatcher) mismatchWithReference(column string, t *table, got, want string) error {
-	return columnMismatch{error: m.errorComparing(t, got, m.reference, want), column: column}
+// mismatchError returns a columnMismatchError that says "t has got, but the reference has want".
+func (m *columnMatcher) mismatchError(column string, t *sourceTable, got, want string) error {
+	return columnMismatchError{error: m.schemaError(t, got, m.reference, want), column: column}
 }
 
-const columnsDiffer = "pipeline: the columns of the sources differ: source %d (%s) has %s, but source %d (%s) has %s; "
+const columnsDifferFormat = "pipeline: the columns of the sources differ: source %d (%s) has %s, but source %d (%s) has %s; "
 
-// errorComparing returns an error that says "a has aHas, but b has bHas".
-func (m *columnMatcher) errorComparing(a *table, aHas string, b *table, bHas string) error {
+// schemaError returns an error that says "a has aHas, but b has bHas".
+func (m *columnMatcher) schemaError(a *sourceTable, detailA string, b *sourceTable, detailB string) error {
 	advice := "select matching columns with Options.Columns, or convert one of the sources"
 	if m.reader.set.packing != nil {
 		advice += "; " + keep.FillAdvice
 	} else if hasColumn(m.reference.effectiveColumns(), inputIDs) { // tokenized data, which the user may pack later
 		advice += "; if you intend to pack the sources, pack each one before combining them"
 	}
-	return fault.Optionf(columnsDiffer+advice, a.number, a.name, aHas, b.number, b.name, bHas)
+	return fault.Optionf(columnsDifferFormat+advice, a.index, a.name, detailA, b.index, b.name, detailB)
 }
 
 // bothSetAndDifferent reports whether two lists, such as class names or field paths, are both non-nil and differ.

@@ -10,20 +10,20 @@ import (
 
 // reconcileColumn returns a column that can hold both column c of table t, and r.Columns[commonIndex], which
 // describes the same column in the earlier tables. It returns false if there is none.
-func (r *Reader) reconcileColumn(t *table, c shards.Column, commonIndex int) (shards.Column, bool) {
-	if common, ok := r.commonType(r.Columns[commonIndex], c); ok {
+func (r *Reader) reconcileColumn(t *sourceTable, c shards.Column, outputIndex int) (shards.Column, bool) {
+	if common, ok := r.commonType(r.Columns[outputIndex], c); ok {
 		return common, true
 	}
-	if tensor, ok := r.reconcileTensor(t, c, commonIndex); ok { // one side has tensors, and the other fixed-size lists
+	if tensor, ok := r.reconcileTensor(t, c, outputIndex); ok { // one side has tensors, and the other fixed-size lists
 		return tensor, true
 	}
-	return r.reconcileEmptyLists(t, c, commonIndex) // succeeds if one side has only empty lists, which suit any type
+	return r.reconcileEmptyLists(t, c, outputIndex) // succeeds if one side has only empty lists, which suit any type
 }
 
 // commonType returns a column that can hold the rows of both a and b, if there is one. A column has a Type, such as
 // int32, and a Kind that tells how to interpret it, such as "number", "image", or the generic "value".
 func (r *Reader) commonType(a, b shards.Column) (_ shards.Column, ok bool) {
-	if r.whole { // with Options.Whole, each cell is an encoded value that carries its own type
+	if r.encodesValues { // with Options.Whole, each cell is an encoded value that carries its own type
 		if isNested(a) && isNested(b) {
 			return a, true
 		}
@@ -43,7 +43,7 @@ func (r *Reader) commonType(a, b shards.Column) (_ shards.Column, ok bool) {
 		return a, true
 	}
 	differOnlyInLength := isList(a) && isList(b) && a.Item().Equal(b.Item())
-	if differOnlyInLength && r.expectsVaryingLengths(a, b) {
+	if differOnlyInLength && r.allowsDifferentLengths(a, b) {
 		a.Shape = withLength(a.Shape, -1) // -1 means that the length varies
 		return a, true
 	}
@@ -66,10 +66,10 @@ func (r *Reader) needsInt64(a, b shards.Column) bool {
 	return isScalarOrFlatList && bothFit && typesDiffer
 }
 
-// expectsVaryingLengths reports whether it is normal for two list columns to have different lengths.
-func (r *Reader) expectsVaryingLengths(a, b shards.Column) bool {
+// allowsDifferentLengths reports whether it is normal for two list columns to have different lengths.
+func (r *Reader) allowsDifferentLengths(a, b shards.Column) bool {
 	eitherRagged := a.Ragged() || b.Ragged()
-	packedOrBucketed := r.set.packing != nil || r.set.buckets
-	tokensReadByRow := r.whole && hasTokens(a) // Options.Whole returns individual rows, which need not stack
+	packedOrBucketed := r.set.packing != nil || r.set.isBucketed
+	tokensReadByRow := r.encodesValues && isIntegerList(a) // Options.Whole returns individual rows, which need not stack
 	return eitherRagged || packedOrBucketed || tokensReadByRow
 }

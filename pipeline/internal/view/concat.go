@@ -21,13 +21,13 @@ func Concat(children []*Set) (*Set, error) {
 	}
 	totalTokens := 0.0 // stays 0 unless the children are packed
 	for _, child := range children {
-		s.length += child.Len()
+		s.epochLength += child.Len()
 		// The outer conversion prevents a fused multiply-add, so that the sum is the same on all CPUs.
 		totalTokens += float64(child.tokensPerRow * float64(child.Len()))
 	}
-	s.tokensPerRow = totalTokens / float64(max(1, s.length)) // the average per packed row
+	s.tokensPerRow = totalTokens / float64(max(1, s.epochLength)) // the average per packed row
 	if slices.ContainsFunc(children, (*Set).isWeightedOrMixed) {
-		s.draw = s.newConcatOrder // such children draw different samples in each epoch, so s does too
+		s.weightedOrder = s.newConcatOrder // such children draw different samples in each epoch, so s does too
 		s.scatteredBy = "calling concat after weighted or mix"
 	}
 	return s, nil
@@ -39,7 +39,10 @@ func join(children []*Set) (*Set, error) {
 		return nil, errors.New("pipeline: mix and concat require at least one dataset")
 	}
 	first := children[0]
-	s := &Set{children: children, properties: properties{name: first.name, packing: first.packing, buckets: first.buckets}}
+	s := &Set{
+		children:        children,
+		inheritedFields: inheritedFields{name: first.name, packing: first.packing, isBucketed: first.isBucketed},
+	}
 	if len(children) > 1 {
 		s.name += fmt.Sprintf(" and %d more", len(children)-1)
 	}
@@ -49,14 +52,14 @@ func join(children []*Set) (*Set, error) {
 				"but source 0 (%s) consists of %s; use the same packing or bucketing for all sources",
 				i, child.name, child.sampleKind(), first.name, first.sampleKind())
 		}
-		s.childStarts = append(s.childStarts, s.n)
-		s.n += child.n
+		s.childStarts = append(s.childStarts, s.numSamples)
+		s.numSamples += child.numSamples
 		s.sizes.Shards = append(s.sizes.Shards, child.sizes.Shards...)
 		s.sizes.Units = append(s.sizes.Units, child.sizes.Units...)
-		s.streams = s.streams || child.streams
+		s.hasStreams = s.hasStreams || child.hasStreams
 		s.scatteredBy = cmp.Or(s.scatteredBy, child.scatteredBy)
-		for _, fact := range child.facts { // facts identify a set in saved states
-			s.facts = append(s.facts, fmt.Sprintf("source %d: %s", i, fact))
+		for _, property := range child.properties { // facts identify a set in saved states
+			s.properties = append(s.properties, fmt.Sprintf("source %d: %s", i, property))
 		}
 	}
 	return s, nil
@@ -81,13 +84,13 @@ func (s *Set) newConcatOrder(orderer Orderer) (_ sampler.Order, err error) {
 	for i, child := range s.children {
 		epochLengths[i] = child.Len()
 		if child.isWeightedOrMixed() {
-			if c.childOrders[i], err = child.draw(orderer); err != nil {
+			if c.childOrders[i], err = child.weightedOrder(orderer); err != nil {
 				return nil, err
 			}
 		}
 	}
 	c.epochStarts = prefixSums(epochLengths)
-	positions := &Set{n: s.length, sizes: oneShard(s.length)} // a placeholder with one sample per position
+	positions := &Set{numSamples: s.epochLength, sizes: oneShard(s.epochLength)} // a placeholder with one sample per position
 	c.Order, err = orderer(positions)
 	return c, err
 }

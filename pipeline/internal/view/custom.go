@@ -13,12 +13,19 @@ import (
 
 // OpenOwn returns a set with the given number of rows of custom data. It reads nothing: the columns are discovered
 // later, when an operation needs them.
-func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use, limit ReadLimit) (*Set, error) {
+func OpenOwn(name string, data Data, rows int, opts shards.Options, mode Use, limit ReadLimit) (*Set, error) {
 	if opts.Whole || len(opts.Matrices) > 0 {
 		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are not supported for custom "+
 			"datasets; remove them from Config (to use them for other sources, pass them to Files)", name)
 	}
-	source := &customSource{name: name, data: data, rows: rows, isPacked: use.packs(), limit: limit, unmeasured: map[int]bool{}}
+	source := &customSource{
+		name:           name,
+		data:           data,
+		rows:           rows,
+		isPacked:       mode.isPacked(),
+		limit:          limit,
+		unmeasuredRows: map[int]bool{},
+	}
 	source.shardsTable, _ = data.(*shards.Table)
 	// The data may be an open shards.Table, to which some options can no longer be applied. With packing, skip that
 	// check, because Options.Fill then also declares the columns that documents may omit.
@@ -27,15 +34,15 @@ func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use, lim
 			return nil, err
 		}
 	}
-	t := &table{name: name, opts: opts, use: use, open: source.open}
+	t := &sourceTable{name: name, opts: opts, readMode: mode, open: source.open}
 	// Direct asks a table to pad and allocate the final batches itself. Custom data cannot, so the Reader copies its rows.
-	if use == Direct {
-		t.use = Copied
-		t.standalone = true // not mixed, packed or bucketed
+	if mode == Direct {
+		t.readMode = Copied
+		t.isStandalone = true // not mixed, packed or bucketed
 	}
 	t.Table = &customTable{customSource: source}
-	t.lengths = t.Table
-	return t.set(), nil
+	t.lengthReader = t.Table
+	return t.newSet(), nil
 }
 
 // checkOptionsForOpenTable fails if Options.Fill or Options.Types would change the values of t. These options cannot
@@ -73,10 +80,10 @@ func typeName(t *shards.Table, c shards.Column) string {
 }
 
 // isCustom reports whether the table comes from OpenOwn.
-func (t *table) isCustom() bool { return t.customSource() != nil }
+func (t *sourceTable) isCustom() bool { return t.customSource() != nil }
 
 // customSource returns the data of a table from OpenOwn, and nil for other tables.
-func (t *table) customSource() *customSource {
+func (t *sourceTable) customSource() *customSource {
 	if custom, ok := t.Table.(*customTable); ok {
 		return custom.customSource
 	}
@@ -87,7 +94,7 @@ func (t *table) customSource() *customSource {
 func (s *Set) OwnTime() (sum time.Duration) {
 	for _, t := range s.tables() {
 		if t.isCustom() {
-			sum += t.customSource().reading.Sum()
+			sum += t.customSource().readTime.Sum()
 		}
 	}
 	return sum

@@ -16,17 +16,17 @@ import (
 // and would then pack or bucket the data differently.
 func (s *Set) WarnOfUnmeasured() {
 	for _, t := range s.tables() {
-		if t.isCustom() && len(t.customSource().unmeasured) > 0 {
+		if t.isCustom() && len(t.customSource().unmeasuredRows) > 0 {
 			t.opts.Warn(fmt.Sprintf("%s: this rank found %d bad row(s). If other ranks find different bad rows, "+
 				"valid rows may be duplicated or skipped; select only the valid rows before packing or bucketing",
-				t.name, len(t.customSource().unmeasured)))
+				t.name, len(t.customSource().unmeasuredRows)))
 		}
 	}
 }
 
-// warnOfChangedLengths warns, once for each table, if the length of a row of custom data has changed since its bucket
+// warnIfLengthsChanged warns, once for each table, if the length of a row of custom data has changed since its bucket
 // was planned. g contains the rows of a step, as one batch per table.
-func (r *Reader) warnOfChangedLengths(g *gather) {
+func (r *Reader) warnIfLengthsChanged(g *rowGatherer) {
 	for i, t := range g.tables {
 		if !t.isCustom() || g.batches[i] == nil {
 			continue
@@ -41,7 +41,7 @@ func (r *Reader) warnOfChangedLengths(g *gather) {
 				continue
 			}
 			if planned, actual := r.plannedLength(ref.sample), lengths[ref.row]; actual != planned {
-				r.warnOfChangedLength(t, g.tableRow(&ref), planned, actual)
+				r.warnLengthChanged(t, g.tableRow(&ref), planned, actual)
 			}
 		}
 	}
@@ -55,7 +55,7 @@ func (r *Reader) plannedLength(row int) float64 {
 	return r.rows.children[source].plannedLength(rowInSource)
 }
 
-func (r *Reader) warnOfChangedLength(t *table, row int, planned, actual float64) {
+func (r *Reader) warnLengthChanged(t *sourceTable, row int, planned, actual float64) {
 	r.warned.Do("length "+t.name, func() {
 		t.opts.Warn(fmt.Sprintf("the length of row %d of %s has changed from %v to %v, "+
 			"so buckets may exceed their size limit or contain more padding; "+
@@ -69,7 +69,7 @@ func lengthsInColumn(c batch.Column) []float64 {
 	if len(c.Shape) == 0 {
 		return batch.Append(lengths, c)
 	}
-	lists := cellsOf(c)
+	lists := newListColumn(c)
 	for row := range c.Rows {
 		_, n := lists.row(row)
 		lengths = append(lengths, float64(n))
@@ -89,14 +89,14 @@ func (s *Set) locateInvalidLength(err error, cfg groups.Config) error {
 		return err
 	}
 	sizeLimit := max(cfg.GivenSize, float64(cfg.Size)) // only one of the two is set
-	for sample := range s.n {
+	for sample := range s.numSamples {
 		length := s.plannedLength(sample)
 		if cfg.Strategy == groups.Buckets { // for token counts, the limit applies after padding
 			length = float64(padding.Length(int(length), cfg.Options.PadMultiple))
 		}
 		isValid := length >= 0 && length <= sizeLimit // false for NaN
 		if !isValid {
-			leaf, row := s.find(sample)
+			leaf, row := s.resolveSample(sample)
 			return fmt.Errorf("%w (row %d of the bucketed dataset is row %d of %s)", err, sample, row, leaf.table.name)
 		}
 	}

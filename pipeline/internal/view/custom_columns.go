@@ -20,7 +20,7 @@ import (
 // It runs when an operation first needs the columns, rather than when the data is opened. By then it is known which
 // rows the user has selected, and only those are expected to be readable.
 func (s *Set) discoverCustomColumns() error {
-	var pending []*table
+	var pending []*sourceTable
 	for _, t := range s.tables() {
 		if t.isCustom() && t.customSource().fields == nil {
 			pending = append(pending, t)
@@ -34,9 +34,9 @@ func (s *Set) discoverCustomColumns() error {
 			return s.children[i].discoverCustomColumns()
 		})
 	}
-	s.recordFirstRows(len(pending))
+	s.chooseRowsToInspect(len(pending))
 	for _, t := range pending {
-		if err := t.customSource().findFields(t.opts); err != nil {
+		if err := t.customSource().inferSchema(t.opts); err != nil {
 			return err
 		}
 		withColumns, err := t.open(t.opts) // reopen the table, now that its fields are known
@@ -44,20 +44,20 @@ func (s *Set) discoverCustomColumns() error {
 			return err
 		}
 		t.Table = withColumns
-		t.lengths = withColumns // the table from which packing and bucketing read the lengths of rows
+		t.lengthReader = withColumns // the table from which packing and bucketing read the lengths of rows
 	}
 	return nil
 }
 
-// recordFirstRows records which rows to inspect. For each table of custom data, it appends the first rows that s selects
+// chooseRowsToInspect records which rows to inspect. For each table of custom data, it appends the first rows that s selects
 // to customSource.firstRows, up to maxInspectedRows. It stops early once tableCount tables have reached that limit.
-func (s *Set) recordFirstRows(tableCount int) {
+func (s *Set) chooseRowsToInspect(tableCount int) {
 	selected := s.Fixed() // s itself or, if s is weighted, the samples that it draws for one epoch
 	// A weighted epoch (selected.n samples) may be far longer than the data (s.n rows), so look only at its start.
-	end := min(selected.n, max(s.n, maxInspectedRows))
+	end := min(selected.numSamples, max(s.numSamples, maxInspectedRows))
 	fullTables := 0
 	for sample := 0; sample < end && fullTables < tableCount; sample++ {
-		leaf, row := selected.find(sample)
+		leaf, row := selected.resolveSample(sample)
 		source := leaf.table.customSource()
 		if source == nil || len(source.firstRows) >= maxInspectedRows {
 			continue
@@ -69,8 +69,8 @@ func (s *Set) recordFirstRows(tableCount int) {
 	}
 }
 
-// findFields reads single rows until one succeeds, and records its fields.
-func (s *customSource) findFields(opts shards.Options) error {
+// inferSchema reads single rows until one succeeds, and records its fields.
+func (s *customSource) inferSchema(opts shards.Options) error {
 	attempts := s.readAttempts(opts.SkipBad, s.firstRows)
 	if noRowIsSelected := len(s.firstRows) == 0; noRowIsSelected {
 		// This default does not affect the attempts. It is for later checks of the columns, which read firstRows.
@@ -80,7 +80,7 @@ func (s *customSource) findFields(opts shards.Options) error {
 	for _, rows := range attempts {
 		b, err := s.limit.call(opts.Context, s.read, rows)
 		if err == nil {
-			s.recordFields(b, opts)
+			s.recordSchema(b, opts)
 			b.Release()
 			return nil
 		}
@@ -92,7 +92,7 @@ func (s *customSource) findFields(opts shards.Options) error {
 	return fmt.Errorf("pipeline: failed to determine the columns of the dataset: %w", firstErr)
 }
 
-// readAttempts returns the rows to request in each attempt of findFields. Up to skipBad rows may be unreadable, so
+// readAttempts returns the rows to request in each attempt of inferSchema. Up to skipBad rows may be unreadable, so
 // it tries skipBad+1 selected rows, and then as many rows from the start of the data. For example, if skipBad is 1 and
 // the selection begins with rows 7 and 9, the attempts are [7], [9], [0] and [1].
 func (s *customSource) readAttempts(skipBad int, selected []int) [][]int {
@@ -105,9 +105,9 @@ func (s *customSource) readAttempts(skipBad int, selected []int) [][]int {
 	return slices.Collect(slices.Chunk(rows, 1))
 }
 
-// recordFields stores the fields, kinds and traits of b as those of all batches. Traits are facts about the origin of
+// recordSchema stores the fields, kinds and traits of b as those of all batches. Traits are facts about the origin of
 // the rows, such as their file format.
-func (s *customSource) recordFields(b *batch.Batch, opts shards.Options) {
+func (s *customSource) recordSchema(b *batch.Batch, opts shards.Options) {
 	s.fields = append([]batch.Field{}, b.Layout.Fields()...) // never nil, which would mean "not known yet"
 	for _, f := range s.fields {
 		kind := b.Kinds[f.Name]
@@ -144,7 +144,7 @@ func (r *Reader) inferCustomKinds() {
 
 // copyKindsFrom gives the uint8 columns of t, which is custom data, the kind that they have in other. A kind from files
 // is always copied. A kind from other custom data is copied if it is more specific than the current one.
-func (t *table) copyKindsFrom(other *table) {
+func (t *sourceTable) copyKindsFrom(other *sourceTable) {
 	columns := t.Columns() // modified in place
 	for _, c := range other.Columns() {
 		i := columnIndex(columns, c.Name)
@@ -152,19 +152,19 @@ func (t *table) copyKindsFrom(other *table) {
 		if !isSameUint8Field {
 			continue
 		}
-		if !other.isCustom() || isMoreSpecificKind(c.Kind, columns[i].Kind) {
+		if !other.isCustom() || shouldOverrideKind(c.Kind, columns[i].Kind) {
 			columns[i].Kind = c.Kind
 		}
 	}
 }
 
-// isMoreSpecificKind reports whether kind should replace the current kind of a uint8 column.
-func isMoreSpecificKind(kind, current string) bool {
+// shouldOverrideKind reports whether kind should replace the current kind of a uint8 column.
+func shouldOverrideKind(candidate, current string) bool {
 	switch current {
 	case "binary": // the default for bytes; a bool column would have been recognized by its Bool flag
-		return kind != "bool"
+		return candidate != "bool"
 	case "json": // JSON is text, so the column can be read as strings
-		return kind == "string"
+		return candidate == "string"
 	}
 	return false
 }

@@ -32,7 +32,7 @@ func (s *Set) preloadLengths(cfg groups.Config) (groups.Config, error) {
 		cfg.Given = func(context.Context) ([]float64, error) { return given, nil }
 		return cfg, err
 	}
-	lengths, err := cfg.Lengths(ctx, 0, s.n)
+	lengths, err := cfg.Lengths(ctx, 0, s.numSamples)
 	s.plannedLength = func(row int) float64 { return float64(lengths[row]) }
 	cfg.Lengths = func(_ context.Context, first, end int) ([]int, error) { return slices.Clone(lengths[first:end]), nil }
 	return cfg, err
@@ -41,41 +41,41 @@ func (s *Set) preloadLengths(cfg groups.Config) (groups.Config, error) {
 // A badRowHandler is called for each unreadable row. It returns nil to skip the row, or an error to stop reading.
 type badRowHandler func(*batch.SampleError) error
 
-// ignoreBad is a badRowHandler that skips any number of rows.
-func ignoreBad(*batch.SampleError) error { return nil }
+// ignoreBadRow is a badRowHandler that skips any number of rows.
+func ignoreBadRow(*batch.SampleError) error { return nil }
 
-// countUnmeasuredRow is a badRowHandler that skips up to Options.SkipBad distinct rows, with a warning for each.
-func (t *table) countUnmeasuredRow(bad *batch.SampleError) error {
+// recordUnmeasuredRow is a badRowHandler that skips up to Options.SkipBad distinct rows, with a warning for each.
+func (t *sourceTable) recordUnmeasuredRow(bad *batch.SampleError) error {
 	s := t.customSource()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.unmeasured[bad.Sample] {
+	if s.unmeasuredRows[bad.Sample] {
 		return nil
 	}
-	if len(s.unmeasured) >= t.opts.SkipBad {
+	if len(s.unmeasuredRows) >= t.opts.SkipBad {
 		return fault.Optionf("pipeline: the number of bad rows exceeds Options.SkipBad (%d): %w", t.opts.SkipBad, bad)
 	}
-	s.unmeasured[bad.Sample] = true
+	s.unmeasuredRows[bad.Sample] = true
 	t.opts.Warn(fmt.Sprintf("treating a bad row as empty (it is dropped when packing, and replaced or dropped when bucketing): %v", bad.Err))
 	// Packing drops the row for good, so report it now. A bucketed row is reported later, when its batch is read.
-	if t.use.packs() && t.opts.Skipped != nil {
+	if t.readMode.isPacked() && t.opts.Skipped != nil {
 		t.opts.Skipped(bad)
 	}
 	return nil
 }
 
 // measureCustomRows returns the number of tokens in each of the rows. Bad rows count against Options.SkipBad.
-func (t *table) measureCustomRows(ctx context.Context, rows []int) ([]int, error) {
-	return t.lengths.(*customTable).lengthsOf(ctx, t.tokenColumn, rows, t.countUnmeasuredRow)
+func (t *sourceTable) measureCustomRows(ctx context.Context, rows []int) ([]int, error) {
+	return t.lengthReader.(*customTable).readLengths(ctx, t.tokenColumn, rows, t.recordUnmeasuredRow)
 }
 
 // LengthsIn reads the rows to measure them. An unreadable row has length 0.
 func (t *customTable) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
-	return t.lengthsOf(ctx, column, rowRange(first, end), ignoreBad)
+	return t.readLengths(ctx, column, rowRange(first, end), ignoreBadRow)
 }
 
-// lengthsOf returns the lengths of rows, which may contain duplicates. A skipped row has length 0.
-func (t *customTable) lengthsOf(ctx context.Context, column string, rows []int, onBadRow badRowHandler) ([]int, error) {
+// readLengths returns the lengths of rows, which may contain duplicates. A skipped row has length 0.
+func (t *customTable) readLengths(ctx context.Context, column string, rows []int, onBadRow badRowHandler) ([]int, error) {
 	distinct := slices.Compact(slices.Sorted(slices.Values(rows)))
 	distinctLengths, err := t.measureInChunks(ctx, column, distinct, onBadRow)
 	if err != nil || slices.Equal(rows, distinct) {
@@ -93,7 +93,7 @@ func (t *customTable) lengthsOf(ctx context.Context, column string, rows []int, 
 // measureInChunks reads rows in parallel chunks, and returns their lengths.
 func (t *customTable) measureInChunks(ctx context.Context, column string, rows []int, onBadRow badRowHandler) ([]int, error) {
 	const minDefaultReaders = 4
-	readers := t.limit.readers(ctx, minDefaultReaders)
+	readers := t.limit.concurrency(ctx, minDefaultReaders)
 	lengths := make([]int, len(rows))
 	chunks := (len(rows) + customChunkRows - 1) / customChunkRows
 	err := parallel.For(ctx, chunks, readers, func(ctx context.Context, chunk int) error {
@@ -101,7 +101,7 @@ func (t *customTable) measureInChunks(ctx context.Context, column string, rows [
 		end := min(len(rows), first+customChunkRows)
 		chunkLengths := lengths[first:end]
 		return t.readGoodRows(ctx, rows[first:end], onBadRow, func(b *batch.Batch, goodIndexes []int) {
-			lists := cellsOf(b.Column(column))
+			lists := newListColumn(b.Column(column))
 			for k, index := range goodIndexes {
 				_, chunkLengths[index] = lists.row(k)
 			}
@@ -112,20 +112,20 @@ func (t *customTable) measureInChunks(ctx context.Context, column string, rows [
 
 // readGoodRows reads rows, and retries without the bad rows. It then calls use with the batch of the remaining rows.
 // Row k of that batch is rows[goodIndexes[k]]. If every row is bad, use is not called.
-func (t *customTable) readGoodRows(ctx context.Context, rows []int, onBadRow badRowHandler, use func(b *batch.Batch, goodIndexes []int)) error {
+func (t *customTable) readGoodRows(ctx context.Context, rows []int, onBadRow badRowHandler, fn func(b *batch.Batch, goodIndexes []int)) error {
 	remaining := rowRange(0, len(rows)) // indexes into rows
 	for len(remaining) > 0 {
 		requested := rowsAt(rows, remaining)
 		b, err := t.limit.call(ctx, t.Read, requested)
 		if err == nil {
-			use(b, remaining)
+			fn(b, remaining)
 			b.Release()
 			return nil
 		}
 		if ctx.Err() != nil { // check this first, because user code may misreport cancellation as a bad row
 			return context.Cause(ctx)
 		}
-		badRows := badRowsIn(err, requested)
+		badRows := extractRowErrors(err, requested)
 		if len(badRows) == 0 {
 			return fmt.Errorf("%w (while reading the row lengths)", err)
 		}
@@ -139,9 +139,9 @@ func (t *customTable) readGoodRows(ctx context.Context, rows []int, onBadRow bad
 	return nil
 }
 
-// badRowsIn returns all requested rows that err reports as bad, possibly with duplicates. The result is empty unless the
+// extractRowErrors returns all requested rows that err reports as bad, possibly with duplicates. The result is empty unless the
 // first failure is such a row. Later failures of another kind are left to the next read.
-func badRowsIn(err error, requested []int) (badRows []*batch.SampleError) {
+func extractRowErrors(err error, requested []int) (badRows []*batch.SampleError) {
 	asRequestedRow := func(err error) (*batch.SampleError, bool) {
 		bad, isBadRow := asBadRow(err)
 		return bad, isBadRow && slices.Contains(requested, bad.Sample)

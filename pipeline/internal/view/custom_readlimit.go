@@ -13,7 +13,7 @@ import (
 // a dataset share it, because they are opened in parallel.
 type ReadLimit struct {
 	workers int
-	slots   *semaphore.Weighted // nil if the user has set no limit
+	permits *semaphore.Weighted // nil if the user has set no limit
 }
 
 // NewReadLimit returns the limit for pipeline.Config.Workers, which is 0 if it is unset.
@@ -21,12 +21,12 @@ func NewReadLimit(workers int) ReadLimit {
 	if workers == 0 {
 		return ReadLimit{}
 	}
-	return ReadLimit{workers: workers, slots: semaphore.NewWeighted(int64(workers))}
+	return ReadLimit{workers: workers, permits: semaphore.NewWeighted(int64(workers))}
 }
 
-// readers returns the number of goroutines that measure one source. Without a limit, that is the rank's share of the
+// concurrency returns the number of goroutines that measure one source. Without a limit, that is the rank's share of the
 // cores, but at least minDefault, because reads often wait for I/O.
-func (l ReadLimit) readers(ctx context.Context, minDefault int) int {
+func (l ReadLimit) concurrency(ctx context.Context, minDefault int) int {
 	if l.workers > 0 {
 		return l.workers
 	}
@@ -35,11 +35,11 @@ func (l ReadLimit) readers(ctx context.Context, minDefault int) int {
 
 // call passes rows to read as soon as the limit allows another call.
 func (l ReadLimit) call(ctx context.Context, read func(context.Context, batch.Step) (*batch.Batch, error), rows []int) (*batch.Batch, error) {
-	if l.slots != nil {
-		if err := l.slots.Acquire(ctx, 1); err != nil {
+	if l.permits != nil {
+		if err := l.permits.Acquire(ctx, 1); err != nil {
 			return nil, context.Cause(ctx)
 		}
-		defer l.slots.Release(1)
+		defer l.permits.Release(1)
 	}
 	return read(ctx, batch.Step{Samples: rows})
 }

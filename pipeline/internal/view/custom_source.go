@@ -24,7 +24,7 @@ type customSource struct {
 	rows        int
 	isPacked    bool         // whether the rows will be packed; text is then treated as plain bytes
 	limit       ReadLimit    // applies to inspecting and measuring the rows, but not to reading batches
-	reading     timing.Clock // the time that batches have spent in Data.Read
+	readTime    timing.Clock // the time that batches have spent in Data.Read
 
 	// Set.discoverCustomColumns sets these fields.
 	fields    []batch.Field    // the fields that every batch must have; nil until they are known
@@ -33,9 +33,9 @@ type customSource struct {
 	firstRows []int            // the first selected rows, which are read to inspect the columns
 
 	// Packing and bucketing set these fields (custom_lengths.go).
-	bucketedBy string       // the column of lists or numbers that Bucket has measured, or ""
-	mu         sync.Mutex   // guards unmeasured
-	unmeasured map[int]bool // the rows that failed while their length was measured
+	bucketedBy     string       // the column of lists or numbers that Bucket has measured, or ""
+	mu             sync.Mutex   // guards unmeasured
+	unmeasuredRows map[int]bool // the rows that failed while their length was measured
 }
 
 // read returns a batch with exactly the samples of the step, and the same columns as all others.
@@ -56,7 +56,7 @@ func (s *customSource) read(ctx context.Context, step batch.Step) (b *batch.Batc
 	if b == nil {
 		return nil, fmt.Errorf("pipeline: %s: Data.Read returned no batch and no error", s.describeRows(step.Samples...))
 	}
-	if err := s.check(b, step); err != nil {
+	if err := s.validateBatch(b, step); err != nil {
 		b.Release()
 		return nil, err
 	}
@@ -90,8 +90,8 @@ func (s *customSource) wrapFailure(ctx context.Context, step batch.Step, err err
 	return fmt.Errorf("pipeline: failed to read %s: %w", s.describeRows(step.Samples...), err)
 }
 
-// check verifies that b has the samples of step, the expected columns, and consistent nulls.
-func (s *customSource) check(b *batch.Batch, step batch.Step) error {
+// validateBatch verifies that b has the samples of step, the expected columns, and consistent nulls.
+func (s *customSource) validateBatch(b *batch.Batch, step batch.Step) error {
 	if !slices.Equal(b.Samples, step.Samples) || b.Layout.Rows() != len(step.Samples) {
 		return fmt.Errorf("pipeline: %s: Data.Read returned samples %v, but %v were requested; "+
 			"it must return all requested samples in order", s.name, b.Samples, step.Samples)
@@ -106,17 +106,17 @@ func (s *customSource) check(b *batch.Batch, step batch.Step) error {
 
 // CheckNulls fails unless each column in b.Nulls has one entry per sample. from names the user code in the
 // error.
-func CheckNulls(b *batch.Batch, from string) error {
+func CheckNulls(b *batch.Batch, producer string) error {
 	for column, nulls := range b.Nulls {
 		if nulls != nil && len(nulls) != len(b.Samples) {
 			return fmt.Errorf("pipeline: the batch from %s has %d samples, but Batch.Nulls has %d entries for column %q; "+
-				"provide one entry per sample, or use SetNull", from, len(b.Samples), len(nulls), column)
+				"provide one entry per sample, or use SetNull", producer, len(b.Samples), len(nulls), column)
 		}
 	}
 	return nil
 }
 
-// describeRows names some rows in a message.
+// initUnpackedColumns names some rows in a message.
 func (s *customSource) describeRows(rows ...int) string {
 	const maxListed = 32
 	switch {

@@ -24,7 +24,7 @@ type customTable struct {
 func (s *customSource) open(opts shards.Options) (Table, error) {
 	all := make([]shards.Column, len(s.fields))
 	for i := range s.fields {
-		all[i] = s.column(i, opts)
+		all[i] = s.columnSchema(i, opts)
 	}
 	t := &customTable{customSource: s, maxLength: opts.MaxLength}
 	if len(opts.Columns) == 0 {
@@ -42,8 +42,8 @@ func (s *customSource) open(opts shards.Options) (Table, error) {
 	return t, nil
 }
 
-// column describes field i as a column.
-func (s *customSource) column(i int, opts shards.Options) shards.Column {
+// columnSchema describes field i as a column.
+func (s *customSource) columnSchema(i int, opts shards.Options) shards.Column {
 	f := s.fields[i]
 	c := shards.Column{Field: f, Kind: "number"}
 	// Variable-length lists of uint8 normally hold text or binary data. If Options.Pad names them, they are numbers.
@@ -80,7 +80,7 @@ func (t *customTable) Read(ctx context.Context, step batch.Step) (*batch.Batch, 
 	for i, c := range t.columns {
 		columns[i] = all.Column(c.Name)
 		if t.maxLength > 0 && isRagged(c) {
-			columns[i] = truncated(columns[i], t.maxLength)
+			columns[i] = truncateLists(columns[i], t.maxLength)
 		}
 	}
 	b, err := batch.From(step, columns...)
@@ -95,11 +95,11 @@ func (t *customTable) Read(ctx context.Context, step batch.Step) (*batch.Batch, 
 	return b, nil
 }
 
-// truncated returns a ragged copy of a column of lists, with each row truncated to the given number of items.
-func truncated(c batch.Column, maxItems int) batch.Column {
+// truncateLists returns a ragged copy of a column of lists, with each row truncated to the given number of items.
+func truncateLists(c batch.Column, maxItems int) batch.Column {
 	short := batch.Column{Field: c.Field, Rows: c.Rows, Offsets: make([]int32, c.Rows+1), Bool: c.Bool}
 	short.Shape = withLength(c.Shape, -1)
-	from := cellsOf(c)
+	from := newListColumn(c)
 	for row := range c.Rows {
 		values, n := from.row(row)
 		n = min(n, maxItems)
@@ -147,21 +147,21 @@ func (*customTable) StoredLengths(context.Context, string) (histogramFunc, error
 // data, it is only the first rows that the user has selected, because the unselected rows may not be readable.
 func tableToInspect(t Table) Table {
 	if custom, ok := t.(*customTable); ok {
-		return selectedHead{custom}
+		return firstRowsTable{custom}
 	}
 	return t
 }
 
-// selectedHead is a Table of the first selected rows of custom data, numbered from 0.
-type selectedHead struct{ *customTable }
+// firstRowsTable is a Table of the first selected rows of custom data, numbered from 0.
+type firstRowsTable struct{ *customTable }
 
-func (h selectedHead) Len() int { return len(h.firstRows) }
+func (h firstRowsTable) Len() int { return len(h.firstRows) }
 
-func (h selectedHead) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func (h firstRowsTable) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	rows := rowsAt(h.firstRows, step.Samples) // if firstRows is [40 7 12], sample 1 is row 7 of the data
 	return h.limit.call(ctx, h.customTable.Read, rows)
 }
 
-func (h selectedHead) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
-	return h.lengthsOf(ctx, column, h.firstRows[first:end], ignoreBad)
+func (h firstRowsTable) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
+	return h.readLengths(ctx, column, h.firstRows[first:end], ignoreBadRow)
 }

@@ -21,22 +21,22 @@ const namesSeparator = "; the sources "
 // Describe returns the set's description, which a cursor stores in sampler.Distributed.Data. It is "" for a single
 // table whose format was detected, and to which no operation has been applied.
 func (s *Set) Describe() string {
-	if len(s.facts) < 2 { // a table starts with one fact, its number of rows, and each operation adds more
+	if len(s.properties) < 2 { // a table starts with one fact, its number of rows, and each operation adds more
 		return ""
 	}
 	names := s.Paths()
 	if len(names) == 1 {
-		return strings.Join(s.facts, "; ")
+		return strings.Join(s.properties, "; ")
 	}
-	return strings.Join(s.facts, "; ") + namesSeparator + strings.Join(names, ", ")
+	return strings.Join(s.properties, "; ") + namesSeparator + strings.Join(names, ", ")
 }
 
 // Facts returns the texts that identify the set in a cursor, one or more for each operation.
 func (s *Set) Facts() []string {
-	if s.facts == nil { // the user's data in pipeline.New records no facts
-		return []string{fmt.Sprintf("%d rows", s.n)}
+	if s.properties == nil { // the user's data in pipeline.New records no facts
+		return []string{fmt.Sprintf("%d rows", s.numSamples)}
 	}
-	return s.facts
+	return s.properties
 }
 
 // Paths returns a short name for each table, which stays the same if the dataset is moved.
@@ -63,7 +63,7 @@ func shortName(path string) string {
 }
 
 // SplitDescription parses a result of Set.Describe into the set's Facts and Paths.
-func SplitDescription(description string) (facts, paths []string) {
+func SplitDescription(description string) (properties, paths []string) {
 	text, names, found := strings.Cut(description, namesSeparator)
 	if found {
 		paths = strings.Split(names, ", ")
@@ -73,13 +73,13 @@ func SplitDescription(description string) (facts, paths []string) {
 
 // description is a result of Set.Describe, cut into its two parts.
 type description struct {
-	facts string // separated by "; "
-	names string // the names of the sources, separated by ", "; empty for a single source
+	properties string // separated by "; "
+	names      string // the names of the sources, separated by ", "; empty for a single source
 }
 
 func parseDescription(text string) description {
-	facts, names, _ := strings.Cut(text, namesSeparator)
-	return description{facts: facts, names: names}
+	properties, names, _ := strings.Cut(text, namesSeparator)
+	return description{properties: properties, names: names}
 }
 
 // Compare checks the set against savedText, an earlier result of Describe. It fails if the sources have been reordered,
@@ -87,11 +87,11 @@ func parseDescription(text string) description {
 func (s *Set) Compare(savedText string, warn func(string)) error {
 	saved, current := parseDescription(savedText), parseDescription(s.Describe())
 	namesChanged := saved.names != current.names
-	reordered := namesChanged && sameNames(strings.Split(saved.names, ", "), strings.Split(current.names, ", "))
+	reordered := namesChanged && equalIgnoringOrder(strings.Split(saved.names, ", "), strings.Split(current.names, ", "))
 	if reordered {
 		return differentDatasetError("the sources "+saved.names, "the same sources in the order "+current.names)
 	}
-	if saved.facts != current.facts {
+	if saved.properties != current.properties {
 		return differentDatasetError(saved.differenceFrom(current), current.differenceFrom(saved))
 	}
 	if namesChanged {
@@ -108,7 +108,7 @@ func differentDatasetError(expected, actual string) error {
 
 // differenceFrom returns the parts of d that differ from other, for an error message.
 func (d description) differenceFrom(other description) string {
-	difference := factsMissingFrom(d.facts, other.facts)
+	difference := propertiesNotIn(d.properties, other.properties)
 	bothHaveNames := d.names != "" && other.names != ""
 	if bothHaveNames && d.names != other.names {
 		difference += namesSeparator + d.names
@@ -116,16 +116,16 @@ func (d description) differenceFrom(other description) string {
 	return difference
 }
 
-// factsMissingFrom returns up to 8 of the facts that are not in other. If other has all of them, it returns facts
+// propertiesNotIn returns up to 8 of the facts that are not in other. If other has all of them, it returns facts
 // unchanged, so that the error message is not empty.
-func factsMissingFrom(facts, other string) string {
-	if facts == "" { // Describe's result for a table without operations
+func propertiesNotIn(list, other string) string {
+	if list == "" { // Describe's result for a table without operations
 		return "all rows of one source"
 	}
 	others := strings.Split(other, "; ")
-	missing := slices.DeleteFunc(strings.Split(facts, "; "), func(fact string) bool { return slices.Contains(others, fact) })
+	missing := slices.DeleteFunc(strings.Split(list, "; "), func(entry string) bool { return slices.Contains(others, entry) })
 	if len(missing) == 0 {
-		return facts
+		return list
 	}
 	return strings.Join(missing[:min(8, len(missing))], "; ")
 }
@@ -135,7 +135,7 @@ func (s *Set) Version() string {
 	text := s.Describe()
 	for _, t := range s.tables() {
 		if t.Table != nil { // nil for the user's data in pipeline.New, which has no version
-			text += t.Version() + t.lossMask + strings.Join(t.keep, " ")
+			text += t.Version() + t.lossMask + strings.Join(t.keepColumns, " ")
 		}
 	}
 	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(text)))

@@ -15,38 +15,38 @@ import (
 // Use, a Reader builds them from the table's rows, which it copies (Copied), buckets (Bucketed) or packs (Use.packs).
 
 // Files opens the files at path as a set. The caller must close that set, or the last one that it derives from it.
-func Files(path string, opts shards.Options, use Use) (*Set, error) {
-	return openForFloats(opts, use, func(opts shards.Options) (*Set, error) { return openFileSet(path, opts, use) })
+func Files(path string, opts shards.Options, mode Use) (*Set, error) {
+	return openWithFloatConversion(opts, mode, func(opts shards.Options) (*Set, error) { return openFileSet(path, opts, mode) })
 }
 
-func openFileSet(path string, opts shards.Options, use Use) (*Set, error) {
+func openFileSet(path string, opts shards.Options, mode Use) (*Set, error) {
 	// Options.Lists names the columns to read as variable-length lists, even if their rows are equally long.
-	if use == Copied || use == Bucketed {
-		opts.Lists = withPadded(opts)
+	if mode == Copied || mode == Bucketed {
+		opts.Lists = variableLengthColumns(opts)
 	}
-	if use == Bucketed {
+	if mode == Bucketed {
 		opts.Lists = append(opts.Lists, "*") // all columns that were written as variable-length lists
 	}
-	t := newFileTable(path, opts, use)
-	files, err := t.openForUse()
+	t := newFileTable(path, opts, mode)
+	files, err := t.openFiles()
 	if err != nil {
 		return nil, err
 	}
-	t.Table, t.lengths = files, files                  // the same files provide the rows and their lengths
+	t.Table, t.lengthReader = files, files             // the same files provide the rows and their lengths
 	t.opts.Snapshot = files.(*shards.Table).Snapshot() // so that reopening the table finds the same files
-	return t.set(), nil
+	return t.newSet(), nil
 }
 
-// withPadded returns Options.Lists plus the columns of Options.Pad, which must stay ragged until a Reader pads
+// variableLengthColumns returns Options.Lists plus the columns of Options.Pad, which must stay ragged until a Reader pads
 // them.
-func withPadded(opts shards.Options) []string {
+func variableLengthColumns(opts shards.Options) []string {
 	return slices.AppendSeq(slices.Clone(opts.Lists), maps.Keys(opts.Pad))
 }
 
 // newFileTable returns a table for the files at path, without opening them.
-func newFileTable(path string, opts shards.Options, use Use) *table {
+func newFileTable(path string, opts shards.Options, mode Use) *sourceTable {
 	// With Options.Whole, rows are read individually. Unpacked rows then need no padding.
-	if opts.Whole && !use.packs() {
+	if opts.Whole && !mode.isPacked() {
 		opts.Pad = nil
 	}
 	open := func(opts shards.Options) (Table, error) {
@@ -56,17 +56,24 @@ func newFileTable(path string, opts shards.Options, use Use) *table {
 		}
 		return files, nil
 	}
-	return &table{open: open, openStream: shards.OpenStream, path: path, name: redact.Path(path), opts: opts, use: use}
+	return &sourceTable{
+		open:       open,
+		openStream: shards.OpenStream,
+		path:       path,
+		name:       redact.Path(path),
+		opts:       opts,
+		readMode:   mode,
+	}
 }
 
-// openForUse opens the files for the first time. t.opts describes the final batches, so it is adjusted if a Reader
+// openFiles opens the files for the first time. t.opts describes the final batches, so it is adjusted if a Reader
 // builds those.
-func (t *table) openForUse() (Table, error) {
+func (t *sourceTable) openFiles() (Table, error) {
 	opts := t.opts
-	if t.use != Direct { // the Reader pads and allocates the batches
+	if t.readMode != Direct { // the Reader pads and allocates the batches
 		opts.Pad, opts.Alloc = nil, nil
 	}
-	if !t.use.packs() {
+	if !t.readMode.isPacked() {
 		return t.open(opts)
 	}
 	// Packing uses this table only to choose its columns, and then reopens it with just those. So be lenient for now.
@@ -77,7 +84,7 @@ func (t *table) openForUse() (Table, error) {
 
 // openFillingNulls is like t.open, but fills the nulls of every column, by default with 0. Only if that fails does it
 // allow them with Options.Nulls, because that option also counts them, which downloads all of a small dataset.
-func (t *table) openFillingNulls(opts shards.Options) (Table, error) {
+func (t *sourceTable) openFillingNulls(opts shards.Options) (Table, error) {
 	filling := opts
 	filling.Nulls = false
 	filling.Fill = map[string]float64{"*": 0}
@@ -95,30 +102,30 @@ func Borrowed(t *shards.Table, path string, opts shards.Options) *Set {
 	cannotReopen := func(shards.Options) (Table, error) {
 		return nil, errors.New("pipeline: a table passed to Borrowed cannot be reopened with different columns; use Files instead")
 	}
-	leaf := &table{Table: t, open: cannotReopen, name: redact.Path(path), opts: opts, borrowed: true}
-	return leaf.set()
+	leaf := &sourceTable{Table: t, open: cannotReopen, name: redact.Path(path), opts: opts, isBorrowed: true}
+	return leaf.newSet()
 }
 
 // reopenWithColumns replaces t.Table with a table that has only these columns.
-func (t *table) reopenWithColumns(columns []string) error {
+func (t *sourceTable) reopenWithColumns(columns []string) error {
 	reopened, err := t.openLists(columns...)
 	if err != nil {
 		return err
 	}
 	old := t.Table
-	t.Table, t.lengths = reopened, reopened
+	t.Table, t.lengthReader = reopened, reopened
 	return old.Close()
 }
 
 // openLists opens the same rows again, with only the given list columns. It does not change t.
-func (t *table) openLists(columns ...string) (Table, error) {
+func (t *sourceTable) openLists(columns ...string) (Table, error) {
 	if t.stream != nil {
 		return nil, errors.New("cannot change which columns a stream reads after it has been opened")
 	}
 	opts := t.optionsForColumns(columns)
 	// A row may lack the columns in t.fills, because packing substitutes their fill values.
-	opts.Optional = slices.AppendSeq(slices.Clone(opts.Optional), maps.Keys(t.fills))
-	if slices.ContainsFunc(columns, t.keeps) {
+	opts.Optional = slices.AppendSeq(slices.Clone(opts.Optional), maps.Keys(t.fillValues))
+	if slices.ContainsFunc(columns, t.keepsColumn) {
 		// In a column of Packing.Keep, a null marks a document without values. Filling it with 0 would hide that.
 		opts.Nulls = true
 		return t.open(opts)
@@ -130,7 +137,7 @@ func (t *table) openLists(columns ...string) (Table, error) {
 }
 
 // optionsForColumns returns options that read only the given columns, as plain numbers without padding.
-func (t *table) optionsForColumns(columns []string) shards.Options {
+func (t *sourceTable) optionsForColumns(columns []string) shards.Options {
 	opts := t.opts
 	opts.Columns = columns
 	opts.Whole = false

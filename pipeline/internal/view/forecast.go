@@ -20,21 +20,21 @@ func (r *Reader) Follow(steps func(epoch, skip int) iter.Seq[batch.Step]) (err e
 	if t := r.set.table; t != nil { // the samples are already rows of the only table
 		return t.Follow(steps)
 	}
-	f := &forecast{reader: r, steps: steps}
+	f := &prefetchSchedule{reader: r, steps: steps}
 	for _, t := range r.tables {
-		err = errors.Join(err, t.Follow(f.stepsOf(t)))
+		err = errors.Join(err, t.Follow(f.stepsForTable(t)))
 	}
 	return err
 }
 
-// forecast divides the upcoming steps among the tables. Each table looks ahead independently. To compute each step
+// prefetchSchedule divides the upcoming steps among the tables. Each table looks ahead independently. To compute each step
 // only about once for all of them, the forecast caches spans of consecutive steps. It is safe for concurrent use.
-type forecast struct {
+type prefetchSchedule struct {
 	reader *Reader
 	steps  func(epoch, skip int) iter.Seq[batch.Step]
 
 	mu         sync.Mutex
-	spans      []*forecastSpan // the cache, with the least recently used span first
+	spans      []*prefetchSpan // the cache, with the least recently used span first
 	cachedRows int             // the total number of rows in spans
 }
 
@@ -49,8 +49,8 @@ const (
 	maxCachedRows  = 1 << 22
 )
 
-// forecastSpan has the rows that some consecutive steps need.
-type forecastSpan struct {
+// prefetchSpan has the rows that some consecutive steps need.
+type prefetchSpan struct {
 	epoch      int
 	first, end int         // the span covers steps first to end-1
 	endsEpoch  bool        // whether the epoch has no steps after this span
@@ -65,26 +65,26 @@ type tableRows struct {
 	stepOffsets []uint8 // the step that needs each row, counted from the span's first step
 }
 
-// rowsOfStep returns the rows that one step needs.
-func (t tableRows) rowsOfStep(stepOffset int) []int {
+// rowsForStep returns the rows that one step needs.
+func (t tableRows) rowsForStep(stepOffset int) []int {
 	start, _ := slices.BinarySearch(t.stepOffsets, uint8(stepOffset))
 	end, _ := slices.BinarySearch(t.stepOffsets, uint8(stepOffset+1))
 	return slices.Clip(t.rows[start:end])
 }
 
-// stepsOf is like f.steps, but each step lists the rows that it needs from t, instead of samples.
-func (f *forecast) stepsOf(t *table) func(epoch, skip int) iter.Seq[batch.Step] {
+// stepsForTable is like f.steps, but each step lists the rows that it needs from t, instead of samples.
+func (f *prefetchSchedule) stepsForTable(t *sourceTable) func(epoch, skip int) iter.Seq[batch.Step] {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) { f.yieldSteps(t, epoch, skip, yield) }
 	}
 }
 
 // yieldSteps yields the rows that t needs in each step, from the step with the given index to the end of the epoch.
-func (f *forecast) yieldSteps(t *table, epoch, index int, yield func(batch.Step) bool) {
+func (f *prefetchSchedule) yieldSteps(t *sourceTable, epoch, index int, yield func(batch.Step) bool) {
 	for {
-		span := f.spanWith(epoch, index)
+		span := f.spanContaining(epoch, index)
 		for ; index < span.end; index++ {
-			rows := span.tables[t.number].rowsOfStep(index - span.first)
+			rows := span.tables[t.index].rowsForStep(index - span.first)
 			if !yield(batch.Step{Epoch: epoch, Index: index, Samples: rows}) {
 				return
 			}
@@ -95,20 +95,20 @@ func (f *forecast) yieldSteps(t *table, epoch, index int, yield func(batch.Step)
 	}
 }
 
-// spanWith returns the span that contains a step. If the step is past the end of the epoch, it returns a span that
+// spanContaining returns the span that contains a step. If the step is past the end of the epoch, it returns a span that
 // ends the epoch.
-func (f *forecast) spanWith(epoch, index int) *forecastSpan {
+func (f *prefetchSchedule) spanContaining(epoch, step int) *prefetchSpan {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i, span := range slices.Backward(f.spans) {
-		coversStep := span.first <= index && (index < span.end || span.endsEpoch)
+		coversStep := span.first <= step && (step < span.end || span.endsEpoch)
 		if span.epoch == epoch && coversStep {
 			// Move the span to the end, as the most recently used.
 			f.spans = append(slices.Delete(f.spans, i, i+1), span)
 			return span
 		}
 	}
-	span := f.newSpan(epoch, index)
+	span := f.newSpan(epoch, step)
 	f.spans = append(f.spans, span)
 	f.cachedRows += span.totalRows
 	for len(f.spans) > 1 && f.shouldEvict() {
@@ -119,7 +119,7 @@ func (f *forecast) spanWith(epoch, index int) *forecastSpan {
 }
 
 // shouldEvict reports whether to drop the least recently used span.
-func (f *forecast) shouldEvict() bool {
+func (f *prefetchSchedule) shouldEvict() bool {
 	if len(f.reader.tables) == 1 { // no other table can need an older span
 		return true
 	}
@@ -127,9 +127,14 @@ func (f *forecast) shouldEvict() bool {
 }
 
 // newSpan computes the span that begins with a step.
-func (f *forecast) newSpan(epoch, first int) *forecastSpan {
-	span := &forecastSpan{epoch: epoch, first: first, end: first, tables: make([]tableRows, len(f.reader.tables))}
-	for step := range f.steps(epoch, first) {
+func (f *prefetchSchedule) newSpan(epoch, firstStep int) *prefetchSpan {
+	span := &prefetchSpan{
+		epoch:  epoch,
+		first:  firstStep,
+		end:    firstStep,
+		tables: make([]tableRows, len(f.reader.tables)),
+	}
+	for step := range f.steps(epoch, firstStep) {
 		span.appendStep(f.reader.set, step.Samples)
 		if span.end%spanSteps == 0 || span.totalRows > spanRows {
 			return span
@@ -140,9 +145,9 @@ func (f *forecast) newSpan(epoch, first int) *forecastSpan {
 }
 
 // appendStep extends the span by a step with the given samples of set.
-func (span *forecastSpan) appendStep(set *Set, samples []int) {
+func (span *prefetchSpan) appendStep(dataset *Set, samples []int) {
 	stepOffset := uint8(span.end - span.first)
-	set.visitNeededRows(samples, func(table, row int) {
+	dataset.visitNeededRows(samples, func(table, row int) {
 		needed := &span.tables[table]
 		needed.rows = append(needed.rows, row)
 		needed.stepOffsets = append(needed.stepOffsets, stepOffset)

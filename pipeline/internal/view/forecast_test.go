@@ -13,18 +13,18 @@ import (
 // starting step. The tables must share the work, so that each step is computed about once.
 func TestForecast(t *testing.T) {
 	const sources, rows = 20, 100
-	r := &Reader{set: &Set{n: sources * rows, childStarts: prefixSums(slices.Repeat([]int{rows}, sources))}}
+	r := &Reader{set: &Set{numSamples: sources * rows, childStarts: prefixSums(slices.Repeat([]int{rows}, sources))}}
 	for i := range sources {
-		r.tables = append(r.tables, &table{number: i})
-		r.set.children = append(r.set.children, &Set{table: r.tables[i], n: rows})
+		r.tables = append(r.tables, &sourceTable{index: i})
+		r.set.children = append(r.set.children, &Set{table: r.tables[i], numSamples: rows})
 	}
 	samplesOf := func(epoch, index int) []int {
 		random := rand.New(rand.NewPCG(uint64(epoch), uint64(index)))
-		return []int{random.IntN(r.set.n), random.IntN(r.set.n), random.IntN(r.set.n)}
+		return []int{random.IntN(r.set.numSamples), random.IntN(r.set.numSamples), random.IntN(r.set.numSamples)}
 	}
 	for _, steps := range []int{0, 1, 2 * spanSteps, 1000} {
 		computed := 0
-		f := &forecast{reader: r, steps: func(epoch, skip int) iter.Seq[batch.Step] {
+		f := &prefetchSchedule{reader: r, steps: func(epoch, skip int) iter.Seq[batch.Step] {
 			return func(yield func(batch.Step) bool) {
 				for i := skip; i < steps && yield(batch.Step{Samples: samplesOf(epoch, i)}); i++ {
 					computed++
@@ -34,7 +34,7 @@ func TestForecast(t *testing.T) {
 		for source, table := range r.tables {
 			for epoch := range 2 {
 				index := (sources - source) * 7 // later tables start earlier
-				for step := range f.stepsOf(table)(epoch, index) {
+				for step := range f.stepsForTable(table)(epoch, index) {
 					var want []int
 					for _, sample := range samplesOf(epoch, index) {
 						if sample/rows == source {

@@ -13,16 +13,16 @@ import (
 // This file implements bucketing by lengths that the user provides, as an array or a numeric column. For
 // bucketing by the number of tokens, see bucket.go.
 
-// givenLengthsMarker is stored in place of the token column's name if the user has provided the lengths.
-const givenLengthsMarker = "*"
+// explicitLengthsMarker is stored in place of the token column's name if the user has provided the lengths.
+const explicitLengthsMarker = "*"
 
 // bucketByLengths returns buckets for the lengths in b.Lengths, or in a column of numbers.
 func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 	// The plan of the buckets requires the same rows in every epoch. If s draws them by weight, use the draw of one epoch.
-	fixed := s.freezeDrawFor("bucket")
-	if fixed.n > math.MaxInt32 {
+	fixed := s.freezeWithWarning("bucket")
+	if fixed.numSamples > math.MaxInt32 {
 		return nil, fixed.errorf("cannot bucket %d rows: the maximum is %d; bucket smaller subsets and then mix them",
-			fixed.n, math.MaxInt32)
+			fixed.numSamples, math.MaxInt32)
 	}
 	tables := fixed.tables()
 	cfg := groups.Config{
@@ -34,27 +34,27 @@ func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 	}
 	// cfg.Version identifies the lengths in the plan's cache key. cfg.Given loads them if the plan must be computed.
 	if b.Lengths != nil {
-		cfg.Version = fmt.Sprint(b.Size, " ", digest(b.Lengths))
+		cfg.Version = fmt.Sprint(b.Size, " ", hashNumbers(b.Lengths))
 		cfg.Given = func(context.Context) ([]float64, error) { return b.Lengths, nil }
 	} else {
 		cfg.Version = fmt.Sprintf("%v %q %s", b.Size, b.Column, fixed.Version())
 		cfg.Given = func(ctx context.Context) ([]float64, error) { return fixed.readLengthColumn(ctx, b.Column) }
 	}
 	for _, t := range tables {
-		t.tokenColumn = givenLengthsMarker
+		t.tokenColumn = explicitLengthsMarker
 	}
 	buckets, err := fixed.planGroups(cfg)
 	if err != nil {
 		return nil, err
 	}
 	// Record the buckets for saved cursors, so that resuming detects a change.
-	buckets.addFact("%d buckets of size %v by given lengths (%08x)", buckets.n, b.Size, buckets.plan.Checksum())
+	buckets.addProperty("%d buckets of size %v by given lengths (%08x)", buckets.numSamples, b.Size, buckets.plan.Checksum())
 	return buckets, nil
 }
 
 // hasNumberColumn reports whether the files have a column with one number for each row. That may be a
 // field of a struct, or a column that batches leave out.
-func (t *table) hasNumberColumn(column string) bool {
+func (t *sourceTable) hasNumberColumn(column string) bool {
 	// The type is known if the table reads the column, unless Options.Whole hides it behind the generic kind "value".
 	i := columnIndex(t.Columns(), column)
 	if isTypeKnown := i >= 0 && t.Columns()[i].Kind != "value"; isTypeKnown {
@@ -70,7 +70,7 @@ func (t *table) hasNumberColumn(column string) bool {
 }
 
 // openLengthColumn opens the table's rows again, with only the given numeric column, and with null tracking enabled.
-func (t *table) openLengthColumn(column string) (Table, error) {
+func (t *sourceTable) openLengthColumn(column string) (Table, error) {
 	opts := t.optionsForColumns([]string{column})
 	opts.Nulls = true
 	opts.MaxLength = 0 // this option is an error without a list column to truncate
@@ -86,7 +86,7 @@ func (t *table) openLengthColumn(column string) (Table, error) {
 }
 
 // checkLengthColumn fails unless lengthTable has one sufficiently precise number for each row of t.
-func (t *table) checkLengthColumn(lengthTable Table, column string) error {
+func (t *sourceTable) checkLengthColumn(lengthTable Table, column string) error {
 	columns := lengthTable.Columns()
 	if len(columns) != 1 || !isNumber(columns[0]) {
 		return fmt.Errorf("pipeline: dataset %s has no scalar numeric column named %q", t.name, column)
@@ -107,9 +107,9 @@ func (s *Set) readLengthColumn(ctx context.Context, column string) ([]float64, e
 	if s.hasRemoteFiles() {
 		s.warn(fmt.Sprintf("%s: each machine downloads all of column %q once to find the lengths of %d rows; "+
 			"formats such as tar are downloaded in full. To avoid the download, pass the lengths as an array",
-			s.name, column, s.n))
+			s.name, column, s.numSamples))
 	}
-	lengthTables := map[*table]Table{}
+	lengthTables := map[*sourceTable]Table{}
 	for _, t := range s.tables() {
 		lengthTable, err := t.openLengthColumn(column)
 		if err != nil {
@@ -121,15 +121,15 @@ func (s *Set) readLengthColumn(ctx context.Context, column string) ([]float64, e
 	chunkRows, readers := 1<<14, 8
 	for t := range lengthTables {
 		if t.isCustom() { // user code may be slow, so divide even a few rows among the readers
-			chunkRows, readers = customChunkRows, t.customSource().limit.readers(ctx, readers)
+			chunkRows, readers = customChunkRows, t.customSource().limit.concurrency(ctx, readers)
 		}
 	}
-	lengths := make([]float64, s.n)
-	chunks := (s.n + chunkRows - 1) / chunkRows
+	lengths := make([]float64, s.numSamples)
+	chunks := (s.numSamples + chunkRows - 1) / chunkRows
 	err := parallel.For(ctx, chunks, readers, func(ctx context.Context, chunk int) error {
-		next, end := chunk*chunkRows, min(s.n, (chunk+1)*chunkRows)
+		next, end := chunk*chunkRows, min(s.numSamples, (chunk+1)*chunkRows)
 		for next < end { // a chunk may span several tables
-			t, rows := s.rowsOfOneTable(next, end)
+			t, rows := s.rowsInSameTable(next, end)
 			if err := t.readLengthsInto(ctx, lengths[next:], lengthTables[t], rows); err != nil {
 				return err
 			}
@@ -140,11 +140,11 @@ func (s *Set) readLengthColumn(ctx context.Context, column string) ([]float64, e
 	return lengths, err
 }
 
-// rowsOfOneTable maps samples first to end-1 to table rows, and stops at the first sample that is in a different
+// rowsInSameTable maps samples first to end-1 to table rows, and stops at the first sample that is in a different
 // table.
-func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
+func (s *Set) rowsInSameTable(first, end int) (t *sourceTable, rows []int) {
 	for sample := first; sample < end; sample++ {
-		leaf, row := s.find(sample)
+		leaf, row := s.resolveSample(sample)
 		if t != nil && leaf.table != t {
 			break
 		}
@@ -154,11 +154,11 @@ func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
 }
 
 // readLengthsInto stores the value of rows[i] in lengths[i]. lengthTable comes from t.openLengthColumn.
-func (t *table) readLengthsInto(ctx context.Context, lengths []float64, lengthTable Table, rows []int) error {
+func (t *sourceTable) readLengthsInto(ctx context.Context, lengths []float64, lengthTable Table, rows []int) error {
 	if custom, ok := lengthTable.(*customTable); ok {
 		// Custom data may have unreadable rows, which count against Options.SkipBad. Their lengths stay 0, and b has only
 		// the other rows: its row k is rows[goodIndexes[k]].
-		return custom.readGoodRows(ctx, rows, t.countUnmeasuredRow, func(b *batch.Batch, goodIndexes []int) {
+		return custom.readGoodRows(ctx, rows, t.recordUnmeasuredRow, func(b *batch.Batch, goodIndexes []int) {
 			goodLengths := t.appendLengths(nil, b)
 			for k, length := range goodLengths {
 				lengths[goodIndexes[k]] = length
@@ -175,10 +175,10 @@ func (t *table) readLengthsInto(ctx context.Context, lengths []float64, lengthTa
 }
 
 // appendLengths appends the values of a single-column batch to dst, with NaN for nulls that have no fill value.
-func (t *table) appendLengths(dst []float64, b *batch.Batch) []float64 {
+func (t *sourceTable) appendLengths(dst []float64, b *batch.Batch) []float64 {
 	column := b.Layout.Fields()[0].Name
 	values := batch.Append(dst, b.Column(column))
-	_, filled := t.fillOf(column)
+	_, filled := t.fillValue(column)
 	for k, null := range b.Nulls[column] {
 		if null.Any() && !filled {
 			values[len(dst)+k] = math.NaN()

@@ -49,9 +49,9 @@ func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 // must have been chosen already.
 func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 	tables := s.tables()
-	version := fmt.Sprint(s.facts) // identifies the rows in the plan's cache key
+	version := fmt.Sprint(s.properties) // identifies the rows in the plan's cache key
 	for _, t := range tables {
-		version += fmt.Sprintf(" %s %q", t.lengths.Version(), t.tokenColumn)
+		version += fmt.Sprintf(" %s %q", t.lengthReader.Version(), t.tokenColumn)
 	}
 	cfg := groups.Config{
 		Strategy: strategy,
@@ -60,8 +60,8 @@ func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 		Version:  version,
 		Shards:   s.sizes.Shards,
 		Options:  tables[0].opts,
-		Lengths:  s.newRowMeasurer().lengthsIn,
-		Stored:   func() (histogramFunc, error) { return s.storedLengths(strategy) },
+		Lengths:  s.newRowMeasurer().measureRange,
+		Stored:   func() (histogramFunc, error) { return s.storedLengthHistograms(strategy) },
 	}
 	// A unit is the data that is fetched at once: normally one or more shards, but for a large array file, a slice of a
 	// shard. If the set is a single such table, plan it slice by slice. Stored lengths describe whole shards, so they
@@ -73,17 +73,17 @@ func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 	return cfg
 }
 
-// storedLengths returns the stored lengths if they exist, s is a whole table that is being packed, and lazy planning is
+// storedLengthHistograms returns the stored lengths if they exist, s is a whole table that is being packed, and lazy planning is
 // worthwhile. Otherwise it returns nil, so that the plan measures all rows now. If the files are remote, it then warns
 // of the download.
-func (s *Set) storedLengths(strategy groups.Strategy) (histogramFunc, error) {
+func (s *Set) storedLengthHistograms(strategy groups.Strategy) (histogramFunc, error) {
 	t := s.tables()[0]
 	var advice string // for the warning below, which only remote files get
 	switch {
 	case strategy == groups.Buckets:
 		advice = "bucketing always requires this download, but packing can avoid it"
 	case s.table != nil && s.prefersLazyPlanning():
-		histogramOf, err := t.lengths.StoredLengths(t.opts.Context, t.tokenColumn)
+		histogramOf, err := t.lengthReader.StoredLengths(t.opts.Context, t.tokenColumn)
 		if histogramOf != nil || err != nil {
 			return histogramOf, err
 		}
@@ -94,7 +94,7 @@ func (s *Set) storedLengths(strategy groups.Strategy) (histogramFunc, error) {
 	}
 	if s.hasRemoteFiles() {
 		t.opts.Warn(fmt.Sprintf("%s: each machine downloads all of column %q once to find the lengths of %d rows; %s",
-			s.name, t.tokenColumn, s.n, advice))
+			s.name, t.tokenColumn, s.numSamples, advice))
 	}
 	return nil, nil
 }
@@ -103,16 +103,16 @@ func (s *Set) storedLengths(strategy groups.Strategy) (histogramFunc, error) {
 // shards. With a few large local shards, planning each on its first read would only delay the first batches.
 func (s *Set) prefersLazyPlanning() bool {
 	const manyRows, largeShardRows = 1 << 27, 1 << 17
-	hasSmallShards := s.n < largeShardRows*len(s.sizes.Shards)
-	return s.hasRemoteFiles() || s.n > manyRows || hasSmallShards
+	hasSmallShards := s.numSamples < largeShardRows*len(s.sizes.Shards)
+	return s.hasRemoteFiles() || s.numSamples > manyRows || hasSmallShards
 }
 
 // planGroups opens a plan for the set's rows, and returns the set of its groups.
 func (s *Set) planGroups(cfg groups.Config) (_ *Set, err error) {
-	if slices.ContainsFunc(s.tables(), func(t *table) bool { return t.fileTraits().HasUnknownTime }) {
+	if slices.ContainsFunc(s.tables(), func(t *sourceTable) bool { return t.fileTraits().HasUnknownTime }) {
 		cfg.InMemory = true // without modification times, a cached plan might be stale
 	}
-	if slices.ContainsFunc(s.tables(), (*table).isCustom) {
+	if slices.ContainsFunc(s.tables(), (*sourceTable).isCustom) {
 		// The rows of a user's pipeline.Data may change. Measure them all now, so that a change can be detected later.
 		if cfg, err = s.preloadLengths(cfg); err != nil {
 			return nil, err
@@ -120,29 +120,35 @@ func (s *Set) planGroups(cfg groups.Config) (_ *Set, err error) {
 	}
 	plan, err := groups.Open(cfg.Options.Context, cfg)
 	if isLostFile(err) { // a file is missing or corrupt
-		plan, err = s.planDespiteLostFile(cfg, err)
+		plan, err = s.planFromStoredLengths(cfg, err)
 	}
 	if err != nil {
 		return nil, s.locateInvalidLength(err, cfg) // adds the row's location if err is about an invalid length
 	}
 	sizes := Sizes{Shards: plan.Groups, Units: plan.Units(s.sizes.Units)}
-	return &Set{child: s, plan: plan, n: intmath.Sum(plan.Groups), sizes: sizes, properties: s.properties}, nil
+	return &Set{
+		child:           s,
+		plan:            plan,
+		numSamples:      intmath.Sum(plan.Groups),
+		sizes:           sizes,
+		inheritedFields: s.inheritedFields,
+	}, nil
 }
 
 // BucketsNeedAll is the error text for a missing or corrupt file in a bucketed dataset.
 const BucketsNeedAll = "cannot skip a missing or corrupt file in a bucketed dataset; " +
 	"restore the file, or start a new run without it"
 
-// planDespiteLostFile plans from the stored lengths, after measuring the rows has failed with lostErr because a file
+// planFromStoredLengths plans from the stored lengths, after measuring the rows has failed with lostErr because a file
 // is missing or corrupt.
-func (s *Set) planDespiteLostFile(cfg groups.Config, lostErr error) (*groups.Plan, error) {
+func (s *Set) planFromStoredLengths(cfg groups.Config, cause error) (*groups.Plan, error) {
 	if cfg.Strategy == groups.Buckets {
-		return nil, fmt.Errorf("%w: %s", lostErr, BucketsNeedAll)
+		return nil, fmt.Errorf("%w: %s", cause, BucketsNeedAll)
 	}
 	// Stored lengths are usable only if s is a whole table, and the plan divides its rows into the same shards.
 	if t := s.table; t != nil && slices.Equal(cfg.Shards, s.sizes.Shards) {
 		ctx := cfg.Options.Context
-		histogramOf, err := t.lengths.StoredLengths(ctx, t.tokenColumn)
+		histogramOf, err := t.lengthReader.StoredLengths(ctx, t.tokenColumn)
 		if err != nil {
 			return nil, err
 		}
@@ -152,5 +158,5 @@ func (s *Set) planDespiteLostFile(cfg groups.Config, lostErr error) (*groups.Pla
 		}
 	}
 	return nil, fmt.Errorf("%w: cannot skip this file because packing requires the row lengths of every file; "+
-		"restore the file", lostErr)
+		"restore the file", cause)
 }

@@ -16,8 +16,8 @@ type Losses struct {
 	SkipBad int // how many rows may be lost: the highest Options.SkipBad of the affected tables
 
 	reader  *Reader
-	files   map[*table][]*shards.LostError // nil if nothing is lost
-	windows sync.Map                       // caches, by windowKey, whether a window has a lost document
+	files   map[*sourceTable][]*shards.LostError // nil if nothing is lost
+	windows sync.Map                             // caches, by windowKey, whether a window has a lost document
 }
 
 // windowKey identifies a packing window: a range of consecutive documents that are packed together.
@@ -37,19 +37,19 @@ func isLostFile(err error) bool {
 
 // Loss returns the lost file that err reports, or nil if err is not about a file of the Reader's tables.
 func (r *Reader) Loss(err error) *shards.LostError {
-	if lost, ok := errors.AsType[*shards.LostError](err); ok && r.tableOf(lost) != nil {
+	if lost, ok := errors.AsType[*shards.LostError](err); ok && r.tableContaining(lost) != nil {
 		return lost
 	}
 	return nil
 }
 
-// tableOf returns the table that a lost file belongs to, or nil.
-func (r *Reader) tableOf(lost *shards.LostError) *table {
+// tableContaining returns the table that a lost file belongs to, or nil.
+func (r *Reader) tableContaining(lost *shards.LostError) *sourceTable {
 	for _, t := range r.tables {
 		switch {
 		case t.Table == lost.Table: // the error comes from reading the table's rows
 			return t
-		case t.lengths == lost.Table: // from measuring their lengths
+		case t.lengthReader == lost.Table: // from measuring their lengths
 			return t
 		case t.passthrough == Data(lost.Table): // from a shards.Table that is used as custom data
 			return t
@@ -61,7 +61,7 @@ func (r *Reader) tableOf(lost *shards.LostError) *table {
 // With returns a copy of l with one more lost file. The argument must come from Reader.Loss. If l already includes
 // all rows of that file, With returns l itself.
 func (l *Losses) With(lost *shards.LostError) *Losses {
-	t := l.reader.tableOf(lost)
+	t := l.reader.tableContaining(lost)
 	newRows := 0
 	for row := lost.First; row < lost.End; row++ {
 		if !l.anyRowLost(t, row, row+1) {
@@ -75,7 +75,7 @@ func (l *Losses) With(lost *shards.LostError) *Losses {
 		Rows:    l.Rows,
 		SkipBad: max(l.SkipBad, t.opts.SkipBad),
 		reader:  l.reader,
-		files:   map[*table][]*shards.LostError{},
+		files:   map[*sourceTable][]*shards.LostError{},
 	}
 	if !l.hasFileInOtherTable(t, lost) { // sources may share a file, whose rows count only once
 		updated.Rows += newRows
@@ -86,7 +86,7 @@ func (l *Losses) With(lost *shards.LostError) *Losses {
 }
 
 // hasFileInOtherTable reports whether l already includes the lost file for a table other than t.
-func (l *Losses) hasFileInOtherTable(t *table, lost *shards.LostError) bool {
+func (l *Losses) hasFileInOtherTable(t *sourceTable, lost *shards.LostError) bool {
 	for other, files := range l.files {
 		if other != t && slices.ContainsFunc(files, func(e *shards.LostError) bool { return e.File == lost.File }) {
 			return true
@@ -96,7 +96,7 @@ func (l *Losses) hasFileInOtherTable(t *table, lost *shards.LostError) bool {
 }
 
 // anyRowLost reports whether one of the rows of a table from first to end-1 is lost.
-func (l *Losses) anyRowLost(t *table, first, end int) bool {
+func (l *Losses) anyRowLost(t *sourceTable, first, end int) bool {
 	overlaps := func(lost *shards.LostError) bool { return first < lost.End && lost.First < end }
 	return slices.ContainsFunc(l.files[t], overlaps)
 }
@@ -107,12 +107,12 @@ func (l *Losses) Has(sample int) bool {
 		return false
 	}
 	set := l.reader.rows
-	return set.inRange(sample) && l.isLostIn(set, sample)
+	return set.inRange(sample) && l.isSampleLost(set, sample)
 }
 
-// isLostIn is like Has, but sample is numbered within s, which may be any set of plain or packed rows in the tree.
-func (l *Losses) isLostIn(s *Set, sample int) bool {
-	node, row := s.find(sample) // node is either a table or a set of packed rows
+// isSampleLost is like Has, but sample is numbered within s, which may be any set of plain or packed rows in the tree.
+func (l *Losses) isSampleLost(s *Set, sample int) bool {
+	node, row := s.resolveSample(sample) // node is either a table or a set of packed rows
 	if node.table != nil {
 		return l.anyRowLost(node.table, row, row+1)
 	}
@@ -136,7 +136,7 @@ func (l *Losses) isPackedRowLost(packed *Set, row int) bool {
 	}
 	anyLost := false
 	for document := first; document < end && !anyLost; document++ {
-		anyLost = l.isLostIn(documents, document)
+		anyLost = l.isSampleLost(documents, document)
 	}
 	l.windows.Store(key, anyLost)
 	return anyLost

@@ -10,9 +10,9 @@ import (
 // This file compares the matrices of the sources. A matrix (see Options.Matrices) stacks several stored columns,
 // called its members, into one column of the batches.
 
-// warnOfMatrixMismatch warns if sources build the same matrix from members that do not line up.
-func (r *Reader) warnOfMatrixMismatch() {
-	firstTableWith := map[string]*table{} // the first table that has each matrix
+// warnIfMatricesDiffer warns if sources build the same matrix from members that do not line up.
+func (r *Reader) warnIfMatricesDiffer() {
+	firstTableWith := map[string]*sourceTable{} // the first table that has each matrix
 	for _, t := range r.tables {
 		for matrix := range t.fileTraits().Members {
 			if firstTableWith[matrix] == nil {
@@ -26,21 +26,21 @@ func (r *Reader) warnOfMatrixMismatch() {
 // compareMatrix warns if two tables have a matrix's members in a different order. It also warns if the members
 // themselves differ by accident. That can happen with an empty list in Options.Matrices, which selects all of a
 // table's remaining columns.
-func (r *Reader) compareMatrix(matrix string, a, b *table) {
+func (r *Reader) compareMatrix(matrix string, a, b *sourceTable) {
 	aMembers, bMembers := a.fileTraits().Members[matrix], b.fileTraits().Members[matrix]
 	if slices.Equal(aMembers, bMembers) {
 		return
 	}
 	bothListedByUser := len(a.opts.Matrices[matrix]) > 0 && len(b.opts.Matrices[matrix]) > 0
-	if bothListedByUser && !sameNames(aMembers, bMembers) {
+	if bothListedByUser && !equalIgnoringOrder(aMembers, bMembers) {
 		return // the user has chosen different columns on purpose
 	}
 	r.set.warn(fmt.Sprintf("matrix %q has columns %s in source %d (%s), but %s in source %d (%s), "+
 		"so the features do not line up; list the columns in the same order in Options.Matrices",
-		matrix, printable.List(aMembers), a.number, a.name, printable.List(bMembers), b.number, b.name))
+		matrix, printable.List(aMembers), a.index, a.name, printable.List(bMembers), b.index, b.name))
 }
 
-// sameNames reports whether a and b are equal apart from their order.
-func sameNames(a, b []string) bool {
+// equalIgnoringOrder reports whether a and b are equal apart from their order.
+func equalIgnoringOrder(a, b []string) bool {
 	return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 }

@@ -13,12 +13,12 @@ import (
 // column, those lists vary in length.
 
 // merge copies the rows that g has read into one batch, in the order in which they were requested.
-func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
+func (r *Reader) merge(step batch.Step, g *rowGatherer) (*batch.Batch, error) {
 	// Convert the rows of each table to the columns that all tables have in common.
-	if err := g.adaptBatches(r.whole); err != nil {
+	if err := g.adaptBatches(r.encodesValues); err != nil {
 		return nil, err
 	}
-	inputs := make([][]cells, len(r.Columns)) // the data that was read, by column and table
+	inputs := make([][]listColumn, len(r.Columns)) // the data that was read, by column and table
 	for i := range r.Columns {
 		var err error
 		if inputs[i], err = r.inputColumn(g, i); err != nil {
@@ -37,7 +37,7 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 	}
 	for i := range r.Columns {
 		isAddedMask := r.addsMask && i == len(r.Columns)-1 // a generated attention mask is the last column
-		copyRows(cellsOf(b.Layout.At(b.Slab, i)), inputs[i], g.refs, r.pads[i], isAddedMask)
+		copyRows(newListColumn(b.Layout.At(b.Slab, i)), inputs[i], g.refs, r.padValues[i], isAddedMask)
 	}
 	r.copyNulls(b, g)
 	return b, nil
@@ -45,9 +45,9 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 
 // inputColumn returns the data of r.Columns[i] for each table. It converts the data of tables that store the column
 // as untyped empty lists, or as lists instead of tensors.
-func (r *Reader) inputColumn(g *gather, i int) ([]cells, error) {
+func (r *Reader) inputColumn(g *rowGatherer, i int) ([]listColumn, error) {
 	byTable := g.column(i)
-	isRagged := r.whole || r.Columns[i].Ragged() // Options.Whole makes every column a ragged list of encoded bytes
+	isRagged := r.encodesValues || r.Columns[i].Ragged() // Options.Whole makes every column a ragged list of encoded bytes
 	if isRagged {
 		if err := r.retypeEmptyLists(g, i, byTable); err != nil {
 			return nil, err
@@ -59,19 +59,19 @@ func (r *Reader) inputColumn(g *gather, i int) ([]cells, error) {
 
 // newMergedBatch allocates a batch for the referenced rows. A ragged column that has a padding value gets a fixed
 // length that fits its longest row.
-func (r *Reader) newMergedBatch(step batch.Step, inputs [][]cells, refs []rowRef) (*batch.Batch, error) {
+func (r *Reader) newMergedBatch(step batch.Step, inputs [][]listColumn, refs []rowRef) (*batch.Batch, error) {
 	fields := make([]batch.Field, len(r.Columns))
 	var raggedItems []int // the total number of items in each column that stays ragged
 	for i, c := range r.Columns {
 		fields[i] = c.Field
-		if r.whole {
-			fields[i] = encodedField(c.Name)
+		if r.encodesValues {
+			fields[i] = bytesField(c.Name)
 		}
 		if !fields[i].Ragged() {
 			continue
 		}
 		total, longest := countItems(inputs[i], refs)
-		if staysRagged := r.pads[i] == nil; staysRagged { // the column has no padding value
+		if staysRagged := r.padValues[i] == nil; staysRagged { // the column has no padding value
 			raggedItems = append(raggedItems, total)
 		} else {
 			fields[i].Shape = withLength(c.Shape, r.paddedLength(longest))
@@ -81,7 +81,7 @@ func (r *Reader) newMergedBatch(step batch.Step, inputs [][]cells, refs []rowRef
 }
 
 // countItems returns the total number of items in the referenced rows of a column, and the number in the longest row.
-func countItems(byTable []cells, refs []rowRef) (total, longest int) {
+func countItems(byTable []listColumn, refs []rowRef) (total, longest int) {
 	for _, ref := range refs {
 		_, items := byTable[ref.table].row(ref.row)
 		total += items
@@ -93,7 +93,7 @@ func countItems(byTable []cells, refs []rowRef) (total, longest int) {
 // paddedLength returns the length to pad a column to, given the length of its longest row.
 func (r *Reader) paddedLength(longest int) int {
 	minLength := 1 // applies if all rows are empty
-	if r.tables[0].standalone {
+	if r.tables[0].isStandalone {
 		// The only source is the user's own pipeline.Data. Pad it like a single table of files, which has no minimum.
 		minLength = 0
 	}
@@ -114,30 +114,30 @@ var int64One = batch.Values("", []int64{1}).Data
 
 // copyRows copies the referenced rows into a column, and fills the rest of each row with pad. If writeOnes is true,
 // it writes a 1 in place of each item, which yields an attention mask. pad is nil for a column without padding.
-func copyRows(to cells, byTable []cells, refs []rowRef, pad []byte, writeOnes bool) {
-	isRagged := to.Offsets != nil
+func copyRows(dst listColumn, byTable []listColumn, refs []rowRef, pad []byte, writeOnes bool) {
+	isRagged := dst.Offsets != nil
 	if isRagged {
-		to.Offsets[0] = 0
+		dst.Offsets[0] = 0
 	}
 	for k, ref := range refs {
 		from := &byTable[ref.table]
 		values, items := from.row(ref.row)
 		if isRagged {
-			to.Offsets[k+1] = to.Offsets[k] + int32(items)
+			dst.Offsets[k+1] = dst.Offsets[k] + int32(items)
 		}
-		row, _ := to.row(k)
-		usedBytes := items * to.itemBytes
+		row, _ := dst.row(k)
+		usedBytes := items * dst.itemBytes
 		if writeOnes {
-			repeat(row[:usedBytes], int64One)
+			fillWith(row[:usedBytes], int64One)
 		} else {
-			copyAs(row[:usedBytes], to.Type, values, from.Type)
+			copyAs(row[:usedBytes], dst.Type, values, from.Type)
 		}
-		repeat(row[usedBytes:], pad)
+		fillWith(row[usedBytes:], pad)
 	}
 }
 
 // copyNulls marks the nulls of the gathered rows in b.
-func (r *Reader) copyNulls(b *batch.Batch, g *gather) {
+func (r *Reader) copyNulls(b *batch.Batch, g *rowGatherer) {
 	for k, ref := range g.refs {
 		for column, nulls := range g.batches[ref.table].Nulls {
 			if r.tables[ref.table].isPartOfRebuiltColumn(column) {

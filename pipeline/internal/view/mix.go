@@ -32,16 +32,16 @@ func Mix(children []*Set, names []string, weights []float64, length int) (*Set, 
 		return nil, s.errorf("invalid mixture length %d: must be at least 1", length)
 	}
 	s.names = names
-	shares := normalized(weights)
+	shares := normalizeWeights(weights)
 	// Facts are saved with a checkpoint, so that resuming detects a change.
-	s.addFact("mixture weights %.6g", shares)
+	s.addProperty("mixture weights %.6g", shares)
 	if s.packing != nil { // convert shares of tokens to shares of packed rows
-		shares = rowShares(children, shares)
+		shares = tokenSharesToRowShares(children, shares)
 	}
-	if s.streams {
+	if s.hasStreams {
 		err = s.mixStreams(shares, length)
 	} else {
-		err = s.makeMixture(shares, length)
+		err = s.initMixture(shares, length)
 	}
 	return s, err
 }
@@ -71,18 +71,18 @@ func checkMixSources(children []*Set, names []string, weights []float64) error {
 	return nil
 }
 
-// makeMixture turns a result of join into a mixture with the given shares and epoch length.
-func (s *Set) makeMixture(shares []float64, length int) error {
+// initMixture turns a result of join into a mixture with the given shares and epoch length.
+func (s *Set) initMixture(shares []float64, length int) error {
 	s.setShares(shares)
-	s.draw = func(orderer Orderer) (sampler.Order, error) { return s.newMixtureOrder(orderer, length) }
+	s.weightedOrder = func(orderer Orderer) (sampler.Order, error) { return s.newMixtureOrder(orderer, length) }
 	// Build one order now, without shuffling, to validate it and to learn the epoch length if length is 0.
-	order, err := s.draw(sequential)
+	order, err := s.weightedOrder(sequentialOrder)
 	if err != nil {
 		return err
 	}
-	s.givenLength = length
-	s.length = order.Len()
-	s.addFact("an epoch length of %d", s.length)
+	s.requestedLength = length
+	s.epochLength = order.Len()
+	s.addProperty("an epoch length of %d", s.epochLength)
 	// Average the children's tokens per packed row. If they are not packed, this is 0.
 	for i, child := range s.children {
 		// The explicit float64 prevents a fused multiply-add, so that all CPUs round alike.
@@ -99,7 +99,7 @@ func (s *Set) newMixtureOrder(orderer Orderer, length int) (sampler.Order, error
 		if err != nil {
 			return nil, err
 		}
-		sources[i] = sampler.Dataset{Rows: child.n, Weight: s.weights[i], Order: order}
+		sources[i] = sampler.Dataset{Rows: child.numSamples, Weight: s.weights[i], Order: order}
 	}
 	return sampler.MixtureN(length, sources...)
 }
@@ -138,7 +138,7 @@ func (s *Set) remix(grouped []*Set) (*Set, error) {
 		return nil, err
 	}
 	mixed.names = s.names
-	mixed.addFact("mixture weights %.6g of documents", s.shares)
-	length := max(1, int(math.Round(groupsPerDocument*float64(s.length))))
-	return mixed, mixed.makeMixture(normalized(contributions), length)
+	mixed.addProperty("mixture weights %.6g of documents", s.shares)
+	length := max(1, int(math.Round(groupsPerDocument*float64(s.epochLength))))
+	return mixed, mixed.initMixture(normalizeWeights(contributions), length)
 }

@@ -9,8 +9,8 @@ import (
 
 // This file has the arithmetic for the weights of a mixture. Shares are weights that add up to 1.
 
-// normalized scales weights so that they add up to 1. Dividing by the largest first avoids overflow.
-func normalized(weights []float64) []float64 {
+// normalizeWeights scales weights so that they add up to 1. Dividing by the largest first avoids overflow.
+func normalizeWeights(weights []float64) []float64 {
 	shares := make([]float64, len(weights))
 	largest := slices.Max(weights)
 	sum := 0.0
@@ -23,25 +23,25 @@ func normalized(weights []float64) []float64 {
 	return shares
 }
 
-// rowShares converts shares of tokens to shares of packed rows, which differ since sources have different
+// tokenSharesToRowShares converts shares of tokens to shares of packed rows, which differ since sources have different
 // amounts of padding. For example, equal shares of tokens from sources with 100 and 50 tokens per row require
 // 1/3 and 2/3 of the rows.
-func rowShares(children []*Set, tokenShares []float64) []float64 {
-	rowWeights := make([]float64, len(children))
-	for i, child := range children {
-		rowWeights[i] = tokenShares[i] / child.tokensPerRow
+func tokenSharesToRowShares(sources []*Set, tokenShares []float64) []float64 {
+	rowWeights := make([]float64, len(sources))
+	for i, source := range sources {
+		rowWeights[i] = tokenShares[i] / source.tokensPerRow
 	}
-	shares := normalized(rowWeights)
-	if slices.EqualFunc(shares, tokenShares, differsNegligibly) {
+	shares := normalizeWeights(rowWeights)
+	if slices.EqualFunc(shares, tokenShares, approximatelyEqual) {
 		return tokenShares // keep the user's exact ratios
 	}
 	return shares
 }
 
-// differsNegligibly reports whether two shares differ by less than 0.005, and also by less than 5% of tokenShare.
-func differsNegligibly(rowShare, tokenShare float64) bool {
+// approximatelyEqual reports whether two shares differ by less than 0.005, and also by less than 5% of tokenShare.
+func approximatelyEqual(got, want float64) bool {
 	const epsilon = 1e-12 // so that two shares of 0 count as equal
-	return math.Abs(rowShare-tokenShare) < min(0.005, tokenShare/20+epsilon)
+	return math.Abs(got-want) < min(0.005, want/20+epsilon)
 }
 
 // integerWeights approximates shares by integer weights. It multiplies the shares by 1, 2, 3 and so on, rounds them,

@@ -21,12 +21,12 @@ func (s *Set) visitNeededRows(samples []int, visit func(table, row int)) {
 			continue
 		}
 		// node is either a leaf with a table, or a set whose plan groups the rows of node.child into packed rows or buckets.
-		node, index := s.find(sample)
+		node, index := s.resolveSample(sample)
 		inStorageOrder := node.scatteredBy == ""
 		switch {
-		case node.streams: // streams do their own prefetching
+		case node.hasStreams: // streams do their own prefetching
 		case node.table != nil:
-			visit(node.table.number, index)
+			visit(node.table.index, index)
 		case inStorageOrder: // a packed row of consecutive documents
 			oneRowPerShard := node.plan.WindowShards(index)
 			node.child.visitNeededRows(oneRowPerShard, visit)

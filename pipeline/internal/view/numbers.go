@@ -39,18 +39,20 @@ func rowRange(first, end int) []int {
 
 // rowsAt returns rows[i] for each i in indexes.
 func rowsAt(rows, indexes []int) []int {
-	some := make([]int, len(indexes))
+	selected := make([]int, len(indexes))
 	for k, i := range indexes {
-		some[k] = rows[i]
+		selected[k] = rows[i]
 	}
-	return some
+	return selected
 }
 
-// digest returns a hash of numbers.
-func digest[T int | int32 | float64](numbers []T) string { return digestOf(slices.Values(numbers)) }
+// hashNumbers returns a hash of numbers.
+func hashNumbers[T int | int32 | float64](numbers []T) string {
+	return hashNumberSeq(slices.Values(numbers))
+}
 
-// digestOf is like digest, but takes an iterator.
-func digestOf[T int | int32 | float64](numbers iter.Seq[T]) string {
+// hashNumberSeq is like digest, but takes an iterator.
+func hashNumberSeq[T int | int32 | float64](numbers iter.Seq[T]) string {
 	hash := sha256.New()
 	buffer := make([]byte, 0, 4096)
 	for x := range numbers {

@@ -25,14 +25,14 @@ func (r *Reader) Sources(ctx context.Context, samples []int) ([]int, error) {
 	}
 	sources := make([]int, len(samples))
 	for k, sample := range samples {
-		node, row := r.rows.find(sample)
+		node, row := r.rows.resolveSample(sample)
 		// If the sources were joined before packing, attribute the packed row to the source of its first document.
 		if node.plan != nil && node.source == noSource {
 			pieces, err := node.plan.Group(ctx, row)
 			if err != nil {
 				return nil, err
 			}
-			node, _ = node.child.find(pieces[0].Document)
+			node, _ = node.child.resolveSample(pieces[0].Document)
 		}
 		sources[k] = node.source
 	}
@@ -45,8 +45,8 @@ func (r *Reader) File(sample int) string {
 	if !r.rows.inRange(sample) {
 		return ""
 	}
-	node, row := r.rows.find(sample)
-	if !node.hasNamedFiles() {
+	node, row := r.rows.resolveSample(sample)
+	if !node.canLocateRows() {
 		return node.name
 	}
 	return node.table.File(row)
@@ -58,16 +58,16 @@ func (r *Reader) ValueFile(column string, sample int) string {
 	if !r.rows.inRange(sample) {
 		return ""
 	}
-	node, row := r.rows.find(sample)
-	if !node.hasNamedFiles() || node.streams {
+	node, row := r.rows.resolveSample(sample)
+	if !node.canLocateRows() || node.hasStreams {
 		return ""
 	}
 	return node.table.ValueFile(column, row)
 }
 
-// hasNamedFiles reports whether s has a table that can name the file of a row. Every table can, except one that just
+// canLocateRows reports whether s has a table that can name the file of a row. Every table can, except one that just
 // passes through the batches of the user's data (pipeline.New).
-func (s *Set) hasNamedFiles() bool { return s.table != nil && s.table.passthrough == nil }
+func (s *Set) canLocateRows() bool { return s.table != nil && s.table.passthrough == nil }
 
 // Origins returns, for each sample, the source, file and row that it comes from: see batch.Batch.Origins. A
 // packed row has one origin per document.
@@ -77,18 +77,18 @@ func (r *Reader) Origins(ctx context.Context, samples []int) (_ [][]batch.Origin
 	}
 	origins := make([][]batch.Origin, len(samples))
 	for k, sample := range samples {
-		if origins[k], err = r.originsOf(ctx, sample); err != nil {
+		if origins[k], err = r.sampleOrigins(ctx, sample); err != nil {
 			return nil, err
 		}
 	}
 	return origins, nil
 }
 
-// originsOf returns the origins of the documents in one row.
-func (r *Reader) originsOf(ctx context.Context, sample int) ([]batch.Origin, error) {
-	node, row := r.rows.find(sample)
-	if node.streams {
-		newOrigin := func(file string, fileRow int) batch.Origin { return r.originAt(node, file, fileRow) }
+// sampleOrigins returns the origins of the documents in one row.
+func (r *Reader) sampleOrigins(ctx context.Context, sample int) ([]batch.Origin, error) {
+	node, row := r.rows.resolveSample(sample)
+	if node.hasStreams {
+		newOrigin := func(file string, fileRow int) batch.Origin { return r.newOrigin(node, file, fileRow) }
 		return node.table.stream.Origins(ctx, row, newOrigin)
 	}
 	if node.plan == nil { // a plain row
@@ -102,7 +102,7 @@ func (r *Reader) originsOf(ctx context.Context, sample int) ([]batch.Origin, err
 	}
 	origins := make([]batch.Origin, len(pieces))
 	for i, p := range pieces {
-		leaf, documentRow := node.child.find(p.Document)
+		leaf, documentRow := node.child.resolveSample(p.Document)
 		if origins[i], err = r.locate(leaf, documentRow); err != nil {
 			return nil, err
 		}
@@ -111,18 +111,18 @@ func (r *Reader) originsOf(ctx context.Context, sample int) ([]batch.Origin, err
 }
 
 // locate returns the origin of a row of leaf, which must have a table that is not a stream.
-func (r *Reader) locate(leaf *Set, row int) (batch.Origin, error) {
-	if !leaf.hasNamedFiles() {
-		return r.originAt(leaf, "", row), nil
+func (r *Reader) locate(source *Set, row int) (batch.Origin, error) {
+	if !source.canLocateRows() {
+		return r.newOrigin(source, "", row), nil
 	}
-	file, fileRow, err := leaf.table.Locate(row)
-	return r.originAt(leaf, file, fileRow), err
+	file, fileRow, err := source.table.Locate(row)
+	return r.newOrigin(source, file, fileRow), err
 }
 
-// originAt builds the origin for a row of one of leaf's files.
-func (r *Reader) originAt(leaf *Set, file string, row int) batch.Origin {
+// newOrigin builds the origin for a row of one of leaf's files.
+func (r *Reader) newOrigin(source *Set, file string, row int) batch.Origin {
 	// Without a mixture or concatenation, leaf.source is noSource (-1), which is reported as source 0.
-	origin := batch.Origin{Source: max(0, leaf.source), File: r.publicName(file), Row: row}
+	origin := batch.Origin{Source: max(0, source.source), File: r.loggablePath(file), Row: row}
 	if names := r.set.sourceNames(); names != nil {
 		origin.SourceName = names[origin.Source]
 	}
@@ -137,8 +137,8 @@ func (s *Set) sourceNames() []string {
 	return s.names
 }
 
-// publicName returns a file name that is absolute and free of credentials, so that it can be logged.
-func (r *Reader) publicName(file string) string {
+// loggablePath returns a file name that is absolute and free of credentials, so that it can be logged.
+func (r *Reader) loggablePath(file string) string {
 	isURL := strings.Contains(file, "://")
 	switch {
 	case isURL && strings.ContainsAny(file, "@?#"): // a user name, query or fragment may contain credentials
@@ -147,5 +147,5 @@ func (r *Reader) publicName(file string) string {
 		return file
 	}
 	// The path is relative to the working directory, r.dir. filepath.Join would clean "symlink/..", changing its meaning.
-	return r.dir + string(filepath.Separator) + file
+	return r.workDir + string(filepath.Separator) + file
 }

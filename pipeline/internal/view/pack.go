@@ -24,8 +24,8 @@ type Packing struct {
 	TooLong          string
 }
 
-// drop is the value of Packing.TooLong that leaves out documents longer than a row, instead of splitting them.
-const drop = "drop"
+// dropTooLong is the value of Packing.TooLong that leaves out documents longer than a row, instead of splitting them.
+const dropTooLong = "drop"
 
 // Pack returns rows that are packed from the documents of the set.
 func (s *Set) Pack(p Packing) (*Set, error) {
@@ -33,7 +33,7 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	if err := s.checkPacking(p, strategy); err != nil {
 		return nil, err
 	}
-	if s.streams {
+	if s.hasStreams {
 		return s.packStream(p, strategy)
 	}
 	if s.children != nil { // a mixture or concatenation: pack each source separately
@@ -59,8 +59,8 @@ func (s *Set) checkPacking(p Packing, strategy groups.Strategy) error {
 		return s.errorf("invalid packed length %d: must be between 1 and %d", p.Length, groups.MaxSize)
 	case strategy != groups.BestFit && strategy != groups.Concat:
 		return s.errorf("invalid packing strategy %q: must be %q or %q", p.Strategy, groups.BestFit, groups.Concat)
-	case p.TooLong != "" && p.TooLong != drop:
-		return fault.Optionf("pipeline: invalid Packing.TooLong %q: must be %q or unset", p.TooLong, drop)
+	case p.TooLong != "" && p.TooLong != dropTooLong:
+		return fault.Optionf("pipeline: invalid Packing.TooLong %q: must be %q or unset", p.TooLong, dropTooLong)
 	}
 	return s.checkKeep(p, strategy)
 }
@@ -80,7 +80,7 @@ func (s *Set) openForPacking(p Packing) (*Set, error) {
 		if !t.splitsAtDefaultLength() {
 			continue
 		}
-		if p.TooLong == drop {
+		if p.TooLong == dropTooLong {
 			return nil, fault.Optionf("pipeline: %s: Packing.TooLong is not supported for token files because "+
 				"their long documents are split during reading; omit the option", t.name)
 		}
@@ -91,7 +91,7 @@ func (s *Set) openForPacking(p Packing) (*Set, error) {
 
 // splitsAtDefaultLength reports whether the table reads raw token files with one row per document (Options.Documents),
 // and the user has not set the length at which long documents are split (Options.Tokens).
-func (t *table) splitsAtDefaultLength() bool {
+func (t *sourceTable) splitsAtDefaultLength() bool {
 	return t.opts.Documents && t.opts.Tokens == 0 && t.tokenColumn == "tokens"
 }
 
@@ -100,11 +100,11 @@ func (t *table) splitsAtDefaultLength() bool {
 //
 // Renumbering is impossible if s is a selection of the rows, or if the files have an index (from shardfeed index) that
 // fixes the length. It then warns, and returns s unchanged.
-func (s *Set) splitDocumentsAt(t *table, length int) *Set {
+func (s *Set) splitDocumentsAt(t *sourceTable, length int) *Set {
 	if isWholeTable := s.table == t; isWholeTable {
 		t.opts.Tokens = length
 		if err := t.reopenWithColumns(columnNames(t.Columns())); err == nil {
-			return t.set()
+			return t.newSet()
 		}
 		t.opts.Tokens = 0 // reopening has failed, as it does with an index, so keep the table that is open
 	}
@@ -117,13 +117,13 @@ func (s *Set) splitDocumentsAt(t *table, length int) *Set {
 // packDocuments returns the packed rows of a set whose tables are ready for packing.
 func (s *Set) packDocuments(p Packing, strategy groups.Strategy) (*Set, error) {
 	// The plan requires the same documents in every epoch. If s draws them by weight, use the draw of one epoch.
-	documents := s.freezeDrawFor("pack")
+	documents := s.freezeWithWarning("pack")
 	packed, err := documents.planGroups(documents.packingConfig(p, strategy))
 	if err != nil {
 		return nil, err
 	}
 	dropped := packed.plan.TooLong // the number of documents that Packing.TooLong has left out
-	if packed.n == 0 {
+	if packed.numSamples == 0 {
 		packed.plan.Close()
 		if dropped > 0 {
 			return nil, s.errorf("all %d documents exceed the packed length of %d tokens and were dropped by "+
@@ -137,13 +137,13 @@ func (s *Set) packDocuments(p Packing, strategy groups.Strategy) (*Set, error) {
 	}
 	tokens := intmath.Sum(packed.plan.Tokens)
 	packed.packing = &p
-	packed.tokensPerRow = float64(tokens) / float64(packed.n)
+	packed.tokensPerRow = float64(tokens) / float64(packed.numSamples)
 
 	// Record the packing for saved cursors, so that resuming detects a change.
-	packed.addFact("packing to length %d by %s", p.Length, strategy)
-	packed.addFact("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
-	if p.TooLong == drop {
-		packed.addFact("%d documents longer than a row left out", dropped)
+	packed.addProperty("packing to length %d by %s", p.Length, strategy)
+	packed.addProperty("%d tokens in %d packed rows (%08x)", tokens, packed.numSamples, packed.plan.Checksum())
+	if p.TooLong == dropTooLong {
+		packed.addProperty("%d documents longer than a row left out", dropped)
 	}
 	return packed, nil
 }
@@ -153,14 +153,14 @@ func (s *Set) packDocuments(p Packing, strategy groups.Strategy) (*Set, error) {
 func (s *Set) packingConfig(p Packing, strategy groups.Strategy) groups.Config {
 	cfg := s.groupConfig(strategy, p.Length)
 	switch {
-	case p.TooLong == drop:
+	case p.TooLong == dropTooLong:
 		cfg.Drop = true
 		cfg.Version += " dropping"
 	case len(p.Keep) > 0:
-		cfg.Version += " keeping " + keptNames(p)
+		cfg.Version += " keeping " + formatKeptColumns(p)
 		// A document with values in a column of Packing.Keep cannot be split. The plan calls cfg.Split before each split.
 		cfg.Split = func(ctx context.Context, document, tokens int) error {
-			leaf, row := s.find(document)
+			leaf, row := s.resolveSample(document)
 			return leaf.table.checkSplittable(ctx, row, tokens, p.Length)
 		}
 		// cfg.Stored provides document lengths that were saved with the dataset, which let the plan postpone reading the

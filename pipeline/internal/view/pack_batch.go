@@ -26,7 +26,7 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 	}
 	const documentsPerRow = 32 // an estimate, used only to preallocate memory
 	// g collects the documents of the step from all tables.
-	g := r.newGather(documentsPerRow * len(step.Samples))
+	g := r.newRowGatherer(documentsPerRow * len(step.Samples))
 	defer g.release()
 	segments, err := r.readSegments(ctx, step, g)
 	if err != nil {
@@ -44,10 +44,10 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 		b.Release()
 		return nil, err
 	}
-	r.warnOfPadding(ctx, g) // warns if the tokenizer had already padded the documents
-	if r.whole {            // Options.Whole asks for an encoded copy instead of b
+	r.warnIfAlreadyPadded(ctx, g) // warns if the tokenizer had already padded the documents
+	if r.encodesValues {          // Options.Whole asks for an encoded copy instead of b
 		defer b.Release()
-		return r.encodeCells(b)
+		return r.encodeBatch(b)
 	}
 	return b, nil
 }
@@ -76,12 +76,12 @@ func (r *Reader) newPackedBatch(step batch.Step, segmentCount int, kept map[stri
 }
 
 // fillPackedBatch writes all columns of b, and then applies the loss mask to its labels.
-func (r *Reader) fillPackedBatch(b *batch.Batch, g *gather, segments []segment, kept map[string][]keptValues) error {
-	for i, pad := range r.pads { // r.pads has the padding value of each per-token column
+func (r *Reader) fillPackedBatch(b *batch.Batch, g *rowGatherer, segments []segment, kept map[string][]keptValues) error {
+	for i, pad := range r.padValues { // r.pads has the padding value of each per-token column
 		if i == positionsColumn { // generated below
 			continue
 		}
-		column := cellsOf(b.Layout.At(b.Slab, i))
+		column := newListColumn(b.Layout.At(b.Slab, i))
 		if err := g.copySegments(column, g.column(i), segments, pad); err != nil {
 			return err
 		}
@@ -91,7 +91,7 @@ func (r *Reader) fillPackedBatch(b *batch.Batch, g *gather, segments []segment, 
 		if name == positionIDs { // overwrite the generated positions
 			copyPositions(b.Column(name), values, segments, r.set.packing.Length)
 		} else {
-			copyKept(cellsOf(b.Column(name)), values, segments, r.set.packing.Length)
+			copyKeptValues(newListColumn(b.Column(name)), values, segments, r.set.packing.Length)
 		}
 	}
 	labelValues := batch.View[int64](b.Layout.At(b.Slab, labelsColumn))
@@ -100,34 +100,34 @@ func (r *Reader) fillPackedBatch(b *batch.Batch, g *gather, segments []segment, 
 
 // copySegments fills a per-token column with the values of each segment in turn. byTable has the data that g has
 // read for that column.
-func (g *gather) copySegments(to cells, byTable []cells, segments []segment, pad []byte) error {
-	unfilled := to.Data
+func (g *rowGatherer) copySegments(dst listColumn, byTable []listColumn, segments []segment, pad []byte) error {
+	unfilled := dst.Data
 	for _, s := range segments {
-		destination := unfilled[:s.length*to.itemBytes]
+		destination := unfilled[:s.length*dst.itemBytes]
 		unfilled = unfilled[len(destination):]
 		if s.isPadding() {
-			repeat(destination, pad)
+			fillWith(destination, pad)
 			continue
 		}
 		from := &byTable[s.table]
-		values, err := g.valuesOf(from, s)
+		values, err := g.segmentValues(from, s)
 		if err != nil {
 			return err
 		}
-		copyAs(destination, to.Type, values, from.Type)
+		copyAs(destination, dst.Type, values, from.Type)
 	}
 	return nil
 }
 
-// valuesOf returns a column's values for the tokens of a segment. A document may omit an optional column, which is one
+// segmentValues returns a column's values for the tokens of a segment. A document may omit an optional column, which is one
 // that has a fill value. The result then repeats that value for each token.
-func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
+func (g *rowGatherer) segmentValues(c *listColumn, s segment) ([]byte, error) {
 	values, n := c.row(s.row)
 	if t := g.tables[s.table]; n == 0 && t.isOptional(c.Name) {
-		fill := value.EncodeNumber(c.Type, t.fills[c.Name])
+		fill := value.EncodeNumber(c.Type, t.fillValues[c.Name])
 		if fill == nil {
 			return nil, fault.Optionf("pipeline: invalid Options.Fill for column %q: value %v cannot be represented as %v",
-				c.Name, t.fills[c.Name], c.Type)
+				c.Name, t.fillValues[c.Name], c.Type)
 		}
 		segmentBytes := s.length * c.itemBytes
 		return bytes.Repeat(fill, segmentBytes/len(fill)), nil
@@ -139,8 +139,8 @@ func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
 	return values[s.offset*c.itemBytes:][:s.length*c.itemBytes], nil
 }
 
-// encodeCells returns a copy of a batch in which each cell is an encoded value, for shards.Options.Whole.
-func (r *Reader) encodeCells(b *batch.Batch) (*batch.Batch, error) {
+// encodeBatch returns a copy of a batch in which each cell is an encoded value, for shards.Options.Whole.
+func (r *Reader) encodeBatch(b *batch.Batch) (*batch.Batch, error) {
 	columns := make([]batch.Column, len(r.Columns))
 	for i, c := range r.Columns {
 		column := b.Layout.At(b.Slab, i)
@@ -148,7 +148,7 @@ func (r *Reader) encodeCells(b *batch.Batch) (*batch.Batch, error) {
 		for row := range encoded {
 			cell := (*value.Buffer)(&encoded[row]) // writing to cell fills encoded[row]
 			if c.Kind == keep.Kind {
-				encodeKept(cell, column.Row(row))
+				encodeAsTensor(cell, column.Row(row))
 			} else {
 				cell.Row(column, c.Kind, row, nil)
 			}
@@ -158,14 +158,14 @@ func (r *Reader) encodeCells(b *batch.Batch) (*batch.Batch, error) {
 	return batch.From(b.Step, columns...)
 }
 
-// encodeKept encodes the items that a packed row has in a kept column: as one tensor, or as a null if there are none.
-func encodeKept(to *value.Buffer, items batch.Column) {
+// encodeAsTensor encodes the items that a packed row has in a kept column: as one tensor, or as a null if there are none.
+func encodeAsTensor(dst *value.Buffer, items batch.Column) {
 	if items.Rows == 0 {
-		to.Add(value.Null, nil)
+		dst.Add(value.Null, nil)
 		return
 	}
 	// Reinterpret n items of shape [a, b] as one row of shape [n, a, b].
 	items.Shape = append([]int{items.Rows}, items.Shape...)
 	items.Rows = 1
-	to.Row(items, "number", 0, nil)
+	dst.Row(items, "number", 0, nil)
 }

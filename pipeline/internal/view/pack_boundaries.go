@@ -21,17 +21,17 @@ func (r *Reader) markBoundaries(b *batch.Batch, segments []segment) {
 	}
 
 	// The boundary columns lie between the per-token columns and the columns of Packing.Keep.
-	firstBoundaryColumn := len(r.pads) // r.pads has one entry for each per-token column
-	firstKeptColumn := len(r.Columns) - len(r.kept)
+	firstBoundaryColumn := len(r.padValues) // r.pads has one entry for each per-token column
+	firstKeptColumn := len(r.Columns) - len(r.keptNames)
 	for i := firstBoundaryColumn; i < firstKeptColumn; i++ {
 		switch c := column(i); {
 		case c.Name == sequenceIndex:
-			writeSegmentNumbers(batch.View[int32](c), boundaries)
+			writeSequenceIndices(batch.View[int32](c), boundaries)
 		case c.Ragged(): // cu_seq_lens_q and cu_seq_lens_k
 			copy(c.Offsets, rowOffsets)
 			copy(batch.View[int32](c), boundaries)
 		default: // max_length_q and max_length_k
-			repeat(c.Data, value.EncodeNumber(batch.Int32, float64(maxLength)))
+			fillWith(c.Data, value.EncodeNumber(batch.Int32, float64(maxLength)))
 		}
 	}
 }
@@ -72,11 +72,11 @@ func segmentBoundaries(segments []segment, rows, rowLength int) (boundaries, row
 	return boundaries, rowOffsets
 }
 
-// writeSegmentNumbers gives each token the number of its segment. Boundaries of [0, 2, 5] give [0, 0, 1, 1, 1].
-func writeSegmentNumbers(numbers, boundaries []int32) {
+// writeSequenceIndices gives each token the number of its segment. Boundaries of [0, 2, 5] give [0, 0, 1, 1, 1].
+func writeSequenceIndices(dst, boundaries []int32) {
 	for i, end := range boundaries[1:] {
 		for token := boundaries[i]; token < end; token++ {
-			numbers[token] = int32(i)
+			dst[token] = int32(i)
 		}
 	}
 }

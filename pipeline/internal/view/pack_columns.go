@@ -36,24 +36,24 @@ var attentionColumns = []shards.Column{
 	{Field: batch.Field{Name: "max_length_k", Type: batch.Int32}, Kind: "scalar"},
 }
 
-// describePacked sets r.Columns to the columns of packed batches.
-func (r *Reader) describePacked(ctx context.Context) error {
+// initPackedColumns sets r.Columns to the columns of packed batches.
+func (r *Reader) initPackedColumns(ctx context.Context) error {
 	if err := r.findRequestedColumns(ctx); err != nil {
 		return err
 	}
-	if err := r.describePerTokenColumns(); err != nil {
+	if err := r.addPerTokenColumns(); err != nil {
 		return err
 	}
-	if err := r.setPackedPads(); err != nil {
+	if err := r.initPackedPadValues(); err != nil {
 		return err
 	}
-	r.describeBoundaryColumns()
-	if err := r.describeKept(); err != nil {
+	r.addBoundaryColumns()
+	if err := r.addKeptColumns(); err != nil {
 		return err
 	}
 	for _, t := range r.tables { // report the stored columns that are in none of the three groups
-		for _, name := range slices.Concat(t.leftOut, t.leftOutImages) {
-			t.warnOfLeftOut(name)
+		for _, name := range slices.Concat(t.omittedArrays, t.omittedImages) {
+			t.warnColumnOmitted(name)
 		}
 	}
 	return nil
@@ -77,10 +77,10 @@ func (r *Reader) findRequestedColumns(ctx context.Context) error {
 	return nil
 }
 
-// describePerTokenColumns appends the per-token columns to r.Columns. It fails if the tables disagree on them.
-func (r *Reader) describePerTokenColumns() error {
+// addPerTokenColumns appends the per-token columns to r.Columns. It fails if the tables disagree on them.
+func (r *Reader) addPerTokenColumns() error {
 	for _, name := range []string{inputIDs, labels, positionIDs} {
-		r.Columns = append(r.Columns, int64Lists(name))
+		r.Columns = append(r.Columns, int64ListColumn(name))
 	}
 	for _, t := range r.tables {
 		if err := r.prepareForPacking(t); err != nil {
@@ -88,7 +88,7 @@ func (r *Reader) describePerTokenColumns() error {
 		}
 	}
 	// Append the remaining per-token columns, which all tables must have in common.
-	if err := r.matchColumns(r.isHandledSeparately); err != nil {
+	if err := r.matchColumns(r.isSpecialColumn); err != nil {
 		return err
 	}
 	for i, c := range r.Columns { // every packed row has the same length
@@ -98,9 +98,9 @@ func (r *Reader) describePerTokenColumns() error {
 }
 
 // prepareForPacking determines which columns of t provide the tokens, the labels and the loss mask.
-func (r *Reader) prepareForPacking(t *table) error {
+func (r *Reader) prepareForPacking(t *sourceTable) error {
 	// An optional column is one that documents may omit. Give t the optional columns that only other tables store.
-	if err := r.addOptionalFromOthers(t); err != nil {
+	if err := r.addMissingOptionalColumns(t); err != nil {
 		return err
 	}
 	if t.isOptional(t.lossMask) { // the mask may be one of those columns, in which case Pack has not checked it
@@ -112,7 +112,7 @@ func (r *Reader) prepareForPacking(t *table) error {
 	labelsIndex := columnIndex(t.Columns(), labels)
 	if labelsIndex < 0 { // without stored labels, the tokens serve as labels
 		labelsIndex = tokensIndex
-	} else if !hasTokens(t.Columns()[labelsIndex]) {
+	} else if !isIntegerList(t.Columns()[labelsIndex]) {
 		return fault.Optionf("pipeline: %s: cannot pack column %s: a column named labels must contain lists of integers; "+
 			"rename the column, or exclude it with Options.Columns", t.name, describeColumn(t.Columns()[labelsIndex]))
 	}
@@ -123,20 +123,20 @@ func (r *Reader) prepareForPacking(t *table) error {
 	return nil
 }
 
-// isHandledSeparately reports whether a column of t has a special role, and so is not packed as an ordinary
+// isSpecialColumn reports whether a column of t has a special role, and so is not packed as an ordinary
 // per-token column.
-func (r *Reader) isHandledSeparately(t *table, name string) bool {
+func (r *Reader) isSpecialColumn(t *sourceTable, name string) bool {
 	if name == t.tokenColumn || name == labels {
 		return true
 	}
 	// A stored seq_idx is ignored if this Reader generates one, or if Packing.Flatten asks for a generated one.
 	isIgnoredSequenceIndex := name == sequenceIndex && (r.addsSequenceIndex() || r.set.packing.Flatten)
-	return isIgnoredSequenceIndex || r.isOmittedLossMask(t, name) || t.keeps(name)
+	return isIgnoredSequenceIndex || r.isOmittedLossMask(t, name) || t.keepsColumn(name)
 }
 
 // addsSequenceIndex reports whether the batches get the column seq_idx.
 func (r *Reader) addsSequenceIndex() bool {
-	if r.whole {
+	if r.encodesValues {
 		// Within a single row, generated positions show where each document starts, by restarting at 0. Kept
 		// positions may not, so they need seq_idx.
 		return slices.Contains(r.keptColumns(), positionIDs)
@@ -144,32 +144,32 @@ func (r *Reader) addsSequenceIndex() bool {
 	return r.set.packing.Flatten
 }
 
-// setPackedPads sets r.pads to the padding value of each per-token column.
-func (r *Reader) setPackedPads() error {
+// initPackedPadValues sets r.pads to the padding value of each per-token column.
+func (r *Reader) initPackedPadValues() error {
 	pad := map[string]float64{} // the defaults, which Options.Pad may override
 	for _, c := range r.Columns {
 		pad[c.Name] = 0
 	}
 	pad[inputIDs] = float64(r.set.packing.Pad)
 	pad[labels] = ignoredLabel
-	for _, s := range r.set.collect(isPacked) {
+	for _, s := range r.set.findNodes(performsPacking) {
 		if s.packing.Pad != r.set.packing.Pad {
 			return s.errorf("cannot combine sources that are packed with different padding tokens (%d and %d); "+
 				"use the same padding token for all sources", s.packing.Pad, r.set.packing.Pad)
 		}
 	}
-	return r.setPads(pad, isList)
+	return r.initPadValues(pad, isList)
 }
 
-// isPacked reports whether a set makes packed rows itself, and doesn't just select or join them.
-func isPacked(s *Set) bool {
+// performsPacking reports whether a set makes packed rows itself, and doesn't just select or join them.
+func performsPacking(s *Set) bool {
 	isPackedStream := s.table != nil && s.packing != nil // a stream packs its own rows, so it has no plan
 	return s.plan != nil || isPackedStream
 }
 
-// describeBoundaryColumns appends the boundary columns to r.Columns.
-func (r *Reader) describeBoundaryColumns() {
-	if !r.whole { // attentionColumns describe an entire batch, so individually read rows do not get them
+// addBoundaryColumns appends the boundary columns to r.Columns.
+func (r *Reader) addBoundaryColumns() {
+	if !r.encodesValues { // attentionColumns describe an entire batch, so individually read rows do not get them
 		r.Columns = append(r.Columns, attentionColumns...)
 	}
 	if r.addsSequenceIndex() {

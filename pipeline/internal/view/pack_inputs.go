@@ -11,43 +11,43 @@ import (
 
 // packingState is what a table knows about how its rows are packed. It is embedded in table.
 type packingState struct {
-	keep          []string           // Packing.Keep; the table may not have all of these columns
-	lossMask      string             // Packing.LossMask
-	storedColumns []shards.Column    // all columns of the table, before packing reopens it with fewer
-	fills         map[string]float64 // the fill value of each column that documents may omit: see pack_optional_columns.go
-	masks         []maskColumn       // Packing.LossMask or, without one, the columns that look like loss masks
-	padding       *paddingCheck      // detects documents that are already padded; may be nil
+	keepColumns   []string             // Packing.Keep; the table may not have all of these columns
+	lossMask      string               // Packing.LossMask
+	storedColumns []shards.Column      // all columns of the table, before packing reopens it with fewer
+	fillValues    map[string]float64   // the fill value of each column that documents may omit: see pack_optional_columns.go
+	masks         []maskColumn         // Packing.LossMask or, without one, the columns that look like loss masks
+	padding       *paddedDocumentCheck // detects documents that are already padded; may be nil
 
 	// These fields are for the warnings in pack_warnings.go.
-	leftOut           []string // the array columns that packing omits
-	leftOutImages     []string // the image columns that packing omits
+	omittedArrays     []string // the array columns that packing omits
+	omittedImages     []string // the image columns that packing omits
 	reportedOmissions []string // the omitted columns that have had a warning already
 }
 
 // setPacking records the options of packing. Call it while the table still has all its columns.
-func (t *table) setPacking(p Packing) {
-	t.keep = p.Keep
+func (t *sourceTable) setPacking(p Packing) {
+	t.keepColumns = p.Keep
 	t.lossMask = p.LossMask
 	t.storedColumns = t.Table.Columns()
-	t.fills = optionalFills(t.opts.Fill, p.Keep)
+	t.fillValues = optionalFillValues(t.opts.Fill, p.Keep)
 }
 
 // openPackedColumns reopens the table with only the columns that packing reads. requestedTokens is Packing.Column.
-func (t *table) openPackedColumns(requestedTokens string) error {
-	required, candidates, err := t.classifyColumns(requestedTokens, t.Columns())
+func (t *sourceTable) openPackedColumns(tokenColumn string) error {
+	required, candidates, err := t.classifyColumns(tokenColumn, t.Columns())
 	if err != nil {
 		return err
 	}
-	kept, err := t.storedKept()
+	kept, err := t.storedKeptColumns()
 	if err != nil {
 		return err
 	}
 	// Packing normally replaces stored positions with generated ones. Record the omission for a later warning.
 	usesStoredPositions := slices.Contains(kept, positionIDs) || t.tokenColumn == positionIDs
 	if hasColumn(t.Columns(), positionIDs) && !usesStoredPositions {
-		t.leftOut = append(t.leftOut, positionIDs)
+		t.omittedArrays = append(t.omittedArrays, positionIDs)
 	}
-	t.padding = newPaddingCheck(t)
+	t.padding = newPaddedDocumentCheck(t)
 	var perToken []string
 	if len(candidates) > 0 { // open the candidates too, to test them
 		if err := t.reopenAllowingNulls(slices.Concat(required, candidates, kept)); err != nil {
@@ -62,13 +62,13 @@ func (t *table) openPackedColumns(requestedTokens string) error {
 
 // classifyColumns sets t.tokenColumn, and sorts the columns that are not kept into two lists. required has the tokens,
 // and then the loss mask. candidates has the other list columns, which are packed if they have one value per token.
-func (t *table) classifyColumns(requestedTokens string, columns []shards.Column) (required, candidates []string, err error) {
-	columns = slices.DeleteFunc(slices.Clone(columns), func(c shards.Column) bool { return t.keeps(c.Name) })
-	if err := t.chooseTokens(requestedTokens, columns, hasTokens); err != nil {
+func (t *sourceTable) classifyColumns(tokenColumn string, columns []shards.Column) (required, candidates []string, err error) {
+	columns = slices.DeleteFunc(slices.Clone(columns), func(c shards.Column) bool { return t.keepsColumn(c.Name) })
+	if err := t.chooseTokenColumn(tokenColumn, columns, isIntegerList); err != nil {
 		return nil, nil, err
 	}
 	required = []string{t.tokenColumn}
-	// An optional mask (one with a fill value) may exist only in other sources. Reader.describePacked checks it later.
+	// An optional mask (one with a fill value) may exist only in other sources. Reader.initPackedColumns checks it later.
 	isAbsentOptionalMask := !hasColumn(columns, t.lossMask) && t.isOptional(t.lossMask)
 	if t.lossMask != "" && !isAbsentOptionalMask {
 		if err := t.checkLossMask(t.lossMask, columns); err != nil {
@@ -87,16 +87,16 @@ func (t *table) classifyColumns(requestedTokens string, columns []shards.Column)
 		case isList(asNumbers(c)): // includes binary columns, because shards store lists of uint8 or bool as bytes
 			candidates = append(candidates, c.Name)
 		case c.Kind == "image":
-			t.leftOutImages = append(t.leftOutImages, c.Name)
+			t.omittedImages = append(t.omittedImages, c.Name)
 		case c.Kind == "json":
-			t.warnOfJSON(c.Name)
+			t.warnJSONOmitted(c.Name)
 		}
 	}
 	return required, candidates, nil
 }
 
 // reopenAllowingNulls is like reopenWithColumns, but accepts nulls, because some columns may be left out later.
-func (t *table) reopenAllowingNulls(columns []string) error {
+func (t *sourceTable) reopenAllowingNulls(columns []string) error {
 	original := t.opts.Nulls
 	t.opts.Nulls = true
 	defer func() { t.opts.Nulls = original }()
@@ -104,7 +104,7 @@ func (t *table) reopenAllowingNulls(columns []string) error {
 }
 
 // filterPerToken returns the candidates that have one value per token, and records the others for warnings.
-func (t *table) filterPerToken(candidates []string) (perToken []string, err error) {
+func (t *sourceTable) filterPerToken(candidates []string) (perToken []string, err error) {
 	for _, name := range candidates {
 		ok, err := t.hasValuePerToken(name)
 		if err != nil {
@@ -115,9 +115,9 @@ func (t *table) filterPerToken(candidates []string) (perToken []string, err erro
 			continue
 		}
 		if t.isListColumn(name) { // only lists count as left out; the other candidates are ordinary binary data
-			t.leftOut = append(t.leftOut, name)
+			t.omittedArrays = append(t.omittedArrays, name)
 		}
-		t.warnOfLengthMismatch(name)
+		t.warnLengthMismatch(name)
 	}
 	return perToken, nil
 }

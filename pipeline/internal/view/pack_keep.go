@@ -35,7 +35,7 @@ func (s *Set) checkKeep(p Packing, strategy groups.Strategy) error {
 		return fault.Optionf("pipeline: Packing.Keep cannot be combined with strategy %q, "+
 			"which splits documents across rows; use strategy %q", groups.Concat, groups.BestFit)
 	}
-	if slices.ContainsFunc(s.tables(), func(t *table) bool { return t.opts.MaxLength > 0 }) {
+	if slices.ContainsFunc(s.tables(), func(t *sourceTable) bool { return t.opts.MaxLength > 0 }) {
 		return fault.Optionf(`pipeline: Options.MaxLength cannot be combined with Packing.Keep because it would ` +
 			`also truncate the kept columns; remove Options.MaxLength, and set Packing.TooLong to "drop" to skip long documents`)
 	}
@@ -44,14 +44,14 @@ func (s *Set) checkKeep(p Packing, strategy groups.Strategy) error {
 
 // Keeps reports whether some source has Packing.Keep.
 func (s *Set) Keeps() bool {
-	return slices.ContainsFunc(s.tables(), func(t *table) bool { return len(t.keep) > 0 })
+	return slices.ContainsFunc(s.tables(), func(t *sourceTable) bool { return len(t.keepColumns) > 0 })
 }
 
-// keeps reports whether the table's Packing.Keep names a column. The table may not have that column.
-func (t *table) keeps(column string) bool { return slices.Contains(t.keep, column) }
+// keepsColumn reports whether the table's Packing.Keep names a column. The table may not have that column.
+func (t *sourceTable) keepsColumn(column string) bool { return slices.Contains(t.keepColumns, column) }
 
-// keptNames formats Packing.Keep for cursors and cache keys. The names are sorted and escaped.
-func keptNames(p Packing) string {
+// formatKeptColumns formats Packing.Keep for cursors and cache keys. The names are sorted and escaped.
+func formatKeptColumns(p Packing) string {
 	var names []string
 	for _, name := range slices.Sorted(slices.Values(p.Keep)) {
 		names = append(names, url.QueryEscape(name))
@@ -59,10 +59,10 @@ func keptNames(p Packing) string {
 	return strings.Join(names, " and ")
 }
 
-// storedKept returns the kept columns that exist in the table. It is not used for streams.
-func (t *table) storedKept() (names []string, err error) {
+// storedKeptColumns returns the kept columns that exist in the table. It is not used for streams.
+func (t *sourceTable) storedKeptColumns() (names []string, err error) {
 	for _, c := range t.Columns() {
-		if !t.keeps(c.Name) {
+		if !t.keepsColumn(c.Name) {
 			continue
 		}
 		if err := keep.Check(c); err != nil {
@@ -75,16 +75,16 @@ func (t *table) storedKept() (names []string, err error) {
 
 // checkSplittable is called for a document that exceeds the packed length. It fails if the document has values
 // in a kept column, because those cannot be split.
-func (t *table) checkSplittable(ctx context.Context, row, tokens, length int) error {
+func (t *sourceTable) checkSplittable(ctx context.Context, row, numTokens, packedLength int) error {
 	b, err := t.Read(ctx, batch.Step{Samples: []int{row}})
 	if err != nil {
 		return err
 	}
 	defer b.Release()
-	for _, name := range t.keep {
+	for _, name := range t.keepColumns {
 		if _, n := t.keptItems(b, name, 0); n > 0 {
 			return fault.Optionf("pipeline: row %d of %s has %d tokens, which exceeds the packed length of %d: "+keep.TooLongAdvice,
-				row, t.name, tokens, length)
+				row, t.name, numTokens, packedLength)
 		}
 	}
 	return nil
@@ -92,8 +92,8 @@ func (t *table) checkSplittable(ctx context.Context, row, tokens, length int) er
 
 // keptItems returns the data and the number of items that a row of b has in a kept column. It returns no items if
 // the table does not keep or does not have the column.
-func (t *table) keptItems(b *batch.Batch, name string, row int) (values []byte, n int) {
-	if !t.keeps(name) || !hasColumn(t.Columns(), name) {
+func (t *sourceTable) keptItems(b *batch.Batch, name string, row int) (values []byte, n int) {
+	if !t.keepsColumn(name) || !hasColumn(t.Columns(), name) {
 		return nil, 0
 	}
 	c, nulls := b.Column(name), b.Nulls[name]

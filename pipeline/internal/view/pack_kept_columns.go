@@ -19,9 +19,9 @@ import (
 //
 // position_ids is a special case. Keeping it replaces the positions that packing would generate, and adds no column.
 
-// keptState describes the kept columns of a Reader's batches. It is embedded in Reader.
-type keptState struct {
-	kept           []string        // the kept columns except position_ids; they come last in Reader.Columns
+// keptColumnState describes the kept columns of a Reader's batches. It is embedded in Reader.
+type keptColumnState struct {
+	keptNames      []string        // the kept columns except position_ids; they come last in Reader.Columns
 	keepsPositions bool            // whether position_ids is kept
 	keptFields     *keep.Fields    // the type and shape of each kept column, across all sources
 	widenToInt64   map[string]bool // the kept columns whose integers are converted to int64
@@ -30,7 +30,7 @@ type keptState struct {
 // keptColumns returns the names in Packing.Keep of all sources. Unlike r.kept, they may include position_ids.
 func (r *Reader) keptColumns() (names []string) {
 	for _, t := range r.tables {
-		for _, name := range t.keep {
+		for _, name := range t.keepColumns {
 			if !slices.Contains(names, name) {
 				names = append(names, name)
 			}
@@ -42,17 +42,17 @@ func (r *Reader) keptColumns() (names []string) {
 // findKeptColumn verifies that at least one source has the named kept column. Streams may read and transform more
 // rows to find it.
 func (r *Reader) findKeptColumn(ctx context.Context, name string) error {
-	var keepers []*table
+	var sources []*sourceTable
 	for _, t := range r.tables {
-		if t.keeps(name) {
-			keepers = append(keepers, t)
+		if t.keepsColumn(name) {
+			sources = append(sources, t)
 		}
 	}
-	if slices.ContainsFunc(keepers, func(t *table) bool { return t.hasSeenColumn(name) }) {
+	if slices.ContainsFunc(sources, func(t *sourceTable) bool { return t.hasSeenColumn(name) }) {
 		return nil
 	}
 	var seenInstead string // describes the columns that a source does have, for the error
-	for _, t := range keepers {
+	for _, t := range sources {
 		if t.stream == nil {
 			seenInstead = cmp.Or(seenInstead, fmt.Sprintf("dataset %s has the columns %q", t.name, columnNames(t.storedColumns)))
 			continue
@@ -67,7 +67,7 @@ func (r *Reader) findKeptColumn(ctx context.Context, name string) error {
 		seenInstead = seenInStream
 	}
 	advice := ""
-	if name != positionIDs && slices.ContainsFunc(keepers, (*table).isTransformed) {
+	if name != positionIDs && slices.ContainsFunc(sources, (*sourceTable).isTransformed) {
 		advice = "; if only a few documents have the column, make the transform return an empty array for the other documents"
 	}
 	return fault.Optionf("pipeline: column %q in Packing.Keep was not found in any document (%s); "+
@@ -75,16 +75,16 @@ func (r *Reader) findKeptColumn(ctx context.Context, name string) error {
 }
 
 // hasSeenColumn reports whether the table has a column. For a stream, only the documents read so far count.
-func (t *table) hasSeenColumn(name string) bool {
+func (t *sourceTable) hasSeenColumn(name string) bool {
 	if t.stream != nil {
 		return t.stream.Has(name)
 	}
 	return hasColumn(t.Columns(), name)
 }
 
-// describeKept adds the kept columns to r.Columns.
-func (r *Reader) describeKept() error {
-	r.kept = nil
+// addKeptColumns adds the kept columns to r.Columns.
+func (r *Reader) addKeptColumns() error {
+	r.keptNames = nil
 	r.keptFields = new(keep.Fields)
 	r.widenToInt64 = map[string]bool{}
 	for _, name := range r.keptColumns() {
@@ -100,7 +100,7 @@ func (r *Reader) describeKept() error {
 			r.useKeptPositions(field)
 			continue
 		}
-		r.kept = append(r.kept, name)
+		r.keptNames = append(r.keptNames, name)
 		r.Columns = append(r.Columns, shards.Column{Field: field, Kind: keep.Kind})
 	}
 	return nil
@@ -123,8 +123,8 @@ func (r *Reader) unifyKeptField(name string) (batch.Field, error) {
 	fieldByTable := map[int]batch.Field{}
 	types := map[batch.Type]bool{}
 	for _, t := range r.tables {
-		if field, known := r.keptFieldIn(t, name); known {
-			fieldByTable[t.number] = field
+		if field, known := r.lookUpKeptField(t, name); known {
+			fieldByTable[t.index] = field
 			types[field.Type] = true
 		}
 	}
@@ -138,11 +138,11 @@ func (r *Reader) unifyKeptField(name string) (batch.Field, error) {
 	return common, nil
 }
 
-// keptFieldIn returns the type and shape of a kept column in t. known is false if t does not keep or does not have
+// lookUpKeptField returns the type and shape of a kept column in t. known is false if t does not keep or does not have
 // the column, or if no document has revealed its type yet.
-func (r *Reader) keptFieldIn(t *table, name string) (field batch.Field, known bool) {
+func (r *Reader) lookUpKeptField(t *sourceTable, name string) (field batch.Field, known bool) {
 	i := columnIndex(t.Columns(), name)
-	if !t.keeps(name) || i < 0 {
+	if !t.keepsColumn(name) || i < 0 {
 		return batch.Field{}, false
 	}
 	if t.stream != nil {
@@ -152,7 +152,7 @@ func (r *Reader) keptFieldIn(t *table, name string) (field batch.Field, known bo
 	// A column with only empty lists reports int64 as a placeholder, which should not conflict with other sources.
 	mayBePlaceholder := field.Type == batch.Int64 && len(field.Shape) == 1
 	hasOtherSources := len(r.tables) > 1
-	if mayBePlaceholder && hasOtherSources && t.firstRowsAreEmpty(name) {
+	if mayBePlaceholder && hasOtherSources && t.startsWithEmptyLists(name) {
 		return field, false
 	}
 	return field, true

@@ -17,13 +17,13 @@ import (
 // keptValues holds one segment's items in a kept column. It is the zero value if there are none.
 type keptValues struct {
 	data      []byte
-	items     int
+	numItems  int
 	valueType batch.Type
 }
 
 // gatherKeptColumns returns, for each kept column, the values of each segment. It returns nil if no column is kept.
 // g holds the documents that were read for the step, as one batch per table.
-func (r *Reader) gatherKeptColumns(g *gather, segments []segment) (kept map[string][]keptValues, err error) {
+func (r *Reader) gatherKeptColumns(g *rowGatherer, segments []segment) (kept map[string][]keptValues, err error) {
 	for i, c := range r.Columns {
 		isKeptPositions := i == positionsColumn && r.keepsPositions
 		if c.Kind != keep.Kind && !isKeptPositions {
@@ -32,15 +32,15 @@ func (r *Reader) gatherKeptColumns(g *gather, segments []segment) (kept map[stri
 		if kept == nil {
 			kept = map[string][]keptValues{}
 		}
-		if kept[c.Name], err = r.gatherKept(g, segments, c.Name); err != nil {
+		if kept[c.Name], err = r.gatherKeptColumn(g, segments, c.Name); err != nil {
 			return nil, err
 		}
 	}
 	return kept, nil
 }
 
-// gatherKept returns the values of each segment in one kept column.
-func (r *Reader) gatherKept(g *gather, segments []segment, name string) ([]keptValues, error) {
+// gatherKeptColumn returns the values of each segment in one kept column.
+func (r *Reader) gatherKeptColumn(g *rowGatherer, segments []segment, name string) ([]keptValues, error) {
 	values := make([]keptValues, len(segments))
 	for i, s := range segments {
 		if s.isPadding() {
@@ -58,51 +58,51 @@ func (r *Reader) gatherKept(g *gather, segments []segment, name string) ([]keptV
 			return nil, g.errorAt(s.rowRef, "column %q has %d positions for %d tokens; expected one position per token",
 				name, items, s.length)
 		}
-		values[i] = keptValues{data: data, items: items, valueType: field.Type}
+		values[i] = keptValues{data: data, numItems: items, valueType: field.Type}
 	}
-	r.warnOfFlattened(name, values, segments)
+	r.warnIfPerTokenColumnKept(name, values, segments)
 	return values, nil
 }
 
 // keptItems returns the data and the number of items that a document has in a kept column.
-func (g *gather) keptItems(document *rowRef, name string) (data []byte, items int) {
+func (g *rowGatherer) keptItems(document *rowRef, name string) (data []byte, items int) {
 	t := g.tables[document.table]
 	// A stream provides the values through a function. Other tables have them in their batch.
-	if streamItems := g.kept[document.table]; streamItems != nil && t.keeps(name) {
+	if streamItems := g.kept[document.table]; streamItems != nil && t.keepsColumn(name) {
 		return streamItems(columnIndex(t.Columns(), name), document.row)
 	}
 	return t.keptItems(g.batches[document.table], name, document.row)
 }
 
 // documentName names a document in a message.
-func (g *gather) documentName(document *rowRef) string {
+func (g *rowGatherer) documentName(document *rowRef) string {
 	t := g.tables[document.table]
 	if t.stream != nil {
-		return fmt.Sprintf("a document of source %d (%s)", t.number, t.name)
+		return fmt.Sprintf("a document of source %d (%s)", t.index, t.name)
 	}
 	return fmt.Sprintf("row %d of %s", g.tableRow(document), t.name)
 }
 
 func totalItems(values []keptValues) (total int) {
 	for _, v := range values {
-		total += v.items
+		total += v.numItems
 	}
 	return total
 }
 
-// copyKept fills a kept column with the values of each segment, and sets the offsets of its rows. For example, if
+// copyKeptValues fills a kept column with the values of each segment, and sets the offsets of its rows. For example, if
 // packed row 0 has segments with 2 and 3 items, and row 1 has one with 4, the offsets are [0, 5, 9].
-func copyKept(to cells, values []keptValues, segments []segment, rowLength int) {
-	to.Offsets[0] = 0
+func copyKeptValues(dst listColumn, values []keptValues, segments []segment, rowLength int) {
+	dst.Offsets[0] = 0
 	tokensBefore, itemsCopied := 0, 0
 	for i, v := range values {
-		if v.items > 0 {
-			destination := to.Data[itemsCopied*to.itemBytes:][:v.items*to.itemBytes]
-			copyAs(destination, to.Type, v.data, v.valueType)
+		if v.numItems > 0 {
+			destination := dst.Data[itemsCopied*dst.itemBytes:][:v.numItems*dst.itemBytes]
+			copyAs(destination, dst.Type, v.data, v.valueType)
 		}
-		itemsCopied += v.items
+		itemsCopied += v.numItems
 		row := tokensBefore / rowLength
-		to.Offsets[row+1] = int32(itemsCopied) // the row's last segment sets the final value
+		dst.Offsets[row+1] = int32(itemsCopied) // the row's last segment sets the final value
 		tokensBefore += segments[i].length
 	}
 }
@@ -110,10 +110,10 @@ func copyKept(to cells, values []keptValues, segments []segment, rowLength int) 
 // copyPositions fills a kept position_ids column. A position may have several axes, such as time, height and width.
 // Documents store the shape [tokens, axes], which is transposed to the batch's shape [rows, axes, rowLength]. A
 // segment without stored positions counts from 0 on each axis.
-func copyPositions(to batch.Column, values []keptValues, segments []segment, rowLength int) {
-	positions := batch.View[int64](to)
-	axes := to.Values() / rowLength // Values is the number of values in one row
-	var stored []int64              // the positions of the current document; the buffer is reused
+func copyPositions(dst batch.Column, values []keptValues, segments []segment, rowLength int) {
+	positions := batch.View[int64](dst)
+	axes := dst.Values() / rowLength // Values is the number of values in one row
+	var stored []int64               // the positions of the current document; the buffer is reused
 	tokensBefore := 0
 	for i, s := range segments {
 		stored = values[i].appendInt64(stored[:0])
@@ -134,9 +134,9 @@ func copyPositions(to batch.Column, values []keptValues, segments []segment, row
 }
 
 // appendInt64 appends the values, converted to int64.
-func (v keptValues) appendInt64(to []int64) []int64 {
-	if v.items == 0 {
-		return to
+func (v keptValues) appendInt64(dst []int64) []int64 {
+	if v.numItems == 0 {
+		return dst
 	}
-	return batch.Append(to, batch.Column{Field: batch.Field{Type: v.valueType}, Data: v.data})
+	return batch.Append(dst, batch.Column{Field: batch.Field{Type: v.valueType}, Data: v.data})
 }

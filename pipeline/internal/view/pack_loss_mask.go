@@ -24,7 +24,7 @@ type maskColumn struct {
 }
 
 // checkLossMask fails if a column can't be Packing.LossMask.
-func (t *table) checkLossMask(name string, columns []shards.Column) error {
+func (t *sourceTable) checkLossMask(name string, columns []shards.Column) error {
 	i := columnIndex(columns, name)
 	if i < 0 {
 		return fault.Optionf("pipeline: Packing.LossMask column %q was not found in dataset %s; available columns: %q",
@@ -44,10 +44,10 @@ func (t *table) checkLossMask(name string, columns []shards.Column) error {
 
 // findLossMasks sets t.masks. If the user has set Packing.LossMask (t.lossMask), that column is the only mask. Otherwise
 // t.masks lists the columns that look like a loss mask.
-func (t *table) findLossMasks() {
+func (t *sourceTable) findLossMasks() {
 	for i, c := range t.effectiveColumns() {
 		applied := c.Name == t.lossMask
-		isTokensOrKept := c.Name == t.tokenColumn || t.keeps(c.Name)
+		isTokensOrKept := c.Name == t.tokenColumn || t.keepsColumn(c.Name)
 		suspected := t.lossMask == "" && !isTokensOrKept && looksLikeLossMask(c)
 		if applied || suspected {
 			t.masks = append(t.masks, maskColumn{column: i, applied: applied})
@@ -55,29 +55,29 @@ func (t *table) findLossMasks() {
 	}
 }
 
-// otherMask matches the names of masks that mark something other than the tokens to train on.
-var otherMask = lazy.Regexp(`attention|special|masked|prompt|instruction|pad|image|vision|video|audio`)
+// nonLossMaskName matches the names of masks that mark something other than the tokens to train on.
+var nonLossMaskName = lazy.Regexp(`attention|special|masked|prompt|instruction|pad|image|vision|video|audio`)
 
 // looksLikeLossMask guesses from a column's name and shape whether it is a loss mask.
 func looksLikeLossMask(c shards.Column) bool {
 	name := strings.ToLower(c.Name)
-	return strings.Contains(name, "mask") && !otherMask().MatchString(name) && len(c.Shape) == 1
+	return strings.Contains(name, "mask") && !nonLossMaskName().MatchString(name) && len(c.Shape) == 1
 }
 
 // isOmittedLossMask reports whether a column is the loss mask of t, and must be omitted from the batches. A loss mask
 // is omitted in two cases: if it is attention_mask, which a model must not receive with packed rows, or if some source
 // lacks the column.
-func (r *Reader) isOmittedLossMask(t *table, name string) bool {
+func (r *Reader) isOmittedLossMask(t *sourceTable, name string) bool {
 	if name != t.lossMask {
 		return false
 	}
-	lacksColumn := func(other *table) bool { return !hasColumn(other.effectiveColumns(), name) }
+	lacksColumn := func(other *sourceTable) bool { return !hasColumn(other.effectiveColumns(), name) }
 	return name == attentionMask || slices.ContainsFunc(r.tables, lacksColumn)
 }
 
 // maskLabels sets the labels to ignoredLabel where Packing.LossMask is 0. It warns if a column that only
 // looks like a loss mask would exclude some labels. g has the documents of the segments.
-func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) error {
+func (r *Reader) maskLabels(targets []int64, g *rowGatherer, segments []segment) error {
 	for _, s := range segments {
 		segmentTargets := targets[:s.length]
 		targets = targets[s.length:]
@@ -100,9 +100,9 @@ func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) erro
 }
 
 // applyMask applies a mask to the labels of one segment.
-func applyMask(m maskColumn, targets []int64, g *gather, s segment) error {
+func applyMask(m maskColumn, targets []int64, g *rowGatherer, s segment) error {
 	column := g.tableColumn(s.table, m.column)
-	values, err := g.valuesOf(&column, s)
+	values, err := g.segmentValues(&column, s)
 	if err != nil {
 		return err
 	}
@@ -115,12 +115,12 @@ func applyMask(m maskColumn, targets []int64, g *gather, s segment) error {
 }
 
 // checkSuspectedMask warns if a column that looks like a loss mask would exclude some labels of a segment.
-func (r *Reader) checkSuspectedMask(m maskColumn, targets []int64, g *gather, s segment) error {
+func (r *Reader) checkSuspectedMask(m maskColumn, targets []int64, g *rowGatherer, s segment) error {
 	if r.warned.Done("mask") { // the warning has been issued already
 		return nil
 	}
 	column := g.tableColumn(s.table, m.column)
-	values, err := g.valuesOf(&column, s)
+	values, err := g.segmentValues(&column, s)
 	if err != nil {
 		return err
 	}
@@ -141,13 +141,13 @@ func (r *Reader) checkSuspectedMask(m maskColumn, targets []int64, g *gather, s 
 	t := g.tables[s.table]
 	meansSomethingElse := !keepsSome && hasColumn(t.Columns(), labels)
 	if !meansSomethingElse {
-		r.warnOfUnappliedMask(t, column.Name)
+		r.warnUnappliedMask(t, column.Name)
 	}
 	return nil
 }
 
-// warnOfUnappliedMask warns, once, that a suspected loss mask is not applied.
-func (r *Reader) warnOfUnappliedMask(t *table, column string) {
+// warnUnappliedMask warns, once, that a suspected loss mask is not applied.
+func (r *Reader) warnUnappliedMask(t *sourceTable, column string) {
 	r.warned.Do("mask", func() {
 		t.opts.Warn(fmt.Sprintf("%s: tokens for which column %q is 0 are included in the packed labels and contribute "+
 			"to the loss; to exclude them, set Packing.LossMask to %[2]q", t.name, column))

@@ -12,7 +12,7 @@ import (
 )
 
 // This file handles "optional" columns in packing: per-token columns that may be missing from a document or from
-// a whole source. A missing column is read as an empty list, which gather.valuesOf replaces with the fill value for
+// a whole source. A missing column is read as an empty list, which gather.segmentValues replaces with the fill value for
 // each token.
 //
 // The token type columns (keep.TokenTypes) are optional by default. Options.Fill replaces the nulls in any column, and
@@ -22,15 +22,15 @@ import (
 // A table has two lists of columns. t.storedColumns lists all columns of its data, and t.effectiveColumns() lists
 // those that it provides for packing.
 
-// optionalFills computes table.fills, the fill value of each optional column, from Options.Fill and Packing.Keep.
-func optionalFills(requested map[string]float64, kept []string) map[string]float64 {
+// optionalFillValues computes table.fills, the fill value of each optional column, from Options.Fill and Packing.Keep.
+func optionalFillValues(requested map[string]float64, excluded []string) map[string]float64 {
 	fills := map[string]float64{}
 	for _, name := range keep.TokenTypes {
 		fills[name] = 0
 	}
 	maps.Copy(fills, requested)
 	// "*" is the wildcard of Options.Fill, not a column. The other names have their own rules in packing.
-	neverOptional := append([]string{"*", inputIDs, attentionMask, positionIDs}, kept...)
+	neverOptional := append([]string{"*", inputIDs, attentionMask, positionIDs}, excluded...)
 	for _, name := range neverOptional {
 		delete(fills, name)
 	}
@@ -38,33 +38,33 @@ func optionalFills(requested map[string]float64, kept []string) map[string]float
 }
 
 // isOptional reports whether documents may omit a column, which is the case if it has a fill value.
-func (t *table) isOptional(column string) bool {
-	_, ok := t.fills[column]
+func (t *sourceTable) isOptional(column string) bool {
+	_, ok := t.fillValues[column]
 	return ok
 }
 
 // findFillColumns checks that the names in t's Options.Fill and Options.FillText match a column. This was not checked
 // when t was opened, because an optional column may exist only in a different source, or only in the later documents of
 // a stream.
-func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
+func (r *Reader) findFillColumns(ctx context.Context, t *sourceTable) error {
 	names := slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText)))
 	for _, name := range names {
 		if t.isExemptFromFillCheck(name) {
 			continue
 		}
-		if r.anySourcePacks(name) { // already found
+		if r.anySourceProvides(name) { // already found
 			continue
 		}
 		isStored := hasColumn(t.storedColumns, name)
 		if !isStored && slices.Contains(keep.TokenTypes, name) {
 			// A token type column always contains integers, so it can be added without finding it in the data.
-			t.addOptional(int64Lists(name))
+			t.addOptionalColumn(int64ListColumn(name))
 		}
 		// Search even if the column is stored: a stream may need more documents to see that it has one value per token.
 		if err := r.searchStreams(ctx, name); err != nil {
 			return err
 		}
-		if found := isStored || r.anySourcePacks(name); !found {
+		if found := isStored || r.anySourceProvides(name); !found {
 			return fault.Optionf("pipeline: a fill value is set for column %q, but no such column was found in %s; "+
 				"correct the name, or remove the fill value (in a stream, the column must have "+
 				"one value per token and appear in the first documents)", name, t.name)
@@ -75,7 +75,7 @@ func (r *Reader) findFillColumns(ctx context.Context, t *table) error {
 
 // isExemptFromFillCheck reports whether a name with a fill value is accepted without finding an optional column for it.
 // For example, the fill value of a stored scalar column only replaces its nulls.
-func (t *table) isExemptFromFillCheck(name string) bool {
+func (t *sourceTable) isExemptFromFillCheck(name string) bool {
 	if i := columnIndex(t.storedColumns, name); i >= 0 && isList(t.storedColumns[i]) {
 		return false // a list may be a per-token column
 	}
@@ -92,9 +92,9 @@ func (t *table) isExemptFromFillCheck(name string) bool {
 	return slices.ContainsFunc(t.storedColumns, coversName)
 }
 
-// anySourcePacks reports whether some source provides a column for packing.
-func (r *Reader) anySourcePacks(name string) bool {
-	return slices.ContainsFunc(r.tables, func(t *table) bool { return hasColumn(t.effectiveColumns(), name) })
+// anySourceProvides reports whether some source provides a column for packing.
+func (r *Reader) anySourceProvides(name string) bool {
+	return slices.ContainsFunc(r.tables, func(t *sourceTable) bool { return hasColumn(t.effectiveColumns(), name) })
 }
 
 // searchStreams looks for an optional column in the streams that have a fill value for it. It reads ahead in one after
@@ -104,7 +104,7 @@ func (r *Reader) searchStreams(ctx context.Context, name string) error {
 		if t.stream == nil || !t.isOptional(name) {
 			continue
 		}
-		if r.anySourcePacks(name) {
+		if r.anySourceProvides(name) {
 			return nil
 		}
 		if err := t.stream.FindOptional(ctx, name); err != nil {
@@ -114,35 +114,35 @@ func (r *Reader) searchStreams(ctx context.Context, name string) error {
 	return nil
 }
 
-// addOptionalFromOthers adds to t the optional columns that only other sources have.
-func (r *Reader) addOptionalFromOthers(t *table) error {
+// addMissingOptionalColumns adds to t the optional columns that only other sources have.
+func (r *Reader) addMissingOptionalColumns(t *sourceTable) error {
 	for _, other := range r.tables {
 		for _, c := range other.effectiveColumns()[1:] { // skip the tokens, which come first
-			if !r.needsColumnOf(t, other, c.Name) {
+			if !r.lacksRequiredColumn(t, other, c.Name) {
 				continue
 			}
-			if fill, ok := r.agreedFill(other, c.Name); ok {
-				t.fills[c.Name] = fill // t adopts the fill value of other, which makes the column optional in t
+			if fill, ok := r.commonFillValue(other, c.Name); ok {
+				t.fillValues[c.Name] = fill // t adopts the fill value of other, which makes the column optional in t
 			}
 			if !t.isOptional(c.Name) {
 				continue // without a fill value, the column is simply missing, which matchColumns reports later
 			}
-			if t.hasUnpackable(c.Name) { // treating the column as missing would silently discard its values
+			if t.hasUnpackableColumn(c.Name) { // treating the column as missing would silently discard its values
 				return fault.Optionf("pipeline: cannot pack column %q: it has one number per token in source %s, but not in source %s; "+
 					"store it as one number per token in both sources, or exclude it with Options.Columns", c.Name, other.name, t.name)
 			}
-			t.addOptional(asNumbers(c)) // a column of bytes is packed as lists of uint8
+			t.addOptionalColumn(asNumbers(c)) // a column of bytes is packed as lists of uint8
 		}
 	}
 	return nil
 }
 
-// needsColumnOf reports whether t lacks a column of other, and must provide it for their rows to share a batch.
-func (r *Reader) needsColumnOf(t, other *table, name string) bool {
+// lacksRequiredColumn reports whether t lacks a column of other, and must provide it for their rows to share a batch.
+func (r *Reader) lacksRequiredColumn(t, peer *sourceTable, name string) bool {
 	switch {
 	case name == labels: // a table without labels uses its tokens
 		return false
-	case r.isOmittedLossMask(other, name) && name != t.lossMask:
+	case r.isOmittedLossMask(peer, name) && name != t.lossMask:
 		return false // the column is only the other table's loss mask, and does not appear in the batches
 	case slices.Contains(r.keptColumns(), name): // any source may omit a column of Packing.Keep
 		return false
@@ -150,17 +150,17 @@ func (r *Reader) needsColumnOf(t, other *table, name string) bool {
 	return !hasColumn(t.effectiveColumns(), name)
 }
 
-// agreedFill returns the fill value that source has for a column. ok is true if it has one, and no other source has a
+// commonFillValue returns the fill value that source has for a column. ok is true if it has one, and no other source has a
 // different one.
-func (r *Reader) agreedFill(source *table, name string) (fill float64, ok bool) {
-	fill, ok = source.fills[name]
-	disagrees := func(other *table) bool { return other.isOptional(name) && other.fills[name] != fill }
+func (r *Reader) commonFillValue(source *sourceTable, name string) (fill float64, ok bool) {
+	fill, ok = source.fillValues[name]
+	disagrees := func(other *sourceTable) bool { return other.isOptional(name) && other.fillValues[name] != fill }
 	return fill, ok && !slices.ContainsFunc(r.tables, disagrees)
 }
 
-// hasUnpackable reports whether the table stores a column in a form that cannot be packed. The column must not be among
+// hasUnpackableColumn reports whether the table stores a column in a form that cannot be packed. The column must not be among
 // t.effectiveColumns().
-func (t *table) hasUnpackable(name string) bool {
+func (t *sourceTable) hasUnpackableColumn(name string) bool {
 	i := columnIndex(t.storedColumns, name)
 	if i < 0 {
 		return false
@@ -174,8 +174,8 @@ func (t *table) hasUnpackable(name string) bool {
 	return !mayBePackable
 }
 
-// addOptional adds a column that has not been seen in the table. In a stream, later documents may still have it.
-func (t *table) addOptional(c shards.Column) {
+// addOptionalColumn adds a column that has not been seen in the table. In a stream, later documents may still have it.
+func (t *sourceTable) addOptionalColumn(c shards.Column) {
 	if t.stream != nil {
 		t.stream.AddOptional(c)
 		return

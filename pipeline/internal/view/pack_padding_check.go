@@ -10,15 +10,15 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// paddingCheck detects documents that were already padded by the tokenizer, whose padding would be packed as
+// paddedDocumentCheck detects documents that were already padded by the tokenizer, whose padding would be packed as
 // tokens. Only the attention mask shows this reliably, but packing does not normally read that column. So the check
 // looks for a document that begins or ends with a repeated token, and reads the mask of only that document. Each
 // distinct token triggers at most one such read.
-type paddingCheck struct {
+type paddedDocumentCheck struct {
 	minRepeats int // the number of repeats that makes a document suspicious
 
-	mu    sync.Mutex
-	tried []string // the bytes of each token that has triggered a read
+	mu            sync.Mutex
+	checkedTokens []string // the bytes of each token that has triggered a read
 }
 
 // maxPaddingTokens limits the number of distinct tokens that may trigger a read.
@@ -27,23 +27,23 @@ const maxPaddingTokens = 8
 const paddingAdvice = `tokenize without padding, or exclude the padding from the labels by setting Packing.LossMask to ` +
 	`"attention_mask"`
 
-// newPaddingCheck returns the check for a table. It returns nil if the table has no attention mask, or if that mask
+// newPaddedDocumentCheck returns the check for a table. It returns nil if the table has no attention mask, or if that mask
 // already excludes the padding from the loss.
-func newPaddingCheck(t *table) *paddingCheck {
+func newPaddedDocumentCheck(t *sourceTable) *paddedDocumentCheck {
 	i := columnIndex(t.Columns(), attentionMask)
 	hasMask := i >= 0 && isList(asNumbers(t.Columns()[i]))
 	switch {
 	case !hasMask || t.lossMask == attentionMask:
 		return nil
 	case t.Remote(): // reading a mask may download a shard again, so require stronger evidence
-		return &paddingCheck{minRepeats: 8}
+		return &paddedDocumentCheck{minRepeats: 8}
 	}
-	return &paddingCheck{minRepeats: 2}
+	return &paddedDocumentCheck{minRepeats: 2}
 }
 
-// warnOfPadding warns, at most once, if a document is padded. g holds the documents of a step, from all tables.
-func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
-	hasCheck := func(t *table) bool { return t.padding != nil }
+// warnIfAlreadyPadded warns, at most once, if a document is padded. g holds the documents of a step, from all tables.
+func (r *Reader) warnIfAlreadyPadded(ctx context.Context, g *rowGatherer) {
+	hasCheck := func(t *sourceTable) bool { return t.padding != nil }
 	if r.warned.Done("padding") || !slices.ContainsFunc(g.tables, hasCheck) {
 		return
 	}
@@ -54,7 +54,7 @@ func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
 			continue
 		}
 		document, _ := tokens[ref.table].row(ref.row)
-		if !t.padding.tryRepeatedToken(document, tokens[ref.table].itemBytes) {
+		if !t.padding.findNewRepeatedToken(document, tokens[ref.table].itemBytes) {
 			continue
 		}
 		if row := g.tableRow(&ref); t.isPadded(ctx, row) {
@@ -67,9 +67,9 @@ func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
 	}
 }
 
-// tryRepeatedToken reports whether a document begins or ends with repeats of a token that is not in c.tried.
+// findNewRepeatedToken reports whether a document begins or ends with repeats of a token that is not in c.tried.
 // If so, it adds the token to c.tried. Once that list is full, the result is always false.
-func (c *paddingCheck) tryRepeatedToken(document []byte, tokenBytes int) bool {
+func (c *paddedDocumentCheck) findNewRepeatedToken(document []byte, tokenBytes int) bool {
 	edgeBytes := c.minRepeats * tokenBytes
 	if len(document) < edgeBytes {
 		return false
@@ -78,27 +78,27 @@ func (c *paddingCheck) tryRepeatedToken(document []byte, tokenBytes int) bool {
 	for _, edge := range [2][]byte{suffix, prefix} {
 		// All tokens are the same if the edge equals itself shifted by one token.
 		repeatsOneToken := bytes.Equal(edge[tokenBytes:], edge[:edgeBytes-tokenBytes])
-		if repeatsOneToken && c.try(string(edge[:tokenBytes])) {
+		if repeatsOneToken && c.markChecked(string(edge[:tokenBytes])) {
 			return true
 		}
 	}
 	return false
 }
 
-// try adds a token to c.tried. It returns false if the token is already there, or if the list is full.
-func (c *paddingCheck) try(token string) bool {
+// markChecked adds a token to c.tried. It returns false if the token is already there, or if the list is full.
+func (c *paddedDocumentCheck) markChecked(token string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.tried) == maxPaddingTokens || slices.Contains(c.tried, token) {
+	if len(c.checkedTokens) == maxPaddingTokens || slices.Contains(c.checkedTokens, token) {
 		return false
 	}
-	c.tried = append(c.tried, token)
+	c.checkedTokens = append(c.checkedTokens, token)
 	return true
 }
 
 // isPadded reports whether the attention mask of a row contains a 0. Errors are ignored, because an unreadable
 // mask should not stop packing.
-func (t *table) isPadded(ctx context.Context, row int) bool {
+func (t *sourceTable) isPadded(ctx context.Context, row int) bool {
 	masks, err := t.openLists(attentionMask)
 	if err != nil {
 		return false

@@ -19,7 +19,7 @@ const maxInspectedRows = 1 << 16
 // hasValuePerToken reports whether a column has as many values as tokens in most of the first rows. A majority is
 // enough, because packing checks each row again when it reads the row. A tie also counts as true, except for an
 // optional column that needs evidence.
-func (t *table) hasValuePerToken(column string) (bool, error) {
+func (t *sourceTable) hasValuePerToken(column string) (bool, error) {
 	shardRows := t.Rows()
 	firstShard := slices.IndexFunc(shardRows, func(n int) bool { return n > 0 })
 	if firstShard < 0 { // the table is empty, so no row has a different length
@@ -36,7 +36,7 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 	end := min(inspected.Len(), next+maxInspectedRows)
 	for next < end {
 		// Each row votes +1 if its lengths match, and -1 if they differ.
-		votes, rowsRead, err := t.voteOnChunk(column, next, min(end-next, chunkRows))
+		votes, rowsRead, err := t.compareChunkLengths(column, next, min(end-next, chunkRows))
 		if err != nil {
 			return false, err
 		}
@@ -56,14 +56,14 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 }
 
 // storedLengthsMatchTokens reports whether a shard stores the same histogram of lengths for a column as for the tokens.
-func (t *table) storedLengthsMatchTokens(column string, shard int) bool {
+func (t *sourceTable) storedLengthsMatchTokens(column string, shard int) bool {
 	histogram := t.storedHistogram(column, shard)
 	return histogram != nil && maps.Equal(histogram, t.storedHistogram(t.tokenColumn, shard))
 }
 
 // storedHistogram returns the number of rows of each length in a shard's column, or nil if that is not stored.
 // Errors also give nil, because the caller then measures the rows instead.
-func (t *table) storedHistogram(column string, shard int) map[int]int {
+func (t *sourceTable) storedHistogram(column string, shard int) map[int]int {
 	histogramOf, _ := t.StoredLengths(t.opts.Context, column)
 	if histogramOf == nil {
 		return nil
@@ -73,7 +73,7 @@ func (t *table) storedHistogram(column string, shard int) map[int]int {
 }
 
 // firstReadableRow returns the first row that is not in a missing or corrupt file, or 0 if there is none.
-func (t *table) firstReadableRow() int {
+func (t *sourceTable) firstReadableRow() int {
 	if t.isCustom() { // custom data has no files
 		return 0
 	}
@@ -88,14 +88,14 @@ func (t *table) firstReadableRow() int {
 	return 0
 }
 
-// voteOnChunk compares the length of a column with the number of tokens in up to n rows, starting at first. votes is
+// compareChunkLengths compares the length of a column with the number of tokens in up to n rows, starting at first. votes is
 // the number of rows that match, minus the number that differ. Rows that omit an optional column do not vote.
-func (t *table) voteOnChunk(column string, first, n int) (votes, rowsRead int, err error) {
+func (t *sourceTable) compareChunkLengths(column string, first, n int) (votes, rowsRead int, err error) {
 	tokenCounts, err := tableToInspect(t.Table).LengthsIn(t.opts.Context, t.tokenColumn, first, first+n)
 	if err != nil {
 		return 0, 0, err
 	}
-	lengths, err := t.lengthsFrom(column, first, n)
+	lengths, err := t.columnLengths(column, first, n)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -108,8 +108,8 @@ func (t *table) voteOnChunk(column string, first, n int) (votes, rowsRead int, e
 	return votes, len(lengths), nil
 }
 
-// lengthsFrom returns the lengths of n rows, starting at first. The column contains either lists or bytes.
-func (t *table) lengthsFrom(column string, first, n int) ([]int, error) {
+// columnLengths returns the lengths of n rows, starting at first. The column contains either lists or bytes.
+func (t *sourceTable) columnLengths(column string, first, n int) ([]int, error) {
 	inspected := tableToInspect(t.Table)
 	if t.isListColumn(column) {
 		return inspected.LengthsIn(t.opts.Context, column, first, first+n)
@@ -131,6 +131,6 @@ func (t *table) lengthsFrom(column string, first, n int) ([]int, error) {
 }
 
 // isListColumn reports whether the named column, which the table must have, contains lists.
-func (t *table) isListColumn(name string) bool {
+func (t *sourceTable) isListColumn(name string) bool {
 	return isList(t.Columns()[columnIndex(t.Columns(), name)])
 }

@@ -28,7 +28,7 @@ type segment struct {
 func (s segment) isPadding() bool { return s.rowRef == nil }
 
 // readSegments reads the documents of a step into g. It returns the segments of all its packed rows, in order.
-func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *gather) ([]segment, error) {
+func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *rowGatherer) ([]segment, error) {
 	pieces, err := r.requestPieces(ctx, step.Samples, g)
 	if err != nil {
 		return nil, err
@@ -36,7 +36,7 @@ func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *gather) (
 	if err := g.read(ctx, step); err != nil {
 		return nil, err
 	}
-	if usesKeep := len(r.kept) > 0 || r.keepsPositions; usesKeep { // Packing.Keep is set
+	if usesKeep := len(r.keptNames) > 0 || r.keepsPositions; usesKeep { // Packing.Keep is set
 		if err := g.checkDocumentNulls(); err != nil {
 			return nil, err
 		}
@@ -45,7 +45,7 @@ func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *gather) (
 	if err := g.checkLengths(tokens, pieces.expectedLengths); err != nil {
 		return nil, err
 	}
-	return r.cutSegments(g, tokens, pieces)
+	return r.buildSegments(g, tokens, pieces)
 }
 
 // pieceList describes the pieces of some packed rows. A piece is a segment whose length is not known yet: just a
@@ -60,11 +60,11 @@ type pieceList struct {
 type expectedLength struct{ piece, tokens int }
 
 // requestPieces looks up the pieces of the given packed rows, and adds their documents to g.
-func (r *Reader) requestPieces(ctx context.Context, samples []int, g *gather) (pieceList, error) {
+func (r *Reader) requestPieces(ctx context.Context, samples []int, g *rowGatherer) (pieceList, error) {
 	list := pieceList{offsets: make([]int, 0, cap(g.refs)), rowEnds: make([]int, len(samples))}
 	for k, sample := range samples {
-		packedSet, packedRow := r.set.find(sample)
-		documents, pieces, err := packedSet.piecesOf(ctx, packedRow)
+		packedSet, packedRow := r.set.resolveSample(sample)
+		documents, pieces, err := packedSet.packedRowPieces(ctx, packedRow)
 		if err != nil {
 			return pieceList{}, err
 		}
@@ -81,9 +81,9 @@ func (r *Reader) requestPieces(ctx context.Context, samples []int, g *gather) (p
 	return list, nil
 }
 
-// piecesOf returns the set to read a packed row's documents from, and the pieces that make up the row.
-func (s *Set) piecesOf(ctx context.Context, row int) (*Set, []groups.Piece, error) {
-	if s.streams {
+// packedRowPieces returns the set to read a packed row's documents from, and the pieces that make up the row.
+func (s *Set) packedRowPieces(ctx context.Context, row int) (*Set, []groups.Piece, error) {
+	if s.hasStreams {
 		// A stream's documents have no numbers of their own, so each piece carries the number of its packed row. For
 		// example, a request for the rows [7, 7, 7] returns the 3 pieces of packed row 7.
 		n, err := s.table.stream.Pieces(ctx, row)
@@ -95,14 +95,14 @@ func (s *Set) piecesOf(ctx context.Context, row int) (*Set, []groups.Piece, erro
 
 // checkDocumentNulls fails if a document has a null that would silently become zero. A table normally rejects such nulls
 // itself. But a table with Packing.Keep accepts all nulls, because a document may have no values in a kept column.
-func (g *gather) checkDocumentNulls() error {
+func (g *rowGatherer) checkDocumentNulls() error {
 	for _, ref := range g.refs {
 		t := g.tables[ref.table]
-		if len(t.keep) == 0 {
+		if len(t.keepColumns) == 0 {
 			continue
 		}
 		for name, nulls := range g.batches[ref.table].Nulls {
-			if err := keep.CheckNull(name, nulls[ref.row], t.keep, t.opts); err != nil {
+			if err := keep.CheckNull(name, nulls[ref.row], t.keepColumns, t.opts); err != nil {
 				return g.errorAt(&ref, "%v", err)
 			}
 		}
@@ -111,7 +111,7 @@ func (g *gather) checkDocumentNulls() error {
 }
 
 // checkLengths fails if a document no longer has the expected number of tokens. tokens is indexed by table.
-func (g *gather) checkLengths(tokens []cells, expectedLengths []expectedLength) error {
+func (g *rowGatherer) checkLengths(tokens []listColumn, expectedLengths []expectedLength) error {
 	for _, expected := range expectedLengths {
 		ref := &g.refs[expected.piece]
 		if _, actual := tokens[ref.table].row(ref.row); actual != expected.tokens {
@@ -122,9 +122,9 @@ func (g *gather) checkLengths(tokens []cells, expectedLengths []expectedLength) 
 	return nil
 }
 
-// cutSegments turns pieces into segments. Each piece extends to the end of its document or of its packed row,
+// buildSegments turns pieces into segments. Each piece extends to the end of its document or of its packed row,
 // whichever comes first. Any space left in a row becomes padding.
-func (r *Reader) cutSegments(g *gather, tokens []cells, pieces pieceList) ([]segment, error) {
+func (r *Reader) buildSegments(g *rowGatherer, tokens []listColumn, pieces pieceList) ([]segment, error) {
 	segments := make([]segment, 0, len(pieces.offsets)+len(pieces.rowEnds))
 	rowStart := 0
 	for _, rowEnd := range pieces.rowEnds {
@@ -137,7 +137,7 @@ func (r *Reader) cutSegments(g *gather, tokens []cells, pieces pieceList) ([]seg
 				return nil, g.errorAt(ref, "the row length has changed since the dataset was packed; reopen the dataset")
 			}
 			if isSplit := length < documentLength; isSplit {
-				g.tables[ref.table].warnOfSplit() // warns only if the document has a loss mask
+				g.tables[ref.table].warnDocumentSplit() // warns only if the document has a loss mask
 			}
 			segments = append(segments, segment{rowRef: ref, offset: offset, length: length, documentLength: documentLength})
 			free -= length

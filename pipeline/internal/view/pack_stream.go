@@ -24,21 +24,21 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 		Length:   p.Length,
 		Strategy: strategy,
 		Keep:     p.Keep,
-		Fills:    t.fills,
-		Drop:     p.TooLong == drop,
-		LeftOut:  t.warnOfLeftOut,
-		Split:    t.warnOfSplit,
+		Fills:    t.fillValues,
+		Drop:     p.TooLong == dropTooLong,
+		LeftOut:  t.warnColumnOmitted,
+		Split:    t.warnDocumentSplit,
 		Choose: func(columns []shards.Column, data []batch.Column) ([]string, error) {
 			return t.chooseStreamColumns(p.Column, columns, data)
 		},
 	})
 	// Record the packing for saved cursors, so that resuming detects a change.
-	s.addFact("packing to length %d by %s", p.Length, strategy)
-	if p.TooLong == drop {
-		s.addFact("no documents longer than a row")
+	s.addProperty("packing to length %d by %s", p.Length, strategy)
+	if p.TooLong == dropTooLong {
+		s.addProperty("no documents longer than a row")
 	}
 	if len(p.Keep) > 0 { // these columns take up space in the stream's shuffle buffer, so they affect the order
-		s.addFact("keeping %s", keptNames(p))
+		s.addProperty("keeping %s", formatKeptColumns(p))
 	}
 	s.packing = &p
 	s.tokensPerRow = float64(p.Length)
@@ -47,22 +47,22 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 
 // chooseStreamColumns returns the columns to pack: the tokens, the loss mask, and the lists that have one value per
 // token in at least half of the rows. data[i] contains the first rows of the stream for columns[i].
-func (t *table) chooseStreamColumns(tokenColumn string, columns []shards.Column, data []batch.Column) ([]string, error) {
+func (t *sourceTable) chooseStreamColumns(tokenColumn string, columns []shards.Column, data []batch.Column) ([]string, error) {
 	// packed starts with the tokens and the loss mask. candidates are the other list columns.
 	packed, candidates, err := t.classifyColumns(tokenColumn, columns)
 	if err != nil {
 		return nil, err
 	}
-	tokens := cellsOf(data[columnIndex(columns, t.tokenColumn)])
+	tokens := newListColumn(data[columnIndex(columns, t.tokenColumn)])
 	for _, name := range candidates {
-		votes, someRowsOmit := compareWithTokens(cellsOf(data[columnIndex(columns, name)]), tokens)
+		votes, anyOmitted := compareWithTokens(newListColumn(data[columnIndex(columns, name)]), tokens)
 		switch {
-		case someRowsOmit && t.isOptional(name):
+		case anyOmitted && t.isOptional(name):
 			// Rows may omit this column because it has a fill value. The stream finds and adds such columns itself.
 		case votes >= 0: // at least as many rows match as differ
 			packed = append(packed, name)
 		default:
-			t.warnOfLengthMismatch(name)
+			t.warnLengthMismatch(name)
 		}
 	}
 	// Zeros in attention_mask show that the documents were padded. That is harmless only if it is also the loss mask.
@@ -77,14 +77,14 @@ func (t *table) chooseStreamColumns(tokenColumn string, columns []shards.Column,
 
 // compareWithTokens compares the length of each list with the number of tokens in its row. votes is the number of rows
 // that match, minus the number that differ. someRowsOmit is true if a row has tokens, but an empty list.
-func compareWithTokens(lists, tokens cells) (votes int, someRowsOmit bool) {
+func compareWithTokens(lists, tokens listColumn) (votes int, anyOmitted bool) {
 	for row := range lists.Rows {
 		_, length := lists.row(row)
 		_, tokenCount := tokens.row(row)
 		votes += keep.LengthVote(length, tokenCount)
 		if length == 0 && tokenCount > 0 {
-			someRowsOmit = true
+			anyOmitted = true
 		}
 	}
-	return votes, someRowsOmit
+	return votes, anyOmitted
 }

@@ -11,12 +11,12 @@ import (
 // This file warns when packing changes what the model receives. A warning that is issued through warned.Do appears
 // only once for all sources.
 
-// warnOfJSON warns that a JSON column is omitted. It does so only if the column's name, fill value or contents suggest
+// warnJSONOmitted warns that a JSON column is omitted. It does so only if the column's name, fill value or contents suggest
 // that the user meant to pack it.
-func (t *table) warnOfJSON(column string) {
+func (t *sourceTable) warnJSONOmitted(column string) {
 	var advice string
 	switch {
-	case column == labels || t.isOptional(column) || t.hasTensors(column):
+	case column == labels || t.isOptional(column) || t.hasIrregularArrays(column):
 		advice = "use only numbers, and " + shapeAdvice
 	case strings.Contains(column, "mask"):
 		advice = "store 0 and 1 instead of true and false"
@@ -28,8 +28,8 @@ func (t *table) warnOfJSON(column string) {
 		"the column contains JSON instead of numeric lists; %s", t.name, column, advice))
 }
 
-// warnOfLengthMismatch warns if labels or a mask are omitted because they do not have one value per token.
-func (t *table) warnOfLengthMismatch(column string) {
+// warnLengthMismatch warns if labels or a mask are omitted because they do not have one value per token.
+func (t *sourceTable) warnLengthMismatch(column string) {
 	if column != labels && !strings.Contains(column, "mask") {
 		return
 	}
@@ -38,16 +38,16 @@ func (t *table) warnOfLengthMismatch(column string) {
 		"the list lengths do not match the number of tokens; store one value per token", t.name, column))
 }
 
-// warnOfLeftOut warns that a column of arrays or images is omitted. It skips the columns that have had a more specific
+// warnColumnOmitted warns that a column of arrays or images is omitted. It skips the columns that have had a more specific
 // warning, and those that packing replaces as a matter of course.
-func (t *table) warnOfLeftOut(column string) {
+func (t *sourceTable) warnColumnOmitted(column string) {
 	isReplacedByPacking := column == inputIDs || column == attentionMask
 	if isReplacedByPacking || slices.Contains(t.reportedOmissions, column) {
 		return
 	}
 	var format string
 	switch {
-	case slices.Contains(t.leftOutImages, column):
+	case slices.Contains(t.omittedImages, column):
 		format = "image column %q is omitted from packed batches; " +
 			"if the model requires the images, convert them to arrays in a Stream transform and add those to " +
 			"Packing.Keep, or else remove the column"
@@ -64,11 +64,11 @@ func (t *table) warnOfLeftOut(column string) {
 	t.warned.Do("left out "+column, func() { t.opts.Warn(t.name + ": " + fmt.Sprintf(format, column)) })
 }
 
-// warnOfFlattened warns if a column in Packing.Keep has one number per token, and so should be packed normally.
+// warnIfPerTokenColumnKept warns if a column in Packing.Keep has one number per token, and so should be packed normally.
 // Packing.Keep concatenates the values without padding, so they would not line up with the tokens.
 // values[i] contains the column's values for segments[i], which is one document or the padding of a row.
-func (r *Reader) warnOfFlattened(column string, values []keptValues, segments []segment) {
-	hasLists := slices.ContainsFunc(values, func(v keptValues) bool { return v.items > 1 })
+func (r *Reader) warnIfPerTokenColumnKept(column string, values []keptValues, segments []segment) {
+	hasLists := slices.ContainsFunc(values, func(v keptValues) bool { return v.numItems > 1 })
 	if column == positionIDs || !hasLists { // kept positions do line up with the tokens
 		return
 	}
@@ -84,20 +84,20 @@ func (r *Reader) warnOfFlattened(column string, values []keptValues, segments []
 // hasOneNumberPerToken reports whether each segment that has values has one number for each of its tokens.
 func hasOneNumberPerToken(values []keptValues, segments []segment) bool {
 	for i, v := range values {
-		if v.items == 0 {
+		if v.numItems == 0 {
 			continue
 		}
-		hasScalarItems := len(v.data) == v.items*v.valueType.Size()
-		if !hasScalarItems || v.items != segments[i].length {
+		hasScalarItems := len(v.data) == v.numItems*v.valueType.Size()
+		if !hasScalarItems || v.numItems != segments[i].length {
 			return false
 		}
 	}
 	return true
 }
 
-// warnOfSplit warns that a document with a loss mask was split, which may separate a completion from its prompt.
+// warnDocumentSplit warns that a document with a loss mask was split, which may separate a completion from its prompt.
 // attention_mask is exempt, because it only marks padding.
-func (t *table) warnOfSplit() {
+func (t *sourceTable) warnDocumentSplit() {
 	if t.lossMask == "" || t.lossMask == attentionMask {
 		return
 	}

@@ -15,19 +15,19 @@ import (
 // This file chooses the padding value of each column, and validates the options for padding. Options.Pad has the
 // values, and Options.PadMultiple rounds the padded length of a batch up to a multiple.
 
-// setPads sets r.pads to the padding value of each column, encoded in the column's type. A column's value comes from
+// initPadValues sets r.pads to the padding value of each column, encoded in the column's type. A column's value comes from
 // Options.Pad, or else from defaults. Every column that has a value must satisfy canPad.
-func (r *Reader) setPads(defaults map[string]float64, canPad func(shards.Column) bool) error {
-	requested, err := r.requestedPads()
+func (r *Reader) initPadValues(defaults map[string]float64, canPad func(shards.Column) bool) error {
+	requested, err := r.requestedPadValues()
 	if err != nil {
 		return err
 	}
 	pad := map[string]float64{}
 	maps.Copy(pad, defaults)
 	maps.Copy(pad, requested)
-	r.pads = make([][]byte, len(r.Columns))
+	r.padValues = make([][]byte, len(r.Columns))
 	for _, name := range slices.Sorted(maps.Keys(pad)) {
-		if r.leavesUnpadded(name) {
+		if r.defersPadding(name) {
 			continue
 		}
 		i := columnIndex(r.Columns, name)
@@ -35,27 +35,27 @@ func (r *Reader) setPads(defaults map[string]float64, canPad func(shards.Column)
 			return fault.Optionf("pipeline: invalid Options.Pad: "+
 				"column %q does not exist in the batches or is not a list column", name)
 		}
-		r.pads[i] = value.EncodeNumber(r.Columns[i].Type, pad[name])
-		if r.pads[i] == nil {
+		r.padValues[i] = value.EncodeNumber(r.Columns[i].Type, pad[name])
+		if r.padValues[i] == nil {
 			return invalidPadError(r.Columns[i], pad[name])
 		}
 	}
 	return nil
 }
 
-// leavesUnpadded reports whether Options.LoosePad applies to a name in Options.Pad, so that the Reader ignores it.
-func (r *Reader) leavesUnpadded(name string) bool {
+// defersPadding reports whether Options.LoosePad applies to a name in Options.Pad, so that the Reader ignores it.
+func (r *Reader) defersPadding(name string) bool {
 	i := columnIndex(r.Columns, name)
 	isMissingOrText := i < 0 || r.Columns[i].Kind == "string"
-	return isMissingOrText && slices.ContainsFunc(r.tables, func(t *table) bool { return t.opts.LoosePad })
+	return isMissingOrText && slices.ContainsFunc(r.tables, func(t *sourceTable) bool { return t.opts.LoosePad })
 }
 
 func invalidPadError(c shards.Column, pad float64) error {
 	return fault.Optionf("pipeline: invalid Options.Pad for column %q: value %v cannot be represented as %v", c.Name, pad, c.Type)
 }
 
-// requestedPads merges the Options.Pad of all tables. It fails if they disagree.
-func (r *Reader) requestedPads() (map[string]float64, error) {
+// requestedPadValues merges the Options.Pad of all tables. It fails if they disagree.
+func (r *Reader) requestedPadValues() (map[string]float64, error) {
 	merged := map[string]float64{}
 	for _, t := range r.tables {
 		for name, pad := range t.opts.Pad {
@@ -65,7 +65,7 @@ func (r *Reader) requestedPads() (map[string]float64, error) {
 			// Compare the bits, so that NaN equals NaN.
 			if earlier, ok := merged[name]; ok && math.Float64bits(earlier) != math.Float64bits(pad) {
 				return nil, fmt.Errorf("pipeline: source %d (%s) pads column %q with %v, but an earlier source uses %v; "+
-					"use the same padding value for all sources", t.number, t.name, name, pad, earlier)
+					"use the same padding value for all sources", t.index, t.name, name, pad, earlier)
 			}
 			merged[name] = pad
 		}
@@ -80,11 +80,11 @@ func (r *Reader) padMultiple() int { return r.tables[0].opts.PadMultiple }
 func (r *Reader) checkPadMultiple() error {
 	multiple := r.padMultiple()
 	// Buckets and packed rows are always padded. With Options.Whole (r.whole), the caller may pad the rows itself.
-	hasPadding := r.set.buckets || r.set.packing != nil || r.whole
+	hasPadding := r.set.isBucketed || r.set.packing != nil || r.encodesValues
 	for _, t := range r.tables {
 		if t.opts.PadMultiple != multiple {
 			return fault.Optionf("pipeline: Options.PadMultiple is %d for source %d (%s), but %d for source 0; "+
-				"use the same value for all sources", t.opts.PadMultiple, t.number, t.name, multiple)
+				"use the same value for all sources", t.opts.PadMultiple, t.index, t.name, multiple)
 		}
 		hasPadding = hasPadding || len(t.opts.Pad) > 0
 	}

@@ -18,7 +18,7 @@ type Reader struct {
 	Columns []shards.Column // the columns of the batches
 
 	// Tokens is the column that buckets are sorted by, or "" without buckets. If the user supplies the lengths
-	// instead of a column, it is givenLengthsMarker.
+	// instead of a column, it is explicitLengthsMarker.
 	Tokens string
 
 	// These two sets are normally the same. They differ if the rows are grouped into buckets of similar length: a step
@@ -26,16 +26,16 @@ type Reader struct {
 	set  *Set // defines the sample numbers in steps
 	rows *Set // defines the sample numbers in batches
 
-	tables     []*table
-	alloc      batch.Allocator
-	dir        string    // the working directory when the files were opened
-	hasSources bool      // whether the set contains a mixture or concatenation
-	whole      bool      // shards.Options.Whole: each cell is an encoded value, for reading rows individually
-	pads       [][]byte  // for each column, the value that pads it, or nil
-	addsMask   bool      // whether the last column is an attention mask that no table has
-	warned     once.Keys // the warnings that are issued only once for all sources
+	tables        []*sourceTable
+	alloc         batch.Allocator
+	workDir       string    // the working directory when the files were opened
+	hasSources    bool      // whether the set contains a mixture or concatenation
+	encodesValues bool      // shards.Options.Whole: each cell is an encoded value, for reading rows individually
+	padValues     [][]byte  // for each column, the value that pads it, or nil
+	addsMask      bool      // whether the last column is an attention mask that no table has
+	warned        once.Keys // the warnings that are issued only once for all sources
 
-	keptState // the columns of Packing.Keep
+	keptColumnState // the columns of Packing.Keep
 }
 
 // NewReader returns a Reader for s, after checking that its tables have compatible columns. The columns of streams are
@@ -45,30 +45,30 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 		return nil, err
 	}
 	r := &Reader{set: s, rows: s, tables: s.tables(), alloc: alloc}
-	r.dir, _ = os.Getwd()   // if this fails, no relative path can have been opened, so r.dir is not needed
-	s.markSources(noSource) // tells each set which source it belongs to
-	r.hasSources = len(s.collect(isJoin)) > 0
+	r.workDir, _ = os.Getwd()       // if this fails, no relative path can have been opened, so r.dir is not needed
+	s.assignSourceIndices(noSource) // tells each set which source it belongs to
+	r.hasSources = len(s.findNodes(isJoin)) > 0
 	r.attachTables()
 	firstTable := r.tables[0]
-	r.whole = firstTable.opts.Whole
-	if s.buckets {
+	r.encodesValues = firstTable.opts.Whole
+	if s.isBucketed {
 		r.rows = s.bucketedRows()
 		r.Tokens = firstTable.tokenColumn
 	}
 	if err := r.checkPadMultiple(); err != nil {
 		return r, err
 	}
-	if s.streams {
+	if s.hasStreams {
 		return r, nil
 	}
-	return r, r.describe(firstTable.opts.Context)
+	return r, r.initColumns(firstTable.opts.Context)
 }
 
 // attachTables tells each table its place in the Reader.
 func (r *Reader) attachTables() {
 	fileTables := 0
 	for i, t := range r.tables {
-		t.number = i
+		t.index = i
 		t.warned = &r.warned
 		if t.isCustom() { // a user's implementation of pipeline.Data has no files
 			t.fileTableIndex = -1
@@ -82,39 +82,39 @@ func (r *Reader) attachTables() {
 // bucketedRows returns a set that numbers the rows of all bucketed sources end to end.
 func (s *Set) bucketedRows() *Set {
 	var sources []*Set
-	for _, buckets := range s.collect(hasPlan) { // a set with a plan groups the rows of its child into buckets
+	for _, buckets := range s.findNodes(isGrouping) { // a set with a plan groups the rows of its child into buckets
 		sources = append(sources, buckets.child)
 	}
 	rows, _ := join(sources) // cannot fail, because all sources have plain rows
 	return rows
 }
 
-// describe sets the columns of the batches. If the set has streams, Describe must have found their columns first.
-func (r *Reader) describe(ctx context.Context) error {
+// initColumns sets the columns of the batches. If the set has streams, Describe must have found their columns first.
+func (r *Reader) initColumns(ctx context.Context) error {
 	switch firstTable := r.tables[0]; {
 	case firstTable.passthrough != nil || len(r.typedTables()) == 0:
 		// The batches come unchanged from the data of pipeline.New, or no table has typed columns because all are
 		// streams of opaque bytes. Either way, only user code knows the columns.
 		return nil
-	case firstTable.use == Direct:
+	case firstTable.readMode == Direct:
 		r.Columns = firstTable.Columns() // the only table builds the batches itself
 		return nil
 	case r.set.packing != nil:
-		return r.describePacked(ctx)
+		return r.initPackedColumns(ctx)
 	}
-	return r.describeRows()
+	return r.initUnpackedColumns()
 }
 
 // Rows returns the number of distinct samples that batches can contain. They are numbered from 0 to Rows()-1.
-func (r *Reader) Rows() int { return r.rows.n }
+func (r *Reader) Rows() int { return r.rows.numSamples }
 
 // Draws reports whether an epoch may read a sample many times, as with weighted sets, mixtures and streams.
-func (r *Reader) Draws() bool { return r.set.draw != nil || r.set.streams }
+func (r *Reader) Draws() bool { return r.set.weightedOrder != nil || r.set.hasStreams }
 
 // Resolve replaces the buckets of a step with their rows, and records the bucket boundaries in Step.Groups. It returns
 // a step that already lists rows unchanged.
 func (r *Reader) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
-	if listsRows := !r.set.buckets || step.Groups != nil; listsRows {
+	if listsRows := !r.set.isBucketed || step.Groups != nil; listsRows {
 		return step, nil
 	}
 	if err := r.set.checkRange(step.Samples); err != nil {
@@ -126,7 +126,7 @@ func (r *Reader) Resolve(ctx context.Context, step batch.Step) (batch.Step, erro
 // Read returns the batch of a step. If the set has buckets, the step must come from Resolve.
 func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	// A Direct table builds the final batch itself. If the set is that table, the samples are its row numbers.
-	if t := r.set.table; t != nil && t.use == Direct {
+	if t := r.set.table; t != nil && t.readMode == Direct {
 		return t.read(ctx, step)
 	}
 	if err := r.rows.checkRange(step.Samples); err != nil {
@@ -135,7 +135,7 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	if r.set.packing != nil {
 		return r.readPacked(ctx, step)
 	}
-	g := r.newGather(len(step.Samples)) // g reads one batch from each table that has requested rows
+	g := r.newRowGatherer(len(step.Samples)) // g reads one batch from each table that has requested rows
 	for _, sample := range step.Samples {
 		row := sample // without packing, each sample is one row
 		g.add(r.rows, row, sample)
@@ -144,22 +144,22 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	if err := g.read(ctx, step); err != nil {
 		return nil, err
 	}
-	if r.tables[0].use == Direct { // the set selects rows of a Direct table, so the batch only needs renumbering
+	if r.tables[0].readMode == Direct { // the set selects rows of a Direct table, so the batch only needs renumbering
 		return takeOnlyBatch(g, step)
 	}
-	if r.set.buckets {
-		r.warnOfChangedLengths(g)
+	if r.set.isBucketed {
+		r.warnIfLengthsChanged(g)
 	}
 	return r.merge(step, g)
 }
 
 // takeOnlyBatch returns the batch for a selection from a single table, without copying it. It takes the table's
 // batch from g, and replaces its row numbers with the sample numbers of step.
-func takeOnlyBatch(g *gather, step batch.Step) (*batch.Batch, error) {
+func takeOnlyBatch(g *rowGatherer, step batch.Step) (*batch.Batch, error) {
 	b, requestedRows := g.batches[0], g.rows[0]
 	if !slices.Equal(b.Samples, requestedRows) { // the user's Data.Read has dropped or reordered rows
 		var err error
-		if step, err = stepOfReturnedRows(b, requestedRows, step); err != nil {
+		if step, err = matchStepToBatch(b, requestedRows, step); err != nil {
 			return nil, err
 		}
 	}
@@ -168,10 +168,10 @@ func takeOnlyBatch(g *gather, step batch.Step) (*batch.Batch, error) {
 	return b, nil
 }
 
-// stepOfReturnedRows returns step with the samples whose rows are in b. requestedRows[k] is the row that was
+// matchStepToBatch returns step with the samples whose rows are in b. requestedRows[k] is the row that was
 // requested for step.Samples[k].
-func stepOfReturnedRows(b *batch.Batch, requestedRows []int, step batch.Step) (batch.Step, error) {
-	if samples := renumber(b.Samples, requestedRows, step.Samples); samples != nil {
+func matchStepToBatch(b *batch.Batch, requestedRows []int, step batch.Step) (batch.Step, error) {
+	if samples := rowsToSamples(b.Samples, requestedRows, step.Samples); samples != nil {
 		step.Samples = samples
 		step.Padded = b.Padded
 		return step, nil
@@ -185,10 +185,10 @@ func stepOfReturnedRows(b *batch.Batch, requestedRows []int, step batch.Step) (b
 		"got samples %v, but requested %v", b.Samples, requestedRows)
 }
 
-// renumber translates the row numbers that Data.Read returned into sample numbers. requested[k] is the row
+// rowsToSamples translates the row numbers that Data.Read returned into sample numbers. requested[k] is the row
 // that was requested for samples[k]. The result is nil if a returned row was not requested.
-func renumber(returned, requested, samples []int) []int {
-	renumbered := match.Rows(returned, requested) // the index of each returned row in requested, or -1
+func rowsToSamples(returnedRows, requestedRows, samples []int) []int {
+	renumbered := match.Rows(returnedRows, requestedRows) // the index of each returned row in requested, or -1
 	for i, k := range renumbered {
 		if k < 0 {
 			return nil

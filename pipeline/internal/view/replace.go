@@ -64,7 +64,7 @@ func replaceWithFirst(samples []int, lost *Losses, candidates func(sample int) i
 		if !lost.Has(sample) {
 			continue
 		}
-		replacement, ok := firstOf(candidates(sample))
+		replacement, ok := firstValue(candidates(sample))
 		if !ok {
 			source := lost.reader.rows.sourceOf(sample)
 			return nil, source.errorf("cannot skip the unreadable rows: no rows are left to replace them, because all " +
@@ -75,8 +75,8 @@ func replaceWithFirst(samples []int, lost *Losses, candidates func(sample int) i
 	return replaced, nil
 }
 
-// firstOf returns the first value of a sequence, or false if it is empty.
-func firstOf(samples iter.Seq[int]) (int, bool) {
+// firstValue returns the first value of a sequence, or false if it is empty.
+func firstValue(samples iter.Seq[int]) (int, bool) {
 	for sample := range samples {
 		return sample, true
 	}
@@ -86,13 +86,13 @@ func firstOf(samples iter.Seq[int]) (int, bool) {
 // usableCandidates yields the candidates for a lost sample that are allowed, readable, and from the same source.
 func (r *Replacer) usableCandidates(sample, epoch int, lost *Losses, allowedRows *Allowed) iter.Seq[int] {
 	// Candidates come from the part of the mixture or concatenation that contains the sample.
-	part, partStart := lost.reader.rows.joinedPartWith(sample)
+	part, partStart := lost.reader.rows.componentContaining(sample)
 	sampleInPart := sample - partStart
 	// That part may itself have several sources, if it is a selection from a concatenation. So compare sources too.
 	source := part.sourceOf(sampleInPart)
 	return func(yield func(int) bool) {
 		for candidate := range r.candidates(part, sampleInPart, epoch) {
-			if lost.isLostIn(part, candidate) || part.sourceOf(candidate) != source {
+			if lost.isSampleLost(part, candidate) || part.sourceOf(candidate) != source {
 				continue
 			}
 			replacement := partStart + candidate
@@ -103,9 +103,9 @@ func (r *Replacer) usableCandidates(sample, epoch int, lost *Losses, allowedRows
 	}
 }
 
-// joinedPartWith descends through mixtures and concatenations to the set that contains a sample. start is the
+// componentContaining descends through mixtures and concatenations to the set that contains a sample. start is the
 // number that the part's first sample has in s.
-func (s *Set) joinedPartWith(sample int) (part *Set, start int) {
+func (s *Set) componentContaining(sample int) (part *Set, start int) {
 	part = s
 	for part.children != nil {
 		i := intervalIndex(part.childStarts, sample-start)
@@ -117,13 +117,13 @@ func (s *Set) joinedPartWith(sample int) (part *Set, start int) {
 
 // sourceOf returns the set that a sample comes from: a table's set for a plain row, or the packed set for a packed row.
 func (s *Set) sourceOf(sample int) *Set {
-	node, row := s.find(sample)
+	node, row := s.resolveSample(sample)
 	isPackedRow := node.plan != nil
 	isInsideJoin := node.source != noSource // if so, the whole set belongs to one source of a mixture or concatenation
 	if isPackedRow && !isInsideJoin && len(node.tables()) > 1 {
 		// Several sources were joined and then packed, so use the source of the row's first document.
 		if pieces := node.plan.Planned(row); len(pieces) > 0 { // empty until the row's documents have been chosen
-			node, _ = node.child.find(pieces[0].Document)
+			node, _ = node.child.resolveSample(pieces[0].Document)
 		}
 	}
 	return node

@@ -12,28 +12,28 @@ import (
 // batches.
 //
 // Bucketing groups rows of similar length. Reader.Tokens and each table's tokenColumn name the list column that is
-// measured. They are "" without buckets. If the user supplies the lengths, they hold the placeholder givenLengthsMarker.
+// measured. They are "" without buckets. If the user supplies the lengths, they hold the placeholder explicitLengthsMarker.
 
 // ignoredLabel is the label that the loss function ignores.
 const ignoredLabel = -100
 
-// describeRows sets r.Columns and r.pads for unpacked batches.
-func (r *Reader) describeRows() error {
+// initUnpackedColumns sets r.Columns and r.pads for unpacked batches.
+func (r *Reader) initUnpackedColumns() error {
 	if err := r.matchUnpackedColumns(); err != nil {
 		return err
 	}
-	r.warnOfUnconvertedFloats()
+	r.warnUnconvertedFloats()
 	if err := r.checkSameBucketing(); err != nil {
 		return err
 	}
 	r.makePaddedListsRagged()
 	// Plain rows get no default padding. Nor do rows that are read individually (Options.Whole).
-	if !r.set.buckets || r.whole {
-		return r.setPads(nil, isRagged)
+	if !r.set.isBucketed || r.encodesValues {
+		return r.initPadValues(nil, isRagged)
 	}
 	// Give bucketed batches what Hugging Face transformers models expect: an attention mask, int64 tokens and padding.
 	maskedColumn := r.attentionMaskSource()
-	canBuildMask := maskedColumn != givenLengthsMarker
+	canBuildMask := maskedColumn != explicitLengthsMarker
 	if canBuildMask && !hasColumn(r.Columns, attentionMask) {
 		r.addAttentionMask(maskedColumn)
 	}
@@ -41,7 +41,7 @@ func (r *Reader) describeRows() error {
 	if err := r.checkTokensArePadded(maskedColumn); err != nil {
 		return err
 	}
-	return r.setPads(r.defaultBucketPads(), isRagged)
+	return r.initPadValues(r.defaultBucketPads(), isRagged)
 }
 
 // checkSameBucketing fails unless each table is bucketed by the same column as the first one.
@@ -50,13 +50,13 @@ func (r *Reader) checkSameBucketing() error {
 		if t.tokenColumn == r.Tokens {
 			continue
 		}
-		if t.tokenColumn == givenLengthsMarker || r.Tokens == givenLengthsMarker {
+		if t.tokenColumn == explicitLengthsMarker || r.Tokens == explicitLengthsMarker {
 			return fmt.Errorf("pipeline: source %d (%s) and source 0 are bucketed differently: "+
-				"one by explicit lengths and the other by token count; use the same method for both", t.number, t.name)
+				"one by explicit lengths and the other by token count; use the same method for both", t.index, t.name)
 		}
 		return fmt.Errorf("pipeline: source %d (%s) is bucketed by column %q, "+
 			"but source 0 is bucketed by column %q; use the same column for all sources",
-			t.number, t.name, t.tokenColumn, r.Tokens)
+			t.index, t.name, t.tokenColumn, r.Tokens)
 	}
 	return nil
 }
@@ -65,7 +65,7 @@ func (r *Reader) checkSameBucketing() error {
 // are padded. User code may have returned them with a fixed shape.
 func (r *Reader) makePaddedListsRagged() {
 	for i, c := range r.Columns {
-		padsColumn := func(t *table) bool {
+		padsColumn := func(t *sourceTable) bool {
 			_, ok := t.opts.Pad[c.Name]
 			return ok
 		}
@@ -76,21 +76,21 @@ func (r *Reader) makePaddedListsRagged() {
 }
 
 // attentionMaskSource returns the column whose lengths the attention mask follows. That is the bucketed column or,
-// if the user supplies the lengths, input_ids. If neither is available, it returns givenLengthsMarker.
+// if the user supplies the lengths, input_ids. If neither is available, it returns explicitLengthsMarker.
 func (r *Reader) attentionMaskSource() string {
-	if r.Tokens != givenLengthsMarker {
+	if r.Tokens != explicitLengthsMarker {
 		return r.Tokens
 	}
 	if i := columnIndex(r.Columns, inputIDs); i >= 0 && isList(r.Columns[i]) {
 		return inputIDs
 	}
-	return givenLengthsMarker
+	return explicitLengthsMarker
 }
 
 // addAttentionMask appends an attention mask to r.Columns. The tables have no such column, so each provides its tokens
 // instead, and Reader.merge writes a 1 in place of each token.
 func (r *Reader) addAttentionMask(tokenColumn string) {
-	r.Columns = append(r.Columns, int64Lists(attentionMask))
+	r.Columns = append(r.Columns, int64ListColumn(attentionMask))
 	for _, t := range r.tables {
 		t.columnMap = append(t.columnMap, columnIndex(t.effectiveColumns(), tokenColumn))
 	}
@@ -100,7 +100,7 @@ func (r *Reader) addAttentionMask(tokenColumn string) {
 // widenTokenColumns changes the type of the tokens, labels and attention mask to int64.
 func (r *Reader) widenTokenColumns() {
 	for i, c := range r.Columns {
-		if hasTokens(c) && slices.Contains([]string{inputIDs, "tokens", labels, attentionMask}, c.Name) {
+		if isIntegerList(c) && slices.Contains([]string{inputIDs, "tokens", labels, attentionMask}, c.Name) {
 			r.Columns[i].Type = batch.Int64
 		}
 	}
@@ -119,7 +119,7 @@ func (r *Reader) defaultBucketPads() map[string]float64 {
 
 // defaultBucketPad returns the value that pads a column of bucketed rows, unless Options.Pad has another.
 func defaultBucketPad(c shards.Column) float64 {
-	if c.Name == labels && hasTokens(c) {
+	if c.Name == labels && isIntegerList(c) {
 		return ignoredLabel
 	}
 	return 0

@@ -18,7 +18,7 @@ type rowMeasurer struct {
 
 func (s *Set) newRowMeasurer() rowMeasurer {
 	m := rowMeasurer{set: s, unitStarts: map[*Set][]int{}}
-	for _, leaf := range s.collect(isLeaf) {
+	for _, leaf := range s.findNodes(isLeaf) {
 		m.unitStarts[leaf] = prefixSums(leaf.sizes.Units)
 	}
 	return m
@@ -27,8 +27,8 @@ func (s *Set) newRowMeasurer() rowMeasurer {
 // lengthRequest asks for the length of a table's row to be stored in lengths[resultIndex].
 type lengthRequest struct{ row, resultIndex int }
 
-// lengthsIn returns the number of tokens in each row of the set from first to end-1.
-func (m rowMeasurer) lengthsIn(ctx context.Context, first, end int) ([]int, error) {
+// measureRange returns the number of tokens in each row of the set from first to end-1.
+func (m rowMeasurer) measureRange(ctx context.Context, first, end int) ([]int, error) {
 	if t := m.set.table; t != nil { // the set is itself a leaf
 		return t.measureRange(ctx, first, end)
 	}
@@ -36,7 +36,7 @@ func (m rowMeasurer) lengthsIn(ctx context.Context, first, end int) ([]int, erro
 	byLeaf := map[*Set][]lengthRequest{}
 	lengths := make([]int, end-first)
 	for i := range lengths {
-		leaf, row := m.set.find(first + i)
+		leaf, row := m.set.resolveSample(first + i)
 		byLeaf[leaf] = append(byLeaf[leaf], lengthRequest{row: row, resultIndex: i})
 	}
 	for leaf, requests := range byLeaf {
@@ -54,16 +54,16 @@ func (m rowMeasurer) lengthsIn(ctx context.Context, first, end int) ([]int, erro
 }
 
 // measureRange returns the number of tokens in each row of the table from first to end-1.
-func (t *table) measureRange(ctx context.Context, first, end int) ([]int, error) {
+func (t *sourceTable) measureRange(ctx context.Context, first, end int) ([]int, error) {
 	if t.isCustom() {
 		return t.measureCustomRows(ctx, rowRange(first, end))
 	}
-	return t.lengths.LengthsIn(ctx, t.tokenColumn, first, end)
+	return t.lengthReader.LengthsIn(ctx, t.tokenColumn, first, end)
 }
 
 // measureCustomRequests answers requests for custom data. It reads exactly the requested rows, because each row runs
 // user code, which may be slow or fail on rows that were not selected.
-func (t *table) measureCustomRequests(ctx context.Context, requests []lengthRequest, lengths []int) error {
+func (t *sourceTable) measureCustomRequests(ctx context.Context, requests []lengthRequest, lengths []int) error {
 	rows := make([]int, len(requests))
 	for i, request := range requests {
 		rows[i] = request.row
@@ -79,7 +79,7 @@ func (t *table) measureCustomRequests(ctx context.Context, requests []lengthRequ
 }
 
 // measureFileRequests answers requests for a table with files. It reads nearby rows together, as one range.
-func (t *table) measureFileRequests(ctx context.Context, requests []lengthRequest, unitStarts, lengths []int) error {
+func (t *sourceTable) measureFileRequests(ctx context.Context, requests []lengthRequest, unitStarts, lengths []int) error {
 	slices.SortFunc(requests, func(a, b lengthRequest) int { return a.row - b.row })
 	for len(requests) > 0 {
 		n := countNearby(requests, unitStarts)
@@ -101,23 +101,23 @@ func countNearby(requests []lengthRequest, unitStarts []int) int {
 	const maxRangeRows = 1 << 20
 	for i := 1; i < len(requests); i++ {
 		row := requests[i].row
-		if !isShortGap(requests[i-1].row, row, unitStarts) || row-requests[0].row >= maxRangeRows {
+		if !canCoalesce(requests[i-1].row, row, unitStarts) || row-requests[0].row >= maxRangeRows {
 			return i
 		}
 	}
 	return len(requests)
 }
 
-// isShortGap reports whether two selected rows are close enough to read the lengths between them too.
-func isShortGap(row, next int, unitStarts []int) bool {
+// canCoalesce reports whether two selected rows are close enough to read the lengths between them too.
+func canCoalesce(row, nextRow int, unitStarts []int) bool {
 	const maxGapRows = 256
-	if next-row < 2 { // no row lies between them
+	if nextRow-row < 2 { // no row lies between them
 		return true
 	}
-	if next-row >= maxGapRows {
+	if nextRow-row >= maxGapRows {
 		return false
 	}
 	// The rows must be in the same or adjacent units. A unit between them would be fetched needlessly.
-	unit, nextUnit := intervalIndex(unitStarts, row), intervalIndex(unitStarts, next)
+	unit, nextUnit := intervalIndex(unitStarts, row), intervalIndex(unitStarts, nextRow)
 	return nextUnit-unit < 2
 }

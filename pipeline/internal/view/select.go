@@ -21,29 +21,34 @@ func (s *Set) Select(rows []int) (*Set, error) {
 	if i := slices.IndexFunc(rows, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
 		return nil, s.errorf("selected index %d is out of range: the dataset has %d %s", rows[i], s.Len(), s.sampleKind())
 	}
-	subset := s.freezeDrawFor("select").Pick(rows)
-	subset.addFact("a selection of %d (%s)", len(rows), digest(rows))
+	subset := s.freezeWithWarning("select").Pick(rows)
+	subset.addProperty("a selection of %d (%s)", len(rows), hashNumbers(rows))
 	return subset, nil
 }
 
-// Pick is like Select, but does not validate rows, and does not record the selection for saved states (addFact).
-func (s *Set) Pick(rows []int) *Set { return pickRows(s, rows) }
+// Pick is like Select, but does not validate rows, and does not record the selection for saved states (addProperty).
+func (s *Set) Pick(rows []int) *Set { return selectRows(s, rows) }
 
-// pickRows implements Pick. It also accepts int32 row numbers, which take less memory.
-func pickRows[T int | int32](s *Set, rows []T) *Set {
+// selectRows implements Pick. It also accepts int32 row numbers, which take less memory.
+func selectRows[T int | int32](s *Set, rows []T) *Set {
 	s = s.Fixed()
-	subset := &Set{child: s, pick: func(i int) int { return int(rows[i]) }, n: len(rows), properties: s.properties}
+	subset := &Set{
+		child:           s,
+		childIndex:      func(i int) int { return int(rows[i]) },
+		numSamples:      len(rows),
+		inheritedFields: s.inheritedFields,
+	}
 	keepsOrder := slices.IsSorted(rows)
 	if !keepsOrder {
 		// Neighboring samples may now lie in different shards, so the shard boundaries are lost.
 		subset.sizes = oneShard(len(rows))
 		subset.scatteredBy = "selecting rows in non-ascending order" // messages quote this as the cause
 		// If the samples are buckets, they are no longer sorted by length.
-		subset.sorted = false
+		subset.sortedByLength = false
 		return subset
 	}
 	// Derive the new shard sizes from the number of selected rows before each shard boundary.
-	subset.sizes = s.sizes.afterSelection(func(end int) int {
+	subset.sizes = s.sizes.subsetSizes(func(end int) int {
 		n, _ := slices.BinarySearch(rows, T(end))
 		return n
 	})
@@ -52,17 +57,17 @@ func pickRows[T int | int32](s *Set, rows []T) *Set {
 
 // omitRows returns all samples of s except omitted, which must be ascending. s must be a result of Fixed.
 func omitRows[T int | int32](s *Set, omitted []T) *Set {
-	subset := &Set{child: s, n: s.Len() - len(omitted), properties: s.properties}
+	subset := &Set{child: s, numSamples: s.Len() - len(omitted), inheritedFields: s.inheritedFields}
 	// A sample's row is its number plus the number of omitted rows before it. For example, omitting [1, 2, 5] leaves
 	// [0, 3, 4, 6]. Sample 2 follows 2 omitted rows, so it is row 4.
-	subset.pick = func(sample int) int {
+	subset.childIndex = func(sample int) int {
 		omittedBefore := sort.Search(len(omitted), func(k int) bool {
 			samplesBefore := int(omitted[k]) - k // the rows before omitted[k], without the k omitted ones
 			return samplesBefore > sample
 		})
 		return sample + omittedBefore
 	}
-	subset.sizes = s.sizes.afterSelection(func(end int) int {
+	subset.sizes = s.sizes.subsetSizes(func(end int) int {
 		omittedBefore, _ := slices.BinarySearch(omitted, T(end))
 		return end - omittedBefore
 	})
@@ -75,17 +80,23 @@ func (s *Set) Fixed() *Set {
 	if !s.isWeightedOrMixed() {
 		return s
 	}
-	order, _ := s.draw(sequential) // cannot fail: Mix or Weighted has already validated the arguments
-	fixed := &Set{child: s, pick: order.Epoch(0, 0), n: s.length, sizes: oneShard(s.length), properties: s.properties}
+	order, _ := s.weightedOrder(sequentialOrder) // cannot fail: Mix or Weighted has already validated the arguments
+	fixed := &Set{
+		child:           s,
+		childIndex:      order.Epoch(0, 0),
+		numSamples:      s.epochLength,
+		sizes:           oneShard(s.epochLength),
+		inheritedFields: s.inheritedFields,
+	}
 	fixed.scatteredBy = "applying an operation after weighted or mix"
 	return fixed
 }
 
-// sequential is the Orderer that does not shuffle.
-func sequential(s *Set) (sampler.Order, error) { return sampler.Sequential(s.n), nil }
+// sequentialOrder is the Orderer that does not shuffle.
+func sequentialOrder(s *Set) (sampler.Order, error) { return sampler.Sequential(s.numSamples), nil }
 
-// freezeDrawFor is Fixed, but warns that the named operation sees only one draw.
-func (s *Set) freezeDrawFor(operation string) *Set {
+// freezeWithWarning is Fixed, but warns that the named operation sees only one draw.
+func (s *Set) freezeWithWarning(operation string) *Set {
 	if s.isWeightedOrMixed() {
 		s.warn(fmt.Sprintf("%s: calling %s on a weighted or mixed dataset freezes one random sample of its rows, "+
 			"so the same rows may be repeated or omitted in every epoch; call %[2]s first to avoid this", s.name, operation))

@@ -13,12 +13,12 @@ import (
 // four kinds of node: leaves, selections, groupings and joins. A sample is a row, a packed row (the tokens of several
 // documents) or a bucket (a group of rows of similar length).
 type Set struct {
-	n     int   // the samples are numbered from 0 to n-1
-	sizes Sizes // the number of samples in each shard
+	numSamples int   // the samples are numbered from 0 to n-1
+	sizes      Sizes // the number of samples in each shard
 
 	// Exactly one of table, pick, plan and children is set, depending on the kind of node.
-	table       *table        // for a leaf, the data
-	pick        func(int) int // for a selection, maps each sample to a sample of child
+	table       *sourceTable  // for a leaf, the data
+	childIndex  func(int) int // for a selection, maps each sample to a sample of child
 	plan        *groups.Plan  // for a grouping, combines the rows of child into packed rows or buckets
 	child       *Set          // the input of a selection or grouping
 	children    []*Set        // for a join (Concat or Mix), the inputs, numbered end to end
@@ -27,45 +27,45 @@ type Set struct {
 	// source is the index of the outermost join's child that contains this set, or noSource.
 	source int
 
-	// draw is set after Weighted or Mix. It returns an order that draws random samples in each epoch, instead of
+	// weightedOrder is set after Weighted or Mix. It returns an order that draws random samples in each epoch, instead of
 	// reading each sample once.
-	draw func(Orderer) (sampler.Order, error)
-	// length is the number of samples per epoch, if draw is set or the set contains a stream. Other sets use n.
-	length int
-	// drawableSamples is set after Weighted. It tells which samples have a weight above 0.
-	drawableSamples *sampler.Allowed
+	weightedOrder func(Orderer) (sampler.Order, error)
+	// epochLength is the number of samples per epoch, if draw is set or the set contains a stream. Other sets use n.
+	epochLength int
+	// positiveWeightSamples is set after Weighted. It tells which samples have a weight above 0.
+	positiveWeightSamples *sampler.Allowed
 
 	// plannedLength returns the length that a row had when it was packed or bucketed, to detect changes. It is
 	// set only with custom data, because changes to files are detected elsewhere.
 	plannedLength func(row int) float64
 
 	// These fields are set only for a mixture.
-	shares      []float64 // the fraction of samples drawn from each child
-	weights     []int     // the shares as whole numbers
-	names       []string  // the name of each child, or nil
-	givenLength int       // the epoch length that was passed to Mix, which may be 0
+	shares          []float64 // the fraction of samples drawn from each child
+	weights         []int     // the shares as whole numbers
+	names           []string  // the name of each child, or nil
+	requestedLength int       // the epoch length that was passed to Mix, which may be 0
 
-	properties
+	inheritedFields
 }
 
 // noSource is the source of a set that is not inside any join.
 const noSource = -1
 
-// properties are the fields that a set inherits from its child.
-type properties struct {
-	name         string   // for messages
-	facts        []string // strings that identify the set in saved cursors; their wording must not change
-	packing      *Packing // non-nil if the samples are packed rows
-	tokensPerRow float64  // the average number of tokens in a packed row
-	buckets      bool     // whether samples are buckets
-	sorted       bool     // whether neighbouring buckets have similar lengths
-	streams      bool     // whether the set is a stream, or a mixture that contains one
-	scatteredBy  string   // the operation after which consecutive samples no longer share a shard, or ""
+// inheritedFields are the fields that a set inherits from its child.
+type inheritedFields struct {
+	name           string   // for messages
+	properties     []string // strings that identify the set in saved cursors; their wording must not change
+	packing        *Packing // non-nil if the samples are packed rows
+	tokensPerRow   float64  // the average number of tokens in a packed row
+	isBucketed     bool     // whether samples are buckets
+	sortedByLength bool     // whether neighbouring buckets have similar lengths
+	hasStreams     bool     // whether the set is a stream, or a mixture that contains one
+	scatteredBy    string   // the operation after which consecutive samples no longer share a shard, or ""
 }
 
-// addFact appends a fact, formatted as by fmt.Sprintf.
-func (s *Set) addFact(format string, args ...any) {
-	s.facts = append(slices.Clip(s.facts), fmt.Sprintf(format, args...)) // Clip, because the child shares the slice
+// addProperty appends a fact, formatted as by fmt.Sprintf.
+func (s *Set) addProperty(format string, args ...any) {
+	s.properties = append(slices.Clip(s.properties), fmt.Sprintf(format, args...)) // Clip, because the child shares the slice
 }
 
 // sampleKind says what the samples are. Only sets of the same kind can be joined.
@@ -75,7 +75,7 @@ func (s *Set) sampleKind() string {
 		return fmt.Sprintf("flattened packed rows of %d tokens", s.packing.Length)
 	case s.packing != nil:
 		return fmt.Sprintf("packed rows of %d tokens", s.packing.Length)
-	case s.buckets:
+	case s.isBucketed:
 		return "buckets"
 	}
 	return "rows"
@@ -90,24 +90,24 @@ func (s *Set) errorf(format string, args ...any) error {
 func (s *Set) warn(message string) { s.tables()[0].opts.Warn(message) }
 
 // isWeightedOrMixed reports whether the set has a draw function, which chooses different samples in each epoch.
-func (s *Set) isWeightedOrMixed() bool { return s.draw != nil }
+func (s *Set) isWeightedOrMixed() bool { return s.weightedOrder != nil }
 
 // Len returns the number of samples in an epoch.
 func (s *Set) Len() int {
-	if s.draw != nil || s.streams {
-		return s.length
+	if s.weightedOrder != nil || s.hasStreams {
+		return s.epochLength
 	}
-	return s.n
+	return s.numSamples
 }
 
 // inRange reports whether the set has a sample with this number.
-func (s *Set) inRange(sample int) bool { return 0 <= sample && sample < s.n }
+func (s *Set) inRange(sample int) bool { return 0 <= sample && sample < s.numSamples }
 
 // checkRange fails if a sample is out of range.
 func (s *Set) checkRange(samples []int) error {
 	for _, sample := range samples {
 		if !s.inRange(sample) {
-			err := fmt.Errorf("index is out of range: the dataset has %d %s", s.n, s.sampleKind())
+			err := fmt.Errorf("index is out of range: the dataset has %d %s", s.numSamples, s.sampleKind())
 			return &batch.SampleError{Sample: sample, Err: err}
 		}
 	}
@@ -120,8 +120,8 @@ type Orderer func(*Set) (sampler.Order, error)
 
 // Order returns the order of an epoch.
 func (s *Set) Order(orderer Orderer) (sampler.Order, error) {
-	if s.draw != nil {
-		return s.draw(orderer)
+	if s.weightedOrder != nil {
+		return s.weightedOrder(orderer)
 	}
 	return orderer(s)
 }

@@ -8,9 +8,9 @@ type Sizes struct {
 
 func oneShard(n int) Sizes { return Sizes{Shards: []int{n}, Units: []int{n}} }
 
-// afterSelection returns the sizes after an ascending selection. selectedBefore must return the number of selected
+// subsetSizes returns the sizes after an ascending selection. selectedBefore must return the number of selected
 // rows before a given row. For example, selecting rows 2, 3 and 15 from shards of sizes [10, 10] gives [2, 1].
-func (s Sizes) afterSelection(selectedBefore func(row int) int) Sizes {
+func (s Sizes) subsetSizes(selectedBefore func(row int) int) Sizes {
 	countSelected := func(sizes []int) (counts []int) {
 		bounds := prefixSums(sizes)
 		for i := range sizes {

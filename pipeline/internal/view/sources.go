@@ -35,25 +35,25 @@ func (s *Set) Sources() (sources []Source) {
 }
 
 // GivenLength returns the epoch length that was passed to Mix, or 0 if none was specified.
-func (s *Set) GivenLength() int { return s.givenLength }
+func (s *Set) GivenLength() int { return s.requestedLength }
 
 // Sizes returns the number of the set's samples in each shard.
 func (s *Set) Sizes() Sizes { return s.sizes }
 
 // Rows returns the number of distinct samples. It equals Len unless the set is weighted or mixed.
-func (s *Set) Rows() int { return s.n }
+func (s *Set) Rows() int { return s.numSamples }
 
 // Between returns a set with the shard sizes of rows first to end-1. It can be used to build an order, but not
 // to read. It returns nil if s is not a single table, or if the range is out of bounds.
 func (s *Set) Between(first, end int) *Set {
-	inBounds := 0 <= first && first <= end && end <= s.n
+	inBounds := 0 <= first && first <= end && end <= s.numSamples
 	if s.table == nil || !inBounds {
 		return nil
 	}
 	// rowsInRangeBefore counts the rows from first to end-1 that come before a given row.
 	rowsInRangeBefore := func(row int) int { return max(0, min(row, end)-first) }
-	sizes := s.sizes.afterSelection(rowsInRangeBefore)
-	return &Set{table: s.table, n: end - first, sizes: sizes, properties: s.properties}
+	sizes := s.sizes.subsetSizes(rowsInRangeBefore)
+	return &Set{table: s.table, numSamples: end - first, sizes: sizes, inheritedFields: s.inheritedFields}
 }
 
 // OrderedSet is a set that gets a sampling order of its own, such as a source of a mixture.

@@ -31,16 +31,16 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, wantSecond boo
 		classes:    classes,
 		wantSecond: wantSecond,
 	}
-	var side *Set
+	var subset *Set
 	var hash string
 	if n <= math.MaxInt32 { // smaller row numbers save memory
-		side, hash = selectSide[int32](s, split)
+		subset, hash = applySplit[int32](s, split)
 	} else {
-		side, hash = selectSide[int](s, split)
+		subset, hash = applySplit[int](s, split)
 	}
-	s.warnOfDownloads(side)
-	side.addFact("a selection of %d by a split with seed %d (%s)", side.n, seed, hash)
-	return side, nil
+	s.warnIfSplitWastesDownloads(subset)
+	subset.addProperty("a selection of %d by a split with seed %d (%s)", subset.numSamples, seed, hash)
+	return subset, nil
 }
 
 // splitEpoch is an epoch number that training never uses, so that its shuffle is independent of the training order.
@@ -62,11 +62,11 @@ type rowSplit struct {
 	wantSecond bool
 }
 
-// selectSide returns the requested side of a split, and a hash of its samples. T is the type of the stored row numbers.
-func selectSide[T int | int32](s *Set, split rowSplit) (side *Set, hash string) {
+// applySplit returns the requested side of a split, and a hash of its samples. T is the type of the stored row numbers.
+func applySplit[T int | int32](s *Set, split rowSplit) (subset *Set, hash string) {
 	if split.classes != nil {
-		rows := stratifiedSide[T](s, split)
-		return pickRows(s.freezeDrawFor("split"), rows), digest(rows)
+		rows := stratifiedSubset[T](s, split)
+		return selectRows(s.freezeWithWarning("split"), rows), hashNumbers(rows)
 	}
 	// To save memory, store only the smaller side, and represent the larger side as its complement.
 	n := s.Len()
@@ -80,9 +80,9 @@ func selectSide[T int | int32](s *Set, split rowSplit) (side *Set, hash string) 
 		wantSmaller = split.wantSecond
 	}
 	if wantSmaller {
-		return pickRows(s.freezeDrawFor("split"), smaller), digest(smaller)
+		return selectRows(s.freezeWithWarning("split"), smaller), hashNumbers(smaller)
 	}
-	return omitRows(s.freezeDrawFor("split"), smaller), digestOf(complement(smaller, n))
+	return omitRows(s.freezeWithWarning("split"), smaller), hashNumberSeq(complement(smaller, n))
 }
 
 // sortedSamples returns the samples at positions begin to end-1 of a shuffle of n samples, in ascending order. It

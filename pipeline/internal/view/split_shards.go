@@ -39,24 +39,24 @@ func (s *Set) SplitShards(fraction float64, seed uint64, shardSizes []int, wantS
 	smallerFraction := min(fraction, 1-fraction)
 	target := max(1, int(math.Round(smallerFraction*float64(n))))
 	smaller := chooseShards(shardSizes, target, seed)
-	if 4*distance(smaller.samples, target) > target { // off by more than 25%
+	if 4*absDiff(smaller.numSamples, target) > target { // off by more than 25%
 		s.warn(fmt.Sprintf("%s: the smaller split contains %.3g%% of the %s instead of %.3g%% because the %d shards "+
 			"are kept whole; split by row, or create smaller shards with shardfeed convert",
-			s.name, 100*float64(smaller.samples)/float64(n), s.sampleKind(), 100*smallerFraction, len(shardSizes)))
+			s.name, 100*float64(smaller.numSamples)/float64(n), s.sampleKind(), 100*smallerFraction, len(shardSizes)))
 	}
 	firstIsSmaller := fraction <= 0.5
 	wantSmaller := firstIsSmaller
 	if wantSecond {
 		wantSmaller = !firstIsSmaller
 	}
-	runs := runsOfShards(shardSizes, func(shard int) bool { return smaller.contains[shard] == wantSmaller })
-	fixed := s.freezeDrawFor("split") // s itself or, if s is weighted or mixed, the samples of one epoch
-	side := fixed.pickRuns(runs)
+	ranges := shardRanges(shardSizes, func(shard int) bool { return smaller.contains[shard] == wantSmaller })
+	fixed := s.freezeWithWarning("split") // s itself or, if s is weighted or mixed, the samples of one epoch
+	subset := fixed.selectRanges(ranges)
 
 	// Record the split for saved cursors, so that resuming detects a change.
-	hash := digest(slices.Concat(runs.starts, runs.lengths))
-	side.addFact("a selection of %d by a split of shards with seed %d (%s)", side.n, seed, hash)
-	return side, nil
+	hash := hashNumbers(slices.Concat(ranges.starts, ranges.lengths))
+	subset.addProperty("a selection of %d by a split of shards with seed %d (%s)", subset.numSamples, seed, hash)
+	return subset, nil
 }
 
 // checkShardSplit validates the arguments of SplitShards.
@@ -78,30 +78,30 @@ func (s *Set) checkShardSplit(fraction float64, shardSizes []int) error {
 	return nil
 }
 
-// shardChoice is a subset of the shards.
-type shardChoice struct {
-	contains []bool // by shard
-	samples  int    // the total size of the chosen shards
+// shardSubset is a subset of the shards.
+type shardSubset struct {
+	contains   []bool // by shard
+	numSamples int    // the total size of the chosen shards
 }
 
 // chooseShards chooses one or more shards that together contain about target samples, which is at most half of all
 // samples. Do not change the algorithm, because that would change users' existing splits.
 //
 // With a few uneven shards, one greedy pass can miss the target by much, so it tries other shuffles until one is close.
-func chooseShards(shardSizes []int, target int, seed uint64) shardChoice {
+func chooseShards(shardSizes []int, target int, seed uint64) shardSubset {
 	const tries = 32
 	shuffler := sampler.Distributed{Order: sampler.Shuffled(len(shardSizes)), Seed: seed}
-	var best shardChoice
+	var best shardSubset
 	for try := range tries {
 		// Each epoch number gives a different shuffle. splitEpoch is far beyond the numbers that training uses.
 		choice := chooseGreedily(shardSizes, target, shuffler.Epoch(splitEpoch-try, 0))
-		if choice.samples == 0 { // every shard is too large (2*target samples or more), but one must be chosen
+		if choice.numSamples == 0 { // every shard is too large (2*target samples or more), but one must be chosen
 			return chooseSmallest(shardSizes, shuffler.Epoch(splitEpoch, 0))
 		}
-		if try == 0 || distance(choice.samples, target) < distance(best.samples, target) {
+		if try == 0 || absDiff(choice.numSamples, target) < absDiff(best.numSamples, target) {
 			best = choice
 		}
-		if 20*distance(best.samples, target) <= target { // within 5%
+		if 20*absDiff(best.numSamples, target) <= target { // within 5%
 			break
 		}
 	}
@@ -109,23 +109,23 @@ func chooseShards(shardSizes []int, target int, seed uint64) shardChoice {
 }
 
 // chooseGreedily goes through the shards in the given order, and takes each one that brings the total closer to target.
-func chooseGreedily(shardSizes []int, target int, order iter.Seq[int]) shardChoice {
-	choice := shardChoice{contains: make([]bool, len(shardSizes))}
+func chooseGreedily(shardSizes []int, target int, order iter.Seq[int]) shardSubset {
+	choice := shardSubset{contains: make([]bool, len(shardSizes))}
 	for shard := range order {
-		withShard := choice.samples + shardSizes[shard]
-		if distance(withShard, target) < distance(choice.samples, target) {
+		withShard := choice.numSamples + shardSizes[shard]
+		if absDiff(withShard, target) < absDiff(choice.numSamples, target) {
 			choice.contains[shard] = true
-			choice.samples = withShard
+			choice.numSamples = withShard
 		}
 	}
 	return choice
 }
 
 // chooseSmallest chooses the smallest shard. Among equally small ones, it takes the first in the given order.
-func chooseSmallest(shardSizes []int, order iter.Seq[int]) shardChoice {
-	choice := shardChoice{contains: make([]bool, len(shardSizes)), samples: slices.Min(shardSizes)}
+func chooseSmallest(shardSizes []int, order iter.Seq[int]) shardSubset {
+	choice := shardSubset{contains: make([]bool, len(shardSizes)), numSamples: slices.Min(shardSizes)}
 	for shard := range order {
-		if shardSizes[shard] == choice.samples {
+		if shardSizes[shard] == choice.numSamples {
 			choice.contains[shard] = true
 			break
 		}
@@ -133,46 +133,52 @@ func chooseSmallest(shardSizes []int, order iter.Seq[int]) shardChoice {
 	return choice
 }
 
-func distance(a, b int) int { return max(a-b, b-a) }
+func absDiff(a, b int) int { return max(a-b, b-a) }
 
-// sampleRuns lists ascending runs of consecutive samples. For example, starts [10, 50] and lengths [2, 3] stand for the
+// sampleRanges lists ascending runs of consecutive samples. For example, starts [10, 50] and lengths [2, 3] stand for the
 // samples 10, 11, 50, 51 and 52.
-type sampleRuns struct{ starts, lengths []int }
+type sampleRanges struct{ starts, lengths []int }
 
-// runsOfShards returns the samples of the selected shards. Adjacent shards form one run.
-func runsOfShards(shardSizes []int, isSelected func(shard int) bool) (runs sampleRuns) {
+// shardRanges returns the samples of the selected shards. Adjacent shards form one run.
+func shardRanges(shardSizes []int, isSelected func(shard int) bool) (ranges sampleRanges) {
 	shardStarts := prefixSums(shardSizes)
 	for shard, size := range shardSizes {
 		if !isSelected(shard) {
 			continue
 		}
-		if extendsRun := shard > 0 && isSelected(shard-1); extendsRun {
-			runs.lengths[len(runs.lengths)-1] += size
+		if extendsRange := shard > 0 && isSelected(shard-1); extendsRange {
+			ranges.lengths[len(ranges.lengths)-1] += size
 		} else {
-			runs.starts = append(runs.starts, shardStarts[shard])
-			runs.lengths = append(runs.lengths, size)
+			ranges.starts = append(ranges.starts, shardStarts[shard])
+			ranges.lengths = append(ranges.lengths, size)
 		}
 	}
-	return runs
+	return ranges
 }
 
-// pickRuns returns a selection of the samples in runs. It stores only the runs, rather than a list of rows.
-func (s *Set) pickRuns(runs sampleRuns) *Set {
-	newStarts := prefixSums(runs.lengths) // the number that each run's first sample has in the selection
+// selectRanges returns a selection of the samples in runs. It stores only the runs, rather than a list of rows.
+func (s *Set) selectRanges(ranges sampleRanges) *Set {
+	newStarts := prefixSums(ranges.lengths) // the number that each run's first sample has in the selection
 	// pick maps a sample of the selection to a row of s.
 	pick := func(sample int) int {
-		run := intervalIndex(newStarts, sample)
-		offsetInRun := sample - newStarts[run]
-		return runs.starts[run] + offsetInRun
+		i := intervalIndex(newStarts, sample)
+		offset := sample - newStarts[i]
+		return ranges.starts[i] + offset
 	}
 	// selectedBefore counts the selected rows before a row of s, from which the new shard sizes follow.
 	selectedBefore := func(row int) int {
-		run := intervalIndex(runs.starts, row) // the last run that starts at or before row
-		if run < 0 {
+		i := intervalIndex(ranges.starts, row) // the last run that starts at or before row
+		if i < 0 {
 			return 0
 		}
-		return newStarts[run] + min(runs.lengths[run], row-runs.starts[run])
+		return newStarts[i] + min(ranges.lengths[i], row-ranges.starts[i])
 	}
-	sizes := s.sizes.afterSelection(selectedBefore)
-	return &Set{child: s, pick: pick, n: intmath.Sum(runs.lengths), sizes: sizes, properties: s.properties}
+	sizes := s.sizes.subsetSizes(selectedBefore)
+	return &Set{
+		child:           s,
+		childIndex:      pick,
+		numSamples:      intmath.Sum(ranges.lengths),
+		sizes:           sizes,
+		inheritedFields: s.inheritedFields,
+	}
 }

@@ -7,22 +7,22 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// warnOfDownloads advises splitting s by shard, if one side of its split by rows is wasteful. A side is wasteful if it
+// warnIfSplitWastesDownloads advises splitting s by shard, if one side of its split by rows is wasteful. A side is wasteful if it
 // downloads more than five times the rows that it uses, from at least two shards. Only the smaller side can be. Local
 // and small datasets get no warning.
-func (s *Set) warnOfDownloads(side *Set) {
+func (s *Set) warnIfSplitWastesDownloads(subset *Set) {
 	if _, err := s.Units(); err != nil {
 		return // s cannot be split by shard, so the advice would not help
 	}
 	// sizes.Units has the number of rows in each shard. side lists the same shards as s, but counts only its own rows.
 	downloadedRows, downloadedShards := 0, 0
-	for shard, usedRows := range side.sizes.Units {
+	for shard, usedRows := range subset.sizes.Units {
 		if usedRows > 0 { // the whole shard is downloaded
 			downloadedRows += s.sizes.Units[shard]
 			downloadedShards++
 		}
 	}
-	isWasteful := downloadedRows > 5*side.n && downloadedShards >= 2
+	isWasteful := downloadedRows > 5*subset.numSamples && downloadedShards >= 2
 	if !isWasteful {
 		return
 	}
@@ -30,8 +30,8 @@ func (s *Set) warnOfDownloads(side *Set) {
 	if remoteBytes == 0 || remoteBytes <= s.smallDatasetBytes() {
 		return
 	}
-	usedPercent := float64(100*side.n) / float64(s.n)
-	downloadedPercent := float64(100*downloadedRows) / float64(s.n)
+	usedPercent := float64(100*subset.numSamples) / float64(s.numSamples)
+	downloadedPercent := float64(100*downloadedRows) / float64(s.numSamples)
 	s.warn(fmt.Sprintf(`%s: the smaller split contains %.2g%% of the %s, `+
 		`but reading it downloads %.0f%% of the dataset (total size: about %s); `+
 		`hold out whole shards with by="shard" (SplitShards in Go)`,

@@ -23,47 +23,47 @@ const endlessLength = sampler.LaneRows
 
 // OpenStream returns a set with the rows of a stream. length is the number of rows per epoch, or 0 for an
 // endless epoch. The caller must close the result, or the final set that it builds from the result.
-func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
-	if use == Direct {
-		use = Copied // a stream cannot build the final batches itself, so a Reader copies its rows
+func OpenStream(cfg stream.Config, length int, mode Use) (*Set, error) {
+	if mode == Direct {
+		mode = Copied // a stream cannot build the final batches itself, so a Reader copies its rows
 	}
 	if cfg.Transform != nil { // a transform chooses its own types
-		return openStreamSet(cfg, length, use)
+		return openStreamSet(cfg, length, mode)
 	}
-	return openForFloats(cfg.Options, use, func(opts shards.Options) (*Set, error) {
+	return openWithFloatConversion(cfg.Options, mode, func(opts shards.Options) (*Set, error) {
 		cfg.Options = opts
-		return openStreamSet(cfg, length, use)
+		return openStreamSet(cfg, length, mode)
 	})
 }
 
-func openStreamSet(cfg stream.Config, length int, use Use) (*Set, error) {
-	t := newFileTable(cfg.Path, cfg.Options, use)
-	cfg.Options = streamFileOptions(cfg, use)
+func openStreamSet(cfg stream.Config, length int, mode Use) (*Set, error) {
+	t := newFileTable(cfg.Path, cfg.Options, mode)
+	cfg.Options = streamFileOptions(cfg, mode)
 	var err error
 	if t.stream, err = stream.Open(cfg); err != nil {
 		return nil, err
 	}
 	t.Table = t.stream.Head() // a table with the stream's first rows
 	s := &Set{
-		table:      t,
-		n:          bookmark.Samples, // enough numbers for every row of every lane
-		length:     cmp.Or(length, endlessLength),
-		properties: properties{name: t.name, streams: true},
+		table:           t,
+		numSamples:      bookmark.Samples, // enough numbers for every row of every lane
+		epochLength:     cmp.Or(length, endlessLength),
+		inheritedFields: inheritedFields{name: t.name, hasStreams: true},
 	}
 	// Describe the stream for saved states, so that resuming can detect a different dataset.
-	s.addFact("a stream")
-	s.addFormatFact()
+	s.addProperty("a stream")
+	s.addFormatProperty()
 	if cfg.Window > 0 { // the user has chosen the size of the shuffle windows
-		s.addFact("windows of %d rows", cfg.Window)
+		s.addProperty("windows of %d rows", cfg.Window)
 	}
 	return s, nil
 }
 
 // streamFileOptions converts the user's options, which describe the final batches, to those for reading the files.
-func streamFileOptions(cfg stream.Config, use Use) shards.Options {
+func streamFileOptions(cfg stream.Config, mode Use) shards.Options {
 	opts := cfg.Options
 	opts.Pad, opts.Alloc = nil, nil // the Reader pads and allocates the batches
-	if use.packs() {
+	if mode.isPacked() {
 		opts.LooseFill = true // Fill may name columns that these files lack; the Reader checks the names later
 	}
 	if cfg.Transform != nil {
@@ -71,20 +71,20 @@ func streamFileOptions(cfg stream.Config, use Use) shards.Options {
 	}
 	// Without a transform, the user's column names refer to the stored columns.
 	if cfg.Transform == nil {
-		if use.packs() {
+		if mode.isPacked() {
 			// The token type columns mark image tokens, so text-only files may lack them.
 			opts.Optional = slices.Concat(opts.Optional, keep.TokenTypes)
 		} else {
-			opts.Lists = withPadded(cfg.Options) // read the columns of Options.Pad as variable-length lists
+			opts.Lists = variableLengthColumns(cfg.Options) // read the columns of Options.Pad as variable-length lists
 		}
-		if use == Kept { // packing with Packing.Keep
+		if mode == Kept { // packing with Packing.Keep
 			opts.Nulls = true // a kept column is null in documents without values
 		}
 	}
 	// A foreign transform runs in another process, and always receives encoded values with their nulls.
 	if cfg.Foreign {
 		opts.Whole, opts.Nulls = true, true
-	} else if use.packs() {
+	} else if mode.isPacked() {
 		opts.Whole = false // packing works on plain lists of tokens, not on encoded values
 	}
 	return opts
@@ -94,10 +94,10 @@ func streamFileOptions(cfg stream.Config, use Use) shards.Options {
 func Head(s *stream.Stream) *Set { return Borrowed(s.Head(), s.Path, s.Options) }
 
 // HasStreams reports whether the set is a stream, or a mixture with one.
-func (s *Set) HasStreams() bool { return s.streams }
+func (s *Set) HasStreams() bool { return s.hasStreams }
 
 // Endless reports whether an epoch has no end.
-func (s *Set) Endless() bool { return s.streams && s.length == endlessLength }
+func (s *Set) Endless() bool { return s.hasStreams && s.epochLength == endlessLength }
 
 // Stream returns the set's stream, or nil if the set is not a single stream.
 func (s *Set) Stream() *stream.Stream {
@@ -119,7 +119,7 @@ func (s *Set) Streams() (all []*stream.Stream) {
 
 // RefuseStreams fails if the set has streams, because the named operation does not support them.
 func (s *Set) RefuseStreams(operation, advice string) error {
-	if !s.streams {
+	if !s.hasStreams {
 		return nil
 	}
 	return fault.Optionf("pipeline: %s: %s is not supported for streams because their number of rows is unknown; %s",
@@ -135,14 +135,14 @@ func (s *Set) mixStreams(shares []float64, length int) error {
 	}
 	totalLength := 0
 	for i, child := range s.children {
-		if isMixtureWithStreams := child.streams && child.children != nil; isMixtureWithStreams {
+		if isMixtureWithStreams := child.hasStreams && child.children != nil; isMixtureWithStreams {
 			return s.errorf("source %d is itself a mixture, but mixtures that contain streams cannot be nested; "+
 				"pass all sources to a single mixture", i)
 		}
 		totalLength = min(totalLength+child.Len(), endlessLength)
 	}
 	s.setShares(shares)
-	s.length = min(cmp.Or(length, totalLength), endlessLength)
+	s.epochLength = min(cmp.Or(length, totalLength), endlessLength)
 	return nil
 }
 

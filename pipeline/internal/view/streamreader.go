@@ -28,21 +28,21 @@ func (r *Reader) Describe(ctx context.Context) error {
 	for _, t := range r.tables {
 		t.columnMap, t.emptyColumns, t.masks = nil, nil, nil
 	}
-	return r.describe(ctx)
+	return r.initColumns(ctx)
 }
 
 // typedTables returns the tables that have columns. It leaves out opaque streams, whose rows are bytes
 // that only another process understands.
-func (r *Reader) typedTables() []*table {
-	return slices.DeleteFunc(slices.Clone(r.tables), (*table).isOpaque)
+func (r *Reader) typedTables() []*sourceTable {
+	return slices.DeleteFunc(slices.Clone(r.tables), (*sourceTable).isOpaque)
 }
 
-func (t *table) isOpaque() bool { return t.stream != nil && t.stream.Opaque() }
+func (t *sourceTable) isOpaque() bool { return t.stream != nil && t.stream.Opaque() }
 
 // Await waits until the streams have the given samples in memory. It requests all of them before waiting, so
 // that the lanes work in parallel.
 func (r *Reader) Await(ctx context.Context, samples []int) error {
-	if !r.set.streams {
+	if !r.set.hasStreams {
 		return nil
 	}
 	// When a run resumes with a different dataset or settings, the sampler returns -1 for the samples of earlier steps.
@@ -55,7 +55,7 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 		return err
 	}
 	for _, sample := range samples {
-		if leaf, row := r.set.find(sample); leaf.streams {
+		if leaf, row := r.set.resolveSample(sample); leaf.hasStreams {
 			leaf.table.stream.Want(row)
 		}
 	}
@@ -63,7 +63,7 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 		return err
 	}
 	for _, sample := range samples {
-		if leaf, row := r.set.find(sample); leaf.streams {
+		if leaf, row := r.set.resolveSample(sample); leaf.hasStreams {
 			if err := leaf.table.stream.Await(ctx, row); err != nil {
 				return err
 			}
@@ -88,10 +88,10 @@ func (r *Reader) awaitResumeChecks(ctx context.Context) error {
 
 // Origin describes the file and row of a sample from a stream. It returns "" for other samples.
 func (r *Reader) Origin(sample int) string {
-	if !r.set.streams || !r.set.inRange(sample) {
+	if !r.set.hasStreams || !r.set.inRange(sample) {
 		return ""
 	}
-	if leaf, row := r.set.find(sample); leaf.streams {
+	if leaf, row := r.set.resolveSample(sample); leaf.hasStreams {
 		return leaf.table.stream.Origin(row)
 	}
 	return ""
@@ -100,14 +100,14 @@ func (r *Reader) Origin(sample int) string {
 // OpaqueRows returns the row of each sample that is from an opaque stream, and nil for the others.
 func (r *Reader) OpaqueRows(ctx context.Context, samples []int) (_ [][]byte, err error) {
 	rows := make([][]byte, len(samples))
-	if !r.set.streams {
+	if !r.set.hasStreams {
 		return rows, nil
 	}
 	if err := r.Await(ctx, samples); err != nil {
 		return nil, err
 	}
 	for k, sample := range samples {
-		if leaf, row := r.set.find(sample); leaf.streams && leaf.table.isOpaque() {
+		if leaf, row := r.set.resolveSample(sample); leaf.hasStreams && leaf.table.isOpaque() {
 			if rows[k], err = leaf.table.stream.Bytes(ctx, row); err != nil {
 				return nil, err
 			}

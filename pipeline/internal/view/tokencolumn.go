@@ -15,9 +15,9 @@ import (
 const shapeAdvice = "store arrays that differ only in their first dimension " +
 	"(for example, squeeze arrays of shape (1, n) with [0])"
 
-// chooseTokens sets t.tokenColumn to the requested column, which must satisfy isCandidate. If requested is "", it
+// chooseTokenColumn sets t.tokenColumn to the requested column, which must satisfy isCandidate. If requested is "", it
 // guesses among the candidates.
-func (t *table) chooseTokens(requested string, columns []shards.Column, isCandidate func(shards.Column) bool) error {
+func (t *sourceTable) chooseTokenColumn(requested string, columns []shards.Column, isCandidate func(shards.Column) bool) error {
 	var descriptions []string // the name and type of every column, such as "text string"
 	var candidates []string
 	for _, c := range columns {
@@ -37,7 +37,7 @@ func (t *table) chooseTokens(requested string, columns []shards.Column, isCandid
 	case isExpectedBinary:
 		return fmt.Errorf("pipeline: %s: column %q contains bytes instead of token lists (shards store uint8 lists as "+
 			"bytes); store tokens as uint16 or wider", t.name, expected)
-	case t.hasTensors(expected):
+	case t.hasIrregularArrays(expected):
 		return fmt.Errorf("pipeline: %s: column %q contains arrays with inconsistent shapes; "+shapeAdvice, t.name, expected)
 	case requested != "":
 		return fmt.Errorf("pipeline: dataset %s has no token list column named %q; available columns: %q",
@@ -71,18 +71,18 @@ func guessTokenColumn(candidates []string) (name string, ok bool) {
 	return remaining[0], true
 }
 
-// hasTensors reports whether a column contains arrays whose shapes differ beyond the first dimension. Only tables of
+// hasIrregularArrays reports whether a column contains arrays whose shapes differ beyond the first dimension. Only tables of
 // files can detect that.
-func (t *table) hasTensors(column string) bool {
+func (t *sourceTable) hasIrregularArrays(column string) bool {
 	files, ok := t.Table.(interface{ HasTensors(string) bool })
 	return ok && files.HasTensors(column)
 }
 
-// relabeledColumns returns a copy of the table's columns, from which to choose the column that determines the buckets.
+// columnsForBucketing returns a copy of the table's columns, from which to choose the column that determines the buckets.
 // It changes Kind in two cases:
 //   - "value" (the generic encoded type) becomes "number", as for token lists, if the column has lists of one length.
-//   - Text in the user's own pipeline.Data becomes "binary", so that chooseTokens reports that it contains bytes.
-func (t *table) relabeledColumns() []shards.Column {
+//   - Text in the user's own pipeline.Data becomes "binary", so that chooseTokenColumn reports that it contains bytes.
+func (t *sourceTable) columnsForBucketing() []shards.Column {
 	columns := slices.Clone(t.Columns())
 	files, hasFiles := t.Table.(*shards.Table)
 	for i, c := range columns {
@@ -97,31 +97,31 @@ func (t *table) relabeledColumns() []shards.Column {
 	return columns
 }
 
-// chooseBucketColumn is chooseTokens for bucketing. It also prepares t.lengths, the reader that measures the rows.
+// chooseBucketColumn is chooseTokenColumn for bucketing. It also prepares t.lengths, the reader that measures the rows.
 // Options.Whole may hide lists behind a generic encoded type, and t.lengths then has to be opened separately.
-func (t *table) chooseBucketColumn(requested string) error {
-	relabeled := t.relabeledColumns()
+func (t *sourceTable) chooseBucketColumn(requested string) error {
+	relabeled := t.columnsForBucketing()
 	isCandidate := isList
 	if requested == "" && slices.ContainsFunc(relabeled, isRagged) { // when guessing, prefer lists of varying length
 		isCandidate = isRagged
 	}
-	if err := t.chooseTokens(requested, relabeled, isCandidate); err != nil {
+	if err := t.chooseTokenColumn(requested, relabeled, isCandidate); err != nil {
 		if t.mayBeEncodedList(requested) { // the generic type may have caused the error, so try reading lists
-			return t.openForMeasuring(requested)
+			return t.openLengthReader(requested)
 		}
 		return err
 	}
 	original := t.Columns()[columnIndex(t.Columns(), t.tokenColumn)]
 	wasRelabeledAsList := !isList(original) // the table itself still reads the column as encoded values
 	if wasRelabeledAsList && t.mayBeEncodedList(original.Name) {
-		return t.openForMeasuring(original.Name)
+		return t.openLengthReader(original.Name)
 	}
 	return nil
 }
 
 // mayBeEncodedList reports whether a column may contain lists although its type does not say so. That happens with
 // Options.Whole, which reads lists as generic encoded values.
-func (t *table) mayBeEncodedList(column string) bool {
+func (t *sourceTable) mayBeEncodedList(column string) bool {
 	if !t.opts.Whole || column == "" {
 		return false
 	}
@@ -133,12 +133,12 @@ func (t *table) mayBeEncodedList(column string) bool {
 	return kind != "string" && kind != "image"
 }
 
-// openForMeasuring sets t.lengths to a second reader of the same rows, which reads the column as plain lists.
-func (t *table) openForMeasuring(column string) error {
+// openLengthReader sets t.lengths to a second reader of the same rows, which reads the column as plain lists.
+func (t *sourceTable) openLengthReader(column string) error {
 	lists, err := t.openLists(column)
 	if err != nil {
 		return err
 	}
-	t.lengths = lists
+	t.lengthReader = lists
 	return nil
 }

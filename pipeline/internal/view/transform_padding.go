@@ -14,12 +14,12 @@ import (
 // TransformPadder pads the columns of Options.Pad that the tables lack, because pipeline.Config.Transform creates
 // them. It is safe for concurrent use.
 type TransformPadder struct {
-	pads      map[string]float64 // the padding value of each such column
+	padValues map[string]float64 // the padding value of each such column
 	maxLength int                // Options.MaxLength
 	multiple  int                // Options.PadMultiple
 	bucketed  bool               // if so, all lists are padded, and input_ids gets an attention mask
 	warn      func(string)
-	prepadded prepaddedCheck
+	prepadded paddingDetector
 }
 
 // NewTransformPadder returns a TransformPadder, or nil if the tables have all columns of Options.Pad.
@@ -27,11 +27,11 @@ func (r *Reader) NewTransformPadder() (*TransformPadder, error) {
 	if r.Columns == nil { // only user code knows the columns
 		return nil, nil
 	}
-	pads, err := r.requestedPads()
+	pads, err := r.requestedPadValues()
 	if err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(pads, func(name string, _ float64) bool { return !r.leavesUnpadded(name) })
+	maps.DeleteFunc(pads, func(name string, _ float64) bool { return !r.defersPadding(name) })
 	if len(pads) == 0 {
 		return nil, nil
 	}
@@ -40,15 +40,21 @@ func (r *Reader) NewTransformPadder() (*TransformPadder, error) {
 		if t.opts.MaxLength != opts.MaxLength {
 			return nil, fault.Optionf("pipeline: Options.MaxLength is %d for source %d (%s), but %d for source 0; "+
 				"use the same value for all sources, because it also applies to the columns from Config.Transform",
-				t.opts.MaxLength, t.number, t.name, opts.MaxLength)
+				t.opts.MaxLength, t.index, t.name, opts.MaxLength)
 		}
 	}
-	return &TransformPadder{pads: pads, maxLength: opts.MaxLength, multiple: opts.PadMultiple, bucketed: r.set.buckets, warn: opts.Warn}, nil
+	return &TransformPadder{
+		padValues: pads,
+		maxLength: opts.MaxLength,
+		multiple:  opts.PadMultiple,
+		bucketed:  r.set.isBucketed,
+		warn:      opts.Warn,
+	}, nil
 }
 
 // Pad returns a truncated and padded copy of the transform's result, on the Go heap. It does not release b.
 func (p *TransformPadder) Pad(b *batch.Batch) (*batch.Batch, error) {
-	described := p.describeColumns(b)
+	described := p.inferColumns(b)
 	if len(b.Samples) > 0 { // a transform may return a batch without rows unchanged
 		if err := p.checkColumns(described); err != nil {
 			return nil, err
@@ -74,15 +80,15 @@ func (p *TransformPadder) Pad(b *batch.Batch) (*batch.Batch, error) {
 	return out, nil
 }
 
-// describeColumns returns the columns of b with their kinds. As in custom data, ragged uint8 columns are byte strings
+// inferColumns returns the columns of b with their kinds. As in custom data, ragged uint8 columns are byte strings
 // unless they are known to be lists.
-func (p *TransformPadder) describeColumns(b *batch.Batch) (columns []shards.Column) {
+func (p *TransformPadder) inferColumns(b *batch.Batch) (columns []shards.Column) {
 	for _, f := range b.Layout.Fields() {
 		c := shards.Column{Field: f, Kind: "number"}
-		_, isNamed := p.pads[f.Name]
+		_, isNamed := p.padValues[f.Name]
 		isKnownList := isNamed || f.Name == attentionMask || b.Column(f.Name).Bool
 		switch kind := b.Kinds[f.Name]; {
-		case !f.Equal(encodedField(f.Name)): // the column cannot contain byte strings
+		case !f.Equal(bytesField(f.Name)): // the column cannot contain byte strings
 		case kind != "" && kind != "binary":
 			c.Kind = kind
 		case !isKnownList:
@@ -95,7 +101,7 @@ func (p *TransformPadder) describeColumns(b *batch.Batch) (columns []shards.Colu
 
 // checkColumns fails unless the transform has returned lists for each column that is to be padded.
 func (p *TransformPadder) checkColumns(columns []shards.Column) error {
-	for _, name := range slices.Sorted(maps.Keys(p.pads)) {
+	for _, name := range slices.Sorted(maps.Keys(p.padValues)) {
 		i := columnIndex(columns, name)
 		if i < 0 {
 			return fault.Optionf("pipeline: Options.Pad specifies column %q, but the batches have no such column; "+
@@ -114,11 +120,11 @@ func (p *TransformPadder) padValue(c shards.Column) (pad float64, isPadded bool)
 	if !isList(c) {
 		return 0, false
 	}
-	if pad, ok := p.pads[c.Name]; ok {
+	if pad, ok := p.padValues[c.Name]; ok {
 		return pad, true
 	}
 	// The mask must stay as long as the tokens, even if the transform has returned it with a fixed shape.
-	_, padsTokens := p.pads[inputIDs]
+	_, padsTokens := p.padValues[inputIDs]
 	followsTokens := padsTokens && c.Name == attentionMask
 	return defaultBucketPad(c), p.bucketed && (c.Ragged() || followsTokens)
 }
@@ -144,18 +150,18 @@ func (p *TransformPadder) truncate(lists batch.Column) batch.Column {
 	if p.maxLength <= 0 {
 		return lists
 	}
-	return truncated(lists, p.maxLength)
+	return truncateLists(lists, p.maxLength)
 }
 
 // pad returns a column of lists with a fixed shape, in which the encoded value fills the rest of each row.
-func (p *TransformPadder) pad(lists batch.Column, encoded []byte) batch.Column {
-	from, refs := []cells{cellsOf(lists)}, allRows(lists)
+func (p *TransformPadder) pad(lists batch.Column, padValue []byte) batch.Column {
+	from, refs := []listColumn{newListColumn(lists)}, allRowRefs(lists)
 	_, longest := countItems(from, refs)
 	padded := batch.Column{Field: lists.Field, Rows: lists.Rows, Bool: lists.Bool}
 	padded.Shape = withLength(lists.Shape, padding.Length(max(1, longest), p.multiple))
 	padded.Data = make([]byte, padded.Rows*padded.RowBytes())
 	const writeOnes = false
-	copyRows(cellsOf(padded), from, refs, encoded, writeOnes)
+	copyRows(newListColumn(padded), from, refs, padValue, writeOnes)
 	return padded
 }
 
@@ -171,7 +177,7 @@ func (p *TransformPadder) needsMask(columns []shards.Column) bool {
 
 // attentionMask returns the padded mask for tokens, which have not been truncated or padded yet.
 func (p *TransformPadder) attentionMask(tokens batch.Column) batch.Column {
-	lists := cellsOf(p.truncate(tokens))
+	lists := newListColumn(p.truncate(tokens))
 	p.prepadded.inspect(lists, "Config.Transform", p.warn)
 	ones := make([][]int64, lists.Rows)
 	for row := range ones {
@@ -181,8 +187,8 @@ func (p *TransformPadder) attentionMask(tokens batch.Column) batch.Column {
 	return p.pad(batch.Ragged(attentionMask, ones), value.EncodeNumber(batch.Int64, 0))
 }
 
-// allRows returns a reference to each row of c, as if c were the only table.
-func allRows(c batch.Column) []rowRef {
+// allRowRefs returns a reference to each row of c, as if c were the only table.
+func allRowRefs(c batch.Column) []rowRef {
 	refs := make([]rowRef, c.Rows)
 	for row := range refs {
 		refs[row].row = row

@@ -17,16 +17,16 @@ import (
 func isLeaf(s *Set) bool { return s.table != nil }
 func isJoin(s *Set) bool { return s.children != nil }
 
-// hasPlan reports whether s is a grouping.
-func hasPlan(s *Set) bool { return s.plan != nil }
+// isGrouping reports whether s is a grouping.
+func isGrouping(s *Set) bool { return s.plan != nil }
 
-// find walks down through selections and joins to the leaf or the grouping that has a sample. It returns that set,
+// resolveSample walks down through selections and joins to the leaf or the grouping that has a sample. It returns that set,
 // and the number of the sample there.
-func (s *Set) find(sample int) (*Set, int) {
+func (s *Set) resolveSample(sample int) (*Set, int) {
 	for {
 		switch {
-		case s.pick != nil: // a selection
-			s, sample = s.child, s.pick(sample)
+		case s.childIndex != nil: // a selection
+			s, sample = s.child, s.childIndex(sample)
 		case isJoin(s):
 			i := intervalIndex(s.childStarts, sample)
 			s, sample = s.children[i], sample-s.childStarts[i]
@@ -36,23 +36,23 @@ func (s *Set) find(sample int) (*Set, int) {
 	}
 }
 
-// collect returns the topmost sets that satisfy match, from left to right. If s itself does, that is just s.
-func (s *Set) collect(match func(*Set) bool) (sets []*Set) {
+// findNodes returns the topmost sets that satisfy match, from left to right. If s itself does, that is just s.
+func (s *Set) findNodes(match func(*Set) bool) (sets []*Set) {
 	if match(s) {
 		return []*Set{s}
 	}
 	if s.child != nil {
-		return s.child.collect(match)
+		return s.child.findNodes(match)
 	}
 	for _, child := range s.children {
-		sets = append(sets, child.collect(match)...)
+		sets = append(sets, child.findNodes(match)...)
 	}
 	return sets
 }
 
 // tables returns the tables of all leaves, from left to right.
-func (s *Set) tables() (tables []*table) {
-	for _, leaf := range s.collect(isLeaf) {
+func (s *Set) tables() (tables []*sourceTable) {
+	for _, leaf := range s.findNodes(isLeaf) {
 		tables = append(tables, leaf.table)
 	}
 	return tables
@@ -71,33 +71,33 @@ func (s *Set) Tables() (tables []*shards.Table) {
 // hasRemoteFiles reports whether any table must be downloaded.
 func (s *Set) hasRemoteFiles() bool { return slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) }
 
-// markSources sets Set.source in s and its descendants. A set's source is the index of the child of the outermost join
+// assignSourceIndices sets Set.source in s and its descendants. A set's source is the index of the child of the outermost join
 // that contains it, or noSource outside that join. Pass noSource at the root.
-func (s *Set) markSources(source int) {
+func (s *Set) assignSourceIndices(source int) {
 	s.source = source
 	if s.child != nil {
-		s.child.markSources(source)
+		s.child.assignSourceIndices(source)
 	}
 	for i, child := range s.children {
 		if source == noSource { // s is the outermost join, whose children are the sources
-			child.markSources(i)
+			child.assignSourceIndices(i)
 		} else {
-			child.markSources(source)
+			child.assignSourceIndices(source)
 		}
 	}
 }
 
 // Close closes the tables and plans of the set. It may be called twice.
 func (s *Set) Close() (err error) {
-	for _, grouped := range s.collect(hasPlan) {
+	for _, grouped := range s.findNodes(isGrouping) {
 		grouped.plan.Close()
 	}
 	for _, t := range s.tables() {
 		if t.stream != nil {
 			err = errors.Join(err, t.stream.Close())
-		} else if t.Table != nil && !t.borrowed { // a borrowed Table is closed by its owner
+		} else if t.Table != nil && !t.isBorrowed { // a borrowed Table is closed by its owner
 			// t.lengths measures the rows. It is often t.Table itself, which is safe to close twice.
-			err = errors.Join(err, t.Table.Close(), t.lengths.Close())
+			err = errors.Join(err, t.Table.Close(), t.lengthReader.Close())
 		}
 	}
 	return err

@@ -23,21 +23,27 @@ func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 	}
 	// weights[i] must refer to the same row in every epoch. If s is itself weighted or mixed, its rows vary between
 	// epochs, so one draw of them is frozen. Otherwise base is simply s.
-	base := s.freezeDrawFor("weighted")
+	base := s.freezeWithWarning("weighted")
 
 	// The result selects all samples of base under the same numbers. Only its sampling order differs.
 	sameSample := func(sample int) int { return sample }
-	weighted := &Set{child: base, pick: sameSample, n: base.n, sizes: base.sizes, properties: base.properties}
-	weighted.draw = func(Orderer) (sampler.Order, error) { return order, nil } // overrides the user's choice of order
-	weighted.length = length
-	weighted.drawableSamples = sampler.Distributed{Order: order}.Allowed() // the samples with a weight above 0
+	weighted := &Set{
+		child:           base,
+		childIndex:      sameSample,
+		numSamples:      base.numSamples,
+		sizes:           base.sizes,
+		inheritedFields: base.inheritedFields,
+	}
+	weighted.weightedOrder = func(Orderer) (sampler.Order, error) { return order, nil } // overrides the user's choice of order
+	weighted.epochLength = length
+	weighted.positiveWeightSamples = sampler.Distributed{Order: order}.Allowed() // the samples with a weight above 0
 
 	// Record the weights and the length for cursors, so that resuming detects a change.
-	weighted.addFact("row weights (%s)", digest(weights))
-	weighted.addFact("an epoch length of %d", length)
+	weighted.addProperty("row weights (%s)", hashNumbers(weights))
+	weighted.addProperty("an epoch length of %d", length)
 
 	// Random draws keep neither buckets of similar length nor the rows of a shard together.
-	weighted.sorted = false
+	weighted.sortedByLength = false
 	weighted.scatteredBy = "calling weighted" // warnings quote this as the cause
 	return weighted, nil
 }

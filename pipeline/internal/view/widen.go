@@ -3,15 +3,15 @@ package view
 import "github.com/shardfeed/shardfeed/batch"
 
 // copyAs copies values of type fromType into to. toType must equal fromType, or be int64.
-func copyAs(to []byte, toType batch.Type, values []byte, fromType batch.Type) {
-	if toType == fromType {
-		copy(to, values)
+func copyAs(dst []byte, dstType batch.Type, src []byte, srcType batch.Type) {
+	if dstType == srcType {
+		copy(dst, src)
 		return
 	}
-	if widenVectors(to, values, fromType) { // the SIMD fast path has done the conversion
+	if widenVectors(dst, src, srcType) { // the SIMD fast path has done the conversion
 		return
 	}
 	// batch.Append converts each value to int64. Appending to wide[:0] writes the results into the memory of to.
-	wide := batch.View[int64](batch.Column{Field: batch.Field{Type: batch.Int64}, Data: to})
-	batch.Append(wide[:0], batch.Column{Field: batch.Field{Type: fromType}, Data: values})
+	wide := batch.View[int64](batch.Column{Field: batch.Field{Type: batch.Int64}, Data: dst})
+	batch.Append(wide[:0], batch.Column{Field: batch.Field{Type: srcType}, Data: src})
 }
