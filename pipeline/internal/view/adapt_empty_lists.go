@@ -13,8 +13,8 @@ import (
 
 const emptyJSON = "[]"
 
-// reconcileEmptyLists compares column c of table t with r.Columns[commonIndex], the same column in the earlier
-// tables. If one side contains only empty lists, it returns the type of the other side.
+// reconcileEmptyLists resolves a type conflict between column c of t and the output column r.Columns[outputIndex]. If
+// one of them contains only empty lists, whose element type is unknown, it returns the other and true.
 func (r *Reader) reconcileEmptyLists(t *sourceTable, c shards.Column, outputIndex int) (common shards.Column, ok bool) {
 	if r.set.packing != nil {
 		return c, false
@@ -39,7 +39,7 @@ func (r *Reader) reconcileEmptyLists(t *sourceTable, c shards.Column, outputInde
 // canHoldLists reports whether a column's type can represent lists.
 func canHoldLists(c shards.Column) bool { return isList(c) || isNested(c) }
 
-// allStartWithEmptyLists reports whether startsWithEmptyLists is true for every table.
+// allStartWithEmptyLists reports whether the named column contains only empty lists in the first rows of every table.
 func allStartWithEmptyLists(tables []*sourceTable, column string) bool {
 	for _, t := range tables {
 		if !t.startsWithEmptyLists(column) {
@@ -49,10 +49,10 @@ func allStartWithEmptyLists(tables []*sourceTable, column string) bool {
 	return true
 }
 
-// startsWithEmptyLists reports whether the first rows of a column are all empty lists. Checking every row would
-// download the whole table, so retypeEmptyLists checks the remaining rows as they are read.
+// startsWithEmptyLists reports whether the first 1024 rows of the named column are all empty lists. Checking every row
+// would download the whole table, so retypeEmptyLists checks the rest as they are read.
 //
-// It returns false if the rows cannot be read. The types of the column then count as incompatible.
+// It returns false if the rows cannot be read, in which case the column's types are treated as incompatible.
 func (t *sourceTable) startsWithEmptyLists(column string) bool {
 	reopened, err := t.openLists(column) // has only this column
 	if err != nil {
@@ -79,16 +79,17 @@ func (t *sourceTable) startsWithEmptyLists(column string) bool {
 	return true
 }
 
-// isEmptyList reports whether a row of lists, the data of column c, is an empty list.
+// isEmptyList reports whether the given row of lists is empty. If schema describes a JSON column, the text "[]" also
+// counts as empty.
 func isEmptyList(lists *listColumn, schema shards.Column, row int) bool {
 	values, items := lists.row(row)
 	isEmptyJSON := schema.Kind == "json" && string(values) == emptyJSON
 	return items == 0 || isEmptyJSON
 }
 
-// retypeEmptyLists converts placeholder empty lists to the type of r.Columns[commonIndex]. g has the rows of one
-// step. byTable has their data in that column for each table, and is updated in place. It fails if a list turns out
-// not to be empty.
+// retypeEmptyLists converts empty lists of unknown element type to the type of r.Columns[outputIndex]. It updates
+// byTable, which holds the column's data from each table, in place. It returns an error if a list that was assumed to
+// be empty is not.
 func (r *Reader) retypeEmptyLists(g *rowGatherer, outputIndex int, byTable []listColumn) error {
 	if r.encodesValues { // with Options.Whole, each value carries its own type, so the types need not agree
 		return nil
@@ -109,7 +110,7 @@ func (r *Reader) retypeEmptyLists(g *rowGatherer, outputIndex int, byTable []lis
 	return nil
 }
 
-// emptyLists returns data for column c in which every row is an empty list.
+// emptyLists returns a column of numRows empty lists with the name and type of c.
 func emptyLists(c shards.Column, numRows int) listColumn {
 	if c.Kind == "json" {
 		return newListColumn(batch.Ragged(c.Name, slices.Repeat([][]byte{[]byte(emptyJSON)}, numRows)))

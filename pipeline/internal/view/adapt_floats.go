@@ -15,7 +15,8 @@ import (
 // floatTypes maps the names in Options.Types to the types that a Reader can convert to.
 var floatTypes = map[string]batch.Type{"float32": batch.Float32, "float64": batch.Float64}
 
-// openWithFloatConversion calls open. If a Reader will copy the rows, it lets that Reader convert them to the types in opts.
+// openWithFloatConversion opens a dataset by calling open. If its rows will be copied into new batches, it also allows
+// them to be converted to the floating-point types requested in opts.Types.
 func openWithFloatConversion(opts shards.Options, mode Use, open func(shards.Options) (*Set, error)) (*Set, error) {
 	if isCopied := mode == Copied || mode == Bucketed; !isCopied || opts.Whole {
 		return open(opts)
@@ -28,8 +29,8 @@ func openWithFloatConversion(opts shards.Options, mode Use, open func(shards.Opt
 	return s, err
 }
 
-// deferFloatWarnings hides a table's warnings that it ignores a float type in Options.Types, because the Reader may
-// still convert the column. warnUnconvertedFloats warns later if it does not.
+// deferFloatWarnings wraps opts.Warn to drop warnings that a requested floating-point type was ignored, because the
+// column may still be converted later. If it is not, warnUnconvertedFloats issues the warning.
 func deferFloatWarnings(opts *shards.Options) {
 	warn, types := opts.Warn, opts.Types
 	if warn == nil {
@@ -44,7 +45,8 @@ func deferFloatWarnings(opts *shards.Options) {
 	}
 }
 
-// markAsFloat marks a column for conversion in each table that requests it, and reports whether any mark is new.
+// markAsFloat marks the named column for conversion to floating point in each source whose Options.Types requests it.
+// It reports whether any source was newly marked.
 func (r *Reader) markAsFloat(column string) (changed bool) {
 	for _, t := range r.typedTables() {
 		changed = t.markAsFloat(column) || changed
@@ -70,7 +72,8 @@ func (t *sourceTable) hasTextNumbers(c shards.Column) bool {
 	return isParsedType && t.batchTraits().FormatOf(c.Name).IsText()
 }
 
-// floatConversionAdvice returns advice if Options.Types can give column a of table ta the type of column b, and otherwise "".
+// floatConversionAdvice returns a hint for a type mismatch error, suggesting that the user convert the column to
+// float64 with Options.Types. It returns "" if that would not make got, a column of t, match want.
 func (r *Reader) floatConversionAdvice(t *sourceTable, got, want shards.Column) string {
 	if r.encodesValues || r.set.packing != nil {
 		return ""
@@ -83,7 +86,8 @@ func (r *Reader) floatConversionAdvice(t *sourceTable, got, want shards.Column) 
 	return fmt.Sprintf("set the type of column %q to %q in Options.Types for each source", got.Name, want.Type.String())
 }
 
-// warnUnconvertedFloats warns about each column that does not get the float type in Options.Types.
+// warnUnconvertedFloats warns about each column that was not converted to the floating-point type requested in
+// Options.Types.
 func (r *Reader) warnUnconvertedFloats() {
 	for _, t := range r.typedTables() {
 		for _, c := range t.Columns() {
@@ -98,8 +102,8 @@ func (r *Reader) warnUnconvertedFloats() {
 	}
 }
 
-// convertFloats converts a column to its type in t.floats, and returns other columns unchanged. On failure, it also
-// returns the row that caused the error.
+// convertFloats converts c to the floating-point type chosen for it, or returns c unchanged if none was chosen. If a
+// value is out of range, it returns the offending row and an error.
 func (t *sourceTable) convertFloats(c batch.Column) (_ batch.Column, badRow int, err error) {
 	to, count := t.floatColumns[c.Name], len(c.Data)/c.Type.Size()
 	switch {

@@ -7,16 +7,16 @@ import "strings"
 // columns of the sources do not match, each source rebuilds the nested column from them. This file decides which
 // columns to rebuild, adapt_nested_paths.go finds their fields, and adapt_nested_rows.go builds their values.
 //
-// In these files, top is the name of a top-level column, such as messages for the flat column messages.role.
+// In these files, a parent is a top-level column, such as messages for the flat column messages.role.
 
-// flatField is one flattened field of a nested column.
+// flatField describes a struct field that is stored as a separate column, such as "meta.author".
 type flatField struct {
 	column int      // the index of the flat column in the table
-	path   []string // the path of the field within the nested column: see shards.Table.Paths
+	path   []string // the field's path within the struct, such as ["author"]
 }
 
-// markForNesting finds the top-level column that contains the given column, and marks it to be rebuilt in each table
-// that has flattened it. It reports whether any table has changed.
+// markForNesting arranges for a flattened column, such as "meta.author", to be merged back into its parent column
+// ("meta") in every source that stores it flattened. It reports whether any source was affected.
 func (r *Reader) markForNesting(column string) (changed bool) {
 	tables := r.typedTables()
 	top := topLevelColumn(tables, column)
@@ -33,8 +33,8 @@ func (r *Reader) markForNesting(column string) (changed bool) {
 	return changed
 }
 
-// topLevelColumn returns the top-level column that contains a flat column. It uses the path in the schema of some table.
-// If no schema has one, it guesses from the part of the name before the first dot.
+// topLevelColumn returns the top-level parent of a flattened column, such as "meta" for "meta.author". It consults the
+// tables' schemas first, and falls back to the part of the name before the first dot.
 func topLevelColumn(tables []*sourceTable, column string) string {
 	for _, t := range tables {
 		if path := t.Paths()[column]; path != nil {
@@ -45,8 +45,8 @@ func topLevelColumn(tables []*sourceTable, column string) string {
 	return top
 }
 
-// rebuildableFields returns the fields of top in each table. ok is true if top is nested in at least one table, and
-// every table can rebuild it.
+// rebuildableFields returns, for each table, the flattened fields of the column named parent. ok reports whether parent
+// is nested in at least one table and can be rebuilt from its fields in all of them.
 func (r *Reader) rebuildableFields(tables []*sourceTable, parent string) (fieldsByTable [][]flatField, ok bool) {
 	classes := map[string][]string{} // the class names seen so far, by flat column
 	isNestedAnywhere := false
@@ -55,7 +55,7 @@ func (r *Reader) rebuildableFields(tables []*sourceTable, parent string) (fields
 		if fields == nil { // the fields are unknown, or the user has selected some of them by name
 			return nil, false
 		}
-		if t.nestedFields[parent] != nil { // top is rebuilt already, and the sources still do not match
+		if t.nestedFields[parent] != nil { // parent is already being rebuilt, and the sources still do not match
 			return nil, false
 		}
 		for _, f := range fields {
@@ -79,8 +79,9 @@ func (r *Reader) rebuildableFields(tables []*sourceTable, parent string) (fields
 	return fieldsByTable, isNestedAnywhere
 }
 
-// storesFlattened reports whether the table has flattened top into the given fields: into several columns, into one
-// column such as "top.a", or into a ragged array that stands for lists of lists.
+// storesFlattened reports whether t stores the nested column parent in flattened form: as several columns, as one
+// column with a dotted name, or as a multidimensional ragged array. fields must be the result of
+// t.flattenedFields(parent).
 func (t *sourceTable) storesFlattened(parent string, fields []flatField) bool {
 	if len(fields) > 1 {
 		return true
@@ -90,12 +91,13 @@ func (t *sourceTable) storesFlattened(parent string, fields []flatField) bool {
 	return c.Name != parent || isListOfLists
 }
 
-// isPartOfRebuiltColumn reports whether a column that was read from the table goes into a rebuilt nested column.
+// isPartOfRebuiltColumn reports whether the named column is merged into a nested column in the output, as "meta.author"
+// may be merged into "meta".
 func (t *sourceTable) isPartOfRebuiltColumn(name string) bool {
 	if t.adapted == nil { // t.adapted lists the columns after rebuilding, and is nil if none have changed
 		return false
 	}
-	isSubfield := !hasColumn(t.adapted, name) // top has replaced it
+	isSubfield := !hasColumn(t.adapted, name) // its parent has replaced it
 	isParent := t.nestedFields[name] != nil
 	return isSubfield || isParent
 }

@@ -10,10 +10,10 @@ import (
 )
 
 // This file finds the flat columns that a nested column was flattened into, and the path of each within it. For
-// example, the flat column meta.author has the path [meta, author], and meta is its top-level column, called top.
+// example, the flat column meta.author has the path [meta, author], and meta is its top-level column, or parent.
 
-// flattenedFields returns the flat columns of top, each with its path below top. A column that was not flattened is its own
-// only field. The result is nil if top cannot be rebuilt from its fields, as when a path is unknown.
+// flattenedFields returns the columns that store the fields of the nested column parent, or just parent itself if it is
+// not flattened. It returns nil if parent cannot be rebuilt, for example because a field's path is unknown.
 func (t *sourceTable) flattenedFields(parent string) (fields []flatField) {
 	isSubfield := func(name string) bool { return strings.HasPrefix(name, parent+".") }
 	if slices.ContainsFunc(t.opts.Columns, isSubfield) { // the user asked for a field as a column of its own
@@ -34,7 +34,7 @@ func (t *sourceTable) flattenedFields(parent string) (fields []flatField) {
 				dataPaths = t.readKeyPaths(parent)
 			}
 			dataPath := lookUpPath(dataPaths, c.Name)
-			if dataPath == nil { // one unknown path is enough to prevent rebuilding top
+			if dataPath == nil { // one unknown path is enough to prevent rebuilding parent
 				return nil
 			}
 			fields = append(fields, flatField{column: i, path: dataPath[1:]})
@@ -43,8 +43,8 @@ func (t *sourceTable) flattenedFields(parent string) (fields []flatField) {
 	return fields
 }
 
-// readKeyPaths reads the first rows of a column of JSON objects, and maps each flat name, such as "a.b", to its path
-// of keys. The map is empty if the column cannot be read.
+// readKeyPaths scans the first rows of a JSON column and maps each dotted field name, such as "a.b", to its sequence of
+// object keys. The map is empty if the column cannot be read.
 func (t *sourceTable) readKeyPaths(column string) map[string][]string {
 	paths := map[string][]string{}
 	if t.openStream == nil { // the table has no files
@@ -76,7 +76,8 @@ func (t *sourceTable) readKeyPaths(column string) map[string][]string {
 	return paths
 }
 
-// rawValueOptions returns options that read one column as encoded values, without conversions or callbacks.
+// rawValueOptions returns a copy of the table's options that reads only the named column, with flattening, type
+// conversion and callbacks turned off.
 func (t *sourceTable) rawValueOptions(column string) shards.Options {
 	opts := t.opts
 	opts.Columns = []string{column}
@@ -97,8 +98,8 @@ func (t *sourceTable) rawValueOptions(column string) shards.Options {
 	return opts
 }
 
-// lookUpPath returns the path of a flat column, whose name must contain a dot. paths is the result of readKeyPaths.
-// The path is nil if it is unknown.
+// lookUpPath returns the sequence of JSON keys for a dotted column name such as "a.b", or nil if it is unknown. paths
+// maps the dotted names seen so far to their keys.
 func lookUpPath(paths map[string][]string, column string) []string {
 	path := paths[column]
 	if path == nil { // the key was not in the first rows, but its parent object may have been

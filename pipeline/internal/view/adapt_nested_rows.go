@@ -14,16 +14,16 @@ import (
 //
 // Each row is built as an encoded value: bytes in the format of package value, which records the type with the data.
 
-// flatBatch holds the rows that were read from a table, before any column is rebuilt.
+// flatBatch holds rows whose struct fields are still stored as separate columns, such as "meta.author".
 type flatBatch struct {
 	table     *sourceTable
 	columns   []batch.Column
-	nulls     map[string][]batch.Null // by column name and row
-	isEncoded bool                    // whether each cell is already an encoded value (Options.Whole)
+	nulls     map[string][]batch.Null // null flags, indexed by column name and row
+	isEncoded bool                    // whether values are already serialized by package value
 }
 
-// nestColumn rebuilds the named nested column. The result contains encoded values if the flat columns do, and
-// otherwise JSON. On failure, it also returns the row that caused the error.
+// nestColumn rebuilds the named nested column from its flattened fields. The result is binary-encoded if the fields
+// are, and JSON otherwise. On error, badRow is the row that could not be rebuilt.
 func (b flatBatch) nestColumn(name string) (nested batch.Column, badRow int, err error) {
 	fields := b.table.nestedFields[name]
 	nested = batch.Column{Field: bytesField(name), Rows: b.columns[0].Rows, Offsets: []int32{0}}
@@ -41,7 +41,7 @@ func (b flatBatch) nestColumn(name string) (nested batch.Column, badRow int, err
 	return nested, 0, nil
 }
 
-// appendNestedValue appends the nested value of one row to data.
+// appendNestedValue combines the given fields of a row into one nested value and appends its serialized form to data.
 func (b flatBatch) appendNestedValue(data []byte, fields []flatField, row int) ([]byte, error) {
 	v, err := b.joinFields(fields, row)
 	if err != nil {
@@ -53,8 +53,8 @@ func (b flatBatch) appendNestedValue(data []byte, fields []flatField, row int) (
 	return value.AppendJSON(data, v)
 }
 
-// joinFields combines the fields of one row into an encoded value. It skips absent fields, which are those that the
-// row's file does not have. If all are absent, so is the result.
+// joinFields combines the given fields of a row into one nested value, skipping fields that are missing from the row's
+// file. If every field is missing, the result is marked as missing too.
 func (b flatBatch) joinFields(fields []flatField, row int) (v value.Buffer, err error) {
 	var joined value.Joined
 	allAbsent := true
@@ -76,7 +76,7 @@ func (b flatBatch) joinFields(fields []flatField, row int) (v value.Buffer, err 
 	return v, nil
 }
 
-// encodedCell returns one cell of a flat column as an encoded value.
+// encodedCell returns the value at the given column and row, serialized in the format of package value.
 func (b flatBatch) encodedCell(column, row int) (v value.Buffer) {
 	c := b.columns[column]
 	if b.isEncoded {
@@ -96,7 +96,8 @@ func (b flatBatch) encodedCell(column, row int) (v value.Buffer) {
 	return v
 }
 
-// nullFlags returns the nulls of a cell. The result is zero if it has none, or if a fill value has replaced them.
+// nullFlags returns the null flags at the given column and row. It returns the zero value if the column has no nulls or
+// they have been replaced with a fill value.
 func (b flatBatch) nullFlags(column string, row int) batch.Null {
 	_, hasFillNumber := b.table.fillValue(column)
 	_, hasFillText := b.table.opts.FillText[column]

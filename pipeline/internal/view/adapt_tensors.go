@@ -6,16 +6,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file reconciles fixed-size lists with tensors. It applies only with Options.Whole (Reader.whole), which stores
-// each cell as an encoded value with its own type. The same fixed-shape column is then encoded as lists (of the kind
-// "value") if it comes from Parquet, but as tensors (of the kind "number") if it comes from shardfeed's own shards. If
-// such sources are combined, the lists are converted to tensors.
+// This file reconciles fixed-size lists with tensors. It applies only with Options.Whole (Reader.encodesValues), which
+// stores each cell as an encoded value with its own type. The same fixed-shape column is then encoded as lists (of the
+// kind "value") if it comes from Parquet, but as tensors (of the kind "number") if it comes from shardfeed's own
+// shards. If such sources are combined, the lists are converted to tensors.
 
 // isTensor reports whether a column contains numeric arrays of a fixed shape.
 func isTensor(c shards.Column) bool { return c.Kind == "number" && len(c.Shape) > 0 && !c.Ragged() }
 
-// reconcileTensor compares column c of table t with r.Columns[commonIndex], the same column in the earlier tables. If
-// one side is a tensor and the other has fixed-size lists of the same shape and type, it returns the tensor column.
+// reconcileTensor resolves a type conflict between column c of t and the output column r.Columns[outputIndex]. If one
+// holds tensors and the other holds fixed-size lists of the same shape and type, it returns the tensor column and true.
 func (r *Reader) reconcileTensor(t *sourceTable, c shards.Column, outputIndex int) (_ shards.Column, ok bool) {
 	if !r.encodesValues {
 		return c, false
@@ -51,8 +51,8 @@ func (t *sourceTable) hasFixedLists(field batch.Field) bool {
 	return len(columns) == 1 && isTensor(columns[0]) && columns[0].Equal(field)
 }
 
-// retypeFixedLists converts lists to tensors if r.Columns[commonIndex] is a tensor. g has the rows of one step. byTable
-// has their data in that column for each table, and is updated in place.
+// retypeFixedLists converts fixed-size lists to tensors if the output column r.Columns[outputIndex] holds tensors. It
+// updates byTable, which holds the column's data from each table, in place.
 func (r *Reader) retypeFixedLists(g *rowGatherer, outputIndex int, byTable []listColumn) {
 	common := r.Columns[outputIndex]
 	if !r.encodesValues || !isTensor(common) {
@@ -72,7 +72,7 @@ func (r *Reader) retypeFixedLists(g *rowGatherer, outputIndex int, byTable []lis
 	}
 }
 
-// listToTensor re-encodes a list as a tensor.
+// listToTensor converts a serialized list to a serialized tensor. A list that contains nulls is returned unchanged.
 func listToTensor(list []byte) []byte {
 	array, err := value.Array(list)
 	if err != nil {

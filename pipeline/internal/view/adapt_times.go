@@ -14,14 +14,14 @@ import (
 // This file reconciles time columns. In a batch, a time is a number in the unit that its files use, such as
 // milliseconds. If the sources use different units, all are scaled to the finest one.
 
-// tableWithUnits is a table together with the units of its columns.
+// tableWithUnits pairs a table with the units, such as milliseconds, of its time columns.
 type tableWithUnits struct {
 	*sourceTable
-	units map[string]time.Duration // by column; positive only for time columns
+	units map[string]time.Duration // keyed by column name; positive only for time columns
 }
 
-// chooseTimeScales sets the scale factors of each table. With Options.Whole it does nothing, because each value
-// then carries its own unit.
+// chooseTimeScales computes the factors that convert each source's time columns to the finest unit used by any source.
+// It does nothing if each value is serialized along with its unit.
 func (r *Reader) chooseTimeScales() error {
 	tables := slices.DeleteFunc(r.typedTables(), (*sourceTable).isTransformed) // a transform chooses its own units
 	if r.encodesValues || len(tables) < 2 {
@@ -42,7 +42,7 @@ func (r *Reader) chooseTimeScales() error {
 	return nil
 }
 
-// finestSources returns, for each time column, the source that has the finest unit.
+// finestSources maps the name of each time column to the source that stores it at the highest resolution.
 func finestSources(sources []tableWithUnits) map[string]tableWithUnits {
 	finest := map[string]tableWithUnits{}
 	for _, source := range sources {
@@ -58,7 +58,8 @@ func finestSources(sources []tableWithUnits) map[string]tableWithUnits {
 	return finest
 }
 
-// chooseTimeScale sets the factor that converts a column of source to the unit that it has in finest.
+// chooseTimeScale records the factor that converts the named time column from source's unit to target's unit. It
+// returns an error if the column cannot be rescaled.
 func (r *Reader) chooseTimeScale(column string, source, target tableWithUnits) error {
 	unit, targetUnit := source.units[column], target.units[column]
 	switch {
@@ -82,13 +83,13 @@ func (r *Reader) chooseTimeScale(column string, source, target tableWithUnits) e
 	return nil
 }
 
-// outputsColumn reports whether a stored column ends up in the batches, directly or as part of a matrix
-// (Options.Matrices).
+// outputsColumn reports whether the named column appears in the table's batches, either by itself or stacked into a
+// feature matrix.
 func (t *sourceTable) outputsColumn(column string) bool {
 	return columnIndex(t.Columns(), column) >= 0 || t.inMatrix(column)
 }
 
-// inMatrix reports whether a stored column is stacked with others into a matrix.
+// inMatrix reports whether the named column is stacked with others into a feature matrix (see Options.Matrices).
 func (t *sourceTable) inMatrix(column string) bool {
 	for _, members := range t.opts.Matrices {
 		// An empty list of members stands for all stored columns that the table does not return separately.
@@ -100,7 +101,8 @@ func (t *sourceTable) inMatrix(column string) bool {
 	return false
 }
 
-// canScale reports whether a column is outside any matrix and contains integers that fit in an int64.
+// canScale reports whether the named time column can be converted to another unit. It must hold integers that fit in an
+// int64 and must not be part of a feature matrix.
 func (t *sourceTable) canScale(column string) bool {
 	if t.inMatrix(column) {
 		return false
@@ -109,8 +111,8 @@ func (t *sourceTable) canScale(column string) bool {
 	return c.Kind == "number" && c.Type < batch.Uint64 // the types before Uint64 are the other integers
 }
 
-// scaleTimes converts a time column to the common unit, and returns other columns unchanged. On failure, it also
-// returns the row that caused the error.
+// scaleTimes converts the time column c to the unit shared by all sources. Other columns are returned unchanged. On
+// error, badRow is the row that could not be converted.
 func (t *sourceTable) scaleTimes(c batch.Column) (_ batch.Column, badRow int, err error) {
 	factor := t.timeScales[c.Name]
 	if factor == 0 { // the column needs no conversion

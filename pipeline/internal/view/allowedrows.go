@@ -11,7 +11,7 @@ import (
 // This file determines which rows may replace an unreadable row. Only rows that an epoch could read anyway are
 // allowed, so that held-out rows and rows with a weight of 0 never enter training.
 
-// Allowed describes the rows that may be used as replacements.
+// EligibleRows describes the rows that may replace an unreadable row.
 type Allowed struct {
 	// Has reports whether a row is allowed.
 	Has func(row int) bool
@@ -23,8 +23,8 @@ type Allowed struct {
 	BucketRows func(row int) int
 }
 
-// Allowed returns the rows that the Reader may use as replacements. If the user has a custom sampler, bySampler has
-// the samples that it allows. Otherwise bySampler is nil.
+// EligibleRows returns the rows that may replace an unreadable row. filter holds the samples that the user's custom
+// sampler allows, and is nil if there is no such sampler.
 func (r *Reader) Allowed(ctx context.Context, filter *Allowed) (*Allowed, error) {
 	if r.set.isBucketed {
 		return r.eligibleRowsInBuckets(ctx, filter)
@@ -39,7 +39,8 @@ func (r *Reader) Allowed(ctx context.Context, filter *Allowed) (*Allowed, error)
 	}, nil
 }
 
-// eligibleRowsInBuckets returns the rows of the allowed buckets. The samples of r.set and of bySampler are buckets.
+// eligibleRowsInBuckets returns the rows that may replace an unreadable row in a dataset that is bucketed by length. If
+// filter is non-nil, only rows from the buckets that it accepts are included.
 func (r *Reader) eligibleRowsInBuckets(ctx context.Context, filter *Allowed) (*Allowed, error) {
 	allowedRows := make(skipping.Bits, r.rows.numSamples/8+1) // one bit per row
 	bucketRows := make([]int32, r.rows.numSamples)            // for each row, the number of rows in its bucket
@@ -69,8 +70,8 @@ func (r *Reader) eligibleRowsInBuckets(ctx context.Context, filter *Allowed) (*A
 	}, nil
 }
 
-// bucketLimit returns the size limit of the buckets, along with the row lengths needed to check it. Each source of a
-// mixture may have its own limit.
+// bucketLimit returns the maximum padded size of a length bucket, along with the row lengths needed to enforce it. Each
+// source of a mixture may have its own limit.
 func (r *Reader) bucketLimit(ctx context.Context) (*grouplimit.Limit, error) {
 	var lengths []float64 // by row
 	var sizes []float64   // by source
@@ -91,8 +92,8 @@ func (r *Reader) bucketLimit(ctx context.Context) (*grouplimit.Limit, error) {
 	}, nil
 }
 
-// nextEligible returns the first sample at or after start that an epoch can read, or skipping.None. It skips the
-// samples and sources with a weight of 0.
+// nextEligible returns the first sample at or after start that can appear in an epoch, skipping samples and sources
+// with zero weight. It returns skipping.None if there is no such sample.
 func (s *Set) nextEligible(start int) int {
 	switch {
 	case start >= s.numSamples:
@@ -105,7 +106,8 @@ func (s *Set) nextEligible(start int) int {
 	return start // an epoch reads every sample of such a set; held-out rows are not among its samples
 }
 
-// nextEligibleInWeighted implements nextEligible for a set with a weight for each sample.
+// nextEligibleInWeighted returns the first sample at or after start whose weight is positive, or skipping.None if there
+// is no such sample.
 func (s *Set) nextEligibleInWeighted(start int) int {
 	const anyEpoch = 0 // the weights are the same in all epochs
 	// After yields the samples that follow start-1, and then wraps around to sample 0. Only its first result matters.
@@ -118,8 +120,8 @@ func (s *Set) nextEligibleInWeighted(start int) int {
 	return skipping.None
 }
 
-// nextEligibleInJoin implements nextEligible for a mixture or concatenation. It searches the child that contains
-// start, and then the later children.
+// nextEligibleInJoin returns the first sample at or after start that can appear in an epoch of a mixed or concatenated
+// dataset, or skipping.None if there is no such sample.
 func (s *Set) nextEligibleInJoin(start int) int {
 	for i := intervalIndex(s.childStarts, start); i < len(s.children); i++ {
 		if s.weights != nil && s.weights[i] == 0 {

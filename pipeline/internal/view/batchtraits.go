@@ -16,7 +16,8 @@ func (r *Reader) BatchTraits() (all rowtraits.Traits) {
 	return all
 }
 
-// sourceFormats returns the file format of each source of the outermost mixture or concatenation.
+// sourceFormats returns the file format of each source in a mixed or concatenated dataset. It returns nil for other
+// datasets and for packed ones.
 func (r *Reader) sourceFormats() []rowtraits.Format {
 	joins := r.rows.findNodes(isJoin)
 	if len(joins) == 0 || r.rows.Packed() { // a packed row may have documents from several sources
@@ -35,7 +36,8 @@ func (r *Reader) sourceFormats() []rowtraits.Format {
 	return formats
 }
 
-// batchTraits returns the traits that apply to the table's rows in a batch.
+// batchTraits returns the metadata, such as the file format and time units, that applies to the table's batches. The
+// result is empty if a transform produces the rows.
 func (t *sourceTable) batchTraits() rowtraits.Traits {
 	if t.isTransformed() { // the columns come from the transform, not from the files
 		return rowtraits.Traits{}
@@ -43,7 +45,8 @@ func (t *sourceTable) batchTraits() rowtraits.Traits {
 	return t.fileTraits()
 }
 
-// fileTraits returns the traits of the table's files, if it has any.
+// fileTraits returns metadata about the table's files, such as their format and time units, or the zero value if none
+// is available.
 func (t *sourceTable) fileTraits() rowtraits.Traits {
 	switch {
 	case t.stream != nil:

@@ -16,14 +16,15 @@ import (
 // bucketed set is one bucket, which is expanded into its rows when it is read. The length of a row is either its
 // number of tokens, or a number that the user provides (givenlengths.go).
 
-// Bucketing has the options of Bucket. It mirrors the public type pipeline.Bucketing.
+// Bucketing holds the options for Bucket. It mirrors the public type pipeline.Bucketing.
 type Bucketing struct {
 	Size    float64   // the limit for a bucket's number of rows times the length of its longest row
 	Column  string    // a column of lists to measure, or of precomputed lengths
 	Lengths []float64 // the length of each row, as an alternative to Column
 }
 
-// Bucket returns a set of buckets, each of which has a size of at most b.Size after padding.
+// Bucket groups rows of similar length into buckets whose padded size is at most b.Size. Each sample of the returned
+// dataset is one bucket.
 func (s *Set) Bucket(b Bucketing) (*Set, error) {
 	if err := s.checkBucketing(b); err != nil {
 		return nil, err
@@ -72,7 +73,8 @@ func (s *Set) checkBucketing(b Bucketing) error {
 	return nil
 }
 
-// planBuckets assigns the rows to buckets, by the user's lengths if there are any, and otherwise by token count.
+// planBuckets groups rows of similar length into buckets. It uses the lengths supplied by the user, if any, and counts
+// tokens otherwise.
 func (s *Set) planBuckets(b Bucketing) (*Set, error) {
 	hasLengthColumn := b.Column != "" && s.tables()[0].hasNumberColumn(b.Column)
 	if b.Lengths != nil || hasLengthColumn {
@@ -81,7 +83,7 @@ func (s *Set) planBuckets(b Bucketing) (*Set, error) {
 	return s.bucketByTokens(b)
 }
 
-// bucketByTokens returns buckets for the lengths of a column of lists.
+// bucketByTokens groups rows with similar token counts into buckets of at most b.Size tokens, including padding.
 func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	for _, t := range s.tables() {
 		if err := t.chooseBucketColumn(b.Column); err != nil {
@@ -96,8 +98,8 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	maxTokens := int(b.Size)
 	rows := s.freezeWithWarning("bucket") // the plan requires the same rows in every epoch, even if s is weighted
 	cfg := rows.groupConfig(groups.Buckets, maxTokens)
-	// PadMultiple rounds the lengths up, which changes the buckets. So record it in the plan's cache key (Version),
-	// and in saved states (addProperty).
+	// PadMultiple rounds the lengths up, which changes the buckets. So record it in the plan's cache key (Version), and
+	// in checkpoints (addProperty).
 	rounding := ""
 	if multiple := cfg.Options.PadMultiple; multiple > 1 {
 		rounding = fmt.Sprintf(" in multiples of %d", multiple)
@@ -114,8 +116,8 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 // Sorted reports whether the samples are buckets, and whether neighboring buckets have similar lengths.
 func (s *Set) Sorted() (hasBuckets, sortedByLength bool) { return s.isBucketed, s.sortedByLength }
 
-// expandBuckets replaces the buckets of a step by their rows. The result's Groups marks the boundaries: buckets of 2
-// and 3 rows give [0, 2, 5].
+// expandBuckets returns a copy of step in which each bucket index is replaced with the indices of the bucket's rows.
+// The Groups field of the result holds the bucket boundaries, such as [0, 2, 5] for buckets of 2 and 3 rows.
 func (r *Reader) expandBuckets(ctx context.Context, step batch.Step) (batch.Step, error) {
 	expanded := batch.Step{Epoch: step.Epoch, Index: step.Index, Groups: []int{0}}
 	for k, bucket := range step.Samples {
@@ -135,7 +137,7 @@ func (r *Reader) expandBuckets(ctx context.Context, step batch.Step) (batch.Step
 	return expanded, nil
 }
 
-// appendBucketRows appends the rows of a bucket, with the numbers that they have in batches.
+// appendBucketRows appends the dataset-wide indices of the rows in bucket to rows and returns the extended slice.
 func (r *Reader) appendBucketRows(ctx context.Context, rows []int, bucket int) ([]int, error) {
 	bucketed, bucketInSource := r.set.resolveSample(bucket)
 	members, err := bucketed.plan.Group(ctx, bucketInSource)

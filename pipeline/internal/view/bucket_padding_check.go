@@ -10,8 +10,8 @@ import (
 )
 
 // paddingDetector detects rows that the tokenizer has already padded, for which a generated attention mask is wrong.
-// There is no stored mask to consult, unlike in paddedDocumentCheck. So it looks for the trace that padding leaves: many rows
-// of one length begin or end with a run of the same token. The zero value is ready, and safe for concurrent use.
+// There is no stored mask to consult, unlike in paddedDocumentCheck. Instead, it looks for many rows of the same length
+// that begin or end with a run of the same token. The zero value is ready to use and is safe for concurrent use.
 //
 // Python applies a similar rule to the rows of its transforms, in _batches/prepadded.py.
 type paddingDetector struct {
@@ -30,17 +30,18 @@ const (
 	minEqualRuns           = 64   // the number of rows that is required if all their runs are equally long
 )
 
-// runKey is equal for runs that the same padding may have produced.
+// runKey identifies a run of repeated tokens that may be padding. Runs with equal keys are counted together.
 type runKey struct {
 	token     int64
 	rowLength int
-	edge      string // "begin" or "end"
+	edge      string // which end of the row the run is at: "begin" or "end"
 }
 
-// runCounts summarizes the runs that have the same runKey.
+// runCounts summarizes runs of a repeated token: the number of rows that have one, their total length, and the longest.
 type runCounts struct{ rows, tokens, longest int }
 
-// looksLikePadding reports whether the runs, which were found in inspectedRows rows, justify a warning.
+// looksLikePadding reports whether a repeated token occurs often enough among inspectedRows rows to be considered
+// padding.
 func (c runCounts) looksLikePadding(inspectedRows int) bool {
 	if allEqual := c.tokens == c.rows*c.longest; allEqual { // more likely a fixed prefix or suffix
 		return c.rows == inspectedRows && c.rows >= minEqualRuns
@@ -48,7 +49,8 @@ func (c runCounts) looksLikePadding(inspectedRows int) bool {
 	return c.tokens >= minRunTokens && c.rows*maxRowsPerRun >= inspectedRows
 }
 
-// inspect examines the tokens of one batch, and warns at most once. source names their origin in the warning.
+// inspect calls warn if the rows in tokens appear to have been padded by the tokenizer. The message begins with source.
+// A detector warns at most once.
 func (c *paddingDetector) inspect(tokens listColumn, source string, warn func(string)) {
 	if !isIntegerList(shards.Column{Field: tokens.Field, Kind: "number"}) {
 		return
@@ -61,7 +63,8 @@ func (c *paddingDetector) inspect(tokens listColumn, source string, warn func(st
 	}
 }
 
-// findPadding counts the runs in tokens, and returns one that looks like padding in all rows so far.
+// findPadding updates the counts of tokens that repeat at the start or end of a row. If a repetition has become
+// frequent enough to look like padding, it returns that repetition and true.
 func (c *paddingDetector) findPadding(tokens listColumn) (run runKey, found bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -91,7 +94,8 @@ func (c *paddingDetector) findPadding(tokens listColumn) (run runKey, found bool
 	return run, false
 }
 
-// repeatedTokenAt returns the run of one token at an edge of a row. length is 0 if the run is too short, or is the whole row.
+// repeatedTokenAt finds a repeated token at the given edge ("begin" or "end") of row. It returns a key that identifies
+// the token, and the number of repetitions. length is 0 if there are too few repetitions or they fill the row.
 func repeatedTokenAt(row batch.Column, edge string) (key runKey, length int) {
 	fromEdge := func(i int) batch.Column {
 		if edge == "end" {

@@ -14,7 +14,7 @@ import (
 // replacementSalt makes the shuffles of a Replacer independent of those of the sampling order.
 const replacementSalt = 0x6c6f73745f726f77
 
-// candidates yields the samples of a set that may replace the given one, in order of preference.
+// candidates yields the samples of s that may replace an unreadable sample in the given epoch, in order of preference.
 func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
 	pool := r.poolFor(s)
 	if pool.weightedSampleAt != nil {
@@ -23,7 +23,7 @@ func (r *Replacer) candidates(s *Set, sample, epoch int) iter.Seq[int] {
 	return r.unweightedCandidates(pool, sample, epoch)
 }
 
-// candidatePool caches what a Replacer needs to know about a set.
+// candidatePool describes the samples from which replacements for unreadable samples are chosen.
 type candidatePool struct {
 	numSamples int // the number of samples in the set
 
@@ -36,7 +36,7 @@ type candidatePool struct {
 	epochLength      int
 }
 
-// poolFor returns the candidatePool of a set, which it computes on first use.
+// poolFor returns the pool of replacement samples for the dataset s, computing it on first use.
 func (r *Replacer) poolFor(s *Set) candidatePool {
 	get, _ := r.pools.LoadOrStore(s, sync.OnceValue(func() candidatePool {
 		unitStarts := slices.Compact(prefixSums(s.sizes.Units)) // Compact drops the empty units
@@ -51,8 +51,8 @@ func (r *Replacer) poolFor(s *Set) candidatePool {
 	return get.(func() candidatePool)()
 }
 
-// weightedCandidates yields the samples of a drawn epoch in shuffled order, so that replacements follow the weights.
-// The number of the lost sample determines where in the shuffle to start.
+// weightedCandidates yields replacements for an unreadable sample in a weighted dataset. It shuffles one epoch of
+// weighted samples, so that the replacements follow the same distribution as the training data.
 func (r *Replacer) weightedCandidates(pool candidatePool, sample, epoch int) iter.Seq[int] {
 	seed := r.Seed ^ replacementSalt
 	return func(yield func(int) bool) {
@@ -66,12 +66,13 @@ func (r *Replacer) weightedCandidates(pool candidatePool, sample, epoch int) ite
 	}
 }
 
-// unweightedCandidates first yields as many candidates as there are units. As a fallback for sets with one unit or few
-// readable rows, it then yields all samples in shuffled order.
+// unweightedCandidates yields replacements for an unreadable sample in an unweighted dataset. It first yields one
+// candidate per download unit (typically a shard). It then yields every sample in shuffled order, in case there is only
+// one unit or few rows are readable.
 //
-// Without r.Everywhere, the first candidates are one per unit, at the offset that the lost sample has in its own unit.
-// All samples of a lost unit try the units in the same order, so one other unit normally replaces them all.
-// With r.Everywhere, those candidates are mapped to random samples of the whole set.
+// By default, each of the first candidates is at the same offset in its unit as the unreadable sample. All samples of a
+// missing unit try the other units in the same order, so a single unit normally replaces them all. If r.UseAllShards is
+// set, these candidates are mapped to random samples from the whole dataset.
 func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) iter.Seq[int] {
 	seed := r.Seed ^ replacementSalt
 	return func(yield func(int) bool) {
@@ -80,7 +81,7 @@ func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) i
 		randomSample := sampler.Shuffled(pool.numSamples).Epoch(seed+1, epoch) // a permutation of all samples
 		for try := range unitCount {
 			candidate := pool.shiftByUnits(sample, shiftForAttempt(try))
-			if r.Everywhere { // the run's sampler reads from all units at once, so keeping to one saves no download
+			if r.Everywhere { // the run's sampler reads from all units at once, so using one unit would save no downloads
 				candidate = randomSample(candidate)
 			}
 			if !yield(candidate) {
@@ -95,8 +96,9 @@ func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) i
 	}
 }
 
-// shiftByUnits returns the sample at the same offset in a later unit, wrapping around at the end. All samples of a
-// unit get distinct results. For example, with units of 100 samples and a shift of 2, 105 and 106 become 305 and 306.
+// shiftByUnits moves sample forward by shift download units (typically shards), keeping its offset within the unit and
+// wrapping around at the end of the dataset. For example, with units of 100 samples, a shift of 2 maps 105 to 305.
+// Samples from the same unit never collide.
 func (p candidatePool) shiftByUnits(sample, shift int) int {
 	unitCount := len(p.unitStarts) - 1
 	unit := intervalIndex(p.unitStarts, sample)

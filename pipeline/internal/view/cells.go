@@ -2,8 +2,8 @@ package view
 
 import "github.com/shardfeed/shardfeed/batch"
 
-// listColumn is a column with quick access to its rows. Each row is a list of items, and a scalar counts as one item.
-// For example, a row of shape [3, 2] has 3 items of 2 numbers each.
+// listColumn wraps a batch column for fast access to its rows. It treats each row as a list of items, and a scalar as a
+// list of one item. For example, a row of shape [3, 2] has 3 items of 2 numbers each.
 type listColumn struct {
 	batch.Column
 	itemBytes   int // the size of one item in bytes
@@ -17,7 +17,7 @@ func newListColumn(c batch.Column) listColumn {
 	return listColumn{Column: c, itemBytes: c.Item().RowBytes(), itemsPerRow: c.Shape[0]}
 }
 
-// row returns the bytes of row k, and its number of items.
+// row returns the raw bytes of row k and the number of list items they contain.
 func (c *listColumn) row(k int) (data []byte, items int) {
 	first, end := k*c.itemsPerRow, (k+1)*c.itemsPerRow
 	if c.Offsets != nil { // the column is ragged
@@ -26,7 +26,7 @@ func (c *listColumn) row(k int) (data []byte, items int) {
 	return c.Data[first*c.itemBytes : end*c.itemBytes], end - first
 }
 
-// fillWith fills dst with copies of value. It doubles the filled part in each iteration.
+// fillWith fills dst with copies of value, doubling the filled prefix in each iteration.
 func fillWith(dst, value []byte) {
 	for filled := copy(dst, value); filled < len(dst); filled *= 2 {
 		copy(dst[filled:], dst[:filled])

@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file has small helpers that look up and classify columns.
+// This file contains small helpers that look up and classify columns.
 
 // These are the column names that Hugging Face transformers uses.
 const (
@@ -32,7 +32,7 @@ func columnNames(columns []shards.Column) (all []string) {
 	return all
 }
 
-// describeColumn returns the name and type of a column, for messages.
+// describeColumn formats the name and type of c for use in error messages.
 func describeColumn(c shards.Column) string {
 	if c.Kind == "number" {
 		return c.Field.String()
@@ -57,11 +57,11 @@ func isIntegerList(c shards.Column) bool {
 	return isInteger && len(c.Shape) == 1
 }
 
-// isNested reports whether a column's cells can contain nested values.
+// isNested reports whether c can hold nested values, such as JSON objects.
 func isNested(c shards.Column) bool { return c.Kind == "value" || c.Kind == "json" }
 
-// asNumbers reinterprets a binary column as lists of uint8, because shards store lists of uint8 or bool as
-// bytes.
+// asNumbers reinterprets a binary column as a column of uint8 lists, because shard files store uint8 and bool lists as
+// bytes. Other columns are returned unchanged.
 func asNumbers(c shards.Column) shards.Column {
 	if c.Kind == "binary" {
 		c.Kind = "number"
@@ -69,15 +69,15 @@ func asNumbers(c shards.Column) shards.Column {
 	return c
 }
 
-// int64ListColumn returns a column of int64 lists of varying length.
+// int64ListColumn returns the schema of a column of variable-length int64 lists.
 func int64ListColumn(name string) shards.Column {
 	return shards.Column{Field: batch.Field{Name: name, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"}
 }
 
-// withLength returns a copy of a list's shape with a different first dimension. A length of -1 means that it varies.
+// withLength returns a copy of shape with its first dimension set to length. A length of -1 means variable.
 func withLength(shape []int, length int) []int { return append([]int{length}, shape[1:]...) }
 
-// bytesField returns the field of a column whose cells are encoded as bytes, as with shards.Options.Whole.
+// bytesField returns a field with the given name that holds a variable-length byte string in each row.
 func bytesField(name string) batch.Field {
 	return batch.Field{Name: name, Type: batch.Uint8, Shape: []int{-1}}
 }

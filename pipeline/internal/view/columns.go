@@ -14,7 +14,7 @@ import (
 // This file checks that all sources of a dataset have compatible columns, and finds a common type for each column.
 // Every table is compared with the first one, which is called the reference.
 
-// columnMismatchError is the error for a column that sources have in different forms.
+// columnMismatchError reports that a column is missing from a source or has incompatible types in two sources.
 type columnMismatchError struct {
 	error
 	column string
@@ -22,8 +22,8 @@ type columnMismatchError struct {
 
 func (c columnMismatchError) Unwrap() error { return c.error }
 
-// matchColumns appends the columns that the tables have in common to r.Columns, and records in each table's columnMap
-// where it has them. It ignores the columns for which skip returns true, and fails if any others are incompatible.
+// matchColumns checks that all tables have compatible columns and appends the merged schema to r.Columns. It records
+// the position of each column in the tables' columnMap fields. Columns for which skip returns true are ignored.
 func (r *Reader) matchColumns(skip func(t *sourceTable, name string) bool) error {
 	tables := r.typedTables() // all but streams of opaque bytes, which have no columns
 	m := columnMatcher{
@@ -44,16 +44,17 @@ func (r *Reader) matchColumns(skip func(t *sourceTable, name string) bool) error
 	return nil
 }
 
-// columnMatcher holds the state of one call to matchColumns.
+// columnMatcher merges the schemas of several tables by comparing each with a reference table.
 type columnMatcher struct {
 	reader           *Reader
 	skip             func(t *sourceTable, name string) bool
 	reference        *sourceTable
-	referencePaths   map[string][]string     // for each column that is a field of a struct, its path in the reference
+	referencePaths   map[string][]string     // struct field paths in the reference table, by column name
 	firstWithClasses map[string]*sourceTable // for each label column, the first table that names its classes
 }
 
-// matchTable checks that t has the same columns as the reference, in any order.
+// matchTable checks that t has the same columns as the reference table, in any order, and merges their types into the
+// output schema.
 func (m *columnMatcher) matchTable(t *sourceTable) error {
 	paths := t.Paths()
 	unmatched := map[string]int{} // the indices of t's columns that have not been matched yet, by name
@@ -86,8 +87,8 @@ func (m *columnMatcher) matchTable(t *sourceTable) error {
 	return nil
 }
 
-// mergeColumn merges column i of t into the corresponding entry of r.Columns, and widens the type of that entry if
-// necessary. want is the same column in the reference.
+// mergeColumn merges column i of t into the output schema, widening the output type if necessary. want is the
+// corresponding column of the first table, for use in error messages.
 func (m *columnMatcher) mergeColumn(t *sourceTable, i int, want shards.Column) error {
 	r := m.reader
 	c := t.effectiveColumns()[i]
@@ -113,8 +114,8 @@ func (m *columnMatcher) mergeColumn(t *sourceTable, i int, want shards.Column) e
 	return m.checkClasses(t, c, outputIndex)
 }
 
-// checkClasses fails if column c of t has different class names than in an earlier table. Tables without class
-// names are not compared.
+// checkClasses returns an error if the label column c has different class names in t than in an earlier table. Tables
+// without class names are ignored. outputIndex is the position of c in the output schema.
 func (m *columnMatcher) checkClasses(t *sourceTable, c shards.Column, outputIndex int) error {
 	if c.Classes == nil {
 		return nil
@@ -133,8 +134,8 @@ func (m *columnMatcher) checkClasses(t *sourceTable, c shards.Column, outputInde
 	return nil
 }
 
-// checkPath fails if a column is a different struct field in t than in the reference. For example, the column "a.b" may
-// have the path [a, b] or [a.b].
+// checkPath returns an error if the named column refers to a different struct field in t than in the first table. For
+// example, "a.b" may be field b of struct a in one table, and a field named "a.b" in another.
 func (m *columnMatcher) checkPath(t *sourceTable, column string, path []string) error {
 	// Paths matter only for unpacked rows with Options.Whole, which are rebuilt into the structs of the reference.
 	rebuildsStructs := m.reader.encodesValues && m.reader.set.packing == nil
@@ -146,8 +147,8 @@ func (m *columnMatcher) checkPath(t *sourceTable, column string, path []string) 
 	return nil
 }
 
-// checkCategories checks that the categorical columns of t have the same categories as in the reference. Packed rows
-// are exempt.
+// checkCategories returns an error if t's categorical columns have different categories from the first table's. The
+// check is skipped for packed datasets.
 func (m *columnMatcher) checkCategories(t *sourceTable) error {
 	rowsArePacked := m.reader.set.packing != nil
 	if rowsArePacked || maps.EqualFunc(t.Categories(), m.reference.Categories(), slices.Equal) {
@@ -157,14 +158,16 @@ func (m *columnMatcher) checkCategories(t *sourceTable) error {
 		"pass the same category list for both in Options.Types", t.index, t.name, m.reference.name)
 }
 
-// mismatchError returns a columnMismatchError that says "t has got, but the reference has want".
+// mismatchError returns an error reporting that the named column differs between t and the first table. got describes
+// the column in t, and want describes it in the first table.
 func (m *columnMatcher) mismatchError(column string, t *sourceTable, got, want string) error {
 	return columnMismatchError{error: m.schemaError(t, got, m.reference, want), column: column}
 }
 
 const columnsDifferFormat = "pipeline: the columns of the sources differ: source %d (%s) has %s, but source %d (%s) has %s; "
 
-// schemaError returns an error that says "a has aHas, but b has bHas".
+// schemaError returns an error reporting that tables a and b have different columns, with advice on how to fix it.
+// detailA and detailB describe what was found in each table.
 func (m *columnMatcher) schemaError(a *sourceTable, detailA string, b *sourceTable, detailB string) error {
 	advice := "select matching columns with Options.Columns, or convert one of the sources"
 	if m.reader.set.packing != nil {

@@ -8,20 +8,20 @@ import (
 // This file finds a type that can hold the values of one column from several sources. Their types often differ
 // only because of the file formats, which store integers in different widths, and may fix the length of lists.
 
-// reconcileColumn returns a column that can hold both column c of table t, and r.Columns[commonIndex], which
-// describes the same column in the earlier tables. It returns false if there is none.
+// reconcileColumn returns a column type that can hold the values of both c, a column of t, and the output column
+// r.Columns[outputIndex]. It returns false if the two are incompatible.
 func (r *Reader) reconcileColumn(t *sourceTable, c shards.Column, outputIndex int) (shards.Column, bool) {
 	if common, ok := r.commonType(r.Columns[outputIndex], c); ok {
 		return common, true
 	}
-	if tensor, ok := r.reconcileTensor(t, c, outputIndex); ok { // one side has tensors, and the other fixed-size lists
+	if tensor, ok := r.reconcileTensor(t, c, outputIndex); ok { // one column has tensors, and the other fixed-size lists
 		return tensor, true
 	}
-	return r.reconcileEmptyLists(t, c, outputIndex) // succeeds if one side has only empty lists, which suit any type
+	return r.reconcileEmptyLists(t, c, outputIndex) // succeeds if either column has only empty lists, which suit any type
 }
 
-// commonType returns a column that can hold the rows of both a and b, if there is one. A column has a Type, such as
-// int32, and a Kind that tells how to interpret it, such as "number", "image", or the generic "value".
+// commonType returns a column type that can hold the values of both a and b, such as int64 for int16 and int32. It
+// returns false if there is none.
 func (r *Reader) commonType(a, b shards.Column) (_ shards.Column, ok bool) {
 	if r.encodesValues { // with Options.Whole, each cell is an encoded value that carries its own type
 		if isNested(a) && isNested(b) {
@@ -50,11 +50,12 @@ func (r *Reader) commonType(a, b shards.Column) (_ shards.Column, ok bool) {
 	return a, false
 }
 
-// isImageAndValue reports whether a contains images and b generic values. The latter may be images too, since
-// Options.ImageNames reads them as values that include their file names.
+// isImageAndValue reports whether a is an image column and b is a dynamically typed column. The two are compatible
+// because images are dynamically typed when they are read together with their file names.
 func isImageAndValue(a, b shards.Column) bool { return a.Kind == "image" && b.Kind == "value" }
 
-// needsInt64 reports whether two columns are scalars or flat lists of different integer types, which int64 can hold.
+// needsInt64 reports whether a and b have different integer types that can be reconciled by widening both to int64.
+// Only scalars and one-dimensional lists are widened.
 func (r *Reader) needsInt64(a, b shards.Column) bool {
 	fitsInt64 := func(c shards.Column) bool {
 		isNumeric := c.Kind == "number" || r.set.packing != nil // packing also treats booleans as numbers
@@ -66,7 +67,7 @@ func (r *Reader) needsInt64(a, b shards.Column) bool {
 	return isScalarOrFlatList && bothFit && typesDiffer
 }
 
-// allowsDifferentLengths reports whether it is normal for two list columns to have different lengths.
+// allowsDifferentLengths reports whether the list columns a and b can be merged even if their lists differ in length.
 func (r *Reader) allowsDifferentLengths(a, b shards.Column) bool {
 	eitherRagged := a.Ragged() || b.Ragged()
 	packedOrBucketed := r.set.packing != nil || r.set.isBucketed

@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Concat returns the samples of several sets, end to end.
+// Concat returns the concatenation of the given datasets.
 func Concat(children []*Set) (*Set, error) {
 	s, err := join(children)
 	if err != nil {
@@ -33,7 +33,8 @@ func Concat(children []*Set) (*Set, error) {
 	return s, nil
 }
 
-// join returns a set that numbers the samples of several sets end to end. Concat and Mix build on it.
+// join returns a dataset that contains the samples of all children, indexed consecutively. It is the common part of
+// Concat and Mix.
 func join(children []*Set) (*Set, error) {
 	if len(children) == 0 {
 		return nil, errors.New("pipeline: mix and concat require at least one dataset")
@@ -58,7 +59,7 @@ func join(children []*Set) (*Set, error) {
 		s.sizes.Units = append(s.sizes.Units, child.sizes.Units...)
 		s.hasStreams = s.hasStreams || child.hasStreams
 		s.scatteredBy = cmp.Or(s.scatteredBy, child.scatteredBy)
-		for _, property := range child.properties { // facts identify a set in saved states
+		for _, property := range child.properties { // these identify the dataset in checkpoints
 			s.properties = append(s.properties, fmt.Sprintf("source %d: %s", i, property))
 		}
 	}
@@ -77,7 +78,8 @@ type concatOrder struct {
 	childOrders   []sampler.Order // the order of each weighted or mixed child; nil for a plain child
 }
 
-// newConcatOrder returns the concatOrder of s. orderer creates the order that the user has chosen.
+// newConcatOrder returns the sampling order for a concatenation that includes weighted or mixed datasets. orderer
+// creates the underlying order selected by the user, such as a shuffle.
 func (s *Set) newConcatOrder(orderer Orderer) (_ sampler.Order, err error) {
 	c := concatOrder{set: s, childOrders: make([]sampler.Order, len(s.children))}
 	epochLengths := make([]int, len(s.children))
@@ -90,7 +92,7 @@ func (s *Set) newConcatOrder(orderer Orderer) (_ sampler.Order, err error) {
 		}
 	}
 	c.epochStarts = prefixSums(epochLengths)
-	positions := &Set{numSamples: s.epochLength, sizes: oneShard(s.epochLength)} // a placeholder with one sample per position
+	positions := &Set{numSamples: s.epochLength, sizes: oneShard(s.epochLength)} // one sample per position
 	c.Order, err = orderer(positions)
 	return c, err
 }

@@ -11,8 +11,8 @@ import (
 // This file opens custom data: a user's implementation of pipeline.Data. It wraps the data in a customSource, which
 // validates its batches, and in a customTable, so that all operations can treat it like one local file.
 
-// OpenOwn returns a set with the given number of rows of custom data. It reads nothing: the columns are discovered
-// later, when an operation needs them.
+// OpenCustom wraps a custom dataset that has the given number of rows. It reads nothing; the columns are discovered
+// when an operation first needs them.
 func OpenOwn(name string, data Data, rows int, opts shards.Options, mode Use, limit ReadLimit) (*Set, error) {
 	if opts.Whole || len(opts.Matrices) > 0 {
 		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are not supported for custom "+
@@ -35,7 +35,8 @@ func OpenOwn(name string, data Data, rows int, opts shards.Options, mode Use, li
 		}
 	}
 	t := &sourceTable{name: name, opts: opts, readMode: mode, open: source.open}
-	// Direct asks a table to pad and allocate the final batches itself. Custom data cannot, so the Reader copies its rows.
+	// Direct asks a table to pad and allocate the final batches itself. Custom data cannot, so the Reader copies its
+	// rows.
 	if mode == Direct {
 		t.readMode = Copied
 		t.isStandalone = true // not mixed, packed or bucketed
@@ -45,8 +46,8 @@ func OpenOwn(name string, data Data, rows int, opts shards.Options, mode Use, li
 	return t.newSet(), nil
 }
 
-// checkOptionsForOpenTable fails if Options.Fill or Options.Types would change the values of t. These options cannot
-// be applied to a table that is already open.
+// checkOptionsForOpenTable returns an error if Options.Fill or Options.Types would change the values of t. These
+// options cannot be applied to a table that is already open.
 func checkOptionsForOpenTable(name string, t *shards.Table, opts shards.Options) error {
 	const advice = "set the option when you call records.Open or shards.Open instead"
 	nullCounts := t.Nulls()
@@ -68,7 +69,7 @@ func checkOptionsForOpenTable(name string, t *shards.Table, opts shards.Options)
 	return nil
 }
 
-// typeName returns the type of a column of t, as Options.Types spells it.
+// typeName returns the type of column c as it would be written in Options.Types, such as "int64" or "category".
 func typeName(t *shards.Table, c shards.Column) string {
 	switch {
 	case t.Categories()[c.Name] != nil:
@@ -79,10 +80,10 @@ func typeName(t *shards.Table, c shards.Column) string {
 	return c.Kind
 }
 
-// isCustom reports whether the table comes from OpenOwn.
+// isCustom reports whether t wraps a user-implemented dataset that was opened with OpenCustom.
 func (t *sourceTable) isCustom() bool { return t.customSource() != nil }
 
-// customSource returns the data of a table from OpenOwn, and nil for other tables.
+// customSource returns the user-implemented dataset that t wraps, or nil if t was not opened with OpenCustom.
 func (t *sourceTable) customSource() *customSource {
 	if custom, ok := t.Table.(*customTable); ok {
 		return custom.customSource
@@ -90,7 +91,7 @@ func (t *sourceTable) customSource() *customSource {
 	return nil
 }
 
-// OwnTime returns the time that batches have spent reading the tables from OpenOwn.
+// CustomReadTime returns the total time spent reading batches from datasets opened with OpenCustom.
 func (s *Set) OwnTime() (sum time.Duration) {
 	for _, t := range s.tables() {
 		if t.isCustom() {

@@ -12,7 +12,7 @@ import (
 // and bucketing measure those lengths once, and keep them in Set.plannedLength. Unlike files, custom data has no
 // version that would reveal a later change.
 
-// WarnOfUnmeasured warns if any rows could not be read for measuring. Other ranks may have failed on different rows,
+// WarnUnmeasuredRows warns if the lengths of any rows could not be read. Other ranks may have failed on different rows,
 // and would then pack or bucket the data differently.
 func (s *Set) WarnOfUnmeasured() {
 	for _, t := range s.tables() {
@@ -24,8 +24,8 @@ func (s *Set) WarnOfUnmeasured() {
 	}
 }
 
-// warnIfLengthsChanged warns, once for each table, if the length of a row of custom data has changed since its bucket
-// was planned. g contains the rows of a step, as one batch per table.
+// warnIfLengthsChanged warns if a row that g read from a custom dataset has changed in length since it was assigned to
+// a bucket. It warns at most once per dataset.
 func (r *Reader) warnIfLengthsChanged(g *rowGatherer) {
 	for i, t := range g.tables {
 		if !t.isCustom() || g.batches[i] == nil {
@@ -63,7 +63,7 @@ func (r *Reader) warnLengthChanged(t *sourceTable, row int, planned, actual floa
 	})
 }
 
-// lengthsInColumn returns the values of a column of numbers, or the lengths of its lists.
+// lengthsInColumn returns the length of each row of c. A scalar column is assumed to hold the lengths themselves.
 func lengthsInColumn(c batch.Column) []float64 {
 	lengths := make([]float64, 0, c.Rows)
 	if len(c.Shape) == 0 {
@@ -77,8 +77,8 @@ func lengthsInColumn(c batch.Column) []float64 {
 	return lengths
 }
 
-// locateInvalidLength takes an error from planning buckets. If a row has an invalid or oversized length, it adds the
-// name of the row's table and the row's number there. The planner knows only the row's number within s.
+// locateInvalidLength annotates a bucketing error with the source name and original index of the first row whose length
+// is invalid or too large. It returns err unchanged if it has no location to add.
 func (s *Set) locateInvalidLength(err error, cfg groups.Config) error {
 	isBucketing := cfg.Strategy == groups.Buckets || cfg.Strategy == groups.GivenLengths
 	lengthsInMemory := s.plannedLength != nil // the search below needs them, but only custom data has them

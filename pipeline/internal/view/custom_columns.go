@@ -13,7 +13,7 @@ import (
 
 // This file determines the columns of custom data (a user's implementation of pipeline.Data). Custom data has no
 // schema, so its columns are those of the first row that can be read. A column consists of a field (its name, type and
-// shape) and a kind, such as "string" or "json", which tells how to interpret its values.
+// shape) and a kind, such as "string" or "json", which specifies how to interpret its values.
 
 // discoverCustomColumns determines the columns of all custom data in the set, unless they are already known.
 //
@@ -49,11 +49,11 @@ func (s *Set) discoverCustomColumns() error {
 	return nil
 }
 
-// chooseRowsToInspect records which rows to inspect. For each table of custom data, it appends the first rows that s selects
-// to customSource.firstRows, up to maxInspectedRows. It stops early once tableCount tables have reached that limit.
+// chooseRowsToInspect chooses the rows used to infer the schema of each custom dataset in s: the first maxInspectedRows
+// rows that s selects from it. It stops early once tableCount datasets have reached that limit.
 func (s *Set) chooseRowsToInspect(tableCount int) {
 	selected := s.Fixed() // s itself or, if s is weighted, the samples that it draws for one epoch
-	// A weighted epoch (selected.n samples) may be far longer than the data (s.n rows), so look only at its start.
+	// A weighted epoch (selected) may be far longer than the data (s), so look only at its start.
 	end := min(selected.numSamples, max(s.numSamples, maxInspectedRows))
 	fullTables := 0
 	for sample := 0; sample < end && fullTables < tableCount; sample++ {
@@ -69,7 +69,7 @@ func (s *Set) chooseRowsToInspect(tableCount int) {
 	}
 }
 
-// inferSchema reads single rows until one succeeds, and records its fields.
+// inferSchema determines the dataset's columns by reading one row at a time until a read succeeds.
 func (s *customSource) inferSchema(opts shards.Options) error {
 	attempts := s.readAttempts(opts.SkipBad, s.firstRows)
 	if noRowIsSelected := len(s.firstRows) == 0; noRowIsSelected {
@@ -92,9 +92,9 @@ func (s *customSource) inferSchema(opts shards.Options) error {
 	return fmt.Errorf("pipeline: failed to determine the columns of the dataset: %w", firstErr)
 }
 
-// readAttempts returns the rows to request in each attempt of inferSchema. Up to skipBad rows may be unreadable, so
-// it tries skipBad+1 selected rows, and then as many rows from the start of the data. For example, if skipBad is 1 and
-// the selection begins with rows 7 and 9, the attempts are [7], [9], [0] and [1].
+// readAttempts returns the row indices to request in each attempt to infer the dataset's schema. Because up to skipBad
+// rows may be unreadable, it lists the first skipBad+1 rows of selected, followed by the same number from the start of
+// the dataset.
 func (s *customSource) readAttempts(skipBad int, selected []int) [][]int {
 	if s.rows == 0 {
 		return [][]int{nil} // read empty data once, without any rows
@@ -105,8 +105,8 @@ func (s *customSource) readAttempts(skipBad int, selected []int) [][]int {
 	return slices.Collect(slices.Chunk(rows, 1))
 }
 
-// recordSchema stores the fields, kinds and traits of b as those of all batches. Traits are facts about the origin of
-// the rows, such as their file format.
+// recordSchema saves the column types and metadata of b as the dataset's schema, which later batches are expected to
+// share.
 func (s *customSource) recordSchema(b *batch.Batch, opts shards.Options) {
 	s.fields = append([]batch.Field{}, b.Layout.Fields()...) // never nil, which would mean "not known yet"
 	for _, f := range s.fields {
@@ -129,8 +129,8 @@ func (s *customSource) recordSchema(b *batch.Batch, opts shards.Options) {
 	}
 }
 
-// inferCustomKinds infers the kind of the uint8 columns in custom data, such as text, booleans or images, from the
-// same column in other sources.
+// inferCustomKinds decides whether each uint8 column of a custom dataset holds text, booleans or images by looking at
+// the column of the same name in the other sources.
 func (r *Reader) inferCustomKinds() {
 	for _, t := range r.tables {
 		if !t.isCustom() {
@@ -142,8 +142,8 @@ func (r *Reader) inferCustomKinds() {
 	}
 }
 
-// copyKindsFrom gives the uint8 columns of t, which is custom data, the kind that they have in other. A kind from files
-// is always copied. A kind from other custom data is copied if it is more specific than the current one.
+// copyKindsFrom copies the logical type, such as "string" or "image", of each uint8 column in other to the matching
+// column of the custom dataset t. If other is also a custom dataset, only more specific types are copied.
 func (t *sourceTable) copyKindsFrom(other *sourceTable) {
 	columns := t.Columns() // modified in place
 	for _, c := range other.Columns() {
@@ -158,7 +158,8 @@ func (t *sourceTable) copyKindsFrom(other *sourceTable) {
 	}
 }
 
-// shouldOverrideKind reports whether kind should replace the current kind of a uint8 column.
+// shouldOverrideKind reports whether candidate should replace current as the logical type of a uint8 column. For
+// example, "string" replaces the default, "binary".
 func shouldOverrideKind(candidate, current string) bool {
 	switch current {
 	case "binary": // the default for bytes; a bool column would have been recognized by its Bool flag

@@ -18,9 +18,8 @@ import (
 // customChunkRows is the maximum number of rows per call to Data.Read while measuring.
 const customChunkRows = 256
 
-// preloadLengths reads the lengths of all rows now. cfg configures the plan that packs or buckets the rows, and the
-// result is a copy whose callbacks serve the lengths from memory. preloadLengths also sets s.plannedLength, which is
-// later used to detect changed rows.
+// preloadLengths reads the lengths of all rows and returns a copy of cfg that serves them from memory. It also saves
+// the lengths in s so that rows that change later can be detected.
 func (s *Set) preloadLengths(cfg groups.Config) (groups.Config, error) {
 	ctx := cfg.Options.Context
 	cfg.Stored = nil // custom data has no stored lengths
@@ -41,10 +40,11 @@ func (s *Set) preloadLengths(cfg groups.Config) (groups.Config, error) {
 // A badRowHandler is called for each unreadable row. It returns nil to skip the row, or an error to stop reading.
 type badRowHandler func(*batch.SampleError) error
 
-// ignoreBadRow is a badRowHandler that skips any number of rows.
+// ignoreBadRow is a badRowHandler that silently skips every unreadable row.
 func ignoreBadRow(*batch.SampleError) error { return nil }
 
-// recordUnmeasuredRow is a badRowHandler that skips up to Options.SkipBad distinct rows, with a warning for each.
+// recordUnmeasuredRow records and warns about a row whose length could not be read. It returns an error once more than
+// Options.SkipBad distinct rows have failed.
 func (t *sourceTable) recordUnmeasuredRow(bad *batch.SampleError) error {
 	s := t.customSource()
 	s.mu.Lock()
@@ -57,14 +57,15 @@ func (t *sourceTable) recordUnmeasuredRow(bad *batch.SampleError) error {
 	}
 	s.unmeasuredRows[bad.Sample] = true
 	t.opts.Warn(fmt.Sprintf("treating a bad row as empty (it is dropped when packing, and replaced or dropped when bucketing): %v", bad.Err))
-	// Packing drops the row for good, so report it now. A bucketed row is reported later, when its batch is read.
+	// Packing drops the row permanently, so report it now. A bucketed row is reported later, when its batch is read.
 	if t.readMode.isPacked() && t.opts.Skipped != nil {
 		t.opts.Skipped(bad)
 	}
 	return nil
 }
 
-// measureCustomRows returns the number of tokens in each of the rows. Bad rows count against Options.SkipBad.
+// measureCustomRows returns the token counts of the given rows of a custom dataset. It tolerates up to Options.SkipBad
+// unreadable rows, which are given length 0.
 func (t *sourceTable) measureCustomRows(ctx context.Context, rows []int) ([]int, error) {
 	return t.lengthReader.(*customTable).readLengths(ctx, t.tokenColumn, rows, t.recordUnmeasuredRow)
 }
@@ -74,7 +75,8 @@ func (t *customTable) LengthsIn(ctx context.Context, column string, first, end i
 	return t.readLengths(ctx, column, rowRange(first, end), ignoreBadRow)
 }
 
-// readLengths returns the lengths of rows, which may contain duplicates. A skipped row has length 0.
+// readLengths returns the list lengths in the named column for the given rows, which may contain duplicates. Unreadable
+// rows are passed to onBadRow and given length 0.
 func (t *customTable) readLengths(ctx context.Context, column string, rows []int, onBadRow badRowHandler) ([]int, error) {
 	distinct := slices.Compact(slices.Sorted(slices.Values(rows)))
 	distinctLengths, err := t.measureInChunks(ctx, column, distinct, onBadRow)
@@ -90,7 +92,7 @@ func (t *customTable) readLengths(ctx context.Context, column string, rows []int
 	return lengths, nil
 }
 
-// measureInChunks reads rows in parallel chunks, and returns their lengths.
+// measureInChunks reads the given rows in parallel chunks and returns the lengths of their lists in the named column.
 func (t *customTable) measureInChunks(ctx context.Context, column string, rows []int, onBadRow badRowHandler) ([]int, error) {
 	const minDefaultReaders = 4
 	readers := t.limit.concurrency(ctx, minDefaultReaders)
@@ -110,8 +112,8 @@ func (t *customTable) measureInChunks(ctx context.Context, column string, rows [
 	return lengths, err
 }
 
-// readGoodRows reads rows, and retries without the bad rows. It then calls use with the batch of the remaining rows.
-// Row k of that batch is rows[goodIndexes[k]]. If every row is bad, use is not called.
+// readGoodRows reads the given rows, passing unreadable ones to onBadRow and retrying without them. It then calls fn
+// with the resulting batch, whose row k is rows[goodIndexes[k]]. If no row is readable, fn is not called.
 func (t *customTable) readGoodRows(ctx context.Context, rows []int, onBadRow badRowHandler, fn func(b *batch.Batch, goodIndexes []int)) error {
 	remaining := rowRange(0, len(rows)) // indexes into rows
 	for len(remaining) > 0 {
@@ -139,8 +141,9 @@ func (t *customTable) readGoodRows(ctx context.Context, rows []int, onBadRow bad
 	return nil
 }
 
-// extractRowErrors returns all requested rows that err reports as bad, possibly with duplicates. The result is empty unless the
-// first failure is such a row. Later failures of another kind are left to the next read.
+// extractRowErrors returns the permanent per-row failures that err reports for the requested rows, possibly with
+// duplicates. It returns nil if the first failure in err is of any other kind. Later failures of other kinds are
+// ignored, since the next read will report them.
 func extractRowErrors(err error, requested []int) (badRows []*batch.SampleError) {
 	asRequestedRow := func(err error) (*batch.SampleError, bool) {
 		bad, isBadRow := asBadRow(err)

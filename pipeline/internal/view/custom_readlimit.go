@@ -24,8 +24,8 @@ func NewReadLimit(workers int) ReadLimit {
 	return ReadLimit{workers: workers, permits: semaphore.NewWeighted(int64(workers))}
 }
 
-// concurrency returns the number of goroutines that measure one source. Without a limit, that is the rank's share of the
-// cores, but at least minDefault, because reads often wait for I/O.
+// concurrency returns the number of goroutines to use for reading row lengths. Unless the user has set a worker count,
+// it is the number of cores available to this process, but at least minDefault, because reads often block on I/O.
 func (l ReadLimit) concurrency(ctx context.Context, minDefault int) int {
 	if l.workers > 0 {
 		return l.workers
@@ -33,7 +33,7 @@ func (l ReadLimit) concurrency(ctx context.Context, minDefault int) int {
 	return max(minDefault, cores.FromContext(ctx))
 }
 
-// call passes rows to read as soon as the limit allows another call.
+// call calls read for the given rows, first blocking until the concurrency limit permits another read.
 func (l ReadLimit) call(ctx context.Context, read func(context.Context, batch.Step) (*batch.Batch, error), rows []int) (*batch.Batch, error) {
 	if l.permits != nil {
 		if err := l.permits.Acquire(ctx, 1); err != nil {

@@ -29,16 +29,17 @@ type customSource struct {
 	// Set.discoverCustomColumns sets these fields.
 	fields    []batch.Field    // the fields that every batch must have; nil until they are known
 	kinds     []string         // the kind of each field, such as "string", or "" if unknown
-	traits    rowtraits.Traits // facts about the origin of the rows, such as their file format
+	traits    rowtraits.Traits // metadata about the rows, such as their file format
 	firstRows []int            // the first selected rows, which are read to inspect the columns
 
 	// Packing and bucketing set these fields (custom_lengths.go).
 	bucketedBy     string       // the column of lists or numbers that Bucket has measured, or ""
-	mu             sync.Mutex   // guards unmeasured
+	mu             sync.Mutex   // guards unmeasuredRows
 	unmeasuredRows map[int]bool // the rows that failed while their length was measured
 }
 
-// read returns a batch with exactly the samples of the step, and the same columns as all others.
+// read calls the user's Read method and verifies that the batch has the requested samples and the expected columns. A
+// panic in Read is returned as an error.
 func (s *customSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
 	// Turn a panic in user code into an error. It happens on one of our goroutines, where the user cannot recover it.
 	defer func() {
@@ -63,13 +64,14 @@ func (s *customSource) read(ctx context.Context, step batch.Step) (b *batch.Batc
 	return b, nil
 }
 
-// wrapReadError adds the name of the data and the affected rows to an error from Data.Read.
+// wrapReadError annotates an error from the user's Read method with the dataset's name and the affected rows.
 func (s *customSource) wrapReadError(ctx context.Context, step batch.Step, err error) error {
 	wrap := func(err error) error { return s.wrapFailure(ctx, step, err) }
 	return partial.Map[batch.SampleError](err, step.Samples, step.Samples, wrap)
 }
 
-// wrapFailure implements wrapReadError for one of the read's failures.
+// wrapFailure annotates a single failure with the dataset's name and the affected rows. It is a helper for
+// wrapReadError, whose error may combine several failures.
 func (s *customSource) wrapFailure(ctx context.Context, step batch.Step, err error) error {
 	if isLostFile(err) {
 		// The user's data has read a missing or corrupt file. Hide the error's type from errors.As, because callers
@@ -90,7 +92,8 @@ func (s *customSource) wrapFailure(ctx context.Context, step batch.Step, err err
 	return fmt.Errorf("pipeline: failed to read %s: %w", s.describeRows(step.Samples...), err)
 }
 
-// validateBatch verifies that b has the samples of step, the expected columns, and consistent nulls.
+// validateBatch checks that b contains the samples requested by step, the expected columns, and the right number of
+// null flags.
 func (s *customSource) validateBatch(b *batch.Batch, step batch.Step) error {
 	if !slices.Equal(b.Samples, step.Samples) || b.Layout.Rows() != len(step.Samples) {
 		return fmt.Errorf("pipeline: %s: Data.Read returned samples %v, but %v were requested; "+
@@ -104,8 +107,8 @@ func (s *customSource) validateBatch(b *batch.Batch, step batch.Step) error {
 	return CheckNulls(b, s.name)
 }
 
-// CheckNulls fails unless each column in b.Nulls has one entry per sample. from names the user code in the
-// error.
+// CheckNulls returns an error unless each column in b.Nulls has one entry per sample. producer names the user code that
+// returned b, for the error message.
 func CheckNulls(b *batch.Batch, producer string) error {
 	for column, nulls := range b.Nulls {
 		if nulls != nil && len(nulls) != len(b.Samples) {
@@ -116,7 +119,7 @@ func CheckNulls(b *batch.Batch, producer string) error {
 	return nil
 }
 
-// initUnpackedColumns names some rows in a message.
+// describeRows formats row indices for an error message, as in "rows [1 2] of train". Long lists are truncated.
 func (s *customSource) describeRows(rows ...int) string {
 	const maxListed = 32
 	switch {

@@ -20,7 +20,8 @@ type customTable struct {
 	maxLength int             // Options.MaxLength
 }
 
-// open returns a customTable for the given options. s.fields must already have been discovered by reading a batch.
+// open returns a view of the custom dataset that applies the column selection and maximum length in opts. The dataset's
+// schema must already be known.
 func (s *customSource) open(opts shards.Options) (Table, error) {
 	all := make([]shards.Column, len(s.fields))
 	for i := range s.fields {
@@ -42,7 +43,8 @@ func (s *customSource) open(opts shards.Options) (Table, error) {
 	return t, nil
 }
 
-// columnSchema describes field i as a column.
+// columnSchema returns the schema of the dataset's i'th column, including whether it holds numbers, booleans, text or
+// other bytes.
 func (s *customSource) columnSchema(i int, opts shards.Options) shards.Column {
 	f := s.fields[i]
 	c := shards.Column{Field: f, Kind: "number"}
@@ -95,7 +97,8 @@ func (t *customTable) Read(ctx context.Context, step batch.Step) (*batch.Batch, 
 	return b, nil
 }
 
-// truncateLists returns a ragged copy of a column of lists, with each row truncated to the given number of items.
+// truncateLists returns a copy of the list column c in which each row is truncated to at most maxItems items. The
+// result is always a variable-length column.
 func truncateLists(c batch.Column, maxItems int) batch.Column {
 	short := batch.Column{Field: c.Field, Rows: c.Rows, Offsets: make([]int32, c.Rows+1), Bool: c.Bool}
 	short.Shape = withLength(c.Shape, -1)
@@ -143,8 +146,8 @@ func (*customTable) Close() error                                            { r
 
 func (*customTable) StoredLengths(context.Context, string) (histogramFunc, error) { return nil, nil }
 
-// tableToInspect returns the rows to read when inspecting the columns of t. For files, that is all of t. For custom
-// data, it is only the first rows that the user has selected, because the unselected rows may not be readable.
+// tableToInspect returns the part of t that may be read to infer column types. For a custom dataset, this is only the
+// first few selected rows, because unselected rows may be unreadable. Other tables are returned unchanged.
 func tableToInspect(t Table) Table {
 	if custom, ok := t.(*customTable); ok {
 		return firstRowsTable{custom}

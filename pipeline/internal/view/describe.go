@@ -9,19 +9,19 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
-// This file describes a set in a form that cursors (saved states) store, so that a resumed run can detect a different
-// dataset. A description lists the set's "facts", which are short strings that each operation adds. If the set has
-// several sources, their names follow:
+// This file describes a set in a form that checkpoints store, so that a resumed run can detect a different dataset. A
+// description lists the set's properties, which are short strings that each operation adds. If the set has several
+// sources, their names follow:
 //
 //	source 0: 100 rows; source 1: 50 rows; the sources books, code
 
-// namesSeparator separates the facts from the names of the sources in a description.
+// namesSeparator separates the properties from the names of the sources in a description.
 const namesSeparator = "; the sources "
 
-// Describe returns the set's description, which a cursor stores in sampler.Distributed.Data. It is "" for a single
-// table whose format was detected, and to which no operation has been applied.
+// Describe returns the description that identifies the dataset in a checkpoint (sampler.Distributed.Data). It is empty
+// for a single, unmodified table whose format was detected automatically.
 func (s *Set) Describe() string {
-	if len(s.properties) < 2 { // a table starts with one fact, its number of rows, and each operation adds more
+	if len(s.properties) < 2 { // a table starts with one property, its number of rows, and each operation adds more
 		return ""
 	}
 	names := s.Paths()
@@ -31,9 +31,10 @@ func (s *Set) Describe() string {
 	return strings.Join(s.properties, "; ") + namesSeparator + strings.Join(names, ", ")
 }
 
-// Facts returns the texts that identify the set in a cursor, one or more for each operation.
+// Properties returns the strings that identify the dataset in a checkpoint, such as "100 rows". Each operation on the
+// dataset adds at least one.
 func (s *Set) Facts() []string {
-	if s.properties == nil { // the user's data in pipeline.New records no facts
+	if s.properties == nil { // the user's data in pipeline.New records no properties
 		return []string{fmt.Sprintf("%d rows", s.numSamples)}
 	}
 	return s.properties
@@ -47,12 +48,12 @@ func (s *Set) Paths() (names []string) {
 	return names
 }
 
-// genericName matches the parts of a path that don't tell one source from another: an empty part, "data",
+// genericName matches the parts of a path that don't distinguish one source from another: an empty part, "data",
 // "train", "index" with any extension, and any part that contains a glob character or a hash of 16 hex digits.
 var genericName = lazy.Regexp(`^(|data|train|index(\..*)?)$|[*?\[{]|[0-9a-f]{16}`)
 
-// shortName returns the last distinctive element of a path, which stays the same if the dataset is moved. For
-// example, "/mnt/books/train/*.parquet" gives "books".
+// shortName returns the last distinctive element of a path, which stays the same if the dataset is moved. For example,
+// "/mnt/books/train/*.parquet" yields "books".
 func shortName(path string) string {
 	for _, name := range slices.Backward(strings.Split(strings.ToValidUTF8(path, "_"), "/")) {
 		if !genericName().MatchString(name) {
@@ -62,7 +63,7 @@ func shortName(path string) string {
 	return "data"
 }
 
-// SplitDescription parses a result of Set.Describe into the set's Facts and Paths.
+// SplitDescription parses the result of Set.Describe into the values of Set.Properties and Set.Paths.
 func SplitDescription(description string) (properties, paths []string) {
 	text, names, found := strings.Cut(description, namesSeparator)
 	if found {
@@ -71,9 +72,9 @@ func SplitDescription(description string) (properties, paths []string) {
 	return strings.Split(text, "; "), paths
 }
 
-// description is a result of Set.Describe, cut into its two parts.
+// description is the parsed form of the text that identifies a dataset in a checkpoint.
 type description struct {
-	properties string // separated by "; "
+	properties string // strings such as "100 rows", separated by "; "
 	names      string // the names of the sources, separated by ", "; empty for a single source
 }
 
@@ -82,8 +83,9 @@ func parseDescription(text string) description {
 	return description{properties: properties, names: names}
 }
 
-// Compare checks the set against savedText, an earlier result of Describe. It fails if the sources have been reordered,
-// or if the facts differ. If the sources have only been renamed, it warns, because the files may just have been moved.
+// CheckDescription compares the dataset with savedText, the description stored in a checkpoint. It returns an error if
+// the sources have been reordered or the properties differ. Renamed sources cause only a warning, because the files may
+// simply have moved.
 func (s *Set) Compare(savedText string, warn func(string)) error {
 	saved, current := parseDescription(savedText), parseDescription(s.Describe())
 	namesChanged := saved.names != current.names
@@ -116,8 +118,8 @@ func (d description) differenceFrom(other description) string {
 	return difference
 }
 
-// propertiesNotIn returns up to 8 of the facts that are not in other. If other has all of them, it returns facts
-// unchanged, so that the error message is not empty.
+// propertiesNotIn returns up to 8 entries of list that do not appear in other, for use in an error message. Entries are
+// separated by "; ". If none is missing, it returns list so that the message is not empty.
 func propertiesNotIn(list, other string) string {
 	if list == "" { // Describe's result for a table without operations
 		return "all rows of one source"
@@ -130,7 +132,7 @@ func propertiesNotIn(list, other string) string {
 	return strings.Join(missing[:min(8, len(missing))], "; ")
 }
 
-// Version returns a hash that changes if the samples do: see shards.Table.Version.
+// Version returns a hash that changes whenever the dataset's contents change. See shards.Table.Version.
 func (s *Set) Version() string {
 	text := s.Describe()
 	for _, t := range s.tables() {

@@ -3,16 +3,17 @@
 //
 // # Terms
 //
-//   - Custom data is a user's implementation of pipeline.Data. Exported names call it "own" data.
-//   - A unit is the data that is downloaded at once: a shard, a group of shards, or a slice of a large array.
+//   - Custom data is a user's implementation of pipeline.Data.
+//   - A unit, or download unit, is the data fetched at once: a shard, a group of shards, or a slice of a large array.
 //   - A stream reads files sequentially, without counting their rows first.
-//   - A lane is a sequence of a stream's files. The lanes are read in parallel.
-//   - A cursor is the saved state that a run resumes from.
+//   - A lane is a sequence of a stream's files. Lanes are read in parallel. See "Slots, lanes, stages and bookmarks" in
+//     package sampler.
+//   - A kept column is one listed in Packing.Keep, such as pixel_values. It need not have one value per token.
 //   - With Options.Whole, each cell is an encoded value with its own type. Python uses it to read individual rows.
 //
 // # The tree
 //
-// A [Set] is a view: it numbers some samples from 0, and maps each number to stored data. Sets form a tree,
+// A [Set] is a view of a dataset: it numbers samples from 0, and maps each number to stored data. Sets form a tree,
 // which mirrors the operations of a pipeline.Dataset. There are four kinds of node:
 //
 //   - A leaf has a table (table.go): counted files, a stream, or custom data (custom.go).
@@ -22,8 +23,8 @@
 //   - A grouping has a groups.Plan, which maps each sample to several documents of its child. Its
 //     samples are packed rows (pack.go) or buckets (bucket.go, givenlengths.go).
 //
-// Set.find walks down from a sample until it reaches a leaf or a grouping. Take a table A with 100
-// rows, a table B with 50, and the dataset Concat(A.Select([10, 20, 30]), B):
+// Set.resolveSample walks down from a sample until it reaches a leaf or a grouping. Take a table A with 100 rows, a
+// table B with 50, and the dataset Concat(A.Select([10, 20, 30]), B):
 //
 //	join: 53 samples, whose children start at 0 and 3
 //	├── selection: 3 samples
@@ -33,27 +34,26 @@
 // Sample 1 is in the first child, whose sample 1 is row 20 of A. Sample 7 is in the second child, and
 // is row 7-3 = 4 of B.
 //
-// The tree says which row a number means, and not in which order the numbers are read. That is the
-// job of a sampler.Order over the top set.
+// The tree only maps sample indices to rows. A sampler.Order over the root decides the order in which they are read.
 //
-// Each set passes up the sizes of its shards ([Sizes]), so an order can still read shard by shard. If an
-// operation destroys this locality, [Set.Scattered] reports it.
+// Each set reports the sizes of its shards ([Sizes]), so an order can still read shard by shard. If an operation
+// destroys this locality, [Set.ScatteredBy] reports it.
 //
-// Mix and Weighted bring their own order (Set.draw), which may repeat and omit samples. The length of an epoch
-// ([Set.Len]) can therefore differ from the number of samples (Set.n). Mix numbers its samples exactly as Concat
-// does, and differs only in that order.
+// Mix and Weighted define their own order (Set.weightedOrder), which may repeat and omit samples. The length of an
+// epoch ([Set.Len]) can therefore differ from the number of samples (Set.numSamples). Mix numbers its samples exactly
+// as Concat does, and differs only in that order.
 //
-// Each operation also appends a "fact" to the set: a short string such as "a selection of 3 (…)", with a hash of
-// the rows. A cursor stores the facts (describe.go), so that resuming can detect a different dataset. Their
+// Each operation also appends a property to the set: a short string such as "a selection of 3 (…)", with a hash of the
+// rows. A checkpoint stores the properties (describe.go), so that resuming can detect a different dataset. Their
 // wording is therefore a stored format, which package runstate parses.
 //
 // # Reading
 //
-// A [Reader] makes the batches of the top set. If that is a plain table, the table makes the batch by
-// itself. Otherwise a gather (gather.go) sorts the samples by table, and reads one batch from each
-// table. In the example, a step with the samples [7, 1, 52] reads row 20 of A, and rows 4 and 49 of B.
-// Reader.merge (merge.go) then copies the rows into one batch, in the order of the step, and pads them.
-// A selection from a single table of files needs no merge, because that table's batch is already final.
+// A [Reader] builds batches from the root of the tree. If the root is a plain table, the table builds them itself.
+// Otherwise a rowGatherer (gather.go) groups the samples by table, and reads one batch from each table. In the example,
+// a step with the samples [7, 1, 52] reads row 20 of A, and rows 4 and 49 of B. Reader.merge (merge.go) then copies the
+// rows into one batch, in the order of the step, and pads them. A selection from a single table of files needs no
+// merge, because that table's batch is already final.
 //
 // For packed rows, Reader.readPacked (pack_batch.go) asks the plan for the pieces of each row, gathers their
 // documents (pack_segments.go), and writes the tokens, labels, positions and the columns of Packing.Keep
@@ -67,13 +67,13 @@
 // structs (adapt_nested.go), fixed-size lists (adapt_tensors.go) and lists that are always empty
 // (adapt_empty_lists.go).
 //
-// [Reader.Follow] (forecast.go) translates the coming steps into the rows of each table, so that each
-// table can fetch and evict its shards. If a shard is lost, [Losses] (lost.go) tells which samples
-// needed it, and a [Replacer] (replace.go) chooses others among the [Allowed] rows.
+// [Reader.Follow] (forecast.go) translates the upcoming steps into the rows of each table, so that each table can fetch
+// and evict its shards. If a shard is missing or corrupt, [LostFiles] (lost.go) reports which samples are affected, and
+// a [Replacer] (replace.go) chooses replacements among the [EligibleRows].
 //
 // # Streams
 //
-// A stream is a leaf whose sample numbers mean "row r of lane l" (stream.go). It supports only two operations,
-// packing and mixing. A packed stream is still a leaf, because it packs its own rows. A stream's columns are known
-// only after [Reader.Describe]. [Reader.Await] waits until the lanes have made the rows of a step.
+// A stream is a leaf whose sample numbers mean "row r of lane l" (stream.go). It supports only two operations, packing
+// and mixing. A packed stream is still a leaf, because it packs its own rows. A stream's columns are known only after
+// [Reader.Describe]. [Reader.Await] waits until the lanes have produced the rows of a step.
 package view

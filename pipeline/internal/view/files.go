@@ -11,10 +11,12 @@ import (
 
 // This file opens tables of files, and reopens them with fewer columns for packing and bucketing.
 //
-// The options for opening a table depend on its Use. A Direct table builds the final batches itself. With any other
-// Use, a Reader builds them from the table's rows, which it copies (Copied), buckets (Bucketed) or packs (Use.packs).
+// The options for opening a table depend on its ReadMode. A Direct table builds the final batches itself. In any other
+// mode, a Reader builds them from the table's rows, which it copies (Copied), buckets (Bucketed) or packs (Packed and
+// PackedWithKeep).
 
-// Files opens the files at path as a set. The caller must close that set, or the last one that it derives from it.
+// OpenFiles opens the files at path as a dataset. The caller must close either the result or the last dataset derived
+// from it.
 func Files(path string, opts shards.Options, mode Use) (*Set, error) {
 	return openWithFloatConversion(opts, mode, func(opts shards.Options) (*Set, error) { return openFileSet(path, opts, mode) })
 }
@@ -37,8 +39,8 @@ func openFileSet(path string, opts shards.Options, mode Use) (*Set, error) {
 	return t.newSet(), nil
 }
 
-// variableLengthColumns returns Options.Lists plus the columns of Options.Pad, which must stay ragged until a Reader pads
-// them.
+// variableLengthColumns returns the names of the columns to read as variable-length lists: those in opts.Lists, plus
+// those in opts.Pad, which are padded later.
 func variableLengthColumns(opts shards.Options) []string {
 	return slices.AppendSeq(slices.Clone(opts.Lists), maps.Keys(opts.Pad))
 }
@@ -66,8 +68,8 @@ func newFileTable(path string, opts shards.Options, mode Use) *sourceTable {
 	}
 }
 
-// openFiles opens the files for the first time. t.opts describes the final batches, so it is adjusted if a Reader
-// builds those.
+// openFiles opens the table's files for the first time. If the rows will be copied into other batches, padding and
+// custom allocation are turned off, because they apply only to the final batches.
 func (t *sourceTable) openFiles() (Table, error) {
 	opts := t.opts
 	if t.readMode != Direct { // the Reader pads and allocates the batches
@@ -82,8 +84,9 @@ func (t *sourceTable) openFiles() (Table, error) {
 	return t.openFillingNulls(opts)
 }
 
-// openFillingNulls is like t.open, but fills the nulls of every column, by default with 0. Only if that fails does it
-// allow them with Options.Nulls, because that option also counts them, which downloads all of a small dataset.
+// openFillingNulls opens the table with nulls replaced by their fill values, which default to 0. If that fails, it
+// falls back to keeping the nulls. Filling is tried first because nulls that are kept must be counted, which downloads
+// a small dataset in full.
 func (t *sourceTable) openFillingNulls(opts shards.Options) (Table, error) {
 	filling := opts
 	filling.Nulls = false
@@ -97,7 +100,8 @@ func (t *sourceTable) openFillingNulls(opts shards.Options) (Table, error) {
 	return t.open(opts)
 }
 
-// Borrowed returns a set with the rows of an open table. It need not be closed.
+// Borrowed returns a dataset backed by the open table t. The caller keeps ownership of t, so the result need not be
+// closed.
 func Borrowed(t *shards.Table, path string, opts shards.Options) *Set {
 	cannotReopen := func(shards.Options) (Table, error) {
 		return nil, errors.New("pipeline: a table passed to Borrowed cannot be reopened with different columns; use Files instead")
@@ -106,7 +110,7 @@ func Borrowed(t *shards.Table, path string, opts shards.Options) *Set {
 	return leaf.newSet()
 }
 
-// reopenWithColumns replaces t.Table with a table that has only these columns.
+// reopenWithColumns reopens the underlying table with only the given columns and closes the previous one.
 func (t *sourceTable) reopenWithColumns(columns []string) error {
 	reopened, err := t.openLists(columns...)
 	if err != nil {
@@ -117,13 +121,13 @@ func (t *sourceTable) reopenWithColumns(columns []string) error {
 	return old.Close()
 }
 
-// openLists opens the same rows again, with only the given list columns. It does not change t.
+// openLists opens a second reader for the table that reads only the given list columns. It does not modify t.
 func (t *sourceTable) openLists(columns ...string) (Table, error) {
 	if t.stream != nil {
 		return nil, errors.New("cannot change which columns a stream reads after it has been opened")
 	}
 	opts := t.optionsForColumns(columns)
-	// A row may lack the columns in t.fills, because packing substitutes their fill values.
+	// A row may lack the columns in t.fillValues, because packing substitutes their fill values.
 	opts.Optional = slices.AppendSeq(slices.Clone(opts.Optional), maps.Keys(t.fillValues))
 	if slices.ContainsFunc(columns, t.keepsColumn) {
 		// In a column of Packing.Keep, a null marks a document without values. Filling it with 0 would hide that.

@@ -27,8 +27,9 @@ func (r *Reader) Follow(steps func(epoch, skip int) iter.Seq[batch.Step]) (err e
 	return err
 }
 
-// prefetchSchedule divides the upcoming steps among the tables. Each table looks ahead independently. To compute each step
-// only about once for all of them, the forecast caches spans of consecutive steps. It is safe for concurrent use.
+// prefetchSchedule computes which rows each table must supply for upcoming batches. The tables prefetch independently,
+// so the results are cached in spans of consecutive steps to avoid recomputing them for each table. It is safe for
+// concurrent use.
 type prefetchSchedule struct {
 	reader *Reader
 	steps  func(epoch, skip int) iter.Seq[batch.Step]
@@ -39,8 +40,8 @@ type prefetchSchedule struct {
 }
 
 const (
-	// A span ends when the step index reaches a multiple of spanSteps. Tables that start at different steps can therefore
-	// share the later spans. A span ends earlier once it has more than spanRows rows.
+	// A span ends when the step index reaches a multiple of spanSteps. Tables that start at different steps can
+	// therefore share the later spans. A span ends earlier once it has more than spanRows rows.
 	spanSteps = 64
 	spanRows  = 1 << 16
 
@@ -49,37 +50,39 @@ const (
 	maxCachedRows  = 1 << 22
 )
 
-// prefetchSpan has the rows that some consecutive steps need.
+// prefetchSpan lists the rows needed by a range of consecutive training steps.
 type prefetchSpan struct {
 	epoch      int
 	first, end int         // the span covers steps first to end-1
 	endsEpoch  bool        // whether the epoch has no steps after this span
-	tables     []tableRows // indexed like Reader.tables
+	tables     []tableRows // the rows needed from each table
 	totalRows  int         // the number of rows in all tables
 }
 
-// tableRows has the rows of one table in a span. For example, if the span's first step needs rows 7 and 9, and its
-// third step needs row 4, then rows is [7, 9, 4] and stepOffsets is [0, 0, 2].
+// tableRows lists the rows to prefetch from one table for a range of training steps. For example, if the first step
+// needs rows 7 and 9 and the third needs row 4, then rows is [7, 9, 4] and stepOffsets is [0, 0, 2].
 type tableRows struct {
 	rows        []int
-	stepOffsets []uint8 // the step that needs each row, counted from the span's first step
+	stepOffsets []uint8 // the step that needs each row, relative to the first step
 }
 
-// rowsForStep returns the rows that one step needs.
+// rowsForStep returns the rows needed by one training step. stepOffset is relative to the first step that t covers.
 func (t tableRows) rowsForStep(stepOffset int) []int {
 	start, _ := slices.BinarySearch(t.stepOffsets, uint8(stepOffset))
 	end, _ := slices.BinarySearch(t.stepOffsets, uint8(stepOffset+1))
 	return slices.Clip(t.rows[start:end])
 }
 
-// stepsForTable is like f.steps, but each step lists the rows that it needs from t, instead of samples.
+// stepsForTable returns a function that iterates over an epoch's training steps, omitting the first skip. Each step
+// lists only the rows it needs from t.
 func (f *prefetchSchedule) stepsForTable(t *sourceTable) func(epoch, skip int) iter.Seq[batch.Step] {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) { f.yieldSteps(t, epoch, skip, yield) }
 	}
 }
 
-// yieldSteps yields the rows that t needs in each step, from the step with the given index to the end of the epoch.
+// yieldSteps calls yield for each training step from index to the end of the epoch, passing the rows that the step
+// needs from t.
 func (f *prefetchSchedule) yieldSteps(t *sourceTable, epoch, index int, yield func(batch.Step) bool) {
 	for {
 		span := f.spanContaining(epoch, index)
@@ -95,8 +98,8 @@ func (f *prefetchSchedule) yieldSteps(t *sourceTable, epoch, index int, yield fu
 	}
 }
 
-// spanContaining returns the span that contains a step. If the step is past the end of the epoch, it returns a span that
-// ends the epoch.
+// spanContaining returns the cached range of steps that includes the given step, computing it on a cache miss. If step
+// is past the end of the epoch, the result has endsEpoch set.
 func (f *prefetchSchedule) spanContaining(epoch, step int) *prefetchSpan {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -118,7 +121,7 @@ func (f *prefetchSchedule) spanContaining(epoch, step int) *prefetchSpan {
 	return span
 }
 
-// shouldEvict reports whether to drop the least recently used span.
+// shouldEvict reports whether the least recently used cache entry should be dropped.
 func (f *prefetchSchedule) shouldEvict() bool {
 	if len(f.reader.tables) == 1 { // no other table can need an older span
 		return true
@@ -126,7 +129,7 @@ func (f *prefetchSchedule) shouldEvict() bool {
 	return len(f.spans) > maxCachedSpans || f.cachedRows > maxCachedRows
 }
 
-// newSpan computes the span that begins with a step.
+// newSpan computes the rows to prefetch for up to spanSteps consecutive training steps, starting at firstStep.
 func (f *prefetchSchedule) newSpan(epoch, firstStep int) *prefetchSpan {
 	span := &prefetchSpan{
 		epoch:  epoch,
@@ -144,7 +147,7 @@ func (f *prefetchSchedule) newSpan(epoch, firstStep int) *prefetchSpan {
 	return span
 }
 
-// appendStep extends the span by a step with the given samples of set.
+// appendStep adds a training step to the span, recording the table rows needed to read the given samples from dataset.
 func (span *prefetchSpan) appendStep(dataset *Set, samples []int) {
 	stepOffset := uint8(span.end - span.first)
 	dataset.visitNeededRows(samples, func(table, row int) {

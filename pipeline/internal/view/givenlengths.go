@@ -16,9 +16,10 @@ import (
 // explicitLengthsMarker is stored in place of the token column's name if the user has provided the lengths.
 const explicitLengthsMarker = "*"
 
-// bucketByLengths returns buckets for the lengths in b.Lengths, or in a column of numbers.
+// bucketByLengths groups rows of similar length into buckets, taking the lengths from b.Lengths or from the numeric
+// column b.Column.
 func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
-	// The plan of the buckets requires the same rows in every epoch. If s draws them by weight, use the draw of one epoch.
+	// Bucketing requires the same rows in every epoch. If s is weighted, freeze one epoch's samples.
 	fixed := s.freezeWithWarning("bucket")
 	if fixed.numSamples > math.MaxInt32 {
 		return nil, fixed.errorf("cannot bucket %d rows: the maximum is %d; bucket smaller subsets and then mix them",
@@ -47,13 +48,13 @@ func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Record the buckets for saved cursors, so that resuming detects a change.
+	// Record the buckets for checkpoints, so that resuming detects a change.
 	buckets.addProperty("%d buckets of size %v by given lengths (%08x)", buckets.numSamples, b.Size, buckets.plan.Checksum())
 	return buckets, nil
 }
 
-// hasNumberColumn reports whether the files have a column with one number for each row. That may be a
-// field of a struct, or a column that batches leave out.
+// hasNumberColumn reports whether the table stores a scalar numeric column with the given name. The column may be a
+// struct field and need not be selected for reading.
 func (t *sourceTable) hasNumberColumn(column string) bool {
 	// The type is known if the table reads the column, unless Options.Whole hides it behind the generic kind "value".
 	i := columnIndex(t.Columns(), column)
@@ -69,7 +70,8 @@ func (t *sourceTable) hasNumberColumn(column string) bool {
 	return true
 }
 
-// openLengthColumn opens the table's rows again, with only the given numeric column, and with null tracking enabled.
+// openLengthColumn opens a second reader for the table that reads only the named column of row lengths, including its
+// null flags.
 func (t *sourceTable) openLengthColumn(column string) (Table, error) {
 	opts := t.optionsForColumns([]string{column})
 	opts.Nulls = true
@@ -85,7 +87,8 @@ func (t *sourceTable) openLengthColumn(column string) (Table, error) {
 	return lengthTable, nil
 }
 
-// checkLengthColumn fails unless lengthTable has one sufficiently precise number for each row of t.
+// checkLengthColumn checks that lengthTable consists of a single numeric column with one value per row of t. It rejects
+// 16-bit floats, which are too imprecise for row lengths.
 func (t *sourceTable) checkLengthColumn(lengthTable Table, column string) error {
 	columns := lengthTable.Columns()
 	if len(columns) != 1 || !isNumber(columns[0]) {
@@ -140,8 +143,8 @@ func (s *Set) readLengthColumn(ctx context.Context, column string) ([]float64, e
 	return lengths, err
 }
 
-// rowsInSameTable maps samples first to end-1 to table rows, and stops at the first sample that is in a different
-// table.
+// rowsInSameTable maps the samples in [first, end) to rows of their source table, stopping at the first sample that
+// belongs to a different table. It returns the table and the rows.
 func (s *Set) rowsInSameTable(first, end int) (t *sourceTable, rows []int) {
 	for sample := first; sample < end; sample++ {
 		leaf, row := s.resolveSample(sample)
@@ -153,11 +156,12 @@ func (s *Set) rowsInSameTable(first, end int) (t *sourceTable, rows []int) {
 	return t, rows
 }
 
-// readLengthsInto stores the value of rows[i] in lengths[i]. lengthTable comes from t.openLengthColumn.
+// readLengthsInto reads the given rows from lengthTable, whose only column holds row lengths, and stores the length of
+// rows[i] in lengths[i].
 func (t *sourceTable) readLengthsInto(ctx context.Context, lengths []float64, lengthTable Table, rows []int) error {
 	if custom, ok := lengthTable.(*customTable); ok {
-		// Custom data may have unreadable rows, which count against Options.SkipBad. Their lengths stay 0, and b has only
-		// the other rows: its row k is rows[goodIndexes[k]].
+		// Custom data may have unreadable rows, which count against Options.SkipBad. Their lengths stay 0, and b has
+		// only the other rows: its row k is rows[goodIndexes[k]].
 		return custom.readGoodRows(ctx, rows, t.recordUnmeasuredRow, func(b *batch.Batch, goodIndexes []int) {
 			goodLengths := t.appendLengths(nil, b)
 			for k, length := range goodLengths {

@@ -10,8 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 )
 
-// This file contains the code that Pack and Bucket share. Both have package groups compute a plan, which assigns
-// rows to groups (packed rows or buckets) by their lengths.
+// This file contains the code that Pack and Bucket share. Both use package groups to compute a plan, which assigns rows
+// to groups (packed rows or buckets) by their lengths.
 //
 // Measuring the rows of remote files downloads them. To avoid that, a dataset may store a histogram of row lengths
 // for each shard. These "stored lengths" allow each shard to be planned lazily, when it is first read.
@@ -19,18 +19,18 @@ import (
 // histogramFunc returns the stored lengths of a shard: the number of rows of each length.
 type histogramFunc = func(shard int) (map[int]int, error)
 
-// mapChildren packs or buckets each child of a mixture or concatenation, in parallel, and joins the
-// results in the same way.
+// mapChildren applies operation, which packs or buckets a dataset, to each source of s in parallel. It mixes the
+// results if s is a mixture, and concatenates them otherwise.
 func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 	results := make([]*Set, len(s.children))
 	// The children run in parallel, but their warnings should appear in order. Package orderedopen ensures that by
-	// storing each child's turn in a context. The tables' contexts still have the turns from when they were opened, so
-	// start from a context without one.
+	// storing each child's position in a context. The tables' contexts still hold their positions from when they were
+	// opened, so start from a detached context.
 	ctx := orderedopen.WithoutTurn(s.tables()[0].opts.Context)
 	err := orderedopen.Each(ctx, len(results), func(ctx context.Context, i int) (err error) {
 		for _, t := range s.children[i].tables() {
 			t.opts.Context = ctx
-			t.opts = orderedopen.Hooks(t.opts) // makes callbacks such as Warn wait for the turn in ctx
+			t.opts = orderedopen.Hooks(t.opts) // makes callbacks such as Warn wait for the earlier children
 		}
 		results[i], err = operation(s.children[i])
 		return err
@@ -45,8 +45,8 @@ func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 	return Concat(results)
 }
 
-// groupConfig returns the configuration for planning groups of the set's rows. The token column of each table
-// must have been chosen already.
+// groupConfig returns the configuration for packing or bucketing the dataset's rows into groups of at most size tokens.
+// Each table's token column must already have been chosen.
 func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 	tables := s.tables()
 	version := fmt.Sprint(s.properties) // identifies the rows in the plan's cache key
@@ -73,9 +73,9 @@ func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 	return cfg
 }
 
-// storedLengthHistograms returns the stored lengths if they exist, s is a whole table that is being packed, and lazy planning is
-// worthwhile. Otherwise it returns nil, so that the plan measures all rows now. If the files are remote, it then warns
-// of the download.
+// storedLengthHistograms returns a function that loads each shard's precomputed histogram of row lengths, which allows
+// packing to be planned lazily. It returns nil if the histograms are unavailable or not worth using. All rows must then
+// be measured, so it warns if that requires a download.
 func (s *Set) storedLengthHistograms(strategy groups.Strategy) (histogramFunc, error) {
 	t := s.tables()[0]
 	var advice string // for the warning below, which only remote files get
@@ -99,15 +99,17 @@ func (s *Set) storedLengthHistograms(strategy groups.Strategy) (histogramFunc, e
 	return nil, nil
 }
 
-// prefersLazyPlanning reports whether lazy planning is worthwhile: if the set has remote files, very many rows, or small
-// shards. With a few large local shards, planning each on its first read would only delay the first batches.
+// prefersLazyPlanning reports whether each shard's sequence packing should be computed on first read rather than up
+// front. This pays off for remote files, very large datasets and small shards. With a few large local shards, it would
+// only delay the first batches.
 func (s *Set) prefersLazyPlanning() bool {
 	const manyRows, largeShardRows = 1 << 27, 1 << 17
 	hasSmallShards := s.numSamples < largeShardRows*len(s.sizes.Shards)
 	return s.hasRemoteFiles() || s.numSamples > manyRows || hasSmallShards
 }
 
-// planGroups opens a plan for the set's rows, and returns the set of its groups.
+// planGroups packs or buckets the rows of s as specified by cfg. It returns a dataset whose samples are the resulting
+// packed sequences or buckets.
 func (s *Set) planGroups(cfg groups.Config) (_ *Set, err error) {
 	if slices.ContainsFunc(s.tables(), func(t *sourceTable) bool { return t.fileTraits().HasUnknownTime }) {
 		cfg.InMemory = true // without modification times, a cached plan might be stale
@@ -139,8 +141,8 @@ func (s *Set) planGroups(cfg groups.Config) (_ *Set, err error) {
 const BucketsNeedAll = "cannot skip a missing or corrupt file in a bucketed dataset; " +
 	"restore the file, or start a new run without it"
 
-// planFromStoredLengths plans from the stored lengths, after measuring the rows has failed with lostErr because a file
-// is missing or corrupt.
+// planFromStoredLengths plans sequence packing from precomputed row lengths. It is the fallback when the rows cannot be
+// measured because a file is missing or corrupt. If there are no usable lengths, it returns an error that wraps cause.
 func (s *Set) planFromStoredLengths(cfg groups.Config, cause error) (*groups.Plan, error) {
 	if cfg.Strategy == groups.Buckets {
 		return nil, fmt.Errorf("%w: %s", cause, BucketsNeedAll)

@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Losses is the set of lost (missing or corrupt) files that a Reader has found so far. It determines which
-// samples are unreadable as a result. It is immutable, and therefore safe for concurrent use.
+// LostFiles is the set of missing or corrupt files that a Reader has found so far, and determines which samples are
+// unreadable as a result. It is immutable and safe for concurrent use.
 type Losses struct {
 	Rows    int // the total number of rows in the lost files
 	SkipBad int // how many rows may be lost: the highest Options.SkipBad of the affected tables
@@ -22,20 +22,20 @@ type Losses struct {
 
 // windowKey identifies a packing window: a range of consecutive documents that are packed together.
 type windowKey struct {
-	packed *Set // the set of packed rows that the window belongs to
+	packed *Set // the packed dataset that contains the window
 	first  int  // the window's first document
 }
 
-// NoLosses returns an empty Losses.
+// NewLostFiles returns an empty LostFiles for the Reader's dataset.
 func (r *Reader) NoLosses() *Losses { return &Losses{reader: r} }
 
-// isLostFile reports whether err is about a missing or corrupt file.
+// isLostFile reports whether err was caused by a missing or corrupt file.
 func isLostFile(err error) bool {
 	_, lost := errors.AsType[*shards.LostError](err)
 	return lost
 }
 
-// Loss returns the lost file that err reports, or nil if err is not about a file of the Reader's tables.
+// AsLostFile returns the LostError in err's chain if it refers to one of the Reader's files, and nil otherwise.
 func (r *Reader) Loss(err error) *shards.LostError {
 	if lost, ok := errors.AsType[*shards.LostError](err); ok && r.tableContaining(lost) != nil {
 		return lost
@@ -43,7 +43,8 @@ func (r *Reader) Loss(err error) *shards.LostError {
 	return nil
 }
 
-// tableContaining returns the table that a lost file belongs to, or nil.
+// tableContaining returns the table that contains the missing or corrupt file reported by lost, or nil if there is
+// none.
 func (r *Reader) tableContaining(lost *shards.LostError) *sourceTable {
 	for _, t := range r.tables {
 		switch {
@@ -58,8 +59,8 @@ func (r *Reader) tableContaining(lost *shards.LostError) *sourceTable {
 	return nil
 }
 
-// With returns a copy of l with one more lost file. The argument must come from Reader.Loss. If l already includes
-// all rows of that file, With returns l itself.
+// With returns a copy of l that also includes lost, which must come from Reader.AsLostFile. If l already covers all
+// rows of that file, With returns l itself.
 func (l *Losses) With(lost *shards.LostError) *Losses {
 	t := l.reader.tableContaining(lost)
 	newRows := 0
@@ -85,7 +86,7 @@ func (l *Losses) With(lost *shards.LostError) *Losses {
 	return updated
 }
 
-// hasFileInOtherTable reports whether l already includes the lost file for a table other than t.
+// hasFileInOtherTable reports whether the missing or corrupt file has already been recorded for a table other than t.
 func (l *Losses) hasFileInOtherTable(t *sourceTable, lost *shards.LostError) bool {
 	for other, files := range l.files {
 		if other != t && slices.ContainsFunc(files, func(e *shards.LostError) bool { return e.File == lost.File }) {
@@ -95,13 +96,13 @@ func (l *Losses) hasFileInOtherTable(t *sourceTable, lost *shards.LostError) boo
 	return false
 }
 
-// anyRowLost reports whether one of the rows of a table from first to end-1 is lost.
+// anyRowLost reports whether any row of t in [first, end) is in a file known to be missing or corrupt.
 func (l *Losses) anyRowLost(t *sourceTable, first, end int) bool {
 	overlaps := func(lost *shards.LostError) bool { return first < lost.End && lost.First < end }
 	return slices.ContainsFunc(l.files[t], overlaps)
 }
 
-// Has reports whether a sample of a batch is lost. Such a sample is a plain or packed row.
+// Has reports whether sample, a plain or packed row, depends on a missing or corrupt file.
 func (l *Losses) Has(sample int) bool {
 	if l.files == nil {
 		return false
@@ -110,7 +111,8 @@ func (l *Losses) Has(sample int) bool {
 	return set.inRange(sample) && l.isSampleLost(set, sample)
 }
 
-// isSampleLost is like Has, but sample is numbered within s, which may be any set of plain or packed rows in the tree.
+// isSampleLost reports whether the given sample of s depends on a missing or corrupt file. s may be the whole dataset
+// or any part of it that is not bucketed.
 func (l *Losses) isSampleLost(s *Set, sample int) bool {
 	node, row := s.resolveSample(sample) // node is either a table or a set of packed rows
 	if node.table != nil {

@@ -10,7 +10,8 @@ import (
 // This file compares the matrices of the sources. A matrix (see Options.Matrices) stacks several stored columns,
 // called its members, into one column of the batches.
 
-// warnIfMatricesDiffer warns if sources build the same matrix from members that do not line up.
+// warnIfMatricesDiffer warns if two sources stack different columns into the same feature matrix, or stack them in a
+// different order.
 func (r *Reader) warnIfMatricesDiffer() {
 	firstTableWith := map[string]*sourceTable{} // the first table that has each matrix
 	for _, t := range r.tables {
@@ -23,9 +24,8 @@ func (r *Reader) warnIfMatricesDiffer() {
 	}
 }
 
-// compareMatrix warns if two tables have a matrix's members in a different order. It also warns if the members
-// themselves differ by accident. That can happen with an empty list in Options.Matrices, which selects all of a
-// table's remaining columns.
+// compareMatrix warns if tables a and b build the named feature matrix from different columns or in a different order.
+// Different columns are accepted if the user listed them explicitly for both tables.
 func (r *Reader) compareMatrix(matrix string, a, b *sourceTable) {
 	aMembers, bMembers := a.fileTraits().Members[matrix], b.fileTraits().Members[matrix]
 	if slices.Equal(aMembers, bMembers) {
@@ -40,7 +40,7 @@ func (r *Reader) compareMatrix(matrix string, a, b *sourceTable) {
 		matrix, printable.List(aMembers), a.index, a.name, printable.List(bMembers), b.index, b.name))
 }
 
-// equalIgnoringOrder reports whether a and b are equal apart from their order.
+// equalIgnoringOrder reports whether a and b contain the same strings in any order.
 func equalIgnoringOrder(a, b []string) bool {
 	return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 }

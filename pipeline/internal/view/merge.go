@@ -8,8 +8,8 @@ import (
 // This file builds unpacked batches: it copies the rows that were read from several tables into one batch, and
 // pads them. For packed batches, see pack_batch.go.
 //
-// A gather holds the rows that were read for one step, and each of its rowRefs locates one row by table and index. A
-// cells value is one table's data for one column. Each row of a column is a list of items, such as tokens. In a ragged
+// A rowGatherer holds the rows that were read for one step, and each of its rowRefs locates one row by table and index.
+// A listColumn is one table's data for one column. Each row of a column is a list of items, such as tokens. In a ragged
 // column, those lists vary in length.
 
 // merge copies the rows that g has read into one batch, in the order in which they were requested.
@@ -43,8 +43,8 @@ func (r *Reader) merge(step batch.Step, g *rowGatherer) (*batch.Batch, error) {
 	return b, nil
 }
 
-// inputColumn returns the data of r.Columns[i] for each table. It converts the data of tables that store the column
-// as untyped empty lists, or as lists instead of tensors.
+// inputColumn returns the data that g read from each table for output column i. Untyped empty lists and fixed-size
+// lists are converted to the output type where necessary.
 func (r *Reader) inputColumn(g *rowGatherer, i int) ([]listColumn, error) {
 	byTable := g.column(i)
 	isRagged := r.encodesValues || r.Columns[i].Ragged() // Options.Whole makes every column a ragged list of encoded bytes
@@ -57,8 +57,8 @@ func (r *Reader) inputColumn(g *rowGatherer, i int) ([]listColumn, error) {
 	return byTable, nil
 }
 
-// newMergedBatch allocates a batch for the referenced rows. A ragged column that has a padding value gets a fixed
-// length that fits its longest row.
+// newMergedBatch allocates a batch large enough for the rows in refs. inputs holds the source data, indexed by column
+// and then by table. Padded columns are sized to fit their longest row.
 func (r *Reader) newMergedBatch(step batch.Step, inputs [][]listColumn, refs []rowRef) (*batch.Batch, error) {
 	fields := make([]batch.Field, len(r.Columns))
 	var raggedItems []int // the total number of items in each column that stays ragged
@@ -80,7 +80,8 @@ func (r *Reader) newMergedBatch(step batch.Step, inputs [][]listColumn, refs []r
 	return newBatch(step, fields, raggedItems, r.alloc)
 }
 
-// countItems returns the total number of items in the referenced rows of a column, and the number in the longest row.
+// countItems returns the total and maximum list length of the rows in refs. byTable holds the column's data from each
+// table.
 func countItems(byTable []listColumn, refs []rowRef) (total, longest int) {
 	for _, ref := range refs {
 		_, items := byTable[ref.table].row(ref.row)
@@ -100,7 +101,8 @@ func (r *Reader) paddedLength(longest int) int {
 	return padding.Length(max(longest, minLength), r.padMultiple())
 }
 
-// newBatch allocates the batch of a step. raggedItems lists the total number of items in each ragged field.
+// newBatch allocates a batch for the samples in step. raggedItems holds the total number of items in each
+// variable-length field.
 func newBatch(step batch.Step, fields []batch.Field, raggedItems []int, alloc batch.Allocator) (*batch.Batch, error) {
 	layout, err := batch.NewLayout(fields, len(step.Samples), raggedItems...)
 	if err != nil {
@@ -112,8 +114,8 @@ func newBatch(step batch.Step, fields []batch.Field, raggedItems []int, alloc ba
 // int64One contains the bytes of int64(1).
 var int64One = batch.Values("", []int64{1}).Data
 
-// copyRows copies the referenced rows into a column, and fills the rest of each row with pad. If writeOnes is true,
-// it writes a 1 in place of each item, which yields an attention mask. pad is nil for a column without padding.
+// copyRows copies the rows in refs from byTable to dst and fills the rest of each row with pad, which is nil for an
+// unpadded column. If writeOnes is true, it writes a 1 in place of each item to produce an attention mask.
 func copyRows(dst listColumn, byTable []listColumn, refs []rowRef, pad []byte, writeOnes bool) {
 	isRagged := dst.Offsets != nil
 	if isRagged {
@@ -136,7 +138,7 @@ func copyRows(dst listColumn, byTable []listColumn, refs []rowRef, pad []byte, w
 	}
 }
 
-// copyNulls marks the nulls of the gathered rows in b.
+// copyNulls copies the null flags of the rows read by g to the output batch b.
 func (r *Reader) copyNulls(b *batch.Batch, g *rowGatherer) {
 	for k, ref := range g.refs {
 		for column, nulls := range g.batches[ref.table].Nulls {

@@ -33,7 +33,7 @@ func Mix(children []*Set, names []string, weights []float64, length int) (*Set, 
 	}
 	s.names = names
 	shares := normalizeWeights(weights)
-	// Facts are saved with a checkpoint, so that resuming detects a change.
+	// Properties are saved with a checkpoint, so that resuming detects a change.
 	s.addProperty("mixture weights %.6g", shares)
 	if s.packing != nil { // convert shares of tokens to shares of packed rows
 		shares = tokenSharesToRowShares(children, shares)
@@ -71,7 +71,8 @@ func checkMixSources(children []*Set, names []string, weights []float64) error {
 	return nil
 }
 
-// initMixture turns a result of join into a mixture with the given shares and epoch length.
+// initMixture configures s to draw length samples per epoch from its sources, in the proportions given by shares. A
+// length of 0 means the combined length of the sources.
 func (s *Set) initMixture(shares []float64, length int) error {
 	s.setShares(shares)
 	s.weightedOrder = func(orderer Orderer) (sampler.Order, error) { return s.newMixtureOrder(orderer, length) }
@@ -104,7 +105,8 @@ func (s *Set) newMixtureOrder(orderer Orderer, length int) (sampler.Order, error
 	return sampler.MixtureN(length, sources...)
 }
 
-// setShares stores the shares and their integer weights. It warns if rounding changes a share by more than 10%.
+// setShares sets the fraction of samples to draw from each source and rounds the fractions to integer weights. It warns
+// if rounding changes a fraction by more than 10%.
 func (s *Set) setShares(shares []float64) {
 	s.shares = shares
 	s.weights = integerWeights(shares)

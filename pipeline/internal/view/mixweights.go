@@ -7,9 +7,10 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
-// This file has the arithmetic for the weights of a mixture. Shares are weights that add up to 1.
+// This file contains the arithmetic for the weights of a mixture. Shares are weights that add up to 1.
 
-// normalizeWeights scales weights so that they add up to 1. Dividing by the largest first avoids overflow.
+// normalizeWeights returns a copy of weights scaled to sum to 1. It divides by the largest weight first to avoid
+// overflow.
 func normalizeWeights(weights []float64) []float64 {
 	shares := make([]float64, len(weights))
 	largest := slices.Max(weights)
@@ -23,9 +24,9 @@ func normalizeWeights(weights []float64) []float64 {
 	return shares
 }
 
-// tokenSharesToRowShares converts shares of tokens to shares of packed rows, which differ since sources have different
-// amounts of padding. For example, equal shares of tokens from sources with 100 and 50 tokens per row require
-// 1/3 and 2/3 of the rows.
+// tokenSharesToRowShares converts each source's fraction of a mixture's tokens to its fraction of the packed rows. The
+// two differ when the sources have different amounts of padding. For example, sources with 100 and 50 tokens per row
+// must supply 1/3 and 2/3 of the rows to supply equally many tokens.
 func tokenSharesToRowShares(sources []*Set, tokenShares []float64) []float64 {
 	rowWeights := make([]float64, len(sources))
 	for i, source := range sources {
@@ -38,14 +39,15 @@ func tokenSharesToRowShares(sources []*Set, tokenShares []float64) []float64 {
 	return shares
 }
 
-// approximatelyEqual reports whether two shares differ by less than 0.005, and also by less than 5% of tokenShare.
+// approximatelyEqual reports whether got is within both an absolute tolerance of 0.005 and a relative tolerance of 5%
+// of want.
 func approximatelyEqual(got, want float64) bool {
 	const epsilon = 1e-12 // so that two shares of 0 count as equal
 	return math.Abs(got-want) < min(0.005, want/20+epsilon)
 }
 
-// integerWeights approximates shares by integer weights. It multiplies the shares by 1, 2, 3 and so on, rounds them,
-// and keeps the result with the smallest error. For example, [0.25, 0.75] becomes [1, 3].
+// integerWeights converts shares, which sum to 1, to small integers with approximately the same ratios. For example,
+// [0.25, 0.75] becomes [1, 3]. It tries increasing scale factors and keeps the one with the least rounding error.
 func integerWeights(shares []float64) []int {
 	const (
 		maxSum         = 1 << 16 // the limit for the sum of the weights

@@ -3,8 +3,8 @@ package view
 // Needs calls visit for each row that the samples require from files, so that the row's shard can be prefetched.
 // table is an index into Set.Tables.
 //
-// A packed row is built from a window of consecutive documents, and which of them it uses may be unknown until
-// they are downloaded. For packed rows, Needs therefore visits one row from each shard of the window.
+// A packed row is built from a window of consecutive documents, and which of them it uses may be unknown until they are
+// downloaded. For packed rows, VisitNeededRows therefore visits one row from each shard of the window.
 func (r *Reader) Needs(samples []int, visit func(table, row int)) {
 	r.set.visitNeededRows(samples, func(table, row int) {
 		// Custom data has no files, and therefore no index in Set.Tables.
@@ -14,13 +14,15 @@ func (r *Reader) Needs(samples []int, visit func(table, row int)) {
 	})
 }
 
-// visitNeededRows is like Reader.Needs, but includes custom data, and table is an index into Reader.tables.
+// visitNeededRows calls visit with the table index and row index of each row that should be prefetched for the given
+// samples. Unlike Reader.VisitNeededRows, it includes custom datasets, so table is an index into Reader.tables.
 func (s *Set) visitNeededRows(samples []int, visit func(table, row int)) {
 	for _, sample := range samples {
-		if sample < 0 { // the sampler could not tell which sample this is
+		if sample < 0 { // the sample is unknown
 			continue
 		}
-		// node is either a leaf with a table, or a set whose plan groups the rows of node.child into packed rows or buckets.
+		// node is either a leaf with a table, or a set whose plan groups the rows of node.child into packed rows or
+		// buckets.
 		node, index := s.resolveSample(sample)
 		inStorageOrder := node.scatteredBy == ""
 		switch {

@@ -9,10 +9,9 @@ import (
 	"slices"
 )
 
-// This file has helpers for lists of row numbers and counts.
+// This file contains helpers for lists of row numbers and counts.
 
-// prefixSums returns the start of each count when they are laid end to end, followed by the total: [3, 50] gives
-// [0, 3, 53].
+// prefixSums returns the cumulative sums of counts, starting with 0. For example, [3, 50] yields [0, 3, 53].
 func prefixSums(counts []int) []int {
 	sums := make([]int, len(counts)+1)
 	for i, n := range counts {
@@ -21,8 +20,7 @@ func prefixSums(counts []int) []int {
 	return sums
 }
 
-// intervalIndex returns the index of the last start that is at most x, or -1.
-// For example, with the starts [0, 3, 53], x = 7 lies in interval 1.
+// intervalIndex returns the largest i such that starts[i] <= x, or -1 if there is none. starts must be sorted.
 func intervalIndex(starts []int, x int) int {
 	next, _ := slices.BinarySearch(starts, x+1)
 	return next - 1
@@ -46,12 +44,12 @@ func rowsAt(rows, indexes []int) []int {
 	return selected
 }
 
-// hashNumbers returns a hash of numbers.
+// hashNumbers returns the first 8 bytes of the SHA-256 hash of numbers, in hexadecimal.
 func hashNumbers[T int | int32 | float64](numbers []T) string {
 	return hashNumberSeq(slices.Values(numbers))
 }
 
-// hashNumberSeq is like digest, but takes an iterator.
+// hashNumberSeq is like hashNumbers but takes an iterator.
 func hashNumberSeq[T int | int32 | float64](numbers iter.Seq[T]) string {
 	hash := sha256.New()
 	buffer := make([]byte, 0, 4096)

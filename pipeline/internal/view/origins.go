@@ -9,10 +9,10 @@ import (
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
-// This file tells where the samples of a batch come from: their source, file and row.
+// This file determines where the samples of a batch come from: their source, file and row.
 //
-// Set.find maps a sample to a node of the tree and a row in it. For a plain row, that node has a table. For a packed
-// row, it has a plan instead, which lists the row's documents in node.child.
+// Set.resolveSample maps a sample to a node of the tree and a row in it. For a plain row, that node has a table. For a
+// packed row, it has a plan instead, which lists the row's documents in node.child.
 
 // Sources returns, for each sample, the index of its source in the outermost mixture or concatenation. It
 // returns nil if the set has neither.
@@ -52,8 +52,8 @@ func (r *Reader) File(sample int) string {
 	return node.table.File(row)
 }
 
-// ValueFile returns the name of the media file, such as an image, that a sample has in a column. It returns "" if there
-// is none: see shards.Table.ValueFile.
+// ValueFile returns the name of the media file, such as an image, that holds the value of the given column for sample.
+// It returns "" if there is no such file.
 func (r *Reader) ValueFile(column string, sample int) string {
 	if !r.rows.inRange(sample) {
 		return ""
@@ -65,8 +65,8 @@ func (r *Reader) ValueFile(column string, sample int) string {
 	return node.table.ValueFile(column, row)
 }
 
-// canLocateRows reports whether s has a table that can name the file of a row. Every table can, except one that just
-// passes through the batches of the user's data (pipeline.New).
+// canLocateRows reports whether s can map a row to the file it came from. It is false for derived datasets and for user
+// data passed directly to pipeline.New.
 func (s *Set) canLocateRows() bool { return s.table != nil && s.table.passthrough == nil }
 
 // Origins returns, for each sample, the source, file and row that it comes from: see batch.Batch.Origins. A
@@ -84,7 +84,7 @@ func (r *Reader) Origins(ctx context.Context, samples []int) (_ [][]batch.Origin
 	return origins, nil
 }
 
-// sampleOrigins returns the origins of the documents in one row.
+// sampleOrigins returns the source, file and row that sample was read from. A packed sample has one entry per document.
 func (r *Reader) sampleOrigins(ctx context.Context, sample int) ([]batch.Origin, error) {
 	node, row := r.rows.resolveSample(sample)
 	if node.hasStreams {
@@ -110,7 +110,8 @@ func (r *Reader) sampleOrigins(ctx context.Context, sample int) ([]batch.Origin,
 	return origins, nil
 }
 
-// locate returns the origin of a row of leaf, which must have a table that is not a stream.
+// locate returns the file that contains the given row of source, along with the row's position in that file. source
+// must be a single table that is not streamed.
 func (r *Reader) locate(source *Set, row int) (batch.Origin, error) {
 	if !source.canLocateRows() {
 		return r.newOrigin(source, "", row), nil
@@ -119,7 +120,7 @@ func (r *Reader) locate(source *Set, row int) (batch.Origin, error) {
 	return r.newOrigin(source, file, fileRow), err
 }
 
-// newOrigin builds the origin for a row of one of leaf's files.
+// newOrigin returns an Origin for the given file and row, labeled with the index and name of source.
 func (r *Reader) newOrigin(source *Set, file string, row int) batch.Origin {
 	// Without a mixture or concatenation, leaf.source is noSource (-1), which is reported as source 0.
 	origin := batch.Origin{Source: max(0, source.source), File: r.loggablePath(file), Row: row}
@@ -129,7 +130,7 @@ func (r *Reader) newOrigin(source *Set, file string, row int) batch.Origin {
 	return origin
 }
 
-// sourceNames returns the source names of the outermost mixture, or nil if it has none.
+// sourceNames returns the names that the user gave to the sources of a mixed dataset, or nil if they are unnamed.
 func (s *Set) sourceNames() []string {
 	for s.children == nil && s.child != nil { // descend to the first set that has several children
 		s = s.child
@@ -146,6 +147,7 @@ func (r *Reader) loggablePath(file string) string {
 	case file == "" || isURL || filepath.IsAbs(file):
 		return file
 	}
-	// The path is relative to the working directory, r.dir. filepath.Join would clean "symlink/..", changing its meaning.
+	// The path is relative to the working directory, r.workDir. filepath.Join would clean "symlink/..", changing its
+	// meaning.
 	return r.workDir + string(filepath.Separator) + file
 }

@@ -13,7 +13,7 @@ import (
 // This file sets up packing, which joins documents into rows of a fixed length. It validates the options, and plans
 // which documents go in each row. pack_inputs.go chooses the columns to read, and pack_batch.go builds the batches.
 
-// Packing has the options of Pack. It mirrors pipeline.Packing, which documents the fields.
+// Packing holds the options for Pack. It mirrors pipeline.Packing, which documents the fields.
 type Packing struct {
 	Length           int
 	Column, Strategy string
@@ -27,7 +27,7 @@ type Packing struct {
 // dropTooLong is the value of Packing.TooLong that leaves out documents longer than a row, instead of splitting them.
 const dropTooLong = "drop"
 
-// Pack returns rows that are packed from the documents of the set.
+// Pack packs the dataset's documents into rows of p.Length tokens and returns the dataset of packed rows.
 func (s *Set) Pack(p Packing) (*Set, error) {
 	strategy := cmp.Or(groups.Strategy(p.Strategy), groups.BestFit)
 	if err := s.checkPacking(p, strategy); err != nil {
@@ -46,7 +46,7 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	return documents.packDocuments(p, strategy)
 }
 
-// Packed reports whether the samples are packed rows.
+// Packed reports whether the dataset uses sequence packing.
 func (s *Set) Packed() bool { return s.packing != nil }
 
 // checkPacking validates the arguments of Pack.
@@ -65,8 +65,8 @@ func (s *Set) checkPacking(p Packing, strategy groups.Strategy) error {
 	return s.checkKeep(p, strategy)
 }
 
-// openForPacking reopens the tables with the columns that packing needs. It returns the set of documents to pack. That
-// is normally s, but a new set for raw token files whose long documents had to be split at a different length.
+// openForPacking reopens the dataset's tables with only the columns needed for sequence packing and returns the
+// documents to pack. The result is s itself, unless documents in raw token files must be split anew at p.Length.
 func (s *Set) openForPacking(p Packing) (*Set, error) {
 	if err := s.discoverCustomColumns(); err != nil {
 		return nil, err
@@ -89,8 +89,8 @@ func (s *Set) openForPacking(p Packing) (*Set, error) {
 	return documents, nil
 }
 
-// splitsAtDefaultLength reports whether the table reads raw token files with one row per document (Options.Documents),
-// and the user has not set the length at which long documents are split (Options.Tokens).
+// splitsAtDefaultLength reports whether t reads documents from raw token files and splits long ones at the default
+// length because Options.Tokens is unset.
 func (t *sourceTable) splitsAtDefaultLength() bool {
 	return t.opts.Documents && t.opts.Tokens == 0 && t.tokenColumn == "tokens"
 }
@@ -114,9 +114,10 @@ func (s *Set) splitDocumentsAt(t *sourceTable, length int) *Set {
 	return s
 }
 
-// packDocuments returns the packed rows of a set whose tables are ready for packing.
+// packDocuments assigns the documents in s to rows of p.Length tokens and returns the dataset of packed rows. s must be
+// the result of openForPacking.
 func (s *Set) packDocuments(p Packing, strategy groups.Strategy) (*Set, error) {
-	// The plan requires the same documents in every epoch. If s draws them by weight, use the draw of one epoch.
+	// The plan requires the same documents in every epoch. If s is weighted, freeze one epoch's samples.
 	documents := s.freezeWithWarning("pack")
 	packed, err := documents.planGroups(documents.packingConfig(p, strategy))
 	if err != nil {
@@ -139,7 +140,7 @@ func (s *Set) packDocuments(p Packing, strategy groups.Strategy) (*Set, error) {
 	packed.packing = &p
 	packed.tokensPerRow = float64(tokens) / float64(packed.numSamples)
 
-	// Record the packing for saved cursors, so that resuming detects a change.
+	// Record the packing for checkpoints, so that resuming detects a change.
 	packed.addProperty("packing to length %d by %s", p.Length, strategy)
 	packed.addProperty("%d tokens in %d packed rows (%08x)", tokens, packed.numSamples, packed.plan.Checksum())
 	if p.TooLong == dropTooLong {
@@ -158,13 +159,14 @@ func (s *Set) packingConfig(p Packing, strategy groups.Strategy) groups.Config {
 		cfg.Version += " dropping"
 	case len(p.Keep) > 0:
 		cfg.Version += " keeping " + formatKeptColumns(p)
-		// A document with values in a column of Packing.Keep cannot be split. The plan calls cfg.Split before each split.
+		// A document with values in a column of Packing.Keep cannot be split. The plan calls cfg.Split before each
+		// split.
 		cfg.Split = func(ctx context.Context, document, tokens int) error {
 			leaf, row := s.resolveSample(document)
 			return leaf.table.checkSplittable(ctx, row, tokens, p.Length)
 		}
-		// cfg.Stored provides document lengths that were saved with the dataset, which let the plan postpone reading the
-		// documents. For local files, read them all now instead, so that a forbidden split fails before training.
+		// cfg.Stored provides document lengths that were saved with the dataset, which let the plan postpone reading
+		// the documents. For local files, read them all now instead, so that a forbidden split fails before training.
 		if !s.hasRemoteFiles() {
 			cfg.Stored = nil
 		}

@@ -18,7 +18,7 @@ import (
 // A batch has per-token columns such as input_ids, then boundary columns such as cu_seq_lens_q, and then the "kept"
 // columns that Packing.Keep names (pack_columns.go).
 
-// readPacked returns a batch of packed rows.
+// readPacked reads the documents needed by step and packs them into a batch of fixed-length token sequences.
 func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	if tokens := len(step.Samples) * r.set.packing.Length; tokens > math.MaxInt32 {
 		return nil, fmt.Errorf("pipeline: a batch of %d tokens is too large for 32-bit sequence offsets (cu_seq_lens_q); "+
@@ -52,7 +52,8 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 	return b, nil
 }
 
-// newPackedBatch allocates a batch. kept has the values of each kept column, by segment.
+// newPackedBatch allocates a batch of packed rows that contain segmentCount sequences in total, counting padding. kept
+// holds each sequence's values for the columns in Packing.Keep and determines the size of those columns.
 func (r *Reader) newPackedBatch(step batch.Step, segmentCount int, kept map[string][]keptValues) (*batch.Batch, error) {
 	fields := make([]batch.Field, len(r.Columns))
 	raggedItems := []int{} // the total number of items in each ragged column
@@ -75,9 +76,10 @@ func (r *Reader) newPackedBatch(step batch.Step, segmentCount int, kept map[stri
 	return newBatch(step, fields, raggedItems, r.alloc)
 }
 
-// fillPackedBatch writes all columns of b, and then applies the loss mask to its labels.
+// fillPackedBatch writes the documents read by g into the packed batch b, in the layout given by segments, and applies
+// the loss mask to the labels. kept holds the values of the columns listed in Packing.Keep.
 func (r *Reader) fillPackedBatch(b *batch.Batch, g *rowGatherer, segments []segment, kept map[string][]keptValues) error {
-	for i, pad := range r.padValues { // r.pads has the padding value of each per-token column
+	for i, pad := range r.padValues { // r.padValues has the padding value of each per-token column
 		if i == positionsColumn { // generated below
 			continue
 		}
@@ -98,8 +100,8 @@ func (r *Reader) fillPackedBatch(b *batch.Batch, g *rowGatherer, segments []segm
 	return r.maskLabels(labelValues, g, segments)
 }
 
-// copySegments fills a per-token column with the values of each segment in turn. byTable has the data that g has
-// read for that column.
+// copySegments fills dst, a per-token column of a packed batch. Document segments are copied from byTable, which holds
+// the column's data from each table, and padding segments are filled with pad.
 func (g *rowGatherer) copySegments(dst listColumn, byTable []listColumn, segments []segment, pad []byte) error {
 	unfilled := dst.Data
 	for _, s := range segments {
@@ -119,8 +121,8 @@ func (g *rowGatherer) copySegments(dst listColumn, byTable []listColumn, segment
 	return nil
 }
 
-// segmentValues returns a column's values for the tokens of a segment. A document may omit an optional column, which is one
-// that has a fill value. The result then repeats that value for each token.
+// segmentValues returns the values in column c for the range of tokens covered by s. If the document omits the column
+// and a fill value is configured, the result repeats that value for each token.
 func (g *rowGatherer) segmentValues(c *listColumn, s segment) ([]byte, error) {
 	values, n := c.row(s.row)
 	if t := g.tables[s.table]; n == 0 && t.isOptional(c.Name) {
@@ -139,7 +141,8 @@ func (g *rowGatherer) segmentValues(c *listColumn, s segment) ([]byte, error) {
 	return values[s.offset*c.itemBytes:][:s.length*c.itemBytes], nil
 }
 
-// encodeBatch returns a copy of a batch in which each cell is an encoded value, for shards.Options.Whole.
+// encodeBatch returns a copy of b in which each value is serialized along with its type, for callers that read rows
+// individually.
 func (r *Reader) encodeBatch(b *batch.Batch) (*batch.Batch, error) {
 	columns := make([]batch.Column, len(r.Columns))
 	for i, c := range r.Columns {
@@ -158,7 +161,7 @@ func (r *Reader) encodeBatch(b *batch.Batch) (*batch.Batch, error) {
 	return batch.From(b.Step, columns...)
 }
 
-// encodeAsTensor encodes the items that a packed row has in a kept column: as one tensor, or as a null if there are none.
+// encodeAsTensor serializes items to dst as a single tensor, or as null if there are no items.
 func encodeAsTensor(dst *value.Buffer, items batch.Column) {
 	if items.Rows == 0 {
 		dst.Add(value.Null, nil)

@@ -8,8 +8,9 @@ import (
 // This file marks the boundaries between the segments of a packed batch, so that the model treats each one as a
 // separate sequence. A segment is all or part of a document, or the padding at the end of a row.
 
-// markBoundaries restarts the positions at 0 in each segment, and masks each segment's first label. It also fills the
-// boundary columns that the batch has: cu_seq_lens_q, cu_seq_lens_k, max_length_q, max_length_k and seq_idx.
+// markBoundaries marks where each sequence begins in the packed batch b. It restarts the position IDs at 0, excludes
+// each sequence's first label from the loss, and fills the columns for variable-length attention, such as
+// cu_seq_lens_q.
 func (r *Reader) markBoundaries(b *batch.Batch, segments []segment) {
 	column := func(i int) batch.Column { return b.Layout.At(b.Slab, i) }
 	maxLength := writePositions(batch.View[int64](column(positionsColumn)), segments)
@@ -21,7 +22,7 @@ func (r *Reader) markBoundaries(b *batch.Batch, segments []segment) {
 	}
 
 	// The boundary columns lie between the per-token columns and the columns of Packing.Keep.
-	firstBoundaryColumn := len(r.padValues) // r.pads has one entry for each per-token column
+	firstBoundaryColumn := len(r.padValues) // r.padValues has one entry for each per-token column
 	firstKeptColumn := len(r.Columns) - len(r.keptNames)
 	for i := firstBoundaryColumn; i < firstKeptColumn; i++ {
 		switch c := column(i); {
@@ -36,7 +37,8 @@ func (r *Reader) markBoundaries(b *batch.Batch, segments []segment) {
 	}
 }
 
-// writePositions numbers the tokens of each segment from 0. It returns the length of the longest segment.
+// writePositions fills positions with position IDs that restart at 0 in each segment. It returns the length of the
+// longest segment.
 func writePositions(positions []int64, segments []segment) (maxLength int) {
 	var longest []int64 // the positions of the longest segment so far; copying them is faster than counting
 	start := 0
@@ -72,7 +74,8 @@ func segmentBoundaries(segments []segment, rows, rowLength int) (boundaries, row
 	return boundaries, rowOffsets
 }
 
-// writeSequenceIndices gives each token the number of its segment. Boundaries of [0, 2, 5] give [0, 0, 1, 1, 1].
+// writeSequenceIndices sets dst[i] to the index of the sequence that contains token i. For example, the boundaries
+// [0, 2, 5] yield [0, 0, 1, 1, 1].
 func writeSequenceIndices(dst, boundaries []int32) {
 	for i, end := range boundaries[1:] {
 		for token := boundaries[i]; token < end; token++ {

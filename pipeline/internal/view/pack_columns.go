@@ -15,7 +15,7 @@ import (
 //  2. Boundary columns, which tell the model where the documents end: attentionColumns and seq_idx.
 //  3. Kept columns: those named in Packing.Keep, which need not have one value per token.
 //
-// r.whole (Options.Whole) means that the caller takes the packed rows one by one, instead of as batches.
+// r.encodesValues (Options.Whole) means that the caller takes the packed rows one by one, instead of as batches.
 
 // These are the indices of the first three per-token columns.
 const (
@@ -36,7 +36,7 @@ var attentionColumns = []shards.Column{
 	{Field: batch.Field{Name: "max_length_k", Type: batch.Int32}, Kind: "scalar"},
 }
 
-// initPackedColumns sets r.Columns to the columns of packed batches.
+// initPackedColumns computes the batch schema for a dataset that uses sequence packing and stores it in r.Columns.
 func (r *Reader) initPackedColumns(ctx context.Context) error {
 	if err := r.findRequestedColumns(ctx); err != nil {
 		return err
@@ -77,7 +77,8 @@ func (r *Reader) findRequestedColumns(ctx context.Context) error {
 	return nil
 }
 
-// addPerTokenColumns appends the per-token columns to r.Columns. It fails if the tables disagree on them.
+// addPerTokenColumns appends input_ids, labels, position_ids and any other per-token columns to r.Columns. It returns
+// an error if the sources have incompatible columns.
 func (r *Reader) addPerTokenColumns() error {
 	for _, name := range []string{inputIDs, labels, positionIDs} {
 		r.Columns = append(r.Columns, int64ListColumn(name))
@@ -123,8 +124,8 @@ func (r *Reader) prepareForPacking(t *sourceTable) error {
 	return nil
 }
 
-// isSpecialColumn reports whether a column of t has a special role, and so is not packed as an ordinary
-// per-token column.
+// isSpecialColumn reports whether sequence packing handles the named column of t specially, as it does tokens and
+// labels, rather than copying it as ordinary per-token data.
 func (r *Reader) isSpecialColumn(t *sourceTable, name string) bool {
 	if name == t.tokenColumn || name == labels {
 		return true
@@ -134,7 +135,8 @@ func (r *Reader) isSpecialColumn(t *sourceTable, name string) bool {
 	return isIgnoredSequenceIndex || r.isOmittedLossMask(t, name) || t.keepsColumn(name)
 }
 
-// addsSequenceIndex reports whether the batches get the column seq_idx.
+// addsSequenceIndex reports whether packed batches include a generated seq_idx column, which maps each token to its
+// document.
 func (r *Reader) addsSequenceIndex() bool {
 	if r.encodesValues {
 		// Within a single row, generated positions show where each document starts, by restarting at 0. Kept
@@ -144,7 +146,8 @@ func (r *Reader) addsSequenceIndex() bool {
 	return r.set.packing.Flatten
 }
 
-// initPackedPadValues sets r.pads to the padding value of each per-token column.
+// initPackedPadValues sets the padding value for each per-token column of a packed batch. It returns an error if the
+// sources use different padding tokens.
 func (r *Reader) initPackedPadValues() error {
 	pad := map[string]float64{} // the defaults, which Options.Pad may override
 	for _, c := range r.Columns {
@@ -161,13 +164,15 @@ func (r *Reader) initPackedPadValues() error {
 	return r.initPadValues(pad, isList)
 }
 
-// performsPacking reports whether a set makes packed rows itself, and doesn't just select or join them.
+// performsPacking reports whether s packs documents itself, as opposed to selecting from or combining datasets that are
+// already packed.
 func performsPacking(s *Set) bool {
 	isPackedStream := s.table != nil && s.packing != nil // a stream packs its own rows, so it has no plan
 	return s.plan != nil || isPackedStream
 }
 
-// addBoundaryColumns appends the boundary columns to r.Columns.
+// addBoundaryColumns appends the columns that mark document boundaries in a packed batch, such as cu_seq_lens_q and
+// seq_idx, to r.Columns.
 func (r *Reader) addBoundaryColumns() {
 	if !r.encodesValues { // attentionColumns describe an entire batch, so individually read rows do not get them
 		r.Columns = append(r.Columns, attentionColumns...)

@@ -9,12 +9,12 @@ import (
 // This file chooses the columns that packing reads from a table. These are the tokens, the loss mask, any other lists
 // with one value per token, and the "kept" columns that Packing.Keep names. All other columns are left out.
 
-// packingState is what a table knows about how its rows are packed. It is embedded in table.
+// packingState holds a table's settings and state for sequence packing.
 type packingState struct {
 	keepColumns   []string             // Packing.Keep; the table may not have all of these columns
 	lossMask      string               // Packing.LossMask
 	storedColumns []shards.Column      // all columns of the table, before packing reopens it with fewer
-	fillValues    map[string]float64   // the fill value of each column that documents may omit: see pack_optional_columns.go
+	fillValues    map[string]float64   // defaults for columns that documents may omit (pack_optional_columns.go)
 	masks         []maskColumn         // Packing.LossMask or, without one, the columns that look like loss masks
 	padding       *paddedDocumentCheck // detects documents that are already padded; may be nil
 
@@ -24,7 +24,8 @@ type packingState struct {
 	reportedOmissions []string // the omitted columns that have had a warning already
 }
 
-// setPacking records the options of packing. Call it while the table still has all its columns.
+// setPacking stores the packing options and the table's full schema. It must be called before the table is reopened
+// with fewer columns.
 func (t *sourceTable) setPacking(p Packing) {
 	t.keepColumns = p.Keep
 	t.lossMask = p.LossMask
@@ -32,7 +33,8 @@ func (t *sourceTable) setPacking(p Packing) {
 	t.fillValues = optionalFillValues(t.opts.Fill, p.Keep)
 }
 
-// openPackedColumns reopens the table with only the columns that packing reads. requestedTokens is Packing.Column.
+// openPackedColumns reopens the table with only the columns needed for sequence packing. If tokenColumn is empty, the
+// token column is detected automatically.
 func (t *sourceTable) openPackedColumns(tokenColumn string) error {
 	required, candidates, err := t.classifyColumns(tokenColumn, t.Columns())
 	if err != nil {
@@ -60,15 +62,17 @@ func (t *sourceTable) openPackedColumns(tokenColumn string) error {
 	return t.reopenWithColumns(slices.Concat(required, perToken, kept))
 }
 
-// classifyColumns sets t.tokenColumn, and sorts the columns that are not kept into two lists. required has the tokens,
-// and then the loss mask. candidates has the other list columns, which are packed if they have one value per token.
+// classifyColumns chooses the columns to read for sequence packing and sets t.tokenColumn. required holds the token
+// column followed by the loss mask, if any. candidates holds the other list columns, which can be packed if they have
+// one value per token. Columns listed in Packing.Keep are ignored.
 func (t *sourceTable) classifyColumns(tokenColumn string, columns []shards.Column) (required, candidates []string, err error) {
 	columns = slices.DeleteFunc(slices.Clone(columns), func(c shards.Column) bool { return t.keepsColumn(c.Name) })
 	if err := t.chooseTokenColumn(tokenColumn, columns, isIntegerList); err != nil {
 		return nil, nil, err
 	}
 	required = []string{t.tokenColumn}
-	// An optional mask (one with a fill value) may exist only in other sources. Reader.initPackedColumns checks it later.
+	// An optional mask (one with a fill value) may exist only in other sources. Reader.initPackedColumns checks it
+	// later.
 	isAbsentOptionalMask := !hasColumn(columns, t.lossMask) && t.isOptional(t.lossMask)
 	if t.lossMask != "" && !isAbsentOptionalMask {
 		if err := t.checkLossMask(t.lossMask, columns); err != nil {
@@ -95,7 +99,8 @@ func (t *sourceTable) classifyColumns(tokenColumn string, columns []shards.Colum
 	return required, candidates, nil
 }
 
-// reopenAllowingNulls is like reopenWithColumns, but accepts nulls, because some columns may be left out later.
+// reopenAllowingNulls reopens the table with only the given columns. It tolerates nulls because the columns that
+// contain them may be dropped later.
 func (t *sourceTable) reopenAllowingNulls(columns []string) error {
 	original := t.opts.Nulls
 	t.opts.Nulls = true
@@ -103,7 +108,8 @@ func (t *sourceTable) reopenAllowingNulls(columns []string) error {
 	return t.reopenWithColumns(columns)
 }
 
-// filterPerToken returns the candidates that have one value per token, and records the others for warnings.
+// filterPerToken returns the candidate columns that have one value per token. It records rejected list columns so that
+// the user can be warned that they are omitted.
 func (t *sourceTable) filterPerToken(candidates []string) (perToken []string, err error) {
 	for _, name := range candidates {
 		ok, err := t.hasValuePerToken(name)

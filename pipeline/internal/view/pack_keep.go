@@ -16,7 +16,8 @@ import (
 // which do not have one value per token. A packed batch concatenates the items that its documents have in such a
 // column. pack_kept_columns.go determines their types, and pack_kept_values.go copies their values.
 
-// checkKeep validates Packing.Keep against the other options.
+// checkKeep returns an error if p.Keep, the list of extra columns to include in packed batches, contains an invalid
+// name or conflicts with another option.
 func (s *Set) checkKeep(p Packing, strategy groups.Strategy) error {
 	if len(p.Keep) == 0 {
 		return nil
@@ -42,15 +43,16 @@ func (s *Set) checkKeep(p Packing, strategy groups.Strategy) error {
 	return nil
 }
 
-// Keeps reports whether some source has Packing.Keep.
+// HasKeptColumns reports whether any source lists columns in Packing.Keep.
 func (s *Set) Keeps() bool {
 	return slices.ContainsFunc(s.tables(), func(t *sourceTable) bool { return len(t.keepColumns) > 0 })
 }
 
-// keepsColumn reports whether the table's Packing.Keep names a column. The table may not have that column.
+// keepsColumn reports whether column is listed in the table's Packing.Keep option, whether or not the column exists.
 func (t *sourceTable) keepsColumn(column string) bool { return slices.Contains(t.keepColumns, column) }
 
-// formatKeptColumns formats Packing.Keep for cursors and cache keys. The names are sorted and escaped.
+// formatKeptColumns returns the sorted, escaped column names in p.Keep as one string, for use in checkpoints and cache
+// keys.
 func formatKeptColumns(p Packing) string {
 	var names []string
 	for _, name := range slices.Sorted(slices.Values(p.Keep)) {
@@ -59,7 +61,8 @@ func formatKeptColumns(p Packing) string {
 	return strings.Join(names, " and ")
 }
 
-// storedKeptColumns returns the kept columns that exist in the table. It is not used for streams.
+// storedKeptColumns returns the columns listed in Packing.Keep that exist in the table, or an error if one has an
+// unsupported type. It is not used for streams.
 func (t *sourceTable) storedKeptColumns() (names []string, err error) {
 	for _, c := range t.Columns() {
 		if !t.keepsColumn(c.Name) {
@@ -73,8 +76,8 @@ func (t *sourceTable) storedKeptColumns() (names []string, err error) {
 	return names, nil
 }
 
-// checkSplittable is called for a document that exceeds the packed length. It fails if the document has values
-// in a kept column, because those cannot be split.
+// checkSplittable checks that the document at row, which is longer than packedLength, can be split across packed rows.
+// It returns an error if the document has data that cannot be split, such as images listed in Packing.Keep.
 func (t *sourceTable) checkSplittable(ctx context.Context, row, numTokens, packedLength int) error {
 	b, err := t.Read(ctx, batch.Step{Samples: []int{row}})
 	if err != nil {
@@ -90,8 +93,8 @@ func (t *sourceTable) checkSplittable(ctx context.Context, row, numTokens, packe
 	return nil
 }
 
-// keptItems returns the data and the number of items that a row of b has in a kept column. It returns no items if
-// the table does not keep or does not have the column.
+// keptItems returns the raw bytes and item count of the named column in the given row of b. It returns nil, 0 if the
+// column does not exist or is not listed in Packing.Keep.
 func (t *sourceTable) keptItems(b *batch.Batch, name string, row int) (values []byte, n int) {
 	if !t.keepsColumn(name) || !hasColumn(t.Columns(), name) {
 		return nil, 0

@@ -19,15 +19,17 @@ import (
 //
 // position_ids is a special case. Keeping it replaces the positions that packing would generate, and adds no column.
 
-// keptColumnState describes the kept columns of a Reader's batches. It is embedded in Reader.
+// keptColumnState describes the columns listed in Packing.Keep, such as pixel_values, which are carried into packed
+// batches even though they need not have one value per token.
 type keptColumnState struct {
-	keptNames      []string        // the kept columns except position_ids; they come last in Reader.Columns
-	keepsPositions bool            // whether position_ids is kept
-	keptFields     *keep.Fields    // the type and shape of each kept column, across all sources
-	widenToInt64   map[string]bool // the kept columns whose integers are converted to int64
+	keptNames      []string        // column names, excluding position_ids; last in the batch schema
+	keepsPositions bool            // whether stored position_ids replace the generated ones
+	keptFields     *keep.Fields    // type and shape of each column, shared by all sources
+	widenToInt64   map[string]bool // columns whose integers are converted to int64
 }
 
-// keptColumns returns the names in Packing.Keep of all sources. Unlike r.kept, they may include position_ids.
+// keptColumns returns the distinct column names that any source lists in Packing.Keep, including position_ids if it is
+// listed.
 func (r *Reader) keptColumns() (names []string) {
 	for _, t := range r.tables {
 		for _, name := range t.keepColumns {
@@ -39,8 +41,8 @@ func (r *Reader) keptColumns() (names []string) {
 	return names
 }
 
-// findKeptColumn verifies that at least one source has the named kept column. Streams may read and transform more
-// rows to find it.
+// findKeptColumn checks that the named column, which is listed in Packing.Keep, exists in at least one source.
+// Streaming sources may read ahead to find it.
 func (r *Reader) findKeptColumn(ctx context.Context, name string) error {
 	var sources []*sourceTable
 	for _, t := range r.tables {
@@ -74,7 +76,8 @@ func (r *Reader) findKeptColumn(ctx context.Context, name string) error {
 		"correct or remove the name%s", name, seenInstead, advice)
 }
 
-// hasSeenColumn reports whether the table has a column. For a stream, only the documents read so far count.
+// hasSeenColumn reports whether the table has the named column. For a stream, it considers only the documents read so
+// far.
 func (t *sourceTable) hasSeenColumn(name string) bool {
 	if t.stream != nil {
 		return t.stream.Has(name)
@@ -82,7 +85,7 @@ func (t *sourceTable) hasSeenColumn(name string) bool {
 	return hasColumn(t.Columns(), name)
 }
 
-// addKeptColumns adds the kept columns to r.Columns.
+// addKeptColumns adds the columns listed in Packing.Keep, such as pixel_values, to the batch schema.
 func (r *Reader) addKeptColumns() error {
 	r.keptNames = nil
 	r.keptFields = new(keep.Fields)
@@ -106,8 +109,8 @@ func (r *Reader) addKeptColumns() error {
 	return nil
 }
 
-// useKeptPositions makes the batches use the documents' own positions. If those have the shape [tokens, axes], each
-// packed row gets the shape [axes, length].
+// useKeptPositions makes packed batches use the documents' stored position IDs instead of generated ones.
+// Multidimensional positions of shape [tokens, axes] are transposed to [axes, length] in each packed row.
 func (r *Reader) useKeptPositions(stored batch.Field) {
 	r.keepsPositions = true
 	if len(stored.Shape) > 1 {
@@ -117,8 +120,8 @@ func (r *Reader) useKeptPositions(stored batch.Field) {
 	}
 }
 
-// unifyKeptField returns the type and shape of a kept column across all sources, and records them in r.keptFields. It
-// fails if the sources conflict. Integers of different types do not conflict, because they are converted to int64.
+// unifyKeptField determines and records a type and shape that all sources can share for the named Packing.Keep column.
+// Different integer types are widened to int64; any other difference is an error.
 func (r *Reader) unifyKeptField(name string) (batch.Field, error) {
 	fieldByTable := map[int]batch.Field{}
 	types := map[batch.Type]bool{}
@@ -138,8 +141,8 @@ func (r *Reader) unifyKeptField(name string) (batch.Field, error) {
 	return common, nil
 }
 
-// lookUpKeptField returns the type and shape of a kept column in t. known is false if t does not keep or does not have
-// the column, or if no document has revealed its type yet.
+// lookUpKeptField returns the type and shape of the named column in t. known is false if the column is missing, is not
+// listed in Packing.Keep, or has no values from which to infer its type.
 func (r *Reader) lookUpKeptField(t *sourceTable, name string) (field batch.Field, known bool) {
 	i := columnIndex(t.Columns(), name)
 	if !t.keepsColumn(name) || i < 0 {
@@ -158,7 +161,8 @@ func (r *Reader) lookUpKeptField(t *sourceTable, name string) (field batch.Field
 	return field, true
 }
 
-// recordKeptField records the type and shape of a kept column, and fails if it differs from an earlier record.
+// recordKeptField records the type and shape of a column listed in Packing.Keep. It returns an error if they conflict
+// with those recorded earlier.
 func (r *Reader) recordKeptField(f batch.Field) error {
 	fitsInt64 := f.Type < batch.Uint64 // the types before Uint64 are the other integers
 	if r.widenToInt64[f.Name] && fitsInt64 {

@@ -14,15 +14,16 @@ import (
 //
 // A segment is a run of tokens in one packed row: a document, a part of one, or padding.
 
-// keptValues holds one segment's items in a kept column. It is the zero value if there are none.
+// keptValues holds one document's data for a column listed in Packing.Keep, such as pixel_values. The zero value means
+// that the document has no data.
 type keptValues struct {
 	data      []byte
 	numItems  int
 	valueType batch.Type
 }
 
-// gatherKeptColumns returns, for each kept column, the values of each segment. It returns nil if no column is kept.
-// g holds the documents that were read for the step, as one batch per table.
+// gatherKeptColumns collects the values of the columns listed in Packing.Keep from the documents read by g. The result
+// maps each column name to one entry per segment, and is nil if there are no such columns.
 func (r *Reader) gatherKeptColumns(g *rowGatherer, segments []segment) (kept map[string][]keptValues, err error) {
 	for i, c := range r.Columns {
 		isKeptPositions := i == positionsColumn && r.keepsPositions
@@ -39,7 +40,8 @@ func (r *Reader) gatherKeptColumns(g *rowGatherer, segments []segment) (kept map
 	return kept, nil
 }
 
-// gatherKeptColumn returns the values of each segment in one kept column.
+// gatherKeptColumn collects the values of the named Packing.Keep column from the documents read by g. The result has
+// one entry per segment; entries for padding are empty.
 func (r *Reader) gatherKeptColumn(g *rowGatherer, segments []segment, name string) ([]keptValues, error) {
 	values := make([]keptValues, len(segments))
 	for i, s := range segments {
@@ -64,7 +66,7 @@ func (r *Reader) gatherKeptColumn(g *rowGatherer, segments []segment, name strin
 	return values, nil
 }
 
-// keptItems returns the data and the number of items that a document has in a kept column.
+// keptItems returns a document's raw bytes and item count for the named column, which is listed in Packing.Keep.
 func (g *rowGatherer) keptItems(document *rowRef, name string) (data []byte, items int) {
 	t := g.tables[document.table]
 	// A stream provides the values through a function. Other tables have them in their batch.
@@ -74,7 +76,7 @@ func (g *rowGatherer) keptItems(document *rowRef, name string) (data []byte, ite
 	return t.keptItems(g.batches[document.table], name, document.row)
 }
 
-// documentName names a document in a message.
+// documentName describes a document for use in error messages, as in "row 7 of train".
 func (g *rowGatherer) documentName(document *rowRef) string {
 	t := g.tables[document.table]
 	if t.stream != nil {
@@ -90,8 +92,9 @@ func totalItems(values []keptValues) (total int) {
 	return total
 }
 
-// copyKeptValues fills a kept column with the values of each segment, and sets the offsets of its rows. For example, if
-// packed row 0 has segments with 2 and 3 items, and row 1 has one with 4, the offsets are [0, 5, 9].
+// copyKeptValues concatenates values, which has one entry per segment, into the variable-length column dst and sets
+// dst's row offsets. For example, if the first row has segments with 2 and 3 items and the second has one with 4, the
+// offsets are [0, 5, 9].
 func copyKeptValues(dst listColumn, values []keptValues, segments []segment, rowLength int) {
 	dst.Offsets[0] = 0
 	tokensBefore, itemsCopied := 0, 0
@@ -107,9 +110,9 @@ func copyKeptValues(dst listColumn, values []keptValues, segments []segment, row
 	}
 }
 
-// copyPositions fills a kept position_ids column. A position may have several axes, such as time, height and width.
-// Documents store the shape [tokens, axes], which is transposed to the batch's shape [rows, axes, rowLength]. A
-// segment without stored positions counts from 0 on each axis.
+// copyPositions copies each document's stored position IDs from values to dst. Positions may have several axes, such as
+// time, height and width, and are transposed from [tokens, axes] to [rows, axes, rowLength]. A segment without stored
+// positions is numbered from 0 on every axis.
 func copyPositions(dst batch.Column, values []keptValues, segments []segment, rowLength int) {
 	positions := batch.View[int64](dst)
 	axes := dst.Values() / rowLength // Values is the number of values in one row
@@ -133,7 +136,7 @@ func copyPositions(dst batch.Column, values []keptValues, segments []segment, ro
 	}
 }
 
-// appendInt64 appends the values, converted to int64.
+// appendInt64 converts the values to int64 and appends them to dst.
 func (v keptValues) appendInt64(dst []int64) []int64 {
 	if v.numItems == 0 {
 		return dst

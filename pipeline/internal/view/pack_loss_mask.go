@@ -17,13 +17,13 @@ import (
 // The labels of a batch are called targets here, and those equal to ignoredLabel don't count for the loss. They are
 // processed by segment: the part of a document that lies in one packed row.
 
-// maskColumn is a column of a table that has 0 for the tokens that shouldn't count for the loss.
+// maskColumn identifies a loss mask: a column that is 0 for the tokens to exclude from the loss.
 type maskColumn struct {
 	column  int  // the index among the table's columns
 	applied bool // true if Packing.LossMask names the column; false if it merely looks like a mask
 }
 
-// checkLossMask fails if a column can't be Packing.LossMask.
+// checkLossMask returns an error if the named column is missing from columns or cannot be used as a loss mask.
 func (t *sourceTable) checkLossMask(name string, columns []shards.Column) error {
 	i := columnIndex(columns, name)
 	if i < 0 {
@@ -42,8 +42,8 @@ func (t *sourceTable) checkLossMask(name string, columns []shards.Column) error 
 	return nil
 }
 
-// findLossMasks sets t.masks. If the user has set Packing.LossMask (t.lossMask), that column is the only mask. Otherwise
-// t.masks lists the columns that look like a loss mask.
+// findLossMasks stores the table's loss mask columns in t.masks. If the user did not specify a mask, it stores the
+// columns that look like one so that a warning can be issued later.
 func (t *sourceTable) findLossMasks() {
 	for i, c := range t.effectiveColumns() {
 		applied := c.Name == t.lossMask
@@ -64,9 +64,8 @@ func looksLikeLossMask(c shards.Column) bool {
 	return strings.Contains(name, "mask") && !nonLossMaskName().MatchString(name) && len(c.Shape) == 1
 }
 
-// isOmittedLossMask reports whether a column is the loss mask of t, and must be omitted from the batches. A loss mask
-// is omitted in two cases: if it is attention_mask, which a model must not receive with packed rows, or if some source
-// lacks the column.
+// isOmittedLossMask reports whether name is t's loss mask and must be left out of the batches. A mask is left out if
+// any source lacks it, or if it is attention_mask, which a model must not receive with packed sequences.
 func (r *Reader) isOmittedLossMask(t *sourceTable, name string) bool {
 	if name != t.lossMask {
 		return false
@@ -75,8 +74,8 @@ func (r *Reader) isOmittedLossMask(t *sourceTable, name string) bool {
 	return name == attentionMask || slices.ContainsFunc(r.tables, lacksColumn)
 }
 
-// maskLabels sets the labels to ignoredLabel where Packing.LossMask is 0. It warns if a column that only
-// looks like a loss mask would exclude some labels. g has the documents of the segments.
+// maskLabels applies the documents' loss masks to targets, the labels of a packed batch. It also warns if a column
+// looks like a loss mask but was not configured as one.
 func (r *Reader) maskLabels(targets []int64, g *rowGatherer, segments []segment) error {
 	for _, s := range segments {
 		segmentTargets := targets[:s.length]
@@ -99,7 +98,7 @@ func (r *Reader) maskLabels(targets []int64, g *rowGatherer, segments []segment)
 	return nil
 }
 
-// applyMask applies a mask to the labels of one segment.
+// applyMask sets targets, the labels of segment s, to ignoredLabel wherever the loss mask m is 0.
 func applyMask(m maskColumn, targets []int64, g *rowGatherer, s segment) error {
 	column := g.tableColumn(s.table, m.column)
 	values, err := g.segmentValues(&column, s)
@@ -114,7 +113,8 @@ func applyMask(m maskColumn, targets []int64, g *rowGatherer, s segment) error {
 	return nil
 }
 
-// checkSuspectedMask warns if a column that looks like a loss mask would exclude some labels of a segment.
+// checkSuspectedMask warns if the user appears to have forgotten to configure column m as the loss mask. It does so
+// only if applying m would change targets, the labels of segment s.
 func (r *Reader) checkSuspectedMask(m maskColumn, targets []int64, g *rowGatherer, s segment) error {
 	if r.warned.Done("mask") { // the warning has been issued already
 		return nil
@@ -146,7 +146,7 @@ func (r *Reader) checkSuspectedMask(m maskColumn, targets []int64, g *rowGathere
 	return nil
 }
 
-// warnUnappliedMask warns, once, that a suspected loss mask is not applied.
+// warnUnappliedMask warns that the named column looks like a loss mask but is not used as one. It warns at most once.
 func (r *Reader) warnUnappliedMask(t *sourceTable, column string) {
 	r.warned.Do("mask", func() {
 		t.opts.Warn(fmt.Sprintf("%s: tokens for which column %q is 0 are included in the packed labels and contribute "+
@@ -163,7 +163,7 @@ func isZero(value []byte) bool {
 	return true
 }
 
-// hasZero reports whether a column of numbers has a 0.
+// hasZero reports whether any value in the numeric column c is zero.
 func hasZero(c batch.Column) bool {
 	for value := range slices.Chunk(c.Data, c.Type.Size()) {
 		if isZero(value) {

@@ -11,9 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file handles "optional" columns in packing: per-token columns that may be missing from a document or from
-// a whole source. A missing column is read as an empty list, which gather.segmentValues replaces with the fill value for
-// each token.
+// This file handles "optional" columns in packing: per-token columns that may be missing from a document or from a
+// whole source. A missing column is read as an empty list, which rowGatherer.segmentValues replaces with the fill value
+// for each token.
 //
 // The token type columns (keep.TokenTypes) are optional by default. Options.Fill replaces the nulls in any column, and
 // if that is a per-token column, also makes it optional. For example, with Options.Fill {"weights": 1}, a document of
@@ -22,7 +22,8 @@ import (
 // A table has two lists of columns. t.storedColumns lists all columns of its data, and t.effectiveColumns() lists
 // those that it provides for packing.
 
-// optionalFillValues computes table.fills, the fill value of each optional column, from Options.Fill and Packing.Keep.
+// optionalFillValues returns the default value for each per-token column that documents may omit. It adds a default of
+// 0 for token type columns to requested, and removes the excluded columns and special ones such as input_ids.
 func optionalFillValues(requested map[string]float64, excluded []string) map[string]float64 {
 	fills := map[string]float64{}
 	for _, name := range keep.TokenTypes {
@@ -43,9 +44,8 @@ func (t *sourceTable) isOptional(column string) bool {
 	return ok
 }
 
-// findFillColumns checks that the names in t's Options.Fill and Options.FillText match a column. This was not checked
-// when t was opened, because an optional column may exist only in a different source, or only in the later documents of
-// a stream.
+// findFillColumns checks that every column for which t has a fill value exists. The check cannot be made when t is
+// opened, because the column may appear only in another source or later in a stream.
 func (r *Reader) findFillColumns(ctx context.Context, t *sourceTable) error {
 	names := slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText)))
 	for _, name := range names {
@@ -73,8 +73,8 @@ func (r *Reader) findFillColumns(ctx context.Context, t *sourceTable) error {
 	return nil
 }
 
-// isExemptFromFillCheck reports whether a name with a fill value is accepted without finding an optional column for it.
-// For example, the fill value of a stored scalar column only replaces its nulls.
+// isExemptFromFillCheck reports whether a fill value for the named column is valid even if no per-token column has that
+// name. For example, a fill value for a scalar column simply replaces its nulls.
 func (t *sourceTable) isExemptFromFillCheck(name string) bool {
 	if i := columnIndex(t.storedColumns, name); i >= 0 && isList(t.storedColumns[i]) {
 		return false // a list may be a per-token column
@@ -92,13 +92,13 @@ func (t *sourceTable) isExemptFromFillCheck(name string) bool {
 	return slices.ContainsFunc(t.storedColumns, coversName)
 }
 
-// anySourceProvides reports whether some source provides a column for packing.
+// anySourceProvides reports whether at least one source outputs the named column.
 func (r *Reader) anySourceProvides(name string) bool {
 	return slices.ContainsFunc(r.tables, func(t *sourceTable) bool { return hasColumn(t.effectiveColumns(), name) })
 }
 
-// searchStreams looks for an optional column in the streams that have a fill value for it. It reads ahead in one after
-// another, and stops once some source provides the column. Not finding it is not an error.
+// searchStreams reads ahead in each stream that has a fill value for the named column, stopping once the column is
+// found. It is not an error if no stream has the column.
 func (r *Reader) searchStreams(ctx context.Context, name string) error {
 	for _, t := range r.tables {
 		if t.stream == nil || !t.isOptional(name) {
@@ -114,7 +114,8 @@ func (r *Reader) searchStreams(ctx context.Context, name string) error {
 	return nil
 }
 
-// addMissingOptionalColumns adds to t the optional columns that only other sources have.
+// addMissingOptionalColumns extends t's schema with the columns that exist only in other sources and have a fill value,
+// so that rows from all sources can share a batch.
 func (r *Reader) addMissingOptionalColumns(t *sourceTable) error {
 	for _, other := range r.tables {
 		for _, c := range other.effectiveColumns()[1:] { // skip the tokens, which come first
@@ -137,7 +138,8 @@ func (r *Reader) addMissingOptionalColumns(t *sourceTable) error {
 	return nil
 }
 
-// lacksRequiredColumn reports whether t lacks a column of other, and must provide it for their rows to share a batch.
+// lacksRequiredColumn reports whether t lacks the named column of peer and needs it for rows from both tables to share
+// a batch.
 func (r *Reader) lacksRequiredColumn(t, peer *sourceTable, name string) bool {
 	switch {
 	case name == labels: // a table without labels uses its tokens
@@ -150,16 +152,16 @@ func (r *Reader) lacksRequiredColumn(t, peer *sourceTable, name string) bool {
 	return !hasColumn(t.effectiveColumns(), name)
 }
 
-// commonFillValue returns the fill value that source has for a column. ok is true if it has one, and no other source has a
-// different one.
+// commonFillValue returns source's fill value for the named column. ok is false if source has none or another source
+// specifies a different one.
 func (r *Reader) commonFillValue(source *sourceTable, name string) (fill float64, ok bool) {
 	fill, ok = source.fillValues[name]
 	disagrees := func(other *sourceTable) bool { return other.isOptional(name) && other.fillValues[name] != fill }
 	return fill, ok && !slices.ContainsFunc(r.tables, disagrees)
 }
 
-// hasUnpackableColumn reports whether the table stores a column in a form that cannot be packed. The column must not be among
-// t.effectiveColumns().
+// hasUnpackableColumn reports whether t stores the named column in a form that sequence packing does not support. It
+// must be called only for columns that were not chosen for packing.
 func (t *sourceTable) hasUnpackableColumn(name string) bool {
 	i := columnIndex(t.storedColumns, name)
 	if i < 0 {
@@ -174,7 +176,8 @@ func (t *sourceTable) hasUnpackableColumn(name string) bool {
 	return !mayBePackable
 }
 
-// addOptionalColumn adds a column that has not been seen in the table. In a stream, later documents may still have it.
+// addOptionalColumn adds c to the table's schema even though no document so far contains it. In a stream, later
+// documents may still supply values.
 func (t *sourceTable) addOptionalColumn(c shards.Column) {
 	if t.stream != nil {
 		t.stream.AddOptional(c)

@@ -27,8 +27,8 @@ const maxPaddingTokens = 8
 const paddingAdvice = `tokenize without padding, or exclude the padding from the labels by setting Packing.LossMask to ` +
 	`"attention_mask"`
 
-// newPaddedDocumentCheck returns the check for a table. It returns nil if the table has no attention mask, or if that mask
-// already excludes the padding from the loss.
+// newPaddedDocumentCheck returns a check that detects documents in t that were already padded by the tokenizer. It
+// returns nil if t has no attention mask, or if that mask already excludes the padding from the loss.
 func newPaddedDocumentCheck(t *sourceTable) *paddedDocumentCheck {
 	i := columnIndex(t.Columns(), attentionMask)
 	hasMask := i >= 0 && isList(asNumbers(t.Columns()[i]))
@@ -41,7 +41,8 @@ func newPaddedDocumentCheck(t *sourceTable) *paddedDocumentCheck {
 	return &paddedDocumentCheck{minRepeats: 2}
 }
 
-// warnIfAlreadyPadded warns, at most once, if a document is padded. g holds the documents of a step, from all tables.
+// warnIfAlreadyPadded warns if a document read by g was padded by the tokenizer, because its padding would be packed as
+// real tokens. It warns at most once.
 func (r *Reader) warnIfAlreadyPadded(ctx context.Context, g *rowGatherer) {
 	hasCheck := func(t *sourceTable) bool { return t.padding != nil }
 	if r.warned.Done("padding") || !slices.ContainsFunc(g.tables, hasCheck) {
@@ -67,8 +68,8 @@ func (r *Reader) warnIfAlreadyPadded(ctx context.Context, g *rowGatherer) {
 	}
 }
 
-// findNewRepeatedToken reports whether a document begins or ends with repeats of a token that is not in c.tried.
-// If so, it adds the token to c.tried. Once that list is full, the result is always false.
+// findNewRepeatedToken reports whether document begins or ends with a repeated token that may be padding. Each token is
+// reported only once, up to maxPaddingTokens tokens in total. tokenBytes is the size of one token.
 func (c *paddedDocumentCheck) findNewRepeatedToken(document []byte, tokenBytes int) bool {
 	edgeBytes := c.minRepeats * tokenBytes
 	if len(document) < edgeBytes {
@@ -85,7 +86,7 @@ func (c *paddedDocumentCheck) findNewRepeatedToken(document []byte, tokenBytes i
 	return false
 }
 
-// markChecked adds a token to c.tried. It returns false if the token is already there, or if the list is full.
+// markChecked adds token to c.checkedTokens. It returns false if the token is already present or the list is full.
 func (c *paddedDocumentCheck) markChecked(token string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

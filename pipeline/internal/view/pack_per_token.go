@@ -16,9 +16,8 @@ import (
 // maxInspectedRows limits how many rows are read to inspect a column.
 const maxInspectedRows = 1 << 16
 
-// hasValuePerToken reports whether a column has as many values as tokens in most of the first rows. A majority is
-// enough, because packing checks each row again when it reads the row. A tie also counts as true, except for an
-// optional column that needs evidence.
+// hasValuePerToken guesses whether the named column has one value per token by a majority vote among the table's first
+// rows. A majority is sufficient because every row is checked again when it is packed.
 func (t *sourceTable) hasValuePerToken(column string) (bool, error) {
 	shardRows := t.Rows()
 	firstShard := slices.IndexFunc(shardRows, func(n int) bool { return n > 0 })
@@ -28,7 +27,8 @@ func (t *sourceTable) hasValuePerToken(column string) (bool, error) {
 	if t.Remote() && t.storedLengthsMatchTokens(column, firstShard) { // avoids a download
 		return true, nil
 	}
-	// An optional column may be absent from the first rows, so it needs evidence, unless it is a known per-token column.
+	// An optional column may be absent from the first rows, so it needs evidence, unless it is a known per-token
+	// column.
 	needsEvidence := t.isOptional(column) && !slices.Contains(keep.TokenTypes, column)
 	chunkRows := max(16, min(shardRows[firstShard], 1024))
 	next := t.firstReadableRow()
@@ -43,7 +43,7 @@ func (t *sourceTable) hasValuePerToken(column string) (bool, error) {
 		if votes != 0 {
 			return votes > 0, nil
 		}
-		if !needsEvidence { // a tie is good enough
+		if !needsEvidence { // a tie counts as a match
 			return true, nil
 		}
 		next += rowsRead
@@ -55,14 +55,15 @@ func (t *sourceTable) hasValuePerToken(column string) (bool, error) {
 	return wasCutShort, nil
 }
 
-// storedLengthsMatchTokens reports whether a shard stores the same histogram of lengths for a column as for the tokens.
+// storedLengthsMatchTokens reports whether the named column and the token column have identical precomputed length
+// histograms in the given shard.
 func (t *sourceTable) storedLengthsMatchTokens(column string, shard int) bool {
 	histogram := t.storedHistogram(column, shard)
 	return histogram != nil && maps.Equal(histogram, t.storedHistogram(t.tokenColumn, shard))
 }
 
-// storedHistogram returns the number of rows of each length in a shard's column, or nil if that is not stored.
-// Errors also give nil, because the caller then measures the rows instead.
+// storedHistogram returns the precomputed histogram of list lengths for the given column and shard. It returns nil if
+// the histogram is missing or unreadable, since the caller can measure the rows instead.
 func (t *sourceTable) storedHistogram(column string, shard int) map[int]int {
 	histogramOf, _ := t.StoredLengths(t.opts.Context, column)
 	if histogramOf == nil {
@@ -88,8 +89,9 @@ func (t *sourceTable) firstReadableRow() int {
 	return 0
 }
 
-// compareChunkLengths compares the length of a column with the number of tokens in up to n rows, starting at first. votes is
-// the number of rows that match, minus the number that differ. Rows that omit an optional column do not vote.
+// compareChunkLengths compares the list lengths in the named column with the token counts for up to n rows, starting at
+// first. votes is the number of matches minus the number of mismatches. Rows that omit an optional column are not
+// counted.
 func (t *sourceTable) compareChunkLengths(column string, first, n int) (votes, rowsRead int, err error) {
 	tokenCounts, err := tableToInspect(t.Table).LengthsIn(t.opts.Context, t.tokenColumn, first, first+n)
 	if err != nil {
@@ -108,7 +110,8 @@ func (t *sourceTable) compareChunkLengths(column string, first, n int) (votes, r
 	return votes, len(lengths), nil
 }
 
-// columnLengths returns the lengths of n rows, starting at first. The column contains either lists or bytes.
+// columnLengths returns the lengths of the named column's values in n rows, starting at first. For a binary column, it
+// returns at most 16 lengths.
 func (t *sourceTable) columnLengths(column string, first, n int) ([]int, error) {
 	inspected := tableToInspect(t.Table)
 	if t.isListColumn(column) {
@@ -130,7 +133,7 @@ func (t *sourceTable) columnLengths(column string, first, n int) ([]int, error) 
 	return lengths, nil
 }
 
-// isListColumn reports whether the named column, which the table must have, contains lists.
+// isListColumn reports whether the named column contains lists. The column must exist.
 func (t *sourceTable) isListColumn(name string) bool {
 	return isList(t.Columns()[columnIndex(t.Columns(), name)])
 }

@@ -13,10 +13,10 @@ import (
 // document, or the padding at the end of a row. For example, a row of 8 tokens with documents of 3 and 4 tokens has
 // segments of length 3, 4 and 1.
 //
-// The documents are read by a gather, called g. Each call to g.add requests a document, and appends a reference to it
-// to g.refs. g.read then reads all of them, as one batch per table.
+// The documents are read by a rowGatherer, called g. Each call to g.add requests a document, and appends a reference to
+// it to g.refs. g.read then reads all of them, as one batch per table.
 
-// segment is a part of a packed row: some tokens of a document, or padding.
+// segment is a contiguous range of tokens in a packed sequence. It holds either padding or all or part of one document.
 type segment struct {
 	*rowRef            // locates the document among the gathered rows; nil for padding
 	offset         int // the index of the segment's first token within the document
@@ -24,10 +24,11 @@ type segment struct {
 	documentLength int // the number of tokens in the whole document
 }
 
-// isPadding reports whether the segment fills the end of a row, and so has no document.
+// isPadding reports whether s is the padding at the end of a packed row rather than part of a document.
 func (s segment) isPadding() bool { return s.rowRef == nil }
 
-// readSegments reads the documents of a step into g. It returns the segments of all its packed rows, in order.
+// readSegments reads the documents for a packed batch into g. It returns the layout of the batch as a list of token
+// ranges, each of which is either part of a document or padding.
 func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *rowGatherer) ([]segment, error) {
 	pieces, err := r.requestPieces(ctx, step.Samples, g)
 	if err != nil {
@@ -48,18 +49,19 @@ func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *rowGather
 	return r.buildSegments(g, tokens, pieces)
 }
 
-// pieceList describes the pieces of some packed rows. A piece is a segment whose length is not known yet: just a
-// document and a token offset in it. The document of piece i is g.refs[i].
+// pieceList lists the pieces (documents or parts of documents) that make up a batch of packed rows, in the order in
+// which their documents were queued for reading.
 type pieceList struct {
-	offsets         []int            // for each piece, the index of its first token within the document
-	rowEnds         []int            // where each row's pieces end: rows of 2 and 3 pieces give [2, 5]
-	expectedLengths []expectedLength // only for a user's pipeline.Data, whose rows may change
+	offsets         []int            // each piece's starting token within its document
+	rowEnds         []int            // cumulative number of pieces at the end of each row
+	expectedLengths []expectedLength // used to detect changed documents in custom datasets
 }
 
 // expectedLength is the number of tokens that the document of a piece had when the packing was planned.
 type expectedLength struct{ piece, tokens int }
 
-// requestPieces looks up the pieces of the given packed rows, and adds their documents to g.
+// requestPieces looks up the documents that make up the given packed samples and queues them in g for reading. It
+// returns the starting offset in each document, grouped by sample.
 func (r *Reader) requestPieces(ctx context.Context, samples []int, g *rowGatherer) (pieceList, error) {
 	list := pieceList{offsets: make([]int, 0, cap(g.refs)), rowEnds: make([]int, len(samples))}
 	for k, sample := range samples {
@@ -81,7 +83,8 @@ func (r *Reader) requestPieces(ctx context.Context, samples []int, g *rowGathere
 	return list, nil
 }
 
-// packedRowPieces returns the set to read a packed row's documents from, and the pieces that make up the row.
+// packedRowPieces returns the dataset that holds the documents of a packed row, and the parts of those documents that
+// make up the row.
 func (s *Set) packedRowPieces(ctx context.Context, row int) (*Set, []groups.Piece, error) {
 	if s.hasStreams {
 		// A stream's documents have no numbers of their own, so each piece carries the number of its packed row. For
@@ -93,8 +96,9 @@ func (s *Set) packedRowPieces(ctx context.Context, row int) (*Set, []groups.Piec
 	return s.child, pieces, err
 }
 
-// checkDocumentNulls fails if a document has a null that would silently become zero. A table normally rejects such nulls
-// itself. But a table with Packing.Keep accepts all nulls, because a document may have no values in a kept column.
+// checkDocumentNulls returns an error if a document contains a null that would silently be read as zero. Tables
+// normally reject such nulls themselves, but that check is disabled when Packing.Keep is set, because the columns it
+// lists may be null.
 func (g *rowGatherer) checkDocumentNulls() error {
 	for _, ref := range g.refs {
 		t := g.tables[ref.table]
@@ -110,7 +114,8 @@ func (g *rowGatherer) checkDocumentNulls() error {
 	return nil
 }
 
-// checkLengths fails if a document no longer has the expected number of tokens. tokens is indexed by table.
+// checkLengths returns an error if a document's token count has changed since the dataset was packed. tokens holds the
+// token column read from each table.
 func (g *rowGatherer) checkLengths(tokens []listColumn, expectedLengths []expectedLength) error {
 	for _, expected := range expectedLengths {
 		ref := &g.refs[expected.piece]
@@ -122,8 +127,8 @@ func (g *rowGatherer) checkLengths(tokens []listColumn, expectedLengths []expect
 	return nil
 }
 
-// buildSegments turns pieces into segments. Each piece extends to the end of its document or of its packed row,
-// whichever comes first. Any space left in a row becomes padding.
+// buildSegments computes the range of tokens that each document in pieces contributes to its packed row. A range
+// extends to the end of the document or of the row, whichever comes first. Any space left in a row becomes padding.
 func (r *Reader) buildSegments(g *rowGatherer, tokens []listColumn, pieces pieceList) ([]segment, error) {
 	segments := make([]segment, 0, len(pieces.offsets)+len(pieces.rowEnds))
 	rowStart := 0

@@ -13,7 +13,8 @@ import (
 // This file sets up packing for a stream. Other tables are packed by a new set, which plans the rows in advance. A
 // stream packs its own rows as it reads them, so its set is just reconfigured.
 
-// packStream configures a stream to pack its rows.
+// packStream configures the streaming dataset s to pack its documents into fixed-length rows as it reads them, and
+// returns s.
 func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 	t := s.table
 	if t == nil { // s is not a single stream
@@ -32,7 +33,7 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 			return t.chooseStreamColumns(p.Column, columns, data)
 		},
 	})
-	// Record the packing for saved cursors, so that resuming detects a change.
+	// Record the packing for checkpoints, so that resuming detects a change.
 	s.addProperty("packing to length %d by %s", p.Length, strategy)
 	if p.TooLong == dropTooLong {
 		s.addProperty("no documents longer than a row")
@@ -75,8 +76,8 @@ func (t *sourceTable) chooseStreamColumns(tokenColumn string, columns []shards.C
 	return packed, nil
 }
 
-// compareWithTokens compares the length of each list with the number of tokens in its row. votes is the number of rows
-// that match, minus the number that differ. someRowsOmit is true if a row has tokens, but an empty list.
+// compareWithTokens compares the row lengths of lists and tokens. votes is the number of matches minus the number of
+// mismatches. anyOmitted reports whether any row has tokens but an empty list.
 func compareWithTokens(lists, tokens listColumn) (votes int, anyOmitted bool) {
 	for row := range lists.Rows {
 		_, length := lists.row(row)

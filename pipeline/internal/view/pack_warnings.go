@@ -11,8 +11,8 @@ import (
 // This file warns when packing changes what the model receives. A warning that is issued through warned.Do appears
 // only once for all sources.
 
-// warnJSONOmitted warns that a JSON column is omitted. It does so only if the column's name, fill value or contents suggest
-// that the user meant to pack it.
+// warnJSONOmitted warns that a JSON column is omitted from packed batches, but only if its name, fill value or contents
+// suggest that the user meant to include it.
 func (t *sourceTable) warnJSONOmitted(column string) {
 	var advice string
 	switch {
@@ -28,7 +28,8 @@ func (t *sourceTable) warnJSONOmitted(column string) {
 		"the column contains JSON instead of numeric lists; %s", t.name, column, advice))
 }
 
-// warnLengthMismatch warns if labels or a mask are omitted because they do not have one value per token.
+// warnLengthMismatch warns that the named column is omitted from packed batches because it does not have one value per
+// token. It does nothing unless the column holds labels or a mask.
 func (t *sourceTable) warnLengthMismatch(column string) {
 	if column != labels && !strings.Contains(column, "mask") {
 		return
@@ -38,8 +39,8 @@ func (t *sourceTable) warnLengthMismatch(column string) {
 		"the list lengths do not match the number of tokens; store one value per token", t.name, column))
 }
 
-// warnColumnOmitted warns that a column of arrays or images is omitted. It skips the columns that have had a more specific
-// warning, and those that packing replaces as a matter of course.
+// warnColumnOmitted warns that an array or image column is omitted from packed batches. It ignores columns that already
+// have a more specific warning, as well as input_ids and attention_mask, which packing always replaces.
 func (t *sourceTable) warnColumnOmitted(column string) {
 	isReplacedByPacking := column == inputIDs || column == attentionMask
 	if isReplacedByPacking || slices.Contains(t.reportedOmissions, column) {
@@ -64,9 +65,9 @@ func (t *sourceTable) warnColumnOmitted(column string) {
 	t.warned.Do("left out "+column, func() { t.opts.Warn(t.name + ": " + fmt.Sprintf(format, column)) })
 }
 
-// warnIfPerTokenColumnKept warns if a column in Packing.Keep has one number per token, and so should be packed normally.
-// Packing.Keep concatenates the values without padding, so they would not line up with the tokens.
-// values[i] contains the column's values for segments[i], which is one document or the padding of a row.
+// warnIfPerTokenColumnKept warns if a column listed in Packing.Keep has one number per token. Columns in that list are
+// concatenated without padding, so the numbers would not line up with their tokens. values[i] holds the column's data
+// for segments[i].
 func (r *Reader) warnIfPerTokenColumnKept(column string, values []keptValues, segments []segment) {
 	hasLists := slices.ContainsFunc(values, func(v keptValues) bool { return v.numItems > 1 })
 	if column == positionIDs || !hasLists { // kept positions do line up with the tokens
@@ -81,7 +82,7 @@ func (r *Reader) warnIfPerTokenColumnKept(column string, values []keptValues, se
 	})
 }
 
-// hasOneNumberPerToken reports whether each segment that has values has one number for each of its tokens.
+// hasOneNumberPerToken reports whether every non-empty values[i] holds exactly one number per token of segments[i].
 func hasOneNumberPerToken(values []keptValues, segments []segment) bool {
 	for i, v := range values {
 		if v.numItems == 0 {
@@ -95,8 +96,8 @@ func hasOneNumberPerToken(values []keptValues, segments []segment) bool {
 	return true
 }
 
-// warnDocumentSplit warns that a document with a loss mask was split, which may separate a completion from its prompt.
-// attention_mask is exempt, because it only marks padding.
+// warnDocumentSplit warns that a document with a loss mask was split across packed rows, which may separate a
+// completion from its prompt. It does nothing if the mask is attention_mask, which only marks padding.
 func (t *sourceTable) warnDocumentSplit() {
 	if t.lossMask == "" || t.lossMask == attentionMask {
 		return

@@ -15,8 +15,8 @@ import (
 // This file chooses the padding value of each column, and validates the options for padding. Options.Pad has the
 // values, and Options.PadMultiple rounds the padded length of a batch up to a multiple.
 
-// initPadValues sets r.pads to the padding value of each column, encoded in the column's type. A column's value comes from
-// Options.Pad, or else from defaults. Every column that has a value must satisfy canPad.
+// initPadValues sets each column's padding value from Options.Pad, falling back to defaults. It returns an error if a
+// value is given for a column that canPad rejects, or does not fit the column's type.
 func (r *Reader) initPadValues(defaults map[string]float64, canPad func(shards.Column) bool) error {
 	requested, err := r.requestedPadValues()
 	if err != nil {
@@ -43,7 +43,8 @@ func (r *Reader) initPadValues(defaults map[string]float64, canPad func(shards.C
 	return nil
 }
 
-// defersPadding reports whether Options.LoosePad applies to a name in Options.Pad, so that the Reader ignores it.
+// defersPadding reports whether padding of the named column is postponed until after the user's transform. This is the
+// case if Options.LoosePad is set and the column is missing or still holds text.
 func (r *Reader) defersPadding(name string) bool {
 	i := columnIndex(r.Columns, name)
 	isMissingOrText := i < 0 || r.Columns[i].Kind == "string"
@@ -54,7 +55,8 @@ func invalidPadError(c shards.Column, pad float64) error {
 	return fault.Optionf("pipeline: invalid Options.Pad for column %q: value %v cannot be represented as %v", c.Name, pad, c.Type)
 }
 
-// requestedPadValues merges the Options.Pad of all tables. It fails if they disagree.
+// requestedPadValues returns the padding values from all sources' options, keyed by column name. It returns an error if
+// two sources specify different values for a column.
 func (r *Reader) requestedPadValues() (map[string]float64, error) {
 	merged := map[string]float64{}
 	for _, t := range r.tables {
@@ -73,13 +75,15 @@ func (r *Reader) requestedPadValues() (map[string]float64, error) {
 	return merged, nil
 }
 
-// padMultiple returns Options.PadMultiple, which is the same for all tables.
+// padMultiple returns the multiple to which padded lengths are rounded up. It is the same for all sources.
 func (r *Reader) padMultiple() int { return r.tables[0].opts.PadMultiple }
 
-// checkPadMultiple fails if Options.PadMultiple differs between sources, has no effect, or cannot be satisfied.
+// checkPadMultiple returns an error if Options.PadMultiple differs between sources, has no effect, or cannot be
+// satisfied.
 func (r *Reader) checkPadMultiple() error {
 	multiple := r.padMultiple()
-	// Buckets and packed rows are always padded. With Options.Whole (r.whole), the caller may pad the rows itself.
+	// Buckets and packed rows are always padded. With Options.Whole (r.encodesValues), the caller may pad the rows
+	// itself.
 	hasPadding := r.set.isBucketed || r.set.packing != nil || r.encodesValues
 	for _, t := range r.tables {
 		if t.opts.PadMultiple != multiple {
@@ -100,8 +104,8 @@ func (r *Reader) checkPadMultiple() error {
 	return padding.Check(multiple) // fails if it is negative or too large
 }
 
-// checkTokensArePadded checks that Options.PadMultiple can lengthen the token column of bucketed batches. It lengthens
-// their attention mask, so it must do the same to the tokens, but a column with a fixed shape is never padded.
+// checkTokensArePadded returns an error if Options.PadMultiple is set but the token column has a fixed shape. Such a
+// column is never padded, so it could end up shorter than its attention mask.
 func (r *Reader) checkTokensArePadded(tokenColumn string) error {
 	i := columnIndex(r.Columns, tokenColumn)
 	hasFixedShape := i >= 0 && !r.Columns[i].Ragged()

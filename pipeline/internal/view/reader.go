@@ -30,8 +30,8 @@ type Reader struct {
 	alloc         batch.Allocator
 	workDir       string    // the working directory when the files were opened
 	hasSources    bool      // whether the set contains a mixture or concatenation
-	encodesValues bool      // shards.Options.Whole: each cell is an encoded value, for reading rows individually
-	padValues     [][]byte  // for each column, the value that pads it, or nil
+	encodesValues bool      // shards.Options.Whole: values carry their types, for reading rows individually
+	padValues     [][]byte  // each column's encoded padding value, or nil
 	addsMask      bool      // whether the last column is an attention mask that no table has
 	warned        once.Keys // the warnings that are issued only once for all sources
 
@@ -45,8 +45,8 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 		return nil, err
 	}
 	r := &Reader{set: s, rows: s, tables: s.tables(), alloc: alloc}
-	r.workDir, _ = os.Getwd()       // if this fails, no relative path can have been opened, so r.dir is not needed
-	s.assignSourceIndices(noSource) // tells each set which source it belongs to
+	r.workDir, _ = os.Getwd()       // if this fails, no relative path can have been opened, so r.workDir is not needed
+	s.assignSourceIndices(noSource) // labels each node with its source
 	r.hasSources = len(s.findNodes(isJoin)) > 0
 	r.attachTables()
 	firstTable := r.tables[0]
@@ -64,7 +64,7 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	return r, r.initColumns(firstTable.opts.Context)
 }
 
-// attachTables tells each table its place in the Reader.
+// attachTables assigns each table its index and makes the tables share r's record of warnings already issued.
 func (r *Reader) attachTables() {
 	fileTables := 0
 	for i, t := range r.tables {
@@ -79,7 +79,7 @@ func (r *Reader) attachTables() {
 	}
 }
 
-// bucketedRows returns a set that numbers the rows of all bucketed sources end to end.
+// bucketedRows returns the individual rows behind the bucketed dataset s, concatenated across all of its sources.
 func (s *Set) bucketedRows() *Set {
 	var sources []*Set
 	for _, buckets := range s.findNodes(isGrouping) { // a set with a plan groups the rows of its child into buckets
@@ -89,7 +89,8 @@ func (s *Set) bucketedRows() *Set {
 	return rows
 }
 
-// initColumns sets the columns of the batches. If the set has streams, Describe must have found their columns first.
+// initColumns computes the batch schema and stores it in r.Columns. The columns of any streaming sources must already
+// be known.
 func (r *Reader) initColumns(ctx context.Context) error {
 	switch firstTable := r.tables[0]; {
 	case firstTable.passthrough != nil || len(r.typedTables()) == 0:
@@ -108,7 +109,8 @@ func (r *Reader) initColumns(ctx context.Context) error {
 // Rows returns the number of distinct samples that batches can contain. They are numbered from 0 to Rows()-1.
 func (r *Reader) Rows() int { return r.rows.numSamples }
 
-// Draws reports whether an epoch may read a sample many times, as with weighted sets, mixtures and streams.
+// MayRepeatSamples reports whether a sample may appear more than once in an epoch, as with weighted datasets, mixtures
+// and streams.
 func (r *Reader) Draws() bool { return r.set.weightedOrder != nil || r.set.hasStreams }
 
 // Resolve replaces the buckets of a step with their rows, and records the bucket boundaries in Step.Groups. It returns
@@ -153,8 +155,8 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	return r.merge(step, g)
 }
 
-// takeOnlyBatch returns the batch for a selection from a single table, without copying it. It takes the table's
-// batch from g, and replaces its row numbers with the sample numbers of step.
+// takeOnlyBatch takes ownership of the batch that g read from its only table, avoiding a copy. It replaces the table's
+// row indices in the batch with the dataset indices in step.
 func takeOnlyBatch(g *rowGatherer, step batch.Step) (*batch.Batch, error) {
 	b, requestedRows := g.batches[0], g.rows[0]
 	if !slices.Equal(b.Samples, requestedRows) { // the user's Data.Read has dropped or reordered rows
@@ -168,8 +170,8 @@ func takeOnlyBatch(g *rowGatherer, step batch.Step) (*batch.Batch, error) {
 	return b, nil
 }
 
-// matchStepToBatch returns step with the samples whose rows are in b. requestedRows[k] is the row that was
-// requested for step.Samples[k].
+// matchStepToBatch returns a copy of step whose samples correspond to the rows of b, which the user's Read method may
+// have dropped or reordered. requestedRows[k] is the row that was requested for step.Samples[k].
 func matchStepToBatch(b *batch.Batch, requestedRows []int, step batch.Step) (batch.Step, error) {
 	if samples := rowsToSamples(b.Samples, requestedRows, step.Samples); samples != nil {
 		step.Samples = samples
@@ -185,8 +187,8 @@ func matchStepToBatch(b *batch.Batch, requestedRows []int, step batch.Step) (bat
 		"got samples %v, but requested %v", b.Samples, requestedRows)
 }
 
-// rowsToSamples translates the row numbers that Data.Read returned into sample numbers. requested[k] is the row
-// that was requested for samples[k]. The result is nil if a returned row was not requested.
+// rowsToSamples maps returnedRows to sample indices, given that requestedRows[k] corresponds to samples[k]. It returns
+// nil if any returned row was not requested.
 func rowsToSamples(returnedRows, requestedRows, samples []int) []int {
 	renumbered := match.Rows(returnedRows, requestedRows) // the index of each returned row in requested, or -1
 	for i, k := range renumbered {

@@ -11,9 +11,9 @@ import (
 // Replacer chooses replacements for lost samples, which are those in missing or corrupt files. It is safe for
 // concurrent use.
 //
-// Each sample has a list of candidates, which depends only on the seed and the epoch (candidates.go). Its replacement is
-// the first candidate that is readable and "allowed", meaning that an epoch could read it anyway. So the result doesn't
-// depend on the number of ranks, or on the order in which losses are found.
+// Each sample has a list of candidates, which depends only on the seed and the epoch (candidates.go). Its replacement
+// is the first candidate that is readable and eligible, meaning that an epoch could read it anyway. So the result
+// doesn't depend on the number of ranks, or on the order in which unreadable files are found.
 type Replacer struct {
 	Seed uint64
 	// Everywhere spreads the replacements over all shards, which suits orders that read all shards at once.
@@ -56,8 +56,8 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 	return step, nil
 }
 
-// replaceWithFirst returns a copy of samples in which each lost sample is replaced with its first candidate. It fails
-// if one has no candidates.
+// replaceWithFirst returns a copy of samples in which each sample from a missing or corrupt file is replaced with the
+// first value that candidates yields for it. It returns an error if there is no such value.
 func replaceWithFirst(samples []int, lost *Losses, candidates func(sample int) iter.Seq[int]) ([]int, error) {
 	replaced := slices.Clone(samples)
 	for k, sample := range samples {
@@ -83,7 +83,8 @@ func firstValue(samples iter.Seq[int]) (int, bool) {
 	return 0, false
 }
 
-// usableCandidates yields the candidates for a lost sample that are allowed, readable, and from the same source.
+// usableCandidates yields replacements for an unreadable sample. Each one is in allowedRows, comes from the same source
+// as sample, and is not in a missing or corrupt file.
 func (r *Replacer) usableCandidates(sample, epoch int, lost *Losses, allowedRows *Allowed) iter.Seq[int] {
 	// Candidates come from the part of the mixture or concatenation that contains the sample.
 	part, partStart := lost.reader.rows.componentContaining(sample)
@@ -103,8 +104,8 @@ func (r *Replacer) usableCandidates(sample, epoch int, lost *Losses, allowedRows
 	}
 }
 
-// componentContaining descends through mixtures and concatenations to the set that contains a sample. start is the
-// number that the part's first sample has in s.
+// componentContaining descends through nested mixtures and concatenations to the dataset that contains sample. It
+// returns that dataset and the index in s of its first sample.
 func (s *Set) componentContaining(sample int) (part *Set, start int) {
 	part = s
 	for part.children != nil {
@@ -115,7 +116,8 @@ func (s *Set) componentContaining(sample int) (part *Set, start int) {
 	return part, start
 }
 
-// sourceOf returns the set that a sample comes from: a table's set for a plain row, or the packed set for a packed row.
+// sourceOf returns the source dataset that sample comes from. A packed row that may span several sources is attributed
+// to the source of its first document, if that is known.
 func (s *Set) sourceOf(sample int) *Set {
 	node, row := s.resolveSample(sample)
 	isPackedRow := node.plan != nil

@@ -11,13 +11,14 @@ import (
 // This file determines the columns of unpacked batches, whose rows may be plain or bucketed. merge.go builds those
 // batches.
 //
-// Bucketing groups rows of similar length. Reader.Tokens and each table's tokenColumn name the list column that is
-// measured. They are "" without buckets. If the user supplies the lengths, they hold the placeholder explicitLengthsMarker.
+// Bucketing groups rows of similar length. Reader.BucketColumn and each table's tokenColumn name the list column that
+// is measured. They are "" without buckets. If the user supplies the lengths, they hold the placeholder
+// explicitLengthsMarker.
 
 // ignoredLabel is the label that the loss function ignores.
 const ignoredLabel = -100
 
-// initUnpackedColumns sets r.Columns and r.pads for unpacked batches.
+// initUnpackedColumns computes the batch schema and padding values for a dataset that does not use sequence packing.
 func (r *Reader) initUnpackedColumns() error {
 	if err := r.matchUnpackedColumns(); err != nil {
 		return err
@@ -44,7 +45,7 @@ func (r *Reader) initUnpackedColumns() error {
 	return r.initPadValues(r.defaultBucketPads(), isRagged)
 }
 
-// checkSameBucketing fails unless each table is bucketed by the same column as the first one.
+// checkSameBucketing returns an error unless each table is bucketed by the same column as the first one.
 func (r *Reader) checkSameBucketing() error {
 	for _, t := range r.tables {
 		if t.tokenColumn == r.Tokens {
@@ -75,8 +76,9 @@ func (r *Reader) makePaddedListsRagged() {
 	}
 }
 
-// attentionMaskSource returns the column whose lengths the attention mask follows. That is the bucketed column or,
-// if the user supplies the lengths, input_ids. If neither is available, it returns explicitLengthsMarker.
+// attentionMaskSource returns the name of the column from which to generate the attention mask. This is the column used
+// for bucketing, or input_ids if the user supplied explicit lengths. It returns explicitLengthsMarker if there is no
+// suitable column.
 func (r *Reader) attentionMaskSource() string {
 	if r.Tokens != explicitLengthsMarker {
 		return r.Tokens
@@ -87,8 +89,8 @@ func (r *Reader) attentionMaskSource() string {
 	return explicitLengthsMarker
 }
 
-// addAttentionMask appends an attention mask to r.Columns. The tables have no such column, so each provides its tokens
-// instead, and Reader.merge writes a 1 in place of each token.
+// addAttentionMask adds an attention_mask column to the batch schema. The mask is generated when a batch is built, by
+// writing a 1 for each token in tokenColumn.
 func (r *Reader) addAttentionMask(tokenColumn string) {
 	r.Columns = append(r.Columns, int64ListColumn(attentionMask))
 	for _, t := range r.tables {
@@ -117,7 +119,8 @@ func (r *Reader) defaultBucketPads() map[string]float64 {
 	return pads
 }
 
-// defaultBucketPad returns the value that pads a column of bucketed rows, unless Options.Pad has another.
+// defaultBucketPad returns the default padding value for c in length-bucketed batches: ignoredLabel for integer labels,
+// and 0 otherwise.
 func defaultBucketPad(c shards.Column) float64 {
 	if c.Name == labels && isIntegerList(c) {
 		return ignoredLabel

@@ -5,14 +5,11 @@ import (
 	"slices"
 )
 
-// rowMeasurer counts the tokens in the rows of a set, so that they can be packed or bucketed.
-//
-// A set is a tree whose leaves each have a table. A table reads either files or custom data, which is a user's
-// implementation of pipeline.Data.
+// rowMeasurer counts the tokens in a dataset's rows so that they can be packed or bucketed.
 type rowMeasurer struct {
 	set *Set
 
-	// unitStarts lists, for each leaf of set, the first row of each unit. A unit is the data that is fetched at once.
+	// unitStarts holds, for each source, the first row of each download unit (typically a shard).
 	unitStarts map[*Set][]int
 }
 
@@ -27,7 +24,7 @@ func (s *Set) newRowMeasurer() rowMeasurer {
 // lengthRequest asks for the length of a table's row to be stored in lengths[resultIndex].
 type lengthRequest struct{ row, resultIndex int }
 
-// measureRange returns the number of tokens in each row of the set from first to end-1.
+// measureRange returns the token count of each dataset row in [first, end).
 func (m rowMeasurer) measureRange(ctx context.Context, first, end int) ([]int, error) {
 	if t := m.set.table; t != nil { // the set is itself a leaf
 		return t.measureRange(ctx, first, end)
@@ -53,7 +50,7 @@ func (m rowMeasurer) measureRange(ctx context.Context, first, end int) ([]int, e
 	return lengths, nil
 }
 
-// measureRange returns the number of tokens in each row of the table from first to end-1.
+// measureRange returns the token count of each table row in [first, end).
 func (t *sourceTable) measureRange(ctx context.Context, first, end int) ([]int, error) {
 	if t.isCustom() {
 		return t.measureCustomRows(ctx, rowRange(first, end))
@@ -61,8 +58,8 @@ func (t *sourceTable) measureRange(ctx context.Context, first, end int) ([]int, 
 	return t.lengthReader.LengthsIn(ctx, t.tokenColumn, first, end)
 }
 
-// measureCustomRequests answers requests for custom data. It reads exactly the requested rows, because each row runs
-// user code, which may be slow or fail on rows that were not selected.
+// measureCustomRequests stores the token counts of the requested rows of a custom dataset in lengths. It reads no other
+// rows, because user code may be slow or may fail on rows that were not selected.
 func (t *sourceTable) measureCustomRequests(ctx context.Context, requests []lengthRequest, lengths []int) error {
 	rows := make([]int, len(requests))
 	for i, request := range requests {
@@ -78,7 +75,8 @@ func (t *sourceTable) measureCustomRequests(ctx context.Context, requests []leng
 	return nil
 }
 
-// measureFileRequests answers requests for a table with files. It reads nearby rows together, as one range.
+// measureFileRequests stores the token counts of the requested rows in lengths, coalescing nearby rows into a single
+// read. unitStarts holds the first row of each separately downloaded part of the table.
 func (t *sourceTable) measureFileRequests(ctx context.Context, requests []lengthRequest, unitStarts, lengths []int) error {
 	slices.SortFunc(requests, func(a, b lengthRequest) int { return a.row - b.row })
 	for len(requests) > 0 {
@@ -96,7 +94,8 @@ func (t *sourceTable) measureFileRequests(ctx context.Context, requests []length
 	return nil
 }
 
-// countNearby returns how many of the first requests to read as one range. requests must be sorted by row.
+// countNearby returns the number of leading requests whose rows are close enough to be coalesced into one read.
+// requests must be sorted by row.
 func countNearby(requests []lengthRequest, unitStarts []int) int {
 	const maxRangeRows = 1 << 20
 	for i := 1; i < len(requests); i++ {
@@ -108,7 +107,8 @@ func countNearby(requests []lengthRequest, unitStarts []int) int {
 	return len(requests)
 }
 
-// canCoalesce reports whether two selected rows are close enough to read the lengths between them too.
+// canCoalesce reports whether row and nextRow are close enough to be fetched in one read. unitStarts holds the first
+// row of each separately downloaded part of the table.
 func canCoalesce(row, nextRow int, unitStarts []int) bool {
 	const maxGapRows = 256
 	if nextRow-row < 2 { // no row lies between them

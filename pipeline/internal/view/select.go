@@ -10,10 +10,10 @@ import (
 
 // This file implements selections: sets that map each of their samples to one sample of a child set.
 //
-// A selection needs a child whose samples are the same in every epoch. A weighted or mixed set draws different ones
-// in each epoch, so selecting from it first freezes one epoch's draw: see Fixed.
+// A selection needs a child whose samples are the same in every epoch. A weighted or mixed set draws different ones in
+// each epoch, so selecting from it first freezes one epoch's samples: see Set.Freeze.
 
-// Select returns the samples with these numbers, in this order. The caller must not change rows.
+// Select returns the subset of s at the given indices, in the given order. The caller must not modify rows afterward.
 func (s *Set) Select(rows []int) (*Set, error) {
 	if len(rows) == 0 {
 		return nil, s.errorf("the selection is empty; select at least one of the %d %s", s.Len(), s.sampleKind())
@@ -26,10 +26,11 @@ func (s *Set) Select(rows []int) (*Set, error) {
 	return subset, nil
 }
 
-// Pick is like Select, but does not validate rows, and does not record the selection for saved states (addProperty).
+// Pick is like Select, but neither validates rows nor records the selection in checkpoints.
 func (s *Set) Pick(rows []int) *Set { return selectRows(s, rows) }
 
-// selectRows implements Pick. It also accepts int32 row numbers, which take less memory.
+// selectRows returns the subset of s at the given indices, without validating them. It is generic so that callers can
+// save memory by using int32 indices.
 func selectRows[T int | int32](s *Set, rows []T) *Set {
 	s = s.Fixed()
 	subset := &Set{
@@ -55,7 +56,7 @@ func selectRows[T int | int32](s *Set, rows []T) *Set {
 	return subset
 }
 
-// omitRows returns all samples of s except omitted, which must be ascending. s must be a result of Fixed.
+// omitRows returns s without the samples in omitted, which must be sorted. s must not be weighted or mixed.
 func omitRows[T int | int32](s *Set, omitted []T) *Set {
 	subset := &Set{child: s, numSamples: s.Len() - len(omitted), inheritedFields: s.inheritedFields}
 	// A sample's row is its number plus the number of omitted rows before it. For example, omitting [1, 2, 5] leaves
@@ -92,10 +93,11 @@ func (s *Set) Fixed() *Set {
 	return fixed
 }
 
-// sequentialOrder is the Orderer that does not shuffle.
+// sequentialOrder returns an order that visits the samples of s without shuffling.
 func sequentialOrder(s *Set) (sampler.Order, error) { return sampler.Sequential(s.numSamples), nil }
 
-// freezeWithWarning is Fixed, but warns that the named operation sees only one draw.
+// freezeWithWarning returns a version of s that has the same samples in every epoch, as the named operation requires.
+// If s is weighted or mixed, it warns that a single random sample of the rows will be reused.
 func (s *Set) freezeWithWarning(operation string) *Set {
 	if s.isWeightedOrMixed() {
 		s.warn(fmt.Sprintf("%s: calling %s on a weighted or mixed dataset freezes one random sample of its rows, "+

@@ -13,10 +13,10 @@ import (
 // four kinds of node: leaves, selections, groupings and joins. A sample is a row, a packed row (the tokens of several
 // documents) or a bucket (a group of rows of similar length).
 type Set struct {
-	numSamples int   // the samples are numbered from 0 to n-1
+	numSamples int   // samples are numbered from 0 to numSamples-1
 	sizes      Sizes // the number of samples in each shard
 
-	// Exactly one of table, pick, plan and children is set, depending on the kind of node.
+	// Exactly one of table, childIndex, plan and children is set, depending on the kind of node.
 	table       *sourceTable  // for a leaf, the data
 	childIndex  func(int) int // for a selection, maps each sample to a sample of child
 	plan        *groups.Plan  // for a grouping, combines the rows of child into packed rows or buckets
@@ -27,12 +27,13 @@ type Set struct {
 	// source is the index of the outermost join's child that contains this set, or noSource.
 	source int
 
-	// weightedOrder is set after Weighted or Mix. It returns an order that draws random samples in each epoch, instead of
-	// reading each sample once.
+	// weightedOrder is set by Weighted and Mix. It returns an order that samples by weight in each epoch, instead of
+	// visiting every sample once.
 	weightedOrder func(Orderer) (sampler.Order, error)
-	// epochLength is the number of samples per epoch, if draw is set or the set contains a stream. Other sets use n.
+	// epochLength is the number of samples per epoch if the dataset is weighted, mixed or streamed. Other datasets use
+	// numSamples.
 	epochLength int
-	// positiveWeightSamples is set after Weighted. It tells which samples have a weight above 0.
+	// positiveWeightSamples is set by Weighted. It contains the samples whose weight is greater than 0.
 	positiveWeightSamples *sampler.Allowed
 
 	// plannedLength returns the length that a row had when it was packed or bucketed, to detect changes. It is
@@ -51,10 +52,10 @@ type Set struct {
 // noSource is the source of a set that is not inside any join.
 const noSource = -1
 
-// inheritedFields are the fields that a set inherits from its child.
+// inheritedFields holds the state that a derived dataset inherits from its input.
 type inheritedFields struct {
 	name           string   // for messages
-	properties     []string // strings that identify the set in saved cursors; their wording must not change
+	properties     []string // identify the dataset in checkpoints; their wording must not change
 	packing        *Packing // non-nil if the samples are packed rows
 	tokensPerRow   float64  // the average number of tokens in a packed row
 	isBucketed     bool     // whether samples are buckets
@@ -63,12 +64,14 @@ type inheritedFields struct {
 	scatteredBy    string   // the operation after which consecutive samples no longer share a shard, or ""
 }
 
-// addProperty appends a fact, formatted as by fmt.Sprintf.
+// addProperty appends a formatted string, such as "100 rows", to the dataset's description. Checkpoints store the
+// description so that a resumed run can detect that the dataset has changed.
 func (s *Set) addProperty(format string, args ...any) {
-	s.properties = append(slices.Clip(s.properties), fmt.Sprintf(format, args...)) // Clip, because the child shares the slice
+	s.properties = append(slices.Clip(s.properties), fmt.Sprintf(format, args...)) // the child shares the slice
 }
 
-// sampleKind says what the samples are. Only sets of the same kind can be joined.
+// sampleKind describes what the dataset consists of, such as "rows" or "packed rows of 512 tokens". Only datasets of
+// the same kind can be concatenated or mixed.
 func (s *Set) sampleKind() string {
 	switch {
 	case s.packing != nil && s.packing.Flatten:
@@ -86,10 +89,11 @@ func (s *Set) errorf(format string, args ...any) error {
 	return fmt.Errorf("pipeline: %s: %w", s.name, fmt.Errorf(format, args...))
 }
 
-// warn passes a message to the user, through the Options.Warn of the set's first table.
+// warn reports a warning through the Options.Warn callback of the dataset's first source.
 func (s *Set) warn(message string) { s.tables()[0].opts.Warn(message) }
 
-// isWeightedOrMixed reports whether the set has a draw function, which chooses different samples in each epoch.
+// isWeightedOrMixed reports whether the dataset is sampled by weight, in which case each epoch may contain different
+// samples.
 func (s *Set) isWeightedOrMixed() bool { return s.weightedOrder != nil }
 
 // Len returns the number of samples in an epoch.
@@ -100,10 +104,10 @@ func (s *Set) Len() int {
 	return s.numSamples
 }
 
-// inRange reports whether the set has a sample with this number.
+// inRange reports whether sample is a valid index into the dataset.
 func (s *Set) inRange(sample int) bool { return 0 <= sample && sample < s.numSamples }
 
-// checkRange fails if a sample is out of range.
+// checkRange returns an error if any of the sample indices is out of range.
 func (s *Set) checkRange(samples []int) error {
 	for _, sample := range samples {
 		if !s.inRange(sample) {
@@ -118,7 +122,7 @@ func (s *Set) checkRange(samples []int) error {
 // the Orderer once for each source.
 type Orderer func(*Set) (sampler.Order, error)
 
-// Order returns the order of an epoch.
+// Order returns the dataset's sampling order. It calls orderer for the parts that are not sampled by weight.
 func (s *Set) Order(orderer Orderer) (sampler.Order, error) {
 	if s.weightedOrder != nil {
 		return s.weightedOrder(orderer)
@@ -126,5 +130,6 @@ func (s *Set) Order(orderer Orderer) (sampler.Order, error) {
 	return orderer(s)
 }
 
-// Scattered returns the operation that has scattered consecutive samples over the shards, or "" if there is none.
+// ScatteredBy describes the operation after which consecutive samples no longer share a shard, or returns "" if there
+// is no such operation.
 func (s *Set) Scattered() string { return s.scatteredBy }

@@ -6,7 +6,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file exposes the structure of a Set to the packages that build sampling orders and saved states.
+// This file exposes the structure of a Set to the packages that build sampling orders and checkpoints.
 
 // Source is one source of a mixture.
 type Source struct {
@@ -15,7 +15,7 @@ type Source struct {
 	Weight int    // the integer weight for sampler.Mixture
 }
 
-// Label names the source in a message, by the name of its dataset and any name that the user has given it.
+// Label identifies the source in messages by its dataset name and its user-assigned name, if any.
 func (s Source) Label() string {
 	if s.Name != "" {
 		return fmt.Sprintf("source %q (%s)", s.Name, s.Set.name)
@@ -40,7 +40,7 @@ func (s *Set) GivenLength() int { return s.requestedLength }
 // Sizes returns the number of the set's samples in each shard.
 func (s *Set) Sizes() Sizes { return s.sizes }
 
-// Rows returns the number of distinct samples. It equals Len unless the set is weighted or mixed.
+// Rows returns the number of distinct sample indices. It equals Len unless the dataset is weighted, mixed or streamed.
 func (s *Set) Rows() int { return s.numSamples }
 
 // Between returns a set with the shard sizes of rows first to end-1. It can be used to build an order, but not
@@ -87,7 +87,8 @@ func (s *Set) UnitBytes() (sizes []int64) {
 	return sizes
 }
 
-// unitBytes implements UnitBytes for one table.
+// unitBytes returns the size in bytes of each separately downloaded part of t. If the parts are not individual files,
+// their sizes are estimated from their row counts.
 func unitBytes(t *shards.Table) []int64 {
 	var fileSizes []int64
 	var totalBytes float64

@@ -8,9 +8,9 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Split divides the samples at random into two sides, of which the first has the given fraction. It returns the
-// first side, or the second if wantSecond is true. If classes is not nil, it contains the class of each sample, and
-// the split is stratified.
+// Split divides the samples at random into two subsets, of which the first has the given fraction. It returns the first
+// subset, or the second if wantSecond is true. If classes is not nil, it contains the class of each sample, and the
+// split is stratified.
 func (s *Set) Split(fraction float64, seed uint64, classes []int, wantSecond bool) (*Set, error) {
 	if err := s.checkFraction(fraction); err != nil {
 		return nil, err
@@ -53,22 +53,22 @@ func (s *Set) checkFraction(fraction float64) error {
 	return s.errorf("invalid split fraction %v: must be greater than 0 and less than 1", fraction)
 }
 
-// rowSplit describes one side of a split. Without classes, the first side consists of the first firstSize samples of
-// the shuffle.
+// rowSplit describes a random split of a dataset into two subsets, such as training and validation sets.
 type rowSplit struct {
-	shuffle    func(position int) int // returns the sample at a position
-	firstSize  int
-	classes    []int // the class of each sample, or nil
-	wantSecond bool
+	shuffle    func(position int) int // random permutation of the sample indices
+	firstSize  int                    // number of samples in the first subset
+	classes    []int                  // class labels for a stratified split, or nil
+	wantSecond bool                   // whether to return the second subset instead of the first
 }
 
-// applySplit returns the requested side of a split, and a hash of its samples. T is the type of the stored row numbers.
+// applySplit splits s in two and returns the subset requested by split, along with a hash of its indices. T is the
+// integer type used to store the indices.
 func applySplit[T int | int32](s *Set, split rowSplit) (subset *Set, hash string) {
 	if split.classes != nil {
 		rows := stratifiedSubset[T](s, split)
 		return selectRows(s.freezeWithWarning("split"), rows), hashNumbers(rows)
 	}
-	// To save memory, store only the smaller side, and represent the larger side as its complement.
+	// To save memory, store only the smaller subset, and represent the larger subset as its complement.
 	n := s.Len()
 	var smaller []T
 	var wantSmaller bool
@@ -85,8 +85,8 @@ func applySplit[T int | int32](s *Set, split rowSplit) (subset *Set, hash string
 	return omitRows(s.freezeWithWarning("split"), smaller), hashNumberSeq(complement(smaller, n))
 }
 
-// sortedSamples returns the samples at positions begin to end-1 of a shuffle of n samples, in ascending order. It
-// sorts them by marking them in a bitset.
+// sortedSamples returns shuffle(i) for each i in [begin, end), in ascending order. shuffle must be a permutation of
+// [0, n), which allows the values to be sorted with a bitset.
 func sortedSamples[T int | int32](shuffle func(int) int, begin, end, n int) []T {
 	words := make([]uint64, n/64+1) // sample i is bit i%64 of word i/64
 	for position := begin; position < end; position++ {

@@ -10,11 +10,11 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// This file splits a dataset along shard boundaries, so that reading one side does not download the other. Here, a
+// This file splits a dataset along shard boundaries, so that reading one subset does not download the other. Here, a
 // shard is the smallest group of rows that can be fetched separately. Other files call that a unit.
 
-// Units returns the number of samples in each non-empty shard. It fails if an operation has scattered the samples, so
-// that those of a shard are no longer consecutive.
+// Units returns the number of samples in each non-empty shard. It returns an error if an operation has scattered the
+// samples, so that those of a shard are no longer consecutive.
 func (s *Set) Units() ([]int, error) {
 	cause := s.scatteredBy // the name of that operation, or ""
 	if s.isWeightedOrMixed() {
@@ -27,14 +27,14 @@ func (s *Set) Units() ([]int, error) {
 	return slices.DeleteFunc(slices.Clone(s.sizes.Units), func(n int) bool { return n == 0 }), nil
 }
 
-// SplitShards divides the shards at random into two sides, of which the first has about the given fraction of the
-// samples. It returns the first side, or the second if wantSecond is true. shardSizes lists the number of samples in
+// SplitShards divides the shards at random into two subsets, of which the first has about the given fraction of the
+// samples. It returns the first subset, or the second if wantSecond is true. shardSizes lists the number of samples in
 // each shard.
 func (s *Set) SplitShards(fraction float64, seed uint64, shardSizes []int, wantSecond bool) (*Set, error) {
 	if err := s.checkShardSplit(fraction, shardSizes); err != nil {
 		return nil, err
 	}
-	// Choose the shards of the smaller side. The larger side gets all others.
+	// Choose the shards of the smaller subset. The larger subset gets all others.
 	n := s.Len()
 	smallerFraction := min(fraction, 1-fraction)
 	target := max(1, int(math.Round(smallerFraction*float64(n))))
@@ -53,7 +53,7 @@ func (s *Set) SplitShards(fraction float64, seed uint64, shardSizes []int, wantS
 	fixed := s.freezeWithWarning("split") // s itself or, if s is weighted or mixed, the samples of one epoch
 	subset := fixed.selectRanges(ranges)
 
-	// Record the split for saved cursors, so that resuming detects a change.
+	// Record the split for checkpoints, so that resuming detects a change.
 	hash := hashNumbers(slices.Concat(ranges.starts, ranges.lengths))
 	subset.addProperty("a selection of %d by a split of shards with seed %d (%s)", subset.numSamples, seed, hash)
 	return subset, nil
@@ -78,16 +78,15 @@ func (s *Set) checkShardSplit(fraction float64, shardSizes []int) error {
 	return nil
 }
 
-// shardSubset is a subset of the shards.
+// shardSubset is a subset of a dataset's shards.
 type shardSubset struct {
-	contains   []bool // by shard
-	numSamples int    // the total size of the chosen shards
+	contains   []bool // indexed by shard
+	numSamples int    // total number of samples in the included shards
 }
 
-// chooseShards chooses one or more shards that together contain about target samples, which is at most half of all
-// samples. Do not change the algorithm, because that would change users' existing splits.
-//
-// With a few uneven shards, one greedy pass can miss the target by much, so it tries other shuffles until one is close.
+// chooseShards randomly picks one or more shards that together hold about target samples, where target is at most half
+// the dataset. A single greedy pass can miss the target badly if there are only a few uneven shards, so it tries
+// several shuffles. Changing this algorithm would change users' existing splits.
 func chooseShards(shardSizes []int, target int, seed uint64) shardSubset {
 	const tries = 32
 	shuffler := sampler.Distributed{Order: sampler.Shuffled(len(shardSizes)), Seed: seed}
@@ -108,7 +107,8 @@ func chooseShards(shardSizes []int, target int, seed uint64) shardSubset {
 	return best
 }
 
-// chooseGreedily goes through the shards in the given order, and takes each one that brings the total closer to target.
+// chooseGreedily visits the shards in the given order and selects each one that brings the total sample count closer to
+// target.
 func chooseGreedily(shardSizes []int, target int, order iter.Seq[int]) shardSubset {
 	choice := shardSubset{contains: make([]bool, len(shardSizes))}
 	for shard := range order {
@@ -121,7 +121,8 @@ func chooseGreedily(shardSizes []int, target int, order iter.Seq[int]) shardSubs
 	return choice
 }
 
-// chooseSmallest chooses the smallest shard. Among equally small ones, it takes the first in the given order.
+// chooseSmallest returns a subset that contains only the smallest shard. Ties go to the shard that comes first in
+// order.
 func chooseSmallest(shardSizes []int, order iter.Seq[int]) shardSubset {
 	choice := shardSubset{contains: make([]bool, len(shardSizes)), numSamples: slices.Min(shardSizes)}
 	for shard := range order {
@@ -135,11 +136,11 @@ func chooseSmallest(shardSizes []int, order iter.Seq[int]) shardSubset {
 
 func absDiff(a, b int) int { return max(a-b, b-a) }
 
-// sampleRanges lists ascending runs of consecutive samples. For example, starts [10, 50] and lengths [2, 3] stand for the
-// samples 10, 11, 50, 51 and 52.
+// sampleRanges lists ascending ranges of consecutive samples. For example, starts [10, 50] and lengths [2, 3] stand for
+// the samples 10, 11, 50, 51 and 52.
 type sampleRanges struct{ starts, lengths []int }
 
-// shardRanges returns the samples of the selected shards. Adjacent shards form one run.
+// shardRanges returns the ranges of sample indices covered by the selected shards, merging adjacent ranges.
 func shardRanges(shardSizes []int, isSelected func(shard int) bool) (ranges sampleRanges) {
 	shardStarts := prefixSums(shardSizes)
 	for shard, size := range shardSizes {
@@ -156,9 +157,9 @@ func shardRanges(shardSizes []int, isSelected func(shard int) bool) (ranges samp
 	return ranges
 }
 
-// selectRanges returns a selection of the samples in runs. It stores only the runs, rather than a list of rows.
+// selectRanges returns the subset of s covered by ranges, without materializing a list of indices.
 func (s *Set) selectRanges(ranges sampleRanges) *Set {
-	newStarts := prefixSums(ranges.lengths) // the number that each run's first sample has in the selection
+	newStarts := prefixSums(ranges.lengths) // the index of each range's first sample in the selection
 	// pick maps a sample of the selection to a row of s.
 	pick := func(sample int) int {
 		i := intervalIndex(newStarts, sample)
@@ -167,7 +168,7 @@ func (s *Set) selectRanges(ranges sampleRanges) *Set {
 	}
 	// selectedBefore counts the selected rows before a row of s, from which the new shard sizes follow.
 	selectedBefore := func(row int) int {
-		i := intervalIndex(ranges.starts, row) // the last run that starts at or before row
+		i := intervalIndex(ranges.starts, row) // the last range that starts at or before row
 		if i < 0 {
 			return 0
 		}

@@ -7,9 +7,10 @@ import (
 	"slices"
 )
 
-// This file implements stratified splits, in which each class has about the same share of both sides.
+// This file implements stratified splits, in which each class has about the same share of both subsets.
 
-// stratifiedSubset returns the samples on the requested side of a stratified split, in ascending order.
+// stratifiedSubset performs a stratified split of s and returns the sorted sample indices of the subset requested by
+// split.
 func stratifiedSubset[T int | int32](s *Set, split rowSplit) (samples []T) {
 	inFirstSubset := assignToFirstSubset(split)
 	isRequested := func(sample int) bool {
@@ -27,8 +28,8 @@ func stratifiedSubset[T int | int32](s *Set, split rowSplit) (samples []T) {
 	return samples
 }
 
-// assignToFirstSubset walks through the shuffle, and assigns each sample to the first side until the quota of its class is
-// filled. The result is indexed by sample.
+// assignToFirstSubset reports, for each sample, whether it belongs to the first subset of a stratified split. It takes
+// samples in shuffled order until every class has reached its quota.
 func assignToFirstSubset(split rowSplit) (inFirstSubset []bool) {
 	inFirstSubset = make([]bool, len(split.classes))
 	quota := classQuotas(split.classes, split.firstSize)
@@ -44,9 +45,9 @@ func assignToFirstSubset(split rowSplit) (inFirstSubset []bool) {
 	return inFirstSubset
 }
 
-// classQuotas divides firstSize among the classes in proportion to their sizes. It rounds each quota down, and gives
-// the leftover samples to the classes with the largest remainders. For example, 3 samples from classes of sizes 6 and
-// 4 are 1.8 and 1.2, which become 2 and 1.
+// classQuotas returns how many samples of each class belong in a stratified subset of subsetSize samples, using the
+// largest remainder method. classes holds each sample's label. For example, a subset of 3 from classes of sizes 6 and 4
+// has the quotas 2 and 1.
 func classQuotas(classes []int, subsetSize int) map[int]int {
 	sizes := map[int]int{}
 	for _, class := range classes {
@@ -68,7 +69,7 @@ func classQuotas(classes []int, subsetSize int) map[int]int {
 	return quota
 }
 
-// warnIfClassesMissing warns if the requested side of a split lacks some classes.
+// warnIfClassesMissing warns if any class has no samples in the subset produced by a stratified split.
 func (s *Set) warnIfClassesMissing(split rowSplit, inSubset func(sample int) bool) {
 	present := map[int]bool{}
 	for sample, class := range split.classes {

@@ -7,14 +7,14 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// warnIfSplitWastesDownloads advises splitting s by shard, if one side of its split by rows is wasteful. A side is wasteful if it
-// downloads more than five times the rows that it uses, from at least two shards. Only the smaller side can be. Local
-// and small datasets get no warning.
+// warnIfSplitWastesDownloads suggests splitting s by shard rather than by row if reading subset would download multiple
+// shards and more than five times as many rows as it uses. It does nothing for local or small datasets.
 func (s *Set) warnIfSplitWastesDownloads(subset *Set) {
 	if _, err := s.Units(); err != nil {
 		return // s cannot be split by shard, so the advice would not help
 	}
-	// sizes.Units has the number of rows in each shard. side lists the same shards as s, but counts only its own rows.
+	// sizes.Units has the number of rows in each shard. subset lists the same shards as s, but counts only its own
+	// rows.
 	downloadedRows, downloadedShards := 0, 0
 	for shard, usedRows := range subset.sizes.Units {
 		if usedRows > 0 { // the whole shard is downloaded
@@ -48,8 +48,8 @@ func (s *Set) remoteBytes() (total int64) {
 	return total
 }
 
-// smallDatasetBytes returns the size up to which a download is not worth a warning: 256 MiB, or the size of the cache
-// if that is smaller.
+// smallDatasetBytes returns the size threshold for warnings about wasteful downloads: 256 MiB or the cache size,
+// whichever is smaller.
 func (s *Set) smallDatasetBytes() int64 {
 	const defaultBytes = 256 << 20
 	cacheBytes, _ := cachedir.Limit(s.tables()[0].opts.CacheSize) // opening the table has validated the option

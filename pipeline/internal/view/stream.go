@@ -50,7 +50,7 @@ func openStreamSet(cfg stream.Config, length int, mode Use) (*Set, error) {
 		epochLength:     cmp.Or(length, endlessLength),
 		inheritedFields: inheritedFields{name: t.name, hasStreams: true},
 	}
-	// Describe the stream for saved states, so that resuming can detect a different dataset.
+	// Describe the stream for checkpoints, so that resuming can detect a different dataset.
 	s.addProperty("a stream")
 	s.addFormatProperty()
 	if cfg.Window > 0 { // the user has chosen the size of the shuffle windows
@@ -59,7 +59,8 @@ func openStreamSet(cfg stream.Config, length int, mode Use) (*Set, error) {
 	return s, nil
 }
 
-// streamFileOptions converts the user's options, which describe the final batches, to those for reading the files.
+// streamFileOptions returns the options for reading a stream's files. They are derived from the user's options in cfg,
+// which describe the final batches rather than the raw rows.
 func streamFileOptions(cfg stream.Config, mode Use) shards.Options {
 	opts := cfg.Options
 	opts.Pad, opts.Alloc = nil, nil // the Reader pads and allocates the batches
@@ -93,10 +94,10 @@ func streamFileOptions(cfg stream.Config, mode Use) shards.Options {
 // Head returns a set with the first rows of a stream's files. It need not be closed.
 func Head(s *stream.Stream) *Set { return Borrowed(s.Head(), s.Path, s.Options) }
 
-// HasStreams reports whether the set is a stream, or a mixture with one.
+// HasStreams reports whether the dataset is a stream or a mixture that includes one.
 func (s *Set) HasStreams() bool { return s.hasStreams }
 
-// Endless reports whether an epoch has no end.
+// Endless reports whether the dataset is streamed with no limit on the length of an epoch.
 func (s *Set) Endless() bool { return s.hasStreams && s.epochLength == endlessLength }
 
 // Stream returns the set's stream, or nil if the set is not a single stream.
@@ -117,7 +118,8 @@ func (s *Set) Streams() (all []*stream.Stream) {
 	return all
 }
 
-// RefuseStreams fails if the set has streams, because the named operation does not support them.
+// CheckNoStreams returns an error if the dataset contains a stream. The error says that operation does not support
+// streams and ends with advice.
 func (s *Set) RefuseStreams(operation, advice string) error {
 	if !s.hasStreams {
 		return nil
@@ -126,8 +128,8 @@ func (s *Set) RefuseStreams(operation, advice string) error {
 		s.name, operation, advice)
 }
 
-// mixStreams validates a mixture that contains streams, and sets its shares and its epoch length. If length is 0, the
-// sources' lengths are added up.
+// mixStreams configures s as a mixture that includes streaming sources. shares holds the fraction of samples to draw
+// from each source, and length is the epoch length, or 0 for the sources' combined length.
 func (s *Set) mixStreams(shares []float64, length int) error {
 	// Each stream takes bookmark.Samples sample numbers, and their total must fit in an int.
 	if limit := math.MaxInt / bookmark.Samples; len(s.children) >= limit {

@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 )
 
-// This file has the methods of Reader for sets that contain streams. A stream produces its rows in the background, in
-// parallel lanes (sequences of files), so a Reader must wait for the rows.
+// This file contains the methods of Reader for sets that contain streams. A stream produces its rows in the background,
+// in parallel lanes (sequences of files), so a Reader must wait for the rows.
 
 // Describe finds the columns of the streams, and then those of the batches. Call it after NewReader. It is a separate
 // step because it may run the user's transforms.
@@ -23,7 +23,8 @@ func (r *Reader) Describe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Now find the columns of the batches. r.describe fills in these fields, so clear what a failed call may have left.
+	// Now find the columns of the batches. r.initColumns fills in these fields, so clear what a failed call may have
+	// left.
 	r.Columns = nil
 	for _, t := range r.tables {
 		t.columnMap, t.emptyColumns, t.masks = nil, nil, nil
@@ -31,16 +32,16 @@ func (r *Reader) Describe(ctx context.Context) error {
 	return r.initColumns(ctx)
 }
 
-// typedTables returns the tables that have columns. It leaves out opaque streams, whose rows are bytes
-// that only another process understands.
+// typedTables returns the tables that have a schema. It omits streams whose rows are opaque bytes to be decoded by
+// another process.
 func (r *Reader) typedTables() []*sourceTable {
 	return slices.DeleteFunc(slices.Clone(r.tables), (*sourceTable).isOpaque)
 }
 
 func (t *sourceTable) isOpaque() bool { return t.stream != nil && t.stream.Opaque() }
 
-// Await waits until the streams have the given samples in memory. It requests all of them before waiting, so
-// that the lanes work in parallel.
+// Await blocks until the streaming sources have loaded the given samples. It requests all of them before waiting so
+// that their files are read in parallel.
 func (r *Reader) Await(ctx context.Context, samples []int) error {
 	if !r.set.hasStreams {
 		return nil
@@ -72,8 +73,8 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 	return nil
 }
 
-// awaitResumeChecks waits until each stream of a resumed run has compared its data with the saved state. It waits for
-// all streams, including those that the current step does not read from.
+// awaitResumeChecks blocks until every stream has verified that its data matches the checkpoint being resumed. This
+// includes streams that do not contribute to the current batch.
 func (r *Reader) awaitResumeChecks(ctx context.Context) error {
 	for _, t := range r.tables {
 		if t.stream == nil {

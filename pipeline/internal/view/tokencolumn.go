@@ -15,8 +15,8 @@ import (
 const shapeAdvice = "store arrays that differ only in their first dimension " +
 	"(for example, squeeze arrays of shape (1, n) with [0])"
 
-// chooseTokenColumn sets t.tokenColumn to the requested column, which must satisfy isCandidate. If requested is "", it
-// guesses among the candidates.
+// chooseTokenColumn sets t.tokenColumn to the column named requested, which must satisfy isCandidate. If requested is
+// empty, it picks the most likely candidate by name.
 func (t *sourceTable) chooseTokenColumn(requested string, columns []shards.Column, isCandidate func(shards.Column) bool) error {
 	var descriptions []string // the name and type of every column, such as "text string"
 	var candidates []string
@@ -55,8 +55,8 @@ func (t *sourceTable) chooseTokenColumn(requested string, columns []shards.Colum
 	return nil
 }
 
-// guessTokenColumn returns the candidate with a conventional name for tokens or, failing that, the only one whose
-// name has no other conventional meaning.
+// guessTokenColumn picks the candidate column most likely to hold token IDs. It prefers "input_ids", then "tokens".
+// Otherwise, it succeeds only if a single candidate remains after excluding labels, attention_mask and position_ids.
 func guessTokenColumn(candidates []string) (name string, ok bool) {
 	for _, conventional := range []string{inputIDs, "tokens"} {
 		if slices.Contains(candidates, conventional) {
@@ -71,17 +71,16 @@ func guessTokenColumn(candidates []string) (name string, ok bool) {
 	return remaining[0], true
 }
 
-// hasIrregularArrays reports whether a column contains arrays whose shapes differ beyond the first dimension. Only tables of
-// files can detect that.
+// hasIrregularArrays reports whether the named column contains arrays whose shapes differ beyond the first dimension.
+// It always returns false for tables that are not backed by files.
 func (t *sourceTable) hasIrregularArrays(column string) bool {
 	files, ok := t.Table.(interface{ HasTensors(string) bool })
 	return ok && files.HasTensors(column)
 }
 
-// columnsForBucketing returns a copy of the table's columns, from which to choose the column that determines the buckets.
-// It changes Kind in two cases:
-//   - "value" (the generic encoded type) becomes "number", as for token lists, if the column has lists of one length.
-//   - Text in the user's own pipeline.Data becomes "binary", so that chooseTokenColumn reports that it contains bytes.
+// columnsForBucketing returns a copy of the table's schema, adjusted for choosing the column to bucket by. Serialized
+// fixed-length lists are marked as numeric so that they can be chosen. Text in a custom dataset is marked as binary so
+// that choosing it produces the error for byte columns.
 func (t *sourceTable) columnsForBucketing() []shards.Column {
 	columns := slices.Clone(t.Columns())
 	files, hasFiles := t.Table.(*shards.Table)
@@ -97,8 +96,8 @@ func (t *sourceTable) columnsForBucketing() []shards.Column {
 	return columns
 }
 
-// chooseBucketColumn is chooseTokenColumn for bucketing. It also prepares t.lengths, the reader that measures the rows.
-// Options.Whole may hide lists behind a generic encoded type, and t.lengths then has to be opened separately.
+// chooseBucketColumn chooses the list column whose lengths are used for bucketing, guessing if requested is empty. If
+// the table reads that column in serialized form, it opens a second reader to measure the lists.
 func (t *sourceTable) chooseBucketColumn(requested string) error {
 	relabeled := t.columnsForBucketing()
 	isCandidate := isList
@@ -119,8 +118,8 @@ func (t *sourceTable) chooseBucketColumn(requested string) error {
 	return nil
 }
 
-// mayBeEncodedList reports whether a column may contain lists although its type does not say so. That happens with
-// Options.Whole, which reads lists as generic encoded values.
+// mayBeEncodedList reports whether the named column might contain lists that are read in serialized form, in which case
+// the schema does not show that they are lists.
 func (t *sourceTable) mayBeEncodedList(column string) bool {
 	if !t.opts.Whole || column == "" {
 		return false
@@ -133,7 +132,8 @@ func (t *sourceTable) mayBeEncodedList(column string) bool {
 	return kind != "string" && kind != "image"
 }
 
-// openLengthReader sets t.lengths to a second reader of the same rows, which reads the column as plain lists.
+// openLengthReader opens a second reader that reads the named column as plain lists, so that their lengths can be
+// measured, and stores it in t.lengthReader.
 func (t *sourceTable) openLengthReader(column string) error {
 	lists, err := t.openLists(column)
 	if err != nil {

@@ -80,8 +80,8 @@ func (p *TransformPadder) Pad(b *batch.Batch) (*batch.Batch, error) {
 	return out, nil
 }
 
-// inferColumns returns the columns of b with their kinds. As in custom data, ragged uint8 columns are byte strings
-// unless they are known to be lists.
+// inferColumns returns the schema of b. Variable-length uint8 columns are treated as byte strings unless they are known
+// to hold lists of numbers.
 func (p *TransformPadder) inferColumns(b *batch.Batch) (columns []shards.Column) {
 	for _, f := range b.Layout.Fields() {
 		c := shards.Column{Field: f, Kind: "number"}
@@ -99,7 +99,7 @@ func (p *TransformPadder) inferColumns(b *batch.Batch) (columns []shards.Column)
 	return columns
 }
 
-// checkColumns fails unless the transform has returned lists for each column that is to be padded.
+// checkColumns returns an error unless the transform has returned lists for each column that is to be padded.
 func (p *TransformPadder) checkColumns(columns []shards.Column) error {
 	for _, name := range slices.Sorted(maps.Keys(p.padValues)) {
 		i := columnIndex(columns, name)
@@ -115,7 +115,7 @@ func (p *TransformPadder) checkColumns(columns []shards.Column) error {
 	return nil
 }
 
-// padValue returns the value that pads a column, if it is padded.
+// padValue returns the padding value for c and reports whether c should be padded.
 func (p *TransformPadder) padValue(c shards.Column) (pad float64, isPadded bool) {
 	if !isList(c) {
 		return 0, false
@@ -129,7 +129,7 @@ func (p *TransformPadder) padValue(c shards.Column) (pad float64, isPadded bool)
 	return defaultBucketPad(c), p.bucketed && (c.Ragged() || followsTokens)
 }
 
-// resize truncates and pads the data of column c, as far as the options apply to it.
+// resize truncates and pads data according to the options for column c.
 func (p *TransformPadder) resize(c shards.Column, data batch.Column) (batch.Column, error) {
 	pad, isPadded := p.padValue(c)
 	if isPadded || isRagged(c) {
@@ -153,7 +153,8 @@ func (p *TransformPadder) truncate(lists batch.Column) batch.Column {
 	return truncateLists(lists, p.maxLength)
 }
 
-// pad returns a column of lists with a fixed shape, in which the encoded value fills the rest of each row.
+// pad returns a copy of lists in which all rows are padded to the same length. padValue holds the raw bytes of one
+// padding element.
 func (p *TransformPadder) pad(lists batch.Column, padValue []byte) batch.Column {
 	from, refs := []listColumn{newListColumn(lists)}, allRowRefs(lists)
 	_, longest := countItems(from, refs)
@@ -165,7 +166,7 @@ func (p *TransformPadder) pad(lists batch.Column, padValue []byte) batch.Column 
 	return padded
 }
 
-// needsMask reports whether a batch with these columns gets a generated attention mask.
+// needsMask reports whether an attention mask should be generated for a batch with the given columns.
 func (p *TransformPadder) needsMask(columns []shards.Column) bool {
 	i := columnIndex(columns, inputIDs)
 	if i < 0 || hasColumn(columns, attentionMask) {
@@ -175,7 +176,8 @@ func (p *TransformPadder) needsMask(columns []shards.Column) bool {
 	return p.bucketed && padsTokens
 }
 
-// attentionMask returns the padded mask for tokens, which have not been truncated or padded yet.
+// attentionMask returns the attention mask that matches tokens after truncation and padding. tokens must not be padded
+// yet.
 func (p *TransformPadder) attentionMask(tokens batch.Column) batch.Column {
 	lists := newListColumn(p.truncate(tokens))
 	p.prepadded.inspect(lists, "Config.Transform", p.warn)
@@ -187,7 +189,7 @@ func (p *TransformPadder) attentionMask(tokens batch.Column) batch.Column {
 	return p.pad(batch.Ragged(attentionMask, ones), value.EncodeNumber(batch.Int64, 0))
 }
 
-// allRowRefs returns a reference to each row of c, as if c were the only table.
+// allRowRefs returns a rowRef for every row of c, each with table index 0.
 func allRowRefs(c batch.Column) []rowRef {
 	refs := make([]rowRef, c.Rows)
 	for row := range refs {

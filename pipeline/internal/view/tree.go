@@ -10,18 +10,18 @@ import (
 // This file walks the tree of sets, which has four kinds of node:
 //
 //   - A leaf has a table.
-//   - A selection has one child, and pick maps each of its samples to a sample of that child.
+//   - A selection has one child, and childIndex maps each of its samples to a sample of that child.
 //   - A grouping has one child, and a plan that packs or buckets the rows of that child.
 //   - A join (a mixture or concatenation) has several children, whose samples it numbers end to end.
 
 func isLeaf(s *Set) bool { return s.table != nil }
 func isJoin(s *Set) bool { return s.children != nil }
 
-// isGrouping reports whether s is a grouping.
+// isGrouping reports whether s groups the rows of its input dataset into packed sequences or length buckets.
 func isGrouping(s *Set) bool { return s.plan != nil }
 
-// resolveSample walks down through selections and joins to the leaf or the grouping that has a sample. It returns that set,
-// and the number of the sample there.
+// resolveSample follows a sample index through any selections, mixtures and concatenations until it reaches a table or
+// a packed or bucketed dataset. It returns that dataset and the sample's index in it.
 func (s *Set) resolveSample(sample int) (*Set, int) {
 	for {
 		switch {
@@ -36,7 +36,8 @@ func (s *Set) resolveSample(sample int) (*Set, int) {
 	}
 }
 
-// findNodes returns the topmost sets that satisfy match, from left to right. If s itself does, that is just s.
+// findNodes walks the tree of datasets rooted at s from left to right and returns the nodes that satisfy match. It does
+// not descend into matching nodes.
 func (s *Set) findNodes(match func(*Set) bool) (sets []*Set) {
 	if match(s) {
 		return []*Set{s}
@@ -50,7 +51,7 @@ func (s *Set) findNodes(match func(*Set) bool) (sets []*Set) {
 	return sets
 }
 
-// tables returns the tables of all leaves, from left to right.
+// tables returns all source tables that the dataset reads from, in order.
 func (s *Set) tables() (tables []*sourceTable) {
 	for _, leaf := range s.findNodes(isLeaf) {
 		tables = append(tables, leaf.table)
@@ -71,8 +72,8 @@ func (s *Set) Tables() (tables []*shards.Table) {
 // hasRemoteFiles reports whether any table must be downloaded.
 func (s *Set) hasRemoteFiles() bool { return slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) }
 
-// assignSourceIndices sets Set.source in s and its descendants. A set's source is the index of the child of the outermost join
-// that contains it, or noSource outside that join. Pass noSource at the root.
+// assignSourceIndices labels each dataset in the tree rooted at s with the index of the top-level mixture or
+// concatenation input that it belongs to. The initial call must pass noSource.
 func (s *Set) assignSourceIndices(source int) {
 	s.source = source
 	if s.child != nil {
@@ -96,7 +97,7 @@ func (s *Set) Close() (err error) {
 		if t.stream != nil {
 			err = errors.Join(err, t.stream.Close())
 		} else if t.Table != nil && !t.isBorrowed { // a borrowed Table is closed by its owner
-			// t.lengths measures the rows. It is often t.Table itself, which is safe to close twice.
+			// t.lengthReader measures the rows. It is often t.Table itself, which is safe to close twice.
 			err = errors.Join(err, t.Table.Close(), t.lengthReader.Close())
 		}
 	}

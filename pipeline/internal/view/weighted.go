@@ -22,7 +22,7 @@ func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 		return nil, s.errorf("%w", err)
 	}
 	// weights[i] must refer to the same row in every epoch. If s is itself weighted or mixed, its rows vary between
-	// epochs, so one draw of them is frozen. Otherwise base is simply s.
+	// epochs, so one epoch's rows are frozen. Otherwise base is simply s.
 	base := s.freezeWithWarning("weighted")
 
 	// The result selects all samples of base under the same numbers. Only its sampling order differs.
@@ -34,11 +34,11 @@ func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 		sizes:           base.sizes,
 		inheritedFields: base.inheritedFields,
 	}
-	weighted.weightedOrder = func(Orderer) (sampler.Order, error) { return order, nil } // overrides the user's choice of order
+	weighted.weightedOrder = func(Orderer) (sampler.Order, error) { return order, nil } // ignores the user's order
 	weighted.epochLength = length
 	weighted.positiveWeightSamples = sampler.Distributed{Order: order}.Allowed() // the samples with a weight above 0
 
-	// Record the weights and the length for cursors, so that resuming detects a change.
+	// Record the weights and the length for checkpoints, so that resuming detects a change.
 	weighted.addProperty("row weights (%s)", hashNumbers(weights))
 	weighted.addProperty("an epoch length of %d", length)
 

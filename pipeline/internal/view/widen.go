@@ -2,7 +2,8 @@ package view
 
 import "github.com/shardfeed/shardfeed/batch"
 
-// copyAs copies values of type fromType into to. toType must equal fromType, or be int64.
+// copyAs copies the numbers in src to dst, converting them from srcType to dstType. dstType must be either srcType or
+// int64.
 func copyAs(dst []byte, dstType batch.Type, src []byte, srcType batch.Type) {
 	if dstType == srcType {
 		copy(dst, src)
