@@ -62,11 +62,11 @@ func New(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 	if alloc == nil {
 		alloc = Heap
 	}
-	return allocate(step, layout, alloc)
+	return allocateBatch(step, layout, alloc)
 }
 
-// allocate returns a batch with an unfilled slab from alloc, and a reference count of one.
-func allocate(step Step, layout Layout, alloc Allocator) (*Batch, error) {
+// allocateBatch returns a batch with an unfilled slab from alloc, and a reference count of one.
+func allocateBatch(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 	slab, err := alloc.Get(layout.Size())
 	if err != nil {
 		return nil, fmt.Errorf("batch: failed to allocate %d bytes for %d rows: %w", layout.Size(), layout.Rows(), err)
@@ -134,7 +134,7 @@ func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	if alloc == nil {
 		alloc = b.alloc
 	}
-	dst, err := allocate(b.Step, b.Layout, alloc)
+	dst, err := allocateBatch(b.Step, b.Layout, alloc)
 	if err != nil {
 		return nil, err
 	}

@@ -50,20 +50,20 @@ func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, erro
 			}
 			samples[row], err = readSample(ctx, get, step.Epoch, step.Samples[row])
 			isRead[row] = err == nil
-			if isRetry && badSampleIn(ctx, err, skipping.None) != nil { // the caller replaces bad samples, so find all
+			if isRetry && asBadSample(ctx, err, skipping.None) != nil { // the caller replaces bad samples, so find all
 				failures[row] = err
 				return nil
 			}
 			return err
 		})
 		if err != nil {
-			if badSampleIn(ctx, err, skipping.None) == nil {
+			if asBadSample(ctx, err, skipping.None) == nil {
 				return zero, err
 			}
 			failures = []error{err}
 		}
 		if failures = slices.DeleteFunc(failures, func(err error) bool { return err == nil }); len(failures) > 0 {
-			keep := store.Offer(step.Epoch, step.Index, valuesBySample(step, samples, isRead))
+			keep := store.Offer(step.Epoch, step.Index, groupBySample(step, samples, isRead))
 			return zero, partial.Attach[SampleError](failures[0], partial.Attempt{Samples: step.Samples, Others: failures[1:], Keep: keep})
 		}
 		if row := slices.Index(isRead, false); row >= 0 {
@@ -73,8 +73,8 @@ func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, erro
 	}
 }
 
-// valuesBySample returns the values of the rows that were read. The map is never nil.
-func valuesBySample[S any](step Step, values []S, isRead []bool) map[int][]S {
+// groupBySample returns the values of the rows that were read. The map is never nil.
+func groupBySample[S any](step Step, values []S, isRead []bool) map[int][]S {
 	good := map[int][]S{}
 	for row, sample := range step.Samples {
 		if isRead[row] {
@@ -95,7 +95,7 @@ func readSample[S any](ctx context.Context, get func(ctx context.Context, epoch,
 	switch {
 	case err == nil:
 		return value, nil
-	case cancelled(ctx, err):
+	case isCancellation(ctx, err):
 		return value, fmt.Errorf("sample %d: %w", sample, err)
 	}
 	return value, &SampleError{sample, err}
@@ -113,8 +113,8 @@ func (e *SampleError) Error() string { return fmt.Sprintf("sample %d: %v", e.Sam
 // Unwrap returns the cause.
 func (e *SampleError) Unwrap() error { return e.Err }
 
-// cancelled reports whether a read may have failed only because it was told to stop. Once ctx has
+// isCancellation reports whether a read may have failed only because it was told to stop. Once ctx has
 // ended, any error counts, because not every reader wraps the error of its context.
-func cancelled(ctx context.Context, err error) bool {
+func isCancellation(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || errors.Is(err, context.Canceled)
 }

@@ -6,7 +6,7 @@ import "fmt"
 // [Ragged]; each must have one row per sample of the step. From returns an error if a column's Data
 // or Offsets do not match its rows exactly.
 func From(step Step, columns ...Column) (*Batch, error) {
-	layout, err := layoutOf(columns, len(step.Samples))
+	layout, err := layoutForColumns(columns, len(step.Samples))
 	if err != nil {
 		return nil, err
 	}
@@ -25,8 +25,8 @@ func From(step Step, columns ...Column) (*Batch, error) {
 	return b, nil
 }
 
-// layoutOf checks that the columns are consistent and have the given number of rows, and returns a layout for them.
-func layoutOf(columns []Column, rows int) (Layout, error) {
+// layoutForColumns checks that the columns are consistent and have the given number of rows, and returns a layout for them.
+func layoutForColumns(columns []Column, rows int) (Layout, error) {
 	fields := make([]Field, len(columns))
 	var items []int // the item count of each ragged column
 	for i, c := range columns {
@@ -48,7 +48,7 @@ func layoutOf(columns []Column, rows int) (Layout, error) {
 	}
 	for i, c := range columns {
 		span := &layout.spans[i] // the column's position in the slab, the batch's single buffer
-		if err := c.checkData(*span); err != nil {
+		if err := c.checkDataSize(*span); err != nil {
 			return Layout{}, err
 		}
 		span.isBool = c.Bool && c.Type == Uint8 // so that the batch's column has Bool set too
@@ -79,15 +79,15 @@ func (c Column) checkOffsets() (items int, err error) {
 	return int(c.Offsets[c.Rows]), nil
 }
 
-// checkData fails unless the column's values fill its span of a slab exactly.
-func (c Column) checkData(span columnSpan) error {
+// checkDataSize fails unless the column's values fill its span of a slab exactly.
+func (c Column) checkDataSize(span columnSpan) error {
 	size := span.end - span.begin
 	if len(c.Data) == size {
 		return nil
 	}
 	if c.Ragged() {
 		return fmt.Errorf("batch: column %v has %d bytes of Data, but %d items require %d bytes; "+
-			"check the column's Type, Shape and Offsets", c.Field, len(c.Data), span.items, size)
+			"check the column's Type, Shape and Offsets", c.Field, len(c.Data), span.itemCount, size)
 	}
 	return fmt.Errorf("batch: column %v has %d bytes of Data, but %d rows require %d bytes; "+
 		"check the column's Type and Shape", c.Field, len(c.Data), c.Rows, size)

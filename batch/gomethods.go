@@ -9,10 +9,10 @@ import (
 
 // This file finds out which decoding methods a Go type has, for Scan and FromStructs.
 
-// methods records whether a type has UnmarshalText, UnmarshalJSON, UnmarshalCSV and sql.Scanner's Scan.
-type methods struct{ text, json, csv, sql bool }
+// unmarshalerSet records whether a type has UnmarshalText, UnmarshalJSON, UnmarshalCSV and sql.Scanner's Scan.
+type unmarshalerSet struct{ text, json, csv, sql bool }
 
-func (m methods) unmarshals() bool { return m.text || m.json || m.csv }
+func (m unmarshalerSet) hasUnmarshaler() bool { return m.text || m.json || m.csv }
 
 // sqlScanner is sql.Scanner.
 type sqlScanner interface{ Scan(any) error }
@@ -20,48 +20,50 @@ type sqlScanner interface{ Scan(any) error }
 // csvUnmarshaler is gocsv.TypeUnmarshaller.
 type csvUnmarshaler interface{ UnmarshalCSV(string) error }
 
-// knownMethods caches the results of methodsOf by reflect.Type, because interface checks are slow.
-var knownMethods sync.Map
+// unmarshalerCache caches the results of unmarshalersOf by reflect.Type, because interface checks are slow.
+var unmarshalerCache sync.Map
 
-// methodsOf reports which decoding methods a pointer to t has.
-func methodsOf(t reflect.Type) methods {
+// unmarshalersOf reports which decoding methods a pointer to t has.
+func unmarshalersOf(t reflect.Type) unmarshalerSet {
 	mayHaveMethods := t.Kind() == reflect.Struct || t.PkgPath() != "" // a struct may embed them; a named type may declare them
 	if !mayHaveMethods {
-		return methods{}
+		return unmarshalerSet{}
 	}
-	if known, ok := knownMethods.Load(t); ok {
-		return known.(methods)
+	if known, ok := unmarshalerCache.Load(t); ok {
+		return known.(unmarshalerSet)
 	}
-	var m methods
+	var m unmarshalerSet
 	pointer := reflect.Zero(reflect.PointerTo(t)).Interface()
 	_, m.text = pointer.(encoding.TextUnmarshaler)
 	_, m.json = pointer.(json.Unmarshaler)
 	_, m.csv = pointer.(csvUnmarshaler)
 	_, m.sql = pointer.(sqlScanner)
-	knownMethods.Store(t, m)
+	unmarshalerCache.Store(t, m)
 	return m
 }
 
-func hasUnmarshalText(t reflect.Type) bool { return methodsOf(t).text }
+func hasUnmarshalText(t reflect.Type) bool { return unmarshalersOf(t).text }
 
-// parsesJSON reports whether t has UnmarshalJSON or is json.Number.
-func parsesJSON(t reflect.Type) bool { return methodsOf(t).json || t == reflect.TypeFor[json.Number]() }
+// acceptsRawJSON reports whether t has UnmarshalJSON or is json.Number.
+func acceptsRawJSON(t reflect.Type) bool {
+	return unmarshalersOf(t).json || t == reflect.TypeFor[json.Number]()
+}
 
-func isSQLScanner(t reflect.Type) bool { return methodsOf(t).sql }
+func isSQLScanner(t reflect.Type) bool { return unmarshalersOf(t).sql }
 
-// scansWithoutFields reports whether Scan can set struct type t through a method, without exported fields.
-func scansWithoutFields(t reflect.Type) bool { return methodsOf(t).sql || methodsOf(t).csv }
+// hasSQLOrCSVDecoder reports whether Scan can set struct type t through a method, without exported fields.
+func hasSQLOrCSVDecoder(t reflect.Type) bool { return unmarshalersOf(t).sql || unmarshalersOf(t).csv }
 
-// hasOwnEncoding reports whether FromStructs stores t as text or JSON, regardless of its reflect.Kind.
-func hasOwnEncoding(t reflect.Type) bool {
-	m := methodsOf(t)
+// hasCustomEncoding reports whether FromStructs stores t as text or JSON, regardless of its reflect.Kind.
+func hasCustomEncoding(t reflect.Type) bool {
+	m := unmarshalersOf(t)
 	return m.text || m.json || t == durationType
 }
 
 // containsUnmarshaler reports whether t or a type nested in it has an Unmarshal method. It ignores time.Time.
 // seen holds the types already visited, to stop at recursive types.
 func containsUnmarshaler(t reflect.Type, seen map[reflect.Type]bool) bool {
-	return containsType(t, seen, func(t reflect.Type) bool { return methodsOf(t).unmarshals() })
+	return containsType(t, seen, func(t reflect.Type) bool { return unmarshalersOf(t).hasUnmarshaler() })
 }
 
 // containsType is like containsUnmarshaler, for the types that satisfy match.

@@ -9,7 +9,7 @@ import (
 
 // This file has the reflection helpers that Scan and FromStructs use to classify Go types.
 // A "list" is a slice or an array. A type has its "own encoding" if it is stored as text or JSON whatever its
-// reflect.Kind, like time.Time and net.IP (see hasOwnEncoding).
+// reflect.Kind, like time.Time and net.IP (see hasCustomEncoding).
 
 // maxDimensions is the maximum number of dimensions of a column. It also bounds loops over recursive types.
 const maxDimensions = 32
@@ -43,15 +43,15 @@ func isListType(t reflect.Type) bool { return t.Kind() == reflect.Slice || t.Kin
 func isByteList(t reflect.Type) bool { return isListType(t) && t.Elem().Kind() == reflect.Uint8 }
 
 // isPlainStruct reports whether t is a struct whose fields have their own columns.
-func isPlainStruct(t reflect.Type) bool { return t.Kind() == reflect.Struct && !hasOwnEncoding(t) }
+func isPlainStruct(t reflect.Type) bool { return t.Kind() == reflect.Struct && !hasCustomEncoding(t) }
 
-// innermostItem strips all pointers and lists from t. It returns the remaining type and the number of lists:
+// innermostElem strips all pointers and lists from t. It returns the remaining type and the number of lists:
 // for [][]*int, int and 2. A list type with its own encoding is not stripped.
-func innermostItem(t reflect.Type) (item reflect.Type, depth int) {
+func innermostElem(t reflect.Type) (item reflect.Type, depth int) {
 	for range 2 * maxDimensions { // each dimension may have a list and a pointer
 		switch {
 		case t.Kind() == reflect.Pointer: // adds no dimension
-		case isListType(t) && !hasOwnEncoding(t):
+		case isListType(t) && !hasCustomEncoding(t):
 			depth++
 		default:
 			return t, depth
@@ -69,12 +69,12 @@ var numberTypes = [reflect.UnsafePointer + 1]Type{
 	reflect.Float32: Float32, reflect.Float64: Float64, reflect.Bool: Uint8,
 }
 
-// tensorOf returns the element kind and shape of t, if t is a number, a bool or nested lists of them.
+// tensorKindAndShape returns the element kind and shape of t, if t is a number, a bool or nested lists of them.
 // A slice has dimension -1, so the shape of [][3]int is [-1 3]. For other types, kind is reflect.Invalid.
 // The caller has already removed the pointer that makes a field nullable.
-func tensorOf(t reflect.Type) (kind reflect.Kind, shape []int) {
+func tensorKindAndShape(t reflect.Type) (kind reflect.Kind, shape []int) {
 	for len(shape) <= maxDimensions { // each iteration removes one level of list
-		if hasOwnEncoding(indirect(t)) { // stored as text or JSON
+		if hasCustomEncoding(indirect(t)) { // stored as text or JSON
 			return reflect.Invalid, nil
 		}
 		isOutermost := shape == nil
@@ -99,21 +99,21 @@ func tensorOf(t reflect.Type) (kind reflect.Kind, shape []int) {
 	return reflect.Invalid, nil
 }
 
-// memoryOf returns the memory of v, an addressable number or list of numbers, so that it can be copied
+// rawBytes returns the memory of v, an addressable number or list of numbers, so that it can be copied
 // directly to or from a column of type t. It returns nil if the two representations differ.
-func memoryOf(v reflect.Value, t Type) []byte {
+func rawBytes(v reflect.Value, columnType Type) []byte {
 	first, count := v, 1
 	if isList(v) && v.Len() > 0 {
 		first, count = v.Index(0), v.Len()
 	}
-	if numberTypes[first.Kind()] != t {
+	if numberTypes[first.Kind()] != columnType {
 		return nil
 	}
 	if first.Kind() == reflect.Bool { // stored as Uint8, but a Go bool must never hold a byte above 1
 		return nil
 	}
-	if int(first.Type().Size()) != t.Size() { // an int is stored as Int64, but may be smaller
+	if int(first.Type().Size()) != columnType.Size() { // an int is stored as Int64, but may be smaller
 		return nil
 	}
-	return unsafe.Slice((*byte)(unsafe.Pointer(first.UnsafeAddr())), count*t.Size())
+	return unsafe.Slice((*byte)(unsafe.Pointer(first.UnsafeAddr())), count*columnType.Size())
 }

@@ -26,10 +26,10 @@ type Layout struct {
 
 // columnSpan is the position of a column in a slab, in bytes.
 type columnSpan struct {
-	offsets    int  // start of the offsets, if ragged
-	begin, end int  // byte range of the values
-	items      int  // number of items, if ragged
-	isBool     bool // the value of Column.Bool
+	offsetsBegin int  // start of the offsets, if ragged
+	begin, end   int  // byte range of the values
+	itemCount    int  // number of items, if ragged
+	isBool       bool // the value of Column.Bool
 }
 
 // NewLayout returns a layout with the given columns and number of rows. items holds the total
@@ -59,9 +59,9 @@ func NewLayout(fields []Field, rows int, items ...int) (Layout, error) {
 			if len(items) > 0 {
 				itemCount, items = items[0], items[1:]
 			}
-			l.spans[i], err = l.placeRagged(f, itemCount)
+			l.spans[i], err = l.reserveRaggedColumn(f, itemCount)
 		} else {
-			l.spans[i], err = l.placeFixed(f)
+			l.spans[i], err = l.reserveFixedColumn(f)
 		}
 		if err != nil {
 			return Layout{}, err
@@ -90,8 +90,8 @@ func (l *Layout) registerName(i int) error {
 	return nil
 }
 
-// placeFixed reserves space at the end of the slab for a column with a fixed shape.
-func (l *Layout) placeFixed(f Field) (columnSpan, error) {
+// reserveFixedColumn reserves space at the end of the slab for a column with a fixed shape.
+func (l *Layout) reserveFixedColumn(f Field) (columnSpan, error) {
 	rowBytes := f.RowBytes()
 	begin, ok := l.reserve(uint(l.rows), rowBytes)
 	if !ok {
@@ -100,19 +100,19 @@ func (l *Layout) placeFixed(f Field) (columnSpan, error) {
 	return columnSpan{begin: begin, end: begin + l.rows*rowBytes}, nil
 }
 
-// placeRagged reserves space at the end of the slab for the offsets and the items of a ragged column.
-func (l *Layout) placeRagged(f Field, items int) (columnSpan, error) {
-	if items < 0 || items > math.MaxInt32 {
+// reserveRaggedColumn reserves space at the end of the slab for the offsets and the items of a ragged column.
+func (l *Layout) reserveRaggedColumn(f Field, itemCount int) (columnSpan, error) {
+	if itemCount < 0 || itemCount > math.MaxInt32 {
 		return columnSpan{}, fmt.Errorf("batch: column %s: the total number of list items in the batch (%d) is out of range [0, 2147483647]; "+
-			"use a smaller batch size", f.Name, items)
+			"use a smaller batch size", f.Name, itemCount)
 	}
 	itemBytes := f.Item().RowBytes()
 	offsets, offsetsFit := l.reserve(uint(l.rows)+1, Int32.Size())
-	begin, itemsFit := l.reserve(uint(items), itemBytes)
+	begin, itemsFit := l.reserve(uint(itemCount), itemBytes)
 	if !offsetsFit || !itemsFit {
-		return columnSpan{}, columnSizeError(f.Name, items, "items", itemBytes)
+		return columnSpan{}, columnSizeError(f.Name, itemCount, "items", itemBytes)
 	}
-	return columnSpan{offsets: offsets, begin: begin, end: begin + items*itemBytes, items: items}, nil
+	return columnSpan{offsetsBegin: offsets, begin: begin, end: begin + itemCount*itemBytes, itemCount: itemCount}, nil
 }
 
 // reserve extends the slab by count elements, rounds its size up to Align, and returns the position of the
@@ -150,7 +150,7 @@ func (l Layout) At(slab []byte, i int) Column {
 	}
 	c := Column{Field: l.fields[i], Rows: l.rows, Data: slab[span.begin:span.end:span.end], Bool: span.isBool}
 	if c.Ragged() {
-		offsetBytes := slab[span.offsets:][:4*(l.rows+1)]
+		offsetBytes := slab[span.offsetsBegin:][:4*(l.rows+1)]
 		c.Offsets = View[int32](Column{Field: Field{Name: c.Name, Type: Int32}, Data: offsetBytes})
 	}
 	return c
@@ -160,7 +160,7 @@ func (l Layout) At(slab []byte, i int) Column {
 // column. Use it for device memory that the host can't access. It panics if
 // there is no such column.
 func (l Layout) Offset(name string) (offset int, f Field) {
-	i := l.index(name)
+	i := l.columnIndex(name)
 	return l.spans[i].begin, l.fields[i]
 }
 
@@ -168,19 +168,19 @@ func (l Layout) Offset(name string) (offset int, f Field) {
 // ragged column, and its number of items. It panics if there is no such column
 // or it isn't ragged.
 func (l Layout) Offsets(name string) (offset, items int) {
-	i := l.index(name)
+	i := l.columnIndex(name)
 	if !l.fields[i].Ragged() {
 		panic(fmt.Sprintf("batch: column %v has no offsets because it is not ragged", l.fields[i]))
 	}
-	return l.spans[i].offsets, l.spans[i].items
+	return l.spans[i].offsetsBegin, l.spans[i].itemCount
 }
 
 // Column returns the named column of a slab, without a copy. It panics if there
 // is no such column.
-func (l Layout) Column(slab []byte, name string) Column { return l.At(slab, l.index(name)) }
+func (l Layout) Column(slab []byte, name string) Column { return l.At(slab, l.columnIndex(name)) }
 
-// index returns the index of the named column. It panics if there is none.
-func (l Layout) index(name string) int {
+// columnIndex returns the index of the named column. It panics if there is none.
+func (l Layout) columnIndex(name string) int {
 	if i, ok := l.names[name]; ok {
 		return i
 	}

@@ -17,7 +17,7 @@ func (n Null) Any() bool { return n.Row || slices.Contains(n.Values, true) }
 // Null returns the nulls in one row of a column, as recorded in [Batch.Nulls]. It panics if
 // there is no such column.
 func (b *Batch) Null(column string, row int) Null {
-	b.Layout.index(column) // panics if the column does not exist
+	b.Layout.columnIndex(column) // panics if the column does not exist
 	rows := b.Nulls[column]
 	if rows == nil {
 		return Null{}

@@ -20,10 +20,10 @@ func marshalsToNull(v reflect.Value) bool {
 	return err == nil && string(text) == "null"
 }
 
-// nullTextOf returns the text that FromStructs stores for the zero value of t, if that value stands for null.
-func nullTextOf(t reflect.Type) (text []byte, ok bool) {
+// nullText returns the text that FromStructs stores for the zero value of t, if that value stands for null.
+func nullText(t reflect.Type) (text []byte, ok bool) {
 	zero := reflect.New(t).Elem()
-	if !methodsOf(t).json || !marshalsToNull(zero) {
+	if !unmarshalersOf(t).json || !marshalsToNull(zero) {
 		return nil, false
 	}
 	defer func() { _ = recover() }() // as in marshalsToNull
@@ -37,16 +37,16 @@ func setTextOrNull(dst reflect.Value, text string) error {
 	if err == nil {
 		return nil
 	}
-	if null, ok := nullTextOf(dst.Type()); !ok || string(null) != text {
+	if null, ok := nullText(dst.Type()); !ok || string(null) != text {
 		return err
 	}
 	dst.SetZero()
 	return nil
 }
 
-// setNullable passes null to dst's UnmarshalJSON method, and reports whether dst then stands for null.
+// tryUnmarshalNull passes null to dst's UnmarshalJSON method, and reports whether dst then stands for null.
 // Most methods ignore a null, which would turn it into an ordinary zero.
-func setNullable(dst reflect.Value) bool {
-	hasBothMethods := methodsOf(dst.Type()).json && reflect.PointerTo(dst.Type()).Implements(jsonMarshalerType)
+func tryUnmarshalNull(dst reflect.Value) bool {
+	hasBothMethods := unmarshalersOf(dst.Type()).json && reflect.PointerTo(dst.Type()).Implements(jsonMarshalerType)
 	return hasBothMethods && unmarshal(dst, "null") == nil && marshalsToNull(dst)
 }

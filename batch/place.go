@@ -23,7 +23,7 @@ func (b *Batch) Place(step Step) (ok bool) {
 	// Without sample indices, FromStructs fills Samples with the placeholders 0, 1, 2, ..., and sets Unnumbered.
 	if b.Traits.Unnumbered {
 		switch {
-		case !arePlaceholders(b.Samples): // user code has filled in the indices since then, so keep them
+		case !isIdentitySequence(b.Samples): // user code has filled in the indices since then, so keep them
 		case len(b.Samples) == len(step.Samples):
 			b.Samples = step.Samples
 		default: // the rows cannot be identified, so neither can the padding
@@ -49,8 +49,8 @@ func (b *Batch) Place(step Step) (ok bool) {
 	return b.recountPadding(step)
 }
 
-// arePlaceholders reports whether samples is 0, 1, 2 and so on.
-func arePlaceholders(samples []int) bool {
+// isIdentitySequence reports whether samples is 0, 1, 2 and so on.
+func isIdentitySequence(samples []int) bool {
 	for row, sample := range samples {
 		if sample != row {
 			return false

@@ -51,8 +51,8 @@ func ReplaceBadFrom[T any](read func(context.Context, Step) (T, error), others f
 }
 
 // replaceBad implements ReplaceBad and ReplaceBadFrom. Only the samples 0 to n-1 can be replaced.
-func replaceBad[T any](read func(context.Context, Step) (T, error), n int, others func(epoch, sample int) iter.Seq[int], report func(*SampleError) error) func(context.Context, Step) (T, error) {
-	r := &replacer{others: others, report: report}
+func replaceBad[T any](read func(context.Context, Step) (T, error), numSamples int, candidates func(epoch, sample int) iter.Seq[int], report func(*SampleError) error) func(context.Context, Step) (T, error) {
+	r := &replacer{allCandidates: candidates, report: report}
 	return func(ctx context.Context, original Step) (T, error) {
 		// Each failed attempt identifies at least one more bad sample. Retry until the step has none.
 		for {
@@ -62,7 +62,7 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 				return zero, err
 			}
 			result, err := read(ctx, step)
-			bad := badSampleIn(ctx, err, n)
+			bad := asBadSample(ctx, err, numSamples)
 			if bad == nil {
 				return result, err // success, or an error that a replacement cannot fix
 			}
@@ -82,7 +82,7 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 					failures = append(failures, attempt.Others...)
 				}
 			}
-			for _, bad := range badSamplesIn(ctx, bad, failures, step, n) {
+			for _, bad := range collectBadSamples(ctx, bad, failures, step, numSamples) {
 				if err := r.markBad(bad, step.Epoch); err != nil {
 					return result, err
 				}
@@ -91,12 +91,12 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 	}
 }
 
-// badSamplesIn returns first, and the step's other bad samples in failures. It stops at a failure of another kind,
+// collectBadSamples returns first, and the step's other bad samples in failures. It stops at a failure of another kind,
 // which is left to the next attempt.
-func badSamplesIn(ctx context.Context, first *SampleError, failures []error, step Step, n int) []*SampleError {
+func collectBadSamples(ctx context.Context, first *SampleError, failures []error, step Step, numSamples int) []*SampleError {
 	found := []*SampleError{first}
 	for _, err := range failures {
-		bad := badSampleIn(ctx, err, n)
+		bad := asBadSample(ctx, err, numSamples)
 		if bad == nil || !slices.Contains(step.Samples, bad.Sample) {
 			break
 		}
@@ -109,13 +109,13 @@ func badSamplesIn(ctx context.Context, first *SampleError, failures []error, ste
 	return found
 }
 
-// badSampleIn returns the SampleError in err if it shows that one of the samples 0 to n-1 is bad, and otherwise nil.
-func badSampleIn(ctx context.Context, err error, n int) *SampleError {
+// asBadSample returns the SampleError in err if it shows that one of the samples 0 to n-1 is bad, and otherwise nil.
+func asBadSample(ctx context.Context, err error, numSamples int) *SampleError {
 	e, ok := errors.AsType[*SampleError](err)
-	if !ok || e.Sample < 0 || e.Sample >= n {
+	if !ok || e.Sample < 0 || e.Sample >= numSamples {
 		return nil
 	}
-	if isTransient := cancelled(ctx, err) || fault.IsTransient(err); isTransient {
+	if isTransient := isCancellation(ctx, err) || fault.IsTransient(err); isTransient {
 		return nil
 	}
 	return e

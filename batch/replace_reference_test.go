@@ -18,8 +18,8 @@ import (
 // each bad sample.
 func referenceReplaceBad(ctx context.Context, read func(context.Context, Step) (Step, error), n int, original Step) (_ Step, reported []int, _ error) {
 	r := &replacer{
-		others: func(_, sample int) iter.Seq[int] { return skipping.Below(n).After(sample) },
-		report: func(*SampleError) error { return nil },
+		allCandidates: func(_, sample int) iter.Seq[int] { return skipping.Below(n).After(sample) },
+		report:        func(*SampleError) error { return nil },
 	}
 	for {
 		step, err := r.repair(ctx, original)
@@ -27,7 +27,7 @@ func referenceReplaceBad(ctx context.Context, read func(context.Context, Step) (
 			return step, nil, err
 		}
 		step, err = read(ctx, step)
-		bad := badSampleIn(ctx, err, n)
+		bad := asBadSample(ctx, err, n)
 		if bad == nil {
 			return step, slices.Sorted(maps.Keys(r.bad)), err
 		}

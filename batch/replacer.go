@@ -14,8 +14,8 @@ import (
 // A replacer remembers the bad (unreadable) samples for [ReplaceBadFrom], and removes them from steps.
 // markBad and repair are its entry points, and lock mu. The other methods run with mu held.
 type replacer struct {
-	others func(epoch, sample int) iter.Seq[int] // yields the possible replacements for a sample, best first
-	report func(*SampleError) error              // is called once for each bad sample
+	allCandidates func(epoch, sample int) iter.Seq[int] // yields the possible replacements for a sample, best first
+	report        func(*SampleError) error              // is called once for each bad sample
 
 	mu  sync.Mutex
 	bad map[int]*SampleError // by sample
@@ -28,7 +28,7 @@ func (r *replacer) markBad(e *SampleError, epoch int) error {
 	if r.isBad(e.Sample) { // another goroutine has found it
 		return nil
 	}
-	if _, err := r.replacement(e, epoch); err != nil { // only checks that one exists; repair applies it
+	if _, err := r.findReplacement(e, epoch); err != nil { // only checks that one exists; repair applies it
 		return err
 	}
 	if err := r.report(e); err != nil {
@@ -59,7 +59,7 @@ func (r *replacer) repair(ctx context.Context, step Step) (_ Step, err error) {
 	}
 	for i, sample := range step.Samples {
 		if e := r.bad[sample]; e != nil {
-			if step.Samples[i], err = r.replacement(e, step.Epoch); err != nil {
+			if step.Samples[i], err = r.findReplacement(e, step.Epoch); err != nil {
 				return step, err
 			}
 		}
@@ -109,7 +109,7 @@ func (r *replacer) dropBad(step Step) (Step, error) {
 		return kept, nil
 	}
 	// Every sample was bad.
-	other, err := r.replacement(r.bad[step.Samples[0]], step.Epoch)
+	other, err := r.findReplacement(r.bad[step.Samples[0]], step.Epoch)
 	kept.Samples = []int{other}
 	kept.Padded = 1
 	if kept.Groups != nil {
@@ -118,8 +118,8 @@ func (r *replacer) dropBad(step Step) (Step, error) {
 	return kept, err
 }
 
-// replacement returns the best replacement for a bad sample, which is its first candidate.
-func (r *replacer) replacement(e *SampleError, epoch int) (int, error) {
+// findReplacement returns the best replacement for a bad sample, which is its first candidate.
+func (r *replacer) findReplacement(e *SampleError, epoch int) (int, error) {
 	for other := range r.candidates(epoch, e.Sample) {
 		return other, nil
 	}
@@ -129,7 +129,7 @@ func (r *replacer) replacement(e *SampleError, epoch int) (int, error) {
 // candidates is r.others without the sample itself, and without the samples that are known to be bad.
 func (r *replacer) candidates(epoch, sample int) iter.Seq[int] {
 	return func(yield func(int) bool) {
-		for other := range r.others(epoch, sample) {
+		for other := range r.allCandidates(epoch, sample) {
 			if other != sample && !r.isBad(other) && !yield(other) {
 				return
 			}

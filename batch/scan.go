@@ -114,8 +114,8 @@ func Scan[T any](b *Batch) ([]T, error) {
 }
 
 // scanRows implements Scan. t is the type of the resulting slice.
-func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
-	tree, err := scanTreeOf(indirect(t.Elem())) // describes the row struct and its fields
+func scanRows(b *Batch, sliceType reflect.Type) (rows reflect.Value, err error) {
+	info, err := scanStructInfo(indirect(sliceType.Elem())) // describes the row struct and its fields
 	if err != nil {
 		return rows, err
 	}
@@ -126,39 +126,39 @@ func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
 
 	// A finder matches fields to columns and builds their scanners. Types with Unmarshal methods are
 	// decoded differently for each file format, so they require one finder per format.
-	var finders []*finder
+	var rowScanners []*rowScanner
 	formats := []traits.Format{traits.Unknown}
-	if tree.hasUnmarshaler {
-		formats = formatsOf(b)
+	if info.hasUnmarshaler {
+		formats = sourceFormats(b)
 	}
 	for _, format := range formats {
-		f, err := tree.finderFor(b, format)
+		rs, err := info.getRowScanner(b, format)
 		if err != nil {
 			return rows, err
 		}
-		defer tree.finders.Put(f) // cache it for later batches
-		if err := f.bindColumns(); err != nil {
+		defer info.rowScanners.Put(rs) // cache it for later batches
+		if err := rs.bindColumns(); err != nil {
 			return rows, err
 		}
-		finders = append(finders, f)
+		rowScanners = append(rowScanners, rs)
 	}
-	rows = reflect.MakeSlice(t, b.Layout.Rows(), b.Layout.Rows())
-	return rows, fillRows(rows, finders)
+	rows = reflect.MakeSlice(sliceType, b.Layout.Rows(), b.Layout.Rows())
+	return rows, decodeRows(rows, rowScanners)
 }
 
-// fillRows decodes each row of the batch into an element of the slice rows. There is one finder per file format.
-func fillRows(rows reflect.Value, finders []*finder) (err error) {
-	findersOf := findersByRow(finders)
+// decodeRows decodes each row of the batch into an element of the slice rows. There is one finder per file format.
+func decodeRows(rows reflect.Value, rowScanners []*rowScanner) (err error) {
+	scannersFor := newScannerSelector(rowScanners)
 	isPointer := rows.Type().Elem().Kind() == reflect.Pointer
 	for row := range rows.Len() {
 		dst := rows.Index(row)
 		if isPointer {
-			dst = pointToNew(dst)
+			dst = allocElem(dst)
 		}
-		if own := findersOf(row); len(own) == 1 {
-			err = own[0].root.scan(dst, row)
+		if candidates := scannersFor(row); len(candidates) == 1 {
+			err = candidates[0].root.scan(dst, row)
 		} else {
-			err = scanMixed(own, dst, row) // tries every format, and checks that the results agree
+			err = scanAmbiguousRow(candidates, dst, row) // tries every format, and checks that the results agree
 		}
 		if err != nil {
 			return err

@@ -11,19 +11,19 @@ import (
 
 // A columnScanner holds the state that Scan uses to decode one column into one struct field.
 // It is embedded in scanner, next to the member that describes the field: its Go type (typ), its
-// name for error messages (path), and its tag options, such as omitsEmpty and isQuoted.
+// name for error messages (path), and its tag options, such as omitEmpty and isQuoted.
 //
-// Decoding has three phases: leafScanner chooses a conversion function (a setter, see scan_setters.go) once,
+// Decoding has three phases: newLeafScanner chooses a conversion function (a setter, see scan_setters.go) once,
 // bind attaches each new batch, and scanColumn calls the setter for each row.
 type columnScanner struct {
-	position      int              // column index in the batch's layout
-	values        Column           // the column in the current batch
-	nulls         []Null           // one per row; nil if the column has no nulls in the current batch
-	columnKind    string           // logical type from Batch.Kinds, such as "string" or "json"; "" if unknown
-	hasFillOption bool             // Options.Fill or FillText has a replacement for the column's nulls
-	encodings     traits.Encodings // which values were decimals or binary in the file
-	fileFormats   traits.Format    // all formats that the column came from
-	numbers       numberFormat     // converts the column's numbers to Go numbers, times or decimals
+	columnIndex        int              // column index in the batch's layout
+	values             Column           // the column in the current batch
+	nulls              []Null           // one per row; nil if the column has no nulls in the current batch
+	columnKind         string           // logical type from Batch.Kinds, such as "string" or "json"; "" if unknown
+	hasFillValueOption bool             // Options.Fill or FillText has a replacement for the column's nulls
+	encodings          traits.Encodings // which values were decimals or binary in the file
+	fileFormats        traits.Format    // all formats that the column came from
+	numbers            numberDecoder    // converts the column's numbers to Go numbers, times or decimals
 
 	passesEmptyCell bool // a null is passed to the field's Unmarshal method as an empty CSV cell
 
@@ -31,73 +31,73 @@ type columnScanner struct {
 	set            setter // nil if the column's type is incompatible with the field
 }
 
-// leafScanner returns a scanner that reads field m from the named column.
-func (f *finder) leafScanner(m member, column string) (*scanner, error) {
-	b := f.batch
+// newLeafScanner returns a scanner that reads field m from the named column.
+func (rs *rowScanner) newLeafScanner(fi fieldInfo, column string) (*scanner, error) {
+	b := rs.batch
 	// Shards record a column's file format among its encodings. The scanner keeps the format in a field of its own.
 	encodings := b.Traits.Encodings[column].WithFormat(traits.Unknown) // without the format
-	s := &scanner{member: m, finder: f, format: f.formatOf(column)}
+	s := &scanner{fieldInfo: fi, rowScanner: rs, format: rs.columnFormat(column)}
 	s.columnScanner = columnScanner{
-		position:    b.Layout.index(column),
+		columnIndex: b.Layout.columnIndex(column),
 		values:      b.Column(column),
 		columnKind:  b.Kinds[column],
 		encodings:   encodings,
 		fileFormats: b.Traits.FormatOf(column),
 	}
-	s.numbers = numberFormat{
+	s.numbers = numberDecoder{
 		typ:      s.values.Type,
 		unit:     b.Traits.Units[column],
-		scale:    m.scale,
+		scale:    fi.scale,
 		encoding: encodings[""], // the empty path stands for the column itself
 	}
-	s.hasFillOption = s.isFillConfigured(&b.Traits)
-	s.applyOriginalFormat()
-	s.applyCurrentFormat(b.Traits.Tag)
+	s.hasFillValueOption = s.isFillConfigured(&b.Traits)
+	s.configureUnmarshalers()
+	s.applyFormatConventions(b.Traits.Tag)
 	s.chooseSetter()
 	// A type mismatch is normally reported later, by bind, and only if the column has non-null values.
 	// Report it now if a string field would silently lose CSV text, such as "NA", that was parsed as null.
 	incompatible := s.set == nil
 	if incompatible && s.wouldLoseText(&b.Traits) {
-		return nil, s.mismatch()
+		return nil, s.typeMismatchError()
 	}
-	f.leaves = append(f.leaves, s)
+	rs.leaves = append(rs.leaves, s)
 	return s, nil
 }
 
 // isFillConfigured reports whether the user set a fill value for the column, by name or with the wildcard "*".
-func (s *scanner) isFillConfigured(t *traits.Traits) bool {
-	if name := s.values.Name; t.Filled[name] || t.FilledText[name] {
+func (s *scanner) isFillConfigured(metadata *traits.Traits) bool {
+	if name := s.values.Name; metadata.Filled[name] || metadata.FilledText[name] {
 		return true
 	}
 	if s.isByteStringColumn() {
-		return t.FilledText["*"]
+		return metadata.FilledText["*"]
 	}
-	return t.Filled["*"]
+	return metadata.Filled["*"]
 }
 
-// applyOriginalFormat follows the conventions for Unmarshal methods in s.format, the file format that the
+// configureUnmarshalers follows the conventions for Unmarshal methods in s.format, the file format that the
 // column had before any conversion to shards.
-func (s *scanner) applyOriginalFormat() {
+func (s *scanner) configureUnmarshalers() {
 	// parquet-go decodes a field that has its "json" option with encoding/json.
 	if isParquetOrArrow := s.format == traits.Binary; isParquetOrArrow && s.isJSONInParquet {
 		s.format = traits.JSON
 	}
 	// gocsv calls Unmarshal methods even for empty cells.
 	if s.format == traits.CSV {
-		method := decodingOf(s.typ, s.format)
+		method := chooseStrategy(s.typ, s.format)
 		s.passesEmptyCell = method == byUnmarshalCSV || method == byUnmarshalText
 	}
 }
 
-// applyCurrentFormat follows the conventions of the Go library for the files that are being read now.
+// applyFormatConventions follows the conventions of the Go library for the files that are being read now.
 // formatTag is their struct tag: "json", "parquet" or "csv", or "" if they have none, as with shards.
-func (s *scanner) applyCurrentFormat(formatTag string) {
+func (s *scanner) applyFormatConventions(formatTag string) {
 	// CSV cannot distinguish an empty string from null, so a string field accepts nulls, as if it had omitempty.
 	if formatTag == "csv" && s.typ.Kind() == reflect.String {
-		s.omitsEmpty = true
+		s.omitEmpty = true
 	}
 	// In all three formats, a plain integer read into a time.Duration counts nanoseconds.
-	item, _ := innermostItem(s.typ)
+	item, _ := innermostElem(s.typ)
 	isUnitlessDuration := item == durationType && s.numbers.unit == 0
 	if isUnitlessDuration && formatTag != "" {
 		s.numbers.unit = time.Nanosecond
@@ -111,19 +111,19 @@ func (s *scanner) applyCurrentFormat(formatTag string) {
 
 // wouldLoseText reports whether reading a non-text CSV column into this field would silently lose text.
 // For example, if every cell is "NA", the column is all null, and a string field would receive "" instead.
-func (s *scanner) wouldLoseText(t *traits.Traits) bool {
+func (s *scanner) wouldLoseText(metadata *traits.Traits) bool {
 	field := indirect(s.typ)
 	if field.Kind() != reflect.String || isSQLScanner(field) {
 		return false
 	}
 	// HasText looks for text in the column's first rows. Only CSV files provide that function.
-	return t.HasText != nil && t.HasText(s.values.Name)
+	return metadata.HasText != nil && metadata.HasText(s.values.Name)
 }
 
 // bind points the scanner at its column in b. A column of an incompatible type is an error only if it
 // contains values, because the type of an all-null column is arbitrary.
 func (s *scanner) bind(b *Batch) error {
-	s.values = b.Layout.At(b.Slab, s.position)
+	s.values = b.Layout.At(b.Slab, s.columnIndex)
 	s.nulls = b.Nulls[s.values.Name]
 	isCompatible := s.set != nil || isSQLScanner(indirect(s.typ))
 	if isCompatible {
@@ -131,14 +131,14 @@ func (s *scanner) bind(b *Batch) error {
 	}
 	for row := range s.values.Rows {
 		if s.hasValues(row) {
-			return s.mismatch()
+			return s.typeMismatchError()
 		}
 	}
 	return nil
 }
 
-// mismatch returns the error for a column whose type is incompatible with the field.
-func (s *scanner) mismatch() error {
+// typeMismatchError returns the error for a column whose type is incompatible with the field.
+func (s *scanner) typeMismatchError() error {
 	return fmt.Errorf("batch: field %s of type %v is incompatible with column %v; "+
 		"change the field's type, or set Options.Types for a CSV file", s.path, s.typ, s.values.Field)
 }
@@ -148,16 +148,16 @@ func (s *scanner) mismatch() error {
 func (s *scanner) scanColumn(dst reflect.Value, row int) error {
 	if s.set == nil {
 		if isSQLScanner(dst.Type()) {
-			return s.setThroughSQLScanner(dst, row)
+			return s.setViaSQLScanner(dst, row)
 		}
 		// The types are incompatible, but bind has checked that the row has only nulls and empty lists.
 		// JSON can express those for any type.
-		return s.setThroughJSON(dst, row)
+		return s.setViaJSON(dst, row)
 	}
 	err := s.set(dst, row)
 	// The setter of a JSON column has already tried the Scan method.
 	if err != nil && isSQLScanner(dst.Type()) && s.columnKind != "json" {
-		return s.setThroughSQLScanner(dst, row)
+		return s.setViaSQLScanner(dst, row)
 	}
 	return err
 }
@@ -171,8 +171,8 @@ func (s *scanner) isByteStringColumn() bool {
 	return s.values.Ragged() && s.columnKind != "number" && s.columnKind != "bool"
 }
 
-// rowOf returns the part of the column that belongs to one row.
-func (s *scanner) rowOf(row int) Column {
+// rowView returns the part of the column that belongs to one row.
+func (s *scanner) rowView(row int) Column {
 	c := s.values
 	if len(c.Shape) > 0 {
 		return c.Row(row)
@@ -181,8 +181,8 @@ func (s *scanner) rowOf(row int) Column {
 	return c
 }
 
-// nullsIn returns a null flag for each value in a row, or nil if there are no flags.
-func (s *scanner) nullsIn(row int) []bool {
+// nullMask returns a null flag for each value in a row, or nil if there are no flags.
+func (s *scanner) nullMask(row int) []bool {
 	if s.nulls == nil {
 		return nil
 	}
@@ -194,19 +194,19 @@ func (s *scanner) hasValues(row int) bool {
 	if s.isNull(row) {
 		return false
 	}
-	if !s.isByteStringColumn() && len(s.rowOf(row).Data) == 0 {
+	if !s.isByteStringColumn() && len(s.rowView(row).Data) == 0 {
 		return false // an empty list; an empty string does count as a value
 	}
-	nulls := s.nullsIn(row)
+	nulls := s.nullMask(row)
 	return nulls == nil || slices.Contains(nulls, false)
 }
 
-// hasFill reports whether a null row contains a fill value that the field can store.
-func (s *scanner) hasFill(row int) bool {
-	data := s.rowOf(row).Data
+// hasFillValue reports whether a null row contains a fill value that the field can store.
+func (s *scanner) hasFillValue(row int) bool {
+	data := s.rowView(row).Data
 	if s.set == nil || len(data) == 0 {
 		return false
 	}
 	// A batch built by user code has no fill options, so any non-zero byte also counts as a fill value.
-	return s.hasFillOption || slices.Max(data) > 0
+	return s.hasFillValueOption || slices.Max(data) > 0
 }

@@ -16,7 +16,7 @@ import (
 //
 // It also reads nested Arrow and Parquet values, which are converted to JSON when a file is read.
 // In that JSON, a map is a list of key-value pairs, and binary data is base64.
-type parser struct {
+type jsonParser struct {
 	// Reader is the tokenizer. Peek returns the first byte of the next value. Raw consumes that value and
 	// returns its JSON text, and Unquote consumes a string. Enter consumes an opening bracket, and
 	// More(closer, n) reports whether an item follows the n already read. Syntax errors are stored in Err.
@@ -29,7 +29,7 @@ type parser struct {
 }
 
 // parse decodes text into dst, which must hold the zero value.
-func (p *parser) parse(dst reflect.Value, text string) error {
+func (p *jsonParser) parse(dst reflect.Value, text string) error {
 	p.Text = text
 	err := p.decodeValue(dst)
 	if err == nil {
@@ -47,7 +47,7 @@ func (p *parser) parse(dst reflect.Value, text string) error {
 }
 
 // decodeValue decodes the next JSON value into dst, based on its first character.
-func (p *parser) decodeValue(dst reflect.Value) error {
+func (p *jsonParser) decodeValue(dst reflect.Value) error {
 	t := dst.Type()
 	switch first := p.Peek(); {
 	case first == '"' && t == stringType && p.encodings == nil: // fast path for plain strings
@@ -57,13 +57,13 @@ func (p *parser) decodeValue(dst reflect.Value) error {
 		p.Raw() // skip "null"
 		return unmarshalNull(dst, p.format)
 	case t.Kind() == reflect.Pointer:
-		return p.decodeValue(pointToNew(dst))
+		return p.decodeValue(allocElem(dst))
 	case first != '[' && first != '{':
 		return p.decodeScalar(dst)
 	case first == '{' && t == durationType: // Arrow's intervals are converted to objects
 		return fmt.Errorf("cannot store the interval or object %.100s in a time.Duration; "+
 			"use a struct with one field per key, or convert the column to a number of seconds and use a float64", p.Raw())
-	case hasOwnEncoding(t) && p.keepsUnmarshalMethods(t, first): // t has its own JSON or text form, which applies here
+	case hasCustomEncoding(t) && p.shouldUseUnmarshaler(t, first): // t has its own JSON or text form, which applies here
 		return unmarshal(dst, p.Raw())
 	case first == '[' && isList(dst):
 		return p.decodeList(dst)
@@ -77,23 +77,23 @@ func (p *parser) decodeValue(dst reflect.Value) error {
 	return unmarshal(dst, p.Raw()) // encoding/json decodes the rest, such as interfaces, or reports the mismatch
 }
 
-// keepsUnmarshalMethods reports whether to leave a list or object to t's Unmarshal methods, instead of decoding it
+// shouldUseUnmarshaler reports whether to leave a list or object to t's Unmarshal methods, instead of decoding it
 // item by item. first is the opening bracket.
-func (p *parser) keepsUnmarshalMethods(t reflect.Type, first byte) bool {
-	if formatUsesMethods := decodingOf(t, p.format) != byIgnoringMethods; formatUsesMethods {
+func (p *jsonParser) shouldUseUnmarshaler(t reflect.Type, openingBracket byte) bool {
+	if formatUsesMethods := chooseStrategy(t, p.format) != byIgnoringMethods; formatUsesMethods {
 		return true
 	}
 	// Formats such as Parquet ignore the methods, except where the value cannot be decoded item by item.
 	if t.Kind() == reflect.Struct {
-		_, err := objectTreeOf(t)
+		_, err := jsonStructInfo(t)
 		lacksUsableFields := err != nil
-		return first != '{' || lacksUsableFields
+		return openingBracket != '{' || lacksUsableFields
 	}
 	return isByteList(t) // a byte list receives the JSON text itself, as json.RawMessage does
 }
 
 // decodeList decodes a JSON array into a slice or an array.
-func (p *parser) decodeList(dst reflect.Value) error {
+func (p *jsonParser) decodeList(dst reflect.Value) error {
 	n := 0
 	for p.Enter(); p.More(']', n); n++ {
 		if dst.Kind() == reflect.Slice {

@@ -12,27 +12,27 @@ import (
 // More(closer, n) reports whether an item follows the n already read, and Key consumes the key of an object.
 
 // decodeStruct decodes a JSON object into a struct. A missing key is an error unless its field is optional.
-func (p *parser) decodeStruct(dst reflect.Value) error {
-	tree, err := objectTreeOf(dst.Type())
+func (p *jsonParser) decodeStruct(dst reflect.Value) error {
+	info, err := jsonStructInfo(dst.Type())
 	if err != nil {
 		return err
 	}
-	bestMatch := make([]keyMatch, len(tree.keys)) // for each field, among the keys read so far
+	bestMatch := make([]matchQuality, len(info.jsonFields)) // for each field, among the keys read so far
 	p.Enter()
 	for n := 0; p.More('}', n); n++ {
 		key := p.Key()
-		i, match := tree.fieldFor(key) // tree.keys[i] is the field, and a higher match is a better one
+		i, match := info.lookupJSONField(key) // tree.keys[i] is the field, and a higher match is a better one
 		if match == noMatch || match < bestMatch[i] {
 			p.Raw() // skip the value: the key is unknown, or a better match has already set the field
 			continue
 		}
 		bestMatch[i] = match
-		if err := p.decodeField(key, dst, &tree.keys[i]); err != nil {
-			return fmt.Errorf("%s: %w", tree.keys[i].path, err)
+		if err := p.decodeField(key, dst, &info.jsonFields[i]); err != nil {
+			return fmt.Errorf("%s: %w", info.jsonFields[i].path, err)
 		}
 	}
 	for i, match := range bestMatch {
-		if f := &tree.keys[i]; match == noMatch && !f.optional {
+		if f := &info.jsonFields[i]; match == noMatch && !f.optional {
 			return fmt.Errorf("%s: the JSON object has no key %q; "+
 				"set the key in the field's json tag, or use a pointer if the key is optional", f.path, f.key)
 		}
@@ -41,11 +41,11 @@ func (p *parser) decodeStruct(dst reflect.Value) error {
 }
 
 // decodeField reads the value of a key into a field of a struct.
-func (p *parser) decodeField(key string, dst reflect.Value, f *keyField) error {
+func (p *jsonParser) decodeField(key string, dst reflect.Value, f *jsonField) error {
 	// Walk down to the field, allocating embedded struct pointers on the way.
 	for _, i := range f.indices {
 		if dst.Kind() == reflect.Pointer && dst.IsNil() {
-			pointToNew(dst)
+			allocElem(dst)
 		}
 		dst = reflect.Indirect(dst).Field(i)
 	}
@@ -53,11 +53,11 @@ func (p *parser) decodeField(key string, dst reflect.Value, f *keyField) error {
 		dst.SetZero() // discard any earlier value, because the object may repeat a key
 	}
 	switch first := p.Peek(); {
-	case first == 'n' && f.omitsEmpty: // null leaves the field zero
+	case first == 'n' && f.omitEmpty: // null leaves the field zero
 		p.Raw()
 		return nil
 	case first == '"' && f.isQuoted: // with the tag option "string", the string contains the value's JSON
-		return new(parser).parse(dst, p.Unquote())
+		return new(jsonParser).parse(dst, p.Unquote())
 	}
 	// p.format selects which Unmarshal methods are called, and is Binary for Parquet files. If a field's parquet tag
 	// has the "json" option, treat its value as coming from a JSON file, as the parquet-go library does.
@@ -65,21 +65,21 @@ func (p *parser) decodeField(key string, dst reflect.Value, f *keyField) error {
 		p.format = traits.JSON
 		defer func() { p.format = traits.Binary }()
 	}
-	return p.decodeValueOfKey(key, dst, f.scale)
+	return p.decodeObjectValue(key, dst, f.scale)
 }
 
 // decodeMap reads an object into a map.
-func (p *parser) decodeMap(dst reflect.Value) error {
+func (p *jsonParser) decodeMap(dst reflect.Value) error {
 	dst.Set(reflect.MakeMap(dst.Type()))
 	p.Enter()
 	for n := 0; p.More('}', n); n++ {
 		name := p.Key()
 		key := reflect.New(dst.Type().Key()).Elem()
-		if err := setKey(key, name); err != nil {
+		if err := setMapKey(key, name); err != nil {
 			return err
 		}
 		value := reflect.New(dst.Type().Elem()).Elem()
-		if err := p.decodeValueOfKey(name, value, p.scale); err != nil {
+		if err := p.decodeObjectValue(name, value, p.scale); err != nil {
 			return err
 		}
 		dst.SetMapIndex(key, value)
@@ -88,7 +88,7 @@ func (p *parser) decodeMap(dst reflect.Value) error {
 }
 
 // decodePairs reads a list such as [{"key": 1, "value": 2}] into a map.
-func (p *parser) decodePairs(dst reflect.Value) error {
+func (p *jsonParser) decodePairs(dst reflect.Value) error {
 	t := dst.Type()
 	dst.Set(reflect.MakeMap(t))
 	p.Enter()
@@ -108,7 +108,7 @@ func (p *parser) decodePairs(dst reflect.Value) error {
 }
 
 // decodePair decodes {"key": ..., "value": ...}. It reports whether the JSON has exactly that form.
-func (p *parser) decodePair(key, value reflect.Value) (isPair bool, err error) {
+func (p *jsonParser) decodePair(key, value reflect.Value) (isPair bool, err error) {
 	nextKeyIs := func(name string, keysRead int) bool { return p.More('}', keysRead) && p.Key() == name }
 	isObject := p.Peek() == '{'
 	p.Enter()
@@ -116,22 +116,22 @@ func (p *parser) decodePair(key, value reflect.Value) (isPair bool, err error) {
 		return false, nil
 	}
 	const keyScale = 0 // a decimal tag applies to the map's values, not its keys
-	if err := p.decodeValueOfKey("key", key, keyScale); err != nil {
+	if err := p.decodeObjectValue("key", key, keyScale); err != nil {
 		return false, err
 	}
 	if !nextKeyIs("value", 1) {
 		return false, nil
 	}
-	if err := p.decodeValueOfKey("value", value, p.scale); err != nil {
+	if err := p.decodeObjectValue("value", value, p.scale); err != nil {
 		return false, err
 	}
 	hasThirdKey := p.More('}', 2)
 	return !hasThirdKey, nil
 }
 
-// decodeValueOfKey decodes the value of an object's key, with p.path and p.scale set for that value.
+// decodeObjectValue decodes the value of an object's key, with p.path and p.scale set for that value.
 // scale is the number of decimal places in the field's decimal tag, or 0.
-func (p *parser) decodeValueOfKey(key string, dst reflect.Value, scale int) error {
+func (p *jsonParser) decodeObjectValue(key string, dst reflect.Value, scale int) error {
 	outerPath, outerScale := p.path, p.scale
 	if p.encodings != nil { // the path is only needed to look up in p.encodings how a value was stored
 		p.path += "." + key

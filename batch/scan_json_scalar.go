@@ -22,14 +22,14 @@ import (
 // decodeScalar decodes a string, a number or a bool. It sets plain strings, numbers, times and binary data itself,
 // and leaves other values to encoding/json. If dst has Unmarshal methods, they are used or ignored depending on
 // the file format. For example, they are used for JSON files, and ignored for Parquet files.
-func (p *parser) decodeScalar(dst reflect.Value) error {
+func (p *jsonParser) decodeScalar(dst reflect.Value) error {
 	t := dst.Type()
 	encoding := p.encodings[p.path]
-	hasMethods := hasOwnEncoding(t)
-	ignoresMethods := hasMethods && decodingOf(t, p.format) == byIgnoringMethods
+	hasMethods := hasCustomEncoding(t)
+	ignoresMethods := hasMethods && chooseStrategy(t, p.format) == byIgnoringMethods
 	if ignoresMethods {
 		// This handles strings and bools. A number continues below, as if its type had no methods.
-		if done, err := p.decodeIgnoringMethods(dst, encoding); done {
+		if done, err := p.decodeUnderlying(dst, encoding); done {
 			return err
 		}
 	}
@@ -41,7 +41,7 @@ func (p *parser) decodeScalar(dst reflect.Value) error {
 		return nil
 	case p.Peek() == '"': // the next value is a string
 		wasBinary := encoding != "" // in at least one source
-		if wasBinary && needsSetBase64(t) {
+		if wasBinary && needsBase64Decoding(t) {
 			return setBase64(dst, p.Unquote(), encoding)
 		}
 		isTime := t == timeType || t == durationType
@@ -60,14 +60,14 @@ func (p *parser) decodeScalar(dst reflect.Value) error {
 	return retryWithSQLScanner(dst, text, err)
 }
 
-// decodeIgnoringMethods decodes a string, binary data or a bool without calling dst's methods.
+// decodeUnderlying decodes a string, binary data or a bool without calling dst's methods.
 // If dst cannot store the next value in this way, it consumes nothing and returns false.
-func (p *parser) decodeIgnoringMethods(dst reflect.Value, encoding traits.Encoding) (done bool, err error) {
+func (p *jsonParser) decodeUnderlying(dst reflect.Value, encoding traits.Encoding) (handled bool, err error) {
 	isString := dst.Kind() == reflect.String
 	switch p.Peek() {
 	case '"':
 		if encoding == traits.Base64 && (isString || isByteList(dst.Type())) {
-			return true, setBase64IgnoringMethods(dst, p.Unquote())
+			return true, setBase64Underlying(dst, p.Unquote())
 		}
 		if encoding == "" && isString {
 			dst.SetString(p.Unquote())
@@ -82,8 +82,8 @@ func (p *parser) decodeIgnoringMethods(dst reflect.Value, encoding traits.Encodi
 	return false, nil
 }
 
-// setBase64IgnoringMethods decodes base64 text into a string, a byte slice or a byte array.
-func setBase64IgnoringMethods(dst reflect.Value, text string) error {
+// setBase64Underlying decodes base64 text into a string, a byte slice or a byte array.
+func setBase64Underlying(dst reflect.Value, text string) error {
 	data, decodeErr := base64.StdEncoding.DecodeString(text)
 	switch {
 	case dst.Kind() == reflect.String:
@@ -98,9 +98,9 @@ func setBase64IgnoringMethods(dst reflect.Value, text string) error {
 	return decodeErr
 }
 
-// needsSetBase64 reports whether binary data for type t must go through setBase64. A []byte doesn't need that,
+// needsBase64Decoding reports whether binary data for type t must go through setBase64. A []byte doesn't need that,
 // because encoding/json decodes base64 into it.
-func needsSetBase64(t reflect.Type) bool {
+func needsBase64Decoding(t reflect.Type) bool {
 	return t.Kind() == reflect.String || t.Kind() == reflect.Array || isSQLScanner(t)
 }
 
@@ -114,7 +114,7 @@ func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
 	case dst.Kind() == reflect.String:
 		return setText(dst, string(data))
 	case isSQLScanner(dst.Type()):
-		return setSQLScanner(dst, data)
+		return callSQLScanner(dst, data)
 	case dst.Type().Elem().Kind() != reflect.Uint8 || dst.Len() != len(data):
 		return fmt.Errorf("cannot store %d bytes of binary data in array type %v; use []byte, or a byte array of that length", len(data), dst.Type())
 	}
@@ -124,7 +124,7 @@ func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
 
 // setNumber parses text into an integer or a float. An integer field that is tagged decimal receives the
 // unscaled value of a decimal: 12.34 becomes 1234 if the tag has two decimal places.
-func (p *parser) setNumber(dst reflect.Value, text string, encoding traits.Encoding) error {
+func (p *jsonParser) setNumber(dst reflect.Value, text string, encoding traits.Encoding) error {
 	isTaggedDecimal := p.scale != 0 // scale is the number of decimal places in the tag
 	wasDecimal := encoding != ""    // in at least one source
 	if isTaggedDecimal && wasDecimal && !dst.CanFloat() {
@@ -142,11 +142,11 @@ func retryWithSQLScanner(dst reflect.Value, text string, decodeErr error) error 
 		return decodeErr
 	}
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
-		return setSQLScanner(dst, n)
+		return callSQLScanner(dst, n)
 	}
 	var value any
 	if err := json.Unmarshal([]byte(text), &value); err != nil {
 		return err
 	}
-	return setSQLScanner(dst, value)
+	return callSQLScanner(dst, value)
 }

@@ -14,8 +14,8 @@ import (
 // The fast path reports no errors. It leaves any row that it cannot decode to the general code. Decoding a row twice
 // is safe, because the fast path never calls the methods of the user's types.
 
-// A directField decodes one column into the same field of every struct in a slice.
-type directField struct {
+// A fastPathField decodes one column into the same field of every struct in a slice.
+type fastPathField struct {
 	*scanner       // the field's leaf scanner
 	isString  bool // each row of the column is a JSON list of strings; otherwise it is a list of numbers or tensors
 	skipsNull bool // a null leaves the field zero, and has no other effect
@@ -24,51 +24,51 @@ type directField struct {
 	offset, stride uintptr // if isCopyable, the field's offset in its struct, and the size of the struct
 }
 
-// findDirectFields returns one directField per child of s, or nil if the fast path does not support s.
-func (s *scanner) findDirectFields() (fields []directField) {
+// buildFastPath returns one fastPathField per child of s, or nil if the fast path does not support s.
+func (s *scanner) buildFastPath() (fields []fastPathField) {
 	list := indirect(s.typ)
 	if list.Kind() != reflect.Slice || indirect(list.Elem()).Kind() != reflect.Struct {
 		return nil
 	}
 	hasPointers := list.Elem().Kind() == reflect.Pointer // an element is then nil if all its fields are null
-	for _, child := range s.fields {
+	for _, child := range s.children {
 		structField := indirect(list.Elem()).Field(child.index)
 		t := structField.Type
-		if !child.canStoreDirectly(indirect(t)) {
+		if !child.supportsFastPath(indirect(t)) {
 			return nil
 		}
-		field := directField{scanner: child, isString: child.isByteStringColumn()}
-		if isPlainNumber(t) && child.numbers.isPlainFor(t) {
-			field.isCopyable = !hasPointers && memoryOf(reflect.New(t).Elem(), child.values.Type) != nil
+		field := fastPathField{scanner: child, isString: child.isByteStringColumn()}
+		if isPlainNumber(t) && child.numbers.isPlainConversion(t) {
+			field.isCopyable = !hasPointers && rawBytes(reflect.New(t).Elem(), child.values.Type) != nil
 			field.offset, field.stride = structField.Offset, list.Elem().Size()
 		}
-		omitsNull := child.omitsEmpty && !child.hasFillOption
+		omitsNull := child.omitEmpty && !child.hasFillValueOption
 		field.skipsNull = !hasPointers && (canBeNil(t) || omitsNull)
 		fields = append(fields, field)
 	}
 	return fields
 }
 
-// canStoreDirectly reports whether a directField can store each item of the column's lists in a value of type t.
-func (s *scanner) canStoreDirectly(t reflect.Type) bool {
+// supportsFastPath reports whether a fastPathField can store each item of the column's lists in a value of type t.
+func (s *scanner) supportsFastPath(t reflect.Type) bool {
 	isCompatibleColumn := s.isLeaf() && s.set != nil
 	if !isCompatibleColumn || t.Kind() == reflect.Pointer {
 		return false
 	}
 	if s.isByteStringColumn() {
-		isPlainString := t.Kind() == reflect.String && !hasOwnEncoding(t)
+		isPlainString := t.Kind() == reflect.String && !hasCustomEncoding(t)
 		isPlainJSON := s.columnKind == "json" && len(s.encodings) == 0 // binary values would need base64 decoding
 		return isPlainString && isPlainJSON
 	}
-	item, depth := innermostItem(t)
+	item, depth := innermostElem(t)
 	isTime := item == timeType || item == durationType
 	hasSameDepth := len(s.values.Shape) == 1+depth
 	return hasSameDepth && (isTime || isPlainNumber(item))
 }
 
-// scanListDirectly decodes a row into the nil slice dst, and reports whether it succeeded. If not, dst stays nil.
-func (s *scanner) scanListDirectly(dst reflect.Value, row int) bool {
-	for k, field := range s.directFields {
+// scanListFast decodes a row into the nil slice dst, and reports whether it succeeded. If not, dst stays nil.
+func (s *scanner) scanListFast(dst reflect.Value, row int) bool {
+	for k, field := range s.fastPathFields {
 		earlierLength := dst.Len()
 		length, ok := field.store(dst, row)
 		lengthsDiffer := k > 0 && length != earlierLength
@@ -85,20 +85,20 @@ func (s *scanner) scanListDirectly(dst reflect.Value, row int) bool {
 }
 
 // store sets the field of dst[i] to item i of a row's list, extending dst as needed. It returns the list's length.
-func (f directField) store(dst reflect.Value, row int) (length int, ok bool) {
+func (f fastPathField) store(dst reflect.Value, row int) (length int, ok bool) {
 	switch {
 	case f.isNull(row):
 		return 0, false
 	case f.isString:
 		return f.storeStrings(dst, f.rowData(row))
-	case f.isCopyable && f.nullsIn(row) == nil:
+	case f.isCopyable && f.nullMask(row) == nil:
 		return f.copyNumbers(dst, f.rowData(row)), true
 	}
 	return f.storeNumbers(dst, row)
 }
 
 // rowData is a faster f.values.Row(row).Data, for a column whose rows have one dimension.
-func (f directField) rowData(row int) []byte {
+func (f fastPathField) rowData(row int) []byte {
 	c, size := &f.values, f.values.Type.Size()
 	if c.Ragged() {
 		return c.Data[int(c.Offsets[row])*size : int(c.Offsets[row+1])*size]
@@ -107,7 +107,7 @@ func (f directField) rowData(row int) []byte {
 }
 
 // copyNumbers implements store for numbers that need no conversion.
-func (f directField) copyNumbers(dst reflect.Value, data []byte) (length int) {
+func (f fastPathField) copyNumbers(dst reflect.Value, data []byte) (length int) {
 	size := f.values.Type.Size()
 	length = len(data) / size
 	extendSlice(dst, length)
@@ -120,14 +120,14 @@ func (f directField) copyNumbers(dst reflect.Value, data []byte) (length int) {
 }
 
 // storeNumbers implements store for any numeric column.
-func (f directField) storeNumbers(dst reflect.Value, row int) (length int, ok bool) {
-	items, nulls := f.values.Row(row), f.nullsIn(row)
+func (f fastPathField) storeNumbers(dst reflect.Value, row int) (length int, ok bool) {
+	items, nulls := f.values.Row(row), f.nullMask(row)
 	size := items.Type.Size()
 	f.numbers.wasText = f.isFromTextFile(row)
 	extendSlice(dst, items.Rows)
 	for i := range items.Rows {
 		var err error
-		switch target := f.fieldOf(dst.Index(i)); {
+		switch target := f.fieldValue(dst.Index(i)); {
 		case len(items.Shape) > 0:
 			firstValue := min(i*items.Values(), len(nulls))
 			err = f.numbers.setList(target, items.Row(i), nulls[firstValue:])
@@ -146,7 +146,7 @@ func (f directField) storeNumbers(dst reflect.Value, row int) (length int, ok bo
 }
 
 // storeStrings implements store for a JSON list of strings. The strings of one list share an allocation.
-func (f directField) storeStrings(dst reflect.Value, list []byte) (length int, ok bool) {
+func (f fastPathField) storeStrings(dst reflect.Value, list []byte) (length int, ok bool) {
 	// The reader's text is the batch's memory, so no substring of it may outlive this call.
 	in := jsontext.Reader{Text: unsafe.String(unsafe.SliceData(list), len(list))}
 	if in.Peek() != '[' {
@@ -165,9 +165,9 @@ func (f directField) storeStrings(dst reflect.Value, list []byte) (length int, o
 			}
 			return 0, false
 		}
-		target := f.fieldOf(dst.Index(length))
+		target := f.fieldValue(dst.Index(length))
 		if target.Kind() == reflect.Pointer {
-			target = pointToNew(target)
+			target = allocElem(target)
 		}
 		target.SetString(in.UnquoteInto(&copies))
 	}
@@ -175,11 +175,11 @@ func (f directField) storeStrings(dst reflect.Value, list []byte) (length int, o
 	return length, in.Err == nil
 }
 
-// fieldOf returns f's field in element, which is a struct or a pointer to one. It allocates the struct if needed.
-func (f directField) fieldOf(element reflect.Value) reflect.Value {
+// fieldValue returns f's field in element, which is a struct or a pointer to one. It allocates the struct if needed.
+func (f fastPathField) fieldValue(element reflect.Value) reflect.Value {
 	if element.Kind() == reflect.Pointer {
 		if element.IsNil() {
-			pointToNew(element)
+			allocElem(element)
 		}
 		element = element.Elem()
 	}

@@ -98,20 +98,20 @@ func randomListBatch(t *testing.T, r *rand.Rand, jsonItem string) (*Batch, refle
 func compareListPaths(t *testing.T, seed uint64, jsonItem string) (wasDirect bool) {
 	b, rowType := randomListBatch(t, rand.New(rand.NewPCG(seed, 0)), jsonItem)
 	defer b.Release()
-	tree, err := scanTreeOf(rowType)
+	structInfo, err := scanStructInfo(rowType)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, err := tree.finderFor(b, b.Traits.Format)
+	f, err := structInfo.getRowScanner(b, b.Traits.Format)
 	if err != nil || f.bindColumns() != nil {
 		return false // the types are incompatible, so neither path runs
 	}
-	list := f.root.fields[0]
-	wasDirect = list.directFields != nil && list.scanListDirectly(reflect.New(indirect(list.typ)).Elem(), 0)
+	list := f.root.children[0]
+	wasDirect = list.fastPathFields != nil && list.scanListFast(reflect.New(indirect(list.typ)).Elem(), 0)
 
 	got, want := reflect.New(rowType).Elem(), reflect.New(rowType).Elem()
 	gotErr := f.root.scan(got, 0)
-	list.directFields = nil
+	list.fastPathFields = nil
 	wantErr := f.root.scan(want, 0)
 	clear(b.Slab) // the results must be copies
 	if fmt.Sprint(gotErr) != fmt.Sprint(wantErr) || !reflect.DeepEqual(got.Interface(), want.Interface()) {

@@ -17,32 +17,32 @@ import (
 // A scanner decodes one field, of type s.typ. A setter is the function that it calls for each row of its column.
 // A column contains either numbers or byte strings, which may be text, JSON or binary data (see s.columnKind).
 
-// A decoding is a strategy for setting a value whose type has Unmarshal methods.
-type decoding byte
+// A decodeStrategy is a strategy for setting a value whose type has Unmarshal methods.
+type decodeStrategy byte
 
 const (
-	byDefault         decoding = iota // no format-specific rule: the types of the field and the column decide
-	byIgnoringMethods                 // ignore the methods and set the underlying value
+	byDefault         decodeStrategy = iota // no format-specific rule: the types of the field and the column decide
+	byIgnoringMethods                       // ignore the methods and set the underlying value
 	byUnmarshalJSON
 	byUnmarshalText
 	byUnmarshalCSV
 )
 
-// decodingOrder lists the strategies for each format. The first one that a type supports applies, or else byDefault.
-var decodingOrder = map[traits.Format][]decoding{
+// strategiesByFormat lists the strategies for each format. The first one that a type supports applies, or else byDefault.
+var strategiesByFormat = map[traits.Format][]decodeStrategy{
 	traits.JSON:   {byUnmarshalJSON, byUnmarshalText},
 	traits.CSV:    {byUnmarshalCSV, byUnmarshalText, byIgnoringMethods},
 	traits.Binary: {byIgnoringMethods},
 }
 
-// decodingOf returns the strategy for decoding type t from the given file format.
-func decodingOf(t reflect.Type, format traits.Format) decoding {
-	has := methodsOf(t)
-	if !has.unmarshals() || t == timeType {
+// chooseStrategy returns the strategy for decoding type t from the given file format.
+func chooseStrategy(t reflect.Type, format traits.Format) decodeStrategy {
+	methods := unmarshalersOf(t)
+	if !methods.hasUnmarshaler() || t == timeType {
 		return byDefault
 	}
-	supported := [...]bool{byIgnoringMethods: true, byUnmarshalJSON: has.json, byUnmarshalText: has.text, byUnmarshalCSV: has.csv}
-	for _, method := range decodingOrder[format] {
+	supported := [...]bool{byIgnoringMethods: true, byUnmarshalJSON: methods.json, byUnmarshalText: methods.text, byUnmarshalCSV: methods.csv}
+	for _, method := range strategiesByFormat[format] {
 		if supported[method] {
 			return method
 		}
@@ -50,40 +50,40 @@ func decodingOf(t reflect.Type, format traits.Format) decoding {
 	return byDefault
 }
 
-// formatSetter returns the setter that decodingOrder selects. It returns nil to request the default
+// unmarshalerSetter returns the setter that strategiesByFormat selects. It returns nil to request the default
 // setter, which the caller chooses from the types of the field and the column.
-func (s *scanner) formatSetter() setter {
+func (s *scanner) unmarshalerSetter() setter {
 	t := indirect(s.typ)
-	switch decodingOf(t, s.format) {
+	switch chooseStrategy(t, s.format) {
 	case byUnmarshalJSON:
 		return s.callUnmarshalJSON
 	case byUnmarshalCSV:
-		return s.callWithCell
+		return s.unmarshalCSVCell
 	case byUnmarshalText:
 		if s.format == traits.CSV {
-			return s.callWithCell
+			return s.unmarshalCSVCell
 		}
 		return nil // encoding/json calls UnmarshalText only for strings, and so does the default
 	}
 	// No method of t is to be called. There may still be methods to bypass, on t itself or on its elements.
-	return s.setterIgnoringMethods(t)
+	return s.underlyingSetter(t)
 }
 
-// setterIgnoringMethods returns a setter that copies the column's data into type t, bypassing the Unmarshal methods of
+// underlyingSetter returns a setter that copies the column's data into type t, bypassing the Unmarshal methods of
 // t or of its elements. It returns nil if there are no methods to bypass. It also returns nil if the data cannot be
 // copied directly, as with a text column and an integer type.
-func (s *scanner) setterIgnoringMethods(t reflect.Type) setter {
+func (s *scanner) underlyingSetter(t reflect.Type) setter {
 	// Strip lists only as far as the first type with methods. For t = []net.IP, that is net.IP.
-	methodOwner, _ := innermostItem(t)
-	if decodingOf(methodOwner, s.format) != byIgnoringMethods {
+	unmarshalerType, _ := innermostElem(t)
+	if chooseStrategy(unmarshalerType, s.format) != byIgnoringMethods {
 		return nil // there are no methods to bypass
 	}
 	if s.isByteStringColumn() {
-		return s.bytesSetterIgnoringMethods(t)
+		return s.underlyingBytesSetter(t)
 	}
 	// This format ignores the methods, so now look inside that type too. A net.IP is a []byte, so the items of
 	// []net.IP are bytes, at depth 2.
-	item, depth := innermostStoredItem(t, s.format)
+	item, depth := innermostElemForFormat(t, s.format)
 	hasNumberKind := numberTypes[item.Kind()] != 0 // includes bool
 	isNumber := hasNumberKind && item != durationType
 	if isNumber && s.matchesDepth(depth) { // the column has enough dimensions for the lists
@@ -92,22 +92,22 @@ func (s *scanner) setterIgnoringMethods(t reflect.Type) setter {
 	return nil // the column's numbers cannot be copied directly into t
 }
 
-// bytesSetterIgnoringMethods implements setterIgnoringMethods for a column of text, JSON or binary data.
-func (s *scanner) bytesSetterIgnoringMethods(t reflect.Type) setter {
+// underlyingBytesSetter implements underlyingSetter for a column of text, JSON or binary data.
+func (s *scanner) underlyingBytesSetter(t reflect.Type) setter {
 	switch {
 	case s.columnKind == "json":
 		return nil // the default JSON parser bypasses the methods itself
 	case t.Kind() == reflect.String:
 		return func(dst reflect.Value, row int) error {
-			dst.SetString(string(s.rowOf(row).Data))
+			dst.SetString(string(s.rowView(row).Data))
 			return nil
 		}
 	case s.format == traits.CSV && (t.Kind() == reflect.Struct || t.Kind() == reflect.Slice):
 		return func(dst reflect.Value, row int) error { // gocsv reads such a cell as JSON
-			if cell := s.rowOf(row).Data; json.Valid(cell) {
+			if cell := s.rowView(row).Data; json.Valid(cell) {
 				return unmarshal(dst, string(cell))
 			}
-			return setText(dst, string(s.rowOf(row).Data))
+			return setText(dst, string(s.rowView(row).Data))
 		}
 	case isByteList(t) && s.columnKind != "string":
 		return s.setFromNumbers // copies binary data as a list of uint8
@@ -115,26 +115,26 @@ func (s *scanner) bytesSetterIgnoringMethods(t reflect.Type) setter {
 	return nil // the column's bytes cannot be copied directly into t
 }
 
-// innermostStoredItem returns the innermost element type of t, and the number of lists around it. Unlike
-// innermostItem, it also looks inside a list type with Unmarshal methods, if the format ignores those.
+// innermostElemForFormat returns the innermost element type of t, and the number of lists around it. Unlike
+// innermostElem, it also looks inside a list type with Unmarshal methods, if the format ignores those.
 // For []net.IP, it returns byte and 2 for Parquet, but net.IP and 1 for JSON.
-func innermostStoredItem(t reflect.Type, format traits.Format) (item reflect.Type, depth int) {
-	item, depth = innermostItem(t)
-	for isListType(item) && decodingOf(item, format) == byIgnoringMethods && depth < maxDimensions {
-		inner, innerDepth := innermostItem(item.Elem())
+func innermostElemForFormat(t reflect.Type, format traits.Format) (item reflect.Type, depth int) {
+	item, depth = innermostElem(t)
+	for isListType(item) && chooseStrategy(item, format) == byIgnoringMethods && depth < maxDimensions {
+		inner, innerDepth := innermostElem(item.Elem())
 		item = inner
 		depth += 1 + innerDepth // the list with the methods, and the lists inside it
 	}
 	return item, depth
 }
 
-// callWithCell passes the text of a CSV cell to UnmarshalCSV or UnmarshalText.
-func (s *scanner) callWithCell(dst reflect.Value, row int) error {
+// unmarshalCSVCell passes the text of a CSV cell to UnmarshalCSV or UnmarshalText.
+func (s *scanner) unmarshalCSVCell(dst reflect.Value, row int) error {
 	cell, err := s.cellText(row, dst.Type())
 	if err != nil {
 		return err
 	}
-	if decodingOf(dst.Type(), s.format) == byUnmarshalCSV {
+	if chooseStrategy(dst.Type(), s.format) == byUnmarshalCSV {
 		err = dst.Addr().Interface().(csvUnmarshaler).UnmarshalCSV(string(cell))
 	} else {
 		err = dst.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText(cell)
@@ -154,7 +154,7 @@ func (s *scanner) cellText(row int, target reflect.Type) ([]byte, error) {
 	case s.isUnfilledNull(row): // a null that no fill value has replaced
 		return nil, nil
 	case s.isByteStringColumn():
-		return bytes.Clone(s.rowOf(row).Data), nil
+		return bytes.Clone(s.rowView(row).Data), nil
 	case len(s.values.Shape) > 0 || s.numbers.unit > 0: // a list or a time, whose text cannot be rebuilt
 		return nil, fmt.Errorf("cannot unmarshal into type %v: expected text, but the CSV column was parsed as %v; "+
 			"set the column's type to \"string\" in Options.Types", target, s.values.Field)
@@ -175,7 +175,7 @@ func (s *scanner) callUnmarshalJSON(dst reflect.Value, row int) error {
 // cell or "null" to the field's Unmarshal method, if there is one.
 func (s *scanner) scanNull(dst reflect.Value, row int) error {
 	if s.passesEmptyCell { // a CSV column, and a field with UnmarshalCSV or UnmarshalText
-		return s.callWithCell(dst, row)
+		return s.unmarshalCSVCell(dst, row)
 	}
 	return unmarshalNull(dst, s.format)
 }
@@ -183,7 +183,7 @@ func (s *scanner) scanNull(dst reflect.Value, row int) error {
 // unmarshalNull stores a null in dst. Like encoding/json, it calls UnmarshalJSON("null") if dst is decoded by that
 // method and cannot be nil. Any other dst must be a type that can be nil, or a struct such as sql.NullString.
 func unmarshalNull(dst reflect.Value, format traits.Format) error {
-	if !canBeNil(dst.Type()) && decodingOf(dst.Type(), format) == byUnmarshalJSON {
+	if !canBeNil(dst.Type()) && chooseStrategy(dst.Type(), format) == byUnmarshalJSON {
 		return unmarshal(dst, "null")
 	}
 	return setNull(dst)

@@ -14,8 +14,8 @@ import (
 
 // This file converts the values of numeric columns to Go values for Scan.
 
-// A numberFormat describes how to interpret a column's numbers: as plain numbers, times or decimals.
-type numberFormat struct {
+// A numberDecoder describes how to interpret a column's numbers: as plain numbers, times or decimals.
+type numberDecoder struct {
 	typ      Type
 	unit     time.Duration   // the unit of a time or duration column, otherwise 0
 	scale    int             // number of decimal places, if the field is tagged decimal
@@ -23,64 +23,64 @@ type numberFormat struct {
 	wasText  bool            // whether the current row was parsed from JSON or CSV
 }
 
-// isPlainFor reports whether type t receives the numbers unchanged, without a time or decimal conversion.
-func (f *numberFormat) isPlainFor(t reflect.Type) bool {
+// isPlainConversion reports whether type t receives the numbers unchanged, without a time or decimal conversion.
+func (d *numberDecoder) isPlainConversion(t reflect.Type) bool {
 	if t == timeType || t == durationType {
 		return false
 	}
 	isIntegerField := t.Kind() >= reflect.Int && t.Kind() <= reflect.Uint64
-	if isDecimalField := isIntegerField && f.scale != 0; isDecimalField {
+	if isDecimalField := isIntegerField && d.scale != 0; isDecimalField {
 		// With scale 2, such a field stores 12.34 as 1234. A column of ordinary integers is taken to be in that form
 		// already, so it is copied unchanged. Any other column needs the decimal conversion.
-		isIntegerColumn := f.typ <= Uint64 // the integer types are declared first
-		return isIntegerColumn && f.encoding == ""
+		isIntegerColumn := d.typ <= Uint64 // the integer types are declared first
+		return isIntegerColumn && d.encoding == ""
 	}
 	return true
 }
 
 // set stores one column value, given as raw bytes, in a number, a bool, a time or a pointer to one.
-func (f *numberFormat) set(dst reflect.Value, data []byte) error {
+func (d *numberDecoder) set(dst reflect.Value, data []byte) error {
 	for dst.Kind() == reflect.Pointer {
-		dst = pointToNew(dst)
+		dst = allocElem(dst)
 	}
-	if f.wasText && dst.CanFloat() && setRounded(dst, f.typ, data) {
+	if d.wasText && dst.CanFloat() && trySetRoundedFloat(dst, d.typ, data) {
 		return nil
 	}
-	if f.isPlainFor(dst.Type()) {
-		return setNumber(dst, f.typ, data)
+	if d.isPlainConversion(dst.Type()) {
+		return setNumber(dst, d.typ, data)
 	}
 	if dst.Type() == timeType || dst.Type() == durationType {
 		var count int64
-		if err := setNumber(reflect.ValueOf(&count).Elem(), f.typ, data); err != nil {
+		if err := setNumber(reflect.ValueOf(&count).Elem(), d.typ, data); err != nil {
 			return err
 		}
-		return setTimeFromCount(dst, count, f.unit)
+		return setTimeFromCount(dst, count, d.unit)
 	}
 	// dst is an integer field that is tagged decimal.
 	var x float64
-	if err := setNumber(reflect.ValueOf(&x).Elem(), f.typ, data); err != nil {
+	if err := setNumber(reflect.ValueOf(&x).Elem(), d.typ, data); err != nil {
 		return err
 	}
-	return setDecimal(dst, x, f.scale, f.encoding)
+	return setDecimal(dst, x, d.scale, d.encoding)
 }
 
 // setList copies c into a slice or an array. If dst is a list of lists, each element receives one row of c.
 // Otherwise dst receives all values, flattened.
 //
 // nulls[i] reports whether value i is null. Values beyond the end of nulls, such as padding, are not null.
-func (f *numberFormat) setList(dst reflect.Value, c Column, nulls []bool) error {
+func (d *numberDecoder) setList(dst reflect.Value, c Column, nulls []bool) error {
 	for dst.Kind() == reflect.Pointer {
-		dst = pointToNew(dst)
+		dst = allocElem(dst)
 	}
 	if isNested := isListType(indirect(dst.Type().Elem())); !isNested {
-		return f.setFlatList(dst, c.Data, c.Rows*c.Values(), nulls)
+		return d.setFlatList(dst, c.Data, c.Rows*c.Values(), nulls)
 	}
 	if err := setLength(dst, c.Rows); err != nil {
 		return err
 	}
 	for i := range c.Rows {
 		firstValue := min(i*c.Values(), len(nulls))
-		if err := f.setList(dst.Index(i), c.Row(i), nulls[firstValue:]); err != nil {
+		if err := d.setList(dst.Index(i), c.Row(i), nulls[firstValue:]); err != nil {
 			return err
 		}
 	}
@@ -88,16 +88,16 @@ func (f *numberFormat) setList(dst reflect.Value, c Column, nulls []bool) error 
 }
 
 // setFlatList stores count values, given as raw bytes, in a list of numbers, bools, times or pointers to them.
-func (f *numberFormat) setFlatList(dst reflect.Value, data []byte, count int, nulls []bool) error {
+func (d *numberDecoder) setFlatList(dst reflect.Value, data []byte, count int, nulls []bool) error {
 	if err := setLength(dst, count); err != nil {
 		return err
 	}
-	memory := memoryOf(dst, f.typ) // dst's bytes; nil unless its elements have exactly the column's type
-	if memory != nil && nulls == nil && f.isPlainFor(dst.Type().Elem()) {
+	memory := rawBytes(dst, d.typ) // dst's bytes; nil unless its elements have exactly the column's type
+	if memory != nil && nulls == nil && d.isPlainConversion(dst.Type().Elem()) {
 		copy(memory, data)
 		return nil
 	}
-	size := f.typ.Size()
+	size := d.typ.Size()
 	for i := range count {
 		item := dst.Index(i)
 		if isNull := i < len(nulls) && nulls[i]; isNull {
@@ -106,7 +106,7 @@ func (f *numberFormat) setFlatList(dst reflect.Value, data []byte, count int, nu
 			}
 			continue // the pointer stays nil
 		}
-		if err := f.set(item, data[i*size:][:size]); err != nil {
+		if err := d.set(item, data[i*size:][:size]); err != nil {
 			return err
 		}
 	}
@@ -132,7 +132,7 @@ func arrayLengthError(n int, array reflect.Type) error {
 
 // setNumber stores a value of type t, given as raw bytes, in a number or a bool.
 func setNumber(dst reflect.Value, t Type, data []byte) error {
-	if memory := memoryOf(dst, t); memory != nil { // dst has exactly type t
+	if memory := rawBytes(dst, t); memory != nil { // dst has exactly type t
 		copy(memory, data)
 		return nil
 	}
@@ -164,9 +164,9 @@ func setNumber(dst reflect.Value, t Type, data []byte) error {
 	return setFloat(dst, *(*float64)(value))
 }
 
-// setRounded stores a value of type t in a float, rounded as strconv.ParseFloat rounds the value's text.
+// trySetRoundedFloat stores a value of type t in a float, rounded as strconv.ParseFloat rounds the value's text.
 // It reports false for the values that setNumber must handle: those that are out of range or need no rounding.
-func setRounded(dst reflect.Value, t Type, data []byte) bool {
+func trySetRoundedFloat(dst reflect.Value, t Type, data []byte) bool {
 	switch value := unsafe.Pointer(&data[0]); {
 	case t == Int64:
 		setRoundedInteger(dst, *(*int64)(value))

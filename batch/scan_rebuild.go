@@ -22,16 +22,16 @@ func (s *scanner) appendJSON(text []byte, row int) ([]byte, error) {
 	case !s.isByteStringColumn():
 		return s.appendNumbers(text, row)
 	case s.columnKind == "json":
-		return append(text, s.rowOf(row).Data...), nil
+		return append(text, s.rowView(row).Data...), nil
 	}
-	return appendQuoted(text, string(s.rowOf(row).Data)), nil
+	return appendQuoted(text, string(s.rowView(row).Data)), nil
 }
 
 // appendObject appends a JSON object with one key for each child scanner. It omits the keys that are null.
 func (s *scanner) appendObject(text []byte, row int) (_ []byte, err error) {
 	text = append(text, '{')
 	start := len(text)
-	for _, field := range s.fields {
+	for _, field := range s.children {
 		if field.isUnfilledNull(row) { // null, and not replaced by a fill value
 			continue
 		}
@@ -49,7 +49,7 @@ func (s *scanner) appendObject(text []byte, row int) (_ []byte, err error) {
 
 // appendNumbers appends a row of a numeric column: a number, a bool, a time or a list of them.
 func (s *scanner) appendNumbers(text []byte, row int) ([]byte, error) {
-	value, err := s.valueOf(row)
+	value, err := s.driverValue(row)
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ type setter func(dst reflect.Value, row int) error
 // It also sets s.directCopySize, which lets the scanner skip the setter and copy a number's bytes.
 func (s *scanner) chooseSetter() {
 	// If the field has Unmarshal methods, the file format may require a setter that calls or bypasses them.
-	if special := s.formatSetter(); special != nil {
+	if special := s.unmarshalerSetter(); special != nil {
 		s.set = special
 		return
 	}
@@ -39,8 +39,8 @@ func (s *scanner) bytesSetter() setter {
 		return s.setFromJSON
 	}
 	t := indirect(s.typ)
-	item, depth := innermostItem(t) // for [][]int: int and 2
-	itemKind, _ := tensorOf(t)      // Invalid unless the items are numbers or bools
+	item, depth := innermostElem(t)      // for [][]int: int and 2
+	itemKind, _ := tensorKindAndShape(t) // Invalid unless the items are numbers or bools
 	isText := s.columnKind == "string"
 
 	// A []byte receives the bytes unchanged. So does a []bool, unless the column is text.
@@ -60,7 +60,7 @@ func (s *scanner) bytesSetter() setter {
 		return s.setFromText
 	}
 	// Interfaces and types with their own encoding accept either text or JSON, so the column decides.
-	acceptsEither := t.Kind() == reflect.Interface || hasOwnEncoding(t)
+	acceptsEither := t.Kind() == reflect.Interface || hasCustomEncoding(t)
 	if acceptsEither && isText {
 		return s.setFromText
 	}
@@ -69,7 +69,7 @@ func (s *scanner) bytesSetter() setter {
 
 // numbersSetter returns the setter for a numeric column, or nil if the field is incompatible.
 func (s *scanner) numbersSetter() setter {
-	item, depth := innermostItem(indirect(s.typ))
+	item, depth := innermostElem(indirect(s.typ))
 	if item == timeType || item == durationType {
 		isTimeColumn := s.numbers.unit > 0
 		if isTimeColumn && s.matchesDepth(depth) {
@@ -81,8 +81,8 @@ func (s *scanner) numbersSetter() setter {
 		return s.setFromNumbers
 	}
 	isListOfScanners := depth > 0 && isSQLScanner(item)
-	if item.Kind() == reflect.Interface || parsesJSON(item) || isListOfScanners {
-		return s.setThroughJSON
+	if item.Kind() == reflect.Interface || acceptsRawJSON(item) || isListOfScanners {
+		return s.setViaJSON
 	}
 	return nil
 }
@@ -91,16 +91,16 @@ func (s *scanner) numbersSetter() setter {
 // representation as the column's values. Otherwise it returns 0.
 func (s *scanner) sizeIfSameType() int {
 	isSingleNumber := isPlainNumber(s.typ) && len(s.values.Shape) == 0
-	if !isSingleNumber || !s.numbers.isPlainFor(s.typ) {
+	if !isSingleNumber || !s.numbers.isPlainConversion(s.typ) {
 		return 0
 	}
 	field := reflect.New(s.typ).Elem()
-	memory := memoryOf(field, s.values.Type) // empty if the types differ
+	memory := rawBytes(field, s.values.Type) // empty if the types differ
 	return len(memory)
 }
 
 // isPlainNumber reports whether t is a number or a bool without its own text or JSON encoding.
-func isPlainNumber(t reflect.Type) bool { return numberTypes[t.Kind()] != 0 && !hasOwnEncoding(t) }
+func isPlainNumber(t reflect.Type) bool { return numberTypes[t.Kind()] != 0 && !hasCustomEncoding(t) }
 
 // matchesDepth reports whether a Go type with depth levels of nested lists can store a row.
 // A type with fewer levels than the column receives the inner dimensions flattened. For example, a row of shape
@@ -115,15 +115,15 @@ func (s *scanner) matchesDepth(depth int) bool {
 
 // setFromText is the setter that decodes a row as text.
 func (s *scanner) setFromText(dst reflect.Value, row int) error {
-	return setTextOrNull(dst, string(s.rowOf(row).Data))
+	return setTextOrNull(dst, string(s.rowView(row).Data))
 }
 
 // setFromFloatText is the setter that parses a row's text as a float.
 func (s *scanner) setFromFloatText(dst reflect.Value, row int) error {
 	for dst.Kind() == reflect.Pointer {
-		dst = pointToNew(dst)
+		dst = allocElem(dst)
 	}
-	return parseNumber(dst, string(s.rowOf(row).Data))
+	return parseNumber(dst, string(s.rowView(row).Data))
 }
 
 // isFromTextFile reports whether a row is known to come from a JSON or CSV file.
@@ -131,7 +131,7 @@ func (s *scanner) isFromTextFile(row int) bool {
 	if s.fileFormats.IsText() {
 		return true
 	}
-	b := s.finder.batch
+	b := s.rowScanner.batch
 	if len(b.Sources) != s.values.Rows {
 		return false
 	}
@@ -144,19 +144,19 @@ func (s *scanner) isFromTextFile(row int) bool {
 func (s *scanner) setFromNumbers(dst reflect.Value, row int) error {
 	s.numbers.wasText = s.isFromTextFile(row)
 	if len(s.values.Shape) == 0 {
-		return s.numbers.set(dst, s.rowOf(row).Data)
+		return s.numbers.set(dst, s.rowView(row).Data)
 	}
-	return s.numbers.setList(dst, s.rowOf(row), s.nullsIn(row))
+	return s.numbers.setList(dst, s.rowView(row), s.nullMask(row))
 }
 
 // setFromJSON is the setter that parses a row as JSON.
 func (s *scanner) setFromJSON(dst reflect.Value, row int) error {
-	p := parser{encodings: s.encodings, scale: s.scale, format: s.format}
+	p := jsonParser{encodings: s.encodings, scale: s.scale, format: s.format}
 	p.NonFinite = s.columnKind == "json" // accept NaN and Infinity
 	if s.wasJSONText(row) {
 		p.format = traits.JSON // follow the rules of encoding/json, not those of the file's format
 	}
-	return p.parse(dst, string(s.rowOf(row).Data))
+	return p.parse(dst, string(s.rowView(row).Data))
 }
 
 // wasJSONText reports whether a CSV, Parquet or Arrow file stored a row's JSON as text. The alternative is a
@@ -166,14 +166,14 @@ func (s *scanner) wasJSONText(row int) bool {
 		return s.format == traits.CSV
 	}
 	// The conversion only produces arrays and objects, in columns of the kind "json". Anything else was text.
-	data := s.rowOf(row).Data
+	data := s.rowView(row).Data
 	isArrayOrObject := len(data) > 0 && (data[0] == '[' || data[0] == '{')
 	return s.columnKind != "json" || !isArrayOrObject
 }
 
-// setThroughJSON encodes a row as JSON and parses that into dst, for types that cannot store numbers directly.
-func (s *scanner) setThroughJSON(dst reflect.Value, row int) error {
-	value, err := s.valueOf(row)
+// setViaJSON encodes a row as JSON and parses that into dst, for types that cannot store numbers directly.
+func (s *scanner) setViaJSON(dst reflect.Value, row int) error {
+	value, err := s.driverValue(row)
 	if err != nil {
 		return err
 	}
@@ -181,27 +181,27 @@ func (s *scanner) setThroughJSON(dst reflect.Value, row int) error {
 	if err != nil {
 		return err
 	}
-	p := parser{format: s.format}
+	p := jsonParser{format: s.format}
 	return p.parse(dst, string(text))
 }
 
-// setThroughSQLScanner passes a row to dst's sql.Scanner method.
-func (s *scanner) setThroughSQLScanner(dst reflect.Value, row int) error {
-	value, err := s.valueOf(row)
+// setViaSQLScanner passes a row to dst's sql.Scanner method.
+func (s *scanner) setViaSQLScanner(dst reflect.Value, row int) error {
+	value, err := s.driverValue(row)
 	if err != nil {
 		return err
 	}
-	return setSQLScanner(dst, value)
+	return callSQLScanner(dst, value)
 }
 
-// valueOf returns a row as the Go value that a database/sql driver would use. Lists become slices of pointers.
-func (s *scanner) valueOf(row int) (any, error) {
+// driverValue returns a row as the Go value that a database/sql driver would use. Lists become slices of pointers.
+func (s *scanner) driverValue(row int) (any, error) {
 	var t reflect.Type
 	switch {
 	case s.columnKind == "string":
-		return string(s.rowOf(row).Data), nil
+		return string(s.rowView(row).Data), nil
 	case s.isByteStringColumn() || s.columnKind == "binary":
-		return bytes.Clone(s.rowOf(row).Data), nil
+		return bytes.Clone(s.rowView(row).Data), nil
 	case s.columnKind == "bool" || s.values.Bool:
 		t = reflect.TypeFor[bool]()
 	case s.numbers.unit > 0: // only times and durations have a unit

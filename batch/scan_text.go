@@ -13,7 +13,7 @@ import (
 
 // acceptsText reports whether t implements UnmarshalText, or is a string type without UnmarshalJSON.
 func acceptsText(t reflect.Type) bool {
-	return hasUnmarshalText(t) || (t.Kind() == reflect.String && !hasOwnEncoding(t))
+	return hasUnmarshalText(t) || (t.Kind() == reflect.String && !hasCustomEncoding(t))
 }
 
 // timeLayouts lists the Arrow and SQL time layouts accepted in addition to RFC 3339. Fractional seconds are allowed.
@@ -62,8 +62,8 @@ func setDuration(dst *time.Duration, text string) (err error) {
 	return err
 }
 
-// setKey converts the key of a JSON object to the map key dst.
-func setKey(dst reflect.Value, key string) error {
+// setMapKey converts the key of a JSON object to the map key dst.
+func setMapKey(dst reflect.Value, key string) error {
 	if t := dst.Type(); t != stringType && hasUnmarshalText(t) { // plain strings skip the slower method lookup
 		return setText(dst, key)
 	}
@@ -94,8 +94,8 @@ func parseNumber(dst reflect.Value, text string) error {
 	return err
 }
 
-// setSQLScanner passes a value to a sql.Scanner.
-func setSQLScanner(dst reflect.Value, value any) error {
+// callSQLScanner passes a value to a sql.Scanner.
+func callSQLScanner(dst reflect.Value, value any) error {
 	dst.SetZero()
 	return dst.Addr().Interface().(sqlScanner).Scan(value)
 }
@@ -110,8 +110,8 @@ func setNull(dst reflect.Value) error {
 	case canBeNil(dst.Type()): // dst is already nil
 		return nil
 	case dst.Kind() == reflect.Struct && isSQLScanner(dst.Type()):
-		return setSQLScanner(dst, nil)
-	case setNullable(dst):
+		return callSQLScanner(dst, nil)
+	case tryUnmarshalNull(dst):
 		return nil
 	}
 	return errNull

@@ -58,7 +58,7 @@ func (p Plan) Steps() int {
 		panic(fmt.Sprintf("batch: invalid Plan.Len %d: must not be negative", n))
 	}
 	if n == 0 && p.Samples != nil {
-		n = p.count()
+		n = p.countSamples()
 	}
 	if p.DropLast {
 		return max(0, n-p.Leftover) / p.Size
@@ -69,8 +69,8 @@ func (p Plan) Steps() int {
 	return n/p.Size + 1
 }
 
-// count returns the number of samples in epoch 0.
-func (p Plan) count() (n int) {
+// countSamples returns the number of samples in epoch 0.
+func (p Plan) countSamples() (n int) {
 	const limit = 100_000_000 // counting this many takes about a second
 	for range p.Samples(0, 0) {
 		n++
@@ -99,20 +99,20 @@ func (p Plan) Epoch(epoch, skip int) iter.Seq[Step] {
 		panic(fmt.Sprintf("batch: invalid skip %d: must not be negative", skip))
 	}
 	if p.Group == nil {
-		return p.steps(epoch, skip)
+		return p.batchIndices(epoch, skip)
 	}
 	return func(yield func(Step) bool) {
 		samplesOf := p.Group(epoch)
-		for step := range p.steps(epoch, skip) {
-			if !yield(step.expand(samplesOf)) {
+		for step := range p.batchIndices(epoch, skip) {
+			if !yield(step.expandGroups(samplesOf)) {
 				return
 			}
 		}
 	}
 }
 
-// steps splits the output of p.Samples into steps, without expanding groups.
-func (p Plan) steps(epoch, skip int) iter.Seq[Step] {
+// batchIndices splits the output of p.Samples into steps, without expanding groups.
+func (p Plan) batchIndices(epoch, skip int) iter.Seq[Step] {
 	return func(yield func(Step) bool) {
 		if skip > math.MaxInt/p.Size {
 			return // skip*Size overflows: the epoch is shorter
@@ -139,9 +139,9 @@ func (p Plan) steps(epoch, skip int) iter.Seq[Step] {
 //
 // The length of the sequence is not known in advance. So a slice is held back until p.Padded more
 // samples have arrived, which proves that it contains no padding.
-func (p Plan) split(all iter.Seq[int], yield func(samples []int, padded int) bool) {
+func (p Plan) split(indices iter.Seq[int], yield func(samples []int, padded int) bool) {
 	pending := p.newBuffer()
-	for sample := range all {
+	for sample := range indices {
 		pending = append(pending, sample)
 		if knownToBeReal := len(pending) - p.Padded; knownToBeReal < p.Size {
 			continue
@@ -170,8 +170,8 @@ func (p Plan) newBuffer() []int {
 	return make([]int, 0, min(p.Size, maxReserved)+min(p.Padded, maxReserved))
 }
 
-// expand replaces the group indices in s.Samples with the samples of those groups.
-func (s Step) expand(samplesOf func(group int) []int) Step {
+// expandGroups replaces the group indices in s.Samples with the samples of those groups.
+func (s Step) expandGroups(samplesOf func(group int) []int) Step {
 	groups := s.Samples
 	firstPaddingGroup := len(groups) - s.Padded
 	expanded := Step{Epoch: s.Epoch, Index: s.Index, Groups: make([]int, 1, len(groups)+1)}

@@ -14,33 +14,33 @@ import (
 // This file encodes one field of a user's struct as a column, for FromStructs. A member describes the field.
 
 // addColumn encodes the values of field m as a single column. An invalid reflect.Value stands for a nil pointer.
-func (e *encoder) addColumn(m member, values []reflect.Value) error {
-	if err := checkWritable(m.typ); err != nil {
-		return fmt.Errorf("batch: field %s: %w", m.path, err)
+func (e *structEncoder) addColumn(fi fieldInfo, values []reflect.Value) error {
+	if err := checkWritable(fi.typ); err != nil {
+		return fmt.Errorf("batch: field %s: %w", fi.path, err)
 	}
-	c, kind := columnOf(m)
+	c, kind := newColumnForField(fi)
 	c.Rows = len(values)
 	if c.Ragged() {
 		c.Offsets = make([]int32, c.Rows+1)
 	}
-	back := readBackOf(indirect(m.typ), kind)
+	checker := newRoundTripChecker(indirect(fi.typ), kind)
 	for row, v := range values {
 		start := len(c.Data)
 		null, err := c.appendRow(v, kind)
 		if err != nil {
-			return m.sampleError(e.draft.Samples[row], err)
+			return fi.sampleError(e.metadata.Samples[row], err)
 		}
 		if v.IsValid() {
 			// The type is at fault, so this is not a SampleError, which Options.SkipBad would skip.
-			if null.Row, err = back.check(v, c.Data[start:]); err != nil {
-				return fmt.Errorf("batch: field %s: %w", m.path, err)
+			if null.Row, err = checker.check(v, c.Data[start:]); err != nil {
+				return fmt.Errorf("batch: field %s: %w", fi.path, err)
 			}
 			if null.Row {
 				c.Data = c.Data[:start]
 			}
 		}
 		if null.Any() {
-			e.draft.SetNull(c.Name, row, null)
+			e.metadata.SetNull(c.Name, row, null)
 		}
 		if c.Ragged() {
 			itemsSoFar := len(c.Data) / c.Item().RowBytes()
@@ -49,30 +49,30 @@ func (e *encoder) addColumn(m member, values []reflect.Value) error {
 	}
 	e.columns = append(e.columns, c)
 	if kind != "" {
-		e.draft.Kinds[c.Name] = kind
+		e.metadata.Kinds[c.Name] = kind
 	}
 	return nil
 }
 
 // checkWritable rejects the structs that can be read but not written: those that have a method like sql.Scanner's,
-// but no usable fields. Lists of them are rejected too. Structs without such a method were checked by rowTreeOf.
+// but no usable fields. Lists of them are rejected too. Structs without such a method were checked by rowStructInfo.
 func checkWritable(t reflect.Type) error {
-	item, _ := innermostItem(t)
-	hasScanMethod := isPlainStruct(item) && scansWithoutFields(item)
+	item, _ := innermostElem(t)
+	hasScanMethod := isPlainStruct(item) && hasSQLOrCSVDecoder(item)
 	if !hasScanMethod {
 		return nil
 	}
 	// The method is enough to read the struct, but writing it requires fields.
-	_, err := objectTreeOf(item) // fails if none of them is usable
+	_, err := jsonStructInfo(item) // fails if none of them is usable
 	return err
 }
 
-// columnOf returns an empty column for field m, and its entry for Batch.Kinds: "string", "json", "bool",
+// newColumnForField returns an empty column for field m, and its entry for Batch.Kinds: "string", "json", "bool",
 // or "" for numbers.
-func columnOf(m member) (c Column, kind string) {
-	t := indirect(m.typ)
-	scalar, shape := tensorOf(t) // for [][3]int: Int and [-1 3]; Invalid if t is not made of numbers or bools
-	numeric := Field{Name: m.column, Type: numberTypes[scalar], Shape: shape}
+func newColumnForField(fi fieldInfo) (c Column, kind string) {
+	t := indirect(fi.typ)
+	scalar, shape := tensorKindAndShape(t) // for [][3]int: Int and [-1 3]; Invalid if t is not made of numbers or bools
+	numeric := Field{Name: fi.column, Type: numberTypes[scalar], Shape: shape}
 	hasRaggedItems := slices.Contains(numeric.Item().Shape, -1) // only the first dimension of a column may vary
 	if scalar != reflect.Invalid && !hasRaggedItems {
 		if scalar == reflect.Bool {
@@ -80,14 +80,14 @@ func columnOf(m member) (c Column, kind string) {
 		}
 		return Column{Field: numeric}, ""
 	}
-	text := Column{Field: Field{Name: m.column, Type: Uint8, Shape: []int{-1}}}
+	text := Column{Field: Field{Name: fi.column, Type: Uint8, Shape: []int{-1}}}
 	if acceptsText(t) {
 		return text, "string"
 	}
 	return text, "json"
 }
 
-// appendRow appends v to c.Data, and returns the nulls in that row. kind is the result of columnOf.
+// appendRow appends v to c.Data, and returns the nulls in that row. kind is the result of newColumnForField.
 func (c *Column) appendRow(v reflect.Value, kind string) (null Null, err error) {
 	var data []byte
 	switch {
@@ -112,7 +112,7 @@ func (c *Column) appendNumbers(v reflect.Value, null *Null) {
 		null.Values = append(null.Values, v.IsNil())
 		v = v.Elem()
 	}
-	switch memory := memoryOf(v, c.Type); {
+	switch memory := rawBytes(v, c.Type); {
 	case memory != nil: // v's bytes are already in the column's format
 		c.Data = append(c.Data, memory...)
 	case isList(v):
@@ -143,7 +143,7 @@ func encodeText(v reflect.Value) ([]byte, error) {
 // encodeJSON is like json.Marshal, but fails instead of silently replacing invalid UTF-8.
 func encodeJSON(v reflect.Value) ([]byte, error) {
 	text, err := json.Marshal(v.Addr().Interface())
-	if !hasOwnEncoding(v.Type()) && hasReplacementEscape(text) {
+	if !hasCustomEncoding(v.Type()) && hasReplacementEscape(text) {
 		return nil, errors.New("cannot encode invalid UTF-8 as JSON; use []byte instead of string")
 	}
 	return text, err

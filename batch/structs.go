@@ -27,7 +27,7 @@ import (
 // value again, and returns an error if Scan would change or reject it. If a type in a JSON value has only the
 // Marshal method, FromStructs stores such a value, and calls slog.Warn once per type.
 func FromStructs[T any](step Step, rows []T) (*Batch, error) {
-	tree, err := rowTreeOf(reflect.TypeFor[T]()) // describes T, with one member per field
+	info, err := rowStructInfo(reflect.TypeFor[T]()) // describes T, with one member per field
 	if err != nil {
 		return nil, err
 	}
@@ -46,66 +46,66 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 	}
 	// The Nulls map must be non-nil even if it stays empty. A pipeline treats a nil map as "unknown", and would
 	// copy the nulls of the Transform's input to this batch.
-	e := encoder{draft: Batch{Step: step, Nulls: map[string][]Null{}, Kinds: map[string]string{}}}
-	if err := e.add(tree.member, values); err != nil {
+	e := structEncoder{metadata: Batch{Step: step, Nulls: map[string][]Null{}, Kinds: map[string]string{}}}
+	if err := e.encodeField(info.fieldInfo, values); err != nil {
 		return nil, err
 	}
 	b, err := From(step, e.columns...)
 	if err != nil {
 		return nil, err
 	}
-	b.Nulls = e.draft.Nulls
-	b.Kinds = e.draft.Kinds
+	b.Nulls = e.metadata.Nulls
+	b.Kinds = e.metadata.Kinds
 	b.Traits.Unnumbered = unnumbered // lets a pipeline replace the placeholders 0, 1, ... with real sample indices
 	b.Traits.FromStructs = true      // keeps a Transform's output from inheriting the file format of its input
 	return b, nil
 }
 
-// encoder collects the columns of a batch of structs.
-type encoder struct {
-	draft   Batch // holds the Step, and collects the Nulls and Kinds (per-column metadata) of the result
-	columns []Column
+// structEncoder collects the columns of a batch of structs.
+type structEncoder struct {
+	metadata Batch // holds the Step, and collects the Nulls and Kinds (per-column metadata) of the result
+	columns  []Column
 }
 
-// add appends the columns for m, which is the row struct or one of its fields. values holds m's value
+// encodeField appends the columns for m, which is the row struct or one of its fields. values holds m's value
 // in each row, or the zero reflect.Value if an enclosing struct pointer is nil.
-func (e *encoder) add(m member, values []reflect.Value) error {
+func (e *structEncoder) encodeField(fi fieldInfo, values []reflect.Value) error {
 	for i := range values {
 		values[i] = reflect.Indirect(values[i]) // a nil pointer becomes the zero Value too
 	}
-	hasColumnPerField := len(m.members) > 0 && indirect(m.typ).Kind() == reflect.Struct
+	hasColumnPerField := len(fi.subfields) > 0 && indirect(fi.typ).Kind() == reflect.Struct
 	if !hasColumnPerField {
-		return e.addColumn(m, values)
+		return e.addColumn(fi, values)
 	}
 	firstColumn := len(e.columns)
-	for _, field := range m.members {
+	for _, field := range fi.subfields {
 		fieldValues := make([]reflect.Value, len(values))
 		for row, v := range values {
 			if v.IsValid() {
 				fieldValues[row] = v.Field(field.index)
 			}
 		}
-		if err := e.add(field, fieldValues); err != nil {
+		if err := e.encodeField(field, fieldValues); err != nil {
 			return err
 		}
 	}
-	if m.typ.Kind() == reflect.Pointer {
-		return e.checkStructPointers(m, values, e.columns[firstColumn:])
+	if fi.typ.Kind() == reflect.Pointer {
+		return e.checkStructPointers(fi, values, e.columns[firstColumn:])
 	}
 	return nil
 }
 
 // checkStructPointers fails if a row has a non-nil pointer to struct m, but only nulls in m's columns.
 // Scan would read that back as a nil pointer.
-func (e *encoder) checkStructPointers(m member, values []reflect.Value, columns []Column) error {
+func (e *structEncoder) checkStructPointers(fi fieldInfo, values []reflect.Value, columns []Column) error {
 	for row, v := range values {
 		hasValue := func(c Column) bool {
-			nulls := e.draft.Nulls[c.Name]
+			nulls := e.metadata.Nulls[c.Name]
 			isNull := nulls != nil && nulls[row].Row // Row means that the entire row is null
 			return !isNull
 		}
 		if v.IsValid() && !slices.ContainsFunc(columns, hasValue) {
-			return m.sampleError(e.draft.Samples[row], errors.New("cannot store a pointer to a struct whose fields are all nil, "+
+			return fi.sampleError(e.metadata.Samples[row], errors.New("cannot store a pointer to a struct whose fields are all nil, "+
 				"because it would be read back as a nil pointer; use a struct value instead of a pointer"))
 		}
 	}

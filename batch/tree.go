@@ -9,11 +9,11 @@ import (
 
 // A tree describes a user's struct type for Scan and FromStructs, and is computed once per type. Its nodes are
 // members (see members.go): the root is the struct itself, and the children of a member are its fields.
-type tree struct {
-	member                  // the root
-	columns map[string]bool // the column names of all members
-	keys    []keyField      // the fields, flattened for decoding JSON objects
-	finders sync.Pool       // caches the field-to-column matches (*finder) of earlier batches
+type structInfo struct {
+	fieldInfo                   // the root
+	columns     map[string]bool // the column names of all members
+	jsonFields  []jsonField     // the fields, flattened for decoding JSON objects
+	rowScanners sync.Pool       // caches the field-to-column matches (*finder) of earlier batches
 
 	hasUnmarshaler bool // whether some type in the tree decodes itself with an Unmarshal method
 
@@ -22,63 +22,63 @@ type tree struct {
 	fieldsErr error
 }
 
-// rowTrees and objectTrees cache a *tree per reflect.Type.
-var rowTrees, objectTrees sync.Map
+// rowStructCache and jsonStructCache cache a *tree per reflect.Type.
+var rowStructCache, jsonStructCache sync.Map
 
-// rowTreeOf returns the tree for a struct type that is stored in the columns of a batch.
-func rowTreeOf(t reflect.Type) (*tree, error) {
-	if known, ok := rowTrees.Load(t); ok {
-		return known.(*tree), nil
+// rowStructInfo returns the tree for a struct type that is stored in the columns of a batch.
+func rowStructInfo(t reflect.Type) (*structInfo, error) {
+	if known, ok := rowStructCache.Load(t); ok {
+		return known.(*structInfo), nil
 	}
-	return buildTree(member{typ: t}, &rowTrees)
+	return buildStructInfo(fieldInfo{typ: t}, &rowStructCache)
 }
 
-// objectTreeOf returns the tree for a struct type that is decoded from a JSON object.
-func objectTreeOf(t reflect.Type) (*tree, error) {
-	if known, ok := objectTrees.Load(t); ok {
-		return known.(*tree), nil
+// jsonStructInfo returns the tree for a struct type that is decoded from a JSON object.
+func jsonStructInfo(t reflect.Type) (*structInfo, error) {
+	if known, ok := jsonStructCache.Load(t); ok {
+		return known.(*structInfo), nil
 	}
-	return buildTree(member{typ: t, inJSON: true}, &objectTrees)
+	return buildStructInfo(fieldInfo{typ: t, inJSON: true}, &jsonStructCache)
 }
 
-// scanTreeOf is like rowTreeOf, but also accepts a row type without usable fields if it has UnmarshalJSON.
-func scanTreeOf(t reflect.Type) (*tree, error) {
-	root, err := rowTreeOf(t)
-	if err != nil && methodsOf(t).json {
-		withoutFields := member{typ: t, path: pathOfRoot(t)}
-		return &tree{member: withoutFields, hasUnmarshaler: true, fieldsErr: err}, nil
+// scanStructInfo is like rowStructInfo, but also accepts a row type without usable fields if it has UnmarshalJSON.
+func scanStructInfo(t reflect.Type) (*structInfo, error) {
+	root, err := rowStructInfo(t)
+	if err != nil && unmarshalersOf(t).json {
+		withoutFields := fieldInfo{typ: t, path: typeDisplayName(t)}
+		return &structInfo{fieldInfo: withoutFields, hasUnmarshaler: true, fieldsErr: err}, nil
 	}
 	return root, err
 }
 
-// buildTree builds the tree for root.typ, and stores it in the cache.
-func buildTree(root member, cache *sync.Map) (*tree, error) {
+// buildStructInfo builds the tree for root.typ, and stores it in the cache.
+func buildStructInfo(root fieldInfo, cache *sync.Map) (*structInfo, error) {
 	t := root.typ
 	if t.Kind() != reflect.Struct {
 		return nil, fmt.Errorf("batch: row type %v is not a struct", t)
 	}
-	root.path = pathOfRoot(t)
-	if err := root.addFields(t, scope{}); err != nil {
+	root.path = typeDisplayName(t)
+	if err := root.addFields(t, structScope{}); err != nil {
 		return nil, err
 	}
-	built := &tree{
-		member:         root,
+	built := &structInfo{
+		fieldInfo:      root,
 		columns:        map[string]bool{},
-		keys:           root.keyFields(nil),
+		jsonFields:     root.flattenJSONFields(nil),
 		hasUnmarshaler: containsUnmarshaler(t, map[reflect.Type]bool{}),
 	}
-	root.addColumns(built.columns)
+	root.collectColumnNames(built.columns)
 	cache.Store(t, built)
 	return built, nil
 }
 
-// pathOfRoot returns the name of a row type in error messages, which is "struct" for an anonymous type.
-func pathOfRoot(t reflect.Type) string { return cmp.Or(t.Name(), "struct") }
+// typeDisplayName returns the name of a row type in error messages, which is "struct" for an anonymous type.
+func typeDisplayName(t reflect.Type) string { return cmp.Or(t.Name(), "struct") }
 
-// addColumns adds the columns of the member, and of those within it, to a set.
-func (m *member) addColumns(dst map[string]bool) {
-	dst[m.column] = true
-	for _, field := range m.members {
-		field.addColumns(dst)
+// collectColumnNames adds the columns of the member, and of those within it, to a set.
+func (fi *fieldInfo) collectColumnNames(dst map[string]bool) {
+	dst[fi.column] = true
+	for _, field := range fi.subfields {
+		field.collectColumnNames(dst)
 	}
 }

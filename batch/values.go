@@ -14,7 +14,7 @@ import (
 // the types used in files: int to Int64, and bool to Uint8 with 0 or 1. For text, see [Strings].
 func Values[T Element | int | bool](name string, values []T, shape ...int) Column {
 	c := Column{Field: Field{Name: name, Shape: shape}}
-	c.Type, c.Data = encode(values)
+	c.Type, c.Data = encodeValues(values)
 	_, c.Bool = any(values).([]bool)
 	valuesPerRow := c.Field.Values()
 	if valuesPerRow > 0 {
@@ -30,10 +30,10 @@ func Values[T Element | int | bool](name string, values []T, shape ...int) Colum
 // differ in length, to be passed to [From].
 func Ragged[T Element | int | bool](name string, rows [][]T) Column {
 	c := Column{Field: Field{Name: name, Shape: []int{-1}}, Rows: len(rows), Offsets: make([]int32, 1, len(rows)+1)}
-	c.Type, _ = encode[T](nil) // only the type is needed
+	c.Type, _ = encodeValues[T](nil) // only the type is needed
 	_, c.Bool = any(rows).([][]bool)
 	for _, row := range rows {
-		_, data := encode(row)
+		_, data := encodeValues(row)
 		c.Data = append(c.Data, data...)
 		c.Offsets = append(c.Offsets, c.Offsets[len(c.Offsets)-1]+int32(len(row)))
 	}
@@ -50,8 +50,8 @@ func Strings(name string, texts []string) Column {
 	return Ragged(name, rows)
 }
 
-// encode returns the type and the bytes of a column with these values.
-func encode[T Element | int | bool](values []T) (Type, []byte) {
+// encodeValues returns the type and the bytes of a column with these values.
+func encodeValues[T Element | int | bool](values []T) (Type, []byte) {
 	switch values := any(values).(type) {
 	case []int:
 		wide := make([]int64, len(values))

@@ -6,23 +6,23 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// indexed is implemented by Plans that offer random access to their steps, such as a pipeline's plan.
+// indexedPlan is implemented by Plans that offer random access to their steps, such as a pipeline's plan.
 // The workers then compute each step's sample list in parallel, so that the single goroutine that
 // schedules the steps does not become a bottleneck.
-type indexed interface {
+type indexedPlan interface {
 	// Indexed returns the number of steps in an epoch, and a function that computes a step and is safe for
 	// concurrent use. If at is nil, the loader falls back on Plan.Epoch.
 	Indexed(epoch int) (steps int, at func(index int) batch.Step)
 }
 
-// stepsOf returns the steps of an epoch, starting at index skip. If at is not nil, the steps are
+// epochSteps returns the steps of an epoch, starting at index skip. If at is not nil, the steps are
 // placeholders without samples, and the caller must call at to get each complete step.
-func stepsOf(plan Plan, epoch, skip int) (steps iter.Seq[batch.Step], at func(index int) batch.Step) {
+func epochSteps(plan Plan, epoch, skip int) (steps iter.Seq[batch.Step], stepAt func(index int) batch.Step) {
 	n := 0
-	if p, ok := plan.(indexed); ok && skip >= 0 { // a negative skip is left for plan.Epoch to reject
-		n, at = p.Indexed(epoch)
+	if p, ok := plan.(indexedPlan); ok && skip >= 0 { // a negative skip is left for plan.Epoch to reject
+		n, stepAt = p.Indexed(epoch)
 	}
-	if at == nil {
+	if stepAt == nil {
 		return plan.Epoch(epoch, skip), nil
 	}
 	return func(yield func(batch.Step) bool) {
@@ -31,5 +31,5 @@ func stepsOf(plan Plan, epoch, skip int) (steps iter.Seq[batch.Step], at func(in
 				return
 			}
 		}
-	}, at
+	}, stepAt
 }

@@ -52,13 +52,13 @@ type Loader[T any] struct {
 	totals   Stats   // running totals, without Ready and without the waits that are still in progress
 	readySum float64 // Stats.Ready, summed over all steps
 	// waitingSince maps each loop that is waiting for a batch to the time when it started waiting.
-	waitingSince map[*run[T]]time.Time
+	waitingSince map[*iteration[T]]time.Time
 }
 
 // New returns a loader that calls fetch for each step of the plan.
 func New[T any](plan Plan, fetch Fetch[T], cfg Config) *Loader[T] {
-	cfg.prepare(plan)
-	return &Loader[T]{plan: plan, fetch: fetch, cfg: cfg, waitingSince: map[*run[T]]time.Time{}}
+	cfg.setDefaults(plan)
+	return &Loader[T]{plan: plan, fetch: fetch, cfg: cfg, waitingSince: map[*iteration[T]]time.Time{}}
 }
 
 // Epoch yields the batches of one epoch, starting at step index skip. It is
@@ -83,7 +83,7 @@ func (l *Loader[T]) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[T, err
 // When the loop ends, the context of running fetches is cancelled. The loop
 // waits for them to return and releases batches that it didn't use.
 func (l *Loader[T]) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[T, error] {
-	return l.loop(ctx, stepPosition{Epoch: first, Step: skip}, planEpochs[T](l.plan, end))
+	return l.iterate(ctx, stepPosition{Epoch: first, Step: skip}, newEpochProducer[T](l.plan, end))
 }
 
 // Error identifies the step at which loading failed or was cancelled. If the plan itself failed,

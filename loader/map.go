@@ -40,19 +40,19 @@ func Map[S, T any](ctx context.Context, source func(context.Context) iter.Seq2[S
 // The source's statistics treat the Mapper as their loop: Wait is the time that the Mapper waited for the source, and
 // a slow prepare shows up as Work.
 type Mapper[T any] struct {
-	loader *Loader[T]
-	plan   planner[T]
+	loader  *Loader[T]
+	produce producer[T]
 }
 
 // NewMapper returns a Mapper that calls prepare for each item of source. [Map] describes the arguments.
 func NewMapper[S, T any](source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error), cfg Config) *Mapper[T] {
 	// The loader has no Plan or Fetch, because the planner supplies each item together with its fetch function.
-	return &Mapper[T]{loader: New[T](nil, nil, cfg), plan: planItems(source, prepare)}
+	return &Mapper[T]{loader: New[T](nil, nil, cfg), produce: newItemProducer(source, prepare)}
 }
 
 // All yields the prepared items in the source's order, as [Map] does. Each loop calls the source again.
 func (m *Mapper[T]) All(ctx context.Context) iter.Seq2[T, error] {
-	return m.loader.loop(ctx, stepPosition{Epoch: 0, Step: 0}, m.plan)
+	return m.loader.iterate(ctx, stepPosition{Epoch: 0, Step: 0}, m.produce)
 }
 
 // Stats returns the statistics of all loops so far. It may be called at any time. Wait includes
@@ -62,17 +62,17 @@ func (m *Mapper[T]) Stats() Stats { return m.loader.Stats() }
 // Pace returns the current prefetch settings and wait times, as [Loader.Pace] does.
 func (m *Mapper[T]) Pace() Pace { return m.loader.Pace() }
 
-// planItems returns the planner of a Mapper: the function that reads the source on its own goroutine, and sends
+// newItemProducer returns the planner of a Mapper: the function that reads the source on its own goroutine, and sends
 // one task per item to the workers. It counts the items in at.Step, which is where a failure is reported.
 //
 // A task carries an item through prepare to the loop, and is then reused, so the number of tasks limits
 // prefetching. The planner reserves a task before reading each item, because an item cannot be put back.
-func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error)) planner[T] {
-	return func(ctx context.Context, r *run[T], at *stepPosition) error {
+func newItemProducer[S, T any](source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error)) producer[T] {
+	return func(ctx context.Context, it *iteration[T], pos *stepPosition) error {
 		// unstarted is a semaphore with one entry for each item that no worker has started on, including the item
 		// being read. The memory of these items cannot be measured, so the limit does not grow with the prefetch depth.
-		unstarted := make(chan struct{}, r.pacer.Settings.Depth+1)
-		reserved, err := r.reserveTask(ctx, unstarted)
+		backlog := make(chan struct{}, it.pacer.Settings.Depth+1)
+		reserved, err := it.reserveTask(ctx, backlog)
 		if err != nil {
 			return err
 		}
@@ -81,16 +81,16 @@ func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepa
 				return err
 			}
 			t := reserved
-			t.step.Index = at.Step
-			t.retain(item)
+			t.step.Index = pos.Step
+			t.retainInput(item)
 			t.fetch = func(ctx context.Context, _ batch.Step) (T, error) {
 				t.fetch = nil // drop this closure, so that the item can be garbage collected
-				<-unstarted   // a worker has started on the item
+				<-backlog     // a worker has started on the item
 				return prepare(ctx, item)
 			}
-			r.send(t)
-			at.Step++
-			if reserved, err = r.reserveTask(ctx, unstarted); err != nil {
+			it.submit(t)
+			pos.Step++
+			if reserved, err = it.reserveTask(ctx, backlog); err != nil {
 				return err
 			}
 		}
@@ -99,10 +99,10 @@ func planItems[S, T any](source func(context.Context) iter.Seq2[S, error], prepa
 }
 
 // reserveTask adds an entry to the semaphore unstarted, and then waits for a free task. It fails once ctx has ended.
-func (r *run[T]) reserveTask(ctx context.Context, unstarted chan<- struct{}) (*task[T], error) {
+func (it *iteration[T]) reserveTask(ctx context.Context, backlog chan<- struct{}) (*task[T], error) {
 	select {
-	case unstarted <- struct{}{}:
+	case backlog <- struct{}{}:
 	case <-ctx.Done(): // awaitFreeTask returns the error
 	}
-	return r.awaitFreeTask(ctx)
+	return it.awaitFreeTask(ctx)
 }

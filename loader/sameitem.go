@@ -13,10 +13,12 @@ type refCounted interface {
 
 // isSameItem reports whether Map's prepare function returned its input unchanged, in which case it must be
 // released only once. The == operator would not work, because an item may contain a slice or a NaN.
-func isSameItem(item, result any) bool { return isCopy(reflect.ValueOf(item), reflect.ValueOf(result)) }
+func isSameItem(item, result any) bool {
+	return isShallowCopy(reflect.ValueOf(item), reflect.ValueOf(result))
+}
 
-// isCopy reports whether b is a shallow copy of a. Slices, maps and functions are compared by address.
-func isCopy(a, b reflect.Value) bool {
+// isShallowCopy reports whether b is a shallow copy of a. Slices, maps and functions are compared by address.
+func isShallowCopy(a, b reflect.Value) bool {
 	if !a.IsValid() || !b.IsValid() {
 		return a.IsValid() == b.IsValid()
 	}
@@ -26,20 +28,20 @@ func isCopy(a, b reflect.Value) bool {
 	switch a.Kind() {
 	case reflect.Struct:
 		for i := range a.NumField() {
-			if !isCopy(a.Field(i), b.Field(i)) {
+			if !isShallowCopy(a.Field(i), b.Field(i)) {
 				return false
 			}
 		}
 		return true
 	case reflect.Array:
 		for i := range a.Len() {
-			if !isCopy(a.Index(i), b.Index(i)) {
+			if !isShallowCopy(a.Index(i), b.Index(i)) {
 				return false
 			}
 		}
 		return true
 	case reflect.Interface:
-		return isCopy(a.Elem(), b.Elem())
+		return isShallowCopy(a.Elem(), b.Elem())
 	case reflect.Slice:
 		return a.Pointer() == b.Pointer() && a.Len() == b.Len()
 	case reflect.Map, reflect.Func:

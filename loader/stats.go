@@ -76,34 +76,34 @@ func (l *Loader[T]) recordFetch(idle, fetch time.Duration) {
 }
 
 // beginWait makes Stats include the wait of loop r, which is about to block.
-func (l *Loader[T]) beginWait(r *run[T], waitStart time.Time) {
+func (l *Loader[T]) beginWait(it *iteration[T], waitStart time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.waitingSince[r] = waitStart
+	l.waitingSince[it] = waitStart
 }
 
 // endWait records a finished wait and returns its duration. The caller must hold l.mu. Reading the clock
 // under the lock ensures that Stats.Wait never decreases.
-func (l *Loader[T]) endWait(r *run[T], waitStart time.Time) time.Duration {
+func (l *Loader[T]) endWait(it *iteration[T], waitStart time.Time) time.Duration {
 	wait := time.Since(waitStart)
-	delete(l.waitingSince, r)
+	delete(l.waitingSince, it)
 	l.totals.Wait += wait
 	return wait
 }
 
 // endWaitWithoutBatch records the wait of a loop that gets no more batches, if it was blocked.
-func (l *Loader[T]) endWaitWithoutBatch(r *run[T]) {
+func (l *Loader[T]) endWaitWithoutBatch(it *iteration[T]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if waitStart, ok := l.waitingSince[r]; ok {
-		l.endWait(r, waitStart)
+	if waitStart, ok := l.waitingSince[it]; ok {
+		l.endWait(it, waitStart)
 	}
 }
 
 // recordDelivery records the delivery of a batch, and returns how long the loop waited for it.
 // ready is the number of fetched batches that were waiting when the loop asked for this one.
-func (l *Loader[T]) recordDelivery(r *run[T], waitStart time.Time, rows int, value any, ready int64) time.Duration {
-	bytes := bytesOf(value)
+func (l *Loader[T]) recordDelivery(it *iteration[T], waitStart time.Time, rows int, value any, queueLength int64) time.Duration {
+	bytes := sizeInBytes(value)
 	if b, ok := value.(*batch.Batch); ok && b != nil && b.Samples != nil {
 		rows = b.Rows() // the fetch may have dropped bad samples
 	}
@@ -112,8 +112,8 @@ func (l *Loader[T]) recordDelivery(r *run[T], waitStart time.Time, rows int, val
 	l.totals.Steps++
 	l.totals.Samples += rows
 	l.totals.Bytes += int64(bytes)
-	l.readySum += float64(ready)
-	return l.endWait(r, waitStart)
+	l.readySum += float64(queueLength)
+	return l.endWait(it, waitStart)
 }
 
 // recordWork records the duration of one loop body.

@@ -94,7 +94,7 @@ func (f *Feeder) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*ba
 			yield(nil, errors.New("pinned: the feeder is closed"))
 			return
 		}
-		it := &iteration{Feeder: f, ctx: ctx, body: newLoopBody(ctx, f, yield)}
+		it := &iteration{Feeder: f, ctx: ctx, consumer: newConsumer(ctx, f, yield)}
 		defer it.finish()
 		it.run(first, skip, end)
 	}

@@ -20,14 +20,14 @@ type deviceBuffers struct {
 func (b *deviceBuffers) count() int { return len(b.mem) }
 
 // get returns the given number of bytes of the i-th buffer. It allocates or enlarges the buffer if necessary.
-func (b *deviceBuffers) get(i, bytes int) (Mem, error) {
+func (b *deviceBuffers) get(i, size int) (Mem, error) {
 	// Even an empty batch gets 1 byte, because Len 0 means unallocated.
-	if needed := max(1, bytes); b.mem[i].Len < needed {
+	if needed := max(1, size); b.mem[i].Len < needed {
 		if err := b.reallocate(i, needed); err != nil {
 			return Mem{}, err
 		}
 	}
-	return b.mem[i].Slice(0, bytes), nil
+	return b.mem[i].Slice(0, size), nil
 }
 
 // reallocate replaces the i-th buffer with one of at least the given size.

@@ -18,7 +18,7 @@ import (
 //
 //  1. startCopy queues its copy to a free buffer.
 //  2. deliverOldest makes the compute stream wait for that copy.
-//  3. runBody runs the loop body, and then makes later copies wait for the compute that the body queued.
+//  3. yieldAndSync runs the loop body, and then makes later copies wait for the compute that the body queued.
 //     That makes it safe to reuse the buffer.
 //  4. retireOldest waits for the copy to end, and releases the batch in host memory.
 //
@@ -30,12 +30,12 @@ import (
 type iteration struct {
 	*Feeder
 	ctx        context.Context
-	body       *loopBody     // body.ended is set once it has exited the loop or has received an error
+	consumer   *consumer     // body.ended is set once it has exited the loop or has received an error
 	pending    []pendingCopy // running copies, in order; at most one for each buffer
 	nextBuffer int           // index of the next buffer to fill
 
 	// When the loop ends, finish hands both of these errors to the Feeder, for Close to return.
-	heldBackCopyErr error // from a copy that could not be started; cleared if the loop receives it
+	deferredCopyErr error // from a copy that could not be started; cleared if the loop receives it
 	savedErr        error // from saveForClose
 }
 
@@ -51,40 +51,40 @@ type pendingCopy struct {
 
 // run copies the batches of the source and delivers them to the loop body. It covers epochs first to end-1, and
 // skips the first skip batches of epoch first.
-func (it *iteration) run(first, skip, end int) {
+func (it *iteration) run(firstEpoch, skip, endEpoch int) {
 	// Compute from the previous loop may still read the buffers, so new copies must wait for it.
 	// That loop normally arranged this already, but its call to DelayCopies may have failed.
 	if err := it.dev.DelayCopies(); err != nil {
-		it.fail(fmt.Errorf("pinned: epoch %d: failed to synchronize data transfers with computation on the device: %w", first, err))
+		it.reportError(fmt.Errorf("pinned: epoch %d: failed to synchronize data transfers with computation on the device: %w", firstEpoch, err))
 		return
 	}
-	heldBack := it.copyAndDeliver(first, skip, end)
+	deferredErr := it.copyAndDeliver(firstEpoch, skip, endEpoch)
 	// Copies run ahead of the body, so the last batches are still pending.
-	for !it.body.ended && len(it.pending) > 0 {
+	for !it.consumer.ended && len(it.pending) > 0 {
 		it.deliverOldest()
 	}
-	if heldBack != nil && !it.body.ended {
-		it.heldBackCopyErr = nil // the loop receives the error now, so Close need not report it
-		it.body.sendError(heldBack)
+	if deferredErr != nil && !it.consumer.ended {
+		it.deferredCopyErr = nil // the loop receives the error now, so Close need not report it
+		it.consumer.yieldError(deferredErr)
 	}
 }
 
 // copyAndDeliver starts a copy for each batch of the source. Whenever all buffers are in use, it delivers the oldest
 // batch to the loop. It stops at the first error from the source or from starting a copy.
 // A panic in the source becomes an error too.
-func (it *iteration) copyAndDeliver(first, skip, end int) (err error) {
+func (it *iteration) copyAndDeliver(firstEpoch, skip, endEpoch int) (err error) {
 	defer func() {
-		if bodyPanicked := it.body.running; bodyPanicked { // running stays true if the body does not return
+		if bodyPanicked := it.consumer.running; bodyPanicked { // running stays true if the body does not return
 			return // let the body's panic continue
 		}
 		if v := recover(); v != nil {
-			err = fmt.Errorf("pinned: epoch %d: the batch source panicked: %v\n%s", first, v, debug.Stack())
-			if it.body.ended { // the source panicked while stopping
+			err = fmt.Errorf("pinned: epoch %d: the batch source panicked: %v\n%s", firstEpoch, v, debug.Stack())
+			if it.consumer.ended { // the source panicked while stopping
 				it.saveForClose(err)
 			}
 		}
 	}()
-	for host, err := range it.source(it.ctx, first, skip, end) {
+	for host, err := range it.source(it.ctx, firstEpoch, skip, endEpoch) {
 		if err != nil {
 			return err
 		}
@@ -94,7 +94,7 @@ func (it *iteration) copyAndDeliver(first, skip, end int) (err error) {
 		}
 		if len(it.pending) == it.buffers.count() {
 			it.deliverOldest()
-			if it.body.ended {
+			if it.consumer.ended {
 				return nil
 			}
 		}
@@ -103,34 +103,34 @@ func (it *iteration) copyAndDeliver(first, skip, end int) (err error) {
 }
 
 // startCopy begins copying a batch to the next buffer.
-func (it *iteration) startCopy(host *batch.Batch) error {
+func (it *iteration) startCopy(src *batch.Batch) error {
 	defer trace.StartRegion(it.ctx, copyRegion).End()
-	mem, err := it.buffers.get(it.nextBuffer, host.Bytes())
+	mem, err := it.buffers.get(it.nextBuffer, src.Bytes())
 	if err != nil {
-		return stepError(host.Step, "failed to allocate device memory", err)
+		return stepError(src.Step, "failed to allocate device memory", err)
 	}
-	fence, err := it.dev.Copy(mem, host.Slab)
+	fence, err := it.dev.Copy(mem, src.Slab)
 	if err != nil {
-		it.heldBackCopyErr = stepError(host.Step, "failed to copy the batch", err)
-		return it.heldBackCopyErr
+		it.deferredCopyErr = stepError(src.Step, "failed to copy the batch", err)
+		return it.deferredCopyErr
 	}
-	host.Retain()
-	it.pending = append(it.pending, pendingCopy{device: withMemory(host, mem), host: host, fence: fence, delivery: host.Traits.Delivery})
+	src.Retain()
+	it.pending = append(it.pending, pendingCopy{device: newDeviceBatch(src, mem), host: src, fence: fence, delivery: src.Traits.Delivery})
 	it.nextBuffer = (it.nextBuffer + 1) % it.buffers.count()
 	return nil
 }
 
-// withMemory returns a batch that has the metadata of host, and its data in mem.
-func withMemory(host *batch.Batch, mem Mem) *batch.Batch {
+// newDeviceBatch returns a batch that has the metadata of host, and its data in mem.
+func newDeviceBatch(src *batch.Batch, mem Mem) *batch.Batch {
 	return &batch.Batch{
-		Step:    host.Step,
-		Sources: host.Sources,
-		Origins: host.Origins,
-		Dropped: host.Dropped,
-		Nulls:   host.Nulls,
-		Kinds:   host.Kinds,
-		Traits:  host.Traits,
-		Layout:  host.Layout,
+		Step:    src.Step,
+		Sources: src.Sources,
+		Origins: src.Origins,
+		Dropped: src.Dropped,
+		Nulls:   src.Nulls,
+		Kinds:   src.Kinds,
+		Traits:  src.Traits,
+		Layout:  src.Layout,
 		Slab:    mem.Bytes,
 		Addr:    mem.Addr,
 	}
@@ -141,25 +141,25 @@ func (it *iteration) deliverOldest() {
 	oldest := it.pending[0]
 	b := oldest.device
 	if it.ctx.Err() != nil {
-		it.fail(stepError(b.Step, "failed to deliver the batch", context.Cause(it.ctx)))
+		it.reportError(stepError(b.Step, "failed to deliver the batch", context.Cause(it.ctx)))
 		return
 	}
 	if err := oldest.fence.DelayCompute(); err != nil {
-		it.fail(stepError(b.Step, "failed to make the compute stream wait for the copy", err))
+		it.reportError(stepError(b.Step, "failed to make the compute stream wait for the copy", err))
 		return
 	}
 	// Slab is set only if the host can read device memory. The body may then read it, so the data must have arrived.
 	if b.Slab != nil {
 		if err := it.makeReadable(oldest); err != nil {
-			it.fail(err)
+			it.reportError(err)
 			return
 		}
 	}
 	it.pending[0].delivery = nil
-	delayErr := it.runBody(b)
+	delayErr := it.yieldAndSync(b)
 	copyErr := it.retireOldest()
 	if err := errors.Join(delayErr, copyErr); err != nil {
-		it.fail(err)
+		it.reportError(err)
 	}
 }
 
@@ -190,18 +190,18 @@ func (it *iteration) makeReadable(oldest pendingCopy) error {
 	return stepError(b.Step, "failed to copy the batch", err)
 }
 
-// runBody runs the loop body with b. Afterward, even if the body panicked, it makes later copies wait for
+// yieldAndSync runs the loop body with b. Afterward, even if the body panicked, it makes later copies wait for
 // the compute that the body queued. It returns an error only if that fails.
-func (it *iteration) runBody(b *batch.Batch) (err error) {
+func (it *iteration) yieldAndSync(b *batch.Batch) (err error) {
 	defer func() {
 		if err = it.dev.DelayCopies(); err != nil {
 			err = stepError(b.Step, "failed to synchronize data transfers with computation on the device", err)
 		}
-		if bodyPanicked := it.body.running; bodyPanicked { // then the caller never sees err
+		if bodyPanicked := it.consumer.running; bodyPanicked { // then the caller never sees err
 			it.saveForClose(err)
 		}
 	}()
-	it.body.sendBatch(b)
+	it.consumer.yieldBatch(b)
 	return nil
 }
 
@@ -221,19 +221,19 @@ func (it *iteration) retireOldest() error {
 
 // finish waits for the remaining copies after the loop has ended, and hands the undelivered errors to the Feeder.
 func (it *iteration) finish() {
-	defer it.body.close()
+	defer it.consumer.close()
 	for len(it.pending) > 0 {
 		it.saveForClose(it.retireOldest())
 	}
-	it.Feeder.lateErr = errors.Join(it.Feeder.lateErr, it.heldBackCopyErr, it.savedErr)
+	it.Feeder.lateErr = errors.Join(it.Feeder.lateErr, it.deferredCopyErr, it.savedErr)
 }
 
-// fail passes an error to the loop, or to Close if the loop has ended.
-func (it *iteration) fail(err error) {
-	if it.body.ended {
+// reportError passes an error to the loop, or to Close if the loop has ended.
+func (it *iteration) reportError(err error) {
+	if it.consumer.ended {
 		it.saveForClose(err)
 	} else {
-		it.body.sendError(err)
+		it.consumer.yieldError(err)
 	}
 }
 
@@ -243,6 +243,6 @@ func (it *iteration) saveForClose(err error) {
 }
 
 // stepError adds the step and the failed operation to an error.
-func stepError(step batch.Step, failure string, err error) error {
-	return fmt.Errorf("pinned: epoch %d, step %d: %s: %w", step.Epoch, step.Index, failure, err)
+func stepError(step batch.Step, message string, err error) error {
+	return fmt.Errorf("pinned: epoch %d, step %d: %s: %w", step.Epoch, step.Index, message, err)
 }

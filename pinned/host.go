@@ -81,7 +81,7 @@ func (f *hostFence) DelayCompute() error {
 // DelayCopies makes later copies wait for the compute queued so far. It returns
 // at once.
 func (h *Host) DelayCopies() error {
-	computed := h.compute.flushed() // closed once the compute queued so far has run
+	computed := h.compute.barrier() // closed once the compute queued so far has run
 	if !h.copies.push(func() { <-computed }) {
 		return errClosed
 	}
@@ -96,14 +96,14 @@ func (h *Host) DelayCopies() error {
 func (h *Host) Queue(f func()) { h.queueCompute(f, h.recordPanic) }
 
 // recordPanic saves the first panic of a function passed to Queue. panicked is nil if the function returned normally.
-func (h *Host) recordPanic(panicked any) {
-	if panicked == nil {
+func (h *Host) recordPanic(panicValue any) {
+	if panicValue == nil {
 		return
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.panicErr == nil {
-		h.panicErr = fmt.Errorf("pinned: a function on the compute stream panicked: %v\n%s", panicked, debug.Stack())
+		h.panicErr = fmt.Errorf("pinned: a function on the compute stream panicked: %v\n%s", panicValue, debug.Stack())
 	}
 }
 
@@ -126,7 +126,7 @@ var errGoexit = errors.New("the function passed to Host.Queue did not finish bec
 
 // queueCompute queues f on the compute stream. After f, it calls ended with the value of f's panic, or nil.
 // If f calls runtime.Goexit, the value is errGoexit.
-func (h *Host) queueCompute(f func(), ended func(panicked any)) {
+func (h *Host) queueCompute(f func(), onDone func(panicked any)) {
 	queued := h.compute.push(func() {
 		returned := false
 		defer func() {
@@ -134,7 +134,7 @@ func (h *Host) queueCompute(f func(), ended func(panicked any)) {
 			if p == nil && !returned {
 				p = errGoexit
 			}
-			ended(p)
+			onDone(p)
 		}()
 		f()
 		returned = true
@@ -147,7 +147,7 @@ func (h *Host) queueCompute(f func(), ended func(panicked any)) {
 // Sync waits for all copies and compute queued so far. It fails if a function
 // passed to Queue has ever panicked.
 func (h *Host) Sync() error {
-	copied, computed := h.copies.flushed(), h.compute.flushed()
+	copied, computed := h.copies.barrier(), h.compute.barrier()
 	<-copied
 	<-computed
 	h.mu.Lock()

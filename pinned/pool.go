@@ -55,9 +55,9 @@ type PoolStats struct {
 
 // slab is a piece of host memory.
 type slab struct {
-	mem      []byte
-	lent     int  // number of bytes that the last Get handed out
-	returned bool // whether Put was called after the last Get
+	mem          []byte
+	requestedLen int  // number of bytes that the last Get handed out
+	returned     bool // whether Put was called after the last Get
 }
 
 // NewPool returns an empty pool. The caller closes it after the last Put and
@@ -98,7 +98,7 @@ func (p *Pool) Get(n int) ([]byte, error) {
 	if wasPoisoned && bytes.Count(s.mem, []byte{poison}) != len(s.mem) {
 		panic(fmt.Sprintf("pinned: a buffer of %d bytes was modified after Put; do not use a batch after releasing it", len(s.mem)))
 	}
-	s.lent, s.returned = n, false
+	s.requestedLen, s.returned = n, false
 	p.stats.InUse++
 	p.stats.InUseBytes += len(s.mem)
 	p.peakInUse = max(p.peakInUse, p.stats.InUseBytes)
@@ -128,8 +128,8 @@ func (p *Pool) Put(b []byte) {
 		panic(fmt.Sprintf("pinned: Put called on a buffer of %d bytes that does not belong to this pool", len(b)))
 	case s.returned:
 		panic(fmt.Sprintf("pinned: Put called on a buffer of %d bytes that is already free", len(b)))
-	case s.lent != len(b):
-		panic(fmt.Sprintf("pinned: Put called on %d bytes of a %d-byte buffer; pass the entire buffer", len(b), s.lent))
+	case s.requestedLen != len(b):
+		panic(fmt.Sprintf("pinned: Put called on %d bytes of a %d-byte buffer; pass the entire buffer", len(b), s.requestedLen))
 	}
 	if p.cfg.Poison {
 		for i := range s.mem {

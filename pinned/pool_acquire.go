@@ -39,20 +39,20 @@ func (p *Pool) acquire(size int) (*slab, error) {
 
 // acquireWhenFull continues acquire after allocating has failed with err, because the pool has reached
 // its limit or the device is out of memory.
-func (p *Pool) acquireWhenFull(size int, err error) (*slab, error) {
+func (p *Pool) acquireWhenFull(size int, allocErr error) (*slab, error) {
 	if larger, ok := p.free.nextSizeAbove(size); ok {
 		return p.free.take(larger), nil
 	}
 	if s := p.free.take(size); s != nil { // Put may have run while allocate had released the lock
 		return s, nil
 	}
-	for p.tryToMakeSpace(size) {
+	for p.evictSmallest(size) {
 		var s *slab
-		if s, err = p.allocate(size); err == nil {
+		if s, allocErr = p.allocate(size); allocErr == nil {
 			return s, nil
 		}
 	}
-	return nil, err
+	return nil, allocErr
 }
 
 // exceedsTwicePeak reports whether a new slab of this size would take the pool beyond twice its peak usage.
@@ -83,9 +83,9 @@ func (p *Pool) shrinkToTwicePeak(size int) {
 	}
 }
 
-// tryToMakeSpace frees the smallest free slab to make space for a new one of this size, and reports whether it did.
+// evictSmallest frees the smallest free slab to make space for a new one of this size, and reports whether it did.
 // It frees nothing if the new slab would exceed the limit even with all free slabs gone.
-func (p *Pool) tryToMakeSpace(size int) bool {
+func (p *Pool) evictSmallest(size int) bool {
 	availableAtBest := p.cfg.Limit - p.stats.InUseBytes - p.pendingBytes
 	if p.cfg.Limit > 0 && size > availableAtBest {
 		return false
@@ -147,7 +147,7 @@ func (p *Pool) unregister(s *slab) {
 
 // withoutLock releases p.mu during a slow device call for a slab of this size, so that Put is not blocked.
 // During the call, the slab counts toward the limit, and Close waits.
-func (p *Pool) withoutLock(size int, call func()) {
+func (p *Pool) withoutLock(size int, fn func()) {
 	p.pendingBytes += size
 	p.mu.Unlock()
 	defer func() {
@@ -155,7 +155,7 @@ func (p *Pool) withoutLock(size int, call func()) {
 		p.pendingBytes -= size
 		p.pendingDone.Broadcast()
 	}()
-	call()
+	fn()
 }
 
 // freeSlabs holds the slabs that are not in use, by size.

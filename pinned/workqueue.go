@@ -13,60 +13,60 @@ import "sync"
 // The list only synchronizes in one direction, from push to the goroutine, so every missing wait is reported.
 type workQueue struct {
 	mu   sync.Mutex    // protects last
-	last *link         // the empty link that the next push fills; nil once the queue is stopped
+	last *queueNode    // the empty link that the next push fills; nil once the queue is stopped
 	done chan struct{} // closed when the goroutine has reached the end of a stopped queue
 }
 
-// A link is a node of the list. The goroutine waits on an empty link until push fills it.
-type link struct {
+// A queueNode is a node of the list. The goroutine waits on an empty link until push fills it.
+type queueNode struct {
 	filled chan struct{} // closed when the fields below are set
-	do     func()        // nil marks the end of a stopped queue
-	next   *link
+	fn     func()        // nil marks the end of a stopped queue
+	next   *queueNode
 }
 
-func newLink() *link { return &link{filled: make(chan struct{})} }
+func newQueueNode() *queueNode { return &queueNode{filled: make(chan struct{})} }
 
 func newWorkQueue() *workQueue {
-	q := &workQueue{last: newLink(), done: make(chan struct{})}
+	q := &workQueue{last: newQueueNode(), done: make(chan struct{})}
 	go q.run(q.last)
 	return q
 }
 
 // run calls the queued functions, starting at current, until the queue is stopped.
-func (q *workQueue) run(current *link) {
+func (q *workQueue) run(current *queueNode) {
 	defer func() {
 		// If current.do has ended this goroutine with runtime.Goexit, as t.FailNow does, continue on a new one.
-		if exitedEarly := current.do != nil; exitedEarly {
+		if exitedEarly := current.fn != nil; exitedEarly {
 			go q.run(current.next)
 		}
 	}()
 	for {
 		<-current.filled
-		if current.do == nil {
+		if current.fn == nil {
 			close(q.done)
 			return
 		}
-		current.do()
+		current.fn()
 		current = current.next
 	}
 }
 
 // push queues do, which must not be nil. It returns false if the queue is stopped.
-func (q *workQueue) push(do func()) bool {
+func (q *workQueue) push(fn func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.last == nil {
 		return false
 	}
 	current := q.last
-	q.last = newLink()
-	current.do, current.next = do, q.last
+	q.last = newQueueNode()
+	current.fn, current.next = fn, q.last
 	close(current.filled)
 	return true
 }
 
-// flushed returns a channel that is closed when everything pushed so far has run.
-func (q *workQueue) flushed() <-chan struct{} {
+// barrier returns a channel that is closed when everything pushed so far has run.
+func (q *workQueue) barrier() <-chan struct{} {
 	reached := make(chan struct{})
 	if !q.push(func() { close(reached) }) {
 		return q.done

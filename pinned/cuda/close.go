@@ -21,11 +21,11 @@ import (
 // Memory that is still allocated stays valid, and the GPU is released when the last
 // of it is freed. Close may be called again.
 func (d *Device) Close() error {
-	d.gate.Lock()
+	d.closeMu.Lock()
 	firstCall := !d.closed
 	d.closed = true
-	d.gate.Unlock()
-	d.waits.Wait() // for the blocking driver calls that run outside the device thread
+	d.closeMu.Unlock()
+	d.blockingCalls.Wait() // for the blocking driver calls that run outside the device thread
 	var err error
 	if firstCall {
 		err = d.doEvenIfClosed((*Thread).drain)
@@ -38,20 +38,20 @@ func (t *Thread) drain() error {
 	copyStreamErr := driver.Failed("cuStreamSynchronize", t.d.copies.s.Synchronize())
 	computeStreamErr := driver.Failed("cuStreamSynchronize", t.d.compute.s.Synchronize())
 	// Collect the results of the copies, because the caller might never wait for one that has failed.
-	copyErr := t.reapAllCopies()
+	copyErr := t.retireAllCopies()
 	// Return only the first error, because the driver repeats a failure in later calls.
 	return cmp.Or(copyStreamErr, computeStreamErr, copyErr)
 }
 
 // freeAndFinishClose runs f, which frees a resource, on the device thread. If the Device is closed and that was
 // its last resource, it also releases the GPU.
-func (d *Device) freeAndFinishClose(f func(t *Thread) error) error {
-	if err := d.doEvenIfClosed(f); err != nil {
+func (d *Device) freeAndFinishClose(free func(t *Thread) error) error {
+	if err := d.doEvenIfClosed(free); err != nil {
 		return err
 	}
-	d.gate.RLock()
+	d.closeMu.RLock()
 	closed := d.closed
-	d.gate.RUnlock()
+	d.closeMu.RUnlock()
 	if closed {
 		d.finishClose() // ignore its error: f has succeeded, even if other resources are still allocated
 	}
@@ -89,8 +89,8 @@ func (t *Thread) cleanUp() error {
 // stopIfUnused releases the GPU and stops the device thread, unless memory or a copy's event is still in use.
 // It returns leakErr, joined with any error from releasing the GPU.
 func (d *Device) stopIfUnused(leakErr error) error {
-	d.gate.Lock()
-	defer d.gate.Unlock()
+	d.closeMu.Lock()
+	defer d.closeMu.Unlock()
 
 	// First, ask the device thread to release the GPU.
 	releaseErr := make(chan error, 1)
@@ -98,15 +98,15 @@ func (d *Device) stopIfUnused(leakErr error) error {
 	releaseIfUnused := func() {
 		var err error
 		// All copies have ended by now, but one stays in d.fences while a goroutine is still waiting on its event.
-		inUse := len(d.allocations.host) + len(d.allocations.memory) + len(d.fences)
+		inUse := len(d.allocations.host) + len(d.allocations.device) + len(d.pendingCopies)
 		if inUse == 0 {
-			err = d.release()
+			err = d.releaseContext()
 			gpuReleased = err == nil
 		}
 		releaseErr <- err
 	}
 	select {
-	case <-d.ended: // a concurrent call has already stopped the thread
+	case <-d.threadExited: // a concurrent call has already stopped the thread
 		return leakErr
 	case d.requests <- releaseIfUnused:
 	}
@@ -115,14 +115,14 @@ func (d *Device) stopIfUnused(leakErr error) error {
 	// Then stop the thread, unless it is still needed to free something.
 	if gpuReleased {
 		close(d.requests)
-		<-d.ended
+		<-d.threadExited
 	}
 	return errors.Join(leakErr, err)
 }
 
-// release destroys the Device's events and streams, and then releases the
+// releaseContext destroys the Device's events and streams, and then releases the
 // context. If it fails, it may be called again.
-func (d *Device) release() error {
+func (d *Device) releaseContext() error {
 	d.idleMu.Lock()
 	defer d.idleMu.Unlock()
 	for n := len(d.idleEvents); n > 0; n-- {

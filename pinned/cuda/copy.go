@@ -29,7 +29,7 @@ func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 			return fmt.Errorf("cuda: cannot copy %d bytes: the destination was not allocated by Alloc on GPU %d",
 				len(src), d.info.Ordinal)
 		}
-		t.reapFinishedCopies() // makes their staging buffers reusable
+		t.retireFinishedCopies() // makes their staging buffers reusable
 		if len(src) > 0 && !d.allocations.isPageLocked(src) {
 			buffer, err := t.stagingBuffer(len(src))
 			if err != nil {
@@ -41,9 +41,9 @@ func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 		}
 		err := t.CopyIn(d.copies, dst.Addr, src)
 		if err == nil {
-			f.end, err = t.Record(d.copies)
+			f.event, err = t.Record(d.copies)
 		}
-		d.fences = append(d.fences, f) // even after an error, so that the staging buffer is recycled
+		d.pendingCopies = append(d.pendingCopies, f) // even after an error, so that the staging buffer is recycled
 		return err
 	})
 	return f, err
@@ -91,19 +91,19 @@ func (d *Device) DelayCopies() error {
 // A fence tracks the completion of one copy. All fields except d are only used on the device thread.
 type fence struct {
 	d       *Device
-	end     *Event // recorded after the copy; nil if the copy failed to start, or is known to have finished
+	event   *Event // recorded after the copy; nil if the copy failed to start, or is known to have finished
 	err     error  // result of the copy, once end is nil
 	staging []byte // the staging buffer that the copy reads, if any
-	waiting int    // number of Wait calls that are using end
+	waiters int    // number of Wait calls that are using end
 }
 
 // DelayCompute makes compute queued later wait for the copy.
 func (f *fence) DelayCompute() error {
 	return f.d.Do(func(t *Thread) error {
-		if f.end == nil {
+		if f.event == nil {
 			return f.err
 		}
-		return t.Join(f.d.compute, f.end)
+		return t.Join(f.d.compute, f.event)
 	})
 }
 
@@ -118,11 +118,11 @@ func (f *fence) Wait(ctx context.Context) error {
 	// Remove the waiter on the device thread. If Close was called in the meantime, the waiter has kept it from
 	// releasing the GPU, so freeAndFinishClose tries that again afterwards.
 	copyErr := f.d.freeAndFinishClose(func(t *Thread) error {
-		f.waiting--
+		f.waiters--
 		if waitErr == errClosed { // Device.Wait is unavailable during Close, so wait here instead
 			waitErr = driver.Failed("cuEventSynchronize", end.e.Synchronize())
 		}
-		t.reapFinishedCopies()
+		t.retireFinishedCopies()
 		return f.err
 	})
 	return cmp.Or(waitErr, copyErr)
@@ -131,32 +131,32 @@ func (f *fence) Wait(ctx context.Context) error {
 // addWaiter returns the event of a running copy, and keeps it from being reused until f.waiting is decremented.
 // If the copy has already finished, it returns nil and the copy's result. If the device thread has exited, it
 // returns nil and errClosed.
-func (f *fence) addWaiter() (end *Event, err error) {
+func (f *fence) addWaiter() (event *Event, err error) {
 	err = f.d.doEvenIfClosed(func(t *Thread) error {
-		t.reapFinishedCopies() // this may finish f
-		if f.end == nil {
+		t.retireFinishedCopies() // this may finish f
+		if f.event == nil {
 			return f.err
 		}
-		end = f.end
-		f.waiting++
+		event = f.event
+		f.waiters++
 		return nil
 	})
-	return end, err
+	return event, err
 }
 
 // finish stores the result of the copy, and recycles its event.
 func (f *fence) finish(err error) {
 	f.err = err
-	f.end.Release()
-	f.end = nil
+	f.event.Release()
+	f.event = nil
 }
 
-// reapFinishedCopies stores the results of finished copies and recycles their resources, oldest first.
+// retireFinishedCopies stores the results of finished copies and recycles their resources, oldest first.
 // It stops at the first copy that is still running.
-func (t *Thread) reapFinishedCopies() {
-	for t.canReapOldestCopy() {
-		if f := t.d.fences[0]; f.end != nil {
-			done, err := t.Done(f.end)
+func (t *Thread) retireFinishedCopies() {
+	for t.canRetireOldestCopy() {
+		if f := t.d.pendingCopies[0]; f.event != nil {
+			done, err := t.Done(f.event)
 			if running := !done && err == nil; running {
 				return
 			}
@@ -166,12 +166,12 @@ func (t *Thread) reapFinishedCopies() {
 	}
 }
 
-// reapAllCopies is like reapFinishedCopies, but for Close, which has already waited for all copies.
+// retireAllCopies is like retireFinishedCopies, but for Close, which has already waited for all copies.
 // It returns the first error among them.
-func (t *Thread) reapAllCopies() (firstErr error) {
-	for t.canReapOldestCopy() {
-		if f := t.d.fences[0]; f.end != nil {
-			_, err := t.Done(f.end) // the copy is known to be done, so only its error matters
+func (t *Thread) retireAllCopies() (firstErr error) {
+	for t.canRetireOldestCopy() {
+		if f := t.d.pendingCopies[0]; f.event != nil {
+			_, err := t.Done(f.event) // the copy is known to be done, so only its error matters
 			f.finish(err)
 			firstErr = cmp.Or(firstErr, err)
 		}
@@ -180,14 +180,16 @@ func (t *Thread) reapAllCopies() (firstErr error) {
 	return firstErr
 }
 
-// canReapOldestCopy reports whether there is a copy, and no Wait call is using its event.
+// canRetireOldestCopy reports whether there is a copy, and no Wait call is using its event.
 // Such a call reaps the copy itself when it is done.
-func (t *Thread) canReapOldestCopy() bool { return len(t.d.fences) > 0 && t.d.fences[0].waiting == 0 }
+func (t *Thread) canRetireOldestCopy() bool {
+	return len(t.d.pendingCopies) > 0 && t.d.pendingCopies[0].waiters == 0
+}
 
 // removeOldestCopy forgets the oldest copy, and makes its staging buffer reusable.
 func (t *Thread) removeOldestCopy() {
-	if buffer := t.d.fences[0].staging; buffer != nil {
+	if buffer := t.d.pendingCopies[0].staging; buffer != nil {
 		t.d.spareStaging = append(t.d.spareStaging, buffer)
 	}
-	t.d.fences = t.d.fences[1:]
+	t.d.pendingCopies = t.d.pendingCopies[1:]
 }

@@ -18,24 +18,24 @@ import (
 // function to Do. The Device uses the GPU's primary context, as NCCL and cuBLAS
 // do.
 type Device struct {
-	info     Info
-	gpu      cu.Device
-	requests chan func()   // functions for the device thread to run
-	ended    chan struct{} // closed when the device thread has exited
+	info         Info
+	gpu          cu.Device
+	requests     chan func()   // functions for the device thread to run
+	threadExited chan struct{} // closed when the device thread has exited
 
-	gate   sync.RWMutex // read-locked during each request, and write-locked to shut down
-	closed bool         // set by Close; the device thread keeps running until all memory is freed (see close.go)
+	closeMu sync.RWMutex // read-locked during each request, and write-locked to shut down
+	closed  bool         // set by Close; the device thread keeps running until all memory is freed (see close.go)
 
 	// The following fields are only used on the device thread.
 	context         cu.CUContext
 	copies, compute Stream
 	ownStreams      []Stream     // the copies and compute streams, until they are destroyed
-	fences          []*fence     // one for each copy that may still be running, oldest first
+	pendingCopies   []*fence     // one for each copy that may still be running, oldest first
 	spareStaging    [][]byte     // staging buffers that no copy uses
 	allocations     allocations  // what the caller must free
 	params          launchParams // scratch memory of Launch
 
-	waits sync.WaitGroup // counts the goroutines that make blocking driver calls outside the device thread
+	blockingCalls sync.WaitGroup // counts the goroutines that make blocking driver calls outside the device thread
 
 	idleMu     sync.Mutex
 	idleEvents []*Event // released events, to be recorded again
@@ -49,7 +49,7 @@ func Open(ordinal int) (*Device, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Device{info: info, requests: make(chan func()), ended: make(chan struct{}), allocations: newAllocations()}
+	d := &Device{info: info, requests: make(chan func()), threadExited: make(chan struct{}), allocations: newAllocations()}
 	ready := make(chan error)
 	go func() { // the device thread
 		runtime.LockOSThread() // never unlocked, so the thread ends with the goroutine
@@ -74,11 +74,11 @@ func (d *Device) open(ordinal int) (err error) {
 		return driver.Failed("cuDevicePrimaryCtxRetain", err)
 	}
 	if err := cu.SetCurrentContext(d.context); err != nil {
-		return errors.Join(driver.Failed("cuCtxSetCurrent", err), d.release())
+		return errors.Join(driver.Failed("cuCtxSetCurrent", err), d.releaseContext())
 	}
 	for _, s := range []*Stream{&d.copies, &d.compute} {
 		if *s, err = newStream(); err != nil {
-			return errors.Join(err, d.release())
+			return errors.Join(err, d.releaseContext())
 		}
 		d.ownStreams = append(d.ownStreams, *s)
 	}
@@ -90,7 +90,7 @@ func (d *Device) serve() {
 	for request := range d.requests {
 		request()
 	}
-	close(d.ended)
+	close(d.threadExited)
 }
 
 // Info returns a description of the GPU.
@@ -103,29 +103,29 @@ var errClosed = errors.New("cuda: the device is closed")
 // call methods of the Device. If f panics, Do panics with the same value. After
 // Close, Do fails.
 func (d *Device) Do(f func(t *Thread) error) error {
-	d.gate.RLock()
-	defer d.gate.RUnlock()
+	d.closeMu.RLock()
+	defer d.closeMu.RUnlock()
 	if d.closed {
 		return errClosed
 	}
-	return d.request(f)
+	return d.runOnThread(f)
 }
 
 // doEvenIfClosed is like Do, but also works after Close, until the device thread exits. It is for cleaning up.
 func (d *Device) doEvenIfClosed(f func(t *Thread) error) error {
-	d.gate.RLock()
-	defer d.gate.RUnlock()
+	d.closeMu.RLock()
+	defer d.closeMu.RUnlock()
 	select {
-	case <-d.ended:
+	case <-d.threadExited:
 		return errClosed
 	default:
-		return d.request(f)
+		return d.runOnThread(f)
 	}
 }
 
-// request runs f on the device thread and waits for it. If f panics or calls runtime.Goexit, request does the same.
+// runOnThread runs f on the device thread and waits for it. If f panics or calls runtime.Goexit, request does the same.
 // The caller holds d.gate for reading.
-func (d *Device) request(f func(t *Thread) error) error {
+func (d *Device) runOnThread(f func(t *Thread) error) error {
 	type result struct {
 		err      error
 		panicked any

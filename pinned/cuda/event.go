@@ -12,7 +12,7 @@ import (
 )
 
 // Most driver calls run on the device thread, a dedicated OS thread. Device.Do runs a function there, and passes it
-// a Thread. Calls that may block use runOffThread instead.
+// a Thread. Calls that may block use runBlockingCall instead.
 //
 // driver.Failed adds the name of the driver call to an error, and returns nil for nil.
 
@@ -115,7 +115,7 @@ func (d *Device) Wait(ctx context.Context, e *Event) error {
 			return context.Cause(ctx)
 		})
 	}
-	result := d.runOffThread(func() error { return driver.Failed("cuEventSynchronize", e.e.Synchronize()) })
+	result := d.runBlockingCall(func() error { return driver.Failed("cuEventSynchronize", e.e.Synchronize()) })
 	select {
 	case err := <-result:
 		return err
@@ -133,26 +133,26 @@ func (d *Device) Wait(ctx context.Context, e *Event) error {
 // must come from RecordTime, and be done.
 func (d *Device) Elapsed(from, to *Event) (time.Duration, error) {
 	var milliseconds float64
-	err := <-d.runOffThread(func() (err error) {
+	err := <-d.runBlockingCall(func() (err error) {
 		milliseconds, err = from.e.Elapsed(to.e)
 		return driver.Failed("cuEventElapsedTime", err)
 	})
 	return time.Duration(milliseconds * float64(time.Millisecond)), err
 }
 
-// runOffThread runs f on a separate OS thread with the GPU's context, and returns a channel for its error.
+// runBlockingCall runs f on a separate OS thread with the GPU's context, and returns a channel for its error.
 // Unlike with Do, f may block. It is also faster than Do, because it does not switch to one particular thread.
-func (d *Device) runOffThread(f func() error) <-chan error {
+func (d *Device) runBlockingCall(f func() error) <-chan error {
 	result := make(chan error, 1)
 	// Close sets d.closed under the lock d.gate, and then waits for the goroutines in d.waits. Holding the lock here
 	// ensures that Close also waits for the goroutine that is started below.
-	d.gate.RLock()
-	defer d.gate.RUnlock()
+	d.closeMu.RLock()
+	defer d.closeMu.RUnlock()
 	if d.closed {
 		result <- errClosed
 		return result
 	}
-	d.waits.Go(func() {
+	d.blockingCalls.Go(func() {
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		if err := cu.SetCurrentContext(d.context); err != nil {

@@ -63,17 +63,17 @@ func Describe(ordinal int) (Info, error) {
 	}
 	if v := cu.Version(); v < minDriverVersion {
 		return Info{}, fmt.Errorf("cuda: the driver is too old: it supports CUDA %s, but CUDA %s is required; "+
-			"install driver 520 or newer", version(v), version(minDriverVersion))
+			"install driver 520 or newer", formatVersion(v), formatVersion(minDriverVersion))
 	}
-	info, err := inspect(ordinal)
+	info, err := queryInfo(ordinal)
 	if err != nil {
 		return Info{}, fmt.Errorf("cuda: failed to query the properties of GPU %d: %w", ordinal, err)
 	}
 	return info, nil
 }
 
-// inspect queries the driver for the properties of a GPU.
-func inspect(ordinal int) (Info, error) {
+// queryInfo queries the driver for the properties of a GPU.
+func queryInfo(ordinal int) (Info, error) {
 	i := Info{Ordinal: ordinal, Driver: cu.Version()}
 	gpu, err := cu.GetDevice(ordinal)
 	if err != nil {
@@ -101,5 +101,5 @@ func inspect(ordinal int) (Info, error) {
 	return i, driver.Failed("cuDeviceGetAttribute", err)
 }
 
-// version formats a CUDA version number: 12040 becomes "12.4".
-func version(v int) string { return fmt.Sprintf("%d.%d", v/1000, v%1000/10) }
+// formatVersion formats a CUDA version number: 12040 becomes "12.4".
+func formatVersion(v int) string { return fmt.Sprintf("%d.%d", v/1000, v%1000/10) }

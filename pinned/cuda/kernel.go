@@ -30,7 +30,7 @@ func (t *Thread) Load(ptx []byte) (*Module, error) {
 		err = driver.Failed("cuModuleLoadData", err)
 		if errors.Is(err, driver.NewerPTX) {
 			err = fmt.Errorf("cuda: the driver (CUDA %s) is too old for these kernels: %w; update the NVIDIA driver",
-				version(t.d.info.Driver), err)
+				formatVersion(t.d.info.Driver), err)
 		}
 		return nil, err
 	}

@@ -81,7 +81,7 @@ func (d *Device) Alloc(n int) (m pinned.Mem, err error) {
 			return fmt.Errorf("cuda: failed to allocate %d bytes on GPU %d: %w", n, d.info.Ordinal, err)
 		}
 		m = pinned.Mem{Addr: uintptr(at), Len: n}
-		d.allocations.memory[m.Addr] = n
+		d.allocations.device[m.Addr] = n
 		return nil
 	})
 	return m, err
@@ -91,7 +91,7 @@ func (d *Device) Alloc(n int) (m pinned.Mem, err error) {
 // also works after Close.
 func (d *Device) Free(m pinned.Mem) error {
 	return d.freeAndFinishClose(func(t *Thread) error {
-		n, ok := d.allocations.memory[m.Addr]
+		n, ok := d.allocations.device[m.Addr]
 		if !ok {
 			return fmt.Errorf("cuda: Free called on %d bytes that are already freed or were not returned by Alloc on GPU %d",
 				m.Len, d.info.Ordinal)
@@ -101,7 +101,7 @@ func (d *Device) Free(m pinned.Mem) error {
 		}
 		err := driver.Failed("cuMemFree", cu.MemFree(cu.DevicePtr(m.Addr)))
 		if err == nil {
-			delete(d.allocations.memory, m.Addr)
+			delete(d.allocations.device, m.Addr)
 		}
 		return err
 	})
@@ -110,7 +110,7 @@ func (d *Device) Free(m pinned.Mem) error {
 // allocations tracks the resources that have been allocated and not yet freed.
 type allocations struct {
 	host    map[*byte]int   // sizes of host memory, by its first byte
-	memory  map[uintptr]int // sizes of device memory, by its address
+	device  map[uintptr]int // sizes of device memory, by its address
 	streams map[Stream]bool
 	modules map[*Module]bool
 }
@@ -121,7 +121,7 @@ func newAllocations() allocations {
 
 // isDeviceMemory reports whether m lies within memory from Alloc.
 func (a allocations) isDeviceMemory(m pinned.Mem) bool {
-	for at, n := range a.memory {
+	for at, n := range a.device {
 		if m.Addr >= at && m.Addr+uintptr(m.Len) <= at+uintptr(n) {
 			return true
 		}
@@ -142,14 +142,14 @@ func (a allocations) isPageLocked(b []byte) bool {
 
 // leakError returns an error that summarizes the remaining resources, or nil if there are none.
 func (a allocations) leakError() error {
-	if len(a.host)+len(a.memory)+len(a.streams)+len(a.modules) == 0 {
+	if len(a.host)+len(a.device)+len(a.streams)+len(a.modules) == 0 {
 		return nil
 	}
 	return fmt.Errorf("leaked %d host allocations (%d bytes), %d device allocations (%d bytes), %d streams and %d modules",
-		len(a.host), total(a.host), len(a.memory), total(a.memory), len(a.streams), len(a.modules))
+		len(a.host), sumSizes(a.host), len(a.device), sumSizes(a.device), len(a.streams), len(a.modules))
 }
 
-func total[K comparable](sizes map[K]int) (n int) {
+func sumSizes[K comparable](sizes map[K]int) (n int) {
 	for _, size := range sizes {
 		n += size
 	}

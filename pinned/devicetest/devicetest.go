@@ -50,7 +50,7 @@ func (s Suite) Run(t *testing.T) {
 		{"wait with context", testWaitContext},
 		{"delay compute", testDelayCompute},
 		{"delay copies", testDelayCopies},
-		{"streams that wait for each other", testChain},
+		{"streams that wait for each other", testAlternatingStreams},
 		{"many copies at once", testManyCopies},
 		{"concurrent use", testConcurrent},
 		{"misuse", testMisuse},
@@ -74,7 +74,7 @@ func (s Suite) SelfTest(t *testing.T) {
 			if ignore == "DelayCopies" {
 				c = feederCase{steps: 8, slowCompute: true}
 			}
-			corrupted := fx.feed(faulty{Device: fx.Device, ignore: ignore}, c)
+			corrupted := fx.runFeeder(faultyDevice{Device: fx.Device, ignoredMethod: ignore}, c)
 			reported := s.Reported != nil && s.Reported()
 			if len(corrupted) == 0 && !reported {
 				fx.Errorf("the test suite failed to detect a device that ignores %s", ignore)
@@ -87,7 +87,7 @@ func (s Suite) SelfTest(t *testing.T) {
 func (s Suite) run(t *testing.T, name string, test func(*fixture)) {
 	run := func(t *testing.T) {
 		fx := &fixture{T: t, Device: s.New(t)}
-		defer fx.end()
+		defer fx.tearDown()
 		test(fx)
 	}
 	t.Run(name, func(t *testing.T) {

@@ -15,7 +15,7 @@ type feederCase struct {
 	steps, depth int  // batches per epoch, and FeederConfig.Depth
 	slowCopies   bool // stall the copy stream before each batch
 	slowCompute  bool // stall the compute stream for each batch
-	direct       bool // also read each batch from the host, if the memory is accessible
+	readOnHost   bool // also read each batch from the host, if the memory is accessible
 }
 
 // testFeeder runs a Feeder on the device under test, with various depths and delays.
@@ -25,23 +25,23 @@ func testFeeder(fx *fixture) {
 		{steps: 9, depth: 1}, {steps: 9, depth: 5}, {steps: 3, depth: 5},
 		{steps: 9, slowCopies: true}, {steps: 9, slowCompute: true},
 		{steps: 5, depth: 3, slowCopies: true, slowCompute: true}, {steps: 5, depth: 1, slowCopies: true, slowCompute: true},
-		{steps: 3, slowCopies: true, direct: true}, {steps: 4, slowCompute: true, direct: true},
+		{steps: 3, slowCopies: true, readOnHost: true}, {steps: 4, slowCompute: true, readOnHost: true},
 	} {
-		if corrupted := fx.feed(fx.Device, c); len(corrupted) > 0 {
+		if corrupted := fx.runFeeder(fx.Device, c); len(corrupted) > 0 {
 			fx.Errorf("test case %+v: batches %v have incorrect data", c, corrupted)
 		}
 	}
 }
 
-// feed runs a Feeder for two epochs, leaving the first one halfway through. On the device, it saves a snapshot
+// runFeeder runs a Feeder for two epochs, leaving the first one halfway through. On the device, it saves a snapshot
 // of each batch, and it checks the snapshots at the end. It returns the steps whose data was incorrect.
-func (fx *fixture) feed(dev pinned.Device, c feederCase) (corrupted []batch.Step) {
+func (fx *fixture) runFeeder(dev pinned.Device, c feederCase) (corrupted []batch.Step) {
 	// Allocate the snapshots first, because allocating may synchronize the device.
 	halfEpoch := (c.steps + 1) / 2
 	snapshotsByEpoch := [][]pinned.Mem{fx.allocSnapshots(c, halfEpoch), fx.allocSnapshots(c, c.steps)}
 
 	pool := pinned.NewPool(dev, pinned.PoolConfig{Poison: true})
-	feeder := pinned.NewFeeder(fx.source(pool, c), dev, pinned.FeederConfig{Depth: c.depth})
+	feeder := pinned.NewFeeder(fx.newSource(pool, c), dev, pinned.FeederConfig{Depth: c.depth})
 	for epoch, snapshots := range snapshotsByEpoch {
 		corrupted = append(corrupted, fx.feedEpoch(feeder, c, epoch, snapshots)...)
 	}
@@ -79,7 +79,7 @@ func (fx *fixture) feedEpoch(feeder *pinned.Feeder, c feederCase, epoch int, sna
 	index := 0
 	for b, err := range feeder.Epoch(context.Background(), epoch, 0) {
 		fx.check("Epoch", err)
-		readOnHost := c.direct && b.Slab != nil
+		readOnHost := c.readOnHost && b.Slab != nil
 		if readOnHost && !bytes.Equal(b.Slab, c.batchData(epoch, index)) {
 			corrupted = append(corrupted, batch.Step{Epoch: epoch, Index: index})
 		}
@@ -95,8 +95,8 @@ func (fx *fixture) feedEpoch(feeder *pinned.Feeder, c feederCase, epoch int, sna
 	return corrupted
 }
 
-// source yields batches as a loader does, and releases each when the body returns.
-func (fx *fixture) source(pool *pinned.Pool, c feederCase) pinned.Source {
+// newSource yields batches as a loader does, and releases each when the body returns.
+func (fx *fixture) newSource(pool *pinned.Pool, c feederCase) pinned.Source {
 	return func(ctx context.Context, epoch, skip, _ int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
 			for index := skip; index < c.steps; index++ {

@@ -16,30 +16,30 @@ import (
 type fixture struct {
 	*testing.T
 	Device
-	mu   sync.Mutex
-	mem  []pinned.Mem
-	host [][]byte
+	mu            sync.Mutex
+	deviceBuffers []pinned.Mem
+	hostBuffers   [][]byte
 }
 
 // check stops the test if err is not nil.
-func (fx *fixture) check(what string, err error) {
+func (fx *fixture) check(operation string, err error) {
 	fx.Helper()
 	if err != nil {
-		fx.Fatalf("%s: %v", what, err)
+		fx.Fatalf("%s: %v", operation, err)
 	}
 }
 
-// end frees the memory and closes the device.
-func (fx *fixture) end() {
+// tearDown frees the memory and closes the device.
+func (fx *fixture) tearDown() {
 	if err := fx.Sync(); err != nil {
 		fx.Errorf("Sync: %v", err)
 	}
-	for _, m := range fx.mem {
+	for _, m := range fx.deviceBuffers {
 		if err := fx.Free(m); err != nil {
 			fx.Errorf("Free: %v", err)
 		}
 	}
-	for _, b := range fx.host {
+	for _, b := range fx.hostBuffers {
 		if err := fx.FreeHost(b); err != nil {
 			fx.Errorf("FreeHost: %v", err)
 		}
@@ -56,7 +56,7 @@ func (fx *fixture) alloc(n int) pinned.Mem {
 	fx.check("Alloc", err)
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
-	fx.mem = append(fx.mem, m)
+	fx.deviceBuffers = append(fx.deviceBuffers, m)
 	return m
 }
 
@@ -69,12 +69,12 @@ func (fx *fixture) hostBuffer(n int, seed int) []byte {
 	copy(b, pattern(n, seed))
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
-	fx.host = append(fx.host, b)
+	fx.hostBuffers = append(fx.hostBuffers, b)
 	return b
 }
 
-// copy starts a copy without waiting for it.
-func (fx *fixture) copy(dst pinned.Mem, src []byte) pinned.Fence {
+// startCopy starts a copy without waiting for it.
+func (fx *fixture) startCopy(dst pinned.Mem, src []byte) pinned.Fence {
 	fx.Helper()
 	f, err := fx.Copy(dst, src)
 	fx.check("Copy", err)
@@ -84,41 +84,41 @@ func (fx *fixture) copy(dst pinned.Mem, src []byte) pinned.Fence {
 // write copies and waits.
 func (fx *fixture) write(dst pinned.Mem, src []byte) {
 	fx.Helper()
-	fx.check("Wait", fx.copy(dst, src).Wait(context.Background()))
+	fx.check("Wait", fx.startCopy(dst, src).Wait(context.Background()))
 }
 
 // compute queues work that waits for the duration busy, and then copies src to dst.
-func (fx *fixture) compute(dst, src pinned.Mem, busy time.Duration) {
+func (fx *fixture) compute(dst, src pinned.Mem, delay time.Duration) {
 	fx.Helper()
-	fx.check("Compute", fx.Compute(dst, src, busy))
+	fx.check("Compute", fx.Compute(dst, src, delay))
 }
 
-// expect fails the test unless m contains want after all queued work has run.
-func (fx *fixture) expect(what string, m pinned.Mem, want []byte) {
+// expectContents fails the test unless m contains want after all queued work has run.
+func (fx *fixture) expectContents(description string, m pinned.Mem, want []byte) {
 	fx.Helper()
 	got, err := fx.Read(m)
 	fx.check("Read", err)
 	if !bytes.Equal(got, want) {
-		fx.Errorf("%s: data mismatch at byte %d of %d", what, firstDifference(got, want), len(got))
+		fx.Errorf("%s: data mismatch at byte %d of %d", description, firstDifference(got, want), len(got))
 	}
 }
 
 // expectError fails the test if err is nil.
-func (fx *fixture) expectError(what string, err error) {
+func (fx *fixture) expectError(operation string, err error) {
 	fx.Helper()
 	if err == nil {
-		fx.Errorf("%s: expected an error, but got nil", what)
+		fx.Errorf("%s: expected an error, but got nil", operation)
 	}
 }
 
 // expectRunning fails the test if a copy has already finished.
-func (fx *fixture) expectRunning(what string, f pinned.Fence) {
+func (fx *fixture) expectRunning(operation string, f pinned.Fence) {
 	fx.Helper()
 	// With a cancelled context, Wait returns at once: nil if the copy has finished, and an error otherwise.
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if err := f.Wait(ctx); !errors.Is(err, context.Canceled) {
-		fx.Errorf("%s must not block, but the copy had already finished when it returned (Wait returned %v)", what, err)
+		fx.Errorf("%s must not block, but the copy had already finished when it returned (Wait returned %v)", operation, err)
 	}
 }
 

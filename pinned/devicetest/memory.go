@@ -41,19 +41,19 @@ func testCopies(fx *fixture) {
 	for _, n := range []int{1, 63, 4096, 3<<20 + 5} {
 		dst, want := fx.alloc(n+64), pattern(n+64, 1)
 		fx.write(dst, fx.hostBuffer(n+64, 1))
-		fx.expect("a copy", dst, want)
+		fx.expectContents("a copy", dst, want)
 		copy(want[64:], pattern(n, 2))
 		fx.write(dst.Slice(64, 64+n), fx.hostBuffer(n, 2))
-		fx.expect("a copy to a slice", dst, want)
+		fx.expectContents("a copy to a slice", dst, want)
 		copy(want, pattern(n, 3))
 		fx.write(dst, fx.hostBuffer(n, 3))
-		fx.expect("a copy shorter than its destination", dst, want)
+		fx.expectContents("a copy shorter than its destination", dst, want)
 	}
 	dst, ordinary := fx.alloc(64), pattern(64, 4)
 	fx.write(dst, ordinary)
 	fx.write(dst, nil)
 	fx.write(dst.Slice(64, 64), nil)
-	fx.expect("a copy from the Go heap, then two empty ones", dst, ordinary)
+	fx.expectContents("a copy from the Go heap, then two empty ones", dst, ordinary)
 }
 
 // testMisuse checks that invalid calls return errors and leave the device usable.
@@ -94,14 +94,14 @@ func testMisuse(fx *fixture) {
 	fx.expectError("FreeHost twice", fx.FreeHost(host))
 
 	fx.write(m, b)
-	fx.expect("a copy after misuse", m, b)
+	fx.expectContents("a copy after misuse", m, b)
 }
 
 // testAfterClose checks that a closed device finishes running copies, but rejects new work.
 func testAfterClose(fx *fixture) {
 	m, b := fx.alloc(64), fx.hostBuffer(64, 1)
 	fx.check("Stall", fx.Stall(stallTime))
-	f := fx.copy(m, b)
+	f := fx.startCopy(m, b)
 	fx.expectError("Close with memory allocated", fx.Close())
 	fx.check("Wait after Close", f.Wait(context.Background()))
 	_, err := fx.Alloc(64)
@@ -129,10 +129,10 @@ func testLeaks(fx *fixture) {
 	}
 	// Memory stays valid until it is freed, and then Close succeeds.
 	b[0]++
-	for _, m := range fx.mem {
+	for _, m := range fx.deviceBuffers {
 		fx.check("Free after Close", fx.Free(m))
 	}
 	fx.check("FreeHost after Close", fx.FreeHost(b))
-	fx.mem, fx.host = nil, nil
+	fx.deviceBuffers, fx.hostBuffers = nil, nil
 	fx.check("Close when all is freed", fx.Close())
 }

@@ -24,7 +24,7 @@ func testWaitContext(fx *fixture) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	cancel(gone)
 	fx.check("Stall", fx.Stall(2*stallTime))
-	f := fx.copy(dst, src)
+	f := fx.startCopy(dst, src)
 	if err := f.Wait(ctx); !errors.Is(err, gone) {
 		fx.Errorf("Wait with a cancelled context returned %v, want the context's cause", err)
 	}
@@ -38,7 +38,7 @@ func testWaitContext(fx *fixture) {
 	}
 	fx.check("Wait for an ended copy with a cancelled context", f.Wait(ctx))
 	fx.check("DelayCompute of a copy that has ended", f.DelayCompute())
-	fx.expect("after Wait", dst, src)
+	fx.expectContents("after Wait", dst, src)
 }
 
 // testDelayCompute checks that compute sees the data of a slow copy, without blocking the host.
@@ -47,11 +47,11 @@ func testDelayCompute(fx *fixture) {
 	fx.write(buffer, fx.hostBuffer(4096, 1))
 	src := fx.hostBuffer(4096, 2)
 	fx.check("Stall", fx.Stall(stallTime))
-	f := fx.copy(buffer, src)
+	f := fx.startCopy(buffer, src)
 	fx.check("DelayCompute", f.DelayCompute())
 	fx.compute(result, buffer, 0)
 	fx.expectRunning("DelayCompute", f)
-	fx.expect("compute queued after DelayCompute", result, src)
+	fx.expectContents("compute queued after DelayCompute", result, src)
 }
 
 // testDelayCopies checks that a copy does not overwrite memory that slow compute has yet to read.
@@ -61,23 +61,23 @@ func testDelayCopies(fx *fixture) {
 	fx.write(buffer, oldData)
 	fx.compute(result, buffer, stallTime)
 	fx.check("DelayCopies", fx.DelayCopies())
-	f := fx.copy(buffer, newData)
+	f := fx.startCopy(buffer, newData)
 	fx.expectRunning("DelayCopies", f)
 	fx.check("DelayCompute", f.DelayCompute())
 	fx.compute(later, buffer, 0)
-	fx.expect("compute queued before DelayCopies", result, oldData)
-	fx.expect("compute queued after the refill", later, newData)
+	fx.expectContents("compute queued before DelayCopies", result, oldData)
+	fx.expectContents("compute queued after the refill", later, newData)
 
 	// DelayCopies doesn't affect earlier copies.
 	fx.compute(result, buffer, stallTime)
-	first := fx.copy(later, oldData)
+	first := fx.startCopy(later, oldData)
 	fx.check("DelayCopies", fx.DelayCopies())
 	fx.check("Wait", first.Wait(context.Background()))
-	fx.expect("a copy started before DelayCopies", later, oldData)
+	fx.expectContents("a copy started before DelayCopies", later, oldData)
 }
 
-// testChain makes the two streams wait for each other many times, without blocking the host.
-func testChain(fx *fixture) {
+// testAlternatingStreams makes the two streams wait for each other many times, without blocking the host.
+func testAlternatingStreams(fx *fixture) {
 	const rounds = 500
 	// Each round passes the next 64 bytes of src through the same buffer into result.
 	buffer, result := fx.alloc(64), fx.alloc(64*rounds)
@@ -85,10 +85,10 @@ func testChain(fx *fixture) {
 	fx.compute(result.Slice(0, 64), buffer, stallTime) // makes all rounds queue up
 	for k := range rounds {
 		fx.check("DelayCopies", fx.DelayCopies())
-		fx.check("DelayCompute", fx.copy(buffer, src[64*k:64*k+64]).DelayCompute())
+		fx.check("DelayCompute", fx.startCopy(buffer, src[64*k:64*k+64]).DelayCompute())
 		fx.compute(result.Slice(64*k, 64*k+64), buffer, 0)
 	}
-	fx.expect("the chain", result, src)
+	fx.expectContents("the chain", result, src)
 }
 
 // testManyCopies checks that many fences can be outstanding, and can be used out of order.
@@ -98,13 +98,13 @@ func testManyCopies(fx *fixture) {
 	src := fx.hostBuffer(pieces*n, 1)
 	var fences []pinned.Fence
 	for k := range pieces {
-		fences = append(fences, fx.copy(in.Slice(k*n, k*n+n), src[k*n:k*n+n]))
+		fences = append(fences, fx.startCopy(in.Slice(k*n, k*n+n), src[k*n:k*n+n]))
 	}
 	for k := pieces - 1; k >= 0; k-- {
 		fx.check("DelayCompute", fences[k].DelayCompute())
 		fx.compute(out.Slice(k*n, k*n+n), in.Slice(k*n, k*n+n), 0)
 	}
-	fx.expect("all pieces", out, src)
+	fx.expectContents("all pieces", out, src)
 }
 
 // testConcurrent uses the device from several goroutines.
@@ -112,7 +112,7 @@ func testConcurrent(fx *fixture) {
 	var all sync.WaitGroup
 	for g := range 8 {
 		all.Go(func() {
-			if err := roundTrips(fx.Device, g); err != nil {
+			if err := checkRoundTrips(fx.Device, g); err != nil {
 				fx.Errorf("goroutine %d: %v", g, err)
 			}
 		})
@@ -120,8 +120,8 @@ func testConcurrent(fx *fixture) {
 	all.Wait()
 }
 
-// roundTrips copies data to the device and back, many times.
-func roundTrips(dev Device, seed int) error {
+// checkRoundTrips copies data to the device and back, many times.
+func checkRoundTrips(dev Device, seed int) error {
 	for k := range 20 {
 		n := 1000 + 100*seed + k
 		src, err := dev.AllocHost(n)

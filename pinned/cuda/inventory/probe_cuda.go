@@ -16,14 +16,14 @@ import (
 type library struct {
 	nvml.Interface
 	// has reports whether the installed NVML exports a function. Calling a missing one would crash the process.
-	has func(function string) bool
-	sys string // mount point of sysfs
+	hasFunction func(function string) bool
+	sysfsRoot   string // mount point of sysfs
 }
 
 // system loads and initializes the machine's NVML, once.
-var system = sync.OnceValues(func() (library, error) {
-	l := library{Interface: nvml.New(), sys: "/sys"}
-	l.has = func(f string) bool { return l.Extensions().LookupSymbol(f) == nil }
+var loadNVML = sync.OnceValues(func() (library, error) {
+	l := library{Interface: nvml.New(), sysfsRoot: "/sys"}
+	l.hasFunction = func(f string) bool { return l.Extensions().LookupSymbol(f) == nil }
 	// If Init fails, no other function may be called.
 	if code := l.Init(); code != nvml.SUCCESS {
 		advice := "check that nvidia-smi works"
@@ -38,7 +38,7 @@ var system = sync.OnceValues(func() (library, error) {
 // Probe returns the GPUs of this machine. The result is cached, so values such as free memory
 // reflect the time of the first call. It fails if NVML is missing or cannot be initialized.
 var Probe = sync.OnceValues(func() (Inventory, error) {
-	l, err := system()
+	l, err := loadNVML()
 	if err != nil {
 		return Inventory{}, err
 	}
@@ -72,47 +72,47 @@ func (l library) inspect(i int, d nvml.Device) GPU {
 	g := GPU{Index: i, NUMA: -1} // -1 means unknown
 	// ask runs a query, and records any failure in g.Missing. It first checks that NVML exports the named function.
 	const noCheck = "" // in place of a function that NVML always exports
-	ask := func(what, function string, query func() nvml.Return) {
+	runQuery := func(property, function string, query func() nvml.Return) {
 		code := nvml.ERROR_FUNCTION_NOT_FOUND
-		if function == noCheck || l.has(function) {
+		if function == noCheck || l.hasFunction(function) {
 			code = query()
 		}
 		if code != nvml.SUCCESS {
-			g.Missing = append(g.Missing, what+": "+code.Error())
+			g.Missing = append(g.Missing, property+": "+code.Error())
 		}
 	}
-	ask("name", noCheck, func() (code nvml.Return) { g.Name, code = d.GetName(); return code })
-	ask("UUID", noCheck, func() (code nvml.Return) { g.UUID, code = d.GetUUID(); return code })
-	ask("memory", noCheck, func() nvml.Return {
+	runQuery("name", noCheck, func() (code nvml.Return) { g.Name, code = d.GetName(); return code })
+	runQuery("UUID", noCheck, func() (code nvml.Return) { g.UUID, code = d.GetUUID(); return code })
+	runQuery("memory", noCheck, func() nvml.Return {
 		m, code := d.GetMemoryInfo()
 		g.Memory, g.Free = int(m.Total), int(m.Free)
 		return code
 	})
-	ask("PCI", noCheck, func() nvml.Return {
+	runQuery("PCI", noCheck, func() nvml.Return {
 		p, code := d.GetPciInfo()
 		if code == nvml.SUCCESS {
 			g.PCI = fmt.Sprintf("%04x:%02x:%02x.0", p.Domain, p.Bus, p.Device)
 		}
 		return code
 	})
-	ask("link", "nvmlDeviceGetCurrPcieLinkWidth", func() (code nvml.Return) {
+	runQuery("link", "nvmlDeviceGetCurrPcieLinkWidth", func() (code nvml.Return) {
 		if g.Link.Generation, code = d.GetCurrPcieLinkGeneration(); code == nvml.SUCCESS {
 			g.Link.Lanes, code = d.GetCurrPcieLinkWidth()
 		}
 		return code
 	})
-	ask("widest link", "nvmlDeviceGetMaxPcieLinkWidth", func() (code nvml.Return) {
+	runQuery("widest link", "nvmlDeviceGetMaxPcieLinkWidth", func() (code nvml.Return) {
 		if g.Widest.Generation, code = d.GetMaxPcieLinkGeneration(); code == nvml.SUCCESS {
 			g.Widest.Lanes, code = d.GetMaxPcieLinkWidth()
 		}
 		return code
 	})
-	ask("compute mode", "nvmlDeviceGetComputeMode", func() nvml.Return {
+	runQuery("compute mode", "nvmlDeviceGetComputeMode", func() nvml.Return {
 		mode, code := d.GetComputeMode()
 		g.Exclusive = mode == nvml.COMPUTEMODE_EXCLUSIVE_PROCESS || mode == nvml.COMPUTEMODE_EXCLUSIVE_THREAD
 		return code
 	})
-	ask("processes", "nvmlDeviceGetComputeRunningProcesses_v3", func() nvml.Return {
+	runQuery("processes", "nvmlDeviceGetComputeRunningProcesses_v3", func() nvml.Return {
 		list, code := d.GetComputeRunningProcesses()
 		for _, p := range list {
 			// The name stays empty if the process has exited, or is not visible from this container.
@@ -122,7 +122,7 @@ func (l library) inspect(i int, d nvml.Device) GPU {
 		return code
 	})
 	// NVML rarely reports the NUMA node, so read it from sysfs.
-	if text, err := os.ReadFile(l.sys + "/bus/pci/devices/" + g.PCI + "/numa_node"); err == nil {
+	if text, err := os.ReadFile(l.sysfsRoot + "/bus/pci/devices/" + g.PCI + "/numa_node"); err == nil {
 		if node, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil {
 			g.NUMA = node
 		}
@@ -132,7 +132,7 @@ func (l library) inspect(i int, d nvml.Device) GPU {
 
 // Now returns the current load of the GPU with that UUID.
 func Now(uuid string) (Usage, error) {
-	l, err := system()
+	l, err := loadNVML()
 	if err != nil {
 		return Usage{}, err
 	}

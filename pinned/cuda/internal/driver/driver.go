@@ -32,15 +32,15 @@ const (
 
 // Error returns the name of the code and the driver's text for it.
 func (c Code) Error() string {
-	name, text := c.text("cuGetErrorName"), c.text("cuGetErrorString")
+	name, text := c.lookupString("cuGetErrorName"), c.lookupString("cuGetErrorString")
 	if name == "" || text == "" {
 		return fmt.Sprintf("CUDA error %d", int(c))
 	}
 	return fmt.Sprintf("%s (%d): %s", name, int(c), text)
 }
 
-// text looks up the code with cuGetErrorName or cuGetErrorString. It returns "" on failure.
-func (c Code) text(function string) string {
+// lookupString looks up the code with cuGetErrorName or cuGetErrorString. It returns "" on failure.
+func (c Code) lookupString(function string) string {
 	var first *byte
 	if Call(function, uintptr(c), uintptr(unsafe.Pointer(&first))) != nil || first == nil {
 		return ""
@@ -95,7 +95,7 @@ func Call(name string, args ...uintptr) error {
 	return nil
 }
 
-var start = sync.OnceValue(func() error { return Call("cuInit", 0) })
+var initOnce = sync.OnceValue(func() error { return Call("cuInit", 0) })
 
 // Ready initializes the driver, once. If that fails, the error says what to do.
 func Ready() error {
@@ -107,7 +107,7 @@ func Ready() error {
 		return fmt.Errorf("cuda: no driver found: %w; install the NVIDIA driver (libcuda.so.1), "+
 			"or use the NVIDIA Container Toolkit if running in a container: %w", err, NoLibrary)
 	}
-	switch code := start(); code {
+	switch code := initOnce(); code {
 	case nil:
 		return nil
 	case NoDevice:
