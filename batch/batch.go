@@ -65,7 +65,7 @@ func New(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 	return allocateBatch(step, layout, alloc)
 }
 
-// allocateBatch returns a batch with an unfilled slab from alloc, and a reference count of one.
+// allocateBatch returns a new batch with a reference count of one. Its buffer comes from alloc and is not initialized.
 func allocateBatch(step Step, layout Layout, alloc Allocator) (*Batch, error) {
 	slab, err := alloc.Get(layout.Size())
 	if err != nil {
@@ -85,7 +85,7 @@ func (b *Batch) Column(name string) Column {
 	return b.Layout.Column(b.Slab, name)
 }
 
-// Bytes returns the size of the slab.
+// Bytes returns the size of the batch's data in bytes.
 func (b *Batch) Bytes() int { return b.Layout.Size() }
 
 // Retain keeps the batch valid until another call of Release.

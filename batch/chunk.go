@@ -104,7 +104,8 @@ func (l Limits[T]) validate() error {
 	return nil
 }
 
-// yieldBatches groups items into batches until the channel is closed. It returns false if yield does.
+// yieldBatches groups the values received from items into batches within the limits l, and passes each batch to yield.
+// It returns true once the channel is closed and drained, or false if yield stops the iteration.
 func (l Limits[T]) yieldBatches(items <-chan itemWithCost[T], yield func([]T, error) bool) bool {
 	var (
 		pending     []T
@@ -156,7 +157,8 @@ type sourceReader[T any] struct {
 	cancel context.CancelFunc
 }
 
-// startSourceReader starts reading source. If costOf is nil, all items cost 0. The caller must call stop.
+// startSourceReader starts a goroutine that sends each item of source, along with its cost, to the returned reader's
+// channel. If costOf is nil, every item costs 0. The caller must call the reader's stop method.
 func startSourceReader[T any](ctx context.Context, source func(context.Context) iter.Seq2[T, error], costOf func(T) int) *sourceReader[T] {
 	ctx, cancel := context.WithCancel(ctx)
 	r := &sourceReader[T]{items: make(chan itemWithCost[T]), cancel: cancel}
@@ -193,7 +195,7 @@ func (r *sourceReader[T]) read(ctx context.Context, source func(context.Context)
 	return context.Cause(ctx) // a cancelled source may end as if it had no more items
 }
 
-// stop cancels the source's context, and waits for the source to return.
+// stop cancels the reader's context and waits for its goroutine to exit.
 func (r *sourceReader[T]) stop() {
 	r.cancel()
 	for range r.items { // discard the item that was read ahead

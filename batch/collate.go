@@ -73,7 +73,8 @@ func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, erro
 	}
 }
 
-// groupBySample returns the values of the rows that were read. The map is never nil.
+// groupBySample groups the successfully loaded values of a batch by sample index, so that a retry can reuse them.
+// values[i] belongs to step.Samples[i] and is included only if isRead[i] is true. The result is never nil.
 func groupBySample[S any](step Step, values []S, isRead []bool) map[int][]S {
 	good := map[int][]S{}
 	for row, sample := range step.Samples {
@@ -84,7 +85,8 @@ func groupBySample[S any](step Step, values []S, isRead []bool) map[int][]S {
 	return good
 }
 
-// readSample calls get. It converts a panic, or any error other than a cancellation, to a *SampleError.
+// readSample loads one sample by calling get. It converts a panic, or any error other than a cancellation, to a
+// *SampleError.
 func readSample[S any](ctx context.Context, get func(ctx context.Context, epoch, sample int) (S, error), epoch, sample int) (value S, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -107,14 +109,14 @@ type SampleError struct {
 	Err    error
 }
 
-// Error returns the sample and the cause.
+// Error returns the underlying error's message, prefixed with the sample index.
 func (e *SampleError) Error() string { return fmt.Sprintf("sample %d: %v", e.Sample, e.Err) }
 
-// Unwrap returns the cause.
+// Unwrap returns the underlying error.
 func (e *SampleError) Unwrap() error { return e.Err }
 
-// isCancellation reports whether a read may have failed only because it was told to stop. Once ctx has
-// ended, any error counts, because not every reader wraps the error of its context.
+// isCancellation reports whether err may have been caused by cancellation. Once ctx is done, it returns true for any
+// error, because not every reader wraps the context's error.
 func isCancellation(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || errors.Is(err, context.Canceled)
 }

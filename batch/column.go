@@ -93,7 +93,8 @@ func Append[T Element | int](dst []T, c Column) []T {
 	panic(fmt.Sprintf("batch: cannot convert column %v: Go has no 16-bit float type; use View[uint16] instead", c.Field))
 }
 
-// appendConverted implements Append for a column whose values have type Stored.
+// appendConverted converts the values of column c from type Stored to type T, appends them to dst, and returns the
+// extended slice.
 func appendConverted[Stored Element, T Element | int](dst []T, c Column) []T {
 	// View requires aligned data, but data from a Parquet page may be unaligned. Copy it in that case.
 	if size := c.Type.Size(); address(c.Data)%uintptr(size) != 0 {

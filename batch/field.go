@@ -17,7 +17,7 @@ type Field struct {
 	Shape []int  `json:"shape,omitempty"`
 }
 
-// Ragged reports whether the length of rows varies.
+// Ragged reports whether the column has variable-length rows.
 func (f Field) Ragged() bool { return len(f.Shape) > 0 && f.Shape[0] < 0 }
 
 // Item returns the field without its first dimension. It describes one item of a row. For example,
@@ -44,12 +44,12 @@ func (f Field) Values() int {
 // RowBytes returns the size of a row in bytes, or 0 if the column is ragged.
 func (f Field) RowBytes() int { return f.Values() * f.Type.Size() }
 
-// Equal reports whether f and g are the same.
+// Equal reports whether f and g have the same name, type and shape.
 func (f Field) Equal(g Field) bool {
 	return f.Name == g.Name && f.Type == g.Type && slices.Equal(f.Shape, g.Shape)
 }
 
-// String returns the field as in "image uint8[28 28]".
+// String formats the field's name, type and shape, for example "image uint8[28 28]".
 func (f Field) String() string {
 	if len(f.Shape) == 0 {
 		return fmt.Sprintf("%s %v", f.Name, f.Type)
@@ -57,7 +57,8 @@ func (f Field) String() string {
 	return fmt.Sprintf("%s %v%v", f.Name, f.Type, f.Shape)
 }
 
-// validate checks the field's name, type and shape, and that the size of a row does not overflow.
+// validate returns an error if the field's name, type or shape is invalid, or if the size of a row would overflow an
+// int.
 func (f Field) validate() error {
 	if f.Name == "" {
 		return fmt.Errorf("batch: column name must not be empty")

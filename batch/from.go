@@ -25,7 +25,8 @@ func From(step Step, columns ...Column) (*Batch, error) {
 	return b, nil
 }
 
-// layoutForColumns checks that the columns are consistent and have the given number of rows, and returns a layout for them.
+// layoutForColumns computes the memory layout of a batch made of the given columns. It returns an error if a column is
+// malformed or does not have the given number of rows.
 func layoutForColumns(columns []Column, rows int) (Layout, error) {
 	fields := make([]Field, len(columns))
 	var items []int // the item count of each ragged column
@@ -56,7 +57,7 @@ func layoutForColumns(columns []Column, rows int) (Layout, error) {
 	return layout, nil
 }
 
-// checkOffsets checks the offsets of a ragged column, and returns its number of items.
+// checkOffsets validates the row offsets of a variable-length column and returns the total number of items in all rows.
 func (c Column) checkOffsets() (items int, err error) {
 	if c.Rows == 0 && len(c.Offsets) == 0 {
 		return 0, nil
@@ -79,7 +80,8 @@ func (c Column) checkOffsets() (items int, err error) {
 	return int(c.Offsets[c.Rows]), nil
 }
 
-// checkDataSize fails unless the column's values fill its span of a slab exactly.
+// checkDataSize returns an error if the length of c.Data differs from the size of span, the byte range reserved for the
+// column.
 func (c Column) checkDataSize(span columnSpan) error {
 	size := span.end - span.begin
 	if len(c.Data) == size {

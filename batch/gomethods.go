@@ -7,23 +7,24 @@ import (
 	"sync"
 )
 
-// This file finds out which decoding methods a Go type has, for Scan and FromStructs.
+// This file detects the unmarshal methods that a Go type implements, for Scan and FromStructs.
 
-// unmarshalerSet records whether a type has UnmarshalText, UnmarshalJSON, UnmarshalCSV and sql.Scanner's Scan.
+// An unmarshalerSet records which of the methods UnmarshalText, UnmarshalJSON, UnmarshalCSV and Scan a type implements.
 type unmarshalerSet struct{ text, json, csv, sql bool }
 
 func (m unmarshalerSet) hasUnmarshaler() bool { return m.text || m.json || m.csv }
 
-// sqlScanner is sql.Scanner.
+// sqlScanner has the same method as sql.Scanner.
 type sqlScanner interface{ Scan(any) error }
 
-// csvUnmarshaler is gocsv.TypeUnmarshaller.
+// csvUnmarshaler has the same method as gocsv.TypeUnmarshaller.
 type csvUnmarshaler interface{ UnmarshalCSV(string) error }
 
 // unmarshalerCache caches the results of unmarshalersOf by reflect.Type, because interface checks are slow.
 var unmarshalerCache sync.Map
 
-// unmarshalersOf reports which decoding methods a pointer to t has.
+// unmarshalersOf reports which of the methods UnmarshalText, UnmarshalJSON, UnmarshalCSV and Scan are implemented by a
+// pointer to t.
 func unmarshalersOf(t reflect.Type) unmarshalerSet {
 	mayHaveMethods := t.Kind() == reflect.Struct || t.PkgPath() != "" // a struct may embed them; a named type may declare them
 	if !mayHaveMethods {
@@ -44,17 +45,19 @@ func unmarshalersOf(t reflect.Type) unmarshalerSet {
 
 func hasUnmarshalText(t reflect.Type) bool { return unmarshalersOf(t).text }
 
-// acceptsRawJSON reports whether t has UnmarshalJSON or is json.Number.
+// acceptsRawJSON reports whether t implements json.Unmarshaler or is json.Number.
 func acceptsRawJSON(t reflect.Type) bool {
 	return unmarshalersOf(t).json || t == reflect.TypeFor[json.Number]()
 }
 
 func isSQLScanner(t reflect.Type) bool { return unmarshalersOf(t).sql }
 
-// hasSQLOrCSVDecoder reports whether Scan can set struct type t through a method, without exported fields.
+// hasSQLOrCSVDecoder reports whether t implements sql.Scanner or has an UnmarshalCSV method. A struct with either
+// method can be decoded even if it has no exported fields.
 func hasSQLOrCSVDecoder(t reflect.Type) bool { return unmarshalersOf(t).sql || unmarshalersOf(t).csv }
 
-// hasCustomEncoding reports whether FromStructs stores t as text or JSON, regardless of its reflect.Kind.
+// hasCustomEncoding reports whether values of type t are stored as text or JSON regardless of their underlying type.
+// This is the case for time.Duration and for types with an UnmarshalText or UnmarshalJSON method.
 func hasCustomEncoding(t reflect.Type) bool {
 	m := unmarshalersOf(t)
 	return m.text || m.json || t == durationType
@@ -66,7 +69,8 @@ func containsUnmarshaler(t reflect.Type, seen map[reflect.Type]bool) bool {
 	return containsType(t, seen, func(t reflect.Type) bool { return unmarshalersOf(t).hasUnmarshaler() })
 }
 
-// containsType is like containsUnmarshaler, for the types that satisfy match.
+// containsType reports whether match returns true for t or for any type nested in t, ignoring time.Time. Visited types
+// are recorded in seen to avoid infinite recursion.
 func containsType(t reflect.Type, seen map[reflect.Type]bool, match func(reflect.Type) bool) bool {
 	if seen[t] || t == timeType {
 		return false

@@ -7,8 +7,8 @@ import (
 	"unsafe"
 )
 
-// This file has the reflection helpers that Scan and FromStructs use to classify Go types.
-// A "list" is a slice or an array. A type has its "own encoding" if it is stored as text or JSON whatever its
+// This file contains the reflection helpers that Scan and FromStructs use to classify Go types.
+// A "list" is a slice or an array. A type has a "custom encoding" if it is stored as text or JSON whatever its
 // reflect.Kind, like time.Time and net.IP (see hasCustomEncoding).
 
 // maxDimensions is the maximum number of dimensions of a column. It also bounds loops over recursive types.
@@ -42,11 +42,11 @@ func isListType(t reflect.Type) bool { return t.Kind() == reflect.Slice || t.Kin
 
 func isByteList(t reflect.Type) bool { return isListType(t) && t.Elem().Kind() == reflect.Uint8 }
 
-// isPlainStruct reports whether t is a struct whose fields have their own columns.
+// isPlainStruct reports whether t is a struct type without an UnmarshalText or UnmarshalJSON method.
 func isPlainStruct(t reflect.Type) bool { return t.Kind() == reflect.Struct && !hasCustomEncoding(t) }
 
-// innermostElem strips all pointers and lists from t. It returns the remaining type and the number of lists:
-// for [][]*int, int and 2. A list type with its own encoding is not stripped.
+// innermostElem unwraps pointers, slices and arrays to find the element type of t and its nesting depth. For example,
+// it returns int and 2 for [][]*int. Types with a custom encoding, such as net.IP, are not unwrapped.
 func innermostElem(t reflect.Type) (item reflect.Type, depth int) {
 	for range 2 * maxDimensions { // each dimension may have a list and a pointer
 		switch {
@@ -69,9 +69,9 @@ var numberTypes = [reflect.UnsafePointer + 1]Type{
 	reflect.Float32: Float32, reflect.Float64: Float64, reflect.Bool: Uint8,
 }
 
-// tensorKindAndShape returns the element kind and shape of t, if t is a number, a bool or nested lists of them.
-// A slice has dimension -1, so the shape of [][3]int is [-1 3]. For other types, kind is reflect.Invalid.
-// The caller has already removed the pointer that makes a field nullable.
+// tensorKindAndShape returns the element kind and shape of t, if t is a number, a bool or nested slices or arrays of
+// them. A slice has dimension -1, so the shape of [][3]int is [-1 3]. For other types, kind is reflect.Invalid. For a
+// nullable field of type *T, the caller must pass T.
 func tensorKindAndShape(t reflect.Type) (kind reflect.Kind, shape []int) {
 	for len(shape) <= maxDimensions { // each iteration removes one level of list
 		if hasCustomEncoding(indirect(t)) { // stored as text or JSON
@@ -99,8 +99,8 @@ func tensorKindAndShape(t reflect.Type) (kind reflect.Kind, shape []int) {
 	return reflect.Invalid, nil
 }
 
-// rawBytes returns the memory of v, an addressable number or list of numbers, so that it can be copied
-// directly to or from a column of type t. It returns nil if the two representations differ.
+// rawBytes returns a byte slice that aliases v, which must be an addressable number or a slice or array of numbers. It
+// returns nil if those numbers are not represented in memory as columnType, and so cannot be copied directly.
 func rawBytes(v reflect.Value, columnType Type) []byte {
 	first, count := v, 1
 	if isList(v) && v.Len() > 0 {

@@ -6,10 +6,9 @@ import (
 	"strings"
 )
 
-// This file matches the keys of a JSON object to the fields of a struct. A tree describes the struct, and
-// a member describes one of its fields (see tree.go).
+// This file matches the keys of a JSON object to the fields of a struct.
 
-// A jsonField is a struct field that is decoded from one key of a JSON object.
+// A jsonField describes a struct field that is decoded from one key of a JSON object.
 type jsonField struct {
 	fieldInfo
 	key      string // the key that encoding/json uses for the field
@@ -17,7 +16,8 @@ type jsonField struct {
 	optional bool   // whether the key may be missing
 }
 
-// flattenJSONFields returns the fields of struct m, with embedded structs flattened. indices is m's own index path.
+// flattenJSONFields returns the fields of the struct described by fi, including those promoted from embedded structs.
+// indexPrefix is prepended to each field's index path (see reflect.Value.FieldByIndex).
 func (fi *fieldInfo) flattenJSONFields(indexPrefix []int) (fields []jsonField) {
 	for _, f := range fi.subfields {
 		path := append(slices.Clip(indexPrefix), f.index)
@@ -37,7 +37,7 @@ func (fi *fieldInfo) flattenJSONFields(indexPrefix []int) (fields []jsonField) {
 	return fields
 }
 
-// jsonKey returns the name that encoding/json gives the field.
+// jsonKey returns the field's key in a JSON object: the name in its json tag, or else its Go name.
 func (fi *fieldInfo) jsonKey() string { return cmp.Or(tagName(fi.tag, "json"), fi.name) }
 
 // matchQuality ranks how well a JSON key matches a field. Higher is better.
@@ -50,7 +50,8 @@ const (
 	exactMatch                        // exactly the field's JSON key
 )
 
-// lookupJSONField returns the index of the field in t.keys that best matches key, and how well it matches.
+// lookupJSONField finds the struct field that best matches a JSON object key. It returns the field's index in
+// t.jsonFields and the quality of the match, which is noMatch if no field matches.
 func (t *structInfo) lookupJSONField(key string) (index int, quality matchQuality) {
 	for i := range t.jsonFields {
 		if t.jsonFields[i].key == key {

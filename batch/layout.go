@@ -24,12 +24,12 @@ type Layout struct {
 	size   int
 }
 
-// columnSpan is the position of a column in a slab, in bytes.
+// A columnSpan locates one column within a batch's buffer.
 type columnSpan struct {
-	offsetsBegin int  // start of the offsets, if ragged
+	offsetsBegin int  // byte position of the row offsets; only for variable-length columns
 	begin, end   int  // byte range of the values
-	itemCount    int  // number of items, if ragged
-	isBool       bool // the value of Column.Bool
+	itemCount    int  // total number of items in all rows; only for variable-length columns
+	isBool       bool // whether the column's uint8 values represent booleans
 }
 
 // NewLayout returns a layout with the given columns and number of rows. items holds the total
@@ -74,7 +74,8 @@ func NewLayout(fields []Field, rows int, items ...int) (Layout, error) {
 	return l, nil
 }
 
-// registerName checks that no earlier column has the name of column i, and adds it to l.names if that exists.
+// registerName adds column i to the layout's name index, if the layout has one. It returns an error if an earlier
+// column has the same name.
 func (l *Layout) registerName(i int) error {
 	name := l.fields[i].Name
 	var duplicate bool
@@ -90,7 +91,8 @@ func (l *Layout) registerName(i int) error {
 	return nil
 }
 
-// reserveFixedColumn reserves space at the end of the slab for a column with a fixed shape.
+// reserveFixedColumn reserves space for the fixed-shape column f at the end of the batch's buffer and returns its
+// location.
 func (l *Layout) reserveFixedColumn(f Field) (columnSpan, error) {
 	rowBytes := f.RowBytes()
 	begin, ok := l.reserve(uint(l.rows), rowBytes)
@@ -100,7 +102,8 @@ func (l *Layout) reserveFixedColumn(f Field) (columnSpan, error) {
 	return columnSpan{begin: begin, end: begin + l.rows*rowBytes}, nil
 }
 
-// reserveRaggedColumn reserves space at the end of the slab for the offsets and the items of a ragged column.
+// reserveRaggedColumn reserves space for the variable-length column f at the end of the batch's buffer and returns its
+// location. itemCount is the total length of the column's rows.
 func (l *Layout) reserveRaggedColumn(f Field, itemCount int) (columnSpan, error) {
 	if itemCount < 0 || itemCount > math.MaxInt32 {
 		return columnSpan{}, fmt.Errorf("batch: column %s: the total number of list items in the batch (%d) is out of range [0, 2147483647]; "+
@@ -115,8 +118,8 @@ func (l *Layout) reserveRaggedColumn(f Field, itemCount int) (columnSpan, error)
 	return columnSpan{offsetsBegin: offsets, begin: begin, end: begin + itemCount*itemBytes, itemCount: itemCount}, nil
 }
 
-// reserve extends the slab by count elements, rounds its size up to Align, and returns the position of the
-// first element. It returns false if the size would overflow.
+// reserve adds space for count elements of elementBytes bytes each to the layout, padded to a multiple of Align. It
+// returns the byte offset of the first element, or false if the total size would overflow.
 func (l *Layout) reserve(count uint, elementBytes int) (begin int, ok bool) {
 	bytesLeft := uint(max(math.MaxInt-l.size-Align, 0)) // Align is set aside for rounding up
 	if elementBytes > 0 && count > bytesLeft/uint(elementBytes) {
@@ -138,7 +141,7 @@ func (l Layout) Fields() []Field { return l.fields }
 // Rows returns the number of rows, including padding.
 func (l Layout) Rows() int { return l.rows }
 
-// Size returns the size of a slab in bytes.
+// Size returns the number of bytes needed to store a batch with this layout.
 func (l Layout) Size() int { return l.size }
 
 // At returns column i of a slab, without a copy.
@@ -179,7 +182,7 @@ func (l Layout) Offsets(name string) (offset, items int) {
 // is no such column.
 func (l Layout) Column(slab []byte, name string) Column { return l.At(slab, l.columnIndex(name)) }
 
-// columnIndex returns the index of the named column. It panics if there is none.
+// columnIndex returns the index of the named column. It panics if there is no such column.
 func (l Layout) columnIndex(name string) int {
 	if i, ok := l.names[name]; ok {
 		return i

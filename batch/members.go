@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// A member is a node in the tree that describes a user's struct type: either the struct itself or a
-// possibly nested field. Scan and FromStructs walk the same tree, so they agree on column names.
+// A fieldInfo describes a user's struct type or one of its possibly nested fields. The descriptions form a tree, which
+// Scan and FromStructs both use, so that they agree on column names.
 type fieldInfo struct {
 	typ       reflect.Type
 	index     int         // field index in the parent struct
@@ -22,22 +22,24 @@ type fieldInfo struct {
 	isQuoted        bool // the json tag has the "string" option
 	isJSONInParquet bool // the parquet tag has the "json" option
 	scale           int  // number of decimal places, if the field is tagged decimal
-	inJSON          bool // the whole tree is decoded from a JSON object instead of from columns; inherited from the root
+	inJSON          bool // the top-level struct is decoded from a JSON object, not from columns
 }
 
-// isFlattened reports whether the member is the root or an embedded struct, and so adds no part to column names.
+// isFlattened reports whether fi describes the top-level struct or an embedded struct, neither of which adds a prefix
+// to the column names of its fields.
 func (fi *fieldInfo) isFlattened() bool { return fi.column == "" }
 
-// A structScope describes where a struct lies within the user's type.
+// A structScope holds the context needed to map the fields of a nested or embedded struct to column names.
 type structScope struct {
-	prefix    string         // the start of the struct's column names, such as "author."
-	enclosing []reflect.Type // the structs that contain it, to stop at recursive types
+	prefix    string         // prepended to the struct's column names, such as "author."
+	enclosing []reflect.Type // the enclosing struct types, used to detect recursive types
 	// shadowed lists, for an embedded struct, the column names that the outer structs use. As in Go, an
 	// outer field shadows an embedded one: in struct{ Base; ID int }, Base.ID is skipped.
 	shadowed []string
 }
 
-// addFields recursively adds the fields of struct type t to m.members.
+// addFields recursively collects the fields of struct type t in fi.subfields. scope determines the prefix of their
+// column names and which fields are shadowed by an outer struct.
 func (fi *fieldInfo) addFields(t reflect.Type, scope structScope) error {
 	isRoot := len(scope.enclosing) == 0
 	scope.enclosing = append(scope.enclosing, t)
@@ -50,7 +52,8 @@ func (fi *fieldInfo) addFields(t reflect.Type, scope structScope) error {
 			fi.subfields = append(fi.subfields, field)
 		}
 	}
-	// The root must have fields. An inner struct may be empty if it is embedded, or if Scan can set it through a method.
+	// The root must have fields. An inner struct may be empty if it is embedded, or if Scan can set it through a
+	// method.
 	mayBeEmpty := !isRoot && (fi.isFlattened() || hasSQLOrCSVDecoder(t))
 	if len(fi.subfields) == 0 && !mayBeEmpty {
 		return fmt.Errorf("batch: %s has no exported fields", fi.path)
@@ -73,7 +76,8 @@ func (fi *fieldInfo) addFields(t reflect.Type, scope structScope) error {
 	return nil
 }
 
-// fastPathFields returns a member, without children, for each usable field of t, which is m's struct type.
+// declaredFields returns the exported fields and embedded structs declared in struct type t, except those tagged "-".
+// It does not descend into nested structs. Column names start with scope.prefix.
 func (fi *fieldInfo) declaredFields(t reflect.Type, scope structScope) (fields []fieldInfo, err error) {
 	for f := range t.Fields() {
 		isRecursive := slices.Contains(scope.enclosing, indirect(f.Type))
@@ -98,8 +102,8 @@ func (fi *fieldInfo) declaredFields(t reflect.Type, scope structScope) (fields [
 	return fields, nil
 }
 
-// isIgnoredByTag reports whether a field of m is tagged "-". In a JSON object, only the json tag counts.
-// Elsewhere, the first tag that is set decides.
+// isIgnoredByTag reports whether tag excludes a struct field with "-". When decoding a JSON object, it checks only the
+// json tag. Otherwise it checks the first non-empty tag among json, parquet and csv.
 func (fi *fieldInfo) isIgnoredByTag(tag reflect.StructTag) bool {
 	if fi.inJSON {
 		return tag.Get("json") == "-"
@@ -107,7 +111,7 @@ func (fi *fieldInfo) isIgnoredByTag(tag reflect.StructTag) bool {
 	return cmp.Or(tag.Get("json"), tag.Get("parquet"), tag.Get("csv")) == "-"
 }
 
-// columnNames returns the column names of the fields, other than embedded structs, which have none.
+// columnNames returns the column name of each field, skipping embedded structs.
 func columnNames(fields []fieldInfo) (names []string) {
 	for _, field := range fields {
 		if !field.isFlattened() {
@@ -117,10 +121,11 @@ func columnNames(fields []fieldInfo) (names []string) {
 	return names
 }
 
-// addFieldsIfStruct calls addFields if m is a struct, a pointer to one or a slice of them.
+// addFieldsIfStruct collects the nested fields of fi if its type is a struct, a struct pointer or a slice of structs.
+// It does nothing for other types.
 func (fi *fieldInfo) addFieldsIfStruct(scope structScope) error {
 	if fi.inJSON && !fi.isFlattened() {
-		return nil // a nested JSON object gets its own tree when it is parsed
+		return nil // a nested JSON object gets its own structInfo when it is parsed
 	}
 	t := indirect(fi.typ)
 	if t.Kind() == reflect.Slice && !hasCustomEncoding(t) {
@@ -132,7 +137,8 @@ func (fi *fieldInfo) addFieldsIfStruct(scope structScope) error {
 	return fi.addFields(t, scope)
 }
 
-// acceptsNull reports whether the member can be left at its zero value when all its columns are null.
+// acceptsNull reports whether the field can represent a null with its zero value, as pointers, omitempty fields and
+// sql.NullString can.
 func (fi *fieldInfo) acceptsNull() bool {
 	if fi.omitEmpty || canBeNil(fi.typ) {
 		return true
@@ -145,7 +151,7 @@ func (fi *fieldInfo) acceptsNull() bool {
 	return len(fi.subfields) > 0 && !slices.ContainsFunc(fi.subfields, requiresValue)
 }
 
-// sampleError wraps err with the sample index and the member's path.
+// sampleError wraps err in a *SampleError that identifies the sample and the struct field.
 func (fi *fieldInfo) sampleError(sample int, err error) error {
 	return &SampleError{sample, fmt.Errorf("batch: field %s: %w", fi.path, err)}
 }

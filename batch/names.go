@@ -6,24 +6,26 @@ import (
 	"strings"
 )
 
-// This file interprets struct tags: it decides the options and the column name of a member,
-// that is, of a field of the user's struct (see members.go).
+// This file parses the struct tags that determine a field's column name and options.
 
 // tagKeys lists the struct tags that can name a column, in order of precedence.
 var tagKeys = []string{"json", "parquet", "csv"}
 
-// tagName returns the name part of the given tag, or "".
+// tagName returns the name stored under key in a struct tag, such as "id" for `json:"id,omitempty"`. It returns "" if
+// there is no name.
 func tagName(structTag reflect.StructTag, key string) string {
 	name, _, _ := strings.Cut(structTag.Get(key), ",")
 	return name
 }
 
-// hasTagOption reports whether the given tag has an option after its name, as in `json:"id,omitempty"`.
+// hasTagOption reports whether a struct tag lists option under key. For example, `json:"id,omitempty"` has the option
+// "omitempty" under the key "json".
 func hasTagOption(structTag reflect.StructTag, key, option string) bool {
 	return strings.Contains(structTag.Get(key)+",", ","+option+",")
 }
 
-// parseTagOptions sets the member's options from its struct tags.
+// parseTagOptions parses the options in the field's json, parquet and csv tags, such as omitempty, and stores them in
+// fi.
 func (fi *fieldInfo) parseTagOptions() {
 	for _, tag := range tagKeys {
 		fi.omitEmpty = fi.omitEmpty || hasTagOption(fi.tag, tag, "omitempty") || hasTagOption(fi.tag, tag, "omitzero")
@@ -37,17 +39,17 @@ func (fi *fieldInfo) parseTagOptions() {
 	parquetTags := fi.tag.Get("parquet") + fi.tag.Get("parquet-element") + fi.tag.Get("parquet-value")
 	_, rest, _ := strings.Cut(parquetTags, ",decimal(")
 	scale, _, _ := strings.Cut(rest, ":")
-	fi.scale, _ = strconv.Atoi(scale) // without a decimal option, this fails and gives 0
+	fi.scale, _ = strconv.Atoi(scale) // without a decimal option, this fails and returns 0
 }
 
-// A candidateName is a name that a field's column may have.
+// A candidateName is a column name to try when matching a struct field to a column.
 type candidateName struct {
 	name            string
 	isCaseSensitive bool
 }
 
-// candidateNames returns the possible names of the member's column, best first. formatTag is the struct tag of
-// the file's format, whose name takes precedence.
+// candidateNames returns the column names to try for a struct field, in order of preference. formatTag is the struct
+// tag of the file's format, whose name takes precedence.
 //
 // For example, in a Parquet file, the field UserID `json:"user"` has two candidates: first "user", ignoring
 // case, and then exactly "UserID".

@@ -25,7 +25,7 @@ func (b *Batch) Null(column string, row int) Null {
 	return rows[row]
 }
 
-// SetNull records what was null in a row of a column.
+// SetNull records which values are null in one row of a column.
 func (b *Batch) SetNull(column string, row int, null Null) {
 	if !null.Any() && b.Nulls[column] == nil {
 		return

@@ -20,7 +20,8 @@ func marshalsToNull(v reflect.Value) bool {
 	return err == nil && string(text) == "null"
 }
 
-// nullText returns the text that FromStructs stores for the zero value of t, if that value stands for null.
+// nullText returns the text encoding of null for a nullable type such as uuid.NullUUID, whose zero value marshals to
+// JSON null. ok is false if t is not nullable in this way or cannot be encoded as text.
 func nullText(t reflect.Type) (text []byte, ok bool) {
 	zero := reflect.New(t).Elem()
 	if !unmarshalersOf(t).json || !marshalsToNull(zero) {
@@ -31,7 +32,8 @@ func nullText(t reflect.Type) (text []byte, ok bool) {
 	return text, err == nil
 }
 
-// setTextOrNull is like setText, but also accepts the text of a null that the type's own UnmarshalText rejects.
+// setTextOrNull decodes text into dst. If decoding fails, but text is how dst's type encodes null, it sets dst to zero
+// instead. This supports types such as uuid.NullUUID, which cannot parse the null text that they produce.
 func setTextOrNull(dst reflect.Value, text string) error {
 	err := setText(dst, text)
 	if err == nil {
@@ -44,8 +46,8 @@ func setTextOrNull(dst reflect.Value, text string) error {
 	return nil
 }
 
-// tryUnmarshalNull passes null to dst's UnmarshalJSON method, and reports whether dst then stands for null.
-// Most methods ignore a null, which would turn it into an ordinary zero.
+// tryUnmarshalNull calls dst.UnmarshalJSON("null") and reports whether dst then marshals back to null. The check is
+// needed because most unmarshalers ignore null, which would silently turn it into a zero value.
 func tryUnmarshalNull(dst reflect.Value) bool {
 	hasBothMethods := unmarshalersOf(dst.Type()).json && reflect.PointerTo(dst.Type()).Implements(jsonMarshalerType)
 	return hasBothMethods && unmarshal(dst, "null") == nil && marshalsToNull(dst)

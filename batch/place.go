@@ -49,7 +49,7 @@ func (b *Batch) Place(step Step) (ok bool) {
 	return b.recountPadding(step)
 }
 
-// isIdentitySequence reports whether samples is 0, 1, 2 and so on.
+// isIdentitySequence reports whether samples[i] == i for all i.
 func isIdentitySequence(samples []int) bool {
 	for row, sample := range samples {
 		if sample != row {
@@ -59,8 +59,8 @@ func isIdentitySequence(samples []int) bool {
 	return true
 }
 
-// recountPadding sets b.Padded after user code has changed the step's samples. It returns false if
-// the padding rows are not all at the end.
+// recountPadding recomputes b.Padded, the number of trailing padding rows, after user code has dropped, repeated or
+// reordered the samples listed in step. It returns false if the padding rows are no longer all at the end.
 func (b *Batch) recountPadding(step Step) (ok bool) {
 	stepRows := match.Rows(b.Samples, step.Samples) // for each of b's rows, its index in step.Samples, or -1
 	if slices.Contains(stepRows, -1) {

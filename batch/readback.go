@@ -10,22 +10,25 @@ import (
 	"sync"
 )
 
-// This file keeps FromStructs from storing a value that Scan would change. The type alone doesn't tell: an Unmarshal
-// method without a Marshal method may convert its input, or merely validate it. So such values are decoded and compared.
+// This file keeps FromStructs from storing a value that Scan would decode differently. The type alone does not reveal
+// this: an unmarshal method without a matching marshal method may convert its input or merely validate it. Values of
+// these types are therefore decoded again and compared with the original.
 
-// A roundTripChecker checks the encoded values of one field. Its zero value checks nothing.
+// A roundTripChecker verifies that the encoded values of a struct field decode to the original values. The zero value
+// performs no checks.
 type roundTripChecker struct {
-	kind          string       // the result of newColumnForField
-	unmarshalOnly reflect.Type // a type in the field for which lacksMarshaler is true, or nil
-	isOpaque      bool         // such a type has unexported fields, so equal JSON does not imply equal values
+	kind          string       // the column's logical type, such as "string" or "json"
+	unmarshalOnly reflect.Type // a type within the field that has an unmarshaler but no marshaler, or nil
+	isOpaque      bool         // unmarshalOnly has unexported fields, so equal JSON does not imply equal values
 
-	marshalOnly reflect.Type // a type in a JSON field for which lacksUnmarshaler is true, or nil
+	marshalOnly reflect.Type // a type within a JSON field that has a marshaler but no unmarshaler, or nil
 
 	isNullable bool   // the field is stored as text, and its zero value stands for null
-	nullText   []byte // the text of that value
+	nullText   []byte // the text encoding of null, if isNullable
 }
 
-// newRoundTripChecker returns the checks for values of type t in a column of the given kind.
+// newRoundTripChecker returns a checker that verifies that values of type t survive encoding and decoding. kind is the
+// column's logical type; only "string" and "json" columns need checking.
 func newRoundTripChecker(t reflect.Type, kind string) roundTripChecker {
 	r := roundTripChecker{kind: kind}
 	switch kind {
@@ -57,8 +60,8 @@ var (
 	textMarshalerType = reflect.TypeFor[encoding.TextMarshaler]()
 )
 
-// lacksMarshaler reports whether encoding/json decodes t with an Unmarshal method, but finds no matching Marshal
-// method. It looks for that method on receiver, which is t or a pointer to t.
+// lacksMarshaler reports whether t has an UnmarshalJSON or UnmarshalText method without the corresponding marshal
+// method. It looks for the marshal method in the method set of receiver, which is either t or a pointer to t.
 func lacksMarshaler(t, receiver reflect.Type) bool {
 	if unmarshalersOf(t).json {
 		return !receiver.Implements(jsonMarshalerType)
@@ -66,7 +69,8 @@ func lacksMarshaler(t, receiver reflect.Type) bool {
 	return hasUnmarshalText(t) && !receiver.Implements(textMarshalerType)
 }
 
-// lacksUnmarshaler reports whether t has MarshalJSON or MarshalText, but neither Unmarshal method.
+// lacksUnmarshaler reports whether t implements MarshalJSON or MarshalText, but neither UnmarshalJSON nor
+// UnmarshalText.
 func lacksUnmarshaler(t reflect.Type) bool {
 	pointer := reflect.PointerTo(t)
 	marshals := pointer.Implements(jsonMarshalerType) || pointer.Implements(textMarshalerType)
@@ -76,8 +80,8 @@ func lacksUnmarshaler(t reflect.Type) bool {
 // warnedTypes is the set of types that warnIfLossy has warned about.
 var warnedTypes sync.Map
 
-// warnIfLossy warns, once per type, if Scan would not decode data as v.
-// This is not an error, because a program may write the column only for other readers.
+// warnIfLossy logs a warning, once per type, if decoding encoded does not reproduce original. A mismatch is not an
+// error, because the program may be writing the data only for other programs to read.
 func (r roundTripChecker) warnIfLossy(original reflect.Value, encoded []byte) {
 	if _, warned := warnedTypes.Load(r.marshalOnly); warned {
 		return
@@ -104,7 +108,8 @@ func hasUnexportedField(t reflect.Type) bool {
 	return false
 }
 
-// check fails if Scan would not decode data as v. If v can only be stored as a null row, it sets needsNull.
+// check returns an error if a custom unmarshaler would fail to reproduce original from encoded. needsNull reports that
+// original is a null that its text encoding does not preserve, so the caller must mark the row as null instead.
 func (r roundTripChecker) check(original reflect.Value, encoded []byte) (needsNull bool, err error) {
 	if r.marshalOnly != nil {
 		r.warnIfLossy(original, encoded)
@@ -141,7 +146,8 @@ func (r roundTripChecker) check(original reflect.Value, encoded []byte) (needsNu
 		"add Marshal%[3]s with a value receiver, or use a type without Unmarshal%[3]s", outcome, r.unmarshalOnly, method)
 }
 
-// isUnchanged reports whether back, which was decoded from data, has the value v.
+// isUnchanged reports whether a value survived the round trip from original through encoded to decoded. For JSON, it
+// tolerates harmless changes, such as an int in an interface becoming a json.Number.
 func (r roundTripChecker) isUnchanged(original, decoded reflect.Value, encoded []byte) bool {
 	if deepEqual(original, decoded, maxComparedDepth) {
 		return true

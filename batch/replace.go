@@ -50,7 +50,9 @@ func ReplaceBadFrom[T any](read func(context.Context, Step) (T, error), others f
 	return replaceBad(read, noLimit, others, report)
 }
 
-// replaceBad implements ReplaceBad and ReplaceBadFrom. Only the samples 0 to n-1 can be replaced.
+// replaceBad wraps read so that it retries a failed batch with its unreadable samples replaced. candidates yields the
+// possible replacements for a sample, and report is called once per unreadable sample. Only samples with an index below
+// numSamples are replaced.
 func replaceBad[T any](read func(context.Context, Step) (T, error), numSamples int, candidates func(epoch, sample int) iter.Seq[int], report func(*SampleError) error) func(context.Context, Step) (T, error) {
 	r := &replacer{allCandidates: candidates, report: report}
 	return func(ctx context.Context, original Step) (T, error) {
@@ -91,8 +93,9 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), numSamples i
 	}
 }
 
-// collectBadSamples returns first, and the step's other bad samples in failures. It stops at a failure of another kind,
-// which is left to the next attempt.
+// collectBadSamples returns the errors for a batch's unreadable samples: first, followed by those found in failures. It
+// stops at any failure that cannot be attributed to one of step.Samples, leaving it for the next retry. numSamples is
+// the size of the dataset.
 func collectBadSamples(ctx context.Context, first *SampleError, failures []error, step Step, numSamples int) []*SampleError {
 	found := []*SampleError{first}
 	for _, err := range failures {
@@ -109,7 +112,8 @@ func collectBadSamples(ctx context.Context, first *SampleError, failures []error
 	return found
 }
 
-// asBadSample returns the SampleError in err if it shows that one of the samples 0 to n-1 is bad, and otherwise nil.
+// asBadSample returns the *SampleError in err's chain if it identifies an unreadable sample with an index in [0,
+// numSamples). It returns nil for all other errors, including cancellations and transient failures.
 func asBadSample(ctx context.Context, err error, numSamples int) *SampleError {
 	e, ok := errors.AsType[*SampleError](err)
 	if !ok || e.Sample < 0 || e.Sample >= numSamples {

@@ -11,17 +11,18 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
-// A replacer remembers the bad (unreadable) samples for [ReplaceBadFrom], and removes them from steps.
-// markBad and repair are its entry points, and lock mu. The other methods run with mu held.
+// A replacer tracks the samples that are known to be unreadable and replaces them in later batches. Its markBad and
+// repair methods lock mu; all other methods require mu to be held.
 type replacer struct {
 	allCandidates func(epoch, sample int) iter.Seq[int] // yields the possible replacements for a sample, best first
-	report        func(*SampleError) error              // is called once for each bad sample
+	report        func(*SampleError) error              // called once for each bad sample
 
 	mu  sync.Mutex
-	bad map[int]*SampleError // by sample
+	bad map[int]*SampleError // read errors, keyed by sample index
 }
 
-// markBad records and reports a bad sample. It fails if the sample has no replacement.
+// markBad records e.Sample as unreadable and passes e to the report callback, unless the sample is already recorded. It
+// returns an error if no replacement is available in the given epoch or if the callback fails.
 func (r *replacer) markBad(e *SampleError, epoch int) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -41,7 +42,8 @@ func (r *replacer) markBad(e *SampleError, epoch int) error {
 	return nil
 }
 
-// repair returns the step with its known bad samples replaced or, during evaluation, dropped.
+// repair returns step with all samples that are known to be unreadable replaced by other samples. During evaluation, it
+// drops them instead, so that no sample is counted twice.
 func (r *replacer) repair(ctx context.Context, step Step) (_ Step, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -67,13 +69,13 @@ func (r *replacer) repair(ctx context.Context, step Step) (_ Step, err error) {
 	return step, nil
 }
 
-// replaceWithinLimit replaces bad samples in place, keeping each group (a packed row or a bucketed batch)
-// within its length limit. It drops a bad sample if every replacement is too long, and fails if that would leave
-// a group empty.
+// replaceWithinLimit replaces the unreadable samples in step.Samples in place, without letting any packed sequence or
+// length-bucketed batch exceed limit. It drops a sample if every replacement is too long, and returns an error if that
+// would leave a sequence or batch empty.
 func (r *replacer) replaceWithinLimit(step Step, limit *grouplimit.Limit) (Step, error) {
 	candidatesFor := func(sample int) iter.Seq[int] { return r.candidates(step.Epoch, sample) }
 	isGood := func(sample int) bool { return !r.isBad(sample) }
-	// Groups has the boundaries in Samples: [0 2 5] for groups of 2 and 3 samples.
+	// Groups holds the boundaries in Samples: [0 2 5] for groups of 2 and 3 samples.
 	groupCount := len(step.Groups[1:]) // every boundary but the first ends a group
 	for g := range groupCount {
 		group := step.Samples[step.Groups[g]:step.Groups[g+1]]
@@ -86,8 +88,8 @@ func (r *replacer) replaceWithinLimit(step Step, limit *grouplimit.Limit) (Step,
 	return r.dropBad(step)
 }
 
-// dropBad removes the bad samples from a step. If none is left, the step gets one sample of
-// padding, because every rank must take part in each step's communication.
+// dropBad returns a copy of step without the unreadable samples. If no sample remains, it adds one padding sample,
+// because every rank needs a batch to take part in collective operations.
 func (r *replacer) dropBad(step Step) (Step, error) {
 	kept := Step{Epoch: step.Epoch, Index: step.Index}
 	// goodBefore[i] is the number of good samples before index i. For [good bad good], it is [0 1 1 2].
@@ -118,7 +120,8 @@ func (r *replacer) dropBad(step Step) (Step, error) {
 	return kept, err
 }
 
-// findReplacement returns the best replacement for a bad sample, which is its first candidate.
+// findReplacement returns the index of the sample to load in place of the unreadable sample e.Sample in the given
+// epoch. It returns an error if no candidate remains.
 func (r *replacer) findReplacement(e *SampleError, epoch int) (int, error) {
 	for other := range r.candidates(epoch, e.Sample) {
 		return other, nil
@@ -126,7 +129,8 @@ func (r *replacer) findReplacement(e *SampleError, epoch int) (int, error) {
 	return 0, fmt.Errorf("cannot replace a bad sample because no readable samples remain: %w", e)
 }
 
-// candidates is r.others without the sample itself, and without the samples that are known to be bad.
+// candidates yields the possible replacements for sample in order of preference, skipping the sample itself and any
+// sample that is known to be unreadable.
 func (r *replacer) candidates(epoch, sample int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for other := range r.allCandidates(epoch, sample) {

@@ -113,7 +113,8 @@ func Scan[T any](b *Batch) ([]T, error) {
 	return rows.Interface().([]T), nil
 }
 
-// scanRows implements Scan. t is the type of the resulting slice.
+// scanRows decodes the rows of b into a new slice of type sliceType, whose elements are structs or struct pointers. It
+// is the non-generic implementation of Scan.
 func scanRows(b *Batch, sliceType reflect.Type) (rows reflect.Value, err error) {
 	info, err := scanStructInfo(indirect(sliceType.Elem())) // describes the row struct and its fields
 	if err != nil {
@@ -124,8 +125,8 @@ func scanRows(b *Batch, sliceType reflect.Type) (rows reflect.Value, err error) 
 			"call Scan inside the loop body, before the batch is copied to a device")
 	}
 
-	// A finder matches fields to columns and builds their scanners. Types with Unmarshal methods are
-	// decoded differently for each file format, so they require one finder per format.
+	// Types with unmarshal methods are decoded differently for each file format, so they need one rowScanner per
+	// format.
 	var rowScanners []*rowScanner
 	formats := []traits.Format{traits.Unknown}
 	if info.hasUnmarshaler {
@@ -146,7 +147,8 @@ func scanRows(b *Batch, sliceType reflect.Type) (rows reflect.Value, err error) 
 	return rows, decodeRows(rows, rowScanners)
 }
 
-// decodeRows decodes each row of the batch into an element of the slice rows. There is one finder per file format.
+// decodeRows decodes each row of a batch into the corresponding element of the slice rows. rowScanners contains one
+// scanner, already bound to the batch, for each file format that the rows may have come from.
 func decodeRows(rows reflect.Value, rowScanners []*rowScanner) (err error) {
 	scannersFor := newScannerSelector(rowScanners)
 	isPointer := rows.Type().Elem().Kind() == reflect.Pointer

@@ -10,7 +10,7 @@ import (
 )
 
 // A columnScanner holds the state that Scan uses to decode one column into one struct field.
-// It is embedded in scanner, next to the member that describes the field: its Go type (typ), its
+// It is embedded in scanner, next to the fieldInfo that describes the field: its Go type (typ), its
 // name for error messages (path), and its tag options, such as omitEmpty and isQuoted.
 //
 // Decoding has three phases: newLeafScanner chooses a conversion function (a setter, see scan_setters.go) once,
@@ -31,7 +31,7 @@ type columnScanner struct {
 	set            setter // nil if the column's type is incompatible with the field
 }
 
-// newLeafScanner returns a scanner that reads field m from the named column.
+// newLeafScanner returns a scanner that decodes the named column into the struct field fi.
 func (rs *rowScanner) newLeafScanner(fi fieldInfo, column string) (*scanner, error) {
 	b := rs.batch
 	// Shards record a column's file format among its encodings. The scanner keeps the format in a field of its own.
@@ -64,7 +64,8 @@ func (rs *rowScanner) newLeafScanner(fi fieldInfo, column string) (*scanner, err
 	return s, nil
 }
 
-// isFillConfigured reports whether the user set a fill value for the column, by name or with the wildcard "*".
+// isFillConfigured reports whether metadata shows that the user configured a replacement value for nulls in the
+// scanner's column, either by column name or with the wildcard "*".
 func (s *scanner) isFillConfigured(metadata *traits.Traits) bool {
 	if name := s.values.Name; metadata.Filled[name] || metadata.FilledText[name] {
 		return true
@@ -75,8 +76,8 @@ func (s *scanner) isFillConfigured(metadata *traits.Traits) bool {
 	return metadata.Filled["*"]
 }
 
-// configureUnmarshalers follows the conventions for Unmarshal methods in s.format, the file format that the
-// column had before any conversion to shards.
+// configureUnmarshalers configures s to call unmarshal methods as the usual Go library for the column's original file
+// format would. For example, gocsv calls them even for empty CSV cells.
 func (s *scanner) configureUnmarshalers() {
 	// parquet-go decodes a field that has its "json" option with encoding/json.
 	if isParquetOrArrow := s.format == traits.Binary; isParquetOrArrow && s.isJSONInParquet {
@@ -89,8 +90,8 @@ func (s *scanner) configureUnmarshalers() {
 	}
 }
 
-// applyFormatConventions follows the conventions of the Go library for the files that are being read now.
-// formatTag is their struct tag: "json", "parquet" or "csv", or "" if they have none, as with shards.
+// applyFormatConventions enables the decoding rules specific to the file format being read, such as treating a null in
+// a CSV file as an empty string. formatTag is "json", "parquet" or "csv", or "" for any other format.
 func (s *scanner) applyFormatConventions(formatTag string) {
 	// CSV cannot distinguish an empty string from null, so a string field accepts nulls, as if it had omitempty.
 	if formatTag == "csv" && s.typ.Kind() == reflect.String {
@@ -120,8 +121,8 @@ func (s *scanner) wouldLoseText(metadata *traits.Traits) bool {
 	return metadata.HasText != nil && metadata.HasText(s.values.Name)
 }
 
-// bind points the scanner at its column in b. A column of an incompatible type is an error only if it
-// contains values, because the type of an all-null column is arbitrary.
+// bind prepares s to read its column from batch b. It returns an error if the column's type is incompatible with the
+// struct field, unless the column contains no values: the type of an all-null column is arbitrary.
 func (s *scanner) bind(b *Batch) error {
 	s.values = b.Layout.At(b.Slab, s.columnIndex)
 	s.nulls = b.Nulls[s.values.Name]
@@ -137,14 +138,14 @@ func (s *scanner) bind(b *Batch) error {
 	return nil
 }
 
-// typeMismatchError returns the error for a column whose type is incompatible with the field.
+// typeMismatchError returns an error stating that the column's type is incompatible with the destination struct field.
 func (s *scanner) typeMismatchError() error {
 	return fmt.Errorf("batch: field %s of type %v is incompatible with column %v; "+
 		"change the field's type, or set Options.Types for a CSV file", s.path, s.typ, s.values.Field)
 }
 
-// scanColumn decodes one row into dst, normally with the setter. If there is none or it fails, and dst is a
-// sql.Scanner, it calls dst's Scan method instead.
+// scanColumn decodes the column's value in the given row into dst. If the value cannot be converted directly and dst
+// implements sql.Scanner, it falls back to dst's Scan method.
 func (s *scanner) scanColumn(dst reflect.Value, row int) error {
 	if s.set == nil {
 		if isSQLScanner(dst.Type()) {
@@ -171,7 +172,7 @@ func (s *scanner) isByteStringColumn() bool {
 	return s.values.Ragged() && s.columnKind != "number" && s.columnKind != "bool"
 }
 
-// rowView returns the part of the column that belongs to one row.
+// rowView returns a view of the given row of the scanner's column, without copying the data.
 func (s *scanner) rowView(row int) Column {
 	c := s.values
 	if len(c.Shape) > 0 {
@@ -181,7 +182,7 @@ func (s *scanner) rowView(row int) Column {
 	return c
 }
 
-// nullMask returns a null flag for each value in a row, or nil if there are no flags.
+// nullMask returns a mask that indicates which list elements in the given row are null. It may return nil if none are.
 func (s *scanner) nullMask(row int) []bool {
 	if s.nulls == nil {
 		return nil
@@ -201,7 +202,8 @@ func (s *scanner) hasValues(row int) bool {
 	return nulls == nil || slices.Contains(nulls, false)
 }
 
-// hasFillValue reports whether a null row contains a fill value that the field can store.
+// hasFillValue reports whether the null in the given row was replaced by a default value (see Options.Fill) that can be
+// decoded into the struct field.
 func (s *scanner) hasFillValue(row int) bool {
 	data := s.rowView(row).Data
 	if s.set == nil || len(data) == 0 {

@@ -9,12 +9,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// This file builds the scanners (see scanner.go) for groups of columns. Nested data is stored in flat columns with
-// dotted names, such as "author.name" and "author.age". A group is all columns with a prefix such as "author.".
-// A member describes a field of the user's struct.
+// This file builds the scanners for nested data, which is stored in flat columns with dotted names such as
+// "author.name" and "author.age". A group consists of all columns with a common prefix, such as "author.".
 
-// newNestedScanner returns a scanner that assembles field m from all columns that start with prefix.
-// The field is usually a struct or a list of structs. It may also be a map, an any, or a type with UnmarshalJSON.
+// newNestedScanner returns a scanner that assembles the field fi from all columns whose names start with prefix, such
+// as "author.". The field may be a struct, a list of structs, a map, an empty interface or a json.Unmarshaler.
 func (rs *rowScanner) newNestedScanner(fi fieldInfo, prefix string) (*scanner, error) {
 	t := indirect(fi.typ)
 	format := rs.nestedFormat(prefix)
@@ -48,27 +47,28 @@ func (rs *rowScanner) newNestedScanner(fi fieldInfo, prefix string) (*scanner, e
 	return rs.newStructScanner(fi, prefix)
 }
 
-// canDecodeFieldByField reports whether Scan may set the fields or keys of type t one by one. It may not if t is normally
-// stored as text or JSON, like time.Time, unless the file format ignores t's Unmarshal methods.
+// canDecodeFieldByField reports whether the struct or map type t can be populated one field or key at a time. This is
+// false for types with a custom encoding, such as time.Time, unless the file format ignores their unmarshal methods.
 func canDecodeFieldByField(t reflect.Type, format traits.Format) bool {
 	return !hasCustomEncoding(t) || chooseStrategy(t, format) == byIgnoringMethods
 }
 
-// nestedFormat returns the file format of a group's first column, which stands for the whole group.
+// nestedFormat returns the file format of the first column whose name starts with prefix. The other columns with that
+// prefix are assumed to have the same format.
 func (rs *rowScanner) nestedFormat(prefix string) traits.Format {
 	first := slices.IndexFunc(rs.fields, func(column Field) bool { return strings.HasPrefix(column.Name, prefix) })
 	return rs.columnFormat(rs.fields[first].Name)
 }
 
-// An mapEntry is one key of a map or a JSON object. Its value is stored in one column, or in a group of columns.
+// A mapEntry describes one key of a map or JSON object that has been flattened into columns.
 type mapEntry struct {
 	key      string
-	isNested bool
+	isNested bool // whether the value is itself an object, stored in columns named "key.*"
 }
 
-// newMapScanner returns the scanner for a map of type t. The keys are taken from the column names:
-// with the prefix "scores.", the column "scores.math" becomes the entry "math". With the prefix "users.",
-// the columns "users.ann.age" and "users.ann.city" become the single entry "ann", if the values are structs.
+// newMapScanner returns a scanner that decodes the columns whose names start with prefix into the map field fi. The
+// column names supply the keys: with the prefix "scores.", the column "scores.math" has the key "math". For a map of
+// structs, the columns "users.ann.age" and "users.ann.city" form a single entry with the key "ann".
 func (rs *rowScanner) newMapScanner(fi fieldInfo, mapType reflect.Type, prefix string) (*scanner, error) {
 	s := &scanner{fieldInfo: fi, rowScanner: rs, mapType: mapType}
 	item, _ := innermostElem(mapType.Elem()) // the map's value type without pointers and lists: T for map[string][]*T
@@ -100,8 +100,8 @@ func (rs *rowScanner) newMapScanner(fi fieldInfo, mapType reflect.Type, prefix s
 	return s, nil
 }
 
-// mapEntries returns the distinct entries that the columns with a prefix belong to. entryOf receives each column's
-// name without the prefix.
+// mapEntries returns the distinct keys of a map that is stored in the columns whose names start with prefix. It calls
+// parseName on each of those names, with the prefix removed, to extract the key.
 func (rs *rowScanner) mapEntries(prefix string, parseName func(path string) mapEntry) (entries []mapEntry) {
 	seen := map[mapEntry]bool{}
 	for _, column := range rs.fields {
@@ -135,10 +135,11 @@ func leadingMapKey(path string, value reflect.Type) string {
 	return parts[0]
 }
 
-// newJSONObjectScanner returns a scanner that rebuilds a JSON object for m's UnmarshalJSON from the columns that start with prefix.
-// For example, with the prefix "a.", the columns "a.x" and "a.y.z" become {"x": ..., "y": {"z": ...}}.
+// newJSONObjectScanner returns a scanner that rebuilds a JSON object from the columns whose names start with prefix,
+// and passes it to the UnmarshalJSON method of the field fi. For example, with the prefix "a.", the columns "a.x" and
+// "a.y.z" become {"x": ..., "y": {"z": ...}}.
 func (rs *rowScanner) newJSONObjectScanner(fi fieldInfo, prefix string) (*scanner, error) {
-	// fields must not be nil, which would mark s as a leaf (the scanner of a single column).
+	// children must not be nil, which would mark s as a leaf (the scanner of a single column).
 	s := &scanner{fieldInfo: fi, rowScanner: rs, format: traits.JSON, isObject: true, children: []*scanner{}}
 	entryOf := func(path string) mapEntry {
 		key, _, isGroup := strings.Cut(path, ".")

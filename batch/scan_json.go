@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// A parser decodes JSON into Go values for Scan, in one pass. It is stricter than json.Unmarshal: it rejects
+// A jsonParser decodes JSON into Go values for Scan, in one pass. It is stricter than json.Unmarshal: it rejects
 // a null for a type that cannot be nil, a missing key, and a list whose length differs from its Go array.
 //
 // It also reads nested Arrow and Parquet values, which are converted to JSON when a file is read.
@@ -28,7 +28,7 @@ type jsonParser struct {
 	format    traits.Format    // the file format, which decides which Unmarshal method is called
 }
 
-// parse decodes text into dst, which must hold the zero value.
+// parse decodes the JSON document text into dst, which must hold its zero value.
 func (p *jsonParser) parse(dst reflect.Value, text string) error {
 	p.Text = text
 	err := p.decodeValue(dst)
@@ -77,8 +77,8 @@ func (p *jsonParser) decodeValue(dst reflect.Value) error {
 	return unmarshal(dst, p.Raw()) // encoding/json decodes the rest, such as interfaces, or reports the mismatch
 }
 
-// shouldUseUnmarshaler reports whether to leave a list or object to t's Unmarshal methods, instead of decoding it
-// item by item. first is the opening bracket.
+// shouldUseUnmarshaler reports whether the next JSON array or object should be passed whole to the unmarshal method of
+// type t, rather than decoded element by element. openingBracket is '[' or '{'.
 func (p *jsonParser) shouldUseUnmarshaler(t reflect.Type, openingBracket byte) bool {
 	if formatUsesMethods := chooseStrategy(t, p.format) != byIgnoringMethods; formatUsesMethods {
 		return true
@@ -112,12 +112,12 @@ func (p *jsonParser) decodeList(dst reflect.Value) error {
 		return arrayLengthError(n, dst.Type())
 	}
 	if n == 0 && dst.Kind() == reflect.Slice {
-		dst.Set(reflect.MakeSlice(dst.Type(), 0, 0)) // an empty list gives an empty slice; only null gives nil
+		dst.Set(reflect.MakeSlice(dst.Type(), 0, 0)) // only null decodes to a nil slice
 	}
 	return nil
 }
 
-// unmarshal decodes text into dst with encoding/json, which calls dst's Unmarshal methods.
+// unmarshal decodes the JSON in text into dst using encoding/json, which honors any custom unmarshal methods.
 func unmarshal(dst reflect.Value, text string) error {
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.UseNumber() // a float64 in an interface would round large integers

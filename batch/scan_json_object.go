@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// This file decodes maps and structs for the parser in scan_json.go. The parser's tokenizer provides Peek, which
+// This file decodes maps and structs for the jsonParser in scan_json.go. The parser's tokenizer provides Peek, which
 // returns the first byte of the next value, and Raw, which consumes that value. Enter consumes an opening bracket,
 // More(closer, n) reports whether an item follows the n already read, and Key consumes the key of an object.
 
@@ -21,7 +21,7 @@ func (p *jsonParser) decodeStruct(dst reflect.Value) error {
 	p.Enter()
 	for n := 0; p.More('}', n); n++ {
 		key := p.Key()
-		i, match := info.lookupJSONField(key) // tree.keys[i] is the field, and a higher match is a better one
+		i, match := info.lookupJSONField(key) // higher values of match are better
 		if match == noMatch || match < bestMatch[i] {
 			p.Raw() // skip the value: the key is unknown, or a better match has already set the field
 			continue
@@ -40,7 +40,8 @@ func (p *jsonParser) decodeStruct(dst reflect.Value) error {
 	return nil
 }
 
-// decodeField reads the value of a key into a field of a struct.
+// decodeField decodes the next JSON value into field f of the struct dst. key is the object key that precedes the
+// value.
 func (p *jsonParser) decodeField(key string, dst reflect.Value, f *jsonField) error {
 	// Walk down to the field, allocating embedded struct pointers on the way.
 	for _, i := range f.indices {
@@ -68,7 +69,7 @@ func (p *jsonParser) decodeField(key string, dst reflect.Value, f *jsonField) er
 	return p.decodeObjectValue(key, dst, f.scale)
 }
 
-// decodeMap reads an object into a map.
+// decodeMap decodes a JSON object into the map dst.
 func (p *jsonParser) decodeMap(dst reflect.Value) error {
 	dst.Set(reflect.MakeMap(dst.Type()))
 	p.Enter()
@@ -87,7 +88,7 @@ func (p *jsonParser) decodeMap(dst reflect.Value) error {
 	return nil
 }
 
-// decodePairs reads a list such as [{"key": 1, "value": 2}] into a map.
+// decodePairs decodes a JSON array of key-value pairs, such as [{"key": 1, "value": 2}], into the map dst.
 func (p *jsonParser) decodePairs(dst reflect.Value) error {
 	t := dst.Type()
 	dst.Set(reflect.MakeMap(t))
@@ -129,8 +130,8 @@ func (p *jsonParser) decodePair(key, value reflect.Value) (isPair bool, err erro
 	return !hasThirdKey, nil
 }
 
-// decodeObjectValue decodes the value of an object's key, with p.path and p.scale set for that value.
-// scale is the number of decimal places in the field's decimal tag, or 0.
+// decodeObjectValue decodes the value that follows key in a JSON object into dst. scale is the number of decimal places
+// if dst is a fixed-point decimal field, and 0 otherwise.
 func (p *jsonParser) decodeObjectValue(key string, dst reflect.Value, scale int) error {
 	outerPath, outerScale := p.path, p.scale
 	if p.encodings != nil { // the path is only needed to look up in p.encodings how a value was stored

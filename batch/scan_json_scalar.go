@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// This file decodes JSON strings, numbers and bools for the parser in scan_json.go.
+// This file decodes JSON strings, numbers and bools for the jsonParser in scan_json.go.
 //
 // Nested Parquet and Arrow values are converted to JSON when a file is read. Binary data then becomes a base64 string,
 // and a decimal becomes a number. The "encoding" of such a value records its original type: Base64, Decimal, or Mixed
@@ -19,9 +19,8 @@ import (
 // The parser's tokenizer provides Peek, which returns the first byte of the next value. Raw consumes that value and
 // returns its JSON text. Unquote consumes a string and returns its content.
 
-// decodeScalar decodes a string, a number or a bool. It sets plain strings, numbers, times and binary data itself,
-// and leaves other values to encoding/json. If dst has Unmarshal methods, they are used or ignored depending on
-// the file format. For example, they are used for JSON files, and ignored for Parquet files.
+// decodeScalar decodes the next JSON string, number or boolean into dst. Whether it calls dst's unmarshal methods
+// depends on the source file's format: for example, they are used for JSON files but ignored for Parquet files.
 func (p *jsonParser) decodeScalar(dst reflect.Value) error {
 	t := dst.Type()
 	encoding := p.encodings[p.path]
@@ -60,8 +59,9 @@ func (p *jsonParser) decodeScalar(dst reflect.Value) error {
 	return retryWithSQLScanner(dst, text, err)
 }
 
-// decodeUnderlying decodes a string, binary data or a bool without calling dst's methods.
-// If dst cannot store the next value in this way, it consumes nothing and returns false.
+// decodeUnderlying decodes the next JSON string or boolean directly into dst, bypassing dst's unmarshal methods.
+// encoding indicates whether a string holds base64 data. If dst's underlying type cannot hold the value,
+// decodeUnderlying consumes no input and returns false.
 func (p *jsonParser) decodeUnderlying(dst reflect.Value, encoding traits.Encoding) (handled bool, err error) {
 	isString := dst.Kind() == reflect.String
 	switch p.Peek() {
@@ -82,7 +82,8 @@ func (p *jsonParser) decodeUnderlying(dst reflect.Value, encoding traits.Encodin
 	return false, nil
 }
 
-// setBase64Underlying decodes base64 text into a string, a byte slice or a byte array.
+// setBase64Underlying decodes base64 text into dst, which is a string, byte slice or byte array, bypassing any
+// unmarshal methods.
 func setBase64Underlying(dst reflect.Value, text string) error {
 	data, decodeErr := base64.StdEncoding.DecodeString(text)
 	switch {
@@ -98,13 +99,14 @@ func setBase64Underlying(dst reflect.Value, text string) error {
 	return decodeErr
 }
 
-// needsBase64Decoding reports whether binary data for type t must go through setBase64. A []byte doesn't need that,
-// because encoding/json decodes base64 into it.
+// needsBase64Decoding reports whether base64 data must be decoded explicitly before it is stored in a value of type t.
+// This is unnecessary for []byte, which encoding/json already decodes from base64.
 func needsBase64Decoding(t reflect.Type) bool {
 	return t.Kind() == reflect.String || t.Kind() == reflect.Array || isSQLScanner(t)
 }
 
-// setBase64 decodes base64 text into a string, a byte array or a sql.Scanner, using dst's methods if it has any.
+// setBase64 decodes base64 text into dst, which is a string, a byte array or a sql.Scanner. It returns an error unless
+// encoding confirms that every source file stored the value as binary data.
 func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
 	data, err := base64.StdEncoding.DecodeString(text)
 	switch {
@@ -122,8 +124,8 @@ func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
 	return nil
 }
 
-// setNumber parses text into an integer or a float. An integer field that is tagged decimal receives the
-// unscaled value of a decimal: 12.34 becomes 1234 if the tag has two decimal places.
+// setNumber parses text into dst, which is an integer or a float. If encoding marks the value as a decimal and dst is
+// an integer field tagged decimal, it stores the unscaled value: 12.34 with two decimal places becomes 1234.
 func (p *jsonParser) setNumber(dst reflect.Value, text string, encoding traits.Encoding) error {
 	isTaggedDecimal := p.scale != 0 // scale is the number of decimal places in the tag
 	wasDecimal := encoding != ""    // in at least one source
@@ -135,8 +137,8 @@ func (p *jsonParser) setNumber(dst reflect.Value, text string, encoding traits.E
 	return parseNumber(dst, text)
 }
 
-// retryWithSQLScanner is a fallback after an attempt to decode a JSON scalar. If that attempt failed and dst is a
-// sql.Scanner, it passes the value to dst's Scan method, with integers as int64. Otherwise it returns decodeErr.
+// retryWithSQLScanner falls back to dst's Scan method after decoding the JSON scalar in text has failed with decodeErr.
+// Integers are passed as int64. If decodeErr is nil or dst is not a sql.Scanner, it returns decodeErr unchanged.
 func retryWithSQLScanner(dst reflect.Value, text string, decodeErr error) error {
 	if decodeErr == nil || !isSQLScanner(dst.Type()) {
 		return decodeErr

@@ -24,7 +24,8 @@ type fastPathField struct {
 	offset, stride uintptr // if isCopyable, the field's offset in its struct, and the size of the struct
 }
 
-// buildFastPath returns one fastPathField per child of s, or nil if the fast path does not support s.
+// buildFastPath prepares to decode a slice of structs in place, without a temporary slice for each struct field. It
+// returns one decoder per field, or nil if the slice or any field has an unsupported type.
 func (s *scanner) buildFastPath() (fields []fastPathField) {
 	list := indirect(s.typ)
 	if list.Kind() != reflect.Slice || indirect(list.Elem()).Kind() != reflect.Struct {
@@ -49,7 +50,8 @@ func (s *scanner) buildFastPath() (fields []fastPathField) {
 	return fields
 }
 
-// supportsFastPath reports whether a fastPathField can store each item of the column's lists in a value of type t.
+// supportsFastPath reports whether the elements of the scanner's list column can be written directly to struct fields
+// of type t. This is possible for strings, numbers, bools, times and tensors without user-defined unmarshalers.
 func (s *scanner) supportsFastPath(t reflect.Type) bool {
 	isCompatibleColumn := s.isLeaf() && s.set != nil
 	if !isCompatibleColumn || t.Kind() == reflect.Pointer {
@@ -66,7 +68,8 @@ func (s *scanner) supportsFastPath(t reflect.Type) bool {
 	return hasSameDepth && (isTime || isPlainNumber(item))
 }
 
-// scanListFast decodes a row into the nil slice dst, and reports whether it succeeded. If not, dst stays nil.
+// scanListFast tries to decode the list of structs in the given row directly into dst, which must be a nil slice. If it
+// returns false, dst is still nil and the caller must use the general decoder.
 func (s *scanner) scanListFast(dst reflect.Value, row int) bool {
 	for k, field := range s.fastPathFields {
 		earlierLength := dst.Len()
@@ -78,13 +81,14 @@ func (s *scanner) scanListFast(dst reflect.Value, row int) bool {
 		}
 	}
 	if dst.IsNil() {
-		dst.Set(reflect.MakeSlice(dst.Type(), 0, 0)) // an empty list gives an empty slice; only null gives nil
+		dst.Set(reflect.MakeSlice(dst.Type(), 0, 0)) // only null decodes to a nil slice
 	}
 	dst.SetCap(dst.Len())
 	return true
 }
 
-// store sets the field of dst[i] to item i of a row's list, extending dst as needed. It returns the list's length.
+// store decodes the list in the given row into dst, a slice of structs, growing dst as needed. Element i of the list is
+// stored in field f of dst[i]. It returns the list's length, or false if the row requires the general decoder.
 func (f fastPathField) store(dst reflect.Value, row int) (length int, ok bool) {
 	switch {
 	case f.isNull(row):
@@ -97,7 +101,8 @@ func (f fastPathField) store(dst reflect.Value, row int) (length int, ok bool) {
 	return f.storeNumbers(dst, row)
 }
 
-// rowData is a faster f.values.Row(row).Data, for a column whose rows have one dimension.
+// rowData returns the raw bytes of the given row without copying them. It is a faster alternative to Column.Row for
+// columns whose rows are one-dimensional.
 func (f fastPathField) rowData(row int) []byte {
 	c, size := &f.values, f.values.Type.Size()
 	if c.Ragged() {
@@ -106,7 +111,8 @@ func (f fastPathField) rowData(row int) []byte {
 	return c.Data[row*c.Shape[0]*size:][:c.Shape[0]*size]
 }
 
-// copyNumbers implements store for numbers that need no conversion.
+// copyNumbers copies the i'th number in data to field f of the struct dst[i], growing the slice dst as needed. The
+// numbers must already have the field's type. It returns the number of values copied.
 func (f fastPathField) copyNumbers(dst reflect.Value, data []byte) (length int) {
 	size := f.values.Type.Size()
 	length = len(data) / size
@@ -119,7 +125,8 @@ func (f fastPathField) copyNumbers(dst reflect.Value, data []byte) (length int) 
 	return length
 }
 
-// storeNumbers implements store for any numeric column.
+// storeNumbers converts the i'th element of the numeric list in the given row and stores it in field f of the struct
+// dst[i]. It returns the list's length, or false if an element cannot be stored.
 func (f fastPathField) storeNumbers(dst reflect.Value, row int) (length int, ok bool) {
 	items, nulls := f.values.Row(row), f.nullMask(row)
 	size := items.Type.Size()
@@ -145,7 +152,9 @@ func (f fastPathField) storeNumbers(dst reflect.Value, row int) (length int, ok 
 	return items.Rows, true
 }
 
-// storeStrings implements store for a JSON list of strings. The strings of one list share an allocation.
+// storeStrings parses list as a JSON array of strings and stores the i'th string in field f of the struct dst[i]. The
+// strings share one allocation. It returns the array's length, or false if list is malformed or an element cannot be
+// stored.
 func (f fastPathField) storeStrings(dst reflect.Value, list []byte) (length int, ok bool) {
 	// The reader's text is the batch's memory, so no substring of it may outlive this call.
 	in := jsontext.Reader{Text: unsafe.String(unsafe.SliceData(list), len(list))}
@@ -175,7 +184,8 @@ func (f fastPathField) storeStrings(dst reflect.Value, list []byte) (length int,
 	return length, in.Err == nil
 }
 
-// fieldValue returns f's field in element, which is a struct or a pointer to one. It allocates the struct if needed.
+// fieldValue returns the field described by f within element, which is a struct or a struct pointer. If the pointer is
+// nil, it allocates the struct first.
 func (f fastPathField) fieldValue(element reflect.Value) reflect.Value {
 	if element.Kind() == reflect.Pointer {
 		if element.IsNil() {

@@ -17,7 +17,7 @@ import (
 // A scanner decodes one field, of type s.typ. A setter is the function that it calls for each row of its column.
 // A column contains either numbers or byte strings, which may be text, JSON or binary data (see s.columnKind).
 
-// A decodeStrategy is a strategy for setting a value whose type has Unmarshal methods.
+// A decodeStrategy selects how to decode a value whose type has unmarshal methods.
 type decodeStrategy byte
 
 const (
@@ -28,14 +28,15 @@ const (
 	byUnmarshalCSV
 )
 
-// strategiesByFormat lists the strategies for each format. The first one that a type supports applies, or else byDefault.
+// strategiesByFormat lists the strategies for each format. The first one that a type supports applies, or else
+// byDefault.
 var strategiesByFormat = map[traits.Format][]decodeStrategy{
 	traits.JSON:   {byUnmarshalJSON, byUnmarshalText},
 	traits.CSV:    {byUnmarshalCSV, byUnmarshalText, byIgnoringMethods},
 	traits.Binary: {byIgnoringMethods},
 }
 
-// chooseStrategy returns the strategy for decoding type t from the given file format.
+// chooseStrategy determines which unmarshal method of type t, if any, should decode data from the given file format.
 func chooseStrategy(t reflect.Type, format traits.Format) decodeStrategy {
 	methods := unmarshalersOf(t)
 	if !methods.hasUnmarshaler() || t == timeType {
@@ -50,8 +51,8 @@ func chooseStrategy(t reflect.Type, format traits.Format) decodeStrategy {
 	return byDefault
 }
 
-// unmarshalerSetter returns the setter that strategiesByFormat selects. It returns nil to request the default
-// setter, which the caller chooses from the types of the field and the column.
+// unmarshalerSetter returns a decoding function that calls or bypasses the field's custom unmarshal methods, as the
+// source file's format requires. It returns nil if the default decoding applies.
 func (s *scanner) unmarshalerSetter() setter {
 	t := indirect(s.typ)
 	switch chooseStrategy(t, s.format) {
@@ -65,13 +66,13 @@ func (s *scanner) unmarshalerSetter() setter {
 		}
 		return nil // encoding/json calls UnmarshalText only for strings, and so does the default
 	}
-	// No method of t is to be called. There may still be methods to bypass, on t itself or on its elements.
+	// The format calls none of t's methods, but t or its elements may have methods that must be bypassed.
 	return s.underlyingSetter(t)
 }
 
-// underlyingSetter returns a setter that copies the column's data into type t, bypassing the Unmarshal methods of
-// t or of its elements. It returns nil if there are no methods to bypass. It also returns nil if the data cannot be
-// copied directly, as with a text column and an integer type.
+// underlyingSetter returns a function that copies column data directly into a value of type t, bypassing the unmarshal
+// methods of t or its elements. It returns nil if there are no methods to bypass, or if the data cannot be copied
+// directly, as with a text column and an integer type.
 func (s *scanner) underlyingSetter(t reflect.Type) setter {
 	// Strip lists only as far as the first type with methods. For t = []net.IP, that is net.IP.
 	unmarshalerType, _ := innermostElem(t)
@@ -92,7 +93,8 @@ func (s *scanner) underlyingSetter(t reflect.Type) setter {
 	return nil // the column's numbers cannot be copied directly into t
 }
 
-// underlyingBytesSetter implements underlyingSetter for a column of text, JSON or binary data.
+// underlyingBytesSetter returns a function that decodes a text or binary column according to the underlying type of t,
+// for file formats that ignore custom unmarshalers. It returns nil if the default decoding should be used instead.
 func (s *scanner) underlyingBytesSetter(t reflect.Type) setter {
 	switch {
 	case s.columnKind == "json":
@@ -115,9 +117,9 @@ func (s *scanner) underlyingBytesSetter(t reflect.Type) setter {
 	return nil // the column's bytes cannot be copied directly into t
 }
 
-// innermostElemForFormat returns the innermost element type of t, and the number of lists around it. Unlike
-// innermostElem, it also looks inside a list type with Unmarshal methods, if the format ignores those.
-// For []net.IP, it returns byte and 2 for Parquet, but net.IP and 1 for JSON.
+// innermostElemForFormat returns the innermost element type of t and its nesting depth. It unwraps a slice or array
+// type with unmarshal methods only if the file format ignores those methods. For []net.IP, it returns (byte, 2) for
+// Parquet, but (net.IP, 1) for JSON.
 func innermostElemForFormat(t reflect.Type, format traits.Format) (item reflect.Type, depth int) {
 	item, depth = innermostElem(t)
 	for isListType(item) && chooseStrategy(item, format) == byIgnoringMethods && depth < maxDimensions {
@@ -128,7 +130,7 @@ func innermostElemForFormat(t reflect.Type, format traits.Format) (item reflect.
 	return item, depth
 }
 
-// unmarshalCSVCell passes the text of a CSV cell to UnmarshalCSV or UnmarshalText.
+// unmarshalCSVCell decodes the CSV cell in the given row by calling dst's UnmarshalCSV or UnmarshalText method.
 func (s *scanner) unmarshalCSVCell(dst reflect.Value, row int) error {
 	cell, err := s.cellText(row, dst.Type())
 	if err != nil {
@@ -148,7 +150,8 @@ func (s *scanner) unmarshalCSVCell(dst reflect.Value, row int) error {
 	return err
 }
 
-// cellText returns the text of a row's CSV cell, which is empty for a null. target is only used in errors.
+// cellText returns the text of the CSV cell in the given row, or nil if the cell is null. target is the destination
+// type, used only in error messages.
 func (s *scanner) cellText(row int, target reflect.Type) ([]byte, error) {
 	switch {
 	case s.isUnfilledNull(row): // a null that no fill value has replaced
@@ -162,7 +165,7 @@ func (s *scanner) cellText(row int, target reflect.Type) ([]byte, error) {
 	return s.appendJSON(nil, row) // a number or a bool, whose JSON form serves as the cell's text
 }
 
-// callUnmarshalJSON passes a column's value, or the object that several columns came from, to UnmarshalJSON.
+// callUnmarshalJSON encodes the field's value in the given row as JSON and passes it to dst's UnmarshalJSON method.
 func (s *scanner) callUnmarshalJSON(dst reflect.Value, row int) error {
 	text, err := s.appendJSON(nil, row)
 	if err != nil {
@@ -180,8 +183,9 @@ func (s *scanner) scanNull(dst reflect.Value, row int) error {
 	return unmarshalNull(dst, s.format)
 }
 
-// unmarshalNull stores a null in dst. Like encoding/json, it calls UnmarshalJSON("null") if dst is decoded by that
-// method and cannot be nil. Any other dst must be a type that can be nil, or a struct such as sql.NullString.
+// unmarshalNull stores a null in dst. If the data comes from a JSON file and dst is a json.Unmarshaler that cannot be
+// nil, it calls UnmarshalJSON("null"), as encoding/json does. Otherwise it returns an error unless dst is nullable,
+// like a pointer or sql.NullString.
 func unmarshalNull(dst reflect.Value, format traits.Format) error {
 	if !canBeNil(dst.Type()) && chooseStrategy(dst.Type(), format) == byUnmarshalJSON {
 		return unmarshal(dst, "null")

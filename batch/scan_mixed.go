@@ -9,11 +9,10 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// This file handles datasets that mix file formats. The format decides which Unmarshal method Scan calls. If a row's
-// source does not determine its format, Scan decodes the row once for each format, and compares the results.
-// It uses one finder per format. A finder matches the fields of a struct to columns, and decodes rows into them.
+// This file handles datasets that mix file formats. The format determines which unmarshal method Scan calls. If a row's
+// format cannot be inferred from its source, Scan decodes the row once per format and compares the results.
 
-// sourceFormats returns the formats that the columns of a batch came from.
+// sourceFormats returns the distinct file formats that the columns of b were read from.
 func sourceFormats(b *Batch) []traits.Format {
 	var all []traits.Format
 	for _, column := range b.Layout.fields {
@@ -26,7 +25,9 @@ func sourceFormats(b *Batch) []traits.Format {
 	return slices.Compact(all)
 }
 
-// newScannerSelector returns a function that selects the finders for the formats that a row may have come from.
+// newScannerSelector returns a function that selects the scanners to use for a row in a batch that mixes file formats.
+// Given one scanner per format, the function returns those that match the row's source dataset, or all of them if the
+// source is unknown.
 func newScannerSelector(scanners []*rowScanner) func(row int) []*rowScanner {
 	b := scanners[0].batch
 	if len(scanners) == 1 || len(b.Sources) != b.Layout.Rows() {
@@ -49,8 +50,8 @@ func newScannerSelector(scanners []*rowScanner) func(row int) []*rowScanner {
 	}
 }
 
-// scanAmbiguousRow decodes a row with the finder for each format. At least one must succeed, and all that succeed
-// must produce the same value.
+// scanAmbiguousRow decodes a row whose file format is unknown into dst, by trying the scanner for each possible format.
+// It returns an error if all scanners fail or if two of them produce different values.
 func scanAmbiguousRow(rowScanners []*rowScanner, dst reflect.Value, row int) error {
 	var firstSuccess *rowScanner // dst holds its value
 	var lastErr error
@@ -76,8 +77,8 @@ func scanAmbiguousRow(rowScanners []*rowScanner, dst reflect.Value, row int) err
 	return nil
 }
 
-// firstDifferingField returns the first struct field in which two decoded rows differ, for an error message. If it finds
-// none, it returns the member that describes the whole struct.
+// firstDifferingField returns the first field in which the structs a and b differ, for use in error messages. If it
+// finds no such field, it returns the description of the struct itself.
 func (t *structInfo) firstDifferingField(a, b reflect.Value) *fieldInfo {
 	for i, field := range t.subfields {
 		if !deepEqual(a.Field(field.index), b.Field(field.index), maxComparedDepth) {
@@ -90,7 +91,8 @@ func (t *structInfo) firstDifferingField(a, b reflect.Value) *fieldInfo {
 // maxComparedDepth limits the recursion of deepEqual, because a value may be cyclic.
 const maxComparedDepth = 2 * maxDimensions
 
-// deepEqual is like reflect.DeepEqual, but NaN equals NaN. It ignores what is nested more than depthLeft levels deep.
+// deepEqual is like reflect.DeepEqual, but compares floats bit by bit, so that a NaN equals itself. Values nested more
+// than maxDepth levels deep are assumed to be equal.
 func deepEqual(a, b reflect.Value, maxDepth int) bool {
 	if !a.IsValid() || !b.IsValid() { // a nil pointer or interface, or a missing map entry
 		return a.IsValid() == b.IsValid()

@@ -14,16 +14,17 @@ import (
 
 // This file converts the values of numeric columns to Go values for Scan.
 
-// A numberDecoder describes how to interpret a column's numbers: as plain numbers, times or decimals.
+// A numberDecoder converts the values of a numeric column to Go numbers, times or fixed-point decimals.
 type numberDecoder struct {
-	typ      Type
+	typ      Type            // the column's element type
 	unit     time.Duration   // the unit of a time or duration column, otherwise 0
 	scale    int             // number of decimal places, if the field is tagged decimal
 	encoding traits.Encoding // "" for ordinary numbers; traits.Decimal if all files stored them as decimals
 	wasText  bool            // whether the current row was parsed from JSON or CSV
 }
 
-// isPlainConversion reports whether type t receives the numbers unchanged, without a time or decimal conversion.
+// isPlainConversion reports whether the column's values can be stored in type t as ordinary numbers, without being
+// converted to times or scaled as fixed-point decimals.
 func (d *numberDecoder) isPlainConversion(t reflect.Type) bool {
 	if t == timeType || t == durationType {
 		return false
@@ -38,7 +39,7 @@ func (d *numberDecoder) isPlainConversion(t reflect.Type) bool {
 	return true
 }
 
-// set stores one column value, given as raw bytes, in a number, a bool, a time or a pointer to one.
+// set decodes the single column value in data into dst, which is a number, a bool, a time or a pointer to one of these.
 func (d *numberDecoder) set(dst reflect.Value, data []byte) error {
 	for dst.Kind() == reflect.Pointer {
 		dst = allocElem(dst)
@@ -87,7 +88,8 @@ func (d *numberDecoder) setList(dst reflect.Value, c Column, nulls []bool) error
 	return nil
 }
 
-// setFlatList stores count values, given as raw bytes, in a list of numbers, bools, times or pointers to them.
+// setFlatList decodes count values from data into dst, a one-dimensional slice or array. nulls marks the values that
+// are null, which is an error unless dst's elements are pointers.
 func (d *numberDecoder) setFlatList(dst reflect.Value, data []byte, count int, nulls []bool) error {
 	if err := setLength(dst, count); err != nil {
 		return err
@@ -113,7 +115,8 @@ func (d *numberDecoder) setFlatList(dst reflect.Value, data []byte, count int, n
 	return nil
 }
 
-// setLength allocates a slice of n items, or checks that an array has n items.
+// setLength sets dst to a new slice of length n. If dst is an array, it returns an error unless the array's length is
+// n.
 func setLength(dst reflect.Value, n int) error {
 	if dst.Kind() == reflect.Slice {
 		dst.Set(reflect.MakeSlice(dst.Type(), n, n))
@@ -124,13 +127,13 @@ func setLength(dst reflect.Value, n int) error {
 	return nil
 }
 
-// arrayLengthError returns the error for a list of n items and an array type of a different length.
+// arrayLengthError returns an error stating that a list of n items does not match the length of the given array type.
 func arrayLengthError(n int, array reflect.Type) error {
 	return fmt.Errorf("cannot store a list of %d items in array type %v; use a slice, "+
 		"or an array of the same length as the list", n, array)
 }
 
-// setNumber stores a value of type t, given as raw bytes, in a number or a bool.
+// setNumber interprets data as a single value of type t and stores it in dst, which is a number or a bool.
 func setNumber(dst reflect.Value, t Type, data []byte) error {
 	if memory := rawBytes(dst, t); memory != nil { // dst has exactly type t
 		copy(memory, data)
@@ -164,8 +167,9 @@ func setNumber(dst reflect.Value, t Type, data []byte) error {
 	return setFloat(dst, *(*float64)(value))
 }
 
-// trySetRoundedFloat stores a value of type t in a float, rounded as strconv.ParseFloat rounds the value's text.
-// It reports false for the values that setNumber must handle: those that are out of range or need no rounding.
+// trySetRoundedFloat interprets data as a number of type t and stores it in the float dst, rounding as
+// strconv.ParseFloat would. It returns false if the value is out of range or t needs no special rounding; the caller
+// must then use the ordinary conversion.
 func trySetRoundedFloat(dst reflect.Value, t Type, data []byte) bool {
 	switch value := unsafe.Pointer(&data[0]); {
 	case t == Int64:
@@ -182,7 +186,7 @@ func trySetRoundedFloat(dst reflect.Value, t Type, data []byte) bool {
 	return true
 }
 
-// setRoundedInteger sets a float to the value that is nearest to n.
+// setRoundedInteger sets dst, a float32 or float64, to the representable value nearest to n.
 func setRoundedInteger[T int64 | uint64](dst reflect.Value, n T) {
 	if dst.Kind() == reflect.Float32 {
 		dst.SetFloat(float64(float32(n))) // converting to float64 first would round twice
@@ -191,7 +195,7 @@ func setRoundedInteger[T int64 | uint64](dst reflect.Value, n T) {
 	}
 }
 
-// setInteger stores n in a number or a bool. It fails if dst cannot represent n exactly.
+// setInteger stores n in dst, which is a number or a bool. It returns an error if dst cannot represent n exactly.
 func setInteger[T int8 | int16 | int32 | int64 | uint8 | uint16 | uint32 | uint64](dst reflect.Value, n T) error {
 	var fits bool
 	switch {
@@ -220,7 +224,8 @@ func setInteger[T int8 | int16 | int32 | int64 | uint8 | uint16 | uint32 | uint6
 	return nil
 }
 
-// setFloat stores x in a number or a bool. A float32 may round it; other types must represent it exactly.
+// setFloat stores x in dst, which is a number or a bool. It returns an error if dst cannot represent x exactly, except
+// that rounding to float32 is allowed.
 func setFloat(dst reflect.Value, x float64) error {
 	if dst.CanFloat() && !dst.OverflowFloat(x) {
 		dst.SetFloat(x)
@@ -238,7 +243,8 @@ func setFloat(dst reflect.Value, x float64) error {
 	return setInteger(dst, uint64(x))
 }
 
-// setTimeFromCount sets a time.Duration to count*unit, or a time.Time to count*unit after the Unix epoch.
+// setTimeFromCount sets dst to count*unit if it is a time.Duration, or to count*unit after the Unix epoch if it is a
+// time.Time.
 func setTimeFromCount(dst reflect.Value, count int64, unit time.Duration) error {
 	if dst.Type() == durationType {
 		dst.SetInt(count * int64(unit))
@@ -258,7 +264,8 @@ func setTimeFromCount(dst reflect.Value, count int64, unit time.Duration) error 
 	return nil
 }
 
-// setDecimal sets an integer to the unscaled value of decimal x. For example, 12.34 with scale 2 becomes 1234.
+// setDecimal stores x in the integer dst as a fixed-point number with scale decimal places: 12.34 with scale 2 becomes
+// 1234. It returns an error if encoding is not traits.Decimal or if x has too many digits.
 func setDecimal(dst reflect.Value, x float64, scale int, encoding traits.Encoding) error {
 	if encoding != traits.Decimal {
 		return errors.New("the integer field has a decimal tag, but its column is not known to be DECIMAL in every file; " +

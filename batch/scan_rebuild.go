@@ -14,7 +14,7 @@ import (
 // columns, so that Scan can pass it to an Unmarshal method. s is the scanner for the field that has the method.
 // For a CSV file, the method gets the text of one cell, and the JSON of a number or bool serves as that text.
 
-// appendJSON appends a row's value as JSON.
+// appendJSON appends the JSON encoding of the field's value in the given row to text and returns the extended buffer.
 func (s *scanner) appendJSON(text []byte, row int) ([]byte, error) {
 	switch {
 	case s.isObject:
@@ -27,7 +27,8 @@ func (s *scanner) appendJSON(text []byte, row int) ([]byte, error) {
 	return appendQuoted(text, string(s.rowView(row).Data)), nil
 }
 
-// appendObject appends a JSON object with one key for each child scanner. It omits the keys that are null.
+// appendObject rebuilds a JSON object from the nested columns in the given row and appends it to text. Keys with null
+// values are omitted.
 func (s *scanner) appendObject(text []byte, row int) (_ []byte, err error) {
 	text = append(text, '{')
 	start := len(text)
@@ -47,7 +48,8 @@ func (s *scanner) appendObject(text []byte, row int) (_ []byte, err error) {
 	return append(text, '}'), nil
 }
 
-// appendNumbers appends a row of a numeric column: a number, a bool, a time or a list of them.
+// appendNumbers appends the JSON encoding of one row of a numeric column to text. The row may hold a number, a bool, a
+// time or a list of these.
 func (s *scanner) appendNumbers(text []byte, row int) ([]byte, error) {
 	value, err := s.driverValue(row)
 	if err != nil {
@@ -65,7 +67,8 @@ func (s *scanner) appendNumbers(text []byte, row int) ([]byte, error) {
 	return append(text, encoded...), err
 }
 
-// appendNonFinite appends NaN or an infinity as the text of a CSV cell. It fails for other formats, which need valid JSON.
+// appendNonFinite formats x, which is NaN or an infinity, and appends it to text. It returns an error unless the data
+// came from a CSV file, because other formats are decoded through JSON, which cannot represent x.
 func (s *scanner) appendNonFinite(text []byte, x float64) ([]byte, error) {
 	if s.format != traits.CSV {
 		return nil, fmt.Errorf("the field is decoded by its UnmarshalJSON method, but JSON cannot represent the value %v; "+
@@ -74,7 +77,7 @@ func (s *scanner) appendNonFinite(text []byte, x float64) ([]byte, error) {
 	return strconv.AppendFloat(text, x, 'g', -1, 64), nil
 }
 
-// appendQuoted appends s as a JSON string.
+// appendQuoted appends s to text as a quoted JSON string, without HTML escaping.
 func appendQuoted(text []byte, s string) []byte {
 	buffer := bytes.NewBuffer(text)
 	encoder := json.NewEncoder(buffer)

@@ -8,17 +8,18 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
-// This file has the setters of Scan. A setter decodes one row of a column into a struct field. Each scanner (see
-// scan_column.go) chooses its setter once, from the Go type of its field (s.typ) and the type of its column.
+// This file implements the setters that Scan uses. A setter decodes one row of a column into a struct field. Each
+// scanner (see scan_column.go) chooses its setter once, from the Go type of its field (s.typ) and the type of its
+// column.
 //
 // A column contains either numbers or byte strings. s.columnKind says what they represent, such as "string", "json",
-// "binary" or "bool". A Go type has its "own encoding" if it is stored as text or JSON, as time.Time is.
+// "binary" or "bool". A Go type has a "custom encoding" if it is stored as text or JSON, as time.Time is.
 
 // A setter decodes one row of a column into dst.
 type setter func(dst reflect.Value, row int) error
 
-// chooseSetter sets s.set from the types of the field and the column, or to nil if they are incompatible.
-// It also sets s.directCopySize, which lets the scanner skip the setter and copy a number's bytes.
+// chooseSetter selects the function that converts column values to the struct field's type and stores it in s.set,
+// which stays nil if the types are incompatible. For numbers that need no conversion, it also enables direct copying.
 func (s *scanner) chooseSetter() {
 	// If the field has Unmarshal methods, the file format may require a setter that calls or bypasses them.
 	if special := s.unmarshalerSetter(); special != nil {
@@ -33,7 +34,8 @@ func (s *scanner) chooseSetter() {
 	s.directCopySize = s.sizeIfSameType()
 }
 
-// bytesSetter returns the setter for a column of byte strings, or nil if the field is incompatible.
+// bytesSetter returns a function that decodes a text, JSON or binary column into the struct field, or nil if their
+// types are incompatible.
 func (s *scanner) bytesSetter() setter {
 	if s.columnKind == "json" {
 		return s.setFromJSON
@@ -49,7 +51,8 @@ func (s *scanner) bytesSetter() setter {
 		return s.setFromNumbers // reads the byte string as a list of numbers
 	}
 	if isPlainNumber(item) && depth == 0 {
-		// A CSV column is read as text if no numeric type represents all its values exactly, as with 1e20 written in full.
+		// A CSV column is read as text if no numeric type represents all its values exactly, as with 1e20 written in
+		// full.
 		isPlainFloat := (t.Kind() == reflect.Float32 || t.Kind() == reflect.Float64) && !isSQLScanner(t)
 		if isPlainFloat && s.fileFormats == traits.CSV {
 			return s.setFromFloatText
@@ -59,7 +62,7 @@ func (s *scanner) bytesSetter() setter {
 	if acceptsText(t) {
 		return s.setFromText
 	}
-	// Interfaces and types with their own encoding accept either text or JSON, so the column decides.
+	// Interfaces and types with a custom encoding accept either text or JSON, so the column decides.
 	acceptsEither := t.Kind() == reflect.Interface || hasCustomEncoding(t)
 	if acceptsEither && isText {
 		return s.setFromText
@@ -67,7 +70,8 @@ func (s *scanner) bytesSetter() setter {
 	return s.setFromJSON // everything else, such as a struct, a map or a []string
 }
 
-// numbersSetter returns the setter for a numeric column, or nil if the field is incompatible.
+// numbersSetter returns a function that decodes a numeric column into the struct field, or nil if their types are
+// incompatible.
 func (s *scanner) numbersSetter() setter {
 	item, depth := innermostElem(indirect(s.typ))
 	if item == timeType || item == durationType {
@@ -87,8 +91,8 @@ func (s *scanner) numbersSetter() setter {
 	return nil
 }
 
-// sizeIfSameType returns the size of the field in bytes if it is a single number that has the same
-// representation as the column's values. Otherwise it returns 0.
+// sizeIfSameType returns the struct field's size in bytes if the field is a scalar number that can be copied from the
+// column without conversion. Otherwise it returns 0.
 func (s *scanner) sizeIfSameType() int {
 	isSingleNumber := isPlainNumber(s.typ) && len(s.values.Shape) == 0
 	if !isSingleNumber || !s.numbers.isPlainConversion(s.typ) {
@@ -99,7 +103,7 @@ func (s *scanner) sizeIfSameType() int {
 	return len(memory)
 }
 
-// isPlainNumber reports whether t is a number or a bool without its own text or JSON encoding.
+// isPlainNumber reports whether t is a numeric or boolean type without a custom text or JSON encoding.
 func isPlainNumber(t reflect.Type) bool { return numberTypes[t.Kind()] != 0 && !hasCustomEncoding(t) }
 
 // matchesDepth reports whether a Go type with depth levels of nested lists can store a row.
@@ -113,12 +117,12 @@ func (s *scanner) matchesDepth(depth int) bool {
 	return depth <= dimensions
 }
 
-// setFromText is the setter that decodes a row as text.
+// setFromText decodes the string in the given row into dst.
 func (s *scanner) setFromText(dst reflect.Value, row int) error {
 	return setTextOrNull(dst, string(s.rowView(row).Data))
 }
 
-// setFromFloatText is the setter that parses a row's text as a float.
+// setFromFloatText parses the string in the given row as a floating-point number and stores it in dst.
 func (s *scanner) setFromFloatText(dst reflect.Value, row int) error {
 	for dst.Kind() == reflect.Pointer {
 		dst = allocElem(dst)
@@ -140,7 +144,7 @@ func (s *scanner) isFromTextFile(row int) bool {
 	return isKnownSource && formats[source].IsText()
 }
 
-// setFromNumbers is the setter that copies a row's number or list of numbers.
+// setFromNumbers stores the number, or list of numbers, in the given row in dst.
 func (s *scanner) setFromNumbers(dst reflect.Value, row int) error {
 	s.numbers.wasText = s.isFromTextFile(row)
 	if len(s.values.Shape) == 0 {
@@ -149,7 +153,7 @@ func (s *scanner) setFromNumbers(dst reflect.Value, row int) error {
 	return s.numbers.setList(dst, s.rowView(row), s.nullMask(row))
 }
 
-// setFromJSON is the setter that parses a row as JSON.
+// setFromJSON parses the given row of the column as JSON and stores the result in dst.
 func (s *scanner) setFromJSON(dst reflect.Value, row int) error {
 	p := jsonParser{encodings: s.encodings, scale: s.scale, format: s.format}
 	p.NonFinite = s.columnKind == "json" // accept NaN and Infinity
@@ -159,8 +163,8 @@ func (s *scanner) setFromJSON(dst reflect.Value, row int) error {
 	return p.parse(dst, string(s.rowView(row).Data))
 }
 
-// wasJSONText reports whether a CSV, Parquet or Arrow file stored a row's JSON as text. The alternative is a
-// native list, map or struct of Parquet or Arrow, which is converted to JSON when the file is read.
+// wasJSONText reports whether the value in the given row was stored as JSON text in a CSV, Parquet or Arrow file, as
+// opposed to a native list, map or struct that was converted to JSON during reading.
 func (s *scanner) wasJSONText(row int) bool {
 	if s.format != traits.Binary { // Binary stands for the typed file formats, such as Parquet and Arrow
 		return s.format == traits.CSV
@@ -171,7 +175,8 @@ func (s *scanner) wasJSONText(row int) bool {
 	return s.columnKind != "json" || !isArrayOrObject
 }
 
-// setViaJSON encodes a row as JSON and parses that into dst, for types that cannot store numbers directly.
+// setViaJSON converts the value in the given row by encoding it as JSON and decoding the result into dst. It is used
+// for destinations that cannot hold numbers directly, such as interfaces and json.Unmarshalers.
 func (s *scanner) setViaJSON(dst reflect.Value, row int) error {
 	value, err := s.driverValue(row)
 	if err != nil {
@@ -185,7 +190,7 @@ func (s *scanner) setViaJSON(dst reflect.Value, row int) error {
 	return p.parse(dst, string(text))
 }
 
-// setViaSQLScanner passes a row to dst's sql.Scanner method.
+// setViaSQLScanner passes the value in the given row to the Scan method of dst, which must implement sql.Scanner.
 func (s *scanner) setViaSQLScanner(dst reflect.Value, row int) error {
 	value, err := s.driverValue(row)
 	if err != nil {
@@ -194,7 +199,8 @@ func (s *scanner) setViaSQLScanner(dst reflect.Value, row int) error {
 	return callSQLScanner(dst, value)
 }
 
-// driverValue returns a row as the Go value that a database/sql driver would use. Lists become slices of pointers.
+// driverValue returns the value in the given row using the types of a database/sql driver, such as int64, string or
+// time.Time. A list is returned as a slice of pointers, in which nil represents null.
 func (s *scanner) driverValue(row int) (any, error) {
 	var t reflect.Type
 	switch {

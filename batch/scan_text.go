@@ -62,7 +62,7 @@ func setDuration(dst *time.Duration, text string) (err error) {
 	return err
 }
 
-// setMapKey converts the key of a JSON object to the map key dst.
+// setMapKey converts a JSON object key to the key type of a Go map and stores it in dst.
 func setMapKey(dst reflect.Value, key string) error {
 	if t := dst.Type(); t != stringType && hasUnmarshalText(t) { // plain strings skip the slower method lookup
 		return setText(dst, key)
@@ -77,7 +77,7 @@ func setMapKey(dst reflect.Value, key string) error {
 	return setText(dst, key)
 }
 
-// parseNumber sets a number from its text.
+// parseNumber parses text as a decimal number and stores it in dst, which must be an integer or a float.
 func parseNumber(dst reflect.Value, text string) error {
 	switch {
 	case dst.CanInt():
@@ -94,7 +94,7 @@ func parseNumber(dst reflect.Value, text string) error {
 	return err
 }
 
-// callSQLScanner passes a value to a sql.Scanner.
+// callSQLScanner zeroes dst, which must implement sql.Scanner, and calls its Scan method with value.
 func callSQLScanner(dst reflect.Value, value any) error {
 	dst.SetZero()
 	return dst.Addr().Interface().(sqlScanner).Scan(value)
@@ -102,9 +102,9 @@ func callSQLScanner(dst reflect.Value, value any) error {
 
 var errNull = errors.New("cannot store null in a non-nullable type; use a pointer type")
 
-// setNull stores a null in dst, which must be zero. That requires a type that can be nil, or a struct that implements
-// sql.Scanner, like sql.NullString. Other sql.Scanners, such as a UUID array, have nowhere to record the null.
-// A type whose JSON methods preserve a null is accepted too.
+// setNull stores a null in dst, which must hold its zero value. It returns errNull unless dst can be nil, is a struct
+// that implements sql.Scanner (such as sql.NullString), or has JSON methods that preserve null. Non-struct
+// sql.Scanners, such as UUID arrays, are not passed the null because they cannot record it.
 func setNull(dst reflect.Value) error {
 	switch {
 	case canBeNil(dst.Type()): // dst is already nil

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// Step is what one rank reads in one step of an epoch.
+// Step lists the samples that one rank (training process) loads for one training step.
 type Step struct {
 	Epoch, Index int   // Index counts from 0 within the epoch
 	Samples      []int // sample indices, in the order of the batch's rows
@@ -19,11 +19,11 @@ type Step struct {
 	Groups []int
 }
 
-// Rows returns the number of samples without padding.
+// Rows returns the number of samples in the batch, excluding padding.
 func (s Step) Rows() int { return len(s.Samples) - s.Padded }
 
-// Plan groups the samples of one rank into steps. sampler.Distributed.Batches
-// returns one.
+// Plan is a batch sampler: it groups the sample indices of one rank into steps. Most programs get one from
+// sampler.Distributed.Batches.
 type Plan struct {
 	// Samples yields the sample indices of an epoch, omitting the first skip samples.
 	Samples func(epoch, skip int) iter.Seq[int]
@@ -69,7 +69,8 @@ func (p Plan) Steps() int {
 	return n/p.Size + 1
 }
 
-// countSamples returns the number of samples in epoch 0.
+// countSamples returns the number of samples per epoch by iterating over epoch 0. It panics if there are more than 100
+// million.
 func (p Plan) countSamples() (n int) {
 	const limit = 100_000_000 // counting this many takes about a second
 	for range p.Samples(0, 0) {
@@ -88,8 +89,9 @@ func (p Plan) checkSize() {
 	}
 }
 
-// Epoch yields the steps of the epoch, starting at step index skip. Each step owns
-// its Samples. Epoch panics if Size is below 1, or Padded or skip is negative.
+// Epoch yields one Step (the sample indices of a batch) for each batch of the given epoch, omitting the first skip
+// batches. The caller may keep or modify each Step's Samples. Epoch panics if p.Size is less than 1, or if p.Padded or
+// skip is negative.
 func (p Plan) Epoch(epoch, skip int) iter.Seq[Step] {
 	p.checkSize()
 	switch {
@@ -111,7 +113,8 @@ func (p Plan) Epoch(epoch, skip int) iter.Seq[Step] {
 	}
 }
 
-// batchIndices splits the output of p.Samples into steps, without expanding groups.
+// batchIndices yields the indices that p.Samples produces for an epoch in batches of up to p.Size, omitting the first
+// skip batches. If the indices refer to groups of samples, the caller must expand them.
 func (p Plan) batchIndices(epoch, skip int) iter.Seq[Step] {
 	return func(yield func(Step) bool) {
 		if skip > math.MaxInt/p.Size {
@@ -163,14 +166,15 @@ func (p Plan) split(indices iter.Seq[int], yield func(samples []int, padded int)
 	}
 }
 
-// newBuffer returns an empty slice with capacity for a step and the padding after it. It caps that capacity, to save
-// memory if Size is much larger than the epoch.
+// newBuffer returns an empty slice with room for the sample indices of one batch plus the epoch's padding. The capacity
+// is capped to save memory when the batch size is much larger than the dataset.
 func (p Plan) newBuffer() []int {
 	const maxReserved = 1 << 16
 	return make([]int, 0, min(p.Size, maxReserved)+min(p.Padded, maxReserved))
 }
 
-// expandGroups replaces the group indices in s.Samples with the samples of those groups.
+// expandGroups converts a batch of group indices, such as packed sequences, to a batch of sample indices, calling
+// samplesOf for each group. The result records the group boundaries in Groups.
 func (s Step) expandGroups(samplesOf func(group int) []int) Step {
 	groups := s.Samples
 	firstPaddingGroup := len(groups) - s.Padded

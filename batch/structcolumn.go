@@ -11,9 +11,10 @@ import (
 	"slices"
 )
 
-// This file encodes one field of a user's struct as a column, for FromStructs. A member describes the field.
+// This file encodes one field of a user's struct as a column for FromStructs.
 
-// addColumn encodes the values of field m as a single column. An invalid reflect.Value stands for a nil pointer.
+// addColumn encodes the struct field fi as a single column. values holds the field's value in each row, with the zero
+// reflect.Value representing null.
 func (e *structEncoder) addColumn(fi fieldInfo, values []reflect.Value) error {
 	if err := checkWritable(fi.typ); err != nil {
 		return fmt.Errorf("batch: field %s: %w", fi.path, err)
@@ -54,8 +55,9 @@ func (e *structEncoder) addColumn(fi fieldInfo, values []reflect.Value) error {
 	return nil
 }
 
-// checkWritable rejects the structs that can be read but not written: those that have a method like sql.Scanner's,
-// but no usable fields. Lists of them are rejected too. Structs without such a method were checked by rowStructInfo.
+// checkWritable returns an error if t, or its element type, is a struct that can be decoded through a Scan or
+// UnmarshalCSV method but has no exported fields to encode. Other structs are validated when their fields are
+// collected.
 func checkWritable(t reflect.Type) error {
 	item, _ := innermostElem(t)
 	hasScanMethod := isPlainStruct(item) && hasSQLOrCSVDecoder(item)
@@ -67,8 +69,8 @@ func checkWritable(t reflect.Type) error {
 	return err
 }
 
-// newColumnForField returns an empty column for field m, and its entry for Batch.Kinds: "string", "json", "bool",
-// or "" for numbers.
+// newColumnForField returns an empty column that can store the struct field fi, along with the column's logical type:
+// "string", "json", "bool", or "" for numbers.
 func newColumnForField(fi fieldInfo) (c Column, kind string) {
 	t := indirect(fi.typ)
 	scalar, shape := tensorKindAndShape(t) // for [][3]int: Int and [-1 3]; Invalid if t is not made of numbers or bools
@@ -87,7 +89,8 @@ func newColumnForField(fi fieldInfo) (c Column, kind string) {
 	return text, "json"
 }
 
-// appendRow appends v to c.Data, and returns the nulls in that row. kind is the result of newColumnForField.
+// appendRow encodes v as one row, appends it to c.Data, and reports which parts of the row are null. kind selects the
+// encoding: "string" for text, "json" for JSON, and anything else for raw numbers.
 func (c *Column) appendRow(v reflect.Value, kind string) (null Null, err error) {
 	var data []byte
 	switch {
@@ -106,7 +109,8 @@ func (c *Column) appendRow(v reflect.Value, kind string) (null Null, err error) 
 	return Null{}, err
 }
 
-// appendNumbers appends the numbers in v to c.Data. If they are pointers, it records the nil ones in null.
+// appendNumbers appends v, a number or a possibly nested list of numbers, to c.Data. A nil pointer is written as zero
+// and flagged in null.Values.
 func (c *Column) appendNumbers(v reflect.Value, null *Null) {
 	if v.Kind() == reflect.Pointer {
 		null.Values = append(null.Values, v.IsNil())
@@ -128,7 +132,7 @@ func (c *Column) appendNumbers(v reflect.Value, null *Null) {
 	}
 }
 
-// encodeText encodes a string, or a value whose type has UnmarshalText.
+// encodeText returns the text encoding of v, which must be a string or implement both MarshalText and UnmarshalText.
 func encodeText(v reflect.Value) ([]byte, error) {
 	// Use MarshalText only if UnmarshalText can read the result back.
 	if marshaler, ok := v.Addr().Interface().(encoding.TextMarshaler); ok && hasUnmarshalText(v.Type()) {
@@ -149,7 +153,8 @@ func encodeJSON(v reflect.Value) ([]byte, error) {
 	return text, err
 }
 
-// hasReplacementEscape reports whether JSON contains the escape \ufffd, which json.Marshal writes only for invalid UTF-8.
+// hasReplacementEscape reports whether JSON contains the escape \ufffd, which json.Marshal writes only for invalid
+// UTF-8.
 func hasReplacementEscape(text []byte) bool {
 	// Remove the escaped backslashes first, because \\ufffd is only a backslash followed by letters.
 	text = bytes.ReplaceAll(text, []byte(`\\`), nil)

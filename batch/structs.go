@@ -27,7 +27,7 @@ import (
 // value again, and returns an error if Scan would change or reject it. If a type in a JSON value has only the
 // Marshal method, FromStructs stores such a value, and calls slog.Warn once per type.
 func FromStructs[T any](step Step, rows []T) (*Batch, error) {
-	info, err := rowStructInfo(reflect.TypeFor[T]()) // describes T, with one member per field
+	info, err := rowStructInfo(reflect.TypeFor[T]()) // describes T and its fields
 	if err != nil {
 		return nil, err
 	}
@@ -61,14 +61,14 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 	return b, nil
 }
 
-// structEncoder collects the columns of a batch of structs.
+// A structEncoder converts a slice of structs to the columns of a batch.
 type structEncoder struct {
-	metadata Batch // holds the Step, and collects the Nulls and Kinds (per-column metadata) of the result
-	columns  []Column
+	metadata Batch    // sample indices, null masks and logical column types of the batch being built
+	columns  []Column // the columns encoded so far
 }
 
-// encodeField appends the columns for m, which is the row struct or one of its fields. values holds m's value
-// in each row, or the zero reflect.Value if an enclosing struct pointer is nil.
+// encodeField encodes the field fi as a column, or recursively as one column per field if it is a struct. values holds
+// the field's value in each row, or the zero reflect.Value where an enclosing struct pointer is nil.
 func (e *structEncoder) encodeField(fi fieldInfo, values []reflect.Value) error {
 	for i := range values {
 		values[i] = reflect.Indirect(values[i]) // a nil pointer becomes the zero Value too
@@ -95,8 +95,8 @@ func (e *structEncoder) encodeField(fi fieldInfo, values []reflect.Value) error 
 	return nil
 }
 
-// checkStructPointers fails if a row has a non-nil pointer to struct m, but only nulls in m's columns.
-// Scan would read that back as a nil pointer.
+// checkStructPointers returns an error if a non-nil struct pointer was encoded entirely as nulls, because it would be
+// decoded as a nil pointer. values holds the dereferenced field fi for each row, and columns holds its encoded form.
 func (e *structEncoder) checkStructPointers(fi fieldInfo, values []reflect.Value, columns []Column) error {
 	for row, v := range values {
 		hasValue := func(c Column) bool {

@@ -7,25 +7,26 @@ import (
 	"sync"
 )
 
-// A tree describes a user's struct type for Scan and FromStructs, and is computed once per type. Its nodes are
-// members (see members.go): the root is the struct itself, and the children of a member are its fields.
+// A structInfo describes how a user's struct type maps to columns. It is computed once per type and shared by Scan and
+// FromStructs.
 type structInfo struct {
-	fieldInfo                   // the root
-	columns     map[string]bool // the column names of all members
+	fieldInfo                   // describes the struct itself
+	columns     map[string]bool // the column names of all fields, including nested ones
 	jsonFields  []jsonField     // the fields, flattened for decoding JSON objects
-	rowScanners sync.Pool       // caches the field-to-column matches (*finder) of earlier batches
+	rowScanners sync.Pool       // *rowScanner values from earlier batches, for reuse
 
-	hasUnmarshaler bool // whether some type in the tree decodes itself with an Unmarshal method
+	hasUnmarshaler bool // whether the struct or any type nested in it has an unmarshal method
 
 	// fieldsErr is normally nil. Otherwise it says why the fields cannot be used, for example because none is
 	// exported. Only the type's UnmarshalJSON method can then decode a row.
 	fieldsErr error
 }
 
-// rowStructCache and jsonStructCache cache a *tree per reflect.Type.
+// rowStructCache and jsonStructCache cache a *structInfo per reflect.Type.
 var rowStructCache, jsonStructCache sync.Map
 
-// rowStructInfo returns the tree for a struct type that is stored in the columns of a batch.
+// rowStructInfo returns the mapping between the fields of struct type t and the columns of a batch. The result is
+// cached.
 func rowStructInfo(t reflect.Type) (*structInfo, error) {
 	if known, ok := rowStructCache.Load(t); ok {
 		return known.(*structInfo), nil
@@ -33,7 +34,8 @@ func rowStructInfo(t reflect.Type) (*structInfo, error) {
 	return buildStructInfo(fieldInfo{typ: t}, &rowStructCache)
 }
 
-// jsonStructInfo returns the tree for a struct type that is decoded from a JSON object.
+// jsonStructInfo returns the mapping between the fields of struct type t and the keys of a JSON object. The result is
+// cached.
 func jsonStructInfo(t reflect.Type) (*structInfo, error) {
 	if known, ok := jsonStructCache.Load(t); ok {
 		return known.(*structInfo), nil
@@ -41,7 +43,8 @@ func jsonStructInfo(t reflect.Type) (*structInfo, error) {
 	return buildStructInfo(fieldInfo{typ: t, inJSON: true}, &jsonStructCache)
 }
 
-// scanStructInfo is like rowStructInfo, but also accepts a row type without usable fields if it has UnmarshalJSON.
+// scanStructInfo returns the field information needed to decode rows into type t. It accepts a type without usable
+// fields only if the type implements json.Unmarshaler.
 func scanStructInfo(t reflect.Type) (*structInfo, error) {
 	root, err := rowStructInfo(t)
 	if err != nil && unmarshalersOf(t).json {
@@ -51,7 +54,7 @@ func scanStructInfo(t reflect.Type) (*structInfo, error) {
 	return root, err
 }
 
-// buildStructInfo builds the tree for root.typ, and stores it in the cache.
+// buildStructInfo analyzes the fields of the struct type root.typ, stores the result in cache, and returns it.
 func buildStructInfo(root fieldInfo, cache *sync.Map) (*structInfo, error) {
 	t := root.typ
 	if t.Kind() != reflect.Struct {
@@ -72,10 +75,10 @@ func buildStructInfo(root fieldInfo, cache *sync.Map) (*structInfo, error) {
 	return built, nil
 }
 
-// typeDisplayName returns the name of a row type in error messages, which is "struct" for an anonymous type.
+// typeDisplayName returns the name of t for use in error messages, or "struct" if t is anonymous.
 func typeDisplayName(t reflect.Type) string { return cmp.Or(t.Name(), "struct") }
 
-// collectColumnNames adds the columns of the member, and of those within it, to a set.
+// collectColumnNames adds the column names of fi and all its nested fields to the set dst.
 func (fi *fieldInfo) collectColumnNames(dst map[string]bool) {
 	dst[fi.column] = true
 	for _, field := range fi.subfields {

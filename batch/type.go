@@ -42,8 +42,7 @@ func (t Type) Size() int {
 	return types[t].size
 }
 
-// String returns the name of the type as in Go, Arrow and numpy: uint8,
-// float32.
+// String returns the name of the type, such as "uint8" or "float32", following Go, Arrow and NumPy.
 func (t Type) String() string {
 	if t.Size() == 0 {
 		return fmt.Sprintf("Type(%d)", uint8(t))
@@ -79,7 +78,8 @@ type Element interface {
 // TypeOf returns the Type of T.
 func TypeOf[T Element]() Type { return typeOf[T]() }
 
-// typeOf is TypeOf for a T that the caller knows to be an Element.
+// typeOf returns the column type that corresponds to the Go type T. Unlike TypeOf, it does not constrain T, so the
+// caller must ensure that T is a fixed-size numeric type.
 func typeOf[T any]() Type {
 	var zero T
 	switch any(zero).(type) {

@@ -50,7 +50,8 @@ func Strings(name string, texts []string) Column {
 	return Ragged(name, rows)
 }
 
-// encodeValues returns the type and the bytes of a column with these values.
+// encodeValues returns the column type and raw bytes that represent values. The bytes alias values, unless T is int or
+// bool.
 func encodeValues[T Element | int | bool](values []T) (Type, []byte) {
 	switch values := any(values).(type) {
 	case []int:
@@ -65,7 +66,7 @@ func encodeValues[T Element | int | bool](values []T) (Type, []byte) {
 	return typeOf[T](), bytesOf(values)
 }
 
-// bytesOf returns the memory of values, without a copy.
+// bytesOf reinterprets values as a byte slice without copying.
 func bytesOf[T Element | int | bool](values []T) []byte {
 	var zero T
 	return unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(values))), len(values)*int(unsafe.Sizeof(zero)))

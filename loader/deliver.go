@@ -8,13 +8,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 )
 
-// This file implements the part of a range loop that runs on the user's goroutine. It receives tasks (planned steps)
-// in order, waits until a worker has fetched each one's batch, and runs the loop body. It reports its timing
-// to the statistics and to the pacer, which tunes the prefetch depth and the number of workers.
-//
-// The steps come from a Plan, or from the iterator that was passed to Map.
+// This file implements the consumer, which runs on the user's goroutine. It receives tasks in order, waits for a worker
+// to fetch each task's batch, and runs the loop body. It reports its timing to the statistics and to the pacer, which
+// tunes the prefetch depth and the number of workers.
 
-// deliverBatches passes batches to the loop body, in order. It returns the error that ends the loop, if any.
+// deliverBatches passes the fetched batches to yield in order, until they run out, yield returns false, a fetch fails
+// or ctx is cancelled. It returns an error in the last two cases. Any workers that it starts along the way use
+// workerCtx.
 func (it *iteration[T]) deliverBatches(ctx, workerCtx context.Context, yield func(T, error) bool) error {
 	mayDeepen := it.canGrowPrefetchForFastFetches()
 	waitStart := time.Now()
@@ -43,22 +43,23 @@ func (it *iteration[T]) deliverBatches(ctx, workerCtx context.Context, yield fun
 		bodyTime = time.Since(bodyStart)
 		waitStart = bodyStart.Add(bodyTime)
 
-		// Let the planner and the workers move one step ahead, and apply the pacer's latest settings.
+		// Let the producer and the workers move one step ahead, and apply the pacer's latest settings.
 		it.window.advance(t.seq + 1)
-		it.free <- t          // the planner reuses the task
+		it.free <- t          // the producer reuses the task
 		it.scaleUp(workerCtx) // adds tasks and workers
 	}
 }
 
-// canGrowPrefetchForFastFetches reports whether the pacer may prefetch more when very fast fetches leave the queue empty.
-// With a Plan, that costs little memory, because a fast fetch implies a small batch. Map's items may be large.
+// canGrowPrefetchForFastFetches reports whether the prefetch depth may grow to amortize goroutine wakeups when fetches
+// are very fast. Fast fetches normally imply small batches, so this costs little memory. It is disabled if the user
+// configured the depth, and for [Map], whose items may be large.
 func (it *iteration[T]) canGrowPrefetchForFastFetches() bool {
 	cfg := &it.loader.cfg
 	automaticDepth := cfg.Prefetch == 0 && cfg.MinPrefetch == 0
 	return automaticDepth && !it.isMap()
 }
 
-// nextBatch waits for the step with the given sequence number. It has three outcomes:
+// nextBatch waits for the batch with sequence number seq, which was requested at waitStart. It returns:
 //
 //   - a task and its result, if the batch was fetched
 //   - a nil task and an error, if the step failed or ctx was cancelled
@@ -86,7 +87,9 @@ func (it *iteration[T]) nextBatch(ctx context.Context, seq int, waitStart time.T
 	return fetched, res, err
 }
 
-// awaitTaskAndBatch waits for the task of Map's next item, and then for its batch. Its results are those of next.
+// awaitTaskAndBatch waits for the source iterator to produce its next item and for a worker to process it. It returns
+// the completed task and its result, or a nil task on error or at the end of the source. itemIndex identifies the item
+// in the error if ctx is cancelled.
 func (it *iteration[T]) awaitTaskAndBatch(ctx context.Context, itemIndex int) (*task[T], fetchResult[T], error) {
 	select {
 	case t := <-it.toDeliver:
@@ -100,7 +103,8 @@ func (it *iteration[T]) awaitTaskAndBatch(ctx context.Context, itemIndex int) (*
 	}
 }
 
-// awaitBatch waits for a task's batch. Its results are those of next.
+// awaitBatch waits for a worker to complete t, then returns t and its result. If the fetch fails or ctx is cancelled,
+// it returns a nil task and an *Error.
 func (it *iteration[T]) awaitBatch(ctx context.Context, t *task[T]) (*task[T], fetchResult[T], error) {
 	res := it.takeResult(ctx, t)
 	if res.err != nil {
@@ -109,7 +113,8 @@ func (it *iteration[T]) awaitBatch(ctx context.Context, t *task[T]) (*task[T], f
 	return t, res, nil
 }
 
-// takeResult waits until the task's fetch has ended or ctx is cancelled. Cancellation takes priority.
+// takeResult waits for a worker to complete t and returns the result. If ctx is cancelled, it returns a result with the
+// cancellation error instead, even if the batch is ready.
 func (it *iteration[T]) takeResult(ctx context.Context, t *task[T]) fetchResult[T] {
 	select {
 	case res := <-t.done:
@@ -123,7 +128,8 @@ func (it *iteration[T]) takeResult(ctx context.Context, t *task[T]) fetchResult[
 	return fetchResult[T]{err: context.Cause(ctx)}
 }
 
-// beginStall tells the trace, the statistics and the pacer that the loop is about to block.
+// beginStall records that the training loop is about to block on a batch that it requested at waitStart. It returns a
+// trace region, which the caller must pass to endStall.
 func (it *iteration[T]) beginStall(ctx context.Context, waitStart time.Time) *trace.Region {
 	region := trace.StartRegion(ctx, "shardfeed.wait")
 	it.loader.beginWait(it, waitStart)
@@ -131,14 +137,15 @@ func (it *iteration[T]) beginStall(ctx context.Context, waitStart time.Time) *tr
 	return region
 }
 
-// endStall tells the pacer and the trace that the loop is no longer blocked. received is nil if it got no batch.
-// deliver ends the wait in the statistics.
+// endStall notifies the prefetch autotuner that the training loop is no longer blocked, and ends the trace region.
+// received is the completed task, or nil if no batch arrived. The wait time is added to Stats separately.
 func (it *iteration[T]) endStall(region *trace.Region, received *task[T]) {
 	it.pacer.Unblock(received != nil)
 	region.End()
 }
 
-// yieldBatch runs the loop body and then releases the batch. It reports whether the loop continues.
+// yieldBatch passes value, the batch fetched by t, to yield and returns yield's result. Afterward, even if yield
+// panics, it records the time elapsed since bodyStart and releases the batch.
 func (it *iteration[T]) yieldBatch(t *task[T], value T, bodyStart time.Time, yield func(T, error) bool) bool {
 	defer t.release(value) // even if the body panics
 	defer func() { it.loader.recordWork(time.Since(bodyStart)) }()

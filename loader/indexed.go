@@ -15,8 +15,9 @@ type indexedPlan interface {
 	Indexed(epoch int) (steps int, at func(index int) batch.Step)
 }
 
-// epochSteps returns the steps of an epoch, starting at index skip. If at is not nil, the steps are
-// placeholders without samples, and the caller must call at to get each complete step.
+// epochSteps returns an iterator over the training steps of an epoch, omitting the first skip steps. If plan supports
+// random access, the yielded steps have no sample indices yet, and the caller must compute each one with stepAt.
+// Otherwise stepAt is nil.
 func epochSteps(plan Plan, epoch, skip int) (steps iter.Seq[batch.Step], stepAt func(index int) batch.Step) {
 	n := 0
 	if p, ok := plan.(indexedPlan); ok && skip >= 0 { // a negative skip is left for plan.Epoch to reject

@@ -61,8 +61,7 @@ func New[T any](plan Plan, fetch Fetch[T], cfg Config) *Loader[T] {
 	return &Loader[T]{plan: plan, fetch: fetch, cfg: cfg, waitingSince: map[*iteration[T]]time.Time{}}
 }
 
-// Epoch yields the batches of one epoch, starting at step index skip. It is
-// [Loader.Epochs] for a single epoch.
+// Epoch yields the batches of one epoch, omitting the first skip batches. See [Loader.Epochs] for details.
 func (l *Loader[T]) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[T, error] {
 	return l.Epochs(ctx, epoch, skip, epoch+1)
 }
@@ -93,10 +92,10 @@ type Error struct {
 	Err         error
 }
 
-// Error returns the step and the cause.
+// Error returns the underlying error's message, prefixed with the epoch and step.
 func (e *Error) Error() string {
 	return fmt.Sprintf("loader: epoch %d, step %d: %v", e.Epoch, e.Step, e.Err)
 }
 
-// Unwrap returns the cause.
+// Unwrap returns the underlying error.
 func (e *Error) Unwrap() error { return e.Err }

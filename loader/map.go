@@ -46,7 +46,7 @@ type Mapper[T any] struct {
 
 // NewMapper returns a Mapper that calls prepare for each item of source. [Map] describes the arguments.
 func NewMapper[S, T any](source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error), cfg Config) *Mapper[T] {
-	// The loader has no Plan or Fetch, because the planner supplies each item together with its fetch function.
+	// The loader has no Plan or Fetch, because the producer supplies each item together with its fetch function.
 	return &Mapper[T]{loader: New[T](nil, nil, cfg), produce: newItemProducer(source, prepare)}
 }
 
@@ -62,11 +62,11 @@ func (m *Mapper[T]) Stats() Stats { return m.loader.Stats() }
 // Pace returns the current prefetch settings and wait times, as [Loader.Pace] does.
 func (m *Mapper[T]) Pace() Pace { return m.loader.Pace() }
 
-// newItemProducer returns the planner of a Mapper: the function that reads the source on its own goroutine, and sends
-// one task per item to the workers. It counts the items in at.Step, which is where a failure is reported.
+// newItemProducer returns a producer that reads source and submits one task per item, for which a worker calls prepare.
+// It counts the items in pos.Step, so that an error can identify the failed item.
 //
-// A task carries an item through prepare to the loop, and is then reused, so the number of tasks limits
-// prefetching. The planner reserves a task before reading each item, because an item cannot be put back.
+// Tasks are reused, so their number limits prefetching. The producer reserves a task before reading each item, because
+// an item cannot be put back.
 func newItemProducer[S, T any](source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error)) producer[T] {
 	return func(ctx context.Context, it *iteration[T], pos *stepPosition) error {
 		// unstarted is a semaphore with one entry for each item that no worker has started on, including the item
@@ -98,7 +98,8 @@ func newItemProducer[S, T any](source func(context.Context) iter.Seq2[S, error],
 	}
 }
 
-// reserveTask adds an entry to the semaphore unstarted, and then waits for a free task. It fails once ctx has ended.
+// reserveTask acquires the semaphore backlog, which limits the number of items waiting for a worker, and then waits for
+// an unused task. It returns an error if ctx is cancelled.
 func (it *iteration[T]) reserveTask(ctx context.Context, backlog chan<- struct{}) (*task[T], error) {
 	select {
 	case backlog <- struct{}{}:

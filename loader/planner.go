@@ -7,19 +7,19 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-// A producer lists the steps of a run, which is one range loop over a loader's batches. It has its own goroutine.
-// For each step, it waits for a free task, fills it in, and sends it. A task carries the step to a worker, and then
-// carries the worker's batch to the loop.
+// A producer generates the work for one range loop over a loader, on its own goroutine. For each batch, it waits for a
+// free task, fills it in and submits it to the workers.
 //
-// The planner starts at *at and keeps *at up to date, so that the failed step is known even after a panic.
+// The producer starts at *pos and keeps *pos up to date, so that the failed step is known even after a panic.
 type producer[T any] func(ctx context.Context, it *iteration[T], pos *stepPosition) error
 
 // A stepPosition identifies a step by its epoch and its index within that epoch.
 type stepPosition struct{ Epoch, Step int }
 
-// runProducer runs a planner, beginning at step at. It then tells the workers and the loop that no more steps follow.
+// runProducer calls produce to schedule batches starting at pos, then closes the task queues to signal that no more
+// will follow. If produce fails or panics, the error is saved for the consumer.
 func (it *iteration[T]) runProducer(ctx context.Context, pos stepPosition, produce producer[T]) {
-	// This error remains only if plan neither returns nor panics.
+	// This error remains only if produce neither returns nor panics.
 	err := errors.New("cannot get the next step because the step iterator called runtime.Goexit instead of returning")
 	defer func() {
 		if p := recover(); p != nil {
@@ -34,7 +34,8 @@ func (it *iteration[T]) runProducer(ctx context.Context, pos stepPosition, produ
 	err = produce(ctx, it, &pos)
 }
 
-// newEpochProducer returns the planner for Loader.Epochs, which stops before epoch end.
+// newEpochProducer returns a producer that schedules the batches in plan for fetching, epoch by epoch, up to but not
+// including endEpoch.
 func newEpochProducer[T any](plan Plan, endEpoch int) producer[T] {
 	return func(ctx context.Context, it *iteration[T], pos *stepPosition) error {
 		for epoch, skip := pos.Epoch, pos.Step; epoch < endEpoch; epoch, skip = epoch+1, 0 {
@@ -51,7 +52,8 @@ func newEpochProducer[T any](plan Plan, endEpoch int) producer[T] {
 	}
 }
 
-// submitEpoch sends the steps from *at to the end of that epoch, and returns their number.
+// submitEpoch submits a fetch task for each batch in plan from *pos to the end of that epoch, advancing *pos as it
+// goes. It returns the number of tasks submitted.
 func (it *iteration[T]) submitEpoch(ctx context.Context, plan Plan, pos *stepPosition) (submitted int, err error) {
 	// Some plans can compute any step from its index, with the function stepAt. For those, steps yields placeholders
 	// without samples, which the workers complete in parallel. For other plans, steps are complete and stepAt is nil.
@@ -70,7 +72,7 @@ func (it *iteration[T]) submitEpoch(ctx context.Context, plan Plan, pos *stepPos
 	return submitted, nil
 }
 
-// awaitFreeTask waits for a free task. It fails once ctx has ended.
+// awaitFreeTask blocks until a task is available for reuse and returns it. It returns an error if ctx is cancelled.
 func (it *iteration[T]) awaitFreeTask(ctx context.Context) (*task[T], error) {
 	select {
 	case t := <-it.free:
@@ -82,7 +84,8 @@ func (it *iteration[T]) awaitFreeTask(ctx context.Context) (*task[T], error) {
 	return nil, context.Cause(ctx)
 }
 
-// submit gives a task to the loop and the workers.
+// submit assigns t the next sequence number and queues it both for fetching by a worker and for in-order delivery to
+// the consumer.
 func (it *iteration[T]) submit(t *task[T]) {
 	t.seq = int(it.submitted.Add(1)) - 1
 	it.toDeliver <- t

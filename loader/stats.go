@@ -32,8 +32,8 @@ type Stats struct {
 	Ready float64
 }
 
-// WaitShare returns the fraction of time that loops waited for data,
-// Wait/(Wait+Work), or 0 if both are 0.
+// WaitShare returns the fraction of time that the training loop spent waiting for data, Wait/(Wait+Work). It returns 0
+// if no time has been recorded.
 func (s Stats) WaitShare() float64 {
 	if s.Wait+s.Work == 0 {
 		return 0
@@ -65,9 +65,9 @@ type Pace = pace.Report
 // Pace returns the current prefetch settings and wait times. It may be called at any time, but is slower than Stats.
 func (l *Loader[T]) Pace() Pace { return l.cfg.pacer.Report() }
 
-// The remaining methods update the statistics. A run is the state of one range loop over the Loader.
+// The remaining methods update the statistics.
 
-// recordFetch records how long a worker waited for a step, and how long it then took to fetch it.
+// recordFetch adds a worker's idle time and fetch time for one batch to the loader's statistics.
 func (l *Loader[T]) recordFetch(idle, fetch time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -75,15 +75,16 @@ func (l *Loader[T]) recordFetch(idle, fetch time.Duration) {
 	l.totals.Fetch += fetch
 }
 
-// beginWait makes Stats include the wait of loop r, which is about to block.
+// beginWait records that an iteration has been waiting for a batch since waitStart, so that Stats can include the wait
+// while it is still in progress.
 func (l *Loader[T]) beginWait(it *iteration[T], waitStart time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waitingSince[it] = waitStart
 }
 
-// endWait records a finished wait and returns its duration. The caller must hold l.mu. Reading the clock
-// under the lock ensures that Stats.Wait never decreases.
+// endWait adds the time that an iteration has waited since waitStart to the statistics and returns that duration. The
+// caller must hold l.mu: reading the clock under the lock ensures that Stats.Wait never decreases.
 func (l *Loader[T]) endWait(it *iteration[T], waitStart time.Time) time.Duration {
 	wait := time.Since(waitStart)
 	delete(l.waitingSince, it)
@@ -91,7 +92,8 @@ func (l *Loader[T]) endWait(it *iteration[T], waitStart time.Time) time.Duration
 	return wait
 }
 
-// endWaitWithoutBatch records the wait of a loop that gets no more batches, if it was blocked.
+// endWaitWithoutBatch adds an iteration's wait in progress, if any, to the statistics. It is called when the wait ends
+// with an error or the end of the data instead of a batch.
 func (l *Loader[T]) endWaitWithoutBatch(it *iteration[T]) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -100,8 +102,9 @@ func (l *Loader[T]) endWaitWithoutBatch(it *iteration[T]) {
 	}
 }
 
-// recordDelivery records the delivery of a batch, and returns how long the loop waited for it.
-// ready is the number of fetched batches that were waiting when the loop asked for this one.
+// recordDelivery updates the statistics when a batch (value) with the given number of rows is handed to the training
+// loop, and returns the time waited since waitStart. queueLength is the number of prefetched batches that were ready
+// when this one was requested.
 func (l *Loader[T]) recordDelivery(it *iteration[T], waitStart time.Time, rows int, value any, queueLength int64) time.Duration {
 	bytes := sizeInBytes(value)
 	if b, ok := value.(*batch.Batch); ok && b != nil && b.Samples != nil {
@@ -116,7 +119,7 @@ func (l *Loader[T]) recordDelivery(it *iteration[T], waitStart time.Time, rows i
 	return l.endWait(it, waitStart)
 }
 
-// recordWork records the duration of one loop body.
+// recordWork adds the time that the training loop spent processing one batch to the statistics.
 func (l *Loader[T]) recordWork(work time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

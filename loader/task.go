@@ -9,22 +9,23 @@ import (
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 )
 
-// A task carries one step from planning, through its fetch, until the loop is done with the batch. It is then reused.
+// A task is a request to fetch one batch. It passes from the producer to a worker and then to the training loop, after
+// which it is reused.
 //
-// In [Map], the batch is prepared from an input item. If that item is reference counted, the task retains it
-// for as long as the batch is in use. In the methods below, the argument value is the task's batch.
+// In [Map], the batch is prepared from an input item. If that item is reference counted, the task retains it for as
+// long as the batch is in use.
 type task[T any] struct {
-	seq    int // sequence number of the step within the loop
+	seq    int // sequence number of the batch within the iteration
 	step   batch.Step
 	stepAt func(index int) batch.Step // if set, the worker builds the full step from step.Index by calling it
 	fetch  Fetch[T]
 	done   chan fetchResult[T] // receives the result; has capacity 1
 	item   any                 // the retained input item of Map, or nil
 
-	delivery *traits.Delivery // the input item's delivery, until the loop receives the result; may be nil
+	delivery *traits.Delivery // undoes the pipeline's count of the input item if it is never consumed; may be nil
 }
 
-// A fetchResult is the outcome of one fetch.
+// A fetchResult is the outcome of fetching one batch.
 type fetchResult[T any] struct {
 	value   T // the batch
 	err     error
@@ -32,7 +33,9 @@ type fetchResult[T any] struct {
 	elapsed time.Duration
 }
 
-// retainInput keeps an input item of Map valid after its source has moved on to the next one.
+// retainInput acquires a reference to item, if it is reference counted, so that it stays valid after the source
+// iterator advances. For a *batch.Batch, it also saves the handle that marks the batch as unconsumed if it is
+// discarded.
 func (t *task[T]) retainInput(item any) {
 	if counted, ok := item.(refCounted); ok && !isNil(item) {
 		counted.Retain()
@@ -43,7 +46,8 @@ func (t *task[T]) retainInput(item any) {
 	}
 }
 
-// transferDelivery moves the input item's delivery to the batch, because the loop may be another stage that prefetches.
+// transferDelivery moves the input batch's Delivery handle to the output batch. A downstream prefetcher needs this
+// handle to correct the count of consumed samples if it discards the batch.
 func (t *task[T]) transferDelivery(output T) {
 	if t.delivery == nil {
 		return
@@ -54,13 +58,15 @@ func (t *task[T]) transferDelivery(output T) {
 	t.delivery = nil
 }
 
-// hasSeparateInput reports whether the task has retained an input item that is distinct from its batch.
+// hasSeparateInput reports whether t holds a reference to an input item that is distinct from output and must therefore
+// be released separately.
 func (t *task[T]) hasSeparateInput(output any) bool {
 	return t.item != nil && !isSameItem(t.item, output)
 }
 
-// memoryUsage returns the number of bytes that a task uses for its batch and its retained item. All sizes
-// have two special values: 0 means unknown, and pace.Scarce means that the memory comes from a limited pool.
+// memoryUsage returns the number of bytes that t keeps alive: the size of its output batch, plus inputSize if it also
+// retains a separate input. It returns 0 if the size is unknown, or the sentinel pace.Scarce if more prefetching might
+// exceed a memory limit.
 func (t *task[T]) memoryUsage(cfg *Config, output any, inputSize int) int {
 	batchSize := cfg.prefetchCost(output)
 	switch {
@@ -86,8 +92,8 @@ func (t *task[T]) takeUnusedBatch() any {
 	return nil
 }
 
-// release releases the task's batch, which may be nil, and its retained item. If they are the same,
-// the batch has taken over the item's reference, so it is released only once.
+// release releases the task's output batch, which may be nil, and any input item that the task has retained. If the two
+// are the same object, it is released only once.
 func (t *task[T]) release(output any) {
 	if t.hasSeparateInput(output) {
 		defer release(t.item)

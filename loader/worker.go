@@ -11,15 +11,15 @@ import (
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 )
 
-// This file implements the worker goroutines of one range loop. Each worker receives tasks (planned steps),
+// This file implements the worker goroutines of one range loop. Each worker receives tasks,
 // fetches their batches, and sends each result to the task's done channel, where the loop picks it up.
 // The pacer tunes the number of workers and the prefetch depth.
 //
 // [Map] uses the same workers. Its tasks carry an input item, and their fetch calls the user's function on that item.
 
-// runWorker fetches steps until the plan or the loop ends, a fetch fails, or there are too many workers.
-// Exiting after a failure is safe: the loop only needs the steps before the failed one, and other
-// workers have already taken those.
+// runWorker is the main loop of a worker goroutine. It fetches batches until the queue is closed, ctx is cancelled, a
+// fetch fails or the worker pool shrinks. Exiting after a failure is safe: only earlier batches will still be
+// delivered, and those have already been taken from the queue.
 func (it *iteration[T]) runWorker(ctx context.Context) {
 	idleSince := time.Now()
 	for t := range it.toFetch {
@@ -40,8 +40,8 @@ func (it *iteration[T]) runWorker(ctx context.Context) {
 	}
 }
 
-// runTask fetches a task's batch, and sends the result to t.done even if the fetch panics. It also returns that
-// result. idle is how long the worker waited for the task, and began is when that wait ended.
+// runTask fetches the batch for t, sends the result to t.done and also returns it. A panic is converted to an error.
+// The worker's preceding idle time and the time elapsed since start are added to the statistics.
 func (it *iteration[T]) runTask(ctx context.Context, t *task[T], idle time.Duration, start time.Time) (res fetchResult[T]) {
 	res.err = errors.New("cannot load the batch because the fetch function called runtime.Goexit instead of returning") // replaced if it returns or panics
 	defer func() {
@@ -56,7 +56,7 @@ func (it *iteration[T]) runTask(ctx context.Context, t *task[T], idle time.Durat
 	defer trace.StartRegion(ctx, "shardfeed.fetch").End()
 
 	step := t.step
-	if t.stepAt != nil { // the planner has sent only the step's index, so that workers compute the samples in parallel
+	if t.stepAt != nil { // the producer has sent only the step's index, so that workers compute the samples in parallel
 		step = t.stepAt(step.Index)
 	}
 	res.rows = step.Rows()
@@ -74,7 +74,7 @@ func (it *iteration[T]) runTask(ctx context.Context, t *task[T], idle time.Durat
 	return res
 }
 
-// rowCount returns the number of samples in a result, or 0 if it has no Rows method.
+// rowCount returns value.Rows(), or 0 if value is nil or has no such method.
 func rowCount(value any) int {
 	if b, ok := value.(interface{ Rows() int }); ok && !isNil(value) {
 		return b.Rows()
@@ -82,8 +82,8 @@ func rowCount(value any) int {
 	return 0
 }
 
-// tryRetireWorker removes the calling worker from the count if there are more workers than the pacer asks for.
-// It reports whether it did, in which case the worker must exit.
+// tryRetireWorker decrements the number of running workers if it exceeds the current target. If it returns true, the
+// calling worker must exit.
 func (it *iteration[T]) tryRetireWorker() bool {
 	running := it.workers.Load()
 	return int(running) > it.pacer.Workers() && it.workers.CompareAndSwap(running, running-1)

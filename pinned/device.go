@@ -62,7 +62,7 @@ type Fence interface {
 	DelayCompute() error
 }
 
-// Mem is a piece of device memory.
+// Mem is a range of device memory.
 type Mem struct {
 	// Addr is the address on the device, or 0 on a Host.
 	Addr uintptr

@@ -29,7 +29,7 @@ type Feeder struct {
 	buffers deviceBuffers
 
 	busy    atomic.Bool // a loop or Close is running
-	lateErr error       // errors that came after their loop had ended, for Close to return
+	lateErr error       // errors that occurred after their loop had ended, for Close to return
 	// copyTimeout limits the wait for a copy to the device, if the host can read device memory: see Epochs.
 	copyTimeout time.Duration
 
@@ -65,8 +65,8 @@ func NewFeeder(source Source, dev Device, cfg FeederConfig) *Feeder {
 	return &Feeder{source: source, dev: dev, buffers: buffers, copyTimeout: 5 * time.Second}
 }
 
-// Epoch yields the batches of one epoch in device memory, starting at step index skip.
-// It is [Feeder.Epochs] for a single epoch.
+// Epoch yields the batches of one epoch in device memory, omitting the first skip batches. See [Feeder.Epochs] for
+// details.
 func (f *Feeder) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error] {
 	return f.Epochs(ctx, epoch, skip, epoch+1)
 }
@@ -76,7 +76,8 @@ func (f *Feeder) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Ba
 // the body queues automatically waits until its batch has been copied.
 //
 // On a device whose memory the host can read, the body may read the batch directly, so Epochs waits for the copy to
-// finish first. If earlier compute work delays the copy by 5 seconds, the body receives the batch in heap memory instead.
+// finish first. If earlier compute work delays the copy by 5 seconds, the body receives the batch in heap memory
+// instead.
 //
 // An error is always the last item, and has a nil batch. Errors from the source are returned unwrapped.
 // If ctx is cancelled, the next item is an error with its cause.
@@ -111,14 +112,15 @@ func (f *Feeder) Stats() FeederStats {
 	return s
 }
 
-// beginWait makes Stats count the time from now on as Wait.
+// beginWait records that the training loop has started waiting for a batch, so that Stats can report the wait time.
 func (f *Feeder) beginWait() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.waitStart = time.Now()
 }
 
-// endWait records the wait in progress, if any. It reads the clock under the lock, so that Wait never decreases.
+// endWait adds the time since beginWait to the statistics, if a wait is in progress. It reads the clock under the lock
+// so that the reported wait time never decreases.
 func (f *Feeder) endWait() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -128,7 +130,7 @@ func (f *Feeder) endWait() {
 	}
 }
 
-// addStats adds the steps, bytes and work of s to the statistics.
+// addStats adds s.Steps, s.Bytes and s.Work to the feeder's running totals.
 func (f *Feeder) addStats(s FeederStats) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -137,9 +139,9 @@ func (f *Feeder) addStats(s FeederStats) {
 	f.stats.Work += s.Work
 }
 
-// Close waits for the compute queued so far and frees the device memory. It
-// also returns errors of the device that came after the end of a loop. Calling it
-// during a loop is an error. After any error, Close may be called again.
+// Close waits for the work queued on the compute stream and frees the feeder's device memory. It also returns any
+// device errors that occurred after a range loop had ended. Calling Close during a loop is an error. Close can be
+// retried after a failure.
 func (f *Feeder) Close() error {
 	if !f.busy.CompareAndSwap(false, true) {
 		return errBusy

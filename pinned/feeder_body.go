@@ -8,14 +8,14 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// The names of the regions in a trace.
+// Names of the runtime/trace regions.
 const (
 	waitRegion = "shardfeed.wait"
 	copyRegion = "shardfeed.copy"
 )
 
-// A consumer is the body of one range loop over a Feeder. It tracks whether the body may be called again,
-// and records the time spent in it and between its calls, in the statistics and in the trace.
+// A consumer wraps the yield function of a range loop over a Feeder. It tracks whether yield may be called again, and
+// records the time spent in and between its calls in the statistics and the execution trace.
 type consumer struct {
 	feeder *Feeder
 	yield  func(*batch.Batch, error) bool
@@ -29,7 +29,8 @@ type consumer struct {
 	waitRegion *trace.Region   // open unless the body is running
 }
 
-// newConsumer starts the wait for the first batch. The caller must call close.
+// newConsumer wraps the yield function of a range loop over f and starts timing the wait for the first batch. The
+// caller must close the returned consumer.
 func newConsumer(ctx context.Context, f *Feeder, yield func(*batch.Batch, error) bool) *consumer {
 	c := &consumer{feeder: f, yield: yield, ctx: ctx}
 	f.beginWait()
@@ -37,7 +38,7 @@ func newConsumer(ctx context.Context, f *Feeder, yield func(*batch.Batch, error)
 	return c
 }
 
-// yieldBatch runs the body with a batch. It updates the statistics even if the body panics.
+// yieldBatch passes b to the body of the user's range loop. It updates the statistics even if the body panics.
 func (c *consumer) yieldBatch(b *batch.Batch) {
 	start := time.Now()
 	defer func() {
@@ -49,13 +50,14 @@ func (c *consumer) yieldBatch(b *batch.Batch) {
 	}
 }
 
-// yieldError runs the body with an error, which is the last item of the loop.
+// yieldError passes err to the body of the user's range loop and marks the loop as ended.
 func (c *consumer) yieldError(err error) {
 	c.callYield(nil, err)
 	c.ended = true
 }
 
-// callYield runs the body outside the wait region, and reports whether it wants more items.
+// callYield passes b and err to the body of the user's range loop and reports whether the loop continues. The time
+// spent in the body does not count as waiting for data.
 func (c *consumer) callYield(b *batch.Batch, err error) bool {
 	c.feeder.endWait()
 	c.waitRegion.End()
@@ -66,10 +68,10 @@ func (c *consumer) callYield(b *batch.Batch, err error) bool {
 	return more
 }
 
-// beginWaitRegion begins the trace region that lasts until the next call of the body, or until close.
+// beginWaitRegion starts the runtime/trace region that covers the time spent waiting for the next batch.
 func (c *consumer) beginWaitRegion() { c.waitRegion = trace.StartRegion(c.ctx, waitRegion) }
 
-// close ends the last wait and its region.
+// close stops measuring the time spent waiting for data and ends the open trace region.
 func (c *consumer) close() {
 	c.feeder.endWait()
 	c.waitRegion.End()

@@ -19,7 +19,7 @@ type deviceBuffers struct {
 // count returns the number of buffers, including those that are not allocated yet.
 func (b *deviceBuffers) count() int { return len(b.mem) }
 
-// get returns the given number of bytes of the i-th buffer. It allocates or enlarges the buffer if necessary.
+// get returns the first size bytes of device buffer i, allocating or growing the buffer if necessary.
 func (b *deviceBuffers) get(i, size int) (Mem, error) {
 	// Even an empty batch gets 1 byte, because Len 0 means unallocated.
 	if needed := max(1, size); b.mem[i].Len < needed {
@@ -50,7 +50,8 @@ func (b *deviceBuffers) reallocate(i, size int) error {
 	return nil
 }
 
-// awaitCompute waits for the compute queued so far.
+// awaitCompute blocks until all work queued on the device's compute stream has finished, so that the buffers can be
+// freed safely.
 func (b *deviceBuffers) awaitCompute() error {
 	// The wait uses an empty copy, which needs an allocated buffer as its destination. Any buffer will do.
 	allocated := slices.IndexFunc(b.mem, func(m Mem) bool { return m.Len > 0 })

@@ -30,7 +30,7 @@ import (
 type iteration struct {
 	*Feeder
 	ctx        context.Context
-	consumer   *consumer     // body.ended is set once it has exited the loop or has received an error
+	consumer   *consumer     // the user's loop body
 	pending    []pendingCopy // running copies, in order; at most one for each buffer
 	nextBuffer int           // index of the next buffer to fill
 
@@ -39,18 +39,18 @@ type iteration struct {
 	savedErr        error // from saveForClose
 }
 
-// pendingCopy is a batch that is being copied. The host's batch is retained until
-// the copy has ended.
+// A pendingCopy is a host-to-device copy of a batch that may still be in progress. The source batch is retained until
+// the copy finishes.
 type pendingCopy struct {
 	device *batch.Batch // the destination, in device memory
 	host   *batch.Batch // the original, in host memory
 	fence  Fence        // signals the end of the copy
 
-	delivery *traits.Delivery // cancelled if the body never receives the batch; may be nil
+	delivery *traits.Delivery // marks the batch as unconsumed if the loop never receives it; may be nil
 }
 
-// run copies the batches of the source and delivers them to the loop body. It covers epochs first to end-1, and
-// skips the first skip batches of epoch first.
+// run copies the batches of epochs [firstEpoch, endEpoch) to the device and yields them to the training loop. It omits
+// the first skip batches of firstEpoch.
 func (it *iteration) run(firstEpoch, skip, endEpoch int) {
 	// Compute from the previous loop may still read the buffers, so new copies must wait for it.
 	// That loop normally arranged this already, but its call to DelayCopies may have failed.
@@ -69,9 +69,9 @@ func (it *iteration) run(firstEpoch, skip, endEpoch int) {
 	}
 }
 
-// copyAndDeliver starts a copy for each batch of the source. Whenever all buffers are in use, it delivers the oldest
-// batch to the loop. It stops at the first error from the source or from starting a copy.
-// A panic in the source becomes an error too.
+// copyAndDeliver starts a host-to-device copy for each batch in epochs [firstEpoch, endEpoch), omitting the first skip
+// batches. Whenever all device buffers are in use, it yields the oldest batch to the training loop. It returns an error
+// if the source fails or panics, or if a copy cannot be started.
 func (it *iteration) copyAndDeliver(firstEpoch, skip, endEpoch int) (err error) {
 	defer func() {
 		if bodyPanicked := it.consumer.running; bodyPanicked { // running stays true if the body does not return
@@ -102,7 +102,7 @@ func (it *iteration) copyAndDeliver(firstEpoch, skip, endEpoch int) (err error) 
 	return nil
 }
 
-// startCopy begins copying a batch to the next buffer.
+// startCopy starts an asynchronous copy of src to the next device buffer and retains src until the copy has finished.
 func (it *iteration) startCopy(src *batch.Batch) error {
 	defer trace.StartRegion(it.ctx, copyRegion).End()
 	mem, err := it.buffers.get(it.nextBuffer, src.Bytes())
@@ -120,7 +120,8 @@ func (it *iteration) startCopy(src *batch.Batch) error {
 	return nil
 }
 
-// newDeviceBatch returns a batch that has the metadata of host, and its data in mem.
+// newDeviceBatch returns a batch that shares src's metadata but is backed by the device memory mem. It does not copy
+// any data.
 func newDeviceBatch(src *batch.Batch, mem Mem) *batch.Batch {
 	return &batch.Batch{
 		Step:    src.Step,
@@ -136,7 +137,8 @@ func newDeviceBatch(src *batch.Batch, mem Mem) *batch.Batch {
 	}
 }
 
-// deliverOldest takes the oldest pending batch through steps 2 to 4.
+// deliverOldest yields the oldest pending batch to the training loop, after making the compute stream wait for its
+// host-to-device copy. It then releases the batch's host memory.
 func (it *iteration) deliverOldest() {
 	oldest := it.pending[0]
 	b := oldest.device
@@ -163,7 +165,7 @@ func (it *iteration) deliverOldest() {
 	}
 }
 
-// makeReadable ensures that the oldest batch's Slab holds its data, normally by waiting for the copy.
+// makeReadable ensures that the CPU can read the oldest pending batch, normally by waiting for its copy to finish.
 //
 // That wait could deadlock: the copy waits for earlier compute work, and that work may be waiting for the
 // next loop body, for example to receive from a channel. So after a timeout, Slab is replaced by a copy on the heap.
@@ -190,8 +192,9 @@ func (it *iteration) makeReadable(oldest pendingCopy) error {
 	return stepError(b.Step, "failed to copy the batch", err)
 }
 
-// yieldAndSync runs the loop body with b. Afterward, even if the body panicked, it makes later copies wait for
-// the compute that the body queued. It returns an error only if that fails.
+// yieldAndSync passes b to the training loop. Afterward, even on a panic, it makes the copy stream wait for the work
+// that the loop queued on the device, so that b's buffer can be reused safely. It returns an error only if this
+// synchronization fails.
 func (it *iteration) yieldAndSync(b *batch.Batch) (err error) {
 	defer func() {
 		if err = it.dev.DelayCopies(); err != nil {
@@ -205,7 +208,8 @@ func (it *iteration) yieldAndSync(b *batch.Batch) (err error) {
 	return nil
 }
 
-// retireOldest waits for the oldest copy and releases its host batch.
+// retireOldest waits for the oldest pending host-to-device copy to finish, removes it from the queue and releases its
+// source batch.
 func (it *iteration) retireOldest() error {
 	defer trace.StartRegion(it.ctx, copyRegion).End()
 	oldest := it.pending[0]
@@ -219,7 +223,8 @@ func (it *iteration) retireOldest() error {
 	return nil
 }
 
-// finish waits for the remaining copies after the loop has ended, and hands the undelivered errors to the Feeder.
+// finish waits for any outstanding copies after the range loop has ended. Errors that the loop did not receive are
+// saved for Feeder.Close to return.
 func (it *iteration) finish() {
 	defer it.consumer.close()
 	for len(it.pending) > 0 {
@@ -228,7 +233,8 @@ func (it *iteration) finish() {
 	it.Feeder.lateErr = errors.Join(it.Feeder.lateErr, it.deferredCopyErr, it.savedErr)
 }
 
-// reportError passes an error to the loop, or to Close if the loop has ended.
+// reportError yields err to the user's range loop. If the loop has already ended, it saves err for Feeder.Close to
+// return.
 func (it *iteration) reportError(err error) {
 	if it.consumer.ended {
 		it.saveForClose(err)
@@ -237,12 +243,12 @@ func (it *iteration) reportError(err error) {
 	}
 }
 
-// saveForClose makes Feeder.Close return err, unless that is nil.
+// saveForClose saves err so that Feeder.Close returns it. A nil error is ignored.
 func (it *iteration) saveForClose(err error) {
 	it.savedErr = errors.Join(it.savedErr, err)
 }
 
-// stepError adds the step and the failed operation to an error.
+// stepError wraps err with message and with the epoch and index of step.
 func stepError(step batch.Step, message string, err error) error {
 	return fmt.Errorf("pinned: epoch %d, step %d: %s: %w", step.Epoch, step.Index, message, err)
 }

@@ -29,7 +29,7 @@ type Host struct {
 
 var errClosed = errors.New("pinned: the device is closed")
 
-// NewHost returns a Host. The caller closes it.
+// NewHost returns a Host. The caller must close it.
 func NewHost() *Host {
 	return &Host{copies: newWorkQueue(), compute: newWorkQueue(), lock: lock, allocations: map[*byte]allocation{}}
 }
@@ -51,7 +51,7 @@ func (h *Host) Copy(dst Mem, src []byte) (Fence, error) {
 	return f, nil
 }
 
-// A hostFence is the Fence for one copy. done is closed when the copy has ended.
+// A hostFence implements Fence for the simulated device. Its done channel is closed when the copy finishes.
 type hostFence struct {
 	host *Host
 	done chan struct{}
@@ -64,7 +64,7 @@ func (f *hostFence) Wait(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	select {
-	case <-f.done: // the copy ended, too
+	case <-f.done: // the copy has also finished, which takes priority
 		return nil
 	default:
 		return context.Cause(ctx)
@@ -78,8 +78,8 @@ func (f *hostFence) DelayCompute() error {
 	return nil
 }
 
-// DelayCopies makes later copies wait for the compute queued so far. It returns
-// at once.
+// DelayCopies makes subsequent copies wait for the work that is currently queued on the compute stream. It does not
+// block.
 func (h *Host) DelayCopies() error {
 	computed := h.compute.barrier() // closed once the compute queued so far has run
 	if !h.copies.push(func() { <-computed }) {
@@ -95,7 +95,8 @@ func (h *Host) DelayCopies() error {
 // f must not call Run, Sync or Close, which would wait for f.
 func (h *Host) Queue(f func()) { h.queueCompute(f, h.recordPanic) }
 
-// recordPanic saves the first panic of a function passed to Queue. panicked is nil if the function returned normally.
+// recordPanic saves the first panic on the simulated compute stream as an error for Sync and Close to return. It does
+// nothing if panicValue is nil.
 func (h *Host) recordPanic(panicValue any) {
 	if panicValue == nil {
 		return
@@ -124,8 +125,8 @@ func (h *Host) Run(f func()) {
 // errGoexit stands in for the panic value of a function that called runtime.Goexit.
 var errGoexit = errors.New("the function passed to Host.Queue did not finish because it called runtime.Goexit")
 
-// queueCompute queues f on the compute stream. After f, it calls ended with the value of f's panic, or nil.
-// If f calls runtime.Goexit, the value is errGoexit.
+// queueCompute queues f on the simulated compute stream. When f finishes, onDone is called with f's panic value: nil if
+// f returned normally, or errGoexit if it called runtime.Goexit.
 func (h *Host) queueCompute(f func(), onDone func(panicked any)) {
 	queued := h.compute.push(func() {
 		returned := false
@@ -144,8 +145,8 @@ func (h *Host) queueCompute(f func(), onDone func(panicked any)) {
 	}
 }
 
-// Sync waits for all copies and compute queued so far. It fails if a function
-// passed to Queue has ever panicked.
+// Sync waits for all work queued on the copy and compute streams. It returns an error if any function passed to Queue
+// has panicked.
 func (h *Host) Sync() error {
 	copied, computed := h.copies.barrier(), h.compute.barrier()
 	<-copied
@@ -155,9 +156,9 @@ func (h *Host) Sync() error {
 	return h.panicErr
 }
 
-// Close waits for all copies and compute, and stops the streams. It fails if a
-// function passed to Queue has panicked, or if memory is still allocated. That
-// memory stays valid until it is freed. Close may be called twice.
+// Close waits for all queued work and stops the simulated streams. It returns an error if a function passed to Queue
+// has panicked or if memory is still allocated. That memory stays valid until it is freed. Close may be called more
+// than once.
 func (h *Host) Close() error {
 	h.mu.Lock()
 	h.closed = true

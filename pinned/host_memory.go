@@ -8,7 +8,7 @@ import (
 // This file implements the memory of a [Host], the simulated device. Both its "host" and its "device" memory
 // are ordinary memory. It tracks all allocations, to report the same mistakes as a real device.
 
-// allocation is a piece of allocated memory.
+// An allocation records a block of host or device memory that the simulated device has handed out.
 type allocation struct {
 	mem  []byte
 	kind memoryKind
@@ -25,8 +25,7 @@ const (
 // it is ordinary memory, and Locked returns the reason.
 func (h *Host) AllocHost(n int) ([]byte, error) { return h.alloc(n, onHost) }
 
-// FreeHost frees a slice from AllocHost. It must be the whole slice. It also
-// works after Close.
+// FreeHost frees b, which must be an entire slice returned by AllocHost. It may be called after Close.
 func (h *Host) FreeHost(b []byte) error { return h.release("FreeHost", b, onHost) }
 
 // Alloc allocates n bytes of device memory.
@@ -35,8 +34,8 @@ func (h *Host) Alloc(n int) (Mem, error) {
 	return Mem{Bytes: b, Len: len(b)}, err
 }
 
-// Free frees an entire allocation from Alloc. All copies and compute
-// that use it must have ended. It also works after Close.
+// Free frees m, which must be an entire allocation returned by Alloc. All queued work that uses m must have finished.
+// Free may be called after Close.
 func (h *Host) Free(m Mem) error { return h.release("Free", m.Bytes, onDevice) }
 
 // Locked returns nil if all memory from AllocHost is page-locked. Otherwise it
@@ -48,7 +47,8 @@ func (h *Host) Locked() error {
 	return h.lockErr
 }
 
-// alloc allocates and records n bytes of the given kind. It tries to page-lock host memory.
+// alloc allocates n bytes of host or simulated device memory, depending on kind, and records the allocation. Host
+// memory is page-locked if possible.
 func (h *Host) alloc(n int, kind memoryKind) ([]byte, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// allocate provides the memory of a Host. With -race, it uses the Go heap, because the detector ignores mapped memory.
+// allocate returns n bytes of aligned memory for the simulated device. In builds with -race, it uses the Go heap,
+// because the race detector ignores memory from mmap.
 func allocate(n int) ([]byte, error) {
 	if n > 1<<36 {
 		return nil, fmt.Errorf("cannot allocate %d bytes: out of memory", n) // make would crash the program

@@ -53,14 +53,14 @@ type PoolStats struct {
 	SlabBytes, InUseBytes int // their sizes; a new slab is up to a quarter larger than requested
 }
 
-// slab is a piece of host memory.
+// A slab is a reusable buffer of page-locked host memory owned by a Pool.
 type slab struct {
 	mem          []byte
-	requestedLen int  // number of bytes that the last Get handed out
+	requestedLen int  // length of the slice returned by the last Get
 	returned     bool // whether Put was called after the last Get
 }
 
-// NewPool returns an empty pool. The caller closes it after the last Put and
+// NewPool returns an empty pool. The caller must close it after the last Put and
 // before closing the device.
 func NewPool(dev Device, cfg PoolConfig) *Pool {
 	p := &Pool{dev: dev, cfg: cfg, slabs: map[*byte]*slab{}, free: freeSlabs{}}
@@ -68,8 +68,8 @@ func NewPool(dev Device, cfg PoolConfig) *Pool {
 	return p
 }
 
-// Unlimited reports whether the pool has no limit, which lets a loader prefetch more: see batch.Batch.Unlimited.
-// a is the batch's allocator. If that is a wrapper around the pool, it may add a limit, so the answer is false.
+// Unlimited reports whether the allocator a is p itself and p has no memory limit, in which case a loader may prefetch
+// more batches. It returns false for a wrapper around p, which might impose its own limit. See [batch.Batch.Unlimited].
 func (p *Pool) Unlimited(a batch.Allocator) bool { return a == batch.Allocator(p) && p.cfg.Limit == 0 }
 
 // Get returns a slab of n bytes, aligned to batch.Align and not zeroed. The
@@ -105,10 +105,8 @@ func (p *Pool) Get(n int) ([]byte, error) {
 	return s.mem[:n:n], nil
 }
 
-// sizeClass returns the size of the slab for n bytes. Few sizes exist, so that
-// slabs can be reused, and none is more than a quarter larger than n, apart
-// from alignment.
-// For example, the sizes above 1,024 are 1,280, 1,536, 1,792 and 2,048: four for each doubling.
+// sizeClass rounds the buffer size n up to one of a few standard sizes, so that buffers can be reused. There are four
+// sizes per power of two (1280, 1536, 1792, 2048, ...), so the overhead is at most 25%, apart from alignment.
 func sizeClass(n int) int {
 	n = max(n, 1)
 	powerOfTwo := uint(1) << bits.Len(uint(n-1)) // n, rounded up
@@ -149,9 +147,8 @@ func (p *Pool) Stats() PoolStats {
 	return p.stats
 }
 
-// Close frees all slabs. It fails if some are still in use, which means that a
-// batch was not released. Those slabs stay valid. To free them, return them
-// with Put and call Close again.
+// Close frees the pool's buffers. It returns an error if any are still in use, which means that a batch was not
+// released. Those buffers stay valid; to free them, return them with Put and call Close again.
 func (p *Pool) Close() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

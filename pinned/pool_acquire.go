@@ -14,7 +14,7 @@ import (
 //   - stats.InUseBytes is the size of the slabs in use. Its highest value so far is the peak usage.
 //   - pendingBytes is the size of the slabs that the device is allocating or freeing right now.
 
-// acquire returns a free or new slab of at least size bytes.
+// acquire returns a buffer of at least size bytes, either by reusing a free one or by allocating a new one.
 func (p *Pool) acquire(size int) (*slab, error) {
 	if s := p.free.take(size); s != nil {
 		return s, nil
@@ -37,8 +37,9 @@ func (p *Pool) acquire(size int) (*slab, error) {
 	return s, nil
 }
 
-// acquireWhenFull continues acquire after allocating has failed with err, because the pool has reached
-// its limit or the device is out of memory.
+// acquireWhenFull obtains a buffer of at least size bytes after an allocation has failed with allocErr. It reuses any
+// free buffer that is large enough, or else frees smaller ones and retries. If that fails, it returns the last
+// allocation error.
 func (p *Pool) acquireWhenFull(size int, allocErr error) (*slab, error) {
 	if larger, ok := p.free.nextSizeAbove(size); ok {
 		return p.free.take(larger), nil
@@ -55,16 +56,15 @@ func (p *Pool) acquireWhenFull(size int, allocErr error) (*slab, error) {
 	return nil, allocErr
 }
 
-// exceedsTwicePeak reports whether a new slab of this size would take the pool beyond twice its peak usage.
+// exceedsTwicePeak reports whether allocating another size bytes would grow the pool to more than twice its peak usage.
 func (p *Pool) exceedsTwicePeak(size int) bool {
 	peak := max(p.peakInUse, p.stats.InUseBytes+size)
 	newTotal := p.stats.SlabBytes + size
 	return newTotal-peak > peak // newTotal > 2*peak, without overflow
 }
 
-// shrinkToTwicePeak frees the smallest free slabs, until a new slab of this size keeps the pool within twice its peak
-// usage. It frees only slabs that are smaller than the new one. The slabs therefore grow over time, and batches of
-// varying sizes soon need no more allocations.
+// shrinkToTwicePeak frees unused buffers, smallest first, until the pool can allocate size bytes without exceeding
+// twice its peak usage. It frees only buffers smaller than size, so the pool converges on buffers that fit every batch.
 func (p *Pool) shrinkToTwicePeak(size int) {
 	for p.exceedsTwicePeak(size) {
 		smallest, ok := p.free.nextSizeAbove(0)
@@ -83,8 +83,8 @@ func (p *Pool) shrinkToTwicePeak(size int) {
 	}
 }
 
-// evictSmallest frees the smallest free slab to make space for a new one of this size, and reports whether it did.
-// It frees nothing if the new slab would exceed the limit even with all free slabs gone.
+// evictSmallest frees the smallest unused buffer to make room for an allocation of size bytes, and reports whether it
+// freed one. It does nothing if the allocation would exceed the pool's limit even with all unused buffers freed.
 func (p *Pool) evictSmallest(size int) bool {
 	availableAtBest := p.cfg.Limit - p.stats.InUseBytes - p.pendingBytes
 	if p.cfg.Limit > 0 && size > availableAtBest {
@@ -102,7 +102,8 @@ func (p *Pool) evictSmallest(size int) bool {
 	return true
 }
 
-// allocate gets a new slab from the device.
+// allocate allocates a page-locked buffer of size bytes and registers it with the pool. It returns an error if the
+// pool's limit would be exceeded or the allocation fails.
 func (p *Pool) allocate(size int) (*slab, error) {
 	available := p.cfg.Limit - p.stats.SlabBytes - p.pendingBytes
 	if p.cfg.Limit > 0 && size > available {
@@ -122,7 +123,7 @@ func (p *Pool) allocate(size int) (*slab, error) {
 	return s, nil
 }
 
-// deallocate gives a slab back to the device.
+// deallocate frees the page-locked memory of s and removes s from the pool.
 func (p *Pool) deallocate(s *slab) error {
 	if err := p.dev.FreeHost(s.mem); err != nil {
 		return fmt.Errorf("pinned: failed to free a buffer of %d bytes: %w", len(s.mem), err)
@@ -131,22 +132,22 @@ func (p *Pool) deallocate(s *slab) error {
 	return nil
 }
 
-// register counts a slab as one of the pool's.
+// register adds s to the pool's set of buffers and updates the statistics.
 func (p *Pool) register(s *slab) {
 	p.slabs[unsafe.SliceData(s.mem)] = s
 	p.stats.Slabs++
 	p.stats.SlabBytes += len(s.mem)
 }
 
-// unregister undoes register.
+// unregister removes s from the pool's set of buffers and updates the statistics. It does not free the memory.
 func (p *Pool) unregister(s *slab) {
 	delete(p.slabs, unsafe.SliceData(s.mem))
 	p.stats.Slabs--
 	p.stats.SlabBytes -= len(s.mem)
 }
 
-// withoutLock releases p.mu during a slow device call for a slab of this size, so that Put is not blocked.
-// During the call, the slab counts toward the limit, and Close waits.
+// withoutLock runs fn, which allocates or frees size bytes, with p.mu unlocked so that a slow driver call does not
+// block Put. While fn runs, those bytes count toward the pool's limit and Close blocks.
 func (p *Pool) withoutLock(size int, fn func()) {
 	p.pendingBytes += size
 	p.mu.Unlock()
@@ -173,7 +174,7 @@ func (free freeSlabs) take(size int) *slab {
 	return slabs[len(slabs)-1]
 }
 
-// nextSizeAbove returns the size of the smallest slab that is larger than size, if there is one.
+// nextSizeAbove returns the size of the smallest free buffer that is larger than size. ok is false if there is none.
 func (free freeSlabs) nextSizeAbove(size int) (next int, ok bool) {
 	for other, slabs := range free {
 		if other <= size || len(slabs) == 0 {

@@ -13,14 +13,15 @@ import "sync"
 // The list only synchronizes in one direction, from push to the goroutine, so every missing wait is reported.
 type workQueue struct {
 	mu   sync.Mutex    // protects last
-	last *queueNode    // the empty link that the next push fills; nil once the queue is stopped
+	last *queueNode    // the empty node that the next push fills; nil once the queue is stopped
 	done chan struct{} // closed when the goroutine has reached the end of a stopped queue
 }
 
-// A queueNode is a node of the list. The goroutine waits on an empty link until push fills it.
+// A queueNode is an element of a work queue's linked list. The list ends in an empty node, on which the worker
+// goroutine blocks until the next function is pushed.
 type queueNode struct {
 	filled chan struct{} // closed when the fields below are set
-	fn     func()        // nil marks the end of a stopped queue
+	fn     func()        // the function to run; nil marks the end of a stopped queue
 	next   *queueNode
 }
 
@@ -35,7 +36,7 @@ func newWorkQueue() *workQueue {
 // run calls the queued functions, starting at current, until the queue is stopped.
 func (q *workQueue) run(current *queueNode) {
 	defer func() {
-		// If current.do has ended this goroutine with runtime.Goexit, as t.FailNow does, continue on a new one.
+		// If current.fn has ended this goroutine with runtime.Goexit, as t.FailNow does, continue on a new one.
 		if exitedEarly := current.fn != nil; exitedEarly {
 			go q.run(current.next)
 		}
@@ -51,7 +52,7 @@ func (q *workQueue) run(current *queueNode) {
 	}
 }
 
-// push queues do, which must not be nil. It returns false if the queue is stopped.
+// push appends fn, which must not be nil, to the queue. It returns false if the queue has been stopped.
 func (q *workQueue) push(fn func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -65,7 +66,7 @@ func (q *workQueue) push(fn func()) bool {
 	return true
 }
 
-// barrier returns a channel that is closed when everything pushed so far has run.
+// barrier returns a channel that is closed once all functions queued so far have run.
 func (q *workQueue) barrier() <-chan struct{} {
 	reached := make(chan struct{})
 	if !q.push(func() { close(reached) }) {
@@ -74,11 +75,11 @@ func (q *workQueue) barrier() <-chan struct{} {
 	return reached
 }
 
-// stop runs what is left in the queue and ends the goroutine. It may be called again.
+// stop closes the queue and waits for the remaining functions to run. It is safe to call more than once.
 func (q *workQueue) stop() {
 	q.mu.Lock()
 	if q.last != nil {
-		close(q.last.filled) // without a function, so the link marks the end
+		close(q.last.filled) // without a function, so the node marks the end
 		q.last = nil
 	}
 	q.mu.Unlock()

@@ -10,16 +10,16 @@ import (
 )
 
 // This file shuts down a Device, in two phases. First, Close rejects new work and waits for the queued work. Second,
-// the GPU is released once the caller has freed all its memory. That happens in Close, or else in the last call to Free.
+// the GPU is released once the caller has freed all its memory. That happens in Close, or else in the last call to
+// Free.
 //
 // Driver calls run on the device thread, a dedicated OS thread that executes the functions sent to d.requests.
-// d.gate is the lock that keeps other requests out, and d.fences has an entry for each copy that may still be running.
-// driver.Failed adds the name of the driver call to an error, and returns nil for nil.
+// d.closeMu is the lock that keeps other requests out, and d.pendingCopies has an entry for each copy that may still be
+// running. driver.Failed adds the name of the driver call to an error, and returns nil for nil.
 
-// Close waits for the copies and the compute queued so far, and destroys the
-// streams and modules. It returns an error if the caller has not freed everything.
-// Memory that is still allocated stays valid, and the GPU is released when the last
-// of it is freed. Close may be called again.
+// Close waits for the work queued on the copy and compute streams, then destroys the streams and modules. It returns an
+// error if any resources have not been freed. Memory that is still allocated stays valid, and the GPU is released once
+// all of it is freed. Close may be called more than once.
 func (d *Device) Close() error {
 	d.closeMu.Lock()
 	firstCall := !d.closed
@@ -33,7 +33,7 @@ func (d *Device) Close() error {
 	return errors.Join(err, d.finishClose())
 }
 
-// drain waits for the Device's copy and compute streams.
+// drain waits for all work on the device's copy and compute streams to finish and returns the first error.
 func (t *Thread) drain() error {
 	copyStreamErr := driver.Failed("cuStreamSynchronize", t.d.copies.s.Synchronize())
 	computeStreamErr := driver.Failed("cuStreamSynchronize", t.d.compute.s.Synchronize())
@@ -43,8 +43,8 @@ func (t *Thread) drain() error {
 	return cmp.Or(copyStreamErr, computeStreamErr, copyErr)
 }
 
-// freeAndFinishClose runs f, which frees a resource, on the device thread. If the Device is closed and that was
-// its last resource, it also releases the GPU.
+// freeAndFinishClose calls free on the device's dedicated OS thread to release a resource. If the device was already
+// closed and that was its last resource, it also releases the CUDA context.
 func (d *Device) freeAndFinishClose(free func(t *Thread) error) error {
 	if err := d.doEvenIfClosed(free); err != nil {
 		return err
@@ -58,8 +58,8 @@ func (d *Device) freeAndFinishClose(free func(t *Thread) error) error {
 	return nil
 }
 
-// finishClose frees the remaining streams and modules of a closed Device. If no memory is in use, it also
-// releases the GPU and stops the device thread. Its error lists the resources that the caller has not freed.
+// finishClose frees the remaining CUDA streams and modules of a closed device. If no memory is still allocated, it also
+// releases the CUDA context and stops the device's OS thread. The returned error lists any leaked resources.
 func (d *Device) finishClose() error {
 	err := d.doEvenIfClosed((*Thread).cleanUp)
 	if threadHasStopped := err == errClosed; threadHasStopped { // an earlier call has already released the GPU
@@ -72,8 +72,8 @@ func (d *Device) finishClose() error {
 	return d.stopIfUnused(leakErr)
 }
 
-// cleanUp frees the Device's spare staging buffers, and the streams and modules that the caller has left open.
-// Its error lists everything that the caller has not freed.
+// cleanUp frees the device's unused staging buffers and any CUDA streams and modules that the user left open. The
+// returned error lists the resources that the user leaked.
 func (t *Thread) cleanUp() error {
 	err := t.freeSpareStaging()
 	err = errors.Join(err, t.d.allocations.leakError())
@@ -86,8 +86,8 @@ func (t *Thread) cleanUp() error {
 	return err
 }
 
-// stopIfUnused releases the GPU and stops the device thread, unless memory or a copy's event is still in use.
-// It returns leakErr, joined with any error from releasing the GPU.
+// stopIfUnused releases the CUDA context and stops the device's OS thread, unless memory is still allocated or a
+// goroutine is still waiting for a copy. It returns leakErr joined with any error from releasing the context.
 func (d *Device) stopIfUnused(leakErr error) error {
 	d.closeMu.Lock()
 	defer d.closeMu.Unlock()
@@ -97,7 +97,8 @@ func (d *Device) stopIfUnused(leakErr error) error {
 	gpuReleased := false
 	releaseIfUnused := func() {
 		var err error
-		// All copies have ended by now, but one stays in d.fences while a goroutine is still waiting on its event.
+		// All copies have ended by now, but one stays in d.pendingCopies while a goroutine is still waiting on its
+		// event.
 		inUse := len(d.allocations.host) + len(d.allocations.device) + len(d.pendingCopies)
 		if inUse == 0 {
 			err = d.releaseContext()
@@ -120,8 +121,8 @@ func (d *Device) stopIfUnused(leakErr error) error {
 	return errors.Join(leakErr, err)
 }
 
-// releaseContext destroys the Device's events and streams, and then releases the
-// context. If it fails, it may be called again.
+// releaseContext destroys the device's events and streams, then releases its CUDA context. It can be retried after a
+// failure.
 func (d *Device) releaseContext() error {
 	d.idleMu.Lock()
 	defer d.idleMu.Unlock()

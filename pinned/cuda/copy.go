@@ -11,10 +11,10 @@ import (
 )
 
 // This file copies from host to device memory. Each copy is queued on the copy stream and followed by an event,
-// which tells when it has finished. Driver calls run on the Device's dedicated thread, through Device.Do.
+// which signals when it has finished. Driver calls run on the Device's dedicated thread, through Device.Do.
 //
-// d.fences lists the copies that may still be running, oldest first. To reap a finished copy is to store its result,
-// recycle its event and its staging buffer, and remove it from that list.
+// d.pendingCopies lists the copies that may still be running, oldest first. Retiring a finished copy stores its result,
+// recycles its event and its staging buffer, and removes it from that list.
 
 // Copy starts a copy of src to the beginning of dst; see pinned.Device. If src
 // was not allocated by AllocHost, it is first copied to a page-locked staging buffer, which the Device
@@ -65,7 +65,7 @@ func (t *Thread) stagingBuffer(n int) ([]byte, error) {
 	return t.allocHost(n + n/4) // leave headroom, because batches vary in size
 }
 
-// freeSpareStaging frees the staging buffers that no copy uses.
+// freeSpareStaging frees the page-locked staging buffers that are cached for reuse by later host-to-device copies.
 func (t *Thread) freeSpareStaging() error {
 	for len(t.d.spareStaging) > 0 {
 		if err := t.freeHost(t.d.spareStaging[0]); err != nil {
@@ -76,7 +76,7 @@ func (t *Thread) freeSpareStaging() error {
 	return nil
 }
 
-// DelayCopies makes copies started later wait for the compute queued so far.
+// DelayCopies makes subsequent host-to-device copies wait for the work that is currently queued on the compute stream.
 func (d *Device) DelayCopies() error {
 	return d.Do(func(t *Thread) error {
 		computed, err := t.Record(d.compute)
@@ -88,16 +88,17 @@ func (d *Device) DelayCopies() error {
 	})
 }
 
-// A fence tracks the completion of one copy. All fields except d are only used on the device thread.
+// A fence tracks the completion of one host-to-device copy. All fields except d may be accessed only from the device's
+// dedicated OS thread.
 type fence struct {
 	d       *Device
 	event   *Event // recorded after the copy; nil if the copy failed to start, or is known to have finished
-	err     error  // result of the copy, once end is nil
+	err     error  // result of the copy; valid once event is nil
 	staging []byte // the staging buffer that the copy reads, if any
-	waiters int    // number of Wait calls that are using end
+	waiters int    // number of Wait calls that are using event
 }
 
-// DelayCompute makes compute queued later wait for the copy.
+// DelayCompute makes subsequent work on the compute stream wait until the copy tracked by f has finished.
 func (f *fence) DelayCompute() error {
 	return f.d.Do(func(t *Thread) error {
 		if f.event == nil {
@@ -128,9 +129,9 @@ func (f *fence) Wait(ctx context.Context) error {
 	return cmp.Or(waitErr, copyErr)
 }
 
-// addWaiter returns the event of a running copy, and keeps it from being reused until f.waiting is decremented.
-// If the copy has already finished, it returns nil and the copy's result. If the device thread has exited, it
-// returns nil and errClosed.
+// addWaiter returns the CUDA event that signals the end of the copy, and prevents its reuse until the caller decrements
+// f.waiters. If the copy has already finished, it returns a nil event and the copy's error, if any. If the device has
+// shut down, it returns errClosed.
 func (f *fence) addWaiter() (event *Event, err error) {
 	err = f.d.doEvenIfClosed(func(t *Thread) error {
 		t.retireFinishedCopies() // this may finish f
@@ -144,15 +145,15 @@ func (f *fence) addWaiter() (event *Event, err error) {
 	return event, err
 }
 
-// finish stores the result of the copy, and recycles its event.
+// finish records err as the result of the copy and releases the copy's CUDA event for reuse.
 func (f *fence) finish(err error) {
 	f.err = err
 	f.event.Release()
 	f.event = nil
 }
 
-// retireFinishedCopies stores the results of finished copies and recycles their resources, oldest first.
-// It stops at the first copy that is still running.
+// retireFinishedCopies removes completed host-to-device copies from the pending queue, oldest first, recording their
+// results and recycling their resources. It stops at the first copy that is still running or being waited on.
 func (t *Thread) retireFinishedCopies() {
 	for t.canRetireOldestCopy() {
 		if f := t.d.pendingCopies[0]; f.event != nil {
@@ -166,8 +167,8 @@ func (t *Thread) retireFinishedCopies() {
 	}
 }
 
-// retireAllCopies is like retireFinishedCopies, but for Close, which has already waited for all copies.
-// It returns the first error among them.
+// retireAllCopies records the results of the pending host-to-device copies, recycles their resources and returns the
+// first error. It stops at a copy that is being waited on. The caller must already have synchronized the copy stream.
 func (t *Thread) retireAllCopies() (firstErr error) {
 	for t.canRetireOldestCopy() {
 		if f := t.d.pendingCopies[0]; f.event != nil {
@@ -180,13 +181,14 @@ func (t *Thread) retireAllCopies() (firstErr error) {
 	return firstErr
 }
 
-// canRetireOldestCopy reports whether there is a copy, and no Wait call is using its event.
-// Such a call reaps the copy itself when it is done.
+// canRetireOldestCopy reports whether the queue of pending copies is non-empty and no goroutine is waiting on the
+// oldest copy. A waiting goroutine removes that copy from the queue itself.
 func (t *Thread) canRetireOldestCopy() bool {
 	return len(t.d.pendingCopies) > 0 && t.d.pendingCopies[0].waiters == 0
 }
 
-// removeOldestCopy forgets the oldest copy, and makes its staging buffer reusable.
+// removeOldestCopy removes the oldest host-to-device copy from the pending queue and makes its staging buffer available
+// for reuse.
 func (t *Thread) removeOldestCopy() {
 	if buffer := t.d.pendingCopies[0].staging; buffer != nil {
 		t.d.spareStaging = append(t.d.spareStaging, buffer)

@@ -32,8 +32,8 @@ type Device struct {
 	ownStreams      []Stream     // the copies and compute streams, until they are destroyed
 	pendingCopies   []*fence     // one for each copy that may still be running, oldest first
 	spareStaging    [][]byte     // staging buffers that no copy uses
-	allocations     allocations  // what the caller must free
-	params          launchParams // scratch memory of Launch
+	allocations     allocations  // resources that the caller must free
+	params          launchParams // scratch space for Launch
 
 	blockingCalls sync.WaitGroup // counts the goroutines that make blocking driver calls outside the device thread
 
@@ -41,7 +41,7 @@ type Device struct {
 	idleEvents []*Event // released events, to be recorded again
 }
 
-// Open opens a GPU by its number, from 0 to Count-1. The caller closes it. Open
+// Open opens a GPU by its number, from 0 to Count-1. The caller must close it. Open
 // fails if there is no driver or no such GPU, or if the driver is older than
 // CUDA 11.8.
 func Open(ordinal int) (*Device, error) {
@@ -65,7 +65,8 @@ func Open(ordinal int) (*Device, error) {
 	return d, nil
 }
 
-// open makes the GPU's primary context current on the calling thread, and creates the two streams.
+// open makes the primary context of the GPU with the given ordinal current on the calling thread, and creates the copy
+// and compute streams.
 func (d *Device) open(ordinal int) (err error) {
 	if d.gpu, err = cu.GetDevice(ordinal); err != nil {
 		return driver.Failed("cuDeviceGet", err) // Failed adds the name of the driver call to the error
@@ -85,7 +86,8 @@ func (d *Device) open(ordinal int) (err error) {
 	return nil
 }
 
-// serve is the main loop of the device thread.
+// serve runs the functions sent to d.requests until the channel is closed. It is the main loop of the device's
+// dedicated OS thread.
 func (d *Device) serve() {
 	for request := range d.requests {
 		request()
@@ -111,7 +113,8 @@ func (d *Device) Do(f func(t *Thread) error) error {
 	return d.runOnThread(f)
 }
 
-// doEvenIfClosed is like Do, but also works after Close, until the device thread exits. It is for cleaning up.
+// doEvenIfClosed runs f on the device's dedicated OS thread. Unlike Do, it also works after Close, so that resources
+// can still be freed. It returns errClosed once the thread has exited.
 func (d *Device) doEvenIfClosed(f func(t *Thread) error) error {
 	d.closeMu.RLock()
 	defer d.closeMu.RUnlock()
@@ -123,8 +126,8 @@ func (d *Device) doEvenIfClosed(f func(t *Thread) error) error {
 	}
 }
 
-// runOnThread runs f on the device thread and waits for it. If f panics or calls runtime.Goexit, request does the same.
-// The caller holds d.gate for reading.
+// runOnThread runs f on the device's dedicated OS thread and returns its error. A panic or runtime.Goexit in f is
+// propagated to the caller. The caller must hold d.closeMu for reading.
 func (d *Device) runOnThread(f func(t *Thread) error) error {
 	type result struct {
 		err      error
@@ -159,18 +162,18 @@ func (d *Device) runOnThread(f func(t *Thread) error) error {
 // errGoexit stands in for the panic value of a function that called runtime.Goexit.
 var errGoexit = errors.New("the function passed to Device.Do did not finish because it called runtime.Goexit")
 
-// replaceThread starts a new device thread, because runtime.Goexit is terminating the current one.
+// replaceThread starts a new OS thread to serve the device's CUDA calls. It is called when a user callback terminates
+// the current thread with runtime.Goexit.
 func (d *Device) replaceThread() {
 	go func() {
 		runtime.LockOSThread()
-		cu.SetCurrentContext(d.context) // if this fails, the next call of the driver fails, too
+		cu.SetCurrentContext(d.context) // if this fails, the next driver call also fails
 		d.serve()
 	}()
 }
 
-// Sync waits until all copies and compute queued so far have finished, or until
-// ctx is done. If the GPU's work has failed, it returns that error. After Close it
-// does nothing.
+// Sync waits until all work queued on the copy and compute streams has finished or ctx is done. It returns any error
+// from that work. After Close, it does nothing.
 func (d *Device) Sync(ctx context.Context) error {
 	for _, s := range []Stream{d.copies, d.compute} {
 		err := d.Await(ctx, func(t *Thread) (*Event, error) { return t.Record(s) })

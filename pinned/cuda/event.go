@@ -16,7 +16,7 @@ import (
 //
 // driver.Failed adds the name of the driver call to an error, and returns nil for nil.
 
-// Event marks a place in a stream: the end of the work that was queued when the
+// Event marks a point in a stream: the end of the work that was queued when the
 // event was recorded.
 type Event struct {
 	e     cu.Event
@@ -32,7 +32,7 @@ func (t *Thread) Record(s Stream) (*Event, error) { return t.record(s, false) }
 // That makes it a little slower.
 func (t *Thread) RecordTime(s Stream) (*Event, error) { return t.record(s, true) }
 
-// record implements Record and RecordTime.
+// record records a CUDA event on stream s and returns it. If timed is true, the event also captures a GPU timestamp.
 func (t *Thread) record(s Stream, timed bool) (*Event, error) {
 	e, err := t.d.getEvent(timed)
 	if err != nil {
@@ -45,7 +45,8 @@ func (t *Thread) record(s Stream, timed bool) (*Event, error) {
 	return e, nil
 }
 
-// getEvent reuses a released event, or else creates a new one.
+// getEvent returns a CUDA event from the free list, or creates one if none is available. timed specifies whether the
+// event must support timing.
 func (d *Device) getEvent(timed bool) (*Event, error) {
 	d.idleMu.Lock()
 	defer d.idleMu.Unlock()
@@ -73,7 +74,7 @@ func (e *Event) Release() {
 	}
 }
 
-// Join makes all future work on s wait for an event. The host doesn't wait.
+// Join makes all future work on stream s wait for event e. It does not block the CPU.
 func (t *Thread) Join(s Stream, e *Event) error {
 	return driver.Failed("cuStreamWaitEvent", s.s.Wait(e.e, 0))
 }
@@ -88,8 +89,8 @@ func (t *Thread) Done(e *Event) (bool, error) {
 	return err == nil, err
 }
 
-// Await calls queue on the device thread. queue should queue some work, and return
-// an event recorded after it. Await then waits for that event and releases it.
+// Await submits GPU work and waits for it to finish. It calls queue on the device's dedicated OS thread; queue must
+// enqueue the work and return an event recorded after it. Await waits for that event and then releases it.
 func (d *Device) Await(ctx context.Context, queue func(t *Thread) (*Event, error)) error {
 	var end *Event
 	err := d.Do(func(t *Thread) (err error) {
@@ -140,12 +141,13 @@ func (d *Device) Elapsed(from, to *Event) (time.Duration, error) {
 	return time.Duration(milliseconds * float64(time.Millisecond)), err
 }
 
-// runBlockingCall runs f on a separate OS thread with the GPU's context, and returns a channel for its error.
-// Unlike with Do, f may block. It is also faster than Do, because it does not switch to one particular thread.
+// runBlockingCall runs f in a new goroutine with the CUDA context made current, and returns a channel that receives its
+// error. Unlike a function passed to Do, f may block. This also avoids the cost of switching to the device's dedicated
+// thread.
 func (d *Device) runBlockingCall(f func() error) <-chan error {
 	result := make(chan error, 1)
-	// Close sets d.closed under the lock d.gate, and then waits for the goroutines in d.waits. Holding the lock here
-	// ensures that Close also waits for the goroutine that is started below.
+	// Close sets d.closed under the lock d.closeMu, and then waits for the goroutines in d.blockingCalls. Holding the
+	// lock here ensures that Close also waits for the goroutine that is started below.
 	d.closeMu.RLock()
 	defer d.closeMu.RUnlock()
 	if d.closed {

@@ -39,7 +39,7 @@ func (t *Thread) Load(ptx []byte) (*Module, error) {
 	return mod, nil
 }
 
-// Unload frees a module. Its kernels must have ended.
+// Unload unloads the CUDA module m. All its kernels must have finished running.
 func (t *Thread) Unload(m *Module) error {
 	if !t.d.allocations.modules[m] {
 		return errors.New("cuda: cannot unload a module that is not loaded")

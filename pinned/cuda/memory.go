@@ -26,7 +26,7 @@ func (d *Device) AllocHost(n int) (b []byte, err error) {
 	return b, err
 }
 
-// allocHost implements AllocHost on the device thread.
+// allocHost allocates n bytes of page-locked host memory and records the allocation for leak detection.
 func (t *Thread) allocHost(n int) ([]byte, error) {
 	var p unsafe.Pointer
 	const portable = 1 // CU_MEMHOSTALLOC_PORTABLE
@@ -107,10 +107,10 @@ func (d *Device) Free(m pinned.Mem) error {
 	})
 }
 
-// allocations tracks the resources that have been allocated and not yet freed.
+// allocations tracks the CUDA resources that have been allocated but not yet freed.
 type allocations struct {
-	host    map[*byte]int   // sizes of host memory, by its first byte
-	device  map[uintptr]int // sizes of device memory, by its address
+	host    map[*byte]int   // size of each page-locked host allocation, keyed by start address
+	device  map[uintptr]int // size of each GPU allocation, keyed by start address
 	streams map[Stream]bool
 	modules map[*Module]bool
 }
@@ -119,7 +119,7 @@ func newAllocations() allocations {
 	return allocations{map[*byte]int{}, map[uintptr]int{}, map[Stream]bool{}, map[*Module]bool{}}
 }
 
-// isDeviceMemory reports whether m lies within memory from Alloc.
+// isDeviceMemory reports whether m lies entirely within a live GPU allocation.
 func (a allocations) isDeviceMemory(m pinned.Mem) bool {
 	for at, n := range a.device {
 		if m.Addr >= at && m.Addr+uintptr(m.Len) <= at+uintptr(n) {
@@ -129,7 +129,7 @@ func (a allocations) isDeviceMemory(m pinned.Mem) bool {
 	return false
 }
 
-// isPageLocked reports whether b lies within memory from AllocHost.
+// isPageLocked reports whether b lies entirely within a live allocation of page-locked host memory.
 func (a allocations) isPageLocked(b []byte) bool {
 	at := uintptr(unsafe.Pointer(unsafe.SliceData(b)))
 	for first, n := range a.host {

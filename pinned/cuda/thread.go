@@ -44,7 +44,7 @@ func newStream() (Stream, error) {
 	return Stream{s}, driver.Failed("cuStreamCreate", err)
 }
 
-// CloseStream closes a stream from NewStream. What is queued on it still runs.
+// CloseStream closes a stream from NewStream. Work already queued on it still runs.
 func (t *Thread) CloseStream(s Stream) error {
 	if !t.d.allocations.streams[s] {
 		return errors.New("cuda: cannot close a stream that is already closed or was not created by NewStream")
@@ -56,12 +56,12 @@ func (t *Thread) CloseStream(s Stream) error {
 	return err
 }
 
-// destroy destroys the stream. Package cu clears the handle even on failure, but s is a copy,
-// so the call can be retried.
+// destroy destroys the CUDA stream. The bindings clear the handle even on failure, so destroy uses a value receiver to
+// keep the caller's handle valid for a retry.
 func (s Stream) destroy() error { return driver.Failed("cuStreamDestroy", s.s.Destroy()) }
 
-// CopyIn copies src, which must be memory from AllocHost, to device memory. src
-// must not change until an event recorded later is done.
+// CopyIn queues a host-to-device copy from src to dst on stream s. src must have been allocated by AllocHost and must
+// not be modified until the copy has finished; record an event to detect that.
 func (t *Thread) CopyIn(s Stream, dst uintptr, src []byte) error {
 	if len(src) == 0 {
 		return nil
@@ -69,8 +69,8 @@ func (t *Thread) CopyIn(s Stream, dst uintptr, src []byte) error {
 	return driver.Failed("cuMemcpyHtoDAsync", cu.MemcpyHtoDAsync(cu.DevicePtr(dst), unsafe.Pointer(unsafe.SliceData(src)), int64(len(src)), s.s))
 }
 
-// CopyOut copies device memory to dst, which must be memory from AllocHost. The
-// host must not touch dst until an event recorded later is done.
+// CopyOut queues a device-to-host copy from src to dst on stream s. dst must have been allocated by AllocHost and must
+// not be accessed until the copy has finished; record an event to detect that.
 func (t *Thread) CopyOut(s Stream, dst []byte, src uintptr) error {
 	if len(dst) == 0 {
 		return nil
@@ -78,7 +78,7 @@ func (t *Thread) CopyOut(s Stream, dst []byte, src uintptr) error {
 	return driver.Failed("cuMemcpyDtoHAsync", cu.MemcpyDtoHAsync(unsafe.Pointer(unsafe.SliceData(dst)), cu.DevicePtr(src), int64(len(dst)), s.s))
 }
 
-// CopyOn copies n bytes within device memory.
+// CopyOn queues a device-to-device copy of n bytes from src to dst on stream s.
 func (t *Thread) CopyOn(s Stream, dst, src uintptr, n int) error {
 	return driver.Failed("cuMemcpyDtoDAsync", cu.MemcpyDtoDAsync(cu.DevicePtr(dst), cu.DevicePtr(src), int64(n), s.s))
 }

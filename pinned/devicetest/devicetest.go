@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 )
 
-// Device is a pinned.Device with some methods for the tests.
+// Device is a pinned.Device with the additional methods that the tests need.
 type Device interface {
 	pinned.Device
 	// Compute queues work on the compute stream: wait for the duration busy,

@@ -6,14 +6,15 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 )
 
-// faultyDevice is a deliberately broken device, with which SelfTest checks that the tests notice missing synchronization.
-// It ignores all calls of one method.
+// A faultyDevice wraps a Device and deliberately ignores all calls to one synchronization method. It is used to verify
+// that the test suite detects missing synchronization.
 type faultyDevice struct {
 	Device
 	ignoredMethod string // "DelayCopies", "DelayCompute" or "Wait"
 }
 
-// Free synchronizes first, because the ignored call may have left work running that uses m.
+// Free waits for all queued work and then frees m. The wait is needed because this device skips synchronization calls,
+// so m may still be in use.
 func (f faultyDevice) Free(m pinned.Mem) error {
 	if err := f.Sync(); err != nil {
 		return err
@@ -33,12 +34,12 @@ func (f faultyDevice) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	return &faultyFence{Fence: fence, ignoredMethod: f.ignoredMethod, hostReadable: dst.Bytes != nil}, err
 }
 
-// faultyFence is the fence of a faulty device.
+// A faultyFence wraps a Fence and deliberately skips one synchronization method, to simulate a broken device.
 type faultyFence struct {
 	pinned.Fence
-	ignoredMethod string
-	hostReadable  bool // the host can read the destination
-	skipWait      bool // the next Wait returns at once
+	ignoredMethod string // name of the method that does nothing
+	hostReadable  bool   // whether the CPU can read the copy's destination
+	skipWait      bool   // whether the next Wait returns immediately
 }
 
 func (f *faultyFence) DelayCompute() error {

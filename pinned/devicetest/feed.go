@@ -18,7 +18,7 @@ type feederCase struct {
 	readOnHost   bool // also read each batch from the host, if the memory is accessible
 }
 
-// testFeeder runs a Feeder on the device under test, with various depths and delays.
+// testFeeder checks that a Feeder copies batches to the device intact, with various prefetch depths and stream delays.
 func testFeeder(fx *fixture) {
 	for _, c := range []feederCase{
 		{steps: 0}, {steps: 1}, {steps: 9},
@@ -33,8 +33,9 @@ func testFeeder(fx *fixture) {
 	}
 }
 
-// runFeeder runs a Feeder for two epochs, leaving the first one halfway through. On the device, it saves a snapshot
-// of each batch, and it checks the snapshots at the end. It returns the steps whose data was incorrect.
+// runFeeder copies two epochs of test batches to dev with a Feeder, breaking out of the first epoch halfway through. It
+// snapshots each batch in device memory, verifies the snapshots at the end, and returns the steps whose data was
+// corrupted.
 func (fx *fixture) runFeeder(dev pinned.Device, c feederCase) (corrupted []batch.Step) {
 	// Allocate the snapshots first, because allocating may synchronize the device.
 	halfEpoch := (c.steps + 1) / 2
@@ -60,7 +61,8 @@ func (fx *fixture) runFeeder(dev pinned.Device, c feederCase) (corrupted []batch
 	return corrupted
 }
 
-// allocSnapshots allocates device memory for the first n batches of an epoch.
+// allocSnapshots allocates one device buffer for each of the first n batches of test case c, to hold a copy of the
+// batch for later verification.
 func (fx *fixture) allocSnapshots(c feederCase, n int) []pinned.Mem {
 	snapshots := make([]pinned.Mem, n)
 	for index := range snapshots {
@@ -69,8 +71,9 @@ func (fx *fixture) allocSnapshots(c feederCase, n int) []pinned.Mem {
 	return snapshots
 }
 
-// feedEpoch reads one batch per snapshot, and queues compute that copies the batch to it.
-// It returns the steps whose data was incorrect when read directly from the host.
+// feedEpoch reads len(snapshots) batches from feeder and copies batch i to snapshots[i] on the compute stream. If
+// c.readOnHost is set, it also verifies the batches that the CPU can read, and returns the steps whose data was
+// corrupted.
 func (fx *fixture) feedEpoch(feeder *pinned.Feeder, c feederCase, epoch int, snapshots []pinned.Mem) (corrupted []batch.Step) {
 	var computeDelay time.Duration
 	if c.slowCompute {
@@ -95,7 +98,8 @@ func (fx *fixture) feedEpoch(feeder *pinned.Feeder, c feederCase, epoch int, sna
 	return corrupted
 }
 
-// newSource yields batches as a loader does, and releases each when the body returns.
+// newSource returns a fake data loader that yields the batches of test case c. Each batch is allocated from pool and
+// released as soon as yield returns.
 func (fx *fixture) newSource(pool *pinned.Pool, c feederCase) pinned.Source {
 	return func(ctx context.Context, epoch, skip, _ int) iter.Seq2[*batch.Batch, error] {
 		return func(yield func(*batch.Batch, error) bool) {
@@ -119,7 +123,8 @@ func (fx *fixture) newSource(pool *pinned.Pool, c feederCase) pinned.Source {
 	}
 }
 
-// batchSize returns the number of bytes in a batch. The last one of an epoch is shorter.
+// batchSize returns the size in bytes of the test batch with the given index. The last batch of an epoch is smaller
+// than the others.
 func (c feederCase) batchSize(index int) int {
 	if index == c.steps-1 {
 		return 64 * 10
@@ -127,7 +132,7 @@ func (c feederCase) batchSize(index int) int {
 	return 64 * 100
 }
 
-// batchData returns the expected contents of a batch, which differ for every step.
+// batchData returns the expected contents of the test batch with the given epoch and index.
 func (c feederCase) batchData(epoch, index int) []byte {
 	seed := 10*epoch + index + 1
 	return pattern(c.batchSize(index), seed)

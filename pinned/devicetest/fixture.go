@@ -11,8 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/pinned"
 )
 
-// A fixture is the state of one test: an open device, and the memory that the test has allocated on it.
-// Its helper methods call the device, and stop the test if that fails.
+// A fixture holds the device under test and the memory that one test has allocated on it. Its helper methods fail the
+// test if a device call returns an error.
 type fixture struct {
 	*testing.T
 	Device
@@ -21,7 +21,7 @@ type fixture struct {
 	hostBuffers   [][]byte
 }
 
-// check stops the test if err is not nil.
+// check fails the test immediately if err is not nil, naming operation in the message.
 func (fx *fixture) check(operation string, err error) {
 	fx.Helper()
 	if err != nil {
@@ -29,7 +29,7 @@ func (fx *fixture) check(operation string, err error) {
 	}
 }
 
-// tearDown frees the memory and closes the device.
+// tearDown waits for queued work, frees the memory that the test allocated, and closes the device.
 func (fx *fixture) tearDown() {
 	if err := fx.Sync(); err != nil {
 		fx.Errorf("Sync: %v", err)
@@ -49,7 +49,7 @@ func (fx *fixture) tearDown() {
 	}
 }
 
-// alloc allocates device memory until the end of the test.
+// alloc allocates n bytes of device memory, which are freed when the test ends.
 func (fx *fixture) alloc(n int) pinned.Mem {
 	fx.Helper()
 	m, err := fx.Alloc(n)
@@ -60,8 +60,8 @@ func (fx *fixture) alloc(n int) pinned.Mem {
 	return m
 }
 
-// hostBuffer allocates host memory until the end of the test and fills it with a
-// pattern.
+// hostBuffer returns n bytes of page-locked host memory filled with test data derived from seed. The memory is freed
+// when the test ends.
 func (fx *fixture) hostBuffer(n int, seed int) []byte {
 	fx.Helper()
 	b, err := fx.AllocHost(n)
@@ -73,7 +73,8 @@ func (fx *fixture) hostBuffer(n int, seed int) []byte {
 	return b
 }
 
-// startCopy starts a copy without waiting for it.
+// startCopy starts an asynchronous copy from src to the device memory dst and returns a fence that signals its
+// completion.
 func (fx *fixture) startCopy(dst pinned.Mem, src []byte) pinned.Fence {
 	fx.Helper()
 	f, err := fx.Copy(dst, src)
@@ -81,19 +82,20 @@ func (fx *fixture) startCopy(dst pinned.Mem, src []byte) pinned.Fence {
 	return f
 }
 
-// write copies and waits.
+// write copies src to the device memory dst and waits for the copy to finish.
 func (fx *fixture) write(dst pinned.Mem, src []byte) {
 	fx.Helper()
 	fx.check("Wait", fx.startCopy(dst, src).Wait(context.Background()))
 }
 
-// compute queues work that waits for the duration busy, and then copies src to dst.
+// compute queues a simulated kernel on the compute stream that sleeps for delay and then copies src to dst.
 func (fx *fixture) compute(dst, src pinned.Mem, delay time.Duration) {
 	fx.Helper()
 	fx.check("Compute", fx.Compute(dst, src, delay))
 }
 
-// expectContents fails the test unless m contains want after all queued work has run.
+// expectContents waits for all queued work, then fails the test unless the device memory m equals want. description is
+// included in the failure message.
 func (fx *fixture) expectContents(description string, m pinned.Mem, want []byte) {
 	fx.Helper()
 	got, err := fx.Read(m)
@@ -103,7 +105,7 @@ func (fx *fixture) expectContents(description string, m pinned.Mem, want []byte)
 	}
 }
 
-// expectError fails the test if err is nil.
+// expectError fails the test if err, the result of the named operation, is nil.
 func (fx *fixture) expectError(operation string, err error) {
 	fx.Helper()
 	if err == nil {
@@ -111,7 +113,8 @@ func (fx *fixture) expectError(operation string, err error) {
 	}
 }
 
-// expectRunning fails the test if a copy has already finished.
+// expectRunning checks that the named operation did not block: it fails the test if the copy tracked by f has already
+// finished.
 func (fx *fixture) expectRunning(operation string, f pinned.Fence) {
 	fx.Helper()
 	// With a cancelled context, Wait returns at once: nil if the copy has finished, and an error otherwise.

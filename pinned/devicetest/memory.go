@@ -13,7 +13,7 @@ import (
 
 // This file tests allocation, copies, and invalid calls. Each test gets a fixture: a newly opened device,
 // with helpers that stop the test on an error. hostBuffer(n, seed) allocates host memory that contains
-// pattern(n, seed), write copies and waits, and expect checks the contents of device memory.
+// pattern(n, seed), write copies and waits, and expectContents checks the contents of device memory.
 
 // testMemory checks the size and alignment of allocations.
 func testMemory(fx *fixture) {
@@ -36,7 +36,8 @@ func testMemory(fx *fixture) {
 	}
 }
 
-// testCopies checks that a copy changes exactly the bytes that it should. want mirrors the device memory.
+// testCopies checks that a host-to-device copy overwrites exactly its destination range and leaves the surrounding
+// bytes unchanged.
 func testCopies(fx *fixture) {
 	for _, n := range []int{1, 63, 4096, 3<<20 + 5} {
 		dst, want := fx.alloc(n+64), pattern(n+64, 1)

@@ -12,7 +12,7 @@ import (
 
 // This file tests how copies and compute are synchronized. Each test gets a fixture: a newly opened device,
 // with helpers that stop the test on an error. hostBuffer(n, seed) allocates host memory that contains
-// pattern(n, seed), write copies and waits, and expect checks the contents of device memory.
+// pattern(n, seed), write copies and waits, and expectContents checks the contents of device memory.
 //
 // To expose a missing wait, a test delays one stream by stallTime: the copy stream with Stall, or the compute stream
 // with compute(dst, src, delay), which queues work that waits and then copies src to dst.
@@ -41,7 +41,8 @@ func testWaitContext(fx *fixture) {
 	fx.expectContents("after Wait", dst, src)
 }
 
-// testDelayCompute checks that compute sees the data of a slow copy, without blocking the host.
+// testDelayCompute checks that DelayCompute makes the compute stream wait for a slow host-to-device copy without
+// blocking the CPU.
 func testDelayCompute(fx *fixture) {
 	buffer, result := fx.alloc(4096), fx.alloc(4096)
 	fx.write(buffer, fx.hostBuffer(4096, 1))
@@ -54,7 +55,8 @@ func testDelayCompute(fx *fixture) {
 	fx.expectContents("compute queued after DelayCompute", result, src)
 }
 
-// testDelayCopies checks that a copy does not overwrite memory that slow compute has yet to read.
+// testDelayCopies checks that DelayCopies keeps a host-to-device copy from overwriting a buffer that a slow kernel has
+// yet to read.
 func testDelayCopies(fx *fixture) {
 	buffer, result, later := fx.alloc(4096), fx.alloc(4096), fx.alloc(4096)
 	oldData, newData := fx.hostBuffer(4096, 1), fx.hostBuffer(4096, 2)
@@ -76,7 +78,8 @@ func testDelayCopies(fx *fixture) {
 	fx.expectContents("a copy started before DelayCopies", later, oldData)
 }
 
-// testAlternatingStreams makes the two streams wait for each other many times, without blocking the host.
+// testAlternatingStreams checks that data stays intact when the copy and compute streams repeatedly wait for each other
+// to share a single buffer.
 func testAlternatingStreams(fx *fixture) {
 	const rounds = 500
 	// Each round passes the next 64 bytes of src through the same buffer into result.
@@ -91,7 +94,7 @@ func testAlternatingStreams(fx *fixture) {
 	fx.expectContents("the chain", result, src)
 }
 
-// testManyCopies checks that many fences can be outstanding, and can be used out of order.
+// testManyCopies checks that many copies can be in flight at once and that their fences can be used out of order.
 func testManyCopies(fx *fixture) {
 	const pieces, n = 64, 10_000
 	in, out := fx.alloc(pieces*n), fx.alloc(pieces*n)
@@ -107,7 +110,7 @@ func testManyCopies(fx *fixture) {
 	fx.expectContents("all pieces", out, src)
 }
 
-// testConcurrent uses the device from several goroutines.
+// testConcurrent checks that the device is safe for concurrent use by multiple goroutines.
 func testConcurrent(fx *fixture) {
 	var all sync.WaitGroup
 	for g := range 8 {
@@ -120,7 +123,8 @@ func testConcurrent(fx *fixture) {
 	all.Wait()
 }
 
-// checkRoundTrips copies data to the device and back, many times.
+// checkRoundTrips repeatedly copies test data derived from seed to dev and back. It returns an error if a call fails or
+// the data changes.
 func checkRoundTrips(dev Device, seed int) error {
 	for k := range 20 {
 		n := 1000 + 100*seed + k

@@ -31,8 +31,7 @@ type GPU struct {
 // Link is a PCI Express connection.
 type Link struct{ Generation, Lanes int }
 
-// Bandwidth returns the bytes per second that the link can move in each
-// direction, without the protocol's overhead.
+// Bandwidth returns the PCIe link's bandwidth in each direction, in bytes per second, ignoring protocol overhead.
 func (l Link) Bandwidth() int {
 	perLane := map[int]int{1: 250e6, 2: 500e6, 3: 985e6, 4: 1969e6, 5: 3938e6, 6: 7563e6}
 	return perLane[l.Generation] * l.Lanes
@@ -51,7 +50,7 @@ type Usage struct {
 	Received, Sent int // bytes per second over PCI Express, to and from the GPU
 }
 
-// String returns a line that describes the GPU.
+// String returns a one-line description of the GPU.
 func (g GPU) String() string {
 	s := fmt.Sprintf("GPU %d: %s, %.1f GiB, %.1f free, %s", g.Index, g.Name, float64(g.Memory)/(1<<30), float64(g.Free)/(1<<30), g.UUID)
 	if g.PCI != "" {

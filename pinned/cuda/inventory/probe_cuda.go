@@ -15,12 +15,12 @@ import (
 // library wraps NVML, the NVIDIA Management Library.
 type library struct {
 	nvml.Interface
-	// has reports whether the installed NVML exports a function. Calling a missing one would crash the process.
+	// hasFunction reports whether the installed NVML exports a function. Calling a missing one would crash the process.
 	hasFunction func(function string) bool
 	sysfsRoot   string // mount point of sysfs
 }
 
-// system loads and initializes the machine's NVML, once.
+// loadNVML loads and initializes the machine's NVML, once.
 var loadNVML = sync.OnceValues(func() (library, error) {
 	l := library{Interface: nvml.New(), sysfsRoot: "/sys"}
 	l.hasFunction = func(f string) bool { return l.Extensions().LookupSymbol(f) == nil }
@@ -67,10 +67,11 @@ func (l library) probe() (inv Inventory, err error) {
 	return inv, nil
 }
 
-// inspect describes d, the GPU with index i. A failed query does not stop the others.
+// inspect queries NVML for the properties of d, the GPU with index i. Failed queries are listed in the result's Missing
+// field and do not prevent the remaining ones.
 func (l library) inspect(i int, d nvml.Device) GPU {
 	g := GPU{Index: i, NUMA: -1} // -1 means unknown
-	// ask runs a query, and records any failure in g.Missing. It first checks that NVML exports the named function.
+	// runQuery runs a query and records any failure in g.Missing. It first checks that NVML exports the named function.
 	const noCheck = "" // in place of a function that NVML always exports
 	runQuery := func(property, function string, query func() nvml.Return) {
 		code := nvml.ERROR_FUNCTION_NOT_FOUND

@@ -12,7 +12,7 @@ import (
 // This file implements the subset of the gorgonia.org/cu API that package cuda uses, by calling the
 // CUDA driver directly, without cgo.
 
-// Handles of the driver's objects.
+// Handles to CUDA driver objects.
 type (
 	CUContext struct{ handle uintptr }
 	Device    int32
@@ -23,7 +23,7 @@ type (
 	Stream    struct{ handle unsafe.Pointer }
 )
 
-// Flags of events and streams.
+// Flags for events and streams.
 const (
 	BlockingSyncEvent = 1 // CU_EVENT_BLOCKING_SYNC
 	DisableTiming     = 2 // CU_EVENT_DISABLE_TIMING
@@ -87,7 +87,7 @@ func (d Device) RetainPrimaryCtx() (c CUContext, err error) {
 	return c, err
 }
 
-// ReleasePrimaryCtx undoes RetainPrimaryCtx.
+// ReleasePrimaryCtx releases a reference to the GPU's primary context that was acquired by RetainPrimaryCtx.
 func (d Device) ReleasePrimaryCtx() error {
 	return driver.Call("cuDevicePrimaryCtxRelease_v2", uintptr(d))
 }
@@ -101,16 +101,16 @@ func MakeStream(flags uintptr) (s Stream, err error) {
 	return s, err
 }
 
-// C returns the CUstream.
+// C returns the underlying CUstream handle.
 func (s Stream) C() unsafe.Pointer { return s.handle }
 
-// Destroy frees the stream when its work has ended.
+// Destroy destroys the stream. Its resources are freed once the queued work has finished.
 func (s Stream) Destroy() error { return driver.Call("cuStreamDestroy_v2", uintptr(s.handle)) }
 
-// Synchronize waits for the stream's work.
+// Synchronize blocks until all work queued on the stream has finished.
 func (s Stream) Synchronize() error { return driver.Call("cuStreamSynchronize", uintptr(s.handle)) }
 
-// Wait makes the stream's later work wait for an event.
+// Wait makes all future work on the stream wait for event e.
 func (s Stream) Wait(e Event, flags uintptr) error {
 	return driver.Call("cuStreamWaitEvent", uintptr(s.handle), e.handle, flags)
 }
@@ -124,15 +124,16 @@ func MakeEvent(flags uintptr) (e Event, err error) {
 // DestroyEvent frees an event.
 func DestroyEvent(e *Event) error { return driver.Call("cuEventDestroy_v2", e.handle) }
 
-// Record puts the event after the stream's work.
+// Record records the event after the work that is currently queued on s.
 func (e Event) Record(s Stream) error {
 	return driver.Call("cuEventRecord", e.handle, uintptr(s.handle))
 }
 
-// Query returns driver.NotReady until the work before the event has ended.
+// Query polls the event without blocking. It returns driver.NotReady if the work that precedes the event is still
+// running.
 func (e Event) Query() error { return driver.Call("cuEventQuery", e.handle) }
 
-// Synchronize waits for the work before the event.
+// Synchronize blocks until the work that precedes the event has finished.
 func (e Event) Synchronize() error { return driver.Call("cuEventSynchronize", e.handle) }
 
 // Elapsed returns the milliseconds from e to end, on the GPU's clock.
@@ -175,7 +176,7 @@ func MemcpyDtoDAsync(dst, src DevicePtr, size int64, s Stream) error {
 	return driver.Call("cuMemcpyDtoDAsync_v2", uintptr(dst), uintptr(src), uintptr(size), uintptr(s.handle))
 }
 
-// MemsetD8Async queues the filling of device memory.
+// MemsetD8Async queues an operation that sets size bytes at dst to value.
 func MemsetD8Async(dst DevicePtr, value byte, size int64, s Stream) error {
 	return driver.Call("cuMemsetD8Async", uintptr(dst), uintptr(value), uintptr(size), uintptr(s.handle))
 }
@@ -190,7 +191,7 @@ func LoadData(ptx string) (m Module, err error) {
 // Unload frees the module.
 func (m Module) Unload() error { return driver.Call("cuModuleUnload", m.handle) }
 
-// Function returns a kernel of the module.
+// Function looks up a kernel in the module by name.
 func (m Module) Function(name string) (f Function, err error) {
 	text := append([]byte(name), 0)
 	err = driver.Call("cuModuleGetFunction", uintptr(unsafe.Pointer(&f)), m.handle, uintptr(unsafe.Pointer(&text[0])))

@@ -6,7 +6,7 @@ import "gorgonia.org/cu"
 
 // With the cuda build tag, this package forwards to gorgonia.org/cu. See direct.go for the default build.
 
-// Handles of the driver's objects.
+// Handles to CUDA driver objects.
 type (
 	CUContext = cu.CUContext
 	Device    = cu.Device
@@ -17,14 +17,14 @@ type (
 	Stream    = cu.Stream
 )
 
-// Flags of events and streams.
+// Flags for events and streams.
 const (
 	BlockingSyncEvent = cu.BlockingSyncEvent
 	DisableTiming     = cu.DisableTiming
 	NonBlocking       = cu.NonBlocking
 )
 
-// Functions of the driver.
+// Driver functions.
 var (
 	DestroyEvent      = cu.DestroyEvent
 	GetDevice         = cu.GetDevice

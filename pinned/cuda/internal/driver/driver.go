@@ -17,7 +17,7 @@ import (
 // errors.Is.
 type Code int
 
-// Codes that need their own handling.
+// Error codes that need special handling.
 const (
 	OutOfMemory  Code = 2
 	NoDevice     Code = 100
@@ -30,7 +30,7 @@ const (
 	CompatNotSupported Code = 804 // the GPU doesn't support forward compatibility
 )
 
-// Error returns the name of the code and the driver's text for it.
+// Error returns the error code's name and description, as reported by the CUDA driver.
 func (c Code) Error() string {
 	name, text := c.lookupString("cuGetErrorName"), c.lookupString("cuGetErrorString")
 	if name == "" || text == "" {
@@ -39,7 +39,8 @@ func (c Code) Error() string {
 	return fmt.Sprintf("%s (%d): %s", name, int(c), text)
 }
 
-// lookupString looks up the code with cuGetErrorName or cuGetErrorString. It returns "" on failure.
+// lookupString returns the name or description of error code c by calling the named driver function, which is
+// "cuGetErrorName" or "cuGetErrorString". It returns "" on failure.
 func (c Code) lookupString(function string) string {
 	var first *byte
 	if Call(function, uintptr(c), uintptr(unsafe.Pointer(&first))) != nil || first == nil {
@@ -56,11 +57,10 @@ type Error struct {
 	Code Code
 }
 
-// Error returns a text like "cuda: cuMemAlloc: CUDA_ERROR_OUT_OF_MEMORY (2):
-// out of memory".
+// Error returns a message such as "cuda: cuMemAlloc: CUDA_ERROR_OUT_OF_MEMORY (2): out of memory".
 func (e *Error) Error() string { return fmt.Sprintf("cuda: %s: %v", e.Call, e.Code) }
 
-// Unwrap returns the code.
+// Unwrap returns the CUDA error code.
 func (e *Error) Unwrap() error { return e.Code }
 
 // Failed converts an error from Call, or from the CUDA bindings in package cu, to an *[Error] that names the call.
@@ -78,7 +78,7 @@ func Failed(call string, err error) error {
 	return fmt.Errorf("cuda: %s: %w", call, err)
 }
 
-// Call calls a function of the driver, as nvidia.Library.Call does. Its error is a Code.
+// Call calls the named driver function, as nvidia.Library.Call does. Its error is a Code.
 //
 //go:uintptrescapes
 func Call(name string, args ...uintptr) error {
