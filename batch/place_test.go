@@ -24,3 +24,14 @@ func TestPlaceRecomputesPaddingCount(t *testing.T) {
 		}
 	}
 }
+
+func TestPlaceKeepsExplicitSampleIndices(t *testing.T) {
+	b, err := FromStructs(Step{}, make([]struct{ X int }, 2))
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.Samples = []int{8, 7}
+	if b.Place(Step{Samples: []int{7, 8}}); b.Samples[0] != 8 {
+		t.Errorf("Samples after Place = %v, want [8 7]", b.Samples)
+	}
+}

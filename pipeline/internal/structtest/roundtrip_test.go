@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
-	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -13,17 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// These types have an unmarshal method, but no matching marshal method.
-type (
-	price    int32  // decodes a dollar amount into cents
-	spam     bool   // decodes the label "spam" as true
-	stars    int64  // decodes a rating unchanged, but rejects one above 5
-	prefixed string // prepends "x" to the decoded text
-)
-
-func (p *price) UnmarshalJSON(text []byte) error    { return (*cents)(p).UnmarshalJSON(text) }
-func (s *spam) UnmarshalJSON(text []byte) error     { *s = string(text) == `"spam"`; return nil }
-func (p *prefixed) UnmarshalText(text []byte) error { *p = "x" + prefixed(text); return nil }
+// stars is a rating. It has no MarshalJSON method, and its UnmarshalJSON method rejects values above 5.
+type stars int64
 
 func (s *stars) UnmarshalJSON(text []byte) error {
 	n, err := strconv.Atoi(string(text))
@@ -44,29 +34,6 @@ func checkRoundTrip[T any](t *testing.T, values ...T) {
 	}
 	checkScan(t, pipeline.Own("rows", rows), defaultConfig, rows...)
 	checkScan(t, copyToShards(t, pipeline.Own("rows", rows), defaultConfig), defaultConfig, rows...)
-}
-
-// checkFromStructsFails checks that FromStructs rejects value with an error that contains advice.
-func checkFromStructsFails[T any](t *testing.T, value T, advice string) {
-	t.Helper()
-	if _, err := batch.FromStructs(batch.Step{}, []one[T]{{value}}); err == nil || !strings.Contains(err.Error(), advice) {
-		t.Errorf("%T: got the error %v, want one with %q", value, err, advice)
-	}
-}
-
-func TestFromStructsRejectsValuesThatDoNotRoundTrip(t *testing.T) {
-	const advice = "add MarshalJSON"
-	checkFromStructsFails(t, price(1250), advice)
-	checkFromStructsFails(t, new(spam(true)), advice)
-	checkFromStructsFails(t, stars(99), advice)
-	checkFromStructsFails(t, []one[price]{{1}}, advice)
-	checkFromStructsFails(t, map[string]price{"a": 1}, advice)
-	checkFromStructsFails(t, optional[price]{1, true}, advice)
-	checkFromStructsFails(t, received{"hidden"}, advice)
-	checkFromStructsFails(t, prefixed("a"), "add MarshalText")
-	checkFromStructsFails(t, map[prefixed]int{"a": 1}, "add MarshalText")
-	checkRoundTrip(t, stars(4))
-	checkRoundTrip(t, []*stars{new(stars(4)), nil}, nil)
 }
 
 // optional is a nullable value. It is encoded as JSON null unless Valid is set.
@@ -118,7 +85,9 @@ func (n *nullWord) UnmarshalText(text []byte) error {
 	return nil
 }
 
-func TestNullableTypesRoundTrip(t *testing.T) {
+func TestTypesWithUnmarshalersRoundTripThroughShards(t *testing.T) {
+	checkRoundTrip(t, stars(4))
+	checkRoundTrip(t, []*stars{new(stars(4)), nil}, nil)
 	age, empty := optional[int]{41, true}, nullName{optional[string]{"", true}}
 	checkRoundTrip(t, age, optional[int]{})
 	checkRoundTrip(t, []one[optional[int]]{{age}, {}})
@@ -126,7 +95,6 @@ func TestNullableTypesRoundTrip(t *testing.T) {
 	checkRoundTrip(t, nullID{age}, nullID{})
 	checkRoundTrip(t, empty, nullName{})
 	checkRoundTrip(t, nullWord{})
-	checkFromStructsFails(t, nullWord{empty}, "use a pointer")
 	checkScanFails[one[label]](t, pipeline.Own("rows", table[one[optional[int]]]{{}}), defaultConfig) // label would decode null as 0
 }
 

@@ -306,12 +306,3 @@ func TestMapKeysMayContainDots(t *testing.T) {
 	checkScan(t, newTextDataset(t, "a.jsonl", `{"id": 1, "x": {"a.org": {"n": 1}}}`), defaultConfig, one[map[string]site]{map[string]site{"a.org": {new(1)}}})
 	checkScan(t, newTextDataset(t, "a.jsonl", `{"id": 1, "x": {"a.org": 1}}`), defaultConfig, one[map[string]int]{map[string]int{"a.org": 1}})
 }
-
-func TestPlaceKeepsExplicitSampleIndices(t *testing.T) {
-	b, err := batch.FromStructs(batch.Step{}, make([]one[int], 2))
-	must(t, err)
-	b.Samples = []int{8, 7}
-	if b.Place(batch.Step{Samples: []int{7, 8}}); b.Samples[0] != 8 {
-		t.Errorf("Samples after Place = %v, want [8 7]", b.Samples)
-	}
-}
