@@ -42,7 +42,10 @@ func chooseStrategy(t reflect.Type, format traits.Format) decodeStrategy {
 	if !methods.hasUnmarshaler() || t == timeType {
 		return byDefault
 	}
-	supported := [...]bool{byIgnoringMethods: true, byUnmarshalJSON: methods.json, byUnmarshalText: methods.text, byUnmarshalCSV: methods.csv}
+	supported := [...]bool{
+		byIgnoringMethods: true, byUnmarshalJSON: methods.json, byUnmarshalText: methods.text,
+		byUnmarshalCSV: methods.csv,
+	}
 	for _, method := range strategiesByFormat[format] {
 		if supported[method] {
 			return method

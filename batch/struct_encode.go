@@ -105,8 +105,9 @@ func (e *structEncoder) checkStructPointers(fi fieldInfo, values []reflect.Value
 			return !isNull
 		}
 		if v.IsValid() && !slices.ContainsFunc(columns, hasValue) {
-			return fi.sampleError(e.metadata.Samples[row], errors.New("cannot store a pointer to a struct whose fields are all nil, "+
-				"because it would be read back as a nil pointer; use a struct value instead of a pointer"))
+			return fi.sampleError(e.metadata.Samples[row], errors.New(
+				"cannot store a pointer to a struct whose fields are all nil, "+
+					"because it would be read back as a nil pointer; use a struct value instead of a pointer"))
 		}
 	}
 	return nil

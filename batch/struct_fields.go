@@ -86,7 +86,9 @@ func (fi *fieldInfo) declaredFields(t reflect.Type, scope structScope) (fields [
 		if !visible || fi.isIgnoredByTag(f.Tag) {
 			continue
 		}
-		field := fieldInfo{typ: f.Type, index: f.Index[0], path: fi.path + "." + f.Name, name: f.Name, tag: f.Tag, inJSON: fi.inJSON}
+		field := fieldInfo{
+			typ: f.Type, index: f.Index[0], path: fi.path + "." + f.Name, name: f.Name, tag: f.Tag, inJSON: fi.inJSON,
+		}
 		field.parseTagOptions()
 		if !f.IsExported() && f.Type.Kind() == reflect.Pointer {
 			return nil, fmt.Errorf("batch: cannot set field %s: embedded pointer to an unexported struct; "+

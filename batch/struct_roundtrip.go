@@ -92,7 +92,8 @@ func (r roundTripChecker) warnIfLossy(original reflect.Value, encoded []byte) {
 	}
 	if _, warned := warnedTypes.LoadOrStore(r.marshalOnly, true); !warned {
 		slog.Warn(fmt.Sprintf("batch: Scan would change or reject a %v that FromStructs stored, because type %v has MarshalJSON "+
-			"or MarshalText, but no matching Unmarshal method; add that method if you scan this column", original.Type(), r.marshalOnly))
+			"or MarshalText, but no matching Unmarshal method; add that method if you scan this column",
+			original.Type(), r.marshalOnly))
 	}
 }
 

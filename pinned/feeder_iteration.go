@@ -55,7 +55,8 @@ func (it *iteration) run(firstEpoch, skip, endEpoch int) {
 	// Compute from the previous loop may still read the buffers, so new copies must wait for it.
 	// That loop normally arranged this already, but its call to DelayCopies may have failed.
 	if err := it.dev.DelayCopies(); err != nil {
-		it.reportError(fmt.Errorf("pinned: epoch %d: failed to synchronize data transfers with computation on the device: %w", firstEpoch, err))
+		it.reportError(fmt.Errorf("pinned: epoch %d: failed to synchronize data transfers with computation on the device: %w",
+			firstEpoch, err))
 		return
 	}
 	deferredErr := it.copyAndDeliver(firstEpoch, skip, endEpoch)
@@ -115,7 +116,9 @@ func (it *iteration) startCopy(src *batch.Batch) error {
 		return it.deferredCopyErr
 	}
 	src.Retain()
-	it.pending = append(it.pending, pendingCopy{device: newDeviceBatch(src, mem), host: src, fence: fence, delivery: src.Traits.Delivery})
+	it.pending = append(it.pending, pendingCopy{
+		device: newDeviceBatch(src, mem), host: src, fence: fence, delivery: src.Traits.Delivery,
+	})
 	it.nextBuffer = (it.nextBuffer + 1) % it.buffers.count()
 	return nil
 }

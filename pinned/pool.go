@@ -127,7 +127,8 @@ func (p *Pool) Put(b []byte) {
 	case s.returned:
 		panic(fmt.Sprintf("pinned: Put called on a buffer of %d bytes that is already free", len(b)))
 	case s.requestedLen != len(b):
-		panic(fmt.Sprintf("pinned: Put called on %d bytes of a %d-byte buffer; pass the entire buffer", len(b), s.requestedLen))
+		panic(fmt.Sprintf("pinned: Put called on %d bytes of a %d-byte buffer; pass the entire buffer",
+			len(b), s.requestedLen))
 	}
 	if p.cfg.Poison {
 		for i := range s.mem {
