@@ -20,7 +20,7 @@ import numpy
 
 from .._base.warning import warn
 from .._batches.step import row_numbers
-from .._feed.calls import Caller, ColumnInfo, Ended
+from .._feed.calls import Caller, ColumnInfo, Ended, TableInfo
 from .._feed.layout import Layout
 from .._feed.process import Feed
 from .._feed.rows import decode
@@ -28,6 +28,7 @@ from .._feed.tables import Table
 from .._options import images as image_options
 from .._options.checks import integer, seconds
 from .._options.reading import normalize_fill
+from .._options.request import Request
 from .._options.sequences import is_sequence
 from . import operations
 from .bad_rows import bitmap_contains, may_skip, replacement_candidates, payload_row_indices
@@ -115,7 +116,7 @@ class Dataset(_Base):
         self._open()
 
     @classmethod
-    def _of(cls, files: Files, table: dict[str, Any]) -> Dataset:
+    def _of(cls, files: Files, table: TableInfo) -> Dataset:
         """Create a Dataset from known metadata. It connects to the reader process only when it is first read."""
         dataset = cls.__new__(cls)
         dataset._describe(files, table)
@@ -695,8 +696,8 @@ def _restrict_to_column(files: Files, name: str, stored: list[ColumnInfo]) -> Fi
 
 def _read_array(files: Files, name: str) -> NDArray[numpy.generic]:
     """Read a numeric column with a fixed shape into one array."""
-    request = {**files.request(), "Order": "sequential", "BatchSize": 4096}
-    with closing(Feed(request, files.folder, files.timeout, files.warned)) as feed:
+    request: Request = {**files.request(), "Order": "sequential", "BatchSize": 4096}
+    with closing(Feed(dict(request), files.folder, files.timeout, files.warned)) as feed:
         matching = [column for column in feed.table["columns"] if column["name"] == name]
         if not any(_is_number(column) and not _is_list(column) for column in matching):
             raise ValueError(f"Column {name!r} is not a numeric column with a fixed shape.")

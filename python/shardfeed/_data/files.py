@@ -16,6 +16,7 @@ from .._base.forks import cached_property
 from .._options.checks import path_of
 from .._options.images import from_omegaconf
 from .._options.reading import config_of, apply_overrides
+from .._options.request import Request
 
 # Matches the user name and password in a URL, like Go's package redact. The first alternative handles a password that
 # contains a slash, and requires a non-digit so that it does not match host:port/path.
@@ -91,6 +92,6 @@ class Files:
         """
         self._snapshot = next(snapshots)
 
-    def request(self) -> dict[str, Any]:
+    def request(self) -> Request:
         """Return the fields of Go's feed.Request that describe these files."""
         return {"Path": self.path, "Snapshot": self._snapshot, **config_of(self.options)}

@@ -18,6 +18,7 @@ import numpy
 
 from .._options.checks import integer
 from .._options.reading import config_of
+from .._options.request import Request
 from .files import Files
 from .streamed import NO_TRANSFORM
 from .summary import format_list
@@ -85,11 +86,11 @@ class Operation(Files):
         for part in self._of:
             part.remember(snapshots)
 
-    def request(self) -> dict[str, Any]:
+    def request(self) -> Request:
         """Return the fields of Go's feed.Request that describe this operation."""
         return {**config_of(self.options), **self._subtree_request(self.folder, itertools.count())}
 
-    def _subtree_request(self, folder: str, transforms: Iterator[int]) -> dict[str, Any]:
+    def _subtree_request(self, folder: str, transforms: Iterator[int]) -> Request:
         """Build the request for this subtree.
 
         folder is the reader process's working directory. transforms yields a unique index for each Stream transform.

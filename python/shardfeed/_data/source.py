@@ -18,9 +18,11 @@ from .._base.hints import Collator
 from .._base.stand_ins import plain_type
 from .._base.warning import warn
 from .._batches import buckets, collate
+from .._feed.calls import TableInfo
 from .._options import images as image_options
 from .._options.checks import one_split
 from .._options.reading import config_of, without_defaults
+from .._options.request import Request
 from .dataset import Dataset, is_plain
 from .files import Files
 from .operations import describe
@@ -227,11 +229,11 @@ class Source:
         other.files = Files(self.files.path, self.files.options, self.files.folder)
         return other
 
-    def request(self) -> dict[str, object]:
+    def request(self) -> Request:
         """Return the fields of Go's feed.Request that describe the data."""
         if self.files is None:
             return {"Length": len(self.data)}
-        request = {**self.files.request(), "AsRows": self.has_code}
+        request: Request = {**self.files.request(), "AsRows": self.has_code}
         # Keep selects which details of the stored values the rows preserve: see Go's rows.Keep.
         if self.collator is not None:
             request["Keep"] = getattr(self.collator, "_keeps", "")
@@ -239,7 +241,7 @@ class Source:
             request["Keep"] = "floats"
         return request
 
-    def opened(self, table: dict[str, Any]) -> None:
+    def opened(self, table: TableInfo) -> None:
         """Finish the setup after the files are opened: validate the transform and choose the collate function.
 
         table is the dataset metadata from the reader process.
@@ -274,7 +276,7 @@ class Source:
                 collate.flattened if self.files.flatten else collate.packed, self.join, kept=self.files.kept()
             )
 
-    def use_native(self, table: dict[str, Any]) -> None:
+    def use_native(self, table: TableInfo) -> None:
         """Select the image columns whose transforms may run in Go, as requested by native=True.
 
         The result is stored in native_columns. Raise ValueError if no column qualifies.

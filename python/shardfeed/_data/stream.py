@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn
 from .._feed.tables import Table
 from .._options.checks import seconds
 from .._options.reading import check_names
+from .._options.request import Request
 from . import operations
 from .files import Files
 from .operations import Operation
@@ -103,7 +104,7 @@ class Stream:
         if stream_transforms(files):
             # These options apply to the transform's output, so they cannot be checked against the stored columns.
             stored = files.changed(pad=None, pad_multiple=None, max_length=None)
-        request = {**stored.request(), "AsRows": True, "OnlyListing": True, "BatchSize": 1}
+        request: Request = {**stored.request(), "AsRows": True, "OnlyListing": True, "BatchSize": 1}
         with closing(Table(request, files.folder, files.warned, files.timeout)) as feed:
             files.remember(iter(feed.table["snapshots"]))
         self._files = files

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from .._options.checks import integer, path_of
 from .._options.reading import config_of, apply_overrides
+from .._options.request import Request
 from .files import Files
 
 NO_TRANSFORM = -1  # The transform index of a Stream that has no transform.
@@ -85,7 +86,7 @@ class Streamed(Files):
         config_of(other.options)  # Validate the new options.
         return other
 
-    def request(self) -> dict[str, Any]:
+    def request(self) -> Request:
         """Return the fields of Go's feed.Request that describe this Stream.
 
         The transform gets index 0. An enclosing Operation, such as mix, replaces that with a unique index.

@@ -26,6 +26,7 @@ from .._base.frames import MOST_BYTES, has_hung_up, receive_exactly
 from .._base.hints import Array
 from .._base.warning import ResumeWarning
 from .._base.warning import warn as show_warning
+from .._options.request import Request
 
 _HEADER = struct.Struct("=2q")  # The kind and size of a response.
 
@@ -58,6 +59,36 @@ class ColumnInfo(TypedDict, total=False):
     pad: bool
     unit: int  # for time columns, the length of one unit in nanoseconds
     fields: dict[str, str]  # for a nested column, the dtype of each numeric field, by dotted name
+
+
+class TableInfo(TypedDict, total=False):
+    """The metadata of an open dataset, which is the response to a Request. Go's feed.Table documents the fields."""
+
+    columns: list[ColumnInfo]
+    stored: list[ColumnInfo]
+    names: list[str]
+    classes: dict[str, list[str]]
+    version: str
+    rows: int
+    batches: int
+    order: str
+    samples: int
+    sources: bool
+    origins: bool
+    dropped: bool
+    slots: bool
+    buckets: str
+    streams: bool
+    endless: bool
+    workers: int
+    cores: int
+    prefetch: int
+    window: int
+    snapshots: list[str]
+    declared: str
+    listing: dict[str, Any]
+    files: list[dict[str, Any]]
+    known: str
 
 
 class Ended(RuntimeError):
@@ -314,7 +345,7 @@ class _EncodedRequest:
             sock.sendall(numpy.ascontiguousarray(array[start : start + _ARRAY_CHUNK_SIZE], dtype).data)
 
 
-def timeout_fields(timeout: float) -> dict[str, int]:
+def timeout_fields(timeout: float) -> Request:
     """Convert a timeout in seconds to request fields for the reader process. 0 means no timeout was set."""
     if not timeout:
         return {}

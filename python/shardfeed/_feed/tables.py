@@ -12,14 +12,15 @@ import threading
 from collections import deque
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
 from .._base.forks import after_fork
+from .._options.request import Request
 from .calls import (
     Caller,
     Calls,
     Ended,
     RequestFields,
+    TableInfo,
     Warn,
     query_wait_reason,
     timeout_error,
@@ -89,10 +90,10 @@ class Table(Caller):
     warnings that were already shown. timeout is in seconds, with 0 for no limit.
     """
 
-    def __init__(self, request: RequestFields, folder: str, warned: set[str], timeout: float = 0) -> None:
+    def __init__(self, request: Request, folder: str, warned: set[str], timeout: float = 0) -> None:
         self._warned = warned
         self._timeout = timeout
-        self.table: dict[str, Any] = {}  # the dataset's metadata: see Go's feed.Table
+        self.table: TableInfo = {}
         while True:
             self._number = next(_next_table_ids)
             self._shared, is_new = _assign_process(folder, self._number)
@@ -111,7 +112,7 @@ class Table(Caller):
                 self.close()
                 raise
 
-    def _open(self, request: RequestFields) -> None:
+    def _open(self, request: Request) -> None:
         """Open the dataset in the shared reader process, and store its metadata in self.table."""
         calls = connect(self._shared.socket, self._warned, _OPEN, self._number)
         calls.set_timeout(self._timeout, self._make_timeout_error)

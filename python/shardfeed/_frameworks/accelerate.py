@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Any
 
 import numpy
 
 from .._base.warning import warn
 from .._batches.step import Step, slots
+from .._feed.calls import TableInfo
+from .._options.request import Request
 from . import accelerate_checkpoints, schedule
 from .protocols import LoaderLike
 from .wrapping import Function, around, has_wrapper, is_loader
@@ -143,7 +145,7 @@ class ActiveIteration:
     remainder = 0  # the number of padding rows for Accelerate to drop; remove_padding has already dropped them
     told_length: int | None = None  # the last result of len(loader); None if unknown or if there is only one rank
 
-    def __init__(self, request: Mapping[str, Any], table: Mapping[str, Any], world_size: int) -> None:
+    def __init__(self, request: Request, table: TableInfo, world_size: int) -> None:
         """Initialize from the options sent to the reader process (`request`) and its response (`table`)."""
         rows, tail = table["rows"], request["Tail"]
         self.world_size = 0 if request["OwnSampler"] else world_size  # a custom sampler's padding is unknown

@@ -12,6 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
+from .._feed.calls import TableInfo
+from .._options.request import Request
 from .._running.save_check import SaveCheck
 
 
@@ -49,8 +51,8 @@ class Lifetime(Protocol):
 class Reader(Protocol):
     """Manages a Loader's reader process. See Reader in _loading/reader.py."""
 
-    request: dict[str, Any]
-    table: dict[str, Any]
+    request: Request
+    table: TableInfo
 
     @property
     def ranks(self) -> Ranks: ...

@@ -5,5 +5,5 @@ validates a value and returns fields of Go's pipeline.Config: max_length=512 bec
 only types and ranges. Go checks that the options are compatible with each other and with the data.
 
 images.py defines the public class Images, checks.py validates individual values, and hints.py declares the option types
-for editors.
+for editors. request.py declares the fields that the reader process accepts.
 """

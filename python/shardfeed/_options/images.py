@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, get_args
 import numpy
 
 from .checks import integer
+from .request import Request
 from .sequences import is_sequence
 
 if TYPE_CHECKING:
@@ -143,7 +144,7 @@ def _finite_floats(name: str, given: ArrayLike) -> list[float]:
     return [float(value) for value in values]
 
 
-def config(images: object) -> dict[str, object]:
+def config(images: object) -> Request:
     """Validate the images option, and convert it to fields of Go's pipeline.Config."""
     if isinstance(images, Images):
         return {"Images": _to_go_fields(images)}

@@ -14,6 +14,7 @@ import numpy
 from . import images as image_options
 from .checks import by_column, height_and_width, integer, number
 from .images import Images
+from .request import Request
 from .sequences import is_sequence
 
 
@@ -23,7 +24,7 @@ class Series(Protocol):
     def items(self) -> Iterable[tuple[Any, Any]]: ...
 
 
-def _columns_config(names: Any) -> dict[str, object]:
+def _columns_config(names: Any) -> Request:
     if isinstance(names, str):
         raise TypeError(f"columns must be a list of column names, but got a string. Use columns=[{names!r}].")
     if not all(isinstance(name, str) for name in names):
@@ -42,14 +43,14 @@ def normalize_fill(values: object) -> Mapping[str, object]:
     return {"*": values} if numpy.isscalar(values) else by_column("fill", values)
 
 
-def _fill_config(given: object) -> dict[str, object]:
+def _fill_config(given: object) -> Request:
     values = normalize_fill(given)
     texts = {name: value for name, value in values.items() if isinstance(value, str)}
     numbers = {name: number("fill", name, value) for name, value in values.items() if name not in texts}
     return {"FillText": texts, "Fill": numbers, "LooseFill": not isinstance(given, Mapping)}
 
 
-def _types_config(types: Any) -> dict[str, object]:
+def _types_config(types: Any) -> Request:
     """Split the types option into columns with a type name and columns with a list of categories."""
     plain, categories = {}, {}
     for column, declared in types.items():
@@ -62,7 +63,7 @@ def _types_config(types: Any) -> dict[str, object]:
     return {"Types": plain, "Categories": categories}
 
 
-def _csv_config(settings: object) -> dict[str, object]:
+def _csv_config(settings: object) -> Request:
     if not isinstance(settings, Mapping):
         raise TypeError(f"csv must be a dict such as {{'skiprows': 2}}, but got {settings!r}.")
     encoded = {}
@@ -75,7 +76,7 @@ def _csv_config(settings: object) -> dict[str, object]:
 
 
 # Each function checks an option, and returns the fields of Go's pipeline.Config that it sets.
-OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
+OPTIONS: dict[str, Callable[[Any], Request]] = {
     "split": lambda v: {"Split": "+".join(map(str, v)) if is_sequence(v) else str(v)},
     "config": lambda v: {"Config": str(v)},
     "format": lambda v: {"Format": str(v)},
@@ -120,17 +121,18 @@ def check_names(options: Iterable[str], parameters: Iterable[str] = ("path", "ti
             raise TypeError(f"Got an unexpected keyword argument {name!r}. {advice}")
 
 
-def config_of(options: Mapping[str, object]) -> dict[str, Any]:
+def config_of(options: Mapping[str, object]) -> Request:
     """Validate options and convert them to fields of Go's pipeline.Config. A None value selects the default."""
     check_names(options)
     options = image_options.from_omegaconf(options)
     image_options.check_shorthand(options)
-    config: dict[str, Any] = {}
+    config: Request = {}
     for name, value in options.items():
         if value is not None:
-            for field, setting in OPTIONS[name](value).items():
-                # Several options contribute to the field Images, so merge repeated fields.
-                config[field] = {**config[field], **setting} if field in config else setting
+            fields = OPTIONS[name](value)
+            if "Images" in fields and "Images" in config:  # several options contribute to this field
+                fields["Images"] = {**config["Images"], **fields["Images"]}
+            config.update(fields)
     return config
 
 

@@ -26,7 +26,7 @@ any range of source rows. There is a WriteSource (source.py) for each kind of da
 map-style Datasets and other iterables. If files have to be read or user code has to run, Rows uses a Loader and
 its workers, through _loading/stepper.py.
 
-A worker calls the transform and marks each output value that is unchanged from the source (_transforms/values/copies.py).
+A worker calls the transform and marks the values that are unchanged from the source (_transforms/values/copies.py).
 The Loader's collate function is an Encoder (encoder.py), which turns the results into a block. Each column of a
 block consists of pieces (pieces.py). A piece either references a source column or contains Python-created values
 of a single type. values.py converts numbers, images.py converts images, and tagged.py converts nested values. A

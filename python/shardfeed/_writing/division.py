@@ -18,6 +18,7 @@ from .._data.files import Files
 from .._data.operations import Operation
 from .._data.stream import Stream
 from .._data.streamed import Streamed
+from .._options.request import Request
 from . import fingerprint
 from .scanning import Columns, FileGroup, FileShare, add_stream_advice, open_files, open_with_schema
 
@@ -59,7 +60,7 @@ def make_partitioner(data: Any, transform: object, seed: int | None, is_legacy: 
         return None
     for files, listing in zip(paths, listings):
         files.remember(iter([listing["Snapshot"]]))
-    request = {"Seed": seed or 0, "Keep": "all" if is_legacy else "source"}  # see Go's rows.Keep
+    request: Request = {"Seed": seed or 0, "Keep": "all" if is_legacy else "source"}  # see Go's rows.Keep
     return FilePartitioner(paths, listings, data if is_plain(data) else None, transform, request)
 
 
@@ -99,7 +100,7 @@ class FilePartitioner:
         listings: list[dict[str, Any]],
         dataset: Dataset | None,
         transform: object,
-        request: dict[str, Any],
+        request: Request,
     ) -> None:
         self.length = None if dataset is None else len(dataset)
         self.max_skipped_rows = sum(files.options.get("skip_bad", 0) for files in paths)
@@ -134,7 +135,7 @@ class FilePartitioner:
         files = self._paths[path_index]
         is_divided = listing["Uncounted"] and listing["Files"] > 1
         if columns is None or path_index == 0 or is_divided:
-            request = {**self._request, "Scan": {}}
+            request: Request = {**self._request, "Scan": {}}
             with add_stream_advice():
                 files, reader = (
                     (files, open_files(files, request))

@@ -16,6 +16,7 @@ from typing import Any
 from .._data.files import Files
 from .._feed.calls import Calls, RequestFields, warn_once
 from .._feed.held import HeldRows
+from .._options.request import Request
 from .program import EXCEPTIONS, WriterSession
 from .scanning import FileGroup, FileShare, add_stream_advice, open_with_schema
 
@@ -93,7 +94,7 @@ class _Scan:
     close() is a no-op, because starting the next scan closes this one.
     """
 
-    def __init__(self, calls: Calls, files: Files, request: RequestFields) -> None:
+    def __init__(self, calls: Calls, files: Files, request: Request) -> None:
         self._calls = calls
         self._warn = partial(warn_once, warned=files.warned)
         fields = {**files.request(), **request}

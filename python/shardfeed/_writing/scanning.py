@@ -9,17 +9,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol, TypeVar
 
 from .._data.files import Files
-from .._feed.calls import ColumnInfo, RequestFields
+from .._feed.calls import ColumnInfo, TableInfo
 from .._feed.tables import Table
+from .._options.request import Request
 
 
 class _FileReader(Protocol):
     """A handle to data files that are open in a Go reader process."""
 
-    table: dict[str, Any]  # dataset metadata, such as the columns; mirrors the Go struct feed.Table
+    table: TableInfo  # dataset metadata, such as the columns; mirrors the Go struct feed.Table
 
     def close(self) -> None: ...
 
@@ -45,7 +46,7 @@ class Columns(NamedTuple):
     is_from_full_scan: bool  # whether the schema was inferred from all rows rather than only the first ones
 
     @classmethod
-    def from_table(cls, table: dict[str, Any], origin: str, is_from_full_scan: bool) -> Columns:
+    def from_table(cls, table: TableInfo, origin: str, is_from_full_scan: bool) -> Columns:
         classes = {name: list(names or ()) for name, names in table["classes"].items()}
         return cls(table["names"], table["stored"], classes, origin, is_from_full_scan)
 
@@ -80,11 +81,11 @@ class FileShare:
 
     groups: Sequence[FileGroup]
     columns: Columns
-    request: dict[str, Any]  # fields common to all scan requests sent to the Go process
+    request: Request  # fields common to all scan requests sent to the Go process
     skip_bad: int  # maximum number of rows for which the transform may fail
     bad: int = 0  # number of rows skipped so far because they couldn't be decoded
 
-    def build_request(self, group: FileGroup) -> dict[str, Any]:
+    def build_request(self, group: FileGroup) -> Request:
         """Build the request that asks the Go process to read the rows of the files in `group`."""
         scan = {"Rows": True, "Known": group.scan_metadata, "Files": group.file_indices}
         return {
@@ -95,13 +96,13 @@ class FileShare:
         }
 
 
-def open_files(files: Files, request: RequestFields) -> Table:
+def open_files(files: Files, request: Request) -> Table:
     """Open `files` in a Go reader process for sequential reading. `request` must include a "Scan" field."""
     return Table({**files.request(), **request}, files.folder, files.warned, files.timeout)
 
 
 def open_with_schema(
-    files: Files, request: RequestFields, schema: Columns, open_files: Callable[[Files, RequestFields], _Feed]
+    files: Files, request: Request, schema: Columns, open_files: Callable[[Files, Request], _Feed]
 ) -> tuple[Files, _Feed]:
     """Open `files`, and raise ValueError if the columns in their first rows don't match `schema`.
 
