@@ -49,7 +49,7 @@ func (st Start) CanChange() error {
 		return nil
 	}
 	for lane, marks := range st.ByLane(len(st.Passed)) {
-		if st.needsBookmarksOf(lane) && !st.IsUpToDate(lane, marks) {
+		if st.needsBookmarksFor(lane) && !st.IsUpToDate(lane, marks) {
 			return errMissingBookmarks
 		}
 	}
@@ -70,7 +70,7 @@ func (st Start) CanGoOn() error {
 		return nil
 	}
 	for lane, marks := range st.ByLane(len(st.Passed)) {
-		isMissing := st.needsBookmarksOf(lane) && len(marks) == 0
+		isMissing := st.needsBookmarksFor(lane) && len(marks) == 0
 		if isMissing && st.hasDeliveredRows(lane) {
 			return errMissingBookmarks
 		}
@@ -85,9 +85,9 @@ func (st Start) hasDeliveredRows(lane int) bool { return st.Reached[lane] > 0 }
 // that resumes from its own state does not.
 func (st Start) LacksNeededRank() bool { return st.Coverage.LacksRank && !st.OwnOnly }
 
-// needsBookmarksOf reports whether this rank needs the given lane's saved read positions to resume a changed stream. It
+// needsBookmarksFor reports whether this rank needs the given lane's saved read positions to resume a changed stream. It
 // needs those of every lane, unless OwnLanesOnly restricts it to the lanes it reads.
-func (st Start) needsBookmarksOf(lane int) bool { return !st.OwnOnly || st.Owns(lane) }
+func (st Start) needsBookmarksFor(lane int) bool { return !st.OwnOnly || st.Owns(lane) }
 
 // IsUpToDate reports whether the read positions in marks reflect the given lane's progress at the time of the
 // checkpoint.

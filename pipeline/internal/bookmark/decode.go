@@ -35,11 +35,11 @@ func decode(text string, read func(*bitReader)) error {
 	return nil
 }
 
-func (r *Record) readFrom(in *bitReader) {
-	r.Pending = in.readIntSet()
-	r.Windows = readList(in, in.readSelection)
-	in.readInts(&r.Documents, &r.Omitted.LeftOut, &r.Omitted.UncountedSkips)
-	r.RestOfWindow = readList(in, in.readSelection)
+func (p *Record) readFrom(in *bitReader) {
+	p.Pending = in.readIntSet()
+	p.Windows = readList(in, in.readSelection)
+	in.readInts(&p.Documents, &p.Omitted.LeftOut, &p.Omitted.UncountedSkips)
+	p.RestOfWindow = readList(in, in.readSelection)
 }
 
 func (b *Backlog) readFrom(in *bitReader) {

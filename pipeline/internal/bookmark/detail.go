@@ -19,29 +19,29 @@ type Forms [numDetailLevels]*Bookmark
 // UniformVariants returns Variants that use b at every level of detail.
 func Only(b Bookmark) Forms { return Forms{&b, &b, &b, &b} }
 
-// DetailLevels returns four versions of r, from the smallest to the largest. They list:
+// DetailLevels returns four versions of p, from the smallest to the largest. They list:
 //
 //  1. no input rows at all,
 //  2. only the input rows of which nothing was delivered,
 //  3. also the partly delivered rows, with truncated fingerprints (hashes) of their documents,
-//  4. everything, as r itself does.
-func (r *Record) DetailLevels() []*Record {
-	wholeRowsOnly := r.withoutPartialRows()
-	minimal := wholeRowsOnly.withoutWholeRows()
+//  4. everything, as p itself does.
+func (p *Record) DetailLevels() []*Record {
+	wholeRowsOnly := p.withoutPartialRows()
+	minimal := wholeRowsOnly.withoutInputRows()
 	// Removing partly delivered rows raises the count of omitted documents.
-	hasPartialRows := wholeRowsOnly.Omitted != r.Omitted
+	hasPartialRows := wholeRowsOnly.Omitted != p.Omitted
 	if !hasPartialRows { // the last three versions are the same
-		return []*Record{minimal.Encoded(), r, r, r}
+		return []*Record{minimal.Encoded(), p, p, p}
 	}
-	return []*Record{minimal.Encoded(), wholeRowsOnly.Encoded(), r.withShortFingerprints().Encoded(), r}
+	return []*Record{minimal.Encoded(), wholeRowsOnly.Encoded(), p.withShortFingerprints().Encoded(), p}
 }
 
-// withoutPartialRows returns a copy of r without the input rows whose output was partly delivered. Their undelivered
+// withoutPartialRows returns a copy of p without the input rows whose output was partly delivered. Their undelivered
 // documents are added to Omitted.
-func (r Record) withoutPartialRows() Record {
-	smaller := r
+func (p Record) withoutPartialRows() Record {
+	smaller := p
 	smaller.Windows = nil
-	for _, w := range r.Windows {
+	for _, w := range p.Windows {
 		smaller.Windows = AppendSelection(smaller.Windows, Selection{Spans: w.Spans, WholeRows: w.WholeRows})
 		for _, partial := range w.Partial {
 			smaller.Omitted.LeftOut += partial.Documents()
@@ -50,21 +50,21 @@ func (r Record) withoutPartialRows() Record {
 	return smaller
 }
 
-// withoutWholeRows returns a copy of r with Windows cleared and the documents of those rows added to Omitted. Partly
+// withoutInputRows returns a copy of p with Windows cleared and the documents of those rows added to Omitted. Partly
 // delivered rows must already have been removed by withoutPartialRows.
-func (r Record) withoutWholeRows() Record {
-	smaller := r
+func (p Record) withoutInputRows() Record {
+	smaller := p
 	smaller.Windows = nil
 	smaller.Documents = 0
-	smaller.Omitted.LeftOut += r.Documents
+	smaller.Omitted.LeftOut += p.Documents
 	return smaller
 }
 
-// withShortFingerprints returns a copy of r with its document hashes truncated to save space.
-func (r Record) withShortFingerprints() Record {
-	smaller := r
+// withShortFingerprints returns a copy of p with its document hashes truncated to save space.
+func (p Record) withShortFingerprints() Record {
+	smaller := p
 	smaller.Windows = nil
-	for _, w := range r.Windows {
+	for _, w := range p.Windows {
 		w.Partial = slices.Clone(w.Partial)
 		for i, partial := range w.Partial {
 			w.Partial[i] = partial.truncateFingerprints()

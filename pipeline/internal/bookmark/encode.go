@@ -22,11 +22,11 @@ func encode(write func(*bitWriter)) string {
 	return base64.RawURLEncoding.EncodeToString(binary.LittleEndian.AppendUint32(w.data, checksum))
 }
 
-func (r *Record) writeTo(w *bitWriter) {
-	w.writeIntSet(r.Pending)
-	w.writeSelections(r.Windows)
-	w.writeInts(r.Documents, r.Omitted.LeftOut, r.Omitted.UncountedSkips)
-	w.writeSelections(r.RestOfWindow)
+func (p *Record) writeTo(w *bitWriter) {
+	w.writeIntSet(p.Pending)
+	w.writeSelections(p.Windows)
+	w.writeInts(p.Documents, p.Omitted.LeftOut, p.Omitted.UncountedSkips)
+	w.writeSelections(p.RestOfWindow)
 }
 
 func (b *Backlog) writeTo(w *bitWriter) {

@@ -40,7 +40,7 @@ type Share struct {
 const ShareNumbers = 1 << 32
 
 // Contains reports whether a row with the given hash belongs to the partition.
-func (s Share) Has(hash int) bool { return s.Below <= hash && hash < ShareNumbers-s.Above }
+func (p Share) Has(hash int) bool { return p.Below <= hash && hash < ShareNumbers-p.Above }
 
 // IsAll reports whether the partition contains every row of the file.
-func (s Share) IsAll() bool { return s == Share{} }
+func (p Share) IsAll() bool { return p == Share{} }

@@ -41,15 +41,15 @@ func (b Bookmark) String() string {
 	if !b.IsRecent {
 		return joinNumbers(b.numericFields()[:numbersInV030])
 	}
-	record, backlog := b.encodedParts()
-	return joinNumbers(b.numericFields()) + "/" + record + "/" + backlog
+	pending, backlog := b.encodedParts()
+	return joinNumbers(b.numericFields()) + "/" + pending + "/" + backlog
 }
 
 // Size returns len(b.String()) without copying the potentially long encodings of b.PendingInputs and b.Backlog.
 func (b Bookmark) Size() int {
-	record, backlog := b.encodedParts()
+	pending, backlog := b.encodedParts()
 	b.Record, b.Backlog = nil, nil
-	return len(b.String()) + len(record) + len(backlog)
+	return len(b.String()) + len(pending) + len(backlog)
 }
 
 func joinNumbers(numbers []*int) string {
@@ -64,14 +64,14 @@ func joinNumbers(numbers []*int) string {
 }
 
 // encodedParts returns the serialized forms of b.PendingInputs and b.Backlog. A nil field yields "".
-func (b Bookmark) encodedParts() (record, backlog string) {
+func (b Bookmark) encodedParts() (pending, backlog string) {
 	if b.Record != nil {
-		record = b.Record.encoded
+		pending = b.Record.encoded
 	}
 	if b.Backlog != nil {
 		backlog = b.Backlog.encoded
 	}
-	return record, backlog
+	return pending, backlog
 }
 
 // Parse decodes a bookmark serialized by this release or an earlier one. The v0.2.0 format does not store the length of

@@ -21,10 +21,10 @@ type Record struct {
 	encoded string // the serialized form; set only in the results of Encode and Parse
 }
 
-// Encode returns a copy of r with its serialized form cached, ready to be saved. The copy must not be modified.
-func (r Record) Encoded() *Record {
-	r.encoded = encode(r.writeTo)
-	return &r
+// Encode returns a copy of p with its serialized form cached, ready to be saved. The copy must not be modified.
+func (p Record) Encoded() *Record {
+	p.encoded = encode(p.writeTo)
+	return &p
 }
 
 // UnknownPendingInputs returns a placeholder for a chunk whose undelivered output rows, pending, cannot be traced to
@@ -39,21 +39,21 @@ func BlankRecord(pending IntSet, endsWithWindow bool) *Record {
 	return r.Encoded()
 }
 
-// isBetterThan reports whether r is more recent or more detailed than other, which another rank saved for the same
+// isBetterThan reports whether p is more recent or more detailed than other, which another rank saved for the same
 // output rows. Ties are broken deterministically, and any non-nil value is better than nil.
-func (r *Record) isBetterThan(other *Record) bool {
-	if r == nil || other == nil {
-		return r != nil
+func (p *Record) isBetterThan(other *Record) bool {
+	if p == nil || other == nil {
+		return p != nil
 	}
 	return cmp.Or(
 		// Prefer the more recent list, which has fewer pending rows.
-		cmp.Compare(r.Pending.Size(), other.Pending.Size()),
+		cmp.Compare(p.Pending.Size(), other.Pending.Size()),
 		// Then prefer the more detailed one, which omits fewer documents, or has the longer encoding.
-		cmp.Compare(r.Omitted.UncountedSkips, other.Omitted.UncountedSkips),
-		cmp.Compare(r.Omitted.LeftOut, other.Omitted.LeftOut),
-		cmp.Compare(len(other.encoded), len(r.encoded)),
+		cmp.Compare(p.Omitted.UncountedSkips, other.Omitted.UncountedSkips),
+		cmp.Compare(p.Omitted.LeftOut, other.Omitted.LeftOut),
+		cmp.Compare(len(other.encoded), len(p.encoded)),
 		// Break ties in the same way on all ranks.
-		cmp.Compare(r.encoded, other.encoded),
+		cmp.Compare(p.encoded, other.encoded),
 	) < 0
 }
 

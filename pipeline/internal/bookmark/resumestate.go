@@ -47,10 +47,10 @@ func (st Start) LaneCountChanged() bool { return st.LaneChangesWhenSaved() < st.
 
 // LaneChangesWhenSaved returns how many times the stream's lane count had changed when the oldest bookmark in st was
 // created. If there are no bookmarks, it returns st.LaneCountChanges.
-func (st Start) LaneChangesWhenSaved() int { return min(st.LaneChanges, fewestLaneChanges(st.Marks)) }
+func (st Start) LaneChangesWhenSaved() int { return min(st.LaneChanges, minLaneCountChanges(st.Marks)) }
 
-// fewestLaneChanges returns the minimum LaneCountChanges among marks, or math.MaxInt if marks is empty.
-func fewestLaneChanges(marks []Bookmark) int {
+// minLaneCountChanges returns the minimum LaneCountChanges among marks, or math.MaxInt if marks is empty.
+func minLaneCountChanges(marks []Bookmark) int {
 	fewest := math.MaxInt
 	for _, mark := range marks {
 		fewest = min(fewest, mark.Deal)
@@ -61,7 +61,7 @@ func fewestLaneChanges(marks []Bookmark) int {
 // ByLane merges the read positions saved by all ranks into one list per lane. If some predate a change in the lane
 // count, only those are used, and the change is applied again on resume.
 func (st Start) ByLane(numLanes int) []List {
-	fewestChanges := fewestLaneChanges(st.Marks)
+	fewestChanges := minLaneCountChanges(st.Marks)
 	unmerged := make([][]Bookmark, numLanes)
 	for _, mark := range st.Marks {
 		if mark.Deal == fewestChanges && mark.Lane < numLanes {

@@ -33,7 +33,7 @@ func (st Start) RewindToBookmarks() Start {
 			continue
 		}
 		last := marks[len(marks)-1]
-		stepWasRaised := last.storesPassed() && st.Passed[lane] > last.Passed
+		stepWasRaised := last.recordsProgress() && st.Passed[lane] > last.Passed
 		if !stepWasRaised {
 			continue
 		}
@@ -48,9 +48,9 @@ func (st Start) RewindToBookmarks() Start {
 	return st
 }
 
-// storesPassed reports whether b records how many rows training had consumed (b.Passed). Bookmarks saved by v0.2.0 do
+// recordsProgress reports whether b records how many rows training had consumed (b.Passed). Bookmarks saved by v0.2.0 do
 // not.
-func (b Bookmark) storesPassed() bool {
+func (b Bookmark) recordsProgress() bool {
 	if b.IsRecent { // the current format
 		return true
 	}

@@ -11,7 +11,7 @@ type assembler struct {
 
 	usedRowNumbers bookmark.IntSet // row numbers to skip, because they were delivered before a resume; usually empty
 	dropped        bookmark.Losses // the documents that the lane has dropped so far
-	heldBack       *outputChunk    // a chunk that needs more documents before it is packed, or nil
+	deferred       *outputChunk    // a chunk that needs more documents before it is packed, or nil
 
 	// These monitors detect problems to report to the user.
 	emptyOutput emptyOutputMonitor // a transform that drops every row
@@ -58,25 +58,25 @@ func (a *assembler) handleTask(t *chunkTask) error {
 		return err
 	}
 	if a.lane.stream.Packed() {
-		return a.packOrHoldBack(t)
+		return a.packOrDefer(t)
 	}
 	return a.publish(t.chunk, t)
 }
 
-// packOrHoldBack packs the documents produced by t into fixed-length rows and publishes them. If there are too few to
+// packOrDefer packs the documents produced by t into fixed-length rows and publishes them. If there are too few to
 // pack efficiently, it holds them back to be merged with the next task's output.
-func (a *assembler) packOrHoldBack(t *chunkTask) error {
+func (a *assembler) packOrDefer(t *chunkTask) error {
 	stream := a.lane.stream
 	chunk := t.chunk
 	a.padding.countDocuments(chunk)
-	if a.heldBack != nil {
-		a.heldBack.extend(chunk)
-		chunk = a.heldBack
-		a.heldBack = nil
+	if a.deferred != nil {
+		a.deferred.extend(chunk)
+		chunk = a.deferred
+		a.deferred = nil
 	}
 	rows := stream.planPackedRows(chunk)
 	if !stream.isReadyToPack(a.lane.set.Order, chunk, len(rows)) {
-		a.heldBack = chunk
+		a.deferred = chunk
 		// The lane limits the number of chunks in flight. Stop counting this one, so that the next can start.
 		a.lane.releasePermit(a.session)
 		return nil
@@ -90,12 +90,12 @@ func (a *assembler) packOrHoldBack(t *chunkTask) error {
 // flush packs and publishes any documents that were held back. It is called at the end of each pass over the files, so
 // that documents from different passes are never packed together.
 func (a *assembler) flush(t *chunkTask) error {
-	chunk := a.heldBack
+	chunk := a.deferred
 	if chunk == nil {
 		a.padding.endPass()
 		return nil
 	}
-	a.heldBack = nil
+	a.deferred = nil
 	rows := a.lane.stream.planPackedRows(chunk)
 	chunk.pack(rows)
 	a.padding.countPackedRows(len(rows), chunk.tokens)

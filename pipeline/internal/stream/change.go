@@ -89,7 +89,7 @@ func chooseRestartMethods(state bookmark.Start, compared laneComparison, isAppro
 	// Rows that a lane delivered beyond its last bookmark have no hash to compare. If the state may have such rows,
 	// assume that they differ whenever a common lane does. This affects only lanes without pending input lists.
 	bookmarksCoverAllRows := state.Coverage.Exact
-	distrustUncomparedRows := !bookmarksCoverAllRows && slices.ContainsFunc(compared.commonLanes, compared.differs)
+	distrustUncomparedRows := !bookmarksCoverAllRows && slices.ContainsFunc(compared.canaryLanes, compared.differs)
 
 	methods := make([]restartMethod, len(compared.marks))
 	for lane := state.FirstLane; lane < state.EndLane; lane++ {

@@ -31,9 +31,9 @@ type mismatchError struct {
 func (e *mismatchError) Error() string { return e.err.Error() }
 func (e *mismatchError) Unwrap() error { return e.err }
 
-// mismatchWithoutDetails returns a placeholder indicating that a stream's output has changed. It has no message, so it
+// placeholderMismatch returns a placeholder indicating that a stream's output has changed. It has no message, so it
 // must not be returned as an error.
-func mismatchWithoutDetails() *mismatchError { return &mismatchError{} }
+func placeholderMismatch() *mismatchError { return &mismatchError{} }
 
 // newMismatchError returns an error explaining that chunk has changed since it was last read. produced holds the
 // chunk's new position and hash.
@@ -54,7 +54,7 @@ func (s *Stream) newMismatchError(chunk *outputChunk, produced bookmark.Bookmark
 type laneComparison struct {
 	marks       []bookmark.List  // the saved bookmarks of each lane
 	mismatches  []*mismatchError // the first mismatch of each lane; nil if it has none, or was not compared
-	commonLanes []int            // the lanes that every rank compares
+	canaryLanes []int            // the lanes that every rank compares
 }
 
 func (c laneComparison) differs(lane int) bool { return c.mismatches[lane] != nil }
@@ -64,9 +64,9 @@ func (c laneComparison) firstDifferingLane() (lane int, ok bool) {
 	return lane, lane >= 0
 }
 
-// maxCommonLanes is the maximum number of lanes (parallel readers) that all ranks check against a checkpoint in
+// maxCanaryLanes is the maximum number of lanes (parallel readers) that all ranks check against a checkpoint in
 // addition to their own, so that they agree on whether the stream has changed.
-const maxCommonLanes = 8
+const maxCanaryLanes = 8
 
 // compareLanes checks, in parallel, whether this rank's lanes still produce the rows recorded in the checkpoint state.
 // It also checks a few lanes common to all ranks, to detect changes that do not affect this rank's own.
@@ -75,11 +75,11 @@ func compareLanes(ctx context.Context, set *laneSet, state bookmark.Start) (lane
 	group, groupCtx := errgroup.WithContext(ctx)
 	for number, l := range set.lanes {
 		marks := c.marks[number]
-		isCommon := len(c.commonLanes) < maxCommonLanes && canBeCommonLane(state, number, marks)
-		if isCommon {
-			c.commonLanes = append(c.commonLanes, number)
+		isCanary := len(c.canaryLanes) < maxCanaryLanes && canBeCanary(state, number, marks)
+		if isCanary {
+			c.canaryLanes = append(c.canaryLanes, number)
 		}
-		if !isCommon && !state.Owns(number) {
+		if !isCanary && !state.Owns(number) {
 			continue
 		}
 		group.Go(func() (err error) {
@@ -98,9 +98,9 @@ func compareLanes(ctx context.Context, set *laneSet, state bookmark.Start) (lane
 	return c, err
 }
 
-// canBeCommonLane reports whether all ranks can use the given lane to detect a changed stream. Its saved read
+// canBeCanary reports whether all ranks can use the given lane to detect a changed stream. Its saved read
 // positions, marks, must be up to date, and at least one must have rows to compare or be in an older format.
-func canBeCommonLane(state bookmark.Start, lane int, marks bookmark.List) bool {
+func canBeCanary(state bookmark.Start, lane int, marks bookmark.List) bool {
 	// A bookmark qualifies if it describes a chunk to compare, rather than only a position. In the format of an earlier
 	// release, any bookmark qualifies.
 	qualifies := func(b bookmark.Bookmark) bool {
@@ -117,7 +117,7 @@ func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatch
 		return nil, nil // there is no chunk to compare
 	}
 	if slices.ContainsFunc(marks, l.stream.packedLengthDiffers) {
-		return mismatchWithoutDetails(), nil
+		return placeholderMismatch(), nil
 	}
 	for row := marks[0].FirstRow; row <= marks[len(marks)-1].FirstRow; {
 		chunk, err := l.awaitChunk(ctx, row)
@@ -125,7 +125,7 @@ func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatch
 			return mismatch, nil
 		}
 		if errors.Is(err, fault.ErrShortened) { // the file now ends before the bookmark
-			return mismatchWithoutDetails(), nil
+			return placeholderMismatch(), nil
 		}
 		if err != nil {
 			return nil, err
@@ -133,7 +133,7 @@ func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatch
 		// If a bookmark begins in the middle of the new chunk, the boundaries of the chunks have moved.
 		markOfLastRow, _ := marks.At(chunk.end() - 1) // always found, since the loop starts at the first bookmark
 		if markOfLastRow.FirstRow > chunk.firstRow {
-			return mismatchWithoutDetails(), nil
+			return placeholderMismatch(), nil
 		}
 		row = chunk.end()
 	}
@@ -148,7 +148,7 @@ func (s *Stream) packedLengthDiffers(b bookmark.Bookmark) bool {
 // checkDeterministic distinguishes a changed transform from a nondeterministic one. It regenerates the rows that caused
 // the mismatch first, and returns an error if the two attempts disagree.
 func (l *lane) checkDeterministic(ctx context.Context, first *mismatchError) error {
-	if first.produced == (bookmark.Bookmark{}) { // a mismatchWithoutDetails names no chunk to repeat
+	if first.produced == (bookmark.Bookmark{}) { // a placeholderMismatch names no chunk to repeat
 		return nil
 	}
 	l.clearError()

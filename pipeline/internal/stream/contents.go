@@ -58,8 +58,8 @@ type inputPart struct {
 	piece bookmark.Piece // Length is 0 for a whole document
 }
 
-// describeChunk builds the mapping from a finished chunk's output rows to the input rows that produced them.
-func (s *Stream) describeChunk(chunk *outputChunk) *chunkContents {
+// buildContents builds the mapping from a finished chunk's output rows to the input rows that produced them.
+func (s *Stream) buildContents(chunk *outputChunk) *chunkContents {
 	c := &chunkContents{rowLayout: chunk.rowLayout, windows: chunk.windows, sources: make([]pieceSource, len(chunk.pieces))}
 	indexOf := map[inputRef]int{} // the index of each input in c.inputs
 	for i, p := range chunk.pieces {

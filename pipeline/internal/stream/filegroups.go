@@ -101,9 +101,9 @@ func (set *laneSet) filesInGroup(numLanes, group int) []string {
 	return set.groups[numLanes][group]
 }
 
-// passFiles returns the paths of the files that the given lane, one of numLanes parallel readers, reads in the given
+// filesForPass returns the paths of the files that the given lane, one of numLanes parallel readers, reads in the given
 // pass. They are in reading order.
-func (set *laneSet) passFiles(numLanes, lane, pass int) []string {
+func (set *laneSet) filesForPass(numLanes, lane, pass int) []string {
 	group := groupForPass(numLanes, lane, pass)
 	names := set.filesInGroup(numLanes, group)
 	shuffled := make([]string, len(names))
@@ -113,7 +113,7 @@ func (set *laneSet) passFiles(numLanes, lane, pass int) []string {
 	return shuffled
 }
 
-// fileOffsets returns the cumulative sizes of the files that passFiles returns for the same arguments. For files of 10,
+// fileOffsets returns the cumulative sizes of the files that filesForPass returns for the same arguments. For files of 10,
 // 30 and 5 bytes, the result is [0, 10, 40, 45].
 func (set *laneSet) fileOffsets(numLanes, lane, pass int) []int64 {
 	set.fileSizesOnce.Do(func() {
@@ -123,15 +123,15 @@ func (set *laneSet) fileOffsets(numLanes, lane, pass int) []int64 {
 		}
 	})
 	offsets := []int64{0}
-	for i, name := range set.passFiles(numLanes, lane, pass) {
+	for i, name := range set.filesForPass(numLanes, lane, pass) {
 		offsets = append(offsets, offsets[i]+set.fileSizes[strings.TrimPrefix(name, set.Folder)])
 	}
 	return offsets
 }
 
-// wholePass returns a FileRange covering every file that the given lane, one of numLanes parallel readers, reads in the
+// fullPassRange returns a FileRange covering every file that the given lane, one of numLanes parallel readers, reads in the
 // given pass.
-func (set *laneSet) wholePass(numLanes, lane, pass int) bookmark.FileRange {
+func (set *laneSet) fullPassRange(numLanes, lane, pass int) bookmark.FileRange {
 	files := set.filesInGroup(numLanes, groupForPass(numLanes, lane, pass))
 	return bookmark.FileRange{Lanes: numLanes, Lane: lane, Pass: pass, EndFile: len(files)}
 }
@@ -142,7 +142,7 @@ func (set *laneSet) rangeAt(backlog bookmark.Backlog, numLanes, lane int, pos bo
 	if pos.InBacklog() {
 		return backlog.Ranges[backlog.IndexOf(pos)]
 	}
-	return set.wholePass(numLanes, lane, pos.Pass)
+	return set.fullPassRange(numLanes, lane, pos.Pass)
 }
 
 // permutation returns a pseudorandom permutation of [0, n) determined by the stream's seed and key. It returns the

@@ -27,7 +27,7 @@ var chunkMemoryLimits = [...]struct {
 //
 // A chunk normally ends with its shuffle window. It may end sooner to limit memory, or later to reduce padding.
 func (s *Stream) isReadyToPack(order Order, chunk *outputChunk, rows int) bool {
-	if s.keepsColumns() && s.reachedMemoryLimit(chunk, rows) {
+	if s.hasDocumentColumns() && s.reachedMemoryLimit(chunk, rows) {
 		return true
 	}
 	lastWindow := chunk.windows[len(chunk.windows)-1]

@@ -35,41 +35,41 @@ type fileGroupStats struct {
 	coverage    float64 // the fraction of the group that the sample is assumed to be typical of, up to 1
 }
 
-// isFarBelow reports whether y's files produce far fewer rows per byte than other's.
-func (y fileGroupStats) isFarBelow(other fileGroupStats) bool {
-	return y.countIsFarBelow(other) || y.estimateIsFarBelow(other)
+// hasMuchLowerYield reports whether g's files produce far fewer rows per byte than other's.
+func (g fileGroupStats) hasMuchLowerYield(other fileGroupStats) bool {
+	return g.hasMuchLowerExactYield(other) || g.hasMuchLowerEstimatedYield(other)
 }
 
-// countIsFarBelow reports whether y's files have been read completely and produced far fewer rows per byte than
+// hasMuchLowerExactYield reports whether g's files have been read completely and produced far fewer rows per byte than
 // other's. other need not be complete, since its count can only grow.
-func (y fileGroupStats) countIsFarBelow(other fileGroupStats) bool {
-	if !y.complete || other.rows < significantRows {
+func (g fileGroupStats) hasMuchLowerExactYield(other fileGroupStats) bool {
+	if !g.complete || other.rows < significantRows {
 		return false
 	}
 	// Allow for chance with a margin of some rows.
 	const noiseMargin = significantRows / 4
-	expected := float64(y.rows) * float64(other.storedBytes) / float64(y.storedBytes) // other's rows at the rate of y
+	expected := float64(g.rows) * float64(other.storedBytes) / float64(g.storedBytes) // other's rows at the rate of g
 	return float64(other.rows) >= countRatioThreshold*expected+noiseMargin
 }
 
-// estimateIsFarBelow reports whether y's files appear to produce far fewer rows per byte than other's, judging by the
+// hasMuchLowerEstimatedYield reports whether g's files appear to produce far fewer rows per byte than other's, judging by the
 // data read so far. It returns false if either sample is too small.
-func (y fileGroupStats) estimateIsFarBelow(other fileGroupStats) bool {
-	if y.sampleBytes == 0 || other.sampleBytes == 0 {
+func (g fileGroupStats) hasMuchLowerEstimatedYield(other fileGroupStats) bool {
+	if g.sampleBytes == 0 || other.sampleBytes == 0 {
 		return false
 	}
-	rate := float64(y.sampleRows) / float64(y.sampleBytes)
+	rate := float64(g.sampleRows) / float64(g.sampleBytes)
 	otherRate := float64(other.sampleRows) / float64(other.sampleBytes)
-	// Both samples must be large enough. The sample of y may rightly have no rows, so judge it by the rows that it
+	// Both samples must be large enough. The sample of g may rightly have no rows, so judge it by the rows that it
 	// would have at the rate of other.
-	expected := otherRate * float64(y.sampleBytes)
+	expected := otherRate * float64(g.sampleBytes)
 	if other.sampleRows < significantRows/3 || expected < significantRows {
 		return false
 	}
 	// To be conservative, apply each group's rate only to the fraction that it covers, and assume the mean rate for the
 	// rest. With a mean of 10 and a coverage of 0.25, a rate of 2 becomes 10 + 0.25*(2-10) = 8.
-	mean := (y.coverage*rate + other.coverage*otherRate) / (y.coverage + other.coverage)
-	rate = mean + y.coverage*(rate-mean)
+	mean := (g.coverage*rate + other.coverage*otherRate) / (g.coverage + other.coverage)
+	rate = mean + g.coverage*(rate-mean)
 	otherRate = mean + other.coverage*(otherRate-mean)
 	return otherRate >= estimateRatioThreshold*rate
 }
@@ -94,7 +94,7 @@ func (d *imbalanceDetector) record(group int, stats fileGroupStats) bool {
 	}
 	d.groups[group] = stats
 	for number, other := range d.groups {
-		if number != group && (stats.isFarBelow(other) || other.isFarBelow(stats)) {
+		if number != group && (stats.hasMuchLowerYield(other) || other.hasMuchLowerYield(stats)) {
 			d.warned = true
 		}
 	}

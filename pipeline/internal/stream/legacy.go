@@ -34,7 +34,7 @@ func (l *lane) planLegacyRestart(ctx context.Context, state bookmark.Start, mark
 // it if the saved positions in marks fall short. deliveredEnd is one past the highest delivered output row.
 func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliveredEnd int) (bookmark.Position, error) {
 	if len(marks) == 0 { // assume that the lane is in its first window
-		return l.skipWindow(ctx, bookmark.Position{}, l.stream.packedLength(), noMinRows)
+		return l.skipWindow(ctx, bookmark.Position{}, l.stream.packedLength(), skipOneWindow)
 	}
 	highestDelivered := deliveredEnd - 1
 	last, ok := marks.At(highestDelivered) // the last bookmark that begins at or before that row
@@ -46,14 +46,14 @@ func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliv
 		return last.Position, nil
 	}
 	if rowsBeyond := deliveredEnd - last.End(); rowsBeyond > 0 {
-		return l.skipBeyondBookmark(ctx, last, rowsBeyond)
+		return l.estimatePositionAfter(ctx, last, rowsBeyond)
 	}
 	return l.endOfBookmarkedWindow(ctx, last)
 }
 
-// skipBeyondBookmark estimates where to resume when training consumed rowsBeyond more rows than the last saved read
+// estimatePositionAfter estimates where to resume when training consumed rowsBeyond more rows than the last saved read
 // position covers. It guesses how many shuffle windows those rows came from and returns the position after them.
-func (l *lane) skipBeyondBookmark(ctx context.Context, last bookmark.Bookmark, rowsBeyond int) (bookmark.Position, error) {
+func (l *lane) estimatePositionAfter(ctx context.Context, last bookmark.Bookmark, rowsBeyond int) (bookmark.Position, error) {
 	if isUnpacked := last.PackedLength <= 0; isUnpacked {
 		// Assume that the delivered rows came from the first assumedInputRows input rows after the start of the
 		// bookmark, which is row Offset of its window. If the window ends sooner, the next one is skipped too.
@@ -66,7 +66,7 @@ func (l *lane) skipBeyondBookmark(ctx context.Context, last bookmark.Bookmark, r
 	extraWindows := 1 + rowsWithMargin/last.Rows
 	next, err := l.endOfBookmarkedWindow(ctx, last)
 	for ; extraWindows > 0 && err == nil; extraWindows-- {
-		next, err = l.skipWindow(ctx, next, last.PackedLength, noMinRows)
+		next, err = l.skipWindow(ctx, next, last.PackedLength, skipOneWindow)
 	}
 	return next, err
 }
@@ -77,11 +77,11 @@ func (l *lane) endOfBookmarkedWindow(ctx context.Context, mark bookmark.Bookmark
 	if mark.HasWindowEnd() {
 		return bookmark.Position{Pass: mark.Pass, File: mark.WindowEnd.File, Row: mark.WindowEnd.Row}, nil
 	}
-	return l.skipWindow(ctx, mark.Position, mark.PackedLength, noMinRows)
+	return l.skipWindow(ctx, mark.Position, mark.PackedLength, skipOneWindow)
 }
 
-// noMinRows is the value of skipWindow's minRows argument that skips exactly one shuffle window, however small.
-const noMinRows = 0
+// skipOneWindow is the value of skipWindow's minRows argument that skips exactly one shuffle window, however small.
+const skipOneWindow = 0
 
 // skipWindow reads the shuffle window that starts at from and returns the position after it. If the window has fewer
 // than minRows rows, the next one is skipped too. packedLength is the checkpoint's packed row length, which determines
@@ -92,7 +92,7 @@ func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, packedLen
 	numLanes := l.set.Lanes
 	lastPass := from.Pass + numLanes
 	for ; from.Pass <= lastPass; from = from.NextPass() {
-		files := l.set.passFiles(numLanes, l.number, from.Pass)
+		files := l.set.filesForPass(numLanes, l.number, from.Pass)
 		unread := files[min(from.File, len(files)):]
 		scanner := l.stream.files.Scan(ctx, unread, from.Row, l.stream.windowLimit(packedLength))
 		loaded, err := scanner.Next()
@@ -111,7 +111,7 @@ func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, packedLen
 		_ = loaded.Close() // nothing was written, so an error loses no data
 		next := bookmark.Position{Pass: from.Pass, File: end.File, Row: end.Row}
 		if rows < minRows {
-			return l.skipWindow(ctx, next, packedLength, noMinRows)
+			return l.skipWindow(ctx, next, packedLength, skipOneWindow)
 		}
 		return next, nil
 	}

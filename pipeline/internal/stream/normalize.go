@@ -56,7 +56,7 @@ func (s *Stream) normalizePackedColumns(output *transformOutput) error {
 		switch {
 		case k >= 0 && canPackInto(output.columns[k].Field, want.Field):
 			columns = append(columns, output.columns[k])
-		case !isTokens && s.lacksOptional(output, want.Name):
+		case !isTokens && s.omitsOptionalColumn(output, want.Name):
 			// The column is optional, and no document in this output has it.
 			columns = append(columns, emptyColumn(want.Field, output.rows()))
 		default:
@@ -69,8 +69,8 @@ func (s *Stream) normalizePackedColumns(output *transformOutput) error {
 	for _, c := range lateColumns {
 		output.lateColumnBytes += len(c.Data)
 	}
-	if s.keepsColumns() {
-		kept, err := s.collectKeptColumns(output)
+	if s.hasDocumentColumns() {
+		kept, err := s.collectDocumentColumns(output)
 		if err != nil {
 			return err
 		}

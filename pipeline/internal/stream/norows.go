@@ -22,8 +22,8 @@ type emptyOutputMonitor struct {
 
 // check records whether chunk contains any output. It warns after droppedRowsThreshold consecutive input rows produce
 // none, and returns an error once all of the stream's files have been read without output.
-func (w *emptyOutputMonitor) check(chunk *outputChunk) error {
-	stream := w.lane.stream
+func (m *emptyOutputMonitor) check(chunk *outputChunk) error {
+	stream := m.lane.stream
 	hasOutput := len(chunk.pieces) > 0
 	if stream.Packed() && chunk.tokens == 0 { // empty documents fill no packed row
 		hasOutput = false
@@ -31,17 +31,17 @@ func (w *emptyOutputMonitor) check(chunk *outputChunk) error {
 	// A backlog contains the input rows left over from before a resume. It is normal for the transform to drop all of
 	// them, so a chunk of the backlog counts as progress too.
 	if hasOutput || chunk.InBacklog() {
-		w.lastPassWithOutput = chunk.Pass
-		w.droppedRows = 0
+		m.lastPassWithOutput = chunk.Pass
+		m.droppedRows = 0
 		return nil
 	}
 	// Files rotate among the lanes with each pass, so this lane has seen them all only after maxEmptyPasses passes.
-	if chunk.Pass > w.lastPassWithOutput+w.lane.set.maxEmptyPasses() {
+	if chunk.Pass > m.lastPassWithOutput+m.lane.set.maxEmptyPasses() {
 		return stream.noRowsError("the input files")
 	}
-	alreadyWarned := w.droppedRows >= droppedRowsThreshold
-	w.droppedRows += chunk.inputRows
-	if w.droppedRows >= droppedRowsThreshold && !alreadyWarned {
+	alreadyWarned := m.droppedRows >= droppedRowsThreshold
+	m.droppedRows += chunk.inputRows
+	if m.droppedRows >= droppedRowsThreshold && !alreadyWarned {
 		stream.Options.Warn(fmt.Sprintf("%s: loading is stalled because %d consecutive input rows produced no output "+
 			"(now reading file %s); exclude files whose rows are all filtered out", stream.name, droppedRowsThreshold, chunk.file))
 	}

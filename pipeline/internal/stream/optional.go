@@ -29,8 +29,8 @@ func (s *Stream) isOptional(name string) bool {
 	return ok
 }
 
-// lacksOptional reports whether the named column is optional and absent from every document in output.
-func (s *Stream) lacksOptional(output *transformOutput, name string) bool {
+// omitsOptionalColumn reports whether the named column is optional and absent from every document in output.
+func (s *Stream) omitsOptionalColumn(output *transformOutput, name string) bool {
 	if !s.isOptional(name) {
 		return false
 	}

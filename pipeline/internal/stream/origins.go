@@ -18,22 +18,22 @@ const unknownInput = -1
 
 // SetInputs records which input row produced each of the transform's output rows. For example, [0, 0, 2] means that row
 // 0 produced two rows, row 1 was dropped, and row 2 produced one.
-func (c *TransformBatch) SetInputs(inputs []int) { c.inputs = slices.Clone(inputs) }
+func (b *TransformBatch) SetInputs(inputs []int) { b.inputs = slices.Clone(inputs) }
 
 // checkInputs verifies that SetInputs was given one valid index for each row of columns, the transform's output. It
 // returns nil if SetInputs was not called or columns is empty.
-func (c *TransformBatch) checkInputs(columns []batch.Column) error {
-	if c.inputs == nil || len(columns) == 0 {
+func (b *TransformBatch) checkInputs(columns []batch.Column) error {
+	if b.inputs == nil || len(columns) == 0 {
 		return nil
 	}
-	if len(c.inputs) != columns[0].Rows {
+	if len(b.inputs) != columns[0].Rows {
 		return fmt.Errorf("the transform returned %d rows, but passed %d indexes to SetInputs; pass one index per output row",
-			columns[0].Rows, len(c.inputs))
+			columns[0].Rows, len(b.inputs))
 	}
-	for _, input := range c.inputs {
-		isInputRow := 0 <= input && input < len(c.origins) // c.origins has one entry per input row
+	for _, input := range b.inputs {
+		isInputRow := 0 <= input && input < len(b.origins) // b.origins has one entry per input row
 		if !isInputRow && input != unknownInput {
-			return fmt.Errorf("index %d passed to SetInputs is out of range for %d input rows", input, len(c.origins))
+			return fmt.Errorf("index %d passed to SetInputs is out of range for %d input rows", input, len(b.origins))
 		}
 	}
 	return nil
@@ -88,14 +88,14 @@ func (s *Stream) Origins(ctx context.Context, sample int, newOrigin func(file st
 	return origins, nil
 }
 
-// resolveOrigins returns the file and row of each of r's input rows, as resolved by locate. The result is computed once
+// resolveOrigins returns the file and row of each of out's input rows, as resolved by locate. The result is computed once
 // and cached.
-func (r *transformOutput) resolveOrigins(locate func(rowOrigin) batch.Origin) []batch.Origin {
-	r.locateOnce.Do(func() {
-		r.located = make([]batch.Origin, len(r.origins))
-		for i, o := range r.origins {
-			r.located[i] = locate(o)
+func (out *transformOutput) resolveOrigins(locate func(rowOrigin) batch.Origin) []batch.Origin {
+	out.locateOnce.Do(func() {
+		out.located = make([]batch.Origin, len(out.origins))
+		for i, o := range out.origins {
+			out.located[i] = locate(o)
 		}
 	})
-	return r.located
+	return out.located
 }

@@ -54,7 +54,7 @@ func (s *Stream) measureDocuments(chunk *outputChunk) error {
 			chunk.pieces[i].length = 0 // an empty document is not packed
 			continue
 		}
-		if err := s.validateKeptValues(doc, length); err != nil {
+		if err := s.validateDocumentValues(doc, length); err != nil {
 			return err
 		}
 		// A whole document arrives here with its length still unset. Only the remainder of a document that was
@@ -102,16 +102,16 @@ func (chunk *outputChunk) pack(rows [][]groups.Segment) {
 	chunk.permutation = nil // this function value would keep the input rows in memory
 }
 
-// documentName identifies doc in messages by its source file and row. If the transform did not report the row, only the
+// documentName identifies p in messages by its source file and row. If the transform did not report the row, only the
 // file is named.
-func (s *Stream) documentName(doc documentPiece) string {
+func (s *Stream) documentName(p documentPiece) string {
 	if s.Transform == nil {
-		return s.rowName(doc.output.origins[doc.row])
+		return s.rowName(p.output.origins[p.row])
 	}
-	if input := s.inputIndex(doc.output, doc.row); input != unknownInput {
-		return fmt.Sprintf("the output of transform %s for %s", s.Name, s.rowName(doc.output.origins[input]))
+	if input := s.inputIndex(p.output, p.row); input != unknownInput {
+		return fmt.Sprintf("the output of transform %s for %s", s.Name, s.rowName(p.output.origins[input]))
 	}
-	return fmt.Sprintf("an output row of transform %s for file %s", s.Name, s.files.Path(doc.output.origins[0].file))
+	return fmt.Sprintf("an output row of transform %s for file %s", s.Name, s.files.Path(p.output.origins[0].file))
 }
 
 // rowItemRange returns the index of the given row's first element in c and the number of elements in the row. A scalar

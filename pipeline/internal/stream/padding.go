@@ -31,50 +31,50 @@ type paddingMonitor struct {
 
 // countDocuments adds chunk's input rows and output documents to the statistics. It must be called before chunk is
 // packed.
-func (w *paddingMonitor) countDocuments(chunk *outputChunk) {
+func (m *paddingMonitor) countDocuments(chunk *outputChunk) {
 	if chunk.InBacklog() { // rows left over from before a resume are not typical of the data
 		return
 	}
-	w.inputRows += chunk.inputRows
-	w.documents += len(chunk.pieces)
+	m.inputRows += chunk.inputRows
+	m.documents += len(chunk.pieces)
 }
 
 // countPackedRows adds the row and token counts of one packed chunk to the statistics.
-func (w *paddingMonitor) countPackedRows(rows, tokens int) {
+func (m *paddingMonitor) countPackedRows(rows, tokens int) {
 	if rows > 0 {
-		w.chunks++
+		m.chunks++
 	}
-	w.packedRows += rows
-	w.tokens += tokens
+	m.packedRows += rows
+	m.tokens += tokens
 }
 
 // checkPartialPass checks for excessive padding partway through a pass over the files, provided that enough rows have
 // been packed. It does nothing if Order.FullRows is set.
-func (w *paddingMonitor) checkPartialPass() {
-	if w.lane.set.FullRows { // chunks are merged, so only a whole pass can be too small
+func (m *paddingMonitor) checkPartialPass() {
+	if m.lane.set.FullRows { // chunks are merged, so only a whole pass can be too small
 		return
 	}
-	if w.packedRows >= minRowsToCheck {
-		w.check()
+	if m.packedRows >= minRowsToCheck {
+		m.check()
 	}
 }
 
 // endPass checks for excessive padding at the end of a pass over the files and resets the statistics.
-func (w *paddingMonitor) endPass() {
-	if w.fromStartOfPass {
-		w.check()
+func (m *paddingMonitor) endPass() {
+	if m.fromStartOfPass {
+		m.check()
 	} else {
-		w.checkPartialPass()
+		m.checkPartialPass()
 	}
-	*w = paddingMonitor{lane: w.lane, fromStartOfPass: true}
+	*m = paddingMonitor{lane: m.lane, fromStartOfPass: true}
 }
 
 // check warns, once per stream, if a filter has caused too much padding.
-func (w *paddingMonitor) check() {
-	s := w.lane.stream
-	padding := s.paddingFraction(w.tokens, w.packedRows) // a fraction from 0 to 1
-	chunksAreSmall := w.packedRows < largeChunkRows*w.chunks
-	dropsMostRows := 2*w.documents < w.inputRows
+func (m *paddingMonitor) check() {
+	s := m.lane.stream
+	padding := s.paddingFraction(m.tokens, m.packedRows) // a fraction from 0 to 1
+	chunksAreSmall := m.packedRows < largeChunkRows*m.chunks
+	dropsMostRows := 2*m.documents < m.inputRows
 	causedByFilter := chunksAreSmall && dropsMostRows
 	if padding <= maxPadding || !causedByFilter {
 		return
@@ -82,15 +82,15 @@ func (w *paddingMonitor) check() {
 	s.paddingWarning.Do(func() {
 		s.Options.Warn(fmt.Sprintf("%s: the transform returned only %d documents for %d input rows, "+
 			"so the packed rows are %.0f%% padding and this stream contributes fewer tokens than intended; %s",
-			s.name, w.documents, w.inputRows, 100*padding, w.advice()))
+			s.name, m.documents, m.inputRows, 100*padding, m.advice()))
 	})
 }
 
-func (w *paddingMonitor) advice() string {
+func (m *paddingMonitor) advice() string {
 	switch {
-	case w.lane.set.FullRows:
+	case m.lane.set.FullRows:
 		return "reduce Streaming.Lanes, use more data, or filter the dataset in advance with shardfeed.write"
-	case w.lane.stream.Window > 0:
+	case m.lane.stream.Window > 0:
 		return "start a new run with Streaming.Window increased or unset"
 	}
 	return "start a new run to reduce the padding, because this run keeps the packing behavior of the older " +

@@ -91,7 +91,7 @@ func (l *lane) addChunk(session *readSession, chunk *outputChunk, t *chunkTask) 
 	}
 	session.end = chunk.end()
 	// inFlight counts the chunks being produced. The assembler stops counting a chunk when it holds it back.
-	if wasHeldBack := t.flush; !wasHeldBack {
+	if wasDeferred := t.flush; !wasDeferred {
 		session.inFlight--
 	}
 	session.totalChunks++

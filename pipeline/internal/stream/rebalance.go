@@ -120,7 +120,7 @@ func (set *laneSet) unreadRanges(oldLanes []restartPlan, lane, endPass int) []bo
 	backlog := oldLanes[lane].backlog
 	ranges := slices.Clone(backlog.Ranges)
 	for at := backlog.Next; at.Pass < endPass; at = at.NextPass() {
-		r := set.wholePass(len(oldLanes), lane, at.Pass)
+		r := set.fullPassRange(len(oldLanes), lane, at.Pass)
 		r.From = at.WindowStart()
 		ranges = append(ranges, r)
 	}

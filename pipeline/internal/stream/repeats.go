@@ -36,55 +36,55 @@ type repeatMonitor struct {
 
 // countChunk adds chunk to the statistics for the current group of files, and warns if the groups produce very
 // different numbers of rows.
-func (w *repeatMonitor) countChunk(chunk *outputChunk) {
+func (m *repeatMonitor) countChunk(chunk *outputChunk) {
 	// A single lane has only one group. A backlog has rows left over from before a resume, which form no group.
-	if w.lane.set.Lanes == 1 || chunk.InBacklog() {
+	if m.lane.set.Lanes == 1 || chunk.InBacklog() {
 		return
 	}
 	switch {
-	case w.offsets == nil: // the first chunk, which may lie in the middle of a pass after a resume
-		w.startPass(chunk)
-	case chunk.Pass != w.from.Pass: // the previous pass has ended
-		w.stats.complete = w.countsWholePass // its row count is final, and exact unless its start was missed
-		w.checkBalance()
-		w.startPass(chunk)
-		w.countsWholePass = true // the new pass is counted from its start
+	case m.offsets == nil: // the first chunk, which may lie in the middle of a pass after a resume
+		m.startPass(chunk)
+	case chunk.Pass != m.from.Pass: // the previous pass has ended
+		m.stats.complete = m.countsWholePass // its row count is final, and exact unless its start was missed
+		m.checkBalance()
+		m.startPass(chunk)
+		m.countsWholePass = true // the new pass is counted from its start
 	}
-	w.stats.rows = chunk.end() - w.firstRow
-	w.stats.sampleRows += chunk.rows()
-	w.stats.sampleBytes += chunk.inputBytes
+	m.stats.rows = chunk.end() - m.firstRow
+	m.stats.sampleRows += chunk.rows()
+	m.stats.sampleBytes += chunk.inputBytes
 	// Estimate what fraction of the group the rows so far (the sample) are typical of. They say nothing about unopened
 	// files, and little about a large file that was barely begun.
-	openedBytes := w.offsets[chunk.windowEnd.File+1] - w.offsets[w.from.File]
-	coveredBytes := min(openedBytes, maxExtrapolation*w.stats.sampleBytes)
-	w.stats.coverage = float64(coveredBytes) / float64(w.stats.storedBytes)
+	openedBytes := m.offsets[chunk.windowEnd.File+1] - m.offsets[m.from.File]
+	coveredBytes := min(openedBytes, maxExtrapolation*m.stats.sampleBytes)
+	m.stats.coverage = float64(coveredBytes) / float64(m.stats.storedBytes)
 	// A comparison visits all groups, so repeat it only after the sample has grown by a sixteenth.
-	if w.stats.sampleBytes > w.comparedBytes+w.comparedBytes/16 {
-		w.checkBalance()
+	if m.stats.sampleBytes > m.comparedBytes+m.comparedBytes/16 {
+		m.checkBalance()
 	}
 }
 
 // startPass resets the statistics for a new pass over the files, of which chunk is the first output seen.
-func (w *repeatMonitor) startPass(chunk *outputChunk) {
-	set := w.lane.set
-	offsets := set.fileOffsets(set.Lanes, w.lane.number, chunk.Pass)
-	*w = repeatMonitor{lane: w.lane, from: chunk.Position, firstRow: chunk.firstRow, offsets: offsets}
-	w.stats.storedBytes = offsets[len(offsets)-1]
+func (m *repeatMonitor) startPass(chunk *outputChunk) {
+	set := m.lane.set
+	offsets := set.fileOffsets(set.Lanes, m.lane.number, chunk.Pass)
+	*m = repeatMonitor{lane: m.lane, from: chunk.Position, firstRow: chunk.firstRow, offsets: offsets}
+	m.stats.storedBytes = offsets[len(offsets)-1]
 	// The first pass starts at row 0, so its count is known even if the run was resumed in the middle. That does not
 	// hold if the run resumed with a changed stream (for example, a new transform).
 	if chunk.Pass == 0 && !set.hasChanged.Load() {
-		w.firstRow = 0
-		w.countsWholePass = true
+		m.firstRow = 0
+		m.countsWholePass = true
 	}
 }
 
 // checkBalance records the statistics for the current group of files, and warns if it produces far more or far fewer
 // rows per byte than another group.
-func (w *repeatMonitor) checkBalance() {
-	set := w.lane.set
-	w.comparedBytes = w.stats.sampleBytes
-	if isUneven := set.imbalance.record(groupForPass(set.Lanes, w.lane.number, w.from.Pass), w.stats); isUneven {
-		w.lane.stream.warnEarlyRepeats()
+func (m *repeatMonitor) checkBalance() {
+	set := m.lane.set
+	m.comparedBytes = m.stats.sampleBytes
+	if isUneven := set.imbalance.record(groupForPass(set.Lanes, m.lane.number, m.from.Pass), m.stats); isUneven {
+		m.lane.stream.warnEarlyRepeats()
 	}
 }
 
@@ -149,7 +149,7 @@ func (s *Stream) CompareBookmarks() {
 		}
 	}
 	for _, high := range highs {
-		if slices.ContainsFunc(lows, high.countIsFarBelow) {
+		if slices.ContainsFunc(lows, high.hasMuchLowerExactYield) {
 			s.warnEarlyRepeats()
 			return
 		}

@@ -26,13 +26,13 @@ type restartPlan struct {
 }
 
 // toBookmark converts the plan to a read position from which l can start. The result covers no output rows.
-func (r restartPlan) toBookmark(l *lane) bookmark.Bookmark {
+func (plan restartPlan) toBookmark(l *lane) bookmark.Bookmark {
 	mark := l.newBookmark()
-	mark.Position = r.backlog.Start(0)
-	mark.FirstRow = r.firstRow
-	mark.Passed = r.firstRow
-	mark.EarlierLosses = r.totalDrops
-	mark.Backlog = &r.backlog
+	mark.Position = plan.backlog.Start(0)
+	mark.FirstRow = plan.firstRow
+	mark.Passed = plan.firstRow
+	mark.EarlierLosses = plan.totalDrops
+	mark.Backlog = &plan.backlog
 	return mark
 }
 
@@ -46,7 +46,7 @@ func (set *laneSet) planExactRestart(numLanes int, marks bookmark.List) restartP
 		backlog.UsedNumbers = saved.backlog.UsedNumbers // RemainingFrom does not copy them
 		return restartPlan{backlog: backlog, firstRow: last.FirstRow, totalDrops: last.EarlierLosses}
 	}
-	r := restartPlan{firstRow: saved.firstPendingRow(), newDrops: saved.omittedDocuments()}
+	r := restartPlan{firstRow: saved.firstPendingRow(), newDrops: saved.countSkippedDocuments()}
 	r.totalDrops = last.TotalLosses().Plus(r.newDrops)
 	r.totalDrops.TooLong = max(0, r.totalDrops.TooLong-saved.countOverlongRereads())
 
@@ -119,9 +119,9 @@ func (saved savedLane) usedRowNumbers() bookmark.IntSet {
 	return used
 }
 
-// omittedDocuments counts the undelivered documents that will be skipped because the checkpoint does not list their
+// countSkippedDocuments counts the undelivered documents that will be skipped because the checkpoint does not list their
 // input rows. A chunk with no such list loses an unknown number of documents and adds 1 to UncountedSkips.
-func (saved savedLane) omittedDocuments() (omitted bookmark.Losses) {
+func (saved savedLane) countSkippedDocuments() (omitted bookmark.Losses) {
 	previousEnd := saved.passed
 	for _, mark := range saved.unfinished {
 		followsMissingBookmark := mark.FirstRow > previousEnd

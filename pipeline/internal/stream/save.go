@@ -115,7 +115,7 @@ func (l *lane) bookmarkForChunk(chunk *outputChunk) bookmark.Bookmark {
 	mark.PackedLength = l.stream.packedLength()
 	mark.EarlierLosses, mark.SectionLosses = chunk.earlierDrops, chunk.dropCounts()
 	if mark.HasRows() {
-		mark.Contents = l.stream.describeChunk(chunk)
+		mark.Contents = l.stream.buildContents(chunk)
 	}
 	return mark
 }

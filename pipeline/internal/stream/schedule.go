@@ -85,12 +85,12 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 // window. It returns the number of windows read.
 func (s *scheduler) readRange(ctx context.Context, fileRange bookmark.FileRange, from bookmark.Position) (windows int, err error) {
 	stream := s.lane.stream
-	files := s.lane.set.passFiles(fileRange.Lanes, fileRange.Lane, fileRange.Pass)
+	files := s.lane.set.filesForPass(fileRange.Lanes, fileRange.Lane, fileRange.Pass)
 	files = files[:min(len(files), fileRange.EndFile)]
 	if from.File >= len(files) {
 		return 0, nil
 	}
-	scanner := stream.files.Scan(ctx, files[from.File:], from.Row, s.windowLimitOf(fileRange))
+	scanner := stream.files.Scan(ctx, files[from.File:], from.Row, s.windowLimitFor(fileRange))
 	defer scanner.Close()
 
 	sorting := sortDetector{notifier: &stream.sorting} // only warns about files that are sorted by class
@@ -122,9 +122,9 @@ func (s *scheduler) readRange(ctx context.Context, fileRange bookmark.FileRange,
 	}
 }
 
-// windowLimitOf returns the maximum size of a shuffle window in fileRange. Windows that are reread after a resume keep
+// windowLimitFor returns the maximum size of a shuffle window in fileRange. Windows that are reread after a resume keep
 // their original size, even if the packed length has changed.
-func (s *scheduler) windowLimitOf(fileRange bookmark.FileRange) shards.WindowLimit {
+func (s *scheduler) windowLimitFor(fileRange bookmark.FileRange) shards.WindowLimit {
 	stream := s.lane.stream
 	if fileRange.SelectsRows() { // the range selects rows from windows that were read before the change
 		return stream.windowLimit(fileRange.PackedLength)

@@ -116,11 +116,11 @@ type sortNotifier struct {
 
 // notify reports that the files are sorted by column. It does nothing if column is empty or the callback has already
 // been invoked.
-func (w *sortNotifier) notify(column string) {
+func (n *sortNotifier) notify(column string) {
 	if column == "" {
 		return
 	}
-	if report := w.report.Swap(nil); report != nil {
+	if report := n.report.Swap(nil); report != nil {
 		(*report)(column)
 	}
 }
@@ -157,17 +157,17 @@ type sortDetector struct {
 
 // checkWindow samples the class labels in w and reports the files as sorted if their distribution differs sharply from
 // that of the first window.
-func (c *sortDetector) checkWindow(ctx context.Context, w *shards.Window) {
-	hasFirstWindow := c.first != nil
-	hasNoClassColumn := hasFirstWindow && len(c.first) == 0
-	isWatching := c.notifier.report.Load() != nil
+func (d *sortDetector) checkWindow(ctx context.Context, w *shards.Window) {
+	hasFirstWindow := d.first != nil
+	hasNoClassColumn := hasFirstWindow && len(d.first) == 0
+	isWatching := d.notifier.report.Load() != nil
 	if !isWatching || hasNoClassColumn {
 		return
 	}
 	now := sampleHistograms(ctx, w.Table, 0, w.Len())
 	if !hasFirstWindow {
-		c.first = now // if sampleHistograms returned nil, the next window is tried
+		d.first = now // if sampleHistograms returned nil, the next window is tried
 		return
 	}
-	c.notifier.notify(c.first.sortedColumn(now))
+	d.notifier.notify(d.first.sortedColumn(now))
 }

@@ -27,24 +27,24 @@ type TransformBatch struct {
 }
 
 // Stream returns the stream from which the batch was read.
-func (c *TransformBatch) Stream() *Stream { return c.stream }
+func (b *TransformBatch) Stream() *Stream { return b.stream }
 
 // Seed returns the random seed for row i.
-func (c *TransformBatch) Seed(i int) uint64 { return c.origins[i].seed }
+func (b *TransformBatch) Seed(i int) uint64 { return b.origins[i].seed }
 
 // Origin returns the source file of row i and its row number in that file.
-func (c *TransformBatch) Origin(i int) (file string, row int) {
-	return c.stream.locateRow(c.origins[i])
+func (b *TransformBatch) Origin(i int) (file string, row int) {
+	return b.stream.locateRow(b.origins[i])
 }
 
 // OmitColumn records that the transform computed the named array column but did not return it, because packing would
 // drop it. The name is later passed to the Packing.LeftOut callback.
-func (c *TransformBatch) LeaveOut(column string) { c.omittedColumns = append(c.omittedColumns, column) }
+func (b *TransformBatch) LeaveOut(column string) { b.omittedColumns = append(b.omittedColumns, column) }
 
 // Skip records that row i is being skipped because of cause. It returns an error if Options.SkipBad does not allow
 // another bad row.
-func (c *TransformBatch) Skip(i int, cause error) error {
-	return c.stream.files.Skip(c.origins[i].file, c.origins[i].row, cause)
+func (b *TransformBatch) Skip(i int, cause error) error {
+	return b.stream.files.Skip(b.origins[i].file, b.origins[i].row, cause)
 }
 
 // transformOutput holds the output of one call of the transform. Without a transform, it holds the input rows
@@ -69,22 +69,22 @@ type transformOutput struct {
 	located    []batch.Origin // origins in the form that is reported to the user, cached by resolveOrigins
 }
 
-func (r *transformOutput) rows() int {
-	if len(r.columns) == 0 {
+func (out *transformOutput) rows() int {
+	if len(out.columns) == 0 {
 		return 0
 	}
-	return r.columns[0].Rows
+	return out.columns[0].Rows
 }
 
-// columnIndex returns the index of the named column in r.columns, or -1 if there is none.
-func (r *transformOutput) columnIndex(name string) int {
-	return slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == name })
+// columnIndex returns the index of the named column in out.columns, or -1 if there is none.
+func (out *transformOutput) columnIndex(name string) int {
+	return slices.IndexFunc(out.columns, func(c batch.Column) bool { return c.Name == name })
 }
 
-// bytes returns the total size of r's column data.
-func (r *transformOutput) bytes() int {
+// bytes returns the total size of out's column data.
+func (out *transformOutput) bytes() int {
 	size := 0
-	for _, c := range r.columns {
+	for _, c := range out.columns {
 		size += len(c.Data)
 	}
 	return size

@@ -29,15 +29,15 @@ func (f resizedFile) String() string {
 	return fmt.Sprintf("file %s changed size from %d to %d bytes", f.name, f.oldSize, f.newSize)
 }
 
-// compare returns the differences between files and the file list from which l was computed.
-func (l *fileListDigest) compare(files []shards.StreamFile) (d fileListDiff) {
+// compare returns the differences between files and the file list from which saved was computed.
+func (saved *fileListDigest) compare(files []shards.StreamFile) (d fileListDiff) {
 	// Appended files are recognized directly, since there may be too many to decode.
-	if l.Files < len(files) && l.matches(files[:l.Files]) {
-		return fileListDiff{unsupported: []string{fmt.Sprintf("new files were added, starting with %s", files[l.Files].Name)}}
+	if saved.Files < len(files) && saved.matches(files[:saved.Files]) {
+		return fileListDiff{unsupported: []string{fmt.Sprintf("new files were added, starting with %s", files[saved.Files].Name)}}
 	}
-	cells := newFileListDigest(files, len(l.Cells)).Cells
+	cells := newFileListDigest(files, len(saved.Cells)).Cells
 	for i := range cells {
-		cells[i] = xor(cells[i], l.Cells[i])
+		cells[i] = xor(cells[i], saved.Cells[i])
 	}
 	// Each differing file is either current but not saved, or the reverse. A resized file appears once as each.
 	var added []shards.StreamFile
@@ -51,14 +51,14 @@ func (l *fileListDigest) compare(files []shards.StreamFile) (d fileListDiff) {
 	}
 	// If all changes were decoded, undoing them gives the saved number of files. Count now, since d.add alters
 	// d.removed.
-	countsMatch := len(files)-len(added)+len(d.removed) == l.Files
+	countsMatch := len(files)-len(added)+len(d.removed) == saved.Files
 	hasUndecodedCells := slices.ContainsFunc(cells, func(cell []byte) bool { return len(cell) > 0 })
 	for _, f := range added {
 		d.add(f)
 	}
 	if !countsMatch || hasUndecodedCells {
 		d.unsupported = append(d.unsupported, fmt.Sprintf("too many files have changed to list them all (the state was saved "+
-			"with %d files, and there are now %d)", l.Files, len(files)))
+			"with %d files, and there are now %d)", saved.Files, len(files)))
 	}
 	return d
 }

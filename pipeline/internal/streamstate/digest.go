@@ -39,16 +39,16 @@ func cellsPerDigest(sources int) int {
 
 // newFileListDigest computes a digest of the names and sizes of files, using a table with the given number of cells.
 func newFileListDigest(files []shards.StreamFile, cells int) *fileListDigest {
-	l := &fileListDigest{Files: len(files), Cells: make([][]byte, cells)}
+	digest := &fileListDigest{Files: len(files), Cells: make([][]byte, cells)}
 	for _, f := range files {
-		toggleFile(l.Cells, f)
+		toggleFile(digest.Cells, f)
 	}
-	return l
+	return digest
 }
 
-// matches reports whether l is the digest of exactly the given files.
-func (l *fileListDigest) matches(files []shards.StreamFile) bool {
-	return l.Files == len(files) && slices.EqualFunc(l.Cells, newFileListDigest(files, len(l.Cells)).Cells, bytes.Equal)
+// matches reports whether saved is the digest of exactly the given files.
+func (saved *fileListDigest) matches(files []shards.StreamFile) bool {
+	return saved.Files == len(files) && slices.EqualFunc(saved.Cells, newFileListDigest(files, len(saved.Cells)).Cells, bytes.Equal)
 }
 
 // toggleFile XORs f into the invertible Bloom lookup table cells, which adds f if it is absent and removes it if it is
@@ -92,7 +92,7 @@ func xor(a, b []byte) []byte {
 // others.
 func decodeFiles(cells [][]byte) (files []shards.StreamFile) {
 	for len(files) < len(cells) { // each file empties a cell, so the limit only stops a corrupt table from looping
-		f, ok := findSingleRecord(cells)
+		f, ok := findDecodableFile(cells)
 		if !ok {
 			break
 		}
@@ -103,9 +103,9 @@ func decodeFiles(cells [][]byte) (files []shards.StreamFile) {
 	return files
 }
 
-// findSingleRecord finds the first cell that holds exactly one encoded file, rather than the XOR of several, and
+// findDecodableFile finds the first cell that holds exactly one encoded file, rather than the XOR of several, and
 // returns that file. It returns false if there is no such cell.
-func findSingleRecord(cells [][]byte) (shards.StreamFile, bool) {
+func findDecodableFile(cells [][]byte) (shards.StreamFile, bool) {
 	for _, cell := range cells {
 		if len(cell) <= nameOffset {
 			continue

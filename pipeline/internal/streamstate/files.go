@@ -19,13 +19,13 @@ import (
 // Later resumes report another only if the size is no longer 120. The stream is always told that the size is 100.
 
 // originalFiles reconstructs a stream's original file list from the current one. It records each newly replaced file
-// in n.Changes and in saved.Resized. It returns an error if there are new files, or more missing files than
+// in r.Changes and in saved.Resized. It returns an error if there are new files, or more missing files than
 // Options.SkipBad allows.
-func (n *Next) originalFiles(source view.Source, saved *Source, current []shards.StreamFile) ([]shards.StreamFile, error) {
+func (r *Next) originalFiles(source view.Source, saved *Source, current []shards.StreamFile) ([]shards.StreamFile, error) {
 	// saved.Listing describes the original files. Undo the replacements that are already known, so that comparing
 	// with it finds only new ones.
 	diff := saved.Listing.compare(withOriginalSizes(current, saved.Resized))
-	if err := n.checkFileList(source, diff); err != nil {
+	if err := r.checkFileList(source, diff); err != nil {
 		return nil, err
 	}
 	resized := map[string]fileSizes{}
@@ -34,7 +34,7 @@ func (n *Next) originalFiles(source view.Source, saved *Source, current []shards
 		// So far, the file has been seen only with its original size. recordSizeChanges records the new one.
 		resized[f.name] = fileSizes{originalSize: f.oldSize, lastSeenSize: f.oldSize}
 	}
-	n.recordSizeChanges(source, resized, current)
+	r.recordSizeChanges(source, resized, current)
 	saved.Resized = resized
 	existing := withOriginalSizes(current, resized)
 	return diff.restoreRemoved(existing), nil // puts the missing files back into the list
@@ -53,7 +53,7 @@ func withOriginalSizes(files []shards.StreamFile, resized map[string]fileSizes) 
 
 // checkFileList returns an error if diff shows that files were added to source, or that more are missing than
 // Options.SkipBad allows. If the number of missing files is within that limit, it records a warning.
-func (n *Next) checkFileList(source view.Source, diff fileListDiff) error {
+func (r *Next) checkFileList(source view.Source, diff fileListDiff) error {
 	if len(diff.unsupported) > 0 { // files were added, or there are too many changes to identify
 		return fault.Optionf("the file list of %s has changed: %v; restore the original files, "+
 			"or select only those files with a glob pattern. To read new files as well, "+
@@ -64,23 +64,23 @@ func (n *Next) checkFileList(source view.Source, diff fileListDiff) error {
 			"or set Options.SkipBad to %d or more to resume without them", source.Label(), diff, len(diff.removed))
 	}
 	if len(diff.removed) > 0 {
-		n.Warnings.Inexact = append(n.Warnings.Inexact, fmt.Sprintf("resuming %s without some of its files: %v. "+
+		r.Warnings.Inexact = append(r.Warnings.Inexact, fmt.Sprintf("resuming %s without some of its files: %v. "+
 			"If a missing file was being read when the state was saved, or the stream must be replayed from the start, "+
 			"some rows of other files may be repeated or skipped", source.Label(), fileListDiff{removed: diff.removed}))
 	}
 	return nil
 }
 
-// recordSizeChanges adds an entry to n.Changes for each file in resized whose size in current differs from its last
+// recordSizeChanges adds an entry to r.Changes for each file in resized whose size in current differs from its last
 // known size, and stores the new size in resized.
-func (n *Next) recordSizeChanges(source view.Source, resized map[string]fileSizes, current []shards.StreamFile) {
+func (r *Next) recordSizeChanges(source view.Source, resized map[string]fileSizes, current []shards.StreamFile) {
 	for _, f := range current {
 		sizes, ok := resized[f.Name]
 		if !ok || f.Bytes == sizes[lastSeenSize] {
 			continue
 		}
 		change := resizedFile{name: f.Name, oldSize: sizes[lastSeenSize], newSize: f.Bytes}
-		n.Changes = append(n.Changes, fmt.Sprintf("in %s, %v", source.Label(), change))
+		r.Changes = append(r.Changes, fmt.Sprintf("in %s, %v", source.Label(), change))
 		resized[f.Name] = fileSizes{originalSize: sizes[originalSize], lastSeenSize: f.Bytes}
 	}
 }

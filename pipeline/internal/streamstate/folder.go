@@ -36,20 +36,20 @@ func makeNamesRelative(folder string, files []shards.StreamFile) []shards.Stream
 	return files
 }
 
-// baseDirectory returns the directory to strip from the names in files before comparing them with the saved digest l.
+// baseDirectory returns the directory to strip from the names in files before comparing them with the saved digest saved.
 // This is normally their common directory.
 //
 // Adding or removing files can change the common directory, however. If d/a/1 and d/b/2 were saved and the second was
-// deleted, a/1 would become 1 and look like a new file. In that case the saved directory, l.Folder, is returned.
-func (l *fileListDigest) baseDirectory(files []shards.StreamFile) string {
+// deleted, a/1 would become 1 and look like a new file. In that case the saved directory, saved.Folder, is returned.
+func (saved *fileListDigest) baseDirectory(files []shards.StreamFile) string {
 	common := commonFolder(files)
-	inFolder := func(f shards.StreamFile) bool { return strings.HasPrefix(f.Name, l.Folder) }
+	inFolder := func(f shards.StreamFile) bool { return strings.HasPrefix(f.Name, saved.Folder) }
 	if !slices.ContainsFunc(files, inFolder) { // the data has moved
 		return common
 	}
-	diff := l.compare(makeNamesRelative(common, files))
+	diff := saved.compare(makeNamesRelative(common, files))
 	if noFileLooksNew := len(diff.unsupported) == 0; noFileLooksNew {
 		return common
 	}
-	return l.Folder
+	return saved.Folder
 }

@@ -15,16 +15,16 @@ import (
 
 // updateLanes applies the user's requested number of lanes (parallel readers) to the resumed stream in component. If
 // the number cannot be changed now, it records a warning and keeps the checkpoint's value.
-func (n *Next) updateLanes(d Data, component Component) {
-	saved := &n.Sources[component.ID]
+func (r *Next) updateLanes(cfg Data, component Component) {
+	saved := &r.Sources[component.ID]
 	requested := component.Stream().Lanes
 	lanes := min(requested, len(component.Files)) // each lane needs a file
 	if lanes == 0 || lanes == saved.Lanes {       // unspecified or unchanged
 		return
 	}
-	advice := d.LaneChangeAdvice(component.ID) // "" if the number may change now
+	advice := cfg.LaneChangeAdvice(component.ID) // "" if the number may change now
 	if advice != "" {
-		n.Warnings.Notes = append(n.Warnings.Notes, fmt.Sprintf("%s continues to use the %d stream lanes from the saved state "+
+		r.Warnings.Notes = append(r.Warnings.Notes, fmt.Sprintf("%s continues to use the %d stream lanes from the saved state "+
 			"instead of the requested %d; to change the number of lanes, %s", component.Label(), saved.Lanes, requested, advice))
 		return
 	}
@@ -34,23 +34,23 @@ func (n *Next) updateLanes(d Data, component Component) {
 
 // applyLaneChanges returns stage updated to restart every stream whose number of parallel readers differs from that in
 // saved, the checkpoint's sources. If the new readers need the global batch divided into more slots, it also sets
-// stage.Split and updates n.Slots.
-func (n *Next) applyLaneChanges(d Data, saved []Source, stage sampler.EndlessStage) sampler.EndlessStage {
+// stage.Split and updates r.Slots.
+func (r *Next) applyLaneChanges(cfg Data, saved []Source, stage sampler.EndlessStage) sampler.EndlessStage {
 	var changedIDs []int
 	for id := range saved {
-		if n.Sources[id].Lanes != saved[id].Lanes {
+		if r.Sources[id].Lanes != saved[id].Lanes {
 			changedIDs = append(changedIDs, id)
 		}
 	}
-	factor := n.splitFactor(d, changedIDs)
-	newSlots := n.Slots * factor
+	factor := r.splitFactor(cfg, changedIDs)
+	newSlots := r.Slots * factor
 	stage.Restarts = changedIDs
 	// Until a stream is restarted, its files are divided among the run's initial slots. So if the run now has more
 	// slots than that, also restart the streams that this resume adds.
-	if newSlots > n.initialSlots() {
+	if newSlots > r.initialSlots() {
 		firstAddedID := len(saved)
-		for id := firstAddedID; id < len(n.Sources); id++ {
-			if isStream := n.Sources[id].Lanes > 0; isStream {
+		for id := firstAddedID; id < len(r.Sources); id++ {
+			if isStream := r.Sources[id].Lanes > 0; isStream {
 				stage.Restarts = append(stage.Restarts, id)
 			}
 		}
@@ -58,7 +58,7 @@ func (n *Next) applyLaneChanges(d Data, saved []Source, stage sampler.EndlessSta
 	if factor > 1 {
 		stage.Split = factor
 	}
-	n.Slots = newSlots
+	r.Slots = newSlots
 	return stage
 }
 
@@ -69,21 +69,21 @@ func (n *Next) applyLaneChanges(d Data, saved []Source, stage sampler.EndlessSta
 // It picks the smallest factor that makes the slot count a multiple of every new reader count or, failing that, the
 // largest that leaves each slot at least one row. For example, with 4 slots, a global batch size of 32 and 16 readers,
 // it returns 4.
-func (n *Next) splitFactor(d Data, changedIDs []int) int {
-	slotsDivideBatch := d.Global%n.Slots == 0
+func (r *Next) splitFactor(cfg Data, changedIDs []int) int {
+	slotsDivideBatch := cfg.Global%r.Slots == 0
 	isSuitable := func(slots int) bool {
-		if slotsDivideBatch && d.Global%slots != 0 { // the slots must keep dividing the global batch
+		if slotsDivideBatch && cfg.Global%slots != 0 { // the slots must keep dividing the global batch
 			return false
 		}
 		for _, id := range changedIDs {
-			if slots%n.Sources[id].Lanes != 0 {
+			if slots%r.Sources[id].Lanes != 0 {
 				return false
 			}
 		}
 		return true
 	}
 	factor := 1
-	for factor < d.Global/n.Slots && !isSuitable(n.Slots*factor) {
+	for factor < cfg.Global/r.Slots && !isSuitable(r.Slots*factor) {
 		factor++
 	}
 	return factor

@@ -23,34 +23,34 @@ const (
 //
 // With sequence packing, each rank takes only a few rows per step, so a large global batch implies many ranks. The
 // limit then scales as one lane per 8 rows of the global batch.
-func (d Data) laneLimit() int {
-	if d.Set.Keeps() { // packed rows keep columns such as images, so each lane may buffer hundreds of megabytes
-		return min(max(minLaneLimit, d.Global/8), bookmark.MaxLanes)
+func (cfg Data) laneLimit() int {
+	if cfg.Set.Keeps() { // packed rows keep columns such as images, so each lane may buffer hundreds of megabytes
+		return min(max(minLaneLimit, cfg.Global/8), bookmark.MaxLanes)
 	}
-	if d.Set.Packed() {
-		return min(max(defaultLaneLimit, d.Global/8), bookmark.MaxLanes)
+	if cfg.Set.Packed() {
+		return min(max(defaultLaneLimit, cfg.Global/8), bookmark.MaxLanes)
 	}
 	return defaultLaneLimit
 }
 
 // chooseLanes returns the number of lanes (parallel readers) for source, a stream being added to the run. slots is the
 // number of parts into which the global batch is divided.
-func (d Data) chooseLanes(source view.Source, slots int) int {
+func (cfg Data) chooseLanes(source view.Source, slots int) int {
 	s := source.Stream()
 	switch {
 	case s.Lanes > 0: // the user has specified the number
 		return min(s.Lanes, len(s.Files()))
-	case d.Order == "sequential":
+	case cfg.Order == "sequential":
 		return 1
 	}
 	totalWeight := 0
-	for _, other := range d.Sources() {
+	for _, other := range cfg.Sources() {
 		totalWeight += other.Weight
 	}
-	mixtureLimit := mixtureFactor * d.laneLimit()
+	mixtureLimit := mixtureFactor * cfg.laneLimit()
 	// The streams share that limit by weight. If it is 4*64, an eighth of the weight gets at most 32 lanes.
 	share := max(minLaneLimit, mixtureLimit*source.Weight/totalWeight)
-	return stream.ChooseLanes(s.Files(), slots, min(d.laneLimit(), share))
+	return stream.ChooseLanes(s.Files(), slots, min(cfg.laneLimit(), share))
 }
 
 // chooseSlots returns the number of slots (equal parts) into which a new run divides its global batch. This is normally
@@ -59,20 +59,20 @@ func (d Data) chooseLanes(source view.Source, slots int) int {
 //
 // If that number is not a multiple of each stream's preferred number of parallel readers, it returns the batch size
 // instead, giving one slot per row.
-func chooseSlots(d Data) int {
-	slots := min(d.Global, d.laneLimit())
-	if d.Order == "sequential" {
+func chooseSlots(cfg Data) int {
+	slots := min(cfg.Global, cfg.laneLimit())
+	if cfg.Order == "sequential" {
 		slots = 1
 	}
-	for d.Global%slots != 0 {
+	for cfg.Global%slots != 0 {
 		slots--
 	}
-	oneSlotPerRow := d.Global
-	for _, source := range d.Sources() {
+	oneSlotPerRow := cfg.Global
+	for _, source := range cfg.Sources() {
 		if source.Stream() == nil {
 			continue
 		}
-		preferredLanes := d.chooseLanes(source, oneSlotPerRow)
+		preferredLanes := cfg.chooseLanes(source, oneSlotPerRow)
 		if slots%preferredLanes != 0 {
 			return oneSlotPerRow
 		}

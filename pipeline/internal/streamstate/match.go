@@ -14,50 +14,50 @@ import (
 // ID is its index in the saved list of all sources that the run has ever had. In a ResumedRun, that list is n.Sources,
 // and n.Components collects the current sources.
 
-// matchSources pairs each data source in d with its entry in the checkpoint and checks that it can resume. Sources
+// matchSources pairs each data source in cfg with its entry in the checkpoint and checks that it can resume. Sources
 // without an entry are added to the run.
-func (n *Next) matchSources(d Data) error {
-	sources := d.Sources()
-	ids := n.findSavedIDs(d, sources)
+func (r *Next) matchSources(cfg Data) error {
+	sources := cfg.Sources()
+	ids := r.findSavedIDs(cfg, sources)
 	hasMovedUnnamedSource := false
 	for i, source := range sources {
 		var err error
 		if isNew := ids[i] < 0; isNew {
-			err = n.addSource(d, source)
+			err = r.addSource(cfg, source)
 		} else {
-			err = n.resumeSource(d, source, ids[i])
+			err = r.resumeSource(cfg, source, ids[i])
 		}
 		if err != nil {
 			return err
 		}
-		ids[i] = n.Components[i].ID // a new source has now received its ID
+		ids[i] = r.Components[i].ID // a new source has now received its ID
 		if source.Name == "" && ids[i] != i {
 			hasMovedUnnamedSource = true
 		}
 	}
-	// A source's name or index normally identifies it. If neither does, n.Mixed must list the IDs in mixture order.
-	n.Mixed = nil
+	// A source's name or index normally identifies it. If neither does, r.Mixed must list the IDs in mixture order.
+	r.Mixed = nil
 	if hasMovedUnnamedSource {
-		n.Mixed = ids
+		r.Mixed = ids
 	}
 	return nil
 }
 
 // findSavedIDs returns, for each of sources, the ID of the matching source in the checkpoint, or -1 if it is new.
-func (n *Next) findSavedIDs(d Data, sources []view.Source) []int {
+func (r *Next) findSavedIDs(cfg Data, sources []view.Source) []int {
 	ids := slices.Repeat([]int{-1}, len(sources))
 	// Each rule compares the current source i with the saved source id. Two named sources match only by name.
-	sameName := func(i, id int) bool { return sources[i].Name != "" && sources[i].Name == n.Sources[id].Name }
-	oneUnnamed := func(i, id int) bool { return sources[i].Name == "" || n.Sources[id].Name == "" }
-	samePath := func(i, id int) bool { return oneUnnamed(i, id) && pathOf(sources[i]) == n.Sources[id].Path }
-	sameData := func(i, id int) bool { return oneUnnamed(i, id) && n.hasSameData(d, sources[i], id) }
+	sameName := func(i, id int) bool { return sources[i].Name != "" && sources[i].Name == r.Sources[id].Name }
+	oneUnnamed := func(i, id int) bool { return sources[i].Name == "" || r.Sources[id].Name == "" }
+	samePath := func(i, id int) bool { return oneUnnamed(i, id) && pathOf(sources[i]) == r.Sources[id].Path }
+	sameData := func(i, id int) bool { return oneUnnamed(i, id) && r.hasSameData(cfg, sources[i], id) }
 	samePathAndData := func(i, id int) bool { return samePath(i, id) && sameData(i, id) }
-	samePosition := func(i, id int) bool { return i == id && sources[i].Name == "" && n.Sources[id].Name == "" }
+	samePosition := func(i, id int) bool { return i == id && sources[i].Name == "" && r.Sources[id].Name == "" }
 
 	// Apply the rules from the most reliable to the least.
 	for _, matches := range []func(i, id int) bool{sameName, samePathAndData, sameData, samePath, samePosition} {
 		for i := range sources {
-			for id := range n.Sources {
+			for id := range r.Sources {
 				bothUnmatched := ids[i] < 0 && !slices.Contains(ids, id)
 				if bothUnmatched && matches(i, id) {
 					ids[i] = id
@@ -70,48 +70,48 @@ func (n *Next) findSavedIDs(d Data, sources []view.Source) []int {
 
 // hasSameData reports whether source appears to hold the same data as the checkpointed source with the given ID.
 // Streams are compared by file names and sizes, and other datasets by row count and settings.
-func (n *Next) hasSameData(d Data, source view.Source, id int) bool {
-	saved := n.Sources[id]
+func (r *Next) hasSameData(cfg Data, source view.Source, id int) bool {
+	saved := r.Sources[id]
 	if s := source.Stream(); s != nil {
 		return saved.Listing != nil && saved.Listing.matches(makeNamesRelative(commonFolder(s.Files()), s.Files()))
 	}
-	properties, _ := d.describeSource(source, n.initialSlots(), saved.AutoLanes) // addSource or resumeSource reports the error later
+	properties, _ := cfg.describeSource(source, r.initialSlots(), saved.AutoLanes) // addSource or resumeSource reports the error later
 	return properties == saved.Facts
 }
 
 // resumeSource checks that source is compatible with the checkpointed source with the given ID, and appends it to
-// n.Components.
-func (n *Next) resumeSource(d Data, source view.Source, id int) error {
-	saved := &n.Sources[id]
+// r.Components.
+func (r *Next) resumeSource(cfg Data, source view.Source, id int) error {
+	saved := &r.Sources[id]
 	saved.Name = cmp.Or(source.Name, saved.Name)
-	properties, err := d.describeSource(source, n.initialSlots(), saved.AutoLanes)
+	properties, err := cfg.describeSource(source, r.initialSlots(), saved.AutoLanes)
 	if err != nil {
 		return err
 	}
-	if err := n.updateProperties(source, saved, properties); err != nil {
+	if err := r.updateProperties(source, saved, properties); err != nil {
 		return err
 	}
 	if path := pathOf(source); path != saved.Path {
-		n.Warnings.Notes = append(n.Warnings.Notes, fmt.Sprintf("the path of a source has changed from %s to %s since the state "+
+		r.Warnings.Notes = append(r.Warnings.Notes, fmt.Sprintf("the path of a source has changed from %s to %s since the state "+
 			"was saved; resuming on the assumption that the data was moved", saved.Path, path))
 	}
 	component := Component{Source: source, ID: id}
 	if s := source.Stream(); s != nil {
 		component.Folder = saved.Listing.baseDirectory(s.Files())
 		currentFiles := makeNamesRelative(component.Folder, s.Files())
-		if component.Files, err = n.originalFiles(source, saved, currentFiles); err != nil {
+		if component.Files, err = r.originalFiles(source, saved, currentFiles); err != nil {
 			return err
 		}
-		n.updateLanes(d, component)
+		r.updateLanes(cfg, component)
 	}
-	n.Components = append(n.Components, component)
+	r.Components = append(r.Components, component)
 	return nil
 }
 
 // updateProperties compares properties, a description of source's current settings, with the description in saved. If
 // only the packed length or Packing.TooLong differs, it records the change and updates saved. Any other difference is
 // an error.
-func (n *Next) updateProperties(source view.Source, saved *Source, properties string) error {
+func (r *Next) updateProperties(source view.Source, saved *Source, properties string) error {
 	if properties == saved.Facts {
 		return nil
 	}
@@ -122,14 +122,14 @@ func (n *Next) updateProperties(source view.Source, saved *Source, properties st
 			"restore the original settings. %s", source.Label(), saved.Facts, properties, newSourceAdvice)
 	}
 	if old.PackedLength() != current.PackedLength() {
-		n.Changes = append(n.Changes, fmt.Sprintf("the packed length of %s changed from %d to %d",
+		r.Changes = append(r.Changes, fmt.Sprintf("the packed length of %s changed from %d to %d",
 			source.Label(), old.PackedLength(), current.PackedLength()))
 		if saved.FirstLength == 0 { // this is the first change, so the saved length is the original one
 			saved.FirstLength = old.PackedLength()
 		}
 	}
 	if old.DropsLong() != current.DropsLong() {
-		n.Changes = append(n.Changes, fmt.Sprintf("the Packing.TooLong setting of %s has changed", source.Label()))
+		r.Changes = append(r.Changes, fmt.Sprintf("the Packing.TooLong setting of %s has changed", source.Label()))
 		saved.Repacked = true
 	}
 	saved.Facts = properties

@@ -25,31 +25,31 @@ type Next struct {
 	Warnings runstate.Warnings
 }
 
-// Resume restores a run from the checkpointed position c, using the current dataset and options in d. s must be the
+// Resume restores a run from the checkpointed position c, using the current dataset and options in cfg. s must be the
 // state parsed from c, and is not modified.
-func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
-	n := Next{Run: Run{State: s}}
-	n.Sources = slices.Clone(s.Sources)
-	n.Stages = slices.Clone(s.Stages)
+func (s State) Continue(cfg Data, c sampler.Cursor) (Next, error) {
+	r := Next{Run: Run{State: s}}
+	r.Sources = slices.Clone(s.Sources)
+	r.Stages = slices.Clone(s.Stages)
 	at, err := s.positionOf(c)
 	if err != nil {
-		return n, err
+		return r, err
 	}
-	if err := n.matchSources(d); err != nil {
-		return n, err
+	if err := r.matchSources(cfg); err != nil {
+		return r, err
 	}
-	newStage := n.currentStage(d)
-	mixChanged := n.recordMixChanges(newStage, d.epochLength())
-	newStage = n.applyLaneChanges(d, s.Sources, newStage)
-	if isEndless := d.epochLength() == 0; isEndless && at.epoch() > 0 {
-		return n, errors.New("the state was saved after the first epoch had ended, but the current stream is endless " +
+	newStage := r.currentStage(cfg)
+	mixChanged := r.recordMixChanges(newStage, cfg.epochLength())
+	newStage = r.applyLaneChanges(cfg, s.Sources, newStage)
+	if isEndless := cfg.epochLength() == 0; isEndless && at.epoch() > 0 {
+		return r, errors.New("the state was saved after the first epoch had ended, but the current stream is endless " +
 			"and has no later epochs; set an epoch length for the stream, as in the saved run")
 	}
-	n.Length = d.epochLength() // until here, n.Length was the saved epoch length
-	at = n.updateStages(d, c.Tail, newStage, at, mixChanged)
-	step := n.lastStage().Step(d.Global, at)
-	n.At = runstate.EpochPosition{Epoch: at.epoch(), Position: step * d.Global}
-	return n, nil
+	r.Length = cfg.epochLength() // until here, r.Length was the saved epoch length
+	at = r.updateStages(cfg, c.Tail, newStage, at, mixChanged)
+	step := r.lastStage().Step(cfg.Global, at)
+	r.At = runstate.EpochPosition{Epoch: at.epoch(), Position: step * cfg.Global}
+	return r, nil
 }
 
 // position is an (epoch, rows consumed in that epoch) pair. It is an array for compatibility with sampler.EndlessStage.
@@ -85,22 +85,22 @@ func (s State) positionOf(c sampler.Cursor) (position, error) {
 }
 
 // allowsBatchSize reports whether the run's most recent sampling settings support the given global batch size.
-func (s State) allowsBatchSize(global int) bool {
+func (s State) allowsBatchSize(batchSize int) bool {
 	if last := s.lastStage(); hasFixedBatchSize(last) {
-		return global == last.Global
+		return batchSize == last.Global
 	}
-	return global%s.Slots == 0 // the batch must divide into s.Slots equal shares
+	return batchSize%s.Slots == 0 // the batch must divide into s.Slots equal shares
 }
 
 // recordMixChanges compares the mixture weights in newStage and the epoch length newLength with the checkpoint's,
-// describes the differences in n.Changes and reports whether there are any. Rescaled weights, such as [1, 2] and [2,
-// 4], count as different but are not added to n.Changes.
-func (n *Next) recordMixChanges(newStage sampler.EndlessStage, newLength int) (differ bool) {
-	savedLength := n.Length
-	saved := n.mix(n.lastStage(), savedLength)
-	current := n.mix(newStage, newLength)
-	n.Changes = append(n.Changes, saved.Changes(current)...)
-	return savedLength != newLength || !slices.Equal(n.weights(n.lastStage()), newStage.Weights)
+// describes the differences in r.Changes and reports whether there are any. Rescaled weights, such as [1, 2] and [2,
+// 4], count as different but are not added to r.Changes.
+func (r *Next) recordMixChanges(newStage sampler.EndlessStage, newLength int) (differ bool) {
+	savedLength := r.Length
+	saved := r.mix(r.lastStage(), savedLength)
+	current := r.mix(newStage, newLength)
+	r.Changes = append(r.Changes, saved.Changes(current)...)
+	return savedLength != newLength || !slices.Equal(r.weights(r.lastStage()), newStage.Weights)
 }
 
 // mix builds a runstate.Mix from the mixture weights in stage and the given epoch length, where 0 means unlimited.

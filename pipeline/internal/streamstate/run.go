@@ -38,22 +38,22 @@ type Component struct {
 	Folder string
 }
 
-// New returns the initial state of a training run over the dataset in d.
-func New(d Data) (Run, error) {
-	r := Run{State: State{Slots: chooseSlots(d)}}
-	for _, source := range d.Sources() {
-		if err := r.addSource(d, source); err != nil {
+// New returns the initial state of a training run over the dataset in cfg.
+func New(cfg Data) (Run, error) {
+	r := Run{State: State{Slots: chooseSlots(cfg)}}
+	for _, source := range cfg.Sources() {
+		if err := r.addSource(cfg, source); err != nil {
 			return r, err
 		}
 	}
-	r.Length = d.epochLength()
-	r.Stages = []sampler.EndlessStage{r.currentStage(d)}
+	r.Length = cfg.epochLength()
+	r.Stages = []sampler.EndlessStage{r.currentStage(cfg)}
 	return r, nil
 }
 
 // addSource registers source with the run under the next free ID. It appends the description to be checkpointed to
 // r.Sources, and the open source to r.Components.
-func (r *Run) addSource(d Data, source view.Source) (err error) {
+func (r *Run) addSource(cfg Data, source view.Source) (err error) {
 	added := Source{Name: source.Name, Path: pathOf(source)}
 	component := Component{Source: source, ID: len(r.Sources)}
 	if s := source.Stream(); s != nil {
@@ -61,15 +61,15 @@ func (r *Run) addSource(d Data, source view.Source) (err error) {
 		component.Files = makeNamesRelative(component.Folder, s.Files()) // makes the names relative
 		// To fill its rows, packing may merge shuffle windows, unless the user has chosen a window size.
 		added.FullRows = s.Packed() && s.Window == 0
-		added.Lanes = d.chooseLanes(source, r.Slots)
+		added.Lanes = cfg.chooseLanes(source, r.Slots)
 		// The more sources there are, the less space each file list digest gets.
-		added.Listing = newFileListDigest(component.Files, cellsPerDigest(len(d.Sources())))
+		added.Listing = newFileListDigest(component.Files, cellsPerDigest(len(cfg.Sources())))
 		added.Listing.Folder = component.Folder
 	} else {
 		// An indexed dataset has lanes only with the order "streaming:auto". Save them, so that a resume uses the same.
-		added.AutoLanes = d.indexedData(source, r.initialSlots()).ChooseLanes()
+		added.AutoLanes = cfg.indexedSourceConfig(source, r.initialSlots()).ChooseLanes()
 	}
-	if added.Facts, err = d.describeSource(source, r.initialSlots(), added.AutoLanes); err != nil {
+	if added.Facts, err = cfg.describeSource(source, r.initialSlots(), added.AutoLanes); err != nil {
 		return err
 	}
 	r.Sources = append(r.Sources, added)
@@ -78,20 +78,20 @@ func (r *Run) addSource(d Data, source view.Source) (err error) {
 }
 
 // epochLength returns the number of rows per epoch before DropLast is applied, or 0 if the dataset is endless.
-func (d Data) epochLength() int {
-	if d.Set.Endless() {
+func (cfg Data) epochLength() int {
+	if cfg.Set.Endless() {
 		return 0
 	}
-	return d.Set.Len()
+	return cfg.Set.Len()
 }
 
 // currentStage returns a stage (a period of the run with fixed settings) with the current mixture weights and epoch
 // length, leaving its start unset. With DropLast, the length is rounded down to whole steps. No rows are lost, because
 // the next epoch reads them.
-func (r *Run) currentStage(d Data) sampler.EndlessStage {
-	s := sampler.EndlessStage{Length: d.Set.Len(), Weights: make([]int, len(r.Sources))}
-	if d.DropLast && !d.Set.Endless() && s.Length >= d.Global {
-		s.Length -= s.Length % d.Global
+func (r *Run) currentStage(cfg Data) sampler.EndlessStage {
+	s := sampler.EndlessStage{Length: cfg.Set.Len(), Weights: make([]int, len(r.Sources))}
+	if cfg.DropLast && !cfg.Set.Endless() && s.Length >= cfg.Global {
+		s.Length -= s.Length % cfg.Global
 	}
 	for _, component := range r.Components {
 		s.Weights[component.ID] = component.Weight
@@ -101,8 +101,8 @@ func (r *Run) currentStage(d Data) sampler.EndlessStage {
 
 // Order builds the run's sampling order. The order has an entry for every source ID, including sources that have been
 // removed.
-func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
-	o := &sampler.Endless{Name: r.encode(), Slots: r.Slots, Global: d.Global, Stages: r.Stages}
+func (r Run) Order(cfg Data) (_ *sampler.Endless, err error) {
+	o := &sampler.Endless{Name: r.encode(), Slots: r.Slots, Global: cfg.Global, Stages: r.Stages}
 	for _, source := range r.Sources {
 		o.Sources = append(o.Sources, sampler.EndlessSource{Lanes: source.Lanes})
 	}
@@ -115,7 +115,7 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 			continue
 		}
 		// An indexed dataset that is being read needs a sampling order of its own.
-		indexed := d.indexedData(component.Source, r.initialSlots())
+		indexed := cfg.indexedSourceConfig(component.Source, r.initialSlots())
 		if source.Order, err = indexed.OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
 			return nil, err
 		}
@@ -123,9 +123,9 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 	return o, o.Validate()
 }
 
-// indexedData returns the settings for building the sampling order of source, a random-access dataset that is mixed
+// indexedSourceConfig returns the settings for building the sampling order of source, a random-access dataset that is mixed
 // with streams. Each slot (fixed part of the global batch) takes rows from that order, so slots serves as its global
 // batch size.
-func (d Data) indexedData(source view.Source, slots int) runstate.Data {
-	return runstate.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
+func (cfg Data) indexedSourceConfig(source view.Source, slots int) runstate.Data {
+	return runstate.Data{Set: source.Set, Order: cfg.Order, Global: slots, World: min(cfg.World, slots)}
 }

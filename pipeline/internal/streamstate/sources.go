@@ -92,13 +92,13 @@ func pathOf(source view.Source) string { return source.Paths()[0] }
 // describeSource returns the description of source that a checkpoint stores to detect changes. For a stream, it lists
 // the settings. For an indexed dataset, it contains the row count and a checksum of the settings and the sampling
 // order, which is built from slots and autoLanes.
-func (d Data) describeSource(source view.Source, slots int, autoLanes []int) (string, error) {
+func (cfg Data) describeSource(source view.Source, slots int, autoLanes []int) (string, error) {
 	properties := strings.Join(source.Facts(), ", ")
 	if source.Stream() == nil {
-		order, err := d.indexedData(source, slots).OrderWith(autoLanes)
+		order, err := cfg.indexedSourceConfig(source, slots).OrderWith(autoLanes)
 		return fmt.Sprintf("%d rows in the order %.4x", source.Rows(), sha256.Sum256(fmt.Append(nil, properties, order))), err
 	}
-	if d.Order == "sequential" {
+	if cfg.Order == "sequential" {
 		properties += ", not shuffled"
 	}
 	return properties, nil

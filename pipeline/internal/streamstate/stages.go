@@ -27,49 +27,49 @@ func hasFixedBatchSize(stage sampler.EndlessStage) bool { return stage.Global > 
 // updateStages appends newStage to the run's history of settings, unless the settings are unchanged and the last stage
 // supports the current batch size. pos is the checkpointed position, and mixChanged indicates that the mixture weights
 // or the epoch length have changed. It returns the position of the next step.
-func (n *Next) updateStages(d Data, tail sampler.Tail, newStage sampler.EndlessStage, pos position, mixChanged bool) position {
-	last := n.lastStage()
+func (r *Next) updateStages(cfg Data, tail sampler.Tail, newStage sampler.EndlessStage, pos position, mixChanged bool) position {
+	last := r.lastStage()
 	sameSettings := !mixChanged && newStage.Length == last.Length && !newStage.Renumbers()
 	// If alignStartRow moves the start forward to a whole step, only a new stage can record that jump.
-	needsNoRounding := d.alignStartRow(tail, pos.row()) == pos.row()
-	sameFixedBatchSize := last.Global == d.Global
+	needsNoRounding := cfg.alignStartRow(tail, pos.row()) == pos.row()
+	sameFixedBatchSize := last.Global == cfg.Global
 	if sameSettings && sameFixedBatchSize && needsNoRounding {
 		return pos // the last stage continues
 	}
-	if n.lastStageIsUnused(pos) {
+	if r.canUndoLastStage(pos) {
 		// For example, a run was resumed with a new batch size, and saved again before its first step. Undo
 		// that resume, and decide as if it had never happened.
-		previousEnd := n.removeLastStage()
-		weightsChanged := !slices.Equal(n.weights(n.lastStage()), newStage.Weights)
-		return n.updateStages(d, tail, newStage, previousEnd, weightsChanged)
+		previousEnd := r.removeLastStage()
+		weightsChanged := !slices.Equal(r.weights(r.lastStage()), newStage.Weights)
+		return r.updateStages(cfg, tail, newStage, previousEnd, weightsChanged)
 	}
-	newStage = n.setStageStart(d, tail, newStage, pos)
+	newStage = r.setStageStart(cfg, tail, newStage, pos)
 	neitherIsFixed := !hasFixedBatchSize(last) && !hasFixedBatchSize(newStage)
 	if sameSettings && neitherIsFixed {
 		return pos // the last stage continues, because newStage would serve the same batch sizes
 	}
-	n.appendStage(newStage, pos)
+	r.appendStage(newStage, pos)
 	return newStage.From
 }
 
-// lastStageIsUnused reports whether the run's most recent change of settings can be undone when resuming at pos. The
+// canUndoLastStage reports whether the run's most recent change of settings can be undone when resuming at pos. The
 // change must have set a fixed batch size in the current epoch, with no step taken since and no stream restarted.
-func (n *Next) lastStageIsUnused(pos position) bool {
-	last := n.lastStage()
-	if len(n.Stages) < 2 || last.Renumbers() { // a change of the lanes or slots cannot be undone
+func (r *Next) canUndoLastStage(pos position) bool {
+	last := r.lastStage()
+	if len(r.Stages) < 2 || last.Renumbers() { // a change of the lanes or slots cannot be undone
 		return false
 	}
-	previous := n.Stages[len(n.Stages)-2]
+	previous := r.Stages[len(r.Stages)-2]
 	addedInThisEpoch := position(previous.To).epoch() == pos.epoch()
 	isEmpty := last.From == pos
 	return hasFixedBatchSize(last) && isEmpty && addedInThisEpoch
 }
 
-// removeLastStage undoes the run's most recent change of settings by removing the last element of n.Stages. It clears
+// removeLastStage undoes the run's most recent change of settings by removing the last element of r.Stages. It clears
 // the end position of the preceding stage and returns the old value.
-func (n *Next) removeLastStage() (previousEnd position) {
-	n.Stages = n.Stages[:len(n.Stages)-1]
-	previous := &n.Stages[len(n.Stages)-1]
+func (r *Next) removeLastStage() (previousEnd position) {
+	r.Stages = r.Stages[:len(r.Stages)-1]
+	previous := &r.Stages[len(r.Stages)-1]
 	previousEnd = previous.To
 	previous.To = position{}
 	return previousEnd
@@ -77,11 +77,11 @@ func (n *Next) removeLastStage() (previousEnd position) {
 
 // setStageStart returns stage with From set to the first valid starting position at or after pos. It also sets
 // stage.Global if the stage can support only the current batch size.
-func (n *Next) setStageStart(d Data, tail sampler.Tail, stage sampler.EndlessStage, pos position) sampler.EndlessStage {
+func (r *Next) setStageStart(cfg Data, tail sampler.Tail, stage sampler.EndlessStage, pos position) sampler.EndlessStage {
 	startRow := pos.row()
-	if n.needsFixedBatchSize(d, tail, stage, pos.row()) {
-		stage.Global = d.Global
-		startRow = d.alignStartRow(tail, pos.row())
+	if r.needsFixedBatchSize(cfg, tail, stage, pos.row()) {
+		stage.Global = cfg.Global
+		startRow = cfg.alignStartRow(tail, pos.row())
 	}
 	if startRow < stage.Length {
 		stage.From = position{pos.epoch(), startRow}
@@ -92,13 +92,13 @@ func (n *Next) setStageStart(d Data, tail sampler.Tail, stage sampler.EndlessSta
 }
 
 // needsFixedBatchSize reports whether newStage must be restricted to the current global batch size if it starts at the
-// given row. That is necessary if the batch size is not a multiple of n.Slots, or if the stage would start at a row
+// given row. That is necessary if the batch size is not a multiple of r.Slots, or if the stage would start at a row
 // that is not a multiple of the batch size.
-func (n *Next) needsFixedBatchSize(d Data, tail sampler.Tail, newStage sampler.EndlessStage, row int) bool {
-	if d.Global%n.Slots != 0 {
+func (r *Next) needsFixedBatchSize(cfg Data, tail sampler.Tail, newStage sampler.EndlessStage, row int) bool {
+	if cfg.Global%r.Slots != 0 {
 		return true
 	}
-	if row%d.Global == 0 {
+	if row%cfg.Global == 0 {
 		return false
 	}
 	// The row is not a multiple of the batch size, such as row 40 with a global batch size of 32.
@@ -106,20 +106,20 @@ func (n *Next) needsFixedBatchSize(d Data, tail sampler.Tail, newStage sampler.E
 		return true
 	}
 	// If the epoch is over, the next step starts at row 0 of the next epoch, which suits any batch size.
-	epochHasRowsLeft := row < n.epochEnd(d, tail, newStage.Length)
+	epochHasRowsLeft := row < r.epochEnd(cfg, tail, newStage.Length)
 	return epochHasRowsLeft
 }
 
 // epochEnd returns the row at which an epoch of the given length is considered finished. This is normally length. If
 // tail is sampler.Drop and the batch size is not fixed, it excludes the final rows that cannot be divided evenly among
 // the ranks.
-func (n *Next) epochEnd(d Data, tail sampler.Tail, length int) int {
-	if tail != sampler.Drop || hasFixedBatchSize(n.lastStage()) {
+func (r *Next) epochEnd(cfg Data, tail sampler.Tail, length int) int {
+	if tail != sampler.Drop || hasFixedBatchSize(r.lastStage()) {
 		return length
 	}
 	// For example, 43 rows in batches of 32 end with a step of 11 rows. 4 ranks drop 3 of them, so the end is row 40.
-	lastStepRows := length % d.Global
-	droppedRows := lastStepRows % max(1, d.World)
+	lastStepRows := length % cfg.Global
+	droppedRows := lastStepRows % max(1, cfg.World)
 	return length - droppedRows
 }
 
@@ -128,23 +128,23 @@ func (n *Next) epochEnd(d Data, tail sampler.Tail, length int) int {
 // If an epoch's last step may be dropped or is split for gradient accumulation, it must have the same size in every
 // epoch, so row is rounded up to a multiple of the global batch size. This shortens the current epoch but skips no
 // data, because each source continues where it left off.
-func (d Data) alignStartRow(tail sampler.Tail, row int) int {
-	needsFixedLastStep := d.DropLast || d.Accumulates || tail == sampler.Drop
-	if d.Set.Endless() || !needsFixedLastStep {
+func (cfg Data) alignStartRow(tail sampler.Tail, row int) int {
+	needsFixedLastStep := cfg.DropLast || cfg.Accumulates || tail == sampler.Drop
+	if cfg.Set.Endless() || !needsFixedLastStep {
 		return row
 	}
-	return intmath.CeilDiv(row, d.Global) * d.Global
+	return intmath.CeilDiv(row, cfg.Global) * cfg.Global
 }
 
 // appendStage records a change of settings by ending the run's last stage at lastEnd and appending newStage. If the
 // last stage read no rows and restarted no streams, newStage replaces it instead.
-func (n *Next) appendStage(newStage sampler.EndlessStage, lastEnd position) {
-	last := &n.Stages[len(n.Stages)-1]
+func (r *Next) appendStage(newStage sampler.EndlessStage, lastEnd position) {
+	last := &r.Stages[len(r.Stages)-1]
 	hasEffect := lastEnd != last.From || last.Renumbers()
 	if !hasEffect {
 		*last = newStage
 		return
 	}
 	last.To = lastEnd
-	n.Stages = append(n.Stages, newStage)
+	r.Stages = append(r.Stages, newStage)
 }

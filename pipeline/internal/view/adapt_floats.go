@@ -48,7 +48,7 @@ func deferFloatWarnings(opts *shards.Options) {
 // markAsFloat marks the named column for conversion to floating point in each source whose Options.Types requests it.
 // It reports whether any source was newly marked.
 func (r *Reader) markAsFloat(column string) (changed bool) {
-	for _, t := range r.typedTables() {
+	for _, t := range r.tablesWithSchema() {
 		changed = t.markAsFloat(column) || changed
 	}
 	return changed
@@ -89,7 +89,7 @@ func (r *Reader) floatConversionAdvice(t *sourceTable, got, want shards.Column) 
 // warnUnconvertedFloats warns about each column that was not converted to the floating-point type requested in
 // Options.Types.
 func (r *Reader) warnUnconvertedFloats() {
-	for _, t := range r.typedTables() {
+	for _, t := range r.tablesWithSchema() {
 		for _, c := range t.Columns() {
 			name := t.requestedTypes[c.Name]
 			want, isFloat := floatTypes[name]

@@ -18,7 +18,7 @@ type flatField struct {
 // markForNesting arranges for a flattened column, such as "meta.author", to be merged back into its parent column
 // ("meta") in every source that stores it flattened. It reports whether any source was affected.
 func (r *Reader) markForNesting(column string) (changed bool) {
-	tables := r.typedTables()
+	tables := r.tablesWithSchema()
 	top := topLevelColumn(tables, column)
 	fieldsByTable, ok := r.rebuildableFields(tables, top)
 	if !ok {

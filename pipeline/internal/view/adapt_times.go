@@ -23,7 +23,7 @@ type tableWithUnits struct {
 // chooseTimeScales computes the factors that convert each source's time columns to the finest unit used by any source.
 // It does nothing if each value is serialized along with its unit.
 func (r *Reader) chooseTimeScales() error {
-	tables := slices.DeleteFunc(r.typedTables(), (*sourceTable).isTransformed) // a transform chooses its own units
+	tables := slices.DeleteFunc(r.tablesWithSchema(), (*sourceTable).isTransformed) // a transform chooses its own units
 	if r.encodesValues || len(tables) < 2 {
 		return nil
 	}
@@ -31,7 +31,7 @@ func (r *Reader) chooseTimeScales() error {
 	for i, t := range tables {
 		sources[i] = tableWithUnits{sourceTable: t, units: t.batchTraits().Units}
 	}
-	finest := finestSources(sources)
+	finest := finestSourceByColumn(sources)
 	for _, column := range slices.Sorted(maps.Keys(finest)) {
 		for _, source := range sources {
 			if err := r.chooseTimeScale(column, source, finest[column]); err != nil {
@@ -42,8 +42,8 @@ func (r *Reader) chooseTimeScales() error {
 	return nil
 }
 
-// finestSources maps the name of each time column to the source that stores it at the highest resolution.
-func finestSources(sources []tableWithUnits) map[string]tableWithUnits {
+// finestSourceByColumn maps the name of each time column to the source that stores it at the highest resolution.
+func finestSourceByColumn(sources []tableWithUnits) map[string]tableWithUnits {
 	finest := map[string]tableWithUnits{}
 	for _, source := range sources {
 		for column, unit := range source.units {

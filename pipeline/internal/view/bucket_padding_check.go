@@ -51,11 +51,11 @@ func (c runCounts) looksLikePadding(inspectedRows int) bool {
 
 // inspect calls warn if the rows in tokens appear to have been padded by the tokenizer. The message begins with source.
 // A detector warns at most once.
-func (c *paddingDetector) inspect(tokens listColumn, source string, warn func(string)) {
+func (d *paddingDetector) inspect(tokens listColumn, source string, warn func(string)) {
 	if !isIntegerList(shards.Column{Field: tokens.Field, Kind: "number"}) {
 		return
 	}
-	if run, found := c.findPadding(tokens); found {
+	if run, found := d.findPadding(tokens); found {
 		warn(fmt.Sprintf("%s: column %q appears to be padded already (rows of %d tokens %s with repeats of token %d), "+
 			"but the generated attention_mask marks that padding as real tokens; "+
 			"tokenize without padding, or include the tokenizer's attention_mask column",
@@ -65,28 +65,28 @@ func (c *paddingDetector) inspect(tokens listColumn, source string, warn func(st
 
 // findPadding updates the counts of tokens that repeat at the start or end of a row. If a repetition has become
 // frequent enough to look like padding, it returns that repetition and true.
-func (c *paddingDetector) findPadding(tokens listColumn) (run runKey, found bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.done {
+func (d *paddingDetector) findPadding(tokens listColumn) (run runKey, found bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.done {
 		return run, false
 	}
-	if c.runs == nil {
-		c.runs = map[runKey]runCounts{}
+	if d.runs == nil {
+		d.runs = map[runKey]runCounts{}
 	}
-	c.rows += tokens.Rows
-	c.done = c.rows >= maxPaddingDetectorRows
+	d.rows += tokens.Rows
+	d.done = d.rows >= maxPaddingDetectorRows
 	for row := range tokens.Rows {
 		for _, edge := range [...]string{"end", "begin"} {
 			key, length := repeatedTokenAt(tokens.Row(row), edge)
 			if length == 0 {
 				continue
 			}
-			counts := c.runs[key]
+			counts := d.runs[key]
 			counts = runCounts{rows: counts.rows + 1, tokens: counts.tokens + length, longest: max(counts.longest, length)}
-			c.runs[key] = counts
-			if counts.looksLikePadding(c.rows) {
-				c.done = true
+			d.runs[key] = counts
+			if counts.looksLikePadding(d.rows) {
+				d.done = true
 				return key, true
 			}
 		}

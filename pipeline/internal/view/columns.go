@@ -20,12 +20,12 @@ type columnMismatchError struct {
 	column string
 }
 
-func (c columnMismatchError) Unwrap() error { return c.error }
+func (e columnMismatchError) Unwrap() error { return e.error }
 
 // matchColumns checks that all tables have compatible columns and appends the merged schema to r.Columns. It records
 // the position of each column in the tables' columnMap fields. Columns for which skip returns true are ignored.
 func (r *Reader) matchColumns(skip func(t *sourceTable, name string) bool) error {
-	tables := r.typedTables() // all but streams of opaque bytes, which have no columns
+	tables := r.tablesWithSchema() // all but streams of opaque bytes, which have no columns
 	m := columnMatcher{
 		reader:           r,
 		skip:             skip,

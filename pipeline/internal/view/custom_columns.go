@@ -71,7 +71,7 @@ func (s *Set) chooseRowsToInspect(tableCount int) {
 
 // inferSchema determines the dataset's columns by reading one row at a time until a read succeeds.
 func (s *customSource) inferSchema(opts shards.Options) error {
-	attempts := s.readAttempts(opts.SkipBad, s.firstRows)
+	attempts := s.schemaProbeRows(opts.SkipBad, s.firstRows)
 	if noRowIsSelected := len(s.firstRows) == 0; noRowIsSelected {
 		// This default does not affect the attempts. It is for later checks of the columns, which read firstRows.
 		s.firstRows = rowRange(0, min(s.rows, 1024))
@@ -92,10 +92,10 @@ func (s *customSource) inferSchema(opts shards.Options) error {
 	return fmt.Errorf("pipeline: failed to determine the columns of the dataset: %w", firstErr)
 }
 
-// readAttempts returns the row indices to request in each attempt to infer the dataset's schema. Because up to skipBad
+// schemaProbeRows returns the row indices to request in each attempt to infer the dataset's schema. Because up to skipBad
 // rows may be unreadable, it lists the first skipBad+1 rows of selected, followed by the same number from the start of
 // the dataset.
-func (s *customSource) readAttempts(skipBad int, selected []int) [][]int {
+func (s *customSource) schemaProbeRows(skipBad int, selected []int) [][]int {
 	if s.rows == 0 {
 		return [][]int{nil} // read empty data once, without any rows
 	}
@@ -136,7 +136,7 @@ func (r *Reader) inferCustomKinds() {
 		if !t.isCustom() {
 			continue
 		}
-		for _, other := range r.typedTables() {
+		for _, other := range r.tablesWithSchema() {
 			t.copyKindsFrom(other)
 		}
 	}

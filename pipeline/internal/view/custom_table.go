@@ -158,13 +158,13 @@ func tableToInspect(t Table) Table {
 // firstRowsTable is a Table of the first selected rows of custom data, numbered from 0.
 type firstRowsTable struct{ *customTable }
 
-func (h firstRowsTable) Len() int { return len(h.firstRows) }
+func (t firstRowsTable) Len() int { return len(t.firstRows) }
 
-func (h firstRowsTable) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	rows := rowsAt(h.firstRows, step.Samples) // if firstRows is [40 7 12], sample 1 is row 7 of the data
-	return h.limit.call(ctx, h.customTable.Read, rows)
+func (t firstRowsTable) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	rows := rowsAt(t.firstRows, step.Samples) // if firstRows is [40 7 12], sample 1 is row 7 of the data
+	return t.limit.call(ctx, t.customTable.Read, rows)
 }
 
-func (h firstRowsTable) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
-	return h.readLengths(ctx, column, h.firstRows[first:end], ignoreBadRow)
+func (t firstRowsTable) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
+	return t.readLengths(ctx, column, t.firstRows[first:end], ignoreBadRow)
 }

@@ -101,7 +101,7 @@ func (s *Set) nextEligible(start int) int {
 	case s.positiveWeightSamples != nil:
 		return s.nextEligibleInWeighted(start)
 	case s.children != nil:
-		return s.nextEligibleInJoin(start)
+		return s.nextEligibleInChildren(start)
 	}
 	return start // an epoch reads every sample of such a set; held-out rows are not among its samples
 }
@@ -120,9 +120,9 @@ func (s *Set) nextEligibleInWeighted(start int) int {
 	return skipping.None
 }
 
-// nextEligibleInJoin returns the first sample at or after start that can appear in an epoch of a mixed or concatenated
+// nextEligibleInChildren returns the first sample at or after start that can appear in an epoch of a mixed or concatenated
 // dataset, or skipping.None if there is no such sample.
-func (s *Set) nextEligibleInJoin(start int) int {
+func (s *Set) nextEligibleInChildren(start int) int {
 	for i := intervalIndex(s.childStarts, start); i < len(s.children); i++ {
 		if s.weights != nil && s.weights[i] == 0 {
 			continue

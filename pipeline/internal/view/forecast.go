@@ -75,17 +75,17 @@ func (t tableRows) rowsForStep(stepOffset int) []int {
 
 // stepsForTable returns a function that iterates over an epoch's training steps, omitting the first skip. Each step
 // lists only the rows it needs from t.
-func (f *prefetchSchedule) stepsForTable(t *sourceTable) func(epoch, skip int) iter.Seq[batch.Step] {
+func (p *prefetchSchedule) stepsForTable(t *sourceTable) func(epoch, skip int) iter.Seq[batch.Step] {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
-		return func(yield func(batch.Step) bool) { f.yieldSteps(t, epoch, skip, yield) }
+		return func(yield func(batch.Step) bool) { p.yieldSteps(t, epoch, skip, yield) }
 	}
 }
 
 // yieldSteps calls yield for each training step from index to the end of the epoch, passing the rows that the step
 // needs from t.
-func (f *prefetchSchedule) yieldSteps(t *sourceTable, epoch, index int, yield func(batch.Step) bool) {
+func (p *prefetchSchedule) yieldSteps(t *sourceTable, epoch, index int, yield func(batch.Step) bool) {
 	for {
-		span := f.spanContaining(epoch, index)
+		span := p.spanContaining(epoch, index)
 		for ; index < span.end; index++ {
 			rows := span.tables[t.index].rowsForStep(index - span.first)
 			if !yield(batch.Step{Epoch: epoch, Index: index, Samples: rows}) {
@@ -100,45 +100,45 @@ func (f *prefetchSchedule) yieldSteps(t *sourceTable, epoch, index int, yield fu
 
 // spanContaining returns the cached range of steps that includes the given step, computing it on a cache miss. If step
 // is past the end of the epoch, the result has endsEpoch set.
-func (f *prefetchSchedule) spanContaining(epoch, step int) *prefetchSpan {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for i, span := range slices.Backward(f.spans) {
+func (p *prefetchSchedule) spanContaining(epoch, step int) *prefetchSpan {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, span := range slices.Backward(p.spans) {
 		coversStep := span.first <= step && (step < span.end || span.endsEpoch)
 		if span.epoch == epoch && coversStep {
 			// Move the span to the end, as the most recently used.
-			f.spans = append(slices.Delete(f.spans, i, i+1), span)
+			p.spans = append(slices.Delete(p.spans, i, i+1), span)
 			return span
 		}
 	}
-	span := f.newSpan(epoch, step)
-	f.spans = append(f.spans, span)
-	f.cachedRows += span.totalRows
-	for len(f.spans) > 1 && f.shouldEvict() {
-		f.cachedRows -= f.spans[0].totalRows
-		f.spans = slices.Delete(f.spans, 0, 1)
+	span := p.newSpan(epoch, step)
+	p.spans = append(p.spans, span)
+	p.cachedRows += span.totalRows
+	for len(p.spans) > 1 && p.shouldEvict() {
+		p.cachedRows -= p.spans[0].totalRows
+		p.spans = slices.Delete(p.spans, 0, 1)
 	}
 	return span
 }
 
 // shouldEvict reports whether the least recently used cache entry should be dropped.
-func (f *prefetchSchedule) shouldEvict() bool {
-	if len(f.reader.tables) == 1 { // no other table can need an older span
+func (p *prefetchSchedule) shouldEvict() bool {
+	if len(p.reader.tables) == 1 { // no other table can need an older span
 		return true
 	}
-	return len(f.spans) > maxCachedSpans || f.cachedRows > maxCachedRows
+	return len(p.spans) > maxCachedSpans || p.cachedRows > maxCachedRows
 }
 
 // newSpan computes the rows to prefetch for up to spanSteps consecutive training steps, starting at firstStep.
-func (f *prefetchSchedule) newSpan(epoch, firstStep int) *prefetchSpan {
+func (p *prefetchSchedule) newSpan(epoch, firstStep int) *prefetchSpan {
 	span := &prefetchSpan{
 		epoch:  epoch,
 		first:  firstStep,
 		end:    firstStep,
-		tables: make([]tableRows, len(f.reader.tables)),
+		tables: make([]tableRows, len(p.reader.tables)),
 	}
-	for step := range f.steps(epoch, firstStep) {
-		span.appendStep(f.reader.set, step.Samples)
+	for step := range p.steps(epoch, firstStep) {
+		span.appendStep(p.reader.set, step.Samples)
 		if span.end%spanSteps == 0 || span.totalRows > spanRows {
 			return span
 		}

@@ -38,7 +38,7 @@ var attentionColumns = []shards.Column{
 
 // initPackedColumns computes the batch schema for a dataset that uses sequence packing and stores it in r.Columns.
 func (r *Reader) initPackedColumns(ctx context.Context) error {
-	if err := r.findRequestedColumns(ctx); err != nil {
+	if err := r.checkRequestedColumnsExist(ctx); err != nil {
 		return err
 	}
 	if err := r.addPerTokenColumns(); err != nil {
@@ -59,18 +59,18 @@ func (r *Reader) initPackedColumns(ctx context.Context) error {
 	return nil
 }
 
-// findRequestedColumns verifies that the columns named in Packing.Keep and Options.Fill exist. A stream may have to
+// checkRequestedColumnsExist verifies that the columns named in Packing.Keep and Options.Fill exist. A stream may have to
 // read more documents to find them.
-func (r *Reader) findRequestedColumns(ctx context.Context) error {
+func (r *Reader) checkRequestedColumnsExist(ctx context.Context) error {
 	// Search for kept columns first. A document with pixel_values, for example, also has token_type_ids, which
 	// Options.Fill may name.
 	for _, name := range r.keptColumns() {
-		if err := r.findKeptColumn(ctx, name); err != nil {
+		if err := r.checkKeptColumnExists(ctx, name); err != nil {
 			return err
 		}
 	}
 	for _, t := range r.tables {
-		if err := r.findFillColumns(ctx, t); err != nil {
+		if err := r.checkFillColumnsExist(ctx, t); err != nil {
 			return err
 		}
 	}

@@ -41,9 +41,9 @@ func (r *Reader) keptColumns() (names []string) {
 	return names
 }
 
-// findKeptColumn checks that the named column, which is listed in Packing.Keep, exists in at least one source.
+// checkKeptColumnExists checks that the named column, which is listed in Packing.Keep, exists in at least one source.
 // Streaming sources may read ahead to find it.
-func (r *Reader) findKeptColumn(ctx context.Context, name string) error {
+func (r *Reader) checkKeptColumnExists(ctx context.Context, name string) error {
 	var sources []*sourceTable
 	for _, t := range r.tables {
 		if t.keepsColumn(name) {

@@ -44,9 +44,9 @@ func (t *sourceTable) isOptional(column string) bool {
 	return ok
 }
 
-// findFillColumns checks that every column for which t has a fill value exists. The check cannot be made when t is
+// checkFillColumnsExist checks that every column for which t has a fill value exists. The check cannot be made when t is
 // opened, because the column may appear only in another source or later in a stream.
-func (r *Reader) findFillColumns(ctx context.Context, t *sourceTable) error {
+func (r *Reader) checkFillColumnsExist(ctx context.Context, t *sourceTable) error {
 	names := slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText)))
 	for _, name := range names {
 		if t.isExemptFromFillCheck(name) {

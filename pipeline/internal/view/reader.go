@@ -93,7 +93,7 @@ func (s *Set) bucketedRows() *Set {
 // be known.
 func (r *Reader) initColumns(ctx context.Context) error {
 	switch firstTable := r.tables[0]; {
-	case firstTable.passthrough != nil || len(r.typedTables()) == 0:
+	case firstTable.passthrough != nil || len(r.tablesWithSchema()) == 0:
 		// The batches come unchanged from the data of pipeline.New, or no table has typed columns because all are
 		// streams of opaque bytes. Either way, only user code knows the columns.
 		return nil
@@ -147,7 +147,7 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 		return nil, err
 	}
 	if r.tables[0].readMode == Direct { // the set selects rows of a Direct table, so the batch only needs renumbering
-		return takeOnlyBatch(g, step)
+		return takeSingleBatch(g, step)
 	}
 	if r.set.isBucketed {
 		r.warnIfLengthsChanged(g)
@@ -155,9 +155,9 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	return r.merge(step, g)
 }
 
-// takeOnlyBatch takes ownership of the batch that g read from its only table, avoiding a copy. It replaces the table's
+// takeSingleBatch takes ownership of the batch that g read from its only table, avoiding a copy. It replaces the table's
 // row indices in the batch with the dataset indices in step.
-func takeOnlyBatch(g *rowGatherer, step batch.Step) (*batch.Batch, error) {
+func takeSingleBatch(g *rowGatherer, step batch.Step) (*batch.Batch, error) {
 	b, requestedRows := g.batches[0], g.rows[0]
 	if !slices.Equal(b.Samples, requestedRows) { // the user's Data.Read has dropped or reordered rows
 		var err error

@@ -39,12 +39,12 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 		return step, err
 	}
 	candidates := func(sample int) iter.Seq[int] { return r.usableCandidates(sample, step.Epoch, lost, allowedRows) }
-	samples, err := replaceWithFirst(step.Samples, lost, candidates)
+	samples, err := replaceLostSamples(step.Samples, lost, candidates)
 	if err != nil {
 		return step, err
 	}
 	if hasLimitedGroups := allowedRows.Limit != nil && step.Groups != nil; hasLimitedGroups {
-		// replaceWithFirst has verified that candidates exist, but it ignores the limit. Undo its choices, and choose
+		// replaceLostSamples has verified that candidates exist, but it ignores the limit. Undo its choices, and choose
 		// again group by group.
 		copy(samples, step.Samples)
 		for i, end := range step.Groups[1:] { // step.Groups lists the boundaries of the groups
@@ -56,9 +56,9 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 	return step, nil
 }
 
-// replaceWithFirst returns a copy of samples in which each sample from a missing or corrupt file is replaced with the
+// replaceLostSamples returns a copy of samples in which each sample from a missing or corrupt file is replaced with the
 // first value that candidates yields for it. It returns an error if there is no such value.
-func replaceWithFirst(samples []int, lost *Losses, candidates func(sample int) iter.Seq[int]) ([]int, error) {
+func replaceLostSamples(samples []int, lost *Losses, candidates func(sample int) iter.Seq[int]) ([]int, error) {
 	replaced := slices.Clone(samples)
 	for k, sample := range samples {
 		if !lost.Has(sample) {

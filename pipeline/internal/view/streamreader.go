@@ -32,9 +32,9 @@ func (r *Reader) Describe(ctx context.Context) error {
 	return r.initColumns(ctx)
 }
 
-// typedTables returns the tables that have a schema. It omits streams whose rows are opaque bytes to be decoded by
+// tablesWithSchema returns the tables that have a schema. It omits streams whose rows are opaque bytes to be decoded by
 // another process.
-func (r *Reader) typedTables() []*sourceTable {
+func (r *Reader) tablesWithSchema() []*sourceTable {
 	return slices.DeleteFunc(slices.Clone(r.tables), (*sourceTable).isOpaque)
 }
 
