@@ -75,7 +75,7 @@ func (b Backlog) ToSave(mark Bookmark) *Backlog {
 	return &rest
 }
 
-// isLongerThan reports whether b contains more file ranges or more used row numbers than other.
+// isLongerThan reports whether b has more entries than other in either Ranges or UsedRowNumbers.
 func (b Backlog) isLongerThan(other *Backlog) bool {
 	return len(b.Ranges) > len(other.Ranges) || b.UsedNumbers.Size() > other.UsedNumbers.Size()
 }

@@ -85,8 +85,8 @@ func (st Start) hasDeliveredRows(lane int) bool { return st.Reached[lane] > 0 }
 // that resumes from its own state does not.
 func (st Start) LacksNeededRank() bool { return st.Coverage.LacksRank && !st.OwnOnly }
 
-// needsBookmarksFor reports whether this rank needs the given lane's saved read positions to resume a changed stream. It
-// needs those of every lane, unless OwnLanesOnly restricts it to the lanes it reads.
+// needsBookmarksFor reports whether this rank needs the bookmarks of the given lane (parallel reader) in order to
+// resume. It needs all of them, unless st.OwnLanesOnly is set and another rank reads the lane.
 func (st Start) needsBookmarksFor(lane int) bool { return !st.OwnOnly || st.Owns(lane) }
 
 // IsUpToDate reports whether the read positions in marks reflect the given lane's progress at the time of the

@@ -9,7 +9,8 @@ import "slices"
 // transform), only the listed rows are read again. So a less detailed version loses more documents, which it counts in
 // Omitted.Skipped.
 
-// numDetailLevels is the number of versions that [PendingInputs.DetailLevels] returns.
+// numDetailLevels is the number of levels of detail at which a bookmark can be saved. Lower levels take less space in a
+// checkpoint.
 const numDetailLevels = 4
 
 // Variants holds versions of one bookmark (saved read position) at increasing levels of detail, so that a checkpoint
@@ -36,8 +37,8 @@ func (p *Record) DetailLevels() []*Record {
 	return []*Record{minimal.Encoded(), wholeRowsOnly.Encoded(), p.withShortFingerprints().Encoded(), p}
 }
 
-// withoutPartialRows returns a copy of p without the input rows whose output was partly delivered. Their undelivered
-// documents are added to Omitted.
+// withoutPartialRows returns a smaller copy of p that leaves out partly consumed input rows. Their remaining documents
+// are counted in the Omitted field.
 func (p Record) withoutPartialRows() Record {
 	smaller := p
 	smaller.Windows = nil
@@ -50,8 +51,8 @@ func (p Record) withoutPartialRows() Record {
 	return smaller
 }
 
-// withoutInputRows returns a copy of p with Windows cleared and the documents of those rows added to Omitted. Partly
-// delivered rows must already have been removed by withoutPartialRows.
+// withoutInputRows returns a minimal copy of p that only counts the unconsumed documents instead of listing their input
+// rows. p must be a result of withoutPartialRows.
 func (p Record) withoutInputRows() Record {
 	smaller := p
 	smaller.Windows = nil

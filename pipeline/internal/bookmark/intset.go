@@ -62,7 +62,7 @@ func (set IntSet) All() iter.Seq[int] {
 	}
 }
 
-// Clip returns the interchunk of set with the interval [first, end).
+// Clip returns the intersection of set with the interval [first, end).
 func (set IntSet) Within(first, end int) (subset IntSet) {
 	for _, r := range set {
 		subset = AppendRange(subset, max(first, r.First), min(end, r.End))

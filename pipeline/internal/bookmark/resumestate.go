@@ -49,7 +49,8 @@ func (st Start) LaneCountChanged() bool { return st.LaneChangesWhenSaved() < st.
 // created. If there are no bookmarks, it returns st.LaneCountChanges.
 func (st Start) LaneChangesWhenSaved() int { return min(st.LaneChanges, minLaneCountChanges(st.Marks)) }
 
-// minLaneCountChanges returns the minimum LaneCountChanges among marks, or math.MaxInt if marks is empty.
+// minLaneCountChanges returns the smallest value of the LaneCountChanges field in marks, which identifies the oldest
+// reader configuration. It returns math.MaxInt if marks is empty.
 func minLaneCountChanges(marks []Bookmark) int {
 	fewest := math.MaxInt
 	for _, mark := range marks {
@@ -95,8 +96,8 @@ func mergeLaneBookmarks(marks []Bookmark) (merged List) {
 	return merged
 }
 
-// supersedes reports whether b should replace other, a bookmark that starts at the same row. That is the case if b
-// covers any rows and its list of pending inputs is at least as recent and detailed.
+// supersedes reports whether b should replace other when two ranks have saved a bookmark for the same row. It should if
+// b is non-empty and at least as recent and detailed as other.
 func (b Bookmark) supersedes(other Bookmark) bool {
 	return b.HasRows() && !other.Record.isBetterThan(b.Record)
 }

@@ -48,8 +48,8 @@ func (st Start) RewindToBookmarks() Start {
 	return st
 }
 
-// recordsProgress reports whether b records how many rows training had consumed (b.Passed). Bookmarks saved by v0.2.0 do
-// not.
+// recordsProgress reports whether b records how many rows training had consumed (b.Passed). Bookmarks saved by v0.2.0
+// do not.
 func (b Bookmark) recordsProgress() bool {
 	if b.IsRecent { // the current format
 		return true

@@ -63,8 +63,8 @@ func savedRowCounts(byLane []List) []int {
 	return delivered
 }
 
-// passAt returns which pass over the files was in progress at the given output row, or -1 if no bookmark starts at or
-// before that row.
+// passAt returns the index of the pass over the files that produced the given output row, or -1 if row precedes all
+// bookmarks.
 func (marks List) passAt(row int) int {
 	pass := unknown
 	for _, mark := range marks {

@@ -2,9 +2,8 @@ package stream
 
 import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 
-// assembler performs the last step in producing rows for a lane (one of a stream's parallel readers). It collects
-// chunks of transformed documents from parallel tasks in their original order, packs them into fixed-length rows if
-// packing is enabled, numbers the rows and adds them to the lane's buffer.
+// assembler is the last stage of a stream reader. It collects chunks of transformed documents from parallel tasks,
+// restores their order, packs them into fixed-length rows if packing is enabled, and buffers the rows for consumers.
 type assembler struct {
 	lane    *lane
 	session *readSession // buffers the finished chunks
@@ -19,8 +18,8 @@ type assembler struct {
 	repeats     repeatMonitor      // some rows being repeated before others have been read once
 }
 
-// newAssembler returns an assembler that adds l's output rows to session, beginning at the read position start. New
-// rows skip the numbers in usedRowNumbers, which were delivered before the run resumed.
+// newAssembler returns an assembler that appends l's output to session's buffer, starting from the bookmark start.
+// usedRowNumbers lists the row indexes that were consumed before the run resumed and must not be reassigned.
 func newAssembler(l *lane, session *readSession, start bookmark.Bookmark, usedRowNumbers bookmark.IntSet) *assembler {
 	startOfPass := bookmark.Position{Pass: start.Pass}
 	return &assembler{
@@ -44,8 +43,8 @@ func (a *assembler) run(tasks <-chan *chunkTask) error {
 	return nil
 }
 
-// handleTask waits for t to finish transforming its rows and passes them on for packing and publishing. If t is a flush
-// request, it publishes any held-back rows instead.
+// handleTask waits for the transform task t to finish, then packs its output if necessary and publishes it. If t is a
+// flush request, handleTask calls flush instead.
 func (a *assembler) handleTask(t *chunkTask) error {
 	if t.flush {
 		return a.flush(t)
@@ -63,8 +62,8 @@ func (a *assembler) handleTask(t *chunkTask) error {
 	return a.publish(t.chunk, t)
 }
 
-// packOrDefer packs the documents produced by t into fixed-length rows and publishes them. If there are too few to
-// pack efficiently, it holds them back to be merged with the next task's output.
+// packOrDefer packs the documents produced by t into fixed-length rows and publishes them. If there are too few to pack
+// efficiently, it saves them to be packed with the next task's output.
 func (a *assembler) packOrDefer(t *chunkTask) error {
 	stream := a.lane.stream
 	chunk := t.chunk
@@ -87,8 +86,8 @@ func (a *assembler) packOrDefer(t *chunkTask) error {
 	return a.publish(chunk, t)
 }
 
-// flush packs and publishes any documents that were held back. It is called at the end of each pass over the files, so
-// that documents from different passes are never packed together.
+// flush packs and publishes any documents that are still waiting to be packed. It is called at the end of each pass
+// over the files, so that documents from different passes never share a row.
 func (a *assembler) flush(t *chunkTask) error {
 	chunk := a.deferred
 	if chunk == nil {

@@ -19,7 +19,7 @@ import (
 // bookmarks and produces new rows. A restart is "exact" if it neither repeats nor skips input rows. For that purpose, a
 // bookmark lists the input rows that have not been delivered yet.
 //
-// A rank compares its own lanes with their bookmarks. It also compares a few common lanes, which are the same on every
+// A rank compares its own lanes with their bookmarks. It also compares a few canary lanes, which are the same on every
 // rank, so that the ranks can agree on whether the stream has changed.
 
 // runChangeCheck verifies that a resumed stream still produces the rows recorded in its checkpoint, and restarts each
@@ -82,12 +82,12 @@ const (
 	fromEstimate                    // guess the position, since the lane's bookmarks are missing (estimate.go)
 )
 
-// chooseRestartMethods decides how each lane (parallel reader) of a changed stream continues, based on the mismatches
-// in compared. Lanes that this rank does not read get noRestart. isApproximate indicates that the checkpoint lacks read
-// positions needed for an exact resume.
+// chooseRestartMethods decides how each parallel reader resumes when the files or the transform have changed since the
+// checkpoint. The result is indexed by reader; those that belong to other ranks get noRestart. isApproximate indicates
+// that the checkpoint is too incomplete for an exact resume.
 func chooseRestartMethods(state bookmark.Start, compared laneComparison, isApproximate bool) []restartMethod {
 	// Rows that a lane delivered beyond its last bookmark have no hash to compare. If the state may have such rows,
-	// assume that they differ whenever a common lane does. This affects only lanes without pending input lists.
+	// assume that they differ whenever a canary lane does. This affects only lanes without pending input lists.
 	bookmarksCoverAllRows := state.Coverage.Exact
 	distrustUncomparedRows := !bookmarksCoverAllRows && slices.ContainsFunc(compared.canaryLanes, compared.differs)
 
@@ -112,9 +112,8 @@ func chooseRestartMethods(state bookmark.Start, compared laneComparison, isAppro
 	return methods
 }
 
-// savedInCurrentFormat reports whether a lane's read positions, laneMarks, use the current checkpoint format, which
-// lists undelivered input rows. If laneMarks is empty, the format is inferred from allMarks, the positions of all
-// lanes.
+// savedInCurrentFormat reports whether one reader's bookmarks, laneMarks, were saved in the current checkpoint format.
+// If that reader has none, the format is inferred from allMarks, the bookmarks of all readers.
 func savedInCurrentFormat(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bool {
 	if len(laneMarks) > 0 {
 		return laneMarks[len(laneMarks)-1].IsRecent // only the current format lists pending inputs
@@ -122,8 +121,8 @@ func savedInCurrentFormat(laneMarks bookmark.List, allMarks []bookmark.Bookmark)
 	return slices.ContainsFunc(allMarks, func(b bookmark.Bookmark) bool { return b.IsRecent })
 }
 
-// planRestarts computes where each lane (parallel reader) of a changed stream continues. Lane i uses methods[i] and the
-// saved read positions marks[i]. Its plan is nil if it does not restart.
+// planRestarts computes where each parallel reader resumes after the files or the transform have changed. marks,
+// methods and the result are indexed by reader. A nil plan means that the reader needs no restart.
 func (s *Stream) planRestarts(ctx context.Context, set *laneSet, state bookmark.Start, marks []bookmark.List, methods []restartMethod) ([]*restartPlan, error) {
 	estimateRestart := s.restartEstimator(ctx, set, marks)
 	restarts := make([]*restartPlan, set.Lanes)
@@ -150,8 +149,9 @@ func (s *Stream) planRestarts(ctx context.Context, set *laneSet, state bookmark.
 	return restarts, group.Wait()
 }
 
-// applyRestarts marks the stream as changed and moves each lane i to the position in restarts[i], ignoring nil entries.
-// If a later call to Resume has superseded check, it does nothing and returns false.
+// applyRestarts repositions each reader i according to restarts[i], ignoring nil entries, and records that the stream
+// has changed. check is the background job that computed the plans. If a later call to Resume has superseded that job,
+// applyRestarts does nothing and returns false.
 func (set *laneSet) applyRestarts(check *changeCheck, restarts []*restartPlan) bool {
 	set.checkMu.Lock()
 	defer set.checkMu.Unlock()

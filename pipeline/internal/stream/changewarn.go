@@ -62,8 +62,9 @@ func (s *Stream) warnStreamChanged(state bookmark.Start, restarts []*restartPlan
 	s.warnSkippedDocuments(state, restarts, outcome)
 }
 
-// warnSkippedDocuments warns if resuming a changed stream skips documents, or if training steps that the program skips
-// may now contain different documents. Nil entries in restarts are ignored.
+// warnSkippedDocuments warns if the restart plans drop any documents. It also warns if the user has fast-forwarded past
+// some training steps, because those steps may no longer contain the documents that the user meant to skip. Nil plans
+// are ignored.
 func (s *Stream) warnSkippedDocuments(state bookmark.Start, restarts []*restartPlan, outcome resumeOutcome) {
 	var omitted bookmark.Losses
 	lanesShowSkippedSteps := false

@@ -24,7 +24,7 @@ type outputChunk struct {
 	file              string           // the file in which the first window begins, for messages
 	inputRows         int
 	inputBytes        int64 // the decoded size of the input rows
-	hash              int   // see Stream.hashOutputs
+	hash              int   // a checksum of the output, for detecting changes on resume
 
 	earlierDrops bookmark.Losses // the documents that the lane dropped before this chunk
 	skipped      int             // the documents that this chunk skips, after a resume with a changed transform
@@ -37,8 +37,8 @@ type outputChunk struct {
 	permutation     func(n int, purpose string) []int // returns a permutation that is seeded by the first window
 }
 
-// documentPiece refers to a document in a transform's output or, with packing, to the range of its tokens that falls in
-// one packed row.
+// documentPiece refers to a document returned by the user's transform. With sequence packing, it may cover only a range
+// of the document's tokens.
 type documentPiece struct {
 	output         *transformOutput // the output of the transform call that returned the document
 	row            int              // the document's row in output
@@ -54,15 +54,15 @@ func (p documentPiece) documentLength() int {
 // isPartial reports whether p covers only some of its document's tokens. It is meaningful only for packed streams.
 func (p documentPiece) isPartial() bool { return p.length < p.documentLength() }
 
-// rowLayout maps a chunk's output row numbers to the pieces (documents or fragments) that make up each row.
+// rowLayout records which documents or document fragments (pieces) make up each row in a chunk of output.
 type rowLayout struct {
 	firstRow       int             // the number of the chunk's first row
 	skippedNumbers bookmark.IntSet // row numbers to skip because they were delivered before a resume
 	rowEnds        []int           // the index of the piece after each packed row; nil if each piece is a row
 }
 
-// pieceRange returns the index range [first, end) of the documents or fragments that make up row. If row is in
-// skippedNumbers, it returns the range of the next row.
+// pieceRange returns the index range [first, end) of the document fragments that make up the given output row. If that
+// row number was skipped, it returns the range of the next row.
 func (layout *rowLayout) pieceRange(row int) (first, end int) {
 	numSkipped := layout.skippedNumbers.Within(0, row).Size()
 	i := row - layout.firstRow - numSkipped // the index of the row within the chunk
@@ -91,7 +91,7 @@ func (chunk *outputChunk) rows() int {
 	return len(chunk.pieces)
 }
 
-// end returns one past the number of the chunk's last row.
+// end returns the index just past the chunk's last row.
 func (chunk *outputChunk) end() int {
 	return chunk.firstRow + chunk.rows() + chunk.skippedNumbers.Size()
 }
@@ -107,10 +107,11 @@ func (chunk *outputChunk) dropCounts() bookmark.Losses {
 	return bookmark.Losses{LeftOut: chunk.skipped, TooLong: chunk.tooLong}
 }
 
-// numberRows numbers the chunk's rows consecutively from firstRow, skipping usedRowNumbers. For example, if 7 is used,
-// three rows starting at 6 are numbered 6, 8 and 9.
+// numberRows assigns consecutive indexes to the chunk's rows, starting at firstRow and skipping those in
+// usedRowNumbers. For example, if 7 is used, three rows starting at 6 get 6, 8 and 9.
 //
-// usedRowNumbers is empty unless the run resumed with a changed stream after delivering rows out of order.
+// usedRowNumbers is normally empty. It is needed when a run that consumed rows out of order resumes with different
+// files or settings.
 func (chunk *outputChunk) numberRows(firstRow int, usedRowNumbers bookmark.IntSet) {
 	chunk.firstRow = firstRow
 	if len(usedRowNumbers) == 0 || chunk.rows() == 0 {

@@ -21,8 +21,8 @@ func (s *Stream) sortColumns(columns []batch.Column) []batch.Column {
 	return slices.SortedStableFunc(slices.Values(columns), func(a, b batch.Column) int { return places[a.Name] - places[b.Name] })
 }
 
-// reorderInput restores b's columns to the order in which the files store them if b is about to be transformed or
-// packed in this process. Otherwise it returns b unchanged. It takes ownership of b.
+// reorderInput returns b with its columns in their stored order, which Go transforms and sequence packing may depend
+// on. If neither is in use, it returns b unchanged. It takes ownership of b.
 func (s *Stream) reorderInput(b *batch.Batch) (*batch.Batch, error) {
 	isProcessed := s.Transform != nil || s.packing != nil
 	isProcessedInGo := isProcessed && !s.Foreign // a foreign transform runs in another process

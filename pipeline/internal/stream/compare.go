@@ -18,7 +18,7 @@ import (
 // it compares the two, and fails with a mismatchError if they differ. So to detect a change, it is enough to request
 // the bookmarked rows again.
 //
-// Each rank compares the lanes that it reads. All ranks also compare a few common lanes, so that a rank learns of a
+// Each rank compares the lanes that it reads. All ranks also compare a few canary lanes, so that a rank learns of a
 // change that its own lanes do not show.
 
 // mismatchError reports that a chunk of output rows no longer matches the position, size or hash recorded for it
@@ -31,8 +31,8 @@ type mismatchError struct {
 func (e *mismatchError) Error() string { return e.err.Error() }
 func (e *mismatchError) Unwrap() error { return e.err }
 
-// placeholderMismatch returns a placeholder indicating that a stream's output has changed. It has no message, so it
-// must not be returned as an error.
+// placeholderMismatch returns an empty mismatchError, for when the output is known to differ from the checkpoint but no
+// details are available. Its Error method must not be called.
 func placeholderMismatch() *mismatchError { return &mismatchError{} }
 
 // newMismatchError returns an error explaining that chunk has changed since it was last read. produced holds the
@@ -53,7 +53,7 @@ func (s *Stream) newMismatchError(chunk *outputChunk, produced bookmark.Bookmark
 // laneComparison holds the result of checking a stream's lanes (parallel readers) against a checkpoint.
 type laneComparison struct {
 	marks       []bookmark.List  // the saved bookmarks of each lane
-	mismatches  []*mismatchError // the first mismatch of each lane; nil if it has none, or was not compared
+	mismatches  []*mismatchError // each lane's first mismatch; nil if it matched or was not checked
 	canaryLanes []int            // the lanes that every rank compares
 }
 
@@ -64,12 +64,13 @@ func (c laneComparison) firstDifferingLane() (lane int, ok bool) {
 	return lane, lane >= 0
 }
 
-// maxCanaryLanes is the maximum number of lanes (parallel readers) that all ranks check against a checkpoint in
-// addition to their own, so that they agree on whether the stream has changed.
+// maxCanaryLanes limits the number of canaries: stream readers that every rank verifies against the checkpoint, so that
+// all ranks agree on whether the data has changed.
 const maxCanaryLanes = 8
 
-// compareLanes checks, in parallel, whether this rank's lanes still produce the rows recorded in the checkpoint state.
-// It also checks a few lanes common to all ranks, to detect changes that do not affect this rank's own.
+// compareLanes checks whether this rank's stream readers still produce the rows recorded in the checkpoint. All ranks
+// also check the same few readers as canaries, to detect changes that affect only other ranks. The checks run in
+// parallel.
 func compareLanes(ctx context.Context, set *laneSet, state bookmark.Start) (laneComparison, error) {
 	c := laneComparison{marks: state.ByLane(set.Lanes), mismatches: make([]*mismatchError, set.Lanes)}
 	group, groupCtx := errgroup.WithContext(ctx)
@@ -98,8 +99,8 @@ func compareLanes(ctx context.Context, set *laneSet, state bookmark.Start) (lane
 	return c, err
 }
 
-// canBeCanary reports whether all ranks can use the given lane to detect a changed stream. Its saved read
-// positions, marks, must be up to date, and at least one must have rows to compare or be in an older format.
+// canBeCanary reports whether the given lane (parallel reader) is suitable for detecting changes to the data on resume.
+// Its bookmarks, marks, must be up to date, and at least one must describe some output rows or be in a legacy format.
 func canBeCanary(state bookmark.Start, lane int, marks bookmark.List) bool {
 	// A bookmark qualifies if it describes a chunk to compare, rather than only a position. In the format of an earlier
 	// release, any bookmark qualifies.
@@ -145,8 +146,8 @@ func (s *Stream) packedLengthDiffers(b bookmark.Bookmark) bool {
 	return b.HasRows() && b.PackedLength != s.packedLength()
 }
 
-// checkDeterministic distinguishes a changed transform from a nondeterministic one. It regenerates the rows that caused
-// the mismatch first, and returns an error if the two attempts disagree.
+// checkDeterministic returns an error if the user's transform is nondeterministic. It regenerates the rows that caused
+// mismatch and checks that they come out the same, as they do if the transform was merely modified.
 func (l *lane) checkDeterministic(ctx context.Context, first *mismatchError) error {
 	if first.produced == (bookmark.Bookmark{}) { // a placeholderMismatch names no chunk to repeat
 		return nil

@@ -30,11 +30,11 @@ type chunkContents struct {
 	cachedVariants []*bookmark.Record // caches the latest result of PendingVariants
 }
 
-// pieceSource identifies the input that produced a document or document fragment. One is stored for each buffered
-// fragment, so it is limited to 8 bytes.
+// pieceSource identifies the input row that produced a document fragment. It is kept to 8 bytes because every buffered
+// fragment has one.
 //
-// If the fragment is the entire output of one input row, window identifies the row's shuffle window and index is its
-// position there. Otherwise window is noWindow, and index refers to chunkContents.parts.
+// Normally, window identifies a shuffle window and index is the row's position in it. If the row's output consists of
+// several fragments, or the row is unknown, window is noWindow and index refers to chunkContents.parts.
 type pieceSource struct{ window, index int32 }
 
 const noWindow = -1
@@ -42,13 +42,13 @@ const noWindow = -1
 // isWholeRow reports whether source refers to the entire output of one input row.
 func (source pieceSource) isWholeRow() bool { return source.window != noWindow }
 
-// trackedInput is an input row whose output may be delivered in several parts, which a checkpoint must track
-// individually. If the transform does not report which row produced each document, it represents all input rows of one
-// call.
+// trackedInput describes an input row that produces several documents or fragments, so a checkpoint may be taken when
+// only some have been consumed. If outputs cannot be traced to individual rows, one trackedInput covers a whole input
+// batch.
 type trackedInput struct {
 	description        bookmark.PartialInput // the rows' positions and the hashes of their documents
 	window             int                   // an index into chunkContents.windows
-	numParts           int                   // the number of its parts in this chunk
+	numParts           int                   // the number of documents or fragments it has in this chunk
 	wasPartlyDelivered bool                  // whether other parts were delivered before the run resumed
 }
 
@@ -172,8 +172,8 @@ func (c *chunkContents) pendingPieces(pendingRows bookmark.IntSet) []bool {
 	return isPending
 }
 
-// pendingOutputByInput returns the undelivered documents and fragments of each element of c.inputs. isPending marks the
-// undelivered elements of c.sources.
+// pendingOutputByInput groups the chunk's unconsumed document fragments by the input that produced them. isPending[i]
+// indicates that fragment i is unconsumed. The result is parallel to c.inputs.
 func (c *chunkContents) pendingOutputByInput(isPending []bool) []bookmark.PartialInput {
 	wholeDocuments := make([][]int, len(c.inputs))
 	pieces := make([][]bookmark.Piece, len(c.inputs))

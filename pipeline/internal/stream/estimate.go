@@ -19,12 +19,11 @@ import (
 // and have about equal bytes. If the reference lane is 40 % through the bytes of pass 2, the others are probably near
 // 40 % of pass 2 as well.
 
-// restartEstimator returns a function that estimates where to resume a lane (parallel reader) whose position is missing
-// from the checkpoint, based on the other lanes' positions in marks. firstRow is the number to give the lane's next
-// output row.
+// restartEstimator returns a function that guesses where to resume a reader that is missing from the checkpoint, based
+// on the other readers' bookmarks in marks. The function takes the reader's index and the index of its next output row,
+// and returns a nil plan if no reader has made progress.
 //
-// The function returns a nil plan if no lane has made progress. Its first call reads a whole file; later calls reuse
-// the measurement.
+// The first call reads a whole file; later calls reuse the measurement.
 func (s *Stream) restartEstimator(ctx context.Context, set *laneSet, marks []bookmark.List) func(lane, firstRow int) (*restartPlan, error) {
 	estimateOnce := sync.OnceValues(func() (*progressEstimate, error) { return s.estimateProgress(ctx, set, marks) })
 	return func(lane, firstRow int) (*restartPlan, error) {
@@ -79,9 +78,9 @@ func (s *Stream) estimateProgress(ctx context.Context, set *laneSet, marks []boo
 	}, nil
 }
 
-// approximateInputRow estimates how far the files had been consumed at the read position mark. Rows are shuffled within
-// a window, so it returns a window boundary: the end if mark covers the whole window and over half of its rows were
-// delivered, and the start otherwise.
+// approximateInputRow estimates the file and row that training had reached when mark was saved. Because rows are
+// shuffled in windows, the result is a window boundary. It is normally the start of the current window, or the end if
+// the window was packed as a unit and is more than half consumed.
 func (s *Stream) approximateInputRow(mark bookmark.Bookmark) bookmark.FileRow {
 	deliveredRows := mark.Passed - mark.FirstRow // training has moved past the output rows below Passed
 	pastHalf := 2*deliveredRows > mark.Rows

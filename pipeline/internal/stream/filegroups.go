@@ -101,8 +101,8 @@ func (set *laneSet) filesInGroup(numLanes, group int) []string {
 	return set.groups[numLanes][group]
 }
 
-// filesForPass returns the paths of the files that the given lane, one of numLanes parallel readers, reads in the given
-// pass. They are in reading order.
+// filesForPass returns the paths of the files that one reader reads in the given pass over the data, in reading order.
+// lane is the reader's index, and numLanes is the number of readers.
 func (set *laneSet) filesForPass(numLanes, lane, pass int) []string {
 	group := groupForPass(numLanes, lane, pass)
 	names := set.filesInGroup(numLanes, group)
@@ -113,8 +113,8 @@ func (set *laneSet) filesForPass(numLanes, lane, pass int) []string {
 	return shuffled
 }
 
-// fileOffsets returns the cumulative sizes of the files that filesForPass returns for the same arguments. For files of 10,
-// 30 and 5 bytes, the result is [0, 10, 40, 45].
+// fileOffsets returns the cumulative sizes of the files that the given lane (parallel reader) reads in one pass over
+// the data. For files of 10, 30 and 5 bytes, the result is [0, 10, 40, 45].
 func (set *laneSet) fileOffsets(numLanes, lane, pass int) []int64 {
 	set.fileSizesOnce.Do(func() {
 		set.fileSizes = make(map[string]int64, len(set.Files))
@@ -129,15 +129,15 @@ func (set *laneSet) fileOffsets(numLanes, lane, pass int) []int64 {
 	return offsets
 }
 
-// fullPassRange returns a FileRange covering every file that the given lane, one of numLanes parallel readers, reads in the
-// given pass.
+// fullPassRange returns a FileRange covering all files that one reader reads in the given pass over the data. lane is
+// the reader's index, and numLanes is the number of readers.
 func (set *laneSet) fullPassRange(numLanes, lane, pass int) bookmark.FileRange {
 	files := set.filesInGroup(numLanes, groupForPass(numLanes, lane, pass))
 	return bookmark.FileRange{Lanes: numLanes, Lane: lane, Pass: pass, EndFile: len(files)}
 }
 
-// rangeAt returns the file range that contains the given lane's read position pos. This is normally a whole pass over
-// the lane's files. If pos is among the rows left over from before a resume, the range comes from backlog.
+// rangeAt returns the range of files that the given lane (parallel reader) is reading at pos. This is normally its full
+// file list for the current pass, or an entry of backlog while it catches up on unread rows after a resume.
 func (set *laneSet) rangeAt(backlog bookmark.Backlog, numLanes, lane int, pos bookmark.Position) bookmark.FileRange {
 	if pos.InBacklog() {
 		return backlog.Ranges[backlog.IndexOf(pos)]

@@ -71,8 +71,8 @@ func (set *laneSet) sliceFileRange(r bookmark.FileRange, f fraction) (parts []bo
 	return parts
 }
 
-// appendFile appends the single-file range file to ranges. If neither it nor the last range is limited to a subset of
-// its rows, the last range is extended instead.
+// appendFile appends file, a range that covers one file, to ranges and returns the updated slice. It merges file into
+// the last range unless either is shared with another reader.
 func appendFile(ranges []bookmark.FileRange, file bookmark.FileRange) []bookmark.FileRange {
 	last := len(ranges) - 1
 	followsUndividedFile := last >= 0 && ranges[last].Share.IsAll()
@@ -83,11 +83,11 @@ func appendFile(ranges []bookmark.FileRange, file bookmark.FileRange) []bookmark
 	return append(ranges, file)
 }
 
-// sliceFile returns a range covering the fraction f of r's rows in a single file, starting at from.
+// sliceFile assigns the fraction f of one file in r to a reader and returns the resulting range. from identifies the
+// file and its first unread row.
 //
-// A file cannot be split at an arbitrary byte, so each reader scans all of it and keeps the rows whose hashes fall in
-// an interval. If r is already limited to an interval, that interval is subdivided: the second half of [20, 60) is [40,
-// 60).
+// Files cannot be split at arbitrary offsets, so each reader scans the whole file and keeps the rows whose hashes fall
+// in an interval. If r already has such an interval, sliceFile subdivides it.
 func sliceFile(r bookmark.FileRange, from bookmark.FileRow, f fraction) bookmark.FileRange {
 	part := r
 	part.From = from
@@ -98,8 +98,8 @@ func sliceFile(r bookmark.FileRange, from bookmark.FileRow, f fraction) bookmark
 	return part
 }
 
-// sliceSelectedRows returns r restricted to the fraction f of the rows listed in r.Windows, or nil if no rows remain.
-// Within each shuffle window, undelivered and partly delivered rows are divided separately.
+// sliceSelectedRows returns one reader's share, f, of the individual rows listed in r.Windows, or nil if that share is
+// empty. Unread and partly consumed rows are divided separately.
 func sliceSelectedRows(r bookmark.FileRange, f fraction) []bookmark.FileRange {
 	var windows []bookmark.Selection
 	for _, w := range r.Windows {
@@ -116,8 +116,8 @@ func sliceSelectedRows(r bookmark.FileRange, f fraction) []bookmark.FileRange {
 	return []bookmark.FileRange{r}
 }
 
-// slicePartialInputs treats the undelivered documents and fragments of inputs as one list and returns the fraction f of
-// that list.
+// slicePartialInputs returns one reader's share, f, of the unconsumed documents in inputs. A document fragment counts
+// as one document.
 func slicePartialInputs(inputs []bookmark.PartialInput, f fraction) (parts []bookmark.PartialInput) {
 	total := 0
 	for _, input := range inputs {

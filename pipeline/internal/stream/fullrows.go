@@ -14,9 +14,8 @@ const (
 	maxChunkTokens  = 1 << 25 // limits the memory if rows are very long
 )
 
-// chunkMemoryLimits bounds the size of a chunk of documents waiting to be packed when they carry large values such as
-// images (Packing.Keep). The chunk is packed once it reaches an entry's size with no more than that entry's fraction of
-// padding. At 256 MiB, it is always packed.
+// chunkMemoryLimits bounds the memory held by documents with images or other large values while they wait to be packed.
+// Each entry pairs a buffer size with the padding fraction that becomes acceptable at that size.
 var chunkMemoryLimits = [...]struct {
 	bytes   int
 	padding float64
@@ -45,8 +44,8 @@ func (s *Stream) isReadyToPack(order Order, chunk *outputChunk, rows int) bool {
 	return true // the chunk ends with its window
 }
 
-// reachedMemoryLimit reports whether chunk, whose documents may carry large values such as images, should stop growing.
-// It should if it has reached one of chunkMemoryLimits, or if rows, its packed row count, is at least targetChunkRows.
+// reachedMemoryLimit reports whether the documents in chunk should be packed now to limit memory use. rows is the
+// number of packed rows they would fill. The larger the chunk, the more padding is tolerated; see chunkMemoryLimits.
 func (s *Stream) reachedMemoryLimit(chunk *outputChunk, rows int) bool {
 	padding := s.paddingFraction(chunk.tokens, rows)
 	for _, limit := range chunkMemoryLimits {
@@ -57,8 +56,8 @@ func (s *Stream) reachedMemoryLimit(chunk *outputChunk, rows int) bool {
 	return rows >= targetChunkRows
 }
 
-// reachedMergeLimit reports whether chunk, which would fill the given number of packed rows, is large enough or has so
-// little padding that it needs no more documents.
+// reachedMergeLimit reports whether chunk has accumulated enough documents to pack: either it is large, or packing it
+// would need little padding. rows is the number of packed rows it would fill.
 func (s *Stream) reachedMergeLimit(chunk *outputChunk, rows int) bool {
 	return rows >= targetChunkRows || chunk.tokens >= maxChunkTokens || s.paddingFraction(chunk.tokens, rows) <= targetPadding
 }

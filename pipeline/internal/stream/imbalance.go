@@ -52,8 +52,8 @@ func (g fileGroupStats) hasMuchLowerExactYield(other fileGroupStats) bool {
 	return float64(other.rows) >= countRatioThreshold*expected+noiseMargin
 }
 
-// hasMuchLowerEstimatedYield reports whether g's files appear to produce far fewer rows per byte than other's, judging by the
-// data read so far. It returns false if either sample is too small.
+// hasMuchLowerEstimatedYield reports whether g's files appear to produce far fewer rows per byte than other's, judging
+// by the data read so far. It returns false if either sample is too small.
 func (g fileGroupStats) hasMuchLowerEstimatedYield(other fileGroupStats) bool {
 	if g.sampleBytes == 0 || other.sampleBytes == 0 {
 		return false

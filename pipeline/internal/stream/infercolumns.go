@@ -33,11 +33,11 @@ func (s *Stream) Describe(ctx context.Context) error {
 	return s.noRowsError("the input files")
 }
 
-// inferColumnsFrom updates the stream's schema from output. Without packing, the stream adopts output's columns as they
-// are.
+// inferColumnsFrom infers the stream's schema from a sample of the transform's output. Without sequence packing, the
+// schema is simply that of output.
 //
-// A packed stream uses the per-token columns selected by Packing.Choose, followed by the per-document columns in
-// Packing.Keep. Later calls may add per-token columns that only some documents have.
+// With packing, it consists of the per-token columns followed by the per-document columns. Later calls may add
+// per-token columns that only some documents have.
 func (s *Stream) inferColumnsFrom(output *transformOutput) error {
 	if s.packing == nil {
 		if output.rows() > 0 {
@@ -56,8 +56,9 @@ func (s *Stream) inferColumnsFrom(output *transformOutput) error {
 	return nil
 }
 
-// describeColumns returns the schema of output. Each column's Kind defaults to "number". A column with the same name,
-// type and shape as one in the files inherits that column's Kind, unless the transform runs in another process.
+// describeColumns returns the schema of the transform's output. Columns are assumed to be numeric. For in-process
+// transforms, a column that matches an input column in name, type and shape inherits its logical type, such as
+// "string".
 func (s *Stream) describeColumns(output *transformOutput) (columns []shards.Column) {
 	stored := s.Head().Columns() // the columns of the files
 	for _, c := range output.columns {
@@ -71,8 +72,8 @@ func (s *Stream) describeColumns(output *transformOutput) (columns []shards.Colu
 	return columns
 }
 
-// inferPackedColumns records the names of output's columns and the types of those listed in Packing.Keep. It then
-// chooses the columns to pack, if that has not been done yet.
+// inferPackedColumns updates the schema of a packed stream from a sample of the transform's output. It records the
+// column names and the types of per-document columns, and chooses the columns to pack if they are not yet known.
 func (s *Stream) inferPackedColumns(output *transformOutput) error {
 	columns := s.describeColumns(output)
 	for _, c := range columns {

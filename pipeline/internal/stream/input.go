@@ -27,8 +27,8 @@ type rowOrigin struct {
 // is almost certainly unique and fits exactly in a float64.
 func (o rowOrigin) sampleID() int { return int(o.seed >> 11) }
 
-// readInput reads the given rows of w into a batch for the transform, skipping incomplete rows as readCompleteRows
-// does.
+// readInput builds an input batch for the user's transform from the given rows of w. Incomplete rows are skipped, up to
+// the limit set by Options.SkipBad.
 func (s *Stream) readInput(ctx context.Context, w *shuffleWindow, rows []int) (*TransformBatch, error) {
 	b, err := s.readCompleteRows(ctx, w, rows)
 	if err == nil {

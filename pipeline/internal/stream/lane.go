@@ -121,8 +121,8 @@ func (l *lane) stopWaiting(row int) {
 	}
 }
 
-// sessionForRow marks row as requested and returns a read session that has buffered it or will reach it, starting a new
-// session if necessary. The caller must hold l.mu.
+// sessionForRow marks row as requested and returns the read session that will provide it. It starts a new session if
+// the row requires a seek. The caller must hold l.mu.
 func (l *lane) sessionForRow(row int) *readSession {
 	if l.needsNewSession(row) {
 		l.startSession(row)
@@ -178,8 +178,8 @@ func (l *lane) startSession(row int) {
 
 var errRetired = errors.New("pipeline: Resume changed the sampling order while an iteration was in progress; start a new iteration")
 
-// checkReachable returns an error if l cannot produce row, either because l was shut down or because the stream has
-// changed and row precedes all saved read positions.
+// checkReachable returns an error if l has been shut down or cannot seek to row. Rows before the earliest bookmark
+// cannot be reproduced once the files or the transform have changed.
 func (l *lane) checkReachable(row int) error {
 	if l.retired {
 		return errRetired

@@ -19,8 +19,9 @@ import (
 // Input rows are the rows of the files. Output rows are what the lane makes of them, by transforming them and
 // possibly packing the resulting documents into rows of a fixed length (the packed length).
 
-// planLegacyRestart plans how l resumes a changed stream from an old checkpoint, whose read positions, marks, do not
-// list the undelivered rows. To avoid repeating documents, it skips to the next shuffle window.
+// planLegacyRestart decides where l resumes if the data has changed since a checkpoint written by v0.3.0 or earlier.
+// Such checkpoints do not record which rows of the current shuffle window were consumed, so l skips to the next window
+// to avoid duplicates.
 func (l *lane) planLegacyRestart(ctx context.Context, state bookmark.Start, marks bookmark.List) (restartPlan, error) {
 	// Rows may be delivered out of order. The lane has delivered all output rows below contiguousEnd, and none from
 	// deliveredEnd on.
@@ -30,8 +31,8 @@ func (l *lane) planLegacyRestart(ctx context.Context, state bookmark.Start, mark
 	return restartPlan{backlog: bookmark.Backlog{Next: next}, firstRow: contiguousEnd, totalDrops: unknownLoss}, err
 }
 
-// firstUnusedWindow returns the start of the first shuffle window from which training has received no rows, estimating
-// it if the saved positions in marks fall short. deliveredEnd is one past the highest delivered output row.
+// firstUnusedWindow returns the start of the first shuffle window that training has not read from. deliveredEnd is the
+// index just past the last consumed row. If the bookmarks in marks end before that row, the result is an estimate.
 func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliveredEnd int) (bookmark.Position, error) {
 	if len(marks) == 0 { // assume that the lane is in its first window
 		return l.skipWindow(ctx, bookmark.Position{}, l.stream.packedLength(), skipOneWindow)
@@ -51,8 +52,8 @@ func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliv
 	return l.endOfBookmarkedWindow(ctx, last)
 }
 
-// estimatePositionAfter estimates where to resume when training consumed rowsBeyond more rows than the last saved read
-// position covers. It guesses how many shuffle windows those rows came from and returns the position after them.
+// estimatePositionAfter estimates where to resume when training has advanced rowsBeyond rows past the last bookmark. It
+// guesses how many shuffle windows those rows came from and returns the position after them.
 func (l *lane) estimatePositionAfter(ctx context.Context, last bookmark.Bookmark, rowsBeyond int) (bookmark.Position, error) {
 	if isUnpacked := last.PackedLength <= 0; isUnpacked {
 		// Assume that the delivered rows came from the first assumedInputRows input rows after the start of the
@@ -80,7 +81,7 @@ func (l *lane) endOfBookmarkedWindow(ctx context.Context, mark bookmark.Bookmark
 	return l.skipWindow(ctx, mark.Position, mark.PackedLength, skipOneWindow)
 }
 
-// skipOneWindow is the value of skipWindow's minRows argument that skips exactly one shuffle window, however small.
+// skipOneWindow can be passed to skipWindow as minRows to skip exactly one shuffle window, however small.
 const skipOneWindow = 0
 
 // skipWindow reads the shuffle window that starts at from and returns the position after it. If the window has fewer

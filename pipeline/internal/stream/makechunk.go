@@ -16,8 +16,8 @@ import (
 // returns any number of documents. A chunk lists its output as pieces, each of which is a document or a range of its
 // tokens.
 
-// makeChunk runs the transform on the selected rows of w with indexes [first, end) in shuffled order, and returns the
-// resulting documents as a chunk that is not yet packed.
+// makeChunk runs the user's transform on a slice of the shuffle window w and returns the resulting documents, not yet
+// packed. [first, end) indexes the window's selected rows in shuffled order.
 func (s *Stream) makeChunk(ctx context.Context, w *shuffleWindow, first, end int) (*outputChunk, error) {
 	positions := w.selected.Slice(first, end)
 	batches := slices.Collect(slices.Chunk(w.rowsAt(positions), s.transformBatchRows(w)))
@@ -66,8 +66,8 @@ func (s *Stream) makeChunk(ctx context.Context, w *shuffleWindow, first, end int
 	return chunk, err
 }
 
-// transformAll runs the transform in parallel on each of batches, which list rows of w. If several calls fail, it
-// returns the error of the earliest batch.
+// transformAll runs the user's transform on each batch in parallel. A batch is a list of row indexes into w. If several
+// calls fail, transformAll returns the error of the earliest batch.
 func (s *Stream) transformAll(ctx context.Context, w *shuffleWindow, batches [][]int) ([]*transformOutput, error) {
 	outputs := make([]*transformOutput, len(batches))
 	errs := make([]error, len(batches))
@@ -102,8 +102,8 @@ func (s *Stream) addAllDocuments(chunk *outputChunk, output *transformOutput) {
 	}
 }
 
-// addPendingDocuments appends to chunk the documents and fragments of input that training had not received before the
-// checkpoint. output is the result of transforming that input again.
+// addPendingDocuments resumes an input that was partly consumed when the checkpoint was saved. output is the result of
+// transforming that input again; only its unconsumed documents are appended to chunk.
 func (s *Stream) addPendingDocuments(chunk *outputChunk, output *transformOutput, input bookmark.PartialInput) {
 	output.wasPartlyDelivered = true
 	// Don't trace each document to its input row: a later checkpoint must again treat the input's rows as one group.
@@ -123,8 +123,8 @@ func (s *Stream) addPendingDocuments(chunk *outputChunk, output *transformOutput
 	}
 }
 
-// findPendingPieces locates the undelivered documents and fragments of input in output by comparing hashes. It returns
-// those it finds and the number of documents that are missing.
+// findPendingPieces searches output for the documents that the checkpoint entry input lists as unconsumed, matching
+// them by hash. It returns the matches and the number of documents not found.
 func (s *Stream) findPendingPieces(output *transformOutput, input bookmark.PartialInput) (pieces []documentPiece, numMissing int) {
 	fingerprints := make([]uint32, output.rows())
 	for row := range fingerprints {

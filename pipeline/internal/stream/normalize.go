@@ -107,8 +107,8 @@ func (s *Stream) columnMismatchError(output *transformOutput) error {
 		s.Name, first, now, s.files.Path(output.origins[0].file))
 }
 
-// reportDroppedColumns calls the Packing.LeftOut callback for each array column of output that is not included in the
-// packed rows.
+// reportDroppedColumns notifies the Packing.OnOmittedColumn callback of each array column in output that sequence
+// packing discards.
 func (s *Stream) reportDroppedColumns(output *transformOutput) {
 	for _, name := range output.omittedColumns { // the transform has already dropped these
 		s.packing.LeftOut(name)

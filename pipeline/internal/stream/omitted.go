@@ -6,10 +6,9 @@ import (
 	"fmt"
 )
 
-// explainOmittedColumn adds a likely cause to err, an error from transforming or packing the rows of w.
-//
-// A column that is inconsistent between files is omitted from w, with the reason in w.Omitted. That is not an error in
-// itself, since the run may not need the column, but it probably explains a subsequent failure.
+// explainOmittedColumn adds a hint to err, a transform or packing error, if a column was dropped from w because it is
+// inconsistent between files. Dropping a column is not an error in itself, since it may be unused, but it is the likely
+// cause of a later failure.
 func (s *Stream) explainOmittedColumn(w *shuffleWindow, err error) error {
 	switch {
 	case w.Omitted == nil || errors.Is(err, context.Canceled):

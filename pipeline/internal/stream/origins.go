@@ -88,8 +88,8 @@ func (s *Stream) Origins(ctx context.Context, sample int, newOrigin func(file st
 	return origins, nil
 }
 
-// resolveOrigins returns the file and row of each of out's input rows, as resolved by locate. The result is computed once
-// and cached.
+// resolveOrigins returns the file and row of each of out's input rows, as resolved by locate. The result is computed
+// once and cached.
 func (out *transformOutput) resolveOrigins(locate func(rowOrigin) batch.Origin) []batch.Origin {
 	out.locateOnce.Do(func() {
 		out.located = make([]batch.Origin, len(out.origins))

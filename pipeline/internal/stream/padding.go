@@ -48,8 +48,8 @@ func (m *paddingMonitor) countPackedRows(rows, tokens int) {
 	m.tokens += tokens
 }
 
-// checkPartialPass checks for excessive padding partway through a pass over the files, provided that enough rows have
-// been packed. It does nothing if Order.FullRows is set.
+// checkPartialPass warns about excessive padding partway through a pass over the files, once there are enough rows to
+// judge. It does nothing if small chunks are merged before packing (Order.FullRows).
 func (m *paddingMonitor) checkPartialPass() {
 	if m.lane.set.FullRows { // chunks are merged, so only a whole pass can be too small
 		return

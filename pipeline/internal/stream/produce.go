@@ -116,11 +116,11 @@ func (l *lane) existingBookmark(chunk *outputChunk) (bookmark.Bookmark, bool) {
 	return mark, mark.Position == chunk.Position
 }
 
-// toleratesMismatch reports whether to accept the output of t even though it does not match expected. A mismatch is
-// accepted if a missing file was skipped, which explains it.
+// toleratesMismatch reports whether to accept the output of task t even though it differs from the bookmark expected. A
+// difference is acceptable if a missing file was skipped.
 //
-// The exception is while a resumed stream is being checked for changes and expected lists its undelivered rows.
-// Reporting the mismatch then lets reading restart at exactly those rows.
+// The exception is during checkpoint verification, when reporting the mismatch may let the reader restart without
+// losing rows.
 func (l *lane) toleratesMismatch(expected bookmark.Bookmark, t *chunkTask) bool {
 	isChecking := l.set.check.Load() != nil
 	canRestartExactly := isChecking && expected.Record != nil

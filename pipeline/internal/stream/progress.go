@@ -12,7 +12,7 @@ import (
 // wait does not look like a hang.
 type stallReporter struct {
 	source string
-	report func(p shards.Progress, over bool) // shards.Options.Stalled
+	report func(p shards.Progress, over bool) // the user's callback; over is true when the wait ends
 	rows   atomic.Int64                       // the rows transformed since the wait began
 
 	mu       sync.Mutex

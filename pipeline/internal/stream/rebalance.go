@@ -114,8 +114,8 @@ func firstUnstartedPass(oldLanes []restartPlan) (pass int) {
 	return pass
 }
 
-// unreadRanges returns the file ranges that oldLanes[lane] had yet to read before pass number endPass, starting with
-// any left over from an earlier resume.
+// unreadRanges returns the file ranges that the reader oldLanes[lane] must still read to reach the start of pass
+// endPass over the data. Ranges left over from an earlier resume come first.
 func (set *laneSet) unreadRanges(oldLanes []restartPlan, lane, endPass int) []bookmark.FileRange {
 	backlog := oldLanes[lane].backlog
 	ranges := slices.Clone(backlog.Ranges)

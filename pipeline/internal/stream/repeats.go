@@ -64,7 +64,7 @@ func (m *repeatMonitor) countChunk(chunk *outputChunk) {
 	}
 }
 
-// startPass resets the statistics for a new pass over the files, of which chunk is the first output seen.
+// startPass resets the statistics for a new pass over the files. chunk is the first chunk observed in that pass.
 func (m *repeatMonitor) startPass(chunk *outputChunk) {
 	set := m.lane.set
 	offsets := set.fileOffsets(set.Lanes, m.lane.number, chunk.Pass)
@@ -118,8 +118,8 @@ func (l *lane) rowsPerByteBounds(groupBytes []int64) (low, high fileGroupStats, 
 	return low, high, true
 }
 
-// bytesReadInPasses returns the total bytes that the given lane reads in its first passes as it rotates through file
-// groups whose sizes are groupBytes.
+// bytesReadInPasses returns the total number of bytes that a reader reads in the given number of passes. It reads one
+// group of files per pass, round-robin, starting at index lane. groupBytes holds the size of each group.
 func bytesReadInPasses(groupBytes []int64, lane, passes int) (total int64) {
 	numLanes := len(groupBytes)
 	for pass := range min(passes, numLanes) {

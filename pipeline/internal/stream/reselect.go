@@ -15,8 +15,8 @@ import (
 // positions, which are their indexes in the shuffled window. It lists the entirely undelivered rows (WholeRows), and
 // the partly delivered ones (Partial).
 
-// selectUndelivered restricts w to the rows that a checkpoint lists as undelivered in saved.Windows, by setting
-// w.selected and w.partial. The file indexes in saved refer to files.
+// selectUndelivered restricts w to the rows that training had not consumed at the time of the checkpoint. saved lists
+// those rows, identifying their files by index into files.
 func (w *shuffleWindow) selectUndelivered(saved bookmark.FileRange, files []string) {
 	// Usually, one selection has exactly the same rows as w, so its positions apply directly.
 	hasSameSpans := func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }

@@ -25,7 +25,7 @@ type restartPlan struct {
 	skippedSteps bool
 }
 
-// toBookmark converts the plan to a read position from which l can start. The result covers no output rows.
+// toBookmark returns a bookmark for the position at which l starts reading under this plan.
 func (plan restartPlan) toBookmark(l *lane) bookmark.Bookmark {
 	mark := l.newBookmark()
 	mark.Position = plan.backlog.Start(0)
@@ -36,8 +36,9 @@ func (plan restartPlan) toBookmark(l *lane) bookmark.Bookmark {
 	return mark
 }
 
-// planExactRestart plans how one lane resumes a changed stream: it first rereads the input rows that marks list as
-// undelivered, then continues with its files. numLanes is the lane count when marks were saved.
+// planExactRestart plans how a reader resumes without duplicates after the files or the transform have changed. The
+// reader first rereads the rows that its bookmarks list as unconsumed, then continues normally. numLanes is the number
+// of readers in the checkpoint.
 func (set *laneSet) planExactRestart(numLanes int, marks bookmark.List) restartPlan {
 	saved := newSavedLane(marks)
 	last := saved.last
@@ -71,13 +72,12 @@ func positionAfterWindow(mark bookmark.Bookmark) bookmark.Position {
 	return bookmark.Position{RangesLeft: mark.RangesLeft, Pass: mark.Pass, File: end.File, Row: end.Row}
 }
 
-// savedLane is the checkpointed state of one of a stream's parallel readers. If a bookmark does not list its pending
-// inputs, the rest of its rows are skipped and counted as dropped.
+// savedLane is the checkpointed state of one of a stream's parallel readers.
 type savedLane struct {
-	passed     int               // training had received or skipped all output rows below this number
-	unfinished bookmark.List     // the bookmarks that have output rows numbered passed or higher
+	passed     int               // the first output row that training had neither consumed nor skipped
+	unfinished bookmark.List     // the bookmarks that extend to that row or beyond
 	last       bookmark.Bookmark // the last bookmark, finished or not
-	backlog    bookmark.Backlog  // the backlog from an earlier change; usually empty
+	backlog    bookmark.Backlog  // unread rows left over from an earlier resume; usually empty
 }
 
 func newSavedLane(marks bookmark.List) savedLane {
@@ -107,7 +107,8 @@ func (saved savedLane) firstPendingRow() int {
 	return first
 }
 
-// usedRowNumbers returns the numbers of already delivered output rows that new rows must not reuse.
+// usedRowNumbers returns the indexes of output rows that training consumed before the checkpoint. Rows produced after
+// the resume must not reuse them.
 func (saved savedLane) usedRowNumbers() bookmark.IntSet {
 	used := saved.backlog.UsedNumbers
 	for _, mark := range saved.unfinished {
@@ -119,8 +120,8 @@ func (saved savedLane) usedRowNumbers() bookmark.IntSet {
 	return used
 }
 
-// countSkippedDocuments counts the undelivered documents that will be skipped because the checkpoint does not list their
-// input rows. A chunk with no such list loses an unknown number of documents and adds 1 to UncountedSkips.
+// countSkippedDocuments counts the documents that will be skipped on resume because the checkpoint does not record
+// which input rows they came from. Each gap of unknown size increments UncountedSkips instead.
 func (saved savedLane) countSkippedDocuments() (omitted bookmark.Losses) {
 	previousEnd := saved.passed
 	for _, mark := range saved.unfinished {
@@ -152,8 +153,8 @@ func (saved savedLane) countOverlongRereads() (n int) {
 	return n
 }
 
-// pendingRanges returns the input rows to read again on resume: those whose output was not delivered, followed by the
-// untransformed rest of the last shuffle window. numLanes is the checkpoint's lane count.
+// pendingRanges returns the input rows to reread on resume: those whose output was not consumed, followed by the
+// remainder of the last shuffle window. numLanes is the number of readers in the checkpoint.
 func (saved savedLane) pendingRanges(set *laneSet, numLanes int) []bookmark.FileRange {
 	b := backlogBuilder{set: set, numLanes: numLanes, oldBacklog: saved.backlog}
 	for _, mark := range saved.unfinished {
@@ -177,8 +178,8 @@ type backlogBuilder struct {
 	lastStart bookmark.Position // the position of the chunk that started the last range
 }
 
-// add appends the input rows selected by windows, which were read at the position mark. It extends the last range if
-// that refers to the same list of files, and starts a new range otherwise.
+// add schedules the rows listed in windows to be reread. mark is the bookmark that they were saved with. The rows join
+// the last range if it covers the same files, and start a new range otherwise.
 func (b *backlogBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selection) {
 	if len(windows) == 0 {
 		return
@@ -194,8 +195,8 @@ func (b *backlogBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selectio
 	}
 }
 
-// startRange appends a range over the files that were being read at mark. The range begins at from and has no rows
-// selected yet.
+// startRange appends a new range, with no rows selected yet, for the files that were being read when mark was saved.
+// from is the first row of the range.
 func (b *backlogBuilder) startRange(mark bookmark.Bookmark, from bookmark.FileRow) {
 	r := b.set.rangeAt(b.oldBacklog, b.numLanes, mark.Lane, mark.Position)
 	// The size of a window depends on PackedLength (the tokens per packed row), so a range stores the value that its

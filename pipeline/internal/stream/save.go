@@ -54,8 +54,9 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	return all
 }
 
-// pendingVariants lists the input rows covered by mark that are still undelivered according to progress, at each level
-// of detail. It returns nil if mark covers no rows or was saved by v0.2.0. The caller must hold l.mu.
+// pendingVariants lists the input rows of mark that training has not yet consumed. It returns several versions of the
+// list, from smallest to most detailed, so that the checkpoint can use one that fits. The result is nil if mark has no
+// rows or was saved by v0.2.0. The caller must hold l.mu.
 func (l *lane) pendingVariants(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.Record {
 	if !mark.HasRows() {
 		return nil
@@ -81,8 +82,8 @@ func (l *lane) pendingVariants(mark bookmark.Bookmark, progress bookmark.Progres
 	return bookmark.BlankRecord(pending, l.stream.packsWholeWindows()).DetailLevels()
 }
 
-// makeVariants returns a copy of mark for each level of detail, with PendingInputs set to the corresponding element of
-// pending. If pending is empty, every variant equals mark.
+// makeVariants returns versions of mark in increasing size, so that a checkpoint can store the largest that fits.
+// Version i lists the unconsumed rows in pending[i]. If pending is empty, all versions equal mark.
 func makeVariants(mark bookmark.Bookmark, pending []*bookmark.Record) bookmark.Forms {
 	variants := bookmark.Only(mark)
 	for level, inputs := range pending {
@@ -94,7 +95,7 @@ func makeVariants(mark bookmark.Bookmark, pending []*bookmark.Record) bookmark.F
 	return variants
 }
 
-// newBookmark returns a read position in the current format that points to the beginning of l and covers no rows.
+// newBookmark returns an empty bookmark that points to the start of l's data.
 func (l *lane) newBookmark() bookmark.Bookmark {
 	return bookmark.Bookmark{
 		Lane:     l.number,

@@ -132,8 +132,8 @@ func (s *scheduler) windowLimitFor(fileRange bookmark.FileRange) shards.WindowLi
 	return stream.windowLimit(stream.packedLength())
 }
 
-// prepareWindow shuffles the rows in loaded and selects those that fileRange includes. from is the position in files at
-// which scanning started.
+// prepareWindow shuffles a newly loaded window of rows and filters out those that are not in fileRange. from is the
+// position at which the scan of files began.
 func (s *scheduler) prepareWindow(loaded *shards.Window, files []string, fileRange bookmark.FileRange, from bookmark.Position) *shuffleWindow {
 	shiftFileIndexes(loaded, from.File)
 	w := newWindow(s.lane.set, loaded, files, from.Pass, fileRange.Share)

@@ -114,8 +114,8 @@ type sortNotifier struct {
 	report  atomic.Pointer[func(column string)] // the callback; set to nil when it is used
 }
 
-// notify reports that the files are sorted by column. It does nothing if column is empty or the callback has already
-// been invoked.
+// notify invokes the callback to report that the files are sorted by the named column. It does nothing if column is
+// empty or the callback has already been invoked.
 func (n *sortNotifier) notify(column string) {
 	if column == "" {
 		return

@@ -56,8 +56,7 @@ type inputRef struct {
 	index  int // an index into output.origins, or unknownInput for all input rows of the call
 }
 
-// traceInput returns the input row that produced p, or a reference to all rows of the transform call if that is
-// unknown.
+// traceInput returns the input row that produced p. If the row is unknown, the result refers to the whole input batch.
 func (s *Stream) traceInput(p documentPiece) inputRef {
 	if p.output.isUntraced {
 		return inputRef{p.output, unknownInput}
@@ -70,8 +69,8 @@ func (in inputRef) hasOneDocument() bool {
 	return in.index != unknownInput && in.output.siblings[in.index] == nil
 }
 
-// documentIndex converts row, an index into the transform's output, to an index among the documents produced by this
-// input.
+// documentIndex returns a document's index among those produced by this input. row is the document's index in the
+// transform's full output.
 func (in inputRef) documentIndex(row int) int {
 	if in.index == unknownInput {
 		return row
@@ -80,9 +79,8 @@ func (in inputRef) documentIndex(row int) int {
 	return i
 }
 
-// describeInput returns the information that a checkpoint needs to recognize the input again: its rows' positions in
-// the shuffle window and a hash of each document it produced. documentRow is the output row of any one of those
-// documents.
+// describeInput builds the checkpoint entry for the input ref. The entry holds the input's shuffled position and a hash
+// of each document it produced. documentRow is the index of one of those documents in the transform's output.
 func (s *Stream) describeInput(in inputRef, documentRow int) bookmark.PartialInput {
 	r := in.output
 	var inputRows []rowOrigin

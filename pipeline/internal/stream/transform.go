@@ -38,7 +38,7 @@ func (b *TransformBatch) Origin(i int) (file string, row int) {
 }
 
 // OmitColumn records that the transform computed the named array column but did not return it, because packing would
-// drop it. The name is later passed to the Packing.LeftOut callback.
+// drop it. The name is later passed to the Packing.OnOmittedColumn callback.
 func (b *TransformBatch) LeaveOut(column string) { b.omittedColumns = append(b.omittedColumns, column) }
 
 // Skip records that row i is being skipped because of cause. It returns an error if Options.SkipBad does not allow
@@ -117,8 +117,8 @@ func (s *Stream) transform(ctx context.Context, w *shuffleWindow, rows []int) (*
 	return new(transformOutput), nil // no rows are left
 }
 
-// skipRejected returns the set of input rows identified by rejection, the transform's error, and counts them toward the
-// Options.SkipBad limit. It returns an error if the limit is exceeded or a rejected row is not in input.
+// skipRejected marks the rows that the transform rejected as skipped, and returns them. rejection is the error that the
+// transform returned for input. skipRejected fails if Options.SkipBad is exceeded or a rejected row is not in input.
 func (s *Stream) skipRejected(input *TransformBatch, rejection error) (map[rowOrigin]bool, error) {
 	skipped := map[rowOrigin]bool{}
 	for _, failure := range partial.Split[batch.SampleError](rejection) {

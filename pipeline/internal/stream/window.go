@@ -36,11 +36,11 @@ type shuffleWindow struct {
 	spanEnds  []int    // the table row after the span
 }
 
-// newWindow computes the shuffled order of the rows in loaded for the given pass over files. Rows outside partition,
-// which belong to other readers of the same file, are excluded.
+// newWindow shuffles a window of rows that was loaded from files, using a different order in each pass over the data.
+// Rows outside partition belong to other readers and are excluded.
 //
-// Only loaded.Spans is used, with file indexes that refer to files, so the order can be recomputed for a window that is
-// no longer in memory.
+// It needs only the row ranges in loaded.Spans, so it can also recompute the order of a window that is no longer in
+// memory.
 func newWindow(set *laneSet, loaded *shards.Window, files []string, pass int, partition bookmark.Share) *shuffleWindow {
 	first := loaded.Spans[0]
 	w := &shuffleWindow{Window: loaded, set: set, start: bookmark.Position{Pass: pass, File: first.File, Row: first.Row}}
@@ -85,8 +85,8 @@ func (w *shuffleWindow) permutation(n int, purpose string) []int {
 	return w.set.permutation(n, purpose, w.spanSeeds[0], w.start.Row)
 }
 
-// locate maps a row of w's table to its source, returning an index into w.Spans and the row number within that span's
-// file.
+// locate maps a row of the in-memory table back to its file. It returns the file's index in w.Spans and the row number
+// within that file.
 func (w *shuffleWindow) locate(tableRow int) (span, fileRow int) {
 	span, _ = slices.BinarySearch(w.spanEnds, tableRow+1) // the first span that ends after the row
 	spanStart := w.spanEnds[span] - w.Spans[span].Rows

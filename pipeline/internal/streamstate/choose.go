@@ -18,8 +18,8 @@ import (
 // state within 64 KB.
 const maxCursorBytes = 60_000
 
-// reservedBytes is the part of maxCursorBytes that may not be spent on saving read positions at the highest level of
-// detail. That level gains little, and the space is needed to list leftover input rows if the stream changes later.
+// reservedBytes is the checkpoint space kept free for listing unread rows after a future change to the stream. Only the
+// most detailed form of bookmark, which adds little value, is barred from using it.
 const reservedBytes = 36_000
 
 // BookmarkVariants holds one read position at each level of detail, along with the ID of its source. Variants[0] is the
@@ -55,15 +55,17 @@ func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
 	}
 }
 
-// candidate tracks which variant of a bookmark is selected while bookmarks are fitted into a checkpoint's size limit.
+// candidate is a bookmark competing for space in a size-limited checkpoint. It can be saved at one of several levels of
+// detail.
 type candidate struct {
 	Choice
 	chosen *bookmark.Bookmark // nil if the bookmark is omitted
-	cost   int                // the extra bytes for the level of detail that is being considered
+	cost   int                // the extra bytes needed to upgrade to the next level
 }
 
-// upgradeCheapestFirst raises as many candidates to the given level of detail as fit in freeBytes, and returns the
-// number of bytes spent. It sorts candidates by cost in place. Free upgrades are applied even if freeBytes is negative.
+// upgradeCheapestFirst switches as many bookmarks as fit in freeBytes to the given level of detail, starting with those
+// that grow the least. It returns the number of bytes used, and reorders candidates. Upgrades that need no space are
+// applied even if freeBytes is negative.
 func upgradeCheapestFirst(candidates []*candidate, detail, freeBytes int) (spent int) {
 	for _, c := range candidates {
 		c.cost = storedSize(c.Forms[detail]) - storedSize(c.chosen)

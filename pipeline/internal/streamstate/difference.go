@@ -29,7 +29,7 @@ func (f resizedFile) String() string {
 	return fmt.Sprintf("file %s changed size from %d to %d bytes", f.name, f.oldSize, f.newSize)
 }
 
-// compare returns the differences between files and the file list from which saved was computed.
+// compare returns the differences between files and the file list from which the digest was computed.
 func (saved *fileListDigest) compare(files []shards.StreamFile) (d fileListDiff) {
 	// Appended files are recognized directly, since there may be too many to decode.
 	if saved.Files < len(files) && saved.matches(files[:saved.Files]) {

@@ -46,7 +46,7 @@ func newFileListDigest(files []shards.StreamFile, cells int) *fileListDigest {
 	return digest
 }
 
-// matches reports whether saved is the digest of exactly the given files.
+// matches reports whether the digest was computed from exactly the given files.
 func (saved *fileListDigest) matches(files []shards.StreamFile) bool {
 	return saved.Files == len(files) && slices.EqualFunc(saved.Cells, newFileListDigest(files, len(saved.Cells)).Cells, bytes.Equal)
 }

@@ -18,11 +18,11 @@ import (
 // replaced by one of 120, its original size is 100, its last seen size becomes 120, and the resume reports a change.
 // Later resumes report another only if the size is no longer 120. The stream is always told that the size is 100.
 
-// originalFiles reconstructs a stream's original file list from the current one. It records each newly replaced file
-// in r.Changes and in saved.Resized. It returns an error if there are new files, or more missing files than
-// Options.SkipBad allows.
+// originalFiles reconstructs the file list that source had when the run began, given its current files and its
+// checkpoint entry. It records size changes in r.Changes and saved.Resized. It returns an error if files were added, or
+// if more are missing than Options.SkipBad allows.
 func (r *Next) originalFiles(source view.Source, saved *Source, current []shards.StreamFile) ([]shards.StreamFile, error) {
-	// saved.Listing describes the original files. Undo the replacements that are already known, so that comparing
+	// saved.Digest describes the original files. Undo the replacements that are already known, so that comparing
 	// with it finds only new ones.
 	diff := saved.Listing.compare(withOriginalSizes(current, saved.Resized))
 	if err := r.checkFileList(source, diff); err != nil {
@@ -71,8 +71,8 @@ func (r *Next) checkFileList(source view.Source, diff fileListDiff) error {
 	return nil
 }
 
-// recordSizeChanges adds an entry to r.Changes for each file in resized whose size in current differs from its last
-// known size, and stores the new size in resized.
+// recordSizeChanges appends a message to r.Changes for each file whose size has changed since the last resume. resized
+// holds the previous sizes of the files to check, and is updated from current.
 func (r *Next) recordSizeChanges(source view.Source, resized map[string]fileSizes, current []shards.StreamFile) {
 	for _, f := range current {
 		sizes, ok := resized[f.Name]

@@ -36,7 +36,7 @@ func makeNamesRelative(folder string, files []shards.StreamFile) []shards.Stream
 	return files
 }
 
-// baseDirectory returns the directory to strip from the names in files before comparing them with the saved digest saved.
+// baseDirectory returns the directory to strip from the names in files before comparing them with the saved digest.
 // This is normally their common directory.
 //
 // Adding or removing files can change the common directory, however. If d/a/1 and d/b/2 were saved and the second was

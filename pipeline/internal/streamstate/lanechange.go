@@ -9,8 +9,8 @@ import (
 // This file changes the number of lanes of a stream when a run resumes. A lane is one of the independent sequences of
 // rows that a stream is divided into. A slot is a fixed part of the global batch, which takes its rows from the lanes.
 //
-// A change takes two steps, which both modify n, the state with which the run resumes. updateLanes records the new
-// number in n.Sources. applyLaneChanges then describes the change in a new stage (a period with fixed settings). That
+// A change takes two steps, which both modify r, the state with which the run resumes. updateLanes records the new
+// number in r.Sources. applyLaneChanges then describes the change in a new stage (a period with fixed settings). That
 // stage restarts the stream's row numbers, and may split each slot into several.
 
 // updateLanes applies the user's requested number of lanes (parallel readers) to the resumed stream in component. If
@@ -32,9 +32,9 @@ func (r *Next) updateLanes(cfg Data, component Component) {
 	saved.Lanes = lanes
 }
 
-// applyLaneChanges returns stage updated to restart every stream whose number of parallel readers differs from that in
-// saved, the checkpoint's sources. If the new readers need the global batch divided into more slots, it also sets
-// stage.Split and updates r.Slots.
+// applyLaneChanges finds the streams whose number of parallel readers has changed since the checkpoint, and returns a
+// copy of stage that restarts them. saved holds the checkpoint's sources. If necessary, it also partitions the global
+// batch more finely, updating r.Slots.
 func (r *Next) applyLaneChanges(cfg Data, saved []Source, stage sampler.EndlessStage) sampler.EndlessStage {
 	var changedIDs []int
 	for id := range saved {
@@ -62,13 +62,12 @@ func (r *Next) applyLaneChanges(cfg Data, saved []Source, stage sampler.EndlessS
 	return stage
 }
 
-// splitFactor returns how many ways to split each slot (fixed part of the global batch) after the streams in changedIDs
-// change their number of parallel readers. Ranks divide work by slot, so extra readers help only if there are enough
-// slots.
+// splitFactor returns the factor by which to multiply the number of slots (partitions of the global batch) after the
+// streams in changedIDs change their reader counts. Ranks divide work by slot, so extra readers help only if there are
+// enough slots.
 //
-// It picks the smallest factor that makes the slot count a multiple of every new reader count or, failing that, the
-// largest that leaves each slot at least one row. For example, with 4 slots, a global batch size of 32 and 16 readers,
-// it returns 4.
+// It picks the smallest factor that divides the slots evenly among the readers, while leaving each slot at least one
+// row. For example, 4 slots and 16 readers need a factor of 4.
 func (r *Next) splitFactor(cfg Data, changedIDs []int) int {
 	slotsDivideBatch := cfg.Global%r.Slots == 0
 	isSuitable := func(slots int) bool {

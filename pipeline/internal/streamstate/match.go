@@ -11,8 +11,8 @@ import (
 )
 
 // This file matches the current sources of a run with those in its checkpoint and checks what has changed. A source's
-// ID is its index in the saved list of all sources that the run has ever had. In a ResumedRun, that list is n.Sources,
-// and n.Components collects the current sources.
+// ID is its index in the saved list of all sources that the run has ever had. In a ResumedRun, that list is r.Sources,
+// and r.Components collects the current sources.
 
 // matchSources pairs each data source in cfg with its entry in the checkpoint and checks that it can resume. Sources
 // without an entry are added to the run.
@@ -35,7 +35,8 @@ func (r *Next) matchSources(cfg Data) error {
 			hasMovedUnnamedSource = true
 		}
 	}
-	// A source's name or index normally identifies it. If neither does, r.Mixed must list the IDs in mixture order.
+	// A source's name or index normally identifies it. If neither does, r.MixtureIDs must list the IDs in mixture
+	// order.
 	r.Mixed = nil
 	if hasMovedUnnamedSource {
 		r.Mixed = ids
@@ -108,9 +109,9 @@ func (r *Next) resumeSource(cfg Data, source view.Source, id int) error {
 	return nil
 }
 
-// updateProperties compares properties, a description of source's current settings, with the description in saved. If
-// only the packed length or Packing.TooLong differs, it records the change and updates saved. Any other difference is
-// an error.
+// updateProperties compares source's current settings, serialized in properties, with its checkpoint entry. Changes to
+// the packed length or to the handling of overlong documents are allowed and recorded in saved. Any other change is an
+// error.
 func (r *Next) updateProperties(source view.Source, saved *Source, properties string) error {
 	if properties == saved.Facts {
 		return nil

@@ -84,7 +84,7 @@ func (s State) positionOf(c sampler.Cursor) (position, error) {
 	return at, nil
 }
 
-// allowsBatchSize reports whether the run's most recent sampling settings support the given global batch size.
+// allowsBatchSize reports whether the run's current sampling order is valid for the given global batch size.
 func (s State) allowsBatchSize(batchSize int) bool {
 	if last := s.lastStage(); hasFixedBatchSize(last) {
 		return batchSize == last.Global
@@ -92,9 +92,9 @@ func (s State) allowsBatchSize(batchSize int) bool {
 	return batchSize%s.Slots == 0 // the batch must divide into s.Slots equal shares
 }
 
-// recordMixChanges compares the mixture weights in newStage and the epoch length newLength with the checkpoint's,
-// describes the differences in r.Changes and reports whether there are any. Rescaled weights, such as [1, 2] and [2,
-// 4], count as different but are not added to r.Changes.
+// recordMixChanges reports whether the mixture weights in newStage or the epoch length newLength differ from the
+// checkpoint, and describes the differences in r.Changes. Weights that were only rescaled count as different, but get
+// no description.
 func (r *Next) recordMixChanges(newStage sampler.EndlessStage, newLength int) (differ bool) {
 	savedLength := r.Length
 	saved := r.mix(r.lastStage(), savedLength)
@@ -103,7 +103,8 @@ func (r *Next) recordMixChanges(newStage sampler.EndlessStage, newLength int) (d
 	return savedLength != newLength || !slices.Equal(r.weights(r.lastStage()), newStage.Weights)
 }
 
-// mix builds a runstate.Mix from the mixture weights in stage and the given epoch length, where 0 means unlimited.
+// mix returns the mixture settings in effect during stage: the source names, their weights and the epoch length. A
+// length of 0 means unlimited.
 func (s State) mix(stage sampler.EndlessStage, length int) runstate.Mix {
 	const unlimited = -1 // how a Mix stores an unlimited length
 	m := runstate.Mix{Weights: s.weights(stage), Length: cmp.Or(length, unlimited)}

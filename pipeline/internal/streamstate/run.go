@@ -85,9 +85,9 @@ func (cfg Data) epochLength() int {
 	return cfg.Set.Len()
 }
 
-// currentStage returns a stage (a period of the run with fixed settings) with the current mixture weights and epoch
-// length, leaving its start unset. With DropLast, the length is rounded down to whole steps. No rows are lost, because
-// the next epoch reads them.
+// currentStage returns the current mixture weights and epoch length as a new entry for the run's settings history. The
+// caller sets its start position. With DropLast, the epoch length is rounded down to whole batches, and the leftover
+// rows are read in the next epoch.
 func (r *Run) currentStage(cfg Data) sampler.EndlessStage {
 	s := sampler.EndlessStage{Length: cfg.Set.Len(), Weights: make([]int, len(r.Sources))}
 	if cfg.DropLast && !cfg.Set.Endless() && s.Length >= cfg.Global {
@@ -123,9 +123,9 @@ func (r Run) Order(cfg Data) (_ *sampler.Endless, err error) {
 	return o, o.Validate()
 }
 
-// indexedSourceConfig returns the settings for building the sampling order of source, a random-access dataset that is mixed
-// with streams. Each slot (fixed part of the global batch) takes rows from that order, so slots serves as its global
-// batch size.
+// indexedSourceConfig returns the sampler settings for source, a random-access dataset that is mixed with streams.
+// slots is the number of partitions of the global batch. It serves as the source's batch size, because every partition
+// draws from the source.
 func (cfg Data) indexedSourceConfig(source view.Source, slots int) runstate.Data {
 	return runstate.Data{Set: source.Set, Order: cfg.Order, Global: slots, World: min(cfg.World, slots)}
 }

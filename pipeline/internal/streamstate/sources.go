@@ -89,9 +89,9 @@ func (s Source) isValid() bool {
 // pathOf returns the path that identifies source in a checkpoint.
 func pathOf(source view.Source) string { return source.Paths()[0] }
 
-// describeSource returns the description of source that a checkpoint stores to detect changes. For a stream, it lists
-// the settings. For an indexed dataset, it contains the row count and a checksum of the settings and the sampling
-// order, which is built from slots and autoLanes.
+// describeSource returns a summary of source that is stored in checkpoints to detect changes. For a stream, it lists
+// the settings. For a random-access dataset, it contains the row count and a checksum that covers the sampling order.
+// slots and autoLanes are used only to build that order.
 func (cfg Data) describeSource(source view.Source, slots int, autoLanes []int) (string, error) {
 	properties := strings.Join(source.Facts(), ", ")
 	if source.Stream() == nil {

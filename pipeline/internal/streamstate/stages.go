@@ -18,15 +18,15 @@ import (
 // A stage "renumbers" if it splits each slot into several, or restarts the row numbers of a stream. That happens when
 // a stream's number of lanes (parallel readers) changes.
 //
-// Below, n is the state with which the run resumes, and d has the current settings, such as the global batch size
-// d.Global. tail specifies how an epoch ends if its rows do not divide evenly among the ranks.
+// Below, r is the state with which the run resumes, and cfg has the current settings, such as the global batch size
+// cfg.Global. tail specifies how an epoch ends if its rows do not divide evenly among the ranks.
 
 // hasFixedBatchSize reports whether stage is valid for only one global batch size, stage.Global.
 func hasFixedBatchSize(stage sampler.EndlessStage) bool { return stage.Global > 0 }
 
-// updateStages appends newStage to the run's history of settings, unless the settings are unchanged and the last stage
-// supports the current batch size. pos is the checkpointed position, and mixChanged indicates that the mixture weights
-// or the epoch length have changed. It returns the position of the next step.
+// updateStages records a change of settings on resume, and returns the position at which training continues. It appends
+// newStage to the run's settings history unless the last entry still applies. pos is the checkpointed position, and
+// mixChanged indicates new mixture weights or a new epoch length.
 func (r *Next) updateStages(cfg Data, tail sampler.Tail, newStage sampler.EndlessStage, pos position, mixChanged bool) position {
 	last := r.lastStage()
 	sameSettings := !mixChanged && newStage.Length == last.Length && !newStage.Renumbers()
@@ -52,8 +52,9 @@ func (r *Next) updateStages(cfg Data, tail sampler.Tail, newStage sampler.Endles
 	return newStage.From
 }
 
-// canUndoLastStage reports whether the run's most recent change of settings can be undone when resuming at pos. The
-// change must have set a fixed batch size in the current epoch, with no step taken since and no stream restarted.
+// canUndoLastStage reports whether the last entry in the run's settings history can be discarded when resuming at pos.
+// This happens if the run was resumed with a new batch size and saved again before taking a step. Entries that restart
+// a stream or date from an earlier epoch are always kept.
 func (r *Next) canUndoLastStage(pos position) bool {
 	last := r.lastStage()
 	if len(r.Stages) < 2 || last.Renumbers() { // a change of the lanes or slots cannot be undone
@@ -65,8 +66,8 @@ func (r *Next) canUndoLastStage(pos position) bool {
 	return hasFixedBatchSize(last) && isEmpty && addedInThisEpoch
 }
 
-// removeLastStage undoes the run's most recent change of settings by removing the last element of r.Stages. It clears
-// the end position of the preceding stage and returns the old value.
+// removeLastStage undoes the run's most recent change of settings, making the previous settings current again. It
+// returns the position at which they had ended.
 func (r *Next) removeLastStage() (previousEnd position) {
 	r.Stages = r.Stages[:len(r.Stages)-1]
 	previous := &r.Stages[len(r.Stages)-1]
@@ -75,8 +76,8 @@ func (r *Next) removeLastStage() (previousEnd position) {
 	return previousEnd
 }
 
-// setStageStart returns stage with From set to the first valid starting position at or after pos. It also sets
-// stage.Global if the stage can support only the current batch size.
+// setStageStart schedules the settings in stage to take effect at the first valid position at or after pos, and returns
+// the updated stage. If necessary, it also pins the stage to the current global batch size.
 func (r *Next) setStageStart(cfg Data, tail sampler.Tail, stage sampler.EndlessStage, pos position) sampler.EndlessStage {
 	startRow := pos.row()
 	if r.needsFixedBatchSize(cfg, tail, stage, pos.row()) {
@@ -91,9 +92,9 @@ func (r *Next) setStageStart(cfg Data, tail sampler.Tail, stage sampler.EndlessS
 	return stage
 }
 
-// needsFixedBatchSize reports whether newStage must be restricted to the current global batch size if it starts at the
-// given row. That is necessary if the batch size is not a multiple of r.Slots, or if the stage would start at a row
-// that is not a multiple of the batch size.
+// needsFixedBatchSize reports whether the settings in newStage, taking effect at the given row, are valid only for the
+// current global batch size. That is the case if a batch cannot be split into r.Slots equal parts, or if the stage
+// would not start on a batch boundary.
 func (r *Next) needsFixedBatchSize(cfg Data, tail sampler.Tail, newStage sampler.EndlessStage, row int) bool {
 	if cfg.Global%r.Slots != 0 {
 		return true

@@ -23,15 +23,15 @@ type State struct {
 	Sources []Source               `json:"sources"`          // every source that the run has ever had, indexed by ID
 	Stages  []sampler.EndlessStage `json:"stages"`
 	// Mixed lists the IDs of the current sources in mixture order. A source is normally recognized by its name, or by
-	// an index that equals its ID, so Mixed is set only after an unnamed source has moved. It does not affect the
+	// an index that equals its ID, so MixtureIDs is set only after an unnamed source has moved. It does not affect the
 	// rows, so older releases may ignore it.
 	Mixed []int `json:"mixed,omitempty"`
 }
 
 func (s State) lastStage() sampler.EndlessStage { return s.Stages[len(s.Stages)-1] }
 
-// initialSlots returns the number of slots (fixed parts of the global batch) with which the run began. Slots may be
-// split later, but the sampling orders of indexed datasets always use this number.
+// initialSlots returns the number of slots (partitions of the global batch) that the run started with. A resume may add
+// slots, but random-access datasets keep using this number so that their order stays the same.
 func (s State) initialSlots() int {
 	return (&sampler.Endless{Slots: s.Slots, Stages: s.Stages}).FirstSlots()
 }
@@ -46,10 +46,10 @@ const (
 	format3    = formatName + "3 "
 )
 
-// encode serializes s as a format prefix followed by JSON, for sampler.Cursor.Order.
+// encode serializes s for a checkpoint, as a format prefix followed by JSON.
 //
-// A run that ramps up its batch size has many stages with the same weights and epoch length. To save space, both fields
-// are omitted from a stage that continues the previous one; see sampler.EndlessStage.Continues.
+// A batch size ramp-up creates many stages with the same weights and epoch length. To save space, those fields are
+// omitted when they repeat the previous stage.
 func (s State) encode() string {
 	stages := s.Stages
 	s.Stages = slices.Clone(stages)

@@ -13,8 +13,9 @@ import (
 
 const emptyJSON = "[]"
 
-// reconcileEmptyLists resolves a type conflict between column c of t and the output column r.Columns[outputIndex]. If
-// one of them contains only empty lists, whose element type is unknown, it returns the other and true.
+// reconcileEmptyLists resolves a type conflict caused by a column that contains only empty lists, whose element type
+// cannot be inferred. It compares column c of t with r.Columns[outputIndex]. If either is such a column, it returns the
+// type of the other and true.
 func (r *Reader) reconcileEmptyLists(t *sourceTable, c shards.Column, outputIndex int) (common shards.Column, ok bool) {
 	if r.set.packing != nil {
 		return c, false

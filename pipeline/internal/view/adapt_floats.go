@@ -15,8 +15,8 @@ import (
 // floatTypes maps the names in Options.Types to the types that a Reader can convert to.
 var floatTypes = map[string]batch.Type{"float32": batch.Float32, "float64": batch.Float64}
 
-// openWithFloatConversion opens a dataset by calling open. If its rows will be copied into new batches, it also allows
-// them to be converted to the floating-point types requested in opts.Types.
+// openWithFloatConversion opens a dataset by calling open, and enables the floating-point conversions requested in
+// opts.Types. Conversion is supported only in the Copied and Bucketed modes, and only without opts.Whole.
 func openWithFloatConversion(opts shards.Options, mode Use, open func(shards.Options) (*Set, error)) (*Set, error) {
 	if isCopied := mode == Copied || mode == Bucketed; !isCopied || opts.Whole {
 		return open(opts)
@@ -72,8 +72,8 @@ func (t *sourceTable) hasTextNumbers(c shards.Column) bool {
 	return isParsedType && t.batchTraits().FormatOf(c.Name).IsText()
 }
 
-// floatConversionAdvice returns a hint for a type mismatch error, suggesting that the user convert the column to
-// float64 with Options.Types. It returns "" if that would not make got, a column of t, match want.
+// floatConversionAdvice returns a hint to append to a type mismatch error, suggesting conversion to float64. got is the
+// column in t, and want is the column it must match. The result is "" if conversion would not help.
 func (r *Reader) floatConversionAdvice(t *sourceTable, got, want shards.Column) string {
 	if r.encodesValues || r.set.packing != nil {
 		return ""

@@ -45,8 +45,8 @@ func topLevelColumn(tables []*sourceTable, column string) string {
 	return top
 }
 
-// rebuildableFields returns, for each table, the flattened fields of the column named parent. ok reports whether parent
-// is nested in at least one table and can be rebuilt from its fields in all of them.
+// rebuildableFields finds, in each table, the flattened columns that make up the struct column parent, such as
+// "meta.author" for "meta". ok is false if parent is not nested in any table, or if some table cannot reassemble it.
 func (r *Reader) rebuildableFields(tables []*sourceTable, parent string) (fieldsByTable [][]flatField, ok bool) {
 	classes := map[string][]string{} // the class names seen so far, by flat column
 	isNestedAnywhere := false

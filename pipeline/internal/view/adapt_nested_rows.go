@@ -76,7 +76,7 @@ func (b flatBatch) joinFields(fields []flatField, row int) (v value.Buffer, err 
 	return v, nil
 }
 
-// encodedCell returns the value at the given column and row, serialized in the format of package value.
+// encodedCell returns the value at the given column and row, serialized along with its type.
 func (b flatBatch) encodedCell(column, row int) (v value.Buffer) {
 	c := b.columns[column]
 	if b.isEncoded {

@@ -9,11 +9,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// paddingDetector detects rows that the tokenizer has already padded, for which a generated attention mask is wrong.
-// There is no stored mask to consult, unlike in paddedDocumentCheck. Instead, it looks for many rows of the same length
-// that begin or end with a run of the same token. The zero value is ready to use and is safe for concurrent use.
+// paddingDetector detects rows that the tokenizer has already padded, for which a generated attention mask would be
+// wrong. With no stored mask to consult, it looks for many rows of equal length that begin or end with the same
+// repeated token. The zero value is ready to use and is safe for concurrent use.
 //
-// Python applies a similar rule to the rows of its transforms, in _batches/prepadded.py.
+// The Python counterpart is in _batches/prepadded.py.
 type paddingDetector struct {
 	mu   sync.Mutex
 	done bool // whether the check has warned, or has inspected enough rows
@@ -63,8 +63,8 @@ func (d *paddingDetector) inspect(tokens listColumn, source string, warn func(st
 	}
 }
 
-// findPadding updates the counts of tokens that repeat at the start or end of a row. If a repetition has become
-// frequent enough to look like padding, it returns that repetition and true.
+// findPadding scans a batch for runs of one token at the start or end of a row. It returns a run and true once that run
+// has been seen often enough, across all calls, to look like padding.
 func (d *paddingDetector) findPadding(tokens listColumn) (run runKey, found bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

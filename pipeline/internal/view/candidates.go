@@ -11,7 +11,8 @@ import (
 // This file lists the candidates that a Replacer tries for a lost sample, which is one in a missing or corrupt file.
 // Resumed runs rely on the order of these lists, so it must not change.
 
-// replacementSalt makes the shuffles of a Replacer independent of those of the sampling order.
+// replacementSalt is mixed into the seed when choosing replacements for unreadable samples, so that the choice is
+// independent of the training shuffle.
 const replacementSalt = 0x6c6f73745f726f77
 
 // candidates yields the samples of s that may replace an unreadable sample in the given epoch, in order of preference.
@@ -66,13 +67,11 @@ func (r *Replacer) weightedCandidates(pool candidatePool, sample, epoch int) ite
 	}
 }
 
-// unweightedCandidates yields replacements for an unreadable sample in an unweighted dataset. It first yields one
-// candidate per download unit (typically a shard). It then yields every sample in shuffled order, in case there is only
-// one unit or few rows are readable.
+// unweightedCandidates yields replacements for an unreadable sample in an unweighted dataset.
 //
-// By default, each of the first candidates is at the same offset in its unit as the unreadable sample. All samples of a
-// missing unit try the other units in the same order, so a single unit normally replaces them all. If r.UseAllShards is
-// set, these candidates are mapped to random samples from the whole dataset.
+// It first tries the same offset in each shard, so that a missing shard is normally replaced by downloading just one
+// other. If r.UseAllShards is set, it tries random samples instead. It then falls back to all samples in shuffled
+// order, in case there is only one shard or few rows are readable.
 func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) iter.Seq[int] {
 	seed := r.Seed ^ replacementSalt
 	return func(yield func(int) bool) {
@@ -96,9 +95,9 @@ func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) i
 	}
 }
 
-// shiftByUnits moves sample forward by shift download units (typically shards), keeping its offset within the unit and
-// wrapping around at the end of the dataset. For example, with units of 100 samples, a shift of 2 maps 105 to 305.
-// Samples from the same unit never collide.
+// shiftByUnits returns the sample at the same offset in a later download unit (typically a shard), wrapping around at
+// the end of the dataset. For example, with 100 samples per unit, a shift of 2 maps 105 to 305. Samples from the same
+// unit never collide.
 func (p candidatePool) shiftByUnits(sample, shift int) int {
 	unitCount := len(p.unitStarts) - 1
 	unit := intervalIndex(p.unitStarts, sample)

@@ -66,11 +66,11 @@ func join(children []*Set) (*Set, error) {
 	return s, nil
 }
 
-// concatOrder is the sampling order of a concatenation in which some children are weighted or mixed, and
-// therefore draw different samples in each epoch.
+// concatOrder is the sampling order for a concatenation of datasets, some of which are weighted or mixed and so draw
+// different samples in each epoch.
 //
-// It lays the children's epochs end to end, and shuffles those positions. It then asks the child that has a position
-// for its sample. For example, if the children's epochs have 5 and 3 samples, position 6 is position 1 of child 1.
+// It shuffles positions in the concatenated epochs, then maps each position to a sample using the child dataset's own
+// order. For example, with epochs of 5 and 3 samples, position 6 is position 1 of the second child.
 type concatOrder struct {
 	sampler.Order // the order of the positions
 	set           *Set

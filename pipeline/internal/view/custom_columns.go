@@ -15,10 +15,9 @@ import (
 // schema, so its columns are those of the first row that can be read. A column consists of a field (its name, type and
 // shape) and a kind, such as "string" or "json", which specifies how to interpret its values.
 
-// discoverCustomColumns determines the columns of all custom data in the set, unless they are already known.
-//
-// It runs when an operation first needs the columns, rather than when the data is opened. By then it is known which
-// rows the user has selected, and only those are expected to be readable.
+// discoverCustomColumns infers the schema of each user-implemented dataset in s, unless it is already known. Inference
+// is deferred until the schema is needed so that it can use the rows the user has selected; other rows may be
+// unreadable.
 func (s *Set) discoverCustomColumns() error {
 	var pending []*sourceTable
 	for _, t := range s.tables() {
@@ -49,8 +48,8 @@ func (s *Set) discoverCustomColumns() error {
 	return nil
 }
 
-// chooseRowsToInspect chooses the rows used to infer the schema of each custom dataset in s: the first maxInspectedRows
-// rows that s selects from it. It stops early once tableCount datasets have reached that limit.
+// chooseRowsToInspect chooses the rows from which to infer the schema of each custom dataset in s, taking up to
+// maxInspectedRows from each. tableCount is the number of such datasets, and allows the scan to stop early.
 func (s *Set) chooseRowsToInspect(tableCount int) {
 	selected := s.Fixed() // s itself or, if s is weighted, the samples that it draws for one epoch
 	// A weighted epoch (selected) may be far longer than the data (s), so look only at its start.
@@ -92,9 +91,8 @@ func (s *customSource) inferSchema(opts shards.Options) error {
 	return fmt.Errorf("pipeline: failed to determine the columns of the dataset: %w", firstErr)
 }
 
-// schemaProbeRows returns the row indices to request in each attempt to infer the dataset's schema. Because up to skipBad
-// rows may be unreadable, it lists the first skipBad+1 rows of selected, followed by the same number from the start of
-// the dataset.
+// schemaProbeRows returns the single-row batches to try, in order, when inferring the dataset's schema. Up to skipBad
+// rows may be unreadable, so it takes skipBad+1 rows from selected, followed by as many from the start of the dataset.
 func (s *customSource) schemaProbeRows(skipBad int, selected []int) [][]int {
 	if s.rows == 0 {
 		return [][]int{nil} // read empty data once, without any rows
@@ -116,7 +114,7 @@ func (s *customSource) recordSchema(b *batch.Batch, opts shards.Options) {
 			kind = "bool"
 		case s.isPacked: // packing treats text as plain bytes, which have no kind
 			kind = ""
-		case kind == "image": // only a *shards.Table can have images, and customSource.column marks those
+		case kind == "image": // only a *shards.Table can have images, and customSource.columnSchema marks those
 			kind = ""
 		}
 		s.kinds = append(s.kinds, kind)
@@ -142,8 +140,8 @@ func (r *Reader) inferCustomKinds() {
 	}
 }
 
-// copyKindsFrom copies the logical type, such as "string" or "image", of each uint8 column in other to the matching
-// column of the custom dataset t. If other is also a custom dataset, only more specific types are copied.
+// copyKindsFrom infers the logical types, such as "string" or "image", of t's byte columns from the matching columns in
+// other. If other is a custom dataset, its types are used only if they are more specific.
 func (t *sourceTable) copyKindsFrom(other *sourceTable) {
 	columns := t.Columns() // modified in place
 	for _, c := range other.Columns() {

@@ -15,7 +15,7 @@ import (
 // This file measures the row lengths of custom data (a user's implementation of pipeline.Data) for Pack and Bucket.
 // Unlike files, custom data has no stored lengths, so its rows must be read, and some of them may fail.
 
-// customChunkRows is the maximum number of rows per call to Data.Read while measuring.
+// customChunkRows is the maximum number of rows to read from a custom dataset at once when measuring row lengths.
 const customChunkRows = 256
 
 // preloadLengths reads the lengths of all rows and returns a copy of cfg that serves them from memory. It also saves
@@ -141,9 +141,9 @@ func (t *customTable) readGoodRows(ctx context.Context, rows []int, onBadRow bad
 	return nil
 }
 
-// extractRowErrors returns the permanent per-row failures that err reports for the requested rows, possibly with
-// duplicates. It returns nil if the first failure in err is of any other kind. Later failures of other kinds are
-// ignored, since the next read will report them.
+// extractRowErrors returns the errors in err that mark one of the requested rows as permanently unreadable, possibly
+// with duplicates. It returns nil if the first error is not of that kind. Other errors are ignored, because a retry
+// will report them again.
 func extractRowErrors(err error, requested []int) (badRows []*batch.SampleError) {
 	asRequestedRow := func(err error) (*batch.SampleError, bool) {
 		bad, isBadRow := asBadRow(err)

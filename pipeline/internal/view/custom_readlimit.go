@@ -33,7 +33,7 @@ func (l ReadLimit) concurrency(ctx context.Context, minDefault int) int {
 	return max(minDefault, cores.FromContext(ctx))
 }
 
-// call calls read for the given rows, first blocking until the concurrency limit permits another read.
+// call invokes read on the given rows, waiting first if the concurrency limit has been reached.
 func (l ReadLimit) call(ctx context.Context, read func(context.Context, batch.Step) (*batch.Batch, error), rows []int) (*batch.Batch, error) {
 	if l.permits != nil {
 		if err := l.permits.Acquire(ctx, 1); err != nil {

@@ -155,7 +155,7 @@ func tableToInspect(t Table) Table {
 	return t
 }
 
-// firstRowsTable is a Table of the first selected rows of custom data, numbered from 0.
+// firstRowsTable is a view of the few rows of a custom dataset that are sampled to infer its column types.
 type firstRowsTable struct{ *customTable }
 
 func (t firstRowsTable) Len() int { return len(t.firstRows) }

@@ -15,7 +15,7 @@ import (
 //
 //	source 0: 100 rows; source 1: 50 rows; the sources books, code
 
-// namesSeparator separates the properties from the names of the sources in a description.
+// namesSeparator precedes the list of source names in the dataset description that is stored in checkpoints.
 const namesSeparator = "; the sources "
 
 // Describe returns the description that identifies the dataset in a checkpoint (sampler.Distributed.Data). It is empty

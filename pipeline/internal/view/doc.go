@@ -75,5 +75,5 @@
 //
 // A stream is a leaf whose sample numbers mean "row r of lane l" (stream.go). It supports only two operations, packing
 // and mixing. A packed stream is still a leaf, because it packs its own rows. A stream's columns are known only after
-// [Reader.Describe]. [Reader.Await] waits until the lanes have produced the rows of a step.
+// [Reader.InferColumns]. [Reader.Await] waits until the lanes have produced the rows of a step.
 package view

@@ -120,8 +120,8 @@ func (s *Set) nextEligibleInWeighted(start int) int {
 	return skipping.None
 }
 
-// nextEligibleInChildren returns the first sample at or after start that can appear in an epoch of a mixed or concatenated
-// dataset, or skipping.None if there is no such sample.
+// nextEligibleInChildren returns the first sample at or after start that can appear in an epoch of a mixed or
+// concatenated dataset, or skipping.None if there is no such sample.
 func (s *Set) nextEligibleInChildren(start int) int {
 	for i := intervalIndex(s.childStarts, start); i < len(s.children); i++ {
 		if s.weights != nil && s.weights[i] == 0 {

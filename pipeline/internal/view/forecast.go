@@ -73,8 +73,8 @@ func (t tableRows) rowsForStep(stepOffset int) []int {
 	return slices.Clip(t.rows[start:end])
 }
 
-// stepsForTable returns a function that iterates over an epoch's training steps, omitting the first skip. Each step
-// lists only the rows it needs from t.
+// stepsForTable returns the prefetch schedule for t: a function that iterates over an epoch's training steps, starting
+// at index skip. Each step lists only the rows it needs from t.
 func (p *prefetchSchedule) stepsForTable(t *sourceTable) func(epoch, skip int) iter.Seq[batch.Step] {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) { p.yieldSteps(t, epoch, skip, yield) }

@@ -16,7 +16,7 @@ import (
 // Measuring the rows of remote files downloads them. To avoid that, a dataset may store a histogram of row lengths
 // for each shard. These "stored lengths" allow each shard to be planned lazily, when it is first read.
 
-// histogramFunc returns the stored lengths of a shard: the number of rows of each length.
+// histogramFunc returns a shard's precomputed histogram of row lengths, as a map from length to row count.
 type histogramFunc = func(shard int) (map[int]int, error)
 
 // mapChildren applies operation, which packs or buckets a dataset, to each source of s in parallel. It mixes the

@@ -121,10 +121,11 @@ func (l *Losses) isSampleLost(s *Set, sample int) bool {
 	return l.isPackedRowLost(node, row)
 }
 
-// isPackedRowLost reports whether any document in the window of a packed row is lost.
+// isPackedRowLost reports whether a packed row depends on a missing or corrupt file.
 //
-// Planning a packed row requires the lengths of all documents in its window. Some machines may have planned the
-// window before the file was lost, but all machines must skip the same rows. So the whole window counts as lost.
+// Documents are packed in windows, and the layout of each row depends on every document in its window. So one
+// unreadable document invalidates the whole window. This holds even on machines that have already computed the layout,
+// because all machines must skip the same rows.
 func (l *Losses) isPackedRowLost(packed *Set, row int) bool {
 	documents := packed.child
 	first, end := packed.plan.Window(row)

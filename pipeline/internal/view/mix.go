@@ -121,12 +121,10 @@ func (s *Set) setShares(shares []float64) {
 	}
 }
 
-// remix rebuilds the mixture s after its sources have been packed or bucketed. grouped[i] has the resulting groups
-// (packed rows or buckets) of source i. The shares and the epoch length of s count documents, so remix converts them to
-// count groups. Each source thus keeps its share of the documents.
+// remix rebuilds the mixture s from grouped, the packed or bucketed versions of its sources. It adjusts the weights and
+// the epoch length so that each source still contributes the same fraction of the documents.
 //
-// For example, two sources have equal shares, and pack 2 and 8 documents into a row. Per document of the mixture,
-// they then contribute 1/4 and 1/16 of a row, so their shares of the packed rows are 0.8 and 0.2.
+// For example, if two equally weighted sources pack 2 and 8 documents per row, their new weights are 0.8 and 0.2.
 func (s *Set) remix(grouped []*Set) (*Set, error) {
 	contributions := make([]float64, len(grouped)) // each source's groups per document of the mixture
 	groupsPerDocument := 0.0

@@ -14,8 +14,8 @@ func (r *Reader) Needs(samples []int, visit func(table, row int)) {
 	})
 }
 
-// visitNeededRows calls visit with the table index and row index of each row that should be prefetched for the given
-// samples. Unlike Reader.VisitNeededRows, it includes custom datasets, so table is an index into Reader.tables.
+// visitNeededRows calls visit for each row that should be prefetched for the given samples, including rows of custom
+// datasets. table is an index into Reader.tables.
 func (s *Set) visitNeededRows(samples []int, visit func(table, row int)) {
 	for _, sample := range samples {
 		if sample < 0 { // the sample is unknown

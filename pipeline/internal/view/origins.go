@@ -122,7 +122,7 @@ func (r *Reader) locate(source *Set, row int) (batch.Origin, error) {
 
 // newOrigin returns an Origin for the given file and row, labeled with the index and name of source.
 func (r *Reader) newOrigin(source *Set, file string, row int) batch.Origin {
-	// Without a mixture or concatenation, leaf.source is noSource (-1), which is reported as source 0.
+	// Without a mixture or concatenation, source.source is noSource (-1), which is reported as source 0.
 	origin := batch.Origin{Source: max(0, source.source), File: r.loggablePath(file), Row: row}
 	if names := r.set.sourceNames(); names != nil {
 		origin.SourceName = names[origin.Source]

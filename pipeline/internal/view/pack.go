@@ -65,8 +65,8 @@ func (s *Set) checkPacking(p Packing, strategy groups.Strategy) error {
 	return s.checkKeep(p, strategy)
 }
 
-// openForPacking reopens the dataset's tables with only the columns needed for sequence packing and returns the
-// documents to pack. The result is s itself, unless documents in raw token files must be split anew at p.Length.
+// openForPacking reopens the dataset's tables with only the columns needed for sequence packing and returns the dataset
+// to pack. This is s itself, except for raw token files, which may be reopened to split long documents at p.Length.
 func (s *Set) openForPacking(p Packing) (*Set, error) {
 	if err := s.discoverCustomColumns(); err != nil {
 		return nil, err
@@ -89,17 +89,17 @@ func (s *Set) openForPacking(p Packing) (*Set, error) {
 	return documents, nil
 }
 
-// splitsAtDefaultLength reports whether t reads documents from raw token files and splits long ones at the default
-// length because Options.Tokens is unset.
+// splitsAtDefaultLength reports whether t reads documents from raw token files with no explicit maximum length
+// (Options.Tokens), so that long documents are split at a default length.
 func (t *sourceTable) splitsAtDefaultLength() bool {
 	return t.opts.Documents && t.opts.Tokens == 0 && t.tokenColumn == "tokens"
 }
 
-// splitDocumentsAt reopens a table of token files so that long documents are split at the packed length instead
-// of the default length. This renumbers the rows, so it returns a new set.
+// splitDocumentsAt reopens the token files of t so that long documents are split every length tokens, and returns the
+// resulting dataset.
 //
-// Renumbering is impossible if s is a selection of the rows, or if the files have an index (from shardfeed index) that
-// fixes the length. It then warns, and returns s unchanged.
+// This changes the row indices, so it is not possible if s is a subset of t or if a prebuilt index fixes the length. In
+// those cases, splitDocumentsAt warns and returns s.
 func (s *Set) splitDocumentsAt(t *sourceTable, length int) *Set {
 	if isWholeTable := s.table == t; isWholeTable {
 		t.opts.Tokens = length

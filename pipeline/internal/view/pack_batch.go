@@ -52,8 +52,8 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 	return b, nil
 }
 
-// newPackedBatch allocates a batch of packed rows that contain segmentCount sequences in total, counting padding. kept
-// holds each sequence's values for the columns in Packing.Keep and determines the size of those columns.
+// newPackedBatch allocates a batch of packed rows. segmentCount is the total number of document fragments and padding
+// runs in the batch. kept holds per-document data, such as images, and is used only to size those columns.
 func (r *Reader) newPackedBatch(step batch.Step, segmentCount int, kept map[string][]keptValues) (*batch.Batch, error) {
 	fields := make([]batch.Field, len(r.Columns))
 	raggedItems := []int{} // the total number of items in each ragged column
@@ -77,7 +77,7 @@ func (r *Reader) newPackedBatch(step batch.Step, segmentCount int, kept map[stri
 }
 
 // fillPackedBatch writes the documents read by g into the packed batch b, in the layout given by segments, and applies
-// the loss mask to the labels. kept holds the values of the columns listed in Packing.Keep.
+// the loss mask to the labels. kept holds per-document data, such as images, by column name.
 func (r *Reader) fillPackedBatch(b *batch.Batch, g *rowGatherer, segments []segment, kept map[string][]keptValues) error {
 	for i, pad := range r.padValues { // r.padValues has the padding value of each per-token column
 		if i == positionsColumn { // generated below

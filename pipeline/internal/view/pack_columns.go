@@ -24,7 +24,7 @@ const (
 	positionsColumn
 )
 
-// sequenceIndex is the column that gives each token the number of its document.
+// sequenceIndex is the name of the column that maps each token in a packed batch to the index of its document.
 const sequenceIndex = "seq_idx"
 
 // attentionColumns are the arguments of variable-length attention: the offsets of all documents in the batch, and the
@@ -59,8 +59,8 @@ func (r *Reader) initPackedColumns(ctx context.Context) error {
 	return nil
 }
 
-// checkRequestedColumnsExist verifies that the columns named in Packing.Keep and Options.Fill exist. A stream may have to
-// read more documents to find them.
+// checkRequestedColumnsExist verifies that the columns named in Packing.Keep and Options.Fill exist. A stream may have
+// to read more documents to find them.
 func (r *Reader) checkRequestedColumnsExist(ctx context.Context) error {
 	// Search for kept columns first. A document with pixel_values, for example, also has token_type_ids, which
 	// Options.Fill may name.

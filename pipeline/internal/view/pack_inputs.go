@@ -21,7 +21,7 @@ type packingState struct {
 	// These fields are for the warnings in pack_warnings.go.
 	omittedArrays     []string // the array columns that packing omits
 	omittedImages     []string // the image columns that packing omits
-	reportedOmissions []string // the omitted columns that have had a warning already
+	reportedOmissions []string // the omitted columns that have already been reported
 }
 
 // setPacking stores the packing options and the table's full schema. It must be called before the table is reopened

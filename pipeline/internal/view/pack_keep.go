@@ -48,7 +48,8 @@ func (s *Set) Keeps() bool {
 	return slices.ContainsFunc(s.tables(), func(t *sourceTable) bool { return len(t.keepColumns) > 0 })
 }
 
-// keepsColumn reports whether column is listed in the table's Packing.Keep option, whether or not the column exists.
+// keepsColumn reports whether the user asked to carry the named column into packed batches (Packing.Keep). The column
+// need not exist.
 func (t *sourceTable) keepsColumn(column string) bool { return slices.Contains(t.keepColumns, column) }
 
 // formatKeptColumns returns the sorted, escaped column names in p.Keep as one string, for use in checkpoints and cache
@@ -61,8 +62,8 @@ func formatKeptColumns(p Packing) string {
 	return strings.Join(names, " and ")
 }
 
-// storedKeptColumns returns the columns listed in Packing.Keep that exist in the table, or an error if one has an
-// unsupported type. It is not used for streams.
+// storedKeptColumns returns the names of the table's columns that the user asked to carry into packed batches
+// (Packing.Keep). It returns an error if one has an unsupported type. t must not be a stream.
 func (t *sourceTable) storedKeptColumns() (names []string, err error) {
 	for _, c := range t.Columns() {
 		if !t.keepsColumn(c.Name) {

@@ -28,8 +28,8 @@ type keptColumnState struct {
 	widenToInt64   map[string]bool // columns whose integers are converted to int64
 }
 
-// keptColumns returns the distinct column names that any source lists in Packing.Keep, including position_ids if it is
-// listed.
+// keptColumns returns the names of the extra columns to carry into packed batches: the union of the Packing.Keep option
+// over all sources.
 func (r *Reader) keptColumns() (names []string) {
 	for _, t := range r.tables {
 		for _, name := range t.keepColumns {
@@ -120,8 +120,8 @@ func (r *Reader) useKeptPositions(stored batch.Field) {
 	}
 }
 
-// unifyKeptField determines and records a type and shape that all sources can share for the named Packing.Keep column.
-// Different integer types are widened to int64; any other difference is an error.
+// unifyKeptField finds and records a type and shape that all sources can share for a per-document column, such as
+// pixel_values. Different integer types are widened to int64; any other difference is an error.
 func (r *Reader) unifyKeptField(name string) (batch.Field, error) {
 	fieldByTable := map[int]batch.Field{}
 	types := map[batch.Type]bool{}

@@ -40,8 +40,8 @@ func (r *Reader) gatherKeptColumns(g *rowGatherer, segments []segment) (kept map
 	return kept, nil
 }
 
-// gatherKeptColumn collects the values of the named Packing.Keep column from the documents read by g. The result has
-// one entry per segment; entries for padding are empty.
+// gatherKeptColumn collects the values of a per-document column, such as pixel_values, for a packed batch. The result
+// is parallel to segments; entries for padding are empty.
 func (r *Reader) gatherKeptColumn(g *rowGatherer, segments []segment, name string) ([]keptValues, error) {
 	values := make([]keptValues, len(segments))
 	for i, s := range segments {
@@ -66,7 +66,8 @@ func (r *Reader) gatherKeptColumn(g *rowGatherer, segments []segment, name strin
 	return values, nil
 }
 
-// keptItems returns a document's raw bytes and item count for the named column, which is listed in Packing.Keep.
+// keptItems returns the raw bytes and item count of a document's value in the named per-document column, such as
+// pixel_values.
 func (g *rowGatherer) keptItems(document *rowRef, name string) (data []byte, items int) {
 	t := g.tables[document.table]
 	// A stream provides the values through a function. Other tables have them in their batch.

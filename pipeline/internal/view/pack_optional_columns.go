@@ -22,8 +22,9 @@ import (
 // A table has two lists of columns. t.storedColumns lists all columns of its data, and t.effectiveColumns() lists
 // those that it provides for packing.
 
-// optionalFillValues returns the default value for each per-token column that documents may omit. It adds a default of
-// 0 for token type columns to requested, and removes the excluded columns and special ones such as input_ids.
+// optionalFillValues returns the default value of each per-token column that documents may omit. requested holds the
+// user's values, and columns such as token_type_ids otherwise default to 0. Columns in excluded, and special ones such
+// as input_ids, get no default.
 func optionalFillValues(requested map[string]float64, excluded []string) map[string]float64 {
 	fills := map[string]float64{}
 	for _, name := range keep.TokenTypes {
@@ -44,8 +45,8 @@ func (t *sourceTable) isOptional(column string) bool {
 	return ok
 }
 
-// checkFillColumnsExist checks that every column for which t has a fill value exists. The check cannot be made when t is
-// opened, because the column may appear only in another source or later in a stream.
+// checkFillColumnsExist checks that every column for which t has a fill value exists. The check cannot be made when t
+// is opened, because the column may appear only in another source or later in a stream.
 func (r *Reader) checkFillColumnsExist(ctx context.Context, t *sourceTable) error {
 	names := slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText)))
 	for _, name := range names {
@@ -73,8 +74,8 @@ func (r *Reader) checkFillColumnsExist(ctx context.Context, t *sourceTable) erro
 	return nil
 }
 
-// isExemptFromFillCheck reports whether a fill value for the named column is valid even if no per-token column has that
-// name. For example, a fill value for a scalar column simply replaces its nulls.
+// isExemptFromFillCheck reports whether the user may set a fill value for the named column even if it is absent from
+// packed batches. For example, a fill value for a scalar column simply replaces its nulls.
 func (t *sourceTable) isExemptFromFillCheck(name string) bool {
 	if i := columnIndex(t.storedColumns, name); i >= 0 && isList(t.storedColumns[i]) {
 		return false // a list may be a per-token column
@@ -138,8 +139,8 @@ func (r *Reader) addMissingOptionalColumns(t *sourceTable) error {
 	return nil
 }
 
-// lacksRequiredColumn reports whether t lacks the named column of peer and needs it for rows from both tables to share
-// a batch.
+// lacksRequiredColumn reports whether the named column, which peer has, must be added to t before rows from the two
+// tables can share a batch.
 func (r *Reader) lacksRequiredColumn(t, peer *sourceTable, name string) bool {
 	switch {
 	case name == labels: // a table without labels uses its tokens

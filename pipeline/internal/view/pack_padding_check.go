@@ -21,7 +21,8 @@ type paddedDocumentCheck struct {
 	checkedTokens []string // the bytes of each token that has triggered a read
 }
 
-// maxPaddingTokens limits the number of distinct tokens that may trigger a read.
+// maxPaddingTokens limits how many distinct tokens are investigated as possible padding, since each one requires
+// reading an attention mask.
 const maxPaddingTokens = 8
 
 const paddingAdvice = `tokenize without padding, or exclude the padding from the labels by setting Packing.LossMask to ` +

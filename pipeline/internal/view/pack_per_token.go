@@ -89,9 +89,8 @@ func (t *sourceTable) firstReadableRow() int {
 	return 0
 }
 
-// compareChunkLengths compares the list lengths in the named column with the token counts for up to n rows, starting at
-// first. votes is the number of matches minus the number of mismatches. Rows that omit an optional column are not
-// counted.
+// compareChunkLengths tests whether the named column has one value per token in up to n rows, starting at first. votes
+// is the number of rows that do minus the number that do not. Rows that omit an optional column are not counted.
 func (t *sourceTable) compareChunkLengths(column string, first, n int) (votes, rowsRead int, err error) {
 	tokenCounts, err := tableToInspect(t.Table).LengthsIn(t.opts.Context, t.tokenColumn, first, first+n)
 	if err != nil {

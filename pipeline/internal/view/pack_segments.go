@@ -57,7 +57,8 @@ type pieceList struct {
 	expectedLengths []expectedLength // used to detect changed documents in custom datasets
 }
 
-// expectedLength is the number of tokens that the document of a piece had when the packing was planned.
+// expectedLength records a document's token count at the time the dataset was packed, so that a later change can be
+// detected. piece is an index into the batch's list of document fragments.
 type expectedLength struct{ piece, tokens int }
 
 // requestPieces looks up the documents that make up the given packed samples and queues them in g for reading. It

@@ -39,7 +39,7 @@ type Reader struct {
 }
 
 // NewReader returns a Reader for s, after checking that its tables have compatible columns. The columns of streams are
-// not known yet, so if s has any, that check is left to Describe, which the caller must call next.
+// not known yet, so if s has any, that check is left to InferColumns, which the caller must call next.
 func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	if err := s.discoverCustomColumns(); err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	return r, r.initColumns(firstTable.opts.Context)
 }
 
-// attachTables assigns each table its index and makes the tables share r's record of warnings already issued.
+// attachTables assigns each table its index and gives all tables a shared set for deduplicating warnings.
 func (r *Reader) attachTables() {
 	fileTables := 0
 	for i, t := range r.tables {
@@ -79,7 +79,8 @@ func (r *Reader) attachTables() {
 	}
 }
 
-// bucketedRows returns the individual rows behind the bucketed dataset s, concatenated across all of its sources.
+// bucketedRows returns a dataset of the individual rows that s groups into length buckets, concatenated across all
+// sources.
 func (s *Set) bucketedRows() *Set {
 	var sources []*Set
 	for _, buckets := range s.findNodes(isGrouping) { // a set with a plan groups the rows of its child into buckets
@@ -155,8 +156,8 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	return r.merge(step, g)
 }
 
-// takeSingleBatch takes ownership of the batch that g read from its only table, avoiding a copy. It replaces the table's
-// row indices in the batch with the dataset indices in step.
+// takeSingleBatch takes ownership of the batch that g read from its only table, avoiding a copy. It replaces the
+// table's row indices in the batch with the dataset indices in step.
 func takeSingleBatch(g *rowGatherer, step batch.Step) (*batch.Batch, error) {
 	b, requestedRows := g.batches[0], g.rows[0]
 	if !slices.Equal(b.Samples, requestedRows) { // the user's Data.Read has dropped or reordered rows
@@ -190,7 +191,7 @@ func matchStepToBatch(b *batch.Batch, requestedRows []int, step batch.Step) (bat
 // rowsToSamples maps returnedRows to sample indices, given that requestedRows[k] corresponds to samples[k]. It returns
 // nil if any returned row was not requested.
 func rowsToSamples(returnedRows, requestedRows, samples []int) []int {
-	renumbered := match.Rows(returnedRows, requestedRows) // the index of each returned row in requested, or -1
+	renumbered := match.Rows(returnedRows, requestedRows) // the index of each returned row in requestedRows, or -1
 	for i, k := range renumbered {
 		if k < 0 {
 			return nil

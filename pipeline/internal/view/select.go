@@ -96,8 +96,9 @@ func (s *Set) Fixed() *Set {
 // sequentialOrder returns an order that visits the samples of s without shuffling.
 func sequentialOrder(s *Set) (sampler.Order, error) { return sampler.Sequential(s.numSamples), nil }
 
-// freezeWithWarning returns a version of s that has the same samples in every epoch, as the named operation requires.
-// If s is weighted or mixed, it warns that a single random sample of the rows will be reused.
+// freezeWithWarning returns a version of s that has the same samples in every epoch. If s is weighted or mixed, it
+// draws the samples once and warns that they will be reused. operation names the caller, such as "select", in the
+// warning.
 func (s *Set) freezeWithWarning(operation string) *Set {
 	if s.isWeightedOrMixed() {
 		s.warn(fmt.Sprintf("%s: calling %s on a weighted or mixed dataset freezes one random sample of its rows, "+

@@ -49,7 +49,7 @@ type Set struct {
 	inheritedFields
 }
 
-// noSource is the source of a set that is not inside any join.
+// noSource is the source index of a dataset that is not part of a mixture or concatenation.
 const noSource = -1
 
 // inheritedFields holds the state that a derived dataset inherits from its input.

@@ -18,7 +18,7 @@ import (
 // rows. It does so in several lanes, each of which is a sequence of files. A sample number encodes a lane and a
 // row within it. pack_stream.go packs streams, and streamreader.go reads them.
 
-// endlessLength is the epoch length of a stream whose epoch has no end. It is larger than any real length.
+// endlessLength is the sentinel epoch length of an infinite stream. It exceeds any real length.
 const endlessLength = sampler.LaneRows
 
 // OpenStream returns a set with the rows of a stream. length is the number of rows per epoch, or 0 for an
@@ -131,7 +131,7 @@ func (s *Set) RefuseStreams(operation, advice string) error {
 // mixStreams configures s as a mixture that includes streaming sources. shares holds the fraction of samples to draw
 // from each source, and length is the epoch length, or 0 for the sources' combined length.
 func (s *Set) mixStreams(shares []float64, length int) error {
-	// Each stream takes bookmark.Samples sample numbers, and their total must fit in an int.
+	// Each stream takes bookmark.MaxSamples sample numbers, and their total must fit in an int.
 	if limit := math.MaxInt / bookmark.Samples; len(s.children) >= limit {
 		return s.errorf("too many sources (%d): a mixture that contains streams must have fewer than %d", len(s.children), limit)
 	}

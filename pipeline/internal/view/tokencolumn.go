@@ -11,7 +11,7 @@ import (
 // This file chooses the token column of a table: the list column that is packed, or whose lengths determine the
 // buckets.
 
-// shapeAdvice is the advice for a column of arrays whose shapes vary too much to be read as lists.
+// shapeAdvice is the hint shown when a column's arrays have incompatible shapes.
 const shapeAdvice = "store arrays that differ only in their first dimension " +
 	"(for example, squeeze arrays of shape (1, n) with [0])"
 
@@ -78,9 +78,9 @@ func (t *sourceTable) hasIrregularArrays(column string) bool {
 	return ok && files.HasTensors(column)
 }
 
-// columnsForBucketing returns a copy of the table's schema, adjusted for choosing the column to bucket by. Serialized
-// fixed-length lists are marked as numeric so that they can be chosen. Text in a custom dataset is marked as binary so
-// that choosing it produces the error for byte columns.
+// columnsForBucketing returns a copy of the table's schema for choosing the column to bucket by. Serialized
+// fixed-length lists are relabeled as numeric, which makes them eligible. Text columns of custom datasets are relabeled
+// as binary, so that they are rejected with the right message.
 func (t *sourceTable) columnsForBucketing() []shards.Column {
 	columns := slices.Clone(t.Columns())
 	files, hasFiles := t.Table.(*shards.Table)

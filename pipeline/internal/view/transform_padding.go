@@ -189,7 +189,7 @@ func (p *TransformPadder) attentionMask(tokens batch.Column) batch.Column {
 	return p.pad(batch.Ragged(attentionMask, ones), value.EncodeNumber(batch.Int64, 0))
 }
 
-// allRowRefs returns a rowRef for every row of c, each with table index 0.
+// allRowRefs returns references to all rows of c, treating c as the only source table.
 func allRowRefs(c batch.Column) []rowRef {
 	refs := make([]rowRef, c.Rows)
 	for row := range refs {

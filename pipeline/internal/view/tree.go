@@ -72,8 +72,8 @@ func (s *Set) Tables() (tables []*shards.Table) {
 // hasRemoteFiles reports whether any table must be downloaded.
 func (s *Set) hasRemoteFiles() bool { return slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) }
 
-// assignSourceIndices labels each dataset in the tree rooted at s with the index of the top-level mixture or
-// concatenation input that it belongs to. The initial call must pass noSource.
+// assignSourceIndices recursively records which top-level source each dataset under s belongs to. The sources are the
+// inputs of the outermost mixture or concatenation. The initial call must pass noSource.
 func (s *Set) assignSourceIndices(source int) {
 	s.source = source
 	if s.child != nil {

@@ -12,7 +12,7 @@ func copyAs(dst []byte, dstType batch.Type, src []byte, srcType batch.Type) {
 	if widenVectors(dst, src, srcType) { // the SIMD fast path has done the conversion
 		return
 	}
-	// batch.Append converts each value to int64. Appending to wide[:0] writes the results into the memory of to.
+	// batch.Append converts each value to int64. Appending to wide[:0] writes the results into the memory of dst.
 	wide := batch.View[int64](batch.Column{Field: batch.Field{Type: batch.Int64}, Data: dst})
 	batch.Append(wide[:0], batch.Column{Field: batch.Field{Type: srcType}, Data: src})
 }
