@@ -37,10 +37,10 @@ from .iterable.iterable_reader import IterableReader
 from .map_style.compact_orders import compact_orders
 from .map_style.map_iteration import MapIteration
 from .map_style.map_reader import MapReader
-from .map_style.map_resume import ResumedMapIteration, pad_whole_replay
+from .map_style.map_resume import ResumedMapIteration, make_dummy_iter_calls
 from .reading import reader_settings
 from .reading.reader_spec import ReaderSpec
-from .recovery import recovery_of
+from .recovery import recovery_settings
 from .seeding.seed_warnings import LoaderSetup
 from .state.rank_sharding import has_only_known_samplers, share_of
 from .state.record import Record, SamplerStates
@@ -59,7 +59,7 @@ class BaseIterator(_BaseDataLoaderIter):
     _samplers: SamplerStack
     _setup: LoaderSetup  # identifies similar loaders, for warnings about seeds
     _began_from: Record | None  # the loaded state from which this iteration began, if any
-    _carries_state: bool  # whether only the state_dict of an IterableDataset tracks the epoch
+    _tracks_epoch_in_state: bool  # whether only the state_dict of an IterableDataset tracks the epoch
 
     def __init__(self, position: Position) -> None:
         # PyTorch's __init__ consumes random numbers, so it is called later, when an iteration begins.
@@ -78,11 +78,11 @@ class BaseIterator(_BaseDataLoaderIter):
         self._setup = LoaderSetup(loader, samplers)
         self._samplers = samplers
         is_iterable = isinstance(loader.dataset, IterableDataset)
-        self._carries_state = is_iterable and resume_checks.carries_state(loader.dataset)
-        position.leave(samplers, self)  # completes the previous iteration's record
+        self._tracks_epoch_in_state = is_iterable and resume_checks.tracks_epoch_in_state(loader.dataset)
+        position.finalize_record(samplers, self)  # completes the previous iteration's record
         if self._began_from is not None:
             was_in_torchdata_loop = torchdata_state is not None and not torchdata_state.left
-            self._begin_from_saved(loader, samplers, self._began_from, was_in_torchdata_loop)
+            self._begin_from_checkpoint(loader, samplers, self._began_from, was_in_torchdata_loop)
         elif self._has_workers():  # persistent workers are still running from the previous iteration
             self._begin_epoch(loader, samplers, passes=self._iteration.record.passes + 1)
         else:
@@ -90,12 +90,12 @@ class BaseIterator(_BaseDataLoaderIter):
 
     def _convert_torchdata_state(self, state: TorchdataState, loader: TorchLoader, samplers: SamplerStack) -> Record:
         """Convert a state saved by torchdata to a Record, which can then be resumed like one of ours."""
-        self._base_seed = 0  # a placeholder until fill() sets record.base_seed
+        self._base_seed = 0  # a placeholder until fill_record() sets record.base_seed
         self._shared_seed = None
         record = self._new_record(loader, samplers, passes=0, start=samplers.snapshot())
         record.sampler_states = self._position.history.states(samplers)
         with compact_orders():
-            state.fill(record, samplers)
+            state.fill_record(record, samplers)
         return record
 
     def _begin_epoch(self, loader: TorchLoader, samplers: SamplerStack, passes: int) -> None:
@@ -104,8 +104,8 @@ class BaseIterator(_BaseDataLoaderIter):
         samplers.tracks_cuda = True  # even if the previous epoch was resumed without the CUDA generators
         # If a resumed program has not restored the global generators, shuffle with saved copies of them.
         unrestored_generators = position.shuffling.begin()
-        with position.shuffling.drawing(unrestored_generators), compact_orders():
-            start, states = self._draw_as_torch(loader, samplers, passes)
+        with position.shuffling.use_saved_rngs(unrestored_generators), compact_orders():
+            start, states = self._init_like_torch(loader, samplers, passes)
         record = self._new_record(loader, samplers, passes, start)
         record.sampler_states = states
         fetcher = self._start_fetcher(loader, record)
@@ -125,7 +125,7 @@ class BaseIterator(_BaseDataLoaderIter):
         """
         return indices_of(self) if is_patched(_BaseDataLoaderIter._next_index) else None
 
-    def _draw_as_torch(
+    def _init_like_torch(
         self, loader: TorchLoader, samplers: SamplerStack, passes: int
     ) -> tuple[Snapshot, SamplerStates | None]:
         """Consume random numbers as PyTorch does, in up to three steps.
@@ -153,7 +153,7 @@ class BaseIterator(_BaseDataLoaderIter):
             self._shared_seed = seed_before_reset
         return snapshot, states
 
-    def _begin_from_saved(
+    def _begin_from_checkpoint(
         self, loader: TorchLoader, samplers: SamplerStack, saved: Record, was_in_torchdata_loop: bool
     ) -> None:
         """Resume a saved iteration, or start the next epoch if it has no batches left.
@@ -175,15 +175,15 @@ class BaseIterator(_BaseDataLoaderIter):
                 has_resumed = self._resume(loader, samplers, saved, record, may_be_empty)
             else:
                 # This rank needs no replay, but others may. Call iter(sampler) as often as they do, to stay in step.
-                pad_whole_replay(samplers, self._position, saved, record)
+                make_dummy_iter_calls(samplers, self._position, saved, record)
                 has_resumed = False
         if not has_resumed:
             self._begin_epoch_after(loader, samplers, saved, record)
 
     def _begin_epoch_after(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record) -> None:
         """Start the epoch after a saved iteration that does not continue. `record` describes this run's settings."""
-        has_generators = self._position.seeds.has_generators_of(saved, samplers)
-        resume_warnings.warn_of_next_epoch(saved, record, samplers, has_generators)
+        use_saved_rngs = self._position.seeds.can_use_saved_rngs(saved, samplers)
+        resume_warnings.warn_if_epoch_repeats(saved, record, samplers, use_saved_rngs)
         # Persistent workers keep their base seed between epochs. To reproduce that, treat the new workers as the saved
         # ones, by continuing their count of passes.
         continues_workers = saved.persistent and record.persistent
@@ -194,7 +194,7 @@ class BaseIterator(_BaseDataLoaderIter):
     def _initialize_with_saved_seeds(self, loader: TorchLoader, samplers: SamplerStack, saved: Record) -> None:
         """Initialize PyTorch's base class without consuming random numbers, and give it the saved seeds."""
         # Hide a stateful sampler from the base class, whose call to iter(sampler) might count as an epoch.
-        with samplers.undoing_draws(), compact_orders():
+        with samplers.preserve_state(), compact_orders():
             super().__init__(loader if saved.sampler_states is None else cast(TorchLoader, WithoutSampler(loader)))
         self._index_sampler = loader._index_sampler
         self._sampler_iter = iter(())  # free the unused iterator, which may contain a whole epoch's indices
@@ -238,7 +238,7 @@ class BaseIterator(_BaseDataLoaderIter):
             world_size=world_size,
             workers=int(loader.num_workers),
             persistent=bool(loader.persistent_workers),
-            seeds=self._position.seeds.identify(samplers),
+            seeds=self._position.seeds.seed_ids(samplers),
             base_seed=int(self._base_seed),
             shared_seed=self._shared_seed,
             passes=passes,
@@ -257,28 +257,28 @@ class BaseIterator(_BaseDataLoaderIter):
             self._fetcher.update_allowed_rows(loader)
             return self._fetcher
         position = self._position
-        has_our_seeds = not record.iterable and not self._torch_seeds  # whether shardfeed seeds each batch
+        seeds_each_batch = not record.iterable and not self._torch_seeds  # whether shardfeed seeds each batch
         samplers = SamplerStack.of(loader)
         pacer = position.times.pacer  # decides the number of workers
-        pacer.begin(pacing.settings_of(loader, samplers, position))
+        pacer.begin(pacing.pacer_settings(loader, samplers, position))
         if pacer.settings.auto:
-            pacer.start_with_at_most(self._known_length(record))
-        spec = self._reader_spec(loader, samplers, record, has_our_seeds)
-        thread_warning = position.thread_warning if has_our_seeds else None
+            pacer.start_with_at_most(self._known_epoch_length(record))
+        spec = self._reader_spec(loader, samplers, record, seeds_each_batch)
+        thread_warning = position.thread_warning if seeds_each_batch else None
         fetcher = new_fetcher(loader, spec, self._pin_memory, thread_warning, position)
         self._fetcher = fetcher
         position.lifetime.own(self, BaseIterator._release, BaseIterator._wake)  # called when the loader is closed
         return fetcher
 
     def _reader_spec(
-        self, loader: TorchLoader, samplers: SamplerStack, record: Record, has_our_seeds: bool
+        self, loader: TorchLoader, samplers: SamplerStack, record: Record, seeds_each_batch: bool
     ) -> ReaderSpec:
         """Collect everything that a worker, or the main process, requires to read the Dataset."""
         position = self._position
         pacer = position.times.pacer
-        base_seed = reader_settings.base_seed_of_readers(record, self._torch_seeds, position.seeds, samplers)
+        base_seed = reader_settings.worker_base_seed(record, self._torch_seeds, position.seeds, samplers)
         resumed_at = reader_settings.resumed_at(record, samplers, skipped_by_patch=self._num_yielded)
-        recovery = recovery_of(loader, position)
+        recovery = recovery_settings(loader, position)
         return ReaderSpec(
             reader=IterableReader if record.iterable else MapReader,
             dataset=self._dataset,
@@ -293,15 +293,15 @@ class BaseIterator(_BaseDataLoaderIter):
             rank=record.rank,
             world_size=record.world_size,
             # Looking for generators that we don't seed takes time, so only the loader's first readers do it.
-            watches=has_our_seeds and position.times.batches == 0,
+            watches=seeds_each_batch and position.times.batches == 0,
             native=reader_settings.native_settings(loader, position.times.native, pacer.settings.auto),
             sampled=reader_settings.sampled_rows(loader),
             torch_seeds=self._torch_seeds,
             # Whether the reader reports its first batch that used random numbers, to compare between iterations.
-            compares=has_our_seeds and self._began_from is None and not position.comparer.has_warned,
+            compares=seeds_each_batch and self._began_from is None and not position.comparer.has_warned,
         )
 
-    def _known_length(self, record: Record) -> int | None:
+    def _known_epoch_length(self, record: Record) -> int | None:
         """Return the batches per epoch, or None for a custom sampler, whose len() may be slow or a collective call."""
         if has_only_known_samplers(self._samplers, record.world_size):
             with suppress(OverflowError):  # the length of an endless RandomSampler

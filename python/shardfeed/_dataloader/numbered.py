@@ -30,15 +30,15 @@ from .._workers.inspection.init_generators import Reseeding
 from . import pacing
 from .base_iterator import WithoutSampler
 from .fetchers.fetching import Fetcher, new_fetcher
-from .iterator import check_bad_rows, check_worker_options, name_in_stats, note_result
+from .iterator import check_bad_rows, check_worker_options, name_in_stats, record_batch_stats
 from .map_style.compact_orders import compact_orders
 from .map_style.map_iteration import has_many_rows, shard_of
 from .map_style.map_reader import MapReader
 from .reading import reader_settings
 from .reading.reader_spec import ReaderSpec, Result
-from .recovery import recovery_of
+from .recovery import recovery_settings
 from .seeding.batch_seeds import BatchTask, batch_key
-from .state.fingerprint import fingerprint, rows_in
+from .state.fingerprint import fingerprint, dataset_length
 from .state.record import Progress
 from .state.sampler_stack import SamplerStack, TorchLoader
 from .tracking.position import Position
@@ -52,11 +52,11 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
     epochs = Epochs(loader._index_sampler, loader.dataset, seed)
     rank, world_size = ranks.rank_and_world_size()
     times = position.times
-    sharding = ShardingCheck(epochs, loader.dataset, rows_in(loader.dataset), (rank, world_size), times)
+    sharding = ShardingCheck(epochs, loader.dataset, dataset_length(loader.dataset), (rank, world_size), times)
     changes = ChangeCheck(epochs.watch(draws_ahead=loader.num_workers > 0), partial(_code_in_workers, loader))
     shard = shard_of(loader, SamplerStack.of(loader), rank if loader.worker_init_fn else 0)
     lengths = LengthCheck(times, loader.dataset, seed, start)
-    sampled = times.sampled(epochs.batches(start, count, lengths, len, _batches_of))
+    sampled = times.sampled(epochs.batches(start, count, lengths, len, _index_batches))
     places: deque[tuple[int, int]] = deque()  # the epoch of each undelivered batch, and its number in that epoch
 
     def tasks() -> Iterator[BatchTask]:
@@ -98,16 +98,16 @@ def _check_request(loader: TorchLoader, position: Position) -> None:
         raise Refusal.OTHER_THREAD.error()
 
 
-def _batches_of(sampler: Any, epoch: int) -> Iterator[Index]:
+def _index_batches(sampler: Any, epoch: int) -> Iterator[Index]:
     """Return a sampler's batches of indices. The order of a large dataset is stored compactly."""
     with compact_orders():
         indices = remaining_items(iter(sampler))
     if not has_many_rows(SamplerStack(sampler)):
         return indices
-    return map(_next_compactly, repeat(indices))
+    return map(_next_compact_batch, repeat(indices))
 
 
-def _next_compactly(indices: Iterator[Index]) -> Index:
+def _next_compact_batch(indices: Iterator[Index]) -> Index:
     with compact_orders():
         return next(indices)
 
@@ -125,13 +125,13 @@ def _fetch(
         fetcher.begin(_NumberedIteration(tasks))
         is_first = True
         while (result := fetcher.next()) is not None:
-            note_result(position, result, is_first)
+            record_batch_stats(position, result, is_first)
             if times.batches == 0 and are_shown():
-                stats = partial(times.stats, pacing.setup_of(loader, times.pacer.settings))
+                stats = partial(times.stats, pacing.advice_setup(loader, times.pacer.settings))
                 times.show_first(position, name_in_stats(loader.dataset), ranks.rank_and_world_size()[0], stats)
             is_first = False
             before_delivery()
-            yield fetcher.batch(check_bad_rows(position, result) if result.skipped else result)
+            yield fetcher.unpack(check_bad_rows(position, result) if result.skipped else result)
             del result  # lets the batch buffer be reused
     finally:
         fetcher.close()
@@ -139,7 +139,7 @@ def _fetch(
 
 def _start_fetcher(loader: TorchLoader, position: Position, seed: int) -> Fetcher:
     rank, world_size = ranks.rank_and_world_size()
-    position.times.pacer.begin(pacing.settings_of(loader, SamplerStack.of(loader), position))
+    position.times.pacer.begin(pacing.pacer_settings(loader, SamplerStack.of(loader), position))
     spec = ReaderSpec(
         reader=MapReader,
         dataset=loader.dataset,
@@ -147,7 +147,7 @@ def _start_fetcher(loader: TorchLoader, position: Position, seed: int) -> Fetche
         batched=loader._auto_collation,
         drop_last=loader.drop_last,
         reseeding=Reseeding(for_each_batch=True),
-        recovery=recovery_of(loader, position),
+        recovery=recovery_settings(loader, position),
         init=loader.worker_init_fn,
         base_seed=torch_seed(b"workers %d" % seed, 2**62 - 1),  # a worker's number is added, and must fit in an int64
         shared_seed=None,
@@ -186,14 +186,14 @@ class _NumberedIteration:
         self.record = _Counts()
         self._tasks = tasks
 
-    def is_live(self, worker: int) -> bool:
+    def accepts_tasks(self, worker: int) -> bool:
         return True
 
-    def task(self) -> BatchTask | None:
+    def next_task(self) -> BatchTask | None:
         task = next(self._tasks, None)
         if task is not None:
             self.record.drawn += 1
         return task
 
-    def note(self, task: BatchTask, worker: int, result: Result) -> bool:
+    def record_result(self, task: BatchTask, worker: int, result: Result) -> bool:
         return True

@@ -90,7 +90,7 @@ def _executor_of(loader: TorchLoader, position: Position) -> Executor | None:
     return Executor(address)
 
 
-def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position) -> Settings:
+def pacer_settings(loader: TorchLoader, samplers: SamplerStack, position: Position) -> Settings:
     """Return the settings for new workers. Warn if --workers=auto or SHARDFEED_WORKERS can't have its full effect.
 
     Automatic workers are requested either by the program, with num_workers="auto", or from outside, with
@@ -105,7 +105,7 @@ def settings_of(loader: TorchLoader, samplers: SamplerStack, position: Position)
         raise ValueError(f"SHARDFEED_WORKERS must be 'auto' or unset, but got {env_setting!r}.")
     if not workers:
         if env_setting == "auto":
-            _warn_of_no_workers()
+            _warn_auto_needs_workers()
         return fixed
     if (executor := _executor_of(loader, position)) is not None:
         return fixed._replace(executor=executor)
@@ -148,7 +148,7 @@ def _may_prefetch_grow(workers: int, prefetch_factor: int) -> bool:
 
 
 @functools.cache
-def _warn_of_no_workers() -> None:
+def _warn_auto_needs_workers() -> None:
     """Warn once per process, which the cache decorator ensures."""
     warn(
         "--workers=auto has no effect on a DataLoader with num_workers=0. Set num_workers to at least 1 (for the "
@@ -156,7 +156,7 @@ def _warn_of_no_workers() -> None:
     )
 
 
-def setup_of(loader: TorchLoader, settings: Settings) -> Setup:
+def advice_setup(loader: TorchLoader, settings: Settings) -> Setup:
     """Return the facts and suggestions from which stats() builds its advice."""
     needs_fixed_workers = bool(_why_not_auto(loader))
     # for_gaps is the advice for stalls between epochs, and for_waiting the advice for workers that are blocked on I/O.

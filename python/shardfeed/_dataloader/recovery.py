@@ -31,14 +31,14 @@ def set_options(loader: TorchLoader, position: Position, restart_workers: bool |
     _check_options(loader, position)
 
 
-def recovery_of(loader: TorchLoader, position: Position) -> Recovery:
+def recovery_settings(loader: TorchLoader, position: Position) -> Recovery:
     """Return the settings for new readers. Warn if SHARDFEED_RESTART_WORKERS is set, but cannot apply."""
     _check_options(loader, position)  # the program may have changed the loader's attributes
     restart_workers, skip_bad = position.recovery_options
     recovery = Recovery(skip_bad=skip_bad, allowed_rows=allowed_rows(loader) if skip_bad else AllowedRows())
     if loader.num_workers == 0:
         return recovery
-    wants_restarts = _is_variable_set() if restart_workers is None else restart_workers
+    wants_restarts = _env_enables_restarts() if restart_workers is None else restart_workers
     obstacle = _why_no_restarts(loader, position)
     if wants_restarts and obstacle:
         position.warn_once(f"SHARDFEED_RESTART_WORKERS is ignored for this DataLoader because {obstacle}.")
@@ -47,7 +47,7 @@ def recovery_of(loader: TorchLoader, position: Position) -> Recovery:
     return recovery._replace(restart_workers=wants_restarts, suggests_restarts=not wants_restarts)
 
 
-def _is_variable_set() -> bool:
+def _env_enables_restarts() -> bool:
     value = os.environ.get("SHARDFEED_RESTART_WORKERS", "")
     if value not in ("", "0", "1"):
         raise ValueError(f"SHARDFEED_RESTART_WORKERS must be '1', '0' or unset, but got {value!r}.")

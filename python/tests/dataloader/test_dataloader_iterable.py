@@ -438,7 +438,7 @@ def test_rollback_to_start_warns_if_dataset_ignores_state():
 @pytest.mark.parametrize("stop", [0, 1])
 def test_rollback_to_checkpoint_without_initial_dataset_state(stop, monkeypatch):
     with monkeypatch.context() as patch:  # save the state as earlier releases did
-        patch.setattr(DatasetState, "take_for_rewind", lambda self: None)
+        patch.setattr(DatasetState, "save_for_rewind", lambda self: None)
         loader = DataLoader(CountingDataset(), 2)
         batches = iter(loader)
         batches_to_lists(batches, stop)

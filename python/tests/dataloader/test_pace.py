@@ -23,7 +23,7 @@ import pytest
 import torch
 
 from shardfeed import DataLoader, Loader, Stream
-from shardfeed._dataloader.pacing import setup_of
+from shardfeed._dataloader.pacing import advice_setup
 from shardfeed._pace.memory import MemoryWatch
 from shardfeed._pace.pacer import Pacer, Settings
 from shardfeed._workers.pool import Pool
@@ -336,8 +336,8 @@ def test_auto_order_after_break_matches_pytorch_prefetching_64(rows):
 
 
 def test_advice_for_torch_dataloader_uses_command_line_flag():
-    assert "--workers=auto" in setup_of(torch.utils.data.DataLoader([0]), Settings()).for_waiting
-    assert 'num_workers="auto"' in setup_of(DataLoader([0]), Settings()).for_waiting
+    assert "--workers=auto" in advice_setup(torch.utils.data.DataLoader([0]), Settings()).for_waiting
+    assert 'num_workers="auto"' in advice_setup(DataLoader([0]), Settings()).for_waiting
 
 
 @pytest.mark.parametrize("seed", range(4))

@@ -275,7 +275,7 @@ def test_epoch_end_checkpoint_follows_expected_rule(name, checkpoint, rules):
     # happened. The tests below cover those calls.
     with (
         as_rank(scenario.rank, ranks),
-        mock.patch("shardfeed._dataloader.map_style.lockstep.calls_of_each_stage", return_value={}),
+        mock.patch("shardfeed._dataloader.map_style.lockstep.max_calls_per_stage", return_value={}),
     ):
         expected, _ = run_uninterrupted(scenario, scenario.rank)
         sampler = scenario.kind(scenario.rank)

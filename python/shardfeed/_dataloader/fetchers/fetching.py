@@ -1,11 +1,11 @@
 """Run an iteration's tasks, and deliver the resulting batches and errors as PyTorch does.
 
 A task is a request for one batch. A fetcher takes tasks from an Iteration and passes them to a reader, the object that
-calls the user's Dataset. InLoopFetcher runs the reader in the main process, for num_workers=0, and WorkerFetcher
+calls the user's Dataset. MainProcessFetcher runs the reader in the main process, for num_workers=0, and WorkerFetcher
 (worker_fetcher.py) runs one in each worker. Both report timings to the Pacer, which feeds stats().
 
 Both have the same interface: call begin(iteration) once, and then for each batch, next() to get a Result and
-batch(result) to unpack it. The attribute `close` is a weakref.finalize, so it runs once, either when it is called or
+unpack(result) to unpack it. The attribute `close` is a weakref.finalize, so it runs once, either when it is called or
 when the fetcher is garbage collected.
 """
 
@@ -34,7 +34,7 @@ from .iteration import Iteration
 from .worker_fetcher import AutoWorkerFetcher, WorkerFetcher
 
 
-class InLoopFetcher:
+class MainProcessFetcher:
     """Reads each batch in the main process, when the training loop asks for it.
 
     `warning` detects other threads that use the random number generators, and is None if the reader does not seed them.
@@ -48,21 +48,23 @@ class InLoopFetcher:
     def __init__(
         self, spec: ReaderSpec, pin_memory: bool, warning: ThreadWarning | None, lifetime: Lifetime, pacer: Pacer
     ) -> None:
-        self._reader = spec.start_in_loop()
+        self._reader = spec.start_in_main_process()
         self._has_indices = not isinstance(spec.dataset, IterableDataset)
         self._pacer = pacer
         self._stopwatch = Stopwatch()
         # Closing the fetcher only leaves the Go process idle. Closing the loader stops it.
-        self.close = weakref.finalize(self, _leave_idle, self._reader.runner.engine, self._reader.read_ahead, lifetime)
+        self.close = weakref.finalize(
+            self, _release_reader, self._reader.runner.engine, self._reader.read_ahead, lifetime
+        )
         self.close.atexit = False
-        _end_idle_when_loader_closes(lifetime)
+        _stop_engine_on_close(lifetime)
         # The context in which batches are read. It watches other threads only if the reader may use random numbers.
         self._watching = warning.watching if warning is not None and spec.may_use_random_numbers() else nullcontext
         self._pin_memory = pin_memory
         self._iteration: Iteration  # set by begin
         self._task: ReaderTask = None  # kept until it is done, so that it isn't lost if Ctrl-C interrupts it
 
-    def call_each(self, tasks: Sequence[ReaderTask]) -> list[Result]:
+    def run_on_each_worker(self, tasks: Sequence[ReaderTask]) -> list[Result]:
         """Run one task per copy of the Dataset. Without workers, there is only one copy."""
         return [self._reader(task) for task in tasks]
 
@@ -73,9 +75,9 @@ class InLoopFetcher:
 
     def next(self) -> Result | None:
         """Return the next batch or error, or None at the end."""
-        if not self._iteration.is_live(0):
+        if not self._iteration.accepts_tasks(0):
             return None
-        self._task = self._task or self._iteration.task()
+        self._task = self._task or self._iteration.next_task()
         task = self._task
         if task is None:
             return None
@@ -84,16 +86,16 @@ class InLoopFetcher:
             result = self._reader(task)
         self._pacer.add_cost(self._stopwatch.stop())
         self._task = None
-        should_deliver = self._iteration.note(task, 0, result)
+        should_deliver = self._iteration.record_result(task, 0, result)
         return result if should_deliver else None  # nothing to deliver means that the data has ended
 
-    def batch(self, result: Result) -> Collated:
+    def unpack(self, result: Result) -> Collated:
         """Return the batch of a result, or raise its error."""
         if result.failure is not None:
-            raise self.error(result.failure, 0)
+            raise self.to_exception(result.failure, 0)
         return pin(result.batch) if self._pin_memory else result.batch
 
-    def error(self, failure: Failure, worker: int) -> BaseException:
+    def to_exception(self, failure: Failure, worker: int) -> BaseException:
         """Return the exception that PyTorch would raise. A note names the rows, and leaves str(error) unchanged."""
         notes = getattr(failure.error, "__notes__", [])
         if self._has_indices and failure.note() not in notes:
@@ -113,16 +115,16 @@ class InLoopFetcher:
         """Do nothing, since the main process never waits for a worker."""
 
 
-Fetcher = Union[InLoopFetcher, WorkerFetcher]
+Fetcher = Union[MainProcessFetcher, WorkerFetcher]
 
 
 def new_fetcher(
     loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, warning: ThreadWarning | None, position: Position
 ) -> Fetcher:
-    """Start a loader's workers, or a reader in this process. `warning` is as in InLoopFetcher."""
+    """Start a loader's workers, or a reader in this process. `warning` is as in MainProcessFetcher."""
     pacer = position.times.pacer
     if loader.num_workers == 0:
-        return InLoopFetcher(spec, pin_memory, warning, position.lifetime, pacer)
+        return MainProcessFetcher(spec, pin_memory, warning, position.lifetime, pacer)
     if pacer.settings.executor is not None:
         from .remote_fetcher import remote_fetcher
 
@@ -131,13 +133,13 @@ def new_fetcher(
     return fetcher_class(loader, spec, pin_memory, position)
 
 
-def _end_idle_when_loader_closes(lifetime: Lifetime) -> None:
-    """Arrange for closing the loader to stop the Go process that _leave_idle has kept."""
+def _stop_engine_on_close(lifetime: Lifetime) -> None:
+    """Arrange for closing the loader to stop the Go process that _release_reader has kept."""
     process_owner = lifetime  # end_idle finds the process by the owner that was passed to Engine.leave_idle
     lifetime.own(process_owner, release=end_idle)
 
 
-def _leave_idle(engine: Engine, read_ahead: Scheduler, lifetime: Lifetime) -> None:
+def _release_reader(engine: Engine, read_ahead: Scheduler, lifetime: Lifetime) -> None:
     """Stop reading ahead, but keep the Go process for the next iteration unless the loader is closed."""
     read_ahead.close()
     engine.leave_idle(owner=lifetime)

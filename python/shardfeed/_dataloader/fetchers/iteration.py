@@ -26,11 +26,11 @@ class Iteration(Protocol):
     def record(self) -> IterationCounts:
         """How far the iteration has come."""
 
-    def is_live(self, worker: int) -> bool:
+    def accepts_tasks(self, worker: int) -> bool:
         """Report whether a worker still accepts tasks. It stops when its IterableDataset is exhausted."""
 
-    def task(self) -> ReaderTask:
+    def next_task(self) -> ReaderTask:
         """Return the next task, or None at the end."""
 
-    def note(self, task: ReaderTask, worker: int, result: Result) -> bool:
+    def record_result(self, task: ReaderTask, worker: int, result: Result) -> bool:
         """Record a task's result, and report whether it is a batch or error to deliver to the training loop."""

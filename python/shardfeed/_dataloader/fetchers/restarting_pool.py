@@ -120,9 +120,9 @@ class RestartingPool(Pool):
                 raise RuntimeError(f"{problem} This worker has failed {_MAX_FAILURES} times without building a batch.")
             return
 
-        obstacle = _why_no_row_is_blamed(worker, activity)
+        obstacle = _why_not_row_failure(worker, activity)
         if self._recovery.skip_bad and not obstacle:
-            self._blame_row(worker, activity)
+            self._record_row_failure(worker, activity)
             self._update_control_row(ticket)
         else:
             self._batch_failures[ticket] += 1
@@ -135,7 +135,7 @@ class RestartingPool(Pool):
         batch = self._tasks[ticket].describe()
         raise RuntimeError(f"{problem} At least {_MAX_FAILURES} workers have failed on {batch}.{advice}")
 
-    def _blame_row(self, worker: Worker, activity: Activity) -> None:
+    def _record_row_failure(self, worker: Worker, activity: Activity) -> None:
         """Make the row that a worker was loading a suspect, or make a suspect fatal. Count the failure."""
         assert worker.status is not None
         ticket = activity.ticket
@@ -172,7 +172,7 @@ class RestartingPool(Pool):
         return "workers have also failed on other rows. The storage may be unavailable, or most rows may be bad"
 
 
-def _why_no_row_is_blamed(worker: Worker, activity: Activity) -> str:
+def _why_not_row_failure(worker: Worker, activity: Activity) -> str:
     """Return why a worker's failure cannot be attributed to one row, or return ""."""
     if worker.process.exitcode in _MACHINE_FAILURES:
         return "SIGKILL and SIGBUS indicate a problem with memory or storage"

@@ -98,7 +98,7 @@ class WorkerFetcher:
             allowed = allowed_rows(loader)
             self._changed_allowed_rows = None if allowed == self._recovery.allowed_rows else allowed
 
-    def call_each(self, tasks: Sequence[ReaderTask]) -> list[Result]:
+    def run_on_each_worker(self, tasks: Sequence[ReaderTask]) -> list[Result]:
         """Give each worker a task, and wait for all."""
         self._discard_tasks()
         tickets = [self._pool.submit(task, worker) for worker, task in enumerate(tasks)]
@@ -126,31 +126,31 @@ class WorkerFetcher:
             self._last_worker = self._pool.deliver(ticket)
             result = self._arrived.pop(ticket)
             # Record the progress. Some results have no batch to deliver, such as the end of an IterableDataset.
-            should_deliver = self._iteration.note(task, assigned_worker, result)
+            should_deliver = self._iteration.record_result(task, assigned_worker, result)
             self._submit()
             if should_deliver:
                 if self._iteration.record.iterable:
                     # For stats(), count the workers whose copy of the Dataset is exhausted.
-                    live_workers = sum(map(self._iteration.is_live, range(self._num_workers)))
+                    live_workers = sum(map(self._iteration.accepts_tasks, range(self._num_workers)))
                     self._pacer.latest.ended += self._num_workers - live_workers
                 return result
         self._pool.return_loans()
         return None
 
-    def batch(self, result: Result) -> Collated:
+    def unpack(self, result: Result) -> Collated:
         """Return the batch of the last result, or raise its error."""
         if result.failure is not None:
-            raise self.error(result.failure, self._last_worker)
+            raise self.to_exception(result.failure, self._last_worker)
         if self._pinning is None:
             return result.batch
-        # With pinning, result.batch is a Future (see _pinned).
+        # With pinning, result.batch is a Future (see _start_pinning).
         if (error := result.batch.exception()) is not None:
             trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
             # Raise a new exception, because raising `error` itself would create a reference cycle.
-            raise self.error(Failure(error, "the pin memory thread", trace), self._last_worker)
+            raise self.to_exception(Failure(error, "the pin memory thread", trace), self._last_worker)
         return result.batch.result()
 
-    def error(self, failure: Failure, worker: int) -> BaseException:
+    def to_exception(self, failure: Failure, worker: int) -> BaseException:
         """Return the exception that PyTorch would raise, or one of the same class if that would hide the message."""
         wrapper = ExceptionWrapper((type(failure.error), failure.error, None), f"in DataLoader worker process {worker}")  # type: ignore[no-untyped-call]
         # Errors raised by shardfeed itself have no traceback.
@@ -185,7 +185,7 @@ class WorkerFetcher:
         # List the workers, starting with the one whose turn it is: for example [2, 3, 0, 1].
         workers = [(self._turn + k) % self._num_workers for k in range(self._num_workers)]
         # A worker is live until its copy of an IterableDataset is exhausted.
-        live = [worker for worker in workers if self._iteration.is_live(worker)]
+        live = [worker for worker in workers if self._iteration.accepts_tasks(worker)]
         task = self._next_task() if live else None
         if task is None:
             self._pool.return_loans()
@@ -197,7 +197,7 @@ class WorkerFetcher:
 
     def _next_task(self) -> ReaderTask:
         """Return the iteration's next task, or None. Its indices are a copy, so that a later error can list them."""
-        task = self._iteration.task()
+        task = self._iteration.next_task()
         if type(task) is not BatchTask:
             return task
         indices = copy_indices(task.indices)
@@ -218,10 +218,10 @@ class WorkerFetcher:
         # Collect all finished results, so that they can be pinned before they are needed.
         for ticket in self._in_flight:
             if (answer := self._pool.take(ticket)) is not None:
-                self._arrived[ticket] = self._pinned(_as_result(answer))
+                self._arrived[ticket] = self._start_pinning(_as_result(answer))
         return next(ticket for ticket in wanted if ticket in self._arrived)
 
-    def _pinned(self, result: Result) -> Result:
+    def _start_pinning(self, result: Result) -> Result:
         """Start pinning a batch in the background, and return the result with a Future in place of the batch."""
         if self._pinning is None:
             return result

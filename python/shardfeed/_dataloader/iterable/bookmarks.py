@@ -9,7 +9,7 @@ from __future__ import annotations
 from ..state.record import Bookmark, Mark
 
 
-def holds_state(mark: Mark | None) -> bool:
+def has_dataset_state(mark: Mark | None) -> bool:
     """Report whether a mark contains the Dataset's state_dict from after at least one batch."""
     if mark is None or mark.bookmark is None:
         return False
@@ -36,7 +36,7 @@ def has_state_after_first_batch(mark: Mark) -> bool:
     return is_opening and bookmark.end_state is not None
 
 
-def bookmarked_after_first_batch(mark: Mark) -> Mark:
+def bookmark_first_batch(mark: Mark) -> Mark:
     """Return the mark with its bookmark moved to just after the first batch. Requires has_state_after_first_batch."""
     assert mark.bookmark is not None
     state_after_first_batch = mark.bookmark.end_state

@@ -65,10 +65,10 @@ class Cursor:
         """Start at the first row, and make the opening bookmark."""
         self.reads = self.checksum = 0
         # Without workers, this is the program's own Dataset, which a later resume may have to rewind to this state.
-        state = None if self._context.workers else self.state.take_for_rewind()
+        state = None if self._context.workers else self.state.save_for_rewind()
         self.bookmark = Bookmark(0, 0, self.samplers.snapshot(), state=state)
         self._create_iterator()
-        self.used_rng = self.samplers.snapshot().has_drawn_since(self.bookmark.opening)
+        self.used_rng = self.samplers.snapshot().rng_changed_since(self.bookmark.opening)
 
     def read(self, task: ReadTask) -> tuple[Collated, Failure | None]:
         """Return the next batch, or the error in its place. Raise StopIteration at the end."""
@@ -97,7 +97,7 @@ class Cursor:
             augmenters.release()
             self.state.huggingface.reset_started()  # or Hugging Face would reuse a loaded state in later iterations
         if rngs_before_first_batch is not None and not self.used_rng:
-            self.used_rng = self.samplers.snapshot().has_drawn_since(rngs_before_first_batch)
+            self.used_rng = self.samplers.snapshot().rng_changed_since(rngs_before_first_batch)
         self.reads += 1
         self.last_batch_checksum = full_fingerprint(batch)
         self.checksum = extend(self.checksum, self.last_batch_checksum)
@@ -116,7 +116,7 @@ class Cursor:
         if state_size > _STATE_BYTES * batches_since_bookmark:  # a large state is taken less often
             return
 
-        state = self.state.take()
+        state = self.state.save()
         if state is None:
             return
         after_batch = self.bookmark._replace(reads=self.reads, checksum=self.checksum, state=state, end_state=None)
@@ -133,12 +133,12 @@ class Cursor:
             # So that a resume can restore it, store it in the opening as if the iteration had ended here.
             self.bookmark = self.bookmark._replace(end_state=state)
 
-    def note_exhausted(self) -> None:
+    def mark_exhausted(self) -> None:
         """Note that the Dataset is exhausted, and bookmark the state that it carries into its next iteration."""
         assert self.bookmark is not None
         self.ended = True
         if self.state.is_usable:
-            self.bookmark = self.bookmark._replace(end_state=self.state.take(), ending=get_states())
+            self.bookmark = self.bookmark._replace(end_state=self.state.save(), ending=get_states())
         else:
             self.bookmark = Bookmark(self.reads, self.checksum, self.samplers.snapshot(), at_end=True)
 
@@ -176,7 +176,7 @@ class Cursor:
         else:
             self.state.load(state)  # includes the Dataset's own RNGs
             set_states(bookmark.opening.states)  # the global RNGs
-        if bookmark.at_end:  # note_exhausted made this bookmark, so there is nothing to read
+        if bookmark.at_end:  # mark_exhausted made this bookmark, so there is nothing to read
             self.ended = True
             return
         self._create_iterator(state, reloads_dataset)

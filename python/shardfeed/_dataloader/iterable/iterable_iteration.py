@@ -24,7 +24,7 @@ from ..reading.reader_spec import Result
 from ..state.record import Mark, Progress, Record
 from ..state.sampler_stack import SamplerStack, TorchLoader
 from ..tracking import resume_checks
-from .bookmarks import holds_state
+from .bookmarks import has_dataset_state
 from .iterable_tasks import UNCHECKED as _UNCHECKED_WARNING
 from .iterable_tasks import BeginTask, ReadTask, ResumeProblem
 
@@ -76,26 +76,26 @@ class IterableIteration:
         if has_new_workers:  # their copies are fresh, and start without a BeginTask
             fetcher.begin(self)
             return
-        self._keep_for_checkpoints(saved or last)
+        self._keep_previous_positions(saved or last)
         marks_to_restore = self._marks_to_restore(saved)
         tasks = [BeginTask(self._read_task, record.shared_seed, previous=mark) for mark in marks_to_restore]
         # Raise errors immediately if a copy is being restored, or if there are no workers.
         # Otherwise, as in PyTorch, an error from iter(dataset) is raised later, in place of the worker's first batch.
-        self._run_on_each_copy(fetcher, tasks, raises=any(marks_to_restore) or not record.workers)
+        self._run_on_each_worker(fetcher, tasks, raises=any(marks_to_restore) or not record.workers)
         fetcher.begin(self)
 
-    def _keep_for_checkpoints(self, finished: Record | None) -> None:
+    def _keep_previous_positions(self, finished: Record | None) -> None:
         """Keep the Dataset's states from a finished iteration, in case the new iteration is saved and resumed."""
-        if finished is not None and self._has_same_copies(finished):
-            self.record.previous = tuple(mark if holds_state(mark) else None for mark in finished.progress.marks)
+        if finished is not None and self._has_same_workers(finished):
+            self.record.previous = tuple(mark if has_dataset_state(mark) else None for mark in finished.progress.marks)
 
     def _marks_to_restore(self, saved: Record | None) -> Sequence[Mark | None]:
         """Return the checkpoint's mark for each copy, or None for a copy that will not be restored."""
-        if saved is None or not self._has_same_copies(saved):
+        if saved is None or not self._has_same_workers(saved):
             return self._no_marks
         return [mark if _is_restorable(mark) else None for mark in saved.progress.marks]
 
-    def _has_same_copies(self, other: Record) -> bool:
+    def _has_same_workers(self, other: Record) -> bool:
         """Report whether another iteration ran on the same rank, with the same number of copies of the Dataset."""
         return other.rank == self.record.rank and len(other.progress.marks) == len(self._no_marks)
 
@@ -114,7 +114,7 @@ class IterableIteration:
         record.drawn = saved.drawn
 
         tasks = self._resume_tasks(saved)
-        problems = self._run_on_each_copy(fetcher, tasks, raises=True)
+        problems = self._run_on_each_worker(fetcher, tasks, raises=True)
 
         # If loading the Dataset's state led to the wrong batch, try again without that state.
         missed_marks = [
@@ -149,10 +149,10 @@ class IterableIteration:
     def _skip_batches(self, fetcher: Fetcher, count: int) -> None:
         """Start all copies at their first row, and discard `count` batches."""
         tasks = [BeginTask(self._read_task, self.record.shared_seed) for _ in self._no_marks]
-        self._run_on_each_copy(fetcher, tasks, raises=True)
+        self._run_on_each_worker(fetcher, tasks, raises=True)
         fetcher.begin(self)
         while self.record.given < count:
-            if fetcher.next() is None:  # next() calls self.note, which increments record.given
+            if fetcher.next() is None:  # next() calls self.record_result, which increments record.given
                 break
 
     def _read_from_start(
@@ -165,30 +165,30 @@ class IterableIteration:
         batches = sum(mark.reads for mark in missed_marks)
         is_long = batches >= _LONG_REPLAY
         if is_long:
-            _warn_of_replay(batches)
+            _warn_slow_resume(batches)
         # Every copy gets a task, but those that have already reached their marks do not read again.
         retries = [task._replace(from_start=True) if task.mark else task for task in tasks]
-        problems = self._run_on_each_copy(fetcher, retries, raises=True)
+        problems = self._run_on_each_worker(fetcher, retries, raises=True)
         # The user needs only one warning. A long replay got it above, and resume() gives one for UNCHECKED.
         is_warned_elsewhere = is_long or ResumeProblem.UNCHECKED in problems
         # A Dataset that uses random numbers often just leaves its shuffle out of its state, which needs no warning.
         uses_random_numbers = all(mark.drew for mark in missed_marks)  # "drew" as in "drew random numbers"
         if not is_warned_elsewhere and not uses_random_numbers:
-            _warn_of_replay(batches)
+            _warn_slow_resume(batches)
         return problems
 
-    def is_live(self, worker: int) -> bool:
+    def accepts_tasks(self, worker: int) -> bool:
         """Report whether a worker's copy of the Dataset may have more batches."""
         mark = self.record.progress.marks[worker]
         return mark is None or not mark.ended
 
-    def task(self) -> ReadTask | None:
+    def next_task(self) -> ReadTask | None:
         """Return the task of reading the next batch, or None if a patched _next_index has ended the iteration."""
         if self._indices is not None and next(self._indices, _END) is _END:
             return None
         return self._read_task
 
-    def note(self, task: BeginTask | ReadTask, worker: int, result: Result) -> bool:
+    def record_result(self, task: BeginTask | ReadTask, worker: int, result: Result) -> bool:
         """Record the worker's new mark, and report whether the result should be delivered to the training loop."""
         # `turn` is the worker whose batch comes next. `early` is for map-style Datasets, and stays unchanged.
         given, early, turn, marks = self.record.progress
@@ -206,21 +206,21 @@ class IterableIteration:
         self.record.progress = Progress(given, early, turn, updated_marks)
         return should_deliver
 
-    def _run_on_each_copy(self, fetcher: Fetcher, tasks: list[BeginTask], raises: bool) -> list[ResumeProblem | None]:
+    def _run_on_each_worker(self, fetcher: Fetcher, tasks: list[BeginTask], raises: bool) -> list[ResumeProblem | None]:
         """Run one task per copy, store the new marks in the record, and return the problem that each copy reports.
 
         If `raises` is set, raise any error.
         """
-        results = fetcher.call_each(tasks)
+        results = fetcher.run_on_each_worker(tasks)
         for worker, result in enumerate(results):
             if raises and result.failure is not None:
                 fetcher.close()
-                raise fetcher.error(result.failure, worker)
-            self.note(tasks[worker], worker, result)
+                raise fetcher.to_exception(result.failure, worker)
+            self.record_result(tasks[worker], worker, result)
         return [result.batch for result in results]  # a BeginTask returns its problem in place of a batch
 
 
-def _warn_of_replay(batches: int) -> None:
+def _warn_slow_resume(batches: int) -> None:
     """Warn that resuming is slow because batches must be read again."""
     warn(
         "Resuming may be slow: the IterableDataset returned different rows after load_state_dict than in the saved "
@@ -238,4 +238,4 @@ def can_restore_workers(saved: Record, record: Record) -> bool:
 
 def _is_restorable(mark: Mark | None) -> bool:
     """Report whether a mark is enough to restore the state that a Dataset carries into its next iteration."""
-    return mark is not None and (mark.ended or holds_state(mark))
+    return mark is not None and (mark.ended or has_dataset_state(mark))

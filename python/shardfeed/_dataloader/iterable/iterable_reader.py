@@ -60,7 +60,7 @@ class IterableReader:
         # Without workers, reading advances the program's own Dataset. A later resume must know that, to rewind it.
         if not self._context.workers and not self._has_noted_read:
             self._has_noted_read = True
-            self._cursor.state.note_read()
+            self._cursor.state.mark_read()
         return self._pending.popleft() if self._pending else self._run_task(task)
 
     def search_for_random_batch(self) -> None:
@@ -76,7 +76,7 @@ class IterableReader:
             self.read_ahead.begin_batch(task)
             batch, failure = self._cursor.read(task)
         except StopIteration:
-            self._cursor.note_exhausted()
+            self._cursor.mark_exhausted()
             return Result(mark=self._mark_to_send())
         finally:
             read_ahead_report = self.read_ahead.end_batch()

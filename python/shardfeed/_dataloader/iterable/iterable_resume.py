@@ -23,7 +23,7 @@ from ..._random.seeds import keeping_seeds
 from ..._workers.tasks.context import WorkerContext
 from ..reading.reader_spec import ReaderSpec
 from ..state.record import Mark
-from .bookmarks import bookmarked_after_first_batch, has_state_after_first_batch, mid_iteration_state
+from .bookmarks import bookmark_first_batch, has_state_after_first_batch, mid_iteration_state
 from .iterable_cursor import Cursor
 from .iterable_tasks import UNCHECKED as UNCHECKED_WARNING
 from .iterable_tasks import BeginTask, ReadTask, ResumeProblem
@@ -65,12 +65,12 @@ class Resumer:
             return self._read_from_start(mark, task)
         if mid_iteration_state(mark.bookmark) is None:  # there is no later state to load, so start from the opening
             self.prepare_dataset(task)
-            return self._resume_from_opening(mark, task.read, opening_state=mark.bookmark.state or initial_state)
+            return self._resume_from_epoch_start(mark, task.read, start_state=mark.bookmark.state or initial_state)
         return self._resume_from_state(mark, task.read, initial_state)
 
     def _resume_from_state(self, mark: Mark, read_task: ReadTask, initial_state: str | None) -> ResumeProblem | None:
         """Load the state_dict in the mark's bookmark, and verify the batches after it. This is the usual case."""
-        self._state_before_load = initial_state or self._state.take_before_iter()
+        self._state_before_load = initial_state or self._state.save_before_iter()
         if self._try_replay(mark, read_task):
             return _REACHED
         if self._state_before_load is None:  # the load cannot be undone, so a retry is impossible
@@ -83,32 +83,34 @@ class Resumer:
     def _diagnose_mismatch(self, mark: Mark, read_task: ReadTask) -> ResumeProblem | None:
         """Replay again, to distinguish a wrong state from nondeterministic batches, such as ones with timestamps."""
         first_checksum = self._cursor.checksum
-        first_state = self._state.take()
+        first_state = self._state.save()
         if self._try_replay(mark, read_task):
             return _REACHED
         is_deterministic = self._cursor.checksum == first_checksum
         if is_deterministic:
             return ResumeProblem.WRONG
-        has_same_position = self._cursor.reads == mark.reads and self._state.take() == first_state
+        has_same_position = self._cursor.reads == mark.reads and self._state.save() == first_state
         if not has_same_position:
             return ResumeProblem.WRONG
         # Only the batch's values vary. Adopt the saved checksum, so that the main process accepts the position.
         self._cursor.checksum = mark.checksum
         return ResumeProblem.UNCHECKED
 
-    def _resume_from_opening(self, mark: Mark, read_task: ReadTask, opening_state: str | None) -> ResumeProblem | None:
-        """Move to a mark whose bookmark is the opening. `opening_state` is the Dataset's state at that point.
+    def _resume_from_epoch_start(
+        self, mark: Mark, read_task: ReadTask, start_state: str | None
+    ) -> ResumeProblem | None:
+        """Move to a mark whose bookmark is the opening. `start_state` is the Dataset's state at that point.
 
-        Usually the Dataset is new, and one replay reaches the mark. We then avoid loading `opening_state`, which may be
+        Usually the Dataset is new, and one replay reaches the mark. We then avoid loading `start_state`, which may be
         stale, since many Datasets reset their state only in __iter__. But without workers, a program may load an
-        earlier checkpoint after it has advanced the Dataset. That Dataset may need a rewind to `opening_state`.
+        earlier checkpoint after it has advanced the Dataset. That Dataset may need a rewind to `start_state`.
         """
-        if opening_state is not None and self._has_advanced_from(opening_state):
+        if start_state is not None and self._has_advanced_from(start_state):
             if mark.reads == 0:
-                problem = self._rewind_and_verify(mark, read_task, opening_state)
+                problem = self._rewind_and_verify(mark, read_task, start_state)
                 self._cursor.replay(mark, read_task)
                 return problem
-            if self._try_replay_or_rewind(mark, read_task, opening_state):
+            if self._try_replay_or_rewind(mark, read_task, start_state):
                 return _REACHED
         # The usual case, and also the last attempt if rewinding did not help.
         if self._try_replay(mark, read_task):
@@ -116,25 +118,25 @@ class Resumer:
         if not mark.drew and has_state_after_first_batch(mark):
             # Random numbers don't explain the mismatch, so the saved iteration must have started from another state.
             # The mark is just after the first batch and has the Dataset's state from there, so load that unverified.
-            self._cursor.replay(bookmarked_after_first_batch(mark), read_task)
+            self._cursor.replay(bookmark_first_batch(mark), read_task)
             return ResumeProblem.UNCHECKED
         return _GAVE_UP
 
-    def _has_advanced_from(self, opening_state: str) -> bool:
+    def _has_advanced_from(self, start_state: str) -> bool:
         """Report whether this process has already read from the Dataset, and changed its state by doing so."""
-        return self._state.was_read() and opening_state != self._state.take_for_rewind()
+        return self._state.was_read() and start_state != self._state.save_for_rewind()
 
-    def _try_replay_or_rewind(self, mark: Mark, read_task: ReadTask, opening_state: str) -> bool:
+    def _try_replay_or_rewind(self, mark: Mark, read_task: ReadTask, start_state: str) -> bool:
         """Replay, and if that misses the mark, rewind the Dataset and replay again. Report whether either reached it.
 
         Rewinding comes second, because a Dataset that restarts by itself might keep a loaded state for too long.
         """
         if self._try_replay(mark, read_task):
             return True
-        self._state.rewind(opening_state)
+        self._state.rewind(start_state)
         return self._try_replay(mark, read_task)
 
-    def _rewind_and_verify(self, mark: Mark, read_task: ReadTask, opening_state: str) -> ResumeProblem | None:
+    def _rewind_and_verify(self, mark: Mark, read_task: ReadTask, start_state: str) -> ResumeProblem | None:
         """Rewind the Dataset to a mark before the first batch. Return UNKNOWN_START if that is unreliable.
 
         Such a mark has no checksum to verify. Instead, read the first batch several times, with and without loading the
@@ -148,14 +150,14 @@ class Resumer:
 
         without_rewind = read_first_batch()
         restarts_by_itself = without_rewind is not None and read_first_batch() == without_rewind
-        self._state.rewind(opening_state)
+        self._state.rewind(start_state)
         after_rewind = read_first_batch()
         if restarts_by_itself:
             return _REACHED if after_rewind == without_rewind else ResumeProblem.UNKNOWN_START
         # The Dataset depends on the rewind. Check that a second one has the same effect, and then leave it rewound.
-        self._state.rewind(opening_state)
+        self._state.rewind(start_state)
         is_repeated = after_rewind is not None and read_first_batch() == after_rewind
-        self._state.rewind(opening_state)
+        self._state.rewind(start_state)
         return _REACHED if is_repeated else ResumeProblem.UNKNOWN_START
 
     def _read_from_start(self, mark: Mark, task: BeginTask) -> ResumeProblem | None:
@@ -189,15 +191,15 @@ class Resumer:
         return self._cursor.is_at(mark)
 
     def _outcome(self) -> _Outcome:
-        return _Outcome(self._cursor.reads, self._cursor.last_batch_checksum, self._state.take())
+        return _Outcome(self._cursor.reads, self._cursor.last_batch_checksum, self._state.save())
 
     def prepare_dataset(self, task: BeginTask) -> None:
         """Do what precedes iter(dataset): restore what the previous iteration left behind, and seed a DataPipe."""
         if task.previous is not None:
-            self._restore_previous(task.previous, task.read)
+            self._restore_previous_iteration(task.previous, task.read)
         self._spec.seed_datapipe(task.shared_seed)
 
-    def _restore_previous(self, mark: Mark, read_task: ReadTask) -> None:
+    def _restore_previous_iteration(self, mark: Mark, read_task: ReadTask) -> None:
         """Bring the Dataset, and a worker's generators, to where an earlier iteration left them."""
         assert mark.bookmark is not None
         samplers = self._cursor.samplers  # gives access to the Dataset's epoch
@@ -221,9 +223,7 @@ class Resumer:
 
     def _reread_last_batch(self, mark: Mark, read_task: ReadTask) -> None:
         """Read the last batch of an earlier iteration again. Warn if it differs and that iteration stopped early."""
-        self._cursor.replay(
-            bookmarked_after_first_batch(mark) if has_state_after_first_batch(mark) else mark, read_task
-        )
+        self._cursor.replay(bookmark_first_batch(mark) if has_state_after_first_batch(mark) else mark, read_task)
         should_match = not mark.ended and not mark.drew
         if should_match and not self._cursor.is_at(mark):
             warn(UNCHECKED_WARNING, ResumeWarning)

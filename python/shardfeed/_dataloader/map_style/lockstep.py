@@ -26,7 +26,7 @@ from ..state import rank_sharding, sampler_states
 from ..state.record import Record
 from ..state.sampler_stack import SamplerStack
 from ..tracking.position import Position
-from ..tracking.resume_rules import Stage, calls_of_each_stage
+from ..tracking.resume_rules import Stage, max_calls_per_stage
 from .sampler_backup import Backup
 
 _REPLAYS = Stage.REPLAY, Stage.REPLAY_FROM_STATES, Stage.REPLAY_AFTER_TRIAL
@@ -56,12 +56,12 @@ class Lockstep:
         )
         states = saved.sampler_states
         # The state_dicts that a padding call loads. A rank may load only the ones that it saved itself.
-        self._start_states = states.start if states is not None and record.is_own(saved) else []
+        self._start_states = states.start if states is not None and record.has_same_rank(saved) else []
         self._calls_left: dict[Stage, int] = {}  # the number of calls still to make in each stage
         self._stage = Stage.ORDER  # the first stage
         if not self.is_active:
             return
-        self._calls_left = calls_of_each_stage(
+        self._calls_left = max_calls_per_stage(
             is_stateful=states is not None,
             stores_full_state=states is not None and states.latest is not None,
             same_world_size=saved.world_size == record.world_size,
@@ -80,7 +80,7 @@ class Lockstep:
             if earlier.value >= stage.value:
                 break
             for _ in range(self._calls_left.pop(earlier, 0)):
-                self._pad(is_replay=earlier in _REPLAYS)
+                self._make_dummy_call(is_replay=earlier in _REPLAYS)
         self._stage = stage
 
     def count_call(self) -> None:
@@ -100,74 +100,74 @@ class Lockstep:
         `starts_now`, both happen now. Otherwise the next() is delayed until the returned iterator is first advanced.
         """
         self.enter(Stage.CONTINUE)
-        needs_padding = self._calls_left.pop(Stage.CONTINUE, 0) > 0
-        if not needs_padding:
+        needs_dummy_call = self._calls_left.pop(Stage.CONTINUE, 0) > 0
+        if not needs_dummy_call:
             return indices
         if starts_now:
-            self._pad(is_replay=False)
+            self._make_dummy_call(is_replay=False)
             return indices
-        return self._pad_lazily(indices)
+        return self._make_lazy_dummy_call(indices)
 
-    def _pad_lazily(self, indices: Iterator[Index]) -> Iterator[Index]:
+    def _make_lazy_dummy_call(self, indices: Iterator[Index]) -> Iterator[Index]:
         """Call iter(sampler) now. Return an iterator that makes the first next() call, and then yields `indices`.
 
         This matches a rank that makes the call for real, to continue the epoch. If __iter__ is a generator function,
         that rank's collective call happens only when its first batch is requested.
         """
         with self.temporarily_reset():
-            padding_iterator = self._begin_padding()
+            dummy_iterator = self._new_dummy_iterator()
             # Keep the samplers' state from just after iter(sampler), for the delayed next().
             after_iter = Backup(self._samplers, earlier=self._initial)  # also covers every object in _initial
 
-        def pad_then_yield() -> Iterator[Index]:
-            nonlocal padding_iterator
-            with self._switched_to(after_iter):
-                self._take_first(padding_iterator)
-                padding_iterator = iter(())  # close the generator here, where its side effects are undone
+        def advance_then_yield() -> Iterator[Index]:
+            nonlocal dummy_iterator
+            with self._temporarily_restore(after_iter):
+                self._discard_first_batch(dummy_iterator)
+                dummy_iterator = iter(())  # close the generator here, where its side effects are undone
             yield from remaining_items(indices)
 
-        return pad_then_yield()
+        return advance_then_yield()
 
     def temporarily_reset(self) -> AbstractContextManager[None]:
         """Return a context that temporarily resets the samplers to their state before resuming began."""
-        return self._switched_to(self._initial)
+        return self._temporarily_restore(self._initial)
 
-    def _pad(self, is_replay: bool) -> None:
+    def _make_dummy_call(self, is_replay: bool) -> None:
         """Make one padding call. With `is_replay`, make the same calls to next() and len() that start a replay."""
         with self.temporarily_reset():
-            padding_iterator = self._begin_padding()
+            dummy_iterator = self._new_dummy_iterator()
             # A replay calls next() only if the saved run had called it. All other stages always do.
             calls_next = not is_replay or self._saved.first is not None
             if calls_next:
-                self._take_first(padding_iterator)
-            del padding_iterator  # close the generator here, where its side effects are undone
+                self._discard_first_batch(dummy_iterator)
+            del dummy_iterator  # close the generator here, where its side effects are undone
             if is_replay:  # a replay also calls len(sampler), which may be a collective call too
                 self._samplers.length(self._saved.start)
 
-    def _begin_padding(self) -> Iterator[Index]:
+    def _new_dummy_iterator(self) -> Iterator[Index]:
         """Call iter(sampler) with the generators and sampler states from the start of the saved iteration."""
         self._samplers.restore(self._saved.start)
         sampler_states.load(self._samplers, self._start_states)
         return iter(self._outer_sampler)
 
-    def _take_first(self, padding_iterator: Iterator[Index]) -> None:
+    def _discard_first_batch(self, dummy_iterator: Iterator[Index]) -> None:
         """Take and discard one batch, with the generator states that the saved run had before its first batch."""
         self._samplers.restore(self._saved.first or self._saved.start)
-        next(padding_iterator, None)
+        next(dummy_iterator, None)
 
     @contextmanager
-    def _switched_to(self, backup: Backup) -> Iterator[None]:
+    def _temporarily_restore(self, backup: Backup) -> Iterator[None]:
         """Restore a backup for the duration of the context, then return the samplers to their current state."""
         samplers = self._samplers
-        states = sampler_states.take(samplers)
+        states = sampler_states.serialize(samplers)
         present = Backup(samplers, earlier=backup)  # also covers every object that backup.restore() may overwrite
         try:
-            with samplers.undoing_draws(), keeping_seeds():  # these restore the random number generators afterwards
+            with samplers.preserve_state(), keeping_seeds():  # these restore the random number generators afterwards
                 backup.restore()
                 yield
         finally:
             present.restore()
-        if sampler_states.take(samplers) != states:
+        if sampler_states.serialize(samplers) != states:
             # The backup missed part of the state, which may be in a class attribute or a C extension.
             sampler_states.load(samplers, states)
             self._position.warn_once(_RELOADED, ResumeWarning)

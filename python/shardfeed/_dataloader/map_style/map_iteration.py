@@ -27,7 +27,7 @@ from ..reading.reader_spec import Result
 from ..seeding.batch_seeds import BatchTask, batch_key
 from ..seeding.run_seeds import count_repeat
 from ..state import sampler_states
-from ..state.fingerprint import extend, fingerprint, full_fingerprint, rows_in
+from ..state.fingerprint import extend, fingerprint, full_fingerprint, dataset_length
 from ..state.record import Progress, Record
 from ..state.sampler_stack import SamplerStack, Snapshot, TorchLoader
 from ..tracking.position import Position
@@ -86,25 +86,25 @@ class MapIteration:
         if is_resumed:  # self._indices is the sampler's iterator, which the replay has advanced; give it to the owner
             owner._sampler_iter = iter(()) if self.record.exhausted else self._indices
         elif self._samplers.skip:  # Accelerate's skip_first_batches is in use
-            owner._sampler_iter = _lazily(self._samplers.outer)
+            owner._sampler_iter = _lazy_iter(self._samplers.outer)
         self._indices = indices_of(owner)  # calls owner._next_index, which reads from owner._sampler_iter
         self._is_running = True
         fetcher.begin(self)
 
-    def is_live(self, worker: int) -> bool:
+    def accepts_tasks(self, worker: int) -> bool:
         """Report that the worker accepts tasks, which is always true for a map-style Dataset."""
         return True
 
-    def task(self) -> BatchTask | None:
+    def next_task(self) -> BatchTask | None:
         """Return the task for the next batch, or None at the end of the epoch."""
         if self._pending:
             return self._pending.popleft()
         if not self._unrestored_generators:
-            return self._draw()
-        with self._position.shuffling.drawing(self._unrestored_generators):
-            return self._draw()
+            return self._sample_task()
+        with self._position.shuffling.use_saved_rngs(self._unrestored_generators):
+            return self._sample_task()
 
-    def note(self, task: BatchTask, worker: int, result: Result) -> bool:
+    def record_result(self, task: BatchTask, worker: int, result: Result) -> bool:
         """Record that a batch is being delivered to the training loop. Return True, which means "deliver it".
 
         `given` counts the batches that were delivered without a gap, and `early` has the numbers of the other ones.
@@ -127,7 +127,7 @@ class MapIteration:
                 self.record.recent.pop(self._delivered.popleft(), None)
         return True
 
-    def _draw(self) -> BatchTask | None:
+    def _sample_task(self) -> BatchTask | None:
         """Draw the next batch that isn't skipped."""
         record = self.record
         is_first_draw = record.first is None  # record.first is the snapshot that is taken here
@@ -152,7 +152,7 @@ class MapIteration:
         record = self.record
         record.first = self._samplers.snapshot()
         if record.sampler_states is not None:  # a sampler is stateful (has a state_dict)
-            states = sampler_states.take(self._samplers)
+            states = sampler_states.serialize(self._samplers)
             if states != record.sampler_states.start:  # to save space, store them only if they have changed
                 record.sampler_states = record.sampler_states._replace(first=states)
         return record.first
@@ -181,7 +181,7 @@ class MapIteration:
         self.record.exhausted = indices is END
         before_first_batch = self.record.first
         if self.record.drawn == 0 and before_first_batch is not None:  # this was the first batch
-            used_random_numbers = self._samplers.snapshot().has_drawn_since(before_first_batch)
+            used_random_numbers = self._samplers.snapshot().rng_changed_since(before_first_batch)
             self.record.drew = used_random_numbers
         return indices
 
@@ -189,7 +189,7 @@ class MapIteration:
         """Create the task for a batch of indices, and count the batch as drawn."""
         record = self.record
         if record.key is None:
-            record.key = self._new_key(indices)
+            record.key = self._seed_components(indices)
         root, epoch, repeat = record.key
         if self._batches_per_epoch:  # with 100 batches per epoch, batch 250 is seeded as batch 50, two epochs later
             extra_epochs, number_in_epoch = divmod(record.drawn, self._batches_per_epoch)
@@ -207,14 +207,14 @@ class MapIteration:
         record.checksum = extend(record.checksum, task.checksum)
         return task
 
-    def _new_key(self, first_indices: Index) -> tuple[int, int, int]:
+    def _seed_components(self, first_indices: Index) -> tuple[int, int, int]:
         """Return the key's ROOT, EPOCH and REPEAT. If the sampler has set_epoch, earlier epochs do not affect them."""
         if self._samplers.epoch_sampler is None:
             # No sampler has set_epoch. PyTorch draws a new base seed for each iteration, unless it reuses persistent
             # workers. `passes` counts those reuses, so the key changes either way.
             return self.record.base_seed, self.record.passes, 0
         epoch = self._epoch_for_seeds(first_indices)
-        return self._position.seeds.root(self._samplers), epoch, count_repeat(self._samplers, epoch)
+        return self._position.seeds.run_seed(self._samplers), epoch, count_repeat(self._samplers, epoch)
 
     def _epoch_for_seeds(self, first_indices: Index) -> int:
         """Return the sampler's epoch. If it has no attribute for that, return the checksum of its first batch."""
@@ -224,14 +224,14 @@ class MapIteration:
 def has_many_rows(samplers: SamplerStack) -> bool:
     """Report whether a sampler has so many rows that its indices should be stored compactly (compact_orders.py)."""
     return any(
-        rows_in(vars(member).get(name)) >= LARGE
+        dataset_length(vars(member).get(name)) >= LARGE
         for member in samplers.members
         if isinstance(member, Sampler)
         for name in _ROW_ATTRIBUTES
     )
 
 
-def _lazily(sampler: Iterable[Index]) -> Iterator[Index]:
+def _lazy_iter(sampler: Iterable[Index]) -> Iterator[Index]:
     """Delay iter(sampler) until the first batch is requested, as Accelerate's SkipBatchSampler does."""
     yield from sampler
 

@@ -94,16 +94,16 @@ class MapReader:
                 generators.begin_batch()
             if self._seeds_whole_batch:
                 self.seeder.seed(batch_seed_text(task))
-            with self._recorder.batch(self._size_of(task)), self._holdout:
+            with self._recorder.batch(self._batch_size(task)), self._holdout:
                 if self._skips_bad_rows:
                     bad_rows = BadRows(self._spec, task, context.status, self.seeder, self.read_ahead)
-                    batch = self._builder.build_skipping(task, bad_rows)
+                    batch = self._builder.build_with_replacements(task, bad_rows)
                     skipped = bad_rows.skipped
                 else:
                     batch = self._builder.build(task)
             first_random_batch = self.seeder.end_batch(task, batch)
         except Exception as error:
-            return Result(failure=self._failure_of(error, task), native=self._recorder.report())
+            return Result(failure=self._wrap_error(error, task), native=self._recorder.report())
         finally:
             read_ahead = self.read_ahead.end_batch()  # goes into the Result below
             augmenters.release()
@@ -117,7 +117,7 @@ class MapReader:
         result = Result(batch, None, seconds, unseeded, None, self._recorder.report(), first_random_batch, read_ahead)
         return result._replace(skipped=skipped) if skipped else result
 
-    def _failure_of(self, error: Exception, task: BatchTask) -> Failure:
+    def _wrap_error(self, error: Exception, task: BatchTask) -> Failure:
         """Attribute an error to the row that was being read, or to the whole batch if no row was published."""
         if isinstance(error, Failure):
             return error
@@ -125,6 +125,6 @@ class MapReader:
         row = current_index(status[CURRENT_ROW], status[CURRENT_OFFSET], task)
         return Failure(error, describe_task(task, dataset) if row is None else describe_row(row, dataset))
 
-    def _size_of(self, task: BatchTask) -> int:
+    def _batch_size(self, task: BatchTask) -> int:
         """Return the number of samples, for the statistics. A batch sampler may yield anything."""
         return len(task.indices) if self._spec.batched and type(task.indices) in (list, tuple, range) else 1

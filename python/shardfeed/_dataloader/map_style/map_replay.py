@@ -54,7 +54,7 @@ class ReplayedMapIteration(MapIteration):
         if saved.drawn == record.drawn and matches(saved.checksum, record.checksum):
             return used_rng
         # Another rank's checksum is expected to differ. Skip the retry if Python's and numpy's RNGs were not used.
-        if record.rank != saved.rank and _are_python_and_numpy_at(program_rngs):
+        if record.rank != saved.rank and _python_and_numpy_rngs_match(program_rngs):
             return used_rng
         first_attempt_checksum = record.checksum
         with borrowing_generators("sampler"):
@@ -73,14 +73,14 @@ class ReplayedMapIteration(MapIteration):
         record.first_checksum = None
         delivered = max(saved.given, samplers.skip)  # batches that Accelerate skips count as delivered
         record.progress = saved.progress._replace(given=delivered)
-        run_seed = self._position.seeds.root(samplers)  # read it before the replay sets another rank's RNG states
+        run_seed = self._position.seeds.run_seed(samplers)  # read it before the replay sets another rank's RNG states
         with settable_torch_generator(), keeping_seeds():  # restores the program's global RNGs afterwards
             # Repeat the call to iter(sampler).
             samplers.restore(saved.start)
             load_before_first_next = self._load_samplers_before_iter(saved, to_load)
             before_iter = samplers.snapshot()
             self._indices = self._lockstep.new_iterator()
-            used_rng = samplers.snapshot().has_drawn_since(before_iter)
+            used_rng = samplers.snapshot().rng_changed_since(before_iter)
 
             # Repeat the calls to next(), if the saved run had made any.
             if saved.first is not None:
@@ -89,8 +89,8 @@ class ReplayedMapIteration(MapIteration):
                     sampler_states.load(samplers, load_before_first_next)
                 before_next = self._snapshot_before_first_batch()
                 self._last_epoch = saved.epoch
-                self._draw_again(saved, run_seed)
-                used_rng = used_rng or samplers.snapshot().has_drawn_since(before_next)
+                self._replay_batches(saved, run_seed)
+                used_rng = used_rng or samplers.snapshot().rng_changed_since(before_next)
         # The caller also compares the epoch's length and the Dataset with the saved ones.
         record.length = samplers.length(saved.start)
         record.data = dataset_checksum(samplers.dataset)
@@ -103,7 +103,7 @@ class ReplayedMapIteration(MapIteration):
         """
         samplers, record = self._samplers, self.record
         in_checkpoint = saved.sampler_states
-        if in_checkpoint is not None and in_checkpoint.is_loaded and record.is_own(saved):
+        if in_checkpoint is not None and in_checkpoint.is_loaded and record.has_same_rank(saved):
             # is_loaded marks a checkpoint that was converted from torchdata's format. It starts in the middle of the
             # epoch, so every replay loads the checkpoint's state_dicts, and ignores to_load.
             sampler_states.load(samplers, in_checkpoint.start, always=True)
@@ -114,7 +114,7 @@ class ReplayedMapIteration(MapIteration):
         record.sampler_states = self._position.history.states(samplers)  # the state_dicts that the samplers have now
         return None if to_load is None else to_load.first
 
-    def _draw_again(self, saved: Record, run_seed: int) -> None:
+    def _replay_batches(self, saved: Record, run_seed: int) -> None:
         """Draw the saved iteration's batches again, and queue those that had not been delivered.
 
         If a different rank saved the state and the sampler has set_epoch, record.key gets this rank's `run_seed`.
@@ -140,7 +140,7 @@ class ReplayedMapIteration(MapIteration):
                 # Copy the indices, since the sampler may reuse its list.
                 self._pending.append(task._replace(indices=copy_row(indices)))
 
-    def _take_saved_draws(self, saved: Record, undelivered: list[int]) -> None:
+    def _use_saved_indices(self, saved: Record, undelivered: list[int]) -> None:
         """Replace the result of a replay that produced different indices with the checkpoint's own data.
 
         `undelivered` has the numbers of the batches to queue. Their indices must be in saved.recent.
@@ -158,6 +158,6 @@ class ReplayedMapIteration(MapIteration):
         record.sampler_states = saved.sampler_states
 
 
-def _are_python_and_numpy_at(rngs: States) -> bool:
+def _python_and_numpy_rngs_match(rngs: States) -> bool:
     """Report whether the global RNGs of random and numpy have these states."""
     return get_states()._replace(torch=None) == rngs._replace(torch=None)

@@ -10,7 +10,7 @@ to the saved position (map_replay.py). The samplers' state_dicts, called "states
 A sampler may communicate with other ranks in __iter__. A Lockstep therefore makes all ranks call iter(sampler) equally
 often, even if they need different numbers of attempts. lockstep.enter announces each stage to it.
 
-`saved` is the record from the checkpoint, and `record` is the one that a replay rebuilds. `problem` is the error
+`saved` is the record from the checkpoint, and `record` is the one that a replay rebuilds. `mismatch` is the error
 message for a replay that does not match, or "". These fields of a record are used most:
 
   - drawn, given: the numbers of batches taken from the sampler, and delivered to the training loop.
@@ -21,7 +21,7 @@ message for a replay that does not match, or "". These fields of a record are us
   - exhausted: the sampler's iterator has ended.
   - left: the training loop broke out early.
   - over: no batches remain to be delivered, for whatever reason.
-  - record.is_own(saved): the checkpoint is from this rank, with the same world size.
+  - record.has_same_rank(saved): the checkpoint is from this rank, with the same world size.
 
 samplers.epoch_sampler is the sampler that has set_epoch, or None. From the base classes come _replay, which rebuilds
 the record, _indices, which is the sampler's iterator, and _pending, the tasks to submit first.
@@ -64,23 +64,23 @@ class ResumedMapIteration(ReplayedMapIteration):
         samplers = self._samplers
         program_state = samplers.snapshot()  # the epoch and the RNGs as the program has set them
         # Whether the saved RNG states apply to this rank, because it saved them or shares them with the rank that did.
-        has_generators = self._position.seeds.has_generators_of(saved, samplers)
+        use_saved_rngs = self._position.seeds.can_use_saved_rngs(saved, samplers)
         try:
             # The saved sharding, only if the world size has changed.
             old_share = rank_sharding.saved_share(saved, self.record)
-            problem = self._move_to(saved, old_share, has_generators, program_state)
-            is_over = self._find_out_if_over(saved, problem, is_resharded=old_share is not None)
+            mismatch = self._seek(saved, old_share, use_saved_rngs, program_state)
+            is_over = self._is_epoch_finished(saved, mismatch, is_resharded=old_share is not None)
             can_continue = may_be_empty or not is_over
             # Continue the saved iteration, unless the program has set a later epoch. check_epoch_is_later reports
             # whether it has, and raises ValueError if it has set an earlier one.
             if can_continue and not resume_checks.check_epoch_is_later(saved, program_state.epoch):
-                if problem:  # a mismatch is an error only if the saved iteration continues
-                    raise ValueError(problem)
+                if mismatch:  # a mismatch is an error only if the saved iteration continues
+                    raise ValueError(mismatch)
                 return True
             # The next epoch starts. A mismatch still deserves a warning if that epoch depends on the saved one.
             depends_on_history = samplers.epoch_sampler is None or saved.has_sampler_states
-            if problem and is_over and depends_on_history:
-                resume_warnings.warn_of_sampler(saved, self.record)
+            if mismatch and is_over and depends_on_history:
+                resume_warnings.warn_sampler_mismatch(saved, self.record)
         except BaseException:
             samplers.restore(program_state)
             raise
@@ -94,26 +94,26 @@ class ResumedMapIteration(ReplayedMapIteration):
         if program_state.own != at_save.own:
             self._samplers.set_own_states(program_state.own)
 
-    def _move_to(self, saved: Record, old_share: Share | None, has_generators: bool, program_state: Snapshot) -> str:
+    def _seek(self, saved: Record, old_share: Share | None, use_saved_rngs: bool, program_state: Snapshot) -> str:
         """Bring the samplers and their iterator to the saved position. Return the problem, if any."""
         assert saved.now is not None
-        skips_rest = saved.left or resume_checks.is_later_epoch(saved, program_state.epoch)  # of the saved epoch
+        skips_remaining = saved.left or resume_checks.is_later_epoch(saved, program_state.epoch)  # of the saved epoch
         self._lockstep = Lockstep(self._samplers, self._position, saved, self.record)
         # `openings` has checksums of the first batches of earlier epochs, which apply only to the rank that saved them.
         self.record.openings = saved.openings if saved.rank == self.record.rank else ()
         if old_share is None:
-            problem = self._replay_and_check(saved, has_generators, skips_rest)
+            mismatch = self._replay_and_check(saved, use_saved_rngs, skips_remaining)
         else:
-            problem = self._replay_resharded(saved, old_share, has_generators)
-        needs_no_more_indices = saved.exhausted or saved.over or skips_rest
+            mismatch = self._replay_resharded(saved, old_share, use_saved_rngs)
+        needs_no_more_indices = saved.exhausted or saved.over or skips_remaining
         # Make the Lockstep's remaining calls. It defers the last one to the next batch, unless none will be drawn.
         self._indices = self._lockstep.finish(self._indices, starts_now=needs_no_more_indices)
-        self._samplers.set_own_states(saved.now.own if has_generators else program_state.own)
-        return problem
+        self._samplers.set_own_states(saved.now.own if use_saved_rngs else program_state.own)
+        return mismatch
 
-    def _find_out_if_over(self, saved: Record, problem: str, is_resharded: bool) -> bool:
+    def _is_epoch_finished(self, saved: Record, mismatch: str, is_resharded: bool) -> bool:
         """Report whether the saved iteration has no batches left. This may draw the next batch."""
-        if problem:  # a failed replay cannot show whether batches are left
+        if mismatch:  # a failed replay cannot show whether batches are left
             return saved.over
         has_more = not saved.left and self._queue_next_batch()
         if is_resharded:
@@ -126,20 +126,20 @@ class ResumedMapIteration(ReplayedMapIteration):
         """Report whether the epoch has another batch. To find out, draw that batch, and keep it as the next task."""
         if self.record.first is None:  # the saved run had not started the epoch, so all of it is left
             return True
-        task = self.task()
+        task = self.next_task()
         if task is not None:
             self._pending.appendleft(task)
         return task is not None
 
-    def _replay_and_check(self, saved: Record, has_generators: bool, skips_rest: bool) -> str:
+    def _replay_and_check(self, saved: Record, use_saved_rngs: bool, skips_remaining: bool) -> str:
         """Make up to three attempts to reproduce the saved iteration. Return the problem, if any.
 
-        `has_generators` means that the saved RNG states apply to this rank. `skips_rest` means that the training loop
+        `use_saved_rngs` means that the saved RNG states apply to this rank. `skips_remaining` means that the training loop
         will skip the rest of the epoch.
         """
         samplers, record, lockstep = self._samplers, self.record, self._lockstep
         self._attributes = sampler_states.Attributes(samplers)
-        may_load_states = saved.has_sampler_states and record.is_own(saved)
+        may_load_states = saved.has_sampler_states and record.has_same_rank(saved)
         # The Lockstep is active if the sampler may communicate. Attempt 1 is then unreliable even if it matches, since
         # the sampler may have received data from a rank whose state is not loaded yet. So undo it, and make attempt 2.
         must_replay_from_states = may_load_states and lockstep.is_active and bool(saved.latest_states)
@@ -148,29 +148,33 @@ class ResumedMapIteration(ReplayedMapIteration):
         lockstep.enter(Stage.REPLAY)
         with lockstep.temporarily_reset() if must_replay_from_states else nullcontext():
             used_rng = self._replay(saved)  # rebuilds `record` in place
-            states_differed = may_load_states and sampler_states.differ(samplers, saved)
+            states_differed = may_load_states and sampler_states.differ_from_saved(samplers, saved)
             if must_replay_from_states:
                 self._indices = iter(())  # close the iterator here, where its side effects are undone
-        problem = resume_checks.sampler_mismatch(saved, record, with_other_generators=used_rng and not has_generators)
+        mismatch = resume_checks.sampler_mismatch(saved, record, with_other_generators=used_rng and not use_saved_rngs)
 
         same_dataset = matches(saved.data, record.data)
         if may_load_states and same_dataset:
             # Attempt 2: replay from the samplers' states at the start of the saved iteration.
-            if must_replay_from_states or problem or sampler_states.may_agree_by_chance(saved, record, states_differed):
+            if (
+                must_replay_from_states
+                or mismatch
+                or sampler_states.may_match_by_chance(saved, record, states_differed)
+            ):
                 self._replay_from_states(saved, Stage.REPLAY_FROM_STATES)
-                problem = resume_checks.sampler_mismatch(saved, record, with_other_generators=False)
+                mismatch = resume_checks.sampler_mismatch(saved, record, with_other_generators=False)
             # Attempt 3: continue from the samplers' states at the time of the checkpoint.
-            if self._needs_latest_states(saved, problem, states_differed):
-                return self._continue_from_latest(saved, problem, skips_rest)
+            if self._needs_latest_states(saved, mismatch, states_differed):
+                return self._continue_from_latest(saved, mismatch, skips_remaining)
 
-        is_other_ranks_finished_epoch = saved.over and not record.is_own(saved)
-        leave_to_caller = bool(problem) and not is_other_ranks_finished_epoch  # self.resume() may raise or warn
+        is_other_ranks_finished_epoch = saved.over and not record.has_same_rank(saved)
+        leave_to_caller = bool(mismatch) and not is_other_ranks_finished_epoch  # self.resume() may raise or warn
         # In the other cases, warn here if the saved states were not reached.
-        if not leave_to_caller and sampler_states.differ(samplers, saved):
-            resume_warnings.warn_of_lost_states(saved, record)
-        return problem
+        if not leave_to_caller and sampler_states.differ_from_saved(samplers, saved):
+            resume_warnings.warn_sampler_state_lost(saved, record)
+        return mismatch
 
-    def _replay_resharded(self, saved: Record, share: Share, has_generators: bool) -> str:
+    def _replay_resharded(self, saved: Record, share: Share, use_saved_rngs: bool) -> str:
         """Replay after the world size has changed (see rank_sharding.py). Return the problem, if any."""
         record = self.record
         self._lockstep.count_call()  # creating the Order calls iter(sampler)
@@ -180,20 +184,20 @@ class ResumedMapIteration(ReplayedMapIteration):
         resized = None if self._position.is_in_framework else rank_sharding.rescale_position(saved, record)
         self._lockstep.enter(Stage.REPLAY)
         used_rng = self._replay(resized or saved)
-        with_other_generators = used_rng and not has_generators
+        with_other_generators = used_rng and not use_saved_rngs
         return resume_checks.resharding_mismatch(
             saved, share, record, order, with_other_generators, is_resized=resized is not None
         )
 
-    def _needs_latest_states(self, saved: Record, problem: str, states_differed: bool) -> bool:
+    def _needs_latest_states(self, saved: Record, mismatch: str, states_differed: bool) -> bool:
         """Report whether the training loop appears to have modified the samplers during the saved iteration.
 
         `states_differed` means that after attempt 1, the samplers' states differed from those in the checkpoint.
         """
         if not saved.latest_states:
             return False
-        if not problem:  # the indices match, so only the states can reveal a modification
-            return sampler_states.differ(self._samplers, saved)
+        if not mismatch:  # the indices match, so only the states can reveal a modification
+            return sampler_states.differ_from_saved(self._samplers, saved)
         if saved.share != self.record.share:  # different sharding or batching explains the mismatch
             return False
         # After a finished epoch, the training loop may have called set_epoch for the next one before it saved.
@@ -215,7 +219,7 @@ class ResumedMapIteration(ReplayedMapIteration):
             # epoch. Replay once more, without loading them again.
             self._replay(saved)
 
-    def _continue_from_latest(self, saved: Record, problem: str, skips_rest: bool) -> str:
+    def _continue_from_latest(self, saved: Record, mismatch: str, skips_remaining: bool) -> str:
         """Continue from the samplers' latest states (see sampler_trial.py). Return the problem, if any."""
         samplers, record = self._samplers, self.record
         # The trial runs this iterator to its end. Use an empty one if the saved run had drawn nothing, because starting
@@ -225,34 +229,34 @@ class ResumedMapIteration(ReplayedMapIteration):
         trial = sampler_trial.SamplerTrial(samplers, saved, replayed, self._lockstep)
         self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
         is_exact = saved.drawn == record.drawn and matches(saved.checksum, record.checksum)
-        same_first_batch = matches(saved.first_checksum, record.first_checksum)
+        first_batch_matches = matches(saved.first_checksum, record.first_checksum)
         if samplers.epoch_sampler is None:
-            self._check_later_epochs(saved, same_first_batch)
+            self._check_later_epochs(saved, first_batch_matches)
         if not is_exact:
             # The replay produced different indices, so the prefetched batches must come from the saved record.
             prefetched = self._undelivered_batches(saved)
             if not all(number in saved.recent for number in prefetched):
-                return self._describe_failure(saved, problem)
+                return self._describe_failure(saved, mismatch)
             # If even the first batch differs, the rest of the epoch can only come from a position in the states.
-            if not same_first_batch and not saved.over:
+            if not first_batch_matches and not saved.over:
                 if not trial.findings.has_position:
-                    return self._describe_failure(saved, problem)
+                    return self._describe_failure(saved, mismatch)
                 warn(sampler_trial.UNCHECKED, ResumeWarning)
-            self._take_saved_draws(saved, prefetched)
-        self._indices = trial.choose_iterator(self._indices, is_exact, skips_rest)
+            self._use_saved_indices(saved, prefetched)
+        self._indices = trial.choose_iterator(self._indices, is_exact, skips_remaining)
         record.length = saved.length
         return ""
 
-    def _describe_failure(self, saved: Record, earlier_problem: str) -> str:
+    def _describe_failure(self, saved: Record, earlier_mismatch: str) -> str:
         """Return the problem of an earlier attempt, or else that of the latest replay."""
-        return earlier_problem or resume_checks.sampler_mismatch(saved, self.record, with_other_generators=False)
+        return earlier_mismatch or resume_checks.sampler_mismatch(saved, self.record, with_other_generators=False)
 
-    def _check_later_epochs(self, saved: Record, same_first_batch: bool) -> None:
+    def _check_later_epochs(self, saved: Record, first_batch_matches: bool) -> None:
         """Decide whether to warn of repeated epochs. Without set_epoch, only the samplers' states distinguish them."""
-        if same_first_batch:  # the states restore the order
+        if first_batch_matches:  # the states restore the order
             self._position.repeated_epochs.allow_repeats()
         elif saved.over:
-            resume_warnings.warn_of_sampler(saved, self.record)
+            resume_warnings.warn_sampler_mismatch(saved, self.record)
 
     def _undelivered_batches(self, saved: Record) -> list[int]:
         """Return the numbers of the batches that the saved run had drawn, but not delivered."""
@@ -280,18 +284,18 @@ def replay_finished_epoch(loader: TorchLoader, samplers: SamplerStack, position:
     )
     # Ranks may decide differently here, for example if their epochs differ in length. A rank that does not replay
     # makes dummy calls to iter(sampler) instead ("padding"), in case the sampler makes collective calls.
-    can_finish = saved.over and bool(saved.latest_states) and record.is_own(saved)
-    if can_finish and position.history.may_finish(saved, samplers):
+    can_finish = saved.over and bool(saved.latest_states) and record.has_same_rank(saved)
+    if can_finish and position.history.should_finish_epoch(saved, samplers):
         with keeping_seeds():
             iteration = ResumedMapIteration(loader, samplers, position, record, unrestored_generators=[])
             has_more = iteration.resume(saved, may_be_empty=False)
             del iteration  # close the sampler's iterator here, where its effects on the seeds are undone
         position.history.note_replay(saved, samplers, has_finished=not has_more)
     else:
-        pad_whole_replay(samplers, position, saved, record)
+        make_dummy_iter_calls(samplers, position, saved, record)
 
 
-def pad_whole_replay(samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
+def make_dummy_iter_calls(samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
     """Call iter(sampler) as often as the other ranks may, on a rank that doesn't replay the saved iteration."""
     if not saved.iterable:
         with compact_orders():

@@ -138,32 +138,32 @@ def _without_scalars(values: Any) -> Iterable[object]:
     return [value for value in values if type(value) not in _SCALARS]
 
 
-def _are_same(present: Any, saved: Any) -> bool:
+def _have_identical_items(current: Any, saved: Any) -> bool:
     """Report whether two collections contain the very same objects, in the same order."""
-    return len(present) == len(saved) and all(map(operator.is_, present, saved))
+    return len(current) == len(saved) and all(map(operator.is_, current, saved))
 
 
-def _restore_dict(present: dict[Any, Any], saved: dict[Any, Any]) -> None:
-    """Give `present` the entries of `saved`, in the same order."""
-    has_same_keys = _are_same(present, saved)
-    if has_same_keys and _are_same(present.values(), saved.values()):
+def _restore_dict(current: dict[Any, Any], saved: dict[Any, Any]) -> None:
+    """Give `current` the entries of `saved`, in the same order."""
+    has_same_keys = _have_identical_items(current, saved)
+    if has_same_keys and _have_identical_items(current.values(), saved.values()):
         return
     if not has_same_keys:
-        present.clear()
+        current.clear()
     for key, value in saved.items():
-        present[key] = value
+        current[key] = value
 
 
-def _restore_items(present: Any, saved: list[object]) -> None:
-    if not _are_same(present, saved):
-        present.clear()
-        if isinstance(present, set):
-            present.update(saved)
+def _restore_items(current: Any, saved: list[object]) -> None:
+    if not _have_identical_items(current, saved):
+        current.clear()
+        if isinstance(current, set):
+            current.update(saved)
         else:
-            present.extend(saved)
+            current.extend(saved)
 
 
-def _restore_array(present: Any, saved: Any) -> None:
-    """Copy `saved` into `present` if they differ. An array whose shape has changed is left as it is."""
-    if present.shape == saved.shape and not bool((present == saved).all()):
-        present[...] = saved
+def _restore_array(current: Any, saved: Any) -> None:
+    """Copy `saved` into `current` if they differ. An array whose shape has changed is left as it is."""
+    if current.shape == saved.shape and not bool((current == saved).all()):
+        current[...] = saved

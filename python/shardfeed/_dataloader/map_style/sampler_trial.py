@@ -16,7 +16,7 @@ in the middle. So we also advance a new iterator, only to consume that position.
 
 `saved` is the Record from the checkpoint. saved.drawn counts the batches taken from the sampler, and saved.exhausted
 means that it had none left. lockstep.new_iterator() is iter(sampler), counted so that all ranks can make the same
-number of calls. samplers.undoing_draws() restores the random number generators and the epoch on exit.
+number of calls. samplers.preserve_state() restores the random number generators and the epoch on exit.
 """
 
 from __future__ import annotations
@@ -84,17 +84,17 @@ class SamplerTrial:
         """Finish the epoch twice from the checkpoint, with `replayed` and with a new iterator, and compare them."""
         samplers, saved, lockstep = self._samplers, self._saved, self._lockstep
         lockstep.enter(Stage.TRIAL)
-        with samplers.undoing_draws():
+        with samplers.preserve_state():
             # Finish the epoch with the replayed iterator, and measure the epoch that follows it.
             self._load_latest_with_generators()
-            loads_immediately = sampler_states.take(samplers) == saved.latest_states
+            loads_immediately = sampler_states.serialize(samplers) == saved.latest_states
             replayed_batches = self._remaining_batches(replayed)
-            final_states = sampler_states.take(samplers)
+            final_states = sampler_states.serialize(samplers)
             next_epoch_length = len(self._remaining_batches(lockstep.new_iterator()))
             # Finish the epoch again, with a new iterator.
             self._load_latest_with_generators()
             new_batches = self._remaining_batches(lockstep.new_iterator())
-            same_final_states = final_states == sampler_states.take(samplers)
+            same_final_states = final_states == sampler_states.serialize(samplers)
         same_batches = list(map(full_fingerprint, new_batches)) == list(map(full_fingerprint, replayed_batches))
         # Suppose that 4 of 10 batches were drawn before saving. If the state has a position, the new iterator yields 6.
         new_count = len(new_batches)
@@ -107,15 +107,15 @@ class SamplerTrial:
             replayed_batches, has_position, keeps_position, loads_immediately, same_batches, same_final_states
         )
 
-    def choose_iterator(self, replayed: Iterator[Index], is_exact: bool, skips_rest: bool) -> Iterator[Index]:
+    def choose_iterator(self, replayed: Iterator[Index], is_exact: bool, skips_remaining: bool) -> Iterator[Index]:
         """Load the latest states, and return the iterator for the rest of the epoch.
 
         `replayed` must come from a fresh replay, and `is_exact` means that this replay reproduced the saved indices.
-        `skips_rest` means that the training loop will skip the rest of the epoch.
+        `skips_remaining` means that the training loop will skip the rest of the epoch.
         """
         load_latest(self._samplers, self._saved)
         if not self.findings.has_position:  # case 1: a new iterator would start the epoch over
-            will_deliver_batches = bool(self.findings.replayed_batches) and not skips_rest
+            will_deliver_batches = bool(self.findings.replayed_batches) and not skips_remaining
             if will_deliver_batches and not is_exact:
                 warn(UNCHECKED, ResumeWarning)
             return replayed
@@ -124,15 +124,15 @@ class SamplerTrial:
         iterators_agree = self.findings.same_batches and self.findings.same_final_states
         only_new_iterator_sees_state = not self.findings.loads_immediately
         if iterators_agree or only_new_iterator_sees_state:
-            return self._start_new_iterator(skips_rest)
+            return self._start_new_iterator(skips_remaining)
 
         # Either the batches or the final states differ, so the state is incomplete. Prefer the replay, if it was exact.
         if not is_exact:
             warn(UNCHECKED, ResumeWarning)
-            return self._start_new_iterator(skips_rest)
-        return self._keep_replayed_order(replayed, skips_rest)
+            return self._start_new_iterator(skips_remaining)
+        return self._keep_replayed_order(replayed, skips_remaining)
 
-    def _keep_replayed_order(self, replayed: Iterator[Index], skips_rest: bool) -> Iterator[Index]:
+    def _keep_replayed_order(self, replayed: Iterator[Index], skips_remaining: bool) -> Iterator[Index]:
         """Return an iterator over the replayed batches (case 3), which also consumes any loaded position."""
         if not self.findings.keeps_position:  # the loaded position will not affect the next epoch
             return replayed
@@ -140,21 +140,21 @@ class SamplerTrial:
         # A recomputed order would explain different batches, but not different states at the end of the epoch.
         if not self.findings.same_final_states:
             warn(UNCHECKED, ResumeWarning)
-        new = self._start_new_iterator(skips_rest)  # only a new iterator consumes the loaded position
+        new = self._start_new_iterator(skips_remaining)  # only a new iterator consumes the loaded position
         if self.findings.same_batches:  # only the final states differed, so `new` has the replayed order too
             return new
         return self._replay_while_advancing(new)
 
-    def _start_new_iterator(self, skips_rest: bool) -> Iterator[Index]:
+    def _start_new_iterator(self, skips_remaining: bool) -> Iterator[Index]:
         """Return iter(sampler). If the training loop will not read from it, make it consume the loaded position now."""
         self._lockstep.enter(Stage.CONTINUE)
-        with self._samplers.undoing_draws():
+        with self._samplers.preserve_state():
             new = self._lockstep.new_iterator()
-            must_consume_position = self._saved.exhausted or (skips_rest and self.findings.keeps_position)
+            must_consume_position = self._saved.exhausted or (skips_remaining and self.findings.keeps_position)
             if must_consume_position:
                 # This call is made for its effect: a generator function reads its position only at the first next().
                 next(new, None)
-            elif skips_rest and self._lockstep.is_active:
+            elif skips_remaining and self._lockstep.is_active:
                 # This call must have no effect. It only matches the one above, which other ranks may make. It runs on
                 # the samplers as they were before resuming began, and their current state is restored afterwards.
                 with self._lockstep.temporarily_reset():
@@ -172,10 +172,10 @@ class SamplerTrial:
         """Return copies of an iterator's remaining batches, up to the limit."""
         return [copy_row(indices) for indices in islice(remaining_items(batches), self._max_batches)]
 
-    def _replay_while_advancing(self, new: Iterator[Index]) -> Iterator[Index]:
+    def _replay_while_advancing(self, new_iterator: Iterator[Index]) -> Iterator[Index]:
         """Yield the replayed batches, while advancing `new` to consume the sampler's loaded position."""
         for indices in self.findings.replayed_batches:
-            with self._samplers.undoing_draws():
-                next(new, None)
+            with self._samplers.preserve_state():
+                next(new_iterator, None)
             yield indices
-        next(new, None)  # let it reach its end too
+        next(new_iterator, None)  # let it reach its end too

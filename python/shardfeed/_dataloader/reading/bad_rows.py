@@ -50,7 +50,7 @@ class BadRows(Skipper):
             return row, self._read_original(offset, row, call_dataset)
         except BaseException as error:
             failure = self._failure_or_raise(row, error)
-        load = partial(self._read_reseeded, offset, call_dataset)
+        load = partial(self._reseed_and_read, offset, call_dataset)
         return self._first_replacement(row, failure, self._candidates(offset, row), load)
 
     def _read_original(self, offset: int, row: Index, call_dataset: Callable[[Index], Sample]) -> Sample:
@@ -62,10 +62,12 @@ class BadRows(Skipper):
             if not self._read_ahead.has_served(row) or not is_bad_row(error):
                 raise
             with self._read_ahead.retrying_alone(error):
-                _, sample = self._read_reseeded(offset, call_dataset, row)
+                _, sample = self._reseed_and_read(offset, call_dataset, row)
             return sample
 
-    def _read_reseeded(self, offset: int, call_dataset: Callable[[Index], Sample], row: Index) -> tuple[Index, Sample]:
+    def _reseed_and_read(
+        self, offset: int, call_dataset: Callable[[Index], Sample], row: Index
+    ) -> tuple[Index, Sample]:
         """Read a row with a new seed, so that the batch doesn't depend on how far the failed call had come."""
         self._raise_if_fatal(row)
         self._status[CURRENT_ROW] = row_in_status(row)

@@ -69,7 +69,7 @@ class BatchBuilder:
         self.seeds_samples = may_loop and has_image_folder(spec.dataset)  # if not, the caller seeds the whole batch
         needs_single_rows = context.workers > 0 or spec.recovery.skip_bad > 0
         self._uses_own_loop = self.seeds_samples or (may_loop and needs_single_rows)
-        self._bad_rows: BadRows | None = None  # set during build_skipping
+        self._bad_rows: BadRows | None = None  # set during build_with_replacements
 
     def begin_iteration(self) -> None:
         """Prepare for an iteration. Only the subclasses have anything to do."""
@@ -77,17 +77,17 @@ class BatchBuilder:
     def build(self, task: BatchTask) -> Collated:
         """Read and collate a batch."""
         if self._uses_own_loop:
-            return self._build_by_row(task, list(task.indices), from_go=None)
+            return self._build_by_row(task, list(task.indices), go_samples=None)
         return self._fetcher.fetch(task.indices)
 
-    def build_skipping(self, task: BatchTask, bad_rows: BadRows) -> Collated:
+    def build_with_replacements(self, task: BatchTask, bad_rows: BadRows) -> Collated:
         """Read and collate a batch, and replace its bad rows."""
         if not self._uses_own_loop:
-            return self._collate(self._read_all_skipping(task, bad_rows))
+            return self._collate(self._getitems_with_replacements(task, bad_rows))
         self._bad_rows = bad_rows
         try:
             if task.fatal_rows:  # a subclass would pass those rows to Go, and then to the user's transforms
-                return self._build_by_row(task, list(task.indices), from_go=None)
+                return self._build_by_row(task, list(task.indices), go_samples=None)
             return self.build(task)
         except Failure:
             raise
@@ -98,11 +98,11 @@ class BatchBuilder:
             # A Python transform has failed on an image from Go. Start over without Go, so that the row is replaced.
             self._context.stacker.partial_stacks.clear()
             self._seeder.seed(batch_seed_text(task))
-            return self._build_by_row(task, list(task.indices), from_go=None)
+            return self._build_by_row(task, list(task.indices), go_samples=None)
         finally:
             self._bad_rows = None
 
-    def _read_all_skipping(self, task: BatchTask, bad_rows: BadRows) -> Any:
+    def _getitems_with_replacements(self, task: BatchTask, bad_rows: BadRows) -> Any:
         """Call __getitems__. If it fails, find and replace the bad rows one at a time, and call it again."""
         getitems = self._spec.dataset.__getitems__
         rows = list(task.indices)
@@ -119,15 +119,15 @@ class BatchBuilder:
         self._seeder.seed(batch_seed_text(task))
         return getitems(indices_like(task.indices, rows))
 
-    def _build_by_row(self, task: BatchTask, rows: list[Index], from_go: FolderSamples | None) -> Collated:
-        """Build a batch one sample at a time. The Dataset is called for the samples that are not in `from_go`."""
+    def _build_by_row(self, task: BatchTask, rows: list[Index], go_samples: FolderSamples | None) -> Collated:
+        """Build a batch one sample at a time. The Dataset is called for the samples that are not in `go_samples`."""
         stacker = self._context.stacker
         stacks_early = self._context.workers > 0 and self._collation.is_default
         samples = []
         for offset, row in enumerate(rows):
             self._begin_sample(task, offset, row)
-            if from_go is not None and from_go.native.has(offset):
-                sample = from_go.sample(offset)
+            if go_samples is not None and go_samples.native.has(offset):
+                sample = go_samples.sample(offset)
             elif self._bad_rows is None:  # the common case, in which the call of _read_sample would be noticeable
                 sample = self._call_dataset(row)
             else:
@@ -198,36 +198,36 @@ class _FolderBatchBuilder(BatchBuilder):
             return self._fetcher.fetch(task.indices)
         rows = list(task.indices)
 
-        def seed_of(offset: int) -> int:
+        def get_seed(offset: int) -> int:
             return torch_seed(sample_seed_text(task, offset, rows[offset]), TORCH_MASK)
 
-        from_go = self._run_go(rows, seed_of)
+        go_samples = self._transform_in_go(rows, get_seed)
         # If Go has written the images into one tensor, use it, provided that collate_fn would only stack them anyway.
-        if self._collation.may_bypass and from_go.native.is_stacked:
-            return self._build_from_stack(task, rows, from_go)
-        return self._build_by_row(task, rows, from_go)
+        if self._collation.may_bypass and go_samples.native.is_stacked:
+            return self._build_from_stack(task, rows, go_samples)
+        return self._build_by_row(task, rows, go_samples)
 
     def _build_single_sample(self, task: BatchTask) -> Collated:
-        from_go = self._run_go([task.indices], lambda _: torch_seed(batch_seed_text(task), TORCH_MASK))
-        if from_go.native.has(0):
-            return self._collate(from_go.sample(0))
+        go_samples = self._transform_in_go([task.indices], lambda _: torch_seed(batch_seed_text(task), TORCH_MASK))
+        if go_samples.native.has(0):
+            return self._collate(go_samples.sample(0))
         return self._fetcher.fetch(task.indices)
 
-    def _run_go(self, rows: list[Index], seed_of: Callable[[int], int]) -> FolderSamples:
-        """Have Go produce the images that it can. seed_of returns torch's seed for an offset."""
-        from_go = self._images.read(rows, seed_of)
+    def _transform_in_go(self, rows: list[Index], get_seed: Callable[[int], int]) -> FolderSamples:
+        """Have Go produce the images that it can. get_seed returns torch's seed for an offset."""
+        go_samples = self._images.read(rows, get_seed)
         # The finder, if set, looks for the first batch that uses random numbers. It sees only Python's generators, so
         # tell it if Go has used random numbers for the batch's first image.
         finder = self._seeder.finder
         if finder is not None and rows:
-            go_used_rng = from_go.native.has(0) and from_go.native.drawn(0)
+            go_used_rng = go_samples.native.has(0) and go_samples.native.drawn(0)
             if go_used_rng:
-                finder.note_torch_used()
-        return from_go
+                finder.mark_torch_used()
+        return go_samples
 
-    def _build_from_stack(self, task: BatchTask, rows: list[Index], from_go: FolderSamples) -> Collated:
+    def _build_from_stack(self, task: BatchTask, rows: list[Index], go_samples: FolderSamples) -> Collated:
         """Build default_collate's result from the images that Go has stacked. Python reads any rows that Go skipped."""
-        native = from_go.native
+        native = go_samples.native
         targets = []
         unstackable = {}  # whole samples whose images don't fit into the stack, by their offsets in the batch
 
@@ -236,7 +236,7 @@ class _FolderBatchBuilder(BatchBuilder):
 
         for offset, row in enumerate(rows):
             if native.has(offset):
-                targets.append(from_go.target(offset, begin))
+                targets.append(go_samples.target(offset, begin))
                 continue
             begin(offset)
             sample = self._read_sample(offset, row)

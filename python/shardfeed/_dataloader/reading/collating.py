@@ -34,7 +34,7 @@ def collation_for(collate_fn: Collator, batched: bool, context: WorkerContext, r
     """Return the Collation for a loader's collate_fn. `batched` is False if the loader yields single samples."""
     if not batched or not _can_substitute(collate_fn):
         return Collation(recorder.collator(collate_fn), is_default=False, may_bypass=False)
-    substitute = torch_collator(stacking(context) if context.workers else _stack_in_main_process)
+    substitute = torch_collator(shared_memory_collator(context) if context.workers else _stack_in_main_process)
     # The program may have handlers for other types, such as images. The substitute calls them; a fast path would not.
     has_only_stock_handlers = all(map(_is_stock_handler, collate.default_collate_fn_map.values()))
     return Collation(recorder.collator(substitute), is_default=True, may_bypass=has_only_stock_handlers)
@@ -56,7 +56,7 @@ def _is_stock_handler(handler: object) -> bool:
     return getattr(handler, "__module__", None) in (collate.__name__, __name__)
 
 
-def stacking(context: WorkerContext) -> Callable[..., Collated]:
+def shared_memory_collator(context: WorkerContext) -> Callable[..., Collated]:
     """Return default_collate's handler for tensors in a worker. It stacks them in shared memory.
 
     Tensors that aren't dense, or that differ in dtype, go to torch's own function, which converts them or raises its

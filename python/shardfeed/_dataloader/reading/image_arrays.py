@@ -114,7 +114,7 @@ class ImageArrayReader:
         python_count = 0
         while len(samples) < count:
             start = len(samples)
-            word_counts = self._run_go(batch, start)
+            word_counts = self._transform_in_go(batch, start)
             samples += self._run_user_code(batch, start, word_counts, begin_sample, targets_only=False)
             offset = len(samples)
             if offset < count:  # Go has no valid result for this sample
@@ -132,7 +132,7 @@ class ImageArrayReader:
         from_python: dict[int, Sample] = {}  # by offset
         offset = 0
         while offset < count:
-            word_counts = self._run_go(batch, offset)
+            word_counts = self._transform_in_go(batch, offset)
             offset += self._transform_targets(batch, offset, word_counts, begin_sample)
             if offset < count:  # Go has no valid result for this sample
                 begin_sample(offset)
@@ -148,7 +148,7 @@ class ImageArrayReader:
         ]
         return ArraySamples(None, samples)
 
-    def _run_go(self, batch: _Batch, start: int) -> list[int]:
+    def _transform_in_go(self, batch: _Batch, start: int) -> list[int]:
         """Run Go from offset `start`. For each sample that it produces, return the number of random words consumed.
 
         Once the iteration has fallen back to Python, Go produces no samples.
@@ -214,7 +214,7 @@ class ImageArrayReader:
             raise Refusal(self._fallback_reason)
         if rows is None:
             raise Refusal(_UNSUPPORTED_INDICES)
-        parts = _parts(self._dataset, numpy.arange(len(rows)), rows)
+        parts = _group_by_dataset(self._dataset, numpy.arange(len(rows)), rows)
 
         # For each part, collect its plan, its targets, and Go's input: the operations to run and the raw images.
         sources, plans, targets = [], [], []
@@ -233,7 +233,7 @@ class ImageArrayReader:
                 "generators with other threads"
             )
 
-        part_of_sample = _part_of_each_sample(parts, len(rows))
+        part_of_sample = _part_indices(parts, len(rows))
         if len(parts) > 1:  # the targets are grouped by part, so put them back in batch order
             offsets = numpy.concatenate([part.offsets for part in parts])
             targets = [targets[k] for k in offsets.argsort().tolist()]
@@ -261,7 +261,7 @@ def _is_stackable(plan: Plan) -> bool:
     return plan.shape.Form != _PILLOW_IMAGE and not plan.rest
 
 
-def _part_of_each_sample(parts: list[_DatasetRows], count: int) -> list[int]:
+def _part_indices(parts: list[_DatasetRows], count: int) -> list[int]:
     """Map each offset to its part. If two parts have the offsets [0, 2] and [1], the result is [0, 1, 0]."""
     part_numbers = numpy.zeros(count, numpy.int64)
     for number, part in enumerate(parts):
@@ -269,14 +269,14 @@ def _part_of_each_sample(parts: list[_DatasetRows], count: int) -> list[int]:
     return part_numbers.tolist()
 
 
-def _parts(dataset: UserDataset, offsets: Array, rows: Array) -> list[_DatasetRows]:
+def _group_by_dataset(dataset: UserDataset, offsets: Array, rows: Array) -> list[_DatasetRows]:
     """Follow some rows through Subsets and ConcatDatasets, and group them by the Dataset that holds them."""
     class_name = folders.reader_of(dataset)
     if class_name == "Subset":
         inner_rows = map_subset_rows(dataset.indices, rows)
         if inner_rows is None:
             raise Refusal(_UNSUPPORTED_INDICES)
-        return _parts(dataset.dataset, offsets, inner_rows)
+        return _group_by_dataset(dataset.dataset, offsets, inner_rows)
     if class_name != "ConcatDataset":
         return [_DatasetRows(dataset, offsets, rows)]
     # For Datasets of 10 and 5 rows, starts is [0, 10, 15], and row 12 is row 2 of Dataset 1.
@@ -287,5 +287,5 @@ def _parts(dataset: UserDataset, offsets: Array, rows: Array) -> list[_DatasetRo
     parts = []
     for number in sorted(set(dataset_numbers.tolist())):
         chosen = dataset_numbers == number
-        parts += _parts(dataset.datasets[number], offsets[chosen], rows[chosen] - starts[number])
+        parts += _group_by_dataset(dataset.datasets[number], offsets[chosen], rows[chosen] - starts[number])
     return parts

@@ -79,8 +79,8 @@ class ImageFolderReader:
         """Find any reason why Go cannot read the Dataset, such as patched classes. read() reports that reason."""
         self._fallback_reason = folders.refusal(self._dataset)
 
-    def read(self, rows: Sequence[Index], seed_of: Callable[[int], int]) -> FolderSamples:
-        """Have Go produce the images of the rows that it supports. seed_of returns torch's seed for an offset.
+    def read(self, rows: Sequence[Index], get_seed: Callable[[int], int]) -> FolderSamples:
+        """Have Go produce the images of the rows that it supports. get_seed returns torch's seed for an offset.
 
         The job of an unsupported row stays None, and the reason is recorded for stats().
         """
@@ -118,6 +118,6 @@ class ImageFolderReader:
                     "transforms would preserve that metadata",
                 )
                 continue
-            jobs[offset] = SampleJob(plan, path, seed_of(offset))
+            jobs[offset] = SampleJob(plan, path, get_seed(offset))
             labels[offset] = target, folder.target_transform
         return FolderSamples(self._planner.run(jobs), labels)

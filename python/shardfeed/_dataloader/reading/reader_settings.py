@@ -28,7 +28,7 @@ from .image_folder import has_image_folder
 from .tensor_dataset import is_tensor_dataset
 
 
-def base_seed_of_readers(record: Record, torch_seeds: bool, seeds: RunSeeds, samplers: SamplerStack) -> int:
+def worker_base_seed(record: Record, torch_seeds: bool, seeds: RunSeeds, samplers: SamplerStack) -> int:
     """Return the seed from which the workers' seeds are derived.
 
     This is normally the record's seed. But with `torch_seeds` (SHARDFEED_SEEDS=pytorch), a worker is seeded only once.
@@ -37,7 +37,7 @@ def base_seed_of_readers(record: Record, torch_seeds: bool, seeds: RunSeeds, sam
     was_seed_used = record.given > 0 or record.passes > 0
     is_map_style = not record.iterable
     if torch_seeds and is_map_style and was_seed_used:
-        text = f"{record.base_seed} {seeds.root(samplers)} {record.passes} {record.given}"
+        text = f"{record.base_seed} {seeds.run_seed(samplers)} {record.passes} {record.given}"
         # Keep 62 bits, so that the seed plus a worker's number fits in an int64.
         return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), "little") >> 2
     return record.base_seed

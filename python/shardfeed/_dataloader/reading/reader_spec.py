@@ -33,7 +33,7 @@ from ..._workers.tasks.context import CONTROL_BATCH_BUILT, Status, WorkerContext
 from ..seeding.first_batch import FirstBatch
 from ..state.allowed_rows import AllowedRows
 from ..state.record import Mark
-from .collating import stacking
+from .collating import shared_memory_collator
 from .tensor_dataset import is_tensor_dataset
 
 ReaderTask = Any  # a BatchTask for a map-style Dataset, and a BeginTask or ReadTask for an IterableDataset
@@ -112,7 +112,7 @@ class ReaderSpec:
 
         # Stack tensors in shared memory, unless the program has registered its own collate function for them.
         registered = collate.default_collate_fn_map[torch.Tensor]
-        stack = stacking(context) if registered is collate.collate_tensor_fn else registered
+        stack = shared_memory_collator(context) if registered is collate.collate_tensor_fn else registered
 
         # The user's code may have its own generators. Watch for those that we don't seed, in order to warn about them.
         generator_watch = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None
@@ -133,7 +133,7 @@ class ReaderSpec:
         read = reader if to_reseed is None else partial(_read_with_reseeding, reader, to_reseed)
         return partial(_read_after_control_batch, read, context.status) if self.recovery.restart_workers else read
 
-    def start_in_loop(self) -> Reader:
+    def start_in_main_process(self) -> Reader:
         """Return a reader that runs in the main process, as part of the training loop."""
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
             graph_settings.apply_sharding(self.dataset, self.world_size, self.rank)
@@ -155,13 +155,13 @@ class ReaderSpec:
         if seed is not None:
             graph_settings.apply_random_seed(self.dataset, torch.Generator().manual_seed(seed))
 
-    def _initialize(self, number: int) -> None:
+    def _initialize(self, worker_id: int) -> None:
         """Call worker_init_fn for worker `number`. A DataPipe is seeded and sharded first."""
         self.seed_datapipe(self.shared_seed)
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
-            dataloader._sharding_worker_init_fn(self.init, self.world_size, self.rank, number)
+            dataloader._sharding_worker_init_fn(self.init, self.world_size, self.rank, worker_id)
         elif self.init is not None:
-            self.init(number)
+            self.init(worker_id)
 
 
 def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: ReaderTask) -> Result:

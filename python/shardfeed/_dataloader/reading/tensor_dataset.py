@@ -47,11 +47,11 @@ def gather(dataset: UserDataset, indices: Index, context: WorkerContext) -> list
         return None
 
 
-def _is_unmodified(dataset: UserDataset, kind: type, method: str) -> bool:
+def _is_unmodified(dataset: UserDataset, cls: type, method: str) -> bool:
     """Report whether a Dataset has exactly this class, and PyTorch's own method."""
-    if type(dataset) is not kind or method in vars(dataset):
+    if type(dataset) is not cls or method in vars(dataset):
         return False
-    return originals.is_original(getattr(kind, method), kind.__module__, kind.__name__, method)
+    return originals.is_original(getattr(cls, method), cls.__module__, cls.__name__, method)
 
 
 def as_rows(indices: Index) -> Array | None:

@@ -41,9 +41,9 @@ def is_imported() -> bool:
     return "albumentations" in sys.modules
 
 
-def seed(number: int) -> None:
+def seed(value: int) -> None:
     """Make all transforms use generators with this seed, until seed or release is called."""
-    _sample.replace(_Sample(number))
+    _sample.replace(_Sample(value))
     # Install the descriptors on the two base classes, the first time that this is called.
     for class_name in "BaseCompose", "BasicTransform":
         base_class = getattr(sys.modules["albumentations"], class_name, None)
@@ -61,7 +61,7 @@ def release() -> None:
         _sample.replace(None)
 
 
-def has_drawn() -> bool:
+def was_rng_used() -> bool:
     """Report whether a transform has used the generators since the last call of seed."""
     sample = _sample.get()
     return sample is not None and bool(sample.generators)

@@ -127,12 +127,12 @@ class Seeder:
             set_sample_seed(text)
             return
         if self.finder is not None:
-            self.finder.note_used_generators()
+            self.finder.detect_used_generators()
         seed_from(text, TORCH_MASK)
         if augmenters.is_imported():
             augmenters.seed(sample_seed())
         if self.finder is not None:
-            self.finder.note_seeded_states()
+            self.finder.save_seeded_states()
 
     def end_batch(self, task: BatchTask, batch: Collated) -> FirstBatch | None:
         """Return a description of the batch if the search has just found it, or else None."""

@@ -31,7 +31,7 @@ class FirstBatch(NamedTuple):
     origins: dict[str, int]
     content: int  # a checksum of the batch
 
-    def compare_origins(self, other: FirstBatch) -> list[bool]:
+    def compare_rng_states(self, other: FirstBatch) -> list[bool]:
         """For each generator that both batches used, report whether PyTorch would have produced the same numbers."""
         return [checksum == other.origins[name] for name, checksum in self.origins.items() if name in other.origins]
 
@@ -46,19 +46,19 @@ class FirstBatchFinder:
         self._used_generators: set[str] = set()  # the names of the generators that were used
         self._batches = 0
 
-    def note_seeded_states(self) -> None:
+    def save_seeded_states(self) -> None:
         """Remember the generator states just after shardfeed has seeded them."""
         self._shardfeed_states = get_states()
 
-    def note_used_generators(self) -> None:
-        """Record which generators have been used since the last call to note_seeded_states."""
+    def detect_used_generators(self) -> None:
+        """Record which generators have been used since the last call to save_seeded_states."""
         if self._shardfeed_states is not None:
             self._used_generators.update(drawn_from(self._shardfeed_states, but=self._used_generators))
             self._shardfeed_states = None
-        if augmenters.has_drawn():  # an albumentations transform has used random numbers
-            self.note_torch_used()
+        if augmenters.was_rng_used():  # an albumentations transform has used random numbers
+            self.mark_torch_used()
 
-    def note_torch_used(self) -> None:
+    def mark_torch_used(self) -> None:
         """Count torch's generator as used, because Go or albumentations generated random numbers in its place."""
         self._used_generators.add("torch")
 
@@ -67,7 +67,7 @@ class FirstBatchFinder:
 
         `rows` is a checksum of the batch's indices, and `seed` is the string from which its seeds were derived.
         """
-        self.note_used_generators()
+        self.detect_used_generators()
         self._batches += 1
         self.is_done = bool(self._used_generators) or self._batches == _MAX_BATCHES
         if not self._used_generators:

@@ -47,23 +47,23 @@ class RunSeeds:
         # the seed's place. The key is the generator's index in samplers.generators().
         self._first_states: dict[int, int] = {}
 
-    def root(self, samplers: SamplerStack) -> int:
-        """Return ROOT: the saved run's if restore_root has mapped the current seed to it, or else the current seed."""
+    def run_seed(self, samplers: SamplerStack) -> int:
+        """Return ROOT: the saved run's if restore_run_seed has mapped the current seed to it, or else the current seed."""
         seed: int = (samplers.generator or torch).initial_seed()
         return self._roots.get(seed, seed)
 
-    def restore_root(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
-        """Make root() return the saved ROOT, if that was torch's global seed and this rank saved it."""
+    def restore_run_seed(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
+        """Make run_seed() return the saved ROOT, if that was torch's global seed and this rank saved it."""
         root_is_global_seed = samplers.epoch_sampler is not None and samplers.generator is None
         if not root_is_global_seed or saved.rank != rank or saved.key is None:
             return
         saved_root, _, _ = saved.key
-        # The program may restore torch's generator after this call, so root() may see either of these global seeds.
-        seed_when_saved = saved.seeds[0]  # saved.seeds comes from identify(), below
+        # The program may restore torch's generator after this call, so run_seed() may see either of these global seeds.
+        seed_when_saved = saved.seeds[0]  # saved.seeds comes from seed_ids(), below
         seed_now = torch.initial_seed()
         self._roots = dict.fromkeys([seed_now, seed_when_saved], saved_root)
 
-    def identify(self, samplers: SamplerStack) -> list[int]:
+    def seed_ids(self, samplers: SamplerStack) -> list[int]:
         """Return numbers that identify the seeds of torch's global generator and of each sampler generator."""
         seeds = [torch.initial_seed()]
         for number, (generator, state) in enumerate(zip(samplers.generators(), samplers.own_states())):
@@ -73,9 +73,9 @@ class RunSeeds:
                 seeds.append(self._first_states.setdefault(number, fingerprint(state)))
         return seeds
 
-    def has_generators_of(self, saved: Record, samplers: SamplerStack) -> bool:
+    def can_use_saved_rngs(self, saved: Record, samplers: SamplerStack) -> bool:
         """Report whether the saved generator states apply to this rank."""
-        is_seeded_alike = saved.seeds == self.identify(samplers)
+        is_seeded_alike = saved.seeds == self.seed_ids(samplers)
         if is_seeded_alike:
             return True
         rank, _ = ranks.rank_and_world_size()

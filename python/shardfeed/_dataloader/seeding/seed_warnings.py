@@ -73,17 +73,17 @@ class SeedComparer:
 
         `record`, `setup` and `iterator` describe the iteration. `is_first` is set for the loader's first iteration.
         """
-        this = _SeenIteration(batch, record, setup, iterator, self, is_first)
-        warning = _difference_from_earlier(this)
+        current = _SeenIteration(batch, record, setup, iterator, self, is_first)
+        warning = _compare_with_earlier(current)
         if warning:
             gc.collect()  # check again without the loaders and iterators that only reference cycles keep alive
-            warning = _difference_from_earlier(this)
+            warning = _compare_with_earlier(current)
         ranks_may_read_same_rows = record.world_size > 1 and not setup.is_sharded
         if is_first and ranks_may_read_same_rows:
-            warning = _difference_between_ranks(batch, record.rank, this.data_checksum) or warning
+            warning = _compare_with_other_rank(batch, record.rank, current.data_checksum) or warning
         # Remember this iteration in place of this loader's previous one.
         of_others = [earlier for earlier in _seen if earlier.comparer() is not self]
-        _seen[:] = [*of_others[-_MAX_SEEN:], this]
+        _seen[:] = [*of_others[-_MAX_SEEN:], current]
         if warning:
             self.has_warned = True
             warn(warning)
@@ -116,7 +116,7 @@ class _SeenIteration:
         """Report whether this iteration's loader has been garbage collected."""
         return self.comparer() is None
 
-    def has_other_loader_than(self, other: _SeenIteration) -> bool:
+    def has_different_loader(self, other: _SeenIteration) -> bool:
         """Report whether two iterations belong to different loaders."""
         return self.comparer() is not other.comparer()
 
@@ -128,60 +128,60 @@ class _SeenIteration:
         batches_delivered_since = record.given - self._given_at_batch
         return batches_delivered_since <= _MAX_AHEAD and not record.ended
 
-    def is_like(self, earlier: _SeenIteration) -> bool:
+    def is_similar_to(self, earlier: _SeenIteration) -> bool:
         """Report whether an earlier iteration started with the same rows, and so can be compared with this one.
 
         If its loader no longer exists, it counts only if the same code probably created both loaders.
         """
-        if earlier.loader_is_gone() and not self._setup.is_like(earlier._setup):
+        if earlier.loader_is_gone() and not self._setup.is_similar_to(earlier._setup):
             return False
         same_rows = self.batch.rows == earlier.batch.rows and self.data_checksum == earlier.data_checksum
         return same_rows and self.has_workers == earlier.has_workers
 
 
-def _difference_from_earlier(this: _SeenIteration) -> str:
+def _compare_with_earlier(current: _SeenIteration) -> str:
     """Return the warning for an iteration and any earlier one, or ""."""
-    alike = [earlier for earlier in _seen if this.is_like(earlier)]
-    if any(earlier.loader_is_gone() and earlier.base_seed == this.base_seed for earlier in alike):
+    alike = [earlier for earlier in _seen if current.is_similar_to(earlier)]
+    if any(earlier.loader_is_gone() and earlier.base_seed == current.base_seed for earlier in alike):
         # The program has reseeded and started over, so ignore the loaders that it has discarded.
         alike = [earlier for earlier in alike if not earlier.loader_is_gone()]
-    warnings = (_difference(this, earlier) for earlier in alike)
+    warnings = (_compare_iterations(current, earlier) for earlier in alike)
     return next(filter(None, warnings), "")
 
 
-def _difference(this: _SeenIteration, earlier: _SeenIteration) -> str:
+def _compare_iterations(current: _SeenIteration, earlier: _SeenIteration) -> str:
     """Return the warning for two iterations that begin with the same rows, or ""."""
-    states_match = this.batch.compare_origins(earlier.batch)  # one bool for each generator that both batches used
+    states_match = current.batch.compare_rng_states(earlier.batch)  # one bool for each generator that both batches used
     if len(states_match) == 0:
         return ""
-    shardfeed_repeats = this.batch.seed == earlier.batch.seed
+    shardfeed_repeats = current.batch.seed == earlier.batch.seed
     if shardfeed_repeats:
-        return _EQUAL_VIEWS if _loses_second_view(this, earlier, states_match) else ""
-    return _NEW_NOISE if _loses_fixed_noise(this, earlier, states_match) else ""
+        return _EQUAL_VIEWS if _has_duplicate_augmentation(current, earlier, states_match) else ""
+    return _NEW_NOISE if _breaks_fixed_noise(current, earlier, states_match) else ""
 
 
-def _loses_second_view(this: _SeenIteration, earlier: _SeenIteration, states_match: list[bool]) -> bool:
+def _has_duplicate_augmentation(current: _SeenIteration, earlier: _SeenIteration, states_match: list[bool]) -> bool:
     """Report whether two batches that shardfeed seeded equally were probably meant to differ, and would in PyTorch."""
-    if this.has_workers:  # one generator in a different state is enough
+    if current.has_workers:  # one generator in a different state is enough
         torch_would_vary = not all(states_match)
     else:
-        torch_would_vary = not _is_reseeded(this, earlier)
-    return torch_would_vary and _may_be_second_view(this, earlier)
+        torch_would_vary = not _is_reseeded(current, earlier)
+    return torch_would_vary and _may_be_paired_loaders(current, earlier)
 
 
-def _loses_fixed_noise(this: _SeenIteration, earlier: _SeenIteration, states_match: list[bool]) -> bool:
+def _breaks_fixed_noise(current: _SeenIteration, earlier: _SeenIteration, states_match: list[bool]) -> bool:
     """Report whether two batches that shardfeed seeded differently would have shared random numbers in PyTorch."""
-    if _may_be_notebook_rerun(this, earlier):
+    if _may_be_notebook_rerun(current, earlier):
         return False
-    if this.has_workers:  # one generator in the same state is enough
+    if current.has_workers:  # one generator in the same state is enough
         torch_would_repeat = any(states_match)
     else:
-        torch_would_repeat = _is_reseeded(this, earlier) and any(states_match)
-    batches_differ = this.batch.content != earlier.batch.content
+        torch_would_repeat = _is_reseeded(current, earlier) and any(states_match)
+    batches_differ = current.batch.content != earlier.batch.content
     return torch_would_repeat and batches_differ
 
 
-def _is_reseeded(this: _SeenIteration, earlier: _SeenIteration) -> bool:
+def _is_reseeded(current: _SeenIteration, earlier: _SeenIteration) -> bool:
     """Report whether the program has set the same seed before two iterations without workers.
 
     Equal generator states prove nothing here, because we restore the generators after each batch. But each iteration
@@ -190,31 +190,31 @@ def _is_reseeded(this: _SeenIteration, earlier: _SeenIteration) -> bool:
     Loaders that are read together never count as reseeded. In PyTorch, each would advance the generators between the
     other's batches, so their numbers would differ anyway.
     """
-    return this.base_seed == earlier.base_seed and not earlier.is_still_at_start()
+    return current.base_seed == earlier.base_seed and not earlier.is_still_at_start()
 
 
-def _may_be_second_view(this: _SeenIteration, earlier: _SeenIteration) -> bool:
+def _may_be_paired_loaders(current: _SeenIteration, earlier: _SeenIteration) -> bool:
     """Report whether two loaders may be meant to give different augmented views of each sample.
 
     That is plausible if the earlier loader has run only once, or if the two are being read together. Otherwise, the
     program is reading an epoch again, and wants the same random numbers.
     """
-    return this.has_other_loader_than(earlier) and (earlier.is_first or earlier.is_still_at_start())
+    return current.has_different_loader(earlier) and (earlier.is_first or earlier.is_still_at_start())
 
 
-def _may_be_notebook_rerun(this: _SeenIteration, earlier: _SeenIteration) -> bool:
+def _may_be_notebook_rerun(current: _SeenIteration, earlier: _SeenIteration) -> bool:
     """Report whether a new loader has the same seed as an earlier one, as when a notebook cell is run again."""
-    return this.has_other_loader_than(earlier) and this.base_seed == earlier.base_seed
+    return current.has_different_loader(earlier) and current.base_seed == earlier.base_seed
 
 
-def _difference_between_ranks(batch: FirstBatch, rank: int, data_checksum: int) -> str:
+def _compare_with_other_rank(batch: FirstBatch, rank: int, data_checksum: int) -> str:
     """Compare a batch with the first rank that reported the same seed, and return a warning or "".
 
     This never waits for other ranks, since they may not iterate over this loader.
     """
     own: list[Any] = [rank, batch.origins]
     other_rank, origins = first_value(f"seed/{batch.seed}/{data_checksum}", own) or own
-    if other_rank != rank and not all(batch.compare_origins(batch._replace(origins=origins))):
+    if other_rank != rank and not all(batch.compare_rng_states(batch._replace(origins=origins))):
         return _EQUAL_RANKS % (rank, other_rank)
     return ""
 
@@ -234,7 +234,7 @@ class LoaderSetup:
         with suppress(TypeError):  # a list has no weak references
             self._dataset = weakref.ref(dataset)
 
-    def is_like(self, other: LoaderSetup) -> bool:
+    def is_similar_to(self, other: LoaderSetup) -> bool:
         """Report whether two loaders have the same Dataset, worker_init_fn or files."""
         dataset = self._dataset()
         same_dataset = dataset is not None and dataset is other._dataset()

@@ -42,7 +42,7 @@ class Shuffling:
         self._loaded_states: States | None = None
         # For case 1: maps a generator's checksum after one of the first calls of iter(loader) to the one before it.
         self._before_iterator: dict[int, int] = {}
-        self._at_begin: dict[str, int] = {}  # the checksums that begin() has left for note_draws_of_iter()
+        self._at_begin: dict[str, int] = {}  # the checksums that begin() has left for record_rng_advance()
         self._iterators = 0
         # For case 2: torch's seed at load_state_dict, or None if that case does not apply.
         self._unrestored_torch_seed: int | None = None
@@ -80,7 +80,7 @@ class Shuffling:
             self._at_begin = current
         return self.unrestored_generators()
 
-    def note_draws_of_iter(self) -> None:
+    def record_rng_advance(self) -> None:
         """Record how iter(loader) has advanced the generators since begin(), in case a state is loaded afterwards."""
         at_begin, self._at_begin = self._at_begin, {}
         if at_begin:
@@ -103,7 +103,7 @@ class Shuffling:
         return unrestored
 
     @contextmanager
-    def drawing(self, names: list[str]) -> Iterator[None]:
+    def use_saved_rngs(self, names: list[str]) -> Iterator[None]:
         """Return a context in which the named generators are replaced by their saved copies."""
         if not owns_generators():  # outside the main thread, only torch's generator can be replaced safely
             names = [name for name in names if name == "torch"]

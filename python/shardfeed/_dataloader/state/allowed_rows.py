@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from ..._running.samplers import known_rows
-from .fingerprint import rows_in
-from .rank_sharding import BATCH_SAMPLER_SHARD, BATCHING, iterates_as
+from .fingerprint import dataset_length
+from .rank_sharding import BATCH_SAMPLER_SHARD, BATCHING, has_known_iter
 from .sampler_stack import SamplerStack, TorchLoader
 
 # The samplers that shuffle the indices of their data_source, named as in rank_sharding.py.
@@ -26,25 +26,25 @@ class AllowedRows(NamedTuple):
 def allowed_rows(loader: TorchLoader) -> AllowedRows:
     """Return the rows that the loader's sampler may currently yield on any rank."""
     batch_sampler = SamplerStack.of(loader).outer
-    is_sharded_by_accelerate = iterates_as(batch_sampler, BATCH_SAMPLER_SHARD) and not iterates_as(
+    is_sharded_by_accelerate = has_known_iter(batch_sampler, BATCH_SAMPLER_SHARD) and not has_known_iter(
         batch_sampler, BATCHING
     )
     if is_sharded_by_accelerate:
         batch_sampler = batch_sampler.batch_sampler
-    length = rows_in(loader.dataset)
-    if not length or not iterates_as(batch_sampler, BATCHING):
+    length = dataset_length(loader.dataset)
+    if not length or not has_known_iter(batch_sampler, BATCHING):
         return AllowedRows()
-    return AllowedRows(length, _bitmap_of(batch_sampler.sampler, length))
+    return AllowedRows(length, _sampler_bitmap(batch_sampler.sampler, length))
 
 
-def _bitmap_of(sampler: Any, length: int) -> bytes | None:
+def _sampler_bitmap(sampler: Any, length: int) -> bytes | None:
     """Extend known_rows to the samplers of other libraries. Changing it would change a Loader's replacements."""
     has_own_set_epoch = any("set_epoch" in vars(cls) and "__iter__" not in vars(cls) for cls in type(sampler).__mro__)
     if has_own_set_epoch:  # this subclass may choose different rows in each epoch
         return None
-    if iterates_as(sampler, _RANDOM_SAMPLERS):
+    if has_known_iter(sampler, _RANDOM_SAMPLERS):
         return known_rows(range(len(sampler.data_source)), length)
-    if iterates_as(sampler, {"torch.DistributedSampler", "torchdata.StatefulDistributedSampler"}):
+    if has_known_iter(sampler, {"torch.DistributedSampler", "torchdata.StatefulDistributedSampler"}):
         rows = range(len(sampler.dataset))
         return known_rows(rows if sampler.shuffle else rows[: sampler.total_size], length)  # drop_last omits the tail
     return known_rows(sampler, length)

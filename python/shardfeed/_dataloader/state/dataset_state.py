@@ -3,9 +3,9 @@
 States are serialized to strings with typed_json. The opening state is the Dataset's state before iter(dataset). There
 are three ways to save a state, and each returns None if it fails:
 
-  - take saves it during an iteration, and keeps the reason for a failure.
-  - take_before_iter saves the opening state, and ignores errors, since some Datasets have no state yet.
-  - take_for_rewind does the same, but only for a Dataset that can be rewound by loading that state.
+  - save captures it during an iteration, and keeps the reason for a failure.
+  - save_before_iter saves the opening state, and ignores errors, since some Datasets have no state yet.
+  - save_for_rewind does the same, but only for a Dataset that can be rewound by loading that state.
 
 Restoring takes three steps:
 
@@ -47,9 +47,9 @@ class WithIterator(NamedTuple):
     iterator: list[object]
 
 
-def has_state(owner: object) -> bool:
+def has_state(obj: object) -> bool:
     """Report whether an object has state_dict and load_state_dict."""
-    return all(callable(getattr(owner, name, None)) for name in ("state_dict", "load_state_dict"))
+    return all(callable(getattr(obj, name, None)) for name in ("state_dict", "load_state_dict"))
 
 
 class DatasetState:
@@ -73,7 +73,7 @@ class DatasetState:
         """Whether the Dataset or its iterator has a state that can be saved."""
         return (self._is_stateful or self._iterator is not None) and not self.problem
 
-    def take(self) -> str | None:
+    def save(self) -> str | None:
         """Return the current state. If that fails, set self.problem and return None."""
         try:
             return self._serialize()
@@ -84,21 +84,21 @@ class DatasetState:
             )
             return None
 
-    def take_before_iter(self) -> str | None:
+    def save_before_iter(self) -> str | None:
         """Return the opening state, or None on error. This forgets the previous iterator."""
         self._iterator = None
         with suppress(Exception):
             return self._serialize()
         return None
 
-    def take_for_rewind(self) -> str | None:
-        """Return the opening state like take_before_iter, but only if it can serve to rewind the Dataset.
+    def save_for_rewind(self) -> str | None:
+        """Return the opening state like save_before_iter, but only if it can serve to rewind the Dataset.
 
         Return None if the Dataset has no usable state, or is a Hugging Face dataset, which rewinds itself.
         """
         if not self._is_stateful or self.problem or is_huggingface(self._dataset):
             return None
-        return self.take_before_iter()
+        return self.save_before_iter()
 
     def _serialize(self) -> str:
         """Serialize the Dataset's state alone if there is no iterator state, and a WithIterator otherwise."""
@@ -111,8 +111,8 @@ class DatasetState:
     def load(self, state: str) -> None:
         """Make the next iter(dataset) start at a state."""
         self.huggingface.reset_all()
-        self.huggingface.note_before_load()
-        for dataset_state in _parts(state).dataset:  # there is at most one
+        self.huggingface.track_before_load()
+        for dataset_state in _split_state(state).dataset:  # there is at most one
             try:
                 self._dataset.load_state_dict(dataset_state)
             except Exception as error:
@@ -134,7 +134,7 @@ class DatasetState:
             return
         if load_error is not None and not is_own_iterator:  # a retry helps only a Dataset that is its own iterator
             raise load_error
-        parts = _parts(state)
+        parts = _split_state(state)
         changed_by_iter = self._was_changed_by_iter(parts)
         must_retry_load = load_error is not None
         if reloads_dataset or changed_by_iter or must_retry_load:
@@ -152,29 +152,29 @@ class DatasetState:
             return False
         return typed_json.dumps([self._dataset.state_dict()]) != typed_json.dumps(loaded.dataset)
 
-    def rewind(self, opening: str) -> None:
-        """Load a state returned by take_for_rewind. Errors are ignored, so the caller must verify the next batch."""
+    def rewind(self, state: str) -> None:
+        """Load a state returned by save_for_rewind. Errors are ignored, so the caller must verify the next batch."""
         with suppress(Exception):
-            self.load(opening)
+            self.load(state)
         self.huggingface.reset_all()
 
     def initial_state(self) -> str | None:
         """Return the opening state that the Dataset had when any loader first called this method, or None."""
         if self.is_usable and _initial_states.get(self._dataset) is None:  # this is the first call
-            _initial_states.set(self._dataset, self.take_for_rewind() or _NO_STATE)
+            _initial_states.set(self._dataset, self.save_for_rewind() or _NO_STATE)
         state = _initial_states.get(self._dataset)
         return None if state == _NO_STATE else state
 
-    def note_read(self) -> None:
+    def mark_read(self) -> None:
         """Note that the training loop takes a batch from this copy of the Dataset."""
         _was_read.set(self._dataset, True)
 
     def was_read(self) -> bool:
-        """Report whether any loader has called note_read for this Dataset."""
+        """Report whether any loader has called mark_read for this Dataset."""
         return bool(_was_read.get(self._dataset))
 
 
-def _parts(state: str) -> WithIterator:
+def _split_state(state: str) -> WithIterator:
     """Deserialize a state, and split it into the Dataset's part and the iterator's part."""
     value = typed_json.loads(state, [WithIterator])
     return value if isinstance(value, WithIterator) else WithIterator([value], [])

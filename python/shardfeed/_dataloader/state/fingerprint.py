@@ -42,11 +42,11 @@ def fingerprint(value: Any, depth: int = _MAX_DEPTH, on_gpu: _OnGpu = torch.Tens
     tensor on a GPU.
     """
     if isinstance(value, (list, tuple)):
-        return _of_list(value, depth, on_gpu)
+        return _list_checksum(value, depth, on_gpu)
     if isinstance(value, torch.Tensor):
-        return _of_tensor(value, on_gpu)
+        return _tensor_checksum(value, on_gpu)
     if isinstance(value, numpy.ndarray):
-        return _of_array(value, depth, on_gpu)
+        return _array_checksum(value, depth, on_gpu)
     if isinstance(value, bytes):
         return crc32(value[:4096], len(value))
     if isinstance(value, str):
@@ -54,7 +54,7 @@ def fingerprint(value: Any, depth: int = _MAX_DEPTH, on_gpu: _OnGpu = torch.Tens
     if isinstance(value, (int, float, range, slice, numpy.generic, PurePath)):
         return crc32(str(value).encode())
     if plain_type(value) is list:  # a result of shardfeed.shared
-        return _of_list(value, depth, on_gpu)
+        return _list_checksum(value, depth, on_gpu)
     if depth == 0:
         return 0
     if isinstance(value, Mapping):
@@ -79,7 +79,7 @@ def full_fingerprint(value: object) -> int:
         return tensor.dim()
 
     low = fingerprint(value, _MAX_DEPTH, note)
-    return _join(low, fingerprint(value, _MAX_DEPTH, _of_gpu_values)) if found else low
+    return _join(low, fingerprint(value, _MAX_DEPTH, _gpu_tensor_checksum)) if found else low
 
 
 def matches(saved: int | None, current: int | None) -> bool:
@@ -100,21 +100,21 @@ def dataset_checksum(dataset: UserDataset) -> int:
         parts = [dataset_checksum(part) for part in dataset.datasets]
         low = fingerprint([part & LOW_BITS for part in parts])
         return _join(low, fingerprint(parts)) if any(part > LOW_BITS for part in parts) else low
-    return rows_in(dataset) & 0xFFFFFFFF
+    return dataset_length(dataset) & 0xFFFFFFFF
 
 
-def rows_in(dataset: UserDataset) -> int:
+def dataset_length(dataset: UserDataset) -> int:
     """Return the length of a map-style Dataset, or 0 if it has none."""
     with suppress(Exception):
         return len(dataset)
     return 0
 
 
-def extend(checksum: int, number: int) -> int:
+def extend(checksum: int, value: int) -> int:
     """Add a fingerprint to a running checksum."""
-    if checksum | number <= LOW_BITS:
-        return crc32(number.to_bytes(4, "little"), checksum)
-    return _join(extend(checksum & LOW_BITS, number & LOW_BITS), extend(checksum >> 32, number >> 32))
+    if checksum | value <= LOW_BITS:
+        return crc32(value.to_bytes(4, "little"), checksum)
+    return _join(extend(checksum & LOW_BITS, value & LOW_BITS), extend(checksum >> 32, value >> 32))
 
 
 def as_int64(items: Sequence[object]) -> bytes | None:
@@ -125,7 +125,7 @@ def as_int64(items: Sequence[object]) -> bytes | None:
         return None
 
 
-def _of_list(items: Sequence[object], depth: int, on_gpu: _OnGpu) -> int:
+def _list_checksum(items: Sequence[object], depth: int, on_gpu: _OnGpu) -> int:
     """Return a checksum of all items if they are integers, and otherwise of a few evenly spaced items."""
     if items and isinstance(items[0], (int, numpy.integer)):
         packed = as_int64(items)
@@ -140,7 +140,7 @@ def _of_list(items: Sequence[object], depth: int, on_gpu: _OnGpu) -> int:
     return checksum
 
 
-def _of_gpu_values(tensor: torch.Tensor) -> int:
+def _gpu_tensor_checksum(tensor: torch.Tensor) -> int:
     tensor = tensor.detach()
     is_strided = tensor.layout == torch.strided and not tensor.is_nested
     if is_strided and tensor.numel() > _MAX_COPIED:
@@ -148,22 +148,22 @@ def _of_gpu_values(tensor: torch.Tensor) -> int:
     return fingerprint(tensor.cpu())
 
 
-def _of_tensor(tensor: torch.Tensor, on_gpu: _OnGpu) -> int:
+def _tensor_checksum(tensor: torch.Tensor, on_gpu: _OnGpu) -> int:
     try:
-        return _of_array(tensor.numpy())
+        return _array_checksum(tensor.numpy())
     except (TypeError, RuntimeError):  # for example bfloat16, which numpy does not support
         if is_dense(tensor):
-            return _of_array(tensor.to(torch.float32).numpy(force=True))
+            return _array_checksum(tensor.to(torch.float32).numpy(force=True))
         if tensor.device.type in _GPU_TYPES:
             return on_gpu(tensor)
         return int(tensor.dim())  # the values are not readily available, as in a sparse tensor
 
 
-def _of_array(values: Array, depth: int = 0, on_gpu: _OnGpu = torch.Tensor.dim) -> int:
+def _array_checksum(values: Array, depth: int = 0, on_gpu: _OnGpu = torch.Tensor.dim) -> int:
     """Return a checksum of an array's size and of evenly spaced elements."""
     # Make the step odd. Row lengths are often powers of two, and an even step would then skip whole columns.
     step = (values.size // _MAX_NUMBERS) | 1
     sample = values.flat[::step]
     if values.dtype.kind not in "biufcSU":  # neither numbers nor strings
-        return _of_list(sample.tolist(), depth, on_gpu)
+        return _list_checksum(sample.tolist(), depth, on_gpu)
     return crc32(sample.tobytes(), values.size)

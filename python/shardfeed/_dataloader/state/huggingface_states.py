@@ -31,7 +31,7 @@ class LoadedDatasets:
         self._dataset = dataset
         self._loaded: list[_LoadedDataset] = []
 
-    def note_before_load(self) -> None:
+    def track_before_load(self) -> None:
         """List the Hugging Face datasets that a load may change: the Dataset itself, and any that it refers to."""
         candidates = reachable([self._dataset]) if "datasets" in sys.modules else ()
         for dataset in filter(is_huggingface, candidates):

@@ -40,7 +40,7 @@ from .sampler_stack import SamplerStack
 
 # Known implementations of __iter__, each named by its top-level package and its class.
 BATCHING = {"torch.BatchSampler", "torchdata.BatchSampler", "shardfeed.EagerBatchSampler"}
-# Accelerate's BatchSamplerShard. Its base class is listed too, because iterates_as checks the whole class hierarchy.
+# Accelerate's BatchSamplerShard. Its base class is listed too, because has_known_iter checks the whole class hierarchy.
 BATCH_SAMPLER_SHARD = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
 # Samplers whose indices are always integers. A wrapper, in contrast, yields whatever the sampler inside it does.
 _YIELDING_INTEGERS = {
@@ -67,14 +67,14 @@ def _share_and_row_sampler(samplers: SamplerStack, world_size: int) -> tuple[Sha
     """Return this rank's Share, and the underlying sampler of single rows (None if the sharding is unknown)."""
     outer = samplers.outer  # the sampler that the loader iterates over, usually a batch sampler
     with suppress(AttributeError, TypeError):  # a subclass may lack the usual attributes
-        if iterates_as(outer, BATCHING):
+        if has_known_iter(outer, BATCHING):
             sampler = outer.sampler
             size = int(outer.batch_size)
-            if iterates_as(sampler, _DISTRIBUTED_SAMPLERS):
+            if has_known_iter(sampler, _DISTRIBUTED_SAMPLERS):
                 return _distributed_share(sampler, size, bool(outer.drop_last)), sampler
             if world_size == 1 and samplers.rank() is None:  # no sampler has a rank, so none shards
                 return Share(kind="all", rank=0, ranks=1, global_batch=size, drop_last=bool(outer.drop_last)), sampler
-        elif iterates_as(outer, BATCH_SAMPLER_SHARD) and iterates_as(outer.batch_sampler, BATCHING):
+        elif has_known_iter(outer, BATCH_SAMPLER_SHARD) and has_known_iter(outer.batch_sampler, BATCHING):
             return _accelerate_share(outer), outer.batch_sampler.sampler
     return Share("unknown"), None
 
@@ -108,10 +108,10 @@ def _accelerate_share(shard: Any) -> Share:
 def has_only_known_samplers(samplers: SamplerStack, world_size: int) -> bool:
     """Report whether all samplers come from PyTorch, torchdata or Accelerate, and so make no collective calls."""
     _, row_sampler = _share_and_row_sampler(samplers, world_size)
-    return iterates_as(row_sampler, _YIELDING_INTEGERS | {"torch.SequentialSampler"})
+    return has_known_iter(row_sampler, _YIELDING_INTEGERS | {"torch.SequentialSampler"})
 
 
-def iterates_as(sampler: object, known: set[str]) -> bool:
+def has_known_iter(sampler: object, known: set[str]) -> bool:
     """Report whether every __iter__ in a sampler's class hierarchy is listed in `known`."""
     methods = [vars(cls)["__iter__"] for cls in type(sampler).__mro__ if "__iter__" in vars(cls)]
     names = set()
@@ -191,23 +191,23 @@ class Order:
         global_batch = max(share.global_batch, old_share.global_batch)
         rows = islice(chain.from_iterable(batches), (saved.drawn + 1) * global_batch)
         # An int32 array takes much less memory than a list.
-        fits_int32 = iterates_as(sampler, _YIELDING_INTEGERS) and (self._total_rows or 0) < 2**31
+        fits_int32 = has_known_iter(sampler, _YIELDING_INTEGERS) and (self._total_rows or 0) < 2**31
         self._rows = array("i", rows) if fits_int32 else list(rows)
 
     def reproduces(self, share: Share, record: Record) -> bool:
         """Report whether a share of this order reproduces a record's batches and epoch length."""
         checksum = 0
-        batches_of_positions = _deal(len(self._rows), share)
+        batches_of_positions = _shard_positions(len(self._rows), share)
         for positions in islice(batches_of_positions, record.drawn):
             checksum = extend(checksum, full_fingerprint([self._rows[position] for position in positions]))
         if not matches(record.checksum, checksum):
             return False
         if self._total_rows is None:  # there is no epoch length to compare
             return True
-        return len(_deal(self._total_rows, share)) == record.length
+        return len(_shard_positions(self._total_rows, share)) == record.length
 
 
-def _deal(size: int, share: Share) -> Any:
+def _shard_positions(size: int, share: Share) -> Any:
     """Return a batch sampler that yields a share's positions in a global order of `size` rows.
 
     In the example at the top of this file, rank 1 of 2 gets [1, 3, 5] and [7, 9, 11].

@@ -120,7 +120,7 @@ class Record:
     world_size: int
     workers: int  # num_workers
     persistent: bool  # persistent_workers
-    seeds: list[int]  # the result of RunSeeds.identify, which shows whether two ranks are seeded identically
+    seeds: list[int]  # the result of RunSeeds.seed_ids, which shows whether two ranks are seeded identically
     base_seed: int  # the seed from which PyTorch derives the workers' seeds
     shared_seed: int | None  # PyTorch's seed for DataPipes, shared by all ranks
     passes: int  # the number of earlier iterations of the same persistent workers
@@ -183,7 +183,7 @@ class Record:
         latest = None if self.sampler_states is None else self.sampler_states.latest
         return latest if latest and any(latest) else []
 
-    def is_own(self, saved: Record) -> bool:
+    def has_same_rank(self, saved: Record) -> bool:
         """Report whether `saved` has the same rank and world size as this record, both globally and in the sampler."""
         if saved.rank != self.rank or saved.world_size != self.world_size:
             return False
@@ -232,7 +232,7 @@ def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
             f"{_VERSION}. Upgrade shardfeed."
         )
     try:
-        compressed = base64.b64decode(_of_rank(state["position"], rank))
+        compressed = base64.b64decode(_record_for_rank(state["position"], rank))
         record: Record | None = typed_json.loads(zlib.decompress(compressed).decode(), _CLASSES)
         is_complete = isinstance(record, Record) and isinstance(record.now, Snapshot)
         if record is not None and not is_complete:
@@ -242,7 +242,7 @@ def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
     return record
 
 
-def _of_rank(position: str, rank: int) -> str:
+def _record_for_rank(position: str, rank: int) -> str:
     """Extract one rank's record from a merged position, which has the form "0:record 1:record ...".
 
     A rank that was not in the saved run gets the first record.

@@ -35,7 +35,7 @@ class Snapshot(NamedTuple):
     own: list[tuple[str, _GeneratorState]]  # the type name and state of each generator in SamplerStack.generators()
     epoch: int | None
 
-    def has_drawn_since(self, earlier: Snapshot) -> bool:
+    def rng_changed_since(self, earlier: Snapshot) -> bool:
         """Report whether a generator has changed."""
         return self.states != earlier.states or self.own != earlier.own
 
@@ -59,7 +59,7 @@ class SamplerStack:
         self.tracks_cuda = True  # whether generators() includes CUDA generators
         self.members = nested_samplers(outer, wrapped_samplers)
         self.epoch_sampler: Any = _find_epoch_sampler(self.members)  # the member that has set_epoch, or None
-        self._has_epoch_attribute = _integer(self.epoch_sampler, "epoch") is not None
+        self._has_epoch_attribute = _int_attribute(self.epoch_sampler, "epoch") is not None
 
     @staticmethod
     def of(loader: TorchLoader) -> SamplerStack:
@@ -84,7 +84,7 @@ class SamplerStack:
 
         Some samplers shuffle to compute their length, so the generators are temporarily set to the snapshot `start`.
         """
-        with self.undoing_draws(), suppress(Exception):
+        with self.preserve_state(), suppress(Exception):
             self.restore(start._replace(epoch=None))  # None leaves the current epoch unchanged
             return len(self.outer if sized is None else sized)
         return None  # len raised an exception
@@ -103,17 +103,17 @@ class SamplerStack:
             rows_in_last_block = samples % _REPLACEMENT_BLOCK or _REPLACEMENT_BLOCK
         else:
             rows_in_last_block = samples % len(sampler.data_source)
-        rows_taken = batches * (_integer(self.outer, "batch_size") or 1)
+        rows_taken = batches * (_int_attribute(self.outer, "batch_size") or 1)
         return rows_taken <= samples - rows_in_last_block
 
     def rank(self) -> int | None:
         """Return the data-parallel rank for which a member shards, or None."""
-        ranks = (_integer(member, name) for member in self.members for name in ("process_index", "rank"))
+        ranks = (_int_attribute(member, name) for member in self.members for name in ("process_index", "rank"))
         return next((rank for rank in ranks if rank is not None), None)
 
     def is_synchronized(self) -> bool:
         """Report whether Accelerate shards the batches, in which case it copies rank 0's generator to all ranks."""
-        return any(_integer(member, "process_index") is not None for member in self.members)
+        return any(_int_attribute(member, "process_index") is not None for member in self.members)
 
     def attribute_values(self) -> list[Any]:
         """Return the values of all members' instance attributes."""
@@ -136,7 +136,7 @@ class SamplerStack:
 
     def own_states(self) -> list[tuple[str, _GeneratorState]]:
         """Return the type name and state of each own generator."""
-        return [(_kind(generator), generator_state(generator)) for generator in self.generators()]
+        return [(_generator_type(generator), generator_state(generator)) for generator in self.generators()]
 
     def set_own_states(self, states: list[tuple[str, _GeneratorState]]) -> None:
         """Restore the own generators from a result of own_states.
@@ -145,7 +145,7 @@ class SamplerStack:
         unless a generator of the saved type exists at its index.
         """
         for generator, (kind, state) in zip(self.generators(), states):
-            if _kind(generator) == kind:
+            if _generator_type(generator) == kind:
                 set_generator_state(generator, state)
 
     def snapshot(self) -> Snapshot:
@@ -159,7 +159,7 @@ class SamplerStack:
         set_states(snapshot.states)
 
     @contextmanager
-    def undoing_draws(self) -> Iterator[None]:
+    def preserve_state(self) -> Iterator[None]:
         """Return a context that restores all generators and the epoch on exit."""
         with settable_torch_generator(), keeping_cuda_states():
             snapshot = self.snapshot()
@@ -177,18 +177,18 @@ def _find_epoch_sampler(members: list[Any]) -> Any:
     """Return the first member that has set_epoch, or None. Prefer one that also has an `epoch` attribute."""
     candidates = [member for member in members if callable(getattr_or_none(member, "set_epoch"))]
     for member in candidates:
-        if _integer(member, "epoch") is not None:
+        if _int_attribute(member, "epoch") is not None:
             return member
     return candidates[0] if candidates else None
 
 
-def _integer(member: object, name: str) -> int | None:
+def _int_attribute(member: object, name: str) -> int | None:
     """Return an attribute's value if it is an integer, or else None."""
     value = getattr_or_none(member, name)
     return int(value) if isinstance(value, Integral) else None
 
 
-def _kind(generator: RandomGenerator) -> str:
+def _generator_type(generator: RandomGenerator) -> str:
     """Return a generator's type name. For a numpy Generator, that is the name of its algorithm, such as PCG64."""
     if is_own_cuda_generator(generator):
         return _CUDA_KIND

@@ -35,7 +35,7 @@ from .record import Record
 from .sampler_stack import SamplerStack
 
 
-def stateful(samplers: SamplerStack) -> list[Any]:
+def stateful_samplers(samplers: SamplerStack) -> list[Any]:
     """Return the samplers that have state_dict and load_state_dict."""
     is_iterable_dataset = samplers.outer is samplers.dataset  # such a Dataset takes the place of the outermost sampler
     if is_iterable_dataset:  # iterable_cursor.py handles its state
@@ -43,21 +43,21 @@ def stateful(samplers: SamplerStack) -> list[Any]:
     return [member for member in samplers.members if has_state(type(member))]
 
 
-def take(samplers: SamplerStack) -> list[str | None]:
+def serialize(samplers: SamplerStack) -> list[str | None]:
     """Return the serialized state of each stateful sampler, with None for a state that cannot be serialized."""
-    return [_serialized_state(sampler) for sampler in stateful(samplers)]
+    return [_serialized_state(sampler) for sampler in stateful_samplers(samplers)]
 
 
 def _serialized_state(sampler: Any) -> str | None:
     """Return a sampler's state_dict as a string, or None on failure."""
     # Despite its name, DatasetState serializes any object with a state_dict.
-    return DatasetState(sampler).take_for_rewind()
+    return DatasetState(sampler).save_for_rewind()
 
 
 def load(samplers: SamplerStack, states: list[str | None], always: bool = False) -> str:
     """Load the states that differ from the current ones, or all if `always` is set. Return an error message, or ""."""
     problem = ""
-    for sampler, state in zip(stateful(samplers), states):
+    for sampler, state in zip(stateful_samplers(samplers), states):
         if state is not None and (always or state != _serialized_state(sampler)):
             try:
                 sampler.load_state_dict(typed_json.loads(state))
@@ -67,45 +67,45 @@ def load(samplers: SamplerStack, states: list[str | None], always: bool = False)
 
 
 def checksum(states: list[str | None]) -> int:
-    """Return a checksum of the states returned by take(). It is stored in checkpoints."""
+    """Return a checksum of the states returned by serialize(). It is stored in checkpoints."""
     return crc32(repr(states).encode())
 
 
-def note_now(samplers: SamplerStack, record: Record) -> str:
+def save_latest(samplers: SamplerStack, record: Record) -> str:
     """Store the current states in a record. Return the reason if one cannot be serialized, or else ""."""
     if record.sampler_states is None:
         return ""
-    serializers = [DatasetState(sampler) for sampler in stateful(samplers)]
-    latest = [serializer.take() if serializer.is_usable else None for serializer in serializers]
+    serializers = [DatasetState(sampler) for sampler in stateful_samplers(samplers)]
+    latest = [serializer.save() if serializer.is_usable else None for serializer in serializers]
     record.sampler_states = record.sampler_states._replace(now=checksum(latest), latest=latest)
     return next((serializer.problem for serializer in serializers if serializer.problem), "")
 
 
-def checksum_in(samplers: SamplerStack, saved: Record) -> int | None:
+def checksum_at_saved_epoch(samplers: SamplerStack, saved: Record) -> int | None:
     """Return the checksum of the current states, taken with the sampler temporarily set to the saved epoch."""
     if saved.sampler_states is None or saved.now is None:
         return None
-    with samplers.undoing_draws():  # restores the epoch and the random number generators afterwards
+    with samplers.preserve_state():  # restores the epoch and the random number generators afterwards
         samplers.set_epoch(saved.now.epoch)
-        states = take(samplers)
+        states = serialize(samplers)
     if None in (saved.sampler_states.latest or saved.sampler_states.start):
         # Earlier releases stored None for a state with CUDA tensors.
         states = [None if typed_json.has_cuda_tensor(state or "") else state for state in states]
     return checksum(states)
 
 
-def differ(samplers: SamplerStack, saved: Record) -> bool:
+def differ_from_saved(samplers: SamplerStack, saved: Record) -> bool:
     """Report whether the samplers' current states differ from their states when the record was saved."""
     if saved.sampler_states is None:
         return False
     if not saved.has_sampler_states:  # the field is set, but it contains no serialized state
         return False
     saved_checksum = saved.sampler_states.checkpoint_checksum  # another name for sampler_states.now
-    current_checksum = checksum_in(samplers, saved)
+    current_checksum = checksum_at_saved_epoch(samplers, saved)
     return saved_checksum is not None and saved_checksum != current_checksum
 
 
-def may_agree_by_chance(saved: Record, replayed: Record, states_differed: bool) -> bool:
+def may_match_by_chance(saved: Record, replayed: Record, states_differed: bool) -> bool:
     """Report whether a replay started from the wrong sampler states, so that matching batches may be a coincidence.
 
     `states_differed` is whether the samplers' states after the replay differed from the latest saved ones.
@@ -129,7 +129,9 @@ class Attributes:
 
     def __init__(self, samplers: SamplerStack) -> None:
         # For each sampler, its live __dict__ and a copy of it.
-        self._pairs = [(vars(each), dict(vars(each))) for each in stateful(samplers) if hasattr(each, "__dict__")]
+        self._pairs = [
+            (vars(each), dict(vars(each))) for each in stateful_samplers(samplers) if hasattr(each, "__dict__")
+        ]
 
     def restore(self) -> None:
         """Restore the copied attributes."""
@@ -137,7 +139,7 @@ class Attributes:
             live.clear()
             live.update(copied)
 
-    def are_untouched(self) -> bool:
+    def are_unchanged(self) -> bool:
         """Report whether every attribute still refers to the same object."""
         return all(_value_ids(live) == _value_ids(copied) for live, copied in self._pairs)
 

@@ -63,15 +63,15 @@ class IterationTracker:
         self._calls_received = self.calls if self._expects_prefetching else None
         self._expects_prefetching = False
 
-    def count(self, iterator: object, record: Record, before: Progress, at_end: bool = False) -> None:
+    def log_next_call(self, iterator: object, record: Record, progress: Progress, at_end: bool = False) -> None:
         """Log a next() call. `before` is the progress before the call, and `at_end` means that it found no batch."""
         if record is not self.current:  # the program alternates between several iterators
             if self.current is not None and self._was_peek():
-                self._rewind_log.drop_last_calls_of(self.current)  # so that `back` cannot rewind into the peek
+                self._rewind_log.drop_trailing_calls(self.current)  # so that `back` cannot rewind into the peek
             self.current = record
             self.iterator = weakref.ref(iterator)
             self._calls_received = None
-        self._rewind_log.add(record, before, at_end)
+        self._rewind_log.add(record, progress, at_end)
         self.calls += 1
 
     def note_calls_ahead(self, calls: int) -> None:
@@ -82,7 +82,7 @@ class IterationTracker:
         """Record that an iteration continues a loaded state in the middle of an epoch."""
         self._resumed = record, record.given
 
-    def note_intended_end(self) -> None:
+    def mark_intentional_end(self) -> None:
         """Record that the program ends the epoch on purpose, so that a single resumed step is not taken for a peek."""
         self._resumed = None
 
@@ -92,10 +92,10 @@ class IterationTracker:
         self._calls_received = None
         self._rewind_log.clear()
 
-    def rewound(self, back: int) -> tuple[Record, Progress]:
+    def progress_at(self, back: int) -> tuple[Record, Progress]:
         """Return the record and its progress as they were before the training loop's last `back` calls to next()."""
         assert self.current is not None
-        return self._rewind_log.rewound(self.current, back, prefetched=self.calls_ahead)
+        return self._rewind_log.progress_at(self.current, back, prefetched=self.calls_ahead)
 
     def is_in_first_step(self) -> bool:
         """Report whether the training loop has received at most one step of the current iteration."""
@@ -109,12 +109,12 @@ class IterationTracker:
         # A live iterator alone doesn't prove a running loop: `it = iter(loader); next(it)` leaves one behind too.
         outer_took_several_steps = is_several_steps(outer.record.given - outer.prefetched, outer.prefetched)
         if outer.iterator() is not None and outer_took_several_steps:
-            self._rewind_log.drop_last_calls_of(self.current)
+            self._rewind_log.drop_trailing_calls(self.current)
             self.iterator, self.current = outer.iterator, outer.record
             self._calls_received = self.calls - outer.prefetched if outer.prefetched else None
             self._previous = None
 
-    def resumed_batch_lost_to_peek(self, next_iterator: object) -> int | None:
+    def lost_resume_position(self, next_iterator: object) -> int | None:
         """If the current iteration was a peek that used up a loaded state, return that state's batch number."""
         if self._resumed is None:
             return None
@@ -136,5 +136,5 @@ class IterationTracker:
 
     def _batches_received(self) -> int:
         """Return the current iteration's `given`, without the batches that Accelerate has prefetched."""
-        _, progress = self.rewound(back=0)
+        _, progress = self.progress_at(back=0)
         return progress.given

@@ -6,9 +6,9 @@ that its iterator has returned. An IterationTracker (iteration_tracker.py) decid
 A Position sees these calls, in this order:
 
  1. load, if the program calls load_state_dict.
- 2. leave and then begin, when an iteration starts.
- 3. use_loaded, before the iteration's first batch.
- 4. iterations.count, for each next(). It logs the earlier progress, so that state_dict(back=...) can return to it.
+ 2. finalize_record and then begin, when an iteration starts.
+ 3. consume_loaded_state, before the iteration's first batch.
+ 4. iterations.log_next_call, for each next(). It logs the earlier progress, so that state_dict(back=...) can return to it.
 
 `samplers` is the loader's SamplerStack, which reads and sets its samplers' epoch and random number generators.
 record.now is a snapshot of those from when the record was saved, and record.over means that no batches were left.
@@ -39,7 +39,7 @@ from ..state.sampler_stack import SamplerStack, Snapshot, TorchLoader
 from .iteration_tracker import IterationTracker
 from .repeated_epochs import RepeatedEpochs
 from .sampler_history import History
-from .torchdata_format import is_of_torchdata
+from .torchdata_format import is_torchdata_state
 from .torchdata_states import TorchdataState
 
 _STATE_PROBLEM = "state problem"  # the warn_once key shared by all warnings about states that cannot be saved
@@ -124,20 +124,20 @@ class Position:
     def begin(self, record: Record, iterator: object) -> None:
         """Make a new iteration the current one."""
         self.iterations.begin(record, iterator)
-        self.shuffling.note_draws_of_iter()
+        self.shuffling.record_rng_advance()
         resumed_at = record.given if self.loaded is not None else 0
         resumes.note_start(self.times, record.epoch, resumed_at)  # informs the framework hooks
 
-    def leave(self, samplers: SamplerStack, iterator: object) -> None:
+    def finalize_record(self, samplers: SamplerStack, iterator: object) -> None:
         """Save the generator and sampler states in the current record, before `iterator` starts the next iteration."""
         self.iterations.forget_peek()
         record = self.current
         if record is None:
             return
         record.now = self._snapshot(samplers)
-        sampler_states.note_now(samplers, record)  # any problem is reported only when state_dict is called
+        sampler_states.save_latest(samplers, record)  # any problem is reported only when state_dict is called
         self.save_check.note_generators(record.now.own)
-        resumed_at = self.iterations.resumed_batch_lost_to_peek(iterator)
+        resumed_at = self.iterations.lost_resume_position(iterator)
         if resumed_at is not None:
             warn(
                 f"The epoch restarts from the beginning instead of resuming at batch {resumed_at}, because an earlier "
@@ -146,7 +146,7 @@ class Position:
                 ResumeWarning,
             )
 
-    def use_loaded(self, record: Record) -> None:
+    def consume_loaded_state(self, record: Record) -> None:
         """Consume the pending state, when the resumed iteration is about to deliver its first batch."""
         if self.loaded is not None:
             self.save_check.warn_if_cycled()
@@ -172,7 +172,7 @@ class Position:
         if self.current is None:  # no iteration has begun
             self.save_check.note_save(None, Expect.NOTHING)
             return to_state(None)
-        record, progress = self.iterations.rewound(back)
+        record, progress = self.iterations.progress_at(back)
         saved = self._record_to_save(record, progress, samplers)
         # If a loop was left after its last batch, the sampler never runs the code after its last yield. A resumed run
         # must not either, because that code may draw random numbers.
@@ -187,7 +187,7 @@ class Position:
         elif resume_runs_to_end and samplers.draws_again_after(saved.drawn):
             expect = Expect.RUNS_TO_END
         if end_epoch:
-            self.iterations.note_intended_end()
+            self.iterations.mark_intentional_end()
         # A resumed run that sets a later epoch skips the saved iteration, but warns. In strict mode, that warning would
         # stop it after a crash, so the run that saves must complain first.
         skippable_epoch = None if is_strict() else samplers.epoch()
@@ -199,11 +199,11 @@ class Position:
         """Return a copy of a record at `progress`, with the fields that are filled in only for saving.
 
         Usually `record` is self.current, and the samplers' states are read now. If state_dict has rewound into an
-        earlier iteration, `record` belongs to that one, and already has the states that leave() stored in it.
+        earlier iteration, `record` belongs to that one, and already has the states that finalize_record() stored in it.
         """
-        _measure(record, samplers)
-        sampler_problem = sampler_states.note_now(samplers, record) if record is self.current else ""
-        self._warn_of_unsaved_states(record, progress, sampler_problem)
+        _fill_length_and_checksum(record, samplers)
+        sampler_error = sampler_states.save_latest(samplers, record) if record is self.current else ""
+        self._warn_if_state_unsaved(record, progress, sampler_error)
         # Save the indices of prefetched batches. Any that cannot be serialized are omitted, and resuming raises an
         # error if it turns out to require them.
         prefetched = {
@@ -214,12 +214,11 @@ class Position:
         now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
         return replace(record, progress=progress, now=now, recent=prefetched, origins=self.shuffling.origins)
 
-    def _warn_of_unsaved_states(self, record: Record, progress: Progress, sampler_problem: str) -> None:
+    def _warn_if_state_unsaved(self, record: Record, progress: Progress, sampler_error: str) -> None:
         """Warn if the state_dict of a sampler or of an IterableDataset cannot be saved."""
-        if sampler_problem and record.drawn:  # the sampler has produced batches
+        if sampler_error and record.drawn:  # the sampler has produced batches
             self.warn_once(
-                "Changes that the training loop made to the sampler will be lost on resume, because "
-                f"{sampler_problem}.",
+                f"Changes that the training loop made to the sampler will be lost on resume, because {sampler_error}.",
                 ResumeWarning,
                 key=_STATE_PROBLEM,
             )
@@ -237,12 +236,12 @@ class Position:
         The loaders before and after Accelerate's prepare() share a Position, but can have different lengths.
         """
         if self.current is not None:
-            _measure(self.current, SamplerStack.of(loader))
+            _fill_length_and_checksum(self.current, SamplerStack.of(loader))
 
     def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
         """Keep a state for the next iteration, and restore the sampler's epoch and generators from it immediately."""
         rank, world_size = ranks.rank_and_world_size()
-        if is_of_torchdata(state):
+        if is_torchdata_state(state):
             self.pending = TorchdataState(state, samplers)
         else:
             self.pending = from_state(state, rank)  # a Record, or None if it was saved before the first iteration
@@ -272,14 +271,14 @@ class Position:
         """Restore what cannot wait for the next iteration: the epoch, the samplers' generators, and the seeds."""
         assert saved.now is not None
         samplers.track_generators_of(saved.start)
-        samplers.set_epoch(_epoch_after(saved, samplers.epoch()))
-        if self.seeds.has_generators_of(saved, samplers):  # false if they belong to a rank with a different seed
+        samplers.set_epoch(_epoch_after_load(saved, samplers.epoch()))
+        if self.seeds.can_use_saved_rngs(saved, samplers):  # false if they belong to a rank with a different seed
             samplers.set_own_states(saved.now.own)
         restore_repeats(saved, samplers)  # the count of iterations with the same epoch, which affects the seeds
         self.shuffling.load(saved, world_size)
         self.history.load(saved, samplers, rank)
         self.repeated_epochs.load(saved, rank)
-        self.seeds.restore_root(saved, samplers, rank)
+        self.seeds.restore_run_seed(saved, samplers, rank)
 
     def drop_loaded(self) -> None:
         """Forget the pending state."""
@@ -307,7 +306,7 @@ class Position:
     def _snapshot(self, samplers: SamplerStack) -> Snapshot:
         """Return the epoch and the generator states that the samplers would use now."""
         # After a resume, the samplers use saved copies of any global generators that the program has not restored.
-        with self.shuffling.drawing(self.shuffling.unrestored_generators()):
+        with self.shuffling.use_saved_rngs(self.shuffling.unrestored_generators()):
             return samplers.snapshot()
 
 
@@ -317,14 +316,14 @@ def _is_mid_epoch(record: Record) -> bool:
     return has_begun and not record.over
 
 
-def _measure(record: Record, samplers: SamplerStack) -> None:
+def _fill_length_and_checksum(record: Record, samplers: SamplerStack) -> None:
     """Fill in the epoch length and the Dataset checksum of a map-style record, if they are missing."""
     if record.data is None and not record.iterable:
         record.length = samplers.length(record.start)
         record.data = dataset_checksum(samplers.dataset)
 
 
-def _epoch_after(saved: Record, epoch: int | None) -> int | None:
+def _epoch_after_load(saved: Record, epoch: int | None) -> int | None:
     """Return the epoch that load_state_dict should set on a sampler whose current epoch is `epoch`.
 
     For example, if the state was saved in epoch 3:

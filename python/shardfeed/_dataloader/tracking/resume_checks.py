@@ -59,14 +59,14 @@ def check_kind(saved: Record, iterable: bool) -> None:
         )
 
 
-def _epochs(saved: Record) -> list[int]:
+def _saved_epochs(saved: Record) -> list[int]:
     """Return the sampler's epochs at the start of the saved iteration, at its first batch, and at the checkpoint."""
     return [each.epoch for each in (saved.start, saved.first, saved.now) if each is not None and each.epoch is not None]
 
 
 def is_later_epoch(saved: Record, epoch: int | None) -> bool:
     """Report whether `epoch` is later than the saved epoch."""
-    epochs = _epochs(saved)
+    epochs = _saved_epochs(saved)
     if epoch is None or not epochs:
         return False
     return epoch > max(epochs)
@@ -74,7 +74,7 @@ def is_later_epoch(saved: Record, epoch: int | None) -> bool:
 
 def check_epoch_is_later(saved: Record, epoch: int | None) -> bool:
     """Like is_later_epoch, but raise ValueError for an earlier epoch, and warn if a later one skips saved batches."""
-    epochs = _epochs(saved)
+    epochs = _saved_epochs(saved)
     if epoch is None or not epochs:
         return False
     if epoch < min(epochs):
@@ -278,7 +278,7 @@ def _needs_own_state(saved: Record, record: Record, dataset: UserDataset) -> boo
     uses_rng = any(mark is not None and mark.drew for mark in saved.progress.marks)
     can_reproduce_rng = has_new_workers and saved.seeds == record.seeds
     needs_own_rng_state = uses_rng and not can_reproduce_rng
-    needs_own_dataset_state = not has_new_workers and carries_state(dataset)
+    needs_own_dataset_state = not has_new_workers and tracks_epoch_in_state(dataset)
     return needs_own_rng_state or needs_own_dataset_state
 
 
@@ -298,7 +298,7 @@ def iterable_mismatch(saved: Record, replayed: Record) -> str:
     return ""
 
 
-def carries_state(dataset: UserDataset) -> bool:
+def tracks_epoch_in_state(dataset: UserDataset) -> bool:
     """Report whether an IterableDataset has a state_dict but no set_epoch, so that only its state tracks the epoch."""
     return DatasetState(dataset).is_usable and SamplerStack(dataset).epoch_sampler is None
 

@@ -168,7 +168,7 @@ class Stage(Enum):
     CONTINUE = 6  # make the iterator that continues from the latest states
 
 
-def calls_of_each_stage(
+def max_calls_per_stage(
     is_stateful: bool, stores_full_state: bool, same_world_size: bool, shares_differ: bool
 ) -> dict[Stage, int]:
     """Return the maximum number of iter(sampler) calls in each stage. The arguments are the same on all ranks.

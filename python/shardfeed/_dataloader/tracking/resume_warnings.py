@@ -17,14 +17,14 @@ from ..._base.warning import ResumeWarning, warn
 from ..state.fingerprint import matches
 from ..state.record import Record
 from ..state.sampler_stack import SamplerStack
-from .resume_checks import carries_state, old_release_note
+from .resume_checks import tracks_epoch_in_state, old_release_note
 from .resume_rules import EPOCH_ADVICE, OWN_STATE_ADVICE, SKIP_ADVICE
 
 
-def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, has_generators: bool) -> None:
+def warn_if_epoch_repeats(saved: Record, record: Record, samplers: SamplerStack, use_saved_rngs: bool) -> None:
     """Warn if the iteration after a finished one is going to repeat earlier rows.
 
-    `has_generators` means that the saved states of the random number generators apply to this rank.
+    `use_saved_rngs` means that the saved states of the random number generators apply to this rank.
     """
     # The epoch number should advance, unless the saved run was already repeating that epoch, or broke out of it.
     should_advance = _began_new_epoch(saved) and saved.epoch is not None and not saved.left
@@ -37,7 +37,7 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
             ResumeWarning,
         )
     # Without set_epoch, only the generators make a random sampler's epochs differ, and this rank's are not restored.
-    if saved.drew and not has_generators and samplers.epoch_sampler is None:
+    if saved.drew and not use_saved_rngs and samplers.epoch_sampler is None:
         warn(
             f"The loaded state was saved by rank {saved.rank}, which uses a different seed. As a result, rank "
             f"{record.rank} may repeat the shuffle order of its first epochs. {OWN_STATE_ADVICE} If the world size "
@@ -45,9 +45,9 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
             ResumeWarning,
         )
     # With persistent workers or with no workers, the same Dataset object lives on from one epoch to the next. If it
-    # tracks the epoch only in its state_dict (carries_state), another rank's checkpoint cannot restore that epoch.
+    # tracks the epoch only in its state_dict (tracks_epoch_in_state), another rank's checkpoint cannot restore that epoch.
     reuses_dataset = saved.iterable and (saved.persistent or not saved.workers)
-    if reuses_dataset and saved.rank != record.rank and carries_state(samplers.outer):
+    if reuses_dataset and saved.rank != record.rank and tracks_epoch_in_state(samplers.outer):
         warn(
             f"The state was saved by rank {saved.rank}, so the IterableDataset on rank {record.rank} restarts from "
             f"its first epoch. {OWN_STATE_ADVICE}",
@@ -63,7 +63,7 @@ def _began_new_epoch(saved: Record) -> bool:
     return earlier_iterations_of_epoch == 0
 
 
-def warn_of_sampler(saved: Record, replayed: Record) -> None:
+def warn_sampler_mismatch(saved: Record, replayed: Record) -> None:
     """Warn that the sampler did not reproduce a finished epoch, unless a change of rank or data explains it."""
     same_rank = saved.rank == replayed.rank and saved.world_size == replayed.world_size
     same_data = saved.length == replayed.length and matches(saved.data, replayed.data)
@@ -75,10 +75,10 @@ def warn_of_sampler(saved: Record, replayed: Record) -> None:
         )
 
 
-def warn_of_lost_states(saved: Record, replayed: Record) -> None:
+def warn_sampler_state_lost(saved: Record, replayed: Record) -> None:
     """Warn that the samplers' states differ from the saved ones after the replay, and cannot be restored."""
     # A rank can restore its own states, unless the checkpoint lacks them: it is too old, or serializing them failed.
-    is_from_this_rank = replayed.is_own(saved)
+    is_from_this_rank = replayed.has_same_rank(saved)
     is_from_old_release = old_release_note(saved) != ""
     if not is_from_this_rank:
         cause = f"its state_dict differs from the one that rank {saved.rank} saved"

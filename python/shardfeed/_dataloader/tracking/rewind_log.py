@@ -37,14 +37,14 @@ class RewindLog:
         self._at_end = False
         self._calls = deque(self._calls, maxlen=max_rewind(record))
 
-    def add(self, record: Record, before: Progress, at_end: bool) -> None:
+    def add(self, record: Record, progress: Progress, at_end: bool) -> None:
         """Log a next() call. `before` is the progress before the call, and `at_end` means that it found no batch."""
         is_repeated_end = at_end and self._at_end
         if not is_repeated_end:
-            self._calls.append((record, before))
+            self._calls.append((record, progress))
         self._at_end = at_end
 
-    def rewound(self, current: Record, back: int, prefetched: int) -> tuple[Record, Progress]:
+    def progress_at(self, current: Record, back: int, prefetched: int) -> tuple[Record, Progress]:
         """Return the record and its progress as they were `back + prefetched` calls ago.
 
         `back` is the user's argument. `prefetched` counts the calls that a framework made ahead of the training loop.
@@ -58,7 +58,7 @@ class RewindLog:
             raise ValueError(f"The back argument is too large: state_dict() currently accepts at most back={max_back}.")
         return self._calls[-back]
 
-    def drop_last_calls_of(self, record: Record) -> None:
+    def drop_trailing_calls(self, record: Record) -> None:
         """Forget the calls at the end of the log that belong to this record's iteration."""
         while self._calls:
             last_record, _ = self._calls[-1]

@@ -20,7 +20,7 @@ from __future__ import annotations
 from ..._base.warning import ResumeWarning, warn
 from ..state.record import Record, SamplerStates
 from ..state.sampler_stack import SamplerStack
-from ..state.sampler_states import Attributes, checksum, checksum_in, take
+from ..state.sampler_states import Attributes, checksum, checksum_at_saved_epoch, serialize
 from .resume_rules import Action, Facts, rule_for
 
 
@@ -37,14 +37,14 @@ class History:
 
     def load(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
         """Restore the history from a loaded record."""
-        self._checksum_at_load = checksum_in(samplers, saved)
+        self._checksum_at_load = checksum_at_saved_epoch(samplers, saved)
         self._attributes_at_finish = None
         if saved.rank == rank and saved.sampler_states is not None:
             self._fresh_checksum = saved.sampler_states.fresh_checksum
 
     def states(self, samplers: SamplerStack) -> SamplerStates | None:
         """Return the samplers' states for an iteration that is about to begin, or None if they have none."""
-        start = take(samplers)
+        start = serialize(samplers)
         if not start:
             return None
         if self._fresh_checksum is None:
@@ -55,7 +55,7 @@ class History:
         """Note that an iteration has taken its first batch from the samplers."""
         self._has_iterated = True
 
-    def may_finish(self, saved: Record, samplers: SamplerStack) -> bool:
+    def should_finish_epoch(self, saved: Record, samplers: SamplerStack) -> bool:
         """Report whether load_state_dict should advance the samplers to the end of the saved epoch."""
         states = saved.sampler_states
         assert states is not None
@@ -70,7 +70,7 @@ class History:
 
     def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
         """Note that load_state_dict has replayed the saved iteration. `has_finished` means that no batch was left."""
-        self._checksum_at_load = checksum_in(samplers, saved)
+        self._checksum_at_load = checksum_at_saved_epoch(samplers, saved)
         self._attributes_at_finish = Attributes(samplers) if has_finished else None
 
     def _program_may_have_set_epoch(self, samplers: SamplerStack) -> bool:
@@ -82,7 +82,7 @@ class History:
 
     def needs_replay(self, saved: Record, record: Record, samplers: SamplerStack) -> bool:
         """Report whether to replay a saved iteration, either to get its remaining batches or to advance the sampler."""
-        rule = rule_for(self._facts(saved, record, samplers))
+        rule = rule_for(self._collect_facts(saved, record, samplers))
         if rule.warning:
             warn(rule.warning.format(rank=saved.rank, world_size=saved.world_size), ResumeWarning)
         if rule.action is Action.REPLAY_IF_SUSPENDED:  # let an unfinished iterator run the code after its last yield
@@ -90,7 +90,7 @@ class History:
             return is_iterator_suspended
         return rule.action is Action.REPLAY
 
-    def _facts(self, saved: Record, record: Record, samplers: SamplerStack) -> Facts:
+    def _collect_facts(self, saved: Record, record: Record, samplers: SamplerStack) -> Facts:
         """Collect the facts that select a rule. `record` is the new iteration. Facts documents each field."""
         states = saved.sampler_states
         is_mid_epoch = not saved.over
@@ -100,16 +100,16 @@ class History:
         # The samplers' checksums, from the oldest to the newest.
         fresh_checksum = states.fresh_checksum  # before the saved run's first iteration
         checkpoint_checksum = states.checkpoint_checksum
-        current_checksum = checksum_in(samplers, saved)
+        current_checksum = checksum_at_saved_epoch(samplers, saved)
         changed_since_load = current_checksum != self._checksum_at_load
         is_untouched = (
             not changed_since_load
             and self._attributes_at_finish is not None
-            and self._attributes_at_finish.are_untouched()
+            and self._attributes_at_finish.are_unchanged()
         )
         return Facts(
             stores_full_state=bool(saved.latest_states),
-            is_own=record.is_own(saved),  # whether the rank and the world size are unchanged
+            is_own=record.has_same_rank(saved),  # whether the rank and the world size are unchanged
             shows_epoch=saved.epoch is not None,
             drew=saved.drew,
             changed_in_run=checkpoint_checksum != fresh_checksum,

@@ -26,10 +26,10 @@ from .position import Position
 TorchIterator = dataloader._BaseDataLoaderIter
 
 
-def indices_of(owner: TorchIterator) -> Iterator[Index]:
+def indices_of(iterator: TorchIterator) -> Iterator[Index]:
     """Return an iterator that calls owner._next_index, without keeping the owner and its workers alive."""
     # The map ends when _next_index raises StopIteration. A generator would also end for good at any other exception.
-    return map(lambda proxy: proxy._next_index(), repeat(weakref.proxy(owner)))
+    return map(lambda proxy: proxy._next_index(), repeat(weakref.proxy(iterator)))
 
 
 def is_patched(function: object, module: ModuleType = dataloader) -> bool:

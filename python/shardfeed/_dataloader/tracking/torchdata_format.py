@@ -4,7 +4,7 @@ With workers, torchdata saves the sampler's state only periodically, under the k
 delivered since. Names that end in _at_snapshot refer to that moment. Without workers, the snapshot is always current.
 
 `samplers` is the loader's SamplerStack. samplers.outer is its batch sampler or, without one, its sampler.
-iterates_as(sampler, names) reports whether a sampler's __iter__ comes from the named classes.
+has_known_iter(sampler, names) reports whether a sampler's __iter__ comes from the named classes.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from ..state import sampler_states
-from ..state.rank_sharding import BATCHING, iterates_as
+from ..state.rank_sharding import BATCHING, has_known_iter
 from ..state.sampler_stack import SamplerStack
 
 _SHUFFLING = {"shardfeed.EagerRandomSampler", "torchdata.RandomSampler"}
@@ -40,7 +40,7 @@ class SavedFields(NamedTuple):
     rows_at_snapshot: int | None = None  # None if the saved loader did not use torchdata's BatchSampler
 
 
-def is_of_torchdata(state: object) -> bool:
+def is_torchdata_state(state: object) -> bool:
     """Report whether a state is torchdata's, with or without workers."""
     return isinstance(state, Mapping) and ("_snapshot" in state or "_sampler_iter_yielded" in state)
 
@@ -87,7 +87,7 @@ def read_fields(state: dict[str, Any], samplers: SamplerStack) -> SavedFields:
 def _unwrap_batch_sampler(fields: SavedFields, samplers: SamplerStack) -> SavedFields:
     """If the saved loader used torchdata's BatchSampler, return the fields of the sampler inside it."""
     if fields.is_v0_10:  # in 0.10, BatchSampler's state is saved as the sampler's
-        if not iterates_as(samplers.outer, BATCHING):  # a custom batch sampler's own state is stored in the same place
+        if not has_known_iter(samplers.outer, BATCHING):  # a custom batch sampler's state is stored in the same place
             return fields
         batch_state = fields.sampler_state
     else:  # in 0.11, it is saved as the iterator's
@@ -132,11 +132,11 @@ def matching_sampler(fields: SavedFields, samplers: SamplerStack) -> Any:
 
 
 def _is_random_sampler(sampler: object) -> bool:
-    return iterates_as(sampler, _SHUFFLING)
+    return has_known_iter(sampler, _SHUFFLING)
 
 
 def _is_stateful(sampler: object, samplers: SamplerStack) -> bool:
-    return any(sampler is each for each in sampler_states.stateful(samplers))
+    return any(sampler is each for each in sampler_states.stateful_samplers(samplers))
 
 
 def load_error(problem: str, advice: str) -> ValueError:

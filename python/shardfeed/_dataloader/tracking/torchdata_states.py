@@ -66,7 +66,7 @@ class TorchdataState:
             return int(self._fields.sampler_state["epoch"])
         return None
 
-    def fill(self, record: Record, samplers: SamplerStack) -> None:
+    def fill_record(self, record: Record, samplers: SamplerStack) -> None:
         """Write this position to a new Record. Raise ValueError if the state does not determine the remaining rows."""
         sampler = matching_sampler(self._fields, samplers)
         self.advance_epoch(samplers)  # a framework may have reset the epoch to 0 since load_state_dict
@@ -162,7 +162,7 @@ class TorchdataState:
         checksum = record.checksum
         if samplers.epoch() is not None:
             samplers.epoch_sampler.set_epoch(record.epoch)  # set_epoch may reseed the sampler's generator
-        with samplers.undoing_draws():
+        with samplers.preserve_state():
             again = copy.copy(record)
             self._run_sampler(again, samplers, record.drawn, ahead=0)
         if again.checksum != checksum:
@@ -232,7 +232,7 @@ class TorchdataState:
     def _describe_rest_of_epoch(self, record: Record, samplers: SamplerStack, sampler: Any, state: str) -> None:
         """Record the rest of the epoch as an iteration of its own, which starts by loading `state` into `sampler`."""
         assert record.sampler_states is not None
-        start = [state if each is sampler else None for each in sampler_states.stateful(samplers)]
+        start = [state if each is sampler else None for each in sampler_states.stateful_samplers(samplers)]
         record.sampler_states = record.sampler_states._replace(start=start, is_loaded=True)
         self._run_sampler(record, samplers, self._batches_since_snapshot(), ahead=1)
 
