@@ -37,7 +37,7 @@ the same calls as PyTorch, in the same order:
     training loop asks for the batch. With workers, it happens prefetch_factor * num_workers times at the start, and
     then once for each batch that the training loop receives.
 
-BaseIterator._init_like_torch performs steps 1 to 3 through PyTorch's base class, and MapIteration.next_task performs step 4.
+BaseIterator._init_like_torch performs steps 1 to 3 through PyTorch's base class, and MapIteration.next_task step 4.
 Frameworks patch these base class methods, so the arguments matter too. For example, SpeechBrain advances the sampler in
 __init__, and keeps that position only if _reset is called with first_iter=True.
 

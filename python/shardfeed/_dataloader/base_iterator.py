@@ -52,7 +52,7 @@ from .tracking.torchdata_states import TorchdataState
 
 
 class BaseIterator(_BaseDataLoaderIter):
-    """Starts iterations, and owns their fetcher."""
+    """Starts or resumes each iteration over a DataLoader, and owns the fetcher that loads the batches."""
 
     # _begin_iteration sets these attributes.
     _iteration: MapIteration | IterableIteration
@@ -89,7 +89,7 @@ class BaseIterator(_BaseDataLoaderIter):
             self._begin_epoch(loader, samplers, passes=0)
 
     def _convert_torchdata_state(self, state: TorchdataState, loader: TorchLoader, samplers: SamplerStack) -> Record:
-        """Convert a state saved by torchdata to a Record, which can then be resumed like one of ours."""
+        """Convert a checkpoint from torchdata's StatefulDataLoader to a Record, shardfeed's own format."""
         self._base_seed = 0  # a placeholder until fill_record() sets record.base_seed
         self._shared_seed = None
         record = self._new_record(loader, samplers, passes=0, start=samplers.snapshot())
@@ -99,7 +99,7 @@ class BaseIterator(_BaseDataLoaderIter):
         return record
 
     def _begin_epoch(self, loader: TorchLoader, samplers: SamplerStack, passes: int) -> None:
-        """Start an iteration at its first batch. `passes` counts the previous iterations of the same workers."""
+        """Start a new epoch. `passes` is the number of epochs that the persistent workers have already run."""
         position = self._position
         samplers.tracks_cuda = True  # even if the previous epoch was resumed without the CUDA generators
         # If a resumed program has not restored the global generators, shuffle with saved copies of them.
@@ -128,7 +128,7 @@ class BaseIterator(_BaseDataLoaderIter):
     def _init_like_torch(
         self, loader: TorchLoader, samplers: SamplerStack, passes: int
     ) -> tuple[Snapshot, SamplerStates | None]:
-        """Consume random numbers as PyTorch does, in up to three steps.
+        """Initialize PyTorch's base class, consuming random numbers in the same three steps as PyTorch.
 
          1. Call iter(sampler).
          2. Draw the base seed, from which the workers' seeds are derived.
@@ -181,7 +181,7 @@ class BaseIterator(_BaseDataLoaderIter):
             self._begin_epoch_after(loader, samplers, saved, record)
 
     def _begin_epoch_after(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record) -> None:
-        """Start the epoch after a saved iteration that does not continue. `record` describes this run's settings."""
+        """Start the epoch that follows the checkpoint `saved`. `record` contains the current run's settings."""
         use_saved_rngs = self._position.seeds.can_use_saved_rngs(saved, samplers)
         resume_warnings.warn_if_epoch_repeats(saved, record, samplers, use_saved_rngs)
         # Persistent workers keep their base seed between epochs. To reproduce that, treat the new workers as the saved
@@ -192,7 +192,7 @@ class BaseIterator(_BaseDataLoaderIter):
         self._begin_epoch(loader, samplers, passes=saved.passes + 1 if continues_workers else 0)
 
     def _initialize_with_saved_seeds(self, loader: TorchLoader, samplers: SamplerStack, saved: Record) -> None:
-        """Initialize PyTorch's base class without consuming random numbers, and give it the saved seeds."""
+        """Initialize PyTorch's base iterator with the checkpoint's seeds, without consuming random numbers."""
         # Hide a stateful sampler from the base class, whose call to iter(sampler) might count as an epoch.
         with samplers.preserve_state(), compact_orders():
             super().__init__(loader if saved.sampler_states is None else cast(TorchLoader, WithoutSampler(loader)))
@@ -204,7 +204,7 @@ class BaseIterator(_BaseDataLoaderIter):
     def _resume(
         self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record, may_be_empty: bool
     ) -> bool:
-        """Resume a saved iteration. Report False if the next epoch must begin instead."""
+        """Resume the epoch in the checkpoint `saved`. Return False if the caller must start a new epoch instead."""
         if saved.iterable:
             return self._resume_iterable(loader, samplers, saved, record)
         # For a map-style Dataset, replay the sampler first, and start workers only if the iteration continues.
@@ -230,7 +230,7 @@ class BaseIterator(_BaseDataLoaderIter):
         return True
 
     def _new_record(self, loader: TorchLoader, samplers: SamplerStack, passes: int, start: Snapshot) -> Record:
-        """Create the Record of an iteration that has not produced any batches yet."""
+        """Create the Record that tracks a new iteration's progress for state_dict."""
         rank, world_size = ranks.rank_and_world_size()
         return Record(
             iterable=isinstance(loader.dataset, IterableDataset),
@@ -248,11 +248,11 @@ class BaseIterator(_BaseDataLoaderIter):
         )
 
     def _has_workers(self) -> bool:
-        """Report whether workers are running. `close` is a weakref.finalize, which is alive until it is called."""
+        """Report whether worker processes are running, that is, whether their finalizer has yet to be called."""
         return isinstance(self._fetcher, WorkerFetcher) and self._fetcher.close.alive
 
     def _start_fetcher(self, loader: TorchLoader, record: Record) -> Fetcher:
-        """Start workers, or a reader in this process, unless persistent workers are running."""
+        """Return the fetcher that loads this iteration's batches, reusing persistent workers if any are running."""
         if isinstance(self._fetcher, WorkerFetcher) and self._has_workers():
             self._fetcher.update_allowed_rows(loader)
             return self._fetcher
@@ -302,7 +302,10 @@ class BaseIterator(_BaseDataLoaderIter):
         )
 
     def _known_epoch_length(self, record: Record) -> int | None:
-        """Return the batches per epoch, or None for a custom sampler, whose len() may be slow or a collective call."""
+        """Return the number of batches per epoch, or None if it is unknown.
+
+        A custom sampler is not asked, because its __len__ may be slow or make a collective call.
+        """
         if has_only_known_samplers(self._samplers, record.world_size):
             with suppress(OverflowError):  # the length of an endless RandomSampler
                 return len(self._samplers.outer)

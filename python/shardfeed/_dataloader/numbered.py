@@ -46,7 +46,7 @@ from .tracking.torch_iterator import TorchIterator, has_threads_as_workers
 
 
 def batches(loader: TorchLoader, position: Position, start: int, count: int | None, seed: int) -> Loop:
-    """Return `count` batches from number `start` on. If count is None, they are endless."""
+    """Implement DataLoader.batches: yield `count` batches (unlimited if None), beginning with batch `start`."""
     _check_loader(loader, position)
     _check_request(loader, position)
     epochs = Epochs(loader._index_sampler, loader.dataset, seed)
@@ -91,7 +91,10 @@ def _check_loader(loader: TorchLoader, position: Position) -> None:
 
 
 def _check_request(loader: TorchLoader, position: Position) -> None:
-    """Check what can change between two batches."""
+    """Raise an error if batches() cannot continue, because a state was loaded or the calling thread is unsafe.
+
+    Either condition can arise between two batches, so this check runs before each one.
+    """
     if position.has_loaded():
         raise Refusal.PENDING_POSITION.error()
     if loader.num_workers == 0 and not owns_generators():
@@ -99,7 +102,7 @@ def _check_request(loader: TorchLoader, position: Position) -> None:
 
 
 def _index_batches(sampler: Any, epoch: int) -> Iterator[Index]:
-    """Return a sampler's batches of indices. The order of a large dataset is stored compactly."""
+    """Return an iterator over the sampler's index batches, using compact arrays if the dataset is large."""
     with compact_orders():
         indices = remaining_items(iter(sampler))
     if not has_many_rows(SamplerStack(sampler)):
@@ -115,7 +118,7 @@ def _next_compact_batch(indices: Iterator[Index]) -> Index:
 def _fetch(
     loader: TorchLoader, position: Position, tasks: Iterator[BatchTask], seed: int, before_delivery: Callable[[], None]
 ) -> Generator[Collated, None, None]:
-    """Start the workers, if any, and yield the batch of each task."""
+    """Start the loader's workers, if any, and yield one batch per task."""
     times = position.times
     times.runs_code = True
     position.save_check.note_numbered_batches()
@@ -172,7 +175,7 @@ def _can_pin_memory(loader: TorchLoader) -> bool:
 
 @dataclass
 class _Counts:
-    """The IterationCounts of a _NumberedIteration."""
+    """The progress counters that a fetcher reads during DataLoader.batches."""
 
     drawn: int = 0
     iterable: bool = False

@@ -38,7 +38,7 @@ class AutoWorkers(int):
 
 
 def wants_torch_seeds() -> bool:
-    """Report whether SHARDFEED_SEEDS asks for PyTorch's seeds."""
+    """Report whether the SHARDFEED_SEEDS environment variable selects PyTorch's seeding."""
     choice = os.environ.get("SHARDFEED_SEEDS", "")
     if choice not in ("", "shardfeed", "pytorch"):
         raise ValueError(f"SHARDFEED_SEEDS must be 'pytorch' or 'shardfeed' (the default), but got {choice!r}.")
@@ -46,7 +46,7 @@ def wants_torch_seeds() -> bool:
 
 
 def _why_not_auto(loader: TorchLoader) -> str:
-    """Return why a loader needs a fixed number of workers, or return ""."""
+    """Return the reason that `loader` cannot use num_workers="auto", or "" if it can."""
     if isinstance(loader.dataset, IterableDataset):
         return "the batches of an IterableDataset depend on the number of workers"
     if wants_torch_seeds():
@@ -64,7 +64,7 @@ def check(loader: TorchLoader) -> None:
 
 
 def _why_not_remote(loader: TorchLoader, executor: Executor) -> str:
-    """Return why a loader needs local workers, or return ""."""
+    """Return the reason that `loader` cannot run its workers on `executor`, or "" if it can."""
     from .remote.executor import why_unusable
 
     if isinstance(loader.num_workers, AutoWorkers):
@@ -141,7 +141,7 @@ def pacer_settings(loader: TorchLoader, samplers: SamplerStack, position: Positi
 
 
 def _may_prefetch_grow(workers: int, prefetch_factor: int) -> bool:
-    """Report whether the prefetch depth may grow, which it may if the program has not set prefetch_factor."""
+    """Report whether the prefetch depth may grow automatically, that is, whether prefetch_factor was left unset."""
     if isinstance(workers, AutoWorkers):
         return workers.grows
     return prefetch_factor == 2  # PyTorch replaces an unset prefetch_factor with 2
@@ -149,7 +149,7 @@ def _may_prefetch_grow(workers: int, prefetch_factor: int) -> bool:
 
 @functools.cache
 def _warn_auto_needs_workers() -> None:
-    """Warn once per process, which the cache decorator ensures."""
+    """Warn, once per process, that --workers=auto has no effect with num_workers=0."""
     warn(
         "--workers=auto has no effect on a DataLoader with num_workers=0. Set num_workers to at least 1 (for the "
         "Hugging Face Trainer, set dataloader_num_workers=1)."
@@ -157,7 +157,7 @@ def _warn_auto_needs_workers() -> None:
 
 
 def advice_setup(loader: TorchLoader, settings: Settings) -> Setup:
-    """Return the facts and suggestions from which stats() builds its advice."""
+    """Describe the loader's configuration, so that stats() can offer tuning advice that applies to it."""
     needs_fixed_workers = bool(_why_not_auto(loader))
     # for_gaps is the advice for stalls between epochs, and for_waiting the advice for workers that are blocked on I/O.
     for_gaps = "make epochs longer" if needs_fixed_workers else "use shardfeed.Loader with overlap_epochs=True"
@@ -177,7 +177,7 @@ def advice_setup(loader: TorchLoader, settings: Settings) -> Setup:
 
 
 def _cores() -> float:
-    """Return this rank's share of the CPU cores. Request.cores in the Go package feed uses the same formula."""
+    """Return the number of CPU cores available to this rank. Keep in sync with feed.Request.cores in Go."""
     ranks_on_machine = local_ranks()
     cores = len(os.sched_getaffinity(0)) if is_linux() else os.cpu_count() or 1
     gomaxprocs = os.environ.get("GOMAXPROCS", "")

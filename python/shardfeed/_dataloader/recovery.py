@@ -23,7 +23,7 @@ from .tracking.torch_iterator import has_threads_as_workers
 
 
 def set_options(loader: TorchLoader, position: Position, restart_workers: bool | None, skip_bad: int) -> None:
-    """Store the two arguments. Raise ValueError if the loader cannot use them."""
+    """Validate and store restart_workers and skip_bad. Raise ValueError if `loader` does not support them."""
     if restart_workers not in (None, False, True):
         raise TypeError(f"restart_workers must be True or False, but got {restart_workers!r}.")
     restart_workers = None if restart_workers is None else bool(restart_workers)
@@ -32,7 +32,7 @@ def set_options(loader: TorchLoader, position: Position, restart_workers: bool |
 
 
 def recovery_settings(loader: TorchLoader, position: Position) -> Recovery:
-    """Return the settings for new readers. Warn if SHARDFEED_RESTART_WORKERS is set, but cannot apply."""
+    """Return the loader's error recovery settings. Warn if SHARDFEED_RESTART_WORKERS has to be ignored."""
     _check_options(loader, position)  # the program may have changed the loader's attributes
     restart_workers, skip_bad = position.recovery_options
     recovery = Recovery(skip_bad=skip_bad, allowed_rows=allowed_rows(loader) if skip_bad else AllowedRows())
@@ -64,7 +64,7 @@ def _check_options(loader: TorchLoader, position: Position) -> None:
 
 
 def _why_no_restarts(loader: TorchLoader, position: Position) -> str:
-    """Return why a new worker could not take over from one that has failed, or return ""."""
+    """Return the reason that `loader` cannot restart failed workers, or "" if it can."""
     if isinstance(loader.dataset, IterableDataset):
         return "the position of an IterableDataset is lost with its worker"
     for dataset in nested_datasets(loader.dataset):
@@ -80,7 +80,7 @@ def _why_no_restarts(loader: TorchLoader, position: Position) -> str:
 
 
 def _why_no_skipping(loader: TorchLoader, position: Position) -> str:
-    """Return why a loader cannot replace bad rows, or return ""."""
+    """Return the reason that `loader` cannot skip unreadable rows, or "" if it can."""
     if isinstance(loader.dataset, IterableDataset):
         return "an IterableDataset has no indices from which to choose a replacement"
     if loader.batch_sampler is None:
@@ -89,7 +89,10 @@ def _why_no_skipping(loader: TorchLoader, position: Position) -> str:
 
 
 def _why_torch_iterator(loader: TorchLoader, position: Position) -> str:
-    """Return why the loader falls back to PyTorch's iterator, which supports neither option, or return ""."""
+    """Return the reason that `loader` falls back to PyTorch's iterator, or "" if it does not.
+
+    That iterator supports neither restart_workers nor skip_bad.
+    """
     if has_threads_as_workers(loader):
         return "the multiprocessing_context does not start real processes"
     return "the program has patched PyTorch's iterator" if position.is_untracked else ""

@@ -20,7 +20,7 @@ from ..state.allowed_rows import AllowedRows
 
 
 def choose_control_row(task: BatchTask, allowed: AllowedRows) -> Index | None:
-    """Return one of the sampler's rows that is far from the task's suspect and fatal rows, or None if none is left."""
+    """Return a row to read as a storage health check, far from rows that crashed or hung, or None if none is left."""
     failed_keys = set(map(row_key, task.suspect_rows + task.fatal_rows))
     batch = list(task.indices)
     has_integer_rows = all(isinstance(key, int) for key in failed_keys)
@@ -38,7 +38,7 @@ def choose_control_row(task: BatchTask, allowed: AllowedRows) -> Index | None:
 
 
 def _distant_position(failed: set[int], count: int) -> int | None:
-    """Return a position near the middle of the widest gap between failed positions, which wrap around at count."""
+    """Return an index near the middle of the widest gap between `failed` indices (modulo `count`), or None."""
     if not failed:
         return None
     starts = sorted(failed)

@@ -65,16 +65,16 @@ class MainProcessFetcher:
         self._task: ReaderTask = None  # kept until it is done, so that it isn't lost if Ctrl-C interrupts it
 
     def run_on_each_worker(self, tasks: Sequence[ReaderTask]) -> list[Result]:
-        """Run one task per copy of the Dataset. Without workers, there is only one copy."""
+        """Run `tasks` in the main process, which acts as the only worker, and return their results."""
         return [self._reader(task) for task in tasks]
 
     def begin(self, iteration: Iteration) -> None:
-        """Take the tasks of an iteration from now on."""
+        """Start fetching batches for `iteration`."""
         self._iteration = iteration
         self._task = None
 
     def next(self) -> Result | None:
-        """Return the next batch or error, or None at the end."""
+        """Load the next batch and return it, or its error, as a Result. Return None at the end of the epoch."""
         if not self._iteration.accepts_tasks(0):
             return None
         self._task = self._task or self._iteration.next_task()
@@ -90,13 +90,13 @@ class MainProcessFetcher:
         return result if should_deliver else None  # nothing to deliver means that the data has ended
 
     def unpack(self, result: Result) -> Collated:
-        """Return the batch of a result, or raise its error."""
+        """Return the batch in `result`, pinned if requested. Raise the error if loading failed."""
         if result.failure is not None:
             raise self.to_exception(result.failure, 0)
         return pin(result.batch) if self._pin_memory else result.batch
 
     def to_exception(self, failure: Failure, worker: int) -> BaseException:
-        """Return the exception that PyTorch would raise. A note names the rows, and leaves str(error) unchanged."""
+        """Return the original exception, as PyTorch would raise it, with the failing rows attached by add_note."""
         notes = getattr(failure.error, "__notes__", [])
         if self._has_indices and failure.note() not in notes:
             with suppress(AttributeError):  # notes require Python 3.11, and an exception may be immutable
@@ -121,7 +121,7 @@ Fetcher = Union[MainProcessFetcher, WorkerFetcher]
 def new_fetcher(
     loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, warning: ThreadWarning | None, position: Position
 ) -> Fetcher:
-    """Start a loader's workers, or a reader in this process. `warning` is as in MainProcessFetcher."""
+    """Create the fetcher that loads batches for `loader`: in the main process, or in local or remote workers."""
     pacer = position.times.pacer
     if loader.num_workers == 0:
         return MainProcessFetcher(spec, pin_memory, warning, position.lifetime, pacer)
@@ -134,7 +134,7 @@ def new_fetcher(
 
 
 def _stop_engine_on_close(lifetime: Lifetime) -> None:
-    """Arrange for closing the loader to stop the Go process that _release_reader has kept."""
+    """Register a callback that stops the idle Go image-processing subprocess when the loader is closed."""
     process_owner = lifetime  # end_idle finds the process by the owner that was passed to Engine.leave_idle
     lifetime.own(process_owner, release=end_idle)
 

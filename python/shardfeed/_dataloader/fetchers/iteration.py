@@ -24,13 +24,13 @@ class Iteration(Protocol):
 
     @property
     def record(self) -> IterationCounts:
-        """How far the iteration has come."""
+        """The iteration's progress counters."""
 
     def accepts_tasks(self, worker: int) -> bool:
-        """Report whether a worker still accepts tasks. It stops when its IterableDataset is exhausted."""
+        """Report whether `worker` can load more batches. This is False once its IterableDataset is exhausted."""
 
     def next_task(self) -> ReaderTask:
         """Return the next task, or None at the end."""
 
     def record_result(self, task: ReaderTask, worker: int, result: Result) -> bool:
-        """Record a task's result, and report whether it is a batch or error to deliver to the training loop."""
+        """Record a task's result, and report whether it should be delivered to the training loop."""

@@ -11,7 +11,11 @@ from .worker_fetcher import WorkerFetcher
 
 
 def remote_fetcher(loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, position: Position) -> WorkerFetcher:
-    """Start the relay. With SHARDFEED_EXECUTOR, start local workers instead if the Dataset cannot be pickled."""
+    """Return a fetcher that loads batches on a Dask cluster.
+
+    If the Dataset cannot be pickled, raise TypeError, or fall back to local workers if the cluster was selected only by
+    SHARDFEED_EXECUTOR.
+    """
     pacer = position.times.pacer
     pool = None
     try:

@@ -48,7 +48,7 @@ RESTARTABLE_EXITS = _CRASHES | _MACHINE_FAILURES  # other exits, such as sys.exi
 
 
 class RestartingPool(Pool):
-    """A Pool for BatchTasks. Its timeout limits the wait for one row, instead of a whole batch."""
+    """A worker pool that restarts crashed or hung workers. Its timeout applies to each row, not to a whole batch."""
 
     def __init__(self, timeout: float, times: Times, diagnostics: Diagnostics, recovery: Recovery) -> None:
         super().__init__(timeout=0, pacer=times.pacer, diagnostics=diagnostics)
@@ -90,7 +90,7 @@ class RestartingPool(Pool):
                 return  # the restart took time, so the other workers need a new sample
 
     def _restart(self, worker: Worker, problem: str) -> None:
-        """Replace a worker, and send its unfinished tasks again under the same tickets."""
+        """Replace a failed worker, resubmit its unfinished tasks, and issue a warning that includes `problem`."""
         # A worker may die while it holds the shared queue's baton, or a task that it has not published yet. The queue
         # must then be reset, which requires stopping all workers.
         has_shared_queue = self._group.queue_sender is not None
@@ -136,7 +136,7 @@ class RestartingPool(Pool):
         raise RuntimeError(f"{problem} At least {_MAX_FAILURES} workers have failed on {batch}.{advice}")
 
     def _record_row_failure(self, worker: Worker, activity: Activity) -> None:
-        """Make the row that a worker was loading a suspect, or make a suspect fatal. Count the failure."""
+        """Attribute a crash or hang to the row that `worker` was loading. A row that fails twice may be replaced."""
         assert worker.status is not None
         ticket = activity.ticket
         task = cast(BatchTask, self._tasks[ticket])
@@ -173,7 +173,7 @@ class RestartingPool(Pool):
 
 
 def _why_not_row_failure(worker: Worker, activity: Activity) -> str:
-    """Return why a worker's failure cannot be attributed to one row, or return ""."""
+    """Return the reason that a worker's failure cannot be attributed to a single row, or "" if it can."""
     if worker.process.exitcode in _MACHINE_FAILURES:
         return "SIGKILL and SIGBUS indicate a problem with memory or storage"
     if worker.status is not None and worker.status[READS_AHEAD]:

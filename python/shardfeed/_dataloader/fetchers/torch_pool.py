@@ -59,7 +59,7 @@ class TorchPool:
         return list(self._iterator._workers)
 
     def submit(self, task: ReaderTask, number: int) -> int:
-        """Send a task to worker `number`, and return its ticket."""
+        """Send `task` to the worker with the given number, and return a ticket that identifies the result."""
         while True:
             ticket = next(self._tickets)
             is_turn = ticket % self._num_workers == number
@@ -70,7 +70,7 @@ class TorchPool:
                 return ticket
 
     def wait(self, tickets: Collection[int]) -> bool:
-        """Wait until one of the tickets has a result. With no tickets, return at once."""
+        """Block until one of the tasks identified by `tickets` has finished. Return at once if there are none."""
         while tickets and self._results.keys().isdisjoint(tickets):
             self._receive()
         return True  # Pool returns False on a timeout, but here PyTorch raises an error
@@ -80,14 +80,14 @@ class TorchPool:
         return f"Worker {ticket % self._num_workers} is not responding."
 
     def deliver(self, ticket: int) -> int:
-        """Return the worker that ran a task."""
+        """Return the ID of the worker that ran the task identified by `ticket`."""
         return ticket % self._num_workers
 
     def return_loans(self) -> None:
-        """Do nothing. Pool returns batch buffers to its workers here, but PyTorch frees each batch's memory itself."""
+        """Do nothing. PyTorch frees each batch's memory itself, so there are no buffers to return to the workers."""
 
     def take(self, ticket: int) -> Any:
-        """Remove and return a ticket's result, or None if it has not arrived."""
+        """Remove and return the result of the task identified by `ticket`, or None if it has not arrived."""
         return self._results.pop(ticket, None)
 
     def forget(self, tickets: Iterable[int], cancel: bool) -> None:
@@ -105,7 +105,7 @@ class TorchPool:
         """Do nothing, since a wait inside PyTorch cannot be interrupted."""
 
     def _receive(self) -> None:
-        """Wait for the next answer and store it. Report the wait and the worker's time to the pacer, for stats()."""
+        """Wait for the next result from a worker, store it, and record the wait and load times for stats()."""
         began = perf_counter()
         ticket, answer, cost = next(self._iterator)
         self._pacer.latest.blocked += perf_counter() - began
@@ -147,7 +147,7 @@ class _TaskDataset(torch.utils.data.Dataset[Any]):
         return ticket, answer, stopwatch.stop()
 
     def _start(self) -> Callable[[ReaderTask], Result]:
-        """Set up this worker, and return the function that runs its tasks. If setup fails, all tasks get that error."""
+        """Initialize this worker and return its task handler. If that fails, the handler always returns the error."""
         info = get_worker_info()
         assert info is not None
         try:

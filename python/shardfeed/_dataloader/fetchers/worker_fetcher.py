@@ -93,13 +93,13 @@ class WorkerFetcher:
         return self._processes
 
     def update_allowed_rows(self, loader: TorchLoader) -> None:
-        """Send the sampler's rows with each task, if they have changed since these persistent workers started."""
+        """Refresh the rows that may replace unreadable ones, in case the sampler changed since workers started."""
         if self._recovery.skip_bad:
             allowed = allowed_rows(loader)
             self._changed_allowed_rows = None if allowed == self._recovery.allowed_rows else allowed
 
     def run_on_each_worker(self, tasks: Sequence[ReaderTask]) -> list[Result]:
-        """Give each worker a task, and wait for all."""
+        """Run tasks[i] on worker i, and return the results once all workers have finished."""
         self._discard_tasks()
         tickets = [self._pool.submit(task, worker) for worker, task in enumerate(tasks)]
         results = []
@@ -110,7 +110,7 @@ class WorkerFetcher:
         return results
 
     def begin(self, iteration: Iteration) -> None:
-        """Give the workers the first tasks of an iteration."""
+        """Discard any outstanding tasks, and start prefetching batches for `iteration`."""
         self._discard_tasks()
         self._iteration = iteration
         self._turn = iteration.record.progress.turn  # a resumed iteration continues the saved round-robin order
@@ -119,7 +119,7 @@ class WorkerFetcher:
             self._submit()
 
     def next(self) -> Result | None:
-        """Return the next batch or error, or None at the end."""
+        """Wait for the next batch and return it, or its error, as a Result. Return None at the end of the epoch."""
         while self._in_flight:
             ticket = self._next_ticket()
             task, assigned_worker = self._in_flight.pop(ticket)
@@ -138,7 +138,7 @@ class WorkerFetcher:
         return None
 
     def unpack(self, result: Result) -> Collated:
-        """Return the batch of the last result, or raise its error."""
+        """Return the batch in `result`, which must be the latest from next(). Raise the error if loading failed."""
         if result.failure is not None:
             raise self.to_exception(result.failure, self._last_worker)
         if self._pinning is None:
@@ -151,7 +151,7 @@ class WorkerFetcher:
         return result.batch.result()
 
     def to_exception(self, failure: Failure, worker: int) -> BaseException:
-        """Return the exception that PyTorch would raise, or one of the same class if that would hide the message."""
+        """Wrap a worker's error for re-raising as PyTorch does, making sure that its message is not lost."""
         wrapper = ExceptionWrapper((type(failure.error), failure.error, None), f"in DataLoader worker process {worker}")  # type: ignore[no-untyped-call]
         # Errors raised by shardfeed itself have no traceback.
         trace = failure.trace or f"{type(failure.error).__name__}: {message_of(failure.error)}\n"
@@ -174,7 +174,7 @@ class WorkerFetcher:
         self._pool.wake()
 
     def abort(self) -> None:
-        """End the workers without waiting for long tasks, and free their results."""
+        """Stop the workers without waiting for slow tasks, and discard their results."""
         self._pool.abort()
         self.close()
         self._processes = []
@@ -196,7 +196,7 @@ class WorkerFetcher:
         self._turn = worker + 1
 
     def _next_task(self) -> ReaderTask:
-        """Return the iteration's next task, or None. Its indices are a copy, so that a later error can list them."""
+        """Return the next task, or None at the end. Its indices are copied so that error messages can list them."""
         task = self._iteration.next_task()
         if type(task) is not BatchTask:
             return task
@@ -269,7 +269,7 @@ class AutoWorkerFetcher(WorkerFetcher):
         super().__init__(loader, spec, pin_memory, position)
 
     def next(self) -> Result | None:
-        """Add as many workers and tasks as the pacer now allows, and then return the next result."""
+        """Scale up the workers and the prefetch depth if auto-tuning calls for it, and return the next result."""
         assert isinstance(self._pool, Pool)
         self._pool.grow()
         self._submit_queued()
@@ -286,7 +286,7 @@ class AutoWorkerFetcher(WorkerFetcher):
         self._submit_queued()
 
     def _submit_queued(self) -> None:
-        """Move tasks from the queue to the pool, until as many are in flight as the pacer allows."""
+        """Submit queued tasks to the worker pool until the current prefetch limit is reached."""
         while self._queued and len(self._in_flight) < max(1, self._pacer.depth()):
             task = self._queued[0]
             ticket = self._pool.submit(task, 0)
@@ -299,7 +299,7 @@ class AutoWorkerFetcher(WorkerFetcher):
 
 
 def _new_pool(loader: TorchLoader, spec: ReaderSpec, position: Position) -> Pool:
-    """Return a pool for local workers, which has not been started."""
+    """Create a pool for local worker processes, without starting them."""
     # The workers of an IterableDataset may share a file's position on purpose, to divide its rows among them.
     is_iterable = isinstance(spec.dataset, IterableDataset)
     code = [spec.dataset, spec.collate_fn]

@@ -10,7 +10,7 @@ from ..state.record import Bookmark, Mark
 
 
 def has_dataset_state(mark: Mark | None) -> bool:
-    """Report whether a mark contains the Dataset's state_dict from after at least one batch."""
+    """Report whether the saved position `mark` includes a Dataset state_dict taken after at least one batch."""
     if mark is None or mark.bookmark is None:
         return False
     return mid_iteration_state(mark.bookmark) is not None or has_state_after_first_batch(mark)
@@ -25,7 +25,7 @@ def mid_iteration_state(bookmark: Bookmark) -> str | None:
 
 
 def has_state_after_first_batch(mark: Mark) -> bool:
-    """Report whether a mark is after the first batch of an iteration, and has the Dataset's state from there."""
+    """Report whether the position `mark` is exactly one batch into the epoch, and includes the Dataset's state."""
     bookmark = mark.bookmark
     is_after_first_batch = mark.reads == 1 and not mark.ended
     if bookmark is None or not is_after_first_batch:
@@ -37,7 +37,10 @@ def has_state_after_first_batch(mark: Mark) -> bool:
 
 
 def bookmark_first_batch(mark: Mark) -> Mark:
-    """Return the mark with its bookmark moved to just after the first batch. Requires has_state_after_first_batch."""
+    """Return a copy of the position `mark` that resumes after the first batch, instead of re-reading that batch.
+
+    The caller must check has_state_after_first_batch first.
+    """
     assert mark.bookmark is not None
     state_after_first_batch = mark.bookmark.end_state
     moved = mark.bookmark._replace(reads=mark.reads, checksum=mark.checksum, state=state_after_first_batch)

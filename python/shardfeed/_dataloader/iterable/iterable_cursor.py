@@ -62,7 +62,7 @@ class Cursor:
         self._next_bookmark: Bookmark | None = None  # taken after the last batch; replaces `bookmark` at the next read
 
     def start_at_first_row(self) -> None:
-        """Start at the first row, and make the opening bookmark."""
+        """Call iter(dataset), first saving the state that is needed to restart the epoch from this point."""
         self.reads = self.checksum = 0
         # Without workers, this is the program's own Dataset, which a later resume may have to rewind to this state.
         state = None if self._context.workers else self.state.save_for_rewind()
@@ -71,7 +71,7 @@ class Cursor:
         self.used_rng = self.samplers.snapshot().rng_changed_since(self.bookmark.opening)
 
     def read(self, task: ReadTask) -> tuple[Collated, Failure | None]:
-        """Return the next batch, or the error in its place. Raise StopIteration at the end."""
+        """Return (batch, None) for the next batch, or (None, failure) on error. Raise StopIteration at the end."""
         assert self.bookmark is not None
         rngs_before_first_batch = None
         if self.reads == 0:  # the training loop may have used the RNGs since iter(dataset)
@@ -104,7 +104,7 @@ class Cursor:
         return batch, failure
 
     def prepare_next_bookmark(self, has_failed: bool) -> None:
-        """Save the Dataset's state after a batch, for use as the next bookmark."""
+        """Save the Dataset's state after a batch, as the next point from which reading can be resumed."""
         assert self.bookmark is not None
         if not self.state.is_usable:
             return
@@ -134,7 +134,7 @@ class Cursor:
             self.bookmark = self.bookmark._replace(end_state=state)
 
     def mark_exhausted(self) -> None:
-        """Note that the Dataset is exhausted, and bookmark the state that it carries into its next iteration."""
+        """Mark the Dataset as exhausted, and save the state that it carries into the next epoch."""
         assert self.bookmark is not None
         self.ended = True
         if self.state.is_usable:
@@ -143,11 +143,11 @@ class Cursor:
             self.bookmark = Bookmark(self.reads, self.checksum, self.samplers.snapshot(), at_end=True)
 
     def is_at(self, mark: Mark) -> bool:
-        """Report whether the batches read so far are those that a mark describes."""
+        """Report whether the count and checksum of the batches read so far match the saved position `mark`."""
         return self.reads == mark.reads and matches(mark.checksum, self.checksum)
 
     def replay(self, mark: Mark, task: ReadTask) -> None:
-        """Restore a mark's bookmark, and read forward to the mark."""
+        """Seek to the saved position `mark` by restoring an earlier state and re-reading the batches in between."""
         assert mark.bookmark is not None
         self._replay_once(mark, task, reloads_dataset=False)
         if self.is_at(mark):
@@ -164,7 +164,7 @@ class Cursor:
             self._replay_once(mark, task, reloads_dataset=False)
 
     def _replay_once(self, mark: Mark, task: ReadTask, reloads_dataset: bool) -> None:
-        """Make one attempt at a replay. With `reloads_dataset`, load the state again after iter(dataset)."""
+        """Try once to seek to the position `mark`. With `reloads_dataset`, reload the state after iter(dataset)."""
         bookmark = self.bookmark = mark.bookmark
         assert bookmark is not None
         self.reads = bookmark.reads
@@ -203,7 +203,7 @@ class Cursor:
         self.ended = True
 
     def _create_iterator(self, state: str | None = None, reloads_dataset: bool = False) -> None:
-        """Call iter(dataset), and load the iterator's part of `state`, and optionally the Dataset's part again."""
+        """Call iter(dataset) and restore the iterator from `state`. With `reloads_dataset`, also the Dataset."""
         spec = self._spec
         self.ended = False
         self._next_bookmark = None
@@ -217,5 +217,5 @@ class Cursor:
 
 
 def _global_rngs() -> Snapshot:
-    """Return a snapshot of only the global RNGs. In mid-iteration, the Dataset's own RNGs are part of its state."""
+    """Return a snapshot of only the global RNGs. The Dataset's state_dict is expected to cover its own RNGs."""
     return Snapshot(get_states(), own=[], epoch=None)

@@ -65,7 +65,7 @@ class IterableIteration:
         record.previous = self._no_marks
 
     def begin(self, fetcher: Fetcher, last: Record | None, saved: Record | None) -> None:
-        """Start all copies at their first row.
+        """Start every worker's copy of the Dataset at its first row.
 
         A Dataset may carry state over from the preceding iteration. Normally that is `last`, which this loader ran
         itself, so the copies already have the state. After load_state_dict, it is `saved`, the finished iteration in
@@ -85,22 +85,22 @@ class IterableIteration:
         fetcher.begin(self)
 
     def _keep_previous_positions(self, finished: Record | None) -> None:
-        """Keep the Dataset's states from a finished iteration, in case the new iteration is saved and resumed."""
+        """Keep each worker's final Dataset state from the previous epoch, for inclusion in later checkpoints."""
         if finished is not None and self._has_same_workers(finished):
             self.record.previous = tuple(mark if has_dataset_state(mark) else None for mark in finished.progress.marks)
 
     def _marks_to_restore(self, saved: Record | None) -> Sequence[Mark | None]:
-        """Return the checkpoint's mark for each copy, or None for a copy that will not be restored."""
+        """Return each worker's position from the checkpoint, with None for workers that cannot be restored."""
         if saved is None or not self._has_same_workers(saved):
             return self._no_marks
         return [mark if _is_restorable(mark) else None for mark in saved.progress.marks]
 
     def _has_same_workers(self, other: Record) -> bool:
-        """Report whether another iteration ran on the same rank, with the same number of copies of the Dataset."""
+        """Report whether the iteration `other` had the same rank and worker count (treating 0 workers as 1)."""
         return other.rank == self.record.rank and len(other.progress.marks) == len(self._no_marks)
 
     def resume(self, fetcher: Fetcher, saved: Record) -> None:
-        """Restore each copy to its saved mark. Raise ValueError if its batches do not match the saved run.
+        """Restore each worker to its saved position. Raise ValueError if its batches do not match the saved run.
 
         A copy may report a ResumeProblem. WRONG means that loading its state_dict led to the wrong batch, so it gets a
         second attempt. The other problems mean that its position could not be verified, and cause only a warning.
@@ -136,7 +136,7 @@ class IterableIteration:
         fetcher.begin(self)
 
     def _resume_tasks(self, saved: Record) -> list[BeginTask]:
-        """Return a task for each copy, with its final mark from the preceding iteration and the mark to resume from."""
+        """Return one task per worker that restores the worker's Dataset to its position in the checkpoint."""
         assert saved.now is not None
         begin = BeginTask(self._read_task, self.record.shared_seed)
         if not saved.workers:
@@ -147,7 +147,7 @@ class IterableIteration:
         return [begin._replace(previous=previous, mark=mark) for previous, mark in marks]
 
     def _skip_batches(self, fetcher: Fetcher, count: int) -> None:
-        """Start all copies at their first row, and discard `count` batches."""
+        """Start every worker at the beginning of the Dataset, and discard the first `count` batches."""
         tasks = [BeginTask(self._read_task, self.record.shared_seed) for _ in self._no_marks]
         self._run_on_each_worker(fetcher, tasks, raises=True)
         fetcher.begin(self)
@@ -169,7 +169,7 @@ class IterableIteration:
         # Every copy gets a task, but those that have already reached their marks do not read again.
         retries = [task._replace(from_start=True) if task.mark else task for task in tasks]
         problems = self._run_on_each_worker(fetcher, retries, raises=True)
-        # The user needs only one warning. A long replay got it above, and resume() gives one for UNCHECKED.
+        # The user needs only one warning. A long replay got it above, and resume() issues one for UNCHECKED.
         is_warned_elsewhere = is_long or ResumeProblem.UNCHECKED in problems
         # A Dataset that uses random numbers often just leaves its shuffle out of its state, which needs no warning.
         uses_random_numbers = all(mark.drew for mark in missed_marks)  # "drew" as in "drew random numbers"
@@ -183,13 +183,13 @@ class IterableIteration:
         return mark is None or not mark.ended
 
     def next_task(self) -> ReadTask | None:
-        """Return the task of reading the next batch, or None if a patched _next_index has ended the iteration."""
+        """Return a request for the next batch, or None if a framework's patched _next_index has ended the epoch."""
         if self._indices is not None and next(self._indices, _END) is _END:
             return None
         return self._read_task
 
     def record_result(self, task: BeginTask | ReadTask, worker: int, result: Result) -> bool:
-        """Record the worker's new mark, and report whether the result should be delivered to the training loop."""
+        """Update the worker's position, and report whether `result` should be delivered to the training loop."""
         # `turn` is the worker whose batch comes next. `early` is for map-style Datasets, and stays unchanged.
         given, early, turn, marks = self.record.progress
         last = marks[worker]
@@ -207,7 +207,7 @@ class IterableIteration:
         return should_deliver
 
     def _run_on_each_worker(self, fetcher: Fetcher, tasks: list[BeginTask], raises: bool) -> list[ResumeProblem | None]:
-        """Run one task per copy, store the new marks in the record, and return the problem that each copy reports.
+        """Run one task per worker, record the new positions, and return the problem that each worker reports.
 
         If `raises` is set, raise any error.
         """
@@ -231,11 +231,11 @@ def _warn_slow_resume(batches: int) -> None:
 
 
 def can_restore_workers(saved: Record, record: Record) -> bool:
-    """Report whether new workers can be restored to the state of the persistent workers after a saved iteration."""
+    """Report whether the checkpoint `saved` can restore every persistent worker's Dataset for the next epoch."""
     same_workers = saved.rank == record.rank and saved.workers == record.workers
     return same_workers and all(map(_is_restorable, saved.progress.marks))
 
 
 def _is_restorable(mark: Mark | None) -> bool:
-    """Report whether a mark is enough to restore the state that a Dataset carries into its next iteration."""
+    """Report whether the saved position `mark` can restore the state that a Dataset carries into its next epoch."""
     return mark is not None and (mark.ended or has_dataset_state(mark))

@@ -33,7 +33,7 @@ from .iterable_tasks import BeginTask, ReadTask, ResumeProblem
 
 
 class IterableReader:
-    """Turns each BeginTask or ReadTask into a Result."""
+    """Loads batches from one copy of an IterableDataset, returning one Result for each task."""
 
     def __init__(self, spec: ReaderSpec, context: WorkerContext, generators: GeneratorWatch | None) -> None:
         self._context = context
@@ -64,10 +64,10 @@ class IterableReader:
         return self._pending.popleft() if self._pending else self._run_task(task)
 
     def search_for_random_batch(self) -> None:
-        """Do nothing, because an IterableDataset gets PyTorch's seeds and so needs no seed warnings."""
+        """Do nothing. An IterableDataset is seeded exactly as in PyTorch, so there is nothing to warn about."""
 
     def _run_task(self, task: ReadTask) -> Result:
-        """Read the next batch, and return it with the new mark. At the end of the data, return only the mark."""
+        """Return the next batch and the Dataset's new position, or only the position if the data has run out."""
         if self._cursor.ended:
             # Ignore prefetch tasks after the end. A Dataset that has rewound itself would repeat its rows.
             return Result(mark=self._mark_to_send())
@@ -86,7 +86,7 @@ class IterableReader:
         return Result(batch, failure, seconds, mark=mark, native=self._recorder.report(), read_ahead=read_ahead_report)
 
     def _begin_from_any_thread(self, task: BeginTask) -> Result:
-        """Call _begin. Normally only the main thread may set the global RNGs, so another thread must borrow them."""
+        """Start or resume an iteration, temporarily taking over the global RNGs from the main thread if needed."""
         # task.mark is where to resume, and task.previous is where the previous iteration ended.
         dataset_uses_rng = any(mark is not None and mark.drew for mark in (task.previous, task.mark))
         must_borrow = dataset_uses_rng and not owns_generators()
@@ -149,7 +149,7 @@ class IterableReader:
         return result
 
     def _mark_to_send(self) -> Mark:
-        """Return the position to send to the main process. Each bookmark is included only once."""
+        """Return the current position for the main process, omitting any saved state that was already sent."""
         cursor = self._cursor
         new_bookmark = None if cursor.bookmark is self._sent_bookmark else cursor.bookmark
         self._sent_bookmark = cursor.bookmark

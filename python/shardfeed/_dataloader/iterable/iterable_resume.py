@@ -43,7 +43,7 @@ class _Outcome(NamedTuple):
 
 
 class Resumer:
-    """Moves a Cursor to a saved mark."""
+    """Restores an IterableDataset to a saved position, and verifies the result."""
 
     def __init__(self, spec: ReaderSpec, context: WorkerContext, cursor: Cursor) -> None:
         self._spec = spec
@@ -69,7 +69,7 @@ class Resumer:
         return self._resume_from_state(mark, task.read, initial_state)
 
     def _resume_from_state(self, mark: Mark, read_task: ReadTask, initial_state: str | None) -> ResumeProblem | None:
-        """Load the state_dict in the mark's bookmark, and verify the batches after it. This is the usual case."""
+        """Resume in the usual way: load the Dataset's saved state_dict, then re-read up to `mark` to verify it."""
         self._state_before_load = initial_state or self._state.save_before_iter()
         if self._try_replay(mark, read_task):
             return _REACHED
@@ -81,7 +81,7 @@ class Resumer:
         return self._diagnose_mismatch(mark, read_task)
 
     def _diagnose_mismatch(self, mark: Mark, read_task: ReadTask) -> ResumeProblem | None:
-        """Replay again, to distinguish a wrong state from nondeterministic batches, such as ones with timestamps."""
+        """Retry a failed resume, to tell an incorrect state_dict from nondeterministic data such as timestamps."""
         first_checksum = self._cursor.checksum
         first_state = self._state.save()
         if self._try_replay(mark, read_task):
@@ -99,7 +99,7 @@ class Resumer:
     def _resume_from_epoch_start(
         self, mark: Mark, read_task: ReadTask, start_state: str | None
     ) -> ResumeProblem | None:
-        """Move to a mark whose bookmark is the opening. `start_state` is the Dataset's state at that point.
+        """Re-read from the start of the epoch up to `mark`. `start_state` is the Dataset's state at that start.
 
         Usually the Dataset is new, and one replay reaches the mark. We then avoid loading `start_state`, which may be
         stale, since many Datasets reset their state only in __iter__. But without workers, a program may load an
@@ -123,7 +123,7 @@ class Resumer:
         return _GAVE_UP
 
     def _has_advanced_from(self, start_state: str) -> bool:
-        """Report whether this process has already read from the Dataset, and changed its state by doing so."""
+        """Report whether this process has read from the Dataset, and its state now differs from `start_state`."""
         return self._state.was_read() and start_state != self._state.save_for_rewind()
 
     def _try_replay_or_rewind(self, mark: Mark, read_task: ReadTask, start_state: str) -> bool:
@@ -140,7 +140,7 @@ class Resumer:
         """Rewind the Dataset to a mark before the first batch. Return UNKNOWN_START if that is unreliable.
 
         Such a mark has no checksum to verify. Instead, read the first batch several times, with and without loading the
-        opening state, and check that the result is reproducible.
+        start state, and check that the result is reproducible.
         """
 
         def read_first_batch() -> _Outcome | None:
@@ -186,7 +186,7 @@ class Resumer:
         return ResumeProblem.UNCHECKED
 
     def _try_replay(self, mark: Mark, read_task: ReadTask) -> bool:
-        """Replay, and report whether that reached the mark."""
+        """Re-read the Dataset up to the saved position `mark`, and report whether the batches match the saved run."""
         self._cursor.replay(mark, read_task)
         return self._cursor.is_at(mark)
 
@@ -194,13 +194,13 @@ class Resumer:
         return _Outcome(self._cursor.reads, self._cursor.last_batch_checksum, self._state.save())
 
     def prepare_dataset(self, task: BeginTask) -> None:
-        """Do what precedes iter(dataset): restore what the previous iteration left behind, and seed a DataPipe."""
+        """Prepare for iter(dataset): restore any state from the previous epoch, and seed a DataPipe."""
         if task.previous is not None:
             self._restore_previous_iteration(task.previous, task.read)
         self._spec.seed_datapipe(task.shared_seed)
 
     def _restore_previous_iteration(self, mark: Mark, read_task: ReadTask) -> None:
-        """Bring the Dataset, and a worker's generators, to where an earlier iteration left them."""
+        """Restore the Dataset (and, in a worker, the RNGs) to `mark`, the position where the previous epoch ended."""
         assert mark.bookmark is not None
         samplers = self._cursor.samplers  # gives access to the Dataset's epoch
         program_epoch = samplers.epoch()  # None if the Dataset has no `epoch` attribute
@@ -222,7 +222,7 @@ class Resumer:
         self._state.huggingface.reset_all()
 
     def _reread_last_batch(self, mark: Mark, read_task: ReadTask) -> None:
-        """Read the last batch of an earlier iteration again. Warn if it differs and that iteration stopped early."""
+        """Re-read the previous epoch's last batch. If that epoch stopped early, warn about an unexpected mismatch."""
         self._cursor.replay(bookmark_first_batch(mark) if has_state_after_first_batch(mark) else mark, read_task)
         should_match = not mark.ended and not mark.drew
         if should_match and not self._cursor.is_at(mark):

@@ -21,18 +21,18 @@ UNCHECKED = (
 
 
 class ReadTask(NamedTuple):
-    """The task of reading the next batch."""
+    """A request to read the next batch."""
 
     rows: list[None] | None  # the stand-in indices for PyTorch's fetcher, one per row; None if batch_size is None
     key: str  # the text from which seeds for albumentations are derived
 
     def describe(self) -> str:
-        """Name the task, for an error."""
+        """Return a description of the task for error messages."""
         return "a batch of the IterableDataset"
 
 
 class BeginTask(NamedTuple):
-    """The task of starting or resuming an iteration. It is optional for a new worker that starts at the first row."""
+    """A request to start or resume an iteration. It is optional for a new worker that starts at the first row."""
 
     read: ReadTask  # used to read batches while resuming
     shared_seed: int | None  # PyTorch's seed for DataPipes, which all ranks share
@@ -43,7 +43,7 @@ class BeginTask(NamedTuple):
     from_start: bool = False  # whether to reach the mark by reading all earlier batches, instead of by loading a state
 
     def describe(self) -> str:
-        """Name the task, for an error."""
+        """Return a description of the task for error messages."""
         return "the start of the IterableDataset"
 
 

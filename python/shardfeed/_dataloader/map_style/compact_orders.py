@@ -55,7 +55,7 @@ class _Torch:
 
 
 def _list(items: Any = ()) -> Sequence[Any]:
-    """Replace the built-in list, returning an array for a large range."""
+    """Behave like list(), but return a compact int32 array for a large range."""
     if type(items) is range and LARGE <= items.stop <= _MAX_INT32:
         return array("i", items)
     return list(items)
@@ -63,7 +63,7 @@ def _list(items: Any = ()) -> Sequence[Any]:
 
 @contextmanager
 def compact_orders() -> Iterator[None]:
-    """Make PyTorch's samplers use arrays. Call iter and next on a sampler within this context."""
+    """Return a context in which PyTorch's samplers store their indices in arrays instead of lists, to save memory."""
     if "list" in vars(distributed):  # the replacements are already installed
         yield
         return

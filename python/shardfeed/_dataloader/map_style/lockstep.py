@@ -3,13 +3,12 @@
 To resume, a rank replays its sampler: it runs the saved iteration again, possibly several times. The number of attempts
 can differ between ranks. That would deadlock a sampler that makes a collective call in __iter__, for example to
 broadcast sample weights. The ranks cannot negotiate, because shardfeed makes no collective calls of its own. Instead,
-resume_rules.py assigns a fixed number of calls to each stage of resuming, and a rank that makes fewer adds dummy calls,
-which we call padding.
+resume_rules.py assigns a fixed number of calls to each stage of resuming, and a rank that makes fewer adds dummy calls.
 
-A padding call repeats the start of the saved iteration, so the other ranks receive the same data from this rank as in
+A dummy call repeats the start of the saved iteration, so the other ranks receive the same data from this rank as in
 the saved run. Its result is discarded, and its changes to the samplers are undone (sampler_backup.py).
 
-For example, if a stage allows two calls and this rank makes one, entering the next stage first makes one padding call.
+For example, if a stage allows two calls and this rank makes one, entering the next stage first makes one dummy call.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ _RELOADED = (
 
 
 class Lockstep:
-    """Counts the calls to iter(sampler) while resuming, and pads them if the samplers might use collective calls.
+    """Counts iter(sampler) calls while resuming, and adds dummy calls if the sampler may communicate across ranks.
 
     `saved` is the record from the checkpoint, and `record` describes the new iteration on this rank. saved.start has
     the states of the random number generators from before iter(sampler). saved.first has those from before the first
@@ -50,12 +49,12 @@ class Lockstep:
         self._position = position
         self._saved = saved
         self._outer_sampler: Iterable[Index] = samplers.outer
-        # Padding is needed only with several ranks and a custom sampler.
+        # Dummy calls are needed only with several ranks and a custom sampler.
         self.is_active = record.world_size > 1 and not rank_sharding.has_only_known_samplers(
             samplers, record.world_size
         )
         states = saved.sampler_states
-        # The state_dicts that a padding call loads. A rank may load only the ones that it saved itself.
+        # The state_dicts that a dummy call loads. A rank may load only the ones that it saved itself.
         self._start_states = states.start if states is not None and record.has_same_rank(saved) else []
         self._calls_left: dict[Stage, int] = {}  # the number of calls still to make in each stage
         self._stage = Stage.ORDER  # the first stage
@@ -72,10 +71,10 @@ class Lockstep:
             for stage in _REPLAYS:
                 if stage in self._calls_left:
                     self._calls_left[stage] *= 2
-        self._initial = Backup(samplers)  # the samplers before any replay; every padding call starts from here
+        self._initial = Backup(samplers)  # the samplers before any replay; every dummy call starts from here
 
     def enter(self, stage: Stage) -> None:
-        """Begin a stage, after padding the earlier ones."""
+        """Advance to `stage`, first making any iter(sampler) calls that this rank skipped, to keep ranks in sync."""
         for earlier in Stage:
             if earlier.value >= stage.value:
                 break
@@ -84,7 +83,7 @@ class Lockstep:
         self._stage = stage
 
     def count_call(self) -> None:
-        """Count a call of iter(sampler) in the current stage."""
+        """Record one iter(sampler) call, so that all ranks can end up making the same number of calls."""
         if self._stage in self._calls_left:
             self._calls_left[self._stage] -= 1
 
@@ -94,9 +93,9 @@ class Lockstep:
         return iter(self._outer_sampler)
 
     def finish(self, indices: Iterator[Index], starts_now: bool) -> Iterator[Index]:
-        """Make all remaining padding calls, and return an iterator over `indices`, this rank's remaining batches.
+        """Make all remaining dummy calls, and return an iterator over `indices`, this rank's remaining batches.
 
-        The last stage, CONTINUE, needs at most one padding call, which consists of iter(sampler) and one next(). With
+        The last stage, CONTINUE, needs at most one dummy call, which consists of iter(sampler) and one next(). With
         `starts_now`, both happen now. Otherwise the next() is delayed until the returned iterator is first advanced.
         """
         self.enter(Stage.CONTINUE)
@@ -133,7 +132,10 @@ class Lockstep:
         return self._temporarily_restore(self._initial)
 
     def _make_dummy_call(self, is_replay: bool) -> None:
-        """Make one padding call. With `is_replay`, make the same calls to next() and len() that start a replay."""
+        """Start and discard a sampler iterator, to match any collective calls that other ranks make.
+
+        With `is_replay`, also match the next() and len() calls of a rank that replays the saved iteration.
+        """
         with self.temporarily_reset():
             dummy_iterator = self._new_dummy_iterator()
             # A replay calls next() only if the saved run had called it. All other stages always do.
@@ -145,13 +147,13 @@ class Lockstep:
                 self._samplers.length(self._saved.start)
 
     def _new_dummy_iterator(self) -> Iterator[Index]:
-        """Call iter(sampler) with the generators and sampler states from the start of the saved iteration."""
+        """Restore the RNG and sampler states from the start of the saved epoch, and return iter(sampler)."""
         self._samplers.restore(self._saved.start)
         sampler_states.load(self._samplers, self._start_states)
         return iter(self._outer_sampler)
 
     def _discard_first_batch(self, dummy_iterator: Iterator[Index]) -> None:
-        """Take and discard one batch, with the generator states that the saved run had before its first batch."""
+        """Advance `dummy_iterator` once, with the RNG states that the saved run had before its first batch."""
         self._samplers.restore(self._saved.first or self._saved.start)
         next(dummy_iterator, None)
 

@@ -92,7 +92,7 @@ class MapIteration:
         fetcher.begin(self)
 
     def accepts_tasks(self, worker: int) -> bool:
-        """Report that the worker accepts tasks, which is always true for a map-style Dataset."""
+        """Return True, because a worker can always load more batches from a map-style Dataset."""
         return True
 
     def next_task(self) -> BatchTask | None:
@@ -128,7 +128,7 @@ class MapIteration:
         return True
 
     def _sample_task(self) -> BatchTask | None:
-        """Draw the next batch that isn't skipped."""
+        """Return a task for the sampler's next batch, skipping batches already consumed. Return None at the end."""
         record = self.record
         is_first_draw = record.first is None  # record.first is the snapshot that is taken here
         if is_first_draw:
@@ -186,7 +186,7 @@ class MapIteration:
         return indices
 
     def _add_task(self, indices: Index) -> BatchTask:
-        """Create the task for a batch of indices, and count the batch as drawn."""
+        """Return the task that loads `indices`, and update the epoch's batch count and checksum."""
         record = self.record
         if record.key is None:
             record.key = self._seed_components(indices)
@@ -208,7 +208,10 @@ class MapIteration:
         return task
 
     def _seed_components(self, first_indices: Index) -> tuple[int, int, int]:
-        """Return the key's ROOT, EPOCH and REPEAT. If the sampler has set_epoch, earlier epochs do not affect them."""
+        """Return the (run seed, epoch, repeat count) from which this iteration's batch seeds are derived.
+
+        If the sampler has set_epoch, these values do not depend on earlier epochs.
+        """
         if self._samplers.epoch_sampler is None:
             # No sampler has set_epoch. PyTorch draws a new base seed for each iteration, unless it reuses persistent
             # workers. `passes` counts those reuses, so the key changes either way.
@@ -217,7 +220,7 @@ class MapIteration:
         return self._position.seeds.run_seed(self._samplers), epoch, count_repeat(self._samplers, epoch)
 
     def _epoch_for_seeds(self, first_indices: Index) -> int:
-        """Return the sampler's epoch. If it has no attribute for that, return the checksum of its first batch."""
+        """Return the epoch number for seeding, or a checksum of `first_indices` if the sampler does not expose it."""
         return fingerprint(first_indices) if self.record.epoch is None else self.record.epoch
 
 
@@ -237,7 +240,7 @@ def _lazy_iter(sampler: Iterable[Index]) -> Iterator[Index]:
 
 
 def shard_of(loader: TorchLoader, samplers: SamplerStack, default_rank: int) -> str:
-    """Return the key's SHARD, which identifies this rank's data.
+    """Return a string that identifies this rank's data, for use in batch seeds.
 
     Ranks with the same data get the same seeds, as tensor parallelism requires. default_rank applies if no sampler
     has a rank. Pass the global rank if there is a worker_init_fn, which commonly seeds each rank differently.

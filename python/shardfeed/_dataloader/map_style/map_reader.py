@@ -29,7 +29,7 @@ from ..seeding.batch_seeds import BatchTask, Seeder, batch_seed_text
 
 
 class MapReader:
-    """Turns each BatchTask into a Result."""
+    """Loads batches from a map-style Dataset, returning one Result for each BatchTask."""
 
     def __init__(self, spec: ReaderSpec, context: WorkerContext, generators: GeneratorWatch | None) -> None:
         self._spec = spec
@@ -74,11 +74,11 @@ class MapReader:
             restore_seeds(saved)
 
     def search_for_random_batch(self) -> None:
-        """See Reader."""
+        """Start watching for the first batch that uses random numbers, which is needed for seeding warnings."""
         self.seeder.start_search()
 
     def _run_task(self, task: BatchTask) -> Result:
-        """Seed the generators and build a batch. An error is returned in the Result."""
+        """Seed the RNGs and build the task's batch. Exceptions are returned in the Result instead of being raised."""
         began = perf_counter()
         context, generators = self._context, self._generator_watch
         # task.key is the text from which seeds are derived. Without its last word (the batch), it identifies the epoch.
@@ -118,7 +118,7 @@ class MapReader:
         return result._replace(skipped=skipped) if skipped else result
 
     def _wrap_error(self, error: Exception, task: BatchTask) -> Failure:
-        """Attribute an error to the row that was being read, or to the whole batch if no row was published."""
+        """Wrap `error` in a Failure that names the row being read, or the whole batch if the row is unknown."""
         if isinstance(error, Failure):
             return error
         status, dataset = self._context.status, self._spec.dataset
@@ -126,5 +126,5 @@ class MapReader:
         return Failure(error, describe_task(task, dataset) if row is None else describe_row(row, dataset))
 
     def _batch_size(self, task: BatchTask) -> int:
-        """Return the number of samples, for the statistics. A batch sampler may yield anything."""
+        """Return the task's sample count for statistics, or 1 unless it is a batch in a list, tuple or range."""
         return len(task.indices) if self._spec.batched and type(task.indices) in (list, tuple, range) else 1

@@ -65,7 +65,7 @@ class ReplayedMapIteration(MapIteration):
         return used_rng
 
     def _replay_once(self, saved: Record, to_load: SamplerStates | None = None) -> bool:
-        """Restore the saved RNG states and draw the saved batches again. Report whether the sampler used an RNG."""
+        """Rerun the sampler from the start of the saved epoch to the checkpoint. Report whether it used an RNG."""
         samplers, record = self._samplers, self.record
         self._indices = iter(())  # close an earlier replay's iterator first, since that may change its sampler
         self._pending.clear()
@@ -159,5 +159,5 @@ class ReplayedMapIteration(MapIteration):
 
 
 def _python_and_numpy_rngs_match(rngs: States) -> bool:
-    """Report whether the global RNGs of random and numpy have these states."""
+    """Report whether Python's and NumPy's global RNGs are currently in the states stored in `rngs`."""
     return get_states()._replace(torch=None) == rngs._replace(torch=None)

@@ -88,14 +88,14 @@ class ResumedMapIteration(ReplayedMapIteration):
         return False
 
     def _reapply_program_changes(self, program_state: Snapshot, at_save: Snapshot) -> None:
-        """Give the next epoch any epoch number or RNG state that the program has set since load_state_dict."""
+        """Reapply any epoch number or sampler RNG state that the program set after calling load_state_dict."""
         if program_state.epoch != at_save.epoch:
             self._samplers.set_epoch(program_state.epoch)
         if program_state.own != at_save.own:
             self._samplers.set_own_states(program_state.own)
 
     def _seek(self, saved: Record, old_share: Share | None, use_saved_rngs: bool, program_state: Snapshot) -> str:
-        """Bring the samplers and their iterator to the saved position. Return the problem, if any."""
+        """Fast-forward the samplers to the checkpoint's position. Return an error message, or "" on success."""
         assert saved.now is not None
         skips_remaining = saved.left or resume_checks.is_later_epoch(saved, program_state.epoch)  # of the saved epoch
         self._lockstep = Lockstep(self._samplers, self._position, saved, self.record)
@@ -112,7 +112,7 @@ class ResumedMapIteration(ReplayedMapIteration):
         return mismatch
 
     def _is_epoch_finished(self, saved: Record, mismatch: str, is_resharded: bool) -> bool:
-        """Report whether the saved iteration has no batches left. This may draw the next batch."""
+        """Report whether the resumed epoch has no batches left. This may prefetch one batch from the sampler."""
         if mismatch:  # a failed replay cannot show whether batches are left
             return saved.over
         has_more = not saved.left and self._queue_next_batch()
@@ -123,7 +123,7 @@ class ResumedMapIteration(ReplayedMapIteration):
         return not has_more
 
     def _queue_next_batch(self) -> bool:
-        """Report whether the epoch has another batch. To find out, draw that batch, and keep it as the next task."""
+        """Report whether the epoch has another batch, prefetching its indices from the sampler if necessary."""
         if self.record.first is None:  # the saved run had not started the epoch, so all of it is left
             return True
         task = self.next_task()
@@ -132,10 +132,10 @@ class ResumedMapIteration(ReplayedMapIteration):
         return task is not None
 
     def _replay_and_check(self, saved: Record, use_saved_rngs: bool, skips_remaining: bool) -> str:
-        """Make up to three attempts to reproduce the saved iteration. Return the problem, if any.
+        """Make up to three attempts to reproduce the saved iteration. Return an error message, or "" on success.
 
-        `use_saved_rngs` means that the saved RNG states apply to this rank. `skips_remaining` means that the training loop
-        will skip the rest of the epoch.
+        `use_saved_rngs` means that the saved RNG states apply to this rank. `skips_remaining` means that the training
+        loop will skip the rest of the epoch.
         """
         samplers, record, lockstep = self._samplers, self.record, self._lockstep
         self._attributes = sampler_states.Attributes(samplers)
@@ -175,7 +175,7 @@ class ResumedMapIteration(ReplayedMapIteration):
         return mismatch
 
     def _replay_resharded(self, saved: Record, share: Share, use_saved_rngs: bool) -> str:
-        """Replay after the world size has changed (see rank_sharding.py). Return the problem, if any."""
+        """Fast-forward the samplers after a change in world size. Return an error message, or "" on success."""
         record = self.record
         self._lockstep.count_call()  # creating the Order calls iter(sampler)
         with settable_torch_generator(), keeping_seeds():
@@ -208,7 +208,7 @@ class ResumedMapIteration(ReplayedMapIteration):
         return matches(saved.first_checksum, self.record.first_checksum)
 
     def _replay_from_states(self, saved: Record, stage: Stage) -> None:
-        """Replay with the samplers' states from before the saved iteration."""
+        """Load the samplers' state_dicts from the start of the saved epoch, and fast-forward to the checkpoint."""
         self._indices = iter(())  # close the earlier attempt's iterator
         self._lockstep.enter(stage)
         if saved.latest_states:  # undo earlier replays' changes to counters that state_dict does not cover
@@ -220,7 +220,7 @@ class ResumedMapIteration(ReplayedMapIteration):
             self._replay(saved)
 
     def _continue_from_latest(self, saved: Record, mismatch: str, skips_remaining: bool) -> str:
-        """Continue from the samplers' latest states (see sampler_trial.py). Return the problem, if any."""
+        """Resume by loading the samplers' state_dicts as of the checkpoint. Return an error message or ""."""
         samplers, record = self._samplers, self.record
         # The trial runs this iterator to its end. Use an empty one if the saved run had drawn nothing, because starting
         # the real one could make a collective call that the other ranks do not make.
@@ -248,18 +248,21 @@ class ResumedMapIteration(ReplayedMapIteration):
         return ""
 
     def _describe_failure(self, saved: Record, earlier_mismatch: str) -> str:
-        """Return the problem of an earlier attempt, or else that of the latest replay."""
+        """Return the error message for a failed resume, preferring `earlier_mismatch` if it is not empty."""
         return earlier_mismatch or resume_checks.sampler_mismatch(saved, self.record, with_other_generators=False)
 
     def _check_later_epochs(self, saved: Record, first_batch_matches: bool) -> None:
-        """Decide whether to warn of repeated epochs. Without set_epoch, only the samplers' states distinguish them."""
+        """Warn if a sampler without set_epoch may repeat earlier epochs, or disable that warning if it cannot.
+
+        Such a sampler's epochs differ only through its state, which was restored correctly if `first_batch_matches`.
+        """
         if first_batch_matches:  # the states restore the order
             self._position.repeated_epochs.allow_repeats()
         elif saved.over:
             resume_warnings.warn_sampler_mismatch(saved, self.record)
 
     def _undelivered_batches(self, saved: Record) -> list[int]:
-        """Return the numbers of the batches that the saved run had drawn, but not delivered."""
+        """Return the batch numbers that had been prefetched but not yet consumed when the checkpoint was saved."""
         delivered_early = self.record.progress.early  # with in_order=False
         return [number for number in range(self.record.given, saved.drawn) if number not in delivered_early]
 
@@ -283,7 +286,7 @@ def replay_finished_epoch(loader: TorchLoader, samplers: SamplerStack, position:
         recent={},
     )
     # Ranks may decide differently here, for example if their epochs differ in length. A rank that does not replay
-    # makes dummy calls to iter(sampler) instead ("padding"), in case the sampler makes collective calls.
+    # makes dummy calls to iter(sampler) instead, in case the sampler makes collective calls.
     can_finish = saved.over and bool(saved.latest_states) and record.has_same_rank(saved)
     if can_finish and position.history.should_finish_epoch(saved, samplers):
         with keeping_seeds():
@@ -296,7 +299,7 @@ def replay_finished_epoch(loader: TorchLoader, samplers: SamplerStack, position:
 
 
 def make_dummy_iter_calls(samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
-    """Call iter(sampler) as often as the other ranks may, on a rank that doesn't replay the saved iteration."""
+    """Match the iter(sampler) calls that other ranks make while resuming, so that collective calls don't hang."""
     if not saved.iterable:
         with compact_orders():
             Lockstep(samplers, position, saved, record).finish(iter(()), starts_now=True)

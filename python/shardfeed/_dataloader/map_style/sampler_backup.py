@@ -59,7 +59,7 @@ class Backup:
             restore()
 
     def _save(self, value: Any) -> Iterable[object]:
-        """Save the contents of one object if possible. Return the objects to search next, which may be none."""
+        """Back up the contents of `value` if possible, and return the referenced objects to visit next."""
         if id(value) in self._saved:  # already backed up
             return ()
         if isinstance(value, (numpy.ndarray, torch.Tensor)):
@@ -144,7 +144,7 @@ def _have_identical_items(current: Any, saved: Any) -> bool:
 
 
 def _restore_dict(current: dict[Any, Any], saved: dict[Any, Any]) -> None:
-    """Give `current` the entries of `saved`, in the same order."""
+    """Update `current` in place to contain exactly the entries of `saved`, in the same order."""
     has_same_keys = _have_identical_items(current, saved)
     if has_same_keys and _have_identical_items(current.values(), saved.values()):
         return

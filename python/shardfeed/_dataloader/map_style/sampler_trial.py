@@ -47,7 +47,7 @@ UNCHECKED = (
 
 
 def load_latest(samplers: SamplerStack, saved: Record) -> None:
-    """Restore the epoch and the states that the samplers had when the record was saved."""
+    """Restore the samplers' epoch and state_dicts to their values at the time of the checkpoint."""
     latest_snapshot = saved.now
     assert latest_snapshot is not None
     samplers.set_epoch(latest_snapshot.epoch)
@@ -59,7 +59,7 @@ def load_latest(samplers: SamplerStack, saved: Record) -> None:
 
 
 class _Findings(NamedTuple):
-    """What a trial has shown about the samplers."""
+    """How the samplers behave after load_state_dict, as observed in a trial run."""
 
     replayed_batches: list[Index]  # the rest of the epoch, according to the replayed iterator
     has_position: bool  # the state includes a position, as in cases 2 and 3
@@ -70,7 +70,7 @@ class _Findings(NamedTuple):
 
 
 class SamplerTrial:
-    """Determines which of the three cases applies. Creating it exhausts `replayed` and advances the samplers."""
+    """Tests whether a sampler's state includes its position. Creating it exhausts `replayed` and advances samplers."""
 
     def __init__(self, samplers: SamplerStack, saved: Record, replayed: Iterator[Index], lockstep: Lockstep) -> None:
         self._samplers = samplers
@@ -81,7 +81,7 @@ class SamplerTrial:
         self.findings = self._run_both_iterators(replayed)
 
     def _run_both_iterators(self, replayed: Iterator[Index]) -> _Findings:
-        """Finish the epoch twice from the checkpoint, with `replayed` and with a new iterator, and compare them."""
+        """Run both the fast-forwarded iterator and a new iter(sampler) to the epoch's end, and compare them."""
         samplers, saved, lockstep = self._samplers, self._saved, self._lockstep
         lockstep.enter(Stage.TRIAL)
         with samplers.preserve_state():
@@ -133,7 +133,7 @@ class SamplerTrial:
         return self._keep_replayed_order(replayed, skips_remaining)
 
     def _keep_replayed_order(self, replayed: Iterator[Index], skips_remaining: bool) -> Iterator[Index]:
-        """Return an iterator over the replayed batches (case 3), which also consumes any loaded position."""
+        """Continue in the order of `replayed`, making sure that the sampler's next epoch starts at the beginning."""
         if not self.findings.keeps_position:  # the loaded position will not affect the next epoch
             return replayed
 
@@ -146,7 +146,11 @@ class SamplerTrial:
         return self._replay_while_advancing(new)
 
     def _start_new_iterator(self, skips_remaining: bool) -> Iterator[Index]:
-        """Return iter(sampler). If the training loop will not read from it, make it consume the loaded position now."""
+        """Return a new sampler iterator that continues from the loaded state.
+
+        If the training loop will not read it, advance it now, so that the loaded position does not carry over into the
+        next epoch.
+        """
         self._lockstep.enter(Stage.CONTINUE)
         with self._samplers.preserve_state():
             new = self._lockstep.new_iterator()
@@ -162,18 +166,18 @@ class SamplerTrial:
         return new
 
     def _load_latest_with_generators(self) -> None:
-        """Call load_latest, and also restore all random number generators to the time of the checkpoint."""
+        """Restore the samplers' epoch, their state_dicts and all RNGs to the time of the checkpoint."""
         latest_snapshot = self._saved.now
         assert latest_snapshot is not None
         load_latest(self._samplers, self._saved)
         self._samplers.restore(latest_snapshot)
 
     def _remaining_batches(self, batches: Iterator[Index]) -> list[Index]:
-        """Return copies of an iterator's remaining batches, up to the limit."""
+        """Return copies of the iterator's remaining batches, at most self._max_batches of them."""
         return [copy_row(indices) for indices in islice(remaining_items(batches), self._max_batches)]
 
     def _replay_while_advancing(self, new_iterator: Iterator[Index]) -> Iterator[Index]:
-        """Yield the replayed batches, while advancing `new` to consume the sampler's loaded position."""
+        """Yield the recorded batches, advancing `new_iterator` in step so that the sampler finishes its epoch too."""
         for indices in self.findings.replayed_batches:
             with self._samplers.preserve_state():
                 next(new_iterator, None)

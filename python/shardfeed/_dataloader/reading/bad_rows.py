@@ -45,7 +45,7 @@ class BadRows(Skipper):
         self._read_ahead = read_ahead
 
     def read(self, offset: int, row: Index, call_dataset: Callable[[Index], Sample]) -> tuple[Index, Sample]:
-        """Return a row and its sample, or else those of its replacement. Raise a Failure if it cannot be skipped."""
+        """Return (row, sample), substituting another row if `row` is unreadable. Raise Failure if that fails."""
         try:
             return row, self._read_original(offset, row, call_dataset)
         except BaseException as error:
@@ -54,7 +54,7 @@ class BadRows(Skipper):
         return self._first_replacement(row, failure, self._candidates(offset, row), load)
 
     def _read_original(self, offset: int, row: Index, call_dataset: Callable[[Index], Sample]) -> Sample:
-        """Read the sampler's own row. Try again without read_ahead's threads if they may have caused an error."""
+        """Read `row`. If background prefetch threads may have caused an error, retry once without them."""
         self._raise_if_fatal(row)
         try:
             return call_dataset(row)
@@ -68,7 +68,7 @@ class BadRows(Skipper):
     def _reseed_and_read(
         self, offset: int, call_dataset: Callable[[Index], Sample], row: Index
     ) -> tuple[Index, Sample]:
-        """Read a row with a new seed, so that the batch doesn't depend on how far the failed call had come."""
+        """Reseed the RNGs and read `row`, so that random numbers used by a failed read do not affect the batch."""
         self._raise_if_fatal(row)
         self._status[CURRENT_ROW] = row_in_status(row)
         self._seeder.seed(sample_seed_text(self._task, offset, row_key(row)))
@@ -79,7 +79,7 @@ class BadRows(Skipper):
             raise RuntimeError("Two workers have crashed or hung while loading this row.")
 
     def _candidates(self, offset: int, row: Index) -> Iterator[Index]:
-        """Yield the rows that may replace a bad row, the best first."""
+        """Yield possible replacements for the unreadable `row`, in order of preference."""
         length, bitmap = self._allowed
         if bitmap is not None and isinstance(row_key(row), int):
             zero = row * 0  # keeps the index's type, since a Dataset may expect a NumPy integer or a tensor

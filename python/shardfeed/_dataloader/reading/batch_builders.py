@@ -41,7 +41,7 @@ from .reader_spec import ReaderSpec
 def builder_for(
     spec: ReaderSpec, context: WorkerContext, seeder: Seeder, collation: Collation, runner: NativeRunner
 ) -> BatchBuilder:
-    """Return the fastest builder that supports the Dataset."""
+    """Return the fastest BatchBuilder that supports the Dataset."""
     # Go requires a seed per sample to read an ImageFolder, and SHARDFEED_SEEDS=pytorch does not provide one.
     if has_image_folder(spec.dataset) and not spec.torch_seeds:
         return _FolderBatchBuilder(spec, context, seeder, collation, runner)
@@ -72,7 +72,7 @@ class BatchBuilder:
         self._bad_rows: BadRows | None = None  # set during build_with_replacements
 
     def begin_iteration(self) -> None:
-        """Prepare for an iteration. Only the subclasses have anything to do."""
+        """Prepare for a new epoch. The default implementation does nothing."""
 
     def build(self, task: BatchTask) -> Collated:
         """Read and collate a batch."""
@@ -81,7 +81,7 @@ class BatchBuilder:
         return self._fetcher.fetch(task.indices)
 
     def build_with_replacements(self, task: BatchTask, bad_rows: BadRows) -> Collated:
-        """Read and collate a batch, and replace its bad rows."""
+        """Read and collate a batch, substituting other rows for any that fail to load."""
         if not self._uses_own_loop:
             return self._collate(self._getitems_with_replacements(task, bad_rows))
         self._bad_rows = bad_rows
@@ -120,7 +120,7 @@ class BatchBuilder:
         return getitems(indices_like(task.indices, rows))
 
     def _build_by_row(self, task: BatchTask, rows: list[Index], go_samples: FolderSamples | None) -> Collated:
-        """Build a batch one sample at a time. The Dataset is called for the samples that are not in `go_samples`."""
+        """Build a batch one sample at a time, calling the Dataset for samples that Go has not already decoded."""
         stacker = self._context.stacker
         stacks_early = self._context.workers > 0 and self._collation.is_default
         samples = []
@@ -140,7 +140,7 @@ class BatchBuilder:
         return self._collate(samples)
 
     def _begin_sample(self, task: BatchTask, offset: int, row: Index) -> None:
-        """Publish the row for error messages, and seed the sample if necessary. Exit if the worker was told to."""
+        """Record the current row for error messages, and seed the RNGs if needed. Exit if shutdown was requested."""
         status = self._context.status
         if status[MUST_EXIT]:
             raise SystemExit
@@ -150,7 +150,7 @@ class BatchBuilder:
             self._seeder.seed(sample_seed_text(task, offset, row))
 
     def _read_sample(self, offset: int, row: Index) -> Sample:
-        """Read one sample in Python. With skip_bad, this may return the sample of a replacement."""
+        """Read one sample in Python. With skip_bad, a different row is substituted if this one fails to load."""
         if self._bad_rows is None:
             return self._call_dataset(row)
         _, sample = self._bad_rows.read(offset, row, self._call_dataset)
@@ -162,7 +162,7 @@ class BatchBuilder:
         return getitems([row])[0] if getitems else dataset[row]
 
     def _end_samples(self, task: BatchTask) -> None:
-        """Prepare for collate_fn: no row is being read any more, and the batch's seed applies."""
+        """Prepare to call collate_fn: clear the current row, and switch from per-sample seeds to the batch seed."""
         clear_row(self._context.status)
         if self.seeds_samples:
             self._seeder.seed(batch_seed_text(task))
@@ -177,7 +177,7 @@ def _torch_reads_by_row(dataset: UserDataset) -> bool:
 
 
 class _FolderBatchBuilder(BatchBuilder):
-    """Has Go decode and transform the files of an ImageFolder.
+    """Builds ImageFolder batches by decoding and transforming the files in Go.
 
     Go's results arrive as FolderSamples, in which native.has(offset) tells whether Go has produced that image.
     """
@@ -214,7 +214,7 @@ class _FolderBatchBuilder(BatchBuilder):
         return self._fetcher.fetch(task.indices)
 
     def _transform_in_go(self, rows: list[Index], get_seed: Callable[[int], int]) -> FolderSamples:
-        """Have Go produce the images that it can. get_seed returns torch's seed for an offset."""
+        """Decode and transform the supported images in Go. get_seed(i) returns the torch seed for rows[i]."""
         go_samples = self._images.read(rows, get_seed)
         # The finder, if set, looks for the first batch that uses random numbers. It sees only Python's generators, so
         # tell it if Go has used random numbers for the batch's first image.
@@ -226,7 +226,7 @@ class _FolderBatchBuilder(BatchBuilder):
         return go_samples
 
     def _build_from_stack(self, task: BatchTask, rows: list[Index], go_samples: FolderSamples) -> Collated:
-        """Build default_collate's result from the images that Go has stacked. Python reads any rows that Go skipped."""
+        """Collate a batch whose images Go has already stacked into a tensor, reading any missing rows in Python."""
         native = go_samples.native
         targets = []
         unstackable = {}  # whole samples whose images don't fit into the stack, by their offsets in the batch
@@ -255,7 +255,7 @@ class _FolderBatchBuilder(BatchBuilder):
 
 
 class _ArrayBatchBuilder(BatchBuilder):
-    """Has Go transform the images of a torchvision Dataset that stores them in an array, such as CIFAR10."""
+    """Builds batches for in-memory torchvision Datasets, such as CIFAR10, by transforming the images in Go."""
 
     def __init__(
         self, spec: ReaderSpec, context: WorkerContext, seeder: Seeder, collation: Collation, runner: NativeRunner
@@ -287,5 +287,5 @@ class _ArrayBatchBuilder(BatchBuilder):
 
 
 def rows_of(task: BatchTask, batched: bool) -> Index:
-    """Return the indices with which a task calls the Dataset."""
+    """Return the task's Dataset indices as a sequence, even if batching is disabled."""
     return task.indices if batched else [task.indices]

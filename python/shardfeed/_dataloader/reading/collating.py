@@ -31,7 +31,7 @@ class Collation(NamedTuple):
 
 
 def collation_for(collate_fn: Collator, batched: bool, context: WorkerContext, recorder: Recorder) -> Collation:
-    """Return the Collation for a loader's collate_fn. `batched` is False if the loader yields single samples."""
+    """Choose how to collate samples, replacing default_collate with a faster equivalent where possible."""
     if not batched or not _can_substitute(collate_fn):
         return Collation(recorder.collator(collate_fn), is_default=False, may_bypass=False)
     substitute = torch_collator(shared_memory_collator(context) if context.workers else _stack_in_main_process)

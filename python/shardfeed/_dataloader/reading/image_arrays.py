@@ -45,7 +45,7 @@ def uses_array_reader(dataset: UserDataset) -> bool:
 
 
 class _DatasetRows(NamedTuple):
-    """One part of a batch: its rows in one Dataset. Only a batch from a ConcatDataset can have several parts."""
+    """The rows of a batch that come from one Dataset. A batch from a ConcatDataset can have several such parts."""
 
     dataset: UserDataset
     offsets: Array  # positions in the batch
@@ -53,7 +53,7 @@ class _DatasetRows(NamedTuple):
 
 
 class _Batch(NamedTuple):
-    """A batch for Go. The lists have a value for each sample."""
+    """A batch to be transformed in Go. Each list contains one entry per sample."""
 
     series: Series  # the request to Go; its results are written to series.rows.array
     plans: list[Plan]
@@ -69,7 +69,7 @@ class ArraySamples(NamedTuple):
 
 
 class ImageArrayReader:
-    """Reads batches with Go's help. It inspects the Dataset for each batch, since the program may modify it."""
+    """Transforms in-memory images in Go. It inspects the Dataset for each batch, since the program may modify it."""
 
     def __init__(self, dataset: UserDataset, runner: NativeRunner) -> None:
         self._dataset = dataset
@@ -79,7 +79,7 @@ class ImageArrayReader:
         self._fallback_reason = ""  # why the rest of this iteration runs in Python, or ""
 
     def begin_iteration(self) -> None:
-        """Try Go again, even if the last iteration fell back to Python."""
+        """Re-enable the Go fast path for a new epoch, even if the previous epoch fell back to Python."""
         folders.refusal(self._dataset)  # called only to refresh the cached checks for patched Dataset classes
         self._fallback_reason = ""
 
@@ -108,7 +108,7 @@ class ImageArrayReader:
     def _read_separately(
         self, batch: _Batch, begin_sample: Callable[[int], None], read_in_python: Callable[[int], Sample]
     ) -> ArraySamples:
-        """Return a list of (image, target) samples."""
+        """Return the batch as individual (image, target) samples, falling back to Python where Go fails."""
         count = len(batch.plans)
         samples: list[Sample] = []
         python_count = 0
@@ -127,7 +127,7 @@ class ImageArrayReader:
     def _read_stacked(
         self, batch: _Batch, begin_sample: Callable[[int], None], read_in_python: Callable[[int], Sample]
     ) -> ArraySamples:
-        """Return Go's tensor of all images, and the targets. If Python had to read any sample, return a list."""
+        """Return the images as one tensor plus their targets, or as separate samples if any fell back to Python."""
         count = len(batch.plans)
         from_python: dict[int, Sample] = {}  # by offset
         offset = 0
@@ -158,7 +158,7 @@ class ImageArrayReader:
     def _transform_targets(
         self, batch: _Batch, start: int, word_counts: list[int], begin_sample: Callable[[int], None]
     ) -> int:
-        """Update batch.targets for Go's results from offset `start`, and return how many of the results are valid."""
+        """Apply target_transform to the samples that Go produced from `start` on, and return how many are usable."""
         if all(each is None for each in batch.target_transforms):  # no user code runs, so all results are valid
             skip_draws(sum(word_counts))  # advances torch's generator past the words that Go has consumed
             return len(word_counts)
@@ -203,12 +203,12 @@ class ImageArrayReader:
         return valid
 
     def _image(self, batch: _Batch, offset: int) -> Sample:
-        """Return Go's result for one sample, as the type that the Python transforms would have returned."""
+        """Return the transformed image at `offset`, converted to the type that torchvision would have returned."""
         array = batch.series.rows.array[offset]
         return batch.plans[offset].value(array.copy() if self._in_main_process else array, file=None)
 
     def _prepare(self, indices: Index) -> _Batch:
-        """Build the request to Go for a batch, or raise Refusal."""
+        """Build the request that transforms the images at `indices` in Go. Raise Refusal if they are unsupported."""
         rows = as_rows(indices)
         if self._fallback_reason:
             raise Refusal(self._fallback_reason)
@@ -244,7 +244,7 @@ class ImageArrayReader:
         )
 
     def _plan(self, dataset: UserDataset, images: ImageRows) -> Plan:
-        """Return the Plan for a Dataset's transform, or raise Refusal if Go cannot run it."""
+        """Work out which of the Dataset's transforms to run in Go. Raise Refusal if they must all run in Python."""
         channels, height, width = images.side("c"), images.side("y"), images.side("x")
         plan = self._planner.plan(dataset.transform, input_shape=Shape(_PILLOW_IMAGE, channels, height, width))
         if plan is None:
@@ -257,12 +257,12 @@ class ImageArrayReader:
 
 
 def _is_stackable(plan: Plan) -> bool:
-    """Report whether Go's results can stay in one tensor: they are not Pillow images, and no Python steps remain."""
+    """Report whether the output images can stay in one tensor: they are not PIL images and need no Python steps."""
     return plan.shape.Form != _PILLOW_IMAGE and not plan.rest
 
 
 def _part_indices(parts: list[_DatasetRows], count: int) -> list[int]:
-    """Map each offset to its part. If two parts have the offsets [0, 2] and [1], the result is [0, 1, 0]."""
+    """Return the index in `parts` of each sample in a batch. Parts with offsets [0, 2] and [1] yield [0, 1, 0]."""
     part_numbers = numpy.zeros(count, numpy.int64)
     for number, part in enumerate(parts):
         part_numbers[part.offsets] = number
@@ -270,7 +270,7 @@ def _part_indices(parts: list[_DatasetRows], count: int) -> list[int]:
 
 
 def _group_by_dataset(dataset: UserDataset, offsets: Array, rows: Array) -> list[_DatasetRows]:
-    """Follow some rows through Subsets and ConcatDatasets, and group them by the Dataset that holds them."""
+    """Resolve `rows` through any Subset and ConcatDataset wrappers, and group them by underlying Dataset."""
     class_name = folders.reader_of(dataset)
     if class_name == "Subset":
         inner_rows = map_subset_rows(dataset.indices, rows)

@@ -1,4 +1,4 @@
-"""Have Go decode and transform the rows of a batch that belong to an ImageFolder.
+"""Decode and transform an ImageFolder's images in Go, one batch at a time.
 
 An ImageFolder is a list of (path, target) pairs. Its __getitem__ opens the path with its `loader` function and applies
 its transform. If both are unmodified torchvision code, Go can compute the same image from the path and a seed, without
@@ -37,14 +37,14 @@ def has_image_folder(dataset: UserDataset) -> bool:
 
 
 class FolderSamples:
-    """The samples that Go has made for one batch, with their targets."""
+    """The images that Go has decoded for one batch, with their targets."""
 
     def __init__(self, native: NativeBatch, labels: list[tuple[Sample, Transform]]) -> None:
         self.native = native
         self._labels = labels  # for each row, its target and its target_transform
 
     def sample(self, offset: int) -> tuple[Sample, Sample]:
-        """Return what the Dataset returns for a row that Go has made. The caller must seed the generators first."""
+        """Return the (image, target) pair at `offset` in the batch. The caller must seed the RNGs first."""
         image = self.native.finish(offset)
         target, transform = self._labels[offset]
         return image, target if transform is None else transform(target)
@@ -76,11 +76,11 @@ class ImageFolderReader:
         self._fallback_reason = ""  # what to report for a row that has no supported ImageFolder, or ""
 
     def begin_iteration(self) -> None:
-        """Find any reason why Go cannot read the Dataset, such as patched classes. read() reports that reason."""
+        """Check whether anything, such as a patched class, prevents decoding in Go, and save the reason for stats."""
         self._fallback_reason = folders.refusal(self._dataset)
 
     def read(self, rows: Sequence[Index], get_seed: Callable[[int], int]) -> FolderSamples:
-        """Have Go produce the images of the rows that it supports. get_seed returns torch's seed for an offset.
+        """Decode and transform the supported images in Go. get_seed(i) returns the torch seed for rows[i].
 
         The job of an unsupported row stays None, and the reason is recorded for stats().
         """

@@ -56,7 +56,7 @@ def resumed_at(record: Record, samplers: SamplerStack, skipped_by_patch: int) ->
 
 
 def sampled_rows(loader: TorchLoader) -> bytes:
-    """Return the set of rows that the sampler may yield, for ReaderSpec.sampled."""
+    """Return a bitmap of the rows that the sampler may yield, from which unreadable rows are replaced."""
     dataset: UserDataset = loader.dataset
     if not replaces_rows(dataset):  # the set is used only to choose replacements for bad rows
         return ALL

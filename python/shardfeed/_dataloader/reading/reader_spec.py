@@ -40,7 +40,7 @@ ReaderTask = Any  # a BatchTask for a map-style Dataset, and a BeginTask or Read
 
 
 class Result(NamedTuple):
-    """A reader's answer to a task."""
+    """The outcome of a task: a batch or an error, with statistics."""
 
     batch: Collated = None
     failure: Failure | None = None  # the error, if the task failed
@@ -70,10 +70,10 @@ class Reader(Protocol):
     read_ahead: Scheduler  # calls the Dataset's @read_ahead methods in threads
 
     def __call__(self, task: ReaderTask) -> Result:
-        """Do a task."""
+        """Run `task` and return its result."""
 
     def search_for_random_batch(self) -> None:
-        """Look for a batch that uses random numbers, starting with the next task. seed_warnings.py compares it."""
+        """Start watching for the first batch that uses random numbers, which is needed for seeding warnings."""
 
 
 @dataclass
@@ -99,7 +99,7 @@ class ReaderSpec:
     recovery: Recovery = Recovery()
 
     def start(self, context: WorkerContext) -> Callable[[ReaderTask], Result]:
-        """Prepare a worker as PyTorch does, and return the function that does its tasks."""
+        """Initialize a worker process as PyTorch does, and return the function that runs its tasks."""
         if self.recovery.restart_workers:
             # Linux kills the process with the largest resident size, which copying inherited pages doesn't increase.
             raise_oom_score()
@@ -134,7 +134,7 @@ class ReaderSpec:
         return partial(_read_after_control_batch, read, context.status) if self.recovery.restart_workers else read
 
     def start_in_main_process(self) -> Reader:
-        """Return a reader that runs in the main process, as part of the training loop."""
+        """Return a reader that loads batches in the main process, for num_workers=0."""
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
             graph_settings.apply_sharding(self.dataset, self.world_size, self.rank)
         context = WorkerContext.without_pool()
@@ -151,12 +151,12 @@ class ReaderSpec:
         return not runs_only_torch_code
 
     def seed_datapipe(self, seed: int | None) -> None:
-        """Give a DataPipe the seed that all ranks share."""
+        """Seed the DataPipe with the seed that all ranks share. Do nothing if `seed` is None."""
         if seed is not None:
             graph_settings.apply_random_seed(self.dataset, torch.Generator().manual_seed(seed))
 
     def _initialize(self, worker_id: int) -> None:
-        """Call worker_init_fn for worker `number`. A DataPipe is seeded and sharded first."""
+        """Call the user's worker_init_fn. If the Dataset is a DataPipe, seed and shard it first."""
         self.seed_datapipe(self.shared_seed)
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
             dataloader._sharding_worker_init_fn(self.init, self.world_size, self.rank, worker_id)
@@ -165,7 +165,7 @@ class ReaderSpec:
 
 
 def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: ReaderTask) -> Result:
-    """Run a map-style task, after reseeding the generators that worker_init_fn had seeded."""
+    """Load one batch, after reseeding the RNGs that worker_init_fn originally seeded."""
     to_reseed.begin_batch(f"{task.key} {task.checksum}")  # identifies the batch, whichever worker reads it
     result = reader(task)
     used_new_seeds = to_reseed.end_batch()
@@ -173,7 +173,7 @@ def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: Reader
 
 
 def _read_after_control_batch(read: Callable[[ReaderTask], Result], status: Status, task: ReaderTask) -> Result:
-    """Run a map-style task. If it has a control row, first read that row, as restarting_pool.py explains."""
+    """Load one batch. If it is a retry with a control row, first read that row to test that storage still works."""
     status[CONTROL_BATCH_BUILT] = False
     if task.control_row is not None:
         # Repeat the row, because collate_fn may require the usual batch size.

@@ -48,7 +48,7 @@ def gather(dataset: UserDataset, indices: Index, context: WorkerContext) -> list
 
 
 def _is_unmodified(dataset: UserDataset, cls: type, method: str) -> bool:
-    """Report whether a Dataset has exactly this class, and PyTorch's own method."""
+    """Report whether the type of `dataset` is exactly `cls`, and the named method has not been patched."""
     if type(dataset) is not cls or method in vars(dataset):
         return False
     return originals.is_original(getattr(cls, method), cls.__module__, cls.__name__, method)
@@ -86,7 +86,7 @@ def map_subset_rows(subset_indices: Index, rows: Array) -> Array | None:
 
 
 def _select(tensor: object, rows: Array, context: WorkerContext) -> torch.Tensor:
-    """Return tensor[rows]. Raise TypeError if its values, class or layout might differ from stacking single rows."""
+    """Return tensor[rows]. Raise TypeError if the result might differ from stacking the rows one by one."""
     if type(tensor) is not torch.Tensor:
         raise TypeError("The TensorDataset fast path does not support subclasses of torch.Tensor.")
     in_main_process = context.workers == 0

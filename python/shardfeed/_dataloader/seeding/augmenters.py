@@ -25,7 +25,7 @@ _GENERATOR_FACTORIES: dict[str, Callable[[int], RandomGenerator]] = {
 
 @dataclass
 class _Sample:
-    """What the transforms share while one sample is read."""
+    """The seed and RNGs that all albumentations transforms share while one sample is read."""
 
     seed: int
     generators: dict[str, RandomGenerator] = field(default_factory=dict)  # created on first use, by attribute name
@@ -42,7 +42,7 @@ def is_imported() -> bool:
 
 
 def seed(value: int) -> None:
-    """Make all transforms use generators with this seed, until seed or release is called."""
+    """Make all albumentations transforms share RNGs seeded with `value`, until the next seed() or release()."""
     _sample.replace(_Sample(value))
     # Install the descriptors on the two base classes, the first time that this is called.
     for class_name in "BaseCompose", "BasicTransform":
@@ -56,13 +56,13 @@ def seed(value: int) -> None:
 
 
 def release() -> None:
-    """Let the transforms use their own generators again."""
+    """Switch albumentations transforms back to their own RNGs, undoing seed()."""
     if _sample.get() is not None:
         _sample.replace(None)
 
 
 def was_rng_used() -> bool:
-    """Report whether a transform has used the generators since the last call of seed."""
+    """Report whether an albumentations transform has used the shared RNGs since the last call to seed()."""
     sample = _sample.get()
     return sample is not None and bool(sample.generators)
 

@@ -50,7 +50,7 @@ TORCH_MASK = 2**63 - 1  # keeps seeds within int64, since programs store torch.i
 
 
 class BatchTask(NamedTuple):
-    """The task of making one batch."""
+    """A request to load one batch from a map-style Dataset."""
 
     number: int  # the batch's number in the iteration, from 0
     indices: Index  # the indices that the sampler yielded
@@ -64,22 +64,22 @@ class BatchTask(NamedTuple):
     control_row: Index | None = None
 
     def describe(self) -> str:
-        """Name the batch and its rows, for an error."""
+        """Return a description of the batch and its rows for error messages."""
         return f"batch {self.number}, with the {format_rows(index_list(self.indices))}"
 
 
 def batch_key(root: int, epoch: int, repeat: int, shard: str, batch: int) -> str:
-    """Return the value of BatchTask.key."""
+    """Return the string that identifies a batch within a training run, from which its seeds are derived."""
     return f"{root} {epoch} {repeat} {shard} {batch}"
 
 
 def batch_seed_text(task: BatchTask) -> bytes:
-    """Return the string that seeds a whole batch."""
+    """Return the bytes that are hashed to produce the batch's random seed."""
     return f"{task.key} batch {task.checksum & LOW_BITS}".encode()
 
 
 def sample_seed_text(task: BatchTask, offset: int, row: Index) -> bytes:
-    """Return the string that seeds one sample. `offset` is its POSITION in the batch."""
+    """Return the bytes that are hashed to produce the random seed for the sample at `offset` in the batch."""
     if type(row) is int:
         number = row
     elif isinstance(row, (Integral, torch.Tensor)):
@@ -104,12 +104,12 @@ class Seeder:
         self.finder: FirstBatchFinder | None = None  # set only during the search
 
     def start_search(self) -> None:
-        """Enable the search, and treat the next task as the reader's first."""
+        """Start watching for the first batch that uses random numbers, as if no batch had been loaded yet."""
         self._finds_first_batch = True
         self._last_number = None
 
     def begin_batch(self, task: BatchTask) -> None:
-        """Start or end the search. It starts only at the reader's first task, and only if that is batch 0."""
+        """Start or stop watching for RNG use. Watching starts only if the first task received is batch 0."""
         if self._last_number is None:
             should_search = self._finds_first_batch and task.number == 0
             if should_search and owns_generators():  # only the main thread seeds the generators
@@ -122,7 +122,7 @@ class Seeder:
         self._last_number = task.number
 
     def seed(self, text: bytes) -> None:
-        """Seed the generators from the result of batch_seed_text or sample_seed_text."""
+        """Seed the global RNGs from a hash of `text`. With PyTorch-style seeding, set only sample_seed()."""
         if self._torch_seeds:
             set_sample_seed(text)
             return
@@ -135,7 +135,7 @@ class Seeder:
             self.finder.save_seeded_states()
 
     def end_batch(self, task: BatchTask, batch: Collated) -> FirstBatch | None:
-        """Return a description of the batch if the search has just found it, or else None."""
+        """Return a summary of `batch` if it is the first one found to use random numbers, or else None."""
         if self.finder is None:
             return None
         return self.finder.end_batch(task.checksum, batch_seed_text(task), batch)

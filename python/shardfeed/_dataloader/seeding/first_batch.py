@@ -32,7 +32,7 @@ class FirstBatch(NamedTuple):
     content: int  # a checksum of the batch
 
     def compare_rng_states(self, other: FirstBatch) -> list[bool]:
-        """For each generator that both batches used, report whether PyTorch would have produced the same numbers."""
+        """For each RNG that both batches used, report whether its state would have been the same under PyTorch."""
         return [checksum == other.origins[name] for name, checksum in self.origins.items() if name in other.origins]
 
 
@@ -47,7 +47,7 @@ class FirstBatchFinder:
         self._batches = 0
 
     def save_seeded_states(self) -> None:
-        """Remember the generator states just after shardfeed has seeded them."""
+        """Save the RNG states just after seeding, so that later use of the RNGs can be detected."""
         self._shardfeed_states = get_states()
 
     def detect_used_generators(self) -> None:
@@ -59,7 +59,7 @@ class FirstBatchFinder:
             self.mark_torch_used()
 
     def mark_torch_used(self) -> None:
-        """Count torch's generator as used, because Go or albumentations generated random numbers in its place."""
+        """Mark torch's RNG as used, because Go or albumentations generated random numbers on its behalf."""
         self._used_generators.add("torch")
 
     def end_batch(self, rows: int, seed: bytes, batch: Collated) -> FirstBatch | None:
@@ -81,7 +81,7 @@ class FirstBatchFinder:
 
 
 def _is_leaf(value: object) -> bool:
-    """Report whether a value should be treated as one item. Custom containers are, since they may be long or lazy."""
+    """Report whether to stop recursing at `value`. Custom containers are leaves, since they may be large or lazy."""
     return type(value) not in (list, tuple, dict)
 
 

@@ -24,7 +24,7 @@ _repeats: ByIdentity[tuple[int, int]] = ByIdentity()
 
 
 def count_repeat(samplers: SamplerStack, epoch: int) -> int:
-    """Record an iteration with this epoch, and return its REPEAT. For epochs 0, 0, 0, 1, the results are 0, 1, 2, 0."""
+    """Record an iteration, and return how many times in a row `epoch` has been repeated (0 for a new epoch)."""
     last_epoch, last_repeat = _repeats.get(samplers.epoch_sampler) or (None, 0)
     repeat = last_repeat + 1 if last_epoch == epoch else 0
     _repeats.set(samplers.epoch_sampler, (epoch, repeat))
@@ -32,7 +32,7 @@ def count_repeat(samplers: SamplerStack, epoch: int) -> int:
 
 
 def restore_repeats(saved: Record, samplers: SamplerStack) -> None:
-    """Make count_repeat continue from a saved iteration."""
+    """Restore, from a checkpoint, the count of consecutive iterations that used the same epoch number."""
     if saved.key is not None and samplers.epoch_sampler is not None:
         _, epoch, repeat = saved.key
         _repeats.set(samplers.epoch_sampler, (epoch, repeat))
@@ -48,12 +48,12 @@ class RunSeeds:
         self._first_states: dict[int, int] = {}
 
     def run_seed(self, samplers: SamplerStack) -> int:
-        """Return ROOT: the saved run's if restore_run_seed has mapped the current seed to it, or else the current seed."""
+        """Return the training run's seed: the generator's initial seed, or the original run's seed after a resume."""
         seed: int = (samplers.generator or torch).initial_seed()
         return self._roots.get(seed, seed)
 
     def restore_run_seed(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
-        """Make run_seed() return the saved ROOT, if that was torch's global seed and this rank saved it."""
+        """Restore the run's seed from a checkpoint, if this rank saved it and it came from torch's global RNG."""
         root_is_global_seed = samplers.epoch_sampler is not None and samplers.generator is None
         if not root_is_global_seed or saved.rank != rank or saved.key is None:
             return
@@ -64,7 +64,7 @@ class RunSeeds:
         self._roots = dict.fromkeys([seed_now, seed_when_saved], saved_root)
 
     def seed_ids(self, samplers: SamplerStack) -> list[int]:
-        """Return numbers that identify the seeds of torch's global generator and of each sampler generator."""
+        """Return the seeds of torch's global RNG and each sampler RNG, using a state checksum for non-torch RNGs."""
         seeds = [torch.initial_seed()]
         for number, (generator, state) in enumerate(zip(samplers.generators(), samplers.own_states())):
             if isinstance(generator, torch.Generator):
@@ -74,7 +74,7 @@ class RunSeeds:
         return seeds
 
     def can_use_saved_rngs(self, saved: Record, samplers: SamplerStack) -> bool:
-        """Report whether the saved generator states apply to this rank."""
+        """Report whether the RNG states in the checkpoint `saved` are valid for this rank."""
         is_seeded_alike = saved.seeds == self.seed_ids(samplers)
         if is_seeded_alike:
             return True

@@ -61,7 +61,7 @@ _seen: list[_SeenIteration] = []  # the latest iteration of each loader in this 
 
 
 class SeedComparer:
-    """Compares the first batches of one loader with earlier ones, until it has warned."""
+    """Warns if a loader's random numbers repeat where PyTorch's would differ, or the reverse."""
 
     def __init__(self) -> None:
         self.has_warned = False
@@ -90,7 +90,7 @@ class SeedComparer:
 
 
 class _SeenIteration:
-    """What is remembered of an iteration, to compare later ones with it."""
+    """A summary of an iteration, kept for comparison with later ones."""
 
     def __init__(
         self,
@@ -121,7 +121,7 @@ class _SeenIteration:
         return self.comparer() is not other.comparer()
 
     def is_still_at_start(self) -> bool:
-        """Report whether this iteration is still at its start, as when the program reads two loaders together."""
+        """Report whether this iteration is open and has barely advanced, as when two loaders are zipped together."""
         record = self._record()
         if self._iterator() is None or record is None:
             return False
@@ -140,7 +140,7 @@ class _SeenIteration:
 
 
 def _compare_with_earlier(current: _SeenIteration) -> str:
-    """Return the warning for an iteration and any earlier one, or ""."""
+    """Check this iteration's seeding against similar earlier iterations. Return a warning message or ""."""
     alike = [earlier for earlier in _seen if current.is_similar_to(earlier)]
     if any(earlier.loader_is_gone() and earlier.base_seed == current.base_seed for earlier in alike):
         # The program has reseeded and started over, so ignore the loaders that it has discarded.
@@ -150,7 +150,7 @@ def _compare_with_earlier(current: _SeenIteration) -> str:
 
 
 def _compare_iterations(current: _SeenIteration, earlier: _SeenIteration) -> str:
-    """Return the warning for two iterations that begin with the same rows, or ""."""
+    """Return a warning if two iterations share random numbers in shardfeed but not PyTorch, or vice versa, or ""."""
     states_match = current.batch.compare_rng_states(earlier.batch)  # one bool for each generator that both batches used
     if len(states_match) == 0:
         return ""
@@ -161,7 +161,7 @@ def _compare_iterations(current: _SeenIteration, earlier: _SeenIteration) -> str
 
 
 def _has_duplicate_augmentation(current: _SeenIteration, earlier: _SeenIteration, states_match: list[bool]) -> bool:
-    """Report whether two batches that shardfeed seeded equally were probably meant to differ, and would in PyTorch."""
+    """Report whether two identically seeded loaders were probably meant to augment differently, as in PyTorch."""
     if current.has_workers:  # one generator in a different state is enough
         torch_would_vary = not all(states_match)
     else:

@@ -68,7 +68,7 @@ class Shuffling:
             self._unrestored_torch_seed = None
 
     def begin(self) -> list[str]:
-        """Update the origins at the start of an iteration, and return the names of the unrestored generators."""
+        """Record the global RNG states as an epoch starts, and return the names of RNGs not restored on resume."""
         current = checksums(get_states())
         is_resumed = self._loaded_states is not None
         if self.origins is None:
@@ -81,7 +81,7 @@ class Shuffling:
         return self.unrestored_generators()
 
     def record_rng_advance(self) -> None:
-        """Record how iter(loader) has advanced the generators since begin(), in case a state is loaded afterwards."""
+        """Record how iter(loader) advanced the global RNGs, so that a later resume can tell if they were restored."""
         at_begin, self._at_begin = self._at_begin, {}
         if at_begin:
             for name, after in checksums(get_states()).items():
@@ -104,7 +104,7 @@ class Shuffling:
 
     @contextmanager
     def use_saved_rngs(self, names: list[str]) -> Iterator[None]:
-        """Return a context in which the named generators are replaced by their saved copies."""
+        """Return a context in which the named global RNGs are swapped for their copies from the checkpoint."""
         if not owns_generators():  # outside the main thread, only torch's generator can be replaced safely
             names = [name for name in names if name == "torch"]
         if not names or self._loaded_states is None:

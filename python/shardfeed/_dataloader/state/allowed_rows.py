@@ -38,7 +38,11 @@ def allowed_rows(loader: TorchLoader) -> AllowedRows:
 
 
 def _sampler_bitmap(sampler: Any, length: int) -> bytes | None:
-    """Extend known_rows to the samplers of other libraries. Changing it would change a Loader's replacements."""
+    """Return a bitmap of the rows that `sampler` may yield, or None if they are unknown.
+
+    This supports more samplers than known_rows, which cannot be extended without changing the replacement rows that
+    shardfeed.Loader chooses.
+    """
     has_own_set_epoch = any("set_epoch" in vars(cls) and "__iter__" not in vars(cls) for cls in type(sampler).__mro__)
     if has_own_set_epoch:  # this subclass may choose different rows in each epoch
         return None

@@ -1,10 +1,10 @@
 """Save and restore an IterableDataset and its iterator through their state_dict and load_state_dict methods.
 
-States are serialized to strings with typed_json. The opening state is the Dataset's state before iter(dataset). There
-are three ways to save a state, and each returns None if it fails:
+States are serialized to strings with typed_json. There are three ways to save a state, and each returns None if it
+fails:
 
   - save captures it during an iteration, and keeps the reason for a failure.
-  - save_before_iter saves the opening state, and ignores errors, since some Datasets have no state yet.
+  - save_before_iter captures it before iter(dataset), and ignores errors, since some Datasets have no state yet.
   - save_for_rewind does the same, but only for a Dataset that can be rewound by loading that state.
 
 Restoring takes three steps:
@@ -74,7 +74,7 @@ class DatasetState:
         return (self._is_stateful or self._iterator is not None) and not self.problem
 
     def save(self) -> str | None:
-        """Return the current state. If that fails, set self.problem and return None."""
+        """Return the Dataset's serialized state. On failure, store the reason in self.problem and return None."""
         try:
             return self._serialize()
         except Exception as error:
@@ -85,14 +85,14 @@ class DatasetState:
             return None
 
     def save_before_iter(self) -> str | None:
-        """Return the opening state, or None on error. This forgets the previous iterator."""
+        """Drop the previous iterator, and return the Dataset's serialized state, or None on error."""
         self._iterator = None
         with suppress(Exception):
             return self._serialize()
         return None
 
     def save_for_rewind(self) -> str | None:
-        """Return the opening state like save_before_iter, but only if it can serve to rewind the Dataset.
+        """Return the Dataset's serialized state before iter(dataset), for a later call to rewind.
 
         Return None if the Dataset has no usable state, or is a Hugging Face dataset, which rewinds itself.
         """
@@ -101,7 +101,7 @@ class DatasetState:
         return self.save_before_iter()
 
     def _serialize(self) -> str:
-        """Serialize the Dataset's state alone if there is no iterator state, and a WithIterator otherwise."""
+        """Serialize the Dataset's state_dict, together with its iterator's state_dict if there is one."""
         dataset_states = [self._dataset.state_dict()] if self._is_stateful else []
         if self._is_stateful and self._iterator is None:
             return typed_json.dumps(dataset_states[0])
@@ -109,7 +109,7 @@ class DatasetState:
         return typed_json.dumps(WithIterator(dataset_states, iterator_states), [WithIterator])
 
     def load(self, state: str) -> None:
-        """Make the next iter(dataset) start at a state."""
+        """Load a serialized state into the Dataset, so that the next iter(dataset) resumes from it."""
         self.huggingface.reset_all()
         self.huggingface.track_before_load()
         for dataset_state in _split_state(state).dataset:  # there is at most one
@@ -122,7 +122,7 @@ class DatasetState:
                 self._load_error = error  # begin retries the load, or raises this error
 
     def begin(self, iterator: Any, state: str | None, reloads_dataset: bool) -> None:
-        """Remember the result of iter(dataset), and finish restoring the state that load received (None if no load).
+        """Track the result of iter(dataset), and finish restoring `state`, which is None if nothing was loaded.
 
         With `reloads_dataset`, the state is loaded into the Dataset a second time. This is for a Dataset that is its
         own iterator, and resets its position in __iter__.
@@ -153,24 +153,24 @@ class DatasetState:
         return typed_json.dumps([self._dataset.state_dict()]) != typed_json.dumps(loaded.dataset)
 
     def rewind(self, state: str) -> None:
-        """Load a state returned by save_for_rewind. Errors are ignored, so the caller must verify the next batch."""
+        """Reset the Dataset to an earlier state. Errors are ignored, so the caller must verify the next batch."""
         with suppress(Exception):
             self.load(state)
         self.huggingface.reset_all()
 
     def initial_state(self) -> str | None:
-        """Return the opening state that the Dataset had when any loader first called this method, or None."""
+        """Return the Dataset's serialized state from when a loader first used it, or None if unavailable."""
         if self.is_usable and _initial_states.get(self._dataset) is None:  # this is the first call
             _initial_states.set(self._dataset, self.save_for_rewind() or _NO_STATE)
         state = _initial_states.get(self._dataset)
         return None if state == _NO_STATE else state
 
     def mark_read(self) -> None:
-        """Note that the training loop takes a batch from this copy of the Dataset."""
+        """Record that the training loop has read from this Dataset object."""
         _was_read.set(self._dataset, True)
 
     def was_read(self) -> bool:
-        """Report whether any loader has called mark_read for this Dataset."""
+        """Report whether the training loop has read from this Dataset object, through any loader."""
         return bool(_was_read.get(self._dataset))
 
 

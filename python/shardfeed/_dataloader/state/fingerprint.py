@@ -71,7 +71,7 @@ def fingerprint(value: Any, depth: int = _MAX_DEPTH, on_gpu: _OnGpu = torch.Tens
 
 
 def full_fingerprint(value: object) -> int:
-    """Return a fingerprint that also covers the values of GPU tensors. It waits for the GPU only if there are any."""
+    """Return a checksum of `value` that includes GPU tensor data. Synchronize with the GPU only if there is any."""
     found = []
 
     def note(tensor: torch.Tensor) -> int:
@@ -83,17 +83,17 @@ def full_fingerprint(value: object) -> int:
 
 
 def matches(saved: int | None, current: int | None) -> bool:
-    """Report whether two checksums are equal, apart from any GPU values that the saved one does not cover."""
+    """Report whether two checksums match. The high bits, which cover GPU data, are ignored if `saved` has none."""
     return saved == current or (current is not None and saved == current & LOW_BITS)
 
 
 def _join(low: int, high: int) -> int:
-    """Combine two 32-bit checksums into one that fits in an int64, and whose higher bits are never all zero."""
+    """Pack two 32-bit checksums into an int64 whose upper half is never zero."""
     return low | (high >> 1 or 1) << 32
 
 
 def dataset_checksum(dataset: UserDataset) -> int:
-    """Return a checksum of a map-style Dataset's length, ConcatDataset parts and Subset indices. No sample is read."""
+    """Return a checksum of the Dataset's structure (lengths and Subset indices), without reading any samples."""
     if isinstance(dataset, Subset):
         return extend(dataset_checksum(dataset.dataset), full_fingerprint(dataset.indices))
     if isinstance(dataset, ConcatDataset):
@@ -111,14 +111,14 @@ def dataset_length(dataset: UserDataset) -> int:
 
 
 def extend(checksum: int, value: int) -> int:
-    """Add a fingerprint to a running checksum."""
+    """Return the running checksum updated with `value`."""
     if checksum | value <= LOW_BITS:
         return crc32(value.to_bytes(4, "little"), checksum)
     return _join(extend(checksum & LOW_BITS, value & LOW_BITS), extend(checksum >> 32, value >> 32))
 
 
 def as_int64(items: Sequence[object]) -> bytes | None:
-    """Pack integers as int64, or return None if an item is not such an integer."""
+    """Pack `items` as int64 bytes, or return None if any item is not an integer in that range."""
     try:
         return struct.pack(f"{len(items)}q", *items)  # faster than numpy or array
     except (struct.error, TypeError):

@@ -32,7 +32,7 @@ class LoadedDatasets:
         self._loaded: list[_LoadedDataset] = []
 
     def track_before_load(self) -> None:
-        """List the Hugging Face datasets that a load may change: the Dataset itself, and any that it refers to."""
+        """Find the Hugging Face datasets that load_state_dict may modify, so that they can be reset afterwards."""
         candidates = reachable([self._dataset]) if "datasets" in sys.modules else ()
         for dataset in filter(is_huggingface, candidates):
             # The loader's own Dataset will be reset to None, so that it starts at its first row. An inner (wrapped)
@@ -57,7 +57,7 @@ class LoadedDatasets:
         self._loaded = waiting
 
     def reset_all(self) -> None:
-        """Reset all Hugging Face datasets that have a loaded state, so that later iterations don't start there."""
+        """Clear the loaded state from every tracked Hugging Face dataset, so that later epochs don't reuse it."""
         for loaded in self._loaded:
             loaded.dataset._starting_state_dict = loaded.reset_value
         self._loaded = []

@@ -17,11 +17,11 @@ class ByIdentity(Generic[_Value]):
         self._kept: list[object] = []
 
     def get(self, key: object) -> _Value | None:
-        """Return the value of a key, or None."""
+        """Return the value stored for `key`, or None."""
         return self._values.get(id(key))
 
     def set(self, key: object, value: _Value) -> None:
-        """Keep a value as long as the key lives."""
+        """Store `value` for `key` until the key is garbage collected."""
         if id(key) not in self._values:
             try:
                 weakref.finalize(key, self._values.pop, id(key)).atexit = False

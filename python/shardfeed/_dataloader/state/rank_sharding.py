@@ -58,13 +58,13 @@ _DISTRIBUTED_SAMPLERS = {
 
 
 def share_of(samplers: SamplerStack, world_size: int) -> Share:
-    """Return this rank's Share."""
+    """Describe how the samplers shard the dataset for this rank."""
     share, _ = _share_and_row_sampler(samplers, world_size)
     return share
 
 
 def _share_and_row_sampler(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
-    """Return this rank's Share, and the underlying sampler of single rows (None if the sharding is unknown)."""
+    """Return this rank's sharding and the sampler inside the batch sampler (None if the sharding is unknown)."""
     outer = samplers.outer  # the sampler that the loader iterates over, usually a batch sampler
     with suppress(AttributeError, TypeError):  # a subclass may lack the usual attributes
         if has_known_iter(outer, BATCHING):
@@ -80,7 +80,7 @@ def _share_and_row_sampler(samplers: SamplerStack, world_size: int) -> tuple[Sha
 
 
 def _distributed_share(sampler: Any, batch_size: int, drop_last: bool) -> Share:
-    """Return the Share of a DistributedSampler. `batch_size` and `drop_last` are those of its batch sampler."""
+    """Describe how a DistributedSampler shards the data. `batch_size` and `drop_last` are the BatchSampler's."""
     ranks = int(sampler.num_replicas)
     return Share(
         kind="rows",
@@ -93,7 +93,7 @@ def _distributed_share(sampler: Any, batch_size: int, drop_last: bool) -> Share:
 
 
 def _accelerate_share(shard: Any) -> Share:
-    """Return the Share of Accelerate's BatchSamplerShard."""
+    """Describe how Accelerate's BatchSamplerShard divides batches among ranks."""
     ranks = int(shard.num_processes)
     return Share(
         kind="parts" if shard.split_batches else "batches",
@@ -195,7 +195,7 @@ class Order:
         self._rows = array("i", rows) if fits_int32 else list(rows)
 
     def reproduces(self, share: Share, record: Record) -> bool:
-        """Report whether a share of this order reproduces a record's batches and epoch length."""
+        """Report whether sharding this sample order by `share` yields the batches and epoch length in `record`."""
         checksum = 0
         batches_of_positions = _shard_positions(len(self._rows), share)
         for positions in islice(batches_of_positions, record.drawn):

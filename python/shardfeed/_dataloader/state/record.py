@@ -91,26 +91,26 @@ class SamplerStates(NamedTuple):
     """
 
     start: list[str | None]  # the states before iter(sampler)
-    origin: int  # read it as fresh_checksum
+    origin: int  # the stored name of fresh_checksum
     first: list[str | None] | None = None  # the states before the first next(), or None if they equal `start`
-    now: int | None = None  # read it as checkpoint_checksum
+    now: int | None = None  # the stored name of checkpoint_checksum
     is_loaded: bool = False  # whether `start` is a mid-epoch state from torchdata, which every replay must load
     latest: list[str | None] | None = None  # the states when the record was saved; v0.5.0 did not store them
 
     @property
     def fresh_checksum(self) -> int:
-        """The checksum of the states before the run's first iteration, used to recognize fresh samplers."""
+        """The checksum of the samplers' initial state_dicts, used to recognize newly created samplers."""
         return self.origin
 
     @property
     def checkpoint_checksum(self) -> int | None:
-        """The checksum of the states when the record was saved."""
+        """The checksum of the samplers' state_dicts at the time of the checkpoint."""
         return self.now
 
 
 @dataclass
 class Record:
-    """All that is needed to replay an iteration, and to check the replay.
+    """The progress of one iteration over a DataLoader, with everything needed to resume and verify it.
 
     It has Snapshots from up to three moments, in this order: `start`, `first` and `now`.
     """
@@ -169,22 +169,22 @@ class Record:
 
     @property
     def next_epoch(self) -> int | None:
-        """The epoch at which a resumed training loop continues, if it sets a new epoch for each iteration."""
+        """The epoch to resume in: the saved epoch, or the next one if it had finished. None if unknown."""
         return self.epoch + 1 if self.epoch is not None and self.over else self.epoch
 
     @property
     def has_sampler_states(self) -> bool:
-        """Whether the record has the state of any sampler, from the iteration's start or from the time of saving."""
+        """Whether this record contains at least one sampler's state_dict."""
         return self.sampler_states is not None and any(self.sampler_states.start + self.latest_states)
 
     @property
     def latest_states(self) -> list[str | None]:
-        """The samplers' states when the record was saved, or [] if it has none."""
+        """The samplers' serialized state_dicts at the time of the checkpoint, or [] if none were saved."""
         latest = None if self.sampler_states is None else self.sampler_states.latest
         return latest if latest and any(latest) else []
 
     def has_same_rank(self, saved: Record) -> bool:
-        """Report whether `saved` has the same rank and world size as this record, both globally and in the sampler."""
+        """Report whether both records have the same rank and world size, in the process group and in the sampler."""
         if saved.rank != self.rank or saved.world_size != self.world_size:
             return False
         if saved.share is None or self.share is None:  # the samplers cannot be compared
@@ -193,7 +193,7 @@ class Record:
 
     @property
     def ended(self) -> bool:
-        """Whether no batch will follow: either the training loop broke out early, or it has received all the data."""
+        """Whether the iteration has stopped, because the data ran out or the training loop exited early."""
         if self.left:
             return True
         if self.iterable:
@@ -202,7 +202,7 @@ class Record:
 
     @property
     def over(self) -> bool:
-        """Whether the iteration has `ended`, or has delivered len(loader) batches and only StopIteration remains."""
+        """Whether the epoch has no more batches to deliver, even if StopIteration has not been raised yet."""
         return self.ended or self.given == self.length
 
 
@@ -255,7 +255,7 @@ def _record_for_rank(position: str, rank: int) -> str:
 
 
 def batches_to_compare(state: Mapping[str, Any]) -> int | None:
-    """Return the number of delivered batches, to check that all ranks agree. Return None if they need not agree."""
+    """Return the number of batches consumed in `state`, or None if ranks may legitimately differ in that number."""
     record = from_state(state)
     if record is None:
         return 0

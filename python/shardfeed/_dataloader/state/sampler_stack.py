@@ -36,7 +36,7 @@ class Snapshot(NamedTuple):
     epoch: int | None
 
     def rng_changed_since(self, earlier: Snapshot) -> bool:
-        """Report whether a generator has changed."""
+        """Report whether any RNG state differs between this snapshot and `earlier`."""
         return self.states != earlier.states or self.own != earlier.own
 
 
@@ -63,7 +63,7 @@ class SamplerStack:
 
     @staticmethod
     def of(loader: TorchLoader) -> SamplerStack:
-        """Return the stack of a DataLoader."""
+        """Collect a DataLoader's sampler (or IterableDataset) and the samplers nested inside it."""
         return SamplerStack(
             loader.dataset if isinstance(loader.dataset, IterableDataset) else loader._index_sampler,
             loader.generator,
@@ -71,11 +71,11 @@ class SamplerStack:
         )
 
     def epoch(self) -> int | None:
-        """Return the epoch that was set, or None if no member has an attribute for it."""
+        """Return the sampler's current epoch, or None if no sampler has both set_epoch and an `epoch` attribute."""
         return int(self.epoch_sampler.epoch) if self._has_epoch_attribute else None
 
     def set_epoch(self, epoch: int | None) -> None:
-        """Call set_epoch if the epoch differs. Do nothing if `epoch` is None, or no member has an epoch attribute."""
+        """Set the sampler's epoch, unless `epoch` is None or unchanged, or the sampler has no `epoch` attribute."""
         if self._has_epoch_attribute and epoch not in (None, self.epoch()):
             self.epoch_sampler.set_epoch(epoch)
 
@@ -107,7 +107,7 @@ class SamplerStack:
         return rows_taken <= samples - rows_in_last_block
 
     def rank(self) -> int | None:
-        """Return the data-parallel rank for which a member shards, or None."""
+        """Return the data-parallel rank that the samplers are configured for, or None if they have no rank."""
         ranks = (_int_attribute(member, name) for member in self.members for name in ("process_index", "rank"))
         return next((rank for rank in ranks if rank is not None), None)
 
@@ -116,11 +116,11 @@ class SamplerStack:
         return any(_int_attribute(member, "process_index") is not None for member in self.members)
 
     def attribute_values(self) -> list[Any]:
-        """Return the values of all members' instance attributes."""
+        """Return the values of every sampler's instance attributes."""
         return [value for member in self.members for value in instance_dict(member).values()]
 
     def generators(self) -> list[RandomGenerator]:
-        """Return the own generators, each once: the loader's self.generator, and those that the members have."""
+        """Return the distinct RNGs that belong to the loader and its samplers, excluding the global RNGs."""
         held = [self.generator, *self.attribute_values()]
         by_id = {id(value): value for value in held if is_non_global_generator(value)}
         if self.tracks_cuda:  # these come last, so that the others have the same indices as in older checkpoints
@@ -128,18 +128,18 @@ class SamplerStack:
         return list(by_id.values())
 
     def track_generators_of(self, start: Snapshot) -> None:
-        """Leave the CUDA generators alone if a saved iteration began without their states, as in earlier releases.
+        """Ignore CUDA generators if the saved snapshot `start` lacks their states, as in earlier releases.
 
-        A replay must then advance them from where the program has put them, and undoing any draw would change the rows.
+        Resuming must then advance them from the states that the program set. Rewinding them would change the rows.
         """
         self.tracks_cuda = any(kind == _CUDA_KIND for kind, _ in start.own)
 
     def own_states(self) -> list[tuple[str, _GeneratorState]]:
-        """Return the type name and state of each own generator."""
+        """Return the type name and state of each RNG that belongs to the loader or its samplers."""
         return [(_generator_type(generator), generator_state(generator)) for generator in self.generators()]
 
     def set_own_states(self, states: list[tuple[str, _GeneratorState]]) -> None:
-        """Restore the own generators from a result of own_states.
+        """Restore the RNGs of the loader and its samplers from a result of own_states.
 
         The two lists may not match, because some samplers create their generator only in __iter__. A state is ignored
         unless a generator of the saved type exists at its index.
@@ -149,18 +149,18 @@ class SamplerStack:
                 set_generator_state(generator, state)
 
     def snapshot(self) -> Snapshot:
-        """Return the generators' states and the epoch."""
+        """Capture the current RNG states and the sampler's epoch."""
         return Snapshot(get_states(), self.own_states(), self.epoch())
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Set the epoch, and then the generators, which set_epoch may seed."""
+        """Restore the sampler's epoch and the RNG states, in that order because set_epoch may reseed the RNGs."""
         self.set_epoch(snapshot.epoch)
         self.set_own_states(snapshot.own)
         set_states(snapshot.states)
 
     @contextmanager
     def preserve_state(self) -> Iterator[None]:
-        """Return a context that restores all generators and the epoch on exit."""
+        """Return a context manager that restores the RNG states and the sampler's epoch on exit."""
         with settable_torch_generator(), keeping_cuda_states():
             snapshot = self.snapshot()
             try:
@@ -174,7 +174,7 @@ def _is_random_sampler(sampler: object) -> bool:
 
 
 def _find_epoch_sampler(members: list[Any]) -> Any:
-    """Return the first member that has set_epoch, or None. Prefer one that also has an `epoch` attribute."""
+    """Return the first sampler with a set_epoch method, or None. Prefer one that also has an `epoch` attribute."""
     candidates = [member for member in members if callable(getattr_or_none(member, "set_epoch"))]
     for member in candidates:
         if _int_attribute(member, "epoch") is not None:

@@ -18,7 +18,7 @@ state_dict for each stateful sampler. Record.sampler_states has these fields, am
 
     start    the states at the start of the saved iteration
     latest   the states when the Record was saved
-    now      the checksum of latest
+    now      the checksum of `latest`
     origin   the checksum of the states at the start of the run
 
 Record.now is separate: it has the sampler's epoch and the random number generators when the Record was saved.
@@ -55,7 +55,7 @@ def _serialized_state(sampler: Any) -> str | None:
 
 
 def load(samplers: SamplerStack, states: list[str | None], always: bool = False) -> str:
-    """Load the states that differ from the current ones, or all if `always` is set. Return an error message, or ""."""
+    """Load `states` into the samplers, skipping unchanged ones unless `always`. Return an error message or ""."""
     problem = ""
     for sampler, state in zip(stateful_samplers(samplers), states):
         if state is not None and (always or state != _serialized_state(sampler)):
@@ -67,12 +67,12 @@ def load(samplers: SamplerStack, states: list[str | None], always: bool = False)
 
 
 def checksum(states: list[str | None]) -> int:
-    """Return a checksum of the states returned by serialize(). It is stored in checkpoints."""
+    """Return a checksum of the samplers' serialized states. The result is stored in checkpoints."""
     return crc32(repr(states).encode())
 
 
 def save_latest(samplers: SamplerStack, record: Record) -> str:
-    """Store the current states in a record. Return the reason if one cannot be serialized, or else ""."""
+    """Store the samplers' current state_dicts in `record`. Return an error message, or "" on success."""
     if record.sampler_states is None:
         return ""
     serializers = [DatasetState(sampler) for sampler in stateful_samplers(samplers)]
@@ -82,7 +82,7 @@ def save_latest(samplers: SamplerStack, record: Record) -> str:
 
 
 def checksum_at_saved_epoch(samplers: SamplerStack, saved: Record) -> int | None:
-    """Return the checksum of the current states, taken with the sampler temporarily set to the saved epoch."""
+    """Return a checksum of the samplers' state_dicts, with their epoch temporarily set to the checkpoint's."""
     if saved.sampler_states is None or saved.now is None:
         return None
     with samplers.preserve_state():  # restores the epoch and the random number generators afterwards
@@ -95,7 +95,7 @@ def checksum_at_saved_epoch(samplers: SamplerStack, saved: Record) -> int | None
 
 
 def differ_from_saved(samplers: SamplerStack, saved: Record) -> bool:
-    """Report whether the samplers' current states differ from their states when the record was saved."""
+    """Report whether the samplers' current state_dicts differ from those in the checkpoint `saved`."""
     if saved.sampler_states is None:
         return False
     if not saved.has_sampler_states:  # the field is set, but it contains no serialized state
@@ -134,13 +134,13 @@ class Attributes:
         ]
 
     def restore(self) -> None:
-        """Restore the copied attributes."""
+        """Reset each sampler's attributes to their saved values."""
         for live, copied in self._pairs:
             live.clear()
             live.update(copied)
 
     def are_unchanged(self) -> bool:
-        """Report whether every attribute still refers to the same object."""
+        """Report whether no sampler attribute has been reassigned since this copy was made."""
         return all(_value_ids(live) == _value_ids(copied) for live, copied in self._pairs)
 
 

@@ -54,7 +54,7 @@ def loads(text: str, classes: Sequence[type] = ()) -> Any:
 
 
 def _encode(value: Any, classes: Sequence[type]) -> Any:
-    """Return a scalar as it is, a list as a list of encoded items, and anything else as {type name: content}."""
+    """Convert `value` to JSON-compatible data. Types other than scalars and lists become {type name: content}."""
     kind = plain_type(value)
     if kind in _SCALARS:
         return value

@@ -27,7 +27,7 @@ class _PreviousIteration(NamedTuple):
 
 
 class IterationTracker:
-    """Knows a loader's current iteration and its recent next() calls. Only its own methods assign its attributes."""
+    """Tracks a loader's current iteration and recent next() calls. Its attributes are read-only to other classes."""
 
     def __init__(self) -> None:
         self.current: Record | None = None
@@ -41,15 +41,15 @@ class IterationTracker:
 
     @property
     def calls_ahead(self) -> int:
-        """The number of next() calls that Accelerate has made to prefetch."""
+        """The number of next() calls by which Accelerate's prefetching is ahead of the training loop."""
         return 0 if self._calls_received is None else self.calls - self._calls_received
 
     def expect_prefetching(self) -> None:
-        """Treat the next iteration's calls as prefetched, until note_calls_ahead says how many still are."""
+        """Count the next iteration's batches as prefetched until the framework reports them as consumed."""
         self._expects_prefetching = True
 
     def begin(self, record: Record, iterator: object) -> None:
-        """Make a new iteration the current one."""
+        """Start tracking a new iteration over the loader, and make it the one that state_dict saves."""
         if self.current is None:
             self._previous = None
         else:
@@ -64,7 +64,7 @@ class IterationTracker:
         self._expects_prefetching = False
 
     def log_next_call(self, iterator: object, record: Record, progress: Progress, at_end: bool = False) -> None:
-        """Log a next() call. `before` is the progress before the call, and `at_end` means that it found no batch."""
+        """Log a next() call and the progress before it. `at_end` means that the call raised StopIteration."""
         if record is not self.current:  # the program alternates between several iterators
             if self.current is not None and self._was_peek():
                 self._rewind_log.drop_trailing_calls(self.current)  # so that `back` cannot rewind into the peek
@@ -75,34 +75,34 @@ class IterationTracker:
         self.calls += 1
 
     def note_calls_ahead(self, calls: int) -> None:
-        """Record how many of the latest next() calls a framework has made to prefetch."""
+        """Record that a framework's prefetching is `calls` next() calls ahead of the training loop."""
         self._calls_received = self.calls - calls
 
     def note_resume(self, record: Record) -> None:
-        """Record that an iteration continues a loaded state in the middle of an epoch."""
+        """Record that the iteration was resumed from a mid-epoch checkpoint."""
         self._resumed = record, record.given
 
     def mark_intentional_end(self) -> None:
-        """Record that the program ends the epoch on purpose, so that a single resumed step is not taken for a peek."""
+        """Record that the epoch was ended on purpose, so that it is not mistaken for a next(iter(loader)) peek."""
         self._resumed = None
 
     def clear(self) -> None:
-        """Forget the current iteration and its calls."""
+        """Reset the current iteration and the log of next() calls."""
         self.current = None
         self._calls_received = None
         self._rewind_log.clear()
 
     def progress_at(self, back: int) -> tuple[Record, Progress]:
-        """Return the record and its progress as they were before the training loop's last `back` calls to next()."""
+        """Return the iteration and its progress as they were before the training loop's last `back` next() calls."""
         assert self.current is not None
         return self._rewind_log.progress_at(self.current, back, prefetched=self.calls_ahead)
 
     def is_in_first_step(self) -> bool:
-        """Report whether the training loop has received at most one step of the current iteration."""
+        """Report whether the training loop has consumed at most one step's worth of batches in this iteration."""
         return not is_several_steps(self._batches_received(), self.calls_ahead)
 
     def forget_peek(self) -> None:
-        """If the newest iteration was a peek inside another running iteration, make the outer one current again."""
+        """Resume tracking the training loop's iterator if the newest one was only a next(iter(loader)) peek."""
         outer = self._previous
         if outer is None or self.current is None or not self._was_peek():
             return
@@ -115,7 +115,7 @@ class IterationTracker:
             self._previous = None
 
     def lost_resume_position(self, next_iterator: object) -> int | None:
-        """If the current iteration was a peek that used up a loaded state, return that state's batch number."""
+        """Return the checkpoint's batch number if a next(iter(loader)) peek consumed the checkpoint, or else None."""
         if self._resumed is None:
             return None
         record, resumed_at = self._resumed
@@ -135,6 +135,6 @@ class IterationTracker:
         return is_peek(received - began_at, has_batches_left, self.calls_ahead)
 
     def _batches_received(self) -> int:
-        """Return the current iteration's `given`, without the batches that Accelerate has prefetched."""
+        """Return how many batches the training loop has received this epoch, excluding prefetched ones."""
         _, progress = self.progress_at(back=0)
         return progress.given

@@ -8,7 +8,7 @@ A Position sees these calls, in this order:
  1. load, if the program calls load_state_dict.
  2. finalize_record and then begin, when an iteration starts.
  3. consume_loaded_state, before the iteration's first batch.
- 4. iterations.log_next_call, for each next(). It logs the earlier progress, so that state_dict(back=...) can return to it.
+ 4. iterations.log_next_call, for each next(). It logs the earlier progress, for state_dict(back=...).
 
 `samplers` is the loader's SamplerStack, which reads and sets its samplers' epoch and random number generators.
 record.now is a snapshot of those from when the record was saved, and record.over means that no batches were left.
@@ -76,41 +76,41 @@ class Position:
         self.lifetime = Lifetime("DataLoader")  # for close()
         self.save_check = SaveCheck()  # warns if training does not continue where a saved state would
         self.seeds = RunSeeds()
-        self.shuffling = Shuffling()  # lends the sampler the saved global generators, if the program didn't load them
+        self.shuffling = Shuffling()  # substitutes saved copies for global RNGs that the program didn't restore
         self.history = History()  # decides whether resuming must run the sampler again
         self.repeated_epochs = RepeatedEpochs()  # warns if epochs are repeated after resuming
         self.thread_warning = ThreadWarning()  # warns if other threads use the global generators
         self.comparer = SeedComparer()  # warns if our seeding changes the meaning of the program
 
     def has_loaded(self) -> bool:
-        """Report whether a state is pending, as either a Record or a TorchdataState."""
+        """Report whether a state passed to load_state_dict is still waiting to be used."""
         return self.pending is not None
 
     @property
     def loaded(self) -> Record | None:
-        """The pending state as a Record. This is None if no state is pending, or if it is still a TorchdataState."""
+        """The checkpoint to resume from, or None if there is none or it is still in torchdata's format."""
         return self.pending if isinstance(self.pending, Record) else None
 
     @property
     def current(self) -> Record | None:
-        """The record of the current iteration, or None if none has begun since the last load_state_dict."""
+        """The current iteration's progress, or None if no iteration has started since the last load_state_dict."""
         return self.iterations.current
 
     @property
     def is_untracked(self) -> bool:
-        """Whether the last iteration used PyTorch's iterator, which keeps no record."""
+        """Whether the last iteration fell back to PyTorch's iterator, whose position cannot be saved."""
         return bool(self.tracking_advice)
 
     def note_framework(self) -> None:
-        """Record that a framework runs this loader, and keeps its own count of steps."""
+        """Record that this loader is managed by a training framework that keeps its own step count."""
         self.is_in_framework = True
 
     def note_rebuilt(self, rebuilt: TorchLoader) -> None:
-        """Record that a framework runs a copy of this loader, which has the state from now on."""
+        """Record that a framework replaced this loader with `rebuilt`, to which state_dict calls are forwarded."""
         self.rebuilt = rebuilt
 
     def note_copy_of(self, original: Position) -> None:
-        """Give a framework's copy of a loader the original's options, and count its batches in the same statistics."""
+        """Share the original loader's recovery options and statistics with this copy, which a framework created."""
         self.recovery_options = original.recovery_options
         self.times = original.times
 
@@ -122,14 +122,14 @@ class Position:
             self.warned.add(key)
 
     def begin(self, record: Record, iterator: object) -> None:
-        """Make a new iteration the current one."""
+        """Start tracking a new iteration over the loader, and notify the framework integrations."""
         self.iterations.begin(record, iterator)
         self.shuffling.record_rng_advance()
         resumed_at = record.given if self.loaded is not None else 0
         resumes.note_start(self.times, record.epoch, resumed_at)  # informs the framework hooks
 
     def finalize_record(self, samplers: SamplerStack, iterator: object) -> None:
-        """Save the generator and sampler states in the current record, before `iterator` starts the next iteration."""
+        """Save the previous iteration's final RNG and sampler states, before `iterator` starts a new one."""
         self.iterations.forget_peek()
         record = self.current
         if record is None:
@@ -147,7 +147,7 @@ class Position:
             )
 
     def consume_loaded_state(self, record: Record) -> None:
-        """Consume the pending state, when the resumed iteration is about to deliver its first batch."""
+        """Mark the loaded checkpoint as used. Call this just before the resumed iteration's first batch."""
         if self.loaded is not None:
             self.save_check.warn_if_cycled()
             if record.given:
@@ -155,7 +155,7 @@ class Position:
         self.pending = None
 
     def state(self, samplers: SamplerStack, back: int, end_epoch: bool) -> dict[str, Any]:
-        """Return the state_dict, rewound by `back` calls to next() and by any batches that a framework prefetched."""
+        """Build the loader's state_dict, excluding prefetched batches and the last `back` calls to next()."""
         self.iterations.forget_peek()
         if self.is_untracked and self.pending is None:
             self.warn_once(
@@ -239,7 +239,7 @@ class Position:
             _fill_length_and_checksum(self.current, SamplerStack.of(loader))
 
     def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
-        """Keep a state for the next iteration, and restore the sampler's epoch and generators from it immediately."""
+        """Implement load_state_dict: restore the sampler's epoch and RNGs, and keep `state` for the next iter()."""
         rank, world_size = ranks.rank_and_world_size()
         if is_torchdata_state(state):
             self.pending = TorchdataState(state, samplers)
@@ -268,7 +268,7 @@ class Position:
             )
 
     def _restore_from(self, saved: Record, samplers: SamplerStack, rank: int, world_size: int) -> None:
-        """Restore what cannot wait for the next iteration: the epoch, the samplers' generators, and the seeds."""
+        """Restore the sampler's epoch, RNGs and seeds from a checkpoint, without waiting for the next iteration."""
         assert saved.now is not None
         samplers.track_generators_of(saved.start)
         samplers.set_epoch(_epoch_after_load(saved, samplers.epoch()))
@@ -281,17 +281,17 @@ class Position:
         self.seeds.restore_run_seed(saved, samplers, rank)
 
     def drop_loaded(self) -> None:
-        """Forget the pending state."""
+        """Discard the state that was passed to load_state_dict."""
         self.pending = None
 
     def rewind_loaded(self, batch: int) -> None:
-        """Make the pending state resume at an earlier batch of its epoch."""
+        """Move the loaded checkpoint's position back to batch number `batch` in the same epoch."""
         loaded = self.loaded
         assert loaded is not None
         self.pending = replace(loaded, progress=loaded.progress._replace(given=batch, early=frozenset()))
 
     def end_loaded(self) -> None:
-        """Skip the rest of the loaded epoch, because the saved run had broken out of it after at least one batch."""
+        """Mark the loaded checkpoint's epoch as ended early, unless none of its batches had been consumed."""
         if self.pending is not None and self.pending.given:
             self.pending.left = True  # "left" as in "the training loop left the iteration early"
 
@@ -304,7 +304,7 @@ class Position:
         return keeps_dataset and DatasetState(samplers.outer).is_usable
 
     def _snapshot(self, samplers: SamplerStack) -> Snapshot:
-        """Return the epoch and the generator states that the samplers would use now."""
+        """Capture the epoch and the RNG states that the samplers would use for their next batch."""
         # After a resume, the samplers use saved copies of any global generators that the program has not restored.
         with self.shuffling.use_saved_rngs(self.shuffling.unrestored_generators()):
             return samplers.snapshot()
@@ -317,7 +317,7 @@ def _is_mid_epoch(record: Record) -> bool:
 
 
 def _fill_length_and_checksum(record: Record, samplers: SamplerStack) -> None:
-    """Fill in the epoch length and the Dataset checksum of a map-style record, if they are missing."""
+    """Store the epoch length and Dataset checksum in `record` if they are missing. Skip an IterableDataset."""
     if record.data is None and not record.iterable:
         record.length = samplers.length(record.start)
         record.data = dataset_checksum(samplers.dataset)

@@ -23,7 +23,7 @@ _CHECKED_ITERATIONS = 2
 
 
 class RepeatedEpochs:
-    """Watches the first batch of each of a loader's iterations."""
+    """Detects repeated epochs by comparing the first batch of each iteration with those of earlier ones."""
 
     def __init__(self) -> None:
         self._first_batch_checksums: tuple[int, ...] = ()  # saved as Record.openings
@@ -31,7 +31,7 @@ class RepeatedEpochs:
         self._iterations_since_load = 0
 
     def load(self, saved: Record, rank: int) -> None:
-        """Take the checksums from a loaded record, and decide whether to watch for them."""
+        """Load the checksums of earlier epochs' first batches, and watch for repeats if the sampler may restart."""
         self._must_not_repeat = ()
         self._iterations_since_load = 0
         if saved.rank != rank:  # the saved checksums describe a different rank's batches
@@ -62,7 +62,7 @@ class RepeatedEpochs:
         record.openings = self._first_batch_checksums
 
     def allow_repeats(self) -> None:
-        """Disable the warning. When the samplers' states determine the order, epochs may start with the same batch."""
+        """Disable the repeated-epoch warning. A correctly restored sampler may start two epochs identically."""
         self._must_not_repeat = ()
 
 

@@ -60,7 +60,7 @@ def check_kind(saved: Record, iterable: bool) -> None:
 
 
 def _saved_epochs(saved: Record) -> list[int]:
-    """Return the sampler's epochs at the start of the saved iteration, at its first batch, and at the checkpoint."""
+    """Return the epoch numbers that the sampler had at iter(), at the first batch, and when `saved` was written."""
     return [each.epoch for each in (saved.start, saved.first, saved.now) if each is not None and each.epoch is not None]
 
 
@@ -73,7 +73,7 @@ def is_later_epoch(saved: Record, epoch: int | None) -> bool:
 
 
 def check_epoch_is_later(saved: Record, epoch: int | None) -> bool:
-    """Like is_later_epoch, but raise ValueError for an earlier epoch, and warn if a later one skips saved batches."""
+    """Report whether `epoch` is later than the checkpoint's, warning if batches are lost. Raise if it is earlier."""
     epochs = _saved_epochs(saved)
     if epoch is None or not epochs:
         return False
@@ -139,7 +139,7 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
 
 
 def old_release_note(saved: Record) -> str:
-    """Return a sentence to append to a message if the state is from v0.5.0 and has sampler states, or else ""."""
+    """Return a note for error messages if the checkpoint has incomplete sampler states from v0.5.0, or else ""."""
     states = saved.sampler_states
     is_old_format = states is not None and states.latest is None  # v0.5.0 did not save `latest`
     if is_old_format and saved.has_sampler_states:
@@ -283,7 +283,7 @@ def _needs_own_state(saved: Record, record: Record, dataset: UserDataset) -> boo
 
 
 def iterable_mismatch(saved: Record, replayed: Record) -> str:
-    """Return why the replay of an IterableDataset differs from the saved iteration, or return ""."""
+    """Return an error message if re-reading an IterableDataset did not reproduce the saved batches, or else ""."""
     for worker, (old, new) in enumerate(zip(saved.progress.marks, replayed.progress.marks)):
         if old is None:
             continue

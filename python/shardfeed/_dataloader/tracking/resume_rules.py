@@ -153,7 +153,7 @@ RULES = [
 
 
 def rule_for(facts: Facts) -> Rule:
-    """Return the first rule that applies."""
+    """Return the first entry in RULES whose conditions all match `facts`."""
     return next(rule for rule in RULES if all(getattr(facts, name) == value for name, value in rule.when.items()))
 
 

@@ -45,7 +45,7 @@ def warn_if_epoch_repeats(saved: Record, record: Record, samplers: SamplerStack,
             ResumeWarning,
         )
     # With persistent workers or with no workers, the same Dataset object lives on from one epoch to the next. If it
-    # tracks the epoch only in its state_dict (tracks_epoch_in_state), another rank's checkpoint cannot restore that epoch.
+    # tracks the epoch only in its state_dict, another rank's checkpoint cannot restore that epoch.
     reuses_dataset = saved.iterable and (saved.persistent or not saved.workers)
     if reuses_dataset and saved.rank != record.rank and tracks_epoch_in_state(samplers.outer):
         warn(
@@ -56,7 +56,7 @@ def warn_if_epoch_repeats(saved: Record, record: Record, samplers: SamplerStack,
 
 
 def _began_new_epoch(saved: Record) -> bool:
-    """Report whether the saved iteration is known not to repeat the epoch of the iteration before it."""
+    """Report whether the checkpointed iteration is known to be the first one with its epoch number."""
     if saved.key is None:  # the key, from which batches are seeded, is only set with the first batch
         return False
     _seed, _epoch, earlier_iterations_of_epoch = saved.key
@@ -64,7 +64,7 @@ def _began_new_epoch(saved: Record) -> bool:
 
 
 def warn_sampler_mismatch(saved: Record, replayed: Record) -> None:
-    """Warn that the sampler did not reproduce a finished epoch, unless a change of rank or data explains it."""
+    """Warn that the sampler did not reproduce the saved epoch's order, unless the rank or dataset has changed."""
     same_rank = saved.rank == replayed.rank and saved.world_size == replayed.world_size
     same_data = saved.length == replayed.length and matches(saved.data, replayed.data)
     if same_rank and same_data:
@@ -76,7 +76,7 @@ def warn_sampler_mismatch(saved: Record, replayed: Record) -> None:
 
 
 def warn_sampler_state_lost(saved: Record, replayed: Record) -> None:
-    """Warn that the samplers' states differ from the saved ones after the replay, and cannot be restored."""
+    """Warn that the sampler's state could not be fully restored from the checkpoint, and explain why."""
     # A rank can restore its own states, unless the checkpoint lacks them: it is too old, or serializing them failed.
     is_from_this_rank = replayed.has_same_rank(saved)
     is_from_old_release = old_release_note(saved) != ""

@@ -29,7 +29,7 @@ class RewindLog:
         self._at_end = False  # whether the last call raised StopIteration
 
     def begin_iteration(self, record: Record) -> None:
-        """Prepare for the calls of a new iteration."""
+        """Resize the log for a new iteration, and drop the last entry if that next() call raised StopIteration."""
         if self._at_end:
             # Drop the call that raised StopIteration. A training loop that prefetches across epochs counts only
             # batches when it passes `back`.
@@ -38,7 +38,7 @@ class RewindLog:
         self._calls = deque(self._calls, maxlen=max_rewind(record))
 
     def add(self, record: Record, progress: Progress, at_end: bool) -> None:
-        """Log a next() call. `before` is the progress before the call, and `at_end` means that it found no batch."""
+        """Log a next() call and the progress before it. `at_end` means that the call raised StopIteration."""
         is_repeated_end = at_end and self._at_end
         if not is_repeated_end:
             self._calls.append((record, progress))
@@ -59,7 +59,7 @@ class RewindLog:
         return self._calls[-back]
 
     def drop_trailing_calls(self, record: Record) -> None:
-        """Forget the calls at the end of the log that belong to this record's iteration."""
+        """Remove entries from the end of the log for as long as they belong to `record`."""
         while self._calls:
             last_record, _ = self._calls[-1]
             if last_record is not record:
@@ -67,6 +67,6 @@ class RewindLog:
             self._calls.pop()
 
     def clear(self) -> None:
-        """Forget all calls."""
+        """Remove all entries from the log."""
         self._calls.clear()
         self._at_end = False

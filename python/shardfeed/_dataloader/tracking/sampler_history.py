@@ -25,7 +25,7 @@ from .resume_rules import Action, Facts, rule_for
 
 
 class History:
-    """What a loader knows about the earlier states of its samplers, including those before the run was resumed."""
+    """Checksums of the samplers' earlier states, used to detect whether the program has modified them."""
 
     def __init__(self) -> None:
         self._fresh_checksum: int | None = None  # the checksum of the samplers' states before the run first iterated
@@ -36,14 +36,14 @@ class History:
         self._has_iterated = False
 
     def load(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
-        """Restore the history from a loaded record."""
+        """Restore the samplers' initial checksum from a checkpoint, and record their current checksum."""
         self._checksum_at_load = checksum_at_saved_epoch(samplers, saved)
         self._attributes_at_finish = None
         if saved.rank == rank and saved.sampler_states is not None:
             self._fresh_checksum = saved.sampler_states.fresh_checksum
 
     def states(self, samplers: SamplerStack) -> SamplerStates | None:
-        """Return the samplers' states for an iteration that is about to begin, or None if they have none."""
+        """Capture the samplers' state_dicts at the start of an iteration. Return None if no sampler is stateful."""
         start = serialize(samplers)
         if not start:
             return None
@@ -52,7 +52,7 @@ class History:
         return SamplerStates(start, self._fresh_checksum)
 
     def note_first_batch(self) -> None:
-        """Note that an iteration has taken its first batch from the samplers."""
+        """Record that the samplers have produced at least one batch."""
         self._has_iterated = True
 
     def should_finish_epoch(self, saved: Record, samplers: SamplerStack) -> bool:
@@ -69,7 +69,7 @@ class History:
         return not self._program_may_have_set_epoch(samplers)
 
     def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
-        """Note that load_state_dict has replayed the saved iteration. `has_finished` means that no batch was left."""
+        """Record the samplers' state after load_state_dict fast-forwarded them (to the end, if `has_finished`)."""
         self._checksum_at_load = checksum_at_saved_epoch(samplers, saved)
         self._attributes_at_finish = Attributes(samplers) if has_finished else None
 
@@ -81,7 +81,7 @@ class History:
         return samplers.epoch_sampler is not None and not self._has_iterated
 
     def needs_replay(self, saved: Record, record: Record, samplers: SamplerStack) -> bool:
-        """Report whether to replay a saved iteration, either to get its remaining batches or to advance the sampler."""
+        """Report whether resuming requires running the sampler through the checkpointed epoch again."""
         rule = rule_for(self._collect_facts(saved, record, samplers))
         if rule.warning:
             warn(rule.warning.format(rank=saved.rank, world_size=saved.world_size), ResumeWarning)
@@ -91,7 +91,7 @@ class History:
         return rule.action is Action.REPLAY
 
     def _collect_facts(self, saved: Record, record: Record, samplers: SamplerStack) -> Facts:
-        """Collect the facts that select a rule. `record` is the new iteration. Facts documents each field."""
+        """Compare the checkpoint `saved` with the current run, and return the inputs to the resume rules."""
         states = saved.sampler_states
         is_mid_epoch = not saved.over
         if states is None or is_mid_epoch or not saved.has_sampler_states:

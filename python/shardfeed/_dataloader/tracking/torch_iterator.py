@@ -27,13 +27,13 @@ TorchIterator = dataloader._BaseDataLoaderIter
 
 
 def indices_of(iterator: TorchIterator) -> Iterator[Index]:
-    """Return an iterator that calls owner._next_index, without keeping the owner and its workers alive."""
+    """Yield the results of iterator._next_index(), using a weak reference so that its workers can be freed."""
     # The map ends when _next_index raises StopIteration. A generator would also end for good at any other exception.
     return map(lambda proxy: proxy._next_index(), repeat(weakref.proxy(iterator)))
 
 
 def is_patched(function: object, module: ModuleType = dataloader) -> bool:
-    """Report whether a function or method is no longer the one that a module of PyTorch defines."""
+    """Report whether `function` has been monkey-patched, that is, whether it was defined outside `module`."""
     plain_function = getattr(function, "__func__", function)  # unwrap a bound method
     # A function's __globals__ is the namespace of the module that defined it.
     return getattr(plain_function, "__globals__", None) is not vars(module)
@@ -85,7 +85,7 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
 
 
 def has_threads_as_workers(loader: TorchLoader) -> bool:
-    """Report whether the multiprocessing_context's Process class is a substitute, such as a thread."""
+    """Report whether the loader's multiprocessing_context runs workers as threads or other non-process objects."""
     context = loader.multiprocessing_context
     if context is None or loader.num_workers == 0:
         return False

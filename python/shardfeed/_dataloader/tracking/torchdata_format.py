@@ -41,12 +41,12 @@ class SavedFields(NamedTuple):
 
 
 def is_torchdata_state(state: object) -> bool:
-    """Report whether a state is torchdata's, with or without workers."""
+    """Report whether `state` was saved by torchdata's StatefulDataLoader."""
     return isinstance(state, Mapping) and ("_snapshot" in state or "_sampler_iter_yielded" in state)
 
 
 def read_fields(state: dict[str, Any], samplers: SamplerStack) -> SavedFields:
-    """Return the fields of a state. Raise ValueError if it is corrupt, or contains the state of a Dataset."""
+    """Parse a torchdata state_dict. Raise ValueError if it is corrupt or includes Dataset state."""
     try:
         has_workers = "_snapshot" in state
         if has_workers:
@@ -108,7 +108,7 @@ def _unwrap_batch_sampler(fields: SavedFields, samplers: SamplerStack) -> SavedF
 
 
 def matching_sampler(fields: SavedFields, samplers: SamplerStack) -> Any:
-    """Return the sampler that the saved states belong to, and check that it is of the saved kind."""
+    """Return the sampler that a torchdata checkpoint applies to. Raise ValueError if its type does not match."""
     saved_with_batch_sampler = fields.rows_at_snapshot is not None
     sampler: Any = getattr(samplers.outer, "sampler", None) if saved_with_batch_sampler else samplers.outer
 
@@ -140,5 +140,5 @@ def _is_stateful(sampler: object, samplers: SamplerStack) -> bool:
 
 
 def load_error(problem: str, advice: str) -> ValueError:
-    """Return the error for a state that cannot be loaded."""
+    """Return a ValueError that explains why a torchdata checkpoint cannot be loaded, and what to do."""
     return ValueError(f"Cannot load the state saved by torchdata. {problem} {advice}.")

@@ -67,7 +67,7 @@ class TorchdataState:
         return None
 
     def fill_record(self, record: Record, samplers: SamplerStack) -> None:
-        """Write this position to a new Record. Raise ValueError if the state does not determine the remaining rows."""
+        """Copy torchdata's saved position into `record`. Raise ValueError if the remaining rows are ambiguous."""
         sampler = matching_sampler(self._fields, samplers)
         self.advance_epoch(samplers)  # a framework may have reset the epoch to 0 since load_state_dict
         # Switch to the saved epoch while recovering its order. The program's epoch is restored at the end.
@@ -95,7 +95,7 @@ class TorchdataState:
             samplers.set_epoch(program_epoch)
 
     def _recover_order(self, record: Record, samplers: SamplerStack, sampler: Any) -> None:
-        """Recover the sampling order, in one of the three ways listed at the top of this file."""
+        """Reconstruct the saved epoch's sample order from an RNG state, a state_dict or a deterministic sampler."""
         if self._fields.iterator_state is not None:  # case 1: the sampler's iterator has saved its generator
             sampler.generator.set_state(self._fields.iterator_state["generator"].cpu())
             self._run_sampler(record, samplers, self.given, ahead=0)
@@ -114,7 +114,7 @@ class TorchdataState:
             )
 
     def _check_counts(self, record: Record, samplers: SamplerStack) -> None:
-        """Raise ValueError if the saved numbers of batches and rows do not identify a position in this loader."""
+        """Raise ValueError if the checkpoint's batch and row counts are not a valid position for this loader."""
         if record.length is not None and self.given > record.length:
             raise load_error(
                 f"The state was saved at batch {self.given}, but an epoch now has only {record.length} batches.",
@@ -230,7 +230,7 @@ class TorchdataState:
         return self.given - self._fields.batches_at_snapshot
 
     def _describe_rest_of_epoch(self, record: Record, samplers: SamplerStack, sampler: Any, state: str) -> None:
-        """Record the rest of the epoch as an iteration of its own, which starts by loading `state` into `sampler`."""
+        """Make `record` cover only the epoch's remaining batches, which `sampler` yields after loading `state`."""
         assert record.sampler_states is not None
         start = [state if each is sampler else None for each in sampler_states.stateful_samplers(samplers)]
         record.sampler_states = record.sampler_states._replace(start=start, is_loaded=True)
@@ -238,5 +238,5 @@ class TorchdataState:
 
 
 def _is_distributed(sampler: Any) -> bool:
-    """Report whether a sampler that has a state_dict got that method from torchdata's StatefulDistributedSampler."""
+    """Report whether the sampler's state_dict method comes from torchdata's StatefulDistributedSampler."""
     return bool(type(sampler).state_dict.__qualname__ == "StatefulDistributedSampler.state_dict")
