@@ -116,6 +116,13 @@ def test_patched_image_open_is_still_called(path, monkeypatch):
     assert calls == 16 * [path]
 
 
+def test_image_open_patched_before_first_use_is_not_intercepted(path, monkeypatch):
+    monkeypatch.setattr(whole_files, "_cached_diversion", whole_files._cached_diversion.__wrapped__)
+    original = Image.open
+    monkeypatch.setattr(Image, "open", lambda file: original(file))
+    assert set(load(lambda _: bytes_read_by_open(path))) == {bytes_read_by_open(path)}
+
+
 def describe(path):
     """Return everything that a program can observe when it reads all frames of an image file."""
     observed = []
