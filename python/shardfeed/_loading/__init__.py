@@ -11,7 +11,7 @@ Making a batch
 --------------
 
 The constructor creates a _data.source.Source, which combines the data with the user's code, and a Reader (reader.py),
-which owns the reader process. Reader.locate looks up the rank (_running/ranks.py) and starts a process for that rank.
+which owns the reader process. Reader.sync_process looks up the rank (_running/ranks.py) and starts a process for that rank.
 The lookup is repeated before each iteration, because programs often initialize their process group after creating the
 Loader. If the rank has changed, the Reader starts a new process.
 
@@ -20,7 +20,7 @@ gets the batches in one of three ways:
 
 - Files without user code use Reader.batches. Go picks the rows of each step and writes the batch into shared memory,
   which Python wraps in arrays. Go also prefetches the start of the next epoch.
-- Files with a custom sampler use Reader.batches_of. sampler.py groups the indices into steps, which are sent to Go.
+- Files with a custom sampler use Reader.read_batches. sampler.py groups the indices into steps, which are sent to Go.
 - A transform, collate_rows or a map-style Dataset uses Runner.batches (runner.py). The steps come from Go
   (Reader.steps) or from the custom sampler. A worker process (see _workers) receives a step, and reads, transforms and
   collates its rows. With num_workers=0, the main process does this work.
@@ -92,7 +92,7 @@ resuming.py      finds the batch at which a state dict resumes
 steps.py         validates steps, and computes the positions that seed their samples
 errors.py        turns a failure of the user's code into an exception
 starting.py      starts the workers
-dealing.py       distributes steps to the workers
+dispatcher.py    distributes steps to the workers
 arguments.py     validates the constructor's arguments
 accumulation.py  validates the accumulation argument
 advice.py        warns about valid but surprising settings

@@ -5,11 +5,11 @@ from __future__ import annotations
 from .._options.checks import integer
 
 
-def checked(given: int | None, has_sampler: bool) -> int | None:
+def validate(accumulation: int | None, has_sampler: bool) -> int | None:
     """Validate the accumulation argument, and return it."""
-    if given is None:
+    if accumulation is None:
         return None
-    batches = integer("accumulation", given, 1, 2**31 - 1)
+    batches = integer("accumulation", accumulation, 1, 2**31 - 1)
     if batches > 1 and has_sampler:
         raise ValueError(
             f"accumulation={batches} cannot be combined with a custom sampler. Remove the sampler, or omit "
@@ -18,10 +18,11 @@ def checked(given: int | None, has_sampler: bool) -> int | None:
     return batches
 
 
-def compare(given: int | None, theirs: int, setting: str) -> None:
+def check_matches(accumulation: int | None, framework_value: int, setting_name: str) -> None:
     """Raise ValueError if the Loader's accumulation (given) differs from a framework's setting (theirs)."""
-    if given is not None and given != theirs:
+    if accumulation is not None and accumulation != framework_value:
         raise ValueError(
-            f"The Loader's accumulation={given} does not match {setting}, which is {theirs}. "
-            f"Pass accumulation={theirs} to the Loader (or omit it, with a custom sampler), or change that setting."
+            f"The Loader's accumulation={accumulation} does not match {setting_name}, which is {framework_value}. "
+            f"Pass accumulation={framework_value} to the Loader (or omit it, with a custom sampler), "
+            "or change that setting."
         )

@@ -11,7 +11,7 @@ from .._frameworks.accelerate import SPLIT_BATCHES
 from .._running.samplers import exceeds_share
 from .reader import Reader
 from .sampler import OwnSampler
-from .states import note_of
+from .states import sampler_info
 
 _SHUFFLING_ORDERS = ("torch", "interleaved", "lanes", "streaming")
 
@@ -46,12 +46,14 @@ def check_epoch(discarded_epoch: int | None, epoch: int) -> None:
         )
 
 
-def check_state_of_other_rank(state: Mapping[str, Any], rank: int, own: OwnSampler | None) -> None:
+def check_state_from_other_rank(state: Mapping[str, Any], rank: int, sampler: OwnSampler | None) -> None:
     """Warn if only the rank that saved a state can tell whether its custom sampler has moved on to the next epoch."""
-    if own is None or own.is_distributed_sampler():  # its epoch, which every rank can read, determines its order
+    if (
+        sampler is None or sampler.is_distributed_sampler()
+    ):  # its epoch, which every rank can read, determines its order
         return
     has_digest_of_other_rank = "indices" in state and state.get("rank", rank) != rank
-    if has_digest_of_other_rank and note_of(state).last:
+    if has_digest_of_other_rank and sampler_info(state).last:
         warn(
             f"Rank {rank} has loaded the state that rank {state['rank']} saved at the last batch of an epoch. With a "
             "custom sampler, the ranks may then resume in different epochs, and end at different steps. Save "
@@ -60,18 +62,18 @@ def check_state_of_other_rank(state: Mapping[str, Any], rank: int, own: OwnSampl
         )
 
 
-def check_count(loaded: int, counted: int) -> None:
+def check_skip_count(saved_batches: int, requested_batches: int) -> None:
     """Warn if a program asks to skip `counted` batches of an endless Stream, but its state is at batch `loaded`."""
-    if loaded != counted:
+    if saved_batches != requested_batches:
         warn(
-            f"The Loader is ignoring the training loop's request to skip {counted} batches, because its saved state "
-            f"says to resume after {loaded} batches. This is expected if the global batch size has changed or batches "
-            "were skipped earlier. To skip more batches, call loader.skip(n)."
+            f"The Loader is ignoring the training loop's request to skip {requested_batches} batches, because its "
+            f"saved state says to resume after {saved_batches} batches. This is expected if the global batch size has "
+            "changed or batches were skipped earlier. To skip more batches, call loader.skip(n)."
         )
 
 
 def check_first_batch(
-    loader: object, batch_size: int | None, reader: Reader, own: OwnSampler | None, prepared: bool, batch: object
+    loader: object, batch_size: int | None, reader: Reader, sampler: OwnSampler | None, prepared: bool, batch: object
 ) -> bool:
     """Warn about settings that Accelerate or Trainer would apply to a DataLoader, but not to a Loader.
 
@@ -81,23 +83,23 @@ def check_first_batch(
     trainer = trainers.calling_trainer()
     if trainer is None and not prepared:
         return False
-    problems = [] if trainer is None else list(_trainer_warnings(trainer, loader, batch_size, reader, own, batch))
-    if own is not None:
-        problems.append(_unsharded_sampler_warning(own, reader.table["rows"], reader.place.world_size))
+    problems = [] if trainer is None else list(_trainer_warnings(trainer, loader, batch_size, reader, sampler, batch))
+    if sampler is not None:
+        problems.append(_unsharded_sampler_warning(sampler, reader.table["rows"], reader.place.world_size))
     for problem in filter(None, problems):
         warn(problem)
     return True
 
 
 def _trainer_warnings(
-    trainer: Any, loader: object, batch_size: int | None, reader: Reader, own: OwnSampler | None, batch: object
+    trainer: Any, loader: object, batch_size: int | None, reader: Reader, sampler: OwnSampler | None, batch: object
 ) -> Iterator[str]:
     """Yield a warning, or "", for each Trainer setting that may not work with this Loader."""
     grouping = reader.source.files.groups if reader.source.files else ""  # set by pack() and bucket()
     if grouping == "pack":
         yield trainers.attention_leak_warning(trainer, batch)  # the model may let packed documents attend to each other
     # The remaining warnings apply only to the training data, and only without a custom sampler.
-    if own is not None or not trainers.is_training_loader(trainer, loader):
+    if sampler is not None or not trainers.is_training_loader(trainer, loader):
         return
     if not grouping:
         yield trainers.ignored_sampler_warning(
@@ -112,7 +114,7 @@ def _trainer_warnings(
 def _unsharded_sampler_warning(sampler: OwnSampler, rows: int, world_size: int) -> str:
     """Return a warning if a custom sampler does not appear to shard the dataset across ranks, or "" otherwise."""
     indices_per_rank, batch_size = sampler.estimate_indices()
-    if world_size == 1 or sampler.has_rank():
+    if world_size == 1 or sampler.appears_sharded():
         return ""
     if not exceeds_share(indices_per_rank, batch_size, rows, world_size):
         return ""

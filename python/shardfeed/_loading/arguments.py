@@ -23,36 +23,36 @@ _INSTEAD = {
 _Function = TypeVar("_Function", bound=Callable[..., None])
 
 
-def noting_keywords(init: _Function) -> _Function:
+def record_keywords(init: _Function) -> _Function:
     """Decorate a constructor so that it receives the names of the caller's keyword arguments, as _keywords.
 
     This lets the constructor distinguish a default from the same value passed explicitly.
     """
 
     @functools.wraps(init)
-    def noting(*arguments: object, **keywords: object) -> None:
+    def wrapper(*arguments: object, **keywords: object) -> None:
         init(*arguments, **keywords, _keywords=list(keywords))
 
-    return cast(_Function, noting)
+    return cast(_Function, wrapper)
 
 
-def reading(arguments: Mapping[str, object], more: dict[str, Any]) -> dict[str, Any]:
+def reading_options(arguments: Mapping[str, object], options: dict[str, Any]) -> dict[str, Any]:
     """Return the file reading options that the user passed explicitly.
 
     arguments contains the constructor's named parameters, and more contains its **options.
     """
-    keywords = more.pop("_keywords")  # added by noting_keywords
-    more.pop("in_order", None)  # this DataLoader argument is ignored, since batches are always in order
+    keywords = options.pop("_keywords")  # added by record_keywords
+    options.pop("in_order", None)  # this DataLoader argument is ignored, since batches are always in order
     for name, advice in _INSTEAD.items():
-        if more.pop(name, None):  # DataLoader's defaults, None and "", are accepted
+        if options.pop(name, None):  # DataLoader's defaults, None and "", are accepted
             raise TypeError(f"Loader does not support the {name} argument. {advice}")
-    check_names(more, arguments.keys() - {"self", "options"})  # rejects unknown options, and suggests similar names
+    check_names(options, arguments.keys() - {"self", "options"})  # rejects unknown options, and suggests similar names
     given = {name: value for name, value in arguments.items() if name in OPTIONS and name in keywords}
     given = {name: value for name, value in given.items() if value is not None}  # None means "not set"
-    return {**given, **more}
+    return {**given, **options}
 
 
-def own_sampler(sampler: object, batch_sampler: object, batch_size: int | None, drop_last: bool) -> OwnSampler | None:
+def wrap_sampler(sampler: object, batch_sampler: object, batch_size: int | None, drop_last: bool) -> OwnSampler | None:
     """Wrap the custom sampler or batch sampler. Return None if there is neither."""
     if batch_sampler is None:
         return None if sampler is None else OwnSampler(sampler, batch_size or 1, drop_last)
@@ -98,12 +98,12 @@ def import_library(as_: str) -> None:
         raise ImportError(f'Loader requires {as_} to create batches. Install {as_}, or pass as_="numpy".') from error
 
 
-def context(given: object) -> str | None:
+def start_method(context: object) -> str | None:
     """Return the start method of the multiprocessing_context argument, which is a context, a method's name or None."""
-    method = given.get_start_method() if hasattr(given, "get_start_method") else given
+    method = context.get_start_method() if hasattr(context, "get_start_method") else context
     registered = multiprocessing.context._concrete_contexts  # type: ignore[attr-defined]  # joblib adds "loky"
     if method not in (None, *registered):
-        raise ValueError(f'multiprocessing_context must be "fork", "spawn" or "forkserver", but got {given!r}.')
+        raise ValueError(f'multiprocessing_context must be "fork", "spawn" or "forkserver", but got {context!r}.')
     return None if method is None else str(method)
 
 

@@ -47,27 +47,27 @@ class Bookmarks:
         other._seen.extend(self._seen)
         return other
 
-    def load(self, text: str, epoch: int, batch: int) -> None:
+    def load(self, bookmarks: str, epoch: int, batch: int) -> None:
         """Store the bookmarks of a loaded state that resumes at (epoch, batch). If it has none, keep the cache."""
         self._reached = epoch, batch
         self._due = 0.0
-        self._is_unchecked = bool(text)
-        if text:
-            self._loaded = text
+        self._is_unchecked = bool(bookmarks)
+        if bookmarks:
+            self._loaded = bookmarks
             self._seen.clear()
-            self._seen.append((self._reached, text))
+            self._seen.append((self._reached, bookmarks))
 
-    def note_delivered(self, feed: Feed | None, epoch: int, batch: int) -> None:
+    def record_delivery(self, feed: Feed | None, epoch: int, batch: int) -> None:
         """Record that the batch at (epoch, batch) is delivered to the training loop."""
         if (epoch, batch) != self._reached:  # the loop has jumped, for example by skipping batches
-            self._jump(feed, epoch, batch)
+            self._seek(feed, epoch, batch)
         self._reached = epoch, batch + 1
         if self._is_unchecked:  # this is the first batch since load()
             # By now, Go has applied any configuration change, so the loaded bookmarks may be stale.
             self._is_unchecked = False
             self.fetch(feed, epoch, batch + 1)
 
-    def _jump(self, feed: Feed | None, epoch: int, batch: int) -> None:
+    def _seek(self, feed: Feed | None, epoch: int, batch: int) -> None:
         """Move to a position, and replace the cached answers from there on with a fresh one."""
         _report_jump(feed, self._reached, (epoch, batch))
         earlier = [(position, text) for position, text in self._seen if position < (epoch, batch)]
@@ -110,7 +110,7 @@ class Bookmarks:
         nearest = max(usable)
         if nearest == wanted:
             return usable[nearest]
-        return _with_count_position(usable[nearest], nearest)
+        return _label_row_counts(usable[nearest], nearest)
 
     def clamp(self, epoch: int, batch: int) -> tuple[int, int]:
         """Clamp a position to what the training loop has received, so that skipped batches are not counted."""
@@ -120,20 +120,20 @@ class Bookmarks:
         """Return the bookmarks to send to a new reader process. Those that this run produced are marked as "own"."""
         cached = self.cached(epoch, batch)
         is_from_this_run = cached != self._loaded  # apart from the loaded state, only this run adds to the cache
-        return as_own(cached) if is_from_this_run else cached
+        return add_own_flag(cached) if is_from_this_run else cached
 
 
-def as_own(bookmarks: str) -> str:
+def add_own_flag(bookmarks: str) -> str:
     """Mark bookmarks as belonging to a rank that continues its own run."""
-    return f"{as_saved(bookmarks)} own".lstrip()
+    return f"{remove_own_flag(bookmarks)} own".lstrip()
 
 
-def as_saved(bookmarks: str) -> str:
-    """Remove the mark that as_own adds."""
+def remove_own_flag(bookmarks: str) -> str:
+    """Remove the mark that add_own_flag adds."""
     return " ".join(word for word in bookmarks.split() if word != "own")
 
 
-def _with_count_position(bookmarks: str, position: tuple[int, int]) -> str:
+def _label_row_counts(bookmarks: str, position: tuple[int, int]) -> str:
     """Label the row counts in older bookmarks with the position at which they were taken.
 
     Without the label, Go would assume that the counts include every batch up to the position that it resumes at.
@@ -143,10 +143,10 @@ def _with_count_position(bookmarks: str, position: tuple[int, int]) -> str:
     return " ".join(word + mark if word.startswith("#") and "@" not in word else word for word in bookmarks.split())
 
 
-def _report_jump(feed: Feed | None, reached: tuple[int, int], position: tuple[int, int]) -> None:
+def _report_jump(feed: Feed | None, old_position: tuple[int, int], new_position: tuple[int, int]) -> None:
     """Tell Go that the training loop has jumped, so that it does not count the skipped batches as delivered."""
-    from_epoch, from_batch = reached
-    to_epoch, to_batch = position
+    from_epoch, from_batch = old_position
+    to_epoch, to_batch = new_position
     last_delivered = {"Epoch": from_epoch, "Index": from_batch - 1}
     destination = {"Epoch": to_epoch, "Index": to_batch}
     if feed is not None:

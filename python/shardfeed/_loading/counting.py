@@ -44,7 +44,7 @@ from .reader import Reader, has_streams
 _READ_AHEAD = 2  # a program that prefetches may be this many batches behind the saved position
 
 
-def needs_state(reader: Reader) -> bool:
+def needs_saved_state(reader: Reader) -> bool:
     """Report whether the sampling order may depend on the run's history, so that only a saved state can restore it."""
     request = reader.request
     if request["OwnSampler"]:  # the user's sampler decides the order
@@ -55,8 +55,8 @@ def needs_state(reader: Reader) -> bool:
 
 def _needs_saved_epoch(position: Position, reader: Reader) -> bool:
     """Report whether the epoch must come from the saved state: the Loader needs it, and set_epoch was not called."""
-    was_epoch_set = position.is_named()
-    return needs_state(reader) and not was_epoch_set
+    was_epoch_set = position.was_epoch_set()
+    return needs_saved_state(reader) and not was_epoch_set
 
 
 class Count:
@@ -80,7 +80,7 @@ class Count:
         self._accumulation = program_accumulation  # the gradient accumulation steps set in Trainer or Accelerate
         self._file = file  # the file that saved was read from
 
-    def resumes(self, position: Position, reader: Reader) -> bool:
+    def is_resuming(self, position: Position, reader: Reader) -> bool:
         """Report whether the next iteration resumes the saved run, rather than starting an evaluation or a new run."""
         user_has_jumped = self.skipped != 0
         if user_has_jumped:  # Loader.skip is relative to the resumed position
@@ -88,12 +88,12 @@ class Count:
         if not self.asked:  # there is no counted position
             return has_streams(reader)  # only a Stream resumes anyway, since it would otherwise repeat its first rows
         # The usual case: a program that resumes asks for a position after the start of the run.
-        counted_epoch, counted_batch = self.epoch, self.skip
-        is_past_start = counted_epoch > 0 or counted_batch > 0
+        requested_epoch, requested_batch = self.epoch, self.skip
+        is_past_start = requested_epoch > 0 or requested_batch > 0
         # A position of (0, 0) may also mean that set_epoch was never called, so that only the state has the epoch.
         return is_past_start or _needs_saved_epoch(position, reader)
 
-    def next_pass(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
+    def plan_iteration(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
         """Return the (epoch, batches) pairs for the program's next iteration, and advance the count by one epoch.
 
         The first call also loads the saved state into `position`.
@@ -103,40 +103,40 @@ class Count:
             self.shift += self.skipped  # the jump from Loader.skip
             self.saved = None
         epoch_length = reader.table["batches"]
-        counted_batch = self.skip
-        remaining = max(0, epoch_length - counted_batch)  # what the program expects, whatever the shift
-        batches_since_run_start = max(0, self._counted_batches(epoch_length) + self.shift)
+        requested_batch = self.skip
+        remaining = max(0, epoch_length - requested_batch)  # what the program expects, whatever the shift
+        batches_since_run_start = max(0, self._requested_offset(epoch_length) + self.shift)
         self.epoch += 1
         self.skip = 0
-        return parts(epoch=0, first=batches_since_run_start, remaining=remaining, epoch_length=epoch_length)
+        return split_by_epoch(epoch=0, first=batches_since_run_start, remaining=remaining, epoch_length=epoch_length)
 
-    def _counted_batches(self, epoch_length: int) -> int:
+    def _requested_offset(self, epoch_length: int) -> int:
         """Return the counted position as a number of batches since the start of the run."""
         return self.epoch * epoch_length + min(self.skip, epoch_length)
 
-    def _restore_position(self, loaded_record: dict[str, Any], position: Position, reader: Reader) -> int:
+    def _restore_position(self, checkpoint: dict[str, Any], position: Position, reader: Reader) -> int:
         """Move the Loader to the counted position if that is valid, or else to the saved one. Return the shift."""
-        state = loaded_record["state"]
+        state = checkpoint["state"]
         epoch_length = reader.table["batches"]
-        counted = self._counted_batches(epoch_length)
+        requested = self._requested_offset(epoch_length)
 
-        if self._is_count_valid(loaded_record, position, reader):
+        if self._is_request_reliable(checkpoint, position, reader):
             epoch, batch = self.epoch, self.skip
-            if loaded_record["shift"]:  # the shift from an earlier resume still applies
-                epoch, batch = divmod(max(0, counted + loaded_record["shift"]), epoch_length)
+            if checkpoint["shift"]:  # the shift from an earlier resume still applies
+                epoch, batch = divmod(max(0, requested + checkpoint["shift"]), epoch_length)
             self._warn_if_behind(state, epoch, batch, epoch_length)
             self._try_load({**state, "epoch": epoch, "batch": batch}, position, reader)
-            return int(loaded_record["shift"])
+            return int(checkpoint["shift"])
 
         # The counted position is unreliable, so resume at the saved one.
         if not self._try_load(state, position, reader):
             return 0  # with no saved position either, fall back on the counted one
         epoch, batch, _ = position.start(reader)  # the saved position, converted to the current batch size
-        return int(epoch * epoch_length + batch - counted)
+        return int(epoch * epoch_length + batch - requested)
 
-    def _is_count_valid(self, loaded_record: dict[str, Any], position: Position, reader: Reader) -> bool:
+    def _is_request_reliable(self, checkpoint: dict[str, Any], position: Position, reader: Reader) -> bool:
         """Report whether the counted position can be trusted: its epoch is known, and no sizes have changed."""
-        state = loaded_record["state"]
+        state = checkpoint["state"]
         # Without set_epoch, the counted epoch is only a guess. Skipping batches in the saved epoch confirms it.
         skips_within_saved_epoch = state["epoch"] == self.epoch and self.skip > 0
         if _needs_saved_epoch(position, reader) and not skips_within_saved_epoch:
@@ -146,7 +146,7 @@ class Count:
             return False
         # The program converts optimizer steps to batches with a separate setting, the accumulation of Trainer or
         # Accelerate. That must be unchanged too, as must the epoch length and the global batch size.
-        saved_sizes = loaded_record["batches"], state["global_batch"], loaded_record["accumulation"]
+        saved_sizes = checkpoint["batches"], state["global_batch"], checkpoint["accumulation"]
         current_sizes = reader.table["batches"], reader.global_batch(), self._accumulation
         return bool(saved_sizes == current_sizes)
 
@@ -167,11 +167,11 @@ class Count:
     def _try_load(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:
         """Load a state and return True. If it is incompatible, either raise ValueError, or warn and return False."""
         try:
-            # has_epoch is about custom samplers, which never get here because their Loaders save no record.
-            position.load(state, reader, has_epoch=False)
+            # sampler_has_epoch is about custom samplers, which never get here because their Loaders save no record.
+            position.load(state, reader, sampler_has_epoch=False)
         except ValueError as error:
-            if not _may_ignore(state, position, reader):
-                raise refusal(error, self._file) from None
+            if not _can_ignore_state(state, position, reader):
+                raise incompatible_state_error(error, self._file) from None
             warn(
                 "The Loader cannot resume from the exact saved position, so some rows may be repeated or skipped "
                 f"in this epoch. Cause: {error}",
@@ -181,7 +181,9 @@ class Count:
         return True
 
 
-def record(position: Position, reader: Reader, count: Count | None, program_accumulation: int) -> dict[str, Any]:
+def checkpoint_record(
+    position: Position, reader: Reader, count: Count | None, program_accumulation: int
+) -> dict[str, Any]:
     """Return the record to store in a checkpoint: the Loader's state, plus the values that the next resume compares.
 
     count tracks the counted position and the shift from an earlier resume, or is None if there is nothing to track.
@@ -196,10 +198,10 @@ def record(position: Position, reader: Reader, count: Count | None, program_accu
     return {"state": position.state(reader), "batches": batches, "accumulation": program_accumulation, "shift": shift}
 
 
-def parts(epoch: int, first: int, remaining: int, epoch_length: int) -> list[tuple[int, range]]:
+def split_by_epoch(epoch: int, first: int, remaining: int, epoch_length: int) -> list[tuple[int, range]]:
     """Split `remaining` consecutive batches, starting at batch `first` of an epoch, into (epoch, batches) pairs.
 
-    For example, parts(0, 80, 50, 100) is [(0, range(80, 100)), (1, range(0, 30))]. first may exceed epoch_length.
+    For example, split_by_epoch(0, 80, 50, 100) is [(0, range(80, 100)), (1, range(0, 30))]. first may exceed epoch_length.
     """
     start = epoch * epoch_length + first
     pairs = []
@@ -212,7 +214,7 @@ def parts(epoch: int, first: int, remaining: int, epoch_length: int) -> list[tup
     return pairs
 
 
-def is_of_run(state: Mapping[str, Any], position: Position, reader: Reader) -> bool:
+def is_same_run(state: Mapping[str, Any], position: Position, reader: Reader) -> bool:
     """Report whether a saved state has the Loader's seed and sampling order, ignoring gradient accumulation."""
     current = position.state(reader)
     if state["seed"] != current["seed"]:
@@ -221,7 +223,7 @@ def is_of_run(state: Mapping[str, Any], position: Position, reader: Reader) -> b
     return reader.parse_order(state["order"]).optimizer == reader.parse_order(current["order"]).optimizer
 
 
-def _may_ignore(state: dict[str, Any], position: Position, reader: Reader) -> bool:
+def _can_ignore_state(state: dict[str, Any], position: Position, reader: Reader) -> bool:
     """Report whether training may continue at the counted position although the saved state is incompatible.
 
     The answer is normally yes, because a program may deliberately resume on a different dataset. It is no if the run
@@ -229,12 +231,12 @@ def _may_ignore(state: dict[str, Any], position: Position, reader: Reader) -> bo
     """
     current = position.state(reader)
     # "tail" is the option that says what happens to the rows that do not fill an epoch's last batch.
-    same_run = is_of_run(state, position, reader) and state.get("tail") == current.get("tail")
+    same_run = is_same_run(state, position, reader) and state.get("tail") == current.get("tail")
     if same_run:
         batches_per_optimizer_step = reader.parse_order(state["order"]).accumulation
         if state["batch"] % batches_per_optimizer_step > 0:
             return False  # saved in the middle of an optimizer step, which only the saved settings can complete
-    if needs_state(reader):
+    if needs_saved_state(reader):
         return False  # only the state can restore the sampling order
     if reader.table["sources"]:
         # The data is a mixture, where skipping batches of a different order would lose each source's position. So
@@ -243,7 +245,7 @@ def _may_ignore(state: dict[str, Any], position: Position, reader: Reader) -> bo
     return True  # the normal case: a single dataset
 
 
-def refusal(error: ValueError, file: str) -> ValueError:
+def incompatible_state_error(error: ValueError, file: str) -> ValueError:
     """Return the error for an incompatible state. It names the file, since the user did not load it explicitly."""
     return ValueError(
         f"Cannot resume from the Loader state in {file}: {str(error).removesuffix('.')}. To resume by skipping batches "

@@ -10,7 +10,7 @@ from .._batches.step import Step
 from .._frameworks import ActiveIteration
 from .._running.stats import Times
 from .arguments import advise_collate_rows
-from .position import Claim
+from .position import IterationProgress
 
 if TYPE_CHECKING:
     import torch
@@ -23,10 +23,12 @@ class Start(NamedTuple):
     skip: int  # the number of batches to skip at the start of the epoch
     steps: Iterator[Step] | None  # the custom sampler's steps, or None if Go does the sampling
     active: ActiveIteration  # describes the iteration to training frameworks
-    claim: Claim | None  # lets the iteration advance the saved position; None for Loader.epoch, which does not
+    progress: (
+        IterationProgress | None
+    )  # lets the iteration advance the saved position; None for Loader.epoch, which does not
 
 
-def relabel(step: Step, batch: object, epoch: int) -> Step:
+def restore_epoch(step: Step, batch: object, epoch: int) -> Step:
     """Set the real epoch on a batch and its step.
 
     If a program repeats an epoch of its custom sampler, the batches are built under an artificial epoch number, so that
@@ -37,7 +39,7 @@ def relabel(step: Step, batch: object, epoch: int) -> Step:
     return step._replace(epoch=epoch)
 
 
-def finish(
+def collate_and_move(
     collate_fn: Callable[[object], object] | None, device: torch.device | None, times: Times, batch: object
 ) -> object:
     """Apply collate_fn to a batch read from files, and move the result to the device that Accelerate chose.
@@ -46,7 +48,7 @@ def finish(
     """
     if collate_fn is not None:
         try:
-            batch = times.call(collate_fn, batch)
+            batch = times.time_collate(collate_fn, batch)
         except Exception as error:
             advise_collate_rows(error)  # adds a hint if collate_fn expected a list of rows
             raise

@@ -29,8 +29,8 @@ from . import advice, arguments, counting, iteration, numbered, states, status
 from .._running.lifetime import Loop
 from .._running.numbered.delivery import start_and_count
 from .._running.numbered.refusals import check_inherits
-from .position import Claim, Position
-from .._running.ranks import Ranks, warn_if_launched
+from .position import IterationProgress, Position
+from .._running.ranks import Ranks, warn_if_multiprocess_launch
 from .reader import Reader, has_streams, is_endless
 from .runner import Runner
 from .starting import Workers
@@ -165,7 +165,7 @@ class Loader:
     _offered: Optional[Mapping[str, Any]] = None  # a Stream's state from the checkpoint of a framework, until it is used
     _warned_of_one_state = False  # in a distributed checkpoint
 
-    @arguments.noting_keywords
+    @arguments.record_keywords
     def __init__(
         self,
         data: Any,
@@ -219,7 +219,7 @@ class Loader:
     ) -> None:
         if TYPE_CHECKING:
             LoaderOptions(**options)  # for jedi
-        reading = arguments.reading(locals(), dict(options))
+        reading = arguments.reading_options(locals(), dict(options))
         require_unix()
         if as_ not in ("torch", "numpy", "jax"):
             raise ValueError(f'The as_ argument must be "torch", "numpy" or "jax", but got {as_!r}.')
@@ -236,8 +236,8 @@ class Loader:
         if batch_sampler is not None:
             self.batch_sampler = batch_sampler
         self._sampler = sampler
-        self._own = arguments.own_sampler(sampler, batch_sampler, self.batch_size, self.drop_last)
-        self._accumulation = accumulating.checked(accumulation, self._own is not None)
+        self._own = arguments.wrap_sampler(sampler, batch_sampler, self.batch_size, self.drop_last)
+        self._accumulation = accumulating.validate(accumulation, self._own is not None)
         self._tensors = as_ == "torch"
         arguments.import_library(as_)
         self._mover = mover(device) if pin_memory or device is not None else None
@@ -282,7 +282,7 @@ class Loader:
             arguments.check_drop_bad(source, native)
             request["DropBad"] = True
         timeout = seconds(timeout) or (source.files.timeout if source.files else 0)
-        context = arguments.context(multiprocessing_context)
+        context = arguments.start_method(multiprocessing_context)
         self._reader = Reader(source, request, ranks, self._tensors, timeout)
         self._times = Times()
         if source.is_stream:
@@ -369,7 +369,7 @@ class Loader:
             count.skipped += batches
             return
         if self._own is not None:
-            self._position.skip_own(batches, self._reader, self._own.length())
+            self._position.skip_custom_sampler(batches, self._reader, self._own.batch_count_or_none())
             return
         self._position.skip(batches, self._reader)
         if count is not None:
@@ -380,7 +380,7 @@ class Loader:
 
         Batches stay valid, and state_dict, stats and len still answer. A loop raises RuntimeError from now on.
         """
-        self._times.at_close = self._times.at_close or status.last_answers(self._reader, self._runner, self._position, self._times)
+        self._times.at_close = self._times.at_close or status.collect_final_stats(self._reader, self._runner, self._position, self._times)
         status.close(self._reader)
 
     def __enter__(self: _Self) -> _Self:
@@ -391,19 +391,19 @@ class Loader:
         self.close()
 
     def __repr__(self) -> str:
-        return summary(self, lambda: status.of_loader(self, self.batch_size, self._reader, self._position))
+        return summary(self, lambda: status.repr_parts(self, self.batch_size, self._reader, self._position))
 
     def _counted_pass(self, count: counting.Count) -> Generator[Any, None, None]:
         """Yield what a program that has resumed by its own count takes for the rest of an epoch."""
         self._locate()
         position, reader = self._position, self._reader
-        if not count.resumes(position, reader):
+        if not count.is_resuming(position, reader):
             self._count = None
             if count.asked:
                 position.set_epoch(0)
             yield from self._followed_pass()
             return
-        parts = count.next_pass(position, reader)
+        parts = count.plan_iteration(position, reader)
         self._informed = True
         if not count.shift:
             self._count = None
@@ -422,7 +422,7 @@ class Loader:
                     yield batch
                     del batch
                     if count.shift != shift:  # the loop has called skip
-                        parts = counting.parts(*position.start(reader)[:2], left, reader.table["batches"])
+                        parts = counting.split_by_epoch(*position.start(reader)[:2], left, reader.table["batches"])
                         break
 
     def _followed_pass(self) -> Generator[Any, None, None]:
@@ -450,11 +450,11 @@ class Loader:
         finish = self._batch_finisher()
         checked = self._checked
         shows_stats = are_shown()
-        name = status.name_in_stats(reader)
-        with active, closing(batches), position.running(claim, reader):
+        name = status.display_name(reader)
+        with active, closing(batches), position.track_iteration(claim, reader):
             for step, batch in batches if self._mover is None else self._mover(batches, next_is_ready):
                 if seed_epoch != epoch:
-                    step = iteration.relabel(step, batch, epoch)
+                    step = iteration.restore_epoch(step, batch, epoch)
                 if finish is not None:
                     batch = finish(batch)
                 if not checked:
@@ -463,14 +463,14 @@ class Loader:
                 self._note_step(step, active, claim)
                 given = times.give(asked, is_first=given is None)
                 if shows_stats and times.batches == 1:
-                    times.show_first(self, name, reader.place.rank, partial(status.stats_of, reader, self._runner, times))
+                    times.show_first(self, name, reader.place.rank, partial(status.collect_stats, reader, self._runner, times))
                 yield batch
                 del batch  # so that its memory is used again
                 asked = times.ask(given)
                 if claim is not None and position.owner is not active:
                     if position.skipper is claim:
                         return position.epoch == epoch
-                    position.check(claim, reader)
+                    position.check_not_stale(claim, reader)
         if position.owner is active:
             position.advance(None)
         if claim is not None:
@@ -491,7 +491,7 @@ class Loader:
             epoch, skip = named
             digest = None
         else:
-            position.follow(sampler_epoch)
+            position.sync_sampler_epoch(sampler_epoch)
             epoch, skip, digest = position.start(reader)
             self._advise_on_start(epoch, skip)
         if skip or position.is_loaded():
@@ -502,16 +502,16 @@ class Loader:
             self._runner.note_start(epoch, skip, position.is_loaded())
         steps = None
         if self._own is not None:
-            epoch, skip, steps = self._own.resume(epoch, skip, digest, reader.table["rows"] if reader.source.skip_bad else 0, position.is_named())
+            epoch, skip, steps = self._own.resume(epoch, skip, digest, reader.table["rows"] if reader.source.skip_bad else 0, position.was_epoch_set())
         active = _frameworks.ActiveIteration(reader.request, reader.table, reader.place.world_size)
         active.told_length = self._length if reader.place.world_size > 1 else None
         claim = None
         if not named:
-            claim = position.begin(active, reader, epoch, skip, digest, sampler_epoch)
+            claim = position.begin_iteration(active, reader, epoch, skip, digest, sampler_epoch)
             self._offered = None
         reader.source = reader.source.with_collate_fn(self.collate_fn)
         if has_streams(reader):
-            reader.begin(epoch, skip, self._workers)
+            reader.begin_stream_iteration(epoch, skip, self._workers)
         return iteration.Start(epoch, skip, steps, active, claim)
 
     def _locate_for_reading(self) -> None:
@@ -520,8 +520,8 @@ class Loader:
         if self._own is not None:
             return
         if not self._reader.place.known:
-            warn_if_launched()
-        self._reader.ranks.warn_of_mesh()
+            warn_if_multiprocess_launch()
+        self._reader.ranks.warn_if_model_parallel()
 
     def _keeps_position(self) -> bool:
         """Report whether an epoch continues where the previous one ended, as with a mixture or a Stream."""
@@ -536,7 +536,7 @@ class Loader:
 
     def _epoch_of_seeds(self, epoch: int) -> int:
         """Return the number that seeds the samples of an epoch: see Position.seed_epoch."""
-        if self._own is None or self._own.shown_epoch() is None:
+        if self._own is None or self._own.epoch_attribute() is None:
             return epoch
         return self._position.seed_epoch(epoch)
 
@@ -555,7 +555,7 @@ class Loader:
         if self._runner is not None:
             batches = self._runner.batches(reader, seed_epoch, steps or reader.steps(epoch, skip, reads_ahead), self._times)
         elif steps is not None:
-            batches = reader.batches_of(steps)
+            batches = reader.read_batches(steps)
         else:
             batches = reader.batches(epoch, skip, reads_ahead)
         return batches, lookahead.next_is_ready
@@ -567,22 +567,22 @@ class Loader:
             collate = partial(iteration.collate_unless_empty, collate)
         if collate is None and self._device_after_collate is None:
             return None
-        return partial(iteration.finish, collate, self._device_after_collate, self._times)
+        return partial(iteration.collate_and_move, collate, self._device_after_collate, self._times)
 
-    def _note_step(self, step: Step, active: _frameworks.ActiveIteration, claim: Optional[Claim]) -> None:
+    def _note_step(self, step: Step, active: _frameworks.ActiveIteration, claim: Optional[IterationProgress]) -> None:
         """Note that the loop gets a step. Without a claim, the position doesn't move."""
         self._step = active.step = step
         if claim is None:
             self._position.unfollowed += 1
             return
         self.end_of_dataloader = active.end_of_dataloader = step.last
-        self._position.give(claim, step)
-        self._reader.give(step)
+        self._position.record_delivery(claim, step)
+        self._reader.record_delivery(step)
 
     def _advise_on_start(self, epoch: int, skip: int) -> None:
         """Warn if a resumed pass may not go on where the run was."""
-        advice.check_epoch(self._position.left_behind(self._reader), epoch)
-        if self._skipped and (epoch or skip) and not self._informed and counting.needs_state(self._reader):
+        advice.check_epoch(self._position.discarded_epoch(self._reader), epoch)
+        if self._skipped and (epoch or skip) and not self._informed and counting.needs_saved_state(self._reader):
             self._informed = True
             warn(advice.NO_STATE, ResumeWarning)
         self._skipped = False
@@ -601,7 +601,7 @@ class Loader:
                 "length=n) or mix(..., length=n). To train without epochs, set a step limit such as max_steps."
             )
         self._locate()
-        self._length = int(self._reader.table["batches"]) if self._own is None else self._own.batches()
+        self._length = int(self._reader.table["batches"]) if self._own is None else self._own.batch_count()
         return self._length
 
     def __bool__(self) -> bool:
@@ -633,7 +633,7 @@ class Loader:
 
     def _discard_overlap(self, unless: Optional[int] = None) -> None:
         if self._runner is not None:
-            self._runner.discard(unless)
+            self._runner.discard_prefetched(unless)
 
     def _sampler_epoch(self) -> Optional[int]:
         return None if self._own is None else self._own.epoch()
@@ -674,7 +674,7 @@ class Loader:
 
     def stats(self) -> Stats:
         """Return where the time of all passes has gone, and what would help."""
-        return status.stats_of(self._reader, self._runner, self._times)
+        return status.collect_stats(self._reader, self._runner, self._times)
 
     def state_dict(self, back: int = 0, *, end_epoch: bool = False) -> Dict[str, Any]:
         """Return the position after the last batch that the loop got, as JSON.
@@ -687,7 +687,7 @@ class Loader:
         """
         if not self._warned_of_one_state and sys._getframe(1).f_globals.get("__name__") == advice.DISTRIBUTED_SAVER:
             self._warned_of_one_state = advice.check_distributed_save(self._reader)
-        self._position.warn_if_unfollowed()
+        self._position.warn_if_untracked()
         return self._position.save(self._reader, integer("back", back, 0), bool(end_epoch))
 
     def load_state_dict(self, state: Union[Mapping[str, Any], Sequence[Mapping[str, Any]]]) -> None:
@@ -703,9 +703,9 @@ class Loader:
         loaded = states.joined(state, self._reader.place.rank)
         states.check_keys(loaded)
         if self._offered is not None:  # Accelerate keeps only rank 0's state of a registered Loader
-            loaded = states.with_bookmarks(loaded, [self._offered])
+            loaded = states.merge_bookmarks(loaded, [self._offered])
         self._position.load(loaded, self._reader, self._sampler_epoch() is not None)
-        advice.check_state_of_other_rank(loaded, self._reader.place.rank, self._own)
+        advice.check_state_from_other_rank(loaded, self._reader.place.rank, self._own)
         self._discard_overlap()
         self._count = None
         self._offered = None
@@ -741,7 +741,7 @@ class Loader:
 
     def _compare_accumulation(self, theirs: int, setting: str) -> None:
         """Raise ValueError if the Loader was given another accumulation than a setting of its framework has."""
-        accumulating.compare(self._accumulation, theirs, setting)
+        accumulating.check_matches(self._accumulation, theirs, setting)
 
     def _accumulates_as(self, state: Mapping[str, Any]) -> bool:
         """Report whether a state has the Loader's accumulation."""
@@ -749,13 +749,13 @@ class Loader:
 
     def _is_of_run(self, state: Mapping[str, Any]) -> bool:
         """Report whether a state has the Loader's order and seed."""
-        return counting.is_of_run(state, self._position, self._reader)
+        return counting.is_same_run(state, self._position, self._reader)
 
     def _record(self, accumulation: int) -> Optional[Dict[str, Any]]:
         """Return what the checkpoints of Accelerate and Trainer keep. The user's sampler alone decides its rows."""
         if self._own is not None:
             return None
-        return counting.record(self._position, self._reader, self._count, accumulation)
+        return counting.checkpoint_record(self._position, self._reader, self._count, accumulation)
 
     def _offer(self, saved: Optional[Dict[str, Any]], accumulation: int, file: str, others: Sequence[Dict[str, Any]] = ()) -> None:
         """Take a result of _record, or None if a checkpoint has none. It is used if the program then skips batches or epochs.
@@ -765,7 +765,7 @@ class Loader:
         if self._own is not None or (self._position.is_loaded() and self._offered is None):
             return
         if saved is not None and has_streams(self._reader):
-            state = states.with_bookmarks(saved["state"], [other["state"] for other in others])
+            state = states.merge_bookmarks(saved["state"], [other["state"] for other in others])
             saved = {**saved, "state": state}
             if is_endless(self._reader):
                 self._load_endless(state, file)
@@ -775,14 +775,14 @@ class Loader:
         self._count = None if saved is None else counting.Count(epoch, saved, accumulation, file)
         self._skipped = saved is None
         if self._count is not None:
-            self._count.asked = self._position.is_named()  # set_epoch may come before load_state
+            self._count.asked = self._position.was_epoch_set()  # set_epoch may come before load_state
 
     def _load_endless(self, state: Mapping[str, Any], file: str) -> None:
         """Load the state of an endless Stream from the file of a framework's checkpoint."""
         try:
             self.load_state_dict(state)
         except ValueError as error:
-            raise counting.refusal(error, file) from None
+            raise counting.incompatible_state_error(error, file) from None
         self._offered = state
 
     def _skip_to(self, batch: int) -> None:
@@ -795,12 +795,12 @@ class Loader:
         self._locate()
         if is_endless(self._reader) and self._position.is_loaded() and self._informed:
             if batch > 0 and not self._position.changed and not self._position.has_skipped:
-                advice.check_count(self._position.start(self._reader)[1], batch)
+                advice.check_skip_count(self._position.start(self._reader)[1], batch)
             return
-        length = self._reader.table["batches"] if self._own is None else self._own.length()
-        self._position.follow(self._sampler_epoch())
+        length = self._reader.table["batches"] if self._own is None else self._own.batch_count_or_none()
+        self._position.sync_sampler_epoch(self._sampler_epoch())
         if batch > 0:  # which replaces the loaded position, so the pass can't tell
-            advice.check_epoch(self._position.left_behind(self._reader), self._position.epoch)
+            advice.check_epoch(self._position.discarded_epoch(self._reader), self._position.epoch)
         self._position.skip_to(batch, self._reader, length)
 
     def _prepare(self, device: Any) -> None:
@@ -823,7 +823,7 @@ class Loader:
         if has_streams(self._reader):
             raise ValueError("Lightning's overfit_batches option is not supported with a Stream, which yields different rows in each epoch. Use shardfeed.Dataset(path) with a transform.")
         other = copy(self)
-        other._position, other._own = Position(), self._own and self._own.frozen()
+        other._position, other._own = Position(), self._own and self._own.with_fixed_order()
         other._reader.request = {**self._reader.request, "Order": "sequential"}
         other._reader.adopted = None
         return other
@@ -832,7 +832,7 @@ class Loader:
         """Find the rank again."""
         _frameworks.install()
         before, length = self._reader.place, self._length
-        self._reader.locate()
+        self._reader.sync_process()
         place, now = self._reader.place, self._reader.table["batches"]
         if place != before and length not in (None, now) and self._own is None:
             self._length = None

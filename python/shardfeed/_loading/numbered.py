@@ -47,9 +47,9 @@ class LoaderParts(NamedTuple):
 def batches(parts: LoaderParts, start: int, count: int | None) -> Loop:
     """Return `count` batches from number `start` on. If count is None, they are endless."""
     reader, times = parts.reader, parts.times
-    runner = None if parts.runner is None else parts.runner.for_numbered_batches()
+    runner = None if parts.runner is None else parts.runner.clone_for_batches()
     _check_data(reader)
-    _check_request(parts, runner)
+    _check_before_batch(parts, runner)
     source = reader.source
     paths = [] if source.files is None else [leaf.path for leaf in source.files.leaves()]
     lengths = LengthCheck(times, source.dataset, reader.request["Seed"], start, paths)
@@ -58,20 +58,22 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> Loop:
     sampler_watch = None
     if parts.sampler is not None:
         epochs = parts.sampler.epochs(source.dataset, reader.request["Seed"])
-        sampler_watch = epochs.watch(draws_ahead=runner is None or runner.wants_workers())
-        steps = times.sampled(_custom_steps(parts, parts.sampler, epochs, start, count, lengths))
-        read = reader.batches_of(steps) if runner is None else runner.batches(reader, 0, steps, times)
+        sampler_watch = epochs.watch(draws_ahead=runner is None or runner.uses_workers())
+        steps = times.sampled(_custom_sampler_steps(parts, parts.sampler, epochs, start, count, lengths))
+        read = reader.read_batches(steps) if runner is None else runner.batches(reader, 0, steps, times)
     elif runner is not None:
-        read = runner.batches(reader, 0, _across_epochs(reader.steps, reader.table["batches"], start, count), times)
+        read = runner.batches(reader, 0, _chain_epochs(reader.steps, reader.table["batches"], start, count), times)
     else:
-        read = _across_epochs(reader.batches, reader.table["batches"], start, count)
+        read = _chain_epochs(reader.batches, reader.table["batches"], start, count)
     changes = ChangeCheck(sampler_watch, partial(_code_in_workers, reader, runner))
-    ready = _moved_and_collated(parts, read, changes, next_is_ready=(runner or reader).has_batch)
-    return NumberedLoop(deliver(ready, times, partial(_check_request, parts, runner)), reader.lifetime, count, lengths)
+    ready = _move_and_collate(parts, read, changes, next_is_ready=(runner or reader).has_batch)
+    return NumberedLoop(
+        deliver(ready, times, partial(_check_before_batch, parts, runner)), reader.lifetime, count, lengths
+    )
 
 
 def _code_in_workers(reader: Reader, runner: Runner | None) -> dict[str, object]:
-    if runner is None or not runner.wants_workers():
+    if runner is None or not runner.uses_workers():
         return {}
     source = reader.source
     return {"dataset": source.data, "transform": source.transform, "collator": source.collator}
@@ -90,32 +92,35 @@ def _check_data(reader: Reader) -> None:
     check_dataset(reader.source.dataset)
 
 
-def _check_request(parts: LoaderParts, runner: Runner | None) -> None:
+def _check_before_batch(parts: LoaderParts, runner: Runner | None) -> None:
     """Check what can change between two batches."""
-    if parts.position.is_set_by_program() or parts.has_deferred_skip():
+    if parts.position.has_pending_seek() or parts.has_deferred_skip():
         raise Refusal.PENDING_POSITION.error()
-    if runner is not None and not owns_generators() and not runner.wants_workers():
+    if runner is not None and not owns_generators() and not runner.uses_workers():
         raise Refusal.OTHER_THREAD.error()
 
 
-def _across_epochs(
-    read_epoch: Callable[[int, int, bool], Generator[_Item, None, None]], length: int, start: int, count: int | None
+def _chain_epochs(
+    read_epoch: Callable[[int, int, bool], Generator[_Item, None, None]],
+    epoch_length: int,
+    start: int,
+    count: int | None,
 ) -> Generator[_Item, None, None]:
     """Chain the epochs of Go's sampler, which have `length` batches. read_epoch is Reader.batches or Reader.steps."""
-    first_epoch, skip = divmod(start, length)
+    first_epoch, skip = divmod(start, epoch_length)
     for epoch in itertools.count(first_epoch):
-        needs_next_epoch = count is None or count > length - skip
+        needs_next_epoch = count is None or count > epoch_length - skip
         with closing(read_epoch(epoch, skip, True)) as items:
             yield from itertools.islice(items, count)
         if not needs_next_epoch:
             return
         if count is not None:
-            count -= length - skip
+            count -= epoch_length - skip
         skip = 0
 
 
-def _custom_steps(
-    parts: LoaderParts, own: OwnSampler, epochs: Epochs, start: int, count: int | None, lengths: LengthCheck
+def _custom_sampler_steps(
+    parts: LoaderParts, wrapper: OwnSampler, epochs: Epochs, start: int, count: int | None, lengths: LengthCheck
 ) -> Iterator[Step]:
     """Return `count` steps of a custom sampler from number `start` on."""
     reader = parts.reader
@@ -126,8 +131,8 @@ def _custom_steps(
         start,
         count,
         lengths,
-        length_of=lambda sampler: own.with_sampler(sampler).batches(),
-        batches_of=lambda sampler, epoch: own.with_sampler(sampler).steps(epoch, rows_if_skip_bad),
+        length_of=lambda sampler: wrapper.with_sampler(sampler).batch_count(),
+        batches_of=lambda sampler, epoch: wrapper.with_sampler(sampler).steps(epoch, rows_if_skip_bad),
     )
 
     def checked_steps() -> Iterator[Step]:
@@ -138,25 +143,25 @@ def _custom_steps(
     return checked_steps()
 
 
-def _moved_and_collated(
-    parts: LoaderParts, read: _Batches, changes: ChangeCheck, next_is_ready: Callable[[], bool]
+def _move_and_collate(
+    parts: LoaderParts, raw_batches: _Batches, changes: ChangeCheck, next_is_ready: Callable[[], bool]
 ) -> Generator[Any, None, None]:
     """Yield each batch on its device, after the Loader's collate_fn."""
     reader, times = parts.reader, parts.times
     parts.position.save_check.note_numbered_batches()
     resumes.note_numbered_batches(times)
-    with closing(read):
-        for step, batch in read if parts.move is None else parts.move(read, next_is_ready):
+    with closing(raw_batches):
+        for step, batch in raw_batches if parts.move is None else parts.move(raw_batches, next_is_ready):
             parts.note_step(step)
             changes.note_batch(step.epoch, step.number)
             if times.batches == 0 and are_shown():
-                stats = partial(status.stats_of, reader, parts.runner, times)
-                times.show_first(parts.position, status.name_in_stats(reader), reader.place.rank, stats)
-            yield batch if parts.collate is None else _call_with_seeds(parts.collate, batch, step, reader)
+                stats = partial(status.collect_stats, reader, parts.runner, times)
+                times.show_first(parts.position, status.display_name(reader), reader.place.rank, stats)
+            yield batch if parts.collate is None else _collate_with_seeds(parts.collate, batch, step, reader)
             del batch  # lets the batch buffer be reused
 
 
-def _call_with_seeds(collate: Callable[[Any], Any], batch: Any, step: Step, reader: Reader) -> Any:
+def _collate_with_seeds(collate: Callable[[Any], Any], batch: Any, step: Step, reader: Reader) -> Any:
     """Call a collate_fn for files, which runs in this process, with the global generators seeded for its batch."""
     with reader.thread_warning.watching(), keeping_seeds():
         seeder("collate_fn", reader.request["Seed"], step.epoch, reader.place.rank)(step.number)

@@ -14,12 +14,12 @@ when the loop requests one more batch.
 
 Other terms used in this file:
 
-- Several iterations may run at once, each with a Claim. The position follows the "owner", which is the one
+- Several iterations may run at once, each with a IterationProgress. The position follows the "owner", which is the one
   that most recently started or delivered a batch.
 - `settings` are the entries of a state that identify the run, such as "seed" and "order".
 - A Stream's state also has "bookmarks", its positions in the files. They are marked "own" if this rank merely continues
   its own run, so that Go does not ask for those of the other ranks.
-- With a custom sampler ("own" sampler in names), "order" is a SamplerNote. It has the sampler's epoch, whether the
+- With a custom sampler ("own" sampler in names), "order" is a SamplerInfo. It has the sampler's epoch, whether the
   epoch's last batch was delivered (`last`), and a digest (hash) of the indices so far, which a resume verifies.
 
 Most methods receive the Reader, which manages the Go process that samples the rows. reader.table describes the data,
@@ -42,11 +42,11 @@ from .._frameworks import ActiveIteration
 from .._options.checks import integer
 from .._running.lifetime import OLD_ITERATOR
 from .._running.save_check import Expect, SaveCheck
-from .bookmarks import as_own
+from .bookmarks import add_own_flag
 from .reader import Reader, has_streams, is_endless
 from .resuming import ResumePoint, apply_data_change, resume_point, saved_sampler_epoch
-from .saving import build_state, run_settings, with_bookmarks, with_own_bookmarks
-from .states import BOOKMARKS, OWN_SAMPLER, SamplerNote, State, note_of
+from .saving import build_state, run_settings, with_bookmarks, with_own_flag
+from .states import BOOKMARKS, OWN_SAMPLER, SamplerInfo, State, sampler_info
 
 # (last delivered step, start of the iteration, settings, sampler's epoch, epoch that the program last set)
 _Snapshot = tuple[Optional[Step], State, State, Optional[int], Optional[int]]
@@ -61,13 +61,13 @@ _UNTRACKED_BATCHES = (
 
 
 @dataclass
-class Claim:
+class IterationProgress:
     """The progress of one iteration, kept so that the position can return to it after following another one."""
 
     iteration: ActiveIteration
     settings: State  # the result of run_settings when the iteration began
     loads: int  # how many states had been loaded when the iteration began
-    outer: Claim | None  # the claim of the enclosing loop, if this iteration is nested in another
+    outer: IterationProgress | None  # the claim of the enclosing loop, if this iteration is nested in another
     step: Step | None = None  # the last step delivered
     batches_delivered: int = 0
     is_running: bool = True
@@ -84,8 +84,10 @@ class Position:
     has_skipped = False  # whether skip was called
 
     # The running iterations.
-    _claim: Claim | None = None  # the owner's claim
-    skipper: Claim | None = None  # the claim of the iteration that skip interrupted, which continues afterwards
+    _progress: IterationProgress | None = None  # the owner's claim
+    skipper: IterationProgress | None = (
+        None  # the claim of the iteration that skip interrupted, which continues afterwards
+    )
     _chosen_epoch: int | None = None  # the epoch that the program has set for the next iteration
     _is_newly_loaded = False  # whether no iteration has begun since load_state_dict
     _loads = 0  # the number of loads so far, used to detect iterators that predate a load
@@ -99,7 +101,7 @@ class Position:
 
     # Loader.epoch loops, which do not move the position.
     unfollowed = 0  # the number of batches that a running Loader.epoch loop has delivered
-    _has_warned = False  # whether warn_if_unfollowed has warned
+    _has_warned = False  # whether warn_if_untracked has warned
 
     def __init__(self, sampler_epoch: int | None = None) -> None:
         self.sampler_epoch = sampler_epoch
@@ -116,28 +118,28 @@ class Position:
 
     def set_epoch(self, epoch: int) -> None:
         """Set the epoch of the next iteration. A loaded position within that epoch is kept."""
-        self._go_to(epoch)
+        self._seek_epoch(epoch)
         self._chosen_epoch = epoch
         self._named = True  # the program has chosen an epoch explicitly
         counts_repeats = self._told is not None
-        if counts_repeats and self._next_start()["batch"] == 0:
+        if counts_repeats and self._next_start_state()["batch"] == 0:
             self._told = epoch  # count repeats from here; in mid-epoch, that would change a resumed epoch's seeds
 
-    def _go_to(self, epoch: int) -> None:
+    def _seek_epoch(self, epoch: int) -> None:
         """Move to the start of an epoch, or to the loaded position if it is in that epoch."""
         self.epoch = epoch
         self.step = None
-        self._state = self._next_start()
+        self._state = self._next_start_state()
 
-    def _next_start(self) -> State:
+    def _next_start_state(self) -> State:
         """Return the loaded state if it applies to the next iteration, or else the start of that iteration's epoch."""
         return self._loaded if self._loaded.get("epoch") == self.epoch else {"epoch": self.epoch, "batch": 0}
 
-    def is_named(self) -> bool:
+    def was_epoch_set(self) -> bool:
         """Report whether the program has set an epoch since it last loaded a state."""
         return self._named
 
-    def follow(self, new_epoch: int | None) -> None:
+    def sync_sampler_epoch(self, new_epoch: int | None) -> None:
         """Start the next iteration in the custom sampler's current epoch, new_epoch, if the program has changed it."""
         previous_epoch = self.sampler_epoch  # what the sampler last reported, or its epoch in the loaded state
         if new_epoch is None or previous_epoch is None:
@@ -147,8 +149,8 @@ class Position:
         # After a restart, a sampler that is behind the loaded state has just not been given its epoch yet.
         if self._loaded and new_epoch < previous_epoch:
             return
-        start = self._next_start()
-        is_mid_epoch = start["batch"] and not note_of(start).last
+        start = self._next_start_state()
+        is_mid_epoch = start["batch"] and not sampler_info(start).last
         if is_mid_epoch:  # keep the loaded position; resuming will verify the sampler's indices against the digest
             return
         if self._loaded:
@@ -156,13 +158,13 @@ class Position:
         self.sampler_epoch = new_epoch
         self._told = new_epoch  # the program has set this epoch, so repeats are counted from it
         self._chosen_epoch = new_epoch
-        self._go_to(new_epoch)
+        self._seek_epoch(new_epoch)
 
     def start(self, reader: Reader) -> ResumePoint:
         """Return where the next iteration starts."""
         if not self._loaded:
-            return self._start_of_endless(reader) if is_endless(reader) else ResumePoint(self.epoch, 0)
-        state = {**self._loaded, **self._next_start()}
+            return self._endless_stream_start(reader) if is_endless(reader) else ResumePoint(self.epoch, 0)
+        state = {**self._loaded, **self._next_start_state()}
         try:
             return resume_point(state, reader)
         except ValueError:
@@ -177,13 +179,13 @@ class Position:
         )
         return start_of_epoch
 
-    def _start_of_endless(self, reader: Reader) -> ResumePoint:
+    def _endless_stream_start(self, reader: Reader) -> ResumePoint:
         """Implement start for an endless Stream, which continues after the last delivered batch."""
         state = self.state(reader)
         if not state["batch"] or state["global_batch"] == reader.global_batch():
             return ResumePoint(0, state["batch"])
         try:
-            return resume_point(with_own_bookmarks(state), reader)
+            return resume_point(with_own_flag(state), reader)
         except ValueError as error:
             raise ValueError(
                 f"The Loader cannot continue its Stream, because the world size changed after {state['batch']} "
@@ -193,61 +195,63 @@ class Position:
 
     # Following an iteration.
 
-    def begin(
+    def begin_iteration(
         self,
-        owner: ActiveIteration,
+        iteration: ActiveIteration,
         reader: Reader,
         epoch: int,
         first_batch: int,
         digest: str | None,
         sampler_epoch: int | None,
-    ) -> Claim:
+    ) -> IterationProgress:
         """Make a new iteration the owner, consume the loaded state, and return the iteration's claim."""
         if self._is_newly_loaded and not is_endless(reader):
             self.save_check.warn_if_cycled()
             self._is_newly_loaded = False
-        resumes_at_epoch_end = note_of(self._loaded).last and first_batch > 0
+        resumes_at_epoch_end = sampler_info(self._loaded).last and first_batch > 0
         tracks_sampler_epoch = self.sampler_epoch is not None
         if tracks_sampler_epoch:
             self.sampler_epoch = sampler_epoch
         self.epoch = epoch if is_endless(reader) else epoch + 1
-        self.owner = owner
+        self.owner = iteration
         self.step = None
         self._loaded = {}
         self.skipper = None
         self._settings = run_settings(reader)
         repeat = _count_repeats(epoch, last_set_epoch=self._told)
-        note = SamplerNote(self.sampler_epoch, last=resumes_at_epoch_end, repeat=repeat)
-        self._state = build_state(epoch, first_batch, self._settings, digest, note)
-        claim = self._claim = Claim(owner, self._settings, self._loads, outer=self._running_claim())
-        claim.chosen_epoch, self._chosen_epoch = self._chosen_epoch, None
-        claim.is_zipped = self.save_check.follows_other_loader()
-        self.save_check.note_start(claim, lambda: claim.is_running)
-        return claim
+        info = SamplerInfo(self.sampler_epoch, last=resumes_at_epoch_end, repeat=repeat)
+        self._state = build_state(epoch, first_batch, self._settings, digest, info)
+        progress = self._progress = IterationProgress(
+            iteration, self._settings, self._loads, outer=self._active_progress()
+        )
+        progress.chosen_epoch, self._chosen_epoch = self._chosen_epoch, None
+        progress.is_zipped = self.save_check.is_other_loader_iterating()
+        self.save_check.note_start(progress, lambda: progress.is_running)
+        return progress
 
-    def _running_claim(self) -> Claim | None:
+    def _active_progress(self) -> IterationProgress | None:
         """Return the owner's claim if its iteration is still running."""
-        return self._claim if self._claim is not None and self._claim.is_running else None
+        return self._progress if self._progress is not None and self._progress.is_running else None
 
-    def give(self, claim: Claim, step: Step) -> None:
+    def record_delivery(self, progress: IterationProgress, step: Step) -> None:
         """Record that an iteration delivers a step, and make that iteration the owner."""
-        if self._claim is not claim:
-            if claim.loads != self._loads:  # another thread loaded a state while this one waited for the batch
+        if self._progress is not progress:
+            if progress.loads != self._loads:  # another thread loaded a state while this one waited for the batch
                 raise RuntimeError(OLD_ITERATOR)
-            self._return_to(claim)
-        claim.step = step
-        claim.batches_delivered += 1
+            self._switch_to(progress)
+        progress.step = step
+        progress.batches_delivered += 1
         self.advance(step)
         if self.save_check.unconfirmed:
-            may_be_peek = not is_several_steps(claim.batches_delivered)
-            self.save_check.note_next(claim, has_batch=True, may_be_peek=may_be_peek, epoch=claim.chosen_epoch)
+            may_be_peek = not is_several_steps(progress.batches_delivered)
+            self.save_check.note_next(progress, has_batch=True, may_be_peek=may_be_peek, epoch=progress.chosen_epoch)
 
-    def _return_to(self, claim: Claim) -> None:
+    def _switch_to(self, progress: IterationProgress) -> None:
         """Make the claim's iteration the owner again."""
-        self._claim = claim
-        self.owner = claim.iteration
-        self.step = claim.step
-        self._settings = claim.settings
+        self._progress = progress
+        self.owner = progress.iteration
+        self.step = progress.step
+        self._settings = progress.settings
 
     def advance(self, step: Step | None) -> None:
         """Record that next() has delivered a step or, if step is None, has ended the iteration."""
@@ -255,55 +259,55 @@ class Position:
         self.step = step
         self.unfollowed = 0
         if step is None:
-            self._go_to(self.epoch)
+            self._seek_epoch(self.epoch)
 
-    def check(self, claim: Claim, reader: Reader) -> None:
+    def check_not_stale(self, progress: IterationProgress, reader: Reader) -> None:
         """Raise RuntimeError if an iteration continues after a state with a different position was loaded."""
-        step = claim.step
-        if claim.loads == self._loads:  # nothing was loaded since the iteration began
+        step = progress.step
+        if progress.loads == self._loads:  # nothing was loaded since the iteration began
             return
         if step is None or step.last:  # only an iteration in the middle of its epoch is checked
             return
-        loaded = {**claim.settings, **self._next_start()}
-        has_custom_sampler = claim.settings["order"] == OWN_SAMPLER  # its saved "order" changes with every batch
-        same_order = has_custom_sampler or claim.settings["order"] == loaded["order"]
+        loaded = {**progress.settings, **self._next_start_state()}
+        has_custom_sampler = progress.settings["order"] == OWN_SAMPLER  # its saved "order" changes with every batch
+        same_order = has_custom_sampler or progress.settings["order"] == loaded["order"]
         same_run = same_order and not self.changed
         same_position = (loaded["epoch"], loaded["batch"]) == (step.epoch, step.number + 1)
         can_continue = self._loaded and same_run and same_position
         if not can_continue:
             raise RuntimeError(OLD_ITERATOR)
         # The loaded state is exactly where this iteration already is, so the iteration can continue.
-        claim.loads = self._loads
+        progress.loads = self._loads
         self._loaded = {}
         self.epoch = step.epoch if is_endless(reader) else step.epoch + 1
-        self._return_to(claim)
+        self._switch_to(progress)
 
     @contextmanager
-    def running(self, claim: Claim | None, reader: Reader) -> Iterator[None]:
+    def track_iteration(self, progress: IterationProgress | None, reader: Reader) -> Iterator[None]:
         """Release an iteration's claim when the context exits. claim is None for Loader.epoch."""
         try:
             yield
         finally:
-            if claim is None:
+            if progress is None:
                 self.unfollowed = 0
             else:
-                self._leave(claim, reader)
+                self._end_iteration(progress, reader)
 
-    def _leave(self, claim: Claim, reader: Reader) -> None:
+    def _end_iteration(self, progress: IterationProgress, reader: Reader) -> None:
         """Release a claim. After a peek, next(iter(loader)) inside a loop, return the position to the outer loop."""
-        outer, claim.outer = claim.outer, None
-        claim.is_running = False
+        outer, progress.outer = progress.outer, None
+        progress.is_running = False
         if outer is None or not outer.is_running:
             return
         if is_endless(reader):  # an endless Stream never yields a batch twice
             return
-        is_owner = self._claim is claim and self.step is claim.step
-        has_one_step = claim.step is not None and not is_several_steps(claim.batches_delivered)
+        is_owner = self._progress is progress and self.step is progress.step
+        has_one_step = progress.step is not None and not is_several_steps(progress.batches_delivered)
         # An outer iteration with only one batch so far may itself be a peek, whose iterator is still alive.
         was_peek = has_one_step and is_several_steps(outer.batches_delivered)
         if is_owner and was_peek:
             self._history.pop()  # forgets the peek's call of next()
-            self._return_to(outer)
+            self._switch_to(outer)
 
     def seed_epoch(self, epoch: int) -> int:
         """Return the epoch number to use for seeding samples. The result must not change between releases.
@@ -328,7 +332,7 @@ class Position:
     def save(self, reader: Reader, back: int, end_epoch: bool) -> State:
         """Return the state for Loader.state_dict, and have it checked against what training does next."""
         if not is_endless(reader):
-            self._note_save(back, end_epoch)
+            self._record_save(back, end_epoch)
         elif end_epoch:
             raise ValueError(
                 "end_epoch=True cannot be used with an endless Stream, which has no epochs. Call state_dict() without "
@@ -336,30 +340,30 @@ class Position:
             )
         return self.state(reader, back, end_epoch)
 
-    def _note_save(self, back: int, end_epoch: bool) -> None:
+    def _record_save(self, back: int, end_epoch: bool) -> None:
         """Tell the SaveCheck what the state assumes about the current iteration."""
         step, *_ = self._snapshot_before(back)
-        claim, check = self._claim, self.save_check
-        if step is None or claim is None:
-            check.note_save(claim if back else None, Expect.NOTHING)  # `back` may rewind to the iteration's start
+        progress, check = self._progress, self.save_check
+        if step is None or progress is None:
+            check.note_save(progress if back else None, Expect.NOTHING)  # `back` may rewind to the iteration's start
         elif not step.last:
-            check.note_save(claim, Expect.STOPS if end_epoch else Expect.CONTINUES)
-        elif claim.is_zipped and not end_epoch:
-            self._note_save_at_end_of_zip(claim, step.epoch)
+            check.note_save(progress, Expect.STOPS if end_epoch else Expect.CONTINUES)
+        elif progress.is_zipped and not end_epoch:
+            self._record_save_at_zip_end(progress, step.epoch)
         else:
-            check.note_save(claim, Expect.NOTHING)
+            check.note_save(progress, Expect.NOTHING)
 
-    def _note_save_at_end_of_zip(self, claim: Claim, epoch: int) -> None:
+    def _record_save_at_zip_end(self, progress: IterationProgress, epoch: int) -> None:
         """Handle a state from the last batch of b in zip(a, b), which resumes with an empty iteration.
 
         zip stops when `a` ends, and never asks `b` again. The empty iteration would therefore come in the next epoch,
         and end it at once, unless set_epoch moves past it.
         """
         may_set_epochs = self._named or self.sampler_epoch is not None
-        if claim.is_running or may_set_epochs:
-            self.save_check.note_save(claim, Expect.CONTINUES, epoch)
+        if progress.is_running or may_set_epochs:
+            self.save_check.note_save(progress, Expect.CONTINUES, epoch)
         else:
-            self.save_check.warn_of_abandoned_iteration()
+            self.save_check.warn_abandoned_iteration()
 
     @cached_property
     def save_check(self) -> SaveCheck:
@@ -373,8 +377,8 @@ class Position:
         if end_epoch and batch > 0:
             step, start = None, {"epoch": epoch + 1, "batch": 0}
         if step is not None:  # the position is just after the last delivered batch
-            note = SamplerNote(sampler_epoch, last=step.last, repeat=_count_repeats(step.epoch, last_set_epoch))
-            return with_bookmarks(build_state(step.epoch, step.number + 1, settings, step.digest, note), reader)
+            info = SamplerInfo(sampler_epoch, last=step.last, repeat=_count_repeats(step.epoch, last_set_epoch))
+            return with_bookmarks(build_state(step.epoch, step.number + 1, settings, step.digest, info), reader)
 
         # The position is the start of an iteration. Look up the rank again, in case a process group now exists.
         place = reader.ranks.find()
@@ -382,7 +386,7 @@ class Position:
         # A custom sampler's epoch is saved in "order". Epoch 0 can be omitted, since load assumes it by default.
         is_past_first_epoch = sampler_epoch or start["epoch"]
         if settings["order"] == OWN_SAMPLER and is_past_first_epoch:
-            settings["order"] = SamplerNote(sampler_epoch, repeat=_count_repeats(start["epoch"], last_set_epoch)).text()
+            settings["order"] = SamplerInfo(sampler_epoch, repeat=_count_repeats(start["epoch"], last_set_epoch)).text()
         # The entries of start take precedence. The two zeros only fix the order of the keys.
         return with_bookmarks({"epoch": 0, "batch": 0, **settings, **start}, reader)
 
@@ -411,7 +415,7 @@ class Position:
         """Return the state dict's "epoch" and "batch" without calling the reader process."""
         return _epoch_and_batch(self.step, self._state)
 
-    def warn_if_unfollowed(self) -> None:
+    def warn_if_untracked(self) -> None:
         """Warn once if the state is saved inside a Loader.epoch loop, whose batches the state does not track.
 
         A single batch does not trigger the warning, since the program may just have inspected it.
@@ -426,26 +430,26 @@ class Position:
         other = Position(self.sampler_epoch)
         is_unused = self.owner is None and not self._loaded
         if has_streams(reader) and is_unused:  # let the copy divide the Stream to suit its own world size
-            other._go_to(self.epoch)
+            other._seek_epoch(self.epoch)
             return other
         state = self.state(reader)
         if self.step is None:
             # No batch was delivered. Omit the current batch size and rank, which may differ for the copy.
             state = with_bookmarks({"order": state["order"], **self._state}, reader)
-        other._loaded = with_own_bookmarks(state)
+        other._loaded = with_own_flag(state)
         other._told = self._told
         other.has_skipped = self.has_skipped
         other._is_newly_loaded = self._is_newly_loaded
-        other._copied = not self.is_set_by_program()  # a state from load_state_dict counts as such in the copy too
+        other._copied = not self.has_pending_seek()  # a state from load_state_dict counts as such in the copy too
         other._named = self._named and bool(self._loaded)
-        other._go_to(other._loaded["epoch"])
+        other._seek_epoch(other._loaded["epoch"])
         return other
 
     # Loading a state.
 
-    def load(self, state: Mapping[str, Any], reader: Reader, has_epoch: bool) -> None:
-        """Validate a state dict, and start the next iteration there. has_epoch is true if the sampler has set_epoch."""
-        loaded = self._store_loaded(state, reader)
+    def load(self, state: Mapping[str, Any], reader: Reader, sampler_has_epoch: bool) -> None:
+        """Validate a state dict, and start the next iteration there. sampler_has_epoch is true if the sampler has set_epoch."""
+        loaded = self._set_loaded_state(state, reader)
         current = run_settings(reader)
         has_custom_sampler = current["order"] == OWN_SAMPLER  # such a run has no "global_batch" setting
         compared_keys = () if has_custom_sampler else ("order", "global_batch")
@@ -456,10 +460,10 @@ class Position:
         self._is_newly_loaded = loaded["epoch"] > 0 or loaded["batch"] > 0
 
         # A state from epoch 4 with repeat=1 means that the program last set epoch 3.
-        self.sampler_epoch = saved_sampler_epoch(loaded) if has_epoch else None
-        self._told = None if self.sampler_epoch is None else loaded["epoch"] - note_of(loaded).repeat
+        self.sampler_epoch = saved_sampler_epoch(loaded) if sampler_has_epoch else None
+        self._told = None if self.sampler_epoch is None else loaded["epoch"] - sampler_info(loaded).repeat
 
-    def _store_loaded(self, state: Mapping[str, Any], reader: Reader) -> State:
+    def _set_loaded_state(self, state: Mapping[str, Any], reader: Reader) -> State:
         """Validate a state, store it as the loaded state, and detach any running iteration."""
         loaded = dict(state)
         for name in "epoch", "batch":
@@ -469,16 +473,18 @@ class Position:
                 loaded[name] = integer(f"state[{name!r}]", state[name], 0, 2**64 - 1)
         if reader.request.get("AllowChanges") and not reader.request["OwnSampler"]:
             loaded = apply_data_change(loaded, reader)
-        resume_point(loaded, reader, group_may_start=not reader.place.known)  # raises if the state is incompatible
+        resume_point(
+            loaded, reader, world_size_may_change=not reader.place.known
+        )  # raises if the state is incompatible
         self._loaded = loaded
         self._copied = False
         self.owner = None
-        self._claim = None
+        self._progress = None
         self.skipper = None
         self._loads += 1
         self.save_check.forget_saves()
         self.unfollowed = 0
-        self._go_to(loaded["epoch"])
+        self._seek_epoch(loaded["epoch"])
         return loaded
 
     def is_loaded(self) -> bool:
@@ -489,11 +495,11 @@ class Position:
             return bool(self._loaded["batch"] > 0)
         return True
 
-    def is_set_by_program(self) -> bool:
+    def has_pending_seek(self) -> bool:
         """Report whether load_state_dict or skip has set a position that no iteration has used yet."""
         return bool(self._loaded) and not self._copied
 
-    def left_behind(self, reader: Reader) -> int | None:
+    def discarded_epoch(self, reader: Reader) -> int | None:
         """Return the loaded state's epoch if set_epoch has probably moved away from it by mistake, or None otherwise.
 
         Programs often compute the epoch as steps // len(loader), which is wrong after a configuration change or a skip.
@@ -520,21 +526,21 @@ class Position:
         length = reader.table["batches"]
         if not length:
             raise ValueError("Cannot skip batches because the Loader has no batches (its length is 0).")
-        state = with_own_bookmarks(state)
+        state = with_own_flag(state)
         epoch, batch, _ = resume_point(state, reader)
         # Locate the last skipped batch, rather than the one after it, which may be in the next epoch.
         # With 10 batches per epoch, skipping 6 from batch 4 thus ends at "batch": 10 of the same epoch.
         epochs_ahead, last_skipped = divmod(batch + batches - 1, length)
         if epochs_ahead and is_endless(reader):
             raise ValueError(f"Cannot skip {batches} batches: an endless Stream supports at most {length} batches.")
-        interrupted = self._running_claim() or self.skipper
+        interrupted = self._active_progress() or self.skipper
         destination = {"epoch": epoch + epochs_ahead, "batch": last_skipped + 1}
-        self._store_loaded({**state, **run_settings(reader), **destination}, reader)
+        self._set_loaded_state({**state, **run_settings(reader), **destination}, reader)
         self._history.clear()
         self.has_skipped = True
         self.skipper = interrupted
 
-    def skip_own(self, batches: int, reader: Reader, length: int | None) -> None:
+    def skip_custom_sampler(self, batches: int, reader: Reader, epoch_length: int | None) -> None:
         """Skip batches of a custom sampler that has `length` batches per epoch. This works only between iterations."""
         if self.step is not None:
             raise RuntimeError(
@@ -542,23 +548,23 @@ class Position:
                 "to discard batches, or call skip() right after load_state_dict()."
             )
         epoch, batch, _ = self.start(reader)
-        if length is not None and batch + batches > length:
+        if epoch_length is not None and batch + batches > epoch_length:
             raise ValueError(
-                f"Cannot skip {batches} batches: the custom sampler has only {length - batch} batches left in "
+                f"Cannot skip {batches} batches: the custom sampler has only {epoch_length - batch} batches left in "
                 f"epoch {epoch}. Skip the rest in the next epoch."
             )
         self.move_to(epoch, batch + batches, reader)
 
-    def skip_to(self, batch: int, reader: Reader, length: int | None) -> None:
+    def skip_to(self, batch: int, reader: Reader, epoch_length: int | None) -> None:
         """Start the next iteration at a batch, unless the loaded position is later. length is the batches per epoch."""
         epoch, start_batch, _ = self.start(reader)
         epoch_was_set = self._named or self.sampler_epoch  # a sampler's epoch of 0 may be just its default
-        is_epoch_finished = start_batch == length
+        is_epoch_finished = start_batch == epoch_length
         if is_epoch_finished and batch < start_batch and not epoch_was_set:
             # The program has probably computed `batch` as steps % length. Since the loaded epoch is finished, it means
             # a batch of the next epoch.
             epoch, start_batch = epoch + 1, 0
-            self._go_to(epoch)
+            self._seek_epoch(epoch)
         if batch > start_batch:
             self.move_to(epoch, batch, reader)
 
@@ -566,13 +572,15 @@ class Position:
         """Start the next iteration at a batch of an epoch."""
         state: State = {"epoch": epoch, "batch": batch}
         if has_streams(reader):  # keep the bookmarks, which also have the counts of delivered rows
-            state[BOOKMARKS] = as_own(self.state(reader)[BOOKMARKS])
-        self._store_loaded(state, reader)
+            state[BOOKMARKS] = add_own_flag(self.state(reader)[BOOKMARKS])
+        self._set_loaded_state(state, reader)
 
 
-def _epoch_and_batch(step: Step | None, start: State) -> tuple[int, int]:
+def _epoch_and_batch(last_step: Step | None, start_state: State) -> tuple[int, int]:
     """Return the position after the last delivered step or, if there is none, at the start of the iteration."""
-    return (start["epoch"], start["batch"]) if step is None else (step.epoch, step.number + 1)
+    return (
+        (start_state["epoch"], start_state["batch"]) if last_step is None else (last_step.epoch, last_step.number + 1)
+    )
 
 
 def _count_repeats(epoch: int, last_set_epoch: int | None) -> int:

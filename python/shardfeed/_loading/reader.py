@@ -11,7 +11,7 @@ Terms used in this file:
 - A BatchQueue is a sequence of batches that Go prefetches. feed.start opens one, feed.take returns its next batch, and
   feed.end closes it. feed.streams has the open queues, and is unrelated to the Stream class.
 - `skip` is the number of the first batch to read in an epoch.
-- A Stream's transform runs in worker processes (InWorkers) or, without workers, in this process (InLoop).
+- A Stream's transform runs in worker processes (WorkerJobRunner) or, without workers, in this process (LocalJobRunner).
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ from .._running.lifetime import Lifetime
 from .._running.ranks import Ranks, local_ranks, ranks_on_my_cores
 from .._transforms.streams.stream_worker import TransformSpec
 from .._workers.outputs.errors import Failure
-from .bookmarks import Bookmarks, as_own
-from .errors import explained
+from .bookmarks import Bookmarks, add_own_flag
+from .errors import to_user_error
 from .starting import Workers
 from .states import Order
-from .steps import checked_steps, positions_by_sample, positions_in_epoch
-from .transforming import InLoop, InWorkers
+from .steps import validate_steps, positions_by_sample, positions_in_epoch
+from .transforming import LocalJobRunner, WorkerJobRunner
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
@@ -54,13 +54,13 @@ class Reader:
     """Owns the reader process of a Loader. A copy of a Reader starts its own process."""
 
     table: dict[str, Any]  # the process's description of the data: see Go's feed.Table
-    # The cursor that _open sends to each new process, to restore the run's history. None if there is no history.
+    # The cursor that _start_process sends to each new process, to restore the run's history. None if there is no history.
     adopted: dict[str, Any] | None = None
     _bookmarks: Bookmarks | None = None  # None unless the data has Streams
     _is_new = True  # true until the current process begins an iteration over Streams
-    # Without workers, an InLoop runs the Stream transforms in this process, one per reader process. This list keeps
+    # Without workers, an LocalJobRunner runs the Stream transforms in this process, one per reader process. This list keeps
     # them alive, since feed.in_loop is only a weak reference.
-    _in_loop: Sequence[InLoop] = ()
+    _in_loop: Sequence[LocalJobRunner] = ()
 
     def __init__(self, source: Source, request: dict[str, Any], ranks: Ranks, tensors: bool, timeout: float) -> None:
         self.source = source
@@ -109,7 +109,7 @@ class Reader:
 
     # Starting and replacing the process.
 
-    def locate(self) -> None:
+    def sync_process(self) -> None:
         """Look up the rank, and start a process if there is none, or if the rank or dataset length has changed."""
         if self.lifetime.closed:
             return
@@ -126,22 +126,22 @@ class Reader:
             if not is_still_in_use:
                 self._close()  # stops the old process
             self.feed = None
-        self._open()
+        self._start_process()
 
     def calls(self) -> Calls:
         """Return the connection for sending requests to the reader process."""
-        return self.running().calls()
+        return self.ensure_running().calls()
 
-    def running(self) -> Feed:
+    def ensure_running(self) -> Feed:
         """Return the reader process, restarting it if it has exited."""
         self.lifetime.check()
         # A Feed that was inherited through a fork belongs to the parent process, so only the parent restarts it.
         if self.feed is not None and not self.feed.forked and not self.feed.alive():
             self._close()
             self.feed = None
-        return self.feed or self._open()
+        return self.feed or self._start_process()
 
-    def ready(self) -> Feed:
+    def ensure_ready(self) -> Feed:
         """Like running(), but for an iteration, which cannot use a process that was inherited through a fork.
 
         A forked child starts its own process if the parent never iterated, and otherwise raises RuntimeError.
@@ -152,9 +152,9 @@ class Reader:
                 raise RuntimeError(FORKED % self.feed.pid)
             self.feed = None
         self._read = True  # an iteration is starting, so children that are forked from now on get the error above
-        return self.running()
+        return self.ensure_running()
 
-    def _open(self) -> Feed:
+    def _start_process(self) -> Feed:
         """Start a process for the current rank, and restore the run's history in it."""
         self.request = {
             **self.request,
@@ -190,7 +190,7 @@ class Reader:
     def _create_layout(self) -> None:
         """Create the Layout, which turns the process's shared memory into batches."""
         files = self.source.files
-        convert: Callable[[NDArray[Any]], object] = _itself
+        convert: Callable[[NDArray[Any]], object] = _identity
         if self.tensors:
             import torch
 
@@ -212,7 +212,7 @@ class Reader:
         end = self.table["batches"]
         if skip >= end:
             return
-        feed = self.ready()
+        feed = self.ensure_ready()
         queue = self._take_prefetched_queue(feed, epoch, skip) if prefetch_next else None
         # Prefetch the next epoch only if this one is read from its start. A run that resumes mid-epoch should not
         # download the shards that it has already finished in this epoch.
@@ -254,13 +254,13 @@ class Reader:
             if queue is not None:
                 feed.end(queue)
 
-    def _take_prefetched_queue(self, feed: Feed, epoch: int, skip: int) -> BatchQueue | None:
+    def _take_prefetched_queue(self, feed: Feed, epoch: int, first_batch: int) -> BatchQueue | None:
         """Return the queue that the previous iteration left open, if it starts at (epoch, skip). If not, close it."""
         if self._ahead is None:
             return None
         queue, prefetched_epoch = self._ahead
         self._ahead = None
-        if epoch == prefetched_epoch and skip == 0:
+        if epoch == prefetched_epoch and first_batch == 0:
             return queue
         feed.end(queue)
         return None
@@ -276,10 +276,10 @@ class Reader:
         """Report whether the next batch is ready."""
         return self.feed is not None and self.feed.has_batch()
 
-    def batches_of(self, steps: Iterator[Step]) -> Generator[tuple[Step, Batch], None, None]:
+    def read_batches(self, steps: Iterator[Step]) -> Generator[tuple[Step, Batch], None, None]:
         """Send a custom sampler's steps, which may span epochs, to the reader process, and yield their batches."""
-        feed = self.ready()
-        steps = checked_steps(self, steps)
+        feed = self.ensure_ready()
+        steps = validate_steps(self, steps)
         queues: dict[int, BatchQueue] = {}  # by epoch
         waiting: deque[Step] = deque()  # steps that were sent, but whose batches have not been yielded
         try:
@@ -333,7 +333,7 @@ class Reader:
         if self._bookmarks is not None:  # the data is a Stream
             self._bookmarks.load(cursor.get("bookmarks", ""), epoch, skip)
             # If the process is restarted, it gets this cursor too. Go must not require the other ranks' bookmarks then.
-            cursor = {**cursor, "bookmarks": as_own(cursor.get("bookmarks", ""))}
+            cursor = {**cursor, "bookmarks": add_own_flag(cursor.get("bookmarks", ""))}
         self.adopted = self._cursor_for_restarts(cursor, resumed)
         return epoch, skip
 
@@ -359,30 +359,30 @@ class Reader:
 
     # Reading Streams.
 
-    def begin(self, epoch: int, skip: int, workers: Workers) -> None:
+    def begin_stream_iteration(self, epoch: int, first_batch: int, workers: Workers) -> None:
         """Prepare an iteration over Streams: seek, start the transform workers, and get the transformed columns."""
-        feed = self.ready()
+        feed = self.ensure_ready()
         is_new_process = self._is_new
         if self._bookmarks is not None and is_new_process:
-            self._restore_bookmarks(feed, self._bookmarks, epoch, skip)
+            self._restore_bookmarks(feed, self._bookmarks, epoch, first_batch)
         self._is_new = False
-        feed.calls().call({"Seek": {"Epoch": epoch, "Index": skip}})
+        feed.calls().call({"Seek": {"Epoch": epoch, "Index": first_batch}})
         if not self.source.transforms:
             return
         self._start_workers(feed, epoch, workers)
         try:
             feed.describe()  # waits until the transform's output columns are known
         except (Failure, WorkerEnded) as error:
-            errors = [explained(error, feed)]
+            errors = [to_user_error(error, feed)]
         else:
             self._create_layout()
             return
         # Raising outside the except block avoids exception chaining, and pop() avoids a reference cycle.
         raise errors.pop()
 
-    def _restore_bookmarks(self, feed: Feed, bookmarks: Bookmarks, epoch: int, skip: int) -> None:
+    def _restore_bookmarks(self, feed: Feed, bookmarks: Bookmarks, epoch: int, first_batch: int) -> None:
         """Send the cached bookmarks to a new process, so that it does not have to reread earlier rows."""
-        cached = bookmarks.for_new_process(epoch, skip)
+        cached = bookmarks.for_new_process(epoch, first_batch)
         if not cached:
             return
         cursor = {
@@ -392,7 +392,7 @@ class Reader:
             "tail": self.request["Tail"],
             "bookmarks": cached,
         }
-        cursor["epoch"], cursor["step"] = bookmarks.clamp(epoch, skip)
+        cursor["epoch"], cursor["step"] = bookmarks.clamp(epoch, first_batch)
         # An iteration may start at a position that cannot be resumed. That is harmless, since bookmarks only save work.
         with suppress(ValueError):
             feed.calls().call({"Resume": cursor})
@@ -400,7 +400,7 @@ class Reader:
     def _start_workers(self, feed: Feed, epoch: int, workers: Workers) -> None:
         """Start the transform workers, unless the current ones can be reused or the transforms run in this process."""
         old_workers = feed.workers
-        are_running = old_workers is not None and old_workers.are_running()
+        are_running = old_workers is not None and old_workers.is_open()
         runs_in_this_process = feed.in_loop() is not None
         if runs_in_this_process or (are_running and workers.persistent):
             return
@@ -413,14 +413,14 @@ class Reader:
         feed.workers = None
         try:
             # Once the transforms have run in this process, they stay here, even for a new reader process.
-            if workers.are_wanted() and not self._in_loop:
-                feed.workers = InWorkers.start(spec, workers, feed)
+            if workers.are_enabled() and not self._in_loop:
+                feed.workers = WorkerJobRunner.start(spec, workers, feed)
         finally:
             if old_workers is not None:
                 old_workers.close()
         if feed.workers is None:  # workers are not wanted or could not start, so run the transforms in this process
             still_needed = [each for each in self._in_loop if each.is_needed()]
-            self._in_loop = [*still_needed, InLoop(source.transforms, feed, self.thread_warning)]
+            self._in_loop = [*still_needed, LocalJobRunner(source.transforms, feed, self.thread_warning)]
 
     def _take_stream_batch(
         self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue
@@ -430,14 +430,14 @@ class Reader:
         try:
             return feed.take(queue)
         except (Failure, WorkerEnded) as error:
-            errors = [explained(error, feed)]
+            errors = [to_user_error(error, feed)]
         # Raising outside the except block avoids exception chaining, and pop() avoids a reference cycle.
         raise errors.pop()
 
-    def give(self, step: Step) -> None:
+    def record_delivery(self, step: Step) -> None:
         """Record that a step is delivered to the training loop, so that a Stream's row counts include it."""
         if self._bookmarks is not None:
-            self._bookmarks.note_delivered(self.feed, step.epoch, step.number)
+            self._bookmarks.record_delivery(self.feed, step.epoch, step.number)
 
     def bookmarks(self, epoch: int, batch: int) -> str:
         """Return the bookmarks for resuming at (epoch, batch). This works even if the process has died."""
@@ -466,5 +466,5 @@ def _stop_process(feed: Feed) -> None:
     feed.close()
 
 
-def _itself(array: object) -> object:
+def _identity(array: object) -> object:
     return array

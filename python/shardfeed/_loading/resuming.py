@@ -14,10 +14,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from .._running.ranks import group_size, in_group
+from .._running.ranks import global_world_size, in_process_group
 from .reader import Reader, is_endless
 from .saving import run_settings
-from .states import BOOKMARKS, OWN_SAMPLER, SamplerNote, State, note_of, parse_note
+from .states import BOOKMARKS, OWN_SAMPLER, SamplerInfo, State, sampler_info, parse_note
 
 
 class ResumePoint(NamedTuple):
@@ -28,15 +28,15 @@ class ResumePoint(NamedTuple):
     digest: str | None = None  # what a custom sampler's earlier indices must hash to, or None to skip that check
 
 
-def resume_point(state: State, reader: Reader, group_may_start: bool = False) -> ResumePoint:
+def resume_point(state: State, reader: Reader, world_size_may_change: bool = False) -> ResumePoint:
     """Return where a state resumes. Raise ValueError if the state is incompatible.
 
-    group_may_start is true if the process group may not be initialized yet, so the world size is not final.
+    world_size_may_change is true if the process group may not be initialized yet, so the world size is not final.
     """
     current = run_settings(reader)
     saved = {**current, **state}  # a handwritten state may lack the settings
     if current["order"] == OWN_SAMPLER:
-        return _resume_custom_sampler(saved, current, group_may_start)
+        return _resume_custom_sampler(saved, current, world_size_may_change)
     epoch, batch = _resume_in_go(saved, reader)
     if is_endless(reader):
         return ResumePoint(epoch, batch)
@@ -64,10 +64,10 @@ def _resume_in_go(saved: State, reader: Reader) -> tuple[int, int]:
     return reader.resume(cursor)
 
 
-def _resume_custom_sampler(saved: State, current: State, group_may_start: bool) -> ResumePoint:
+def _resume_custom_sampler(saved: State, current: State, world_size_may_change: bool) -> ResumePoint:
     """Implement resume_point for a custom sampler, whose order Go does not know."""
-    note = parse_note(saved["order"])
-    if note is not None:  # saved with a custom sampler too, so the orders count as equal whatever the note says
+    info = parse_note(saved["order"])
+    if info is not None:  # saved with a custom sampler too, so the orders count as equal whatever the note says
         saved = {**saved, "order": OWN_SAMPLER}
     for name in "order", "seed":
         if saved[name] != current[name]:
@@ -77,42 +77,42 @@ def _resume_custom_sampler(saved: State, current: State, group_may_start: bool) 
             )
     # Older releases saved a note without fields. Their world_size counted all processes in the device mesh, not only
     # the data-parallel ranks, so it may differ from ours although nothing has changed.
-    counts_whole_mesh = note == SamplerNote() and saved["world_size"] == group_size()
+    counts_whole_mesh = info == SamplerInfo() and saved["world_size"] == global_world_size()
     world_size_changed = saved["world_size"] != current["world_size"] and not counts_whole_mesh
     is_mid_epoch = saved["batch"] > 0
-    if is_mid_epoch and world_size_changed and not group_may_start:
+    if is_mid_epoch and world_size_changed and not world_size_may_change:
         raise ValueError(
             f"The state was saved with world size {saved['world_size']}, but the current world size is "
             f"{current['world_size']}. With a custom sampler, resume with the same world size, "
             "or at the start of an epoch."
         )
-    return ResumePoint(saved["epoch"], saved["batch"], _digest_to_verify(saved, note, current["rank"]))
+    return ResumePoint(saved["epoch"], saved["batch"], _digest_to_verify(saved, info, current["rank"]))
 
 
-def _digest_to_verify(saved: State, note: SamplerNote | None, rank: int) -> str | None:
+def _digest_to_verify(saved: State, info: SamplerInfo | None, rank: int) -> str | None:
     """Return the digest that this rank's sampler must reproduce, or None if this rank has nothing to verify.
 
     Most checkpoints contain the state of only one rank. That rank then verifies its sampler for the whole group.
     """
     # The digest may be stored twice: under "indices", and in the note, which also names the rank that it belongs to.
     # In a process group, a checkpoint may mix the keys of different ranks, so the note is more reliable.
-    if note is not None and note.batch == saved["batch"]:  # the note's digest is for the saved position
-        prefers_note = in_group() or "indices" not in saved
-        if prefers_note:
-            return note.indices if note.rank == rank else None
+    if info is not None and info.batch == saved["batch"]:  # the note's digest is for the saved position
+        prefers_info = in_process_group() or "indices" not in saved
+        if prefers_info:
+            return info.indices if info.rank == rank else None
     # After the last batch, another rank's digest would not raise an error, but start the next epoch on this rank alone.
-    if note is not None and note.last and saved["rank"] != rank:
+    if info is not None and info.last and saved["rank"] != rank:
         return None
     # Otherwise use "indices", unless this rank has loaded rank 0's state, which rank 0 of the group verifies itself.
     is_copy_of_rank_0 = saved["rank"] == 0 and rank != 0
-    return None if is_copy_of_rank_0 and in_group() else saved.get("indices")
+    return None if is_copy_of_rank_0 and in_process_group() else saved.get("indices")
 
 
 def saved_sampler_epoch(state: State) -> int | None:
     """Return the custom sampler's epoch in a state, or None if the state is from a release that did not save it."""
-    noted_epoch = note_of(state).epoch
-    if noted_epoch is not None:
-        return noted_epoch
+    saved_epoch = sampler_info(state).epoch
+    if saved_epoch is not None:
+        return saved_epoch
     is_handwritten = "order" not in state
     is_start_of_run = state["epoch"] == 0 and state["batch"] == 0
     if is_handwritten or is_start_of_run:  # the sampler's epoch must then equal the Loader's

@@ -1,6 +1,6 @@
 """Run the user's code (a Dataset, transform or collator) to build batches, in workers or in this process.
 
-A step lists the rows of one batch, and a BatchBuilder turns it into a Result. With workers, a Dealer distributes the
+A step lists the rows of one batch, and a BatchBuilder turns it into a Result. With workers, a Dispatcher distributes the
 steps, and a Pacer chooses the number of workers and the prefetch depth. A Feed is the connection to the reader process,
 the Go process that reads the files. "Native" image transforms run in Go instead of Python.
 """
@@ -40,11 +40,11 @@ from .._workers.outputs.errors import Failure
 from .._workers.pool import Pool
 from .._workers.tasks.context import WorkerContext
 from .._workers.tasks.skipping import count_bad_rows
-from .dealing import Dealer
-from .errors import explained
+from .dispatcher import Dispatcher
+from .errors import to_user_error
 from .reader import Reader
 from .starting import Workers
-from .steps import resolved_steps, with_replacements
+from .steps import resolve_steps, with_replacements
 
 Results = Generator[tuple[Step, Result], None, None]
 
@@ -73,20 +73,20 @@ class Runner:
 
     def __init__(
         self,
-        workers: int | None,
-        ahead: int,
+        num_workers: int | None,
+        prefetch_factor: int,
         timeout: float,
-        method: str | None,
-        init: Callable[[int], object] | None,
+        start_method: str | None,
+        worker_init_fn: Callable[[int], object] | None,
         persistent: bool,
     ) -> None:
-        self._workers = workers  # num_workers
-        self._ahead = ahead  # prefetch_factor
+        self._workers = num_workers  # num_workers
+        self._ahead = prefetch_factor  # prefetch_factor
         self._timeout = timeout
-        self._method = method  # the multiprocessing start method
-        self._init = init  # worker_init_fn
+        self._method = start_method  # the multiprocessing start method
+        self._init = worker_init_fn  # worker_init_fn
         self._persistent = persistent
-        self._running: tuple[Dealer, Feed, Source] | None = None  # persistent workers, with their Feed and Source
+        self._running: tuple[Dispatcher, Feed, Source] | None = None  # persistent workers, with their Feed and Source
         self._skipped: set[int | str] = set()  # the bad rows skipped so far
 
     def __getstate__(self) -> dict[str, object]:
@@ -99,7 +99,7 @@ class Runner:
         """The number of bad rows so far."""
         return len(self._skipped)
 
-    def for_numbered_batches(self) -> Runner:
+    def clone_for_batches(self) -> Runner:
         """Return a Runner for one call of Loader.batches. It has its own workers, but shares the count of bad rows."""
         runner = Runner(self._workers, self._ahead, self._timeout, self._method, self._init, persistent=False)
         runner.grows = self.grows
@@ -107,9 +107,9 @@ class Runner:
         runner._skipped = self._skipped
         return runner
 
-    def wants_workers(self) -> bool:
+    def uses_workers(self) -> bool:
         """Report whether the user's code is to run in worker processes."""
-        return self._worker_options().are_wanted()
+        return self._worker_options().are_enabled()
 
     def note_start(self, epoch: int, skip: int, is_loaded: bool) -> None:
         """Record that the next iteration starts at batch `skip` of an epoch. is_loaded is true if a state was loaded.
@@ -126,15 +126,15 @@ class Runner:
         self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times
     ) -> Generator[tuple[Step, Any], None, None]:
         """Yield the batch of each step."""
-        feed = reader.ready()
+        feed = reader.ensure_ready()
         spec = self._batch_spec(reader, epoch, times)
-        steps = resolved_steps(reader, steps)  # validates and completes a custom sampler's steps
-        in_process = not self.wants_workers()
+        steps = resolve_steps(reader, steps)  # validates and completes a custom sampler's steps
+        in_process = not self.uses_workers()
         if not in_process:
-            _prepare_native_for_fork(spec)
+            _warm_patch_cache(spec)
         is_first = True
         times.runs_code = True
-        run = _in_process if in_process else self._in_workers
+        run = _run_in_process if in_process else self._run_in_workers
         try:
             with closing(run(spec, feed, steps, reader, times.pacer)) as results:
                 for step, result in results:
@@ -149,7 +149,7 @@ class Runner:
                     if result.long_run_warning and not times.has_warned_of_long_run:
                         times.has_warned_of_long_run = True
                         warn(result.long_run_warning)
-                    step = _as_built(step, result, reader)
+                    step = _update_step(step, result, reader)
                     if result.has_pending_warnings:
                         feed.calls().call({"Warnings": True})  # this request emits Go's pending warnings
                     if isinstance(result.batch, Batch):
@@ -160,7 +160,7 @@ class Runner:
         except GeneratorExit:  # handled first, since Failure may be undefined during interpreter shutdown
             raise
         except Failure as failure:
-            errors = [explained(failure, feed)]
+            errors = [to_user_error(failure, feed)]
         # Raising outside the except block avoids exception chaining, and pop() avoids a reference cycle.
         raise errors.pop()
 
@@ -186,37 +186,39 @@ class Runner:
             init=self._init,
         )
 
-    def _in_workers(self, spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
+    def _run_in_workers(
+        self, spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer
+    ) -> Results:
         """Run the steps in workers, starting them if necessary. Fall back to this process if they cannot start."""
-        dealer = self._persistent_dealer(feed, spec.source)
-        reuses_workers = dealer is not None and bool(dealer.pool.workers)
+        dispatcher = self._reusable_dispatcher(feed, spec.source)
+        reuses_workers = dispatcher is not None and bool(dispatcher.pool.workers)
         if reuses_workers:
-            self._warn_of_stale_epochs()
+            self._warn_if_epoch_is_stale()
         keep_workers = False  # after an error, even persistent workers are stopped
         try:
             if not reuses_workers:
-                dealer = self._start_workers(spec, feed, reader, pacer)
-                if dealer is None:  # the workers could not start
+                dispatcher = self._start_workers(spec, feed, reader, pacer)
+                if dispatcher is None:  # the workers could not start
                     self._workers = 0  # later iterations do not try again
-                    yield from _in_process(spec, feed, steps, reader, pacer)
+                    yield from _run_in_process(spec, feed, steps, reader, pacer)
                     return
-                self._register_workers(dealer, feed, spec.source, reader)
-            assert dealer is not None  # either reused or just started
-            self._latest = weakref.ref(dealer.pool)
+                self._register_workers(dispatcher, feed, spec.source, reader)
+            assert dispatcher is not None  # either reused or just started
+            self._latest = weakref.ref(dispatcher.pool)
             # GeneratorExit is suppressed so that persistent workers survive a break in the training loop.
-            with suppress(GeneratorExit), closing(self._deal(dealer, spec, steps, reader, pacer)) as results:
+            with suppress(GeneratorExit), closing(self._dispatch(dispatcher, spec, steps, reader, pacer)) as results:
                 for step, result in results:
                     if result is None:  # the worker found a bad row, and must know which rows may replace it
-                        result = dealer.run_again(_with_allowed(step))
+                        result = dispatcher.retry(_with_allowed_rows(step))
                     yield step, result
                     del result  # lets the batch buffer be reused
             keep_workers = self._persistent
         finally:
-            if dealer is not None and not keep_workers:
-                dealer.pool.close()
+            if dispatcher is not None and not keep_workers:
+                dispatcher.pool.close()
 
-    def _deal(
-        self, dealer: Dealer, spec: BatchSpec, steps: Iterator[Step], reader: Reader, pacer: Pacer
+    def _dispatch(
+        self, dispatcher: Dispatcher, spec: BatchSpec, steps: Iterator[Step], reader: Reader, pacer: Pacer
     ) -> Generator[tuple[Step, Any], None, None]:
         """Return a generator that sends the steps to the workers, and yields each step with its result."""
         # Planning a step advances a Stream, so its next epoch cannot be prefetched speculatively.
@@ -224,22 +226,22 @@ class Runner:
         next_epoch_steps = reader.steps(spec.epoch + 1, skip=0, prefetch_next=False) if may_overlap else None
         lookahead = pacer.settings.sampler_ahead() if spec.own_sampler else 0
         if pacer.settings.auto:
-            steps = _reporting_length(steps, pacer)
-        return dealer.results(steps, next_epoch_steps, lookahead)
+            steps = _track_epoch_length(steps, pacer)
+        return dispatcher.results(steps, next_epoch_steps, lookahead)
 
-    def _persistent_dealer(self, feed: Feed, source: Source) -> Dealer | None:
-        """Return the Dealer of the persistent workers, if they were started for this Feed and Source."""
+    def _reusable_dispatcher(self, feed: Feed, source: Source) -> Dispatcher | None:
+        """Return the Dispatcher of the persistent workers, if they were started for this Feed and Source."""
         if self._running is None:
             return None
-        dealer, old_feed, old_source = self._running
-        return dealer if (old_feed, old_source) == (feed, source) else None
+        dispatcher, old_feed, old_source = self._running
+        return dispatcher if (old_feed, old_source) == (feed, source) else None
 
-    def _warn_of_stale_epochs(self) -> None:
+    def _warn_if_epoch_is_stale(self) -> None:
         """Warn if the program has changed an epoch attribute since the persistent workers copied it."""
         if self._epochs is not None and (changed := self._epochs.changed_class()):
             self._warn_once(epochs.WARNING, changed)
 
-    def _start_workers(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dealer | None:
+    def _start_workers(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dispatcher | None:
         """Set the number of workers in the pacer and their reseeding in the spec, and then try to start them."""
         self._running = None  # forget any earlier persistent workers
         pacer.begin(self._pacer_settings(reader))
@@ -248,12 +250,12 @@ class Runner:
         spec.reseeding = Reseeding(
             for_each_batch=pacer.settings.auto or self._reseeds_each_batch, resumed_at=self._resumed_at
         )
-        return self._new_dealer(spec, feed, reader, pacer)
+        return self._new_dispatcher(spec, feed, reader, pacer)
 
-    def _register_workers(self, dealer: Dealer, feed: Feed, source: Source, reader: Reader) -> None:
+    def _register_workers(self, dispatcher: Dispatcher, feed: Feed, source: Source, reader: Reader) -> None:
         """Let Loader.close stop the new workers. If they are persistent, remember them for later iterations."""
-        reader.lifetime.own(dealer.pool, Pool.abort, Pool.wake)
-        self._running = (dealer, feed, source) if self._persistent else None
+        reader.lifetime.own(dispatcher.pool, Pool.abort, Pool.wake)
+        self._running = (dispatcher, feed, source) if self._persistent else None
         self._epochs = epochs.EpochWatch.of_objects_with_epochs(source) if self._persistent else None
 
     def _pacer_settings(self, reader: Reader) -> Settings:
@@ -272,7 +274,7 @@ class Runner:
         )
         return settings._replace(prefetch_bytes=request.get("PrefetchBytes"), has_sampler=request["OwnSampler"])
 
-    def _new_dealer(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dealer | None:
+    def _new_dispatcher(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dispatcher | None:
         """Start the workers. Return None if they cannot start and the user did not explicitly request them."""
         needs_reader_process = spec.source.uses_reader_process
 
@@ -286,7 +288,7 @@ class Runner:
         pool = self._worker_options().start(spec, pacer.workers, connect, new_pool)
         if pool is None:
             return None
-        return Dealer(pool, feed.waiting)
+        return Dispatcher(pool, feed.waiting)
 
     def _worker_options(self) -> Workers:
         return Workers(self._workers, self._method, self._init, self._persistent)
@@ -296,11 +298,11 @@ class Runner:
         pool = self._latest() if self._latest else None
         return pool is not None and pool.has_result()
 
-    def discard(self, unless: int | None = None) -> None:
+    def discard_prefetched(self, keep_epoch: int | None = None) -> None:
         """Discard the batches that overlap_epochs prefetched, except if they belong to the epoch `unless`."""
         if self._running is not None:
-            dealer, _, _ = self._running
-            dealer.discard(unless)
+            dispatcher, _, _ = self._running
+            dispatcher.cancel_speculative(keep_epoch)
 
     def _warn_about_user_code(self, result: Result) -> None:
         """Warn if building a batch has shown that the user's code is not reproducible."""
@@ -321,7 +323,7 @@ class Runner:
             warn(template % subject)
 
 
-def _prepare_native_for_fork(spec: BatchSpec) -> None:
+def _warm_patch_cache(spec: BatchSpec) -> None:
     """If image transforms run natively (in Go), fill a cache that each worker would otherwise fill itself."""
     has_tried_native = bool(spec.native.verdicts)  # a verdict records whether Go's output matched Python's
     may_run_natively = not spec.native.obstacle
@@ -329,7 +331,7 @@ def _prepare_native_for_fork(spec: BatchSpec) -> None:
         stock.changed()  # searches the image libraries for monkey patches, and remembers the modules it has searched
 
 
-def _in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
+def _run_in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
     """Run the user's code for each step in this process."""
     pacer.begin(Settings())
     stopwatch = Stopwatch()
@@ -342,7 +344,7 @@ def _in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Read
             with reader.thread_warning.watching(), like_a_worker():
                 result = builder.build(step)
             if result is None:  # the builder found a bad row, and must know which rows may replace it
-                again = _with_allowed(step)
+                again = _with_allowed_rows(step)
                 with reader.thread_warning.watching(), like_a_worker():
                     result = builder.build(again)
             assert result is not None
@@ -350,12 +352,12 @@ def _in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Read
             yield step, result
 
 
-def _with_allowed(step: Step) -> Step:
+def _with_allowed_rows(step: Step) -> Step:
     """Return the step together with the rows that may replace a bad row. They are computed only when needed."""
     return step._replace(allowed=step.allowed.found())
 
 
-def _reporting_length(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
+def _track_epoch_length(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
     """Yield the steps unchanged, while telling the pacer how many batches the epoch has."""
     count = 0
     for step in steps:
@@ -365,7 +367,7 @@ def _reporting_length(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
     pacer.note_batches(count, is_all=True)
 
 
-def _as_built(step: Step, result: Result, reader: Reader) -> Step:
+def _update_step(step: Step, result: Result, reader: Reader) -> Step:
     """Update a step with the rows that were replaced or dropped while building its batch, and with their origins."""
     if result.samples is not None:
         step = with_replacements(reader, step, result.samples)

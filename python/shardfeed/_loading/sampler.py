@@ -108,15 +108,15 @@ class OwnSampler:
         """Run the sampler, and yield the indices of each batch, including a final partial batch."""
         is_batch_sampler = self._size is None
         if is_batch_sampler:
-            for given in map(_as_python, self._sampler):
+            for given in map(_to_python_scalar, self._sampler):
                 if not isinstance(given, Iterable):
                     raise TypeError(
                         f"batch_sampler must yield lists of indices, but yielded {given!r}. "
                         "To yield single indices, use the sampler argument instead."
                     )
-                yield list(map(_as_python, given))
+                yield list(map(_to_python_scalar, given))
             return
-        indices = map(_as_python, self._sampler)
+        indices = map(_to_python_scalar, self._sampler)
         while batch := list(itertools.islice(indices, self._size)):
             yield batch
 
@@ -132,29 +132,29 @@ class OwnSampler:
         """Return a wrapper that groups another sampler's indices in the same way."""
         return OwnSampler(sampler, self._size, self._drop_last)
 
-    def frozen(self) -> OwnSampler:
+    def with_fixed_order(self) -> OwnSampler:
         """Return a sampler that yields the same batches in every epoch."""
         if not isinstance(self._sampler, Sized):  # it may be endless, so its batches cannot be stored
             return self
         batches = list(self._apply_drop_last(self._run_sampler()))
         return OwnSampler(batches, size=None, drop_last=False)
 
-    def batches(self) -> int:
+    def batch_count(self) -> int:
         """Return the number of steps in an epoch. Raise the sampler's error if it has no len."""
         whole, rest = divmod(len(self._sampler), self._size or 1)  # a batch sampler's len already counts batches
         has_partial_batch = rest > 0 and not self._drop_last
         return whole + 1 if has_partial_batch else whole
 
-    def length(self) -> int | None:
+    def batch_count_or_none(self) -> int | None:
         """Like batches(), but return None if the sampler has no len."""
         try:
-            return self.batches()
+            return self.batch_count()
         except (TypeError, NotImplementedError):
             return None
 
     def estimate_indices(self) -> tuple[int, int]:
         """Estimate the number of indices in an epoch and in a batch, without running the sampler."""
-        batches = self.length()
+        batches = self.batch_count_or_none()
         if not batches:  # the sampler is empty, or its length is unknown
             return 0, 1
         if self._size is not None:  # a sampler of single indices
@@ -172,26 +172,28 @@ class OwnSampler:
 
     # The sampler's attributes. It may wrap other samplers, which are searched too.
 
-    def shown_epoch(self) -> int | None:
+    def epoch_attribute(self) -> int | None:
         """Return the `epoch` attribute of the outermost sampler that also has set_epoch, or None if there is none."""
-        for sampler in self._nested():
+        for sampler in self._nested_samplers():
             if not hasattr(sampler, "set_epoch"):
                 continue
-            epoch = _as_python(getattr(sampler, "epoch", None))
+            epoch = _to_python_scalar(getattr(sampler, "epoch", None))
             is_plausible_epoch = isinstance(epoch, int) and 0 <= epoch < 2**62
             if is_plausible_epoch:
                 return int(epoch)
         return None
 
     def epoch(self) -> int | None:
-        """Like shown_epoch(), but return 0 for a sampler that has set_epoch and no usable `epoch` attribute."""
-        if not any(hasattr(sampler, "set_epoch") for sampler in self._nested()):
+        """Like epoch_attribute(), but return 0 for a sampler that has set_epoch and no usable `epoch` attribute."""
+        if not any(hasattr(sampler, "set_epoch") for sampler in self._nested_samplers()):
             return None
-        return self.shown_epoch() or 0
+        return self.epoch_attribute() or 0
 
     def set_epoch(self, epoch: int, at_any_depth: bool) -> None:
         """Call set_epoch on the outermost sampler that has it. Without at_any_depth, look only one level down."""
-        candidates = self._nested() if at_any_depth else [self._sampler, getattr(self._sampler, "sampler", None)]
+        candidates = (
+            self._nested_samplers() if at_any_depth else [self._sampler, getattr(self._sampler, "sampler", None)]
+        )
         for sampler in candidates:
             if sampler is not None and hasattr(sampler, "set_epoch"):
                 sampler.set_epoch(epoch)
@@ -199,13 +201,13 @@ class OwnSampler:
 
     def is_distributed_sampler(self) -> bool:
         """Report whether the order comes from an unmodified DistributedSampler."""
-        return self.shown_epoch() is not None and all(map(is_standard, self._nested()))
+        return self.epoch_attribute() is not None and all(map(is_standard, self._nested_samplers()))
 
-    def has_rank(self) -> bool:
+    def appears_sharded(self) -> bool:
         """Report whether the sampler, or one that it wraps, appears to shard the data across ranks."""
-        return has_rank(self._nested())
+        return has_rank(self._nested_samplers())
 
-    def _nested(self) -> list[Any]:
+    def _nested_samplers(self) -> list[Any]:
         """Return the sampler and those that it wraps, from the outside in."""
         return nested_samplers(self._sampler, _wrapped_samplers, _MAX_NESTED)
 
@@ -214,6 +216,6 @@ def _wrapped_samplers(sampler: object) -> list[object]:
     return [getattr(sampler, name, None) for name in ("sampler", "batch_sampler")]
 
 
-def _as_python(index: Any) -> Any:
+def _to_python_scalar(index: Any) -> Any:
     """Convert a numpy or torch scalar to a Python number. Return other keys, such as strings, unchanged."""
     return index.item() if getattr(index, "ndim", None) == 0 else index

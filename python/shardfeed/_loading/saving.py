@@ -5,7 +5,7 @@ A state has a position ("epoch" and "batch"), and the settings that identify the
 - A Stream adds bookmarks, which are its positions in the files (see bookmarks.py). In memory they may be marked "own",
   which means that this rank merely continues its own run.
 - A custom sampler adds a digest of the indices that it has yielded so far (see sampler.py). It also uses the "order"
-  entry to store a SamplerNote, which has the sampler's epoch, and whether its last batch was delivered (`last`).
+  entry to store a SamplerInfo, which has the sampler's epoch, and whether its last batch was delivered (`last`).
 
 `reader` manages the Go process that samples the rows. reader.request has the Loader's options, reader.table describes
 the data, and reader.place has the rank and world size.
@@ -14,9 +14,9 @@ the data, and reader.place has the rank and world size.
 from __future__ import annotations
 
 from .._running.ranks import Place
-from .bookmarks import as_own, as_saved
+from .bookmarks import add_own_flag, remove_own_flag
 from .reader import Reader, has_streams
-from .states import BOOKMARKS, OWN_SAMPLER, SamplerNote, State
+from .states import BOOKMARKS, OWN_SAMPLER, SamplerInfo, State
 
 
 def run_settings(reader: Reader, place: Place | None = None) -> State:
@@ -30,7 +30,7 @@ def run_settings(reader: Reader, place: Place | None = None) -> State:
     return {"global_batch": global_batch, "order": order, "seed": request["Seed"], "tail": request["Tail"]}
 
 
-def build_state(epoch: int, batch: int, settings: State, digest: str | None, note: SamplerNote) -> State:
+def build_state(epoch: int, batch: int, settings: State, digest: str | None, info: SamplerInfo) -> State:
     """Build a state dict without bookmarks. digest and note are used only with a custom sampler."""
     state = {"epoch": epoch, "batch": batch, **settings}
     if settings["order"] != OWN_SAMPLER:
@@ -41,11 +41,11 @@ def build_state(epoch: int, batch: int, settings: State, digest: str | None, not
         # verifies its sampler on behalf of all ranks. In the middle of an epoch, a mismatch raises an error.
         # With several ranks, omit the copy after the last batch: there a mismatch starts the next epoch, and this rank
         # would start it without the others.
-        is_mid_epoch = not note.last
+        is_mid_epoch = not info.last
         is_only_rank = settings["world_size"] == 1
         if is_mid_epoch or is_only_rank:
-            note = note._replace(rank=settings["rank"], batch=batch, indices=digest)
-    state["order"] = note.text()
+            info = info._replace(rank=settings["rank"], batch=batch, indices=digest)
+    state["order"] = info.text()
     return state
 
 
@@ -54,10 +54,10 @@ def with_bookmarks(state: State, reader: Reader) -> State:
     if not has_streams(reader):
         return state
     if BOOKMARKS in state:
-        return {**state, BOOKMARKS: as_saved(state[BOOKMARKS])}
+        return {**state, BOOKMARKS: remove_own_flag(state[BOOKMARKS])}
     return {**state, BOOKMARKS: reader.bookmarks(state["epoch"], state["batch"])}
 
 
-def with_own_bookmarks(state: State) -> State:
+def with_own_flag(state: State) -> State:
     """Mark the bookmarks of a state as this rank's own, so that Go doesn't ask for those of the other ranks."""
-    return {**state, BOOKMARKS: as_own(state[BOOKMARKS])} if BOOKMARKS in state else state
+    return {**state, BOOKMARKS: add_own_flag(state[BOOKMARKS])} if BOOKMARKS in state else state

@@ -22,7 +22,7 @@ class Workers(NamedTuple):
     init: Callable[[int], object] | None  # worker_init_fn
     persistent: bool
 
-    def are_wanted(self) -> bool:
+    def are_enabled(self) -> bool:
         """Report whether to start workers."""
         if self.count is None:
             return not multiprocessing.current_process().daemon  # a daemon process cannot have children
@@ -41,24 +41,24 @@ class Workers(NamedTuple):
         spawn_by_default()  # outside Linux, makes spawn the default method
         default = default_start_method()
         method = self.method or multiprocessing.get_start_method(allow_none=True) or default
-        on_failure = self._on_failure(method, default)
+        on_failure = self._failure_policy(method, default)
         try:
             if self._should_check_main_module(method, has_fallback=on_failure != "raise"):
                 if obstacle := main_module.obstacle():
                     raise TypeError(f"Cannot start worker processes. The {method} start method requires {obstacle}.")
-            return _start(spec, count, connect, method, new_pool())
+            return _start_pool(spec, count, connect, method, new_pool())
         except TypeError as error:
             if on_failure == "use fork":
-                return _start(spec, count, connect, "fork", new_pool())
+                return _start_pool(spec, count, connect, "fork", new_pool())
             if on_failure == "raise":
                 raise
             warn(f"The Loader could not start workers, and will run your code in the main process. {error}")
         return None
 
-    def _on_failure(self, method: str, default: str) -> Literal["use fork", "raise", "warn"]:
+    def _failure_policy(self, method: str, default_method: str) -> Literal["use fork", "raise", "warn"]:
         """Choose one of the three rules in the docstring of start."""
         # Python 3.14 changed the default from fork to forkserver. Programs that rely on fork should keep working.
-        if self.method is None and method == default == "forkserver":
+        if self.method is None and method == default_method == "forkserver":
             return "use fork"
         return "raise" if self.count or self.method else "warn"
 
@@ -73,7 +73,7 @@ class Workers(NamedTuple):
         return self.method is None and not is_linux()
 
 
-def _start(spec: WorkerSpec, count: int, connect: Connect, method: str, pool: Pool) -> Pool:
+def _start_pool(spec: WorkerSpec, count: int, connect: Connect, method: str, pool: Pool) -> Pool:
     """Start a pool's workers with one start method. Report any pickling failure as a TypeError."""
     try:
         pool.start(multiprocessing.get_context(method), spec, count, connect)

@@ -1,11 +1,11 @@
 """Parse a Loader's saved state, and merge the states of all ranks into one.
 
 A state's "order" string describes the sampling order. Normally Go writes and parses it, and returns the parts as an
-Order. With a custom sampler, this module writes and parses it as a SamplerNote.
+Order. With a custom sampler, this module writes and parses it as a SamplerInfo.
 
 The ranks of a run have identical states, with two exceptions. For a Stream, each rank has its own bookmarks, which are
 its positions in the files. With a custom sampler, each rank has its own digest of the indices yielded so far. That
-digest is stored under the key "indices", and usually in the SamplerNote too.
+digest is stored under the key "indices", and usually in the SamplerInfo too.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ OWN_SAMPLER = "sampler"  # the first word of "order" with a custom sampler
 _POSITION = {"epoch", "batch"}  # the keys that even a state written by hand has
 _NUMBER = "([0-9]{1,20})"
 # Matches anything from just "sampler" to "sampler epoch=2 repeat=1 rank=1 batch=7 indices=09af last".
-_NOTE = re.compile(
+_SAMPLER_INFO = re.compile(
     f"{OWN_SAMPLER}(?: epoch={_NUMBER})?(?: repeat={_NUMBER})?"
     f"(?: rank={_NUMBER} batch={_NUMBER} indices=([0-9a-f]+))?( last)?"
 )
-_NOTE_OF_RANK = re.compile(f"{_NUMBER}: ({OWN_SAMPLER}[^;]*)")  # one entry of "0: sampler …; 1: sampler …"
+_RANK_ENTRY = re.compile(f"{_NUMBER}: ({OWN_SAMPLER}[^;]*)")  # one entry of "0: sampler …; 1: sampler …"
 
 
 class Order(NamedTuple):
@@ -41,7 +41,7 @@ class Order(NamedTuple):
     staged: bool  # whether a run without a Stream has changed its data
 
 
-class SamplerNote(NamedTuple):
+class SamplerInfo(NamedTuple):
     """The "order" string for a custom sampler, such as "sampler epoch=2 rank=1 batch=7 indices=09af…".
 
     These fields share one string because of torch.distributed.checkpoint. It requires every state to have the same
@@ -69,13 +69,13 @@ class SamplerNote(NamedTuple):
         return " ".join(words)
 
 
-def parse_note(order: object) -> SamplerNote | None:
-    """Parse an "order" string as a SamplerNote. Return None if it is not from a custom sampler."""
-    found = _NOTE.fullmatch(order) if isinstance(order, str) else None
+def parse_note(order: object) -> SamplerInfo | None:
+    """Parse an "order" string as a SamplerInfo. Return None if it is not from a custom sampler."""
+    found = _SAMPLER_INFO.fullmatch(order) if isinstance(order, str) else None
     if found is None:
         return None
     epoch, repeat, rank, batch, indices, last = found.groups()
-    return SamplerNote(
+    return SamplerInfo(
         epoch=None if epoch is None else int(epoch),
         rank=int(rank or 0),
         batch=int(batch or 0),
@@ -85,9 +85,9 @@ def parse_note(order: object) -> SamplerNote | None:
     )
 
 
-def note_of(state: Mapping[str, Any]) -> SamplerNote:
-    """Return the SamplerNote in a state's "order" string, or an empty one if there is none."""
-    return parse_note(state.get("order")) or SamplerNote()
+def sampler_info(state: Mapping[str, Any]) -> SamplerInfo:
+    """Return the SamplerInfo in a state's "order" string, or an empty one if there is none."""
+    return parse_note(state.get("order")) or SamplerInfo()
 
 
 def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mapping[str, Any]:
@@ -110,7 +110,7 @@ def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mappin
                 f"but state 0 has {key}={first.get(key)!r}. All must have been saved by the same run at the same step."
             )
     if any(BOOKMARKS in state for state in rank_states):
-        return {**first, BOOKMARKS: _all_bookmarks(rank_states)}
+        return {**first, BOOKMARKS: _join_bookmarks(rank_states)}
     for state in rank_states:
         if state.get("rank") == rank:  # only states with a custom sampler have a "rank"
             return state
@@ -157,66 +157,66 @@ def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
                 f"{name}={first_state.get(name)!r}. All ranks must create the same Loader and save at the same step."
             )
     if BOOKMARKS in first_state:
-        return {**first_state, BOOKMARKS: _all_bookmarks(list(states.values()))}
+        return {**first_state, BOOKMARKS: _join_bookmarks(list(states.values()))}
     has_custom_sampler = parse_note(first_state["order"]) is not None
     if not has_custom_sampler:
         return dict(first_state)
-    # Drop the key "indices", since _all_notes puts each rank's digest into its note. torch.distributed.checkpoint would
+    # Drop the key "indices", since _join_sampler_infos puts each rank's digest into its note. torch.distributed.checkpoint would
     # not restore that key anyway, because it loads only the keys that a new Loader's state has.
     shared = {name: value for name, value in first_state.items() if name != "indices"}
-    return {**shared, "order": _all_notes(states)}
+    return {**shared, "order": _join_sampler_infos(states)}
 
 
-def _all_notes(states: Mapping[int, Mapping[str, Any]]) -> str:
-    """Return an "order" string that contains the SamplerNote of every rank."""
-    notes: dict[int, str] = {}  # by the Loader's rank, which several processes share under model parallelism
+def _join_sampler_infos(states: Mapping[int, Mapping[str, Any]]) -> str:
+    """Return an "order" string that contains the SamplerInfo of every rank."""
+    infos: dict[int, str] = {}  # by the Loader's rank, which several processes share under model parallelism
     for process, state in states.items():
         loader_rank = state["rank"]
-        note = parse_note(state["order"]) or SamplerNote()
+        info = parse_note(state["order"]) or SamplerInfo()
         if "indices" in state:
-            note = note._replace(rank=loader_rank, batch=state["batch"], indices=state["indices"])
-        if loader_rank not in notes:
-            notes[loader_rank] = note.text()
-        elif notes[loader_rank] != note.text():
+            info = info._replace(rank=loader_rank, batch=state["batch"], indices=state["indices"])
+        if loader_rank not in infos:
+            infos[loader_rank] = info.text()
+        elif infos[loader_rank] != info.text():
             raise ValueError(
                 f"Process {process} shares rank={state['rank']} with another process, but their samplers yielded "
                 "different indices. Processes with the same rank must read the same rows. Use the same seed for both "
                 "samplers, or pass a different rank to each Loader."
             )
-    if len(set(notes.values())) == 1:  # all ranks agree, so one note is enough
-        return next(iter(notes.values()))
-    return "; ".join(f"{rank}: {note}" for rank, note in notes.items())
+    if len(set(infos.values())) == 1:  # all ranks agree, so one note is enough
+        return next(iter(infos.values()))
+    return "; ".join(f"{rank}: {info}" for rank, info in infos.items())
 
 
 def _extract_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
     """Extract one rank's state from a merged state. A rank that was not in the saved run gets the first note."""
     order = state.get("order")
-    if not isinstance(order, str) or not _NOTE_OF_RANK.match(order):
+    if not isinstance(order, str) or not _RANK_ENTRY.match(order):
         return state
-    notes = {int(number): note for number, note in _NOTE_OF_RANK.findall(order)}
-    saved_rank = rank if rank in notes else next(iter(notes))
-    return {**state, "rank": saved_rank, "order": notes[saved_rank]}
+    infos = {int(number): info for number, info in _RANK_ENTRY.findall(order)}
+    saved_rank = rank if rank in infos else next(iter(infos))
+    return {**state, "rank": saved_rank, "order": infos[saved_rank]}
 
 
-def _differing_key(one: Mapping[str, object], other: Mapping[str, object]) -> str | None:
+def _differing_key(state: Mapping[str, object], other: Mapping[str, object]) -> str | None:
     """Return a key whose values show that two states are from different runs or steps, or None."""
-    has_sampler = parse_note(one.get("order")) is not None and parse_note(other.get("order")) is not None
+    has_sampler = parse_note(state.get("order")) is not None and parse_note(other.get("order")) is not None
     per_rank_keys = ("rank", "indices", "order") if has_sampler else (BOOKMARKS,)
-    for name in {**one, **other}:
-        if name not in per_rank_keys and one.get(name) != other.get(name):
+    for name in {**state, **other}:
+        if name not in per_rank_keys and state.get(name) != other.get(name):
             return name
     return None
 
 
-def with_bookmarks(state: Mapping[str, Any], others: Sequence[Mapping[str, Any]]) -> Mapping[str, Any]:
+def merge_bookmarks(state: Mapping[str, Any], others: Sequence[Mapping[str, Any]]) -> Mapping[str, Any]:
     """Merge into a Stream's state the bookmarks of all other states that were saved at the same step."""
     if BOOKMARKS not in state:
         return state
     same_step = [other for other in others if _differing_key(state, other) is None]
-    return {**state, BOOKMARKS: _all_bookmarks([state, *same_step])}
+    return {**state, BOOKMARKS: _join_bookmarks([state, *same_step])}
 
 
-def _all_bookmarks(states: Sequence[Mapping[str, Any]]) -> str:
+def _join_bookmarks(states: Sequence[Mapping[str, Any]]) -> str:
     """Join the space-separated bookmarks of several states, without duplicates."""
     distinct_texts = dict.fromkeys(state.get(BOOKMARKS, "") for state in states)
     distinct_words = dict.fromkeys(word for text in distinct_texts for word in text.split())

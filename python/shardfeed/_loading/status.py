@@ -1,6 +1,6 @@
 """Implement Loader.__repr__, Loader.stats and Loader.close.
 
-A closed Loader still reports its statistics and state. Loader.close therefore fetches them with last_answers, and
+A closed Loader still reports its statistics and state. Loader.close therefore fetches them with collect_final_stats, and
 only then ends the reader process, which is the Go process that reads the files.
 
 The functions receive the parts of a Loader. The Reader manages the reader process, and its `table` describes the data.
@@ -25,7 +25,7 @@ _TIMEOUT = 5  # seconds to wait for the reader process
 _NO_ANSWER = f"Cannot get statistics, because shardfeed's reader process did not respond within {_TIMEOUT} seconds."
 
 
-def of_loader(loader: object, batch_size: int | None, reader: Reader, position: Position) -> Iterator[str]:
+def repr_parts(loader: object, batch_size: int | None, reader: Reader, position: Position) -> Iterator[str]:
     """Yield the parts of a Loader's repr: its data, settings and position. The caller omits empty parts."""
     yield f"{type(loader).__name__} of {dataset_name(reader.source.dataset)}"
     unit = "bucket" if reader.table["buckets"] else "row"
@@ -38,23 +38,23 @@ def of_loader(loader: object, batch_size: int | None, reader: Reader, position: 
     yield "closed" if reader.lifetime.closed else ""
 
 
-def name_in_stats(reader: Reader) -> str:
+def display_name(reader: Reader) -> str:
     """Return a Loader's name for printed statistics."""
     return f"Loader of {type(reader.source.dataset).__name__}"
 
 
-def stats_of(reader: Reader, runner: Runner | None, times: Times) -> Stats:
+def collect_stats(reader: Reader, runner: Runner | None, times: Times) -> Stats:
     """Return the result of Loader.stats. Any thread may call this."""
     if times.at_close is not None:  # the Loader is closed, and these are its final statistics
         return times.at_close
-    calls = reader.running().connect()  # a new connection, since the training loop may be using the usual one
+    calls = reader.ensure_running().connect()  # a new connection, since the training loop may be using the usual one
     calls.set_timeout(_TIMEOUT, lambda _: TimeoutError(_NO_ANSWER), all_calls=True)
     with calls.socket:
         reader_stats = calls.call({"Stats": True})
     # Setup describes the Loader's configuration, so that the statistics can include suitable advice.
     setup = Setup(
         cores=reader.table["cores"],
-        for_gaps=_advice_for_epoch_gaps(reader, runner),
+        for_gaps=_advice_for_epoch_stalls(reader, runner),
         auto=reader.request.get("AutoWorkers", False),
         streams=has_streams(reader),
     )
@@ -64,7 +64,7 @@ def stats_of(reader: Reader, runner: Runner | None, times: Times) -> Stats:
     return times.stats(setup, reader_stats)
 
 
-def _advice_for_epoch_gaps(reader: Reader, runner: Runner | None) -> str:
+def _advice_for_epoch_stalls(reader: Reader, runner: Runner | None) -> str:
     """Return what the user can do if training waits for data between epochs."""
     if reader.request["OwnSampler"]:
         return "remove the custom sampler and set overlap_epochs=True"
@@ -74,7 +74,7 @@ def _advice_for_epoch_gaps(reader: Reader, runner: Runner | None) -> str:
     return "make epochs longer"
 
 
-def last_answers(reader: Reader, runner: Runner | None, position: Position, times: Times) -> Stats | None:
+def collect_final_stats(reader: Reader, runner: Runner | None, position: Position, times: Times) -> Stats | None:
     """Fetch what a Loader must still report after close. Return the stats, or None if they can't be fetched."""
     feed = reader.feed  # the connection to the reader process
     if feed is None or reader.lifetime.closed:
@@ -84,7 +84,7 @@ def last_answers(reader: Reader, runner: Runner | None, position: Position, time
         return None
     stats = None
     with suppress(RuntimeError, OSError, ValueError):  # closing must succeed even if the reader process fails to answer
-        stats = stats_of(reader, runner, times)
+        stats = collect_stats(reader, runner, times)
         if has_streams(reader):
             position.state(reader)  # this caches the Stream's file positions for later state_dict calls
     return stats

@@ -45,35 +45,35 @@ class Stepper:
 
     def connect(self) -> Calls:
         """Open a new connection to the reader process."""
-        return self._reader.ready().connect()
+        return self._reader.ensure_ready().connect()
 
     def stamp(self) -> str:
         """Return a hash that changes if a file is replaced or touched."""
         return str(self._reader.calls().call({"Stamp": True}))
 
-    def steps(self, span: range, size: Callable[[], int]) -> Generator[Step, None, None]:
+    def steps(self, row_range: range, max_rows: Callable[[], int]) -> Generator[Step, None, None]:
         """Yield steps that cover span. Each merges consecutive Loader steps, up to size() rows, which may change."""
-        steps = self._steps(span)
+        steps = self._steps_in_range(row_range)
         with closing(steps):
             for step in steps:
                 # Take the following steps from the same iterator, so that the outer loop continues after them.
-                steps_to_merge = size() // self._reader.request["BatchSize"]
+                steps_to_merge = max_rows() // self._reader.request["BatchSize"]
                 for following in islice(steps, steps_to_merge - 1):
                     step.samples.extend(following.samples)
                 first = step.positions[0]
                 yield step._replace(positions=range(first, first + len(step.samples)), sources=None)
 
-    def _steps(self, span: range) -> Generator[Step, None, None]:
+    def _steps_in_range(self, row_range: range) -> Generator[Step, None, None]:
         """Yield the Loader's steps that overlap span, trimmed to span. The reader process prefetches their rows.
 
         With a batch size of 4, range(6, 10) gives positions 6 and 7 of step 1, and then 8 and 9 of step 2.
         """
         batch_size = self._reader.request["BatchSize"]
-        first_step = span.start // batch_size
-        end_step = -(-span.stop // batch_size)  # rounded up
+        first_step = row_range.start // batch_size
+        end_step = -(-row_range.stop // batch_size)  # rounded up
         for step in islice(self._reader.steps(epoch=0, skip=first_step, prefetch_next=False), end_step - first_step):
             step_start = step.positions[0]
-            within = slice(max(0, span.start - step_start), span.stop - step_start)
+            within = slice(max(0, row_range.start - step_start), row_range.stop - step_start)
             if step.samples[within]:
                 yield step._replace(samples=step.samples[within], positions=step.positions[within])
 

@@ -20,16 +20,16 @@ if TYPE_CHECKING:
     from .reader import Reader
 
 
-def checked_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
+def validate_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
     """Validate a custom sampler's indices if Go is going to read those rows."""
     if reader.source.files and reader.request["OwnSampler"]:
         return (step._replace(samples=row_numbers(step.samples, reader.table["rows"])) for step in steps)
     return steps
 
 
-def resolved_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
-    """Like checked_steps, but also have Go expand a custom sampler's buckets, and look up each row's source."""
-    for step in checked_steps(reader, steps):
+def resolve_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
+    """Like validate_steps, but also have Go expand a custom sampler's buckets, and look up each row's source."""
+    for step in validate_steps(reader, steps):
         if reader.request["OwnSampler"] and (reader.table["sources"] or reader.table["buckets"]):
             samples, sources = reader.calls().resolve(step.samples)
             positions = step.positions

@@ -33,43 +33,43 @@ from .starting import Workers
 
 
 @dataclass
-class _Serve:
+class _ServeTask:
     """A worker's only Pool task: run jobs until Go has none left."""
 
-    doing: str  # describes the work, for error messages
+    description: str  # describes the work, for error messages
 
     def describe(self) -> str:
-        return self.doing
+        return self.description
 
 
-class InWorkers:
+class WorkerJobRunner:
     """Runs the jobs in worker processes. The Feed is responsible for closing them."""
 
     def __init__(self, pool: Pool, names: Sequence[str]) -> None:
         # pool.close is a weakref.finalize. Don't run it at exit, since the workers can stop only after Go has stopped.
         pool.close.atexit = False
         self._pool = pool
-        self._task = _Serve(f"the transform {' or '.join(dict.fromkeys(names))}")
+        self._task = _ServeTask(f"the transform {' or '.join(dict.fromkeys(names))}")
         # Give each worker its one task. The ticket identifies the result, which arrives when the worker stops serving.
         self._tickets = [pool.submit(self._task, number) for number in range(len(pool.workers))]
 
     @staticmethod
-    def start(spec: TransformSpec, workers: Workers, feed: Feed) -> InWorkers | None:
+    def start(spec: TransformSpec, workers: Workers, feed: Feed) -> WorkerJobRunner | None:
         """Start workers, which replace any that registered earlier. Return None if workers cannot be started."""
         connect = partial(_register_worker, feed)
         new_pool = partial(Pool, timeout=0, diagnostics=Diagnostics(spec.rank))  # 0 means no timeout
         worker_count = feed.table["workers"]
         pool = workers.start(spec, worker_count, connect, new_pool)
-        return None if pool is None else InWorkers(pool, [transform.name for transform in spec.transforms])
+        return None if pool is None else WorkerJobRunner(pool, [transform.name for transform in spec.transforms])
 
-    def are_running(self) -> bool:
+    def is_open(self) -> bool:
         """Report whether the workers haven't been closed. Some may have died."""
         return bool(self._pool.workers)
 
-    def why_ended(self, last_job: str) -> BaseException:
+    def abort_and_diagnose(self, last_job: str) -> BaseException:
         """Stop all workers after one has disconnected, and return the error. last_job describes its job, if any."""
         if last_job:  # name that job in error messages, rather than all transforms
-            self._task.doing = last_job
+            self._task.description = last_job
         try:
             # Collect the workers' results until one explains the error. All will arrive, since Go has told the
             # remaining workers to stop.
@@ -86,7 +86,7 @@ class InWorkers:
         finally:
             self.abort()
         return RuntimeError(
-            f"Data loading stopped, because the workers running {self._task.doing} lost their connection to "
+            f"Data loading stopped, because the workers running {self._task.description} lost their connection to "
             "shardfeed's reader process. Call iter(loader) again to restart them."
         )
 
@@ -108,7 +108,7 @@ class InWorkers:
         self._pool.close()
 
 
-class InLoop:
+class LocalJobRunner:
     """Runs the jobs in the main process while the training loop waits for a batch."""
 
     def __init__(self, transforms: Sequence[StreamTransform], feed: Feed, thread_warning: ThreadWarning) -> None:
@@ -121,29 +121,29 @@ class InLoop:
         self._ensure_connected()  # register now, or Go would report that the workers failed to start
         feed.in_loop = weakref.ref(self)  # the Feed now calls work_until whenever it waits for Go
 
-    def work_until(self, waiting: socket.socket, timeout: float) -> None:
+    def work_until(self, sock: socket.socket, timeout: float) -> None:
         """Run jobs until `waiting` is readable. Raise socket.timeout after `timeout` idle seconds (0 for no limit)."""
         while True:
             with self._lock:
                 calls = self._ensure_connected()
             poll = select.poll()
-            poll.register(waiting, select.POLLIN)
+            poll.register(sock, select.POLLIN)
             poll.register(calls.socket, select.POLLIN)
             ready = dict(poll.poll(1000 * timeout if timeout else None))
             if not ready:
                 raise socket.timeout
-            if waiting.fileno() in ready:
+            if sock.fileno() in ready:
                 return
             with self._lock, suppress(Ended):  # if Go has exited, the caller finds out by reading from `waiting`
                 # Poll again under the lock, since another thread may have taken the job.
                 if calls.is_usable() and calls.socket.fileno() in dict(poll.poll(0)):
-                    self._do_job(calls)
+                    self._run_job(calls)
 
     def is_needed(self) -> bool:
         """Report whether this object's reader process is still running, and so may still send jobs."""
         return not self._feed.broken
 
-    def original(self, failure: Failure) -> Failure:
+    def restore_exception(self, failure: Failure) -> Failure:
         """Restore the transform's original exception, with its traceback, in a Failure that came back from Go."""
         original = self._transformer.failures.pop_original(failure)
         return Failure(original.error, failure.where, original.trace)
@@ -156,21 +156,21 @@ class InLoop:
             jobs.send(self._calls, [])  # sending a result, even an empty one, requests the next job
         return self._calls
 
-    def _do_job(self, calls: Calls) -> None:
+    def _run_job(self, connection: Calls) -> None:
         """Receive a job, run it with a worker's torch settings, and send back the result."""
         try:
-            job = jobs.receive(calls)
+            job = jobs.receive(connection)
             with self._thread_warning.watching(), like_a_worker():
                 result = self._transformer.do(job)
-            jobs.send(calls, result)
+            jobs.send(connection, result)
         except BaseException:
-            calls.socket.close()  # Go keeps the job for the next iteration
+            connection.socket.close()  # Go keeps the job for the next iteration
             raise
 
 
-def _register_worker(feed: Feed, number: int) -> Calls:
+def _register_worker(feed: Feed, worker_id: int) -> Calls:
     """Register a worker with Go, and return its connection. Go notices when the connection is closed."""
     calls = feed.connect()
     widen(calls.socket, 1 << 20)  # a larger socket buffer lets the worker send a result without blocking
-    calls.call({"Enlist": number})  # from now on, this connection carries jobs and their results
+    calls.call({"Enlist": worker_id})  # from now on, this connection carries jobs and their results
     return calls

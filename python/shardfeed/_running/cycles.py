@@ -17,7 +17,7 @@ def is_cycled(iterators: Iterable[object]) -> bool:
     iterator_ids = set(map(id, iterators))
     running_frames = {id(frame) for frame, _ in traceback.walk_stack(sys._getframe())}
     cycles = [each for each in gc.get_objects() if type(each) is itertools.cycle]
-    for source in itertools.chain.from_iterable(map(_sources, cycles)):
+    for source in itertools.chain.from_iterable(map(_wrapped_iterators, cycles)):
         # A running generator hides its variables from the garbage collector, but its frame shows that it has called us.
         is_calling_us = type(source) is GeneratorType and id(source.gi_frame) in running_frames
         if is_calling_us or id(source) in iterator_ids:
@@ -25,7 +25,7 @@ def is_cycled(iterators: Iterable[object]) -> bool:
     return False
 
 
-def _sources(iterator: object) -> list[object]:
+def _wrapped_iterators(iterator: object) -> list[object]:
     """Return the iterators that an iterator holds, directly or indirectly. zip and map keep theirs in a tuple."""
     found = [iterator]
     for each in itertools.islice(found, _MAX_WRAPPERS):

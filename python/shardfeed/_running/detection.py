@@ -30,14 +30,14 @@ def model_parallel_framework(world_size: int) -> tuple[str, str] | None:
     return None
 
 
-def of_torch() -> tuple[int, int] | None:
+def torch_rank_and_size() -> tuple[int, int] | None:
     distributed = sys.modules.get("torch.distributed")
     if distributed is None or not distributed.is_available() or not distributed.is_initialized():
         return None
     return distributed.get_rank(), distributed.get_world_size()
 
 
-def of_accelerate() -> tuple[int, int] | None:
+def accelerate_rank_and_size() -> tuple[int, int] | None:
     """Return the data-parallel rank and world size if Accelerate has a device mesh."""
     state_class = getattr(sys.modules.get("accelerate.state"), "AcceleratorState", None)
     state = getattr(state_class, "_shared_state", {})
@@ -49,14 +49,14 @@ def of_accelerate() -> tuple[int, int] | None:
     return state["process_index"] // sharing, state["num_processes"] // sharing
 
 
-def of_fabric() -> tuple[int, int] | None:
+def fabric_rank_and_size() -> tuple[int, int] | None:
     """Return the data-parallel rank and world size if Lightning Fabric has created a device mesh.
 
     Fabric never sees the Loader, so the mesh is recognized by the names of its process groups.
     """
     if "lightning.fabric" not in sys.modules and "lightning_fabric" not in sys.modules:
         return None
-    groups = meshes.dimensions()
+    groups = meshes.dimension_groups()
     group = groups.get("data_parallel")
     has_only_fabric_names = groups.keys() <= {"data_parallel", "tensor_parallel"}
     if group is not None and has_only_fabric_names:
@@ -64,7 +64,7 @@ def of_fabric() -> tuple[int, int] | None:
     return None
 
 
-def of_jax() -> tuple[int, int] | None:
+def jax_rank_and_size() -> tuple[int, int] | None:
     """Return JAX's process index and count. Until its backends have started, prefer to read JAX's private state.
 
     jax.process_count would start them, which claims the GPUs and makes a later jax.distributed.initialize fail.
@@ -83,7 +83,7 @@ def of_jax() -> tuple[int, int] | None:
     return (jax.process_index(), jax.process_count()) if jax.process_count() > 1 else None
 
 
-def of_torchrun() -> tuple[int, int] | None:
+def torchrun_rank_and_size() -> tuple[int, int] | None:
     rank, size = os.environ.get("RANK"), os.environ.get("WORLD_SIZE")
     if not rank or not size:
         return None

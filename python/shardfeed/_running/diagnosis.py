@@ -48,11 +48,11 @@ class Diagnosis:
         self._go_stats = go_stats
         self.report = _python_report(times, stall)
         if go_stats is None:
-            self.stage_seconds = _stages_of_dataloader(times)
+            self.stage_seconds = _dataloader_stage_seconds(times)
         else:
             self.report = self._with_go_stats(self.report, go_stats)
-            self.stage_seconds = _stages_of_loader(times, go_stats)
-        self._fill_blind_spots(stall)
+            self.stage_seconds = _loader_stage_seconds(times, go_stats)
+        self._estimate_unmeasured(stall)
 
     def _with_go_stats(self, report: Report, go_stats: Json) -> Report:
         """Return the report, with the reader process's values wherever that process does the work."""
@@ -68,7 +68,7 @@ class Diagnosis:
             report = replace(report, blocked=report.wait, computing=go_stats["computing"])
         return report
 
-    def _fill_blind_spots(self, stall: Sums) -> None:
+    def _estimate_unmeasured(self, stall: Sums) -> None:
         """Correct the report and the stage times for what the measurements cannot show."""
         report, stages = self.report, self.stage_seconds
         if self._setup.streams:  # a Stream does its work before batching, so idle workers do not indicate slow samples
@@ -87,26 +87,26 @@ class Diagnosis:
         if not cause:
             return "none", f"{description}."
         slowest_stage = max(self.stage_seconds, key=self.stage_seconds.__getitem__).replace("_", " ")
-        setup = replace(self._setup, for_images=self._fix_for_images(slowest_stage))
+        setup = replace(self._setup, for_images=self._image_advice(slowest_stage))
         fix = suggest_fix(cause, slowest_stage, self.report, setup)
         return slowest_stage, f"{description}; {fix}. The slowest loading stage is {slowest_stage}."
 
-    def _fix_for_images(self, slowest_stage: str) -> str:
+    def _image_advice(self, slowest_stage: str) -> str:
         """Return an image-specific fix for the slowest stage, or "" if there is none."""
         if slowest_stage == "decode":
-            return self._fix_for_decoding()
+            return self._decoding_advice()
         if slowest_stage == "user code":
-            return self._fix_for_python_transforms()
+            return self._python_transform_advice()
         return ""
 
-    def _fix_for_decoding(self) -> str:
+    def _decoding_advice(self) -> str:
         go_stats = self._go_stats
         if go_stats and go_stats["for_images"]:  # the reader process has its own advice about images
             return str(go_stats["for_images"])
         decodes_in_workers = go_stats is None or self._times.decode > go_stats["decode"]
         return "store smaller images" if decodes_in_workers else ""
 
-    def _fix_for_python_transforms(self) -> str:
+    def _python_transform_advice(self) -> str:
         """Suggest how more of the image processing could run natively (in Go), if that would be faster."""
         tally = self._times.native
         native = tally.summary()
@@ -119,14 +119,14 @@ class Diagnosis:
         return "store the images as plain JPEG files, which can be decoded natively" if has_unsupported_file else ""
 
 
-def _python_report(times: Times, stall: Sums) -> Report:
+def _python_report(times: Times, ongoing_stall: Sums) -> Report:
     """Summarize Python's own measurements."""
     pacer, read_ahead = times.pacer, times.read_ahead
     meter = pacer.meter
-    recent, gaps_share = _recent_steps_and_gaps(times, stall)
+    recent, gaps_share = _recent_steps_and_gaps(times, ongoing_stall)
     # If the gaps take 20% of the time, and the sampler runs for half of each gap, it accounts for another 10%.
     sampling_in_gaps = gaps_share * meter.gaps.sampling / (meter.gaps.wait or 1)
-    has_little_data = times.batches < _FEW_BATCHES and not stall.wait
+    has_little_data = times.batches < _FEW_BATCHES and not ongoing_stall.wait
     has_lowered_cap = pacer.most_workers < pacer.settings.most_workers()  # the Pacer lowers it to fit the memory
     return Report(
         workers=pacer.workers,
@@ -181,7 +181,7 @@ def _recent_steps_and_gaps(times: Times, stall: Sums) -> tuple[Sums, float]:
     return recent, 0  # the gaps are now part of `recent`, and must not be counted twice
 
 
-def _stages_of_loader(times: Times, go_stats: Json) -> dict[str, float]:
+def _loader_stage_seconds(times: Times, go_stats: Json) -> dict[str, float]:
     """Add the time that Python has spent in each stage to that of the reader process."""
     stages = {name: go_stats[name] for name in STAGES}
     stages["user_code"] += times.user + times.collated
@@ -189,7 +189,7 @@ def _stages_of_loader(times: Times, go_stats: Json) -> dict[str, float]:
     return stages
 
 
-def _stages_of_dataloader(times: Times) -> dict[str, float]:
+def _dataloader_stage_seconds(times: Times) -> dict[str, float]:
     """Split a DataLoader's loading time into native transforms, gathering from a TensorDataset, and user code."""
     native = times.native.total
     decode = native.seconds if native else 0.0

@@ -49,11 +49,11 @@ def gather(value: _T, group: Any = None, timeout: float = 0) -> dict[int, _T]:
         return {ranks[0]: value}
 
     store = dist.PrefixStore(f"shardfeed/{_digest(ranks)}", dist.distributed_c10d._get_default_store())
-    group_timeout = _timeout_of(group, store)
+    group_timeout = _group_timeout(group, store)
     timeout = min(timeout or group_timeout, group_timeout)
     round_number = store.add("round", 0)
     try:
-        missing = _call_the_roll(store, round_number, dist.get_rank(), ranks, timeout)
+        missing = _wait_for_ranks(store, round_number, dist.get_rank(), ranks, timeout)
         if missing:
             raise RuntimeError(_timeout_message(missing, len(ranks), timeout))
         # All ranks may have the same large value, such as a checkpoint's state that they have just loaded. Compare
@@ -79,24 +79,24 @@ def first_value(key: str, value: object) -> Any:
     return None
 
 
-def _call_the_roll(store: Any, round_number: int, rank: int, ranks: list[int], timeout: float) -> list[int]:
+def _wait_for_ranks(store: Any, round_number: int, rank: int, ranks: list[int], timeout: float) -> list[int]:
     """Join a round, wait for the other ranks, and return those that did not arrive."""
-    verdict_key = f"{round_number}/verdict"
+    result_key = f"{round_number}/verdict"
     try:
         # Mark this rank as present by storing its number of rounds, including this one. For round 0, that is 1.
         rounds_so_far = round_number + 1
         store.set(f"rounds of {rank}", str(rounds_so_far))
         is_last = store.add(f"{round_number}/present", 1) >= len(ranks)
-        timed_out = not is_last and not _wait_for_key(store, verdict_key, timeout)
+        timed_out = not is_last and not _wait_for_key(store, result_key, timeout)
         may_decide = is_last or timed_out
         # Several ranks may time out together, so a counter picks the first of them.
-        writes_verdict = may_decide and store.add(f"{round_number}/judges", 1) == 1
-        if writes_verdict:
+        writes_result = may_decide and store.add(f"{round_number}/judges", 1) == 1
+        if writes_result:
             missing: list[int] = []
             if timed_out:  # the key of a missing rank has an earlier count, or reads as 0 if it was never set
                 missing = [other for other in ranks if store.add(f"rounds of {other}", 0) < rounds_so_far]
-            store.set(verdict_key, json.dumps(missing))
-        return list(json.loads(store.get(verdict_key)))
+            store.set(result_key, json.dumps(missing))
+        return list(json.loads(store.get(result_key)))
     except RuntimeError as error:
         raise RuntimeError(
             "Failed to gather the loader states from all ranks. Rank 0 or the launcher (such as torchrun) may have "
@@ -113,7 +113,7 @@ def _wait_for_key(store: Any, key: str, timeout: float) -> bool:
     return True
 
 
-def _timeout_of(group: Any, store: Any) -> float:
+def _group_timeout(group: Any, store: Any) -> float:
     """Return the group's timeout in seconds, or the store's timeout if the backend does not expose one."""
     try:
         timeout = group._get_backend(group._device_types[0]).options._timeout

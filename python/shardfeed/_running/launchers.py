@@ -27,7 +27,7 @@ def declared_local_ranks() -> int:
 def local_ranks_from_tasks(world_size: int) -> int:
     """Derive the number of local ranks from the tasks of mpirun or srun. Return 0 if neither is in use."""
     task_counts = [(env_int(total_name), env_int(local_name)) for total_name, local_name in _MPI]
-    task_counts.append((env_int("SLURM_STEP_NUM_TASKS"), _slurm_tasks()))
+    task_counts.append((env_int("SLURM_STEP_NUM_TASKS"), _slurm_local_tasks()))
     for total_tasks, local_tasks in task_counts:
         if local_tasks:
             # With 16 ranks and 2 tasks, for example, each task has started 8 ranks.
@@ -36,7 +36,7 @@ def local_ranks_from_tasks(world_size: int) -> int:
     return 0
 
 
-def _slurm_tasks() -> int:
+def _slurm_local_tasks() -> int:
     """Return the number of srun's tasks on this node, or 0. Slurm writes 4,4,2 as 4(x2),2."""
     node_index = env_int("SLURM_NODEID")
     nodes_seen = 0
@@ -47,7 +47,7 @@ def _slurm_tasks() -> int:
     return 0
 
 
-def variable_showing_several_processes() -> str | None:
+def find_multiprocess_variable() -> str | None:
     """Return the name of an environment variable that shows that several processes were started, if there is one."""
     count_names = [total_name for total_name, _ in _MPI]
     if "SLURM_STEP_NUM_TASKS" in os.environ:
@@ -68,26 +68,26 @@ def _is_sbatch_script() -> bool:
     return is_outside_srun and env_int("SLURM_PROCID") == 0
 
 
-def cores_of_local_ranks(local: int) -> int:
+def total_local_cores(local_ranks: int) -> int:
     """Return the number of cores that the `local` ranks on this machine may use together, or 0 if it is unknown."""
-    return _slurm_cores(local) or _launcher_cores(local)
+    return _slurm_cores(local_ranks) or _launcher_cores(local_ranks)
 
 
-def _slurm_cores(local: int) -> int:
+def _slurm_cores(local_ranks: int) -> int:
     """Return the number of cores that srun has given to the local ranks together, or 0."""
-    if _slurm_tasks() != local:  # the ranks were started by a task, not directly by srun
+    if _slurm_local_tasks() != local_ranks:  # the ranks were started by a task, not directly by srun
         return 0
     # Either variable may be unset, and then counts as 0.
-    return max(local * env_int("SLURM_CPUS_PER_TASK"), env_int("SLURM_CPUS_ON_NODE"))
+    return max(local_ranks * env_int("SLURM_CPUS_PER_TASK"), env_int("SLURM_CPUS_ON_NODE"))
 
 
-def _launcher_cores(local: int) -> int:
+def _launcher_cores(local_ranks: int) -> int:
     """Return the number of cores that the launcher of the ranks may use, or 0 if there is no launcher.
 
     A launcher sets a marker such as LOCAL_WORLD_SIZE=8 for its ranks, but does not have that marker itself. So it is
     the nearest ancestor of this process without a marker. Any ancestors in between are wrapper scripts for this rank.
     """
-    markers = _rank_markers(local)
+    markers = _rank_markers(local_ranks)
     ancestor_cores, ancestor = 0, os.getppid()
     with suppress(OSError):  # an ancestor of a different user has an unreadable environment, and counts as the launcher
         while markers and ancestor > 0:
@@ -95,7 +95,7 @@ def _launcher_cores(local: int) -> int:
             environment = Path(f"/proc/{ancestor}/environ").read_bytes().split(b"\0")
             if markers.isdisjoint(environment):
                 return ancestor_cores
-            ancestor = _parent_of(ancestor)
+            ancestor = _parent_pid(ancestor)
     return ancestor_cores
 
 
@@ -103,11 +103,11 @@ def _rank_markers(local_ranks: int) -> set[bytes]:
     """Return the environment entries that declare this number of local ranks, such as b"LOCAL_WORLD_SIZE=8" for 8."""
     names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", *(local_name for _, local_name in _MPI)]
     counts = {name: env_int(name) for name in names}
-    counts["SLURM_STEP_TASKS_PER_NODE"] = _slurm_tasks()
+    counts["SLURM_STEP_TASKS_PER_NODE"] = _slurm_local_tasks()
     return {os.fsencode(f"{name}={os.environ.get(name)}") for name, count in counts.items() if count == local_ranks}
 
 
-def _parent_of(pid: int) -> int:
+def _parent_pid(pid: int) -> int:
     """Return the ID of a process's parent."""
     stat = Path(f"/proc/{pid}/stat").read_bytes()  # "pid (name) state parent_pid ..."
     fields_after_name = stat.rpartition(b")")[2].split()

@@ -25,7 +25,7 @@ OLD_ITERATOR = (
 _TIMEOUT = 2  # seconds that close waits for a busy thread, which cannot be woken if it is in user code
 
 
-class _Ending(NamedTuple):
+class _Cleanup(NamedTuple):
     """The callbacks that shut down a resource. Each receives the resource as its argument."""
 
     release: Callable[[Any], object]
@@ -37,12 +37,12 @@ class Lifetime:
 
     # Resources are normally referenced weakly. This list keeps them alive from close until they are released, so that
     # their finalizers cannot run on another thread in between.
-    _kept: list[tuple[object, _Ending]]
+    _keep_alive: list[tuple[object, _Cleanup]]
 
     def __init__(self, name: str) -> None:
         self.closed = False
         self._name = name
-        self._busy: list[int] = []  # the IDs of the threads currently inside run()
+        self._busy_threads: list[int] = []  # the IDs of the threads currently inside run()
         self._reset_resources()
         _lifetimes.add(self)
 
@@ -51,7 +51,7 @@ class Lifetime:
 
         wake must interrupt any thread that is blocked on the resource, and must be safe to call at any time.
         """
-        self._owned[resource] = _Ending(release, wake)
+        self._owned[resource] = _Cleanup(release, wake)
         if self.closed:
             self._release_if_idle()
             raise self._error()
@@ -70,15 +70,15 @@ class Lifetime:
         thread = get_ident()
         try:
             # Register before checking `closed`, so that a concurrent close cannot release the resources under us.
-            self._busy.append(thread)
+            self._busy_threads.append(thread)
             if not self.closed:
                 return function()
         except Exception:
             if not self.closed:
                 raise
         finally:
-            if thread in self._busy:  # Ctrl-C may have interrupted the call before the append
-                self._busy.remove(thread)
+            if thread in self._busy_threads:  # Ctrl-C may have interrupted the call before the append
+                self._busy_threads.remove(thread)
             if self.closed:
                 self._release_if_idle()
         raise self._error()  # reached only if the loader is closed
@@ -88,43 +88,43 @@ class Lifetime:
         if self.closed:
             self._release_if_idle()
             return
-        self._kept = self._resources()
+        self._keep_alive = self._resources()
         self.closed = True
-        for resource, ending in self._resources():
-            if ending.wake is not None:
-                ending.wake(resource)
+        for resource, cleanup in self._resources():
+            if cleanup.wake is not None:
+                cleanup.wake(resource)
         self._release_if_idle()
         # Wait for the busy threads, unless this thread is one of them, as it can be in a signal handler.
-        if get_ident() not in self._busy:
+        if get_ident() not in self._busy_threads:
             self._released.wait(_TIMEOUT)
 
-    def _resources(self) -> list[tuple[object, _Ending]]:
+    def _resources(self) -> list[tuple[object, _Cleanup]]:
         """Return the resources that are still alive, with their callbacks, in order of registration."""
         resources = [reference() for reference in self._owned.keyrefs()]  # a copy, since other threads may add some
-        alive: list[tuple[object, _Ending]] = []
+        alive: list[tuple[object, _Cleanup]] = []
         for resource in resources:
-            ending = None if resource is None else self._owned.get(resource)
-            if ending is not None:
-                alive.append((resource, ending))
+            cleanup = None if resource is None else self._owned.get(resource)
+            if cleanup is not None:
+                alive.append((resource, cleanup))
         return alive
 
     def _release_if_idle(self) -> None:
         """Release all resources, unless a thread is using them or is already releasing them."""
-        if self._busy or not self._releasing.acquire(blocking=False):
+        if self._busy_threads or not self._releasing.acquire(blocking=False):
             return
         try:
-            for resource, ending in reversed(self._resources()):
-                ending.release(resource)
+            for resource, cleanup in reversed(self._resources()):
+                cleanup.release(resource)
                 del self._owned[resource]
-            self._kept = []
+            self._keep_alive = []
             self._released.set()
         finally:
             self._releasing.release()
 
     def _reset_resources(self) -> None:
         """Start with no resources and new locks, at creation and in a forked child."""
-        self._owned: weakref.WeakKeyDictionary[object, _Ending] = weakref.WeakKeyDictionary()
-        self._kept = []
+        self._owned: weakref.WeakKeyDictionary[object, _Cleanup] = weakref.WeakKeyDictionary()
+        self._keep_alive = []
         self._releasing = threading.Lock()
         self._released = threading.Event()
 
@@ -180,5 +180,5 @@ _lifetimes: weakref.WeakSet[Lifetime] = weakref.WeakSet()
 def _after_fork() -> None:
     """In a forked child, forget the parent's resources and its other threads."""
     for lifetime in list(_lifetimes):
-        lifetime._busy[:] = [thread for thread in lifetime._busy if thread == get_ident()]
+        lifetime._busy_threads[:] = [thread for thread in lifetime._busy_threads if thread == get_ident()]
         lifetime._reset_resources()

@@ -19,7 +19,7 @@ _SOLE_DATA_DIMENSION_NAMES = {"dp", "data", "data_parallel"}  # names of a mesh'
 _PREFIX = "mesh_"  # PyTorch describes a dimension's process group as "mesh_<name>"
 
 
-def place_in(mesh: Any) -> tuple[int, int]:
+def rank_and_size(mesh: Any) -> tuple[int, int]:
     """Return this process's row-major index in the mesh, and the size of the mesh."""
     module: Any = sys.modules.get("torch.distributed.device_mesh")  # None if the program has not imported it
     if not hasattr(module, "DeviceMesh") or not isinstance(mesh, module.DeviceMesh):
@@ -42,7 +42,7 @@ def place_in(mesh: Any) -> tuple[int, int]:
     return rank, int(mesh.size())
 
 
-def dimensions() -> dict[str, Any]:
+def dimension_groups() -> dict[str, Any]:
     """Return the process groups of all mesh dimensions in this process, keyed by dimension name.
 
     PyTorch keeps a list of process groups, but not of meshes. A dimension that spans all ranks is not listed under its
@@ -53,20 +53,20 @@ def dimensions() -> dict[str, Any]:
     return {name.removeprefix(_PREFIX): group for name, group in groups.items() if name.startswith(_PREFIX)}
 
 
-def may_share_rows() -> bool:
+def may_be_model_parallel() -> bool:
     """Report whether some ranks may have to read the same rows.
 
     That is the case if a mesh has a dimension of several ranks that is not known to be data-parallel, either from its
     name or because FSDP uses it.
     """
-    groups = dimensions()
+    groups = dimension_groups()
     groups.pop("default", None)  # a copy of the default group, rather than a named dimension
     if not groups:
         return False
-    fsdp_groups = _groups_of_fsdp()
+    fsdp_groups = _fsdp_process_groups()
     if all(group.size() == 1 for group in groups.values()):
         return _is_unlisted_dimension_model_parallel(groups, fsdp_groups)
-    unknown = [group for name, group in groups.items() if not _is_data(name) and group not in fsdp_groups]
+    unknown = [group for name, group in groups.items() if not _is_data_parallel_name(name) and group not in fsdp_groups]
     return any(group.size() > 1 for group in unknown)
 
 
@@ -80,7 +80,7 @@ def _is_unlisted_dimension_model_parallel(listed: dict[str, Any], fsdp_groups: s
     return is_data_dimension_listed and not any(group.size() > 1 for group in fsdp_groups)
 
 
-def _groups_of_fsdp() -> set[Any]:
+def _fsdp_process_groups() -> set[Any]:
     """Return the groups over which fully_shard shards or replicates a module."""
     # These are PyTorch's private attributes, whose names and types differ between versions.
     states = getattr(sys.modules.get("torch.distributed._composable_state"), "_module_state_mapping", {})
@@ -94,7 +94,7 @@ def _groups_of_fsdp() -> set[Any]:
     return groups - {None}
 
 
-def _is_data(name: str) -> bool:
+def _is_data_parallel_name(name: str) -> bool:
     """Report whether a dimension's name suggests only data parallelism, as "dp_shard" does and "dp_cp" does not."""
     return bool(_words(name) & _DATA_WORDS) and not _words(name) & _MODEL_WORDS
 

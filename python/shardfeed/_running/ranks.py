@@ -31,14 +31,14 @@ class Ranks:
     # A device mesh gives a rank that is valid only in the process that passed the mesh, called its owner. _process is
     # the owner's global rank and world size, or None without a mesh.
     _process: tuple[int, int] | None = None
-    _has_warned = False  # whether warn_of_mesh has warned
+    _has_warned = False  # whether warn_if_model_parallel has warned
 
     def __init__(self, rank: int | None, world_size: int | None, mesh: object = None) -> None:
         if mesh is not None:
             if rank is not None or world_size is not None:
                 raise ValueError("mesh cannot be combined with rank or world_size, because the mesh determines both.")
-            rank, world_size = meshes.place_in(mesh)
-            self._process = detection.of_torch()  # record the mesh's owner
+            rank, world_size = meshes.rank_and_size(mesh)
+            self._process = detection.torch_rank_and_size()  # record the mesh's owner
         self._world_size = None if world_size is None else integer("world_size", world_size, 1)
         self._rank = None if rank is None else integer("rank", rank, 0)
         self._last: Place | None = None  # the latest result of find
@@ -53,30 +53,30 @@ class Ranks:
         Arguments take precedence over detected values, and the default is rank 0 of 1. If only world_size was passed,
         it must be either the detected world size, which selects the detected rank, or 1, which selects rank 0.
         """
-        self._check_mesh_owner()
+        self._check_mesh_rank()
         if self._rank is not None and self._world_size is not None:
             place = Place(self._rank, self._world_size, known=True)
         elif (detected := self._detect()) is not None:
             detected_rank, detected_size = detected
-            place = self._complete_arguments(detected_rank, detected_size, known=True)
+            place = self._apply_defaults(detected_rank, detected_size, known=True)
         elif self._has_argument() and self._last is not None:
             place = self._last  # the process group that supplied the omitted value may have been destroyed
         else:
             # Nothing was detected, so assume a single process. That is only a guess unless world_size was passed.
             has_world_size = self._world_size is not None
-            place = self._complete_arguments(default_rank=0, default_size=1, known=has_world_size)
+            place = self._apply_defaults(default_rank=0, default_world_size=1, known=has_world_size)
         rank, size = place.rank, place.world_size
         if rank >= size:
             raise ValueError(f"Invalid rank {rank}: must be from 0 to {size - 1} when world_size={size}.")
         self._last = place
         return place
 
-    def _check_mesh_owner(self) -> None:
+    def _check_mesh_rank(self) -> None:
         """Raise ValueError if the Loader was created with a mesh, and the global rank or world size has changed."""
         owner = self._process
         if owner is None:  # there is no mesh
             return
-        current = detection.of_torch()
+        current = detection.torch_rank_and_size()
         if current is not None and current != owner:
             owner_rank, owner_size = owner
             raise ValueError(
@@ -88,12 +88,12 @@ class Ranks:
     def _has_argument(self) -> bool:
         return self._rank is not None or self._world_size is not None
 
-    def _complete_arguments(self, default_rank: int, default_size: int, known: bool) -> Place:
+    def _apply_defaults(self, default_rank: int, default_world_size: int, known: bool) -> Place:
         """Return the rank and world_size arguments, with the defaults in place of omitted ones."""
-        size = self._world_size or default_size or 1  # default_size is 0 if the environment has WORLD_SIZE=0
+        size = self._world_size or default_world_size or 1  # the default is 0 if the environment has WORLD_SIZE=0
         if self._rank is not None:
             return Place(self._rank, size, known)
-        if size == default_size:
+        if size == default_world_size:
             return Place(integer("rank", default_rank, 0), size, known)
         if size == 1:
             return Place(0, 1, known)
@@ -101,16 +101,16 @@ class Ranks:
 
     def _detect(self) -> tuple[int, int] | None:
         """Return the rank and world size from a framework or torchrun, or None if none of them provides these."""
-        global_place = detection.of_torch()
+        global_place = detection.torch_rank_and_size()
         if global_place is None:
-            return detection.of_jax() or detection.of_torchrun()
+            return detection.jax_rank_and_size() or detection.torchrun_rank_and_size()
         if self._has_argument():
             return global_place
         # With no arguments, prefer a framework's data-parallel rank to the global one.
-        data_parallel = self.of_strategy or detection.of_accelerate() or detection.of_fabric()
+        data_parallel = self.of_strategy or detection.accelerate_rank_and_size() or detection.fabric_rank_and_size()
         return data_parallel or global_place
 
-    def warn_of_mesh(self) -> None:
+    def warn_if_model_parallel(self) -> None:
         """Warn once if every process reads different rows, although the program may be using model parallelism."""
         if self._has_warned or self._has_argument():
             return
@@ -125,8 +125,8 @@ class Ranks:
             )
             return
         # Never warn if Accelerate supplies the rank, since it knows which dimensions of its mesh are data-parallel.
-        uses_global_rank = self.find().world_size == group_size() and not detection.of_accelerate()
-        if uses_global_rank and meshes.may_share_rows():  # a mesh has a dimension that may not be data-parallel
+        uses_global_rank = self.find().world_size == global_world_size() and not detection.accelerate_rank_and_size()
+        if uses_global_rank and meshes.may_be_model_parallel():  # a mesh has a dimension that may not be data-parallel
             self._has_warned = True
             warn(
                 "The program uses a multi-dimensional device mesh, but the Loader yields different rows in every "
@@ -144,26 +144,26 @@ def rank_and_world_size() -> tuple[int, int]:
     return 0, 1
 
 
-def in_group() -> bool:
+def in_process_group() -> bool:
     """Report whether this process has joined a torch or JAX process group."""
-    return bool(detection.of_torch() or detection.of_jax())
+    return bool(detection.torch_rank_and_size() or detection.jax_rank_and_size())
 
 
-def group_size() -> int | None:
+def global_world_size() -> int | None:
     """Return the number of all processes in torch's group, or None if there is none."""
-    global_place = detection.of_torch()
+    global_place = detection.torch_rank_and_size()
     if global_place is None:
         return None
     _, world_size = global_place
     return world_size
 
 
-def warn_if_launched() -> None:
+def warn_if_multiprocess_launch() -> None:
     """Warn if srun or mpirun has started several processes.
 
     Their environment variables are not used as the rank, because the processes may be independent runs.
     """
-    name = launchers.variable_showing_several_processes()
+    name = launchers.find_multiprocess_variable()
     if name is not None:
         value = launchers.env_int(name)
         warn(
@@ -177,8 +177,8 @@ def local_ranks() -> int:
     """Return the number of ranks on this machine. Without a launcher's variables, it is an estimate."""
     if declared := launchers.declared_local_ranks():
         return declared
-    torch_group, jax_group = detection.of_torch(), detection.of_jax()
-    _, world_size = torch_group or jax_group or detection.of_torchrun() or (0, 1)
+    torch_group, jax_group = detection.torch_rank_and_size(), detection.jax_rank_and_size()
+    _, world_size = torch_group or jax_group or detection.torchrun_rank_and_size() or (0, 1)
     if from_tasks := launchers.local_ranks_from_tasks(world_size):
         return from_tasks
     if torch_group:  # Lightning and mp.spawn start one rank for each GPU
@@ -189,13 +189,13 @@ def local_ranks() -> int:
     return 1
 
 
-def ranks_on_my_cores(local: int) -> float:
+def ranks_on_my_cores(local_rank_count: int) -> float:
     """Return how many of the `local` ranks on this machine share this process's cores.
 
     For example, with 8 ranks on 64 cores, the result is 8 if this process may use all cores, and 1 if pinned to 8.
     """
     if not is_linux():  # only Linux reports CPU affinity
-        return local
+        return local_rank_count
     my_cores = len(os.sched_getaffinity(0))
-    all_cores = launchers.cores_of_local_ranks(local) or my_cores
-    return max(1.0, local * min(1.0, my_cores / all_cores))
+    all_cores = launchers.total_local_cores(local_rank_count) or my_cores
+    return max(1.0, local_rank_count * min(1.0, my_cores / all_cores))

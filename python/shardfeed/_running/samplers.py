@@ -60,9 +60,9 @@ def nested_samplers(
     return found
 
 
-def wrapped_samplers(member: object) -> list[object]:
+def wrapped_samplers(sampler: object) -> list[object]:
     """Return an object's attributes that are samplers, judging by name or class. The list may include None."""
-    attributes = instance_dict(member)
+    attributes = instance_dict(sampler)
     inner = [
         value
         for name, value in attributes.items()
@@ -78,10 +78,10 @@ def instance_dict(value: object) -> dict[str, Any]:
     return getattr(value, "__dict__", {})
 
 
-def getattr_or_none(member: object, name: str) -> object:
+def getattr_or_none(value: object, name: str) -> object:
     """Return an attribute, or None if reading it fails."""
     with suppress(Exception):  # a custom __getattr__ may raise anything
-        return getattr(member, name)
+        return getattr(value, name)
     return None
 
 
@@ -101,25 +101,25 @@ def declared_rank(samplers: Iterable[object], default: int) -> int:
     return next((int(value) for value in values if isinstance(value, Integral)), default)
 
 
-def exceeds_share(indices_per_rank: int, batch_size: int, rows: int, world_size: int) -> bool:
+def exceeds_share(indices_per_rank: int, batch_size: int, dataset_size: int, world_size: int) -> bool:
     """Report whether a sampler yields more indices than one rank's share of a dataset with this many rows."""
     # A sampler that shards yields each row once over all ranks, plus less than one batch of padding on each rank.
     padding_limit = batch_size * world_size
-    total_exceeds_dataset = indices_per_rank * world_size >= rows + padding_limit
+    total_exceeds_dataset = indices_per_rank * world_size >= dataset_size + padding_limit
     # In a tiny dataset, the repeated rows could pass for padding, so also look at one rank alone.
-    each_rank_reads_all = rows > 1 and indices_per_rank >= rows
+    each_rank_reads_all = dataset_size > 1 and indices_per_rank >= dataset_size
     return total_exceeds_dataset or each_rank_reads_all
 
 
 def known_rows(sampler: Any, row_count: int) -> bytes | None:
     """Return the rows that a list or built-in PyTorch sampler can yield in any epoch on any rank, or else None."""
-    if _iterates_as(sampler, "BatchSampler"):
+    if _is_builtin_sampler(sampler, "BatchSampler"):
         return known_rows(sampler.sampler, row_count)
-    if _iterates_as(sampler, "SubsetRandomSampler"):
+    if _is_builtin_sampler(sampler, "SubsetRandomSampler"):
         return known_rows(sampler.indices, row_count)
     if plain_type(sampler) in (list, tuple, range) or hasattr(sampler, "__array__"):
-        return _listed(sampler, row_count)
-    if _iterates_as(sampler, "WeightedRandomSampler"):
+        return _bitmap_from_list(sampler, row_count)
+    if _is_builtin_sampler(sampler, "WeightedRandomSampler"):
         weights = sampler.weights.detach().cpu() if hasattr(sampler.weights, "cpu") else sampler.weights
         return bitmap_from_mask(numpy.asarray(weights) > 0, row_count)
     for name, attribute in (
@@ -127,14 +127,14 @@ def known_rows(sampler: Any, row_count: int) -> bytes | None:
         ("SequentialSampler", "data_source"),
         ("DistributedSampler", "dataset"),
     ):
-        if _iterates_as(sampler, name):
+        if _is_builtin_sampler(sampler, name):
             length = len(getattr(sampler, attribute))
             # The sampler yields 0 to length-1, which is only some of the rows if it was built for a shorter dataset.
             return ALL if length >= row_count else bitmap_from_mask(numpy.ones(length, bool), row_count)
     return None
 
 
-def _listed(indices: Any, row_count: int) -> bytes | None:
+def _bitmap_from_list(indices: Any, row_count: int) -> bytes | None:
     """Return the set of rows in a flat or nested list of indices, or None if they are not plain integers."""
     with suppress(TypeError, ValueError, IndexError, RuntimeError):
         if plain_type(indices) in (list, tuple) and indices and type(indices[0]) in (list, tuple):  # a list of batches
@@ -143,9 +143,9 @@ def _listed(indices: Any, row_count: int) -> bytes | None:
     return None
 
 
-def _iterates_as(sampler: object, name: str) -> bool:
+def _is_builtin_sampler(sampler: object, class_name: str) -> bool:
     """Report whether sampler is an instance of the named PyTorch class, and does not override __iter__."""
-    kind = getattr(sys.modules.get("torch.utils.data"), name, None)
+    kind = getattr(sys.modules.get("torch.utils.data"), class_name, None)
     return kind is not None and isinstance(sampler, kind) and type(sampler).__iter__ is kind.__iter__
 
 
@@ -165,7 +165,7 @@ class SampledRows:
         return self
 
     def __next__(self) -> list[object]:
-        batch = self._ahead.popleft() if self._ahead else self._draw()
+        batch = self._ahead.popleft() if self._ahead else self._next_batch()
         if isinstance(batch, Exception):
             raise batch
         return batch
@@ -174,13 +174,13 @@ class SampledRows:
         """Run the sampler ahead, buffering its batches, and return the set of rows in this epoch."""
         while self._indices_left > 0:
             try:
-                self._ahead.append(self._draw())
+                self._ahead.append(self._next_batch())
             except Exception as error:  # includes StopIteration; __next__ raises it after the buffered batches
                 self._ahead.append(error)
                 self._indices_left = 0
         return bitmap_from_mask(self._seen, self._row_count)
 
-    def _draw(self) -> list[object]:
+    def _next_batch(self) -> list[object]:
         """Take the sampler's next batch, and mark its valid indices as seen until the limit is reached."""
         batch = next(self._batches)
         if self._indices_left > 0:

@@ -64,17 +64,17 @@ class Expect(Enum):
     RUNS_TO_END = 4  # the program reaches its StopIteration, because the next shuffle depends on that call
 
 
-class _Started(NamedTuple):
+class _StartedIteration(NamedTuple):
     iteration: object
     is_open: Callable[[], bool]  # reports whether the program can still continue it
 
 
 @dataclass
-class _Save:
+class _PendingSave:
     iteration: object
     expect: Expect
     epoch: int | None  # the saved epoch, if setting a later one makes a resumed run skip the saved iteration
-    started: list[_Started]  # the iterations that had begun when the state was saved
+    started: list[_StartedIteration]  # the iterations that had begun when the state was saved
     generators: object  # the saved states of the sampler's generators, or None once they have been compared
     report: Callable[[str], None] | None  # receives the message instead of a warning, if the state is contradicted
     has_extra_batch: bool = False  # whether the iteration has returned one more batch, despite Expect.STOPS
@@ -86,8 +86,8 @@ class SaveCheck:
     _last_to_start: ref[SaveCheck] | None = None  # the check of the loader that has most recently begun an iteration
 
     def __init__(self) -> None:
-        self.unconfirmed: list[_Save] = []  # while this is empty, the loader may omit its calls of note_next
-        self._started: list[_Started] = []
+        self.unconfirmed: list[_PendingSave] = []  # while this is empty, the loader may omit its calls of note_next
+        self._started: list[_StartedIteration] = []
         self._iterators: WeakSet[object] = WeakSet()
         self._has_iterated = False
         self._has_numbered_batches = False
@@ -125,11 +125,11 @@ class SaveCheck:
         """Report whether the program has just announced with end_epoch=True that it leaves its iteration."""
         return any(save.expect is Expect.STOPS for save in self.unconfirmed)
 
-    def note_generators(self, generators: object) -> None:
+    def note_generators(self, rng_states: object) -> None:
         """Record the states of the sampler's generators just before a new iteration begins."""
         for save in self.unconfirmed:
             # If the program has set them since the save, then the next shuffle is independent of the last.
-            was_reseeded = save.generators is not None and save.generators != generators
+            was_reseeded = save.generators is not None and save.generators != rng_states
             if was_reseeded and save.expect is Expect.RUNS_TO_END:
                 save.expect = Expect.NOTHING
             save.generators = None
@@ -144,11 +144,11 @@ class SaveCheck:
 
     def note_start(self, iteration: object, is_open: Callable[[], bool]) -> None:
         """Record that an iteration is asked for its first batch."""
-        self._started = [*(each for each in self._started if each.is_open()), _Started(iteration, is_open)]
+        self._started = [*(each for each in self._started if each.is_open()), _StartedIteration(iteration, is_open)]
         self._has_iterated = True
         SaveCheck._last_to_start = ref(self)
 
-    def follows_other_loader(self) -> bool:
+    def is_other_loader_iterating(self) -> bool:
         """Report whether the latest iteration to begin is another loader's and is still open, as for b in zip(a, b)."""
         other = None if SaveCheck._last_to_start is None else SaveCheck._last_to_start()
         if other is None or other is self:
@@ -168,7 +168,7 @@ class SaveCheck:
             warn(_ONLY_NUMBERED, ResumeWarning)
         # A state replaces an earlier one from the same position.
         earlier = [save for save in self.unconfirmed if save.iteration is not iteration or save.has_extra_batch]
-        self.unconfirmed = [*earlier, _Save(iteration, expect, epoch, self._started, generators, self._report)][
+        self.unconfirmed = [*earlier, _PendingSave(iteration, expect, epoch, self._started, generators, self._report)][
             -_MAX_SAVES:
         ]
 
@@ -188,7 +188,7 @@ class SaveCheck:
             elif save.expect is Expect.RUNS_TO_END:
                 report(_LEFT_AT_LAST_BATCH)
 
-    def _check_saved_iteration(self, save: _Save, has_batch: bool) -> None:
+    def _check_saved_iteration(self, save: _PendingSave, has_batch: bool) -> None:
         """Handle a next() call of the iteration that a state describes."""
         if save.has_extra_batch:
             self._warn_once(_NOT_ENDED)
@@ -197,7 +197,7 @@ class SaveCheck:
             save.has_extra_batch = True
             self.unconfirmed.append(save)
 
-    def warn_of_abandoned_iteration(self) -> None:
+    def warn_abandoned_iteration(self) -> None:
         """Warn that a state expects an iteration to continue, although the program has left it."""
         self._warn_once(_ABANDONED)
 
@@ -212,7 +212,7 @@ class SaveCheck:
             self.disable()
 
 
-def _is_open(save: _Save) -> bool:
+def _is_open(save: _PendingSave) -> bool:
     return any(each.iteration is save.iteration and each.is_open() for each in save.started)
 
 

@@ -90,9 +90,9 @@ def are_shown() -> bool:
     return os.environ.get("SHARDFEED_STATS", "0") not in ("", "0")
 
 
-def show(loader: str, after: str, stats: object) -> None:
+def _print_report(loader_name: str, milestone: str, stats: object) -> None:
     """Print statistics to standard error. loader is a class name, and after is a phrase such as "its first batch"."""
-    print(f"shardfeed: the {loader}, after {after}:\n{stats}", file=sys.stderr)
+    print(f"shardfeed: the {loader_name}, after {milestone}:\n{stats}", file=sys.stderr)
 
 
 class Times:
@@ -114,14 +114,14 @@ class Times:
         self.executor: dict[str, int] | None = None  # the entry of that name in Stats
         self.pacer = Pacer()
         self.runs_code = False  # set by the loader if Python builds the batches, rather than Go
-        self._asked: float | None = None  # when the current wait began, or None if the loop is not waiting
+        self._requested_at: float | None = None  # when the current wait began, or None if the loop is not waiting
         self.at_close: Stats | None = None  # the final statistics, which a Loader stores here when it closes
 
         # The state of the reports that SHARDFEED_STATS prints.
         self._shown_batches = 0  # the batch count at the last printed report
         self._shown_rank = 0  # this process's rank, for printed reports
         # The function that prints the report after the first minute, while that report is still due.
-        self._after_a_minute: weakref.ref[Callable[[str], None]] | None = None
+        self._delayed_report: weakref.ref[Callable[[str], None]] | None = None
 
     def __getstate__(self) -> dict[str, object]:
         # Pickle only a placeholder. Users would have to allowlist the classes of the real attributes for torch.load.
@@ -130,10 +130,10 @@ class Times:
     def __setstate__(self, attributes: dict[str, object]) -> None:
         Times.__init__(self)  # a copy starts with all times at zero
 
-    def call(self, function: Callable[[object], object], batch: object) -> object:
+    def time_collate(self, collate_fn: Callable[[object], object], batch: object) -> object:
         """Call collate_fn in the main process, and measure its time."""
         began = perf_counter()
-        result = function(batch)
+        result = collate_fn(batch)
         self.collated += perf_counter() - began
         return result
 
@@ -148,38 +148,38 @@ class Times:
     def begin_iteration(self) -> float:
         """Record that a new iteration requests its first batch, and return the current time."""
         self.pacer.flush()
-        return self.ask(given=None)
+        return self.ask(delivered_at=None)
 
-    def ask(self, given: float | None) -> float:
+    def ask(self, delivered_at: float | None) -> float:
         """Record a batch request, and return the current time.
 
         given is the time at which this iteration's previous batch was delivered, or None for its first batch.
         """
-        now = self._asked = perf_counter()
-        if given is not None:
-            self.work += now - given
-            self.pacer.add_work(now - given)
+        now = self._requested_at = perf_counter()
+        if delivered_at is not None:
+            self.work += now - delivered_at
+            self.pacer.add_work(now - delivered_at)
         return now
 
-    def give(self, asked: float, is_first: bool) -> float:
+    def give(self, requested_at: float, is_first: bool) -> float:
         """Record the delivery of the batch that was requested at time `asked`, and return the current time."""
         now = self.given_at = perf_counter()
-        self._asked = None
-        self.wait += now - asked
+        self._requested_at = None
+        self.wait += now - requested_at
         self.batches += 1
-        self.pacer.add_step(now - asked, is_first)
-        if self._after_a_minute is not None and self.wait + self.work >= _FIRST_REPORT:
-            report = self._after_a_minute()  # None if the function has been garbage collected
-            self._after_a_minute = None
+        self.pacer.add_step(now - requested_at, is_first)
+        if self._delayed_report is not None and self.wait + self.work >= _FIRST_REPORT:
+            report = self._delayed_report()  # None if the function has been garbage collected
+            self._delayed_report = None
             if report is not None:
                 report("its first minute")
         return now
 
     def give_nothing(self, is_recent: bool = True) -> None:
         """End the current wait, if any, without a batch. If is_recent is false, recent_wait_share excludes the wait."""
-        asked, self._asked = self._asked, None
-        if asked is not None:
-            waited = perf_counter() - asked
+        requested_at, self._requested_at = self._requested_at, None
+        if requested_at is not None:
+            waited = perf_counter() - requested_at
             self.wait += waited
             if is_recent:
                 self.pacer.latest.wait += waited
@@ -218,27 +218,27 @@ class Times:
         The workers report their times only with the batch. Until then, attribute the whole wait to slow loading, and
         estimate the CPU-bound part by briefly measuring this process and its children.
         """
-        asked = self._asked
-        if asked is None or perf_counter() - asked < _STALL:
+        requested_at = self._requested_at
+        if requested_at is None or perf_counter() - requested_at < _STALL:
             return Sums()
         stopwatch = Stopwatch()
         stopwatch.start()
         time.sleep(_STALL / 5)
-        waited = perf_counter() - asked
+        waited = perf_counter() - requested_at
         cpu_share = min(1, stopwatch.stop().computing)
         return Sums(wait=waited, blocked=waited, need=waited, shortfall=waited, computing=waited * cpu_share)
 
-    def show(self, loader: str, after: str, stats: Callable[[], Stats]) -> None:
+    def show(self, loader_name: str, milestone: str, stats: Callable[[], Stats]) -> None:
         """Print the statistics if there are new batches. Ranks other than 0 print only if loading is a bottleneck."""
         if self._shown_batches != self.batches:
             self._shown_batches = self.batches
             report = stats()
             if self._shown_rank == 0:
-                show(loader, after, report)
+                _print_report(loader_name, milestone, report)
             elif report["bottleneck"] != "none":
-                show(f"{loader} on rank {self._shown_rank}", after, report)
+                _print_report(f"{loader_name} on rank {self._shown_rank}", milestone, report)
 
-    def show_first(self, owner: object, loader: str, rank: int, stats: Callable[[], Stats]) -> None:
+    def show_first(self, owner: object, loader_name: str, rank: int, stats: Callable[[], Stats]) -> None:
         """Print a report for the first batch, and schedule two more, since a run may never finish an iteration.
 
         One is printed after a minute, and the other when owner is garbage collected or the process exits.
@@ -246,16 +246,16 @@ class Times:
         self._shown_rank = rank
         native = self.native.summary() if rank == 0 else None
         if native and describe(native):  # after one batch, only the use of native transforms is worth reporting
-            show(loader, "its first batch", describe(native))
+            _print_report(loader_name, "its first batch", describe(native))
         pid = os.getpid()
 
-        def report(after: str) -> None:
+        def report(milestone: str) -> None:
             with suppress(RuntimeError, OSError):  # the reader process may have died
                 if os.getpid() == pid:  # a forked child inherits the finalizers, but must not print the report
-                    self.show(loader, after, stats)
+                    self.show(loader_name, milestone, stats)
 
         # The reference is weak because stats may refer to the workers, which must not outlive owner.
-        self._after_a_minute = weakref.ref(report)
+        self._delayed_report = weakref.ref(report)
         final_report = weakref.finalize(owner, report, "its last batch")
         # A forked rank skips atexit handlers, and runs only multiprocessing's finalizers.
         multiprocessing.util.Finalize(None, final_report, exitpriority=0)

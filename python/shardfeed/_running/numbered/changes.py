@@ -32,12 +32,12 @@ class ChangeCheck:
         """Check for changes if an epoch begins. Call this just before the training loop receives a batch."""
         if self._first_epoch is None:  # the workers have only now copied their objects
             self._first_epoch = epoch
-            self._compare()
+            self._warn_if_changed()
             self._watches.append(EpochWatch(self._code_in_workers))
         elif number_in_epoch < _CHECKED_BATCHES and epoch > self._first_epoch:
-            self._compare()
+            self._warn_if_changed()
 
-    def _compare(self) -> None:
+    def _warn_if_changed(self) -> None:
         for missed in filter(None, map(EpochWatch.missed_change, self._watches)):
             name = missed.change.describe()
             # A prefetch thread may see a change that the main thread is about to undo.

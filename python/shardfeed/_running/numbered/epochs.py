@@ -24,7 +24,7 @@ from ..._workers.outputs.copying import copy_row
 from ..samplers import declared_rank, exceeds_share, has_rank, remaining_items
 from .lengths import LengthCheck
 from .refusals import Refusal, check_sampler
-from .sampler_copies import SamplerTemplate, samplers_in
+from .sampler_copies import SamplerTemplate, all_samplers
 
 _Batch = TypeVar("_Batch")
 
@@ -50,8 +50,8 @@ class Epochs:
         try:
             self._template = SamplerTemplate(sampler, dataset)
         except (TypeError, RuntimeError, pickle.PicklingError) as error:
-            raise Refusal.SAMPLER_NOT_COPYABLE.error(samplers_in(sampler)[-1], error) from error
-        self._originals = samplers_in(sampler)
+            raise Refusal.SAMPLER_NOT_COPYABLE.error(all_samplers(sampler)[-1], error) from error
+        self._originals = all_samplers(sampler)
         # DistributedSampler keeps its length if its dataset changes, by repeating or omitting rows.
         distributed: list[Any] = [each for each in self._originals if type(each) is torch_class("DistributedSampler")]
         self._distributed_rows = len(distributed[0].dataset) if distributed else None
@@ -82,7 +82,7 @@ class Epochs:
         """
         epoch, skip = 0, start
         if self._template.is_standard:  # all epochs are equally long
-            length = _nonzero(length_of(self.sampler(0)), epoch)
+            length = _require_nonempty(length_of(self.sampler(0)), epoch)
             lengths.check(length, self._distributed_rows)
             epoch, skip = divmod(start, length)
         elif count == 0:  # no epoch will be drawn, possibly because the dataset has shrunk
@@ -99,11 +99,11 @@ class Epochs:
     ) -> Iterator[tuple[int, int, _Batch]]:
         for epoch in itertools.count(first_epoch):
             sampler = self.sampler(epoch)
-            length = _nonzero(length_of(sampler), epoch)
+            length = _require_nonempty(length_of(sampler), epoch)
             if self._template.is_standard or epoch == 0:  # a custom sampler's epochs may differ in length
                 lengths.check(length, self._distributed_rows)
             if skip < length:
-                yield from itertools.islice(_numbered(batches_of(sampler, epoch), epoch, length), skip, None)
+                yield from itertools.islice(_enumerate_batches(batches_of(sampler, epoch), epoch, length), skip, None)
             skip = max(0, skip - length)
 
     def watch(self, draws_ahead: bool) -> EpochWatch:
@@ -117,7 +117,7 @@ class Epochs:
     def declared_rank(self, default: int) -> int:
         return declared_rank(self._originals, default)
 
-    def is_sharded(self, rows: int, world_size: int) -> bool:
+    def is_sharded(self, dataset_size: int, world_size: int) -> bool:
         """Report whether the sampler appears to give each rank its own share of a dataset with this many rows."""
         if has_rank(self._originals):
             return True
@@ -126,16 +126,16 @@ class Epochs:
             return False
         batch_size = getattr(self._originals[0], "batch_size", None)
         batch_size = batch_size if isinstance(batch_size, int) else 1
-        return not exceeds_share(len(self.sampler(0)) * batch_size, batch_size, rows, world_size)
+        return not exceeds_share(len(self.sampler(0)) * batch_size, batch_size, dataset_size, world_size)
 
 
-def _nonzero(length: int, epoch: int) -> int:
+def _require_nonempty(length: int, epoch: int) -> int:
     if length == 0:
         raise Refusal.EMPTY.error(detail=epoch)
     return length
 
 
-def _numbered(batches: Iterator[_Batch], epoch: int, length: int) -> Iterator[tuple[int, int, _Batch]]:
+def _enumerate_batches(batches: Iterator[_Batch], epoch: int, length: int) -> Iterator[tuple[int, int, _Batch]]:
     """Yield each batch with its epoch and number. Raise ValueError unless there are exactly `length` batches."""
     count = 0
     for count, batch in enumerate(batches, 1):
@@ -152,12 +152,12 @@ def _numbered(batches: Iterator[_Batch], epoch: int, length: int) -> Iterator[tu
 
 def _set_epoch(sampler: object, epoch: int) -> None:
     """Set the epoch from the inside out, so that a wrapper can choose the epoch of the samplers in it."""
-    for each in reversed(samplers_in(sampler)):
+    for each in reversed(all_samplers(sampler)):
         if hasattr(each, "set_epoch"):
             each.set_epoch(epoch)
 
 
-def _cuda_uses() -> int:
+def _cuda_rng_counter() -> int:
     """Return a number that changes when this thread uses a global CUDA generator."""
     if owns_generators():
         return sum(generator.get_offset() for generator in global_cuda_generators())
@@ -172,7 +172,7 @@ class _IsolatedSampler:
         self._states: States = get_states()
         self._cuda_seed = torch_seed(key)
         self._cuda_states: dict[int, bytes] = {}  # by GPU
-        with self._own_global_generators():
+        with self._isolate_global_rng():
             seed_from(key)
             if (private := private_generator()) is not None:
                 private.manual_seed(torch_seed(key))
@@ -190,23 +190,23 @@ class _IsolatedSampler:
         return self._length
 
     def __iter__(self) -> Iterator[Index]:
-        with self._own_global_generators():
+        with self._isolate_global_rng():
             items = map(copy_row, remaining_items(iter(self._sampler)))  # the sampler may reuse its list of indices
         while True:
-            with self._own_global_generators():
+            with self._isolate_global_rng():
                 chunk = list(itertools.islice(items, _CHUNK))
             yield from chunk
             if len(chunk) < _CHUNK:
                 return
 
     @contextmanager
-    def _own_cuda_generators(self) -> Iterator[None]:
+    def _isolate_cuda_rng(self) -> Iterator[None]:
         """Swap in this sampler's states of the global CUDA generators. Where that is impossible, warn of their use."""
         generators = global_cuda_generators()
         if not generators or not owns_generators():
-            uses_before = _cuda_uses()
+            uses_before = _cuda_rng_counter()
             yield
-            if _cuda_uses() != uses_before:
+            if _cuda_rng_counter() != uses_before:
                 warn(_UNSEEDED_ON_GPU, ResumeWarning)
             return
         program_states = [generator_state(generator) for generator in generators]
@@ -223,12 +223,12 @@ class _IsolatedSampler:
                 set_generator_state(generator, program_states[gpu])
 
     @contextmanager
-    def _own_global_generators(self) -> Iterator[None]:
+    def _isolate_global_rng(self) -> Iterator[None]:
         """Swap in this sampler's states. Outside the main thread, that is possible only for torch's generator."""
         with settable_torch_generator() if "torch" in sys.modules else nullcontext(), keeping_seeds():
             set_states(self._states)
             before = None if owns_generators() else get_states()
-            with self._own_cuda_generators():
+            with self._isolate_cuda_rng():
                 yield
             self._states = after = get_states()
         if before is not None and (before.random, before.numpy) != (after.random, after.numpy):

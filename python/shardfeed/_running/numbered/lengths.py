@@ -59,15 +59,15 @@ class LengthCheck:
                 warn(_CHANGED % (expected[unit], length, unit), ResumeWarning)
                 return
 
-    def _earlier_lengths(self, previous: LengthCheck | None, batches: int) -> dict[str, int]:
+    def _earlier_lengths(self, previous_call: LengthCheck | None, epoch_length: int) -> dict[str, int]:
         """Return the lengths of the call that this one continues, or {}. `previous` is the same loader's last call."""
         if self._start == 0:  # a new run
             return {}
-        if previous is not None and previous._seed == self._seed:
-            return previous._lengths
+        if previous_call is not None and previous_call._seed == self._seed:
+            return previous_call._lengths
         related = [call for call in _recent_calls.copy() if call._seed == self._seed and call._data.matches(self._data)]
         # Loaders of different lengths may read one Dataset side by side, such as its labeled and unlabeled rows.
-        if any(call._lengths.get("batches") == batches for call in related):
+        if any(call._lengths.get("batches") == epoch_length for call in related):
             return {}
         for call in reversed(related):
             has_delivered = call._end > call._start

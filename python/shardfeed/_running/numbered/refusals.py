@@ -9,7 +9,7 @@ from typing import Any
 from ..._base.hints import UserDataset
 from ..._data.wrappers import nested_datasets
 from ..samplers import getattr_or_none
-from .sampler_copies import is_standard, samplers_in
+from .sampler_copies import is_standard, all_samplers
 
 _USE_STATE = "iterate over the loader itself, and resume with state_dict() and load_state_dict()"
 
@@ -74,7 +74,7 @@ def check_dataset(dataset: UserDataset) -> None:
 
 def check_sampler(sampler: object) -> None:
     """Raise ValueError unless the epoch can determine the order of a sampler and of those that it wraps."""
-    for each in samplers_in(sampler):
+    for each in all_samplers(sampler):
         if is_standard(each):
             continue
         if _has_method(each, "state_dict"):

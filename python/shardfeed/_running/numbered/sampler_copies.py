@@ -29,13 +29,13 @@ _STANDARD_MODULES = (
 _SAMPLER_METHODS = {"__iter__", "__len__", "num_samples", "set_epoch", "state_dict"}
 
 
-def samplers_in(outer: object) -> list[Any]:
+def all_samplers(sampler: object) -> list[Any]:
     """Return a sampler and those that it wraps, from the outside in."""
-    found = nested_samplers(outer, _samplers_directly_in)
+    found = nested_samplers(sampler, _child_samplers)
     return [each for each in found if isinstance(each, Iterable) and not is_instance(each, (str, dict))]
 
 
-def _samplers_directly_in(sampler: object) -> list[object]:
+def _child_samplers(sampler: object) -> list[object]:
     """Omit a Dataset that a custom batch sampler has stored under the name `sampler`, as its base class does."""
     inner = wrapped_samplers(sampler)
     return inner if is_standard(sampler) else [each for each in inner if not _is_dataset(each)]
@@ -65,7 +65,7 @@ class SamplerTemplate:
     """
 
     def __init__(self, sampler: object, dataset: UserDataset) -> None:
-        samplers = samplers_in(sampler)
+        samplers = all_samplers(sampler)
         self.is_standard = all(map(is_standard, samplers))
         shared = list(nested_datasets(dataset))
         self.dataset_ids = set(map(id, shared))
@@ -88,11 +88,11 @@ class SamplerTemplate:
 
     def copy(self) -> tuple[Any, list[RandomGenerator]]:
         """Return a new copy of the sampler, and its generators, which the caller must seed."""
-        copies = {key: _new_like(generator) for key, generator in self._generators.items()}
+        copies = {key: _new_generator_like(generator) for key, generator in self._generators.items()}
         sampler = _Unpickler(self._pickled, {**self._shared, **copies}).load()
         generators = [copies.pop(key) for key in self._outer_generator_ids]
         # Give a standard sampler the same order whether or not the program has passed it a generator.
-        for each in filter(is_standard, samplers_in(sampler)):
+        for each in filter(is_standard, all_samplers(sampler)):
             if hasattr(each, "generator") and each.generator is None:
                 # A WeightedRandomSampler draws on the device of its weights, and the others on the default device.
                 device = getattr(getattr(each, "weights", None), "device", default_device_type())
@@ -162,7 +162,7 @@ class _Unpickler(pickle.Unpickler):
         return self._by_id[key]
 
 
-def _new_like(generator: Any) -> Any:
+def _new_generator_like(generator: Any) -> Any:
     """Return a separate generator with the same algorithm and device."""
     if hasattr(generator, "device"):  # a torch.Generator, which older versions of torch cannot copy
         return type(generator)(generator.device)

@@ -63,8 +63,10 @@ class ShardingCheck:
         if len(self._drawn) < _MIN_ROWS:
             return
         self._is_done = True
-        checksum = blake2b(ascii([self._sizes, self._drawn, _contents(self._dataset)]).encode(), digest_size=16)
-        global_rank, _ = detection.of_torch() or (0, 1)
+        checksum = blake2b(
+            ascii([self._sizes, self._drawn, _summarize_dataset(self._dataset)]).encode(), digest_size=16
+        )
+        global_rank, _ = detection.torch_rank_and_size() or (0, 1)
         own = [global_rank, self._declared_rank]
         other_global_rank, other_declared_rank = first_value(f"batches/{checksum.hexdigest()}", own) or own
         if other_global_rank != global_rank and other_declared_rank != self._declared_rank:
@@ -79,7 +81,7 @@ def _has_store() -> bool:
     return first_value("available", True) is not None
 
 
-def _contents(dataset: UserDataset) -> list[str]:
+def _summarize_dataset(dataset: UserDataset) -> list[str]:
     """Return a sample of the values that a Dataset reads. It distinguishes ranks that have different data."""
     attributes = Attributes({"dataset": dataset})
     read = CodeUsage(attributes.classes(), READING_METHODS, attributes.functions).mentioned

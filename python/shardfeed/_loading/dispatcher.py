@@ -16,10 +16,10 @@ from .._workers.outputs.errors import Failure
 from .._workers.pool import Pool
 
 
-class Dealer:
+class Dispatcher:
     """Keeps as many steps in flight in a Pool as the current prefetch depth allows.
 
-    With overlap_epochs, the Dealer speculatively submits the first steps of the next epoch while the current epoch
+    With overlap_epochs, the Dispatcher speculatively submits the first steps of the next epoch while the current epoch
     ends. This does not move the Loader's position. The next iteration plans its steps as usual, and reuses a
     speculative result only if its step is identical.
     """
@@ -60,7 +60,7 @@ class Dealer:
             fill()
             while in_flight:
                 ticket = next(iter(in_flight))  # the oldest
-                result = self._result(ticket)
+                result = self._wait_for_result(ticket)
                 step = in_flight.pop(ticket)
                 fill()
                 yield step, result
@@ -72,19 +72,19 @@ class Dealer:
             self.pool.forget(in_flight, cancel=True)
             self.pool.return_loans()  # tells the workers which batch buffers they can reuse
 
-    def run_again(self, step: Step) -> Any:
+    def retry(self, step: Step) -> Any:
         """Run one step again in the middle of an iteration, and return its result."""
-        # A separate Dealer leaves this one's speculative steps alone.
-        dealer = Dealer(self.pool, self._waiting_for)
-        [(_, result)] = dealer.results(iter([step]), next_epoch_steps=None, lookahead=0)
+        # A separate Dispatcher leaves this one's speculative steps alone.
+        dispatcher = Dispatcher(self.pool, self._waiting_for)
+        [(_, result)] = dispatcher.results(iter([step]), next_epoch_steps=None, lookahead=0)
         return result
 
-    def discard(self, unless: int | None = None) -> None:
+    def cancel_speculative(self, keep_epoch: int | None = None) -> None:
         """Cancel the speculative steps. To keep them if they belong to a certain epoch, pass that epoch as `unless`."""
         if not self._speculative:
             return
         _, first_step = self._speculative[0]
-        if first_step.epoch == unless:
+        if first_step.epoch == keep_epoch:
             return
         self.pool.forget([ticket for ticket, _ in self._speculative], cancel=True)
         self._speculative.clear()
@@ -96,7 +96,7 @@ class Dealer:
             if speculative_step == step:
                 self._speculative.popleft()
                 return ticket
-        self.discard()  # any speculative steps were guessed wrong
+        self.cancel_speculative()  # any speculative steps were guessed wrong
         return self.pool.submit(step, step.number)  # the number selects the worker, round-robin
 
     def _prefetch_next_epoch(self, next_epoch_steps: Iterator[Step] | None, max_speculative: int) -> None:
@@ -110,7 +110,7 @@ class Dealer:
                 ticket = self.pool.submit(step, step.number)
                 self._speculative.append((ticket, step))
 
-    def _result(self, ticket: int) -> Any:
+    def _wait_for_result(self, ticket: int) -> Any:
         """Wait for a ticket's result. Raise RuntimeError on timeout, or Failure if the user's code has failed."""
         pool = self.pool
         if not pool.wait([ticket]):
