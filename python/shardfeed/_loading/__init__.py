@@ -11,7 +11,7 @@ Making a batch
 --------------
 
 The constructor creates a _data.source.Source, which combines the data with the user's code, and a Reader (reader.py),
-which owns the reader process. Reader.sync_process looks up the rank (_running/ranks.py) and starts a process for that rank.
+which owns the reader process. Reader.sync_process looks up the rank (_running/ranks.py) and starts a process for it.
 The lookup is repeated before each iteration, because programs often initialize their process group after creating the
 Loader. If the rank has changed, the Reader starts a new process.
 

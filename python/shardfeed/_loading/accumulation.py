@@ -6,7 +6,7 @@ from .._options.checks import integer
 
 
 def validate(accumulation: int | None, has_sampler: bool) -> int | None:
-    """Validate the accumulation argument, and return it."""
+    """Validate and return the Loader's accumulation argument, the number of batches per optimizer step."""
     if accumulation is None:
         return None
     batches = integer("accumulation", accumulation, 1, 2**31 - 1)
@@ -19,7 +19,7 @@ def validate(accumulation: int | None, has_sampler: bool) -> int | None:
 
 
 def check_matches(accumulation: int | None, framework_value: int, setting_name: str) -> None:
-    """Raise ValueError if the Loader's accumulation (given) differs from a framework's setting (theirs)."""
+    """Raise ValueError if the Loader's accumulation argument is set, and differs from a framework's setting."""
     if accumulation is not None and accumulation != framework_value:
         raise ValueError(
             f"The Loader's accumulation={accumulation} does not match {setting_name}, which is {framework_value}. "

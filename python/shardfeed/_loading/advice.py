@@ -27,7 +27,7 @@ NO_STATE = (
 
 
 def check_order(order: str, shuffle: bool) -> None:
-    """Warn if shuffle=False overrides an order."""
+    """Warn if the order argument requests shuffling, but has no effect because shuffle is False."""
     if not shuffle and str(order).partition(":")[0] in _SHUFFLING_ORDERS:
         warn(
             f'order="{order}" has no effect with shuffle=False, which reads the rows in their stored order. '
@@ -36,7 +36,7 @@ def check_order(order: str, shuffle: bool) -> None:
 
 
 def check_epoch(discarded_epoch: int | None, epoch: int) -> None:
-    """Warn if set_epoch(epoch) has discarded a loaded state. discarded_epoch is that state's epoch, or else None."""
+    """Warn that set_epoch(epoch) has discarded a state saved in discarded_epoch. Do nothing if that is None."""
     if discarded_epoch is not None:
         warn(
             "The Loader will not resume from the saved position: the loaded state was saved in epoch "
@@ -47,7 +47,10 @@ def check_epoch(discarded_epoch: int | None, epoch: int) -> None:
 
 
 def check_state_from_other_rank(state: Mapping[str, Any], rank: int, sampler: OwnSampler | None) -> None:
-    """Warn if only the rank that saved a state can tell whether its custom sampler has moved on to the next epoch."""
+    """Warn if this rank loads a custom sampler's state that another rank saved at the last batch of an epoch.
+
+    Only the rank that saved the state can tell whether its sampler has advanced to the next epoch.
+    """
     if (
         sampler is None or sampler.is_distributed_sampler()
     ):  # its epoch, which every rank can read, determines its order
@@ -63,7 +66,7 @@ def check_state_from_other_rank(state: Mapping[str, Any], rank: int, sampler: Ow
 
 
 def check_skip_count(saved_batches: int, requested_batches: int) -> None:
-    """Warn if a program asks to skip `counted` batches of an endless Stream, but its state is at batch `loaded`."""
+    """Warn if the program asks to skip a different number of batches than an endless Stream's saved state records."""
     if saved_batches != requested_batches:
         warn(
             f"The Loader is ignoring the training loop's request to skip {requested_batches} batches, because its "
@@ -77,7 +80,7 @@ def check_first_batch(
 ) -> bool:
     """Warn about settings that Accelerate or Trainer would apply to a DataLoader, but not to a Loader.
 
-    own is the custom sampler, if any. prepared is true if the Loader was passed to Accelerate's prepare.
+    sampler is the custom sampler, if any. prepared is true if the Loader was passed to Accelerate's prepare.
     Return True if Accelerate or Trainer is using this Loader.
     """
     trainer = trainers.calling_trainer()

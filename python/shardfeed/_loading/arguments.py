@@ -39,7 +39,7 @@ def record_keywords(init: _Function) -> _Function:
 def reading_options(arguments: Mapping[str, object], options: dict[str, Any]) -> dict[str, Any]:
     """Return the file reading options that the user passed explicitly.
 
-    arguments contains the constructor's named parameters, and more contains its **options.
+    arguments contains the constructor's named parameters, and options contains its **options.
     """
     keywords = options.pop("_keywords")  # added by record_keywords
     options.pop("in_order", None)  # this DataLoader argument is ignored, since batches are always in order
@@ -53,7 +53,7 @@ def reading_options(arguments: Mapping[str, object], options: dict[str, Any]) ->
 
 
 def wrap_sampler(sampler: object, batch_sampler: object, batch_size: int | None, drop_last: bool) -> OwnSampler | None:
-    """Wrap the custom sampler or batch sampler. Return None if there is neither."""
+    """Wrap the user's sampler or batch_sampler argument. Return None if neither was passed."""
     if batch_sampler is None:
         return None if sampler is None else OwnSampler(sampler, batch_size or 1, drop_last)
     has_batching_options = batch_size != 1 or drop_last  # 1 is the default batch_size
@@ -99,7 +99,7 @@ def import_library(as_: str) -> None:
 
 
 def start_method(context: object) -> str | None:
-    """Return the start method of the multiprocessing_context argument, which is a context, a method's name or None."""
+    """Return the start method named by the multiprocessing_context argument (a context or a string), or None."""
     method = context.get_start_method() if hasattr(context, "get_start_method") else context
     registered = multiprocessing.context._concrete_contexts  # type: ignore[attr-defined]  # joblib adds "loky"
     if method not in (None, *registered):

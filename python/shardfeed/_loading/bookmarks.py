@@ -29,7 +29,7 @@ _TIMEOUT = 5  # seconds to wait for the reader process
 
 
 class Bookmarks:
-    """A cache of the bookmarks from the last loaded state and from recent batches."""
+    """A cache of a Stream's bookmarks (file positions), from the last loaded state and from recent batches."""
 
     _reached = (0, 0)  # the position of the next batch that the training loop is expected to receive
     _is_unchecked = False  # whether bookmarks were just loaded, and no batch has been delivered since
@@ -48,7 +48,7 @@ class Bookmarks:
         return other
 
     def load(self, bookmarks: str, epoch: int, batch: int) -> None:
-        """Store the bookmarks of a loaded state that resumes at (epoch, batch). If it has none, keep the cache."""
+        """Record that a loaded state resumes at (epoch, batch). Its bookmarks, if not empty, replace the cache."""
         self._reached = epoch, batch
         self._due = 0.0
         self._is_unchecked = bool(bookmarks)
@@ -58,7 +58,7 @@ class Bookmarks:
             self._seen.append((self._reached, bookmarks))
 
     def record_delivery(self, feed: Feed | None, epoch: int, batch: int) -> None:
-        """Record that the batch at (epoch, batch) is delivered to the training loop."""
+        """Record that the training loop has received the given batch of the given epoch."""
         if (epoch, batch) != self._reached:  # the loop has jumped, for example by skipping batches
             self._seek(feed, epoch, batch)
         self._reached = epoch, batch + 1
@@ -68,7 +68,7 @@ class Bookmarks:
             self.fetch(feed, epoch, batch + 1)
 
     def _seek(self, feed: Feed | None, epoch: int, batch: int) -> None:
-        """Move to a position, and replace the cached answers from there on with a fresh one."""
+        """Report a jump to (epoch, batch) to the reader process, and refresh the bookmarks cached from there on."""
         _report_jump(feed, self._reached, (epoch, batch))
         earlier = [(position, text) for position, text in self._seen if position < (epoch, batch)]
         self._seen = deque(earlier, maxlen=_CACHE_SIZE)
@@ -76,7 +76,7 @@ class Bookmarks:
         self.fetch(feed, epoch, batch)
 
     def refresh_if_due(self, feed: Feed, epoch: int, batch: int) -> None:
-        """Refresh the cache, at most once per _INTERVAL."""
+        """Fetch and cache the Stream's bookmarks for (epoch, batch), at most once every _INTERVAL seconds."""
         if monotonic() >= self._due:
             self.fetch(feed, epoch, batch)
             self._due = monotonic() + _INTERVAL
@@ -101,7 +101,7 @@ class Bookmarks:
         return self.cached(epoch, batch)
 
     def cached(self, epoch: int, batch: int) -> str:
-        """Return the newest cached bookmarks at or before the given position."""
+        """Return the nearest cached bookmarks (file positions) at or before (epoch, batch), or else the loaded ones."""
         wanted = self.clamp(epoch, batch)
         # If a position was cached more than once, its latest answer wins.
         usable = {position: text for position, text in self._seen if position <= wanted}
@@ -113,23 +113,23 @@ class Bookmarks:
         return _label_row_counts(usable[nearest], nearest)
 
     def clamp(self, epoch: int, batch: int) -> tuple[int, int]:
-        """Clamp a position to what the training loop has received, so that skipped batches are not counted."""
+        """Limit (epoch, batch) to the position that the training loop has reached, so skipped batches do not count."""
         return min((epoch, batch), self._reached)
 
     def for_new_process(self, epoch: int, batch: int) -> str:
-        """Return the bookmarks to send to a new reader process. Those that this run produced are marked as "own"."""
+        """Return the cached bookmarks (file positions) from which a new reader process can resume at (epoch, batch)."""
         cached = self.cached(epoch, batch)
         is_from_this_run = cached != self._loaded  # apart from the loaded state, only this run adds to the cache
         return add_own_flag(cached) if is_from_this_run else cached
 
 
 def add_own_flag(bookmarks: str) -> str:
-    """Mark bookmarks as belonging to a rank that continues its own run."""
+    """Add the "own" flag to a Stream's bookmarks, so that Go accepts them without the other ranks' bookmarks."""
     return f"{remove_own_flag(bookmarks)} own".lstrip()
 
 
 def remove_own_flag(bookmarks: str) -> str:
-    """Remove the mark that add_own_flag adds."""
+    """Return a Stream's bookmarks without the "own" flag, which is not saved in checkpoints."""
     return " ".join(word for word in bookmarks.split() if word != "own")
 
 
@@ -144,7 +144,7 @@ def _label_row_counts(bookmarks: str, position: tuple[int, int]) -> str:
 
 
 def _report_jump(feed: Feed | None, old_position: tuple[int, int], new_position: tuple[int, int]) -> None:
-    """Tell Go that the training loop has jumped, so that it does not count the skipped batches as delivered."""
+    """Notify the reader process of a jump between (epoch, batch) positions, so it does not count skipped batches."""
     from_epoch, from_batch = old_position
     to_epoch, to_batch = new_position
     last_delivered = {"Epoch": from_epoch, "Index": from_batch - 1}

@@ -3,22 +3,22 @@
 These programs never call load_state_dict. They call set_epoch, and then skip the batches that were already trained on.
 Our hooks in _frameworks also save the Loader's state in each checkpoint. On a resume, there are thus two positions:
 
-- The counted position is the epoch that the program sets, plus the batches that it skips.
+- The requested position is the epoch that the program sets, plus the batches that it skips.
 - The saved position is the epoch and batch in the Loader's saved state.
 
-Normally the Loader resumes at the counted position, because the program may have prefetched batches, or may want to
+Normally the Loader resumes at the requested position, because the program may have prefetched batches, or may want to
 skip more. The saved state then only restores the sampling order.
 
 However, the program derives its position by dividing its step count by len(loader). If that length has changed, the
-counted position is wrong, and the Loader resumes at the saved position instead. The difference is called the shift:
+requested position is wrong, and the Loader resumes at the saved position instead. The difference is called the shift:
 
-    shift = the Loader's position - the counted position, in batches
+    shift = the Loader's position - the requested position, in batches
 
 For example, an epoch has 100 batches, the program skips 50, and the saved position is batch 80, so the shift is 30.
 The program expects 50 more batches in this epoch. It receives the last 20 batches of the Loader's epoch, followed by
 the first 30 of the next. The same shift applies to all later epochs.
 
-What a checkpoint stores is called the record. It has four entries:
+Each checkpoint stores a record with four entries:
 
     "state"          the Loader's state dict
     "batches"        the length of an epoch at that time
@@ -45,7 +45,7 @@ _READ_AHEAD = 2  # a program that prefetches may be this many batches behind the
 
 
 def needs_saved_state(reader: Reader) -> bool:
-    """Report whether the sampling order may depend on the run's history, so that only a saved state can restore it."""
+    """Report whether resuming requires a saved state, because the sampling order may depend on the run's history."""
     request = reader.request
     if request["OwnSampler"]:  # the user's sampler decides the order
         return False
@@ -54,28 +54,28 @@ def needs_saved_state(reader: Reader) -> bool:
 
 
 def _needs_saved_epoch(position: Position, reader: Reader) -> bool:
-    """Report whether the epoch must come from the saved state: the Loader needs it, and set_epoch was not called."""
+    """Report whether to take the epoch from the checkpoint: resuming requires a state, and set_epoch was not called."""
     was_epoch_set = position.was_epoch_set()
     return needs_saved_state(reader) and not was_epoch_set
 
 
 class Count:
-    """Tracks the program's counted position, and translates it to the Loader's position.
+    """Tracks the position that Trainer or Accelerate has requested, and translates it to the Loader's position.
 
     The Loader creates a Count when the program loads a checkpoint. It then updates the fields as calls arrive:
 
-        set_epoch(2)                      epoch = 2      the counted position is in epoch 2
-        skip_first_batches(loader, 50)    skip = 50      the counted position is batch 50 of that epoch
+        set_epoch(2)                      epoch = 2      the requested position is in epoch 2
+        skip_first_batches(loader, 50)    skip = 50      the requested position is batch 50 of that epoch
         loader.skip(5)                    skipped += 5   the user jumps 5 batches further, which adds 5 to the shift
     """
 
     skipped = 0  # the user's extra jump: the total passed to Loader.skip before the first iteration
 
     def __init__(self, epoch: int, saved: dict[str, Any], program_accumulation: int, file: str) -> None:
-        self.epoch = epoch  # the epoch of the counted position
-        self.skip = 0  # the batch of the counted position
-        self.asked = False  # whether the program has set either part of the counted position
-        self.shift = 0  # how many batches the Loader is ahead of the counted position
+        self.epoch = epoch  # the epoch of the requested position
+        self.skip = 0  # the batch of the requested position
+        self.asked = False  # whether the program has set either part of the requested position
+        self.shift = 0  # how many batches the Loader is ahead of the requested position
         self.saved: dict[str, Any] | None = saved  # the checkpoint's record, or None once it has been used
         self._accumulation = program_accumulation  # the gradient accumulation steps set in Trainer or Accelerate
         self._file = file  # the file that saved was read from
@@ -85,7 +85,7 @@ class Count:
         user_has_jumped = self.skipped != 0
         if user_has_jumped:  # Loader.skip is relative to the resumed position
             return True
-        if not self.asked:  # there is no counted position
+        if not self.asked:  # there is no requested position
             return has_streams(reader)  # only a Stream resumes anyway, since it would otherwise repeat its first rows
         # The usual case: a program that resumes asks for a position after the start of the run.
         requested_epoch, requested_batch = self.epoch, self.skip
@@ -94,7 +94,7 @@ class Count:
         return is_past_start or _needs_saved_epoch(position, reader)
 
     def plan_iteration(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
-        """Return the (epoch, batches) pairs for the program's next iteration, and advance the count by one epoch.
+        """Return the (epoch, batch range) pairs for the next iteration, and advance the requested epoch by one.
 
         The first call also loads the saved state into `position`.
         """
@@ -111,11 +111,14 @@ class Count:
         return split_by_epoch(epoch=0, first=batches_since_run_start, remaining=remaining, epoch_length=epoch_length)
 
     def _requested_offset(self, epoch_length: int) -> int:
-        """Return the counted position as a number of batches since the start of the run."""
+        """Return the position at which the framework asked to resume, in batches since the start of the run."""
         return self.epoch * epoch_length + min(self.skip, epoch_length)
 
     def _restore_position(self, checkpoint: dict[str, Any], position: Position, reader: Reader) -> int:
-        """Move the Loader to the counted position if that is valid, or else to the saved one. Return the shift."""
+        """Move the Loader to the position that the framework requested or, if that is unreliable, to the saved one.
+
+        Return the number of batches by which the Loader is then ahead of the requested position.
+        """
         state = checkpoint["state"]
         epoch_length = reader.table["batches"]
         requested = self._requested_offset(epoch_length)
@@ -128,16 +131,16 @@ class Count:
             self._try_load({**state, "epoch": epoch, "batch": batch}, position, reader)
             return int(checkpoint["shift"])
 
-        # The counted position is unreliable, so resume at the saved one.
+        # The requested position is unreliable, so resume at the saved one.
         if not self._try_load(state, position, reader):
-            return 0  # with no saved position either, fall back on the counted one
+            return 0  # with no saved position either, fall back on the requested one
         epoch, batch, _ = position.start(reader)  # the saved position, converted to the current batch size
         return int(epoch * epoch_length + batch - requested)
 
     def _is_request_reliable(self, checkpoint: dict[str, Any], position: Position, reader: Reader) -> bool:
-        """Report whether the counted position can be trusted: its epoch is known, and no sizes have changed."""
+        """Report whether the framework's resume position is reliable: its epoch is known, and batching is unchanged."""
         state = checkpoint["state"]
-        # Without set_epoch, the counted epoch is only a guess. Skipping batches in the saved epoch confirms it.
+        # Without set_epoch, the requested epoch is only a guess. Skipping batches in the saved epoch confirms it.
         skips_within_saved_epoch = state["epoch"] == self.epoch and self.skip > 0
         if _needs_saved_epoch(position, reader) and not skips_within_saved_epoch:
             return False
@@ -151,7 +154,7 @@ class Count:
         return bool(saved_sizes == current_sizes)
 
     def _warn_if_behind(self, state: dict[str, Any], epoch: int, batch: int, epoch_length: int) -> None:
-        """Warn if resuming at (epoch, batch) repeats more batches than prefetching can explain."""
+        """Warn if the resume position (epoch, batch) is further behind the saved state than prefetching can explain."""
         repeated = (state["epoch"] - epoch) * epoch_length + state["batch"] - batch
         if repeated > _READ_AHEAD:
             message = (
@@ -165,9 +168,9 @@ class Count:
                 resumes.warn_unless_loop_skips(message)
 
     def _try_load(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:
-        """Load a state and return True. If it is incompatible, either raise ValueError, or warn and return False."""
+        """Load state and return True. If it is incompatible, warn and return False if that is safe, or else raise."""
         try:
-            # sampler_has_epoch is about custom samplers, which never get here because their Loaders save no record.
+            # Custom samplers never get here, because their Loaders save no record.
             position.load(state, reader, sampler_has_epoch=False)
         except ValueError as error:
             if not _can_ignore_state(state, position, reader):
@@ -186,7 +189,7 @@ def checkpoint_record(
 ) -> dict[str, Any]:
     """Return the record to store in a checkpoint: the Loader's state, plus the values that the next resume compares.
 
-    count tracks the counted position and the shift from an earlier resume, or is None if there is nothing to track.
+    count tracks the requested position and the shift from an earlier resume, or is None if there is nothing to track.
     program_accumulation is the number of gradient accumulation steps set in Trainer or Accelerate.
     """
     if count is not None and count.saved is not None:  # the loaded record has not been used yet, so it is still current
@@ -201,7 +204,7 @@ def checkpoint_record(
 def split_by_epoch(epoch: int, first: int, remaining: int, epoch_length: int) -> list[tuple[int, range]]:
     """Split `remaining` consecutive batches, starting at batch `first` of an epoch, into (epoch, batches) pairs.
 
-    For example, split_by_epoch(0, 80, 50, 100) is [(0, range(80, 100)), (1, range(0, 30))]. first may exceed epoch_length.
+    For example, (0, 80, 50, 100) becomes [(0, range(80, 100)), (1, range(0, 30))]. first may exceed epoch_length.
     """
     start = epoch * epoch_length + first
     pairs = []
@@ -224,7 +227,7 @@ def is_same_run(state: Mapping[str, Any], position: Position, reader: Reader) ->
 
 
 def _can_ignore_state(state: dict[str, Any], position: Position, reader: Reader) -> bool:
-    """Report whether training may continue at the counted position although the saved state is incompatible.
+    """Report whether training may continue at the requested position although the saved state is incompatible.
 
     The answer is normally yes, because a program may deliberately resume on a different dataset. It is no if the run
     depends on something that skipping batches cannot restore.
@@ -246,7 +249,7 @@ def _can_ignore_state(state: dict[str, Any], position: Position, reader: Reader)
 
 
 def incompatible_state_error(error: ValueError, file: str) -> ValueError:
-    """Return the error for an incompatible state. It names the file, since the user did not load it explicitly."""
+    """Wrap an error from loading a state with the file's name, since the user did not load that file explicitly."""
     return ValueError(
         f"Cannot resume from the Loader state in {file}: {str(error).removesuffix('.')}. To resume by skipping batches "
         "instead, delete that file and the corresponding files of the other ranks. Some rows may then be repeated "

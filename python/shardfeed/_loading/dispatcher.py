@@ -17,7 +17,7 @@ from .._workers.pool import Pool
 
 
 class Dispatcher:
-    """Keeps as many steps in flight in a Pool as the current prefetch depth allows.
+    """Submits batch requests (steps) to a worker pool, keeping as many in flight as the prefetch depth allows.
 
     With overlap_epochs, the Dispatcher speculatively submits the first steps of the next epoch while the current epoch
     ends. This does not move the Loader's position. The next iteration plans its steps as usual, and reuses a
@@ -44,7 +44,7 @@ class Dispatcher:
         unsubmitted: deque[Step] = deque()  # steps that were read ahead, but not yet submitted
 
         def fill() -> None:
-            """Submit steps until the prefetch depth is reached."""
+            """Submit batch requests to the worker pool until the prefetch depth is reached."""
             self.pool.grow()  # adjusts the number of workers for num_workers="auto"
             depth = self.pool.pacer.depth()
             steps_wanted = lookahead or depth
@@ -73,14 +73,14 @@ class Dispatcher:
             self.pool.return_loans()  # tells the workers which batch buffers they can reuse
 
     def retry(self, step: Step) -> Any:
-        """Run one step again in the middle of an iteration, and return its result."""
+        """Submit a single batch request to the workers again, and wait for its result."""
         # A separate Dispatcher leaves this one's speculative steps alone.
         dispatcher = Dispatcher(self.pool, self._waiting_for)
         [(_, result)] = dispatcher.results(iter([step]), next_epoch_steps=None, lookahead=0)
         return result
 
     def cancel_speculative(self, keep_epoch: int | None = None) -> None:
-        """Cancel the speculative steps. To keep them if they belong to a certain epoch, pass that epoch as `unless`."""
+        """Cancel the batches that were prefetched for the next epoch, unless that epoch is keep_epoch."""
         if not self._speculative:
             return
         _, first_step = self._speculative[0]
@@ -90,7 +90,7 @@ class Dispatcher:
         self._speculative.clear()
 
     def _submit(self, step: Step) -> int:
-        """Submit a step and return its ticket. Reuse the next speculative step if it is the same."""
+        """Submit a batch request to the pool, unless it was already prefetched, and return the task's ticket (ID)."""
         if self._speculative:
             ticket, speculative_step = self._speculative[0]
             if speculative_step == step:
@@ -100,7 +100,7 @@ class Dispatcher:
         return self.pool.submit(step, step.number)  # the number selects the worker, round-robin
 
     def _prefetch_next_epoch(self, next_epoch_steps: Iterator[Step] | None, max_speculative: int) -> None:
-        """Submit steps of the next epoch until max_speculative of them are in flight."""
+        """Submit the next epoch's first batches to the workers, until max_speculative of them are in flight."""
         # A used batch buffer normally returns to its worker with the next task. At the end of an epoch there may be no
         # next task, so return the buffers now.
         self.pool.return_loans()
@@ -111,7 +111,7 @@ class Dispatcher:
                 self._speculative.append((ticket, step))
 
     def _wait_for_result(self, ticket: int) -> Any:
-        """Wait for a ticket's result. Raise RuntimeError on timeout, or Failure if the user's code has failed."""
+        """Wait for a task and return its result. Raise RuntimeError on timeout, or Failure if user code raised."""
         pool = self.pool
         if not pool.wait([ticket]):
             if awaited := self._waiting_for():

@@ -14,7 +14,9 @@ _NO_CUDA = " CUDA cannot be used in a forked worker. Pass num_workers=0 to run y
 
 
 def to_user_error(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
-    """Return the exception to raise. feed is the connection to the reader process, which knows the workers.
+    """Convert a failure in user code, or a worker's exit, to the exception to raise in the training loop.
+
+    feed is the connection to the reader process, and refers to the workers.
 
     A Failure wraps an exception, and adds the row or batch in which it occurred. A WorkerEnded reports a worker's exit,
     and may arrive either on its own or wrapped in a Failure.

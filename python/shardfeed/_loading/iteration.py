@@ -29,7 +29,7 @@ class Start(NamedTuple):
 
 
 def restore_epoch(step: Step, batch: object, epoch: int) -> Step:
-    """Set the real epoch on a batch and its step.
+    """Set the real epoch number on batch, and return a copy of step with that epoch.
 
     If a program repeats an epoch of its custom sampler, the batches are built under an artificial epoch number, so that
     they get different seeds (see Position.seed_epoch). The training loop must not see that number.

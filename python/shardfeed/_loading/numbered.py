@@ -31,7 +31,7 @@ _Batches = Generator[tuple[Step, Any], None, None]
 
 
 class LoaderParts(NamedTuple):
-    """What one call of Loader.batches uses of its Loader."""
+    """The components of a Loader that Loader.batches needs."""
 
     reader: Reader
     runner: Runner | None  # runs the user's code, if there is any
@@ -45,7 +45,7 @@ class LoaderParts(NamedTuple):
 
 
 def batches(parts: LoaderParts, start: int, count: int | None) -> Loop:
-    """Return `count` batches from number `start` on. If count is None, they are endless."""
+    """Implement Loader.batches: iterate over `count` batches from batch number `start`, or forever if count is None."""
     reader, times = parts.reader, parts.times
     runner = None if parts.runner is None else parts.runner.clone_for_batches()
     _check_data(reader)
@@ -93,7 +93,7 @@ def _check_data(reader: Reader) -> None:
 
 
 def _check_before_batch(parts: LoaderParts, runner: Runner | None) -> None:
-    """Check what can change between two batches."""
+    """Raise ValueError if batches() would ignore a loaded state or skip(), or cannot seed user code in this thread."""
     if parts.position.has_pending_seek() or parts.has_deferred_skip():
         raise Refusal.PENDING_POSITION.error()
     if runner is not None and not owns_generators() and not runner.uses_workers():
@@ -106,7 +106,7 @@ def _chain_epochs(
     start: int,
     count: int | None,
 ) -> Generator[_Item, None, None]:
-    """Chain the epochs of Go's sampler, which have `length` batches. read_epoch is Reader.batches or Reader.steps."""
+    """Yield `count` items from number `start` on, across epochs. read_epoch is Reader.batches or Reader.steps."""
     first_epoch, skip = divmod(start, epoch_length)
     for epoch in itertools.count(first_epoch):
         needs_next_epoch = count is None or count > epoch_length - skip
@@ -122,7 +122,7 @@ def _chain_epochs(
 def _custom_sampler_steps(
     parts: LoaderParts, wrapper: OwnSampler, epochs: Epochs, start: int, count: int | None, lengths: LengthCheck
 ) -> Iterator[Step]:
-    """Return `count` steps of a custom sampler from number `start` on."""
+    """Return a custom sampler's row indices for `count` batches, starting at batch number `start`."""
     reader = parts.reader
     place = reader.place.rank, reader.place.world_size
     sharding = ShardingCheck(epochs, reader.source.dataset, reader.table["rows"], place, parts.times)
@@ -146,7 +146,7 @@ def _custom_sampler_steps(
 def _move_and_collate(
     parts: LoaderParts, raw_batches: _Batches, changes: ChangeCheck, next_is_ready: Callable[[], bool]
 ) -> Generator[Any, None, None]:
-    """Yield each batch on its device, after the Loader's collate_fn."""
+    """Move each batch to its device, apply the Loader's collate_fn, and yield the result."""
     reader, times = parts.reader, parts.times
     parts.position.save_check.note_numbered_batches()
     resumes.note_numbered_batches(times)
@@ -162,7 +162,7 @@ def _move_and_collate(
 
 
 def _collate_with_seeds(collate: Callable[[Any], Any], batch: Any, step: Step, reader: Reader) -> Any:
-    """Call a collate_fn for files, which runs in this process, with the global generators seeded for its batch."""
+    """Call collate on batch in this process, with the global random number generators seeded for that batch."""
     with reader.thread_warning.watching(), keeping_seeds():
         seeder("collate_fn", reader.request["Seed"], step.epoch, reader.place.rank)(step.number)
         return collate(batch)

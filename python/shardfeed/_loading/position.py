@@ -14,12 +14,12 @@ when the loop requests one more batch.
 
 Other terms used in this file:
 
-- Several iterations may run at once, each with a IterationProgress. The position follows the "owner", which is the one
-  that most recently started or delivered a batch.
+- Several iterations may run at once, each with an IterationProgress. The position tracks the "owner", which is the
+  iteration that most recently started or delivered a batch.
 - `settings` are the entries of a state that identify the run, such as "seed" and "order".
 - A Stream's state also has "bookmarks", its positions in the files. They are marked "own" if this rank merely continues
   its own run, so that Go does not ask for those of the other ranks.
-- With a custom sampler ("own" sampler in names), "order" is a SamplerInfo. It has the sampler's epoch, whether the
+- With a custom sampler ("own" sampler in names), "order" is a SamplerInfo. It stores the sampler's epoch, whether the
   epoch's last batch was delivered (`last`), and a digest (hash) of the indices so far, which a resume verifies.
 
 Most methods receive the Reader, which manages the Go process that samples the rows. reader.table describes the data,
@@ -62,12 +62,12 @@ _UNTRACKED_BATCHES = (
 
 @dataclass
 class IterationProgress:
-    """The progress of one iteration, kept so that the position can return to it after following another one."""
+    """The progress of one iterator over a Loader, kept so that tracking can switch between interleaved iterators."""
 
     iteration: ActiveIteration
     settings: State  # the result of run_settings when the iteration began
     loads: int  # how many states had been loaded when the iteration began
-    outer: IterationProgress | None  # the claim of the enclosing loop, if this iteration is nested in another
+    outer: IterationProgress | None  # the progress of the enclosing loop, if this iteration is nested in another
     step: Step | None = None  # the last step delivered
     batches_delivered: int = 0
     is_running: bool = True
@@ -84,10 +84,8 @@ class Position:
     has_skipped = False  # whether skip was called
 
     # The running iterations.
-    _progress: IterationProgress | None = None  # the owner's claim
-    skipper: IterationProgress | None = (
-        None  # the claim of the iteration that skip interrupted, which continues afterwards
-    )
+    _progress: IterationProgress | None = None  # the owner's progress
+    skipper: IterationProgress | None = None  # the iteration that skip interrupted, which continues afterwards
     _chosen_epoch: int | None = None  # the epoch that the program has set for the next iteration
     _is_newly_loaded = False  # whether no iteration has begun since load_state_dict
     _loads = 0  # the number of loads so far, used to detect iterators that predate a load
@@ -117,7 +115,7 @@ class Position:
     # Choosing where the next iteration starts.
 
     def set_epoch(self, epoch: int) -> None:
-        """Set the epoch of the next iteration. A loaded position within that epoch is kept."""
+        """Set the epoch of the next iteration. A loaded state still applies if it was saved in that epoch."""
         self._seek_epoch(epoch)
         self._chosen_epoch = epoch
         self._named = True  # the program has chosen an epoch explicitly
@@ -126,21 +124,21 @@ class Position:
             self._told = epoch  # count repeats from here; in mid-epoch, that would change a resumed epoch's seeds
 
     def _seek_epoch(self, epoch: int) -> None:
-        """Move to the start of an epoch, or to the loaded position if it is in that epoch."""
+        """Move to the start of epoch or, if the loaded state was saved in that epoch, to the saved batch."""
         self.epoch = epoch
         self.step = None
         self._state = self._next_start_state()
 
     def _next_start_state(self) -> State:
-        """Return the loaded state if it applies to the next iteration, or else the start of that iteration's epoch."""
+        """Return the state at which the next iteration starts: the loaded state if its epoch matches, or batch 0."""
         return self._loaded if self._loaded.get("epoch") == self.epoch else {"epoch": self.epoch, "batch": 0}
 
     def was_epoch_set(self) -> bool:
-        """Report whether the program has set an epoch since it last loaded a state."""
+        """Report whether set_epoch has been called since the last load_state_dict."""
         return self._named
 
     def sync_sampler_epoch(self, new_epoch: int | None) -> None:
-        """Start the next iteration in the custom sampler's current epoch, new_epoch, if the program has changed it."""
+        """Start the next iteration in new_epoch if the program has set that epoch directly on its custom sampler."""
         previous_epoch = self.sampler_epoch  # what the sampler last reported, or its epoch in the loaded state
         if new_epoch is None or previous_epoch is None:
             return
@@ -161,7 +159,7 @@ class Position:
         self._seek_epoch(new_epoch)
 
     def start(self, reader: Reader) -> ResumePoint:
-        """Return where the next iteration starts."""
+        """Return the epoch and batch at which the next iteration over the Loader starts."""
         if not self._loaded:
             return self._endless_stream_start(reader) if is_endless(reader) else ResumePoint(self.epoch, 0)
         state = {**self._loaded, **self._next_start_state()}
@@ -180,7 +178,7 @@ class Position:
         return start_of_epoch
 
     def _endless_stream_start(self, reader: Reader) -> ResumePoint:
-        """Implement start for an endless Stream, which continues after the last delivered batch."""
+        """Return where the next iteration over an endless Stream starts: just after the last delivered batch."""
         state = self.state(reader)
         if not state["batch"] or state["global_batch"] == reader.global_batch():
             return ResumePoint(0, state["batch"])
@@ -193,7 +191,7 @@ class Position:
                 f"Cause: {error}"
             ) from None
 
-    # Following an iteration.
+    # Tracking an iteration.
 
     def begin_iteration(
         self,
@@ -204,7 +202,7 @@ class Position:
         digest: str | None,
         sampler_epoch: int | None,
     ) -> IterationProgress:
-        """Make a new iteration the owner, consume the loaded state, and return the iteration's claim."""
+        """Start tracking a new iteration, consume any loaded state, and return the iteration's progress record."""
         if self._is_newly_loaded and not is_endless(reader):
             self.save_check.warn_if_cycled()
             self._is_newly_loaded = False
@@ -230,11 +228,11 @@ class Position:
         return progress
 
     def _active_progress(self) -> IterationProgress | None:
-        """Return the owner's claim if its iteration is still running."""
+        """Return the progress of the iteration that state_dict describes, or None if it is no longer running."""
         return self._progress if self._progress is not None and self._progress.is_running else None
 
     def record_delivery(self, progress: IterationProgress, step: Step) -> None:
-        """Record that an iteration delivers a step, and make that iteration the owner."""
+        """Record that an iterator has delivered a batch, so that state_dict describes that iterator's position."""
         if self._progress is not progress:
             if progress.loads != self._loads:  # another thread loaded a state while this one waited for the batch
                 raise RuntimeError(OLD_ITERATOR)
@@ -247,14 +245,14 @@ class Position:
             self.save_check.note_next(progress, has_batch=True, may_be_peek=may_be_peek, epoch=progress.chosen_epoch)
 
     def _switch_to(self, progress: IterationProgress) -> None:
-        """Make the claim's iteration the owner again."""
+        """Make state_dict describe the given iteration again, after another iterator over the Loader was used."""
         self._progress = progress
         self.owner = progress.iteration
         self.step = progress.step
         self._settings = progress.settings
 
     def advance(self, step: Step | None) -> None:
-        """Record that next() has delivered a step or, if step is None, has ended the iteration."""
+        """Update the position after a next() call. step describes the delivered batch, or is None at the end."""
         self._history.append(self._snapshot())
         self.step = step
         self.unfollowed = 0
@@ -262,7 +260,7 @@ class Position:
             self._seek_epoch(self.epoch)
 
     def check_not_stale(self, progress: IterationProgress, reader: Reader) -> None:
-        """Raise RuntimeError if an iteration continues after a state with a different position was loaded."""
+        """Raise RuntimeError if load_state_dict has moved the position since the given iteration began."""
         step = progress.step
         if progress.loads == self._loads:  # nothing was loaded since the iteration began
             return
@@ -284,7 +282,7 @@ class Position:
 
     @contextmanager
     def track_iteration(self, progress: IterationProgress | None, reader: Reader) -> Iterator[None]:
-        """Release an iteration's claim when the context exits. claim is None for Loader.epoch."""
+        """Mark an iteration as finished when the context exits. progress is None for untracked Loader.epoch loops."""
         try:
             yield
         finally:
@@ -294,7 +292,7 @@ class Position:
                 self._end_iteration(progress, reader)
 
     def _end_iteration(self, progress: IterationProgress, reader: Reader) -> None:
-        """Release a claim. After a peek, next(iter(loader)) inside a loop, return the position to the outer loop."""
+        """Mark an iteration as finished. If it was only a peek inside another loop, resume tracking that loop."""
         outer, progress.outer = progress.outer, None
         progress.is_running = False
         if outer is None or not outer.is_running:
@@ -330,7 +328,7 @@ class Position:
     # Saving the position.
 
     def save(self, reader: Reader, back: int, end_epoch: bool) -> State:
-        """Return the state for Loader.state_dict, and have it checked against what training does next."""
+        """Implement Loader.state_dict. Warn later if training does not continue from the saved position."""
         if not is_endless(reader):
             self._record_save(back, end_epoch)
         elif end_epoch:
@@ -341,7 +339,7 @@ class Position:
         return self.state(reader, back, end_epoch)
 
     def _record_save(self, back: int, end_epoch: bool) -> None:
-        """Tell the SaveCheck what the state assumes about the current iteration."""
+        """Record whether a state being saved assumes that the current iteration continues, to verify that later."""
         step, *_ = self._snapshot_before(back)
         progress, check = self._progress, self.save_check
         if step is None or progress is None:
@@ -354,7 +352,7 @@ class Position:
             check.note_save(progress, Expect.NOTHING)
 
     def _record_save_at_zip_end(self, progress: IterationProgress, epoch: int) -> None:
-        """Handle a state from the last batch of b in zip(a, b), which resumes with an empty iteration.
+        """Check a state saved at the last batch of loader b in zip(a, b), which would resume with an empty iteration.
 
         zip stops when `a` ends, and never asks `b` again. The empty iteration would therefore come in the next epoch,
         and end it at once, unless set_epoch moves past it.
@@ -367,11 +365,11 @@ class Position:
 
     @cached_property
     def save_check(self) -> SaveCheck:
-        """The check of saved states. It is created on first use, so that pickles do not contain it."""
+        """The checker that warns about states that would resume incorrectly. Created lazily, to stay out of pickles."""
         return SaveCheck()
 
     def state(self, reader: Reader, back: int = 0, end_epoch: bool = False) -> State:
-        """Return the state dict, as it was `back` calls to next() ago. end_epoch skips the rest of a begun epoch."""
+        """Return the state dict as of `back` next() calls ago. With end_epoch, skip the rest of a partly read epoch."""
         step, start, settings, sampler_epoch, last_set_epoch = self._snapshot_before(back)
         epoch, batch = _epoch_and_batch(step, start)
         if end_epoch and batch > 0:
@@ -391,7 +389,7 @@ class Position:
         return with_bookmarks({"epoch": 0, "batch": 0, **settings, **start}, reader)
 
     def _snapshot_before(self, back: int) -> _Snapshot:
-        """Return the snapshot from `back` calls to next() ago, or the current one if there were no such calls."""
+        """Return the position as of `back` next() calls ago, or the current position if the history is empty."""
         if not back or not self._history:
             return self._snapshot()
         if back > len(self._history):
@@ -408,7 +406,7 @@ class Position:
 
     @cached_property
     def _history(self) -> deque[_Snapshot]:
-        """The snapshots taken before each of the most recent next() calls."""
+        """The position before each recent next() call, which lets state_dict(back=n) rewind."""
         return deque(maxlen=_HISTORY)
 
     def epoch_and_batch(self) -> tuple[int, int]:
@@ -426,7 +424,7 @@ class Position:
             warn(_UNTRACKED_BATCHES, ResumeWarning)
 
     def copy(self, reader: Reader) -> Position:
-        """Return the position for a copy or pickle of the Loader. The current state becomes the copy's loaded state."""
+        """Return a Position for a copied or pickled Loader, which resumes from the current state."""
         other = Position(self.sampler_epoch)
         is_unused = self.owner is None and not self._loaded
         if has_streams(reader) and is_unused:  # let the copy divide the Stream to suit its own world size
@@ -448,7 +446,7 @@ class Position:
     # Loading a state.
 
     def load(self, state: Mapping[str, Any], reader: Reader, sampler_has_epoch: bool) -> None:
-        """Validate a state dict, and start the next iteration there. sampler_has_epoch is true if the sampler has set_epoch."""
+        """Validate a state dict, and resume from it. sampler_has_epoch is true if a custom sampler has set_epoch."""
         loaded = self._set_loaded_state(state, reader)
         current = run_settings(reader)
         has_custom_sampler = current["order"] == OWN_SAMPLER  # such a run has no "global_batch" setting
@@ -464,7 +462,7 @@ class Position:
         self._told = None if self.sampler_epoch is None else loaded["epoch"] - sampler_info(loaded).repeat
 
     def _set_loaded_state(self, state: Mapping[str, Any], reader: Reader) -> State:
-        """Validate a state, store it as the loaded state, and detach any running iteration."""
+        """Validate and store the state to resume from, stop tracking any running iteration, and return that state."""
         loaded = dict(state)
         for name in "epoch", "batch":
             loaded[name] = integer(f"state[{name!r}]", state[name], 0)
@@ -488,7 +486,7 @@ class Position:
         return loaded
 
     def is_loaded(self) -> bool:
-        """Report whether the next iteration starts from a loaded state. A pickle counts only if made in mid-epoch."""
+        """Report whether the next iteration resumes from a loaded state, or from a Loader pickled in mid-epoch."""
         if not self._loaded:
             return False
         if self._copied:
@@ -521,7 +519,7 @@ class Position:
     # Skipping batches, which works by loading a later state.
 
     def skip(self, batches: int, reader: Reader) -> None:
-        """Advance by a number of batches. If that exactly finishes an epoch, the position stays at that epoch's end."""
+        """Skip the next `batches` batches. Skipping exactly to the end of an epoch does not start the next epoch."""
         state = self.state(reader)
         length = reader.table["batches"]
         if not length:
@@ -541,7 +539,7 @@ class Position:
         self.skipper = interrupted
 
     def skip_custom_sampler(self, batches: int, reader: Reader, epoch_length: int | None) -> None:
-        """Skip batches of a custom sampler that has `length` batches per epoch. This works only between iterations."""
+        """Implement Loader.skip for a custom sampler. Raise RuntimeError if an iteration is in progress."""
         if self.step is not None:
             raise RuntimeError(
                 "skip() cannot be called during iteration when a custom sampler is used. Call next() on the iterator "
@@ -556,7 +554,7 @@ class Position:
         self.move_to(epoch, batch + batches, reader)
 
     def skip_to(self, batch: int, reader: Reader, epoch_length: int | None) -> None:
-        """Start the next iteration at a batch, unless the loaded position is later. length is the batches per epoch."""
+        """Start the next iteration at batch number `batch`, unless a loaded state is already past that batch."""
         epoch, start_batch, _ = self.start(reader)
         epoch_was_set = self._named or self.sampler_epoch  # a sampler's epoch of 0 may be just its default
         is_epoch_finished = start_batch == epoch_length
@@ -569,7 +567,7 @@ class Position:
             self.move_to(epoch, batch, reader)
 
     def move_to(self, epoch: int, batch: int, reader: Reader) -> None:
-        """Start the next iteration at a batch of an epoch."""
+        """Make the next iteration start at the given epoch and batch number."""
         state: State = {"epoch": epoch, "batch": batch}
         if has_streams(reader):  # keep the bookmarks, which also have the counts of delivered rows
             state[BOOKMARKS] = add_own_flag(self.state(reader)[BOOKMARKS])
@@ -577,12 +575,12 @@ class Position:
 
 
 def _epoch_and_batch(last_step: Step | None, start_state: State) -> tuple[int, int]:
-    """Return the position after the last delivered step or, if there is none, at the start of the iteration."""
+    """Return the (epoch, batch) position just after last_step, or the one in start_state if last_step is None."""
     return (
         (start_state["epoch"], start_state["batch"]) if last_step is None else (last_step.epoch, last_step.number + 1)
     )
 
 
 def _count_repeats(epoch: int, last_set_epoch: int | None) -> int:
-    """Return the number of earlier iterations since the program last set a custom sampler's epoch."""
+    """Return how many epochs have passed since the program last called set_epoch for its custom sampler."""
     return 0 if last_set_epoch is None else max(0, epoch - last_set_epoch)

@@ -54,12 +54,12 @@ class Reader:
     """Owns the reader process of a Loader. A copy of a Reader starts its own process."""
 
     table: dict[str, Any]  # the process's description of the data: see Go's feed.Table
-    # The cursor that _start_process sends to each new process, to restore the run's history. None if there is no history.
+    # The cursor that is sent to each new process, to restore the run's history. None if there is no history.
     adopted: dict[str, Any] | None = None
     _bookmarks: Bookmarks | None = None  # None unless the data has Streams
     _is_new = True  # true until the current process begins an iteration over Streams
-    # Without workers, an LocalJobRunner runs the Stream transforms in this process, one per reader process. This list keeps
-    # them alive, since feed.in_loop is only a weak reference.
+    # Without workers, a LocalJobRunner runs the Stream transforms in this process, one per reader process. This list
+    # keeps them alive, since feed.in_loop is only a weak reference.
     _in_loop: Sequence[LocalJobRunner] = ()
 
     def __init__(self, source: Source, request: dict[str, Any], ranks: Ranks, tensors: bool, timeout: float) -> None:
@@ -96,7 +96,7 @@ class Reader:
 
     @property
     def timeout(self) -> float:
-        """The Loader's timeout in seconds, or 0."""
+        """The Loader's timeout in seconds, or 0 if none was set."""
         return self._timeout
 
     def global_batch(self) -> int:
@@ -110,7 +110,7 @@ class Reader:
     # Starting and replacing the process.
 
     def sync_process(self) -> None:
-        """Look up the rank, and start a process if there is none, or if the rank or dataset length has changed."""
+        """Start the reader process if there is none, or replace it if the rank, world size or dataset size changed."""
         if self.lifetime.closed:
             return
         before, self.place = self.place, self.ranks.find()
@@ -133,7 +133,7 @@ class Reader:
         return self.ensure_running().calls()
 
     def ensure_running(self) -> Feed:
-        """Return the reader process, restarting it if it has exited."""
+        """Return the connection to the reader process, first starting the process if it is not running."""
         self.lifetime.check()
         # A Feed that was inherited through a fork belongs to the parent process, so only the parent restarts it.
         if self.feed is not None and not self.feed.forked and not self.feed.alive():
@@ -142,7 +142,7 @@ class Reader:
         return self.feed or self._start_process()
 
     def ensure_ready(self) -> Feed:
-        """Like running(), but for an iteration, which cannot use a process that was inherited through a fork.
+        """Like ensure_running, but for an iteration, which cannot use a process that was inherited through a fork.
 
         A forked child starts its own process if the parent never iterated, and otherwise raises RuntimeError.
         """
@@ -155,7 +155,7 @@ class Reader:
         return self.ensure_running()
 
     def _start_process(self) -> Feed:
-        """Start a process for the current rank, and restore the run's history in it."""
+        """Start a reader process for the current rank, and restore the sampling order of a resumed run in it."""
         self.request = {
             **self.request,
             "Rank": self.place.rank,
@@ -188,7 +188,7 @@ class Reader:
         return feed
 
     def _create_layout(self) -> None:
-        """Create the Layout, which turns the process's shared memory into batches."""
+        """Create the Layout that converts the reader process's shared memory buffers into batches."""
         files = self.source.files
         convert: Callable[[NDArray[Any]], object] = _identity
         if self.tensors:
@@ -255,7 +255,7 @@ class Reader:
                 feed.end(queue)
 
     def _take_prefetched_queue(self, feed: Feed, epoch: int, first_batch: int) -> BatchQueue | None:
-        """Return the queue that the previous iteration left open, if it starts at (epoch, skip). If not, close it."""
+        """Return the queue of prefetched batches if it starts at the given batch. If not, close it and return None."""
         if self._ahead is None:
             return None
         queue, prefetched_epoch = self._ahead
@@ -277,7 +277,7 @@ class Reader:
         return self.feed is not None and self.feed.has_batch()
 
     def read_batches(self, steps: Iterator[Step]) -> Generator[tuple[Step, Batch], None, None]:
-        """Send a custom sampler's steps, which may span epochs, to the reader process, and yield their batches."""
+        """Read and yield the batches whose rows a custom sampler has chosen. The steps may span several epochs."""
         feed = self.ensure_ready()
         steps = validate_steps(self, steps)
         queues: dict[int, BatchQueue] = {}  # by epoch
@@ -308,7 +308,7 @@ class Reader:
                 feed.end(queue)
 
     def steps(self, epoch: int, skip: int, prefetch_next: bool) -> Generator[Step, None, None]:
-        """Yield the steps of Go's sampler, with the position that seeds each sample (see steps.py)."""
+        """Yield each batch's row indices and seeding positions from the built-in sampler, starting at batch `skip`."""
         place = self.place
         with closing(self.batches(epoch, skip, prefetch_next)) as batches:
             for step, batch in batches:
@@ -324,7 +324,7 @@ class Reader:
     # Resuming from a saved state.
 
     def resume(self, cursor: dict[str, Any]) -> tuple[int, int]:
-        """Load a cursor into the reader process, and return the epoch and batch at which it resumes."""
+        """Load a saved state (cursor) into the reader process, and return the epoch and batch at which it resumes."""
         resumed = self.calls().call({"Resume": cursor})
         epoch, skip, order = resumed["Epoch"], resumed["Skip"], resumed["Order"]
         if order != self.table["order"]:
@@ -353,14 +353,14 @@ class Reader:
         return {**cursor, "order": resumed["Order"], "global": self.global_batch(), "epoch": epoch, "step": step}
 
     def parse_order(self, text: object) -> Order:
-        """Ask Go to parse the "order" string of a saved state."""
+        """Have the reader process parse a saved state's "order" entry, which describes the sampling order."""
         fields = self.calls().call({"ParseOrder": str(text)})
         return Order(**{name.lower(): value for name, value in fields.items()})
 
     # Reading Streams.
 
     def begin_stream_iteration(self, epoch: int, first_batch: int, workers: Workers) -> None:
-        """Prepare an iteration over Streams: seek, start the transform workers, and get the transformed columns."""
+        """Seek a Stream to the given batch. If it has transforms, start them, and wait for their output columns."""
         feed = self.ensure_ready()
         is_new_process = self._is_new
         if self._bookmarks is not None and is_new_process:
@@ -381,7 +381,7 @@ class Reader:
         raise errors.pop()
 
     def _restore_bookmarks(self, feed: Feed, bookmarks: Bookmarks, epoch: int, first_batch: int) -> None:
-        """Send the cached bookmarks to a new process, so that it does not have to reread earlier rows."""
+        """Send a Stream's cached file positions to a new reader process, so that it need not reread earlier rows."""
         cached = bookmarks.for_new_process(epoch, first_batch)
         if not cached:
             return
@@ -425,7 +425,7 @@ class Reader:
     def _take_stream_batch(
         self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue
     ) -> tuple[object, tuple[int, ...], bool]:
-        """Wrap feed.take for Streams: also refresh the cached bookmarks, and explain errors from the transform."""
+        """Return a Stream's next raw batch. Also refresh the cached bookmarks, and translate the transform's errors."""
         bookmarks.refresh_if_due(feed, epoch, next(numbers))
         try:
             return feed.take(queue)
@@ -435,12 +435,12 @@ class Reader:
         raise errors.pop()
 
     def record_delivery(self, step: Step) -> None:
-        """Record that a step is delivered to the training loop, so that a Stream's row counts include it."""
+        """Record that the training loop has received a batch, so that a Stream counts its rows as consumed."""
         if self._bookmarks is not None:
             self._bookmarks.record_delivery(self.feed, step.epoch, step.number)
 
     def bookmarks(self, epoch: int, batch: int) -> str:
-        """Return the bookmarks for resuming at (epoch, batch). This works even if the process has died."""
+        """Return a Stream's file positions for resuming at (epoch, batch), even if the reader process has died."""
         if self._bookmarks is None:  # the data is not a Stream
             return ""
         # A new process does not know the row counts of its predecessor, so prefer the cached bookmarks.
@@ -450,12 +450,12 @@ class Reader:
 
 
 def has_streams(reader: Reader) -> bool:
-    """Report whether the data is a Stream."""
+    """Report whether the Loader reads a Stream or a mixture of Streams."""
     return bool(reader.table.get("streams"))  # the tables in older pickles lack the key
 
 
 def is_endless(reader: Reader) -> bool:
-    """Report whether the data is a Stream without a length. It has only epoch 0."""
+    """Report whether the Loader reads a Stream without a length, which has a single infinite epoch."""
     return bool(reader.table.get("endless"))
 
 

@@ -4,7 +4,7 @@ Normally the Go reader process decides, because it knows the sampling order. The
 number, for example if the batch size has changed. With a custom sampler, whose order Go does not know, this module
 compares the settings itself. The sampler must then reproduce a digest of the indices that it yielded (see sampler.py).
 
-In the state of a custom sampler, "order" is a string called the note, such as "sampler epoch=2 rank=1 batch=7
+In the state of a custom sampler, "order" is an encoded SamplerInfo, such as "sampler epoch=2 rank=1 batch=7
 indices=09af". Here, "09af" is the digest of the indices that rank 1 yielded in its first 7 batches.
 
 `reader` manages the Go process. reader.table describes the data, and its entry "batches" is the length of an epoch.
@@ -29,7 +29,7 @@ class ResumePoint(NamedTuple):
 
 
 def resume_point(state: State, reader: Reader, world_size_may_change: bool = False) -> ResumePoint:
-    """Return where a state resumes. Raise ValueError if the state is incompatible.
+    """Return the epoch and batch at which a state dict resumes. Raise ValueError if the state is incompatible.
 
     world_size_may_change is true if the process group may not be initialized yet, so the world size is not final.
     """
@@ -65,9 +65,9 @@ def _resume_in_go(saved: State, reader: Reader) -> tuple[int, int]:
 
 
 def _resume_custom_sampler(saved: State, current: State, world_size_may_change: bool) -> ResumePoint:
-    """Implement resume_point for a custom sampler, whose order Go does not know."""
+    """Return where a custom sampler resumes. Raise ValueError if the saved and current settings are incompatible."""
     info = parse_note(saved["order"])
-    if info is not None:  # saved with a custom sampler too, so the orders count as equal whatever the note says
+    if info is not None:  # saved with a custom sampler too, so the orders count as equal whatever their fields
         saved = {**saved, "order": OWN_SAMPLER}
     for name in "order", "seed":
         if saved[name] != current[name]:
@@ -75,7 +75,7 @@ def _resume_custom_sampler(saved: State, current: State, world_size_may_change: 
                 f"The state was saved with {name}={saved[name]!r}, but this Loader has {name}={current[name]!r}. "
                 "To resume, create the Loader with the same seed and sampler as in the saved run."
             )
-    # Older releases saved a note without fields. Their world_size counted all processes in the device mesh, not only
+    # Older releases saved "order" without fields. Their world_size counted all processes in the device mesh, not only
     # the data-parallel ranks, so it may differ from ours although nothing has changed.
     counts_whole_mesh = info == SamplerInfo() and saved["world_size"] == global_world_size()
     world_size_changed = saved["world_size"] != current["world_size"] and not counts_whole_mesh
@@ -94,9 +94,9 @@ def _digest_to_verify(saved: State, info: SamplerInfo | None, rank: int) -> str 
 
     Most checkpoints contain the state of only one rank. That rank then verifies its sampler for the whole group.
     """
-    # The digest may be stored twice: under "indices", and in the note, which also names the rank that it belongs to.
-    # In a process group, a checkpoint may mix the keys of different ranks, so the note is more reliable.
-    if info is not None and info.batch == saved["batch"]:  # the note's digest is for the saved position
+    # The digest may be stored twice: under "indices", and in "order", which also names the rank that it belongs to.
+    # In a process group, a checkpoint may mix the keys of different ranks, so "order" is more reliable.
+    if info is not None and info.batch == saved["batch"]:  # the digest in "order" is for the saved position
         prefers_info = in_process_group() or "indices" not in saved
         if prefers_info:
             return info.indices if info.rank == rank else None

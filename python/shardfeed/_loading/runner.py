@@ -1,6 +1,6 @@
 """Run the user's code (a Dataset, transform or collator) to build batches, in workers or in this process.
 
-A step lists the rows of one batch, and a BatchBuilder turns it into a Result. With workers, a Dispatcher distributes the
+A step lists the rows of one batch, and a BatchBuilder turns it into a Result. With workers, a Dispatcher submits the
 steps, and a Pacer chooses the number of workers and the prefetch depth. A Feed is the connection to the reader process,
 the Go process that reads the files. "Native" image transforms run in Go instead of Python.
 """
@@ -96,11 +96,11 @@ class Runner:
 
     @property
     def skipped(self) -> int:
-        """The number of bad rows so far."""
+        """The number of rows skipped so far because they failed to load."""
         return len(self._skipped)
 
     def clone_for_batches(self) -> Runner:
-        """Return a Runner for one call of Loader.batches. It has its own workers, but shares the count of bad rows."""
+        """Return a Runner for one Loader.batches call, with separate workers but a shared count of skipped rows."""
         runner = Runner(self._workers, self._ahead, self._timeout, self._method, self._init, persistent=False)
         runner.grows = self.grows
         runner._reseeds_each_batch = True
@@ -108,7 +108,7 @@ class Runner:
         return runner
 
     def uses_workers(self) -> bool:
-        """Report whether the user's code is to run in worker processes."""
+        """Report whether user code is configured to run in worker processes."""
         return self._worker_options().are_enabled()
 
     def note_start(self, epoch: int, skip: int, is_loaded: bool) -> None:
@@ -125,7 +125,7 @@ class Runner:
     def batches(
         self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times
     ) -> Generator[tuple[Step, Any], None, None]:
-        """Yield the batch of each step."""
+        """Run the user's code on the rows that each step lists, and yield (step, batch) pairs."""
         feed = reader.ensure_ready()
         spec = self._batch_spec(reader, epoch, times)
         steps = resolve_steps(reader, steps)  # validates and completes a custom sampler's steps
@@ -189,7 +189,7 @@ class Runner:
     def _run_in_workers(
         self, spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer
     ) -> Results:
-        """Run the steps in workers, starting them if necessary. Fall back to this process if they cannot start."""
+        """Build the batches in workers, starting them if necessary. Fall back to this process if they cannot start."""
         dispatcher = self._reusable_dispatcher(feed, spec.source)
         reuses_workers = dispatcher is not None and bool(dispatcher.pool.workers)
         if reuses_workers:
@@ -230,19 +230,19 @@ class Runner:
         return dispatcher.results(steps, next_epoch_steps, lookahead)
 
     def _reusable_dispatcher(self, feed: Feed, source: Source) -> Dispatcher | None:
-        """Return the Dispatcher of the persistent workers, if they were started for this Feed and Source."""
+        """Return the persistent workers' Dispatcher if they use this reader process and data source, or else None."""
         if self._running is None:
             return None
         dispatcher, old_feed, old_source = self._running
         return dispatcher if (old_feed, old_source) == (feed, source) else None
 
     def _warn_if_epoch_is_stale(self) -> None:
-        """Warn if the program has changed an epoch attribute since the persistent workers copied it."""
+        """Warn if an epoch attribute in user code has changed, since persistent workers still have the old value."""
         if self._epochs is not None and (changed := self._epochs.changed_class()):
             self._warn_once(epochs.WARNING, changed)
 
     def _start_workers(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dispatcher | None:
-        """Set the number of workers in the pacer and their reseeding in the spec, and then try to start them."""
+        """Configure the worker count and seeding, and start the workers. Return None to fall back to this process."""
         self._running = None  # forget any earlier persistent workers
         pacer.begin(self._pacer_settings(reader))
         if pacer.settings.auto and not spec.own_sampler:
@@ -253,13 +253,13 @@ class Runner:
         return self._new_dispatcher(spec, feed, reader, pacer)
 
     def _register_workers(self, dispatcher: Dispatcher, feed: Feed, source: Source, reader: Reader) -> None:
-        """Let Loader.close stop the new workers. If they are persistent, remember them for later iterations."""
+        """Register new workers for shutdown by Loader.close and, if they are persistent, for reuse in later epochs."""
         reader.lifetime.own(dispatcher.pool, Pool.abort, Pool.wake)
         self._running = (dispatcher, feed, source) if self._persistent else None
         self._epochs = epochs.EpochWatch.of_objects_with_epochs(source) if self._persistent else None
 
     def _pacer_settings(self, reader: Reader) -> Settings:
-        """Return the Pacer's settings: the initial workers and prefetch depth, and whether each may grow."""
+        """Return the autotuning settings: the initial worker count and prefetch depth, and whether each may grow."""
         request, table = reader.request, reader.table
         workers = 1 if self.has_one_worker else table["workers"]
         # Streams buffer rows for a fixed depth, and write limits its own memory.
@@ -299,7 +299,7 @@ class Runner:
         return pool is not None and pool.has_result()
 
     def discard_prefetched(self, keep_epoch: int | None = None) -> None:
-        """Discard the batches that overlap_epochs prefetched, except if they belong to the epoch `unless`."""
+        """Discard the batches that were prefetched for the next epoch, unless that epoch is keep_epoch."""
         if self._running is not None:
             dispatcher, _, _ = self._running
             dispatcher.cancel_speculative(keep_epoch)
@@ -324,7 +324,7 @@ class Runner:
 
 
 def _warm_patch_cache(spec: BatchSpec) -> None:
-    """If image transforms run natively (in Go), fill a cache that each worker would otherwise fill itself."""
+    """If image transforms may run in Go, scan the image libraries for monkey patches once, not in every worker."""
     has_tried_native = bool(spec.native.verdicts)  # a verdict records whether Go's output matched Python's
     may_run_natively = not spec.native.obstacle
     if has_tried_native and may_run_natively:
@@ -332,7 +332,7 @@ def _warm_patch_cache(spec: BatchSpec) -> None:
 
 
 def _run_in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader, pacer: Pacer) -> Results:
-    """Run the user's code for each step in this process."""
+    """Build each batch by running the user's code in this process, without workers."""
     pacer.begin(Settings())
     stopwatch = Stopwatch()
     context = WorkerContext.without_pool(feed.calls() if spec.source.uses_reader_process else None)
@@ -353,12 +353,12 @@ def _run_in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: 
 
 
 def _with_allowed_rows(step: Step) -> Step:
-    """Return the step together with the rows that may replace a bad row. They are computed only when needed."""
+    """Return a copy of step that includes the lazily computed set of rows that may replace an unreadable row."""
     return step._replace(allowed=step.allowed.found())
 
 
 def _track_epoch_length(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
-    """Yield the steps unchanged, while telling the pacer how many batches the epoch has."""
+    """Yield the steps unchanged, while reporting the epoch's batch count to pacer, which tunes the worker count."""
     count = 0
     for step in steps:
         count = step.number + 1
@@ -368,7 +368,7 @@ def _track_epoch_length(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
 
 
 def _update_step(step: Step, result: Result, reader: Reader) -> Step:
-    """Update a step with the rows that were replaced or dropped while building its batch, and with their origins."""
+    """Return step, updated with the replaced rows, dropped rows and row origins from building its batch."""
     if result.samples is not None:
         step = with_replacements(reader, step, result.samples)
     if result.drops is not None:
@@ -379,7 +379,7 @@ def _update_step(step: Step, result: Result, reader: Reader) -> Step:
 
 
 def _set_metadata(batch: Batch, step: Step, tensors: bool) -> None:
-    """Set the same metadata on a batch built by user code as on a batch built by Go."""
+    """Copy the epoch, batch number, row indices and other metadata from step to a batch that user code has built."""
     batch.epoch, batch.index, batch.padded = step.epoch, step.number, step.padded
     dtype = None if len(step.samples) else "int64"  # NumPy would make an empty array float64
     batch._samples = numpy.array(step.samples, dtype)

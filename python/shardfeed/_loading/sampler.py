@@ -69,7 +69,10 @@ class OwnSampler:
         )
 
     def steps(self, epoch: int, rows_if_skip_bad: int) -> Iterator[Step]:
-        """Yield the steps of an epoch, each with the digest of all indices so far."""
+        """Yield one Step per batch of the epoch, with the batch's indices and a running hash of all indices so far.
+
+        rows_if_skip_bad is the dataset length if skip_bad is set, and 0 otherwise.
+        """
         if rows_if_skip_bad:
             batches, allowed = self._batches_and_allowed_rows(row_count=rows_if_skip_bad)
         else:  # no row is ever replaced
@@ -94,7 +97,7 @@ class OwnSampler:
             samples = following
 
     def _batches_and_allowed_rows(self, row_count: int) -> tuple[Iterator[list[Any]], Allowed | None]:
-        """Return the batches of an epoch, and the rows that may replace a bad one, or None for no restriction."""
+        """Return an epoch's index batches, and the rows that may replace an unreadable row (None if any row may)."""
         # The rows that a list or a built-in PyTorch sampler can yield are known in advance.
         known = known_rows(self._sampler, row_count)
         if known is None:  # for any other sampler, find them out from the batches that it yields
@@ -125,28 +128,28 @@ class OwnSampler:
         return (batch for batch in batches if len(batch) == self._size or not self._drop_last)
 
     def epochs(self, dataset: UserDataset, seed: int) -> Epochs:
-        """Return the sampler's epochs for Loader.batches."""
+        """Return an object that creates a seeded copy of the sampler for each epoch, as Loader.batches requires."""
         return Epochs(self._sampler, dataset, seed)
 
     def with_sampler(self, sampler: object) -> OwnSampler:
-        """Return a wrapper that groups another sampler's indices in the same way."""
+        """Wrap another sampler, using this wrapper's batch size and drop_last setting."""
         return OwnSampler(sampler, self._size, self._drop_last)
 
     def with_fixed_order(self) -> OwnSampler:
-        """Return a sampler that yields the same batches in every epoch."""
+        """Return a sampler that yields the same batches in every epoch, or self if the sampler has no length."""
         if not isinstance(self._sampler, Sized):  # it may be endless, so its batches cannot be stored
             return self
         batches = list(self._apply_drop_last(self._run_sampler()))
         return OwnSampler(batches, size=None, drop_last=False)
 
     def batch_count(self) -> int:
-        """Return the number of steps in an epoch. Raise the sampler's error if it has no len."""
+        """Return the number of batches per epoch. The sampler must support len()."""
         whole, rest = divmod(len(self._sampler), self._size or 1)  # a batch sampler's len already counts batches
         has_partial_batch = rest > 0 and not self._drop_last
         return whole + 1 if has_partial_batch else whole
 
     def batch_count_or_none(self) -> int | None:
-        """Like batches(), but return None if the sampler has no len."""
+        """Return the number of batches per epoch, or None if the sampler does not support len()."""
         try:
             return self.batch_count()
         except (TypeError, NotImplementedError):
@@ -184,13 +187,13 @@ class OwnSampler:
         return None
 
     def epoch(self) -> int | None:
-        """Like epoch_attribute(), but return 0 for a sampler that has set_epoch and no usable `epoch` attribute."""
+        """Return the sampler's epoch: 0 if it has no usable `epoch` attribute, and None if it has no set_epoch."""
         if not any(hasattr(sampler, "set_epoch") for sampler in self._nested_samplers()):
             return None
         return self.epoch_attribute() or 0
 
     def set_epoch(self, epoch: int, at_any_depth: bool) -> None:
-        """Call set_epoch on the outermost sampler that has it. Without at_any_depth, look only one level down."""
+        """Call set_epoch on the outermost sampler that defines it. Without at_any_depth, unwrap only one level."""
         candidates = (
             self._nested_samplers() if at_any_depth else [self._sampler, getattr(self._sampler, "sampler", None)]
         )
@@ -208,7 +211,7 @@ class OwnSampler:
         return has_rank(self._nested_samplers())
 
     def _nested_samplers(self) -> list[Any]:
-        """Return the sampler and those that it wraps, from the outside in."""
+        """Return the sampler and all samplers nested in it, outermost first."""
         return nested_samplers(self._sampler, _wrapped_samplers, _MAX_NESTED)
 
 

@@ -20,7 +20,7 @@ from .states import BOOKMARKS, OWN_SAMPLER, SamplerInfo, State
 
 
 def run_settings(reader: Reader, place: Place | None = None) -> State:
-    """Return the entries of a state that identify the run, such as its seed. place overrides reader.place."""
+    """Return the state entries that identify the run, such as its seed. place overrides the rank and world size."""
     place = reader.place if place is None else place
     request = reader.request
     if request["OwnSampler"]:
@@ -31,13 +31,13 @@ def run_settings(reader: Reader, place: Place | None = None) -> State:
 
 
 def build_state(epoch: int, batch: int, settings: State, digest: str | None, info: SamplerInfo) -> State:
-    """Build a state dict without bookmarks. digest and note are used only with a custom sampler."""
+    """Build a state dict, except for a Stream's bookmarks. digest and info apply only to a custom sampler."""
     state = {"epoch": epoch, "batch": batch, **settings}
     if settings["order"] != OWN_SAMPLER:
         return state
     if digest and batch:  # before the first batch, there are no indices to verify
         state["indices"] = digest
-        # Copy the digest and its rank into the note. If a checkpoint keeps only this rank's state, this rank then
+        # Copy the digest and its rank into "order". If a checkpoint keeps only this rank's state, this rank then
         # verifies its sampler on behalf of all ranks. In the middle of an epoch, a mismatch raises an error.
         # With several ranks, omit the copy after the last batch: there a mismatch starts the next epoch, and this rank
         # would start it without the others.
@@ -50,7 +50,7 @@ def build_state(epoch: int, batch: int, settings: State, digest: str | None, inf
 
 
 def with_bookmarks(state: State, reader: Reader) -> State:
-    """Add this rank's bookmarks to a Stream's state. If it already has bookmarks, only remove their "own" mark."""
+    """For a Stream, return state with its bookmarks (file positions) filled in, and their internal flag removed."""
     if not has_streams(reader):
         return state
     if BOOKMARKS in state:
@@ -59,5 +59,5 @@ def with_bookmarks(state: State, reader: Reader) -> State:
 
 
 def with_own_flag(state: State) -> State:
-    """Mark the bookmarks of a state as this rank's own, so that Go doesn't ask for those of the other ranks."""
+    """Return state with its bookmarks flagged, so that Go resumes the Stream without the other ranks' bookmarks."""
     return {**state, BOOKMARKS: add_own_flag(state[BOOKMARKS])} if BOOKMARKS in state else state

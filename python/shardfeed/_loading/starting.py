@@ -23,7 +23,7 @@ class Workers(NamedTuple):
     persistent: bool
 
     def are_enabled(self) -> bool:
-        """Report whether to start workers."""
+        """Report whether user code should run in worker processes rather than in the main process."""
         if self.count is None:
             return not multiprocessing.current_process().daemon  # a daemon process cannot have children
         return self.count > 0
@@ -56,7 +56,7 @@ class Workers(NamedTuple):
         return None
 
     def _failure_policy(self, method: str, default_method: str) -> Literal["use fork", "raise", "warn"]:
-        """Choose one of the three rules in the docstring of start."""
+        """Decide what to do if workers cannot be started with the given multiprocessing start method."""
         # Python 3.14 changed the default from fork to forkserver. Programs that rely on fork should keep working.
         if self.method is None and method == default_method == "forkserver":
             return "use fork"
@@ -74,7 +74,7 @@ class Workers(NamedTuple):
 
 
 def _start_pool(spec: WorkerSpec, count: int, connect: Connect, method: str, pool: Pool) -> Pool:
-    """Start a pool's workers with one start method. Report any pickling failure as a TypeError."""
+    """Start `count` workers in pool with the given start method. Raise TypeError if spec cannot be pickled."""
     try:
         pool.start(multiprocessing.get_context(method), spec, count, connect)
     except BaseException as error:

@@ -56,7 +56,7 @@ class SamplerInfo(NamedTuple):
     repeat: int = 0  # the number of earlier iterations since the program last set the epoch
 
     def text(self) -> str:
-        """Return the value of "order"."""
+        """Encode the fields as the string that is saved in the state dict's "order" entry."""
         words = [OWN_SAMPLER]
         if self.epoch is not None:
             words.append(f"epoch={self.epoch}")
@@ -70,7 +70,7 @@ class SamplerInfo(NamedTuple):
 
 
 def parse_note(order: object) -> SamplerInfo | None:
-    """Parse an "order" string as a SamplerInfo. Return None if it is not from a custom sampler."""
+    """Parse a state dict's "order" entry. Return None if the state was not saved with a custom sampler."""
     found = _SAMPLER_INFO.fullmatch(order) if isinstance(order, str) else None
     if found is None:
         return None
@@ -86,7 +86,7 @@ def parse_note(order: object) -> SamplerInfo | None:
 
 
 def sampler_info(state: Mapping[str, Any]) -> SamplerInfo:
-    """Return the SamplerInfo in a state's "order" string, or an empty one if there is none."""
+    """Return the custom sampler's progress as saved in a state dict, or default values if there is none."""
     return parse_note(state.get("order")) or SamplerInfo()
 
 
@@ -145,8 +145,8 @@ def check_keys(state: Mapping[str, Any]) -> None:
 def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
     """Merge the states of several processes, keyed by global rank, into one state without adding any keys.
 
-    For a Stream, the result contains the bookmarks of all ranks. With a custom sampler, its "order" lists the note of
-    each rank: "0: sampler …; 1: sampler …".
+    For a Stream, the result contains the bookmarks of all ranks. With a custom sampler, its "order" lists the
+    SamplerInfo of each rank: "0: sampler …; 1: sampler …".
     """
     first_rank, first_state = next(iter(states.items()))
     for rank, state in states.items():
@@ -161,14 +161,14 @@ def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
     has_custom_sampler = parse_note(first_state["order"]) is not None
     if not has_custom_sampler:
         return dict(first_state)
-    # Drop the key "indices", since _join_sampler_infos puts each rank's digest into its note. torch.distributed.checkpoint would
+    # Drop the key "indices", since "order" will contain each rank's digest. torch.distributed.checkpoint would
     # not restore that key anyway, because it loads only the keys that a new Loader's state has.
     shared = {name: value for name, value in first_state.items() if name != "indices"}
     return {**shared, "order": _join_sampler_infos(states)}
 
 
 def _join_sampler_infos(states: Mapping[int, Mapping[str, Any]]) -> str:
-    """Return an "order" string that contains the SamplerInfo of every rank."""
+    """Combine the custom sampler progress of all ranks into one string, for the merged state's "order" entry."""
     infos: dict[int, str] = {}  # by the Loader's rank, which several processes share under model parallelism
     for process, state in states.items():
         loader_rank = state["rank"]
@@ -183,13 +183,13 @@ def _join_sampler_infos(states: Mapping[int, Mapping[str, Any]]) -> str:
                 "different indices. Processes with the same rank must read the same rows. Use the same seed for both "
                 "samplers, or pass a different rank to each Loader."
             )
-    if len(set(infos.values())) == 1:  # all ranks agree, so one note is enough
+    if len(set(infos.values())) == 1:  # all ranks agree, so one entry is enough
         return next(iter(infos.values()))
     return "; ".join(f"{rank}: {info}" for rank, info in infos.items())
 
 
 def _extract_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
-    """Extract one rank's state from a merged state. A rank that was not in the saved run gets the first note."""
+    """Extract one rank's state from a merged state. A rank absent from the saved run gets the first rank's state."""
     order = state.get("order")
     if not isinstance(order, str) or not _RANK_ENTRY.match(order):
         return state
@@ -199,7 +199,7 @@ def _extract_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
 
 
 def _differing_key(state: Mapping[str, object], other: Mapping[str, object]) -> str | None:
-    """Return a key whose values show that two states are from different runs or steps, or None."""
+    """Return the first key whose value differs between two states, ignoring per-rank keys, or None if they match."""
     has_sampler = parse_note(state.get("order")) is not None and parse_note(other.get("order")) is not None
     per_rank_keys = ("rank", "indices", "order") if has_sampler else (BOOKMARKS,)
     for name in {**state, **other}:
@@ -209,7 +209,7 @@ def _differing_key(state: Mapping[str, object], other: Mapping[str, object]) -> 
 
 
 def merge_bookmarks(state: Mapping[str, Any], others: Sequence[Mapping[str, Any]]) -> Mapping[str, Any]:
-    """Merge into a Stream's state the bookmarks of all other states that were saved at the same step."""
+    """Return a Stream's state, extended with the file positions from all other states saved at the same step."""
     if BOOKMARKS not in state:
         return state
     same_step = [other for other in others if _differing_key(state, other) is None]

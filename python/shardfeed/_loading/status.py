@@ -1,7 +1,7 @@
 """Implement Loader.__repr__, Loader.stats and Loader.close.
 
-A closed Loader still reports its statistics and state. Loader.close therefore fetches them with collect_final_stats, and
-only then ends the reader process, which is the Go process that reads the files.
+A closed Loader still reports its statistics and state. Loader.close therefore calls collect_final_stats, and
+only then stops the reader process, which is the Go process that reads the files.
 
 The functions receive the parts of a Loader. The Reader manages the reader process, and its `table` describes the data.
 The Runner runs the user's code, if there is any. Times accumulates the timings of the training loop.
@@ -29,7 +29,6 @@ def repr_parts(loader: object, batch_size: int | None, reader: Reader, position:
     """Yield the parts of a Loader's repr: its data, settings and position. The caller omits empty parts."""
     yield f"{type(loader).__name__} of {dataset_name(reader.source.dataset)}"
     unit = "bucket" if reader.table["buckets"] else "row"
-    # counted formats a number with its unit, as in "3 rows".
     yield "endless" if is_endless(reader) else format_count(reader.table["rows"], unit)
     has_custom_batch_sampler = "batch_sampler" in vars(loader)
     yield "batch_sampler" if has_custom_batch_sampler else f"batch_size={batch_size}"
@@ -65,7 +64,7 @@ def collect_stats(reader: Reader, runner: Runner | None, times: Times) -> Stats:
 
 
 def _advice_for_epoch_stalls(reader: Reader, runner: Runner | None) -> str:
-    """Return what the user can do if training waits for data between epochs."""
+    """Return advice for reducing the time that training waits for data between epochs."""
     if reader.request["OwnSampler"]:
         return "remove the custom sampler and set overlap_epochs=True"
     # runner.overlaps is the option overlap_epochs, with which workers begin the next epoch before the current one ends.
@@ -75,7 +74,7 @@ def _advice_for_epoch_stalls(reader: Reader, runner: Runner | None) -> str:
 
 
 def collect_final_stats(reader: Reader, runner: Runner | None, position: Position, times: Times) -> Stats | None:
-    """Fetch what a Loader must still report after close. Return the stats, or None if they can't be fetched."""
+    """Before a Loader closes, cache a Stream's position and return the final statistics, or None if unavailable."""
     feed = reader.feed  # the connection to the reader process
     if feed is None or reader.lifetime.closed:
         return None
@@ -91,6 +90,6 @@ def collect_final_stats(reader: Reader, runner: Runner | None, position: Positio
 
 
 def close(reader: Reader) -> None:
-    """End the processes and threads of a Loader, and close the files of its Datasets."""
+    """Stop a Loader's processes and threads, and close its datasets' files."""
     reader.lifetime.close()
     close_dataset_files(reader.source.dataset)

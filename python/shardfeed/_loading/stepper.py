@@ -19,7 +19,7 @@ class Stepper:
     """Runs steps (lists of rows) that the caller chooses, instead of iterating over the Loader.
 
     The Reader manages the Go process that reads the rows, and the Runner runs the user's code on them. A step has the
-    rows' indices (`samples`), and their places in the epoch (`positions`). A span is a range of positions.
+    rows' indices (`samples`), and their places in the epoch (`positions`). A row range refers to positions.
     """
 
     def __init__(self, reader: Reader, runner: Runner, times: Times) -> None:
@@ -31,16 +31,16 @@ class Stepper:
 
     @property
     def finding(self) -> Finding:
-        """The evidence so far that the transform is stateful."""
+        """The strongest evidence found so far that the user's transform keeps state between rows."""
         return self._runner.finding
 
     @property
     def skipped(self) -> int:
-        """The number of bad rows skipped so far."""
+        """The number of rows skipped so far because they failed to load."""
         return self._runner.skipped
 
     def calls(self) -> Calls:
-        """Return the shared connection to the reader process."""
+        """Return the shared connection for sending requests to the reader process."""
         return self._reader.calls()
 
     def connect(self) -> Calls:
@@ -48,11 +48,11 @@ class Stepper:
         return self._reader.ensure_ready().connect()
 
     def stamp(self) -> str:
-        """Return a hash that changes if a file is replaced or touched."""
+        """Return a hash that changes if any data file is replaced or its modification time changes."""
         return str(self._reader.calls().call({"Stamp": True}))
 
     def steps(self, row_range: range, max_rows: Callable[[], int]) -> Generator[Step, None, None]:
-        """Yield steps that cover span. Each merges consecutive Loader steps, up to size() rows, which may change."""
+        """Yield batches of row indices that cover row_range. max_rows returns the size limit for each batch."""
         steps = self._steps_in_range(row_range)
         with closing(steps):
             for step in steps:
@@ -64,7 +64,7 @@ class Stepper:
                 yield step._replace(positions=range(first, first + len(step.samples)), sources=None)
 
     def _steps_in_range(self, row_range: range) -> Generator[Step, None, None]:
-        """Yield the Loader's steps that overlap span, trimmed to span. The reader process prefetches their rows.
+        """Yield the Loader's steps that overlap row_range, trimmed to it. The reader process prefetches their rows.
 
         With a batch size of 4, range(6, 10) gives positions 6 and 7 of step 1, and then 8 and 9 of step 2.
         """

@@ -21,14 +21,14 @@ if TYPE_CHECKING:
 
 
 def validate_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
-    """Validate a custom sampler's indices if Go is going to read those rows."""
+    """Return the steps, validating a custom sampler's row indices if the reader process is going to read those rows."""
     if reader.source.files and reader.request["OwnSampler"]:
         return (step._replace(samples=row_numbers(step.samples, reader.table["rows"])) for step in steps)
     return steps
 
 
 def resolve_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
-    """Like validate_steps, but also have Go expand a custom sampler's buckets, and look up each row's source."""
+    """Validate a custom sampler's indices, expand length buckets into rows, and look up each row's mixture source."""
     for step in validate_steps(reader, steps):
         if reader.request["OwnSampler"] and (reader.table["sources"] or reader.table["buckets"]):
             samples, sources = reader.calls().resolve(step.samples)
@@ -40,7 +40,7 @@ def resolve_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
 
 
 def with_replacements(reader: Reader, step: Step, samples: list[Any]) -> Step:
-    """Return the step with its bad samples replaced. A replacement may come from a different source."""
+    """Return step with new row indices, after unreadable rows were replaced. In a mixture, also update the sources."""
     # Look up the sources again. With buckets that is impossible, since resolve would take the rows for bucket numbers.
     if step.sources is not None and not reader.table["buckets"]:
         sources = reader.calls().resolve(samples)[1] if samples else []  # resolve returns (rows, sources)

@@ -34,7 +34,7 @@ from .starting import Workers
 
 @dataclass
 class _ServeTask:
-    """A worker's only Pool task: run jobs until Go has none left."""
+    """A transform worker's only pool task: run jobs until the reader process has none left."""
 
     description: str  # describes the work, for error messages
 
@@ -43,7 +43,7 @@ class _ServeTask:
 
 
 class WorkerJobRunner:
-    """Runs the jobs in worker processes. The Feed is responsible for closing them."""
+    """Runs a Stream's transform jobs in worker processes. The Feed is responsible for closing the workers."""
 
     def __init__(self, pool: Pool, names: Sequence[str]) -> None:
         # pool.close is a weakref.finalize. Don't run it at exit, since the workers can stop only after Go has stopped.
@@ -55,7 +55,7 @@ class WorkerJobRunner:
 
     @staticmethod
     def start(spec: TransformSpec, workers: Workers, feed: Feed) -> WorkerJobRunner | None:
-        """Start workers, which replace any that registered earlier. Return None if workers cannot be started."""
+        """Start a Stream's transform workers, replacing any earlier ones. Return None if they cannot be started."""
         connect = partial(_register_worker, feed)
         new_pool = partial(Pool, timeout=0, diagnostics=Diagnostics(spec.rank))  # 0 means no timeout
         worker_count = feed.table["workers"]
@@ -63,11 +63,11 @@ class WorkerJobRunner:
         return None if pool is None else WorkerJobRunner(pool, [transform.name for transform in spec.transforms])
 
     def is_open(self) -> bool:
-        """Report whether the workers haven't been closed. Some may have died."""
+        """Report whether the worker pool is still open. Individual workers may have died."""
         return bool(self._pool.workers)
 
     def abort_and_diagnose(self, last_job: str) -> BaseException:
-        """Stop all workers after one has disconnected, and return the error. last_job describes its job, if any."""
+        """Stop all workers after one has disconnected, and return the cause. last_job describes that worker's job."""
         if last_job:  # name that job in error messages, rather than all transforms
             self._task.description = last_job
         try:
@@ -91,7 +91,7 @@ class WorkerJobRunner:
         )
 
     def print_stacks(self) -> None:
-        """Print the stacks of all workers after a timeout, since only Go knows which of them is late."""
+        """Print every worker's stack trace after a timeout, since only the reader process knows which one is stuck."""
         with suppress(RuntimeError):  # a dead worker's stack has been printed
             self._pool.wait([])  # receives the workers' first messages, which come with their stack dumps
         for worker in self._pool.workers:
@@ -102,14 +102,14 @@ class WorkerJobRunner:
         self._pool.abort()
 
     def close(self) -> None:
-        """Let the workers finish their rows and stop. Go must already have exited or told them to stop."""
+        """Shut down the workers gracefully. The reader process must already have exited or told them to stop."""
         with suppress(RuntimeError):  # a dead worker no longer matters
             self._pool.wait([])  # process pending messages, so that the pool can notify the workers
         self._pool.close()
 
 
 class LocalJobRunner:
-    """Runs the jobs in the main process while the training loop waits for a batch."""
+    """Runs a Stream's transform jobs in the main process while the training loop waits for a batch."""
 
     def __init__(self, transforms: Sequence[StreamTransform], feed: Feed, thread_warning: ThreadWarning) -> None:
         status = [NO_ROW, 0]  # stands in for a worker's status array: no current row, and no request to exit
@@ -122,7 +122,7 @@ class LocalJobRunner:
         feed.in_loop = weakref.ref(self)  # the Feed now calls work_until whenever it waits for Go
 
     def work_until(self, sock: socket.socket, timeout: float) -> None:
-        """Run jobs until `waiting` is readable. Raise socket.timeout after `timeout` idle seconds (0 for no limit)."""
+        """Run transform jobs until sock is readable. Raise socket.timeout after `timeout` idle seconds, if nonzero."""
         while True:
             with self._lock:
                 calls = self._ensure_connected()
@@ -140,16 +140,16 @@ class LocalJobRunner:
                     self._run_job(calls)
 
     def is_needed(self) -> bool:
-        """Report whether this object's reader process is still running, and so may still send jobs."""
+        """Report whether the reader process is still running, and so may send more transform jobs."""
         return not self._feed.broken
 
     def restore_exception(self, failure: Failure) -> Failure:
-        """Restore the transform's original exception, with its traceback, in a Failure that came back from Go."""
+        """Return a failure reported by the reader process with the transform's original exception and traceback."""
         original = self._transformer.failures.pop_original(failure)
         return Failure(original.error, failure.where, original.trace)
 
     def _ensure_connected(self) -> Calls:
-        """Return the connection for jobs. If there is no usable one, register with Go and request the first job."""
+        """Return the connection on which transform jobs arrive, first registering with the reader process if needed."""
         if self._calls is None or not self._calls.is_usable():
             self._calls = _register_worker(self._feed, jobs.LOOP)  # LOOP is the worker number of the main process
             weakref.finalize(self, self._calls.socket.close)
@@ -157,7 +157,7 @@ class LocalJobRunner:
         return self._calls
 
     def _run_job(self, connection: Calls) -> None:
-        """Receive a job, run it with a worker's torch settings, and send back the result."""
+        """Receive a transform job, run it with the same torch settings as in a worker, and send back the result."""
         try:
             job = jobs.receive(connection)
             with self._thread_warning.watching(), like_a_worker():
@@ -169,7 +169,7 @@ class LocalJobRunner:
 
 
 def _register_worker(feed: Feed, worker_id: int) -> Calls:
-    """Register a worker with Go, and return its connection. Go notices when the connection is closed."""
+    """Register a worker with the reader process, and return its connection. Closing that signals the worker's exit."""
     calls = feed.connect()
     widen(calls.socket, 1 << 20)  # a larger socket buffer lets the worker send a result without blocking
     calls.call({"Enlist": worker_id})  # from now on, this connection carries jobs and their results

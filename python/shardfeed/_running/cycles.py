@@ -13,7 +13,7 @@ _MAX_WRAPPERS = 32  # the number of objects to visit behind each cycle
 
 
 def is_cycled(iterators: Iterable[object]) -> bool:
-    """Report whether a cycle is reading one of these iterators. Call this inside their next(). It scans the heap."""
+    """Scan the heap, and report whether itertools.cycle wraps any of the iterators. Call this from their __next__."""
     iterator_ids = set(map(id, iterators))
     running_frames = {id(frame) for frame, _ in traceback.walk_stack(sys._getframe())}
     cycles = [each for each in gc.get_objects() if type(each) is itertools.cycle]
@@ -26,7 +26,7 @@ def is_cycled(iterators: Iterable[object]) -> bool:
 
 
 def _wrapped_iterators(iterator: object) -> list[object]:
-    """Return the iterators that an iterator holds, directly or indirectly. zip and map keep theirs in a tuple."""
+    """Return iterator and all iterators nested in it. Include tuples, in which zip and map store their inputs."""
     found = [iterator]
     for each in itertools.islice(found, _MAX_WRAPPERS):
         held = gc.get_referents(each)[:_MAX_WRAPPERS]

@@ -1,6 +1,6 @@
 """Ask the frameworks that the program uses for this process's rank, without importing or initializing any of them.
 
-Each of_* function returns (rank, world size), or None if its framework or launcher is not in use.
+Each *_rank_and_size function returns (rank, world size), or None if its framework or launcher is not in use.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def torch_rank_and_size() -> tuple[int, int] | None:
 
 
 def accelerate_rank_and_size() -> tuple[int, int] | None:
-    """Return the data-parallel rank and world size if Accelerate has a device mesh."""
+    """Return the data-parallel rank and world size from Accelerate's device mesh, or None if there is no mesh."""
     state_class = getattr(sys.modules.get("accelerate.state"), "AcceleratorState", None)
     state = getattr(state_class, "_shared_state", {})
     mesh = state.get("ds_device_mesh", state.get("device_mesh"))  # "ds" is DeepSpeed

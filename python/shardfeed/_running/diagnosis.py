@@ -55,7 +55,7 @@ class Diagnosis:
         self._estimate_unmeasured(stall)
 
     def _with_go_stats(self, report: Report, go_stats: Json) -> Report:
-        """Return the report, with the reader process's values wherever that process does the work."""
+        """Return a copy of report that uses the Go reader process's measurements for the work that Go performs."""
         times = self._times
         seconds_to_open_data = go_stats["opening"]
         report = replace(report, start=report.start + seconds_to_open_data, batch_rows=go_stats.get("batch_rows", 0))
@@ -69,7 +69,7 @@ class Diagnosis:
         return report
 
     def _estimate_unmeasured(self, stall: Sums) -> None:
-        """Correct the report and the stage times for what the measurements cannot show."""
+        """Adjust the report for effects that are not measured directly, such as a data stall still in progress."""
         report, stages = self.report, self.stage_seconds
         if self._setup.streams:  # a Stream does its work before batching, so idle workers do not indicate slow samples
             report.fetch = 0
@@ -82,7 +82,7 @@ class Diagnosis:
             stages["user_code"] += stall.wait  # no other stage has taken long enough to explain the current stall
 
     def bottleneck_and_advice(self) -> tuple[str, str]:
-        """Return the values of these two keys in stats()."""
+        """Return the slowest loading stage (or "none") and advice for speeding up loading, as reported by stats()."""
         cause, description = diagnose(self.report)
         if not cause:
             return "none", f"{description}."
@@ -92,7 +92,7 @@ class Diagnosis:
         return slowest_stage, f"{description}; {fix}. The slowest loading stage is {slowest_stage}."
 
     def _image_advice(self, slowest_stage: str) -> str:
-        """Return an image-specific fix for the slowest stage, or "" if there is none."""
+        """Return image-specific advice for speeding up the slowest loading stage, or "" if there is none."""
         if slowest_stage == "decode":
             return self._decoding_advice()
         if slowest_stage == "user code":
@@ -120,7 +120,7 @@ class Diagnosis:
 
 
 def _python_report(times: Times, ongoing_stall: Sums) -> Report:
-    """Summarize Python's own measurements."""
+    """Build a performance report from the timings measured in Python, including any data stall still in progress."""
     pacer, read_ahead = times.pacer, times.read_ahead
     meter = pacer.meter
     recent, gaps_share = _recent_steps_and_gaps(times, ongoing_stall)
@@ -182,7 +182,7 @@ def _recent_steps_and_gaps(times: Times, stall: Sums) -> tuple[Sums, float]:
 
 
 def _loader_stage_seconds(times: Times, go_stats: Json) -> dict[str, float]:
-    """Add the time that Python has spent in each stage to that of the reader process."""
+    """Return the seconds that a Loader spent in each loading stage, summed over Python and the Go reader process."""
     stages = {name: go_stats[name] for name in STAGES}
     stages["user_code"] += times.user + times.collated
     stages["decode"] += times.decode

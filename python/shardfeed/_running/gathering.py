@@ -1,15 +1,15 @@
 """Gather a value from every rank of a torch.distributed group, with a useful error if a rank is missing.
 
 A collective operation cannot report which rank is missing, and a timeout breaks the group (NCCL even kills the
-process). The ranks therefore first hold a roll call in the group's key-value store:
+process). The ranks therefore first meet at a barrier in the group's key-value store:
 
 1. Each rank reads the current round number from the store. This keeps a rank in sync even if it has missed a round.
 2. Each rank marks itself as present, and increments a counter.
-3. The last rank to arrive, or the first to time out, writes the verdict: the list of missing ranks.
-4. All ranks read that verdict. If no rank is missing, they run the collective. Otherwise, they raise an error, and the
+3. The last rank to arrive, or the first to time out, writes the result: the list of missing ranks.
+4. All ranks read that result. If no rank is missing, they run the collective. Otherwise, they raise an error, and the
    group remains usable.
 
-A round is one such roll call. Its number advances only at the end of gather, so ranks that are restarted while
+A round is one use of the barrier. Its number advances only at the end of gather, so ranks that are restarted while
 torchrun's store survives all read the same number.
 
 store.add(key, n) atomically adds n to a counter and returns the new value, so store.add(key, 0) reads a counter.
@@ -69,7 +69,7 @@ def gather(value: _T, group: Any = None, timeout: float = 0) -> dict[int, _T]:
 
 
 def first_value(key: str, value: object) -> Any:
-    """Offer a JSON value, and return the one that was offered first for this key, by any rank. This never waits.
+    """Store a JSON value under key unless some rank already has, and return the stored value. This never waits.
 
     Return None if there is no process group with a working store.
     """
@@ -80,7 +80,7 @@ def first_value(key: str, value: object) -> Any:
 
 
 def _wait_for_ranks(store: Any, round_number: int, rank: int, ranks: list[int], timeout: float) -> list[int]:
-    """Join a round, wait for the other ranks, and return those that did not arrive."""
+    """Wait for all ranks at a barrier in the key-value store, and return the ranks that did not arrive in time."""
     result_key = f"{round_number}/verdict"
     try:
         # Mark this rank as present by storing its number of rounds, including this one. For round 0, that is 1.
@@ -105,7 +105,7 @@ def _wait_for_ranks(store: Any, round_number: int, rank: int, ranks: list[int], 
 
 
 def _wait_for_key(store: Any, key: str, timeout: float) -> bool:
-    """Wait for a key, and report whether it has come in time."""
+    """Wait up to `timeout` seconds for key to be set in the store, and report whether it was."""
     try:
         store.wait([key], timedelta(seconds=timeout))
     except RuntimeError:

@@ -20,12 +20,12 @@ _MPI = (
 
 
 def declared_local_ranks() -> int:
-    """Return the number of local ranks that torchrun or DeepSpeed has declared, or 0."""
+    """Return the number of ranks on this machine according to torchrun's or DeepSpeed's environment variables, or 0."""
     return env_int("LOCAL_WORLD_SIZE") or env_int("LOCAL_SIZE")
 
 
 def local_ranks_from_tasks(world_size: int) -> int:
-    """Derive the number of local ranks from the tasks of mpirun or srun. Return 0 if neither is in use."""
+    """Derive the number of ranks on this machine from mpirun's or srun's task counts. Return 0 if neither is in use."""
     task_counts = [(env_int(total_name), env_int(local_name)) for total_name, local_name in _MPI]
     task_counts.append((env_int("SLURM_STEP_NUM_TASKS"), _slurm_local_tasks()))
     for total_tasks, local_tasks in task_counts:
@@ -37,7 +37,7 @@ def local_ranks_from_tasks(world_size: int) -> int:
 
 
 def _slurm_local_tasks() -> int:
-    """Return the number of srun's tasks on this node, or 0. Slurm writes 4,4,2 as 4(x2),2."""
+    """Return the number of srun tasks on this node, or 0. Slurm abbreviates the per-node counts 4,4,2 as "4(x2),2"."""
     node_index = env_int("SLURM_NODEID")
     nodes_seen = 0
     for tasks, repeats in re.findall(r"(\d+)(?:\(x(\d+)\))?", os.environ.get("SLURM_STEP_TASKS_PER_NODE", "")):
@@ -48,7 +48,7 @@ def _slurm_local_tasks() -> int:
 
 
 def find_multiprocess_variable() -> str | None:
-    """Return the name of an environment variable that shows that several processes were started, if there is one."""
+    """Return the name of an environment variable indicating that srun or mpirun started several processes, or None."""
     count_names = [total_name for total_name, _ in _MPI]
     if "SLURM_STEP_NUM_TASKS" in os.environ:
         count_names.append("SLURM_STEP_NUM_TASKS")
@@ -69,12 +69,12 @@ def _is_sbatch_script() -> bool:
 
 
 def total_local_cores(local_ranks: int) -> int:
-    """Return the number of cores that the `local` ranks on this machine may use together, or 0 if it is unknown."""
+    """Return the total number of cores available to the ranks on this machine, or 0 if it is unknown."""
     return _slurm_cores(local_ranks) or _launcher_cores(local_ranks)
 
 
 def _slurm_cores(local_ranks: int) -> int:
-    """Return the number of cores that srun has given to the local ranks together, or 0."""
+    """Return the total number of cores that srun has allocated to the ranks on this machine, or 0 if it is unknown."""
     if _slurm_local_tasks() != local_ranks:  # the ranks were started by a task, not directly by srun
         return 0
     # Either variable may be unset, and then counts as 0.

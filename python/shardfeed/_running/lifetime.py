@@ -84,7 +84,7 @@ class Lifetime:
         raise self._error()  # reached only if the loader is closed
 
     def close(self) -> None:
-        """Release the resources now or, if they are in use, when the last call to run returns."""
+        """Release the loader's resources now or, if threads are using them, as soon as the last thread is done."""
         if self.closed:
             self._release_if_idle()
             return
@@ -122,7 +122,7 @@ class Lifetime:
             self._releasing.release()
 
     def _reset_resources(self) -> None:
-        """Start with no resources and new locks, at creation and in a forked child."""
+        """Forget all registered resources and create new locks. This runs at construction and after a fork."""
         self._owned: weakref.WeakKeyDictionary[object, _Cleanup] = weakref.WeakKeyDictionary()
         self._keep_alive = []
         self._releasing = threading.Lock()
@@ -160,7 +160,7 @@ class Loop(Generator[Any, None, None]):
         return self._lifetime.run(lambda: self._batches.throw(*error))
 
     def close(self) -> None:
-        """End the iteration, as a generator's method does."""
+        """Close the underlying generator. This does not raise if the loader is already closed."""
         try:
             self._lifetime.run(self._batches.close)
         except RuntimeError:

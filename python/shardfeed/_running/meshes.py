@@ -54,7 +54,7 @@ def dimension_groups() -> dict[str, Any]:
 
 
 def may_be_model_parallel() -> bool:
-    """Report whether some ranks may have to read the same rows.
+    """Report whether the program may use model parallelism, in which case some ranks must read the same rows.
 
     That is the case if a mesh has a dimension of several ranks that is not known to be data-parallel, either from its
     name or because FSDP uses it.
@@ -81,7 +81,7 @@ def _is_unlisted_dimension_model_parallel(listed: dict[str, Any], fsdp_groups: s
 
 
 def _fsdp_process_groups() -> set[Any]:
-    """Return the groups over which fully_shard shards or replicates a module."""
+    """Return the process groups over which FSDP's fully_shard shards or replicates any module."""
     # These are PyTorch's private attributes, whose names and types differ between versions.
     states = getattr(sys.modules.get("torch.distributed._composable_state"), "_module_state_mapping", {})
     groups: set[Any] = set()
@@ -95,7 +95,7 @@ def _fsdp_process_groups() -> set[Any]:
 
 
 def _is_data_parallel_name(name: str) -> bool:
-    """Report whether a dimension's name suggests only data parallelism, as "dp_shard" does and "dp_cp" does not."""
+    """Report whether a mesh dimension's name implies pure data parallelism: true for "dp_shard", false for "dp_cp"."""
     return bool(_words(name) & _DATA_WORDS) and not _words(name) & _MODEL_WORDS
 
 

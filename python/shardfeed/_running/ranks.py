@@ -44,11 +44,11 @@ class Ranks:
         self._last: Place | None = None  # the latest result of find
 
     def __getstate__(self) -> dict[str, object]:
-        """Omit of_strategy from a pickle, since another rank may load it."""
+        """Omit the rank reported by Lightning's strategy, since a different rank may load the pickle."""
         return {**vars(self), "of_strategy": None}
 
     def find(self) -> Place:
-        """Return the rank and world size that this process has now.
+        """Return this process's current rank and world size.
 
         Arguments take precedence over detected values, and the default is rank 0 of 1. If only world_size was passed,
         it must be either the detected world size, which selects the detected rank, or 1, which selects rank 0.
@@ -89,7 +89,7 @@ class Ranks:
         return self._rank is not None or self._world_size is not None
 
     def _apply_defaults(self, default_rank: int, default_world_size: int, known: bool) -> Place:
-        """Return the rank and world_size arguments, with the defaults in place of omitted ones."""
+        """Return the rank and world size that the user passed, using the defaults for any that were omitted."""
         size = self._world_size or default_world_size or 1  # the default is 0 if the environment has WORLD_SIZE=0
         if self._rank is not None:
             return Place(self._rank, size, known)
@@ -150,7 +150,7 @@ def in_process_group() -> bool:
 
 
 def global_world_size() -> int | None:
-    """Return the number of all processes in torch's group, or None if there is none."""
+    """Return the world size of torch.distributed's default process group, or None if it is not initialized."""
     global_place = detection.torch_rank_and_size()
     if global_place is None:
         return None
@@ -190,7 +190,7 @@ def local_ranks() -> int:
 
 
 def ranks_on_my_cores(local_rank_count: int) -> float:
-    """Return how many of the `local` ranks on this machine share this process's cores.
+    """Return how many of the ranks on this machine share this process's cores.
 
     For example, with 8 ranks on 64 cores, the result is 8 if this process may use all cores, and 1 if pinned to 8.
     """

@@ -61,7 +61,7 @@ def nested_samplers(
 
 
 def wrapped_samplers(sampler: object) -> list[object]:
-    """Return an object's attributes that are samplers, judging by name or class. The list may include None."""
+    """Return the attributes of sampler that look like nested samplers, by name or class. The list may include None."""
     attributes = instance_dict(sampler)
     inner = [
         value
@@ -74,12 +74,12 @@ def wrapped_samplers(sampler: object) -> list[object]:
 
 
 def instance_dict(value: object) -> dict[str, Any]:
-    """Return an object's instance attributes, which may be none."""
+    """Return value.__dict__, or an empty dict if there is none."""
     return getattr(value, "__dict__", {})
 
 
 def getattr_or_none(value: object, name: str) -> object:
-    """Return an attribute, or None if reading it fails."""
+    """Return the named attribute of value, or None if reading it raises an exception."""
     with suppress(Exception):  # a custom __getattr__ may raise anything
         return getattr(value, name)
     return None
@@ -96,13 +96,13 @@ def has_rank(samplers: Iterable[object]) -> bool:
 
 
 def declared_rank(samplers: Iterable[object], default: int) -> int:
-    """Return the rank that the first sampler with a rank attribute has, or else `default`."""
+    """Return the first integer rank attribute found on any of the samplers, or `default` if there is none."""
     values = (getattr_or_none(sampler, name) for sampler in samplers for name in _RANK_ATTRIBUTES)
     return next((int(value) for value in values if isinstance(value, Integral)), default)
 
 
 def exceeds_share(indices_per_rank: int, batch_size: int, dataset_size: int, world_size: int) -> bool:
-    """Report whether a sampler yields more indices than one rank's share of a dataset with this many rows."""
+    """Report whether a sampler yields more indices per rank than it would if it sharded the dataset across ranks."""
     # A sampler that shards yields each row once over all ranks, plus less than one batch of padding on each rank.
     padding_limit = batch_size * world_size
     total_exceeds_dataset = indices_per_rank * world_size >= dataset_size + padding_limit
@@ -112,7 +112,7 @@ def exceeds_share(indices_per_rank: int, batch_size: int, dataset_size: int, wor
 
 
 def known_rows(sampler: Any, row_count: int) -> bytes | None:
-    """Return the rows that a list or built-in PyTorch sampler can yield in any epoch on any rank, or else None."""
+    """Return a bitmap of all rows that a list or built-in PyTorch sampler can yield, or None for other samplers."""
     if _is_builtin_sampler(sampler, "BatchSampler"):
         return known_rows(sampler.sampler, row_count)
     if _is_builtin_sampler(sampler, "SubsetRandomSampler"):
@@ -135,7 +135,7 @@ def known_rows(sampler: Any, row_count: int) -> bytes | None:
 
 
 def _bitmap_from_list(indices: Any, row_count: int) -> bytes | None:
-    """Return the set of rows in a flat or nested list of indices, or None if they are not plain integers."""
+    """Return a bitmap of the rows in a flat or nested list of indices, or None if they are not plain integers."""
     with suppress(TypeError, ValueError, IndexError, RuntimeError):
         if plain_type(indices) in (list, tuple) and indices and type(indices[0]) in (list, tuple):  # a list of batches
             indices = [index for batch in indices for index in batch]
@@ -171,7 +171,7 @@ class SampledRows:
         return batch
 
     def rows(self) -> bytes:
-        """Run the sampler ahead, buffering its batches, and return the set of rows in this epoch."""
+        """Run the sampler ahead, buffering its batches, and return a bitmap of the rows it yields in this epoch."""
         while self._indices_left > 0:
             try:
                 self._ahead.append(self._next_batch())
@@ -181,7 +181,7 @@ class SampledRows:
         return bitmap_from_mask(self._seen, self._row_count)
 
     def _next_batch(self) -> list[object]:
-        """Take the sampler's next batch, and mark its valid indices as seen until the limit is reached."""
+        """Return the sampler's next batch, and mark its rows as seen unless the per-epoch index limit was reached."""
         batch = next(self._batches)
         if self._indices_left > 0:
             self._indices_left -= max(1, len(batch))  # empty batches count too, or rows() might never return

@@ -58,7 +58,7 @@ _MAX_SAVES = 4  # the number of unconfirmed states to remember
 class Expect(Enum):
     """What a saved state assumes about its iteration."""
 
-    CONTINUES = 1  # the program asks it for another batch
+    CONTINUES = 1  # the program requests another batch from the iteration
     STOPS = 2  # the program reads none of its remaining batches, as end_epoch=True says
     NOTHING = 3  # either is fine, for example because it has no batches left
     RUNS_TO_END = 4  # the program reaches its StopIteration, because the next shuffle depends on that call
@@ -66,7 +66,7 @@ class Expect(Enum):
 
 class _StartedIteration(NamedTuple):
     iteration: object
-    is_open: Callable[[], bool]  # reports whether the program can still continue it
+    is_open: Callable[[], bool]  # reports whether the program can still continue the iteration
 
 
 @dataclass
@@ -81,7 +81,7 @@ class _PendingSave:
 
 
 class SaveCheck:
-    """Warns once if a loader's state would not resume where training really continues."""
+    """Warns once if a loader's saved state would resume at a different position than where training continues."""
 
     _last_to_start: ref[SaveCheck] | None = None  # the check of the loader that has most recently begun an iteration
 
@@ -95,13 +95,13 @@ class SaveCheck:
         self._report: Callable[[str], None] | None = None
 
     def disable(self) -> None:
-        """Stop checking, for a framework that counts the epochs and corrects the states that it loads."""
+        """Stop checking saved states, for example because a framework corrects them when it loads a checkpoint."""
         self._is_enabled = False
         self.forget_saves()
 
     @contextmanager
     def ignoring_saves(self) -> Iterator[None]:
-        """Return a context for saving a state that a framework corrects when it loads it."""
+        """Within this context, do not check saved states. Use it when a framework will correct the state on loading."""
         was_enabled, self._is_enabled = self._is_enabled, False
         try:
             yield
@@ -110,7 +110,7 @@ class SaveCheck:
 
     @contextmanager
     def reporting_to(self, report: Callable[[str], None]) -> Iterator[None]:
-        """Return a context for saving a state whose problems go to `report`, which decides whether to warn."""
+        """For states saved within this context, pass resume warnings to `report`, which may suppress them."""
         self._report = report
         try:
             yield
@@ -118,15 +118,15 @@ class SaveCheck:
             self._report = None
 
     def forget_saves(self) -> None:
-        """Drop all expectations, because the program has moved the position on purpose."""
+        """Stop checking the states saved so far, because the program has deliberately changed the loader's position."""
         self.unconfirmed = []
 
     def expects_early_end(self) -> bool:
-        """Report whether the program has just announced with end_epoch=True that it leaves its iteration."""
+        """Report whether the program has just called state_dict(end_epoch=True) in the middle of an epoch."""
         return any(save.expect is Expect.STOPS for save in self.unconfirmed)
 
     def note_generators(self, rng_states: object) -> None:
-        """Record the states of the sampler's generators just before a new iteration begins."""
+        """Record the sampler's RNG states just before an iteration begins, to detect reseeding since the last save."""
         for save in self.unconfirmed:
             # If the program has set them since the save, then the next shuffle is independent of the last.
             was_reseeded = save.generators is not None and save.generators != rng_states
@@ -135,33 +135,33 @@ class SaveCheck:
             save.generators = None
 
     def note_numbered_batches(self) -> None:
-        """Record that the program reads the loader through batches()."""
+        """Record that the program uses loader.batches(), whose progress state_dict does not track."""
         self._has_numbered_batches = True
 
     def note_iterator(self, iterator: object) -> None:
-        """Record an iterator that the program receives, for warn_if_cycled."""
+        """Remember an iterator over the loader, in order to detect later whether itertools.cycle wraps it."""
         self._iterators.add(iterator)
 
     def note_start(self, iteration: object, is_open: Callable[[], bool]) -> None:
-        """Record that an iteration is asked for its first batch."""
+        """Record that an iteration over the loader has started. is_open reports whether it can still be continued."""
         self._started = [*(each for each in self._started if each.is_open()), _StartedIteration(iteration, is_open)]
         self._has_iterated = True
         SaveCheck._last_to_start = ref(self)
 
     def is_other_loader_iterating(self) -> bool:
-        """Report whether the latest iteration to begin is another loader's and is still open, as for b in zip(a, b)."""
+        """Report whether a different loader was the last to start iterating and is still active, as in zip(a, b)."""
         other = None if SaveCheck._last_to_start is None else SaveCheck._last_to_start()
         if other is None or other is self:
             return False
         return any(each.is_open() for each in other._started)
 
     def note_end(self, iteration: object, epoch: int | None) -> None:
-        """Record that a next() call has found no batch. `epoch` is as in note_next."""
+        """Record that an iteration is exhausted. epoch is the value that the program passed to set_epoch, if any."""
         self._started = [each for each in self._started if each.iteration is not iteration]
         self.note_next(iteration, has_batch=False, may_be_peek=False, epoch=epoch)
 
     def note_save(self, iteration: object, expect: Expect, epoch: int | None = None, generators: object = None) -> None:
-        """Record a call of state_dict. `iteration` is the one that the state describes, or None."""
+        """Record a state_dict call, and what the state assumes about the iteration it describes (which may be None)."""
         if not self._is_enabled:
             return
         if self._has_numbered_batches and not self._has_iterated:
@@ -173,7 +173,10 @@ class SaveCheck:
         ]
 
     def note_next(self, iteration: object, has_batch: bool, may_be_peek: bool, epoch: int | None = None) -> None:
-        """Compare a next() call with the saved states. `epoch` is the one that the program has set, if any."""
+        """Warn if this next() call shows that a recently saved state would resume at the wrong position.
+
+        epoch is the value that the program passed to set_epoch, if any.
+        """
         saves, self.unconfirmed = self.unconfirmed, []
         for save in saves:
             report = save.report or self._warn_once
@@ -189,7 +192,7 @@ class SaveCheck:
                 report(_LEFT_AT_LAST_BATCH)
 
     def _check_saved_iteration(self, save: _PendingSave, has_batch: bool) -> None:
-        """Handle a next() call of the iteration that a state describes."""
+        """Warn if the program keeps reading from an iterator after saving its state with end_epoch=True."""
         if save.has_extra_batch:
             self._warn_once(_NOT_ENDED)
         elif save.expect is Expect.STOPS and has_batch:
@@ -198,11 +201,11 @@ class SaveCheck:
             self.unconfirmed.append(save)
 
     def warn_abandoned_iteration(self) -> None:
-        """Warn that a state expects an iteration to continue, although the program has left it."""
+        """Warn that a saved state would resume an iteration that the program has abandoned."""
         self._warn_once(_ABANDONED)
 
     def warn_if_cycled(self) -> None:
-        """Warn if itertools.cycle reads the loader. This scans the heap, so call it once per load."""
+        """Warn if itertools.cycle wraps the loader. This scans the heap, so call it only once per load_state_dict."""
         if is_cycled(self._iterators):
             warn(_CYCLED, ResumeWarning)
 
@@ -217,7 +220,7 @@ def _is_open(save: _PendingSave) -> bool:
 
 
 def _is_evaluating() -> bool:
-    """Report whether gradients are disabled. Batches that are read then do not show where training continues."""
+    """Report whether gradients are disabled, which suggests that batches are read for evaluation, not training."""
     return "torch" in sys.modules and not sys.modules["torch"].is_grad_enabled()
 
 

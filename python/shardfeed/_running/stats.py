@@ -86,17 +86,17 @@ class Stats(dict[str, Any]):
 
 
 def are_shown() -> bool:
-    """Report whether SHARDFEED_STATS is set, which prints statistics without the program calling stats()."""
+    """Report whether the SHARDFEED_STATS environment variable enables automatic printing of statistics."""
     return os.environ.get("SHARDFEED_STATS", "0") not in ("", "0")
 
 
 def _print_report(loader_name: str, milestone: str, stats: object) -> None:
-    """Print statistics to standard error. loader is a class name, and after is a phrase such as "its first batch"."""
+    """Print statistics to standard error. milestone completes the heading, as in "after its first batch"."""
     print(f"shardfeed: the {loader_name}, after {milestone}:\n{stats}", file=sys.stderr)
 
 
 class Times:
-    """Accumulates the times that are measured in Python, in seconds."""
+    """Accumulates a loader's timings that are measured in Python, in seconds."""
 
     def __init__(self) -> None:
         self.batches = 0
@@ -131,14 +131,14 @@ class Times:
         Times.__init__(self)  # a copy starts with all times at zero
 
     def time_collate(self, collate_fn: Callable[[object], object], batch: object) -> object:
-        """Call collate_fn in the main process, and measure its time."""
+        """Return collate_fn(batch), and add the call's duration to the main process's total collation time."""
         began = perf_counter()
         result = collate_fn(batch)
         self.collated += perf_counter() - began
         return result
 
     def sampled(self, steps: Iterator[_T]) -> Iterator[_T]:
-        """Yield a custom sampler's steps, and measure the time spent in the sampler."""
+        """Yield the items of a custom sampler's iterator, and measure the time spent producing them."""
         began = perf_counter()
         for step in steps:
             self.pacer.latest.sampling += perf_counter() - began
@@ -153,7 +153,7 @@ class Times:
     def ask(self, delivered_at: float | None) -> float:
         """Record a batch request, and return the current time.
 
-        given is the time at which this iteration's previous batch was delivered, or None for its first batch.
+        delivered_at is when this iteration's previous batch was delivered, or None for its first batch.
         """
         now = self._requested_at = perf_counter()
         if delivered_at is not None:
@@ -162,7 +162,7 @@ class Times:
         return now
 
     def give(self, requested_at: float, is_first: bool) -> float:
-        """Record the delivery of the batch that was requested at time `asked`, and return the current time."""
+        """Record that the training loop receives the batch that it requested, and return the current time."""
         now = self.given_at = perf_counter()
         self._requested_at = None
         self.wait += now - requested_at
@@ -176,7 +176,7 @@ class Times:
         return now
 
     def give_nothing(self, is_recent: bool = True) -> None:
-        """End the current wait, if any, without a batch. If is_recent is false, recent_wait_share excludes the wait."""
+        """Record a wait that ended without a batch, if any. It counts toward recent_wait_share only if is_recent."""
         requested_at, self._requested_at = self._requested_at, None
         if requested_at is not None:
             waited = perf_counter() - requested_at
@@ -185,7 +185,7 @@ class Times:
                 self.pacer.latest.wait += waited
 
     def stats(self, setup: Setup, go_stats: Json | None = None) -> Stats:
-        """Return the statistics. go_stats contains the reader process's statistics, or is None for a DataLoader."""
+        """Build the result of loader.stats(). go_stats comes from the reader process, and is None for a DataLoader."""
         stall = self._ongoing_stall()
         diagnosis = Diagnosis(self, stall, setup, go_stats)
         bottleneck, advice = diagnosis.bottleneck_and_advice()
@@ -229,7 +229,7 @@ class Times:
         return Sums(wait=waited, blocked=waited, need=waited, shortfall=waited, computing=waited * cpu_share)
 
     def show(self, loader_name: str, milestone: str, stats: Callable[[], Stats]) -> None:
-        """Print the statistics if there are new batches. Ranks other than 0 print only if loading is a bottleneck."""
+        """Print statistics if there are new batches. Ranks other than 0 print only if loading is the bottleneck."""
         if self._shown_batches != self.batches:
             self._shown_batches = self.batches
             report = stats()

@@ -16,7 +16,7 @@ _CHECKED_BATCHES = 2  # at the start of each epoch; a prefetcher takes the first
 
 
 class ChangeCheck:
-    """Watches the objects that one call has copied.
+    """Warns if the program modifies an object that a batches() call has already copied.
 
     `samplers` watches the samplers, if there are any. `code_in_workers` returns the Dataset and the collator by name,
     or nothing if they run in this process, where changes take effect.
@@ -29,7 +29,7 @@ class ChangeCheck:
         self._has_warned = False
 
     def note_batch(self, epoch: int, number_in_epoch: int) -> None:
-        """Check for changes if an epoch begins. Call this just before the training loop receives a batch."""
+        """At an epoch's start, warn if the dataset, collator or sampler was modified. Call this before each batch."""
         if self._first_epoch is None:  # the workers have only now copied their objects
             self._first_epoch = epoch
             self._warn_if_changed()

@@ -45,7 +45,7 @@ class NumberedLoop(Loop):
 
 
 def start_and_count(start: int, stop: int | None) -> tuple[int, int | None]:
-    """Validate the arguments of batches(). The count is None without `stop`, and 0 if `start` has passed it."""
+    """Validate the arguments of batches(), and return start and the number of batches (None if stop is None)."""
     start = integer("start", start, 0)
     return start, None if stop is None else max(0, integer("stop", stop, 0) - start)
 

@@ -43,7 +43,7 @@ _UNSEEDED_IN_THREAD = (
 
 
 class Epochs:
-    """The epochs of one sampler and seed. Raises ValueError if the epoch cannot determine the sampler's order."""
+    """Creates a seeded copy of a sampler for each epoch. Raises ValueError if the sampler does not support that."""
 
     def __init__(self, sampler: object, dataset: UserDataset, seed: int) -> None:
         check_sampler(sampler)
@@ -58,7 +58,7 @@ class Epochs:
         self._seed = seed
 
     def sampler(self, epoch: int) -> Any:
-        """Return a new sampler for one iteration over an epoch."""
+        """Return a fresh copy of the sampler, seeded for the given epoch. Iterate over the copy only once."""
         key = f"sampler {self._seed} {epoch}"
         sampler, generators = self._template.copy()
         for number, generator in enumerate(generators):
@@ -76,7 +76,7 @@ class Epochs:
         length_of: Callable[[Any], int],
         batches_of: Callable[[Any, int], Iterator[_Batch]],
     ) -> Iterator[tuple[int, int, _Batch]]:
-        """Return the epoch, the number within that epoch and the indices of `count` batches from number `start` on.
+        """Iterate over (epoch, batch number in the epoch, indices) for `count` batches, starting at batch `start`.
 
         length_of(sampler) counts the batches of an epoch's sampler, and batches_of(sampler, epoch) yields them.
         """
@@ -107,7 +107,7 @@ class Epochs:
             skip = max(0, skip - length)
 
     def watch(self, draws_ahead: bool) -> EpochWatch:
-        """Return a watch of the samplers. draws_ahead means that an epoch is drawn before the previous one ends."""
+        """Return a detector for changes to the samplers. Set draws_ahead if each epoch is sampled before it begins."""
         # The copies share a standard sampler's indices and weights, so an in-place change takes effect, except in an
         # epoch that was already drawn.
         opaque = self._template.dataset_ids | (set() if draws_ahead else self._template.shared_ids)
@@ -118,7 +118,7 @@ class Epochs:
         return declared_rank(self._originals, default)
 
     def is_sharded(self, dataset_size: int, world_size: int) -> bool:
-        """Report whether the sampler appears to give each rank its own share of a dataset with this many rows."""
+        """Report whether the sampler appears to shard the dataset across ranks."""
         if has_rank(self._originals):
             return True
         # Only a different seed on each rank would make a RandomSampler or WeightedRandomSampler draw different rows.
@@ -151,7 +151,7 @@ def _enumerate_batches(batches: Iterator[_Batch], epoch: int, length: int) -> It
 
 
 def _set_epoch(sampler: object, epoch: int) -> None:
-    """Set the epoch from the inside out, so that a wrapper can choose the epoch of the samplers in it."""
+    """Call set_epoch on sampler and its nested samplers, innermost first, so wrappers can override the epoch."""
     for each in reversed(all_samplers(sampler)):
         if hasattr(each, "set_epoch"):
             each.set_epoch(epoch)
@@ -165,7 +165,7 @@ def _cuda_rng_counter() -> int:
 
 
 class _IsolatedSampler:
-    """Runs one epoch of a custom sampler with its own states of the global generators, which `key` seeds."""
+    """Runs one epoch of a custom sampler with a private copy of the global RNG states, seeded from `key`."""
 
     def __init__(self, sampler: Any, generators: list[RandomGenerator], epoch: int, key: bytes) -> None:
         self._sampler = sampler
@@ -201,7 +201,7 @@ class _IsolatedSampler:
 
     @contextmanager
     def _isolate_cuda_rng(self) -> Iterator[None]:
-        """Swap in this sampler's states of the global CUDA generators. Where that is impossible, warn of their use."""
+        """Temporarily swap in this sampler's CUDA RNG states. If that is impossible, warn when a CUDA RNG is used."""
         generators = global_cuda_generators()
         if not generators or not owns_generators():
             uses_before = _cuda_rng_counter()
@@ -224,7 +224,7 @@ class _IsolatedSampler:
 
     @contextmanager
     def _isolate_global_rng(self) -> Iterator[None]:
-        """Swap in this sampler's states. Outside the main thread, that is possible only for torch's generator."""
+        """Temporarily swap in this sampler's global RNG states. Outside the main thread, only torch's is swapped."""
         with settable_torch_generator() if "torch" in sys.modules else nullcontext(), keeping_seeds():
             set_states(self._states)
             before = None if owns_generators() else get_states()

@@ -25,7 +25,7 @@ _recent_calls: deque[LengthCheck] = deque(maxlen=16)  # of all loaders, includin
 
 
 class LengthCheck:
-    """Compares the epochs of one call of batches() with each other, and with the call that it continues.
+    """Warns if the epoch length changes within a batches() call, or differs from that of the call it continues.
 
     `times` identifies the loader, and `paths` names the files that a Loader reads. A LengthCheck outlives its call, so
     it keeps neither the loader nor the Dataset alive.
@@ -60,7 +60,10 @@ class LengthCheck:
                 return
 
     def _earlier_lengths(self, previous_call: LengthCheck | None, epoch_length: int) -> dict[str, int]:
-        """Return the lengths of the call that this one continues, or {}. `previous` is the same loader's last call."""
+        """Return the row and batch counts per epoch from the earlier batches() call that this one continues, or {}.
+
+        previous_call is the same loader's latest call, if any.
+        """
         if self._start == 0:  # a new run
             return {}
         if previous_call is not None and previous_call._seed == self._seed:
@@ -95,5 +98,5 @@ class _DataIdentity:
 
 
 def _fingerprint(row: object) -> int:
-    """Return a hash of a sample of a row's contents."""
+    """Return a cheap hash of row, computed from only part of its contents."""
     return hash(repr(Attributes({"row": row}).summaries))

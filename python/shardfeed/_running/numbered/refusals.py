@@ -15,7 +15,10 @@ _USE_STATE = "iterate over the loader itself, and resume with state_dict() and l
 
 
 class Refusal(Enum):
-    """Each row has a cause and an alternative. {name} stands for a class name, and {detail} for a method or error."""
+    """The reasons why batches() may be unsupported. Each value is a pair of a cause and a suggested alternative.
+
+    In a cause, {name} stands for a class name, and {detail} for a method, an error or an epoch.
+    """
 
     SAMPLER_LACKS_METHOD = (
         "the custom sampler {name} has no {detail} method",
@@ -58,14 +61,14 @@ class Refusal(Enum):
     )
 
     def error(self, subject: object = None, detail: object = "") -> ValueError:
-        """Return the error to raise. The message names the class of `subject`."""
+        """Return a ValueError that explains why batches() is unsupported. subject is the offending object, if any."""
         cause, alternative = self.value
         cause = cause.format(name=type(subject).__name__, detail=detail)
         return ValueError(f"Cannot use batches(), because {cause}. Instead, {alternative}.")
 
 
 def check_dataset(dataset: UserDataset) -> None:
-    """Raise ValueError if a Dataset, or one in a Subset or ConcatDataset, has methods that change its rows."""
+    """Raise ValueError if dataset, or one nested in it, appears stateful because it defines set_epoch or state_dict."""
     for each in nested_datasets(dataset):
         for method in "set_epoch", "state_dict":
             if _has_method(each, method):
@@ -73,7 +76,7 @@ def check_dataset(dataset: UserDataset) -> None:
 
 
 def check_sampler(sampler: object) -> None:
-    """Raise ValueError unless the epoch can determine the order of a sampler and of those that it wraps."""
+    """Raise ValueError if a custom sampler, at any nesting depth, has state_dict or lacks set_epoch or __len__."""
     for each in all_samplers(sampler):
         if is_standard(each):
             continue
@@ -85,7 +88,7 @@ def check_sampler(sampler: object) -> None:
 
 
 def check_inherits(loader: object, base: type, method: str) -> None:
-    """Raise ValueError if a subclass of the loader class `base` overrides a method."""
+    """Raise ValueError if loader overrides the named method of its base class, since batches() would bypass it."""
     if inspect.getattr_static(loader, method) is not inspect.getattr_static(base, method):
         raise Refusal.OVERRIDDEN_ITERATOR.error(loader, method)
 

@@ -30,13 +30,13 @@ _SAMPLER_METHODS = {"__iter__", "__len__", "num_samples", "set_epoch", "state_di
 
 
 def all_samplers(sampler: object) -> list[Any]:
-    """Return a sampler and those that it wraps, from the outside in."""
+    """Return sampler and all samplers nested in it, outermost first."""
     found = nested_samplers(sampler, _child_samplers)
     return [each for each in found if isinstance(each, Iterable) and not is_instance(each, (str, dict))]
 
 
 def _child_samplers(sampler: object) -> list[object]:
-    """Omit a Dataset that a custom batch sampler has stored under the name `sampler`, as its base class does."""
+    """Return the samplers directly inside sampler, excluding any Dataset that a custom class stores as `sampler`."""
     inner = wrapped_samplers(sampler)
     return inner if is_standard(sampler) else [each for each in inner if not _is_dataset(each)]
 
@@ -87,7 +87,7 @@ class SamplerTemplate:
         self._generators = pickler.generators
 
     def copy(self) -> tuple[Any, list[RandomGenerator]]:
-        """Return a new copy of the sampler, and its generators, which the caller must seed."""
+        """Return a new copy of the sampler, and the copy's random number generators, which the caller must seed."""
         copies = {key: _new_generator_like(generator) for key, generator in self._generators.items()}
         sampler = _Unpickler(self._pickled, {**self._shared, **copies}).load()
         generators = [copies.pop(key) for key in self._outer_generator_ids]
@@ -111,7 +111,7 @@ def _wraps_sampler(value: object, samplers: list[object]) -> bool:
 
 
 class _Pickler(pickle.Pickler):
-    """Pickles a sampler with the id of each generator and shared object in its place, and collects these by id.
+    """Pickles a sampler, replacing each random number generator and shared object with its id, and collects them.
 
     All Datasets are shared, except those whose ids are in `wrappers`.
     """
@@ -163,7 +163,7 @@ class _Unpickler(pickle.Unpickler):
 
 
 def _new_generator_like(generator: Any) -> Any:
-    """Return a separate generator with the same algorithm and device."""
+    """Return an independent random number generator with the same algorithm and device as `generator`."""
     if hasattr(generator, "device"):  # a torch.Generator, which older versions of torch cannot copy
         return type(generator)(generator.device)
     return copy.deepcopy(generator)

@@ -40,7 +40,7 @@ _warned: WeakSet[Times] = WeakSet()  # the loaders that have warned
 
 
 class ShardingCheck:
-    """Checks one call of batches(). `rows` is the Dataset's length, and `place` the loader's rank and world size."""
+    """Warns if batches() yields the same rows on two ranks. rows is the dataset size; place is (rank, world size)."""
 
     def __init__(self, epochs: Epochs, dataset: UserDataset, rows: int, place: tuple[int, int], times: Times) -> None:
         rank, world_size = place
@@ -56,7 +56,7 @@ class ShardingCheck:
                 self._warn(_UNSHARDED)
 
     def note_batch(self, epoch: int, number_in_epoch: int, indices: Index) -> None:
-        """Record a batch that the sampler has drawn. Compare with the other ranks once there are enough rows."""
+        """Record a batch's indices. Once there are enough, warn if another rank has sampled the same rows."""
         if self._is_done:
             return
         self._drawn += [(epoch, number_in_epoch, row_key(index)) for index in index_list(indices)]
@@ -82,7 +82,7 @@ def _has_store() -> bool:
 
 
 def _summarize_dataset(dataset: UserDataset) -> list[str]:
-    """Return a sample of the values that a Dataset reads. It distinguishes ranks that have different data."""
+    """Summarize the attributes from which dataset reads its rows, to tell apart ranks that have different data."""
     attributes = Attributes({"dataset": dataset})
     read = CodeUsage(attributes.classes(), READING_METHODS, attributes.functions).mentioned
     return sorted(
