@@ -273,7 +273,7 @@ class BaseIterator(_BaseDataLoaderIter):
     def _reader_spec(
         self, loader: TorchLoader, samplers: SamplerStack, record: Record, seeds_each_batch: bool
     ) -> ReaderSpec:
-        """Collect everything that a worker, or the main process, requires to read the Dataset."""
+        """Collect the settings that a worker, or the main process, needs to read the Dataset."""
         position = self._position
         pacer = position.times.pacer
         base_seed = reader_settings.worker_base_seed(record, self._torch_seeds, position.seeds, samplers)

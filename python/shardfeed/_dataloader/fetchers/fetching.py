@@ -140,7 +140,7 @@ def _stop_engine_on_close(lifetime: Lifetime) -> None:
 
 
 def _release_reader(engine: Engine, read_ahead: Scheduler, lifetime: Lifetime) -> None:
-    """Stop reading ahead, but keep the Go process for the next iteration unless the loader is closed."""
+    """Stop the prefetch threads. The Go subprocess is kept for the next epoch, unless the loader is closed."""
     read_ahead.close()
     engine.leave_idle(owner=lifetime)
     if lifetime.closed:

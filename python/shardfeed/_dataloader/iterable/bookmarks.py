@@ -17,7 +17,7 @@ def has_dataset_state(mark: Mark | None) -> bool:
 
 
 def mid_iteration_state(bookmark: Bookmark) -> str | None:
-    """Return the Dataset's state after bookmark.reads batches, or None for the opening.
+    """Return the Dataset state saved in `bookmark`, or None if the bookmark is at the start of the epoch.
 
     The opening's `state` is from before iter(dataset). With workers, it is not saved at all.
     """

@@ -94,7 +94,7 @@ class IterableReader:
             return self._begin(task)
 
     def _begin(self, task: BeginTask) -> Result:
-        """Start or resume an iteration. If that fails, keep the error, and return it for every later ReadTask too."""
+        """Start or resume an iteration. If that fails, all later batch requests return the same error."""
         self._failure = self._sent_bookmark = None
         self.runner.begin_iteration()
         initial_state = self._known_initial_state(task)

@@ -55,7 +55,7 @@ class Resumer:
         self._failed_outcome: _Outcome | None = None  # the outcome of a replay that missed its mark
 
     def resume(self, task: BeginTask, initial_state: str | None) -> ResumeProblem | None:
-        """Move to the task's mark, either by loading the Dataset's state or by reading from the start.
+        """Seek to the task's saved position, either by loading the Dataset's state or by reading from the start.
 
         `initial_state` is the Dataset's state when a loader first used it, if that is known.
         """
@@ -127,7 +127,7 @@ class Resumer:
         return self._state.was_read() and start_state != self._state.save_for_rewind()
 
     def _try_replay_or_rewind(self, mark: Mark, read_task: ReadTask, start_state: str) -> bool:
-        """Replay, and if that misses the mark, rewind the Dataset and replay again. Report whether either reached it.
+        """Try to reach the saved position `mark`, retrying once after rewinding the Dataset. Report success.
 
         Rewinding comes second, because a Dataset that restarts by itself might keep a loaded state for too long.
         """
@@ -137,14 +137,14 @@ class Resumer:
         return self._try_replay(mark, read_task)
 
     def _rewind_and_verify(self, mark: Mark, read_task: ReadTask, start_state: str) -> ResumeProblem | None:
-        """Rewind the Dataset to a mark before the first batch. Return UNKNOWN_START if that is unreliable.
+        """Rewind the Dataset to the start of the saved epoch. Return UNKNOWN_START if that is unreliable.
 
         Such a mark has no checksum to verify. Instead, read the first batch several times, with and without loading the
         start state, and check that the result is reproducible.
         """
 
         def read_first_batch() -> _Outcome | None:
-            """Start the iteration again, and return the outcome of its first batch, or None if it is empty."""
+            """Restart the epoch and read one batch. Return its checksum and the Dataset's state, or None if empty."""
             self._cursor.replay(mark._replace(reads=1, ended=False), read_task)
             return self._outcome() if self._cursor.reads else None
 
@@ -161,7 +161,7 @@ class Resumer:
         return _REACHED if is_repeated else ResumeProblem.UNKNOWN_START
 
     def _read_from_start(self, mark: Mark, task: BeginTask) -> ResumeProblem | None:
-        """Undo a failed replay, and read from the first row to the mark without loading the saved state.
+        """Undo a failed resume, and read from the first row to the position `mark` without loading the saved state.
 
         If this ends with the same batch and state as the failed replay, the saved state was correct after all. Only the
         values in the batches differ from the saved run, so the result is UNCHECKED.

@@ -88,7 +88,7 @@ class Lockstep:
             self._calls_left[self._stage] -= 1
 
     def new_iterator(self) -> Iterator[Index]:
-        """Return iter(sampler), and count the call."""
+        """Return iter(sampler), counting the call so that all ranks can make the same number of calls."""
         self.count_call()
         return iter(self._outer_sampler)
 

@@ -115,7 +115,7 @@ class ReplayedMapIteration(MapIteration):
         return None if to_load is None else to_load.first
 
     def _replay_batches(self, saved: Record, run_seed: int) -> None:
-        """Draw the saved iteration's batches again, and queue those that had not been delivered.
+        """Take the saved epoch's batches from the sampler again, and queue those that had not been delivered.
 
         If a different rank saved the state and the sampler has set_epoch, record.key gets this rank's `run_seed`.
         Otherwise the saved key is kept.

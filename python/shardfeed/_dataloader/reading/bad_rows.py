@@ -97,7 +97,7 @@ class BadRows(Skipper):
 
 
 def _spread_candidates(row: int, length: int, bitmap: bytes) -> Iterator[int]:
-    """Yield every other allowed row once: first the row's next neighbors, and then rows in a random order.
+    """Yield each allowed row except `row` once: first those just after it, then the rest in random order.
 
     Bad rows are often adjacent, as in a corrupt folder. Taking the next good row would give them all one replacement.
     Resumed runs depend on this order, so it must not change.

@@ -149,7 +149,7 @@ class ImageArrayReader:
         return ArraySamples(None, samples)
 
     def _transform_in_go(self, batch: _Batch, start: int) -> list[int]:
-        """Run Go from offset `start`. For each sample that it produces, return the number of random words consumed.
+        """Transform the images from `start` on in Go, and return how many 32-bit random numbers each consumed.
 
         Once the iteration has fallen back to Python, Go produces no samples.
         """

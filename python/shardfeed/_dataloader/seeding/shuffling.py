@@ -48,7 +48,7 @@ class Shuffling:
         self._unrestored_torch_seed: int | None = None
 
     def load(self, saved: Record, world_size: int) -> None:
-        """Take the origins and the generator states from a saved record.
+        """Load the global RNG states from a checkpoint, with the checksums that they had at the start of the run.
 
         This is done even if a different rank saved the record. Otherwise, ranks that had the same shuffle order before
         the restart would have different orders after it.

@@ -123,7 +123,7 @@ class IterationTracker:
         return resumed_at if is_lost else None
 
     def _was_peek(self, began_at: int = 0, next_iterator: object = None) -> bool:
-        """Report whether the program has dropped the current iteration, which began at batch `began_at`, as a peek.
+        """Report whether the current iteration, begun at batch `began_at`, was a discarded next(iter(loader)) peek.
 
         An iteration is dropped if its iterator is gone, or if persistent workers reuse it as `next_iterator`.
         """

@@ -27,7 +27,7 @@ TorchIterator = dataloader._BaseDataLoaderIter
 
 
 def indices_of(iterator: TorchIterator) -> Iterator[Index]:
-    """Yield the results of iterator._next_index(), using a weak reference so that its workers can be freed."""
+    """Return an iterator over calls to iterator._next_index(), without keeping `iterator` and its workers alive."""
     # The map ends when _next_index raises StopIteration. A generator would also end for good at any other exception.
     return map(lambda proxy: proxy._next_index(), repeat(weakref.proxy(iterator)))
 
