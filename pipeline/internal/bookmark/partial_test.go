@@ -40,8 +40,8 @@ func TestIdentifyDocuments(t *testing.T) {
 	}
 }
 
-// Documents that differ only in floating-point values have the same fingerprint. MatchDocuments matches them by position if
-// the list is unchanged, and reports them as ambiguous if one was removed.
+// Documents that differ only in floating-point values have the same fingerprint. MatchDocuments matches them
+// by position if the list is unchanged, and reports them as ambiguous if one was removed.
 func TestIdentifyWithDuplicateFingerprints(t *testing.T) {
 	u := PartialInput{Fingerprints: []uint32{7, 5, 5, 9}, Bits: FullFingerprintBits}
 	if got := u.Identify(u.Fingerprints); !slices.Equal(got, []int{0, 1, 2, 3}) {

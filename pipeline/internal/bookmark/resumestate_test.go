@@ -38,8 +38,9 @@ func bookmarkForRows10To19(lane, rowsConsumed int) Bookmark {
 	return Bookmark{Lane: lane, FirstRow: 10, Rows: 10, WindowEnd: FileRow{Row: 20}, Passed: rowsConsumed}
 }
 
-// Resuming a stream with a changed configuration (CanChange) requires complete, up-to-date bookmarks. Resuming
-// without a new change (CanGoOn) also accepts stale ones. In all cases, the rank reads the first of two lanes.
+// Resuming a stream with a changed configuration (CheckExactRestart) requires complete, up-to-date
+// bookmarks. Resuming without a new change (CheckResumable) also accepts stale ones. In all cases, the rank
+// reads the first of two lanes.
 func TestBookmarkRequirementsForResume(t *testing.T) {
 	own := []Bookmark{bookmarkForRows10To19(0, 15)}
 	both := []Bookmark{bookmarkForRows10To19(0, 15), bookmarkForRows10To19(1, 15)}
@@ -129,8 +130,9 @@ func TestBookmarkEncodingIsStable(t *testing.T) {
 	}
 }
 
-// FuzzRecordsAndBacklogs checks that every PendingInputs or Backlog that decodes successfully survives an encoding round
-// trip. A valid checksum is added to the fuzzed payload, because nearly all inputs would otherwise be rejected.
+// FuzzRecordsAndBacklogs checks that every PendingInputs or Backlog that decodes successfully survives an
+// encoding round trip. A valid checksum is added to the fuzzed payload, because nearly all inputs would
+// otherwise be rejected.
 func FuzzRecordsAndBacklogs(f *testing.F) {
 	for _, text := range strings.Split(encodedExample, "/")[1:] {
 		data, _ := base64.RawURLEncoding.DecodeString(text)

@@ -22,9 +22,9 @@ type State struct {
 	Length  int                    `json:"length,omitempty"` // the epoch length before DropLast; 0 if unlimited
 	Sources []Source               `json:"sources"`          // every source that the run has ever had, indexed by ID
 	Stages  []sampler.EndlessStage `json:"stages"`
-	// Mixed lists the IDs of the current sources in mixture order. A source is normally recognized by its name, or by
-	// an index that equals its ID, so MixtureIDs is set only after an unnamed source has moved. It does not affect the
-	// rows, so older releases may ignore it.
+	// Mixed lists the IDs of the current sources in mixture order. A source is normally recognized by its name,
+	// or by an index that equals its ID, so MixtureIDs is set only after an unnamed source has moved. It does
+	// not affect the rows, so older releases may ignore it.
 	Mixed []int `json:"mixed,omitempty"`
 }
 

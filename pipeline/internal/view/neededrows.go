@@ -1,7 +1,7 @@
 package view
 
-// Needs calls visit for each row that the samples require from files, so that the row's shard can be prefetched.
-// table is an index into Set.Tables.
+// Needs calls visit for each row that the samples require from files, so that the row's shard can be
+// prefetched. table is an index into Set.Tables.
 //
 // A packed row is built from a window of consecutive documents, and which of them it uses may be unknown until they are
 // downloaded. For packed rows, VisitNeededRows therefore visits one row from each shard of the window.

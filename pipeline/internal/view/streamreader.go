@@ -11,8 +11,8 @@ import (
 // This file contains the methods of Reader for sets that contain streams. A stream produces its rows in the background,
 // in parallel lanes (sequences of files), so a Reader must wait for the rows.
 
-// Describe finds the columns of the streams, and then those of the batches. Call it after NewReader. It is a separate
-// step because it may run the user's transforms.
+// Describe finds the columns of the streams, and then those of the batches. Call it after NewReader. It is a
+// separate step because it may run the user's transforms.
 func (r *Reader) Describe(ctx context.Context) error {
 	err := parallel.For(ctx, len(r.tables), parallel.Requests, func(ctx context.Context, i int) error {
 		if s := r.tables[i].stream; s != nil {
