@@ -58,13 +58,13 @@ func (a *Allowed) setFor(epoch int) sampleSet {
 			adjacent := other == epoch-1 || other == epoch+1
 			return !adjacent
 		})
-		a.epochs[epoch] = allowedBy(a.order, a.seed, epoch)
+		a.epochs[epoch] = allowedSamples(a.order, a.seed, epoch)
 	}
 	return a.epochs[epoch]
 }
 
-// allowedBy returns the samples that an order may read in an epoch.
-func allowedBy(order Order, seed uint64, epoch int) sampleSet {
+// allowedSamples returns the samples that an order may read in an epoch.
+func allowedSamples(order Order, seed uint64, epoch int) sampleSet {
 	if m := mixtureOf(order); m != nil {
 		return m.allowed(seed)
 	}
@@ -75,15 +75,15 @@ func allowedBy(order Order, seed uint64, epoch int) sampleSet {
 		return o.nextAllowed
 	case *exclusion:
 		return o.nextAllowed
-	case *groups: // Bucketed or Packed
-		return setOf(slices.Clone(o.samples))
+	case *groupedOrder: // Bucketed or Packed
+		return newSampleSet(slices.Clone(o.samples))
 	case *subset:
 		var samples []int
-		allowedIndices := allowedBy(o.order, seed, epoch) // indices into o.samples
-		for i := range allowedIndices.After(-1) {         // After(-1) yields the whole set
+		allowedIndices := allowedSamples(o.order, seed, epoch) // indices into o.samples
+		for i := range allowedIndices.After(-1) {              // After(-1) yields the whole set
 			samples = append(samples, o.samples[i])
 		}
-		return setOf(samples)
+		return newSampleSet(samples)
 	}
 	// For any other order, list the whole epoch.
 	at := order.Epoch(seed, epoch)
@@ -91,11 +91,11 @@ func allowedBy(order Order, seed uint64, epoch int) sampleSet {
 	for pos := range samples {
 		samples[pos] = at(pos)
 	}
-	return setOf(samples)
+	return newSampleSet(samples)
 }
 
-// setOf returns the set of the given samples. It sorts the slice in place.
-func setOf(samples []int) sampleSet {
+// newSampleSet returns the set of the given samples. It sorts the slice in place.
+func newSampleSet(samples []int) sampleSet {
 	slices.Sort(samples)
 	return func(sample int) int {
 		if i, _ := slices.BinarySearch(samples, sample); i < len(samples) {
@@ -137,7 +137,7 @@ func (o *exclusion) nextAllowed(sample int) int {
 func (o *mixture) allowed(seed uint64) sampleSet {
 	nextAllowedIn := make([]sampleSet, len(o.components))
 	for i, c := range o.components {
-		nextAllowedIn[i] = allowedBy(c.Order, c.seed(seed), 0)
+		nextAllowedIn[i] = allowedSamples(c.Order, c.seed(seed), 0)
 	}
 	return func(sample int) int {
 		for i, c := range o.components {
@@ -158,7 +158,7 @@ func mixtureOf(order Order) *mixture {
 		return o
 	case slotMixture:
 		return o.mixture
-	case *staged:
+	case *stagedMixture:
 		return o.lastStage().mixture
 	}
 	return nil

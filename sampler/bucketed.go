@@ -20,18 +20,18 @@ import "math"
 // Samples with a negative length are left out. Bucketed fails if a sample is
 // longer than tokens. The order uses 12 bytes of memory per sample.
 func Bucketed(lengths []int, tokens int) (Order, error) {
-	o, err := newGroups("bucketed", lengths, tokens)
+	o, err := newGroupedOrder("bucketed", lengths, tokens)
 	if err != nil {
 		return nil, err
 	}
 	// The order shuffles the samples within each "class", and delivers them in "groups". Use buckets and batches for those.
-	o.classEnds, o.groupStarts = cutIntoBuckets(o.samples, lengths, tokens)
+	o.bucketEnds, o.groupStarts = splitIntoBuckets(o.samples, lengths, tokens)
 	return o, nil
 }
 
-// cutIntoBuckets cuts samples, which are sorted longest first, into buckets, and each bucket into batches.
+// splitIntoBuckets cuts samples, which are sorted longest first, into buckets, and each bucket into batches.
 // The results are indices into samples. batchStarts has a final entry for the end of the last batch.
-func cutIntoBuckets(samples, lengths []int, tokens int) (bucketEnds, batchStarts []int) {
+func splitIntoBuckets(samples, lengths []int, tokens int) (bucketEnds, batchStarts []int) {
 	perBucket := batchesPerBucket(lengths, tokens)
 	n := len(samples)
 	for next := 0; next < n; {

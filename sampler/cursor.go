@@ -33,11 +33,11 @@ type Cursor struct {
 // panics if Global is 0.
 func (d Distributed) Cursor(epoch, step int) Cursor {
 	d.checkGlobal()
-	return Cursor{Order: d.name(), Seed: d.Seed, Tail: d.Tail, Global: d.Global, Epoch: epoch, Step: step}
+	return Cursor{Order: d.orderName(), Seed: d.Seed, Tail: d.Tail, Global: d.Global, Epoch: epoch, Step: step}
 }
 
-// name returns the value for Cursor.Order.
-func (d Distributed) name() string {
+// orderName returns the value for Cursor.Order.
+func (d Distributed) orderName() string {
 	if d.Data == "" {
 		return d.Order.String()
 	}
@@ -89,7 +89,7 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	}
 	// checkCursor accepts one change to the order: an order such as Streaming may have been rebuilt
 	// for a new global batch size. That rearranges its samples, so the epoch must not have started.
-	if orderRebuilt := c.Order != d.name(); orderRebuilt && c.Step > 0 {
+	if orderRebuilt := c.Order != d.orderName(); orderRebuilt && c.Step > 0 {
 		return Cursor{}, fault.BatchMismatchf("sampler: the saved state is at step %d of epoch %d, "+
 			"and the global batch size cannot change from %d to %d mid-epoch with this sampling order; "+
 			"keep the original size until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)

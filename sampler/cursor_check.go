@@ -34,7 +34,7 @@ func (d Distributed) checkCursor(c Cursor) error {
 	}
 	n := d.Order.Len()
 	// The names can still differ if the order was rebuilt for a new global batch size, which changesSince allows.
-	if orderRebuilt := c.Order != d.name(); orderRebuilt {
+	if orderRebuilt := c.Order != d.orderName(); orderRebuilt {
 		return nil // Resume checks the step in that case
 	}
 	if c.isPastEnd(n) {
@@ -49,11 +49,11 @@ func (d Distributed) checkCursor(c Cursor) error {
 // changesSince describes each setting that differs from the run that saved c and prevents resuming.
 func (d Distributed) changesSince(c Cursor) []string {
 	var changes []string
-	if savedRows, rows, ok := comparableRowCounts(c.Order, d.name()); ok && savedRows != rows {
+	if savedRows, rows, ok := comparableRowCounts(c.Order, d.orderName()); ok && savedRows != rows {
 		changes = append(changes, fmt.Sprintf("the dataset size changed from %s to %s rows; "+
 			"use the same files and options as the original run, or start a new run", savedRows, rows))
 	} else if !d.orderMatches(c) {
-		changes = append(changes, fmt.Sprintf("order changed from %v to %v", c.Order, d.name()))
+		changes = append(changes, fmt.Sprintf("order changed from %v to %v", c.Order, d.orderName()))
 	}
 	if c.Seed != d.Seed {
 		changes = append(changes, fmt.Sprintf("seed changed from %v to %v", c.Seed, d.Seed))
@@ -79,13 +79,13 @@ func comparableRowCounts(savedName, name string) (savedRows, rows string, ok boo
 // orderMatches reports whether c was saved with the same order as d's.
 func (d Distributed) orderMatches(c Cursor) bool {
 	if midEpoch := c.Step > 0; midEpoch && c.Global == d.Global {
-		return c.Order == d.name()
+		return c.Order == d.orderName()
 	}
 	// In the two remaining cases, ignore the part of the names that depends on the global batch size:
 	//   - The cursor is between epochs, where that part is allowed to change.
 	//   - The batch size has changed mid-epoch. If the order depends on it, Resume returns a more specific error.
 	withoutBatchSize := func(name string) string { return batchSizePart().ReplaceAllString(name, "") }
-	return withoutBatchSize(c.Order) == withoutBatchSize(d.name())
+	return withoutBatchSize(c.Order) == withoutBatchSize(d.orderName())
 }
 
 // isPastEnd reports whether c.Step is too large for an epoch of n samples, with any number of ranks.

@@ -17,16 +17,16 @@ import (
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position int) ([]map[int]int, error) {
 	drawn := make([]map[int]int, len(stages))
-	for i, given := range stages {
-		s, err := startedStage(given, i)
+	for i, spec := range stages {
+		s, err := newMixtureStage(spec, i)
 		if err != nil {
 			return nil, err
 		}
 		// A stage ends where the next one starts. The last one ends at the requested position.
 		if i+1 < len(stages) {
-			err = s.endAt(stages[i+1].Epoch, stages[i+1].Position)
+			err = s.setEnd(stages[i+1].Epoch, stages[i+1].Position)
 		} else {
-			err = s.endAt(epoch, min(position, s.length))
+			err = s.setEnd(epoch, min(position, s.length))
 		}
 		if err != nil {
 			return nil, err
@@ -36,29 +36,29 @@ func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position 
 	return drawn, nil
 }
 
-// startedStage converts the i-th Stage to its internal form, with a start but no end yet.
-func startedStage(given Stage, i int) (stage, error) {
-	mixture, err := pastMixture(given)
+// newMixtureStage converts the i-th Stage to its internal form, with a start but no end yet.
+func newMixtureStage(spec Stage, i int) (mixtureStage, error) {
+	mixture, err := newPastMixture(spec)
 	if err != nil {
-		return stage{}, err
+		return mixtureStage{}, err
 	}
-	s := stage{mixture: mixture}
-	validEpoch := given.Epoch >= 0 && given.Epoch < s.epochLimit()
-	if !validEpoch || given.Position < 0 {
-		return stage{}, fmt.Errorf("sampler: mixture stage %d cannot start at position %d of epoch %d: "+
+	s := mixtureStage{mixture: mixture}
+	validEpoch := spec.Epoch >= 0 && spec.Epoch < s.epochLimit()
+	if !validEpoch || spec.Position < 0 {
+		return mixtureStage{}, fmt.Errorf("sampler: mixture stage %d cannot start at position %d of epoch %d: "+
 			"Stage.Position must be at least 0, and Stage.Epoch must be between 0 and %d",
-			i, given.Position, given.Epoch, s.epochLimit()-1)
+			i, spec.Position, spec.Epoch, s.epochLimit()-1)
 	}
-	s.startAt(given.Epoch, given.Position)
+	s.setStart(spec.Epoch, spec.Position)
 	return s, nil
 }
 
 // drawsBySource returns the number of samples that the stage draws from each source, by Source.ID.
 // The schedule decides which source each position draws from.
-func (s *stage) drawsBySource(schedule schedule) map[int]int {
+func (s *mixtureStage) drawsBySource(schedule schedule) map[int]int {
 	// atStart(i) and atEnd(i) return the draws from the i-th source up to that moment, with one count for each
 	// row of the global batch.
-	atStart, atEnd := schedule.drawsBefore(s.startTime), schedule.drawsBefore(s.endTime)
+	atStart, atEnd := schedule.drawsBefore(s.startPos), schedule.drawsBefore(s.endPos)
 	draws := map[int]int{}
 	for i, c := range s.components {
 		draws[int(c.sourceID)] = intmath.Sum(atEnd(i)) - intmath.Sum(atStart(i))

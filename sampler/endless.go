@@ -64,7 +64,7 @@ func (o *Endless) Epoch(seed uint64, epoch int) func(pos int) int {
 		}
 		// Find the step that contains the position. Steps normally start at multiples of Global, but a stage that
 		// begins mid-epoch may shift them. With Global 6 and a shift of -2, position 11 is row 1 of the step at 10.
-		rowInStep := (pos - stage.shift(epoch)) % o.Global
+		rowInStep := (pos - stage.stepOffset(epoch)) % o.Global
 		step := o.stepAt(epochPos{epoch: epoch, pos: pos - rowInStep})
 		return everything.sampleInRow(step, rowInStep)
 	}
@@ -85,7 +85,7 @@ func (o *Endless) Validate() error {
 		return fmt.Errorf("sampler: cannot resume the stream because the checkpoint is incomplete or corrupt: "+
 			"its Slots field is %d and it lists %d stages, but both must be at least 1", o.Slots, len(o.Stages))
 	}
-	if !o.currentStage().supports(o.Global, o.Slots) {
+	if !o.currentStage().supportsBatchSize(o.Global, o.Slots) {
 		return fmt.Errorf("sampler: global batch size %d does not match the stream's saved state; "+
 			"the checkpoint may be corrupt", o.Global)
 	}

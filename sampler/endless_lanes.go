@@ -5,64 +5,64 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 // This file connects the slots of an [Endless] order to the lanes of a stream. A lane is a sequence of files that are
 // read one after another. A slot is a sequence of samples that fills a fixed share of every global batch.
 //
-// The stream is read in turns. In each turn, every slot takes one row, and the slots are divided among the lanes
+// The stream is read in rounds. In each round, every slot takes one row, and the slots are divided among the lanes
 // in order. If they do not divide evenly, the extra slots rotate, so that all lanes are read at the same rate.
 // For example, 3 slots read these rows of the lanes A and B:
 //
 //	         slot 0   slot 1   slot 2
-//	turn 0   A0       A1       B0
-//	turn 1   A2       B1       B2
+//	round 0   A0       A1       B0
+//	round 1   A2       B1       B2
 
-// slotsByLane returns the division of the slots (its items) among the stream's lanes (its parts) in a turn.
-func (s EndlessSource) slotsByLane(slots, turn int) division {
-	return division{items: slots, parts: s.Lanes, turn: turn}
+// slotsByLane returns the division of the slots (its items) among the stream's lanes (its parts) in a round.
+func (s EndlessSource) slotsByLane(slots, round int) partition {
+	return partition{items: slots, parts: s.Lanes, round: round}
 }
 
-// slotSequences returns a function that computes the sample that a slot reads from this source in a turn.
+// slotSequences returns a function that computes the sample that a slot reads from this source in a round.
 func (s EndlessSource) slotSequences(seed uint64, slots int) slotLookup {
 	if s.Order != nil { // the source is a dataset, not a stream
 		return slotSequencesOf(s.Order, seed, slots)
 	}
-	return func(slot, turn int) int {
-		// The comments follow slot 2 in turn 1 of the example.
-		byLane := s.slotsByLane(slots, turn)
-		lane := byLane.partOf(slot)                            // B
-		readInEarlierTurns := byLane.itemsInEarlierTurns(lane) // 1 row: B0
-		readByLowerSlots := slot - byLane.itemsBefore(lane)    // 1 row: B1
-		row := readInEarlierTurns + readByLowerSlots           // B2
+	return func(slot, round int) int {
+		// The comments follow slot 2 in round 1 of the example.
+		byLane := s.slotsByLane(slots, round)
+		lane := byLane.partOf(slot)                              // B
+		readInEarlierRounds := byLane.itemsInEarlierRounds(lane) // 1 row: B0
+		readByLowerSlots := slot - byLane.itemsBefore(lane)      // 1 row: B1
+		row := readInEarlierRounds + readByLowerSlots            // B2
 		return lane*LaneRows + row
 	}
 }
 
-// laneRowsAfter returns the number of rows that the given number of turns read from each lane.
-func (s EndlessSource) laneRowsAfter(slots, turns int) []int {
+// laneRowsAfter returns the number of rows that the given number of rounds read from each lane.
+func (s EndlessSource) laneRowsAfter(slots, rounds int) []int {
 	rows := make([]int, s.Lanes)
 	for lane := range rows {
-		rows[lane] = s.slotsByLane(slots, turns).itemsInEarlierTurns(lane)
+		rows[lane] = s.slotsByLane(slots, rounds).itemsInEarlierRounds(lane)
 	}
 	return rows
 }
 
 // LanesOf returns the range [first, end) of lanes that the rank reads from Endless.Sources[source].
 func (r *EndlessRank) LanesOf(source int) (first, end int) {
-	return r.lanesAmong(r.order.Sources[source].Lanes, r.state.sources[source].originalSlots())
+	return r.laneRange(r.order.Sources[source].Lanes, r.state.sources[source].originalSlots())
 }
 
 // Lanes is like LanesOf, but takes the stream's lane count. It assumes that no slots were split since the stream began.
-func (r *EndlessRank) Lanes(lanes int) (first, end int) { return r.lanesAmong(lanes, r.order.Slots) }
+func (r *EndlessRank) Lanes(lanes int) (first, end int) { return r.laneRange(lanes, r.order.Slots) }
 
-// lanesAmong implements LanesOf. The lanes were divided among the original slots, which existed when the stream began.
+// laneRange implements LanesOf. The lanes were divided among the original slots, which existed when the stream began.
 // Each of those may since have been split into several current slots, which read the same lanes.
-func (r *EndlessRank) lanesAmong(lanes, originalSlots int) (first, end int) {
+func (r *EndlessRank) laneRange(lanes, originalSlots int) (first, end int) {
 	// Find the original slots that the rank's current slots came from.
 	currentPerOriginal := r.order.Slots / originalSlots
-	firstCurrent, endCurrent := r.ownSlots()
+	firstCurrent, endCurrent := r.slotRange()
 	firstSlot := firstCurrent / currentPerOriginal
 	lastSlot := intmath.CeilDiv(endCurrent, currentPerOriginal) - 1
 
-	// A slot's lane depends on the turn's rotation: the distance from turn*originalSlots up to a multiple of lanes.
+	// A slot's lane depends on the round's rotation: the distance from round*originalSlots up to a multiple of lanes.
 	// So the rotations are the multiples of gcd(lanes, originalSlots) that are less than lanes. With 3 slots and
-	// 2 lanes, they are 0 in turn 0 and 1 in turn 1, so slot 1 reads lane (1*2+0)/3 = 0 and then lane (1*2+1)/3 = 1.
+	// 2 lanes, they are 0 in round 0 and 1 in round 1, so slot 1 reads lane (1*2+0)/3 = 0 and then lane (1*2+1)/3 = 1.
 	laneOf := func(slot, rotation int) int { return (slot*lanes + rotation) / originalSlots }
 	maxRotation := lanes - gcd(lanes, originalSlots)
 	return laneOf(firstSlot, 0), laneOf(lastSlot, maxRotation) + 1

@@ -10,8 +10,8 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 func (r *EndlessRank) Taken(epoch, step int) []int {
 	rows := make([]int, len(r.order.Sources))
 	for source, bySlot := range r.rowsRead(epoch, step) {
-		// bySlot restarts at 0 when a resume redistributes the source among the slots. retiredRows has the earlier rows.
-		rows[source] = r.state.sources[source].retiredRows + intmath.Sum(bySlot)
+		// bySlot restarts at 0 when a resume redistributes the source among the slots. rowsBeforeReset has the earlier rows.
+		rows[source] = r.state.sources[source].rowsBeforeReset + intmath.Sum(bySlot)
 	}
 	return rows
 }
@@ -63,12 +63,12 @@ func (r *EndlessRank) rowsRead(epoch, step int) [][]int {
 
 // lowWaterMarks implements Passed for one source, given the number of rows that each slot has read from it.
 func (r *EndlessRank) lowWaterMarks(source int, bySlot []int) []int {
-	// The lanes are read in turns. In one turn, each of the slots that the stream began with reads one row. (A resume
-	// may since have split these original slots into more.) The slowest slot decides how many turns are complete:
-	// if two slots have read 5 and 7 rows, 5 turns are.
-	numbering := &r.state.sources[source]
-	completeTurns := numbering.commonPrefix(bySlot, nil) // nil: no callback for the rows of later turns
-	return r.order.Sources[source].laneRowsAfter(numbering.originalSlots(), completeTurns)
+	// The lanes are read in rounds. In one round, each of the slots that the stream began with reads one row. (A resume
+	// may since have split these original slots into more.) The slowest slot decides how many rounds are complete:
+	// if two slots have read 5 and 7 rows, 5 rounds are.
+	progress := &r.state.sources[source]
+	completeRounds := progress.commonPrefix(bySlot, nil) // nil: no callback for the rows of later rounds
+	return r.order.Sources[source].laneRowsAfter(progress.originalSlots(), completeRounds)
 }
 
 // visitRowsAhead calls visit for each row of a source that was read although it is not below its lane's low-water mark.
@@ -76,7 +76,7 @@ func (r *EndlessRank) visitRowsAhead(source int, bySlot []int, visit func(lane, 
 	if isStream := r.order.Sources[source].Lanes > 0; isStream {
 		// A sample is lane*LaneRows + row.
 		visitSampleAhead := func(sample int) { visit(sample/LaneRows, sample%LaneRows) }
-		// While commonPrefix counts the complete turns, it visits the samples of later turns. The count is not needed.
+		// While commonPrefix counts the complete rounds, it visits the samples of later rounds. The count is not needed.
 		_ = r.state.sources[source].commonPrefix(bySlot, visitSampleAhead)
 	}
 }

@@ -51,7 +51,7 @@ func (r *EndlessRank) Step(epoch, index int) batch.Step {
 	o := r.order
 	step := o.stepAt(o.currentStage().stepStart(o.Global, epoch, index))
 	result := batch.Step{Epoch: epoch, Index: index}
-	first, end := r.firstRowIn(step, r.rank), r.firstRowIn(step, r.rank+1)
+	first, end := r.firstRowInStep(step, r.rank), r.firstRowInStep(step, r.rank+1)
 	for row := first; row < end; row++ {
 		result.Samples = append(result.Samples, r.sampleInRow(step, row))
 	}
@@ -64,14 +64,14 @@ func (r *EndlessRank) Step(epoch, index int) batch.Step {
 // An endlessStep describes one step, over all ranks.
 type endlessStep struct {
 	start  epochPos
-	bySlot division // divides the step's rows (its items) among the slots (its parts)
+	bySlot partition // divides the step's rows (its items) among the slots (its parts)
 }
 
 func (s endlessStep) rows() int { return s.bySlot.items }
 
 // stepAt returns the step of the current stage that begins at start.
 func (o *Endless) stepAt(start epochPos) endlessStep {
-	return endlessStep{start, o.currentStage().divideStep(o.Global, o.Slots, start)}
+	return endlessStep{start, o.currentStage().partitionStep(o.Global, o.Slots, start)}
 }
 
 // sampleInRow returns the sample in a row of a step.
@@ -98,7 +98,7 @@ func (r *EndlessRank) trimOrPad(step endlessStep, samples []int) (_ []int, padde
 	if len(samples) >= size {
 		return samples[:size], 0
 	}
-	firstSlot, _ := r.ownSlots()
+	firstSlot, _ := r.slotRange()
 	padding := r.sampleOfSlot(step, firstSlot, 0) // for a rank without samples: the one that it will read next
 	if len(samples) > 0 {
 		padding = samples[len(samples)-1]
@@ -111,7 +111,7 @@ func (r *EndlessRank) trimOrPad(step endlessStep, samples []int) (_ []int, padde
 func (r *EndlessRank) shortBatchSize(step endlessStep) int {
 	rows := make([]int, r.world)
 	for rank := range rows {
-		rows[rank] = r.firstRowIn(step, rank+1) - r.firstRowIn(step, rank)
+		rows[rank] = r.firstRowInStep(step, rank+1) - r.firstRowInStep(step, rank)
 	}
 	size := rows[r.rank]
 	switch r.tail {
@@ -130,8 +130,8 @@ func (r *EndlessRank) firstRowInFullBatch(rank int) int {
 	return rank*rowsPerRank + min(rank, ranksWithExtraRow)
 }
 
-// ownSlots returns the range [first, end) of slots that the rank reads.
-func (r *EndlessRank) ownSlots() (first, end int) {
+// slotRange returns the range [first, end) of slots that the rank reads.
+func (r *EndlessRank) slotRange() (first, end int) {
 	o := r.order
 	// Scale the rank's range of rows by Slots/Global, rounding outward.
 	first = mulDiv(r.firstRowInFullBatch(r.rank), o.Slots, o.Global)
@@ -139,9 +139,9 @@ func (r *EndlessRank) ownSlots() (first, end int) {
 	return first, end
 }
 
-// firstRowIn returns the index of a rank's first row in a step. In a short step, it scales down the rank's range
+// firstRowInStep returns the index of a rank's first row in a step. In a short step, it scales down the rank's range
 // so that the rank still reads only its own slots.
-func (r *EndlessRank) firstRowIn(step endlessStep, rank int) int {
+func (r *EndlessRank) firstRowInStep(step endlessStep, rank int) int {
 	o := r.order
 	row := r.firstRowInFullBatch(rank)
 	if o.currentStage().rotates() {

@@ -86,16 +86,16 @@ func (s EndlessStage) stepStart(global, epoch, step int) epochPos {
 	if step >= intmath.CeilDiv(s.Length, global) {
 		return epochPos{epoch + 1, 0}
 	}
-	return epochPos{epoch, step*global + s.shift(epoch)} // the shift is 0 unless the stage begins within this epoch
+	return epochPos{epoch, step*global + s.stepOffset(epoch)} // the shift is 0 unless the stage begins within this epoch
 }
 
 // Step is the inverse of Position within an epoch.
 func (s EndlessStage) Step(global int, at [2]int) int {
 	epoch, pos := at[0], at[1]
-	return intmath.CeilDiv(pos-s.shift(epoch), global)
+	return intmath.CeilDiv(pos-s.stepOffset(epoch), global)
 }
 
-// shift returns how far the steps of an epoch are moved from their usual positions, the multiples of Global.
+// stepOffset returns how far the steps of an epoch are moved from their usual positions, the multiples of Global.
 // It is 0 except in the first epoch of a rotating stage, whose first step must start exactly at From.
 // The moved steps are numbered so that the epoch's last step keeps its usual number.
 //
@@ -104,7 +104,7 @@ func (s EndlessStage) Step(global int, at [2]int) int {
 //	step             0   1   2   3
 //	usual position   0   6  12  18
 //	moved position   -   -  10  16
-func (s EndlessStage) shift(epoch int) int {
+func (s EndlessStage) stepOffset(epoch int) int {
 	start := s.start()
 	if !s.rotates() || epoch != start.epoch {
 		return 0
@@ -114,8 +114,8 @@ func (s EndlessStage) shift(epoch int) int {
 	return start.pos - firstStep*s.Global
 }
 
-// supports reports whether the stage can be read with the given global batch size.
-func (s EndlessStage) supports(global, slots int) bool {
+// supportsBatchSize reports whether the stage can be read with the given global batch size.
+func (s EndlessStage) supportsBatchSize(global, slots int) bool {
 	if !s.rotates() {
 		return global%slots == 0
 	}

@@ -13,14 +13,14 @@ import (
 // counted in two places: rowsInPattern has those of the current pattern, and each source's priorRows has the rest.
 type endlessState struct {
 	pattern       sourcePattern
-	rowsInPattern []int       // indexed by slot
-	sources       []numbering // indexed by source; each maps a slot's rows to the source's sample indices
+	rowsInPattern []int            // indexed by slot
+	sources       []sourceProgress // indexed by source; each maps a slot's rows to the source's sample indices
 }
 
 // replay returns the state at the start of the current stage.
 func (o *Endless) replay(seed uint64) endlessState {
 	slots := o.FirstSlots()
-	s := endlessState{rowsInPattern: make([]int, slots), sources: make([]numbering, len(o.Sources))}
+	s := endlessState{rowsInPattern: make([]int, slots), sources: make([]sourceProgress, len(o.Sources))}
 	for id := range o.Sources {
 		s.restartSource(id, o.Sources[id], seed)
 	}
@@ -32,9 +32,9 @@ func (o *Endless) replay(seed uint64) endlessState {
 			s.restartSource(id, o.Sources[id], seed)
 		}
 		if isPast := i < len(o.Stages)-1; isPast {
-			s.readWholeStage(stage)
+			s.advancePast(stage)
 			if patternEnds := !o.Stages[i+1].Continues(stage); patternEnds {
-				s.endPattern(newSourcePattern(stage.Weights, s.slots(), seed))
+				s.flushCounts(newSourcePattern(stage.Weights, s.slots(), seed))
 			}
 		}
 	}
@@ -58,15 +58,15 @@ func (s *endlessState) splitSlots(parts int) {
 	}
 }
 
-// readWholeStage counts all rows that a past stage read.
-func (s *endlessState) readWholeStage(stage EndlessStage) {
+// advancePast counts all rows that a past stage read.
+func (s *endlessState) advancePast(stage EndlessStage) {
 	for slot := range s.rowsInPattern {
 		s.rowsInPattern[slot] += stage.rowsSupplied(s.slots(), slot, stage.end())
 	}
 }
 
-// endPattern moves the counts from rowsInPattern to the sources that the pattern read.
-func (s *endlessState) endPattern(pattern sourcePattern) {
+// flushCounts moves the counts from rowsInPattern to the sources that the pattern read.
+func (s *endlessState) flushCounts(pattern sourcePattern) {
 	for source, rows := range pattern.rowsBySource(s.rowsInPattern) {
 		addTo(s.sources[source].priorRows, rows)
 	}
@@ -76,8 +76,8 @@ func (s *endlessState) endPattern(pattern sourcePattern) {
 // sample returns a slot's k-th sample since the start of the stage, as a source and a sample index in that source.
 func (s *endlessState) sample(slot, k int) (source, sample int) {
 	source, earlierInPattern := s.pattern.pick(slot, s.rowsInPattern[slot]+k)
-	numbering := &s.sources[source]
-	return source, numbering.sample(slot, numbering.priorRows[slot]+earlierInPattern)
+	progress := &s.sources[source]
+	return source, progress.sample(slot, progress.priorRows[slot]+earlierInPattern)
 }
 
 // rowsRead returns how many rows each slot has read from each source, once it has read rowsInStage[slot] rows
@@ -117,7 +117,7 @@ func newSourcePattern(weights []int, slots int, seed uint64) (p sourcePattern) {
 		}
 	}
 	const noEpochLength = 0 // the pattern continues across epochs
-	p.tree = newMixingTree(positiveWeights, slots, strideByHeight, mixingTreeRandom(noEpochLength, seed))
+	p.tree = newMixingTree(positiveWeights, slots, strideByHeight, mixingTreeRand(noEpochLength, seed))
 	return p
 }
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// A network is a Feistel network: given random keys, it permutes the numbers below n without storing a table.
+// A feistel is a Feistel network: given random keys, it permutes the numbers below n without storing a table.
 //
 // It splits a number into two halves, high·2^lowBits + low. Both have about √n possible values: low has lowBits bits,
 // and high is below radix. One round adds a hash of high to low, and the next adds a hash of low to high,
@@ -13,31 +13,31 @@ import (
 //
 // The halves may cover a few more numbers than n. If a result is n or more, it goes through the network again.
 // For example, for n = 100, lowBits is 3 and radix is 13. That covers 0 to 103, so 100 to 103 go through again.
-type network struct {
+type feistel struct {
 	n       uint64
 	radix   uint64 // exclusive upper bound of the high half
 	lowBits uint   // number of bits in the low half
 	pairs   int    // number of pairs of rounds
 }
 
-// newNetwork returns a network that permutes the numbers below n.
-func newNetwork(n int) network {
+// newFeistel returns a network that permutes the numbers below n.
+func newFeistel(n int) feistel {
 	width := bits.Len64(max(uint64(n), 1) - 1) // bits in the largest number, n-1
 	lowBits := uint(width) / 2
 	radix := (uint64(n) + 1<<lowBits - 1) >> lowBits // n / 2^lowBits, rounded up
-	return network{n: uint64(n), radix: radix, lowBits: lowBits, pairs: int(pairsByWidth[width])}
+	return feistel{n: uint64(n), radix: radix, lowBits: lowBits, pairs: int(pairsByWidth[width])}
 }
 
 // forward applies the permutation to a number. tweak is XORed into the keys, so that one set of keys
 // can produce many unrelated permutations.
-func (w *network) forward(keys *roundKeys, tweak uint64, from int) int {
-	lowBits, hashShift, lowMask := w.shiftsAndMask()
+func (f *feistel) forward(keys *roundKeys, tweak uint64, from int) int {
+	lowBits, hashShift, lowMask := f.shiftsAndMask()
 	for x := uint64(from); ; {
 		high, low := x>>lowBits, x&lowMask
-		for i := range keys[:w.pairs] {
-			high, low = w.roundPair(keys[i].forLow^tweak, keys[i].forHigh^tweak, high, low, hashShift, lowMask)
+		for i := range keys[:f.pairs] {
+			high, low = f.roundPair(keys[i].forLow^tweak, keys[i].forHigh^tweak, high, low, hashShift, lowMask)
 		}
-		if x = high<<lowBits | low; x < w.n {
+		if x = high<<lowBits | low; x < f.n {
 			return int(x)
 		}
 	}
@@ -47,17 +47,17 @@ func (w *network) forward(keys *roundKeys, tweak uint64, from int) int {
 // and lowMask selects the low half of a number.
 //
 // In this file, &63 on a shift count only lets the compiler omit a range check.
-func (w *network) shiftsAndMask() (lowBits, hashShift uint, lowMask uint64) {
-	lowBits = w.lowBits & 63
+func (f *feistel) shiftsAndMask() (lowBits, hashShift uint, lowMask uint64) {
+	lowBits = f.lowBits & 63
 	return lowBits, (64 - lowBits) & 63, 1<<lowBits - 1
 }
 
 // roundPair applies two rounds: the first changes the low half, and the second the high half.
-func (w *network) roundPair(lowKey, highKey, high, low uint64, hashShift uint, lowMask uint64) (uint64, uint64) {
+func (f *feistel) roundPair(lowKey, highKey, high, low uint64, hashShift uint, lowMask uint64) (uint64, uint64) {
 	low = (low + hash(high^lowKey)>>(hashShift&63)) & lowMask
-	add, _ := bits.Mul64(hash(low^highKey), w.radix) // scales the hash to [0, radix)
-	if high += add; high >= w.radix {
-		high -= w.radix
+	add, _ := bits.Mul64(hash(low^highKey), f.radix) // scales the hash to [0, radix)
+	if high += add; high >= f.radix {
+		high -= f.radix
 	}
 	return high, low
 }
@@ -71,20 +71,20 @@ func hash(x uint64) uint64 {
 }
 
 // backward is the inverse of forward. It undoes the rounds, last to first.
-func (w *network) backward(keys *roundKeys, tweak uint64, to int) int {
-	lowBits, hashShift, lowMask := w.shiftsAndMask()
+func (f *feistel) backward(keys *roundKeys, tweak uint64, to int) int {
+	lowBits, hashShift, lowMask := f.shiftsAndMask()
 	for x := uint64(to); ; {
 		high, low := x>>lowBits, x&lowMask
-		for _, key := range slices.Backward(keys[:w.pairs]) {
+		for _, key := range slices.Backward(keys[:f.pairs]) {
 			lowKey, highKey := key.forLow^tweak, key.forHigh^tweak
-			added, _ := bits.Mul64(hash(low^highKey), w.radix)
+			added, _ := bits.Mul64(hash(low^highKey), f.radix)
 			if high < added {
-				high += w.radix
+				high += f.radix
 			}
 			high -= added
 			low = (low - hash(high^lowKey)>>hashShift) & lowMask
 		}
-		if x = high<<lowBits | low; x < w.n {
+		if x = high<<lowBits | low; x < f.n {
 			return int(x)
 		}
 	}
@@ -92,20 +92,20 @@ func (w *network) backward(keys *roundKeys, tweak uint64, to int) int {
 
 // forwardAll replaces each number with the result of forward, for a tweak of 0. It applies each pair of rounds to
 // all numbers before starting the next, so that the processor can work on several at once.
-func (w *network) forwardAll(keys *roundKeys, numbers []int) {
-	lowBits, hashShift, lowMask := w.shiftsAndMask()
-	for i := range keys[:w.pairs] {
+func (f *feistel) forwardAll(keys *roundKeys, numbers []int) {
+	lowBits, hashShift, lowMask := f.shiftsAndMask()
+	for i := range keys[:f.pairs] {
 		lowKey, highKey := keys[i].forLow, keys[i].forHigh
-		rest := w.roundPairSIMD(numbers, lowKey, highKey) // returns the numbers that it could not process
+		rest := f.roundPairSIMD(numbers, lowKey, highKey) // returns the numbers that it could not process
 		for k, x := range rest {
-			high, low := w.roundPair(lowKey, highKey, uint64(x)>>lowBits, uint64(x)&lowMask, hashShift, lowMask)
+			high, low := f.roundPair(lowKey, highKey, uint64(x)>>lowBits, uint64(x)&lowMask, hashShift, lowMask)
 			rest[k] = int(high<<lowBits | low)
 		}
 	}
 	// Results that are out of range go through the network again.
 	for i, x := range numbers {
-		if uint64(x) >= w.n {
-			numbers[i] = w.forward(keys, 0, x)
+		if uint64(x) >= f.n {
+			numbers[i] = f.forward(keys, 0, x)
 		}
 	}
 }

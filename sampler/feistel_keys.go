@@ -16,8 +16,8 @@ const maxPairs = 12
 // roundKeys holds the two keys of each pair of rounds.
 type roundKeys [maxPairs]struct{ forLow, forHigh uint64 }
 
-// draw fills in random keys for the given number of pairs of rounds.
-func (k *roundKeys) draw(pairs int, random *rand.PCG) {
+// randomize fills in random keys for the given number of pairs of rounds.
+func (k *roundKeys) randomize(pairs int, random *rand.PCG) {
 	for i := range k[:pairs] {
 		k[i].forLow = random.Uint64()
 		k[i].forHigh = random.Uint64()
@@ -33,7 +33,7 @@ type sharedKeys struct {
 }
 
 func newSharedKeys(random *rand.PCG) (k sharedKeys) {
-	k.keys.draw(maxPairs, random)
+	k.keys.randomize(maxPairs, random)
 	k.salt = random.Uint64()
 	k.oddFactor = random.Uint64() | 1
 	return k
@@ -45,22 +45,22 @@ func (k *sharedKeys) tweak(id int) uint64 {
 	return high ^ low
 }
 
-// pairsFor returns the number of pairs of rounds for numbers of width bits. Small datasets get more
+// numRoundPairs returns the number of pairs of rounds for numbers of width bits. Small datasets get more
 // rounds: a million samples (20 bits) get 3 pairs, and a hundred samples (7 bits) get 6.
 //
 // Too few rounds leave a bias: the distance between two outputs equals the distance between their inputs more
 // often than in a truly random order. With 2 pairs, a chi-square test detects that after a few epochs. Each extra pair
 // divides the bias by about 2^width, so 20/width extra pairs keep it undetectable for about 2^20 epochs.
-func pairsFor(width int) int {
+func numRoundPairs(width int) int {
 	halfWidth := max(1, width/2)
 	extraPairs := intmath.CeilDiv(10, halfWidth) // about 20/width, with both divisions rounded toward more pairs
 	return 2 + extraPairs
 }
 
-// pairsByWidth caches the results of pairsFor, to avoid its division.
+// pairsByWidth caches the results of numRoundPairs, to avoid its division.
 var pairsByWidth = func() (p [65]uint8) {
 	for width := range p {
-		p[width] = uint8(pairsFor(width))
+		p[width] = uint8(numRoundPairs(width))
 	}
 	return p
 }()

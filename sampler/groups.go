@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/rows/grouplimit"
 )
 
-// groups implements Bucketed and Packed. Its positions map to groups of samples (batches or packed rows)
+// groupedOrder implements Bucketed and Packed. Its positions map to groups of samples (batches or packed rows)
 // instead of single samples. Distributed assigns the groups to ranks, and batch.Plan expands them.
 //
 // The samples are sorted by length and divided into classes of interchangeable samples: a bucket for
@@ -17,7 +17,7 @@ import (
 //
 // For example, the sorted lengths 5 5 3 3 form two classes, which end at 2 and 4. Packed into rows of
 // 8 tokens, each group has one index from each class, such as {0, 2} and {1, 3}.
-type groups struct {
+type groupedOrder struct {
 	name    string
 	digest  uint64  // hash of the sample lengths
 	lengths []int32 // length of each sample
@@ -25,17 +25,17 @@ type groups struct {
 	packed  bool    // created by Packed, so each group is padded to that maximum
 
 	samples     []int // all samples, longest first
-	classEnds   []int // end of each class in samples
+	bucketEnds  []int // end of each class in samples
 	indices     []int // indices into samples, group after group; nil for Bucketed, where they are 0, 1, 2, ...
 	groupStarts []int // group g consists of indices[groupStarts[g]:groupStarts[g+1]]
 }
 
-// newGroups validates the lengths and sorts the samples, with one class per length. The caller forms the groups.
-func newGroups(name string, lengths []int, tokens int) (*groups, error) {
+// newGroupedOrder validates the lengths and sorts the samples, with one class per length. The caller forms the groups.
+func newGroupedOrder(name string, lengths []int, tokens int) (*groupedOrder, error) {
 	if tokens < 1 {
 		return nil, fmt.Errorf("sampler: invalid token limit %d: must be at least 1", tokens)
 	}
-	o := &groups{tokens: tokens, lengths: make([]int32, len(lengths))}
+	o := &groupedOrder{tokens: tokens, lengths: make([]int32, len(lengths))}
 	o.digest = digest(len(lengths), func(i int) uint64 { return uint64(lengths[i]) })
 	o.name = fmt.Sprintf("%s/1(%d samples %016x, %d tokens)", name, len(lengths), o.digest, tokens)
 	longest := 0
@@ -47,7 +47,7 @@ func newGroups(name string, lengths []int, tokens int) (*groups, error) {
 		o.lengths[sample] = int32(n)
 		longest = max(longest, n)
 	}
-	o.samples, o.classEnds = sortByLength(lengths, longest)
+	o.samples, o.bucketEnds = sortByLength(lengths, longest)
 	return o, nil
 }
 
@@ -85,51 +85,51 @@ func sortByLength(lengths []int, longest int) (samples, ends []int) {
 	return samples, ends
 }
 
-func (o *groups) Len() int       { return len(o.groupStarts) - 1 }
-func (o *groups) String() string { return o.name }
+func (o *groupedOrder) Len() int       { return len(o.groupStarts) - 1 }
+func (o *groupedOrder) String() string { return o.name }
 
 // Epoch returns the group at each position.
-func (o *groups) Epoch(seed uint64, epoch int) func(pos int) int {
+func (o *groupedOrder) Epoch(seed uint64, epoch int) func(pos int) int {
 	random := newGenerator("groups/1", o.digest, seed, uint64(epoch))
 	return newPermutation(o.Len(), &random).at
 }
 
 // members returns a function that lists the samples of a group in the given epoch.
-func (o *groups) members(seed uint64, epoch int) func(group int) []int {
+func (o *groupedOrder) members(seed uint64, epoch int) func(group int) []int {
 	random := newGenerator("groups/1 samples", o.digest, seed, uint64(epoch))
 	keys := newSharedKeys(&random)
 	return func(group int) []int {
 		samples := make([]int, o.groupStarts[group+1]-o.groupStarts[group])
 		var begin, end int  // range of the most recently used class in o.samples; empty at first
-		var shuffle network // a keyed permutation of that class
+		var shuffle feistel // a keyed permutation of that class
 		for i := range samples {
 			index := o.groupStarts[group] + i
 			if o.indices != nil {
 				index = o.indices[index]
 			}
 			if index < begin || index >= end {
-				begin, end = o.classAround(index)
-				shuffle = newNetwork(end - begin)
+				begin, end = o.bucketRange(index)
+				shuffle = newFeistel(end - begin)
 			}
-			classTweak := keys.tweak(begin) // gives each class a different permutation
-			shuffledIndex := begin + shuffle.forward(&keys.keys, classTweak, index-begin)
+			bucketTweak := keys.tweak(begin) // gives each class a different permutation
+			shuffledIndex := begin + shuffle.forward(&keys.keys, bucketTweak, index-begin)
 			samples[i] = o.samples[shuffledIndex]
 		}
 		return samples
 	}
 }
 
-// classAround returns the range [begin, end) of the class that contains an index into o.samples.
-func (o *groups) classAround(index int) (begin, end int) {
-	class, _ := slices.BinarySearch(o.classEnds, index+1) // the first class that ends after index
-	if class > 0 {
-		begin = o.classEnds[class-1]
+// bucketRange returns the range [begin, end) of the class that contains an index into o.samples.
+func (o *groupedOrder) bucketRange(index int) (begin, end int) {
+	bucket, _ := slices.BinarySearch(o.bucketEnds, index+1) // the first class that ends after index
+	if bucket > 0 {
+		begin = o.bucketEnds[bucket-1]
 	}
-	return begin, o.classEnds[class]
+	return begin, o.bucketEnds[bucket]
 }
 
 // Limit returns the length limit that a pipeline must respect when it replaces a bad sample in a group.
-func (o *groups) Limit() *grouplimit.Limit {
+func (o *groupedOrder) Limit() *grouplimit.Limit {
 	return &grouplimit.Limit{
 		Packed: o.packed,
 		Size:   func(int) float64 { return float64(o.tokens) },

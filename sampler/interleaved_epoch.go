@@ -15,9 +15,9 @@ type interleavedEpoch struct {
 	starts     []shardStart // indexed by place, with a final entry for the end offset
 
 	// To find an offset's place quickly, the offsets are cut into blocks of 1<<blockBits rows, about the size
-	// of a shard. placeOfBlock holds the place of the shard in which each block starts.
-	placeOfBlock []int32
-	blockBits    int
+	// of a shard. blockIndex holds the place of the shard in which each block starts.
+	blockIndex []int32
+	blockBits  int
 }
 
 // A shardStart holds the first offset and the first sample of a shard.
@@ -34,37 +34,37 @@ func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
 		starts:      make([]shardStart, o.shards()+1),
 	}
 	offset := 0
-	for place := range o.shards() {
-		shard := e.shardOrder.at(place)
-		e.starts[place] = shardStart{offset: offset, sample: o.firstSample(shard)}
+	for shuffledIndex := range o.shards() {
+		shard := e.shardOrder.at(shuffledIndex)
+		e.starts[shuffledIndex] = shardStart{offset: offset, sample: o.firstSample(shard)}
 		offset += o.shardSize(shard)
 	}
 	e.starts[o.shards()].offset = offset // the end of the last shard
-	e.indexBlocks()
+	e.buildBlockIndex()
 	return e
 }
 
-// indexBlocks sets blockBits and placeOfBlock.
-func (e *interleavedEpoch) indexBlocks() {
+// buildBlockIndex sets blockBits and blockIndex.
+func (e *interleavedEpoch) buildBlockIndex() {
 	meanShardSize := e.Len() / max(1, e.shards())
 	e.blockBits = bits.Len(uint(meanShardSize))
 	wholeBlocks := e.Len() >> e.blockBits
-	// Add an entry for a final partial block, and another because placeOf also reads the entry of the next block.
-	e.placeOfBlock = make([]int32, wholeBlocks+2)
-	place := 0
-	for block := range e.placeOfBlock {
+	// Add an entry for a final partial block, and another because shuffledIndexOf also reads the entry of the next block.
+	e.blockIndex = make([]int32, wholeBlocks+2)
+	shuffledIndex := 0
+	for block := range e.blockIndex {
 		blockStart := uint(block) << e.blockBits
-		for place+1 < e.shards() && uint(e.starts[place+1].offset) <= blockStart {
-			place++
+		for shuffledIndex+1 < e.shards() && uint(e.starts[shuffledIndex+1].offset) <= blockStart {
+			shuffledIndex++
 		}
-		e.placeOfBlock[block] = int32(place)
+		e.blockIndex[block] = int32(shuffledIndex)
 	}
 }
 
-// placeOf returns the place of the shard that contains an offset, by a binary search within the offset's block.
-func (e *interleavedEpoch) placeOf(offset int) int32 {
+// shuffledIndexOf returns the place of the shard that contains an offset, by a binary search within the offset's block.
+func (e *interleavedEpoch) shuffledIndexOf(offset int) int32 {
 	block := offset >> e.blockBits
-	first, last := e.placeOfBlock[block], e.placeOfBlock[block+1]
+	first, last := e.blockIndex[block], e.blockIndex[block+1]
 	for first < last {
 		if middle := (first + last + 1) / 2; e.starts[middle].offset <= offset {
 			first = middle
@@ -79,10 +79,10 @@ func (e *interleavedEpoch) placeOf(offset int) int32 {
 func (e *interleavedEpoch) at(pos int) int {
 	checkPosition(pos, e.Len())
 	offset := e.offsetAt(pos)
-	place := e.placeOf(offset)
-	start := e.starts[place]
-	rowShuffle := newNetwork(e.starts[place+1].offset - start.offset) // a keyed permutation of the shard's rows
-	shardTweak := e.rowKeys.tweak(start.sample)                       // gives each shard a different permutation
+	shuffledIndex := e.shuffledIndexOf(offset)
+	start := e.starts[shuffledIndex]
+	rowShuffle := newFeistel(e.starts[shuffledIndex+1].offset - start.offset) // a keyed permutation of the shard's rows
+	shardTweak := e.rowKeys.tweak(start.sample)                               // gives each shard a different permutation
 	return start.sample + rowShuffle.forward(&e.rowKeys.keys, shardTweak, offset-start.offset)
 }
 
@@ -91,8 +91,8 @@ func (e *interleavedEpoch) inverse(sample int) int {
 	checkSample(sample, e.Len())
 	shard := e.shardOf(sample)
 	firstSample := e.firstSample(shard)
-	rowShuffle := newNetwork(e.shardSize(shard))
+	rowShuffle := newFeistel(e.shardSize(shard))
 	offsetInShard := rowShuffle.backward(&e.rowKeys.keys, e.rowKeys.tweak(firstSample), sample-firstSample)
-	place := e.shardOrder.inverse(shard)
-	return e.positionOf(e.starts[place].offset + offsetInShard)
+	shuffledIndex := e.shardOrder.inverse(shard)
+	return e.positionOf(e.starts[shuffledIndex].offset + offsetInShard)
 }

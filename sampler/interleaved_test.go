@@ -26,7 +26,7 @@ func (s *interleavedEpoch) referenceOrder() (order []int) {
 	for i := range s.shards() {
 		shard := s.shardOrder.at(i)
 		n := s.first[shard+1] - s.first[shard]
-		w := newNetwork(n)
+		w := newFeistel(n)
 		for row := range n {
 			offsets = append(offsets, s.first[shard]+w.forward(&s.rowKeys.keys, s.rowKeys.tweak(s.first[shard]), row))
 		}
@@ -89,7 +89,7 @@ func (o shardRowOrder) String() string { return "rows" }
 
 func (o shardRowOrder) Epoch(shard uint64, epoch int) func(pos int) int {
 	random := newGenerator("lanes/1", 0, 0, uint64(epoch))
-	k, w := newSharedKeys(&random), newNetwork(o.rows)
+	k, w := newSharedKeys(&random), newFeistel(o.rows)
 	if o.pairs > 0 {
 		w.pairs = o.pairs
 	}

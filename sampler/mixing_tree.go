@@ -27,8 +27,8 @@ type treeNode struct {
 	allPhases   func() []int32 // the phase of every slot, computed on first use
 }
 
-// fromLeft returns how many of an inner node's first k samples come from its left child, in a slot with the given phase.
-func (n *treeNode) fromLeft(phase, k int) int {
+// leftCount returns how many of an inner node's first k samples come from its left child, in a slot with the given phase.
+func (n *treeNode) leftCount(phase, k int) int {
 	return mulAddDiv(k, n.left.weight, phase, n.weight) // (k*left.weight + phase) / weight
 }
 
@@ -38,8 +38,8 @@ func (t mixingTree) pick(slot, k int) (component, earlier int) {
 	earlier = k // the number of the slot's earlier samples that came from node
 	for node.left != nil {
 		phase := node.phase(slot)
-		earlierFromLeft := node.fromLeft(phase, earlier)
-		if nextIsFromLeft := node.fromLeft(phase, earlier+1) > earlierFromLeft; nextIsFromLeft {
+		earlierFromLeft := node.leftCount(phase, earlier)
+		if nextIsFromLeft := node.leftCount(phase, earlier+1) > earlierFromLeft; nextIsFromLeft {
 			node, earlier = node.left, earlierFromLeft
 		} else {
 			node, earlier = node.right, earlier-earlierFromLeft
@@ -51,19 +51,19 @@ func (t mixingTree) pick(slot, k int) (component, earlier int) {
 // countFrom returns, for each slot, how many of its first samples[slot] samples come from a component.
 func (t mixingTree) countFrom(component int, samples []int) []int {
 	counts := slices.Clone(samples)
-	t.leaves[component].keepOwnShare(counts)
+	t.leaves[component].restrictCounts(counts)
 	return counts
 }
 
-// keepOwnShare reduces each slot's sample count, in place, from that of the whole tree to that of node n.
-func (n *treeNode) keepOwnShare(counts []int) {
+// restrictCounts reduces each slot's sample count, in place, from that of the whole tree to that of node n.
+func (n *treeNode) restrictCounts(counts []int) {
 	parent := n.parent
 	if parent == nil {
 		return
 	}
-	parent.keepOwnShare(counts)
+	parent.restrictCounts(counts)
 	for slot, phase := range parent.allPhases() {
-		fromLeft := parent.fromLeft(int(phase), counts[slot])
+		fromLeft := parent.leftCount(int(phase), counts[slot])
 		if n == parent.left {
 			counts[slot] = fromLeft
 		} else {

@@ -27,8 +27,8 @@ const (
 	strideByHeight
 )
 
-// mixingTreeRandom returns the generator for the tree of a mixture with the given epoch length.
-func mixingTreeRandom(epochLength int, seed uint64) rand.PCG {
+// mixingTreeRand returns the generator for the tree of a mixture with the given epoch length.
+func mixingTreeRand(epochLength int, seed uint64) rand.PCG {
 	return newGenerator("mixture/1 slots", uint64(epochLength), seed, 0)
 }
 

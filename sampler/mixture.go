@@ -121,7 +121,7 @@ func (o *mixture) Len() int       { return o.length }
 func (o *mixture) String() string { return o.name }
 
 func (o *mixture) Epoch(mixtureSeed uint64, epoch int) func(pos int) int {
-	picks := o.picks(mixtureSeed, epoch)
+	picks := o.newEpochPattern(mixtureSeed, epoch)
 	// Each dataset is read as one infinite sequence, and continues where the mixture's earlier epochs left it.
 	datasets := make([]struct {
 		epochChain

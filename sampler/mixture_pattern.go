@@ -13,7 +13,7 @@ import "math/rand/v2"
 
 // roundPattern returns the first n picks of a round in which each component c has count(c) samples.
 // If random is nil, each sample's target is its deadline.
-func (o *mixture) roundPattern(n int, count func(c *component) int, random *rand.Rand) []pick {
+func (o *mixture) roundPattern(n int, count func(c *component) int, random *rand.Rand) []patternEntry {
 	roundLen := 0
 	for _, c := range o.components {
 		roundLen += count(c)
@@ -21,16 +21,16 @@ func (o *mixture) roundPattern(n int, count func(c *component) int, random *rand
 	candidates := make([]candidate, len(o.components))
 	for i, c := range o.components {
 		candidates[i] = candidate{weight: c.Weight, totalWeight: o.totalWeight, count: count(c), roundLen: roundLen}
-		candidates[i].moveTo(0, random)
+		candidates[i].advanceTo(0, random)
 	}
 	slack := newSlackTable(candidates, roundLen) // the number of spare positions before each deadline
 
-	picks := make([]pick, n)
+	picks := make([]patternEntry, n)
 	for pos := range picks {
 		chosen, component := chooseNext(candidates, slack, pos)
-		picks[pos] = pick{component: int32(component), item: int32(chosen.item)}
+		picks[pos] = patternEntry{component: int32(component), item: int32(chosen.item)}
 		slack.occupy(pos, chosen.deadline)
-		chosen.moveTo(chosen.item+1, random)
+		chosen.advanceTo(chosen.item+1, random)
 	}
 	return picks
 }
@@ -46,17 +46,17 @@ type candidate struct {
 	target             float64 // preferred position
 }
 
-// window returns the positions [earliest, deadline) that are allowed for the component's item-th sample.
-func (c *candidate) window(item int) (earliest, deadline int) {
+// allowedRange returns the positions [earliest, deadline) that are allowed for the component's item-th sample.
+func (c *candidate) allowedRange(item int) (earliest, deadline int) {
 	earliest = item * c.totalWeight / c.weight
 	deadline = ((item+1)*c.totalWeight + c.weight - 1) / c.weight // rounded up
 	return earliest, min(deadline, c.roundLen)
 }
 
-// moveTo makes the component's item-th sample the candidate, and chooses its target.
-func (c *candidate) moveTo(item int, random *rand.Rand) {
+// advanceTo makes the component's item-th sample the candidate, and chooses its target.
+func (c *candidate) advanceTo(item int, random *rand.Rand) {
 	c.item = item
-	c.earliest, c.deadline = c.window(item)
+	c.earliest, c.deadline = c.allowedRange(item)
 	if item == c.count {
 		c.earliest = c.roundLen // the component has no samples left, so it is never chosen again
 	}
@@ -77,7 +77,7 @@ func newSlackTable(candidates []candidate, roundLen int) slackTable {
 	slack := make(slackTable, roundLen+1)
 	for i := range candidates {
 		for item := range candidates[i].count {
-			_, deadline := candidates[i].window(item)
+			_, deadline := candidates[i].allowedRange(item)
 			slack[deadline]--
 		}
 	}

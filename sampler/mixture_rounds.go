@@ -64,21 +64,21 @@ func samplesInLastRound(c *component) int { return c.inLastRound }
 // samplesPerEpoch returns the number of a component's samples in each epoch.
 func (o *mixture) samplesPerEpoch(c *component) int { return o.fullRounds()*c.perRound + c.inLastRound }
 
-// epochPicks records which component each position of an epoch reads.
-type epochPicks struct {
+// epochPattern records which component each position of an epoch reads.
+type epochPattern struct {
 	*mixture
-	fullRound []pick // the pattern of every full round
-	lastRound []pick // the pattern of the incomplete round
+	fullRound []patternEntry // the pattern of every full round
+	lastRound []patternEntry // the pattern of the incomplete round
 }
 
-// A pick says that a position reads the item-th sample of a component, counted from the start of the round.
-type pick struct{ component, item int32 }
+// A patternEntry says that a position reads the item-th sample of a component, counted from the start of the round.
+type patternEntry struct{ component, item int32 }
 
-// picks chooses the random patterns of an epoch's rounds.
-func (o *mixture) picks(seed uint64, epoch int) *epochPicks {
+// newEpochPattern chooses the random patterns of an epoch's rounds.
+func (o *mixture) newEpochPattern(seed uint64, epoch int) *epochPattern {
 	pcg := newGenerator("mixture/1", uint64(o.length), seed, uint64(epoch))
 	random := rand.New(&pcg)
-	e := &epochPicks{mixture: o}
+	e := &epochPattern{mixture: o}
 	if o.fullRounds() > 0 {
 		e.fullRound = o.roundPattern(o.roundLen, samplesInFullRound, random)
 	}
@@ -87,15 +87,15 @@ func (o *mixture) picks(seed uint64, epoch int) *epochPicks {
 }
 
 // at returns the component that a position reads, and how many of its samples come earlier in the epoch.
-func (e *epochPicks) at(pos int) (component, earlier int) {
+func (e *epochPattern) at(pos int) (component, earlier int) {
 	round, posInRound := pos/e.roundLen, pos%e.roundLen
-	picked := e.ofRound(round)[posInRound]
+	picked := e.forRound(round)[posInRound]
 	inEarlierRounds := round * e.components[picked.component].perRound
 	return int(picked.component), inEarlierRounds + int(picked.item)
 }
 
-// ofRound returns the pattern of a round.
-func (e *epochPicks) ofRound(round int) []pick {
+// forRound returns the pattern of a round.
+func (e *epochPattern) forRound(round int) []patternEntry {
 	if round == e.fullRounds() {
 		return e.lastRound
 	}

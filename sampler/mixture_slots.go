@@ -45,14 +45,14 @@ func (o slotMixture) mixingTree(seed uint64, rule strideRule) mixingTree {
 	for i, c := range o.components {
 		weights[i] = c.Weight
 	}
-	return newMixingTree(weights, o.global, rule, mixingTreeRandom(o.length, seed))
+	return newMixingTree(weights, o.global, rule, mixingTreeRand(o.length, seed))
 }
 
 // globalBatch returns the global batch size of the components' streaming orders, or 0 if there are none.
 func (o *mixture) globalBatch() (int, error) {
 	global := 0
 	for _, c := range o.components {
-		slots := slotsOf(c.Order) // 0 unless it is a streaming order
+		slots := numSlots(c.Order) // 0 unless it is a streaming order
 		if global == 0 {
 			global = slots
 		} else if slots != 0 && slots != global {

@@ -24,7 +24,7 @@ import (
 // truncate them when you copy them into the row. The order uses 20 bytes of
 // memory per sample.
 func Packed(lengths []int, tokens int) (Order, error) {
-	o, err := newGroups("packed", lengths, tokens)
+	o, err := newGroupedOrder("packed", lengths, tokens)
 	if err != nil {
 		return nil, err
 	}
@@ -35,12 +35,12 @@ func Packed(lengths []int, tokens int) (Order, error) {
 }
 
 // assignRows returns the row for each element of o.samples, and the number of rows.
-// o.samples is sorted longest first, and o.classEnds divides it into ranges of equally long samples.
-func (o *groups) assignRows(lengths []int) (rowOf []int, rows int) {
+// o.samples is sorted longest first, and o.bucketEnds divides it into ranges of equally long samples.
+func (o *groupedOrder) assignRows(lengths []int) (rowOf []int, rows int) {
 	rowOf = make([]int, len(o.samples))
 	packer := bestfit.NewRows(o.tokens)
 	begin := 0
-	for _, end := range o.classEnds {
+	for _, end := range o.bucketEnds {
 		length := max(1, lengths[o.samples[begin]]) // an empty sample counts as one token
 		for index := begin; index < end; index++ {
 			rowOf[index] = packer.Add(length) // Add chooses a row and returns its index

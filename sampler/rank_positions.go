@@ -34,29 +34,29 @@ func (d Distributed) rankPositions() rankPositions {
 	if d.Tail == Drop {
 		short.count = shortSize / world // every rank keeps only as many positions as the rank with the fewest
 	}
-	own := rankPositions{
+	rp := rankPositions{
 		stepSize:         stepSize,
 		batchSize:        PerRank(stepSize, world, d.Rank),
 		stride:           full.stride,
 		offsetInFullStep: full.offset,
 		firstInShortStep: n - shortSize + short.offset,
 	}
-	own.fullStepsCount = n / stepSize * own.batchSize
-	own.regularCount = own.fullStepsCount + short.count
+	rp.fullStepsCount = n / stepSize * rp.batchSize
+	rp.regularCount = rp.fullStepsCount + short.count
 
 	// Pad up to the largest batch of any rank in the short step, but not beyond this rank's usual batch size.
-	paddedBatchSize := min(own.batchSize, intmath.CeilDiv(shortSize, world))
+	paddedBatchSize := min(rp.batchSize, intmath.CeilDiv(shortSize, world))
 	if d.Tail == Pad && short.count < paddedBatchSize {
-		own.paddingCount = 1
-		if d.Contiguous() && own.regularCount > 0 {
+		rp.paddingCount = 1
+		if d.Contiguous() && rp.regularCount > 0 {
 			// In a streaming order, repeat the rank's own last position, to avoid downloading another rank's shard.
-			own.paddingPosition = own.position(own.regularCount - 1)
+			rp.paddingPosition = rp.position(rp.regularCount - 1)
 		} else {
 			// Continue past the end of the order, and wrap around to its start.
-			own.paddingPosition = (own.firstInShortStep + short.count*own.stride) % n
+			rp.paddingPosition = (rp.firstInShortStep + short.count*rp.stride) % n
 		}
 	}
-	return own
+	return rp
 }
 
 // A stepShare is one rank's part of a step: count positions, stride apart, the first at offset from the step's start.
@@ -84,37 +84,37 @@ func (d Distributed) rangeStart(size, rank int) int {
 }
 
 // len returns the number of positions that the rank reads in an epoch.
-func (own *rankPositions) len() int { return own.regularCount + own.paddingCount }
+func (rp *rankPositions) len() int { return rp.regularCount + rp.paddingCount }
 
 // position returns the rank's i-th position in the epoch.
-func (own *rankPositions) position(i int) int {
+func (rp *rankPositions) position(i int) int {
 	switch {
-	case i < own.fullStepsCount:
-		step, row := i/own.batchSize, i%own.batchSize
-		return step*own.stepSize + own.offsetInFullStep + row*own.stride
-	case i < own.regularCount:
-		row := i - own.fullStepsCount
-		return own.firstInShortStep + row*own.stride
+	case i < rp.fullStepsCount:
+		step, row := i/rp.batchSize, i%rp.batchSize
+		return step*rp.stepSize + rp.offsetInFullStep + row*rp.stride
+	case i < rp.regularCount:
+		row := i - rp.fullStepsCount
+		return rp.firstInShortStep + row*rp.stride
 	}
-	return own.paddingPosition
+	return rp.paddingPosition
 }
 
 // fill sets dst to the rank's positions, starting at the i-th.
-func (own *rankPositions) fill(dst []int, i int) {
-	if reachesShortStep := len(dst) > own.fullStepsCount-i; reachesShortStep {
+func (rp *rankPositions) fill(dst []int, i int) {
+	if reachesShortStep := len(dst) > rp.fullStepsCount-i; reachesShortStep {
 		for k := range dst {
-			dst[k] = own.position(i + k)
+			dst[k] = rp.position(i + k)
 		}
 		return
 	}
 	// All positions lie in full steps, so avoid a division for each one.
-	step, row := i/own.batchSize, i%own.batchSize
-	firstInStep := step*own.stepSize + own.offsetInFullStep
+	step, row := i/rp.batchSize, i%rp.batchSize
+	firstInStep := step*rp.stepSize + rp.offsetInFullStep
 	for k := range dst {
-		dst[k] = firstInStep + row*own.stride
+		dst[k] = firstInStep + row*rp.stride
 		row++
-		if row == own.batchSize {
-			firstInStep += own.stepSize
+		if row == rp.batchSize {
+			firstInStep += rp.stepSize
 			row = 0
 		}
 	}

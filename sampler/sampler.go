@@ -63,8 +63,8 @@ func (d Distributed) Validate() error {
 		add("Order is nil; set it to a sampling order such as Shuffled(n)")
 	case d.Order.Len() < 0:
 		add("sampling order %v has negative length %d", d.Order, d.Order.Len())
-	case d.Contiguous() && slotsOf(d.Order) != d.Global: // a streaming order has one slot per row of its global batch
-		add("global batch size %d does not match the size that the streaming order was created with (%d)", d.Global, slotsOf(d.Order))
+	case d.Contiguous() && numSlots(d.Order) != d.Global: // a streaming order has one slot per row of its global batch
+		add("global batch size %d does not match the size that the streaming order was created with (%d)", d.Global, numSlots(d.Order))
 	case problems == nil && d.totalPositions() < 0: // adding the padding overflows an int
 		add("sampling order %v is too long to be padded; set Tail to Drop or Uneven", d.Order)
 	}
@@ -111,21 +111,21 @@ func (d Distributed) Epoch(epoch, skip int) iter.Seq[int] {
 	if skip < 0 {
 		panic(fmt.Sprintf("sampler: invalid skip %d: must not be negative", skip))
 	}
-	if d.grouped() {
-		return d.samplesOfGroups(epoch, skip)
+	if d.isGrouped() {
+		return d.flattenGroups(epoch, skip)
 	}
 	return d.indices(epoch, skip)
 }
 
-// grouped reports whether the order yields groups of samples instead of single samples, as Bucketed and Packed do.
-func (d Distributed) grouped() bool {
-	_, ok := d.Order.(*groups)
+// isGrouped reports whether the order yields groups of samples instead of single samples, as Bucketed and Packed do.
+func (d Distributed) isGrouped() bool {
+	_, ok := d.Order.(*groupedOrder)
 	return ok
 }
 
-// samplesOfGroups implements Epoch for Bucketed and Packed. Their groups vary in size, so it has to go
+// flattenGroups implements Epoch for Bucketed and Packed. Their groups vary in size, so it has to go
 // through the steps to count the skipped samples.
-func (d Distributed) samplesOfGroups(epoch, skip int) iter.Seq[int] {
+func (d Distributed) flattenGroups(epoch, skip int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		toSkip := skip
 		for step := range d.stepsFrom(epoch, 0) {
@@ -176,7 +176,7 @@ func (d Distributed) Batches() batch.Plan {
 		// A single rank needs no Leftover, which would become wrong if the caller changed the plan's Size.
 		p.Leftover = p.Len - d.fullSteps()*p.Size
 	}
-	if o, ok := d.Order.(*groups); ok {
+	if o, ok := d.Order.(*groupedOrder); ok {
 		p.Group = func(epoch int) func(group int) []int { return o.members(d.Seed, epoch) }
 	}
 	return p

@@ -38,7 +38,7 @@ func (n shuffled) permutation(seed uint64, epoch int) *permutation {
 // It accepts any order, but has a fast path for Shuffled.
 func sampleConverter(o Order, seed uint64, epoch int) func(positions []int) {
 	if n, ok := o.(shuffled); ok {
-		return n.permutation(seed, epoch).samples
+		return n.permutation(seed, epoch).permuteAll
 	}
 	at := o.Epoch(seed, epoch)
 	return func(positions []int) {
@@ -51,13 +51,13 @@ func sampleConverter(o Order, seed uint64, epoch int) func(positions []int) {
 // A permutation is a random order of the numbers below n: a Feistel network (see feistel.go) with its own keys.
 // It needs only one permutation from those keys, so it always passes 0 as the network's tweak.
 type permutation struct {
-	network
+	feistel
 	keys roundKeys
 }
 
 func newPermutation(n int, random *rand.PCG) *permutation {
-	p := &permutation{network: newNetwork(n)}
-	p.keys.draw(p.pairs, random)
+	p := &permutation{feistel: newFeistel(n)}
+	p.keys.randomize(p.pairs, random)
 	return p
 }
 
@@ -73,5 +73,5 @@ func (p *permutation) inverse(sample int) int {
 	return p.backward(&p.keys, 0, sample)
 }
 
-// samples converts positions to their samples, in place.
-func (p *permutation) samples(positions []int) { p.forwardAll(&p.keys, positions) }
+// permuteAll converts positions to their samples, in place.
+func (p *permutation) permuteAll(positions []int) { p.forwardAll(&p.keys, positions) }

@@ -1,6 +1,6 @@
 #include "textflag.h"
 
-// This file is the AVX-512 version of network.roundPair in feistel.go, which splits a number into a high and
+// This file is the AVX-512 version of feistel.roundPair in feistel.go, which splits a number into a high and
 // a low half. Each register holds eight numbers:
 //
 //	Z0  high half     Z4  lowKey     Z7      lowBits                Z10  mask of the low half

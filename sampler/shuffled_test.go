@@ -327,7 +327,7 @@ func TestShufflesAreIndependentAcrossSeedsAndEpochs(t *testing.T) {
 
 func TestFeistelRoundCountIsWithinBounds(t *testing.T) {
 	for width := range 64 {
-		p := pairsFor(width)
+		p := numRoundPairs(width)
 		if p > maxPairs {
 			t.Errorf("%d bits need %d pairs of rounds, more than maxPairs, %d", width, p, maxPairs)
 		}

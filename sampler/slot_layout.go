@@ -15,22 +15,22 @@ type slotLayout struct {
 	epoch  int
 }
 
-// wholeEpoch returns the division of all positions among the slots. In the example, epoch 0 has the sizes 3 2 3 2.
-func (l slotLayout) wholeEpoch() division {
-	return division{items: l.length, parts: l.slots, turn: l.epoch}
+// epochPartition returns the division of all positions among the slots. In the example, epoch 0 has the sizes 3 2 3 2.
+func (l slotLayout) epochPartition() partition {
+	return partition{items: l.length, parts: l.slots, round: l.epoch}
 }
 
-// shortStep returns the division of the short step among the slots. In the example, epoch 0 has the sizes 1 0 1 0.
-func (l slotLayout) shortStep() division {
-	return division{items: l.length % l.slots, parts: l.slots, turn: l.epoch}
+// shortStepPartition returns the division of the short step among the slots. In the example, epoch 0 has the sizes 1 0 1 0.
+func (l slotLayout) shortStepPartition() partition {
+	return partition{items: l.length % l.slots, parts: l.slots, round: l.epoch}
 }
 
 // samplesInEpoch returns the number of samples that a slot reads in this epoch.
-func (l slotLayout) samplesInEpoch(slot int) int { return l.wholeEpoch().size(slot) }
+func (l slotLayout) samplesInEpoch(slot int) int { return l.epochPartition().size(slot) }
 
 // samplesInEarlierEpochs returns the number of samples that a slot has read before this epoch.
 func (l slotLayout) samplesInEarlierEpochs(slot int) int {
-	return l.wholeEpoch().itemsInEarlierTurns(slot)
+	return l.epochPartition().itemsInEarlierRounds(slot)
 }
 
 // isFullStep reports whether all slots take part in a step.
@@ -42,7 +42,7 @@ func (l slotLayout) slotAndStep(pos int) (slot, step int) {
 	if l.isFullStep(step) {
 		return row, step
 	}
-	return l.shortStep().partOf(row), step
+	return l.shortStepPartition().partOf(row), step
 }
 
 // position is the inverse of slotAndStep.
@@ -50,7 +50,7 @@ func (l slotLayout) position(slot, step int) int {
 	if fullSteps := l.length / l.slots; step < fullSteps {
 		return step*l.slots + slot
 	}
-	return step*l.slots + l.shortStep().itemsBefore(slot)
+	return step*l.slots + l.shortStepPartition().itemsBefore(slot)
 }
 
 // samplesBefore returns how many of this epoch's positions before pos belong to a slot.
@@ -68,6 +68,6 @@ func (l slotLayout) samplesBefore(slot, pos int) int {
 // It returns the layout of the epoch that reads the sample, and the step in that epoch.
 func locateInSlot(length, slots, slot, k int) (layout slotLayout, step int) {
 	layout = slotLayout{length: length, slots: slots}
-	layout.epoch = layout.wholeEpoch().turnOf(slot, k)
+	layout.epoch = layout.epochPartition().roundOf(slot, k)
 	return layout, k - layout.samplesInEarlierEpochs(slot)
 }

@@ -17,10 +17,10 @@ type slotted interface {
 type slotLookup func(slot, k int) int
 
 // Contiguous reports whether each rank reads a contiguous range of a step's positions, as with [Streaming].
-func (d Distributed) Contiguous() bool { return slotsOf(d.Order) > 0 }
+func (d Distributed) Contiguous() bool { return numSlots(d.Order) > 0 }
 
-// slotsOf returns the global batch size of a slotted order, and 0 for other orders.
-func slotsOf(o Order) int {
+// numSlots returns the global batch size of a slotted order, and 0 for other orders.
+func numSlots(o Order) int {
 	if s, ok := o.(slotted); ok {
 		return s.rowsPerStep()
 	}
@@ -28,12 +28,12 @@ func slotsOf(o Order) int {
 }
 
 // streamsEvenly reports whether an order is, or contains, a StreamingEvenly order.
-func streamsEvenly(o Order) bool { return slotsOf(o) > 0 && o.(slotted).streamsEvenly() }
+func streamsEvenly(o Order) bool { return numSlots(o) > 0 && o.(slotted).streamsEvenly() }
 
 // slotSequencesOf is like slotted.slotSequences, but accepts any order. If the order is not slotted,
 // its samples are assigned to the slots round-robin, epoch after epoch.
 func slotSequencesOf(order Order, seed uint64, slots int) slotLookup {
-	if slotsOf(order) > 0 {
+	if numSlots(order) > 0 {
 		return order.(slotted).slotSequences(seed)
 	}
 	all := &epochChain{order: order, seed: seed}
@@ -42,7 +42,7 @@ func slotSequencesOf(order Order, seed uint64, slots int) slotLookup {
 
 // epochStartInSlot returns the index k at which an epoch starts in a slot's sequence from slotSequencesOf.
 func epochStartInSlot(order Order, slots, slot, epoch int) int {
-	if slotsOf(order) > 0 {
+	if numSlots(order) > 0 {
 		return slotLayout{length: order.Len(), slots: slots, epoch: epoch}.samplesInEarlierEpochs(slot)
 	}
 	// Find the smallest k for which k*slots + slot >= epochStart.

@@ -62,8 +62,8 @@ func Staged(stages ...Stage) (Order, error) {
 		// StreamingEvenly must not repeat a sample before all are read. That requires tracking the unread samples,
 		// which only the type staged does, so use it even for this single stage. That stage starts at time 0,
 		// so no earlier positions exist, and beforeLastStage can stay nil.
-		onlyStage := stage{mixture: current, sources: last.Sources}
-		lastOnly = &staged{stages: []stage{onlyStage}, global: global, evenly: true, name: current.name}
+		onlyStage := mixtureStage{mixture: current, sources: last.Sources}
+		lastOnly = &stagedMixture{stages: []mixtureStage{onlyStage}, global: global, evenly: true, name: current.name}
 	case global > 0:
 		lastOnly = slotMixture{current, global} // mixes each row of the global batch independently
 	default:
@@ -73,15 +73,15 @@ func Staged(stages ...Stage) (Order, error) {
 		return lastOnly, nil
 	}
 
-	history, err := newHistory(stages, current)
+	history, err := convertStages(stages, current)
 	if err != nil {
 		return nil, err
 	}
-	name := fmt.Sprintf("staged/1(%v, %d stages %.8x)", lastOnly, len(stages), hashHistory(stages, history))
-	return &staged{stages: history, global: global, evenly: evenly, beforeLastStage: lastOnly, name: name}, nil
+	name := fmt.Sprintf("staged/1(%v, %d stages %.8x)", lastOnly, len(stages), hashStages(stages, history))
+	return &stagedMixture{stages: history, global: global, evenly: evenly, beforeLastStage: lastOnly, name: name}, nil
 }
 
-// staged implements Staged. It finds the sample at a position in two steps:
+// stagedMixture implements Staged. It finds the sample at a position in two steps:
 //
 //  1. The stage's schedule decides which source the position reads. Each such choice is called a draw, and
 //     depends only on the weights and the seed (staged_schedule.go).
@@ -97,9 +97,9 @@ func Staged(stages ...Stage) (Order, error) {
 // With streaming orders, draws are counted separately for each slot (row of the global batch), so that
 // a slot keeps reading its own shards.
 //
-// A time is a position counted across epochs: epoch*length + position. It must stay below maxTime.
-type staged struct {
-	stages          []stage
+// A time is a position counted across epochs: epoch*length + position. It must stay below maxAbsPos.
+type stagedMixture struct {
+	stages          []mixtureStage
 	global          int   // global batch size of the streaming orders, or 0 if there are none
 	evenly          bool  // whether any of them is StreamingEvenly
 	beforeLastStage Order // supplies the positions before the last stage, as if its mixture had applied from the start
@@ -107,19 +107,19 @@ type staged struct {
 	cachedReplay    atomic.Pointer[replayResult] // for the most recent seed
 }
 
-func (o *staged) lastStage() stage    { return o.stages[len(o.stages)-1] }
-func (o *staged) Len() int            { return o.lastStage().length }
-func (o *staged) String() string      { return o.name }
-func (o *staged) rowsPerStep() int    { return o.global }
-func (o *staged) streamsEvenly() bool { return o.evenly }
+func (o *stagedMixture) lastStage() mixtureStage { return o.stages[len(o.stages)-1] }
+func (o *stagedMixture) Len() int                { return o.lastStage().length }
+func (o *stagedMixture) String() string          { return o.name }
+func (o *stagedMixture) rowsPerStep() int        { return o.global }
+func (o *stagedMixture) streamsEvenly() bool     { return o.evenly }
 
-func (o *staged) Epoch(seed uint64, epoch int) func(pos int) int {
+func (o *stagedMixture) Epoch(seed uint64, epoch int) func(pos int) int {
 	last := o.lastStage()
-	epochLimit := max(1, maxTime/last.length)
+	epochLimit := max(1, maxAbsPos/last.length)
 	epoch = int(uint(epoch) % uint(epochLimit)) // wrap around, so that epoch*length cannot overflow
 
 	// The last stage starts at this position of the epoch. It is negative if the stage started in an earlier epoch.
-	stageStart := last.startTime - epoch*last.length
+	stageStart := last.startPos - epoch*last.length
 	var sampleBeforeStage func(pos int) int
 	if stageStart > 0 {
 		sampleBeforeStage = o.beforeLastStage.Epoch(seed, epoch)
@@ -137,25 +137,25 @@ func (o *staged) Epoch(seed uint64, epoch int) func(pos int) int {
 
 // slotSequences is like Epoch, but its result returns the k-th sample of a slot, with k counted across epochs.
 // It is only called for a mixture of streaming orders.
-func (o *staged) slotSequences(seed uint64) slotLookup {
+func (o *stagedMixture) slotSequences(seed uint64) slotLookup {
 	last := o.lastStage()
 	var sampleBeforeStage slotLookup
-	if last.startTime > 0 {
+	if last.startPos > 0 {
 		sampleBeforeStage = slotSequencesOf(o.beforeLastStage, seed, o.global)
 	}
 	schedule, sampleForDraw := o.openLastStage(seed)
 	return func(slot, k int) int {
 		layout, step := locateInSlot(last.length, o.global, slot, k)
-		time := layout.epoch*last.length + layout.position(slot, step)
-		if time < last.startTime {
+		absPos := layout.epoch*last.length + layout.position(slot, step)
+		if absPos < last.startPos {
 			return sampleBeforeStage(slot, k)
 		}
-		return sampleForDraw(schedule.(slotSchedule).at(time)) // streaming orders always have a slotSchedule
+		return sampleForDraw(schedule.(slotSchedule).at(absPos)) // streaming orders always have a slotSchedule
 	}
 }
 
 // openLastStage returns the schedule of the last stage, and a function that maps each of its draws to a sample.
-func (o *staged) openLastStage(seed uint64) (schedule, func(draw) int) {
+func (o *stagedMixture) openLastStage(seed uint64) (schedule, func(draw) int) {
 	replayed := o.cachedReplay.Load()
 	if replayed == nil || replayed.seed != seed {
 		replayed = o.replay(seed)

@@ -55,17 +55,17 @@ func (a assigner) drawsBeforeEpoch(index int) []int {
 	return a.schedule.firstDrawsBySlot(a.component, a.priorTotal+a.queue.samplesBefore(index))
 }
 
-// queueAfter returns what remains of the queue once each slot has made draws[slot] draws, including the prior ones.
-func (a assigner) queueAfter(draws []int) sourceQueue {
+// remainingQueue returns what remains of the queue once each slot has made draws[slot] draws, including the prior ones.
+func (a assigner) remainingQueue(draws []int) sourceQueue {
 	consumed := intmath.Sum(draws) - a.priorTotal
 	index := a.queue.epochIndexOf(consumed)
 	if atEpochBoundary := consumed == a.queue.samplesBefore(index); atEpochBoundary {
-		return a.queue.startingAt(index)
+		return a.queue.skipEpochs(index)
 	}
 	// The draws end within an epoch, whose unread samples go to the front of the queue.
 	current := a.assign(index)
-	restOfCurrent := current.without(func(slot int) int { return draws[slot] - current.firstDraw[slot] })
-	queue := a.queue.startingAt(index + 1)
+	restOfCurrent := current.skip(func(slot int) int { return draws[slot] - current.firstDraw[slot] })
+	queue := a.queue.skipEpochs(index + 1)
 	queue.partlyRead = slices.Concat([]unreadEpoch{restOfCurrent}, queue.partlyRead)
 	return queue
 }
@@ -73,11 +73,11 @@ func (a assigner) queueAfter(draws []int) sourceQueue {
 // A drawReader looks up the sample that an assigner gives to each draw. It is safe for concurrent use.
 type drawReader struct {
 	assigner
-	recent []atomic.Pointer[openEpoch] // recently used epochs, because positions may be read in any order
+	recent []atomic.Pointer[readableEpoch] // recently used epochs, because positions may be read in any order
 }
 
-// An openEpoch is an assignedEpoch whose samples can be looked up.
-type openEpoch struct {
+// An readableEpoch is an assignedEpoch whose samples can be looked up.
+type readableEpoch struct {
 	assignedEpoch
 	index  int // index in the queue
 	lookup slotLookup
@@ -86,7 +86,7 @@ type openEpoch struct {
 func newDrawReader(a assigner) *drawReader {
 	epochsPerStep := a.queue.slots / a.queue.order.Len() // a tiny source goes through several epochs in one step
 	cacheSize := min(64, 4+4*epochsPerStep)              // the epochs of about four steps
-	return &drawReader{a, make([]atomic.Pointer[openEpoch], cacheSize)}
+	return &drawReader{a, make([]atomic.Pointer[readableEpoch], cacheSize)}
 }
 
 // sample returns the sample for a draw.
@@ -95,26 +95,26 @@ func (r *drawReader) sample(d draw) int {
 	index := r.queue.epochIndexOf(max(0, d.estimatedTotal-r.priorTotal))
 	drawInSlot := d.earlier // the number of earlier draws by this slot
 	for {
-		switch e := r.open(index); {
+		switch e := r.loadEpoch(index); {
 		case drawInSlot < e.firstDraw[d.slot]:
 			index--
 		case drawInSlot >= e.endDraw[d.slot]:
 			index++
 		default:
 			// The draw gets the k-th sample of the slot owner. That is d.slot itself, unless the sample is a leftover.
-			owner, k := e.find(d.slot, drawInSlot-e.firstDraw[d.slot])
-			return e.lookup(owner, k)
+			homeSlot, k := e.find(d.slot, drawInSlot-e.firstDraw[d.slot])
+			return e.lookup(homeSlot, k)
 		}
 	}
 }
 
-// open returns the epoch at the given index in the queue, from the cache if possible.
-func (r *drawReader) open(index int) *openEpoch {
+// loadEpoch returns the epoch at the given index in the queue, from the cache if possible.
+func (r *drawReader) loadEpoch(index int) *readableEpoch {
 	entry := &r.recent[index%len(r.recent)]
 	e := entry.Load()
 	if e == nil || e.index != index {
 		assigned := r.assign(index)
-		e = &openEpoch{assignedEpoch: assigned, index: index, lookup: assigned.newLookup()}
+		e = &readableEpoch{assignedEpoch: assigned, index: index, lookup: assigned.newLookup()}
 		entry.Store(e)
 	}
 	return e

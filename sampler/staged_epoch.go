@@ -17,14 +17,14 @@ type unreadEpoch struct {
 }
 
 // A sampleRange stands for the samples of one owner with the indices k = first to first+n-1.
-type sampleRange struct{ owner, first, n int }
+type sampleRange struct{ homeSlot, first, n int }
 
-// wholeEpoch returns a completely unread epoch of an order. offset is added to every sample index.
+// epochPartition returns a completely unread epoch of an order. offset is added to every sample index.
 func wholeEpoch(order Order, seed uint64, epoch, slots, offset int) unreadEpoch {
 	// This lookup counts k across epochs: a slot with 10 samples per epoch has k = 20 to 29 in epoch 2.
 	newLookup := func() slotLookup {
 		at := slotSequencesOf(order, seed, slots)
-		return func(owner, k int) int { return offset + at(owner, k) }
+		return func(homeSlot, k int) int { return offset + at(homeSlot, k) }
 	}
 	return newUnreadEpoch(slots, newLookup, func(slot int) (first, end int) {
 		return epochStartInSlot(order, slots, slot, epoch), epochStartInSlot(order, slots, slot, epoch+1)
@@ -37,7 +37,7 @@ func restOfEpoch(order Order, seed uint64, epoch, slots, pos int) unreadEpoch {
 	// This lookup counts k from the start of the epoch.
 	newLookup := func() slotLookup {
 		at := order.Epoch(seed, epoch)
-		return func(owner, k int) int { return at(layout.position(owner, k)) }
+		return func(homeSlot, k int) int { return at(layout.position(homeSlot, k)) }
 	}
 	return newUnreadEpoch(slots, newLookup, func(slot int) (first, end int) {
 		return layout.samplesBefore(slot, pos), layout.samplesInEpoch(slot)
@@ -50,7 +50,7 @@ func newUnreadEpoch(slots int, newLookup func() slotLookup, unread func(slot int
 	ranges := make([]sampleRange, slots) // one allocation for all slots
 	for slot := range slots {
 		if first, end := unread(slot); first < end {
-			ranges[slot] = sampleRange{owner: slot, first: first, n: end - first}
+			ranges[slot] = sampleRange{homeSlot: slot, first: first, n: end - first}
 			e.bySlot[slot] = slices.Clip(ranges[slot : slot+1])
 			e.size += end - first
 		}
@@ -59,17 +59,17 @@ func newUnreadEpoch(slots int, newLookup func() slotLookup, unread func(slot int
 }
 
 // find identifies a slot's i-th unread sample.
-func (e unreadEpoch) find(slot, i int) (owner, k int) {
+func (e unreadEpoch) find(slot, i int) (homeSlot, k int) {
 	ranges := e.bySlot[slot]
 	for i >= ranges[0].n {
 		i -= ranges[0].n
 		ranges = ranges[1:]
 	}
-	return ranges[0].owner, ranges[0].first + i
+	return ranges[0].homeSlot, ranges[0].first + i
 }
 
-// without returns a copy of the epoch with the first read(slot) samples of each slot removed.
-func (e unreadEpoch) without(read func(slot int) int) unreadEpoch {
+// skip returns a copy of the epoch with the first read(slot) samples of each slot removed.
+func (e unreadEpoch) skip(read func(slot int) int) unreadEpoch {
 	rest := unreadEpoch{newLookup: e.newLookup, bySlot: make([][]sampleRange, len(e.bySlot))}
 	for slot, ranges := range e.bySlot {
 		_, rest.bySlot[slot] = splitRanges(ranges, read(slot))
@@ -111,8 +111,8 @@ func splitRanges(ranges []sampleRange, n int) (head, tail []sampleRange) {
 		return ranges[:whole], ranges[whole:]
 	}
 	cut := ranges[whole] // the split falls inside this range
-	before := sampleRange{owner: cut.owner, first: cut.first, n: missing}
-	after := sampleRange{owner: cut.owner, first: cut.first + missing, n: cut.n - missing}
+	before := sampleRange{homeSlot: cut.homeSlot, first: cut.first, n: missing}
+	after := sampleRange{homeSlot: cut.homeSlot, first: cut.first + missing, n: cut.n - missing}
 	return slices.Concat(ranges[:whole], []sampleRange{before}), slices.Concat([]sampleRange{after}, ranges[whole+1:])
 }
 

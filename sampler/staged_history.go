@@ -6,53 +6,53 @@ import (
 	"math"
 )
 
-// A stage is a validated [Stage]: a mixture, and the period in which it applies.
+// A mixtureStage is a validated [Stage]: a mixture, and the period in which it applies.
 //
 // A time is a position counted across epochs: epoch*length + position. Each stage uses its own epoch length for that.
 // If the length changes from 100 to 50 at position 30 of epoch 2, the old stage ends at time 230,
 // and the new one starts at time 130.
-type stage struct {
-	*mixture                    // has the epoch length, and a component for each source with a positive weight
-	sources            []Source // this stage's sources, except those that the last stage no longer has
-	startTime, endTime int      // endTime is not set in the last stage
-	alone              bool     // the only source was read directly, without a mixture; possible only in the first stage
+type mixtureStage struct {
+	*mixture                  // has the epoch length, and a component for each source with a positive weight
+	sources          []Source // this stage's sources, except those that the last stage no longer has
+	startPos, endPos int      // endPos is not set in the last stage
+	alone            bool     // the only source was read directly, without a mixture; possible only in the first stage
 }
 
-// maxTime limits times, so that arithmetic on them cannot overflow an int. It is 2^61 on 64-bit systems.
-const maxTime = math.MaxInt/4 + 1
+// maxAbsPos limits times, so that arithmetic on them cannot overflow an int. It is 2^61 on 64-bit systems.
+const maxAbsPos = math.MaxInt/4 + 1
 
-// newHistory validates the stages of a run and converts them. current is the mixture of the last one.
-func newHistory(stages []Stage, current *mixture) (history []stage, err error) {
+// convertStages validates the stages of a run and converts them. current is the mixture of the last one.
+func convertStages(stages []Stage, current *mixture) (converted []mixtureStage, err error) {
 	last := len(stages) - 1
 	sizes := newSourceSizes(stages[last].Sources)
-	for i, given := range stages {
-		s := stage{mixture: current, alone: given.Alone && i == 0}
+	for i, spec := range stages {
+		s := mixtureStage{mixture: current, alone: spec.Alone && i == 0}
 		if i < last {
-			if s.mixture, err = pastMixture(given); err != nil {
+			if s.mixture, err = newPastMixture(spec); err != nil {
 				return nil, err
 			}
 		}
-		s.sources = sizes.tracked(given.Sources)
+		s.sources = sizes.filter(spec.Sources)
 		if err := sizes.update(s.sources, i); err != nil {
 			return nil, err
 		}
 		if i > 0 {
-			if err := history[i-1].endAt(given.Epoch, given.Position); err != nil {
+			if err := converted[i-1].setEnd(spec.Epoch, spec.Position); err != nil {
 				return nil, err
 			}
-			s.startAt(given.Epoch, given.Position)
+			s.setStart(spec.Epoch, spec.Position)
 		}
-		if given.Epoch >= s.epochLimit() {
+		if spec.Epoch >= s.epochLimit() {
 			return nil, fmt.Errorf("sampler: mixture stage %d cannot start at epoch %d: "+
-				"the epoch must be less than %d", i, given.Epoch, s.epochLimit())
+				"the epoch must be less than %d", i, spec.Epoch, s.epochLimit())
 		}
-		history = append(history, s)
+		converted = append(converted, s)
 	}
-	return history, nil
+	return converted, nil
 }
 
-// pastMixture returns the mixture of an earlier stage. It can only be used to count draws, not to read samples.
-func pastMixture(s Stage) (*mixture, error) {
+// newPastMixture returns the mixture of an earlier stage. It can only be used to count draws, not to read samples.
+func newPastMixture(s Stage) (*mixture, error) {
 	if s.Length < 1 {
 		return nil, fmt.Errorf("sampler: invalid Stage.Length %d: "+
 			"every stage except the last must specify its number of samples per epoch", s.Length)
@@ -66,18 +66,20 @@ func pastMixture(s Stage) (*mixture, error) {
 	return o, o.divideIntoRounds()
 }
 
-// epochLimit returns the first epoch whose times could exceed maxTime.
-func (s *stage) epochLimit() int { return maxTime / s.length }
+// epochLimit returns the first epoch whose times could exceed maxAbsPos.
+func (s *mixtureStage) epochLimit() int { return maxAbsPos / s.length }
 
-// startAt sets the start of the stage. If its epochs are too short for the position, it starts with the next epoch.
-func (s *stage) startAt(epoch, position int) { s.startTime = epoch*s.length + min(position, s.length) }
+// setStart sets the start of the stage. If its epochs are too short for the position, it starts with the next epoch.
+func (s *mixtureStage) setStart(epoch, position int) {
+	s.startPos = epoch*s.length + min(position, s.length)
+}
 
-// endAt sets the end of the stage, which is where the next one starts.
-func (s *stage) endAt(epoch, position int) error {
-	s.endTime = epoch*s.length + position
+// setEnd sets the end of the stage, which is where the next one starts.
+func (s *mixtureStage) setEnd(epoch, position int) error {
+	s.endPos = epoch*s.length + position
 	validEpoch := epoch >= 0 && epoch < s.epochLimit()
 	validPosition := position >= 0 && position <= s.length
-	if !validEpoch || !validPosition || s.endTime < s.startTime {
+	if !validEpoch || !validPosition || s.endPos < s.startPos {
 		return fmt.Errorf("sampler: a mixture stage cannot start at position %d of epoch %d: "+
 			"the position must be 0 to %d, the epoch must be 0 to %d, and a stage must not start before the previous one",
 			position, epoch, s.length, s.epochLimit()-1)
@@ -97,8 +99,8 @@ func newSourceSizes(lastSources []Source) sourceSizes {
 	return sizes
 }
 
-// tracked returns those of the given sources that are part of the last stage.
-func (sizes sourceSizes) tracked(sources []Source) (kept []Source) {
+// filter returns those of the given sources that are part of the last stage.
+func (sizes sourceSizes) filter(sources []Source) (kept []Source) {
 	for _, s := range sources {
 		if _, ok := sizes[s.ID]; ok {
 			kept = append(kept, s)
@@ -125,13 +127,13 @@ func (sizes sourceSizes) update(sources []Source, stageIndex int) error {
 
 func (s Source) isEmpty() bool { return s.Rows == 0 || (s.Order != nil && s.Order.Len() == 0) }
 
-// hashHistory returns a hash for the order's name, so that runs with different stages get different names.
-// history is the result of newHistory for the given stages.
-func hashHistory(stages []Stage, history []stage) []byte {
+// hashStages returns a hash for the order's name, so that runs with different stages get different names.
+// history is the result of convertStages for the given stages.
+func hashStages(stages []Stage, converted []mixtureStage) []byte {
 	h := sha256.New()
-	for i, given := range stages {
-		fmt.Fprintln(h, given.Epoch, given.Position, history[i].length, history[i].alone)
-		for _, s := range given.Sources {
+	for i, spec := range stages {
+		fmt.Fprintln(h, spec.Epoch, spec.Position, converted[i].length, converted[i].alone)
+		for _, s := range spec.Sources {
 			fmt.Fprintln(h, s.ID, s.Weight)
 		}
 	}

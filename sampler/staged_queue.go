@@ -23,11 +23,11 @@ func (q sourceQueue) epochAt(index int) unreadEpoch {
 	if index < len(q.partlyRead) {
 		return q.partlyRead[index]
 	}
-	return q.epochOfOrder(q.firstWholeEpoch + index - len(q.partlyRead))
+	return q.fullEpoch(q.firstWholeEpoch + index - len(q.partlyRead))
 }
 
-// epochOfOrder returns all samples of an epoch. Unlike epochAt, it takes the order's epoch number.
-func (q sourceQueue) epochOfOrder(epoch int) unreadEpoch {
+// fullEpoch returns all samples of an epoch. Unlike epochAt, it takes the order's epoch number.
+func (q sourceQueue) fullEpoch(epoch int) unreadEpoch {
 	const noOffset = 0 // keep the source's own sample indices
 	return wholeEpoch(q.order, q.seed, epoch, q.slots, noOffset)
 }
@@ -52,8 +52,8 @@ func (q sourceQueue) samplesBefore(index int) (samples int) {
 	return samples + whole*q.order.Len()
 }
 
-// startingAt returns the queue without the epochs before the given index.
-func (q sourceQueue) startingAt(index int) sourceQueue {
+// skipEpochs returns the queue without the epochs before the given index.
+func (q sourceQueue) skipEpochs(index int) sourceQueue {
 	partial, whole := q.epochsBefore(index)
 	q.partlyRead = q.partlyRead[partial:]
 	q.firstWholeEpoch += whole
@@ -66,9 +66,9 @@ func (q sourceQueue) epochsBefore(index int) (partial, whole int) {
 	return partial, index - partial
 }
 
-// afterDirectReads returns what remains of q after the given number of samples were read from the source alone,
+// skipUnmixedReads returns what remains of q after the given number of samples were read from the source alone,
 // before it joined a mixture. Those reads were shuffled with runSeed rather than q.seed. q must start at epoch 0.
-func (q sourceQueue) afterDirectReads(runSeed uint64, samples int) sourceQueue {
+func (q sourceQueue) skipUnmixedReads(runSeed uint64, samples int) sourceQueue {
 	n := q.order.Len()
 	if epoch, pos := samples/n, samples%n; pos > 0 {
 		q.partlyRead = []unreadEpoch{restOfEpoch(q.order, runSeed, epoch, q.slots, pos)}
@@ -77,12 +77,12 @@ func (q sourceQueue) afterDirectReads(runSeed uint64, samples int) sourceQueue {
 	return q
 }
 
-// afterIndependentSlots returns what remains of q after each slot has read the first read[slot] of its own samples.
+// skipPerSlot returns what remains of q after each slot has read the first read[slot] of its own samples.
 // The slots may then be in different epochs, so several epochs can be partly read. q must start at epoch 0.
 //
 // For example, if two slots have 10 samples per epoch each and read is [7, 12], the queue starts with
 // slot 0's last 3 samples of epoch 0, followed by epoch 1 without slot 1's first 2 samples.
-func (q sourceQueue) afterIndependentSlots(read []int) sourceQueue {
+func (q sourceQueue) skipPerSlot(read []int) sourceQueue {
 	// progress returns how far a slot has read past the start of an epoch. It is negative if the slot is not there yet.
 	progress := func(slot, epoch int) int { return read[slot] - epochStartInSlot(q.order, q.slots, slot, epoch) }
 
@@ -94,7 +94,7 @@ func (q sourceQueue) afterIndependentSlots(read []int) sourceQueue {
 	// From there, keep the unread part of every epoch that some slot has started.
 	for q.anySlot(func(slot int) bool { return progress(slot, epoch) > 0 }) {
 		// A slot that has not reached this epoch keeps all its samples, and one that has passed it keeps none.
-		rest := q.epochOfOrder(epoch).without(func(slot int) int { return progress(slot, epoch) })
+		rest := q.fullEpoch(epoch).skip(func(slot int) int { return progress(slot, epoch) })
 		if rest.size > 0 {
 			q.partlyRead = append(q.partlyRead, rest)
 		}

@@ -24,7 +24,7 @@ type sourceQueues map[uint64]sourceQueue
 
 // replay removes the samples that the past stages read from each source's queue, and sets up the last stage
 // to continue with what is left.
-func (o *staged) replay(seed uint64) *replayResult {
+func (o *stagedMixture) replay(seed uint64) *replayResult {
 	slots := max(1, o.global) // o.global is the global batch size of the streaming orders, or 0 without any
 	queues := sourceQueues{}
 	for i, past := range o.stages[:len(o.stages)-1] {
@@ -36,7 +36,7 @@ func (o *staged) replay(seed uint64) *replayResult {
 	last := o.lastStage()
 	queues.update(last.sources, slots, seed)
 	result := &replayResult{seed: seed, schedule: newSchedule(last.mixture, o.global, o.evenly, seed)}
-	drawsAtStart := result.schedule.drawsBefore(last.startTime)
+	drawsAtStart := result.schedule.drawsBefore(last.startPos)
 	for i, c := range last.components {
 		result.assigners = append(result.assigners, newAssigner(queues[c.sourceID], result.schedule, i, drawsAtStart(i)))
 	}
@@ -67,10 +67,10 @@ func (queues sourceQueues) update(sources []Source, slots int, seed uint64) {
 }
 
 // removeReadSamples removes the samples that one past stage read from the queues.
-func (o *staged) removeReadSamples(queues sourceQueues, stageIndex int, seed uint64) {
+func (o *stagedMixture) removeReadSamples(queues sourceQueues, stageIndex int, seed uint64) {
 	s := o.stages[stageIndex]
 	schedule := newSchedule(s.mixture, o.global, o.evenly, seed)
-	drawsAtStart, drawsAtEnd := schedule.drawsBefore(s.startTime), schedule.drawsBefore(s.endTime)
+	drawsAtStart, drawsAtEnd := schedule.drawsBefore(s.startPos), schedule.drawsBefore(s.endPos)
 	// The first stage normally ran as a plain mixture, in which each slot reads its own samples without an assigner.
 	// With a StreamingEvenly order (o.evenly), it used assigners like the later stages.
 	wasPlainMixture := stageIndex == 0 && !o.evenly
@@ -81,11 +81,11 @@ func (o *staged) removeReadSamples(queues sourceQueues, stageIndex int, seed uin
 		}
 		switch {
 		case s.alone: // the stage read its only source directly, outside a mixture
-			queue = queue.afterDirectReads(seed, s.endTime)
+			queue = queue.skipUnmixedReads(seed, s.endPos)
 		case wasPlainMixture:
-			queue = queue.afterIndependentSlots(drawsAtEnd(i))
+			queue = queue.skipPerSlot(drawsAtEnd(i))
 		default:
-			queue = newAssigner(queue, schedule, i, drawsAtStart(i)).queueAfter(drawsAtEnd(i))
+			queue = newAssigner(queue, schedule, i, drawsAtStart(i)).remainingQueue(drawsAtEnd(i))
 		}
 		queues[c.sourceID] = queue
 	}

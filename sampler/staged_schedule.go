@@ -12,7 +12,7 @@ type schedule interface {
 	// epoch returns a function that computes the draw at each position of an epoch.
 	epoch(epoch int) func(pos int) draw
 	// drawsBefore counts the draws before the given time.
-	drawsBefore(time int) drawCounts
+	drawsBefore(absPos int) drawCounts
 	// firstDrawsBySlot returns how many of the first n draws from a component were made by each slot.
 	firstDrawsBySlot(component, n int) []int
 }
@@ -48,7 +48,7 @@ type roundSchedule struct {
 }
 
 func (s roundSchedule) epoch(epoch int) func(pos int) draw {
-	picks := s.picks(s.seed, epoch)
+	picks := s.newEpochPattern(s.seed, epoch)
 	return func(pos int) draw {
 		component, earlierInEpoch := picks.at(pos)
 		earlier := epoch*s.samplesPerEpoch(s.components[component]) + earlierInEpoch
@@ -56,15 +56,15 @@ func (s roundSchedule) epoch(epoch int) func(pos int) draw {
 	}
 }
 
-func (s roundSchedule) drawsBefore(time int) drawCounts {
-	epoch, pos := time/s.length, time%s.length
+func (s roundSchedule) drawsBefore(absPos int) drawCounts {
+	epoch, pos := absPos/s.length, absPos%s.length
 	round, posInRound := pos/s.roundLen, pos%s.roundLen
 	// Count the completed epochs and rounds, and then the picks so far in the current round.
 	counts := make([]int, len(s.components))
 	for i, c := range s.components {
 		counts[i] = epoch*s.samplesPerEpoch(c) + round*c.perRound
 	}
-	for _, pick := range s.picks(s.seed, epoch).ofRound(round)[:posInRound] {
+	for _, pick := range s.newEpochPattern(s.seed, epoch).forRound(round)[:posInRound] {
 		counts[pick.component]++
 	}
 	return func(component int) []int { return []int{counts[component]} }
@@ -84,21 +84,21 @@ func (s slotSchedule) epoch(epoch int) func(pos int) draw {
 }
 
 // at returns the draw at the given time.
-func (s slotSchedule) at(time int) draw {
-	epoch, pos := time/s.length, time%s.length
+func (s slotSchedule) at(absPos int) draw {
+	epoch, pos := absPos/s.length, absPos%s.length
 	layout := slotLayout{length: s.length, slots: s.slots, epoch: epoch}
 	slot, step := layout.slotAndStep(pos)
 	drawsOfSlot := layout.samplesInEarlierEpochs(slot) + step // from all components
 	component, earlier := s.tree.pick(slot, drawsOfSlot)
-	estimate := mulDiv(time, s.components[component].Weight, s.totalWeight) // time * weight / totalWeight
+	estimate := mulDiv(absPos, s.components[component].Weight, s.totalWeight) // time * weight / totalWeight
 	return draw{component: component, slot: slot, earlier: earlier, estimatedTotal: estimate}
 }
 
-func (s slotSchedule) drawsBefore(time int) drawCounts {
-	if time == 0 { // fast path: nothing has been drawn yet
+func (s slotSchedule) drawsBefore(absPos int) drawCounts {
+	if absPos == 0 { // fast path: nothing has been drawn yet
 		return func(int) []int { return make([]int, s.slots) }
 	}
-	epoch, pos := time/s.length, time%s.length
+	epoch, pos := absPos/s.length, absPos%s.length
 	layout := slotLayout{length: s.length, slots: s.slots, epoch: epoch}
 	allDraws := make([]int, s.slots) // each slot's draws from all components
 	for slot := range allDraws {
@@ -110,17 +110,17 @@ func (s slotSchedule) drawsBefore(time int) drawCounts {
 // firstDrawsBySlot estimates when the component is drawn for the n-th time: with a quarter of the total weight,
 // at about time 4n. From there, it walks forward or backward until the count is exact.
 func (s slotSchedule) firstDrawsBySlot(component, n int) []int {
-	time := mulDiv(n, s.totalWeight, s.components[component].Weight)
-	counts := s.drawsBefore(time)(component)
+	absPos := mulDiv(n, s.totalWeight, s.components[component].Weight)
+	counts := s.drawsBefore(absPos)(component)
 	missing := n - intmath.Sum(counts) // negative if the estimated time is too late
-	for ; missing > 0; time++ {
-		if d := s.at(time); d.component == component {
+	for ; missing > 0; absPos++ {
+		if d := s.at(absPos); d.component == component {
 			counts[d.slot]++
 			missing--
 		}
 	}
-	for ; missing < 0; time-- {
-		if d := s.at(time - 1); d.component == component {
+	for ; missing < 0; absPos-- {
+		if d := s.at(absPos - 1); d.component == component {
 			counts[d.slot]--
 			missing++
 		}

@@ -14,7 +14,7 @@ import (
 // StepAt returns nil for the orders Bucketed and Packed. It panics if Global is 0.
 func (d Distributed) StepAt(epoch int) (at func(index int) batch.Step) {
 	d.checkGlobal()
-	if d.grouped() {
+	if d.isGrouped() {
 		return nil
 	}
 	own := d.rankPositions() // the positions in the order that this rank reads: regular ones, then any padding

@@ -39,7 +39,7 @@ func TestVectorizedShuffleMatchesScalar(t *testing.T) {
 				positions[i] = random.IntN(n)
 			}
 			samples := slices.Clone(positions)
-			p.samples(samples)
+			p.permuteAll(samples)
 			if !slices.EqualFunc(positions, samples, func(pos, sample int) bool { return p.at(pos) == sample }) {
 				t.Errorf("the vectorized and scalar shuffles of %d samples differ", n)
 			}

@@ -19,12 +19,12 @@ func (sh *shuffledShards) position(epoch int, layout slotLayout, sample int) int
 	// Undo the shuffle of the rows within the sample's shard.
 	shard := sh.shardOf(sample)
 	rowInShard := sample - sh.firstSample(shard)
-	shuffle := newNetwork(sh.shardSize(shard))
+	shuffle := newFeistel(sh.shardSize(shard))
 	shuffledRow := shuffle.backward(&sh.rowKeys.keys, sh.tweak(epoch, shard), rowInShard)
 
 	// Find the row's offset.
-	place := sh.shardOrder.inverse(shard) // the shard's index in the shuffled order
-	offset := sh.offsets[place] + shuffledRow
+	shuffledIndex := sh.shardOrder.inverse(shard) // the shard's index in the shuffled order
+	offset := sh.offsets[shuffledIndex] + shuffledRow
 
 	// Find the lane that covers the offset. A lane has the same share of the offsets as of the slots, so scaling the
 	// offset gives one of its slots. In the example, offset 7 of 12 gives slot 7*4/12 = 2, which belongs to lane 1.
@@ -48,6 +48,6 @@ func (ln *lane) position(layout slotLayout, i int) int {
 	}
 	// The row is in the epoch's short last step, after the rows that the lower lanes have in that step.
 	shortStepStart := fullSteps * layout.slots
-	rowsOfLowerLanes := layout.shortStep().itemsBefore(ln.firstSlot)
+	rowsOfLowerLanes := layout.shortStepPartition().itemsBefore(ln.firstSlot)
 	return shortStepStart + rowsOfLowerLanes + (i - rowsInFullSteps)
 }

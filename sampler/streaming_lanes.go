@@ -38,7 +38,7 @@ type lane struct {
 type span struct {
 	shard    int
 	firstRow int     // start of the span among the shard's shuffled rows
-	shuffle  network // a keyed permutation; forward maps a shuffled row to its row in the shard
+	shuffle  feistel // a keyed permutation; forward maps a shuffled row to its row in the shard
 	tweak    uint64  // varies that permutation by shard and epoch
 }
 
@@ -52,9 +52,9 @@ func (o *streaming) shuffleShards(seed uint64) *shuffledShards {
 		offsets:     make([]int, o.shards()+1),
 		cachedLanes: make([]atomic.Pointer[lane], o.lanes),
 	}
-	for place := range o.shards() {
-		shard := sh.shardOrder.at(place)
-		sh.offsets[place+1] = sh.offsets[place] + o.shardSize(shard)
+	for shuffledIndex := range o.shards() {
+		shard := sh.shardOrder.at(shuffledIndex)
+		sh.offsets[shuffledIndex+1] = sh.offsets[shuffledIndex] + o.shardSize(shard)
 	}
 	return sh
 }
@@ -80,7 +80,7 @@ func (ln *lane) rowsBefore(layout slotLayout, slot, step int) int {
 		return inEarlierSteps + slot - ln.firstSlot
 	}
 	// In the epoch's short last step, only some slots have a row.
-	rowsBySlot := layout.shortStep() // itemsBefore(s) counts that step's rows in slots 0 to s-1
+	rowsBySlot := layout.shortStepPartition() // itemsBefore(s) counts that step's rows in slots 0 to s-1
 	inLowerSlots := rowsBySlot.itemsBefore(slot) - rowsBySlot.itemsBefore(ln.firstSlot)
 	return inEarlierSteps + inLowerSlots
 }
@@ -102,24 +102,24 @@ func (sh *shuffledShards) buildLane(epoch int, layout slotLayout, laneIndex int)
 	ln := &lane{epoch: epoch, firstSlot: firstSlot, slots: endSlot - firstSlot}
 
 	// The lane covers the offsets [begin, end). It has one span for each shard that they overlap.
-	rowsBySlot := layout.wholeEpoch() // divides the offsets evenly among the slots
+	rowsBySlot := layout.epochPartition() // divides the offsets evenly among the slots
 	begin, end := rowsBySlot.itemsBefore(firstSlot), rowsBySlot.itemsBefore(endSlot)
-	firstPlace, lastPlace := findInterval(sh.offsets, begin), findInterval(sh.offsets, end-1)
-	numSpans := lastPlace - firstPlace + 1
+	firstIndex, lastIndex := findInterval(sh.offsets, begin), findInterval(sh.offsets, end-1)
+	numSpans := lastIndex - firstIndex + 1
 
 	// Add the spans in random order.
 	laneID := -1 - laneIndex // negative, to differ from all shard indices
 	spanOrder := newPermutation(numSpans, rand.NewPCG(sh.tweak(epoch, laneID), sh.digest))
 	rowsSoFar := 0
 	for i := range numSpans {
-		place := firstPlace + spanOrder.at(i)
-		shard := sh.shardOrder.at(place)
-		shardBegin, shardEnd := sh.offsets[place], sh.offsets[place+1]
+		shuffledIndex := firstIndex + spanOrder.at(i)
+		shard := sh.shardOrder.at(shuffledIndex)
+		shardBegin, shardEnd := sh.offsets[shuffledIndex], sh.offsets[shuffledIndex+1]
 		spanBegin, spanEnd := max(begin, shardBegin), min(end, shardEnd)
 		ln.spans = append(ln.spans, span{
 			shard:    shard,
 			firstRow: spanBegin - shardBegin,
-			shuffle:  newNetwork(shardEnd - shardBegin),
+			shuffle:  newFeistel(shardEnd - shardBegin),
 			tweak:    sh.tweak(epoch, shard),
 		})
 		ln.spanStarts = append(ln.spanStarts, rowsSoFar)

@@ -45,7 +45,7 @@ func (o *subset) Epoch(seed uint64, epoch int) func(pos int) int {
 // A streaming order gives each slot (a row of the global batch) its own sequence of samples. The next three methods
 // forward that interface, slotted, so that a subset of a streaming order is a streaming order too.
 
-func (o *subset) rowsPerStep() int    { return slotsOf(o.order) }
+func (o *subset) rowsPerStep() int    { return numSlots(o.order) }
 func (o *subset) streamsEvenly() bool { return streamsEvenly(o.order) }
 
 func (o *subset) slotSequences(seed uint64) slotLookup {
@@ -65,7 +65,7 @@ func Exclude(order Order, samples []int) (Order, error) {
 	}
 	all, ok := order.(Invertible)
 	// In a streaming order, which has slots, removing a sample would move the later ones to other ranks.
-	if !ok || slotsOf(order) > 0 {
+	if !ok || numSlots(order) > 0 {
 		return nil, fmt.Errorf("sampler: Exclude does not support sampling order %v; "+
 			"use an order such as Shuffled or Sequential, or pass only the samples to keep to Subset", order)
 	}
@@ -117,7 +117,7 @@ func (o *exclusion) gaps(seed uint64, epoch int) []int {
 
 // checkUngrouped returns an error if the order yields groups instead of samples, as Bucketed and Packed do.
 func checkUngrouped(order Order) error {
-	if _, ok := order.(*groups); ok {
+	if _, ok := order.(*groupedOrder); ok {
 		return fmt.Errorf("sampler: sampling order %v groups samples by length, so it cannot be passed to Subset, Exclude or Mixture; "+
 			"to skip a sample, set its length to -1; to mix packed datasets, use pipeline.Mix", order)
 	}

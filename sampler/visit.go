@@ -42,7 +42,7 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 // If the order is not Invertible, Visits searches all of it.
 func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	d.check()
-	if d.grouped() { // a Bucketed or Packed order, whose positions hold groups of samples
+	if d.isGrouped() { // a Bucketed or Packed order, whose positions hold groups of samples
 		return d.searchAllSteps(epoch, sample)
 	}
 	for _, pos := range d.positionsOf(epoch, sample) {

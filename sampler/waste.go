@@ -29,7 +29,7 @@ func (d Distributed) paddedTokens(step batch.Step, lengths []int) (tokens int) {
 		bounds = []int{0, len(step.Samples)}
 	}
 	numGroups := len(bounds) - 1
-	if o, ok := d.Order.(*groups); ok && o.packed {
+	if o, ok := d.Order.(*groupedOrder); ok && o.packed {
 		return o.tokens * numGroups // o.tokens is the length of a packed row
 	}
 	for g := range numGroups {

@@ -60,7 +60,7 @@ func Cost(files []shards.OriginFile) (bytes int64) {
 // Processes (parts) that start together share the work. Each begins at a different piece, and stores its checksums
 // in sumsDir for the others to reuse. An empty sumsDir disables sharing.
 func Contents(ctx context.Context, files []shards.OriginFile, sumsDir string, part, parts int) (string, error) {
-	pieces := piecesOf(files)
+	pieces := splitIntoPieces(files)
 	if len(pieces) < 2 { // there is no work to divide, so disable sharing
 		sumsDir = ""
 	}
@@ -69,14 +69,14 @@ func Contents(ctx context.Context, files []shards.OriginFile, sumsDir string, pa
 	firstPiece := len(pieces) * part / parts
 	err := parallel.For(ctx, len(pieces), readers, func(ctx context.Context, k int) (err error) {
 		i := (firstPiece + k) % len(pieces)
-		sums[i], err = sharedSum(ctx, pieces[i], sumsDir)
+		sums[i], err = cachedChecksum(ctx, pieces[i], sumsDir)
 		return err
 	})
 	return Hash(sums), err
 }
 
-// piecesOf splits large local files and groups small ones.
-func piecesOf(files []shards.OriginFile) (pieces [][]section) {
+// splitIntoPieces splits large local files and groups small ones.
+func splitIntoPieces(files []shards.OriginFile) (pieces [][]section) {
 	bytesLeft := int64(0) // the space left in the last piece
 	for _, f := range files {
 		if isRemote := f.Path == ""; isRemote { // a remote file needs no checksum, because its version identifies it
@@ -97,13 +97,13 @@ func piecesOf(files []shards.OriginFile) (pieces [][]section) {
 	return pieces
 }
 
-// sharedSum returns the checksum of a piece from sumsDir, or computes it and stores it there.
-func sharedSum(ctx context.Context, piece []section, sumsDir string) (string, error) {
+// cachedChecksum returns the checksum of a piece from sumsDir, or computes it and stores it there.
+func cachedChecksum(ctx context.Context, piece []section, sumsDir string) (string, error) {
 	if err := context.Cause(ctx); err != nil {
 		return "", err
 	}
 	if sumsDir == "" {
-		return sumOf(ctx, piece)
+		return computeChecksum(ctx, piece)
 	}
 	// The key includes each file's stamp, which changes when the file is written, so stale sums are not reused.
 	key := ""
@@ -120,7 +120,7 @@ func sharedSum(ctx context.Context, piece []section, sumsDir string) (string, er
 	if stored, _ := os.ReadFile(name); len(stored) == sumLength {
 		return string(stored), nil
 	}
-	sum, err := sumOf(ctx, piece)
+	sum, err := computeChecksum(ctx, piece)
 	if err != nil {
 		return "", err
 	}
@@ -130,8 +130,8 @@ func sharedSum(ctx context.Context, piece []section, sumsDir string) (string, er
 	return sum, nil
 }
 
-// sumOf returns the CRC-32C of a piece.
-func sumOf(ctx context.Context, piece []section) (string, error) {
+// computeChecksum returns the CRC-32C of a piece.
+func computeChecksum(ctx context.Context, piece []section) (string, error) {
 	hash := crc32.New(castagnoli)
 	buffer := make([]byte, 1<<20)
 	for _, s := range piece {

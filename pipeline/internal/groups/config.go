@@ -38,11 +38,11 @@ type Config struct {
 	InMemory bool           // whether to bypass the cache; Version is then unused
 }
 
-// group reads the lengths of the documents in a window (a range of documents), and groups them. It also returns
+// groupWindow reads the lengths of the documents in a window (a range of documents), and groups them. It also returns
 // their total number of tokens or, for GivenLengths, a checksum of the lengths.
-func (c Config) group(ctx context.Context, w *window) (g grouping, tokens int, err error) {
+func (c Config) groupWindow(ctx context.Context, w *window) (g grouping, tokens int, err error) {
 	if c.Strategy == GivenLengths {
-		return c.groupGiven(ctx)
+		return c.groupByGivenLengths(ctx)
 	}
 	lengths, err := c.Lengths(ctx, w.first, w.end)
 	if err != nil {

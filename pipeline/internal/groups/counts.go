@@ -33,7 +33,7 @@ func (c Counts) Checksum() uint32 {
 // and load it. With InMemory, there is no cache, so each process counts.
 func (p *Plan) ensureCounts(ctx context.Context) error {
 	if p.cfg.InMemory {
-		return p.count(ctx)
+		return p.computeCounts(ctx)
 	}
 	load := func() error { return p.store.loadCounts(&p.Counts) }
 	triedCounting := false
@@ -41,7 +41,7 @@ func (p *Plan) ensureCounts(ctx context.Context) error {
 		triedCounting = true
 		return p.countAndSave(ctx)
 	}
-	lock := p.store.lock(func(why string) { p.report(shards.Progress{Waiting: why}) })
+	lock := p.store.lock(func(why string) { p.reportProgress(shards.Progress{Waiting: why}) })
 	err := cachedir.Ensure(ctx, lock, load, build) // if load fails, this calls build under the lock
 	if err == nil || triedCounting || ctx.Err() != nil {
 		return err
@@ -51,7 +51,7 @@ func (p *Plan) ensureCounts(ctx context.Context) error {
 }
 
 func (p *Plan) countAndSave(ctx context.Context) error {
-	if err := p.count(ctx); err != nil {
+	if err := p.computeCounts(ctx); err != nil {
 		return err
 	}
 	p.store.saveCounts(p.Counts)
@@ -64,8 +64,8 @@ type windowCounts struct{ groups, tokens, tooLong int }
 // A histogramFunc returns the number of documents of each length in a shard.
 type histogramFunc func(shard int) (map[int]int, error)
 
-// count sets p.Counts, and reports its progress.
-func (p *Plan) count(ctx context.Context) (err error) {
+// computeCounts sets p.Counts, and reports its progress.
+func (p *Plan) computeCounts(ctx context.Context) (err error) {
 	var histogramOf histogramFunc // nil if the dataset stores no histograms
 	if openHistograms := p.cfg.Stored; openHistograms != nil {
 		if histogramOf, err = openHistograms(); err != nil {
@@ -79,7 +79,7 @@ func (p *Plan) count(ctx context.Context) (err error) {
 		counts, err := p.countWindow(ctx, i, histogramOf)
 		p.Groups[i], p.Tokens[i] = counts.groups, counts.tokens
 		tooLong.Add(int64(counts.tooLong))
-		p.report(shards.Progress{
+		p.reportProgress(shards.Progress{
 			Done:  int(windowsDone.Add(1)),
 			Parts: len(p.windows),
 			Rows:  int(documentsDone.Add(int64(p.windows[i].documents()))),
@@ -120,8 +120,8 @@ func (p *Plan) countFromHistograms(w *window, histogramOf histogramFunc) (counts
 	return counts, nil
 }
 
-// report passes progress to the user's callback, if there is one.
-func (p *Plan) report(progress shards.Progress) {
+// reportProgress passes progress to the user's callback, if there is one.
+func (p *Plan) reportProgress(progress shards.Progress) {
 	if show := p.cfg.Options.Progress; show != nil {
 		progress.Source = "the lengths of " + p.cfg.Name
 		show(progress)

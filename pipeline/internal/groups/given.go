@@ -10,11 +10,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-// groupGiven implements the GivenLengths strategy, in which the user supplies a length for each row, such as
+// groupByGivenLengths implements the GivenLengths strategy, in which the user supplies a length for each row, such as
 // the duration of an audio clip. It sorts the rows by length, and divides them into buckets (batches) such
 // that the number of rows times the longest length is at most GivenSize. It also returns a checksum of the
 // lengths.
-func (c Config) groupGiven(ctx context.Context) (g grouping, checksum int, err error) {
+func (c Config) groupByGivenLengths(ctx context.Context) (g grouping, checksum int, err error) {
 	lengths, err := c.Given(ctx)
 	if err != nil {
 		return g, 0, err
@@ -25,7 +25,7 @@ func (c Config) groupGiven(ctx context.Context) (g grouping, checksum int, err e
 		}
 	}
 	lengthBytes := batch.Values("", lengths).Data
-	return givenBuckets(lengths, c.GivenSize), int(crc32.Checksum(lengthBytes, castagnoli)), nil
+	return bucketByLength(lengths, c.GivenSize), int(crc32.Checksum(lengthBytes, castagnoli)), nil
 }
 
 // checkLength returns an error unless a row's length is between 0 and the bucket size.
@@ -43,9 +43,9 @@ func checkLength(row int, length, size float64) error {
 	return nil
 }
 
-// givenBuckets divides the rows into buckets. In the result, pieces has one entry per row, whose document field is
+// bucketByLength divides the rows into buckets. In the result, pieces has one entry per row, whose document field is
 // the row number. ends has the index in pieces at which each bucket ends.
-func givenBuckets(lengths []float64, size float64) (g grouping) {
+func bucketByLength(lengths []float64, size float64) (g grouping) {
 	// Any number of empty rows would fit in a bucket, so count their length as minLength: the smallest positive
 	// length, but at most 1.
 	minLength := 1.0
@@ -55,7 +55,7 @@ func givenBuckets(lengths []float64, size float64) (g grouping) {
 		}
 	}
 	// The sort is only approximate, so the first row of a bucket need not be its longest.
-	g.pieces = roughlyLongestFirst(lengths)
+	g.pieces = sortByApproxLength(lengths)
 	rows, longest := 0, 0.0 // of the current bucket
 	for i, p := range g.pieces {
 		length := max(minLength, lengths[p.document])

@@ -56,14 +56,14 @@ func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
 	if err != nil {
 		return nil, err
 	}
-	return w.absolute(g.piecesOf(group - w.firstGroup)), nil
+	return w.toDatasetPieces(g.piecesOf(group - w.firstGroup)), nil
 }
 
 // Planned returns the pieces of a group, or none if its window isn't planned yet. It reads no document.
 func (p *Plan) Planned(group int) []Piece {
 	i := p.windowOf(group)
 	w := p.windows[i]
-	return w.absolute(p.store.load(i, group-w.firstGroup))
+	return w.toDatasetPieces(p.store.load(i, group-w.firstGroup))
 }
 
 // windowOf returns the index of the window that contains a group.
@@ -74,7 +74,7 @@ func (p *Plan) windowOf(group int) int {
 // planWindow groups the documents of a window, and stores the result.
 func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, err error) {
 	w := p.windows[i]
-	if g, tokens, err = p.cfg.group(ctx, w); err != nil {
+	if g, tokens, err = p.cfg.groupWindow(ctx, w); err != nil {
 		return g, 0, err
 	}
 	// The window may have been counted earlier, for example from the length histograms in the dataset's metadata.

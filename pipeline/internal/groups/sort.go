@@ -42,11 +42,11 @@ func (s *countingSort) count(key int) int {
 	return s.ends[key] - s.ends[key-1]
 }
 
-// longestFirst splits documents into pieces of up to size tokens, and sorts the pieces from longest to
+// splitAndSort splits documents into pieces of up to size tokens, and sorts the pieces from longest to
 // shortest. The key of a piece is size minus its length. An empty document counts as one empty piece.
 //
 // Pieces of equal length are shuffled with a fixed seed, since neighbors in the data are often similar.
-func longestFirst(lengths []int, size int) countingSort {
+func splitAndSort(lengths []int, size int) countingSort {
 	keyOf := func(documentLength, offset int) int {
 		pieceLength := min(size, documentLength-offset)
 		return size - pieceLength
@@ -68,9 +68,9 @@ func longestFirst(lengths []int, size int) countingSort {
 	return sorted
 }
 
-// roughlyLongestFirst returns one piece per document, from longest to shortest. It rounds the lengths to 65,536 levels,
+// sortByApproxLength returns one piece per document, from longest to shortest. It rounds the lengths to 65,536 levels,
 // which serve as keys. Documents on the same level are shuffled with a fixed seed.
-func roughlyLongestFirst(lengths []float64) []piece {
+func sortByApproxLength(lengths []float64) []piece {
 	const levels = 1 << 16
 	longest := max(slices.Max(lengths), math.SmallestNonzeroFloat64) // never 0, since level divides by it
 	// The longest documents are on level 0, those of half that length on level 32,768, and empty ones on level 65,536.

@@ -57,8 +57,8 @@ func openStore(cfg Config, windows int) (*store, error) {
 	return s, err
 }
 
-func (s *store) inMemory() bool    { return s.dir == "" }
-func (s *store) aboutFile() string { return filepath.Join(s.dir, "about.json") }
+func (s *store) inMemory() bool     { return s.dir == "" }
+func (s *store) countsFile() string { return filepath.Join(s.dir, "about.json") }
 
 func (s *store) file(window int) string {
 	return filepath.Join(s.dir, fmt.Sprintf("window-%d", window))
@@ -79,22 +79,22 @@ func (s *store) lock(waiting func(why string)) cachedir.Lock {
 }
 
 // loadCounts reads the counts from the cache. It returns an error if they are missing or corrupt.
-func (s *store) loadCounts(to *Counts) error {
+func (s *store) loadCounts(dst *Counts) error {
 	var c Counts
-	if err := cachedir.ReadJSON(s.aboutFile(), &c); err != nil {
+	if err := cachedir.ReadJSON(s.countsFile(), &c); err != nil {
 		return err
 	}
 	if len(c.Groups) != len(s.readers) {
 		return cachedir.ErrDamaged
 	}
 	cachedir.Touch(s.dir) // mark the cache entry as recently used
-	*to = c
+	*dst = c
 	return nil
 }
 
 func (s *store) saveCounts(c Counts) {
 	if s.create() == nil {
-		_ = cachedir.WriteJSON(s.aboutFile(), c) // on failure, the next process computes the counts again
+		_ = cachedir.WriteJSON(s.countsFile(), c) // on failure, the next process computes the counts again
 	}
 }
 

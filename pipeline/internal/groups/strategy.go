@@ -95,7 +95,7 @@ func concat(lengths []int, size int) (g grouping) {
 func bestFit(lengths []int, size int) grouping {
 	// Split the long documents, and sort the pieces, longest first. This is a counting sort whose key is size minus the
 	// piece's length, so byLength.count(size-n) is the number of pieces of length n.
-	byLength := longestFirst(lengths, size)
+	byLength := splitAndSort(lengths, size)
 
 	// Assign each piece to a row. Empty documents come last, and get no row.
 	rows := bestfit.NewRows(size)
@@ -124,7 +124,7 @@ func bestFit(lengths []int, size int) grouping {
 // fit, since all are padded to that length.
 func buckets(lengths []int, size int) (g grouping) {
 	maxLength := max(1, slices.Max(lengths)) // with this size, no document is split
-	g.pieces = longestFirst(lengths, maxLength).pieces
+	g.pieces = splitAndSort(lengths, maxLength).pieces
 	for first := 0; first < len(g.pieces); {
 		longest := max(1, lengths[g.pieces[first].document])
 		documentsThatFit := size / longest

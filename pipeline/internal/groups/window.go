@@ -64,8 +64,8 @@ func (c Config) windowLimits() (joinUpTo, splitAbove int) {
 	return joinUpTo, splitAbove
 }
 
-// absolute converts pieces from document numbers within the window to global ones.
-func (w *window) absolute(pieces []piece) []Piece {
+// toDatasetPieces converts pieces from document numbers within the window to global ones.
+func (w *window) toDatasetPieces(pieces []piece) []Piece {
 	all := make([]Piece, len(pieces))
 	for i, p := range pieces {
 		all[i] = Piece{Document: w.first + int(p.document), Offset: int(p.offset)}

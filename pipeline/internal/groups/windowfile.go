@@ -38,7 +38,7 @@ func (g grouping) encode() []byte {
 		header := data[headerBytes*group:]
 		le.PutUint64(header, uint64(position))
 		le.PutUint32(header[8:], uint32(len(pieces)))
-		le.PutUint32(header[12:], checksumOf(group, data[position:]))
+		le.PutUint32(header[12:], groupChecksum(group, data[position:]))
 	}
 	return data
 }
@@ -57,7 +57,7 @@ func decodeGroup(r io.ReaderAt, group int) []piece {
 		return nil
 	}
 	data := make([]byte, pieceBytes*count)
-	if _, err := r.ReadAt(data, int64(position)); err != nil || checksumOf(group, data) != checksum {
+	if _, err := r.ReadAt(data, int64(position)); err != nil || groupChecksum(group, data) != checksum {
 		return nil
 	}
 	pieces := make([]piece, count)
@@ -68,6 +68,8 @@ func decodeGroup(r io.ReaderAt, group int) []piece {
 	return pieces
 }
 
-// checksumOf returns the CRC of a group's encoded pieces. The group's number is the seed, so that the data of
+// groupChecksum returns the CRC of a group's encoded pieces. The group's number is the seed, so that the data of
 // another group does not pass.
-func checksumOf(group int, data []byte) uint32 { return crc32.Update(uint32(group), castagnoli, data) }
+func groupChecksum(group int, data []byte) uint32 {
+	return crc32.Update(uint32(group), castagnoli, data)
+}

@@ -30,7 +30,7 @@ type aligner struct {
 
 // newAligner returns nil if no decoder moves pixels, as cropping, resizing and flipping do.
 func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.Decoder, warnings *columnWarnings) *aligner {
-	if !anyDecoder(decoders, moves) {
+	if !anyDecoder(decoders, movesPixels) {
 		return nil
 	}
 	a := &aligner{
@@ -51,14 +51,14 @@ func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.
 
 // sharedCropKeys maps each randomly cropped column to a key made from its Scale and Ratio. Columns with equal keys
 // share a crop. A column is omitted if there is no other image to share its crop with.
-func (a *aligner) sharedCropKeys(all Options, columns []shards.Column) map[string]string {
+func (a *aligner) sharedCropKeys(opts Options, columns []shards.Column) map[string]string {
 	keys := map[string]string{}
 	imagesPerKey := map[string]int{}
 	for _, c := range columns {
 		d, decoded := a.decoders[c.Name]
-		options, _ := all.forColumn(c.Name)
+		options, _ := opts.forColumn(c.Name)
 		if d.Mode == images.Labels { // a mask uses the crop of the primary image
-			options, _ = all.forColumn(a.primary)
+			options, _ = opts.forColumn(a.primary)
 		}
 		if !decoded || options.Crop != "random" {
 			continue
@@ -95,7 +95,7 @@ func (a *aligner) frames(files *batch.Batch, row int) Frames {
 	}
 	a.warnIfImagesMisaligned(f, files.Samples[row])
 	if searchesValues {
-		a.warnOfSpatialValues(files, row, f.primaryImage().size)
+		a.warnAboutSpatialValues(files, row, f.primaryImage().size)
 	}
 	return f
 }

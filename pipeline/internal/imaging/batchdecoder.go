@@ -30,7 +30,7 @@ type BatchDecoder struct {
 
 	aligner    *aligner                 // keeps the crops of a row's images aligned; nil unless images are resized, cropped or flipped
 	checkMasks func(files *batch.Batch) // warns if a segmentation mask is decoded like an ordinary image
-	stages     []columnDecoder          // one for each column to decode, in the order in which they run
+	decoders   []columnDecoder          // one for each column to decode, in the order in which they run
 }
 
 // columnDecoder decodes one column. Its decode returns a copy of a batch in which that column has pixels instead of
@@ -52,14 +52,14 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 		return nil, fault.Optionf("pipeline: Images.Augment cannot be combined with Options.Whole, " +
 			"which leaves image decoding to the caller; remove one of the two options")
 	}
-	warnOfMeanAndStd(columns, decoders, cfg.Warn)
-	warnings := &columnWarnings{to: cfg.Warn}
+	warnAboutMeanAndStd(columns, decoders, cfg.Warn)
+	warnings := &columnWarnings{emit: cfg.Warn}
 	b := &BatchDecoder{aligner: newAligner(cfg, columns, decoders, warnings)}
 	if b.aligner != nil {
-		b.aligner.warnOfSpatialColumns(columns)
+		b.aligner.warnAboutSpatialColumns(columns)
 	}
 	if cfg.Whole { // there is nothing to decode, so the columns stay as they are
-		warnOfWholeRowMasks(columns, decoders, cfg.Images.Columns, warnings)
+		warnAboutUndecodedMasks(columns, decoders, cfg.Images.Columns, warnings)
 		b.Columns = append(b.Columns, columns...)
 		return b, nil
 	}
@@ -96,7 +96,7 @@ func (b *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, decoders
 	}
 	b.checkMasks = newMaskCheck(others, cfg.Images.Columns, warnings)
 	// Masks are decoded first, because they need the size from their image's file, which decoding replaces.
-	b.stages = columnDecoders(cfg, slices.Concat(masks, others))
+	b.decoders = columnDecoders(cfg, slices.Concat(masks, others))
 	return nil
 }
 
@@ -142,7 +142,7 @@ func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder)
 }
 
 // Decodes reports whether there is any column to decode. If not, don't call Decode.
-func (b *BatchDecoder) Decodes() bool { return len(b.stages) > 0 }
+func (b *BatchDecoder) Decodes() bool { return len(b.decoders) > 0 }
 
 // Frames returns the frames of a row. The images of a row share a random crop, which is chosen for the largest image
 // and scaled to the others. The size of that image is the frame.
@@ -168,7 +168,7 @@ func (b *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpo
 	// Each decoder replaces one column, and its output is the input of the next.
 	current := files
 	columnFrames := make([]image.Point, len(rowFrames)) // each row's frame for the column being decoded
-	for _, d := range b.stages {
+	for _, d := range b.decoders {
 		for row := range rowFrames {
 			// A row may have several images in one column. Passing nil selects the first.
 			columnFrames[row] = rowFrames[row].Of(d.column, nil)

@@ -94,9 +94,9 @@ func hasImageSize(shape []int, size image.Point) bool {
 //
 // outerLists counts the lists between the value and its field, which are the field's dimensions: it is 2 for the
 // numbers in {"bbox": [[1, 2]]}.
-func findCoordinates(name string, values []byte, outerLists, recursion int) string {
-	const maxRecursion = 16
-	if recursion > maxRecursion {
+func findCoordinates(name string, values []byte, listDepth, depth int) string {
+	const maxDepth = 16
+	if depth > maxDepth {
 		return ""
 	}
 	// value.Next returns the first value's type tag and body, the remaining values, and an error. This file ignores
@@ -104,20 +104,20 @@ func findCoordinates(name string, values []byte, outerLists, recursion int) stri
 	tag, body, _, _ := value.Next(values)
 	switch tag {
 	case value.Number:
-		return nameIf(name, isCoordinates(name, outerLists))
+		return nameIf(name, isCoordinates(name, listDepth))
 	case value.Numbers:
-		return nameIf(name, isCoordinates(name, outerLists+1))
+		return nameIf(name, isCoordinates(name, listDepth+1))
 	case value.Tensor:
 		dimensions := countValues(body) - 2 // a tensor is encoded as its type, its bytes, and then each dimension
-		return nameIf(name, isCoordinates(name, outerLists+dimensions))
+		return nameIf(name, isCoordinates(name, listDepth+dimensions))
 	case value.JSON, value.Text, value.Bytes:
-		return findInText(name, body, recursion+1)
+		return findInText(name, body, depth+1)
 	case value.Fixed: // only marks the list in body as having a fixed length, so it adds no dimension
-		return findCoordinates(name, body, outerLists, recursion+1)
+		return findCoordinates(name, body, listDepth, depth+1)
 	case value.List:
 		const searchedItems = 4 // the other items are probably like these
 		for range searchedItems {
-			if found := findCoordinates(name, body, outerLists+1, recursion+1); found != "" {
+			if found := findCoordinates(name, body, listDepth+1, depth+1); found != "" {
 				return found
 			}
 			_, _, body, _ = value.Next(body) // advance to the next item
@@ -125,7 +125,7 @@ func findCoordinates(name string, values []byte, outerLists, recursion int) stri
 	case value.Struct, value.Pair:
 		for len(body) > 0 { // keys and values alternate
 			_, key, afterKey, _ := value.Next(body) // afterKey begins with the key's value
-			if found := findCoordinates(name+"."+string(key), afterKey, 0, recursion+1); found != "" {
+			if found := findCoordinates(name+"."+string(key), afterKey, 0, depth+1); found != "" {
 				return found
 			}
 			_, _, body, _ = value.Next(afterKey) // skip that value
@@ -138,7 +138,7 @@ func findCoordinates(name string, values []byte, outerLists, recursion int) stri
 var numberList = lazy.Regexp(`^[\s(\[]*-?[0-9.]+([\s,;()\[\]]+-?[0-9.]+)+[\s)\]]*$`)
 
 // findInText is findCoordinates for JSON, a list of numbers as text, or the XML of Pascal VOC.
-func findInText(name string, text []byte, recursion int) string {
+func findInText(name string, text []byte, depth int) string {
 	text = bytes.TrimSpace(text)
 	if bytes.HasPrefix(text, []byte("<")) {
 		return nameIf(name, bytes.Contains(text, []byte("<bndbox>")))
@@ -146,7 +146,7 @@ func findInText(name string, text []byte, recursion int) string {
 	var parsed value.Buffer
 	nested := bytes.HasPrefix(text, []byte("{")) || bytes.HasPrefix(text, []byte("["))
 	if nested && parsed.Parse(text) == nil {
-		return findCoordinates(name, parsed, 0, recursion)
+		return findCoordinates(name, parsed, 0, depth)
 	}
 	return nameIf(name, numberList().Match(text) && isCoordinates(name, 1))
 }

@@ -59,7 +59,7 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 // maskDecoder returns the decoder of a segmentation mask with the options o. The mask is cropped and flipped like the
 // image that it belongs to, whose options are primary. It returns an error if o conflicts with primary.
 func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, error) {
-	if option := o.conflictWith(primary); option != "" {
+	if option := o.conflictingOption(primary); option != "" {
 		return images.Decoder{}, fmt.Errorf("the mask and its image have different values for Images.%s; "+
 			"set the option only for the image, and the mask will use the same value", option)
 	}
@@ -79,8 +79,8 @@ func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, erro
 	return d, err
 }
 
-// conflictWith returns the name of an option that a mask sets, but to a different value than its image, or "".
-func (o Options) conflictWith(primary Options) (option string) {
+// conflictingOption returns the name of an option that a mask sets, but to a different value than its image, or "".
+func (o Options) conflictingOption(primary Options) (option string) {
 	// A mask may have a different output size than its image, but only if the image's crop is scaled directly to
 	// an output size, without Resize. The same crop can then be scaled to the mask's size.
 	sizeDiffers := o.Height != 0 && (o.Height != primary.Height || o.Width != primary.Width)
@@ -114,16 +114,18 @@ func decodedFields(d images.Decoder, f batch.Field) ([]batch.Field, error) {
 	return layout.Fields(), err
 }
 
-func anyDecoder(decoders map[string]images.Decoder, does func(images.Decoder) bool) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(decoders)), does)
+func anyDecoder(decoders map[string]images.Decoder, match func(images.Decoder) bool) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(decoders)), match)
 }
 
 func augments(d images.Decoder) bool { return len(d.Augment) > 0 }
 
 func resizes(d images.Decoder) bool { return d.Crop != nil || d.Resize > 0 }
 
-// moves reports whether a decoder changes the coordinates of pixels.
-func moves(d images.Decoder) bool { return resizes(d) || d.Flip != nil || d.Augment.Geometric() != "" }
+// movesPixels reports whether a decoder changes the coordinates of pixels.
+func movesPixels(d images.Decoder) bool {
+	return resizes(d) || d.Flip != nil || d.Augment.Geometric() != ""
+}
 
 // interpolates reports whether a decoder mixes neighboring pixels, which spoils class numbers.
 func interpolates(d images.Decoder) bool { return resizes(d) && d.Interpolation != images.Nearest }

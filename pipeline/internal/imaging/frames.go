@@ -34,7 +34,7 @@ func (f Frames) Of(column string, file []byte) image.Point {
 			continue
 		}
 		// If the requested image is itself unreadable, size is zero, which matches every aspect ratio.
-		if sameAspect(candidate.size, size) && f.aligner.isBetterFrame(candidate, best) {
+		if sameAspect(candidate.size, size) && f.aligner.isBetterReference(candidate, best) {
 			best = candidate
 		}
 	}
@@ -48,7 +48,7 @@ func (f Frames) sizeOf(column string, file []byte) image.Point {
 	if labeledColumn := f.aligner.decoders[column].Photo; labeledColumn != "" { // column has masks
 		imageColumn = labeledColumn
 	}
-	first := f.first(imageColumn)
+	first := f.firstImage(imageColumn)
 	if file == nil {
 		return first.size
 	}
@@ -58,18 +58,18 @@ func (f Frames) sizeOf(column string, file []byte) image.Point {
 	return uprightSize(file)
 }
 
-// isBetterFrame reports whether img should replace other as the frame of a crop. Normally the larger image wins.
+// isBetterReference reports whether img should replace other as the frame of a crop. Normally the larger image wins.
 // If the program decodes the images itself (a.whole), a JPEG file wins over other formats regardless of size.
 // That rule must stay, so that runs resumed from existing checkpoints get the same crops.
-func (a *aligner) isBetterFrame(img, other rowImage) bool {
+func (a *aligner) isBetterReference(img, other rowImage) bool {
 	if a.whole && img.isJPEG() != other.isJPEG() {
 		return img.isJPEG()
 	}
 	return img.pixels() > other.pixels()
 }
 
-// first returns the first image in a column, or the zero value if there is none.
-func (f Frames) first(column string) rowImage {
+// firstImage returns the first image in a column, or the zero value if there is none.
+func (f Frames) firstImage(column string) rowImage {
 	i := slices.IndexFunc(f.rowImages, func(img rowImage) bool { return img.column == column })
 	if i < 0 {
 		return rowImage{}

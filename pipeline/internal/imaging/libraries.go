@@ -8,18 +8,18 @@ import (
 
 // An imageLibrary is an optional library that decodes some files faster.
 type imageLibrary struct {
-	name, files string
-	find        func() (string, error)
+	name, formats string
+	find          func() (string, error)
 }
 
 var imageLibraries = []imageLibrary{
-	{"libjpeg-turbo", turboFiles(images.FastBaseline()), images.Library},
+	{"libjpeg-turbo", turboFormats(images.FastBaseline()), images.Library},
 	{"libdeflate", "PNG", images.PNGLibrary},
 	{"libwebp", "WebP", images.WebPLibrary},
 }
 
-// turboFiles returns the kinds of files that libjpeg-turbo decodes faster than the built-in decoders.
-func turboFiles(fastBaseline bool) string {
+// turboFormats returns the kinds of files that libjpeg-turbo decodes faster than the built-in decoders.
+func turboFormats(fastBaseline bool) string {
 	if fastBaseline {
 		return "progressive or CMYK JPEG (baseline JPEG does not need it)"
 	}
@@ -34,7 +34,7 @@ func libraryAdvice(libraries []imageLibrary) string {
 	var missing []string
 	for _, l := range libraries {
 		if _, err := l.find(); err != nil {
-			missing = append(missing, l.name+" for "+l.files)
+			missing = append(missing, l.name+" for "+l.formats)
 		}
 	}
 	if missing == nil {

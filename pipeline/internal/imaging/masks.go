@@ -23,12 +23,12 @@ import (
 // isNamedLikeMask reports whether a column's name contains a word such as "mask", "seg" or "depth".
 func isNamedLikeMask(column string) bool { return spatialName().MatchString(column) }
 
-// warnOfWholeRowMasks warns if the image options may alter or misalign a column that is named like a mask.
+// warnAboutUndecodedMasks warns if the image options may alter or misalign a column that is named like a mask.
 // columnOptions contains the options that the user has set for individual columns.
 //
 // This check is for shards.Options.Whole, with which the program receives the image files and decodes them itself.
 // The pixels are therefore not inspected.
-func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Decoder, columnOptions map[string]Options, warnings *columnWarnings) {
+func warnAboutUndecodedMasks(columns []shards.Column, decoders map[string]images.Decoder, columnOptions map[string]Options, warnings *columnWarnings) {
 	for _, c := range columns {
 		d := decoders[c.Name]
 		looksLikeMask := c.Kind == "image" && isNamedLikeMask(c.Name)
@@ -74,7 +74,7 @@ func newMaskCheck(decoders []images.Decoder, columnOptions map[string]Options, w
 			if maskWarningSuppressed(d, columnOptions) {
 				continue
 			}
-			if isSuspectByPixels(i, oneChannel, anyNamedLikeMask) || isSuspectByName(d, oneChannel[i], columnOptions) {
+			if channelsSuggestMask(i, oneChannel, anyNamedLikeMask) || mayCorruptMask(d, oneChannel[i], columnOptions) {
 				warnings.warn(d.Column, fmt.Sprintf("column %q appears to contain segmentation masks, but is being %s, "+
 					"which can alter the class IDs; %s", d.Column, describeConversion(d), labelsAdvice))
 			}
@@ -82,9 +82,9 @@ func newMaskCheck(decoders []images.Decoder, columnOptions map[string]Options, w
 	}
 }
 
-// isSuspectByPixels reports whether column i has one channel, while a different column seems to be the actual
+// channelsSuggestMask reports whether column i has one channel, while a different column seems to be the actual
 // image. oneChannel has an entry for each column.
-func isSuspectByPixels(i int, oneChannel []bool, anyNamedLikeMask bool) bool {
+func channelsSuggestMask(i int, oneChannel []bool, anyNamedLikeMask bool) bool {
 	if !oneChannel[i] {
 		return false
 	}
@@ -95,8 +95,8 @@ func isSuspectByPixels(i int, oneChannel []bool, anyNamedLikeMask bool) bool {
 	return i > 0 && !anyNamedLikeMask
 }
 
-// isSuspectByName reports whether a column is named like a mask, and decoding may alter or misalign it.
-func isSuspectByName(d images.Decoder, hasOneChannel bool, columnOptions map[string]Options) bool {
+// mayCorruptMask reports whether a column is named like a mask, and decoding may alter or misalign it.
+func mayCorruptMask(d images.Decoder, hasOneChannel bool, columnOptions map[string]Options) bool {
 	mayCropDifferently := len(columnOptions) > 0 // per-column options can set different crops
 	mayAlter := hasOneChannel || interpolates(d) || mayCropDifferently
 	return mayAlter && isNamedLikeMask(d.Column)

@@ -18,7 +18,7 @@ import (
 func (a *aligner) warnIfImagesMisaligned(f Frames, sample int) {
 	primary := f.primaryImage()
 	for _, other := range f.rowImages {
-		a.compare(primary, other, sample)
+		a.checkAlignment(primary, other, sample)
 	}
 }
 
@@ -28,13 +28,13 @@ func (f Frames) primaryImage() rowImage {
 	if f.aligner.primary == "" && len(f.rowImages) > 0 {
 		return f.rowImages[0]
 	}
-	return f.first(f.aligner.primary)
+	return f.firstImage(f.aligner.primary)
 }
 
-// compare warns if other seems to belong to the primary image, but is cropped or flipped differently. Two
+// checkAlignment warns if other seems to belong to the primary image, but is cropped or flipped differently. Two
 // images seem to belong together if they have the same aspect ratio, or if a column is named like a training
 // target.
-func (a *aligner) compare(primary, other rowImage, sample int) {
+func (a *aligner) checkAlignment(primary, other rowImage, sample int) {
 	if primary.pixels() == 0 { // the primary image is missing or unreadable
 		return
 	}
@@ -101,9 +101,9 @@ func sameRegion(first, second images.Decoder, firstSize, secondSize image.Point,
 	return sameX && sameY
 }
 
-// warnOfSpatialColumns warns about columns whose name or type suggests masks or coordinates. Columns in mode "labels"
+// warnAboutSpatialColumns warns about columns whose name or type suggests masks or coordinates. Columns in mode "labels"
 // need no warning here, because they are decoded as images, which compare checks.
-func (a *aligner) warnOfSpatialColumns(columns []shards.Column) {
+func (a *aligner) warnAboutSpatialColumns(columns []shards.Column) {
 	for _, c := range columns {
 		if isSpatial(c) && a.decoders[c.Name].Mode != images.Labels {
 			a.warnings.warn(c.Name, misalignedWarning(c.Name))
@@ -111,8 +111,8 @@ func (a *aligner) warnOfSpatialColumns(columns []shards.Column) {
 	}
 }
 
-// warnOfSpatialValues warns about masks and boxes that can only be recognized from the values of a row.
-func (a *aligner) warnOfSpatialValues(files *batch.Batch, row int, primarySize image.Point) {
+// warnAboutSpatialValues warns about masks and boxes that can only be recognized from the values of a row.
+func (a *aligner) warnAboutSpatialValues(files *batch.Batch, row int, primarySize image.Point) {
 	for _, c := range a.columns {
 		if a.decoders[c.Name].Mode == images.Labels || a.warnings.warned(c.Name) {
 			continue

@@ -29,13 +29,13 @@ type Options struct {
 	Columns       map[string]Options
 }
 
-// moves reports whether the options resize or flip images, which changes the coordinates of pixels.
-func (o Options) moves() bool { return o.Height > 0 || o.Flip }
+// movesPixels reports whether the options resize or flip images, which changes the coordinates of pixels.
+func (o Options) movesPixels() bool { return o.Height > 0 || o.Flip }
 
 // ChangesPixels reports whether the options resize, flip, convert or augment images, or have per-column entries.
 func (o Options) ChangesPixels() bool {
 	converts := o.Mode != "" || o.Type != 0
-	transforms := o.moves() || len(o.Augment) > 0
+	transforms := o.movesPixels() || len(o.Augment) > 0
 	return converts || transforms || len(o.Columns) > 0
 }
 
@@ -73,7 +73,7 @@ func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 	}
 	// Masks inherit the size, crop and flip of the primary image. If there is none, they inherit those of the top-level
 	// options, provided that these resize or flip.
-	masksInherit := primary != "" || primaryOptions.moves()
+	masksInherit := primary != "" || primaryOptions.movesPixels()
 	for _, c := range columns {
 		options, hasOwnOptions := o.forColumn(c.Name)
 		applies := hasOwnOptions || mayHaveImages(c)
@@ -116,7 +116,7 @@ func (o Options) primaryColumn(columns []shards.Column) (name string) {
 			continue
 		}
 		score := 1 // the weights below rank the preferences, and a tie goes to the earlier column
-		if options.moves() {
+		if options.movesPixels() {
 			score += 2
 		}
 		if !isNamedLikeMask(c.Name) {

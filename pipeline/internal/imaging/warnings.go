@@ -14,19 +14,19 @@ const labelsAdvice = `set mode="labels" for the column in Config.Images`
 
 // columnWarnings issues at most one warning for each column. It is safe for concurrent use.
 type columnWarnings struct {
-	to      func(string) // receives the warnings
+	emit    func(string) // receives the warnings
 	columns once.Keys    // the columns that have had their warning
 }
 
 func (w *columnWarnings) warn(column, message string) {
-	w.columns.Do(column, func() { w.to(message) })
+	w.columns.Do(column, func() { w.emit(message) })
 }
 
 func (w *columnWarnings) warned(column string) bool { return w.columns.Done(column) }
 
-// warnOfMeanAndStd warns if Mean or Std seems to be meant for pixel values from 0 to 255, as in some libraries.
+// warnAboutMeanAndStd warns if Mean or Std seems to be meant for pixel values from 0 to 255, as in some libraries.
 // Here, pixels are scaled to the range 0 to 1 before they are normalized.
-func warnOfMeanAndStd(columns []shards.Column, decoders map[string]images.Decoder, warn func(string)) {
+func warnAboutMeanAndStd(columns []shards.Column, decoders map[string]images.Decoder, warn func(string)) {
 	for _, c := range columns {
 		mean, std := decoders[c.Name].Mean, decoders[c.Name].Std
 		// Fill in the defaults, which leave the values unchanged.

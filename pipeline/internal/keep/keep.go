@@ -124,9 +124,9 @@ type Fields struct {
 }
 
 // Learn records the field of a document that has items. It returns an error if an earlier document's differs.
-func (all *Fields) Learn(f batch.Field) error {
+func (fs *Fields) Learn(f batch.Field) error {
 	f = Ragged(f)
-	stored, _ := all.known.LoadOrStore(f.Name, f)
+	stored, _ := fs.known.LoadOrStore(f.Name, f)
 	first := stored.(batch.Field)
 	switch {
 	case !slices.Equal(f.Shape, first.Shape) && f.Name == Positions:
@@ -144,8 +144,8 @@ func (all *Fields) Learn(f batch.Field) error {
 
 // Of returns the ragged field of a column. If no document has had items yet, it returns a list of
 // bytes, and false.
-func (all *Fields) Of(name string) (_ batch.Field, known bool) {
-	if f, ok := all.known.Load(name); ok {
+func (fs *Fields) Of(name string) (_ batch.Field, known bool) {
+	if f, ok := fs.known.Load(name); ok {
 		return f.(batch.Field), true
 	}
 	return batch.Field{Name: name, Type: batch.Uint8, Shape: []int{-1}}, false

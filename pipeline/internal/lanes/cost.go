@@ -8,17 +8,17 @@ import (
 // This file computes the startup cost of reading a source with a given number of lanes (parallel readers). Each lane
 // reads one unit (a shard, or a set of shards) at a time, and the first batch must wait for one unit of every lane.
 
-// cost is the amount of data that must be fetched for the first batch.
-type cost struct {
+// startupCost is the amount of data that must be fetched for the first batch.
+type startupCost struct {
 	rows, bytes int64 // the totals over all ranks
 	rankBytes   int64 // the bytes that a single rank fetches
 }
 
 // costOf returns the cost of giving a source that many lanes, on world ranks. It assumes the worst case, in which the
 // lanes begin with the largest units. c.rowSums and c.byteSums are the cumulativeSizes of the units.
-func (c *sourceLanes) costOf(lanes, world int) cost {
+func (c *sourceLanes) costOf(lanes, world int) startupCost {
 	if c.Share == 0 { // the source is never read
-		return cost{}
+		return startupCost{}
 	}
 	lanesPerRank := (lanes + world - 1) / world // rounded up
 	linesUp := lanes%world == 0 || world%lanes == 0
@@ -27,24 +27,24 @@ func (c *sourceLanes) costOf(lanes, world int) cost {
 		// With 5 lanes on 3 ranks, the second rank reads from 3 lanes rather than 2.
 		lanesPerRank++
 	}
-	return cost{
+	return startupCost{
 		rows:      sumOfLargestN(c.rowSums, lanes),
 		bytes:     sumOfLargestN(c.byteSums, lanes),
 		rankBytes: sumOfLargestN(c.byteSums, lanesPerRank),
 	}
 }
 
-func (c cost) plus(d cost) cost {
-	return cost{c.rows + d.rows, c.bytes + d.bytes, c.rankBytes + d.rankBytes}
+func (c startupCost) plus(d startupCost) startupCost {
+	return startupCost{c.rows + d.rows, c.bytes + d.bytes, c.rankBytes + d.rankBytes}
 }
 
-func (c cost) minus(d cost) cost {
-	return cost{c.rows - d.rows, c.bytes - d.bytes, c.rankBytes - d.rankBytes}
+func (c startupCost) minus(d startupCost) startupCost {
+	return startupCost{c.rows - d.rows, c.bytes - d.bytes, c.rankBytes - d.rankBytes}
 }
 
 // exceeds reports whether adding lanes, which changes the cost from before to c, raises any field above its limit.
 // A field that doesn't grow is always accepted, since even one lane per source may be over the limit.
-func (c cost) exceeds(limit, before cost) bool {
+func (c startupCost) exceeds(limit, before startupCost) bool {
 	return c.rows > max(limit.rows, before.rows) ||
 		c.bytes > max(limit.bytes, before.bytes) ||
 		c.rankBytes > max(limit.rankBytes, before.rankBytes)

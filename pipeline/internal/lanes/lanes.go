@@ -25,34 +25,34 @@ type Source struct {
 // sourceLanes is the state of one source during Choose.
 type sourceLanes struct {
 	Source
-	lanes, wanted     int     // the current and the target number of lanes
+	lanes, target     int     // the current and the target number of lanes
 	rowSums, byteSums []int64 // element n is the total rows or bytes of the n largest units
 }
 
 // Choose returns the number of lanes for each source, at least 1. global is the size of the global
 // batch, and world the number of ranks.
 func Choose(sources []Source, global, world int) []int {
-	var all []*sourceLanes
-	var spent cost // the cost of the lanes chosen so far
+	var states []*sourceLanes
+	var spent startupCost // the cost of the lanes chosen so far
 	for _, s := range sources {
 		c := &sourceLanes{Source: s, lanes: 1, rowSums: cumulativeSizes(s.Rows), byteSums: cumulativeSizes(s.Bytes)}
-		c.wanted = targetLanes(s, global, world)
+		c.target = targetLanes(s, global, world)
 		spent = spent.plus(c.costOf(c.lanes, world))
-		all = append(all, c)
+		states = append(states, c)
 	}
-	limit := costLimit(all)
-	for c := nextToGrow(all); c != nil; c = nextToGrow(all) {
+	limit := costLimit(states)
+	for c := nextToGrow(states); c != nil; c = nextToGrow(states) {
 		moreLanes := min(global, nextLaneCount(c.lanes, world))
 		newCost := spent.minus(c.costOf(c.lanes, world)).plus(c.costOf(moreLanes, world))
 		if newCost.exceeds(limit, spent) { // some part of the cost has grown, and is above its limit
-			c.wanted = c.lanes // stop adding lanes to this source
+			c.target = c.lanes // stop adding lanes to this source
 			continue
 		}
 		c.lanes = moreLanes
 		spent = newCost
 	}
-	chosen := make([]int, len(all))
-	for i, c := range all {
+	chosen := make([]int, len(states))
+	for i, c := range states {
 		chosen[i] = c.lanes
 	}
 	return chosen
@@ -69,23 +69,23 @@ func targetLanes(s Source, global, world int) int {
 }
 
 // costLimit returns the most that the first batch may cost.
-func costLimit(all []*sourceLanes) cost {
-	var total cost // the cost of all data
-	for _, c := range all {
+func costLimit(states []*sourceLanes) startupCost {
+	var total startupCost // the cost of all data
+	for _, c := range states {
 		const unlimitedLanes, world = math.MaxInt32, 1 // with this many lanes, the first batch needs every unit
 		total = total.plus(c.costOf(unlimitedLanes, world))
 	}
-	limit := cost{rows: total.rows / firstBatchDivisor, bytes: total.bytes / firstBatchDivisor, rankBytes: RankBytes}
-	if hasFiles := limit.bytes > 0; hasFiles && len(all) > 1 {
+	limit := startupCost{rows: total.rows / firstBatchDivisor, bytes: total.bytes / firstBatchDivisor, rankBytes: RankBytes}
+	if hasFiles := limit.bytes > 0; hasFiles && len(states) > 1 {
 		limit.rows = math.MaxInt64 // rows of different sources are not comparable, so limit only the bytes
 	}
 	return limit
 }
 
 // nextToGrow returns the source with the largest share per lane, among those that want more lanes, or nil.
-func nextToGrow(all []*sourceLanes) (best *sourceLanes) {
-	for _, c := range all {
-		if c.lanes >= c.wanted {
+func nextToGrow(states []*sourceLanes) (best *sourceLanes) {
+	for _, c := range states {
+		if c.lanes >= c.target {
 			continue
 		}
 		// This compares Share/lanes without dividing.

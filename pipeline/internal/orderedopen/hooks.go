@@ -19,15 +19,15 @@ func Hooks(opts shards.Options) shards.Options {
 	if source == nil {
 		return opts
 	}
-	opts.Warn = inTurn(source, opts.Warn, message)
-	opts.Skipped = inTurn(source, opts.Skipped, message)
-	opts.Unread = inTurn(source, opts.Unread, message)
-	opts.Progress = inTurn(source, opts.Progress, progressReport)
+	opts.Warn = wrapHook(source, opts.Warn, message)
+	opts.Skipped = wrapHook(source, opts.Skipped, message)
+	opts.Unread = wrapHook(source, opts.Unread, message)
+	opts.Progress = wrapHook(source, opts.Progress, progressReport)
 	return opts
 }
 
-// call is a call of a hook.
-type call struct {
+// hookCall is a call of a hook.
+type hookCall struct {
 	run  func()
 	kind callKind
 }
@@ -39,28 +39,28 @@ const (
 	progressReport                 // may be replaced in the queue by a newer report
 )
 
-// inTurn wraps a hook so that its calls go through source.submit.
-func inTurn[T any](source *sourceState, hook func(T), kind callKind) func(T) {
+// wrapHook wraps a hook so that its calls go through source.submit.
+func wrapHook[T any](source *sourceState, hook func(T), kind callKind) func(T) {
 	if hook == nil {
 		return nil
 	}
 	return func(argument T) {
-		source.submit(call{run: func() { hook(argument) }, kind: kind})
+		source.submit(hookCall{run: func() { hook(argument) }, kind: kind})
 	}
 }
 
 // submit passes a call outward if the source's turn has begun, and otherwise queues it.
-func (source *sourceState) submit(c call) {
+func (source *sourceState) submit(c hookCall) {
 	g := source.group
 	g.mu.Lock()
 	if g.current == len(g.sources) { // all sources are open, so calls no longer need to be serialized
 		g.mu.Unlock()
-		g.passOutward(c)
+		g.dispatch(c)
 		return
 	}
 	defer g.mu.Unlock()
-	if source.number <= g.current { // the turn has begun
-		g.passOutward(c) // under the lock, so that the group's calls run one at a time
+	if source.index <= g.current { // the turn has begun
+		g.dispatch(c) // under the lock, so that the group's calls run one at a time
 		return
 	}
 	last := len(source.queue) - 1
@@ -72,8 +72,8 @@ func (source *sourceState) submit(c call) {
 	source.queue = append(source.queue, c)
 }
 
-// passOutward submits a call, whose turn in g has begun, to the enclosing source. If there is none, it runs the call.
-func (g *group) passOutward(c call) {
+// dispatch submits a call, whose turn in g has begun, to the enclosing source. If there is none, it runs the call.
+func (g *group) dispatch(c hookCall) {
 	if g.parent == nil {
 		c.run()
 		return

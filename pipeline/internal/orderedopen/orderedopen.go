@@ -25,13 +25,13 @@ type group struct {
 // sourceState is the state of one source.
 type sourceState struct {
 	group  *group
-	number int
+	index  int
 	ctx    context.Context // the context for opening the source; it carries this state under sourceKey
 	cancel context.CancelFunc
 
 	done  bool
 	err   error
-	queue []call // the hook calls that are queued until the turn begins
+	queue []hookCall // the hook calls that are queued until the turn begins
 }
 
 // sourceKey is the context key for the state of the source that is being opened.
@@ -59,9 +59,9 @@ func Each(ctx context.Context, n int, open func(ctx context.Context, i int) erro
 		for source := range unopened {
 			err := context.Cause(source.ctx)
 			if err == nil {
-				err = open(source.ctx, source.number)
+				err = open(source.ctx, source.index)
 			}
-			g.finish(source.number, err)
+			g.finish(source.index, err)
 		}
 	})
 	if g.current < n { // the turn stopped at the first source that failed
@@ -80,7 +80,7 @@ func newGroup(ctx context.Context, n int) *group {
 		ctx = context.WithValue(ctx, goroutinesKey{}, g.goroutines)
 	}
 	for i := range n {
-		source := &sourceState{group: g, number: i}
+		source := &sourceState{group: g, index: i}
 		source.ctx, source.cancel = context.WithCancel(context.WithValue(ctx, sourceKey{}, source))
 		g.sources = append(g.sources, source)
 	}
@@ -120,7 +120,7 @@ func (g *group) finish(i int, err error) {
 	for ; g.current < len(g.sources); g.current++ {
 		source := g.sources[g.current]
 		for _, c := range source.queue {
-			g.passOutward(c) // runs the call, or in a nested group submits it to the enclosing source
+			g.dispatch(c) // runs the call, or in a nested group submits it to the enclosing source
 		}
 		source.queue = nil
 		if !source.done || source.err != nil {

@@ -30,8 +30,8 @@ func Unrecorded(rows []int) Counts {
 	return c
 }
 
-// grown returns a copy that has at least n sources.
-func (c Counts) grown(n int) Counts {
+// cloneAndPad returns a copy that has at least n sources.
+func (c Counts) cloneAndPad(n int) Counts {
 	return append(slices.Clone(c), make(Counts, max(0, n-len(c)))...)
 }
 

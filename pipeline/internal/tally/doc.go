@@ -37,9 +37,9 @@
 // So [History] (history.go) keeps a record for each recent step, and [History.At] adds up only the records
 // that the training loop has passed.
 //
-// History also tracks streaks: runs of steps that were delivered consecutively. Each streak has the
+// History also tracks segments: runs of steps that were delivered consecutively. Each segment has the
 // counts at its start. A resume or a jump begins a new one. If the loop gets steps 0 to 9 and then 20
-// to 24, the second streak starts at step 20 with the counts of 10 steps. The counts before step 25
+// to 24, the second segment starts at step 20 with the counts of 10 steps. The counts before step 25
 // are those plus the records of steps 20 to 24. Steps 10 and 11 don't count, even if they were read
 // ahead. If a record is missing, At marks the share as lost. To bound its memory, History compacts old
 // records into a subtotal, and keeps at least the latest 1,024.

@@ -53,7 +53,7 @@ func Parse(bookmarks string, sources int) (run RunCounts, err error) {
 			return nil, fmt.Errorf("sampler: the saved state is corrupt: invalid row and token counts %.80q; "+
 				"load the state without modifying it", text)
 		}
-		saved.Counts = saved.grown(sources) // adds zeros for the sources that were added later
+		saved.Counts = saved.cloneAndPad(sources) // adds zeros for the sources that were added later
 		run = append(run, saved)
 	}
 	return run, nil

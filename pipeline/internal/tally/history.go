@@ -9,30 +9,30 @@ import (
 // This file counts the rows and tokens that one rank has delivered to the training loop, called the rank's share.
 //
 // Steps are read ahead and may then be skipped, so a running total would be wrong. Instead, History keeps a
-// record for each step that was read. It also tracks streaks, which are runs of steps that were delivered
-// consecutively. The counts at a position (an epoch and a step) are those at the start of its streak, plus the records
+// record for each step that was read. It also tracks segments, which are runs of steps that were delivered
+// consecutively. The counts at a position (an epoch and a step) are those at the start of its segment, plus the records
 // since. If one of these records is missing, the share is marked as lost.
 //
-// For example, the loop gets steps 0 to 9, and then 20 to 24. The second streak starts at step 20 with the counts
+// For example, the loop gets steps 0 to 9, and then 20 to 24. The second segment starts at step 20 with the counts
 // of 10 steps. Steps 10 and 11 do not count, even if they were read ahead.
 //
-// A subtotal is the counts at one position. Each streak has two: start, at its first step, and compacted, at a later
+// A subtotal is the counts at one position. Each segment has two: start, at its first step, and compacted, at a later
 // step. To bound its memory, History adds old records to the compacted subtotal, and then deletes them.
 
 // History provides the counts of a rank at each recent position. It is safe for concurrent use.
 type History struct {
 	Plan // provides Ahead, the maximum number of steps that are read ahead, and Taken, the rows before a position
 
-	mu      sync.Mutex
-	records map[Position]record
-	serial  int      // the serial number of the latest record
-	streaks []streak // in ascending order; the first starts with the run
-	reached Position // the last known position of the training loop; delivering a different step starts a new streak
+	mu       sync.Mutex
+	records  map[Position]stepRecord
+	serial   int       // the serial number of the latest record
+	segments []segment // in ascending order; the first starts with the run
+	loopPos  Position  // the last known position of the training loop; delivering a different step starts a new segment
 }
 
-// record contains the counts of one step. Serial numbers increase in the order in which steps are read.
-type record struct {
-	share  Counts
+// stepRecord contains the counts of one step. Serial numbers increase in the order in which steps are read.
+type stepRecord struct {
+	counts Counts
 	serial int
 }
 
@@ -43,9 +43,9 @@ const keptRecords = 1024
 // New returns the history of a new run.
 func New(plan Plan) *History {
 	sources := len(plan.Taken(Position{})) // Taken has one entry per source
-	start := subtotal{counts: make(Counts, sources)}
-	first := streak{start: start, compacted: start, offset: make([]int, sources)}
-	return &History{Plan: plan, records: map[Position]record{}, streaks: []streak{first}}
+	start := snapshot{counts: make(Counts, sources)}
+	first := segment{start: start, compacted: start, offset: make([]int, sources)}
+	return &History{Plan: plan, records: map[Position]stepRecord{}, segments: []segment{first}}
 }
 
 // Record notes the share of a step that was read.
@@ -53,20 +53,20 @@ func (h *History) Record(at Position, share Counts) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.serial++
-	h.records[at] = record{share, h.serial}
+	h.records[at] = stepRecord{share, h.serial}
 	if kept := keptRecords + h.Ahead; len(h.records) > 2*kept {
 		h.compact(h.serial - kept)
 	}
 }
 
-// compact adds old records to the last streak's subtotal, and deletes them. A record is old if its serial number is
+// compact adds old records to the last segment's subtotal, and deletes them. A record is old if its serial number is
 // below keepFrom.
 func (h *History) compact(keepFrom int) {
-	last := &h.streaks[len(h.streaks)-1]
-	isOld := func(r record) bool { return r.serial < keepFrom }
-	last.compacted = h.addRecords(last.compacted, func(_ Position, r record) bool { return isOld(r) })
+	last := &h.segments[len(h.segments)-1]
+	isOld := func(r stepRecord) bool { return r.serial < keepFrom }
+	last.compacted = h.addRecords(last.compacted, func(_ Position, r stepRecord) bool { return isOld(r) })
 	keepPendingFrom := keepFrom - h.Ahead
-	maps.DeleteFunc(h.records, func(at Position, r record) bool {
+	maps.DeleteFunc(h.records, func(at Position, r stepRecord) bool {
 		if at.Before(last.compacted.at) { // the subtotal has passed this step
 			return isOld(r)
 		}
@@ -78,14 +78,14 @@ func (h *History) compact(keepFrom int) {
 
 // addRecords returns sum plus the records of the steps that follow it. It stops at the first step whose record is
 // missing, or for which include returns false.
-func (h *History) addRecords(sum subtotal, include func(Position, record) bool) subtotal {
+func (h *History) addRecords(sum snapshot, include func(Position, stepRecord) bool) snapshot {
 	sum.counts = slices.Clone(sum.counts)
 	for {
 		r, ok := h.records[sum.at]
 		if !ok || !include(sum.at, r) {
 			return sum
 		}
-		sum.counts.add(r.share)
+		sum.counts.add(r.counts)
 		sum.at = h.After(sum.at)
 	}
 }
@@ -97,23 +97,23 @@ func (h *History) At(at Position) Counts {
 	counts, complete := h.countsAt(at)
 	// A custom loader does not report the steps that it delivers. So if it asks for a later position, and all steps
 	// before that were read, assume that they were delivered.
-	if complete && h.reached.Before(at) {
-		h.reached = at
+	if complete && h.loopPos.Before(at) {
+		h.loopPos = at
 	}
 	return counts
 }
 
 // countsAt is At without the lock. It also reports whether it has found a record for every step.
 func (h *History) countsAt(at Position) (_ Counts, complete bool) {
-	current := h.streakAt(at)
+	current := h.segmentAt(at)
 	// Start from the latest subtotal that is not beyond the position, and add the records from there on.
 	base := current.compacted
 	if at.Before(base.at) {
 		base = current.start
 	}
-	sum := h.addRecords(base, func(step Position, _ record) bool { return step.Before(at) })
+	sum := h.addRecords(base, func(step Position, _ stepRecord) bool { return step.Before(at) })
 	// All, the rows delivered to all ranks together, needs no records. Taken returns the rows of each source that lie
-	// before a position, whether they were delivered or skipped. The streak's offset removes the skipped ones.
+	// before a position, whether they were delivered or skipped. The segment's offset removes the skipped ones.
 	taken := h.Taken(at)
 	for id, rows := range taken {
 		sum.counts[id].All = max(0, rows+current.offset[id])
@@ -126,10 +126,10 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 }
 
 // markLostSince handles a missing record. It sets Lost in counts for each source that may have been read since the
-// start of the streak. taken is Plan.Taken at the position of counts.
-func (h *History) markLostSince(start subtotal, counts Counts, taken []int) {
+// start of the segment. taken is Plan.Taken at the position of counts.
+func (h *History) markLostSince(start snapshot, counts Counts, taken []int) {
 	// With gradient accumulation, several steps form one optimizer step, and Taken counts all of their rows at once.
-	// So round the streak's start down to a whole optimizer step: with an Accumulation of 4, step 6 becomes step 4.
+	// So round the segment's start down to a whole optimizer step: with an Accumulation of 4, step 6 becomes step 4.
 	optimizerStep := start.at
 	optimizerStep.Step -= optimizerStep.Step % h.Accumulation
 	for id, takenAtStart := range h.Taken(optimizerStep) {

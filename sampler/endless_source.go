@@ -6,7 +6,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
-// A numbering assigns the samples of one source to the slots of an [Endless] order. A slot is an
+// A sourceProgress assigns the samples of one source to the slots of an [Endless] order. A slot is an
 // independent sequence of samples that fills a fixed share of every global batch.
 //
 // The source is first divided among the slots that exist when it starts: the original slots. The run may
@@ -15,11 +15,11 @@ import (
 // A split therefore never repeats or loses a sample.
 //
 // The caller counts the rows that are read, and adds them to priorRows when the sources' weights or the slots change.
-type numbering struct {
-	sample      slotLookup  // returns the k-th sample of a current slot
-	priorRows   []int       // rows that each current slot had read at the last such change
-	splits      []slotSplit // the splits since the source started or restarted, oldest first
-	retiredRows int         // total rows read before the last split or restart
+type sourceProgress struct {
+	sample          slotLookup  // returns the k-th sample of a current slot
+	priorRows       []int       // rows that each current slot had read at the last such change
+	splits          []slotSplit // the splits since the source started or restarted, oldest first
+	rowsBeforeReset int         // total rows read before the last split or restart
 }
 
 // A slotSplit records the state of the slots just before a split.
@@ -30,51 +30,51 @@ type slotSplit struct {
 }
 
 // restart starts over with a new assignment of samples, keeping only the total number of rows read.
-func (n *numbering) restart(sampleAt slotLookup, slots int) {
-	*n = numbering{sample: sampleAt, priorRows: make([]int, slots), retiredRows: n.retiredRows + intmath.Sum(n.priorRows)}
+func (p *sourceProgress) restart(sampleAt slotLookup, slots int) {
+	*p = sourceProgress{sample: sampleAt, priorRows: make([]int, slots), rowsBeforeReset: p.rowsBeforeReset + intmath.Sum(p.priorRows)}
 }
 
 // split divides each slot into parts.
-func (n *numbering) split(parts int) {
-	old := slotSplit{parts: parts, counts: n.priorRows, sample: n.sample}
-	n.splits = append(n.splits, old)
-	n.retiredRows += intmath.Sum(old.counts)
-	n.priorRows = make([]int, len(old.counts)*parts)
-	n.sample = func(slot, k int) int {
+func (p *sourceProgress) split(parts int) {
+	old := slotSplit{parts: parts, counts: p.priorRows, sample: p.sample}
+	p.splits = append(p.splits, old)
+	p.rowsBeforeReset += intmath.Sum(old.counts)
+	p.priorRows = make([]int, len(old.counts)*parts)
+	p.sample = func(slot, k int) int {
 		parent, part := slot/parts, slot%parts
 		return old.sample(parent, old.counts[parent]+k*parts+part)
 	}
 }
 
 // originalSlots returns the number of original slots.
-func (n *numbering) originalSlots() int {
-	if len(n.splits) == 0 {
-		return len(n.priorRows)
+func (p *sourceProgress) originalSlots() int {
+	if len(p.splits) == 0 {
+		return len(p.priorRows)
 	}
-	return len(n.splits[0].counts)
+	return len(p.splits[0].counts)
 }
 
 // commonPrefix returns a length such that every original slot has read that many of its first samples. counts has
 // the rows that each current slot has read. If visitExtra is not nil, it is called for each sample read past that prefix.
 // For example, without splits, counts of 5 and 7 give 5, and visitExtra gets samples 5 and 6 of the second slot.
-func (n *numbering) commonPrefix(counts []int, visitExtra func(sample int)) int {
-	prefix := shortestCount(counts, n.sample, visitExtra)
+func (p *sourceProgress) commonPrefix(counts []int, visitExtra func(sample int)) int {
+	prefix := minRowsRead(counts, p.sample, visitExtra)
 	// Undo the splits, newest first.
-	for _, split := range slices.Backward(n.splits) {
+	for _, split := range slices.Backward(p.splits) {
 		// Every part has read prefix rows, so each old slot has advanced by prefix*parts rows without gaps.
 		// For example, if a slot was split in two after 10 rows, and both parts have read 3, it has reached 16.
 		oldCounts := slices.Clone(split.counts)
 		for slot := range oldCounts {
 			oldCounts[slot] += prefix * split.parts
 		}
-		prefix = shortestCount(oldCounts, split.sample, visitExtra)
+		prefix = minRowsRead(oldCounts, split.sample, visitExtra)
 	}
 	return prefix
 }
 
-// shortestCount returns the smallest of the slots' row counts. If visitExtra is not nil, it is called for each sample
+// minRowsRead returns the smallest of the slots' row counts. If visitExtra is not nil, it is called for each sample
 // that a slot has read past that count.
-func shortestCount(counts []int, sampleAt slotLookup, visitExtra func(sample int)) int {
+func minRowsRead(counts []int, sampleAt slotLookup, visitExtra func(sample int)) int {
 	shortest := slices.Min(counts)
 	if visitExtra == nil {
 		return shortest

@@ -1,0 +1,120 @@
+package tally
+
+import "slices"
+
+// This file tracks the segments of a History: runs of steps that the training loop received consecutively. A resume
+// or a skipped step begins a new segment. Each segment stores the row and token counts before its first step.
+//
+// History also has a record with the counts of each recent step. countsAt adds these records to a segment's counts,
+// and reports whether it found a record for every step. If it did not, it marks the affected counts as Lost, so its
+// result is safe to use either way.
+
+// segment is a run of steps that were delivered consecutively.
+type segment struct {
+	start     snapshot // the counts before the first step
+	compacted snapshot // start plus the old records that were freed to save memory
+	// offset corrects for skipped steps. For each source, it is the number of rows that were delivered to all ranks
+	// before the segment (Count.All), minus the number that were delivered or skipped (Plan.Taken).
+	// After 10 skipped steps of 8 rows each, it is -80.
+	offset []int
+}
+
+// snapshot is the counts at a position.
+type snapshot struct {
+	at     Position
+	counts Counts
+}
+
+// maxSegments is the maximum number of segments in a History.
+const maxSegments = 32
+
+// Resume begins a segment with the counts of a saved state. If counts is nil, it uses the history's own counts
+// at that position.
+func (h *History) Resume(at Position, counts Counts) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if counts == nil {
+		counts, _ = h.countsAt(at)
+	}
+	h.beginSegment(at, counts)
+}
+
+// Deliver records that the training loop receives the step at a position.
+func (h *History) Deliver(at Position) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.jump(h.loopPos, at) // does nothing if this is the expected step
+	h.loopPos = h.After(at)
+}
+
+// Undeliver records that the steps from a position on were only prefetched, and never reached the training loop.
+func (h *History) Undeliver(at Position) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	last := h.segments[len(h.segments)-1]
+	if at.Before(h.loopPos) && !at.Before(last.start.at) {
+		h.loopPos = at
+	}
+}
+
+// Jump records that the training loop has reached position from, and continues at position to.
+func (h *History) Jump(from, to Position) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.jump(from, to)
+}
+
+// jump is Jump without the lock. It begins a segment at to, normally with the counts at from.
+func (h *History) jump(from, to Position) {
+	if from == to {
+		return
+	}
+	// If the program has only peeked at one batch and now goes back, use the counts at to, so that the batch is not
+	// counted twice. That requires all records up to that position.
+	last := h.segments[len(h.segments)-1]
+	deliveredOneStep := from == h.After(last.start.at)
+	if deliveredOneStep && to.Before(from) {
+		if counts, complete := h.countsAt(to); complete {
+			h.beginSegment(to, counts)
+			return
+		}
+	}
+	counts, _ := h.countsAt(from)
+	h.beginSegment(to, counts)
+}
+
+// beginSegment starts a segment at a position, replacing any segments from that position on. The first segment, which
+// starts with the run, is always kept, so that every position belongs to a segment.
+func (h *History) beginSegment(at Position, counts Counts) {
+	taken := h.Taken(at)
+	start := snapshot{at, counts.cloneAndPad(len(taken))} // a copy with an entry for every source
+	offset := make([]int, len(taken))
+	for id := range taken {
+		offset[id] = start.counts[id].All - taken[id]
+	}
+	h.segments = append(h.segmentsBefore(at), segment{start: start, compacted: start, offset: offset})
+	if len(h.segments) > maxSegments {
+		h.segments = slices.Delete(h.segments, 1, 2) // drop the oldest segment other than the first
+	}
+	h.loopPos = at
+}
+
+// segmentsBefore returns the segments that start before a position. It always includes the first segment.
+func (h *History) segmentsBefore(at Position) []segment {
+	n := 1
+	for n < len(h.segments) && h.segments[n].start.at.Before(at) {
+		n++
+	}
+	return h.segments[:n]
+}
+
+// segmentAt returns the last segment that starts at or before a position.
+func (h *History) segmentAt(at Position) segment {
+	found := h.segments[0]
+	for _, later := range h.segments {
+		if !at.Before(later.start.at) {
+			found = later
+		}
+	}
+	return found
+}
