@@ -48,7 +48,7 @@ func (a *Allowed) After(epoch, sample int) iter.Seq[int] {
 	return a.setFor(epoch).After(max(-1, sample))
 }
 
-// setFor returns the set for an epoch, computing it if necessary.
+// setFor returns the set of samples that may be read in the given epoch, computing and caching it on first use.
 func (a *Allowed) setFor(epoch int) sampleSet {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -63,7 +63,7 @@ func (a *Allowed) setFor(epoch int) sampleSet {
 	return a.epochs[epoch]
 }
 
-// allowedSamples returns the samples that an order may read in an epoch.
+// allowedSamples returns the set of sample indices that order may yield in the given epoch.
 func allowedSamples(order Order, seed uint64, epoch int) sampleSet {
 	if m := mixtureOf(order); m != nil {
 		return m.allowed(seed)
@@ -105,7 +105,7 @@ func newSampleSet(samples []int) sampleSet {
 	}
 }
 
-// nextAllowed returns the first sample at or after the given one that has a positive weight.
+// nextAllowed returns the smallest index >= sample whose weight is positive, or skipping.None if there is none.
 func (o *weighted) nextAllowed(sample int) int {
 	// o.cumulative holds running totals of the weights, so look for the next sample at which the total grows.
 	n := len(o.cumulative)
@@ -120,7 +120,7 @@ func (o *weighted) nextAllowed(sample int) int {
 	return first
 }
 
-// nextAllowed returns the first sample at or after the given one that is not excluded.
+// nextAllowed returns the smallest index >= sample that is not excluded, or skipping.None if there is none.
 func (o *exclusion) nextAllowed(sample int) int {
 	first, _ := slices.BinarySearch(o.excluded, sample)
 	excluded := o.excluded[first:] // the excluded samples at or after sample, in increasing order
@@ -132,8 +132,8 @@ func (o *exclusion) nextAllowed(sample int) int {
 	return skipping.None
 }
 
-// allowed returns the union of the allowed samples of the mixture's datasets. Their epochs do not line up
-// with the mixture's, so it always uses epoch 0 of each dataset.
+// allowed returns the set of samples that the mixture may read from any of its datasets. The datasets' epochs do not
+// line up with the mixture's, so the set is always computed from epoch 0 of each dataset.
 func (o *mixture) allowed(seed uint64) sampleSet {
 	nextAllowedIn := make([]sampleSet, len(o.components))
 	for i, c := range o.components {
@@ -151,7 +151,8 @@ func (o *mixture) allowed(seed uint64) sampleSet {
 	}
 }
 
-// mixtureOf returns the mixture that an order currently reads, or nil if the order is not a mixture.
+// mixtureOf returns the dataset mixture underlying order, or nil if order is not a mixture. If the mixture changed
+// during the run, mixtureOf returns the latest version.
 func mixtureOf(order Order) *mixture {
 	switch o := order.(type) {
 	case *mixture:

@@ -24,13 +24,14 @@ func Bucketed(lengths []int, tokens int) (Order, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The order shuffles the samples within each "class", and delivers them in "groups". Use buckets and batches for those.
+	// Replace the initial buckets, which hold one length each, with wider ones. Each batch becomes a group.
 	o.bucketEnds, o.groupStarts = splitIntoBuckets(o.samples, lengths, tokens)
 	return o, nil
 }
 
-// splitIntoBuckets cuts samples, which are sorted longest first, into buckets, and each bucket into batches.
-// The results are indices into samples. batchStarts has a final entry for the end of the last batch.
+// splitIntoBuckets divides samples, which must be sorted longest first, into buckets of similar length. It then divides
+// each bucket into batches of at most the given number of tokens. Both results are indices into samples, and
+// batchStarts ends with len(samples).
 func splitIntoBuckets(samples, lengths []int, tokens int) (bucketEnds, batchStarts []int) {
 	perBucket := batchesPerBucket(lengths, tokens)
 	n := len(samples)
@@ -52,7 +53,8 @@ func splitIntoBuckets(samples, lengths []int, tokens int) (bucketEnds, batchStar
 	return bucketEnds, append(batchStarts, n)
 }
 
-// batchesPerBucket returns about the square root of the number of batches in an epoch.
+// batchesPerBucket chooses how many batches each length bucket holds: roughly the square root of the number of batches
+// in an epoch. lengths lists the sample lengths, and tokens is the token limit per batch.
 func batchesPerBucket(lengths []int, tokens int) int {
 	allTokens := 0.0
 	for _, n := range lengths {

@@ -36,7 +36,7 @@ func (d Distributed) Cursor(epoch, step int) Cursor {
 	return Cursor{Order: d.orderName(), Seed: d.Seed, Tail: d.Tail, Global: d.Global, Epoch: epoch, Step: step}
 }
 
-// orderName returns the value for Cursor.Order.
+// orderName returns the string that identifies the sampling order and dataset in a checkpoint (Cursor.Order).
 func (d Distributed) orderName() string {
 	if d.Data == "" {
 		return d.Order.String()

@@ -46,7 +46,7 @@ func (d Distributed) checkCursor(c Cursor) error {
 	return nil
 }
 
-// changesSince describes each setting that differs from the run that saved c and prevents resuming.
+// changesSince returns a message for each setting that has changed since c was saved and so prevents resuming.
 func (d Distributed) changesSince(c Cursor) []string {
 	var changes []string
 	if savedRows, rows, ok := comparableRowCounts(c.Order, d.orderName()); ok && savedRows != rows {
@@ -64,8 +64,8 @@ func (d Distributed) changesSince(c Cursor) []string {
 	return changes
 }
 
-// comparableRowCounts extracts the row counts from the names of two orders of the same kind. ok is false
-// if the kinds differ or a name has no row count.
+// comparableRowCounts extracts the dataset sizes from the saved and current names of a sampling order, such as "400"
+// from "keyed/1(400)". ok is false if the names refer to different algorithms, or if either lacks a size.
 func comparableRowCounts(savedName, name string) (savedRows, rows string, ok bool) {
 	saved := kindAndRows().FindStringSubmatch(savedName)
 	current := kindAndRows().FindStringSubmatch(name)
@@ -76,7 +76,7 @@ func comparableRowCounts(savedName, name string) (savedRows, rows string, ok boo
 	return saved[rowsGroup], current[rowsGroup], true
 }
 
-// orderMatches reports whether c was saved with the same order as d's.
+// orderMatches reports whether the checkpoint position c was saved with the sampling order that d uses.
 func (d Distributed) orderMatches(c Cursor) bool {
 	if midEpoch := c.Step > 0; midEpoch && c.Global == d.Global {
 		return c.Order == d.orderName()
@@ -88,8 +88,8 @@ func (d Distributed) orderMatches(c Cursor) bool {
 	return withoutBatchSize(c.Order) == withoutBatchSize(d.orderName())
 }
 
-// isPastEnd reports whether c.Step is too large for an epoch of n samples, with any number of ranks.
-// It tolerates two ways in which existing checkpoints overcount the steps of a finished epoch.
+// isPastEnd reports whether c.Step lies beyond the end of an epoch of n samples. For compatibility, it tolerates
+// checkpoints that counted one extra step at the end of the epoch, or counted micro-batches instead of steps.
 func (c Cursor) isPastEnd(n int) bool {
 	// The training loop may have counted its final attempt to fetch a batch as one more step.
 	if c.Step-1 <= intmath.CeilDiv(n, c.Global) {

@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
-// misalignedError returns the error for a cursor whose position is not the start of a step with the new global
-// batch size, d.Global. The error suggests other checkpoints and other batch sizes that would work.
+// misalignedError returns the error for a saved position c that does not fall on a batch boundary under the new global
+// batch size, d.Global. The message suggests other checkpoints and batch sizes that would work.
 func (d Distributed) misalignedError(c Cursor, epochLength int) error {
 	position := c.Step * c.Global
 	return fault.BatchMismatchf("sampler: the saved state is at position %d of epoch %d (step %d with global batch size %d), "+
@@ -17,7 +17,8 @@ func (d Distributed) misalignedError(c Cursor, epochLength int) error {
 		d.suggestCheckpoints(c, epochLength), d.suggestBatchSizes(position))
 }
 
-// suggestCheckpoints names the saved run's closest steps before and after c from which d could resume.
+// suggestCheckpoints returns advice for an error message: the nearest steps before and after c at which a checkpoint
+// would be compatible with the new global batch size.
 func (d Distributed) suggestCheckpoints(c Cursor, epochLength int) string {
 	describe := func(step int) string { return fmt.Sprintf("step %d (position %d)", step, step*c.Global) }
 	// The old and new steps start at the same position once per period, which is measured in old steps.
@@ -30,7 +31,8 @@ func (d Distributed) suggestCheckpoints(c Cursor, epochLength int) string {
 	return describe(stepBefore) + " or " + describe(stepBefore+period)
 }
 
-// suggestBatchSizes returns a clause that names global batch sizes with a step at position, or "" if it finds none.
+// suggestBatchSizes returns advice for an error message: the nearest global batch sizes that divide the saved position
+// evenly, and so would allow resuming. It returns "" if it finds none.
 func (d Distributed) suggestBatchSizes(position int) string {
 	below, above := d.closestDivisors(position)
 	switch {
@@ -42,8 +44,8 @@ func (d Distributed) suggestBatchSizes(position int) string {
 	return ""
 }
 
-// closestDivisors returns the divisors of position that are closest to Global from below and from above,
-// or 0 where there is none. It may miss some if position is above 2^40.
+// closestDivisors returns the divisors of position that are nearest to d.Global on either side, or 0 where there is
+// none. It ignores divisors smaller than the world size, and may miss others if position exceeds 2^40.
 func (d Distributed) closestDivisors(position int) (below, above int) {
 	for i := 1; i <= position/i && i <= 1<<20; i++ {
 		if position%i > 0 {

@@ -36,7 +36,8 @@ func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position 
 	return drawn, nil
 }
 
-// newMixtureStage converts the i-th Stage to its internal form, with a start but no end yet.
+// newMixtureStage validates spec and converts it to its internal form, leaving the end position unset. i is the index
+// of the stage, for error messages.
 func newMixtureStage(spec Stage, i int) (mixtureStage, error) {
 	mixture, err := newPastMixture(spec)
 	if err != nil {
@@ -53,8 +54,8 @@ func newMixtureStage(spec Stage, i int) (mixtureStage, error) {
 	return s, nil
 }
 
-// drawsBySource returns the number of samples that the stage draws from each source, by Source.ID.
-// The schedule decides which source each position draws from.
+// drawsBySource returns the number of samples drawn from each dataset during the stage, keyed by Source.ID. schedule
+// determines which dataset each sample is drawn from.
 func (s *mixtureStage) drawsBySource(schedule schedule) map[int]int {
 	// atStart(i) and atEnd(i) return the draws from the i-th source up to that moment, with one count for each
 	// row of the global batch.

@@ -44,7 +44,7 @@ type EndlessSource struct {
 	Order Order // sampling order, if the source is a dataset; it is read epoch after epoch
 }
 
-// currentStage returns the last stage.
+// currentStage returns the settings now in effect, which are the last entry of o.Stages.
 func (o *Endless) currentStage() EndlessStage { return o.Stages[len(o.Stages)-1] }
 
 // Len returns the length of an epoch.

@@ -9,16 +9,18 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 // in order. If they do not divide evenly, the extra slots rotate, so that all lanes are read at the same rate.
 // For example, 3 slots read these rows of the lanes A and B:
 //
-//	         slot 0   slot 1   slot 2
+//	          slot 0   slot 1   slot 2
 //	round 0   A0       A1       B0
 //	round 1   A2       B1       B2
 
-// slotsByLane returns the division of the slots (its items) among the stream's lanes (its parts) in a round.
+// slotsByLane distributes the batch slots over the stream's lanes (parallel readers) as evenly as possible. If there is
+// a remainder, round determines which lanes serve an extra slot.
 func (s EndlessSource) slotsByLane(slots, round int) partition {
 	return partition{items: slots, parts: s.Lanes, round: round}
 }
 
-// slotSequences returns a function that computes the sample that a slot reads from this source in a round.
+// slotSequences distributes the source's samples over the given number of batch slots. It returns a function that looks
+// up the k-th sample of a slot.
 func (s EndlessSource) slotSequences(seed uint64, slots int) slotLookup {
 	if s.Order != nil { // the source is a dataset, not a stream
 		return slotSequencesOf(s.Order, seed, slots)
@@ -34,7 +36,8 @@ func (s EndlessSource) slotSequences(seed uint64, slots int) slotLookup {
 	}
 }
 
-// laneRowsAfter returns the number of rows that the given number of rounds read from each lane.
+// laneRowsAfter returns the number of rows consumed from each lane (parallel reader) after the given number of rounds.
+// In one round, every batch slot reads one row.
 func (s EndlessSource) laneRowsAfter(slots, rounds int) []int {
 	rows := make([]int, s.Lanes)
 	for lane := range rows {
@@ -51,8 +54,9 @@ func (r *EndlessRank) LanesOf(source int) (first, end int) {
 // Lanes is like LanesOf, but takes the stream's lane count. It assumes that no slots were split since the stream began.
 func (r *EndlessRank) Lanes(lanes int) (first, end int) { return r.laneRange(lanes, r.order.Slots) }
 
-// laneRange implements LanesOf. The lanes were divided among the original slots, which existed when the stream began.
-// Each of those may since have been split into several current slots, which read the same lanes.
+// laneRange returns the range [first, end) of a stream's lanes (parallel readers) that this rank reads from. lanes is
+// the stream's lane count. originalSlots is the number of batch slots when the stream started: if a slot was split
+// later, its parts still read the same lanes.
 func (r *EndlessRank) laneRange(lanes, originalSlots int) (first, end int) {
 	// Find the original slots that the rank's current slots came from.
 	currentPerOriginal := r.order.Slots / originalSlots

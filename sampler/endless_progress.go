@@ -10,7 +10,8 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 func (r *EndlessRank) Taken(epoch, step int) []int {
 	rows := make([]int, len(r.order.Sources))
 	for source, bySlot := range r.rowsRead(epoch, step) {
-		// bySlot restarts at 0 when a resume redistributes the source among the slots. rowsBeforeReset has the earlier rows.
+		// bySlot restarts at 0 when a resume redistributes the source among the slots. rowsBeforeReset has the earlier
+		// rows.
 		rows[source] = r.state.sources[source].rowsBeforeReset + intmath.Sum(bySlot)
 	}
 	return rows
@@ -49,7 +50,7 @@ func (r *EndlessRank) Ahead(epoch, step int) (bySource [][][]int) {
 	return bySource
 }
 
-// rowsRead returns the number of rows read before a step, indexed by source and then by slot.
+// rowsRead returns the number of rows read before the given step, indexed by data source and then by batch slot.
 func (r *EndlessRank) rowsRead(epoch, step int) [][]int {
 	o := r.order
 	stage := o.currentStage()
@@ -61,7 +62,8 @@ func (r *EndlessRank) rowsRead(epoch, step int) [][]int {
 	return r.state.rowsRead(rowsInStage) // converts the totals per slot to counts per source and slot
 }
 
-// lowWaterMarks implements Passed for one source, given the number of rows that each slot has read from it.
+// lowWaterMarks returns, for each lane (parallel reader) of a source, a row number below which all rows have been read.
+// bySlot holds the number of rows that each batch slot has read from the source.
 func (r *EndlessRank) lowWaterMarks(source int, bySlot []int) []int {
 	// The lanes are read in rounds. In one round, each of the slots that the stream began with reads one row. (A resume
 	// may since have split these original slots into more.) The slowest slot decides how many rounds are complete:
@@ -71,12 +73,14 @@ func (r *EndlessRank) lowWaterMarks(source int, bySlot []int) []int {
 	return r.order.Sources[source].laneRowsAfter(progress.originalSlots(), completeRounds)
 }
 
-// visitRowsAhead calls visit for each row of a source that was read although it is not below its lane's low-water mark.
+// visitRowsAhead calls visit for each row of a source that was read out of order, that is, at or above the limit
+// returned by lowWaterMarks. bySlot holds the number of rows that each batch slot has read from the source.
 func (r *EndlessRank) visitRowsAhead(source int, bySlot []int, visit func(lane, row int)) {
 	if isStream := r.order.Sources[source].Lanes > 0; isStream {
 		// A sample is lane*LaneRows + row.
 		visitSampleAhead := func(sample int) { visit(sample/LaneRows, sample%LaneRows) }
-		// While commonPrefix counts the complete rounds, it visits the samples of later rounds. The count is not needed.
+		// While commonPrefix counts the complete rounds, it visits the samples of later rounds. The count is not
+		// needed.
 		_ = r.state.sources[source].commonPrefix(bySlot, visitSampleAhead)
 	}
 }

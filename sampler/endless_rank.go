@@ -61,26 +61,27 @@ func (r *EndlessRank) Step(epoch, index int) batch.Step {
 	return result
 }
 
-// An endlessStep describes one step, over all ranks.
+// An endlessStep describes the global batch of one training step in an [Endless] sampling order.
 type endlessStep struct {
-	start  epochPos
-	bySlot partition // divides the step's rows (its items) among the slots (its parts)
+	start  epochPos  // epoch and position of the batch's first row
+	bySlot partition // how many of the batch's rows each slot supplies
 }
 
 func (s endlessStep) rows() int { return s.bySlot.items }
 
-// stepAt returns the step of the current stage that begins at start.
+// stepAt returns the layout of the global batch whose first row is at start.
 func (o *Endless) stepAt(start epochPos) endlessStep {
 	return endlessStep{start, o.currentStage().partitionStep(o.Global, o.Slots, start)}
 }
 
-// sampleInRow returns the sample in a row of a step.
+// sampleInRow returns the sample index for the given row of step's global batch.
 func (r *EndlessRank) sampleInRow(step endlessStep, row int) int {
 	slot := step.bySlot.partOf(row)
 	return r.sampleOfSlot(step, slot, row-step.bySlot.itemsBefore(slot))
 }
 
-// sampleOfSlot returns the i-th sample that a slot supplies to a step, or -1 if the step precedes the current stage.
+// sampleOfSlot returns the i-th sample that the given batch slot contributes to step. It returns -1 if step predates
+// the latest change of settings, because such steps cannot be read.
 func (r *EndlessRank) sampleOfSlot(step endlessStep, slot, i int) int {
 	o := r.order
 	stage := o.currentStage()
@@ -92,7 +93,8 @@ func (r *EndlessRank) sampleOfSlot(step endlessStep, slot, i int) int {
 	return o.Sources[source].First + sample
 }
 
-// trimOrPad adjusts the rank's samples in an epoch's short last step to the size that the tail policy requires.
+// trimOrPad truncates or pads samples, this rank's batch in the incomplete last step of an epoch, as r.tail requires.
+// It returns the adjusted batch and the number of padding samples.
 func (r *EndlessRank) trimOrPad(step endlessStep, samples []int) (_ []int, padded int) {
 	size := r.shortBatchSize(step)
 	if len(samples) >= size {
@@ -107,7 +109,8 @@ func (r *EndlessRank) trimOrPad(step endlessStep, samples []int) (_ []int, padde
 	return append(samples, slices.Repeat([]int{padding}, padded)...), padded
 }
 
-// shortBatchSize returns the size of the rank's batch in a short step. The size is at least 1.
+// shortBatchSize returns this rank's batch size in step, the incomplete last step of an epoch, after padding or
+// dropping rows. The result is at least 1.
 func (r *EndlessRank) shortBatchSize(step endlessStep) int {
 	rows := make([]int, r.world)
 	for rank := range rows {
@@ -130,7 +133,7 @@ func (r *EndlessRank) firstRowInFullBatch(rank int) int {
 	return rank*rowsPerRank + min(rank, ranksWithExtraRow)
 }
 
-// slotRange returns the range [first, end) of slots that the rank reads.
+// slotRange returns the range [first, end) of the global batch's slots that this rank reads.
 func (r *EndlessRank) slotRange() (first, end int) {
 	o := r.order
 	// Scale the rank's range of rows by Slots/Global, rounding outward.
@@ -139,8 +142,8 @@ func (r *EndlessRank) slotRange() (first, end int) {
 	return first, end
 }
 
-// firstRowInStep returns the index of a rank's first row in a step. In a short step, it scales down the rank's range
-// so that the rank still reads only its own slots.
+// firstRowInStep returns the index of rank's first row in step's global batch. If the batch is incomplete, each rank's
+// range shrinks proportionally, so that the rank keeps reading from the same files.
 func (r *EndlessRank) firstRowInStep(step endlessStep, rank int) int {
 	o := r.order
 	row := r.firstRowInFullBatch(rank)
@@ -150,7 +153,8 @@ func (r *EndlessRank) firstRowInStep(step endlessStep, rank int) int {
 		return step.bySlot.itemsBeforeFraction(row, o.Global)
 	}
 	// Otherwise, all slots have the same size in a full batch. Find the slot in which the rank starts there, and start
-	// at the same fraction of that slot in this step. For example, if the slot shrinks from 4 rows to 2, row 2 becomes 1.
+	// at the same fraction of that slot in this step. For example, if the slot shrinks from 4 rows to 2, row 2 becomes
+	// 1.
 	rowsPerSlot := o.Global / o.Slots
 	slot, rowInSlot := row/rowsPerSlot, row%rowsPerSlot
 	scaledRowInSlot := intmath.CeilDiv(rowInSlot*step.bySlot.size(slot), rowsPerSlot)

@@ -15,8 +15,8 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 //
 // A point in the run is an epoch and a position, which is the number of rows since the start of that epoch.
 
-// partitionStep returns how the rows of the step that begins at the given point are divided among the slots.
-// global is the run's global batch size. It is passed in because s.Global is 0 in a fixed stage.
+// partitionStep divides the rows of the global batch that starts at the given position among the batch slots. global is
+// the global batch size, which the caller must supply because s.Global may be unset.
 func (s EndlessStage) partitionStep(global, slots int, at epochPos) partition {
 	if rowsLeft := s.Length - at.pos; rowsLeft < global { // a short step
 		return partition{items: rowsLeft, parts: slots, round: at.epoch % slots}
@@ -27,8 +27,9 @@ func (s EndlessStage) partitionStep(global, slots int, at epochPos) partition {
 	return partition{items: global, parts: slots, round: s.fullStepRound(at) % slots}
 }
 
-// fullStepRound returns the round of the next full step when a rotating stage reaches the given point.
-// For example, with Length 20, Global 6, and a start at position 10 of epoch 0:
+// fullStepRound returns a counter that advances with each full global batch, and determines which slots supply that
+// batch's extra rows. s.Global must be set. For example, with Length 20, Global 6, and a stage that starts at position
+// 10 of epoch 0:
 //
 //	epoch   position   round
 //	0       10         2      the initial round is the position divided by Global, rounded up
@@ -51,7 +52,8 @@ func (s EndlessStage) fullStepRound(at epochPos) int {
 	return initial + inFirstEpoch + inWholeEpochs + inThisEpoch
 }
 
-// rowsSupplied returns how many rows a slot has supplied from the start of the stage to the given point.
+// rowsSupplied returns the number of rows that one batch slot contributes between the start of the stage and the given
+// position. slots is the total number of slots.
 func (s EndlessStage) rowsSupplied(slots, slot int, at epochPos) int {
 	if s.beginsAfter(at) {
 		return 0
@@ -76,8 +78,8 @@ func (s EndlessStage) rowsSupplied(slots, slot int, at epochPos) int {
 	return inFullSteps + inFirstShortStep + inLaterShortSteps
 }
 
-// rowsInRounds returns how many rows a slot supplies in the rounds [firstRound, endRound).
-// rowsPerRound is the number of rows that all slots together supply in one round.
+// rowsInRounds returns the number of rows assigned to slot during rounds [firstRound, endRound), when each round
+// distributes rowsPerRound rows as evenly as possible over all slots.
 func rowsInRounds(rowsPerRound, slots, slot, firstRound, endRound int) int {
 	atFirst := partition{items: rowsPerRound, parts: slots, round: firstRound}
 	atEnd := partition{items: rowsPerRound, parts: slots, round: endRound}

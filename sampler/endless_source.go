@@ -6,8 +6,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
 )
 
-// A sourceProgress assigns the samples of one source to the slots of an [Endless] order. A slot is an
-// independent sequence of samples that fills a fixed share of every global batch.
+// A sourceProgress assigns the samples of one source to the slots of an [Endless] order, and tracks how many each slot
+// has read. A slot is an independent sequence of samples that fills a fixed share of every global batch.
 //
 // The source is first divided among the slots that exist when it starts: the original slots. The run may
 // later split every slot into parts, which take the old slot's remaining samples round-robin. If a slot
@@ -22,19 +22,20 @@ type sourceProgress struct {
 	rowsBeforeReset int         // total rows read before the last split or restart
 }
 
-// A slotSplit records the state of the slots just before a split.
+// A slotSplit records how far each batch slot had read when a resumed run subdivided the slots.
 type slotSplit struct {
 	parts  int        // number of new slots per old slot
 	counts []int      // rows that each old slot had read
 	sample slotLookup // returns the k-th sample of an old slot
 }
 
-// restart starts over with a new assignment of samples, keeping only the total number of rows read.
+// restart resets the read position of every batch slot to 0, and makes sampleAt the function that looks up their
+// samples. Only the total number of rows read so far is preserved.
 func (p *sourceProgress) restart(sampleAt slotLookup, slots int) {
 	*p = sourceProgress{sample: sampleAt, priorRows: make([]int, slots), rowsBeforeReset: p.rowsBeforeReset + intmath.Sum(p.priorRows)}
 }
 
-// split divides each slot into parts.
+// split subdivides each batch slot into the given number of new slots, which share its unread samples round-robin.
 func (p *sourceProgress) split(parts int) {
 	old := slotSplit{parts: parts, counts: p.priorRows, sample: p.sample}
 	p.splits = append(p.splits, old)
@@ -46,7 +47,7 @@ func (p *sourceProgress) split(parts int) {
 	}
 }
 
-// originalSlots returns the number of original slots.
+// originalSlots returns the number of batch slots before any calls to split since the last restart.
 func (p *sourceProgress) originalSlots() int {
 	if len(p.splits) == 0 {
 		return len(p.priorRows)
@@ -54,9 +55,9 @@ func (p *sourceProgress) originalSlots() int {
 	return len(p.splits[0].counts)
 }
 
-// commonPrefix returns a length such that every original slot has read that many of its first samples. counts has
-// the rows that each current slot has read. If visitExtra is not nil, it is called for each sample read past that prefix.
-// For example, without splits, counts of 5 and 7 give 5, and visitExtra gets samples 5 and 6 of the second slot.
+// commonPrefix returns a count n such that every batch slot, as numbered before any splits, has read its first n
+// samples. counts holds the number of rows read by each current slot. If visitExtra is not nil, it is called for every
+// sample read beyond the first n. For example, without splits, counts of [5, 7] return 5 and visit two samples.
 func (p *sourceProgress) commonPrefix(counts []int, visitExtra func(sample int)) int {
 	prefix := minRowsRead(counts, p.sample, visitExtra)
 	// Undo the splits, newest first.
@@ -72,8 +73,8 @@ func (p *sourceProgress) commonPrefix(counts []int, visitExtra func(sample int))
 	return prefix
 }
 
-// minRowsRead returns the smallest of the slots' row counts. If visitExtra is not nil, it is called for each sample
-// that a slot has read past that count.
+// minRowsRead returns the minimum of counts, which holds the number of rows read by each batch slot. If visitExtra is
+// not nil, it is called for every sample that a slot has read beyond that minimum, as looked up by sampleAt.
 func minRowsRead(counts []int, sampleAt slotLookup, visitExtra func(sample int)) int {
 	shortest := slices.Min(counts)
 	if visitExtra == nil {

@@ -49,7 +49,7 @@ type epochPos struct{ epoch, pos int }
 func (s EndlessStage) start() epochPos { return epochPos{s.From[0], s.From[1]} }
 func (s EndlessStage) end() epochPos   { return epochPos{s.To[0], s.To[1]} }
 
-// beginsAfter reports whether the stage starts later than the given point.
+// beginsAfter reports whether the stage starts after the given epoch and position.
 func (s EndlessStage) beginsAfter(at epochPos) bool {
 	start := s.start()
 	if start.epoch != at.epoch {
@@ -58,7 +58,8 @@ func (s EndlessStage) beginsAfter(at epochPos) bool {
 	return start.pos > at.pos
 }
 
-// rotates reports whether the stage uses the rotating mode.
+// rotates reports whether the stage allows a global batch size that is not a multiple of the slot count. In that mode,
+// the leftover rows are assigned to different slots in each step.
 func (s EndlessStage) rotates() bool { return s.Global != 0 }
 
 // Renumbers reports whether the stage changes how rows are numbered, by splitting the slots or restarting a source.
@@ -81,7 +82,8 @@ func (s EndlessStage) Position(global, epoch, step int) [2]int {
 	return [2]int{at.epoch, at.pos}
 }
 
-// stepStart implements Position.
+// stepStart returns the position of the first row of a training step, given the global batch size. A step past the end
+// of the epoch maps to the start of the next epoch.
 func (s EndlessStage) stepStart(global, epoch, step int) epochPos {
 	if step >= intmath.CeilDiv(s.Length, global) {
 		return epochPos{epoch + 1, 0}
@@ -95,9 +97,9 @@ func (s EndlessStage) Step(global int, at [2]int) int {
 	return intmath.CeilDiv(pos-s.stepOffset(epoch), global)
 }
 
-// stepOffset returns how far the steps of an epoch are moved from their usual positions, the multiples of Global.
-// It is 0 except in the first epoch of a rotating stage, whose first step must start exactly at From.
-// The moved steps are numbered so that the epoch's last step keeps its usual number.
+// stepOffset returns the offset of an epoch's batch boundaries from the multiples of the global batch size. It is 0
+// except in the first epoch of a rotating stage, whose first step must start exactly at From. The shifted steps are
+// numbered so that the epoch's last step keeps its usual number.
 //
 // For example, with Length 20 and Global 6, a stage that begins at position 10 has a shift of -2:
 //

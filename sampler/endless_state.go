@@ -17,7 +17,8 @@ type endlessState struct {
 	sources       []sourceProgress // indexed by source; each maps a slot's rows to the source's sample indices
 }
 
-// replay returns the state at the start of the current stage.
+// replay reconstructs each data source's read position at the start of the current stage, by counting the rows that the
+// earlier stages of the run consumed.
 func (o *Endless) replay(seed uint64) endlessState {
 	slots := o.FirstSlots()
 	s := endlessState{rowsInPattern: make([]int, slots), sources: make([]sourceProgress, len(o.Sources))}
@@ -44,13 +45,15 @@ func (o *Endless) replay(seed uint64) endlessState {
 
 func (s *endlessState) slots() int { return len(s.rowsInPattern) }
 
-// restartSource divides a source among the current slots, starting from its first row.
+// restartSource rewinds the data source with the given id to its first row, and redistributes its samples over the
+// current batch slots.
 func (s *endlessState) restartSource(id int, source EndlessSource, seed uint64) {
 	samples := source.slotSequences(sourceSeed(uint64(id), seed), s.slots())
 	s.sources[id].restart(samples, s.slots())
 }
 
-// splitSlots divides each slot into parts. A split always starts a new pattern.
+// splitSlots subdivides each batch slot into the given number of new slots, and restarts the interleaving of the
+// sources.
 func (s *endlessState) splitSlots(parts int) {
 	s.rowsInPattern = make([]int, s.slots()*parts)
 	for id := range s.sources {
@@ -58,14 +61,15 @@ func (s *endlessState) splitSlots(parts int) {
 	}
 }
 
-// advancePast counts all rows that a past stage read.
+// advancePast advances each batch slot's read position by the number of rows that it read in the completed stage.
 func (s *endlessState) advancePast(stage EndlessStage) {
 	for slot := range s.rowsInPattern {
 		s.rowsInPattern[slot] += stage.rowsSupplied(s.slots(), slot, stage.end())
 	}
 }
 
-// flushCounts moves the counts from rowsInPattern to the sources that the pattern read.
+// flushCounts adds the rows counted in s.rowsInPattern to the totals of their data sources, and resets the counters.
+// pattern determines which source each row came from.
 func (s *endlessState) flushCounts(pattern sourcePattern) {
 	for source, rows := range pattern.rowsBySource(s.rowsInPattern) {
 		addTo(s.sources[source].priorRows, rows)
@@ -73,15 +77,15 @@ func (s *endlessState) flushCounts(pattern sourcePattern) {
 	clear(s.rowsInPattern)
 }
 
-// sample returns a slot's k-th sample since the start of the stage, as a source and a sample index in that source.
+// sample returns the data source and sample index of the k-th row that a batch slot reads in the current stage.
 func (s *endlessState) sample(slot, k int) (source, sample int) {
 	source, earlierInPattern := s.pattern.pick(slot, s.rowsInPattern[slot]+k)
 	progress := &s.sources[source]
 	return source, progress.sample(slot, progress.priorRows[slot]+earlierInPattern)
 }
 
-// rowsRead returns how many rows each slot has read from each source, once it has read rowsInStage[slot] rows
-// in the stage. The result is indexed by source, and then by slot.
+// rowsRead returns the cumulative number of rows read, indexed by data source and then by batch slot. rowsInStage holds
+// the number of rows that each slot has read, from all sources, in the current stage.
 func (s *endlessState) rowsRead(rowsInStage []int) [][]int {
 	rowsInPattern := slices.Clone(s.rowsInPattern)
 	addTo(rowsInPattern, rowsInStage)
@@ -102,10 +106,10 @@ func addTo(sums, counts []int) {
 	}
 }
 
-// A sourcePattern decides which source each slot reads next, for one set of weights.
+// A sourcePattern interleaves data sources in proportion to their weights, such as A A B A A B for weights 2 and 1.
 type sourcePattern struct {
 	tree    mixingTree // has one leaf for each source with a positive weight
-	sources []int      // the source of each leaf
+	sources []int      // maps a leaf index to its source index
 }
 
 func newSourcePattern(weights []int, slots int, seed uint64) (p sourcePattern) {
@@ -121,13 +125,15 @@ func newSourcePattern(weights []int, slots int, seed uint64) (p sourcePattern) {
 	return p
 }
 
-// pick returns the source of a slot's k-th row, and how many of the slot's earlier rows came from that source.
+// pick returns the data source that supplies the k-th row of a batch slot, and the number of earlier rows that the slot
+// took from that source.
 func (p sourcePattern) pick(slot, k int) (source, earlier int) {
 	leaf, earlier := p.tree.pick(slot, k)
 	return p.sources[leaf], earlier
 }
 
-// rowsBySource yields each source of the pattern, and how many of every slot's first rows[slot] rows come from it.
+// rowsBySource breaks down row counts by data source. Given the total number of rows read by each batch slot, it yields
+// each source's index and the number of rows that each slot read from that source.
 func (p sourcePattern) rowsBySource(rows []int) iter.Seq2[int, []int] {
 	return func(yield func(int, []int) bool) {
 		for leaf, source := range p.sources {

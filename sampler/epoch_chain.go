@@ -9,10 +9,10 @@ type epochChain struct {
 	recent [8]atomic.Pointer[cachedEpoch] // recently used epochs, because samples may be requested in any order
 }
 
-// A cachedEpoch holds a result of Order.Epoch.
+// A cachedEpoch caches the sampling order of one epoch, as returned by Order.Epoch.
 type cachedEpoch struct {
 	epoch uint64
-	at    func(pos int) int
+	at    func(pos int) int // returns the sample index at a position
 }
 
 // sample returns the k-th sample since the start of epoch 0.

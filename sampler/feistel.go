@@ -20,7 +20,7 @@ type feistel struct {
 	pairs   int    // number of pairs of rounds
 }
 
-// newFeistel returns a network that permutes the numbers below n.
+// newFeistel returns a Feistel network that permutes the integers in [0, n).
 func newFeistel(n int) feistel {
 	width := bits.Len64(max(uint64(n), 1) - 1) // bits in the largest number, n-1
 	lowBits := uint(width) / 2
@@ -43,8 +43,8 @@ func (f *feistel) forward(keys *roundKeys, tweak uint64, from int) int {
 	}
 }
 
-// shiftsAndMask returns the values that all rounds use. Shifting a 64-bit hash right by hashShift leaves lowBits bits,
-// and lowMask selects the low half of a number.
+// shiftsAndMask returns the constants shared by all Feistel rounds. lowBits is the width of a number's low half, and
+// lowMask selects that half. Shifting a 64-bit hash right by hashShift leaves lowBits bits.
 //
 // In this file, &63 on a shift count only lets the compiler omit a range check.
 func (f *feistel) shiftsAndMask() (lowBits, hashShift uint, lowMask uint64) {
@@ -52,7 +52,7 @@ func (f *feistel) shiftsAndMask() (lowBits, hashShift uint, lowMask uint64) {
 	return lowBits, (64 - lowBits) & 63, 1<<lowBits - 1
 }
 
-// roundPair applies two rounds: the first changes the low half, and the second the high half.
+// roundPair applies two Feistel rounds, one to each half of a number, and returns the new high and low halves.
 func (f *feistel) roundPair(lowKey, highKey, high, low uint64, hashShift uint, lowMask uint64) (uint64, uint64) {
 	low = (low + hash(high^lowKey)>>(hashShift&63)) & lowMask
 	add, _ := bits.Mul64(hash(low^highKey), f.radix) // scales the hash to [0, radix)
@@ -62,8 +62,8 @@ func (f *feistel) roundPair(lowKey, highKey, high, low uint64, hashShift uint, l
 	return high, low
 }
 
-// hash mixes x into the high bits of the result. The first factor is 2^64
-// divided by the golden ratio; the second is from degski's mixer.
+// hash scrambles x so that the high bits of the result are well mixed. The first multiplier is 2^64 divided by the
+// golden ratio, and the second comes from degski's 64-bit integer hash.
 func hash(x uint64) uint64 {
 	x *= 0x9e3779b97f4a7c15
 	x ^= x >> 32
@@ -90,8 +90,8 @@ func (f *feistel) backward(keys *roundKeys, tweak uint64, to int) int {
 	}
 }
 
-// forwardAll replaces each number with the result of forward, for a tweak of 0. It applies each pair of rounds to
-// all numbers before starting the next, so that the processor can work on several at once.
+// forwardAll applies the permutation to each element of numbers, in place, like forward with a tweak of 0. It runs each
+// pair of rounds over the whole slice before starting the next, so that the CPU can process several elements at once.
 func (f *feistel) forwardAll(keys *roundKeys, numbers []int) {
 	lowBits, hashShift, lowMask := f.shiftsAndMask()
 	for i := range keys[:f.pairs] {

@@ -16,7 +16,7 @@ const maxPairs = 12
 // roundKeys holds the two keys of each pair of rounds.
 type roundKeys [maxPairs]struct{ forLow, forHigh uint64 }
 
-// randomize fills in random keys for the given number of pairs of rounds.
+// randomize generates random keys for the given number of Feistel round pairs.
 func (k *roundKeys) randomize(pairs int, random *rand.PCG) {
 	for i := range k[:pairs] {
 		k[i].forLow = random.Uint64()
@@ -24,8 +24,8 @@ func (k *roundKeys) randomize(pairs int, random *rand.PCG) {
 	}
 }
 
-// sharedKeys provides the keys for many independent permutations, such as one for the rows of each shard.
-// They all share the same round keys, and each mixes in a different value, its tweak.
+// sharedKeys holds the key material for a family of independent permutations, such as one per shard. As in a tweakable
+// cipher, the permutations share their round keys, and differ only in a value called the tweak.
 type sharedKeys struct {
 	keys roundKeys
 	// The random constants of the hash function that computes the tweaks.
@@ -39,7 +39,7 @@ func newSharedKeys(random *rand.PCG) (k sharedKeys) {
 	return k
 }
 
-// tweak returns the tweak for the permutation with the given ID, such as the first sample of a shard.
+// tweak hashes id to a value that is XORed into the round keys, so that each id selects a different permutation.
 func (k *sharedKeys) tweak(id int) uint64 {
 	high, low := bits.Mul64(uint64(id)^k.salt, k.oddFactor)
 	return high ^ low

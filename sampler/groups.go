@@ -10,13 +10,13 @@ import (
 // groupedOrder implements Bucketed and Packed. Its positions map to groups of samples (batches or packed rows)
 // instead of single samples. Distributed assigns the groups to ranks, and batch.Plan expands them.
 //
-// The samples are sorted by length and divided into classes of interchangeable samples: a bucket for
-// Bucketed, and all samples of one length for Packed. A group is a fixed list of indices into the sorted
-// samples, and each epoch shuffles the samples within their classes. So every epoch has the same number of
-// groups, and any group can be computed independently.
+// The samples are sorted by length and divided into buckets of interchangeable samples, whose lengths are similar for
+// Bucketed and equal for Packed. A group is a fixed list of indices into the sorted samples, and each epoch shuffles
+// the samples within their buckets. So every epoch has the same number of groups, and any group can be computed
+// independently.
 //
-// For example, the sorted lengths 5 5 3 3 form two classes, which end at 2 and 4. Packed into rows of
-// 8 tokens, each group has one index from each class, such as {0, 2} and {1, 3}.
+// For example, the sorted lengths 5 5 3 3 form two buckets, which end at 2 and 4. Packed into rows of
+// 8 tokens, each group has one index from each bucket, such as {0, 2} and {1, 3}.
 type groupedOrder struct {
 	name    string
 	digest  uint64  // hash of the sample lengths
@@ -25,12 +25,13 @@ type groupedOrder struct {
 	packed  bool    // created by Packed, so each group is padded to that maximum
 
 	samples     []int // all samples, longest first
-	bucketEnds  []int // end of each class in samples
+	bucketEnds  []int // end of each bucket in samples
 	indices     []int // indices into samples, group after group; nil for Bucketed, where they are 0, 1, 2, ...
 	groupStarts []int // group g consists of indices[groupStarts[g]:groupStarts[g+1]]
 }
 
-// newGroupedOrder validates the lengths and sorts the samples, with one class per length. The caller forms the groups.
+// newGroupedOrder does the setup shared by Bucketed and Packed. It checks that no length exceeds the token limit, and
+// sorts the samples into one bucket per length. The caller must then arrange them into batches or packed rows.
 func newGroupedOrder(name string, lengths []int, tokens int) (*groupedOrder, error) {
 	if tokens < 1 {
 		return nil, fmt.Errorf("sampler: invalid token limit %d: must be at least 1", tokens)
@@ -51,8 +52,8 @@ func newGroupedOrder(name string, lengths []int, tokens int) (*groupedOrder, err
 	return o, nil
 }
 
-// sortByLength returns the samples, longest first, and the end of each range of equally long samples.
-// It omits samples with a negative length. It is a counting sort.
+// sortByLength returns the sample indices sorted by decreasing length, and the end of each run of equal lengths. It
+// omits samples with a negative length. It uses a counting sort, so no length may exceed longest.
 func sortByLength(lengths []int, longest int) (samples, ends []int) {
 	counts := make([]int, longest+1) // the number of samples of each length
 	for _, length := range lengths {
@@ -94,14 +95,14 @@ func (o *groupedOrder) Epoch(seed uint64, epoch int) func(pos int) int {
 	return newPermutation(o.Len(), &random).at
 }
 
-// members returns a function that lists the samples of a group in the given epoch.
+// members returns a function that lists the samples in a group (a batch or a packed row) for the given epoch.
 func (o *groupedOrder) members(seed uint64, epoch int) func(group int) []int {
 	random := newGenerator("groups/1 samples", o.digest, seed, uint64(epoch))
 	keys := newSharedKeys(&random)
 	return func(group int) []int {
 		samples := make([]int, o.groupStarts[group+1]-o.groupStarts[group])
-		var begin, end int  // range of the most recently used class in o.samples; empty at first
-		var shuffle feistel // a keyed permutation of that class
+		var begin, end int  // range of the most recently used bucket in o.samples; empty at first
+		var shuffle feistel // a keyed permutation of that bucket
 		for i := range samples {
 			index := o.groupStarts[group] + i
 			if o.indices != nil {
@@ -111,7 +112,7 @@ func (o *groupedOrder) members(seed uint64, epoch int) func(group int) []int {
 				begin, end = o.bucketRange(index)
 				shuffle = newFeistel(end - begin)
 			}
-			bucketTweak := keys.tweak(begin) // gives each class a different permutation
+			bucketTweak := keys.tweak(begin) // gives each bucket a different permutation
 			shuffledIndex := begin + shuffle.forward(&keys.keys, bucketTweak, index-begin)
 			samples[i] = o.samples[shuffledIndex]
 		}
@@ -119,9 +120,9 @@ func (o *groupedOrder) members(seed uint64, epoch int) func(group int) []int {
 	}
 }
 
-// bucketRange returns the range [begin, end) of the class that contains an index into o.samples.
+// bucketRange returns the bounds [begin, end) of the length bucket that contains o.samples[index].
 func (o *groupedOrder) bucketRange(index int) (begin, end int) {
-	bucket, _ := slices.BinarySearch(o.bucketEnds, index+1) // the first class that ends after index
+	bucket, _ := slices.BinarySearch(o.bucketEnds, index+1) // the first bucket that ends after index
 	if bucket > 0 {
 		begin = o.bucketEnds[bucket-1]
 	}

@@ -54,7 +54,7 @@ type interleaved struct {
 	start       []int // offset that each lane reads first; its length is the number of lanes
 }
 
-// laneRange returns the range [first, end) of a lane's offsets.
+// laneRange returns the range [first, end) of rows that a lane (parallel reader) covers in the concatenated shards.
 func (o *interleaved) laneRange(lane int) (first, end int) {
 	first = lane*o.laneLen + min(lane, o.longerLanes)
 	end = first + o.laneLen
@@ -64,8 +64,8 @@ func (o *interleaved) laneRange(lane int) (first, end int) {
 	return first, end
 }
 
-// staggeredStarts returns the offset at which each lane starts. Lanes start at evenly spread rows of their shards,
-// so that they move on to their next shards at different times. It assumes that all shards have the same size.
+// staggeredStarts returns the row offset at which each lane (parallel reader) starts. The offsets are staggered so that
+// the lanes do not all open new shards at once, assuming that the shards are equal in size.
 //
 // For example, if 4 lanes each begin with a whole shard of 100 rows, they skip 0, 25, 50 and 75 rows.
 func (o *interleaved) staggeredStarts(lanes int) []int {
@@ -79,7 +79,8 @@ func (o *interleaved) staggeredStarts(lanes int) []int {
 	return starts
 }
 
-// rowsToSkip returns the distance from the beginning of each lane to its ideal start, which may be negative.
+// rowsToSkip returns how many rows each lane (parallel reader) should initially skip so that the lanes reach shard
+// boundaries at evenly spaced times. A count is negative if the ideal start lies before the lane's first row.
 func (o *interleaved) rowsToSkip(lanes int) []int {
 	shardSize := 0 // rows in the largest shard
 	for shard := range o.shards() {
@@ -106,7 +107,7 @@ func (o *interleaved) rowsToSkip(lanes int) []int {
 	return skips
 }
 
-// offsetAt returns the offset that a position reads.
+// offsetAt converts pos, a position in the epoch's reading order, to a row offset in the concatenated shards.
 func (o *interleaved) offsetAt(pos int) int {
 	lane, indexInLane := pos%len(o.start), pos/len(o.start)
 	first, end := o.laneRange(lane)
@@ -117,7 +118,8 @@ func (o *interleaved) offsetAt(pos int) int {
 	return offset
 }
 
-// positionOf is the inverse of offsetAt.
+// positionOf converts a row offset in the concatenated shards to its position in the epoch. It is the inverse of
+// offsetAt.
 func (o *interleaved) positionOf(offset int) int {
 	lane := o.laneOf(offset)
 	indexInLane := offset - o.start[lane]
@@ -128,7 +130,7 @@ func (o *interleaved) positionOf(offset int) int {
 	return indexInLane*len(o.start) + lane
 }
 
-// laneOf returns the lane that contains an offset.
+// laneOf returns the index of the lane (parallel reader) that covers the given row offset in the concatenated shards.
 func (o *interleaved) laneOf(offset int) int {
 	endOfLonger := o.longerLanes * (o.laneLen + 1)
 	if offset < endOfLonger {

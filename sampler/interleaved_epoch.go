@@ -3,7 +3,7 @@ package sampler
 import "math/bits"
 
 // interleavedEpoch is one epoch of an [Interleaved] order. The epoch shuffles the shards and concatenates them.
-// An offset is a row index into that concatenation, and a shard's place is its index in the shuffled order.
+// An offset is a row index into that concatenation.
 //
 // A position (an index into the epoch) becomes a sample (an index into the dataset) in three steps. The position
 // gives an offset (interleaved.offsetAt), the offset gives a shard and a row in it, and the shard's own permutation
@@ -11,11 +11,11 @@ import "math/bits"
 type interleavedEpoch struct {
 	*interleaved
 	rowKeys    sharedKeys   // random keys for shuffling the rows within shards
-	shardOrder *permutation // maps a place to its shard
-	starts     []shardStart // indexed by place, with a final entry for the end offset
+	shardOrder *permutation // maps an index in the shuffled order to its shard
+	starts     []shardStart // in shuffled order, with a final entry for the end offset
 
-	// To find an offset's place quickly, the offsets are cut into blocks of 1<<blockBits rows, about the size
-	// of a shard. blockIndex holds the place of the shard in which each block starts.
+	// To find an offset's shard quickly, the offsets are cut into blocks of 1<<blockBits rows, about the size
+	// of a shard. blockIndex holds the shuffled index of the shard in which each block starts.
 	blockIndex []int32
 	blockBits  int
 }
@@ -23,7 +23,7 @@ type interleavedEpoch struct {
 // A shardStart holds the first offset and the first sample of a shard.
 type shardStart struct{ offset, sample int }
 
-// shuffle shuffles the shards for an epoch.
+// shuffle shuffles the shards, and returns the resulting sampling order for the given seed and epoch.
 func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
 	// "lanes/1" is this order's name in saved states, and digest is a hash of the shard sizes.
 	random := newGenerator("lanes/1", o.digest, seed, uint64(epoch))
@@ -44,12 +44,14 @@ func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
 	return e
 }
 
-// buildBlockIndex sets blockBits and blockIndex.
+// buildBlockIndex builds the lookup table that speeds up finding the shard for a row offset. The table records the
+// shard in which each fixed-size block of rows begins.
 func (e *interleavedEpoch) buildBlockIndex() {
 	meanShardSize := e.Len() / max(1, e.shards())
 	e.blockBits = bits.Len(uint(meanShardSize))
 	wholeBlocks := e.Len() >> e.blockBits
-	// Add an entry for a final partial block, and another because shuffledIndexOf also reads the entry of the next block.
+	// Add an entry for a final partial block, and another because shuffledIndexOf also reads the entry of the next
+	// block.
 	e.blockIndex = make([]int32, wholeBlocks+2)
 	shuffledIndex := 0
 	for block := range e.blockIndex {
@@ -61,7 +63,8 @@ func (e *interleavedEpoch) buildBlockIndex() {
 	}
 }
 
-// shuffledIndexOf returns the place of the shard that contains an offset, by a binary search within the offset's block.
+// shuffledIndexOf finds the shard that contains the given row offset, and returns its index in the shuffled shard
+// order. It uses e.blockIndex to narrow the binary search.
 func (e *interleavedEpoch) shuffledIndexOf(offset int) int32 {
 	block := offset >> e.blockBits
 	first, last := e.blockIndex[block], e.blockIndex[block+1]
@@ -75,7 +78,7 @@ func (e *interleavedEpoch) shuffledIndexOf(offset int) int32 {
 	return first
 }
 
-// at returns the sample at a position.
+// at returns the sample index at position pos of the epoch.
 func (e *interleavedEpoch) at(pos int) int {
 	checkPosition(pos, e.Len())
 	offset := e.offsetAt(pos)
@@ -86,7 +89,7 @@ func (e *interleavedEpoch) at(pos int) int {
 	return start.sample + rowShuffle.forward(&e.rowKeys.keys, shardTweak, offset-start.offset)
 }
 
-// inverse returns the position of a sample, by undoing the steps of at.
+// inverse returns the position at which the epoch reads sample. It is the inverse of e.at.
 func (e *interleavedEpoch) inverse(sample int) int {
 	checkSample(sample, e.Len())
 	shard := e.shardOf(sample)

@@ -2,19 +2,18 @@ package sampler
 
 import "slices"
 
-// A mixingTree decides which component (dataset) of a mixture each slot (row of the global batch) reads next.
-// It is a binary tree with one leaf per component. Each inner node alternates between its two children
-// in proportion to their weights. mixing_tree_build.go builds the tree.
+// A mixingTree interleaves the datasets of a mixture by weight. It is a binary tree with one leaf per dataset, in which
+// each inner node alternates between its two children in proportion to their weights.
 type mixingTree struct {
 	root   *treeNode
-	leaves []*treeNode // indexed by component
+	leaves []*treeNode // indexed by dataset
 }
 
 // A treeNode is a leaf or an inner node of a mixingTree.
 //
-// An inner node gives each slot a phase, from 0 to weight-1, which shifts its pattern. For example, if the
-// children have weights 1 and 2, phase 0 gives the pattern right right left, and phase 2 gives left right right.
-// The slots have evenly spread phases, so their rounding errors cancel out over a global batch.
+// An inner node gives each slot (row of the global batch) a phase, from 0 to weight-1, which shifts its pattern. For
+// example, if the children have weights 1 and 2, phase 0 gives the pattern right right left, and phase 2 gives left
+// right right. The slots have evenly spread phases, so their rounding errors cancel out over a global batch.
 type treeNode struct {
 	weight    int // total weight of the leaves below
 	height    int // 0 for a leaf
@@ -27,12 +26,14 @@ type treeNode struct {
 	allPhases   func() []int32 // the phase of every slot, computed on first use
 }
 
-// leftCount returns how many of an inner node's first k samples come from its left child, in a slot with the given phase.
+// leftCount returns how many of the first k samples drawn from inner node n come from its left subtree. phase, in [0,
+// n.weight), shifts the pattern in which n alternates between its subtrees.
 func (n *treeNode) leftCount(phase, k int) int {
 	return mulAddDiv(k, n.left.weight, phase, n.weight) // (k*left.weight + phase) / weight
 }
 
-// pick returns the component that supplies a slot's k-th sample, and how many samples it supplied to that slot before.
+// pick returns the mixture component (dataset) that supplies the k-th sample of a batch slot, and the number of earlier
+// samples that the slot drew from that component.
 func (t mixingTree) pick(slot, k int) (component, earlier int) {
 	node := t.root
 	earlier = k // the number of the slot's earlier samples that came from node
@@ -48,14 +49,16 @@ func (t mixingTree) pick(slot, k int) (component, earlier int) {
 	return node.component, earlier
 }
 
-// countFrom returns, for each slot, how many of its first samples[slot] samples come from a component.
+// countFrom returns the number of samples that each batch slot has drawn from one mixture component (dataset). samples
+// holds each slot's total over all components.
 func (t mixingTree) countFrom(component int, samples []int) []int {
 	counts := slices.Clone(samples)
 	t.leaves[component].restrictCounts(counts)
 	return counts
 }
 
-// restrictCounts reduces each slot's sample count, in place, from that of the whole tree to that of node n.
+// restrictCounts replaces each element of counts, the total number of samples drawn by one batch slot, with the number
+// of those samples that came from the subtree rooted at n.
 func (n *treeNode) restrictCounts(counts []int) {
 	parent := n.parent
 	if parent == nil {

@@ -27,7 +27,7 @@ const (
 	strideByHeight
 )
 
-// mixingTreeRand returns the generator for the tree of a mixture with the given epoch length.
+// mixingTreeRand returns the random number generator for building a mixingTree, seeded from both arguments.
 func mixingTreeRand(epochLength int, seed uint64) rand.PCG {
 	return newGenerator("mixture/1 slots", uint64(epochLength), seed, 0)
 }
@@ -66,9 +66,9 @@ func joinNodes(left, right *treeNode) *treeNode {
 	return parent
 }
 
-// setPhases gives each slot its phase in an inner node. It cuts the possible phases, 0 to n.weight, into one interval
-// per slot, and hands out the intervals in equal jumps from a random start. For example, with 5 slots and
-// stride 0.618, a jump is 3 intervals. From a start of 0, the slots get the intervals 0, 3, 1, 4 and 2.
+// setPhases assigns each batch slot a phase: an offset into the pattern in which n alternates between its children. It
+// divides [0, n.weight) into one interval per slot, and steps through the intervals from a random start. For example, 5
+// slots and a stride of 0.618 make a step of 3, which visits intervals 0, 3, 1, 4 and 2 if it starts at 0.
 func (n *treeNode) setPhases(slots int, stride float64, random *rand.PCG) {
 	start := int(random.Uint64() % uint64(slots))
 	// The jump must be coprime to the number of slots, so that every interval is visited once.

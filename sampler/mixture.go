@@ -61,13 +61,13 @@ type mixture struct {
 	name        string // the result of String
 }
 
-// component is a dataset of a mixture whose weight is above 0.
+// A component is a dataset that has a positive weight in a mixture. The mixture is sampled in fixed-size rounds.
 type component struct {
 	Dataset
 	offset      int    // index of the dataset's first sample in the mixture
-	sourceID    uint64 // Source.ID
-	perRound    int    // number of its samples in a round
-	inLastRound int    // number of its samples in the last, incomplete round
+	sourceID    uint64 // the dataset's Source.ID
+	perRound    int    // samples drawn from the dataset in each full round
+	inLastRound int    // samples drawn in the epoch's final, incomplete round
 }
 
 // newMixture returns a mixture of the sources with the given epoch length, or the default length if that is 0.
@@ -102,7 +102,7 @@ func newMixture(length int, sources []Source) (*mixture, error) {
 	return o, o.divideIntoRounds()
 }
 
-// validate returns an error if d cannot be the i-th dataset of a mixture.
+// validate returns an error if d cannot be used in a mixture. i is the dataset's index, for error messages.
 func (d Dataset) validate(i int) error {
 	if err := checkUngrouped(d.Order); err != nil { // rejects Bucketed and Packed orders
 		return err
@@ -139,7 +139,7 @@ func (o *mixture) Epoch(mixtureSeed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// seed returns the seed of the dataset's own order.
+// seed derives the seed for shuffling this dataset from the seed of the whole mixture.
 func (c *component) seed(mixtureSeed uint64) uint64 { return sourceSeed(c.sourceID, mixtureSeed) }
 
 // sourceSeed derives an independent seed for the source with the given ID.
@@ -148,7 +148,7 @@ func sourceSeed(id, mixtureSeed uint64) uint64 {
 	return own.Uint64()
 }
 
-// toMixtureIndex converts a sample index of the dataset to a sample index of the mixture.
+// toMixtureIndex converts a sample index within this dataset to an index into the mixture's concatenated datasets.
 func (c *component) toMixtureIndex(sample int) int {
 	if uint(sample) >= uint(c.Rows) {
 		panic(fmt.Sprintf("sampler: dataset %d of the mixture: sample %d is out of range for %d rows; "+

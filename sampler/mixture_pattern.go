@@ -11,8 +11,9 @@ import "math/rand/v2"
 // Progress, 1996). To get a random pattern instead, each sample has a random target in its window. The earliest
 // target goes first, unless that would make another sample miss its deadline.
 
-// roundPattern returns the first n picks of a round in which each component c has count(c) samples.
-// If random is nil, each sample's target is its deadline.
+// roundPattern interleaves the mixture's datasets into a sequence that contains count(c) samples from each dataset c,
+// and returns the first n entries. Every prefix matches the datasets' weights, up to rounding. If random is nil, the
+// interleaving is not randomized.
 func (o *mixture) roundPattern(n int, count func(c *component) int, random *rand.Rand) []patternEntry {
 	roundLen := 0
 	for _, c := range o.components {
@@ -46,14 +47,16 @@ type candidate struct {
 	target             float64 // preferred position
 }
 
-// allowedRange returns the positions [earliest, deadline) that are allowed for the component's item-th sample.
+// allowedRange returns the positions [earliest, deadline) at which the dataset's sample number item can be scheduled
+// without the dataset running ahead of or behind its share of the mixture.
 func (c *candidate) allowedRange(item int) (earliest, deadline int) {
 	earliest = item * c.totalWeight / c.weight
 	deadline = ((item+1)*c.totalWeight + c.weight - 1) / c.weight // rounded up
 	return earliest, min(deadline, c.roundLen)
 }
 
-// advanceTo makes the component's item-th sample the candidate, and chooses its target.
+// advanceTo makes c represent the dataset's sample number item, and picks a random preferred position in that sample's
+// allowed range. If random is nil, the preferred position is the end of the range.
 func (c *candidate) advanceTo(item int, random *rand.Rand) {
 	c.item = item
 	c.earliest, c.deadline = c.allowedRange(item)
@@ -71,7 +74,8 @@ func (c *candidate) advanceTo(item int, random *rand.Rand) {
 // due by d. For example, if 3 samples are due by position 4, entry 4 is 1: one less urgent sample fits before 4.
 type slackTable []int32
 
-// newSlackTable returns the slack of a round in which no sample has been placed.
+// newSlackTable computes the initial slack for scheduling the candidates' samples into roundLen positions. The slack at
+// deadline d is d minus the number of samples that must be scheduled before d.
 func newSlackTable(candidates []candidate, roundLen int) slackTable {
 	// First subtract 1 at each sample's deadline.
 	slack := make(slackTable, roundLen+1)
@@ -88,7 +92,8 @@ func newSlackTable(candidates []candidate, roundLen int) slackTable {
 	return slack
 }
 
-// firstTightDeadline returns the first deadline after pos that has no slack. The search stops at limit.
+// firstTightDeadline returns the first scheduling deadline after pos that has no spare positions before it. The search
+// stops at limit.
 func (slack slackTable) firstTightDeadline(pos, limit int) int {
 	d := pos + 1
 	for d < limit && slack[d] > 0 {
@@ -97,15 +102,16 @@ func (slack slackTable) firstTightDeadline(pos, limit int) int {
 	return d
 }
 
-// occupy records that pos went to a sample with the given deadline, and so is lost to all more urgent samples.
+// occupy records that a sample with the given deadline was scheduled at pos, which leaves one fewer spare position for
+// every earlier deadline.
 func (slack slackTable) occupy(pos, deadline int) {
 	for d := pos + 1; d < deadline; d++ {
 		slack[d]--
 	}
 }
 
-// chooseNext returns the candidate to place at pos, and its index. It postpones any candidate with an
-// earlier target that would make a more urgent sample miss its deadline.
+// chooseNext returns the candidate sample to schedule at pos, and its index. It picks the candidate with the earliest
+// preferred position, but postpones any that would make a more urgent sample miss its deadline.
 func chooseNext(candidates []candidate, slack slackTable, pos int) (*candidate, int) {
 	for {
 		best, index := earliestTarget(candidates, pos)
@@ -117,7 +123,8 @@ func chooseNext(candidates []candidate, slack slackTable, pos int) (*candidate, 
 	}
 }
 
-// earliestTarget returns the candidate with the earliest target among those allowed at pos, and its index.
+// earliestTarget returns the candidate with the earliest preferred position, and its index. It considers only
+// candidates that may be scheduled at pos.
 func earliestTarget(candidates []candidate, pos int) (best *candidate, index int) {
 	for i := range candidates {
 		c := &candidates[i]

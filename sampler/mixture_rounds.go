@@ -16,7 +16,8 @@ import (
 // For example, with weights 3 and 1, a round has 4,096 positions: 3,072 for the first component and 1,024 for
 // the second. An epoch of 10,000 samples has two full rounds, and an incomplete one of 1,808 positions.
 
-// divideIntoRounds sets the length of a round, and the number of each component's samples in the rounds.
+// divideIntoRounds divides the epoch into rounds: blocks of samples that contain each dataset in exact proportion to
+// its weight. It sets the round length, and each dataset's sample count in a full round and in the final partial one.
 func (o *mixture) divideIntoRounds() error {
 	if err := o.reduceWeights(); err != nil {
 		return err
@@ -61,20 +62,22 @@ func (o *mixture) lastRoundLen() int { return o.length % o.roundLen }
 func samplesInFullRound(c *component) int { return c.perRound }
 func samplesInLastRound(c *component) int { return c.inLastRound }
 
-// samplesPerEpoch returns the number of a component's samples in each epoch.
+// samplesPerEpoch returns the number of samples that the mixture draws from dataset c in each epoch.
 func (o *mixture) samplesPerEpoch(c *component) int { return o.fullRounds()*c.perRound + c.inLastRound }
 
-// epochPattern records which component each position of an epoch reads.
+// An epochPattern records the order in which a mixture interleaves its datasets during one epoch. The order repeats in
+// fixed-size blocks, called rounds.
 type epochPattern struct {
 	*mixture
 	fullRound []patternEntry // the pattern of every full round
 	lastRound []patternEntry // the pattern of the incomplete round
 }
 
-// A patternEntry says that a position reads the item-th sample of a component, counted from the start of the round.
+// A patternEntry identifies one sample in a round, by its dataset and its index among that dataset's samples in the
+// round.
 type patternEntry struct{ component, item int32 }
 
-// newEpochPattern chooses the random patterns of an epoch's rounds.
+// newEpochPattern generates the random order in which the mixture interleaves its datasets during the given epoch.
 func (o *mixture) newEpochPattern(seed uint64, epoch int) *epochPattern {
 	pcg := newGenerator("mixture/1", uint64(o.length), seed, uint64(epoch))
 	random := rand.New(&pcg)
@@ -86,7 +89,8 @@ func (o *mixture) newEpochPattern(seed uint64, epoch int) *epochPattern {
 	return e
 }
 
-// at returns the component that a position reads, and how many of its samples come earlier in the epoch.
+// at returns the mixture component (dataset) to read at position pos, and the number of samples drawn from that
+// component earlier in the epoch.
 func (e *epochPattern) at(pos int) (component, earlier int) {
 	round, posInRound := pos/e.roundLen, pos%e.roundLen
 	picked := e.forRound(round)[posInRound]
@@ -94,7 +98,7 @@ func (e *epochPattern) at(pos int) (component, earlier int) {
 	return int(picked.component), inEarlierRounds + int(picked.item)
 }
 
-// forRound returns the pattern of a round.
+// forRound returns the order in which the datasets are interleaved in the given round (block of samples) of the epoch.
 func (e *epochPattern) forRound(round int) []patternEntry {
 	if round == e.fullRounds() {
 		return e.lastRound

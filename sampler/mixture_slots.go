@@ -25,7 +25,8 @@ func (o slotMixture) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// slotSequences returns a function that computes a slot's k-th sample, with k counted across epochs.
+// slotSequences returns a function that looks up the k-th sample of a slot (row of the global batch), with k counted
+// across epochs.
 func (o slotMixture) slotSequences(seed uint64) slotLookup {
 	tree := o.mixingTree(seed, strideByJoinOrder) // existing checkpoints rely on this stride rule
 	sampleOfComponent := make([]slotLookup, len(o.components))
@@ -39,7 +40,7 @@ func (o slotMixture) slotSequences(seed uint64) slotLookup {
 	}
 }
 
-// mixingTree builds the tree for the components' weights.
+// mixingTree builds the binary tree that interleaves the mixture's datasets according to their weights.
 func (o slotMixture) mixingTree(seed uint64, rule strideRule) mixingTree {
 	weights := make([]int, len(o.components))
 	for i, c := range o.components {
@@ -48,7 +49,8 @@ func (o slotMixture) mixingTree(seed uint64, rule strideRule) mixingTree {
 	return newMixingTree(weights, o.global, rule, mixingTreeRand(o.length, seed))
 }
 
-// globalBatch returns the global batch size of the components' streaming orders, or 0 if there are none.
+// globalBatch returns the global batch size shared by the datasets that use a [Streaming] order, or 0 if none does. It
+// returns an error if their batch sizes differ.
 func (o *mixture) globalBatch() (int, error) {
 	global := 0
 	for _, c := range o.components {

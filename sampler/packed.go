@@ -34,8 +34,8 @@ func Packed(lengths []int, tokens int) (Order, error) {
 	return o, nil
 }
 
-// assignRows returns the row for each element of o.samples, and the number of rows.
-// o.samples is sorted longest first, and o.bucketEnds divides it into ranges of equally long samples.
+// assignRows packs the samples into rows of o.tokens tokens, using best-fit decreasing. It returns the row assigned to
+// each element of o.samples, and the number of rows. All samples within a length bucket must be equally long.
 func (o *groupedOrder) assignRows(lengths []int) (rowOf []int, rows int) {
 	rowOf = make([]int, len(o.samples))
 	packer := bestfit.NewRows(o.tokens)

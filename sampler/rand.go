@@ -15,9 +15,8 @@ func Rand(seed uint64, epoch, sample int) *rand.Rand {
 	return rand.New(&pcg)
 }
 
-// newGenerator returns a random number generator for the named purpose. It is seeded with a SHA-256 hash of
-// the arguments, so similar arguments give unrelated numbers. Adding seed and
-// epoch instead would give epoch 1 of seed 0 the numbers of epoch 0 of seed 1.
+// newGenerator returns a random number generator seeded with a SHA-256 hash of purpose and the values a, b and c.
+// Hashing makes similar inputs produce unrelated sequences, whereas a sum such as seed+epoch would collide.
 func newGenerator(purpose string, a, b, c uint64) (pcg rand.PCG) {
 	text := make([]byte, 0, 64)
 	text = append(text, purpose...)
@@ -29,7 +28,7 @@ func newGenerator(purpose string, a, b, c uint64) (pcg rand.PCG) {
 	return pcg
 }
 
-// digest returns a hash of n numbers, to tell orders apart.
+// digest returns a 64-bit hash of the values number(0) through number(n-1), for use in identifying a sampling order.
 func digest(n int, number func(i int) uint64) uint64 {
 	h, buf := sha256.New(), make([]byte, 0, 1<<12)
 	for i := range n {

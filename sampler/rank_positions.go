@@ -25,7 +25,7 @@ type rankPositions struct {
 	paddingCount   int // 0 or 1
 }
 
-// rankPositions returns the positions of this rank.
+// rankPositions computes which positions in an epoch's sampling order this rank reads.
 func (d Distributed) rankPositions() rankPositions {
 	n, stepSize, world := d.Order.Len(), d.stepSize(), d.world()
 	shortSize := n % stepSize // size of the short step, over all ranks
@@ -62,7 +62,7 @@ func (d Distributed) rankPositions() rankPositions {
 // A stepShare is one rank's part of a step: count positions, stride apart, the first at offset from the step's start.
 type stepShare struct{ offset, stride, count int }
 
-// shareOfStep returns this rank's part of a step with the given number of positions.
+// shareOfStep returns the part of a global batch of the given size that this rank reads.
 func (d Distributed) shareOfStep(size int) stepShare {
 	if d.Contiguous() { // a streaming order gives each rank a contiguous range
 		start, end := d.rangeStart(size, d.Rank), d.rangeStart(size, d.Rank+1)
@@ -72,7 +72,8 @@ func (d Distributed) shareOfStep(size int) stepShare {
 	return stepShare{offset: d.Rank, stride: d.world(), count: PerRank(size, d.world(), d.Rank)}
 }
 
-// rangeStart returns the offset of a rank's contiguous range within a step with the given number of positions.
+// rangeStart returns the offset of rank's first sample when a global batch of the given size is split into one
+// contiguous range per rank.
 func (d Distributed) rangeStart(size, rank int) int {
 	world := d.world()
 	if equalBatchSizes := d.Global%world == 0; equalBatchSizes {
@@ -83,10 +84,10 @@ func (d Distributed) rangeStart(size, rank int) int {
 	return size/world*rank + min(rank, size%world)
 }
 
-// len returns the number of positions that the rank reads in an epoch.
+// len returns the number of samples that the rank reads in an epoch, including padding.
 func (rp *rankPositions) len() int { return rp.regularCount + rp.paddingCount }
 
-// position returns the rank's i-th position in the epoch.
+// position returns the index, in the epoch's global sampling order, of the i-th sample that this rank reads.
 func (rp *rankPositions) position(i int) int {
 	switch {
 	case i < rp.fullStepsCount:
@@ -99,7 +100,7 @@ func (rp *rankPositions) position(i int) int {
 	return rp.paddingPosition
 }
 
-// fill sets dst to the rank's positions, starting at the i-th.
+// fill sets dst[k] to rp.position(i+k) for every k. It is faster than calling position in a loop.
 func (rp *rankPositions) fill(dst []int, i int) {
 	if reachesShortStep := len(dst) > rp.fullStepsCount-i; reachesShortStep {
 		for k := range dst {

@@ -81,7 +81,7 @@ func (d Distributed) check() {
 	}
 }
 
-// checkGlobal is like check, but also requires Global to be set.
+// checkGlobal panics if a field is invalid, or if the global batch size is not set.
 func (d Distributed) checkGlobal() {
 	d.check()
 	if d.Global == 0 {
@@ -123,8 +123,8 @@ func (d Distributed) isGrouped() bool {
 	return ok
 }
 
-// flattenGroups implements Epoch for Bucketed and Packed. Their groups vary in size, so it has to go
-// through the steps to count the skipped samples.
+// flattenGroups yields this rank's individual samples for a Bucketed or Packed order, omitting the first skip samples.
+// Batch sizes vary with these orders, so skipping requires iterating from the start of the epoch.
 func (d Distributed) flattenGroups(epoch, skip int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		toSkip := skip
@@ -140,7 +140,8 @@ func (d Distributed) flattenGroups(epoch, skip int) iter.Seq[int] {
 	}
 }
 
-// indices yields this rank's sample indices or, for Bucketed and Packed, its group indices.
+// indices yields the sample indices that this rank reads in the epoch, omitting the first skip. For Bucketed and Packed
+// orders, it yields the indices of batches or packed rows instead.
 func (d Distributed) indices(epoch, skip int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		own := d.rankPositions()
@@ -190,8 +191,8 @@ func (d Distributed) fullSteps() int {
 	return last.Len() / PerRank(d.Global, d.World, last.Rank)
 }
 
-// stepsFrom yields this rank's steps of an epoch, starting at the given one. Unlike Batches, it also works
-// if Global is 0: a step then has one sample or group for each rank.
+// stepsFrom yields this rank's training steps in the epoch, starting at firstStep. Unlike Batches, it accepts an unset
+// global batch size, and then uses a batch size of 1 per rank.
 func (d Distributed) stepsFrom(epoch, firstStep int) iter.Seq[batch.Step] {
 	d.Global = d.stepSize()
 	return d.Batches().Epoch(epoch, firstStep)
@@ -216,7 +217,7 @@ func PerRank(global, world, rank int) int {
 
 func (d Distributed) world() int { return max(1, d.World) }
 
-// stepSize returns the number of positions that all ranks together read in a full step.
+// stepSize returns the effective global batch size: d.Global, or the number of ranks if that is unset.
 func (d Distributed) stepSize() int {
 	if d.Global > 0 {
 		return d.Global

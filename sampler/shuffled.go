@@ -34,8 +34,8 @@ func (n shuffled) permutation(seed uint64, epoch int) *permutation {
 	return newPermutation(int(n), &random)
 }
 
-// sampleConverter returns a function that converts a slice of positions to their samples, in place.
-// It accepts any order, but has a fast path for Shuffled.
+// sampleConverter returns a function that replaces each epoch position in a slice with the sample index that o yields
+// at that position. It has a fast path for Shuffled.
 func sampleConverter(o Order, seed uint64, epoch int) func(positions []int) {
 	if n, ok := o.(shuffled); ok {
 		return n.permutation(seed, epoch).permuteAll
@@ -48,8 +48,8 @@ func sampleConverter(o Order, seed uint64, epoch int) func(positions []int) {
 	}
 }
 
-// A permutation is a random order of the numbers below n: a Feistel network (see feistel.go) with its own keys.
-// It needs only one permutation from those keys, so it always passes 0 as the network's tweak.
+// A permutation is a pseudorandom permutation of [0, n), computed on demand by a Feistel network. Its keys are not
+// shared with other permutations, so it needs no tweak.
 type permutation struct {
 	feistel
 	keys roundKeys
@@ -61,17 +61,17 @@ func newPermutation(n int, random *rand.PCG) *permutation {
 	return p
 }
 
-// at returns the sample at a position.
+// at returns the element at index pos of the permutation.
 func (p *permutation) at(pos int) int {
 	checkPosition(pos, int(p.n))
 	return p.forward(&p.keys, 0, pos)
 }
 
-// inverse returns the position of a sample.
+// inverse returns the index at which sample appears in the permutation.
 func (p *permutation) inverse(sample int) int {
 	checkSample(sample, int(p.n))
 	return p.backward(&p.keys, 0, sample)
 }
 
-// permuteAll converts positions to their samples, in place.
+// permuteAll replaces each element pos of positions with p.at(pos), without checking its range.
 func (p *permutation) permuteAll(positions []int) { p.forwardAll(&p.keys, positions) }

@@ -15,28 +15,30 @@ type slotLayout struct {
 	epoch  int
 }
 
-// epochPartition returns the division of all positions among the slots. In the example, epoch 0 has the sizes 3 2 3 2.
+// epochPartition returns how the epoch's samples are distributed over the batch slots. For example, 10 samples in 4
+// slots are distributed as 3 2 3 2 in epoch 0.
 func (l slotLayout) epochPartition() partition {
 	return partition{items: l.length, parts: l.slots, round: l.epoch}
 }
 
-// shortStepPartition returns the division of the short step among the slots. In the example, epoch 0 has the sizes 1 0 1 0.
+// shortStepPartition returns how the samples of the epoch's incomplete last batch are distributed over the batch slots.
+// For example, 2 leftover samples in 4 slots are distributed as 1 0 1 0 in epoch 0.
 func (l slotLayout) shortStepPartition() partition {
 	return partition{items: l.length % l.slots, parts: l.slots, round: l.epoch}
 }
 
-// samplesInEpoch returns the number of samples that a slot reads in this epoch.
+// samplesInEpoch returns the number of samples that a slot (row of the global batch) reads in this epoch.
 func (l slotLayout) samplesInEpoch(slot int) int { return l.epochPartition().size(slot) }
 
-// samplesInEarlierEpochs returns the number of samples that a slot has read before this epoch.
+// samplesInEarlierEpochs returns the number of samples that a slot (row of the global batch) read before this epoch.
 func (l slotLayout) samplesInEarlierEpochs(slot int) int {
 	return l.epochPartition().itemsInEarlierRounds(slot)
 }
 
-// isFullStep reports whether all slots take part in a step.
+// isFullStep reports whether the given step has a complete global batch.
 func (l slotLayout) isFullStep(step int) bool { return l.length-step*l.slots >= l.slots }
 
-// slotAndStep returns the slot that a position belongs to, and the step in which it is read.
+// slotAndStep converts a position in the epoch to the slot (row of a full global batch) and training step that read it.
 func (l slotLayout) slotAndStep(pos int) (slot, step int) {
 	step, row := pos/l.slots, pos%l.slots
 	if l.isFullStep(step) {
@@ -45,7 +47,7 @@ func (l slotLayout) slotAndStep(pos int) (slot, step int) {
 	return l.shortStepPartition().partOf(row), step
 }
 
-// position is the inverse of slotAndStep.
+// position returns the position in the epoch that the given batch slot reads in step. It is the inverse of slotAndStep.
 func (l slotLayout) position(slot, step int) int {
 	if fullSteps := l.length / l.slots; step < fullSteps {
 		return step*l.slots + slot
@@ -53,7 +55,7 @@ func (l slotLayout) position(slot, step int) int {
 	return step*l.slots + l.shortStepPartition().itemsBefore(slot)
 }
 
-// samplesBefore returns how many of this epoch's positions before pos belong to a slot.
+// samplesBefore returns how many of the epoch's first pos samples are read by the given batch slot.
 func (l slotLayout) samplesBefore(slot, pos int) int {
 	// The slot has one position in each earlier step, and possibly one in the step that contains pos.
 	step := pos / l.slots
@@ -64,8 +66,8 @@ func (l slotLayout) samplesBefore(slot, pos int) int {
 	return step
 }
 
-// locateInSlot finds a slot's k-th sample, with k counted across epochs of the given length.
-// It returns the layout of the epoch that reads the sample, and the step in that epoch.
+// locateInSlot finds the epoch and step in which a batch slot reads its k-th sample, with k counted across epochs.
+// length is the epoch length, and slots is the global batch size. The epoch is returned as layout.epoch.
 func locateInSlot(length, slots, slot, k int) (layout slotLayout, step int) {
 	layout = slotLayout{length: length, slots: slots}
 	layout.epoch = layout.epochPartition().roundOf(slot, k)

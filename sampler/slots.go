@@ -19,7 +19,8 @@ type slotLookup func(slot, k int) int
 // Contiguous reports whether each rank reads a contiguous range of a step's positions, as with [Streaming].
 func (d Distributed) Contiguous() bool { return numSlots(d.Order) > 0 }
 
-// numSlots returns the global batch size of a slotted order, and 0 for other orders.
+// numSlots returns the global batch size that the streaming order o was created for, or 0 if o is not a streaming
+// order.
 func numSlots(o Order) int {
 	if s, ok := o.(slotted); ok {
 		return s.rowsPerStep()
@@ -30,8 +31,8 @@ func numSlots(o Order) int {
 // streamsEvenly reports whether an order is, or contains, a StreamingEvenly order.
 func streamsEvenly(o Order) bool { return numSlots(o) > 0 && o.(slotted).streamsEvenly() }
 
-// slotSequencesOf is like slotted.slotSequences, but accepts any order. If the order is not slotted,
-// its samples are assigned to the slots round-robin, epoch after epoch.
+// slotSequencesOf returns a function that looks up the k-th sample of a slot (row of the global batch), with k counted
+// across epochs. Streaming orders define this mapping themselves. For other orders, samples are assigned round-robin.
 func slotSequencesOf(order Order, seed uint64, slots int) slotLookup {
 	if numSlots(order) > 0 {
 		return order.(slotted).slotSequences(seed)
@@ -40,7 +41,8 @@ func slotSequencesOf(order Order, seed uint64, slots int) slotLookup {
 	return func(slot, k int) int { return all.sample(uint64(k*slots + slot)) }
 }
 
-// epochStartInSlot returns the index k at which an epoch starts in a slot's sequence from slotSequencesOf.
+// epochStartInSlot returns the number of samples that a slot (row of the global batch) reads from order before the
+// given epoch begins. slots is the total number of slots.
 func epochStartInSlot(order Order, slots, slot, epoch int) int {
 	if numSlots(order) > 0 {
 		return slotLayout{length: order.Len(), slots: slots, epoch: epoch}.samplesInEarlierEpochs(slot)

@@ -60,7 +60,7 @@ func Staged(stages ...Stage) (Order, error) {
 	switch {
 	case evenly:
 		// StreamingEvenly must not repeat a sample before all are read. That requires tracking the unread samples,
-		// which only the type staged does, so use it even for this single stage. That stage starts at time 0,
+		// which only stagedMixture does, so use it even for this single stage. That stage starts at position 0,
 		// so no earlier positions exist, and beforeLastStage can stay nil.
 		onlyStage := mixtureStage{mixture: current, sources: last.Sources}
 		lastOnly = &stagedMixture{stages: []mixtureStage{onlyStage}, global: global, evenly: true, name: current.name}
@@ -97,7 +97,7 @@ func Staged(stages ...Stage) (Order, error) {
 // With streaming orders, draws are counted separately for each slot (row of the global batch), so that
 // a slot keeps reading its own shards.
 //
-// A time is a position counted across epochs: epoch*length + position. It must stay below maxAbsPos.
+// An absolute position is counted across epochs: epoch*length + position. It must stay below maxAbsPos.
 type stagedMixture struct {
 	stages          []mixtureStage
 	global          int   // global batch size of the streaming orders, or 0 if there are none
@@ -135,8 +135,8 @@ func (o *stagedMixture) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// slotSequences is like Epoch, but its result returns the k-th sample of a slot, with k counted across epochs.
-// It is only called for a mixture of streaming orders.
+// slotSequences returns a function that looks up the k-th sample of a slot (row of the global batch), with k counted
+// across epochs. It must only be called on a mixture of streaming orders.
 func (o *stagedMixture) slotSequences(seed uint64) slotLookup {
 	last := o.lastStage()
 	var sampleBeforeStage slotLookup
@@ -154,7 +154,8 @@ func (o *stagedMixture) slotSequences(seed uint64) slotLookup {
 	}
 }
 
-// openLastStage returns the schedule of the last stage, and a function that maps each of its draws to a sample.
+// openLastStage prepares to read the mixture with its latest weights and datasets. It returns the schedule, which
+// chooses the dataset to draw from at each position, and a function that converts such a draw to a sample index.
 func (o *stagedMixture) openLastStage(seed uint64) (schedule, func(draw) int) {
 	replayed := o.cachedReplay.Load()
 	if replayed == nil || replayed.seed != seed {

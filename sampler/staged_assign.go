@@ -32,13 +32,15 @@ func newAssigner(queue sourceQueue, schedule schedule, component int, priorBySlo
 	return assigner{queue, schedule, component, priorBySlot, intmath.Sum(priorBySlot)}
 }
 
-// An assignedEpoch is an epoch of the queue in which each slot has exactly one sample for each of its draws.
+// An assignedEpoch holds one epoch of a dataset's unread samples, distributed so that each batch slot has exactly as
+// many samples as it will draw.
 type assignedEpoch struct {
 	unreadEpoch
-	firstDraw, endDraw []int // the epoch serves each slot's draws in [firstDraw[slot], endDraw[slot])
+	firstDraw, endDraw []int // for each slot, the half-open range of draw numbers that this epoch covers
 }
 
-// assign matches the epoch at the given index in the queue with its draws.
+// assign distributes one epoch of the dataset's unread samples over the batch slots, according to how many samples each
+// slot will draw. index is the epoch's index in a.queue.
 func (a assigner) assign(index int) assignedEpoch {
 	first := a.priorBySlot // the queue's first epoch begins where the stage does
 	if index > 0 {
@@ -50,12 +52,14 @@ func (a assigner) assign(index int) assignedEpoch {
 	return assignedEpoch{unreadEpoch: samples, firstDraw: first, endDraw: end}
 }
 
-// drawsBeforeEpoch returns how many draws each slot has made when the epochs before the given index are used up.
+// drawsBeforeEpoch returns the number of samples that each batch slot will have drawn from the dataset when the epoch
+// at the given index in a.queue begins.
 func (a assigner) drawsBeforeEpoch(index int) []int {
 	return a.schedule.firstDrawsBySlot(a.component, a.priorTotal+a.queue.samplesBefore(index))
 }
 
-// remainingQueue returns what remains of the queue once each slot has made draws[slot] draws, including the prior ones.
+// remainingQueue returns the queue of samples that are still unread after each batch slot has drawn draws[slot] samples
+// from the dataset. The counts are measured from the start of the run.
 func (a assigner) remainingQueue(draws []int) sourceQueue {
 	consumed := intmath.Sum(draws) - a.priorTotal
 	index := a.queue.epochIndexOf(consumed)
@@ -70,17 +74,19 @@ func (a assigner) remainingQueue(draws []int) sourceQueue {
 	return queue
 }
 
-// A drawReader looks up the sample that an assigner gives to each draw. It is safe for concurrent use.
+// A drawReader looks up the sample index for each draw that a mixture makes from one dataset. It is safe for concurrent
+// use.
 type drawReader struct {
 	assigner
 	recent []atomic.Pointer[readableEpoch] // recently used epochs, because positions may be read in any order
 }
 
-// An readableEpoch is an assignedEpoch whose samples can be looked up.
+// A readableEpoch is a cached epoch of a dataset's unread samples, together with the function that computes their
+// indices.
 type readableEpoch struct {
 	assignedEpoch
-	index  int // index in the queue
-	lookup slotLookup
+	index  int        // the epoch's index in the queue of unread samples
+	lookup slotLookup // returns the k-th sample of a batch slot
 }
 
 func newDrawReader(a assigner) *drawReader {
@@ -89,7 +95,7 @@ func newDrawReader(a assigner) *drawReader {
 	return &drawReader{a, make([]atomic.Pointer[readableEpoch], cacheSize)}
 }
 
-// sample returns the sample for a draw.
+// sample returns the index, within the dataset, of the sample that the mixture reads for draw d.
 func (r *drawReader) sample(d draw) int {
 	// Guess the epoch from the approximate number of earlier draws by all slots, and then move to the right one.
 	index := r.queue.epochIndexOf(max(0, d.estimatedTotal-r.priorTotal))
@@ -101,14 +107,14 @@ func (r *drawReader) sample(d draw) int {
 		case drawInSlot >= e.endDraw[d.slot]:
 			index++
 		default:
-			// The draw gets the k-th sample of the slot owner. That is d.slot itself, unless the sample is a leftover.
+			// The draw gets the k-th sample of homeSlot. That is d.slot itself, unless the sample is a leftover.
 			homeSlot, k := e.find(d.slot, drawInSlot-e.firstDraw[d.slot])
 			return e.lookup(homeSlot, k)
 		}
 	}
 }
 
-// loadEpoch returns the epoch at the given index in the queue, from the cache if possible.
+// loadEpoch returns the epoch at the given index in the queue of unread samples, computing and caching it if necessary.
 func (r *drawReader) loadEpoch(index int) *readableEpoch {
 	entry := &r.recent[index%len(r.recent)]
 	e := entry.Load()

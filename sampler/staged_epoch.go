@@ -5,21 +5,22 @@ import "slices"
 // An unreadEpoch is an immutable list of the unread samples in one epoch of one source of a [Staged] mixture.
 //
 // The samples are divided among slots. With streaming orders, a slot is one row of the global batch;
-// otherwise there is a single slot. The source's order assigns each sample to one slot, its owner, and the sample
-// is identified by that owner and its index k there. rebalance may give a sample to another slot to read.
+// otherwise there is a single slot. The source's order assigns each sample to one slot, its home slot, and the sample
+// is identified by that slot and its index k there. rebalance may give a sample to another slot to read.
 type unreadEpoch struct {
 	bySlot [][]sampleRange // the samples that each slot has yet to read
 	size   int             // total number of those samples
 
-	// newLookup creates the function that maps (owner, k) to a sample index. That may require a shuffle,
+	// newLookup creates the function that maps (homeSlot, k) to a sample index. That may require a shuffle,
 	// so it is put off until a sample is read.
 	newLookup func() slotLookup
 }
 
-// A sampleRange stands for the samples of one owner with the indices k = first to first+n-1.
+// A sampleRange identifies n consecutive samples of homeSlot, starting at index first.
 type sampleRange struct{ homeSlot, first, n int }
 
-// epochPartition returns a completely unread epoch of an order. offset is added to every sample index.
+// wholeEpoch returns all samples in the given epoch of order, distributed over the batch slots and marked as unread.
+// offset is added to every sample index.
 func wholeEpoch(order Order, seed uint64, epoch, slots, offset int) unreadEpoch {
 	// This lookup counts k across epochs: a slot with 10 samples per epoch has k = 20 to 29 in epoch 2.
 	newLookup := func() slotLookup {
@@ -31,7 +32,8 @@ func wholeEpoch(order Order, seed uint64, epoch, slots, offset int) unreadEpoch 
 	})
 }
 
-// restOfEpoch returns the part of an epoch from pos on, for an order that was read directly, outside a mixture.
+// restOfEpoch returns the samples that remain in the given epoch of order after the first pos were read. It is used
+// when a dataset that was being read on its own joins a mixture mid-epoch.
 func restOfEpoch(order Order, seed uint64, epoch, slots, pos int) unreadEpoch {
 	layout := slotLayout{length: order.Len(), slots: slots} // says which slot each position belongs to
 	// This lookup counts k from the start of the epoch.
@@ -44,7 +46,8 @@ func restOfEpoch(order Order, seed uint64, epoch, slots, pos int) unreadEpoch {
 	})
 }
 
-// newUnreadEpoch returns an epoch in which each slot reads its own samples, with k in the range [first, end) from unread.
+// newUnreadEpoch builds the list of an epoch's unread samples. unread returns the range [first, end) that remains in
+// each batch slot's sample sequence. newLookup is called lazily, to create the function that computes sample indices.
 func newUnreadEpoch(slots int, newLookup func() slotLookup, unread func(slot int) (first, end int)) unreadEpoch {
 	e := unreadEpoch{newLookup: newLookup, bySlot: make([][]sampleRange, slots)}
 	ranges := make([]sampleRange, slots) // one allocation for all slots
@@ -58,7 +61,8 @@ func newUnreadEpoch(slots int, newLookup func() slotLookup, unread func(slot int
 	return e
 }
 
-// find identifies a slot's i-th unread sample.
+// find locates the i-th unread sample of a batch slot. Samples can be moved between slots, so it returns the slot that
+// the sample originally belonged to, and the sample's index k in that slot.
 func (e unreadEpoch) find(slot, i int) (homeSlot, k int) {
 	ranges := e.bySlot[slot]
 	for i >= ranges[0].n {
@@ -68,7 +72,7 @@ func (e unreadEpoch) find(slot, i int) (homeSlot, k int) {
 	return ranges[0].homeSlot, ranges[0].first + i
 }
 
-// skip returns a copy of the epoch with the first read(slot) samples of each slot removed.
+// skip returns a copy of e with samples removed from the front of each batch slot. read returns the number to remove.
 func (e unreadEpoch) skip(read func(slot int) int) unreadEpoch {
 	rest := unreadEpoch{newLookup: e.newLookup, bySlot: make([][]sampleRange, len(e.bySlot))}
 	for slot, ranges := range e.bySlot {
@@ -78,9 +82,9 @@ func (e unreadEpoch) skip(read func(slot int) int) unreadEpoch {
 	return rest
 }
 
-// rebalance returns a copy of the epoch with size(slot) samples in each slot. The sizes must add up to e.size.
-// Slots with a surplus pass their last samples to slots with a deficit, in slot order, so that
-// samples move to nearby slots. For example, from sizes 5 1 3 to 3 3 3, slot 0 passes its last two to slot 1.
+// rebalance returns a copy of e in which each batch slot holds size(slot) samples. The sizes must add up to e.size.
+// Surplus samples fill the deficits in slot order, so that samples move to nearby slots. For example, going from sizes
+// 5 1 3 to 3 3 3 moves the last two samples of slot 0 to slot 1.
 func (e unreadEpoch) rebalance(size func(slot int) int) unreadEpoch {
 	balanced := unreadEpoch{newLookup: e.newLookup, bySlot: make([][]sampleRange, len(e.bySlot)), size: e.size}
 	var spare []sampleRange

@@ -8,9 +8,9 @@ import (
 
 // A mixtureStage is a validated [Stage]: a mixture, and the period in which it applies.
 //
-// A time is a position counted across epochs: epoch*length + position. Each stage uses its own epoch length for that.
-// If the length changes from 100 to 50 at position 30 of epoch 2, the old stage ends at time 230,
-// and the new one starts at time 130.
+// An absolute position is counted across epochs: epoch*length + position. Each stage uses its own epoch length for
+// that. If the length changes from 100 to 50 at position 30 of epoch 2, the old stage ends at absolute position 230,
+// and the new one starts at absolute position 130.
 type mixtureStage struct {
 	*mixture                  // has the epoch length, and a component for each source with a positive weight
 	sources          []Source // this stage's sources, except those that the last stage no longer has
@@ -18,10 +18,12 @@ type mixtureStage struct {
 	alone            bool     // the only source was read directly, without a mixture; possible only in the first stage
 }
 
-// maxAbsPos limits times, so that arithmetic on them cannot overflow an int. It is 2^61 on 64-bit systems.
+// maxAbsPos limits absolute positions (epoch*length + position), so that arithmetic on them cannot overflow an int. It
+// is 2^61 on 64-bit systems.
 const maxAbsPos = math.MaxInt/4 + 1
 
-// convertStages validates the stages of a run and converts them. current is the mixture of the last one.
+// convertStages validates the stages of a run, and converts them to their internal form. current is the dataset mixture
+// that the caller has already built for the last stage.
 func convertStages(stages []Stage, current *mixture) (converted []mixtureStage, err error) {
 	last := len(stages) - 1
 	sizes := newSourceSizes(stages[last].Sources)
@@ -51,7 +53,8 @@ func convertStages(stages []Stage, current *mixture) (converted []mixtureStage, 
 	return converted, nil
 }
 
-// newPastMixture returns the mixture of an earlier stage. It can only be used to count draws, not to read samples.
+// newPastMixture rebuilds the dataset mixture of the completed stage s. The result can count how many samples were
+// drawn from each dataset, but cannot look up those samples.
 func newPastMixture(s Stage) (*mixture, error) {
 	if s.Length < 1 {
 		return nil, fmt.Errorf("sampler: invalid Stage.Length %d: "+
@@ -66,15 +69,17 @@ func newPastMixture(s Stage) (*mixture, error) {
 	return o, o.divideIntoRounds()
 }
 
-// epochLimit returns the first epoch whose times could exceed maxAbsPos.
+// epochLimit returns an exclusive upper bound on epoch numbers, which keeps epoch*length + position from overflowing.
 func (s *mixtureStage) epochLimit() int { return maxAbsPos / s.length }
 
-// setStart sets the start of the stage. If its epochs are too short for the position, it starts with the next epoch.
+// setStart sets the epoch and position at which the stage starts. A position past the end of the epoch is treated as
+// the start of the next epoch.
 func (s *mixtureStage) setStart(epoch, position int) {
 	s.startPos = epoch*s.length + min(position, s.length)
 }
 
-// setEnd sets the end of the stage, which is where the next one starts.
+// setEnd sets the epoch and position at which the stage ends. It returns an error if either is out of range, or if the
+// stage would end before it starts.
 func (s *mixtureStage) setEnd(epoch, position int) error {
 	s.endPos = epoch*s.length + position
 	validEpoch := epoch >= 0 && epoch < s.epochLimit()
@@ -99,7 +104,7 @@ func newSourceSizes(lastSources []Source) sourceSizes {
 	return sizes
 }
 
-// filter returns those of the given sources that are part of the last stage.
+// filter returns the sources whose IDs are keys of sizes.
 func (sizes sourceSizes) filter(sources []Source) (kept []Source) {
 	for _, s := range sources {
 		if _, ok := sizes[s.ID]; ok {
@@ -109,7 +114,8 @@ func (sizes sourceSizes) filter(sources []Source) (kept []Source) {
 	return kept
 }
 
-// update records the row counts in the given stage. It fails if a source has shrunk, or has a weight but no samples.
+// update records the current row count of each source. It returns an error if a source has shrunk, or is empty but has
+// a positive weight. stageIndex is used in error messages.
 func (sizes sourceSizes) update(sources []Source, stageIndex int) error {
 	for _, s := range sources {
 		if s.Rows < sizes[s.ID] {
@@ -127,8 +133,8 @@ func (sizes sourceSizes) update(sources []Source, stageIndex int) error {
 
 func (s Source) isEmpty() bool { return s.Rows == 0 || (s.Order != nil && s.Order.Len() == 0) }
 
-// hashStages returns a hash for the order's name, so that runs with different stages get different names.
-// history is the result of convertStages for the given stages.
+// hashStages hashes the start, epoch length and weights of every stage, so that a checkpoint can distinguish runs whose
+// mixtures changed differently. converted is the result of convertStages for the same stages.
 func hashStages(stages []Stage, converted []mixtureStage) []byte {
 	h := sha256.New()
 	for i, spec := range stages {

@@ -18,7 +18,7 @@ type sourceQueue struct {
 	rows  int // number of rows in the source
 }
 
-// epochAt returns the epoch at the given index.
+// epochAt returns the unread samples of the epoch at the given index, where 0 is the front of the queue.
 func (q sourceQueue) epochAt(index int) unreadEpoch {
 	if index < len(q.partlyRead) {
 		return q.partlyRead[index]
@@ -26,7 +26,8 @@ func (q sourceQueue) epochAt(index int) unreadEpoch {
 	return q.fullEpoch(q.firstWholeEpoch + index - len(q.partlyRead))
 }
 
-// fullEpoch returns all samples of an epoch. Unlike epochAt, it takes the order's epoch number.
+// fullEpoch returns all samples in the given epoch of the dataset. epoch is an epoch number, not an index into the
+// queue.
 func (q sourceQueue) fullEpoch(epoch int) unreadEpoch {
 	const noOffset = 0 // keep the source's own sample indices
 	return wholeEpoch(q.order, q.seed, epoch, q.slots, noOffset)
@@ -52,7 +53,7 @@ func (q sourceQueue) samplesBefore(index int) (samples int) {
 	return samples + whole*q.order.Len()
 }
 
-// skipEpochs returns the queue without the epochs before the given index.
+// skipEpochs returns a copy of q without the epochs before the given index.
 func (q sourceQueue) skipEpochs(index int) sourceQueue {
 	partial, whole := q.epochsBefore(index)
 	q.partlyRead = q.partlyRead[partial:]
@@ -60,14 +61,15 @@ func (q sourceQueue) skipEpochs(index int) sourceQueue {
 	return q
 }
 
-// epochsBefore returns how many partly read and how many whole epochs precede the given index.
+// epochsBefore counts the queued epochs before the given index, returning the partly read and the unread ones
+// separately.
 func (q sourceQueue) epochsBefore(index int) (partial, whole int) {
 	partial = min(index, len(q.partlyRead))
 	return partial, index - partial
 }
 
-// skipUnmixedReads returns what remains of q after the given number of samples were read from the source alone,
-// before it joined a mixture. Those reads were shuffled with runSeed rather than q.seed. q must start at epoch 0.
+// skipUnmixedReads returns a copy of q without the samples that were read before the dataset joined a mixture. samples
+// is their number, and runSeed is the seed that shuffled them. q must start at epoch 0.
 func (q sourceQueue) skipUnmixedReads(runSeed uint64, samples int) sourceQueue {
 	n := q.order.Len()
 	if epoch, pos := samples/n, samples%n; pos > 0 {
@@ -77,8 +79,8 @@ func (q sourceQueue) skipUnmixedReads(runSeed uint64, samples int) sourceQueue {
 	return q
 }
 
-// skipPerSlot returns what remains of q after each slot has read the first read[slot] of its own samples.
-// The slots may then be in different epochs, so several epochs can be partly read. q must start at epoch 0.
+// skipPerSlot returns a copy of q without the first read[slot] samples of each batch slot. The slots may then be in
+// different epochs, so several epochs can be partly read. q must start at epoch 0.
 //
 // For example, if two slots have 10 samples per epoch each and read is [7, 12], the queue starts with
 // slot 0's last 3 samples of epoch 0, followed by epoch 1 without slot 1's first 2 samples.

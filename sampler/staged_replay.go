@@ -12,18 +12,18 @@ import (
 // samples. Draws are counted per slot. With streaming orders, a slot is one row of the global batch;
 // otherwise there is a single slot.
 
-// A replayResult holds what is needed to read the last stage with one seed.
+// A replayResult holds the state for continuing a mixture after its weights or datasets have changed.
 type replayResult struct {
-	seed      uint64
-	schedule  schedule
-	assigners []assigner // one for each component
+	seed      uint64     // the seed that this state was computed for
+	schedule  schedule   // chooses the dataset to read at each position
+	assigners []assigner // one per dataset; chooses among its unread samples
 }
 
 // sourceQueues holds the queue of each source, by Source.ID.
 type sourceQueues map[uint64]sourceQueue
 
-// replay removes the samples that the past stages read from each source's queue, and sets up the last stage
-// to continue with what is left.
+// replay reconstructs which samples of each dataset are still unread after the run's completed stages. It returns the
+// state from which the current stage continues.
 func (o *stagedMixture) replay(seed uint64) *replayResult {
 	slots := max(1, o.global) // o.global is the global batch size of the streaming orders, or 0 without any
 	queues := sourceQueues{}
@@ -43,7 +43,8 @@ func (o *stagedMixture) replay(seed uint64) *replayResult {
 	return result
 }
 
-// update creates or updates the queues with the orders and row counts that the sources have in a new stage.
+// update prepares each source's queue of unread samples after the mixture changes. It creates queues for new sources,
+// and applies the current sampling order and row count to existing ones.
 func (queues sourceQueues) update(sources []Source, slots int, seed uint64) {
 	for _, source := range sources {
 		id := uint64(source.ID)
@@ -66,7 +67,7 @@ func (queues sourceQueues) update(sources []Source, slots int, seed uint64) {
 	}
 }
 
-// removeReadSamples removes the samples that one past stage read from the queues.
+// removeReadSamples advances each dataset's queue past the samples that were read during the stage at stageIndex.
 func (o *stagedMixture) removeReadSamples(queues sourceQueues, stageIndex int, seed uint64) {
 	s := o.stages[stageIndex]
 	schedule := newSchedule(s.mixture, o.global, o.evenly, seed)

@@ -7,19 +7,19 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 // Draws are counted per slot. With streaming orders, a slot is one row of the global batch, and each slot
 // mixes the components independently. Otherwise there is a single slot.
 //
-// A time is a position counted across epochs: epoch*length + position.
+// An absolute position (absPos) is counted across epochs: epoch*length + position.
 type schedule interface {
 	// epoch returns a function that computes the draw at each position of an epoch.
 	epoch(epoch int) func(pos int) draw
-	// drawsBefore counts the draws before the given time.
+	// drawsBefore counts the draws before absPos.
 	drawsBefore(absPos int) drawCounts
 	// firstDrawsBySlot returns how many of the first n draws from a component were made by each slot.
 	firstDrawsBySlot(component, n int) []int
 }
 
-// A draw is the event of one slot taking one sample from a component.
+// A draw is a request for the next sample from one component (dataset) of a mixture.
 type draw struct {
-	component, slot int
+	component, slot int // the dataset to read, and the batch slot that receives the sample
 	earlier         int // number of earlier draws from the component by this slot
 	estimatedTotal  int // estimated number of earlier draws from the component by all slots
 }
@@ -27,8 +27,8 @@ type draw struct {
 // drawCounts returns how often each slot has drawn from a component.
 type drawCounts func(component int) (bySlot []int)
 
-// newSchedule returns the schedule of a mixture. slots is the global batch size of its streaming orders,
-// or 0 if there are none. evenly says whether any of those orders was made by [StreamingEvenly].
+// newSchedule returns the schedule that chooses which dataset of m to read at each position. slots is the global batch
+// size if any dataset uses a streaming order, and 0 otherwise. evenly indicates whether any uses [StreamingEvenly].
 func newSchedule(m *mixture, slots int, evenly bool, seed uint64) schedule {
 	if slots == 0 {
 		return roundSchedule{m, seed}
@@ -40,8 +40,8 @@ func newSchedule(m *mixture, slots int, evenly bool, seed uint64) schedule {
 	return slotSchedule{mixture: m, slots: slots, tree: slotMixture{m, slots}.mixingTree(seed, rule)}
 }
 
-// roundSchedule is the schedule of a mixture without streaming orders. Each epoch consists of rounds,
-// in which every component is picked in exact proportion to its weight.
+// A roundSchedule chooses which dataset to read at each position of a non-streaming mixture. It divides each epoch into
+// rounds, in which every dataset appears in exact proportion to its weight.
 type roundSchedule struct {
 	*mixture
 	seed uint64
@@ -72,25 +72,26 @@ func (s roundSchedule) drawsBefore(absPos int) drawCounts {
 
 func (s roundSchedule) firstDrawsBySlot(_, n int) []int { return []int{n} }
 
-// slotSchedule is the schedule of a mixture with streaming orders.
+// A slotSchedule chooses which dataset to read at each position of a streaming mixture. Each slot (row of the global
+// batch) interleaves the datasets independently.
 type slotSchedule struct {
 	*mixture
-	slots int
-	tree  mixingTree // picks each slot's next component
+	slots int        // the global batch size
+	tree  mixingTree // picks each slot's next dataset
 }
 
 func (s slotSchedule) epoch(epoch int) func(pos int) draw {
 	return func(pos int) draw { return s.at(epoch*s.length + pos) }
 }
 
-// at returns the draw at the given time.
+// at returns which dataset and batch slot are read at absPos, a sample position counted from the start of epoch 0.
 func (s slotSchedule) at(absPos int) draw {
 	epoch, pos := absPos/s.length, absPos%s.length
 	layout := slotLayout{length: s.length, slots: s.slots, epoch: epoch}
 	slot, step := layout.slotAndStep(pos)
 	drawsOfSlot := layout.samplesInEarlierEpochs(slot) + step // from all components
 	component, earlier := s.tree.pick(slot, drawsOfSlot)
-	estimate := mulDiv(absPos, s.components[component].Weight, s.totalWeight) // time * weight / totalWeight
+	estimate := mulDiv(absPos, s.components[component].Weight, s.totalWeight) // absPos * weight / totalWeight
 	return draw{component: component, slot: slot, earlier: earlier, estimatedTotal: estimate}
 }
 
@@ -107,12 +108,12 @@ func (s slotSchedule) drawsBefore(absPos int) drawCounts {
 	return func(component int) []int { return s.tree.countFrom(component, allDraws) }
 }
 
-// firstDrawsBySlot estimates when the component is drawn for the n-th time: with a quarter of the total weight,
-// at about time 4n. From there, it walks forward or backward until the count is exact.
+// firstDrawsBySlot returns how many of the first n samples drawn from a component (dataset) went to each batch slot. It
+// estimates the position of the n-th sample from the dataset's weight, and then scans until the count is exact.
 func (s slotSchedule) firstDrawsBySlot(component, n int) []int {
 	absPos := mulDiv(n, s.totalWeight, s.components[component].Weight)
 	counts := s.drawsBefore(absPos)(component)
-	missing := n - intmath.Sum(counts) // negative if the estimated time is too late
+	missing := n - intmath.Sum(counts) // negative if the estimated position is too late
 	for ; missing > 0; absPos++ {
 		if d := s.at(absPos); d.component == component {
 			counts[d.slot]++

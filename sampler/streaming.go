@@ -54,8 +54,8 @@ func checkLanes(global, lanes int) {
 	}
 }
 
-// streaming implements Streaming and StreamingEvenly. It assigns the slots to lanes.
-// The rows that each lane reads are computed in streaming_lanes.go.
+// streaming implements the Streaming and StreamingEvenly orders. It divides the shards among parallel readers (lanes),
+// each of which fills a fixed range of rows (slots) in every global batch.
 type streaming struct {
 	shardList         // the shards' boundaries in the dataset
 	global       int  // global batch size, which is the number of slots
@@ -75,7 +75,7 @@ func (o *streaming) String() string {
 	return fmt.Sprintf("%s(%d in %d shards %016x, %d lanes, global batch %d)", name, o.Len(), o.shards(), o.digest, o.lanes, o.global)
 }
 
-// laneOf returns the index of the lane that supplies a slot.
+// laneOf returns the index of the lane (parallel reader) that fills the given slot of the global batch.
 func (o *streaming) laneOf(slot int) int {
 	if o.evenly {
 		return mulDiv(slot, o.lanes, o.global) // slot*lanes/global, without overflow
@@ -83,7 +83,8 @@ func (o *streaming) laneOf(slot int) int {
 	return slot / o.slotsPerLane
 }
 
-// firstSlot returns the first slot of a lane. For lane == o.lanes, it returns the number of slots.
+// firstSlot returns the first slot of the global batch that the given lane (parallel reader) fills. For lane ==
+// o.lanes, it returns the global batch size.
 func (o *streaming) firstSlot(lane int) int {
 	if o.evenly {
 		// Rounding up inverts laneOf: 5 slots in 2 lanes belong to lanes 0 0 0 1 1, so lane 1 starts at slot 3.
@@ -92,7 +93,8 @@ func (o *streaming) firstSlot(lane int) int {
 	return min(lane*o.slotsPerLane, o.global)
 }
 
-// layout says which slot reads each position (index into an epoch's order). Epoch and Inverse use it for all epochs.
+// layout returns the mapping from positions in an epoch to rows of the global batch. Epoch and Inverse use the same
+// mapping for every epoch.
 func (o *streaming) layout() slotLayout { return slotLayout{length: o.Len(), slots: o.global} }
 
 func (o *streaming) Epoch(seed uint64, epoch int) func(pos int) int {
@@ -114,9 +116,9 @@ func (o *streaming) Inverse(seed uint64, epoch int) func(sample int) int {
 	}
 }
 
-// slotSequences returns a function that computes a slot's k-th sample, with k counted across epochs.
-// Mixtures read the order this way. If an epoch's rows do not divide evenly among the slots, the extra rows
-// go to different slots in each epoch, so that no slot gets ahead.
+// slotSequences returns a function that looks up the k-th sample of a slot (row of the global batch), with k counted
+// across epochs. Mixtures use it instead of Epoch. If the samples do not divide evenly among the slots, the remainder
+// goes to different slots in each epoch, so that all slots advance at the same rate.
 func (o *streaming) slotSequences(seed uint64) slotLookup {
 	shards := o.shuffleShards(seed)
 	return func(slot, k int) int {

@@ -14,7 +14,7 @@ import "slices"
 // Lane 0 has two spans: all of C, and half of A. In each step, a lane fills its own slots (rows of the global batch).
 // With 4 slots, lane 0 fills slots 0 and 1, and lane 1 fills slots 2 and 3.
 
-// position returns the position at which an epoch reads a sample.
+// position returns the index of sample in the given epoch's reading order. It is the inverse of sh.sample.
 func (sh *shuffledShards) position(epoch int, layout slotLayout, sample int) int {
 	// Undo the shuffle of the rows within the sample's shard.
 	shard := sh.shardOf(sample)
@@ -37,7 +37,7 @@ func (sh *shuffledShards) position(epoch int, layout slotLayout, sample int) int
 	return ln.position(layout, ln.spanStarts[spanIndex]+indexInSpan)
 }
 
-// position returns the position in the epoch of the lane's i-th row.
+// position returns the index, in the epoch's overall reading order, of the i-th row that ln reads.
 func (ln *lane) position(layout slotLayout, i int) int {
 	fullSteps := layout.length / layout.slots
 	rowsInFullSteps := fullSteps * ln.slots

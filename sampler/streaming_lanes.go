@@ -8,7 +8,7 @@ import (
 // shuffledShards computes the samples of a [Streaming] order for one seed. It shuffles the shards, concatenates
 // them, and cuts the result into lanes. Each lane supplies one or more adjacent slots (rows of the global batch).
 //
-// A shard's place is its index in the shuffled order, and an offset is a row index into the concatenation.
+// An offset is a row index into the concatenation.
 // For example, take shards A, B and C of 4 rows each, shuffled to C A B, and two lanes of one slot each:
 //
 //	offset   0 1 2 3 4 5 | 6 7 8 9 10 11
@@ -20,29 +20,30 @@ import (
 type shuffledShards struct {
 	*streaming
 	rowKeys     sharedKeys             // random keys for shuffling the rows within shards
-	shardOrder  *permutation           // maps a place to its shard
-	offsets     []int                  // first offset of each place, followed by the total number of rows
+	shardOrder  *permutation           // maps an index in the shuffled order to its shard
+	offsets     []int                  // first offset of each shuffled shard, followed by the total number of rows
 	cachedLanes []atomic.Pointer[lane] // each lane, for the epoch in which it was last used
 }
 
-// A lane lists the rows that a range of adjacent slots reads in one epoch.
+// A lane is a sequence of shards that are read one after another during an epoch. It fills a fixed range of rows,
+// called slots, in every global batch.
 type lane struct {
 	epoch      int
-	firstSlot  int
-	slots      int    // number of slots, and so of rows per full step
-	spans      []span // in reading order
+	firstSlot  int    // first row of the global batch that the lane fills
+	slots      int    // number of rows that it fills
+	spans      []span // the whole or partial shards, in reading order
 	spanStarts []int  // number of rows that the lane reads before each span
 }
 
-// A span is the part of one shard that belongs to a lane.
+// A span is a contiguous range of one shard's shuffled rows.
 type span struct {
 	shard    int
 	firstRow int     // start of the span among the shard's shuffled rows
-	shuffle  feistel // a keyed permutation; forward maps a shuffled row to its row in the shard
-	tweak    uint64  // varies that permutation by shard and epoch
+	shuffle  feistel // maps a shuffled row to its original row in the shard
+	tweak    uint64  // mixed into the shuffle's keys; differs for each shard and epoch
 }
 
-// shuffleShards shuffles the shards for a seed.
+// shuffleShards returns the shards in the random order determined by seed. All epochs share this order.
 func (o *streaming) shuffleShards(seed uint64) *shuffledShards {
 	random := newGenerator("streaming/1", o.digest, seed, 0)
 	sh := &shuffledShards{
@@ -59,7 +60,7 @@ func (o *streaming) shuffleShards(seed uint64) *shuffledShards {
 	return sh
 }
 
-// sample returns the sample that a slot reads in a step. layout says which slots take part in each step of the epoch.
+// sample returns the sample index for the given slot (row of the global batch) in the given epoch and step.
 func (sh *shuffledShards) sample(epoch int, layout slotLayout, slot, step int) int {
 	ln := sh.laneForSlot(epoch, layout, slot)
 	indexInLane := ln.rowsBefore(layout, slot, step)
@@ -72,8 +73,8 @@ func (sh *shuffledShards) sample(epoch int, layout slotLayout, slot, step int) i
 	return sh.firstSample(s.shard) + rowInShard
 }
 
-// rowsBefore returns how many rows the lane reads before the one for the given slot and step:
-// the rows of earlier steps, and those of its lower slots in this step.
+// rowsBefore returns the number of rows that ln reads in the epoch before it fills the given batch slot in step. The
+// count covers all earlier steps, plus the lower-numbered slots of the same step.
 func (ln *lane) rowsBefore(layout slotLayout, slot, step int) int {
 	inEarlierSteps := step * ln.slots
 	if layout.isFullStep(step) {
@@ -85,7 +86,8 @@ func (ln *lane) rowsBefore(layout slotLayout, slot, step int) int {
 	return inEarlierSteps + inLowerSlots
 }
 
-// laneForSlot returns the lane that supplies a slot in an epoch. The slot must have at least one sample.
+// laneForSlot returns the lane (sequence of shards) that fills the given batch slot in an epoch, building and caching
+// it if necessary. The slot must have at least one sample.
 func (sh *shuffledShards) laneForSlot(epoch int, layout slotLayout, slot int) *lane {
 	laneIndex := sh.laneOf(slot)
 	ln := sh.cachedLanes[laneIndex].Load()
@@ -96,7 +98,8 @@ func (sh *shuffledShards) laneForSlot(epoch int, layout slotLayout, slot int) *l
 	return ln
 }
 
-// buildLane lists the spans that a lane reads in an epoch.
+// buildLane determines which whole or partial shards belong to the lane (parallel reader) at laneIndex, and shuffles
+// their reading order for the given epoch.
 func (sh *shuffledShards) buildLane(epoch int, layout slotLayout, laneIndex int) *lane {
 	firstSlot, endSlot := sh.firstSlot(laneIndex), sh.firstSlot(laneIndex+1)
 	ln := &lane{epoch: epoch, firstSlot: firstSlot, slots: endSlot - firstSlot}
@@ -128,8 +131,8 @@ func (sh *shuffledShards) buildLane(epoch int, layout slotLayout, laneIndex int)
 	return ln
 }
 
-// tweak hashes an epoch and the ID of a shard or lane, to give each its own shuffle in every epoch.
-// Shards use their index as the ID. Lanes use -1, -2, ..., so that the two never collide.
+// tweak hashes epoch and id to a value that selects an independent shuffle. id is a shard index when shuffling a
+// shard's rows, and a negative number when shuffling a list of shards, so that the two uses never collide.
 func (sh *shuffledShards) tweak(epoch, id int) uint64 {
 	// rowKeys.tweak hashes a single integer, so this is hash(hash(epoch) + id).
 	epochHash := sh.rowKeys.tweak(epoch)

@@ -77,11 +77,11 @@ func Exclude(order Order, samples []int) (Order, error) {
 	return &exclusion{all, sorted, digest(len(sorted), func(i int) uint64 { return uint64(sorted[i]) })}, nil
 }
 
-// exclusion implements Exclude.
+// exclusion is the Order returned by Exclude. It wraps another order, and skips the excluded samples.
 type exclusion struct {
-	all      Invertible
-	excluded []int // sorted
-	digest   uint64
+	all      Invertible // the underlying order
+	excluded []int      // sample indices to skip, sorted
+	digest   uint64     // hash of excluded
 }
 
 func (o *exclusion) Len() int { return o.all.Len() - len(o.excluded) }

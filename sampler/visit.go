@@ -55,7 +55,7 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	return visits
 }
 
-// positionsOf returns the positions of a sample: its indexes in the epoch's order, before that is divided among ranks.
+// positionsOf returns every index at which sample appears in the epoch's global sampling order.
 func (d Distributed) positionsOf(epoch, sample int) (positions []int) {
 	n := d.Order.Len()
 	if o, ok := d.Order.(Invertible); ok {
@@ -73,8 +73,8 @@ func (d Distributed) positionsOf(epoch, sample int) (positions []int) {
 	return positions
 }
 
-// roundRobinVisits returns where a position is read, if the ranks take turns within each step.
-// Padding repeats the order from its start: with 10 samples padded to 12, position 1 is read again as position 11.
+// roundRobinVisits returns each step, rank and row that reads position pos of the epoch, when samples are assigned to
+// ranks round-robin. Padding can repeat a position: with 10 samples padded to 12, positions 0 and 1 are read twice.
 func (d Distributed) roundRobinVisits(pos int) (visits []Visit) {
 	n, stepSize, world := d.Order.Len(), d.stepSize(), d.world()
 	end := d.totalPositions() // the length of the epoch after padding or dropping
@@ -89,8 +89,8 @@ func (d Distributed) roundRobinVisits(pos int) (visits []Visit) {
 	return visits
 }
 
-// contiguousVisits returns where a position is read, if each rank reads a contiguous range of each step,
-// as with a streaming order. The regular visit comes first, followed by any repetitions as padding.
+// contiguousVisits returns each step, rank and row that reads position pos of the epoch, when every rank reads a
+// contiguous range of the global batch. The regular read comes first, followed by any repetitions as padding.
 func (d Distributed) contiguousVisits(pos int) []Visit {
 	var regular, asPadding []Visit
 	for rank := range d.world() {
@@ -107,7 +107,8 @@ func (d Distributed) contiguousVisits(pos int) []Visit {
 	return append(regular, asPadding...)
 }
 
-// searchAllSteps finds the visits of a sample in a Bucketed or Packed order, by scanning every step of every rank.
+// searchAllSteps returns each step, rank and row at which sample is read, by scanning all batches of the epoch. It is
+// used for Bucketed and Packed orders.
 func (d Distributed) searchAllSteps(epoch, sample int) (visits []Visit) {
 	for rank := range d.world() {
 		for step := range d.withRank(rank).stepsFrom(epoch, 0) {

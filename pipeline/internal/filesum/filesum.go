@@ -24,7 +24,7 @@ const minFileCost = 64 << 10
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// section is a range of bytes in a local file. A piece is a list of sections.
+// A section is a byte range in a local file.
 type section struct {
 	file         shards.OriginFile
 	offset, size int64
@@ -75,7 +75,8 @@ func Contents(ctx context.Context, files []shards.OriginFile, sumsDir string, pa
 	return Hash(sums), err
 }
 
-// splitIntoPieces splits large local files and groups small ones.
+// splitIntoPieces divides the local files into pieces of about PieceBytes bytes that can be hashed in parallel. It
+// splits large files, and combines small ones.
 func splitIntoPieces(files []shards.OriginFile) (pieces [][]section) {
 	bytesLeft := int64(0) // the space left in the last piece
 	for _, f := range files {
@@ -97,7 +98,8 @@ func splitIntoPieces(files []shards.OriginFile) (pieces [][]section) {
 	return pieces
 }
 
-// cachedChecksum returns the checksum of a piece from sumsDir, or computes it and stores it there.
+// cachedChecksum returns the checksum of the file ranges in piece, using sumsDir as a cache shared between processes.
+// An empty sumsDir disables caching.
 func cachedChecksum(ctx context.Context, piece []section, sumsDir string) (string, error) {
 	if err := context.Cause(ctx); err != nil {
 		return "", err
@@ -130,7 +132,7 @@ func cachedChecksum(ctx context.Context, piece []section, sumsDir string) (strin
 	return sum, nil
 }
 
-// computeChecksum returns the CRC-32C of a piece.
+// computeChecksum reads the file ranges in piece, and returns their combined CRC-32C in hexadecimal.
 func computeChecksum(ctx context.Context, piece []section) (string, error) {
 	hash := crc32.New(castagnoli)
 	buffer := make([]byte, 1<<20)

@@ -38,8 +38,8 @@ type Config struct {
 	InMemory bool           // whether to bypass the cache; Version is then unused
 }
 
-// groupWindow reads the lengths of the documents in a window (a range of documents), and groups them. It also returns
-// their total number of tokens or, for GivenLengths, a checksum of the lengths.
+// groupWindow arranges the documents in the range w into packed rows or batches, according to c.Strategy. It also
+// returns their total token count. If the user supplied the lengths, tokens is a checksum of those lengths instead.
 func (c Config) groupWindow(ctx context.Context, w *window) (g grouping, tokens int, err error) {
 	if c.Strategy == GivenLengths {
 		return c.groupByGivenLengths(ctx)
@@ -66,8 +66,9 @@ func (c Config) groupWindow(ctx context.Context, w *window) (g grouping, tokens 
 	return g, tokens, nil
 }
 
-// dropTooLong applies Config.Drop and Config.Split. It sets the length of each dropped document to 0, and
-// returns how many it dropped. first is the number of the document that lengths[0] describes.
+// dropTooLong handles the documents that exceed c.Size tokens. If c.Drop is set, it zeroes their lengths and returns
+// how many it dropped. Otherwise it calls c.Split, if set, to check that each may be split. first is the dataset index
+// of the first document in lengths.
 func (c Config) dropTooLong(ctx context.Context, lengths []int, first int) (dropped int, err error) {
 	for i, n := range lengths {
 		switch {
@@ -84,8 +85,9 @@ func (c Config) dropTooLong(ctx context.Context, lengths []int, first int) (drop
 	return dropped, nil
 }
 
-// paddedLengths returns the lengths that count against Size. For buckets, each is rounded up to a multiple of
-// Options.PadMultiple. first is the number of the first document, for errors.
+// paddedLengths rounds each length up to a multiple of Options.PadMultiple when bucketing, and returns an error if a
+// rounded length exceeds c.Size. When packing, it returns lengths unchanged. first is the dataset index of the first
+// document, for error messages.
 func (c Config) paddedLengths(lengths []int, first int) ([]int, error) {
 	if c.Strategy != Buckets || c.Options.PadMultiple <= 1 {
 		return lengths, nil

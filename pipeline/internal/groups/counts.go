@@ -15,7 +15,8 @@ import (
 // A Plan divides the documents into ranges called windows, and arranges each window into groups (packed rows or
 // buckets). This file counts the groups of each window, which is all that the Plan needs in order to number them.
 
-// Counts has the number of groups and of tokens in each window. It is embedded in Plan.
+// Counts holds the number of groups (packed rows or buckets) and tokens in each window of documents. It is embedded in
+// Plan.
 //
 // The strategy GivenLengths, whose lengths come from the user, counts no tokens. It stores a checksum of each
 // window's lengths in Tokens, so that a resumed run can detect a change.
@@ -29,8 +30,8 @@ func (c Counts) Checksum() uint32 {
 	return crc32.Checksum(fmt.Append(nil, c.Groups, c.Tokens), castagnoli)
 }
 
-// ensureCounts sets p.Counts. One process of a machine counts and saves the result in the cache, and the others wait
-// and load it. With InMemory, there is no cache, so each process counts.
+// ensureCounts loads p.Counts from the disk cache, or computes and caches it. Only one process per machine does the
+// computation, while the others wait for its result. If Config.InMemory disables the cache, every process computes it.
 func (p *Plan) ensureCounts(ctx context.Context) error {
 	if p.cfg.InMemory {
 		return p.computeCounts(ctx)
@@ -58,13 +59,14 @@ func (p *Plan) countAndSave(ctx context.Context) error {
 	return nil
 }
 
-// windowCounts is one window's part of the Counts.
+// windowCounts holds the totals for one range of documents: packed rows or batches, tokens, and dropped documents.
 type windowCounts struct{ groups, tokens, tooLong int }
 
 // A histogramFunc returns the number of documents of each length in a shard.
 type histogramFunc func(shard int) (map[int]int, error)
 
-// computeCounts sets p.Counts, and reports its progress.
+// computeCounts counts the dataset's tokens and packed rows (or batches) in parallel, and stores the totals in
+// p.Counts. It reports progress to the user's callback.
 func (p *Plan) computeCounts(ctx context.Context) (err error) {
 	var histogramOf histogramFunc // nil if the dataset stores no histograms
 	if openHistograms := p.cfg.Stored; openHistograms != nil {
@@ -90,7 +92,8 @@ func (p *Plan) computeCounts(ctx context.Context) (err error) {
 	return err
 }
 
-// countWindow counts the groups of window i. It uses histograms if it can, and otherwise builds the actual groups.
+// countWindow counts the tokens and packed rows (or batches) in the i-th range of documents. It uses stored length
+// histograms if possible, and otherwise reads the lengths and packs the documents. histogramOf may be nil.
 func (p *Plan) countWindow(ctx context.Context, i int, histogramOf histogramFunc) (windowCounts, error) {
 	// A histogram describes a whole shard, so the window must consist of whole shards.
 	if w := p.windows[i]; histogramOf != nil && w.hasOnlyWholeShards() {
@@ -100,7 +103,8 @@ func (p *Plan) countWindow(ctx context.Context, i int, histogramOf histogramFunc
 	return windowCounts{groups: len(planned.ends), tokens: tokens, tooLong: planned.tooLong}, err
 }
 
-// countFromHistograms computes the counts of a window from the histograms of its shards, without reading documents.
+// countFromHistograms counts the tokens and packed rows in the document range w, using each shard's stored histogram of
+// document lengths instead of reading the documents.
 func (p *Plan) countFromHistograms(w *window, histogramOf histogramFunc) (counts windowCounts, err error) {
 	histogram := map[int]int{}
 	for _, shard := range w.wholeShards {

@@ -10,10 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-// groupByGivenLengths implements the GivenLengths strategy, in which the user supplies a length for each row, such as
-// the duration of an audio clip. It sorts the rows by length, and divides them into buckets (batches) such
-// that the number of rows times the longest length is at most GivenSize. It also returns a checksum of the
-// lengths.
+// groupByGivenLengths batches rows of similar length, using lengths supplied by the user, such as audio durations. In
+// each batch, the row count times the longest length is at most c.GivenSize. It also returns a checksum of the lengths.
 func (c Config) groupByGivenLengths(ctx context.Context) (g grouping, checksum int, err error) {
 	lengths, err := c.Given(ctx)
 	if err != nil {
@@ -43,8 +41,8 @@ func checkLength(row int, length, size float64) error {
 	return nil
 }
 
-// bucketByLength divides the rows into buckets. In the result, pieces has one entry per row, whose document field is
-// the row number. ends has the index in pieces at which each bucket ends.
+// bucketByLength divides rows with the given lengths into batches of similar length, longest first. In each batch, the
+// row count times the longest length is at most size.
 func bucketByLength(lengths []float64, size float64) (g grouping) {
 	// Any number of empty rows would fit in a bucket, so count their length as minLength: the smallest positive
 	// length, but at most 1.

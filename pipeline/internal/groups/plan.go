@@ -66,12 +66,13 @@ func (p *Plan) Planned(group int) []Piece {
 	return w.toDatasetPieces(p.store.load(i, group-w.firstGroup))
 }
 
-// windowOf returns the index of the window that contains a group.
+// windowOf returns the index of the document range (window) from which the given packed row or batch is built.
 func (p *Plan) windowOf(group int) int {
 	return sort.Search(len(p.windows), func(i int) bool { return p.windows[i].firstGroup > group }) - 1
 }
 
-// planWindow groups the documents of a window, and stores the result.
+// planWindow arranges the i-th range of documents into packed rows or batches, and caches the result. It returns an
+// error if the totals differ from those recorded earlier in p.Counts.
 func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, err error) {
 	w := p.windows[i]
 	if g, tokens, err = p.cfg.groupWindow(ctx, w); err != nil {
@@ -122,8 +123,8 @@ func (p *Plan) Window(group int) (first, end int) {
 	return w.first, w.end
 }
 
-// WindowShards returns one document from each shard of a group's window. It reads nothing, so it tells
-// which shards to fetch before the window is planned.
+// WindowShards returns one document from each shard of a group's window. It reads nothing, so callers can use it to
+// choose the shards to fetch before the window is planned.
 func (p *Plan) WindowShards(group int) []int { return p.windows[p.windowOf(group)].shardStarts }
 
 // Close closes the files of the plan.

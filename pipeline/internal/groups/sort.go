@@ -19,7 +19,7 @@ type countingSort struct {
 	ends   []int   // for each key, the index in pieces at which its next piece goes
 }
 
-// newCountingSort returns a sort with space for counts[key] pieces of each key. It takes ownership of counts.
+// newCountingSort prepares a counting sort for counts[key] elements with each key. It takes ownership of counts.
 func newCountingSort(counts []int) countingSort {
 	total := 0
 	for key, count := range counts {
@@ -34,7 +34,7 @@ func (s *countingSort) add(key int, p piece) {
 	s.ends[key]++
 }
 
-// count returns the number of pieces with a key. All pieces must have been added.
+// count returns the number of elements with the given key. It is valid only after all elements have been added.
 func (s *countingSort) count(key int) int {
 	if key == 0 {
 		return s.ends[0]
@@ -42,8 +42,8 @@ func (s *countingSort) count(key int) int {
 	return s.ends[key] - s.ends[key-1]
 }
 
-// splitAndSort splits documents into pieces of up to size tokens, and sorts the pieces from longest to
-// shortest. The key of a piece is size minus its length. An empty document counts as one empty piece.
+// splitAndSort splits documents with the given lengths into pieces of at most size tokens, and sorts the pieces longest
+// first. The sort key is size minus the piece's length. An empty document produces one empty piece.
 //
 // Pieces of equal length are shuffled with a fixed seed, since neighbors in the data are often similar.
 func splitAndSort(lengths []int, size int) countingSort {
@@ -68,8 +68,8 @@ func splitAndSort(lengths []int, size int) countingSort {
 	return sorted
 }
 
-// sortByApproxLength returns one piece per document, from longest to shortest. It rounds the lengths to 65,536 levels,
-// which serve as keys. Documents on the same level are shuffled with a fixed seed.
+// sortByApproxLength returns the documents sorted by decreasing length. To allow a counting sort, it quantizes the
+// lengths to 65,536 levels. Ties are shuffled with a fixed seed.
 func sortByApproxLength(lengths []float64) []piece {
 	const levels = 1 << 16
 	longest := max(slices.Max(lengths), math.SmallestNonzeroFloat64) // never 0, since level divides by it

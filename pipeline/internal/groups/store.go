@@ -37,7 +37,8 @@ var openFiles atomic.Int64
 // maxOpen leaves most descriptors to the rest of the program.
 var maxOpen = int64(min(4096, disk.MaxOpen()/8))
 
-// openStore returns the store for a plan with the given number of windows.
+// openStore opens the cache for the packing plan described by cfg. windows is the number of document ranges that are
+// packed and cached separately.
 func openStore(cfg Config, windows int) (*store, error) {
 	if cfg.InMemory {
 		return &store{readers: make([]atomic.Pointer[io.ReaderAt], windows)}, nil
@@ -67,7 +68,8 @@ func (s *store) file(window int) string {
 // create creates the cache directory, and records which dataset it belongs to.
 func (s *store) create() error { return cachedir.Record(s.dir, s.source, "", nil) }
 
-// lock returns the lock that lets only one process on a machine compute the counts.
+// lock returns the inter-process lock that ensures that only one process per machine computes the packing plan. waiting
+// is called with a reason when the caller has to wait.
 func (s *store) lock(waiting func(why string)) cachedir.Lock {
 	return cachedir.Lock{
 		Dir:          filepath.Join(s.dir, cachedir.BuildLock),
@@ -78,7 +80,7 @@ func (s *store) lock(waiting func(why string)) cachedir.Lock {
 	}
 }
 
-// loadCounts reads the counts from the cache. It returns an error if they are missing or corrupt.
+// loadCounts reads the cached row and token counts into dst. It returns an error if they are missing or corrupt.
 func (s *store) loadCounts(dst *Counts) error {
 	var c Counts
 	if err := cachedir.ReadJSON(s.countsFile(), &c); err != nil {
@@ -98,7 +100,8 @@ func (s *store) saveCounts(c Counts) {
 	}
 }
 
-// save stores the groups of a window in its file, or else in memory.
+// save caches g, the packing result for the given window (range of documents). It keeps the result in memory if the
+// disk cache is disabled or cannot be written.
 func (s *store) save(window int, g grouping) {
 	data := g.encode()
 	if !s.inMemory() && s.writeFile(window, data) {
@@ -108,7 +111,7 @@ func (s *store) save(window int, g grouping) {
 	s.setReader(window, new(io.ReaderAt(bytes.NewReader(data))))
 }
 
-// writeFile writes the file of a window, and reports whether it succeeded.
+// writeFile writes data to the cache file for the given window (range of documents), and reports whether it succeeded.
 func (s *store) writeFile(window int, data []byte) bool {
 	name, size := s.file(window), int64(len(data))
 	// Reserve cache space. The file is written even if it exceeds the limit, at the expense of other cached data.
@@ -122,7 +125,8 @@ func (s *store) writeFile(window int, data []byte) bool {
 	return true
 }
 
-// load returns the pieces of a group, by its index in the window, or nil if they are missing or corrupt.
+// load reads the list of document pieces in one packed row or batch from the cache. window selects the cache file, and
+// group is the index within that file. load returns nil if the entry is missing or corrupt.
 func (s *store) load(window, group int) []piece {
 	if r := s.readers[window].Load(); r != nil {
 		return decodeGroup(*r, group)
@@ -143,7 +147,8 @@ func (s *store) load(window, group int) []piece {
 	return decodeGroup(f, group)
 }
 
-// setReader sets the reader of a window, which may be nil, and closes the previous one.
+// setReader replaces the reader for the cache file numbered window with r, which may be nil. It closes the previous
+// reader if that was an open file.
 func (s *store) setReader(window int, r *io.ReaderAt) {
 	if old := s.readers[window].Swap(r); old != nil {
 		if f, ok := (*old).(*os.File); ok {

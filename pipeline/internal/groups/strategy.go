@@ -23,7 +23,7 @@ const (
 // piece is a part of a document: the document's index in the list of lengths, and the first token of the part.
 type piece struct{ document, offset uint32 }
 
-// grouping is the result of a strategy: the pieces of all groups, one group after another.
+// A grouping assigns documents, or pieces of them, to groups. A group is a packed row or a batch.
 type grouping struct {
 	pieces []piece
 	ends   []int // the index in pieces at which each group ends
@@ -31,7 +31,7 @@ type grouping struct {
 	tooLong int // the number of documents that were dropped for their length
 }
 
-// piecesOf returns the pieces of one group.
+// piecesOf returns the document pieces that make up the packed row or batch with the given index.
 func (g grouping) piecesOf(group int) []piece {
 	first := 0
 	if group > 0 {
@@ -40,7 +40,8 @@ func (g grouping) piecesOf(group int) []piece {
 	return g.pieces[first:g.ends[group]]
 }
 
-// group makes groups of up to size tokens. first is the number of the first document, for errors.
+// group arranges documents with the given lengths into packed rows or batches of at most size tokens. first is the
+// dataset index of the first document, for error messages.
 func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
 	switch s {
 	case Concat:
@@ -56,8 +57,8 @@ func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
 	return buckets(lengths, size), nil
 }
 
-// count returns how many rows BestFit or Concat would make, and their tokens, from a histogram:
-// the number of documents of each length.
+// count returns the number of rows and tokens that result from packing documents into rows of size tokens. histogram
+// maps each length to its number of documents. s must be BestFit or Concat.
 func (s Strategy) count(histogram map[int]int, size int) (rows, tokens int) {
 	piecesOfLength := make([]int, size+1) // the histogram after splitting long documents
 	for length, documents := range histogram {
@@ -72,7 +73,7 @@ func (s Strategy) count(histogram map[int]int, size int) (rows, tokens int) {
 	return bestfit.Count(piecesOfLength), tokens
 }
 
-// concat implements the Concat strategy.
+// concat packs documents end to end into rows of size tokens, splitting a document wherever a row fills up.
 func concat(lengths []int, size int) (g grouping) {
 	free := 0 // the space left in the current row
 	for document, n := range lengths {
@@ -91,7 +92,7 @@ func concat(lengths []int, size int) (g grouping) {
 	return g
 }
 
-// bestFit implements the BestFit strategy, which is best-fit-decreasing bin packing.
+// bestFit packs documents into rows of size tokens, using best-fit-decreasing bin packing.
 func bestFit(lengths []int, size int) grouping {
 	// Split the long documents, and sort the pieces, longest first. This is a counting sort whose key is size minus the
 	// piece's length, so byLength.count(size-n) is the number of pieces of length n.
@@ -120,8 +121,8 @@ func bestFit(lengths []int, size int) grouping {
 	return grouping{pieces: byRow.pieces, ends: byRow.ends}
 }
 
-// buckets implements the Buckets strategy. A bucket's first document is its longest, and determines how many
-// fit, since all are padded to that length.
+// buckets sorts documents by decreasing length, and divides them into batches of at most size tokens. That limit
+// includes padding every document to the longest in its batch.
 func buckets(lengths []int, size int) (g grouping) {
 	maxLength := max(1, slices.Max(lengths)) // with this size, no document is split
 	g.pieces = splitAndSort(lengths, maxLength).pieces

@@ -5,23 +5,22 @@ import (
 	"sync"
 )
 
-// A window is a range of consecutive documents that are grouped together. No group (a packed row or a bucket) crosses
-// a window, so each window can be planned separately and on demand.
+// A window is a range of consecutive documents that are packed or bucketed together. No packed row or batch spans two
+// windows, so each window can be processed independently and on demand.
 type window struct {
 	first, end  int        // the window contains the documents first to end-1
 	wholeShards []int      // the shards that lie wholly within the window
-	shardStarts []int      // the window's first document in each shard that it overlaps, wholly or not
-	firstGroup  int        // the number of its first group in the plan
-	planning    sync.Mutex // held while the window is planned on demand
+	shardStarts []int      // index of the window's first document in each shard that it overlaps
+	firstGroup  int        // dataset-wide index of the window's first packed row or batch
+	planning    sync.Mutex // held while the window is packed on demand
 }
 
 func (w *window) documents() int { return w.end - w.first }
 
 func (w *window) hasOnlyWholeShards() bool { return len(w.wholeShards) == len(w.shardStarts) }
 
-// windows divides the documents into windows, by default one per shard. Huge shards are split, because
-// planning them would take too much memory. Small shards are joined, because each window ends with a partly
-// empty row.
+// windows divides the documents into ranges that are packed independently, by default one per shard. Huge shards are
+// split to limit memory use. Small shards are merged to reduce padding, since each range ends with a partly filled row.
 func (c Config) windows() (all []*window) {
 	joinUpTo, splitAbove := c.windowLimits()
 	shardStart := 0
@@ -47,7 +46,8 @@ func (c Config) windows() (all []*window) {
 	return all
 }
 
-// windowLimits returns the size up to which shards are joined, and the size above which a shard is split, in documents.
+// windowLimits returns the size limits, in documents, for ranges that are packed independently. Adjacent shards are
+// merged while their total is at most joinUpTo, and a shard larger than splitAbove is split.
 func (c Config) windowLimits() (joinUpTo, splitAbove int) {
 	makesBuckets := c.Strategy == Buckets || c.Strategy == GivenLengths
 	if makesBuckets { // all documents are sorted together, in a single window
@@ -64,7 +64,7 @@ func (c Config) windowLimits() (joinUpTo, splitAbove int) {
 	return joinUpTo, splitAbove
 }
 
-// toDatasetPieces converts pieces from document numbers within the window to global ones.
+// toDatasetPieces returns a copy of pieces whose document indices are relative to the whole dataset instead of to w.
 func (w *window) toDatasetPieces(pieces []piece) []Piece {
 	all := make([]Piece, len(pieces))
 	for i, p := range pieces {

@@ -22,7 +22,8 @@ const MaxSize = 1 << 24
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// encode returns the contents of a window's file.
+// encode serializes g in the cache file format: a fixed-size header per packed row or batch, followed by their
+// contents.
 func (g grouping) encode() []byte {
 	le := binary.LittleEndian
 	numGroups := len(g.ends)
@@ -43,7 +44,8 @@ func (g grouping) encode() []byte {
 	return data
 }
 
-// decodeGroup reads one group from the output of encode. It returns nil if the data is unreadable or corrupt.
+// decodeGroup reads the packed row or batch with the given index from r, a cache file produced by grouping.encode. It
+// returns nil if the data is unreadable or corrupt.
 func decodeGroup(r io.ReaderAt, group int) []piece {
 	le := binary.LittleEndian
 	header := make([]byte, headerBytes)
@@ -68,8 +70,7 @@ func decodeGroup(r io.ReaderAt, group int) []piece {
 	return pieces
 }
 
-// groupChecksum returns the CRC of a group's encoded pieces. The group's number is the seed, so that the data of
-// another group does not pass.
+// groupChecksum returns the CRC-32C of data, seeded with the index group so that reading the wrong entry is detected.
 func groupChecksum(group int, data []byte) uint32 {
 	return crc32.Update(uint32(group), castagnoli, data)
 }

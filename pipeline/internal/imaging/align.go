@@ -28,7 +28,8 @@ type aligner struct {
 	inspected atomic.Int64 // counts rows, to limit how many are searched for masks and coordinates
 }
 
-// newAligner returns nil if no decoder moves pixels, as cropping, resizing and flipping do.
+// newAligner returns an aligner, which keeps the crops of a row's images consistent. It returns nil if no decoder
+// applies a geometric transform, such as cropping, resizing or flipping.
 func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.Decoder, warnings *columnWarnings) *aligner {
 	if !anyDecoder(decoders, movesPixels) {
 		return nil
@@ -49,8 +50,9 @@ func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.
 	return a
 }
 
-// sharedCropKeys maps each randomly cropped column to a key made from its Scale and Ratio. Columns with equal keys
-// share a crop. A column is omitted if there is no other image to share its crop with.
+// sharedCropKeys determines which image columns must use the same random crop. It maps each column name to a key
+// derived from the crop's scale and ratio, so that columns with equal keys share a crop. Columns whose crop applies to
+// only one image are omitted.
 func (a *aligner) sharedCropKeys(opts Options, columns []shards.Column) map[string]string {
 	keys := map[string]string{}
 	imagesPerKey := map[string]int{}
@@ -75,7 +77,8 @@ func (a *aligner) sharedCropKeys(opts Options, columns []shards.Column) map[stri
 	return keys
 }
 
-// frames collects the images of a row with their sizes, and warns about any misalignment. a may be nil.
+// frames collects the images in the given row of files, and reads the sizes needed to crop them consistently. It warns
+// if cropping or flipping would misalign the row's columns. A nil receiver returns the zero Frames.
 func (a *aligner) frames(files *batch.Batch, row int) Frames {
 	if a == nil {
 		return Frames{}
@@ -100,8 +103,8 @@ func (a *aligner) frames(files *batch.Batch, row int) Frames {
 	return f
 }
 
-// rowImages returns the files of a row that may be images, without their sizes. It omits masks (mode
-// "labels"), which always have the size and the crop of the primary image.
+// rowImages returns the encoded images in the given row of files, leaving their sizes unset. It omits segmentation
+// masks, which always use the size and crop of the image that they annotate.
 func (a *aligner) rowImages(files *batch.Batch, row int) (all []rowImage) {
 	for _, c := range a.columns {
 		mayHaveUndeclaredImages := c.Kind == "binary"
@@ -123,8 +126,8 @@ func (a *aligner) rowImages(files *batch.Batch, row int) (all []rowImage) {
 
 func hasImageHeader(file []byte) bool { return uprightSize(file).X > 0 }
 
-// appendImages appends the images in values, a sequence of nested values in the encoding of package value.
-// depth is their nesting level, and 0 for the value of a whole column.
+// appendImages recursively searches values, the serialized contents of a column, and appends each image that it finds
+// to all. depth is the current nesting level, starting at 0.
 func appendImages(all []rowImage, column string, values []byte, depth int) []rowImage {
 	for len(values) > 0 && depth < value.MaxDepth {
 		// Split off the first value. tag is its type. A malformed value has no tag and no rest.

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// Config has the fields of pipeline.Config that a BatchDecoder needs.
+// Config holds the fields of pipeline.Config that a BatchDecoder needs.
 type Config struct {
 	Images  Options
 	Seed    uint64
@@ -28,13 +28,13 @@ type BatchDecoder struct {
 	// Columns describes the batches after Decode.
 	Columns []shards.Column
 
-	aligner    *aligner                 // keeps the crops of a row's images aligned; nil unless images are resized, cropped or flipped
+	aligner    *aligner                 // aligns the crops of a row's images; nil without geometric transforms
 	checkMasks func(files *batch.Batch) // warns if a segmentation mask is decoded like an ordinary image
 	decoders   []columnDecoder          // one for each column to decode, in the order in which they run
 }
 
-// columnDecoder decodes one column. Its decode returns a copy of a batch in which that column has pixels instead of
-// files. frames has, for each row, the image size for which the row's shared random crop is chosen.
+// A columnDecoder decodes one image column. decode returns a copy of the input batch in which that column holds pixels
+// instead of encoded files. frames holds, for each row, the reference image size for choosing the random crop.
 type columnDecoder struct {
 	column string
 	decode func(ctx context.Context, in *batch.Batch, frames []image.Point) (*batch.Batch, error)
@@ -69,8 +69,8 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 	return b, nil
 }
 
-// addDecoders sets b.Columns, b.checkMasks and b.stages. decoders has an entry for each column to decode.
-// A column in mode "labels" is a segmentation mask.
+// addDecoders configures b to decode each column that has an entry in decoders, and records the output schema in
+// b.Columns. It also sets up the warning for segmentation masks that are decoded as ordinary images.
 func (b *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, decoders map[string]images.Decoder, warnings *columnWarnings) error {
 	var masks, others []images.Decoder
 	for _, c := range columns {
@@ -100,8 +100,8 @@ func (b *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, decoders
 	return nil
 }
 
-// decodedColumns returns the columns that a decoder makes from the column c: the pixels and, if the images keep
-// their original sizes, a second column with those sizes.
+// decodedColumns returns the output columns that d produces from column c: one for the pixels and, if the images are
+// not resized, one for their sizes.
 func decodedColumns(d images.Decoder, c shards.Column) ([]shards.Column, error) {
 	fields, err := decodedFields(d, c.Field)
 	if err != nil {
@@ -121,8 +121,8 @@ func decodedColumns(d images.Decoder, c shards.Column) ([]shards.Column, error) 
 	return columns, nil
 }
 
-// columnDecoders prepares decoders that run one after the other. Only the last one writes to the
-// memory of cfg.Alloc, which may be pinned or shared.
+// columnDecoders chains the image decoders so that they can run in sequence on a batch. Intermediate batches are
+// allocated on the heap. Only the final batch uses cfg.Alloc, which may provide pinned or shared memory.
 func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder) {
 	for i, d := range decoders {
 		d.Alloc = batch.Heap

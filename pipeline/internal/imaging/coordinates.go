@@ -34,8 +34,8 @@ var (
 	neutralName = lazy.Regexp(`(?i)(attention|loss|completion|assistant|tokens?|padding)_masks?$|segment_ids$|annotations?\.`)
 )
 
-// isCoordinates reports whether a numeric field with the given name and number of dimensions refers to pixels.
-// For example, "xmin" may be a scalar, "bbox" must be at least a list, and "joints" at least a list of lists.
+// isCoordinates guesses whether a numeric field holds image coordinates or per-pixel data, from its name and number of
+// dimensions. For example, "xmin" may be a scalar, "bbox" needs at least one dimension, and "joints" at least two.
 func isCoordinates(name string, dimensions int) bool {
 	name = neutralName().ReplaceAllString(name, "")
 	if scalarName().MatchString(name) {
@@ -47,16 +47,15 @@ func isCoordinates(name string, dimensions int) bool {
 	return dimensions > 1 && gridName().MatchString(name)
 }
 
-// imageDimensions counts the height and the width of an image.
+// imageDimensions is the number of spatial dimensions in an image: height and width.
 const imageDimensions = 2
 
-// isTargetImage reports whether the name of a column of images suggests that a model is to predict them.
+// isTargetImage reports whether an image column's name suggests a prediction target, such as a mask or a depth map.
 func isTargetImage(name string) bool {
 	return isCoordinates(name, imageDimensions) || targetName().MatchString(name)
 }
 
-// isSpatial reports whether the name and the type of a column show that it refers to pixels. It extends
-// isCoordinates, which judges only numbers by their name, to whole columns.
+// isSpatial guesses from its name and type whether column c holds spatial annotations, such as masks or bounding boxes.
 func isSpatial(c shards.Column) bool {
 	switch c.Kind {
 	case "number", "bool":
@@ -78,7 +77,7 @@ func isIntegerGrid(c shards.Column) bool {
 	return !isSingleList && !tokensName().MatchString(c.Name)
 }
 
-// hasImageSize reports whether two adjacent dimensions of a shape are the height and the width of an image.
+// hasImageSize reports whether two adjacent dimensions of shape match the image height and width in size.
 func hasImageSize(shape []int, size image.Point) bool {
 	for i := 1; i < len(shape); i++ {
 		heightMatches := shape[i-1] == size.Y || shape[i-1] == -1 // -1 is a dimension of variable length
@@ -92,7 +91,7 @@ func hasImageSize(shape []int, size image.Point) bool {
 // findCoordinates searches a nested value for a field that contains coordinates, and returns the field's name,
 // or "". values is a sequence in the binary encoding of package value, and only its first value is searched.
 //
-// outerLists counts the lists between the value and its field, which are the field's dimensions: it is 2 for the
+// listDepth counts the lists between the value and its field, which are the field's dimensions: it is 2 for the
 // numbers in {"bbox": [[1, 2]]}.
 func findCoordinates(name string, values []byte, listDepth, depth int) string {
 	const maxDepth = 16
@@ -137,7 +136,8 @@ func findCoordinates(name string, values []byte, listDepth, depth int) string {
 // numberList matches text such as "(10, 20.5, 30, 40)".
 var numberList = lazy.Regexp(`^[\s(\[]*-?[0-9.]+([\s,;()\[\]]+-?[0-9.]+)+[\s)\]]*$`)
 
-// findInText is findCoordinates for JSON, a list of numbers as text, or the XML of Pascal VOC.
+// findInText looks for image coordinates in text, which may be JSON, a list of numbers or Pascal VOC XML. It returns
+// the path of the field that contains them, starting with name, or "" if it finds none. depth is the recursion depth.
 func findInText(name string, text []byte, depth int) string {
 	text = bytes.TrimSpace(text)
 	if bytes.HasPrefix(text, []byte("<")) {
@@ -159,7 +159,7 @@ func nameIf(name string, found bool) string {
 	return ""
 }
 
-// countValues returns how many encoded values there are.
+// countValues returns the number of top-level values in the serialized sequence values.
 func countValues(values []byte) (n int) {
 	for ; len(values) > 0; n++ {
 		_, _, values, _ = value.Next(values)

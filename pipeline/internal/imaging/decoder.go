@@ -56,8 +56,8 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 	return d, nil
 }
 
-// maskDecoder returns the decoder of a segmentation mask with the options o. The mask is cropped and flipped like the
-// image that it belongs to, whose options are primary. It returns an error if o conflicts with primary.
+// maskDecoder returns a decoder for a segmentation mask that applies the same crop and flip as for the mask's image. o
+// holds the mask's options, and primary the image's. It returns an error if the two conflict.
 func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, error) {
 	if option := o.conflictingOption(primary); option != "" {
 		return images.Decoder{}, fmt.Errorf("the mask and its image have different values for Images.%s; "+
@@ -79,7 +79,8 @@ func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, erro
 	return d, err
 }
 
-// conflictingOption returns the name of an option that a mask sets, but to a different value than its image, or "".
+// conflictingOption compares a segmentation mask's options, o, with those of its image, primary. It returns the name of
+// the first option that would misalign the two, or "" if there is none.
 func (o Options) conflictingOption(primary Options) (option string) {
 	// A mask may have a different output size than its image, but only if the image's crop is scaled directly to
 	// an output size, without Resize. The same crop can then be scaled to the mask's size.
@@ -102,8 +103,8 @@ func (o Options) conflictingOption(primary Options) (option string) {
 	return ""
 }
 
-// decodedFields returns the fields that a decoder makes from the field f: the pixels and, if the images are
-// not resized, their sizes.
+// decodedFields returns the output fields that d produces from field f: one for the pixels and, if the images are not
+// resized, one for their sizes.
 func decodedFields(d images.Decoder, f batch.Field) ([]batch.Field, error) {
 	d.Column = f.Name
 	d.Photo = "" // for a mask, Photo names the column of its image; clear it, since the layout below lacks that column
@@ -122,10 +123,10 @@ func augments(d images.Decoder) bool { return len(d.Augment) > 0 }
 
 func resizes(d images.Decoder) bool { return d.Crop != nil || d.Resize > 0 }
 
-// movesPixels reports whether a decoder changes the coordinates of pixels.
+// movesPixels reports whether d applies a geometric transform, such as cropping, resizing, flipping or rotating.
 func movesPixels(d images.Decoder) bool {
 	return resizes(d) || d.Flip != nil || d.Augment.Geometric() != ""
 }
 
-// interpolates reports whether a decoder mixes neighboring pixels, which spoils class numbers.
+// interpolates reports whether d blends neighboring pixels when resizing, which would corrupt the class IDs in a mask.
 func interpolates(d images.Decoder) bool { return resizes(d) && d.Interpolation != images.Nearest }

@@ -41,8 +41,8 @@ func (f Frames) Of(column string, file []byte) image.Point {
 	return best.size
 }
 
-// sizeOf returns the size of the image in file. If file is nil, it returns the size of the column's first image, or
-// for a segmentation mask, of the first image in the column that the mask labels.
+// sizeOf returns the dimensions of the encoded image in file. If file is nil, it uses the first image in column. For a
+// column of segmentation masks, it uses the first image in the column that the masks annotate.
 func (f Frames) sizeOf(column string, file []byte) image.Point {
 	imageColumn := column
 	if labeledColumn := f.aligner.decoders[column].Photo; labeledColumn != "" { // column has masks
@@ -58,9 +58,9 @@ func (f Frames) sizeOf(column string, file []byte) image.Point {
 	return uprightSize(file)
 }
 
-// isBetterReference reports whether img should replace other as the frame of a crop. Normally the larger image wins.
-// If the program decodes the images itself (a.whole), a JPEG file wins over other formats regardless of size.
-// That rule must stay, so that runs resumed from existing checkpoints get the same crops.
+// isBetterReference reports whether img is preferable to other as the reference image for choosing a shared random
+// crop. Normally the larger image is preferred. If decoding is left to the caller, JPEG files take precedence
+// regardless of size, so that runs resumed from existing checkpoints get the same crops.
 func (a *aligner) isBetterReference(img, other rowImage) bool {
 	if a.whole && img.isJPEG() != other.isJPEG() {
 		return img.isJPEG()
@@ -81,15 +81,14 @@ func (f Frames) firstImage(column string) rowImage {
 type rowImage struct {
 	column string
 	file   []byte
-	size   image.Point // zero if Go can't read the file
+	size   image.Point // width and height; zero if unknown or if the header cannot be decoded
 }
 
 func (img rowImage) isJPEG() bool { return bytes.HasPrefix(img.file, []byte("\xff\xd8")) }
 
 func (img rowImage) pixels() int { return img.size.X * img.size.Y }
 
-// sameAspect reports whether two sizes have the same aspect ratio. Rounding may have changed each
-// side by a pixel.
+// sameAspect reports whether sizes a and b have the same aspect ratio, allowing for one pixel of rounding error.
 func sameAspect(a, b image.Point) bool {
 	skew := a.X*b.Y - a.Y*b.X // 0 if a.X/a.Y equals b.X/b.Y exactly
 	// Changing one side by a pixel changes skew by a side of the other image, so the longest side is the tolerance.

@@ -6,10 +6,10 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// An imageLibrary is an optional library that decodes some files faster.
+// An imageLibrary is an optional native library that speeds up decoding for some image formats.
 type imageLibrary struct {
-	name, formats string
-	find          func() (string, error)
+	name, formats string                 // the library's name and the formats that it speeds up, for messages
+	find          func() (string, error) // returns an error if the library is unavailable
 }
 
 var imageLibraries = []imageLibrary{
@@ -18,7 +18,8 @@ var imageLibraries = []imageLibrary{
 	{"libwebp", "WebP", images.WebPLibrary},
 }
 
-// turboFormats returns the kinds of files that libjpeg-turbo decodes faster than the built-in decoders.
+// turboFormats describes the JPEG variants that libjpeg-turbo decodes faster than the built-in decoders. fastBaseline
+// indicates whether the built-in decoder for baseline JPEG is available on this CPU.
 func turboFormats(fastBaseline bool) string {
 	if fastBaseline {
 		return "progressive or CMYK JPEG (baseline JPEG does not need it)"

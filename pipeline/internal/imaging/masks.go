@@ -47,8 +47,8 @@ func warnAboutUndecodedMasks(columns []shards.Column, decoders map[string]images
 	}
 }
 
-// maskWarningSuppressed reports whether the user has suppressed a column's warning by setting a mode for that
-// column. The warning cannot be suppressed if class IDs are interpolated, because that corrupts them in any mode.
+// maskWarningSuppressed reports whether to skip the warning that d's column looks like a segmentation mask. Users
+// suppress it by setting a color mode for the column, unless d interpolates class IDs, which corrupts them in any mode.
 func maskWarningSuppressed(d images.Decoder, columnOptions map[string]Options) bool {
 	hasOwnMode := columnOptions[d.Column].Mode != ""
 	// A depth map is named like a mask, but contains no class IDs.
@@ -57,9 +57,9 @@ func maskWarningSuppressed(d images.Decoder, columnOptions map[string]Options) b
 	return hasOwnMode && !spoilsClasses
 }
 
-// newMaskCheck returns the check for images that the pipeline decodes. It looks for masks in the first row of a batch
-// of image files. decoders has the columns whose mode is not "labels". The check needs at least two of them, because
-// a mask always accompanies an image.
+// newMaskCheck returns a function that inspects the first row of a batch, and warns if a column looks like a
+// segmentation mask but is decoded as an ordinary image. decoders lists the ordinary image columns. The function does
+// nothing unless there are at least two, because a mask always accompanies an image.
 func newMaskCheck(decoders []images.Decoder, columnOptions map[string]Options, warnings *columnWarnings) func(files *batch.Batch) {
 	return func(files *batch.Batch) {
 		if len(decoders) < 2 || len(files.Samples) == 0 {
@@ -82,8 +82,9 @@ func newMaskCheck(decoders []images.Decoder, columnOptions map[string]Options, w
 	}
 }
 
-// channelsSuggestMask reports whether column i has one channel, while a different column seems to be the actual
-// image. oneChannel has an entry for each column.
+// channelsSuggestMask reports whether image column i looks like a segmentation mask, because it has a single channel
+// while another column appears to be the input image. oneChannel marks the single-channel columns, and anyNamedLikeMask
+// indicates whether any column's name suggests a mask.
 func channelsSuggestMask(i int, oneChannel []bool, anyNamedLikeMask bool) bool {
 	if !oneChannel[i] {
 		return false
@@ -95,7 +96,8 @@ func channelsSuggestMask(i int, oneChannel []bool, anyNamedLikeMask bool) bool {
 	return i > 0 && !anyNamedLikeMask
 }
 
-// mayCorruptMask reports whether a column is named like a mask, and decoding may alter or misalign it.
+// mayCorruptMask reports whether d's column is named like a segmentation mask, and decoding could alter its class IDs
+// or misalign it with its image.
 func mayCorruptMask(d images.Decoder, hasOneChannel bool, columnOptions map[string]Options) bool {
 	mayCropDifferently := len(columnOptions) > 0 // per-column options can set different crops
 	mayAlter := hasOneChannel || interpolates(d) || mayCropDifferently

@@ -14,7 +14,8 @@ import (
 // This file has the aligner's warnings, and does not affect the output. Each row has a primary image. If that is
 // cropped or flipped, the row's other images, masks and coordinates must be changed in the same way.
 
-// warnIfImagesMisaligned compares each image of a row with the primary image.
+// warnIfImagesMisaligned warns about related images in a row that are not cropped and flipped like the row's main
+// image.
 func (a *aligner) warnIfImagesMisaligned(f Frames, sample int) {
 	primary := f.primaryImage()
 	for _, other := range f.rowImages {
@@ -22,8 +23,8 @@ func (a *aligner) warnIfImagesMisaligned(f Frames, sample int) {
 	}
 }
 
-// primaryImage returns the first image in the primary column, or the row's first image if no column is primary.
-// It returns the zero value if there is no such image.
+// primaryImage returns the row's main image, to which masks and coordinates refer. If no column is designated as
+// primary, it uses the row's first image. It returns the zero value if there is no such image.
 func (f Frames) primaryImage() rowImage {
 	if f.aligner.primary == "" && len(f.rowImages) > 0 {
 		return f.rowImages[0]
@@ -31,9 +32,8 @@ func (f Frames) primaryImage() rowImage {
 	return f.firstImage(f.aligner.primary)
 }
 
-// checkAlignment warns if other seems to belong to the primary image, but is cropped or flipped differently. Two
-// images seem to belong together if they have the same aspect ratio, or if a column is named like a training
-// target.
+// checkAlignment warns if two images in a row appear to be related, but are cropped or flipped differently. Images
+// count as related if they have the same aspect ratio, or if either column's name suggests a prediction target.
 func (a *aligner) checkAlignment(primary, other rowImage, sample int) {
 	if primary.pixels() == 0 { // the primary image is missing or unreadable
 		return
@@ -101,8 +101,8 @@ func sameRegion(first, second images.Decoder, firstSize, secondSize image.Point,
 	return sameX && sameY
 }
 
-// warnAboutSpatialColumns warns about columns whose name or type suggests masks or coordinates. Columns in mode "labels"
-// need no warning here, because they are decoded as images, which compare checks.
+// warnAboutSpatialColumns warns about columns whose name or type suggests masks or coordinates, because these are not
+// cropped and flipped with the images. It skips columns declared as masks (mode "labels"), which are kept aligned.
 func (a *aligner) warnAboutSpatialColumns(columns []shards.Column) {
 	for _, c := range columns {
 		if isSpatial(c) && a.decoders[c.Name].Mode != images.Labels {
@@ -111,7 +111,8 @@ func (a *aligner) warnAboutSpatialColumns(columns []shards.Column) {
 	}
 }
 
-// warnAboutSpatialValues warns about masks and boxes that can only be recognized from the values of a row.
+// warnAboutSpatialValues inspects the values in one row, and warns about masks or coordinates that will not be cropped
+// and flipped with the image. primarySize is the size of the row's main image.
 func (a *aligner) warnAboutSpatialValues(files *batch.Batch, row int, primarySize image.Point) {
 	for _, c := range a.columns {
 		if a.decoders[c.Name].Mode == images.Labels || a.warnings.warned(c.Name) {
@@ -123,15 +124,15 @@ func (a *aligner) warnAboutSpatialValues(files *batch.Batch, row int, primarySiz
 	}
 }
 
-// findSpatial looks for a mask or coordinates in one value of column c. It returns the name of the column, or of
-// the field in it, or "" if it finds none.
+// findSpatial looks for a segmentation mask or image coordinates in data, a single value from column c. It returns the
+// name of the column or nested field that contains them, or "" if it finds none.
 func (a *aligner) findSpatial(c shards.Column, data []byte, primarySize image.Point) string {
 	_, hasDecoder := a.decoders[c.Name]
 	switch {
 	case c.Kind == "number" || c.Kind == "bool":
 		return nameIf(c.Name, hasImageSize(c.Shape, primarySize))
 	case c.Kind == "image", c.Kind == "binary" && hasDecoder:
-		return "" // images are checked by compare
+		return "" // images are checked by checkAlignment
 	case c.Kind == "binary" && isCoordinates(c.Name, imageDimensions): // named like a depth map, for example
 		return c.Name
 	case a.whole: // with Options.Whole, data is a nested value in binary form rather than text

@@ -12,7 +12,7 @@ import (
 // This file decides which columns get a decoder, and with which options. One column is the row's primary image.
 // A column in mode "labels" is a segmentation mask, and gets the primary image's crop and flip.
 
-// Options has the fields of pipeline.Images, which documents them. Messages use that public name.
+// Options mirrors the fields of pipeline.Images, which documents them. Messages use that public name.
 type Options struct {
 	Height, Width int
 	Crop          string
@@ -39,7 +39,8 @@ func (o Options) ChangesPixels() bool {
 	return converts || transforms || len(o.Columns) > 0
 }
 
-// forColumn returns the column's entry in o.Columns, and true. Without one, it returns the top-level options.
+// forColumn returns the image options for column: its entry in o.Columns if there is one, and otherwise the top-level
+// options. hasOwnOptions reports whether the entry exists.
 func (o Options) forColumn(column string) (options Options, hasOwnOptions bool) {
 	options, hasOwnOptions = o.Columns[column]
 	if !hasOwnOptions {
@@ -100,11 +101,11 @@ func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 	return all, nil
 }
 
-// mayHaveImages reports whether a column has image files, or has nested values (the kind "value") that may contain some.
+// mayHaveImages reports whether column c holds encoded images, or nested values that could contain images.
 func mayHaveImages(c shards.Column) bool { return c.Kind == "image" || c.Kind == "value" }
 
-// primaryColumn returns the name of the column that masks follow, or "". It prefers a column that is
-// resized or flipped, then one whose name doesn't suggest a mask, and then the first.
+// primaryColumn chooses the image column whose crop and flip also apply to segmentation masks, or returns "" if there
+// is none. It prefers columns that are resized or flipped, and then those not named like a mask. Ties go to the first.
 func (o Options) primaryColumn(columns []shards.Column) (name string) {
 	best := 0
 	for _, c := range columns {

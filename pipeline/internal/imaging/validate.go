@@ -45,7 +45,7 @@ func isValidScale(scale []float64) bool { return isRange(scale, 1) && scale[1] >
 // isValidRatio reports whether ratio is a range of positive aspect ratios.
 func isValidRatio(ratio []float64) bool { return isRange(ratio, math.MaxFloat32) && ratio[0] > 0 }
 
-// isRange reports whether bounds is a minimum and a maximum between 0 and limit.
+// isRange reports whether bounds is a pair [low, high] with 0 <= low <= high <= limit.
 func isRange(bounds []float64, limit float64) bool {
 	if len(bounds) != 2 {
 		return false
@@ -53,7 +53,8 @@ func isRange(bounds []float64, limit float64) bool {
 	return 0 <= bounds[0] && bounds[0] <= bounds[1] && bounds[1] <= limit
 }
 
-// checkColumns returns an error for options that cannot apply to the columns.
+// checkColumns returns an error if the image options refer to a missing column, or to data that cannot be decoded as
+// images.
 func (o Options) checkColumns(columns []shards.Column) error {
 	topLevel, _ := o.forColumn("") // o without its per-column options
 	if topLevel.ChangesPixels() && !slices.ContainsFunc(columns, mayHaveImages) {
@@ -73,7 +74,7 @@ func (o Options) checkColumns(columns []shards.Column) error {
 	return nil
 }
 
-// checkColumnType returns an error unless column c, whose own options are o, can be decoded as images or masks.
+// checkColumnType returns an error if column c cannot be decoded as images or masks with the options o.
 func (o Options) checkColumnType(c shards.Column) error {
 	isMask := o.Mode == images.Labels
 	isFlatList := c.Kind == "number" && len(c.Shape) == 1
@@ -91,8 +92,8 @@ func (o Options) checkColumnType(c shards.Column) error {
 	return nil
 }
 
-// checkAugment rejects an Augment that would have no effect, would change a mask, or would move pixels
-// that other columns of the row refer to. decoders has an entry for each column that is decoded as images.
+// checkAugment returns an error if the configured augmentations would have no effect, alter a segmentation mask, or
+// misalign an image with other columns. decoders contains an entry for each column that is decoded as images.
 func (o Options) checkAugment(columns []shards.Column, decoders map[string]images.Decoder) error {
 	topLevelIsUsed := false // whether any column uses the top-level Augment
 	for _, c := range columns {
@@ -127,8 +128,8 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 	return nil
 }
 
-// checkNoDependents returns an error if the operation op, by moving the pixels of a column, may misalign it with
-// another column, such as a second image or a list of bounding boxes.
+// checkNoDependents returns an error if applying the geometric augmentation op to column could misalign it with another
+// column, such as a second image or a list of bounding boxes.
 func checkNoDependents(column, op string, columns []shards.Column, decoders map[string]images.Decoder) error {
 	for _, other := range columns {
 		_, decoded := decoders[other.Name]

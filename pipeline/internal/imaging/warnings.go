@@ -15,7 +15,7 @@ const labelsAdvice = `set mode="labels" for the column in Config.Images`
 // columnWarnings issues at most one warning for each column. It is safe for concurrent use.
 type columnWarnings struct {
 	emit    func(string) // receives the warnings
-	columns once.Keys    // the columns that have had their warning
+	columns once.Keys    // the columns already warned about
 }
 
 func (w *columnWarnings) warn(column, message string) {

@@ -118,12 +118,14 @@ func CheckNull(column string, null batch.Null, kept []string, opts shards.Option
 	return fault.Optionf("column %q contains a null value; set a replacement value with Options.Fill", column)
 }
 
-// Fields records the type and shape of each kept column. The zero value is ready to use, and is safe for concurrent use.
+// Fields records the type and shape of each kept column. The zero value is ready to use, and is safe for concurrent
+// use.
 type Fields struct {
 	known sync.Map // maps a column name to its batch.Field
 }
 
-// Learn records the field of a document that has items. It returns an error if an earlier document's differs.
+// Learn records f, the type and shape of a column in a non-empty document. It returns an error if they conflict with
+// those of an earlier document.
 func (fs *Fields) Learn(f batch.Field) error {
 	f = Ragged(f)
 	stored, _ := fs.known.LoadOrStore(f.Name, f)
@@ -142,8 +144,8 @@ func (fs *Fields) Learn(f batch.Field) error {
 	return nil
 }
 
-// Of returns the ragged field of a column. If no document has had items yet, it returns a list of
-// bytes, and false.
+// Of returns the type and shape recorded for the named column, with a variable-length first axis. If none has been
+// recorded yet, it returns a byte list as a placeholder, and false.
 func (fs *Fields) Of(name string) (_ batch.Field, known bool) {
 	if f, ok := fs.known.Load(name); ok {
 		return f.(batch.Field), true

@@ -14,8 +14,8 @@ type startupCost struct {
 	rankBytes   int64 // the bytes that a single rank fetches
 }
 
-// costOf returns the cost of giving a source that many lanes, on world ranks. It assumes the worst case, in which the
-// lanes begin with the largest units. c.rowSums and c.byteSums are the cumulativeSizes of the units.
+// costOf estimates how much data must be fetched before the first batch, if world ranks read the source with the given
+// number of lanes (parallel readers). It assumes the worst case, in which the largest shards are read first.
 func (c *sourceLanes) costOf(lanes, world int) startupCost {
 	if c.Share == 0 { // the source is never read
 		return startupCost{}
@@ -42,8 +42,8 @@ func (c startupCost) minus(d startupCost) startupCost {
 	return startupCost{c.rows - d.rows, c.bytes - d.bytes, c.rankBytes - d.rankBytes}
 }
 
-// exceeds reports whether adding lanes, which changes the cost from before to c, raises any field above its limit.
-// A field that doesn't grow is always accepted, since even one lane per source may be over the limit.
+// exceeds reports whether any field of c is greater than both its limit and its previous value in before. A field that
+// has not grown is always accepted, because even the minimum cost may be over the limit.
 func (c startupCost) exceeds(limit, before startupCost) bool {
 	return c.rows > max(limit.rows, before.rows) ||
 		c.bytes > max(limit.bytes, before.bytes) ||
@@ -59,5 +59,5 @@ func cumulativeSizes[T int | int64](sizes []T) []int64 {
 	return sums
 }
 
-// sumOfLargestN returns the sum of the n largest sizes, from a result of cumulativeSizes.
+// sumOfLargestN returns the sum of the n largest sizes, given the prefix sums computed by cumulativeSizes.
 func sumOfLargestN(sums []int64, n int) int64 { return sums[min(n, len(sums)-1)] }

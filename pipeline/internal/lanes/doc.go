@@ -1,9 +1,10 @@
 // Package lanes chooses the number of lanes for the order "streaming:auto".
 //
-// In a streaming order (sampler.StreamingEvenly), the shards are divided among lanes. Each lane reads
-// one shard at a time, and supplies some slots of every global batch. More lanes shuffle better, since
-// a batch then has rows from more shards. But the first batch must wait for a shard of every lane.
-// This package only picks the number. The lanes of a pipeline.Stream are chosen by package streamstate.
+// In a streaming order (sampler.StreamingEvenly), the shards are divided among lanes. Each lane reads one shard at a
+// time, and supplies some slots of every global batch. More lanes shuffle better, since a batch then has rows from more
+// shards. But the first batch must wait for a shard of every lane. This package only picks the number. The lanes of a
+// pipeline.Stream are chosen by package streamstate. For a worked example, see "Slots, lanes, stages and bookmarks" in
+// package sampler.
 //
 // [Choose] starts each source with one lane. It then repeatedly adds lanes to the source that has the largest
 // share of the samples per lane. It prefers divisors and multiples of the world size, so that ranks share

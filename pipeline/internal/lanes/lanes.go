@@ -15,18 +15,18 @@ const (
 	enoughLanes       = 64   // this many lanes shuffle sorted data well enough for training
 )
 
-// Source is data that gets lanes of its own.
+// Source describes a dataset for which Choose picks a lane count.
 type Source struct {
 	Share float64 // the source's fraction of all samples
 	Rows  []int   // the number of rows in each unit
 	Bytes []int64 // the size of each unit, in any order; nil if the source has no files
 }
 
-// sourceLanes is the state of one source during Choose.
+// sourceLanes tracks how many lanes (parallel readers) Choose has allocated to one dataset.
 type sourceLanes struct {
 	Source
 	lanes, target     int     // the current and the target number of lanes
-	rowSums, byteSums []int64 // element n is the total rows or bytes of the n largest units
+	rowSums, byteSums []int64 // element n is the total rows or bytes of the n largest shards or shard sets
 }
 
 // Choose returns the number of lanes for each source, at least 1. global is the size of the global
@@ -58,8 +58,8 @@ func Choose(sources []Source, global, world int) []int {
 	return chosen
 }
 
-// targetLanes returns the number of lanes that a source should get if cost is no obstacle: one for each of its
-// rows in the global batch, and at least one per rank.
+// targetLanes returns the ideal number of lanes (parallel readers) for s, ignoring download cost: one for each row that
+// s contributes to a global batch, and at least one per rank. global is the batch size, and world the number of ranks.
 func targetLanes(s Source, global, world int) int {
 	if s.Share == 0 {
 		return 1
@@ -68,7 +68,7 @@ func targetLanes(s Source, global, world int) int {
 	return min(global, max(world, rowsPerBatch))
 }
 
-// costLimit returns the most that the first batch may cost.
+// costLimit returns the maximum amount of data that may be fetched from all datasets before the first batch.
 func costLimit(states []*sourceLanes) startupCost {
 	var total startupCost // the cost of all data
 	for _, c := range states {
@@ -82,7 +82,8 @@ func costLimit(states []*sourceLanes) startupCost {
 	return limit
 }
 
-// nextToGrow returns the source with the largest share per lane, among those that want more lanes, or nil.
+// nextToGrow returns the dataset most in need of more lanes (parallel readers): the one with the largest share of the
+// samples per lane. It skips datasets that have reached their target, and returns nil if all have.
 func nextToGrow(states []*sourceLanes) (best *sourceLanes) {
 	for _, c := range states {
 		if c.lanes >= c.target {
@@ -96,9 +97,9 @@ func nextToGrow(states []*sourceLanes) (best *sourceLanes) {
 	return best
 }
 
-// nextLaneCount returns the next number above lanes that is a divisor or a multiple of world, so that lanes and
-// ranks line up. For a world size of 6, the sequence is 1, 2, 3, 6, 12, 18. If that would more than double the
-// lanes, it doubles them instead: for a world size of 7, the sequence is 1, 2, 4, 7, 14.
+// nextLaneCount returns the next number of lanes (parallel readers) to try: the next divisor or multiple of the world
+// size, so that ranks share lanes evenly, but at most 2*lanes. The sequence is 1, 2, 3, 6, 12, 18 for 6 ranks, and 1,
+// 2, 4, 7, 14 for 7 ranks.
 func nextLaneCount(lanes, world int) int {
 	if lanes >= world {
 		return lanes + world

@@ -7,13 +7,14 @@ import (
 )
 
 // The function Each opens a group of data sources in parallel. This file makes their hooks (callbacks for warnings and
-// progress) run in source order anyway. A source's turn begins when all earlier sources of its group are open. Until
-// then, its hook calls are queued. group.current is the index of the first source that is not open yet.
+// progress) run in source order anyway. A source's hook calls are queued until all earlier sources of its group are
+// open. group.current is the index of the first source that is not open yet.
 //
-// A source may itself consist of a group of sources. A call then travels outward: it waits for its turn in the inner
-// group, and then for the turn of the enclosing source (group.parent).
+// A source may itself consist of a group of sources. A call then waits in the inner group first, and is forwarded to
+// the enclosing source (group.parent), where it may wait again.
 
-// Hooks wraps the hooks of opts so that they wait for their turn. It does nothing unless opts.Context comes from Each.
+// Hooks wraps the warning and progress callbacks in opts, so that their calls are delayed until all earlier sources are
+// open. It returns opts unchanged unless opts.Context comes from Each.
 func Hooks(opts shards.Options) shards.Options {
 	source, _ := opts.Context.Value(sourceKey{}).(*sourceState)
 	if source == nil {
@@ -26,7 +27,7 @@ func Hooks(opts shards.Options) shards.Options {
 	return opts
 }
 
-// hookCall is a call of a hook.
+// A hookCall is a pending invocation of a warning or progress callback.
 type hookCall struct {
 	run  func()
 	kind callKind
@@ -39,7 +40,8 @@ const (
 	progressReport                 // may be replaced in the queue by a newer report
 )
 
-// wrapHook wraps a hook so that its calls go through source.submit.
+// wrapHook returns a version of the callback hook whose calls are delayed until all data sources before source are
+// open. It returns nil if hook is nil.
 func wrapHook[T any](source *sourceState, hook func(T), kind callKind) func(T) {
 	if hook == nil {
 		return nil
@@ -49,7 +51,7 @@ func wrapHook[T any](source *sourceState, hook func(T), kind callKind) func(T) {
 	}
 }
 
-// submit passes a call outward if the source's turn has begun, and otherwise queues it.
+// submit dispatches the callback c if all earlier data sources are open, and otherwise queues it until they are.
 func (source *sourceState) submit(c hookCall) {
 	g := source.group
 	g.mu.Lock()
@@ -59,7 +61,7 @@ func (source *sourceState) submit(c hookCall) {
 		return
 	}
 	defer g.mu.Unlock()
-	if source.index <= g.current { // the turn has begun
+	if source.index <= g.current { // all earlier sources are open
 		g.dispatch(c) // under the lock, so that the group's calls run one at a time
 		return
 	}
@@ -72,7 +74,8 @@ func (source *sourceState) submit(c hookCall) {
 	source.queue = append(source.queue, c)
 }
 
-// dispatch submits a call, whose turn in g has begun, to the enclosing source. If there is none, it runs the call.
+// dispatch runs the callback c. If g is nested inside another data source, dispatch forwards c to that source instead,
+// which may delay it further.
 func (g *group) dispatch(c hookCall) {
 	if g.parent == nil {
 		c.run()
@@ -82,7 +85,7 @@ func (g *group) dispatch(c hookCall) {
 }
 
 // WithoutTurn returns a context in which Each starts an outermost group, even if ctx belongs to a source. Use it if
-// Hooks has already wrapped the hooks for that source, so that their calls don't wait for its turn twice.
+// Hooks has already wrapped the hooks for that source, so that their calls don't pass through its queue twice.
 func WithoutTurn(ctx context.Context) context.Context {
 	return context.WithValue(ctx, sourceKey{}, nil)
 }

@@ -6,23 +6,23 @@ import (
 )
 
 // Data sources are opened in parallel, but their hooks (callbacks for warnings and progress) must run in source
-// order. A source's turn begins when all earlier sources are open. Until then, its hook calls are queued.
+// order. A source's hook calls are therefore queued until all earlier sources are open.
 // A source may itself consist of several sources, and open them with a nested call of Each.
 
 // Limit is the maximum number of sources that are opened at once. Each may use dozens of connections.
 const Limit = 16
 
-// group tracks the sources of one call of Each.
+// A group tracks the data sources that one call to Each opens in parallel.
 type group struct {
 	parent     *sourceState  // in a nested call of Each, the enclosing source; otherwise nil
 	goroutines chan struct{} // a semaphore for the extra goroutines; nested groups share it
 
 	mu      sync.Mutex // held while a hook runs
 	sources []*sourceState
-	current int // the source whose turn it is: the first one that is not open yet
+	current int // index of the first source that is not open yet
 }
 
-// sourceState is the state of one source.
+// sourceState tracks one data source while it is being opened.
 type sourceState struct {
 	group  *group
 	index  int
@@ -31,7 +31,7 @@ type sourceState struct {
 
 	done  bool
 	err   error
-	queue []hookCall // the hook calls that are queued until the turn begins
+	queue []hookCall // the hook calls that are waiting for earlier sources to open
 }
 
 // sourceKey is the context key for the state of the source that is being opened.
@@ -64,13 +64,14 @@ func Each(ctx context.Context, n int, open func(ctx context.Context, i int) erro
 			g.finish(source.index, err)
 		}
 	})
-	if g.current < n { // the turn stopped at the first source that failed
+	if g.current < n { // g.current stopped at the first source that failed
 		return g.sources[g.current].err
 	}
 	return nil
 }
 
-// newGroup returns a group of n sources. If ctx comes from another call of Each, the group is nested.
+// newGroup returns the state for opening n data sources in parallel. If ctx comes from an enclosing call to Each, the
+// new group shares that call's concurrency limit.
 func newGroup(ctx context.Context, n int) *group {
 	g := new(group)
 	g.parent, _ = ctx.Value(sourceKey{}).(*sourceState)
@@ -87,8 +88,8 @@ func newGroup(ctx context.Context, n int) *group {
 	return g
 }
 
-// runParallel runs work in up to n goroutines, and waits for them. The caller's goroutine is one of
-// them, so nested groups never wait for the semaphore.
+// runParallel runs work concurrently on up to n goroutines, and waits for them to finish. The calling goroutine is one
+// of them, so nested calls make progress even when the concurrency limit has been reached.
 func (g *group) runParallel(n int, work func()) {
 	var running sync.WaitGroup
 	for range n - 1 {
@@ -105,7 +106,8 @@ func (g *group) runParallel(n int, work func()) {
 	running.Wait()
 }
 
-// finish records the result of source i, and runs the queued calls of the sources whose turn has now begun.
+// finish records the result of opening source i, and dispatches the queued callbacks that were waiting for it. If err
+// is not nil, finish cancels source i and all later sources.
 func (g *group) finish(i int, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -116,7 +118,7 @@ func (g *group) finish(i int, err error) {
 			source.cancel()
 		}
 	}
-	// Pass the turn on, up to the first source that is still opening or has failed.
+	// Flush the queues, up to and including the first source that is still opening or has failed.
 	for ; g.current < len(g.sources); g.current++ {
 		source := g.sources[g.current]
 		for _, c := range source.queue {

@@ -16,7 +16,7 @@ type Count struct {
 	Lost                  bool // whether the share is incomplete
 }
 
-// Counts has a Count for each source, by its ID. It may lack the sources that were added later.
+// Counts holds a Count for each data source, indexed by source ID. It may lack the sources that were added later.
 type Counts []Count
 
 // Unrecorded returns the counts for a saved state that contains none. rows has the total number of rows drawn
@@ -30,12 +30,12 @@ func Unrecorded(rows []int) Counts {
 	return c
 }
 
-// cloneAndPad returns a copy that has at least n sources.
+// cloneAndPad returns a copy of c, padded with zero counts to a length of at least n.
 func (c Counts) cloneAndPad(n int) Counts {
 	return append(slices.Clone(c), make(Counts, max(0, n-len(c)))...)
 }
 
-// add adds the shares of other, which must not be longer than c.
+// add adds the per-rank row, token and padding counts in other to c. other must not be longer than c.
 func (c Counts) add(other Counts) {
 	for id, o := range other {
 		c[id].Rows += o.Rows
@@ -45,14 +45,14 @@ func (c Counts) add(other Counts) {
 	}
 }
 
-// markLost marks the share of each source as lost, unless the source has delivered no rows yet.
+// markLost marks this rank's counts as incomplete for every data source that has delivered any rows.
 func (c Counts) markLost() {
 	for id := range c {
 		c[id].Lost = c[id].All > 0
 	}
 }
 
-// RankCounts is the counts that one rank saves. See encoding.go for the stored format.
+// RankCounts holds the counts that one rank saves. See encoding.go for the stored format.
 type RankCounts struct {
 	Rank, World int
 	Counts
@@ -61,7 +61,7 @@ type RankCounts struct {
 	Since *Position
 }
 
-// RunCounts has the counts that the ranks have saved after the same step. Some ranks may be missing.
+// RunCounts holds the counts that the ranks have saved after the same step. Some ranks may be missing.
 type RunCounts []RankCounts
 
 // CatchUp advances outdated counts (see RankCounts.Since) to the position of their cursor. taken returns the

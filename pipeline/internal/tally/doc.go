@@ -1,9 +1,10 @@
 // Package tally counts the rows and tokens that a run with streams has delivered, for
 // pipeline.Consumed.
 //
-// Any rank can compute the number of rows from the sampling order. But only the rank that reads a
-// packed row knows how many tokens it has, and ranks don't talk to each other. So each rank counts its
-// own share, and saves it in its cursor (its saved position). The run's counts are the sum of all shares.
+// Any rank can compute the number of rows from the sampling order. But only the rank that reads a packed row knows how
+// many tokens it has, and ranks don't talk to each other. So each rank counts its own share, and saves it in its cursor
+// (its saved position). The run's counts are the sum of all shares. For background, see "Slots, lanes, stages and
+// bookmarks" in package sampler.
 //
 // # Saved counts
 //
@@ -42,5 +43,5 @@
 // to 24, the second segment starts at step 20 with the counts of 10 steps. The counts before step 25
 // are those plus the records of steps 20 to 24. Steps 10 and 11 don't count, even if they were read
 // ahead. If a record is missing, At marks the share as lost. To bound its memory, History compacts old
-// records into a subtotal, and keeps at least the latest 1,024.
+// records into a snapshot, and keeps at least the latest 1,024.
 package tally

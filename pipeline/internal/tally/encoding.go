@@ -27,7 +27,7 @@ func (saved RankCounts) String() string {
 	return fmt.Sprintf("#%d/%d:%s", saved.Rank, saved.World, strings.Join(sources, ","))
 }
 
-// formatCount returns the stored form of one source's count.
+// formatCount encodes one data source's row and token counts for a checkpoint, as base-36 numbers separated by dots.
 func formatCount(c Count) string {
 	base36 := func(n int) string { return strconv.FormatInt(int64(n), 36) }
 	switch {
@@ -59,7 +59,8 @@ func Parse(bookmarks string, sources int) (run RunCounts, err error) {
 	return run, nil
 }
 
-// parseRankCounts parses the stored form, without its leading "#".
+// parseRankCounts parses one rank's saved row and token counts, in the form "RANK/WORLD:COUNTS,...[@EPOCH.STEP]". ok is
+// false if text is malformed.
 func parseRankCounts(text string) (saved RankCounts, ok bool) {
 	text, since, hasSince := strings.Cut(text, "@")
 	if hasSince {
@@ -88,7 +89,7 @@ func parseRankCounts(text string) (saved RankCounts, ok bool) {
 	return saved, true
 }
 
-// parseCount is the inverse of formatCount.
+// parseCount parses one data source's counts, as encoded by formatCount. ok is false if text is malformed.
 func parseCount(text string) (_ Count, ok bool) {
 	switch n := parseNumbers(text, ".", 36); len(n) {
 	case 1:
@@ -104,7 +105,8 @@ func parseCount(text string) (_ Count, ok bool) {
 // maxWorld exceeds any real world size, so a larger value means that the data is corrupt.
 const maxWorld = 1 << 22
 
-// parseNumbers returns the numbers in a text, or nil if it has anything else.
+// parseNumbers splits text at separator, and parses each part as a non-negative integer in the given base. It returns
+// nil if any part is invalid.
 func parseNumbers(text, separator string, base int) (all []int) {
 	for part := range strings.SplitSeq(text, separator) {
 		const bits = strconv.IntSize - 2 // so that the sum of two numbers fits an int

@@ -16,10 +16,10 @@ import (
 // For example, the loop gets steps 0 to 9, and then 20 to 24. The second segment starts at step 20 with the counts
 // of 10 steps. Steps 10 and 11 do not count, even if they were read ahead.
 //
-// A subtotal is the counts at one position. Each segment has two: start, at its first step, and compacted, at a later
-// step. To bound its memory, History adds old records to the compacted subtotal, and then deletes them.
+// A snapshot is the counts at one position. Each segment has two: start, at its first step, and compacted, at a later
+// step. To bound its memory, History adds old records to the compacted snapshot, and then deletes them.
 
-// History provides the counts of a rank at each recent position. It is safe for concurrent use.
+// History tracks a rank's cumulative row and token counts at each recent training step. It is safe for concurrent use.
 type History struct {
 	Plan // provides Ahead, the maximum number of steps that are read ahead, and Taken, the rows before a position
 
@@ -27,13 +27,13 @@ type History struct {
 	records  map[Position]stepRecord
 	serial   int       // the serial number of the latest record
 	segments []segment // in ascending order; the first starts with the run
-	loopPos  Position  // the last known position of the training loop; delivering a different step starts a new segment
+	loopPos  Position  // the training loop's last known position; delivering any other step starts a new segment
 }
 
-// stepRecord contains the counts of one step. Serial numbers increase in the order in which steps are read.
+// A stepRecord holds the number of rows and tokens that this rank read for one training step.
 type stepRecord struct {
 	counts Counts
-	serial int
+	serial int // sequence number, in the order in which the steps were read
 }
 
 // keptRecords is the number of records that are kept for delivered steps, since a program may save the state of an
@@ -48,7 +48,7 @@ func New(plan Plan) *History {
 	return &History{Plan: plan, records: map[Position]stepRecord{}, segments: []segment{first}}
 }
 
-// Record notes the share of a step that was read.
+// Record stores share, this rank's row and token counts for the step that was read at the given position.
 func (h *History) Record(at Position, share Counts) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -59,25 +59,25 @@ func (h *History) Record(at Position, share Counts) {
 	}
 }
 
-// compact adds old records to the last segment's subtotal, and deletes them. A record is old if its serial number is
-// below keepFrom.
+// compact limits memory use by folding old per-step counts into a running total, and deleting them. A step is old if
+// its sequence number is below keepFrom.
 func (h *History) compact(keepFrom int) {
 	last := &h.segments[len(h.segments)-1]
 	isOld := func(r stepRecord) bool { return r.serial < keepFrom }
 	last.compacted = h.addRecords(last.compacted, func(_ Position, r stepRecord) bool { return isOld(r) })
 	keepPendingFrom := keepFrom - h.Ahead
 	maps.DeleteFunc(h.records, func(at Position, r stepRecord) bool {
-		if at.Before(last.compacted.at) { // the subtotal has passed this step
+		if at.Before(last.compacted.at) { // the snapshot has passed this step
 			return isOld(r)
 		}
-		// This record is pending: it is not in the subtotal yet. Workers finish out of order, so the subtotal may be
+		// This record is pending: it is not in the snapshot yet. Workers finish out of order, so the snapshot may be
 		// waiting for the record of an earlier step. Keep this one longer, so that it can still be added.
 		return r.serial < keepPendingFrom
 	})
 }
 
-// addRecords returns sum plus the records of the steps that follow it. It stops at the first step whose record is
-// missing, or for which include returns false.
+// addRecords advances the running total sum by adding the counts of each subsequent step, and returns the result. It
+// stops at the first step that was not recorded, or for which include returns false.
 func (h *History) addRecords(sum snapshot, include func(Position, stepRecord) bool) snapshot {
 	sum.counts = slices.Clone(sum.counts)
 	for {
@@ -103,10 +103,11 @@ func (h *History) At(at Position) Counts {
 	return counts
 }
 
-// countsAt is At without the lock. It also reports whether it has found a record for every step.
+// countsAt returns the cumulative row and token counts before the given step. complete is false if the counts of an
+// earlier step are missing. h.mu must be held.
 func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 	current := h.segmentAt(at)
-	// Start from the latest subtotal that is not beyond the position, and add the records from there on.
+	// Start from the latest snapshot that is not beyond the position, and add the records from there on.
 	base := current.compacted
 	if at.Before(base.at) {
 		base = current.start
@@ -125,8 +126,8 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 	return sum.counts, true
 }
 
-// markLostSince handles a missing record. It sets Lost in counts for each source that may have been read since the
-// start of the segment. taken is Plan.Taken at the position of counts.
+// markLostSince marks counts as incomplete for each data source that may have been read since start. It is called when
+// a step's counts are missing. taken holds the total number of rows sampled from each source so far.
 func (h *History) markLostSince(start snapshot, counts Counts, taken []int) {
 	// With gradient accumulation, several steps form one optimizer step, and Taken counts all of their rows at once.
 	// So round the segment's start down to a whole optimizer step: with an Accumulation of 4, step 6 becomes step 4.

@@ -9,17 +9,17 @@ import "slices"
 // and reports whether it found a record for every step. If it did not, it marks the affected counts as Lost, so its
 // result is safe to use either way.
 
-// segment is a run of steps that were delivered consecutively.
+// A segment is a run of consecutive steps delivered to the training loop. Resuming or skipping steps starts a new one.
 type segment struct {
-	start     snapshot // the counts before the first step
-	compacted snapshot // start plus the old records that were freed to save memory
+	start     snapshot // cumulative row and token counts before the first step
+	compacted snapshot // cumulative counts through the steps whose records were freed to save memory
 	// offset corrects for skipped steps. For each source, it is the number of rows that were delivered to all ranks
 	// before the segment (Count.All), minus the number that were delivered or skipped (Plan.Taken).
 	// After 10 skipped steps of 8 rows each, it is -80.
 	offset []int
 }
 
-// snapshot is the counts at a position.
+// A snapshot holds the cumulative row and token counts just before a training step.
 type snapshot struct {
 	at     Position
 	counts Counts
@@ -64,7 +64,8 @@ func (h *History) Jump(from, to Position) {
 	h.jump(from, to)
 }
 
-// jump is Jump without the lock. It begins a segment at to, normally with the counts at from.
+// jump records that the training loop moved between two positions without consuming the steps in between, so that those
+// steps are not counted. h.mu must be held.
 func (h *History) jump(from, to Position) {
 	if from == to {
 		return
@@ -83,8 +84,8 @@ func (h *History) jump(from, to Position) {
 	h.beginSegment(to, counts)
 }
 
-// beginSegment starts a segment at a position, replacing any segments from that position on. The first segment, which
-// starts with the run, is always kept, so that every position belongs to a segment.
+// beginSegment starts a new run of consecutive training steps at the given position, with counts as its initial totals.
+// It discards the segments that start there or later, except the very first, so that every position remains covered.
 func (h *History) beginSegment(at Position, counts Counts) {
 	taken := h.Taken(at)
 	start := snapshot{at, counts.cloneAndPad(len(taken))} // a copy with an entry for every source
@@ -99,7 +100,8 @@ func (h *History) beginSegment(at Position, counts Counts) {
 	h.loopPos = at
 }
 
-// segmentsBefore returns the segments that start before a position. It always includes the first segment.
+// segmentsBefore returns the segments (runs of consecutive training steps) that start before the given position. The
+// first segment is always included.
 func (h *History) segmentsBefore(at Position) []segment {
 	n := 1
 	for n < len(h.segments) && h.segments[n].start.at.Before(at) {
@@ -108,7 +110,7 @@ func (h *History) segmentsBefore(at Position) []segment {
 	return h.segments[:n]
 }
 
-// segmentAt returns the last segment that starts at or before a position.
+// segmentAt returns the last segment (run of consecutive training steps) that starts at or before the given position.
 func (h *History) segmentAt(at Position) segment {
 	found := h.segments[0]
 	for _, later := range h.segments {
