@@ -32,7 +32,11 @@ type slotSplit struct {
 // restart resets the read position of every batch slot to 0, and makes sampleAt the function that looks up their
 // samples. Only the total number of rows read so far is preserved.
 func (p *sourceProgress) restart(sampleAt slotLookup, slots int) {
-	*p = sourceProgress{sample: sampleAt, priorRows: make([]int, slots), rowsBeforeReset: p.rowsBeforeReset + intmath.Sum(p.priorRows)}
+	*p = sourceProgress{
+		sample:          sampleAt,
+		priorRows:       make([]int, slots),
+		rowsBeforeReset: p.rowsBeforeReset + intmath.Sum(p.priorRows),
+	}
 }
 
 // split subdivides each batch slot into the given number of new slots, which share its unread samples round-robin.

@@ -75,7 +75,11 @@ func costLimit(states []*sourceLanes) startupCost {
 		const unlimitedLanes, world = math.MaxInt32, 1 // with this many lanes, the first batch needs every unit
 		total = total.plus(c.costOf(unlimitedLanes, world))
 	}
-	limit := startupCost{rows: total.rows / firstBatchDivisor, bytes: total.bytes / firstBatchDivisor, rankBytes: RankBytes}
+	limit := startupCost{
+		rows:      total.rows / firstBatchDivisor,
+		bytes:     total.bytes / firstBatchDivisor,
+		rankBytes: RankBytes,
+	}
 	if hasFiles := limit.bytes > 0; hasFiles && len(states) > 1 {
 		limit.rows = math.MaxInt64 // rows of different sources are not comparable, so limit only the bytes
 	}
