@@ -126,3 +126,30 @@ func TestEndlessRanksShareFewLanesAtAnyBatchSize(t *testing.T) {
 		}
 	}
 }
+
+// The table under "Slots, lanes, stages and bookmarks" in the package comment is correct on 2 and on 4 ranks.
+func TestEndlessMatchesPackageDocExample(t *testing.T) {
+	const a, b, c = 0, sampler.LaneRows, 2 * sampler.LaneRows // the first sample of each lane
+	sources := []sampler.EndlessSource{{Lanes: 2}, {First: c, Lanes: 1}}
+	stages := []sampler.EndlessStage{
+		{Length: 400, Weights: []int{1}, To: [2]int{0, 8}},
+		{Length: 400, Weights: []int{1, 1}, From: [2]int{0, 8}},
+	}
+	for step, want := range [][]int{
+		{a, a + 1, b, b + 1},
+		{a + 2, a + 3, b + 2, b + 3},
+		{a + 4, a + 5, c + 2, c + 3},
+		{c, c + 1, b + 4, b + 5},
+	} {
+		o := &sampler.Endless{Slots: 4, Global: 4, Sources: sources, Stages: stages[:1+step/2]}
+		for _, world := range []int{2, 4} {
+			var got []int
+			for rank := range world {
+				got = append(got, o.Deal(0, rank, world, sampler.Pad).Step(0, step).Samples...)
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("step %d on %d ranks: got %v, want %v", step, world, got, want)
+			}
+		}
+	}
+}
