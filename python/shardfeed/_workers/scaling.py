@@ -107,7 +107,7 @@ class Scaler:
         try:
             self._group.start_from_template(number, self._connect, self._next_config)
         except OSError as error:
-            self._stop_starting(repr(error))
+            self._disable_scaling(repr(error))
 
     def replace(self, workers: list[Worker]) -> None:
         """Stop workers, and start new ones with the same numbers. Raise OSError if one cannot start."""
@@ -124,9 +124,9 @@ class Scaler:
         if usage.batches == 1:  # the first report shows how much memory a new worker needs
             self._pacer.memory.new_worker_bytes = usage.size
         if usage.is_over_limit:
-            self._dismiss_or_resume(worker, usage)
+            self._retire_or_resume(worker, usage)
 
-    def _dismiss_or_resume(self, worker: Worker, usage: WorkerUsage) -> None:
+    def _retire_or_resume(self, worker: Worker, usage: WorkerUsage) -> None:
         """Deal with a worker that has paused because it exceeded its memory limit."""
         # First let the Pacer react. It may use fewer workers, which raises this worker's limit or makes it surplus.
         if self._needs_replacement(worker, usage.size):
@@ -139,7 +139,7 @@ class Scaler:
         # Either step may have changed the limits. The worker continues only if it is within its new limit.
         self._publish_memory_limits()
         if self._exceeds_limit(worker, usage.size):
-            self._dismiss(worker)
+            self._retire(worker)
         elif worker.status is not None:
             worker.status[PAUSED] = 0
 
@@ -160,22 +160,22 @@ class Scaler:
             self._pacer.memory.replacements += 1
         else:  # the replacement failed to start, so `worker` is the only one left and must be kept
             replacement = self._group.workers[-1]
-            self._stop_starting(replacement.process.start_error)
+            self._disable_scaling(replacement.process.start_error)
 
-    def _dismiss(self, worker: Worker) -> None:
+    def _retire(self, worker: Worker) -> None:
         """Dismiss a worker. If training mostly waits for data anyway, also wait until the worker's memory is freed."""
         recent = self._pacer.meter.recent()
         loading_seconds, training_seconds = recent.need, recent.work
         mostly_waits_for_data = loading_seconds > 2 * training_seconds
         self._pacer.footprint.note(worker.number, private_bytes=0)
-        self._group.dismiss(worker, wait_for_exit=mostly_waits_for_data)
+        self._group.retire(worker, wait_for_exit=mostly_waits_for_data)
 
     def handle_failed_start(self, worker: Worker) -> None:
         """Continue without a worker that the template could not start."""
-        self._dismiss(worker)
-        self._stop_starting(worker.process.start_error)
+        self._retire(worker)
+        self._disable_scaling(worker.process.start_error)
 
-    def _stop_starting(self, reason: str) -> None:
+    def _disable_scaling(self, reason: str) -> None:
         """Stop starting workers after a failure. Keep the running workers, and lift their memory limits."""
         workers = self._group.workers
         if not workers:  # the last worker was dismissed, and its replacement has failed to start

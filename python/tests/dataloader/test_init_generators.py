@@ -182,5 +182,5 @@ def test_reseeding_rng_with_its_original_seed_is_detected():
 @pytest.mark.parametrize("make", [numpy.random.RandomState, random.Random])
 def test_marking_rng_does_not_change_its_output(make):
     marked, plain = make(7), make(7)
-    init_generators._mark(marked)
+    init_generators._add_marker(marked)
     assert [marked.random() for _ in range(700)] == [plain.random() for _ in range(700)]

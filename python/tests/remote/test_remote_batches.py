@@ -32,7 +32,7 @@ from remote_helpers import (
 )
 
 import shardfeed
-from shardfeed._dataloader.remote.cluster import shares_of
+from shardfeed._dataloader.remote.cluster import divide_threads
 
 cluster = remote_helpers.cluster
 COUNTING = """
@@ -270,10 +270,10 @@ def test_cluster_threads_are_divided_among_ranks(cluster, tmp_path):
     assert len(reader_pids(tmp_path)) == 4
 
 
-def test_shares_of_assigns_threads_to_every_rank():
-    assert [shares_of([4, 2], rank, 2) for rank in range(2)] == [[3, 0], [1, 2]]
-    assert [shares_of([1, 1], rank, 3) for rank in range(3)] == [[1, 0], [1, 0], [0, 1]]
-    assert shares_of([], 0, 1) == []
+def test_divide_threads_assigns_threads_to_every_rank():
+    assert [divide_threads([4, 2], rank, 2) for rank in range(2)] == [[3, 0], [1, 2]]
+    assert [divide_threads([1, 1], rank, 3) for rank in range(3)] == [[1, 0], [1, 0], [0, 1]]
+    assert divide_threads([], 0, 1) == []
 
 
 @pytest.mark.parametrize("kind", [shardfeed.DataLoader, shardfeed.StatefulDataLoader])

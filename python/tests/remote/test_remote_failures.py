@@ -115,7 +115,7 @@ def test_loader_recovers_from_hang_in_first_batch(cluster, tmp_path, monkeypatch
             signal.pause()
         return random.random()
 
-    monkeypatch.setattr(f"{REMOTE}.onboarding._PROFILE_SECONDS", 1)
+    monkeypatch.setattr(f"{REMOTE}.worker_setup._FINGERPRINT_SECONDS", 1)
     cluster.add(1, machine_name_setup("a"))
     assert_matches_local(FunctionDataset(sample), cluster.address, timeout=120)
     assert os.listdir(tmp_path)

@@ -23,13 +23,13 @@ from ..._workers.outputs.errors import Failure
 from ..._workers.pool import Pool
 from ..._workers.tasks.context import WorkerContext
 from ..reading.reader_spec import Reader, ReaderSpec, ReaderTask, Result
-from .comparison import environment, profile_of
-from .messages import Broken, Job, Profile, Reply
-from .pickling import dump_result, load_code
+from .comparison import environment, make_fingerprint
+from .messages import ExecutorFailure, Fingerprint, Job, Reply
+from .pickling import dump_result, load_spec
 
 _CHECK_SECONDS = 1  # how often to check whether a running call is still wanted
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3  # parameters of glibc's mallopt
-_forking = threading.Lock()
+_fork_lock = threading.Lock()
 
 
 class ChildDied(RuntimeError):
@@ -50,8 +50,8 @@ class Builder:
     A child that gets `code`, which is a spec and num_workers, inherits the Dataset instead of receiving it.
     """
 
-    def __init__(self, code: tuple[ReaderSpec, int] | None = None) -> None:
-        self._inherited = code
+    def __init__(self, inherited: tuple[ReaderSpec, int] | None = None) -> None:
+        self._inherited = inherited
         self._received = io.BytesIO()
         self._read: Callable[[ReaderTask], Result] | None = None
         self._cleanup = ExitStack()  # stops the reader's threads and its Go process
@@ -72,11 +72,11 @@ class Builder:
         try:
             return call.method(self, *call.arguments)
         except Exception as error:  # send only text, since the Dask worker may be unable to import the error's class
-            return Broken(f"{type(error).__name__}: {error}")
+            return ExecutorFailure(f"{type(error).__name__}: {error}")
 
-    def receive(self, piece: bytes) -> None:
+    def receive(self, chunk: bytes) -> None:
         """Append a piece of a PickledSpec."""
-        self._received.write(piece)
+        self._received.write(chunk)
 
     def load(self) -> None:
         """Replace the Dataset with the one that has been received."""
@@ -86,7 +86,7 @@ class Builder:
             gc.collect()  # frees the previous Dataset
         file, self._received = self._received, io.BytesIO()
         file.seek(0)
-        self._start_reader(*load_code(file))
+        self._start_reader(*load_spec(file))
 
     def _start_reader(self, spec: ReaderSpec, num_workers: int) -> None:
         def new_reader(*arguments: Any) -> Reader:
@@ -129,10 +129,10 @@ class Builder:
         is_first, self._has_built = not self._has_built, True
         return Reply(parts, self._stopwatch.stop(), environment() if is_first else {})
 
-    def profile(self, task: bytes) -> Profile:
+    def fingerprint(self, task: bytes) -> Fingerprint:
         """Build the batch of a pickled task, only to compare it."""
         assert self._read is not None
-        return profile_of(self._read(pickle.loads(task)))
+        return make_fingerprint(self._read(pickle.loads(task)))
 
 
 def _reuse_freed_memory() -> None:
@@ -152,7 +152,7 @@ class Child:
         self.used_at = 0.0
         self._is_wanted = is_wanted
         process = multiprocessing.current_process()
-        with _forking:
+        with _fork_lock:
             self._pool = Pool(timeout=_CHECK_SECONDS)
             # multiprocessing forbids children of a daemon because they could be orphaned. The lifeline prevents that.
             was_daemon, process.daemon = process.daemon, False
@@ -175,7 +175,7 @@ class Child:
         self._pool.deliver(ticket)
         if isinstance(answer, Failure):
             raise RuntimeError(str(answer))
-        if isinstance(answer, Broken):
+        if isinstance(answer, ExecutorFailure):
             raise RuntimeError(
                 f"Cannot load the Dataset or its indices ({answer.problem}). Make the program's modules and files "
                 "available on every Dask worker, under the same paths."
@@ -189,5 +189,5 @@ class Child:
             raise ChildDied(str(error)) from None
 
     def close(self) -> None:
-        with _forking:  # a new child must not inherit a partly closed pool
+        with _fork_lock:  # a new child must not inherit a partly closed pool
             self._pool.abort()

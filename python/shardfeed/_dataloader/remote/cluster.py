@@ -11,11 +11,11 @@ import asyncio
 from collections.abc import Collection
 from typing import Any
 
-from .link import KEY_PREFIX, Link
+from .dask_worker import KEY_PREFIX, DaskWorker
 from .messages import Health, RelaySettings
 
 
-def shares_of(threads: list[int], rank: int, world_size: int) -> list[int]:
+def divide_threads(threads: list[int], rank: int, world_size: int) -> list[int]:
     """Return how many of each worker's threads a rank uses. It gets a contiguous range of at least one thread."""
     total = sum(threads)
     start = total * rank // world_size
@@ -31,68 +31,75 @@ class Cluster:
     """The Links to a cluster's current workers."""
 
     def __init__(self, client: Any, is_direct: bool, settings: RelaySettings) -> None:
-        self.links: dict[str, Link] = {}
+        self.workers: dict[str, DaskWorker] = {}
         self._client = client
         self._is_direct = is_direct
         self._settings = settings
         self._changed = asyncio.Event()
 
-    async def refresh(self) -> list[Link]:
+    async def refresh(self) -> list[DaskWorker]:
         """Ask the scheduler for its workers, and return the new ones."""
         if self._client.status != "running":
             raise ConnectionError("the connection was closed")
         threads = dict(sorted((await self._client.nthreads()).items()))
         unpaused = await self._client.scheduler.ncores_running()
         task_keys = await self._client.processing()
-        for address in self.links.keys() - threads.keys():
-            self.links.pop(address).gone.set_result(None)
+        for address in self.workers.keys() - threads.keys():
+            self.workers.pop(address).gone.set_result(None)
             del self._settings.health[address]
         joined = []
-        for address, share in zip(threads, shares_of(list(threads.values()), *self._settings.ranks)):
-            if address not in self.links:
+        for address, share in zip(threads, divide_threads(list(threads.values()), *self._settings.ranks)):
+            if address not in self.workers:
                 health = self._settings.health.setdefault(address, Health())
-                self.links[address] = Link(self._client, address, threads[address], self._is_direct, health)
-                joined.append(self.links[address])
-            link, keys = self.links[address], task_keys.get(address, ())
-            link.share = share
-            link.all_tasks = len(keys)
+                self.workers[address] = DaskWorker(self._client, address, threads[address], self._is_direct, health)
+                joined.append(self.workers[address])
+            worker, keys = self.workers[address], task_keys.get(address, ())
+            worker.share = share
+            worker.all_tasks = len(keys)
             foreign_tasks = sum(not str(key).startswith(KEY_PREFIX) for key in keys)
-            link.is_available = address in unpaused and foreign_tasks < link.threads
+            worker.is_available = address in unpaused and foreign_tasks < worker.threads
         self.notify()
         return joined
 
     def notify(self) -> None:
-        """Wake the callers of free_link, in the order in which they began to wait."""
+        """Wake the callers of wait_for_worker, in the order in which they began to wait."""
         self._changed.set()
         self._changed.clear()
 
-    async def free_link(self, tried: Collection[Link]) -> Link | None:
+    async def wait_for_worker(self, tried: Collection[DaskWorker]) -> DaskWorker | None:
         """Wait for a worker that can take a batch. Return None if it has failed on all available ones."""
         while True:
-            untried = [link for link in self.links.values() if link not in tried]
-            if tried and not any(link.is_available for link in untried):
+            untried = [worker for worker in self.workers.values() if worker not in tried]
+            if tried and not any(worker.is_available for worker in untried):
                 return None
-            reliable = [link for link in untried if link.is_available and not link.health.has_failed]
-            candidates = self._usable(avoid=tried) or _preferring_own(reliable or untried)
-            if free := [link for link in candidates if link.has_capacity()]:
-                return min(free, key=self._preference)
+            reliable = [worker for worker in untried if worker.is_available and not worker.health.has_failed]
+            candidates = self._usable(avoid=tried) or _prefer_assigned(reliable or untried)
+            if free := [worker for worker in candidates if worker.has_capacity()]:
+                return min(free, key=self._sort_key)
             await self._changed.wait()
 
-    def spare_link(self, avoid: Collection[Link]) -> Link | None:
+    def pick_backup_worker(self, avoid: Collection[DaskWorker]) -> DaskWorker | None:
         """Return a worker for an overdue batch, or None. `avoid` has the workers that have already got it."""
-        idle = [link for link in self.links.values() if link.running < link.share]
-        return min(self._usable(avoid) or idle, key=self._preference, default=None)
+        idle = [worker for worker in self.workers.values() if worker.running < worker.share]
+        return min(self._usable(avoid) or idle, key=self._sort_key, default=None)
 
-    def _usable(self, avoid: Collection[Link]) -> list[Link]:
-        healthy = [link for link in self.links.values() if link.health.is_responsive and not link.health.has_failed]
-        return _preferring_own([link for link in healthy if link.is_available and link not in avoid])
+    def _usable(self, avoid: Collection[DaskWorker]) -> list[DaskWorker]:
+        healthy = [
+            worker for worker in self.workers.values() if worker.health.is_responsive and not worker.health.has_failed
+        ]
+        return _prefer_assigned([worker for worker in healthy if worker.is_available and worker not in avoid])
 
-    def _preference(self, link: Link) -> tuple[float, bool, float, int]:
+    def _sort_key(self, worker: DaskWorker) -> tuple[float, bool, float, int]:
         """Return a key by which the best worker sorts first. Each loader breaks the last tie in its own way."""
-        own_load = link.running / max(1, link.share)
-        lacks_dataset = link.onboarding is None
-        return own_load, lacks_dataset, link.all_tasks / link.threads, hash(self._settings.job.loader + link.address)
+        own_load = worker.running / max(1, worker.share)
+        lacks_dataset = worker.setup is None
+        return (
+            own_load,
+            lacks_dataset,
+            worker.all_tasks / worker.threads,
+            hash(self._settings.job.loader + worker.address),
+        )
 
 
-def _preferring_own(links: Collection[Link]) -> list[Link]:
-    return [link for link in links if link.share] or list(links)
+def _prefer_assigned(workers: Collection[DaskWorker]) -> list[DaskWorker]:
+    return [worker for worker in workers if worker.share] or list(workers)

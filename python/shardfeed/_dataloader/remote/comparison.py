@@ -15,7 +15,7 @@ import torch
 
 from ..._version import __version__
 from ..reading.reader_spec import Result
-from .messages import Profile
+from .messages import Fingerprint
 from .pickling import ResultPickler
 
 RELEASE = f"Python {sys.version_info[0]}.{sys.version_info[1]} and shardfeed {__version__}"  # must be equal everywhere
@@ -37,23 +37,23 @@ def environment() -> dict[str, str]:
             file = variables["__file__"]
             is_installed = "-packages" in file or file.startswith(_STANDARD_LIBRARY)
             if file.endswith(".py") and not is_installed:
-                found[f"the hash of the source of {name}"] = _hash_of(file)
+                found[f"the hash of the source of {name}"] = _hash_file(file)
     return found
 
 
 @functools.cache
-def _hash_of(file: str) -> str:
+def _hash_file(file: str) -> str:
     """Hash a source file only once, because later edits do not change the module that this process runs."""
     return hashlib.sha256(Path(file).read_bytes()).hexdigest()[:8]
 
 
-def profile_of(result: Result) -> Profile:
+def make_fingerprint(result: Result) -> Fingerprint:
     """Describe this process, and a batch that it has built."""
     digest = None
     if result.failure is None:
         with suppress(Exception):  # a batch may be any object
             digest = _digest(result.batch)
-    return Profile(environment(), digest)
+    return Fingerprint(environment(), digest)
 
 
 def _digest(batch: object) -> str:
@@ -68,19 +68,19 @@ def _digest(batch: object) -> str:
     return digest.hexdigest()
 
 
-def warning_about(worker: str, theirs: Profile, ours: Profile) -> str:
+def mismatch_warning(worker_name: str, remote: Fingerprint, local: Fingerprint) -> str:
     """Return a warning that lists the differences of a worker, or "" if there are none."""
     differences = [
-        f"{name} is {value} instead of {ours.environment[name]}"
-        for name, value in sorted(theirs.environment.items())
-        if ours.environment.get(name, value) != value
+        f"{name} is {value} instead of {local.environment[name]}"
+        for name, value in sorted(remote.environment.items())
+        if local.environment.get(name, value) != value
     ]
-    if ours.digest is not None and theirs.digest != ours.digest:
+    if local.digest is not None and remote.digest != local.digest:
         differences.append("a batch that both machines built has different values")
     if not differences:
         return ""
     return (
-        f"The Dask worker {worker} differs from the training machine: {'; '.join(differences)}. Its batches may not "
+        f"The Dask worker {worker_name} differs from the training machine: {'; '.join(differences)}. Its batches may not "
         "match those of local workers. Use the same libraries, files and kind of CPU on both machines, and check "
         "whether the Dataset depends on environment variables or on global variables that the program sets."
     )

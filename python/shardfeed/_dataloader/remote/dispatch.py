@@ -12,9 +12,9 @@ import dask
 import distributed
 
 from .cluster import Cluster
-from .link import Link, Lost, new_key
-from .messages import Broken, Finding, RelaySettings, Reply
-from .onboarding import Onboarding
+from .dask_worker import DaskWorker, TaskLost, new_key
+from .messages import CheckResult, ExecutorFailure, RelaySettings, Reply
+from .worker_setup import WorkerSetup
 
 _CONNECT_SECONDS = 15
 _POLL_SECONDS = 0.5  # how often to look for changed workers and for overdue batches
@@ -26,7 +26,7 @@ _FIRST_OVERDUE_SECONDS = 30  # applies until a batch has arrived
 
 
 class _Attempt(NamedTuple):
-    link: Link
+    worker: DaskWorker
     began: float
 
 
@@ -44,15 +44,15 @@ class Dispatcher:
 
     _cluster: Cluster  # set once the client has connected
 
-    def __init__(self, settings: RelaySettings, onboarding: Onboarding) -> None:
-        self.failure: Broken | None = None  # set if the scheduler is unreachable; build may then never return
+    def __init__(self, settings: RelaySettings, setup: WorkerSetup) -> None:
+        self.failure: ExecutorFailure | None = None  # set if the scheduler is unreachable; build may then never return
         self._settings = settings
-        self._onboarding = onboarding
+        self._setup = setup
         self._connecting: asyncio.Task[None] | None = None
         self._recent_seconds: deque[float] = deque(maxlen=64)
         self._running: set[asyncio.Task[Reply]] = set()  # asyncio keeps only weak references to tasks
 
-    async def build(self, task: bytes) -> Reply | Broken:
+    async def build(self, task: bytes) -> Reply | ExecutorFailure:
         """Return the first reply to a pickled task."""
         if self._connecting is None:
             self._connecting = asyncio.create_task(self._connect())
@@ -61,54 +61,56 @@ class Dispatcher:
             return self.failure
         attempts: dict[asyncio.Task[Reply], _Attempt] = {}
         losses = 0
-        errors: dict[Link, str] = {}
+        errors: dict[DaskWorker, str] = {}
         while attempts or losses + len(errors) < _MAX_FAILURES:
             if attempts:
-                link = self._link_if_overdue(list(attempts.values()), failed=list(errors))
-            elif (link := await self._cluster.free_link(tried=errors)) is None:
+                worker = self._pick_backup_if_overdue(list(attempts.values()), failed=list(errors))
+            elif (worker := await self._cluster.wait_for_worker(tried=errors)) is None:
                 break
-            if link is not None:
-                attempts[self._start(link, task)] = _Attempt(link, time.monotonic())
+            if worker is not None:
+                attempts[self._start(worker, task)] = _Attempt(worker, time.monotonic())
             finished, _ = await asyncio.wait(attempts, timeout=_POLL_SECONDS, return_when=asyncio.FIRST_COMPLETED)
             for each in finished:
-                link, began = attempts.pop(each)
+                worker, began = attempts.pop(each)
                 error = each.exception()
                 if error is None:  # other attempts continue, so that their end shows that their workers respond again
                     self._recent_seconds.append(time.monotonic() - began)
-                    self._avoid_workers({other: text for other, text in errors.items() if other is not link})
-                    link.health.has_failed = False
+                    self._avoid_workers({other: text for other, text in errors.items() if other is not worker})
+                    worker.health.has_failed = False
                     return each.result()
-                if isinstance(error, Lost):
+                if isinstance(error, TaskLost):
                     losses += 1
                 else:
-                    errors[link] = _text_of(error)
+                    errors[worker] = _format_error(error)
         if errors:
-            link, text = errors.popitem()
-            return Broken(f"It failed on the Dask worker {link.name}. {text}")
-        return Broken(f"The batch was lost with its Dask worker {losses} times. Check the workers' logs and memory.")
+            worker, text = errors.popitem()
+            return ExecutorFailure(f"It failed on the Dask worker {worker.name}. {text}")
+        return ExecutorFailure(
+            f"The batch was lost with its Dask worker {losses} times. Check the workers' logs and memory."
+        )
 
-    def _avoid_workers(self, errors: dict[Link, str]) -> None:
+    def _avoid_workers(self, errors: dict[DaskWorker, str]) -> None:
         """Stop using workers that have failed to build a batch, now that another one has built it."""
-        for link, text in errors.items():
-            if not link.health.has_failed:
-                link.health.has_failed = True
-                warning = f"DataLoader will avoid the Dask worker {link.name}, which failed to build a batch. {text}"
-                self._onboarding.findings.append(Finding("", warning))
+        for worker, text in errors.items():
+            if not worker.health.has_failed:
+                worker.health.has_failed = True
+                warning = f"DataLoader will avoid the Dask worker {worker.name}, which failed to build a batch. {text}"
+                self._setup.check_results.append(CheckResult("", warning))
 
-    def _start(self, link: Link, task: bytes) -> asyncio.Task[Reply]:
+    def _start(self, worker: DaskWorker, task: bytes) -> asyncio.Task[Reply]:
         def finish(attempt: asyncio.Task[Reply]) -> None:
             self._running.remove(attempt)
-            link.running -= 1
-            link.health.is_responsive = True
+            worker.running -= 1
+            worker.health.is_responsive = True
             self._cluster.notify()
 
-        link.running += 1
-        attempt = asyncio.create_task(self._onboarding.build(link, task))
+        worker.running += 1
+        attempt = asyncio.create_task(self._setup.build(worker, task))
         attempt.add_done_callback(finish)
         self._running.add(attempt)
         return attempt
 
-    def _link_if_overdue(self, attempts: list[_Attempt], failed: list[Link]) -> Link | None:
+    def _pick_backup_if_overdue(self, attempts: list[_Attempt], failed: list[DaskWorker]) -> DaskWorker | None:
         """Return the worker for a further attempt, if one is due. Each attempt gets twice the time of the last."""
         allowed: float = _FIRST_OVERDUE_SECONDS
         if self._recent_seconds:
@@ -116,8 +118,8 @@ class Dispatcher:
         latest = attempts[-1]
         if time.monotonic() - latest.began < allowed * 2 ** (len(attempts) - 1):
             return None
-        latest.link.health.is_responsive = False
-        spare = self._cluster.spare_link(avoid=[attempt.link for attempt in attempts] + failed)
+        latest.worker.health.is_responsive = False
+        spare = self._cluster.pick_backup_worker(avoid=[attempt.worker for attempt in attempts] + failed)
         return None if spare in failed else spare
 
     async def _connect(self) -> None:
@@ -140,24 +142,24 @@ class Dispatcher:
         cluster = self._cluster
         try:
             while True:
-                had_workers = bool(cluster.links)
-                for link in await cluster.refresh():
-                    if had_workers and link.share:  # training need not wait while the new worker starts
-                        link.health.is_responsive = False
-                    if not link.health.is_responsive:  # it becomes responsive when this completes
-                        self._onboarding.begin(link)
-                self._settings.threads[0] = sum(link.threads for link in cluster.links.values())
+                had_workers = bool(cluster.workers)
+                for worker in await cluster.refresh():
+                    if had_workers and worker.share:  # training need not wait while the new worker starts
+                        worker.health.is_responsive = False
+                    if not worker.health.is_responsive:  # it becomes responsive when this completes
+                        self._setup.begin(worker)
+                self._settings.threads[0] = sum(worker.threads for worker in cluster.workers.values())
                 await asyncio.sleep(_POLL_SECONDS)
         except Exception as error:
             self._fail(error)
 
     def _fail(self, error: Exception) -> None:
-        self.failure = Broken(
+        self.failure = ExecutorFailure(
             f"Cannot reach the Dask scheduler at {self._settings.executor.address} ({type(error).__name__}: {error}). "
             "Check that the scheduler is running, and that its address and TLS settings are correct."
         )
 
 
-def _text_of(error: BaseException) -> str:
+def _format_error(error: BaseException) -> str:
     """Describe an error. This package's own are RuntimeErrors, whose messages are complete."""
     return str(error) if isinstance(error, RuntimeError) else f"{type(error).__name__}: {error}"

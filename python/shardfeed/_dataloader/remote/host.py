@@ -32,8 +32,8 @@ class _LoaderState:
     """What a Dask worker keeps for one loader."""
 
     iteration: str = ""  # the Job.iteration whose pieces are all present, or ""
-    names: list[str] = field(default_factory=list)  # the order of the pieces
-    pieces: dict[str, bytes] = field(default_factory=dict)
+    hashes: list[str] = field(default_factory=list)  # the order of the pieces
+    chunks: dict[str, bytes] = field(default_factory=dict)
     idle: list[Child] = field(default_factory=list)  # the most recently used child is last
     running: int = 0
     used_at: float = 0
@@ -54,18 +54,18 @@ def _identity(pid: int) -> str:
     return uuid.uuid4().hex
 
 
-def store(job: Job, names: list[str], pieces: dict[str, bytes]) -> list[str]:
+def store(job: Job, hashes: list[str], chunks: dict[str, bytes]) -> list[str]:
     """Keep some pieces of the PickledSpec that consists of `names`, and return the names of the missing ones."""
     with _lock:
         if not _loaders:
             _allow_more_open_files()
             threading.Thread(target=_sweep, name="shardfeed sweeper", daemon=True).start()
-        for other in _loaders.values():  # earlier iterations and other ranks usually have most of the pieces
-            pieces.update(other.pieces)
-        missing = sorted(set(names) - pieces.keys())
+        for other in _loaders.values():  # earlier iterations and other ranks usually have most of the chunks
+            chunks.update(other.chunks)
+        missing = sorted(set(hashes) - chunks.keys())
         loader = _loaders.setdefault(job.loader, _LoaderState())
-        loader.names = names
-        loader.pieces = {name: pieces[name] for name in names if name in pieces}
+        loader.hashes = hashes
+        loader.chunks = {digest: chunks[digest] for digest in hashes if digest in chunks}
         loader.iteration = "" if missing else job.iteration
         loader.used_at = time.monotonic()
     return missing
@@ -84,7 +84,7 @@ def run(job: Job, method: Callable[..., object], task: bytes) -> object:
         loader = _loaders.get(job.loader)
         if loader is None or loader.iteration != job.iteration:
             return None
-        pieces = [loader.pieces[name] for name in loader.names]
+        chunks = [loader.chunks[digest] for digest in loader.hashes]
         idle_child = loader.idle.pop() if loader.idle else None
         loader.running += 1
     if idle_child is not None and not idle_child.can_serve(job):
@@ -94,7 +94,7 @@ def run(job: Job, method: Callable[..., object], task: bytes) -> object:
     def run_in(child: Child | None) -> object:
         child = child or Child(Builder(), _is_task_wanted)
         try:
-            _load(child, job, pieces)
+            _load(child, job, chunks)
             answer = child.call(method, task)
         except BaseException:
             child.close()
@@ -116,10 +116,10 @@ def run(job: Job, method: Callable[..., object], task: bytes) -> object:
             loader.used_at = time.monotonic()
 
 
-def _load(child: Child, job: Job, pieces: list[bytes]) -> None:
+def _load(child: Child, job: Job, chunks: list[bytes]) -> None:
     if child.job != job:
-        for piece in pieces:
-            child.call(Builder.receive, piece)
+        for chunk in chunks:
+            child.call(Builder.receive, chunk)
         child.call(Builder.load)
         child.job = job
 
@@ -143,11 +143,11 @@ def _sweep() -> None:
             child.close()
 
 
-def _remove_unused_since(moment: float) -> list[Child]:
+def _remove_unused_since(cutoff: float) -> list[Child]:
     expired = []
     for name, loader in list(_loaders.items()):
-        while loader.idle and loader.idle[0].used_at < moment:
+        while loader.idle and loader.idle[0].used_at < cutoff:
             expired.append(loader.idle.pop(0))
-        if loader.used_at < moment and not loader.running:
+        if loader.used_at < cutoff and not loader.running:
             del _loaders[name]
     return expired

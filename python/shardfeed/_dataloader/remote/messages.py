@@ -20,7 +20,7 @@ class Job(NamedTuple):
     has_init_fn: bool  # a worker_init_fn may patch libraries, so a child that has run it serves no other iteration
 
 
-class Profile(NamedTuple):
+class Fingerprint(NamedTuple):
     """What is compared between a Dask worker and the training machine."""
 
     environment: dict[str, str]  # see comparison.environment
@@ -46,25 +46,25 @@ class Health:
 
     is_responsive: bool = True  # False while the worker is joining, and from an overdue batch until its next answer
     has_failed: bool = False  # whether it could not build a batch that another worker then built
-    detour_until: float = -math.inf  # until this monotonic time, its results pass through the scheduler
+    via_scheduler_until: float = -math.inf  # until this monotonic time, its results pass through the scheduler
 
 
-class Delivery(NamedTuple):
+class RelayReply(NamedTuple):
     """The relay's answer to a task."""
 
     reply: Reply
-    findings: list[Finding]  # those since the previous Delivery
+    check_results: list[CheckResult]  # those since the previous RelayReply
     health: dict[str, Health]  # by address, for the workers that have a problem
 
 
-class Finding(NamedTuple):
+class CheckResult(NamedTuple):
     """The outcome of comparing a Dask worker with the training machine."""
 
     worker: str  # the identity of the worker's process, or "" for a warning that does not come from a comparison
     warning: str  # empty if there is no difference
 
 
-class Broken(NamedTuple):
+class ExecutorFailure(NamedTuple):
     """The relay's answer if the executor has failed."""
 
     problem: str

@@ -23,7 +23,7 @@ from ..._workers.memory import tensor_pickling
 from ..._workers.memory.shared_memory import LARGE
 from ..reading.reader_spec import ReaderSpec
 
-_PIECE_BYTES = 4 << 20
+_CHUNK_BYTES = 4 << 20
 _MAIN_MODULES = "__main__", "__mp_main__"  # the second is the main module's name in a spawned rank
 
 
@@ -37,14 +37,14 @@ class PickledSpec:
         file = io.BytesIO()
         pickle.dump((os.getcwd(), sys.path, torch.get_default_dtype()), file)
         # The Dataset comes first, so that the spec's new seeds do not shift its bytes.
-        _CodePickler(file, is_persistent).dump((spec.dataset, spec, num_workers))
+        _SpecPickler(file, is_persistent).dump((spec.dataset, spec, num_workers))
         data = file.getbuffer()
-        pieces = [data[start : start + _PIECE_BYTES] for start in range(0, len(data), _PIECE_BYTES)]
-        self.names = [hashlib.sha256(piece).hexdigest() for piece in pieces]
-        self.pieces = dict(zip(self.names, pieces))
+        chunks = [data[start : start + _CHUNK_BYTES] for start in range(0, len(data), _CHUNK_BYTES)]
+        self.hashes = [hashlib.sha256(chunk).hexdigest() for chunk in chunks]
+        self.chunks = dict(zip(self.hashes, chunks))
 
 
-def load_code(file: BinaryIO) -> tuple[ReaderSpec, int]:
+def load_spec(file: BinaryIO) -> tuple[ReaderSpec, int]:
     """Adopt the training process's directory and module path, and return the spec and num_workers of a PickledSpec."""
     directory, module_path, dtype = pickle.load(file)
     with suppress(OSError):  # a Dataset with absolute paths does not need the directory
@@ -56,7 +56,7 @@ def load_code(file: BinaryIO) -> tuple[ReaderSpec, int]:
     return spec, num_workers
 
 
-class _CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
+class _SpecPickler(cloudpickle.Pickler):  # type: ignore[misc]
     def __init__(self, file: BinaryIO, is_persistent: bool) -> None:
         super().__init__(file, 5)
         self._is_persistent = is_persistent
@@ -66,14 +66,14 @@ class _CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
     def reducer_override(self, value: Any) -> Any:
         if id(value) in self._generator_reductions:
             return self._generator_reductions[id(value)]
-        whole = _named_map_of(value) if type(value) in (numpy.memmap, numpy.ndarray) else None
+        whole = _backing_memmap(value) if type(value) in (numpy.memmap, numpy.ndarray) else None
         if whole is not None and not any(whole.ctypes.data in addresses for addresses in self._deleted_maps):
             whole.flush()  # lets other machines see what the program has written
             mode = "r" if whole.mode == "r" else "c"
             modified = int(os.path.getmtime(whole.filename)) if mode == "r" else None
             region = _Region(str(whole.filename), mode, whole.offset, whole.nbytes, modified)
             start = value.ctypes.data - whole.ctypes.data
-            return _view, (type(value), region, start, value.shape, value.dtype, value.strides)
+            return _rebuild_view, (type(value), region, start, value.shape, value.dtype, value.strides)
         is_shared = isinstance(value, torch.Tensor) and value.is_shared()  # type: ignore[no-untyped-call]
         if is_shared and self._is_persistent:
             raise TypeError("changes to a tensor in shared memory would not reach persistent workers on other machines")
@@ -91,7 +91,7 @@ def _deleted_maps() -> list[range]:
     return found
 
 
-def _named_map_of(array: Any) -> Any:
+def _backing_memmap(array: Any) -> Any:
     """Return the numpy.memmap that has an array's memory, or None unless its file has the same values."""
     if array.size == 0:
         return None
@@ -124,7 +124,7 @@ def _map(region: _Region) -> Any:
     return numpy.memmap(region.file, "uint8", region.mode, region.offset, (region.size,))
 
 
-def _view(kind: Any, region: _Region, start: int, shape: Any, dtype: Any, strides: Any) -> Any:
+def _rebuild_view(kind: Any, region: _Region, start: int, shape: Any, dtype: Any, strides: Any) -> Any:
     whole = _map(region)
     view = numpy.ndarray.__new__(kind, shape, dtype, whole, start, strides)
     if kind is numpy.memmap:

@@ -25,9 +25,9 @@ from ..state.identity import ByIdentity
 from ..state.sampler_stack import SamplerStack, TorchLoader
 from ..tracking.position import Position
 from .comparison import environment
-from .messages import Broken, Delivery, Finding, Health, Job, RelaySettings
+from .messages import CheckResult, ExecutorFailure, Health, Job, RelayReply, RelaySettings
 from .pickling import load_result
-from .relay import Greeting, Relay
+from .relay import PickleDatasetTask, Relay
 
 EMPTY_SECONDS = 20.0  # warn after waiting this long for a cluster without workers
 _SILENT_SECONDS = 60.0  # warn after waiting this long for a cluster with workers
@@ -47,7 +47,7 @@ class _History:
     health: dict[str, Health] = field(default_factory=dict)
     close_by_name: dict[str, weakref.finalize[Any, Any]] = field(default_factory=dict)  # the latest Pool.close
 
-    def name_for(self, pool: Pool) -> str:
+    def assign_loader_id(self, pool: Pool) -> str:
         """Return a Job.loader. Iterations that run at the same time get different ones, as do forked ranks."""
         name = next((name for name, close in self.close_by_name.items() if not close.alive), uuid.uuid4().hex)
         self.close_by_name[name] = pool.close
@@ -71,17 +71,17 @@ class RelayPool(Pool):
         self._position = weakref.proxy(position)  # the pool's finalizer must not keep the loader's state alive
         self._loader_timeout = loader.timeout or math.inf
         self._address = pacer.settings.executor.address
-        self._findings: deque[Finding] = deque()
+        self._check_results: deque[CheckResult] = deque()
         self._threads = memoryview(mmap.mmap(-1, 8)).cast("q")
         self._history = _histories.get(position) or _History()
         _histories.set(position, self._history)
         settings = RelaySettings(
             executor=pacer.settings.executor,
-            job=Job(self._history.name_for(self), uuid.uuid4().hex, has_init_fn=spec.init is not None),
+            job=Job(self._history.assign_loader_id(self), uuid.uuid4().hex, has_init_fn=spec.init is not None),
             spec=replace(spec, reseeding=spec.reseeding._replace(for_each_batch=True)),
             num_workers=int(loader.num_workers),
             is_persistent=loader.persistent_workers,
-            ranks=_ranks_of(loader, spec),
+            ranks=_rank_and_world_size(loader, spec),
             environment=self._history.environment,
             compared=self._history.compared,
             health=self._history.health,
@@ -89,16 +89,16 @@ class RelayPool(Pool):
         )
         try:
             self.start(multiprocessing.get_context("fork"), Relay(settings), 1)
-            self._greet()
+            self._wait_until_pickled()
         except BaseException:
             self.abort()
             self.close()
             raise
         self._totals = position.times.executor = position.times.executor or {"threads": 0, "bytes_received": 0}
 
-    def _greet(self) -> None:
+    def _wait_until_pickled(self) -> None:
         """Wait until the relay has pickled the Dataset."""
-        ticket = self.submit(Greeting(), 0)
+        ticket = self.submit(PickleDatasetTask(), 0)
         while not super().wait([ticket]):
             pass
         if problem := super().take(ticket):
@@ -120,15 +120,15 @@ class RelayPool(Pool):
                 )
             if waited > self._loader_timeout:
                 return False
-        while self._findings:
-            worker, warning = self._findings.popleft()
+        while self._check_results:
+            worker, warning = self._check_results.popleft()
             if warning:
                 self._position.warn_once(warning)
             self._history.compared.add(worker)
         first = next((self._results[ticket] for ticket in tickets if ticket in self._results), None)
         if first is None or isinstance(first, Result):
             return True
-        raise RuntimeError(first.problem if isinstance(first, Broken) else f"The executor failed in {first}")
+        raise RuntimeError(first.problem if isinstance(first, ExecutorFailure) else f"The executor failed in {first}")
 
     def take(self, ticket: int) -> Any:
         """Return a task's Result, or None. A failure of the executor stays here until its batch is waited for."""
@@ -142,24 +142,24 @@ class RelayPool(Pool):
             return f"The Dask cluster at {self._address} has no workers, or cannot be reached. Check that it runs."
         return f"Check whether the workers of the Dask cluster at {self._address} are busy, or stuck in the Dataset."
 
-    def _accept(self, answer: object, cost: Cost) -> tuple[object, Cost]:
-        """Replace a Delivery with the child's Result and cost."""
-        if not isinstance(answer, Delivery):
-            return answer, cost
-        self._findings += answer.findings
-        self._history.health = answer.health
+    def _accept(self, result: object, cost: Cost) -> tuple[object, Cost]:
+        """Replace a RelayReply with the child's Result and cost."""
+        if not isinstance(result, RelayReply):
+            return result, cost
+        self._check_results += result.check_results
+        self._history.health = result.health
         self._totals["threads"] = self._threads[0]
-        self._totals["bytes_received"] += sum(part.nbytes for part in answer.reply.parts)
+        self._totals["bytes_received"] += sum(part.nbytes for part in result.reply.parts)
         try:
-            return load_result(answer.reply.parts), answer.reply.cost
+            return load_result(result.reply.parts), result.reply.cost
         except Exception as error:
-            return Broken(
+            return ExecutorFailure(
                 f"Cannot unpickle a batch from the executor ({type(error).__name__}: {error}). Define the batch's "
                 "classes at the top level of a module that both machines have."
             ), cost
 
 
-def _ranks_of(loader: TorchLoader, spec: ReaderSpec) -> tuple[int, int]:
+def _rank_and_world_size(loader: TorchLoader, spec: ReaderSpec) -> tuple[int, int]:
     """Return the rank and the world size. Without a process group, a sampler may know them."""
     if spec.world_size == 1:
         for sampler in SamplerStack.of(loader).members:

@@ -19,14 +19,14 @@ from ..._workers.memory.shared_memory import LARGE
 from ..._workers.tasks.context import MUST_EXIT, WorkerContext
 from ..reading.reader_spec import ReaderTask
 from .dispatch import Dispatcher
-from .messages import Broken, Delivery, Health, RelaySettings, Reply
-from .onboarding import Onboarding
+from .messages import ExecutorFailure, Health, RelayReply, RelaySettings, Reply
 from .pickling import PickledSpec
+from .worker_setup import WorkerSetup
 
 _POLL_SECONDS = 0.01  # how often to look for new tasks while waiting for a batch
 
 
-class Greeting:
+class PickleDatasetTask:
     """The relay's first task. The answer says why the Dataset cannot be pickled, or is ""."""
 
     def describe(self) -> str:
@@ -36,14 +36,14 @@ class Greeting:
 class Relay:
     """The WorkerSpec of the relay. The relay is forked, so it has the Dataset as it was when the iteration began."""
 
-    _code: PickledSpec  # set by the Greeting
-    _onboarding: Onboarding  # set with the Dispatcher, by the first batch's task
+    _pickled_spec: PickledSpec  # set by the PickleDatasetTask
+    _setup: WorkerSetup  # set with the Dispatcher, by the first batch's task
 
     def __init__(self, settings: RelaySettings) -> None:
         self._settings = settings
         self._dispatcher: Dispatcher | None = None
         # The submitted tasks by their id(). Each entry has its task, so that no other task can get the same id.
-        self._submitted: dict[int, tuple[ReaderTask, futures.Future[Reply | Broken]]] = {}
+        self._submitted: dict[int, tuple[ReaderTask, futures.Future[Reply | ExecutorFailure]]] = {}
 
     def start(self, context: WorkerContext) -> Callable[[ReaderTask], object]:
         self._context = context
@@ -58,31 +58,31 @@ class Relay:
         threading.Thread(target=self._loop.run_forever, daemon=True).start()
         return self._run
 
-    def _run(self, task: ReaderTask) -> str | Delivery | Broken:
-        if isinstance(task, Greeting):
-            return self._pickle_code()
+    def _run(self, task: ReaderTask) -> str | RelayReply | ExecutorFailure:
+        if isinstance(task, PickleDatasetTask):
+            return self._pickle_spec()
         try:
             answer = self._wait_for(task)
             if isinstance(answer, Reply):
-                return self._delivery_of(answer)
+                return self._make_relay_reply(answer)
         except Exception as error:
-            answer = Broken(f"{type(error).__name__}: {error}")
-        return Broken(f"The executor failed to build {task.describe()}. {answer.problem}")
+            answer = ExecutorFailure(f"{type(error).__name__}: {error}")
+        return ExecutorFailure(f"The executor failed to build {task.describe()}. {answer.problem}")
 
-    def _pickle_code(self) -> str:
+    def _pickle_spec(self) -> str:
         settings = self._settings
         try:
-            self._code = PickledSpec(settings.spec, settings.num_workers, settings.is_persistent)
+            self._pickled_spec = PickledSpec(settings.spec, settings.num_workers, settings.is_persistent)
         except Exception as error:
             name = type(settings.spec.dataset).__name__
             return f"the Dataset ({name}), collate_fn or worker_init_fn cannot be sent to other machines: {error}"
         return ""
 
-    def _wait_for(self, task: ReaderTask) -> Reply | Broken:
+    def _wait_for(self, task: ReaderTask) -> Reply | ExecutorFailure:
         """Wait for a task's reply. Meanwhile, submit the later tasks as they arrive."""
         if self._dispatcher is None:
-            self._onboarding = Onboarding(self._settings, self._code, cloudpickle.dumps(task))
-            self._dispatcher = Dispatcher(self._settings, self._onboarding)
+            self._setup = WorkerSetup(self._settings, self._pickled_spec, cloudpickle.dumps(task))
+            self._dispatcher = Dispatcher(self._settings, self._setup)
         while not self._context.status[MUST_EXIT]:
             for each in task, *self._context.next_tasks():
                 if id(each) not in self._submitted:
@@ -96,15 +96,15 @@ class Relay:
                 return self._dispatcher.failure
         os._exit(0)  # the scheduler forgets the tasks of a client that has left
 
-    def _delivery_of(self, reply: Reply) -> Delivery:
-        shared = Reply([self._share(part) for part in reply.parts], reply.cost, {})
+    def _make_relay_reply(self, reply: Reply) -> RelayReply:
+        shared = Reply([self._copy_to_shared_memory(part) for part in reply.parts], reply.cost, {})
         reply.parts.clear()  # frees the memory now, even if a reference cycle of Dask or asyncio has the reply
-        findings = self._onboarding.findings
+        check_results = self._setup.check_results
         healthy = Health()
         health = {address: each for address, each in self._settings.health.copy().items() if each != healthy}
-        return Delivery(shared, [findings.popleft() for _ in range(len(findings))], health)
+        return RelayReply(shared, [check_results.popleft() for _ in range(len(check_results))], health)
 
-    def _share(self, part: Array) -> Array:
+    def _copy_to_shared_memory(self, part: Array) -> Array:
         """Copy a large buffer to shared memory. The copy is writable, which Dask's buffer may not be."""
         if part.nbytes < LARGE:
             return part

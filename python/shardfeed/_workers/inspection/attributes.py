@@ -92,7 +92,7 @@ class Attributes:
         while waiting and len(self.summaries) < _MAX_VALUES:
             path, value = waiting.popleft()
             if issubclass(type(value), _SCALARS):
-                self.summaries[path] = Summary(type(value), _scalar_text(value))
+                self.summaries[path] = Summary(type(value), _scalar_repr(value))
                 continue
             if id(value) in opaque:
                 self.summaries[path] = Summary(type(value), content=id(value))
@@ -153,7 +153,7 @@ def _table_classes(name: str) -> tuple[type, ...]:
     return tuple(filter(None, classes))
 
 
-def _scalar_text(value: Any) -> str:
+def _scalar_repr(value: Any) -> str:
     return repr(value[:256] if type(value) in (str, bytes) else value)
 
 
@@ -165,13 +165,13 @@ def _inspect(value: Any, is_root: bool) -> tuple[Summary, dict[Any, object]]:
     if issubclass(kind, (numpy.ndarray, torch_class("Tensor", "torch"))):
         return _summarize_array(value), {}
     if issubclass(kind, _table_classes("DataFrame")):
-        return _inspect_frame(value)
+        return _inspect_dataframe(value)
     if issubclass(kind, _table_classes("Series")):
         return _summarize_column(value), {}
     if issubclass(kind, (type, ModuleType, Enum)):
         return Summary(kind, repr(value)), {}
     if kind is FunctionType:
-        return Summary(kind, (value.__qualname__, value.__code__.co_firstlineno)), _variables_of(value)
+        return Summary(kind, (value.__qualname__, value.__code__.co_firstlineno)), _function_variables(value)
     if kind is MethodType:
         return Summary(kind), {Item("function"): value.__func__, Item("self"): value.__self__}
     if kind is partial:
@@ -182,7 +182,7 @@ def _inspect(value: Any, is_root: bool) -> tuple[Summary, dict[Any, object]]:
     has_attributes = hasattr(value, "__dict__") or hasattr(kind, "__slots__")
     if is_standard or not has_attributes:  # such as a lock, a file or a random number generator
         return Summary(kind, identity=id(value)), {}
-    attributes = _attributes_of(value, with_private=is_root or is_users(kind))
+    attributes = _collect_attributes(value, with_private=is_root or is_users(kind))
     has_only_private_state = bool(_own_attributes(value)) and not attributes
     return Summary(kind, identity=id(value) if has_only_private_state else None), attributes
 
@@ -203,7 +203,7 @@ def _inspect_container(value: Any, kind: type) -> tuple[Summary, dict[Any, objec
     return Summary(kind, length=length, identity=None if is_compared_in_full else id(value)), parts
 
 
-def _inspect_frame(frame: Any) -> tuple[Summary, dict[Any, object]]:
+def _inspect_dataframe(frame: Any) -> tuple[Summary, dict[Any, object]]:
     """Return a DataFrame's summary and columns. Of a wide one, return the outer columns, where labels usually are."""
     names = list(frame.columns)
     numbers = list(range(len(names)))
@@ -225,15 +225,15 @@ def _checksum(array: Any) -> int:
     if not array.dtype.hasobject:
         return crc32(array.flat[:: array.size // _SAMPLED_NUMBERS + 1].tobytes())
     cells = array.flat[:: array.size // _SAMPLED_OBJECTS + 1]
-    return crc32(ascii([_cell_texts(cell) for cell in cells]).encode())
+    return crc32(ascii([_cell_reprs(cell) for cell in cells]).encode())
 
 
-def _cell_texts(cell: Any) -> list[str]:
+def _cell_reprs(cell: Any) -> list[str]:
     """Describe a scalar, or the first scalars in a list or array, such as a row's soft labels."""
     if type(cell) is numpy.ndarray:
         cell = cell.flat[:_SAMPLED_ITEMS].tolist()
     items = cell[:_SAMPLED_ITEMS] if type(cell) in (list, tuple) else [cell]
-    return [_scalar_text(item) for item in items if issubclass(type(item), _SCALARS)]
+    return [_scalar_repr(item) for item in items if issubclass(type(item), _SCALARS)]
 
 
 def _summarize_array(value: Any) -> Summary:
@@ -255,7 +255,7 @@ def _summarize_array(value: Any) -> Summary:
     return Summary(type(value), (array.shape, _checksum(array)), identity=identity)
 
 
-def _attributes_of(value: object, with_private: bool) -> dict[str, object]:
+def _collect_attributes(value: object, with_private: bool) -> dict[str, object]:
     """Return an object's attributes, with the constants of its user-defined classes."""
     attributes = {
         name: constant
@@ -280,7 +280,7 @@ def _own_attributes(value: object) -> dict[str, object]:
     return {**getattr(value, "__dict__", {}), **{name: getattr(value, name, None) for name in slots}}
 
 
-def _variables_of(function: FunctionType) -> dict[str, object]:
+def _function_variables(function: FunctionType) -> dict[str, object]:
     """Return a function's closure variables and defaults and, if the user wrote it, the globals that it reads."""
     code = function.__code__
     variables = dict(zip(reversed(code.co_varnames[: code.co_argcount]), reversed(function.__defaults__ or ())))

@@ -44,7 +44,7 @@ class CodeUsage:
 
     def modified(self) -> set[str]:
         """Return the attributes and variables that the code assigns, or whose items it changes."""
-        return self._cached_properties.union(*map(_modified_by, self._code))
+        return self._cached_properties.union(*map(_modified_names, self._code))
 
     def _methods_named(self, names: set[str]) -> Iterator[FunctionType]:
         for namespace in self._namespaces:
@@ -73,7 +73,7 @@ def _names_in(code: CodeType) -> Iterator[str]:
 
 
 @lru_cache(maxsize=4 * _MAX_FUNCTIONS)
-def _modified_by(code: CodeType) -> frozenset[str]:
+def _modified_names(code: CodeType) -> frozenset[str]:
     try:
         tree = ast.parse(textwrap.dedent(inspect.getsource(code)))
     except (OSError, SyntaxError, TypeError):  # without the source, any attribute that it names may be modified
@@ -83,7 +83,7 @@ def _modified_by(code: CodeType) -> frozenset[str]:
         nodes = [inner for node in nodes if isinstance(node, ast.Lambda) for inner in ast.walk(node)]
     aliases = dict(pair for node in nodes for pair in _aliases_in(node))
     declared = [name for node in nodes if isinstance(node, (ast.Global, ast.Nonlocal)) for name in node.names]
-    targets = [target for node in nodes for target in _targets_of(node)]
+    targets = [target for node in nodes for target in _mutation_targets(node)]
     return frozenset(declared + [name for target in targets for name in _last_name(target, aliases)])
 
 
@@ -96,7 +96,7 @@ def _aliases_in(node: ast.AST) -> list[tuple[str, ast.AST]]:
     return []
 
 
-def _targets_of(node: ast.AST) -> list[ast.AST]:
+def _mutation_targets(node: ast.AST) -> list[ast.AST]:
     """Return the expressions that one node of a syntax tree modifies, such as `self.cache[key]` in an assignment."""
     if isinstance(node, (ast.Attribute, ast.Subscript)) and not isinstance(node.ctx, ast.Load):
         return [node]

@@ -44,11 +44,11 @@ class Snapshot(NamedTuple):
 
     @staticmethod
     def of(generator: RandomGenerator) -> Snapshot:
-        return Snapshot(generator, _copy_of(generator))
+        return Snapshot(generator, _clone(generator))
 
     def is_unchanged(self) -> bool:
         """Report whether the generator would still produce the same numbers as the copy."""
-        return _output(self.generator, _COMPARED_BYTES) == _output(self.earlier, _COMPARED_BYTES)
+        return _peek_bytes(self.generator, _COMPARED_BYTES) == _peek_bytes(self.earlier, _COMPARED_BYTES)
 
     def has_advanced(self) -> bool:
         """Report whether a generator that has changed did so because it was used, rather than reseeded."""
@@ -63,8 +63,8 @@ class Snapshot(NamedTuple):
                 return bool(increment == earlier_increment)
         # If the generator has only advanced, its next bytes occur somewhere in the output of the earlier copy.
         # Try a short search first, which is faster and usually enough.
-        following = _output(generator, _COMPARED_BYTES)
-        return any(following in _output(earlier, size) for size in (_SEARCH_BYTES // 256, _SEARCH_BYTES))
+        following = _peek_bytes(generator, _COMPARED_BYTES)
+        return any(following in _peek_bytes(earlier, size) for size in (_SEARCH_BYTES // 256, _SEARCH_BYTES))
 
 
 class GeneratorWatch:
@@ -75,9 +75,9 @@ class GeneratorWatch:
     in_loop is true if the code runs in the training process, which may use the same generators between batches.
     """
 
-    def __init__(self, code: list[object], in_loop: bool) -> None:
+    def __init__(self, roots: list[object], in_loop: bool) -> None:
         self.unseeded = ""  # the type name of an unseeded generator, once one is found
-        self._code, self._in_loop = code, in_loop
+        self._roots, self._in_loop = roots, in_loop
         self._watched: list[Snapshot] = []  # the generators that may still turn out to be unseeded
         # Every generator found so far, by id. This keeps a search from adding back one that was dropped from _watched.
         self._known: dict[int, RandomGenerator] = {}
@@ -86,7 +86,7 @@ class GeneratorWatch:
         self._is_checking = False  # whether the current batch is checked
 
     @contextmanager
-    def seeding(self) -> Iterator[None]:
+    def ignore_seeded(self) -> Iterator[None]:
         """Wrap the call of worker_init_fn. Any generator that it changes or creates counts as seeded by the user."""
         self._watch_new_generators()
         before_init = list(self._watched)
@@ -128,7 +128,7 @@ class GeneratorWatch:
         """Start watching the reachable generators that no earlier search has found."""
         found = {
             id(each): each
-            for each in reachable(self._code)
+            for each in reachable(self._roots)
             if is_non_global_generator(each) and id(each) not in self._known
         }
         self._known.update(found)
@@ -163,16 +163,16 @@ def _is_torch(generator: RandomGenerator) -> bool:
     return hasattr(generator, "initial_seed")
 
 
-def _copy_of(generator: RandomGenerator) -> RandomGenerator:
+def _clone(generator: RandomGenerator) -> RandomGenerator:
     """Return a new generator with the same state."""
     if _is_torch(generator):
         return type(generator)().set_state(generator.get_state())
     return copy.copy(generator) if isinstance(generator, random.Random) else copy.deepcopy(generator)
 
 
-def _output(generator: RandomGenerator, size: int) -> bytes:
+def _peek_bytes(generator: RandomGenerator, size: int) -> bytes:
     """Return a generator's next `size` bytes without advancing it. For a torch generator, return its state instead."""
     if _is_torch(generator):
         return bytes(generator.get_state().numpy())
-    other = _copy_of(generator)
+    other = _clone(generator)
     return bytes(other.randbytes(size) if isinstance(other, random.Random) else other.bytes(size))

@@ -43,37 +43,37 @@ class Reseeding(NamedTuple):
     for_each_batch: bool = False
     resumed_at: str = ""  # identifies the resume position, or is "" if the run isn't being resumed
 
-    def generators_of(self, init: WorkerInit | None, code: list[object]) -> InitGenerators | None:
+    def generators_of(self, init: WorkerInit | None, roots: list[object]) -> InitGenerators | None:
         """Return an InitGenerators for the worker_init_fn `init`, or None if no reseeding is needed."""
         if init is None:
             return None
         needs_new_seeds = self.for_each_batch or bool(self.resumed_at)
-        return InitGenerators([*code, init], self) if needs_new_seeds else None
+        return InitGenerators([*roots, init], self) if needs_new_seeds else None
 
 
 class InitGenerators:
     """Finds and reseeds the generators that worker_init_fn has created or seeded, among those reachable from `code`."""
 
-    def __init__(self, code: list[object], reseeding: Reseeding) -> None:
-        self._code, self._reseeding = code, reseeding
+    def __init__(self, roots: list[object], reseeding: Reseeding) -> None:
+        self._roots, self._reseeding = roots, reseeding
         self._generators: dict[int, RandomGenerator] = {}  # keyed by their index in the result of _reachable_generators
         self._unused: list[Snapshot] = []  # the generators that were reseeded for a resume, until they are first used
         self._batches = 0
 
     @contextmanager
-    def finding(self, worker_seed: int) -> Iterator[None]:
+    def record_seeded(self, worker_seed: int) -> Iterator[None]:
         """Wrap the call of worker_init_fn, and record which generators it creates or seeds.
 
         Each existing generator first gets a mark in its state. The mark does not affect the output; seeding erases it.
         """
         snapshots = [Snapshot.of(each) for each in self._reachable_generators()]
-        marked = [_MarkedGenerator(snapshot, _mark(snapshot.generator)) for snapshot in snapshots]
+        marked = [_MarkedGenerator(snapshot, _add_marker(snapshot.generator)) for snapshot in snapshots]
         yield  # worker_init_fn runs here
 
         # Record all generators, except those that existed before and that it has left untouched.
         untouched = [each for each in marked if each.is_untouched()]
         for each in untouched:
-            each.remove_mark()
+            each.remove_marker()
         untouched_ids = {id(each.generator) for each in untouched}
         self._generators = {
             number: each for number, each in enumerate(self._reachable_generators()) if id(each) not in untouched_ids
@@ -104,7 +104,7 @@ class InitGenerators:
 
     def _reachable_generators(self) -> list[RandomGenerator]:
         """Return all generators that are reachable from the user's code, except the global ones."""
-        return list(filter(is_non_global_generator, reachable(self._code, _MAX_OBJECTS)))
+        return list(filter(is_non_global_generator, reachable(self._roots, _MAX_OBJECTS)))
 
     def _seed(self, key: str) -> None:
         """Give each recorded generator a different seed that is derived from key."""
@@ -122,22 +122,22 @@ class _MarkedGenerator:
     detected only if it changes the output.
     """
 
-    def __init__(self, before_marking: Snapshot, mark: object) -> None:
+    def __init__(self, before_marking: Snapshot, marker: object) -> None:
         self.generator = before_marking.generator
         self._before_marking = before_marking
-        self._mark = mark  # None for a type that can't be marked
+        self._marker = marker  # None for a type that can't be marked
 
     def is_untouched(self) -> bool:
         has_same_output = self._before_marking.is_unchanged()
-        return has_same_output and _marked_part(self.generator) == self._mark
+        return has_same_output and _read_marker(self.generator) == self._marker
 
-    def remove_mark(self) -> None:
-        if self._mark is not None:
+    def remove_marker(self) -> None:
+        if self._marker is not None:
             unmarked_copy = self._before_marking.earlier
             set_generator_state(self.generator, generator_state(unmarked_copy))
 
 
-def _mark(generator: Any) -> object:
+def _add_marker(generator: Any) -> object:
     """Mark a generator. Return the marked part of its state, or None for a type that can't be marked."""
     if isinstance(generator, numpy.random.RandomState):
         state: Any = generator.get_state(legacy=False)
@@ -153,11 +153,11 @@ def _mark(generator: Any) -> object:
             generator.getrandbits(32)
             _, words_and_position, _ = generator.getstate()
             generator.setstate((version, (*words_and_position[:_WORDS], 0), next_normal))
-    return _marked_part(generator)
+    return _read_marker(generator)
 
 
-def _marked_part(generator: Any) -> object:
-    """Return the part of a generator's state that _mark changes, or None for a type that cannot be marked."""
+def _read_marker(generator: Any) -> object:
+    """Return the part of a generator's state that _add_marker changes, or None for a type that cannot be marked."""
     if isinstance(generator, numpy.random.RandomState):
         state: Any = generator.get_state(legacy=False)
         return state["gauss"]

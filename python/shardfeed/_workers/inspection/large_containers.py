@@ -84,11 +84,11 @@ def _estimate_bytes(container: Any) -> int:
         entries = dict.items(container) if isinstance(container, dict) else _items_of(container)
         first, *others = islice(entries, _SAMPLED_ITEMS)
     seen = {id(container)}
-    _unseen_bytes(first, seen)  # marks the objects that all items have in common
-    return sys.getsizeof(container) + length * sum(_unseen_bytes(item, seen) for item in others) // len(others)
+    _copy_on_write_bytes(first, seen)  # marks the objects that all items have in common
+    return sys.getsizeof(container) + length * sum(_copy_on_write_bytes(item, seen) for item in others) // len(others)
 
 
-def _unseen_bytes(item: object, seen: set[int]) -> int:
+def _copy_on_write_bytes(item: object, seen: set[int]) -> int:
     """Return the memory that reading all of an item would copy, and add its objects to seen."""
     total = 0
     objects = [item]

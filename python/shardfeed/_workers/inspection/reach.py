@@ -76,9 +76,9 @@ def code_of(source: Source) -> list[object]:
     return [source.data, source.transform, source.collator]
 
 
-def reachable(code: Iterable[object], limit: int = _MAX_OBJECTS) -> Iterator[Any]:
+def reachable(roots: Iterable[object], limit: int = _MAX_OBJECTS) -> Iterator[Any]:
     """Yield the given objects and everything that they refer to, breadth first, up to `limit` objects."""
-    waiting = deque(code)
+    waiting = deque(roots)
     seen: dict[int, object] = {}  # keeps the objects alive, so that their ids aren't reused
     while waiting and len(seen) < limit:
         value = waiting.popleft()
@@ -88,17 +88,17 @@ def reachable(code: Iterable[object], limit: int = _MAX_OBJECTS) -> Iterator[Any
             waiting.extend(_referents(value))
 
 
-def names_in(code: Iterable[object]) -> Iterator[str]:
+def names_in(roots: Iterable[object]) -> Iterator[str]:
     """Yield the global and attribute names that are used in reachable user-defined functions."""
-    for value in reachable(code):
+    for value in reachable(roots):
         if type(value) is FunctionType and is_users(value):
             yield from names_of(value.__code__)
 
 
-def has_shared_queue(code: Iterable[object]) -> bool:
+def has_shared_queue(roots: Iterable[object]) -> bool:
     """Report whether code can reach a queue of multiprocessing, such as that of a process pool."""
     # Collect each class once. The key is its id, because hashing a class could run the user's metaclass.
-    kinds = {id(base): base for value in reachable(code) for base in type(value).__mro__}
+    kinds = {id(base): base for value in reachable(roots) for base in type(value).__mro__}
     return any(f"{kind.__module__}.{kind.__name__}" in _SHARED_QUEUES for kind in kinds.values())
 
 
@@ -106,7 +106,7 @@ def _referents(value: Any) -> Iterable[object]:
     """Return the objects that the search visits after value. Large containers contribute only their first items."""
     kind = type(value)  # isinstance could run user code by reading __class__
     if kind is FunctionType:
-        return [value.__closure__, value.__defaults__, value.__kwdefaults__, *_globals_of(value)]
+        return [value.__closure__, value.__defaults__, value.__kwdefaults__, *_referenced_globals(value)]
     if issubclass(kind, type):
         return [member for base in value.__mro__ if is_users(base) for member in vars(base).values()]
     if kind is dict:
@@ -120,7 +120,7 @@ def _referents(value: Any) -> Iterable[object]:
     return gc.get_referents(value)[: 4 * _MAX_ITEMS]
 
 
-def _globals_of(function: FunctionType) -> list[object]:
+def _referenced_globals(function: FunctionType) -> list[object]:
     """Return the globals that a user-defined function refers to, including those accessed as module.name."""
     if not is_users(function):  # following the code of libraries would never end
         return []

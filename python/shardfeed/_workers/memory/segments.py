@@ -39,10 +39,10 @@ class MappedFiles:
 
     def __init__(self) -> None:
         self._maps: list[mmap.mmap] = []
-        # Tracks the buffers that _buffer has returned. A buffer's "lease" ends when the buffer is garbage collected.
+        # Tracks the buffers that _new_buffer has returned. A buffer's "lease" ends when the buffer is garbage collected.
         self._leases = Leases()
 
-    def _buffer(self, segment: Segment, label: object) -> Any:
+    def _new_buffer(self, segment: Segment, label: object) -> Any:
         """Return a buffer for a segment. Once it is garbage collected, collect_released() returns the label."""
         file, offset, size = segment
         buffer = _buffer_type(size).from_buffer(self._maps[file], offset)
@@ -77,7 +77,7 @@ class Allocator(MappedFiles):
 
     def allocate(self, size: int) -> Array:
         """Return an uninitialized array of `size` bytes."""
-        self._collect()
+        self._reclaim_segments()
         # Round up to a power of two, as from 5000 to 8192. Untouched pages cost nothing.
         segment_size = 1 << (max(size, mmap.PAGESIZE) - 1).bit_length()
         warm, cold = self._warm[segment_size], self._cold[segment_size]
@@ -87,8 +87,8 @@ class Allocator(MappedFiles):
         elif cold:
             segment = cold.pop()
         else:
-            segment = self._grow(segment_size)
-        buffer = self._buffer(segment, label=segment)
+            segment = self._new_segment(segment_size)
+        buffer = self._new_buffer(segment, label=segment)
         if self._reserved is not None:
             self._reserve_disk_space(self._reserved, segment, size)
         self._batch_buffers[ctypes.addressof(buffer)] = weakref.ref(buffer), segment
@@ -113,22 +113,22 @@ class Allocator(MappedFiles):
 
     def trim(self) -> None:
         """Release the pages of all free segments."""
-        self._collect()
-        self._cool(freed_before=self._batches + 1)  # includes the current batch
+        self._reclaim_segments()
+        self._release_pages(freed_before=self._batches + 1)  # includes the current batch
 
     def _finish_batch(self) -> None:
         """Count a batch, and release the pages of the segments that have been free for _WARM_BATCHES batches."""
         self._batch_buffers.clear()
         self._batches += 1
-        self._cool(freed_before=self._batches - _WARM_BATCHES)
+        self._release_pages(freed_before=self._batches - _WARM_BATCHES)
 
-    def _collect(self) -> None:
+    def _reclaim_segments(self) -> None:
         """Add the segments that are no longer referenced to the warm lists."""
         for segment in self._leases.collect_released():
             _, _, size = segment
             self._warm[size].append((self._batches, segment))
 
-    def _cool(self, freed_before: int) -> None:
+    def _release_pages(self, freed_before: int) -> None:
         """Release the pages of the segments that were freed before the given batch."""
         for size, warm in self._warm.items():
             while warm:
@@ -140,7 +140,7 @@ class Allocator(MappedFiles):
                 discard(self._maps[file], offset, size)
                 self._cold[size].append(segment)
 
-    def _grow(self, size: int) -> Segment:
+    def _new_segment(self, size: int) -> Segment:
         """Create a segment at the end of the last file, or in a new file if it doesn't fit."""
         last_file_size = len(self._maps[-1]) if self._maps else 0
         if self._end + size > last_file_size:  # file sizes double, which keeps the number of descriptors low

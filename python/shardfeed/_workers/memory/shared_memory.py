@@ -7,8 +7,8 @@ The worker has an Outbox, and the training process has a matching Inbox. A segme
 
  1. Outbox.pack pickles a batch, and lends the segment of each large array to the training process. This is a "loan".
  2. Inbox.unpack rebuilds the arrays on top of the same memory.
- 3. When an array is garbage collected, Inbox.returned reports its loan, and the next message to the worker passes it
-    to Outbox.take_back. The segment is reused once neither process refers to it.
+ 3. When an array is garbage collected, Inbox.collect_ended_loans reports its loan, and the next message to the worker passes it
+    to Outbox.end_loans. The segment is reused once neither process refers to it.
 
 A packed value is a pair (pickle, loans). If the pickle itself is large, it becomes the last loan, and b"" replaces it.
 
@@ -65,7 +65,7 @@ class Outbox(Allocator):
         return data, loans
 
     def lend(self, array: Array) -> Loan:
-        """Lend an array's bytes until take_back is called. They are copied unless the array came from allocate."""
+        """Lend an array's bytes until end_loans is called. They are copied unless the array came from allocate."""
         # For each array that allocate has returned, _batch_buffers maps its address to (a weak reference, its segment).
         is_in_shared_memory = array.ctypes.data in self._batch_buffers
         if not is_in_shared_memory:
@@ -76,8 +76,8 @@ class Outbox(Allocator):
         self._lent[self._last_loan] = weak_buffer()
         return self._last_loan, segment, array.nbytes
 
-    def take_back(self, loans: list[int]) -> None:
-        """End the loans that Inbox.returned has named."""
+    def end_loans(self, loans: list[int]) -> None:
+        """End the loans that Inbox.collect_ended_loans has named."""
         for number in loans:
             del self._lent[number]
 
@@ -101,7 +101,7 @@ class Inbox(MappedFiles):
         number, segment, size = loan
         self.largest = max(self.largest, size)
         # _leases.collect_released() returns the label once the buffer has been garbage collected.
-        return memoryview(self._buffer(segment, label=(number, segment))).cast("B")[:size]
+        return memoryview(self._new_buffer(segment, label=(number, segment))).cast("B")[:size]
 
     def unpack(self, data: bytes, loans: list[Loan]) -> Any:
         """Return the value that the worker has packed."""
@@ -122,7 +122,7 @@ class Inbox(MappedFiles):
             ]
         return pickle.loads(pickled, buffers=buffers)
 
-    def returned(self) -> list[int]:
+    def collect_ended_loans(self) -> list[int]:
         """Return the loans that have ended since the last call."""
         return [number for number, _ in self._leases.collect_released()]
 
@@ -139,7 +139,7 @@ def _labels_in_use(leases: Leases) -> list[Any]:
     return leases.labels()
 
 
-def size_of(data: bytes, loans: list[Loan]) -> int:
+def unpacked_size(data: bytes, loans: list[Loan]) -> int:
     """Estimate how much memory a result of Outbox.pack takes once it is unpacked."""
     sizes = [size for _, _, size in loans]
     pickle_size = len(data) if data else sizes[-1]  # a large pickle is sent as the last loan
@@ -159,10 +159,10 @@ class OwnMemory(Allocator):
         self._finish_batch()
 
 
-def _release(owner: int, descriptors: list[int], maps: list[mmap.mmap], leases: Leases) -> None:
+def _release(owner_pid: int, descriptors: list[int], maps: list[mmap.mmap], leases: Leases) -> None:
     """Close the files of an OwnMemory. Only the process that created it (owner) frees pages, since forks share them."""
     for descriptor in descriptors:
         os.close(descriptor)
-    if owner == os.getpid():
+    if owner_pid == os.getpid():
         used_segments = _labels_in_use(leases)  # unlike an Inbox, an Allocator labels a buffer with just its segment
         free_unused(maps, used_segments)

@@ -11,7 +11,7 @@ import numpy
 from ..._base.hints import Array, Collated, Sample
 from ..._batches.memory import is_dense
 from .shared_memory import LARGE
-from .tensor_pickling import explain_numpy
+from .tensor_pickling import add_numpy_version_hint
 
 _MIN_EARLY_BYTES = 2 * LARGE  # the size from which stack_early moves a sample's array into the batch
 
@@ -90,7 +90,7 @@ class Stacker:
             try:
                 memory = sys.modules["torch"].from_numpy(memory)
             except RuntimeError as error:
-                explain_numpy(error)  # adds advice if the versions of torch and NumPy are incompatible
+                add_numpy_version_hint(error)  # adds advice if the versions of torch and NumPy are incompatible
                 raise
         return memory.view(like.dtype).reshape(rows, *like.shape)
 

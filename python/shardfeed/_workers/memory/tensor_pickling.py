@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import torch
 
 
-def explain_numpy(error: RuntimeError) -> bool:
+def add_numpy_version_hint(error: RuntimeError) -> bool:
     """Report whether torch failed because it was built for a different NumPy version. If so, add advice to error."""
     if message_of(error) != "Numpy is not available":
         return False
@@ -62,13 +62,13 @@ class _Pickler(pickle.Pickler):
             same_size_integer = getattr(torch, f"int{8 * tensor.element_size()}")
             array = tensor.view(same_size_integer).numpy()
         except RuntimeError as error:
-            if explain_numpy(error):  # raise a Failure, so that the value isn't reported as unpicklable
+            if add_numpy_version_hint(error):  # raise a Failure, so that the value isn't reported as unpicklable
                 raise Failure(error, "a worker while it was sending a tensor") from None
             raise
-        return _tensor, (array, order, dtype, subclass, vars(value))
+        return _rebuild_tensor, (array, order, dtype, subclass, vars(value))
 
 
-def _tensor(
+def _rebuild_tensor(
     array: Array, order: list[int] | None, dtype: torch.dtype | None, subclass: Any, attributes: dict[str, object]
 ) -> torch.Tensor:
     """Rebuild a tensor that _Pickler has converted to an array."""

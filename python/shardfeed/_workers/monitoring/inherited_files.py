@@ -47,11 +47,13 @@ class InheritedFiles:
     `warned` is the loader's set of issued warnings, which limits this warning to one for all of the loader's Pools.
     """
 
-    def __init__(self, code: Iterable[object], warned: set[str], skips_bad_rows: bool) -> None:
+    def __init__(self, user_objects: Iterable[object], warned: set[str], skips_bad_rows: bool) -> None:
         self._warned = warned
         self._skips_bad_rows = skips_bad_rows
         self._descriptors: InheritedDescriptors | None = None  # set only if workers are forked
-        roots = [part for each in code for part in nested_datasets(each)]  # the search samples long lists of parts
+        roots = [
+            part for each in user_objects for part in nested_datasets(each)
+        ]  # the search samples long lists of parts
         files = [] if _WARNING in warned else list(filter(_is_open_for_reading, reachable(roots)))
         self._files = [weakref.ref(file) for file in files]  # a file must still close when the program drops it
         self._names = [str(file.name) for file in files]
@@ -61,7 +63,7 @@ class InheritedFiles:
         is_watching = bool(self._files) or self._skips_bad_rows
         return is_watching and _WARNING not in self._warned
 
-    def watched_by(self, spec: WorkerSpec) -> WorkerSpec:
+    def wrap_spec(self, spec: WorkerSpec) -> WorkerSpec:
         """Return a spec for forked workers, which record in their status if they use one of the files."""
         if self._skips_bad_rows:
             self._descriptors = InheritedDescriptors()
@@ -113,15 +115,15 @@ class _WatchingSpec(NamedTuple):
         return self.spec.start(context)
 
 
-def _intercept_first_use(reference: weakref.ref[io.FileIO], status: Status, number: int) -> None:
+def _intercept_first_use(file_ref: weakref.ref[io.FileIO], status: Status, file_number: int) -> None:
     """Shadow each method that moves a file's position with one that sets USED_FILE, and then removes itself."""
 
     def first_call(method: str, *arguments: object) -> object:
-        status[USED_FILE] = number
-        vars(reference()).pop(method, None)
-        return getattr(reference(), method)(*arguments)
+        status[USED_FILE] = file_number
+        vars(file_ref()).pop(method, None)
+        return getattr(file_ref(), method)(*arguments)
 
-    file = reference()
+    file = file_ref()
     if file is None or file.closed:
         return
     # Writing to a buffered file also seeks, so only reads count for a file that may be a log.

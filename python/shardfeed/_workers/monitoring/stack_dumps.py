@@ -22,7 +22,7 @@ _QUIET_SECONDS = 0.05  # a dump is complete once the file has not grown for this
 _OUTER_FRAMES = re.compile(r'  File ".*_workers/processes/process\.py", line \d+ in main\n(  .*\n)*')
 
 
-def _request_signal() -> int:
+def _dump_signal() -> int:
     """Return a signal that programs are unlikely to use. macOS has no real-time signals."""
     return signal.SIGRTMIN + 11 if hasattr(signal, "SIGRTMIN") else signal.SIGURG
 
@@ -32,7 +32,7 @@ def enable_stack_dumps() -> int:
     descriptor = memory_file("stack-dumps")
     if not faulthandler.is_enabled():  # otherwise the program has chosen where crashes are reported
         faulthandler.enable(descriptor)
-    faulthandler.register(_request_signal(), descriptor)
+    faulthandler.register(_dump_signal(), descriptor)
     return descriptor
 
 
@@ -49,7 +49,7 @@ class StackDumps:
         Call this only after a timeout. The signal can make a system call in healthy native code fail with EINTR.
         """
         with suppress(ProcessLookupError):
-            os.kill(pid, _request_signal())
+            os.kill(pid, _dump_signal())
         deadline = time.monotonic() + _DUMP_SECONDS
         while time.monotonic() < deadline:
             size = self._unread_bytes()

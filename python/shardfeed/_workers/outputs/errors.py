@@ -24,10 +24,10 @@ class Failure(Exception):
     def __reduce__(self) -> tuple[object, ...]:
         """Replace the exception with a _PickledError, which can always be pickled and unpickled."""
         error = self.error
-        trace = self.trace or _trace(error)
-        classes = [(_name(kind), id(kind)) for kind in type(error).__mro__]
-        attributes = {name: _dumps(value) for name, value in vars(error).items()}
-        return _rebuild, (_PickledError(_dumps(error), classes, message_of(error), attributes), self.where, trace)
+        trace = self.trace or _format_traceback(error)
+        classes = [(_qualified_name(kind), id(kind)) for kind in type(error).__mro__]
+        attributes = {name: _try_pickle(value) for name, value in vars(error).items()}
+        return _rebuild, (_PickledError(_try_pickle(error), classes, message_of(error), attributes), self.where, trace)
 
     def note(self) -> str:
         """Return a sentence that says where the error occurred."""
@@ -66,7 +66,7 @@ def shows(error: BaseException, text: str) -> bool:
     return False
 
 
-def _trace(error: BaseException) -> str:
+def _format_traceback(error: BaseException) -> str:
     """Format an exception's traceback. Return "" for shardfeed's own errors about bad input, which need none."""
     modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__)]
     is_from_shardfeed = error.__cause__ is None and all(module.startswith("shardfeed.") for module in modules)
@@ -103,7 +103,7 @@ class _PickledError(NamedTuple):
                 return error
         for kind in self._candidate_classes():
             with suppress(Exception):
-                return self._substitute(kind)
+                return self._reconstruct(kind)
         return RuntimeError(self.text)
 
     def _candidate_classes(self) -> Iterator[type[BaseException]]:
@@ -111,11 +111,11 @@ class _PickledError(NamedTuple):
         known = list(_subclasses(BaseException))
         for name, class_id in self.classes:
             # Several classes may have this name. After a fork, the right one also has the same id.
-            with_name = [kind for kind in known if _name(kind) == name]
+            with_name = [kind for kind in known if _qualified_name(kind) == name]
             yield from (kind for kind in with_name if id(kind) == class_id)
             yield from (kind for kind in with_name if id(kind) != class_id)
 
-    def _substitute(self, kind: type[BaseException]) -> BaseException:
+    def _reconstruct(self, kind: type[BaseException]) -> BaseException:
         """Build an exception from the text and attributes, without calling its constructor."""
         error = kind.__new__(kind)
         error.args = (_Text(self.text),)
@@ -138,12 +138,12 @@ def _subclasses(kind: type[BaseException]) -> Iterator[type[BaseException]]:
         yield from _subclasses(child)
 
 
-def _name(kind: type) -> str:
+def _qualified_name(kind: type) -> str:
     """Return a class's full name, which is the same in a spawned worker, where __main__ is called __mp_main__."""
     return f"{kind.__module__}.{kind.__qualname__}".replace("__mp_main__", "__main__")
 
 
-def _dumps(value: object) -> bytes:
+def _try_pickle(value: object) -> bytes:
     """Pickle a value, or return b"" if that fails."""
     with suppress(Exception):
         return pickle.dumps(value)

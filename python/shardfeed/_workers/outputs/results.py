@@ -135,7 +135,7 @@ def inputs_of(rows: list[Sample], input_numbers: list[int], *, strict: bool) -> 
                 return [input_numbers[index] for index in indices]
     try:
         return [
-            input_numbers[_checked_index(row[_INPUT_KEY], len(input_numbers))]
+            input_numbers[_validate_input_index(row[_INPUT_KEY], len(input_numbers))]
             if isinstance(row, Mapping) and _INPUT_KEY in row
             else default
             for row in rows
@@ -146,7 +146,7 @@ def inputs_of(rows: list[Sample], input_numbers: list[int], *, strict: bool) -> 
         return [default] * len(rows)
 
 
-def _checked_index(value: Sample, count: int) -> int:
+def _validate_input_index(value: Sample, count: int) -> int:
     """Validate the __input__ value of an output row, for a call with count input rows."""
     advice = f"It must be the index of the source row in the list passed to the transform (0 to {count - 1})."
     if isinstance(value, bool) or not hasattr(value, "__index__"):
@@ -169,7 +169,7 @@ class WriteTransform(NamedTuple):
     batched: bool
     has_one_column: bool = False  # if set, a list of numbers is one row's value rather than a list of rows
 
-    def of_row(self, row: Sample) -> Sample:
+    def apply_to_row(self, row: Sample) -> Sample:
         """Transform one row into a row, a list of rows, or None if there is no output.
 
         With has_one_column, the function may also return the column's value as a list, such as token IDs. An empty
@@ -194,11 +194,11 @@ class WriteTransform(NamedTuple):
         output_rows = rows_of(drained(result))
         return output_rows or None
 
-    def copied_outputs(self, rows: list[Sample]) -> list[Sample]:
+    def apply_and_copy(self, rows: list[Sample]) -> list[Sample]:
         """Apply the transform, batched or not, to several rows. Return copies of the output rows."""
         if self.batched:
             return list(map(copy_row, self.call_batched(rows)))
-        return [copy_row(output) for row in rows for output in rows_of(self.of_row(row))]
+        return [copy_row(output) for row in rows for output in rows_of(self.apply_to_row(row))]
 
     def call_batched(self, rows: list[Sample]) -> list[Sample]:
         """Call a batched transform, and return its output rows without their __input__ keys."""
@@ -238,19 +238,19 @@ class WriteTransforms:
         self._only = transforms[0] if len(transforms) == 1 else None  # a single transform takes a faster path
 
     def __call__(self, row_or_rows: Sample) -> Sample:
-        """If batched, map a list of rows to a list of rows. Otherwise, behave like WriteTransform.of_row."""
-        if self._only is not None:  # skip the copies that copied_outputs makes: our caller copies the final rows anyway
-            return self._only.call_batched(row_or_rows) if self.batched else self._only.of_row(row_or_rows)
+        """If batched, map a list of rows to a list of rows. Otherwise, behave like WriteTransform.apply_to_row."""
+        if self._only is not None:  # skip the copies that apply_and_copy makes: our caller copies the final rows anyway
+            return self._only.call_batched(row_or_rows) if self.batched else self._only.apply_to_row(row_or_rows)
         rows = row_or_rows if self.batched else [row_or_rows]
         for transform in self._transforms:
-            rows = transform.copied_outputs(rows)
+            rows = transform.apply_and_copy(rows)
         if self.batched:
             return rows
         return rows or None
 
 
 def call_together(
-    part: range,
+    indices: range,
     rows: list[Sample],
     read: Callable[[], list[Sample]],
     call: Callable[[int, list[Sample]], list[Sample]],
@@ -269,22 +269,22 @@ def call_together(
         call: Runs the transform, given the index of the first row and a list of rows.
         skip: Records a bad row, given its index and error. It raises if skip_bad doesn't cover the error.
     """
-    readable = {index: rows[index] for index in part if rows[index] is not None}
+    readable = {index: rows[index] for index in indices if rows[index] is not None}
     try:
         output = call(min(readable), list(readable.values())) if readable else []
     except BaseException as error:
         if not is_bad_row(as_exception(error)):  # no row is to blame, so retrying would not help
             raise
         # Read the rows again, because the transform may have changed them.
-        output, has_bad_row = _call_row_by_row(part, read(), call, skip)
+        output, has_bad_row = _call_row_by_row(indices, read(), call, skip)
         if not has_bad_row:  # every row works on its own, so raise the error of the whole call
             raise
     first_entry = output or None
-    return [first_entry] + [None] * (len(part) - 1)
+    return [first_entry] + [None] * (len(indices) - 1)
 
 
 def _call_row_by_row(
-    part: range,
+    indices: range,
     rows: list[Sample],
     call: Callable[[int, list[Sample]], list[Sample]],
     skip: Callable[[int, BaseException], object],
@@ -292,7 +292,7 @@ def _call_row_by_row(
     """Call a batched transform on each row separately. Return all output rows, and whether any call failed."""
     output = []
     has_bad_row = False
-    for index in part:
+    for index in indices:
         try:
             if rows[index] is not None:
                 output += call(index, [rows[index]])

@@ -18,12 +18,12 @@ class Channel:
     The worker uses send, which may block. The training process must never block, so it uses post and flush.
     """
 
-    def __init__(self, end: socket.socket, blocks: bool) -> None:
+    def __init__(self, sock: socket.socket, blocking: bool) -> None:
         # Set the mode on the socket, because macOS ignores the per-call flag (MSG_DONTWAIT) when sending.
-        end.setblocking(blocks)
-        self.socket = end
+        sock.setblocking(blocking)
+        self.socket = sock
         self.unsent = bytearray()  # posted bytes that did not fit into the socket yet
-        self._receiver = frames.Receiver(end, 1 << 16)  # splits the incoming bytes into messages
+        self._receiver = frames.Receiver(sock, 1 << 16)  # splits the incoming bytes into messages
         self.descriptors = self._receiver.descriptors  # the file descriptors received so far
 
     def send(self, message: object, descriptors: Sequence[int] = ()) -> None:

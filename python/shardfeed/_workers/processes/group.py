@@ -24,8 +24,8 @@ from ..monitoring.diagnostics import Diagnostics
 from ..tasks.context import Task, WorkerSpec
 from . import main_module, process, template
 from .channel import Channel
+from .pickled_spec import DeferredUnpickling
 from .queues import SharedQueue
-from .sealed import Sealing
 from .template_child import TemplateChild
 from .worker import REIMPORT_ADVICE, Worker, stop
 
@@ -47,7 +47,7 @@ class WorkerGroup:
     def __init__(self, tasks: dict[int, Task], diagnostics: Diagnostics, has_shared_queue: bool) -> None:
         self.workers: list[Worker] = []
         self.templates: list[Worker] = []  # at most one
-        self._leaving: list[Worker] = []  # dismissed workers that haven't exited yet
+        self._retiring: list[Worker] = []  # dismissed workers that haven't exited yet
         self._tasks = tasks
         self._diagnostics = diagnostics
 
@@ -67,7 +67,7 @@ class WorkerGroup:
         """Start the first workers with a multiprocessing context. spec is the code that they run."""
         method = context.get_start_method()
         # These methods pickle code by name. The check makes that fail if spec has code that workers cannot import.
-        code = main_module.checked(spec) if method in ("spawn", "forkserver") else spec
+        code = main_module.with_import_check(spec) if method in ("spawn", "forkserver") else spec
         try:
             for number in range(count):
                 with (
@@ -91,8 +91,8 @@ class WorkerGroup:
             ExitStack() as to_close,
         ):
             handle.channel.socket.setblocking(True)  # requests to the template use Channel.send, which must block
-            # Unpickling spec may run the user's code, so Sealing has the template pass it to its workers still pickled.
-            code = spec if method == "fork" else Sealing(spec, context)
+            # Unpickling spec may run user code, so the template must pass it to its workers still pickled.
+            code = spec if method == "fork" else DeferredUnpickling(spec, context)
             queue = self._copy_queue(to_close)
             handle.process = process.start(context, template.main, child_socket, lifeline, code, queue, method)
 
@@ -109,7 +109,7 @@ class WorkerGroup:
 
     @contextmanager
     def _new_worker(
-        self, among: list[Worker], number: int, method: str
+        self, workers: list[Worker], number: int, method: str
     ) -> Iterator[tuple[Worker, socket.socket, Connection]]:
         """Append a new Worker to a list, and yield it with the child's ends of its socket and lifeline.
 
@@ -119,7 +119,7 @@ class WorkerGroup:
         parent_socket, child_socket = socket_pair()
         child_lifeline, parent_lifeline = multiprocessing.Pipe(duplex=False)
         worker = Worker(number, parent_socket, parent_lifeline, method, self._tasks, self._diagnostics)
-        among.append(worker)
+        workers.append(worker)
         try:
             with child_socket:
                 yield worker, child_socket, child_lifeline
@@ -128,7 +128,7 @@ class WorkerGroup:
             # stored only after the fork, because a forked child closes all connections of the Workers it inherits.
             worker.child_lifeline = child_lifeline
             if worker.process is None:
-                stop([among.pop()], timeout=0)
+                stop([workers.pop()], timeout=0)
 
     def _copy_queue(self, to_close: ExitStack) -> SharedQueue | None:
         """Duplicate the shared queue's sockets for a new process, because a forked child closes the originals."""
@@ -144,10 +144,10 @@ class WorkerGroup:
         """Poll a worker's socket for writability only while there is data to send."""
         self.poller.modify(worker.channel.socket, select.POLLIN | (select.POLLOUT if worker.channel.unsent else 0))
 
-    def dismiss(self, worker: Worker, wait_for_exit: bool) -> None:
+    def retire(self, worker: Worker, wait_for_exit: bool) -> None:
         """Tell an idle worker to exit. The batches that it has produced stay valid."""
         self.poller.unregister(worker.channel.socket)
-        self._leaving.append(worker)
+        self._retiring.append(worker)
         self.workers.remove(worker)
         worker.channel.socket.close()
         if wait_for_exit:
@@ -159,16 +159,16 @@ class WorkerGroup:
         for worker in workers:
             self.poller.unregister(worker.channel.socket)
             self.workers.remove(worker)
-        self._leaving += workers  # so that close() finds them if this call is interrupted
-        stop(self._leaving, _IDLE_SECONDS)
+        self._retiring += workers  # so that close() finds them if this call is interrupted
+        stop(self._retiring, _IDLE_SECONDS)
         if self._queue is not None and self.queue_sender is not None:
             self.queue_sender.unsent.clear()
             self._queue.reset()
 
-    def reap_dismissed(self) -> None:
+    def reap_retired(self) -> None:
         """Free the resources of the dismissed workers that have exited."""
-        for worker in list(filter(Worker.has_ended, self._leaving)):
-            self._leaving.remove(worker)
+        for worker in list(filter(Worker.has_exited, self._retiring)):
+            self._retiring.remove(worker)
             stop([worker], timeout=0)
 
     def close(self, timeout: float = 3) -> None:
@@ -176,12 +176,12 @@ class WorkerGroup:
         for end in self._queue_sockets:
             end.close()
         stop(self.workers, timeout)
-        stop(self._leaving, timeout)
+        stop(self._retiring, timeout)
         stop(self.templates, _IDLE_SECONDS)  # last, because the template reports the exit codes of its workers
 
     def disown(self) -> None:
         """Forget the processes in a forked child, so that close() there leaves the parent's workers alone."""
-        for worker in self.workers + self._leaving + self.templates:
+        for worker in self.workers + self._retiring + self.templates:
             worker.process = None
 
 

@@ -68,12 +68,12 @@ def _is_unguarded(file: str) -> bool:
     return has_source and not is_guarded
 
 
-def checked(spec: WorkerSpec) -> Any:
+def with_import_check(spec: WorkerSpec) -> Any:
     """Return spec, wrapped if necessary so that pickling fails when it refers to an unimportable main module."""
-    return _WithoutMain(spec) if _main_file() is None else spec
+    return _MainModuleCheck(spec) if _main_file() is None else spec
 
 
-class _WithoutMain:
+class _MainModuleCheck:
     """A wrapper that unpickles as its value, and fails to pickle if the value refers to anything in __main__.
 
     The check can't be done in advance, because locks and queues can only be pickled while a process is being started.

@@ -30,7 +30,7 @@ from ..._feed.calls import Calls
 from ..._pace.budget import WorkerUsage
 from ..._pace.memory import MemoryWatch, held_batch_bytes
 from ..._pace.usage import Stopwatch
-from ..memory.shared_memory import Loan, Outbox, size_of
+from ..memory.shared_memory import Loan, Outbox, unpacked_size
 from ..memory.stack import Stacker
 from ..monitoring.stack_dumps import enable_stack_dumps
 from ..outputs.errors import Failure
@@ -93,13 +93,15 @@ def _kill(popen: Any) -> None:
             os.kill(popen.pid, signal.SIGKILL)
 
 
-def main(end: socket.socket, lifeline: Connection, calls: Calls | None, spec: WorkerSpec, config: WorkerConfig) -> None:
+def main(
+    sock: socket.socket, lifeline: Connection, calls: Calls | None, spec: WorkerSpec, config: WorkerConfig
+) -> None:
     """Run tasks until the training process closes the socket `end`."""
     gc.freeze()  # otherwise garbage collection would copy all pages that are shared with the parent
     end_with(lifeline)  # this process is killed if the training process exits
     signals.leave_to_loop()  # ignores Ctrl-C and a job scheduler's signals
     with suppress(EOFError, ConnectionError):
-        server = _TaskServer(Channel(end, blocks=True), config)
+        server = _TaskServer(Channel(sock, blocking=True), config)
         server.send_status_location()
         server.prepare_user_code(spec, calls)
         server.serve()
@@ -166,7 +168,7 @@ class _TaskServer:
             self._status[CURRENT_TICKET] = ticket
             stopwatch.start()
             packed = self._run_and_pack(task)
-            self._tasks.largest_result = max(self._tasks.largest_result, size_of(*packed))
+            self._tasks.largest_result = max(self._tasks.largest_result, unpacked_size(*packed))
             cost = stopwatch.stop()
             if usage is not None:
                 self._update_usage(usage, cost.seconds)

@@ -31,8 +31,8 @@ class SharedQueue(NamedTuple):
     """
 
     tasks: socket.socket
-    take_baton: socket.socket  # the receiving end of the baton's socket pair
-    release_baton: socket.socket  # the sending end
+    lock_receiver: socket.socket  # the receiving end of the baton's socket pair
+    lock_sender: socket.socket  # the sending end
 
     @staticmethod
     def open() -> tuple[Channel, SharedQueue]:
@@ -40,18 +40,18 @@ class SharedQueue(NamedTuple):
         ours, theirs = frames.socket_pair()
         queue = SharedQueue(theirs, *socket.socketpair(type=socket.SOCK_DGRAM))
         one_second = struct.pack("ll", 1, 0)  # a C struct timeval
-        queue.take_baton.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, one_second)
-        queue.release_baton.send(b".")
-        return Channel(ours, blocks=False), queue
+        queue.lock_receiver.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, one_second)
+        queue.lock_sender.send(b".")
+        return Channel(ours, blocking=False), queue
 
     def reset(self) -> None:
         """Discard all tasks, and leave exactly one baton. No worker may be running."""
-        for end in self.tasks, self.take_baton:
+        for end in self.tasks, self.lock_receiver:
             end.settimeout(None)  # undoes any socket.setdefaulttimeout
             with suppress(BlockingIOError):
                 while end.recv(1 << 16, frames.DONT_WAIT):
                     pass
-        self.release_baton.send(b".")
+        self.lock_sender.send(b".")
 
 
 class Tasks:
@@ -83,7 +83,7 @@ class Tasks:
         if queue is not None:
             # Undo any socket.setdefaulttimeout of the program. The baton's own timeout, SO_RCVTIMEO, still applies.
             queue.tasks.settimeout(None)
-            queue.take_baton.settimeout(None)
+            queue.lock_receiver.settimeout(None)
             self._all_sockets.register(queue.tasks, select.POLLIN)
 
     def next(self) -> tuple[int, Task]:
@@ -107,13 +107,13 @@ class Tasks:
             self._cancelled = {other for other in self._cancelled if other >= ticket}
             if ticket in self._cancelled:
                 self._waiting.popleft()
-            elif self._prefetch_limit and self._prefetched_bytes(ticket) > self._prefetch_limit:
+            elif self._prefetch_limit and self._estimate_prefetch_bytes(ticket) > self._prefetch_limit:
                 # Batches have grown since the task was submitted, so let training catch up.
                 self._own_socket.poll(_RETRY_MS)
             else:
                 return self._waiting.popleft()
 
-    def _prefetched_bytes(self, ticket: int) -> int:
+    def _estimate_prefetch_bytes(self, ticket: int) -> int:
         """Estimate how much prefetch memory is in use once the batch for a ticket is built.
 
         Batches up to DUE_TICKET are exempt, because training needs them next. If DUE_TICKET is 10 and the largest
@@ -136,7 +136,7 @@ class Tasks:
     def _take_shared_task(self, queue: SharedQueue) -> None:
         """Wait up to a second for the baton. Once it arrives, wait for a shared task and add it to _waiting."""
         try:
-            queue.take_baton.recv(1)
+            queue.lock_receiver.recv(1)
         except BlockingIOError:  # the wait for the baton has timed out, so this worker is idle
             self._receive()
             self._outbox.trim()
@@ -146,13 +146,13 @@ class Tasks:
                 self._receive()  # empty the worker's own socket, or the wait below would return at once
                 self._wait_until_readable()
         finally:
-            queue.release_baton.send(b".")
+            queue.lock_sender.send(b".")
         self._waiting.append(pickle.loads(message))
 
     def _receive(self) -> None:
         """Handle the messages on the worker's own socket: reusable shared memory, new tasks and cancellations."""
         for ticket, task, reusable_memory in self._channel.receive():
-            self._outbox.take_back(reusable_memory)
+            self._outbox.end_loans(reusable_memory)
             if task is not None:
                 self._waiting.append((ticket, task))
             elif ticket is not None:  # a ticket without a task is a cancellation

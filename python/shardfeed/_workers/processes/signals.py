@@ -34,14 +34,14 @@ def held_back(method: str) -> Iterator[None]:
     before = signal.pthread_sigmask(signal.SIG_BLOCK, _SCHEDULER_SIGNALS)
     try:
         # Delay Ctrl-C only during a fork. Spawning a process can hang, so it must stay interruptible.
-        with _deferring_interrupt() if method == "fork" else nullcontext():
+        with _defer_interrupt() if method == "fork" else nullcontext():
             yield
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
 @contextmanager
-def _deferring_interrupt() -> Iterator[None]:
+def _defer_interrupt() -> Iterator[None]:
     """Delay Ctrl-C until this context exits, because Python ignores a KeyboardInterrupt raised in a fork hook."""
     handler = signal.getsignal(signal.SIGINT)
     # There is nothing to delay without a Python handler, or outside the main thread, where handlers never run.
@@ -67,7 +67,7 @@ def leave_to_loop() -> None:
             signal.signal(number, _do_nothing)  # unlike SIG_IGN, a handler isn't inherited by subprocesses
             signal.siginterrupt(number, False)  # restart any system call that the signal interrupts
     if hasattr(os, "register_at_fork"):
-        os.register_at_fork(after_in_child=_restore)
+        os.register_at_fork(after_in_child=_restore_default_handlers)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _SCHEDULER_SIGNALS)
 
 
@@ -75,7 +75,7 @@ def _do_nothing(*_: object) -> None:
     pass
 
 
-def _restore() -> None:
+def _restore_default_handlers() -> None:
     """Restore the default handlers in a process that the user's code has forked, so that it can be terminated."""
     for number in _SCHEDULER_SIGNALS:
         if signal.getsignal(number) is _do_nothing:

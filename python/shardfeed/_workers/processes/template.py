@@ -25,8 +25,8 @@ from ..tasks.context import WorkerSpec
 from . import process, signals
 from .channel import Channel
 from .lifeline import end_with
+from .pickled_spec import PickledWorkerSpec
 from .queues import SharedQueue
-from .sealed import Sealed
 from .template_child import ChildReport
 
 # How often to poll for exited workers. Process.sentinel isn't enough, because a worker's children may keep it open.
@@ -34,7 +34,11 @@ _POLL_SECONDS = 0.5
 
 
 def main(
-    pool_socket: socket.socket, lifeline: Connection, spec: WorkerSpec | Sealed, queue: SharedQueue | None, method: str
+    pool_socket: socket.socket,
+    lifeline: Connection,
+    spec: WorkerSpec | PickledWorkerSpec,
+    queue: SharedQueue | None,
+    method: str,
 ) -> None:
     """Run the template process: start a worker for each request, until the Pool closes pool_socket.
 
@@ -46,7 +50,7 @@ def main(
     signals.leave_to_loop()  # ignores Ctrl-C and a job scheduler's signals
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # an inherited handler could interfere with reading exit codes
     multiprocessing.current_process().daemon = False  # daemon processes aren't allowed to have children
-    template = _Template(Channel(pool_socket, blocks=True), spec, queue, method)
+    template = _Template(Channel(pool_socket, blocking=True), spec, queue, method)
     with suppress(EOFError):
         template.serve()
     template.kill_children()
@@ -56,7 +60,9 @@ def main(
 class _Template:
     """Starts the requested workers, and reports when they exit."""
 
-    def __init__(self, requests: Channel, spec: WorkerSpec | Sealed, queue: SharedQueue | None, method: str) -> None:
+    def __init__(
+        self, requests: Channel, spec: WorkerSpec | PickledWorkerSpec, queue: SharedQueue | None, method: str
+    ) -> None:
         self._requests = requests
         self._spec = spec
         self._queue = queue
@@ -94,7 +100,7 @@ class _Template:
             inherited = [self._requests.socket, reports, *self._children.values()] if config.is_fork else []
             try:
                 child = process.start(
-                    self._context, _work, inherited, worker_socket, lifeline, calls, self._spec, config
+                    self._context, _run_worker, inherited, worker_socket, lifeline, calls, self._spec, config
                 )
             except Exception as error:
                 with reports:
@@ -115,16 +121,16 @@ class _Template:
             child.join()
 
 
-def _work(
+def _run_worker(
     inherited: list[Any],
     worker_socket: socket.socket,
     lifeline: Connection,
     calls: Calls | None,
-    spec: WorkerSpec | Sealed,
+    spec: WorkerSpec | PickledWorkerSpec,
     config: process.WorkerConfig,
 ) -> None:
     """Run a worker that the template has started."""
     for file in inherited:  # if these stayed open, the Pool wouldn't notice when the template exits
         file.close()
     # A spawned template keeps the user's code pickled ("sealed"), so it is unpickled here.
-    process.main(worker_socket, lifeline, calls, spec.open() if isinstance(spec, Sealed) else spec, config)
+    process.main(worker_socket, lifeline, calls, spec.load() if isinstance(spec, PickledWorkerSpec) else spec, config)

@@ -44,7 +44,7 @@ class TemplateChild:
     def __init__(
         self,
         template: Channel,
-        end: socket.socket,
+        worker_socket: socket.socket,
         lifeline: Connection,
         calls: Calls | None,
         config: process.WorkerConfig,
@@ -54,7 +54,7 @@ class TemplateChild:
         self._exit_code: int | None = None
         self._reports, write_end = multiprocessing.Pipe(duplex=False)
         with write_end:  # close our copy after sending it, so that only the template keeps the pipe open
-            files = [write_end.fileno(), lifeline.fileno(), end.fileno()]
+            files = [write_end.fileno(), lifeline.fileno(), worker_socket.fileno()]
             if calls is None:
                 template.send((config, None), files)
             else:  # the template rebuilds calls from its socket and the set of warnings that were already shown

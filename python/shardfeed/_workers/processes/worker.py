@@ -58,7 +58,7 @@ class Worker:
     def __init__(
         self,
         number: int,
-        end: socket.socket,
+        sock: socket.socket,
         lifeline: Connection,
         method: str,
         tasks: dict[int, Task],
@@ -66,7 +66,7 @@ class Worker:
     ) -> None:
         self.method = method  # the start method
         self.number = number
-        self.channel = Channel(end, blocks=False)
+        self.channel = Channel(sock, blocking=False)
         self.lifeline = lifeline
         self.inbox = Inbox()  # maps the shared memory in which the worker's batches arrive
         # A multiprocessing.Process, or a TemplateChild if a helper process started the worker. It is None before the
@@ -81,7 +81,7 @@ class Worker:
 
     def post(self, ticket: int, task: Task | None) -> None:
         """Send a task, or None to cancel the ticket. The message also says which shared memory can be reused."""
-        self.channel.post((ticket, task, self.inbox.returned()))
+        self.channel.post((ticket, task, self.inbox.collect_ended_loans()))
 
     def name(self) -> str:
         return f"Worker {self.number} (pid {self.process.pid})"
@@ -114,7 +114,7 @@ class Worker:
     def report_hang(self) -> str:
         """Print the worker's stack after a timeout, and return a sentence that says where it is stuck."""
         problem = f"{self.name()} appears to be stuck {self.describe(self.activity())}."
-        if self.stack_dumps is not None and not self.has_ended():
+        if self.stack_dumps is not None and not self.has_exited():
             self.stack_dumps.request(self.process.pid)
         self.print_stack()
         return problem
@@ -123,7 +123,7 @@ class Worker:
         """Report whether the process was created. A TemplateChild that failed to start has the pid 0."""
         return bool(self.process.pid)
 
-    def has_ended(self) -> bool:
+    def has_exited(self) -> bool:
         code = self.process.exitcode
         if code == 255 and self.method == "forkserver":
             # multiprocessing also reports 255 if only the fork server has exited, for example on SIGTERM.

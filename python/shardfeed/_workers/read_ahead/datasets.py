@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from ..._base.hints import Index, UserDataset
 from ..._data.wrappers import inner_datasets, unwrap_index
-from .decorator import Mark, marks_of
+from .decorator import Mark, find_marks
 
 
 class MarkedDatasets:
@@ -25,7 +25,7 @@ class MarkedDatasets:
         """Report whether a method of a Dataset was found."""
         return mark in self._marks.get(id(dataset), ())
 
-    def calls_for(self, row: Index) -> Iterator[tuple[UserDataset, Mark, Index]]:
+    def predict_calls(self, row: Index) -> Iterator[tuple[UserDataset, Mark, Index]]:
         """Yield the Dataset, method and index of each call that reading a row is expected to make.
 
         The row is followed inward through the wrappers. For example, row 1 of Subset(images, [5, 8]) is images[8].
@@ -44,7 +44,7 @@ class MarkedDatasets:
         """Record the marked methods of a Dataset and of all that it wraps. marks_by_class is a cache."""
         kind = type(dataset)
         if kind not in marks_by_class:
-            marks_by_class[kind] = marks_of(kind)
+            marks_by_class[kind] = find_marks(kind)
         # An instance can override a method too, as in self.read = functools.cache(self.read).
         marks = [mark for name, mark in marks_by_class[kind].items() if name not in getattr(dataset, "__dict__", ())]
         if marks:

@@ -91,12 +91,12 @@ def read_ahead(method: Any = None, /, *, threads: int = _DEFAULT_THREADS) -> Any
     return marked
 
 
-def marks_of(kind: type) -> dict[str, Mark]:
+def find_marks(cls: type) -> dict[str, Mark]:
     """Return the marks of a class's methods by name, except those that are overridden or wrapped.
 
     The threads call Mark.method, so they would bypass a decorator above read_ahead, such as a lock or a cache.
     """
-    attributes = {name: value for base in reversed(kind.__mro__) for name, value in vars(base).items()}
+    attributes = {name: value for base in reversed(cls.__mro__) for name, value in vars(base).items()}
     found = {name: getattr(value, _ATTRIBUTE, None) for name, value in attributes.items() if inspect.isroutine(value)}
     marks = {name: mark for name, mark in found.items() if isinstance(mark, Mark)}
     wrapped = [

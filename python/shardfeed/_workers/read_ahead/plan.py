@@ -58,10 +58,10 @@ class Plan:
 
     def take(self, method: Method, index: Index) -> Read | None:
         """Remove and return the Read for a call, or return None if the call wasn't planned."""
-        reads = self.reads.get((method, key_of(index)))
+        reads = self.reads.get((method, index_key(index)))
         return reads.popleft() if reads and reads[0].matches(index) else None
 
-    def reads_of(self, method: Method) -> list[Read]:
+    def pending_reads(self, method: Method) -> list[Read]:
         """Return the remaining Reads of one method."""
         return [read for (other, _), reads in self.reads.items() if other == method for read in reads]
 
@@ -82,7 +82,7 @@ def is_integer(index: Index) -> bool:
     return is_scalar and type(index.item()) is int
 
 
-def key_of(index: Index) -> Hashable:
+def index_key(index: Index) -> Hashable:
     """Return a key that is equal for equal indices. A mutable index, such as a list, gets one that matches nothing."""
     if is_integer(index):
         return operator.index(index)

@@ -30,7 +30,7 @@ from ..tasks.context import CURRENT_ROW, MUST_EXIT, NO_ROW, READS_AHEAD, WorkerC
 from .check import RepeatCheck
 from .datasets import MarkedDatasets
 from .decorator import CallHandler, Mark, this_thread
-from .plan import Method, Plan, Read, is_integer, key_of
+from .plan import Method, Plan, Read, index_key, is_integer
 from .report import FAILS_IN_THREADS, HIDDEN, RESULTS_DIFFER, RULE, USES_RANDOM, ReadAheadReport
 from .threads import Call, Gate, ThreadPool
 
@@ -125,13 +125,13 @@ class Scheduler:
         report.threads = max(report.threads, mark.threads)
         check = self._checks.get(mark)
         if check is not None and check.has_failed():
-            with self._paused(read.row):
+            with self._pause_threads(read.row):
                 self._warnings[mark] = RESULTS_DIFFER.format(name=mark.name)
                 self._disable(read)
         if mark in self._disabled:
             return self._call_directly(mark, dataset, index)
         if read.call is None:  # the Read has not started, normally because the method is not approved yet
-            return self._call_first(read, index)
+            return self._run_first_call(read, index)
 
         report.in_threads += 1
         self._calls += 1
@@ -149,10 +149,10 @@ class Scheduler:
             error_name = type(error).__name__
         else:
             if check is not None:
-                check.add(self._function_of(read), value)
+                check.add(self._bind_call(read), value)
             self._last_served = read
             return value
-        return self._repeat_alone(read, error_name)
+        return self._retry_directly(read, error_name)
 
     def count_unpredicted(self, mark: Mark) -> None:
         """Count a call that could not be read ahead because of its arguments."""
@@ -162,14 +162,14 @@ class Scheduler:
             report.unpredicted[mark.name] += 1
             report.threads = max(report.threads, mark.threads)
 
-    def _repeat_alone(self, read: Read, error_name: str) -> object:
+    def _retry_directly(self, read: Read, error_name: str) -> object:
         """Repeat a call that failed in a thread. If the row is really bad, this raises its exception again."""
-        with self._paused(read.row):
+        with self._pause_threads(read.row):
             value = self._call_directly(read.mark, read.dataset, read.index)
-            self._note_failure_in_threads(read, error_name)
+            self._record_thread_failure(read, error_name)
         return value
 
-    def _note_failure_in_threads(self, read: Read, error_name: str) -> None:
+    def _record_thread_failure(self, read: Read, error_name: str) -> None:
         """Warn, and disable the method if it has failed recently too. A single failure may be the storage's."""
         mark = read.mark
         self._warnings[mark] = FAILS_IN_THREADS.format(name=mark.name, error=error_name)
@@ -188,12 +188,12 @@ class Scheduler:
         assert read is not None
         with self.without_threads(read.row):
             yield
-            self._note_failure_in_threads(read, type(error).__name__)
+            self._record_thread_failure(read, type(error).__name__)
 
     @contextmanager
     def without_threads(self, row: Index) -> Iterator[None]:
         """Return a context in which the threads are paused, and marked methods run directly."""
-        with self._paused(row):
+        with self._pause_threads(row):
             this_thread.scheduler = None
             try:
                 yield
@@ -201,7 +201,7 @@ class Scheduler:
                 this_thread.scheduler = self
 
     @contextmanager
-    def _paused(self, row: Index) -> Iterator[None]:
+    def _pause_threads(self, row: Index) -> Iterator[None]:
         """Let the running background calls finish, and start no others during the block."""
         with self._gate.closed():
             self._wait(self._gate, row, _PAUSE_SECONDS)
@@ -243,9 +243,9 @@ class Scheduler:
             return plan
         for row in rows:
             plan.rows += 1
-            for dataset, mark, index in self._datasets.calls_for(row):
+            for dataset, mark, index in self._datasets.predict_calls(row):
                 read = Read(dataset, mark, index, row)
-                plan.reads[read.method, key_of(index)].append(read)
+                plan.reads[read.method, index_key(index)].append(read)
                 if read.method in self._approved:
                     self._start(read)
         return plan
@@ -260,12 +260,12 @@ class Scheduler:
             self._context.status[READS_AHEAD] = 1
             if mark.threads > 1:
                 self._checks[mark] = RepeatCheck()
-        read.call = self._pools[mark].submit(self._function_of(read))
+        read.call = self._pools[mark].submit(self._bind_call(read))
 
-    def _function_of(self, read: Read) -> Callable[[], object]:
+    def _bind_call(self, read: Read) -> Callable[[], object]:
         return partial(self._holdout.call_in_thread, read.mark.method, read.dataset, read.index)
 
-    def _call_first(self, read: Read, index: Index) -> object:
+    def _run_first_call(self, read: Read, index: Index) -> object:
         """Run a method's first call in this thread. Then approve the method, and start its other Reads.
 
         If the call raises an exception or uses random numbers, the next call counts as the first.
@@ -283,7 +283,7 @@ class Scheduler:
         if type(index) is not type(read.index):
             self._called_with_int.add(read.method)
         for plan in self._plans.values():
-            for other in plan.reads_of(read.method):
+            for other in plan.pending_reads(read.method):
                 if other.call is None:
                     self._start(other)
         return value

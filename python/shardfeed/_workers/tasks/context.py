@@ -127,16 +127,16 @@ def prepare_worker(
         to_reseed: Collects the generators that init seeds, to reseed them for each batch or after a resume.
     """
     if needs_torch or sys.modules.get("torch") is not None:
-        _pose_as_torch_worker(context, seed, dataset, stack or context.stacker.stack)
+        _emulate_torch_worker(context, seed, dataset, stack or context.stacker.stack)
     if init is None:
         return
-    ignore_seeded = nullcontext() if generators is None else generators.seeding()
-    record_seeded = nullcontext() if to_reseed is None else to_reseed.finding(seed)
+    ignore_seeded = nullcontext() if generators is None else generators.ignore_seeded()
+    record_seeded = nullcontext() if to_reseed is None else to_reseed.record_seeded(seed)
     with ignore_seeded, record_seeded:
         init(context.number)
 
 
-def _pose_as_torch_worker(
+def _emulate_torch_worker(
     context: WorkerContext, seed: int, dataset: UserDataset, stack: Callable[..., Collated]
 ) -> None:
     """Make this process look like a worker of torch's DataLoader. default_collate then joins tensors with stack."""

@@ -17,25 +17,25 @@ def describe_row(index: Index, dataset: UserDataset) -> str:
 
 def describe_task(task: Task, dataset: UserDataset) -> str:
     """Return the task's own description, followed by the underlying rows of its indices."""
-    return task.describe() + _underlying_rows(_indices_of(task), dataset)
+    return task.describe() + _underlying_rows(_task_indices(task), dataset)
 
 
 def current_index(row: int, offset: int, task: Task | None) -> Index:
     """Return the index that a worker is loading, given its CURRENT_ROW and CURRENT_OFFSET, or None if it is unknown."""
     if row != NO_ROW:
         return row
-    indices = _indices_of(task)
+    indices = _task_indices(task)
     return indices[offset] if 0 <= offset < len(indices) else None
 
 
-def _indices_of(task: Task | None) -> list[Index]:
+def _task_indices(task: Task | None) -> list[Index]:
     """Return the sampler's indices in a task. The tasks of Streams and IterableDatasets have none."""
     return index_list(getattr(task, "indices", []))
 
 
 def _underlying_rows(indices: list[Index], dataset: UserDataset) -> str:
     """Return the rows that a Subset or ConcatDataset reads for the indices, in parentheses, or else ""."""
-    if not indices or not _forwards_rows(dataset):
+    if not indices or not _is_standard_wrapper(dataset):
         return ""
     rows_by_name = defaultdict(list)
     try:
@@ -50,7 +50,7 @@ def _underlying_rows(indices: list[Index], dataset: UserDataset) -> str:
 def _locate(index: Index, dataset: UserDataset) -> tuple[str, Index]:
     """Return the name of the innermost Dataset that contains a row, and the row's index in that Dataset."""
     parts = []  # the row's part in each ConcatDataset
-    while _forwards_rows(dataset) and (location := unwrap_index(dataset, index)) is not None:
+    while _is_standard_wrapper(dataset) and (location := unwrap_index(dataset, index)) is not None:
         inner, index = location
         if is_concatenation(dataset):
             number = list(map(id, dataset.datasets)).index(id(inner))
@@ -60,7 +60,7 @@ def _locate(index: Index, dataset: UserDataset) -> tuple[str, Index]:
     return f"{name} in {'.'.join(parts)}" if parts else name, index
 
 
-def _forwards_rows(dataset: UserDataset) -> bool:
+def _is_standard_wrapper(dataset: UserDataset) -> bool:
     """Report whether a Dataset has the __getitem__ of Subset or ConcatDataset. An override may read any row."""
     wrappers = filter(None, map(torch_class, ("Subset", "ConcatDataset")))
     return any(getattr(type(dataset), "__getitem__", None) is vars(each)["__getitem__"] for each in wrappers)

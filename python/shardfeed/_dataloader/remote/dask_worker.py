@@ -15,11 +15,11 @@ from distributed.worker import get_data_from_worker
 from .messages import Health
 
 KEY_PREFIX = "shardfeed-"
-_DETOUR_SECONDS = 600  # how long results pass through the scheduler after a direct connection has failed
+_VIA_SCHEDULER_SECONDS = 600  # how long results pass through the scheduler after a direct connection has failed
 _BUSY_SECONDS = 0.05  # the pause before asking again if a worker has too many transfers
 
 
-class Lost(Exception):
+class TaskLost(Exception):
     """A call's worker or result has disappeared."""
 
 
@@ -38,7 +38,7 @@ def new_key() -> str:
     return KEY_PREFIX + uuid.uuid4().hex
 
 
-class Link:
+class DaskWorker:
     """One Dask worker, as the relay sees it."""
 
     def __init__(self, client: Any, address: str, threads: int, is_direct: bool, health: Health) -> None:
@@ -51,7 +51,7 @@ class Link:
         self.health = health
         self.all_tasks = 0  # the unfinished tasks of all clients, according to the scheduler
         self.is_available = True  # False if Dask has paused the worker, or other kinds of task occupy all its threads
-        self.onboarding: asyncio.Task[None] | None = None
+        self.setup: asyncio.Task[None] | None = None
         self.gone: asyncio.Future[None] = asyncio.Future()  # completes when the worker has left the cluster
         self._client = client
         self._is_direct = is_direct
@@ -63,23 +63,23 @@ class Link:
         return self.running < max(1, self.share)  # a further task would take another rank's thread, and a new child
 
     async def call(self, function: Callable[..., object], *arguments: object) -> Any:
-        """Return a function's result or raise its error. Raise Lost if the worker leaves first."""
+        """Return a function's result or raise its error. Raise TaskLost if the worker leaves first."""
         call = pickle.dumps(_Call(function, arguments), 5)
         future = self._client.submit(pickle.loads, call, key=new_key(), workers=[self.address])
-        result = asyncio.ensure_future(self._result_of(future))
+        result = asyncio.ensure_future(self._await_result(future))
         try:
             await asyncio.wait([result, self.gone], return_when=asyncio.FIRST_COMPLETED)
             if not result.done():
-                raise Lost
+                raise TaskLost
             return result.result()
         finally:
             result.cancel()
             future.release()
 
-    async def _result_of(self, future: Any) -> Any:
+    async def _await_result(self, future: Any) -> Any:
         error = await future.exception()
         if isinstance(error, KilledWorker):
-            raise Lost
+            raise TaskLost
         if error is not None:
             raise error
         response = await self._fetch(future.key)
@@ -87,14 +87,14 @@ class Link:
             await asyncio.sleep(_BUSY_SECONDS)
             response = await self._fetch(future.key)
         if future.key not in response.get("data", ()):
-            raise Lost
+            raise TaskLost
         return response["data"][future.key]
 
     async def _fetch(self, key: str) -> Any:
         """Request one result. Client.gather merges concurrent requests, so one frozen worker would block them all."""
-        if self._is_direct and time.monotonic() > self.health.detour_until:
+        if self._is_direct and time.monotonic() > self.health.via_scheduler_until:
             try:
                 return await get_data_from_worker(self._client.rpc, [key], self.address)
             except OSError:  # a firewall may allow only the scheduler to reach the worker
-                self.health.detour_until = time.monotonic() + _DETOUR_SECONDS
+                self.health.via_scheduler_until = time.monotonic() + _VIA_SCHEDULER_SECONDS
         return await self._client.scheduler.gather(keys=[key])

@@ -20,13 +20,13 @@ from ..tasks.context import WorkerSpec
 
 
 @dataclass
-class Sealed:
+class PickledWorkerSpec:
     """A pickled WorkerSpec, and the handles that it refers to."""
 
     pickled: bytes
     handles: list[object]
 
-    def open(self) -> Any:
+    def load(self) -> Any:
         """Return the WorkerSpec, and free the pickle."""
         handles = self.handles
         pickled, self.pickled = self.pickled, b""
@@ -40,8 +40,8 @@ class Sealed:
         return Unpickler(io.BytesIO(pickled)).load()
 
 
-class Sealing:
-    """Wraps a WorkerSpec, so that a new process of a multiprocessing context receives it as a Sealed.
+class DeferredUnpickling:
+    """Wraps a WorkerSpec, so that a new process of a multiprocessing context receives it as a PickledWorkerSpec.
 
     The work is done in __reduce__, because locks and queues can only be pickled while a process is being started.
     """
@@ -66,7 +66,7 @@ class Sealing:
             if is_handle:
                 pickler.dispatch_table[kind] = set_aside
         pickler.dump(self._spec)
-        return Sealed, (file.getvalue(), handles)
+        return PickledWorkerSpec, (file.getvalue(), handles)
 
 
 def _pickler_class(context: Any) -> Any:
