@@ -1,4 +1,4 @@
-"""Decide when to start and dismiss the workers of a Pool.
+"""Decide when to start and retire the workers of a Pool.
 
 With a fixed number of workers, they are started once, and replaced only for restart_workers. The rest of this file
 implements num_workers="auto":
@@ -46,14 +46,20 @@ class Scaler:
         self._start_has_failed = False
 
     def start(self, context: Any, spec: WorkerSpec, count: int, connect: Connect, needs_template: bool = False) -> None:
-        """Start the first workers. In auto mode or with needs_template, also start the template."""
+        """Start the initial `count` workers.
+
+        With num_workers="auto" or needs_template, also start the template process, which launches workers later on.
+        """
         self._group.start_workers(context, spec, count, connect, partial(self._next_config, initial_workers=count))
         if self._is_auto or needs_template:
             self._connect = connect
             self._group.start_template(context, spec)
 
     def _next_config(self, worker: Worker, initial_workers: int = 0) -> WorkerConfig:
-        """Count the start of a worker, and return its settings. initial_workers is passed only by start."""
+        """Return the configuration for a worker that is about to start, and increment its start count.
+
+        initial_workers is the pool size when the pool is starting, and 0 for a worker that is added later.
+        """
         settings = self._pacer.settings
         # Without auto mode, a replacement takes over its predecessor's batches, so it must get the same worker seed.
         generation = self._starts[worker.number] if self._is_auto else 0
@@ -83,13 +89,13 @@ class Scaler:
         return worker.number >= self._pacer.workers
 
     def _publish_memory_limits(self) -> None:
-        """Write each worker's current limit to its status array, where the worker checks it after each batch."""
+        """Write each worker's current memory limit to shared memory, where the worker checks it after each batch."""
         for worker in self._group.workers:
             if worker.status is not None:
                 worker.status[MEMORY_LIMIT] = self.memory_limit(worker)
 
     def resize(self) -> None:
-        """Start or retire workers to reach the number that the Pacer wants, as far as memory allows."""
+        """Add or retire workers to match the autotuned worker count, within the memory budget."""
         workers, pacer = self._group.workers, self._pacer
         if len(workers) > pacer.workers:
             self._publish_memory_limits()  # the surplus workers then leave after their next batch
@@ -101,7 +107,7 @@ class Scaler:
             self._publish_memory_limits()
 
     def _add_worker(self, number: int) -> None:
-        """Ask the template to start a worker with this number, unless an earlier start has failed."""
+        """Start an additional worker with the given worker number. Do nothing if an earlier worker failed to start."""
         if self._start_has_failed:
             return
         try:
@@ -110,7 +116,7 @@ class Scaler:
             self._disable_scaling(repr(error))
 
     def replace(self, workers: list[Worker]) -> None:
-        """Stop workers, and start new ones with the same numbers. Raise OSError if one cannot start."""
+        """Stop the given workers and start a replacement for each. Raise OSError if a replacement fails to start."""
         self._group.remove(workers)
         for worker in workers:
             self._group.start_from_template(worker.number, self._connect, self._next_config)
@@ -120,14 +126,14 @@ class Scaler:
         self._group.workers.sort(key=lambda worker: worker.number)  # the Pool finds a worker by its place in the list
 
     def handle_usage(self, worker: Worker, usage: WorkerUsage) -> None:
-        """Handle the memory usage that a worker reports with each batch in auto mode."""
+        """Process the memory usage report that a worker sends with each batch when num_workers is "auto"."""
         if usage.batches == 1:  # the first report shows how much memory a new worker needs
             self._pacer.memory.new_worker_bytes = usage.size
         if usage.is_over_limit:
             self._retire_or_resume(worker, usage)
 
     def _retire_or_resume(self, worker: Worker, usage: WorkerUsage) -> None:
-        """Deal with a worker that has paused because it exceeded its memory limit."""
+        """Retire a worker that paused after exceeding its memory limit, or resume it if the limit has risen enough."""
         # First let the Pacer react. It may use fewer workers, which raises this worker's limit or makes it surplus.
         if self._needs_replacement(worker, usage.size):
             self._pacer.note_outgrown(usage)
@@ -150,11 +156,11 @@ class Scaler:
         return _NO_LIMIT < self.memory_limit(worker) < used_bytes
 
     def _start_replacement(self, worker: Worker) -> None:
-        """Start a second worker with the same number, to take over from `worker`."""
+        """Start a new process to replace `worker`, without stopping `worker` yet."""
         self._add_worker(worker.number)
         if self._start_has_failed:
             return
-        # The template starts workers asynchronously. It is safe to dismiss `worker` once any other one is running.
+        # The template starts workers asynchronously. It is safe to retire `worker` once any other one is running.
         has_other_worker = any(other.has_started() for other in self._group.workers if other is not worker)
         if has_other_worker:
             self._pacer.memory.replacements += 1
@@ -163,7 +169,7 @@ class Scaler:
             self._disable_scaling(replacement.process.start_error)
 
     def _retire(self, worker: Worker) -> None:
-        """Dismiss a worker. If training mostly waits for data anyway, also wait until the worker's memory is freed."""
+        """Shut down an idle worker. If training is data-bound anyway, wait for it to exit and free its memory."""
         recent = self._pacer.meter.recent()
         loading_seconds, training_seconds = recent.need, recent.work
         mostly_waits_for_data = loading_seconds > 2 * training_seconds
@@ -171,14 +177,14 @@ class Scaler:
         self._group.retire(worker, wait_for_exit=mostly_waits_for_data)
 
     def handle_failed_start(self, worker: Worker) -> None:
-        """Continue without a worker that the template could not start."""
+        """Remove a worker that failed to start, and disable further scaling."""
         self._retire(worker)
         self._disable_scaling(worker.process.start_error)
 
     def _disable_scaling(self, reason: str) -> None:
-        """Stop starting workers after a failure. Keep the running workers, and lift their memory limits."""
+        """Stop adding and replacing workers after a failed start, and lift the running workers' memory limits."""
         workers = self._group.workers
-        if not workers:  # the last worker was dismissed, and its replacement has failed to start
+        if not workers:  # the last worker was retired, and its replacement has failed to start
             raise RuntimeError(
                 f"Failed to replace a worker that exceeded the memory limit (SHARDFEED_WORKER_BYTES): {reason}."
             )

@@ -8,7 +8,7 @@ from .monitoring.diagnostics import Diagnostics
 from .processes.worker import Activity, Worker
 
 REPORT_SECONDS = 60.0  # the length of the first stall that is reported; each report doubles the threshold
-_SAMPLE_SECONDS = 0.1  # the time spent waiting between two looks at the workers
+_SAMPLE_SECONDS = 0.1  # the time spent waiting between progress checks
 _MAX_POLL_SECONDS = 0.2  # a longer poll means that the whole job was suspended, which is no worker's fault
 
 
@@ -27,12 +27,12 @@ class StallWatch:
         self._report_seconds = REPORT_SECONDS
 
     def add_wait(self, seconds: float) -> bool:
-        """Count one poll for the workers' messages. Report whether a sample is due."""
+        """Record time spent waiting for the workers. Return True if it is time to check their progress again."""
         self._unsampled_seconds += min(seconds, _MAX_POLL_SECONDS)
         return self._unsampled_seconds >= _SAMPLE_SECONDS
 
     def sample(self, workers: list[Worker]) -> None:
-        """Add the waiting time since the last sample to each of these workers that has made no progress."""
+        """Update how long each worker has gone without making progress, and report long stalls."""
         previous, self.by_worker = self.by_worker, {}
         for worker in workers:
             activity = worker.activity()

@@ -12,18 +12,18 @@ process, so a batch is the same wherever and however often it is built.
         pool          the worker pool, whose only process is the relay
     In the relay
         relay         receives tasks, and returns their batches in order
-        dispatch      gets each batch built, and resubmits it if it is lost or overdue
+        dispatch      submits each batch to a Dask worker, and resubmits it if it is lost or overdue
         cluster       tracks the Dask workers, and this rank's share of their threads
-        link          calls functions on one Dask worker
-        onboarding    sends the Dataset to a Dask worker, and compares that worker with the training machine
+        dask_worker   calls functions on one Dask worker
+        worker_setup  sends the Dataset to a Dask worker, and compares that worker with the training machine
     On a Dask worker
         host          the functions that Dask runs, which keep each loader's Dataset and children
         child         the process that runs the user's code
     Shared
         messages      the values that these processes exchange
         pickling      pickles Datasets and results for another machine
-        comparison    describes a machine's libraries, sources and results
+        comparison    fingerprints a machine's libraries, source files and results
 
 An error in the user's code is a Result, and counts as a delivered batch, as with local workers. Any other failure is
-raised by RelayPool.wait, before the batch is counted, so that a saved state still has that batch ahead of it.
+raised by RelayPool.wait, before the batch is counted, so that resuming from a saved state does not skip that batch.
 """

@@ -45,9 +45,10 @@ class _Call(NamedTuple):
 
 
 class Builder:
-    """The WorkerSpec of a child. It loads each iteration's Dataset anew, but keeps its imports.
+    """Builds batches in a child process (a WorkerSpec). It reloads the Dataset per iteration, but keeps its imports.
 
-    A child that gets `code`, which is a spec and num_workers, inherits the Dataset instead of receiving it.
+    If `inherited`, a (spec, num_workers) pair, is set, the child inherits the Dataset through fork instead of receiving
+    a pickle.
     """
 
     def __init__(self, inherited: tuple[ReaderSpec, int] | None = None) -> None:
@@ -75,11 +76,11 @@ class Builder:
             return ExecutorFailure(f"{type(error).__name__}: {error}")
 
     def receive(self, chunk: bytes) -> None:
-        """Append a piece of a PickledSpec."""
+        """Append one chunk of the pickled Dataset and its settings to the receive buffer."""
         self._received.write(chunk)
 
     def load(self) -> None:
-        """Replace the Dataset with the one that has been received."""
+        """Unpickle the Dataset from the received chunks, replacing any previously loaded Dataset."""
         self._cleanup.close()
         if self._read is not None:
             self._read = self._comparing_reader = worker._worker_info = None
@@ -106,9 +107,9 @@ class Builder:
         self._initial_states = get_states()
 
     def build_first(self, task: bytes) -> Reply:
-        """Build the pool's first batch, and start the Seeder's search for a batch that uses random numbers.
+        """Build the pool's first batch, and start checking whether batches use random numbers, for seeding warnings.
 
-        seed_warnings.py needs that search to begin with a new worker's generators, but this child may already have
+        seed_warnings.py needs that check to begin with a new worker's generators, but this child may already have
         built other batches.
         """
         if self._comparing_reader is not None:
@@ -117,7 +118,7 @@ class Builder:
         return self.build(task)
 
     def build(self, task: bytes) -> Reply:
-        """Build the batch of a pickled task."""
+        """Run a pickled task, and return the serialized batch along with the time it took to build."""
         assert self._read is not None
         self._stopwatch.start()
         result = self._read(pickle.loads(task))
@@ -130,13 +131,13 @@ class Builder:
         return Reply(parts, self._stopwatch.stop(), environment() if is_first else {})
 
     def fingerprint(self, task: bytes) -> Fingerprint:
-        """Build the batch of a pickled task, only to compare it."""
+        """Run a pickled task, and return the batch's hash and this machine's environment, for comparing machines."""
         assert self._read is not None
         return make_fingerprint(self._read(pickle.loads(task)))
 
 
 def _reuse_freed_memory() -> None:
-    """Undo a setting of Dask's nanny that makes glibc map each large array anew, at the cost of many page faults."""
+    """Make malloc reuse large freed blocks. Dask's default settings prevent that, causing many page faults."""
     libc = ctypes.CDLL(None)
     if "MALLOC_TRIM_THRESHOLD_" in os.environ and hasattr(libc, "mallopt"):
         # Without that variable, glibc raises its thresholds up to these values by itself.
@@ -145,7 +146,7 @@ def _reuse_freed_memory() -> None:
 
 
 class Child:
-    """Forks a process for a Builder. While a call runs, is_wanted is asked whether to keep waiting for it."""
+    """A handle to a forked process that runs a Builder. A call is abandoned once is_wanted() returns False."""
 
     def __init__(self, builder: Builder, is_wanted: Callable[[], bool] = lambda: True) -> None:
         self.job: Job | None = None  # the job whose Dataset is loaded
@@ -162,11 +163,11 @@ class Child:
                 process.daemon = was_daemon
 
     def can_serve(self, job: Job) -> bool:
-        """Report whether this process is free of the effects of another job's worker_init_fn."""
+        """Report whether this process can be reused for `job`. It cannot if it has run another job's worker_init_fn."""
         return self.job is None or self.job == job or not self.job.has_init_fn
 
     def call(self, method: Callable[..., object], *arguments: object) -> Any:
-        """Call a method of the Builder. After an error, the child must be closed."""
+        """Run a Builder method in the child process and return the result. If this raises, the child must be closed."""
         ticket = self._pool.submit(_Call(method, arguments), 0)
         while not self._wait(ticket):
             if not self._is_wanted():

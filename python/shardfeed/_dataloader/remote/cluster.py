@@ -16,7 +16,10 @@ from .messages import Health, RelaySettings
 
 
 def divide_threads(threads: list[int], rank: int, world_size: int) -> list[int]:
-    """Return how many of each worker's threads a rank uses. It gets a contiguous range of at least one thread."""
+    """Divide a cluster's threads among the ranks, and return how many `rank` gets on each Dask worker.
+
+    `threads` lists each worker's thread count. Every rank gets a contiguous range of at least one thread.
+    """
     total = sum(threads)
     start = total * rank // world_size
     stop = max(start + 1, total * (rank + 1) // world_size)
@@ -28,7 +31,7 @@ def divide_threads(threads: list[int], rank: int, world_size: int) -> list[int]:
 
 
 class Cluster:
-    """The Links to a cluster's current workers."""
+    """Tracks the current workers of a Dask cluster, and selects one for each batch."""
 
     def __init__(self, client: Any, is_direct: bool, settings: RelaySettings) -> None:
         self.workers: dict[str, DaskWorker] = {}
@@ -38,7 +41,7 @@ class Cluster:
         self._changed = asyncio.Event()
 
     async def refresh(self) -> list[DaskWorker]:
-        """Ask the scheduler for its workers, and return the new ones."""
+        """Update the list of workers from the Dask scheduler, and return those that have just joined."""
         if self._client.status != "running":
             raise ConnectionError("the connection was closed")
         threads = dict(sorted((await self._client.nthreads()).items()))
@@ -62,12 +65,12 @@ class Cluster:
         return joined
 
     def notify(self) -> None:
-        """Wake the callers of wait_for_worker, in the order in which they began to wait."""
+        """Wake all coroutines that are blocked in wait_for_worker, in FIFO order."""
         self._changed.set()
         self._changed.clear()
 
     async def wait_for_worker(self, tried: Collection[DaskWorker]) -> DaskWorker | None:
-        """Wait for a worker that can take a batch. Return None if it has failed on all available ones."""
+        """Wait for a free worker that is not in `tried`. Return None if every available worker has been tried."""
         while True:
             untried = [worker for worker in self.workers.values() if worker not in tried]
             if tried and not any(worker.is_available for worker in untried):
@@ -79,7 +82,7 @@ class Cluster:
             await self._changed.wait()
 
     def pick_backup_worker(self, avoid: Collection[DaskWorker]) -> DaskWorker | None:
-        """Return a worker for an overdue batch, or None. `avoid` has the workers that have already got it."""
+        """Choose a worker to retry an overdue batch, preferring those not in `avoid`. Return None if none is usable."""
         idle = [worker for worker in self.workers.values() if worker.running < worker.share]
         return min(self._usable(avoid) or idle, key=self._sort_key, default=None)
 
@@ -90,7 +93,7 @@ class Cluster:
         return _prefer_assigned([worker for worker in healthy if worker.is_available and worker not in avoid])
 
     def _sort_key(self, worker: DaskWorker) -> tuple[float, bool, float, int]:
-        """Return a key by which the best worker sorts first. Each loader breaks the last tie in its own way."""
+        """Return a sort key that puts the least loaded worker first. A per-loader hash breaks any remaining ties."""
         own_load = worker.running / max(1, worker.share)
         lacks_dataset = worker.setup is None
         return (

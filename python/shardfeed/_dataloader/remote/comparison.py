@@ -23,7 +23,7 @@ _STANDARD_LIBRARY = os.path.dirname(os.__file__)
 
 
 def environment() -> dict[str, str]:
-    """Return the instruction set, the versions of the imported libraries, and hashes of the program's own modules."""
+    """Return this machine's CPU instruction set, imported library versions, and hashes of the user's source files."""
     found = {}
     with suppress(AttributeError):  # old versions of torch do not report it
         found["the CPU's instruction set"] = torch.backends.cpu.get_cpu_capability()
@@ -43,12 +43,12 @@ def environment() -> dict[str, str]:
 
 @functools.cache
 def _hash_file(file: str) -> str:
-    """Hash a source file only once, because later edits do not change the module that this process runs."""
+    """Return a short hash of a source file. It is cached, because later edits do not affect the imported module."""
     return hashlib.sha256(Path(file).read_bytes()).hexdigest()[:8]
 
 
 def make_fingerprint(result: Result) -> Fingerprint:
-    """Describe this process, and a batch that it has built."""
+    """Return this machine's environment and a hash of the batch in `result`, for comparison with another machine."""
     digest = None
     if result.failure is None:
         with suppress(Exception):  # a batch may be any object
@@ -69,7 +69,7 @@ def _digest(batch: object) -> str:
 
 
 def mismatch_warning(worker_name: str, remote: Fingerprint, local: Fingerprint) -> str:
-    """Return a warning that lists the differences of a worker, or "" if there are none."""
+    """Return a warning that lists how a Dask worker differs from the training machine, or "" if they match."""
     differences = [
         f"{name} is {value} instead of {local.environment[name]}"
         for name, value in sorted(remote.environment.items())
@@ -80,7 +80,7 @@ def mismatch_warning(worker_name: str, remote: Fingerprint, local: Fingerprint) 
     if not differences:
         return ""
     return (
-        f"The Dask worker {worker_name} differs from the training machine: {'; '.join(differences)}. Its batches may not "
-        "match those of local workers. Use the same libraries, files and kind of CPU on both machines, and check "
+        f"The Dask worker {worker_name} differs from the training machine: {'; '.join(differences)}. Its batches may "
+        "not match those of local workers. Use the same libraries, files and kind of CPU on both machines, and check "
         "whether the Dataset depends on environment variables or on global variables that the program sets."
     )

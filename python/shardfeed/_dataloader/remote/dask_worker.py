@@ -20,7 +20,7 @@ _BUSY_SECONDS = 0.05  # the pause before asking again if a worker has too many t
 
 
 class TaskLost(Exception):
-    """A call's worker or result has disappeared."""
+    """Raised when a Dask worker dies or leaves during a call, or the call's result is no longer available."""
 
 
 class _Call:
@@ -34,12 +34,12 @@ class _Call:
 
 
 def new_key() -> str:
-    """Return a name for a Dask task."""
+    """Return a unique key for a Dask task."""
     return KEY_PREFIX + uuid.uuid4().hex
 
 
 class DaskWorker:
-    """One Dask worker, as the relay sees it."""
+    """The relay's handle to one Dask worker."""
 
     def __init__(self, client: Any, address: str, threads: int, is_direct: bool, health: Health) -> None:
         self.address = address
@@ -57,13 +57,13 @@ class DaskWorker:
         self._is_direct = is_direct
 
     def has_capacity(self) -> bool:
-        """Report whether the worker should get another batch."""
+        """Report whether this Dask worker can accept another batch."""
         if self.share == self.threads:
             return self.running < 2 * self.threads  # a queued task keeps each thread busy during transfers
         return self.running < max(1, self.share)  # a further task would take another rank's thread, and a new child
 
     async def call(self, function: Callable[..., object], *arguments: object) -> Any:
-        """Return a function's result or raise its error. Raise TaskLost if the worker leaves first."""
+        """Run `function` on this Dask worker and return its result. Raise TaskLost if the worker or result is lost."""
         call = pickle.dumps(_Call(function, arguments), 5)
         future = self._client.submit(pickle.loads, call, key=new_key(), workers=[self.address])
         result = asyncio.ensure_future(self._await_result(future))
@@ -91,7 +91,7 @@ class DaskWorker:
         return response["data"][future.key]
 
     async def _fetch(self, key: str) -> Any:
-        """Request one result. Client.gather merges concurrent requests, so one frozen worker would block them all."""
+        """Fetch one task's result. This avoids Client.gather, where one hung worker blocks all concurrent fetches."""
         if self._is_direct and time.monotonic() > self.health.via_scheduler_until:
             try:
                 return await get_data_from_worker(self._client.rpc, [key], self.address)

@@ -1,4 +1,4 @@
-"""Get each batch built, and resubmit it if it is lost or overdue. This runs in the relay's event loop."""
+"""Submit each batch to a Dask worker, and resubmit it if it is lost or overdue. This runs in the relay's event loop."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class _Client(distributed.Client):
 
 
 class Dispatcher:
-    """Owns the relay's Dask client."""
+    """Runs tasks on the cluster through the relay's Dask client."""
 
     _cluster: Cluster  # set once the client has connected
 
@@ -53,7 +53,7 @@ class Dispatcher:
         self._running: set[asyncio.Task[Reply]] = set()  # asyncio keeps only weak references to tasks
 
     async def build(self, task: bytes) -> Reply | ExecutorFailure:
-        """Return the first reply to a pickled task."""
+        """Run a pickled task on the cluster, retrying failed or slow attempts. Return the reply, or the failure."""
         if self._connecting is None:
             self._connecting = asyncio.create_task(self._connect())
         await self._connecting
@@ -73,7 +73,7 @@ class Dispatcher:
             for each in finished:
                 worker, began = attempts.pop(each)
                 error = each.exception()
-                if error is None:  # other attempts continue, so that their end shows that their workers respond again
+                if error is None:  # other attempts continue, because finishing marks their workers as responsive
                     self._recent_seconds.append(time.monotonic() - began)
                     self._avoid_workers({other: text for other, text in errors.items() if other is not worker})
                     worker.health.has_failed = False
@@ -90,7 +90,7 @@ class Dispatcher:
         )
 
     def _avoid_workers(self, errors: dict[DaskWorker, str]) -> None:
-        """Stop using workers that have failed to build a batch, now that another one has built it."""
+        """Mark the workers in `errors` as faulty, because they failed on a batch that another worker then built."""
         for worker, text in errors.items():
             if not worker.health.has_failed:
                 worker.health.has_failed = True
@@ -111,7 +111,7 @@ class Dispatcher:
         return attempt
 
     def _pick_backup_if_overdue(self, attempts: list[_Attempt], failed: list[DaskWorker]) -> DaskWorker | None:
-        """Return the worker for a further attempt, if one is due. Each attempt gets twice the time of the last."""
+        """Return a worker to retry on if the last attempt is overdue, or None. The time limit doubles per attempt."""
         allowed: float = _FIRST_OVERDUE_SECONDS
         if self._recent_seconds:
             allowed = max(_MIN_OVERDUE_SECONDS, _OVERDUE_FACTOR * statistics.median(self._recent_seconds))
@@ -138,7 +138,7 @@ class Dispatcher:
         self._watching = asyncio.create_task(self._watch())
 
     async def _watch(self) -> None:
-        """Follow the cluster's workers, until the connection to the scheduler fails."""
+        """Poll the Dask scheduler for workers that join or leave, until the connection fails."""
         cluster = self._cluster
         try:
             while True:
@@ -161,5 +161,5 @@ class Dispatcher:
 
 
 def _format_error(error: BaseException) -> str:
-    """Describe an error. This package's own are RuntimeErrors, whose messages are complete."""
+    """Format an error as "Type: message". Omit the type for RuntimeError, which this package's own errors use."""
     return str(error) if isinstance(error, RuntimeError) else f"{type(error).__name__}: {error}"

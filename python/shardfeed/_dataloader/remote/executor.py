@@ -27,7 +27,7 @@ class RemoteWorkers(int):
 
 
 def remote_workers(num_workers: Any, executor: object) -> RemoteWorkers:
-    """Combine these two arguments of DataLoader."""
+    """Validate DataLoader's num_workers and executor arguments, and return num_workers with the executor attached."""
     if isinstance(num_workers, str) or not num_workers:
         raise ValueError(
             f"Cannot use an executor with num_workers={num_workers!r}. Set num_workers to the number of batches that "
@@ -40,7 +40,7 @@ def remote_workers(num_workers: Any, executor: object) -> RemoteWorkers:
 
 
 def why_unusable(executor: Executor) -> str:
-    """Return why the relay could not connect to an executor, or return ""."""
+    """Return the reason why `executor` cannot be used, such as Dask not being installed, or "" if it is usable."""
     if find_spec("distributed") is None:
         return "Dask is not installed (pip install 'shardfeed[dask]')"
     if not executor.address:
@@ -51,7 +51,7 @@ def why_unusable(executor: Executor) -> str:
 
 
 def ignored_because(reason: str) -> str:
-    """Return the warning for a loader that cannot use SHARDFEED_EXECUTOR."""
+    """Return a warning saying that the SHARDFEED_EXECUTOR environment variable is ignored for the given reason."""
     return f"SHARDFEED_EXECUTOR is ignored for this DataLoader because {reason}. Using local workers."
 
 

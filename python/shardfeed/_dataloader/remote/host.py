@@ -29,10 +29,10 @@ _RETRIES = 2  # how often a batch is built again after its child has died
 
 @dataclass
 class _LoaderState:
-    """What a Dask worker keeps for one loader."""
+    """The pickled Dataset and child processes that a Dask worker caches for one loader."""
 
-    iteration: str = ""  # the Job.iteration whose pieces are all present, or ""
-    hashes: list[str] = field(default_factory=list)  # the order of the pieces
+    iteration: str = ""  # the Job.iteration whose chunks are all present, or ""
+    hashes: list[str] = field(default_factory=list)  # the chunks' hashes, in order
     chunks: dict[str, bytes] = field(default_factory=dict)
     idle: list[Child] = field(default_factory=list)  # the most recently used child is last
     running: int = 0
@@ -44,7 +44,10 @@ _lock = threading.Lock()
 
 
 def identify() -> tuple[str, str, str]:
-    """Return this process's release, host name and identity. Other releases call this, so it must not change."""
+    """Return this Dask worker's version string, host name and unique process ID.
+
+    Clients that run other shardfeed versions call this function, so its name and result format must not change.
+    """
     with _lock:
         return RELEASE, socket.gethostname(), _identity(os.getpid())
 
@@ -55,7 +58,10 @@ def _identity(pid: int) -> str:
 
 
 def store(job: Job, hashes: list[str], chunks: dict[str, bytes]) -> list[str]:
-    """Keep some pieces of the PickledSpec that consists of `names`, and return the names of the missing ones."""
+    """Cache chunks of a job's pickled Dataset on this Dask worker, and return the hashes of the chunks still missing.
+
+    `hashes` lists all of the pickle's chunks in order. `chunks` contains any subset of them, keyed by hash.
+    """
     with _lock:
         if not _loaders:
             _allow_more_open_files()
@@ -72,14 +78,14 @@ def store(job: Job, hashes: list[str], chunks: dict[str, bytes]) -> list[str]:
 
 
 def _allow_more_open_files() -> None:
-    """Raise the soft limit, because each child needs several file descriptors."""
+    """Raise the soft limit on open files, because each child process needs several file descriptors."""
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     with suppress(OSError, ValueError):  # macOS rejects an unlimited number
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
 
 
 def run(job: Job, method: Callable[..., object], task: bytes) -> object:
-    """Call a method of Builder in a child that has the job's Dataset. Return None if that has to be stored first."""
+    """Run `method` on a pickled task in a child process. Return None if the job's Dataset must be uploaded first."""
     with _lock:
         loader = _loaders.get(job.loader)
         if loader is None or loader.iteration != job.iteration:
@@ -125,14 +131,14 @@ def _load(child: Child, job: Job, chunks: list[bytes]) -> None:
 
 
 def _is_task_wanted() -> bool:
-    """Report whether a client still waits for this thread's task. Dask itself cannot interrupt a task that hangs."""
+    """Report whether the current Dask task is still needed. Callers poll this, since Dask cannot interrupt a task."""
     worker = distributed.get_worker()
     task = worker.state.tasks.get(worker.get_current_task())
     return task is not None and task.state != "cancelled"
 
 
 def _sweep() -> None:
-    """Drop idle children and loaders, until no loader is left."""
+    """Periodically stop idle child processes and evict unused Datasets from the cache, until the cache is empty."""
     has_loaders = True
     while has_loaders:
         time.sleep(_SWEEP_SECONDS)

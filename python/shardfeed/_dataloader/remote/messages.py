@@ -21,7 +21,7 @@ class Job(NamedTuple):
 
 
 class Fingerprint(NamedTuple):
-    """What is compared between a Dask worker and the training machine."""
+    """A machine's environment and output, used to compare a Dask worker with the training machine."""
 
     environment: dict[str, str]  # see comparison.environment
     digest: str | None = None  # the hash of one batch, or None if that batch could not be built
@@ -42,7 +42,7 @@ class Reply:
 
 @dataclass
 class Health:
-    """What a loader has learned about a Dask worker. Its later iterations start with this knowledge."""
+    """The problems that a loader has observed on a Dask worker. They are remembered across iterations."""
 
     is_responsive: bool = True  # False while the worker is joining, and from an overdue batch until its next answer
     has_failed: bool = False  # whether it could not build a batch that another worker then built
@@ -50,10 +50,10 @@ class Health:
 
 
 class RelayReply(NamedTuple):
-    """The relay's answer to a task."""
+    """The message in which the relay returns a batch to the training process."""
 
     reply: Reply
-    check_results: list[CheckResult]  # those since the previous RelayReply
+    check_results: list[CheckResult]  # the new results since the previous RelayReply
     health: dict[str, Health]  # by address, for the workers that have a problem
 
 
@@ -65,13 +65,13 @@ class CheckResult(NamedTuple):
 
 
 class ExecutorFailure(NamedTuple):
-    """The relay's answer if the executor has failed."""
+    """A reply that reports a failure of the executor itself, rather than an error raised while loading a batch."""
 
     problem: str
 
 
 class RelaySettings(NamedTuple):
-    """What the relay inherits from the training process."""
+    """The settings and state that the relay inherits from the training process."""
 
     executor: Executor
     job: Job

@@ -1,4 +1,4 @@
-"""Pickle the user's code for another machine, and its results for the way back."""
+"""Pickle the user's code for another machine, and pickle the results that are sent back."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _MAIN_MODULES = "__main__", "__mp_main__"  # the second is the main module's nam
 
 
 class PickledSpec:
-    """A pickled ReaderSpec, in pieces that are named by their hashes, so that only changed pieces are sent again."""
+    """A pickled ReaderSpec, split into content-addressed chunks so that only changed chunks are sent again."""
 
     def __init__(self, spec: ReaderSpec, num_workers: int, is_persistent: bool) -> None:
         main = sys.modules["__main__"]
@@ -45,7 +45,7 @@ class PickledSpec:
 
 
 def load_spec(file: BinaryIO) -> tuple[ReaderSpec, int]:
-    """Adopt the training process's directory and module path, and return the spec and num_workers of a PickledSpec."""
+    """Unpickle (spec, num_workers), after applying the sender's working directory, sys.path and default dtype."""
     directory, module_path, dtype = pickle.load(file)
     with suppress(OSError):  # a Dataset with absolute paths does not need the directory
         os.chdir(directory)
@@ -81,7 +81,7 @@ class _SpecPickler(cloudpickle.Pickler):  # type: ignore[misc]
 
 
 def _deleted_maps() -> list[range]:
-    """Return the addresses of the maps whose files were deleted or replaced. Only Linux reports them."""
+    """Return the address ranges of memory-mapped files that have been deleted or replaced. Works only on Linux."""
     found = []
     with suppress(OSError), open("/proc/self/maps", "rb") as lines:
         for line in lines:
@@ -92,7 +92,7 @@ def _deleted_maps() -> list[range]:
 
 
 def _backing_memmap(array: Any) -> Any:
-    """Return the numpy.memmap that has an array's memory, or None unless its file has the same values."""
+    """Return the numpy.memmap that backs `array`, or None if the array's data cannot be reloaded from a file."""
     if array.size == 0:
         return None
     while isinstance(array.base, numpy.ndarray):
@@ -115,7 +115,7 @@ class _Region(NamedTuple):
 
 @functools.cache
 def _map(region: _Region) -> Any:
-    """Map a region once for all its views, because each map uses a file descriptor."""
+    """Memory-map a file region. The result is cached, because each mapping uses a file descriptor."""
     if region.modified not in (None, int(os.path.getmtime(region.file))):
         raise OSError(
             f"{region.file} has another modification time than the file that the program has mapped. Do not replace "
@@ -146,7 +146,7 @@ def _from_main(name: str) -> object:
 
 
 def dump_result(result: object) -> list[Array]:
-    """Return a pickle, followed by its large buffers, which are not copied."""
+    """Serialize `result` to a list of byte arrays: the pickle, followed by zero-copy views of its large buffers."""
     buffers: list[Array] = []
 
     def in_band(buffer: pickle.PickleBuffer) -> bool:
@@ -161,5 +161,5 @@ def dump_result(result: object) -> list[Array]:
 
 
 def load_result(parts: list[Array]) -> Any:
-    """Unpickle the result of dump_result."""
+    """Deserialize a value from the byte arrays that dump_result returned."""
     return pickle.loads(parts[0].data, buffers=parts[1:])

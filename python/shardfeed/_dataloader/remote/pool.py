@@ -40,7 +40,7 @@ class Unsendable(Exception):
 
 @dataclass
 class _History:
-    """What a loader's pools pass on to its later ones."""
+    """The cluster state that a loader keeps from one iteration's pool to the next."""
 
     environment: dict[str, str] = field(default_factory=environment)
     compared: set[str] = field(default_factory=set)  # see RelaySettings
@@ -48,7 +48,10 @@ class _History:
     close_by_name: dict[str, weakref.finalize[Any, Any]] = field(default_factory=dict)  # the latest Pool.close
 
     def assign_loader_id(self, pool: Pool) -> str:
-        """Return a Job.loader. Iterations that run at the same time get different ones, as do forked ranks."""
+        """Return the ID under which Dask workers cache the Dataset for `pool`, reusing a closed pool's ID if possible.
+
+        Concurrent iterations get different IDs, as do forked ranks.
+        """
         name = next((name for name, close in self.close_by_name.items() if not close.alive), uuid.uuid4().hex)
         self.close_by_name[name] = pool.close
         return f"{name}-{os.getpid()}"
@@ -58,7 +61,7 @@ _histories: ByIdentity[_History] = ByIdentity()  # by Position
 
 
 class RelayPool(Pool):
-    """A Pool whose take returns only what the user's code has produced. For any other outcome, wait raises."""
+    """A Pool that builds batches on a Dask cluster. take returns user code's results, and wait raises other errors."""
 
     def __init__(self, loader: TorchLoader, spec: ReaderSpec, position: Position) -> None:
         executor_random.reserve()  # a scheduler in this process may have imported more modules by now
@@ -97,7 +100,7 @@ class RelayPool(Pool):
         self._totals = position.times.executor = position.times.executor or {"threads": 0, "bytes_received": 0}
 
     def _wait_until_pickled(self) -> None:
-        """Wait until the relay has pickled the Dataset."""
+        """Wait for the helper process to pickle the Dataset for the cluster. Raise Unsendable on failure."""
         ticket = self.submit(PickleDatasetTask(), 0)
         while not super().wait([ticket]):
             pass
@@ -106,7 +109,7 @@ class RelayPool(Pool):
         self.forget([ticket], cancel=False)
 
     def wait(self, tickets: Collection[int]) -> bool:
-        """Wait as Pool.wait does. Also raise RuntimeError if the executor has failed to build the wanted batch."""
+        """Wait for any of the given tasks. Return False on timeout, and raise RuntimeError if the executor fails."""
         began = time.monotonic()
         need = self.pacer.latest.need
         while not super().wait(tickets):
@@ -131,11 +134,11 @@ class RelayPool(Pool):
         raise RuntimeError(first.problem if isinstance(first, ExecutorFailure) else f"The executor failed in {first}")
 
     def take(self, ticket: int) -> Any:
-        """Return a task's Result, or None. A failure of the executor stays here until its batch is waited for."""
+        """Remove and return a task's result. Return None if it is pending or the executor failed (see wait)."""
         return super().take(ticket) if isinstance(self._results.get(ticket), Result) else None
 
     def _check_stalls(self, awaited_ticket: int) -> None:
-        """Do nothing, because the relay loads no rows. wait warns about a silent cluster instead."""
+        """Skip the local stall check, because rows are loaded remotely. wait() warns if the cluster is unresponsive."""
 
     def report_hang(self, ticket: int) -> str:
         if not self._threads[0]:
@@ -143,7 +146,7 @@ class RelayPool(Pool):
         return f"Check whether the workers of the Dask cluster at {self._address} are busy, or stuck in the Dataset."
 
     def _accept(self, result: object, cost: Cost) -> tuple[object, Cost]:
-        """Replace a RelayReply with the child's Result and cost."""
+        """Unpickle a batch from the cluster, and return it with its remote build time. Pass other results through."""
         if not isinstance(result, RelayReply):
             return result, cost
         self._check_results += result.check_results
@@ -160,7 +163,7 @@ class RelayPool(Pool):
 
 
 def _rank_and_world_size(loader: TorchLoader, spec: ReaderSpec) -> tuple[int, int]:
-    """Return the rank and the world size. Without a process group, a sampler may know them."""
+    """Return the rank and world size. Without a process group, take them from the DistributedSampler, if any."""
     if spec.world_size == 1:
         for sampler in SamplerStack.of(loader).members:
             if isinstance(sampler, DistributedSampler):

@@ -27,7 +27,7 @@ _POLL_SECONDS = 0.01  # how often to look for new tasks while waiting for a batc
 
 
 class PickleDatasetTask:
-    """The relay's first task. The answer says why the Dataset cannot be pickled, or is ""."""
+    """The relay's first task, which pickles the Dataset. Its result is an error message, or "" on success."""
 
     def describe(self) -> str:
         return "the Dataset's pickle"
@@ -42,7 +42,7 @@ class Relay:
     def __init__(self, settings: RelaySettings) -> None:
         self._settings = settings
         self._dispatcher: Dispatcher | None = None
-        # The submitted tasks by their id(). Each entry has its task, so that no other task can get the same id.
+        # The submitted tasks by their id(). Each entry keeps its task alive, so that the id is not reused.
         self._submitted: dict[int, tuple[ReaderTask, futures.Future[Reply | ExecutorFailure]]] = {}
 
     def start(self, context: WorkerContext) -> Callable[[ReaderTask], object]:
@@ -79,7 +79,7 @@ class Relay:
         return ""
 
     def _wait_for(self, task: ReaderTask) -> Reply | ExecutorFailure:
-        """Wait for a task's reply. Meanwhile, submit the later tasks as they arrive."""
+        """Wait for the cluster's reply to `task`. While waiting, submit subsequent tasks as they arrive."""
         if self._dispatcher is None:
             self._setup = WorkerSetup(self._settings, self._pickled_spec, cloudpickle.dumps(task))
             self._dispatcher = Dispatcher(self._settings, self._setup)
@@ -98,14 +98,14 @@ class Relay:
 
     def _make_relay_reply(self, reply: Reply) -> RelayReply:
         shared = Reply([self._copy_to_shared_memory(part) for part in reply.parts], reply.cost, {})
-        reply.parts.clear()  # frees the memory now, even if a reference cycle of Dask or asyncio has the reply
+        reply.parts.clear()  # frees the memory now, even if a reference cycle of Dask or asyncio holds the reply
         check_results = self._setup.check_results
         healthy = Health()
         health = {address: each for address, each in self._settings.health.copy().items() if each != healthy}
         return RelayReply(shared, [check_results.popleft() for _ in range(len(check_results))], health)
 
     def _copy_to_shared_memory(self, part: Array) -> Array:
-        """Copy a large buffer to shared memory. The copy is writable, which Dask's buffer may not be."""
+        """Return a writable shared-memory copy of a buffer (Dask's may be read-only). Small buffers are not copied."""
         if part.nbytes < LARGE:
             return part
         shared = self._context.memory().allocate(part.nbytes)

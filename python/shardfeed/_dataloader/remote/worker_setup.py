@@ -14,12 +14,12 @@ from .dask_worker import DaskWorker
 from .messages import CheckResult, Fingerprint, RelaySettings, Reply
 from .pickling import PickledSpec
 
-_FINGERPRINT_SECONDS = 60  # the time for the first attempt at the compared batch, including the imports
+_FINGERPRINT_SECONDS = 60  # the initial timeout for building the comparison batch, including imports
 _CHUNKS_PER_CALL = 2  # limits the scheduler's memory while many workers receive the Dataset
 
 
 class WorkerSetup:
-    """Builds batches on workers, each of which it prepares first.
+    """Sets up each Dask worker on first use, and then builds batches on it.
 
     first_task is the pool's first task, pickled. Its batch also serves to compare each worker with this machine.
     """
@@ -33,13 +33,13 @@ class WorkerSetup:
         self._local_fingerprint: asyncio.Task[Fingerprint] | None = None
 
     def begin(self, worker: DaskWorker) -> asyncio.Task[None]:
-        """Start to prepare a worker, unless that has already begun."""
+        """Start setting up a Dask worker in the background, unless already started, and return the setup task."""
         if worker.setup is None:
             worker.setup = asyncio.create_task(self._prepare(worker))
         return worker.setup
 
     async def build(self, worker: DaskWorker, task: bytes) -> Reply:
-        """Build the batch of a pickled task on a worker."""
+        """Run a pickled task on `worker`, setting the worker up first if necessary, and return the serialized batch."""
         method = Builder.build_first if task == self._first_task else Builder.build
         while True:
             setup = self.begin(worker)
@@ -81,7 +81,7 @@ class WorkerSetup:
     async def _send_spec(self, worker: DaskWorker) -> None:
         chunks: dict[str, bytes] = {}
         while missing := await worker.call(host.store, self._settings.job, self._pickled_spec.hashes, chunks):
-            # With a random choice, ranks that share the worker rarely send the same piece.
+            # With a random choice, ranks that share the worker rarely send the same chunk.
             hashes = random.SystemRandom().sample(missing, min(len(missing), _CHUNKS_PER_CALL))
             chunks = {digest: bytes(self._pickled_spec.chunks[digest]) for digest in hashes}
 
@@ -96,7 +96,10 @@ class WorkerSetup:
         self._compared.add(worker.identity)
 
     async def _fingerprint_worker(self, worker: DaskWorker) -> Fingerprint | None:
-        """Build the first batch on a worker. All its batches wait for this one, so start again if it hangs."""
+        """Build the first batch on `worker`, and return its fingerprint, or None if the worker lacks the Dataset.
+
+        The worker's other batches wait for this one, so it is retried if it hangs.
+        """
         seconds = _FINGERPRINT_SECONDS
         while True:
             with suppress(asyncio.TimeoutError):
@@ -106,7 +109,7 @@ class WorkerSetup:
             seconds *= 2
 
     def _fingerprint_this_machine(self) -> Fingerprint:
-        """Build the first batch as a local worker would. This uses a child, so that a crash spares the relay."""
+        """Build the first batch locally and return its fingerprint. A child process is used to isolate crashes."""
         settings = self._settings
         fingerprint = Fingerprint(settings.environment)
         with closing(Child(Builder((settings.spec, settings.num_workers)))) as child, suppress(RuntimeError):

@@ -1,6 +1,10 @@
 """Inspect the user's objects without running their code.
 
-reach.py finds the objects. generators.py and init_generators.py look for random number generators among them.
-attributes.py detects changed attributes, code_usage.py finds the attributes that a method uses, and
-large_containers.py finds the lists and dicts that cost workers the most memory.
+Modules:
+    reach               walks the object graph, and distinguishes user code from library code
+    generators          detects random number generators that are used without being seeded
+    init_generators     finds and reseeds the generators that worker_init_fn creates or seeds
+    attributes          takes snapshots of attribute values, to detect later changes
+    code_usage          statically finds the attributes that a method reads or modifies
+    large_containers    finds the lists and dicts that cost forked workers the most memory
 """

@@ -38,12 +38,12 @@ _SCALARS = str, bytes, int, float, type(None), range, PurePath, numpy.generic
 
 
 class Item(NamedTuple):
-    """The step from a container to one of its items. The step to an attribute is just that attribute's name."""
+    """A path component for a container lookup. The component for an attribute is just the attribute's name."""
 
     key: object
 
 
-Path = tuple[Any, ...]  # a root's name, followed by steps
+Path = tuple[Any, ...]  # a root's name, followed by attribute names and Items
 
 
 class Summary(NamedTuple):
@@ -51,7 +51,7 @@ class Summary(NamedTuple):
 
     kind: type
     content: object = None  # the same in every process, for equal values
-    length: int | None = None  # of a container
+    length: int | None = None  # a container's length
     identity: object = None  # for a value that was not compared in full; if this differs, the value may have changed
     is_shared_tensor: bool = False
 
@@ -63,28 +63,28 @@ class Change(NamedTuple):
 
     @property
     def is_addition(self) -> bool:
-        """Whether a value has appeared where there was none, or a container has grown, as when a cache is filled."""
+        """Whether the change sets a missing or None attribute or grows a container, as filling a cache would."""
         if self.old is None or self.old.kind is type(None):
             return True
         return self.old.length is not None and (self.new.length or 0) > self.old.length
 
     @property
     def has_other_value(self) -> bool:
-        """Whether the value is known to differ, rather than merely to be another object."""
+        """Whether the old and new values differ in content, and not just in object identity."""
         return self.old is None or self.old._replace(identity=None) != self.new._replace(identity=None)
 
     def describe(self) -> str:
-        """Return an expression such as "dataset.transform.transforms[0].size"."""
+        """Return the path to the changed value as an expression, such as "dataset.transform.transforms[0].size"."""
         root, *steps = self.path
         return str(root) + "".join(f"[{step.key!r}]" if type(step) is Item else f".{step}" for step in steps)
 
 
 class Attributes:
-    """Summarizes the values that are reachable from named roots. Objects whose id is in `opaque` are not entered."""
+    """Summarizes the values that are reachable from named roots. Objects whose id is in `opaque` are not searched."""
 
     def __init__(self, roots: Mapping[str, object], opaque: Collection[int] = ()) -> None:
         self.summaries: dict[Path, Summary] = {}
-        self._steps: dict[Path, Collection[object]] = {}  # the steps that lead on from each entered value
+        self._steps: dict[Path, Collection[object]] = {}  # the attribute names and keys of each visited value
         self.models: set[Path] = set()  # the torch modules that have parameters
         copying: set[Path] = set()  # the containers that return a new object for each read, whose id means nothing
         entered: dict[int, object] = {}  # keeps the values alive, so that their ids aren't reused
@@ -111,11 +111,11 @@ class Attributes:
         self.functions = [value for value in entered.values() if type(value) is FunctionType]  # such as a collate_fn
 
     def classes(self, outside: Collection[Path] = ()) -> set[type]:
-        """Return the types of the values, except for the values at or below the paths in `outside`."""
+        """Return the types of all recorded values, excluding those at or below the attribute paths in `outside`."""
         return {summary.kind for path, summary in self.summaries.items() if not is_within(path, outside)}
 
     def changes_since(self, earlier: Attributes) -> Iterator[Change]:
-        """Yield the values that differ from an earlier summary of the same roots, outermost first."""
+        """Yield a Change for each value that differs from an earlier snapshot of the same objects, outermost first."""
         for path, summary in self.summaries.items():
             old = earlier.summaries.get(path)
             if old is None and earlier._lacks_attribute(path):
@@ -127,18 +127,21 @@ class Attributes:
                     yield Change(path, old, summary)
 
     def _lacks_attribute(self, path: Path) -> bool:
-        """Report whether an attribute did not exist, as opposed to being beyond the limits of this summary."""
+        """Report whether the attribute at `path` is known to have been absent when this snapshot was taken.
+
+        Return False if it may merely have been omitted because of the snapshot's size limits.
+        """
         steps = self._steps.get(path[:-1])
         return steps is not None and type(path[-1]) is not Item and path[-1] not in steps
 
 
 def attribute_names(path: Path) -> list[str]:
-    """Return the names of the attributes along a path."""
+    """Return the attribute names in an access path. For dataset.items[0].size, return ["items", "size"]."""
     return [step for step in path[1:] if type(step) is not Item]
 
 
 def is_within(path: Path, ancestors: Collection[Path]) -> bool:
-    """Report whether a path equals one of `ancestors`, or leads through one."""
+    """Report whether `path` equals or is nested under any path in `ancestors`."""
     return bool(ancestors) and any(path[: end + 1] in ancestors for end in range(len(path)))
 
 
@@ -148,7 +151,7 @@ def _is_model(value: object) -> bool:
 
 
 def _table_classes(name: str) -> tuple[type, ...]:
-    """Return the classes of this name in pandas and Polars, without importing either."""
+    """Return the pandas and Polars classes called `name`, such as "DataFrame", from whichever is already imported."""
     classes = (getattr(sys.modules.get(library), name, None) for library in ("pandas", "polars"))
     return tuple(filter(None, classes))
 
@@ -158,7 +161,7 @@ def _scalar_repr(value: Any) -> str:
 
 
 def _inspect(value: Any, is_root: bool) -> tuple[Summary, dict[Any, object]]:
-    """Return a value's summary, and the values inside it by their steps."""
+    """Return a summary of `value` for change detection, and its child values keyed by attribute name or item key."""
     kind = plain_type(value)
     if issubclass(kind, (list, tuple, dict, set, frozenset, deque)):
         return _inspect_container(value, kind)
@@ -204,10 +207,10 @@ def _inspect_container(value: Any, kind: type) -> tuple[Summary, dict[Any, objec
 
 
 def _inspect_dataframe(frame: Any) -> tuple[Summary, dict[Any, object]]:
-    """Return a DataFrame's summary and columns. Of a wide one, return the outer columns, where labels usually are."""
+    """Return a DataFrame's summary and its columns. For a wide DataFrame, include only the first and last columns."""
     names = list(frame.columns)
     numbers = list(range(len(names)))
-    del numbers[_MAX_ITEMS // 2 : -_MAX_ITEMS // 2]
+    del numbers[_MAX_ITEMS // 2 : -_MAX_ITEMS // 2]  # labels are usually at either end
     is_pandas = hasattr(frame, "iloc")
     columns = {Item(names[each]): frame.iloc[:, each] if is_pandas else frame.to_series(each) for each in numbers}
     # A new column may only record results, so the names are not part of the content.
@@ -229,7 +232,7 @@ def _checksum(array: Any) -> int:
 
 
 def _cell_reprs(cell: Any) -> list[str]:
-    """Describe a scalar, or the first scalars in a list or array, such as a row's soft labels."""
+    """Return the reprs of the first few scalars in an object array's cell, which may be a scalar, list or array."""
     if type(cell) is numpy.ndarray:
         cell = cell.flat[:_SAMPLED_ITEMS].tolist()
     items = cell[:_SAMPLED_ITEMS] if type(cell) in (list, tuple) else [cell]
@@ -237,7 +240,7 @@ def _cell_reprs(cell: Any) -> list[str]:
 
 
 def _summarize_array(value: Any) -> Summary:
-    """Summarize a NumPy array or a tensor. A model's parameters, and tensors on a GPU, are known only by identity."""
+    """Summarize an array or tensor for change detection. Model parameters and GPU tensors are not checksummed."""
     is_tensor = not isinstance(value, numpy.ndarray)
     if is_tensor:
         is_private = is_dense(value) and not value.is_shared()
@@ -256,7 +259,7 @@ def _summarize_array(value: Any) -> Summary:
 
 
 def _collect_attributes(value: object, with_private: bool) -> dict[str, object]:
-    """Return an object's attributes, with the constants of its user-defined classes."""
+    """Return an object's instance attributes, plus the class-level constants of its user-defined classes."""
     attributes = {
         name: constant
         for base in filter(is_users, reversed(type(value).__mro__))
@@ -281,7 +284,7 @@ def _own_attributes(value: object) -> dict[str, object]:
 
 
 def _function_variables(function: FunctionType) -> dict[str, object]:
-    """Return a function's closure variables and defaults and, if the user wrote it, the globals that it reads."""
+    """Return a function's closure variables and defaults by name. For user code, include the globals it reads."""
     code = function.__code__
     variables = dict(zip(reversed(code.co_varnames[: code.co_argcount]), reversed(function.__defaults__ or ())))
     for name, cell in zip(code.co_freevars, function.__closure__ or ()):

@@ -43,7 +43,7 @@ class CodeUsage:
             self.mentioned |= names
 
     def modified(self) -> set[str]:
-        """Return the attributes and variables that the code assigns, or whose items it changes."""
+        """Return the names of the attributes and variables that the analyzed code assigns or mutates in place."""
         return self._cached_properties.union(*map(_modified_names, self._code))
 
     def _methods_named(self, names: set[str]) -> Iterator[FunctionType]:
@@ -88,7 +88,7 @@ def _modified_names(code: CodeType) -> frozenset[str]:
 
 
 def _aliases_in(node: ast.AST) -> list[tuple[str, ast.AST]]:
-    """Return the variables that a node assigns, each with its source, as in `row = self.cache[i]`."""
+    """Return a (variable name, source expression) pair for each variable that an assignment or for loop binds."""
     if isinstance(node, ast.Assign):
         return [(target.id, node.value) for target in node.targets if isinstance(target, ast.Name)]
     if isinstance(node, ast.For) and isinstance(node.target, ast.Name):
@@ -97,7 +97,7 @@ def _aliases_in(node: ast.AST) -> list[tuple[str, ast.AST]]:
 
 
 def _mutation_targets(node: ast.AST) -> list[ast.AST]:
-    """Return the expressions that one node of a syntax tree modifies, such as `self.cache[key]` in an assignment."""
+    """Return the expressions that an AST node assigns or mutates, such as `self.cache` in `self.cache.clear()`."""
     if isinstance(node, (ast.Attribute, ast.Subscript)) and not isinstance(node.ctx, ast.Load):
         return [node]
     if not isinstance(node, ast.Call):
@@ -110,7 +110,10 @@ def _mutation_targets(node: ast.AST) -> list[ast.AST]:
 
 
 def _last_name(expression: ast.AST, aliases: dict[str, ast.AST]) -> list[str]:
-    """Return ["b"] for `a.b`, `a.b[i]` or an alias of these, and [] for an expression that does not end in a name."""
+    """Return a list with the last identifier in an expression, such as ["b"] for `a.b[i]`, or [] if there is none.
+
+    A variable that appears in `aliases` is first replaced by the expression that was assigned to it.
+    """
     if isinstance(expression, ast.Subscript):
         return _last_name(expression.value, aliases)
     if isinstance(expression, ast.Attribute):

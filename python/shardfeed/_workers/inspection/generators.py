@@ -47,11 +47,11 @@ class Snapshot(NamedTuple):
         return Snapshot(generator, _clone(generator))
 
     def is_unchanged(self) -> bool:
-        """Report whether the generator would still produce the same numbers as the copy."""
+        """Report whether the random number generator would still produce the same numbers as its saved copy."""
         return _peek_bytes(self.generator, _COMPARED_BYTES) == _peek_bytes(self.earlier, _COMPARED_BYTES)
 
     def has_advanced(self) -> bool:
-        """Report whether a generator that has changed did so because it was used, rather than reseeded."""
+        """Report whether the RNG's state changed by generating numbers, not by reseeding. The state must differ."""
         generator, earlier = self
         if _is_torch(generator):
             return bool(generator.initial_seed() == earlier.initial_seed())
@@ -68,7 +68,7 @@ class Snapshot(NamedTuple):
 
 
 class GeneratorWatch:
-    """Watches the generators that are reachable from the objects in `code`, during batches 1, 2, 4, 8 and so on.
+    """Watches the generators that are reachable from the objects in `roots`, during batches 1, 2, 4, 8 and so on.
 
     Call begin_batch() before building a batch, and then look() to check which generators the batch has used.
 
@@ -87,7 +87,7 @@ class GeneratorWatch:
 
     @contextmanager
     def ignore_seeded(self) -> Iterator[None]:
-        """Wrap the call of worker_init_fn. Any generator that it changes or creates counts as seeded by the user."""
+        """Exclude RNGs created or changed inside this context, which wraps worker_init_fn, from the seeding check."""
         self._watch_new_generators()
         before_init = list(self._watched)
         yield  # worker_init_fn runs here
@@ -95,7 +95,7 @@ class GeneratorWatch:
         self._watched = [each for each in before_init if each.is_unchanged()]
 
     def begin_batch(self) -> None:
-        """Count a batch. If it is one of those that are checked, search for new generators."""
+        """Note the start of a batch. Before batches 1, 2, 4, 8 and so on, search for new random number generators."""
         self._batches += 1
         is_power_of_two = self._batches & (self._batches - 1) == 0
         self._is_checking = is_power_of_two and not self.unseeded
@@ -106,7 +106,7 @@ class GeneratorWatch:
         self._watch_new_generators()
 
     def look(self) -> None:
-        """Compare the generators with their earlier copies, and set `unseeded` if one has advanced."""
+        """Check whether user code has used an RNG without seeding it. If so, store its type name in self.unseeded."""
         if not self._is_checking:
             return
         unused = [each for each in self._watched if each.is_unchanged()]
@@ -125,7 +125,7 @@ class GeneratorWatch:
         self._watched = unused + new_suspects
 
     def _watch_new_generators(self) -> None:
-        """Start watching the reachable generators that no earlier search has found."""
+        """Search the user's objects for random number generators, and snapshot any that have not been seen before."""
         found = {
             id(each): each
             for each in reachable(self._roots)
@@ -136,7 +136,7 @@ class GeneratorWatch:
 
 
 def drawn_from(before: States, but: Collection[str]) -> list[str]:
-    """Return the names of the global generators that have advanced since `before`, except those listed in `but`."""
+    """Return the names of the global RNGs used since the states in `before` were saved, except those in `but`."""
     now = get_states()
     changed = [name for name, old, new in zip(States._fields, before, now) if old != new and name not in but]
     if not changed:
@@ -147,7 +147,7 @@ def drawn_from(before: States, but: Collection[str]) -> list[str]:
 
 
 def is_non_global_generator(value: Any) -> bool:
-    """Report whether a value is a random generator on the CPU, other than the global ones that we seed."""
+    """Report whether `value` is a CPU random number generator other than Python's, NumPy's or torch's global one."""
     # The global ones are torch.default_generator, numpy.random.mtrand._rand and random._inst.
     kind, torch = type(value), sys.modules.get("torch")
     if torch is not None and kind is torch.Generator:
@@ -164,7 +164,7 @@ def _is_torch(generator: RandomGenerator) -> bool:
 
 
 def _clone(generator: RandomGenerator) -> RandomGenerator:
-    """Return a new generator with the same state."""
+    """Return an independent copy of a random number generator."""
     if _is_torch(generator):
         return type(generator)().set_state(generator.get_state())
     return copy.copy(generator) if isinstance(generator, random.Random) else copy.deepcopy(generator)

@@ -44,7 +44,7 @@ class Reseeding(NamedTuple):
     resumed_at: str = ""  # identifies the resume position, or is "" if the run isn't being resumed
 
     def generators_of(self, init: WorkerInit | None, roots: list[object]) -> InitGenerators | None:
-        """Return an InitGenerators for the worker_init_fn `init`, or None if no reseeding is needed."""
+        """Return an object that reseeds the RNGs set up by `init` (the worker_init_fn), or None if that is unneeded."""
         if init is None:
             return None
         needs_new_seeds = self.for_each_batch or bool(self.resumed_at)
@@ -52,7 +52,7 @@ class Reseeding(NamedTuple):
 
 
 class InitGenerators:
-    """Finds and reseeds the generators that worker_init_fn has created or seeded, among those reachable from `code`."""
+    """Finds and reseeds the generators that worker_init_fn has created or seeded. The search starts at `roots`."""
 
     def __init__(self, roots: list[object], reseeding: Reseeding) -> None:
         self._roots, self._reseeding = roots, reseeding
@@ -64,7 +64,8 @@ class InitGenerators:
     def record_seeded(self, worker_seed: int) -> Iterator[None]:
         """Wrap the call of worker_init_fn, and record which generators it creates or seeds.
 
-        Each existing generator first gets a mark in its state. The mark does not affect the output; seeding erases it.
+        Each existing generator first gets a marker in its state. Seeding erases the marker, which has no effect on the
+        generator's output.
         """
         snapshots = [Snapshot.of(each) for each in self._reachable_generators()]
         marked = [_MarkedGenerator(snapshot, _add_marker(snapshot.generator)) for snapshot in snapshots]
@@ -84,12 +85,12 @@ class InitGenerators:
             self._unused = [Snapshot.of(each) for each in self._generators.values()]
 
     def begin_batch(self, key: str) -> None:
-        """Reseed the generators, if that is done for each batch. key identifies the batch, regardless of the worker."""
+        """Reseed the RNGs from `key`, a worker-independent batch ID, if per-batch reseeding is enabled."""
         if self._reseeding.for_each_batch:
             self._seed(key)
 
     def end_batch(self) -> bool:
-        """Report whether WARNING applies, because a generator that was reseeded for a resume has been used.
+        """Report whether an RNG that was reseeded on resume has been used, in which case the caller issues WARNING.
 
         To save time, only batches 1, 2, 4, 8 and so on are checked.
         """
@@ -103,11 +104,11 @@ class InitGenerators:
         return any(each.has_advanced() for each in changed)
 
     def _reachable_generators(self) -> list[RandomGenerator]:
-        """Return all generators that are reachable from the user's code, except the global ones."""
+        """Return the non-global random number generators that are reachable from the user's objects."""
         return list(filter(is_non_global_generator, reachable(self._roots, _MAX_OBJECTS)))
 
     def _seed(self, key: str) -> None:
-        """Give each recorded generator a different seed that is derived from key."""
+        """Seed each tracked random number generator with a distinct seed derived from `key`."""
         for number, generator in self._generators.items():
             seed_generator(generator, f"{key} generator {number}")
 
@@ -116,7 +117,7 @@ class _MarkedGenerator:
     """Detects whether a generator gets used or seeded, even with the seed that it already had.
 
     For example, a Dataset creates Random(42), and worker_init_fn calls seed(42 + worker_id). In worker 0, the output
-    stays the same, so only the erased mark reveals the seeding.
+    stays the same, so only the erased marker reveals the seeding.
 
     Only random.Random and numpy's RandomState can be marked. For other types, such as torch.Generator, seeding is
     detected only if it changes the output.
@@ -138,10 +139,13 @@ class _MarkedGenerator:
 
 
 def _add_marker(generator: Any) -> object:
-    """Mark a generator. Return the marked part of its state, or None for a type that can't be marked."""
+    """Add a marker to an RNG's state, so that reseeding can be detected. The RNG's output is unaffected.
+
+    Return the marker's value, or None if the RNG's type does not support markers.
+    """
     if isinstance(generator, numpy.random.RandomState):
         state: Any = generator.get_state(legacy=False)
-        if not state["has_gauss"]:  # the cached Gaussian value is unused, so it can serve as the mark
+        if not state["has_gauss"]:  # the cached Gaussian value is unused, so it can serve as the marker
             state["gauss"] = 1.0
             generator.set_state(state)
     elif isinstance(generator, random.Random):
@@ -149,7 +153,7 @@ def _add_marker(generator: Any) -> object:
         position = words_and_position[_WORDS]
         if position == _WORDS:
             # Seeding leaves the position at the end, so that the next call computes new words. Compute them now and
-            # rewind to the first one. The output is the same, and the position 0 serves as the mark.
+            # rewind to the first one. The output is the same, and the position 0 serves as the marker.
             generator.getrandbits(32)
             _, words_and_position, _ = generator.getstate()
             generator.setstate((version, (*words_and_position[:_WORDS], 0), next_normal))
@@ -157,7 +161,7 @@ def _add_marker(generator: Any) -> object:
 
 
 def _read_marker(generator: Any) -> object:
-    """Return the part of a generator's state that _add_marker changes, or None for a type that cannot be marked."""
+    """Return the RNG state field that is used to detect reseeding, or None if the RNG's type has no such field."""
     if isinstance(generator, numpy.random.RandomState):
         state: Any = generator.get_state(legacy=False)
         return state["gauss"]

@@ -28,7 +28,7 @@ _SKIPPED = type, ModuleType, FunctionType, StandIn
 
 
 def describe_largest_containers(dataset: UserDataset) -> str:
-    """Return a text such as "COCO.anns (about 120 MiB)" for up to three containers, or "" if none is large."""
+    """Describe up to three large containers in `dataset`, as in "COCO.anns (about 120 MiB)". Return "" if none."""
     sizes: Counter[str] = Counter()  # the parts of a ConcatDataset add up under the same name
     with suppress(Exception):  # another thread may be changing a container, or a custom __sizeof__ may fail
         for name, container in _long_containers(dataset):
@@ -38,7 +38,7 @@ def describe_largest_containers(dataset: UserDataset) -> str:
 
 
 def _long_containers(dataset: UserDataset) -> Iterator[tuple[str, Any]]:
-    """Yield each long container once, with a name such as "COCO.dataset['images']"."""
+    """Yield (name, container) for each container in `dataset` with at least _MIN_ITEMS items, without duplicates."""
     waiting = deque([("dataset", dataset)])
     seen: set[int] = set()
     while waiting and len(seen) < _MAX_OBJECTS:
@@ -67,7 +67,7 @@ def _attributes_of(value: Any) -> list[tuple[str, object]]:
 
 
 def _built_in_type(container: object) -> Any:
-    """Return a container's built-in base class, whose methods a subclass cannot have overridden."""
+    """Return a container's built-in base class, such as list or dict, so that callers can bypass overridden methods."""
     return next(kind for kind in _CONTAINERS if issubclass(type(container), kind))
 
 
@@ -89,7 +89,7 @@ def _estimate_bytes(container: Any) -> int:
 
 
 def _copy_on_write_bytes(item: object, seen: set[int]) -> int:
-    """Return the memory that reading all of an item would copy, and add its objects to seen."""
+    """Estimate the bytes a forked worker would copy by reading `item`. `seen` tracks the objects already counted."""
     total = 0
     objects = [item]
     for value in islice(objects, _MAX_OBJECTS):

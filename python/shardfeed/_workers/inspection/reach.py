@@ -1,6 +1,6 @@
 """Find the objects that are reachable from the user's code, without running that code.
 
-The checks for unseeded random number generators and stateful transforms inspect these objects. Here, `code` is a list
+The checks for unseeded random number generators and stateful transforms inspect these objects. Here, `roots` is a list
 of starting points, such as a Dataset and a transform.
 """
 
@@ -40,14 +40,14 @@ def origin(file: str) -> str:
 
 
 def origin_of(module: ModuleType | None) -> str:
-    """Classify a module in the same way as origin."""
+    """Classify a module as "standard" (the standard library), "package" (an installed package) or "user"."""
     if getattr(module, "__name__", "") in sys.builtin_module_names:
         return "standard"
     return origin(getattr(module, "__file__", None) or "")
 
 
 def is_users(value: Any) -> bool:
-    """Report whether the user wrote a function, method, generator, module or class. For an instance, use its class."""
+    """Report whether `value` is defined in user code rather than in a library. An instance is judged by its class."""
     kind = type(value)
     if kind is MethodType:
         return is_users(value.__func__)
@@ -67,12 +67,12 @@ def is_users(value: Any) -> bool:
 
 
 def has_custom_dataset(data: object) -> bool:
-    """Report whether the user has written the class of a Dataset, or of one within its Subsets and ConcatDatasets."""
+    """Report whether `data` is a user-defined Dataset, or wraps one in a Subset or ConcatDataset."""
     return any(map(is_users, {type(part) for part in leaf_datasets(data)}))
 
 
 def code_of(source: Source) -> list[object]:
-    """Return the Dataset, transform and collator of a Loader."""
+    """Return the objects of a Loader that may contain user code: its Dataset, transform and collator."""
     return [source.data, source.transform, source.collator]
 
 
@@ -89,21 +89,21 @@ def reachable(roots: Iterable[object], limit: int = _MAX_OBJECTS) -> Iterator[An
 
 
 def names_in(roots: Iterable[object]) -> Iterator[str]:
-    """Yield the global and attribute names that are used in reachable user-defined functions."""
+    """Yield the global and attribute names used by the user-defined functions that are reachable from `roots`."""
     for value in reachable(roots):
         if type(value) is FunctionType and is_users(value):
             yield from names_of(value.__code__)
 
 
 def has_shared_queue(roots: Iterable[object]) -> bool:
-    """Report whether code can reach a queue of multiprocessing, such as that of a process pool."""
+    """Report whether a multiprocessing queue, such as a process pool's, is reachable from the objects in `roots`."""
     # Collect each class once. The key is its id, because hashing a class could run the user's metaclass.
     kinds = {id(base): base for value in reachable(roots) for base in type(value).__mro__}
     return any(f"{kind.__module__}.{kind.__name__}" in _SHARED_QUEUES for kind in kinds.values())
 
 
 def _referents(value: Any) -> Iterable[object]:
-    """Return the objects that the search visits after value. Large containers contribute only their first items."""
+    """Return the children of `value` in the object graph search. For a large container, return only the first items."""
     kind = type(value)  # isinstance could run user code by reading __class__
     if kind is FunctionType:
         return [value.__closure__, value.__defaults__, value.__kwdefaults__, *_referenced_globals(value)]
@@ -132,7 +132,7 @@ def _referenced_globals(function: FunctionType) -> list[object]:
 
 
 def names_of(code: CodeType) -> Iterator[str]:
-    """Yield the names of the globals and attributes in some code, and in its inner functions."""
+    """Yield the global and attribute names used by a code object, including its nested functions."""
     yield from code.co_names
     for constant in code.co_consts:
         if isinstance(constant, CodeType):

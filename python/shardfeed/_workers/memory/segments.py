@@ -35,15 +35,15 @@ Segment = tuple[int, int, int]  # index of the file, offset in bytes, size in by
 
 
 class MappedFiles:
-    """Mapped files, and buffers in them that report when they are no longer used."""
+    """A set of memory-mapped files that tracks which buffers in them are still referenced."""
 
     def __init__(self) -> None:
         self._maps: list[mmap.mmap] = []
-        # Tracks the buffers that _new_buffer has returned. A buffer's "lease" ends when the buffer is garbage collected.
+        # Tracks the buffers returned by _new_buffer. A buffer's "lease" ends when the buffer is garbage collected.
         self._leases = Leases()
 
     def _new_buffer(self, segment: Segment, label: object) -> Any:
-        """Return a buffer for a segment. Once it is garbage collected, collect_released() returns the label."""
+        """Return a buffer backed by a shared-memory segment, and track it under `label` until it is freed."""
         file, offset, size = segment
         buffer = _buffer_type(size).from_buffer(self._maps[file], offset)
         self._leases.add(buffer, label)
@@ -76,7 +76,7 @@ class Allocator(MappedFiles):
         self._last_was_cold = True  # whether the most recently allocated segment had no pages
 
     def allocate(self, size: int) -> Array:
-        """Return an uninitialized array of `size` bytes."""
+        """Return an uninitialized array of `size` bytes in shared memory."""
         self._reclaim_segments()
         # Round up to a power of two, as from 5000 to 8192. Untouched pages cost nothing.
         segment_size = 1 << (max(size, mmap.PAGESIZE) - 1).bit_length()
@@ -95,7 +95,7 @@ class Allocator(MappedFiles):
         return numpy.frombuffer(buffer, numpy.uint8, size)
 
     def _reserve_disk_space(self, reserved: dict[Segment, int], segment: Segment, size: int) -> None:
-        """Make sure that the first `size` bytes of a segment have space on disk."""
+        """Preallocate disk space for the first `size` bytes of a file-backed segment, and record it in `reserved`."""
         reserved_bytes = reserved.get(segment, 0)
         if size > reserved_bytes:
             file, offset, _ = segment
@@ -103,33 +103,39 @@ class Allocator(MappedFiles):
             reserved[segment] = size
 
     def locate(self, array: Array) -> Location:
-        """Return where a Go process can write into an array, which must be the most recently allocated one."""
+        """Return the shared-memory file and offset of `array`, so that the Go process can write to it directly.
+
+        `array` must be the most recently allocated array.
+        """
         _, segment = self._batch_buffers[array.ctypes.data]
         file, offset, _ = segment
         return Location(file, self._descriptors[file], offset, self._last_was_cold)
 
     def end_batch(self) -> None:
-        """Hook for subclasses, which must call _finish_batch once per batch: either here or when they send it."""
+        """Signal that the current batch is complete. The default implementation does nothing.
+
+        Subclasses must call _finish_batch once per batch, either here or when they send the batch.
+        """
 
     def trim(self) -> None:
-        """Release the pages of all free segments."""
+        """Return the physical memory of all free segments to the operating system."""
         self._reclaim_segments()
         self._release_pages(freed_before=self._batches + 1)  # includes the current batch
 
     def _finish_batch(self) -> None:
-        """Count a batch, and release the pages of the segments that have been free for _WARM_BATCHES batches."""
+        """Advance the batch counter, and release memory that has been unused for _WARM_BATCHES batches."""
         self._batch_buffers.clear()
         self._batches += 1
         self._release_pages(freed_before=self._batches - _WARM_BATCHES)
 
     def _reclaim_segments(self) -> None:
-        """Add the segments that are no longer referenced to the warm lists."""
+        """Move the memory segments whose arrays have been garbage collected to the free lists."""
         for segment in self._leases.collect_released():
             _, _, size = segment
             self._warm[size].append((self._batches, segment))
 
     def _release_pages(self, freed_before: int) -> None:
-        """Release the pages of the segments that were freed before the given batch."""
+        """Release the physical pages of the segments that were freed before batch number `freed_before`."""
         for size, warm in self._warm.items():
             while warm:
                 freed_in, segment = warm[0]  # the oldest
@@ -141,7 +147,7 @@ class Allocator(MappedFiles):
                 self._cold[size].append(segment)
 
     def _new_segment(self, size: int) -> Segment:
-        """Create a segment at the end of the last file, or in a new file if it doesn't fit."""
+        """Allocate a segment of `size` bytes at the end of the last shared-memory file, or in a new file if needed."""
         last_file_size = len(self._maps[-1]) if self._maps else 0
         if self._end + size > last_file_size:  # file sizes double, which keeps the number of descriptors low
             descriptor = memory_file("shardfeed-worker")
@@ -156,6 +162,6 @@ class Allocator(MappedFiles):
 
 
 def free_unused(maps: list[mmap.mmap], used: list[Segment]) -> None:
-    """Release all pages of the files, except those of the segments in `used`."""
+    """Release the physical pages of the memory maps, except for the segments listed in `used`."""
     for number, memory in enumerate(maps):
         free_pages(memory, [(offset, size) for file, offset, size in used if file == number])

@@ -7,8 +7,8 @@ The worker has an Outbox, and the training process has a matching Inbox. A segme
 
  1. Outbox.pack pickles a batch, and lends the segment of each large array to the training process. This is a "loan".
  2. Inbox.unpack rebuilds the arrays on top of the same memory.
- 3. When an array is garbage collected, Inbox.collect_ended_loans reports its loan, and the next message to the worker passes it
-    to Outbox.end_loans. The segment is reused once neither process refers to it.
+ 3. When an array is garbage collected, Inbox.collect_ended_loans reports its loan, and the next message to the
+    worker passes it to Outbox.end_loans. The segment is reused once neither process refers to it.
 
 A packed value is a pair (pickle, loans). If the pickle itself is large, it becomes the last loan, and b"" replaces it.
 
@@ -46,11 +46,11 @@ class Outbox(Allocator):
         self._lent: dict[int, object] = {}  # keeps each lent buffer alive, by loan number
 
     def pack(self, value: object) -> tuple[bytes, list[Loan]]:
-        """Pickle a value, and return the pickle and the loans for its large arrays."""
+        """Pickle `value`, keeping its large arrays in shared memory. Return the pickle and references to the arrays."""
         large: list[memoryview] = []
 
         def in_band(buffer: pickle.PickleBuffer) -> bool:
-            """Tell pickle to include a small buffer, and set a large one aside to be lent."""
+            """Return True to embed a small buffer in the pickle. Collect large buffers to send via shared memory."""
             if buffer.raw().nbytes < LARGE:
                 return True
             large.append(buffer.raw())
@@ -65,7 +65,10 @@ class Outbox(Allocator):
         return data, loans
 
     def lend(self, array: Array) -> Loan:
-        """Lend an array's bytes until end_loans is called. They are copied unless the array came from allocate."""
+        """Share `array` with the training process, first copying it to shared memory if needed, and return a reference.
+
+        The memory is not reused until the loan's number is passed to end_loans.
+        """
         # For each array that allocate has returned, _batch_buffers maps its address to (a weak reference, its segment).
         is_in_shared_memory = array.ctypes.data in self._batch_buffers
         if not is_in_shared_memory:
@@ -77,7 +80,7 @@ class Outbox(Allocator):
         return self._last_loan, segment, array.nbytes
 
     def end_loans(self, loans: list[int]) -> None:
-        """End the loans that Inbox.collect_ended_loans has named."""
+        """Release the shared buffers with the given IDs, which the training process has finished using."""
         for number in loans:
             del self._lent[number]
 
@@ -91,20 +94,20 @@ class Inbox(MappedFiles):
         self._closed = False
 
     def add_files(self, descriptors: deque[int]) -> None:
-        """Map the worker's new files, and close their descriptors."""
+        """Memory-map the shared-memory files received from the worker, and close their descriptors."""
         while descriptors:
             with open(descriptors.popleft(), "r+b", 0) as file:
                 self._maps.append(mmap.mmap(file.fileno(), 0))
 
     def borrow(self, loan: Loan) -> memoryview:
-        """Return the bytes of a loan, which lasts while anything refers to them."""
+        """Return a view of a worker's shared buffer. The worker will not reuse the buffer while the view is alive."""
         number, segment, size = loan
         self.largest = max(self.largest, size)
         # _leases.collect_released() returns the label once the buffer has been garbage collected.
         return memoryview(self._new_buffer(segment, label=(number, segment))).cast("B")[:size]
 
     def unpack(self, data: bytes, loans: list[Loan]) -> Any:
-        """Return the value that the worker has packed."""
+        """Unpickle a worker's result from `data` and the shared-memory buffers that `loans` refers to."""
         buffers: list[Any] = [self.borrow(loan) for loan in loans]
         # Check only after borrowing, since until then a close() in another thread may release the buffers' pages.
         if self._closed:
@@ -123,24 +126,24 @@ class Inbox(MappedFiles):
         return pickle.loads(pickled, buffers=buffers)
 
     def collect_ended_loans(self) -> list[int]:
-        """Return the loans that have ended since the last call."""
+        """Return the IDs of the shared buffers that this process has stopped using since the last call."""
         return [number for number, _ in self._leases.collect_released()]
 
     def close(self) -> None:
-        """Release the unused segments after the worker has exited, so that one live array doesn't pin a whole file."""
+        """Free an exited worker's unused shared memory, so that one live array doesn't keep all of it allocated."""
         self._closed = True
         used_segments = [segment for _, segment in _labels_in_use(self._leases)]
         free_unused(self._maps, used_segments)
 
 
 def _labels_in_use(leases: Leases) -> list[Any]:
-    """Forget the buffers that have been garbage collected, and return the labels of the others."""
+    """Return the labels of the buffers that are still in use, after pruning garbage-collected ones from `leases`."""
     leases.collect_released()
     return leases.labels()
 
 
 def unpacked_size(data: bytes, loans: list[Loan]) -> int:
-    """Estimate how much memory a result of Outbox.pack takes once it is unpacked."""
+    """Estimate the bytes that a pickled result and its shared-memory buffers will occupy after unpickling."""
     sizes = [size for _, _, size in loans]
     pickle_size = len(data) if data else sizes[-1]  # a large pickle is sent as the last loan
     return sum(sizes) + 8 * pickle_size  # Python objects are about 8 times as large as their pickle
@@ -155,12 +158,12 @@ class OwnMemory(Allocator):
         finalizer.atexit = False  # at exit, the operating system frees the files
 
     def end_batch(self) -> None:
-        """Note that a batch is complete."""
+        """Mark the end of a batch, and release memory that has not been used recently."""
         self._finish_batch()
 
 
 def _release(owner_pid: int, descriptors: list[int], maps: list[mmap.mmap], leases: Leases) -> None:
-    """Close the files of an OwnMemory. Only the process that created it (owner) frees pages, since forks share them."""
+    """Close an allocator's files. Free unused pages only in the owner process, because forked children share them."""
     for descriptor in descriptors:
         os.close(descriptor)
     if owner_pid == os.getpid():

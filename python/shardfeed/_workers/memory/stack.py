@@ -13,7 +13,7 @@ from ..._batches.memory import is_dense
 from .shared_memory import LARGE
 from .tensor_pickling import add_numpy_version_hint
 
-_MIN_EARLY_BYTES = 2 * LARGE  # the size from which stack_early moves a sample's array into the batch
+_MIN_EARLY_BYTES = 2 * LARGE  # the minimum size at which stack_early moves a sample's array into the batch
 
 
 class _PartialStack:
@@ -28,7 +28,7 @@ class _PartialStack:
         self._row_dtype_and_shape = self._array.dtype, self._array.shape[1:]
 
     def put(self, row: int, value: Sample) -> Sample:
-        """Copy a value into a row, and return the row's view. If its type or shape differs, return the value itself."""
+        """Copy `value` into a batch row and return that row's view. On a type or shape mismatch, return `value`."""
         if type(value) is not self._kind:
             return value
         try:
@@ -70,7 +70,7 @@ class Stacker:
         return value if partial is None else partial.put(row, value)
 
     def stack(self, values: Sequence[Sample], collate_fn_map: object = None) -> Collated:
-        """Stack tensors, or arrays. collate_fn_map is unused, but torch passes it to every collate function."""
+        """Stack tensors or NumPy arrays into a batch. collate_fn_map is accepted only for compatibility with torch."""
         # If the values are the views that stack_early returned, their batch is already complete.
         for partial in self.partial_stacks.values():
             if partial.rows[0] is values[0] and partial.filled == len(values):

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def add_numpy_version_hint(error: RuntimeError) -> bool:
-    """Report whether torch failed because it was built for a different NumPy version. If so, add advice to error."""
+    """Add advice to `error` if it was caused by incompatible torch and NumPy versions, and report whether it was."""
     if message_of(error) != "Numpy is not available":
         return False
     error.args = (
@@ -29,7 +29,7 @@ def add_numpy_version_hint(error: RuntimeError) -> bool:
 
 
 def dumps(value: object, in_band: Callable[[pickle.PickleBuffer], bool] | None) -> bytes:
-    """Pickle a value. in_band decides for each buffer whether to copy it into the pickle. By default, all are."""
+    """Pickle `value` with protocol 5, converting tensors to NumPy arrays. in_band is pickle's buffer_callback."""
     file = io.BytesIO()
     _Pickler(file, 5, buffer_callback=in_band).dump(value)
     return file.getvalue()
@@ -37,7 +37,7 @@ def dumps(value: object, in_band: Callable[[pickle.PickleBuffer], bool] | None) 
 
 class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
-        """Pickle ordinary ("dense") CPU tensors as NumPy arrays, and shardfeed's own images without decoding them."""
+        """Pickle dense CPU tensors as NumPy arrays, and pickle lazily loaded images without decoding them."""
         if not is_dense(value):  # an image, or any other value
             is_from_pillow = type(value).__module__.startswith("PIL.")
             original = originals.untouched(value) if is_from_pillow else None

@@ -1,5 +1,8 @@
-"""Collect the information that explains a worker's problems.
+"""Collect the information needed to diagnose worker problems.
 
-diagnostics.py holds what the messages need to know about the loader. stack_dumps.py captures the call stack of a
-worker that crashes or hangs. inherited_files.py and inherited_descriptors.py detect files that forked workers share.
+Modules:
+    diagnostics              holds the loader's rank and Dataset for messages, and prints the messages
+    stack_dumps              captures the stack trace of a worker that crashes or hangs
+    inherited_files          warns if forked workers read a Python file object that was opened before the fork
+    inherited_descriptors    extends that check to files opened by C libraries
 """

@@ -1,4 +1,4 @@
-"""What a Pool must know about its loader in order to report a worker's problems."""
+"""The information about a loader that its Pool needs to report worker problems."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from .inherited_files import InheritedFiles
 
 
 def weak_attribute(owner: object, name: str) -> Callable[[], UserDataset]:
-    """Return a function that returns an attribute's value, or None once that is gone. It keeps nothing alive.
+    """Return a weakref-like callable for the attribute `name` of owner. It returns None after garbage collection.
 
     A Dataset may refer to its loader, so a strong reference from the Pool's finalizer would keep both alive.
     """
@@ -47,7 +47,7 @@ class Diagnostics:
         return describe_largest_containers(self.dataset)
 
     def report(self, text: str) -> None:
-        """Print text to standard error in one piece. Unlike a warning, it cannot be filtered out or raised."""
+        """Write a message to stderr in a single call. This bypasses warning filters, which could hide or raise it."""
         with suppress(Exception):  # the program may have closed or replaced the stream
             sys.stderr.write(f"{self._prefix}: {text}\n")
             sys.stderr.flush()

@@ -16,7 +16,7 @@ from contextlib import suppress
 from itertools import islice
 
 _DIRECTORY = "/proc/self/fd"
-_FILES_PER_WAIT = 32  # each file costs two system calls, so a larger number of files take turns
+_FILES_PER_WAIT = 32  # each file costs two system calls, so larger sets are checked in rotation
 
 
 class InheritedDescriptors:
@@ -28,13 +28,16 @@ class InheritedDescriptors:
         self._positions_before = _positions(self._watched)
 
     def begin_wait(self) -> None:
-        """Record the positions of the next files, unless those from before the fork have yet to be compared."""
+        """Record file offsets before waiting for the workers, so that end_wait can detect reads by a worker.
+
+        Each call covers the next _FILES_PER_WAIT files. The first wait instead uses the offsets from before the fork.
+        """
         if not self._positions_before:
             self._watched.rotate(_FILES_PER_WAIT)
             self._positions_before = _positions(islice(self._watched, _FILES_PER_WAIT))
 
     def end_wait(self) -> str | None:
-        """Return the path of a file whose position has moved, or None."""
+        """Return the path of an inherited file whose offset has changed since it was recorded, or None."""
         before, self._positions_before = self._positions_before, {}
         for descriptor, position in _positions(before).items():
             if position == before[descriptor]:
@@ -48,7 +51,7 @@ class InheritedDescriptors:
 
 
 def _read_only_files() -> dict[int, os.stat_result]:
-    """Return the regular files that are open only for reading, by descriptor."""
+    """Return the stat results of the non-empty regular files that are open read-only, keyed by file descriptor."""
     import fcntl
 
     files = {}

@@ -42,7 +42,7 @@ _MAX_POSITIONS = 8  # each position costs two system calls per wait
 
 
 class InheritedFiles:
-    """The readable files that are reachable from `code`, such as a Dataset and a collator.
+    """Watches the open files that are reachable from user_objects, such as a Dataset and a collator.
 
     `warned` is the loader's set of issued warnings, which limits this warning to one for all of the loader's Pools.
     """
@@ -59,24 +59,24 @@ class InheritedFiles:
         self._names = [str(file.name) for file in files]
 
     def __bool__(self) -> bool:
-        """Report whether a warning may still be needed."""
+        """Report whether inherited files are still being monitored. Monitoring stops after the first warning."""
         is_watching = bool(self._files) or self._skips_bad_rows
         return is_watching and _WARNING not in self._warned
 
     def wrap_spec(self, spec: WorkerSpec) -> WorkerSpec:
-        """Return a spec for forked workers, which record in their status if they use one of the files."""
+        """Wrap `spec` so that forked workers report any read from a file that was opened before the fork."""
         if self._skips_bad_rows:
             self._descriptors = InheritedDescriptors()
         return _WatchingSpec(spec, self._files)
 
     def begin_wait(self) -> dict[int, int]:
-        """Return the positions to pass to warn_if_used after waiting for the workers."""
+        """Return the current file offsets. Pass them to warn_if_used after waiting for the workers."""
         if self._descriptors is not None:
             self._descriptors.begin_wait()
         return self._positions()
 
     def _positions(self) -> dict[int, int]:
-        """Return the positions of the first read-only files, by the files' numbers, which count from 1."""
+        """Return the current offsets of up to _MAX_POSITIONS watched read-only files, keyed by 1-based file number."""
         positions = {}
         for number, reference in enumerate(self._files[:_MAX_POSITIONS], start=1):
             with suppress(ValueError, OSError):  # the program has closed the file
@@ -85,7 +85,7 @@ class InheritedFiles:
         return positions
 
     def warn_if_used(self, statuses: Iterable[Status | None], positions_before_wait: dict[int, int]) -> None:
-        """Warn if the workers with these statuses have moved a file's position."""
+        """Warn if a worker reports reading an inherited file, or if such a file's offset changed during the wait."""
         used = [status[USED_FILE] for status in statuses if status is not None and status[USED_FILE]]
         used += [number for number, now in self._positions().items() if positions_before_wait.get(number, now) != now]
         name = self._names[used[0] - 1] if used else None
@@ -116,7 +116,7 @@ class _WatchingSpec(NamedTuple):
 
 
 def _intercept_first_use(file_ref: weakref.ref[io.FileIO], status: Status, file_number: int) -> None:
-    """Shadow each method that moves a file's position with one that sets USED_FILE, and then removes itself."""
+    """Patch a file's read and seek methods so that their first call records file_number in the worker's status."""
 
     def first_call(method: str, *arguments: object) -> object:
         status[USED_FILE] = file_number

@@ -23,12 +23,12 @@ _OUTER_FRAMES = re.compile(r'  File ".*_workers/processes/process\.py", line \d+
 
 
 def _dump_signal() -> int:
-    """Return a signal that programs are unlikely to use. macOS has no real-time signals."""
-    return signal.SIGRTMIN + 11 if hasattr(signal, "SIGRTMIN") else signal.SIGURG
+    """Return the signal used to request a stack dump. It is one that applications are unlikely to use."""
+    return signal.SIGRTMIN + 11 if hasattr(signal, "SIGRTMIN") else signal.SIGURG  # macOS has no real-time signals
 
 
 def enable_stack_dumps() -> int:
-    """Make this worker dump its stack on a crash and on request. Return the descriptor of the file."""
+    """Make this worker dump its stack to an anonymous file on a crash or on request. Return the file descriptor."""
     descriptor = memory_file("stack-dumps")
     if not faulthandler.is_enabled():  # otherwise the program has chosen where crashes are reported
         faulthandler.enable(descriptor)
@@ -58,7 +58,7 @@ class StackDumps:
                 return
 
     def read(self) -> str:
-        """Return the text that the worker has written since the last call."""
+        """Return the stack traces that the worker has dumped since the last call, or "" if there are none."""
         data = os.pread(self._descriptor, self._unread_bytes(), self._bytes_read)
         self._bytes_read += len(data)
         stacks, _, _ = data.decode(errors="replace").partition("\nExtension modules: ")  # a very long last line

@@ -1,5 +1,7 @@
-"""Handle what the user's code returns or raises.
+"""Handle the return values and exceptions of user code.
 
-results.py converts a transform's return value to rows, and copying.py copies rows that the code may reuse. errors.py
-sends an exception to the training process.
+Modules:
+    results    converts a transform's return value to a list of rows, and chains the transforms of write()
+    copying    copies rows, because user code may reuse the objects that it returns
+    errors     sends an exception to the training process, even if it cannot be pickled
 """

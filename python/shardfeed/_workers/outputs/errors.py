@@ -38,7 +38,7 @@ class Failure(Exception):
         return note
 
     def explained(self, advice: str = "") -> BaseException:
-        """Return the user's exception, with the row, some advice and the worker's traceback in its message."""
+        """Return the original exception, annotated with where it occurred, `advice` and the worker's traceback."""
         error = self.error
         original_args = error.args
         note = self.note() + advice + (f" Worker traceback:\n{self.trace}" if self.trace else "")
@@ -67,7 +67,7 @@ def shows(error: BaseException, text: str) -> bool:
 
 
 def _format_traceback(error: BaseException) -> str:
-    """Format an exception's traceback. Return "" for shardfeed's own errors about bad input, which need none."""
+    """Format an exception's traceback. Return "" for shardfeed's own input errors, where the message is enough."""
     modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__)]
     is_from_shardfeed = error.__cause__ is None and all(module.startswith("shardfeed.") for module in modules)
     if is_from_shardfeed and isinstance(error, (OSError, TypeError, ValueError)):
@@ -96,7 +96,7 @@ class _PickledError(NamedTuple):
     attributes: dict[str, bytes]  # each one pickled separately
 
     def restore(self) -> BaseException:
-        """Return the exception, or a substitute of the closest class that exists in this process."""
+        """Unpickle the exception. If that fails, rebuild it using the closest class available in this process."""
         with suppress(Exception):  # if an attempt fails, try the next one
             error: BaseException = pickle.loads(self.whole)
             if message_of(error) == self.text:  # unpickling calls the constructor again, which may garble the message
@@ -107,7 +107,7 @@ class _PickledError(NamedTuple):
         return RuntimeError(self.text)
 
     def _candidate_classes(self) -> Iterator[type[BaseException]]:
-        """Yield this process's exception classes that have one of the names in self.classes, best match first."""
+        """Yield the loaded exception classes whose names match the original class or its bases, best match first."""
         known = list(_subclasses(BaseException))
         for name, class_id in self.classes:
             # Several classes may have this name. After a fork, the right one also has the same id.
@@ -116,7 +116,7 @@ class _PickledError(NamedTuple):
             yield from (kind for kind in with_name if id(kind) != class_id)
 
     def _reconstruct(self, kind: type[BaseException]) -> BaseException:
-        """Build an exception from the text and attributes, without calling its constructor."""
+        """Create an exception of class `kind` from the saved message and attributes, without calling __init__."""
         error = kind.__new__(kind)
         error.args = (_Text(self.text),)
         for name, value in self.attributes.items():
@@ -139,7 +139,7 @@ def _subclasses(kind: type[BaseException]) -> Iterator[type[BaseException]]:
 
 
 def _qualified_name(kind: type) -> str:
-    """Return a class's full name, which is the same in a spawned worker, where __main__ is called __mp_main__."""
+    """Return a class's fully qualified name, normalizing a spawned worker's __mp_main__ module to __main__."""
     return f"{kind.__module__}.{kind.__qualname__}".replace("__mp_main__", "__main__")
 
 

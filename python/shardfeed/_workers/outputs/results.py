@@ -2,7 +2,7 @@
 
 A transform takes one row. It returns a row, None to drop the row, or a list or generator of rows. A batched transform
 takes a list of rows and returns a list of rows. Each returned row may have the key "__input__", with the index of the
-input row that it came from. A result is "drained" once a generator has been converted to a list.
+input row that it came from.
 """
 
 from __future__ import annotations
@@ -53,7 +53,11 @@ def drained(result: Sample) -> Sample:
 
 
 def call_with_rows(function: Transform, rows: list[Sample]) -> Sample:
-    """Call a batched transform and drain its result. Add a hint if it expected columns, as in datasets.map."""
+    """Call a batched transform on `rows`, and return its result, converting a generator to a list.
+
+    If the transform fails because it expects a dict of columns, as in Hugging Face's datasets.map, add a hint to the
+    error.
+    """
     try:
         return drained(function(rows))
     except (TypeError, AttributeError) as error:
@@ -63,7 +67,7 @@ def call_with_rows(function: Transform, rows: list[Sample]) -> Sample:
 
 
 def advise_column(error: BaseException, row: Sample) -> None:
-    """Add a hint to the error of a transform that expected an image, such as a Compose, but received a whole row."""
+    """Add a hint to `error` if it suggests that an image transform received a whole row instead of the image column."""
     if type(error) not in (TypeError, AttributeError) or type(row) is not dict:
         return
     name = next((name for name, value in row.items() if is_image(value)), None)
@@ -77,7 +81,7 @@ def advise_column(error: BaseException, row: Sample) -> None:
 
 
 def rows_of(result: Sample) -> list[Sample]:
-    """Return the rows in the drained result of an unbatched transform."""
+    """Normalize a per-row transform's return value (one row, a list of rows, or None) to a list of rows."""
     if not isinstance(result, list):
         return [] if result is None else [result]
     if any(isinstance(row, (int, numpy.integer)) for row in result):
@@ -89,7 +93,7 @@ def rows_of(result: Sample) -> list[Sample]:
 
 
 def rows_of_batch(result: Sample) -> list[Sample]:
-    """Return the rows in the drained result of a batched transform."""
+    """Check that a batched transform returned a list or tuple, and return its rows, omitting None entries."""
     if isinstance(result, Mapping):
         raise TypeError(
             f"A batched transform must return a list of rows, but got {type(result).__name__} with keys "
@@ -101,7 +105,7 @@ def rows_of_batch(result: Sample) -> list[Sample]:
 
 
 def is_boolean(result: Sample) -> bool:
-    """Report whether a result, or its first row, is a single boolean of Python, NumPy or torch."""
+    """Report whether a transform's result, or its first item if it is a list, is a Python, NumPy or torch boolean."""
     row = result[0] if type(result) is list and result else result
     if type(row) is bool:
         return True
@@ -109,7 +113,7 @@ def is_boolean(result: Sample) -> bool:
 
 
 def without_input(row: Sample) -> Sample:
-    """Return a row without the key __input__. Remove the key from a copy, since the transform may reuse the row."""
+    """Return `row` without its "__input__" key. The original is not modified, because the transform may reuse it."""
     if not isinstance(row, Mapping) or _INPUT_KEY not in row:
         return row
     other = copy.copy(row) if isinstance(row, MutableMapping) else dict(row)
@@ -120,7 +124,7 @@ def without_input(row: Sample) -> Sample:
 def inputs_of(rows: list[Sample], input_numbers: list[int], *, strict: bool) -> list[int]:
     """Map each output row of a batched transform to the number of its input row, or to -1 if that is unknown.
 
-    input_numbers has the number of each input row. If it is [4, 6, 7], an output row whose __input__ is 1 maps to 6.
+    input_numbers lists the number of each input row. If it is [4, 6, 7], an output row whose __input__ is 1 maps to 6.
     A row without __input__ has an unknown input, unless there is only one input row.
 
     An invalid __input__ raises an error if strict is set. Otherwise, all rows are treated as if they had no __input__.
@@ -147,7 +151,7 @@ def inputs_of(rows: list[Sample], input_numbers: list[int], *, strict: bool) -> 
 
 
 def _validate_input_index(value: Sample, count: int) -> int:
-    """Validate the __input__ value of an output row, for a call with count input rows."""
+    """Return a row's "__input__" value as an int. Raise TypeError or ValueError unless it is in range(count)."""
     advice = f"It must be the index of the source row in the list passed to the transform (0 to {count - 1})."
     if isinstance(value, bool) or not hasattr(value, "__index__"):
         raise TypeError(
@@ -195,13 +199,13 @@ class WriteTransform(NamedTuple):
         return output_rows or None
 
     def apply_and_copy(self, rows: list[Sample]) -> list[Sample]:
-        """Apply the transform, batched or not, to several rows. Return copies of the output rows."""
+        """Apply the transform to `rows`, and return copies of the output rows."""
         if self.batched:
             return list(map(copy_row, self.call_batched(rows)))
         return [copy_row(output) for row in rows for output in rows_of(self.apply_to_row(row))]
 
     def call_batched(self, rows: list[Sample]) -> list[Sample]:
-        """Call a batched transform, and return its output rows without their __input__ keys."""
+        """Call a batched transform, and return its output rows with the "__input__" (source row index) key removed."""
         if not rows:
             return []
         output = rows_of_batch(call_with_rows(self.function, rows))
@@ -238,7 +242,7 @@ class WriteTransforms:
         self._only = transforms[0] if len(transforms) == 1 else None  # a single transform takes a faster path
 
     def __call__(self, row_or_rows: Sample) -> Sample:
-        """If batched, map a list of rows to a list of rows. Otherwise, behave like WriteTransform.apply_to_row."""
+        """Apply the transforms in order. The argument is a list of rows if the chain is batched, or else one row."""
         if self._only is not None:  # skip the copies that apply_and_copy makes: our caller copies the final rows anyway
             return self._only.call_batched(row_or_rows) if self.batched else self._only.apply_to_row(row_or_rows)
         rows = row_or_rows if self.batched else [row_or_rows]
@@ -263,7 +267,7 @@ def call_together(
     middle of a call.
 
     Args:
-        part: The indices in `rows` of the rows to transform.
+        indices: The indices in `rows` of the rows to transform.
         rows: The input rows, with None for those that couldn't be read.
         read: Reads the input rows again.
         call: Runs the transform, given the index of the first row and a list of rows.

@@ -27,11 +27,11 @@ class Channel:
         self.descriptors = self._receiver.descriptors  # the file descriptors received so far
 
     def send(self, message: object, descriptors: Sequence[int] = ()) -> None:
-        """Send a message, and wait if the socket is full."""
+        """Send a message and optional file descriptors, blocking while the socket buffer is full."""
         frames.send(self.socket, pickle.dumps(message, _PICKLE_PROTOCOL), descriptors)
 
     def post(self, message: object) -> None:
-        """Send a message without waiting. Call flush while something is unsent."""
+        """Send a message without blocking. Bytes that do not fit in the socket are buffered until flush() is called."""
         self.unsent += frames.frame_of(pickle.dumps(message, _PICKLE_PROTOCOL))
         self.flush()
 
@@ -48,7 +48,7 @@ class Channel:
             self.unsent.clear()  # the other end has closed, which receive will report as EOFError
 
     def receive(self) -> list[Any]:
-        """Return the complete messages after one non-blocking read. Raise EOFError if the other end is closed."""
+        """Read without blocking, and return any complete messages. Raise EOFError if the peer has closed the socket."""
         try:
             self._receiver.read(frames.DONT_WAIT)
         except BlockingIOError:

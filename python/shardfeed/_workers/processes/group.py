@@ -47,7 +47,7 @@ class WorkerGroup:
     def __init__(self, tasks: dict[int, Task], diagnostics: Diagnostics, has_shared_queue: bool) -> None:
         self.workers: list[Worker] = []
         self.templates: list[Worker] = []  # at most one
-        self._retiring: list[Worker] = []  # dismissed workers that haven't exited yet
+        self._retiring: list[Worker] = []  # retired workers that haven't exited yet
         self._tasks = tasks
         self._diagnostics = diagnostics
 
@@ -64,7 +64,7 @@ class WorkerGroup:
     def start_workers(
         self, context: Any, spec: WorkerSpec, count: int, connect: Connect, new_config: NewConfig
     ) -> None:
-        """Start the first workers with a multiprocessing context. spec is the code that they run."""
+        """Start the initial `count` workers with a multiprocessing context. They run the user code in `spec`."""
         method = context.get_start_method()
         # These methods pickle code by name. The check makes that fail if spec has code that workers cannot import.
         code = main_module.with_import_check(spec) if method in ("spawn", "forkserver") else spec
@@ -84,7 +84,7 @@ class WorkerGroup:
             raise
 
     def start_template(self, context: Any, spec: WorkerSpec) -> None:
-        """Start the template with a multiprocessing context."""
+        """Start the template process, which acts as a fork server for workers that are added later."""
         method = context.get_start_method()
         with (
             self._new_worker(self.templates, _TEMPLATE_NUMBER, method) as (handle, child_socket, lifeline),
@@ -97,7 +97,7 @@ class WorkerGroup:
             handle.process = process.start(context, template.main, child_socket, lifeline, code, queue, method)
 
     def start_from_template(self, number: int, connect: Connect, new_config: NewConfig) -> None:
-        """Ask the template for a worker, and append it to self.workers. Raise OSError if the request can't be sent."""
+        """Start a worker through the template process (our fork server). Raise OSError if the request can't be sent."""
         (parent,) = self.templates
         with (
             self._new_worker(self.workers, number, parent.method) as (worker, child_socket, lifeline),
@@ -111,7 +111,7 @@ class WorkerGroup:
     def _new_worker(
         self, workers: list[Worker], number: int, method: str
     ) -> Iterator[tuple[Worker, socket.socket, Connection]]:
-        """Append a new Worker to a list, and yield it with the child's ends of its socket and lifeline.
+        """Append a new Worker to `workers`, and yield it with the child process's ends of its socket and lifeline pipe.
 
         The body of the with statement must start the process and set Worker.process. If it fails to, the Worker is
         removed from the list again.
@@ -145,7 +145,7 @@ class WorkerGroup:
         self.poller.modify(worker.channel.socket, select.POLLIN | (select.POLLOUT if worker.channel.unsent else 0))
 
     def retire(self, worker: Worker, wait_for_exit: bool) -> None:
-        """Tell an idle worker to exit. The batches that it has produced stay valid."""
+        """Remove an idle worker from the group and tell it to exit. Batches it has already produced remain valid."""
         self.poller.unregister(worker.channel.socket)
         self._retiring.append(worker)
         self.workers.remove(worker)
@@ -155,7 +155,10 @@ class WorkerGroup:
             worker.process.join(_IDLE_SECONDS)
 
     def remove(self, workers: list[Worker]) -> None:
-        """Stop workers that may be busy. With a shared queue, pass all workers, because the queue is emptied."""
+        """Stop the given workers, even if they are busy.
+
+        This also clears the shared task queue, if there is one. In that case, `workers` must include every worker.
+        """
         for worker in workers:
             self.poller.unregister(worker.channel.socket)
             self.workers.remove(worker)
@@ -166,7 +169,7 @@ class WorkerGroup:
             self._queue.reset()
 
     def reap_retired(self) -> None:
-        """Free the resources of the dismissed workers that have exited."""
+        """Free the resources of the retired workers that have exited."""
         for worker in list(filter(Worker.has_exited, self._retiring)):
             self._retiring.remove(worker)
             stop([worker], timeout=0)
@@ -180,13 +183,13 @@ class WorkerGroup:
         stop(self.templates, _IDLE_SECONDS)  # last, because the template reports the exit codes of its workers
 
     def disown(self) -> None:
-        """Forget the processes in a forked child, so that close() there leaves the parent's workers alone."""
+        """Drop the process handles inherited through a fork, so that close() does not stop the parent's workers."""
         for worker in self.workers + self._retiring + self.templates:
             worker.process = None
 
 
 def _connect_reader(connect: Connect, number: int, to_close: ExitStack) -> Calls | None:
-    """Return a worker's connection to the reader process, and register our copy of the socket for closing."""
+    """Open a worker's connection to the Go reader process, if there is one, and add the socket to `to_close`."""
     calls = connect(number)
     if calls is not None:
         to_close.enter_context(calls.socket)

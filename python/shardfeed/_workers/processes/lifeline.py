@@ -27,7 +27,7 @@ _watchers: list[subprocess.Popen[bytes]] = []  # keeps the shells referenced, to
 
 
 def end_with(lifeline: Connection) -> None:
-    """Have this process and its children killed when the other end of a pipe closes."""
+    """Arrange for this process and its children to be killed when the parent's end of the `lifeline` pipe closes."""
     import fcntl
 
     # The new process group will be in the background, where using the terminal can trigger these stop signals.

@@ -2,7 +2,7 @@
 
 Such a worker re-imports the program's main module, which can go wrong in two ways. The import may fail or run the
 training loop again, which obstacle() detects. Or there is nothing to import, as in a notebook, so the worker lacks the
-classes and functions that the main module defines. checked() detects that.
+classes and functions that the main module defines. with_import_check() detects that.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ..tasks.context import WorkerSpec
 
 
 def _main_file() -> str | None:
-    """Return the file that a new process runs as its main module. A notebook and python -c have none."""
+    """Return the path of the main script that spawned workers re-import, or None if there is none, as in a notebook."""
     main = sys.modules["__main__"]
     name = getattr(getattr(main, "__spec__", None), "name", "")
     if name.rpartition(".")[2] == "__main__":  # multiprocessing doesn't run a package's __main__
@@ -32,7 +32,10 @@ def _main_file() -> str | None:
 
 
 def obstacle() -> str:
-    """Return "" if workers can start, or else a phrase that completes "The spawn start method requires ..."."""
+    """Check whether spawned workers can re-import the main module. Return the unmet requirement, or "" if they can.
+
+    The result is a phrase that completes the sentence "The spawn start method requires ...".
+    """
     file = _main_file()
     if file is None:  # there is nothing to re-import
         return ""
@@ -69,7 +72,7 @@ def _is_unguarded(file: str) -> bool:
 
 
 def with_import_check(spec: WorkerSpec) -> Any:
-    """Return spec, wrapped if necessary so that pickling fails when it refers to an unimportable main module."""
+    """Wrap `spec`, if needed, so that pickling fails when it refers to a __main__ module that workers cannot import."""
     return _MainModuleCheck(spec) if _main_file() is None else spec
 
 

@@ -27,7 +27,7 @@ class PickledWorkerSpec:
     handles: list[object]
 
     def load(self) -> Any:
-        """Return the WorkerSpec, and free the pickle."""
+        """Unpickle and return the WorkerSpec. This frees the pickled bytes, so it can be called only once."""
         handles = self.handles
         pickled, self.pickled = self.pickled, b""
 
@@ -70,7 +70,7 @@ class DeferredUnpickling:
 
 
 def _pickler_class(context: Any) -> Any:
-    """Return the class that pickles the arguments of a context's processes.
+    """Return the Pickler class that a multiprocessing context uses for process arguments.
 
     joblib's context, loky, does not import the main module again. Its pickler sends that module's code by value.
     """

@@ -87,7 +87,7 @@ def start(context: Any, target: Callable[..., None], *arguments: object) -> Any:
 
 
 def _kill(popen: Any) -> None:
-    """Send SIGKILL to a process whose Popen class has no kill method, as in joblib's context, loky."""
+    """Send SIGKILL to a process. This is a fallback for Popen classes that have no kill method, such as loky's."""
     if popen.poll() is None:
         with suppress(ProcessLookupError):
             os.kill(popen.pid, signal.SIGKILL)
@@ -96,7 +96,7 @@ def _kill(popen: Any) -> None:
 def main(
     sock: socket.socket, lifeline: Connection, calls: Calls | None, spec: WorkerSpec, config: WorkerConfig
 ) -> None:
-    """Run tasks until the training process closes the socket `end`."""
+    """Run a worker process, which executes tasks until the training process closes its end of `sock`."""
     gc.freeze()  # otherwise garbage collection would copy all pages that are shared with the parent
     end_with(lifeline)  # this process is killed if the training process exits
     signals.leave_to_loop()  # ignores Ctrl-C and a job scheduler's signals
@@ -132,12 +132,12 @@ class _TaskServer:
         self._startup_failure: Failure | None = None
 
     def send_status_location(self) -> None:
-        """Send the worker's first message, which says where the status array is in shared memory."""
+        """Send the startup message, which tells the training process where this worker's shared status array is."""
         self._outbox.new_files.insert(0, enable_stack_dumps())
         self._send(self._outbox.lend(self._status_bytes))
 
     def prepare_user_code(self, spec: WorkerSpec, calls: Calls | None) -> None:
-        """Call spec.start. If that fails, the error becomes the reply to every task."""
+        """Initialize the user's code in this worker. If that fails, save the error and return it for every task."""
         config = self._config
         context = WorkerContext(
             number=config.number,
@@ -179,7 +179,7 @@ class _TaskServer:
             self._send((ticket, packed, tuple(cost), private_bytes, usage))
 
     def _run_and_pack(self, task: Task) -> tuple[bytes, list[Loan]]:
-        """Run a task, and return its result or Failure in the form that is sent to the training process."""
+        """Run a task, and serialize its result or error as a pickle plus references to shared-memory buffers."""
         pack = self._outbox.pack
         if self._startup_failure is not None:
             return pack(self._startup_failure)
@@ -195,23 +195,23 @@ class _TaskServer:
             return pack(Failure(error, where))
 
     def _update_usage(self, usage: WorkerUsage, task_seconds: float) -> None:
-        """Add a finished task to usage. Pause this worker if it has exceeded its memory limit."""
+        """Record a task's duration and the current memory use in `usage`. Pause this worker if it is over its limit."""
         status = self._status
         age_seconds = time.time() - self._config.requested_at
         used_bytes = self._memory.own_bytes(status[MEMORY_LIMIT])  # measures more carefully near the limit
         usage.add(task_seconds, age_seconds, used_bytes)
         usage.is_over_limit = 0 < status[MEMORY_LIMIT] < used_bytes  # a limit of 0 means no limit
-        status[PAUSED] = usage.is_over_limit  # a paused worker waits for the Pool to dismiss it or let it continue
+        status[PAUSED] = usage.is_over_limit  # a paused worker waits for the Pool to retire it or let it continue
 
     def _send(self, message: object) -> None:
-        """Send a message, along with the descriptors of any new shared memory."""
+        """Send a message to the training process, along with the file descriptors of any new shared memory."""
         flush_output()
         self._channel.send(message, self._outbox.new_files)
         self._outbox.new_files.clear()
 
 
 def flush_output() -> None:
-    """Flush what the user's code has printed, because the worker may be killed as soon as it has replied."""
+    """Flush stdout and stderr, so that no output is lost if the worker is killed right after it replies."""
     for output in sys.stdout, sys.stderr:
         with suppress(Exception):
             output.flush()

@@ -25,13 +25,13 @@ _RETRY_MS = 5  # how often a worker rechecks a task that the prefetch memory lim
 class SharedQueue(NamedTuple):
     """A socket that all workers read, so that each task goes to the first idle worker.
 
-    To keep a task from waking every worker, only the worker that holds the baton polls the socket. The baton is a
+    To keep a task from waking every worker, only the worker that holds the lock polls the socket. The lock is a
     single datagram in a second socket pair: a worker takes it by receiving it, and releases it by sending it again.
-    Waiting for the baton times out once a second, so that workers can also check their own sockets.
+    Waiting for the lock times out once a second, so that workers can also check their own sockets.
     """
 
     tasks: socket.socket
-    lock_receiver: socket.socket  # the receiving end of the baton's socket pair
+    lock_receiver: socket.socket  # the receiving end of the lock's socket pair
     lock_sender: socket.socket  # the sending end
 
     @staticmethod
@@ -45,7 +45,7 @@ class SharedQueue(NamedTuple):
         return Channel(ours, blocking=False), queue
 
     def reset(self) -> None:
-        """Discard all tasks, and leave exactly one baton. No worker may be running."""
+        """Discard all queued tasks and release the queue's lock. All workers must be stopped first."""
         for end in self.tasks, self.lock_receiver:
             end.settimeout(None)  # undoes any socket.setdefaulttimeout
             with suppress(BlockingIOError):
@@ -81,13 +81,13 @@ class Tasks:
         for poll in self._own_socket, self._all_sockets:
             poll.register(channel.socket, select.POLLIN)
         if queue is not None:
-            # Undo any socket.setdefaulttimeout of the program. The baton's own timeout, SO_RCVTIMEO, still applies.
+            # Undo any socket.setdefaulttimeout of the program. The lock's own timeout, SO_RCVTIMEO, still applies.
             queue.tasks.settimeout(None)
             queue.lock_receiver.settimeout(None)
             self._all_sockets.register(queue.tasks, select.POLLIN)
 
     def next(self) -> tuple[int, Task]:
-        """Wait for a task, and return (ticket, task). Raise EOFError or ConnectionError once the Pool has closed."""
+        """Wait for the next task, and return its ID and the task. Raise EOFError or ConnectionError on shutdown."""
         while True:
             # Block until there may be something to do, and then read the new messages.
             if self._status[PAUSED]:  # the worker has exceeded its memory limit, and must not take new tasks
@@ -122,22 +122,22 @@ class Tasks:
         return (ticket - self._status[DUE_TICKET]) * self.largest_result
 
     def peek(self, count: int) -> list[Task]:
-        """Return up to count tasks that have arrived and not begun, oldest first, without waiting."""
+        """Return up to `count` pending tasks, oldest first, without removing them or blocking."""
         with suppress(EOFError, ConnectionError):  # next() will raise the error after the current task
             self._receive()
         return [task for ticket, task in self._waiting if ticket not in self._cancelled][:count]
 
     def _wait_until_readable(self) -> None:
-        """Wait until a socket is readable. If that takes a while, release the unused shared memory."""
+        """Block until a message arrives. If the worker stays idle for _IDLE_MS, release its unused shared memory."""
         if not self._all_sockets.poll(_IDLE_MS):
             self._outbox.trim()
             self._all_sockets.poll()
 
     def _take_shared_task(self, queue: SharedQueue) -> None:
-        """Wait up to a second for the baton. Once it arrives, wait for a shared task and add it to _waiting."""
+        """Wait for a task on the shared queue, and enqueue it locally. Give up if the queue stays locked for 1 s."""
         try:
             queue.lock_receiver.recv(1)
-        except BlockingIOError:  # the wait for the baton has timed out, so this worker is idle
+        except BlockingIOError:  # the wait for the lock has timed out, so this worker is idle
             self._receive()
             self._outbox.trim()
             return
@@ -150,7 +150,7 @@ class Tasks:
         self._waiting.append(pickle.loads(message))
 
     def _receive(self) -> None:
-        """Handle the messages on the worker's own socket: reusable shared memory, new tasks and cancellations."""
+        """Process pending messages from the training process: new tasks, cancellations and freed shared memory."""
         for ticket, task, reusable_memory in self._channel.receive():
             self._outbox.end_loans(reusable_memory)
             if task is not None:

@@ -21,8 +21,8 @@ _SCHEDULER_SIGNALS = [
 def held_back(method: str) -> Iterator[None]:
     """Block scheduler signals in this thread while it starts a worker with the given start method.
 
-    The worker inherits the signal mask, which protects it until it calls leave_to_loop. With forkserver, nothing is
-    blocked, because the fork server would inherit the mask and pass it on to the program's other processes.
+    The worker inherits the signal mask, which protects it until it calls leave_to_loop. With forkserver,
+    nothing is blocked, because the fork server would inherit the mask and pass it on to the program's other processes.
     """
     if method == "forkserver":
         yield
@@ -59,7 +59,7 @@ def _defer_interrupt() -> Iterator[None]:
 
 
 def leave_to_loop() -> None:
-    """Ignore Ctrl-C and scheduler signals in this worker, replacing any handlers inherited from the parent."""
+    """Ignore Ctrl-C and job scheduler signals, such as SIGTERM, in this worker, replacing any inherited handlers."""
     signal.set_wakeup_fd(-1)  # otherwise the parent's asyncio event loop would receive this worker's signals
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     for number in _SCHEDULER_SIGNALS:
@@ -76,7 +76,7 @@ def _do_nothing(*_: object) -> None:
 
 
 def _restore_default_handlers() -> None:
-    """Restore the default handlers in a process that the user's code has forked, so that it can be terminated."""
+    """Restore the default signal handlers in a process forked by user code, so that it can be terminated."""
     for number in _SCHEDULER_SIGNALS:
         if signal.getsignal(number) is _do_nothing:
             signal.signal(number, signal.SIG_DFL)

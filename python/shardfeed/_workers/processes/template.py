@@ -72,7 +72,7 @@ class _Template:
         self._children: dict[Any, Connection] = {}  # maps each worker's Process to its report pipe
 
     def serve(self) -> None:
-        """Handle requests and exited workers. Raise EOFError once the Pool has closed the socket."""
+        """Start workers on request and report their exits. Raise EOFError when the pool closes the connection."""
         while True:
             sentinels = [child.sentinel for child in self._children]
             wait([self._requests.socket, *sentinels], _POLL_SECONDS if sentinels else None)
@@ -81,10 +81,10 @@ class _Template:
             self._report_exits()
 
     def _start_child(self, config: process.WorkerConfig, shown_warnings: set[str] | None) -> None:
-        """Start one worker, and report the outcome.
+        """Start one worker, and send its pid or the startup error to the training process.
 
-        shown_warnings has the warnings of the reader process (the Go process that reads files) that the worker must not
-        repeat. It is None if there is no reader process.
+        shown_warnings contains the Go reader process's warnings that were already shown, so that the worker does not
+        repeat them. It is None if there is no reader process.
         """
         descriptors = self._requests.descriptors  # in the order in which TemplateChild sent them
         reports = Connection(descriptors.popleft())
@@ -129,8 +129,8 @@ def _run_worker(
     spec: WorkerSpec | PickledWorkerSpec,
     config: process.WorkerConfig,
 ) -> None:
-    """Run a worker that the template has started."""
+    """Close the connections inherited from the template process, and run the worker's main loop."""
     for file in inherited:  # if these stayed open, the Pool wouldn't notice when the template exits
         file.close()
-    # A spawned template keeps the user's code pickled ("sealed"), so it is unpickled here.
+    # A spawned template keeps the user's code pickled, so it is unpickled here.
     process.main(worker_socket, lifeline, calls, spec.load() if isinstance(spec, PickledWorkerSpec) else spec, config)

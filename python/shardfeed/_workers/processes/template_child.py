@@ -62,14 +62,14 @@ class TemplateChild:
 
     @property
     def pid(self) -> int:
-        """The worker's pid, or 0 if it couldn't start. This waits for the template's first report."""
+        """The worker's pid, or 0 if it failed to start. Blocks until the outcome of the start is known."""
         if not self._pid:
             self._receive(timeout=None)
         return self._pid
 
     @property
     def exitcode(self) -> int | None:
-        """The exit code, or None while the worker runs. It is 255 if the template exited and couldn't report it."""
+        """The worker's exit code, None while it is running, or 255 if its parent died before reporting the code."""
         self.join(timeout=0)  # updates _exit_code from the reports that have arrived
         if self._exit_code is None and self._reports.closed:
             # No more reports will come. The worker may outlive the template, so check on it directly.
@@ -81,7 +81,7 @@ class TemplateChild:
         return self.exitcode is None
 
     def join(self, timeout: float | None = None) -> None:
-        """Read reports until the template closes the pipe, as it does when the worker exits, or a read times out."""
+        """Wait for the worker or its parent process to exit. `timeout` limits the wait for each status message."""
         while self._receive(timeout):
             pass
 
@@ -91,7 +91,7 @@ class TemplateChild:
                 os.kill(self._pid, signal.SIGKILL)
 
     def _receive(self, timeout: float | None) -> bool:
-        """Wait for the next report or the end of the pipe. Return False on timeout, or if the pipe had ended before."""
+        """Read one status message or EOF from the pipe. Return False on timeout, or if the pipe is already closed."""
         if self._reports.closed or not self._reports.poll(timeout):
             return False
         try:
@@ -104,7 +104,7 @@ class TemplateChild:
 
 
 def is_running(pid: int) -> bool:
-    """Report whether there is a process with this id."""
+    """Report whether a process with the given pid exists."""
     try:
         os.kill(pid, 0)
     except OSError:

@@ -51,7 +51,7 @@ class Activity(NamedTuple):
 class Worker:
     """A worker's process, socket and shared memory, as seen from the training process.
 
-    end is this process's end of the socket. lifeline is the write end of a pipe: closing it kills the worker and its
+    sock is this process's end of the socket. lifeline is the write end of a pipe: closing it kills the worker and its
     children. tasks is the Pool's dict of unfinished tasks, keyed by their sequence numbers, which are called tickets.
     """
 
@@ -80,7 +80,10 @@ class Worker:
         self._diagnostics = diagnostics
 
     def post(self, ticket: int, task: Task | None) -> None:
-        """Send a task, or None to cancel the ticket. The message also says which shared memory can be reused."""
+        """Send a task to the worker without blocking. If `task` is None, cancel the task identified by `ticket`.
+
+        The message also lists the shared-memory buffers that the worker can now reuse.
+        """
         self.channel.post((ticket, task, self.inbox.collect_ended_loans()))
 
     def name(self) -> str:
@@ -93,11 +96,11 @@ class Worker:
         return Activity(status[CURRENT_TICKET], status[CURRENT_ROW], status[CURRENT_OFFSET])
 
     def row_of(self, activity: Activity) -> Index:
-        """Return the index of the row that the worker was loading, or None if no single row is known."""
+        """Return the index of the row that the worker was loading according to `activity`, or None if it is unknown."""
         return current_index(activity.row, activity.offset, self._tasks.get(activity.ticket))
 
     def describe(self, activity: Activity) -> str:
-        """Describe an activity for a message, with a phrase such as "while loading row 7"."""
+        """Return a phrase for error messages that says what the worker was doing, such as "while loading row 7"."""
         dataset = self._diagnostics.dataset
         if (row := self.row_of(activity)) is not None:
             return f"while loading {describe_row(row, dataset)}"
@@ -107,12 +110,12 @@ class Worker:
         return "between batches" if task is None else f"while processing {describe_task(task, dataset)}"
 
     def print_stack(self) -> None:
-        """Print the stack that the worker has dumped since the last call, if any."""
+        """Print any stack trace that the worker has dumped since the last call."""
         if self.stack_dumps is not None and (stack := self.stack_dumps.read()):
             self._diagnostics.report(f"{self.name()} had this stack:\n{stack}")
 
     def report_hang(self) -> str:
-        """Print the worker's stack after a timeout, and return a sentence that says where it is stuck."""
+        """Print the stack trace of a worker that has timed out, and return a message saying where it is stuck."""
         problem = f"{self.name()} appears to be stuck {self.describe(self.activity())}."
         if self.stack_dumps is not None and not self.has_exited():
             self.stack_dumps.request(self.process.pid)
@@ -120,7 +123,7 @@ class Worker:
         return problem
 
     def has_started(self) -> bool:
-        """Report whether the process was created. A TemplateChild that failed to start has the pid 0."""
+        """Report whether the worker process was created successfully."""
         return bool(self.process.pid)
 
     def has_exited(self) -> bool:
@@ -131,7 +134,7 @@ class Worker:
         return code is not None
 
     def report_exit(self) -> str:
-        """Print the worker's stack if it has crashed, and return a sentence that says how and where it has exited."""
+        """Print the worker's stack trace if it crashed. Return a message saying how it exited and what it was doing."""
         self.process.join(_EXIT_SECONDS)
         self.print_stack()
         code = self.process.exitcode  # None if it has not exited within that time
@@ -143,7 +146,7 @@ class Worker:
         return f"{self.name()} terminated with exit code {code} {activity}."
 
     def advice(self) -> str:
-        """Say what to do about the worker's unexpected exit."""
+        """Return troubleshooting advice for the error message about this worker's unexpected exit."""
         exit_code = self.process.exitcode
         if exit_code == -signal.SIGKILL:
             return "The machine may be out of memory. Try reducing num_workers or prefetch_factor."
@@ -169,7 +172,7 @@ def _describe_signal(number: int) -> str:
 
 
 def stop(workers: list[Worker], timeout: float) -> None:
-    """Stop the workers and empty the list. Kill those that haven't exited within the given number of seconds."""
+    """Stop all workers in the list and clear it. Kill any that have not exited after `timeout` seconds."""
     # First ask the workers to exit after their current samples. A worker that is killed might leave a lock held that
     # this process needs, such as tqdm's.
     for worker in workers:

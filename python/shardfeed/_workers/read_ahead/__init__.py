@@ -1,9 +1,16 @@
-"""Call a Dataset's marked method early, in threads, so that __getitem__ doesn't wait for storage.
+"""Call a Dataset's @read_ahead methods early, in background threads, so that __getitem__ doesn't wait for storage.
 
-The decorator read_ahead (decorator.py) marks a method. Each reader (a DataLoader's MapReader, or a Loader's
-BatchBuilder) has a Scheduler (scheduler.py), and tells it when a batch begins and ends. In between, the calls of
-marked methods in the reader's thread go to the Scheduler. At any other time, and in any other thread, they run
-directly.
+    decorator    defines @read_ahead, which marks a method and intercepts its calls
+    scheduler    decides when each call starts, and returns its result to __getitem__
+    datasets     finds the marked methods, and predicts their arguments
+    plan         holds the predicted calls (Reads) of one batch
+    threads      runs the calls in a thread pool that can be paused
+    check        detects methods that are not thread-safe
+    report       collects statistics and issues warnings
+
+Each reader (a DataLoader's MapReader, or a Loader's BatchBuilder) has a Scheduler, and notifies it when a batch begins
+and ends. In between, the Scheduler handles the calls to marked methods in the reader's thread. At any other time, and
+in any other thread, they run directly.
 
 For example, a worker has been given the batches [7, 2, 5] and [0, 9, 4], and __getitem__ calls self.read(index).
 
@@ -17,8 +24,9 @@ For example, a worker has been given the batches [7, 2, 5] and [0, 9, 4], and __
  5. When a batch ends, its unused Reads are dropped, and a ReadAheadReport (report.py) is sent to the training process
     with the batch. The loader's ReadAheadTotals turn the reports into statistics and warnings.
 
-A method may break the rule that it be thread-safe. So a call that fails in a thread is repeated alone in the reader's
-thread, and check.py compares repeated reads of a few rows. If either shows a problem, the method runs directly.
+A marked method must be thread-safe, but may not be. A call that fails in a background thread is therefore retried with
+the threads paused, and check.py compares repeated reads of a few rows. If either shows a problem, read-ahead is
+disabled for that method.
 
 
 Invariants

@@ -1,4 +1,4 @@
-"""Detect a marked method whose concurrent calls disturb each other, for example through a shared file handle.
+"""Detect a @read_ahead method whose concurrent calls interfere, for example through a shared file handle.
 
 A few early rows are read two more times, concurrently, and the results are compared with the one that was delivered.
 No batch waits for the extra reads.
@@ -26,7 +26,7 @@ _CHECKED = 1, 2, 3, 10, 19, 28
 
 
 class RepeatCheck:
-    """Checks one marked method, once."""
+    """Checks that one @read_ahead method returns the same results when its calls are repeated concurrently."""
 
     def __init__(self) -> None:
         self._delivered = 0
@@ -35,7 +35,10 @@ class RepeatCheck:
         self._checksums: list[set[object]] = []  # for each checked row; the threads add to them
 
     def add(self, read: Callable[[], object], result: object) -> None:
-        """Count a read that has succeeded. Call this before __getitem__ can modify the result."""
+        """Record a successful read. For a few early reads, save the result's checksum and queue `read` to be repeated.
+
+        Call this before __getitem__ can modify the result.
+        """
         self._delivered += 1
         if self._delivered in _CHECKED:
             with suppress(RuntimeError, TypeError):  # a result that has no checksum, such as a sparse tensor
@@ -43,17 +46,17 @@ class RepeatCheck:
                 self._unsubmitted.append(partial(_record, read, self._checksums[-1]))
 
     def start(self, pool: ThreadPool) -> None:
-        """Submit the extra reads of the rows that were added since the last call. Their errors are ignored."""
+        """Submit the pending verification reads to `pool`. Any exceptions that they raise are ignored."""
         self._calls += [pool.submit(repeat) for repeat in 2 * self._unsubmitted]
         self._unsubmitted = []
 
     def cancel(self) -> None:
-        """Skip the extra reads that haven't begun."""
+        """Cancel the verification reads that have not started yet."""
         for call in filter(None, self._calls):
             call.cancel()
 
     def has_failed(self) -> bool:
-        """Report whether a row has had two different results so far."""
+        """Report whether repeated reads of the same row have returned different results."""
         return any(len(distinct) > 1 for distinct in self._checksums)
 
 
@@ -62,7 +65,7 @@ def _record(read: Callable[[], object], checksums: set[object]) -> None:
 
 
 def checksum(value: Any) -> object:
-    """Summarize the bytes, strings, numbers and arrays in a result. All other objects count as equal."""
+    """Return a hashable digest of the bytes, strings, numbers and arrays in `value`. Other types are ignored."""
     if isinstance(value, (tuple, list)):
         return hash(tuple(checksum(item) for item in value))
     if isinstance(value, dict):

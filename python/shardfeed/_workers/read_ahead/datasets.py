@@ -22,7 +22,7 @@ class MarkedDatasets:
         return bool(self._marks)
 
     def has(self, dataset: UserDataset, mark: Mark) -> bool:
-        """Report whether a method of a Dataset was found."""
+        """Report whether the @read_ahead method described by `mark` was found on `dataset`."""
         return mark in self._marks.get(id(dataset), ())
 
     def predict_calls(self, row: Index) -> Iterator[tuple[UserDataset, Mark, Index]]:
@@ -41,7 +41,7 @@ class MarkedDatasets:
                 return
 
     def _search(self, dataset: UserDataset, marks_by_class: dict[type, dict[str, Mark]]) -> None:
-        """Record the marked methods of a Dataset and of all that it wraps. marks_by_class is a cache."""
+        """Record the @read_ahead methods of `dataset` and the datasets it wraps. marks_by_class caches the lookups."""
         kind = type(dataset)
         if kind not in marks_by_class:
             marks_by_class[kind] = find_marks(kind)

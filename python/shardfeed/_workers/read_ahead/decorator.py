@@ -18,7 +18,7 @@ _ATTRIBUTE = "_shardfeed_read_ahead"  # functools.wraps copies it, so the wrappe
 
 
 class Mark(NamedTuple):
-    """What read_ahead knows about a method."""
+    """The metadata that @read_ahead attaches to a method."""
 
     method: Callable[..., Any]  # the undecorated function
     name: str  # such as "Images.read"
@@ -30,10 +30,10 @@ class CallHandler(Protocol):
     """Receives the calls of marked methods. The Scheduler implements it."""
 
     def call(self, mark: Mark, dataset: Any, index: Any) -> object:
-        """Return the result of a marked method."""
+        """Handle a call to a @read_ahead method of `dataset`, and return its result for `index`."""
 
     def count_unpredicted(self, mark: Mark) -> None:
-        """Count a call that could not be read ahead because of its arguments."""
+        """Record a call to a @read_ahead method that was not prefetched because its arguments were unexpected."""
 
 
 class _ThisThread(threading.local):
@@ -92,7 +92,7 @@ def read_ahead(method: Any = None, /, *, threads: int = _DEFAULT_THREADS) -> Any
 
 
 def find_marks(cls: type) -> dict[str, Mark]:
-    """Return the marks of a class's methods by name, except those that are overridden or wrapped.
+    """Return the metadata of a class's @read_ahead methods by name, omitting overridden and wrapped methods.
 
     The threads call Mark.method, so they would bypass a decorator above read_ahead, such as a lock or a cache.
     """
@@ -106,7 +106,7 @@ def find_marks(cls: type) -> dict[str, Mark]:
 
 
 def _new_mark(method: object, threads: int) -> Mark:
-    """Check that a method can be read ahead, and return its Mark."""
+    """Return the @read_ahead metadata for `method`. Raise TypeError if the decorator does not support the method."""
     if not callable(method):
         raise TypeError(
             f"read_ahead expected a method, but got {method!r}. Write @shardfeed.read_ahead or "
@@ -133,7 +133,7 @@ def _new_mark(method: object, threads: int) -> Mark:
 
 
 def _call(method: Callable[..., Any], mark: Mark, args: tuple[object, ...], kwargs: dict[str, object]) -> object:
-    """Pass a call to this thread's Scheduler if its only argument is an index. Otherwise, run it directly."""
+    """Route a @read_ahead method call to the active scheduler if its only argument is an index, or run it directly."""
     scheduler = this_thread.scheduler
     if scheduler is not None:
         if len(args) == 2 and not kwargs:  # dataset.read(7)
@@ -146,5 +146,5 @@ def _call(method: Callable[..., Any], mark: Mark, args: tuple[object, ...], kwar
 
 @after_fork
 def _after_fork() -> None:
-    """Make a process that the Dataset forks call marked methods directly, since it lacks the Scheduler's threads."""
+    """Disable read-ahead in a forked child process, which does not inherit the background threads."""
     this_thread.scheduler = None

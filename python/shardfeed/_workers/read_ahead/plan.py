@@ -27,7 +27,7 @@ Method = tuple[int, Mark]  # the id of a Dataset, and one of its marked methods
 
 @dataclass
 class Read:
-    """A call of a marked method that a batch is expected to make."""
+    """One predicted call to a @read_ahead method."""
 
     dataset: UserDataset
     mark: Mark
@@ -40,7 +40,7 @@ class Read:
         return id(self.dataset), self.mark
 
     def matches(self, index: Index) -> bool:
-        """Report whether this Read accepts the type of index. The caller has already compared the values."""
+        """Report whether the type of `index` is compatible with the predicted index. The caller compares the values."""
         if type(index) is type(self.index):
             return True
         has_started = self.call is not None
@@ -57,16 +57,16 @@ class Plan:
         self.reads: defaultdict[tuple[Method, Hashable], deque[Read]] = defaultdict(deque)
 
     def take(self, method: Method, index: Index) -> Read | None:
-        """Remove and return the Read for a call, or return None if the call wasn't planned."""
+        """Remove and return the planned read for `method` and `index`, or None if that call was not predicted."""
         reads = self.reads.get((method, index_key(index)))
         return reads.popleft() if reads and reads[0].matches(index) else None
 
     def pending_reads(self, method: Method) -> list[Read]:
-        """Return the remaining Reads of one method."""
+        """Return the planned reads for `method` that __getitem__ has not requested yet."""
         return [read for (other, _), reads in self.reads.items() if other == method for read in reads]
 
     def drop(self) -> list[Read]:
-        """Cancel the remaining Reads, and return them."""
+        """Cancel and return the planned reads that __getitem__ never requested."""
         remaining = [read for reads in self.reads.values() for read in reads]
         for read in remaining:
             if read.call is not None:
@@ -75,7 +75,7 @@ class Plan:
 
 
 def is_integer(index: Index) -> bool:
-    """Report whether an index is an integer of Python or numpy, or a tensor or array that holds only one."""
+    """Report whether `index` is a Python or NumPy integer, or a zero-dimensional integer tensor or array."""
     if isinstance(index, Integral):
         return True
     is_scalar = getattr(index, "ndim", None) == 0 and hasattr(index, "item")
@@ -83,7 +83,7 @@ def is_integer(index: Index) -> bool:
 
 
 def index_key(index: Index) -> Hashable:
-    """Return a key that is equal for equal indices. A mutable index, such as a list, gets one that matches nothing."""
+    """Convert a dataset index to a dict key. An unhashable index, such as a list, gets a key that never matches."""
     if is_integer(index):
         return operator.index(index)
     try:

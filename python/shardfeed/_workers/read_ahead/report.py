@@ -51,7 +51,7 @@ _UNUSED_MARGIN = 16
 
 @dataclass
 class ReadAheadReport:
-    """What happened to the marked methods during one batch.
+    """The read-ahead statistics and warnings for one batch.
 
     The loader predicts which calls __getitem__ will make, and runs them early. The Counters are keyed by method name.
     """
@@ -67,7 +67,7 @@ class ReadAheadReport:
 
 
 class ReadAheadTotals:
-    """The reports of all batches of a loader. It gives each warning once."""
+    """Accumulates a loader's per-batch read-ahead reports, and issues each warning once."""
 
     def __init__(self) -> None:
         self.threads = 0  # 0 if no marked method has been called
@@ -80,7 +80,7 @@ class ReadAheadTotals:
         self._warned: set[str] = set()
 
     def add(self, report: ReadAheadReport | None) -> None:
-        """Count the ReadAheadReport of a batch, if it has one."""
+        """Add one batch's read-ahead statistics to the totals, and issue any new warnings. Ignore a None report."""
         if report is None:
             return
         self.threads = max(self.threads, report.threads)
@@ -101,11 +101,11 @@ class ReadAheadTotals:
 
     @property
     def is_ineffective(self) -> bool:
-        """Whether a warning was issued, and at most half of the calls were served by background threads."""
+        """Whether read-ahead has triggered a warning and has prefetched at most half of the calls."""
         calls = sum((self._used + (self._unused | self._unpredicted)).values())  # | takes the larger count
         return bool(self._warned) and self._in_threads <= calls / 2
 
     def summary(self) -> dict[str, Any] | None:
-        """Return the value of the key read_ahead in stats()."""
+        """Return the "read_ahead" entry for the loader's stats(), or None if no reads were recorded."""
         reads = sum((self._used + self._unpredicted).values())
         return {"threads": self.threads, "reads": reads, "ready_share": self._ready / reads} if reads else None

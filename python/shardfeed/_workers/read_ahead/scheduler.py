@@ -34,7 +34,7 @@ from .plan import Method, Plan, Read, index_key, is_integer
 from .report import FAILS_IN_THREADS, HIDDEN, RESULTS_DIFFER, RULE, USES_RANDOM, ReadAheadReport
 from .threads import Call, Gate, ThreadPool
 
-_POLL_SECONDS = 0.05  # how often a waiting worker looks for new tasks, and for the order to exit
+_POLL_SECONDS = 0.05  # how often a waiting worker looks for new tasks, and for a request to exit
 _PAUSE_SECONDS = 10  # how long a pause waits for the running calls, since one that no batch needs may hang forever
 _FAILURE_WINDOW = 64  # a method is disabled if it fails in the threads twice within this many calls
 
@@ -73,7 +73,7 @@ class Scheduler:
         self._called_with_int: set[Method] = set()  # the methods that __getitem__ calls with int(index)
 
     def begin_batch(self, task: object) -> None:
-        """Take over this thread's calls of marked methods until end_batch."""
+        """Start intercepting this thread's calls to @read_ahead methods, until end_batch is called."""
         self._outer_scheduler = this_thread.scheduler
         this_thread.scheduler = self  # the decorator now forwards calls to self.call
         self._task = task
@@ -83,7 +83,7 @@ class Scheduler:
             self._update_plans()
 
     def end_batch(self) -> ReadAheadReport | None:
-        """Drop the results that the batch hasn't used. Return None if there is nothing to report."""
+        """Discard the batch's unused prefetched results, and return its statistics, or None if there are none."""
         this_thread.scheduler = self._outer_scheduler
         plan = self._plans.pop(id(self._task), None)
         if plan is not None:
@@ -99,14 +99,14 @@ class Scheduler:
         return finished_report
 
     def close(self) -> None:
-        """Let the threads end, without waiting for them."""
+        """Tell the background threads to exit, without waiting for them."""
         for check in self._checks.values():
             check.cancel()
         for pool in self._pools.values():
             pool.close()
 
     def call(self, mark: Mark, dataset: UserDataset, index: Index) -> object:
-        """Return the result of a marked method for the current batch."""
+        """Return a @read_ahead method's result for `index`, using the prefetched result if there is one."""
         report = self._current_report()
         if not self._datasets.has(dataset, mark):
             # The method's calls cannot be predicted, for example because a custom class wraps its Dataset.
@@ -155,7 +155,7 @@ class Scheduler:
         return self._retry_directly(read, error_name)
 
     def count_unpredicted(self, mark: Mark) -> None:
-        """Count a call that could not be read ahead because of its arguments."""
+        """Record a call to a @read_ahead method that was not prefetched because its arguments were unexpected."""
         plan = self._plans.get(id(self._task))
         if plan is not None and plan.rows:  # without planned rows, no call was predicted
             report = self._current_report()
@@ -163,27 +163,31 @@ class Scheduler:
             report.threads = max(report.threads, mark.threads)
 
     def _retry_directly(self, read: Read, error_name: str) -> object:
-        """Repeat a call that failed in a thread. If the row is really bad, this raises its exception again."""
+        """Retry a failed background read in this thread, with background reads paused. Raise if it fails again."""
         with self._pause_threads(read.row):
             value = self._call_directly(read.mark, read.dataset, read.index)
             self._record_thread_failure(read, error_name)
         return value
 
     def _record_thread_failure(self, read: Read, error_name: str) -> None:
-        """Warn, and disable the method if it has failed recently too. A single failure may be the storage's."""
+        """Record a warning that a read failed only in a background thread. Disable read-ahead if it recurs soon."""
         mark = read.mark
         self._warnings[mark] = FAILS_IN_THREADS.format(name=mark.name, error=error_name)
+        # A single failure may be a transient storage error.
         if self._calls - self._last_failure.get(mark, -math.inf) <= _FAILURE_WINDOW:
             self._disable(read)
         self._last_failure[mark] = self._calls
 
     def has_served(self, row: Index) -> bool:
-        """Report whether the latest result of a marked method was for this row, and came from a thread."""
+        """Report whether the most recent result taken from a background thread was for `row`."""
         return self._last_served is not None and self._last_served.row is row
 
     @contextmanager
     def retrying_alone(self, error: BaseException) -> Iterator[None]:
-        """Return a context for loading the last served row again, since a thread may have read the wrong bytes."""
+        """Return a context for retrying a failed row with read-ahead paused, in case its prefetched data was corrupt.
+
+        If the retry succeeds, `error` is counted as a sign that the @read_ahead method is not thread-safe.
+        """
         read = self._last_served
         assert read is not None
         with self.without_threads(read.row):
@@ -192,7 +196,7 @@ class Scheduler:
 
     @contextmanager
     def without_threads(self, row: Index) -> Iterator[None]:
-        """Return a context in which the threads are paused, and marked methods run directly."""
+        """Return a context in which background reads are paused and @read_ahead methods run in the calling thread."""
         with self._pause_threads(row):
             this_thread.scheduler = None
             try:
@@ -202,13 +206,13 @@ class Scheduler:
 
     @contextmanager
     def _pause_threads(self, row: Index) -> Iterator[None]:
-        """Let the running background calls finish, and start no others during the block."""
+        """Pause background reads within this context, after waiting up to _PAUSE_SECONDS for those in progress."""
         with self._gate.closed():
             self._wait(self._gate, row, _PAUSE_SECONDS)
             yield
 
     def _disable(self, current: Read) -> None:
-        """Stop reading a method ahead, and discard its results. current is the Read that has just left its Plan."""
+        """Turn off read-ahead for the method that `current` calls, and discard that method's prefetched results."""
         mark = current.mark
         self._disabled.add(mark)
         if mark in self._checks:
@@ -226,7 +230,7 @@ class Scheduler:
         return self._report
 
     def _update_plans(self) -> None:
-        """Plan the batches that the worker has received, and drop those that the training process has cancelled."""
+        """Plan the reads for newly received tasks, and discard the plans of cancelled tasks."""
         tasks = {id(task): task for task in (self._task, *self._context.next_tasks())}
         cancelled_ids = self._plans.keys() - tasks.keys()
         for task_id in cancelled_ids:
@@ -236,10 +240,10 @@ class Scheduler:
                 self._plans[task_id] = self._plan(task)
 
     def _plan(self, task: object) -> Plan:
-        """List the Reads of a task, and start those whose method is approved."""
+        """Predict the reads that `task` will need, and start those whose method is approved for background threads."""
         plan = Plan(task)
         rows = self._rows_of(task)
-        if not _is_collection(rows):  # listing the indices might consume them, so predict nothing
+        if not _is_collection(rows):  # a batch sampler may yield anything, even an iterator, so predict nothing
             return plan
         for row in rows:
             plan.rows += 1
@@ -251,7 +255,7 @@ class Scheduler:
         return plan
 
     def _start(self, read: Read) -> None:
-        """Submit a Read to the threads of its method."""
+        """Submit `read` to its method's thread pool, creating the pool on first use."""
         mark = read.mark
         if read.method in self._called_with_int and is_integer(read.index):
             read.index = operator.index(read.index)
@@ -266,7 +270,7 @@ class Scheduler:
         return partial(self._holdout.call_in_thread, read.mark.method, read.dataset, read.index)
 
     def _run_first_call(self, read: Read, index: Index) -> object:
-        """Run a method's first call in this thread. Then approve the method, and start its other Reads.
+        """Run a @read_ahead method's first call in this thread, and then start prefetching its other calls.
 
         If the call raises an exception or uses random numbers, the next call counts as the first.
         """
@@ -289,7 +293,7 @@ class Scheduler:
         return value
 
     def _call_directly(self, mark: Mark, dataset: UserDataset, index: Index) -> object:
-        """Call a method here. The marked methods that it calls run directly too, as they would in a thread."""
+        """Call a @read_ahead method in this thread. Nested calls bypass read-ahead too, as in a background thread."""
         this_thread.scheduler = None
         try:
             return mark.method(dataset, index)
@@ -304,7 +308,7 @@ class Scheduler:
             this_thread.scheduler = self
 
     def _wait(self, calls: Call | Gate, row: Index, seconds: float = math.inf) -> None:
-        """Wait for calls. Publish the row in the worker's status meanwhile, so that a timeout error can name it."""
+        """Wait up to `seconds` for background calls to finish. `row` is reported if the loader times out meanwhile."""
         status = self._context.status
         previous_row = status[CURRENT_ROW]
         if previous_row == NO_ROW:  # otherwise the reader has already published the row that it is loading
@@ -331,5 +335,5 @@ def _random_source_used_since(generator_states: States, sample_seed_calls: int) 
 
 
 def _is_collection(rows: object) -> bool:
-    """Report whether a batch's indices can be iterated twice. A batch sampler may yield anything."""
+    """Report whether `rows` is a sized collection, which can be iterated without being consumed."""
     return isinstance(rows, Sized) and isinstance(rows, Iterable) and getattr(rows, "ndim", 1) > 0

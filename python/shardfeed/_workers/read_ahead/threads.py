@@ -24,7 +24,7 @@ class Call:
         self._running.acquire()
 
     def run(self) -> None:
-        """Call the function, unless the call was cancelled."""
+        """Run the function and store its result or exception, unless the call was cancelled."""
         function = self._function
         try:
             if function is not None:
@@ -35,11 +35,11 @@ class Call:
         del self  # the error's traceback refers to this frame, and would form a reference cycle
 
     def cancel(self) -> None:
-        """Skip the call if it hasn't begun."""
+        """Cancel the call if it has not started yet."""
         self._function = None
 
     def wait(self, seconds: float) -> bool:
-        """Wait up to `seconds`, and report whether the call has finished. Don't wait again once it has."""
+        """Wait up to `seconds`, and return True if the call has finished. Must not be called again after that."""
         return self._running.acquire(timeout=seconds)
 
     def take_result(self) -> object:
@@ -61,7 +61,7 @@ class Gate:
         self._running: set[int] = set()  # the threads that are in a call
 
     def run(self, call: Call) -> None:
-        """Run a call as soon as the gate is open."""
+        """Run `call`, first blocking for as long as background calls are paused."""
         with self._changed:
             while not self._is_open:
                 self._changed.wait()
@@ -74,7 +74,7 @@ class Gate:
 
     @contextmanager
     def closed(self) -> Iterator[None]:
-        """Keep new calls from starting."""
+        """Return a context in which new background calls are blocked from starting."""
         try:
             with self._changed:
                 self._is_open = False
@@ -101,7 +101,7 @@ class ThreadPool:
         self._queue: SimpleQueue[Call | None] = SimpleQueue()  # None ends a thread
 
     def submit(self, function: Callable[[], object]) -> Call | None:
-        """Queue a call. Return None if the system allows no thread at all."""
+        """Schedule `function` to run in a thread. Return a handle to the call, or None if no thread can be started."""
         if self.threads < self._max_threads:
             with suppress(RuntimeError):  # "can't start new thread"
                 threading.Thread(
@@ -115,7 +115,7 @@ class ThreadPool:
         return call
 
     def close(self) -> None:
-        """Tell the threads to end, without waiting for them. They first run all queued calls that aren't cancelled."""
+        """Tell the threads to exit after finishing the queued calls. Do not wait for them."""
         for _ in range(self.threads):
             self._queue.put(None)
         self.threads = 0

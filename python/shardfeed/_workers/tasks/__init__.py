@@ -1,5 +1,7 @@
 """Support the code that runs a task in a worker.
 
-context.py defines the interface between that code and the worker. skipping.py has the rules for bad rows, and
-row_names.py describes rows in messages.
+Modules:
+    context      defines Task, WorkerSpec, WorkerContext and the status array, and prepares a process for user code
+    skipping     implements the skip_bad rules that Loader and DataLoader share
+    row_names    describes rows in messages, looking through Subset and ConcatDataset
 """

@@ -30,7 +30,7 @@ DUE_TICKET = 3  # training needs the tasks up to this ticket soon, so they run e
 MEMORY_LIMIT = 4  # the worker's memory limit in bytes, or 0 for no limit
 PAUSED = 5  # nonzero while the worker is paused because it exceeded its memory limit
 READS_AHEAD = 6  # nonzero once the worker has started threads for a @read_ahead method
-CURRENT_OFFSET = 7  # the current row's place in its batch, or NO_ROW; it identifies an index that is not an integer
+CURRENT_OFFSET = 7  # the current row's offset in its batch, or NO_ROW; it identifies an index that is not an integer
 USED_FILE = 8  # the number of an inherited file that the worker has read, counted from 1 (inherited_files.py)
 CONTROL_BATCH_BUILT = 9  # nonzero if the worker has built its batch without the suspect rows (restarting_pool.py)
 
@@ -41,7 +41,7 @@ IDLE = -2
 
 
 def row_in_status(row: Index) -> int:
-    """Return the value of CURRENT_ROW for a sampler's index: the index if it is a non-negative int64, or NO_ROW."""
+    """Encode a row index for the worker's shared status array. Return NO_ROW unless it is a non-negative int64."""
     try:
         number = row if type(row) is int else operator.index(row)
     except TypeError:
@@ -50,7 +50,7 @@ def row_in_status(row: Index) -> int:
 
 
 def clear_row(status: Status) -> None:
-    """Record that no single row is being loaded."""
+    """Clear the current row in a worker's status array, so that a crash or hang is not attributed to that row."""
     status[CURRENT_ROW] = status[CURRENT_OFFSET] = NO_ROW
 
 
@@ -70,12 +70,12 @@ class WorkerContext(NamedTuple):
 
     @property
     def serial(self) -> int:
-        """A number for seeding that is unique in the pool, even among workers that replace each other."""
+        """A unique worker ID for seeding. Unlike the worker index, it changes when autoscaling replaces the worker."""
         return self.number + self.generation * self.workers
 
     @staticmethod
     def without_pool(calls: Calls | None = None, number: int = 0, workers: int = 0) -> WorkerContext:
-        """Return the context for a process that isn't in a Pool, such as the training process."""
+        """Create a WorkerContext for running tasks outside a worker pool, for example in the training process."""
         stacker = Stacker(lambda size: numpy.empty(size, "uint8"))  # uses ordinary memory instead of shared memory
         status = [0] * (STATUS_BYTES // 8)
         clear_row(status)
@@ -93,11 +93,11 @@ class WorkerSpec(Protocol):
     """The user's code and its settings. It is pickled for workers that aren't forked."""
 
     def start(self, context: WorkerContext) -> Callable[[Any], object]:
-        """Prepare the worker, and return the function that runs a task. That function may raise a Failure."""
+        """Initialize a new worker, and return the function that runs each task. That function may raise Failure."""
 
 
 def expect_many_rows() -> None:
-    """Tune memory management for a worker that holds hundreds of small rows at a time."""
+    """Tune malloc and the garbage collector for a worker that holds hundreds of small rows at a time."""
     # Allocate and free 16 MiB. Freeing a large block raises glibc's thresholds, so that from then on it keeps smaller
     # freed blocks for reuse instead of returning them to the system.
     bytes(16 << 20)
@@ -139,7 +139,7 @@ def prepare_worker(
 def _emulate_torch_worker(
     context: WorkerContext, seed: int, dataset: UserDataset, stack: Callable[..., Collated]
 ) -> None:
-    """Make this process look like a worker of torch's DataLoader. default_collate then joins tensors with stack."""
+    """Set up this process like a PyTorch DataLoader worker, and make default_collate use `stack` for tensors."""
     import torch
     from torch.utils.data._utils import collate, worker
 

@@ -11,17 +11,21 @@ from .context import NO_ROW, Task
 
 
 def describe_row(index: Index, dataset: UserDataset) -> str:
-    """Return a phrase such as "row 7", or for a Subset, "row 7 (row 37 of Videos)"."""
+    """Describe a row for an error message, as in "row 7" or, for a Subset, "row 7 (row 37 of Videos)"."""
     return format_rows([index]) + _underlying_rows([index], dataset)
 
 
 def describe_task(task: Task, dataset: UserDataset) -> str:
-    """Return the task's own description, followed by the underlying rows of its indices."""
+    """Describe a task for an error message. For a Subset or ConcatDataset, include the underlying datasets' rows."""
     return task.describe() + _underlying_rows(_task_indices(task), dataset)
 
 
 def current_index(row: int, offset: int, task: Task | None) -> Index:
-    """Return the index that a worker is loading, given its CURRENT_ROW and CURRENT_OFFSET, or None if it is unknown."""
+    """Return the dataset index that a worker is loading, or None if it is unknown.
+
+    row and offset come from the worker's status array. An index that cannot be stored there, such as a string, is
+    looked up by its offset in the task's batch.
+    """
     if row != NO_ROW:
         return row
     indices = _task_indices(task)
@@ -29,12 +33,12 @@ def current_index(row: int, offset: int, task: Task | None) -> Index:
 
 
 def _task_indices(task: Task | None) -> list[Index]:
-    """Return the sampler's indices in a task. The tasks of Streams and IterableDatasets have none."""
+    """Return the sampler indices in `task`, or an empty list if it has none, as with an IterableDataset."""
     return index_list(getattr(task, "indices", []))
 
 
 def _underlying_rows(indices: list[Index], dataset: UserDataset) -> str:
-    """Return the rows that a Subset or ConcatDataset reads for the indices, in parentheses, or else ""."""
+    """Describe the rows that `indices` map to inside a Subset or ConcatDataset. Return "" for other datasets."""
     if not indices or not _is_standard_wrapper(dataset):
         return ""
     rows_by_name = defaultdict(list)
@@ -61,6 +65,7 @@ def _locate(index: Index, dataset: UserDataset) -> tuple[str, Index]:
 
 
 def _is_standard_wrapper(dataset: UserDataset) -> bool:
-    """Report whether a Dataset has the __getitem__ of Subset or ConcatDataset. An override may read any row."""
+    """Report whether `dataset` is a Subset or ConcatDataset that does not override __getitem__."""
+    # An overriding method could read any row, so its index mapping is unknown.
     wrappers = filter(None, map(torch_class, ("Subset", "ConcatDataset")))
     return any(getattr(type(dataset), "__getitem__", None) is vars(each)["__getitem__"] for each in wrappers)

@@ -36,7 +36,7 @@ class Skipper:
     def _first_replacement(
         self, row: Index, first_failure: Failure, candidates: Iterable[Index], load: Callable[[Index], _Loaded]
     ) -> _Loaded:
-        """Return load(candidate) for the first candidate that is not bad itself. Raise a Failure if there is none."""
+        """Replace a bad row with the first of `candidates` that loads successfully. Raise a Failure if none does."""
         # A bad row is recorded once it has a candidate to replace it. A candidate that fails is the next bad row.
         bad_row, failure = row, first_failure
         for candidate in candidates:
@@ -51,7 +51,7 @@ class Skipper:
         raise Failure(first_failure.error, where, first_failure.trace)
 
     def _failure_or_raise(self, row: Index, raised: BaseException) -> Failure:
-        """Return the Failure of a row, or raise it if skip_bad doesn't cover the error."""
+        """Wrap a row's exception in a Failure. Return it if skip_bad can skip such errors, and raise it otherwise."""
         if isinstance(raised, Failure):
             raise raised
         error = as_exception(raised)
@@ -69,7 +69,7 @@ class Skipper:
         return failure
 
     def _key_and_name(self, row: Index) -> tuple[int | str, str]:
-        """Return the key under which a row counts toward the limit, and the row's name for messages."""
+        """Return a key that identifies `row` when counting bad rows, and a description of the row for messages."""
         return row_key(row), describe_row(row, self._dataset)
 
     def _why_no_replacement(self) -> str:
@@ -94,7 +94,7 @@ def _clear_frames(error: BaseException | None, seen: set[int]) -> None:
 
 
 def count_bad_rows(skipped: dict[int | str, Failure], seen: set[int | str], limit: int) -> None:
-    """Add a batch's bad rows to seen, and warn about each new one. Raise a Failure if they exceed the limit."""
+    """Add the rows in `skipped` to `seen`, warning about each new one. Raise Failure if the total exceeds `limit`."""
     for key, failure in skipped.items():
         _check_limit(key, failure, seen, limit)
         if key not in seen:
