@@ -38,7 +38,7 @@ class WorkerUsage:
         self.age = age
         self.size = size
 
-    def startup_loss(self) -> float:
+    def startup_overhead(self) -> float:
         """Return the time lost to starting this worker, including the extra time for its first batch."""
         mean_batch_time = self.later / max(1, self.batches - 1)
         return self.start + max(0, self.first - mean_batch_time)
@@ -70,6 +70,6 @@ class WorkerBudget:
             return workers
         # If the replacements took too much of the workers' time, remove a quarter of the workers.
         replaced, self._replaced = self._replaced, []
-        lost_seconds = sum(each.startup_loss() for each in replaced)
+        lost_seconds = sum(each.startup_overhead() for each in replaced)
         is_costly = lost_seconds > _MAX_LOSS * sum(each.age for each in replaced)
         return workers * 3 // 4 if is_costly else workers

@@ -8,7 +8,7 @@ from functools import cache
 from .memory import SMALL_WORKER_BYTES
 
 
-class Footprint:
+class WorkerMemoryStats:
     """The latest memory reports of the workers, which remain available after the workers have exited."""
 
     def __init__(self) -> None:

@@ -61,7 +61,7 @@ class MemoryWatch:
     def approximate_bytes(self, bytes_for_batches: int) -> int:
         """Return the private memory for stats(), with a fixed num_workers. A small or steady worker is rarely measured.
 
-        The slow, exact measurement is used only if the worker is large enough for Footprint to give advice.
+        The slow, exact measurement is used only if the worker is large enough for WorkerMemoryStats to give advice.
         """
         if not self._bytes:  # nothing has been measured yet
             peak, faults = _peak_and_faults()
@@ -72,16 +72,16 @@ class MemoryWatch:
         remeasure_above = max(SMALL_WORKER_BYTES, _RECHECK_FACTOR * self._bytes)
         if self._bytes <= advice_above:  # page faults alone must not cause advice
             remeasure_above = min(remeasure_above, advice_above)
-        estimate = self._update(remeasure_above, lambda: self._bytes_within_budget(exact_above=advice_above))
+        estimate = self._estimate_or_measure(remeasure_above, lambda: self._measure_throttled(exact_above=advice_above))
         return int(min(estimate, _MAX_ESTIMATE_FACTOR * self._bytes))
 
     def own_bytes(self, limit: int) -> int:
         """Return the private memory with num_workers="auto". limit is the worker's limit in bytes, or 0 for none."""
         ceiling = limit or math.inf
-        self._update(ceiling, lambda: _private_bytes(exact_above=_EXACT_SHARE * ceiling))
+        self._estimate_or_measure(ceiling, lambda: _private_bytes(exact_above=_EXACT_SHARE * ceiling))
         return self._bytes
 
-    def _update(self, remeasure_above: float, measure: Callable[[], int]) -> float:
+    def _estimate_or_measure(self, remeasure_above: float, measure: Callable[[], int]) -> float:
         """Estimate the private memory. Call measure instead if it is due, or the estimate exceeds remeasure_above."""
         peak, faults = _peak_and_faults()
         began = perf_counter()
@@ -95,7 +95,7 @@ class MemoryWatch:
         self._next_measurement = began + _INTERVAL_FACTOR * (perf_counter() - began)
         return size
 
-    def _bytes_within_budget(self, exact_above: int) -> int:
+    def _measure_throttled(self, exact_above: int) -> int:
         """Return the private memory, or 0 if unknown. Measure exactly only if needed, and if the time budget allows."""
         totals = _read_totals()
         bounds_agree = totals.upper_bound - totals.lower_bound <= _NEGLIGIBLE_SHARE * totals.upper_bound
@@ -140,7 +140,7 @@ def _private_bytes_without_files() -> int:
     """
     total_kb = dirty_kb = 0
     is_own_memory = False
-    for line in procfs.lines("/proc/self/smaps"):
+    for line in procfs.read_lines("/proc/self/smaps"):
         if line.startswith("Private_Dirty:"):
             dirty_kb = int(line.split()[1])
         elif line.startswith("Anonymous:"):  # within each mapping, this line comes after Private_Dirty
@@ -163,13 +163,13 @@ def _peak_and_faults() -> tuple[int, int]:
 
 def free_bytes() -> int:
     """Return the memory still available to this process, within the limits of its container or job."""
-    free = 1024 * procfs.field("/proc/meminfo", "MemAvailable")
+    free = 1024 * procfs.read_field("/proc/meminfo", "MemAvailable")
     if not free:  # the system does not report it, so assume half of the machine's memory
         free = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
     for directory in procfs.cgroups("memory"):
         for limit_name, usage_names in _CGROUP_LIMITS.items():
             limit = procfs.text(f"{directory}/{limit_name}")
             if limit.strip().isdigit():
-                used = sum(procfs.field(f"{directory}/memory.stat", name) for name in usage_names)
+                used = sum(procfs.read_field(f"{directory}/memory.stat", name) for name in usage_names)
                 free = min(free, int(limit) - used)
     return max(0, free)

@@ -25,7 +25,7 @@ class Sums:
     sampling: float = 0  # the part of wait spent in a custom sampler
     ended: int = 0  # the workers that had exhausted their IterableDataset, summed over the steps
     work_squares: float = 0  # the sums of squares of work and need, for computing their variance
-    need_squares: float = 0
+    load_time_squares: float = 0
 
     def __add__(self, other: Sums) -> Sums:
         return Sums(**{name: value + getattr(other, name) for name, value in vars(self).items()})
@@ -34,9 +34,9 @@ class Sums:
         """Return the total duration of the steps, in seconds."""
         return self.wait + self.work
 
-    def share(self, part: float) -> float:
+    def share(self, seconds: float) -> float:
         """Return the duration `part` as a fraction of the elapsed time."""
-        return part / (self.elapsed() or 1)
+        return seconds / (self.elapsed() or 1)
 
     def mean_loading_time(self) -> float:
         """Return the mean loading time per step."""
@@ -47,11 +47,11 @@ class Sums:
         # Each variation is a sum of squared deviations from the mean, in squared seconds.
         steps = max(1, self.steps)
         work_variation = self.work_squares - self.work**2 / steps
-        need_variation = self.need_squares - self.need**2 / steps
-        loading_variation = workers**2 * need_variation  # building one batch takes workers * need
+        load_time_variation = self.load_time_squares - self.need**2 / steps
+        loading_variation = workers**2 * load_time_variation  # building one batch takes workers * need
         return work_variation > max(1e-6, loading_variation)  # less than 1e-6 is only noise
 
-    def has_idled(self) -> bool:
+    def workers_were_idle(self) -> bool:
         """Report whether the workers' idle time exceeds half of the time that training was blocked on them."""
         idle_seconds = self.elapsed() - self.need  # per worker
         return idle_seconds > self.blocked / 2
@@ -69,7 +69,7 @@ class Meter:
         self._older, self._newer = Sums(), Sums()
         self._older_is_outdated = False  # whether _older was measured before workers were added
 
-    def add_first(self, step: Sums) -> None:
+    def add_first_step(self, step: Sums) -> None:
         """Add the first step of an iteration."""
         if self.start is None:
             self.start = step
@@ -92,7 +92,7 @@ class Meter:
     def add(self, steps: Sums, workers: int) -> None:
         """Add steps that are not the first of an iteration."""
         steps.shortfall = self.shortfall(steps)
-        if self._is_newer_full(workers):
+        if self._should_rotate_window(workers):
             self._older, self._newer = self._newer, Sums()
             self._older_is_outdated = False
         self._newer += steps
@@ -106,7 +106,7 @@ class Meter:
         greatest_lead = full_queue_batches * self.others.work / max(1, self.others.steps)
         self._lead = min(max(0, self._lead + steps.work - steps.need), greatest_lead)
 
-    def _is_newer_full(self, workers: int) -> bool:
+    def _should_rotate_window(self, workers: int) -> bool:
         """Report whether _newer has enough steps and seconds to form one half of the sliding window."""
         half_window_seconds = min(max(1, self.others.elapsed() / 4), 30)  # a quarter of the run, but 1 to 30 s
         return self._newer.steps >= max(64, 2 * workers) and self._newer.elapsed() > half_window_seconds

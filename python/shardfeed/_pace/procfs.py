@@ -23,14 +23,14 @@ def text(path: str) -> str:
         return ""
 
 
-def lines(path: str) -> Iterator[str]:
+def read_lines(path: str) -> Iterator[str]:
     """Yield the lines of a long file, without the megabytes that reading it at once would add to each worker."""
     if is_linux():
         with suppress(OSError), TextIOWrapper(BufferedReader(FileIO(path)), "utf-8", "replace") as file:
             yield from file
 
 
-def field(path: str, name: str) -> int:
+def read_field(path: str, name: str) -> int:
     """Return the number on a line such as "MemAvailable: 1024 kB" in a file, or 0 if there is no such line."""
     found = re.search(rf"^{name}:?\s+(\d+)", text(path), re.M)
     return int(found[1]) if found else 0

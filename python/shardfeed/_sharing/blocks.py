@@ -27,7 +27,7 @@ class Block:
         self.descriptor: int | None = None  # None if the data is a bytes object
 
     @staticmethod
-    def of_file(descriptor: int) -> Block:
+    def from_file(descriptor: int) -> Block:
         """Map a file. The caller still owns the descriptor."""
         # Older kernels allow only private mappings of a sealed file. Nobody writes, so the pages are shared anyway.
         block = Block(mmap.mmap(descriptor, 0, flags=mmap.MAP_PRIVATE, prot=mmap.PROT_READ))
@@ -43,7 +43,7 @@ class Block:
 
 def _receive_block(handle: Any) -> Block:
     with open(handle.detach(), "rb", 0) as file:
-        return Block.of_file(file.fileno())
+        return Block.from_file(file.fileno())
 
 
 class BlockWriter:
@@ -71,7 +71,7 @@ class BlockWriter:
     def finish(self) -> Block:
         self._file.flush()
         if self.size >= _MIN_FILE_BYTES and self._has_file:
-            return Block.of_file(self._file.fileno())
+            return Block.from_file(self._file.fileno())
         self._file.seek(0)
         return Block(self._file.read())
 

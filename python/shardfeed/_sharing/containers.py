@@ -12,7 +12,7 @@ from typing import Any, NoReturn, SupportsIndex, TypeVar, overload
 import numpy
 
 from .._base.stand_ins import StandIn
-from .edits import WatchingReader
+from .edits import EditCheckingReader
 from .records import store
 
 _Key = TypeVar("_Key")
@@ -52,15 +52,15 @@ def shared(items: Any) -> Any:
     if isinstance(items, (str, bytes, bytearray)) or not isinstance(items, (Sequence, Iterator, MappingView)):
         raise TypeError(f"shared() takes a list, dict or generator, but got {kind}.")
     iterable: Any = items
-    records = store(iterable, name_of=lambda index: index)
-    return SharedList(WatchingReader(records), range(records.count))
+    records = store(iterable, label_item=lambda index: index)
+    return SharedList(EditCheckingReader(records), range(records.count))
 
 
 shared.__module__ = "shardfeed"  # pickles name this function
 
 
 class _SharedContainer(StandIn):
-    _reader: WatchingReader
+    _reader: EditCheckingReader
 
     def __setitem__(self, key: object, value: object = None) -> NoReturn:
         raise TypeError("The result of shardfeed.shared() is read-only. Make this change before you call shared().")
@@ -82,7 +82,7 @@ class SharedList(_SharedContainer, Sequence[_Item]):
 
     _replaced_type = list
 
-    def __init__(self, reader: WatchingReader, numbers: range) -> None:
+    def __init__(self, reader: EditCheckingReader, numbers: range) -> None:
         self._reader = reader
         self._numbers = numbers
 
@@ -103,7 +103,7 @@ class SharedList(_SharedContainer, Sequence[_Item]):
         return SharedList(self._reader, selected) if type(selected) is range else self._reader.read(selected)
 
     def __iter__(self) -> Iterator[_Item]:
-        return self._reader.watching_loop(map(self._reader.read, self._numbers))
+        return self._reader.iterate(map(self._reader.read, self._numbers))
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, (list, SharedList)):
@@ -125,7 +125,7 @@ class SharedDict(_SharedContainer, Mapping[_Key, _Item]):
 
     _replaced_type = dict
 
-    def __init__(self, reader: WatchingReader) -> None:
+    def __init__(self, reader: EditCheckingReader) -> None:
         self._reader = reader
         self._records = reader.records
         self._length = length = reader.records.count // 2
@@ -137,7 +137,7 @@ class SharedDict(_SharedContainer, Mapping[_Key, _Item]):
         return self._length
 
     def __iter__(self) -> Iterator[_Key]:
-        return self._reader.watching_loop(map(self._records.load, range(self._length, 2 * self._length)))
+        return self._reader.iterate(map(self._records.load, range(self._length, 2 * self._length)))
 
     def __reversed__(self) -> Iterator[_Key]:
         return map(self._records.load, reversed(range(self._length, 2 * self._length)))
@@ -165,7 +165,7 @@ class SharedDict(_SharedContainer, Mapping[_Key, _Item]):
         return None
 
 
-def _store_mapping(mapping: Mapping[Any, Any]) -> WatchingReader:
+def _store_mapping(mapping: Mapping[Any, Any]) -> EditCheckingReader:
     keys = list(mapping)
     for key in keys:
         if not _is_supported_key(key):
@@ -176,7 +176,7 @@ def _store_mapping(mapping: Mapping[Any, Any]) -> WatchingReader:
     bucket_starts = buckets[entries].searchsorted(numpy.arange(bucket_count + 1))
     lookup_table = numpy.concatenate([entries, bucket_starts]).astype("int64").tobytes()
     values_and_keys = chain((mapping[key] for key in keys), keys)
-    return WatchingReader(store(values_and_keys, lambda number: keys[number % len(keys)], lookup_table))
+    return EditCheckingReader(store(values_and_keys, lambda number: keys[number % len(keys)], lookup_table))
 
 
 def _is_supported_key(key: object) -> bool:

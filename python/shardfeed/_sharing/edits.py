@@ -59,28 +59,30 @@ _CONSUMING_MODULES = (
 )
 
 
-class _Sample:
+class _SampledItem:
     """An item that was returned to the function `caller`."""
 
-    def __init__(self, number: int, item: object, caller: CodeType) -> None:
-        self.number = number
+    def __init__(self, index: int, item: object, caller: CodeType) -> None:
+        self.index = index
         self.item = item
         self.caller = caller
         self.later_reads = 0
         self._unreferenced = object()  # reference counts differ between Python versions, so compare with this one's
 
-    def is_held_by_program(self) -> bool:
+    def is_still_referenced(self) -> bool:
         return sys.getrefcount(self.item) > sys.getrefcount(self._unreferenced)
 
 
-class WatchingReader:
+class EditCheckingReader:
     """Reads the items of one container, and warns at most once."""
 
     def __init__(self, records: Records) -> None:
         self.records = records
-        self._samples: list[_Sample] = []
-        self._getitem_samples: set[weakref.ref[_Sample]] = set()  # each is removed when its call of __getitem__ ends
-        self._last_number = -1
+        self._samples: list[_SampledItem] = []
+        self._getitem_samples: set[weakref.ref[_SampledItem]] = (
+            set()
+        )  # each is removed when its call of __getitem__ ends
+        self._last_index = -1
         self._repeats_left = _MAX_REPEATS
         self._reads = 0
         self._next_sample = 0  # the count of reads from which the next item is sampled
@@ -88,27 +90,27 @@ class WatchingReader:
         self._bursts_left = _MAX_BURSTS
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return WatchingReader, (self.records,)
+        return EditCheckingReader, (self.records,)
 
-    def read(self, number: int) -> Any:
+    def read(self, index: int) -> Any:
         """Return a new copy of an item."""
-        item = self.records.load(number)
+        item = self.records.load(index)
         self._reads += 1
-        if number == 0:
+        if index == 0:
             self._begin_burst()
         if self._samples:
             self._check_samples()
         if self._getitem_samples:
-            self._check_reread(number)
+            self._check_reread(index)
         if self._reads >= self._next_sample:
-            self._take_sample(number, item)
-        if number == self._last_number and self._repeats_left > 0:
+            self._take_sample(index, item)
+        if index == self._last_index and self._repeats_left > 0:
             self._repeats_left -= 1
             self._next_sample = self._reads
-        self._last_number = number
+        self._last_index = index
         return item
 
-    def watching_loop(self, items: Iterator[_Item]) -> Iterator[_Item]:
+    def iterate(self, items: Iterator[_Item]) -> Iterator[_Item]:
         """Yield a container's items or keys. Sample the loop's first reads, and check the samples at its end."""
         self._begin_burst()
         yield from items
@@ -121,14 +123,14 @@ class WatchingReader:
             self._bursts_left -= 1
             self._next_sample, self._burst_end = self._reads, self._reads + _BURST_READS
 
-    def _take_sample(self, number: int, item: object) -> None:
+    def _take_sample(self, index: int, item: object) -> None:
         if self._reads >= self._burst_end:
-            interval = _MIN_INTERVAL + self.records.size_of(number) // _BYTES_PER_SKIPPED_READ
+            interval = _MIN_INTERVAL + self.records.size_of(index) // _BYTES_PER_SKIPPED_READ
             self._next_sample = self._reads + interval + hash((self._reads,)) % _INTERVAL_SPREAD
         if type(item) in _IMMUTABLE:
             return
         caller = _calling_frame()
-        sample = _Sample(number, item, caller.f_code)
+        sample = _SampledItem(index, item, caller.f_code)
         getitem = _getitem_frame(caller)
         if getitem is not None:
             calls.attach(getitem, sample)
@@ -136,16 +138,16 @@ class WatchingReader:
         elif not _is_loading_batch(caller):
             self._samples.append(sample)
 
-    def _check_reread(self, number: int) -> None:
+    def _check_reread(self, index: int) -> None:
         """Warn if a call of __getitem__ that is still running in this thread has edited its copy of an item."""
         for reference in self._getitem_samples.copy():
             sample = reference()
-            if sample is None or sample.number != number:
+            if sample is None or sample.index != index:
                 continue
             sample.later_reads += 1
             if sample.later_reads >= _MAX_COMPARISONS:
                 self._getitem_samples.discard(reference)
-            if calls.is_attached(_calling_frame(), sample) and self._was_edited(sample, ignore_kept=False):
+            if calls.is_attached(_calling_frame(), sample) and self._was_edited(sample, skip_referenced=False):
                 self._warn_and_stop(_REREAD_WARNING)
                 return
 
@@ -154,19 +156,19 @@ class WatchingReader:
         caller = _calling_frame().f_code
         for sample in samples:
             sample.later_reads += 1
-            if sample.caller is not caller or sample.is_held_by_program():
+            if sample.caller is not caller or sample.is_still_referenced():
                 if sample.later_reads < _MAX_READS_HELD:
                     self._samples.append(sample)
-            elif self._was_edited(sample, ignore_kept=True):
+            elif self._was_edited(sample, skip_referenced=True):
                 self._warn_and_stop(_LOOP_WARNING)
                 return
 
-    def _was_edited(self, sample: _Sample, ignore_kept: bool) -> bool:
-        load = partial(self.records.load, sample.number)
-        if not _has_edit(sample.item, load(), ignore_kept, set()):
+    def _was_edited(self, sample: _SampledItem, skip_referenced: bool) -> bool:
+        load = partial(self.records.load, sample.index)
+        if not _differs(sample.item, load(), skip_referenced, set()):
             return False
         # Some values, such as tensors with gradients, have different pickles even in two untouched copies.
-        return not _has_edit(load(), load(), ignore_kept, set())
+        return not _differs(load(), load(), skip_referenced, set())
 
     def _warn_and_stop(self, message: str) -> None:
         self._samples = []
@@ -179,7 +181,7 @@ class WatchingReader:
 def _calling_frame() -> FrameType:
     """Return the frame of the function that has asked for an item."""
     frame = sys._getframe(1)
-    while frame.f_back is not None and _module_of(frame).startswith(_FORWARDING_MODULES):
+    while frame.f_back is not None and _module_name(frame).startswith(_FORWARDING_MODULES):
         frame = frame.f_back
     return frame
 
@@ -194,44 +196,44 @@ def _getitem_frame(frame: FrameType | None) -> FrameType | None:
 def _is_loading_batch(frame: FrameType | None) -> bool:
     """Report whether a frame runs on behalf of a Dataset's methods or of a loader."""
     while frame is not None:
-        if frame.f_code.co_name in _DATASET_METHODS or _module_of(frame).startswith(_CONSUMING_MODULES):
+        if frame.f_code.co_name in _DATASET_METHODS or _module_name(frame).startswith(_CONSUMING_MODULES):
             return True
         frame = frame.f_back
     return False
 
 
-def _module_of(frame: FrameType) -> str:
+def _module_name(frame: FrameType) -> str:
     return str(frame.f_globals.get("__name__"))
 
 
-def _has_edit(value: Any, original: Any, ignore_kept: bool, visited: set[int]) -> bool:
-    """Report whether a value differs from its original. ignore_kept omits parts that the program still refers to."""
+def _differs(value: Any, original: Any, skip_referenced: bool, visited: set[int]) -> bool:
+    """Report whether a value differs from its original. skip_referenced omits parts that the program still refers to."""
     if type(value) is not type(original):
         return True
     if isinstance(value, (set, frozenset)):  # the order in a set's pickle may depend on addresses
         return len(value) != len(original)
     if _have_same_pickle(value, original):
         return False
-    is_copied = isinstance(value, dict) and _has_kept_copy(value, original)
-    if ignore_kept and is_copied:
+    is_copied = isinstance(value, dict) and _has_shallow_copy(value, original)
+    if skip_referenced and is_copied:
         return False
     if id(value) in visited:  # the item has a cycle
         return False
     visited.add(id(value))
-    parts, original_parts = _parts_of(value), _parts_of(original)
+    parts, original_parts = _members(value), _members(original)
     if not parts or parts.keys() != original_parts.keys():
         return True
     for key in parts:
         has_more_references = sys.getrefcount(parts[key]) > sys.getrefcount(original_parts[key])
-        is_kept = has_more_references and type(parts[key]) not in _IMMUTABLE
-        if ignore_kept and is_kept:
+        is_referenced = has_more_references and type(parts[key]) not in _IMMUTABLE
+        if skip_referenced and is_referenced:
             continue
-        if _has_edit(parts[key], original_parts[key], ignore_kept, visited):
+        if _differs(parts[key], original_parts[key], skip_referenced, visited):
             return True
     return False
 
 
-def _has_kept_copy(value: dict[Any, Any], original: dict[Any, Any]) -> bool:
+def _has_shallow_copy(value: dict[Any, Any], original: dict[Any, Any]) -> bool:
     """Report whether the program refers to all keys of a dict from elsewhere, as it does after dict(value)."""
     references, original_references = ({repr(key): sys.getrefcount(key) for key in each} for each in (value, original))
     interned = set(map(id, value)) & set(map(id, original))  # such keys are the same objects in all copies
@@ -246,7 +248,7 @@ def _have_same_pickle(value: object, original: object) -> bool:
     return False
 
 
-def _parts_of(value: Any) -> dict[object, object]:
+def _members(value: Any) -> dict[object, object]:
     """Return a container's items or an object's attributes, except for those that merely reading it may have cached."""
     if isinstance(value, dict):
         return dict(value)

@@ -35,13 +35,13 @@ def one_per_machine(block: Block, checksum: int) -> Block:
         except OSError:  # another process has the name
             sock.connect(name)
             pid, uid, _ = _CREDENTIALS.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
-            return _identical_block_in(pid, block) if uid == os.geteuid() else block
+            return _find_identical_block(pid, block) if uid == os.geteuid() else block
         sock.listen(socket.SOMAXCONN)
         weakref.finalize(block, os.close, sock.detach())
     return block
 
 
-def _identical_block_in(pid: int, own: Block) -> Block:
+def _find_identical_block(pid: int, block: Block) -> Block:
     """Return a block for the file of process `pid` that has the same bytes as `own`, or else `own` itself."""
     for entry in os.listdir(f"/proc/{pid}/fd"):
         path = f"/proc/{pid}/fd/{entry}"
@@ -49,19 +49,19 @@ def _identical_block_in(pid: int, own: Block) -> Block:
             if not os.readlink(path).startswith(f"/memfd:{FILE_LABEL}"):
                 continue
             with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb", 0) as file:
-                if not _may_replace(file.fileno(), own):
+                if not _is_candidate_file(file.fileno(), block):
                     continue
-                other = Block.of_file(file.fileno())
-            if other.data.cast("q") == own.data.cast("q"):  # comparing words is faster than comparing bytes
+                other = Block.from_file(file.fileno())
+            if other.data.cast("q") == block.data.cast("q"):  # comparing words is faster than comparing bytes
                 return other
-    return own
+    return block
 
 
-def _may_replace(descriptor: int, own: Block) -> bool:
+def _is_candidate_file(descriptor: int, block: Block) -> bool:
     """Report whether a file is immutable, belongs to this user, and is a different file of the same size as `own`."""
-    assert own.descriptor is not None
+    assert block.descriptor is not None
     is_sealed = fcntl.fcntl(descriptor, _GET_SEALS) & _ALL_SEALS == _ALL_SEALS
     status = os.fstat(descriptor)
     if not is_sealed or status.st_uid != os.geteuid():
         return False
-    return status.st_size == len(own.data) and not os.path.samestat(status, os.fstat(own.descriptor))
+    return status.st_size == len(block.data) and not os.path.samestat(status, os.fstat(block.descriptor))

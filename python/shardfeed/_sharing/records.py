@@ -47,21 +47,21 @@ class Records:
     def __reduce__(self) -> tuple[Any, ...]:
         return Records, (self._block, self._table_start, self.count, self._definitions, self._defining_count)
 
-    def size_of(self, number: int) -> int:
-        return self._offsets[number + 1] - self._offsets[number]
+    def size_of(self, index: int) -> int:
+        return self._offsets[index + 1] - self._offsets[index]
 
-    def load(self, number: int) -> Any:
+    def load(self, index: int) -> Any:
         """Return a new copy of an item."""
-        pickled = self.data[self._offsets[number] : self._offsets[number + 1]]
-        if number >= self._defining_count:
+        pickled = self.data[self._offsets[index] : self._offsets[index + 1]]
+        if index >= self._defining_count:
             return pickle.loads(pickled)
         unpickler = _ItemUnpickler(io.BytesIO(pickled))
         unpickler.definitions = self._definitions
         return unpickler.load()
 
 
-def store(items: Iterable[object], name_of: Callable[[int], object], lookup_table: bytes = b"") -> Records:
-    """Pickle items. name_of returns the index or key of the item with a given number, for an error."""
+def store(items: Iterable[object], label_item: Callable[[int], object], lookup_table: bytes = b"") -> Records:
+    """Pickle items. label_item returns the index or key of the item with a given number, for an error."""
     pickler = ItemPickler()
     offsets = array("q", [0])
     with closing(BlockWriter()) as writer:
@@ -72,7 +72,7 @@ def store(items: Iterable[object], name_of: Callable[[int], object], lookup_tabl
                 raise
             except Exception as error:
                 raise TypeError(
-                    f"shared() cannot pickle item {name_of(number)!r}: {error}. Keep values such as open files and "
+                    f"shared() cannot pickle item {label_item(number)!r}: {error}. Keep values such as open files and "
                     "locks outside the items."
                 ) from error
             writer.write(pickled)

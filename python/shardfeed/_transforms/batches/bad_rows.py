@@ -57,20 +57,20 @@ class BadRows(Skipper):
         error = as_exception(error)
         self.dropped[k] = f"{type(error).__name__}: {message_of(error)}"
 
-    def without_dropped(self, rows: list[Index]) -> list[Index]:
+    def exclude_dropped(self, rows: list[Index]) -> list[Index]:
         """Return the batch's row numbers, except for those that were dropped."""
         return [row for k, row in enumerate(rows) if k not in self.dropped]
 
-    def replace(self, step: Step, row: Index, error: BaseException, seed: Callable[[], None]) -> tuple[int, Sample]:
+    def replace(self, step: Step, row: Index, error: BaseException, reseed: Callable[[], None]) -> tuple[int, Sample]:
         """Find a good row to replace a bad one, and return its number and sample. seed is called before each try."""
         if self._for_write:  # a replacement would be written twice, so the row becomes None
             self.skip(row, error)
             return int(row), None
         failure = self._failure_or_raise(row, error)
-        candidates = self._candidates(step, int(row))
-        return self._first_replacement(row, failure, candidates, partial(self._load_replacement, step, seed))
+        candidates = self._replacement_candidates(step, int(row))
+        return self._first_replacement(row, failure, candidates, partial(self._load_replacement, step, reseed))
 
-    def _candidates(self, step: Step, row: int) -> Iterator[int]:
+    def _replacement_candidates(self, step: Step, row: int) -> Iterator[int]:
         """Yield the rows that may replace a bad row. Set long_run_warning if many of them are bad too."""
         for bad_so_far, candidate in enumerate(self._reader.replacements(step, row), 1):
             if bad_so_far == _LONG_RUN and not self.long_run_warning:
@@ -82,10 +82,10 @@ class BadRows(Skipper):
                 )
             yield candidate
 
-    def _load_replacement(self, step: Step, seed: Callable[[], None], candidate: int) -> tuple[int, Sample]:
+    def _load_replacement(self, step: Step, reseed: Callable[[], None], candidate: int) -> tuple[int, Sample]:
         """Read and transform a candidate. Return the number of the row that was read, and its sample."""
         self._status[CURRENT_ROW] = candidate
-        seed()
+        reseed()
         rows_read = [candidate]  # if its shard is unreadable, read() substitutes another row and updates this list
         samples = self._reader.read(step, rows_read)
         if self._source.transform is not None:

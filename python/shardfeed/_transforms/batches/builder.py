@@ -97,7 +97,7 @@ class BatchBuilder:
         self._runner = NativeRunner(spec.native, context.memory, context.workers)
         self._recorder = Recorder(self._runner)  # defers the image operations of user code, so that Go can run them
         # A worker just pickles its images, so they can stay lazy: Pillow gets their pixels only on first use.
-        self._decoder = ImageDecoder(self._runner, stays_lazy=context.workers > 0 and not spec.for_write)
+        self._decoder = ImageDecoder(self._runner, keep_lazy=context.workers > 0 and not spec.for_write)
         self._native = NativeColumns(source, self._runner, context.stacker) if source.native_columns else None
 
         # Calling the transform. For write(), tracking finds the values that the transform leaves unchanged.
@@ -106,8 +106,8 @@ class BatchBuilder:
         self._is_batched = isinstance(transform, WriteTransforms) and transform.batched
         if spec.for_write:
             tracking = getattr(source.collator, "tracking", None)
-            column_types = getattr(source.collator, "_known", passing.NOTHING)
-            self._call = calling.for_write(transform, self._is_batched, tracking, column_types)
+            column_types = getattr(source.collator, "_known", passing.NO_TYPES)
+            self._call = calling.wrap_write_transform(transform, self._is_batched, tracking, column_types)
         else:
             self._call = partial(calling.transform_row, transform)
         has_row_transform = transform is not None and not self._is_batched
@@ -198,7 +198,7 @@ class BatchBuilder:
             samples = self._transform_batched(step, rows) if self._is_batched else self._load_samples(step, rows)
         clear_row(self._status)
         if self._bad_rows.dropped:
-            rows[:] = self._bad_rows.without_dropped(rows)  # in place, because build() reports these rows
+            rows[:] = self._bad_rows.exclude_dropped(rows)  # in place, because build() reports these rows
             if not rows:  # few collators accept an empty list
                 return Batch()
         seed_collator = seeder("collate", self._spec.seed, step.epoch, self._spec.rank)
@@ -215,7 +215,7 @@ class BatchBuilder:
         if self._source.collator is not None:
             return self._source.collator(samples)
         if self._native is not None:
-            return self._native.join(samples)
+            return self._native.collate(samples)
         return self._source.join(samples, self._stacker.stack)
 
     def _load_samples(self, step: Step, rows: list[Index]) -> Any:
@@ -243,16 +243,16 @@ class BatchBuilder:
     def _preload(self, step: Step, rows: list[Index], seed_key: tuple[object, ...]) -> Any:
         """Read all rows of a step at once. Return None if they must be read one by one with __getitem__."""
         if self._native is not None:
-            return self._reader.read_for_native(self._native, step, rows, torch_seeder(*seed_key))
-        if self._decodes_images():
-            return self._reader.read_with_images(step, rows)
+            return self._reader.read_and_start_transforms(self._native, step, rows, torch_seeder(*seed_key))
+        if self._should_decode_images():
+            return self._reader.read_and_decode_images(step, rows)
         has_dataset = self._source.data is not None
         is_from_reader_process = not has_dataset or self._reader.holds_rows
         if self._reader.uses_getitems or is_from_reader_process:
             return self._read_all(step, rows)
         return None
 
-    def _decodes_images(self) -> bool:
+    def _should_decode_images(self) -> bool:
         """Report whether to decode images in this builder's own Go process, which avoids copying their pixels."""
         if self._reader.has_streams or self._spec.for_write:
             return False
@@ -278,10 +278,10 @@ class BatchBuilder:
         # The first call failed, and its bad rows are now replaced or dropped. Try again.
         seed()
         if self._bad_rows.dropped:
-            return self._read_undropped(step, rows)
+            return self._read_remaining_rows(step, rows)
         return self._reader.read(step, rows)
 
-    def _remove_bad_rows(self, step: Step, rows: list[Index], seed: Callable[[], None]) -> None:
+    def _remove_bad_rows(self, step: Step, rows: list[Index], reseed: Callable[[], None]) -> None:
         """Read the rows one by one, and replace or drop those that fail."""
         for k, row in enumerate(rows):
             try:
@@ -291,15 +291,15 @@ class BatchBuilder:
                 if self._spec.drop_bad:
                     self._bad_rows.drop(k, row, error)
                 else:
-                    rows[k], _ = self._bad_rows.replace(step, row, error, seed)
+                    rows[k], _ = self._bad_rows.replace(step, row, error, reseed)
 
-    def _read_undropped(self, step: Step, rows: list[Index]) -> Any:
+    def _read_remaining_rows(self, step: Step, rows: list[Index]) -> Any:
         """Call __getitems__ without the dropped rows.
 
         With a transform, _load_each looks up the samples by k, so return a dict. For example, if the second of three
         rows is dropped, the result is {0: first, 2: third}.
         """
-        kept = self._bad_rows.without_dropped(rows)
+        kept = self._bad_rows.exclude_dropped(rows)
         samples = self._reader.read(step, kept) if kept else []
         if self._source.transform is None:
             return samples
@@ -310,9 +310,9 @@ class BatchBuilder:
         self, step: Step, k: int, row: Index, preloaded: Sequence[Sample] | None, transform: Transform
     ) -> Sample:
         """Read and transform the batch's sample number k."""
-        sample = self._source.data[row] if preloaded is None else self._reader.item(step, row, preloaded, k)
+        sample = self._source.data[row] if preloaded is None else self._reader.get_preloaded(step, row, preloaded, k)
         if self._native is not None:
-            return self._native.transformed(sample, k, partial(self._reader.read_again, step, row))
+            return self._native.transform_row(sample, k, partial(self._reader.reread, step, row))
         return sample if transform is None else self._call(sample)
 
     def _load_each(
@@ -321,7 +321,7 @@ class BatchBuilder:
         rows: list[Index],
         preloaded: Sequence[Sample] | None,
         transform: Transform,
-        seed: Callable[[int], None],
+        seed_sample: Callable[[int], None],
     ) -> list[Sample]:
         """Seed, read and transform the samples one by one, and handle bad rows."""
         spec, status, stacker, reader = self._spec, self._status, self._stacker, self._reader
@@ -351,7 +351,7 @@ class BatchBuilder:
             status[CURRENT_ROW] = row_in_status(row)
             status[CURRENT_OFFSET] = k
             if needs_seed:
-                seed(position)
+                seed_sample(position)
             # For Result.used_random, compare the global generators before and after the epoch's first sample.
             states_before = get_states() if spec.checks_random_use and position == 0 else None
             try:
@@ -362,7 +362,7 @@ class BatchBuilder:
                     if not may_be_caused_by_threads or not is_bad_row(error):
                         raise
                     with self._read_ahead.retrying_alone(error):
-                        seed(position)
+                        seed_sample(position)
                         sample = self._load_one(step, k, row, preloaded, transform)
                 if needs_copy:
                     sample = copy_row(sample)
@@ -370,7 +370,7 @@ class BatchBuilder:
                 if spec.drop_bad:
                     bad_rows.drop(k, row, error)
                     continue
-                rows[k], sample = bad_rows.replace(step, row, error, partial(seed, position))
+                rows[k], sample = bad_rows.replace(step, row, error, partial(seed_sample, position))
 
             # Check for user code that isn't reproducible.
             if spec.checks_state and transform is not None:
@@ -394,7 +394,7 @@ class BatchBuilder:
             return False
         if self._spec.drop_bad:  # the size of the batch isn't known in advance
             return False
-        return self._native is None or not self._native.has_stack()
+        return self._native is None or not self._native.has_stacked_column()
 
     def _transform_batched(self, step: Step, rows: list[Index]) -> list[Sample]:
         """Run write()'s batched transform on groups of CALL_ROWS rows. Each call is seeded by its first row."""

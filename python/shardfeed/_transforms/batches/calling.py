@@ -2,7 +2,7 @@
 
 A stored type, such as uint16, is lost when a value is converted to Python. There are two ways to preserve it:
 
-  - Restore the types after the call (passing.py). In write(), the `known` argument lists the source's column types.
+  - Restore the types after the call (passing.py). In write(), the `column_types` argument lists the source's column types.
   - Mark the unchanged values, so that Go copies them from the source. Only write() does this, if it has a Tracking.
 """
 
@@ -18,15 +18,15 @@ from ..values import passing
 from ..values.copies import Tracking
 
 
-def for_write(
-    transform: Transform, is_batched: bool, tracking: Tracking | None, known: passing.Known
+def wrap_write_transform(
+    transform: Transform, is_batched: bool, tracking: Tracking | None, column_types: passing.Known
 ) -> Callable[[Sample], Sample]:
     """Return a function that applies write()'s transform to a row, or to a list of rows if it is batched."""
     if is_batched:
         if tracking is None:
-            return partial(_call_batched_and_copy, transform, known)
+            return partial(_call_batched_and_copy, transform, column_types)
         return partial(tracking.call_batched, transform)
-    call = partial(transform_row, transform, may_drop=True, known=known)
+    call = partial(transform_row, transform, allow_none=True, column_types=column_types)
     if tracking is None:
         return call
     # A dict of functions changes only the columns in its keys. None means that any column may change.
@@ -34,13 +34,13 @@ def for_write(
     return partial(tracking.call, call, transformed_columns)
 
 
-def _call_batched_and_copy(transform: Transform, known: passing.Known, rows: list[Sample]) -> Sample:
+def _call_batched_and_copy(transform: Transform, column_types: passing.Known, rows: list[Sample]) -> Sample:
     """Call a batched transform, and copy its result, since the transform may reuse those objects in its next call."""
-    return copy_row(passing.call_batched(transform, rows, known))
+    return copy_row(passing.call_batched(transform, rows, column_types))
 
 
 def transform_row(
-    transform: Transform, row: Sample, may_drop: bool = False, known: passing.Known = passing.NOTHING
+    transform: Transform, row: Sample, allow_none: bool = False, column_types: passing.Known = passing.NO_TYPES
 ) -> Sample:
     """Apply a function, or a dict of per-column functions, to a row.
 
@@ -48,11 +48,11 @@ def transform_row(
     """
     if callable(transform):
         try:
-            row = passing.call(transform, row, known)
+            row = passing.call(transform, row, column_types)
         except Exception as error:
             advise_column(error, row)  # adds a hint if the transform expected an image instead of a row
             raise
-        if row is None and not may_drop:
+        if row is None and not allow_none:
             raise TypeError("The transform returned None. It must return the transformed row.")
         return row
     if not isinstance(row, Mapping):
@@ -60,4 +60,4 @@ def transform_row(
             f"A dict of per-column transforms requires samples that are dicts, but got {type(row).__name__}. "
             "Pass a single function that transforms the whole sample instead."
         )
-    return passing.call_by_column(transform, row, known)
+    return passing.call_by_column(transform, row, column_types)

@@ -31,7 +31,7 @@ _IN_BATCH = object()  # a row's placeholder for an image that Go has written dir
 class NativeColumns:
     """Applies a dict of per-column transforms to rows, using Go for the image columns that it supports.
 
-    For each batch, call plan(), start(), transformed() for each row, join(), and finish().
+    For each batch, call plan(), start(), transform_row() for each row, collate(), and finish().
 
     Go generates its random numbers as if torch had just been seeded for the sample. If an earlier column's transform
     has already used torch's generator, a random transform in Go would differ from Python's, so Python redoes the image.
@@ -70,22 +70,22 @@ class NativeColumns:
     def start(self, payload: bytearray, seeds: Sequence[int]) -> None:
         """Hand the undecoded images of a payload to Go. seeds has torch's seed for each row."""
         for name in self._columns:
-            jobs = self._jobs(name, payload, seeds) if name in self._plans else [None] * len(seeds)
+            jobs = self._make_jobs(name, payload, seeds) if name in self._plans else [None] * len(seeds)
             self._batches[name] = self._planner.run(jobs)
 
-    def _jobs(self, name: str, payload: bytearray, seeds: Sequence[int]) -> list[SampleJob | None]:
+    def _make_jobs(self, column: str, payload: bytearray, seeds: Sequence[int]) -> list[SampleJob | None]:
         """Return the job for each row's image in a column, or None for an image that Python must transform."""
         images = find_undecoded_images(
-            payload, name
+            payload, column
         )  # one entry per row, which is None if the row has no encoded image
         # The usual plan converts every image to RGB. For images that must keep their color mode, make a second plan,
         # which accepts only files that are RGB already. Python transforms the other files.
         already_rgb_plan = None
         if any(image and not image.convert_to_rgb for image in images):
-            already_rgb_plan = self._planner.plan(self._transforms[name], upright=True, only_rgb=True)
+            already_rgb_plan = self._planner.plan(self._transforms[column], upright=True, only_rgb=True)
         jobs: list[SampleJob | None] = []
         for image, seed in zip(images, seeds):
-            plan = self._plans[name] if image and image.convert_to_rgb else already_rgb_plan
+            plan = self._plans[column] if image and image.convert_to_rgb else already_rgb_plan
             if image is None or plan is None:
                 jobs.append(None)
                 continue
@@ -95,10 +95,10 @@ class NativeColumns:
             jobs.append(SampleJob(plan, image.file, seed) if is_supported else None)
         return jobs
 
-    def transformed(self, row: Row, k: int, read_again: Callable[[], Row]) -> Row:
+    def transform_row(self, row: Row, k: int, reread: Callable[[], Row]) -> Row:
         """Return row k after the transforms. The caller must have seeded the global generators for this row.
 
-        read_again returns the row with decoded images, for the fallback to Python.
+        reread returns the row with decoded images, for the fallback to Python.
         """
         # With several columns, record torch's state, to detect whether an earlier column uses the generator.
         seeded_state = _torch_state() if self._plans and len(self._transforms) > 1 else None
@@ -110,7 +110,7 @@ class NativeColumns:
                 result.update(passing.call_by_column({name: function}, {name: row[name]}))
             elif not self._accept_native_result(name, k, seeded_state):
                 # Fall back to Python.
-                decoded = decoded or read_again()
+                decoded = decoded or reread()
                 result[name] = function(decoded[name])
             elif self._source.collator is None and self._batches[name].is_stacked:
                 # The result is already in the batch. Only advance torch's generator, as the transform would have.
@@ -121,33 +121,35 @@ class NativeColumns:
                 result[name] = self._batches[name].finish(k)
         return result
 
-    def _accept_native_result(self, name: str, k: int, seeded_state: bytes | None) -> bool:
+    def _accept_native_result(self, column: str, k: int, seeded_state: bytes | None) -> bool:
         """Report whether Go's result for row k of a column is usable, and count it if it must be discarded.
 
         seeded_state is torch's state right after seeding, or None if there is no other transform that could change it.
         """
-        native = self._batches[name]
+        native = self._batches[column]
         if not native.has(k):
             return False
         if seeded_state is None:
             return True
         if native.drawn(k) and seeded_state != _torch_state():  # both Go and an earlier column used random numbers
-            self._runner.note(f"the transform of a column before {name!r} uses torch's global random number generator")
+            self._runner.note(
+                f"the transform of a column before {column!r} uses torch's global random number generator"
+            )
             self._discarded += 1
             return False
         return True
 
-    def has_stack(self) -> bool:
+    def has_stacked_column(self) -> bool:
         """Report whether Go has written a column into the memory of the batch."""
         return any(native.is_stacked for native in self._batches.values())
 
-    def join(self, rows: Sequence[dict[str, Sample]]) -> Collated:
+    def collate(self, rows: Sequence[dict[str, Sample]]) -> Collated:
         """Collate the transformed rows. This is used only if the user has no collator."""
         # Go's tensors that are complete columns of the batch. The callback below receives a column's values without
         # its name, so the key is the id of the column's first value.
         ready_columns = {}
         for name, native in self._batches.items():
-            if native.is_stacked and _complete_stack(native, name, rows):
+            if native.is_stacked and _fill_batch_tensor(native, name, rows):
                 ready_columns[id(rows[0][name])] = native.stacked
 
         def collate_column(values: Sequence[Sample]) -> Collated:
@@ -169,23 +171,23 @@ class NativeColumns:
         return report
 
 
-def _complete_stack(native: NativeBatch, name: str, rows: Sequence[dict[str, Sample]]) -> bool:
+def _fill_batch_tensor(native: NativeBatch, column: str, rows: Sequence[dict[str, Sample]]) -> bool:
     """Insert the images that Python has transformed into Go's tensor for a column, and report whether all of them fit.
 
     If so, each row gets its slice of the tensor. If not, each placeholder in the rows becomes a separate image.
     """
-    from_python = {k: _computed(row[name]) for k, row in enumerate(rows) if row[name] is not _IN_BATCH}
+    from_python = {k: _materialize(row[column]) for k, row in enumerate(rows) if row[column] is not _IN_BATCH}
     if all(native.put(k, image) for k, image in from_python.items()):
         for row, image in zip(rows, native.stacked):
-            row[name] = image
+            row[column] = image
         return True
     for k, row in enumerate(rows):
         if k not in from_python:
-            row[name] = native.unstacked(k)
+            row[column] = native.unstacked(k)
     return False
 
 
-def _computed(value: Sample) -> Sample:
+def _materialize(value: Sample) -> Sample:
     """Force a lazily computed tensor to be computed, which calling detach does."""
     return value.detach() if is_pending(value) else value
 

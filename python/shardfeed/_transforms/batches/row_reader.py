@@ -27,7 +27,7 @@ from ..._data.bad_rows import ALL, Allowed, bitmap_contains, payload_row_indices
 from ..._feed.calls import Calls
 from ..._feed.held import HeldRows
 from ..._feed.rows import decode
-from ..values.image_decoder import ImageDecoder, NotDecoded
+from ..values.image_decoder import ImageDecoder, ImageDecodeError
 from .held_rows import HeldRowDecoder
 from .native_columns import NativeColumns
 
@@ -50,7 +50,7 @@ class RowReader:
     def __init__(self, spec: BatchSpec, process: Calls | None, decoder: ImageDecoder, can_hold_rows: bool) -> None:
         self.process = process
         # write() seeds each row separately, so it never uses __getitems__.
-        self.uses_getitems = _reads_batches(spec.source.data) and not spec.for_write
+        self.uses_getitems = _should_use_getitems(spec.source.data) and not spec.for_write
         self.has_streams = bool(spec.source.files and spec.source.files.streams())  # whether the data is a Stream
         self._held_decoder = HeldRowDecoder(process) if can_hold_rows and process is not None else None
         self.holds_rows = self._held_decoder is not None
@@ -80,26 +80,26 @@ class RowReader:
         if self._held_decoder is not None:
             return self._read_held(self._held_decoder, step, rows)
         payload = self._request_rows(step, rows)
-        return self._decoder.stream_rows(payload) if self.has_streams else decode(payload)
+        return self._decoder.decode_stream_rows(payload) if self.has_streams else decode(payload)
 
-    def _read_held(self, held: HeldRowDecoder, step: Step, rows: list[Index]) -> Sequence[Sample]:
+    def _read_held(self, decoder: HeldRowDecoder, step: Step, rows: list[Index]) -> Sequence[Sample]:
         """Return rows that the reader process keeps for write()."""
         assert self.process is not None
-        files = held.begin_request()  # fetches the image files of these rows on demand
+        files = decoder.begin_request()  # fetches the image files of these rows on demand
         if type(step.samples) is HeldRows:  # the reader process already holds these rows, under a number
             payload = self.process.exchange({"Held": step.samples.number}, self.warnings.append)
-            return held.decode(payload, files, key_order=step.samples.names)
-        return held.decode(self._request_rows(step, rows), files, key_order=None)
+            return decoder.decode(payload, files, key_order=step.samples.names)
+        return decoder.decode(self._request_rows(step, rows), files, key_order=None)
 
-    def read_with_images(self, step: Step, rows: list[Index]) -> Sequence[Sample]:
+    def read_and_decode_images(self, step: Step, rows: list[Index]) -> Sequence[Sample]:
         """Fetch rows with their images still encoded, and decode those in the ImageDecoder's Go process."""
         payload = self._request_rows(step, rows, unchecked=True)
         began = perf_counter()
-        preloaded = self._decoder.dataset_rows(payload)  # decodes all images now, and returns the rows
+        preloaded = self._decoder.decode_dataset_rows(payload)  # decodes all images now, and returns the rows
         self.decode_seconds += perf_counter() - began
         return preloaded
 
-    def read_for_native(
+    def read_and_start_transforms(
         self, native: NativeColumns, step: Step, rows: list[Index], torch_seed: Callable[[int], int]
     ) -> Sequence[Sample]:
         """Read rows from the reader process, and start the native transforms of their images."""
@@ -121,7 +121,7 @@ class RowReader:
         # With skip_bad, the row numbers in the payload may differ from those requested.
         if self._source.skip_bad and (rows_read := payload_row_indices(payload)) != rows:
             # Lost rows were replaced. If the user's sampler excludes a replacement, ask again with the allowed set.
-            allowed = self._allowed_in(step)
+            allowed = self._allowed_rows(step)
             if not all(bitmap_contains(allowed, row) for row in rows_read):
                 payload = self.process.rows(step.epoch, step.number, rows, self.warnings, encoded, allowed, unchecked)
             rows[:] = payload_row_indices(payload)
@@ -129,21 +129,21 @@ class RowReader:
         self.wait_seconds += perf_counter() - began
         return payload
 
-    def item(self, step: Step, row: int, preloaded: Sequence[Sample], k: int) -> Sample:
+    def get_preloaded(self, step: Step, row: int, preloaded: Sequence[Sample], k: int) -> Sample:
         """Return preloaded[k]. If its image couldn't be decoded, read that row again to get the usual error."""
-        with suppress(NotDecoded):
-            return self._timed_item(preloaded, k)
-        return self.read_again(step, row)
+        with suppress(ImageDecodeError):
+            return self._decode_row(preloaded, k)
+        return self.reread(step, row)
 
-    def read_again(self, step: Step, row: int) -> Sample:
+    def reread(self, step: Step, row: int) -> Sample:
         """Read one row again, with decoded images. It can't be replaced, since its other columns are already in use."""
         rows_read = [row]
         samples = self.read(step, rows_read)
         if rows_read != [row]:
             raise OSError("The shard that contains this row became unavailable while the row was being read.")
-        return self._timed_item(samples, 0)
+        return self._decode_row(samples, 0)
 
-    def _timed_item(self, samples: Sequence[Sample], k: int) -> Sample:
+    def _decode_row(self, samples: Sequence[Sample], k: int) -> Sample:
         """Return samples[k], and measure the time, because a payload's rows are decoded on access."""
         began = perf_counter()
         sample = samples[k]
@@ -153,10 +153,10 @@ class RowReader:
     def replacements(self, step: Step, row: int) -> Iterator[int]:
         """Return the rows that may replace a bad one, the best first."""
         if self.process is None:
-            return replacement_candidates(row, self._length, self._allowed_in(step))
-        return self.process.replacements(step.epoch, row, self._allowed_in(step), self.warnings)
+            return replacement_candidates(row, self._length, self._allowed_rows(step))
+        return self.process.replacements(step.epoch, row, self._allowed_rows(step), self.warnings)
 
-    def _allowed_in(self, step: Step) -> bytes:
+    def _allowed_rows(self, step: Step) -> bytes:
         """Return the encoded set of rows that the user's sampler allows, or ALL if there is no restriction."""
         if step.allowed is None:
             return ALL
@@ -186,7 +186,7 @@ class RowReader:
         return str(json.loads(self.process.exchange({"Origin": row}, self.warnings.append)))
 
 
-def _reads_batches(data: UserDataset) -> bool:
+def _should_use_getitems(data: UserDataset) -> bool:
     """Report whether to use a Dataset's __getitems__.
 
     In a few known classes, that method is just a loop. We bypass it there, so that each sample gets its own seed.

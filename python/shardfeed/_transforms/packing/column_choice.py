@@ -31,7 +31,7 @@ def choose_columns(row: _Row, options: ColumnOptions) -> list[TokenColumn]:
     """Return new, empty columns for rows like this one. Return [] if the row is too empty to reveal its columns."""
     is_detecting = options.listed is None
     token_key = options.token_key or _default_token_key(row)  # "" if the token column is unknown
-    names = options.listed or _candidates(row, token_key)
+    names = options.listed or _candidate_columns(row, token_key)
 
     # numeric_length is 0 for an empty list, and None for a value that is not a list of numbers.
     if is_detecting and numeric_length(row.get(token_key)) == 0:
@@ -41,7 +41,7 @@ def choose_columns(row: _Row, options: ColumnOptions) -> list[TokenColumn]:
         if has_empty_list:
             return []  # possibly an empty document whose token column has another name, such as {"ids": []}
         raise _no_tokens_error(row)
-    _check_present(row, names, token_key, options.optional)
+    _check_required_columns(row, names, token_key, options.optional)
 
     if not token_key and len(names) == 1:  # the only column must have the token IDs
         columns = [TokenColumn(names[0], is_tokens=True)]
@@ -63,7 +63,7 @@ def _default_token_key(row: _Row) -> str:
     return next((name for name in _TOKEN_NAMES if name in row), "")
 
 
-def _candidates(row: _Row, token_key: str) -> list[str]:
+def _candidate_columns(row: _Row, token_key: str) -> list[str]:
     """Return the keys that may be per-token columns: the token key, and those with a nonempty list of numbers."""
     return [
         name for name, value in row.items() if name == token_key or (isinstance(name, str) and numeric_length(value))
@@ -79,7 +79,7 @@ def _no_tokens_error(row: _Row) -> TypeError:
     )
 
 
-def _check_present(row: _Row, names: Sequence[str], token_key: str, optional: Sequence[str]) -> None:
+def _check_required_columns(row: _Row, names: Sequence[str], token_key: str, optional: Sequence[str]) -> None:
     """Raise an error if the row lacks a column that is not optional."""
     required = [*names, token_key] if token_key else names
     for name in required:

@@ -19,11 +19,11 @@ from ..._feed.jobs import Column
 _POSITIONS = "position_ids"  # its shape is [tokens], or [axes, tokens] if a token has several coordinates
 
 
-class Kept:
+class KeptColumn:
     """One kept column. Its rows have any number of items, all of one type and shape."""
 
     def __init__(self, name: str) -> None:
-        self.is_in_some_row = False  # whether any row has had this column, even with an empty value
+        self.was_seen = False  # whether any row has had this column, even with an empty value
         self._name = name
         self._item_type: tuple[str, tuple[int, ...]] | None = None  # the dtype and shape of an item, once known
         self._offsets = [0]
@@ -31,7 +31,7 @@ class Kept:
 
     def add(self, row: Mapping[str, Sample]) -> None:
         """Copy the values of a row, if it has any."""
-        self.is_in_some_row = self.is_in_some_row or self._name in row
+        self.was_seen = self.was_seen or self._name in row
         value = row.get(self._name)
         items = 0
         if not is_empty(value):
@@ -39,7 +39,7 @@ class Kept:
             items = self._add_array(dtype, array)
         self._offsets.append(self._offsets[-1] + items)
 
-    def joined(self) -> Column:
+    def to_column(self) -> Column:
         """Return the values of all rows as one column."""
         dtype, shape = self._item_type or ("uint8", ())  # the default is for a column without items
         return Column(self._name, dtype, numpy.array(self._offsets, "int32"), self._data, shape)
@@ -49,7 +49,7 @@ class Kept:
         if not array.size:
             return 0
         if self._name == _POSITIONS:  # a special case: its items are tokens, but models put the token axis last
-            dtype, array = "int64", _with_tokens_first(dtype, array)
+            dtype, array = "int64", _move_token_axis_first(dtype, array)
         if self._item_type is None:
             self._item_type = dtype, array.shape[1:]
         first_type, first_shape = self._item_type
@@ -104,7 +104,7 @@ class Kept:
         return array.dtype.name, array
 
 
-def _with_tokens_first(dtype: str, positions: Array) -> Array:
+def _move_token_axis_first(dtype: str, positions: Array) -> Array:
     """Convert position IDs of shape [tokens], [axes, tokens] or [axes, 1, tokens], so that tokens come first."""
     if positions.ndim == 3 and positions.shape[1] == 1:
         positions = positions[:, 0]

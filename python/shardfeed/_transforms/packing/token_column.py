@@ -40,7 +40,7 @@ class TokenColumn:
     def add(self, value: Sample) -> None:
         """Append one row's value, starting a new run if its dtype differs from the previous row's."""
         encoded = _encode_integers(value) if type(value) is list else None
-        dtype, data = encoded or self._encode_other(value)
+        dtype, data = encoded or self._encode_with_numpy(value)
         if dtype is not self.dtype:
             self.dtype, self.current_run = dtype, []
             self._runs.append((dtype, self.current_run))
@@ -54,7 +54,7 @@ class TokenColumn:
             and set(map(_NDIM, values)) == {1}
         )
 
-    def joined(self) -> Column:
+    def to_column(self) -> Column:
         """Concatenate all rows with a common dtype, which is int32 if they are integers that fit."""
         lengths = [numpy.zeros(1, "int64")]  # the leading zero makes the cumulative sum a list of offsets
         runs = []
@@ -63,7 +63,7 @@ class TokenColumn:
             runs.append(numpy.frombuffer(b"".join(parts), dtype))
         # Empty runs must not affect the common dtype.
         runs = [run for run in runs if run.size] or [numpy.empty(0, _INT32)]
-        common = _common_type(runs)
+        common = _common_dtype(runs)
         values = (
             runs[0].astype(common, copy=False)
             if len(runs) == 1
@@ -71,7 +71,7 @@ class TokenColumn:
         )
         return Column(self.name, common, numpy.concatenate(lengths).cumsum().astype("int32"), values)
 
-    def _encode_other(self, value: Sample) -> tuple[numpy.dtype[Any], bytes]:
+    def _encode_with_numpy(self, value: Sample) -> tuple[numpy.dtype[Any], bytes]:
         """Return the dtype and bytes of a value that _encode_integers doesn't handle, such as an array or a tensor."""
         if not self.is_required and not numeric_length(value):
             return _INT32, b""
@@ -86,7 +86,7 @@ class TokenColumn:
             self._raise_invalid(value, numbers)
         is_uint64 = kind == "u" and numbers.dtype.itemsize >= 8
         # NumPy may silently convert a list to floats if one of its integers does not fit in int64.
-        exceeds_int64 = (kind == "f" and _has_huge_integer(value)) or (is_uint64 and numbers.max() >= 2**63)
+        exceeds_int64 = (kind == "f" and _overflows_int64(value)) or (is_uint64 and numbers.max() >= 2**63)
         if exceeds_int64:
             self._raise_invalid(value, numbers)
         if is_uint64:
@@ -109,8 +109,8 @@ class TokenColumn:
                 f"Cannot pack column {name!r}: expected a 1-D array, but got shape {list(numbers.shape)}. {advice}"
             )
         is_1d = ndim == 1
-        is_huge_uint64 = is_1d and kind == "u"  # _encode_other accepts all other 1-D unsigned arrays
-        if _has_huge_integer(value) or is_huge_uint64:
+        is_huge_uint64 = is_1d and kind == "u"  # _encode_with_numpy accepts all other 1-D unsigned arrays
+        if _overflows_int64(value) or is_huge_uint64:
             raise ValueError(f"Column {name!r} contains an integer that is out of range for int64.")
         if numbers is not None and is_1d and kind in ("b", "f"):
             raise TypeError(f"Token IDs must be integers, but column {name!r} has dtype {numbers.dtype}.")
@@ -148,18 +148,18 @@ def numeric_length(value: Sample) -> int | None:
     return len(numbers) if numbers.dtype.kind in "biuf" else None
 
 
-def _has_huge_integer(value: Sample) -> bool:
+def _overflows_int64(value: Sample) -> bool:
     return isinstance(value, (list, tuple)) and any(
         isinstance(number, int) and not -(2**63) <= number < 2**63 for number in value
     )
 
 
-def _common_type(runs: Sequence[Array]) -> str:
+def _common_dtype(arrays: Sequence[Array]) -> str:
     """Return the dtype for the concatenated runs: a 32-bit type if it suffices, or else a 64-bit type."""
-    float_sizes = [run.dtype.itemsize for run in runs if run.dtype.kind == "f"]
+    float_sizes = [run.dtype.itemsize for run in arrays if run.dtype.kind == "f"]
     if float_sizes:  # a mix of floats and integers gets float64, because float32 would round integers above 2**24
-        return "float32" if max(float_sizes) <= 4 and len(float_sizes) == len(runs) else "float64"
-    return "int32" if all(map(_fits_int32, runs)) else "int64"
+        return "float32" if max(float_sizes) <= 4 and len(float_sizes) == len(arrays) else "float64"
+    return "int32" if all(map(_fits_int32, arrays)) else "int64"
 
 
 def _fits_int32(values: Array) -> bool:

@@ -4,7 +4,7 @@ The transform runs in jobs, each on a chunk of input rows. Each output row is on
 handled in one of three ways:
 
   - A per-token column, such as "input_ids" or "labels", has one value for each token. A TokenColumn collects it.
-  - A per-document column, such as an image, is listed in pack(keep=...). A Kept collects it.
+  - A per-document column, such as an image, is listed in pack(keep=...). A KeptColumn collects it.
   - Any other key is omitted. If it contains arrays, Go warns the user about that.
 """
 
@@ -18,7 +18,7 @@ from numpy import ndarray
 from ..._base.hints import Sample
 from ..._feed.jobs import Column
 from .column_choice import ColumnOptions, choose_columns
-from .kept import Kept, is_array, is_empty
+from .kept import KeptColumn, is_array, is_empty
 from .token_column import TokenColumn
 
 
@@ -30,7 +30,7 @@ class OmittedArrays:
         self.undecided: list[str] = []  # omitted keys that have had only empty values so far
         self._collected = collected  # the keys that are not omitted
 
-    def note_keys(self, keys: Iterable[object]) -> None:
+    def add_keys(self, keys: Iterable[object]) -> None:
         """Mark as undecided each of the keys that is omitted, unless it is already known to contain arrays."""
         known = {*self._collected, *self.undecided, *self.keys}
         for key in keys:
@@ -38,7 +38,7 @@ class OmittedArrays:
                 known.add(key)
                 self.undecided.append(key)
 
-    def decide_from(self, row: Sample) -> None:
+    def classify_keys(self, row: Sample) -> None:
         """Decide each undecided key that has a nonempty value in this row."""
         for key in [key for key in self.undecided if not is_empty(row.get(key))]:
             self.undecided.remove(key)
@@ -51,8 +51,8 @@ class Tokens:
 
     Args:
         names: The names of the per-token columns, or None to detect them from the first row that has tokens.
-        tokens: The name of the column with the token IDs. If "", look for "input_ids" and then "tokens".
-        keys: The keys that every row must have, apart from `keep`. The set is shared by all jobs of a transform.
+        token_key: The name of the column with the token IDs. If "", look for "input_ids" and then "tokens".
+        expected_keys: The keys that every row must have, apart from `keep`. The set is shared by all jobs of a transform.
             It starts empty, and the transform's first row fills it.
         keep: The names of the per-document columns.
         optional: The names of per-token columns that a row may omit. Go fills in a default for such a row.
@@ -62,16 +62,16 @@ class Tokens:
     def __init__(
         self,
         names: Sequence[str] | None,
-        tokens: str,
-        keys: set[object],
+        token_key: str,
+        expected_keys: set[object],
         keep: Sequence[str] = (),
         optional: Sequence[str] = (),
         is_trial: bool = False,
     ) -> None:
-        self._options = ColumnOptions(listed=names, token_key=tokens, optional=optional, is_trial=is_trial)
-        self._expected_keys = keys
+        self._options = ColumnOptions(listed=names, token_key=token_key, optional=optional, is_trial=is_trial)
+        self._expected_keys = expected_keys
         self._columns: list[TokenColumn] = []  # empty until a row reveals the per-token columns
-        self._kept = {name: Kept(name) for name in keep}
+        self._kept = {name: KeptColumn(name) for name in keep}
         self.omitted = OmittedArrays(collected=names or ())
 
     def add(self, row: Sample) -> None:
@@ -84,11 +84,11 @@ class Tokens:
         if not is_like_earlier_rows:
             self._check_keys(row)
             if self._options.listed is not None:  # the per-token columns were named, so all other keys are omitted
-                self.omitted.note_keys([*row, *self._expected_keys])
+                self.omitted.add_keys([*row, *self._expected_keys])
             if not self._columns:
                 self._columns = choose_columns(row, self._options)  # an empty document may reveal none
         if self.omitted.undecided:
-            self.omitted.decide_from(row)
+            self.omitted.classify_keys(row)
         if not self._columns:  # the columns are still unknown, so skip this empty document
             return
 
@@ -148,10 +148,10 @@ class Tokens:
 
     def columns(self) -> list[Column]:
         """Return the per-token columns and then the per-document columns, or [] if there are no tokens."""
-        columns = [column.joined() for column in self._columns]
+        columns = [column.to_column() for column in self._columns]
         if not any(len(column.values) for column in columns):
             return []
         if self._options.is_trial:  # omit the optional columns without values, because they have no type yet
             columns = [column for column in columns if len(column.values) or column.name not in self._options.optional]
-        kept_columns = [kept.joined() for kept in self._kept.values() if kept.is_in_some_row]
+        kept_columns = [kept.to_column() for kept in self._kept.values() if kept.was_seen]
         return columns + kept_columns

@@ -80,14 +80,14 @@ class EpochWatch:
         missed = []
         for change in changes:
             if modified_by_reads.isdisjoint(attribute_names(change.path)):
-                is_certain = not is_within(change.path, models) and _certainly_matters(change, usage.mentioned)
+                is_certain = not is_within(change.path, models) and _affects_batches(change, usage.mentioned)
                 missed.append(MissedChange(change, is_certain))
             elif not change.is_addition:  # an addition means that a cache was filled, or a file opened
                 missed.append(MissedChange(change, is_certain=False))
         return max(missed, key=lambda each: each.is_certain, default=None)
 
 
-def _certainly_matters(change: Change, mentioned: set[str]) -> bool:
+def _affects_batches(change: Change, referenced_names: set[str]) -> bool:
     """Report whether a value has really changed, cannot be a cache, and is named by the code that builds batches."""
     is_new_entry = change.old is None or type(change.path[-1]) is Item or issubclass(change.new.kind, (dict, set))
     may_be_cache = change.is_addition and is_new_entry
@@ -97,7 +97,7 @@ def _certainly_matters(change: Change, mentioned: set[str]) -> bool:
     keys = [step.key if type(step) is Item else step for step in change.path[1:]]
     names = [key for key in keys if isinstance(key, str)]
     attributes = filter(str.isidentifier, attribute_names(change.path))  # nn.Sequential names its layers by numbers
-    return mentioned.issuperset([*attributes, *names[-1:]])
+    return referenced_names.issuperset([*attributes, *names[-1:]])
 
 
 def _has_set_epoch(value: object) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
-from .variables import Change, Fingerprints, Variables, changes_between, deep_fingerprints
+from .variables import Change, Fingerprints, VariableScanner, changes_between, deep_fingerprints
 
 _PER_CALL_BUDGET = 3000  # scanning after every call stops once this many fingerprints have been computed
 _SCAN_OVERHEAD = 4  # the fixed cost of a scan, in fingerprints
@@ -33,9 +33,9 @@ class Finding(NamedTuple):
     is_cleared: bool = False
     variable: str = ""
 
-    def warning(self, transform: str) -> str:
+    def warning(self, transform_name: str) -> str:
         """Return the first sentences of a warning. The caller adds what to do."""
-        subject = transform[:1].upper() + transform[1:]
+        subject = transform_name[:1].upper() + transform_name[1:]
         # Released programs silence this warning by matching "remembers earlier rows", so those words must stay.
         return (
             f"{subject} is stateful: calling it modifies the variable {self.variable!r}. It therefore "
@@ -44,7 +44,7 @@ class Finding(NamedTuple):
         )
 
 
-class _Scan(Enum):
+class _ScanMode(Enum):
     """The kind of scan that runs at the end of a batch."""
 
     NONE = auto()
@@ -52,7 +52,7 @@ class _Scan(Enum):
     DEEP = auto()  # reads many items of large containers
 
 
-class _Schedule:
+class _ScanSchedule:
     """Decides when to scan, so that scanning costs less than a microsecond per row in the long run."""
 
     def __init__(self) -> None:
@@ -60,18 +60,18 @@ class _Schedule:
         self.per_call_budget = _PER_CALL_BUDGET  # while this is positive, every call is followed by a scan
         self._unscanned_rows = 0  # the number of rows since the last batch that was scanned
 
-    def next_batch(self, rows: int, fingerprints_per_scan: int) -> _Scan:
+    def next_batch(self, rows: int, fingerprints_per_scan: int) -> _ScanMode:
         """Count a new batch of `rows` rows, and choose its scan."""
         self.batches += 1
         self._unscanned_rows += rows
         is_power_of_two = (self.batches & (self.batches - 1)) == 0  # batches 1, 2, 4, 8 and so on
         is_worth_the_cost = self._unscanned_rows >= _ROWS_PER_FINGERPRINT * fingerprints_per_scan
         if is_power_of_two:
-            scan = _Scan.DEEP
+            scan = _ScanMode.DEEP
         elif self.per_call_budget > 0 or is_worth_the_cost:
-            scan = _Scan.QUICK
+            scan = _ScanMode.QUICK
         else:
-            return _Scan.NONE
+            return _ScanMode.NONE
         self._unscanned_rows = 0
         return scan
 
@@ -87,10 +87,10 @@ class StateWatch:
     def __init__(self, transform: object, in_loop: bool) -> None:
         self.finding = Finding()
         self._transform, self._in_loop = transform, in_loop
-        self._variables = Variables(None)  # empty until the first batch
+        self._variables = VariableScanner(None)  # empty until the first batch
         self._calls = 0
-        self._schedule = _Schedule()
-        self._batch_scan = _Scan.NONE  # the scan that ends the current batch
+        self._schedule = _ScanSchedule()
+        self._batch_scan = _ScanMode.NONE  # the scan that ends the current batch
         self._baseline: Fingerprints = {}  # what the next scan is compared with
         self._rows_since_baseline = 0
         self._changed_earlier: set[object] = set()  # the keys of the fingerprints that have changed in earlier scans
@@ -100,15 +100,15 @@ class StateWatch:
         if self.finding.is_certain:
             return
         self._batch_scan = self._schedule.next_batch(rows, fingerprints_per_scan=len(self._baseline))
-        if self._batch_scan is _Scan.NONE:
+        if self._batch_scan is _ScanMode.NONE:
             return
         is_first_batch = self._schedule.batches == 1
         if is_first_batch:
-            self._variables = Variables(self._transform)
+            self._variables = VariableScanner(self._transform)
         # A worker uses its previous scan as the baseline. The training process takes a new baseline, so that changes
         # made by the training loop are not blamed on the transform.
         if is_first_batch or self._in_loop:
-            self._baseline = self._variables.fingerprints(is_deep=self._batch_scan is _Scan.DEEP)
+            self._baseline = self._variables.fingerprints(is_deep=self._batch_scan is _ScanMode.DEEP)
             self._rows_since_baseline = 0
 
     def after_call(self, rows: int = 1) -> None:
@@ -121,8 +121,8 @@ class StateWatch:
 
     def end_batch(self) -> Finding:
         """Run the batch's scan, if it has one, and return the finding for all calls so far."""
-        if self._batch_scan is not _Scan.NONE and self._calls:
-            self._scan(is_deep=self._batch_scan is _Scan.DEEP)
+        if self._batch_scan is not _ScanMode.NONE and self._calls:
+            self._scan(is_deep=self._batch_scan is _ScanMode.DEEP)
         return self.finding
 
     def _scan(self, is_deep: bool) -> None:
@@ -131,18 +131,18 @@ class StateWatch:
         self._schedule.per_call_budget -= len(current) + _SCAN_OVERHEAD
 
         changes = changes_between(self._baseline, current)
-        self.finding = self._judge(changes)
+        self.finding = self._classify_changes(changes)
         self._changed_earlier.update(change.key for change in changes)
         if self.finding.is_certain:  # turn off the scans in after_call and end_batch
             self._schedule.per_call_budget = 0
-            self._batch_scan = _Scan.NONE
+            self._batch_scan = _ScanMode.NONE
 
         if not is_deep:  # carry the deep fingerprints forward, so that the next deep scan can compare with them
             current.update(deep_fingerprints(self._baseline))
         self._baseline = current
         self._rows_since_baseline = 0
 
-    def _judge(self, changes: list[Change]) -> Finding:
+    def _classify_changes(self, changes: list[Change]) -> Finding:
         """Return the new finding, given the changes since the baseline."""
         for change in changes:
             if self._is_repeated(change):

@@ -85,7 +85,7 @@ def deep_fingerprints(scan: Fingerprints) -> Fingerprints:
     return {(name, owner, aspect): value for (name, owner, aspect), value in scan.items() if aspect == "deep"}
 
 
-class Variables:
+class VariableScanner:
     """Reads the variables of a transform. It runs none of the user's code, and keeps no row alive."""
 
     def __init__(self, transform: object) -> None:
@@ -108,7 +108,7 @@ class Variables:
                 if type(value) in _PLAIN or id(value) in seen:
                     continue
                 seen[id(value)] = value
-                for inner_name, inner_value in self._variables_of(value, name):
+                for inner_name, inner_value in self._list_variables(value, name):
                     fingerprints[inner_name, id(value), "value"] = _fingerprint(inner_value)
                     waiting.append((inner_name, inner_value))
 
@@ -129,49 +129,51 @@ class Variables:
                     deep_budget -= deep_items
         return fingerprints
 
-    def _variables_of(self, value: Any, name: str) -> _NamedValues:
+    def _list_variables(self, value: Any, name: str) -> _NamedValues:
         """Return the variables inside a value. name is the variable through which the value was reached."""
         kind = type(value)
         if kind is partial:
-            return _arguments_of(value) if is_users(value.func) else ()
+            return _partial_arguments(value) if is_users(value.func) else ()
         if kind in (BuiltinMethodType, MethodWrapperType):  # such as seen.add
             return [(name, value.__self__)]
         if kind in _CONTAINERS:
             return ()
         if kind in _RECORDS:
-            return _prefixed(name, vars(value))
+            return _qualify_names(name, vars(value))
         if not is_users(value):
             return ()
         if kind is FunctionType:
-            return _variables_of_function(value)
+            return _function_variables(value)
         if kind is GeneratorType:
-            return _prefixed(value.__name__, value.gi_frame.f_locals) if value.gi_frame else ()
+            return _qualify_names(value.__name__, value.gi_frame.f_locals) if value.gi_frame else ()
         if issubclass(kind, ModuleType):
-            return _prefixed(value.__name__, self._mentioned_in_code(vars(value)))
+            return _qualify_names(value.__name__, self._filter_referenced(vars(value)))
         if issubclass(kind, type):
             return [
                 variable
                 for base in value.__mro__
                 if is_users(base)
-                for variable in _prefixed(base.__name__, vars(base))
+                for variable in _qualify_names(base.__name__, vars(base))
             ]
         # The usual case is an instance of one of the user's classes.
-        attributes = _attributes_of(value)
-        if _extends_library(kind):  # the library may change its own attributes, so watch only those that the user names
-            attributes = self._mentioned_in_code(attributes)
-        return _prefixed(kind.__name__, attributes)
+        attributes = _instance_attributes(value)
+        if _has_library_base(
+            kind
+        ):  # the library may change its own attributes, so watch only those that the user names
+            attributes = self._filter_referenced(attributes)
+        return _qualify_names(kind.__name__, attributes)
 
-    def _mentioned_in_code(self, variables: Mapping[str, Any]) -> dict[str, Any]:
+    def _filter_referenced(self, variables: Mapping[str, Any]) -> dict[str, Any]:
         """Return the variables whose names occur in the user's code."""
         return {name: value for name, value in list(variables.items()) if name in self._names_in_code}
 
 
-def _prefixed(owner: str, variables: Mapping[str, Any]) -> _NamedValues:
+def _qualify_names(owner: str, variables: Mapping[str, Any]) -> _NamedValues:
     """Return the variables under names of the form "owner.name", omitting those that start with two underscores."""
     return [(f"{owner}.{name}", value) for name, value in list(variables.items()) if not str(name).startswith("__")]
 
 
-def _variables_of_function(function: FunctionType) -> Iterator[tuple[str, Any]]:
+def _function_variables(function: FunctionType) -> Iterator[tuple[str, Any]]:
     """Yield a function's closure variables, the globals and modules it uses, its defaults and its attributes."""
     code = function.__code__
     for name, cell in zip(code.co_freevars, function.__closure__ or ()):
@@ -185,17 +187,17 @@ def _variables_of_function(function: FunctionType) -> Iterator[tuple[str, Any]]:
     # Default values belong to the last parameters, so pair them up from the end.
     yield from zip(reversed(code.co_varnames[: code.co_argcount]), reversed(function.__defaults__ or ()))
     yield from (function.__kwdefaults__ or {}).items()
-    yield from _prefixed(function.__name__, vars(function))
+    yield from _qualify_names(function.__name__, vars(function))
 
 
-def _arguments_of(call: partial[Any]) -> _NamedValues:
+def _partial_arguments(call: partial[Any]) -> _NamedValues:
     """Return the bound arguments of a partial, named after the function's parameters where those are known."""
     names = call.func.__code__.co_varnames if type(call.func) is FunctionType else ()
     numbered = (f"argument {number} of partial" for number in itertools.count(len(names)))
     return [*zip(itertools.chain(names, numbered), call.args), *call.keywords.items()]
 
 
-def _attributes_of(value: object) -> dict[str, Any]:
+def _instance_attributes(value: object) -> dict[str, Any]:
     """Return an object's attributes from __dict__ and __slots__, without running any of its own code."""
     attributes: dict[str, Any] = {}
     with suppress(AttributeError):  # it has only slots
@@ -210,14 +212,14 @@ def _attributes_of(value: object) -> dict[str, Any]:
     return attributes
 
 
-def _extends_library(kind: type) -> bool:
+def _has_library_base(cls: type) -> bool:
     """Report whether a class inherits from a library class, such as a tokenizer, that may set its own attributes.
 
     A base class is assumed to set attributes if it has an __init__ written in Python.
     """
     return any(
         type(vars(base).get("__init__")) is FunctionType and not is_users(base) and base not in _RECORDS
-        for base in kind.__mro__
+        for base in cls.__mro__
     )
 
 
@@ -243,7 +245,7 @@ def _contents(value: Any, max_items: int) -> _Contents | None:
         return _Contents(base.__len__(value), hash(tuple(map(_fingerprint, items))), items)
     if kind in (bytearray, array):
         return _Contents(len(value), crc32(value[: max_items * _ITEM_BYTES]))
-    if kind is numpy.ndarray and _is_private(value):  # a shared array may be changed by another process
+    if kind is numpy.ndarray and _is_private_array(value):  # a shared array may be changed by another process
         return _Contents(value.size, crc32(value.flat[: max_items * _ITEM_BYTES // value.itemsize].tobytes()))
     if kind is itertools.count:
         return _Contents(0, hash(repr(value)))
@@ -252,7 +254,7 @@ def _contents(value: Any, max_items: int) -> _Contents | None:
     return None
 
 
-def _is_private(values: numpy.ndarray[Any, Any]) -> bool:
+def _is_private_array(values: numpy.ndarray[Any, Any]) -> bool:
     """Report whether an array is writable by this process alone, unlike one in shared memory or a mapped file."""
     owner = values if values.base is None else values.base
     owns_memory = type(owner) is numpy.ndarray and owner.base is None

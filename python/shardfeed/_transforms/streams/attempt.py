@@ -76,13 +76,13 @@ class Attempt:
         """Report whether there was a fatal error. Even without one, Go may find that too many rows were skipped."""
         return bool(self.bad) and self.bad[-1].is_fatal
 
-    def run_unseeded(self, draws: DrawWatch) -> None:
+    def run_unseeded(self, detector: DrawWatch) -> None:
         """Call a transform that is not known to use random numbers. Seed and observe only the job, not each row."""
         seed_generators(self._job.seeds[0])
-        with draws.watching():
-            self.run_per_row(draws=None)
+        with detector.observe():
+            self.run_per_row(detector=None)
 
-    def run_per_row(self, draws: DrawWatch | None) -> None:
+    def run_per_row(self, detector: DrawWatch | None) -> None:
         """Call the transform once per row. If draws is given, seed and observe each call."""
         # Local variables keep attribute lookups out of this hot loop.
         function = self._transform.function
@@ -91,19 +91,19 @@ class Attempt:
         seeds = self._job.seeds
         inputs = self.inputs
         after_call = self._state_watch.after_call
-        for k, row in enumerate(rows.iter_rows(self._job.payload, self._decoder.undecoded)):
+        for k, row in enumerate(rows.iter_rows(self._job.payload, self._decoder.make_lazy_image)):
             if status[MUST_EXIT]:
                 raise SystemExit
             try:
                 if type(row) is not dict:  # rows.iter_rows yields an exception for a row that can't be decoded
                     raise row
-                if draws is None:
+                if detector is None:
                     result = function(row)
                     if type(result) is not dict and isinstance(result, Iterator):
                         result = drained(result)  # converts a generator to a list
                 else:
                     seed_generators(seeds[k])
-                    with draws.watching():
+                    with detector.observe():
                         result = drained(function(row))
             except BaseException as error:
                 advise_column(error, row)  # adds a hint if the transform expected an image instead of a row
@@ -131,7 +131,7 @@ class Attempt:
         if not good or self.has_failed():
             return
         try:
-            result = self._call(good)
+            result = self._call_batched(good)
         except BaseException as error:
             self._retry_row_by_row(as_exception(error))
         else:
@@ -139,11 +139,11 @@ class Attempt:
 
     def _read_rows(self) -> dict[int, Sample]:
         """Return the rows that can be decoded, by index, and record the others in self.bad."""
-        decoded = rows.try_decode_all(self._job.payload, self._decoder.undecoded)  # None if any row is bad
+        decoded = rows.try_decode_all(self._job.payload, self._decoder.make_lazy_image)  # None if any row is bad
         if decoded is not None:
             return dict(enumerate(decoded))
         good = {}
-        for k, row in enumerate(rows.iter_rows(self._job.payload, self._decoder.undecoded)):
+        for k, row in enumerate(rows.iter_rows(self._job.payload, self._decoder.make_lazy_image)):
             if type(row) is dict:
                 good[k] = row
             else:  # rows.iter_rows has yielded the exception in place of the row
@@ -152,7 +152,7 @@ class Attempt:
                     break
         return good
 
-    def _call(self, batch: dict[int, Sample]) -> Sample:
+    def _call_batched(self, batch: dict[int, Sample]) -> Sample:
         """Call the batched transform on rows that are keyed by index, with the seed of the first row."""
         first_index = next(iter(batch))
         seed_generators(self._job.seeds[first_index])
@@ -172,7 +172,7 @@ class Attempt:
             if self._status[MUST_EXIT]:
                 raise SystemExit
             try:
-                result = self._call({k: row})
+                result = self._call_batched({k: row})
             except BaseException as row_error:
                 self._record_error(k, row_error)
             else:
@@ -182,8 +182,8 @@ class Attempt:
         if len(self.bad) == unreadable:  # every row works on its own
             self.fail(ALL_ROWS, error)
 
-    def _add_batch(self, blamed_row: int, input_indices: list[int], result: Sample) -> None:
-        """Add the result of a batched call on the rows at input_indices. Attribute any error to blamed_row."""
+    def _add_batch(self, error_index: int, input_indices: list[int], result: Sample) -> None:
+        """Add the result of a batched call on the rows at input_indices. Attribute any error to error_index."""
         try:
             output_rows = rows_of_batch(result)
             # An output row may name its input row under the key __input__, which must not reach the batch.
@@ -194,7 +194,7 @@ class Attempt:
             # An invalid __input__ is an error only if the job tracks where each row came from (origins).
             self.inputs += inputs_of(output_rows, input_indices, strict=self._job.origins)
         except Exception as error:
-            self.fail(blamed_row, error)
+            self.fail(error_index, error)
 
     def _record_error(self, k: int, raised: BaseException) -> None:
         """Record that row k is bad. The error is fatal unless skip_bad covers it."""

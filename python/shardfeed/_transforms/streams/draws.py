@@ -14,7 +14,7 @@ from ..._random.states import get_states
 from ..._workers.inspection.reach import names_in
 
 _FIRST_ROWS = 16  # this many rows are always seeded, to find out whether the transform uses random numbers
-# Code that uses these names may read a generator's state without changing it. watching() would miss that, so such code
+# Code that uses these names may read a generator's state without changing it. observe() would miss that, so such code
 # is always seeded.
 _STATE_ACCESSORS = frozenset({"getstate", "get_state", "get_rng_state", "fork_rng", "initial_seed"})
 
@@ -25,14 +25,14 @@ class DrawWatch:
     def __init__(self, function: Transform) -> None:
         names_in_code = names_in([function])
         self.needs_seeds = not _STATE_ACCESSORS.isdisjoint(names_in_code)
-        self._observed_calls = 0  # the uses of watching(), which wraps each of the first rows separately
+        self._observed_calls = 0  # the uses of observe(), which wraps each of the first rows separately
 
     def can_skip_seeding(self) -> bool:
         """Report whether the transform has processed its first rows without using random numbers."""
         return not self.needs_seeds and self._observed_calls >= _FIRST_ROWS
 
     @contextmanager
-    def watching(self) -> Iterator[None]:
+    def observe(self) -> Iterator[None]:
         """Set needs_seeds if the code in this context changes a global generator's state or calls sample_seed."""
         # Once needs_seeds is set, skip the comparison. seed_uses() counts the calls to sample_seed.
         before = None if self.needs_seeds else (get_states(), seed_uses())

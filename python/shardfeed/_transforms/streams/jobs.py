@@ -40,7 +40,7 @@ from ..values.image_decoder import ImageDecoder
 from .attempt import ALL_ROWS, Attempt, BadRow, Output
 from .draws import DrawWatch
 from .pickled import PickledRows
-from .stream_trials import StreamTrials
+from .stream_trials import ColumnDetector
 
 _KEPT_FAILURES = 64  # how many of the latest exceptions keep their tracebacks
 _MIN_ROWS_PER_DECODE = 16  # a transform rarely uses images if it decodes at most one per this many rows
@@ -72,7 +72,7 @@ class Transformer:
         idle_status = [NO_ROW, 0]  # no current row, and no request to exit
         self._recreate = recreate or partial(Transformer, transforms, idle_status, in_loop)
         self._stopwatch = Stopwatch()
-        self._trials = StreamTrials(transforms)
+        self._column_detector = ColumnDetector(transforms)
         self._ran_trial_here = False  # whether a trial had to run in this process
         # Looks for random number generators that cannot be seeded.
         self.generators = GeneratorWatch([transform.function for transform in transforms], in_loop)
@@ -88,11 +88,11 @@ class Transformer:
     def do(self, job: jobs.Job) -> list[Any]:
         """Return the result of a job."""
         if job.is_trial:
-            return self._trials.do(job, self._do_here)
-        self._trials.end()  # regular jobs have begun, so the trial process is no longer needed
-        return jobs.encode(*self._do_here(job))
+            return self._column_detector.run_trial(job, self._run_job)
+        self._column_detector.close()  # regular jobs have begun, so the trial process is no longer needed
+        return jobs.encode(*self._run_job(job))
 
-    def _do_here(self, job: jobs.Job) -> tuple[Json, list[jobs.Column]]:
+    def _run_job(self, job: jobs.Job) -> tuple[Json, list[jobs.Column]]:
         """Do a job in this process, and return the description and the columns of its result."""
         self._stopwatch.start()
         self._ran_trial_here = self._ran_trial_here or job.is_trial
@@ -104,7 +104,7 @@ class Transformer:
         self.generators.look()  # updates self.generators.unseeded
         keys = sorted(map(str, runner.output_keys))
         if not attempt.has_failed():  # check that the output has the same keys as in the trial
-            if (mismatch := self._trials.verify_keys(job.transform, keys)) is not None:
+            if (mismatch := self._column_detector.verify_keys(job.transform, keys)) is not None:
                 attempt.fail(ALL_ROWS, mismatch)
         columns = [] if attempt.has_failed() else attempt.output.columns()
         cost = self._stopwatch.stop()
@@ -125,7 +125,7 @@ class Transformer:
         """Return the entries of a job's description that say what happened to its rows."""
         description: Json = {"Bad": [self.failures.record(bad) for bad in attempt.bad]}
         if job.is_trial:
-            description["Keys"] = output_keys  # for StreamTrials
+            description["Keys"] = output_keys  # for ColumnDetector
         if isinstance(attempt.output, Tokens):
             description["LeftOut"] = attempt.output.omitted.keys  # the keys whose arrays are omitted by packing
         # "Inputs" has the index of the input row behind each output row. A trial can't provide that, because it drops
@@ -144,7 +144,7 @@ class _TransformRunner:
         self._transform = transform
         self._status = status
         self._state_watch = state_watch  # finds out whether the transform is stateful
-        self._draw_watch = DrawWatch(transform.function)  # finds out whether the transform needs seeds
+        self._random_detector = DrawWatch(transform.function)  # finds out whether the transform needs seeds
         self._decoder = _single_core_decoder()
 
     def run(self, job: jobs.Job) -> Attempt:
@@ -153,22 +153,22 @@ class _TransformRunner:
         If the transform hasn't used random numbers so far, we skip the seeding. If it then uses them after all, we
         rerun the job with seeds, which happens at most once per process.
         """
-        draw_watch = self._draw_watch
+        detector = self._random_detector
         if self.is_stateful():  # a rerun would corrupt the output, so always seed
-            draw_watch.needs_seeds = True
-        skips_seeding = not self._transform.batched and draw_watch.can_skip_seeding()
+            detector.needs_seeds = True
+        skips_seeding = not self._transform.batched and detector.can_skip_seeding()
 
         attempt = self._new_attempt(job)
         self._state_watch.begin_batch(len(job.seeds))
         if self._transform.batched:
             attempt.run_batched()
         elif skips_seeding:
-            attempt.run_unseeded(draw_watch)  # sets draw_watch.needs_seeds if the transform uses random numbers
+            attempt.run_unseeded(detector)  # sets detector.needs_seeds if the transform uses random numbers
         else:
-            attempt.run_per_row(draw_watch)
+            attempt.run_per_row(detector)
         self._state_watch.end_batch()
 
-        if draw_watch.needs_seeds and skips_seeding:  # skipping was a mistake, so rerun the job with seeds
+        if detector.needs_seeds and skips_seeding:  # skipping was a mistake, so rerun the job with seeds
             return self.run(job)
         return attempt
 

@@ -81,9 +81,9 @@ def digest(value: Sample, depth: int = _MAX_DEPTH) -> int:
     if isinstance(value, (float, numpy.floating)):
         return 4
     if isinstance(value, (list, tuple)):
-        return _of_list(value, depth)
+        return _hash_list(value, depth)
     if isinstance(value, numpy.ndarray):
-        return _of_array(value)
+        return _hash_array(value)
     if isinstance(value, Mapping):
         if not depth:
             return 0
@@ -94,33 +94,33 @@ def digest(value: Sample, depth: int = _MAX_DEPTH) -> int:
         return total & 0xFFFFFFFF
     if is_dense(value):  # a torch tensor
         is_integer = not (value.is_floating_point() or value.is_complex())
-        return _of_array(value.numpy(force=True)) if is_integer else _of_shape(value.shape)
+        return _hash_array(value.numpy(force=True)) if is_integer else _hash_shape(value.shape)
     pillow = sys.modules.get("PIL.Image")
     if pillow is not None and isinstance(value, pillow.Image):
-        return _of_shape(value.size)
+        return _hash_shape(value.size)
     return crc32(type(value).__name__.encode())
 
 
-def _of_list(items: Sequence[Sample], depth: int) -> int:
+def _hash_list(items: Sequence[Sample], depth: int) -> int:
     """Return the digest of a list. A list of integers has the same digest as the equivalent array."""
     if items and isinstance(items[0], _INTEGERS):
         try:
-            return crc32(struct.pack(f"<{len(items)}q", *items), _of_shape([len(items)]))
+            return crc32(struct.pack(f"<{len(items)}q", *items), _hash_shape([len(items)]))
         except (struct.error, TypeError):  # not all items are 64-bit integers
             pass
     if not depth or set(map(type, items)) == {float}:  # nested too deeply, or all floats
-        return _of_shape([len(items)])
+        return _hash_shape([len(items)])
     return crc32(struct.pack(f"<{len(items)}I", *[digest(item, depth - 1) for item in items]), 5)
 
 
-def _of_array(values: Array) -> int:
+def _hash_array(values: Array) -> int:
     """Return the digest of an array: of its values if they are integers other than pixels, or else of its shape."""
     is_image = values.ndim > 1 and values.dtype.kind == "u" and values.itemsize <= 2  # uint8 or uint16
     has_integers = values.dtype.kind in "biu"  # boolean, signed or unsigned
     if is_image or not has_integers:
-        return _of_shape(values.shape)
-    return crc32(numpy.ascontiguousarray(values, "<i8").tobytes(), _of_shape(values.shape))
+        return _hash_shape(values.shape)
+    return crc32(numpy.ascontiguousarray(values, "<i8").tobytes(), _hash_shape(values.shape))
 
 
-def _of_shape(shape: Sequence[int]) -> int:
+def _hash_shape(shape: Sequence[int]) -> int:
     return crc32(struct.pack(f"<{len(shape)}q", *shape), 6)

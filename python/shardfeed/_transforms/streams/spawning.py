@@ -43,11 +43,11 @@ def spawn(main: Callable[..., object], descriptors: Sequence[int], code: object)
     if sys.modules["__main__"].__name__ == "__mp_main__":  # this process is a spawned worker
         settings = multiprocessing.spawn.get_preparation_data("shardfeed-trial")
         del settings["authkey"]  # only multiprocessing may pickle it
-        pickled = _attempt(pickle.dumps, code)
+        pickled = _try_pickle(pickle.dumps, code)
     else:
         settings = {"sys_path": sys.path, "sys_argv": sys.argv}
         # If cloudpickle is missing or fails, plain pickle still works for code that the new process can import.
-        pickled = _attempt(_by_value, code) or _attempt(pickle.dumps, code)
+        pickled = _try_pickle(_pickle_by_value, code) or _try_pickle(pickle.dumps, code)
     if pickled is None:
         return None
     flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]  # such as -O
@@ -78,19 +78,19 @@ def receive() -> Any:
     return pickle.loads(pickled)
 
 
-def _attempt(dumps: Callable[[object], bytes], code: object) -> bytes | None:
+def _try_pickle(dumps: Callable[[object], bytes], code: object) -> bytes | None:
     """Return dumps(code), or None if that fails."""
     with suppress(Exception):  # cloudpickle may be missing, and pickling user objects can raise any error
         return dumps(code)
     return None
 
 
-def _by_value(code: object) -> bytes:
+def _pickle_by_value(code: object) -> bytes:
     """Pickle all user modules' code by value. By default, cloudpickle does that only for the main module."""
     cloudpickle = importlib.import_module("cloudpickle")
     registered = cloudpickle.list_registry_pickle_by_value()
     modules = [
-        module for name, module in list(sys.modules.items()) if name not in registered and _is_users_file(name, module)
+        module for name, module in list(sys.modules.items()) if name not in registered and _is_user_module(name, module)
     ]
     try:
         for module in modules:
@@ -101,7 +101,7 @@ def _by_value(code: object) -> bytes:
             cloudpickle.unregister_pickle_by_value(module)
 
 
-def _is_users_file(name: str, module: object) -> bool:
+def _is_user_module(name: str, module: object) -> bool:
     """Report whether an entry of sys.modules is an ordinary module, not an alias, from one of the user's files."""
     if type(module) is not ModuleType or module.__name__ != name:
         return False

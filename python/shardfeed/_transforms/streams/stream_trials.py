@@ -29,7 +29,7 @@ _MAX_EMPTY_JOBS = 8  # about 1,000 rows
 RunJob = Callable[[jobs.Job], tuple[Json, list[jobs.Column]]]  # runs a job, and returns its description and columns
 
 
-class _Answer(NamedTuple):
+class _TrialResult(NamedTuple):
     """The outcome of a job in the TrialProcess."""
 
     result: bytes  # the encoded reply for Go
@@ -38,7 +38,7 @@ class _Answer(NamedTuple):
     keys: list[str]  # the keys of the output rows
 
 
-class StreamTrials:
+class ColumnDetector:
     """Runs all trial jobs in one TrialProcess. Trial jobs arrive before any regular job."""
 
     def __init__(self, transforms: Sequence[StreamTransform]) -> None:
@@ -48,55 +48,55 @@ class StreamTrials:
         self._trial: TrialProcess | None = None
         self._unverified_keys: dict[int, list[str]] = {}  # each transform's output keys in the trial
 
-    def do(self, job: jobs.Job, run_job: RunJob) -> list[Any]:
+    def run_trial(self, job: jobs.Job, run_job: RunJob) -> list[Any]:
         """Return the encoded result of a trial job. run_job runs a job in whichever process calls it."""
         if not job.packed:
             self._undetected.discard(job.transform)
-            return _result_without_call()
-        answer = self._ask_trial_process(job, run_job)
+            return _placeholder_result()
+        answer = self._run_in_subprocess(job, run_job)
         # If the job failed there, or produced only errors, the TrialProcess itself may be the cause.
         if answer is None or (answer.has_bad_rows and not answer.has_rows):
-            return _run_here(job, run_job)
+            return _run_in_process(job, run_job)
         if answer.has_rows:  # the usual case
-            self._note_columns_found(job.transform, answer.keys)
+            self._record_detected_columns(job.transform, answer.keys)
             return [answer.result]
         # The transform dropped every row. Accept a few such results, since it may just be a filter.
         self._empty_jobs += 1
         if self._empty_jobs <= _MAX_EMPTY_JOBS:
             return [answer.result]
         # After that many, suspect that it drops the rows because of errors that occur only in the TrialProcess.
-        return _run_here(job, run_job)
+        return _run_in_process(job, run_job)
 
-    def _ask_trial_process(self, job: jobs.Job, run_job: RunJob) -> _Answer | None:
+    def _run_in_subprocess(self, job: jobs.Job, run_job: RunJob) -> _TrialResult | None:
         """Run a job in the TrialProcess, starting it if necessary. Return None if the job cannot run there."""
         if has_shared_queue([self._transforms[job.transform].function]):
             # Items that a TrialProcess puts into a multiprocessing queue would take up space there, but never arrive.
             return None
-        self._trial = self._trial or TrialProcess(partial(_in_trial, run_job))
+        self._trial = self._trial or TrialProcess(partial(_run_trial_job, run_job))
         picklable_job = job._replace(payload=bytearray(job.payload))
-        answer: _Answer | None = self._trial.call(picklable_job)
+        answer: _TrialResult | None = self._trial.call(picklable_job)
         return answer
 
-    def _note_columns_found(self, transform: int, keys: list[str]) -> None:
+    def _record_detected_columns(self, transform_index: int, keys: list[str]) -> None:
         """Record that the transform with this index has produced rows. End the TrialProcess once all have."""
         # On Linux, the TrialProcess is a fork. Elsewhere it is spawned and may behave differently, so verify its keys.
         if not is_linux():
-            self._unverified_keys[transform] = keys
+            self._unverified_keys[transform_index] = keys
         self._empty_jobs = 0
-        self._undetected.discard(transform)
+        self._undetected.discard(transform_index)
         if not self._undetected:
-            self.end()
+            self.close()
 
-    def verify_keys(self, transform: int, keys: list[str]) -> ValueError | None:
+    def verify_keys(self, transform_index: int, keys: list[str]) -> ValueError | None:
         """Return an error if a transform's first real rows have different keys than in the trial.
 
         Without this check, Go would silently omit the columns that the trial didn't show.
         """
         if not keys:  # there are no real rows to compare yet
             return None
-        if transform not in self._unverified_keys:  # the keys have been verified already, or need no verification
+        if transform_index not in self._unverified_keys:  # the keys have been verified already, or need no verification
             return None
-        trial_keys = self._unverified_keys.pop(transform)
+        trial_keys = self._unverified_keys.pop(transform_index)
         if trial_keys == keys:
             return None
         return ValueError(
@@ -104,29 +104,29 @@ class StreamTrials:
             "another process. Make the transform return the same keys in every process."
         )
 
-    def end(self) -> None:
+    def close(self) -> None:
         """End the TrialProcess, if there is one."""
         if self._trial is not None:
             self._trial.close()
             self._trial = None
 
 
-def _run_here(job: jobs.Job, run_job: RunJob) -> list[Any]:
+def _run_in_process(job: jobs.Job, run_job: RunJob) -> list[Any]:
     """Run a job in this process, and return its encoded result."""
     description, columns = run_job(job)
     return jobs.encode(description, columns)
 
 
-def _in_trial(run_job: RunJob, job: jobs.Job) -> _Answer:
+def _run_trial_job(run_job: RunJob, job: jobs.Job) -> _TrialResult:
     """Run a job in the TrialProcess. Omit errors and warnings, since the real calls will report any genuine ones."""
     description, columns = run_job(job)
     # Of the description, keep only the time spent and "LeftOut", which names the array columns that packing omits.
     result = b"".join(jobs.encode({"Seconds": description["Seconds"], "LeftOut": description["LeftOut"]}, columns))
     has_rows = any(len(column.values) for column in columns)
-    return _Answer(result, has_rows, has_bad_rows=bool(description["Bad"]), keys=description["Keys"])
+    return _TrialResult(result, has_rows, has_bad_rows=bool(description["Bad"]), keys=description["Keys"])
 
 
-def _result_without_call() -> list[Any]:
+def _placeholder_result() -> list[Any]:
     """Return the result of a trial job without packing: the fixed columns that pickled rows always have."""
     rows = PickledRows()
     rows.add(None)  # any row will do

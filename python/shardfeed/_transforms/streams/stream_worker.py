@@ -38,17 +38,17 @@ class TransformSpec:
 
     def start(self, context: WorkerContext) -> Callable[[object], bool]:
         """Prepare a worker, and return the function that does its jobs."""
-        calls = context.calls
-        assert calls is not None
+        connection = context.calls
+        assert connection is not None
         # Go detects this worker's exit by the socket closing, so no child process may inherit the socket.
-        calls.socket.set_inheritable(False)
-        os.register_at_fork(after_in_child=calls.socket.close)
+        connection.socket.set_inheritable(False)
+        os.register_at_fork(after_in_child=connection.socket.close)
         try:
             transformer = self._prepare(context)
         except BaseException:
-            calls.socket.close()
+            connection.socket.close()
             raise
-        return lambda _: _serve(calls, transformer)  # the worker's only task is to serve all jobs
+        return lambda _: _serve(connection, transformer)  # the worker's only task is to serve all jobs
 
     def _prepare(self, context: WorkerContext) -> Transformer:
         """Set up this process like a PyTorch worker, call worker_init_fn, and return the Transformer."""
@@ -56,29 +56,29 @@ class TransformSpec:
         expect_many_rows()  # tunes malloc and the garbage collector
         # A Transformer may spawn a "trial process", in which it detects a transform's output columns without side
         # effects (stream_trials.py). That process calls recreate to get its own Transformer.
-        recreate = partial(self._prepare_trial, context.number, context.workers)
+        recreate = partial(self._prepare_trial_process, context.number, context.workers)
         transformer = Transformer(self.transforms, context.status, in_loop=False, recreate=recreate)
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
         prepare_worker(context, seed, self.dataset, self.init, transformer.generators, needs_torch=self.tensors)
         return transformer
 
-    def _prepare_trial(self, number: int, workers: int) -> Transformer:
+    def _prepare_trial_process(self, worker_id: int, num_workers: int) -> Transformer:
         """Prepare a trial process like the worker that has spawned it, but without importing torch just for setup."""
-        context = WorkerContext.without_pool(number=number, workers=workers)
+        context = WorkerContext.without_pool(number=worker_id, workers=num_workers)
         return replace(self, tensors=False)._prepare(context)
 
 
-def _serve(calls: Calls, transformer: Transformer) -> bool:
+def _serve(connection: Calls, transformer: Transformer) -> bool:
     """Run jobs until the reader process exits or dismisses this worker. In both cases, calls raises Ended.
 
     The return value is always True, because the training process takes None to mean that the worker is still running.
     """
-    with calls.socket, suppress(Ended):
+    with connection.socket, suppress(Ended):
         # Sending a result also requests the next job. The first request has an empty result.
         result: list[Any] = []
         while True:
-            jobs.send(calls, result)
-            job = jobs.receive(calls)
+            jobs.send(connection, result)
+            job = jobs.receive(connection)
             try:
                 result = transformer.do(job)
             except Exception as error:

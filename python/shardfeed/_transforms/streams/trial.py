@@ -49,7 +49,7 @@ class TrialProcess:
     """A copy of this process that calls a function on request. It is killed on close() or garbage collection."""
 
     def __init__(self, function: Function) -> None:
-        self._pipe, child_pipe = map(_connection, socket.socketpair())
+        self._pipe, child_pipe = map(_make_connection, socket.socketpair())
         child_lifeline, lifeline = Pipe(duplex=False)
         self._is_fork = is_linux()
         spawned = None  # the Popen object, if the process is spawned rather than forked
@@ -61,7 +61,7 @@ class TrialProcess:
             self._pid = spawned.pid if spawned else None
         child_pipe.close()
         child_lifeline.close()
-        self.close = weakref.finalize(self, _end, os.getpid(), self._pid, spawned, self._pipe, lifeline)
+        self.close = weakref.finalize(self, _kill_and_close, os.getpid(), self._pid, spawned, self._pipe, lifeline)
         if not self._is_fork and not self._wait_for_start():
             self.close()
 
@@ -71,7 +71,7 @@ class TrialProcess:
         try:
             with suppress(EOFError, OSError):
                 self._pipe.send_bytes(pickle.dumps(argument))
-                answer = self._wait_for_answer()
+                answer = self._wait_for_result()
         finally:
             if answer is None:
                 self._interrupt()
@@ -84,7 +84,7 @@ class TrialProcess:
             return self._pipe.poll(_START_SECONDS) and self._pipe.recv_bytes() == b""
         return False
 
-    def _wait_for_answer(self) -> Any:
+    def _wait_for_result(self) -> Any:
         """Return the answer, or None if the process is blocked or too slow.
 
         Only a fork can be blocked by an inherited lock. It counts as blocked if all its threads are asleep, and their
@@ -126,17 +126,17 @@ def _fork(function: Function, pipe: Connection, lifeline: Connection) -> int | N
         return pid
 
     def prepare() -> Function:
-        _replace_descriptors(kept={pipe.fileno(), lifeline.fileno()})
+        _isolate_descriptors(keep={pipe.fileno(), lifeline.fileno()})
         return function
 
     _serve(prepare, pipe, lifeline)  # runs in the child, and never returns
 
 
-def _connection(end: socket.socket) -> Connection:
+def _make_connection(sock: socket.socket) -> Connection:
     """Return a connection with a send timeout, because a fork may deadlock before it reads anything."""
-    end.setblocking(True)
-    end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", _CALL_SECONDS, 0))
-    return Connection(end.detach())
+    sock.setblocking(True)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", _CALL_SECONDS, 0))
+    return Connection(sock.detach())
 
 
 def _switch_counts_if_asleep(pid: int | None) -> list[bytes] | None:
@@ -151,9 +151,11 @@ def _switch_counts_if_asleep(pid: int | None) -> list[bytes] | None:
     return switches
 
 
-def _end(parent: int, pid: int | None, spawned: Popen[bytes] | None, pipe: Connection, lifeline: Connection) -> None:
+def _kill_and_close(
+    parent_pid: int, pid: int | None, spawned: Popen[bytes] | None, pipe: Connection, lifeline: Connection
+) -> None:
     """Kill the trial process and its children. In a fork of the parent, only close the pipes."""
-    if pid is not None and os.getpid() == parent:
+    if pid is not None and os.getpid() == parent_pid:
         with suppress(OSError):  # the trial process may not have created its process group yet
             os.killpg(pid, signal.SIGKILL)
         with suppress(OSError):  # the user's program may have reaped the process already
@@ -195,7 +197,7 @@ def _serve_spawned(pipe_descriptor: int, lifeline_descriptor: int) -> NoReturn:
     _serve(prepare, pipe, Connection(lifeline_descriptor))
 
 
-def _replace_descriptors(kept: set[int]) -> None:
+def _isolate_descriptors(keep: set[int]) -> None:
     """Reopen readable files with independent offsets, and redirect outputs, pipes and sockets to /dev/null.
 
     Otherwise the code could move the parent's file offsets, flush its buffers a second time, or use its connections.
@@ -203,7 +205,7 @@ def _replace_descriptors(kept: set[int]) -> None:
     import fcntl
 
     null = os.open(os.devnull, os.O_RDWR)
-    for descriptor in set(map(int, os.listdir("/proc/self/fd"))) - kept - {null}:
+    for descriptor in set(map(int, os.listdir("/proc/self/fd"))) - keep - {null}:
         try:
             mode = os.fstat(descriptor).st_mode
         except OSError:  # this was the directory listing's own descriptor, which is closed now

@@ -38,11 +38,11 @@ from ..._batches.stored import Code, ConvertedCode
 from ..._feed import originals
 from ..._workers.outputs.copying import copy_row
 from .passing import is_integer_scalar
-from .snapshots import Snapshots, can_change
+from .snapshots import Snapshotter, is_mutable_type
 
 _Row = dict[Any, Sample]
 # The mutable values of one column: (column name, row numbers, values, snapshots from before the call).
-_Watched = tuple[str, Sequence[int], Sequence[Sample], Sequence[Hashable]]
+_MutableColumn = tuple[str, Sequence[int], Sequence[Sample], Sequence[Hashable]]
 
 _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
 _TIMES = frozenset({datetime, time, timedelta})  # these types can't represent the source's nanoseconds
@@ -98,12 +98,12 @@ class MarkedColumns:
         return [dict(zip(self.columns, values)) for values in zip(*marked)]
 
 
-def columns_of(rows: Sequence[Any], kind: type) -> Iterable[tuple[Any, Sequence[Sample]]] | None:
+def columns_of(rows: Sequence[Any], row_type: type) -> Iterable[tuple[Any, Sequence[Sample]]] | None:
     """Transpose rows into (key, values) pairs, so that [{"a": 1}, {"a": 2}] gives ("a", (1, 2)).
 
     Return None unless there are several rows, all of the type `kind`, with the same keys in the same order.
     """
-    if len(rows) < 2 or set(map(type, rows)) != {kind}:
+    if len(rows) < 2 or set(map(type, rows)) != {row_type}:
         return None
     key_orders = set(map(tuple, rows))
     if len(key_orders) != 1 or not rows[0]:
@@ -117,15 +117,17 @@ class Tracking:
 
     classes: Mapping[str, str] = field(default_factory=dict)  # the stored type of each class label column
     # The columns from which an interned value may have been renamed: booleans, and integer types that fit in int64.
-    small: Collection[str] = ()
-    only: Collection[str] | None = None  # the columns that Go can copy, or None for all
+    int_and_bool_columns: Collection[str] = ()
+    copyable_columns: Collection[str] | None = None  # the columns that Go can copy, or None for all
     changes_images: bool = False  # whether reading alters the stored images, or converts them to arrays
 
-    def call(self, function: Callable[[Sample], Sample], touched: Collection[str] | None, row: Sample) -> Sample:
-        """Transform a row, and return the marked result. touched lists the keys that may change, or is None for all."""
-        inputs = _CallInputs(self, touched)
+    def call(
+        self, function: Callable[[Sample], Sample], affected_columns: Collection[str] | None, row: Sample
+    ) -> Sample:
+        """Transform a row, and return the marked result. affected_columns lists the keys that may change, or is None for all."""
+        inputs = _CallInputs(self, affected_columns)
         result = function(inputs.add(row))
-        if inputs.watched:  # the row has mutable values
+        if inputs.mutable_columns:  # the row has mutable values
             inputs.compare_snapshots()
         return inputs.mark(result, row)
 
@@ -133,20 +135,20 @@ class Tracking:
         self, function: Callable[[list[Sample]], list[Sample]], rows: list[Sample]
     ) -> list[Sample] | MarkedColumns:
         """Transform a list of rows, and return the marked results."""
-        inputs = _CallInputs(self, touched=None)
+        inputs = _CallInputs(self, affected_columns=None)
         results = function(inputs.add_all(rows))
         inputs.compare_snapshots()
         columns = inputs.mark_by_column(results)
         if columns is not None:
             return columns
-        return list(map(inputs.mark, results, inputs.input_rows_of(results)))
+        return list(map(inputs.mark, results, inputs.match_input_rows(results)))
 
     def all_copied(self, row: SourceRow) -> _Row:
         """Mark a row for a write() without a transform."""
-        if self.only is None and not self.changes_images:
+        if self.copyable_columns is None and not self.changes_images:
             return {name: Copy(name, row.number, value) for name, value in row.items()}
         # Some values cannot be copied. Apply the usual rules, with dict as a transform that changes nothing.
-        result: _Row = self.call(dict, touched=(), row=row)
+        result: _Row = self.call(dict, affected_columns=(), row=row)
         return result
 
 
@@ -155,18 +157,18 @@ class _CallInputs:
 
     It is used in three stages:
 
-      1. Before the call, add or add_all records immutable values in _unchanged, and mutable ones in `watched`.
-      2. After the call, compare_snapshots adds the watched values that were not modified to _unchanged.
+      1. Before the call, add or add_all records immutable values in _unchanged, and mutable ones in `mutable_columns`.
+      2. After the call, compare_snapshots adds the mutable_columns values that were not modified to _unchanged.
       3. mark or mark_by_column looks up each output value in _unchanged.
     """
 
-    def __init__(self, tracking: Tracking, touched: Collection[str] | None) -> None:
+    def __init__(self, tracking: Tracking, affected_columns: Collection[str] | None) -> None:
         self._tracking = tracking
-        self._touched = touched  # the keys that the transform may change, or None for all
+        self._affected_columns = affected_columns  # the keys that the transform may change, or None for all
         self._rows: list[SourceRow] = []  # the input rows
         self._unchanged: dict[Any, dict[int, int]] = defaultdict(dict)  # column name -> value id -> row number
-        self.watched: list[_Watched] = []
-        self._snapshots: Snapshots | None = None
+        self.mutable_columns: list[_MutableColumn] = []
+        self._snapshots: Snapshotter | None = None
         # Indexes of the mutable values, which _find_equal builds on first use.
         self._sizes: set[tuple[type, int]] | None = None  # their types and lengths
         self._by_snapshot: dict[Hashable, list[Copy]] | None = None  # by their snapshots from before the call
@@ -180,13 +182,13 @@ class _CallInputs:
         for name, value in row.items():
             if not self._is_tracked(name):
                 continue
-            is_immutable = type(value) in _SCALARS or not can_change(type(value))
-            if is_immutable or self._needs_no_snapshot(name):
+            is_immutable = type(value) in _SCALARS or not is_mutable_type(type(value))
+            if is_immutable or self._can_skip_snapshot(name):
                 self._unchanged[name][id(value)] = row.number
             else:
-                snapshot = self._snapshotter().of(value)
-                self.watched.append((name, (row.number,), (value,), (snapshot,)))
-        return self._with_codes(dict(row))
+                snapshot = self._snapshotter().take(value)
+                self.mutable_columns.append((name, (row.number,), (value,), (snapshot,)))
+        return self._tag_labels(dict(row))
 
     def add_all(self, rows: list[Sample]) -> list[Sample]:
         """Like add for each row, but faster, because it works column by column where possible."""
@@ -199,56 +201,58 @@ class _CallInputs:
             if self._is_tracked(name):
                 self._add_column(name, values, numbers)
         plain = list(map(dict, rows))
-        return list(map(self._with_codes, plain)) if self._tracking.classes else plain
+        return list(map(self._tag_labels, plain)) if self._tracking.classes else plain
 
-    def _add_column(self, name: str, values: Sequence[Sample], row_numbers: list[int]) -> None:
+    def _add_column(self, column: str, values: Sequence[Sample], row_numbers: list[int]) -> None:
         """Take snapshots of a column's mutable values, and record the others by identity."""
         ids_and_rows: Iterable[tuple[int, int]] = zip(map(id, values), row_numbers)
-        mutable_types = set(filter(can_change, set(map(type, values))))
+        mutable_types = set(filter(is_mutable_type, set(map(type, values))))
         if mutable_types:
-            is_mutable = list(map(mutable_types.__contains__, map(type, values)))  # one flag per value
-            mutable_values = list(compress(values, is_mutable))
-            mutable_rows = list(compress(row_numbers, is_mutable))
-            self.watched.append((name, mutable_rows, mutable_values, self._snapshotter().of_each(mutable_values)))
-            ids_and_rows = compress(ids_and_rows, map(not_, is_mutable))
-        self._unchanged[name].update(ids_and_rows)
+            mutable_flags = list(map(mutable_types.__contains__, map(type, values)))  # one flag per value
+            mutable_values = list(compress(values, mutable_flags))
+            mutable_rows = list(compress(row_numbers, mutable_flags))
+            self.mutable_columns.append(
+                (column, mutable_rows, mutable_values, self._snapshotter().take_all(mutable_values))
+            )
+            ids_and_rows = compress(ids_and_rows, map(not_, mutable_flags))
+        self._unchanged[column].update(ids_and_rows)
 
-    def _is_tracked(self, name: str) -> bool:
+    def _is_tracked(self, column: str) -> bool:
         """Report whether to look for a column's values in the output. Labels that become Codes need no tracking."""
-        only = self._tracking.only
-        return (only is None or name in only) and not self._has_codes(name)
+        copyable = self._tracking.copyable_columns
+        return (copyable is None or column in copyable) and not self._needs_label_tags(column)
 
-    def _has_codes(self, name: str) -> bool:
+    def _needs_label_tags(self, column: str) -> bool:
         """Report whether a column has class labels that the transform may see."""
-        return name in self._tracking.classes and (self._touched is None or name in self._touched)
+        return column in self._tracking.classes and (self._affected_columns is None or column in self._affected_columns)
 
-    def _with_codes(self, row: _Row) -> _Row:
+    def _tag_labels(self, row: _Row) -> _Row:
         """Replace a row's class labels with Codes, in place, and return the row."""
         for name, stored in self._tracking.classes.items():
-            if type(row.get(name)) is int and self._has_codes(name):
+            if type(row.get(name)) is int and self._needs_label_tags(name):
                 row[name] = Code.of(row[name], stored, name)
         return row
 
-    def _needs_no_snapshot(self, name: str) -> bool:
+    def _can_skip_snapshot(self, column: str) -> bool:
         """Report whether a column is known to match the source: neither the transform nor reading can change it."""
-        is_untouched = self._touched is not None and name not in self._touched
+        is_untouched = self._affected_columns is not None and column not in self._affected_columns
         return is_untouched and not self._tracking.changes_images
 
-    def _snapshotter(self) -> Snapshots:
+    def _snapshotter(self) -> Snapshotter:
         if self._snapshots is None:
             # An array may be an image that reading has converted. Without a snapshot, it counts as new.
-            self._snapshots = Snapshots(takes_arrays=not self._tracking.changes_images)
+            self._snapshots = Snapshotter(include_arrays=not self._tracking.changes_images)
         return self._snapshots
 
     def compare_snapshots(self) -> None:
         """After the call, add the mutable values whose snapshots still match to _unchanged."""
-        for name, rows, values, old_snapshots in self.watched:
+        for name, rows, values, old_snapshots in self.mutable_columns:
             unchanged = self._unchanged[name]
-            for row, value, old, new in zip(rows, values, old_snapshots, self._snapshotter().of_each(values)):
+            for row, value, old, new in zip(rows, values, old_snapshots, self._snapshotter().take_all(values)):
                 if old is not None and old == new:  # None means that no snapshot could be taken
                     unchanged[id(value)] = row
 
-    def input_rows_of(self, results: Sequence[Sample]) -> Sequence[_Row | None]:
+    def match_input_rows(self, results: Sequence[Sample]) -> Sequence[_Row | None]:
         """Guess each output row's input row by position. If the number of rows has changed, return None for each."""
         return self._rows if len(self._rows) == len(results) else [None] * len(results)
 
@@ -289,7 +293,7 @@ class _CallInputs:
                 output_keys = results[0].keys()  # the same in every row
                 values = [
                     self._mark_unmatched(name, value, output_keys, input_row) if row_number is None else value
-                    for row_number, value, input_row in zip(row_numbers, values, self.input_rows_of(results))
+                    for row_number, value, input_row in zip(row_numbers, values, self.match_input_rows(results))
                 ]
             marked[name] = MarkedValues(row_numbers, values)
         return MarkedColumns(marked, len(results))
@@ -308,7 +312,7 @@ class _CallInputs:
         if len(self._rows) == 1:  # with a single input row, we can compare by value
             # A label loses its Code in int(label) or torch.tensor(label). Restore the Code if the number is the same.
             is_label = kind is not bool and name in self._tracking.classes
-            if is_label and (code := self._as_code(str(name), value)) is not None:
+            if is_label and (code := self._restore_label(str(name), value)) is not None:
                 return code
             if kind in _TIMES and self._equals_input_time(name, value):
                 return Copy(str(name), self._rows[0].number, value)
@@ -317,9 +321,9 @@ class _CallInputs:
             return self._find_renamed(name, value, output_keys, input_row) or value
         # Look for the same object in any source column, and then for an equal object.
         for column, row_by_id in self._unchanged.items():
-            if id(value) in row_by_id and not _is_tiny_sequence(value):  # unrelated rows may share a tiny one
+            if id(value) in row_by_id and not _may_be_interned(value):  # unrelated rows may share a tiny one
                 return Copy(column, row_by_id[id(value)], value)
-        if self.watched and can_change(kind):
+        if self.mutable_columns and is_mutable_type(kind):
             return self._find_equal(name, value) or copy_row(value)
         return copy_row(value)  # the usual case: the value is new
 
@@ -340,7 +344,11 @@ class _CallInputs:
         # If the input row is unknown, a boolean may still be copied from any row, but an integer counts as new.
         if input_row is None and type(value) is not bool:
             return None
-        removed = [column for column in input_keys if column in self._tracking.small and column not in output_keys]
+        removed = [
+            column
+            for column in input_keys
+            if column in self._tracking.int_and_bool_columns and column not in output_keys
+        ]
         # Try the key at the same position first. If {"a": 1, "b": 1} became {"x": 1, "y": 1}, "y" came from "b".
         is_ambiguous = len(removed) > 1
         if is_ambiguous and name in output_keys and len(output_keys) == len(input_keys):
@@ -357,7 +365,7 @@ class _CallInputs:
                 return Copy(column, row_number, value)
         return None
 
-    def _as_code(self, name: str, value: Sample) -> Code | None:
+    def _restore_label(self, name: str, value: Sample) -> Code | None:
         """Return a Code if a value equals the only input row's label, as after int(label) or torch.tensor(label)."""
         before = self._rows[0].get(name)
         if type(value) is int and value == before:
@@ -369,34 +377,34 @@ class _CallInputs:
     def _find_equal(self, name: object, value: Sample) -> Copy | None:
         """Return a Copy for a new object whose snapshot equals that of an input value before the call."""
         if self._sizes is None:
-            self._sizes = {_size(given) for _, _, values, _ in self.watched for given in values}
-        if _size(value) not in self._sizes:
+            self._sizes = {_type_and_length(given) for _, _, values, _ in self.mutable_columns for given in values}
+        if _type_and_length(value) not in self._sizes:
             return None
-        snapshot = self._snapshotter().of(value)
+        snapshot = self._snapshotter().take(value)
         if snapshot is None:
             return None
         if self._by_snapshot is None:
-            self._by_snapshot = _index_by_snapshot(self.watched)
+            self._by_snapshot = _index_by_snapshot(self.mutable_columns)
         equal = self._by_snapshot.get(snapshot, ())
         # A value under a new key may come from any column, unless it is a list or dict: those may be equal by chance.
         may_be_renamed = name not in self._rows[0] and type(value) not in (list, dict)
         return next((copy for copy in equal if copy.column == name or may_be_renamed), None)
 
 
-def _index_by_snapshot(watched: list[_Watched]) -> dict[Hashable, list[Copy]]:
+def _index_by_snapshot(mutable_columns: list[_MutableColumn]) -> dict[Hashable, list[Copy]]:
     """Return a Copy for each mutable input value, grouped by its snapshot from before the call."""
     index: dict[Hashable, list[Copy]] = {}
-    for column, rows, values, snapshots in watched:
+    for column, rows, values, snapshots in mutable_columns:
         for row, value, snapshot in zip(rows, values, snapshots):
             index.setdefault(snapshot, []).append(Copy(column, row, value))
     return index
 
 
-def _is_tiny_sequence(value: Sample) -> bool:
+def _may_be_interned(value: Sample) -> bool:
     """Report whether a value is bytes or a tuple so short that CPython may share it between unrelated rows."""
     return type(value) in (bytes, tuple) and len(value) < 2
 
 
-def _size(value: Sample) -> tuple[type, int]:
+def _type_and_length(value: Sample) -> tuple[type, int]:
     """Return a cheap key that equal values share, to avoid taking unnecessary snapshots."""
     return (type(value), len(value)) if type(value) in (list, dict) else (object, 0)

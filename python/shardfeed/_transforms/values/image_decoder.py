@@ -40,32 +40,32 @@ if TYPE_CHECKING:
     from PIL.Image import Image
 
 
-class NotDecoded(Exception):
+class ImageDecodeError(Exception):
     """An unchecked image couldn't be decoded. Reading the row again from the reader process gives the actual error."""
 
 
 class ImageDecoder:
     """Converts encoded images to Pillow images.
 
-    With stays_lazy, Pillow gets the decoded pixels only on first use, which suits a worker that just pickles the batch.
+    With keep_lazy, Pillow gets the decoded pixels only on first use, which suits a worker that just pickles the batch.
     """
 
-    def __init__(self, runner: NativeRunner, stays_lazy: bool = False) -> None:
+    def __init__(self, runner: NativeRunner, keep_lazy: bool = False) -> None:
         self.decoded = 0  # the number of images decoded so far
         self._runner = runner
-        self._stays_lazy = stays_lazy
+        self._keep_lazy = keep_lazy
         self._lock = threading.Lock()
         self._lazy_images: list[weakref.ref[Image]] = []  # the lazy images that finish must convert
 
-    def undecoded(self, encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
+    def make_lazy_image(self, encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
         """Return a lazy image for a Stream's transform. The image is decoded only if its pixels are used."""
         return lazy_images.make_lazy_image(Content(bytes(encoded), mode, size, self._decode))
 
-    def stream_rows(self, payload: bytearray) -> Sequence[Sample]:
+    def decode_stream_rows(self, payload: bytearray) -> Sequence[Sample]:
         """Return a Stream's rows for the Loader's transform or the batch. Call finish after the batch.
 
         Accessing a row with images decodes those of all later rows too. The Stream's own transform runs earlier, and
-        gets its images from `undecoded` instead.
+        gets its images from `make_lazy_image` instead.
         """
         pending: list[Content] = []  # image() adds each image here, and _BulkDecodedRows decodes and removes them
 
@@ -73,7 +73,7 @@ class ImageDecoder:
             content = Content(encoded, mode, size, self._decode)
             pending.append(content)
             lazy_image = lazy_images.make_lazy_image(content)
-            if not self._stays_lazy:
+            if not self._keep_lazy:
                 self._lazy_images.append(weakref.ref(lazy_image))
             return lazy_image
 
@@ -81,7 +81,7 @@ class ImageDecoder:
         return _BulkDecodedRows(payload_rows, pending, self._decode)
 
     def finish(self) -> None:
-        """Convert the batch's decoded lazy images to ordinary Pillow images, unless stays_lazy is set."""
+        """Convert the batch's decoded lazy images to ordinary Pillow images, unless keep_lazy is set."""
         images, self._lazy_images = self._lazy_images, []
         for reference in images:
             image = reference()
@@ -89,29 +89,29 @@ class ImageDecoder:
             if content is not None and content.pixels is not None:
                 lazy_pixels.make_ordinary(image)
 
-    def dataset_rows(self, payload: bytearray) -> Sequence[Sample]:
+    def decode_dataset_rows(self, payload: bytearray) -> Sequence[Sample]:
         """Return the rows of a Dataset's payload.
 
-        All unchecked images are decoded now. Accessing a row whose image failed to decode raises NotDecoded.
+        All unchecked images are decoded now. Accessing a row whose image failed to decode raises ImageDecodeError.
         """
         encoded_images = rows.find_unchecked_images(payload)  # (bytes, mode, size), keyed by byte range in the payload
         contents = {key: Content(*encoded, self._decode) for key, encoded in encoded_images.items()}
         # The error can be ignored: a failed image has no pixels, which image() reports when its row is accessed.
-        self._decode_or_error(list(contents.values()))
+        self._try_decode(list(contents.values()))
         for content in contents.values():
             content.encoded = None  # otherwise each image would keep the whole payload alive
 
         def image(key: tuple[int, int], mode: str, size: tuple[int, int]) -> Sample:
             content = contents[key]
             if content.pixels is None:
-                raise NotDecoded
-            return lazy_images.make_lazy_image(content) if self._stays_lazy else content.image()
+                raise ImageDecodeError
+            return lazy_images.make_lazy_image(content) if self._keep_lazy else content.image()
 
         return rows.decode(payload, make_image=image)
 
     def _decode(self, contents: list[Content]) -> None:
         """Decode validated images, skipping those that already have pixels."""
-        error = self._decode_or_error([content for content in contents if content.pixels is None])
+        error = self._try_decode([content for content in contents if content.pixels is None])
         if error:
             # This isn't the fault of a row, so use an error type that skip_bad never skips.
             raise ConnectionError(
@@ -119,7 +119,7 @@ class ImageDecoder:
                 "instead."
             )
 
-    def _decode_or_error(self, contents: list[Content]) -> str:
+    def _try_decode(self, contents: list[Content]) -> str:
         """Decode some images. Return the first error, or ""."""
         if not contents:
             return ""
@@ -137,7 +137,7 @@ class _BulkDecodedRows(Sequence[Sample]):
     """Wraps rows that are accessed in order, so that all their images are decoded in a single call.
 
     `pending` is the list of images that await decoding. This class never appends to it. The callback in
-    ImageDecoder.stream_rows does, whenever we access a row that has images. After the first such row, we access all
+    ImageDecoder.decode_stream_rows does, whenever we access a row that has images. After the first such row, we access all
     later rows to collect their images too, and then decode the whole list.
     """
 

@@ -38,10 +38,10 @@ class Known:
     classes: Collection[str] = ()  # the columns that have class names
 
 
-NOTHING = Known()
+NO_TYPES = Known()
 
 
-def call(function: Transform, row: Sample, known: Known = NOTHING) -> Sample:
+def call(function: Transform, row: Sample, known: Known = NO_TYPES) -> Sample:
     """Call a transform on one row, and restore the stored types in its result."""
     if type(row) is not dict:
         return function(row)
@@ -53,7 +53,7 @@ def call(function: Transform, row: Sample, known: Known = NOTHING) -> Sample:
     return inputs.restore(result)
 
 
-def call_batched(function: Transform, rows: list[Sample], known: Known = NOTHING) -> Sample:
+def call_batched(function: Transform, rows: list[Sample], known: Known = NO_TYPES) -> Sample:
     """Call a transform on a list of rows, and restore the stored types in its result."""
     stored_list_checks = (StoredList in map(type, row.values()) for row in rows if type(row) is dict)
     has_stored_types = known.types or known.classes or any(stored_list_checks)
@@ -64,7 +64,7 @@ def call_batched(function: Transform, rows: list[Sample], known: Known = NOTHING
     return inputs.restore(list(result) if type(result) is tuple else result)
 
 
-def call_by_column(functions: Mapping[Any, Transform], row: Mapping[Any, Sample], known: Known = NOTHING) -> _Row:
+def call_by_column(functions: Mapping[Any, Transform], row: Mapping[Any, Sample], known: Known = NO_TYPES) -> _Row:
     """Call a dict of transforms, each for its column of a row.
 
     An unfinished write stores a hash of its transform. The hash may include this function's name and, through the

@@ -19,37 +19,37 @@ from ..._base.hints import Sample
 from ..._feed import originals
 
 # The modules whose types can occur in source rows, and can be pickled quickly and completely.
-_KNOWN = frozenset(
+_SUPPORTED_PACKAGES = frozenset(
     {"builtins", "copyreg", "datetime", "dateutil", "decimal", "numpy", "pandas", "pyarrow", "pytz", "uuid", "zoneinfo"}
 )
-_SMALL = 4096  # pickles below this many bytes use the fast path in of_each
+_SMALL_PICKLE_BYTES = 4096  # pickles below this many bytes use the fast path in take_all
 
 
-def can_change(kind: type) -> bool:
+def is_mutable_type(cls: type) -> bool:
     """Report whether values of this type can be modified in place, and therefore need a snapshot."""
     # A tuple counts because it may contain mutable values.
-    return issubclass(kind, (dict, list, tuple, numpy.ndarray)) or originals.is_image_type(kind)
+    return issubclass(cls, (dict, list, tuple, numpy.ndarray)) or originals.is_image_type(cls)
 
 
-class _Unknown(Exception):
+class _UnsupportedValue(Exception):
     """A value has no snapshot."""
 
 
-class Snapshots(pickle.Pickler):
+class Snapshotter(pickle.Pickler):
     """Takes snapshots, which can be compared only while this object is alive.
 
-    If takes_arrays is false, a value that is or contains a NumPy array has no snapshot.
+    If include_arrays is false, a value that is or contains a NumPy array has no snapshot.
     """
 
-    def __init__(self, takes_arrays: bool) -> None:
+    def __init__(self, include_arrays: bool) -> None:
         self._parts: list[bytes] = []  # the chunks that the pickler has written
         file = SimpleNamespace(write=self._parts.append)
         super().__init__(file, protocol=4)  # protocol 5 wouldn't copy the memory of arrays
         self.fast = True  # disables the memo, so that object identity doesn't affect the pickle
-        self._takes_arrays = takes_arrays
+        self._include_arrays = include_arrays
         self._originals: list[object] = []  # keeps the originals alive, so that their ids aren't reused
 
-    def of(self, value: Sample) -> Hashable:
+    def take(self, value: Sample) -> Hashable:
         """Return the snapshot of a value, or None if it has none."""
         if originals.is_image_type(type(value)):
             return originals.original_if_unchanged(value)
@@ -60,12 +60,12 @@ class Snapshots(pickle.Pickler):
             return None
         return b"".join(self._parts)
 
-    def of_each(self, values: Sequence[Sample]) -> Sequence[Hashable]:
+    def take_all(self, values: Sequence[Sample]) -> Sequence[Hashable]:
         """Return the snapshot of each value."""
-        first = self.of(values[0])
+        first = self.take(values[0])
         if len(values) == 1:
             return (first,)
-        is_small = type(first) is bytes and len(first) < _SMALL
+        is_small = type(first) is bytes and len(first) < _SMALL_PICKLE_BYTES
         if is_small and {dict, list}.issuperset(map(type, values)):
             # Fast path: pickle all values in a loop that runs in C. A small pickle is written as a single part.
             self._parts.clear()
@@ -73,21 +73,21 @@ class Snapshots(pickle.Pickler):
                 list(map(self.dump, values))
                 if len(self._parts) == len(values):  # no pickle took several parts
                     return list(self._parts)
-        return [first, *map(self.of, values[1:])]
+        return [first, *map(self.take, values[1:])]
 
     def reducer_override(self, value: Any) -> Any:
         """Pickle known types as usual, replace unmodified images by the id of their original, and reject the rest."""
         kind = type(value)
         if not originals.is_image_type(kind):
             package = kind.__module__.partition(".")[0]
-            is_excluded_array = kind is numpy.ndarray and not self._takes_arrays
-            is_known = package in _KNOWN and not is_excluded_array
+            is_excluded_array = kind is numpy.ndarray and not self._include_arrays
+            is_known = package in _SUPPORTED_PACKAGES and not is_excluded_array
             # Allow functions too: a pickle names the function that rebuilds a value, such as an array.
             if is_known or inspect.isroutine(value):
                 return NotImplemented  # pickle the value as usual
         original = originals.original_if_unchanged(value)  # None for anything but an unmodified image
         if original is None:
-            raise _Unknown
+            raise _UnsupportedValue
         self._originals.append(original)
         # Pickle the id as a complex number. Source rows never contain those, so it cannot be mistaken for data.
         return complex, (id(original),)
