@@ -26,7 +26,10 @@ _SATURATING_READS = 32  # with this many row reads in flight, more workers do no
 
 @dataclass
 class Report:
-    """A loader's measurements, as in Go's pace.Report. Times are in seconds, and shares are fractions from 0 to 1."""
+    """The measurements from which data stalls are diagnosed. Times are in seconds, and shares range from 0 to 1.
+
+    This mirrors the Go struct pace.Report.
+    """
 
     workers: int = 0
     prefetch: int = 0  # the prefetch depth, in batches
@@ -50,13 +53,13 @@ class Report:
     read_ahead_is_ineffective: bool = False  # whether the user was warned that read_ahead rarely takes effect
 
     def main_process_is_busy(self) -> bool:
-        """Report whether most of the wait is work in the main process, even though there are workers."""
+        """Report whether the loader has workers, but data stalls are mostly caused by work in the main process."""
         return self.workers > 0 and self.blocked < self.wait / 2
 
 
 @dataclass
 class Setup:
-    """A loader's configuration, which determines the fixes that apply to it."""
+    """The parts of a loader's configuration that determine which fixes to suggest for data stalls."""
 
     cores: float
     for_gaps: str  # the fix for stalls between epochs
@@ -71,7 +74,10 @@ class Setup:
 
 
 def diagnose(report: Report) -> tuple[str, str]:
-    """Return the main cause of the wait, or "" for none, and a sentence that describes it, without a final period."""
+    """Return the main cause of the data stalls in `report`, and a summary sentence without a final period.
+
+    The cause is "" if the stalls are negligible, or if there are too few batches to tell.
+    """
     text = (
         f"Training waited for data {100 * report.wait:.0f}% of the time in recent steps "
         f"(over the whole run, {100 * report.gaps:.0f}% between epochs and {report.start:.1f} s at startup)"
@@ -109,7 +115,7 @@ def _main_cause(report: Report) -> str:
 
 
 def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
-    """Return the suggested fix for a cause. stage is the slowest loading stage."""
+    """Return advice on fixing data stalls with the given `cause`. `stage` is the slowest stage, such as "decode"."""
     if cause == GAPS:
         return setup.for_gaps
     if cause == SAMPLER:

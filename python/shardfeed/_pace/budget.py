@@ -29,7 +29,7 @@ class WorkerUsage:
     is_over_limit: bool = False  # whether the worker has exceeded its share and paused
 
     def add(self, seconds: float, age: float, size: int) -> None:
-        """Record a finished batch, along with the worker's current age and memory."""
+        """Record a batch that took `seconds`, the worker's `age` in seconds, and its memory `size` in bytes."""
         if self.batches:
             self.later += seconds
         else:
@@ -54,13 +54,14 @@ class WorkerBudget:
         self._replaced: list[WorkerUsage] = []  # the workers replaced since the last decision
 
     def workers_that_fit(self, batch_bytes: int) -> int:
-        """Return how many new workers fit, if each also needs batch_bytes for its batches."""
+        """Return how many new workers fit in the memory limit, if each needs an extra `batch_bytes` for its batches."""
         return int(self.bytes // (_GROWTH_HEADROOM * self.new_worker_bytes + batch_bytes))
 
     def workers_after(self, usage: WorkerUsage, workers: int) -> int:
-        """Record that one of `workers` exceeded its share. Return the new number of workers.
+        """Record that a worker has exceeded its share of the memory limit, and return how many workers to keep.
 
-        A result of 0 means that the limit is too small even for one worker.
+        `usage` describes that worker, and `workers` is the current count. A result of 0 means that the limit is too
+        small even for one worker.
         """
         if usage.batches == 1:
             # One batch was enough to exceed the share, so a replacement would too. Keep as many workers as fit.

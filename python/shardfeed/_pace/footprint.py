@@ -9,7 +9,7 @@ from .memory import SMALL_WORKER_BYTES
 
 
 class WorkerMemoryStats:
-    """The latest memory reports of the workers, which remain available after the workers have exited."""
+    """Tracks the private memory that each worker last reported. The values remain available after the workers exit."""
 
     def __init__(self) -> None:
         self._bytes_by_worker: dict[int, int] = {}
@@ -17,12 +17,19 @@ class WorkerMemoryStats:
         self._describe_containers: Callable[[], str] = lambda: ""
 
     def begin(self, describe_containers: Callable[[], str]) -> None:
-        """Prepare for new workers. describe_containers searches their Dataset, and is called at most once."""
+        """Reset the per-worker statistics for a new worker pool.
+
+        `describe_containers` returns a description of the Dataset's largest lists and dicts. It is called at most once.
+        """
         self._bytes_by_worker = {}
         self._describe_containers = cache(describe_containers)
 
     def note(self, worker: int, private_bytes: int, bytes_for_batches: int = 0) -> None:
-        """Record a worker's private memory. Up to bytes_for_batches of it is not attributed to copied objects."""
+        """Record that `worker` uses `private_bytes` of memory.
+
+        Batches account for up to `bytes_for_batches` of that, so only the rest counts as a sign of excessive memory
+        use.
+        """
         self._bytes_by_worker[worker] = private_bytes
         if private_bytes - bytes_for_batches > SMALL_WORKER_BYTES:
             self._peak_bytes = max(self._peak_bytes, private_bytes)
@@ -31,7 +38,10 @@ class WorkerMemoryStats:
         return sum(self._bytes_by_worker.values())
 
     def advice(self) -> str:
-        """Return advice to use shardfeed.shared if both a worker and a Dataset container are large, or else ""."""
+        """Suggest shardfeed.shared() if a worker used a lot of memory and the Dataset has a large list or dict.
+
+        Return "" otherwise.
+        """
         containers = self._describe_containers() if self._peak_bytes else ""
         if not containers:
             return ""

@@ -35,10 +35,10 @@ _CGROUP_LIMITS = {
 
 
 class _Totals(NamedTuple):
-    """Sums over all of a process's mappings, in bytes. They are much faster to read than the list of mappings."""
+    """A process's memory totals in bytes, from /proc/self/smaps_rollup, which is much faster to read than smaps."""
 
-    upper_bound: int  # of the private memory; it includes modified pages of files that no other process has mapped
-    lower_bound: int  # of the private memory; it is negative if the process shares many modified pages of files
+    upper_bound: int  # private memory, plus the dirty file pages that no other process has mapped
+    lower_bound: int  # at most the private memory; negative if the process shares many dirty file pages
     anonymous: int  # the memory that belongs to no file, whether private or inherited
 
 
@@ -59,9 +59,10 @@ class MemoryWatch:
         self._totals_at_exact = _Totals(0, 0, 0)
 
     def approximate_bytes(self, bytes_for_batches: int) -> int:
-        """Return the private memory for stats(), with a fixed num_workers. A small or steady worker is rarely measured.
+        """Return a cheap estimate of this worker's private memory, for stats() when num_workers is fixed.
 
-        The slow, exact measurement is used only if the worker is large enough for WorkerMemoryStats to give advice.
+        `bytes_for_batches` is the memory that its batches are expected to occupy. The slow, exact measurement is used
+        only if the worker exceeds that by enough for stats() to suggest reducing memory use.
         """
         if not self._bytes:  # nothing has been measured yet
             peak, faults = _peak_and_faults()
@@ -76,13 +77,19 @@ class MemoryWatch:
         return int(min(estimate, _MAX_ESTIMATE_FACTOR * self._bytes))
 
     def own_bytes(self, limit: int) -> int:
-        """Return the private memory with num_workers="auto". limit is the worker's limit in bytes, or 0 for none."""
+        """Return this worker's last measured private memory in bytes, for enforcing the limit of num_workers="auto".
+
+        Measure again first if a measurement is due, or if the worker may have exceeded `limit` bytes (0 for no limit).
+        """
         ceiling = limit or math.inf
         self._estimate_or_measure(ceiling, lambda: _private_bytes(exact_above=_EXACT_SHARE * ceiling))
         return self._bytes
 
     def _estimate_or_measure(self, remeasure_above: float, measure: Callable[[], int]) -> float:
-        """Estimate the private memory. Call measure instead if it is due, or the estimate exceeds remeasure_above."""
+        """Return this process's private memory in bytes, extrapolated from page faults since the last measurement.
+
+        If a new measurement is due, or the estimate exceeds `remeasure_above`, call `measure` instead.
+        """
         peak, faults = _peak_and_faults()
         began = perf_counter()
         estimate = self._bytes + self._bytes_per_fault * (faults - self._faults)
@@ -96,7 +103,11 @@ class MemoryWatch:
         return size
 
     def _measure_throttled(self, exact_above: int) -> int:
-        """Return the private memory, or 0 if unknown. Measure exactly only if needed, and if the time budget allows."""
+        """Return this process's private memory in bytes, or 0 if unknown.
+
+        Up to `exact_above` bytes, a cheap upper bound is returned. Above that, a slow, exact measurement may be needed.
+        Those are rate-limited, and the result is extrapolated in between.
+        """
         totals = _read_totals()
         bounds_agree = totals.upper_bound - totals.lower_bound <= _NEGLIGIBLE_SHARE * totals.upper_bound
         if totals.upper_bound <= exact_above or bounds_agree:
@@ -112,12 +123,12 @@ class MemoryWatch:
 
 
 def held_batch_bytes(prefetch_factor: int, bytes_per_batch: int) -> int:
-    """Estimate a worker's memory for its prefetched batches, the one in training, and the samples of the next."""
+    """Estimate the memory for one worker's batches: those prefetched, the one in use, and the one being built."""
     return (prefetch_factor + 2) * bytes_per_batch
 
 
 def _read_totals() -> _Totals:
-    """Return this process's totals, which are 0 if the system does not report them."""
+    """Read this process's memory totals from /proc/self/smaps_rollup. They are 0 if the file is unavailable."""
     fields = re.findall(r"(\w+): +(\d+) kB", procfs.text("/proc/self/smaps_rollup"))
     sizes = {name: 1024 * int(kb) for name, kb in fields}
     anonymous = sizes.get("Anonymous", 0)
@@ -125,7 +136,10 @@ def _read_totals() -> _Totals:
 
 
 def _private_bytes(exact_above: float) -> int:
-    """Return this process's private memory, or 0 if unknown. Up to exact_above bytes, it is a quick upper bound."""
+    """Return this process's private memory in bytes, or 0 if unknown.
+
+    The result is a cheap upper bound, unless that exceeds `exact_above`, in which case it is measured exactly.
+    """
     upper_bound = _read_totals().upper_bound
     if upper_bound > exact_above:
         return _private_bytes_without_files()

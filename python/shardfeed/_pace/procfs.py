@@ -24,14 +24,17 @@ def text(path: str) -> str:
 
 
 def read_lines(path: str) -> Iterator[str]:
-    """Yield the lines of a long file, without the megabytes that reading it at once would add to each worker."""
+    """Yield the lines of a file in /proc, or nothing if it cannot be read.
+
+    Reading a long file all at once would add megabytes to each worker's memory.
+    """
     if is_linux():
         with suppress(OSError), TextIOWrapper(BufferedReader(FileIO(path)), "utf-8", "replace") as file:
             yield from file
 
 
 def read_field(path: str, name: str) -> int:
-    """Return the number on a line such as "MemAvailable: 1024 kB" in a file, or 0 if there is no such line."""
+    """Return the integer field `name` from a file with lines like "MemAvailable: 1024 kB", or 0 if it is missing."""
     found = re.search(rf"^{name}:?\s+(\d+)", text(path), re.M)
     return int(found[1]) if found else 0
 

@@ -37,7 +37,7 @@ class Cost(NamedTuple):
 
 
 class Stopwatch:
-    """Measures the Cost of tasks in this process. reader_pid is the ID of the reader process, or 0.
+    """Measures the duration and CPU usage of tasks. `reader_pid` is the Go reader process to include, or 0 for none.
 
     Measuring CPU demand takes longer than a fast task, so only some tasks are measured. The others reuse the last
     measurement.
@@ -57,7 +57,7 @@ class Stopwatch:
         self._demand_per_cpu = 1.0  # the ratio of demand to CPU time in the last measured task
 
     def start(self) -> None:
-        """Begin a task."""
+        """Start timing a task."""
         self._began = perf_counter()
         if self._began >= self._next_measurement:
             self._before = self._measure()
@@ -69,7 +69,7 @@ class Stopwatch:
             self._cpu_at_start = time.process_time()
 
     def stop(self) -> Cost:
-        """End the task, and return its cost."""
+        """Stop timing the current task, and return its duration and CPU usage."""
         seconds = perf_counter() - self._began + 1e-9
         if self._before is not None:
             self._finish_measurement(self._before, seconds)
@@ -82,7 +82,7 @@ class Stopwatch:
         return Cost(seconds, computing, reader_computing, running_share)
 
     def _finish_measurement(self, before: Array, seconds: float) -> None:
-        """Record the demand during a measured task, given the result of _measure at its start."""
+        """Record the CPU usage of a task that took `seconds`. `before` contains the CPU counters from its start."""
         cpu_seconds = time.process_time() - self._cpu_at_start
         # The rows are this process and the reader process. The columns are the seconds running and waiting for a core.
         spent = (self._measure() - before).clip(1e-12)  # keep it positive, for the division below
@@ -97,7 +97,10 @@ class Stopwatch:
         self._demand_per_cpu = own_demand / (cpu_seconds + 1e-9)
 
     def _measure(self) -> Array:
-        """Return the demand so far as two rows of (running, queued) seconds: this process, then the reader process."""
+        """Return the cumulative CPU counters as a 2x2 array, in seconds.
+
+        The rows are this process and the reader process. The columns are time spent running and waiting for a core.
+        """
         cpu_time = time.process_time()  # this call also makes Linux update its statistics for this thread
         times = os.times()
         self._reading_threads = {
@@ -110,10 +113,10 @@ class Stopwatch:
 
 
 def _cpu_demand(pid: int, reading_threads: Container[str] = ()) -> tuple[float, float]:
-    """Return the seconds that a process and its descendants have run and have waited for a core, or zeros if unknown.
+    """Return (seconds running, seconds waiting for a core) for process `pid` and its descendants, or zeros if unknown.
 
-    The waiting time matters because workers that compete for cores would otherwise appear I/O-bound. It is ignored for
-    reading_threads: those threads wake up together, so on a busy machine they would wrongly appear CPU-bound.
+    Without the waiting time, workers that compete for cores would appear I/O-bound. It is ignored for the thread IDs in
+    `reading_threads`: those I/O threads wake up together, so on a busy machine they would appear CPU-bound.
     """
     parts = []
     with suppress(OSError):
@@ -131,7 +134,7 @@ def reports_cpu_waits() -> bool:
 
 
 def cpu_quota() -> float:
-    """Return how many cores this process's container or job may use, or infinity."""
+    """Return this process's cgroup CPU quota in cores, or infinity if there is no limit."""
     cores = math.inf
     for directory in procfs.cgroups("cpu"):
         quota_and_period = procfs.text(f"{directory}/cpu.max")

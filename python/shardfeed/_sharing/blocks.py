@@ -20,7 +20,7 @@ _CHECK_BYTES = 64 << 20  # the free memory is checked each time that this much m
 
 
 class Block:
-    """Immutable bytes. Only multiprocessing may pickle a Block, and only for a process that it is starting."""
+    """An immutable byte buffer that processes can share. It may be pickled only while starting a child process."""
 
     def __init__(self, data: bytes | mmap.mmap) -> None:
         self.data = memoryview(data)
@@ -28,7 +28,7 @@ class Block:
 
     @staticmethod
     def from_file(descriptor: int) -> Block:
-        """Map a file. The caller still owns the descriptor."""
+        """Return a Block that memory-maps the file `descriptor`. The caller remains responsible for closing it."""
         # Older kernels allow only private mappings of a sealed file. Nobody writes, so the pages are shared anyway.
         block = Block(mmap.mmap(descriptor, 0, flags=mmap.MAP_PRIVATE, prot=mmap.PROT_READ))
         block.descriptor = os.dup(descriptor)
@@ -47,7 +47,7 @@ def _receive_block(handle: Any) -> Block:
 
 
 class BlockWriter:
-    """Collects the bytes of a Block, without keeping them in this process's private memory."""
+    """Builds a Block incrementally. On Unix, it writes to an anonymous file, to avoid using private memory."""
 
     def __init__(self) -> None:
         self.size = 0

@@ -15,7 +15,10 @@ _MAX_VALUES = 16  # for each call; older values are dropped
 
 
 class _Attachment:
-    """The values of one call. As a trace function, it defers to that of a debugger, which may then replace it."""
+    """Keeps values alive for the duration of a function call, by posing as the frame's trace function.
+
+    Trace events are forwarded to the previous trace function, if any. A debugger may therefore replace this object.
+    """
 
     def __init__(self, frame: FrameType) -> None:
         self.values: deque[object] = deque(maxlen=_MAX_VALUES)
@@ -26,14 +29,14 @@ class _Attachment:
 
 
 def attach(frame: FrameType, value: object) -> None:
-    """Keep a value alive until the frame's call returns."""
+    """Keep `value` alive until the function that is running in `frame` returns."""
     attachment = frame.f_trace if isinstance(frame.f_trace, _Attachment) else _Attachment(frame)
     attachment.values.append(value)
     frame.f_trace = attachment
 
 
 def is_attached(frame: FrameType | None, value: object) -> bool:
-    """Report whether a value is attached to a frame or to one of its callers."""
+    """Report whether attach() has stored `value` on `frame` or on one of its callers' frames."""
     while frame is not None:
         if isinstance(frame.f_trace, _Attachment) and value in frame.f_trace.values:
             return True

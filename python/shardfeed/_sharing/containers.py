@@ -73,12 +73,12 @@ class _SharedContainer(StandIn):
     __copy__ = __deepcopy__
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Pickle the plain list or dict. This is a stored format."""
+        """Pickle as a call to shared() with a plain list or dict. Saved checkpoints depend on this format."""
         return shared, (self._replaced_type(self),)
 
 
 class SharedList(_SharedContainer, Sequence[_Item]):
-    """The records with the given numbers. They are a range, so that a slice is a view."""
+    """A read-only list in shared memory. It exposes a range of the stored items, so slicing returns a view."""
 
     _replaced_type = list
 
@@ -117,10 +117,10 @@ class SharedList(_SharedContainer, Sequence[_Item]):
 
 
 class SharedDict(_SharedContainer, Mapping[_Key, _Item]):
-    """A dict of n entries, in which record i is a value and record n + i is its key.
+    """A read-only dict in shared memory. With n entries, record i stores a value, and record n + i stores its key.
 
-    Keys are hashed into buckets. The lookup table lists the n entry numbers, sorted by bucket. It then has the place in
-    that list at which each bucket starts, and the place at which the last one ends.
+    Keys are hashed into buckets. The lookup table contains the n entry indices sorted by bucket, followed by each
+    bucket's start offset in that list, and finally the last bucket's end offset.
     """
 
     _replaced_type = dict
@@ -156,7 +156,7 @@ class SharedDict(_SharedContainer, Mapping[_Key, _Item]):
         return f"<shared dict of {len(self):,} items>"
 
     def _find(self, key: object) -> int | None:
-        """Return the number of a key's entry, or None."""
+        """Return the index of the entry for `key`, or None if the key is not present."""
         bucket = _stable_hash(key) % self._bucket_count
         for entry in self._entries[self._bucket_starts[bucket] : self._bucket_starts[bucket + 1]]:
             stored = self._records.load(self._length + entry)
@@ -198,7 +198,10 @@ def _stable_hash(key: object) -> int:
 
 
 def _reduce_for_multiprocessing(container: SharedList[Any] | SharedDict[Any, Any]) -> tuple[Any, ...]:
-    """Pass a container to a new process by reference. A queue gets a copy, which stays valid if the sender exits."""
+    """Pickle `container` by reference to its shared memory when starting a child process, and otherwise by value.
+
+    A container that is sent through a queue must be copied, so that it stays valid if the sender exits.
+    """
     if context.get_spawning_popen() is None:
         return container.__reduce__()
     if isinstance(container, SharedList):

@@ -60,7 +60,7 @@ _CONSUMING_MODULES = (
 
 
 class _SampledItem:
-    """An item that was returned to the function `caller`."""
+    """An item that was returned to the function `caller`, and is retained to check later whether it was modified."""
 
     def __init__(self, index: int, item: object, caller: CodeType) -> None:
         self.index = index
@@ -74,7 +74,7 @@ class _SampledItem:
 
 
 class EditCheckingReader:
-    """Reads the items of one container, and warns at most once."""
+    """Reads the items of a shared() container, and warns once if the program modifies a copy and loses the change."""
 
     def __init__(self, records: Records) -> None:
         self.records = records
@@ -93,7 +93,7 @@ class EditCheckingReader:
         return EditCheckingReader, (self.records,)
 
     def read(self, index: int) -> Any:
-        """Return a new copy of an item."""
+        """Return a new copy of the item at `index`. Some copies are sampled, to warn if changes to them are lost."""
         item = self.records.load(index)
         self._reads += 1
         if index == 0:
@@ -111,7 +111,10 @@ class EditCheckingReader:
         return item
 
     def iterate(self, items: Iterator[_Item]) -> Iterator[_Item]:
-        """Yield a container's items or keys. Sample the loop's first reads, and check the samples at its end."""
+        """Yield from `items`, and warn if the caller's loop modifies the yielded copies and then discards them.
+
+        Only a sample of the items is checked, starting with the first few.
+        """
         self._begin_burst()
         yield from items
         if self._samples:
@@ -139,7 +142,7 @@ class EditCheckingReader:
             self._samples.append(sample)
 
     def _check_reread(self, index: int) -> None:
-        """Warn if a call of __getitem__ that is still running in this thread has edited its copy of an item."""
+        """Warn if the current __getitem__ call rereads item `index` after modifying its earlier copy of that item."""
         for reference in self._getitem_samples.copy():
             sample = reference()
             if sample is None or sample.index != index:
@@ -179,7 +182,7 @@ class EditCheckingReader:
 
 
 def _calling_frame() -> FrameType:
-    """Return the frame of the function that has asked for an item."""
+    """Return the stack frame of the code that is reading the container, skipping wrappers such as tqdm."""
     frame = sys._getframe(1)
     while frame.f_back is not None and _module_name(frame).startswith(_FORWARDING_MODULES):
         frame = frame.f_back
@@ -187,14 +190,14 @@ def _calling_frame() -> FrameType:
 
 
 def _getitem_frame(frame: FrameType | None) -> FrameType | None:
-    """Return the innermost call of __getitem__ among a frame and its callers, or None."""
+    """Walk up the stack from `frame`, and return the nearest __getitem__ frame, or None if there is none."""
     while frame is not None and frame.f_code.co_name != "__getitem__":
         frame = frame.f_back
     return frame
 
 
 def _is_loading_batch(frame: FrameType | None) -> bool:
-    """Report whether a frame runs on behalf of a Dataset's methods or of a loader."""
+    """Report whether `frame` or any of its callers is a Dataset method or part of a data loader."""
     while frame is not None:
         if frame.f_code.co_name in _DATASET_METHODS or _module_name(frame).startswith(_CONSUMING_MODULES):
             return True
@@ -207,7 +210,11 @@ def _module_name(frame: FrameType) -> str:
 
 
 def _differs(value: Any, original: Any, skip_referenced: bool, visited: set[int]) -> bool:
-    """Report whether a value differs from its original. skip_referenced omits parts that the program still refers to."""
+    """Recursively compare `value` with `original`, a fresh copy of the same item, and report whether it was modified.
+
+    With `skip_referenced`, ignore nested objects that the program still references, since changes to those aren't lost.
+    `visited` contains the ids of the objects already compared, to guard against cycles.
+    """
     if type(value) is not type(original):
         return True
     if isinstance(value, (set, frozenset)):  # the order in a set's pickle may depend on addresses
@@ -234,7 +241,10 @@ def _differs(value: Any, original: Any, skip_referenced: bool, visited: set[int]
 
 
 def _has_shallow_copy(value: dict[Any, Any], original: dict[Any, Any]) -> bool:
-    """Report whether the program refers to all keys of a dict from elsewhere, as it does after dict(value)."""
+    """Report whether the program appears to hold a shallow copy of `value`, such as dict(value).
+
+    Such a copy raises the reference count of every key above its count in `original`, a freshly unpickled dict.
+    """
     references, original_references = ({repr(key): sys.getrefcount(key) for key in each} for each in (value, original))
     interned = set(map(id, value)) & set(map(id, original))  # such keys are the same objects in all copies
     names = [repr(key) for key in value if key in original and id(key) not in interned]
@@ -249,7 +259,10 @@ def _have_same_pickle(value: object, original: object) -> bool:
 
 
 def _members(value: Any) -> dict[object, object]:
-    """Return a container's items or an object's attributes, except for those that merely reading it may have cached."""
+    """Return a container's items, or an object's attributes, as a dict.
+
+    Private attributes and cached properties are omitted, because merely reading the object may set them.
+    """
     if isinstance(value, dict):
         return dict(value)
     if isinstance(value, (list, tuple)):

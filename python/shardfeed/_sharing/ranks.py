@@ -24,7 +24,10 @@ _CREDENTIALS = struct.Struct("iII")  # a struct ucred: the pid, uid and gid
 
 
 def one_per_machine(block: Block, checksum: int) -> Block:
-    """Return an identical block of another process. If there is none, offer this block to others, and return it."""
+    """Return a mapping of another process's memory block with the same contents as `block`, to save memory.
+
+    If there is none, return `block` itself, and try to advertise it to other processes under its size and `checksum`.
+    """
     assert block.descriptor is not None
     name = f"\0{FILE_LABEL}-{os.geteuid()}-{len(block.data)}-{checksum}"
     with suppress(OSError), socket.socket(socket.AF_UNIX) as sock:  # any failure just leaves a separate copy
@@ -42,7 +45,10 @@ def one_per_machine(block: Block, checksum: int) -> Block:
 
 
 def _find_identical_block(pid: int, block: Block) -> Block:
-    """Return a block for the file of process `pid` that has the same bytes as `own`, or else `own` itself."""
+    """Search process `pid` for an in-memory file with the same contents as `block`, and return a mapping of it.
+
+    Return `block` itself if there is no such file.
+    """
     for entry in os.listdir(f"/proc/{pid}/fd"):
         path = f"/proc/{pid}/fd/{entry}"
         with suppress(OSError):  # the owner may close its files at any time
@@ -58,7 +64,10 @@ def _find_identical_block(pid: int, block: Block) -> Block:
 
 
 def _is_candidate_file(descriptor: int, block: Block) -> bool:
-    """Report whether a file is immutable, belongs to this user, and is a different file of the same size as `own`."""
+    """Report whether the file `descriptor` could be a trustworthy duplicate of `block`.
+
+    It must be a different file of the same size, sealed against writes, and owned by the current user.
+    """
     assert block.descriptor is not None
     is_sealed = fcntl.fcntl(descriptor, _GET_SEALS) & _ALL_SEALS == _ALL_SEALS
     status = os.fstat(descriptor)

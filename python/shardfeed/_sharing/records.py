@@ -26,9 +26,11 @@ from .blocks import Block, BlockWriter
 
 
 class Records:
-    """`count` pickles in a block. They end at the byte `table_start`, where their offsets begin.
+    """A read-only sequence of `count` pickled items, stored in one memory block.
 
-    Only the first `defining_count` may use definitions. The others, such as a dict's keys, can be loaded faster.
+    The table of item offsets begins at byte `table_start`. `definitions` lists the classes and functions that the
+    pickles refer to by index. Only the first `defining_count` items may contain such references, so the rest load
+    faster.
     """
 
     def __init__(
@@ -51,7 +53,7 @@ class Records:
         return self._offsets[index + 1] - self._offsets[index]
 
     def load(self, index: int) -> Any:
-        """Return a new copy of an item."""
+        """Unpickle and return a new copy of the item at `index`."""
         pickled = self.data[self._offsets[index] : self._offsets[index + 1]]
         if index >= self._defining_count:
             return pickle.loads(pickled)
@@ -61,7 +63,10 @@ class Records:
 
 
 def store(items: Iterable[object], label_item: Callable[[int], object], lookup_table: bytes = b"") -> Records:
-    """Pickle items. label_item returns the index or key of the item with a given number, for an error."""
+    """Pickle `items` into one read-only memory block that processes can share, followed by `lookup_table`.
+
+    `label_item` maps an item's position to the index or key to show in error messages.
+    """
     pickler = ItemPickler()
     offsets = array("q", [0])
     with closing(BlockWriter()) as writer:
@@ -90,11 +95,11 @@ def store(items: Iterable[object], label_item: Callable[[int], object], lookup_t
 
 
 class _Definition(int):
-    """A placeholder in a pickle for the definition with this index."""
+    """A placeholder in a pickle for a class, function or shared container. Its value indexes Records.definitions."""
 
 
 class ItemPickler(tensor_pickling._Pickler):
-    """Pickles items independently of each other. Unlike plain pickle, it stores only the visible part of a tensor."""
+    """Pickles each item independently. For a tensor view, it stores only the view's elements, not the whole storage."""
 
     def __init__(self) -> None:
         self._file = io.BytesIO()

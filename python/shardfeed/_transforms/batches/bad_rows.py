@@ -30,7 +30,10 @@ _LONG_RUN = 10  # the number of consecutive bad rows that causes a warning, as i
 
 
 class BadRows(Skipper):
-    """Records the bad rows of a batch. skip, drop and replace raise a Failure if skip_bad doesn't cover the error."""
+    """Skips, drops or replaces the rows of a batch that fail to load.
+
+    If the skip_bad option doesn't permit skipping an error, the methods raise it, wrapped in a Failure.
+    """
 
     def __init__(self, spec: BatchSpec, reader: RowReader, status: Status) -> None:
         super().__init__(spec.source.skip_bad, spec.source.data)
@@ -47,22 +50,25 @@ class BadRows(Skipper):
         self.dropped: dict[int, str] = {}  # the error messages of the rows that drop_bad omits, by k
 
     def skip(self, row: Index, error: BaseException) -> None:
-        """Record a bad row that gets no replacement. Checking the limit is left to the training process."""
+        """Record that `row` failed with `error`, without replacing it. The training process limits such errors."""
         failure = self._failure_or_raise(row, error)
         self.skipped[int(row)] = failure
 
     def drop(self, k: int, row: Index, error: BaseException) -> None:
-        """Record a bad row that drop_bad omits from the batch."""
+        """Record that `row`, at index `k` in the batch, failed with `error` and must be omitted from the batch."""
         self.skip(row, error)
         error = as_exception(error)
         self.dropped[k] = f"{type(error).__name__}: {message_of(error)}"
 
     def exclude_dropped(self, rows: list[Index]) -> list[Index]:
-        """Return the batch's row numbers, except for those that were dropped."""
+        """Return the row indices in `rows`, except for the rows that failed to load and were dropped."""
         return [row for k, row in enumerate(rows) if k not in self.dropped]
 
     def replace(self, step: Step, row: Index, error: BaseException, reseed: Callable[[], None]) -> tuple[int, Sample]:
-        """Find a good row to replace a bad one, and return its number and sample. seed is called before each try."""
+        """Load a substitute for `row`, which failed with `error`, and return the substitute's index and sample.
+
+        `reseed` is called before each attempt. For write(), which must not duplicate rows, return (row, None) instead.
+        """
         if self._for_write:  # a replacement would be written twice, so the row becomes None
             self.skip(row, error)
             return int(row), None
@@ -71,7 +77,7 @@ class BadRows(Skipper):
         return self._first_replacement(row, failure, candidates, partial(self._load_replacement, step, reseed))
 
     def _replacement_candidates(self, step: Step, row: int) -> Iterator[int]:
-        """Yield the rows that may replace a bad row. Set long_run_warning if many of them are bad too."""
+        """Yield the indices of rows to try in place of the failed `row`. Record a warning if many of them fail too."""
         for bad_so_far, candidate in enumerate(self._reader.replacements(step, row), 1):
             if bad_so_far == _LONG_RUN and not self.long_run_warning:
                 _, name = self._key_and_name(row)
@@ -83,7 +89,10 @@ class BadRows(Skipper):
             yield candidate
 
     def _load_replacement(self, step: Step, reseed: Callable[[], None], candidate: int) -> tuple[int, Sample]:
-        """Read and transform a candidate. Return the number of the row that was read, and its sample."""
+        """Read and transform row `candidate` in place of a failed row, and return (row index, sample).
+
+        The index differs from `candidate` if that row's shard is unreadable.
+        """
         self._status[CURRENT_ROW] = candidate
         reseed()
         rows_read = [candidate]  # if its shard is unreadable, read() substitutes another row and updates this list
@@ -95,7 +104,7 @@ class BadRows(Skipper):
         return rows_read[0], samples[0]
 
     def _failure_or_raise(self, row: Index, raised: BaseException) -> Failure:
-        if isinstance(raised, AllowedRowsMissing):  # this asks for a retry of the batch, and is no error
+        if isinstance(raised, AllowedRowsMissing):  # this asks for a retry of the batch, and is not a real error
             raise raised
         failure = super()._failure_or_raise(row, raised)
         if not isinstance(row, numbers.Integral):

@@ -1,4 +1,4 @@
-"""Define BatchSpec, which has everything that is needed to build a Loader's batches, and which starts a worker."""
+"""Define BatchSpec, the configuration from which a worker builds a Loader's batches."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ from .builder import BatchBuilder, Result
 
 @dataclass
 class BatchSpec:
-    """A Loader's user code and its settings. It is pickled for workers that aren't forked."""
+    """The dataset, transform, collator and settings that a worker needs to build batches.
+
+    It is pickled for workers that aren't forked.
+    """
 
     source: Source  # the data, the transform and the collator
     length: int  # the number of samples in the dataset
@@ -39,7 +42,7 @@ class BatchSpec:
     reseeding: Reseeding = Reseeding()  # when to reseed the random number generators that worker_init_fn seeds
 
     def start(self, context: WorkerContext) -> Callable[[Step], Result | None]:
-        """Prepare a worker, and return the function that builds the batch for a step (a list of row numbers)."""
+        """Initialize this worker process, and return the function that builds each batch."""
         if self.for_write:
             expect_many_rows()  # tunes memory management
         code = code_of(self.source)  # the Dataset, transform and collator
@@ -57,7 +60,10 @@ class BatchSpec:
         return partial(self._build_with_reseeding, builder, to_reseed)
 
     def _build_with_reseeding(self, builder: BatchBuilder, to_reseed: InitGenerators, step: Step) -> Result | None:
-        """Build a batch in a worker whose worker_init_fn has seeded generators that must be reseeded."""
+        """Build the batch for `step`, after reseeding the random number generators from worker_init_fn if necessary.
+
+        Like builder.build(), return None if the training process must resend the request.
+        """
         batch_key = f"{self.seed} {step.epoch} {self.rank} {step.number}"  # the same in every worker
         to_reseed.begin_batch(batch_key)
         result = builder.build(step)

@@ -63,7 +63,7 @@ if TYPE_CHECKING:
 
 
 class Result(NamedTuple):
-    """A batch, and what happened while it was made."""
+    """A finished batch, with the errors, timings and diagnostics that were collected while building it."""
 
     batch: Collated
     skipped: dict[int | str, Failure]  # the bad rows, by number, or in a stream by file and row
@@ -128,10 +128,10 @@ class BatchBuilder:
         self._reader.close()
 
     def build(self, step: Step) -> Result | None:
-        """Return the batch of a step, or raise a Failure.
+        """Read, transform and collate the rows listed in `step`. Errors are raised as a Failure.
 
-        A replacement must be a row that the user's sampler could have chosen, but steps normally omit that set. If it
-        turns out to be needed, return None. The training process then sends the step again, with Step.allowed filled.
+        Return None if a bad row needs a replacement, but this worker doesn't know which rows the user's sampler may
+        yield. The training process then resends `step` with that set in Step.allowed.
         """
         began = perf_counter()
         reader, bad_rows = self._reader, self._bad_rows
@@ -181,7 +181,7 @@ class BatchBuilder:
         )
 
     def _end_batch(self) -> tuple[ReadAheadReport | None, Report]:
-        """Release what the batch has used. Return the statistics of reading ahead and of native image transforms."""
+        """Release the current batch's resources, and return its read-ahead and image transform statistics."""
         read_ahead_report = self._read_ahead.end_batch()
         clear_row(self._status)
         self._stacker.partial_stacks.clear()
@@ -190,9 +190,9 @@ class BatchBuilder:
         return read_ahead_report, self._recorder.report(columns_report)
 
     def _load_and_collate(self, step: Step, rows: list[Index]) -> Collated:
-        """Load and collate the samples.
+        """Load the samples at the dataset indices `rows`, and collate them into a batch.
 
-        Nothing may refer to the samples after this returns, or their lazily computed images would be computed again.
+        No reference to the samples may outlive this call, or their lazily evaluated images would be computed twice.
         """
         with self._holdout:
             samples = self._transform_batched(step, rows) if self._is_batched else self._load_samples(step, rows)
@@ -219,7 +219,7 @@ class BatchBuilder:
         return self._source.join(samples, self._stacker.stack)
 
     def _load_samples(self, step: Step, rows: list[Index]) -> Any:
-        """Read the samples, and apply the transform unless it is batched."""
+        """Read the samples at the dataset indices `rows`, and apply the per-sample transform, if there is one."""
         spec = self._spec
         transform = None if self._is_batched else self._source.transform
         # Without a custom sampler, positions are global, so a sample's seed need not depend on the rank.
@@ -231,7 +231,7 @@ class BatchBuilder:
         return self._load_each(step, rows, preloaded, transform, seeder(*seed_key))
 
     def _can_collate_directly(self, preloaded: object) -> bool:
-        """Report whether preloaded samples that need no transform can skip the per-sample loop."""
+        """Report whether the `preloaded` samples can go straight to the collator, given that there is no transform."""
         if self._reader.uses_getitems:  # its result may have a form that only the collator understands
             return True
         if not self._reader.holds_rows:
@@ -241,7 +241,10 @@ class BatchBuilder:
         return has_no_bad_rows and not self._reader.has_lost_rows
 
     def _preload(self, step: Step, rows: list[Index], seed_key: tuple[object, ...]) -> Any:
-        """Read all rows of a step at once. Return None if they must be read one by one with __getitem__."""
+        """Read all `rows` in one call, or return None if they must be read individually with __getitem__.
+
+        The seeds for any image transforms that run in Go are derived from `seed_key`.
+        """
         if self._native is not None:
             return self._reader.read_and_start_transforms(self._native, step, rows, torch_seeder(*seed_key))
         if self._should_decode_images():
@@ -253,13 +256,16 @@ class BatchBuilder:
         return None
 
     def _should_decode_images(self) -> bool:
-        """Report whether to decode images in this builder's own Go process, which avoids copying their pixels."""
+        """Report whether to decode images in this worker's Go subprocess rather than in the shared reader process.
+
+        Doing so avoids copying the pixels.
+        """
         if self._reader.has_streams or self._spec.for_write:
             return False
         return self._source.has_images and not self._runner.known_obstacle()
 
     def _read_all(self, step: Step, rows: list[Index]) -> Any:
-        """Read rows with one call. If __getitems__ fails, replace or drop the bad rows, and call it again."""
+        """Read `rows` in one call. If the Dataset's __getitems__ fails, replace or drop the failing rows and retry."""
         spec = self._spec
 
         def seed() -> None:
@@ -282,7 +288,10 @@ class BatchBuilder:
         return self._reader.read(step, rows)
 
     def _remove_bad_rows(self, step: Step, rows: list[Index], reseed: Callable[[], None]) -> None:
-        """Read the rows one by one, and replace or drop those that fail."""
+        """Read each of `rows` individually to find those that fail, and replace them in place or mark them as dropped.
+
+        `reseed` is called before loading each replacement.
+        """
         for k, row in enumerate(rows):
             try:
                 with self._read_ahead.without_threads(row):
@@ -294,10 +303,10 @@ class BatchBuilder:
                     rows[k], _ = self._bad_rows.replace(step, row, error, reseed)
 
     def _read_remaining_rows(self, step: Step, rows: list[Index]) -> Any:
-        """Call __getitems__ without the dropped rows.
+        """Call the Dataset's __getitems__ on `rows`, excluding those that failed earlier and were dropped.
 
-        With a transform, _load_each looks up the samples by k, so return a dict. For example, if the second of three
-        rows is dropped, the result is {0: first, 2: third}.
+        If there is a transform, return a dict keyed by each sample's original index in the batch. For example, if the
+        second of three rows was dropped, the result is {0: first, 2: third}.
         """
         kept = self._bad_rows.exclude_dropped(rows)
         samples = self._reader.read(step, kept) if kept else []
@@ -309,7 +318,10 @@ class BatchBuilder:
     def _load_one(
         self, step: Step, k: int, row: Index, preloaded: Sequence[Sample] | None, transform: Transform
     ) -> Sample:
-        """Read and transform the batch's sample number k."""
+        """Return the transformed sample for dataset index `row`, which is at index `k` in the batch.
+
+        The input is preloaded[k], or is read from the Dataset if `preloaded` is None.
+        """
         sample = self._source.data[row] if preloaded is None else self._reader.get_preloaded(step, row, preloaded, k)
         if self._native is not None:
             return self._native.transform_row(sample, k, partial(self._reader.reread, step, row))
@@ -323,7 +335,11 @@ class BatchBuilder:
         transform: Transform,
         seed_sample: Callable[[int], None],
     ) -> list[Sample]:
-        """Seed, read and transform the samples one by one, and handle bad rows."""
+        """Load and transform `rows` one at a time, replacing or dropping those that fail, and return the samples.
+
+        Inputs come from `preloaded`, or from the Dataset if that is None. `seed_sample` seeds the random number
+        generators, given a sample's position in the epoch.
+        """
         spec, status, stacker, reader = self._spec, self._status, self._stacker, self._reader
         bad_rows = self._bad_rows
         data = self._source.data
@@ -397,7 +413,10 @@ class BatchBuilder:
         return self._native is None or not self._native.has_stacked_column()
 
     def _transform_batched(self, step: Step, rows: list[Index]) -> list[Sample]:
-        """Run write()'s batched transform on groups of CALL_ROWS rows. Each call is seeded by its first row."""
+        """Read `rows`, apply write()'s batched transform in chunks of CALL_ROWS rows, and return the output rows.
+
+        The random seed for each chunk is derived from the position of its first row.
+        """
         seed = seeder("call", self._spec.seed)
 
         def call(k: int, samples: list[Sample]) -> Sample:
@@ -430,5 +449,5 @@ class BatchBuilder:
 
 
 def _is_custom_dataset(data: UserDataset) -> bool:
-    """Report whether the user wrote the Dataset. The internal datasets of write() set _makes_new_rows."""
+    """Report whether `data` is a user-defined Dataset, rather than None or one of write()'s internal datasets."""
     return data is not None and not hasattr(data, "_makes_new_rows")

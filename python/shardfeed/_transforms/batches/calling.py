@@ -2,7 +2,7 @@
 
 A stored type, such as uint16, is lost when a value is converted to Python. There are two ways to preserve it:
 
-  - Restore the types after the call (passing.py). In write(), the `column_types` argument lists the source's column types.
+  - Restore the types after the call (passing.py). In write(), `column_types` lists the source's column types.
   - Mark the unchanged values, so that Go copies them from the source. Only write() does this, if it has a Tracking.
 """
 
@@ -21,7 +21,11 @@ from ..values.copies import Tracking
 def wrap_write_transform(
     transform: Transform, is_batched: bool, tracking: Tracking | None, column_types: passing.Known
 ) -> Callable[[Sample], Sample]:
-    """Return a function that applies write()'s transform to a row, or to a list of rows if it is batched."""
+    """Wrap write()'s transform, so that the values that it leaves unchanged keep their on-disk dtypes.
+
+    The wrapper takes a row, or a list of rows if `is_batched`. It uses `tracking` to mark unchanged values for copying
+    from the source. If `tracking` is None, it restores their dtypes from `column_types` instead.
+    """
     if is_batched:
         if tracking is None:
             return partial(_call_batched_and_copy, transform, column_types)
@@ -42,9 +46,10 @@ def _call_batched_and_copy(transform: Transform, column_types: passing.Known, ro
 def transform_row(
     transform: Transform, row: Sample, allow_none: bool = False, column_types: passing.Known = passing.NO_TYPES
 ) -> Sample:
-    """Apply a function, or a dict of per-column functions, to a row.
+    """Apply `transform`, which is a function or a dict of per-column functions, to `row` and return the result.
 
-    With may_drop, the function may return None to drop the row.
+    Raise TypeError if the function returns None, unless `allow_none` is true. Values that are returned unchanged keep
+    the dtypes in `column_types`.
     """
     if callable(transform):
         try:

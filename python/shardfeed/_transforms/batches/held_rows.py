@@ -20,39 +20,49 @@ from ..values.copies import source_row
 
 
 class HeldRowDecoder:
-    """Decodes held rows. Call begin_request before each request for rows, and pass its result to decode."""
+    """Decodes rows for write(), leaving their image files in the reader process until they are needed.
+
+    Call begin_request() before each request for rows, and pass its result to decode().
+    """
 
     def __init__(self, process: Calls) -> None:
         self._process = process
         self._latest_files: weakref.ref[HeldFiles] | None = None  # alive while an image of the latest rows needs it
 
     def begin_request(self) -> HeldFiles:
-        """Fetch any image files that the next request would discard too early, and return that request's HeldFiles."""
+        """Prepare for the next request for rows, and return a handle that fetches their image files on demand.
+
+        The request makes the reader process discard the previous files, so fetch those first if they are still in use.
+        """
         self.fetch_files_in_use()
         files = HeldFiles(partial(self._process.exchange, {"HeldFiles": True}))
         self._latest_files = weakref.ref(files)
         return files
 
     def fetch_files_in_use(self) -> None:
-        """Fetch the image files of the latest rows, if any of their images is still in use."""
+        """Fetch the previous request's image files from the reader process, if any image is still referenced."""
         if self._latest_files is not None and (files := self._latest_files()) is not None:
             files.prefetch()
 
     @staticmethod
     def decode(payload: bytearray, files: HeldFiles, key_order: list[str] | None) -> Sequence[Sample]:
-        """Return the rows in a reply of the reader process. key_order, if given, reorders each row's keys.
+        """Deserialize the rows in `payload`, whose images are fetched through `files`.
 
-        source_row tags each row with its index in the reply, by which the reader process can find its values later.
+        Each row is tagged with its index, so that the reader process can find its values later. If `key_order` is
+        given, each row's keys are put in that order.
         """
         rows = decode_held_rows(payload, files.image)
-        all_rows_are_good = type(rows) is list  # if any row is bad, held returns a lazy sequence instead
+        all_rows_are_good = type(rows) is list  # it is a lazy sequence if any row is bad
         if all_rows_are_good and key_order is None:
             return list(map(source_row, rows, range(len(rows))))
         return _SourceRows(rows, key_order)
 
 
 class _SourceRows(Sequence[Sample]):
-    """Builds each row on access, and reorders its keys. A bad row raises its error only when it is accessed."""
+    """A lazy view of `rows` that tags each row with its index, and optionally reorders its keys.
+
+    A corrupt row raises its error only when it is accessed.
+    """
 
     def __init__(self, rows: Sequence[dict[str, Sample]], key_order: list[str] | None) -> None:
         self._rows, self._key_order = rows, key_order

@@ -48,7 +48,10 @@ class NativeColumns:
         self._discarded = 0  # how many of Go's results were redone in Python
 
     def plan(self) -> list[str]:
-        """Plan each column's transform. Return the columns that can run natively, which must be read undecoded."""
+        """Translate each image column's transform for execution in Go, and return the names of the supported columns.
+
+        The caller must read those columns without decoding their images.
+        """
         self._plans = {}
         # Go starts from a freshly seeded generator for each image, which is correct for only one random column.
         random_column = None
@@ -68,16 +71,17 @@ class NativeColumns:
         return list(self._plans)
 
     def start(self, payload: bytearray, seeds: Sequence[int]) -> None:
-        """Hand the undecoded images of a payload to Go. seeds has torch's seed for each row."""
+        """Start transforming the encoded images in `payload` in Go. `seeds` contains the torch seed for each row."""
         for name in self._columns:
             jobs = self._make_jobs(name, payload, seeds) if name in self._plans else [None] * len(seeds)
             self._batches[name] = self._planner.run(jobs)
 
     def _make_jobs(self, column: str, payload: bytearray, seeds: Sequence[int]) -> list[SampleJob | None]:
-        """Return the job for each row's image in a column, or None for an image that Python must transform."""
-        images = find_undecoded_images(
-            payload, column
-        )  # one entry per row, which is None if the row has no encoded image
+        """Return a Go transform job for each image in `column`, or None where the image must be handled in Python.
+
+        `payload` contains the serialized rows, and `seeds` the random seed for each row.
+        """
+        images = find_undecoded_images(payload, column)  # one per row; None if the row has no encoded image
         # The usual plan converts every image to RGB. For images that must keep their color mode, make a second plan,
         # which accepts only files that are RGB already. Python transforms the other files.
         already_rgb_plan = None
@@ -96,9 +100,10 @@ class NativeColumns:
         return jobs
 
     def transform_row(self, row: Row, k: int, reread: Callable[[], Row]) -> Row:
-        """Return row k after the transforms. The caller must have seeded the global generators for this row.
+        """Apply the per-column transforms to `row`, the batch's k-th row, using the results from Go where possible.
 
-        reread returns the row with decoded images, for the fallback to Python.
+        The caller must have seeded the global random number generators for this row. If an image must be transformed in
+        Python instead, `reread` is called to get the row with decoded images.
         """
         # With several columns, record torch's state, to detect whether an earlier column uses the generator.
         seeded_state = _torch_state() if self._plans and len(self._transforms) > 1 else None
@@ -122,9 +127,10 @@ class NativeColumns:
         return result
 
     def _accept_native_result(self, column: str, k: int, seeded_state: bytes | None) -> bool:
-        """Report whether Go's result for row k of a column is usable, and count it if it must be discarded.
+        """Report whether Go has produced a usable image for `column` in the batch's k-th row.
 
-        seeded_state is torch's state right after seeding, or None if there is no other transform that could change it.
+        Go assumes a freshly seeded generator, so a random result is discarded, and counted, if torch's generator has
+        advanced past `seeded_state`. Pass None if no other transform could have advanced it.
         """
         native = self._batches[column]
         if not native.has(k):
@@ -140,11 +146,11 @@ class NativeColumns:
         return True
 
     def has_stacked_column(self) -> bool:
-        """Report whether Go has written a column into the memory of the batch."""
+        """Report whether Go has written any column's images directly into a batch tensor."""
         return any(native.is_stacked for native in self._batches.values())
 
     def collate(self, rows: Sequence[dict[str, Sample]]) -> Collated:
-        """Collate the transformed rows. This is used only if the user has no collator."""
+        """Collate the transformed `rows` when there is no custom collator, reusing tensors that Go has filled."""
         # Go's tensors that are complete columns of the batch. The callback below receives a column's values without
         # its name, so the key is the id of the column's first value.
         ready_columns = {}
@@ -153,13 +159,13 @@ class NativeColumns:
                 ready_columns[id(rows[0][name])] = native.stacked
 
         def collate_column(values: Sequence[Sample]) -> Collated:
-            """Return Go's tensor if the values are its slices, and otherwise stack them."""
+            """Stack `values` into one tensor, or return the existing batch tensor if they are already slices of it."""
             return ready_columns[id(values[0])] if id(values[0]) in ready_columns else self._stacker.stack(values)
 
         return self._source.join(rows, collate_column)
 
     def finish(self) -> Report:
-        """Release the batch, and return the statistics since the last call."""
+        """Release the current batch's images, and return the transform statistics collected since the last call."""
         report = self._runner.take_report()
         report.transforms = [type(each).__name__ for plan in self._plans.values() for each in plan.native]
         report.samples -= self._discarded
@@ -172,9 +178,10 @@ class NativeColumns:
 
 
 def _fill_batch_tensor(native: NativeBatch, column: str, rows: Sequence[dict[str, Sample]]) -> bool:
-    """Insert the images that Python has transformed into Go's tensor for a column, and report whether all of them fit.
+    """Complete the batch tensor for `column` by copying in the images that were transformed in Python instead of Go.
 
-    If so, each row gets its slice of the tensor. If not, each placeholder in the rows becomes a separate image.
+    On success, set row[column] in each row to its slice of the tensor, and return True. If an image is incompatible
+    with the tensor, leave each row with a separate image, and return False.
     """
     from_python = {k: _materialize(row[column]) for k, row in enumerate(rows) if row[column] is not _IN_BATCH}
     if all(native.put(k, image) for k, image in from_python.items()):
@@ -188,7 +195,7 @@ def _fill_batch_tensor(native: NativeBatch, column: str, rows: Sequence[dict[str
 
 
 def _materialize(value: Sample) -> Sample:
-    """Force a lazily computed tensor to be computed, which calling detach does."""
+    """Evaluate `value` if it is a lazy tensor, and return the result. Calling detach() triggers the evaluation."""
     return value.detach() if is_pending(value) else value
 
 

@@ -36,15 +36,18 @@ if TYPE_CHECKING:
 
 
 class AllowedRowsMissing(Exception):
-    """A row must be replaced, but the step doesn't include the set of rows that the user's sampler allows."""
+    """Raised when a worker must replace a bad row, but doesn't know which rows the user's sampler may yield.
+
+    The training process responds by resending the request with that set of rows.
+    """
 
 
 class RowReader:
-    """Reads rows for one BatchBuilder.
+    """Reads the untransformed rows of each batch.
 
-    process is the connection to the reader process, or None if the rows come from the user's Dataset.
-    can_hold_rows makes the reader process keep ("hold") the rows that it sends until the next request, so that
-    shardfeed.write can copy their unchanged values straight to its output (see held_rows.py).
+    `process` is the connection to the Go process that reads files, or None if the rows come from the user's Dataset.
+    With `can_hold_rows`, that process retains the rows until the next request, so that write() can copy unchanged
+    values straight to its output (see held_rows.py).
     """
 
     def __init__(self, spec: BatchSpec, process: Calls | None, decoder: ImageDecoder, can_hold_rows: bool) -> None:
@@ -68,12 +71,12 @@ class RowReader:
         self.decode_seconds = 0.0
 
     def close(self) -> None:
-        """Fetch the files of held images that are still in use, before the reader process discards them."""
+        """Fetch the encoded bytes of any images that are still referenced, before the reader process discards them."""
         if self._held_decoder is not None:
             self._held_decoder.fetch_files_in_use()
 
     def read(self, step: Step, rows: list[Index]) -> Any:
-        """Return the untransformed samples with the given row numbers."""
+        """Return the untransformed samples at the dataset indices `rows`, for the batch that `step` describes."""
         if self.process is None:
             data = self._source.data
             return data.__getitems__(list(rows)) if self.uses_getitems else [data[row] for row in rows]
@@ -83,7 +86,7 @@ class RowReader:
         return self._decoder.decode_stream_rows(payload) if self.has_streams else decode(payload)
 
     def _read_held(self, decoder: HeldRowDecoder, step: Step, rows: list[Index]) -> Sequence[Sample]:
-        """Return rows that the reader process keeps for write()."""
+        """Read `rows` for write(). The reader process retains them, so that it can copy their values to the output."""
         assert self.process is not None
         files = decoder.begin_request()  # fetches the image files of these rows on demand
         if type(step.samples) is HeldRows:  # the reader process already holds these rows, under a number
@@ -92,7 +95,7 @@ class RowReader:
         return decoder.decode(self._request_rows(step, rows), files, key_order=None)
 
     def read_and_decode_images(self, step: Step, rows: list[Index]) -> Sequence[Sample]:
-        """Fetch rows with their images still encoded, and decode those in the ImageDecoder's Go process."""
+        """Read `rows` with their images still encoded, decode the images in a Go subprocess, and return the samples."""
         payload = self._request_rows(step, rows, unchecked=True)
         began = perf_counter()
         preloaded = self._decoder.decode_dataset_rows(payload)  # decodes all images now, and returns the rows
@@ -102,7 +105,10 @@ class RowReader:
     def read_and_start_transforms(
         self, native: NativeColumns, step: Step, rows: list[Index], torch_seed: Callable[[int], int]
     ) -> Sequence[Sample]:
-        """Read rows from the reader process, and start the native transforms of their images."""
+        """Read `rows`, start transforming their images in Go, and return the untransformed samples.
+
+        `torch_seed` maps a sample's position in the epoch to its random seed.
+        """
         payload = self._request_rows(step, rows, encoded=native.plan())
         native.start(payload, [torch_seed(position) for position in step.positions[: len(rows)]])
         return decode(payload)
@@ -110,10 +116,11 @@ class RowReader:
     def _request_rows(
         self, step: Step, rows: list[Index], encoded: Sequence[str] = (), unchecked: bool = False
     ) -> bytearray:
-        """Request rows from the reader process, and return the payload.
+        """Request `rows` from the reader process, and return them in serialized form.
 
-        `encoded` names the columns whose images may stay encoded, for NativeColumns. `unchecked` allows JPEG files that
-        are neither decoded nor validated, for the ImageDecoder.
+        Images in the columns listed in `encoded` may be left undecoded. If `unchecked` is true, JPEG files may be
+        returned without decoding or validation. If rows from unreadable shards are replaced, `rows` is updated in
+        place.
         """
         assert self.process is not None
         began = perf_counter()
@@ -130,13 +137,20 @@ class RowReader:
         return payload
 
     def get_preloaded(self, step: Step, row: int, preloaded: Sequence[Sample], k: int) -> Sample:
-        """Return preloaded[k]. If its image couldn't be decoded, read that row again to get the usual error."""
+        """Return preloaded[k], the sample for dataset index `row`.
+
+        If one of its images failed to decode, reread the row, so that the reader process reports the detailed error.
+        """
         with suppress(ImageDecodeError):
             return self._decode_row(preloaded, k)
         return self.reread(step, row)
 
     def reread(self, step: Step, row: int) -> Sample:
-        """Read one row again, with decoded images. It can't be replaced, since its other columns are already in use."""
+        """Read `row` again, this time with its images decoded by the reader process.
+
+        Raise OSError if its shard has become unreadable. Substituting another row would be wrong, because the caller is
+        already using this row's other columns.
+        """
         rows_read = [row]
         samples = self.read(step, rows_read)
         if rows_read != [row]:
@@ -144,20 +158,23 @@ class RowReader:
         return self._decode_row(samples, 0)
 
     def _decode_row(self, samples: Sequence[Sample], k: int) -> Sample:
-        """Return samples[k], and measure the time, because a payload's rows are decoded on access."""
+        """Return samples[k], which is decoded on access, and add the elapsed time to decode_seconds."""
         began = perf_counter()
         sample = samples[k]
         self.decode_seconds += perf_counter() - began
         return sample
 
     def replacements(self, step: Step, row: int) -> Iterator[int]:
-        """Return the rows that may replace a bad one, the best first."""
+        """Return the indices of rows to try in place of the failed `row`, in order of preference."""
         if self.process is None:
             return replacement_candidates(row, self._length, self._allowed_rows(step))
         return self.process.replacements(step.epoch, row, self._allowed_rows(step), self.warnings)
 
     def _allowed_rows(self, step: Step) -> bytes:
-        """Return the encoded set of rows that the user's sampler allows, or ALL if there is no restriction."""
+        """Return a bitmap of the rows that the user's sampler may yield, or ALL if there is no restriction.
+
+        Raise AllowedRowsMissing if the bitmap is neither included in `step` nor cached.
+        """
         if step.allowed is None:
             return ALL
         # The set is expensive to compute, so a step normally has only a key that identifies it. AllowedRowsMissing asks
@@ -171,7 +188,7 @@ class RowReader:
         return cached.rows or ALL
 
     def origins(self, rows: list[Index]) -> Origins:
-        """Return where each row came from."""
+        """Return the provenance of `rows`: their source files and row numbers, or only their indices in a Dataset."""
         if self.process is None or not rows:
             return Origins(None, rows)
         began = perf_counter()
@@ -180,7 +197,10 @@ class RowReader:
         return Origins(encoded)
 
     def stream_origin(self, row: Index) -> str:
-        """Return the file and row of a stream sample, whose number changes in each pass. Return "" for other data."""
+        """Describe the source file and row of a Stream sample, or return "" if the data is not a Stream.
+
+        Unlike the index `row`, this description identifies the sample across epochs.
+        """
         if self.process is None or not self.has_streams:
             return ""
         return str(json.loads(self.process.exchange({"Origin": row}, self.warnings.append)))

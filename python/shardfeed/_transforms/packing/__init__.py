@@ -1,5 +1,7 @@
-"""Convert the output rows of a Stream's transform to the columns that Go packs into sequences.
+"""Convert a Stream transform's output rows to the columns that Go packs into sequences. Start with tokens.py.
 
-Start with tokens.py. It selects the per-token columns (column_choice.py), and collects them (token_column.py) along
-with the columns in pack's `keep` option (kept.py).
+tokens.py         validates each row, and appends its values to the columns
+column_choice.py  detects which columns have one value per token
+token_column.py   accumulates a per-token column, such as input_ids
+kept.py           accumulates a per-document column that is listed in pack(keep=...), such as pixel_values
 """

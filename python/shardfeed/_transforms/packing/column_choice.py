@@ -19,7 +19,7 @@ _Row = Mapping[Any, Sample]
 
 
 class ColumnOptions(NamedTuple):
-    """What a job says about its per-token columns."""
+    """The options that determine which columns are packed as per-token data."""
 
     listed: Sequence[str] | None  # the columns to collect, or None to detect them
     token_key: str  # the column with the token IDs, or "" to look for one of _TOKEN_NAMES
@@ -28,7 +28,10 @@ class ColumnOptions(NamedTuple):
 
 
 def choose_columns(row: _Row, options: ColumnOptions) -> list[TokenColumn]:
-    """Return new, empty columns for rows like this one. Return [] if the row is too empty to reveal its columns."""
+    """Return an empty TokenColumn for each per-token column, using `row` as an example of the transform's output.
+
+    Return [] if `row` is an empty document from which the columns cannot be inferred.
+    """
     is_detecting = options.listed is None
     token_key = options.token_key or _default_token_key(row)  # "" if the token column is unknown
     names = options.listed or _candidate_columns(row, token_key)
@@ -59,19 +62,19 @@ def choose_columns(row: _Row, options: ColumnOptions) -> list[TokenColumn]:
 
 
 def _default_token_key(row: _Row) -> str:
-    """Return the first of _TOKEN_NAMES that the row has, or "" if it has neither."""
+    """Return the key of the token IDs in `row`: "input_ids" or "tokens", or "" if neither is present."""
     return next((name for name in _TOKEN_NAMES if name in row), "")
 
 
 def _candidate_columns(row: _Row, token_key: str) -> list[str]:
-    """Return the keys that may be per-token columns: the token key, and those with a nonempty list of numbers."""
+    """Return the keys of `row` that may hold per-token data: `token_key`, and any with a nonempty numeric list."""
     return [
         name for name, value in row.items() if name == token_key or (isinstance(name, str) and numeric_length(value))
     ]
 
 
 def _no_tokens_error(row: _Row) -> TypeError:
-    """Return the error for a row that has no list of numbers."""
+    """Return the error to raise when a transform's output `row` contains no list of token IDs."""
     kinds = ", ".join(f"{name!r} ({type(value).__name__})" for name, value in row.items()) or "no keys"
     return TypeError(
         f"Sequence packing requires a list of token IDs, but the transform returned a row with {kinds}. "
@@ -80,7 +83,7 @@ def _no_tokens_error(row: _Row) -> TypeError:
 
 
 def _check_required_columns(row: _Row, names: Sequence[str], token_key: str, optional: Sequence[str]) -> None:
-    """Raise an error if the row lacks a column that is not optional."""
+    """Raise ValueError if `row` lacks `token_key` or any of `names`, except for the columns listed in `optional`."""
     required = [*names, token_key] if token_key else names
     for name in required:
         if name not in row and name not in optional:

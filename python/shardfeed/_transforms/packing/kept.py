@@ -20,7 +20,10 @@ _POSITIONS = "position_ids"  # its shape is [tokens], or [axes, tokens] if a tok
 
 
 class KeptColumn:
-    """One kept column. Its rows have any number of items, all of one type and shape."""
+    """Accumulates a per-document column that is listed in pack(keep=...), such as pixel_values.
+
+    Each row's value is an array. The arrays must have the same dtype, and may differ only in their first dimension.
+    """
 
     def __init__(self, name: str) -> None:
         self.was_seen = False  # whether any row has had this column, even with an empty value
@@ -30,7 +33,7 @@ class KeptColumn:
         self._data = bytearray()
 
     def add(self, row: Mapping[str, Sample]) -> None:
-        """Copy the values of a row, if it has any."""
+        """Append a copy of this column's value in `row`. A missing value is stored as an empty entry."""
         self.was_seen = self.was_seen or self._name in row
         value = row.get(self._name)
         items = 0
@@ -40,12 +43,15 @@ class KeptColumn:
         self._offsets.append(self._offsets[-1] + items)
 
     def to_column(self) -> Column:
-        """Return the values of all rows as one column."""
+        """Return the accumulated arrays as one Column, with the offset at which each row starts."""
         dtype, shape = self._item_type or ("uint8", ())  # the default is for a column without items
         return Column(self._name, dtype, numpy.array(self._offsets, "int32"), self._data, shape)
 
     def _add_array(self, dtype: str, array: Array) -> int:
-        """Add the items of an array, and return their number."""
+        """Append `array` to the column, and return the number of entries added along the first axis.
+
+        Raise ValueError if its dtype or trailing dimensions differ from those of earlier rows.
+        """
         if not array.size:
             return 0
         if self._name == _POSITIONS:  # a special case: its items are tokens, but models put the token axis last
@@ -73,7 +79,7 @@ class KeptColumn:
         return len(array)
 
     def _as_array(self, value: Sample) -> tuple[str, Array]:
-        """Return the name of a value's dtype, and the value as an array with at least one axis.
+        """Convert `value` to a NumPy array with at least one dimension, and return (dtype name, array).
 
         NumPy has no bfloat16 of its own, so such values become an int16 array with the same bits.
         """
@@ -105,7 +111,10 @@ class KeptColumn:
 
 
 def _move_token_axis_first(dtype: str, positions: Array) -> Array:
-    """Convert position IDs of shape [tokens], [axes, tokens] or [axes, 1, tokens], so that tokens come first."""
+    """Return position IDs as an int64 array of shape [tokens] or [tokens, axes].
+
+    `positions` must contain integers, and have shape [tokens], [axes, tokens] or [axes, 1, tokens].
+    """
     if positions.ndim == 3 and positions.shape[1] == 1:
         positions = positions[:, 0]
     if positions.ndim > 2 or "int" not in dtype:
@@ -119,13 +128,16 @@ def _move_token_axis_first(dtype: str, positions: Array) -> Array:
 
 
 def is_empty(value: Sample) -> bool:
-    """Report whether a value is None, or a list or an array without items."""
+    """Report whether `value` is None, or an empty list, tuple or array."""
     is_empty_list = isinstance(value, (list, tuple)) and not value
     return value is None or is_empty_list or 0 in getattr(value, "shape", ())
 
 
 def is_array(value: Sample) -> bool:
-    """Report whether a value is an array or a tensor with an axis, or a list that begins with a number or an array."""
+    """Report whether `value` is a non-scalar numeric array or tensor, or a list of numbers or arrays.
+
+    Only the first element of a list is checked.
+    """
     is_list = isinstance(value, (list, tuple))
     first = value  # the first element of the innermost list, or else the value itself
     while isinstance(first, (list, tuple)) and first:

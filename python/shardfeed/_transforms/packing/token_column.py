@@ -27,7 +27,10 @@ _DTYPE, _NDIM = attrgetter("dtype"), attrgetter("ndim")
 
 
 class TokenColumn:
-    """One per-token column. Each row is stored as bytes, and consecutive rows of the same dtype form a "run"."""
+    """Accumulates a column that has one value per token, such as input_ids or labels.
+
+    Each row is stored as bytes. Consecutive rows with the same dtype are grouped into a "run".
+    """
 
     def __init__(self, name: str, is_tokens: bool, is_required: bool = True) -> None:
         self.name = name
@@ -38,7 +41,7 @@ class TokenColumn:
         self._is_tokens = is_tokens  # whether the column has the token IDs, which must be integers
 
     def add(self, value: Sample) -> None:
-        """Append one row's value, starting a new run if its dtype differs from the previous row's."""
+        """Append one row's `value`, which is a list, array or tensor of numbers. Its dtype may differ between rows."""
         encoded = _encode_integers(value) if type(value) is list else None
         dtype, data = encoded or self._encode_with_numpy(value)
         if dtype is not self.dtype:
@@ -47,7 +50,7 @@ class TokenColumn:
         self.current_run.append(data)
 
     def can_extend_run(self, values: list[Sample]) -> bool:
-        """Report whether all values are 1-D arrays with the dtype of the current run."""
+        """Report whether all `values` are 1-D NumPy arrays with the same dtype as the most recently added row."""
         return (
             set(map(type, values)) == {ndarray}
             and set(map(_DTYPE, values)) == {self.dtype}
@@ -55,7 +58,7 @@ class TokenColumn:
         )
 
     def to_column(self) -> Column:
-        """Concatenate all rows with a common dtype, which is int32 if they are integers that fit."""
+        """Concatenate all rows into one Column with a common dtype. Integers are stored as int32 if they all fit."""
         lengths = [numpy.zeros(1, "int64")]  # the leading zero makes the cumulative sum a list of offsets
         runs = []
         for dtype, parts in self._runs:
@@ -72,7 +75,7 @@ class TokenColumn:
         return Column(self.name, common, numpy.concatenate(lengths).cumsum().astype("int32"), values)
 
     def _encode_with_numpy(self, value: Sample) -> tuple[numpy.dtype[Any], bytes]:
-        """Return the dtype and bytes of a value that _encode_integers doesn't handle, such as an array or a tensor."""
+        """Convert `value` to a 1-D NumPy array, validate it, and return its dtype and raw bytes."""
         if not self.is_required and not numeric_length(value):
             return _INT32, b""
         numbers = _as_array(value)
@@ -94,7 +97,10 @@ class TokenColumn:
         return numbers.dtype, numbers.tobytes()
 
     def _raise_invalid(self, value: Sample, numbers: Array | None) -> NoReturn:
-        """Raise the error that explains why a value can't be packed. numbers is the value as an array, if possible."""
+        """Raise an error that explains why `value` is not valid for sequence packing.
+
+        `numbers` is `value` converted to an array, or None if the conversion failed.
+        """
         name = self.name
         kind, ndim = (None, None) if numbers is None else (numbers.dtype.kind, numbers.ndim)
         if isinstance(value, (str, bytes)) or kind in ("S", "U"):
@@ -118,7 +124,10 @@ class TokenColumn:
 
 
 def _encode_integers(values: list[Sample]) -> tuple[numpy.dtype[Any], bytes] | None:
-    """Return the dtype and bytes of a list of integers, or None. This is over twice as fast as NumPy."""
+    """Encode `values` as uint32 or int64, and return (dtype, bytes), or None if they fit neither type.
+
+    This is more than twice as fast as converting the list with NumPy.
+    """
     try:
         return _UINT32, array("I", values).tobytes()
     except (OverflowError, TypeError):
@@ -130,7 +139,7 @@ def _encode_integers(values: list[Sample]) -> tuple[numpy.dtype[Any], bytes] | N
 
 
 def _as_array(value: Sample) -> Array | None:
-    """Return a value as an array, or None if it can't be one."""
+    """Convert `value` to a NumPy array, or return None if the conversion fails."""
     torch = sys.modules.get("torch")
     if torch is not None and isinstance(value, torch.Tensor):
         numbers: Array = (value.float() if value.dtype == torch.bfloat16 else value).numpy(force=True)
@@ -155,7 +164,7 @@ def _overflows_int64(value: Sample) -> bool:
 
 
 def _common_dtype(arrays: Sequence[Array]) -> str:
-    """Return the dtype for the concatenated runs: a 32-bit type if it suffices, or else a 64-bit type."""
+    """Return the dtype to use when concatenating `arrays`: a 32-bit type if that suffices, or else a 64-bit type."""
     float_sizes = [run.dtype.itemsize for run in arrays if run.dtype.kind == "f"]
     if float_sizes:  # a mix of floats and integers gets float64, because float32 would round integers above 2**24
         return "float32" if max(float_sizes) <= 4 and len(float_sizes) == len(arrays) else "float64"

@@ -23,7 +23,10 @@ from .token_column import TokenColumn
 
 
 class OmittedArrays:
-    """Finds the omitted keys that contain arrays, for Go's warning. Each key is judged by its first nonempty value."""
+    """Finds the array columns that sequence packing discards, so that the user can be warned about them.
+
+    Each column is classified by its first nonempty value.
+    """
 
     def __init__(self, collected: Sequence[str]) -> None:
         self.keys: list[str] = []  # omitted keys that are known to contain arrays
@@ -31,7 +34,7 @@ class OmittedArrays:
         self._collected = collected  # the keys that are not omitted
 
     def add_keys(self, keys: Iterable[object]) -> None:
-        """Mark as undecided each of the keys that is omitted, unless it is already known to contain arrays."""
+        """Queue the discarded columns among `keys`, so that classify_keys() checks whether they contain arrays."""
         known = {*self._collected, *self.undecided, *self.keys}
         for key in keys:
             if isinstance(key, str) and key not in known:
@@ -39,7 +42,10 @@ class OmittedArrays:
                 self.undecided.append(key)
 
     def classify_keys(self, row: Sample) -> None:
-        """Decide each undecided key that has a nonempty value in this row."""
+        """Use the values in `row` to determine which of the unclassified columns contain arrays.
+
+        A column whose value is empty stays unclassified.
+        """
         for key in [key for key in self.undecided if not is_empty(row.get(key))]:
             self.undecided.remove(key)
             if is_array(row[key]):
@@ -47,12 +53,14 @@ class OmittedArrays:
 
 
 class Tokens:
-    """Collects the columns of one job's rows. Call add or add_all for the rows, and then columns.
+    """Collects a transform's output rows into columns for sequence packing.
+
+    Call add() or add_all() with the rows of one job, and then columns().
 
     Args:
         names: The names of the per-token columns, or None to detect them from the first row that has tokens.
         token_key: The name of the column with the token IDs. If "", look for "input_ids" and then "tokens".
-        expected_keys: The keys that every row must have, apart from `keep`. The set is shared by all jobs of a transform.
+        expected_keys: The keys that every row must have, apart from `keep`. All jobs of a transform share the set.
             It starts empty, and the transform's first row fills it.
         keep: The names of the per-document columns.
         optional: The names of per-token columns that a row may omit. Go fills in a default for such a row.
@@ -75,7 +83,7 @@ class Tokens:
         self.omitted = OmittedArrays(collected=names or ())
 
     def add(self, row: Sample) -> None:
-        """Append a row's values to the columns. Until a row reveals the columns, empty documents are skipped."""
+        """Append the values in `row` to the columns. Empty documents are skipped until the columns are known."""
         row_with_kept = row  # the checks below must not see the per-document columns, so remove those from `row`
         if self._kept and isinstance(row, Mapping):
             row = {name: value for name, value in row.items() if name not in self._kept}
@@ -121,7 +129,7 @@ class Tokens:
             )
 
     def add_all(self, rows: list[Sample]) -> None:
-        """Add several rows. Once the columns are known, uniform rows take a faster path."""
+        """Append `rows` to the columns, in bulk if they all have the same keys and dtypes."""
         done = 0
         while done < len(rows) and not self._columns:
             self.add(rows[done])
@@ -133,7 +141,7 @@ class Tokens:
                 self.add(row)
 
     def _try_add_in_bulk(self, rows: list[Sample]) -> bool:
-        """Add all rows if their keys and array dtypes match the previous row. Otherwise add none, and return False."""
+        """Append `rows` and return True if their keys and dtypes match the previous row. Otherwise return False."""
         if set(map(type, rows)) != {dict} or set(map(len, rows)) != {len(self._expected_keys)}:
             return False
         try:

@@ -1,5 +1,6 @@
-"""Detect state in the user's code that would make a batch depend on its worker.
+"""Detect state in the user's code that would make a batch depend on which worker builds it.
 
-epochs.py detects changes between epochs that workers miss. stateful.py detects a transform that changes its own
-variables, by comparing the fingerprints from variables.py.
+epochs.py     detects changes between epochs that never reach the workers
+stateful.py   detects a transform that modifies its own variables
+variables.py  finds and fingerprints those variables
 """

@@ -25,19 +25,19 @@ READING_METHODS = "__getitem__", "__getitems__", "__call__", "forward", "__iter_
 
 
 class MissedChange(NamedTuple):
-    """A change that the copies do not have."""
+    """A change to a Dataset, collator or sampler that was made after the loader copied that object."""
 
     change: Change
     is_certain: bool  # False if it may be a side effect of reading, or may not affect any batch
 
 
 class EpochWatch:
-    """Compares objects with their state at the time when they were copied.
+    """Detects changes to a Dataset, collator or sampler that were made after the loader copied it.
 
     Args:
-        roots: Returns the objects by name. It is called for each comparison, since the program may replace one.
-        opaque: The ids of objects whose contents the copies share.
-        sets_epochs: Whether the copies get their own calls of set_epoch, so that the program's calls are redundant.
+        roots: Returns the objects to watch, by name. It is called for each check, since the program may replace one.
+        opaque: The ids of objects to skip, because the copies share their contents with the originals.
+        sets_epochs: Whether the loader calls set_epoch on the copies, which makes the program's own calls redundant.
     """
 
     def __init__(
@@ -50,18 +50,21 @@ class EpochWatch:
 
     @staticmethod
     def of_objects_with_epochs(source: Source) -> EpochWatch:
-        """Watch the objects in a Loader's code that have a set_epoch method."""
+        """Watch all objects that have a set_epoch method in the Dataset, transform and collator of `source`."""
         found = filter(_has_set_epoch, reachable(code_of(source)))
         roots = {str(number): each for number, each in enumerate(found)}
         return EpochWatch(lambda: roots)
 
     def changed_class(self) -> str:
-        """Return the class name of a root that has changed, or ""."""
+        """Return the class name of a watched object that was modified after being copied, or "" if there is none."""
         missed = self.missed_change()
         return "" if missed is None else self._copied.summaries[missed.change.path[:1]].kind.__name__
 
     def missed_change(self) -> MissedChange | None:
-        """Return a change since the objects were copied, preferring one that certainly matters, or None."""
+        """Return a change made to the watched objects since the loader copied them, or None if there is none.
+
+        A change that is known to affect the batches takes priority.
+        """
         current = Attributes(self._roots(), self._opaque)
         changes = list(current.changes_since(self._copied))
         classes = current.classes()
@@ -88,7 +91,11 @@ class EpochWatch:
 
 
 def _affects_batches(change: Change, referenced_names: set[str]) -> bool:
-    """Report whether a value has really changed, cannot be a cache, and is named by the code that builds batches."""
+    """Report whether `change`, a modification of a user object, is known to affect the batches.
+
+    The value must differ from the old one, and must not look like a new cache entry. Its name must also be in
+    `referenced_names`, the attributes and keys that the data loading code uses.
+    """
     is_new_entry = change.old is None or type(change.path[-1]) is Item or issubclass(change.new.kind, (dict, set))
     may_be_cache = change.is_addition and is_new_entry
     if may_be_cache or not change.has_other_value:

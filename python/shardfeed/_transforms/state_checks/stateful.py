@@ -1,7 +1,7 @@
 """Detect a stateful transform, such as one that drops duplicates, numbers rows, or carries tokens to its next call.
 
-StateWatch never calls the transform. It "scans" the transform's variables before and after the real calls, which means
-that it computes a cheap fingerprint of each (variables.py). A variable that changes once is taken to be initialized,
+StateWatch never calls the transform. It "scans" the transform's variables before and after the real calls, by
+computing a cheap fingerprint of each (variables.py). A variable that changes once is taken to be initialized,
 as when a tokenizer is loaded on the first call. A variable that changes repeatedly makes the transform stateful.
 """
 
@@ -19,7 +19,7 @@ _MAX_GROWTH = 256  # a container that gains more items than this between scans m
 
 
 class Finding(NamedTuple):
-    """Whether a transform is stateful. The possible findings, from weakest to strongest, are:
+    """The result of checking whether a transform is stateful. From weakest to strongest, the possible values are:
 
         Finding()                                  the transform has not been called
         Finding(variable="seen")                   the only call so far has changed this variable, the "suspect"
@@ -34,7 +34,7 @@ class Finding(NamedTuple):
     variable: str = ""
 
     def warning(self, transform_name: str) -> str:
-        """Return the first sentences of a warning. The caller adds what to do."""
+        """Return a warning message that says that the transform is stateful. The caller appends the suggested fix."""
         subject = transform_name[:1].upper() + transform_name[1:]
         # Released programs silence this warning by matching "remembers earlier rows", so those words must stay.
         return (
@@ -45,7 +45,7 @@ class Finding(NamedTuple):
 
 
 class _ScanMode(Enum):
-    """The kind of scan that runs at the end of a batch."""
+    """How thoroughly to check a transform's variables for changes at the end of a batch."""
 
     NONE = auto()
     QUICK = auto()  # reads only the first few items of each container
@@ -53,7 +53,7 @@ class _ScanMode(Enum):
 
 
 class _ScanSchedule:
-    """Decides when to scan, so that scanning costs less than a microsecond per row in the long run."""
+    """Decides when to check a transform's variables, keeping the amortized cost below a microsecond per row."""
 
     def __init__(self) -> None:
         self.batches = 0  # the number of batches begun
@@ -61,7 +61,10 @@ class _ScanSchedule:
         self._unscanned_rows = 0  # the number of rows since the last batch that was scanned
 
     def next_batch(self, rows: int, fingerprints_per_scan: int) -> _ScanMode:
-        """Count a new batch of `rows` rows, and choose its scan."""
+        """Count a new batch of `rows` rows, and return how thoroughly to check the transform's variables after it.
+
+        `fingerprints_per_scan` is the number of values that a check hashes. Costlier checks run less often.
+        """
         self.batches += 1
         self._unscanned_rows += rows
         is_power_of_two = (self.batches & (self.batches - 1)) == 0  # batches 1, 2, 4, 8 and so on
@@ -77,11 +80,11 @@ class _ScanSchedule:
 
 
 class StateWatch:
-    """Watches the variables of a transform, until it is certain that the transform is stateful.
+    """Detects a stateful transform by checking whether calls modify its variables.
 
-    For each batch, call begin_batch, then after_call after each call of the transform, and finally end_batch.
-    in_loop is true if the transform runs in the training process rather than in a worker. There, other code may change
-    the same variables between batches.
+    For each batch, call begin_batch(), then after_call() after each transform call, and finally end_batch().
+
+    Set `in_loop` if the transform runs in the training process, where other code may modify those variables.
     """
 
     def __init__(self, transform: object, in_loop: bool) -> None:
@@ -96,7 +99,7 @@ class StateWatch:
         self._changed_earlier: set[object] = set()  # the keys of the fingerprints that have changed in earlier scans
 
     def begin_batch(self, rows: int) -> None:
-        """Prepare for a batch of `rows` rows."""
+        """Start a batch of `rows` rows, recording the transform's variables for later comparison if necessary."""
         if self.finding.is_certain:
             return
         self._batch_scan = self._schedule.next_batch(rows, fingerprints_per_scan=len(self._baseline))
@@ -112,7 +115,7 @@ class StateWatch:
             self._rows_since_baseline = 0
 
     def after_call(self, rows: int = 1) -> None:
-        """Record a call of the transform on `rows` rows."""
+        """Record that the transform has processed `rows` more rows. Early in the run, also check its variables."""
         self._calls += 1
         self._rows_since_baseline += rows
         if self._schedule.per_call_budget > 0:
@@ -120,13 +123,16 @@ class StateWatch:
             self._scan(is_deep=self._calls == 1)
 
     def end_batch(self) -> Finding:
-        """Run the batch's scan, if it has one, and return the finding for all calls so far."""
+        """Check the transform's variables if a check is due, and return the evidence so far that it is stateful."""
         if self._batch_scan is not _ScanMode.NONE and self._calls:
             self._scan(is_deep=self._batch_scan is _ScanMode.DEEP)
         return self.finding
 
     def _scan(self, is_deep: bool) -> None:
-        """Compare the variables with the baseline, update the finding, and make this scan the new baseline."""
+        """Check which of the transform's variables have changed since the last scan, and update self.finding.
+
+        If `is_deep` is true, inspect many items of each large container instead of only the first few.
+        """
         current = self._variables.fingerprints(is_deep)
         self._schedule.per_call_budget -= len(current) + _SCAN_OVERHEAD
 
@@ -143,7 +149,7 @@ class StateWatch:
         self._rows_since_baseline = 0
 
     def _classify_changes(self, changes: list[Change]) -> Finding:
-        """Return the new finding, given the changes since the baseline."""
+        """Decide whether `changes` to the transform's variables indicate state or just one-time initialization."""
         for change in changes:
             if self._is_repeated(change):
                 return Finding(is_certain=True, variable=change.variable)
@@ -151,7 +157,7 @@ class StateWatch:
             return Finding(is_cleared=True)
 
         # After only one call, state cannot be told from initialization, so just name a suspect. A variable that was
-        # None or a bool is no suspect, because of code like `if tokenizer is None: tokenizer = load()`.
+        # None or a bool is not suspected, because of code like `if tokenizer is None: tokenizer = load()`.
         for change in changes:
             if not change.was_none_or_bool:
                 return Finding(variable=change.variable)
@@ -161,7 +167,7 @@ class StateWatch:
         return Finding(is_cleared=True)
 
     def _is_repeated(self, change: Change) -> bool:
-        """Report whether a variable has changed more than once."""
+        """Report whether the variable in `change` appears to have been modified more than once."""
         if change.key in self._changed_earlier:
             return True
         # A container may also have changed several times between two scans. A set that gains 50 items during 64 rows

@@ -56,7 +56,7 @@ Fingerprints = dict[_Key, Any]
 
 
 class Change(NamedTuple):
-    """A fingerprint that differs between two scans."""
+    """A change to one of a transform's variables, found by comparing its fingerprints from two scans."""
 
     key: _Key
     variable: str  # the variable's name
@@ -65,7 +65,7 @@ class Change(NamedTuple):
 
 
 def changes_between(before: Fingerprints, after: Fingerprints) -> list[Change]:
-    """Compare two scans. A key that only one of them has counts as unchanged."""
+    """Return a Change for each fingerprint that differs between `before` and `after`. Unmatched keys are ignored."""
     changes = []
     for key, new in after.items():
         if key not in before or before[key] == new:
@@ -81,12 +81,12 @@ def changes_between(before: Fingerprints, after: Fingerprints) -> list[Change]:
 
 
 def deep_fingerprints(scan: Fingerprints) -> Fingerprints:
-    """Return the fingerprints that only a deep scan computes."""
+    """Return the entries of `scan` that checksum many items of a large container. Quick scans don't compute those."""
     return {(name, owner, aspect): value for (name, owner, aspect), value in scan.items() if aspect == "deep"}
 
 
 class VariableScanner:
-    """Reads the variables of a transform. It runs none of the user's code, and keeps no row alive."""
+    """Fingerprints a transform's variables, without running any user code or keeping any rows alive."""
 
     def __init__(self, transform: object) -> None:
         self._names_in_code = set(names_in([transform]))
@@ -97,7 +97,10 @@ class VariableScanner:
         self._owners = owners[: _MAX_VALUES // 4]  # reserves the rest of _MAX_VALUES for the owners' variables
 
     def fingerprints(self, is_deep: bool) -> Fingerprints:
-        """Scan the variables breadth first, and return their fingerprints."""
+        """Return a cheap fingerprint of each variable that the transform can reach, searching breadth first.
+
+        If `is_deep` is true, checksum many items of each large container instead of only the first few.
+        """
         fingerprints: Fingerprints = {}
         waiting = deque(("", owner) for owner in self._owners)  # (name of the variable, its value)
         seen: dict[int, object] = {}  # keeps the values alive, so that their ids aren't reused
@@ -130,7 +133,10 @@ class VariableScanner:
         return fingerprints
 
     def _list_variables(self, value: Any, name: str) -> _NamedValues:
-        """Return the variables inside a value. name is the variable through which the value was reached."""
+        """Return (name, value) pairs for the state that `value` holds, such as its attributes or closure variables.
+
+        `name` is the name of the variable that refers to `value`. The internals of library objects are omitted.
+        """
         kind = type(value)
         if kind is partial:
             return _partial_arguments(value) if is_users(value.func) else ()
@@ -169,7 +175,7 @@ class VariableScanner:
 
 
 def _qualify_names(owner: str, variables: Mapping[str, Any]) -> _NamedValues:
-    """Return the variables under names of the form "owner.name", omitting those that start with two underscores."""
+    """Return `variables` as ("owner.name", value) pairs, omitting names that start with two underscores."""
     return [(f"{owner}.{name}", value) for name, value in list(variables.items()) if not str(name).startswith("__")]
 
 
@@ -232,7 +238,10 @@ class _Contents(NamedTuple):
 
 
 def _contents(value: Any, max_items: int) -> _Contents | None:
-    """Read up to max_items items of a container, an array or an iterator. Return None for any other value."""
+    """Return the length of a container or array, and a checksum of its start. `max_items` limits how much is read.
+
+    For a built-in iterator, the checksum reflects its position. Return None for any other value.
+    """
     kind = type(value)
     if issubclass(kind, _CONTAINERS):
         # Use the built-in type's methods, because a subclass may override them with user code.

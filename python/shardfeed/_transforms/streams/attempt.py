@@ -4,8 +4,8 @@ A job is a group of rows from the Go reader process, with a seed for each row. I
 is a row's index in the job. A row is "bad" if decoding or transforming it raises an error. With skip_bad, most such
 errors only skip the row. Any other error is "fatal", and ends the attempt.
 
-Two watchers observe the calls. A DrawWatch (`draws`) finds out whether the transform uses random numbers, and a
-StateWatch whether it is stateful.
+Two objects observe the calls. A DrawWatch checks whether the transform uses random numbers, and a
+StateWatch checks whether it is stateful.
 """
 
 from __future__ import annotations
@@ -48,7 +48,10 @@ class BadRow(NamedTuple):
 
 
 class Attempt:
-    """One attempt at a job. Call one of the three run methods, and then read the public fields."""
+    """One run of a transform over a chunk of rows.
+
+    Call one of the run_* methods, and then read the results from `output`, `inputs` and `bad`.
+    """
 
     def __init__(
         self,
@@ -69,21 +72,27 @@ class Attempt:
         self._state_watch = watch
 
     def fail(self, row: int, error: Exception) -> None:
-        """Record a fatal error, which ends the attempt."""
+        """Record a fatal `error`, which stops the run. `row` is the index of the failed row, or ALL_ROWS."""
         self.bad.append(BadRow(row, error, is_fatal=True))
 
     def has_failed(self) -> bool:
-        """Report whether there was a fatal error. Even without one, Go may find that too many rows were skipped."""
+        """Report whether a fatal error has occurred. The reader process separately limits the skipped rows."""
         return bool(self.bad) and self.bad[-1].is_fatal
 
     def run_unseeded(self, detector: DrawWatch) -> None:
-        """Call a transform that is not known to use random numbers. Seed and observe only the job, not each row."""
+        """Call the transform on each row, seeding the random number generators once at the start instead of per row.
+
+        This is the fast path for deterministic transforms. `detector` records whether random numbers were used anyway.
+        """
         seed_generators(self._job.seeds[0])
         with detector.observe():
             self.run_per_row(detector=None)
 
     def run_per_row(self, detector: DrawWatch | None) -> None:
-        """Call the transform once per row. If draws is given, seed and observe each call."""
+        """Call the transform on each row, and collect the output rows and errors.
+
+        Unless `detector` is None, seed the random number generators for each call, and detect whether it uses them.
+        """
         # Local variables keep attribute lookups out of this hot loop.
         function = self._transform.function
         add = self.output.add
@@ -126,7 +135,7 @@ class Attempt:
                 return
 
     def run_batched(self) -> None:
-        """Call a batched transform for all rows. If it fails, call it for each to find the bad ones."""
+        """Call a batched transform on all rows at once. If it raises, retry row by row to find the rows that fail."""
         good = self._read_rows()
         if not good or self.has_failed():
             return
@@ -138,7 +147,7 @@ class Attempt:
             self._add_batch(ALL_ROWS, list(good), result)
 
     def _read_rows(self) -> dict[int, Sample]:
-        """Return the rows that can be decoded, by index, and record the others in self.bad."""
+        """Decode the input rows, and return them keyed by index. Rows that fail to decode are recorded in self.bad."""
         decoded = rows.try_decode_all(self._job.payload, self._decoder.make_lazy_image)  # None if any row is bad
         if decoded is not None:
             return dict(enumerate(decoded))
@@ -153,7 +162,7 @@ class Attempt:
         return good
 
     def _call_batched(self, batch: dict[int, Sample]) -> Sample:
-        """Call the batched transform on rows that are keyed by index, with the seed of the first row."""
+        """Call the batched transform on `batch`, which maps row indices to rows, using the first row's random seed."""
         first_index = next(iter(batch))
         seed_generators(self._job.seeds[first_index])
         result = call_with_rows(self._transform.function, list(batch.values()))
@@ -183,7 +192,10 @@ class Attempt:
             self.fail(ALL_ROWS, error)
 
     def _add_batch(self, error_index: int, input_indices: list[int], result: Sample) -> None:
-        """Add the result of a batched call on the rows at input_indices. Attribute any error to error_index."""
+        """Append `result`, the batched transform's output for the rows at `input_indices`, to self.output.
+
+        If the result is invalid, record a fatal error for the row at `error_index`.
+        """
         try:
             output_rows = rows_of_batch(result)
             # An output row may name its input row under the key __input__, which must not reach the batch.
@@ -197,7 +209,7 @@ class Attempt:
             self.fail(error_index, error)
 
     def _record_error(self, k: int, raised: BaseException) -> None:
-        """Record that row k is bad. The error is fatal unless skip_bad covers it."""
+        """Record the exception that the k-th row raised. It is fatal unless the skip_bad option permits skipping it."""
         error = as_exception(raised)
         can_skip = self._transform.skip_bad and is_bad_row(error)
         self.bad.append(BadRow(k, error, is_fatal=not can_skip))

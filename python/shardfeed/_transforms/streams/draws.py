@@ -20,7 +20,7 @@ _STATE_ACCESSORS = frozenset({"getstate", "get_state", "get_rng_state", "fork_rn
 
 
 class DrawWatch:
-    """Observes the calls of one transform. Once needs_seeds is true, it stays true."""
+    """Detects whether a transform uses random numbers. Once it does, needs_seeds stays true."""
 
     def __init__(self, function: Transform) -> None:
         names_in_code = names_in([function])
@@ -33,7 +33,7 @@ class DrawWatch:
 
     @contextmanager
     def observe(self) -> Iterator[None]:
-        """Set needs_seeds if the code in this context changes a global generator's state or calls sample_seed."""
+        """Return a context manager that sets needs_seeds if its body uses a global RNG or calls sample_seed()."""
         # Once needs_seeds is set, skip the comparison. seed_uses() counts the calls to sample_seed.
         before = None if self.needs_seeds else (get_states(), seed_uses())
         try:

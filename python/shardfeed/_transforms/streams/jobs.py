@@ -56,10 +56,12 @@ _TRIAL_ADVICE = (
 
 
 class Transformer:
-    """Runs the jobs of Streams in the current process. in_loop is true if that is the training process.
+    """Applies Stream transforms to the chunks of rows ("jobs") that the reader process sends.
 
-    A Transformer is pickled when a trial process is spawned. Unpickling calls `recreate` to build a fresh one. By
-    default that uses the same transforms, and does no other setup.
+    `in_loop` is true if this is the training process rather than a worker.
+
+    A Transformer is pickled when a subprocess is spawned for column detection. Unpickling calls `recreate`, which by
+    default builds a new Transformer with the same transforms.
     """
 
     def __init__(
@@ -86,14 +88,14 @@ class Transformer:
         return self._recreate, ()
 
     def do(self, job: jobs.Job) -> list[Any]:
-        """Return the result of a job."""
+        """Transform the rows in `job`, and return the encoded reply for the reader process."""
         if job.is_trial:
             return self._column_detector.run_trial(job, self._run_job)
         self._column_detector.close()  # regular jobs have begun, so the trial process is no longer needed
         return jobs.encode(*self._run_job(job))
 
     def _run_job(self, job: jobs.Job) -> tuple[Json, list[jobs.Column]]:
-        """Do a job in this process, and return the description and the columns of its result."""
+        """Transform the rows in `job` in this process, and return the reply's JSON metadata and the output columns."""
         self._stopwatch.start()
         self._ran_trial_here = self._ran_trial_here or job.is_trial
         runner = self._runners[job.transform]  # job.transform is an index
@@ -122,7 +124,7 @@ class Transformer:
         return description, columns
 
     def _describe_rows(self, job: jobs.Job, attempt: Attempt, output_keys: list[str]) -> Json:
-        """Return the entries of a job's description that say what happened to its rows."""
+        """Return JSON metadata about `job`, such as which rows failed and which input produced each output."""
         description: Json = {"Bad": [self.failures.record(bad) for bad in attempt.bad]}
         if job.is_trial:
             description["Keys"] = output_keys  # for ColumnDetector
@@ -136,7 +138,7 @@ class Transformer:
 
 
 class _TransformRunner:
-    """Runs the jobs of one transform, and keeps what they have revealed about it."""
+    """Runs one Stream transform, and tracks whether it is stateful, uses random numbers or accesses images."""
 
     def __init__(self, transform: StreamTransform, state_watch: StateWatch, status: Status) -> None:
         self.output_keys: set[object] = set()  # the keys of the output rows, when packing
@@ -173,7 +175,7 @@ class _TransformRunner:
         return attempt
 
     def _new_attempt(self, job: jobs.Job) -> Attempt:
-        """Prepare an attempt whose output is token columns if the Stream is packed, and otherwise pickled rows."""
+        """Set up one run of the transform on `job`. Its output is collected as tokens when packing, or else pickled."""
         transform = self._transform
         output: Output
         if job.packed:
@@ -192,7 +194,7 @@ class _TransformRunner:
         return self._state_watch.finding.warning(f"the transform {self._transform.name}") + _STATEFUL_ADVICE
 
     def should_defer_decoding(self) -> bool:
-        """Report whether Go should leave future images undecoded, which pays off if the transform rarely uses them."""
+        """Report whether the transform accesses images so rarely that the reader process should send them undecoded."""
         # For example, defer if at most 10 images were decoded in 160 rows. SHARDFEED_NATIVE=0 disables deferring.
         return is_enabled() and _MIN_ROWS_PER_DECODE * self._decoder.decoded <= self.input_rows
 
@@ -207,9 +209,9 @@ def _single_core_decoder() -> ImageDecoder:
 
 
 class FailureLog:
-    """Pickles the failures of rows for Go, which sends a failure back to the training process to be raised.
+    """Serializes transform errors for the reader process, which forwards them to the training process to be raised.
 
-    Pickling loses the traceback object, so the log also keeps the latest original failures.
+    Pickling loses the traceback, so the log also keeps the `capacity` most recent original exceptions.
     """
 
     def __init__(self, capacity: int) -> None:
@@ -218,7 +220,10 @@ class FailureLog:
         self._by_message: dict[str, Failure] = {}
 
     def record(self, bad: BadRow) -> Json:
-        """Describe a failed row as Go's jobs.Bad. Go adds the file and position that the row came from."""
+        """Save the error of the failed row `bad`, and return it as JSON for the reader process.
+
+        The keys match the Go struct jobs.Bad. The reader process adds the row's file and position.
+        """
         self._count += 1
         failure = Failure(bad.error, f"failure {self._count}")  # the number makes the message unique
         self._by_message[str(failure)] = failure
@@ -230,5 +235,8 @@ class FailureLog:
         return {"Row": bad.row, "Why": why, "Pickle": pickled, "Fatal": bad.is_fatal}
 
     def pop_original(self, failure: Failure) -> Failure:
-        """Return the original of a Failure that has come back from Go, or that Failure itself if there is none."""
+        """Remove and return the original exception, with its traceback, of which `failure` is an unpickled copy.
+
+        Return `failure` itself if the original is not in the log.
+        """
         return self._by_message.pop(str(failure), failure)

@@ -1,6 +1,6 @@
 """Pickle the output rows of a Stream's transform, so that the Go reader process can buffer and shuffle them.
 
-Each row also gets a checksum, its digest, with which a resumed run verifies that the transform gives the same rows.
+Each row also gets a checksum, its digest, with which a resumed run verifies that the transform returns the same rows.
 Saved states contain digests, so the algorithm must not change. _writing/fingerprint.py lists the other such hashes.
 """
 
@@ -25,14 +25,14 @@ _INTEGERS = (int, numpy.integer, numpy.bool_)
 
 
 class PickledRows:
-    """Collects rows of any type, and their digests."""
+    """Accumulates a transform's output rows as pickles, with a checksum for each row."""
 
     def __init__(self) -> None:
         self._pickles: list[bytes] = []
         self._digests: list[int] = []
 
     def add(self, row: Sample) -> None:
-        """Pickle a row."""
+        """Append the pickle and checksum of `row`. Raise TypeError if it cannot be pickled."""
         try:
             self._pickles.append(dumps(row, in_band=None))
         except Failure as failure:  # means that the installed torch and NumPy are incompatible, so don't blame the row
@@ -45,12 +45,12 @@ class PickledRows:
         self._digests.append(digest(row))
 
     def add_all(self, rows: list[Sample]) -> None:
-        """Pickle several rows."""
+        """Append the pickle and checksum of each row in `rows`."""
         for row in rows:
             self.add(row)
 
     def columns(self) -> list[Column]:
-        """Return the pickles and the digests, as two columns of bytes with the offset at which each row starts."""
+        """Return two binary columns: "row" with the pickled rows, and "digest" with their checksums."""
         offsets = numpy.array([0, *accumulate(map(len, self._pickles))])
         if offsets[-1] >= 2**31:
             raise ValueError(
@@ -102,7 +102,7 @@ def digest(value: Sample, depth: int = _MAX_DEPTH) -> int:
 
 
 def _hash_list(items: Sequence[Sample], depth: int) -> int:
-    """Return the digest of a list. A list of integers has the same digest as the equivalent array."""
+    """Return a checksum of `items`, recursing at most `depth` levels. An integer list hashes like the equal array."""
     if items and isinstance(items[0], _INTEGERS):
         try:
             return crc32(struct.pack(f"<{len(items)}q", *items), _hash_shape([len(items)]))
@@ -114,7 +114,7 @@ def _hash_list(items: Sequence[Sample], depth: int) -> int:
 
 
 def _hash_array(values: Array) -> int:
-    """Return the digest of an array: of its values if they are integers other than pixels, or else of its shape."""
+    """Return a checksum of an array. For images and floats, which may vary between machines, hash only the shape."""
     is_image = values.ndim > 1 and values.dtype.kind == "u" and values.itemsize <= 2  # uint8 or uint16
     has_integers = values.dtype.kind in "biu"  # boolean, signed or unsigned
     if is_image or not has_integers:

@@ -36,9 +36,9 @@ _PROGRAM = (
 
 
 def spawn(main: Callable[..., object], descriptors: Sequence[int], code: object) -> subprocess.Popen[bytes] | None:
-    """Run main(*descriptors) in a new process whose output is discarded. There, receive() returns `code`.
+    """Start a Python interpreter that inherits the file `descriptors` and runs main(*descriptors), with no output.
 
-    Return None if the code can't be pickled.
+    The object `code` is pickled for the child, which loads it by calling receive(). Return None if pickling fails.
     """
     if sys.modules["__main__"].__name__ == "__mp_main__":  # this process is a spawned worker
         settings = multiprocessing.spawn.get_preparation_data("shardfeed-trial")
@@ -68,7 +68,7 @@ def spawn(main: Callable[..., object], descriptors: Sequence[int], code: object)
 
 
 def receive() -> Any:
-    """In the new process, take over the parent's settings, and return the code."""
+    """In a child process, apply the parent's settings, such as sys.path, and return the object passed to spawn()."""
     settings = pickle.load(sys.stdin.buffer)
     pickled = sys.stdin.buffer.read()  # read it now: prepare() may import the main module, which may use stdin
     process: Any = multiprocessing.current_process()
@@ -86,7 +86,10 @@ def _try_pickle(dumps: Callable[[object], bytes], code: object) -> bytes | None:
 
 
 def _pickle_by_value(code: object) -> bytes:
-    """Pickle all user modules' code by value. By default, cloudpickle does that only for the main module."""
+    """Serialize `code` with cloudpickle, embedding the functions and classes that it uses from the user's modules.
+
+    By default, cloudpickle embeds only those from __main__, and refers to all others by name.
+    """
     cloudpickle = importlib.import_module("cloudpickle")
     registered = cloudpickle.list_registry_pickle_by_value()
     modules = [
@@ -102,7 +105,7 @@ def _pickle_by_value(code: object) -> bytes:
 
 
 def _is_user_module(name: str, module: object) -> bool:
-    """Report whether an entry of sys.modules is an ordinary module, not an alias, from one of the user's files."""
+    """Report whether `module` was loaded from one of the user's files, and `name` is its real name, not an alias."""
     if type(module) is not ModuleType or module.__name__ != name:
         return False
     return bool(vars(module).get("__file__")) and is_users(module)

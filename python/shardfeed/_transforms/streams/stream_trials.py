@@ -30,7 +30,7 @@ RunJob = Callable[[jobs.Job], tuple[Json, list[jobs.Column]]]  # runs a job, and
 
 
 class _TrialResult(NamedTuple):
-    """The outcome of a job in the TrialProcess."""
+    """The result of running a transform on sample rows in a throwaway process."""
 
     result: bytes  # the encoded reply for Go
     has_rows: bool
@@ -39,7 +39,10 @@ class _TrialResult(NamedTuple):
 
 
 class ColumnDetector:
-    """Runs all trial jobs in one TrialProcess. Trial jobs arrive before any regular job."""
+    """Detects the output columns of Stream transforms by running them on sample rows in one throwaway process.
+
+    All such trial runs happen before the first regular job.
+    """
 
     def __init__(self, transforms: Sequence[StreamTransform]) -> None:
         self._transforms = transforms
@@ -49,7 +52,10 @@ class ColumnDetector:
         self._unverified_keys: dict[int, list[str]] = {}  # each transform's output keys in the trial
 
     def run_trial(self, job: jobs.Job, run_job: RunJob) -> list[Any]:
-        """Return the encoded result of a trial job. run_job runs a job in whichever process calls it."""
+        """Run `job`, a trial run that detects a transform's output columns, and return the encoded reply.
+
+        `run_job` does the work. It is called in a throwaway process if possible, and otherwise in this process.
+        """
         if not job.packed:
             self._undetected.discard(job.transform)
             return _placeholder_result()
@@ -68,7 +74,7 @@ class ColumnDetector:
         return _run_in_process(job, run_job)
 
     def _run_in_subprocess(self, job: jobs.Job, run_job: RunJob) -> _TrialResult | None:
-        """Run a job in the TrialProcess, starting it if necessary. Return None if the job cannot run there."""
+        """Call run_job(job) in the throwaway process, which is started on demand. Return None if that fails."""
         if has_shared_queue([self._transforms[job.transform].function]):
             # Items that a TrialProcess puts into a multiprocessing queue would take up space there, but never arrive.
             return None
@@ -78,7 +84,7 @@ class ColumnDetector:
         return answer
 
     def _record_detected_columns(self, transform_index: int, keys: list[str]) -> None:
-        """Record that the transform with this index has produced rows. End the TrialProcess once all have."""
+        """Record that a transform outputs the columns `keys`. Stop the subprocess after the last transform."""
         # On Linux, the TrialProcess is a fork. Elsewhere it is spawned and may behave differently, so verify its keys.
         if not is_linux():
             self._unverified_keys[transform_index] = keys
@@ -88,9 +94,9 @@ class ColumnDetector:
             self.close()
 
     def verify_keys(self, transform_index: int, keys: list[str]) -> ValueError | None:
-        """Return an error if a transform's first real rows have different keys than in the trial.
+        """Return an error if a transform's actual output `keys` differ from those detected in its trial run, or None.
 
-        Without this check, Go would silently omit the columns that the trial didn't show.
+        Without this check, any columns that were missing from the trial run would be silently dropped.
         """
         if not keys:  # there are no real rows to compare yet
             return None
@@ -105,7 +111,7 @@ class ColumnDetector:
         )
 
     def close(self) -> None:
-        """End the TrialProcess, if there is one."""
+        """Stop the throwaway process, if it is running."""
         if self._trial is not None:
             self._trial.close()
             self._trial = None
@@ -118,7 +124,10 @@ def _run_in_process(job: jobs.Job, run_job: RunJob) -> list[Any]:
 
 
 def _run_trial_job(run_job: RunJob, job: jobs.Job) -> _TrialResult:
-    """Run a job in the TrialProcess. Omit errors and warnings, since the real calls will report any genuine ones."""
+    """Call run_job(job) and summarize the result for the parent. This runs inside the throwaway process.
+
+    Error details and warnings are omitted, because the rows are transformed again later, which reports any real ones.
+    """
     description, columns = run_job(job)
     # Of the description, keep only the time spent and "LeftOut", which names the array columns that packing omits.
     result = b"".join(jobs.encode({"Seconds": description["Seconds"], "LeftOut": description["LeftOut"]}, columns))
@@ -127,7 +136,10 @@ def _run_trial_job(run_job: RunJob, job: jobs.Job) -> _TrialResult:
 
 
 def _placeholder_result() -> list[Any]:
-    """Return the result of a trial job without packing: the fixed columns that pickled rows always have."""
+    """Return the reply to a column detection request for a Stream that doesn't use sequence packing.
+
+    Such a Stream pickles its rows into a fixed set of columns, so there is no need to call the transform.
+    """
     rows = PickledRows()
     rows.add(None)  # any row will do
     return jobs.encode({}, rows.columns())

@@ -26,7 +26,7 @@ from .jobs import Transformer
 
 @dataclass
 class TransformSpec:
-    """The transforms of a Loader's Streams and their settings. It is pickled for workers that aren't forked."""
+    """The Stream transforms and settings that a worker needs. It is pickled for workers that aren't forked."""
 
     transforms: Sequence[StreamTransform]
     seed: int
@@ -37,7 +37,7 @@ class TransformSpec:
     dataset: UserDataset  # for torch's get_worker_info
 
     def start(self, context: WorkerContext) -> Callable[[object], bool]:
-        """Prepare a worker, and return the function that does its jobs."""
+        """Initialize this worker process, and return a function that runs its main loop."""
         connection = context.calls
         assert connection is not None
         # Go detects this worker's exit by the socket closing, so no child process may inherit the socket.
@@ -63,15 +63,18 @@ class TransformSpec:
         return transformer
 
     def _prepare_trial_process(self, worker_id: int, num_workers: int) -> Transformer:
-        """Prepare a trial process like the worker that has spawned it, but without importing torch just for setup."""
+        """Initialize the throwaway process that detects a transform's output columns, and return its Transformer.
+
+        The process is set up like its parent, worker `worker_id`, but avoids importing torch just for the setup.
+        """
         context = WorkerContext.without_pool(number=worker_id, workers=num_workers)
         return replace(self, tensors=False)._prepare(context)
 
 
 def _serve(connection: Calls, transformer: Transformer) -> bool:
-    """Run jobs until the reader process exits or dismisses this worker. In both cases, calls raises Ended.
+    """Run transform jobs from `connection` until the reader process exits or tells this worker to stop.
 
-    The return value is always True, because the training process takes None to mean that the worker is still running.
+    Always return True, because the training process interprets None as a worker that is still running.
     """
     with connection.socket, suppress(Ended):
         # Sending a result also requests the next job. The first request has an empty result.

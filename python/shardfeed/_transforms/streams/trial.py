@@ -66,7 +66,7 @@ class TrialProcess:
             self.close()
 
     def call(self, argument: object) -> Any:
-        """Return the function's result, or None if the process has failed, now or earlier."""
+        """Call the function on `argument` in the child process. Return its result, or None if the child has failed."""
         answer = None
         try:
             with suppress(EOFError, OSError):
@@ -79,16 +79,16 @@ class TrialProcess:
         return answer
 
     def _wait_for_start(self) -> bool:
-        """Wait for the empty message that a spawned process sends after its imports."""
+        """Wait for the spawned child to finish its imports. Return False if it exits or times out."""
         with suppress(EOFError, OSError):
             return self._pipe.poll(_START_SECONDS) and self._pipe.recv_bytes() == b""
         return False
 
     def _wait_for_result(self) -> Any:
-        """Return the answer, or None if the process is blocked or too slow.
+        """Wait for the child process to send its result. Return None if the child deadlocks or times out.
 
-        Only a fork can be blocked by an inherited lock. It counts as blocked if all its threads are asleep, and their
-        context switch counts have stopped changing.
+        Only a forked child can deadlock on an inherited lock. It is considered deadlocked if all its threads are
+        asleep, and their context switch counts have stopped changing.
         """
         began = last_ran = time.monotonic()
         previous_counts = None
@@ -106,7 +106,7 @@ class TrialProcess:
         return self._pipe.recv()
 
     def _interrupt(self) -> None:
-        """Interrupt a running call, so that it releases any multiprocessing lock that this process may need."""
+        """Send SIGINT to the child if it is still busy, so that it releases any locks shared with this process."""
         if self._pid is None or self._pipe.closed:  # the process never started, or close() has ended it
             return
         if not self._pipe.poll():  # the process has neither answered nor exited
@@ -116,7 +116,10 @@ class TrialProcess:
 
 
 def _fork(function: Function, pipe: Connection, lifeline: Connection) -> int | None:
-    """Fork a process that serves calls of function. Return its pid, or None if the fork fails."""
+    """Fork a child that calls `function` for each request on `pipe`. Return its pid, or None if the fork fails.
+
+    The child exits when the parent's end of the `lifeline` pipe closes.
+    """
     pid = None
     with warnings.catch_warnings(), suppress(OSError, RuntimeError):
         warnings.simplefilter("ignore")  # Python warns that a fork may deadlock, but TrialProcess detects that
@@ -133,7 +136,7 @@ def _fork(function: Function, pipe: Connection, lifeline: Connection) -> int | N
 
 
 def _make_connection(sock: socket.socket) -> Connection:
-    """Return a connection with a send timeout, because a fork may deadlock before it reads anything."""
+    """Wrap `sock` in a Connection with a send timeout, because a forked child may deadlock before it reads anything."""
     sock.setblocking(True)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", _CALL_SECONDS, 0))
     return Connection(sock.detach())
@@ -154,7 +157,10 @@ def _switch_counts_if_asleep(pid: int | None) -> list[bytes] | None:
 def _kill_and_close(
     parent_pid: int, pid: int | None, spawned: Popen[bytes] | None, pipe: Connection, lifeline: Connection
 ) -> None:
-    """Kill the trial process and its children. In a fork of the parent, only close the pipes."""
+    """Kill child process `pid` and its process group, and close both pipes to it.
+
+    If this finalizer runs in a fork of `parent_pid`, which doesn't own the child, it only closes the pipes.
+    """
     if pid is not None and os.getpid() == parent_pid:
         with suppress(OSError):  # the trial process may not have created its process group yet
             os.killpg(pid, signal.SIGKILL)
@@ -169,7 +175,10 @@ def _kill_and_close(
 
 
 def _serve(prepare: Callable[[], Function], pipe: Connection, lifeline: Connection) -> NoReturn:
-    """Run the trial process's main loop. prepare returns the function to call for each request."""
+    """Run the child process's main loop, which answers each request on `pipe` with the function from prepare().
+
+    The process exits on any error, or when the parent's end of the `lifeline` pipe closes.
+    """
     try:
         gc.freeze()  # keeps the finalizers of the parent's garbage from running here
         end_with(lifeline)  # also makes this process the leader of a new process group
@@ -185,7 +194,7 @@ def _serve(prepare: Callable[[], Function], pipe: Connection, lifeline: Connecti
 
 
 def _serve_spawned(pipe_descriptor: int, lifeline_descriptor: int) -> NoReturn:
-    """Run a spawned trial process. It receives the user's function, and then reports that it has started."""
+    """Run a spawned child process: unpickle the user's function, signal readiness, and then serve requests."""
     pipe = Connection(pipe_descriptor)
     os.set_inheritable(pipe_descriptor, False)  # the parent detects this process's exit by the pipe closing
 
@@ -198,9 +207,10 @@ def _serve_spawned(pipe_descriptor: int, lifeline_descriptor: int) -> NoReturn:
 
 
 def _isolate_descriptors(keep: set[int]) -> None:
-    """Reopen readable files with independent offsets, and redirect outputs, pipes and sockets to /dev/null.
+    """Detach a forked child from its parent's open files, except for the file descriptors in `keep`.
 
-    Otherwise the code could move the parent's file offsets, flush its buffers a second time, or use its connections.
+    Readable files are reopened with independent offsets. Outputs, pipes and sockets are redirected to /dev/null.
+    Otherwise user code could move the parent's file offsets, flush its buffers twice, or use its connections.
     """
     import fcntl
 

@@ -50,7 +50,10 @@ _INTERNED_INTS = range(-5, 257)  # the integers that CPython interns
 
 
 class SourceRow(dict[Any, Sample]):
-    """An input row whose values Go can copy. The user's code only ever sees a plain dict made from it."""
+    """An input row that remembers its index, so that the Go writer can copy its values directly from the source.
+
+    The user's code only ever sees a plain dict made from it.
+    """
 
     __slots__ = ("number",)
     number: int  # the row's index among the source rows that Go has for this batch, or in the Arrow data
@@ -74,7 +77,7 @@ class Copy:
 
 
 class MarkedValues(NamedTuple):
-    """One output column of a batched call."""
+    """One output column of a batched transform, in which each value is either new or copied from the source."""
 
     rows: list[int | None]  # for each output row, the source row to copy this column from, or None
     values: Sequence[Sample]  # the value to use where rows has None; it may be a Copy of a different column
@@ -82,7 +85,7 @@ class MarkedValues(NamedTuple):
 
 @dataclass
 class MarkedColumns:
-    """The output rows of a batched call, stored by column. There is at least one row."""
+    """The output of a batched transform, stored by column. There is at least one row."""
 
     columns: dict[Any, MarkedValues]
     count: int
@@ -91,7 +94,7 @@ class MarkedColumns:
         return self.count
 
     def as_rows(self) -> list[Sample]:
-        """Convert the columns to a list of marked rows."""
+        """Convert the columns to a list of row dicts, with a Copy placeholder for each unchanged value."""
         marked = []  # the values of each column
         for name, (source_rows, values) in self.columns.items():
             marked.append([value if row is None else Copy(name, row, value) for row, value in zip(source_rows, values)])
@@ -99,9 +102,9 @@ class MarkedColumns:
 
 
 def columns_of(rows: Sequence[Any], row_type: type) -> Iterable[tuple[Any, Sequence[Sample]]] | None:
-    """Transpose rows into (key, values) pairs, so that [{"a": 1}, {"a": 2}] gives ("a", (1, 2)).
+    """Transpose dict rows into (key, values) pairs. For example, [{"a": 1}, {"a": 2}] yields ("a", (1, 2)).
 
-    Return None unless there are several rows, all of the type `kind`, with the same keys in the same order.
+    Return None unless there are at least two rows, all of exactly `row_type`, with the same keys in the same order.
     """
     if len(rows) < 2 or set(map(type, rows)) != {row_type}:
         return None
@@ -113,7 +116,7 @@ def columns_of(rows: Sequence[Any], row_type: type) -> Iterable[tuple[Any, Seque
 
 @dataclass
 class Tracking:
-    """Calls write()'s transform and marks its results, using what is known about the source's columns."""
+    """Calls write()'s transform and detects the values that it leaves unchanged, which need no re-encoding."""
 
     classes: Mapping[str, str] = field(default_factory=dict)  # the stored type of each class label column
     # The columns from which an interned value may have been renamed: booleans, and integer types that fit in int64.
@@ -124,7 +127,10 @@ class Tracking:
     def call(
         self, function: Callable[[Sample], Sample], affected_columns: Collection[str] | None, row: Sample
     ) -> Sample:
-        """Transform a row, and return the marked result. affected_columns lists the keys that may change, or is None for all."""
+        """Return function(row), with each unchanged value replaced by a reference to its location in the source.
+
+        `affected_columns` lists the columns that `function` may change, or is None if it may change any column.
+        """
         inputs = _CallInputs(self, affected_columns)
         result = function(inputs.add(row))
         if inputs.mutable_columns:  # the row has mutable values
@@ -134,7 +140,7 @@ class Tracking:
     def call_batched(
         self, function: Callable[[list[Sample]], list[Sample]], rows: list[Sample]
     ) -> list[Sample] | MarkedColumns:
-        """Transform a list of rows, and return the marked results."""
+        """Return function(rows), with each unchanged value replaced by a reference to its location in the source."""
         inputs = _CallInputs(self, affected_columns=None)
         results = function(inputs.add_all(rows))
         inputs.compare_snapshots()
@@ -144,7 +150,10 @@ class Tracking:
         return list(map(inputs.mark, results, inputs.match_input_rows(results)))
 
     def all_copied(self, row: SourceRow) -> _Row:
-        """Mark a row for a write() without a transform."""
+        """Return `row` with its values replaced by references to the source, wherever the writer can copy them.
+
+        write() uses this when there is no transform.
+        """
         if self.copyable_columns is None and not self.changes_images:
             return {name: Copy(name, row.number, value) for name, value in row.items()}
         # Some values cannot be copied. Apply the usual rules, with dict as a transform that changes nothing.
@@ -153,9 +162,11 @@ class Tracking:
 
 
 class _CallInputs:
-    """The input values of one transform call. It keeps them alive, so that their ids aren't reused.
+    """Records the inputs of one transform call, in order to recognize the values that are returned unchanged.
 
-    It is used in three stages:
+    Values are matched by id(), so this object keeps them alive.
+
+    It is used in three steps:
 
       1. Before the call, add or add_all records immutable values in _unchanged, and mutable ones in `mutable_columns`.
       2. After the call, compare_snapshots adds the mutable_columns values that were not modified to _unchanged.
@@ -174,7 +185,7 @@ class _CallInputs:
         self._by_snapshot: dict[Hashable, list[Copy]] | None = None  # by their snapshots from before the call
 
     def add(self, row: Sample) -> Sample:
-        """Record an input row's values, and return the dict to pass to the transform."""
+        """Record the values in `row` before it is transformed, and return the row to pass to the transform."""
         if type(row) is not SourceRow:  # the row comes from Python code, so Go has nothing to copy from
             originals.prepare(row)  # links the row's images to their files
             return row
@@ -191,7 +202,10 @@ class _CallInputs:
         return self._tag_labels(dict(row))
 
     def add_all(self, rows: list[Sample]) -> list[Sample]:
-        """Like add for each row, but faster, because it works column by column where possible."""
+        """Record the values in `rows` before they are transformed, and return the rows to pass to the transform.
+
+        This is equivalent to calling add() for each row, but faster, because it works by column where possible.
+        """
         columns = columns_of(rows, SourceRow)
         if columns is None:
             return list(map(self.add, rows))
@@ -204,7 +218,10 @@ class _CallInputs:
         return list(map(self._tag_labels, plain)) if self._tracking.classes else plain
 
     def _add_column(self, column: str, values: Sequence[Sample], row_numbers: list[int]) -> None:
-        """Take snapshots of a column's mutable values, and record the others by identity."""
+        """Record one input column, so that its values can be recognized in the transform's output.
+
+        Immutable values are recorded by id(). Mutable values are snapshotted, to detect in-place modifications.
+        """
         ids_and_rows: Iterable[tuple[int, int]] = zip(map(id, values), row_numbers)
         mutable_types = set(filter(is_mutable_type, set(map(type, values))))
         if mutable_types:
@@ -218,23 +235,26 @@ class _CallInputs:
         self._unchanged[column].update(ids_and_rows)
 
     def _is_tracked(self, column: str) -> bool:
-        """Report whether to look for a column's values in the output. Labels that become Codes need no tracking."""
+        """Report whether to search the transform's output for unchanged values from `column`.
+
+        This excludes columns that the writer cannot copy, and class labels, which are tagged with their column instead.
+        """
         copyable = self._tracking.copyable_columns
         return (copyable is None or column in copyable) and not self._needs_label_tags(column)
 
     def _needs_label_tags(self, column: str) -> bool:
-        """Report whether a column has class labels that the transform may see."""
+        """Report whether `column` contains class labels that are passed to the transform."""
         return column in self._tracking.classes and (self._affected_columns is None or column in self._affected_columns)
 
     def _tag_labels(self, row: _Row) -> _Row:
-        """Replace a row's class labels with Codes, in place, and return the row."""
+        """Replace each class label in `row` with a Code, an int subclass that remembers its column. Return `row`."""
         for name, stored in self._tracking.classes.items():
             if type(row.get(name)) is int and self._needs_label_tags(name):
                 row[name] = Code.of(row[name], stored, name)
         return row
 
     def _can_skip_snapshot(self, column: str) -> bool:
-        """Report whether a column is known to match the source: neither the transform nor reading can change it."""
+        """Report whether `column` is guaranteed to be unmodified by both the transform and image decoding."""
         is_untouched = self._affected_columns is not None and column not in self._affected_columns
         return is_untouched and not self._tracking.changes_images
 
@@ -245,7 +265,7 @@ class _CallInputs:
         return self._snapshots
 
     def compare_snapshots(self) -> None:
-        """After the call, add the mutable values whose snapshots still match to _unchanged."""
+        """Record which mutable inputs the transform left unchanged, by comparing snapshots from before and after it."""
         for name, rows, values, old_snapshots in self.mutable_columns:
             unchanged = self._unchanged[name]
             for row, value, old, new in zip(rows, values, old_snapshots, self._snapshotter().take_all(values)):
@@ -253,11 +273,17 @@ class _CallInputs:
                     unchanged[id(value)] = row
 
     def match_input_rows(self, results: Sequence[Sample]) -> Sequence[_Row | None]:
-        """Guess each output row's input row by position. If the number of rows has changed, return None for each."""
+        """Return the input row for each row in `results`, assuming that the transform preserved their order.
+
+        If the transform changed the number of rows, return a list of None.
+        """
         return self._rows if len(self._rows) == len(results) else [None] * len(results)
 
     def mark(self, result: Sample, input_row: _Row | None) -> Sample:
-        """Return a copy of a row, or of a list of rows, with a Copy in place of each unchanged value."""
+        """Return a copy of the transform's `result`, with each unchanged value replaced by a reference to the source.
+
+        `result` is a row or a list of rows. `input_row` is the row that produced it, or None if unknown.
+        """
         if not self._rows:  # no input row came from the source, so there is nothing to mark
             return copy_row(result)
         kind = type(result)
@@ -277,7 +303,10 @@ class _CallInputs:
         return self.mark(dict(result), input_row) if isinstance(result, Mapping) else copy_row(result)
 
     def mark_by_column(self, results: list[Sample]) -> MarkedColumns | None:
-        """Mark a batched call's results column by column. Return None if the rows aren't uniform."""
+        """Convert a batched transform's output rows to columns, and mark the values that are unchanged from the input.
+
+        Return None unless there are several input and output rows, and the output rows are dicts with identical keys.
+        """
         columns = columns_of(results, dict)
         if columns is None:
             return None
@@ -301,10 +330,11 @@ class _CallInputs:
     def _mark_unmatched(
         self, name: object, value: Sample, output_keys: Collection[object], input_row: _Row | None
     ) -> Sample:
-        """Mark an output value that wasn't found by identity under its own key.
+        """Return what to write for `value`, an output value that is not an unchanged object from input column `name`.
 
-        It may still be a source value that was renamed or duplicated. If it is new, return a clone from copy_row.
-        output_keys are all keys of the output row, and input_row is the corresponding input row, if known.
+        If the transform only renamed or duplicated an input value, return a reference to that value in the source.
+        Otherwise return `value`, cloned if it is mutable. `output_keys` are the output row's keys, and `input_row` is
+        the corresponding input row, or None if unknown.
         """
         kind = type(value)
         if kind is str or kind is Code or value is None:  # Python encodes these, and they need no clone
@@ -328,15 +358,20 @@ class _CallInputs:
         return copy_row(value)  # the usual case: the value is new
 
     def _equals_input_time(self, name: object, value: Sample) -> bool:
-        """Report whether a time equals the one under the same key of the only input row, as after a deepcopy."""
+        """Report whether `value`, a datetime, time or timedelta, equals the input value in column `name`.
+
+        This recognizes values that the transform has deep-copied. There must be exactly one input row.
+        """
         if not self._unchanged.get(name):
             return False
         return repr(value) == repr(self._rows[0][name])
 
     def _find_renamed(self, name: object, value: int, output_keys: Collection[object], input_row: Any) -> Copy | None:
-        """Return a Copy for a boolean or small integer under a new key, if a removed key had the same value.
+        """Return a reference to the source of `value` if the transform renamed its column to `name`, or else None.
 
-        input_row is the dict that produced this output row, or None if that is unknown.
+        `value` is a bool or small int. Python interns those, so identity alone proves nothing: `name` must also be a
+        new key, and the old key must be missing from `output_keys`. `input_row` is the row that produced the output, or
+        None if unknown.
         """
         input_keys = self._rows[0]  # used only for its keys, since input_row may be None
         if name in input_keys:  # the key is not new
@@ -366,7 +401,10 @@ class _CallInputs:
         return None
 
     def _restore_label(self, name: str, value: Sample) -> Code | None:
-        """Return a Code if a value equals the only input row's label, as after int(label) or torch.tensor(label)."""
+        """Return `value` tagged as a class label if it equals the input label in column `name`, or else None.
+
+        Conversions such as int(label) and torch.tensor(label) lose the tag. There must be exactly one input row.
+        """
         before = self._rows[0].get(name)
         if type(value) is int and value == before:
             return Code.of(value, self._tracking.classes[name], name)
@@ -375,7 +413,10 @@ class _CallInputs:
         return None
 
     def _find_equal(self, name: object, value: Sample) -> Copy | None:
-        """Return a Copy for a new object whose snapshot equals that of an input value before the call."""
+        """Return a reference to a mutable input value that was equal to `value` before the transform ran, or None.
+
+        This recognizes lists, dicts and arrays that the transform has copied. `name` is the output column.
+        """
         if self._sizes is None:
             self._sizes = {_type_and_length(given) for _, _, values, _ in self.mutable_columns for given in values}
         if _type_and_length(value) not in self._sizes:
@@ -392,7 +433,7 @@ class _CallInputs:
 
 
 def _index_by_snapshot(mutable_columns: list[_MutableColumn]) -> dict[Hashable, list[Copy]]:
-    """Return a Copy for each mutable input value, grouped by its snapshot from before the call."""
+    """Build an index that maps each snapshot (a value's original contents) to the input values that match it."""
     index: dict[Hashable, list[Copy]] = {}
     for column, rows, values, snapshots in mutable_columns:
         for row, value, snapshot in zip(rows, values, snapshots):
@@ -401,10 +442,10 @@ def _index_by_snapshot(mutable_columns: list[_MutableColumn]) -> dict[Hashable, 
 
 
 def _may_be_interned(value: Sample) -> bool:
-    """Report whether a value is bytes or a tuple so short that CPython may share it between unrelated rows."""
+    """Report whether `value` is a bytes object or tuple so short that CPython may reuse one instance for it."""
     return type(value) in (bytes, tuple) and len(value) < 2
 
 
 def _type_and_length(value: Sample) -> tuple[type, int]:
-    """Return a cheap key that equal values share, to avoid taking unnecessary snapshots."""
+    """Return the type and length of a list or dict, as a cheap pre-check for equality. Other values get (object, 0)."""
     return (type(value), len(value)) if type(value) in (list, dict) else (object, 0)

@@ -4,11 +4,11 @@ The rows arrive in one buffer, the "payload". This process passes their images, 
 child process (NativeRunner). That decodes them into memory that the training process can read. There are two cases:
 
   - A Stream's images have already been validated, so decoding can wait until their pixels are needed.
-  - A Dataset's images are "unchecked". They are decoded immediately, because a failure makes the row a bad row.
+  - A Dataset's images have not been validated. They are decoded immediately, because a failure makes the row bad.
 
 An image passes through up to three states:
 
-  1. Encoded: an object of the class Content has the image's encoded bytes.
+  1. Encoded: a Content object holds the image's encoded bytes.
   2. Decoded: Go has added the pixels to the Content.
   3. Ordinary: a Pillow image has taken the pixels from the Content.
 
@@ -41,13 +41,14 @@ if TYPE_CHECKING:
 
 
 class ImageDecodeError(Exception):
-    """An unchecked image couldn't be decoded. Reading the row again from the reader process gives the actual error."""
+    """Raised when a row's image could not be decoded. The caller rereads the row to obtain the detailed error."""
 
 
 class ImageDecoder:
-    """Converts encoded images to Pillow images.
+    """Decodes images in a Go subprocess, and returns them as Pillow images.
 
-    With keep_lazy, Pillow gets the decoded pixels only on first use, which suits a worker that just pickles the batch.
+    With `keep_lazy`, the decoded pixels are handed to Pillow only on first use. That saves work in a worker that just
+    pickles the batch.
     """
 
     def __init__(self, runner: NativeRunner, keep_lazy: bool = False) -> None:
@@ -58,14 +59,13 @@ class ImageDecoder:
         self._lazy_images: list[weakref.ref[Image]] = []  # the lazy images that finish must convert
 
     def make_lazy_image(self, encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
-        """Return a lazy image for a Stream's transform. The image is decoded only if its pixels are used."""
+        """Return a Pillow image that decodes `encoded` only when its pixels are first accessed."""
         return lazy_images.make_lazy_image(Content(bytes(encoded), mode, size, self._decode))
 
     def decode_stream_rows(self, payload: bytearray) -> Sequence[Sample]:
-        """Return a Stream's rows for the Loader's transform or the batch. Call finish after the batch.
+        """Return the Stream rows that are serialized in `payload`. Call finish() once the batch is built.
 
-        Accessing a row with images decodes those of all later rows too. The Stream's own transform runs earlier, and
-        gets its images from `make_lazy_image` instead.
+        Accessing the first row that contains an image decodes the images of all remaining rows in one call.
         """
         pending: list[Content] = []  # image() adds each image here, and _BulkDecodedRows decodes and removes them
 
@@ -81,7 +81,7 @@ class ImageDecoder:
         return _BulkDecodedRows(payload_rows, pending, self._decode)
 
     def finish(self) -> None:
-        """Convert the batch's decoded lazy images to ordinary Pillow images, unless keep_lazy is set."""
+        """Convert the batch's decoded images from lazy to regular Pillow images, unless keep_lazy is set."""
         images, self._lazy_images = self._lazy_images, []
         for reference in images:
             image = reference()
@@ -90,9 +90,9 @@ class ImageDecoder:
                 lazy_pixels.make_ordinary(image)
 
     def decode_dataset_rows(self, payload: bytearray) -> Sequence[Sample]:
-        """Return the rows of a Dataset's payload.
+        """Return the Dataset rows that are serialized in `payload`, decoding all their images immediately.
 
-        All unchecked images are decoded now. Accessing a row whose image failed to decode raises ImageDecodeError.
+        Accessing a row whose image failed to decode raises ImageDecodeError.
         """
         encoded_images = rows.find_unchecked_images(payload)  # (bytes, mode, size), keyed by byte range in the payload
         contents = {key: Content(*encoded, self._decode) for key, encoded in encoded_images.items()}
@@ -110,7 +110,7 @@ class ImageDecoder:
         return rows.decode(payload, make_image=image)
 
     def _decode(self, contents: list[Content]) -> None:
-        """Decode validated images, skipping those that already have pixels."""
+        """Decode the images in `contents` that are not decoded yet. Raise ConnectionError if the decoder fails."""
         error = self._try_decode([content for content in contents if content.pixels is None])
         if error:
             # This isn't the fault of a row, so use an error type that skip_bad never skips.
@@ -120,7 +120,7 @@ class ImageDecoder:
             )
 
     def _try_decode(self, contents: list[Content]) -> str:
-        """Decode some images. Return the first error, or ""."""
+        """Decode the images in `contents`, and set their `pixels`. Return the first error message, or "" on success."""
         if not contents:
             return ""
         # A mode such as "RGB" has one letter per channel, and each channel takes one byte per pixel.
@@ -134,11 +134,10 @@ class ImageDecoder:
 
 
 class _BulkDecodedRows(Sequence[Sample]):
-    """Wraps rows that are accessed in order, so that all their images are decoded in a single call.
+    """A lazy sequence of rows that decodes all their images in a single call. Rows must be accessed in order.
 
-    `pending` is the list of images that await decoding. This class never appends to it. The callback in
-    ImageDecoder.decode_stream_rows does, whenever we access a row that has images. After the first such row, we access all
-    later rows to collect their images too, and then decode the whole list.
+    Accessing an item of `payload_rows` appends its images to `pending`, as a side effect. At the first row with images,
+    this class accesses all later rows too, and then passes `pending` to `decode`.
     """
 
     def __init__(

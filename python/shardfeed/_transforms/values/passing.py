@@ -32,7 +32,7 @@ _Row = dict[Any, Sample]  # the keys of a user's row don't have to be strings
 
 @dataclass
 class Known:
-    """The stored types and class columns of the dataset that shardfeed.write() reads."""
+    """Describes the dataset that write() reads: its column dtypes, and which columns contain class labels."""
 
     types: Mapping[str, str] = field(default_factory=dict)  # the stored types of columns, if they differ from Python's
     classes: Collection[str] = ()  # the columns that have class names
@@ -42,7 +42,10 @@ NO_TYPES = Known()
 
 
 def call(function: Transform, row: Sample, known: Known = NO_TYPES) -> Sample:
-    """Call a transform on one row, and restore the stored types in its result."""
+    """Return function(row), restoring the on-disk dtype, such as uint16, of each value that is returned unchanged.
+
+    `known` provides the dtypes of scalar columns, and identifies the class label columns.
+    """
     if type(row) is not dict:
         return function(row)
     has_stored_types = known.types or known.classes or StoredList in map(type, row.values())
@@ -54,7 +57,10 @@ def call(function: Transform, row: Sample, known: Known = NO_TYPES) -> Sample:
 
 
 def call_batched(function: Transform, rows: list[Sample], known: Known = NO_TYPES) -> Sample:
-    """Call a transform on a list of rows, and restore the stored types in its result."""
+    """Return function(rows), restoring the on-disk dtype, such as uint16, of each value that is returned unchanged.
+
+    `known` provides the dtypes of scalar columns, and identifies the class label columns.
+    """
     stored_list_checks = (StoredList in map(type, row.values()) for row in rows if type(row) is dict)
     has_stored_types = known.types or known.classes or any(stored_list_checks)
     if not has_stored_types:
@@ -65,10 +71,10 @@ def call_batched(function: Transform, rows: list[Sample], known: Known = NO_TYPE
 
 
 def call_by_column(functions: Mapping[Any, Transform], row: Mapping[Any, Sample], known: Known = NO_TYPES) -> _Row:
-    """Call a dict of transforms, each for its column of a row.
+    """Return a copy of `row` in which functions[name] has been applied to each column `name`.
 
-    An unfinished write stores a hash of its transform. The hash may include this function's name and, through the
-    default argument, the names of Known and its fields. Don't rename any of them.
+    Don't rename this function, the class Known or its fields. Their names may be part of the transform's hash, which
+    write() saves in order to resume after an interruption.
     """
 
     def transformed(named: _Row) -> _Row:
@@ -78,7 +84,10 @@ def call_by_column(functions: Mapping[Any, Transform], row: Mapping[Any, Sample]
 
 
 class _CallInputs:
-    """The input values of one transform call. It keeps the numbers alive, so that their ids aren't reused."""
+    """Records the inputs of one transform call, in order to restore the dtypes of values that are returned unchanged.
+
+    Numbers are matched by id(), so this object keeps them alive.
+    """
 
     def __init__(self, known: Known, is_one_row: bool) -> None:
         self._known = known
@@ -88,7 +97,7 @@ class _CallInputs:
         self._numbers: dict[int, dict[str, object]] = {}  # id(number) -> {column name: number}
 
     def add(self, row: _Row) -> _Row:
-        """Record an input row's typed values, and return the row to pass to the transform."""
+        """Record the values in `row` whose dtype must be preserved, and return a copy to pass to the transform."""
         row = row.copy()
         # Tag the class labels with their column.
         for name in self._known.classes:
@@ -109,7 +118,10 @@ class _CallInputs:
         return row
 
     def restore(self, result: Sample) -> Sample:
-        """Return a copy of the transform's result with the types restored. The transform may still use the original."""
+        """Return a copy of the transform's `result` in which unchanged values have their original dtypes again.
+
+        `result` is not modified, because the transform may still be using it.
+        """
         if type(result) is dict:
             return {name: self._restore_value(name, value, result) for name, value in result.items()}
         if type(result) is tuple:
@@ -121,7 +133,10 @@ class _CallInputs:
         return result
 
     def _restore_value(self, name: Any, value: Sample, output_keys: Collection[object]) -> Sample:
-        """Restore the type of the value under the key `name`. output_keys are all keys of the output row."""
+        """Return `value` tagged with the dtype of the input value that it matches, or as is if it matches none.
+
+        `name` is the value's key in the output row. `output_keys`, that row's keys, are used to detect renamed columns.
+        """
         kind = type(value)
         # A list gets the type of an equal input list, if it is in the same column or under a new key.
         if kind is list and self._lists:
@@ -147,7 +162,7 @@ class _CallInputs:
 
 
 def is_integer_scalar(value: Sample) -> bool:
-    """Report whether a value is a NumPy or torch integer with no dimensions."""
+    """Report whether `value` is a NumPy integer, or a zero-dimensional integer array or tensor."""
     is_numpy = isinstance(value, numpy.integer) or type(value) is numpy.ndarray
     is_numpy_or_torch = is_numpy or type(value).__module__ == "torch"
     if not is_numpy_or_torch or getattr(value, "ndim", None) != 0:
@@ -156,7 +171,7 @@ def is_integer_scalar(value: Sample) -> bool:
 
 
 def _list_key(values: list[Sample]) -> object:
-    """Return a hashable value that equal lists share: their length, and the type and value of their first number."""
+    """Return a cheap lookup key for a possibly nested list, based on its length and its first scalar."""
     first: Any = values
     while isinstance(first, list) and first:
         first = first[0]

@@ -32,13 +32,14 @@ def is_mutable_type(cls: type) -> bool:
 
 
 class _UnsupportedValue(Exception):
-    """A value has no snapshot."""
+    """Raised to abort pickling when a value cannot be snapshotted."""
 
 
 class Snapshotter(pickle.Pickler):
-    """Takes snapshots, which can be compared only while this object is alive.
+    """Captures the contents of values, so that in-place modifications can be detected.
 
-    If include_arrays is false, a value that is or contains a NumPy array has no snapshot.
+    Snapshots are comparable only while this object is alive. NumPy arrays are supported only if `include_arrays` is
+    true.
     """
 
     def __init__(self, include_arrays: bool) -> None:
@@ -50,7 +51,7 @@ class Snapshotter(pickle.Pickler):
         self._originals: list[object] = []  # keeps the originals alive, so that their ids aren't reused
 
     def take(self, value: Sample) -> Hashable:
-        """Return the snapshot of a value, or None if it has none."""
+        """Return a hashable snapshot of the current contents of `value`, or None if the value is unsupported."""
         if originals.is_image_type(type(value)):
             return originals.original_if_unchanged(value)
         self._parts.clear()
@@ -61,7 +62,7 @@ class Snapshotter(pickle.Pickler):
         return b"".join(self._parts)
 
     def take_all(self, values: Sequence[Sample]) -> Sequence[Hashable]:
-        """Return the snapshot of each value."""
+        """Return a snapshot of each value's current contents, or None for an unsupported value."""
         first = self.take(values[0])
         if len(values) == 1:
             return (first,)
@@ -76,7 +77,10 @@ class Snapshotter(pickle.Pickler):
         return [first, *map(self.take, values[1:])]
 
     def reducer_override(self, value: Any) -> Any:
-        """Pickle known types as usual, replace unmodified images by the id of their original, and reject the rest."""
+        """Restrict pickling to supported types, and represent an unmodified image by the identity of its source file.
+
+        Raise _UnsupportedValue for any other value.
+        """
         kind = type(value)
         if not originals.is_image_type(kind):
             package = kind.__module__.partition(".")[0]
