@@ -50,9 +50,8 @@ class ScalingTrials:
             load_time = recent_load_time
             is_retry_after_full_delay = self.last_trial_failed() and self._steps_to_retry == 0
             if is_retry_after_full_delay:
-                load_time = min(
-                    load_time, average_load_time
-                )  # a few slow steps must not make the new workers look helpful
+                # A few slow steps must not make the new workers look helpful.
+                load_time = min(load_time, average_load_time)
             self._baselines.append(_Baseline(workers, load_time))
         self._failed_load_time, self._steps_to_retry = 0.0, 0
 

@@ -129,7 +129,7 @@ def _cpu_demand(pid: int, reading_threads: Container[str] = ()) -> tuple[float, 
 
 
 def reports_cpu_waits() -> bool:
-    """Return False on Linux systems, such as gVisor, that do not report how long processes wait for a core."""
+    """Return True unless this is a Linux system, such as gVisor, that doesn't report time spent waiting for a CPU."""
     return not is_linux() or bool(procfs.text(f"/proc/{os.getpid()}/task/{os.getpid()}/schedstat"))
 
 

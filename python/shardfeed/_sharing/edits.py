@@ -79,9 +79,8 @@ class EditCheckingReader:
     def __init__(self, records: Records) -> None:
         self.records = records
         self._samples: list[_SampledItem] = []
-        self._getitem_samples: set[weakref.ref[_SampledItem]] = (
-            set()
-        )  # each is removed when its call of __getitem__ ends
+        # Each entry is removed when its __getitem__ call returns.
+        self._getitem_samples: set[weakref.ref[_SampledItem]] = set()
         self._last_index = -1
         self._repeats_left = _MAX_REPEATS
         self._reads = 0

@@ -64,7 +64,7 @@ class RowReader:
         self.begin_batch()
 
     def begin_batch(self) -> None:
-        """Reset the fields that describe the current batch."""
+        """Reset the per-batch warnings, timers and flags."""
         self.has_lost_rows = False
         self.warnings: list[str] = []  # the warnings of the reader process
         self.wait_seconds = 0.0  # time spent waiting for the reader process

@@ -163,9 +163,8 @@ class VariableScanner:
             ]
         # The usual case is an instance of one of the user's classes.
         attributes = _instance_attributes(value)
-        if _has_library_base(
-            kind
-        ):  # the library may change its own attributes, so watch only those that the user names
+        # The library may change its own attributes, so watch only those that the user names.
+        if _has_library_base(kind):
             attributes = self._filter_referenced(attributes)
         return _qualify_names(kind.__name__, attributes)
 

@@ -150,10 +150,10 @@ class _TransformRunner:
         self._decoder = _single_core_decoder()
 
     def run(self, job: jobs.Job) -> Attempt:
-        """Transform the rows of a job, with the same result as if every call were seeded.
+        """Transform the rows in `job`, with the same result as if the RNGs were seeded for every call.
 
-        If the transform hasn't used random numbers so far, we skip the seeding. If it then uses them after all, we
-        rerun the job with seeds, which happens at most once per process.
+        Seeding is slow, so it is skipped for a transform that hasn't used random numbers so far. If the transform then
+        uses them, the job is rerun with seeding. That happens at most once per process.
         """
         detector = self._random_detector
         if self.is_stateful():  # a rerun would corrupt the output, so always seed

@@ -66,7 +66,7 @@ def source_row(values: Mapping[Any, Sample], number: int) -> SourceRow:
 
 
 class Copy:
-    """A placeholder for an unchanged value, which refers to its column and row in the source."""
+    """A reference to a value that a transform left unchanged. The writer copies it from this source column and row."""
 
     __slots__ = ("column", "row", "value")
 
