@@ -24,24 +24,24 @@ import (
 type stepSplitter struct {
 	accumulation.Shape                     // provides Batches, the number of batches in a full optimizer step
 	fullSteps          int                 // the number of full optimizer steps in an epoch
-	shortStepBatches   int                 // the number of batches in the short step that follows them, or 0
+	partialStepBatches int                 // the number of batches in the short step that follows them, or 0
 	batchSize          int                 // the number of samples in a full batch
 	sampler            sampler.Distributed // computes the optimizer steps
 }
 
-// splitSteps converts a plan whose steps are optimizer steps into one whose steps are batches. In the example above,
+// applyAccumulation converts a plan whose steps are optimizer steps into one whose steps are batches. In the example above,
 // p.steps changes from 3 to 8, and p.batches.Size from 12 samples to 4.
-func (p *plan) splitSteps(c Config) {
+func (p *samplingPlan) applyAccumulation(c Config) {
 	optimizerSteps := p.steps                             // on this rank
 	fullSteps := p.sampler.Order.Len() / p.sampler.Global // Global is the samples per step, on all ranks together
 	batchSize := intmath.CeilDiv(p.batches.Size, c.Accumulation)
 	s := stepSplitter{fullSteps: fullSteps, batchSize: batchSize, sampler: p.sampler}
 
 	// The short step is normally kept. With DropLast, the plan includes it only if padding has filled it.
-	planHasShortStep := optimizerSteps > fullSteps
-	keepsShortStep := !c.DropLast || planHasShortStep
-	if keepsShortStep {
-		s.shortStepBatches = p.batchesInShortStep(c.Accumulation)
+	planHasPartialStep := optimizerSteps > fullSteps
+	keepsPartialStep := !c.DropLast || planHasPartialStep
+	if keepsPartialStep {
+		s.partialStepBatches = p.partialStepBatchCount(c.Accumulation)
 	}
 	// Tail says what happens to samples that don't divide evenly among the ranks. With Uneven, this rank may get no
 	// row of the short step. It then pads instead, so that it has as many batches as the other ranks.
@@ -49,7 +49,7 @@ func (p *plan) splitSteps(c Config) {
 	if p.sampler.Tail == sampler.Uneven && rankHasOnlyFullSteps {
 		s.sampler.Tail = sampler.Pad
 	}
-	batchesPerEpoch := fullSteps*c.Accumulation + s.shortStepBatches
+	batchesPerEpoch := fullSteps*c.Accumulation + s.partialStepBatches
 	s.Shape = accumulation.Shape{Batches: c.Accumulation, Ranks: max(1, c.World), Epoch: batchesPerEpoch}
 
 	p.splitter = s
@@ -57,17 +57,17 @@ func (p *plan) splitSteps(c Config) {
 	p.batches.Size = s.batchSize
 }
 
-// batchesInShortStep returns the number of batches into which every rank divides the short step. So that all ranks
+// partialStepBatchCount returns the number of batches into which every rank divides the short step. So that all ranks
 // agree, it assumes the worst case: the most rows that any rank gets, in the smallest batches that any rank uses.
-func (p *plan) batchesInShortStep(batchesPerStep int) int {
+func (p *samplingPlan) partialStepBatchCount(batchesPerStep int) int {
 	world := max(1, p.sampler.World)
 	smallestShare := sampler.PerRank(p.sampler.Global, world, world-1) // the last rank's rows in a full step
 	smallestBatch := intmath.CeilDiv(smallestShare, batchesPerStep)
-	return min(batchesPerStep, intmath.CeilDiv(p.largestShareOfShortStep(), smallestBatch))
+	return min(batchesPerStep, intmath.CeilDiv(p.maxPartialStepRows(), smallestBatch))
 }
 
-// largestShareOfShortStep returns the most rows that any rank can get from the short step, in any epoch.
-func (p *plan) largestShareOfShortStep() int {
+// maxPartialStepRows returns the most rows that any rank can get from the short step, in any epoch.
+func (p *samplingPlan) maxPartialStepRows() int {
 	rows := p.sampler.Order.Len() % p.sampler.Global // for all ranks together
 	world := max(1, p.sampler.World)
 	if rows == 0 || p.sampler.Tail == sampler.Drop {
@@ -86,39 +86,39 @@ func (p *plan) largestShareOfShortStep() int {
 	return intmath.CeilDiv(rows, world)
 }
 
-// accumulates reports whether an optimizer step has several batches.
-func (s stepSplitter) accumulates() bool { return s.Batches > 1 }
+// enabled reports whether an optimizer step has several batches.
+func (s stepSplitter) enabled() bool { return s.Batches > 1 }
 
-// stepOf returns the optimizer step that contains the batch with the given index.
-func (s stepSplitter) stepOf(index int) int { return index / max(1, s.Batches) }
+// optimizerStep returns the optimizer step that contains the batch with the given index.
+func (s stepSplitter) optimizerStep(batchIndex int) int { return batchIndex / max(1, s.Batches) }
 
-// stepsOf returns an upper bound on the number of optimizer steps that consecutive batches belong to. It adds one
+// maxStepsSpanned returns an upper bound on the number of optimizer steps that consecutive batches belong to. It adds one
 // because they may begin in the middle of a step: with 3 batches per step, batches 2 to 4 belong to two steps.
-func (s stepSplitter) stepsOf(batches int) int {
-	if !s.accumulates() {
-		return batches
+func (s stepSplitter) maxStepsSpanned(n int) int {
+	if !s.enabled() {
+		return n
 	}
-	return intmath.CeilDiv(batches, s.Batches) + 1
+	return intmath.CeilDiv(n, s.Batches) + 1
 }
 
-// batchesAt turns a function that returns optimizer steps into one that returns batches. It caches the
+// batchLookup turns a function that returns optimizer steps into one that returns batches. It caches the
 // last two steps, since workers ask for the batches of a step at about the same time.
-func (s stepSplitter) batchesAt(stepAt func(int) batch.Step) func(index int) batch.Step {
+func (s stepSplitter) batchLookup(stepAt func(int) batch.Step) func(index int) batch.Step {
 	var recent [2]atomic.Pointer[batch.Step]
 	return func(index int) batch.Step {
-		stepIndex := s.stepOf(index)
+		stepIndex := s.optimizerStep(index)
 		cached := &recent[stepIndex%len(recent)]
 		step := cached.Load()
 		if step == nil || step.Index != stepIndex {
 			step = new(stepAt(stepIndex))
 			cached.Store(step)
 		}
-		return s.batchOf(*step, index)
+		return s.extractBatch(*step, index)
 	}
 }
 
-// batchOf extracts one batch from an optimizer step. index is the index of the batch within the epoch.
-func (s stepSplitter) batchOf(step batch.Step, index int) batch.Step {
+// extractBatch extracts one batch from an optimizer step. index is the index of the batch within the epoch.
+func (s stepSplitter) extractBatch(step batch.Step, index int) batch.Step {
 	samples := step.Samples
 	indexInStep := index % s.Batches
 	var from, to int              // the batch is samples[from:to]
@@ -127,11 +127,11 @@ func (s stepSplitter) batchOf(step batch.Step, index int) batch.Step {
 		to = (indexInStep + 1) * len(samples) / s.Batches
 	} else { // the short step at the end of the epoch
 		// No batch may be empty, so a rank with fewer samples than batches repeats its last sample, as padding.
-		missing := max(0, s.shortStepBatches-len(samples))
+		missing := max(0, s.partialStepBatches-len(samples))
 		lastSample := samples[len(samples)-1:]
 		samples = slices.Concat(samples, slices.Repeat(lastSample, missing))
-		from = s.startInShortStep(indexInStep, len(samples))
-		to = s.startInShortStep(indexInStep+1, len(samples))
+		from = s.partialStepOffset(indexInStep, len(samples))
+		to = s.partialStepOffset(indexInStep+1, len(samples))
 	}
 	// The step's real samples come first, and the rest are padding. With 5 real samples, samples[4:8] has 3 of padding.
 	realSamples := step.Rows()
@@ -139,13 +139,13 @@ func (s stepSplitter) batchOf(step batch.Step, index int) batch.Step {
 	return batch.Step{Epoch: step.Epoch, Index: index, Samples: slices.Clone(samples[from:to]), Padded: padded}
 }
 
-// startInShortStep returns the offset at which a batch begins in a short step with the given number of rows. Each
+// partialStepOffset returns the offset at which a batch begins in a short step with the given number of rows. Each
 // batch is as full as possible, but leaves one row for each later batch. For example, 6 rows in 3 batches of size 4
 // are divided into 4, 1 and 1.
-func (s stepSplitter) startInShortStep(indexInStep, rows int) int {
-	batchesLeft := s.shortStepBatches - indexInStep
+func (s stepSplitter) partialStepOffset(indexInStep, totalRows int) int {
+	batchesLeft := s.partialStepBatches - indexInStep
 	if batchesLeft == 0 { // the caller asks where the last batch ends
-		return rows
+		return totalRows
 	}
-	return min(indexInStep*s.batchSize, rows-batchesLeft)
+	return min(indexInStep*s.batchSize, totalRows-batchesLeft)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// skipper reads steps, and replaces the samples that cannot be read, as far as Options.SkipBad allows. It is safe
+// skippingReader reads steps, and replaces the samples that cannot be read, as far as Options.SkipBad allows. It is safe
 // for concurrent use. There are two kinds of unreadable samples:
 //
 //   - A sample is "lost" if its whole shard is missing or corrupt (shards.LostError). Once that is known, it is
@@ -25,24 +25,24 @@ import (
 //
 // In two cases, unreadable samples are dropped instead: if Config.DropBad is set, and during evaluation, which must
 // not see a sample twice.
-type skipper struct {
-	*openData               // provides the configuration (cfg), the dataset (set) and its reader
-	batches   *batchReader  // reads a step without skipping anything
-	failures  *failureLog   // the unreadable samples found so far
-	replacer  view.Replacer // chooses the replacements for lost samples
-	allowed   allowedRows   // finds the rows that may serve as replacements, which excludes held-out rows
+type skippingReader struct {
+	*openedDataset                   // provides the configuration (cfg), the dataset (set) and its reader
+	batches        *batchReader      // reads a step without skipping anything
+	failures       *failureLog       // the unreadable samples found so far
+	replacer       view.Replacer     // chooses the replacements for lost samples
+	finder         replacementFinder // finds the rows that may serve as replacements, which excludes held-out rows
 
 	badRunWarning sync.Once
 }
 
-// longBadRun is the number of consecutive bad samples that causes a warning. Python's Loader uses the same number.
-const longBadRun = 10
+// badRunThreshold is the number of consecutive bad samples that causes a warning. Python's Loader uses the same number.
+const badRunThreshold = 10
 
-// newSkipper returns a skipper that reads from batches, and knows of no unreadable samples yet.
-func newSkipper(batches *batchReader) *skipper {
-	s := &skipper{openData: batches.openData, batches: batches}
-	s.failures = newFailureLog(s.openData, s.prefetchReplacements)
-	s.allowed = allowedRows{openData: s.openData, plan: batches.plan}
+// newSkippingReader returns a skipper that reads from batches, and knows of no unreadable samples yet.
+func newSkippingReader(base *batchReader) *skippingReader {
+	s := &skippingReader{openedDataset: base.openedDataset, batches: base}
+	s.failures = newFailureLog(s.openedDataset, s.prefetchReplacements)
+	s.finder = replacementFinder{openedDataset: s.openedDataset, plan: base.plan}
 	s.replacer.Seed = s.cfg.Seed
 	// These orders read from all shards at once anyway, so replacements may come from any shard.
 	s.replacer.Everywhere = s.cfg.Sampler == nil && slices.Contains([]string{"shuffled", "torch"}, s.cfg.orderName())
@@ -58,25 +58,25 @@ func newSkipper(batches *batchReader) *skipper {
 //
 // The replacements must not depend on the rank or on the order in which failures are found. So read starts over
 // whenever any goroutine has found a lost shard in the meantime.
-func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
+func (s *skippingReader) read(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
 	step, err := s.batches.resolve(ctx, step) // expand buckets first, so that single rows can be replaced
 	if err != nil {
 		return nil, step, err
 	}
 	for {
-		losses := s.failures.losses() // a snapshot of the lost shards; the pointer changes when one is added
-		replaced, err := s.replaceLost(ctx, step, losses)
+		losses := s.failures.lostShards() // a snapshot of the lost shards; the pointer changes when one is added
+		replaced, err := s.replaceLostSamples(ctx, step, losses)
 		if err != nil {
 			return nil, step, err
 		}
-		b, err := s.readGood(ctx, replaced, losses)
+		b, err := s.readSkippingBadSamples(ctx, replaced, losses)
 		if lost := s.reader.Loss(err); lost != nil {
-			if cannotSkip := s.failures.addLoss(lost); cannotSkip != nil {
+			if cannotSkip := s.failures.addLostShard(lost); cannotSkip != nil {
 				// cannotSkip is added as text only, so that errors.Is reports a missing file, not a wrong option.
 				return nil, step, fmt.Errorf("%w: %v", err, cannotSkip)
 			}
 		}
-		if noNewLoss := s.failures.losses() == losses; noNewLoss {
+		if noNewLoss := s.failures.lostShards() == losses; noNewLoss {
 			return b, replaced, err
 		}
 		// Discard the batch and retry: samples of the newly lost shard may have been replaced as if they were bad.
@@ -89,100 +89,100 @@ func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batc
 // isEvaluation reports whether ctx belongs to an evaluation, which drops unreadable samples.
 func isEvaluation(ctx context.Context) bool { return skipping.EachOnce(ctx) }
 
-// replaceLost replaces the lost samples of a step, unless they are to be dropped.
-func (s *skipper) replaceLost(ctx context.Context, step batch.Step, losses *view.Losses) (batch.Step, error) {
+// replaceLostSamples replaces the lost samples of a step, unless they are to be dropped.
+func (s *skippingReader) replaceLostSamples(ctx context.Context, step batch.Step, lostShards *view.Losses) (batch.Step, error) {
 	if s.cfg.DropBad || isEvaluation(ctx) {
 		return step, nil
 	}
-	return s.replacer.Replace(step, losses, func() (*view.Allowed, error) { return s.allowed.forStep(ctx, step) })
+	return s.replacer.Replace(step, lostShards, func() (*view.Allowed, error) { return s.finder.eligibleRows(ctx, step) })
 }
 
-// readGood reads a step, and replaces or drops its bad samples.
-func (s *skipper) readGood(ctx context.Context, step batch.Step, losses *view.Losses) (*batch.Batch, error) {
+// readSkippingBadSamples reads a step, and replaces or drops its bad samples.
+func (s *skippingReader) readSkippingBadSamples(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
 	switch {
-	case s.cfg.SkipBad == 0 && !slices.ContainsFunc(step.Samples, losses.Has): // there is nothing to skip
+	case s.cfg.SkipBad == 0 && !slices.ContainsFunc(step.Samples, lostShards.Has): // there is nothing to skip
 		return s.batches.read(ctx, step)
 	case s.cfg.DropBad && !isEvaluation(ctx):
-		return s.readDropping(ctx, step, losses)
+		return s.readDroppingBadSamples(ctx, step, lostShards)
 	}
-	return s.readWithReplacements(ctx, step, losses)
+	return s.readWithReplacements(ctx, step, lostShards)
 }
 
 // readWithReplacements reads a step repeatedly, with replacements for its bad samples, until all samples are good.
 // During evaluation, it drops bad samples, and uses a replacement only to pad a batch that would be empty.
-func (s *skipper) readWithReplacements(ctx context.Context, step batch.Step, losses *view.Losses) (*batch.Batch, error) {
+func (s *skippingReader) readWithReplacements(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
 	var eligible *view.Allowed // the rows that may serve as replacements; nil until a bad sample is found
 
 	// A replacement may be longer than the bad row, and so make its bucket too large. The retry loop shrinks such a
 	// bucket if it finds the size limit in its context.
 	retryCtx := ctx
-	if s.bucketsMayShrink() {
+	if s.canShrinkBuckets() {
 		retryCtx = grouplimit.With(ctx, func() *grouplimit.Limit { return eligible.Limit })
 	}
 
 	// Each attempt uses ctx instead of retryCtx, to keep the limit from user code that does its own replacing.
 	attempt := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
-		b, readErr := s.tryRead(ctx, step, losses)
+		b, readErr := s.tryRead(ctx, step, lostShards)
 		if _, foundBad := errors.AsType[*batch.SampleError](readErr); foundBad { // the retry loop now needs eligible
 			var err error
-			if eligible, err = s.allowed.forStep(ctx, step); err != nil {
-				return nil, notBadSample{err}
+			if eligible, err = s.finder.eligibleRows(ctx, step); err != nil {
+				return nil, unskippableError{err}
 			}
 		}
 		return b, readErr
 	}
-	replacements := func(_, sample int) iter.Seq[int] { return s.replacementsOf(ctx, sample, eligible, losses) }
+	replacements := func(_, sample int) iter.Seq[int] { return s.replacementCandidates(ctx, sample, eligible, lostShards) }
 
-	// After each bad sample, the retry loop calls addBad, picks a replacement, and makes another attempt.
-	retryLoop := batch.ReplaceBadFrom(attempt, replacements, s.failures.addBad)
+	// After each bad sample, the retry loop calls addBadSample, picks a replacement, and makes another attempt.
+	retryLoop := batch.ReplaceBadFrom(attempt, replacements, s.failures.addBadSample)
 	b, err := retryLoop(retryCtx, step)
-	return b, unwrapNotBadSample(err)
+	return b, unwrapUnskippable(err)
 }
 
-// bucketsMayShrink reports whether a bucket may lose rows to stay within its size limit, which it normally may. The
+// canShrinkBuckets reports whether a bucket may lose rows to stay within its size limit, which it normally may. The
 // exception is Options.Whole, with which Python's workers request arbitrary rows and need exactly one result for each.
-func (s *skipper) bucketsMayShrink() bool { return !s.cfg.Whole }
+func (s *skippingReader) canShrinkBuckets() bool { return !s.cfg.Whole }
 
-// replacementsOf yields the eligible rows that are not known to be unreadable, in the order in which to try them.
+// replacementCandidates yields the eligible rows that are not known to be unreadable, in the order in which to try them.
 // It warns if sample begins a long run of bad samples, because they all get the same replacement.
-func (s *skipper) replacementsOf(ctx context.Context, sample int, eligible *view.Allowed, losses *view.Losses) iter.Seq[int] {
+func (s *skippingReader) replacementCandidates(ctx context.Context, sample int, eligible *view.Allowed, lostShards *view.Losses) iter.Seq[int] {
 	candidates := eligible.After(sample)
-	if !s.bucketsMayShrink() {
-		candidates = s.allowed.fittingFirst(eligible, sample)
+	if !s.canShrinkBuckets() {
+		candidates = s.finder.orderedCandidates(eligible, sample)
 	}
 	return func(yield func(int) bool) {
 		runLength := 1                  // sample and the bad candidates that directly follow it
 		countsRun := !isEvaluation(ctx) // an evaluation repeats no sample
 		for other := range candidates {
 			switch {
-			case losses.Has(other): // a lost sample gets its replacement from s.replacer
+			case lostShards.Has(other): // a lost sample gets its replacement from s.replacer
 			case s.failures.knownError(other) == nil:
 				countsRun = false
 				if !yield(other) {
 					return
 				}
 			case countsRun:
-				if runLength++; runLength == longBadRun {
-					s.badRunWarning.Do(func() { s.warnOfBadRun(sample) })
+				if runLength++; runLength == badRunThreshold {
+					s.badRunWarning.Do(func() { s.warnConsecutiveBadSamples(sample) })
 				}
 			}
 		}
 	}
 }
 
-// warnOfBadRun warns that one row replaces the run of bad samples that contains sample.
-func (s *skipper) warnOfBadRun(sample int) {
+// warnConsecutiveBadSamples warns that one row replaces the run of bad samples that contains sample.
+func (s *skippingReader) warnConsecutiveBadSamples(sample int) {
 	name, advice := fmt.Sprintf("row %d", sample), "exclude them with Dataset.Select (select() in Python)"
 	if origin := s.reader.Origin(sample); origin != "" {
 		name, advice = origin, "exclude them in the stream's transform"
 	}
 	s.cfg.Warn(fmt.Sprintf("one row replaces %d or more consecutive bad rows, including %s, "+
-		"so training sees that replacement many times; repair the bad rows, or %s", longBadRun, name, advice))
+		"so training sees that replacement many times; repair the bad rows, or %s", badRunThreshold, name, advice))
 }
 
 // tryRead reads a step once. It returns a *batch.SampleError only for a sample that should be replaced or dropped.
-func (s *skipper) tryRead(ctx context.Context, step batch.Step, losses *view.Losses) (*batch.Batch, error) {
-	b, err := s.readUnlessKnownBad(ctx, step, losses)
+func (s *skippingReader) tryRead(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
+	b, err := s.readUnlessKnownBad(ctx, step, lostShards)
 	bad, ok := errors.AsType[*batch.SampleError](err)
 	if !ok {
 		return b, err
@@ -192,14 +192,14 @@ func (s *skipper) tryRead(ctx context.Context, step batch.Step, losses *view.Los
 	outOfRange := bad.Sample >= s.reader.Rows() // the step asks for a row that does not exist
 	isTransient := fault.IsTransient(err)       // such as a network timeout
 	if isNewLoss || outOfRange || isTransient {
-		return nil, notBadSample{err}
+		return nil, unskippableError{err}
 	}
 	return nil, err
 }
 
 // readUnlessKnownBad is batchReader.read, but fails at once for a sample that is known to be bad or lost.
-func (s *skipper) readUnlessKnownBad(ctx context.Context, step batch.Step, losses *view.Losses) (*batch.Batch, error) {
-	if k := slices.IndexFunc(step.Samples, losses.Has); k >= 0 {
+func (s *skippingReader) readUnlessKnownBad(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
+	if k := slices.IndexFunc(step.Samples, lostShards.Has); k >= 0 {
 		return nil, &batch.SampleError{Sample: step.Samples[k], Err: errLostSample}
 	}
 	if err := s.failures.knownError(step.Samples...); err != nil {
@@ -208,15 +208,15 @@ func (s *skipper) readUnlessKnownBad(ctx context.Context, step batch.Step, losse
 	return s.batches.read(ctx, step)
 }
 
-// notBadSample hides a batch.SampleError within an error, so that batch.ReplaceBadFrom returns the error
+// unskippableError hides a batch.SampleError within an error, so that batch.ReplaceBadFrom returns the error
 // instead of replacing the sample.
-type notBadSample struct{ err error }
+type unskippableError struct{ err error }
 
-func (h notBadSample) Error() string { return h.err.Error() }
+func (e unskippableError) Error() string { return e.err.Error() }
 
-// unwrapNotBadSample returns the error that a notBadSample hides. It returns other errors unchanged.
-func unwrapNotBadSample(err error) error {
-	if h, ok := err.(notBadSample); ok {
+// unwrapUnskippable returns the error that a unskippableError hides. It returns other errors unchanged.
+func unwrapUnskippable(err error) error {
+	if h, ok := err.(unskippableError); ok {
 		return h.err
 	}
 	return err
@@ -224,17 +224,17 @@ func unwrapNotBadSample(err error) error {
 
 // prefetchReplacements tells the shard cache to expect the replacements of lost samples. Otherwise it would consider
 // their shards unused, and evict them first.
-func (s *skipper) prefetchReplacements() {
+func (s *skippingReader) prefetchReplacements() {
 	p := s.batches.plan.Load()
 	if p.steps <= 0 || s.isCustomData { // nothing is read from the cache
 		return
 	}
-	plannedSteps := p.lookAhead()
+	plannedSteps := p.prefetchSchedule()
 	replacedSteps := func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
 			for step := range plannedSteps(epoch, skip) {
 				// skipper.read reports any error when it reaches this step.
-				step, _ = s.replaceLost(context.Background(), step, s.failures.losses())
+				step, _ = s.replaceLostSamples(context.Background(), step, s.failures.lostShards())
 				if !yield(step) {
 					return
 				}

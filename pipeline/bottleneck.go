@@ -15,18 +15,18 @@ import (
 // fix it. The stage is "download", "decode", "gather" or "user code". It is "none" if the loop has recently
 // waited less than 5% of the time. A wait that is still in progress is included.
 func (s Stats) Bottleneck() (stage, advice string) {
-	s.Pace = s.paceToDiagnose() // s is a copy
+	s.Pace = s.stallMetrics() // s is a copy
 	cause, diagnosis := pace.Diagnose(s.Pace)
 	if cause == pace.None {
 		return "none", diagnosis + "."
 	}
 	stage = s.slowestStage()
-	return stage, fmt.Sprintf("%s; %s. The slowest loading stage is %s.", diagnosis, s.adviceFor(cause, stage), stage)
+	return stage, fmt.Sprintf("%s; %s. The slowest loading stage is %s.", diagnosis, s.tuningAdvice(cause, stage), stage)
 }
 
-// paceToDiagnose returns the measurements for pace.Diagnose. These are normally the recent ones in s.Pace. If there
+// stallMetrics returns the measurements for pace.Diagnose. These are normally the recent ones in s.Pace. If there
 // are too few of those, the share of time spent waiting comes from the totals since Open.
-func (s Stats) paceToDiagnose() loader.Pace {
+func (s Stats) stallMetrics() loader.Pace {
 	result := s.Pace
 	tooFewRecentSteps := s.Pace.Recent == 0 || s.Steps <= s.Pace.Workers
 	// The totals include the waits between epochs (Gaps). Diagnose adds those itself, and would count them twice.
@@ -57,20 +57,20 @@ func (s Stats) slowestStage() string {
 	return "user code"
 }
 
-// adviceFor returns advice on which options to change, given the cause of the waiting and the slowest stage.
-func (s Stats) adviceFor(cause pace.Cause, stage string) string {
+// tuningAdvice returns advice on which options to change, given the cause of the waiting and the slowest stage.
+func (s Stats) tuningAdvice(cause pace.Cause, slowestStage string) string {
 	switch {
 	case cause == pace.Gaps: // the training loop waits between epochs
 		return "iterate with Epochs, which prefetches across epoch boundaries"
-	case stage == "download" && !s.streams:
+	case slowestStage == "download" && !s.streams:
 		return `increase SHARDFEED_CACHE_SIZE until the dataset fits in the cache, ` +
 			`and make sure that Config.Order is "streaming:auto"`
 	case cause == pace.SlowSamples:
 		return s.slowSamplesAdvice()
 	case cause == pace.Waiting:
-		return s.blockedWorkersAdvice(stage)
+		return s.blockedWorkersAdvice(slowestStage)
 	}
-	return s.cpuAdvice(stage)
+	return s.cpuBoundAdvice(slowestStage)
 }
 
 // slowSamplesAdvice applies if occasional slow samples empty the prefetch queue.
@@ -84,19 +84,19 @@ func (s Stats) slowSamplesAdvice() string {
 	return fmt.Sprintf("set Config.Prefetch to %d if there is enough memory", suggested)
 }
 
-// manyRows is the number of concurrent row reads beyond which more workers do not speed up a file system.
-const manyRows = 32
+// saturatingRowReads is the number of concurrent row reads beyond which more workers do not speed up a file system.
+const saturatingRowReads = 32
 
 // blockedWorkersAdvice applies if the workers are blocked, usually on I/O.
-func (s Stats) blockedWorkersAdvice(stage string) string {
+func (s Stats) blockedWorkersAdvice(slowestStage string) string {
 	// Estimate the workers that would eliminate the wait: if the loop waits half of the time, twice as many.
 	neededWorkers := int(min(pace.MaxWorkers, float64(max(1, s.Pace.Workers))/(1-s.Pace.Wait)))
 	// The rows in flight are Workers * Samples/Steps. Both sides are multiplied by Steps to avoid the division.
-	manyRowsInFlight := s.Pace.Workers*s.Samples >= manyRows*max(1, s.Steps)
+	manyRowsInFlight := s.Pace.Workers*s.Samples >= saturatingRowReads*max(1, s.Steps)
 	switch {
 	case s.streams:
 		return "increase Config.Workers and Streaming.Lanes"
-	case stage == "gather" && manyRowsInFlight:
+	case slowestStage == "gather" && manyRowsInFlight:
 		return "rows are already read in parallel, so copy the data to a faster disk or file system"
 	case s.Pace.Room < neededWorkers: // Room is the largest allowed prefetch depth, and each worker needs a batch
 		return fmt.Sprintf("set Config.AutoWorkers, and set Config.Prefetch to %d if there is enough memory", 2*neededWorkers)
@@ -107,18 +107,18 @@ func (s Stats) blockedWorkersAdvice(stage string) string {
 	return "set Config.AutoWorkers (concurrency is limited by Config.Prefetch and, for a database, by SetMaxOpenConns)"
 }
 
-// cpuAdvice applies if the workers are short of CPU time.
-func (s Stats) cpuAdvice(stage string) string {
+// cpuBoundAdvice applies if the workers are short of CPU time.
+func (s Stats) cpuBoundAdvice(slowestStage string) string {
 	moreWorkers := "use more cores and increase Config.Workers to match"
 	if rankCores := cores.RankShare(s.localRanks); s.Pace.Workers < rankCores {
 		moreWorkers = fmt.Sprintf("increase Config.Workers to %d", rankCores)
 	}
 	switch {
-	case stage == "user code":
+	case slowestStage == "user code":
 		return moreWorkers + ", or precompute the deterministic preprocessing steps"
-	case stage == "decode" && s.ImageAdvice() != "":
+	case slowestStage == "decode" && s.ImageAdvice() != "":
 		return moreWorkers + ", or " + s.ImageAdvice()
-	case stage == "decode":
+	case slowestStage == "decode":
 		return moreWorkers + ", or run shardfeed convert once"
 	}
 	return moreWorkers + ", or read fewer columns (Options.Columns) in larger batches"

@@ -13,23 +13,23 @@ import (
 // use at the same time (its peak), and what the cache size limit is (its budget). The advice is either a larger
 // cache, or a sampling order that uses fewer shards at a time.
 
-// explain returns the part of a warning that states the required size, the limit and the advice.
-func (a *cacheAdvisor) explain(demand cacheDemand) string {
+// formatShortage returns the part of a warning that states the required size, the limit and the advice.
+func (a *cacheAdvisor) formatShortage(demand cacheDemand) string {
 	return fmt.Sprintf("with %s and %s, the shards in use require about %s, but the cache size limit is %v; %s",
-		plural(demand.ranks, "rank"), plural(len(a.cached), "source"), disk.FormatSize(demand.peak), demand.budget, a.advice(demand))
+		plural(demand.ranks, "rank"), plural(len(a.cachedTables), "source"), disk.FormatSize(demand.peak), demand.budget, a.suggestFix(demand))
 }
 
-// advice names a cache size that is large enough. It also names an order that fits the present size,
+// suggestFix names a cache size that is large enough. It also names an order that fits the present size,
 // if there is one. It is called only when the cache is, or will be, out of space.
-func (a *cacheAdvisor) advice(demand cacheDemand) string {
+func (a *cacheAdvisor) suggestFix(demand cacheDemand) string {
 	size := recommendedCacheSize(demand.peak, demand.meter.Total)
 	if size <= demand.budget.Bytes { // this dataset alone would fit, so other data must be using the space
-		return "the cache also contains other data, so " + a.largerCache(demand.budget.Bytes+size)
+		return "the cache also contains other data, so " + a.resizeAdvice(demand.budget.Bytes+size)
 	}
-	if order := a.fittingOrder(demand); order != "" {
-		return fmt.Sprintf("%s, or start a new run with Config.Order=%q", a.largerCache(size), order)
+	if order := a.suggestOrder(demand); order != "" {
+		return fmt.Sprintf("%s, or start a new run with Config.Order=%q", a.resizeAdvice(size), order)
 	}
-	return a.largerCache(size)
+	return a.resizeAdvice(size)
 }
 
 // recommendedCacheSize returns the recommended cache size for a peak demand. That is twice the peak, to leave space for
@@ -38,46 +38,46 @@ func recommendedCacheSize(peakBytes, datasetBytes int64) int64 {
 	return min(2*peakBytes, datasetBytes+datasetBytes/4)
 }
 
-// largerCache returns the advice to raise the limit to bytes, using the setting that is currently in effect.
-func (a *cacheAdvisor) largerCache(bytes int64) string {
+// resizeAdvice returns the advice to raise the limit to bytes, using the setting that is currently in effect.
+func (a *cacheAdvisor) resizeAdvice(newSize int64) string {
 	if a.data.cfg.CacheSize != 0 {
-		return fmt.Sprintf("use a larger cache by setting Options.CacheSize=%d (%s)", bytes, disk.FormatSize(bytes))
+		return fmt.Sprintf("use a larger cache by setting Options.CacheSize=%d (%s)", newSize, disk.FormatSize(newSize))
 	}
-	size := strings.ReplaceAll(disk.FormatSize(bytes), " ", "")
+	size := strings.ReplaceAll(disk.FormatSize(newSize), " ", "")
 	return fmt.Sprintf("use a larger cache by setting SHARDFEED_CACHE_SIZE=%s (SHARDFEED_CACHE must be on a disk with "+
 		"enough free space)", size)
 }
 
-// fittingOrder returns a sampling order whose demand fits in the cache, or "" if there is none. It prefers
+// suggestOrder returns a sampling order whose demand fits in the cache, or "" if there is none. It prefers
 // "streaming:auto", and then "streaming:N" with the most lanes N. Each lane reads one shard at a time.
-func (a *cacheAdvisor) fittingOrder(demand cacheDemand) string {
+func (a *cacheAdvisor) suggestOrder(demand cacheDemand) string {
 	if a.data.cfg.Sampler != nil { // a custom sampler takes the place of Config.Order
 		return ""
 	}
-	if a.data.cfg.Order != StreamingAuto && a.fits(StreamingAuto, demand) {
+	if a.data.cfg.Order != StreamingAuto && a.orderFitsCache(StreamingAuto, demand) {
 		return StreamingAuto
 	}
 	var candidates []string // with 1, 2, 4, ... lanes, up to the global batch size
 	for exponent := range bits.Len(uint(a.sampler.Global)) {
 		candidates = append(candidates, fmt.Sprintf("streaming:%d", 1<<exponent))
 	}
-	firstTooLarge := sort.Search(len(candidates), func(i int) bool { return !a.fits(candidates[i], demand) })
+	firstTooLarge := sort.Search(len(candidates), func(i int) bool { return !a.orderFitsCache(candidates[i], demand) })
 	if firstTooLarge == 0 {
 		return ""
 	}
 	return candidates[firstTooLarge-1]
 }
 
-// fits reports whether the cache would be large enough for the same ranks as in demand, with a different order.
-func (a *cacheAdvisor) fits(order string, demand cacheDemand) bool {
+// orderFitsCache reports whether the cache would be large enough for the same ranks as in demand, with a different order.
+func (a *cacheAdvisor) orderFitsCache(order string, demand cacheDemand) bool {
 	cfg := a.data.cfg
 	cfg.Order = order
 	cfg.Warn = func(string) {} // this plan is only a trial
-	trial, err := newPlan(cfg, a.data.set)
+	trial, err := newSamplingPlan(cfg, a.data.set)
 	if err != nil { // the order does not work with this dataset, so it must not be recommended
 		return false
 	}
-	samplesByStep := machineSteps(trial.sampler, demand.ranks) // of all ranks that share this machine's cache
+	samplesByStep := localSamplesByStep(trial.sampler, demand.ranks) // of all ranks that share this machine's cache
 	trialPeak := demand.meter.Peak(samplesByStep, a.data.reader.Needs)
 	return recommendedCacheSize(trialPeak, demand.meter.Total) <= demand.budget.Bytes
 }

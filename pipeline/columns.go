@@ -22,19 +22,19 @@ type batchColumns struct {
 	tableAlloc *switchableAllocator  // allocates the batches into which the tables copy their rows
 
 	columnsPending bool       // whether the columns are unknown until Describe succeeds
-	describing     sync.Mutex // held by Describe
+	describeMu     sync.Mutex // held by Describe
 }
 
 // initColumns determines the columns during Open, or marks them as pending.
 func (p *Pipeline) initColumns(ctx context.Context) error {
 	switch {
 	case !p.set.HasStreams():
-		return p.setColumnsWithImages()
+		return p.initImageDecoding()
 	case p.hasForeignTransform():
 		p.columnsPending = true
 		return nil
 	}
-	return p.setStreamColumns(ctx)
+	return p.inferStreamColumns(ctx)
 }
 
 // Describe finds the columns of a pipeline with a Streaming.Foreign transform, which it calls for a few
@@ -43,20 +43,20 @@ func (p *Pipeline) initColumns(ctx context.Context) error {
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Describe(ctx context.Context) error {
-	p.describing.Lock()
-	defer p.describing.Unlock()
+	p.describeMu.Lock()
+	defer p.describeMu.Unlock()
 	if !p.columnsPending {
 		return nil
 	}
-	if err := p.setStreamColumns(ctx); err != nil {
+	if err := p.inferStreamColumns(ctx); err != nil {
 		return err
 	}
 	p.columnsPending = false
 	return nil
 }
 
-// setStreamColumns determines the columns of data with streams, by calling their transforms for a few rows.
-func (p *Pipeline) setStreamColumns(ctx context.Context) error {
+// inferStreamColumns determines the columns of data with streams, by calling their transforms for a few rows.
+func (p *Pipeline) inferStreamColumns(ctx context.Context) error {
 	if err := p.reader.Describe(ctx); err != nil {
 		return err
 	}
@@ -64,22 +64,22 @@ func (p *Pipeline) setStreamColumns(ctx context.Context) error {
 	rowsAreOpaque := p.reader.Columns == nil
 	if p.set.Packed() || rowsAreOpaque { // there are no images to decode
 		p.columns = p.reader.Columns
-		p.batches.kinds = kindsOf(p.columns)
+		p.batches.kinds = columnKinds(p.columns)
 		return nil
 	}
-	return p.setColumnsWithImages()
+	return p.initImageDecoding()
 }
 
-// setColumnsWithImages sets the columns to those of the reader, with image files replaced by their decoded pixels.
+// initImageDecoding sets the columns to those of the reader, with image files replaced by their decoded pixels.
 // If there are any such files, it adds a decoder to the batch reader.
-func (p *Pipeline) setColumnsWithImages() error {
+func (p *Pipeline) initImageDecoding() error {
 	images, err := imaging.NewBatchDecoder(p.cfg.imagingConfig(), p.reader.Columns)
 	if err != nil {
 		return err
 	}
 	p.images = images
 	p.columns = images.Columns
-	p.batches.kinds = kindsOf(p.reader.Columns)
+	p.batches.kinds = columnKinds(p.reader.Columns)
 	p.batches.traits = p.reader.BatchTraits()
 	if images.Decodes() {
 		// Config.Alloc may provide pinned or shared memory. Use that only for the pixels, not for the encoded files.
@@ -102,8 +102,8 @@ func (c *Config) imagingConfig() imaging.Config {
 	}
 }
 
-// kindsOf returns the kind of each column by name, such as "image", for batch.Batch.Kinds.
-func kindsOf(columns []shards.Column) map[string]string {
+// columnKinds returns the kind of each column by name, such as "image", for batch.Batch.Kinds.
+func columnKinds(columns []shards.Column) map[string]string {
 	kinds := map[string]string{}
 	for _, c := range columns {
 		kinds[c.Name] = c.Kind

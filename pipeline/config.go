@@ -159,9 +159,9 @@ func (c *Config) prepare() error {
 	if c.Warn == nil {
 		c.Warn = func(message string) { slog.Warn(message) }
 	}
-	c.Warn = onceEach(c.Warn) // the same files may be opened twice, which would repeat their warnings
+	c.Warn = dedupWarnings(c.Warn) // the same files may be opened twice, which would repeat their warnings
 	if c.WarnResume != nil {
-		c.WarnResume = onceEach(c.WarnResume)
+		c.WarnResume = dedupWarnings(c.WarnResume)
 	}
 	if c.Alloc == nil {
 		c.Alloc = batch.Heap
@@ -194,8 +194,8 @@ func (c *Config) prepare() error {
 	return nil
 }
 
-// accumulation returns Accumulation with its default.
-func (c Config) accumulation() int { return max(1, c.Accumulation) }
+// accumulationSteps returns Accumulation with its default.
+func (c Config) accumulationSteps() int { return max(1, c.Accumulation) }
 
 // checkAccumulation fails if Accumulation doesn't fit the other options.
 func (c Config) checkAccumulation() error {
@@ -238,11 +238,11 @@ func (c *Config) warnResume(message string) {
 	c.WarnResume(message)
 }
 
-// onceEach returns a function that passes each message to warn once. Several
+// dedupWarnings returns a function that passes each message to warn once. Several
 // goroutines may call it at once.
-func onceEach(warn func(string)) func(string) {
-	var said once.Keys
+func dedupWarnings(warn func(string)) func(string) {
+	var seen once.Keys
 	return func(message string) {
-		said.Do(message, func() { warn(message) })
+		seen.Do(message, func() { warn(message) })
 	}
 }

@@ -66,14 +66,14 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 			"global batch size %d)", c.Epoch, c.Step, c.Global)
 	}
 	// c counts batches. With gradient accumulation, several batches on each rank make up one optimizer step.
-	at, err := inOptimizerSteps(c)
+	at, err := toOptimizerPosition(c)
 	if err != nil {
 		return nil, err
 	}
 	if hasStreams := streamstate.Describes(at.cursor.Order); hasStreams {
 		return consumedWithStreams(c) // this does its own conversion to optimizer steps
 	}
-	return consumedWithoutStreams(at.cursor, at.extraRows())
+	return consumedWithoutStreams(at.cursor, at.rowsInCurrentStep())
 }
 
 // hasValidPosition reports whether the numbers in c are in range, and Step*Global does not overflow.
@@ -84,16 +84,16 @@ func hasValidPosition(c sampler.Cursor) bool {
 	return c.Global >= 1 && c.Step <= math.MaxInt/c.Global
 }
 
-// extraRows returns the rows that all ranks have delivered from an unfinished optimizer step. That is 0 between
+// rowsInCurrentStep returns the rows that all ranks have delivered from an unfinished optimizer step. That is 0 between
 // optimizer steps, and unknown if the batches of a step differ in size.
-func (at optimizerPosition) extraRows() int {
-	rowsPerStep, batchesPerRank := at.cursor.Global, at.shape.Batches // both for one optimizer step
-	isMidStep := at.extraBatches > 0
-	if isMidStep && rowsPerStep%(batchesPerRank*at.shape.Ranks) != 0 {
+func (p optimizerPosition) rowsInCurrentStep() int {
+	rowsPerStep, batchesPerRank := p.cursor.Global, p.accumulation.Batches // both for one optimizer step
+	isMidStep := p.extraBatches > 0
+	if isMidStep && rowsPerStep%(batchesPerRank*p.accumulation.Ranks) != 0 {
 		return unknown
 	}
 	rowsPerBatch := rowsPerStep / batchesPerRank // on all ranks together
-	return rowsPerBatch * at.extraBatches
+	return rowsPerBatch * p.extraBatches
 }
 
 // consumedWithoutStreams implements Consumed for a run without streams. c counts completed optimizer steps, and
@@ -103,7 +103,7 @@ func consumedWithoutStreams(c sampler.Cursor, extraRows int) ([]Consumption, err
 		return nil, err
 	}
 	saved, err := runstate.Parse(c.Order)
-	if isUnsupportedOrder := errors.Is(err, runstate.ErrUnknown); isUnsupportedOrder {
+	if isUnsupportedOrder := errors.Is(err, runstate.ErrUnknownOrder); isUnsupportedOrder {
 		return nil, fmt.Errorf("pipeline: cannot compute the number of consumed rows for a custom sampler or a "+
 			"concatenation of weighted datasets (sampling order %.80q); count the rows in the training loop instead",
 			c.Order)
@@ -136,16 +136,16 @@ func consumedWithStreams(c sampler.Cursor) ([]Consumption, error) {
 	if err := run.checkRanks(); err != nil {
 		return nil, err
 	}
-	return currentFirst(run.consumption(marks), run.Mixed), nil
+	return moveSourcesToFront(run.consumption(marks), run.Mixed), nil
 }
 
-// currentFirst reorders all, which is indexed by source ID, so that the sources of the current mixture come first.
-func currentFirst(all []Consumption, currentIDs []int) (sorted []Consumption) {
-	for _, id := range currentIDs {
-		sorted = append(sorted, all[id])
+// moveSourcesToFront reorders all, which is indexed by source ID, so that the sources of the current mixture come first.
+func moveSourcesToFront(sources []Consumption, ids []int) (sorted []Consumption) {
+	for _, id := range ids {
+		sorted = append(sorted, sources[id])
 	}
-	for id, source := range all {
-		if !slices.Contains(currentIDs, id) {
+	for id, source := range sources {
+		if !slices.Contains(ids, id) {
 			sorted = append(sorted, source)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
 )
 
-// counter counts the rows and tokens that a pipeline with streams delivers, for [Consumed].
+// consumptionCounter counts the rows and tokens that a pipeline with streams delivers, for [Consumed].
 //
 // Not every step that is prefetched reaches the training loop, so counting has two phases. count records a step's
 // counts when the step is read, and delivering marks the step when the training loop receives it. From these two,
@@ -22,9 +22,9 @@ import (
 //
 // A step is one batch of this rank, so with gradient accumulation, an optimizer step has several. The plan says
 // which samples each step has.
-type counter struct {
+type consumptionCounter struct {
 	history *tally.History
-	data    *openData
+	data    *openedDataset
 	steps   stepFinder // finds the samples that the plan has in a step
 
 	// The counts in a cursor can lag behind its position (see tally.RankCounts.Since). After resuming from such a
@@ -36,8 +36,8 @@ type counter struct {
 // stepRange is the steps from start up to, but not including, end.
 type stepRange struct{ start, end tally.Position }
 
-// newCounter returns a counter for the steps of plan p.
-func newCounter(data *openData, p *plan) *counter {
+// newConsumptionCounter returns a counter for the steps of plan p.
+func newConsumptionCounter(data *openedDataset, p *samplingPlan) *consumptionCounter {
 	const pythonSteps = 256                    // steps that Python's workers may hold
 	accumulation := max(1, p.splitter.Batches) // steps per optimizer step
 	// taken returns the number of rows drawn from each source before a position.
@@ -51,7 +51,7 @@ func newCounter(data *openData, p *plan) *counter {
 		Taken:        taken,
 		Ahead:        2*data.cfg.Prefetch + pythonSteps, // the most steps that are read but not yet delivered
 	})
-	c := &counter{history: history, data: data, steps: stepFinder{plan: p}}
+	c := &consumptionCounter{history: history, data: data, steps: stepFinder{plan: p}}
 	// c.steps reuses the steps that the loader has computed. The loader also reads p, until a resume replaces its plan.
 	c.steps.loaderPlan.Store(p)
 	return c
@@ -59,9 +59,9 @@ func newCounter(data *openData, p *plan) *counter {
 
 // count records a step that is being read. It ignores a step that is not in the plan, or whose samples differ from
 // the planned ones, for example because some were replaced.
-func (c *counter) count(ctx context.Context, step batch.Step) error {
+func (c *consumptionCounter) count(ctx context.Context, step batch.Step) error {
 	stepsPerEpoch := c.history.Steps
-	isInPlan := c.data.hasEpoch(step.Epoch) && 0 <= step.Index && step.Index < stepsPerEpoch
+	isInPlan := c.data.isValidEpoch(step.Epoch) && 0 <= step.Index && step.Index < stepsPerEpoch
 	if !isInPlan {
 		return nil
 	}
@@ -77,7 +77,7 @@ func (c *counter) count(ctx context.Context, step batch.Step) error {
 
 // countBacklog records the steps in c.backlog, if there are any. This is cheap, because the streams have to
 // regenerate those rows anyway.
-func (c *counter) countBacklog(ctx context.Context) error {
+func (c *consumptionCounter) countBacklog(ctx context.Context) error {
 	if c.backlog.Load() == nil {
 		return nil
 	}
@@ -97,7 +97,7 @@ func (c *counter) countBacklog(ctx context.Context) error {
 }
 
 // record adds the counts of a planned step to the history. For packed data, it first waits for the rows.
-func (c *counter) record(ctx context.Context, step batch.Step) error {
+func (c *consumptionCounter) record(ctx context.Context, step batch.Step) error {
 	// If the run has resumed with different settings, the plan no longer knows the samples of earlier steps.
 	const unknownSample = -1
 	if slices.Contains(step.Samples, unknownSample) {
@@ -108,15 +108,15 @@ func (c *counter) record(ctx context.Context, step batch.Step) error {
 			return err
 		}
 	}
-	counts, err := c.countsOf(ctx, step)
+	counts, err := c.countBySource(ctx, step)
 	if err == nil {
 		c.history.Record(tally.Position{Epoch: step.Epoch, Step: step.Index}, counts)
 	}
 	return err
 }
 
-// countsOf returns the rows, tokens and padding that a step has from each source.
-func (c *counter) countsOf(ctx context.Context, step batch.Step) (tally.Counts, error) {
+// countBySource returns the rows, tokens and padding that a step has from each source.
+func (c *consumptionCounter) countBySource(ctx context.Context, step batch.Step) (tally.Counts, error) {
 	run := c.steps.plan.stream
 	counts := make(tally.Counts, len(run.Sources))
 	// With a single unpacked source, there is no need to look at the samples.
@@ -137,8 +137,8 @@ func (c *counter) countsOf(ctx context.Context, step batch.Step) (tally.Counts, 
 	return counts, nil
 }
 
-// delivering wraps batches, and marks each one as delivered when the training loop receives it.
-func (c *counter) delivering(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*batch.Batch, error] {
+// trackDelivery wraps batches, and marks each one as delivered when the training loop receives it.
+func (c *consumptionCounter) trackDelivery(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*batch.Batch, error] {
 	return func(yield func(*batch.Batch, error) bool) {
 		for b, err := range batches {
 			if err == nil {
@@ -153,9 +153,9 @@ func (c *counter) delivering(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*
 	}
 }
 
-// countsAfter returns this rank's counts after a step, encoded for sampler.Cursor.Bookmarks.
-func (c *counter) countsAfter(after batch.Step) string {
+// encodeCounts returns this rank's counts after a step, encoded for sampler.Cursor.Bookmarks.
+func (c *consumptionCounter) encodeCounts(step batch.Step) string {
 	own := tally.RankCounts{Rank: c.data.cfg.Rank, World: max(1, c.data.cfg.World)}
-	own.Counts = c.history.At(c.history.Position(after.Epoch, after.Index+1))
+	own.Counts = c.history.At(c.history.Position(step.Epoch, step.Index+1))
 	return own.String()
 }

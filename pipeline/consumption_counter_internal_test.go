@@ -14,10 +14,10 @@ func TestStepFinderReusesCachedSteps(t *testing.T) {
 		planned++
 		return batch.Step{Index: index, Samples: []int{index}}
 	}
-	p, finder := new(plan), new(stepFinder)
+	p, finder := new(samplingPlan), new(stepFinder)
 	finder.loaderPlan.Store(p)
-	finder.latestEpoch.Store(&epochSteps{at: at})
-	p.recent.caching(at)(3).Samples[0] = -1 // simulate a reader that replaces a bad row
+	finder.latestEpoch.Store(&epochSteps{stepAt: at})
+	p.recent.wrap(at)(3).Samples[0] = -1 // simulate a reader that replaces a bad row
 	if got := finder.find(tally.Position{Step: 3}).Samples; !slices.Equal(got, []int{3}) || planned != 1 {
 		t.Errorf("step 3 has the samples %v, and was planned %d times; want [3], planned once", got, planned)
 	}

@@ -13,64 +13,64 @@ import (
 // the counts as of step 10. Steps 10 and 11 are then a backlog. The counter can count them after the resume if the
 // cursor is this rank's own, and the plan still has the same steps.
 
-// resumedCounts is the result of counter.prepareResume.
-type resumedCounts struct {
-	counter *counter       // the counter to use after the resume
-	plan    *plan          // the plan with which the run continues
-	counts  tally.Counts   // this rank's share of the saved counts; nil if they are unknown
-	asOf    tally.Position // the position up to which counts is complete
-	backlog *stepRange     // the steps from asOf to the resume position; nil if counts is up to date
+// restoredCounts is the result of counter.prepareResume.
+type restoredCounts struct {
+	counter *consumptionCounter // the counter to use after the resume
+	plan    *samplingPlan       // the plan with which the run continues
+	counts  tally.Counts        // this rank's share of the saved counts; nil if they are unknown
+	asOf    tally.Position      // the position up to which counts is complete
+	backlog *stepRange          // the steps from asOf to the resume position; nil if counts is up to date
 }
 
 // prepareResume reads the counts from a saved cursor. next is the plan with which the run continues, and at is the
 // position in that plan.
-func (c *counter) prepareResume(saved sampler.Cursor, next *plan, at sampler.Cursor) (resumedCounts, error) {
-	nextCounter := c.counterFor(next)
-	resumeAt := nextCounter.history.Position(at.Epoch, at.Step)
-	r := resumedCounts{counter: nextCounter, plan: next, asOf: resumeAt}
+func (c *consumptionCounter) prepareResume(saved sampler.Cursor, newPlan *samplingPlan, start sampler.Cursor) (restoredCounts, error) {
+	nextCounter := c.forPlan(newPlan)
+	resumeAt := nextCounter.history.Position(start.Epoch, start.Step)
+	r := restoredCounts{counter: nextCounter, plan: newPlan, asOf: resumeAt}
 	if isNewRun := saved == (sampler.Cursor{}); isNewRun {
 		r.counts = tally.Counts{} // not nil: the counts are known to be zero
 		return r, nil
 	}
 	run, err := parseStreamRun(saved)
 	if err != nil {
-		return resumedCounts{}, err
+		return restoredCounts{}, err
 	}
 	if len(run.counts) == 0 { // an earlier release saved the cursor
 		return r, nil // r.counts stays nil, which means unknown
 	}
 	rank, world := c.data.cfg.Rank, max(1, c.data.cfg.World)
 	staleSince := run.counts[0].Since // nil unless the counts are stale
-	canCountBacklog := staleSince != nil && run.wasSavedOnlyBy(rank, world) && next.hasStepsOf(saved)
+	canCountBacklog := staleSince != nil && run.containsOnlyRank(rank, world) && newPlan.matchesCursor(saved)
 	if canCountBacklog {
 		r.asOf = nextCounter.history.Position(staleSince.Epoch, staleSince.Step)
 		r.backlog = &stepRange{start: r.asOf, end: resumeAt}
 	} else {
 		// Either the counts are up to date, and CatchUp does nothing, or the backlog can't be counted step by step.
 		// In the second case, it adds the backlog's rows to the run's totals, and marks the per-rank counts as lost.
-		run.counts.CatchUp(run.at, run.taken)
+		run.counts.CatchUp(run.batchPos, run.rowsSampledBefore)
 	}
 	r.counts = run.counts.ShareOf(rank, world)
 	return r, nil
 }
 
-// counterFor returns c if plan next has the same steps as c's plan, and otherwise a new counter. c must be kept in
+// forPlan returns c if plan next has the same steps as c's plan, and otherwise a new counter. c must be kept in
 // the first case, because it has recorded steps that were prefetched before the resume and will not be read again.
-func (c *counter) counterFor(next *plan) *counter {
-	if c.steps.plan.cursor(0, 0) == next.cursor(0, 0) { // equal initial cursors mean equal steps
+func (c *consumptionCounter) forPlan(p *samplingPlan) *consumptionCounter {
+	if c.steps.plan.cursor(0, 0) == p.cursor(0, 0) { // equal initial cursors mean equal steps
 		return c
 	}
-	return newCounter(c.data, next)
+	return newConsumptionCounter(c.data, p)
 }
 
-// hasStepsOf reports whether the plan has the same order and global batch size as the run that saved a cursor.
-func (p *plan) hasStepsOf(saved sampler.Cursor) bool {
+// matchesCursor reports whether the plan has the same order and global batch size as the run that saved a cursor.
+func (p *samplingPlan) matchesCursor(saved sampler.Cursor) bool {
 	own := p.cursor(0, 0)
 	return saved.Order == own.Order && saved.Global == own.Global
 }
 
 // commit applies the counts, and returns the counter to use from now on.
-func (r resumedCounts) commit() *counter {
+func (r restoredCounts) commit() *consumptionCounter {
 	r.counter.history.Resume(r.asOf, r.counts)
 	r.counter.backlog.Store(r.backlog)
 	r.counter.steps.loaderPlan.Store(r.plan) // a kept counter must get its recent steps from the new plan

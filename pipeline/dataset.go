@@ -28,28 +28,28 @@ type Dataset struct {
 	// use says how later operations will read the rows: view.Direct if they only renumber rows, and a higher value if
 	// they copy, bucket or pack them.
 	open   func(common openOptions, use view.Use) (*view.Set, error)
-	frozen func() Dataset // returns a copy with a fixed list of files; nil if there is nothing to freeze
+	freeze func() Dataset // returns a copy with a fixed list of files; nil if there is nothing to freeze
 }
 
 // openOptions contains the settings of a Config that all sources of a Dataset share.
 type openOptions struct {
 	shards.Options
-	customReads view.ReadLimit
+	readLimit view.ReadLimit
 }
 
 // Select returns the samples with these numbers, in this order. Keep them ascending for the
 // orders "streaming" and "interleaved". The caller must not change rows afterwards.
 func (d Dataset) Select(rows []int) Dataset {
-	d = freeze(d).refusingStreams("select", "to read only part of a stream, filter rows in the stream's transform, or open fewer files")
-	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Select(rows) })
+	d = freeze(d).rejectStreams("select", "to read only part of a stream, filter rows in the stream's transform, or open fewer files")
+	return d.derive(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Select(rows) })
 }
 
 // Split returns a random fraction of the samples, and the rest. Both keep their order. If classes
 // isn't nil, it has the class of each sample, and each class is split by the fraction.
 func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest Dataset) {
-	d = freeze(d).refusingStreams("split", splitStreamsAdvice) // frozen once, for both sides
+	d = freeze(d).rejectStreams("split", splitStreamsAdvice) // frozen once, for both sides
 	side := func(isRest bool) Dataset {
-		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Split(fraction, seed, classes, isRest) })
+		return d.derive(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Split(fraction, seed, classes, isRest) })
 	}
 	return side(false), side(true)
 }
@@ -61,7 +61,7 @@ func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest
 // To keep other groups whole instead of shards, such as episodes, pass sizes. It lists the length of each group
 // of consecutive samples.
 func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, rest Dataset) {
-	d = freeze(d).refusingStreams("split", splitStreamsAdvice)
+	d = freeze(d).rejectStreams("split", splitStreamsAdvice)
 	// Without sizes, the first side to be opened stores the sizes of its shards here. The other side must use the same
 	// ones, or the two could overlap, because options can change how tiny files are joined into shards.
 	var sharedSizes atomic.Pointer[[]int]
@@ -69,7 +69,7 @@ func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, 
 		sharedSizes.Store(&sizes)
 	}
 	side := func(isRest bool) Dataset {
-		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) {
+		return d.derive(view.Direct, func(s *view.Set) (*view.Set, error) {
 			if sharedSizes.Load() == nil {
 				units, err := s.Units()
 				if err != nil {
@@ -86,9 +86,9 @@ func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, 
 // Weighted draws length samples in each epoch, with replacement, as sampler.Weighted does. A length
 // of 0 means as many as d has. The samples of a batch keep the numbers that they have in d.
 func (d Dataset) Weighted(weights []float64, length int) Dataset {
-	d = freeze(d).refusingStreams("weighted", "to sample some rows more often than others, "+
+	d = freeze(d).rejectStreams("weighted", "to sample some rows more often than others, "+
 		"put them in a separate stream and mix streams by weight")
-	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Weighted(weights, length) })
+	return d.derive(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Weighted(weights, length) })
 }
 
 // Concat concatenates datasets, which must have the same columns. The Sources field of a batch identifies the
@@ -199,7 +199,7 @@ func (d Dataset) Pack(p Packing) Dataset {
 	if len(packing.Keep) > 0 {
 		use = view.Kept
 	}
-	return d.then(use, func(s *view.Set) (*view.Set, error) { return s.Pack(packing) })
+	return d.derive(use, func(s *view.Set) (*view.Set, error) { return s.Pack(packing) })
 }
 
 // Bucket groups rows of similar length into buckets, to reduce padding. A bucket has at most the given number of
@@ -232,29 +232,29 @@ type Bucketing struct {
 // Open never runs Config.Transform to measure lengths. To bucket text that the transform tokenizes, provide the
 // lengths here, and name input_ids in Options.Pad.
 func (d Dataset) BucketBy(b Bucketing) Dataset {
-	d = d.refusingStreams("bucket", "to batch rows of different lengths, pack the stream or pad its batches")
-	return d.then(view.Bucketed, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })
+	d = d.rejectStreams("bucket", "to batch rows of different lengths, pack the stream or pad its batches")
+	return d.derive(view.Bucketed, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })
 }
 
 // splitStreamsAdvice is the advice for a user who tries to split a stream.
 const splitStreamsAdvice = "divide the files and create a separate stream for each split"
 
-// refusingStreams returns d, except that it fails to open if it has streams. The error names the
+// rejectStreams returns d, except that it fails to open if it has streams. The error names the
 // operation that needs counted rows, and what to do instead.
-func (d Dataset) refusingStreams(operation, instead string) Dataset {
-	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s, s.RefuseStreams(operation, instead) })
+func (d Dataset) rejectStreams(operation, advice string) Dataset {
+	return d.derive(view.Direct, func(s *view.Set) (*view.Set, error) { return s, s.RefuseStreams(operation, advice) })
 }
 
 // freeze returns a Dataset that always reads the same files, so that its row numbers are stable.
 func freeze(d Dataset) Dataset {
-	if d.frozen == nil {
+	if d.freeze == nil {
 		return d
 	}
-	return d.frozen()
+	return d.freeze()
 }
 
-// then returns a Dataset that opens d and applies operation to it. It is compose for a single dataset.
-func (d Dataset) then(use view.Use, operation func(*view.Set) (*view.Set, error)) Dataset {
+// derive returns a Dataset that opens d and applies operation to it. It is compose for a single dataset.
+func (d Dataset) derive(use view.Use, operation func(*view.Set) (*view.Set, error)) Dataset {
 	return compose([]Dataset{d}, use, func(parts []*view.Set) (*view.Set, error) { return operation(parts[0]) })
 }
 
@@ -282,7 +282,7 @@ func compose(sets []Dataset, use view.Use, operation func([]*view.Set) (*view.Se
 		}
 		return set, nil
 	}
-	return Dataset{open: open, frozen: frozen}
+	return Dataset{open: open, freeze: frozen}
 }
 
 // openAll opens datasets in parallel, but delivers their warnings in order. If one fails, it closes the others.

@@ -14,7 +14,7 @@ import (
 // This file implements Config.DropBad, which removes unreadable samples from a batch instead of replacing them.
 
 // checkDropBad fails if Config.DropBad is set for data that doesn't support it.
-func (d *openData) checkDropBad() error {
+func (d *openedDataset) checkDropBad() error {
 	var kind string
 	switch {
 	case !d.cfg.DropBad:
@@ -30,13 +30,13 @@ func (d *openData) checkDropBad() error {
 		"or use a Dataset that is not streamed or packed", kind)
 }
 
-// readDropping reads a step without its unreadable samples, and lists them in Batch.Dropped. If all samples are
+// readDroppingBadSamples reads a step without its unreadable samples, and lists them in Batch.Dropped. If all samples are
 // unreadable, the batch is empty.
-func (s *skipper) readDropping(ctx context.Context, step batch.Step, losses *view.Losses) (*batch.Batch, error) {
+func (s *skippingReader) readDroppingBadSamples(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
 	causes := map[int]error{} // why each dropped sample could not be read
 	report := func(bad *batch.SampleError) error {
-		causes[bad.Sample] = s.failures.causeOf(bad)
-		return s.failures.addBad(bad) // fails if Options.SkipBad is exceeded
+		causes[bad.Sample] = s.failures.rootCause(bad)
+		return s.failures.addBadSample(bad) // fails if Options.SkipBad is exceeded
 	}
 
 	// With dropMode, batch.ReplaceBadFrom drops each bad sample instead of replacing it, and reads the rest again.
@@ -50,15 +50,15 @@ func (s *skipper) readDropping(ctx context.Context, step batch.Step, losses *vie
 		allDropped := kept.Padded == 1 && slices.Equal(kept.Samples, []int{placeholder})
 		if allDropped {
 			emptyStep := batch.Step{Epoch: kept.Epoch, Index: kept.Index}
-			return s.tryRead(ctx, emptyStep, losses)
+			return s.tryRead(ctx, emptyStep, lostShards)
 		}
-		return s.tryRead(ctx, kept, losses)
+		return s.tryRead(ctx, kept, lostShards)
 	}
 
 	readWithoutBad := batch.ReplaceBadFrom(readKept, onlyPlaceholder, report)
 	b, err := readWithoutBad(dropMode, step)
 	if err != nil {
-		return nil, unwrapNotBadSample(err) // errors that must not drop a sample were wrapped to hide them
+		return nil, unwrapUnskippable(err) // errors that must not drop a sample were wrapped to hide them
 	}
 	for _, sample := range step.Samples[:step.Rows()] { // padding rows are not reported
 		if cause, ok := causes[sample]; ok {

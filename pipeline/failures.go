@@ -18,7 +18,7 @@ import (
 // A sample is "bad" if it fails individually, as a corrupt image does. It counts once, however often it is read.
 // A sample is "lost" if its whole shard is missing or corrupt. All rows of that shard count at once.
 type failureLog struct {
-	*openData
+	*openedDataset
 	onLoss func() // called after a lost shard has been added, with mu held
 
 	lost atomic.Pointer[view.Losses] // the shards lost so far; each new loss stores a new, immutable set
@@ -28,12 +28,12 @@ type failureLog struct {
 	badSamples map[int]error // the error of each bad sample, by sample number
 	// badOrigins has the file and row of each bad sample of a stream. A stream's row gets a different sample
 	// number in each pass over the files, but must count only once.
-	badOrigins map[string]bool
-	lostShards []lostShard // kept only with Config.DropBad, which reports the cause of each dropped sample
+	badOrigins  map[string]bool
+	shardErrors []shardFailure // kept only with Config.DropBad, which reports the cause of each dropped sample
 }
 
-// lostShard records the samples of a missing or corrupt shard, and the error that reported it.
-type lostShard struct {
+// shardFailure records the samples of a missing or corrupt shard, and the error that reported it.
+type shardFailure struct {
 	samples *view.Losses
 	cause   error
 }
@@ -41,17 +41,17 @@ type lostShard struct {
 // errLostSample stands in for the error of a lost sample, whose shard has already been counted.
 var errLostSample = errors.New("cannot read the sample because its file is missing or corrupt")
 
-func newFailureLog(data *openData, onLoss func()) *failureLog {
-	f := &failureLog{openData: data, onLoss: onLoss, badSamples: map[int]error{}, badOrigins: map[string]bool{}}
+func newFailureLog(data *openedDataset, onLoss func()) *failureLog {
+	f := &failureLog{openedDataset: data, onLoss: onLoss, badSamples: map[int]error{}, badOrigins: map[string]bool{}}
 	f.lost.Store(data.reader.NoLosses())
 	return f
 }
 
-// losses returns the shards lost so far. It returns the same pointer until another shard is lost.
-func (f *failureLog) losses() *view.Losses { return f.lost.Load() }
+// lostShards returns the shards lost so far. It returns the same pointer until another shard is lost.
+func (f *failureLog) lostShards() *view.Losses { return f.lost.Load() }
 
-// addBad counts a single bad sample. It fails if there are too many.
-func (f *failureLog) addBad(bad *batch.SampleError) error {
+// addBadSample counts a single bad sample. It fails if there are too many.
+func (f *failureLog) addBadSample(bad *batch.SampleError) error {
 	if errors.Is(bad, errLostSample) { // already counted with its shard
 		return nil
 	}
@@ -65,8 +65,8 @@ func (f *failureLog) addBad(bad *batch.SampleError) error {
 		f.badSamples[bad.Sample] = bad.Err
 		return nil
 	}
-	losses := f.losses()
-	if limit := f.limit(losses); f.badRows+losses.Rows >= limit {
+	losses := f.lostShards()
+	if limit := f.skipLimit(losses); f.badRows+losses.Rows >= limit {
 		return fmt.Errorf("too many bad samples (the limit is %d): %w", limit, bad)
 	}
 	f.badRows++
@@ -80,24 +80,26 @@ func (f *failureLog) addBad(bad *batch.SampleError) error {
 	return nil
 }
 
-// limit returns the number of rows that may be skipped. That is Options.SkipBad, unless a lost shard belongs to a
+// skipLimit returns the number of rows that may be skipped. That is Options.SkipBad, unless a lost shard belongs to a
 // dataset that was opened with a higher SkipBad of its own.
-func (f *failureLog) limit(losses *view.Losses) int { return max(f.cfg.SkipBad, losses.SkipBad) }
+func (f *failureLog) skipLimit(lostShards *view.Losses) int {
+	return max(f.cfg.SkipBad, lostShards.SkipBad)
+}
 
-// addLoss counts the rows of a lost shard. If they cannot be skipped, it returns an error with advice for the user.
-func (f *failureLog) addLoss(lost *shards.LostError) error {
+// addLostShard counts the rows of a lost shard. If they cannot be skipped, it returns an error with advice for the user.
+func (f *failureLog) addLostShard(lost *shards.LostError) error {
 	if f.hasBuckets() && !f.cfg.DropBad { // the rows of a whole shard can be dropped from buckets, but not replaced
 		return errors.New(view.BucketsNeedAll)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	before := f.losses()
+	before := f.lostShards()
 	after := before.With(lost)
 	if after == before { // another goroutine has already added this shard
 		return nil
 	}
 	rows := lost.End - lost.First
-	if needed := f.badRows + after.Rows; needed > f.limit(after) {
+	if needed := f.badRows + after.Rows; needed > f.skipLimit(after) {
 		outcome := "replace them with other rows"
 		if f.cfg.DropBad {
 			outcome = "drop them"
@@ -108,7 +110,7 @@ func (f *failureLog) addLoss(lost *shards.LostError) error {
 	if f.cfg.DropBad {
 		f.cfg.Warn(fmt.Sprintf("dropping the %d rows of a missing or corrupt shard: %v", rows, lost))
 		samples := f.reader.NoLosses().With(lost) // those of this shard alone
-		f.lostShards = append(f.lostShards, lostShard{samples: samples, cause: lost})
+		f.shardErrors = append(f.shardErrors, shardFailure{samples: samples, cause: lost})
 	} else {
 		f.cfg.Warn(fmt.Sprintf("skipping the %d rows of a missing or corrupt shard and using other rows instead: %v", rows, lost))
 	}
@@ -129,18 +131,18 @@ func (f *failureLog) knownError(samples ...int) error {
 	return nil
 }
 
-// causeOf returns why a sample can't be read. For a lost sample, that is the error of its shard.
-func (f *failureLog) causeOf(bad *batch.SampleError) error {
-	isLost := errors.Is(bad, errLostSample)
+// rootCause returns why a sample can't be read. For a lost sample, that is the error of its shard.
+func (f *failureLog) rootCause(sampleErr *batch.SampleError) error {
+	isLost := errors.Is(sampleErr, errLostSample)
 	if !isLost {
-		return bad.Err
+		return sampleErr.Err
 	}
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	for _, shard := range f.lostShards {
-		if shard.samples.Has(bad.Sample) {
+	for _, shard := range f.shardErrors {
+		if shard.samples.Has(sampleErr.Sample) {
 			return shard.cause
 		}
 	}
-	return bad.Err
+	return sampleErr.Err
 }

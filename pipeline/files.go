@@ -10,7 +10,7 @@ import (
 )
 
 // This file defines the Dataset of a set of files. It comes in two forms. The type files lists the files anew at each
-// Open. The type frozenFiles always reads the same ones, for operations that need fixed row numbers.
+// Open. The type frozenFileDataset always reads the same ones, for operations that need fixed row numbers.
 //
 // For example, take d := Files(...), and sel := d.Select(rows), which freezes d. If d has been opened, sel reads the
 // files that d found last. Otherwise sel reads those that exist at its own first Open.
@@ -18,7 +18,7 @@ import (
 // Files returns a Dataset with the rows of a file, directory, glob pattern or URL: see shards.Open. Zero fields
 // of opts default to the values in Config.Options.
 func Files(path string, opts shards.Options) Dataset {
-	return files{path: path, opts: opts, latest: new(listing)}.dataset()
+	return fileDataset{path: path, opts: opts, latest: new(fileList)}.dataset()
 }
 
 // Borrowed returns the rows of a table that is open already. path is what it was opened with. The
@@ -31,63 +31,63 @@ func Borrowed(t *shards.Table, path string) Dataset {
 	}}
 }
 
-// listing holds a list of files from shards.Table.Snapshot, or nil if the files have not been listed yet.
-type listing = atomic.Pointer[[]byte]
+// fileList holds a list of files from shards.Table.Snapshot, or nil if the files have not been listed yet.
+type fileList = atomic.Pointer[[]byte]
 
-// files implements the Dataset that Files returns. It lists its files anew at each Open.
-type files struct {
+// fileDataset implements the Dataset that Files returns. It lists its files anew at each Open.
+type fileDataset struct {
 	path   string
 	opts   shards.Options
-	latest *listing // the result of the latest Open; shared by all copies of this value
+	latest *fileList // the result of the latest Open; shared by all copies of this value
 }
 
 // dataset wraps f as a Dataset.
-func (f files) dataset() Dataset { return Dataset{open: f.open, frozen: f.frozen} }
+func (f fileDataset) dataset() Dataset { return Dataset{open: f.open, freeze: f.freeze} }
 
 // open opens the files that exist now, and remembers their listing.
-func (f files) open(common openOptions, use view.Use) (*view.Set, error) {
+func (f fileDataset) open(common openOptions, use view.Use) (*view.Set, error) {
 	set, err := view.Files(f.path, withDefaults(f.opts, common.Options), use)
 	if err != nil {
 		return nil, err
 	}
-	f.latest.Store(listingOf(set))
+	f.latest.Store(snapshotFileList(set))
 	return set, nil
 }
 
-// listingOf returns the listing of a set from view.Files, which has exactly one table.
-func listingOf(set *view.Set) *[]byte { return new(set.Tables()[0].Snapshot()) }
+// snapshotFileList returns the listing of a set from view.Files, which has exactly one table.
+func snapshotFileList(set *view.Set) *[]byte { return new(set.Tables()[0].Snapshot()) }
 
-// frozen returns a Dataset that always reads the same files: those of f's latest Open. If f was never opened, the
+// freeze returns a Dataset that always reads the same files: those of f's latest Open. If f was never opened, the
 // files are fixed when the result is first opened.
-func (f files) frozen() Dataset {
-	fixed := new(listing)
+func (f fileDataset) freeze() Dataset {
+	fixed := new(fileList)
 	fixed.Store(f.latest.Load())
-	return frozenFiles{original: f, fixed: fixed}.dataset()
+	return frozenFileDataset{original: f, files: fixed}.dataset()
 }
 
-// frozenFiles is like files, but reads the same files at each Open.
-type frozenFiles struct {
-	original files
-	fixed    *listing // never changes once it is set
+// frozenFileDataset is like files, but reads the same files at each Open.
+type frozenFileDataset struct {
+	original fileDataset
+	files    *fileList // never changes once it is set
 }
 
 // dataset wraps f as a Dataset. Freezing that again has no effect.
-func (f frozenFiles) dataset() Dataset { return Dataset{open: f.open, frozen: f.dataset} }
+func (f frozenFileDataset) dataset() Dataset { return Dataset{open: f.open, freeze: f.dataset} }
 
 // open opens the files of the fixed listing. If there is none yet, it opens the files that exist now, and fixes those.
-func (f frozenFiles) open(common openOptions, use view.Use) (*view.Set, error) {
+func (f frozenFileDataset) open(common openOptions, use view.Use) (*view.Set, error) {
 	opts := withDefaults(f.original.opts, common.Options)
-	if fixed := f.fixed.Load(); fixed != nil {
+	if fixed := f.files.Load(); fixed != nil {
 		opts.Snapshot = *fixed
 	}
 	set, err := view.Files(f.original.path, opts, use)
 	if err != nil {
 		return nil, err
 	}
-	opened := listingOf(set)
+	opened := snapshotFileList(set)
 	// If the original has never been opened, give it this listing, so that its later frozen copies read the same files.
 	f.original.latest.CompareAndSwap(nil, opened)
-	isFirstListing := f.fixed.CompareAndSwap(nil, opened)
+	isFirstListing := f.files.CompareAndSwap(nil, opened)
 	madeNewListing := opts.Snapshot == nil
 	if madeNewListing && !isFirstListing {
 		// A concurrent open stored its listing first, and may have seen other files. Retry with that listing.
@@ -98,20 +98,20 @@ func (f frozenFiles) open(common openOptions, use view.Use) (*view.Set, error) {
 }
 
 // withDefaults returns the options of one source, with each zero field taken from common.
-func withDefaults(own, common shards.Options) shards.Options {
-	merged := own
+func withDefaults(opts, defaults shards.Options) shards.Options {
+	merged := opts
 	for field, v := range reflect.ValueOf(&merged).Elem().Fields() {
 		if field.IsExported() && v.IsZero() {
-			v.Set(reflect.ValueOf(common).FieldByIndex(field.Index))
+			v.Set(reflect.ValueOf(defaults).FieldByIndex(field.Index))
 		}
 	}
 	// Without Pad, nothing is truncated after Config.Transform, so MaxLength must still find a list in the files.
 	if len(merged.Pad) == 0 {
-		merged.LoosePad = own.LoosePad
+		merged.LoosePad = opts.LoosePad
 	}
 	// The context and the allocator always come from the pipeline.
-	merged.Context = common.Context
-	merged.Alloc = common.Alloc
+	merged.Context = defaults.Context
+	merged.Alloc = defaults.Alloc
 	// Sources are opened in parallel. Wrap the callbacks, such as Warn, so that they are called in source order.
 	return orderedopen.Hooks(merged)
 }

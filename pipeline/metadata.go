@@ -20,8 +20,8 @@ type rowMetadata struct {
 	Nulls   map[string][]batch.Null
 }
 
-// metadataOf copies the row metadata of b, so that it survives changes to b.
-func metadataOf(b *batch.Batch) rowMetadata {
+// cloneMetadata copies the row metadata of b, so that it survives changes to b.
+func cloneMetadata(b *batch.Batch) rowMetadata {
 	metadata := rowMetadata{slices.Clone(b.Sources), slices.Clone(b.Origins), maps.Clone(b.Nulls)}
 	for column, nulls := range metadata.Nulls {
 		metadata.Nulls[column] = slices.Clone(nulls)
@@ -31,53 +31,53 @@ func metadataOf(b *batch.Batch) rowMetadata {
 
 // inheritMetadata gives each row of out the source, origins and nulls that its sample had before user code
 // changed the batch. samples lists the original samples. Metadata that user code has set is not overwritten.
-func inheritMetadata(out *batch.Batch, in rowMetadata, samples []int) {
+func inheritMetadata(out *batch.Batch, in rowMetadata, inputSamples []int) {
 	hasMetadata := in.Sources != nil || in.Origins != nil || in.Nulls != nil
 	isUntraceable := out.Traits.Unnumbered // out was built without sample numbers
 	if !hasMetadata || isUntraceable {
 		return
 	}
-	originalRows, ok := traceRows(out.Samples, samples)
+	originalRows, ok := findOriginalRows(out.Samples, inputSamples)
 	if !ok {
 		return
 	}
 	// Sources and Origins are optional, so check that the input has an entry for each row.
-	if out.Sources == nil && len(in.Sources) == len(samples) {
-		out.Sources = pick(in.Sources, originalRows)
+	if out.Sources == nil && len(in.Sources) == len(inputSamples) {
+		out.Sources = selectRows(in.Sources, originalRows)
 	}
-	if out.Origins == nil && len(in.Origins) == len(samples) {
-		out.Origins = pick(in.Origins, originalRows)
+	if out.Origins == nil && len(in.Origins) == len(inputSamples) {
+		out.Origins = selectRows(in.Origins, originalRows)
 	}
 	if out.Nulls == nil && in.Nulls != nil {
 		out.Nulls = map[string][]batch.Null{}
 		for column, nulls := range in.Nulls {
-			out.Nulls[column] = pick(nulls, originalRows)
+			out.Nulls[column] = selectRows(nulls, originalRows)
 		}
 	}
 }
 
 // dropStaleSourceFormats stops batch.Scan from choosing a row's file format by its source, unless each row of out
 // is known to have its original source. User code may have put other labels in Sources.
-func dropStaleSourceFormats(out *batch.Batch, in rowMetadata, samples []int) {
+func dropStaleSourceFormats(out *batch.Batch, in rowMetadata, inputSamples []int) {
 	if out.Traits.SourceFormats == nil {
 		return
 	}
-	rows := match.Rows(out.Samples, samples)
-	isTraceable := len(in.Sources) == len(samples) && !slices.Contains(rows, -1)
-	if !isTraceable || !slices.Equal(out.Sources, pick(in.Sources, rows)) {
+	rows := match.Rows(out.Samples, inputSamples)
+	isTraceable := len(in.Sources) == len(inputSamples) && !slices.Contains(rows, -1)
+	if !isTraceable || !slices.Equal(out.Sources, selectRows(in.Sources, rows)) {
 		out.Traits.SourceFormats = nil
 	}
 }
 
-// traceRows returns the index in before of each sample in after. If the samples [5, 6, 7] became [7, 5], that is
+// findOriginalRows returns the index in before of each sample in after. If the samples [5, 6, 7] became [7, 5], that is
 // [2, 0]. ok is false if some row cannot be traced.
-func traceRows(after, before []int) (originalRows []int, ok bool) {
-	originalRows = match.Rows(after, before) // -1 for a sample that is not in before
+func findOriginalRows(output, input []int) (originalRows []int, ok bool) {
+	originalRows = match.Rows(output, input) // -1 for a sample that is not in before
 	for i, row := range originalRows {
 		if row >= 0 {
 			continue
 		}
-		if len(originalRows) != len(before) {
+		if len(originalRows) != len(input) {
 			return nil, false
 		}
 		originalRows[i] = i // unknown sample number, but the same row count: assume that the row has not moved
@@ -85,8 +85,8 @@ func traceRows(after, before []int) (originalRows []int, ok bool) {
 	return originalRows, true
 }
 
-// pick returns values[row] for each of rows.
-func pick[T any](values []T, rows []int) []T {
+// selectRows returns values[row] for each of rows.
+func selectRows[T any](values []T, rows []int) []T {
 	picked := make([]T, len(rows))
 	for i, row := range rows {
 		picked[i] = values[row]

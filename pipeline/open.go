@@ -42,16 +42,16 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 		p.cancel()
 		return nil, err
 	}
-	if err := p.prepareReading(ctx); err != nil {
+	if err := p.finishOpen(ctx); err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
 	return p, nil
 }
 
 // openDataset opens the files of d, and applies its operations, followed by Config.Select.
-func (p *Pipeline) openDataset(ctx context.Context, d Dataset, customReads view.ReadLimit) (*view.Set, error) {
+func (p *Pipeline) openDataset(ctx context.Context, d Dataset, readLimit view.ReadLimit) (*view.Set, error) {
 	ctx = stream.WithWarnResume(ctx, p.cfg.WarnResume)
-	opts := openOptions{Options: p.cfg.Options, customReads: customReads}
+	opts := openOptions{Options: p.cfg.Options, readLimit: readLimit}
 	if p.cfg.Transform != nil {
 		opts.LoosePad = true // Pad may name columns that the transform creates
 	}
@@ -60,24 +60,24 @@ func (p *Pipeline) openDataset(ctx context.Context, d Dataset, customReads view.
 	// A table is opened for the most demanding view.Use of its rows. Config.Select and the training loop both accept
 	// the table's own batches (view.Direct), so rows are copied only if an operation of d requires it.
 	const selectionUse, trainingLoopUse = view.Direct, view.Direct
-	selected := d.then(selectionUse, p.cfg.restrict)
+	selected := d.derive(selectionUse, p.cfg.applySelection)
 	return selected.open(opts, trainingLoopUse)
 }
 
-// prepareReading completes Open once the dataset is open. It determines the columns, plans the steps, and tells the
+// finishOpen completes Open once the dataset is open. It determines the columns, plans the steps, and tells the
 // tables which shards to prefetch.
-func (p *Pipeline) prepareReading(ctx context.Context) (err error) {
+func (p *Pipeline) finishOpen(ctx context.Context) (err error) {
 	if p.reader, err = view.NewReader(p.set, p.tableAlloc); err != nil {
 		return err
 	}
 	if err := p.initColumns(ctx); err != nil {
 		return err
 	}
-	if err := p.assemble(); err != nil {
+	if err := p.initLoader(); err != nil {
 		return err
 	}
 	if p.Steps() > 0 {
-		return p.schedulePrefetch(p.fresh) // the plan that assemble has just made
+		return p.schedulePrefetch(p.initialPlan) // the plan that assemble has just made
 	}
 	return nil
 }
@@ -95,25 +95,25 @@ func New(data Data, cfg Config) (*Pipeline, error) {
 		return nil, fault.Optionf("pipeline: Config.FillText and Config.Images are not supported by New; " +
 			"omit them, or use Open to read files")
 	}
-	if ignored := cfg.ignoredByNew(); len(ignored) > 0 {
+	if ignored := cfg.optionsIgnoredByNew(); len(ignored) > 0 {
 		p.cfg.Warn(fmt.Sprintf("pipeline.New ignores %s; to select, pad or truncate columns, use pipeline.Own instead, "+
 			"and omit the options that apply only to files", strings.Join(ignored, ", ")))
 	}
 	p.isCustomData = true
-	if p.set, err = cfg.restrict(view.Own(ownData{data, p.cfg})); err != nil {
+	if p.set, err = cfg.applySelection(view.Own(customData{data, p.cfg})); err != nil {
 		return nil, err
 	}
 	if p.reader, err = view.NewReader(p.set, nil); err != nil {
 		return nil, err
 	}
-	if err := p.assemble(); err != nil {
+	if err := p.initLoader(); err != nil {
 		return nil, err
 	}
 	return p, nil
 }
 
-// ignoredByNew returns the names of the options that are set, but have no effect with New.
-func (c Config) ignoredByNew() (names []string) {
+// optionsIgnoredByNew returns the names of the options that are set, but have no effect with New.
+func (c Config) optionsIgnoredByNew() (names []string) {
 	used := []string{"SkipBad", "Skipped", "Alloc", "Warn"}
 	for field, v := range reflect.ValueOf(c.Options).Fields() {
 		isCollection := v.Kind() == reflect.Map || v.Kind() == reflect.Slice
@@ -138,15 +138,15 @@ func newPipeline(cfg Config) (*Pipeline, error) {
 	if err := checkPlanOptions(cfg); err != nil {
 		return nil, err
 	}
-	p := &Pipeline{openData: openData{cfg: cfg}}
+	p := &Pipeline{openedDataset: openedDataset{cfg: cfg}}
 	p.tableAlloc = &switchableAllocator{cfg.Alloc}
-	p.batches.openData = &p.openData
+	p.batches.openedDataset = &p.openedDataset
 	p.batches.plan = &p.current
 	return p, nil
 }
 
-// restrict returns the dataset that Config.Select or Config.Sampler requires, or s if neither is set.
-func (c Config) restrict(s *view.Set) (*view.Set, error) {
+// applySelection returns the dataset that Config.Select or Config.Sampler requires, or s if neither is set.
+func (c Config) applySelection(s *view.Set) (*view.Set, error) {
 	if c.Select != nil || c.Sampler != nil {
 		const advice = "omit the option, and drop or repeat rows in the stream's transform"
 		if err := s.RefuseStreams("choosing rows with Config.Sampler or Config.Select", advice); err != nil {
@@ -167,8 +167,8 @@ func (c Config) restrict(s *view.Set) (*view.Set, error) {
 	return s, nil
 }
 
-// assemble creates p.fresh, the plan for a run that starts from the beginning, and the loader that reads its steps.
-func (p *Pipeline) assemble() (err error) {
+// initLoader creates p.fresh, the plan for a run that starts from the beginning, and the loader that reads its steps.
+func (p *Pipeline) initLoader() (err error) {
 	if p.cfg.Accumulation > 1 && p.hasBuckets() {
 		return fault.Optionf("pipeline: Config.Accumulation cannot be combined with bucketing; " +
 			"omit the option and accumulate gradients in the training loop, or use packing instead")
@@ -176,11 +176,11 @@ func (p *Pipeline) assemble() (err error) {
 	if err := p.checkDropBad(); err != nil {
 		return err
 	}
-	if p.fresh, err = newPlan(p.cfg, p.set); err != nil {
+	if p.initialPlan, err = newSamplingPlan(p.cfg, p.set); err != nil {
 		return err
 	}
-	p.current.Store(p.fresh)
-	p.warnOfLanes(p.fresh)
+	p.current.Store(p.initialPlan)
+	p.warnIfPoorlyShuffled(p.initialPlan)
 	if p.cfg.Transform != nil {
 		if err := p.batches.addTransform(); err != nil {
 			return err
@@ -191,10 +191,10 @@ func (p *Pipeline) assemble() (err error) {
 		p.cfg.Prefetch = p.defaultPrefetch()
 	}
 	if p.set.HasStreams() {
-		p.arrangeStreams(p.fresh)
-		p.batches.counter.Store(newCounter(&p.openData, p.fresh)) // counts the rows delivered from each source
+		p.configureStreams(p.initialPlan)
+		p.batches.counter.Store(newConsumptionCounter(&p.openedDataset, p.initialPlan)) // counts the rows delivered from each source
 	}
-	p.skipper = newSkipper(&p.batches)
+	p.skipper = newSkippingReader(&p.batches)
 	p.loader = loader.New(&p.current, p.fetch, p.newLoaderConfig(userPrefetch))
 	return nil
 }

@@ -11,19 +11,19 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// openData is the opened data of a pipeline, with its options. The helpers of a Pipeline share it,
+// openedDataset is the opened data of a pipeline, with its options. The helpers of a Pipeline share it,
 // so none of them needs the Pipeline itself. It doesn't change after Open or New.
-type openData struct {
+type openedDataset struct {
 	cfg          Config       // the configuration, with defaults applied
 	set          *view.Set    // the dataset after all operations, such as Select and Mix
 	reader       *view.Reader // copies the rows of set into batches
 	isCustomData bool         // whether the pipeline was created by New, from custom Data
 
-	transforms *semaphore.Weighted // limits how many transforms of streams run at once: see stream.Pace
+	transformSem *semaphore.Weighted // limits how many transforms of streams run at once: see stream.Pace
 }
 
 // firstTable returns the first table that is stored in files, or nil if there is none, as with custom Data.
-func (d *openData) firstTable() *shards.Table {
+func (d *openedDataset) firstTable() *shards.Table {
 	if tables := d.set.Tables(); len(tables) > 0 {
 		return tables[0]
 	}
@@ -32,10 +32,10 @@ func (d *openData) firstTable() *shards.Table {
 
 // hasBuckets reports whether the samples of the plan are buckets of rows (see Dataset.Bucket). reader.Tokens names
 // what the buckets are sorted by, and is empty without them.
-func (d *openData) hasBuckets() bool { return d.reader.Tokens != "" }
+func (d *openedDataset) hasBuckets() bool { return d.reader.Tokens != "" }
 
-// hasEpoch reports whether an epoch exists. An endless stream has only epoch 0.
-func (d *openData) hasEpoch(epoch int) bool {
+// isValidEpoch reports whether an epoch exists. An endless stream has only epoch 0.
+func (d *openedDataset) isValidEpoch(epoch int) bool {
 	if d.set.Endless() {
 		return epoch == 0
 	}
@@ -43,15 +43,15 @@ func (d *openData) hasEpoch(epoch int) bool {
 }
 
 // hasForeignTransform reports whether a stream's transform runs in another process: see Streaming.Foreign.
-func (d *openData) hasForeignTransform() bool {
+func (d *openedDataset) hasForeignTransform() bool {
 	return slices.ContainsFunc(d.set.Streams(), func(s *stream.Stream) bool { return s.Foreign })
 }
 
 // imageFileName matches the names of image files.
 var imageFileName = lazy.Regexp(`(?i)\.(jpe?g|png|webp|gif|bmp|tiff?|p[bgp]m)$`)
 
-// fileOf returns the name of the file that stores one column of a sample, for error messages.
-func (d *openData) fileOf(sample int, column string) string {
+// columnFile returns the name of the file that stores one column of a sample, for error messages.
+func (d *openedDataset) columnFile(sample int, column string) string {
 	if valueFile := d.reader.ValueFile(column, sample); valueFile != "" { // the value has a file of its own
 		return valueFile
 	}

@@ -52,18 +52,18 @@ type Data interface {
 func Own(name string, data Data) Dataset {
 	rows := data.Len()
 	return Dataset{open: func(common openOptions, use view.Use) (*view.Set, error) {
-		return view.OpenOwn(name, data, rows, orderedopen.Hooks(common.Options), use, common.customReads)
+		return view.OpenOwn(name, data, rows, orderedopen.Hooks(common.Options), use, common.readLimit)
 	}}
 }
 
-// ownData wraps the program's Data, and gives each of its batches the position of its step.
-type ownData struct {
+// customData wraps the program's Data, and gives each of its batches the position of its step.
+type customData struct {
 	Data
 	cfg Config
 }
 
 // Read calls the program's Read, and takes ownership of its batch.
-func (d ownData) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+func (d customData) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	stepCopy := step
 	stepCopy.Samples = slices.Clone(step.Samples) // Read may change them in place
 	b, err := d.Data.Read(ctx, stepCopy)

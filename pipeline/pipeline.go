@@ -16,17 +16,17 @@ import (
 // Pipeline reads the batches of one rank (training process). Create one with [Open], [Dataset.Open] or [New]. It
 // is safe for concurrent use.
 type Pipeline struct {
-	openData                        // the dataset and the configuration
-	batchColumns                    // describes the columns of the batches
-	cancel       context.CancelFunc // frees the contexts of the sources; nil after New
+	openedDataset                    // the dataset and the configuration
+	batchColumns                     // describes the columns of the batches
+	cancel        context.CancelFunc // frees the contexts of the sources; nil after New
 
-	fresh    *plan       // the plan for a run that starts from the beginning
-	current  currentPlan // the plan in use: fresh, or one from Resume
-	resuming sync.Mutex  // held while Resume replaces current
+	initialPlan *samplingPlan // the plan for a run that starts from the beginning
+	current     currentPlan   // the plan in use: fresh, or one from Resume
+	resumeMu    sync.Mutex    // held while Resume replaces current
 
 	// Reading has three layers, each of which calls the next.
 	loader  *loader.Loader[*batch.Batch] // reads several steps ahead, in parallel
-	skipper *skipper                     // replaces the unreadable samples of a step
+	skipper *skippingReader              // replaces the unreadable samples of a step
 	batches batchReader                  // copies the rows of a step into a batch
 
 	active activeReads // lets Close cancel running reads
@@ -44,7 +44,7 @@ func (p *Pipeline) Close() error {
 }
 
 // plan returns the plan in use.
-func (p *Pipeline) plan() *plan { return p.current.Load() }
+func (p *Pipeline) plan() *samplingPlan { return p.current.Load() }
 
 // Plan returns the samples that this rank reads in each step, without reading them. It does not describe how
 // [Dataset.Pack] assigns documents to rows.
@@ -71,7 +71,7 @@ func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*
 		p.Seek(first, skip)
 		batches := p.loader.Epochs(ctx, first, skip, end)
 		if p.set.HasStreams() { // count the delivered batches, for Consumed
-			batches = p.batches.counter.Load().delivering(batches)
+			batches = p.batches.counter.Load().trackDelivery(batches)
 		}
 		batches(yield)
 	}
@@ -104,7 +104,7 @@ func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 		return c
 	}
 	// Streams also save the counts for Consumed, and their file positions (bookmarks).
-	counts := p.batches.counter.Load().countsAfter(after)
+	counts := p.batches.counter.Load().encodeCounts(after)
 	return plan.withBookmarks(c, counts)
 }
 
@@ -130,16 +130,16 @@ func (p *Pipeline) From(ctx context.Context, c sampler.Cursor, epochs int) iter.
 // Call Resume before Epochs, Plan and Sampler, because it also restores settings from the cursor: the lanes
 // chosen by "streaming:auto", and the history of changes to a mixture. If it fails, the pipeline is unchanged.
 func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
-	p.resuming.Lock()
-	defer p.resuming.Unlock()
-	next, at, err := resumer{openData: &p.openData, fresh: p.fresh}.resume(c)
+	p.resumeMu.Lock()
+	defer p.resumeMu.Unlock()
+	next, at, err := resumer{openedDataset: &p.openedDataset, initialPlan: p.initialPlan}.resume(c)
 	if err != nil {
 		return 0, 0, err
 	}
 	if p.set.HasStreams() {
-		err = p.adoptWithCounts(next, at, c)
+		err = p.setPlanAndCounts(next, at, c)
 	} else {
-		err = p.adopt(next)
+		err = p.setPlan(next)
 	}
 	if err != nil {
 		return 0, 0, err
@@ -147,9 +147,9 @@ func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	return at.Epoch, at.Step, nil
 }
 
-// adopt makes next the plan in use, and passes it to the streams and the cache. If that fails, the old plan stays.
-func (p *Pipeline) adopt(next *plan) error {
-	p.arrangeStreams(next)
+// setPlan makes next the plan in use, and passes it to the streams and the cache. If that fails, the old plan stays.
+func (p *Pipeline) setPlan(next *samplingPlan) error {
+	p.configureStreams(next)
 	previous := p.current.Swap(next)
 	if p.isCustomData || next.steps == 0 { // there are no shards to prefetch
 		return nil
@@ -159,21 +159,21 @@ func (p *Pipeline) adopt(next *plan) error {
 	}
 	err := p.schedulePrefetch(next)
 	if err != nil { // the new order does not fit in the cache, for example: roll back
-		p.arrangeStreams(previous)
+		p.configureStreams(previous)
 		p.current.Store(previous)
 		_ = p.schedulePrefetch(previous) // this plan was accepted before
 	}
 	return err
 }
 
-// adoptWithCounts is like adopt, but also restores the counts for Consumed from the saved cursor. at is the position
+// setPlanAndCounts is like adopt, but also restores the counts for Consumed from the saved cursor. at is the position
 // at which the run continues. If an error occurs, neither the plan nor the counts change.
-func (p *Pipeline) adoptWithCounts(next *plan, at, saved sampler.Cursor) error {
-	counts, err := p.batches.counter.Load().prepareResume(saved, next, at)
+func (p *Pipeline) setPlanAndCounts(next *samplingPlan, start, saved sampler.Cursor) error {
+	counts, err := p.batches.counter.Load().prepareResume(saved, next, start)
 	if err != nil {
 		return err
 	}
-	if err := p.adopt(next); err != nil {
+	if err := p.setPlan(next); err != nil {
 		return err
 	}
 	p.batches.counter.Store(counts.commit())

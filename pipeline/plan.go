@@ -14,13 +14,13 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// plan says which samples this rank reads in each step of each epoch. It computes them from the seed,
+// samplingPlan says which samples this rank reads in each step of each epoch. It computes them from the seed,
 // and reads no rows. The steps of a plan never change: Resume replaces the whole plan.
 //
 // A step of the plan is one batch. With a Config.Accumulation of 4, the splitter turns each full optimizer
 // step of the sampler into 4 such steps.
-type plan struct {
-	recent recentSteps // caches the latest steps; used only with streams
+type samplingPlan struct {
+	recent stepCache // caches the latest steps; used only with streams
 
 	runState runstate.State      // the sampling order and its history, as cursors record them
 	sampler  sampler.Distributed // this rank's share of the order, in optimizer steps
@@ -30,8 +30,8 @@ type plan struct {
 	stream   *streamPlan         // replaces runState if there are streams; nil otherwise
 }
 
-// newPlan returns the plan for a run that starts from the beginning.
-func newPlan(c Config, s *view.Set) (*plan, error) {
+// newSamplingPlan returns the plan for a run that starts from the beginning.
+func newSamplingPlan(c Config, s *view.Set) (*samplingPlan, error) {
 	switch {
 	case c.BatchSize != 0 && c.GlobalBatch != 0:
 		return nil, fault.Optionf("pipeline: Config.BatchSize cannot be combined with Config.GlobalBatch; set only one of them")
@@ -41,28 +41,28 @@ func newPlan(c Config, s *view.Set) (*plan, error) {
 	case c.GlobalBatch < 0:
 		return nil, fault.Optionf("pipeline: invalid Config.GlobalBatch %d: must be at least 1", c.GlobalBatch)
 	}
-	data := c.runData(s)
+	data := c.samplingInput(s)
 	if !s.HasStreams() {
-		return planOf(c, data, runstate.New(data))
+		return buildPlan(c, data, runstate.New(data))
 	}
 	run, err := streamstate.New(streamstate.Data{Data: data, DropLast: c.DropLast})
 	if err != nil {
 		return nil, err
 	}
-	return streamPlanOf(c, data, run)
+	return buildStreamPlan(c, data, run)
 }
 
 // checkPlanOptions reports mistakes in the batch size, the ranks and the order before any data is
 // opened. It makes a plan for empty data.
 func checkPlanOptions(c Config) error {
 	c.Sampler = nil // do not call the user's function with placeholder data
-	_, err := newPlan(c, new(view.Set))
+	_, err := newSamplingPlan(c, new(view.Set))
 	return err
 }
 
-// runData returns the opened dataset s together with the options that determine its order.
-func (c Config) runData(s *view.Set) runstate.Data {
-	global := cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*max(1, c.World)*c.accumulation())
+// samplingInput returns the opened dataset s together with the options that determine its order.
+func (c Config) samplingInput(s *view.Set) runstate.Data {
+	global := cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*max(1, c.World)*c.accumulationSteps())
 	return runstate.Data{
 		Set:         s,
 		Order:       c.Order,
@@ -74,8 +74,8 @@ func (c Config) runData(s *view.Set) runstate.Data {
 	}
 }
 
-// planOf returns the plan for a run state.
-func planOf(c Config, data runstate.Data, run runstate.State) (*plan, error) {
+// buildPlan returns the plan for a run state.
+func buildPlan(c Config, data runstate.Data, run runstate.State) (*samplingPlan, error) {
 	order, err := run.Build(data)
 	if err != nil {
 		return nil, err
@@ -84,19 +84,19 @@ func planOf(c Config, data runstate.Data, run runstate.State) (*plan, error) {
 	if err := d.Validate(); err != nil {
 		return nil, err
 	}
-	p := &plan{runState: run, sampler: d, batches: d.Batches()}
+	p := &samplingPlan{runState: run, sampler: d, batches: d.Batches()}
 	// DropLast is applied to a copy, only to count the steps. Epoch then stops after that many.
 	counted := p.batches
 	counted.DropLast = c.DropLast
 	p.steps = counted.Steps()
 	if c.Accumulation > 1 {
-		p.splitSteps(c)
+		p.applyAccumulation(c)
 	}
 	return p, nil
 }
 
-// streamPlanOf is planOf for data with streams.
-func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, error) {
+// buildStreamPlan is buildPlan for data with streams.
+func buildStreamPlan(c Config, data runstate.Data, run streamstate.Run) (*samplingPlan, error) {
 	order, err := run.Order(streamstate.Data{Data: data, DropLast: c.DropLast})
 	if err != nil {
 		return nil, err
@@ -106,12 +106,12 @@ func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, err
 		return nil, err
 	}
 	share := order.Deal(c.Seed, c.Rank, c.World, c.Tail) // this rank's share of the order
-	p := &plan{sampler: d, batches: d.Batches(), steps: share.Steps(), stream: &streamPlan{Run: run, rank: share}}
+	p := &samplingPlan{sampler: d, batches: d.Batches(), steps: share.Steps(), stream: &streamPlan{Run: run, rank: share}}
 	if c.DropLast {
 		p.steps = order.Len() / d.Global // counts only full steps
 	}
 	if c.Accumulation > 1 {
-		p.splitSteps(c)
+		p.applyAccumulation(c)
 	}
 	if data.Set.Endless() {
 		const noEpochLength = 0
@@ -121,21 +121,21 @@ func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, err
 }
 
 // HasStreams reports whether the plan reads streams. If so, a loader keeps its prefetch depth fixed.
-func (p *plan) HasStreams() bool { return p.stream != nil }
+func (p *samplingPlan) HasStreams() bool { return p.stream != nil }
 
 // cursor returns the position after done batches of an epoch. It omits the bookmarks (file positions) of
 // streams.
-func (p *plan) cursor(epoch, done int) sampler.Cursor {
-	c := p.sampler.Cursor(epoch, done)
+func (p *samplingPlan) cursor(epoch, batchesDone int) sampler.Cursor {
+	c := p.sampler.Cursor(epoch, batchesDone)
 	c.Order = p.splitter.Order(c.Order) // adds the accumulation settings, if any
 	return c
 }
 
 // Epoch yields the steps of an epoch, omitting the first skip steps.
-func (p *plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
+func (p *samplingPlan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
 		// p.batches handles neither streams nor gradient accumulation, so such steps are computed by index.
-		if p.stream != nil || p.splitter.accumulates() {
+		if p.stream != nil || p.splitter.enabled() {
 			steps, at := p.Indexed(epoch)
 			for index := skip; index < steps; index++ {
 				if !yield(at(index)) {
@@ -155,7 +155,7 @@ func (p *plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 
 // Indexed returns the number of steps, and a function that computes any one of them. It lets the
 // loader's workers compute steps in parallel.
-func (p *plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
+func (p *samplingPlan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	if p.steps == 0 {
 		return 0, nil
 	}
@@ -163,24 +163,24 @@ func (p *plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	switch {
 	case p.stream != nil:
 		optimizerStepAt = func(index int) batch.Step { return p.stream.rank.Step(epoch, index) }
-	case p.splitter.accumulates(): // the splitter has its own sampler, which may add padding
+	case p.splitter.enabled(): // the splitter has its own sampler, which may add padding
 		optimizerStepAt = p.splitter.sampler.StepAt(epoch)
 	default:
 		optimizerStepAt = p.sampler.StepAt(epoch)
 	}
 	at = optimizerStepAt
-	if p.splitter.accumulates() {
-		at = p.splitter.batchesAt(optimizerStepAt)
+	if p.splitter.enabled() {
+		at = p.splitter.batchLookup(optimizerStepAt)
 	}
 	if p.stream != nil {
-		at = p.recent.caching(at)
+		at = p.recent.wrap(at)
 	}
 	return p.steps, at
 }
 
 // currentPlan holds the plan of a pipeline, which Resume may replace. As a loader.Plan, it uses the plan
 // that it holds when an epoch starts.
-type currentPlan struct{ atomic.Pointer[plan] }
+type currentPlan struct{ atomic.Pointer[samplingPlan] }
 
 func (c *currentPlan) Epoch(epoch, skip int) iter.Seq[batch.Step] { return c.Load().Epoch(epoch, skip) }
 

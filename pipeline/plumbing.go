@@ -118,14 +118,14 @@ func (p *Pipeline) Stamp() (string, error) {
 // column.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-func (p *Pipeline) FileOf(sample int, column string) string { return p.fileOf(sample, column) }
+func (p *Pipeline) FileOf(sample int, column string) string { return p.columnFile(sample, column) }
 
 // ImageEpoch returns the epoch argument for the decoders of [Images.Decoders], which seeds the random crops and
 // flips of a step. The result is usually step.Epoch. After Weighted or Mix, and in a [Stream], a sample can
 // repeat within an epoch. The result is then a random number for each step, so that the repeat gets another crop.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-func (p *Pipeline) ImageEpoch(step batch.Step) int { return p.batches.imageEpoch(step) }
+func (p *Pipeline) ImageEpoch(step batch.Step) int { return p.batches.augmentationSeed(step) }
 
 // Frames determines how the images in one row of a batch of encoded files share a random crop, for a program
 // that decodes them with [Images.Decoders]. It also warns about columns that will not stay aligned with the

@@ -84,13 +84,13 @@ func (p *Pipeline) Replacements(ctx context.Context, epoch, sample int) (iter.Se
 	if sample < 0 || sample >= p.Samples() {
 		return nil, fmt.Errorf("pipeline: sample %d is out of range: the dataset has %d samples", sample, p.Samples())
 	}
-	allowed, err := p.skipper.allowed.forStep(ctx, batch.Step{Epoch: epoch})
+	allowed, err := p.skipper.finder.eligibleRows(ctx, batch.Step{Epoch: epoch})
 	if err != nil {
 		return nil, err
 	}
-	return p.skipper.allowed.fittingFirst(allowed, sample), nil
+	return p.skipper.finder.orderedCandidates(allowed, sample), nil
 }
 
 // LostRows returns the number of rows in the missing or corrupt shards found so far. These rows are replaced, up
 // to the limit of Options.SkipBad. Individual bad samples are reported to Options.Skipped instead.
-func (p *Pipeline) LostRows() int { return p.skipper.failures.losses().Rows }
+func (p *Pipeline) LostRows() int { return p.skipper.failures.lostShards().Rows }

@@ -24,13 +24,13 @@ import (
 //
 // It returns an error for an unreadable sample, which its caller may replace. It is safe for concurrent use.
 type batchReader struct {
-	*openData
+	*openedDataset
 	plan       *currentPlan
-	processors []processor             // applied in order; may be empty
-	counter    atomic.Pointer[counter] // counts rows and tokens for Consumed; nil without streams
-	times      stageTimes              // for Pipeline.Stats
-	kinds      map[string]string       // the kind of each column before the processors run, such as "image"
-	traits     traits.Traits           // metadata from the files, such as time units, to attach to each batch
+	processors []processor                        // applied in order; may be empty
+	counter    atomic.Pointer[consumptionCounter] // counts rows and tokens for Consumed; nil without streams
+	times      stageTimes                         // for Pipeline.Stats
+	kinds      map[string]string                  // the kind of each column before the processors run, such as "image"
+	traits     traits.Traits                      // metadata from the files, such as time units, to attach to each batch
 }
 
 // resolve expands the buckets of a step into their rows.
@@ -39,15 +39,15 @@ type batchReader struct {
 // workers read the rows. A packed step is counted later, in awaitStreams, since its tokens are not known yet.
 func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
 	if !r.set.Packed() {
-		if err := r.count(ctx, step); err != nil {
+		if err := r.recordCounts(ctx, step); err != nil {
 			return step, err
 		}
 	}
 	return r.reader.Resolve(ctx, step)
 }
 
-// count records the rows and tokens of a step for Consumed. Only a pipeline with streams needs these counts.
-func (r *batchReader) count(ctx context.Context, step batch.Step) error {
+// recordCounts records the rows and tokens of a step for Consumed. Only a pipeline with streams needs these counts.
+func (r *batchReader) recordCounts(ctx context.Context, step batch.Step) error {
 	if counter := r.counter.Load(); counter != nil {
 		return counter.count(ctx, step)
 	}
@@ -111,7 +111,7 @@ func (r *batchReader) awaitStreams(ctx context.Context, step batch.Step) error {
 			"set Streaming.Length to divide the stream into epochs", step.Epoch)
 	}
 	if r.set.Packed() {
-		if err := r.count(ctx, step); err != nil {
+		if err := r.recordCounts(ctx, step); err != nil {
 			return err
 		}
 	}
@@ -120,18 +120,18 @@ func (r *batchReader) awaitStreams(ctx context.Context, step batch.Step) error {
 
 // setOrigins sets the file and row that each row of b comes from, unless custom Data has already done so.
 // samples are the samples that were requested.
-func (r *batchReader) setOrigins(ctx context.Context, b *batch.Batch, samples []int) error {
+func (r *batchReader) setOrigins(ctx context.Context, b *batch.Batch, requested []int) error {
 	if b.Origins != nil {
 		return nil
 	}
-	origins, err := r.reader.Origins(ctx, samples)
+	origins, err := r.reader.Origins(ctx, requested)
 	if err != nil {
 		return err
 	}
-	if slices.Equal(b.Samples, samples) {
+	if slices.Equal(b.Samples, requested) {
 		b.Origins = origins
 	} else { // Data.Read has dropped or moved rows, so match the origins to them by sample number
-		inheritMetadata(b, rowMetadata{Origins: origins}, samples)
+		inheritMetadata(b, rowMetadata{Origins: origins}, requested)
 	}
 	return nil
 }
@@ -139,23 +139,23 @@ func (r *batchReader) setOrigins(ctx context.Context, b *batch.Batch, samples []
 // processor changes a batch after its rows are gathered.
 type processor struct {
 	apply func(context.Context, *batch.Batch) (*batch.Batch, error) // as Config.Transform
-	spent *timing.Clock                                             // accumulates the time spent in apply
+	timer *timing.Clock                                             // accumulates the time spent in apply
 }
 
 // run applies the processor, and releases the input batch unless the processor returns that same batch.
-func (s processor) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, err error) {
-	defer s.spent.Start().Stop()
+func (p processor) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, err error) {
+	defer p.timer.Start().Stop()
 	defer func() { // also after a panic
 		if out != in {
 			in.Release()
 		}
 	}()
-	return s.apply(ctx, in)
+	return p.apply(ctx, in)
 }
 
 // addTransform appends the processor that calls Config.Transform and, if necessary, one that pads its new columns.
 func (r *batchReader) addTransform() error {
-	r.processors = append(r.processors, processor{r.cfg.transform, &r.times.transform})
+	r.processors = append(r.processors, processor{r.cfg.applyTransform, &r.times.transform})
 	padder, err := r.reader.NewTransformPadder()
 	if padder == nil {
 		return err
@@ -172,17 +172,17 @@ func (r *batchReader) addTransform() error {
 }
 
 // addImageDecoder appends the processor that decodes images.
-func (r *batchReader) addImageDecoder(images *imaging.BatchDecoder) {
-	kinds := kindsOf(images.Columns)
+func (r *batchReader) addImageDecoder(decoder *imaging.BatchDecoder) {
+	kinds := columnKinds(decoder.Columns)
 	decode := func(ctx context.Context, files *batch.Batch) (*batch.Batch, error) {
-		b, failedColumn, err := images.Decode(ctx, files, r.imageEpoch(files.Step))
+		b, failedColumn, err := decoder.Decode(ctx, files, r.augmentationSeed(files.Step))
 		if err == nil {
 			b.Kinds = kinds
 			b.Traits = files.Traits
 		}
 		nameFile := func(err error) error {
 			if bad, ok := errors.AsType[*batch.SampleError](err); ok {
-				bad.Err = fmt.Errorf("%s: column %q: %w", r.fileOf(bad.Sample, failedColumn), failedColumn, bad.Err)
+				bad.Err = fmt.Errorf("%s: column %q: %w", r.columnFile(bad.Sample, failedColumn), failedColumn, bad.Err)
 			}
 			return err
 		}
@@ -191,12 +191,12 @@ func (r *batchReader) addImageDecoder(images *imaging.BatchDecoder) {
 	r.processors = append(r.processors, processor{decode, &r.times.images})
 }
 
-// imageEpoch returns the epoch that seeds the crops and flips of a step. If an epoch may repeat a sample,
+// augmentationSeed returns the epoch that seeds the crops and flips of a step. If an epoch may repeat a sample,
 // it is a random number for each optimizer step, so that the repeats get different crops.
-func (r *batchReader) imageEpoch(step batch.Step) int {
+func (r *batchReader) augmentationSeed(step batch.Step) int {
 	if mayRepeatSamples := r.reader.Draws(); !mayRepeatSamples {
 		return step.Epoch
 	}
-	optimizerStep := r.plan.Load().splitter.stepOf(step.Index)
+	optimizerStep := r.plan.Load().splitter.optimizerStep(step.Index)
 	return int(sampler.Rand(r.cfg.Seed, step.Epoch, optimizerStep).Int32())
 }

@@ -13,11 +13,11 @@ import (
 // pipeline: Pipeline.Resume adopts its result.
 //
 // This file handles gradient accumulation, which makes a cursor count batches rather than optimizer steps. It
-// leaves the rest to resumeCounted (resumecounted.go), or to resumeStreams (resumestreams.go) if the dataset
+// leaves the rest to resumeWithoutStreams (resumecounted.go), or to resumeWithStreams (resumestreams.go) if the dataset
 // contains a stream. Those two work only in optimizer steps.
 type resumer struct {
-	*openData
-	fresh *plan // the plan for a run that starts from the beginning
+	*openedDataset
+	initialPlan *samplingPlan // the plan for a run that starts from the beginning
 }
 
 // resume returns the plan that continues a run from cursor c, and the position in that plan. Both c and the
@@ -26,64 +26,64 @@ type resumer struct {
 // For example, with 3 batches per optimizer step (saved.shape.Batches), a c.Step of 7 is 2 optimizer steps
 // (saved.cursor.Step) and 1 more batch (saved.extraBatches). The run resumes at optimizer step 2, which converts back
 // to batch 2*3 + 1 = 7.
-func (r resumer) resume(c sampler.Cursor) (next *plan, at sampler.Cursor, err error) {
-	saved, err := inOptimizerSteps(c)
+func (r resumer) resume(c sampler.Cursor) (next *samplingPlan, at sampler.Cursor, err error) {
+	saved, err := toOptimizerPosition(c)
 	if err != nil {
 		return nil, c, err
 	}
 	if saved.extraBatches > 0 {
 		next, at, err = r.resumeMidStep(c, saved)
 	} else {
-		next, at, err = r.resumeAtBoundary(saved.cursor)
-		err = r.explainStepNumbers(err, saved)
+		next, at, err = r.resumeAtStepBoundary(saved.cursor)
+		err = r.annotateStepUnits(err, saved)
 	}
 	if err != nil {
 		return nil, c, err
 	}
-	if next.splitter.accumulates() { // convert the position from optimizer steps back to batches
+	if next.splitter.enabled() { // convert the position from optimizer steps back to batches
 		batchesDone := at.Step * next.splitter.Batches
 		if at.Epoch == saved.cursor.Epoch { // the extra batches belong to the saved epoch, not to the next one
 			batchesDone += saved.extraBatches
 		}
 		at.Step = min(batchesDone, next.steps) // the last optimizer step of an epoch may have fewer batches
 	}
-	if r.endsBeforeDroppedStep(c, next, at) {
+	if r.isEpochEndWithDropLast(c, next, at) {
 		at.Epoch, at.Step = at.Epoch+1, 0
 	}
 	return next, at, nil
 }
 
-// endsBeforeDroppedStep reports whether the saved run had finished its epoch, although the sampler, which does not
+// isEpochEndWithDropLast reports whether the saved run had finished its epoch, although the sampler, which does not
 // apply Config.DropLast, has one more step. at is the position of the saved cursor in the plan next, in batches.
-func (r resumer) endsBeforeDroppedStep(saved sampler.Cursor, next *plan, at sampler.Cursor) bool {
+func (r resumer) isEpochEndWithDropLast(saved sampler.Cursor, p *samplingPlan, pos sampler.Cursor) bool {
 	if !r.cfg.DropLast || r.set.HasStreams() { // a stream's epochs are shortened instead
 		return false
 	}
-	if saved.Global != next.sampler.Global { // resumeCounted has decided this, using the saved batch size
+	if saved.Global != p.sampler.Global { // resumeWithoutStreams has decided this, using the saved batch size
 		return false
 	}
-	return at.Step > 0 && at.Step >= next.steps
+	return pos.Step > 0 && pos.Step >= p.steps
 }
 
-// explainStepNumbers adds a note to err if the saved run used gradient accumulation, and the global batch size has
+// annotateStepUnits adds a note to err if the saved run used gradient accumulation, and the global batch size has
 // changed. The error may then name optimizer steps, which the user would mistake for batches.
-func (r resumer) explainStepNumbers(err error, saved optimizerPosition) error {
-	if err == nil || saved.shape.Batches <= 1 {
+func (r resumer) annotateStepUnits(err error, saved optimizerPosition) error {
+	if err == nil || saved.accumulation.Batches <= 1 {
 		return err
 	}
-	if saved.cursor.Global == r.fresh.sampler.Global {
+	if saved.cursor.Global == r.initialPlan.sampler.Global {
 		return err
 	}
-	return fmt.Errorf("%w (step numbers refer to optimizer steps of %d batches each)", err, saved.shape.Batches)
+	return fmt.Errorf("%w (step numbers refer to optimizer steps of %d batches each)", err, saved.accumulation.Batches)
 }
 
 // resumeMidStep resumes in the middle of an optimizer step. c and saved are the same position, in batches and in
 // optimizer steps. The interrupted step must consist of the same batches as before, so the accumulation settings
 // and the dataset must be unchanged.
-func (r resumer) resumeMidStep(c sampler.Cursor, saved optimizerPosition) (*plan, sampler.Cursor, error) {
+func (r resumer) resumeMidStep(c sampler.Cursor, saved optimizerPosition) (*samplingPlan, sampler.Cursor, error) {
 	stepStart, stepEnd := saved.stepBounds()
-	savedSettings := batchSettings{ranks: saved.shape.Ranks, accumulation: saved.shape.Batches, global: c.Global}
-	settings := batchSettings{ranks: max(1, r.cfg.World), accumulation: r.cfg.accumulation(), global: r.fresh.sampler.Global}
+	savedSettings := batchSettings{ranks: saved.accumulation.Ranks, accumulation: saved.accumulation.Batches, global: c.Global}
+	settings := batchSettings{ranks: max(1, r.cfg.World), accumulation: r.cfg.accumulationSteps(), global: r.initialPlan.sampler.Global}
 	if settings != savedSettings {
 		return nil, c, fmt.Errorf("sampler: cannot change the batch settings in the middle of an optimizer step: "+
 			"the state was saved after batch %d of epoch %d with %v, but this run uses %v; "+
@@ -91,12 +91,12 @@ func (r resumer) resumeMidStep(c sampler.Cursor, saved optimizerPosition) (*plan
 			c.Step, c.Epoch, savedSettings, settings, stepStart, stepEnd)
 	}
 	if !r.cfg.AllowChanges {
-		return r.resumeAtBoundary(saved.cursor)
+		return r.resumeAtStepBoundary(saved.cursor)
 	}
 	// Changes cannot take effect within an optimizer step, so continue with a copy that disallows them.
-	strict := resumer{openData: new(*r.openData), fresh: r.fresh}
+	strict := resumer{openedDataset: new(*r.openedDataset), initialPlan: r.initialPlan}
 	strict.cfg.AllowChanges = false
-	next, at, err := strict.resumeAtBoundary(saved.cursor)
+	next, at, err := strict.resumeAtStepBoundary(saved.cursor)
 	if err != nil {
 		return nil, c, fault.Optionf("sampler: cannot resume in the middle of an optimizer step (after batch %d of epoch %d): %w; "+
 			"Config.AllowChanges applies only between optimizer steps, "+
@@ -108,7 +108,7 @@ func (r resumer) resumeMidStep(c sampler.Cursor, saved optimizerPosition) (*plan
 
 // stepBounds returns the numbers of batches after which the unfinished optimizer step begins and ends.
 func (p optimizerPosition) stepBounds() (start, end int) {
-	batchesPerStep, batchesPerEpoch := p.shape.Batches, p.shape.Epoch
+	batchesPerStep, batchesPerEpoch := p.accumulation.Batches, p.accumulation.Epoch
 	start = p.cursor.Step * batchesPerStep
 	end = start + batchesPerStep
 	if batchesPerEpoch > 0 { // 0 means endless
@@ -124,22 +124,22 @@ func (s batchSettings) String() string {
 	return fmt.Sprintf("%s, gradient accumulation steps %d and global batch size %d", plural(s.ranks, "rank"), s.accumulation, s.global)
 }
 
-// resumeAtBoundary returns the plan that continues a run, and the position in it. Both cursors count optimizer steps.
-func (r resumer) resumeAtBoundary(c sampler.Cursor) (*plan, sampler.Cursor, error) {
+// resumeAtStepBoundary returns the plan that continues a run, and the position in it. Both cursors count optimizer steps.
+func (r resumer) resumeAtStepBoundary(c sampler.Cursor) (*samplingPlan, sampler.Cursor, error) {
 	switch {
 	case c == sampler.Cursor{}: // a new run
-		return r.fresh, c, nil
+		return r.initialPlan, c, nil
 	case r.set.HasStreams():
-		return r.resumeStreams(c)
+		return r.resumeWithStreams(c)
 	}
-	return r.resumeCounted(c)
+	return r.resumeWithoutStreams(c)
 }
 
-// resumeCounted and resumeStreams share the functions below.
+// resumeWithoutStreams and resumeWithStreams share the functions below.
 
 // checkSettings fails if the cursor's Seed or Tail differs from the Config, or its numbers are invalid.
 func (r resumer) checkSettings(c sampler.Cursor) error {
-	d := r.fresh.sampler
+	d := r.initialPlan.sampler
 	// d.Resume would also check the sampling order and the step. That happens later, so give it values that pass:
 	// its own order, and step 0. Only a negative step is kept, to be rejected here.
 	c.Order = d.Cursor(0, 0).Order
@@ -156,20 +156,20 @@ func (r resumer) checkChanges(changes []string) error {
 	return fault.Optionf("%s; to resume with these changes, set Config.AllowChanges", strings.Join(changes, "; "))
 }
 
-// resumeAt returns the plan next, and the cursor at which the run continues in it. c is the saved cursor. position has
-// the epoch, and the number of its samples that the run has read. resumeAt fails if no step of the new global batch
+// finishResume returns the plan next, and the cursor at which the run continues in it. c is the saved cursor. position has
+// the epoch, and the number of its samples that the run has read. finishResume fails if no step of the new global batch
 // size begins there. It emits the warnings only on success.
-func (r resumer) resumeAt(next *plan, c sampler.Cursor, position runstate.EpochPosition, warnings runstate.Warnings) (*plan, sampler.Cursor, error) {
+func (r resumer) finishResume(p *samplingPlan, c sampler.Cursor, position runstate.EpochPosition, warnings runstate.Warnings) (*samplingPlan, sampler.Cursor, error) {
 	// Rewrite c as a cursor of the new plan, and let the sampler convert its step to the new global batch size.
-	c.Order = next.sampler.Cursor(0, 0).Order // the caller has already compared the two orders
-	if next.stream != nil {
+	c.Order = p.sampler.Cursor(0, 0).Order // the caller has already compared the two orders
+	if p.stream != nil {
 		// For streams, the position is already a multiple of the new size, so there is nothing to convert.
-		c.Global = next.sampler.Global
+		c.Global = p.sampler.Global
 	}
 	c.Epoch = position.Epoch
 	samplesRead := position.Position
 	c.Step = samplesRead / c.Global
-	c, err := next.sampler.Resume(withinEpoch(c, next.sampler))
+	c, err := p.sampler.Resume(clampToEpoch(c, p.sampler))
 	if err != nil {
 		return nil, c, err
 	}
@@ -179,11 +179,11 @@ func (r resumer) resumeAt(next *plan, c sampler.Cursor, position runstate.EpochP
 	for _, warning := range warnings.Inexact {
 		r.cfg.warnResume(warning)
 	}
-	return next, c, nil
+	return p, c, nil
 }
 
-// withinEpoch clamps the step of c to the end of an epoch of d.
-func withinEpoch(c sampler.Cursor, d sampler.Distributed) sampler.Cursor {
+// clampToEpoch clamps the step of c to the end of an epoch of d.
+func clampToEpoch(c sampler.Cursor, d sampler.Distributed) sampler.Cursor {
 	if c.Global > 0 {
 		stepsPerEpoch := (d.Order.Len()-1)/c.Global + 1 // rounds up without overflowing
 		c.Step = min(c.Step, stepsPerEpoch)

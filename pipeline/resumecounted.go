@@ -14,12 +14,12 @@ import (
 // This file resumes a run over a counted dataset: one whose number of rows is known, because it contains no stream.
 // Cursors count optimizer steps here. There are two ways to resume:
 //
-//   - resumeSame keeps r.fresh, the plan that Open has made. That requires an unchanged dataset, and an order that
+//   - resumeUnchanged keeps r.fresh, the plan that Open has made. That requires an unchanged dataset, and an order that
 //     follows from the options alone.
-//   - resumeRunState builds a new plan from the run state, which is the history of the order (package runstate).
+//   - resumeFromHistory builds a new plan from the run state, which is the history of the order (package runstate).
 
-// resumeCounted returns the plan that continues a run from cursor c, and the position in that plan.
-func (r resumer) resumeCounted(c sampler.Cursor) (*plan, sampler.Cursor, error) {
+// resumeWithoutStreams returns the plan that continues a run from cursor c, and the position in that plan.
+func (r resumer) resumeWithoutStreams(c sampler.Cursor) (*samplingPlan, sampler.Cursor, error) {
 	if savedWithStreams := streamstate.Describes(c.Order); savedWithStreams {
 		return nil, c, errors.New("sampler: the saved state is from a different dataset: " +
 			"the original dataset contained a stream, but the current one does not; " +
@@ -29,32 +29,32 @@ func (r resumer) resumeCounted(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 		return nil, c, err
 	}
 	// A cursor records the run state if its order depends on more than the options, as "streaming:auto" does.
-	currentOrder := r.fresh.sampler.Cursor(0, 0).Order
+	currentOrder := r.initialPlan.sampler.Cursor(0, 0).Order
 	if runstate.IsRecorded(c.Order) || runstate.IsRecorded(currentOrder) {
-		return r.resumeRunState(c)
+		return r.resumeFromHistory(c)
 	}
-	at, mismatch := r.resumeSame(c)
+	at, mismatch := r.resumeUnchanged(c)
 	if mismatch == nil { // the usual case
-		return r.fresh, at, nil
+		return r.initialPlan, at, nil
 	}
 	if r.cfg.Sampler != nil || r.cfg.Select != nil { // with these options, the dataset must be unchanged
 		return nil, c, mismatch
 	}
 	// The dataset may have changed in a way that the run state supports.
-	next, at, err := r.resumeRunState(c)
-	isGenericMismatch := errors.Is(err, runstate.ErrOther)
-	singleSourceChanged := isGenericMismatch && !r.fresh.runState.Mixes()
-	unrecognizedOrder := errors.Is(err, runstate.ErrUnknown)
-	if unrecognizedOrder || singleSourceChanged { // the error from resumeSame is more informative
+	next, at, err := r.resumeFromHistory(c)
+	isGenericMismatch := errors.Is(err, runstate.ErrMismatch)
+	singleSourceChanged := isGenericMismatch && !r.initialPlan.runState.IsMixture()
+	unrecognizedOrder := errors.Is(err, runstate.ErrUnknownOrder)
+	if unrecognizedOrder || singleSourceChanged { // the error from resumeUnchanged is more informative
 		return nil, c, mismatch
 	}
 	return next, at, err
 }
 
-// resumeSame returns the position of a cursor in the fresh plan. It fails unless the cursor has the
+// resumeUnchanged returns the position of a cursor in the fresh plan. It fails unless the cursor has the
 // same data and order.
-func (r resumer) resumeSame(c sampler.Cursor) (sampler.Cursor, error) {
-	d := r.fresh.sampler // a copy, so changing it does not affect the plan
+func (r resumer) resumeUnchanged(c sampler.Cursor) (sampler.Cursor, error) {
+	d := r.initialPlan.sampler // a copy, so changing it does not affect the plan
 	globalChanged := c.Global > 0 && c.Global != d.Global
 	// An epoch that has ended must stay ended. With 10 rows, a global batch of 4 and DropLast, it ends after 8 rows,
 	// even if a new global batch of 2 would make a full step of the other 2.
@@ -72,16 +72,16 @@ func (r resumer) resumeSame(c sampler.Cursor) (sampler.Cursor, error) {
 		}
 		c.Order, d.Data = savedOrder, "" // the datasets match, so remove both descriptions
 	}
-	at, err := d.Resume(withinEpoch(c, d))
+	at, err := d.Resume(clampToEpoch(c, d))
 	if err != nil && c.Order != d.Order.String() {
 		// An order's name includes its number of rows, and an older release may have read other rows from these files.
-		err = r.withOldReleaseAdvice(err)
+		err = r.addCompatibilityHint(err)
 	}
 	return at, err
 }
 
-// resumeRunState compares the run state in a cursor with the current dataset, and builds a plan that continues it.
-func (r resumer) resumeRunState(c sampler.Cursor) (*plan, sampler.Cursor, error) {
+// resumeFromHistory compares the run state in a cursor with the current dataset, and builds a plan that continues it.
+func (r resumer) resumeFromHistory(c sampler.Cursor) (*samplingPlan, sampler.Cursor, error) {
 	saved, err := runstate.Parse(c.Order)
 	if err != nil {
 		return nil, c, err
@@ -89,8 +89,8 @@ func (r resumer) resumeRunState(c sampler.Cursor) (*plan, sampler.Cursor, error)
 	if err := r.checkSettings(c); err != nil {
 		return nil, c, err
 	}
-	at := r.positionOf(c, saved.Length())
-	data := r.cfg.runData(r.set)
+	at := r.samplePosition(c, saved.Length())
+	data := r.cfg.samplingInput(r.set)
 	resumed, err := saved.Continue(data, at)
 	if err == nil {
 		err = r.checkChanges(resumed.Changes)
@@ -100,17 +100,17 @@ func (r resumer) resumeRunState(c sampler.Cursor) (*plan, sampler.Cursor, error)
 			c.Global, data.Global, err)
 	}
 	if err != nil {
-		return nil, c, fmt.Errorf("sampler: the saved state is from a different dataset: %w", r.withOldReleaseAdvice(err))
+		return nil, c, fmt.Errorf("sampler: the saved state is from a different dataset: %w", r.addCompatibilityHint(err))
 	}
-	plan, err := planOf(r.cfg, data, resumed.State)
+	plan, err := buildPlan(r.cfg, data, resumed.State)
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the saved state does not match the dataset: %w", err)
 	}
-	return r.resumeAt(plan, c, at, resumed.Warnings)
+	return r.finishResume(plan, c, at, resumed.Warnings)
 }
 
-// withOldReleaseAdvice adds advice to err if an earlier release read different rows from the same files.
-func (r resumer) withOldReleaseAdvice(err error) error {
+// addCompatibilityHint adds advice to err if an earlier release read different rows from the same files.
+func (r resumer) addCompatibilityHint(err error) error {
 	table := r.firstTable()
 	if table == nil {
 		return err
@@ -121,10 +121,10 @@ func (r resumer) withOldReleaseAdvice(err error) error {
 	return err
 }
 
-// positionOf converts a cursor to an epoch and a sample position, given the length of an epoch. The end of an epoch
+// samplePosition converts a cursor to an epoch and a sample position, given the length of an epoch. The end of an epoch
 // becomes the start of the next one.
-func (r resumer) positionOf(c sampler.Cursor, length int) runstate.EpochPosition {
-	if c.Step >= r.stepsPerEpoch(c, length) {
+func (r resumer) samplePosition(c sampler.Cursor, samplesPerEpoch int) runstate.EpochPosition {
+	if c.Step >= r.stepsPerEpoch(c, samplesPerEpoch) {
 		return runstate.EpochPosition{Epoch: c.Epoch + 1}
 	}
 	return runstate.EpochPosition{Epoch: c.Epoch, Position: c.Step * c.Global}
@@ -132,14 +132,14 @@ func (r resumer) positionOf(c sampler.Cursor, length int) runstate.EpochPosition
 
 // stepsPerEpoch returns the number of steps after which an epoch is over, under the cursor's global batch size. With
 // 10 rows and a global batch of 4, that is 3, or 2 if Config.DropLast or Config.Tail drops the last 2 rows.
-func (r resumer) stepsPerEpoch(c sampler.Cursor, length int) int {
-	fullSteps := length / c.Global
-	remainder := length % c.Global
+func (r resumer) stepsPerEpoch(c sampler.Cursor, samplesPerEpoch int) int {
+	fullSteps := samplesPerEpoch / c.Global
+	remainder := samplesPerEpoch % c.Global
 	if remainder == 0 {
 		return fullSteps
 	}
 	tailDropsRemainder := c.Tail == sampler.Drop && remainder < max(1, r.cfg.World) // less than one row per rank
-	dropsRemainder := r.dropsShortStep(c, length) || tailDropsRemainder
+	dropsRemainder := r.dropsPartialStep(c, samplesPerEpoch) || tailDropsRemainder
 	if dropsRemainder && fullSteps > 0 {
 		return fullSteps
 	}
@@ -148,17 +148,17 @@ func (r resumer) stepsPerEpoch(c sampler.Cursor, length int) int {
 
 // onlyDroppedRowsRemain reports whether c has completed all full steps of an epoch of the given length,
 // and Config.DropLast omits the remaining rows.
-func (r resumer) onlyDroppedRowsRemain(c sampler.Cursor, length int) bool {
-	fullStepsDone := c.Step > 0 && c.Step >= length/c.Global
-	return fullStepsDone && r.dropsShortStep(c, length)
+func (r resumer) onlyDroppedRowsRemain(c sampler.Cursor, samplesPerEpoch int) bool {
+	fullStepsDone := c.Step > 0 && c.Step >= samplesPerEpoch/c.Global
+	return fullStepsDone && r.dropsPartialStep(c, samplesPerEpoch)
 }
 
-// dropsShortStep reports whether Config.DropLast omits the incomplete last step of an epoch, under the cursor's
+// dropsPartialStep reports whether Config.DropLast omits the incomplete last step of an epoch, under the cursor's
 // global batch size. The step is kept if padding completes it: with 4 ranks and a global batch of 8, a remainder of
 // 7 rows is padded to 8 and kept, while one of 3 rows is padded to 4 and dropped.
-func (r resumer) dropsShortStep(c sampler.Cursor, length int) bool {
+func (r resumer) dropsPartialStep(c sampler.Cursor, samplesPerEpoch int) bool {
 	world := max(1, r.cfg.World)
-	remainder := length % c.Global
+	remainder := samplesPerEpoch % c.Global
 	padding := (world - remainder%world) % world // up to a multiple of the world size
 	isPadded := c.Tail == sampler.Pad && padding > 0
 	paddingFillsStep := isPadded && remainder+padding >= c.Global

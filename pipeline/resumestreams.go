@@ -20,9 +20,9 @@ import (
 // streamCursor is the parsed form of a cursor.
 type streamCursor struct {
 	sampler.Cursor
-	state  streamstate.State // the sources, indexed by ID, and the history of their weights
-	marks  streamstate.Bookmarks
-	counts tally.RunCounts // one entry for each rank that the cursor covers
+	state     streamstate.State // the sources, indexed by ID, and the history of their weights
+	bookmarks streamstate.Bookmarks
+	counts    tally.RunCounts // one entry for each rank that the cursor covers
 }
 
 func parseStreamCursor(c sampler.Cursor) (saved streamCursor, err error) {
@@ -30,16 +30,16 @@ func parseStreamCursor(c sampler.Cursor) (saved streamCursor, err error) {
 	if saved.state, err = streamstate.Parse(c.Order); err != nil {
 		return saved, err
 	}
-	if saved.marks, err = saved.state.Bookmarks(c.Bookmarks); err != nil {
+	if saved.bookmarks, err = saved.state.Bookmarks(c.Bookmarks); err != nil {
 		return saved, err
 	}
 	saved.counts, err = tally.Parse(c.Bookmarks, len(saved.state.Sources)) // the counts are stored in the same string
 	return saved, err
 }
 
-// resumeStreams returns the plan (the samples of each step) that continues a run from cursor c, and the position in
+// resumeWithStreams returns the plan (the samples of each step) that continues a run from cursor c, and the position in
 // that plan.
-func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) {
+func (r resumer) resumeWithStreams(c sampler.Cursor) (*samplingPlan, sampler.Cursor, error) {
 	saved, err := parseStreamCursor(c)
 	if err != nil {
 		return nil, c, err
@@ -47,23 +47,23 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if err := r.checkSettings(c); err != nil {
 		return nil, c, err
 	}
-	continued, comparison, err := r.continueStreamPlan(saved)
+	continued, comparison, err := r.rebuildStreamPlan(saved)
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the saved state does not match the dataset: %w", err)
 	}
-	continued, at, err := r.resumeAt(continued, c, comparison.At, comparison.Warnings)
+	continued, at, err := r.finishResume(continued, c, comparison.At, comparison.Warnings)
 	if err != nil {
 		return nil, c, err
 	}
-	err = continued.stream.restoreStarts(saved, at, r.cfg)
+	err = continued.stream.restorePositions(saved, at, r.cfg)
 	return continued, at, err
 }
 
-// continueStreamPlan compares the saved run with the current dataset. It returns the plan that continues the run, and
+// rebuildStreamPlan compares the saved run with the current dataset. It returns the plan that continues the run, and
 // the result of the comparison.
-func (r resumer) continueStreamPlan(saved streamCursor) (*plan, streamstate.Next, error) {
+func (r resumer) rebuildStreamPlan(saved streamCursor) (*samplingPlan, streamstate.Next, error) {
 	data := streamstate.Data{
-		Data:             r.cfg.runData(r.set),
+		Data:             r.cfg.samplingInput(r.set),
 		DropLast:         r.cfg.DropLast,
 		LaneChangeAdvice: func(id int) string { return r.laneChangeAdvice(saved, id) },
 	}
@@ -74,15 +74,15 @@ func (r resumer) continueStreamPlan(saved streamCursor) (*plan, streamstate.Next
 	if err := r.checkChanges(comparison.Changes); err != nil {
 		return nil, comparison, err
 	}
-	continued, err := streamPlanOf(r.cfg, data.Data, comparison.Run)
+	continued, err := buildStreamPlan(r.cfg, data.Data, comparison.Run)
 	return continued, comparison, err
 }
 
 // laneChangeAdvice returns "" if the number of lanes of the source with the given ID may change now. Otherwise it
 // returns advice on how to make that possible.
-func (r resumer) laneChangeAdvice(saved streamCursor, id int) string {
+func (r resumer) laneChangeAdvice(saved streamCursor, sourceID int) string {
 	switch {
-	case !saved.supportsLaneChange(id):
+	case !saved.supportsLaneChange(sourceID):
 		return "train with this version until every lane (parallel reader) has produced a row, save the state, " +
 			"and resume from it with Config.AllowChanges"
 	case !r.cfg.AllowChanges:
@@ -93,9 +93,9 @@ func (r resumer) laneChangeAdvice(saved streamCursor, id int) string {
 
 // supportsLaneChange reports false if the bookmarks of a source are known to lack the details that a change of its
 // number of lanes requires. Older releases did not record them.
-func (c streamCursor) supportsLaneChange(id int) bool {
+func (c streamCursor) supportsLaneChange(sourceID int) bool {
 	hasStarted := c.Epoch > 0 || c.Step > 0
-	if hasStarted && !c.marks.AreRecent() { // no bookmark is in the current format
+	if hasStarted && !c.bookmarks.AreRecent() { // no bookmark is in the current format
 		return false
 	}
 	hasAllRanks := c.hasCounts() && c.counts.MissingRanks() == nil
@@ -104,8 +104,8 @@ func (c streamCursor) supportsLaneChange(id int) bool {
 		return true
 	}
 	// Check that each bookmark records its undelivered rows.
-	maxLanes := slices.Max(c.state.Sources[id].AllLanes()) // the most lanes that the source has ever had
-	return bookmark.HasRecords(c.marks.Of(id), maxLanes)
+	maxLanes := slices.Max(c.state.Sources[sourceID].AllLanes()) // the most lanes that the source has ever had
+	return bookmark.HasRecords(c.bookmarks.Of(sourceID), maxLanes)
 }
 
 // hasCounts reports whether the cursor has the counts of at least one rank, and they are all from the same run.

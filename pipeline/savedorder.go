@@ -56,16 +56,16 @@ func ParseOrder(text string) SavedOrder {
 type optimizerPosition struct {
 	cursor       sampler.Cursor     // counts completed optimizer steps; its Order lacks the accumulation settings
 	extraBatches int                // the batches already completed in the next optimizer step
-	shape        accumulation.Shape // the gradient accumulation settings of the saved run
+	accumulation accumulation.Shape // the gradient accumulation settings of the saved run
 }
 
-// inOptimizerSteps converts a cursor that counts batches. Without gradient accumulation, the cursor is unchanged.
-func inOptimizerSteps(c sampler.Cursor) (optimizerPosition, error) {
+// toOptimizerPosition converts a cursor that counts batches. Without gradient accumulation, the cursor is unchanged.
+func toOptimizerPosition(c sampler.Cursor) (optimizerPosition, error) {
 	shape, order, err := accumulation.Parse(c.Order)
 	if err != nil {
 		return optimizerPosition{}, err
 	}
-	at := optimizerPosition{cursor: c, shape: shape}
+	at := optimizerPosition{cursor: c, accumulation: shape}
 	at.cursor.Order = order
 	if c.Step > 0 { // step 0 needs no conversion, and sampler.Distributed.Resume will reject a negative step
 		at.cursor.Step, at.extraBatches = shape.Steps(c.Step)

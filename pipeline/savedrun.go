@@ -19,18 +19,18 @@ import (
 // savedStreamRun is the parsed cursor of a run with streams.
 type savedStreamRun struct {
 	streamstate.State                      // the sources, indexed by ID, and the history of their weights
-	at                tally.Position       // the saved position, in batches
-	optimizer         optimizerPosition    // the same position, in optimizer steps
+	batchPos          tally.Position       // the saved position, in batches
+	optimizerPos      optimizerPosition    // the same position, in optimizer steps
 	counts            tally.RunCounts      // the counts of each rank whose cursor is included
 	order             *sampler.EndlessRank // the sampling order of all ranks together
 }
 
 // parseStreamRun parses the cursor of a run with streams. It opens no data.
 func parseStreamRun(c sampler.Cursor) (r savedStreamRun, err error) {
-	if r.optimizer, err = inOptimizerSteps(c); err != nil {
+	if r.optimizerPos, err = toOptimizerPosition(c); err != nil {
 		return r, err
 	}
-	if r.State, err = streamstate.Parse(r.optimizer.cursor.Order); err != nil {
+	if r.State, err = streamstate.Parse(r.optimizerPos.cursor.Order); err != nil {
 		return r, err
 	}
 	// Rebuild the sampling order from the saved state and the global batch size alone.
@@ -40,24 +40,24 @@ func parseStreamRun(c sampler.Cursor) (r savedStreamRun, err error) {
 	}
 	const rank, world = 0, 1 // a sole rank sees the rows of all ranks
 	r.order = order.Deal(c.Seed, rank, world, sampler.Uneven)
-	r.at = tally.Position{Epoch: c.Epoch, Step: c.Step}
+	r.batchPos = tally.Position{Epoch: c.Epoch, Step: c.Step}
 	r.counts, err = tally.Parse(c.Bookmarks, len(r.Sources))
 	return r, err
 }
 
-// taken returns the number of rows drawn from each source before a position. An optimizer step that has begun counts
+// rowsSampledBefore returns the number of rows drawn from each source before a position. An optimizer step that has begun counts
 // in full.
-func (r savedStreamRun) taken(at tally.Position) []int {
-	batchesPerOptimizerStep := r.optimizer.shape.Batches
-	return r.order.Taken(at.Epoch, intmath.CeilDiv(at.Step, batchesPerOptimizerStep))
+func (r savedStreamRun) rowsSampledBefore(pos tally.Position) []int {
+	batchesPerOptimizerStep := r.optimizerPos.accumulation.Batches
+	return r.order.Taken(pos.Epoch, intmath.CeilDiv(pos.Step, batchesPerOptimizerStep))
 }
 
-// wasSavedOnlyBy reports whether the cursor has the counts of the given rank, and of no other.
-func (r savedStreamRun) wasSavedOnlyBy(rank, world int) bool {
+// containsOnlyRank reports whether the cursor has the counts of the given rank, and of no other.
+func (r savedStreamRun) containsOnlyRank(rank, worldSize int) bool {
 	if len(r.counts) != 1 {
 		return false
 	}
-	return r.counts[0].Rank == rank && r.counts[0].World == world
+	return r.counts[0].Rank == rank && r.counts[0].World == worldSize
 }
 
 // checkRanks verifies that there is exactly one set of counts per rank. Cursors from earlier releases have no counts,
@@ -79,24 +79,24 @@ func (r savedStreamRun) checkRanks() error {
 }
 
 // consumption returns the consumption of each source, by ID. marks has the bookmarks of the cursor.
-func (r savedStreamRun) consumption(marks streamstate.Bookmarks) []Consumption {
+func (r savedStreamRun) consumption(bookmarks streamstate.Bookmarks) []Consumption {
 	counts := r.totalCounts()
-	completedOptimizerSteps := r.optimizer.cursor.Step // r.order counts optimizer steps, not batches
-	rowsByLane := r.order.Passed(r.optimizer.cursor.Epoch, completedOptimizerSteps)
+	completedOptimizerSteps := r.optimizerPos.cursor.Step // r.order counts optimizer steps, not batches
+	rowsByLane := r.order.Passed(r.optimizerPos.cursor.Epoch, completedOptimizerSteps)
 	all := make([]Consumption, len(counts))
 	for id, source := range r.Sources {
-		c := r.rowsAndTokens(counts[id])
+		c := r.toConsumption(counts[id])
 		c.Name = source.Name
 		c.Packed = source.PackedLength() > 0
 		if !c.Packed {
 			c.Tokens, c.Padding = 0, 0
 		}
 		if isStream := source.Lanes > 0; isStream {
-			summary := bookmark.Summarize(marks.Of(id), source.AllLanes(), rowsByLane[id])
+			summary := bookmark.Summarize(bookmarks.Of(id), source.AllLanes(), rowsByLane[id])
 			c.Passes = summary.Passes
 			c.LeftOut = summary.LeftOut
 			c.TooLong = summary.TooLong
-			c.Changed = slices.Contains(marks.Changed, id)
+			c.Changed = slices.Contains(bookmarks.Changed, id)
 		} else {
 			c.Passes = completePasses(c.Rows, source.Rows())
 		}
@@ -109,20 +109,20 @@ func (r savedStreamRun) consumption(marks streamstate.Bookmarks) []Consumption {
 // older than the saved position. If no counts were saved, only the rows are known, which follow from the position.
 func (r savedStreamRun) totalCounts() tally.Counts {
 	if len(r.counts) == 0 {
-		return tally.Unrecorded(r.taken(r.at))
+		return tally.Unrecorded(r.rowsSampledBefore(r.batchPos))
 	}
-	r.counts.CatchUp(r.at, r.taken)
+	r.counts.CatchUp(r.batchPos, r.rowsSampledBefore)
 	const rank, world = 0, 1 // the share of a sole rank is the sum over all saved ranks
 	return r.counts.ShareOf(rank, world)
 }
 
-// rowsAndTokens returns a Consumption with only the Rows, Tokens and Padding of a source.
-func (r savedStreamRun) rowsAndTokens(count tally.Count) Consumption {
+// toConsumption returns a Consumption with only the Rows, Tokens and Padding of a source.
+func (r savedStreamRun) toConsumption(count tally.Count) Consumption {
 	if isComplete := !count.Lost; isComplete { // the usual case: every batch was counted
 		return Consumption{Rows: count.Rows, Tokens: count.Tokens, Padding: count.Padding}
 	}
 	// Fall back to count.All, the row count that follows from the position. It is exact only between optimizer steps.
-	batchesSinceOptimizerStep := r.optimizer.extraBatches
+	batchesSinceOptimizerStep := r.optimizerPos.extraBatches
 	if batchesSinceOptimizerStep > 0 {
 		return Consumption{Rows: unknown, Tokens: unknown, Padding: unknown}
 	}
@@ -130,9 +130,9 @@ func (r savedStreamRun) rowsAndTokens(count tally.Count) Consumption {
 }
 
 // completePasses returns how often a dataset of the given length has been read in full, or unknown.
-func completePasses(rowsRead, length int) int {
-	if length <= 0 || rowsRead == unknown {
+func completePasses(rowsRead, datasetRows int) int {
+	if datasetRows <= 0 || rowsRead == unknown {
 		return unknown
 	}
-	return rowsRead / length
+	return rowsRead / datasetRows
 }

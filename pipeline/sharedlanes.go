@@ -13,9 +13,9 @@ import (
 // files. If there are fewer lanes than ranks, several ranks share a lane, and each of them reads and transforms all
 // of that lane's rows.
 
-// warnOfSharedLanes warns if shared lanes make this rank read at least 10% more rows than it uses, over all sources.
+// warnIfDuplicateReads warns if shared lanes make this rank read at least 10% more rows than it uses, over all sources.
 // The warning names the stream that wastes the most.
-func (d *openData) warnOfSharedLanes(plan *streamPlan) {
+func (d *openedDataset) warnIfDuplicateReads(plan *streamPlan) {
 	world := max(1, d.cfg.World)
 	shared := plan.sharedStreams(world)
 	var worst sharedStream
@@ -36,36 +36,36 @@ func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 	d.cfg.Warn(fmt.Sprintf("several ranks read the same files: %d ranks share the %s of %s (%s), "+
 		"so this rank reads and transforms %.3g times its share%s. "+
 		"The batches are not affected. To avoid the duplicate work, %s",
-		world, plural(worst.lanes, "lane"), worst.Label(), plural(len(worst.Files), "file"), worst.readFactor, overall,
-		d.sharedLanesAdvice(shared, worst.lanes)))
+		world, plural(worst.lanes, "lane"), worst.Label(), plural(len(worst.Files), "file"), worst.readAmplification, overall,
+		d.duplicateReadsAdvice(shared, worst.lanes)))
 }
 
 // sharedStream is a stream of which this rank reads much more than its share.
 type sharedStream struct {
 	streamstate.Component
-	lanes      int     // on all ranks together
-	readFactor float64 // how many times its share this rank reads
-	waste      float64 // the extra rows read, as a fraction of this rank's rows from all sources
+	lanes             int     // on all ranks together
+	readAmplification float64 // how many times its share this rank reads
+	waste             float64 // the extra rows read, as a fraction of this rank's rows from all sources
 }
 
 // sharedStreams returns the streams of which this rank reads at least 1.5 times its share.
-func (s *streamPlan) sharedStreams(world int) (shared []sharedStream) {
+func (s *streamPlan) sharedStreams(worldSize int) (shared []sharedStream) {
 	for _, component := range s.streams() {
 		lanes := s.Sources[component.ID].Lanes
 		first, end := s.rank.LanesOf(component.ID)
 		// For example, if 8 ranks share 2 lanes, each reads 1/2 of the data instead of 1/8: a factor of 4.
-		readFactor := float64(end-first) * float64(world) / float64(lanes)
+		readFactor := float64(end-first) * float64(worldSize) / float64(lanes)
 		if readFactor < 1.5 {
 			continue
 		}
 		waste := (readFactor - 1) * float64(component.Weight) / float64(s.totalWeight())
-		shared = append(shared, sharedStream{Component: component, lanes: lanes, readFactor: readFactor, waste: waste})
+		shared = append(shared, sharedStream{Component: component, lanes: lanes, readAmplification: readFactor, waste: waste})
 	}
 	return shared
 }
 
-// sharedLanesAdvice says how to get more lanes than currentLanes.
-func (d *openData) sharedLanesAdvice(shared []sharedStream, currentLanes int) string {
+// duplicateReadsAdvice says how to get more lanes than currentLanes.
+func (d *openedDataset) duplicateReadsAdvice(shared []sharedStream, currentLanes int) string {
 	if d.cfg.Order == "sequential" {
 		return "start a new run with shuffling enabled"
 	}
@@ -84,15 +84,15 @@ const maxRanksPerLane = 4
 // recommendLanes returns the number of lanes to recommend. It tries 1 to maxRanksPerLane ranks per lane, which means
 // 8, 4 and 2 lanes for 8 ranks. The first number that gives all lanes a similar amount of data wins. Failing that, it
 // returns the smallest number for which there are enough files, or 0.
-func recommendLanes(world int, streams []sharedStream) int {
+func recommendLanes(worldSize int, streams []sharedStream) int {
 	lastPossible := 0
 	for ranksPerLane := 1; ranksPerLane <= maxRanksPerLane; ranksPerLane++ {
-		lanes := world / ranksPerLane
+		lanes := worldSize / ranksPerLane
 		hasTooFewFiles := func(c sharedStream) bool { return len(c.Files) < lanes }
-		if world%ranksPerLane != 0 || lanes > bookmark.MaxLanes || slices.ContainsFunc(streams, hasTooFewFiles) {
+		if worldSize%ranksPerLane != 0 || lanes > bookmark.MaxLanes || slices.ContainsFunc(streams, hasTooFewFiles) {
 			continue
 		}
-		isUneven := func(c sharedStream) bool { return stream.Evenness(c.Files, lanes) < leastEvenness }
+		isUneven := func(c sharedStream) bool { return stream.Evenness(c.Files, lanes) < minEvenness }
 		if !slices.ContainsFunc(streams, isUneven) {
 			return lanes
 		}

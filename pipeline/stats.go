@@ -55,7 +55,7 @@ type stageTimes struct {
 }
 
 // stats combines the times with those of the loader and of the set's streams.
-func (t *stageTimes) stats(loop loader.Stats, set *view.Set) Stats {
+func (t *stageTimes) stats(loaderStats loader.Stats, set *view.Set) Stats {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	// Read the gather clock before the times that are subtracted from it, so that the result is never too high.
@@ -64,7 +64,7 @@ func (t *stageTimes) stats(loop loader.Stats, set *view.Set) Stats {
 	blocked := t.tables.Sum(timing.Blocked) // how long batches have waited for it
 	t.splitCacheWait(opening + blocked)
 
-	s := Stats{Stats: loop, Download: t.cacheDownload}
+	s := Stats{Stats: loaderStats, Download: t.cacheDownload}
 	s.Wait += opening
 	s.Images = t.images.Sum()
 	s.Decode = t.cacheDecode + s.Images

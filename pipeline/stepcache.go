@@ -16,36 +16,36 @@ import (
 
 // epochSteps is the result of plan.Indexed for one epoch. Keeping it saves the setup of the epoch's order.
 type epochSteps struct {
-	epoch int
-	count int                        // the number of steps
-	at    func(index int) batch.Step // computes a step
+	epoch  int
+	count  int                        // the number of steps
+	stepAt func(index int) batch.Step // computes a step
 }
 
-// stepsOfEpoch sets up the order of an epoch.
-func (p *plan) stepsOfEpoch(epoch int) epochSteps {
+// prepareEpoch sets up the order of an epoch.
+func (p *samplingPlan) prepareEpoch(epoch int) epochSteps {
 	count, at := p.Indexed(epoch)
-	return epochSteps{epoch: epoch, count: count, at: at}
+	return epochSteps{epoch: epoch, count: count, stepAt: at}
 }
 
-// lookAhead returns a variant of plan.Epoch for the tables. They call it often, for a few steps at a time, so it
+// prefetchSchedule returns a variant of plan.Epoch for the tables. They call it often, for a few steps at a time, so it
 // keeps the setup of recent epochs.
-func (p *plan) lookAhead() func(epoch, skip int) iter.Seq[batch.Step] {
+func (p *samplingPlan) prefetchSchedule() func(epoch, skip int) iter.Seq[batch.Step] {
 	var mu sync.Mutex
 	var recent [3]epochSteps // a table looks up to two epochs ahead
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		mu.Lock()
 		defer mu.Unlock()
 		cached := &recent[uint(epoch)%uint(len(recent))]
-		if cached.at == nil || cached.epoch != epoch {
-			*cached = p.stepsOfEpoch(epoch)
+		if cached.stepAt == nil || cached.epoch != epoch {
+			*cached = p.prepareEpoch(epoch)
 		}
 		steps := *cached
-		if steps.at == nil { // the epoch has no steps, or they can only be computed in sequence
+		if steps.stepAt == nil { // the epoch has no steps, or they can only be computed in sequence
 			return p.Epoch(epoch, skip)
 		}
 		return func(yield func(batch.Step) bool) {
 			for index := skip; index < steps.count; index++ {
-				if !yield(steps.at(index)) {
+				if !yield(steps.stepAt(index)) {
 					return
 				}
 			}
@@ -53,45 +53,45 @@ func (p *plan) lookAhead() func(epoch, skip int) iter.Seq[batch.Step] {
 	}
 }
 
-// recentSteps caches the latest steps of a plan, by their index.
-type recentSteps [256]atomic.Pointer[batch.Step]
+// stepCache caches the latest steps of a plan, by their index.
+type stepCache [256]atomic.Pointer[batch.Step]
 
-// caching wraps at so that it caches each step. It caches a copy, since the caller may change the step.
-func (r *recentSteps) caching(at func(index int) batch.Step) func(index int) batch.Step {
+// wrap wraps at so that it caches each step. It caches a copy, since the caller may change the step.
+func (c *stepCache) wrap(stepAt func(index int) batch.Step) func(index int) batch.Step {
 	return func(index int) batch.Step {
-		step := at(index)
+		step := stepAt(index)
 		cached := step
 		cached.Samples = slices.Clone(step.Samples)
-		r.cell(index).Store(&cached)
+		c.entry(index).Store(&cached)
 		return step
 	}
 }
 
-// cell returns the cache entry for a step index. Indices that differ by a multiple of len(r) share an entry.
-func (r *recentSteps) cell(index int) *atomic.Pointer[batch.Step] {
-	return &r[uint(index)%uint(len(r))]
+// entry returns the cache entry for a step index. Indices that differ by a multiple of len(r) share an entry.
+func (c *stepCache) entry(index int) *atomic.Pointer[batch.Step] {
+	return &c[uint(index)%uint(len(c))]
 }
 
 // stepFinder finds steps for the counter. It takes a step from the loader's recent steps if possible, and otherwise
 // computes it.
 type stepFinder struct {
-	plan        *plan                      // computes steps
+	plan        *samplingPlan              // computes steps
 	latestEpoch atomic.Pointer[epochSteps] // the last epoch for which a step was computed
 	// loaderPlan is the plan that the loader reads, and so the one that has the recent steps. It is the same as
 	// plan, until Pipeline.Resume gives the loader a new plan with identical steps.
-	loaderPlan atomic.Pointer[plan]
+	loaderPlan atomic.Pointer[samplingPlan]
 }
 
 // find returns the step at a position. The caller must not change it.
-func (f *stepFinder) find(at tally.Position) batch.Step {
-	cached := f.loaderPlan.Load().recent.cell(at.Step).Load() // the cell may contain a different step
-	if cached != nil && cached.Epoch == at.Epoch && cached.Index == at.Step {
+func (f *stepFinder) find(pos tally.Position) batch.Step {
+	cached := f.loaderPlan.Load().recent.entry(pos.Step).Load() // the cell may contain a different step
+	if cached != nil && cached.Epoch == pos.Epoch && cached.Index == pos.Step {
 		return *cached
 	}
 	steps := f.latestEpoch.Load()
-	if steps == nil || steps.epoch != at.Epoch {
-		steps = new(f.plan.stepsOfEpoch(at.Epoch))
+	if steps == nil || steps.epoch != pos.Epoch {
+		steps = new(f.plan.prepareEpoch(pos.Epoch))
 		f.latestEpoch.Store(steps)
 	}
-	return steps.at(at.Step)
+	return steps.stepAt(pos.Step)
 }

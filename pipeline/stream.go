@@ -78,15 +78,15 @@ type Streaming struct {
 // Stream is unrelated to the "streaming" value of Config.Order, which is for datasets with known row counts.
 func Stream(path string, s Streaming) Dataset {
 	return Dataset{open: func(common openOptions, use view.Use) (*view.Set, error) {
-		if err := s.check(); err != nil {
+		if err := s.validate(); err != nil {
 			return nil, err
 		}
 		return view.OpenStream(s.config(path, common.Options), s.Length, use)
 	}}
 }
 
-// check validates the numeric fields.
-func (s Streaming) check() error {
+// validate validates the numeric fields.
+func (s Streaming) validate() error {
 	switch {
 	case s.Length < 0 || s.Length >= sampler.LaneRows:
 		return fault.Optionf("pipeline: invalid Streaming.Length %d: must be between 1 and %d, or unset for an endless stream",
@@ -100,8 +100,8 @@ func (s Streaming) check() error {
 }
 
 // config converts s for package stream. common provides the defaults for s.Options.
-func (s Streaming) config(path string, common shards.Options) stream.Config {
-	opts := withDefaults(s.Options, common)
+func (s Streaming) config(path string, defaults shards.Options) stream.Config {
+	opts := withDefaults(s.Options, defaults)
 	cfg := stream.Config{Path: path, Options: opts, Lanes: s.Lanes, Window: s.Window}
 	if s.Transform == nil {
 		return cfg
@@ -109,7 +109,7 @@ func (s Streaming) config(path string, common shards.Options) stream.Config {
 	cfg.Foreign = s.Foreign
 	cfg.Name = cmp.Or(s.Name, runtime.FuncForPC(reflect.ValueOf(s.Transform).Pointer()).Name())
 	cfg.Transform = func(ctx context.Context, c *stream.TransformBatch) ([]batch.Column, error) {
-		return s.Transform(ctx, rowsOf(c))
+		return s.Transform(ctx, newRows(c))
 	}
 	return cfg
 }
@@ -129,8 +129,8 @@ type Rows struct {
 	input *stream.TransformBatch
 }
 
-// rowsOf wraps the input of a transform in its public type.
-func rowsOf(in *stream.TransformBatch) Rows {
+// newRows wraps the input of a transform in its public type.
+func newRows(in *stream.TransformBatch) Rows {
 	rows := Rows{Batch: in.Batch, Packed: in.Stream().Packed(), input: in}
 	if rows.Packed {
 		rows.Keep = in.Stream().TokenColumns()

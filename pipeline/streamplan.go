@@ -50,12 +50,12 @@ func (s *streamPlan) totalWeight() (sum int) {
 
 // withBookmarks returns cursor c with the bookmarks of this rank's lanes, and with counts, the encoded numbers of
 // rows and tokens that the rank has delivered.
-func (p *plan) withBookmarks(c sampler.Cursor, counts string) sampler.Cursor {
+func (p *samplingPlan) withBookmarks(c sampler.Cursor, encodedCounts string) sampler.Cursor {
 	// c.Step counts batches. With gradient accumulation, an optimizer step consists of several.
 	optimizerSteps, extraBatches := p.splitter.Steps(c.Step)
 	progress := p.stream.progressAt(c.Epoch, optimizerSteps, extraBatches)
-	otherBytes := len(c.Order) + len(counts)
-	return c.WithBookmarks(counts, p.stream.bookmarks(progress, otherBytes))
+	otherBytes := len(c.Order) + len(encodedCounts)
+	return c.WithBookmarks(encodedCounts, p.stream.encodeBookmarks(progress, otherBytes))
 }
 
 // laneProgress says which rows of each lane have been used. All fields are indexed by source ID and then by lane.
@@ -78,9 +78,9 @@ func (s *streamPlan) progressAt(epoch, completedSteps, extraBatches int) lanePro
 	return laneProgress{passed: passed, taken: s.rank.Passed(epoch, begunSteps), ahead: s.rank.Ahead(epoch, begunSteps)}
 }
 
-// bookmarks encodes the bookmarks of this rank's lanes. otherBytes is the size of the rest of the cursor, which
+// encodeBookmarks encodes the bookmarks of this rank's lanes. otherBytes is the size of the rest of the cursor, which
 // limits how detailed they can be.
-func (s *streamPlan) bookmarks(progress laneProgress, otherBytes int) string {
+func (s *streamPlan) encodeBookmarks(progress laneProgress, usedBytes int) string {
 	// Carry over the IDs of the streams that have changed, and of those that an earlier resume allowed to change.
 	marks := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
 	var choices []streamstate.Choice
@@ -95,37 +95,37 @@ func (s *streamPlan) bookmarks(progress laneProgress, otherBytes int) string {
 			marks.Changed = append(marks.Changed, id)
 		}
 		if checkIsPending {
-			continue // carriedOverMarks keeps the stream's loaded bookmarks
+			continue // retainedBookmarks keeps the stream's loaded bookmarks
 		}
 		hasNewMarks[id] = true
 		choices = append(choices, s.bookmarkChoices(source, id, progress)...)
 	}
-	marks.Marks = s.carriedOverMarks(hasNewMarks)
-	marks.Choose(choices, otherBytes) // adds one form of each choice, according to the space available
+	marks.Marks = s.retainedBookmarks(hasNewMarks)
+	marks.Choose(choices, usedBytes) // adds one form of each choice, according to the space available
 	return marks.String()
 }
 
 // bookmarkChoices returns the new bookmarks of this rank's lanes of a stream. Each comes in several forms, which
 // differ in size and detail.
-func (s *streamPlan) bookmarkChoices(source *stream.Stream, id int, progress laneProgress) (choices []streamstate.Choice) {
-	passed, taken, ahead := progress.passed[id], progress.taken[id], progress.ahead[id]
+func (s *streamPlan) bookmarkChoices(source *stream.Stream, sourceID int, progress laneProgress) (choices []streamstate.Choice) {
+	passed, taken, ahead := progress.passed[sourceID], progress.taken[sourceID], progress.ahead[sourceID]
 	hasRowsAhead := slices.ContainsFunc(ahead, func(rows []int) bool { return len(rows) > 0 })
 	sourceHasBegun := slices.Max(taken) > 0 || hasRowsAhead
-	first, end := s.rank.LanesOf(id)
+	first, end := s.rank.LanesOf(sourceID)
 	for lane := first; lane < end; lane++ {
 		at := bookmark.Progress{Passed: passed[lane], Taken: taken[lane], Ahead: ahead[lane]}
 		for _, forms := range source.Bookmarks(lane, at, sourceHasBegun) {
-			choices = append(choices, streamstate.Choice{ID: id, Forms: forms})
+			choices = append(choices, streamstate.Choice{ID: sourceID, Forms: forms})
 		}
 	}
 	return choices
 }
 
-// carriedOverMarks returns the loaded bookmarks that this rank must save again, because their streams have no new
+// retainedBookmarks returns the loaded bookmarks that this rank must save again, because their streams have no new
 // ones. That includes streams that were removed from the mixture, in case they are added again.
-func (s *streamPlan) carriedOverMarks(hasNewMarks map[int]bool) (marks []streamstate.Bookmark) {
+func (s *streamPlan) retainedBookmarks(updatedSources map[int]bool) (bookmarks []streamstate.Bookmark) {
 	for _, mark := range s.loaded.Marks {
-		if hasNewMarks[mark.ID] {
+		if updatedSources[mark.ID] {
 			continue
 		}
 		first, end := s.rank.LanesOf(mark.ID)
@@ -135,8 +135,8 @@ func (s *streamPlan) carriedOverMarks(hasNewMarks map[int]bool) (marks []streams
 		laneChangesNow := len(s.Sources[mark.ID].EarlierLanes)
 		predatesLaneChange := laneChangesThen < laneChangesNow
 		if isOwnLane || predatesLaneChange {
-			marks = append(marks, mark)
+			bookmarks = append(bookmarks, mark)
 		}
 	}
-	return marks
+	return bookmarks
 }

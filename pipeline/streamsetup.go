@@ -14,8 +14,8 @@ import (
 // draw their rows from the lanes: see sampler.Endless. With 8 slots and 2 lanes, 4 slots share each lane. In a
 // mixture, these slots use the stream at different times, so some get ahead of the others.
 
-// arrangeStreams configures each stream for a plan: its order, how many rows it buffers, and where it resumes.
-func (d *openData) arrangeStreams(p *plan) {
+// configureStreams configures each stream for a plan: its order, how many rows it buffers, and where it resumes.
+func (d *openedDataset) configureStreams(p *samplingPlan) {
 	if p.stream == nil {
 		return
 	}
@@ -23,8 +23,8 @@ func (d *openData) arrangeStreams(p *plan) {
 	if d.hasForeignTransform() {
 		workers *= 2 // the transform runs in other processes, so keep a second call queued for each
 	}
-	if d.transforms == nil { // limits the concurrent transform calls of all streams
-		d.transforms = semaphore.NewWeighted(int64(workers))
+	if d.transformSem == nil { // limits the concurrent transform calls of all streams
+		d.transformSem = semaphore.NewWeighted(int64(workers))
 	}
 	for s, component := range p.stream.streams() { // a component is the stream's entry in the mixture
 		source := p.stream.Sources[component.ID]
@@ -37,9 +37,9 @@ func (d *openData) arrangeStreams(p *plan) {
 			Files:        component.Files,
 			Folder:       component.Folder,
 		}
-		bufferedRows := d.bufferedRows(p, component.ID, component.Weight)
+		bufferedRows := d.rowsToBuffer(p, component.ID, component.Weight)
 		// Sections limits how many parts of a lane are produced concurrently.
-		s.Arrange(order, stream.Pace{Slack: bufferedRows, Workers: d.transforms, Sections: max(2, workers)})
+		s.Arrange(order, stream.Pace{Slack: bufferedRows, Workers: d.transformSem, Sections: max(2, workers)})
 		s.Resume(p.stream.starts[component.ID])
 	}
 }
@@ -47,9 +47,9 @@ func (d *openData) arrangeStreams(p *plan) {
 // marginPerSlot is the number of rows that a lane buffers for each of its slots, in case they drift further apart.
 const marginPerSlot = 4
 
-// slotDrift returns how many rows of a lane may lie between the slowest and the fastest of its slots. That is their
+// reorderDistance returns how many rows of a lane may lie between the slowest and the fastest of its slots. That is their
 // distance where the run starts or resumes, plus a margin. Changing the global batch size can increase the distance.
-func (s *streamPlan) slotDrift(sourceID int, start bookmark.Start) int {
+func (s *streamPlan) reorderDistance(sourceID int, start bookmark.Start) int {
 	distance := 0
 	for lane := range start.Passed {
 		// If rows 0 to 5 and 7 of the lane were used, the slowest slot is at row 6 (Passed), and the
@@ -62,9 +62,9 @@ func (s *streamPlan) slotDrift(sourceID int, start bookmark.Start) int {
 	return distance + margin
 }
 
-// bufferedRows returns the number of rows that each lane of a stream must keep available, because they are requested
+// rowsToBuffer returns the number of rows that each lane of a stream must keep available, because they are requested
 // out of order. That has two causes: several steps are read at once, and slots that share a lane drift apart.
-func (d *openData) bufferedRows(p *plan, sourceID, weight int) int {
+func (d *openedDataset) rowsToBuffer(p *samplingPlan, sourceID, weight int) int {
 	lanes := p.stream.Sources[sourceID].Lanes
 	hasLargeRows := d.set.Keeps() // the columns of Packing.Keep may contain images
 
@@ -72,10 +72,10 @@ func (d *openData) bufferedRows(p *plan, sourceID, weight int) int {
 	if !hasLargeRows { // small rows can afford a safety margin
 		batchesInFlight += d.cfg.Prefetch/2 + 4
 	}
-	stepsInFlight := p.splitter.stepsOf(batchesInFlight) // in optimizer steps
+	stepsInFlight := p.splitter.maxStepsSpanned(batchesInFlight) // in optimizer steps
 	rowsInFlight := stepsInFlight * p.sampler.Global * weight / p.stream.totalWeight()
 
-	slotDrift := p.stream.slotDrift(sourceID, p.stream.starts[sourceID])
+	slotDrift := p.stream.reorderDistance(sourceID, p.stream.starts[sourceID])
 	if hasLargeRows && len(p.stream.Components) == 1 {
 		// slotDrift includes marginPerSlot rows for each slot. Without a mixture, no slot gets far ahead, so save
 		// memory by keeping only 1 of those rows.

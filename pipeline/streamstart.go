@@ -22,22 +22,22 @@ import (
 //   - Allowed has the streams that may have changed unnoticed, in the lanes of other ranks. Older releases listed a
 //     stream there when a resume allowed changes.
 
-// restoreStarts sets s.starts from a saved cursor, and keeps the cursor's bookmarks and lists in s.loaded. at is the
+// restorePositions sets s.starts from a saved cursor, and keeps the cursor's bookmarks and lists in s.loaded. at is the
 // step at which the run continues. Without Config.AllowChanges, it fails if a changed stream lacks bookmarks.
-func (s *streamPlan) restoreStarts(saved streamCursor, at sampler.Cursor, cfg Config) error {
-	s.loaded = saved.marks
+func (s *streamPlan) restorePositions(saved streamCursor, resumeAt sampler.Cursor, cfg Config) error {
+	s.loaded = saved.bookmarks
 	if saved.coversAllRanks() { // every rank has reported its changes, so none can be unnoticed
 		s.loaded.Allowed = nil
 	}
 	// By source ID and lane, the rows used so far. After rows 0 to 5 and 7, a lane has passed 6 rows and reached 8.
-	passed := s.rank.Passed(at.Epoch, at.Step)
-	reached := s.rank.Reached(at.Epoch, at.Step)
-	ownOnly := saved.needsOnlyOwnBookmarks(cfg)
+	passed := s.rank.Passed(resumeAt.Epoch, resumeAt.Step)
+	reached := s.rank.Reached(resumeAt.Epoch, resumeAt.Step)
+	ownOnly := saved.canIgnoreOtherRanks(cfg)
 	s.starts = map[int]bookmark.Start{}
 	for _, component := range s.streams() {
 		id := component.ID
 		start := bookmark.Start{
-			Marks:        saved.marks.Of(id),
+			Marks:        saved.bookmarks.Of(id),
 			Coverage:     saved.coverage(id),
 			Passed:       passed[id],
 			Reached:      reached[id],
@@ -59,30 +59,32 @@ func (s *streamPlan) restoreStarts(saved streamCursor, at sampler.Cursor, cfg Co
 	return nil
 }
 
-// changedEarlier reports whether the stream with the given ID changed at an earlier resume.
-func (s *streamPlan) changedEarlier(id int) bool { return slices.Contains(s.loaded.Changed, id) }
+// hasRecordedChange reports whether the stream with the given ID changed at an earlier resume.
+func (s *streamPlan) hasRecordedChange(sourceID int) bool {
+	return slices.Contains(s.loaded.Changed, sourceID)
+}
 
 // markChanges returns start, marked as changed if the stream with the given ID has changed now or earlier.
-func (s *streamPlan) markChanges(id int, start bookmark.Start) bookmark.Start {
-	start.Changed = s.changedEarlier(id) || s.Sources[id].HasChanged()
-	if s.changedEarlier(id) {
+func (s *streamPlan) markChanges(sourceID int, start bookmark.Start) bookmark.Start {
+	start.Changed = s.hasRecordedChange(sourceID) || s.Sources[sourceID].HasChanged()
+	if s.hasRecordedChange(sourceID) {
 		// A change can leave row numbers that are never requested, and so never bookmarked. So let a lane's bookmarks
 		// lag behind its position by as many rows as may be delivered out of order, which slotDrift estimates.
-		start.Coverage.Tolerance = s.slotDrift(id, start)
+		start.Coverage.Tolerance = s.reorderDistance(sourceID, start)
 	}
 	return start
 }
 
 // checkBookmarks fails if bookmarks that the stream with the given ID requires are missing.
-func (s *streamPlan) checkBookmarks(id int, start bookmark.Start) error {
-	continuesOwnRun := start.OwnOnly // in a new reader process: see needsOnlyOwnBookmarks
+func (s *streamPlan) checkBookmarks(sourceID int, start bookmark.Start) error {
+	continuesOwnRun := start.OwnOnly // in a new reader process: see canIgnoreOtherRanks
 	if continuesOwnRun || start.AllowChanges {
 		return nil // missing bookmarks are acceptable
 	}
-	changedEarlier := s.changedEarlier(id)
+	changedEarlier := s.hasRecordedChange(sourceID)
 	changesNow := start.Changed && !changedEarlier
 	possiblyChanged := s.loaded.Allowed // the streams that may have changed unnoticed, in other ranks' lanes
-	mayHaveChangedEarlier := slices.Contains(possiblyChanged, id)
+	mayHaveChangedEarlier := slices.Contains(possiblyChanged, sourceID)
 
 	const hasChanged = "the stream has changed during this run"
 	var reason string // why the bookmarks are required
@@ -113,17 +115,17 @@ func (s *streamPlan) checkBookmarks(id int, start bookmark.Start) error {
 // tell whose bookmarks a cursor has, and how recent they are.
 
 // coverage returns how completely the bookmarks account for the rows delivered from the source with the given ID.
-func (c streamCursor) coverage(id int) bookmark.Coverage {
-	isIncomplete := func(rank tally.RankCounts) bool { return id < len(rank.Counts) && rank.Counts[id].Lost }
+func (c streamCursor) coverage(sourceID int) bookmark.Coverage {
+	isIncomplete := func(rank tally.RankCounts) bool { return sourceID < len(rank.Counts) && rank.Counts[sourceID].Lost }
 	return bookmark.Coverage{
-		LacksRank: c.lacksRank(),
+		LacksRank: c.isMissingRanks(),
 		Stale:     c.isStale(),
 		Exact:     c.coversAllRanks() && !slices.ContainsFunc(c.counts, isIncomplete),
 	}
 }
 
-// lacksRank reports whether the cursor is known to lack the bookmarks of some rank.
-func (c streamCursor) lacksRank() bool { return c.hasCounts() && c.counts.MissingRanks() != nil }
+// isMissingRanks reports whether the cursor is known to lack the bookmarks of some rank.
+func (c streamCursor) isMissingRanks() bool { return c.hasCounts() && c.counts.MissingRanks() != nil }
 
 // isStale reports whether some rank's bookmarks are older than the cursor's position. Only such a rank has Since set.
 func (c streamCursor) isStale() bool {
@@ -131,16 +133,18 @@ func (c streamCursor) isStale() bool {
 }
 
 // coversAllRanks reports whether the cursor has up-to-date bookmarks from every rank.
-func (c streamCursor) coversAllRanks() bool { return c.hasCounts() && !c.lacksRank() && !c.isStale() }
+func (c streamCursor) coversAllRanks() bool {
+	return c.hasCounts() && !c.isMissingRanks() && !c.isStale()
+}
 
-// needsOnlyOwnBookmarks reports whether this rank can do without the bookmarks of other ranks' lanes. Python
+// canIgnoreOtherRanks reports whether this rank can do without the bookmarks of other ranks' lanes. Python
 // requests that (c.marks.OwnOnly) when a rank continues from its own cursor in a new reader process. With
 // Config.AllowChanges, the request is ignored if the cursor turns out to be from other ranks.
-func (c streamCursor) needsOnlyOwnBookmarks(cfg Config) bool {
+func (c streamCursor) canIgnoreOtherRanks(cfg Config) bool {
 	isThisRank := func(rank tally.RankCounts) bool { return rank.Rank == cfg.Rank && rank.World == max(1, cfg.World) }
-	isFromOtherRanks := c.lacksRank() && !slices.ContainsFunc(c.counts, isThisRank)
+	isFromOtherRanks := c.isMissingRanks() && !slices.ContainsFunc(c.counts, isThisRank)
 	if cfg.AllowChanges && isFromOtherRanks {
 		return false
 	}
-	return c.marks.OwnOnly
+	return c.bookmarks.OwnOnly
 }

@@ -14,30 +14,30 @@ import (
 
 // seekStreams prepares the streams for an iteration that starts after skip batches of an epoch. It lets failed lanes
 // retry. It warns of too few files, sorted data, shared lanes, and replays that are long or may be inexact.
-func (d *openData) seekStreams(current *plan, epoch, skip int) {
-	lanePlan := current.stream
+func (d *openedDataset) seekStreams(p *samplingPlan, epoch, skip int) {
+	lanePlan := p.stream
 	if lanePlan == nil { // the data has no streams
 		return
 	}
-	if !d.hasEpoch(epoch) || skip < 0 { // the position does not exist, so there is nothing to prepare
+	if !d.isValidEpoch(epoch) || skip < 0 { // the position does not exist, so there is nothing to prepare
 		return
 	}
-	optimizerSteps, _ := current.splitter.Steps(skip)
+	optimizerSteps, _ := p.splitter.Steps(skip)
 	passed := lanePlan.rank.Passed(epoch, optimizerSteps) // the rows already consumed, by source and lane
-	var total replay
+	var total replayEstimate
 	for source, component := range lanePlan.streams() {
 		source.Retry()
 		if component.Weight == 0 { // the mixture does not read this stream
 			continue
 		}
 		passedByLane := passed[component.ID]
-		d.warnOfFewFiles(source, component, len(passedByLane))
-		d.warnOfSorting(current, source, component)
+		d.warnIfTooFewFiles(source, component, len(passedByLane))
+		d.warnIfSorted(p, source, component)
 		source.CompareBookmarks() // warns if the saved positions show that some files repeat faster than others
-		total.add(lanePlan.replayOf(source, component.ID, passedByLane))
+		total.add(lanePlan.estimateReplay(source, component.ID, passedByLane))
 	}
-	d.warnOfSharedLanes(lanePlan)
-	if total.mayDiffer || total.rows > longReplay*current.batches.Size {
+	d.warnIfDuplicateReads(lanePlan)
+	if total.mayDiffer || total.rows > longReplayBatches*p.batches.Size {
 		d.cfg.warnResume(fmt.Sprintf("starting at step %d of epoch %d may be slow: no read position was saved for it, "+
 			"so rank %d has to replay about %d earlier rows. "+
 			"If the transform or a file has changed, documents may be repeated or skipped. "+
@@ -46,43 +46,43 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	}
 }
 
-// replay describes the rows that this rank must read and transform again before it reaches its first step.
-type replay struct {
+// replayEstimate describes the rows that this rank must read and transform again before it reaches its first step.
+type replayEstimate struct {
 	rows int
 	// mayDiffer means that the replay might not reproduce the original rows. That is the case when this rank
 	// needs another rank's saved state but lacks it: that rank may have detected a change to the stream.
 	mayDiffer bool
 }
 
-func (r *replay) add(other replay) {
+func (r *replayEstimate) add(other replayEstimate) {
 	r.rows += other.rows
 	r.mayDiffer = r.mayDiffer || other.mayDiffer
 }
 
-// replayOf returns the replay that this rank's lanes of a stream need in order to pass the given numbers of rows.
-func (s *streamPlan) replayOf(source *stream.Stream, id int, passedByLane []int) (total replay) {
-	start := s.starts[id]                    // what the saved state says about this stream
+// estimateReplay returns the replay that this rank's lanes of a stream need in order to pass the given numbers of rows.
+func (s *streamPlan) estimateReplay(source *stream.Stream, sourceID int, rowOffsets []int) (total replayEstimate) {
+	start := s.starts[sourceID]              // what the saved state says about this stream
 	if start.Changed && start.AllowChanges { // a changed stream chooses its own resume position and warns separately
-		return replay{}
+		return replayEstimate{}
 	}
-	first, end := s.rank.LanesOf(id)
+	first, end := s.rank.LanesOf(sourceID)
 	for lane := first; lane < end; lane++ {
-		rows := source.Replay(lane, passedByLane[lane]) // only counts the rows; the replay happens later
-		total.add(replay{rows: rows, mayDiffer: rows > 0 && start.LacksNeededRank()})
+		rows := source.Replay(lane, rowOffsets[lane]) // only counts the rows; the replay happens later
+		total.add(replayEstimate{rows: rows, mayDiffer: rows > 0 && start.LacksNeededRank()})
 	}
 	return total
 }
 
-// longReplay is the length of a replay, in batches, above which a warning is issued.
-const longReplay = 16
+// longReplayBatches is the length of a replay, in batches, above which a warning is issued.
+const longReplayBatches = 16
 
-// leastEvenness is the lowest acceptable stream.Evenness: the percentage of the data that is read before the lane
+// minEvenness is the lowest acceptable stream.Evenness: the percentage of the data that is read before the lane
 // with the least data starts to repeat.
-const leastEvenness = 80
+const minEvenness = 80
 
-// warnOfFewFiles warns if a stream has fewer files than the requested lanes, or if its files cannot be divided
+// warnIfTooFewFiles warns if a stream has fewer files than the requested lanes, or if its files cannot be divided
 // evenly among the lanes that it actually uses.
-func (d *openData) warnOfFewFiles(source *stream.Stream, component streamstate.Component, actualLanes int) {
+func (d *openedDataset) warnIfTooFewFiles(source *stream.Stream, component streamstate.Component, actualLanes int) {
 	files := plural(len(component.Files), "file")
 	requestedLanes := source.Lanes
 	hasOneLanePerFile := actualLanes == len(component.Files)
@@ -90,15 +90,15 @@ func (d *openData) warnOfFewFiles(source *stream.Stream, component streamstate.C
 		d.cfg.Warn(fmt.Sprintf("too few files for parallel reading: %s has only %s, so the stream uses %s instead of %d, which reduces shuffle quality",
 			component.Label(), files, plural(actualLanes, "lane"), requestedLanes))
 	}
-	if even := stream.Evenness(component.Files, actualLanes); even < leastEvenness {
+	if even := stream.Evenness(component.Files, actualLanes); even < minEvenness {
 		d.cfg.Warn(fmt.Sprintf("the %s of %s cannot be divided evenly among %d lanes (parallel readers), "+
 			"so rows begin to repeat after about %d%% of the data has been read; reduce Streaming.Lanes, or use smaller files",
 			files, component.Label(), actualLanes, even))
 	}
 }
 
-// warnOfSorting warns if the files of a stream are sorted, and it reads too few of them at a time.
-func (d *openData) warnOfSorting(current *plan, source *stream.Stream, component streamstate.Component) {
+// warnIfSorted warns if the files of a stream are sorted, and it reads too few of them at a time.
+func (d *openedDataset) warnIfSorted(p *samplingPlan, source *stream.Stream, component streamstate.Component) {
 	if d.cfg.Order == "sequential" {
 		return
 	}
@@ -108,9 +108,9 @@ func (d *openData) warnOfSorting(current *plan, source *stream.Stream, component
 			component.Label()))
 		return
 	}
-	lanePlan := current.stream
+	lanePlan := p.stream
 	actualLanes := lanePlan.Sources[component.ID].Lanes
-	globalBatch := current.sampler.Global
+	globalBatch := p.sampler.Global
 	// Scale the lanes up to a whole batch: 4 lanes for a quarter of the batch shuffle as well as 16 for all of it.
 	scaledLanes := actualLanes * lanePlan.totalWeight() / component.Weight
 	if !lanes.TooFew(scaledLanes, globalBatch) {

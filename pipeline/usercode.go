@@ -14,18 +14,18 @@ import (
 // drop, repeat or reorder rows, and may build a new batch. The result must still have its position (a batch.Step: the
 // epoch, the index and the number of padding rows), and each row must keep its metadata, such as its source.
 
-// transform runs Config.Transform, and gives its result the position and the row metadata of in.
-func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, error) {
+// applyTransform runs Config.Transform, and gives its result the position and the row metadata of in.
+func (c *Config) applyTransform(ctx context.Context, in *batch.Batch) (*batch.Batch, error) {
 	// Copy what is needed later, because Transform may change the batch in place.
 	step := in.Step
 	step.Samples = slices.Clone(in.Samples)
-	metadata := metadataOf(in)
+	metadata := cloneMetadata(in)
 	out, err := c.Transform(ctx, in)
 	if err != nil {
 		return nil, err
 	}
 	if out == in {
-		return c.finishInPlace(out, step, metadata)
+		return c.restoreMetadata(out, step, metadata)
 	}
 	// Transform has returned a new batch, or nil, which adoptBatch rejects below.
 	if out != nil && hasAmbiguousPadding(out, step) {
@@ -44,12 +44,12 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 	return out, nil
 }
 
-// finishInPlace completes a batch that Config.Transform has modified in place. step and metadata describe the batch
+// restoreMetadata completes a batch that Config.Transform has modified in place. step and metadata describe the batch
 // as it was before.
-func (c *Config) finishInPlace(b *batch.Batch, step batch.Step, metadata rowMetadata) (*batch.Batch, error) {
+func (c *Config) restoreMetadata(b *batch.Batch, step batch.Step, metadata rowMetadata) (*batch.Batch, error) {
 	c.setStep(b, step, "Config.Transform")
 	rowsMoved := !slices.Equal(b.Samples, step.Samples)
-	if rowsMoved && reflect.DeepEqual(metadataOf(b), metadata) { // Transform has moved rows, but not their metadata
+	if rowsMoved && reflect.DeepEqual(cloneMetadata(b), metadata) { // Transform has moved rows, but not their metadata
 		b.Sources, b.Origins, b.Nulls = nil, nil, nil // inheritMetadata fills only nil fields
 		inheritMetadata(b, metadata, step.Samples)
 	}
@@ -73,9 +73,9 @@ func hasAmbiguousPadding(out *batch.Batch, step batch.Step) bool {
 
 // adoptBatch takes ownership of a batch created by user code. The result is in memory from Config.Alloc, and has
 // the epoch, index and padding of the step. from names the user code in errors.
-func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch.Batch, error) {
+func (c Config) adoptBatch(b *batch.Batch, step batch.Step, funcName string) (*batch.Batch, error) {
 	if b == nil {
-		return nil, fmt.Errorf("pipeline: %s returned no batch and no error", from)
+		return nil, fmt.Errorf("pipeline: %s returned no batch and no error", funcName)
 	}
 	destination := c.Alloc
 	if destination == batch.Heap { // no special memory is required
@@ -84,27 +84,27 @@ func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch
 	// Move copies the batch if it is in the wrong memory, or if user code still holds a reference to it.
 	b, err := b.Move(destination)
 	if err != nil {
-		return nil, fmt.Errorf("pipeline: cannot use the batch from %s: %w", from, err)
+		return nil, fmt.Errorf("pipeline: cannot use the batch from %s: %w", funcName, err)
 	}
-	if err := view.CheckNulls(b, from); err != nil {
+	if err := view.CheckNulls(b, funcName); err != nil {
 		b.Release()
 		return nil, err
 	}
-	c.setStep(b, step, from)
+	c.setStep(b, step, funcName)
 	return b, nil
 }
 
 // setStep gives a batch the epoch, index and padding of a step. It warns if the padding rows cannot be located.
-func (c Config) setStep(b *batch.Batch, step batch.Step, from string) {
+func (c Config) setStep(b *batch.Batch, step batch.Step, funcName string) {
 	paddingLocated := b.Place(step)
 	switch {
 	case paddingLocated:
 		return
 	case b.Traits.Unnumbered:
 		c.Warn(fmt.Sprintf("%s changed the number of rows without providing their sample indices, "+
-			"so padding may be treated as data; pass batch.FromStructs a Step with matching Samples", from))
+			"so padding may be treated as data; pass batch.FromStructs a Step with matching Samples", funcName))
 	default:
 		c.Warn(fmt.Sprintf("%s moved padding rows away from the end of the batch, so they are treated as data; "+
-			"keep the padding rows (see Step.Padded) at the end, or drop them", from))
+			"keep the padding rows (see Step.Padded) at the end, or drop them", funcName))
 	}
 }

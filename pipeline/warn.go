@@ -11,21 +11,21 @@ import (
 
 // This file warns about sampling orders that do not suit the dataset. For streams, see streamwarn.go.
 
-// warnOfOrder warns if the order wastes downloads or padding.
-func (d *openData) warnOfOrder(p *plan) {
-	d.warnOfUnevenBuckets(p)
+// warnIfInefficientOrder warns if the order wastes downloads or padding.
+func (d *openedDataset) warnIfInefficientOrder(p *samplingPlan) {
+	d.warnIfUnevenBuckets(p)
 	order := d.cfg.orderName()
 	readsShardByShard := order == "streaming" || order == "interleaved"
 	// Some operations scatter neighboring samples over different shards. cause names one, such as "calling weighted".
 	if cause := d.set.Scattered(); cause != "" && readsShardByShard {
-		d.warnOfLostLocality(cause, order)
-		return // the advice of warnOfSharedDownloads would not help
+		d.warnPoorLocality(cause, order)
+		return // the advice of warnIfDuplicateDownloads would not help
 	}
-	d.warnOfSharedDownloads(order)
+	d.warnIfDuplicateDownloads(order)
 }
 
-// warnOfUnevenBuckets warns if a batch combines several buckets (see Dataset.Bucket) of unrelated lengths.
-func (d *openData) warnOfUnevenBuckets(p *plan) {
+// warnIfUnevenBuckets warns if a batch combines several buckets (see Dataset.Bucket) of unrelated lengths.
+func (d *openedDataset) warnIfUnevenBuckets(p *samplingPlan) {
 	hasBuckets, sortedByLength := d.set.Sorted() // sortedByLength: neighboring buckets have similar lengths
 	// With buckets, each sample is a whole bucket, so the batch size counts buckets.
 	bucketsPerBatch := p.batches.Size
@@ -39,17 +39,17 @@ func (d *openData) warnOfUnevenBuckets(p *plan) {
 	}
 }
 
-// warnOfLostLocality warns that the operation named by cause prevents the order from reading shard by shard.
-func (d *openData) warnOfLostLocality(cause, order string) {
+// warnPoorLocality warns that the operation named by cause prevents the order from reading shard by shard.
+func (d *openedDataset) warnPoorLocality(operation, order string) {
 	d.cfg.Warn(fmt.Sprintf("%s does not preserve shard locality, "+
 		"so each machine reads or downloads most shards even with sampling order %q. "+
 		"To avoid this, use only split(), concat(), pack() and select() with ascending indices, and call mix() last",
-		cause, order))
+		operation, order))
 }
 
-// warnOfSharedDownloads warns if several machines download the same remote data. The "streaming" order avoids that,
+// warnIfDuplicateDownloads warns if several machines download the same remote data. The "streaming" order avoids that,
 // unless the files are too large to divide among the machines.
-func (d *openData) warnOfSharedDownloads(order string) {
+func (d *openedDataset) warnIfDuplicateDownloads(order string) {
 	// Divide the ranks by the ranks per machine, rounding up. If the latter is unknown, each rank counts as a machine.
 	machines := 1 + (d.cfg.World-1)/d.cfg.localRanks()
 	userChoseExactOrder := d.cfg.Sampler != nil || order == "sequential"
@@ -78,13 +78,13 @@ func (d *openData) warnOfSharedDownloads(order string) {
 
 // belongsToStream reports whether t is the "head" of a stream: the table of first rows that represents the stream in
 // the dataset's list of tables.
-func (d *openData) belongsToStream(t *shards.Table) bool {
+func (d *openedDataset) belongsToStream(t *shards.Table) bool {
 	return slices.ContainsFunc(d.set.Streams(), func(s *stream.Stream) bool { return s.Head() == t })
 }
 
-// warnOfLanes warns if "streaming:auto" has chosen too few lanes to shuffle sorted data well. The number of lanes is
+// warnIfPoorlyShuffled warns if "streaming:auto" has chosen too few lanes to shuffle sorted data well. The number of lanes is
 // the number of shards that are read at a time.
-func (d *openData) warnOfLanes(p *plan) {
+func (d *openedDataset) warnIfPoorlyShuffled(p *samplingPlan) {
 	if d.set.HasStreams() { // see streamwarn.go
 		return
 	}
@@ -104,7 +104,7 @@ func (d *openData) warnOfLanes(p *plan) {
 		return
 	}
 	// The total suffices, but one source of a mixture may be "starved": it has too few lanes for its share of the batch.
-	starvedSource, sourceLanes := p.runState.Starved(globalBatch)
+	starvedSource, sourceLanes := p.runState.SourceWithTooFewLanes(globalBatch)
 	if starvedSource != "" {
 		warn(starvedSource, sourceLanes)
 	}

@@ -57,14 +57,14 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 
 // writePart writes this part's output tables, except those that an earlier attempt has recorded as finished.
 // An output table is a range of one split's rows, written as one or more shards. Package output calls it a segment.
-func (c *conversion) writePart(ctx context.Context, a output.Attempt, recorded output.Part) error {
+func (c *conversion) writePart(ctx context.Context, a output.Attempt, progress output.Part) error {
 	tables := c.outputTables()
-	finished := min(len(tables), len(recorded.Segments)) // Segments has an entry for each finished table
+	finished := min(len(tables), len(progress.Segments)) // Segments has an entry for each finished table
 	remaining := tables[finished:]
-	if recorded.Done { // the whole part is finished, in which case Segments may be empty
+	if progress.Done { // the whole part is finished, in which case Segments may be empty
 		remaining = nil
 	}
-	if err := c.restoreColumnTypes(recorded); err != nil {
+	if err := c.restoreColumnTypes(progress); err != nil {
 		return err
 	}
 	if err := c.writeTables(ctx, a, remaining); err != nil {
@@ -75,15 +75,15 @@ func (c *conversion) writePart(ctx context.Context, a output.Attempt, recorded o
 
 // restoreColumnTypes continues with the column types that an earlier attempt had reached. The entry for each
 // finished table is a JSON note, which lists the types seen up to then.
-func (c *conversion) restoreColumnTypes(recorded output.Part) error {
-	notes := recorded.Segments
+func (c *conversion) restoreColumnTypes(progress output.Part) error {
+	notes := progress.Segments
 	if len(notes) == 0 || !c.identity.Typed { // column types are tracked only if the output keeps the Arrow types
 		return nil
 	}
 	var lastNote output.Keys // its Keys are the column types
 	if err := json.Unmarshal(notes[len(notes)-1], &lastNote); err != nil {
 		return fmt.Errorf("the progress records in %s are corrupt: %w; "+
-			"remove that path and run this part of the conversion again", recorded.Name, err)
+			"remove that path and run this part of the conversion again", progress.Name, err)
 	}
 	c.columnTypes = lastNote.Keys
 	return nil
@@ -91,7 +91,7 @@ func (c *conversion) restoreColumnTypes(recorded output.Part) error {
 
 // writeTables writes the output tables, and records each as finished.
 func (c *conversion) writeTables(ctx context.Context, a output.Attempt, tables []outputTable) error {
-	if err := c.announce(tables); err != nil {
+	if err := c.schedulePrefetch(tables); err != nil {
 		return err
 	}
 	totalRows := 0
@@ -101,7 +101,7 @@ func (c *conversion) writeTables(ctx context.Context, a output.Attempt, tables [
 	c.progress(0, totalRows)
 	rowsDone, stepsDone := 0, 0
 	for _, t := range tables {
-		w := tableWriter{c: c, dir: filepath.Join(a.Dir(t.segment), output.TableName)}
+		w := tableWriter{c: c, dir: filepath.Join(a.Dir(t.index), output.TableName)}
 		for step := range c.steps([]outputTable{t}) {
 			step.Index = stepsDone // announce has numbered the steps across all tables
 			if err := w.copy(ctx, step); err != nil {
@@ -121,8 +121,8 @@ func (c *conversion) writeTables(ctx context.Context, a output.Attempt, tables [
 	return nil
 }
 
-// announce tells the source which rows will be read, so that it can prefetch their files.
-func (c *conversion) announce(tables []outputTable) error {
+// schedulePrefetch tells the source which rows will be read, so that it can prefetch their files.
+func (c *conversion) schedulePrefetch(tables []outputTable) error {
 	sources := []*shards.Table{c.table}
 	if c.identity.Typed {
 		sources = c.reader.Tables()
@@ -141,7 +141,7 @@ func (c *conversion) recordFinished(a output.Attempt, t outputTable) error {
 	if err != nil {
 		return err
 	}
-	return a.Add(t.segment, t.split.name, note)
+	return a.Add(t.index, t.split.name, note)
 }
 
 // unifySchemas gives the output of all parts the same schema. With JSON input the schemas may differ, because they are

@@ -35,13 +35,13 @@ func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (
 	if c.progress == nil {
 		c.progress = func(int, int) {}
 	}
-	if c.job, err = prepare(ctx, dir, opts); err != nil {
+	if c.job, err = prepareJob(ctx, dir, opts); err != nil {
 		return nil, err
 	}
 	if c.splits, err = splitRows(table.Len(), opts.Split, opts.Shuffle, opts.Seed); err != nil {
 		return nil, err
 	}
-	if c.layout, err = c.measure(ctx, opts.Rows, cmp.Or(opts.Size, defaultShardBytes)); err != nil {
+	if c.layout, err = c.chooseLayout(ctx, opts.Rows, cmp.Or(opts.Size, defaultShardBytes)); err != nil {
 		return nil, err
 	}
 	if c.reader, err = table.TypedReader(); err != nil {
@@ -51,7 +51,7 @@ func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (
 		defer c.reader.Close()
 	}
 	// The identity describes the input and the output format, on which all parts must agree.
-	if c.identity, err = c.identify(ctx, opts); err != nil {
+	if c.identity, err = c.computeIdentity(ctx, opts); err != nil {
 		return nil, err
 	}
 	usesTypedReader := c.identity.Typed           // never true if c.reader is nil
@@ -84,12 +84,12 @@ func (c *conversion) outputDirs(dir string) (dirs []string) {
 // Check reports the errors of [Write] that do not depend on the table: invalid options, a non-empty
 // directory, or object storage that is not writable. Call it first to fail early if opening the table is slow.
 func Check(dir string, opts Options) error {
-	_, err := prepare(upload.WithSession(context.Background(), opts.Warn), dir, opts)
+	_, err := prepareJob(upload.WithSession(context.Background(), opts.Warn), dir, opts)
 	return err
 }
 
-// prepare implements Check, and returns the job that writes to dir.
-func prepare(ctx context.Context, dir string, opts Options) (j output.Job, err error) {
+// prepareJob implements Check, and returns the job that writes to dir.
+func prepareJob(ctx context.Context, dir string, opts Options) (j output.Job, err error) {
 	if err := disk.CheckTarget(dir); err != nil {
 		return j, fmt.Errorf("convert: %w", err)
 	}
@@ -114,14 +114,14 @@ func prepare(ctx context.Context, dir string, opts Options) (j output.Job, err e
 	return j, err
 }
 
-// planName is the file name of the receipt, which records the input and the format of a finished output. A later
+// receiptName is the file name of the receipt, which records the input and the format of a finished output. A later
 // run reads it to check that the output is from the same conversion.
-const planName = ".plan"
+const receiptName = ".plan"
 
 // newJob returns the job that writes to out. A conversion with one part keeps
 // nothing after an error. With several parts, finished work stays, and a part can resume.
 func newJob(out string, opts Options) output.Job {
-	j := output.Job{Out: out, Suffix: ".parts", Receipt: planName, Repeatable: true}
+	j := output.Job{Out: out, Suffix: ".parts", Receipt: receiptName, Repeatable: true}
 	hasSeveralParts := opts.Parts > 1
 	j.Config = upload.Config{Part: opts.Part, Parts: max(1, opts.Parts), Resume: hasSeveralParts, Temporary: !hasSeveralParts}
 	if len(opts.Split) > 0 {

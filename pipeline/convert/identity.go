@@ -35,8 +35,8 @@ type identity struct {
 	HiddenKeys bool `json:"hidden_keys,omitempty"`
 }
 
-// identify returns the identity of this part. It hashes the contents of the local files only if that is necessary.
-func (c *conversion) identify(ctx context.Context, opts Options) (id identity, err error) {
+// computeIdentity returns the identity of this part. It hashes the contents of the local files only if that is necessary.
+func (c *conversion) computeIdentity(ctx context.Context, opts Options) (id identity, err error) {
 	canReadArrowTypes := c.reader != nil
 	id = identity{Typed: canReadArrowTypes, HiddenKeys: true}
 	isOnlyPart := c.job.Parts == 1
@@ -57,7 +57,7 @@ func (c *conversion) identify(ctx context.Context, opts Options) (id identity, e
 	}
 
 	// Several parts must also agree on the contents of the files (id.Files).
-	first, sumsDir, err := c.firstIdentity(ctx)
+	first, sumsDir, err := c.loadIdentity(ctx)
 	if err != nil {
 		return id, err
 	}
@@ -79,40 +79,40 @@ func (c *conversion) identify(ctx context.Context, opts Options) (id identity, e
 	return id, err
 }
 
-// firstIdentity returns the identity stored by the first part, or the zero identity if there is none. It also
+// loadIdentity returns the identity stored by the first part, or the zero identity if there is none. It also
 // returns the directory in which parts share checksums, or "".
-func (c *conversion) firstIdentity(ctx context.Context) (first identity, sumsDir string, err error) {
+func (c *conversion) loadIdentity(ctx context.Context) (stored identity, checksumDir string, err error) {
 	target := c.job.Target()
 	status, err := target.Status(ctx)
 	if err != nil {
-		return first, "", err
+		return stored, "", err
 	}
 	if status.Receipt != nil { // the output is complete, and its receipt is the identity
-		first, err = parseIdentity(status.Receipt, c.job.Out)
-		return first, "", err
+		stored, err = parseIdentity(status.Receipt, c.job.Out)
+		return stored, "", err
 	}
 	dir := target.Name()
 	if !upload.IsURL(dir) {
-		// dir is the working directory of the unfinished job. Earlier versions stored their plan there as planName.
-		if exists(filepath.Join(dir, planName)) {
-			return first, "", fmt.Errorf("directory %s contains an unfinished conversion from an earlier version of "+
+		// dir is the working directory of the unfinished job. Earlier versions stored their plan there as receiptName.
+		if exists(filepath.Join(dir, receiptName)) {
+			return stored, "", fmt.Errorf("directory %s contains an unfinished conversion from an earlier version of "+
 				"shardfeed; finish the conversion with that version, or remove the directory and run all parts again", dir)
 		}
-		sumsDir = filepath.Join(dir, ".sums")
+		checksumDir = filepath.Join(dir, ".sums")
 	}
 	if status.Plan != nil { // a part has started
-		first, err = parseIdentity(status.Plan, dir)
+		stored, err = parseIdentity(status.Plan, dir)
 	}
-	return first, sumsDir, err
+	return stored, checksumDir, err
 }
 
 // parseIdentity parses an identity that is stored in dir.
-func parseIdentity(text []byte, dir string) (id identity, err error) {
-	if len(text) > 0 && !json.Valid(text) { // earlier releases did not store JSON here
+func parseIdentity(data []byte, dir string) (id identity, err error) {
+	if len(data) > 0 && !json.Valid(data) { // earlier releases did not store JSON here
 		return id, fmt.Errorf("output %s already exists, but was written by an earlier version of shardfeed, "+
 			"so its source and options cannot be checked; use it as it is, or specify a different directory", dir)
 	}
-	if json.Unmarshal(text, &id) != nil || id.Layout == "" {
+	if json.Unmarshal(data, &id) != nil || id.Layout == "" {
 		return id, fmt.Errorf("directory %s contains data that was not written by convert; specify a different output", dir)
 	}
 	return id, nil

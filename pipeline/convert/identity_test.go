@@ -111,7 +111,7 @@ func TestPartsMustUseSameOptions(t *testing.T) {
 	checkErrorContains(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 2, Shuffle: true}), "Shuffle=true")
 	checkErrorContains(t, convertPart(t, source, out, fill(-1), Options{Part: 1, Parts: 3}), "number of parts")
 
-	if err := os.WriteFile(filepath.Join(filepath.Dir(out), ".out.parts", planName), []byte(strings.Repeat("0f", 32)+"\n"), 0o666); err != nil {
+	if err := os.WriteFile(filepath.Join(filepath.Dir(out), ".out.parts", receiptName), []byte(strings.Repeat("0f", 32)+"\n"), 0o666); err != nil {
 		t.Fatal(err)
 	}
 	checkErrorContains(t, convertPart(t, source, out, fill(-1), last), "an earlier version of shardfeed")

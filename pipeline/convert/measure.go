@@ -17,23 +17,23 @@ import (
 // layout has the sizes that a conversion derives from a sample of the rows.
 type layout struct {
 	shardRows int    // the rows in a shard
-	stepRows  int    // the rows that are copied at once
+	batchRows int    // the rows that are copied at once
 	hash      string // lets the processes of one conversion check that they agree on the data and its division
 }
 
-// measure reads a few rows, called probes, to learn how large they are, and returns the resulting layout.
+// chooseLayout reads a few rows, called sampledRows, to learn how large they are, and returns the resulting layout.
 // If rowsPerShard is 0, it is derived from bytesPerShard.
-func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShard int64) (layout, error) {
-	probes := c.probeRows()
-	if err := c.announceProbes(probes); err != nil {
+func (c *conversion) chooseLayout(ctx context.Context, rowsPerShard int, bytesPerShard int64) (layout, error) {
+	sampledRows := c.sampleRowIndices()
+	if err := c.prefetchRows(sampledRows); err != nil {
 		return layout{}, err
 	}
 	sum := sha256.New()
-	totalBytes, err := c.readProbes(ctx, probes, sum)
+	totalBytes, err := c.hashRows(ctx, sampledRows, sum)
 	if err != nil {
 		return layout{}, err
 	}
-	rowBytes := max(1, totalBytes/max(1, len(probes)))
+	rowBytes := max(1, totalBytes/max(1, len(sampledRows)))
 	shardRows := cmp.Or(rowsPerShard, max(1, int(bytesPerShard)/rowBytes))
 	const stepBytes, maxStepRows = 4 << 20, 4096
 	stepRows := min(max(1, stepBytes/rowBytes), maxStepRows)
@@ -42,14 +42,14 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 	// processes (Parts) and splits, such as train and test.
 	fmt.Fprintln(sum, c.table.Columns(), c.table.Len(), shardRows, c.job.Parts)
 	for _, s := range c.splits {
-		firstRow, middleRow := s.at(0), s.at(s.rows/2) // these stand for the split's order
+		firstRow, middleRow := s.sourceRow(0), s.sourceRow(s.rows/2) // these stand for the split's order
 		fmt.Fprintln(sum, s.name, s.rows, firstRow, middleRow)
 	}
-	return layout{shardRows: shardRows, stepRows: stepRows, hash: fmt.Sprintf("%.16x", sum.Sum(nil))}, nil
+	return layout{shardRows: shardRows, batchRows: stepRows, hash: fmt.Sprintf("%.16x", sum.Sum(nil))}, nil
 }
 
-// probeRows returns the rows that measure reads.
-func (c *conversion) probeRows() []int {
+// sampleRowIndices returns the rows that measure reads.
+func (c *conversion) sampleRowIndices() []int {
 	const ranges, rowsPerRange = 4, 64 // read up to 64 rows at each of 4 evenly spaced offsets
 	var rows []int
 	for i := range ranges {
@@ -62,8 +62,8 @@ func (c *conversion) probeRows() []int {
 	return rows
 }
 
-// announceProbes tells the table that rows will be read one per step, so that it can prefetch their files.
-func (c *conversion) announceProbes(rows []int) error {
+// prefetchRows tells the table that rows will be read one per step, so that it can prefetch their files.
+func (c *conversion) prefetchRows(rows []int) error {
 	return c.table.Follow(singleEpoch(func(yield func(batch.Step) bool) {
 		for i := range rows {
 			if !yield(batch.Step{Index: i, Samples: rows[i : i+1]}) {
@@ -75,8 +75,8 @@ func (c *conversion) announceProbes(rows []int) error {
 	}))
 }
 
-// readProbes reads rows, adds their data to sum, and returns their total size.
-func (c *conversion) readProbes(ctx context.Context, rows []int, sum hash.Hash) (bytes int, err error) {
+// hashRows reads rows, adds their data to sum, and returns their total size.
+func (c *conversion) hashRows(ctx context.Context, rows []int, sum hash.Hash) (bytes int, err error) {
 	oneRowPerStep := batch.Plan{Samples: func(int, int) iter.Seq[int] { return slices.Values(rows) }, Len: len(rows), Size: 1}
 	// Each row may be a separate file on a slow mount, so read up to 32 at once. Read fewer if they are large.
 	const memoryLimit = 32 << 20

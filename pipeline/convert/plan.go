@@ -16,7 +16,7 @@ import (
 // outputTable is a directory of consecutive shards that one process writes: the rows from first to end-1 of a split.
 type outputTable struct {
 	split      *split
-	segment    int // its index among the tables of this part
+	index      int // its index among the tables of this part
 	first, end int
 }
 
@@ -45,7 +45,7 @@ func (c *conversion) outputTables() (all []outputTable) {
 			tableShards := min(shardsPerTable, endShard-shard)
 			firstRow := shard * c.layout.shardRows
 			endRow := min(firstRow+tableShards*c.layout.shardRows, s.rows)
-			all = append(all, outputTable{split: s, segment: len(all), first: firstRow, end: endRow})
+			all = append(all, outputTable{split: s, index: len(all), first: firstRow, end: endRow})
 		}
 		earlierShards += splitShards
 	}
@@ -57,16 +57,16 @@ func (c *conversion) shardCount(s split) int {
 	return max(1, (s.rows+c.layout.shardRows-1)/c.layout.shardRows)
 }
 
-// steps yields the source rows to copy, layout.stepRows at a time. An empty table gets one empty step.
+// steps yields the source rows to copy, layout.batchRows at a time. An empty table gets one empty step.
 func (c *conversion) steps(tables []outputTable) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
 		index := 0
 		for _, t := range tables {
 			loopEnd := max(t.end, t.first+1) // run once even if t is empty
-			for first := t.first; first < loopEnd; first += c.layout.stepRows {
+			for first := t.first; first < loopEnd; first += c.layout.batchRows {
 				step := batch.Step{Index: index}
-				for row := first; row < min(first+c.layout.stepRows, t.end); row++ {
-					step.Samples = append(step.Samples, t.split.at(row))
+				for row := first; row < min(first+c.layout.batchRows, t.end); row++ {
+					step.Samples = append(step.Samples, t.split.sourceRow(row))
 				}
 				if !yield(step) {
 					return

@@ -19,8 +19,8 @@ type tableWriter struct {
 	lostRace bool // whether the other process has won
 
 	// The first rows create one of these writers. Until then, both are nil.
-	typed *typed.Writer  // preserves Arrow types; used if identity.Typed is set
-	flat  *shards.Writer // writes the columns as batches have them; used otherwise
+	typed   *typed.Writer  // preserves Arrow types; used if identity.Typed is set
+	untyped *shards.Writer // writes the columns as batches have them; used otherwise
 }
 
 // copy appends the rows of a step.
@@ -31,7 +31,7 @@ func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 	if w.c.identity.Typed {
 		err = w.c.reader.Read(ctx, step, func(rows typed.Rows) error { return w.writeTyped(ctx, rows) })
 	} else if !w.lostRace {
-		err = w.copyFlat(ctx, step)
+		err = w.copyUntyped(ctx, step)
 	}
 	if errors.Is(err, fs.ErrExist) {
 		w.lostRace = true
@@ -71,14 +71,14 @@ func (w *tableWriter) writeTyped(ctx context.Context, rows typed.Rows) error {
 	return w.typed.Write(rows, 0, rows.Len)
 }
 
-// copyFlat appends the rows of a step with the flat writer, which it creates on first use.
-func (w *tableWriter) copyFlat(ctx context.Context, step batch.Step) (err error) {
-	if w.flat == nil {
-		if w.flat, err = shards.Create(w.dir, shards.WriterConfig{RowsPerShard: w.c.layout.shardRows}); err != nil {
+// copyUntyped appends the rows of a step with the flat writer, which it creates on first use.
+func (w *tableWriter) copyUntyped(ctx context.Context, step batch.Step) (err error) {
+	if w.untyped == nil {
+		if w.untyped, err = shards.Create(w.dir, shards.WriterConfig{RowsPerShard: w.c.layout.shardRows}); err != nil {
 			return err
 		}
 	}
-	return w.flat.Copy(ctx, w.c.table, step)
+	return w.untyped.Copy(ctx, w.c.table, step)
 }
 
 // close completes the table, which must not be empty. It is not an error if another process has finished it first.
@@ -88,7 +88,7 @@ func (w *tableWriter) close() (err error) {
 	case w.typed != nil:
 		err = w.typed.Close()
 	default:
-		err = w.flat.Close()
+		err = w.untyped.Close()
 	}
 	if errors.Is(err, fs.ErrExist) {
 		return nil
@@ -101,8 +101,8 @@ func (w *tableWriter) abort() error {
 	switch {
 	case w.typed != nil:
 		return w.typed.Abort()
-	case w.flat != nil:
-		return w.flat.Abort()
+	case w.untyped != nil:
+		return w.untyped.Abort()
 	}
 	return nil
 }

@@ -88,7 +88,7 @@ func (d *directory) loadCheckpoint() error {
 			return err
 		}
 	}
-	return d.checkOtherFiles()
+	return d.checkForConflicts()
 }
 
 // checkSize returns an error if the file at path has lost committed lines.
@@ -106,16 +106,16 @@ func checkSize(path string, committedSize int64) error {
 	return nil
 }
 
-// checkOtherFiles returns an error if the job could overwrite a file that it did not write. It also removes the
+// checkForConflicts returns an error if the job could overwrite a file that it did not write. It also removes the
 // temporary files of commits that were killed.
-func (d *directory) checkOtherFiles() error {
+func (d *directory) checkForConflicts() error {
 	entries, err := os.ReadDir(d.name)
 	if err != nil {
 		return err
 	}
 	for _, entry := range entries {
 		path := d.path(entry.Name())
-		if d.isForeign(entry.Name()) {
+		if d.isConflictingFile(entry.Name()) {
 			return fmt.Errorf("file %s exists, but does not belong to a job that can be resumed; use an empty output directory", path)
 		}
 		if tempFilePattern().MatchString(entry.Name()) {
@@ -125,8 +125,8 @@ func (d *directory) checkOtherFiles() error {
 	return nil
 }
 
-// isForeign reports whether name is one of a job's file names, although the checkpoint does not account for it.
-func (d *directory) isForeign(name string) bool {
+// isConflictingFile reports whether name is one of a job's file names, although the checkpoint does not account for it.
+func (d *directory) isConflictingFile(name string) bool {
 	if name == checkpointName || name == inputName {
 		return len(d.committed.Sizes) == 0
 	}
@@ -138,8 +138,8 @@ func (d *directory) isForeign(name string) bool {
 	return err != nil || rank >= len(d.committed.Sizes)
 }
 
-// start discards the uncommitted lines of earlier runs, records the input, and opens a file for each rank.
-func (d *directory) start(ranks int, in *input) (err error) {
+// openForAppend discards the uncommitted lines of earlier runs, records the input, and opens a file for each rank.
+func (d *directory) openForAppend(ranks int, in *inputFingerprint) (err error) {
 	defer func() { err = d.explainFullDisk(err) }()
 	d.written = d.committed
 	if err := d.truncateFiles(); err != nil {
@@ -176,7 +176,7 @@ func (d *directory) truncateFiles() error {
 }
 
 // appendStep appends the lines of one step, or none of them if it fails. after is the position after the step.
-func (d *directory) appendStep(linesByRank [][]byte, after sampler.Cursor) error {
+func (d *directory) appendStep(linesByRank [][]byte, cursor sampler.Cursor) error {
 	sizes := slices.Clone(d.written.Sizes)
 	for rank, lines := range linesByRank {
 		if _, err := d.files[rank].Write(lines); err != nil {
@@ -184,7 +184,7 @@ func (d *directory) appendStep(linesByRank [][]byte, after sampler.Cursor) error
 		}
 		sizes[rank] += int64(len(lines))
 	}
-	d.written = checkpoint{Cursor: after, Sizes: sizes}
+	d.written = checkpoint{Cursor: cursor, Sizes: sizes}
 	return nil
 }
 

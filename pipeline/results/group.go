@@ -32,9 +32,9 @@ func (singleRank) AllGather(_ context.Context, mine []byte) ([][]byte, error) {
 	return [][]byte{mine}, nil
 }
 
-// gather returns the value that each rank passed, by rank.
-func gather[T any](ctx context.Context, group Group, mine T) ([]T, error) {
-	encoded, err := json.Marshal(mine)
+// allGather returns the value that each rank passed, by rank.
+func allGather[T any](ctx context.Context, group Group, value T) ([]T, error) {
+	encoded, err := json.Marshal(value)
 	if err != nil {
 		return nil, err
 	}
@@ -51,15 +51,15 @@ func gather[T any](ctx context.Context, group Group, mine T) ([]T, error) {
 	return values, nil
 }
 
-// compareRanks returns an error unless all ranks read the same input in the same order. Otherwise their shares would
+// checkRanksAgree returns an error unless all ranks read the same input in the same order. Otherwise their shares would
 // overlap. It returns the largest number of steps of any rank.
-func compareRanks(ctx context.Context, group Group, data *pipeline.Pipeline, in *input) (totalSteps int, err error) {
+func checkRanksAgree(ctx context.Context, group Group, data *pipeline.Pipeline, in *inputFingerprint) (totalSteps int, err error) {
 	type settings struct {
 		Listing, Fingerprint string
 		Cursor               sampler.Cursor // contains the order, the seed and the global batch size
 		Steps                int
 	}
-	all, err := gather(ctx, group, settings{in.Listing, in.Fingerprint, data.Cursor(batch.Step{}), data.Steps()})
+	all, err := allGather(ctx, group, settings{in.Listing, in.Fingerprint, data.Cursor(batch.Step{}), data.Steps()})
 	if err != nil {
 		return 0, err
 	}

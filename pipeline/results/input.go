@@ -14,9 +14,9 @@ import (
 // maxChecksumBytes limits how much a job reads to compute input.Contents, which delays its start. Tests change it.
 var maxChecksumBytes int64 = 1 << 30
 
-// input identifies what a job's results are computed from. A cursor would not reveal an edited row. The exported
+// inputFingerprint identifies what a job's results are computed from. A cursor would not reveal an edited row. The exported
 // fields are hashes, and are stored in the file inputName.
-type input struct {
+type inputFingerprint struct {
 	// Fingerprint covers Config.Fingerprint, and the rows of pipeline.Config.Select, which cursors do not record.
 	Fingerprint string `json:"fingerprint"`
 	// Listing covers the relative names and the sizes of the files, and the versions of remote files.
@@ -30,9 +30,9 @@ type input struct {
 	files []shards.OriginFile
 }
 
-// describeInput returns the input of a job without Stamp and Contents, which only rank 0 needs.
-func describeInput(data *pipeline.Pipeline, fingerprint string) *input {
-	in := &input{Fingerprint: filesum.Hash(fingerprint, data.Config().Select)}
+// newInputFingerprint returns the input of a job without Stamp and Contents, which only rank 0 needs.
+func newInputFingerprint(data *pipeline.Pipeline, fingerprint string) *inputFingerprint {
+	in := &inputFingerprint{Fingerprint: filesum.Hash(fingerprint, data.Config().Select)}
 	for _, table := range data.Tables() {
 		in.files = append(in.files, table.Origin().Files...)
 	}
@@ -41,8 +41,8 @@ func describeInput(data *pipeline.Pipeline, fingerprint string) *input {
 }
 
 // verify fills in Stamp and Contents, and returns an error if out has results that came from a different input.
-func (in *input) verify(ctx context.Context, out *directory) error {
-	var saved input
+func (in *inputFingerprint) verify(ctx context.Context, out *directory) error {
+	var saved inputFingerprint
 	err := out.readJSON(inputName, &saved)
 	isRecorded := !errors.Is(err, fs.ErrNotExist)
 	if isRecorded && err != nil {
@@ -54,7 +54,7 @@ func (in *input) verify(ctx context.Context, out *directory) error {
 	if !isRecorded || !out.committed.hasSteps() {
 		return nil
 	}
-	if change := in.changeSince(saved); change != "" {
+	if change := in.describeChange(saved); change != "" {
 		return fmt.Errorf("the input has changed since the job in %s began: %s; restore the input or use an empty output "+
 			"directory, or delete %s if you are sure that the committed results are still right", out.name, change, out.path(inputName))
 	}
@@ -62,7 +62,7 @@ func (in *input) verify(ctx context.Context, out *directory) error {
 }
 
 // hashLocalFiles sets Stamp and Contents. It does not read the files again if they are the ones that saved describes.
-func (in *input) hashLocalFiles(ctx context.Context, saved input) (err error) {
+func (in *inputFingerprint) hashLocalFiles(ctx context.Context, saved inputFingerprint) (err error) {
 	if in.Stamp, err = (shards.Origin{Files: in.files}).Stamp(); err != nil {
 		return err
 	}
@@ -80,8 +80,8 @@ func (in *input) hashLocalFiles(ctx context.Context, saved input) (err error) {
 	return context.Cause(ctx)
 }
 
-// changeSince describes how in differs from saved. It returns "" if they are the same input.
-func (in *input) changeSince(saved input) string {
+// describeChange describes how in differs from saved. It returns "" if they are the same input.
+func (in *inputFingerprint) describeChange(saved inputFingerprint) string {
 	switch {
 	case in.Listing != saved.Listing:
 		return "a file was added, removed, renamed or modified"

@@ -55,7 +55,7 @@ func Write[T any](ctx context.Context, dir string, data *pipeline.Pipeline, cfg 
 		cfg.Group = singleRank{}
 	}
 	cfg.Interval = cmp.Or(cfg.Interval, time.Second)
-	j := &job{Config: cfg, data: data, linesOf: encodeResults(process)}
+	j := &job{Config: cfg, data: data, process: encodeResults(process)}
 	if err := j.run(ctx, dir); err != nil {
 		cfg.Group.Fail(err)
 		return fmt.Errorf("results: %w", err)
@@ -94,7 +94,7 @@ func encodeResults[T any](process func(context.Context, *batch.Batch) ([]T, erro
 type job struct {
 	Config
 	data       *pipeline.Pipeline
-	linesOf    func(context.Context, *batch.Batch) ([]byte, error)
+	process    func(context.Context, *batch.Batch) ([]byte, error)
 	out        *directory // nil except on rank 0
 	totalSteps int        // the largest number of steps of any rank
 }
@@ -176,7 +176,7 @@ func readsEachSampleOnce(data *pipeline.Pipeline) bool {
 // resume moves the pipeline to the last commit, and prepares the directory for appending. It returns the number of
 // committed steps. It changes the directory only after all checks have passed.
 func (j *job) resume(ctx context.Context) (doneSteps int, err error) {
-	current := describeInput(j.data, j.Fingerprint)
+	current := newInputFingerprint(j.data, j.Fingerprint)
 	var saved sampler.Cursor
 	if j.out != nil {
 		saved = j.out.committed.Cursor
@@ -184,7 +184,7 @@ func (j *job) resume(ctx context.Context) (doneSteps int, err error) {
 			return 0, err
 		}
 	}
-	cursors, err := gather(ctx, j.Group, saved)
+	cursors, err := allGather(ctx, j.Group, saved)
 	if err != nil {
 		return 0, err
 	}
@@ -193,14 +193,14 @@ func (j *job) resume(ctx context.Context) (doneSteps int, err error) {
 		return 0, fmt.Errorf("cannot resume the job: %w; restore the original data and sampler settings, "+
 			"including the global batch size, or use an empty output directory", err)
 	}
-	if j.totalSteps, err = compareRanks(ctx, j.Group, j.data, current); err != nil {
+	if j.totalSteps, err = checkRanksAgree(ctx, j.Group, j.data, current); err != nil {
 		return 0, err
 	}
 	if isFinished := epoch > 0; isFinished {
 		doneSteps = j.totalSteps
 	}
 	if j.out != nil {
-		err = j.out.start(j.Group.Size(), current)
+		err = j.out.openForAppend(j.Group.Size(), current)
 	}
 	return doneSteps, err
 }
@@ -217,7 +217,7 @@ func (j *job) runSteps(ctx context.Context, firstStep int) error {
 			if j.data.LostRows() > 0 && !j.data.Config().DropBad {
 				return errReplacesRows
 			}
-			lines, err := j.linesOf(ctx, b)
+			lines, err := j.process(ctx, b)
 			if err != nil {
 				return fmt.Errorf("step %d: %w", step, err)
 			}

@@ -319,7 +319,7 @@ func TestFullDiskKeepsFinishedSteps(t *testing.T) {
 	out, err := lockDirectory(t.TempDir(), nil)
 	must(t, err)
 	defer out.close()
-	must(t, out.start(2, &input{}))
+	must(t, out.openForAppend(2, &inputFingerprint{}))
 	must(t, out.appendStep([][]byte{[]byte("0\n"), []byte("1\n")}, sampler.Cursor{Step: 1}))
 	must(t, out.files[1].Close())
 	out.files[1] = full

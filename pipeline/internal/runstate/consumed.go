@@ -32,15 +32,15 @@ func (s State) Consumed(seed uint64, global int, at EpochPosition, extraRows int
 	}
 	// A program may have rewound its position to before the last stage. The run then counts as if it had always
 	// used the last stage's mixture.
-	s = s.rewoundTo(at)
-	slots := s.slots(global)
-	drawn, err := s.drawn(seed, slots, at)
+	s = s.cloneAt(at)
+	slots := s.numSlots(global)
+	drawn, err := s.sampleCounts(seed, slots, at)
 	if err != nil {
 		return nil, err
 	}
 	// A streaming mixture chooses a source separately for each slot (row of the global batch). In the middle of an
 	// optimizer step, the position does not tell which slots the ranks have read, and hence which sources.
-	mixesBySlot := slots > 0 && s.Mixes()
+	mixesBySlot := slots > 0 && s.IsMixture()
 	if isPositionUnknown || (isMidStep && mixesBySlot) {
 		return slices.Repeat([]Consumption{{Rows: Unknown, Passes: Unknown}}, len(s.Sources)), nil
 	}
@@ -51,25 +51,25 @@ func (s State) Consumed(seed uint64, global int, at EpochPosition, extraRows int
 	return all, nil
 }
 
-// slots returns the number of slots, which are the places in the global batch for which a mixture draws its sources
+// numSlots returns the number of slots, which are the places in the global batch for which a mixture draws its sources
 // independently. A streaming order has one slot per row of the global batch. Other orders have none.
-func (s State) slots(global int) int {
-	if s.anyActiveOrder(Order.streams) {
-		return global
+func (s State) numSlots(globalBatchSize int) int {
+	if s.anyActiveOrder(Order.isStreaming) {
+		return globalBatchSize
 	}
 	return 0
 }
 
 // anyActiveOrder reports whether the order of any source that is currently read satisfies matches.
-func (s State) anyActiveOrder(matches func(Order) bool) bool {
-	return slices.ContainsFunc(s.last().Components, func(p Component) bool {
-		return p.Weight > 0 && matches(s.Sources[p.ID].Order)
+func (s State) anyActiveOrder(pred func(Order) bool) bool {
+	return slices.ContainsFunc(s.lastStage().Components, func(p Component) bool {
+		return p.Weight > 0 && pred(s.Sources[p.ID].Order)
 	})
 }
 
-// drawn returns the number of samples drawn before a position, indexed by stage and then by source ID. slots is the
+// sampleCounts returns the number of samples drawn before a position, indexed by stage and then by source ID. slots is the
 // result of s.slots.
-func (s State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, error) {
+func (s State) sampleCounts(seed uint64, numSlots int, pos EpochPosition) ([]map[int]int, error) {
 	if s.Length() == 0 {
 		return nil, nil
 	}
@@ -80,19 +80,19 @@ func (s State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, e
 			stages[i].Sources = append(stages[i].Sources, sampler.Source{ID: component.ID, Dataset: sampler.Dataset{Weight: component.Weight}})
 		}
 	}
-	return sampler.Drawn(stages, slots, s.anyActiveOrder(Order.streamsEvenly), seed, at.Epoch, at.Position)
+	return sampler.Drawn(stages, numSlots, s.anyActiveOrder(Order.usesStreamingEvenly), seed, pos.Epoch, pos.Position)
 }
 
 // consumption adds up the samples that were drawn from a source in each stage, and counts its complete passes.
 //
 // Appended rows lengthen the current pass. For example, 13 samples from 10 rows are one pass and 3 rows of the
 // second. If the source then grows to 20 rows, the second pass has 20 - 3 = 17 rows left.
-func (s Source) consumption(id int, drawn []map[int]int) (c Consumption) {
+func (s Source) consumption(sourceID int, countsByStage []map[int]int) (c Consumption) {
 	inCurrentPass := 0
-	for stage, samples := range drawn {
-		c.Rows += samples[id]
-		inCurrentPass += samples[id]
-		length := s.rowsIn(stage, s.passLength()) // the pass length at that time, before any later growth
+	for stage, samples := range countsByStage {
+		c.Rows += samples[sourceID]
+		inCurrentPass += samples[sourceID]
+		length := s.rowsAtStage(stage, s.passLength()) // the pass length at that time, before any later growth
 		if length > 0 {
 			c.Passes += inCurrentPass / length
 			inCurrentPass %= length

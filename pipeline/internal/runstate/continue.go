@@ -25,50 +25,50 @@ type Next struct {
 	Warnings Warnings
 }
 
-// ErrOther is wrapped by the errors of Continue that report different data or a different order, and have no
+// ErrMismatch is wrapped by the errors of Continue that report different data or a different order, and have no
 // more specific advice.
-var ErrOther = errors.New("the saved state no longer applies, so restore the original dataset and options, or start a new run")
+var ErrMismatch = errors.New("the saved state no longer applies, so restore the original dataset and options, or start a new run")
 
 // Continue returns the state with which a saved run resumes at the given position, with the current data.
 // It fails if the data differs in a way that would repeat or lose rows. It doesn't change s.
 func (s State) Continue(data Data, at EpochPosition) (Next, error) {
-	c := &comparison{saved: s, now: New(data), data: data, datasets: data.Sources(), at: at}
+	r := &reconciler{saved: s, current: New(data), data: data, datasets: data.Sources(), resumeAt: at}
 	var err error
 	switch {
-	case c.now.Mixes():
-		err = c.continueMixture()
-	case s.Mixes():
+	case r.current.IsMixture():
+		err = r.resumeMixture()
+	case s.IsMixture():
 		err = errors.New("the state was saved with a mixture, but the current dataset is not a mixture; " +
 			"to resume with a single source, create a mixture that contains only that source")
 	default:
-		err = c.continueSingle()
+		err = r.resumeSingleDataset()
 	}
-	return c.result, err
+	return r.result, err
 }
 
-// comparison holds the inputs and the result of one call of Continue.
-type comparison struct {
+// reconciler holds the inputs and the result of one call of Continue.
+type reconciler struct {
 	saved    State
-	now      State // the state that a new run would have; its sources are in the order of the current mixture
+	current  State // the state that a new run would have; its sources are in the order of the current mixture
 	data     Data
 	datasets []view.Source // the opened dataset of each source in now
-	at       EpochPosition // where the run resumes
+	resumeAt EpochPosition // where the run resumes
 
 	result Next
 }
 
-// noteChange records a change that the user has to allow with Config.AllowChanges.
-func (c *comparison) noteChange(format string, args ...any) {
-	c.result.Changes = append(c.result.Changes, fmt.Sprintf(format, args...))
+// recordChange records a change that the user has to allow with Config.AllowChanges.
+func (r *reconciler) recordChange(format string, args ...any) {
+	r.result.Changes = append(r.result.Changes, fmt.Sprintf(format, args...))
 }
 
-func (c *comparison) warn(format string, args ...any) {
-	c.result.Warnings.Inexact = append(c.result.Warnings.Inexact, fmt.Sprintf(format, args...))
+func (r *reconciler) warnInexact(format string, args ...any) {
+	r.result.Warnings.Inexact = append(r.result.Warnings.Inexact, fmt.Sprintf(format, args...))
 }
 
-// note records a warning about a difference that does not affect the rows.
-func (c *comparison) note(format string, args ...any) {
-	c.result.Warnings.Notes = append(c.result.Warnings.Notes, fmt.Sprintf(format, args...))
+// addNote records a warning about a difference that does not affect the rows.
+func (r *reconciler) addNote(format string, args ...any) {
+	r.result.Warnings.Notes = append(r.result.Warnings.Notes, fmt.Sprintf(format, args...))
 }
 
 // Warnings holds the warnings of a resume, by category.
@@ -80,42 +80,42 @@ type Warnings struct {
 // singleLabel names the dataset in messages if there is no mixture.
 const singleLabel = "the dataset"
 
-// continueSingle resumes a run over a single dataset. The result is the state of a new run, except that it
+// resumeSingleDataset resumes a run over a single dataset. The result is the state of a new run, except that it
 // normally keeps the saved number of lanes, on which the sampling order depends.
-func (c *comparison) continueSingle() error {
-	saved, now := c.saved.Sources[0], c.now.Sources[0]
-	c.result.State = c.now
-	if !slices.Equal(saved.Facts, now.Facts) {
-		return c.checkSingleGrowth(saved, now)
+func (r *reconciler) resumeSingleDataset() error {
+	saved, current := r.saved.Sources[0], r.current.Sources[0]
+	r.result.State = r.current
+	if !slices.Equal(saved.Facts, current.Facts) {
+		return r.checkDatasetGrowth(saved, current)
 	}
-	c.warnIfMoved(singleLabel, saved, now)
+	r.warnIfMoved(singleLabel, saved, current)
 	// A state stores the lanes in its stages (periods with fixed settings), which have one component per source.
-	savedLanes := c.saved.last().Components[0].Lanes
+	savedLanes := r.saved.lastStage().Components[0].Lanes
 	// Describe the order that the current options give with the saved lanes.
-	order, err := c.data.describeOrder(c.data.Set, c.data.Set.Rows(), savedLanes)
+	order, err := r.data.describeOrder(r.data.Set, r.data.Set.Rows(), savedLanes)
 	if err != nil {
 		return err
 	}
 	if order == saved.Order { // the usual case
-		c.result.Stages = c.saved.Stages // keep the saved lanes
+		r.result.Stages = r.saved.Stages // keep the saved lanes
 		return nil
 	}
-	betweenEpochs := c.at.Position == 0
+	betweenEpochs := r.resumeAt.Position == 0
 	if betweenEpochs && saved.Order.equalExceptLanes(order) { // for example, the global batch size has changed
 		return nil // use the new lanes
 	}
-	return c.checkOrder(singleLabel, saved.Order, order)
+	return r.checkOrder(singleLabel, saved.Order, order)
 }
 
-// checkSingleGrowth examines a single dataset whose facts have changed. It fails unless rows were appended between
+// checkDatasetGrowth examines a single dataset whose facts have changed. It fails unless rows were appended between
 // epochs. The larger dataset has a new sampling order with new lanes, but that order must be of the same family,
 // such as shuffled or streaming.
-func (c *comparison) checkSingleGrowth(saved, now Source) error {
-	midEpoch := c.at.Position > 0
-	if err := c.checkGrowth(singleLabel, saved, now, midEpoch); err != nil {
+func (r *reconciler) checkDatasetGrowth(saved, current Source) error {
+	midEpoch := r.resumeAt.Position > 0
+	if err := r.checkGrowth(singleLabel, saved, current, midEpoch); err != nil {
 		return err
 	}
-	order, err := c.data.describeOrder(c.data.Set, c.data.Set.Rows(), nil) // nil chooses new lanes
+	order, err := r.data.describeOrder(r.data.Set, r.data.Set.Rows(), nil) // nil chooses new lanes
 	if err != nil {
 		return err
 	}

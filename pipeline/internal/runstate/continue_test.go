@@ -75,9 +75,9 @@ func TestResumeKeepsNestedMixtureLaneCounts(t *testing.T) {
 		stage      Stage
 		text, code []int
 	}{
-		{"the first stage", first.last(), []int{7, 7}, []int{2}},
-		{"a new run", startRun(t, data(1, 7)).last(), []int{1, 1}, []int{14}},
-		{"the second stage", second.last(), []int{7, 7}, []int{14}},
+		{"the first stage", first.lastStage(), []int{7, 7}, []int{2}},
+		{"a new run", startRun(t, data(1, 7)).lastStage(), []int{1, 1}, []int{14}},
+		{"the second stage", second.lastStage(), []int{7, 7}, []int{14}},
 	} {
 		if parts := c.stage.Components; !slices.Equal(parts[0].Lanes, c.text) || !slices.Equal(parts[1].Lanes, c.code) {
 			t.Errorf("%s has the parts %+v, want the lanes %v and %v", c.name, parts, c.text, c.code)

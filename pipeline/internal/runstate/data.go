@@ -35,10 +35,10 @@ func (d Data) Sources() []view.Source {
 	return []view.Source{{Set: d.Set, Weight: 1}}
 }
 
-// byLength reports whether each step should take samples of similar length, to reduce padding. That applies if the
+// groupsByLength reports whether each step should take samples of similar length, to reduce padding. That applies if the
 // samples are buckets (groups of rows) that are sorted by length. It overrides any named order except "sequential",
 // but not a custom sampler.
-func (d Data) byLength() bool {
+func (d Data) groupsByLength() bool {
 	_, hasSortedBuckets := d.Set.Sorted()
 	return hasSortedBuckets && d.Order != "sequential" && d.Sampler == nil
 }
@@ -48,7 +48,7 @@ func (d Data) byLength() bool {
 func (d Data) lanesBySource() [][]int {
 	sources := d.Sources()
 	bySource := make([][]int, len(sources))
-	if d.Order != Auto || d.byLength() {
+	if d.Order != Auto || d.groupsByLength() {
 		return bySource
 	}
 	var streams []lanes.Source
@@ -76,7 +76,7 @@ func (d Data) OrderWith(laneCounts []int) (sampler.Order, error) {
 // buildSourceOrder builds the sampling order of a whole source. For the order Auto, laneCounts has the number of lanes
 // of each dataset in source.OrderedSets. For other orders, it may be empty.
 func (d Data) buildSourceOrder(source *view.Set, laneCounts []int) (sampler.Order, error) {
-	if d.byLength() {
+	if d.groupsByLength() {
 		return view.Neighbours{N: source.Len(), Global: d.Global}, nil
 	}
 	lanesOf := map[*view.Set]int{}
@@ -117,8 +117,8 @@ func (d Data) buildRangeOrder(source *view.Set, first, end int, laneCounts []int
 
 // describeOrder returns a description of the sampling order of the rows [0, rows) of a source, for comparison
 // with the description in a saved State.
-func (d Data) describeOrder(source *view.Set, rows int, laneCounts []int) (Order, error) {
-	order, err := d.buildRangeOrder(source, 0, rows, laneCounts)
+func (d Data) describeOrder(source *view.Set, n int, laneCounts []int) (Order, error) {
+	order, err := d.buildRangeOrder(source, 0, n, laneCounts)
 	if err != nil {
 		return Order{}, err
 	}

@@ -21,11 +21,11 @@ func parseDescription(order, description string) (State, error) {
 	// The run has a single dataset. Its epoch length is in the last fact, or else in the order's name.
 	// There is always a last fact, since even an empty description is split into one empty text.
 	length := source.Order.Samples // -1 if the name has no number
-	if last := source.Facts[len(source.Facts)-1]; last.is(epochLength) {
+	if last := source.Facts[len(source.Facts)-1]; last.isTopLevel(epochLength) {
 		length = last.count
 	}
 	if length < 0 {
-		return State{}, ErrUnknown
+		return State{}, ErrUnknownOrder
 	}
 	if description == "" { // only the length is known, so use it as the row count
 		source.Facts = []Fact{parseFact(strconv.Itoa(length) + " rows")}
@@ -43,38 +43,38 @@ func parseDescription(order, description string) (State, error) {
 func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 	// The facts of the sources are followed by the weights and the epoch length.
 	if len(facts) < 3 {
-		return State{}, ErrUnknown
+		return State{}, ErrUnknownOrder
 	}
 	sourceFacts := facts[:len(facts)-2]
 	weights, length := facts[len(facts)-2], facts[len(facts)-1]
-	if !weights.is(mixtureWeights) || !length.is(epochLength) {
-		return State{}, ErrUnknown
+	if !weights.isTopLevel(mixtureWeights) || !length.isTopLevel(epochLength) {
+		return State{}, ErrUnknownOrder
 	}
 	sources, components, ok := parseComponents(strings.Fields(weights.shares), parts)
 	if !ok {
-		return State{}, ErrUnknown
+		return State{}, ErrUnknownOrder
 	}
 	s := State{Sources: sources, Stages: []Stage{{Length: length.count, Components: components}}}
-	if err := s.distributeFacts(sourceFacts, paths); err != nil {
+	if err := s.assignToSources(sourceFacts, paths); err != nil {
 		return State{}, err
 	}
-	return s, s.check()
+	return s, s.validate()
 }
 
 // parseComponents returns a Source with its order, and a Component with its weight, for each of shares. Each share
 // other than "0" takes the next of parts.
-func parseComponents(shares, parts []string) (sources []Source, components []Component, ok bool) {
-	for id, share := range shares {
+func parseComponents(fractions, entries []string) (sources []Source, components []Component, ok bool) {
+	for id, share := range fractions {
 		var weight int
 		var order Order
 		if share != "0" {
-			if len(parts) == 0 {
+			if len(entries) == 0 {
 				return nil, nil, false
 			}
-			if weight, order, ok = parseMixturePart(parts[0]); !ok {
+			if weight, order, ok = parseMixtureEntry(entries[0]); !ok {
 				return nil, nil, false
 			}
-			parts = parts[1:]
+			entries = entries[1:]
 		}
 		sources = append(sources, Source{Order: order})
 		components = append(components, Component{ID: id, Weight: weight})
@@ -82,9 +82,9 @@ func parseComponents(shares, parts []string) (sources []Source, components []Com
 	return sources, components, true
 }
 
-// parseMixturePart parses "WEIGHT×ORDER at OFFSET", such as "3×keyed/1(60000) at 0".
-func parseMixturePart(part string) (weight int, order Order, ok bool) {
-	weight, rest := cutNumber(part, "×") // -1 if there is no number
+// parseMixtureEntry parses "WEIGHT×ORDER at OFFSET", such as "3×keyed/1(60000) at 0".
+func parseMixtureEntry(entry string) (weight int, order Order, ok bool) {
+	weight, rest := cutNumber(entry, "×") // -1 if there is no number
 	end := strings.LastIndex(rest, " at ")
 	if weight < 0 || end < 0 {
 		return 0, Order{}, false
@@ -92,17 +92,17 @@ func parseMixturePart(part string) (weight int, order Order, ok bool) {
 	return weight, parseOrder(rest[:end]), true
 }
 
-// distributeFacts adds each fact to the source that its prefix "source N: " names. paths has one path for each
+// assignToSources adds each fact to the source that its prefix "source N: " names. paths has one path for each
 // table, so a source also gets the next path with each fact that states a table's row count.
-func (s *State) distributeFacts(facts []Fact, paths []string) error {
+func (s *State) assignToSources(facts []Fact, paths []string) error {
 	for _, fact := range facts {
-		id, text := cutSource(fact.text)
+		id, text := cutSourcePrefix(fact.text)
 		if id < 0 || id >= len(s.Sources) {
-			return ErrUnknown
+			return ErrUnknownOrder
 		}
 		source := &s.Sources[id]
 		source.Facts = append(source.Facts, parseFact(text))
-		isTableOfAnySource := fact.kind == table // fact.is(table) would reject every fact with a "source N: " prefix
+		isTableOfAnySource := fact.kind == tableRows // fact.is(table) would reject every fact with a "source N: " prefix
 		if isTableOfAnySource && len(paths) > 0 {
 			source.Paths = append(source.Paths, paths[0])
 			paths = paths[1:]

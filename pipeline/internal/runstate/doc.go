@@ -54,7 +54,7 @@
 // (source.go). If the weights, the epoch length or the sources differ, it appends a stage (mixture.go) that
 // begins at the cursor's position. The earlier stages are kept, with two exceptions. If the run has read nothing
 // yet, the new stage replaces them. If the program has rewound the cursor to before the start of the last saved
-// stage, only that stage is kept (State.rewoundTo).
+// stage, only that stage is kept (State.cloneAt).
 //
 // Build passes all stages to sampler.Staged, which computes how many samples each stage has drawn from each
 // source. This requires only the weights and the duration of each stage, and not the files of sources that

@@ -43,8 +43,8 @@ func IsRecorded(cursorOrder string) bool {
 	return strings.HasPrefix(data, jsonFormatName)
 }
 
-// versions has the latest version of each order that a pipeline makes.
-var versions = map[string]int{
+// orderVersions has the latest version of each order that a pipeline makes.
+var orderVersions = map[string]int{
 	"keyed": 1, "lanes": 1, "streaming": 1, "streaming-evenly": 1, "sequential": 1, "torch": 2,
 	"mixture": 1, "staged": 1, "weighted": 1, "concat": 1, "neighbours": 1,
 }
@@ -53,26 +53,26 @@ var versions = map[string]int{
 func CheckVersion(cursorOrder string) error {
 	order, data, _ := strings.Cut(cursorOrder, " over ")
 	// Orders can be nested, so check every "NAME/VERSION(" in the text.
-	for _, match := range orderName().FindAllStringSubmatch(order, -1) {
+	for _, match := range orderNamePattern().FindAllStringSubmatch(order, -1) {
 		name, versionText := match[1], match[2]
 		version, _ := strconv.Atoi(versionText) // it has only digits; on overflow, Atoi returns the largest int
-		if latest, known := versions[name]; known && version > latest {
-			return tooNew(fmt.Sprintf("sampling order %s/%s", name, versionText))
+		if latest, known := orderVersions[name]; known && version > latest {
+			return newerVersionError(fmt.Sprintf("sampling order %s/%s", name, versionText))
 		}
 	}
 	if IsRecorded(cursorOrder) && !strings.HasPrefix(data, jsonPrefix) {
 		name, _, _ := strings.Cut(data, " ")
-		return tooNew(fmt.Sprintf("format %.20q", name))
+		return newerVersionError(fmt.Sprintf("format %.20q", name))
 	}
 	return nil
 }
 
-func tooNew(feature string) error {
+func newerVersionError(feature string) error {
 	return fmt.Errorf("sampler: the saved state is from a newer version of shardfeed (unsupported %s); upgrade shardfeed", feature)
 }
 
-// ErrUnknown is the error of Parse for a cursor that no pipeline has made.
-var ErrUnknown = errors.New("the saved state has an unknown sampling order")
+// ErrUnknownOrder is the error of Parse for a cursor that no pipeline has made.
+var ErrUnknownOrder = errors.New("the saved state has an unknown sampling order")
 
 // Parse returns the run state of a sampler.Cursor.Order.
 func Parse(cursorOrder string) (s State, err error) {
@@ -83,7 +83,7 @@ func Parse(cursorOrder string) (s State, err error) {
 	decoder := json.NewDecoder(strings.NewReader(strings.TrimPrefix(data, jsonPrefix)))
 	decoder.DisallowUnknownFields()
 	if err = decoder.Decode(&s); err == nil {
-		err = s.check()
+		err = s.validate()
 	}
 	if err != nil {
 		return State{}, fmt.Errorf("sampler: the saved state is corrupt or from a newer version of shardfeed: %w", err)
@@ -91,9 +91,9 @@ func Parse(cursorOrder string) (s State, err error) {
 	return s, nil
 }
 
-// check fails if a stage (a period of the run with fixed sources and weights) is malformed or refers to an
+// validate fails if a stage (a period of the run with fixed sources and weights) is malformed or refers to an
 // unknown source. Package sampler checks the weights and positions.
-func (s State) check() error {
+func (s State) validate() error {
 	if len(s.Stages) == 0 {
 		return errors.New("the saved history of dataset settings is empty")
 	}

@@ -13,7 +13,7 @@ import (
 type Fact struct {
 	text   string
 	source string // the prefix that names a nested source, such as "source 1: source 0: ", or ""
-	kind   kind
+	kind   factKind
 	count  int    // the number that the fact states, such as 60000; parseFact sets it only for some kinds
 	shares string // for a fact that lists a mixture's weights, those weights, separated by spaces
 
@@ -22,25 +22,25 @@ type Fact struct {
 	stableText string
 }
 
-// kind says what a Fact describes.
-type kind int
+// factKind says what a Fact describes.
+type factKind int
 
 const (
-	otherFact      kind = iota
-	table               // the row count of a table
-	selection           // a selection of rows by index, or per-row weights
-	mixtureWeights      // the weights of a mixture's sources
-	epochLength         // the number of samples in an epoch
-	packedRows          // the token and row counts of a packed dataset
-	buckets             // the number and size of length buckets
-	packedLength        // the length of a stream's packed rows
-	tooLong             // the number of documents that Packing.TooLong drops
-	orderedRows         // the row count and checksum of a dataset that is mixed with streams
-	fileFormat          // the Options.Format of a table or stream
+	otherFact      factKind = iota
+	tableRows               // the row count of a table
+	selection               // a selection of rows by index, or per-row weights
+	mixtureWeights          // the weights of a mixture's sources
+	epochLength             // the number of samples in an epoch
+	packedRows              // the token and row counts of a packed dataset
+	buckets                 // the number and size of length buckets
+	packedLength            // the length of a stream's packed rows
+	tooLong                 // the number of documents that Packing.TooLong drops
+	orderedRows             // the row count and checksum of a dataset that is mixed with streams
+	fileFormat              // the Options.Format of a table or stream
 )
 
-// packingTo begins a fact of the kind packedLength.
-const packingTo = "packing to length "
+// packedLengthPrefix begins a fact of the kind packedLength.
+const packedLengthPrefix = "packing to length "
 
 func parseFacts(texts []string) (facts []Fact) {
 	for _, text := range texts {
@@ -51,11 +51,11 @@ func parseFacts(texts []string) (facts []Fact) {
 
 // parseFact classifies a fact by its wording. Unknown wording has the kind otherFact.
 func parseFact(text string) Fact {
-	words := trimSources(text)
+	words := trimSourcePrefixes(text)
 	f := Fact{text: text, source: strings.TrimSuffix(text, words), stableText: text}
 	count, unit := cutNumber(words, " ") // "60000 rows" gives 60000 and "rows"; count is -1 without a number
 	epochText, isEpochLength := strings.CutPrefix(words, "an epoch length of ")
-	packingText, isPacking := strings.CutPrefix(words, packingTo)
+	packingText, isPacking := strings.CutPrefix(words, packedLengthPrefix)
 	rowLength, _ := cutNumber(packingText, " ")
 	switch {
 	case isPacking && rowLength >= 0:
@@ -63,7 +63,7 @@ func parseFact(text string) Fact {
 	case count >= 0 && strings.HasPrefix(unit, "rows in the order "):
 		f.kind, f.count = orderedRows, count
 	case count >= 0 && unit == "rows":
-		f.kind, f.count = table, count
+		f.kind, f.count = tableRows, count
 	case count >= 0 && strings.HasPrefix(unit, "tokens in "):
 		f.kind = packedRows
 		f.stableText = f.source + "packed rows"
@@ -87,10 +87,10 @@ func parseFact(text string) Fact {
 	return f
 }
 
-// trimSources removes all "source N: " prefixes from a fact.
-func trimSources(text string) string {
+// trimSourcePrefixes removes all "source N: " prefixes from a fact.
+func trimSourcePrefixes(text string) string {
 	for {
-		id, rest := cutSource(text)
+		id, rest := cutSourcePrefix(text)
 		if id < 0 {
 			return text
 		}
@@ -98,8 +98,8 @@ func trimSources(text string) string {
 	}
 }
 
-// cutSource splits "source 3: rest" into 3 and "rest". id is -1 if text has no such prefix.
-func cutSource(text string) (id int, rest string) {
+// cutSourcePrefix splits "source 3: rest" into 3 and "rest". id is -1 if text has no such prefix.
+func cutSourcePrefix(text string) (id int, rest string) {
 	if rest, ok := strings.CutPrefix(text, "source "); ok {
 		return cutNumber(rest, ": ")
 	}
@@ -124,8 +124,8 @@ func parseNumber(digits string) int {
 	return max(n, -1)
 }
 
-// is reports whether the fact has kind k, and describes the whole dataset rather than a nested source.
-func (f Fact) is(k kind) bool { return f.kind == k && f.source == "" }
+// isTopLevel reports whether the fact has kind k, and describes the whole dataset rather than a nested source.
+func (f Fact) isTopLevel(k factKind) bool { return f.kind == k && f.source == "" }
 
 // MarshalText returns the original text of the fact.
 func (f Fact) MarshalText() ([]byte, error) { return []byte(f.text), nil }

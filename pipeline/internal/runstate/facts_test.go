@@ -4,8 +4,8 @@ import "testing"
 
 func TestParseFact(t *testing.T) {
 	for text, want := range map[string]Fact{
-		"60000 rows":                                      {kind: table, count: 60000},
-		"source 1: source 10: 7 rows":                     {kind: table, count: 7, source: "source 1: source 10: "},
+		"60000 rows":                                      {kind: tableRows, count: 60000},
+		"source 1: source 10: 7 rows":                     {kind: tableRows, count: 7, source: "source 1: source 10: "},
 		"an epoch length of 12":                           {kind: epochLength, count: 12},
 		"mixture weights [0 1] of documents":              {kind: mixtureWeights, shares: "0 1"},
 		"source 0: row weights (0123456789abcdef)":        {kind: selection, source: "source 0: "},

@@ -21,27 +21,27 @@ const newSourceAdvice = "restrict the dataset to its original files and rows, an
 
 // checkSourceGrowth is checkGrowth for a source of a mixture, which has stricter rules: the source must read files
 // directly, and still begin with its original files. It returns the original row count. set is the source's current data.
-func (c *comparison) checkSourceGrowth(id int, saved, now Source, set *view.Set) (savedRows int, err error) {
+func (r *reconciler) checkSourceGrowth(id int, saved, current Source, set *view.Set) (savedRows int, err error) {
 	label := saved.label(id)
-	if hasMoved(saved, now) || saved.Files.differsFromFirstFiles(set) {
+	if hasMoved(saved, current) || saved.Files.differsFrom(set) {
 		return 0, fmt.Errorf("%s has changed since the state was saved: its file list no longer starts with "+
-			"the original files at their original paths (saved: [%s], current: [%s]); %s", label, saved.factsText(), now.factsText(), newSourceAdvice)
+			"the original files at their original paths (saved: [%s], current: [%s]); %s", label, saved.summary(), current.summary(), newSourceAdvice)
 	}
-	wasInMixture := c.saved.last().index(id) >= 0
-	midEpoch := c.at.Position > 0 && wasInMixture
-	if err := c.checkGrowth(label, saved, now, midEpoch); err != nil {
+	wasInMixture := r.saved.lastStage().componentIndex(id) >= 0
+	midEpoch := r.resumeAt.Position > 0 && wasInMixture
+	if err := r.checkGrowth(label, saved, current, midEpoch); err != nil {
 		return 0, err
 	}
 	// The facts of a source that reads files directly are its row count, and possibly its format.
-	isDerived := slices.ContainsFunc(now.Facts[1:], func(f Fact) bool { return !f.is(fileFormat) })
+	isDerived := slices.ContainsFunc(current.Facts[1:], func(f Fact) bool { return !f.isTopLevel(fileFormat) })
 	if isDerived {
 		return 0, fmt.Errorf("%s has grown since the state was saved (saved: [%s], current: [%s]), "+
 			"but rows cannot be added to a mixture source that is packed, concatenated or otherwise derived; %s",
-			label, saved.factsText(), now.factsText(), newSourceAdvice)
+			label, saved.summary(), current.summary(), newSourceAdvice)
 	}
 	savedRows = saved.Facts[0].count
-	if saved.Files == (Listing{}) { // the saved state has no fingerprint of the files
-		c.warn("%s has grown since the state was saved, and its first %d rows are assumed to be the original rows; "+
+	if saved.Files == (FilesFingerprint{}) { // the saved state has no fingerprint of the files
+		r.warnInexact("%s has grown since the state was saved, and its first %d rows are assumed to be the original rows; "+
 			"if a new file sorts before an original file, some rows will be repeated", label, savedRows)
 	}
 	return savedRows, nil
@@ -52,17 +52,17 @@ func (c *comparison) checkSourceGrowth(id int, saved, now Source, set *view.Set)
 //   - Rows were appended, and nothing else differs.
 //   - No selection or weights refer to the rows by index.
 //   - The current epoch is not already reading the source (midEpoch is false).
-func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool) error {
+func (r *reconciler) checkGrowth(label string, saved, current Source, midEpoch bool) error {
 	errChanged := fmt.Errorf("%s has changed since the state was saved (saved: [%s], current: [%s]); %w",
-		label, saved.factsText(), now.factsText(), ErrOther)
-	if len(saved.Facts) != len(now.Facts) {
+		label, saved.summary(), current.summary(), ErrMismatch)
+	if len(saved.Facts) != len(current.Facts) {
 		return errChanged
 	}
-	diff := compareFacts(saved, now)
+	diff := diffSources(saved, current)
 	switch {
 	case diff.addedRows == 0:
 		return errChanged
-	case diff.usesIndices || c.data.Selected: // a selection within the source, or one that applies to the whole run
+	case diff.usesIndices || r.data.Selected: // a selection within the source, or one that applies to the whole run
 		return fmt.Errorf("%s has grown by %d rows since the state was saved, so its split, selection or weights "+
 			"would apply to different rows; %s", label, diff.addedRows, newSourceAdvice)
 	case diff.hasOtherChanges:
@@ -71,25 +71,25 @@ func (c *comparison) checkGrowth(label string, saved, now Source, midEpoch bool)
 		return fault.Optionf("%s has grown by %d rows in the middle of an epoch, but rows can be added only between epochs, "+
 			"even with Config.AllowChanges; to resume now, %s", label, diff.addedRows, newSourceAdvice)
 	}
-	c.noteChange("%s has grown by %d rows (saved: [%s], current: [%s])", label, diff.addedRows, saved.factsText(), now.factsText())
+	r.recordChange("%s has grown by %d rows (saved: [%s], current: [%s])", label, diff.addedRows, saved.summary(), current.summary())
 	return nil
 }
 
-// factsDifference describes how the facts of a source have changed.
-type factsDifference struct {
+// sourceDiff describes how the facts of a source have changed.
+type sourceDiff struct {
 	addedRows       int  // the rows appended to all of its tables
 	usesIndices     bool // whether a selection or weights refer by index to the rows of a table that has grown
 	hasOtherChanges bool // whether anything differs that appended rows do not explain
 }
 
-// compareFacts compares two descriptions of a source, which must have the same number of facts.
-func compareFacts(saved, now Source) (diff factsDifference) {
-	for i, fact := range now.Facts {
+// diffSources compares two descriptions of a source, which must have the same number of facts.
+func diffSources(saved, current Source) (diff sourceDiff) {
+	for i, fact := range current.Facts {
 		before := saved.Facts[i]
-		isSameTable := fact.kind == table && before.kind == table && fact.source == before.source
+		isSameTable := fact.kind == tableRows && before.kind == tableRows && fact.source == before.source
 		if isSameTable && fact.count > before.count {
 			diff.addedRows += fact.count - before.count
-			diff.usesIndices = diff.usesIndices || now.usesRowIndices(fact)
+			diff.usesIndices = diff.usesIndices || current.usesRowIndices(fact)
 		} else if fact.stableText != before.stableText { // stableText omits the numbers that grow with the rows
 			diff.hasOtherChanges = true
 		}
@@ -107,8 +107,8 @@ func (s Source) usesRowIndices(tableFact Fact) bool {
 	})
 }
 
-// factsText lists the first few facts of a source, for a message.
-func (s Source) factsText() string {
+// summary lists the first few facts of a source, for a message.
+func (s Source) summary() string {
 	var texts []string
 	for _, fact := range s.Facts[:min(8, len(s.Facts))] {
 		texts = append(texts, fact.text)

@@ -9,37 +9,37 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// Listing is a fingerprint of the first Count files of a mixture's source. A resumed run uses it to check that
+// FilesFingerprint is a fingerprint of the first Count files of a mixture's source. A resumed run uses it to check that
 // a source that has grown still begins with its original files. The zero value means that the files are
 // unknown.
-type Listing struct {
+type FilesFingerprint struct {
 	Count   int    `json:"count"`
 	Hash    string `json:"hash"`              // a hash of the file names and sizes
 	Excerpt string `json:"excerpt,omitempty"` // a hash of some bytes of the first file, if it is local
 }
 
-// listing returns the Listing of up to count files.
-func listing(s *view.Set, count int) (l Listing) {
+// fingerprintFiles returns the Listing of up to count files.
+func fingerprintFiles(s *view.Set, maxFiles int) (f FilesFingerprint) {
 	hash := sha256.New()
 	for _, table := range s.Tables() {
 		for name, size := range table.Files() {
-			if l.Count == count {
+			if f.Count == maxFiles {
 				break
 			}
 			fmt.Fprintf(hash, "%q %d\n", name, size)
-			l.Count++
+			f.Count++
 		}
 	}
-	if l.Count > 0 {
-		l.Hash = fmt.Sprintf("%.6x", hash.Sum(nil))
-		l.Excerpt = excerpt(s)
+	if f.Count > 0 {
+		f.Hash = fmt.Sprintf("%.6x", hash.Sum(nil))
+		f.Excerpt = hashExcerpt(s)
 	}
-	return l
+	return f
 }
 
-// excerpt returns a hash of the beginning and the middle of the first file, or "" if that would take
+// hashExcerpt returns a hash of the beginning and the middle of the first file, or "" if that would take
 // a download or fails. It tells apart datasets whose files have the same names and sizes.
-func excerpt(s *view.Set) string {
+func hashExcerpt(s *view.Set) string {
 	table := s.Tables()[0]
 	if table.Remote() {
 		return ""
@@ -59,15 +59,15 @@ func excerpt(s *view.Set) string {
 	return fmt.Sprintf("%.6x", hash.Sum(nil))
 }
 
-// differsFromFirstFiles reports whether the first l.Count files of s are known to differ from those that l describes.
-func (l Listing) differsFromFirstFiles(s *view.Set) bool {
-	if l.Count == 0 {
+// differsFrom reports whether the first l.Count files of s are known to differ from those that l describes.
+func (f FilesFingerprint) differsFrom(s *view.Set) bool {
+	if f.Count == 0 {
 		return false
 	}
-	other := listing(s, l.Count)
-	if l.Hash != other.Hash {
+	other := fingerprintFiles(s, f.Count)
+	if f.Hash != other.Hash {
 		return true
 	}
-	bothHaveExcerpts := l.Excerpt != "" && other.Excerpt != ""
-	return bothHaveExcerpts && l.Excerpt != other.Excerpt
+	bothHaveExcerpts := f.Excerpt != "" && other.Excerpt != ""
+	return bothHaveExcerpts && f.Excerpt != other.Excerpt
 }

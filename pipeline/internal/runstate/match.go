@@ -13,23 +13,23 @@ import (
 
 // matchSourceIDs returns the ID of each current source. It matches by name if both mixtures have names, and otherwise
 // by position. New sources get the next free IDs.
-func (c *comparison) matchSourceIDs() (ids []int, err error) {
-	if !c.saved.Mixes() {
-		return c.matchAlone()
+func (r *reconciler) matchSourceIDs() (ids []int, err error) {
+	if !r.saved.IsMixture() {
+		return r.assignIDsForNewMixture()
 	}
-	savedMixture := c.saved.last().Components // the sources in the mixture when the state was saved
-	hadNames := c.saved.Sources[savedMixture[0].ID].Name != ""
-	hasNames := c.now.Sources[0].Name != ""
+	savedMixture := r.saved.lastStage().Components // the sources in the mixture when the state was saved
+	hadNames := r.saved.Sources[savedMixture[0].ID].Name != ""
+	hasNames := r.current.Sources[0].Name != ""
 	byName := hadNames && hasNames
-	if !byName && len(c.now.Sources) < len(savedMixture) {
+	if !byName && len(r.current.Sources) < len(savedMixture) {
 		return nil, fmt.Errorf("the state was saved with %d sources, but the current mixture has %d; "+
-			"unnamed sources cannot be removed, so keep them and set their weights to 0", len(savedMixture), len(c.now.Sources))
+			"unnamed sources cannot be removed, so keep them and set their weights to 0", len(savedMixture), len(r.current.Sources))
 	}
-	nextID := len(c.saved.Sources)
-	for i, source := range c.now.Sources {
+	nextID := len(r.saved.Sources)
+	for i, source := range r.current.Sources {
 		id := -1 // stays -1 for a new source
 		if byName {
-			id = slices.IndexFunc(c.saved.Sources, func(s Source) bool { return s.Name == source.Name })
+			id = slices.IndexFunc(r.saved.Sources, func(s Source) bool { return s.Name == source.Name })
 		} else if i < len(savedMixture) {
 			id = savedMixture[i].ID
 		}
@@ -39,7 +39,7 @@ func (c *comparison) matchSourceIDs() (ids []int, err error) {
 		}
 		ids = append(ids, id)
 	}
-	addsSources := nextID > len(c.saved.Sources)
+	addsSources := nextID > len(r.saved.Sources)
 	lostNames := hadNames && !hasNames
 	if addsSources && lostNames { // without names, a new source could be mistaken for an old one
 		return nil, errors.New("the state was saved with named sources, but the current sources have no names; " +
@@ -48,22 +48,22 @@ func (c *comparison) matchSourceIDs() (ids []int, err error) {
 	return ids, nil
 }
 
-// matchAlone is matchSourceIDs for a state that was saved with a single dataset rather than a mixture. That dataset has
+// assignIDsForNewMixture is matchSourceIDs for a state that was saved with a single dataset rather than a mixture. That dataset has
 // ID 0, and the other sources get the IDs 1, 2 and so on. If the saved dataset is now the second of three sources, the
 // result is [1, 0, 2].
-func (c *comparison) matchAlone() (ids []int, err error) {
-	savedIndex, candidates := c.findSavedDataset()
+func (r *reconciler) assignIDsForNewMixture() (ids []int, err error) {
+	savedIndex, candidates := r.findSavedDataset()
 	// Only named sources may be listed before the saved dataset. Unnamed ones are identified by their position.
-	if savedIndex > 0 && c.now.Sources[0].Name == "" {
+	if savedIndex > 0 && r.current.Sources[0].Name == "" {
 		return nil, fmt.Errorf("cannot resume: the original dataset is now source %d of the mixture, "+
 			"but must be the first source; move that source to the front, and add new sources at the end", savedIndex)
 	}
 	if candidates > 1 {
-		c.warn("the state was saved with a single dataset, and %d sources of the new mixture match its size; "+
+		r.warnInexact("the state was saved with a single dataset, and %d sources of the new mixture match its size; "+
 			"%s is assumed to be that dataset. If it is not, list the original dataset first to avoid repeating rows",
-			candidates, c.now.Sources[savedIndex].label(savedIndex))
+			candidates, r.current.Sources[savedIndex].label(savedIndex))
 	}
-	for id := 1; id < len(c.now.Sources); id++ {
+	for id := 1; id < len(r.current.Sources); id++ {
 		ids = append(ids, id)
 	}
 	return slices.Insert(ids, savedIndex, 0), nil
@@ -72,10 +72,10 @@ func (c *comparison) matchAlone() (ids []int, err error) {
 // findSavedDataset returns the index of the saved single dataset among the current sources. That is the first source
 // with the same facts (row counts and settings) and paths, or else the first with the same facts, or else source 0.
 // If the index is a guess among several sources with the same facts, candidates is their number.
-func (c *comparison) findSavedDataset() (index, candidates int) {
-	saved := c.saved.Sources[0]
+func (r *reconciler) findSavedDataset() (index, candidates int) {
+	saved := r.saved.Sources[0]
 	var alike []int // the indexes of the sources with the same facts, but different paths
-	for i, source := range c.now.Sources {
+	for i, source := range r.current.Sources {
 		if !slices.Equal(source.Facts, saved.Facts) {
 			continue
 		}

@@ -18,17 +18,17 @@ type Mix struct {
 
 // Changes returns a description of each difference between m and next. Weights are normalized before comparing.
 func (m Mix) Changes(next Mix) (changes []string) {
-	if !slices.Equal(m.shares(), next.shares()) {
-		changes = append(changes, fmt.Sprintf("the mixture weights changed from %s to %s", m.weightsText(), next.weightsText()))
+	if !slices.Equal(m.normalizedWeights(), next.normalizedWeights()) {
+		changes = append(changes, fmt.Sprintf("the mixture weights changed from %s to %s", m.formatWeights(), next.formatWeights()))
 	}
 	if m.Length != next.Length {
-		changes = append(changes, fmt.Sprintf("the epoch length changed from %s to %s", m.lengthText(), next.lengthText()))
+		changes = append(changes, fmt.Sprintf("the epoch length changed from %s to %s", m.formatLength(), next.formatLength()))
 	}
 	return changes
 }
 
-// shares returns the weights, normalized to a sum of 1.
-func (m Mix) shares() (shares []float64) {
+// normalizedWeights returns the weights, normalized to a sum of 1.
+func (m Mix) normalizedWeights() (shares []float64) {
 	sum := intmath.Sum(m.Weights)
 	for _, weight := range m.Weights {
 		shares = append(shares, float64(weight)/float64(sum))
@@ -36,9 +36,9 @@ func (m Mix) shares() (shares []float64) {
 	return shares
 }
 
-// weightsText formats the normalized weights. If the sources have names, it omits those with weight 0.
-func (m Mix) weightsText() (all []string) {
-	for i, share := range m.shares() {
+// formatWeights formats the normalized weights. If the sources have names, it omits those with weight 0.
+func (m Mix) formatWeights() (all []string) {
+	for i, share := range m.normalizedWeights() {
 		if m.Names == nil {
 			all = append(all, fmt.Sprintf("%.6g", share))
 		} else if share > 0 {
@@ -48,7 +48,7 @@ func (m Mix) weightsText() (all []string) {
 	return all
 }
 
-func (m Mix) lengthText() string {
+func (m Mix) formatLength() string {
 	if m.Length < 0 {
 		return "unlimited"
 	}

@@ -20,42 +20,42 @@ import (
 // every source that the run has ever had. If the mixture [web, code] becomes [code, math], then code has i 0 and
 // id 1, and math has i 1 and id 2.
 
-// continueMixture implements State.Continue for a mixture.
-func (c *comparison) continueMixture() error {
-	ids, err := c.matchSourceIDs()
+// resumeMixture implements State.Continue for a mixture.
+func (r *reconciler) resumeMixture() error {
+	ids, err := r.matchSourceIDs()
 	if err != nil {
 		return err
 	}
 	// Start from a copy of the saved state. If the last stage began in epoch 5, say, and the program has rewound the
 	// run to epoch 3, the copy drops the history: it has only the last stage, as if that had applied from the start.
 	// It also drops Source.Grown, which records the stages at which rows were appended to a source.
-	c.result.State = c.saved.rewoundTo(c.at)
-	if err := c.updateSources(ids); err != nil {
+	r.result.State = r.saved.cloneAt(r.resumeAt)
+	if err := r.updateSources(ids); err != nil {
 		return err
 	}
-	stage := c.currentStage(ids)
-	c.noteStageChanges(stage)
-	c.updateHistory(stage)
-	if !c.atStartOfRun() && c.streamingBatchChanged() {
-		c.warn("the global batch size has changed, which changes the order in which the mixture's sources are " +
+	stage := r.currentStage(ids)
+	r.recordMixtureChanges(stage)
+	r.updateHistory(stage)
+	if !r.atStartOfRun() && r.streamingBatchSizeChanged() {
+		r.warnInexact("the global batch size has changed, which changes the order in which the mixture's sources are " +
 			"streamed; some rows may be repeated before all rows have been read")
 	}
-	return c.checkStreaming()
+	return r.checkStreamingUnchanged()
 }
 
 // atStartOfRun reports whether the run has read nothing yet.
-func (c *comparison) atStartOfRun() bool { return c.at == EpochPosition{} }
+func (r *reconciler) atStartOfRun() bool { return r.resumeAt == EpochPosition{} }
 
-// isNew reports whether the saved run has never had the source with the given ID.
-func (c *comparison) isNew(id int) bool { return id >= len(c.saved.Sources) }
+// isNewSource reports whether the saved run has never had the source with the given ID.
+func (r *reconciler) isNewSource(id int) bool { return id >= len(r.saved.Sources) }
 
 // updateSources adds the new sources to the result, and checks and updates the others. ids has the ID of each source
 // of the current mixture.
-func (c *comparison) updateSources(ids []int) error {
+func (r *reconciler) updateSources(ids []int) error {
 	for i, id := range ids {
-		if c.isNew(id) {
-			c.addSource(i)
-		} else if err := c.continueSource(i, id); err != nil {
+		if r.isNewSource(id) {
+			r.addSource(i)
+		} else if err := r.resumeSource(i, id); err != nil {
 			return err
 		}
 	}
@@ -64,14 +64,14 @@ func (c *comparison) updateSources(ids []int) error {
 
 // addSource adds source i of the current mixture to the result, as a new source.
 // It warns if the source looks like a saved one that was renamed.
-func (c *comparison) addSource(i int) {
-	source := c.now.Sources[i]
-	c.result.Sources = append(c.result.Sources, source)
-	for id, old := range c.saved.Sources {
-		sameFiles := old.Files != (Listing{}) && old.Files == source.Files
+func (r *reconciler) addSource(i int) {
+	source := r.current.Sources[i]
+	r.result.Sources = append(r.result.Sources, source)
+	for id, old := range r.saved.Sources {
+		sameFiles := old.Files != (FilesFingerprint{}) && old.Files == source.Files
 		sameDescription := slices.Equal(old.Paths, source.Paths) && slices.Equal(old.Facts, source.Facts)
 		if sameFiles && sameDescription {
-			c.warn("%s is treated as a new source and starts from its first row, "+
+			r.warnInexact("%s is treated as a new source and starts from its first row, "+
 				"although it appears to be the source that was saved as %s; "+
 				"to continue where that source left off, restore its original name or position",
 				source.label(i), old.label(id))
@@ -81,80 +81,80 @@ func (c *comparison) addSource(i int) {
 }
 
 // currentStage describes the current mixture as a stage that begins where the run resumes.
-func (c *comparison) currentStage(ids []int) Stage {
-	stage := c.now.last()
-	stage.Epoch, stage.Position = c.at.Epoch, c.at.Position
+func (r *reconciler) currentStage(ids []int) Stage {
+	stage := r.current.lastStage()
+	stage.Epoch, stage.Position = r.resumeAt.Epoch, r.resumeAt.Position
 	stage.Components = slices.Clone(stage.Components)
 	for i, id := range ids {
 		stage.Components[i].ID = id
 		// A nested mixture keeps its saved lanes (parallel sequences of shards), because its own sources may be in
 		// the middle of an epoch.
-		isNestedMixture := c.datasets[i].Sources() != nil
-		if isNestedMixture && !c.isNew(id) {
-			stage.Components[i].Lanes = c.saved.latestComponent(id).Lanes
+		isNestedMixture := r.datasets[i].Sources() != nil
+		if isNestedMixture && !r.isNewSource(id) {
+			stage.Components[i].Lanes = r.saved.latestComponent(id).Lanes
 		}
 	}
 	return stage
 }
 
-// noteStageChanges notes how a stage differs from the last saved one.
-func (c *comparison) noteStageChanges(stage Stage) {
-	before := c.saved.last()
+// recordMixtureChanges notes how a stage differs from the last saved one.
+func (r *reconciler) recordMixtureChanges(stage Stage) {
+	before := r.saved.lastStage()
 	if before.Alone {
-		c.noteChange("the dataset has changed from a single source to a mixture")
+		r.recordChange("the dataset has changed from a single source to a mixture")
 		return
 	}
 	var kept []int // the old indexes of the sources that remain, in their new order
 	for _, component := range stage.Components {
-		if oldIndex := before.index(component.ID); oldIndex >= 0 {
+		if oldIndex := before.componentIndex(component.ID); oldIndex >= 0 {
 			kept = append(kept, oldIndex)
 		} else {
-			c.noteChange("%s was added to the mixture", c.result.Sources[component.ID].label(component.ID))
+			r.recordChange("%s was added to the mixture", r.result.Sources[component.ID].label(component.ID))
 		}
 	}
 	for _, component := range before.Components {
-		if stage.index(component.ID) < 0 {
-			c.noteChange("%s was removed from the mixture", c.result.Sources[component.ID].label(component.ID))
+		if stage.componentIndex(component.ID) < 0 {
+			r.recordChange("%s was removed from the mixture", r.result.Sources[component.ID].label(component.ID))
 		}
 	}
 	if !slices.IsSorted(kept) {
-		c.noteChange("the order of the sources has changed")
+		r.recordChange("the order of the sources has changed")
 	}
-	c.result.Changes = append(c.result.Changes, before.mix().Changes(stage.mix())...)
+	r.result.Changes = append(r.result.Changes, before.mix().Changes(stage.mix())...)
 }
 
 // updateHistory decides which stages the resumed run has, given the changes noted so far. stage describes the
 // current mixture.
-func (c *comparison) updateHistory(stage Stage) {
-	hasChanged := len(c.result.Changes) > 0
+func (r *reconciler) updateHistory(stage Stage) {
+	hasChanged := len(r.result.Changes) > 0
 	switch {
-	case c.atStartOfRun() && (hasChanged || c.streamingBatchChanged()): // start over as a new run
-		c.result.State = c.now
+	case r.atStartOfRun() && (hasChanged || r.streamingBatchSizeChanged()): // start over as a new run
+		r.result.State = r.current
 	case hasChanged:
-		c.result.Stages = append(c.result.Stages, stage)
+		r.result.Stages = append(r.result.Stages, stage)
 		for i, component := range stage.Components { // fingerprint all files, for later resumes to compare with
-			c.result.Sources[component.ID].Files = listing(c.datasets[i].Set, math.MaxInt)
+			r.result.Sources[component.ID].Files = fingerprintFiles(r.datasets[i].Set, math.MaxInt)
 		}
 	default:
 		// Nothing has changed, so the whole saved history is valid, even if the run was rewound. The result began
 		// as a rewound copy, which may lack the earlier stages and Source.Grown, so restore both.
-		c.result.Stages = c.saved.Stages
-		for id, source := range c.saved.Sources {
-			c.result.Sources[id].Grown = source.Grown
+		r.result.Stages = r.saved.Stages
+		for id, source := range r.saved.Sources {
+			r.result.Sources[id].Grown = source.Grown
 		}
 	}
 }
 
-// streamingBatchChanged reports whether the saved run used a streaming order, built for a different global batch size.
-func (c *comparison) streamingBatchChanged() bool {
-	return c.savedStreamingBatch() > 0 && c.savedStreamingBatch() != c.data.Global
+// streamingBatchSizeChanged reports whether the saved run used a streaming order, built for a different global batch size.
+func (r *reconciler) streamingBatchSizeChanged() bool {
+	return r.savedStreamingBatchSize() > 0 && r.savedStreamingBatchSize() != r.data.Global
 }
 
-// savedStreamingBatch returns the global batch size that the saved run's streaming orders were built for.
+// savedStreamingBatchSize returns the global batch size that the saved run's streaming orders were built for.
 // It returns 0 if the run reads no source in a streaming order.
-func (c *comparison) savedStreamingBatch() int {
-	for _, component := range c.saved.last().Components {
-		batch := c.saved.Sources[component.ID].Order.Global // 0 unless the order is a streaming one
+func (r *reconciler) savedStreamingBatchSize() int {
+	for _, component := range r.saved.lastStage().Components {
+		batch := r.saved.Sources[component.ID].Order.Global // 0 unless the order is a streaming one
 		if batch > 0 && component.Weight > 0 {
 			return batch
 		}
@@ -162,18 +162,18 @@ func (c *comparison) savedStreamingBatch() int {
 	return 0
 }
 
-// checkStreaming returns an error if a run with several stages starts or stops using a streaming order.
+// checkStreamingUnchanged returns an error if a run with several stages starts or stops using a streaming order.
 // Streaming mixtures draw from their sources by a different algorithm. sampler.Staged applies one algorithm to
 // all stages, so it would miscount the rows of the earlier ones.
-func (c *comparison) checkStreaming() error {
+func (r *reconciler) checkStreamingUnchanged() error {
 	usesOrder := func(source view.Source) bool {
 		// A source that draws its rows by weight ignores the user's sampling order, and has no OrderedSets.
 		return source.Weight > 0 && len(source.OrderedSets()) > 0
 	}
-	isStreaming := strings.HasPrefix(c.data.Order, "streaming") && slices.ContainsFunc(c.datasets, usesOrder)
-	wasStreaming := c.savedStreamingBatch() > 0
-	if len(c.result.Stages) > 1 && isStreaming != wasStreaming {
-		return fmt.Errorf("cannot switch a mixture's sampling order to or from \"streaming\" when resuming; %w", ErrOther)
+	isStreaming := strings.HasPrefix(r.data.Order, "streaming") && slices.ContainsFunc(r.datasets, usesOrder)
+	wasStreaming := r.savedStreamingBatchSize() > 0
+	if len(r.result.Stages) > 1 && isStreaming != wasStreaming {
+		return fmt.Errorf("cannot switch a mixture's sampling order to or from \"streaming\" when resuming; %w", ErrMismatch)
 	}
 	return nil
 }

@@ -14,8 +14,8 @@ import (
 // Build returns the order of the run, and records the order of each current source in Source.Order.
 // The last stage must describe data, as it does after New and Continue.
 func (s *State) Build(data Data) (sampler.Order, error) {
-	if !s.Mixes() {
-		order, err := data.buildSourceOrder(data.Set, s.last().Components[0].Lanes)
+	if !s.IsMixture() {
+		order, err := data.buildSourceOrder(data.Set, s.lastStage().Components[0].Lanes)
 		if err == nil {
 			s.Sources[0].Order = parseOrder(order.String())
 		}
@@ -29,7 +29,7 @@ func (s *State) buildMixture(data Data) (sampler.Order, error) {
 	// Each current source gets a builder, by its ID. Sources that were removed from the mixture need no order.
 	builders := map[int]*sourceBuilder{}
 	for i, source := range data.Sources() {
-		id := s.last().Components[i].ID
+		id := s.lastStage().Components[i].ID
 		builders[id] = &sourceBuilder{saved: s.Sources[id], set: source.Set, data: data}
 	}
 	stages := make([]sampler.Stage, len(s.Stages))
@@ -42,7 +42,7 @@ func (s *State) buildMixture(data Data) (sampler.Order, error) {
 				if err != nil {
 					return nil, fmt.Errorf("%s: %w", builder.saved.label(component.ID), err)
 				}
-				source.Rows, source.Order, source.Added = built.rows, built.order, built.added
+				source.Rows, source.Order, source.Added = built.rows, built.order, built.addedOrder
 			}
 			stages[i].Sources = append(stages[i].Sources, source)
 		}
@@ -66,31 +66,31 @@ type sourceBuilder struct {
 	saved  Source    // records when the source has grown
 	set    *view.Set // the current rows
 	data   Data
-	latest sourceInStage // the last result of build; zero before the first
+	latest sourceSnapshot // the last result of build; zero before the first
 }
 
-// sourceInStage describes a source as it was in one stage.
-type sourceInStage struct {
-	rows  int
-	lanes []int         // see Component.Lanes
-	order sampler.Order // the order of all its rows
-	added sampler.Order // the order of the rows that were appended just before the stage, or nil
+// sourceSnapshot describes a source as it was in one stage.
+type sourceSnapshot struct {
+	rows       int
+	lanes      []int         // see Component.Lanes
+	order      sampler.Order // the order of all its rows
+	addedOrder sampler.Order // the order of the rows that were appended just before the stage, or nil
 }
 
 // build returns the source as it was in a stage. It must be called for each stage that has the source, in order.
-func (b *sourceBuilder) build(stage int, lanes []int) (built sourceInStage, err error) {
+func (b *sourceBuilder) build(stageIndex int, laneCounts []int) (built sourceSnapshot, err error) {
 	previous := b.latest
-	built = sourceInStage{rows: b.saved.rowsIn(stage, b.set.Rows()), lanes: lanes}
+	built = sourceSnapshot{rows: b.saved.rowsAtStage(stageIndex, b.set.Rows()), lanes: laneCounts}
 	if hasGrown := previous.rows > 0 && built.rows > previous.rows; hasGrown {
-		if built.added, err = b.data.buildRangeOrder(b.set, previous.rows, built.rows, lanes); err != nil {
+		if built.addedOrder, err = b.data.buildRangeOrder(b.set, previous.rows, built.rows, laneCounts); err != nil {
 			return built, err
 		}
 	}
-	isUnchanged := built.rows == previous.rows && slices.Equal(lanes, previous.lanes)
+	isUnchanged := built.rows == previous.rows && slices.Equal(laneCounts, previous.lanes)
 	if isUnchanged && previous.order != nil {
 		built.order = previous.order
 	} else {
-		built.order, err = b.data.buildRangeOrder(b.set, 0, built.rows, lanes)
+		built.order, err = b.data.buildRangeOrder(b.set, 0, built.rows, laneCounts)
 		if err != nil {
 			return built, err
 		}

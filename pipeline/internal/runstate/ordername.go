@@ -22,8 +22,8 @@ type Order struct {
 }
 
 var (
-	orderName  = lazy.Regexp(`([a-z-]+)/(\d+)\((\d*)`)             // captures the name, the version and the samples
-	orderBatch = lazy.Regexp(`(, \d+ lanes)?, global batch (\d+)`) // captures the lanes, if any, and the global batch size
+	orderNamePattern  = lazy.Regexp(`([a-z-]+)/(\d+)\((\d*)`)             // captures the name, the version and the samples
+	orderBatchPattern = lazy.Regexp(`(, \d+ lanes)?, global batch (\d+)`) // captures the lanes, if any, and the global batch size
 )
 
 // parseOrder parses the name of an order, which may contain nested orders.
@@ -35,15 +35,15 @@ func parseOrder(text string) Order {
 	return Order{
 		text:         text,
 		Family:       strings.TrimSuffix(name, "-evenly"),
-		Samples:      samplesOf(name, text),
-		Global:       streamingBatchOf(text),
-		withoutBatch: orderBatch().ReplaceAllString(text, ""),
+		Samples:      parseSampleCount(name, text),
+		Global:       parseStreamingBatchSize(text),
+		withoutBatch: orderBatchPattern().ReplaceAllString(text, ""),
 	}
 }
 
-// samplesOf returns the number of samples that text states for its outermost order, whose name is given, or -1.
-func samplesOf(name, text string) int {
-	match := orderName().FindStringSubmatch(text)
+// parseSampleCount returns the number of samples that text states for its outermost order, whose name is given, or -1.
+func parseSampleCount(name, text string) int {
+	match := orderNamePattern().FindStringSubmatch(text)
 	if match == nil {
 		return -1
 	}
@@ -54,9 +54,9 @@ func samplesOf(name, text string) int {
 	return parseNumber(samples)
 }
 
-// streamingBatchOf returns the global batch size of the first streaming order in text, or 0.
-func streamingBatchOf(text string) (global int) {
-	for _, match := range orderBatch().FindAllStringSubmatch(text, -1) {
+// parseStreamingBatchSize returns the global batch size of the first streaming order in text, or 0.
+func parseStreamingBatchSize(text string) (global int) {
+	for _, match := range orderBatchPattern().FindAllStringSubmatch(text, -1) {
 		hasLanes, digits := match[1] != "", match[2]
 		if hasLanes && global == 0 { // an order that states a global batch but no lanes is not a streaming order
 			global = parseNumber(digits)
@@ -65,11 +65,11 @@ func streamingBatchOf(text string) (global int) {
 	return global
 }
 
-// streams reports whether o is or contains a streaming order.
-func (o Order) streams() bool { return o.Global > 0 }
+// isStreaming reports whether o is or contains a streaming order.
+func (o Order) isStreaming() bool { return o.Global > 0 }
 
-// streamsEvenly reports whether o uses sampler.StreamingEvenly.
-func (o Order) streamsEvenly() bool { return strings.Contains(o.text, "-evenly/") }
+// usesStreamingEvenly reports whether o uses sampler.StreamingEvenly.
+func (o Order) usesStreamingEvenly() bool { return strings.Contains(o.text, "-evenly/") }
 
 // equalExceptLanes reports whether two orders are equal apart from their lanes and global batch size.
 func (o Order) equalExceptLanes(other Order) bool {

@@ -16,66 +16,66 @@ import (
 //
 // In each function, saved describes the source as it was saved, and now as it is now.
 
-// continueSource checks that source i of the current mixture has the rows of the saved source id, possibly
+// resumeSource checks that source i of the current mixture has the rows of the saved source id, possibly
 // followed by new rows. It then updates that source in the result.
-func (c *comparison) continueSource(i, id int) (err error) {
-	saved, now := c.result.Sources[id], c.now.Sources[i] // the result starts as a copy of the saved state
-	set := c.datasets[i].Set
-	saved.Name = cmp.Or(now.Name, saved.Name)
-	if err := c.checkPaths(id, saved, now); err != nil {
+func (r *reconciler) resumeSource(i, savedID int) (err error) {
+	saved, current := r.result.Sources[savedID], r.current.Sources[i] // the result starts as a copy of the saved state
+	set := r.datasets[i].Set
+	saved.Name = cmp.Or(current.Name, saved.Name)
+	if err := r.checkPaths(savedID, saved, current); err != nil {
 		return err
 	}
 	// Growth is the only valid reason for different facts. checkSourceGrowth fails if there is another.
-	hasGrown := !slices.Equal(saved.Facts, now.Facts)
+	hasGrown := !slices.Equal(saved.Facts, current.Facts)
 	savedRows := set.Rows()
 	if hasGrown {
-		savedRows, err = c.checkSourceGrowth(id, saved, now, set)
+		savedRows, err = r.checkSourceGrowth(savedID, saved, current, set)
 	} else {
-		err = c.checkFiles(id, saved, now, set)
+		err = r.checkFiles(savedID, saved, current, set)
 	}
 	if err != nil {
 		return err
 	}
-	c.warnIfMoved(saved.label(id), saved, now)
-	if err := c.checkOrderOfSavedRows(id, saved, set, savedRows); err != nil {
+	r.warnIfMoved(saved.label(savedID), saved, current)
+	if err := r.checkOrderOfSavedRows(savedID, saved, set, savedRows); err != nil {
 		return err
 	}
 
 	updated := saved
-	updated.Facts, updated.Paths = now.Facts, now.Paths
-	updated.Files = cmp.Or(now.Files, saved.Files)
+	updated.Facts, updated.Paths = current.Facts, current.Paths
+	updated.Files = cmp.Or(current.Files, saved.Files)
 	if hasGrown {
 		// The new rows join in the next stage. A stage is a period of the run with fixed sources and weights.
-		nextStage := len(c.result.Stages)
+		nextStage := len(r.result.Stages)
 		updated.Grown = append(slices.Clip(saved.Grown), Growth{Stage: nextStage, Rows: savedRows})
 	}
-	c.result.Sources[id] = updated
+	r.result.Sources[savedID] = updated
 	return nil
 }
 
 // checkPaths fails if the paths show that two sources have been mixed up.
-func (c *comparison) checkPaths(id int, saved, now Source) error {
-	if !hasMoved(saved, now) {
+func (r *reconciler) checkPaths(id int, saved, current Source) error {
+	if !hasMoved(saved, current) {
 		return nil
 	}
-	if otherID := c.saved.sourceWithPaths(now.Paths); otherID >= 0 {
+	if otherID := r.saved.sourceWithPaths(current.Paths); otherID >= 0 {
 		return fmt.Errorf("the mixture's sources appear to have been reordered or renamed: "+
 			"%s now refers to the data that was saved as %s (current source order: %s); "+
 			"restore the original order or names of the sources",
-			saved.label(id), c.saved.Sources[otherID].label(otherID), c.now.firstPaths())
+			saved.label(id), r.saved.Sources[otherID].label(otherID), r.current.formatPaths())
 	}
-	if i := c.now.sourceWithPaths(saved.Paths); i >= 0 {
+	if i := r.current.sourceWithPaths(saved.Paths); i >= 0 {
 		return fmt.Errorf("the mixture's sources were reordered or renamed since the state was saved: "+
 			"%s is now %s, and %s has taken its place; "+
 			"restore the original order or names, and add new sources at the end",
-			saved.label(id), c.now.Sources[i].label(i), strings.Join(now.Paths, ", "))
+			saved.label(id), r.current.Sources[i].label(i), strings.Join(current.Paths, ", "))
 	}
 	return nil
 }
 
 // hasMoved reports whether the paths of a source are known to have changed.
-func hasMoved(saved, now Source) bool {
-	return saved.Paths != nil && !slices.Equal(saved.Paths, now.Paths)
+func hasMoved(saved, current Source) bool {
+	return saved.Paths != nil && !slices.Equal(saved.Paths, current.Paths)
 }
 
 // sourceWithPaths returns the index of the first source with the given paths, or -1.
@@ -83,8 +83,8 @@ func (s State) sourceWithPaths(paths []string) int {
 	return slices.IndexFunc(s.Sources, func(source Source) bool { return slices.Equal(source.Paths, paths) })
 }
 
-// firstPaths lists the paths of the first few sources.
-func (s State) firstPaths() string {
+// formatPaths lists the paths of the first few sources.
+func (s State) formatPaths() string {
 	var paths []string
 	for _, source := range s.Sources {
 		paths = append(paths, source.Paths...)
@@ -97,62 +97,62 @@ func (s State) firstPaths() string {
 
 // checkFiles compares the files of a source whose facts are unchanged. Different files under the same paths only
 // cause a warning, since they may have been rewritten with the same rows.
-func (c *comparison) checkFiles(id int, saved, now Source, set *view.Set) error {
-	filesChanged := saved.Files.differsFromFirstFiles(set) // files appended after the saved ones do not count
+func (r *reconciler) checkFiles(id int, saved, current Source, set *view.Set) error {
+	filesChanged := saved.Files.differsFrom(set) // files appended after the saved ones do not count
 	if !filesChanged {
 		return nil
 	}
-	if hasMoved(saved, now) {
+	if hasMoved(saved, current) {
 		return fmt.Errorf("%s refers to different files than when the state was saved (saved: %s, current: %s); "+
 			"restore the original path, and add the different data to the mixture as a new source",
-			saved.label(id), strings.Join(saved.Paths, ", "), strings.Join(now.Paths, ", "))
+			saved.label(id), strings.Join(saved.Paths, ", "), strings.Join(current.Paths, ", "))
 	}
-	c.warn("the files of %s have changed since the state was saved; "+
+	r.warnInexact("the files of %s have changed since the state was saved; "+
 		"resuming on the assumption that they contain the same rows", saved.label(id))
 	return nil
 }
 
 // warnIfMoved warns if a path has changed. Moving data is allowed, so it warns only in a run with several paths,
 // which could have been mixed up.
-func (c *comparison) warnIfMoved(label string, saved, now Source) {
+func (r *reconciler) warnIfMoved(label string, saved, current Source) {
 	hadPaths := len(saved.Paths) > 0
-	hasSeveralPaths := len(c.now.Sources) > 1 || len(now.Paths) > 1
-	if hadPaths && hasMoved(saved, now) && hasSeveralPaths {
-		c.note("the path of %s has changed from %s to %s since the state was saved; "+
+	hasSeveralPaths := len(r.current.Sources) > 1 || len(current.Paths) > 1
+	if hadPaths && hasMoved(saved, current) && hasSeveralPaths {
+		r.addNote("the path of %s has changed from %s to %s since the state was saved; "+
 			"resuming on the assumption that the new path contains the original rows",
-			label, strings.Join(saved.Paths, ", "), strings.Join(now.Paths, ", "))
+			label, strings.Join(saved.Paths, ", "), strings.Join(current.Paths, ", "))
 	}
 }
 
 // checkOrderOfSavedRows fails if the first savedRows rows of a source would now be sampled in a different order.
-func (c *comparison) checkOrderOfSavedRows(id int, saved Source, set *view.Set, savedRows int) error {
+func (r *reconciler) checkOrderOfSavedRows(id int, saved Source, set *view.Set, savedRows int) error {
 	if saved.Order == (Order{}) { // the source was never read
 		return nil
 	}
-	order, err := c.data.describeOrder(set, savedRows, c.saved.latestComponent(id).Lanes)
+	order, err := r.data.describeOrder(set, savedRows, r.saved.latestComponent(id).Lanes)
 	if err != nil {
 		return err
 	}
-	return c.checkOrder(saved.label(id), saved.Order, order)
+	return r.checkOrder(saved.label(id), saved.Order, order)
 }
 
 // checkOrder fails if the order of a source has changed. The one change that it accepts is a new global batch
 // size between epochs.
-func (c *comparison) checkOrder(label string, saved, now Order) error {
-	differsBeyondBatch := saved.withoutBatch != now.withoutBatch
-	batchIsUnchanged := saved.Global == c.data.Global
+func (r *reconciler) checkOrder(label string, saved, current Order) error {
+	differsBeyondBatch := saved.withoutBatch != current.withoutBatch
+	batchIsUnchanged := saved.Global == r.data.Global
 	switch {
-	case saved == now:
+	case saved == current:
 		return nil
 	case differsBeyondBatch || batchIsUnchanged: // a new global batch size does not explain the difference
-		return orderChangedError(label, saved, now)
-	case c.at.Position > 0: // the run resumes in the middle of an epoch
+		return orderChangedError(label, saved, current)
+	case r.resumeAt.Position > 0: // the run resumes in the middle of an epoch
 		return fault.BatchMismatchf("cannot change the global batch size in the middle of an epoch because the sampling " +
 			"order depends on it; keep the original size until the epoch ends")
 	}
 	return nil // the global batch size has changed between epochs
 }
 
-func orderChangedError(label string, saved, now Order) error {
-	return fmt.Errorf("the sampling order of %s changed from %s to %s; %w", label, saved.text, now.text, ErrOther)
+func orderChangedError(label string, saved, current Order) error {
+	return fmt.Errorf("the sampling order of %s changed from %s to %s; %w", label, saved.text, current.text, ErrMismatch)
 }

@@ -19,12 +19,12 @@ type State struct {
 
 // Source describes a dataset as it was when the run last used it.
 type Source struct {
-	Name  string   `json:"name,omitempty"`
-	Facts []Fact   `json:"facts"`           // statements about the rows, such as "60000 rows"
-	Paths []string `json:"paths,omitempty"` // see view.Set.Paths; nil if the cursor does not contain them
-	Order Order    `json:"order,omitzero"`  // the name of the sampling order
-	Files Listing  `json:"files,omitzero"`  // a fingerprint of the files
-	Grown []Growth `json:"grown,omitempty"`
+	Name  string           `json:"name,omitempty"`
+	Facts []Fact           `json:"facts"`           // statements about the rows, such as "60000 rows"
+	Paths []string         `json:"paths,omitempty"` // see view.Set.Paths; nil if the cursor does not contain them
+	Order Order            `json:"order,omitzero"`  // the name of the sampling order
+	Files FilesFingerprint `json:"files,omitzero"`  // a fingerprint of the files
+	Grown []Growth         `json:"grown,omitempty"`
 }
 
 // Growth says that rows were appended to a source: before the stage with the index Stage, it had
@@ -63,26 +63,26 @@ func New(data Data) (s State) {
 	}
 	s.Stages = []Stage{stage}
 	// A simple state is saved as a short text, and others as JSON. Only JSON has room for each source's fingerprint.
-	if s.Mixes() && s.needsJSON() {
+	if s.IsMixture() && s.needsJSON() {
 		for id, source := range data.Sources() {
-			s.Sources[id].Files = listing(source.Set, math.MaxInt) // covers all files
+			s.Sources[id].Files = fingerprintFiles(source.Set, math.MaxInt) // covers all files
 		}
 	}
 	return s
 }
 
-func (s State) last() Stage { return s.Stages[len(s.Stages)-1] }
+func (s State) lastStage() Stage { return s.Stages[len(s.Stages)-1] }
 
 // Length returns the number of samples in an epoch of the last stage.
-func (s State) Length() int { return s.last().Length }
+func (s State) Length() int { return s.lastStage().Length }
 
-// Mixes reports whether the run reads a mixture.
-func (s State) Mixes() bool { return !s.last().Alone }
+// IsMixture reports whether the run reads a mixture.
+func (s State) IsMixture() bool { return !s.lastStage().Alone }
 
 // Lanes returns the sum of the lanes that "streaming:auto" has chosen for the sources that are read
 // now. It returns 0 for other orders.
 func (s State) Lanes() (sum int) {
-	for _, component := range s.last().Components {
+	for _, component := range s.lastStage().Components {
 		if component.Weight > 0 {
 			sum += intmath.Sum(component.Lanes)
 		}
@@ -90,11 +90,11 @@ func (s State) Lanes() (sum int) {
 	return sum
 }
 
-// Starved returns the label and the lanes of a source that has far fewer lanes than its share of the
+// SourceWithTooFewLanes returns the label and the lanes of a source that has far fewer lanes than its share of the
 // global batch needs. The label is "" if there is no such source.
-func (s State) Starved(global int) (label string, sourceLanes int) {
-	shares := s.last().mix().shares() // the weights, normalized to a sum of 1
-	for i, component := range s.last().Components {
+func (s State) SourceWithTooFewLanes(global int) (label string, sourceLanes int) {
+	shares := s.lastStage().mix().normalizedWeights() // the weights, normalized to a sum of 1
+	for i, component := range s.lastStage().Components {
 		if len(component.Lanes) != 1 { // the source has no lanes, or is a nested mixture
 			continue
 		}
@@ -111,22 +111,22 @@ func (s State) Starved(global int) (label string, sourceLanes int) {
 }
 
 // latestComponent returns the component of a source in the last stage that had it.
-func (s State) latestComponent(id int) Component {
+func (s State) latestComponent(sourceID int) Component {
 	for _, stage := range slices.Backward(s.Stages) {
-		if i := stage.index(id); i >= 0 {
+		if i := stage.componentIndex(sourceID); i >= 0 {
 			return stage.Components[i]
 		}
 	}
-	return Component{ID: id}
+	return Component{ID: sourceID}
 }
 
-// rewoundTo returns a copy of the state for a run at the given position. Usually that is an exact copy. But a program
+// cloneAt returns a copy of the state for a run at the given position. Usually that is an exact copy. But a program
 // can rewind a run by lowering its saved position. If that lies before the last stage, the history is dropped: the
 // copy describes a run that has used the last stage's mixture from the start.
-func (s State) rewoundTo(at EpochPosition) State {
+func (s State) cloneAt(pos EpochPosition) State {
 	s = State{slices.Clone(s.Sources), slices.Clone(s.Stages)}
-	last := s.last()
-	hasReachedLast := at.Epoch > last.Epoch || (at.Epoch == last.Epoch && at.Position >= last.Position)
+	last := s.lastStage()
+	hasReachedLast := pos.Epoch > last.Epoch || (pos.Epoch == last.Epoch && pos.Position >= last.Position)
 	if hasReachedLast {
 		return s
 	}
@@ -138,9 +138,9 @@ func (s State) rewoundTo(at EpochPosition) State {
 	return s
 }
 
-// index returns the index of a source's component, or -1.
-func (s Stage) index(id int) int {
-	return slices.IndexFunc(s.Components, func(p Component) bool { return p.ID == id })
+// componentIndex returns the index of a source's component, or -1.
+func (s Stage) componentIndex(sourceID int) int {
+	return slices.IndexFunc(s.Components, func(p Component) bool { return p.ID == sourceID })
 }
 
 // mix returns the weights and the epoch length of the stage.
@@ -152,14 +152,14 @@ func (s Stage) mix() Mix {
 	return m
 }
 
-// rowsIn returns how many rows the source had in a stage. now is its current number of rows.
-func (s Source) rowsIn(stage, now int) int {
+// rowsAtStage returns how many rows the source had in a stage. now is its current number of rows.
+func (s Source) rowsAtStage(stageIndex, currentRows int) int {
 	for _, growth := range s.Grown { // the first growth after the stage has the row count until then
-		if stage < growth.Stage {
+		if stageIndex < growth.Stage {
 			return growth.Rows
 		}
 	}
-	return now
+	return currentRows
 }
 
 // label names a source in a message.

@@ -21,9 +21,9 @@ func (all Facts) PackedLength() int { return all.count(packedLength) }
 func (all Facts) Rows() int { return all.count(orderedRows) }
 
 // count returns the number in the first fact of kind k, or 0 if there is none.
-func (all Facts) count(k kind) int {
+func (all Facts) count(k factKind) int {
 	for _, f := range all {
-		if f.is(k) {
+		if f.isTopLevel(k) {
 			return f.count
 		}
 	}
@@ -43,11 +43,11 @@ func (all Facts) EqualExceptPacking(others Facts) bool {
 	if all.PackedLength() <= 0 || others.PackedLength() <= 0 {
 		return false
 	}
-	return slices.EqualFunc(all, others, func(a, b Fact) bool { return a.withoutLength() == b.withoutLength() })
+	return slices.EqualFunc(all, others, func(a, b Fact) bool { return a.textWithoutLength() == b.textWithoutLength() })
 }
 
-// withoutLength returns the text of the fact with any packed length removed. For example, "packing to length 8 by
+// textWithoutLength returns the text of the fact with any packed length removed. For example, "packing to length 8 by
 // concat" loses the "8".
-func (f Fact) withoutLength() string {
-	return strings.Replace(f.text, packingTo+strconv.Itoa(f.count), packingTo, 1)
+func (f Fact) textWithoutLength() string {
+	return strings.Replace(f.text, packedLengthPrefix+strconv.Itoa(f.count), packedLengthPrefix, 1)
 }
