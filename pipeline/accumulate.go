@@ -15,36 +15,37 @@ import (
 // loop receives. For example, with a BatchSize of 4 and an Accumulation of 3, the rank gets 12 samples per optimizer
 // step, and batch 7 of the epoch contains samples 4 to 7 of optimizer step 2.
 //
-// An epoch consists of full optimizer steps, and possibly one short step with the remaining samples. All ranks must
-// divide the short step into the same number of batches. For example, take 60 samples and 2 ranks with the settings
-// above. There are 2 full steps of 24 samples, and a short one of 12, which is 2 batches on each rank. So the epoch
+// An epoch consists of full optimizer steps, and possibly one partial step with the remaining samples. All ranks must
+// divide the partial step into the same number of batches. For example, take 60 samples and 2 ranks with the settings
+// above. There are 2 full steps of 24 samples, and a partial one of 12, which is 2 batches on each rank. So the epoch
 // has 2*3 + 2 = 8 batches.
 
-// stepSplitter divides the optimizer steps of a rank into batches. Its zero value leaves them whole.
+// stepSplitter splits each of a rank's optimizer steps into batches for gradient accumulation. The zero value means
+// no accumulation: one batch per optimizer step.
 type stepSplitter struct {
 	accumulation.Shape                     // provides Batches, the number of batches in a full optimizer step
 	fullSteps          int                 // the number of full optimizer steps in an epoch
-	partialStepBatches int                 // the number of batches in the short step that follows them, or 0
+	partialStepBatches int                 // the number of batches in the final, partial optimizer step, or 0
 	batchSize          int                 // the number of samples in a full batch
 	sampler            sampler.Distributed // computes the optimizer steps
 }
 
-// applyAccumulation converts a plan whose steps are optimizer steps into one whose steps are batches. In the example above,
-// p.steps changes from 3 to 8, and p.batches.Size from 12 samples to 4.
+// applyAccumulation updates p for gradient accumulation by splitting each optimizer step into c.Accumulation batches.
+// Afterwards, p.steps counts batches instead of optimizer steps, and p.batches.Size is the size of one batch.
 func (p *samplingPlan) applyAccumulation(c Config) {
 	optimizerSteps := p.steps                             // on this rank
 	fullSteps := p.sampler.Order.Len() / p.sampler.Global // Global is the samples per step, on all ranks together
 	batchSize := intmath.CeilDiv(p.batches.Size, c.Accumulation)
 	s := stepSplitter{fullSteps: fullSteps, batchSize: batchSize, sampler: p.sampler}
 
-	// The short step is normally kept. With DropLast, the plan includes it only if padding has filled it.
+	// The partial step is normally kept. With DropLast, the plan includes it only if padding has filled it.
 	planHasPartialStep := optimizerSteps > fullSteps
 	keepsPartialStep := !c.DropLast || planHasPartialStep
 	if keepsPartialStep {
 		s.partialStepBatches = p.partialStepBatchCount(c.Accumulation)
 	}
-	// Tail says what happens to samples that don't divide evenly among the ranks. With Uneven, this rank may get no
-	// row of the short step. It then pads instead, so that it has as many batches as the other ranks.
+	// Tail specifies what happens to samples that don't divide evenly among the ranks. With Uneven, this rank may get no
+	// row of the partial step. It then pads instead, so that it has as many batches as the other ranks.
 	rankHasOnlyFullSteps := optimizerSteps == fullSteps
 	if p.sampler.Tail == sampler.Uneven && rankHasOnlyFullSteps {
 		s.sampler.Tail = sampler.Pad
@@ -57,8 +58,9 @@ func (p *samplingPlan) applyAccumulation(c Config) {
 	p.batches.Size = s.batchSize
 }
 
-// partialStepBatchCount returns the number of batches into which every rank divides the short step. So that all ranks
-// agree, it assumes the worst case: the most rows that any rank gets, in the smallest batches that any rank uses.
+// partialStepBatchCount returns the number of batches in the partial optimizer step at the end of an epoch, at most
+// batchesPerStep. All ranks must get the same result, so it divides the largest row count of any rank by the smallest
+// batch size of any rank.
 func (p *samplingPlan) partialStepBatchCount(batchesPerStep int) int {
 	world := max(1, p.sampler.World)
 	smallestShare := sampler.PerRank(p.sampler.Global, world, world-1) // the last rank's rows in a full step
@@ -66,7 +68,8 @@ func (p *samplingPlan) partialStepBatchCount(batchesPerStep int) int {
 	return min(batchesPerStep, intmath.CeilDiv(p.maxPartialStepRows(), smallestBatch))
 }
 
-// maxPartialStepRows returns the most rows that any rank can get from the short step, in any epoch.
+// maxPartialStepRows returns the maximum number of rows that one rank can receive in the partial optimizer step at
+// the end of an epoch.
 func (p *samplingPlan) maxPartialStepRows() int {
 	rows := p.sampler.Order.Len() % p.sampler.Global // for all ranks together
 	world := max(1, p.sampler.World)
@@ -86,14 +89,15 @@ func (p *samplingPlan) maxPartialStepRows() int {
 	return intmath.CeilDiv(rows, world)
 }
 
-// enabled reports whether an optimizer step has several batches.
+// enabled reports whether gradient accumulation is enabled, that is, whether there are multiple batches per optimizer
+// step.
 func (s stepSplitter) enabled() bool { return s.Batches > 1 }
 
-// optimizerStep returns the optimizer step that contains the batch with the given index.
+// optimizerStep returns the index of the optimizer step that contains the given batch.
 func (s stepSplitter) optimizerStep(batchIndex int) int { return batchIndex / max(1, s.Batches) }
 
-// maxStepsSpanned returns an upper bound on the number of optimizer steps that consecutive batches belong to. It adds one
-// because they may begin in the middle of a step: with 3 batches per step, batches 2 to 4 belong to two steps.
+// maxStepsSpanned returns an upper bound on the number of optimizer steps that n consecutive batches can span. The
+// bound allows for the first batch being in the middle of a step.
 func (s stepSplitter) maxStepsSpanned(n int) int {
 	if !s.enabled() {
 		return n
@@ -101,8 +105,9 @@ func (s stepSplitter) maxStepsSpanned(n int) int {
 	return intmath.CeilDiv(n, s.Batches) + 1
 }
 
-// batchLookup turns a function that returns optimizer steps into one that returns batches. It caches the
-// last two steps, since workers ask for the batches of a step at about the same time.
+// batchLookup returns a function that looks up a batch by index, using stepAt to compute the optimizer step that
+// contains it. The last two optimizer steps are cached, since workers request the batches of a step at about the same
+// time.
 func (s stepSplitter) batchLookup(stepAt func(int) batch.Step) func(index int) batch.Step {
 	var recent [2]atomic.Pointer[batch.Step]
 	return func(index int) batch.Step {
@@ -117,7 +122,7 @@ func (s stepSplitter) batchLookup(stepAt func(int) batch.Step) func(index int) b
 	}
 }
 
-// extractBatch extracts one batch from an optimizer step. index is the index of the batch within the epoch.
+// extractBatch returns one batch of the given optimizer step. index is the batch's index within the epoch.
 func (s stepSplitter) extractBatch(step batch.Step, index int) batch.Step {
 	samples := step.Samples
 	indexInStep := index % s.Batches
@@ -125,7 +130,7 @@ func (s stepSplitter) extractBatch(step batch.Step, index int) batch.Step {
 	if step.Index < s.fullSteps { // a full step is divided evenly
 		from = indexInStep * len(samples) / s.Batches
 		to = (indexInStep + 1) * len(samples) / s.Batches
-	} else { // the short step at the end of the epoch
+	} else { // the partial step at the end of the epoch
 		// No batch may be empty, so a rank with fewer samples than batches repeats its last sample, as padding.
 		missing := max(0, s.partialStepBatches-len(samples))
 		lastSample := samples[len(samples)-1:]
@@ -139,9 +144,9 @@ func (s stepSplitter) extractBatch(step batch.Step, index int) batch.Step {
 	return batch.Step{Epoch: step.Epoch, Index: index, Samples: slices.Clone(samples[from:to]), Padded: padded}
 }
 
-// partialStepOffset returns the offset at which a batch begins in a short step with the given number of rows. Each
-// batch is as full as possible, but leaves one row for each later batch. For example, 6 rows in 3 batches of size 4
-// are divided into 4, 1 and 1.
+// partialStepOffset returns the row offset of batch indexInStep within an epoch's final, partial optimizer step,
+// which contains totalRows rows. Earlier batches are filled first, but every batch gets at least one row. For
+// example, 6 rows in 3 batches of size 4 are divided into 4, 1 and 1.
 func (s stepSplitter) partialStepOffset(indexInStep, totalRows int) int {
 	batchesLeft := s.partialStepBatches - indexInStep
 	if batchesLeft == 0 { // the caller asks where the last batch ends

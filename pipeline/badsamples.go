@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// skippingReader reads steps, and replaces the samples that cannot be read, as far as Options.SkipBad allows. It is safe
+// skippingReader loads batches and replaces unreadable samples, up to the limit Options.SkipBad. It is safe
 // for concurrent use. There are two kinds of unreadable samples:
 //
 //   - A sample is "lost" if its whole shard is missing or corrupt (shards.LostError). Once that is known, it is
@@ -38,7 +38,7 @@ type skippingReader struct {
 // badRunThreshold is the number of consecutive bad samples that causes a warning. Python's Loader uses the same number.
 const badRunThreshold = 10
 
-// newSkippingReader returns a skipper that reads from batches, and knows of no unreadable samples yet.
+// newSkippingReader returns a reader that wraps base and replaces or drops unreadable samples.
 func newSkippingReader(base *batchReader) *skippingReader {
 	s := &skippingReader{openedDataset: base.openedDataset, batches: base}
 	s.failures = newFailureLog(s.openedDataset, s.prefetchReplacements)
@@ -53,11 +53,11 @@ func newSkippingReader(base *batchReader) *skippingReader {
 	return s
 }
 
-// read returns the batch of a step. It also returns the step as it was read: with any buckets (see Dataset.Bucket)
-// expanded into their rows, and with lost samples replaced.
+// read loads the batch for step, replacing or dropping unreadable samples. It also returns an updated step, in which
+// length buckets are expanded into rows and samples from missing or corrupt shards are replaced.
 //
 // The replacements must not depend on the rank or on the order in which failures are found. So read starts over
-// whenever any goroutine has found a lost shard in the meantime.
+// whenever any goroutine has found another such shard in the meantime.
 func (s *skippingReader) read(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
 	step, err := s.batches.resolve(ctx, step) // expand buckets first, so that single rows can be replaced
 	if err != nil {
@@ -86,10 +86,12 @@ func (s *skippingReader) read(ctx context.Context, step batch.Step) (*batch.Batc
 	}
 }
 
-// isEvaluation reports whether ctx belongs to an evaluation, which drops unreadable samples.
+// isEvaluation reports whether ctx is marked for an evaluation pass, in which unreadable samples are dropped rather
+// than replaced.
 func isEvaluation(ctx context.Context) bool { return skipping.EachOnce(ctx) }
 
-// replaceLostSamples replaces the lost samples of a step, unless they are to be dropped.
+// replaceLostSamples returns step with a substitute for each sample that is stored in a missing or corrupt shard.
+// During evaluation or with Config.DropBad, it returns step unchanged, because those samples are dropped later.
 func (s *skippingReader) replaceLostSamples(ctx context.Context, step batch.Step, lostShards *view.Losses) (batch.Step, error) {
 	if s.cfg.DropBad || isEvaluation(ctx) {
 		return step, nil
@@ -97,7 +99,8 @@ func (s *skippingReader) replaceLostSamples(ctx context.Context, step batch.Step
 	return s.replacer.Replace(step, lostShards, func() (*view.Allowed, error) { return s.finder.eligibleRows(ctx, step) })
 }
 
-// readSkippingBadSamples reads a step, and replaces or drops its bad samples.
+// readSkippingBadSamples loads the batch for step, replacing or dropping unreadable samples as configured. lostShards
+// lists the shards already known to be missing or corrupt.
 func (s *skippingReader) readSkippingBadSamples(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
 	switch {
 	case s.cfg.SkipBad == 0 && !slices.ContainsFunc(step.Samples, lostShards.Has): // there is nothing to skip
@@ -108,8 +111,8 @@ func (s *skippingReader) readSkippingBadSamples(ctx context.Context, step batch.
 	return s.readWithReplacements(ctx, step, lostShards)
 }
 
-// readWithReplacements reads a step repeatedly, with replacements for its bad samples, until all samples are good.
-// During evaluation, it drops bad samples, and uses a replacement only to pad a batch that would be empty.
+// readWithReplacements loads the batch for step. If a sample is unreadable, it substitutes another one and retries.
+// During evaluation, it drops the sample instead, and uses a substitute only to pad an otherwise empty batch.
 func (s *skippingReader) readWithReplacements(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
 	var eligible *view.Allowed // the rows that may serve as replacements; nil until a bad sample is found
 
@@ -139,12 +142,14 @@ func (s *skippingReader) readWithReplacements(ctx context.Context, step batch.St
 	return b, unwrapUnskippable(err)
 }
 
-// canShrinkBuckets reports whether a bucket may lose rows to stay within its size limit, which it normally may. The
-// exception is Options.Whole, with which Python's workers request arbitrary rows and need exactly one result for each.
+// canShrinkBuckets reports whether rows may be removed from a length bucket to keep it within its size limit. It
+// returns false if Options.Whole is set, because Python's workers, which use that option, expect exactly one result
+// for each requested row.
 func (s *skippingReader) canShrinkBuckets() bool { return !s.cfg.Whole }
 
-// replacementCandidates yields the eligible rows that are not known to be unreadable, in the order in which to try them.
-// It warns if sample begins a long run of bad samples, because they all get the same replacement.
+// replacementCandidates yields the eligible rows that can replace an unreadable sample, in order of preference,
+// skipping rows that are also known to be unreadable. It warns if many consecutive samples are unreadable, because
+// they all get the same replacement.
 func (s *skippingReader) replacementCandidates(ctx context.Context, sample int, eligible *view.Allowed, lostShards *view.Losses) iter.Seq[int] {
 	candidates := eligible.After(sample)
 	if !s.canShrinkBuckets() {
@@ -170,7 +175,8 @@ func (s *skippingReader) replacementCandidates(ctx context.Context, sample int, 
 	}
 }
 
-// warnConsecutiveBadSamples warns that one row replaces the run of bad samples that contains sample.
+// warnConsecutiveBadSamples warns that many consecutive samples, including the given one, are unreadable and are all
+// being replaced by the same row.
 func (s *skippingReader) warnConsecutiveBadSamples(sample int) {
 	name, advice := fmt.Sprintf("row %d", sample), "exclude them with Dataset.Select (select() in Python)"
 	if origin := s.reader.Origin(sample); origin != "" {
@@ -180,7 +186,8 @@ func (s *skippingReader) warnConsecutiveBadSamples(sample int) {
 		"so training sees that replacement many times; repair the bad rows, or %s", badRunThreshold, name, advice))
 }
 
-// tryRead reads a step once. It returns a *batch.SampleError only for a sample that should be replaced or dropped.
+// tryRead makes a single attempt to load the batch for step. The error is a *batch.SampleError only if the caller
+// should replace or drop that sample and retry.
 func (s *skippingReader) tryRead(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
 	b, err := s.readUnlessKnownBad(ctx, step, lostShards)
 	bad, ok := errors.AsType[*batch.SampleError](err)
@@ -188,7 +195,7 @@ func (s *skippingReader) tryRead(ctx context.Context, step batch.Step, lostShard
 		return b, err
 	}
 	// These errors are not the fault of one sample, so they must not lead to a replacement.
-	isNewLoss := s.reader.Loss(err) != nil      // skipper.read records the loss, and restarts the step
+	isNewLoss := s.reader.Loss(err) != nil      // skippingReader.read records the loss, and restarts the step
 	outOfRange := bad.Sample >= s.reader.Rows() // the step asks for a row that does not exist
 	isTransient := fault.IsTransient(err)       // such as a network timeout
 	if isNewLoss || outOfRange || isTransient {
@@ -197,7 +204,8 @@ func (s *skippingReader) tryRead(ctx context.Context, step batch.Step, lostShard
 	return nil, err
 }
 
-// readUnlessKnownBad is batchReader.read, but fails at once for a sample that is known to be bad or lost.
+// readUnlessKnownBad loads the batch for step. If one of the samples has failed before or is stored in one of
+// lostShards, it returns a *batch.SampleError without reading anything.
 func (s *skippingReader) readUnlessKnownBad(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
 	if k := slices.IndexFunc(step.Samples, lostShards.Has); k >= 0 {
 		return nil, &batch.SampleError{Sample: step.Samples[k], Err: errLostSample}
@@ -208,13 +216,13 @@ func (s *skippingReader) readUnlessKnownBad(ctx context.Context, step batch.Step
 	return s.batches.read(ctx, step)
 }
 
-// unskippableError hides a batch.SampleError within an error, so that batch.ReplaceBadFrom returns the error
-// instead of replacing the sample.
+// unskippableError wraps an error that must not cause a sample to be skipped. It has no Unwrap method, so
+// batch.ReplaceBadFrom cannot see a batch.SampleError inside it.
 type unskippableError struct{ err error }
 
 func (e unskippableError) Error() string { return e.err.Error() }
 
-// unwrapUnskippable returns the error that a unskippableError hides. It returns other errors unchanged.
+// unwrapUnskippable returns the underlying error if err is an unskippableError, and err itself otherwise.
 func unwrapUnskippable(err error) error {
 	if h, ok := err.(unskippableError); ok {
 		return h.err
@@ -222,8 +230,8 @@ func unwrapUnskippable(err error) error {
 	return err
 }
 
-// prefetchReplacements tells the shard cache to expect the replacements of lost samples. Otherwise it would consider
-// their shards unused, and evict them first.
+// prefetchReplacements updates the cache's prefetch schedule to include the rows that replace those in missing or
+// corrupt shards. Otherwise the cache would consider the replacements' shards unused, and evict them first.
 func (s *skippingReader) prefetchReplacements() {
 	p := s.batches.plan.Load()
 	if p.steps <= 0 || s.isCustomData { // nothing is read from the cache
@@ -233,7 +241,7 @@ func (s *skippingReader) prefetchReplacements() {
 	replacedSteps := func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
 			for step := range plannedSteps(epoch, skip) {
-				// skipper.read reports any error when it reaches this step.
+				// skippingReader.read reports any error when it reaches this step.
 				step, _ = s.replaceLostSamples(context.Background(), step, s.failures.lostShards())
 				if !yield(step) {
 					return

@@ -24,8 +24,8 @@ func (s Stats) Bottleneck() (stage, advice string) {
 	return stage, fmt.Sprintf("%s; %s. The slowest loading stage is %s.", diagnosis, s.tuningAdvice(cause, stage), stage)
 }
 
-// stallMetrics returns the measurements for pace.Diagnose. These are normally the recent ones in s.Pace. If there
-// are too few of those, the share of time spent waiting comes from the totals since Open.
+// stallMetrics returns the measurements used to diagnose data stalls. They normally cover only recent steps. If too
+// few steps have been measured, the fraction of time spent waiting is computed from the totals since Open instead.
 func (s Stats) stallMetrics() loader.Pace {
 	result := s.Pace
 	tooFewRecentSteps := s.Pace.Recent == 0 || s.Steps <= s.Pace.Workers
@@ -44,7 +44,7 @@ func (s Stats) stallMetrics() loader.Pace {
 	return result
 }
 
-// slowestStage returns the name of the stage that has taken the most time.
+// slowestStage returns the name of the loading stage that has taken the most time, such as "download" or "decode".
 func (s Stats) slowestStage() string {
 	switch max(s.Download, s.Decode, s.Gather, s.Transform) {
 	case s.Gather:
@@ -57,7 +57,8 @@ func (s Stats) slowestStage() string {
 	return "user code"
 }
 
-// tuningAdvice returns advice on which options to change, given the cause of the waiting and the slowest stage.
+// tuningAdvice returns a message that suggests how to reduce data stalls, given their cause and the slowest loading
+// stage.
 func (s Stats) tuningAdvice(cause pace.Cause, slowestStage string) string {
 	switch {
 	case cause == pace.Gaps: // the training loop waits between epochs
@@ -73,7 +74,7 @@ func (s Stats) tuningAdvice(cause pace.Cause, slowestStage string) string {
 	return s.cpuBoundAdvice(slowestStage)
 }
 
-// slowSamplesAdvice applies if occasional slow samples empty the prefetch queue.
+// slowSamplesAdvice returns tuning advice for the case in which occasional slow samples drain the prefetch queue.
 func (s Stats) slowSamplesAdvice() string {
 	largestAutoPrefetch := pace.MaxDepthPerWorker * s.Pace.Workers // in batches
 	if s.Pace.Prefetch >= largestAutoPrefetch {
@@ -87,7 +88,8 @@ func (s Stats) slowSamplesAdvice() string {
 // saturatingRowReads is the number of concurrent row reads beyond which more workers do not speed up a file system.
 const saturatingRowReads = 32
 
-// blockedWorkersAdvice applies if the workers are blocked, usually on I/O.
+// blockedWorkersAdvice returns tuning advice for the case in which the workers spend most of their time blocked,
+// usually on I/O.
 func (s Stats) blockedWorkersAdvice(slowestStage string) string {
 	// Estimate the workers that would eliminate the wait: if the loop waits half of the time, twice as many.
 	neededWorkers := int(min(pace.MaxWorkers, float64(max(1, s.Pace.Workers))/(1-s.Pace.Wait)))
@@ -107,7 +109,7 @@ func (s Stats) blockedWorkersAdvice(slowestStage string) string {
 	return "set Config.AutoWorkers (concurrency is limited by Config.Prefetch and, for a database, by SetMaxOpenConns)"
 }
 
-// cpuBoundAdvice applies if the workers are short of CPU time.
+// cpuBoundAdvice returns tuning advice for the case in which the workers are CPU-bound.
 func (s Stats) cpuBoundAdvice(slowestStage string) string {
 	moreWorkers := "use more cores and increase Config.Workers to match"
 	if rankCores := cores.RankShare(s.localRanks); s.Pace.Workers < rankCores {

@@ -9,18 +9,19 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
-// This file words the advice for a disk cache that is too small. A cacheDemand says how many bytes of shards are in
-// use at the same time (its peak), and what the cache size limit is (its budget). The advice is either a larger
+// This file formats the advice for a disk cache that is too small. A cacheDemand records how many bytes of shards are
+// in use at the same time (its peak), and what the cache size limit is (its budget). The advice is either a larger
 // cache, or a sampling order that uses fewer shards at a time.
 
-// formatShortage returns the part of a warning that states the required size, the limit and the advice.
+// formatShortage returns warning text that states how much cache space is required, what the size limit is, and how
+// to fix the shortage.
 func (a *cacheAdvisor) formatShortage(demand cacheDemand) string {
 	return fmt.Sprintf("with %s and %s, the shards in use require about %s, but the cache size limit is %v; %s",
 		plural(demand.ranks, "rank"), plural(len(a.cachedTables), "source"), disk.FormatSize(demand.peak), demand.budget, a.suggestFix(demand))
 }
 
-// suggestFix names a cache size that is large enough. It also names an order that fits the present size,
-// if there is one. It is called only when the cache is, or will be, out of space.
+// suggestFix returns advice for a user whose cache is too small. It suggests a sufficient cache size and, if
+// possible, a sampling order that would work with the current size.
 func (a *cacheAdvisor) suggestFix(demand cacheDemand) string {
 	size := recommendedCacheSize(demand.peak, demand.meter.Total)
 	if size <= demand.budget.Bytes { // this dataset alone would fit, so other data must be using the space
@@ -38,7 +39,8 @@ func recommendedCacheSize(peakBytes, datasetBytes int64) int64 {
 	return min(2*peakBytes, datasetBytes+datasetBytes/4)
 }
 
-// resizeAdvice returns the advice to raise the limit to bytes, using the setting that is currently in effect.
+// resizeAdvice returns a message that tells the user to raise the cache size limit to newSize bytes. It refers to
+// Options.CacheSize if that option is set, and to the environment variable otherwise.
 func (a *cacheAdvisor) resizeAdvice(newSize int64) string {
 	if a.data.cfg.CacheSize != 0 {
 		return fmt.Sprintf("use a larger cache by setting Options.CacheSize=%d (%s)", newSize, disk.FormatSize(newSize))
@@ -48,8 +50,8 @@ func (a *cacheAdvisor) resizeAdvice(newSize int64) string {
 		"enough free space)", size)
 }
 
-// suggestOrder returns a sampling order whose demand fits in the cache, or "" if there is none. It prefers
-// "streaming:auto", and then "streaming:N" with the most lanes N. Each lane reads one shard at a time.
+// suggestOrder returns the name of a sampling order whose working set fits in the cache, or "" if there is none. It
+// prefers "streaming:auto", and then "streaming:N" with the largest N (shards read at a time) that is a power of two.
 func (a *cacheAdvisor) suggestOrder(demand cacheDemand) string {
 	if a.data.cfg.Sampler != nil { // a custom sampler takes the place of Config.Order
 		return ""
@@ -68,7 +70,8 @@ func (a *cacheAdvisor) suggestOrder(demand cacheDemand) string {
 	return candidates[firstTooLarge-1]
 }
 
-// orderFitsCache reports whether the cache would be large enough for the same ranks as in demand, with a different order.
+// orderFitsCache reports whether the cache would be large enough if the pipeline used the named sampling order. The
+// number of ranks and the cache size limit are taken from demand.
 func (a *cacheAdvisor) orderFitsCache(order string, demand cacheDemand) bool {
 	cfg := a.data.cfg
 	cfg.Order = order

@@ -15,7 +15,7 @@ import (
 )
 
 // This file checks that the disk cache is large enough for the shards that are in use at the same time.
-// cacheadvice.go words the advice for the user if it is not.
+// cacheadvice.go formats the advice for the user if it is not.
 
 // schedulePrefetch tells the tables which rows the plan will read, so that they fetch shards ahead of the loop
 // and evict those that are needed last. It also checks the size of the cache.
@@ -48,27 +48,28 @@ func (d *openedDataset) schedulePrefetch(p *samplingPlan) error {
 	return err
 }
 
-// cacheAdvisor compares the cache size limit with the demand: the data that all sources and local ranks read at the
-// same time. It warns if the cache is too small.
+// cacheAdvisor warns if the disk cache is too small for the working set, that is, the shards that the ranks on this
+// machine read at the same time.
 type cacheAdvisor struct {
 	data         *openedDataset
 	sampler      sampler.Distributed
 	tables       []footprint.Table // one entry per table in view.Set.Tables; nil if the table does not use the cache
-	cachedTables []footprint.Table // the non-nil entries of tables; the first one is asked about the cache itself
+	cachedTables []footprint.Table // the non-nil entries of tables
 
 	warnedPeak    atomic.Int64         // the peak demand in bytes that warnIfTooSmall has reported, or 0
-	firstShortage func() cacheShortage // calls measureShortage once, and remembers the result
+	firstShortage func() cacheShortage // memoizes measureShortage
 }
 
-// cacheDemand is how much of the cache some ranks need.
+// cacheDemand describes how much disk cache space the ranks on one machine require.
 type cacheDemand struct {
-	ranks  int
-	meter  *footprint.Meter // computes the demand; its Total is the size of all data that uses the cache
-	peak   int64            // bytes that are read at the same time
+	ranks  int              // the number of ranks that share the cache
+	meter  *footprint.Meter // estimates cache usage from shard sizes
+	peak   int64            // the maximum number of bytes in use at the same time
 	budget cachedir.Budget  // the cache size limit
 }
 
-// newCacheAdvisor returns the advisor for a plan.
+// newCacheAdvisor returns a cacheAdvisor that checks whether the disk cache is large enough to read d in p's sampling
+// order.
 func newCacheAdvisor(d *openedDataset, p *samplingPlan) *cacheAdvisor {
 	a := &cacheAdvisor{data: d, sampler: p.sampler}
 	for _, t := range d.set.Tables() {
@@ -82,7 +83,8 @@ func newCacheAdvisor(d *openedDataset, p *samplingPlan) *cacheAdvisor {
 	return a
 }
 
-// warnIfTooSmall estimates the demand before reading begins, and warns if it exceeds the cache size limit.
+// warnIfTooSmall estimates the required cache space before reading begins, and warns if it exceeds the cache size
+// limit.
 func (a *cacheAdvisor) warnIfTooSmall() {
 	needsFetching := func(t footprint.Table) bool { return !t.Complete() }
 	if !slices.ContainsFunc(a.cachedTables, needsFetching) {
@@ -98,10 +100,10 @@ func (a *cacheAdvisor) warnIfTooSmall() {
 	}
 }
 
-// warnCacheFull warns that a table has run out of cache space while reading. problem describes the effect.
+// warnCacheFull warns that a table ran out of cache space while reading. problem is the start of the message.
 //
-// One such problem, footprint.Slow ("reading is slow"), may have been predicted by warnIfTooSmall. It is reported
-// again only if the measured demand exceeds that estimate by more than 25%.
+// If warnIfTooSmall has already predicted slow reads, that warning is repeated only if the required space exceeds the
+// earlier estimate by more than 25%.
 func (a *cacheAdvisor) warnCacheFull(problem string) {
 	measured := a.firstShortage()
 	warnedPeak := a.warnedPeak.Load()
@@ -111,14 +113,14 @@ func (a *cacheAdvisor) warnCacheFull(problem string) {
 	}
 }
 
-// cacheShortage describes the demand at a time when the cache has run out of space.
+// cacheShortage records how much space was required when the disk cache filled up.
 type cacheShortage struct {
-	peak        int64  // bytes that are read at the same time
-	explanation string // for a warning
+	peak        int64  // the maximum number of bytes in use at the same time
+	explanation string // warning text with the required size and a suggested fix
 }
 
-// measureShortage measures the demand after reading has begun. That is more accurate than the first estimate, because
-// the actual sizes of some shards are known by then, and the other ranks have opened the dataset.
+// measureShortage recomputes the required cache space after the cache has filled up. The result is more accurate than
+// the initial estimate, because by then some shard sizes are known and the other ranks have opened the dataset.
 func (a *cacheAdvisor) measureShortage() cacheShortage {
 	observedRanks := min(1+a.cachedTables[0].Peers(), a.data.cfg.World) // this process and those that share its cache
 	ranks := max(a.data.cfg.localRanks(), observedRanks)
@@ -126,7 +128,8 @@ func (a *cacheAdvisor) measureShortage() cacheShortage {
 	return cacheShortage{peak: demand.peak, explanation: a.formatShortage(demand)}
 }
 
-// estimateDemand returns the cache demand of the given number of ranks on this machine in the first epoch.
+// estimateDemand estimates the cache space required during the first epoch if the given number of ranks share this
+// machine's cache.
 func (a *cacheAdvisor) estimateDemand(meter *footprint.Meter, ranks int) cacheDemand {
 	demand := cacheDemand{ranks: ranks, meter: meter}
 	demand.peak = demand.meter.Peak(localSamplesByStep(a.sampler, ranks), a.data.reader.Needs)
@@ -134,8 +137,8 @@ func (a *cacheAdvisor) estimateDemand(meter *footprint.Meter, ranks int) cacheDe
 	return demand
 }
 
-// localSamplesByStep yields, for each step of the first epoch, the samples of all ranks on this machine. It assumes
-// that each machine runs the given number of consecutive ranks.
+// localSamplesByStep yields, for each step of the first epoch, the samples read by all ranks on this machine. It
+// assumes that the ranks on a machine are numbered consecutively.
 func localSamplesByStep(d sampler.Distributed, ranksPerMachine int) iter.Seq[[]int] {
 	return func(yield func([]int) bool) {
 		var nexts []func() (batch.Step, bool) // for each rank, a function that returns its next step

@@ -19,7 +19,8 @@ type activeReads struct {
 	cancels map[context.Context]context.CancelCauseFunc
 }
 
-// begin returns a child of ctx that close cancels. The caller must pass it to end when done.
+// begin registers a read and returns a child of ctx that is canceled when a.close is called. The caller must pass the
+// returned context to a.end when the read finishes.
 func (a *activeReads) begin(ctx context.Context) context.Context {
 	ctx, cancel := context.WithCancelCause(ctx)
 	a.mu.Lock()
@@ -34,7 +35,7 @@ func (a *activeReads) begin(ctx context.Context) context.Context {
 	return ctx
 }
 
-// end releases a context that begin has returned.
+// end unregisters a finished read and cancels its context. ctx must have been returned by a.begin.
 func (a *activeReads) end(ctx context.Context) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -18,14 +18,15 @@ import (
 // batchColumns describes the columns of a pipeline's batches.
 type batchColumns struct {
 	columns    []shards.Column       // the columns before Config.Transform
-	images     *imaging.BatchDecoder // nil for a pipeline from New, or a stream with packed or opaque rows
+	images     *imaging.BatchDecoder // decodes image columns; nil after New, or for packed or opaque streams
 	tableAlloc *switchableAllocator  // allocates the batches into which the tables copy their rows
 
 	columnsPending bool       // whether the columns are unknown until Describe succeeds
-	describeMu     sync.Mutex // held by Describe
+	describeMu     sync.Mutex // serializes calls to Describe
 }
 
-// initColumns determines the columns during Open, or marks them as pending.
+// initColumns determines the columns of the pipeline's batches. If they depend on a transform that runs in another
+// process, the work is deferred until Describe is called.
 func (p *Pipeline) initColumns(ctx context.Context) error {
 	switch {
 	case !p.set.HasStreams():
@@ -55,7 +56,8 @@ func (p *Pipeline) Describe(ctx context.Context) error {
 	return nil
 }
 
-// inferStreamColumns determines the columns of data with streams, by calling their transforms for a few rows.
+// inferStreamColumns determines the batch columns of a streaming dataset by running each stream's transform on a few
+// rows.
 func (p *Pipeline) inferStreamColumns(ctx context.Context) error {
 	if err := p.reader.Describe(ctx); err != nil {
 		return err
@@ -70,8 +72,8 @@ func (p *Pipeline) inferStreamColumns(ctx context.Context) error {
 	return p.initImageDecoding()
 }
 
-// initImageDecoding sets the columns to those of the reader, with image files replaced by their decoded pixels.
-// If there are any such files, it adds a decoder to the batch reader.
+// initImageDecoding enables image decoding if any of the dataset's columns contain encoded images. In either case, it
+// sets p.columns to the resulting output columns.
 func (p *Pipeline) initImageDecoding() error {
 	images, err := imaging.NewBatchDecoder(p.cfg.imagingConfig(), p.reader.Columns)
 	if err != nil {
@@ -102,7 +104,7 @@ func (c *Config) imagingConfig() imaging.Config {
 	}
 }
 
-// columnKinds returns the kind of each column by name, such as "image", for batch.Batch.Kinds.
+// columnKinds returns a map from each column's name to its kind, such as "image".
 func columnKinds(columns []shards.Column) map[string]string {
 	kinds := map[string]string{}
 	for _, c := range columns {
@@ -115,8 +117,8 @@ func columnKinds(columns []shards.Column) map[string]string {
 // allocator when they are opened, but the right one depends on whether they turn out to contain images.
 type switchableAllocator struct{ batch.Allocator }
 
-// Unlimited forwards the optional method that batch.Batch.Unlimited looks for. The current allocator expects
-// itself as the argument, rather than this wrapper.
+// Unlimited reports whether the wrapped allocator has no allocation limit, or false if it does not implement this
+// optional method. The argument is ignored, because the wrapped allocator expects to be passed itself.
 func (s *switchableAllocator) Unlimited(batch.Allocator) bool {
 	a, ok := s.Allocator.(interface{ Unlimited(batch.Allocator) bool })
 	return ok && a.Unlimited(s.Allocator)

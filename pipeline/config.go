@@ -63,7 +63,7 @@ type Config struct {
 	Sampler func(shards []int) (sampler.Order, error)
 	// Seed selects the order, and the random crops and flips. It must be the same on all ranks.
 	Seed uint64
-	// Tail says how an epoch ends if its samples don't divide evenly among the ranks.
+	// Tail specifies how an epoch ends if its samples don't divide evenly among the ranks.
 	Tail sampler.Tail
 	// DropLast omits the last step of an epoch on all ranks if any rank's batch would be incomplete.
 	DropLast bool
@@ -117,11 +117,12 @@ type Config struct {
 	//
 	// DropBad is not supported with [Stream] or [Dataset.Pack].
 	DropBad bool
-	// Images says how to decode the columns of image files.
+	// Images specifies how to decode the columns of image files.
 	Images Images
 	// Transform modifies each batch before the training loop receives it. It is called concurrently. It returns
 	// b or a new batch, and must not release either. To mark a sample as bad, it returns a *batch.SampleError
-	// with a number from b.Samples. The batch is then loaded again, so report all its bad samples at once, with errors.Join.
+	// with a number from b.Samples. The batch is then loaded again, so report all its bad samples at once, with
+	// errors.Join.
 	//
 	// Transform may drop, repeat and reorder rows. The result keeps the position of b, and the sources and nulls
 	// of its samples. Padding rows must stay at the end; otherwise they are treated as data, with a warning. A
@@ -153,7 +154,8 @@ type Config struct {
 // maxPrefetch is the upper limit for Config.Prefetch and Config.Workers.
 const maxPrefetch = 4096
 
-// prepare sets defaults and validates the options, except the batch size, ranks and order: see checkPlanOptions.
+// prepare fills in defaults and validates c. The batch size, ranks and sampling order are validated separately by
+// checkPlanOptions.
 func (c *Config) prepare() error {
 	c.Workers = cmp.Or(c.Workers, cores.RankShare(c.localRanks()))
 	if c.Warn == nil {
@@ -194,10 +196,10 @@ func (c *Config) prepare() error {
 	return nil
 }
 
-// accumulationSteps returns Accumulation with its default.
+// accumulationSteps returns the number of gradient accumulation steps, which is at least 1.
 func (c Config) accumulationSteps() int { return max(1, c.Accumulation) }
 
-// checkAccumulation fails if Accumulation doesn't fit the other options.
+// checkAccumulation returns an error if c.Accumulation is out of range or conflicts with another option.
 func (c Config) checkAccumulation() error {
 	world := max(1, c.World)
 	maxAccumulation := max(1, math.MaxInt32/world/max(1, c.BatchSize)) // keeps the global batch size within an int32
@@ -218,18 +220,20 @@ func (c Config) checkAccumulation() error {
 	return nil
 }
 
-// orderName returns Order with its default, and without its number of lanes: "streaming:8" gives "streaming".
+// orderName returns the name of the sampling order without any suffix, such as "streaming" for "streaming:8". It
+// returns "shuffled" if c.Order is empty.
 func (c Config) orderName() string {
 	name, _, _ := strings.Cut(cmp.Or(c.Order, "shuffled"), ":")
 	return name
 }
 
-// localRanks returns the number of ranks on this machine, as far as it is known.
+// localRanks returns the number of ranks on this machine, or 1 if that is unknown.
 func (c Config) localRanks() int {
 	return max(1, min(cmp.Or(c.LocalRanks, cores.LocalRanks()), c.World))
 }
 
-// warnResume warns that a resumed run may lose, repeat or reorder rows.
+// warnResume reports a warning that a resumed run may lose, repeat or reorder rows. It calls c.WarnResume if that is
+// set, and c.Warn otherwise.
 func (c *Config) warnResume(message string) {
 	if c.WarnResume == nil {
 		c.Warn(message)
@@ -238,8 +242,8 @@ func (c *Config) warnResume(message string) {
 	c.WarnResume(message)
 }
 
-// dedupWarnings returns a function that passes each message to warn once. Several
-// goroutines may call it at once.
+// dedupWarnings wraps warn so that each distinct message is reported only once. The returned function is safe for
+// concurrent use.
 func dedupWarnings(warn func(string)) func(string) {
 	var seen once.Keys
 	return func(message string) {

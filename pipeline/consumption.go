@@ -22,12 +22,12 @@ type Consumption struct {
 	// [Stream], it is the count of the slowest lane (see Streaming.Lanes).
 	Passes int
 
-	// Packed says that the source is a packed Stream. Only then are Tokens and Padding set.
+	// Packed reports whether the source is a packed Stream. Only then are Tokens and Padding set.
 	// Tokens doesn't include the padding.
 	Packed          bool
 	Tokens, Padding int
 
-	// Changed says that the source is a Stream whose transform, packed length, files or lanes have changed.
+	// Changed reports whether the source is a Stream whose transform, packed length, files or lanes have changed.
 	// LeftOut is the number of documents that these changes have left out, whole or in part.
 	Changed bool
 	LeftOut int
@@ -76,7 +76,8 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 	return consumedWithoutStreams(at.cursor, at.rowsInCurrentStep())
 }
 
-// hasValidPosition reports whether the numbers in c are in range, and Step*Global does not overflow.
+// hasValidPosition reports whether c's epoch, step and global batch size are in range, and c.Step*c.Global does not
+// overflow.
 func hasValidPosition(c sampler.Cursor) bool {
 	if c.Epoch < 0 || c.Step < 0 {
 		return false
@@ -84,8 +85,8 @@ func hasValidPosition(c sampler.Cursor) bool {
 	return c.Global >= 1 && c.Step <= math.MaxInt/c.Global
 }
 
-// rowsInCurrentStep returns the rows that all ranks have delivered from an unfinished optimizer step. That is 0 between
-// optimizer steps, and unknown if the batches of a step differ in size.
+// rowsInCurrentStep returns the number of rows that all ranks have consumed since the last completed optimizer step.
+// It returns unknown (-1) if p is in the middle of a step whose batches differ in size.
 func (p optimizerPosition) rowsInCurrentStep() int {
 	rowsPerStep, batchesPerRank := p.cursor.Global, p.accumulation.Batches // both for one optimizer step
 	isMidStep := p.extraBatches > 0
@@ -96,8 +97,9 @@ func (p optimizerPosition) rowsInCurrentStep() int {
 	return rowsPerBatch * p.extraBatches
 }
 
-// consumedWithoutStreams implements Consumed for a run without streams. c counts completed optimizer steps, and
-// extraRows is the number of rows already delivered from the next optimizer step, or unknown.
+// consumedWithoutStreams reports how much of each source has been consumed as of cursor c, for a dataset that
+// contains no Stream. c.Step counts completed optimizer steps, and extraRows is the number of rows consumed since
+// then, or -1 if unknown.
 func consumedWithoutStreams(c sampler.Cursor, extraRows int) ([]Consumption, error) {
 	if err := runstate.CheckVersion(c.Order); err != nil {
 		return nil, err
@@ -123,7 +125,8 @@ func consumedWithoutStreams(c sampler.Cursor, extraRows int) ([]Consumption, err
 	return all, nil
 }
 
-// consumedWithStreams implements Consumed for a run with streams.
+// consumedWithStreams reports how much of each source has been consumed as of cursor c, for a dataset that contains a
+// Stream.
 func consumedWithStreams(c sampler.Cursor) ([]Consumption, error) {
 	run, err := parseStreamRun(c)
 	if err != nil {
@@ -139,7 +142,8 @@ func consumedWithStreams(c sampler.Cursor) ([]Consumption, error) {
 	return moveSourcesToFront(run.consumption(marks), run.Mixed), nil
 }
 
-// moveSourcesToFront reorders all, which is indexed by source ID, so that the sources of the current mixture come first.
+// moveSourcesToFront returns a reordered copy of sources in which the entries at the indices ids come first, in the
+// order given.
 func moveSourcesToFront(sources []Consumption, ids []int) (sorted []Consumption) {
 	for _, id := range ids {
 		sorted = append(sorted, sources[id])

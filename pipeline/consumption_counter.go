@@ -15,20 +15,18 @@ import (
 
 // consumptionCounter counts the rows and tokens that a pipeline with streams delivers, for [Consumed].
 //
-// Not every step that is prefetched reaches the training loop, so counting has two phases. count records a step's
-// counts when the step is read, and delivering marks the step when the training loop receives it. From these two,
-// tally.History computes the totals. consumption_counter_resume.go restores the totals from a cursor (a saved
-// position).
+// Not every prefetched batch reaches the training loop, so counting has two phases. The count method records a
+// batch's counts when it is read, and trackDelivery marks the batch when the training loop receives it. From these
+// two, tally.History computes the totals. consumption_counter_resume.go restores the totals from a cursor.
 //
-// A step is one batch of this rank, so with gradient accumulation, an optimizer step has several. The plan says
-// which samples each step has.
+// A step is one batch of this rank, so with gradient accumulation, an optimizer step consists of several.
 type consumptionCounter struct {
 	history *tally.History
 	data    *openedDataset
 	steps   stepFinder // finds the samples that the plan has in a step
 
 	// The counts in a cursor can lag behind its position (see tally.RankCounts.Since). After resuming from such a
-	// cursor, backlog has the steps in between, until countBacklog has counted them. Otherwise it is nil.
+	// cursor, backlog contains the steps in between, until countBacklog has counted them. Otherwise it is nil.
 	backlog   atomic.Pointer[stepRange]
 	backlogMu sync.Mutex // held while the backlog is counted
 }
@@ -36,7 +34,8 @@ type consumptionCounter struct {
 // stepRange is the steps from start up to, but not including, end.
 type stepRange struct{ start, end tally.Position }
 
-// newConsumptionCounter returns a counter for the steps of plan p.
+// newConsumptionCounter returns a counter for the rows and tokens that the training loop consumes while reading data
+// according to p.
 func newConsumptionCounter(data *openedDataset, p *samplingPlan) *consumptionCounter {
 	const pythonSteps = 256                    // steps that Python's workers may hold
 	accumulation := max(1, p.splitter.Batches) // steps per optimizer step
@@ -57,8 +56,8 @@ func newConsumptionCounter(data *openedDataset, p *samplingPlan) *consumptionCou
 	return c
 }
 
-// count records a step that is being read. It ignores a step that is not in the plan, or whose samples differ from
-// the planned ones, for example because some were replaced.
+// count records the row and token counts of a step that is being read. It ignores the step unless its position and
+// samples match the sampling plan; they may differ if samples were replaced, for example.
 func (c *consumptionCounter) count(ctx context.Context, step batch.Step) error {
 	stepsPerEpoch := c.history.Steps
 	isInPlan := c.data.isValidEpoch(step.Epoch) && 0 <= step.Index && step.Index < stepsPerEpoch
@@ -75,8 +74,8 @@ func (c *consumptionCounter) count(ctx context.Context, step batch.Step) error {
 	return c.record(ctx, planned)
 }
 
-// countBacklog records the steps in c.backlog, if there are any. This is cheap, because the streams have to
-// regenerate those rows anyway.
+// countBacklog brings the row and token counts up to date after resuming from a checkpoint whose counts lag behind
+// its position. Counting the missed steps is cheap, because the streams have to regenerate those rows anyway.
 func (c *consumptionCounter) countBacklog(ctx context.Context) error {
 	if c.backlog.Load() == nil {
 		return nil
@@ -96,7 +95,8 @@ func (c *consumptionCounter) countBacklog(ctx context.Context) error {
 	return nil
 }
 
-// record adds the counts of a planned step to the history. For packed data, it first waits for the rows.
+// record adds the row and token counts of step to c.history. With sequence packing, it blocks until the step's rows
+// have been packed.
 func (c *consumptionCounter) record(ctx context.Context, step batch.Step) error {
 	// If the run has resumed with different settings, the plan no longer knows the samples of earlier steps.
 	const unknownSample = -1
@@ -115,7 +115,7 @@ func (c *consumptionCounter) record(ctx context.Context, step batch.Step) error 
 	return err
 }
 
-// countBySource returns the rows, tokens and padding that a step has from each source.
+// countBySource returns the number of rows, tokens and padding tokens that each source contributes to step.
 func (c *consumptionCounter) countBySource(ctx context.Context, step batch.Step) (tally.Counts, error) {
 	run := c.steps.plan.stream
 	counts := make(tally.Counts, len(run.Sources))
@@ -137,7 +137,8 @@ func (c *consumptionCounter) countBySource(ctx context.Context, step batch.Step)
 	return counts, nil
 }
 
-// trackDelivery wraps batches, and marks each one as delivered when the training loop receives it.
+// trackDelivery returns an iterator that yields the same batches, and marks each one as delivered to the training
+// loop.
 func (c *consumptionCounter) trackDelivery(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*batch.Batch, error] {
 	return func(yield func(*batch.Batch, error) bool) {
 		for b, err := range batches {
@@ -153,7 +154,8 @@ func (c *consumptionCounter) trackDelivery(batches iter.Seq2[*batch.Batch, error
 	}
 }
 
-// encodeCounts returns this rank's counts after a step, encoded for sampler.Cursor.Bookmarks.
+// encodeCounts returns this rank's cumulative row and token counts up to and including step, encoded for storage in a
+// checkpoint.
 func (c *consumptionCounter) encodeCounts(step batch.Step) string {
 	own := tally.RankCounts{Rank: c.data.cfg.Rank, World: max(1, c.data.cfg.World)}
 	own.Counts = c.history.At(c.history.Position(step.Epoch, step.Index+1))

@@ -13,17 +13,17 @@ import (
 // the counts as of step 10. Steps 10 and 11 are then a backlog. The counter can count them after the resume if the
 // cursor is this rank's own, and the plan still has the same steps.
 
-// restoredCounts is the result of counter.prepareResume.
+// restoredCounts holds row and token counts that were read from a checkpoint but have not been applied yet.
 type restoredCounts struct {
 	counter *consumptionCounter // the counter to use after the resume
-	plan    *samplingPlan       // the plan with which the run continues
+	plan    *samplingPlan       // the sampling plan to use after the resume
 	counts  tally.Counts        // this rank's share of the saved counts; nil if they are unknown
-	asOf    tally.Position      // the position up to which counts is complete
-	backlog *stepRange          // the steps from asOf to the resume position; nil if counts is up to date
+	asOf    tally.Position      // the position at which the counts were taken
+	backlog *stepRange          // the steps since asOf that still have to be counted, or nil
 }
 
-// prepareResume reads the counts from a saved cursor. next is the plan with which the run continues, and at is the
-// position in that plan.
+// prepareResume reads the row and token counts from the saved cursor, for a run that will resume at position start in
+// newPlan. The counts take effect only when commit is called on the result.
 func (c *consumptionCounter) prepareResume(saved sampler.Cursor, newPlan *samplingPlan, start sampler.Cursor) (restoredCounts, error) {
 	nextCounter := c.forPlan(newPlan)
 	resumeAt := nextCounter.history.Position(start.Epoch, start.Step)
@@ -54,8 +54,9 @@ func (c *consumptionCounter) prepareResume(saved sampler.Cursor, newPlan *sampli
 	return r, nil
 }
 
-// forPlan returns c if plan next has the same steps as c's plan, and otherwise a new counter. c must be kept in
-// the first case, because it has recorded steps that were prefetched before the resume and will not be read again.
+// forPlan returns the counter to use after switching to sampling plan p: c itself if the steps are unchanged, and a
+// new counter otherwise. Reusing c preserves the counts of batches that were already prefetched and will not be read
+// again.
 func (c *consumptionCounter) forPlan(p *samplingPlan) *consumptionCounter {
 	if c.steps.plan.cursor(0, 0) == p.cursor(0, 0) { // equal initial cursors mean equal steps
 		return c
@@ -63,13 +64,13 @@ func (c *consumptionCounter) forPlan(p *samplingPlan) *consumptionCounter {
 	return newConsumptionCounter(c.data, p)
 }
 
-// matchesCursor reports whether the plan has the same order and global batch size as the run that saved a cursor.
+// matchesCursor reports whether p uses the same sampling order and global batch size as the saved cursor.
 func (p *samplingPlan) matchesCursor(saved sampler.Cursor) bool {
 	own := p.cursor(0, 0)
 	return saved.Order == own.Order && saved.Global == own.Global
 }
 
-// commit applies the counts, and returns the counter to use from now on.
+// commit loads the restored row and token counts into r.counter and returns that counter.
 func (r restoredCounts) commit() *consumptionCounter {
 	r.counter.history.Resume(r.asOf, r.counts)
 	r.counter.backlog.Store(r.backlog)

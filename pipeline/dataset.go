@@ -24,17 +24,17 @@ import (
 // reads the files that d found when it was last opened. If d was never opened, the list is fixed when the selection
 // is first opened. Files that are added later are ignored with a warning. A changed or removed file is an error.
 type Dataset struct {
-	// open opens the files as tables, and applies the operations. common has the default options for all tables.
-	// use says how later operations will read the rows: view.Direct if they only renumber rows, and a higher value if
+	// open opens the files as tables, and applies the operations. common contains the default options for all tables.
+	// use specifies how later operations read the rows: view.Direct if they only renumber rows, and a higher value if
 	// they copy, bucket or pack them.
 	open   func(common openOptions, use view.Use) (*view.Set, error)
 	freeze func() Dataset // returns a copy with a fixed list of files; nil if there is nothing to freeze
 }
 
-// openOptions contains the settings of a Config that all sources of a Dataset share.
+// openOptions contains the settings that are shared by all sources of a Dataset when it is opened.
 type openOptions struct {
 	shards.Options
-	readLimit view.ReadLimit
+	readLimit view.ReadLimit // limits concurrent reads while Open measures row lengths in custom datasets
 }
 
 // Select returns the samples with these numbers, in this order. Keep them ascending for the
@@ -126,7 +126,7 @@ func MixNamed(sources []Source, length int) Dataset {
 	return compose(sets, view.Copied, func(parts []*view.Set) (*view.Set, error) { return view.Mix(parts, names, weights, length) })
 }
 
-// Packing says how to pack documents into rows.
+// Packing specifies how to pack documents into rows.
 //
 // Per-token columns are packed along with the tokens. If some documents or sources do not have such a column,
 // set its default value in Options.Fill; token_type_ids and mm_token_type_ids default to 0. To give a document the
@@ -158,7 +158,7 @@ type Packing struct {
 	//
 	// A document with kept values is never split, so Keep needs the strategy "best_fit".
 	Keep KeptColumns
-	// TooLong says what happens to a document that is longer than a row. By default it is split, or is an error
+	// TooLong specifies what happens to a document that is longer than a row. By default it is split, or is an error
 	// if it has kept values. With "drop", it is left out.
 	TooLong string
 }
@@ -213,14 +213,14 @@ func (d Dataset) Bucket(tokens int, column string) Dataset {
 	return d.BucketBy(Bucketing{Size: float64(tokens), Column: column})
 }
 
-// Bucketing says how to group rows of similar length.
+// Bucketing specifies how to group rows of similar length.
 type Bucketing struct {
 	// Size is the limit for a bucket's number of rows times the length of its longest row.
 	Size float64
 	// Column names a numeric column with the length of each row, such as seconds of audio. It does not have to
 	// be included in the batches. It may also be a list column, as for [Dataset.Bucket].
 	Column string
-	// Lengths has the length of each row, in place of Column. The caller must not change it afterwards.
+	// Lengths contains the length of each row, in place of Column. The caller must not change it afterwards.
 	Lengths []float64
 }
 
@@ -239,8 +239,8 @@ func (d Dataset) BucketBy(b Bucketing) Dataset {
 // splitStreamsAdvice is the advice for a user who tries to split a stream.
 const splitStreamsAdvice = "divide the files and create a separate stream for each split"
 
-// rejectStreams returns d, except that it fails to open if it has streams. The error names the
-// operation that needs counted rows, and what to do instead.
+// rejectStreams returns a copy of d that fails to open if it contains a Stream. It guards operations that require a
+// known row count. The error message includes the operation's name and the given advice.
 func (d Dataset) rejectStreams(operation, advice string) Dataset {
 	return d.derive(view.Direct, func(s *view.Set) (*view.Set, error) { return s, s.RefuseStreams(operation, advice) })
 }
@@ -253,14 +253,15 @@ func freeze(d Dataset) Dataset {
 	return d.freeze()
 }
 
-// derive returns a Dataset that opens d and applies operation to it. It is compose for a single dataset.
+// derive returns a Dataset that, when opened, opens d and applies operation to the result. The use argument specifies
+// how the operation accesses rows, for example by copying or packing them.
 func (d Dataset) derive(use view.Use, operation func(*view.Set) (*view.Set, error)) Dataset {
 	return compose([]Dataset{d}, use, func(parts []*view.Set) (*view.Set, error) { return operation(parts[0]) })
 }
 
-// compose returns a Dataset that opens sets in parallel and applies operation to them. use states how the
-// operation reads the underlying tables. If operations are chained, a table is opened with the highest view.Use
-// among them.
+// compose returns a Dataset that, when opened, opens sets in parallel and combines them with operation. The use
+// argument specifies how the operation accesses rows, for example by copying or packing them. In a chain of
+// operations, the highest view.Use applies.
 func compose(sets []Dataset, use view.Use, operation func([]*view.Set) (*view.Set, error)) Dataset {
 	sets = slices.Clone(sets)
 	frozen := func() Dataset {
@@ -285,7 +286,8 @@ func compose(sets []Dataset, use view.Use, operation func([]*view.Set) (*view.Se
 	return Dataset{open: open, freeze: frozen}
 }
 
-// openAll opens datasets in parallel, but delivers their warnings in order. If one fails, it closes the others.
+// openAll opens the datasets in parallel, but reports their warnings in slice order. If any dataset fails to open,
+// openAll closes the others.
 func openAll(sets []Dataset, common openOptions, use view.Use) ([]*view.Set, error) {
 	parts := make([]*view.Set, len(sets))
 	err := orderedopen.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {

@@ -19,6 +19,9 @@
 // resume a run later, save [Pipeline.Cursor] with the model, and pass it to [Pipeline.From]. Remote data is
 // prefetched into a disk cache. If the dataset does not fit, the cache keeps the shards that are needed next.
 //
+// For the terms that describe streaming orders and checkpoints, see the section "Slots, lanes, stages and bookmarks"
+// in the documentation of package [github.com/shardfeed/shardfeed/sampler].
+//
 // # Common jobs
 //
 // A [Dataset] describes the samples before they are opened. Start with [Files], or with [Own] for
@@ -43,8 +46,8 @@
 //
 // # How a run resumes
 //
-// A cursor has no list of samples. It has the epoch, the number of finished steps, the global batch,
-// the seed, Config.Tail, and a text that describes the order and the data. Step s has the positions from
+// A cursor does not list samples. It stores the epoch, the number of finished steps, the global batch,
+// the seed, Config.Tail, and a string that describes the order and the data. Step s covers the positions from
 // s×G to (s+1)×G-1 of the epoch's order, where G is the global batch. That holds on any number of
 // ranks, which only divide those positions among themselves. So resuming is arithmetic.
 //
@@ -97,4 +100,4 @@ package pipeline
 // that the order "streaming:auto" chose to read at once. The cursor records that history, and package
 // internal/runstate rebuilds the order from it. With streams, internal/streamstate does so instead.
 //
-// Once all checks have passed, Pipeline.adopt replaces the plan, and passes it to the tables and the streams.
+// Once all checks have passed, Pipeline.setPlan replaces the plan, and passes it to the tables and the streams.

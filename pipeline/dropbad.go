@@ -13,7 +13,8 @@ import (
 
 // This file implements Config.DropBad, which removes unreadable samples from a batch instead of replacing them.
 
-// checkDropBad fails if Config.DropBad is set for data that doesn't support it.
+// checkDropBad returns an error if Config.DropBad is set for a streamed or packed dataset, neither of which supports
+// it.
 func (d *openedDataset) checkDropBad() error {
 	var kind string
 	switch {
@@ -30,8 +31,8 @@ func (d *openedDataset) checkDropBad() error {
 		"or use a Dataset that is not streamed or packed", kind)
 }
 
-// readDroppingBadSamples reads a step without its unreadable samples, and lists them in Batch.Dropped. If all samples are
-// unreadable, the batch is empty.
+// readDroppingBadSamples loads the batch for step, omitting unreadable samples and listing them in Batch.Dropped. If
+// all samples are unreadable, the batch is empty.
 func (s *skippingReader) readDroppingBadSamples(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
 	causes := map[int]error{} // why each dropped sample could not be read
 	report := func(bad *batch.SampleError) error {

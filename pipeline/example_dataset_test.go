@@ -52,7 +52,7 @@ func ExamplePipeline_From() {
 	// epoch 1 step 1
 }
 
-// sentences is a program's own data, with the tokens of a sentence in each row.
+// sentences is a custom dataset in which each row contains the tokens of one sentence.
 type sentences [][]int64
 
 func (s sentences) Len() int { return len(s) }

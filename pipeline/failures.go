@@ -26,16 +26,16 @@ type failureLog struct {
 	mu         sync.RWMutex  // guards the fields below, and is held while lost changes
 	badRows    int           // the number of distinct bad rows so far
 	badSamples map[int]error // the error of each bad sample, by sample number
-	// badOrigins has the file and row of each bad sample of a stream. A stream's row gets a different sample
+	// badOrigins contains the file and row of each bad sample of a stream. A stream's row gets a different sample
 	// number in each pass over the files, but must count only once.
 	badOrigins  map[string]bool
 	shardErrors []shardFailure // kept only with Config.DropBad, which reports the cause of each dropped sample
 }
 
-// shardFailure records the samples of a missing or corrupt shard, and the error that reported it.
+// shardFailure describes a missing or corrupt shard.
 type shardFailure struct {
-	samples *view.Losses
-	cause   error
+	samples *view.Losses // the samples stored in the shard
+	cause   error        // the error from reading the shard
 }
 
 // errLostSample stands in for the error of a lost sample, whose shard has already been counted.
@@ -47,10 +47,11 @@ func newFailureLog(data *openedDataset, onLoss func()) *failureLog {
 	return f
 }
 
-// lostShards returns the shards lost so far. It returns the same pointer until another shard is lost.
+// lostShards returns the set of shards found to be missing or corrupt so far. The returned pointer changes only when
+// a shard is added.
 func (f *failureLog) lostShards() *view.Losses { return f.lost.Load() }
 
-// addBadSample counts a single bad sample. It fails if there are too many.
+// addBadSample records an unreadable sample. It returns an error if skipping the sample would exceed Options.SkipBad.
 func (f *failureLog) addBadSample(bad *batch.SampleError) error {
 	if errors.Is(bad, errLostSample) { // already counted with its shard
 		return nil
@@ -80,13 +81,14 @@ func (f *failureLog) addBadSample(bad *batch.SampleError) error {
 	return nil
 }
 
-// skipLimit returns the number of rows that may be skipped. That is Options.SkipBad, unless a lost shard belongs to a
-// dataset that was opened with a higher SkipBad of its own.
+// skipLimit returns the maximum number of unreadable rows that may be skipped. This is the pipeline's
+// Options.SkipBad, unless one of lostShards belongs to a source that sets a higher limit.
 func (f *failureLog) skipLimit(lostShards *view.Losses) int {
 	return max(f.cfg.SkipBad, lostShards.SkipBad)
 }
 
-// addLostShard counts the rows of a lost shard. If they cannot be skipped, it returns an error with advice for the user.
+// addLostShard records a missing or corrupt shard and counts its rows toward Options.SkipBad. If the rows cannot be
+// skipped, it returns an error with advice for the user.
 func (f *failureLog) addLostShard(lost *shards.LostError) error {
 	if f.hasBuckets() && !f.cfg.DropBad { // the rows of a whole shard can be dropped from buckets, but not replaced
 		return errors.New(view.BucketsNeedAll)
@@ -119,7 +121,8 @@ func (f *failureLog) addLostShard(lost *shards.LostError) error {
 	return nil
 }
 
-// knownError returns the error of the first sample that is known to be bad, or nil.
+// knownError returns the recorded error for the first of the given samples that has previously failed to load, or nil
+// if none has.
 func (f *failureLog) knownError(samples ...int) error {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -131,7 +134,8 @@ func (f *failureLog) knownError(samples ...int) error {
 	return nil
 }
 
-// rootCause returns why a sample can't be read. For a lost sample, that is the error of its shard.
+// rootCause returns the underlying cause of sampleErr. If the sample's whole shard is missing or corrupt, it returns
+// the shard's error.
 func (f *failureLog) rootCause(sampleErr *batch.SampleError) error {
 	isLost := errors.Is(sampleErr, errLostSample)
 	if !isLost {

@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file defines the Dataset of a set of files. It comes in two forms. The type files lists the files anew at each
-// Open. The type frozenFileDataset always reads the same ones, for operations that need fixed row numbers.
+// This file defines the Dataset of a set of files. It comes in two forms. fileDataset lists the files anew at each
+// Open. frozenFileDataset always reads the same ones, for operations that need fixed row numbers.
 //
 // For example, take d := Files(...), and sel := d.Select(rows), which freezes d. If d has been opened, sel reads the
 // files that d found last. Otherwise sel reads those that exist at its own first Open.
@@ -34,17 +34,17 @@ func Borrowed(t *shards.Table, path string) Dataset {
 // fileList holds a list of files from shards.Table.Snapshot, or nil if the files have not been listed yet.
 type fileList = atomic.Pointer[[]byte]
 
-// fileDataset implements the Dataset that Files returns. It lists its files anew at each Open.
+// fileDataset implements the Dataset returned by Files. It lists the files under path again each time it is opened.
 type fileDataset struct {
 	path   string
 	opts   shards.Options
-	latest *fileList // the result of the latest Open; shared by all copies of this value
+	latest *fileList // the most recent file list; shared by all copies of this value
 }
 
 // dataset wraps f as a Dataset.
 func (f fileDataset) dataset() Dataset { return Dataset{open: f.open, freeze: f.freeze} }
 
-// open opens the files that exist now, and remembers their listing.
+// open opens the files that currently match f.path, and saves the file list in f.latest.
 func (f fileDataset) open(common openOptions, use view.Use) (*view.Set, error) {
 	set, err := view.Files(f.path, withDefaults(f.opts, common.Options), use)
 	if err != nil {
@@ -54,27 +54,29 @@ func (f fileDataset) open(common openOptions, use view.Use) (*view.Set, error) {
 	return set, nil
 }
 
-// snapshotFileList returns the listing of a set from view.Files, which has exactly one table.
+// snapshotFileList returns the encoded list of the files in set, which must have been created by view.Files.
 func snapshotFileList(set *view.Set) *[]byte { return new(set.Tables()[0].Snapshot()) }
 
-// freeze returns a Dataset that always reads the same files: those of f's latest Open. If f was never opened, the
-// files are fixed when the result is first opened.
+// freeze returns a Dataset that always reads the files that f found when it was last opened. If f was never opened,
+// the file list is fixed when the returned Dataset is first opened.
 func (f fileDataset) freeze() Dataset {
 	fixed := new(fileList)
 	fixed.Store(f.latest.Load())
 	return frozenFileDataset{original: f, files: fixed}.dataset()
 }
 
-// frozenFileDataset is like files, but reads the same files at each Open.
+// frozenFileDataset is a dataset that reads the same list of files each time it is opened, so that its row numbers
+// are stable.
 type frozenFileDataset struct {
-	original fileDataset
-	files    *fileList // never changes once it is set
+	original fileDataset // the dataset that was frozen
+	files    *fileList   // the files to read; never changes once set
 }
 
-// dataset wraps f as a Dataset. Freezing that again has no effect.
+// dataset wraps f as a Dataset.
 func (f frozenFileDataset) dataset() Dataset { return Dataset{open: f.open, freeze: f.dataset} }
 
-// open opens the files of the fixed listing. If there is none yet, it opens the files that exist now, and fixes those.
+// open opens the files in f's saved file list. If no list has been saved yet, it opens the files that currently exist
+// and saves their list for later calls.
 func (f frozenFileDataset) open(common openOptions, use view.Use) (*view.Set, error) {
 	opts := withDefaults(f.original.opts, common.Options)
 	if fixed := f.files.Load(); fixed != nil {
@@ -97,7 +99,8 @@ func (f frozenFileDataset) open(common openOptions, use view.Use) (*view.Set, er
 	return set, nil
 }
 
-// withDefaults returns the options of one source, with each zero field taken from common.
+// withDefaults returns a copy of opts in which each zero field is filled in from defaults. Context and Alloc always
+// come from defaults.
 func withDefaults(opts, defaults shards.Options) shards.Options {
 	merged := opts
 	for field, v := range reflect.ValueOf(&merged).Elem().Fields() {

@@ -68,7 +68,7 @@ func (im Images) Decoders(seed uint64, columns []shards.Column) (map[string]imag
 	return im.options().Decoders(seed, columns)
 }
 
-// options converts im for package imaging, which does all the work.
+// options converts im to the equivalent imaging.Options.
 func (im Images) options() imaging.Options {
 	o := imaging.Options{
 		Height:        im.Height,

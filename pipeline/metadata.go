@@ -13,14 +13,14 @@ import (
 // This file carries metadata over from a batch to the batch that user code has made from it. Row metadata belongs to
 // single rows, so it must follow them if they move. Traits belong to whole columns.
 
-// rowMetadata is a copy of what a batch says about its rows, besides their values.
+// rowMetadata is a copy of a batch's per-row metadata.
 type rowMetadata struct {
-	Sources []int
-	Origins [][]batch.Origin
-	Nulls   map[string][]batch.Null
+	Sources []int                   // the index of the dataset that each row came from
+	Origins [][]batch.Origin        // the file locations that each row was read from
+	Nulls   map[string][]batch.Null // each row's null status, by column name
 }
 
-// cloneMetadata copies the row metadata of b, so that it survives changes to b.
+// cloneMetadata returns a copy of b's per-row metadata.
 func cloneMetadata(b *batch.Batch) rowMetadata {
 	metadata := rowMetadata{slices.Clone(b.Sources), slices.Clone(b.Origins), maps.Clone(b.Nulls)}
 	for column, nulls := range metadata.Nulls {
@@ -29,8 +29,9 @@ func cloneMetadata(b *batch.Batch) rowMetadata {
 	return metadata
 }
 
-// inheritMetadata gives each row of out the source, origins and nulls that its sample had before user code
-// changed the batch. samples lists the original samples. Metadata that user code has set is not overwritten.
+// inheritMetadata copies per-row metadata from a transform's input to its output batch, matching rows by sample
+// index. inputSamples lists the sample indices of the input rows. Fields that are already set in out are not
+// overwritten.
 func inheritMetadata(out *batch.Batch, in rowMetadata, inputSamples []int) {
 	hasMetadata := in.Sources != nil || in.Origins != nil || in.Nulls != nil
 	isUntraceable := out.Traits.Unnumbered // out was built without sample numbers
@@ -56,8 +57,9 @@ func inheritMetadata(out *batch.Batch, in rowMetadata, inputSamples []int) {
 	}
 }
 
-// dropStaleSourceFormats stops batch.Scan from choosing a row's file format by its source, unless each row of out
-// is known to have its original source. User code may have put other labels in Sources.
+// dropStaleSourceFormats clears out.Traits.SourceFormats unless each row of a transform's output still has the source
+// index that it had in the input. batch.Scan looks up a row's file format by that index, so it would use the wrong
+// format if the transform has overwritten out.Sources.
 func dropStaleSourceFormats(out *batch.Batch, in rowMetadata, inputSamples []int) {
 	if out.Traits.SourceFormats == nil {
 		return
@@ -69,8 +71,9 @@ func dropStaleSourceFormats(out *batch.Batch, in rowMetadata, inputSamples []int
 	}
 }
 
-// findOriginalRows returns the index in before of each sample in after. If the samples [5, 6, 7] became [7, 5], that is
-// [2, 0]. ok is false if some row cannot be traced.
+// findOriginalRows returns the position in input of each sample in output. For example, input [5 6 7] and output [7
+// 5] yield [2 0]. A sample that is not in input is assumed not to have moved if the slices have equal lengths;
+// otherwise ok is false.
 func findOriginalRows(output, input []int) (originalRows []int, ok bool) {
 	originalRows = match.Rows(output, input) // -1 for a sample that is not in before
 	for i, row := range originalRows {
@@ -85,7 +88,7 @@ func findOriginalRows(output, input []int) (originalRows []int, ok bool) {
 	return originalRows, true
 }
 
-// selectRows returns values[row] for each of rows.
+// selectRows returns the elements of values at the given row indices.
 func selectRows[T any](values []T, rows []int) []T {
 	picked := make([]T, len(rows))
 	for i, row := range rows {
@@ -94,8 +97,8 @@ func selectRows[T any](values []T, rows []int) []T {
 	return picked
 }
 
-// inheritTraits copies traits, which describe how the values were stored, from the input of a transform to its
-// output. It copies the file format for the batch as a whole, and the time unit and encodings of each unchanged column.
+// inheritTraits copies storage metadata from a transform's input batch to its output batch: the source file format,
+// and the time unit and encodings of each unchanged column.
 func inheritTraits(out, in *batch.Batch) {
 	if out.Traits.Units != nil { // the output already has traits of its own
 		return

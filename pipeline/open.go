@@ -48,7 +48,7 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	return p, nil
 }
 
-// openDataset opens the files of d, and applies its operations, followed by Config.Select.
+// openDataset opens d with the pipeline's options, and applies Config.Select to the result.
 func (p *Pipeline) openDataset(ctx context.Context, d Dataset, readLimit view.ReadLimit) (*view.Set, error) {
 	ctx = stream.WithWarnResume(ctx, p.cfg.WarnResume)
 	opts := openOptions{Options: p.cfg.Options, readLimit: readLimit}
@@ -64,8 +64,8 @@ func (p *Pipeline) openDataset(ctx context.Context, d Dataset, readLimit view.Re
 	return selected.open(opts, trainingLoopUse)
 }
 
-// finishOpen completes Open once the dataset is open. It determines the columns, plans the steps, and tells the
-// tables which shards to prefetch.
+// finishOpen prepares the pipeline for reading after its dataset has been opened. It determines the batch columns,
+// creates the loader, and schedules shard prefetching.
 func (p *Pipeline) finishOpen(ctx context.Context) (err error) {
 	if p.reader, err = view.NewReader(p.set, p.tableAlloc); err != nil {
 		return err
@@ -77,7 +77,7 @@ func (p *Pipeline) finishOpen(ctx context.Context) (err error) {
 		return err
 	}
 	if p.Steps() > 0 {
-		return p.schedulePrefetch(p.initialPlan) // the plan that assemble has just made
+		return p.schedulePrefetch(p.initialPlan) // the plan that initLoader has just built
 	}
 	return nil
 }
@@ -112,7 +112,8 @@ func New(data Data, cfg Config) (*Pipeline, error) {
 	return p, nil
 }
 
-// optionsIgnoredByNew returns the names of the options that are set, but have no effect with New.
+// optionsIgnoredByNew returns the names of the options that are set in c but have no effect on a pipeline created by
+// [New].
 func (c Config) optionsIgnoredByNew() (names []string) {
 	used := []string{"SkipBad", "Skipped", "Alloc", "Warn"}
 	for field, v := range reflect.ValueOf(c.Options).Fields() {
@@ -130,7 +131,7 @@ func (c Config) optionsIgnoredByNew() (names []string) {
 	return names
 }
 
-// newPipeline checks the options, and returns a pipeline without data.
+// newPipeline validates cfg and returns a partially initialized Pipeline. The caller must attach the dataset.
 func newPipeline(cfg Config) (*Pipeline, error) {
 	if err := cfg.prepare(); err != nil {
 		return nil, err
@@ -145,7 +146,9 @@ func newPipeline(cfg Config) (*Pipeline, error) {
 	return p, nil
 }
 
-// applySelection returns the dataset that Config.Select or Config.Sampler requires, or s if neither is set.
+// applySelection returns the rows of s that are listed in c.Select, or all rows if c.Select is nil. For a custom
+// sampler, it also ensures that each index refers to the same row in every epoch. It returns an error if either
+// option is used with a Stream.
 func (c Config) applySelection(s *view.Set) (*view.Set, error) {
 	if c.Select != nil || c.Sampler != nil {
 		const advice = "omit the option, and drop or repeat rows in the stream's transform"
@@ -167,7 +170,7 @@ func (c Config) applySelection(s *view.Set) (*view.Set, error) {
 	return s, nil
 }
 
-// initLoader creates p.fresh, the plan for a run that starts from the beginning, and the loader that reads its steps.
+// initLoader creates the initial sampling plan and the loader that reads its batches.
 func (p *Pipeline) initLoader() (err error) {
 	if p.cfg.Accumulation > 1 && p.hasBuckets() {
 		return fault.Optionf("pipeline: Config.Accumulation cannot be combined with bucketing; " +
@@ -192,7 +195,7 @@ func (p *Pipeline) initLoader() (err error) {
 	}
 	if p.set.HasStreams() {
 		p.configureStreams(p.initialPlan)
-		p.batches.counter.Store(newConsumptionCounter(&p.openedDataset, p.initialPlan)) // counts the rows delivered from each source
+		p.batches.counter.Store(newConsumptionCounter(&p.openedDataset, p.initialPlan))
 	}
 	p.skipper = newSkippingReader(&p.batches)
 	p.loader = loader.New(&p.current, p.fetch, p.newLoaderConfig(userPrefetch))

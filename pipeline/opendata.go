@@ -11,18 +11,18 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// openedDataset is the opened data of a pipeline, with its options. The helpers of a Pipeline share it,
-// so none of them needs the Pipeline itself. It doesn't change after Open or New.
+// openedDataset holds a pipeline's dataset and configuration. It is shared by the pipeline's components, so that they
+// need no reference to the Pipeline. It is not modified after Open or New returns.
 type openedDataset struct {
 	cfg          Config       // the configuration, with defaults applied
 	set          *view.Set    // the dataset after all operations, such as Select and Mix
 	reader       *view.Reader // copies the rows of set into batches
 	isCustomData bool         // whether the pipeline was created by New, from custom Data
 
-	transformSem *semaphore.Weighted // limits how many transforms of streams run at once: see stream.Pace
+	transformSem *semaphore.Weighted // limits the number of concurrent stream transforms
 }
 
-// firstTable returns the first table that is stored in files, or nil if there is none, as with custom Data.
+// firstTable returns the dataset's first file-backed table, or nil if there is none, as with a custom dataset.
 func (d *openedDataset) firstTable() *shards.Table {
 	if tables := d.set.Tables(); len(tables) > 0 {
 		return tables[0]
@@ -30,11 +30,10 @@ func (d *openedDataset) firstTable() *shards.Table {
 	return nil
 }
 
-// hasBuckets reports whether the samples of the plan are buckets of rows (see Dataset.Bucket). reader.Tokens names
-// what the buckets are sorted by, and is empty without them.
+// hasBuckets reports whether the dataset's rows are grouped into length buckets (see [Dataset.Bucket]).
 func (d *openedDataset) hasBuckets() bool { return d.reader.Tokens != "" }
 
-// isValidEpoch reports whether an epoch exists. An endless stream has only epoch 0.
+// isValidEpoch reports whether epoch is a valid epoch number. For an infinite stream, only 0 is valid.
 func (d *openedDataset) isValidEpoch(epoch int) bool {
 	if d.set.Endless() {
 		return epoch == 0
@@ -50,7 +49,7 @@ func (d *openedDataset) hasForeignTransform() bool {
 // imageFileName matches the names of image files.
 var imageFileName = lazy.Regexp(`(?i)\.(jpe?g|png|webp|gif|bmp|tiff?|p[bgp]m)$`)
 
-// columnFile returns the name of the file that stores one column of a sample, for error messages.
+// columnFile returns the name of the file that stores the given column of a sample, for use in error messages.
 func (d *openedDataset) columnFile(sample int, column string) string {
 	if valueFile := d.reader.ValueFile(column, sample); valueFile != "" { // the value has a file of its own
 		return valueFile

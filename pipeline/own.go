@@ -56,7 +56,7 @@ func Own(name string, data Data) Dataset {
 	}}
 }
 
-// customData wraps the program's Data, and gives each of its batches the position of its step.
+// customData wraps a user-defined dataset, and sets the epoch, index and padding of each batch that it returns.
 type customData struct {
 	Data
 	cfg Config

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// This file has the Pipeline's methods for reading batches, saving a position and resuming from it. They
+// This file contains the Pipeline's methods for reading batches, saving a position and resuming from it. They
 // rely on a plan, which lists the samples of each step. open.go creates the Pipeline.
 
 // Pipeline reads the batches of one rank (training process). Create one with [Open], [Dataset.Open] or [New]. It
@@ -21,7 +21,7 @@ type Pipeline struct {
 	cancel        context.CancelFunc // frees the contexts of the sources; nil after New
 
 	initialPlan *samplingPlan // the plan for a run that starts from the beginning
-	current     currentPlan   // the plan in use: fresh, or one from Resume
+	current     currentPlan   // the plan in use: initialPlan, or one from Resume
 	resumeMu    sync.Mutex    // held while Resume replaces current
 
 	// Reading has three layers, each of which calls the next.
@@ -43,7 +43,7 @@ func (p *Pipeline) Close() error {
 	return p.set.Close()
 }
 
-// plan returns the plan in use.
+// plan returns the current sampling plan, which determines the samples in each batch.
 func (p *Pipeline) plan() *samplingPlan { return p.current.Load() }
 
 // Plan returns the samples that this rank reads in each step, without reading them. It does not describe how
@@ -84,7 +84,8 @@ func (p *Pipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, err
 	return b, err
 }
 
-// fetch is the variant of Read that Epochs uses. Its context is already registered for cancellation by Close.
+// fetch loads the batch for step on behalf of the loader's workers. Unlike Read, it does not arrange for Close to
+// cancel ctx, because Epochs has already done so.
 func (p *Pipeline) fetch(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, _, err := p.skipper.read(ctx, step)
 	return b, err
@@ -147,7 +148,8 @@ func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	return at.Epoch, at.Step, nil
 }
 
-// setPlan makes next the plan in use, and passes it to the streams and the cache. If that fails, the old plan stays.
+// setPlan switches the pipeline to the sampling plan next, and reconfigures the streams and shard prefetching to
+// match. On error, the previous plan remains in effect.
 func (p *Pipeline) setPlan(next *samplingPlan) error {
 	p.configureStreams(next)
 	previous := p.current.Swap(next)
@@ -166,8 +168,8 @@ func (p *Pipeline) setPlan(next *samplingPlan) error {
 	return err
 }
 
-// setPlanAndCounts is like adopt, but also restores the counts for Consumed from the saved cursor. at is the position
-// at which the run continues. If an error occurs, neither the plan nor the counts change.
+// setPlanAndCounts switches the pipeline to the sampling plan next, and restores the consumed row and token counts
+// from the saved cursor. start is the position at which reading resumes. On error, the pipeline is unchanged.
 func (p *Pipeline) setPlanAndCounts(next *samplingPlan, start, saved sampler.Cursor) error {
 	counts, err := p.batches.counter.Load().prepareResume(saved, next, start)
 	if err != nil {

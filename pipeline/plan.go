@@ -14,11 +14,11 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// samplingPlan says which samples this rank reads in each step of each epoch. It computes them from the seed,
+// samplingPlan determines which samples this rank reads in each step of each epoch. It computes them from the seed,
 // and reads no rows. The steps of a plan never change: Resume replaces the whole plan.
 //
-// A step of the plan is one batch. With a Config.Accumulation of 4, the splitter turns each full optimizer
-// step of the sampler into 4 such steps.
+// A step of the plan is one batch. With a Config.Accumulation of 4, the splitter turns each full optimizer step of
+// the sampler into 4 such steps.
 type samplingPlan struct {
 	recent stepCache // caches the latest steps; used only with streams
 
@@ -30,7 +30,7 @@ type samplingPlan struct {
 	stream   *streamPlan         // replaces runState if there are streams; nil otherwise
 }
 
-// newSamplingPlan returns the plan for a run that starts from the beginning.
+// newSamplingPlan returns the sampling plan for a new training run over dataset s.
 func newSamplingPlan(c Config, s *view.Set) (*samplingPlan, error) {
 	switch {
 	case c.BatchSize != 0 && c.GlobalBatch != 0:
@@ -52,15 +52,15 @@ func newSamplingPlan(c Config, s *view.Set) (*samplingPlan, error) {
 	return buildStreamPlan(c, data, run)
 }
 
-// checkPlanOptions reports mistakes in the batch size, the ranks and the order before any data is
-// opened. It makes a plan for empty data.
+// checkPlanOptions validates the batch size, ranks and sampling order in c without opening any data, by building a
+// sampling plan for an empty dataset.
 func checkPlanOptions(c Config) error {
 	c.Sampler = nil // do not call the user's function with placeholder data
 	_, err := newSamplingPlan(c, new(view.Set))
 	return err
 }
 
-// samplingInput returns the opened dataset s together with the options that determine its order.
+// samplingInput bundles dataset s with the options in c that determine its sampling order.
 func (c Config) samplingInput(s *view.Set) runstate.Data {
 	global := cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*max(1, c.World)*c.accumulationSteps())
 	return runstate.Data{
@@ -74,7 +74,8 @@ func (c Config) samplingInput(s *view.Set) runstate.Data {
 	}
 }
 
-// buildPlan returns the plan for a run state.
+// buildPlan builds this rank's sampling plan from the state of a new or resumed training run. The dataset must not
+// contain a Stream.
 func buildPlan(c Config, data runstate.Data, run runstate.State) (*samplingPlan, error) {
 	order, err := run.Build(data)
 	if err != nil {
@@ -95,7 +96,7 @@ func buildPlan(c Config, data runstate.Data, run runstate.State) (*samplingPlan,
 	return p, nil
 }
 
-// buildStreamPlan is buildPlan for data with streams.
+// buildStreamPlan builds this rank's sampling plan for a new or resumed training run whose dataset contains a Stream.
 func buildStreamPlan(c Config, data runstate.Data, run streamstate.Run) (*samplingPlan, error) {
 	order, err := run.Order(streamstate.Data{Data: data, DropLast: c.DropLast})
 	if err != nil {
@@ -123,8 +124,8 @@ func buildStreamPlan(c Config, data runstate.Data, run streamstate.Run) (*sampli
 // HasStreams reports whether the plan reads streams. If so, a loader keeps its prefetch depth fixed.
 func (p *samplingPlan) HasStreams() bool { return p.stream != nil }
 
-// cursor returns the position after done batches of an epoch. It omits the bookmarks (file positions) of
-// streams.
+// cursor returns the checkpoint cursor for the position after batchesDone batches of the given epoch. The cursor does
+// not include the file positions of streams.
 func (p *samplingPlan) cursor(epoch, batchesDone int) sampler.Cursor {
 	c := p.sampler.Cursor(epoch, batchesDone)
 	c.Order = p.splitter.Order(c.Order) // adds the accumulation settings, if any
@@ -153,7 +154,7 @@ func (p *samplingPlan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	}
 }
 
-// Indexed returns the number of steps, and a function that computes any one of them. It lets the
+// Indexed returns the number of steps in epoch, and a function that computes the step at a given index. It lets the
 // loader's workers compute steps in parallel.
 func (p *samplingPlan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	if p.steps == 0 {

@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
 )
 
-// This file has the methods that few programs need. They are exported for package trainer/loop, and for the
+// This file contains the methods that few programs need. They are exported for package trainer/loop, and for the
 // shardfeed command, which reads data on behalf of Python's Loader.
 
 // ReadReplaced is like [Pipeline.Read], but also returns the step that was actually read. That step is resolved
@@ -61,7 +61,7 @@ func (p *Pipeline) Jump(after, next batch.Step) {
 	}
 }
 
-// DropsLast reports whether Config.DropLast is set, not whether an epoch has a short step to drop.
+// DropsLast reports whether Config.DropLast is set, not whether an epoch has a partial step to drop.
 // If it is set, [Pipeline.Steps] is the same on all ranks. It is plumbing for trainer/loop.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.

@@ -16,8 +16,8 @@ func (p *Pipeline) Prefetch() loader.Config {
 	return loader.Config{Workers: p.cfg.Workers, Prefetch: p.cfg.Prefetch}
 }
 
-// newLoaderConfig returns the configuration for the pipeline's loader. userPrefetch is the depth that the user has
-// set, or 0.
+// newLoaderConfig returns the configuration for the pipeline's loader. userPrefetch is the prefetch depth that the
+// user requested, or 0 to choose it automatically.
 func (p *Pipeline) newLoaderConfig(userPrefetch int) loader.Config {
 	cfg := loader.Config{
 		Workers:       p.cfg.Workers,

@@ -23,8 +23,8 @@ import (
 //   - "positions" has token positions with several axes.
 func (p *Pipeline) Columns() []shards.Column { return p.columns }
 
-// Classes returns the class names of each column that has class numbers. The caller must not change
-// the names.
+// Classes returns the class names for each class label column, keyed by column name. The caller must not modify the
+// slices.
 func (p *Pipeline) Classes() map[string][]string {
 	classes := map[string][]string{}
 	for _, c := range p.columns {
@@ -38,8 +38,8 @@ func (p *Pipeline) Classes() map[string][]string {
 // Len returns the number of samples that all ranks together read in an epoch.
 func (p *Pipeline) Len() int { return p.set.Len() }
 
-// Samples returns the upper bound of the sample numbers: those in a batch are from 0 to Samples()-1. It differs from
-// the length of an epoch, [Pipeline.Len], after Weighted, Mix and Bucket, and for a [Stream].
+// Samples returns the size of the sample index range: all indices in a batch are in [0, Samples()). This can differ
+// from the epoch length, [Pipeline.Len], for weighted, mixed, bucketed or streamed datasets.
 func (p *Pipeline) Samples() int { return p.reader.Rows() }
 
 // File returns the name of the file that contains a sample, for use in error messages.

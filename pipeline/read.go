@@ -33,10 +33,10 @@ type batchReader struct {
 	traits     traits.Traits                      // metadata from the files, such as time units, to attach to each batch
 }
 
-// resolve expands the buckets of a step into their rows.
+// resolve returns step with any length buckets expanded into their individual rows.
 //
-// It also counts an unpacked step for [Consumed], because resolve is the only stage that runs when Python's
-// workers read the rows. A packed step is counted later, in awaitStreams, since its tokens are not known yet.
+// It also records the step's row counts for [Consumed], because resolve is the only stage that runs when Python's
+// workers read the rows. Packed data is counted later, in awaitStreams, since its token counts are not known yet.
 func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
 	if !r.set.Packed() {
 		if err := r.recordCounts(ctx, step); err != nil {
@@ -46,7 +46,8 @@ func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step,
 	return r.reader.Resolve(ctx, step)
 }
 
-// recordCounts records the rows and tokens of a step for Consumed. Only a pipeline with streams needs these counts.
+// recordCounts records the row and token counts of step, which [Consumed] reports. It does nothing unless the dataset
+// contains a Stream.
 func (r *batchReader) recordCounts(ctx context.Context, step batch.Step) error {
 	if counter := r.counter.Load(); counter != nil {
 		return counter.count(ctx, step)
@@ -54,7 +55,8 @@ func (r *batchReader) recordCounts(ctx context.Context, step batch.Step) error {
 	return nil
 }
 
-// read gathers the rows of a resolved step, and applies the processors.
+// read loads the rows of step into a batch, and then applies any image decoding, user transform and padding. Length
+// buckets in step must already have been expanded by r.resolve.
 func (r *batchReader) read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, err := r.gather(ctx, step)
 	for _, next := range r.processors {
@@ -66,7 +68,7 @@ func (r *batchReader) read(ctx context.Context, step batch.Step) (*batch.Batch, 
 	return b, err
 }
 
-// gather copies the rows of a step into a batch, with their sources and origins.
+// gather copies the rows of step from the dataset into a new batch, and attaches metadata such as each row's source.
 func (r *batchReader) gather(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	if err := r.awaitStreams(ctx, step); err != nil {
 		return nil, err
@@ -104,7 +106,8 @@ func (r *batchReader) gather(ctx context.Context, step batch.Step) (*batch.Batch
 	return b, nil
 }
 
-// awaitStreams waits until any streams have produced the rows of a step. For packed data, it also counts the step.
+// awaitStreams blocks until the dataset's streams, if any, have produced the rows for step. With sequence packing, it
+// also records the step's row and token counts.
 func (r *batchReader) awaitStreams(ctx context.Context, step batch.Step) error {
 	if r.set.Endless() && step.Epoch != 0 {
 		return fault.Optionf("pipeline: cannot read epoch %d of an endless stream, which has only epoch 0; "+
@@ -118,8 +121,8 @@ func (r *batchReader) awaitStreams(ctx context.Context, step batch.Step) error {
 	return r.reader.Await(ctx, step.Samples)
 }
 
-// setOrigins sets the file and row that each row of b comes from, unless custom Data has already done so.
-// samples are the samples that were requested.
+// setOrigins sets b.Origins to the file and row number that each row came from, unless a custom dataset has already
+// set it. requested lists the sample indices that were passed to the dataset's Read method.
 func (r *batchReader) setOrigins(ctx context.Context, b *batch.Batch, requested []int) error {
 	if b.Origins != nil {
 		return nil
@@ -136,9 +139,9 @@ func (r *batchReader) setOrigins(ctx context.Context, b *batch.Batch, requested 
 	return nil
 }
 
-// processor changes a batch after its rows are gathered.
+// processor is a post-processing stage for batches, such as image decoding or a user transform.
 type processor struct {
-	apply func(context.Context, *batch.Batch) (*batch.Batch, error) // as Config.Transform
+	apply func(context.Context, *batch.Batch) (*batch.Batch, error) // returns its input or a new batch
 	timer *timing.Clock                                             // accumulates the time spent in apply
 }
 
@@ -153,7 +156,8 @@ func (p processor) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, 
 	return p.apply(ctx, in)
 }
 
-// addTransform appends the processor that calls Config.Transform and, if necessary, one that pads its new columns.
+// addTransform adds a processing stage that calls Config.Transform and, if necessary, another that pads the columns
+// that the transform creates.
 func (r *batchReader) addTransform() error {
 	r.processors = append(r.processors, processor{r.cfg.applyTransform, &r.times.transform})
 	padder, err := r.reader.NewTransformPadder()
@@ -171,7 +175,7 @@ func (r *batchReader) addTransform() error {
 	return nil
 }
 
-// addImageDecoder appends the processor that decodes images.
+// addImageDecoder adds a processing stage that decodes the images in each batch.
 func (r *batchReader) addImageDecoder(decoder *imaging.BatchDecoder) {
 	kinds := columnKinds(decoder.Columns)
 	decode := func(ctx context.Context, files *batch.Batch) (*batch.Batch, error) {
@@ -191,8 +195,9 @@ func (r *batchReader) addImageDecoder(decoder *imaging.BatchDecoder) {
 	r.processors = append(r.processors, processor{decode, &r.times.images})
 }
 
-// augmentationSeed returns the epoch that seeds the crops and flips of a step. If an epoch may repeat a sample,
-// it is a random number for each optimizer step, so that the repeats get different crops.
+// augmentationSeed returns a value that helps seed the random crops and flips for step. It is normally the epoch
+// number. If samples can repeat within an epoch, it is a pseudorandom number for each optimizer step, so that the
+// repeats get different crops.
 func (r *batchReader) augmentationSeed(step batch.Step) int {
 	if mayRepeatSamples := r.reader.Draws(); !mayRepeatSamples {
 		return step.Epoch

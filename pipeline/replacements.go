@@ -13,23 +13,23 @@ import (
 )
 
 // replacementFinder finds the rows that may replace an unreadable row. Only rows that training could read anyway are
-// allowed, so that validation data cannot leak into it. The result is computed on first use and cached.
+// allowed, so that validation data cannot leak into it. Results are computed on first use and cached.
 type replacementFinder struct {
 	*openedDataset
 	plan *currentPlan
 
 	mu     sync.Mutex
-	recent []replacementCacheEntry // the cache, oldest first
-	warned once.Keys
+	recent []replacementCacheEntry // cached results, oldest first
+	warned once.Keys               // suppresses duplicate warnings
 }
 
-// replacementCacheEntry is a cache entry with the rows that a sampler allows in an epoch.
+// replacementCacheEntry caches the rows that may replace unreadable rows, for one sampler and epoch.
 type replacementCacheEntry struct {
 	key  replacementCacheKey
 	rows *view.Allowed
 }
 
-// replacementCacheKey identifies a sampler and an epoch.
+// replacementCacheKey identifies the sampler and epoch for which a set of replacement rows was computed.
 type replacementCacheKey struct {
 	external *skipping.Sampler // a sampler outside the pipeline, such as Python's, or nil
 	epoch    int               // always 0 without Config.Sampler
@@ -41,7 +41,8 @@ type limitedOrder interface{ Limit() *grouplimit.Limit }
 // maxCachedEpochs is the number of cached epochs. It covers the current epoch and those that are being prefetched.
 const maxCachedEpochs = 4
 
-// eligibleRows returns the allowed rows for a step. The first of these that applies determines them:
+// eligibleRows returns the rows that may replace an unreadable sample in step. The first of these that applies
+// determines them:
 //
 //  1. An external sampler in ctx, if it provides a bitset of its samples.
 //  2. Config.Sampler, whose samples may differ in each epoch.
@@ -70,8 +71,8 @@ func (f *replacementFinder) eligibleRows(ctx context.Context, step batch.Step) (
 	})
 }
 
-// externalSamplerFromContext returns the sampler in ctx, and the bitset of its samples. Unless both exist,
-// it returns nil for both.
+// externalSamplerFromContext returns the external sampler stored in ctx, such as a PyTorch sampler, and a bitset of
+// the samples that it can yield. Both results are nil if there is no such sampler or it provides no bitset.
 func externalSamplerFromContext(ctx context.Context, step batch.Step) (*skipping.Sampler, skipping.Bits, error) {
 	external := skipping.SamplerOf(ctx)
 	if external == nil {
@@ -84,7 +85,8 @@ func externalSamplerFromContext(ctx context.Context, step batch.Step) (*skipping
 	return external, samples, nil
 }
 
-// getOrCompute returns the cached rows for a key. If there are none, it calls compute, and caches the result.
+// getOrCompute returns the cached set of replacement rows for key. On a cache miss, it calls compute and caches the
+// result.
 func (f *replacementFinder) getOrCompute(key replacementCacheKey, compute func() (*view.Allowed, error)) (*view.Allowed, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -104,7 +106,7 @@ func (f *replacementFinder) getOrCompute(key replacementCacheKey, compute func()
 	return rows, nil
 }
 
-// candidatesFromBitset returns the samples that are in a bitset.
+// candidatesFromBitset converts a bitset of sample indices to a set of replacement candidates.
 func (f *replacementFinder) candidatesFromBitset(samples skipping.Bits) *view.Allowed {
 	// The method samples.From finds the first allowed sample at or after a given one. Storing it as the function type
 	// skipping.From gives it that type's method After, which calls it repeatedly to list the replacements.
@@ -113,7 +115,8 @@ func (f *replacementFinder) candidatesFromBitset(samples skipping.Bits) *view.Al
 	return f.newCandidateSet(samples.Has, replacementsOf)
 }
 
-// candidatesFromSampler returns the samples that Config.Sampler allows in an epoch.
+// candidatesFromSampler returns the samples that Config.Sampler can yield in the given epoch, as a set of replacement
+// candidates.
 func (f *replacementFinder) candidatesFromSampler(epoch int) *view.Allowed {
 	allEpochs := f.plan.Load().sampler.Allowed()
 	has := func(sample int) bool { return allEpochs.Has(epoch, sample) }
@@ -125,8 +128,9 @@ func (f *replacementFinder) candidatesFromSampler(epoch int) *view.Allowed {
 	return sampled
 }
 
-// orderedCandidates yields the rows that may replace a bad row. Rows that keep its bucket within the size limit come
-// first. Longer rows follow as a last resort, for callers that cannot make room by removing rows from the bucket.
+// orderedCandidates yields the allowed replacements for badRow in order of preference. With length bucketing, rows
+// that would make the bucket exceed its size limit come last, as a fallback for callers that cannot shrink the
+// bucket.
 func (f *replacementFinder) orderedCandidates(allowed *view.Allowed, badRow int) iter.Seq[int] {
 	if allowed.BucketRows == nil { // the data has no buckets
 		return allowed.After(badRow)
@@ -140,8 +144,8 @@ func (f *replacementFinder) orderedCandidates(allowed *view.Allowed, badRow int)
 	return allowed.Limit.FittingFirst(allowed.After(badRow), badRow, allowed.BucketRows(badRow), warnOfOversize)
 }
 
-// newCandidateSet builds a view.Allowed from two functions: has tests a sample, and replacementsOf yields its replacements.
-// Replacements beyond the end of the dataset are left out.
+// newCandidateSet builds a set of replacement candidates from a membership test and a function that yields the
+// replacements for a sample. Replacements beyond the end of the dataset are filtered out.
 func (f *replacementFinder) newCandidateSet(contains func(int) bool, replacements func(int) iter.Seq[int]) *view.Allowed {
 	exists := func(sample int) bool { return sample < f.set.Len() }
 	return &view.Allowed{Has: contains, After: func(sample int) iter.Seq[int] { return filterSamples(replacements(sample), exists) }}

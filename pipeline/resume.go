@@ -9,8 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// resumer finds the plan and the position that continue a saved run. It changes nothing in the
-// pipeline: Pipeline.Resume adopts its result.
+// resumer computes the sampling plan and position for resuming from a checkpoint. It does not modify the
+// pipeline: Pipeline.Resume applies its result.
 //
 // This file handles gradient accumulation, which makes a cursor count batches rather than optimizer steps. It
 // leaves the rest to resumeWithoutStreams (resumecounted.go), or to resumeWithStreams (resumestreams.go) if the dataset
@@ -20,10 +20,10 @@ type resumer struct {
 	initialPlan *samplingPlan // the plan for a run that starts from the beginning
 }
 
-// resume returns the plan that continues a run from cursor c, and the position in that plan. Both c and the
+// resume returns the sampling plan and position for resuming from cursor c. Both c and the
 // position count batches.
 //
-// For example, with 3 batches per optimizer step (saved.shape.Batches), a c.Step of 7 is 2 optimizer steps
+// For example, with 3 batches per optimizer step (saved.accumulation.Batches), a c.Step of 7 is 2 optimizer steps
 // (saved.cursor.Step) and 1 more batch (saved.extraBatches). The run resumes at optimizer step 2, which converts back
 // to batch 2*3 + 1 = 7.
 func (r resumer) resume(c sampler.Cursor) (next *samplingPlan, at sampler.Cursor, err error) {
@@ -53,8 +53,9 @@ func (r resumer) resume(c sampler.Cursor) (next *samplingPlan, at sampler.Cursor
 	return next, at, nil
 }
 
-// isEpochEndWithDropLast reports whether the saved run had finished its epoch, although the sampler, which does not
-// apply Config.DropLast, has one more step. at is the position of the saved cursor in the plan next, in batches.
+// isEpochEndWithDropLast reports whether the saved checkpoint is at the end of an epoch whose final partial batch is
+// discarded by Config.DropLast. The sampler cannot detect this, because it ignores DropLast. pos is the checkpoint's
+// position in p, counted in batches.
 func (r resumer) isEpochEndWithDropLast(saved sampler.Cursor, p *samplingPlan, pos sampler.Cursor) bool {
 	if !r.cfg.DropLast || r.set.HasStreams() { // a stream's epochs are shortened instead
 		return false
@@ -65,8 +66,9 @@ func (r resumer) isEpochEndWithDropLast(saved sampler.Cursor, p *samplingPlan, p
 	return pos.Step > 0 && pos.Step >= p.steps
 }
 
-// annotateStepUnits adds a note to err if the saved run used gradient accumulation, and the global batch size has
-// changed. The error may then name optimizer steps, which the user would mistake for batches.
+// annotateStepUnits adds a note to err that its step numbers count optimizer steps, which the user might mistake for
+// batches. It returns err unchanged unless the checkpoint used gradient accumulation and a different global batch
+// size.
 func (r resumer) annotateStepUnits(err error, saved optimizerPosition) error {
 	if err == nil || saved.accumulation.Batches <= 1 {
 		return err
@@ -77,9 +79,9 @@ func (r resumer) annotateStepUnits(err error, saved optimizerPosition) error {
 	return fmt.Errorf("%w (step numbers refer to optimizer steps of %d batches each)", err, saved.accumulation.Batches)
 }
 
-// resumeMidStep resumes in the middle of an optimizer step. c and saved are the same position, in batches and in
-// optimizer steps. The interrupted step must consist of the same batches as before, so the accumulation settings
-// and the dataset must be unchanged.
+// resumeMidStep returns the sampling plan and position for resuming in the middle of gradient accumulation. c is the
+// checkpoint's position in batches, and saved is the same position in optimizer steps. The interrupted step must keep
+// its batches, so it is an error if the batch settings or the dataset have changed.
 func (r resumer) resumeMidStep(c sampler.Cursor, saved optimizerPosition) (*samplingPlan, sampler.Cursor, error) {
 	stepStart, stepEnd := saved.stepBounds()
 	savedSettings := batchSettings{ranks: saved.accumulation.Ranks, accumulation: saved.accumulation.Batches, global: c.Global}
@@ -106,7 +108,7 @@ func (r resumer) resumeMidStep(c sampler.Cursor, saved optimizerPosition) (*samp
 	return next, at, nil
 }
 
-// stepBounds returns the numbers of batches after which the unfinished optimizer step begins and ends.
+// stepBounds returns the range [start, end) of batch indices that make up the current optimizer step.
 func (p optimizerPosition) stepBounds() (start, end int) {
 	batchesPerStep, batchesPerEpoch := p.accumulation.Batches, p.accumulation.Epoch
 	start = p.cursor.Step * batchesPerStep
@@ -124,7 +126,8 @@ func (s batchSettings) String() string {
 	return fmt.Sprintf("%s, gradient accumulation steps %d and global batch size %d", plural(s.ranks, "rank"), s.accumulation, s.global)
 }
 
-// resumeAtStepBoundary returns the plan that continues a run, and the position in it. Both cursors count optimizer steps.
+// resumeAtStepBoundary returns the sampling plan and position for resuming from cursor c, which lies between two
+// optimizer steps. Both c and the returned cursor count optimizer steps rather than batches.
 func (r resumer) resumeAtStepBoundary(c sampler.Cursor) (*samplingPlan, sampler.Cursor, error) {
 	switch {
 	case c == sampler.Cursor{}: // a new run
@@ -137,7 +140,8 @@ func (r resumer) resumeAtStepBoundary(c sampler.Cursor) (*samplingPlan, sampler.
 
 // resumeWithoutStreams and resumeWithStreams share the functions below.
 
-// checkSettings fails if the cursor's Seed or Tail differs from the Config, or its numbers are invalid.
+// checkSettings returns an error if c was saved with a different Config.Seed or Config.Tail, or if its position is
+// invalid.
 func (r resumer) checkSettings(c sampler.Cursor) error {
 	d := r.initialPlan.sampler
 	// d.Resume would also check the sampling order and the step. That happens later, so give it values that pass:
@@ -148,7 +152,8 @@ func (r resumer) checkSettings(c sampler.Cursor) error {
 	return err
 }
 
-// checkChanges fails if the data of a run has changed, and Config.AllowChanges isn't set.
+// checkChanges returns an error that lists the given dataset changes, unless there are none or Config.AllowChanges is
+// set.
 func (r resumer) checkChanges(changes []string) error {
 	if len(changes) == 0 || r.cfg.AllowChanges {
 		return nil
@@ -156,9 +161,9 @@ func (r resumer) checkChanges(changes []string) error {
 	return fault.Optionf("%s; to resume with these changes, set Config.AllowChanges", strings.Join(changes, "; "))
 }
 
-// finishResume returns the plan next, and the cursor at which the run continues in it. c is the saved cursor. position has
-// the epoch, and the number of its samples that the run has read. finishResume fails if no step of the new global batch
-// size begins there. It emits the warnings only on success.
+// finishResume converts the saved cursor c to a cursor that points to position (an epoch and a sample offset) in
+// sampling plan p. On success, it logs the warnings and returns p with the new cursor. It returns an error if
+// position is not on a step boundary for the new global batch size.
 func (r resumer) finishResume(p *samplingPlan, c sampler.Cursor, position runstate.EpochPosition, warnings runstate.Warnings) (*samplingPlan, sampler.Cursor, error) {
 	// Rewrite c as a cursor of the new plan, and let the sampler convert its step to the new global batch size.
 	c.Order = p.sampler.Cursor(0, 0).Order // the caller has already compared the two orders
@@ -182,7 +187,7 @@ func (r resumer) finishResume(p *samplingPlan, c sampler.Cursor, position runsta
 	return p, c, nil
 }
 
-// clampToEpoch clamps the step of c to the end of an epoch of d.
+// clampToEpoch returns c with its Step limited to the number of steps in one epoch of sampler d.
 func clampToEpoch(c sampler.Cursor, d sampler.Distributed) sampler.Cursor {
 	if c.Global > 0 {
 		stepsPerEpoch := (d.Order.Len()-1)/c.Global + 1 // rounds up without overflowing

@@ -11,14 +11,15 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// This file resumes a run over a counted dataset: one whose number of rows is known, because it contains no stream.
+// This file resumes a run over a dataset whose number of rows is known, because it contains no stream.
 // Cursors count optimizer steps here. There are two ways to resume:
 //
-//   - resumeUnchanged keeps r.fresh, the plan that Open has made. That requires an unchanged dataset, and an order that
-//     follows from the options alone.
+//   - resumeUnchanged keeps r.initialPlan, the plan that Open has made. That requires an unchanged dataset, and an
+//     order that follows from the options alone.
 //   - resumeFromHistory builds a new plan from the run state, which is the history of the order (package runstate).
 
-// resumeWithoutStreams returns the plan that continues a run from cursor c, and the position in that plan.
+// resumeWithoutStreams returns the sampling plan and position for resuming from cursor c, for a dataset that contains
+// no Stream.
 func (r resumer) resumeWithoutStreams(c sampler.Cursor) (*samplingPlan, sampler.Cursor, error) {
 	if savedWithStreams := streamstate.Describes(c.Order); savedWithStreams {
 		return nil, c, errors.New("sampler: the saved state is from a different dataset: " +
@@ -51,8 +52,8 @@ func (r resumer) resumeWithoutStreams(c sampler.Cursor) (*samplingPlan, sampler.
 	return next, at, err
 }
 
-// resumeUnchanged returns the position of a cursor in the fresh plan. It fails unless the cursor has the
-// same data and order.
+// resumeUnchanged returns the position at which to resume from cursor c. It returns an error if the dataset or the
+// sampling order has changed since c was saved.
 func (r resumer) resumeUnchanged(c sampler.Cursor) (sampler.Cursor, error) {
 	d := r.initialPlan.sampler // a copy, so changing it does not affect the plan
 	globalChanged := c.Global > 0 && c.Global != d.Global
@@ -80,7 +81,9 @@ func (r resumer) resumeUnchanged(c sampler.Cursor) (sampler.Cursor, error) {
 	return at, err
 }
 
-// resumeFromHistory compares the run state in a cursor with the current dataset, and builds a plan that continues it.
+// resumeFromHistory rebuilds the sampling plan from the history stored in cursor c, such as earlier mixture weights,
+// and returns it with the position at which to resume. It returns an error if that history is incompatible with the
+// current dataset.
 func (r resumer) resumeFromHistory(c sampler.Cursor) (*samplingPlan, sampler.Cursor, error) {
 	saved, err := runstate.Parse(c.Order)
 	if err != nil {
@@ -109,7 +112,8 @@ func (r resumer) resumeFromHistory(c sampler.Cursor) (*samplingPlan, sampler.Cur
 	return r.finishResume(plan, c, at, resumed.Warnings)
 }
 
-// addCompatibilityHint adds advice to err if an earlier release read different rows from the same files.
+// addCompatibilityHint appends an explanation to err if an earlier shardfeed release parsed the dataset's files into
+// different rows, which may be why a checkpoint no longer matches.
 func (r resumer) addCompatibilityHint(err error) error {
 	table := r.firstTable()
 	if table == nil {
@@ -121,8 +125,7 @@ func (r resumer) addCompatibilityHint(err error) error {
 	return err
 }
 
-// samplePosition converts a cursor to an epoch and a sample position, given the length of an epoch. The end of an epoch
-// becomes the start of the next one.
+// samplePosition converts c to an epoch and a sample offset. The end of an epoch becomes the start of the next one.
 func (r resumer) samplePosition(c sampler.Cursor, samplesPerEpoch int) runstate.EpochPosition {
 	if c.Step >= r.stepsPerEpoch(c, samplesPerEpoch) {
 		return runstate.EpochPosition{Epoch: c.Epoch + 1}
@@ -130,8 +133,8 @@ func (r resumer) samplePosition(c sampler.Cursor, samplesPerEpoch int) runstate.
 	return runstate.EpochPosition{Epoch: c.Epoch, Position: c.Step * c.Global}
 }
 
-// stepsPerEpoch returns the number of steps after which an epoch is over, under the cursor's global batch size. With
-// 10 rows and a global batch of 4, that is 3, or 2 if Config.DropLast or Config.Tail drops the last 2 rows.
+// stepsPerEpoch returns the number of optimizer steps in an epoch at c's global batch size. A final partial step is
+// included unless Config.DropLast or Config.Tail drops it.
 func (r resumer) stepsPerEpoch(c sampler.Cursor, samplesPerEpoch int) int {
 	fullSteps := samplesPerEpoch / c.Global
 	remainder := samplesPerEpoch % c.Global
@@ -146,16 +149,15 @@ func (r resumer) stepsPerEpoch(c sampler.Cursor, samplesPerEpoch int) int {
 	return fullSteps + 1
 }
 
-// onlyDroppedRowsRemain reports whether c has completed all full steps of an epoch of the given length,
-// and Config.DropLast omits the remaining rows.
+// onlyDroppedRowsRemain reports whether cursor c is past the last full batch of its epoch and Config.DropLast
+// discards any remaining rows.
 func (r resumer) onlyDroppedRowsRemain(c sampler.Cursor, samplesPerEpoch int) bool {
 	fullStepsDone := c.Step > 0 && c.Step >= samplesPerEpoch/c.Global
 	return fullStepsDone && r.dropsPartialStep(c, samplesPerEpoch)
 }
 
-// dropsPartialStep reports whether Config.DropLast omits the incomplete last step of an epoch, under the cursor's
-// global batch size. The step is kept if padding completes it: with 4 ranks and a global batch of 8, a remainder of
-// 7 rows is padded to 8 and kept, while one of 3 rows is padded to 4 and dropped.
+// dropsPartialStep reports whether Config.DropLast discards an epoch's final, partial step at c's global batch size.
+// The step is kept if padding it to a multiple of the world size makes it full.
 func (r resumer) dropsPartialStep(c sampler.Cursor, samplesPerEpoch int) bool {
 	world := max(1, r.cfg.World)
 	remainder := samplesPerEpoch % c.Global

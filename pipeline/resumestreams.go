@@ -17,12 +17,12 @@ import (
 // each of its lanes, along with its counts of delivered rows. A cursor may combine the bookmarks and counts of several
 // ranks: see JoinCursors. streamstart.go decides where each lane continues.
 
-// streamCursor is the parsed form of a cursor.
+// streamCursor is a parsed checkpoint for a dataset that contains a Stream.
 type streamCursor struct {
 	sampler.Cursor
-	state     streamstate.State // the sources, indexed by ID, and the history of their weights
-	bookmarks streamstate.Bookmarks
-	counts    tally.RunCounts // one entry for each rank that the cursor covers
+	state     streamstate.State     // the sources, indexed by ID, and the history of their weights
+	bookmarks streamstate.Bookmarks // the saved file positions
+	counts    tally.RunCounts       // the row and token counts of each rank included in the checkpoint
 }
 
 func parseStreamCursor(c sampler.Cursor) (saved streamCursor, err error) {
@@ -37,8 +37,8 @@ func parseStreamCursor(c sampler.Cursor) (saved streamCursor, err error) {
 	return saved, err
 }
 
-// resumeWithStreams returns the plan (the samples of each step) that continues a run from cursor c, and the position in
-// that plan.
+// resumeWithStreams returns the sampling plan and position for resuming from cursor c, for a dataset that contains a
+// Stream.
 func (r resumer) resumeWithStreams(c sampler.Cursor) (*samplingPlan, sampler.Cursor, error) {
 	saved, err := parseStreamCursor(c)
 	if err != nil {
@@ -59,8 +59,8 @@ func (r resumer) resumeWithStreams(c sampler.Cursor) (*samplingPlan, sampler.Cur
 	return continued, at, err
 }
 
-// rebuildStreamPlan compares the saved run with the current dataset. It returns the plan that continues the run, and
-// the result of the comparison.
+// rebuildStreamPlan checks the saved checkpoint against the current dataset, and builds the sampling plan for the
+// resumed run. The second result contains the resume position and any warnings.
 func (r resumer) rebuildStreamPlan(saved streamCursor) (*samplingPlan, streamstate.Next, error) {
 	data := streamstate.Data{
 		Data:             r.cfg.samplingInput(r.set),
@@ -78,8 +78,8 @@ func (r resumer) rebuildStreamPlan(saved streamCursor) (*samplingPlan, streamsta
 	return continued, comparison, err
 }
 
-// laneChangeAdvice returns "" if the number of lanes of the source with the given ID may change now. Otherwise it
-// returns advice on how to make that possible.
+// laneChangeAdvice returns a message that tells the user what to do before Streaming.Lanes can be changed for the
+// given source. It returns "" if the change is already possible.
 func (r resumer) laneChangeAdvice(saved streamCursor, sourceID int) string {
 	switch {
 	case !saved.supportsLaneChange(sourceID):
@@ -91,8 +91,9 @@ func (r resumer) laneChangeAdvice(saved streamCursor, sourceID int) string {
 	return ""
 }
 
-// supportsLaneChange reports false if the bookmarks of a source are known to lack the details that a change of its
-// number of lanes requires. Older releases did not record them.
+// supportsLaneChange reports whether the checkpoint contains enough detail to resume the given source with a
+// different number of lanes (parallel readers). It returns false only if that detail is known to be missing, as in
+// checkpoints from older releases.
 func (c streamCursor) supportsLaneChange(sourceID int) bool {
 	hasStarted := c.Epoch > 0 || c.Step > 0
 	if hasStarted && !c.bookmarks.AreRecent() { // no bookmark is in the current format
@@ -108,5 +109,6 @@ func (c streamCursor) supportsLaneChange(sourceID int) bool {
 	return bookmark.HasRecords(c.bookmarks.Of(sourceID), maxLanes)
 }
 
-// hasCounts reports whether the cursor has the counts of at least one rank, and they are all from the same run.
+// hasCounts reports whether the checkpoint contains row counts from at least one rank, with no conflicts between
+// ranks.
 func (c streamCursor) hasCounts() bool { return len(c.counts) > 0 && c.counts.Conflict() == nil }

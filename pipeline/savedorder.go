@@ -51,15 +51,16 @@ func ParseOrder(text string) SavedOrder {
 	return order
 }
 
-// optimizerPosition is a saved position, expressed in optimizer steps rather than batches. With 3 batches per
-// optimizer step, the position after 7 batches has a cursor.Step of 2, and 1 extra batch.
+// optimizerPosition is a checkpoint position expressed in optimizer steps rather than batches. For example, with 3
+// batches per optimizer step, 7 batches are 2 completed steps and 1 extra batch.
 type optimizerPosition struct {
-	cursor       sampler.Cursor     // counts completed optimizer steps; its Order lacks the accumulation settings
-	extraBatches int                // the batches already completed in the next optimizer step
+	cursor       sampler.Cursor     // the position after the last completed optimizer step
+	extraBatches int                // the number of batches consumed since that step
 	accumulation accumulation.Shape // the gradient accumulation settings of the saved run
 }
 
-// toOptimizerPosition converts a cursor that counts batches. Without gradient accumulation, the cursor is unchanged.
+// toOptimizerPosition converts the position of c from batches to optimizer steps, using the gradient accumulation
+// settings stored in c.
 func toOptimizerPosition(c sampler.Cursor) (optimizerPosition, error) {
 	shape, order, err := accumulation.Parse(c.Order)
 	if err != nil {

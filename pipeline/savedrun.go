@@ -16,16 +16,18 @@ import (
 // in lanes, which are parallel sequences of files. Each rank saves two things in cursor.Bookmarks: a bookmark (file
 // position) for each of its lanes, and the counts of the rows and tokens that it has delivered.
 
-// savedStreamRun is the parsed cursor of a run with streams.
+// savedStreamRun holds the checkpoint data needed to compute how much of a streaming dataset a training run has
+// consumed.
 type savedStreamRun struct {
 	streamstate.State                      // the sources, indexed by ID, and the history of their weights
 	batchPos          tally.Position       // the saved position, in batches
 	optimizerPos      optimizerPosition    // the same position, in optimizer steps
-	counts            tally.RunCounts      // the counts of each rank whose cursor is included
-	order             *sampler.EndlessRank // the sampling order of all ranks together
+	counts            tally.RunCounts      // the row and token counts of each rank in the checkpoint
+	order             *sampler.EndlessRank // the global sampling order
 }
 
-// parseStreamRun parses the cursor of a run with streams. It opens no data.
+// parseStreamRun parses a checkpoint cursor that was saved for a streaming dataset. It does not access the dataset's
+// files.
 func parseStreamRun(c sampler.Cursor) (r savedStreamRun, err error) {
 	if r.optimizerPos, err = toOptimizerPosition(c); err != nil {
 		return r, err
@@ -45,14 +47,15 @@ func parseStreamRun(c sampler.Cursor) (r savedStreamRun, err error) {
 	return r, err
 }
 
-// rowsSampledBefore returns the number of rows drawn from each source before a position. An optimizer step that has begun counts
-// in full.
+// rowsSampledBefore returns the number of rows sampled from each source before pos, which is rounded up to a whole
+// optimizer step.
 func (r savedStreamRun) rowsSampledBefore(pos tally.Position) []int {
 	batchesPerOptimizerStep := r.optimizerPos.accumulation.Batches
 	return r.order.Taken(pos.Epoch, intmath.CeilDiv(pos.Step, batchesPerOptimizerStep))
 }
 
-// containsOnlyRank reports whether the cursor has the counts of the given rank, and of no other.
+// containsOnlyRank reports whether the checkpoint contains data from a single process, with the given rank and world
+// size.
 func (r savedStreamRun) containsOnlyRank(rank, worldSize int) bool {
 	if len(r.counts) != 1 {
 		return false
@@ -60,8 +63,8 @@ func (r savedStreamRun) containsOnlyRank(rank, worldSize int) bool {
 	return r.counts[0].Rank == rank && r.counts[0].World == worldSize
 }
 
-// checkRanks verifies that there is exactly one set of counts per rank. Cursors from earlier releases have no counts,
-// which is also valid.
+// checkRanks returns an error unless the checkpoint contains exactly one set of row counts per rank. It also accepts
+// checkpoints from earlier releases, which contain no counts.
 func (r savedStreamRun) checkRanks() error {
 	if len(r.counts) == 0 {
 		return nil
@@ -78,7 +81,8 @@ func (r savedStreamRun) checkRanks() error {
 	return nil
 }
 
-// consumption returns the consumption of each source, by ID. marks has the bookmarks of the cursor.
+// consumption reports how much of each source has been consumed, indexed by source ID. bookmarks contains the file
+// positions saved in the checkpoint.
 func (r savedStreamRun) consumption(bookmarks streamstate.Bookmarks) []Consumption {
 	counts := r.totalCounts()
 	completedOptimizerSteps := r.optimizerPos.cursor.Step // r.order counts optimizer steps, not batches
@@ -105,8 +109,9 @@ func (r savedStreamRun) consumption(bookmarks streamstate.Bookmarks) []Consumpti
 	return all
 }
 
-// totalCounts returns the counts of each source, summed over the ranks. It first updates any counts in r that are
-// older than the saved position. If no counts were saved, only the rows are known, which follow from the position.
+// totalCounts returns each source's row and token counts, summed over all ranks. As a side effect, it advances any
+// outdated counts in r to the checkpoint's position. If no counts were saved, it derives the row counts from that
+// position, and the token counts are unknown.
 func (r savedStreamRun) totalCounts() tally.Counts {
 	if len(r.counts) == 0 {
 		return tally.Unrecorded(r.rowsSampledBefore(r.batchPos))
@@ -116,7 +121,8 @@ func (r savedStreamRun) totalCounts() tally.Counts {
 	return r.counts.ShareOf(rank, world)
 }
 
-// toConsumption returns a Consumption with only the Rows, Tokens and Padding of a source.
+// toConsumption converts count to a Consumption, setting only Rows, Tokens and Padding. Values that cannot be
+// determined are -1.
 func (r savedStreamRun) toConsumption(count tally.Count) Consumption {
 	if isComplete := !count.Lost; isComplete { // the usual case: every batch was counted
 		return Consumption{Rows: count.Rows, Tokens: count.Tokens, Padding: count.Padding}
@@ -129,7 +135,8 @@ func (r savedStreamRun) toConsumption(count tally.Count) Consumption {
 	return Consumption{Rows: count.All, Tokens: unknown, Padding: unknown}
 }
 
-// completePasses returns how often a dataset of the given length has been read in full, or unknown.
+// completePasses returns the number of complete passes over a dataset after reading rowsRead rows. It returns unknown
+// (-1) if rowsRead is unknown or datasetRows is not positive.
 func completePasses(rowsRead, datasetRows int) int {
 	if datasetRows <= 0 || rowsRead == unknown {
 		return unknown

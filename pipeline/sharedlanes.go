@@ -13,8 +13,8 @@ import (
 // files. If there are fewer lanes than ranks, several ranks share a lane, and each of them reads and transforms all
 // of that lane's rows.
 
-// warnIfDuplicateReads warns if shared lanes make this rank read at least 10% more rows than it uses, over all sources.
-// The warning names the stream that wastes the most.
+// warnIfDuplicateReads warns if this rank reads at least 10% more rows than it uses because several ranks stream the
+// same files. The warning names the stream with the most redundant work.
 func (d *openedDataset) warnIfDuplicateReads(plan *streamPlan) {
 	world := max(1, d.cfg.World)
 	shared := plan.sharedStreams(world)
@@ -40,15 +40,16 @@ func (d *openedDataset) warnIfDuplicateReads(plan *streamPlan) {
 		d.duplicateReadsAdvice(shared, worst.lanes)))
 }
 
-// sharedStream is a stream of which this rank reads much more than its share.
+// sharedStream describes a stream whose files are read redundantly by several ranks.
 type sharedStream struct {
 	streamstate.Component
-	lanes             int     // on all ranks together
-	readAmplification float64 // how many times its share this rank reads
-	waste             float64 // the extra rows read, as a fraction of this rank's rows from all sources
+	lanes             int     // the number of file sequences read in parallel, across all ranks
+	readAmplification float64 // the ratio of rows read to rows used on this rank
+	waste             float64 // the unused rows, relative to the rows that this rank uses from all sources
 }
 
-// sharedStreams returns the streams of which this rank reads at least 1.5 times its share.
+// sharedStreams returns the streams from which this rank reads at least 1.5 times as many rows as it uses, because it
+// shares their files with other ranks.
 func (s *streamPlan) sharedStreams(worldSize int) (shared []sharedStream) {
 	for _, component := range s.streams() {
 		lanes := s.Sources[component.ID].Lanes
@@ -64,7 +65,8 @@ func (s *streamPlan) sharedStreams(worldSize int) (shared []sharedStream) {
 	return shared
 }
 
-// duplicateReadsAdvice says how to get more lanes than currentLanes.
+// duplicateReadsAdvice returns a message that tells the user how to stop ranks from reading the same files, for
+// example by raising Streaming.Lanes above currentLanes.
 func (d *openedDataset) duplicateReadsAdvice(shared []sharedStream, currentLanes int) string {
 	if d.cfg.Order == "sequential" {
 		return "start a new run with shuffling enabled"
@@ -81,9 +83,9 @@ func (d *openedDataset) duplicateReadsAdvice(shared []sharedStream, currentLanes
 // maxRanksPerLane is the most ranks that may share a lane in the result of recommendLanes.
 const maxRanksPerLane = 4
 
-// recommendLanes returns the number of lanes to recommend. It tries 1 to maxRanksPerLane ranks per lane, which means
-// 8, 4 and 2 lanes for 8 ranks. The first number that gives all lanes a similar amount of data wins. Failing that, it
-// returns the smallest number for which there are enough files, or 0.
+// recommendLanes returns a value for Streaming.Lanes, the number of files read in parallel. The candidates are
+// worldSize/k for each divisor k up to maxRanksPerLane. It picks the largest that splits each stream's data evenly,
+// or else the smallest for which there are enough files, or 0 if there is none.
 func recommendLanes(worldSize int, streams []sharedStream) int {
 	lastPossible := 0
 	for ranksPerLane := 1; ranksPerLane <= maxRanksPerLane; ranksPerLane++ {

@@ -10,7 +10,7 @@ import (
 )
 
 // Stats reports how a Pipeline has spent its time. The counters of loader.Stats and the times of
-// the stages never decrease, so a monitoring system can compute their rates. Pace has current values.
+// the stages never decrease, so a monitoring system can compute their rates. Pace contains current values.
 type Stats struct {
 	// Stats describes the iterations over Epoch and Epochs. Its WaitShare is the fraction of their time spent
 	// waiting for data, including the time that Open spent fetching and decoding files. If loader.Map consumes
@@ -43,7 +43,7 @@ func (p *Pipeline) Stats() Stats {
 	return s
 }
 
-// stageTimes has the time spent in the stages.
+// stageTimes accumulates the time spent in each loading stage.
 type stageTimes struct {
 	gather, images, transform timing.Clock
 	tables                    timing.Meter // the times that the tables report, such as for downloading
@@ -54,7 +54,8 @@ type stageTimes struct {
 	copying                    time.Duration // Stats.Gather
 }
 
-// stats combines the times with those of the loader and of the set's streams.
+// stats builds the pipeline's Stats from the timings in t, the loader's statistics, and the timings of any streams in
+// set.
 func (t *stageTimes) stats(loaderStats loader.Stats, set *view.Set) Stats {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -77,8 +78,8 @@ func (t *stageTimes) stats(loaderStats loader.Stats, set *view.Set) Stats {
 	return s
 }
 
-// splitCacheWait divides the total wait for the cache into t.cacheDownload and t.cacheDecode, in the ratio of the
-// work that filled the cache. The caller must hold t.mu.
+// splitCacheWait apportions wait, the total time spent blocked on the disk cache, between t.cacheDownload and
+// t.cacheDecode, in proportion to the time spent downloading and decoding. The caller must hold t.mu.
 func (t *stageTimes) splitCacheWait(wait time.Duration) {
 	downloading := t.tables.Sum(timing.Downloading)
 	filling := t.tables.Sum(timing.Filling) // downloading and decoding together
@@ -92,7 +93,7 @@ func (t *stageTimes) splitCacheWait(wait time.Duration) {
 	t.cacheDecode = wait - t.cacheDownload
 }
 
-// addStreamTimes adds the time that the streams of a set have spent reading and transforming rows.
+// addStreamTimes adds to s the time that the streams in set have spent reading and transforming rows.
 func (s *Stats) addStreamTimes(set *view.Set) {
 	s.streams = set.HasStreams()
 	for _, source := range set.Streams() {

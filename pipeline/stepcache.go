@@ -11,24 +11,25 @@ import (
 )
 
 // This file caches the steps of a plan. A step is the list of samples in one batch, and computing it can be
-// expensive. Besides the loader, two others ask for steps: the tables, which prefetch the shards of future steps,
+// expensive. Besides the loader, two components request steps: the tables, which prefetch the shards of future steps,
 // and the counter, which counts the rows of the steps that the loader has just read.
 
-// epochSteps is the result of plan.Indexed for one epoch. Keeping it saves the setup of the epoch's order.
+// epochSteps provides random access to the steps of one epoch. Reusing it avoids setting up the epoch's sampling
+// order again.
 type epochSteps struct {
 	epoch  int
 	count  int                        // the number of steps
-	stepAt func(index int) batch.Step // computes a step
+	stepAt func(index int) batch.Step // returns the step with the given index
 }
 
-// prepareEpoch sets up the order of an epoch.
+// prepareEpoch sets up the sampling order for the given epoch, and returns an accessor for its steps.
 func (p *samplingPlan) prepareEpoch(epoch int) epochSteps {
 	count, at := p.Indexed(epoch)
 	return epochSteps{epoch: epoch, count: count, stepAt: at}
 }
 
-// prefetchSchedule returns a variant of plan.Epoch for the tables. They call it often, for a few steps at a time, so it
-// keeps the setup of recent epochs.
+// prefetchSchedule returns a function that yields the same steps as p.Epoch, but caches the sampling order of recent
+// epochs. It is meant for shard prefetching, which makes frequent calls for a few steps at a time.
 func (p *samplingPlan) prefetchSchedule() func(epoch, skip int) iter.Seq[batch.Step] {
 	var mu sync.Mutex
 	var recent [3]epochSteps // a table looks up to two epochs ahead
@@ -56,7 +57,8 @@ func (p *samplingPlan) prefetchSchedule() func(epoch, skip int) iter.Seq[batch.S
 // stepCache caches the latest steps of a plan, by their index.
 type stepCache [256]atomic.Pointer[batch.Step]
 
-// wrap wraps at so that it caches each step. It caches a copy, since the caller may change the step.
+// wrap returns a function that calls stepAt and stores each result in the cache. It stores a copy, since the caller
+// may modify the step.
 func (c *stepCache) wrap(stepAt func(index int) batch.Step) func(index int) batch.Step {
 	return func(index int) batch.Step {
 		step := stepAt(index)
@@ -67,22 +69,22 @@ func (c *stepCache) wrap(stepAt func(index int) batch.Step) func(index int) batc
 	}
 }
 
-// entry returns the cache entry for a step index. Indices that differ by a multiple of len(r) share an entry.
+// entry returns the cache entry for a step index. Indices that differ by a multiple of len(c) share an entry.
 func (c *stepCache) entry(index int) *atomic.Pointer[batch.Step] {
 	return &c[uint(index)%uint(len(c))]
 }
 
-// stepFinder finds steps for the counter. It takes a step from the loader's recent steps if possible, and otherwise
-// computes it.
+// stepFinder looks up the samples of a step so that they can be counted. It reuses steps that the loader has recently
+// computed where possible.
 type stepFinder struct {
 	plan        *samplingPlan              // computes steps
 	latestEpoch atomic.Pointer[epochSteps] // the last epoch for which a step was computed
-	// loaderPlan is the plan that the loader reads, and so the one that has the recent steps. It is the same as
-	// plan, until Pipeline.Resume gives the loader a new plan with identical steps.
+	// loaderPlan is the loader's current plan, whose step cache is checked first. It differs from plan only after
+	// Pipeline.Resume has installed an equivalent plan.
 	loaderPlan atomic.Pointer[samplingPlan]
 }
 
-// find returns the step at a position. The caller must not change it.
+// find returns the step at pos, from the cache if possible. The caller must not modify its samples.
 func (f *stepFinder) find(pos tally.Position) batch.Step {
 	cached := f.loaderPlan.Load().recent.entry(pos.Step).Load() // the cell may contain a different step
 	if cached != nil && cached.Epoch == pos.Epoch && cached.Index == pos.Step {

@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Streaming says how to read a [Stream].
+// Streaming specifies how to read a [Stream].
 type Streaming struct {
 	// Options configure how the files are read. Zero fields default to the values in Config.Options.
 	Options shards.Options
@@ -85,7 +85,7 @@ func Stream(path string, s Streaming) Dataset {
 	}}
 }
 
-// validate validates the numeric fields.
+// validate returns an error if s.Length, s.Lanes or s.Window is out of range.
 func (s Streaming) validate() error {
 	switch {
 	case s.Length < 0 || s.Length >= sampler.LaneRows:
@@ -99,7 +99,7 @@ func (s Streaming) validate() error {
 	return nil
 }
 
-// config converts s for package stream. common provides the defaults for s.Options.
+// config converts s to a stream.Config for the files at path. Zero fields of s.Options are filled in from defaults.
 func (s Streaming) config(path string, defaults shards.Options) stream.Config {
 	opts := withDefaults(s.Options, defaults)
 	cfg := stream.Config{Path: path, Options: opts, Lanes: s.Lanes, Window: s.Window}
@@ -129,7 +129,7 @@ type Rows struct {
 	input *stream.TransformBatch
 }
 
-// newRows wraps the input of a transform in its public type.
+// newRows wraps an internal batch in the Rows type that is passed to Streaming.Transform.
 func newRows(in *stream.TransformBatch) Rows {
 	rows := Rows{Batch: in.Batch, Packed: in.Stream().Packed(), input: in}
 	if rows.Packed {
@@ -145,7 +145,8 @@ func (r Rows) Len() int { return len(r.Samples) }
 // Text returns a copy of row i of a column of text. It panics if there is no such column.
 func (r Rows) Text(column string, i int) string { return string(r.Column(column).Row(i).Data) }
 
-// Seed returns a number that depends only on Config.Seed, the source, the pass, the file and the row.
+// Seed returns a deterministic random seed for row i. It depends only on Config.Seed, the row's source, file and
+// position, and the number of the current pass over the files.
 func (r Rows) Seed(i int) uint64 { return r.input.Seed(i) }
 
 // Rand returns a random number generator for row i, from its Seed.
@@ -182,7 +183,8 @@ func (r Rows) Head() Dataset {
 // HasStreams reports whether the data is a [Stream], or a mixture with one.
 func (p *Pipeline) HasStreams() bool { return p.set.HasStreams() }
 
-// Endless reports whether the data is a stream whose epoch never ends. Len and Steps then return huge numbers.
+// Endless reports whether the dataset is an infinite stream. If so, Len and Steps return very large placeholder
+// values.
 func (p *Pipeline) Endless() bool { return p.set.Endless() }
 
 // Origin describes the file and row that a sample of a recent batch comes from. It returns "" unless the sample

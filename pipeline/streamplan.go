@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// streamPlan is the part of a plan that knows the positions of streams. This file saves those positions in a
+// streamPlan is the part of a sampling plan that tracks the positions of streams. This file saves those positions in a
 // cursor (a rank's saved state), and streamstart.go restores them.
 //
 // It uses these terms:
@@ -29,7 +29,7 @@ type streamPlan struct {
 	starts map[int]bookmark.Start // where the lanes of each stream continue, by source ID
 }
 
-// streams yields each stream of the run, with its component.
+// streams yields each source that is a stream, together with its mixture settings, such as its ID and weight.
 func (s *streamPlan) streams() iter.Seq2[*stream.Stream, streamstate.Component] {
 	return func(yield func(*stream.Stream, streamstate.Component) bool) {
 		for _, component := range s.Components {
@@ -40,7 +40,7 @@ func (s *streamPlan) streams() iter.Seq2[*stream.Stream, streamstate.Component] 
 	}
 }
 
-// totalWeight returns the sum of the weights of the components.
+// totalWeight returns the sum of the sampling weights of all sources in the mixture.
 func (s *streamPlan) totalWeight() (sum int) {
 	for _, component := range s.Components {
 		sum += component.Weight
@@ -48,8 +48,8 @@ func (s *streamPlan) totalWeight() (sum int) {
 	return sum
 }
 
-// withBookmarks returns cursor c with the bookmarks of this rank's lanes, and with counts, the encoded numbers of
-// rows and tokens that the rank has delivered.
+// withBookmarks returns a copy of c whose Bookmarks field contains this rank's file positions in each stream, along
+// with its encoded row and token counts.
 func (p *samplingPlan) withBookmarks(c sampler.Cursor, encodedCounts string) sampler.Cursor {
 	// c.Step counts batches. With gradient accumulation, an optimizer step consists of several.
 	optimizerSteps, extraBatches := p.splitter.Steps(c.Step)
@@ -58,7 +58,7 @@ func (p *samplingPlan) withBookmarks(c sampler.Cursor, encodedCounts string) sam
 	return c.WithBookmarks(encodedCounts, p.stream.encodeBookmarks(progress, otherBytes))
 }
 
-// laneProgress says which rows of each lane have been used. All fields are indexed by source ID and then by lane.
+// laneProgress records which rows of each lane have been used. All fields are indexed by source ID and then by lane.
 //
 // passed and taken differ only in the middle of an optimizer step. If the completed steps used rows 0 to 3 of a
 // lane, and the unfinished one uses rows 4, 5 and 7, then passed is 4, taken is 6, and ahead is [7].
@@ -68,7 +68,8 @@ type laneProgress struct {
 	ahead  [][][]int // the rows beyond taken that were used out of order
 }
 
-// progressAt returns the progress after some optimizer steps of an epoch, and extraBatches of the next step.
+// progressAt returns which rows of each stream have been consumed in the given epoch after completedSteps optimizer
+// steps and extraBatches further batches.
 func (s *streamPlan) progressAt(epoch, completedSteps, extraBatches int) laneProgress {
 	passed := s.rank.Passed(epoch, completedSteps)
 	if extraBatches <= 0 {
@@ -78,8 +79,8 @@ func (s *streamPlan) progressAt(epoch, completedSteps, extraBatches int) lanePro
 	return laneProgress{passed: passed, taken: s.rank.Passed(epoch, begunSteps), ahead: s.rank.Ahead(epoch, begunSteps)}
 }
 
-// encodeBookmarks encodes the bookmarks of this rank's lanes. otherBytes is the size of the rest of the cursor, which
-// limits how detailed they can be.
+// encodeBookmarks serializes this rank's read position in each stream for a checkpoint. usedBytes is the size of the
+// rest of the checkpoint; less detail is saved if little space remains.
 func (s *streamPlan) encodeBookmarks(progress laneProgress, usedBytes int) string {
 	// Carry over the IDs of the streams that have changed, and of those that an earlier resume allowed to change.
 	marks := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
@@ -105,8 +106,8 @@ func (s *streamPlan) encodeBookmarks(progress laneProgress, usedBytes int) strin
 	return marks.String()
 }
 
-// bookmarkChoices returns the new bookmarks of this rank's lanes of a stream. Each comes in several forms, which
-// differ in size and detail.
+// bookmarkChoices returns this rank's current read positions (bookmarks) in source. Each position is returned at
+// several levels of detail, so that the caller can choose one that fits in the checkpoint.
 func (s *streamPlan) bookmarkChoices(source *stream.Stream, sourceID int, progress laneProgress) (choices []streamstate.Choice) {
 	passed, taken, ahead := progress.passed[sourceID], progress.taken[sourceID], progress.ahead[sourceID]
 	hasRowsAhead := slices.ContainsFunc(ahead, func(rows []int) bool { return len(rows) > 0 })
@@ -121,8 +122,9 @@ func (s *streamPlan) bookmarkChoices(source *stream.Stream, sourceID int, progre
 	return choices
 }
 
-// retainedBookmarks returns the loaded bookmarks that this rank must save again, because their streams have no new
-// ones. That includes streams that were removed from the mixture, in case they are added again.
+// retainedBookmarks returns the read positions that this rank must copy from the previous checkpoint to the next one,
+// because their source IDs are not in updatedSources. This includes streams that were removed from the mixture, in
+// case they are added again.
 func (s *streamPlan) retainedBookmarks(updatedSources map[int]bool) (bookmarks []streamstate.Bookmark) {
 	for _, mark := range s.loaded.Marks {
 		if updatedSources[mark.ID] {

@@ -14,7 +14,7 @@ import (
 // draw their rows from the lanes: see sampler.Endless. With 8 slots and 2 lanes, 4 slots share each lane. In a
 // mixture, these slots use the stream at different times, so some get ahead of the others.
 
-// configureStreams configures each stream for a plan: its order, how many rows it buffers, and where it resumes.
+// configureStreams sets each stream's read order, buffer size and resume position according to p.
 func (d *openedDataset) configureStreams(p *samplingPlan) {
 	if p.stream == nil {
 		return
@@ -47,8 +47,9 @@ func (d *openedDataset) configureStreams(p *samplingPlan) {
 // marginPerSlot is the number of rows that a lane buffers for each of its slots, in case they drift further apart.
 const marginPerSlot = 4
 
-// reorderDistance returns how many rows of a lane may lie between the slowest and the fastest of its slots. That is their
-// distance where the run starts or resumes, plus a margin. Changing the global batch size can increase the distance.
+// reorderDistance estimates the maximum gap, in rows, between the slowest and the fastest consumer of one lane
+// (parallel reader) of a stream. It returns the gap at start, plus a safety margin. Changing the global batch size
+// can widen the gap.
 func (s *streamPlan) reorderDistance(sourceID int, start bookmark.Start) int {
 	distance := 0
 	for lane := range start.Passed {
@@ -62,8 +63,9 @@ func (s *streamPlan) reorderDistance(sourceID int, start bookmark.Start) int {
 	return distance + margin
 }
 
-// rowsToBuffer returns the number of rows that each lane of a stream must keep available, because they are requested
-// out of order. That has two causes: several steps are read at once, and slots that share a lane drift apart.
+// rowsToBuffer returns the number of rows that each lane (parallel reader) of a stream must buffer to serve
+// out-of-order requests. These occur because several batches load at once, and because different parts of the global
+// batch consume the stream at different rates. weight is the stream's mixture weight.
 func (d *openedDataset) rowsToBuffer(p *samplingPlan, sourceID, weight int) int {
 	lanes := p.stream.Sources[sourceID].Lanes
 	hasLargeRows := d.set.Keeps() // the columns of Packing.Keep may contain images

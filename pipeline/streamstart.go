@@ -18,12 +18,13 @@ import (
 // Each rank saves only the bookmarks of its own lanes, and notices only the changes in those. A cursor (a saved state)
 // may be from one rank, or joined from several. Besides the bookmarks, it has two lists of source IDs:
 //
-//   - Changed has the streams that are known to have changed.
-//   - Allowed has the streams that may have changed unnoticed, in the lanes of other ranks. Older releases listed a
-//     stream there when a resume allowed changes.
+//   - Changed contains the streams that are known to have changed.
+//   - Allowed contains the streams that may have changed unnoticed, in the lanes of other ranks. Older releases
+//     listed a stream there when a resume allowed changes.
 
-// restorePositions sets s.starts from a saved cursor, and keeps the cursor's bookmarks and lists in s.loaded. at is the
-// step at which the run continues. Without Config.AllowChanges, it fails if a changed stream lacks bookmarks.
+// restorePositions sets each stream's starting read position from the saved checkpoint, for a run that continues at
+// resumeAt. Unless cfg.AllowChanges is set, it returns an error if a stream has changed and the checkpoint lacks its
+// file positions.
 func (s *streamPlan) restorePositions(saved streamCursor, resumeAt sampler.Cursor, cfg Config) error {
 	s.loaded = saved.bookmarks
 	if saved.coversAllRanks() { // every rank has reported its changes, so none can be unnoticed
@@ -59,23 +60,26 @@ func (s *streamPlan) restorePositions(saved streamCursor, resumeAt sampler.Curso
 	return nil
 }
 
-// hasRecordedChange reports whether the stream with the given ID changed at an earlier resume.
+// hasRecordedChange reports whether the loaded checkpoint records an earlier change to the given stream, such as a
+// new transform or a replaced file.
 func (s *streamPlan) hasRecordedChange(sourceID int) bool {
 	return slices.Contains(s.loaded.Changed, sourceID)
 }
 
-// markChanges returns start, marked as changed if the stream with the given ID has changed now or earlier.
+// markChanges returns a copy of start whose Changed field indicates whether the stream's files or settings have
+// changed at any point in the training run.
 func (s *streamPlan) markChanges(sourceID int, start bookmark.Start) bookmark.Start {
 	start.Changed = s.hasRecordedChange(sourceID) || s.Sources[sourceID].HasChanged()
 	if s.hasRecordedChange(sourceID) {
 		// A change can leave row numbers that are never requested, and so never bookmarked. So let a lane's bookmarks
-		// lag behind its position by as many rows as may be delivered out of order, which slotDrift estimates.
+		// lag behind its position by as many rows as may be delivered out of order, which reorderDistance estimates.
 		start.Coverage.Tolerance = s.reorderDistance(sourceID, start)
 	}
 	return start
 }
 
-// checkBookmarks fails if bookmarks that the stream with the given ID requires are missing.
+// checkBookmarks returns an error if start lacks saved file positions that are required to resume the given stream.
+// They are required only if the stream may have changed, since it then cannot be replayed from the beginning.
 func (s *streamPlan) checkBookmarks(sourceID int, start bookmark.Start) error {
 	continuesOwnRun := start.OwnOnly // in a new reader process: see canIgnoreOtherRanks
 	if continuesOwnRun || start.AllowChanges {
@@ -114,7 +118,7 @@ func (s *streamPlan) checkBookmarks(sourceID int, start bookmark.Start) error {
 // Each rank saves its counts of delivered rows together with its bookmarks. The methods below use those counts to
 // tell whose bookmarks a cursor has, and how recent they are.
 
-// coverage returns how completely the bookmarks account for the rows delivered from the source with the given ID.
+// coverage reports whether the checkpoint's file positions for the given source are complete and up to date.
 func (c streamCursor) coverage(sourceID int) bookmark.Coverage {
 	isIncomplete := func(rank tally.RankCounts) bool { return sourceID < len(rank.Counts) && rank.Counts[sourceID].Lost }
 	return bookmark.Coverage{
@@ -124,22 +128,22 @@ func (c streamCursor) coverage(sourceID int) bookmark.Coverage {
 	}
 }
 
-// isMissingRanks reports whether the cursor is known to lack the bookmarks of some rank.
+// isMissingRanks reports whether the checkpoint is known to be missing the state of at least one rank.
 func (c streamCursor) isMissingRanks() bool { return c.hasCounts() && c.counts.MissingRanks() != nil }
 
-// isStale reports whether some rank's bookmarks are older than the cursor's position. Only such a rank has Since set.
+// isStale reports whether any rank's file positions were recorded at an earlier step than the one that c points to.
 func (c streamCursor) isStale() bool {
 	return slices.ContainsFunc(c.counts, func(rank tally.RankCounts) bool { return rank.Since != nil })
 }
 
-// coversAllRanks reports whether the cursor has up-to-date bookmarks from every rank.
+// coversAllRanks reports whether the checkpoint contains up-to-date file positions from every rank.
 func (c streamCursor) coversAllRanks() bool {
 	return c.hasCounts() && !c.isMissingRanks() && !c.isStale()
 }
 
-// canIgnoreOtherRanks reports whether this rank can do without the bookmarks of other ranks' lanes. Python
-// requests that (c.marks.OwnOnly) when a rank continues from its own cursor in a new reader process. With
-// Config.AllowChanges, the request is ignored if the cursor turns out to be from other ranks.
+// canIgnoreOtherRanks reports whether this rank can resume without the other ranks' file positions. The Python loader
+// requests this when it restarts its reader process from the rank's own checkpoint. With cfg.AllowChanges, the
+// request is denied if the checkpoint came from other ranks.
 func (c streamCursor) canIgnoreOtherRanks(cfg Config) bool {
 	isThisRank := func(rank tally.RankCounts) bool { return rank.Rank == cfg.Rank && rank.World == max(1, cfg.World) }
 	isFromOtherRanks := c.isMissingRanks() && !slices.ContainsFunc(c.counts, isThisRank)

@@ -12,8 +12,8 @@ import (
 // of which is a sequence of files. A lane resumes from a bookmark, its saved file position. Without one, it has
 // to replay (read and transform again) its earlier rows.
 
-// seekStreams prepares the streams for an iteration that starts after skip batches of an epoch. It lets failed lanes
-// retry. It warns of too few files, sorted data, shared lanes, and replays that are long or may be inexact.
+// seekStreams prepares the streams for an iteration that skips the first skip batches of epoch, and lets failed reads
+// be retried. It warns about poor shuffling, redundant reads, and a seek that may be slow or inexact.
 func (d *openedDataset) seekStreams(p *samplingPlan, epoch, skip int) {
 	lanePlan := p.stream
 	if lanePlan == nil { // the data has no streams
@@ -46,9 +46,10 @@ func (d *openedDataset) seekStreams(p *samplingPlan, epoch, skip int) {
 	}
 }
 
-// replayEstimate describes the rows that this rank must read and transform again before it reaches its first step.
+// replayEstimate describes the rows that this rank must read and transform again to reach its starting position in a
+// stream.
 type replayEstimate struct {
-	rows int
+	rows int // the number of rows to replay
 	// mayDiffer means that the replay might not reproduce the original rows. That is the case when this rank
 	// needs another rank's saved state but lacks it: that rank may have detected a change to the stream.
 	mayDiffer bool
@@ -59,7 +60,8 @@ func (r *replayEstimate) add(other replayEstimate) {
 	r.mayDiffer = r.mayDiffer || other.mayDiffer
 }
 
-// estimateReplay returns the replay that this rank's lanes of a stream need in order to pass the given numbers of rows.
+// estimateReplay estimates how many rows of source this rank must reread to reach the target position. rowOffsets
+// specifies that position for each of the stream's lanes (parallel readers).
 func (s *streamPlan) estimateReplay(source *stream.Stream, sourceID int, rowOffsets []int) (total replayEstimate) {
 	start := s.starts[sourceID]              // what the saved state says about this stream
 	if start.Changed && start.AllowChanges { // a changed stream chooses its own resume position and warns separately
@@ -80,8 +82,8 @@ const longReplayBatches = 16
 // with the least data starts to repeat.
 const minEvenness = 80
 
-// warnIfTooFewFiles warns if a stream has fewer files than the requested lanes, or if its files cannot be divided
-// evenly among the lanes that it actually uses.
+// warnIfTooFewFiles warns if source has fewer files than the requested number of lanes (parallel readers), or if its
+// files cannot be divided evenly among the actualLanes lanes in use.
 func (d *openedDataset) warnIfTooFewFiles(source *stream.Stream, component streamstate.Component, actualLanes int) {
 	files := plural(len(component.Files), "file")
 	requestedLanes := source.Lanes
@@ -97,7 +99,8 @@ func (d *openedDataset) warnIfTooFewFiles(source *stream.Stream, component strea
 	}
 }
 
-// warnIfSorted warns if the files of a stream are sorted, and it reads too few of them at a time.
+// warnIfSorted warns if source will be poorly shuffled because its data is sorted and too few files are read at a
+// time. The warning may be issued later, once rows have been read.
 func (d *openedDataset) warnIfSorted(p *samplingPlan, source *stream.Stream, component streamstate.Component) {
 	if d.cfg.Order == "sequential" {
 		return

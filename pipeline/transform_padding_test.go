@@ -58,7 +58,8 @@ func TestPadAfterTransform(t *testing.T) {
 	}
 }
 
-// padSlowly is the reference for truncation and padding. It returns the values of all rows, and their mask.
+// padSlowly is a simple reference implementation of truncation and padding. It returns the flattened tokens and their
+// attention mask.
 func padSlowly(rows [][]int64, pad int64, maxLength, multiple int) (tokens, mask []int64) {
 	width := 0
 	for i, row := range rows {

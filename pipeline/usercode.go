@@ -10,11 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// This file takes over the batches that user code returns, from Config.Transform or from Data.Read. User code may
+// This file handles the batches that user code returns, from Config.Transform or from Data.Read. User code may
 // drop, repeat or reorder rows, and may build a new batch. The result must still have its position (a batch.Step: the
 // epoch, the index and the number of padding rows), and each row must keep its metadata, such as its source.
 
-// applyTransform runs Config.Transform, and gives its result the position and the row metadata of in.
+// applyTransform calls c.Transform on a batch, and copies the input's epoch, index and per-row metadata to the
+// result.
 func (c *Config) applyTransform(ctx context.Context, in *batch.Batch) (*batch.Batch, error) {
 	// Copy what is needed later, because Transform may change the batch in place.
 	step := in.Step
@@ -44,8 +45,8 @@ func (c *Config) applyTransform(ctx context.Context, in *batch.Batch) (*batch.Ba
 	return out, nil
 }
 
-// restoreMetadata completes a batch that Config.Transform has modified in place. step and metadata describe the batch
-// as it was before.
+// restoreMetadata restores the position and per-row metadata of b after Config.Transform has modified the batch in
+// place. step and metadata are the values from before the transform.
 func (c *Config) restoreMetadata(b *batch.Batch, step batch.Step, metadata rowMetadata) (*batch.Batch, error) {
 	c.setStep(b, step, "Config.Transform")
 	rowsMoved := !slices.Equal(b.Samples, step.Samples)
@@ -60,8 +61,8 @@ func (c *Config) restoreMetadata(b *batch.Batch, step batch.Step, metadata rowMe
 	return b, nil
 }
 
-// hasAmbiguousPadding reports whether step has padding rows that cannot be located in out, because out has
-// the same number of rows but not their sample numbers.
+// hasAmbiguousPadding reports whether the padding rows of step cannot be identified in a transform's output. This
+// happens if out has the same number of rows but no sample indices, since the rows may have been reordered.
 func hasAmbiguousPadding(out *batch.Batch, step batch.Step) bool {
 	// If batch.FromStructs gets no sample numbers, it fills Samples with the placeholders 0, 1, 2 and so on.
 	hasPlaceholders := out.Traits.Unnumbered
@@ -71,8 +72,8 @@ func hasAmbiguousPadding(out *batch.Batch, step batch.Step) bool {
 	return len(out.Samples) == len(step.Samples) && !slices.Equal(out.Samples, step.Samples)
 }
 
-// adoptBatch takes ownership of a batch created by user code. The result is in memory from Config.Alloc, and has
-// the epoch, index and padding of the step. from names the user code in errors.
+// adoptBatch takes ownership of a batch returned by user code. It moves the batch to memory from c.Alloc if
+// necessary, and sets its epoch, index and padding from step. funcName identifies the user's function in messages.
 func (c Config) adoptBatch(b *batch.Batch, step batch.Step, funcName string) (*batch.Batch, error) {
 	if b == nil {
 		return nil, fmt.Errorf("pipeline: %s returned no batch and no error", funcName)
@@ -94,7 +95,8 @@ func (c Config) adoptBatch(b *batch.Batch, step batch.Step, funcName string) (*b
 	return b, nil
 }
 
-// setStep gives a batch the epoch, index and padding of a step. It warns if the padding rows cannot be located.
+// setStep sets b's epoch, index and padding from step. If the padding rows cannot be identified, it logs a warning
+// that names funcName, the user function that returned b.
 func (c Config) setStep(b *batch.Batch, step batch.Step, funcName string) {
 	paddingLocated := b.Place(step)
 	switch {

@@ -11,7 +11,7 @@ import (
 
 // This file warns about sampling orders that do not suit the dataset. For streams, see streamwarn.go.
 
-// warnIfInefficientOrder warns if the order wastes downloads or padding.
+// warnIfInefficientOrder warns if p's sampling order causes redundant downloads or excessive padding.
 func (d *openedDataset) warnIfInefficientOrder(p *samplingPlan) {
 	d.warnIfUnevenBuckets(p)
 	order := d.cfg.orderName()
@@ -24,7 +24,8 @@ func (d *openedDataset) warnIfInefficientOrder(p *samplingPlan) {
 	d.warnIfDuplicateDownloads(order)
 }
 
-// warnIfUnevenBuckets warns if a batch combines several buckets (see Dataset.Bucket) of unrelated lengths.
+// warnIfUnevenBuckets warns if batches may need a lot of padding because each one combines several length buckets
+// with unrelated row lengths.
 func (d *openedDataset) warnIfUnevenBuckets(p *samplingPlan) {
 	hasBuckets, sortedByLength := d.set.Sorted() // sortedByLength: neighboring buckets have similar lengths
 	// With buckets, each sample is a whole bucket, so the batch size counts buckets.
@@ -39,7 +40,8 @@ func (d *openedDataset) warnIfUnevenBuckets(p *samplingPlan) {
 	}
 }
 
-// warnPoorLocality warns that the operation named by cause prevents the order from reading shard by shard.
+// warnPoorLocality warns that the named dataset operation scatters reads across shards, although the sampling order
+// is meant to read only a few shards at a time.
 func (d *openedDataset) warnPoorLocality(operation, order string) {
 	d.cfg.Warn(fmt.Sprintf("%s does not preserve shard locality, "+
 		"so each machine reads or downloads most shards even with sampling order %q. "+
@@ -47,8 +49,8 @@ func (d *openedDataset) warnPoorLocality(operation, order string) {
 		operation, order))
 }
 
-// warnIfDuplicateDownloads warns if several machines download the same remote data. The "streaming" order avoids that,
-// unless the files are too large to divide among the machines.
+// warnIfDuplicateDownloads warns if the named sampling order makes several machines download the same remote data.
+// The "streaming" order avoids that, unless the files are too large to divide among the machines.
 func (d *openedDataset) warnIfDuplicateDownloads(order string) {
 	// Divide the ranks by the ranks per machine, rounding up. If the latter is unknown, each rank counts as a machine.
 	machines := 1 + (d.cfg.World-1)/d.cfg.localRanks()
@@ -76,14 +78,14 @@ func (d *openedDataset) warnIfDuplicateDownloads(order string) {
 	}
 }
 
-// belongsToStream reports whether t is the "head" of a stream: the table of first rows that represents the stream in
-// the dataset's list of tables.
+// belongsToStream reports whether t is a placeholder table that contains only the first rows of one of the dataset's
+// streams.
 func (d *openedDataset) belongsToStream(t *shards.Table) bool {
 	return slices.ContainsFunc(d.set.Streams(), func(s *stream.Stream) bool { return s.Head() == t })
 }
 
-// warnIfPoorlyShuffled warns if "streaming:auto" has chosen too few lanes to shuffle sorted data well. The number of lanes is
-// the number of shards that are read at a time.
+// warnIfPoorlyShuffled warns if the "streaming:auto" sampling order reads too few shards at a time to shuffle sorted
+// data well.
 func (d *openedDataset) warnIfPoorlyShuffled(p *samplingPlan) {
 	if d.set.HasStreams() { // see streamwarn.go
 		return
@@ -119,7 +121,7 @@ func hasOversizedUnit(t *shards.Table, machines int) bool {
 	return excessBytes > 128<<20
 }
 
-// plural returns a text such as "1 rank" or "2 ranks".
+// plural formats a count with its noun, as in "1 rank" or "2 ranks".
 func plural(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun

@@ -26,10 +26,10 @@ type conversion struct {
 	progress    func(done, total int)
 }
 
-// run writes this process's share of the shards. It reports whether the output is complete.
+// run writes this process's share of the shards. It reports whether all processes have now finished.
 //
-// The identity is stored so that other runs can compare theirs with it. Package output calls the stored copy the
-// "plan" while parts are running, and the "receipt" in the finished output.
+// It also stores c.identity with the output, so that other processes and later runs can check that they use the same
+// input and options.
 func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	identityJSON, err := json.Marshal(c.identity)
 	if err != nil {
@@ -55,11 +55,11 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	})
 }
 
-// writePart writes this part's output tables, except those that an earlier attempt has recorded as finished.
-// An output table is a range of one split's rows, written as one or more shards. Package output calls it a segment.
+// writePart writes the shards assigned to this process. It skips those that an earlier attempt has already finished,
+// according to the progress record.
 func (c *conversion) writePart(ctx context.Context, a output.Attempt, progress output.Part) error {
 	tables := c.outputTables()
-	finished := min(len(tables), len(progress.Segments)) // Segments has an entry for each finished table
+	finished := min(len(tables), len(progress.Segments)) // Segments contains an entry for each finished table
 	remaining := tables[finished:]
 	if progress.Done { // the whole part is finished, in which case Segments may be empty
 		remaining = nil
@@ -73,8 +73,8 @@ func (c *conversion) writePart(ctx context.Context, a output.Attempt, progress o
 	return a.Done(nil)
 }
 
-// restoreColumnTypes continues with the column types that an earlier attempt had reached. The entry for each
-// finished table is a JSON note, which lists the types seen up to then.
+// restoreColumnTypes loads c.columnTypes from the last progress record of an interrupted conversion, so that type
+// inference resumes where it stopped.
 func (c *conversion) restoreColumnTypes(progress output.Part) error {
 	notes := progress.Segments
 	if len(notes) == 0 || !c.identity.Typed { // column types are tracked only if the output keeps the Arrow types
@@ -89,7 +89,7 @@ func (c *conversion) restoreColumnTypes(progress output.Part) error {
 	return nil
 }
 
-// writeTables writes the output tables, and records each as finished.
+// writeTables writes the given output tables in order, saving progress after each one.
 func (c *conversion) writeTables(ctx context.Context, a output.Attempt, tables []outputTable) error {
 	if err := c.schedulePrefetch(tables); err != nil {
 		return err
@@ -103,7 +103,7 @@ func (c *conversion) writeTables(ctx context.Context, a output.Attempt, tables [
 	for _, t := range tables {
 		w := tableWriter{c: c, dir: filepath.Join(a.Dir(t.index), output.TableName)}
 		for step := range c.steps([]outputTable{t}) {
-			step.Index = stepsDone // announce has numbered the steps across all tables
+			step.Index = stepsDone // schedulePrefetch has numbered the steps across all tables
 			if err := w.copy(ctx, step); err != nil {
 				return errors.Join(err, w.abort())
 			}
@@ -121,7 +121,8 @@ func (c *conversion) writeTables(ctx context.Context, a output.Attempt, tables [
 	return nil
 }
 
-// schedulePrefetch tells the source which rows will be read, so that it can prefetch their files.
+// schedulePrefetch tells the source table which rows are needed for the given output tables, so that it can prefetch
+// their files.
 func (c *conversion) schedulePrefetch(tables []outputTable) error {
 	sources := []*shards.Table{c.table}
 	if c.identity.Typed {
@@ -135,7 +136,8 @@ func (c *conversion) schedulePrefetch(tables []outputTable) error {
 	return nil
 }
 
-// recordFinished adds a written table to the attempt, with the note from which a later attempt resumes.
+// recordFinished marks output table t as finished, and saves the column types inferred so far, so that an interrupted
+// conversion can resume after t.
 func (c *conversion) recordFinished(a output.Attempt, t outputTable) error {
 	note, err := json.Marshal(output.Keys{Keys: c.columnTypes})
 	if err != nil {
@@ -144,8 +146,8 @@ func (c *conversion) recordFinished(a output.Attempt, t outputTable) error {
 	return a.Add(t.index, t.split.name, note)
 }
 
-// unifySchemas gives the output of all parts the same schema. With JSON input the schemas may differ, because they are
-// inferred from the values.
+// unifySchemas rewrites shards as needed so that the output of all processes has the same schema. The schemas may
+// differ with JSON input, because they are inferred from the values.
 func (c *conversion) unifySchemas(ctx context.Context, a output.Attempt, parts []output.Part) error {
 	if !c.identity.Typed {
 		return nil

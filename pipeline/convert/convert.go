@@ -69,7 +69,8 @@ func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (
 
 const defaultShardBytes = 128e6
 
-// outputDirs returns the directory of each split. dir is the output as the caller spelled it.
+// outputDirs returns the output directory of each split, such as dir/train and dir/test. dir is the path or URL that
+// was passed to Write.
 func (c *conversion) outputDirs(dir string) (dirs []string) {
 	for _, s := range c.splits {
 		if upload.IsURL(dir) {
@@ -88,7 +89,7 @@ func Check(dir string, opts Options) error {
 	return err
 }
 
-// prepareJob implements Check, and returns the job that writes to dir.
+// prepareJob validates opts and the output directory dir, and returns a job that writes to that directory.
 func prepareJob(ctx context.Context, dir string, opts Options) (j output.Job, err error) {
 	if err := disk.CheckTarget(dir); err != nil {
 		return j, fmt.Errorf("convert: %w", err)
@@ -118,8 +119,8 @@ func prepareJob(ctx context.Context, dir string, opts Options) (j output.Job, er
 // run reads it to check that the output is from the same conversion.
 const receiptName = ".plan"
 
-// newJob returns the job that writes to out. A conversion with one part keeps
-// nothing after an error. With several parts, finished work stays, and a part can resume.
+// newJob returns a job that writes to the directory or URL out. A single-process job discards its output on error. A
+// multi-process job keeps finished work, so that a failed process can resume.
 func newJob(out string, opts Options) output.Job {
 	j := output.Job{Out: out, Suffix: ".parts", Receipt: receiptName, Repeatable: true}
 	hasSeveralParts := opts.Parts > 1

@@ -12,7 +12,7 @@ package convert
 // Which rows a shard has depends only on the table and the options. So every process can compute the
 // whole layout, and two attempts at a part write the same shards.
 //
-// splitRows (split.go) assigns the rows to the splits, in their final order. conversion.measure
+// splitRows (split.go) assigns the rows to the splits, in their final order. conversion.chooseLayout
 // (measure.go) reads up to 256 rows to turn Options.Size into a number of rows per shard. The shards of all
 // splits are then numbered, and each part takes an equal range of them (plan.go). Take 1,000 rows, a test split of
 // 0.1, shards of 300 rows and 2 parts. The test split has one shard and train has three. Part 0 writes the
@@ -25,5 +25,5 @@ package convert
 // Parts that read different data must not be joined, since the result would be wrong without an error.
 // So the first part stores an identity (identity.go), with the options and hashes of the files and of the
 // layout. Each later part computes its own, and is rejected if they differ. For local files, the hash
-// covers their contents (checksum.go), since copies on several machines have different modification
+// covers their contents (package filesum), since copies on several machines have different modification
 // times.

@@ -35,7 +35,8 @@ type identity struct {
 	HiddenKeys bool `json:"hidden_keys,omitempty"`
 }
 
-// computeIdentity returns the identity of this part. It hashes the contents of the local files only if that is necessary.
+// computeIdentity returns a fingerprint of the conversion's input and options, which must match across all
+// participating processes. It hashes the contents of local files only when necessary.
 func (c *conversion) computeIdentity(ctx context.Context, opts Options) (id identity, err error) {
 	canReadArrowTypes := c.reader != nil
 	id = identity{Typed: canReadArrowTypes, HiddenKeys: true}
@@ -79,8 +80,8 @@ func (c *conversion) computeIdentity(ctx context.Context, opts Options) (id iden
 	return id, err
 }
 
-// loadIdentity returns the identity stored by the first part, or the zero identity if there is none. It also
-// returns the directory in which parts share checksums, or "".
+// loadIdentity returns the input fingerprint stored by the first process to start this conversion, or the zero value
+// if there is none. It also returns the directory in which the processes share file checksums, or "".
 func (c *conversion) loadIdentity(ctx context.Context) (stored identity, checksumDir string, err error) {
 	target := c.job.Target()
 	status, err := target.Status(ctx)
@@ -106,7 +107,8 @@ func (c *conversion) loadIdentity(ctx context.Context) (stored identity, checksu
 	return stored, checksumDir, err
 }
 
-// parseIdentity parses an identity that is stored in dir.
+// parseIdentity decodes the JSON fingerprint of a conversion's input and options. dir is the output directory, for
+// error messages.
 func parseIdentity(data []byte, dir string) (id identity, err error) {
 	if len(data) > 0 && !json.Valid(data) { // earlier releases did not store JSON here
 		return id, fmt.Errorf("output %s already exists, but was written by an earlier version of shardfeed, "+
@@ -118,7 +120,8 @@ func parseIdentity(data []byte, dir string) (id identity, err error) {
 	return id, nil
 }
 
-// check returns an error unless the identity stored in dir belongs to the same conversion.
+// check returns an error unless stored, the JSON-encoded identity found in dir, describes the same input and options
+// as id.
 func (id identity) check(stored []byte, dir string) error {
 	first, err := parseIdentity(stored, dir)
 	if err != nil {
@@ -133,8 +136,8 @@ func (id identity) check(stored []byte, dir string) error {
 		"run all parts with the same source and options, or %s", dir, changes[0], job.RestartAdvice(dir))
 }
 
-// fingerprint returns the fields that must match, keyed by the phrases that name them in error messages. Plan has
-// the values that a message can show, and Checks has the hashes.
+// fingerprint returns the fields of id that must match across processes, each labeled with a description for error
+// messages.
 func (id identity) fingerprint() job.Fingerprint {
 	return job.Fingerprint{
 		Plan:   map[string]string{"the list of options": id.Options, "the setting that preserves Arrow types": strconv.FormatBool(id.Typed)},

@@ -16,7 +16,7 @@ import (
 
 // writeSourceFile writes 1,000 rows of equal size to dir/a.jsonl and returns their values. Row i contains i, except
 // that rows 100 and 900 contain marker (or null, if marker is -999). The file's modification time is fixed, and
-// conversion.measure does not sample those two rows, so only a full read can detect a different marker.
+// conversion.chooseLayout does not sample those two rows, so only a full read can detect a different marker.
 func writeSourceFile(t *testing.T, dir string, marker int64) (values []int64) {
 	t.Helper()
 	text := ""

@@ -14,15 +14,15 @@ import (
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-// layout has the sizes that a conversion derives from a sample of the rows.
+// layout holds a conversion's shard and batch sizes, which are estimated from a sample of the rows.
 type layout struct {
-	shardRows int    // the rows in a shard
-	batchRows int    // the rows that are copied at once
-	hash      string // lets the processes of one conversion check that they agree on the data and its division
+	shardRows int    // rows per output shard
+	batchRows int    // rows copied per batch
+	hash      string // lets processes verify that they have the same data and shard boundaries
 }
 
-// chooseLayout reads a few rows, called sampledRows, to learn how large they are, and returns the resulting layout.
-// If rowsPerShard is 0, it is derived from bytesPerShard.
+// chooseLayout chooses the shard and batch sizes by reading a few rows to estimate the average row size. If
+// rowsPerShard is 0, it is derived from bytesPerShard.
 func (c *conversion) chooseLayout(ctx context.Context, rowsPerShard int, bytesPerShard int64) (layout, error) {
 	sampledRows := c.sampleRowIndices()
 	if err := c.prefetchRows(sampledRows); err != nil {
@@ -38,7 +38,7 @@ func (c *conversion) chooseLayout(ctx context.Context, rowsPerShard int, bytesPe
 	const stepBytes, maxStepRows = 4 << 20, 4096
 	stepRows := min(max(1, stepBytes/rowBytes), maxStepRows)
 
-	// So far, sum has hashed the probes' data. Add the table's shape, and how its rows are divided among shards,
+	// So far, sum has hashed the sampled rows. Add the table's shape, and how its rows are divided among shards,
 	// processes (Parts) and splits, such as train and test.
 	fmt.Fprintln(sum, c.table.Columns(), c.table.Len(), shardRows, c.job.Parts)
 	for _, s := range c.splits {
@@ -48,7 +48,8 @@ func (c *conversion) chooseLayout(ctx context.Context, rowsPerShard int, bytesPe
 	return layout{shardRows: shardRows, batchRows: stepRows, hash: fmt.Sprintf("%.16x", sum.Sum(nil))}, nil
 }
 
-// sampleRowIndices returns the rows that measure reads.
+// sampleRowIndices returns the indices of up to 256 rows, spread across the table, from which to estimate the average
+// row size.
 func (c *conversion) sampleRowIndices() []int {
 	const ranges, rowsPerRange = 4, 64 // read up to 64 rows at each of 4 evenly spaced offsets
 	var rows []int
@@ -62,7 +63,8 @@ func (c *conversion) sampleRowIndices() []int {
 	return rows
 }
 
-// prefetchRows tells the table that rows will be read one per step, so that it can prefetch their files.
+// prefetchRows tells the source table that the given rows will be read one at a time, so that it can prefetch their
+// files.
 func (c *conversion) prefetchRows(rows []int) error {
 	return c.table.Follow(singleEpoch(func(yield func(batch.Step) bool) {
 		for i := range rows {
@@ -75,7 +77,7 @@ func (c *conversion) prefetchRows(rows []int) error {
 	}))
 }
 
-// hashRows reads rows, adds their data to sum, and returns their total size.
+// hashRows reads the given rows, writes their data to sum, and returns their total size in bytes.
 func (c *conversion) hashRows(ctx context.Context, rows []int, sum hash.Hash) (bytes int, err error) {
 	oneRowPerStep := batch.Plan{Samples: func(int, int) iter.Seq[int] { return slices.Values(rows) }, Len: len(rows), Size: 1}
 	// Each row may be a separate file on a slow mount, so read up to 32 at once. Read fewer if they are large.
@@ -96,7 +98,7 @@ func (c *conversion) hashRows(ctx context.Context, rows []int, sum hash.Hash) (b
 	return bytes, nil
 }
 
-// singleEpoch returns a plan that has these steps in its first epoch, and no others.
+// singleEpoch returns a prefetch schedule that yields the given steps for epoch 0 and nothing for later epochs.
 func singleEpoch(steps iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batch.Step] {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {

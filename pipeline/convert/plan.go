@@ -13,15 +13,15 @@ import (
 // For example, test has 1 shard and train has 3. Of 2 parts, part 0 writes the test shard and the first train shard.
 // Part 1 writes the other two.
 
-// outputTable is a directory of consecutive shards that one process writes: the rows from first to end-1 of a split.
+// outputTable describes a directory of consecutive shards that one process writes.
 type outputTable struct {
-	split      *split
-	index      int // its index among the tables of this part
-	first, end int
+	split      *split // the dataset split, such as train or test
+	index      int    // the table's index among those that this process writes
+	first, end int    // the row range [first, end) within the split
 }
 
-// outputTables returns the tables that this process writes. In object storage, each table is one shard. In a
-// local directory, a table contains all of this process's shards of a split, which requires fewer syncs.
+// outputTables divides this process's shards into tables, each of which is committed as a unit. In object storage,
+// each table is one shard. On a local disk, there is one table per dataset split, which requires fewer syncs.
 func (c *conversion) outputTables() (all []outputTable) {
 	totalShards := 0
 	for _, s := range c.splits {
@@ -57,7 +57,8 @@ func (c *conversion) shardCount(s split) int {
 	return max(1, (s.rows+c.layout.shardRows-1)/c.layout.shardRows)
 }
 
-// steps yields the source rows to copy, layout.batchRows at a time. An empty table gets one empty step.
+// steps yields the indices of the source rows to copy into tables, one batch at a time. It yields one empty batch for
+// an empty table.
 func (c *conversion) steps(tables []outputTable) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
 		index := 0

@@ -9,15 +9,15 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// split is a subset of the rows, such as the test set. at(i) returns the source row number of its row i.
+// split is a subset of the rows, such as the test set.
 type split struct {
-	name      string // the name of its directory, or "" if the data is not split
-	rows      int    // the number of rows
-	sourceRow func(i int) int
+	name      string          // the name of its directory, or "" if the data is not split
+	rows      int             // the number of rows
+	sourceRow func(i int) int // maps a row index in the split to its index in the source table
 }
 
-// splitRows divides n rows among splits. Each entry of shares gets that fraction of the rows at random, and
-// "train" gets the rest. Rows keep their original order unless shuffle is set.
+// splitRows randomly assigns n rows to the splits named in fractions, and puts the remaining rows in "train". If
+// fractions is empty, it returns a single unnamed split. Rows keep their original order unless shuffle is set.
 func splitRows(n int, fractions map[string]float64, shuffle bool, seed uint64) ([]split, error) {
 	// An order is a permutation of the rows. Its Epoch method returns a function that maps a position to a row.
 	randomOrder := sampler.Shuffled(n)   // decides which rows go to which split

@@ -23,10 +23,10 @@ type tableWriter struct {
 	untyped *shards.Writer // writes the columns as batches have them; used otherwise
 }
 
-// copy appends the rows of a step.
+// copy copies the source rows listed in step to the output table.
 //
-// If another process has finished the table, copy discards this process's output, and later calls write nothing.
-// They still read typed rows, because the column types of those rows are saved with the progress.
+// If another process finishes the table first, copy discards this process's output, and later calls write nothing. If
+// Arrow types are preserved, they still read the rows, because the inferred types are saved with the progress.
 func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 	if w.c.identity.Typed {
 		err = w.c.reader.Read(ctx, step, func(rows typed.Rows) error { return w.writeTyped(ctx, rows) })
@@ -44,8 +44,8 @@ func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
 // the rows are written, and when output.Fit later rewrites them with wider types.
 const storesTensors = false
 
-// writeTyped appends typed rows. It widens the conversion's column types if the rows require it, as when a
-// JSON column that had only integers so far contains a float.
+// writeTyped appends rows to the output, preserving their Arrow types. It widens the column types if necessary, as
+// when a JSON column that had only integers so far contains a float.
 func (w *tableWriter) writeTyped(ctx context.Context, rows typed.Rows) error {
 	types, err := rows.Types(0, rows.Len)
 	if err != nil {
@@ -71,7 +71,8 @@ func (w *tableWriter) writeTyped(ctx context.Context, rows typed.Rows) error {
 	return w.typed.Write(rows, 0, rows.Len)
 }
 
-// copyUntyped appends the rows of a step with the flat writer, which it creates on first use.
+// copyUntyped copies the source rows listed in step to the output without preserving their original Arrow types. It
+// creates the shard writer on first use.
 func (w *tableWriter) copyUntyped(ctx context.Context, step batch.Step) (err error) {
 	if w.untyped == nil {
 		if w.untyped, err = shards.Create(w.dir, shards.WriterConfig{RowsPerShard: w.c.layout.shardRows}); err != nil {
@@ -81,7 +82,8 @@ func (w *tableWriter) copyUntyped(ctx context.Context, step batch.Step) (err err
 	return w.untyped.Copy(ctx, w.c.table, step)
 }
 
-// close completes the table, which must not be empty. It is not an error if another process has finished it first.
+// close finalizes the output table. w.copy must have been called at least once. It is not an error if another process
+// has finished the same table first.
 func (w *tableWriter) close() (err error) {
 	switch {
 	case w.lostRace: // copy has already aborted the writer

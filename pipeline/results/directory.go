@@ -32,7 +32,7 @@ var (
 // checkpoint describes the output after a step that all ranks have finished.
 type checkpoint struct {
 	Cursor sampler.Cursor `json:"cursor"`
-	// Sizes has the length of each rank's file after that step. It also covers the ranks of earlier runs.
+	// Sizes contains the length of each rank's file after that step. It also covers the ranks of earlier runs.
 	Sizes []int64 `json:"sizes"`
 }
 
@@ -74,7 +74,8 @@ func lockDirectory(name string, warn func(string)) (*directory, error) {
 	return d, nil
 }
 
-// loadCheckpoint reads the checkpoint, if there is one, and checks it against the files.
+// loadCheckpoint reads the checkpoint file, if there is one, and verifies that the result files in the directory are
+// consistent with it.
 func (d *directory) loadCheckpoint() error {
 	if err := d.readJSON(checkpointName, &d.committed); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -91,7 +92,7 @@ func (d *directory) loadCheckpoint() error {
 	return d.checkForConflicts()
 }
 
-// checkSize returns an error if the file at path has lost committed lines.
+// checkSize returns an error if the file at path is shorter than committedSize bytes. A missing file counts as empty.
 func checkSize(path string, committedSize int64) error {
 	size := int64(0)
 	if info, err := os.Stat(path); err == nil {
@@ -106,8 +107,8 @@ func checkSize(path string, committedSize int64) error {
 	return nil
 }
 
-// checkForConflicts returns an error if the job could overwrite a file that it did not write. It also removes the
-// temporary files of commits that were killed.
+// checkForConflicts returns an error if the job could overwrite a file that it did not write. It also removes
+// temporary files left behind by interrupted commits.
 func (d *directory) checkForConflicts() error {
 	entries, err := os.ReadDir(d.name)
 	if err != nil {
@@ -125,7 +126,8 @@ func (d *directory) checkForConflicts() error {
 	return nil
 }
 
-// isConflictingFile reports whether name is one of a job's file names, although the checkpoint does not account for it.
+// isConflictingFile reports whether an existing file has a name that the job would use for its output, but is not
+// recorded in the job's checkpoint.
 func (d *directory) isConflictingFile(name string) bool {
 	if name == checkpointName || name == inputName {
 		return len(d.committed.Sizes) == 0
@@ -138,7 +140,8 @@ func (d *directory) isConflictingFile(name string) bool {
 	return err != nil || rank >= len(d.committed.Sizes)
 }
 
-// openForAppend discards the uncommitted lines of earlier runs, records the input, and opens a file for each rank.
+// openForAppend prepares the directory for writing results. It discards uncommitted output from earlier runs, saves
+// the input's fingerprint, and opens one result file per rank.
 func (d *directory) openForAppend(ranks int, in *inputFingerprint) (err error) {
 	defer func() { err = d.explainFullDisk(err) }()
 	d.written = d.committed
@@ -165,7 +168,7 @@ func (d *directory) openForAppend(ranks int, in *inputFingerprint) (err error) {
 	return atomicdir.SyncDir(d.name)
 }
 
-// truncateFiles cuts each rank's file to its size in d.written.
+// truncateFiles truncates each rank's result file to its size after the last completely written step.
 func (d *directory) truncateFiles() error {
 	for rank, size := range d.written.Sizes {
 		if err := os.Truncate(d.rankPath(rank), size); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -175,7 +178,8 @@ func (d *directory) truncateFiles() error {
 	return nil
 }
 
-// appendStep appends the lines of one step, or none of them if it fails. after is the position after the step.
+// appendStep appends one step's results to each rank's file, rolling back all files if a write fails. cursor is the
+// pipeline's position after the step.
 func (d *directory) appendStep(linesByRank [][]byte, cursor sampler.Cursor) error {
 	sizes := slices.Clone(d.written.Sizes)
 	for rank, lines := range linesByRank {
@@ -188,7 +192,7 @@ func (d *directory) appendStep(linesByRank [][]byte, cursor sampler.Cursor) erro
 	return nil
 }
 
-// commit syncs the appended steps to disk, and then records them in the checkpoint.
+// commit syncs the result files to disk, and then updates the checkpoint file to include the new results.
 func (d *directory) commit() (err error) {
 	if d.commitFailed || d.written.Cursor == d.committed.Cursor {
 		return nil
@@ -235,7 +239,7 @@ func (d *directory) readJSON(name string, value any) error {
 	return nil
 }
 
-// writeJSON replaces a file atomically.
+// writeJSON atomically replaces the named file in d with the JSON encoding of value.
 func (d *directory) writeJSON(name string, value any) error {
 	text, err := json.Marshal(value)
 	if err != nil {

@@ -32,7 +32,7 @@ func (singleRank) AllGather(_ context.Context, mine []byte) ([][]byte, error) {
 	return [][]byte{mine}, nil
 }
 
-// allGather returns the value that each rank passed, by rank.
+// allGather sends value to all ranks in group, and returns every rank's value, indexed by rank.
 func allGather[T any](ctx context.Context, group Group, value T) ([]T, error) {
 	encoded, err := json.Marshal(value)
 	if err != nil {
@@ -51,8 +51,8 @@ func allGather[T any](ctx context.Context, group Group, value T) ([]T, error) {
 	return values, nil
 }
 
-// checkRanksAgree returns an error unless all ranks read the same input in the same order. Otherwise their shares would
-// overlap. It returns the largest number of steps of any rank.
+// checkRanksAgree returns an error unless all ranks use the same input and sampling order; otherwise they could
+// process the same rows. totalSteps is the maximum step count over all ranks.
 func checkRanksAgree(ctx context.Context, group Group, data *pipeline.Pipeline, in *inputFingerprint) (totalSteps int, err error) {
 	type settings struct {
 		Listing, Fingerprint string

@@ -14,8 +14,8 @@ import (
 // maxChecksumBytes limits how much a job reads to compute input.Contents, which delays its start. Tests change it.
 var maxChecksumBytes int64 = 1 << 30
 
-// inputFingerprint identifies what a job's results are computed from. A cursor would not reveal an edited row. The exported
-// fields are hashes, and are stored in the file inputName.
+// inputFingerprint identifies what a job's results are computed from. A cursor alone cannot detect edited rows. The
+// exported fields are hashes, and are stored in the file inputName.
 type inputFingerprint struct {
 	// Fingerprint covers Config.Fingerprint, and the rows of pipeline.Config.Select, which cursors do not record.
 	Fingerprint string `json:"fingerprint"`
@@ -30,7 +30,8 @@ type inputFingerprint struct {
 	files []shards.OriginFile
 }
 
-// newInputFingerprint returns the input of a job without Stamp and Contents, which only rank 0 needs.
+// newInputFingerprint hashes the pipeline's file list and row selection, and the user-supplied fingerprint. It leaves
+// the Stamp and Contents fields unset, because only rank 0 needs them.
 func newInputFingerprint(data *pipeline.Pipeline, fingerprint string) *inputFingerprint {
 	in := &inputFingerprint{Fingerprint: filesum.Hash(fingerprint, data.Config().Select)}
 	for _, table := range data.Tables() {
@@ -40,7 +41,8 @@ func newInputFingerprint(data *pipeline.Pipeline, fingerprint string) *inputFing
 	return in
 }
 
-// verify fills in Stamp and Contents, and returns an error if out has results that came from a different input.
+// verify returns an error if out contains results that were computed from a different input. As a side effect, it
+// sets in.Stamp and in.Contents.
 func (in *inputFingerprint) verify(ctx context.Context, out *directory) error {
 	var saved inputFingerprint
 	err := out.readJSON(inputName, &saved)
@@ -61,7 +63,8 @@ func (in *inputFingerprint) verify(ctx context.Context, out *directory) error {
 	return nil
 }
 
-// hashLocalFiles sets Stamp and Contents. It does not read the files again if they are the ones that saved describes.
+// hashLocalFiles hashes the local input files' timestamps into in.Stamp, and their contents into in.Contents unless
+// they are too large or unreadable. If the timestamps are unchanged, it reuses saved.Contents.
 func (in *inputFingerprint) hashLocalFiles(ctx context.Context, saved inputFingerprint) (err error) {
 	if in.Stamp, err = (shards.Origin{Files: in.files}).Stamp(); err != nil {
 		return err
@@ -80,7 +83,7 @@ func (in *inputFingerprint) hashLocalFiles(ctx context.Context, saved inputFinge
 	return context.Cause(ctx)
 }
 
-// describeChange describes how in differs from saved. It returns "" if they are the same input.
+// describeChange returns a message that explains how the input differs from saved, or "" if it is unchanged.
 func (in *inputFingerprint) describeChange(saved inputFingerprint) string {
 	switch {
 	case in.Listing != saved.Listing:

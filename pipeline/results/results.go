@@ -90,13 +90,13 @@ func encodeResults[T any](process func(context.Context, *batch.Batch) ([]T, erro
 	}
 }
 
-// job is the state of one rank during a call of Write.
+// job holds the state of one rank during a call to Write.
 type job struct {
 	Config
 	data       *pipeline.Pipeline
-	process    func(context.Context, *batch.Batch) ([]byte, error)
-	out        *directory // nil except on rank 0
-	totalSteps int        // the largest number of steps of any rank
+	process    func(context.Context, *batch.Batch) ([]byte, error) // returns a batch's results as JSON lines
+	out        *directory                                          // nil except on rank 0
+	totalSteps int                                                 // the maximum step count over all ranks
 }
 
 func (j *job) run(ctx context.Context, dir string) (err error) {
@@ -233,7 +233,8 @@ func (j *job) runSteps(ctx context.Context, firstStep int) error {
 	return nil
 }
 
-// finishStep sends this rank's lines to rank 0, which writes the lines of all ranks, and commits if it is time to.
+// finishStep sends this rank's results for step to rank 0. Rank 0 writes the results of all ranks, and commits them
+// if Config.Interval has elapsed since the last commit.
 func (j *job) finishStep(ctx context.Context, step int, lines []byte) error {
 	linesByRank, err := j.Group.AllGather(ctx, lines)
 	if err != nil || j.out == nil {

@@ -105,7 +105,7 @@ func (j testJob) runRank(ctx context.Context, group *local.Group) error {
 	})
 }
 
-// runUntil runs the job, whose last rank fails at the given step.
+// runUntil runs the job and makes its last rank fail at the given step.
 func (j testJob) runUntil(t *testing.T, step int) {
 	t.Helper()
 	j.onRank = func(j *testJob) {
@@ -374,7 +374,7 @@ func TestOrdersThatLoseOrRepeatRowsAreRefused(t *testing.T) {
 	}
 }
 
-// With SkipBad on the source alone, the pipeline would read other rows in place of the missing shard's.
+// Write must fail if a source's SkipBad option makes the pipeline replace the rows of a missing shard.
 func TestReplacingMissingShardIsRefused(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "shards")
 	writer, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 4})
@@ -402,7 +402,8 @@ func TestChangedBucketsAreRefused(t *testing.T) {
 	j.wantRefused(t, "cannot resume")
 }
 
-// Without a Group, only the pipeline can report the cancellation.
+// A single-process job stops when its context is canceled, and can then resume. It has no Group, so only the pipeline
+// can report the cancellation.
 func TestCancelledJobResumes(t *testing.T) {
 	j := newJob(t, 400)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -425,7 +426,8 @@ func TestEmptySelectionWritesNothing(t *testing.T) {
 	wantRows(t, j.out, 0)
 }
 
-// TestStoredDirectoryResumes resumes testdata/v0.10.0, which two ranks left after one step. Never change that directory.
+// TestStoredDirectoryResumes resumes testdata/v0.10.0, the output of a two-rank job that stopped after one step.
+// Never change that directory.
 func TestStoredDirectoryResumes(t *testing.T) {
 	j := newJob(t, 10)
 	j.writing.Fingerprint = "model"

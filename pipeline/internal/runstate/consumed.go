@@ -51,8 +51,8 @@ func (s State) Consumed(seed uint64, global int, at EpochPosition, extraRows int
 	return all, nil
 }
 
-// numSlots returns the number of slots, which are the places in the global batch for which a mixture draws its sources
-// independently. A streaming order has one slot per row of the global batch. Other orders have none.
+// numSlots returns the number of positions in the global batch for which a mixture chooses sources independently.
+// This is globalBatchSize for a streaming sampling order, and 0 for other orders.
 func (s State) numSlots(globalBatchSize int) int {
 	if s.anyActiveOrder(Order.isStreaming) {
 		return globalBatchSize
@@ -60,15 +60,16 @@ func (s State) numSlots(globalBatchSize int) int {
 	return 0
 }
 
-// anyActiveOrder reports whether the order of any source that is currently read satisfies matches.
+// anyActiveOrder reports whether pred is true for the sampling order of any source that currently has a positive
+// weight.
 func (s State) anyActiveOrder(pred func(Order) bool) bool {
 	return slices.ContainsFunc(s.lastStage().Components, func(p Component) bool {
 		return p.Weight > 0 && pred(s.Sources[p.ID].Order)
 	})
 }
 
-// sampleCounts returns the number of samples drawn before a position, indexed by stage and then by source ID. slots is the
-// result of s.slots.
+// sampleCounts returns the number of samples drawn from each source before pos. The result contains one map, keyed by
+// source ID, for each entry of s.Stages. numSlots must be the result of s.numSlots.
 func (s State) sampleCounts(seed uint64, numSlots int, pos EpochPosition) ([]map[int]int, error) {
 	if s.Length() == 0 {
 		return nil, nil
@@ -83,10 +84,10 @@ func (s State) sampleCounts(seed uint64, numSlots int, pos EpochPosition) ([]map
 	return sampler.Drawn(stages, numSlots, s.anyActiveOrder(Order.usesStreamingEvenly), seed, pos.Epoch, pos.Position)
 }
 
-// consumption adds up the samples that were drawn from a source in each stage, and counts its complete passes.
+// consumption returns the total number of rows consumed from the source, and the number of complete passes over it.
+// countsByStage contains the sample counts for each period of the run, keyed by source ID.
 //
-// Appended rows lengthen the current pass. For example, 13 samples from 10 rows are one pass and 3 rows of the
-// second. If the source then grows to 20 rows, the second pass has 20 - 3 = 17 rows left.
+// If rows were appended to the source, they extend the pass that was in progress at the time.
 func (s Source) consumption(sourceID int, countsByStage []map[int]int) (c Consumption) {
 	inCurrentPass := 0
 	for stage, samples := range countsByStage {
@@ -107,7 +108,7 @@ func (s Source) consumption(sourceID int, countsByStage []map[int]int) (c Consum
 	return c
 }
 
-// isBucketedByLength reports whether the saved description of the source mentions length buckets.
+// isBucketedByLength reports whether the source's rows are grouped into buckets of similar length.
 func (s Source) isBucketedByLength() bool {
 	return slices.ContainsFunc(s.Facts, func(fact Fact) bool { return fact.kind == buckets })
 }

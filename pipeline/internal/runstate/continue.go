@@ -46,27 +46,28 @@ func (s State) Continue(data Data, at EpochPosition) (Next, error) {
 	return r.result, err
 }
 
-// reconciler holds the inputs and the result of one call of Continue.
+// reconciler compares a checkpoint with the current dataset, and builds the state with which training resumes.
 type reconciler struct {
-	saved    State
-	current  State // the state that a new run would have; its sources are in the order of the current mixture
-	data     Data
-	datasets []view.Source // the opened dataset of each source in now
+	saved    State         // the state from the checkpoint
+	current  State         // the state that a new run would have, with sources in their current order
+	data     Data          // the current dataset and sampling options
+	datasets []view.Source // the opened dataset for each of current.Sources
 	resumeAt EpochPosition // where the run resumes
 
-	result Next
+	result Next // the state to resume with, and any changes and warnings
 }
 
-// recordChange records a change that the user has to allow with Config.AllowChanges.
+// recordChange records a dataset change that the user must permit with Config.AllowChanges.
 func (r *reconciler) recordChange(format string, args ...any) {
 	r.result.Changes = append(r.result.Changes, fmt.Sprintf(format, args...))
 }
 
+// warnInexact records a warning that the resumed run may lose, repeat or reorder rows.
 func (r *reconciler) warnInexact(format string, args ...any) {
 	r.result.Warnings.Inexact = append(r.result.Warnings.Inexact, fmt.Sprintf(format, args...))
 }
 
-// addNote records a warning about a difference that does not affect the rows.
+// addNote records a warning about a harmless difference from the checkpoint, such as a dataset that has moved.
 func (r *reconciler) addNote(format string, args ...any) {
 	r.result.Warnings.Notes = append(r.result.Warnings.Notes, fmt.Sprintf(format, args...))
 }
@@ -80,8 +81,9 @@ type Warnings struct {
 // singleLabel names the dataset in messages if there is no mixture.
 const singleLabel = "the dataset"
 
-// resumeSingleDataset resumes a run over a single dataset. The result is the state of a new run, except that it
-// normally keeps the saved number of lanes, on which the sampling order depends.
+// resumeSingleDataset checks a single dataset (not a mixture) against the checkpoint, and stores the state to resume
+// with in r.result. It normally keeps the saved number of shards to read in parallel, because the sampling order
+// depends on it.
 func (r *reconciler) resumeSingleDataset() error {
 	saved, current := r.saved.Sources[0], r.current.Sources[0]
 	r.result.State = r.current
@@ -107,9 +109,9 @@ func (r *reconciler) resumeSingleDataset() error {
 	return r.checkOrder(singleLabel, saved.Order, order)
 }
 
-// checkDatasetGrowth examines a single dataset whose facts have changed. It fails unless rows were appended between
-// epochs. The larger dataset has a new sampling order with new lanes, but that order must be of the same family,
-// such as shuffled or streaming.
+// checkDatasetGrowth validates a single dataset that has changed since the checkpoint. It returns an error unless
+// rows were only appended, the run resumes between epochs, and the type of sampling order (such as shuffled or
+// streaming) is unchanged.
 func (r *reconciler) checkDatasetGrowth(saved, current Source) error {
 	midEpoch := r.resumeAt.Position > 0
 	if err := r.checkGrowth(singleLabel, saved, current, midEpoch); err != nil {

@@ -35,16 +35,16 @@ func (d Data) Sources() []view.Source {
 	return []view.Source{{Set: d.Set, Weight: 1}}
 }
 
-// groupsByLength reports whether each step should take samples of similar length, to reduce padding. That applies if the
-// samples are buckets (groups of rows) that are sorted by length. It overrides any named order except "sequential",
-// but not a custom sampler.
+// groupsByLength reports whether each step should contain samples of similar length, to reduce padding. This is the
+// case if the dataset consists of buckets sorted by length, unless the user chose the "sequential" order or a custom
+// sampler.
 func (d Data) groupsByLength() bool {
 	_, hasSortedBuckets := d.Set.Sorted()
 	return hasSortedBuckets && d.Order != "sequential" && d.Sampler == nil
 }
 
-// lanesBySource returns the numbers of lanes for each source. A source has one number for each separately
-// ordered dataset in it, so a nested mixture has several. If the order in use is not Auto, every list is empty.
+// lanesBySource chooses how many shards each source reads in parallel (its lane count). A source that is itself a
+// mixture gets one count per nested dataset. All lists are empty unless the sampling order is "streaming:auto".
 func (d Data) lanesBySource() [][]int {
 	sources := d.Sources()
 	bySource := make([][]int, len(sources))
@@ -73,8 +73,8 @@ func (d Data) OrderWith(laneCounts []int) (sampler.Order, error) {
 	return d.buildSourceOrder(d.Set, laneCounts)
 }
 
-// buildSourceOrder builds the sampling order of a whole source. For the order Auto, laneCounts has the number of lanes
-// of each dataset in source.OrderedSets. For other orders, it may be empty.
+// buildSourceOrder builds the sampling order for all rows of source. laneCounts is used only by "streaming:auto", and
+// specifies how many shards to read in parallel from each dataset in source.
 func (d Data) buildSourceOrder(source *view.Set, laneCounts []int) (sampler.Order, error) {
 	if d.groupsByLength() {
 		return view.Neighbours{N: source.Len(), Global: d.Global}, nil
@@ -115,8 +115,8 @@ func (d Data) buildRangeOrder(source *view.Set, first, end int, laneCounts []int
 	return d.buildSourceOrder(subset, laneCounts)
 }
 
-// describeOrder returns a description of the sampling order of the rows [0, rows) of a source, for comparison
-// with the description in a saved State.
+// describeOrder returns a description of the sampling order for the first n rows of source, for comparison with the
+// one in a checkpoint.
 func (d Data) describeOrder(source *view.Set, n int, laneCounts []int) (Order, error) {
 	order, err := d.buildRangeOrder(source, 0, n, laneCounts)
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 // the name of its sampling order, such as "keyed/1(60000)", and a description of the dataset. The description
 // is a list of facts, such as "source 1: 60000 rows", and the paths of the data.
 
-// parseDescription returns the state for an order name and a description from view.Set.Describe.
+// parseDescription reconstructs a State from a checkpoint in the plain-text format, which consists of the sampling
+// order's name and a dataset description produced by view.Set.Describe.
 func parseDescription(order, description string) (State, error) {
 	texts, paths := view.SplitDescription(description)
 	source := Source{Facts: parseFacts(texts), Paths: paths, Order: parseOrder(order)}
@@ -35,7 +36,7 @@ func parseDescription(order, description string) (State, error) {
 	return State{[]Source{source}, []Stage{stage}}, nil
 }
 
-// parseMixture is parseDescription for a mixture. It combines two lists:
+// parseMixture reconstructs a mixture's State from a checkpoint in the plain-text format. It combines two lists:
 //
 //   - A fact such as "mixture weights [0.75 0 0.25]" has the share of every source.
 //   - parts, the arguments in the order's name, has an entry such as "3×keyed/1(60000) at 0" for each source
@@ -61,8 +62,9 @@ func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 	return s, s.validate()
 }
 
-// parseComponents returns a Source with its order, and a Component with its weight, for each of shares. Each share
-// other than "0" takes the next of parts.
+// parseComponents parses a mixture's sources and weights from a plain-text checkpoint. fractions lists every source's
+// normalized weight. entries contains a "WEIGHT×ORDER at OFFSET" string for each source whose weight is not zero. ok
+// is false if an entry is missing or malformed.
 func parseComponents(fractions, entries []string) (sources []Source, components []Component, ok bool) {
 	for id, share := range fractions {
 		var weight int
@@ -82,7 +84,8 @@ func parseComponents(fractions, entries []string) (sources []Source, components 
 	return sources, components, true
 }
 
-// parseMixtureEntry parses "WEIGHT×ORDER at OFFSET", such as "3×keyed/1(60000) at 0".
+// parseMixtureEntry extracts one source's weight and sampling order from a string of the form "WEIGHT×ORDER at
+// OFFSET". ok is false if entry is malformed.
 func parseMixtureEntry(entry string) (weight int, order Order, ok bool) {
 	weight, rest := cutNumber(entry, "×") // -1 if there is no number
 	end := strings.LastIndex(rest, " at ")
@@ -92,8 +95,9 @@ func parseMixtureEntry(entry string) (weight int, order Order, ok bool) {
 	return weight, parseOrder(rest[:end]), true
 }
 
-// assignToSources adds each fact to the source that its prefix "source N: " names. paths has one path for each
-// table, so a source also gets the next path with each fact that states a table's row count.
+// assignToSources splits a mixture's saved description among s.Sources. Each fact, such as "source 1: 60000 rows", is
+// assigned to the source named in its prefix. paths contains one path per table, in the same order as the row counts
+// in facts.
 func (s *State) assignToSources(facts []Fact, paths []string) error {
 	for _, fact := range facts {
 		id, text := cutSourcePrefix(fact.text)
@@ -102,7 +106,7 @@ func (s *State) assignToSources(facts []Fact, paths []string) error {
 		}
 		source := &s.Sources[id]
 		source.Facts = append(source.Facts, parseFact(text))
-		isTableOfAnySource := fact.kind == tableRows // fact.is(table) would reject every fact with a "source N: " prefix
+		isTableOfAnySource := fact.kind == tableRows // isTopLevel would reject the "source N: " prefix
 		if isTableOfAnySource && len(paths) > 0 {
 			source.Paths = append(source.Paths, paths[0])
 			paths = paths[1:]

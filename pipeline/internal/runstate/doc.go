@@ -2,11 +2,14 @@
 // needs beyond the options: past changes of the mixture (the weighted sources that the run draws from), and the
 // chosen number of lanes (sequences of shards that are read in parallel).
 //
-// It serves runs whose rows are all counted. Package streamstate does the same for runs with a stream.
+// It handles datasets whose row counts are known. Package streamstate does the same for streams.
+//
+// For a worked example of these terms, see the section "Slots, lanes, stages and bookmarks" in the documentation of
+// package [github.com/shardfeed/shardfeed/sampler].
 //
 // # What a cursor holds
 //
-// A sampler.Cursor is the saved position of a run. It has the seed, the global batch size, an epoch, a step,
+// A sampler.Cursor is the saved position of a run. It stores the seed, the global batch size, an epoch, a step,
 // and the tail (how an epoch's last, incomplete batch is handled). It is the same on all ranks. It stores neither
 // the world size nor a position for each source, since the sampling order is a pure function of the seed, the
 // epoch and the position.
@@ -20,7 +23,7 @@
 //
 // [State.Text] writes DATA, and [Parse] returns a State for either form.
 //
-// A State has two lists. Sources has every source that the run has ever had. A source's index in that list is
+// A State has two lists. Sources contains every source that the run has ever had. A source's index in that list is
 // its ID. A source keeps its ID when others come and go, and the ID selects its seed. Stages has
 // the time spans of the run, each with fixed sources, weights, lanes and epoch length, and with the
 // position at which it began. A run without a mixture has one source and one stage.

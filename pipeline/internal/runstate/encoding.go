@@ -20,7 +20,8 @@ const (
 	jsonPrefix     = jsonFormatName + "1 " // the prefix of the current version
 )
 
-// Text returns the DATA part of a cursor. It uses JSON only if a plain description cannot express the state.
+// Text serializes s for storage in a checkpoint. It returns a plain-text description of set if that is enough to
+// reconstruct s, and JSON with a version prefix otherwise.
 func (s State) Text(set *view.Set) string {
 	if !s.needsJSON() {
 		return set.Describe()
@@ -29,8 +30,7 @@ func (s State) Text(set *view.Set) string {
 	return jsonPrefix + string(text)
 }
 
-// needsJSON reports whether a cursor must store the state as JSON, because view.Set.Describe
-// can't express it.
+// needsJSON reports whether s must be saved as JSON because the plain-text checkpoint format cannot represent it.
 func (s State) needsJSON() bool {
 	hasName := func(source Source) bool { return source.Name != "" }
 	return len(s.Stages) > 1 || s.Lanes() > 0 || slices.ContainsFunc(s.Sources, hasName)
@@ -43,13 +43,13 @@ func IsRecorded(cursorOrder string) bool {
 	return strings.HasPrefix(data, jsonFormatName)
 }
 
-// orderVersions has the latest version of each order that a pipeline makes.
+// orderVersions contains the latest version of each order that a pipeline makes.
 var orderVersions = map[string]int{
 	"keyed": 1, "lanes": 1, "streaming": 1, "streaming-evenly": 1, "sequential": 1, "torch": 2,
 	"mixture": 1, "staged": 1, "weighted": 1, "concat": 1, "neighbours": 1,
 }
 
-// CheckVersion fails if a later release has written a sampler.Cursor.Order.
+// CheckVersion returns an error if cursorOrder uses a format from a newer release.
 func CheckVersion(cursorOrder string) error {
 	order, data, _ := strings.Cut(cursorOrder, " over ")
 	// Orders can be nested, so check every "NAME/VERSION(" in the text.
@@ -71,7 +71,7 @@ func newerVersionError(feature string) error {
 	return fmt.Errorf("sampler: the saved state is from a newer version of shardfeed (unsupported %s); upgrade shardfeed", feature)
 }
 
-// ErrUnknownOrder is the error of Parse for a cursor that no pipeline has made.
+// ErrUnknownOrder is returned by Parse if it does not recognize the sampling order in a cursor.
 var ErrUnknownOrder = errors.New("the saved state has an unknown sampling order")
 
 // Parse returns the run state of a sampler.Cursor.Order.
@@ -91,8 +91,8 @@ func Parse(cursorOrder string) (s State, err error) {
 	return s, nil
 }
 
-// validate fails if a stage (a period of the run with fixed sources and weights) is malformed or refers to an
-// unknown source. Package sampler checks the weights and positions.
+// validate returns an error if s.Stages is empty, or if one of its entries is malformed or refers to an unknown
+// source. Weights and positions are validated later by package sampler.
 func (s State) validate() error {
 	if len(s.Stages) == 0 {
 		return errors.New("the saved history of dataset settings is empty")
@@ -125,7 +125,7 @@ func (p Component) MarshalJSON() ([]byte, error) {
 	return json.Marshal(append([]int{p.ID, p.Weight}, p.Lanes...))
 }
 
-// UnmarshalJSON undoes MarshalJSON.
+// UnmarshalJSON parses the output of MarshalJSON.
 func (p *Component) UnmarshalJSON(text []byte) error {
 	var numbers []int
 	if err := json.Unmarshal(text, &numbers); err != nil {

@@ -49,7 +49,8 @@ func parseFacts(texts []string) (facts []Fact) {
 	return facts
 }
 
-// parseFact classifies a fact by its wording. Unknown wording has the kind otherFact.
+// parseFact parses one statement from a saved dataset description, such as "60000 rows". Unrecognized text is
+// classified as otherFact.
 func parseFact(text string) Fact {
 	words := trimSourcePrefixes(text)
 	f := Fact{text: text, source: strings.TrimSuffix(text, words), stableText: text}
@@ -87,7 +88,7 @@ func parseFact(text string) Fact {
 	return f
 }
 
-// trimSourcePrefixes removes all "source N: " prefixes from a fact.
+// trimSourcePrefixes returns text with all leading "source N: " prefixes removed.
 func trimSourcePrefixes(text string) string {
 	for {
 		id, rest := cutSourcePrefix(text)
@@ -106,7 +107,8 @@ func cutSourcePrefix(text string) (id int, rest string) {
 	return -1, text
 }
 
-// cutNumber returns the number before a separator, or -1, and the text after it.
+// cutNumber splits text at the first separator, and returns the integer before it and the text after it. n is -1 if
+// the separator is missing or is not preceded by a non-negative integer.
 func cutNumber(text, separator string) (n int, rest string) {
 	digits, rest, found := strings.Cut(text, separator)
 	if !found {
@@ -124,13 +126,13 @@ func parseNumber(digits string) int {
 	return max(n, -1)
 }
 
-// isTopLevel reports whether the fact has kind k, and describes the whole dataset rather than a nested source.
+// isTopLevel reports whether f is of kind k and describes the whole dataset rather than a nested source.
 func (f Fact) isTopLevel(k factKind) bool { return f.kind == k && f.source == "" }
 
 // MarshalText returns the original text of the fact.
 func (f Fact) MarshalText() ([]byte, error) { return []byte(f.text), nil }
 
-// UnmarshalText undoes MarshalText.
+// UnmarshalText parses the output of MarshalText.
 func (f *Fact) UnmarshalText(text []byte) error {
 	*f = parseFact(string(text))
 	return nil

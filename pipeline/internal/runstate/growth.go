@@ -15,12 +15,13 @@ import (
 // A source has one fact of the kind table for each set of files that it reads, whose count is the number of rows.
 // A derived source has further facts, for example about a selection of rows or about packing.
 //
-// In each function, saved describes the source as it was saved, and now as it is now.
+// In each function, saved describes the source in the checkpoint, and current the source that is open now.
 
 const newSourceAdvice = "restrict the dataset to its original files and rows, and add the new data to a mixture as a separate source"
 
-// checkSourceGrowth is checkGrowth for a source of a mixture, which has stricter rules: the source must read files
-// directly, and still begin with its original files. It returns the original row count. set is the source's current data.
+// checkSourceGrowth returns an error unless the only change to a mixture source since the checkpoint is that files
+// were appended. Derived sources, such as packed ones, may not grow at all. set is the source's opened dataset, and
+// savedRows is its original row count.
 func (r *reconciler) checkSourceGrowth(id int, saved, current Source, set *view.Set) (savedRows int, err error) {
 	label := saved.label(id)
 	if hasMoved(saved, current) || saved.Files.differsFrom(set) {
@@ -47,7 +48,7 @@ func (r *reconciler) checkSourceGrowth(id int, saved, current Source, set *view.
 	return savedRows, nil
 }
 
-// checkGrowth notes the growth of a source as a change if all of these hold, and otherwise fails:
+// checkGrowth records that a source has grown since the checkpoint. It returns an error unless all of these are true:
 //
 //   - Rows were appended, and nothing else differs.
 //   - No selection or weights refer to the rows by index.
@@ -75,14 +76,15 @@ func (r *reconciler) checkGrowth(label string, saved, current Source, midEpoch b
 	return nil
 }
 
-// sourceDiff describes how the facts of a source have changed.
+// sourceDiff describes how a data source has changed since a checkpoint was saved.
 type sourceDiff struct {
-	addedRows       int  // the rows appended to all of its tables
-	usesIndices     bool // whether a selection or weights refer by index to the rows of a table that has grown
-	hasOtherChanges bool // whether anything differs that appended rows do not explain
+	addedRows       int  // the total number of rows appended
+	usesIndices     bool // whether a table that has grown is subject to a row selection or weights
+	hasOtherChanges bool // whether anything changed besides the appended rows
 }
 
-// diffSources compares two descriptions of a source, which must have the same number of facts.
+// diffSources compares the saved and current descriptions of a data source. saved.Facts and current.Facts must have
+// the same length.
 func diffSources(saved, current Source) (diff sourceDiff) {
 	for i, fact := range current.Facts {
 		before := saved.Facts[i]
@@ -97,7 +99,8 @@ func diffSources(saved, current Source) (diff sourceDiff) {
 	return diff
 }
 
-// usesRowIndices reports whether a selection or weights refer to the rows of a table by their indices.
+// usesRowIndices reports whether the source applies a row selection or sampling weights to the table that tableFact
+// describes. Both depend on row indices, so appending rows would invalidate them.
 func (s Source) usesRowIndices(tableFact Fact) bool {
 	return slices.ContainsFunc(s.Facts, func(f Fact) bool {
 		refersToRows := f.kind == selection || f.kind == mixtureWeights
@@ -107,7 +110,7 @@ func (s Source) usesRowIndices(tableFact Fact) bool {
 	})
 }
 
-// summary lists the first few facts of a source, for a message.
+// summary returns a short description of the source, such as "60000 rows", for error messages.
 func (s Source) summary() string {
 	var texts []string
 	for _, fact := range s.Facts[:min(8, len(s.Facts))] {

@@ -9,16 +9,15 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// FilesFingerprint is a fingerprint of the first Count files of a mixture's source. A resumed run uses it to check that
-// a source that has grown still begins with its original files. The zero value means that the files are
-// unknown.
+// FilesFingerprint identifies the first Count files of a mixture's source. A resumed run uses it to check that a
+// source that has grown still begins with its original files. The zero value means that the files are unknown.
 type FilesFingerprint struct {
 	Count   int    `json:"count"`
 	Hash    string `json:"hash"`              // a hash of the file names and sizes
 	Excerpt string `json:"excerpt,omitempty"` // a hash of some bytes of the first file, if it is local
 }
 
-// fingerprintFiles returns the Listing of up to count files.
+// fingerprintFiles returns a fingerprint of the first maxFiles files in s, or of all files if there are fewer.
 func fingerprintFiles(s *view.Set, maxFiles int) (f FilesFingerprint) {
 	hash := sha256.New()
 	for _, table := range s.Tables() {
@@ -37,8 +36,8 @@ func fingerprintFiles(s *view.Set, maxFiles int) (f FilesFingerprint) {
 	return f
 }
 
-// hashExcerpt returns a hash of the beginning and the middle of the first file, or "" if that would take
-// a download or fails. It tells apart datasets whose files have the same names and sizes.
+// hashExcerpt hashes 4 KiB from both the start and the middle of the first file in s, to distinguish datasets whose
+// files have the same names and sizes. It returns "" if the file is remote or unreadable.
 func hashExcerpt(s *view.Set) string {
 	table := s.Tables()[0]
 	if table.Remote() {
@@ -59,7 +58,8 @@ func hashExcerpt(s *view.Set) string {
 	return fmt.Sprintf("%.6x", hash.Sum(nil))
 }
 
-// differsFrom reports whether the first l.Count files of s are known to differ from those that l describes.
+// differsFrom reports whether the first f.Count files in s do not match the fingerprint. It returns false if f is the
+// zero value.
 func (f FilesFingerprint) differsFrom(s *view.Set) bool {
 	if f.Count == 0 {
 		return false

@@ -9,10 +9,10 @@ import (
 // This file matches the sources of the current mixture with those in a saved state, so that each resumes where
 // it stopped. A source's ID is its index in the saved list of all sources that the run has ever had.
 //
-// c.saved is the saved state, and c.now describes the current sources, in their order in the mixture.
+// r.saved is the saved state, and r.current describes the current sources, in their order in the mixture.
 
-// matchSourceIDs returns the ID of each current source. It matches by name if both mixtures have names, and otherwise
-// by position. New sources get the next free IDs.
+// matchSourceIDs returns the ID that each current source has in the checkpoint. Sources are matched by name if both
+// the saved and the current ones are named, and by position otherwise. New sources get the next unused IDs.
 func (r *reconciler) matchSourceIDs() (ids []int, err error) {
 	if !r.saved.IsMixture() {
 		return r.assignIDsForNewMixture()
@@ -48,9 +48,9 @@ func (r *reconciler) matchSourceIDs() (ids []int, err error) {
 	return ids, nil
 }
 
-// assignIDsForNewMixture is matchSourceIDs for a state that was saved with a single dataset rather than a mixture. That dataset has
-// ID 0, and the other sources get the IDs 1, 2 and so on. If the saved dataset is now the second of three sources, the
-// result is [1, 0, 2].
+// assignIDsForNewMixture returns an ID for each current source when a checkpoint for a single dataset is resumed with
+// a mixture. The original dataset keeps ID 0, and the others are numbered from 1. For example, if the original is the
+// second of three sources, the result is [1, 0, 2].
 func (r *reconciler) assignIDsForNewMixture() (ids []int, err error) {
 	savedIndex, candidates := r.findSavedDataset()
 	// Only named sources may be listed before the saved dataset. Unnamed ones are identified by their position.
@@ -69,9 +69,9 @@ func (r *reconciler) assignIDsForNewMixture() (ids []int, err error) {
 	return slices.Insert(ids, savedIndex, 0), nil
 }
 
-// findSavedDataset returns the index of the saved single dataset among the current sources. That is the first source
-// with the same facts (row counts and settings) and paths, or else the first with the same facts, or else source 0.
-// If the index is a guess among several sources with the same facts, candidates is their number.
+// findSavedDataset returns the index of the current mixture source that corresponds to the checkpoint's only dataset.
+// It looks for equal row counts and settings, prefers equal paths, and falls back to index 0. If the match is
+// ambiguous, candidates is the number of matching sources.
 func (r *reconciler) findSavedDataset() (index, candidates int) {
 	saved := r.saved.Sources[0]
 	var alike []int // the indexes of the sources with the same facts, but different paths

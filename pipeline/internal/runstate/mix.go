@@ -27,7 +27,7 @@ func (m Mix) Changes(next Mix) (changes []string) {
 	return changes
 }
 
-// normalizedWeights returns the weights, normalized to a sum of 1.
+// normalizedWeights returns the weights, scaled so that they sum to 1.
 func (m Mix) normalizedWeights() (shares []float64) {
 	sum := intmath.Sum(m.Weights)
 	for _, weight := range m.Weights {

@@ -10,8 +10,9 @@ import (
 )
 
 // This file resumes a run over a mixture, which draws rows from several sources by weight. It compares the saved
-// state (c.saved) with the state that a new run would have (c.now), and builds the state to resume with (c.result).
-// The run resumes at position c.at. That is normally where it was saved, but a program can rewind it to an earlier one.
+// state (r.saved) with the state that a new run would have (r.current), and builds the state to resume with (r.result).
+// The run resumes at position r.resumeAt. That is normally where it was saved, but a program can rewind it to an
+// earlier one.
 //
 // The history of a mixture is a list of stages: periods with fixed sources, weights and epoch length. A component is
 // one source's entry in a stage. If the mixture has changed, the result gets a new stage.
@@ -20,7 +21,7 @@ import (
 // every source that the run has ever had. If the mixture [web, code] becomes [code, math], then code has i 0 and
 // id 1, and math has i 1 and id 2.
 
-// resumeMixture implements State.Continue for a mixture.
+// resumeMixture checks a mixture of datasets against the checkpoint, and stores the state to resume with in r.result.
 func (r *reconciler) resumeMixture() error {
 	ids, err := r.matchSourceIDs()
 	if err != nil {
@@ -43,14 +44,14 @@ func (r *reconciler) resumeMixture() error {
 	return r.checkStreamingUnchanged()
 }
 
-// atStartOfRun reports whether the run has read nothing yet.
+// atStartOfRun reports whether training resumes at the very beginning of epoch 0.
 func (r *reconciler) atStartOfRun() bool { return r.resumeAt == EpochPosition{} }
 
-// isNewSource reports whether the saved run has never had the source with the given ID.
+// isNewSource reports whether the source with the given ID is absent from the checkpoint.
 func (r *reconciler) isNewSource(id int) bool { return id >= len(r.saved.Sources) }
 
-// updateSources adds the new sources to the result, and checks and updates the others. ids has the ID of each source
-// of the current mixture.
+// updateSources validates and updates the sources that are in the checkpoint, and appends new ones to r.result.
+// ids[i] is the ID of the i'th source in the current mixture.
 func (r *reconciler) updateSources(ids []int) error {
 	for i, id := range ids {
 		if r.isNewSource(id) {
@@ -62,8 +63,8 @@ func (r *reconciler) updateSources(ids []int) error {
 	return nil
 }
 
-// addSource adds source i of the current mixture to the result, as a new source.
-// It warns if the source looks like a saved one that was renamed.
+// addSource appends the i'th source of the current mixture to r.result as a new source. It warns if the same data
+// appears in the checkpoint under a different name or position.
 func (r *reconciler) addSource(i int) {
 	source := r.current.Sources[i]
 	r.result.Sources = append(r.result.Sources, source)
@@ -80,7 +81,8 @@ func (r *reconciler) addSource(i int) {
 	}
 }
 
-// currentStage describes the current mixture as a stage that begins where the run resumes.
+// currentStage returns a history entry that records the current mixture's sources and weights, effective from the
+// resume position. ids[i] is the ID of the i'th source.
 func (r *reconciler) currentStage(ids []int) Stage {
 	stage := r.current.lastStage()
 	stage.Epoch, stage.Position = r.resumeAt.Epoch, r.resumeAt.Position
@@ -97,7 +99,8 @@ func (r *reconciler) currentStage(ids []int) Stage {
 	return stage
 }
 
-// recordMixtureChanges notes how a stage differs from the last saved one.
+// recordMixtureChanges records how the sources, weights and epoch length in stage differ from those in effect when
+// the checkpoint was saved.
 func (r *reconciler) recordMixtureChanges(stage Stage) {
 	before := r.saved.lastStage()
 	if before.Alone {
@@ -123,8 +126,8 @@ func (r *reconciler) recordMixtureChanges(stage Stage) {
 	r.result.Changes = append(r.result.Changes, before.mix().Changes(stage.mix())...)
 }
 
-// updateHistory decides which stages the resumed run has, given the changes noted so far. stage describes the
-// current mixture.
+// updateHistory appends stage, the current mixture settings, to the run's history if anything has changed since the
+// checkpoint. If no samples have been read yet, the new settings replace the history instead.
 func (r *reconciler) updateHistory(stage Stage) {
 	hasChanged := len(r.result.Changes) > 0
 	switch {
@@ -145,13 +148,14 @@ func (r *reconciler) updateHistory(stage Stage) {
 	}
 }
 
-// streamingBatchSizeChanged reports whether the saved run used a streaming order, built for a different global batch size.
+// streamingBatchSizeChanged reports whether the checkpoint uses a streaming sampling order and the global batch size
+// has changed since it was saved.
 func (r *reconciler) streamingBatchSizeChanged() bool {
 	return r.savedStreamingBatchSize() > 0 && r.savedStreamingBatchSize() != r.data.Global
 }
 
-// savedStreamingBatchSize returns the global batch size that the saved run's streaming orders were built for.
-// It returns 0 if the run reads no source in a streaming order.
+// savedStreamingBatchSize returns the global batch size recorded in the checkpoint's streaming sampling order, or 0
+// if no active source uses such an order.
 func (r *reconciler) savedStreamingBatchSize() int {
 	for _, component := range r.saved.lastStage().Components {
 		batch := r.saved.Sources[component.ID].Order.Global // 0 unless the order is a streaming one
@@ -162,9 +166,9 @@ func (r *reconciler) savedStreamingBatchSize() int {
 	return 0
 }
 
-// checkStreamingUnchanged returns an error if a run with several stages starts or stops using a streaming order.
-// Streaming mixtures draw from their sources by a different algorithm. sampler.Staged applies one algorithm to
-// all stages, so it would miscount the rows of the earlier ones.
+// checkStreamingUnchanged returns an error if a run whose mixture has changed switches to or from a streaming
+// sampling order. Streaming mixtures choose sources by a different algorithm, so after a switch, the rows already
+// consumed from each source would be miscounted.
 func (r *reconciler) checkStreamingUnchanged() error {
 	usesOrder := func(source view.Source) bool {
 		// A source that draws its rows by weight ignores the user's sampling order, and has no OrderedSets.

@@ -24,7 +24,8 @@ func (s *State) Build(data Data) (sampler.Order, error) {
 	return s.buildMixture(data)
 }
 
-// buildMixture is Build for a mixture.
+// buildMixture builds the sampling order for a mixture of datasets, taking into account all past changes to its
+// sources and weights.
 func (s *State) buildMixture(data Data) (sampler.Order, error) {
 	// Each current source gets a builder, by its ID. Sources that were removed from the mixture need no order.
 	builders := map[int]*sourceBuilder{}
@@ -69,15 +70,17 @@ type sourceBuilder struct {
 	latest sourceSnapshot // the last result of build; zero before the first
 }
 
-// sourceSnapshot describes a source as it was in one stage.
+// sourceSnapshot holds a source's size and sampling order during one stage of a run, that is, a period with fixed
+// mixture settings.
 type sourceSnapshot struct {
-	rows       int
-	lanes      []int         // see Component.Lanes
-	order      sampler.Order // the order of all its rows
-	addedOrder sampler.Order // the order of the rows that were appended just before the stage, or nil
+	rows       int           // the number of rows
+	lanes      []int         // the number of shards read in parallel, for each dataset in the source
+	order      sampler.Order // the sampling order for all rows
+	addedOrder sampler.Order // the sampling order for the rows appended since the previous stage, or nil
 }
 
-// build returns the source as it was in a stage. It must be called for each stage that has the source, in order.
+// build returns the source's size and sampling order in the given stage of the run's history. It must be called once
+// for each stage that includes the source, in chronological order.
 func (b *sourceBuilder) build(stageIndex int, laneCounts []int) (built sourceSnapshot, err error) {
 	previous := b.latest
 	built = sourceSnapshot{rows: b.saved.rowsAtStage(stageIndex, b.set.Rows()), lanes: laneCounts}

@@ -22,11 +22,12 @@ type Order struct {
 }
 
 var (
-	orderNamePattern  = lazy.Regexp(`([a-z-]+)/(\d+)\((\d*)`)             // captures the name, the version and the samples
-	orderBatchPattern = lazy.Regexp(`(, \d+ lanes)?, global batch (\d+)`) // captures the lanes, if any, and the global batch size
+	orderNamePattern  = lazy.Regexp(`([a-z-]+)/(\d+)\((\d*)`)             // groups: name, version, sample count
+	orderBatchPattern = lazy.Regexp(`(, \d+ lanes)?, global batch (\d+)`) // groups: lanes, global batch size
 )
 
-// parseOrder parses the name of an order, which may contain nested orders.
+// parseOrder parses the string form of a sampling order, as returned by sampler.Order.String. The text may contain
+// nested orders.
 func parseOrder(text string) Order {
 	if text == "" {
 		return Order{}
@@ -41,7 +42,8 @@ func parseOrder(text string) Order {
 	}
 }
 
-// parseSampleCount returns the number of samples that text states for its outermost order, whose name is given, or -1.
+// parseSampleCount extracts COUNT from a sampling order string of the form "NAME/VERSION(COUNT...)". It returns -1 if
+// there is no count, or if NAME differs from name.
 func parseSampleCount(name, text string) int {
 	match := orderNamePattern().FindStringSubmatch(text)
 	if match == nil {
@@ -54,7 +56,8 @@ func parseSampleCount(name, text string) int {
 	return parseNumber(samples)
 }
 
-// parseStreamingBatchSize returns the global batch size of the first streaming order in text, or 0.
+// parseStreamingBatchSize returns the global batch size of the first streaming sampling order described in text, or 0
+// if there is none.
 func parseStreamingBatchSize(text string) (global int) {
 	for _, match := range orderBatchPattern().FindAllStringSubmatch(text, -1) {
 		hasLanes, digits := match[1] != "", match[2]
@@ -65,13 +68,14 @@ func parseStreamingBatchSize(text string) (global int) {
 	return global
 }
 
-// isStreaming reports whether o is or contains a streaming order.
+// isStreaming reports whether o is or contains a streaming sampling order.
 func (o Order) isStreaming() bool { return o.Global > 0 }
 
-// usesStreamingEvenly reports whether o uses sampler.StreamingEvenly.
+// usesStreamingEvenly reports whether o, or an order nested in it, was created by sampler.StreamingEvenly.
 func (o Order) usesStreamingEvenly() bool { return strings.Contains(o.text, "-evenly/") }
 
-// equalExceptLanes reports whether two orders are equal apart from their lanes and global batch size.
+// equalExceptLanes reports whether two sampling orders are equal, ignoring the global batch size and the number of
+// lanes (shards read in parallel).
 func (o Order) equalExceptLanes(other Order) bool {
 	return strings.Replace(o.withoutBatch, "-evenly/", "/", 1) == strings.Replace(other.withoutBatch, "-evenly/", "/", 1)
 }
@@ -79,7 +83,7 @@ func (o Order) equalExceptLanes(other Order) bool {
 // MarshalText returns the original text of the order.
 func (o Order) MarshalText() ([]byte, error) { return []byte(o.text), nil }
 
-// UnmarshalText undoes MarshalText.
+// UnmarshalText parses the output of MarshalText.
 func (o *Order) UnmarshalText(text []byte) error {
 	*o = parseOrder(string(text))
 	return nil

@@ -14,10 +14,10 @@ import (
 // source's paths, a fingerprint of its files, its sampling order, and its facts (statements such as "60000 rows").
 // If the facts differ, growth.go checks that rows were only appended.
 //
-// In each function, saved describes the source as it was saved, and now as it is now.
+// In each function, saved describes the source in the checkpoint, and current the source that is open now.
 
-// resumeSource checks that source i of the current mixture has the rows of the saved source id, possibly
-// followed by new rows. It then updates that source in the result.
+// resumeSource verifies that the i'th source of the current mixture still contains the rows of the checkpoint's
+// source savedID, possibly followed by new rows. It then updates the source's entry in r.result.
 func (r *reconciler) resumeSource(i, savedID int) (err error) {
 	saved, current := r.result.Sources[savedID], r.current.Sources[i] // the result starts as a copy of the saved state
 	set := r.datasets[i].Set
@@ -53,7 +53,8 @@ func (r *reconciler) resumeSource(i, savedID int) (err error) {
 	return nil
 }
 
-// checkPaths fails if the paths show that two sources have been mixed up.
+// checkPaths returns an error if a source's saved and current paths show that the mixture's sources were reordered or
+// renamed since the checkpoint.
 func (r *reconciler) checkPaths(id int, saved, current Source) error {
 	if !hasMoved(saved, current) {
 		return nil
@@ -73,7 +74,8 @@ func (r *reconciler) checkPaths(id int, saved, current Source) error {
 	return nil
 }
 
-// hasMoved reports whether the paths of a source are known to have changed.
+// hasMoved reports whether a source's current paths differ from its saved ones. It returns false if no paths were
+// saved.
 func hasMoved(saved, current Source) bool {
 	return saved.Paths != nil && !slices.Equal(saved.Paths, current.Paths)
 }
@@ -83,7 +85,7 @@ func (s State) sourceWithPaths(paths []string) int {
 	return slices.IndexFunc(s.Sources, func(source Source) bool { return slices.Equal(source.Paths, paths) })
 }
 
-// formatPaths lists the paths of the first few sources.
+// formatPaths returns a comma-separated list of up to 8 source paths, for error messages.
 func (s State) formatPaths() string {
 	var paths []string
 	for _, source := range s.Sources {
@@ -95,8 +97,9 @@ func (s State) formatPaths() string {
 	return strings.Join(paths, ", ")
 }
 
-// checkFiles compares the files of a source whose facts are unchanged. Different files under the same paths only
-// cause a warning, since they may have been rewritten with the same rows.
+// checkFiles compares a source's files with the fingerprint in the checkpoint. It returns an error if both the files
+// and their paths differ. If only the files differ, it just warns, since they may have been rewritten with the same
+// rows.
 func (r *reconciler) checkFiles(id int, saved, current Source, set *view.Set) error {
 	filesChanged := saved.Files.differsFrom(set) // files appended after the saved ones do not count
 	if !filesChanged {
@@ -112,8 +115,8 @@ func (r *reconciler) checkFiles(id int, saved, current Source, set *view.Set) er
 	return nil
 }
 
-// warnIfMoved warns if a path has changed. Moving data is allowed, so it warns only in a run with several paths,
-// which could have been mixed up.
+// warnIfMoved warns if a source's path has changed since the checkpoint. Moving data is allowed, so it warns only if
+// the run reads several paths, which could have been swapped by mistake. label names the source in the warning.
 func (r *reconciler) warnIfMoved(label string, saved, current Source) {
 	hadPaths := len(saved.Paths) > 0
 	hasSeveralPaths := len(r.current.Sources) > 1 || len(current.Paths) > 1
@@ -124,7 +127,8 @@ func (r *reconciler) warnIfMoved(label string, saved, current Source) {
 	}
 }
 
-// checkOrderOfSavedRows fails if the first savedRows rows of a source would now be sampled in a different order.
+// checkOrderOfSavedRows returns an error if the first savedRows rows of a source would now be sampled in a different
+// order than the checkpoint records.
 func (r *reconciler) checkOrderOfSavedRows(id int, saved Source, set *view.Set, savedRows int) error {
 	if saved.Order == (Order{}) { // the source was never read
 		return nil
@@ -136,8 +140,8 @@ func (r *reconciler) checkOrderOfSavedRows(id int, saved Source, set *view.Set, 
 	return r.checkOrder(saved.label(id), saved.Order, order)
 }
 
-// checkOrder fails if the order of a source has changed. The one change that it accepts is a new global batch
-// size between epochs.
+// checkOrder returns an error if a source's sampling order has changed since the checkpoint, unless only the global
+// batch size has changed and the run resumes between epochs. label names the source in the error.
 func (r *reconciler) checkOrder(label string, saved, current Order) error {
 	differsBeyondBatch := saved.withoutBatch != current.withoutBatch
 	batchIsUnchanged := saved.Global == r.data.Global

@@ -27,7 +27,7 @@ type Source struct {
 	Grown []Growth         `json:"grown,omitempty"`
 }
 
-// Growth says that rows were appended to a source: before the stage with the index Stage, it had
+// Growth records that rows were appended to a source: before the stage with the index Stage, it had
 // only Rows rows.
 type Growth struct {
 	Stage int `json:"stage"`
@@ -73,7 +73,7 @@ func New(data Data) (s State) {
 
 func (s State) lastStage() Stage { return s.Stages[len(s.Stages)-1] }
 
-// Length returns the number of samples in an epoch of the last stage.
+// Length returns the number of samples per epoch under the run's most recent settings.
 func (s State) Length() int { return s.lastStage().Length }
 
 // IsMixture reports whether the run reads a mixture.
@@ -90,7 +90,7 @@ func (s State) Lanes() (sum int) {
 	return sum
 }
 
-// SourceWithTooFewLanes returns the label and the lanes of a source that has far fewer lanes than its share of the
+// SourceWithTooFewLanes returns the label and lane count of a source that has far fewer lanes than its share of the
 // global batch needs. The label is "" if there is no such source.
 func (s State) SourceWithTooFewLanes(global int) (label string, sourceLanes int) {
 	shares := s.lastStage().mix().normalizedWeights() // the weights, normalized to a sum of 1
@@ -110,7 +110,7 @@ func (s State) SourceWithTooFewLanes(global int) (label string, sourceLanes int)
 	return "", 0
 }
 
-// latestComponent returns the component of a source in the last stage that had it.
+// latestComponent returns the most recent mixture settings, such as the weight, recorded for the given source.
 func (s State) latestComponent(sourceID int) Component {
 	for _, stage := range slices.Backward(s.Stages) {
 		if i := stage.componentIndex(sourceID); i >= 0 {
@@ -120,9 +120,8 @@ func (s State) latestComponent(sourceID int) Component {
 	return Component{ID: sourceID}
 }
 
-// cloneAt returns a copy of the state for a run at the given position. Usually that is an exact copy. But a program
-// can rewind a run by lowering its saved position. If that lies before the last stage, the history is dropped: the
-// copy describes a run that has used the last stage's mixture from the start.
+// cloneAt returns a copy of s for a run that resumes at pos. If the user has rewound pos to before the most recent
+// mixture change, the copy omits the history, as if the latest settings had applied from the start.
 func (s State) cloneAt(pos EpochPosition) State {
 	s = State{slices.Clone(s.Sources), slices.Clone(s.Stages)}
 	last := s.lastStage()
@@ -138,12 +137,12 @@ func (s State) cloneAt(pos EpochPosition) State {
 	return s
 }
 
-// componentIndex returns the index of a source's component, or -1.
+// componentIndex returns the index of the given source in s.Components, or -1 if it is not present.
 func (s Stage) componentIndex(sourceID int) int {
 	return slices.IndexFunc(s.Components, func(p Component) bool { return p.ID == sourceID })
 }
 
-// mix returns the weights and the epoch length of the stage.
+// mix returns the mixture weights and epoch length stored in s.
 func (s Stage) mix() Mix {
 	m := Mix{Length: s.Length}
 	for _, component := range s.Components {
@@ -152,7 +151,8 @@ func (s Stage) mix() Mix {
 	return m
 }
 
-// rowsAtStage returns how many rows the source had in a stage. now is its current number of rows.
+// rowsAtStage returns the number of rows that the source had at the given stage of the run's history. It returns
+// currentRows if no rows have been appended since then.
 func (s Source) rowsAtStage(stageIndex, currentRows int) int {
 	for _, growth := range s.Grown { // the first growth after the stage has the row count until then
 		if stageIndex < growth.Stage {
@@ -162,7 +162,7 @@ func (s Source) rowsAtStage(stageIndex, currentRows int) int {
 	return currentRows
 }
 
-// label names a source in a message.
+// label returns a name for the source to use in messages. An unnamed source is identified by id.
 func (s Source) label(id int) string {
 	if s.Name != "" {
 		return fmt.Sprintf("source %q", s.Name)

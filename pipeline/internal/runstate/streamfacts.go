@@ -14,13 +14,14 @@ type Facts []Fact
 // SplitFacts parses facts that are stored as one text, with commas between them.
 func SplitFacts(text string) Facts { return parseFacts(strings.Split(text, ", ")) }
 
-// PackedLength returns the length of a stream's packed rows, or 0.
+// PackedLength returns the sequence length to which the described stream is packed, or 0 if it is not packed.
 func (all Facts) PackedLength() int { return all.count(packedLength) }
 
-// Rows returns the row count of a dataset that is mixed with streams, or 0 for a stream.
+// Rows returns the number of rows in the described source, or 0 if it is a stream, whose length is unknown.
 func (all Facts) Rows() int { return all.count(orderedRows) }
 
-// count returns the number in the first fact of kind k, or 0 if there is none.
+// count returns the numeric value, such as a row count, of the first top-level entry of kind k in the dataset
+// description. It returns 0 if there is no such entry.
 func (all Facts) count(k factKind) int {
 	for _, f := range all {
 		if f.isTopLevel(k) {
@@ -30,13 +31,13 @@ func (all Facts) count(k factKind) int {
 	return 0
 }
 
-// DropsLong reports whether a stream omits the documents that are longer than a row.
+// DropsLong reports whether the described stream drops documents that exceed the packed sequence length.
 func (all Facts) DropsLong() bool { return slices.ContainsFunc(all, Fact.dropsLong) }
 
 func (f Fact) dropsLong() bool { return f.text == "no documents longer than a row" }
 
-// EqualExceptPacking reports whether all and others describe packed streams that are equal apart from PackedLength
-// and DropsLong.
+// EqualExceptPacking reports whether two descriptions are of packed streams that differ at most in their sequence
+// length and in whether they drop overlong documents.
 func (all Facts) EqualExceptPacking(others Facts) bool {
 	all = slices.DeleteFunc(slices.Clone(all), Fact.dropsLong)
 	others = slices.DeleteFunc(slices.Clone(others), Fact.dropsLong)
@@ -46,8 +47,8 @@ func (all Facts) EqualExceptPacking(others Facts) bool {
 	return slices.EqualFunc(all, others, func(a, b Fact) bool { return a.textWithoutLength() == b.textWithoutLength() })
 }
 
-// textWithoutLength returns the text of the fact with any packed length removed. For example, "packing to length 8 by
-// concat" loses the "8".
+// textWithoutLength returns f's text with the packed sequence length, if any, removed, so that descriptions can be
+// compared regardless of that length.
 func (f Fact) textWithoutLength() string {
 	return strings.Replace(f.text, packedLengthPrefix+strconv.Itoa(f.count), packedLengthPrefix, 1)
 }
