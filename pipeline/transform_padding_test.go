@@ -39,7 +39,7 @@ func TestPadAfterTransform(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					wantTokens, wantMask := padSlowly(mapRows(b.Samples, tokensOf), pad, limits.maxLength, limits.multiple)
+					wantTokens, wantMask := referencePad(mapRows(b.Samples, tokensOf), pad, limits.maxLength, limits.multiple)
 					if c := b.Column("input_ids"); c.Ragged() || !slices.Equal(batch.View[int64](c), wantTokens) {
 						t.Fatalf("got %v with %v, want %v", c.Field, batch.View[int64](c), wantTokens)
 					}
@@ -58,9 +58,9 @@ func TestPadAfterTransform(t *testing.T) {
 	}
 }
 
-// padSlowly is a simple reference implementation of truncation and padding. It returns the flattened tokens and their
+// referencePad is a simple reference implementation of truncation and padding. It returns the flattened tokens and their
 // attention mask.
-func padSlowly(rows [][]int64, pad int64, maxLength, multiple int) (tokens, mask []int64) {
+func referencePad(rows [][]int64, pad int64, maxLength, multiple int) (tokens, mask []int64) {
 	width := 0
 	for i, row := range rows {
 		if maxLength > 0 && len(row) > maxLength {

@@ -32,7 +32,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func wantError(t *testing.T, err error, want string) {
+func checkErrorContains(t *testing.T, err error, want string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), want) {
 		t.Fatalf("got the error %v, want one with %q", err, want)
@@ -116,11 +116,11 @@ func (j testJob) runUntil(t *testing.T, step int) {
 			return nil
 		}
 	}
-	wantError(t, j.run(t.Context()), "interrupted")
+	checkErrorContains(t, j.run(t.Context()), "interrupted")
 }
 
-// contents returns the files in dir, without the lock file.
-func contents(t *testing.T, dir string) map[string]string {
+// readFiles returns the contents of the files in dir by name, excluding the lock file.
+func readFiles(t *testing.T, dir string) map[string]string {
 	entries, err := os.ReadDir(dir)
 	must(t, err)
 	byName := map[string]string{}
@@ -133,11 +133,11 @@ func contents(t *testing.T, dir string) map[string]string {
 	return byName
 }
 
-// wantRows checks that dir has one line for each of the rows 0 to n-1.
-func wantRows(t *testing.T, dir string, n int) {
+// checkRows checks that dir has one line for each of the rows 0 to n-1.
+func checkRows(t *testing.T, dir string, n int) {
 	t.Helper()
 	var got, want []int
-	for name, text := range contents(t, dir) {
+	for name, text := range readFiles(t, dir) {
 		if !strings.HasSuffix(name, ".jsonl") {
 			continue
 		}
@@ -155,12 +155,12 @@ func wantRows(t *testing.T, dir string, n int) {
 	}
 }
 
-// wantRefused checks that the job fails without changing its directory.
-func (j testJob) wantRefused(t *testing.T, want string) {
+// checkRejected checks that the job fails without changing its directory.
+func (j testJob) checkRejected(t *testing.T, want string) {
 	t.Helper()
-	before := contents(t, j.out)
-	wantError(t, j.run(t.Context()), want)
-	if after := contents(t, j.out); !maps.Equal(before, after) {
+	before := readFiles(t, j.out)
+	checkErrorContains(t, j.run(t.Context()), want)
+	if after := readFiles(t, j.out); !maps.Equal(before, after) {
 		t.Errorf("the directory changed from %q to %q", before, after)
 	}
 }
@@ -196,7 +196,7 @@ func TestEachRowIsWrittenOnce(t *testing.T) {
 				must(t, os.CopyFS(copies[len(copies)-1], os.DirFS(j.out)))
 			}
 			must(t, j.run(t.Context()))
-			wantRows(t, j.out, rows)
+			checkRows(t, j.out, rows)
 			j.out = copies[random.IntN(len(copies))]
 		}
 	}
@@ -229,7 +229,7 @@ func TestErrorOnOneRankReachesRankZero(t *testing.T) {
 	j.ranks = 3
 	j.runUntil(t, 1)
 	must(t, j.run(t.Context()))
-	wantRows(t, j.out, 12)
+	checkRows(t, j.out, 12)
 }
 
 func TestChangedInputIsRefused(t *testing.T) {
@@ -245,18 +245,18 @@ func TestChangedInputIsRefused(t *testing.T) {
 
 	changed := j
 	changed.writing.Fingerprint = "another model"
-	changed.wantRefused(t, "Config.Fingerprint")
+	changed.checkRejected(t, "Config.Fingerprint")
 	changed = j
 	changed.reading.Order = "shuffled"
-	changed.wantRefused(t, "cannot resume")
+	changed.checkRejected(t, "cannot resume")
 	writeInput(t, dir, 200, 6)
-	j.wantRefused(t, "a file was modified")
+	j.checkRejected(t, "a file was modified")
 	writeInput(t, dir, 100, 7)
-	j.wantRefused(t, "added, removed")
+	j.checkRejected(t, "added, removed")
 
 	setSecond(writeInput(t, t.TempDir(), 100, 6)) // a copy of the original
 	must(t, j.run(t.Context()))
-	wantRows(t, j.out, 12)
+	checkRows(t, j.out, 12)
 }
 
 func TestChangedSelectionIsRefused(t *testing.T) {
@@ -264,7 +264,7 @@ func TestChangedSelectionIsRefused(t *testing.T) {
 	j.reading.Select = []int{0, 1, 2, 3, 4}
 	j.runUntil(t, 1)
 	j.reading.Select = []int{4, 3, 2, 1, 0}
-	j.wantRefused(t, "Config.Select")
+	j.checkRejected(t, "Config.Select")
 }
 
 func TestLargeInputIsComparedByTimestamps(t *testing.T) {
@@ -274,18 +274,18 @@ func TestLargeInputIsComparedByTimestamps(t *testing.T) {
 	j.runUntil(t, 1)
 	j.runUntil(t, 2)
 	j.input = newJob(t, 12).input
-	j.wantRefused(t, "modified or copied")
+	j.checkRejected(t, "modified or copied")
 	must(t, os.Remove(filepath.Join(j.out, inputName))) // as the error advises
 	must(t, j.run(t.Context()))
-	wantRows(t, j.out, 12)
+	checkRows(t, j.out, 12)
 }
 
 func TestSecondJobIsRefused(t *testing.T) {
 	j := newJob(t, 8)
 	second := j
-	j.writing.Progress = func(int, int) { second.wantRefused(t, "is in use") }
+	j.writing.Progress = func(int, int) { second.checkRejected(t, "is in use") }
 	must(t, j.run(t.Context()))
-	wantRows(t, j.out, 8)
+	checkRows(t, j.out, 8)
 }
 
 func TestDamagedDirectoryIsRefused(t *testing.T) {
@@ -301,14 +301,14 @@ func TestDamagedDirectoryIsRefused(t *testing.T) {
 		j := newJob(t, 8)
 		j.runUntil(t, 1)
 		must(t, os.WriteFile(filepath.Join(j.out, c.name), []byte(c.text), 0o666))
-		j.wantRefused(t, c.want)
+		j.checkRejected(t, c.want)
 	}
 }
 
 func TestFileDeletedDuringTheRunIsReported(t *testing.T) {
 	j := newJob(t, 4)
 	j.onBatch = func(*batch.Batch) error { return os.Remove(filepath.Join(j.out, "rank-0.jsonl")) }
-	wantError(t, j.run(t.Context()), "missing or truncated")
+	checkErrorContains(t, j.run(t.Context()), "missing or truncated")
 }
 
 func TestFullDiskKeepsFinishedSteps(t *testing.T) {
@@ -323,8 +323,8 @@ func TestFullDiskKeepsFinishedSteps(t *testing.T) {
 	must(t, out.appendStep([][]byte{[]byte("0\n"), []byte("1\n")}, sampler.Cursor{Step: 1}))
 	must(t, out.files[1].Close())
 	out.files[1] = full
-	wantError(t, out.appendStep([][]byte{[]byte("2\n"), []byte("3\n")}, sampler.Cursor{Step: 2}), "free some space")
-	wantRows(t, out.name, 2)
+	checkErrorContains(t, out.appendStep([][]byte{[]byte("2\n"), []byte("3\n")}, sampler.Cursor{Step: 2}), "free some space")
+	checkRows(t, out.name, 2)
 }
 
 func TestSettingsThatLoseOrRepeatRowsAreRefused(t *testing.T) {
@@ -352,7 +352,7 @@ func TestSettingsThatLoseOrRepeatRowsAreRefused(t *testing.T) {
 				change(j)
 			}
 		}
-		wantError(t, j.run(t.Context()), want)
+		checkErrorContains(t, j.run(t.Context()), want)
 	}
 }
 
@@ -369,7 +369,7 @@ func TestOrdersThatLoseOrRepeatRowsAreRefused(t *testing.T) {
 			j := newJob(t, 4)
 			j.reading.Order = ""
 			change(&j)
-			wantError(t, j.run(t.Context()), "repeats or omits rows")
+			checkErrorContains(t, j.run(t.Context()), "repeats or omits rows")
 		})
 	}
 }
@@ -385,11 +385,11 @@ func TestReplacingMissingShardIsRefused(t *testing.T) {
 	must(t, os.Remove(paths[1]))
 	j := newJob(t, 12)
 	j.input = pipeline.Files(dir, shards.Options{SkipBad: 4})
-	wantError(t, j.run(t.Context()), "set Config.DropBad")
+	checkErrorContains(t, j.run(t.Context()), "set Config.DropBad")
 
 	j.reading.SkipBad, j.reading.DropBad = 4, true
 	must(t, j.run(t.Context()))
-	wantRows(t, j.out, 12)
+	checkRows(t, j.out, 12)
 }
 
 func TestChangedBucketsAreRefused(t *testing.T) {
@@ -399,7 +399,7 @@ func TestChangedBucketsAreRefused(t *testing.T) {
 	j.input = rows.BucketBy(pipeline.Bucketing{Size: 6, Lengths: []float64{2, 2, 3, 3}})
 	j.runUntil(t, 1)
 	j.input = rows.BucketBy(pipeline.Bucketing{Size: 6, Lengths: []float64{3, 2, 3, 2}})
-	j.wantRefused(t, "cannot resume")
+	j.checkRejected(t, "cannot resume")
 }
 
 // A single-process job stops when its context is canceled, and can then resume. It has no Group, so only the pipeline
@@ -414,16 +414,16 @@ func TestCancelledJobResumes(t *testing.T) {
 		cancel()
 		return nil
 	}
-	wantError(t, cancelled.run(ctx), "results: ")
+	checkErrorContains(t, cancelled.run(ctx), "results: ")
 	must(t, j.run(t.Context()))
-	wantRows(t, j.out, 400)
+	checkRows(t, j.out, 400)
 }
 
 func TestEmptySelectionWritesNothing(t *testing.T) {
 	j := newJob(t, 4)
 	j.reading.Select = []int{}
 	must(t, j.run(t.Context()))
-	wantRows(t, j.out, 0)
+	checkRows(t, j.out, 0)
 }
 
 // TestStoredDirectoryResumes resumes testdata/v0.10.0, the output of a two-rank job that stopped after one step.
@@ -434,14 +434,14 @@ func TestStoredDirectoryResumes(t *testing.T) {
 	must(t, os.CopyFS(j.out, os.DirFS("testdata/v0.10.0")))
 	changed := j
 	changed.input = files(writeInput(t, t.TempDir(), 200, 10))
-	changed.wantRefused(t, "a file was modified")
+	changed.checkRejected(t, "a file was modified")
 	var steps []int
 	j.onBatch = func(b *batch.Batch) error {
 		steps = append(steps, b.Index)
 		return nil
 	}
 	must(t, j.run(t.Context()))
-	wantRows(t, j.out, 10)
+	checkRows(t, j.out, 10)
 	if !slices.Equal(steps, []int{1, 2}) {
 		t.Errorf("the job ran the steps %v, want 1 and 2", steps)
 	}

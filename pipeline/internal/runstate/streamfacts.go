@@ -15,15 +15,15 @@ type Facts []Fact
 func SplitFacts(text string) Facts { return parseFacts(strings.Split(text, ", ")) }
 
 // PackedLength returns the sequence length to which the described stream is packed, or 0 if it is not packed.
-func (all Facts) PackedLength() int { return all.count(packedLength) }
+func (facts Facts) PackedLength() int { return facts.count(packedLength) }
 
 // Rows returns the number of rows in the described source, or 0 if it is a stream, whose length is unknown.
-func (all Facts) Rows() int { return all.count(orderedRows) }
+func (facts Facts) Rows() int { return facts.count(orderedRows) }
 
 // count returns the numeric value, such as a row count, of the first top-level entry of kind k in the dataset
 // description. It returns 0 if there is no such entry.
-func (all Facts) count(k factKind) int {
-	for _, f := range all {
+func (facts Facts) count(k factKind) int {
+	for _, f := range facts {
 		if f.isTopLevel(k) {
 			return f.count
 		}
@@ -32,19 +32,19 @@ func (all Facts) count(k factKind) int {
 }
 
 // DropsLong reports whether the described stream drops documents that exceed the packed sequence length.
-func (all Facts) DropsLong() bool { return slices.ContainsFunc(all, Fact.dropsLong) }
+func (facts Facts) DropsLong() bool { return slices.ContainsFunc(facts, Fact.dropsLong) }
 
 func (f Fact) dropsLong() bool { return f.text == "no documents longer than a row" }
 
 // EqualExceptPacking reports whether two descriptions are of packed streams that differ at most in their sequence
 // length and in whether they drop overlong documents.
-func (all Facts) EqualExceptPacking(others Facts) bool {
-	all = slices.DeleteFunc(slices.Clone(all), Fact.dropsLong)
+func (facts Facts) EqualExceptPacking(others Facts) bool {
+	facts = slices.DeleteFunc(slices.Clone(facts), Fact.dropsLong)
 	others = slices.DeleteFunc(slices.Clone(others), Fact.dropsLong)
-	if all.PackedLength() <= 0 || others.PackedLength() <= 0 {
+	if facts.PackedLength() <= 0 || others.PackedLength() <= 0 {
 		return false
 	}
-	return slices.EqualFunc(all, others, func(a, b Fact) bool { return a.textWithoutLength() == b.textWithoutLength() })
+	return slices.EqualFunc(facts, others, func(a, b Fact) bool { return a.textWithoutLength() == b.textWithoutLength() })
 }
 
 // textWithoutLength returns f's text with the packed sequence length, if any, removed, so that descriptions can be
