@@ -3,7 +3,7 @@
 torch.distributed.checkpoint has two restrictions. It saves each value from just one arbitrary rank, and it loads only
 the keys that appear in a new loader's state. AllRanks therefore returns the same state on every rank, with the same
 keys as an ordinary state. The per-rank data is packed into one of the existing values: see
-_loading.states.of_all_ranks and _dataloader.state.record.of_all_ranks.
+_loading.states.merge_states and _dataloader.state.record.merge_rank_states.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class AllRanks:
             return loader._of_all_ranks(gather(state, self._group, loader._reader.timeout))
         from ._dataloader.state import record  # imports torch
 
-        return record.of_all_ranks(
+        return record.merge_rank_states(
             gather((state, record.batches_to_compare(state)), self._group, _unwrap(loader).timeout)
         )
 
@@ -92,7 +92,7 @@ class AllRanks:
                 raise ValueError(
                     "load_state_dict received an empty list. Pass a state dict, or a list with one state per rank."
                 )
-            state_dict = record.of_all_ranks(
+            state_dict = record.merge_rank_states(
                 {rank: (state, record.batches_to_compare(state)) for rank, state in enumerate(state_dict)}
             )
         self.loader.load_state_dict(state_dict)  # type: ignore[arg-type]  # the loader rejects other sequences

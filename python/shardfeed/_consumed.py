@@ -9,7 +9,7 @@ from typing import Any
 
 from . import _command
 from ._base.forks import starting_child
-from ._loading.states import BOOKMARKS, joined, parse_note
+from ._loading.states import BOOKMARKS, state_for_rank, parse_sampler_info
 from ._options.checks import integer
 
 # Maps each numeric field of Go's sampler.Cursor to its key in a saved state.
@@ -40,7 +40,7 @@ def consumed(states: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> dict[st
     With a Stream, skipped batches are not counted. Other states store only a position, so all rows before that
     position are counted, including rows that were skipped or dropped.
     """
-    answer = _count_in_go(_to_cursor(joined(states, 0, "consumed")))
+    answer = _count_in_go(_to_cursor(state_for_rank(states, 0, "consumed")))
     if answer["Error"]:
         raise ValueError(answer["Error"])
     return {source["Name"] or number: _convert_counts(source) for number, source in enumerate(answer["Sources"])}
@@ -53,7 +53,7 @@ def _to_cursor(state: Mapping[str, Any]) -> dict[str, object]:
             "consumed() does not support states saved by a DataLoader, which do not record row counts. "
             "Use a shardfeed.Loader, or count the rows in your training loop."
         )
-    if parse_note(state.get("order")) is not None:
+    if parse_sampler_info(state.get("order")) is not None:
         raise ValueError(
             "consumed() does not support states saved by a Loader with a custom sampler. "
             "Count the rows in your training loop instead."

@@ -262,12 +262,12 @@ class BaseIterator(_BaseDataLoaderIter):
         pacer = position.times.pacer  # decides the number of workers
         pacer.begin(pacing.pacer_settings(loader, samplers, position))
         if pacer.settings.auto:
-            pacer.start_with_at_most(self._known_epoch_length(record))
+            pacer.cap_initial_workers(self._known_epoch_length(record))
         spec = self._reader_spec(loader, samplers, record, seeds_each_batch)
         thread_warning = position.thread_warning if seeds_each_batch else None
         fetcher = new_fetcher(loader, spec, self._pin_memory, thread_warning, position)
         self._fetcher = fetcher
-        position.lifetime.own(self, BaseIterator._release, BaseIterator._wake)  # called when the loader is closed
+        position.lifetime.register(self, BaseIterator._release, BaseIterator._wake)  # called when the loader is closed
         return fetcher
 
     def _reader_spec(

@@ -17,15 +17,15 @@ from .._frameworks import resumes
 from .._random.seeds import torch_seed
 from .._random.threads import owns_generators
 from .._running import ranks
-from .._running.lifetime import Loop
+from .._running.lifetime import ClosableIterator
 from .._running.numbered.changes import ChangeCheck
-from .._running.numbered.delivery import NumberedLoop, deliver
-from .._running.numbered.epochs import Epochs
+from .._running.numbered.delivery import NumberedBatchIterator, deliver
+from .._running.numbered.epochs import EpochSamplers
 from .._running.numbered.lengths import LengthCheck
 from .._running.numbered.refusals import Refusal, check_dataset
 from .._running.numbered.sharding import ShardingCheck
 from .._running.samplers import remaining_items
-from .._running.stats import are_shown
+from .._running.stats import should_print_stats
 from .._workers.inspection.init_generators import Reseeding
 from . import pacing
 from .base_iterator import WithoutSampler
@@ -45,18 +45,18 @@ from .tracking.position import Position
 from .tracking.torch_iterator import TorchIterator, has_threads_as_workers
 
 
-def batches(loader: TorchLoader, position: Position, start: int, count: int | None, seed: int) -> Loop:
+def batches(loader: TorchLoader, position: Position, start: int, count: int | None, seed: int) -> ClosableIterator:
     """Implement DataLoader.batches: yield `count` batches (unlimited if None), beginning with batch `start`."""
     _check_loader(loader, position)
     _check_request(loader, position)
-    epochs = Epochs(loader._index_sampler, loader.dataset, seed)
+    epochs = EpochSamplers(loader._index_sampler, loader.dataset, seed)
     rank, world_size = ranks.rank_and_world_size()
     times = position.times
     sharding = ShardingCheck(epochs, loader.dataset, dataset_length(loader.dataset), (rank, world_size), times)
-    changes = ChangeCheck(epochs.watch(draws_ahead=loader.num_workers > 0), partial(_code_in_workers, loader))
+    changes = ChangeCheck(epochs.watch(prefetches=loader.num_workers > 0), partial(_code_in_workers, loader))
     shard = shard_of(loader, SamplerStack.of(loader), rank if loader.worker_init_fn else 0)
     lengths = LengthCheck(times, loader.dataset, seed, start)
-    sampled = times.sampled(epochs.batches(start, count, lengths, len, _index_batches))
+    sampled = times.time_sampler(epochs.batches(start, count, lengths, len, _index_batches))
     places: deque[tuple[int, int]] = deque()  # the epoch of each undelivered batch, and its number in that epoch
 
     def tasks() -> Iterator[BatchTask]:
@@ -68,7 +68,7 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
 
     fetched = _fetch(loader, position, tasks(), seed, before_delivery=lambda: changes.note_batch(*places.popleft()))
     delivered = deliver(fetched, times, partial(_check_request, loader, position))
-    return NumberedLoop(delivered, position.lifetime, count, lengths)
+    return NumberedBatchIterator(delivered, position.lifetime, count, lengths)
 
 
 def _code_in_workers(loader: TorchLoader) -> dict[str, object]:
@@ -95,7 +95,7 @@ def _check_request(loader: TorchLoader, position: Position) -> None:
 
     Either condition can arise between two batches, so this check runs before each one.
     """
-    if position.has_loaded():
+    if position.has_loaded_state():
         raise Refusal.PENDING_POSITION.error()
     if loader.num_workers == 0 and not owns_generators():
         raise Refusal.OTHER_THREAD.error()
@@ -129,9 +129,9 @@ def _fetch(
         is_first = True
         while (result := fetcher.next()) is not None:
             record_batch_stats(position, result, is_first)
-            if times.batches == 0 and are_shown():
+            if times.batches == 0 and should_print_stats():
                 stats = partial(times.stats, pacing.advice_setup(loader, times.pacer.settings))
-                times.show_first(position, name_in_stats(loader.dataset), ranks.rank_and_world_size()[0], stats)
+                times.schedule_reports(position, name_in_stats(loader.dataset), ranks.rank_and_world_size()[0], stats)
             is_first = False
             before_delivery()
             yield fetcher.unpack(check_bad_rows(position, result) if result.skipped else result)
@@ -161,7 +161,7 @@ def _start_fetcher(loader: TorchLoader, position: Position, seed: int) -> Fetche
         sampled=reader_settings.sampled_rows(loader),
     )
     fetcher = new_fetcher(loader, spec, _can_pin_memory(loader), None, position)
-    position.lifetime.own(fetcher, release=lambda each: each.abort(), wake=lambda each: each.wake())
+    position.lifetime.register(fetcher, release=lambda each: each.abort(), wake=lambda each: each.wake())
     return fetcher
 
 

@@ -18,7 +18,7 @@ from .._frameworks.wrapping import is_shardfeed_instance
 from .._pace.advice import Setup
 from .._pace.pacer import Settings
 from .._pace.usage import cpu_quota
-from .._running.ranks import local_ranks, ranks_on_my_cores
+from .._running.ranks import local_ranks, ranks_sharing_cores
 from .._workers.inspection.reach import has_custom_dataset
 from .state.sampler_stack import SamplerStack, TorchLoader
 from .tracking.position import Position
@@ -80,12 +80,12 @@ def _executor_of(loader: TorchLoader, position: Position) -> Executor | None:
     address = os.environ.get("SHARDFEED_EXECUTOR", "")
     if own is not None or not address:
         return own
-    from .remote.executor import Executor, ignored_because
+    from .remote.executor import Executor, executor_ignored_warning
 
     wants_restarts = position.recovery_options.restart_workers
     reason = "restart_workers requires local workers" if wants_restarts else _why_not_remote(loader, Executor(address))
     if reason:
-        position.warn_once(ignored_because(reason))
+        position.warn_once(executor_ignored_warning(reason))
         return None
     return Executor(address)
 
@@ -130,7 +130,7 @@ def pacer_settings(loader: TorchLoader, samplers: SamplerStack, position: Positi
     # The program did not ask for automatic workers, and it may save its sampler's state itself. Resuming from that
     # state skips the batches that were read ahead, so read no further ahead than the fixed settings would. For example,
     # 4 workers with prefetch_factor=2 read 8 batches ahead, which is enough work for at most 8 workers.
-    depth = fixed.sampler_ahead()
+    depth = fixed.sampler_lookahead()
     position.warn_once(
         f"Automatic worker scaling uses at most {depth} workers for this DataLoader, because more workers would make "
         f"a run that resumes from {type(stateful_sampler).__name__}.state_dict() skip more batches. To remove the "
@@ -183,6 +183,6 @@ def _cores() -> float:
     gomaxprocs = os.environ.get("GOMAXPROCS", "")
     if gomaxprocs.isdecimal():
         cores = int(gomaxprocs)
-    share_of_cores = cores / ranks_on_my_cores(ranks_on_machine)
+    share_of_cores = cores / ranks_sharing_cores(ranks_on_machine)
     share_of_quota = cpu_quota() / ranks_on_machine  # a container's CPU limit applies to all of its ranks together
     return max(1, min(share_of_cores, share_of_quota))

@@ -318,10 +318,10 @@ def _load_adapter_state(adapter: Adapter, state: object, world_size_changed: boo
         _deferred_states[adapter] = state
         if loaded.given:
             resumes.positioned.discard(position.times)
-        position.drop_loaded()
+        position.discard_loaded_state()
     elif world_size_changed and loaded.length is not None and loaded.length != len(adapter):
         # The epoch length has changed, so the program's skip count no longer refers to the saved iteration.
-        position.drop_loaded()
+        position.discard_loaded_state()
 
 
 @around
@@ -335,7 +335,7 @@ def on_skip_first_batches(
         state = _deferred_states.pop(dataloader, None)
         position = dataloader.base_dataloader._position()
         loaded = position.loaded
-        if not position.has_loaded() and state is not None and num_batches:
+        if not position.has_loaded_state() and state is not None and num_batches:
             _try_resume(dataloader, state, num_batches)
         elif loaded is not None and _is_inside_finished_epoch(loaded, num_batches) and needs_state(dataloader):
             warn(
@@ -379,17 +379,17 @@ def _try_resume(adapter: Adapter, state: object, skipped: int) -> None:
     loaded = position.loaded
     assert loaded is not None  # _load_adapter_state defers only states that contain a Record
     if _is_equivalent_skip(adapter, loaded, skipped):
-        position.drop_loaded()
+        position.discard_loaded_state()
         return
     # load_state_dict sets the epoch only if the sampler has an `epoch` attribute.
     if loaded.epoch is None and next_epoch(loaded) is not None:
         adapter.set_epoch(next_epoch(loaded))
     if skipped < loaded.given:
-        position.rewind_loaded(skipped)
+        position.rewind_loaded_state(skipped)
     try:
         iter(adapter.base_dataloader)  # validates the state, which stays loaded until a batch is consumed
     except ValueError as error:
-        position.drop_loaded()
+        position.discard_loaded_state()
         warn(
             "shardfeed cannot restore the order of this epoch, so the rest of the epoch may repeat or skip rows. To "
             "avoid this, resume with the same dataset, sampler and global batch size as in the run that saved the "

@@ -106,7 +106,7 @@ def _preserve_iterator(source: Any, rebuilt: Any) -> bool:
 
 
 def _share_position(old: DataLoaderLike, new: DataLoaderLike) -> None:
-    new._position(shared=old._position()).note_framework()
+    new._position(shared=old._position()).mark_in_framework()
 
 
 @around
@@ -217,7 +217,7 @@ def _iterate(adapter: Adapter, original: Function) -> Iterator[object]:
         # source.
         info.source.set_epoch(adapter.iteration)
     if not _reads_on_this_rank(adapter):
-        position.drop_loaded()  # this rank reads no batches, so the state would never be consumed
+        position.discard_loaded_state()  # this rank reads no batches, so the state would never be consumed
     # For an IterableDataset, the adapter skips by reading and discarding batches. Subtract the batches that the
     # loaded state already skips.
     discarded = adapter.skip_batches
@@ -227,7 +227,7 @@ def _iterate(adapter: Adapter, original: Function) -> Iterator[object]:
     try:
         for number, batch in enumerate(original(adapter)):
             calls_ahead = _count_prefetch_calls(adapter)
-            position.iterations.note_calls_ahead(calls_ahead)
+            position.iterations.set_calls_ahead(calls_ahead)
             resumes.record_prefetched(position.times, 0 if adapter.end_of_dataloader else calls_ahead)
             if number == 0:  # measure the prepared loader, since the unprepared one has the wrong epoch length
                 position.measure(adapter.base_dataloader)
@@ -238,7 +238,7 @@ def _iterate(adapter: Adapter, original: Function) -> Iterator[object]:
     finally:
         adapter.skip_batches = discarded
         info.is_iterating = False
-    position.iterations.note_calls_ahead(0)
+    position.iterations.set_calls_ahead(0)
     if info.source is not None:
         info.source.iteration = adapter.iteration  # otherwise the next epoch would repeat this one
 

@@ -51,7 +51,7 @@ def on_iter(original: Function, self: Any) -> Iterator[object]:
         yield from original(self)
         return
     position = loader._position()
-    position.note_framework()
+    position.mark_in_framework()
     if next_epoch(position.loaded) is not None:
         self._num_iter_calls = next_epoch(position.loaded)
     epoch = self._num_iter_calls

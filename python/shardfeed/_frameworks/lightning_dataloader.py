@@ -76,15 +76,15 @@ def link_rebuilt_loader(original: object, rebuilt: object, with_state: bool) -> 
         return
     loader_class = require_dataloader_class(original)
     position = original._position()
-    rebuilt._position().note_copy_of(position)
+    rebuilt._position().inherit_from(position)
     if not with_state:
         return
     # A loader may be rebuilt many times.
     running: DataLoaderLike = original if position.rebuilt is None else position.rebuilt
-    if running._position().has_loaded():
+    if running._position().has_loaded_state():
         loader_class.load_state_dict(rebuilt, loader_class.state_dict(running))
-        running._position().drop_loaded()
-    position.note_rebuilt(rebuilt)
+        running._position().discard_loaded_state()
+    position.set_rebuilt(rebuilt)
 
 
 def is_managed(loader: object) -> TypeGuard[DataLoaderLike]:
@@ -264,7 +264,7 @@ def recover_missed_checkpoint(original: Function, self: Any, *args: object, **kw
     """Wrap _FitLoop._load_combined_loader_states to recover a checkpoint loaded before shardfeed was imported."""
     dataloaders = list(filter(is_dataloader, _loaders(self)))
     for loader in dataloaders:
-        loader._position().note_framework()
+        loader._position().mark_in_framework()
         loader._position().save_check.disable()
     if dataloaders and self not in _seen and _has_released_checkpoint(self):
         _seen.add(self)
@@ -414,7 +414,7 @@ def on_run_start(original: Function, self: Any, data_fetcher: Any, *args: object
         # The user cannot opt out of loading the rejected state, so continue as Lightning does without a state.
         _warn_epoch_restarts(rejection)
         for loader in loaders:
-            loader._position().drop_loaded()
+            loader._position().discard_loaded_state()
         _reset_loaders(self, checkpoint)
         iter(data_fetcher)
     data_fetcher.fetched += trained_batches
@@ -445,7 +445,7 @@ def _try_resume(trainer: Any, fetcher: Any, loaders: list[DataLoaderLike]) -> st
     try:
         iter(fetcher)
     except ValueError as error:
-        if not any(loader._position().has_loaded() for loader in loaders):
+        if not any(loader._position().has_loaded_state() for loader in loaders):
             raise
         rejection = str(error)
     rejections = gather_from_ranks(trainer, rejection) or {}
@@ -544,7 +544,7 @@ def _restore_loaders(trainer: Any, loaders: list[DataLoaderLike], saved: dict[st
 def _load_state(loader: DataLoaderLike, state: object, trained_batches: int) -> None:
     require_dataloader_class(loader).load_state_dict(loader, state)
     if not trained_batches:
-        loader._position().end_loaded()  # limit_train_batches ends an epoch before the loader is exhausted
+        loader._position().skip_loaded_epoch()  # limit_train_batches ends an epoch before the loader is exhausted
 
 
 def _load_torchdata_state(loader: DataLoaderLike, state: object, trained_batches: int) -> None:

@@ -246,7 +246,7 @@ def _precedes_numbered_batch(loader_stats: LoaderTimes) -> bool:
 
     If so, the given loader's last batch is not the one being trained on.
     """
-    return any(numbered.given_at > loader_stats.given_at for numbered in _numbered)
+    return any(numbered.delivered_at > loader_stats.delivered_at for numbered in _numbered)
 
 
 def _has_loop_skipped_ahead(resume: _Resume, loader_stats: LoaderTimes) -> bool:
@@ -306,7 +306,7 @@ def _count_batches_since(iteration: Iteration, loader_stats: LoaderTimes) -> int
 def _record_training_step() -> None:
     """Record a training step, and attribute it to the loader that most recently yielded a batch."""
     global _last_training_step
-    loader_stats = max(_iterations, key=lambda each: each.given_at, default=None)
+    loader_stats = max(_iterations, key=lambda each: each.delivered_at, default=None)
     if loader_stats is None or loader_stats.batches == _iterations[loader_stats].batches_before:
         return
     iteration = _iterations[loader_stats]

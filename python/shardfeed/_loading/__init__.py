@@ -50,7 +50,7 @@ torch.distributed.checkpoint would fail to load older checkpoints, which do not 
 Resuming with a different world size
 ------------------------------------
 
-Python only converts the state. Loader.load_state_dict merges a list of states into one (states.joined) and calls
+Python only converts the state. Loader.load_state_dict merges a list of states (states.state_for_rank) and calls
 Position.load. resuming.py converts the state to Go's sampler.Cursor, and Reader.resume sends that to the reader
 process, which was started with the new rank, world size and batch size.
 

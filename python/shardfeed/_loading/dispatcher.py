@@ -70,7 +70,7 @@ class Dispatcher:
             raise
         finally:
             self.pool.forget(in_flight, cancel=True)
-            self.pool.return_loans()  # tells the workers which batch buffers they can reuse
+            self.pool.release_buffers()  # tells the workers which batch buffers they can reuse
 
     def retry(self, step: Step) -> Any:
         """Submit a single batch request to the workers again, and wait for its result."""
@@ -103,7 +103,7 @@ class Dispatcher:
         """Submit the next epoch's first batches to the workers, until max_speculative of them are in flight."""
         # A used batch buffer normally returns to its worker with the next task. At the end of an epoch there may be no
         # next task, so return the buffers now.
-        self.pool.return_loans()
+        self.pool.release_buffers()
         with suppress(OSError, ValueError):  # the next epoch will raise the error itself
             free_slots = max(0, max_speculative - len(self._speculative))
             for step in islice(next_epoch_steps or (), free_slots):

@@ -32,4 +32,4 @@ def to_user_error(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
     failure: Failure = error if local_transform is None else local_transform.restore_exception(error)
     is_from_worker = bool(failure.trace)  # only workers send their traceback as text
     used_cuda_in_fork = is_from_worker and _CUDA_IN_FORK.search(message_of(failure.error))
-    return failure.explained(_NO_CUDA if used_cuda_in_fork else "")
+    return failure.to_exception(_NO_CUDA if used_cuda_in_fork else "")

@@ -22,19 +22,19 @@ from .._options.checks import integer, seconds
 from .._options.images import Crop, Images
 from .._options.reading import Series
 from .._base.warning import ResumeWarning, warn
-from .._pace.pacer import bytes_in
+from .._pace.pacer import size_from_env
 from .._base.system import require_unix
 from . import accumulation as accumulating
 from . import advice, arguments, counting, iteration, numbered, states, status
-from .._running.lifetime import Loop
-from .._running.numbered.delivery import start_and_count
-from .._running.numbered.refusals import check_inherits
+from .._running.lifetime import ClosableIterator
+from .._running.numbered.delivery import parse_batch_range
+from .._running.numbered.refusals import check_not_overridden
 from .position import IterationProgress, Position
 from .._running.ranks import Ranks, warn_if_multiprocess_launch
 from .reader import Reader, has_streams, is_endless
 from .runner import Runner
 from .starting import Workers
-from .._running.stats import Stats, Times, are_shown
+from .._running.stats import Stats, Times, should_print_stats
 from .stepper import Stepper
 
 if TYPE_CHECKING:
@@ -274,7 +274,7 @@ class Loader:
             request["AutoWorkers"] = True
         if prefetch_bytes is not None:
             request["PrefetchBytes"] = integer("prefetch_bytes", prefetch_bytes, 1)
-        elif budget := bytes_in("SHARDFEED_PREFETCH_BYTES"):
+        elif budget := size_from_env("SHARDFEED_PREFETCH_BYTES"):
             request["PrefetchBytes"] = budget
         if origins:
             request["Origins"] = True
@@ -309,7 +309,7 @@ class Loader:
 
     def __iter__(self) -> Iterator[Any]:
         _frameworks.install()  # Lightning calls this before it shards, also on a Loader from a pickle
-        loop = Loop(self._followed_pass() if self._count is None else self._counted_pass(self._count), self._reader.lifetime)
+        loop = ClosableIterator(self._followed_pass() if self._count is None else self._counted_pass(self._count), self._reader.lifetime)
         self._position.save_check.note_iterator(loop)
         return loop
 
@@ -326,7 +326,7 @@ class Loader:
         number. The program's generators, the sampler and state_dict() are not affected. A custom sampler follows the
         rules of DataLoader.batches. Raises ValueError if a number cannot describe the position, as with a Stream.
         """
-        check_inherits(self, Loader, "__iter__")
+        check_not_overridden(self, Loader, "__iter__")
         self._locate_for_reading()
         self._reader.source = self._reader.source.with_collate_fn(self.collate_fn)
         parts = numbered.LoaderParts(
@@ -340,7 +340,7 @@ class Loader:
             note_step=partial(setattr, self, "_step"),
             has_deferred_skip=lambda: self._count is not None and bool(self._count.skip or self._count.skipped),
         )
-        return numbered.batches(parts, *start_and_count(start, stop))
+        return numbered.batches(parts, *parse_batch_range(start, stop))
 
     def epoch(self, epoch: int, skip: int = 0) -> Iterator[Any]:
         """Return the batches of an epoch without the first skip.
@@ -350,7 +350,7 @@ class Loader:
         epoch, skip = integer("epoch", epoch, 0), integer("skip", skip, 0)
         if epoch and is_endless(self._reader):
             raise ValueError(f"Invalid epoch {epoch}: an endless Stream has only epoch 0. Create the Stream with length=n for epochs of n rows, or call epoch(0, skip=n) to start after n batches.")
-        return Loop(self._pass((epoch, skip)), self._reader.lifetime)
+        return ClosableIterator(self._pass((epoch, skip)), self._reader.lifetime)
 
     def skip(self, batches: int) -> None:
         """Leave out the next batches, as after a loss spike. All ranks call this. The state follows.
@@ -439,7 +439,7 @@ class Loader:
         try:
             return (yield from self._timed_pass(named, self._times.begin_iteration()))
         finally:
-            self._times.give_nothing()  # after an error
+            self._times.end_wait()  # after an error
 
     def _timed_pass(self, named: Optional[Tuple[int, int]], asked: float) -> Generator[Any, None, bool]:
         given = None
@@ -449,7 +449,7 @@ class Loader:
         batches, next_is_ready = self._batches_of_pass(epoch, skip, steps, seed_epoch, reads_ahead=not named)
         finish = self._batch_finisher()
         checked = self._checked
-        shows_stats = are_shown()
+        shows_stats = should_print_stats()
         name = status.display_name(reader)
         with active, closing(batches), position.track_iteration(claim, reader):
             for step, batch in batches if self._mover is None else self._mover(batches, next_is_ready):
@@ -461,12 +461,12 @@ class Loader:
                     checked = True
                     self._checked = advice.check_first_batch(self, self.batch_size, reader, self._own, self._prepared, batch)
                 self._note_step(step, active, claim)
-                given = times.give(asked, is_first=given is None)
+                given = times.record_delivery(asked, is_first=given is None)
                 if shows_stats and times.batches == 1:
-                    times.show_first(self, name, reader.place.rank, partial(status.collect_stats, reader, self._runner, times))
+                    times.schedule_reports(self, name, reader.place.rank, partial(status.collect_stats, reader, self._runner, times))
                 yield batch
                 del batch  # so that its memory is used again
-                asked = times.ask(given)
+                asked = times.record_request(given)
                 if claim is not None and position.owner is not active:
                     if position.skipper is claim:
                         return position.epoch == epoch
@@ -475,11 +475,11 @@ class Loader:
             position.advance(None)
         if claim is not None:
             position.save_check.note_end(claim, claim.chosen_epoch)
-        times.give_nothing(is_recent=False)
+        times.end_wait(is_recent=False)
         if not self._keeps_position():
             _frameworks.resumes.note_end(times)
         if shows_stats:
-            times.show(name, "all iterations so far", self.stats)
+            times.print_stats(name, "all iterations so far", self.stats)
         return False
 
     def _begin_pass(self, named: Optional[Tuple[int, int]]) -> iteration.Start:
@@ -546,7 +546,7 @@ class Loader:
         """Return the batches from Go or from the user's code, and a function that reports whether the next one is ready."""
         reader = self._reader
         if steps is not None:
-            steps = self._times.sampled(steps)
+            steps = self._times.time_sampler(steps)
         if steps is not None and seed_epoch != epoch:  # workers and Go seed from a step's epoch
             steps = (step._replace(epoch=seed_epoch) for step in steps)
         lookahead = Lookahead(steps, (self._runner or reader).has_batch)
@@ -700,7 +700,7 @@ class Loader:
         An iterator that has given batches before this call raises RuntimeError: make a new one.
         """
         self._locate()
-        loaded = states.joined(state, self._reader.place.rank)
+        loaded = states.state_for_rank(state, self._reader.place.rank)
         states.check_keys(loaded)
         if self._offered is not None:  # Accelerate keeps only rank 0's state of a registered Loader
             loaded = states.merge_bookmarks(loaded, [self._offered])
@@ -729,7 +729,7 @@ class Loader:
 
     def _of_all_ranks(self, gathered: Mapping[int, Mapping[str, Any]]) -> Dict[str, Any]:
         """Return one state for those of some processes, by global rank. Raise ValueError if they differ, or are too few."""
-        state = states.of_all_ranks(gathered)
+        state = states.merge_states(gathered)
         ranks = self._reader.place.world_size
         # torch.distributed.checkpoint asks for the state of a new Loader before it loads one.
         if len(gathered) < ranks and self._differs_by_rank and (state["epoch"] or state["batch"]):

@@ -12,14 +12,14 @@ from .._batches.step import Step
 from .._frameworks import resumes
 from .._random.seeds import keeping_seeds, seeder
 from .._random.threads import owns_generators
-from .._running.lifetime import Loop
+from .._running.lifetime import ClosableIterator
 from .._running.numbered.changes import ChangeCheck
-from .._running.numbered.delivery import NumberedLoop, deliver
-from .._running.numbered.epochs import Epochs
+from .._running.numbered.delivery import NumberedBatchIterator, deliver
+from .._running.numbered.epochs import EpochSamplers
 from .._running.numbered.lengths import LengthCheck
 from .._running.numbered.refusals import Refusal, check_dataset
 from .._running.numbered.sharding import ShardingCheck
-from .._running.stats import Times, are_shown
+from .._running.stats import Times, should_print_stats
 from . import status
 from .position import Position
 from .reader import Reader, has_streams
@@ -44,7 +44,7 @@ class LoaderParts(NamedTuple):
     has_deferred_skip: Callable[[], bool]  # reports whether a skip waits for the next iteration: see counting.py
 
 
-def batches(parts: LoaderParts, start: int, count: int | None) -> Loop:
+def batches(parts: LoaderParts, start: int, count: int | None) -> ClosableIterator:
     """Implement Loader.batches: iterate over `count` batches from batch number `start`, or forever if count is None."""
     reader, times = parts.reader, parts.times
     runner = None if parts.runner is None else parts.runner.clone_for_batches()
@@ -58,8 +58,8 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> Loop:
     sampler_watch = None
     if parts.sampler is not None:
         epochs = parts.sampler.epochs(source.dataset, reader.request["Seed"])
-        sampler_watch = epochs.watch(draws_ahead=runner is None or runner.uses_workers())
-        steps = times.sampled(_custom_sampler_steps(parts, parts.sampler, epochs, start, count, lengths))
+        sampler_watch = epochs.watch(prefetches=runner is None or runner.uses_workers())
+        steps = times.time_sampler(_custom_sampler_steps(parts, parts.sampler, epochs, start, count, lengths))
         read = reader.read_batches(steps) if runner is None else runner.batches(reader, 0, steps, times)
     elif runner is not None:
         read = runner.batches(reader, 0, _chain_epochs(reader.steps, reader.table["batches"], start, count), times)
@@ -67,7 +67,7 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> Loop:
         read = _chain_epochs(reader.batches, reader.table["batches"], start, count)
     changes = ChangeCheck(sampler_watch, partial(_code_in_workers, reader, runner))
     ready = _move_and_collate(parts, read, changes, next_is_ready=(runner or reader).has_batch)
-    return NumberedLoop(
+    return NumberedBatchIterator(
         deliver(ready, times, partial(_check_before_batch, parts, runner)), reader.lifetime, count, lengths
     )
 
@@ -120,7 +120,7 @@ def _chain_epochs(
 
 
 def _custom_sampler_steps(
-    parts: LoaderParts, wrapper: OwnSampler, epochs: Epochs, start: int, count: int | None, lengths: LengthCheck
+    parts: LoaderParts, wrapper: OwnSampler, epochs: EpochSamplers, start: int, count: int | None, lengths: LengthCheck
 ) -> Iterator[Step]:
     """Return a custom sampler's row indices for `count` batches, starting at batch number `start`."""
     reader = parts.reader
@@ -154,9 +154,9 @@ def _move_and_collate(
         for step, batch in raw_batches if parts.move is None else parts.move(raw_batches, next_is_ready):
             parts.note_step(step)
             changes.note_batch(step.epoch, step.number)
-            if times.batches == 0 and are_shown():
+            if times.batches == 0 and should_print_stats():
                 stats = partial(status.collect_stats, reader, parts.runner, times)
-                times.show_first(parts.position, status.display_name(reader), reader.place.rank, stats)
+                times.schedule_reports(parts.position, status.display_name(reader), reader.place.rank, stats)
             yield batch if parts.collate is None else _collate_with_seeds(parts.collate, batch, step, reader)
             del batch  # lets the batch buffer be reused
 

@@ -34,7 +34,7 @@ from .._feed.process import FORKED, Feed
 from .._feed.process import Stream as BatchQueue
 from .._random.seeds import ThreadWarning
 from .._running.lifetime import Lifetime
-from .._running.ranks import Ranks, local_ranks, ranks_on_my_cores
+from .._running.ranks import Ranks, local_ranks, ranks_sharing_cores
 from .._transforms.streams.stream_worker import TransformSpec
 from .._workers.outputs.errors import Failure
 from .bookmarks import Bookmarks, add_own_flag
@@ -162,7 +162,7 @@ class Reader:
             "World": self.place.world_size,
             "LocalRanks": local_ranks(),
         }
-        self.request["RanksOnCores"] = ranks_on_my_cores(self.request["LocalRanks"])
+        self.request["RanksOnCores"] = ranks_sharing_cores(self.request["LocalRanks"])
         files = self.source.files
         feed = Feed(
             {**self.source.request(), **self.request},
@@ -177,8 +177,8 @@ class Reader:
         self._ahead = None
         self._close = weakref.finalize(self, feed.close)  # stops the process when called, or when self is collected
         # Register what Loader.close must release.
-        self.lifetime.own(feed, release=_stop_process, wake=lambda each: each.process.kill())
-        self.lifetime.own(self, Reader._forget_transforms)
+        self.lifetime.register(feed, release=_stop_process, wake=lambda each: each.process.kill())
+        self.lifetime.register(self, Reader._forget_transforms)
         self._is_new = True
         if feed.table["streams"] and self._bookmarks is None:
             self._bookmarks = Bookmarks()

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from .._running.ranks import global_world_size, in_process_group
 from .reader import Reader, is_endless
 from .saving import run_settings
-from .states import BOOKMARKS, OWN_SAMPLER, SamplerInfo, State, sampler_info, parse_note
+from .states import BOOKMARKS, OWN_SAMPLER, SamplerInfo, State, sampler_info, parse_sampler_info
 
 
 class ResumePoint(NamedTuple):
@@ -66,7 +66,7 @@ def _resume_in_go(saved: State, reader: Reader) -> tuple[int, int]:
 
 def _resume_custom_sampler(saved: State, current: State, world_size_may_change: bool) -> ResumePoint:
     """Return where a custom sampler resumes. Raise ValueError if the saved and current settings are incompatible."""
-    info = parse_note(saved["order"])
+    info = parse_sampler_info(saved["order"])
     if info is not None:  # saved with a custom sampler too, so the orders count as equal whatever their fields
         saved = {**saved, "order": OWN_SAMPLER}
     for name in "order", "seed":

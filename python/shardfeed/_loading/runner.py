@@ -23,7 +23,7 @@ from .._data.source import Source
 from .._feed.calls import Calls
 from .._feed.process import Feed
 from .._imaging import stock
-from .._pace.pacer import FIRST_WORKERS, Pacer, Settings
+from .._pace.pacer import INITIAL_WORKERS, Pacer, Settings
 from .._pace.usage import Stopwatch
 from .._random.seeds import like_a_worker
 from .._running.stats import Times
@@ -33,7 +33,7 @@ from .._transforms.state_checks import epochs
 from .._transforms.state_checks.stateful import Finding
 from .._workers.inspection import generators, init_generators
 from .._workers.inspection.init_generators import Reseeding
-from .._workers.inspection.reach import code_of
+from .._workers.inspection.reach import user_code_roots
 from .._workers.monitoring.diagnostics import Diagnostics, weak_attribute
 from .._workers.monitoring.inherited_files import InheritedFiles
 from .._workers.outputs.errors import Failure
@@ -66,7 +66,8 @@ class Runner:
     overlaps = False  # the overlap_epochs option: prefetch the next epoch before this one ends
     _reseeds_each_batch = False  # whether generators from worker_init_fn are seeded for each batch even without "auto"
     finding = Finding()  # the strongest evidence so far that the transform is stateful
-    _epochs: epochs.EpochWatch | None = None  # detects changes to epoch attributes that persistent workers cannot see
+    # Detects changes to epoch attributes that persistent workers cannot see.
+    _epochs: epochs.StaleCopyDetector | None = None
     _latest: weakref.ref[Pool] | None = None  # the workers of the latest iteration
     _warned: frozenset[str] = frozenset()  # the warning templates already used
     _resumed_at = ""  # where this iteration resumes a run, such as "2 50" for batch 50 of epoch 2; it seeds new workers
@@ -224,7 +225,7 @@ class Runner:
         # Planning a step advances a Stream, so its next epoch cannot be prefetched speculatively.
         may_overlap = self.overlaps and not reader.table["streams"]
         next_epoch_steps = reader.steps(spec.epoch + 1, skip=0, prefetch_next=False) if may_overlap else None
-        lookahead = pacer.settings.sampler_ahead() if spec.own_sampler else 0
+        lookahead = pacer.settings.sampler_lookahead() if spec.own_sampler else 0
         if pacer.settings.auto:
             steps = _track_epoch_length(steps, pacer)
         return dispatcher.results(steps, next_epoch_steps, lookahead)
@@ -238,7 +239,7 @@ class Runner:
 
     def _warn_if_epoch_is_stale(self) -> None:
         """Warn if an epoch attribute in user code has changed, since persistent workers still have the old value."""
-        if self._epochs is not None and (changed := self._epochs.changed_class()):
+        if self._epochs is not None and (changed := self._epochs.changed_class_name()):
             self._warn_once(epochs.WARNING, changed)
 
     def _start_workers(self, spec: BatchSpec, feed: Feed, reader: Reader, pacer: Pacer) -> Dispatcher | None:
@@ -246,7 +247,7 @@ class Runner:
         self._running = None  # forget any earlier persistent workers
         pacer.begin(self._pacer_settings(reader))
         if pacer.settings.auto and not spec.own_sampler:
-            pacer.start_with_at_most(reader.table["batches"])
+            pacer.cap_initial_workers(reader.table["batches"])
         spec.reseeding = Reseeding(
             for_each_batch=pacer.settings.auto or self._reseeds_each_batch, resumed_at=self._resumed_at
         )
@@ -254,9 +255,9 @@ class Runner:
 
     def _register_workers(self, dispatcher: Dispatcher, feed: Feed, source: Source, reader: Reader) -> None:
         """Register new workers for shutdown by Loader.close and, if they are persistent, for reuse in later epochs."""
-        reader.lifetime.own(dispatcher.pool, Pool.abort, Pool.wake)
+        reader.lifetime.register(dispatcher.pool, Pool.abort, Pool.wake)
         self._running = (dispatcher, feed, source) if self._persistent else None
-        self._epochs = epochs.EpochWatch.of_objects_with_epochs(source) if self._persistent else None
+        self._epochs = epochs.StaleCopyDetector.for_set_epoch_objects(source) if self._persistent else None
 
     def _pacer_settings(self, reader: Reader) -> Settings:
         """Return the autotuning settings: the initial worker count and prefetch depth, and whether each may grow."""
@@ -270,7 +271,7 @@ class Runner:
         # workers. Without "auto", the depth already starts at that limit.
         grows = self.grows and (auto or not request["OwnSampler"])
         settings = Settings(
-            FIRST_WORKERS if auto else workers, self._ahead, auto, grows, table["cores"], request["LocalRanks"]
+            INITIAL_WORKERS if auto else workers, self._ahead, auto, grows, table["cores"], request["LocalRanks"]
         )
         return settings._replace(prefetch_bytes=request.get("PrefetchBytes"), has_sampler=request["OwnSampler"])
 
@@ -282,7 +283,7 @@ class Runner:
             return feed.connect() if needs_reader_process else None
 
         reader_pid = feed.process.pid if needs_reader_process else 0
-        files = InheritedFiles(code_of(spec.source), feed.warned, skips_bad_rows=bool(spec.source.skip_bad))
+        files = InheritedFiles(user_code_roots(spec.source), feed.warned, skips_bad_rows=bool(spec.source.skip_bad))
         diagnostics = Diagnostics(spec.rank, weak_attribute(reader, "source.data"), files)
         new_pool = partial(Pool, self._timeout, pacer, reader_pid, diagnostics)
         pool = self._worker_options().start(spec, pacer.workers, connect, new_pool)
@@ -336,7 +337,7 @@ def _run_in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: 
     pacer.begin(Settings())
     stopwatch = Stopwatch()
     context = WorkerContext.without_pool(feed.calls() if spec.source.uses_reader_process else None)
-    builder = BatchBuilder(spec, context, generators.GeneratorWatch(code_of(spec.source), in_loop=True))
+    builder = BatchBuilder(spec, context, generators.GeneratorWatch(user_code_roots(spec.source), in_loop=True))
     with closing(builder):
         for step in steps:
             stopwatch.start()
@@ -362,9 +363,9 @@ def _track_epoch_length(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
     count = 0
     for step in steps:
         count = step.number + 1
-        pacer.note_batches(count, is_all=False)
+        pacer.record_epoch_length(count, is_exact=False)
         yield step
-    pacer.note_batches(count, is_all=True)
+    pacer.record_epoch_length(count, is_exact=True)
 
 
 def _update_step(step: Step, result: Result, reader: Reader) -> Step:

@@ -21,7 +21,7 @@ from .._base.stand_ins import is_instance
 from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed
 from .._random.states import keeping_cuda_states
-from .._running.numbered.epochs import Epochs
+from .._running.numbered.epochs import EpochSamplers
 from .._running.numbered.sampler_copies import is_standard
 from .._running.samplers import SampledRows, has_rank, known_rows, nested_samplers
 
@@ -127,9 +127,9 @@ class OwnSampler:
         """Omit the partial batch if drop_last is set."""
         return (batch for batch in batches if len(batch) == self._size or not self._drop_last)
 
-    def epochs(self, dataset: UserDataset, seed: int) -> Epochs:
+    def epochs(self, dataset: UserDataset, seed: int) -> EpochSamplers:
         """Return an object that creates a seeded copy of the sampler for each epoch, as Loader.batches requires."""
-        return Epochs(self._sampler, dataset, seed)
+        return EpochSamplers(self._sampler, dataset, seed)
 
     def with_sampler(self, sampler: object) -> OwnSampler:
         """Wrap another sampler, using this wrapper's batch size and drop_last setting."""

@@ -44,7 +44,7 @@ class Workers(NamedTuple):
         on_failure = self._failure_policy(method, default)
         try:
             if self._should_check_main_module(method, has_fallback=on_failure != "raise"):
-                if obstacle := main_module.obstacle():
+                if obstacle := main_module.unmet_requirement():
                     raise TypeError(f"Cannot start worker processes. The {method} start method requires {obstacle}.")
             return _start_pool(spec, count, connect, method, new_pool())
         except TypeError as error:

@@ -69,7 +69,7 @@ class SamplerInfo(NamedTuple):
         return " ".join(words)
 
 
-def parse_note(order: object) -> SamplerInfo | None:
+def parse_sampler_info(order: object) -> SamplerInfo | None:
     """Parse a state dict's "order" entry. Return None if the state was not saved with a custom sampler."""
     found = _SAMPLER_INFO.fullmatch(order) if isinstance(order, str) else None
     if found is None:
@@ -87,13 +87,13 @@ def parse_note(order: object) -> SamplerInfo | None:
 
 def sampler_info(state: Mapping[str, Any]) -> SamplerInfo:
     """Return the custom sampler's progress as saved in a state dict, or default values if there is none."""
-    return parse_note(state.get("order")) or SamplerInfo()
+    return parse_sampler_info(state.get("order")) or SamplerInfo()
 
 
-def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mapping[str, Any]:
+def state_for_rank(states: object, rank: int, caller: str = "load_state_dict") -> Mapping[str, Any]:
     """Return the state that this rank should load. caller is the function to name in error messages.
 
-    `states` is a single state, a list with one state per rank, or a state that of_all_ranks has merged. Given a list
+    `states` is a single state, a list with one state per rank, or a state that merge_states has merged. Given a list
     of a Stream's states, the result has the bookmarks of all ranks.
     """
     if not is_sequence(states):
@@ -142,7 +142,7 @@ def check_keys(state: Mapping[str, Any]) -> None:
     )
 
 
-def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
+def merge_states(states: Mapping[int, Mapping[str, Any]]) -> State:
     """Merge the states of several processes, keyed by global rank, into one state without adding any keys.
 
     For a Stream, the result contains the bookmarks of all ranks. With a custom sampler, its "order" lists the
@@ -158,7 +158,7 @@ def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
             )
     if BOOKMARKS in first_state:
         return {**first_state, BOOKMARKS: _join_bookmarks(list(states.values()))}
-    has_custom_sampler = parse_note(first_state["order"]) is not None
+    has_custom_sampler = parse_sampler_info(first_state["order"]) is not None
     if not has_custom_sampler:
         return dict(first_state)
     # Drop the key "indices", since "order" will contain each rank's digest. torch.distributed.checkpoint would
@@ -172,7 +172,7 @@ def _join_sampler_infos(states: Mapping[int, Mapping[str, Any]]) -> str:
     infos: dict[int, str] = {}  # by the Loader's rank, which several processes share under model parallelism
     for process, state in states.items():
         loader_rank = state["rank"]
-        info = parse_note(state["order"]) or SamplerInfo()
+        info = parse_sampler_info(state["order"]) or SamplerInfo()
         if "indices" in state:
             info = info._replace(rank=loader_rank, batch=state["batch"], indices=state["indices"])
         if loader_rank not in infos:
@@ -200,7 +200,9 @@ def _extract_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
 
 def _differing_key(state: Mapping[str, object], other: Mapping[str, object]) -> str | None:
     """Return the first key whose value differs between two states, ignoring per-rank keys, or None if they match."""
-    has_sampler = parse_note(state.get("order")) is not None and parse_note(other.get("order")) is not None
+    has_sampler = (
+        parse_sampler_info(state.get("order")) is not None and parse_sampler_info(other.get("order")) is not None
+    )
     per_rank_keys = ("rank", "indices", "order") if has_sampler else (BOOKMARKS,)
     for name in {**state, **other}:
         if name not in per_rank_keys and state.get(name) != other.get(name):

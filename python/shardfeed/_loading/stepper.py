@@ -47,7 +47,7 @@ class Stepper:
         """Open a new connection to the reader process."""
         return self._reader.ensure_ready().connect()
 
-    def stamp(self) -> str:
+    def files_fingerprint(self) -> str:
         """Return a hash that changes if any data file is replaced or its modification time changes."""
         return str(self._reader.calls().call({"Stamp": True}))
 

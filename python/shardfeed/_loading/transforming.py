@@ -78,7 +78,7 @@ class WorkerJobRunner:
                 for ticket in list(self._tickets):
                     result = self._pool.take(ticket)  # None if the result has not arrived yet
                     if isinstance(result, Failure):
-                        return result.explained()
+                        return result.to_exception()
                     if result is not None:  # this worker has stopped normally
                         self._tickets.remove(ticket)
         except RuntimeError as error:  # the pool has found a dead worker, and the error describes it
@@ -113,7 +113,7 @@ class LocalJobRunner:
 
     def __init__(self, transforms: Sequence[StreamTransform], feed: Feed, thread_warning: ThreadWarning) -> None:
         status = [NO_ROW, 0]  # stands in for a worker's status array: no current row, and no request to exit
-        self._transformer = Transformer(transforms, status, in_loop=True)
+        self._transformer = Transformer(transforms, status, in_main_process=True)
         self._feed = feed
         self._calls: Calls | None = None
         self._lock = threading.Lock()
@@ -161,7 +161,7 @@ class LocalJobRunner:
         try:
             job = jobs.receive(connection)
             with self._thread_warning.watching(), like_a_worker():
-                result = self._transformer.do(job)
+                result = self._transformer.run_job(job)
             jobs.send(connection, result)
         except BaseException:
             connection.socket.close()  # Go keeps the job for the next iteration

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-_MAX_LOSS = 0.1  # the fraction of the workers' time that replacements may take
+_MAX_RESTART_OVERHEAD = 0.1  # the fraction of the workers' time that replacements may take
 _GROWTH_HEADROOM = 1.5  # a worker's share must be at least this multiple of a new worker's memory
 
 
@@ -57,7 +57,7 @@ class WorkerBudget:
         """Return how many new workers fit in the memory limit, if each needs an extra `batch_bytes` for its batches."""
         return int(self.bytes // (_GROWTH_HEADROOM * self.new_worker_bytes + batch_bytes))
 
-    def workers_after(self, usage: WorkerUsage, workers: int) -> int:
+    def record_overrun(self, usage: WorkerUsage, workers: int) -> int:
         """Record that a worker has exceeded its share of the memory limit, and return how many workers to keep.
 
         `usage` describes that worker, and `workers` is the current count. A result of 0 means that the limit is too
@@ -72,5 +72,5 @@ class WorkerBudget:
         # If the replacements took too much of the workers' time, remove a quarter of the workers.
         replaced, self._replaced = self._replaced, []
         lost_seconds = sum(each.startup_overhead() for each in replaced)
-        is_costly = lost_seconds > _MAX_LOSS * sum(each.age for each in replaced)
+        is_costly = lost_seconds > _MAX_RESTART_OVERHEAD * sum(each.age for each in replaced)
         return workers * 3 // 4 if is_costly else workers

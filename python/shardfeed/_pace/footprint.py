@@ -24,7 +24,7 @@ class WorkerMemoryStats:
         self._bytes_by_worker = {}
         self._describe_containers = cache(describe_containers)
 
-    def note(self, worker: int, private_bytes: int, bytes_for_batches: int = 0) -> None:
+    def record(self, worker: int, private_bytes: int, bytes_for_batches: int = 0) -> None:
         """Record that `worker` uses `private_bytes` of memory.
 
         Batches account for up to `bytes_for_batches` of that, so only the rest counts as a sign of excessive memory

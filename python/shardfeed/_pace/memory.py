@@ -42,7 +42,7 @@ class _Totals(NamedTuple):
     anonymous: int  # the memory that belongs to no file, whether private or inherited
 
 
-class MemoryWatch:
+class MemoryMonitor:
     """Measures a worker's private memory. If the system does not report it, the growth of the peak RSS is used.
 
     Measuring is slow, because Linux walks all pages. In between, growth is estimated from the page fault count.
@@ -76,7 +76,7 @@ class MemoryWatch:
         estimate = self._estimate_or_measure(remeasure_above, lambda: self._measure_throttled(exact_above=advice_above))
         return int(min(estimate, _MAX_ESTIMATE_FACTOR * self._bytes))
 
-    def own_bytes(self, limit: int) -> int:
+    def measured_bytes(self, limit: int) -> int:
         """Return this worker's last measured private memory in bytes, for enforcing the limit of num_workers="auto".
 
         Measure again first if a measurement is due, or if the worker may have exceeded `limit` bytes (0 for no limit).
@@ -129,7 +129,7 @@ def held_batch_bytes(prefetch_factor: int, bytes_per_batch: int) -> int:
 
 def _read_totals() -> _Totals:
     """Read this process's memory totals from /proc/self/smaps_rollup. They are 0 if the file is unavailable."""
-    fields = re.findall(r"(\w+): +(\d+) kB", procfs.text("/proc/self/smaps_rollup"))
+    fields = re.findall(r"(\w+): +(\d+) kB", procfs.read_text("/proc/self/smaps_rollup"))
     sizes = {name: 1024 * int(kb) for name, kb in fields}
     anonymous = sizes.get("Anonymous", 0)
     return _Totals(sizes.get("Private_Dirty", 0), anonymous - sizes.get("Shared_Dirty", 0), anonymous)
@@ -182,7 +182,7 @@ def free_bytes() -> int:
         free = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
     for directory in procfs.cgroups("memory"):
         for limit_name, usage_names in _CGROUP_LIMITS.items():
-            limit = procfs.text(f"{directory}/{limit_name}")
+            limit = procfs.read_text(f"{directory}/{limit_name}")
             if limit.strip().isdigit():
                 used = sum(procfs.read_field(f"{directory}/memory.stat", name) for name in usage_names)
                 free = min(free, int(limit) - used)

@@ -11,14 +11,14 @@ MAX_PREFETCH_FACTOR = 16  # the maximum number of prefetched batches per worker
 
 
 @dataclass
-class Sums:
+class StepTimes:
     """Training, waiting and load times in seconds, summed over a number of training steps."""
 
     steps: int = 0
     work: float = 0  # the time spent in the body of the training loop
     wait: float = 0  # the time spent waiting for batches
     blocked: float = 0  # the part of wait in which the main process was idle
-    need: float = 0  # the load time: the time to build the batches, divided by the number of workers
+    load_time: float = 0  # the time to build the batches, divided by the number of workers
     computing: float = 0  # the part of the load time spent running on a CPU or waiting for one
     running: float = 0  # the part of computing spent actually running
     shortfall: float = 0  # how long training would have waited even with the maximum prefetch depth
@@ -27,8 +27,8 @@ class Sums:
     work_squares: float = 0  # this and the next field are sums of squares, for computing variances
     load_time_squares: float = 0
 
-    def __add__(self, other: Sums) -> Sums:
-        return Sums(**{name: value + getattr(other, name) for name, value in vars(self).items()})
+    def __add__(self, other: StepTimes) -> StepTimes:
+        return StepTimes(**{name: value + getattr(other, name) for name, value in vars(self).items()})
 
     def elapsed(self) -> float:
         """Return the total duration of the steps, in seconds."""
@@ -38,22 +38,22 @@ class Sums:
         """Return `seconds` as a fraction of the total elapsed time."""
         return seconds / (self.elapsed() or 1)
 
-    def mean_loading_time(self) -> float:
+    def mean_load_time(self) -> float:
         """Return the mean load time per step."""
-        return self.need / max(1, self.steps)
+        return self.load_time / max(1, self.steps)
 
     def has_bursts(self, workers: int) -> bool:
         """Report whether training time varies more between steps than load time, as with gradient accumulation."""
         # Each variation is a sum of squared deviations from the mean, in squared seconds.
         steps = max(1, self.steps)
         work_variation = self.work_squares - self.work**2 / steps
-        load_time_variation = self.load_time_squares - self.need**2 / steps
+        load_time_variation = self.load_time_squares - self.load_time**2 / steps
         loading_variation = workers**2 * load_time_variation  # building one batch takes `workers` times as long
         return work_variation > max(1e-6, loading_variation)  # less than 1e-6 is only noise
 
     def workers_were_idle(self) -> bool:
         """Report whether the average worker was idle for more than half as long as training was blocked on data."""
-        idle_seconds = self.elapsed() - self.need  # per worker
+        idle_seconds = self.elapsed() - self.load_time  # per worker
         return idle_seconds > self.blocked / 2
 
 
@@ -61,27 +61,27 @@ class Meter:
     """Accumulates a loader's training and data load times across epochs, including a window of recent steps."""
 
     def __init__(self) -> None:
-        self.start: Sums | None = None  # the first step
-        self.gaps = Sums()  # the first steps of later iterations
-        self.others = Sums()  # all remaining steps
+        self.start: StepTimes | None = None  # the first step
+        self.gaps = StepTimes()  # the first steps of later iterations
+        self.others = StepTimes()  # all remaining steps
         self._lead = 0.0  # how many seconds the workers would be ahead of training with the maximum prefetch depth
         # Together, these form a sliding window of recent steps. When _newer is full, it replaces _older.
-        self._older, self._newer = Sums(), Sums()
+        self._older, self._newer = StepTimes(), StepTimes()
         self._older_is_outdated = False  # whether _older was measured before workers were added
 
-    def add_first_step(self, step: Sums) -> None:
+    def add_first_step(self, step: StepTimes) -> None:
         """Record the timing of an epoch's first step, which counts as startup time or as a gap between epochs."""
         if self.start is None:
             self.start = step
         else:
             self.gaps += step
 
-    def shortfall(self, steps: Sums) -> float:
+    def shortfall(self, steps: StepTimes) -> float:
         """Estimate how many seconds training would have stalled during `steps`, even with the largest prefetch queue.
 
         For example, if loading took 5 s and training 3 s, and the workers had a lead of 0.5 s, the result is 1.5 s.
         """
-        return max(0, steps.need - steps.work - self._lead)
+        return max(0, steps.load_time - steps.work - self._lead)
 
     def mark_outdated(self) -> None:
         """Mark the existing measurements as outdated, because workers have been added.
@@ -90,30 +90,30 @@ class Meter:
         """
         self._older += self._newer
         self._older_is_outdated = True
-        self._newer, self.others, self.gaps = Sums(), Sums(), Sums()
+        self._newer, self.others, self.gaps = StepTimes(), StepTimes(), StepTimes()
 
-    def add(self, steps: Sums, workers: int) -> None:
+    def add(self, steps: StepTimes, workers: int) -> None:
         """Record the timing of `steps`, given the worker count. Use add_first_step for an epoch's first step."""
         steps.shortfall = self.shortfall(steps)
         if self._should_rotate_window(workers):
-            self._older, self._newer = self._newer, Sums()
+            self._older, self._newer = self._newer, StepTimes()
             self._older_is_outdated = False
         self._newer += steps
         if self._older_is_outdated and self._newer.steps >= 2 * workers:
-            self._older, self._older_is_outdated = Sums(), False
+            self._older, self._older_is_outdated = StepTimes(), False
         self.others += steps
 
         # The workers' lead grows when training takes longer than loading. It is at most the time that
         # training takes to consume a full queue.
         full_queue_batches = MAX_PREFETCH_FACTOR * workers
         greatest_lead = full_queue_batches * self.others.work / max(1, self.others.steps)
-        self._lead = min(max(0, self._lead + steps.work - steps.need), greatest_lead)
+        self._lead = min(max(0, self._lead + steps.work - steps.load_time), greatest_lead)
 
     def _should_rotate_window(self, workers: int) -> bool:
         """Report whether the newer half of the sliding window is long enough to replace the older half."""
         half_window_seconds = min(max(1, self.others.elapsed() / 4), 30)  # a quarter of the run, but 1 to 30 s
         return self._newer.steps >= max(64, 2 * workers) and self._newer.elapsed() > half_window_seconds
 
-    def recent(self) -> Sums:
+    def recent(self) -> StepTimes:
         """Return the total times of recent training steps, covering at most about half of the run or one minute."""
         return self._older + self._newer

@@ -122,25 +122,25 @@ def _cpu_demand(pid: int, reading_threads: Container[str] = ()) -> tuple[float, 
     with suppress(OSError):
         for thread in os.listdir(f"/proc/{pid}/task") if pid and is_linux() else ():
             directory = f"/proc/{pid}/task/{thread}"
-            running, queued, *_ = procfs.text(f"{directory}/schedstat").split() or ["0", "0"]
+            running, queued, *_ = procfs.read_text(f"{directory}/schedstat").split() or ["0", "0"]
             parts.append((int(running) / 1e9, 0 if thread in reading_threads else int(queued) / 1e9))
-            parts += [_cpu_demand(int(child)) for child in procfs.text(f"{directory}/children").split()]
+            parts += [_cpu_demand(int(child)) for child in procfs.read_text(f"{directory}/children").split()]
     return sum(part[0] for part in parts), sum(part[1] for part in parts)
 
 
 def reports_cpu_waits() -> bool:
     """Return True unless this is a Linux system, such as gVisor, that doesn't report time spent waiting for a CPU."""
-    return not is_linux() or bool(procfs.text(f"/proc/{os.getpid()}/task/{os.getpid()}/schedstat"))
+    return not is_linux() or bool(procfs.read_text(f"/proc/{os.getpid()}/task/{os.getpid()}/schedstat"))
 
 
 def cpu_quota() -> float:
     """Return this process's cgroup CPU quota in cores, or infinity if there is no limit."""
     cores = math.inf
     for directory in procfs.cgroups("cpu"):
-        quota_and_period = procfs.text(f"{directory}/cpu.max")
+        quota_and_period = procfs.read_text(f"{directory}/cpu.max")
         if not quota_and_period:  # cgroup v1
-            quota_line = procfs.text(f"{directory}/cpu.cfs_quota_us")
-            quota_and_period = quota_line + procfs.text(f"{directory}/cpu.cfs_period_us")
+            quota_line = procfs.read_text(f"{directory}/cpu.cfs_quota_us")
+            quota_and_period = quota_line + procfs.read_text(f"{directory}/cpu.cfs_period_us")
         words = quota_and_period.split()  # "200000 100000" means 2 cores; a quota of "max" or -1 means no limit
         if len(words) == 2 and words[0].isdigit():
             cores = min(cores, int(words[0]) / int(words[1]))

@@ -3,11 +3,11 @@
 There are two sources: the Times that Python has recorded, and the statistics of the reader process (the Go process that
 reads files). They are merged into a Report, from which _pace/advice.py derives a cause and a fix.
 
-Python's steps come as Sums, which have these times in seconds:
+Python's steps come as StepTimes, which have these times in seconds:
 
   - wait, work: the time spent waiting for batches, and in the body of the training loop.
   - blocked: the part of `wait` in which the main process was idle.
-  - need: the time to build the batches, divided by the number of workers. `computing` is the part that needed a CPU.
+  - load_time: the time to build the batches, divided by the worker count. `computing` is the part that needed a CPU.
   - shortfall: how long training would have waited even with the maximum prefetch depth.
 
 sums.share(seconds) is a time as a fraction of wait + work. A Report contains mostly such fractions.
@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 from .._base.hints import Json
 from .._base.system import is_linux
 from .._pace.advice import Report, Setup, diagnose, suggest_fix
-from .._pace.meter import Sums
+from .._pace.meter import StepTimes
 from .._pace.usage import reports_cpu_waits
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class Diagnosis:
     stall is the wait that is still in progress, if any. go_stats is None for a DataLoader, which has no reader process.
     """
 
-    def __init__(self, times: Times, stall: Sums, setup: Setup, go_stats: Json | None) -> None:
+    def __init__(self, times: Times, stall: StepTimes, setup: Setup, go_stats: Json | None) -> None:
         self._times = times
         self._setup = setup
         self._go_stats = go_stats
@@ -68,7 +68,7 @@ class Diagnosis:
             report = replace(report, blocked=report.wait, computing=go_stats["computing"])
         return report
 
-    def _estimate_unmeasured(self, stall: Sums) -> None:
+    def _estimate_unmeasured(self, stall: StepTimes) -> None:
         """Adjust the report for effects that are not measured directly, such as a data stall still in progress."""
         report, stages = self.report, self.stage_seconds
         if self._setup.streams:  # a Stream does its work before batching, so idle workers do not indicate slow samples
@@ -119,7 +119,7 @@ class Diagnosis:
         return "store the images as plain JPEG files, which can be decoded natively" if has_unsupported_file else ""
 
 
-def _python_report(times: Times, ongoing_stall: Sums) -> Report:
+def _python_report(times: Times, ongoing_stall: StepTimes) -> Report:
     """Build a performance report from the timings measured in Python, including any data stall still in progress."""
     pacer, read_ahead = times.pacer, times.read_ahead
     meter = pacer.meter
@@ -127,18 +127,18 @@ def _python_report(times: Times, ongoing_stall: Sums) -> Report:
     # If the gaps take 20% of the time, and the sampler runs for half of each gap, it accounts for another 10%.
     sampling_in_gaps = gaps_share * meter.gaps.sampling / (meter.gaps.wait or 1)
     has_little_data = times.batches < _FEW_BATCHES and not ongoing_stall.wait
-    has_lowered_cap = pacer.most_workers < pacer.settings.most_workers()  # the Pacer lowers it to fit the memory
+    has_lowered_cap = pacer.max_workers < pacer.settings.max_workers()  # the Pacer lowers it to fit the memory
     return Report(
         workers=pacer.workers,
         prefetch=pacer.depth(),
-        start=(meter.start or Sums()).wait,
+        start=(meter.start or StepTimes()).wait,
         gaps=gaps_share,
         wait=recent.share(recent.wait),
         blocked=recent.share(recent.blocked),
         shortfall=min(1, recent.share(recent.shortfall)),
-        fetch=recent.mean_loading_time() * pacer.workers,  # the mean time for one worker to build a batch
-        computing=recent.computing / (recent.need or 1),
-        lacks_memory=has_lowered_cap and pacer.workers == pacer.most_workers,
+        fetch=recent.mean_load_time() * pacer.workers,  # the mean time for one worker to build a batch
+        computing=recent.computing / (recent.load_time or 1),
+        lacks_memory=has_lowered_cap and pacer.workers == pacer.max_workers,
         sampling=recent.share(recent.sampling) + sampling_in_gaps,
         ended=round(recent.ended / max(1, recent.steps)),  # the mean number of workers with no data left
         has_bursts=times.runs_code and recent.has_bursts(pacer.workers),
@@ -151,10 +151,10 @@ def _python_report(times: Times, ongoing_stall: Sums) -> Report:
     )
 
 
-def _recent_steps_and_gaps(times: Times, stall: Sums) -> tuple[Sums, float]:
+def _recent_steps_and_gaps(times: Times, stall: StepTimes) -> tuple[StepTimes, float]:
     """Return the steps to diagnose, and the share of time that training has waited in the gaps between epochs.
 
-    Each finished step is in one of four Sums:
+    Each finished step is in one of four StepTimes:
 
         meter.start   the very first step
         meter.gaps    the first step of each later iteration
@@ -171,8 +171,8 @@ def _recent_steps_and_gaps(times: Times, stall: Sums) -> tuple[Sums, float]:
         return recent, gaps_share
 
     # No iteration has gone beyond its first batch, so diagnose those first steps instead.
-    first_steps = meter.gaps if meter.gaps.steps else (meter.start or Sums())
-    building_seconds = first_steps.need * max(1, pacer.workers)
+    first_steps = meter.gaps if meter.gaps.steps else (meter.start or StepTimes())
+    building_seconds = first_steps.load_time * max(1, pacer.workers)
     was_mostly_worker_startup = times.runs_code and building_seconds <= first_steps.wait / 2
     if was_mostly_worker_startup:  # such steps say nothing about the speed of loading
         return recent, gaps_share

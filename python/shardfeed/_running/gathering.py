@@ -68,7 +68,7 @@ def gather(value: _T, group: Any = None, timeout: float = 0) -> dict[int, _T]:
             store.compare_set("round", str(round_number), str(round_number + 1))
 
 
-def first_value(key: str, value: object) -> Any:
+def set_if_absent(key: str, value: object) -> Any:
     """Store a JSON value under key unless some rank already has, and return the stored value. This never waits.
 
     Return None if there is no process group with a working store.

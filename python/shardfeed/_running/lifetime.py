@@ -46,7 +46,9 @@ class Lifetime:
         self._reset_resources()
         _lifetimes.add(self)
 
-    def own(self, resource: _T, release: Callable[[_T], object], wake: Callable[[_T], object] | None = None) -> None:
+    def register(
+        self, resource: _T, release: Callable[[_T], object], wake: Callable[[_T], object] | None = None
+    ) -> None:
         """Register a resource, by weak reference. close releases the resources in reverse order of registration.
 
         wake must interrupt any thread that is blocked on the resource, and must be safe to call at any time.
@@ -134,7 +136,7 @@ class Lifetime:
         )
 
 
-class Loop(Generator[Any, None, None]):
+class ClosableIterator(Generator[Any, None, None]):
     """An iterator over batches, which raises an error on every next() once its loader is closed.
 
     A plain generator would raise only once, and then appear to be exhausted.
@@ -143,7 +145,7 @@ class Loop(Generator[Any, None, None]):
     def __init__(self, batches: Generator[Any, None, None], lifetime: Lifetime) -> None:
         self._batches = batches
         self._lifetime = lifetime
-        lifetime.own(batches, lambda each: each.close())
+        lifetime.register(batches, lambda each: each.close())
 
     def __next__(self) -> Any:
         profiler = sys.modules.get("torch.autograd.profiler")

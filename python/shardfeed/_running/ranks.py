@@ -189,7 +189,7 @@ def local_ranks() -> int:
     return 1
 
 
-def ranks_on_my_cores(local_rank_count: int) -> float:
+def ranks_sharing_cores(local_rank_count: int) -> float:
     """Return how many of the ranks on this machine share this process's cores.
 
     For example, with 8 ranks on 64 cores, the result is 8 if this process may use all cores, and 1 if pinned to 8.

@@ -1,8 +1,8 @@
 """Measure where a loader spends its time, and build the result of stats().
 
 Times records each batch request of the training loop. A step is one wait for a batch, followed by one run of the loop's
-body. The wait starts with Times.ask, and ends with Times.give or Times.give_nothing. Each step is also passed to the
-Pacer, which tunes the number of workers and keeps sums of the recent steps.
+body. The wait starts with Times.record_request, and ends with Times.record_delivery or Times.end_wait. Each step is
+also passed to the Pacer, which tunes the number of workers and keeps sums of the recent steps.
 
 Times.stats has diagnosis.py combine all this with the times of the reader process (the Go process that reads files).
 "Native" means image processing that Go does in place of Python.
@@ -24,7 +24,7 @@ from .._base.devices import is_cuda_in_use
 from .._base.hints import Json
 from .._imaging import Tally, describe
 from .._pace.advice import Setup
-from .._pace.meter import Sums
+from .._pace.meter import StepTimes
 from .._pace.pacer import Pacer
 from .._pace.usage import Stopwatch
 from .._workers.read_ahead.report import ReadAheadTotals
@@ -85,7 +85,7 @@ class Stats(dict[str, Any]):
         return f"{self['advice']}\n{self['batches']} batches: {stages}{workers}{executor}{read_ahead}{native}".rstrip()
 
 
-def are_shown() -> bool:
+def should_print_stats() -> bool:
     """Report whether the SHARDFEED_STATS environment variable enables automatic printing of statistics."""
     return os.environ.get("SHARDFEED_STATS", "0") not in ("", "0")
 
@@ -100,7 +100,7 @@ class Times:
 
     def __init__(self) -> None:
         self.batches = 0
-        self.given_at = 0.0  # when the last batch was delivered
+        self.delivered_at = 0.0  # when the last batch was delivered
         self.wait = 0.0  # time that the training loop waited for batches
         self.work = 0.0  # time in the body of the training loop
         self.user = 0.0  # time in the user's Dataset and transforms
@@ -137,7 +137,7 @@ class Times:
         self.collated += perf_counter() - began
         return result
 
-    def sampled(self, steps: Iterator[_T]) -> Iterator[_T]:
+    def time_sampler(self, steps: Iterator[_T]) -> Iterator[_T]:
         """Yield the items of a custom sampler's iterator, and measure the time spent producing them."""
         began = perf_counter()
         for step in steps:
@@ -148,9 +148,9 @@ class Times:
     def begin_iteration(self) -> float:
         """Record that a new iteration requests its first batch, and return the current time."""
         self.pacer.flush()
-        return self.ask(delivered_at=None)
+        return self.record_request(delivered_at=None)
 
-    def ask(self, delivered_at: float | None) -> float:
+    def record_request(self, delivered_at: float | None) -> float:
         """Record a batch request, and return the current time.
 
         delivered_at is when this iteration's previous batch was delivered, or None for its first batch.
@@ -161,9 +161,9 @@ class Times:
             self.pacer.add_work(now - delivered_at)
         return now
 
-    def give(self, requested_at: float, is_first: bool) -> float:
+    def record_delivery(self, requested_at: float, is_first: bool) -> float:
         """Record that the training loop receives the batch that it requested, and return the current time."""
-        now = self.given_at = perf_counter()
+        now = self.delivered_at = perf_counter()
         self._requested_at = None
         self.wait += now - requested_at
         self.batches += 1
@@ -175,7 +175,7 @@ class Times:
                 report("its first minute")
         return now
 
-    def give_nothing(self, is_recent: bool = True) -> None:
+    def end_wait(self, is_recent: bool = True) -> None:
         """Record a wait that ended without a batch, if any. It counts toward recent_wait_share only if is_recent."""
         requested_at, self._requested_at = self._requested_at, None
         if requested_at is not None:
@@ -212,7 +212,7 @@ class Times:
             executor=None if self.executor is None else dict(self.executor),
         )
 
-    def _ongoing_stall(self) -> Sums:
+    def _ongoing_stall(self) -> StepTimes:
         """Return the times of the wait that is in progress, or zeros if there is none.
 
         The workers report their times only with the batch. Until then, attribute the whole wait to slow loading, and
@@ -220,15 +220,15 @@ class Times:
         """
         requested_at = self._requested_at
         if requested_at is None or perf_counter() - requested_at < _STALL:
-            return Sums()
+            return StepTimes()
         stopwatch = Stopwatch()
         stopwatch.start()
         time.sleep(_STALL / 5)
         waited = perf_counter() - requested_at
         cpu_share = min(1, stopwatch.stop().computing)
-        return Sums(wait=waited, blocked=waited, need=waited, shortfall=waited, computing=waited * cpu_share)
+        return StepTimes(wait=waited, blocked=waited, load_time=waited, shortfall=waited, computing=waited * cpu_share)
 
-    def show(self, loader_name: str, milestone: str, stats: Callable[[], Stats]) -> None:
+    def print_stats(self, loader_name: str, milestone: str, stats: Callable[[], Stats]) -> None:
         """Print statistics if there are new batches. Ranks other than 0 print only if loading is the bottleneck."""
         if self._shown_batches != self.batches:
             self._shown_batches = self.batches
@@ -238,7 +238,7 @@ class Times:
             elif report["bottleneck"] != "none":
                 _print_report(f"{loader_name} on rank {self._shown_rank}", milestone, report)
 
-    def show_first(self, owner: object, loader_name: str, rank: int, stats: Callable[[], Stats]) -> None:
+    def schedule_reports(self, owner: object, loader_name: str, rank: int, stats: Callable[[], Stats]) -> None:
         """Print a report for the first batch, and schedule two more, since a run may never finish an iteration.
 
         One is printed after a minute, and the other when owner is garbage collected or the process exits.
@@ -252,7 +252,7 @@ class Times:
         def report(milestone: str) -> None:
             with suppress(RuntimeError, OSError):  # the reader process may have died
                 if os.getpid() == pid:  # a forked child inherits the finalizers, but must not print the report
-                    self.show(loader_name, milestone, stats)
+                    self.print_stats(loader_name, milestone, stats)
 
         # The reference is weak because stats may refer to the workers, which must not outlive owner.
         self._delayed_report = weakref.ref(report)

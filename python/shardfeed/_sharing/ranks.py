@@ -23,7 +23,7 @@ _ADD_SEALS, _GET_SEALS, _ALL_SEALS = 1033, 1034, 15  # Conda's Python may lack t
 _CREDENTIALS = struct.Struct("iII")  # a struct ucred: the pid, uid and gid
 
 
-def one_per_machine(block: Block, checksum: int) -> Block:
+def deduplicate_block(block: Block, checksum: int) -> Block:
     """Return a mapping of another process's memory block with the same contents as `block`, to save memory.
 
     If there is none, return `block` itself, and try to advertise it to other processes under its size and `checksum`.

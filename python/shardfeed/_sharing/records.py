@@ -88,9 +88,9 @@ def store(items: Iterable[object], label_item: Callable[[int], object], lookup_t
         writer.write(lookup_table)
         block = writer.finish()
     if block.descriptor is not None and is_linux():
-        from .ranks import one_per_machine
+        from .ranks import deduplicate_block
 
-        block = one_per_machine(block, writer.checksum)
+        block = deduplicate_block(block, writer.checksum)
     return Records(block, table_start, len(offsets) - 1, pickler.definitions, pickler.defining_count)
 
 

@@ -66,7 +66,7 @@ class Scaler:
         self._starts[worker.number] += 1
         return WorkerConfig(
             number=worker.number,
-            workers=max(initial_workers, settings.most_workers()),  # the largest size that the Pool can have
+            workers=max(initial_workers, settings.max_workers()),  # the largest size that the Pool can have
             queue=None,  # set later, by the WorkerGroup or the template
             prefetch_bytes=self._pacer.prefetch_bytes if settings.grows else 0,  # 0 for a fixed prefetch depth
             prefetch_factor=settings.factor,
@@ -100,7 +100,7 @@ class Scaler:
         if len(workers) > pacer.workers:
             self._publish_memory_limits()  # the surplus workers then leave after their next batch
         elif len(workers) < pacer.workers and self._group.templates:
-            pacer.fit_workers(len(workers))  # may lower pacer.workers to fit the memory
+            pacer.cap_workers_by_memory(len(workers))  # may lower pacer.workers to fit the memory
             missing_numbers = set(range(pacer.workers)) - {worker.number for worker in workers}
             for number in sorted(missing_numbers):
                 self._add_worker(number)
@@ -136,7 +136,7 @@ class Scaler:
         """Retire a worker that paused after exceeding its memory limit, or resume it if the limit has risen enough."""
         # First let the Pacer react. It may use fewer workers, which raises this worker's limit or makes it surplus.
         if self._needs_replacement(worker, usage.size):
-            self._pacer.note_outgrown(usage)
+            self._pacer.handle_memory_overrun(usage)
 
         # If the worker is still needed, and still over its limit, start its replacement.
         if self._needs_replacement(worker, usage.size):
@@ -171,9 +171,9 @@ class Scaler:
     def _retire(self, worker: Worker) -> None:
         """Shut down an idle worker. If training is data-bound anyway, wait for it to exit and free its memory."""
         recent = self._pacer.meter.recent()
-        loading_seconds, training_seconds = recent.need, recent.work
+        loading_seconds, training_seconds = recent.load_time, recent.work
         mostly_waits_for_data = loading_seconds > 2 * training_seconds
-        self._pacer.footprint.note(worker.number, private_bytes=0)
+        self._pacer.footprint.record(worker.number, private_bytes=0)
         self._group.retire(worker, wait_for_exit=mostly_waits_for_data)
 
     def handle_failed_start(self, worker: Worker) -> None:
@@ -188,7 +188,7 @@ class Scaler:
             raise RuntimeError(
                 f"Failed to replace a worker that exceeded the memory limit (SHARDFEED_WORKER_BYTES): {reason}."
             )
-        self._pacer.stop_at(len(workers))
+        self._pacer.cap_workers(len(workers))
         if self._start_has_failed:  # an earlier failure has lifted the limits and warned
             return
         self._start_has_failed = True

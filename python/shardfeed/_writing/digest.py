@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Any
 import numpy
 
 from .._base.stand_ins import is_instance, plain_type
-from .._workers.inspection.reach import origin, origin_of
+from .._workers.inspection.reach import module_origin, origin
 from .fingerprint import spaced_indices
 
 if TYPE_CHECKING:
@@ -280,9 +280,9 @@ class CodeDigest(DataDigest):
             self._namespaces += [
                 (vars(base), set())
                 for base in value.__mro__
-                if origin_of(sys.modules.get(base.__module__)) != "standard"
+                if module_origin(sys.modules.get(base.__module__)) != "standard"
             ]
-        elif origin_of(value) != "standard":  # sys.argv and os.environ differ between runs
+        elif module_origin(value) != "standard":  # sys.argv and os.environ differ between runs
             self._namespaces.append((vars(value), set()))
         return [value.__name__.replace("__mp_main__", "__main__")]
 
@@ -291,7 +291,7 @@ class CodeDigest(DataDigest):
         kind = type(value)
         module = kind.__module__
         if (
-            _VOLATILE_MODULES.match(module) and origin_of(sys.modules.get(module)) != "user"
+            _VOLATILE_MODULES.match(module) and module_origin(sys.modules.get(module)) != "user"
         ) or kind.__name__ == "Generator":
             return []
         if module == "datasets.arrow_dataset":
@@ -314,7 +314,7 @@ class CodeDigest(DataDigest):
             ]
         if kind.__name__ == "DataFrame":
             return [{str(name): value[name] for name in value.columns}]
-        if attributes or origin_of(sys.modules.get(module)) == "user":
+        if attributes or module_origin(sys.modules.get(module)) == "user":
             return [kind, attributes]
         with suppress(Exception):  # a C extension object, such as a tokenizer, whose repr may be truncated
             state = value.__reduce_ex__(2)

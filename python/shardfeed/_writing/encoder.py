@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
-from .._transforms.values.copies import MarkedColumns, SourceRow, Tracking, columns_of
+from .._transforms.values.copies import MarkedColumns, SourceRow, CopyTracker, transpose_rows
 from .block import Block, encode
 from .images import LOSSLESS, ImageFormat, ImageNotes
 from .pieces import Column, Piece, array_to_piece, encode_column
@@ -36,7 +36,7 @@ class Encoder:
     def __init__(self, names: Sequence[str] | None, drop_none: bool) -> None:
         self._names, self._drop_none = names, drop_none
         self.image_format: ImageFormat = LOSSLESS
-        self.tracking = Tracking()
+        self.tracking = CopyTracker()
         self.mixed: Collection[str] = ()  # source columns whose values can be of any type
         self.arrow: ArrowSource | None = None  # set if the source is Arrow data in this process
 
@@ -55,7 +55,7 @@ class Encoder:
         if dropped:
             rows = [row for row in rows if row is not None]
         if SourceRow in map(type, rows):  # there is no transform
-            rows = [self.tracking.all_copied(row) if type(row) is SourceRow else row for row in rows]
+            rows = [self.tracking.mark_unchanged(row) if type(row) is SourceRow else row for row in rows]
         try:
             by_key, are_tuples = _rows_to_columns(rows, self._names)
             notes = ImageNotes(set(map(str, by_key)), set())
@@ -188,7 +188,7 @@ def _rows_to_columns(rows: list[Any], names: Sequence[str] | None) -> tuple[Mapp
     kinds = set(map(type, rows))
     if kinds == {tuple} and len(set(map(len, rows))) == 1 and rows[0]:  # fast path
         return named(0, tuple(zip(*rows)), names), True
-    if not names and (columns := columns_of(rows, dict)) is not None:
+    if not names and (columns := transpose_rows(rows, dict)) is not None:
         return dict(columns), False
     are_tuples = not all(issubclass(kind, Mapping) for kind in kinds)
     dicts: list[Mapping[Any, Any]] = []

@@ -82,7 +82,7 @@ class TaskRunner:
         for message, category in outcome.warnings:
             self._warn_once(message, category)
         if outcome.failure is not None:
-            raise outcome.failure.explained()
+            raise outcome.failure.to_exception()
         return outcome
 
     def _warn_once(self, message: str, category: type[Warning]) -> None:

@@ -44,7 +44,7 @@ class CountedFiles(WriteSource):
         return self._stepper.table["version"], self._stepper.table["order"]
 
     def stamp(self) -> str:
-        return self._stepper.stamp()
+        return self._stepper.files_fingerprint()
 
 
 class UncountedFiles(WriteSource):

@@ -14,7 +14,7 @@ from collections import deque
 from time import perf_counter
 from typing import NamedTuple
 
-from .._pace.meter import Sums
+from .._pace.meter import StepTimes
 from .program import BLOCK_ROWS
 
 MAX_BLOCK_ROWS = 16 * BLOCK_ROWS  # matches the limit in feed/writescan.go
@@ -41,7 +41,7 @@ class BlockSizer:
         self._done = 0
         self._recent: deque[_Progress] = deque(maxlen=_RATE_WINDOW)
 
-    def note(self, rows: int, workers: int, worker_times: Sums) -> None:
+    def note(self, rows: int, workers: int, worker_times: StepTimes) -> None:
         """Record a completed block and update the size of the next one.
 
         `rows` must exclude dropped rows, because they say nothing about the size of later output. `worker_times`
@@ -49,7 +49,7 @@ class BlockSizer:
         """
         self._done += rows
         queued_seconds = worker_times.computing - worker_times.running
-        self._recent.append(_Progress(perf_counter(), self._done, worker_times.need, queued_seconds))
+        self._recent.append(_Progress(perf_counter(), self._done, worker_times.load_time, queued_seconds))
         start, end = self._recent[0], self._recent[-1]
         if end.time > start.time:
             rate = (end.rows - start.rows) / (end.time - start.time) / max(1, workers)

@@ -17,7 +17,7 @@ from .._base.warning import warn
 from .._batches.step import Step
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
-from .._pace.meter import Sums
+from .._pace.meter import StepTimes
 from .._transforms.state_checks.stateful import Finding
 from .._workers.outputs.results import WriteTransforms
 from . import fingerprint, without_loader
@@ -161,9 +161,9 @@ class Rows:
         """The number of worker processes, or 0 if no Loader has been created."""
         return self._loader.num_workers if "_loader" in vars(self) else 0
 
-    def _worker_times(self) -> Sums:
+    def _worker_times(self) -> StepTimes:
         """Return the time spent on all blocks so far. A write has no training steps, so the Pacer never resets it."""
-        return self._loader._times.pacer.latest if "_loader" in vars(self) else Sums()
+        return self._loader._times.pacer.latest if "_loader" in vars(self) else StepTimes()
 
     def compute_identity(self) -> None:
         """Collect the options and hashes used to detect a changed source or transform on resume.

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from .._batches.step import Step
 from .._feed.calls import ColumnInfo
 from .._loading.stepper import Stepper
-from .._transforms.values.copies import Tracking
+from .._transforms.values.copies import CopyTracker
 from .._workers.outputs.copying import copy_row
 from .images import wrap_for_pickling
 from .program import BLOCK_ROWS
@@ -82,7 +82,7 @@ class WriteSource:
         self.length = first + (self.length or 0)
         self.indexed = CallableDataset(partial(_get_offset_row, self.indexed, first), self.length)
 
-    def tracking(self) -> Tracking:
+    def tracking(self) -> CopyTracker:
         """Return the column metadata that workers need to detect which values a transform leaves unchanged."""
         types = {
             column["name"]: column["type"]
@@ -91,11 +91,11 @@ class WriteSource:
         }
         classes = {name: types[name] for name in self.classes if name in types}
         if self.copy_source is not None:
-            return Tracking(
+            return CopyTracker(
                 classes, _int_and_bool_columns(self.copy_source.types), set(self.copy_source.names), self.changes_images
             )
         booleans = {column["name"]: "bool" for column in self.stored if column["kind"] == "bool"}
-        return Tracking(classes, _int_and_bool_columns({**types, **booleans}), None, self.changes_images)
+        return CopyTracker(classes, _int_and_bool_columns({**types, **booleans}), None, self.changes_images)
 
     def fingerprint_input(self) -> object:
         """Return a value to hash in order to detect whether the source has changed when a write is resumed."""

@@ -77,5 +77,5 @@ class _BlockDataset:
                 except StopIteration as error:  # the caller's loop would mistake it for the end of the data
                     raise RuntimeError(f"The Dataset raised StopIteration while loading row {position}.") from error
                 except Exception as error:
-                    raise Failure(error, f"row {position}").explained() from None
+                    raise Failure(error, f"row {position}").to_exception() from None
         return positions, self._encoder(rows)

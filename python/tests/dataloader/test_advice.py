@@ -185,11 +185,11 @@ def test_advice_for_io_bound_stream(tmp_path):
 
 @BOTH_LOADERS
 def test_cause_is_reported_as_unknown_without_schedstat(kind, monkeypatch):
-    read = procfs.text
+    read = procfs.read_text
     monkeypatch.setattr(usage, "is_linux", lambda: True)
     monkeypatch.setattr(procfs, "is_linux", lambda: True)
     # Simulate gVisor, which has no schedstat file.
-    monkeypatch.setattr(procfs, "text", lambda path: "" if path.endswith("schedstat") else read(path))
+    monkeypatch.setattr(procfs, "read_text", lambda path: "" if path.endswith("schedstat") else read(path))
     assert_advice(kind(Rows(20, simulate_slow_read), num_workers=2, persistent_workers=True), "unknown cause")
 
 

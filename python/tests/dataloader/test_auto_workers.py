@@ -26,8 +26,8 @@ from test_pace import BOTH_LOADERS, FORK, Rows, eventually, simulate_memory_over
 
 from shardfeed import DataLoader, Loader
 from shardfeed._pace import budget, procfs
-from shardfeed._pace.memory import MemoryWatch
-from shardfeed._pace.meter import Sums
+from shardfeed._pace.memory import MemoryMonitor
+from shardfeed._pace.meter import StepTimes
 from shardfeed._pace.pacer import Pacer, Settings
 from shardfeed._workers.processes import group
 from shardfeed._workers.memory.shared_memory import Outbox
@@ -64,7 +64,7 @@ def test_leaking_workers_stay_within_memory_budget(kind, monkeypatch):
         return numpy.full(1 << 14, row), len(leaked)
 
     override_pacer(monkeypatch, lambda: 2, lambda: 0)
-    monkeypatch.setattr(budget, "_MAX_LOSS", 9)
+    monkeypatch.setattr(budget, "_MAX_RESTART_OVERHEAD", 9)
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", str(256 << 20))
     loader = kind(Rows(80, get), shuffle=False, num_workers="auto")
     held = list(loader)
@@ -215,7 +215,7 @@ def test_warns_if_worker_count_drops_below_initial_count():
     pacer.begin(Settings(8, auto=True))
     pacer.memory.bytes = 60 << 20
     with pytest.warns(UserWarning, match="from 8 to 2, because a worker uses 25 MiB .* for all workers is 60 MiB"):
-        pacer.note_outgrown(budget.WorkerUsage(batches=1, size=25 << 20))
+        pacer.handle_memory_overrun(budget.WorkerUsage(batches=1, size=25 << 20))
 
 
 def test_target_worker_count_is_capped_at_batch_count():
@@ -223,7 +223,7 @@ def test_target_worker_count_is_capped_at_batch_count():
         """Return the worker count chosen for a fully I/O-bound epoch with the given number of batches."""
         loader = DataLoader(range(num_batches), num_workers="auto")
         iter(loader)
-        return loader._position().times.pacer._wanted_workers(Sums(steps=8, wait=8, blocked=8, need=8))
+        return loader._position().times.pacer._target_workers(StepTimes(steps=8, wait=8, blocked=8, load_time=8))
 
     assert [choose_worker_count(3), choose_worker_count(100)] == [3, 8]
 
@@ -277,7 +277,7 @@ def test_added_workers_exit_if_throughput_does_not_improve(kind):
         assert loader.stats()["replacements"] == 0
 
 
-needs_smaps = pytest.mark.skipif(not procfs.text("/proc/self/smaps_rollup"), reason="it needs Linux's /proc")
+needs_smaps = pytest.mark.skipif(not procfs.read_text("/proc/self/smaps_rollup"), reason="it needs /proc")
 
 
 @needs_smaps
@@ -289,20 +289,20 @@ def test_worker_memory_counts_only_copied_pages_of_mapped_file(mode, writes):
         file.write(bytes(size))
         file.flush()
         pages = numpy.memmap(file.name, "uint8", mode)[::4096]
-        before = MemoryWatch(is_fork=False).own_bytes(limit=1)
+        before = MemoryMonitor(is_fork=False).measured_bytes(limit=1)
         assert not pages.any()
         if writes:
             pages[:] = 1
-        assert (MemoryWatch(is_fork=False).own_bytes(limit=1) - before > size / 2) == makes_copies
+        assert (MemoryMonitor(is_fork=False).measured_bytes(limit=1) - before > size / 2) == makes_copies
 
 
 @needs_smaps
 def test_worker_memory_includes_shared_batch_buffers():
     size = 64 << 20
-    before = MemoryWatch(is_fork=False).own_bytes(limit=1)
+    before = MemoryMonitor(is_fork=False).measured_bytes(limit=1)
     block = Outbox().allocate(size)
     numpy.frombuffer(block.data, "uint8")[:] = 1
-    assert MemoryWatch(is_fork=False).own_bytes(limit=1) - before > size / 2
+    assert MemoryMonitor(is_fork=False).measured_bytes(limit=1) - before > size / 2
 
 
 @needs_smaps
@@ -315,10 +315,10 @@ def test_worker_memory_includes_shared_batch_buffers():
 )
 def test_worker_memory_includes_anonymous_shared_memory(allocate):
     size = 16 << 20
-    before = MemoryWatch(is_fork=False).own_bytes(limit=1)
+    before = MemoryMonitor(is_fork=False).measured_bytes(limit=1)
     values = allocate(size)
     values[:] = 1
-    assert MemoryWatch(is_fork=False).own_bytes(limit=1) - before > size / 2
+    assert MemoryMonitor(is_fork=False).measured_bytes(limit=1) - before > size / 2
 
 
 @needs_smaps

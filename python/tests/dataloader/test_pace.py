@@ -24,7 +24,7 @@ import torch
 
 from shardfeed import DataLoader, Loader, Stream
 from shardfeed._dataloader.pacing import advice_setup
-from shardfeed._pace.memory import MemoryWatch
+from shardfeed._pace.memory import MemoryMonitor
 from shardfeed._pace.pacer import Pacer, Settings
 from shardfeed._workers.pool import Pool
 
@@ -48,7 +48,7 @@ def override_pacer(monkeypatch, workers, depth):
     """Patch Pacer to take its worker count and prefetch depth from callbacks, within its configured limits."""
 
     def add_step(pacer, wait, is_first):
-        pacer.workers = min(max(pacer.workers, workers()), pacer.most_workers)
+        pacer.workers = min(max(pacer.workers, workers()), pacer.max_workers)
         pacer._depth = depth() if pacer.settings.grows else 0
 
     monkeypatch.setattr(Pacer, "add_step", add_step)
@@ -69,9 +69,9 @@ def simulate_memory_overuse(monkeypatch, predicate):
     The Pacer ignores the cost of replacing the worker, so the worker count does not drop.
     """
     batches = counter(1)
-    monkeypatch.setattr(MemoryWatch, "own_bytes", lambda *_: 2**50 if predicate(next(batches)) else 1)
-    monkeypatch.setattr(Pacer, "note_outgrown", lambda *_: None)
-    monkeypatch.setattr(Pacer, "fit_workers", lambda *_: None)
+    monkeypatch.setattr(MemoryMonitor, "measured_bytes", lambda *_: 2**50 if predicate(next(batches)) else 1)
+    monkeypatch.setattr(Pacer, "handle_memory_overrun", lambda *_: None)
+    monkeypatch.setattr(Pacer, "cap_workers_by_memory", lambda *_: None)
 
 
 def values(batches):

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from shardfeed import AllRanks, Stream
-from shardfeed._loading.states import joined, of_all_ranks
+from shardfeed._loading.states import state_for_rank, merge_states
 from stream_data import load, take, write_files
 
 
@@ -54,10 +54,10 @@ def test_processes_that_share_a_rank_need_the_same_indices():
             "indices": indices,
         }
 
-    whole = of_all_ranks({0: state(0, "aa"), 1: state(0, "aa"), 2: state(1, "bb"), 3: state(1, "bb")})
+    whole = merge_states({0: state(0, "aa"), 1: state(0, "aa"), 2: state(1, "bb"), 3: state(1, "bb")})
     assert (
         whole["order"] == "0: sampler epoch=0 rank=0 batch=3 indices=aa; 1: sampler epoch=0 rank=1 batch=3 indices=bb"
     )
-    assert [joined(whole, rank)["order"][-2:] for rank in range(3)] == ["aa", "bb", "aa"]
+    assert [state_for_rank(whole, rank)["order"][-2:] for rank in range(3)] == ["aa", "bb", "aa"]
     with pytest.raises(ValueError, match="Process 1 shares rank=0"):
-        of_all_ranks({0: state(0, "aa"), 1: state(0, "bb")})
+        merge_states({0: state(0, "aa"), 1: state(0, "bb")})

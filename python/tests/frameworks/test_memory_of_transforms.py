@@ -454,11 +454,13 @@ def test_variable_modified_only_by_the_caller_does_not_warn(path):
 
 def test_state_watch_cost_is_bounded_for_large_containers(monkeypatch):
     words = dict.fromkeys(range(300_000), [])
-    read, contents = [], variables._contents
+    read, contents = [], variables._summarize_contents
     monkeypatch.setattr(
-        variables, "_contents", lambda value, most: read.append(most if value is words else 0) or contents(value, most)
+        variables,
+        "_summarize_contents",
+        lambda value, most: read.append(most if value is words else 0) or contents(value, most),
     )
-    watch = stateful.StateWatch(lambda row: words[row], in_loop=True)
+    watch = stateful.StateDetector(lambda row: words[row], in_main_process=True)
     for _ in range(2000):
         watch.begin_batch(64)
         for _ in range(64):

@@ -18,7 +18,7 @@ from torchvision.transforms import v2
 import shardfeed
 from shardfeed import DataLoader, Dataset, Images, Loader, Stream, concat, mix, write
 from shardfeed._options.reading import OPTIONS
-from shardfeed._pace.pacer import bytes_in
+from shardfeed._pace.pacer import size_from_env
 
 omegaconf = pytest.importorskip("omegaconf")
 TRAIN = "rows/train.jsonl"
@@ -190,7 +190,7 @@ def test_compose_with_self_shuffling_list_matches_python():
 )
 def test_byte_sizes_accept_unit_suffixes(monkeypatch, text, size):
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", text)
-    assert bytes_in("SHARDFEED_WORKER_BYTES") == size
+    assert size_from_env("SHARDFEED_WORKER_BYTES") == size
 
 
 def test_hydra_config_from_the_docs_builds_a_loader():

@@ -108,7 +108,7 @@ def test_rejected_credentials_do_not_count_as_a_bad_row(url):
 def test_an_http_error_from_a_worker_can_be_printed(url):
     with pytest.raises(urllib.error.HTTPError) as raised:
         urllib.request.urlopen(f"{url}/503-")
-    error = pickle.loads(pickle.dumps(Failure(raised.value, "row 1"))).explained()
+    error = pickle.loads(pickle.dumps(Failure(raised.value, "row 1"))).to_exception()
     assert "HTTPError: HTTP Error 503" in "".join(traceback.format_exception(type(error), error, None))
 
 

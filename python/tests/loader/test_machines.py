@@ -13,7 +13,7 @@ import pytest
 
 import shardfeed
 from shardfeed import Loader
-from shardfeed._running.ranks import ranks_on_my_cores
+from shardfeed._running.ranks import ranks_sharing_cores
 from test_loader_bad import children
 
 SIGNALS = signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2
@@ -239,7 +239,7 @@ def test_wrapper_script_is_not_mistaken_for_the_launcher(monkeypatch):
         monkeypatch.setenv("LOCAL_SIZE", "8")
         monkeypatch.setattr(os, "getppid", lambda: script.pid)
         monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(96 if pid == os.getpid() else 12)))
-        assert ranks_on_my_cores(8) == 1
+        assert ranks_sharing_cores(8) == 1
 
 
 def test_write_uses_only_available_cores(tmp_path, monkeypatch):

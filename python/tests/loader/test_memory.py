@@ -13,7 +13,7 @@ import pytest
 
 import shardfeed
 from shardfeed import Loader
-from shardfeed._workers.memory.shared_memory import OwnMemory
+from shardfeed._workers.memory.shared_memory import LocalAllocator
 from test_loader_bad import left
 
 pytest.importorskip("torch")
@@ -240,7 +240,7 @@ def test_freeing_a_segment_does_not_affect_other_files():
 
     Two batches of 20 MiB fill a worker's first file, so the first and the third batch both have offset 0.
     """
-    outbox = OwnMemory()
+    outbox = LocalAllocator()
     batches = [outbox.allocate(20 << 20) for _ in range(3)]
     assert [(place.file, place.offset) for place in map(outbox.locate, batches[::2])] == [(0, 0), (1, 0)]
     for number in range(3):

@@ -165,9 +165,9 @@ def test_large_batch_does_not_trigger_exact_memory_measurement(monkeypatch):
     [
         ("approximate_bytes", 100, [20, 60, 62, 140]),
         ("approximate_bytes", 0, [20, 50, 51, 140]),
-        ("own_bytes", 0, [10, 10, 10, 10]),
-        ("own_bytes", 40, [8, 50, 52, 140]),
-        ("own_bytes", 1000, [10, 10, 10, 10]),
+        ("measured_bytes", 0, [10, 10, 10, 10]),
+        ("measured_bytes", 40, [8, 50, 52, 140]),
+        ("measured_bytes", 1000, [10, 10, 10, 10]),
     ],
 )
 def test_memory_watch_chooses_measurement_as_worker_grows(method, argument_mib, expected_mib, monkeypatch):
@@ -177,7 +177,7 @@ def test_memory_watch_chooses_measurement_as_worker_grows(method, argument_mib, 
     monkeypatch.setattr(memory, "_peak_and_faults", lambda: (0, (mib["faulted"] << 20) // mmap.PAGESIZE))
     monkeypatch.setattr(memory, "_read_totals", lambda: memory._Totals(mib["rollup"] << 20, mib["exact"] << 20, 0))
     monkeypatch.setattr(memory, "_private_bytes_without_files", lambda: mib["exact"] << 20)
-    measure = getattr(memory.MemoryWatch(is_fork=False), method)
+    measure = getattr(memory.MemoryMonitor(is_fork=False), method)
     reported_mib = []
     for faulted, rollup, exact in (20, 10, 8), (120, 60, 50), (124, 62, 52), (300, 150, 140):
         mib.update(faulted=faulted, rollup=rollup, exact=exact)
@@ -199,7 +199,7 @@ def test_memory_estimate_is_accurate_within_time_budget(copied, freed, mapped, e
     monkeypatch.setattr(memory, "_peak_and_faults", lambda: (0, faulted // mmap.PAGESIZE))
     monkeypatch.setattr(memory, "_read_totals", totals)
     monkeypatch.setattr(memory, "_private_bytes_without_files", exact)
-    watch = memory.MemoryWatch(is_fork=False)
+    watch = memory.MemoryMonitor(is_fork=False)
     for _ in range(60):
         assert watch.approximate_bytes(0) == pytest.approx(own, rel=0.25)
         own += copied << 20
@@ -216,7 +216,7 @@ def test_memory_estimate_follows_allocations_while_workers_map_the_same_file(mon
     monkeypatch.setattr(memory, "_peak_and_faults", lambda: (0, own // mmap.PAGESIZE))
     monkeypatch.setattr(memory, "_read_totals", lambda: memory._Totals(2 * own, -own, own))
     monkeypatch.setattr(memory, "_private_bytes_without_files", lambda: own)
-    watch = memory.MemoryWatch(is_fork=False)
+    watch = memory.MemoryMonitor(is_fork=False)
     for own in 50 << 20, 100 << 20, 200 << 20:
         assert watch.approximate_bytes(0) == pytest.approx(own, rel=0.25)
 

@@ -93,8 +93,8 @@ def test_ranks_share_memory_even_if_owner_stops_or_dies(start_rank, rows):
 
 
 def test_checksum_collision_does_not_share_wrong_data(monkeypatch, rows):
-    one_per_machine = ranks.one_per_machine
-    monkeypatch.setattr(ranks, "one_per_machine", lambda block, _: one_per_machine(block, os.getpid()))
+    deduplicate_block = ranks.deduplicate_block
+    monkeypatch.setattr(ranks, "deduplicate_block", lambda block, _: deduplicate_block(block, os.getpid()))
     first, second = shared([*rows, "a"]), shared([*rows, "b"])
     assert (first[-1], second[-1]) == ("a", "b")
 

@@ -23,9 +23,9 @@ from PIL import Image
 
 import shardfeed
 from shardfeed import Loader, Stream
-from shardfeed._transforms.streams.draws import DrawWatch
+from shardfeed._transforms.streams.draws import RandomUseDetector
 from shardfeed._transforms.streams.pickled import digest
-from shardfeed._transforms.packing.tokens import Tokens
+from shardfeed._transforms.packing.tokens import TokenCollector
 from test_loader_bad import left
 
 FILES, ROWS = 4, 100  # the number of files, and the rows per file
@@ -162,7 +162,7 @@ def test_token_values_are_preserved_across_integer_dtypes():
     generator = random.Random(0)
     limits = {"int8": 2**7, "uint16": 2**16, "int32": 2**31, "uint32": 2**32, "int64": 2**63, "uint64": 2**63}
     for _ in range(300):
-        tokens, rows = Tokens(["x"], "", set()), []
+        tokens, rows = TokenCollector(["x"], "", set()), []
         for name in generator.choices(list(limits), k=generator.randrange(1, 4)):
             low = 0 if name[0] == "u" else -limits[name]
             rows.append(generator.choices([low, 0, 1, limits[name] - 1], k=generator.randrange(3)))
@@ -314,7 +314,7 @@ def test_lazy_seeding_matches_seeding_every_row(corpus, monkeypatch, name):
     rows = read_rows(make_sequential_loader(corpus, transform), 10)
     assert before == (random.getstate(), torch.get_rng_state().tolist())
     assert len({value for _, value in rows}) == 11
-    monkeypatch.setattr(DrawWatch, "can_skip_seeding", lambda self: False)
+    monkeypatch.setattr(RandomUseDetector, "can_skip_seeding", lambda self: False)
     assert rows == read_rows(make_sequential_loader(corpus, transform, 2 if name == "torch" else 0), 10)
     assert name != "random" or rows != read_rows(make_sequential_loader(corpus, transform, seed=1), 10)
 

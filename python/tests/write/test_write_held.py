@@ -11,7 +11,7 @@ import random
 import pytest
 
 from shardfeed import Dataset, Stream, write
-from shardfeed._pace.meter import Sums
+from shardfeed._pace.meter import StepTimes
 from shardfeed._writing import pace
 
 pa = pytest.importorskip("pyarrow")
@@ -153,13 +153,13 @@ def simulate_block_sizes(monkeypatch):
     """Return a function that lists the block sizes of a write whose workers wait for cores by the factor `slowdown`."""
 
     def simulate(seconds_a_row, workers, slowdown=1, uses_cpu=True):
-        times, sizer, sizes = Sums(), pace.BlockSizer(), []
-        monkeypatch.setattr(pace, "perf_counter", lambda: times.need)
+        times, sizer, sizes = StepTimes(), pace.BlockSizer(), []
+        monkeypatch.setattr(pace, "perf_counter", lambda: times.load_time)
         for _ in range(400):
             sizes.append(sizer.rows)
-            times.need += sizer.rows * seconds_a_row * slowdown / workers
+            times.load_time += sizer.rows * seconds_a_row * slowdown / workers
             if uses_cpu:
-                times.computing, times.running = times.need, times.need / slowdown
+                times.computing, times.running = times.load_time, times.load_time / slowdown
             sizer.note(sizer.rows, workers, times)
         return sizes
 
@@ -180,7 +180,7 @@ def test_blocks_stay_small_if_a_failure_would_lose_much_time(simulate_block_size
 @pytest.mark.parametrize("num_workers", [0, 2])
 def test_block_sizer_receives_running_totals(tmp_path, source, monkeypatch, num_workers):
     totals = []
-    monkeypatch.setattr(pace.BlockSizer, "note", lambda self, rows, workers, times: totals.append(times.need))
+    monkeypatch.setattr(pace.BlockSizer, "note", lambda self, rows, workers, times: totals.append(times.load_time))
     write(tmp_path / "out", source, transform=lambda row: row, num_workers=num_workers)
     assert totals == sorted(totals)
     assert 0 < totals[0] < totals[-1]

@@ -278,7 +278,7 @@ def test_column_wise_change_detection_matches_row_wise(tmp_path, monkeypatch, tr
     ids = pa.array([[1] * (n % 3) for n in range(150)], pa.list_(pa.int16()))
     source = write_parquet(tmp_path, n=pa.array(range(200, 350), pa.int32()), text=["abc"] * 150, meta=meta, ids=ids)
     write(tmp_path / "columns", source, transform=transform, batched=True, num_workers=0)
-    monkeypatch.setattr("shardfeed._transforms.values.copies.columns_of", lambda rows, kind: None)
+    monkeypatch.setattr("shardfeed._transforms.values.copies.transpose_rows", lambda rows, kind: None)
     write(tmp_path / "rows", source, transform=transform, batched=True, num_workers=0)
     assert read_table(tmp_path / "columns").equals(read_table(tmp_path / "rows"), check_metadata=True)
 

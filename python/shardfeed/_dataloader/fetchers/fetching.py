@@ -136,7 +136,7 @@ def new_fetcher(
 def _stop_engine_on_close(lifetime: Lifetime) -> None:
     """Register a callback that stops the idle Go image-processing subprocess when the loader is closed."""
     process_owner = lifetime  # end_idle finds the process by the owner that was passed to Engine.leave_idle
-    lifetime.own(process_owner, release=end_idle)
+    lifetime.register(process_owner, release=end_idle)
 
 
 def _release_reader(engine: Engine, read_ahead: Scheduler, lifetime: Lifetime) -> None:

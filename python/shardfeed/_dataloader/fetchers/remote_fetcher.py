@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ..reading.reader_spec import ReaderSpec
-from ..remote.executor import RemoteWorkers, ignored_because
-from ..remote.pool import RelayPool, Unsendable
+from ..remote.executor import RemoteWorkers, executor_ignored_warning
+from ..remote.pool import RelayPool, UnpicklableError
 from ..state.sampler_stack import TorchLoader
 from ..tracking.position import Position
 from .worker_fetcher import WorkerFetcher
@@ -20,12 +20,12 @@ def remote_fetcher(loader: TorchLoader, spec: ReaderSpec, pin_memory: bool, posi
     pool = None
     try:
         pool = RelayPool(loader, spec, position)
-    except Unsendable as reason:
+    except UnpicklableError as reason:
         if isinstance(loader.num_workers, RemoteWorkers):
             raise TypeError(
                 f"Cannot use an executor because {reason}. Create locks and open files on first use in the worker. "
                 "Replace shared values with plain attributes, and set persistent_workers=False if they change."
             ) from None
-        position.warn_once(ignored_because(str(reason)))
+        position.warn_once(executor_ignored_warning(str(reason)))
         pacer.begin(pacer.settings._replace(executor=None))
     return WorkerFetcher(loader, spec, pin_memory, position, pool)

@@ -61,9 +61,9 @@ class RestartingPool(Pool):
     def _start_processes(self, context: Any, spec: WorkerSpec, count: int, connect: Connect) -> None:
         self._scaler.start(context, spec, count, connect, needs_template=True)
 
-    def submit(self, task: Task, number: int) -> int:
+    def submit(self, task: Task, worker_number: int) -> int:
         # Keep a deep copy, because the sampler may reuse its objects before the task is sent again.
-        return super().submit(pickle.loads(pickle.dumps(task, 5)), number)
+        return super().submit(pickle.loads(pickle.dumps(task, 5)), worker_number)
 
     def _handle_reply(self, worker: Worker, message: Any) -> None:
         del self._other_failures[worker.number]
@@ -71,7 +71,7 @@ class RestartingPool(Pool):
 
     def _handle_death(self, worker: Worker) -> None:
         problem = worker.report_exit()
-        error_message = f"{problem} {self._advice_after_exit(worker)}"
+        error_message = f"{problem} {self._exit_advice(worker)}"
         exit_code = worker.process.exitcode
         if exit_code not in RESTARTABLE_EXITS:
             raise RuntimeError(error_message)
@@ -91,7 +91,7 @@ class RestartingPool(Pool):
 
     def _restart(self, worker: Worker, problem: str) -> None:
         """Replace a failed worker, resubmit its unfinished tasks, and issue a warning that includes `problem`."""
-        # A worker may die while it holds the shared queue's baton, or a task that it has not published yet. The queue
+        # A worker may die while it holds the shared queue's lock, or a task that it has not published yet. The queue
         # must then be reset, which requires stopping all workers.
         has_shared_queue = self._group.queue_sender is not None
         lost = [ticket for ticket in self._tasks if has_shared_queue or self._worker_by_ticket[ticket] == worker.number]
@@ -141,7 +141,7 @@ class RestartingPool(Pool):
         ticket = activity.ticket
         task = cast(BatchTask, self._tasks[ticket])
         has_control_failed = task.control_row is not None and not worker.status[CONTROL_BATCH_BUILT]
-        row = task.control_row if has_control_failed else worker.row_of(activity)
+        row = task.control_row if has_control_failed else worker.row_index(activity)
         other_suspects = tuple(each for each in task.suspect_rows if row_key(each) != row_key(row))
         is_new_suspect = len(other_suspects) == len(task.suspect_rows)
         if is_new_suspect:
@@ -178,6 +178,6 @@ def _why_not_row_failure(worker: Worker, activity: Activity) -> str:
         return "SIGKILL and SIGBUS indicate a problem with memory or storage"
     if worker.status is not None and worker.status[READS_AHEAD]:
         return "the threads of read_ahead were reading other rows at the same time"
-    if worker.row_of(activity) is None:
+    if worker.row_index(activity) is None:
         return "the worker failed in code that handles the whole batch, such as __getitems__ or collate_fn"
     return ""

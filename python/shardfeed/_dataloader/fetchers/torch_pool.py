@@ -83,7 +83,7 @@ class TorchPool:
         """Return the ID of the worker that ran the task identified by `ticket`."""
         return ticket % self._num_workers
 
-    def return_loans(self) -> None:
+    def release_buffers(self) -> None:
         """Do nothing. PyTorch frees each batch's memory itself, so there are no buffers to return to the workers."""
 
     def take(self, ticket: int) -> Any:

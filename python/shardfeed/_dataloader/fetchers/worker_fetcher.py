@@ -6,7 +6,7 @@ A pool manages the worker processes. A task goes through three steps:
  2. Once the worker has finished, pool.take returns the result, which waits in _arrived for its turn.
  3. next() removes both entries and calls pool.deliver, which marks the result as used and returns its worker.
 
-Freed batch buffers normally go back to the workers along with a task. When no task is left, pool.return_loans sends
+Freed batch buffers normally go back to the workers along with a task. When no task is left, pool.release_buffers sends
 them. The Pacer collects timings for stats(), and tunes num_workers="auto".
 """
 
@@ -35,7 +35,7 @@ from ..._data.blame import message_of
 from ..._imaging.report import SharedVerdicts
 from ..._workers.monitoring.diagnostics import Diagnostics, weak_attribute
 from ..._workers.monitoring.inherited_files import InheritedFiles
-from ..._workers.outputs.errors import Failure, shows
+from ..._workers.outputs.errors import Failure, message_contains
 from ..._workers.pool import Pool
 from ..reading.reader_spec import ReaderSpec, ReaderTask, Result
 from ..seeding.batch_seeds import BatchTask
@@ -114,7 +114,7 @@ class WorkerFetcher:
         self._discard_tasks()
         self._iteration = iteration
         self._turn = iteration.record.progress.turn  # a resumed iteration continues the saved round-robin order
-        prefetched_batches = self._settings.sampler_ahead()
+        prefetched_batches = self._settings.sampler_lookahead()
         for _ in range(prefetched_batches):
             self._submit()
 
@@ -134,7 +134,7 @@ class WorkerFetcher:
                     live_workers = sum(map(self._iteration.accepts_tasks, range(self._num_workers)))
                     self._pacer.latest.ended += self._num_workers - live_workers
                 return result
-        self._pool.return_loans()
+        self._pool.release_buffers()
         return None
 
     def unpack(self, result: Result) -> Collated:
@@ -162,11 +162,13 @@ class WorkerFetcher:
             error.with_traceback(None)  # the traceback would make a cycle that keeps the workers alive
             # PyTorch passes its text to the class's constructor, which may expect something else, such as a code.
             escaped = repr(wrapper.exc_msg)[1:-1]  # as a subclass of KeyError prints it
-            if shows(error, wrapper.exc_msg) or shows(error, escaped):
+            if message_contains(error, wrapper.exc_msg) or message_contains(error, escaped):
                 return error
             original = copy.copy(failure).error  # a new exception, since raising failure.error would make a cycle too
             # If the constructor has raised an error of its own, the program's except clauses expect that class.
-            return Failure(original if isinstance(original, type(error)) else error, failure.where, trace).explained()
+            return Failure(
+                original if isinstance(original, type(error)) else error, failure.where, trace
+            ).to_exception()
         return failure.error  # not reached, since reraise always raises
 
     def wake(self) -> None:
@@ -188,7 +190,7 @@ class WorkerFetcher:
         live = [worker for worker in workers if self._iteration.accepts_tasks(worker)]
         task = self._next_task() if live else None
         if task is None:
-            self._pool.return_loans()
+            self._pool.release_buffers()
             return
         worker = live[0] if self._in_order else min(live, key=self._count_in_flight)
         ticket = self._pool.submit(task, worker)
@@ -278,9 +280,9 @@ class AutoWorkerFetcher(WorkerFetcher):
     def _submit(self) -> None:
         """Queue the iteration's next task."""
         task = self._next_task()
-        self._pacer.note_batches(self._iteration.record.drawn, is_all=task is None)
+        self._pacer.record_epoch_length(self._iteration.record.drawn, is_exact=task is None)
         if task is None:
-            self._pool.return_loans()
+            self._pool.release_buffers()
         else:
             self._queued.append(pickle.loads(pickle.dumps(task, 5)))  # copy, since the sampler may reuse its list
         self._submit_queued()

@@ -110,7 +110,7 @@ class MapReader:
             clear_row(context.status)
             context.stacker.partial_stacks.clear()
         if generators is not None:
-            generators.look()  # sets generators.unseeded if the batch used a generator that we do not seed
+            generators.check_usage()  # sets generators.unseeded if the batch used a generator that we do not seed
         unseeded = "" if generators is None else generators.unseeded
         seconds = perf_counter() - began
         # The two Nones are the fields `failure` and `mark`. Positional arguments are faster than keywords.

@@ -20,7 +20,7 @@ import torch
 from ..._base.devices import is_own_cuda_generator
 from ..._random.states import generator_state, set_generator_state
 from ..._workers.inspection.generators import is_non_global_generator
-from ..._workers.inspection.reach import origin_of
+from ..._workers.inspection.reach import module_origin
 from ..state.sampler_stack import SamplerStack
 
 # Limits of the breadth-first search from the samplers. Objects beyond them are usually the data or the trainer.
@@ -129,7 +129,7 @@ def _has_plain_attributes(value: object) -> bool:
         return False
     if type(getattr(value, "__dict__", None)) is not dict:
         return False
-    return kind is SimpleNamespace or origin_of(sys.modules.get(kind.__module__)) != "standard"
+    return kind is SimpleNamespace or module_origin(sys.modules.get(kind.__module__)) != "standard"
 
 
 def _without_scalars(values: Any) -> Iterable[object]:

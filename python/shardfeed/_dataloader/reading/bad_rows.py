@@ -18,7 +18,7 @@ from ..._base.indices import row_key
 from ..._data.bad_rows import bitmap_contains, replacement_candidates
 from ..._data.blame import is_bad_row
 from ..._workers.read_ahead.scheduler import Scheduler
-from ..._workers.tasks.context import CURRENT_OFFSET, CURRENT_ROW, Status, row_in_status
+from ..._workers.tasks.context import CURRENT_OFFSET, CURRENT_ROW, Status, encode_row
 from ..._workers.tasks.skipping import Skipper
 from ..seeding.batch_seeds import BatchTask, Seeder, sample_seed_text
 from .reader_spec import ReaderSpec
@@ -49,9 +49,9 @@ class BadRows(Skipper):
         try:
             return row, self._read_original(offset, row, call_dataset)
         except BaseException as error:
-            failure = self._failure_or_raise(row, error)
+            failure = self._wrap_row_error(row, error)
         load = partial(self._reseed_and_read, offset, call_dataset)
-        return self._first_replacement(row, failure, self._candidates(offset, row), load)
+        return self._load_replacement(row, failure, self._candidates(offset, row), load)
 
     def _read_original(self, offset: int, row: Index, call_dataset: Callable[[Index], Sample]) -> Sample:
         """Read `row`. If background prefetch threads may have caused an error, retry once without them."""
@@ -59,9 +59,9 @@ class BadRows(Skipper):
         try:
             return call_dataset(row)
         except Exception as error:
-            if not self._read_ahead.has_served(row) or not is_bad_row(error):
+            if not self._read_ahead.was_prefetched(row) or not is_bad_row(error):
                 raise
-            with self._read_ahead.retrying_alone(error):
+            with self._read_ahead.retry_without_threads(error):
                 _, sample = self._reseed_and_read(offset, call_dataset, row)
             return sample
 
@@ -70,7 +70,7 @@ class BadRows(Skipper):
     ) -> tuple[Index, Sample]:
         """Reseed the RNGs and read `row`, so that random numbers used by a failed read do not affect the batch."""
         self._raise_if_fatal(row)
-        self._status[CURRENT_ROW] = row_in_status(row)
+        self._status[CURRENT_ROW] = encode_row(row)
         self._seeder.seed(sample_seed_text(self._task, offset, row_key(row)))
         return row, call_dataset(row)
 

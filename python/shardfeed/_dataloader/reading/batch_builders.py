@@ -28,7 +28,7 @@ from ..._workers.tasks.context import (
     NO_ROW,
     WorkerContext,
     clear_row,
-    row_in_status,
+    encode_row,
 )
 from ..seeding.batch_seeds import TORCH_MASK, BatchTask, Seeder, batch_seed_text, sample_seed_text
 from .bad_rows import BadRows
@@ -144,7 +144,7 @@ class BatchBuilder:
         status = self._context.status
         if status[MUST_EXIT]:
             raise SystemExit
-        status[CURRENT_ROW] = row_in_status(row)
+        status[CURRENT_ROW] = encode_row(row)
         status[CURRENT_OFFSET] = offset
         if self.seeds_samples:
             self._seeder.seed(sample_seed_text(task, offset, row))

@@ -18,7 +18,7 @@ from ..._data.holdout import replaces_rows
 from ..._deferred import all_diversions
 from ..._feed.launch import check_version_before_fork
 from ..._imaging import Settings, Tally, stock
-from ..._running.ranks import local_ranks, ranks_on_my_cores
+from ..._running.ranks import local_ranks, ranks_sharing_cores
 from ..._running.samplers import known_rows
 from ..seeding.run_seeds import RunSeeds
 from ..state.record import Record
@@ -71,7 +71,7 @@ def native_settings(loader: TorchLoader, tally: Tally, is_auto: bool) -> Setting
     if is_tensor_dataset(loader.dataset):
         return tally.settings(local_ranks=1, ranks_on_cores=1)  # Go is not used, so these do not matter
     local = local_ranks()
-    settings = tally.settings(local, ranks_on_my_cores(local))
+    settings = tally.settings(local, ranks_sharing_cores(local))
     can_use_go = not settings.obstacle
     if can_use_go and loader.num_workers:
         _prepare_for_forks(loader, tally, settings, is_auto)

@@ -104,11 +104,11 @@ class ReaderSpec:
             # Linux kills the process with the largest resident size, which copying inherited pages doesn't increase.
             raise_oom_score()
 
-        # Seed the global generators. context.serial is a number that is different for each worker process.
-        seed = self.base_seed + context.serial
+        # Seed the global generators. context.unique_id is a number that is different for each worker process.
+        seed = self.base_seed + context.unique_id
         random.seed(seed)
         _seed_all_devices(seed)
-        numpy.random.seed(worker._generate_state(self.base_seed, context.serial))  # type: ignore[no-untyped-call]
+        numpy.random.seed(worker._generate_state(self.base_seed, context.unique_id))  # type: ignore[no-untyped-call]
 
         # Stack tensors in shared memory, unless the program has registered its own collate function for them.
         registered = collate.default_collate_fn_map[torch.Tensor]
@@ -117,7 +117,7 @@ class ReaderSpec:
         # The user's code may have its own generators. Watch for those that we don't seed, in order to warn about them.
         generator_watch = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None
         # to_reseed tracks the generators that worker_init_fn seeds. It is None if this run does not reseed them.
-        to_reseed = self.reseeding.generators_of(self.init, [self.dataset, self.collate_fn])
+        to_reseed = self.reseeding.make_reseeder(self.init, [self.dataset, self.collate_fn])
         # Finish setting up the process, which includes calling _initialize.
         prepare_worker(
             context,

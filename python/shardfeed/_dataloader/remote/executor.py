@@ -50,7 +50,7 @@ def why_unusable(executor: Executor) -> str:
     return ""
 
 
-def ignored_because(reason: str) -> str:
+def executor_ignored_warning(reason: str) -> str:
     """Return a warning saying that the SHARDFEED_EXECUTOR environment variable is ignored for the given reason."""
     return f"SHARDFEED_EXECUTOR is ignored for this DataLoader because {reason}. Using local workers."
 

@@ -34,7 +34,7 @@ _SILENT_SECONDS = 60.0  # warn after waiting this long for a cluster with worker
 _CHECK_SECONDS = 0.1  # how often a wait checks those limits and the loader's timeout
 
 
-class Unsendable(Exception):
+class UnpicklableError(Exception):
     """The user's code cannot be pickled."""
 
 
@@ -68,7 +68,7 @@ class RelayPool(Pool):
         pacer = position.times.pacer
         # Start the relay as a single worker that sees all tasks in flight, but report to the loader's own pacer.
         relay_pacer = Pacer()
-        relay_pacer.begin(Settings(workers=1, factor=pacer.settings.sampler_ahead()))
+        relay_pacer.begin(Settings(workers=1, factor=pacer.settings.sampler_lookahead()))
         super().__init__(_CHECK_SECONDS, relay_pacer)
         self.pacer = pacer
         self._position = weakref.proxy(position)  # the pool's finalizer must not keep the loader's state alive
@@ -100,20 +100,20 @@ class RelayPool(Pool):
         self._totals = position.times.executor = position.times.executor or {"threads": 0, "bytes_received": 0}
 
     def _wait_until_pickled(self) -> None:
-        """Wait for the helper process to pickle the Dataset for the cluster. Raise Unsendable on failure."""
+        """Wait for the helper process to pickle the Dataset for the cluster. Raise UnpicklableError on failure."""
         ticket = self.submit(PickleDatasetTask(), 0)
         while not super().wait([ticket]):
             pass
         if problem := super().take(ticket):
-            raise Unsendable(problem)
+            raise UnpicklableError(problem)
         self.forget([ticket], cancel=False)
 
     def wait(self, tickets: Collection[int]) -> bool:
         """Wait for any of the given tasks. Return False on timeout, and raise RuntimeError if the executor fails."""
         began = time.monotonic()
-        need = self.pacer.latest.need
+        load_time = self.pacer.latest.load_time
         while not super().wait(tickets):
-            self.pacer.latest.need = need  # Pool.wait has added the wait, but the batch will report its own time
+            self.pacer.latest.load_time = load_time  # Pool.wait added the wait, but the batch reports its own time
             waited = time.monotonic() - began
             threads = self._totals["threads"] = self._threads[0]
             patience = _SILENT_SECONDS if threads else EMPTY_SECONDS

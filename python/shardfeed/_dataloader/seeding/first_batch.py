@@ -15,7 +15,7 @@ from torch.utils import dlpack
 from ..._base.hints import Collated
 from ..._batches.containers import leaves
 from ..._random.states import States, checksums, get_states
-from ..._workers.inspection.generators import drawn_from
+from ..._workers.inspection.generators import rngs_used_since
 from ..state.fingerprint import fingerprint
 from . import augmenters
 
@@ -53,7 +53,7 @@ class FirstBatchFinder:
     def detect_used_generators(self) -> None:
         """Record which generators have been used since the last call to save_seeded_states."""
         if self._shardfeed_states is not None:
-            self._used_generators.update(drawn_from(self._shardfeed_states, but=self._used_generators))
+            self._used_generators.update(rngs_used_since(self._shardfeed_states, exclude=self._used_generators))
             self._shardfeed_states = None
         if augmenters.was_rng_used():  # an albumentations transform has used random numbers
             self.mark_torch_used()

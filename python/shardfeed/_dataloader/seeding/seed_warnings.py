@@ -32,7 +32,7 @@ from torch.utils.data.dataloader import _BaseDataLoaderIter as TorchIterator
 from ..._base.hints import UserDataset
 from ..._base.warning import warn
 from ..._data.holdout import unwrap_subsets
-from ..._running.gathering import first_value
+from ..._running.gathering import set_if_absent
 from ..state.fingerprint import dataset_checksum
 from ..state.record import Record
 from ..state.sampler_stack import SamplerStack, TorchLoader
@@ -213,7 +213,7 @@ def _compare_with_other_rank(batch: FirstBatch, rank: int, data_checksum: int) -
     This never waits for other ranks, since they may not iterate over this loader.
     """
     own: list[Any] = [rank, batch.origins]
-    other_rank, origins = first_value(f"seed/{batch.seed}/{data_checksum}", own) or own
+    other_rank, origins = set_if_absent(f"seed/{batch.seed}/{data_checksum}", own) or own
     if other_rank != rank and not all(batch.compare_rng_states(batch._replace(origins=origins))):
         return _EQUAL_RANKS % (rank, other_rank)
     return ""

@@ -264,7 +264,7 @@ def batches_to_compare(state: Mapping[str, Any]) -> int | None:
     return record.given
 
 
-def of_all_ranks(states: Mapping[int, tuple[Mapping[str, Any], int | None]]) -> dict[str, Any]:
+def merge_rank_states(states: Mapping[int, tuple[Mapping[str, Any], int | None]]) -> dict[str, Any]:
     """Merge the states of several ranks into one, whose position has the form "0:record 1:record ...".
 
     `states` maps each rank to its state and the result of batches_to_compare.

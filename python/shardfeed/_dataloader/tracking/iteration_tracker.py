@@ -74,7 +74,7 @@ class IterationTracker:
         self._rewind_log.add(record, progress, at_end)
         self.calls += 1
 
-    def note_calls_ahead(self, calls: int) -> None:
+    def set_calls_ahead(self, calls: int) -> None:
         """Record that a framework's prefetching is `calls` next() calls ahead of the training loop."""
         self._calls_received = self.calls - calls
 

@@ -82,7 +82,7 @@ class Position:
         self.thread_warning = ThreadWarning()  # warns if other threads use the global generators
         self.comparer = SeedComparer()  # warns if our seeding changes the meaning of the program
 
-    def has_loaded(self) -> bool:
+    def has_loaded_state(self) -> bool:
         """Report whether a state passed to load_state_dict is still waiting to be used."""
         return self.pending is not None
 
@@ -101,15 +101,15 @@ class Position:
         """Whether the last iteration fell back to PyTorch's iterator, whose position cannot be saved."""
         return bool(self.tracking_advice)
 
-    def note_framework(self) -> None:
+    def mark_in_framework(self) -> None:
         """Record that this loader is managed by a training framework that keeps its own step count."""
         self.is_in_framework = True
 
-    def note_rebuilt(self, rebuilt: TorchLoader) -> None:
+    def set_rebuilt(self, rebuilt: TorchLoader) -> None:
         """Record that a framework replaced this loader with `rebuilt`, to which state_dict calls are forwarded."""
         self.rebuilt = rebuilt
 
-    def note_copy_of(self, original: Position) -> None:
+    def inherit_from(self, original: Position) -> None:
         """Share the original loader's recovery options and statistics with this copy, which a framework created."""
         self.recovery_options = original.recovery_options
         self.times = original.times
@@ -249,7 +249,7 @@ class Position:
         if isinstance(self.pending, TorchdataState):
             self.pending.advance_epoch(samplers)
         if state.get("_iterator_finished"):  # as in torchdata, a program may add this key to start the next epoch
-            self.end_loaded()
+            self.skip_loaded_epoch()
         if not isinstance(self.pending, Record):
             self._warn_if_dataset_continues(samplers)
         self.iterations.clear()
@@ -280,17 +280,17 @@ class Position:
         self.repeated_epochs.load(saved, rank)
         self.seeds.restore_run_seed(saved, samplers, rank)
 
-    def drop_loaded(self) -> None:
+    def discard_loaded_state(self) -> None:
         """Discard the state that was passed to load_state_dict."""
         self.pending = None
 
-    def rewind_loaded(self, batch: int) -> None:
+    def rewind_loaded_state(self, batch: int) -> None:
         """Move the loaded checkpoint's position back to batch number `batch` in the same epoch."""
         loaded = self.loaded
         assert loaded is not None
         self.pending = replace(loaded, progress=loaded.progress._replace(given=batch, early=frozenset()))
 
-    def end_loaded(self) -> None:
+    def skip_loaded_epoch(self) -> None:
         """Mark the loaded checkpoint's epoch as ended early, unless none of its batches had been consumed."""
         if self.pending is not None and self.pending.given:
             self.pending.left = True  # "left" as in "the training loop left the iteration early"

@@ -71,13 +71,13 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
         f"To resume from the loader's state, {fix}. In that case, also remove any code that skips batches after a "
         "resume."
     )
-    if position.has_loaded():
+    if position.has_loaded_state():
         warn(
             "The loaded state is ignored, because this DataLoader uses PyTorch's iterator. The epoch starts at its "
             f"first batch. {advice}",
             ResumeWarning,
         )
-        position.drop_loaded()
+        position.discard_loaded_state()
     position.tracking_advice = advice
     if loader.num_workers == 0:
         return dataloader._SingleProcessDataLoaderIter(loader)

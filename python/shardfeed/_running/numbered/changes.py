@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from ..._base.warning import ResumeWarning, warn
 from ..._random.threads import owns_generators
-from ..._transforms.state_checks.epochs import EpochWatch
+from ..._transforms.state_checks.epochs import StaleCopyDetector
 
 _ADVICE = (
     "One call of batches() keeps using the Dataset, collator and samplers as they were at its start. Call batches() "
@@ -22,7 +22,7 @@ class ChangeCheck:
     or nothing if they run in this process, where changes take effect.
     """
 
-    def __init__(self, samplers: EpochWatch | None, code_in_workers: Callable[[], Mapping[str, object]]) -> None:
+    def __init__(self, samplers: StaleCopyDetector | None, code_in_workers: Callable[[], Mapping[str, object]]) -> None:
         self._watches = [] if samplers is None else [samplers]
         self._code_in_workers = code_in_workers
         self._first_epoch: int | None = None
@@ -33,12 +33,12 @@ class ChangeCheck:
         if self._first_epoch is None:  # the workers have only now copied their objects
             self._first_epoch = epoch
             self._warn_if_changed()
-            self._watches.append(EpochWatch(self._code_in_workers))
+            self._watches.append(StaleCopyDetector(self._code_in_workers))
         elif number_in_epoch < _CHECKED_BATCHES and epoch > self._first_epoch:
             self._warn_if_changed()
 
     def _warn_if_changed(self) -> None:
-        for missed in filter(None, map(EpochWatch.missed_change, self._watches)):
+        for missed in filter(None, map(StaleCopyDetector.missed_change, self._watches)):
             name = missed.change.describe()
             # A prefetch thread may see a change that the main thread is about to undo.
             is_main_thread = owns_generators()

@@ -9,7 +9,7 @@ from typing import Any
 
 from ..._base.warning import warn
 from ..._options.checks import integer
-from ..lifetime import Lifetime, Loop
+from ..lifetime import Lifetime, ClosableIterator
 from ..stats import Times
 from .lengths import LengthCheck
 
@@ -20,7 +20,7 @@ _CLOSED_EARLY = (
 )
 
 
-class NumberedLoop(Loop):
+class NumberedBatchIterator(ClosableIterator):
     """The iterator that batches() returns. count is the number of its batches, or None if they are endless."""
 
     def __init__(
@@ -44,7 +44,7 @@ class NumberedLoop(Loop):
         super().close()
 
 
-def start_and_count(start: int, stop: int | None) -> tuple[int, int | None]:
+def parse_batch_range(start: int, stop: int | None) -> tuple[int, int | None]:
     """Validate the arguments of batches(), and return start and the number of batches (None if stop is None)."""
     start = integer("start", start, 0)
     return start, None if stop is None else max(0, integer("stop", stop, 0) - start)
@@ -60,11 +60,11 @@ def deliver(
         with closing(batches):
             check_request()
             for batch in batches:
-                given_at = times.give(asked_at, is_first)
+                delivered_at = times.record_delivery(asked_at, is_first)
                 is_first = False
                 yield batch
                 del batch  # lets the batch buffer be reused
-                asked_at = times.ask(given_at)
+                asked_at = times.record_request(delivered_at)
                 check_request()
     finally:
-        times.give_nothing(is_recent=False)
+        times.end_wait(is_recent=False)

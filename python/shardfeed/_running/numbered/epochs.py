@@ -19,7 +19,7 @@ from ..._data.wrappers import torch_class
 from ..._random.seeds import keeping_seeds, seed_from, seed_generator, torch_seed
 from ..._random.states import States, generator_state, get_states, set_generator_state, set_states
 from ..._random.threads import gpu_draws, owns_generators, private_generator, settable_torch_generator
-from ..._transforms.state_checks.epochs import EpochWatch
+from ..._transforms.state_checks.epochs import StaleCopyDetector
 from ..._workers.outputs.copying import copy_row
 from ..samplers import declared_rank, exceeds_share, has_rank, remaining_items
 from .lengths import LengthCheck
@@ -42,7 +42,7 @@ _UNSEEDED_IN_THREAD = (
 )
 
 
-class Epochs:
+class EpochSamplers:
     """Creates a seeded copy of a sampler for each epoch. Raises ValueError if the sampler does not support that."""
 
     def __init__(self, sampler: object, dataset: UserDataset, seed: int) -> None:
@@ -106,13 +106,13 @@ class Epochs:
                 yield from itertools.islice(_enumerate_batches(batches_of(sampler, epoch), epoch, length), skip, None)
             skip = max(0, skip - length)
 
-    def watch(self, draws_ahead: bool) -> EpochWatch:
-        """Return a detector for changes to the samplers. Set draws_ahead if each epoch is sampled before it begins."""
+    def watch(self, prefetches: bool) -> StaleCopyDetector:
+        """Return a detector for changes to the samplers. prefetches is true if epochs are sampled in advance."""
         # The copies share a standard sampler's indices and weights, so an in-place change takes effect, except in an
         # epoch that was already drawn.
-        opaque = self._template.dataset_ids | (set() if draws_ahead else self._template.shared_ids)
+        opaque = self._template.dataset_ids | (set() if prefetches else self._template.shared_ids)
         roots = {type(self._originals[0]).__name__: self._originals[0]}
-        return EpochWatch(lambda: roots, opaque, sets_epochs=True)
+        return StaleCopyDetector(lambda: roots, opaque, sets_epochs=True)
 
     def declared_rank(self, default: int) -> int:
         return declared_rank(self._originals, default)

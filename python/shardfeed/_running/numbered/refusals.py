@@ -87,7 +87,7 @@ def check_sampler(sampler: object) -> None:
                 raise Refusal.SAMPLER_LACKS_METHOD.error(each, method)
 
 
-def check_inherits(loader: object, base: type, method: str) -> None:
+def check_not_overridden(loader: object, base: type, method: str) -> None:
     """Raise ValueError if loader overrides the named method of its base class, since batches() would bypass it."""
     if inspect.getattr_static(loader, method) is not inspect.getattr_static(base, method):
         raise Refusal.OVERRIDDEN_ITERATOR.error(loader, method)

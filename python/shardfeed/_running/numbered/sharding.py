@@ -17,9 +17,9 @@ from ..._transforms.state_checks.epochs import READING_METHODS
 from ..._workers.inspection.attributes import Attributes, attribute_names
 from ..._workers.inspection.code_usage import CodeUsage
 from .. import detection
-from ..gathering import first_value
+from ..gathering import set_if_absent
 from ..stats import Times
-from .epochs import Epochs
+from .epochs import EpochSamplers
 
 _MIN_ROWS = 8  # fewer rows might be equal by chance
 _FIXES = (
@@ -42,7 +42,9 @@ _warned: WeakSet[Times] = WeakSet()  # the loaders that have warned
 class ShardingCheck:
     """Warns if batches() yields the same rows on two ranks. rows is the dataset size; place is (rank, world size)."""
 
-    def __init__(self, epochs: Epochs, dataset: UserDataset, rows: int, place: tuple[int, int], times: Times) -> None:
+    def __init__(
+        self, epochs: EpochSamplers, dataset: UserDataset, rows: int, place: tuple[int, int], times: Times
+    ) -> None:
         rank, world_size = place
         self._dataset = dataset
         self._sizes = rows, world_size
@@ -68,7 +70,7 @@ class ShardingCheck:
         )
         global_rank, _ = detection.torch_rank_and_size() or (0, 1)
         own = [global_rank, self._declared_rank]
-        other_global_rank, other_declared_rank = first_value(f"batches/{checksum.hexdigest()}", own) or own
+        other_global_rank, other_declared_rank = set_if_absent(f"batches/{checksum.hexdigest()}", own) or own
         if other_global_rank != global_rank and other_declared_rank != self._declared_rank:
             self._warn(_SAME_BATCHES % (other_global_rank, global_rank))
 
@@ -78,7 +80,7 @@ class ShardingCheck:
 
 
 def _has_store() -> bool:
-    return first_value("available", True) is not None
+    return set_if_absent("available", True) is not None
 
 
 def _summarize_dataset(dataset: UserDataset) -> list[str]:

@@ -51,7 +51,7 @@ class BadRows(Skipper):
 
     def skip(self, row: Index, error: BaseException) -> None:
         """Record that `row` failed with `error`, without replacing it. The training process limits such errors."""
-        failure = self._failure_or_raise(row, error)
+        failure = self._wrap_row_error(row, error)
         self.skipped[int(row)] = failure
 
     def drop(self, k: int, row: Index, error: BaseException) -> None:
@@ -72,9 +72,9 @@ class BadRows(Skipper):
         if self._for_write:  # a replacement would be written twice, so the row becomes None
             self.skip(row, error)
             return int(row), None
-        failure = self._failure_or_raise(row, error)
+        failure = self._wrap_row_error(row, error)
         candidates = self._replacement_candidates(step, int(row))
-        return self._first_replacement(row, failure, candidates, partial(self._load_replacement, step, reseed))
+        return self._load_replacement(row, failure, candidates, partial(self._load_replacement, step, reseed))
 
     def _replacement_candidates(self, step: Step, row: int) -> Iterator[int]:
         """Yield the indices of rows to try in place of the failed `row`. Record a warning if many of them fail too."""
@@ -103,10 +103,10 @@ class BadRows(Skipper):
             return rows_read[0], None
         return rows_read[0], samples[0]
 
-    def _failure_or_raise(self, row: Index, raised: BaseException) -> Failure:
+    def _wrap_row_error(self, row: Index, raised: BaseException) -> Failure:
         if isinstance(raised, AllowedRowsMissing):  # this asks for a retry of the batch, and is not a real error
             raise raised
-        failure = super()._failure_or_raise(row, raised)
+        failure = super()._wrap_row_error(row, raised)
         if not isinstance(row, numbers.Integral):
             raise failure
         return failure

@@ -13,8 +13,8 @@ from ..._imaging.report import Settings
 from ..._random.seeds import seed_loader_worker
 from ..._workers.inspection.generators import GeneratorWatch
 from ..._workers.inspection.init_generators import InitGenerators, Reseeding
-from ..._workers.inspection.reach import code_of
-from ..._workers.tasks.context import WorkerContext, expect_many_rows, prepare_worker
+from ..._workers.inspection.reach import user_code_roots
+from ..._workers.tasks.context import WorkerContext, prepare_worker, tune_for_small_rows
 from .builder import BatchBuilder, Result
 
 
@@ -44,13 +44,13 @@ class BatchSpec:
     def start(self, context: WorkerContext) -> Callable[[Step], Result | None]:
         """Initialize this worker process, and return the function that builds each batch."""
         if self.for_write:
-            expect_many_rows()  # tunes memory management
-        code = code_of(self.source)  # the Dataset, transform and collator
+            tune_for_small_rows()  # tunes memory management
+        code = user_code_roots(self.source)  # the Dataset, transform and collator
         generators = GeneratorWatch(code, in_loop=False)  # detects unseeded random number generators
-        seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.serial)
+        seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.unique_id)
         # The generators that worker_init_fn seeds get new seeds for each batch with num_workers="auto", and otherwise
         # once after a resume. In all other cases, to_reseed is None.
-        to_reseed = self.reseeding.generators_of(self.init, [*code, self.source.dataset])
+        to_reseed = self.reseeding.make_reseeder(self.init, [*code, self.source.dataset])
         prepare_worker(
             context, seed, self.source.dataset, self.init, generators, needs_torch=self.tensors, to_reseed=to_reseed
         )

@@ -44,14 +44,14 @@ from ..._random.states import get_states
 from ..._workers.inspection.generators import GeneratorWatch
 from ..._workers.outputs.copying import copy_row
 from ..._workers.outputs.errors import Failure
-from ..._workers.outputs.results import CALL_ROWS, WriteTransforms, call_together
+from ..._workers.outputs.results import CALL_ROWS, WriteTransforms, call_with_row_retry
 from ..._workers.read_ahead.report import ReadAheadReport
 from ..._workers.read_ahead.scheduler import Scheduler
-from ..._workers.tasks.context import CURRENT_OFFSET, CURRENT_ROW, MUST_EXIT, WorkerContext, clear_row, row_in_status
+from ..._workers.tasks.context import CURRENT_OFFSET, CURRENT_ROW, MUST_EXIT, WorkerContext, clear_row, encode_row
 from ..._workers.tasks.row_names import describe_task
-from ..state_checks.stateful import Finding, StateWatch
+from ..state_checks.stateful import Finding, StateDetector
 from ..values import passing
-from ..values.copies import Tracking
+from ..values.copies import CopyTracker
 from ..values.image_decoder import ImageDecoder
 from . import calling
 from .bad_rows import BadRows
@@ -102,7 +102,7 @@ class BatchBuilder:
 
         # Calling the transform. For write(), tracking finds the values that the transform leaves unchanged.
         transform = source.transform
-        tracking: Tracking | None = None
+        tracking: CopyTracker | None = None
         self._is_batched = isinstance(transform, WriteTransforms) and transform.batched
         if spec.for_write:
             tracking = getattr(source.collator, "tracking", None)
@@ -118,7 +118,7 @@ class BatchBuilder:
 
         # Checking that the user's code is reproducible.
         self._generators = generators
-        self._state_watch = StateWatch(transform if spec.checks_state else None, in_loop=not context.workers)
+        self._state_watch = StateDetector(transform if spec.checks_state else None, in_main_process=not context.workers)
         self._used_random = False  # see Result.used_random
 
     def close(self) -> None:
@@ -161,7 +161,7 @@ class BatchBuilder:
         finally:
             read_ahead_report, native_report = self._end_batch()
 
-        self._generators.look()  # updates self._generators.unseeded
+        self._generators.check_usage()  # updates self._generators.unseeded
         decode_seconds = reader.decode_seconds + native_report.seconds
         return Result(
             batch=batch,
@@ -364,7 +364,7 @@ class BatchBuilder:
                 continue
 
             # Seed, read and transform the sample.
-            status[CURRENT_ROW] = row_in_status(row)
+            status[CURRENT_ROW] = encode_row(row)
             status[CURRENT_OFFSET] = k
             if needs_seed:
                 seed_sample(position)
@@ -374,10 +374,10 @@ class BatchBuilder:
                 try:
                     sample = self._load_one(step, k, row, preloaded, transform)
                 except Exception as error:
-                    may_be_caused_by_threads = preloaded is None and self._read_ahead.has_served(row)
+                    may_be_caused_by_threads = preloaded is None and self._read_ahead.was_prefetched(row)
                     if not may_be_caused_by_threads or not is_bad_row(error):
                         raise
-                    with self._read_ahead.retrying_alone(error):
+                    with self._read_ahead.retry_without_threads(error):
                         seed_sample(position)
                         sample = self._load_one(step, k, row, preloaded, transform)
                 if needs_copy:
@@ -396,7 +396,7 @@ class BatchBuilder:
             # Look for unseeded random number generators after the first two samples. By the end of the batch, such a
             # generator may have advanced too far to be recognized.
             if k < 2:
-                self._generators.look()
+                self._generators.check_usage()
 
             if stacks_early:  # move the sample's large arrays into the batch now
                 sample = stacker.stack_early(sample, k, len(rows))
@@ -436,7 +436,7 @@ class BatchBuilder:
             part = range(first, min(first + CALL_ROWS, len(samples)))
             try:
                 # If the call fails, this rereads the rows, retries them one by one, and passes the bad ones to skip.
-                results += call_together(part, samples, read, call, skip)
+                results += call_with_row_retry(part, samples, read, call, skip)
             except Failure:
                 raise
             except BaseException as error:

@@ -3,7 +3,7 @@
 A stored type, such as uint16, is lost when a value is converted to Python. There are two ways to preserve it:
 
   - Restore the types after the call (passing.py). In write(), `column_types` lists the source's column types.
-  - Mark the unchanged values, so that Go copies them from the source. Only write() does this, if it has a Tracking.
+  - Mark the unchanged values, so that Go copies them from the source. Only write() does this, if it has a CopyTracker.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from functools import partial
 
 from ..._base.hints import Sample, Transform
 from ..._workers.outputs.copying import copy_row
-from ..._workers.outputs.results import advise_column
+from ..._workers.outputs.results import add_column_hint
 from ..values import passing
-from ..values.copies import Tracking
+from ..values.copies import CopyTracker
 
 
 def wrap_write_transform(
-    transform: Transform, is_batched: bool, tracking: Tracking | None, column_types: passing.Known
+    transform: Transform, is_batched: bool, tracking: CopyTracker | None, column_types: passing.Known
 ) -> Callable[[Sample], Sample]:
     """Wrap write()'s transform, so that the values that it leaves unchanged keep their on-disk dtypes.
 
@@ -55,7 +55,7 @@ def transform_row(
         try:
             row = passing.call(transform, row, column_types)
         except Exception as error:
-            advise_column(error, row)  # adds a hint if the transform expected an image instead of a row
+            add_column_hint(error, row)  # adds a hint if the transform expected an image instead of a row
             raise
         if row is None and not allow_none:
             raise TypeError("The transform returned None. It must return the transformed row.")

@@ -52,7 +52,7 @@ class OmittedArrays:
                 self.keys.append(key)
 
 
-class Tokens:
+class TokenCollector:
     """Collects a transform's output rows into columns for sequence packing.
 
     Call add() or add_all() with the rows of one job, and then columns().

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from ..._data.source import Source
 from ..._workers.inspection.attributes import Attributes, Change, Item, attribute_names, is_within
 from ..._workers.inspection.code_usage import CodeUsage
-from ..._workers.inspection.reach import code_of, reachable
+from ..._workers.inspection.reach import reachable, user_code_roots
 
 WARNING = (
     "%s.set_epoch() has no effect on persistent workers, because they keep the copy of the object that they started "
@@ -31,7 +31,7 @@ class MissedChange(NamedTuple):
     is_certain: bool  # False if it may be a side effect of reading, or may not affect any batch
 
 
-class EpochWatch:
+class StaleCopyDetector:
     """Detects changes to a Dataset, collator or sampler that were made after the loader copied it.
 
     Args:
@@ -49,13 +49,13 @@ class EpochWatch:
         self._copied = Attributes(roots(), opaque)
 
     @staticmethod
-    def of_objects_with_epochs(source: Source) -> EpochWatch:
+    def for_set_epoch_objects(source: Source) -> StaleCopyDetector:
         """Watch all objects that have a set_epoch method in the Dataset, transform and collator of `source`."""
-        found = filter(_has_set_epoch, reachable(code_of(source)))
+        found = filter(_has_set_epoch, reachable(user_code_roots(source)))
         roots = {str(number): each for number, each in enumerate(found)}
-        return EpochWatch(lambda: roots)
+        return StaleCopyDetector(lambda: roots)
 
-    def changed_class(self) -> str:
+    def changed_class_name(self) -> str:
         """Return the class name of a watched object that was modified after being copied, or "" if there is none."""
         missed = self.missed_change()
         return "" if missed is None else self._copied.summaries[missed.change.path[:1]].kind.__name__
@@ -98,7 +98,7 @@ def _affects_batches(change: Change, referenced_names: set[str]) -> bool:
     """
     is_new_entry = change.old is None or type(change.path[-1]) is Item or issubclass(change.new.kind, (dict, set))
     may_be_cache = change.is_addition and is_new_entry
-    if may_be_cache or not change.has_other_value:
+    if may_be_cache or not change.content_differs:
         return False
     # A Dataset may hold the program's whole configuration, of which it reads only some attributes or keys.
     keys = [step.key if type(step) is Item else step for step in change.path[1:]]

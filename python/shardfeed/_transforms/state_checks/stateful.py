@@ -1,6 +1,6 @@
 """Detect a stateful transform, such as one that drops duplicates, numbers rows, or carries tokens to its next call.
 
-StateWatch never calls the transform. It "scans" the transform's variables before and after the real calls, by
+StateDetector never calls the transform. It "scans" the transform's variables before and after the real calls, by
 computing a cheap fingerprint of each (variables.py). A variable that changes once is taken to be initialized,
 as when a tokenizer is loaded on the first call. A variable that changes repeatedly makes the transform stateful.
 """
@@ -79,17 +79,17 @@ class _ScanSchedule:
         return scan
 
 
-class StateWatch:
+class StateDetector:
     """Detects a stateful transform by checking whether calls modify its variables.
 
     For each batch, call begin_batch(), then after_call() after each transform call, and finally end_batch().
 
-    Set `in_loop` if the transform runs in the training process, where other code may modify those variables.
+    Set `in_main_process` if the transform runs in the training process, where other code may modify those variables.
     """
 
-    def __init__(self, transform: object, in_loop: bool) -> None:
+    def __init__(self, transform: object, in_main_process: bool) -> None:
         self.finding = Finding()
-        self._transform, self._in_loop = transform, in_loop
+        self._transform, self._in_main_process = transform, in_main_process
         self._variables = VariableScanner(None)  # empty until the first batch
         self._calls = 0
         self._schedule = _ScanSchedule()
@@ -110,7 +110,7 @@ class StateWatch:
             self._variables = VariableScanner(self._transform)
         # A worker uses its previous scan as the baseline. The training process takes a new baseline, so that changes
         # made by the training loop are not blamed on the transform.
-        if is_first_batch or self._in_loop:
+        if is_first_batch or self._in_main_process:
             self._baseline = self._variables.fingerprints(is_deep=self._batch_scan is _ScanMode.DEEP)
             self._rows_since_baseline = 0
 

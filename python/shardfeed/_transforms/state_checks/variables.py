@@ -34,7 +34,7 @@ from zlib import crc32
 import numpy
 
 from ..._workers.inspection.generators import is_non_global_generator
-from ..._workers.inspection.reach import is_users, names_in, names_of, reachable
+from ..._workers.inspection.reach import is_user_defined, reachable, reachable_names, referenced_names
 
 _MAX_VALUES = 400  # the maximum number of objects that one scan visits
 _FEW_ITEMS = 32  # the number of items per container that an ordinary scan reads
@@ -89,10 +89,10 @@ class VariableScanner:
     """Fingerprints a transform's variables, without running any user code or keeping any rows alive."""
 
     def __init__(self, transform: object) -> None:
-        self._names_in_code = set(names_in([transform]))
+        self._names_in_code = set(reachable_names([transform]))
         # The owners are the objects from which a scan starts: partials, and the user's functions, classes and objects.
         # A library object such as Compose may contain some, so search through everything that is reachable.
-        owners = [value for value in reachable([transform]) if type(value) is partial or is_users(value)]
+        owners = [value for value in reachable([transform]) if type(value) is partial or is_user_defined(value)]
         owners.sort(key=lambda owner: not callable(owner))  # if there are too many, prefer code to data
         self._owners = owners[: _MAX_VALUES // 4]  # reserves the rest of _MAX_VALUES for the owners' variables
 
@@ -116,7 +116,7 @@ class VariableScanner:
                     waiting.append((inner_name, inner_value))
 
                 # If the value is a container, fingerprint its items too.
-                if (contents := _contents(value, _FEW_ITEMS)) is None:
+                if (contents := _summarize_contents(value, _FEW_ITEMS)) is None:
                     continue
                 name = name or type(value).__name__  # an owner has no variable name
                 fingerprints[name, id(value), "start"] = contents.length, contents.checksum
@@ -127,7 +127,7 @@ class VariableScanner:
 
                 # In a deep scan, read a long container again, with more items.
                 deep_items = min(contents.length, deep_budget // 2)  # leave half for the remaining containers
-                if deep_items > _FEW_ITEMS and (deep := _contents(value, deep_items)):
+                if deep_items > _FEW_ITEMS and (deep := _summarize_contents(value, deep_items)):
                     fingerprints[name, id(value), "deep"] = deep.length, deep.checksum
                     deep_budget -= deep_items
         return fingerprints
@@ -139,14 +139,14 @@ class VariableScanner:
         """
         kind = type(value)
         if kind is partial:
-            return _partial_arguments(value) if is_users(value.func) else ()
+            return _partial_arguments(value) if is_user_defined(value.func) else ()
         if kind in (BuiltinMethodType, MethodWrapperType):  # such as seen.add
             return [(name, value.__self__)]
         if kind in _CONTAINERS:
             return ()
         if kind in _RECORDS:
             return _qualify_names(name, vars(value))
-        if not is_users(value):
+        if not is_user_defined(value):
             return ()
         if kind is FunctionType:
             return _function_variables(value)
@@ -158,7 +158,7 @@ class VariableScanner:
             return [
                 variable
                 for base in value.__mro__
-                if is_users(base)
+                if is_user_defined(base)
                 for variable in _qualify_names(base.__name__, vars(base))
             ]
         # The usual case is an instance of one of the user's classes.
@@ -184,10 +184,10 @@ def _function_variables(function: FunctionType) -> Iterator[tuple[str, Any]]:
     for name, cell in zip(code.co_freevars, function.__closure__ or ()):
         with suppress(ValueError):  # the variable has no value yet
             yield name, cell.cell_contents
-    for name in names_of(code):
+    for name in referenced_names(code):
         if name in function.__globals__:
             yield name, function.__globals__[name]
-        elif name in sys.modules and is_users(sys.modules[name]):  # the function imports it
+        elif name in sys.modules and is_user_defined(sys.modules[name]):  # the function imports it
             yield name, sys.modules[name]
     # Default values belong to the last parameters, so pair them up from the end.
     yield from zip(reversed(code.co_varnames[: code.co_argcount]), reversed(function.__defaults__ or ()))
@@ -223,7 +223,7 @@ def _has_library_base(cls: type) -> bool:
     A base class is assumed to set attributes if it has an __init__ written in Python.
     """
     return any(
-        type(vars(base).get("__init__")) is FunctionType and not is_users(base) and base not in _RECORDS
+        type(vars(base).get("__init__")) is FunctionType and not is_user_defined(base) and base not in _RECORDS
         for base in cls.__mro__
     )
 
@@ -236,7 +236,7 @@ class _Contents(NamedTuple):
     objects: Sequence[object] = ()  # the items to scan recursively; empty if all are numbers or text
 
 
-def _contents(value: Any, max_items: int) -> _Contents | None:
+def _summarize_contents(value: Any, max_items: int) -> _Contents | None:
     """Return the length of a container or array, and a checksum of its start. `max_items` limits how much is read.
 
     For a built-in iterator, the checksum reflects its position. Return None for any other value.

@@ -4,8 +4,8 @@ A job is a group of rows from the Go reader process, with a seed for each row. I
 is a row's index in the job. A row is "bad" if decoding or transforming it raises an error. With skip_bad, most such
 errors only skip the row. Any other error is "fatal", and ends the attempt.
 
-Two objects observe the calls. A DrawWatch checks whether the transform uses random numbers, and a
-StateWatch checks whether it is stateful.
+Two objects observe the calls. A RandomUseDetector checks whether the transform uses random numbers, and a
+StateDetector checks whether it is stateful.
 """
 
 from __future__ import annotations
@@ -19,26 +19,26 @@ from ..._data.streamed import StreamTransform
 from ..._feed import jobs, rows
 from ..._random.seeds import seeder
 from ..._workers.outputs.results import (
-    advise_column,
+    add_column_hint,
+    batch_to_rows,
     call_with_rows,
-    drained,
-    inputs_of,
-    rows_of,
-    rows_of_batch,
-    without_input,
+    map_to_inputs,
+    materialize,
+    result_to_rows,
+    strip_input_key,
 )
 from ..._workers.tasks.context import MUST_EXIT, Status
-from ..packing.tokens import Tokens
-from ..state_checks.stateful import StateWatch
+from ..packing.tokens import TokenCollector
+from ..state_checks.stateful import StateDetector
 from ..values.image_decoder import ImageDecoder
-from .draws import DrawWatch
+from .draws import RandomUseDetector
 from .pickled import PickledRows
 
 ALL_ROWS = -1  # stands for k in an error that no single row has caused
 seed_generators = seeder("stream")  # seeds the global random number generators from a row's seed
 
 # Collects a job's output. Both types copy each row's data immediately, because the transform may reuse the row.
-Output = Union[Tokens, PickledRows]
+Output = Union[TokenCollector, PickledRows]
 
 
 class BadRow(NamedTuple):
@@ -60,7 +60,7 @@ class Attempt:
         output: Output,
         status: Status,
         decoder: ImageDecoder,
-        watch: StateWatch,
+        watch: StateDetector,
     ) -> None:
         self.output = output
         self.inputs: list[int] = []  # the index of the input row for each output row
@@ -79,7 +79,7 @@ class Attempt:
         """Report whether a fatal error has occurred. The reader process separately limits the skipped rows."""
         return bool(self.bad) and self.bad[-1].is_fatal
 
-    def run_unseeded(self, detector: DrawWatch) -> None:
+    def run_unseeded(self, detector: RandomUseDetector) -> None:
         """Call the transform on each row, seeding the random number generators once at the start instead of per row.
 
         This is the fast path for deterministic transforms. `detector` records whether random numbers were used anyway.
@@ -88,7 +88,7 @@ class Attempt:
         with detector.observe():
             self.run_per_row(detector=None)
 
-    def run_per_row(self, detector: DrawWatch | None) -> None:
+    def run_per_row(self, detector: RandomUseDetector | None) -> None:
         """Call the transform on each row, and collect the output rows and errors.
 
         Unless `detector` is None, seed the random number generators for each call, and detect whether it uses them.
@@ -109,13 +109,13 @@ class Attempt:
                 if detector is None:
                     result = function(row)
                     if type(result) is not dict and isinstance(result, Iterator):
-                        result = drained(result)  # converts a generator to a list
+                        result = materialize(result)  # converts a generator to a list
                 else:
                     seed_generators(seeds[k])
                     with detector.observe():
-                        result = drained(function(row))
+                        result = materialize(function(row))
             except BaseException as error:
-                advise_column(error, row)  # adds a hint if the transform expected an image instead of a row
+                add_column_hint(error, row)  # adds a hint if the transform expected an image instead of a row
                 self._record_error(k, error)
                 if self.has_failed():
                     return
@@ -126,7 +126,7 @@ class Attempt:
                     add(result)
                     inputs.append(k)
                 else:
-                    output_rows = rows_of(result)
+                    output_rows = result_to_rows(result)
                     for output_row in output_rows:
                         add(output_row)
                     inputs += [k] * len(output_rows)
@@ -197,14 +197,14 @@ class Attempt:
         If the result is invalid, record a fatal error for the row at `error_index`.
         """
         try:
-            output_rows = rows_of_batch(result)
+            output_rows = batch_to_rows(result)
             # An output row may name its input row under the key __input__, which must not reach the batch.
             if self._job.packed:  # packing ignores scalar values, so the key can stay
                 self.output.add_all(output_rows)
             else:
-                self.output.add_all(list(map(without_input, output_rows)))
+                self.output.add_all(list(map(strip_input_key, output_rows)))
             # An invalid __input__ is an error only if the job tracks where each row came from (origins).
-            self.inputs += inputs_of(output_rows, input_indices, strict=self._job.origins)
+            self.inputs += map_to_inputs(output_rows, input_indices, strict=self._job.origins)
         except Exception as error:
             self.fail(error_index, error)
 

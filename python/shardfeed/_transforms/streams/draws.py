@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from ..._base.hints import Transform
 from ..._random.seeds import seed_uses
 from ..._random.states import get_states
-from ..._workers.inspection.reach import names_in
+from ..._workers.inspection.reach import reachable_names
 
 _FIRST_ROWS = 16  # this many rows are always seeded, to find out whether the transform uses random numbers
 # Code that uses these names may read a generator's state without changing it. observe() would miss that, so such code
@@ -19,11 +19,11 @@ _FIRST_ROWS = 16  # this many rows are always seeded, to find out whether the tr
 _STATE_ACCESSORS = frozenset({"getstate", "get_state", "get_rng_state", "fork_rng", "initial_seed"})
 
 
-class DrawWatch:
+class RandomUseDetector:
     """Detects whether a transform uses random numbers. Once it does, needs_seeds stays true."""
 
     def __init__(self, function: Transform) -> None:
-        names_in_code = names_in([function])
+        names_in_code = reachable_names([function])
         self.needs_seeds = not _STATE_ACCESSORS.isdisjoint(names_in_code)
         self._observed_calls = 0  # the uses of observe(), which wraps each of the first rows separately
 

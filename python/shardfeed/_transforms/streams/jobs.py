@@ -30,15 +30,15 @@ from ..._imaging.runner import NativeRunner
 from ..._pace.usage import Stopwatch
 from ..._workers.inspection.generators import WARNING as UNSEEDED_WARNING
 from ..._workers.inspection.generators import GeneratorWatch
-from ..._workers.memory.shared_memory import OwnMemory
+from ..._workers.memory.shared_memory import LocalAllocator
 from ..._workers.outputs.errors import Failure
 from ..._workers.tasks.context import NO_ROW, Status
-from ..packing.tokens import Tokens
-from ..state_checks.stateful import StateWatch
+from ..packing.tokens import TokenCollector
+from ..state_checks.stateful import StateDetector
 from ..values import passing
 from ..values.image_decoder import ImageDecoder
 from .attempt import ALL_ROWS, Attempt, BadRow, Output
-from .draws import DrawWatch
+from .draws import RandomUseDetector
 from .pickled import PickledRows
 from .stream_trials import ColumnDetector
 
@@ -58,7 +58,7 @@ _TRIAL_ADVICE = (
 class Transformer:
     """Applies Stream transforms to the chunks of rows ("jobs") that the reader process sends.
 
-    `in_loop` is true if this is the training process rather than a worker.
+    `in_main_process` is true if this is the training process rather than a worker.
 
     A Transformer is pickled when a subprocess is spawned for column detection. Unpickling calls `recreate`, which by
     default builds a new Transformer with the same transforms.
@@ -68,33 +68,35 @@ class Transformer:
         self,
         transforms: Sequence[StreamTransform],
         status: Status,
-        in_loop: bool,
+        in_main_process: bool,
         recreate: Callable[[], Transformer] | None = None,
     ) -> None:
         idle_status = [NO_ROW, 0]  # no current row, and no request to exit
-        self._recreate = recreate or partial(Transformer, transforms, idle_status, in_loop)
+        self._recreate = recreate or partial(Transformer, transforms, idle_status, in_main_process)
         self._stopwatch = Stopwatch()
         self._column_detector = ColumnDetector(transforms)
         self._ran_trial_here = False  # whether a trial had to run in this process
         # Looks for random number generators that cannot be seeded.
-        self.generators = GeneratorWatch([transform.function for transform in transforms], in_loop)
+        self.generators = GeneratorWatch([transform.function for transform in transforms], in_main_process)
         # Only the training process can raise a transform's original exception, so workers keep no failures.
-        self.failures = FailureLog(capacity=_KEPT_FAILURES if in_loop else 0)
-        # Streams that use the same function, as the sources of a mixture often do, share one StateWatch.
-        watches = {id(transform.function): StateWatch(transform.function, in_loop) for transform in transforms}
+        self.failures = FailureLog(capacity=_KEPT_FAILURES if in_main_process else 0)
+        # Streams that use the same function, as the sources of a mixture often do, share one StateDetector.
+        watches = {
+            id(transform.function): StateDetector(transform.function, in_main_process) for transform in transforms
+        }
         self._runners = [_TransformRunner(each, watches[id(each.function)], status) for each in transforms]
 
     def __reduce__(self) -> tuple[object, ...]:
         return self._recreate, ()
 
-    def do(self, job: jobs.Job) -> list[Any]:
+    def run_job(self, job: jobs.Job) -> list[Any]:
         """Transform the rows in `job`, and return the encoded reply for the reader process."""
         if job.is_trial:
-            return self._column_detector.run_trial(job, self._run_job)
+            return self._column_detector.run_trial(job, self._transform_rows)
         self._column_detector.close()  # regular jobs have begun, so the trial process is no longer needed
-        return jobs.encode(*self._run_job(job))
+        return jobs.encode(*self._transform_rows(job))
 
-    def _run_job(self, job: jobs.Job) -> tuple[Json, list[jobs.Column]]:
+    def _transform_rows(self, job: jobs.Job) -> tuple[Json, list[jobs.Column]]:
         """Transform the rows in `job` in this process, and return the reply's JSON metadata and the output columns."""
         self._stopwatch.start()
         self._ran_trial_here = self._ran_trial_here or job.is_trial
@@ -103,7 +105,7 @@ class Transformer:
 
         self.generators.begin_batch()
         attempt = runner.run(job)
-        self.generators.look()  # updates self.generators.unseeded
+        self.generators.check_usage()  # updates self.generators.unseeded
         keys = sorted(map(str, runner.output_keys))
         if not attempt.has_failed():  # check that the output has the same keys as in the trial
             if (mismatch := self._column_detector.verify_keys(job.transform, keys)) is not None:
@@ -128,7 +130,7 @@ class Transformer:
         description: Json = {"Bad": [self.failures.record(bad) for bad in attempt.bad]}
         if job.is_trial:
             description["Keys"] = output_keys  # for ColumnDetector
-        if isinstance(attempt.output, Tokens):
+        if isinstance(attempt.output, TokenCollector):
             description["LeftOut"] = attempt.output.omitted.keys  # the keys whose arrays are omitted by packing
         # "Inputs" has the index of the input row behind each output row. A trial can't provide that, because it drops
         # any empty documents at the start of its output.
@@ -140,13 +142,13 @@ class Transformer:
 class _TransformRunner:
     """Runs one Stream transform, and tracks whether it is stateful, uses random numbers or accesses images."""
 
-    def __init__(self, transform: StreamTransform, state_watch: StateWatch, status: Status) -> None:
+    def __init__(self, transform: StreamTransform, state_watch: StateDetector, status: Status) -> None:
         self.output_keys: set[object] = set()  # the keys of the output rows, when packing
         self.input_rows = 0  # the number of input rows so far
         self._transform = transform
         self._status = status
         self._state_watch = state_watch  # finds out whether the transform is stateful
-        self._random_detector = DrawWatch(transform.function)  # finds out whether the transform needs seeds
+        self._random_detector = RandomUseDetector(transform.function)  # finds out whether the transform needs seeds
         self._decoder = _single_core_decoder()
 
     def run(self, job: jobs.Job) -> Attempt:
@@ -179,7 +181,7 @@ class _TransformRunner:
         transform = self._transform
         output: Output
         if job.packed:
-            output = Tokens(job.per_token, job.tokens, self.output_keys, job.keep, job.optional, job.is_trial)
+            output = TokenCollector(job.per_token, job.tokens, self.output_keys, job.keep, job.optional, job.is_trial)
         else:
             output = PickledRows()
             call_preserving_types = passing.call_batched if transform.batched else passing.call
@@ -205,7 +207,7 @@ def _single_core_decoder() -> ImageDecoder:
     # pretend that there are as many workers as cores.
     workers = os.cpu_count() or 1
     settings = Settings(obstacle="", local_ranks=1, ranks_on_cores=1, verdicts={})  # no obstacle, so Go is enabled
-    return ImageDecoder(NativeRunner(settings, OwnMemory, workers))
+    return ImageDecoder(NativeRunner(settings, LocalAllocator, workers))
 
 
 class FailureLog:

@@ -24,7 +24,7 @@ from typing import Any
 
 from ..._base.forks import starting_child
 from ..._base.memory_files import memory_file
-from ..._workers.inspection.reach import is_users
+from ..._workers.inspection.reach import is_user_defined
 from ..._workers.processes import signals
 
 # The new interpreter reads three pickles from standard input: sys.path, multiprocessing's settings, and the code.
@@ -61,7 +61,7 @@ def spawn(main: Callable[..., object], descriptors: Sequence[int], code: object)
         file.writelines([pickle.dumps(settings["sys_path"]), pickle.dumps(settings), pickled])
         file.seek(0)
         # Block the signals that job schedulers send, such as SIGTERM, so that they can't kill the child as it starts.
-        with starting_child, signals.held_back("subprocess"):
+        with starting_child, signals.block_job_signals("subprocess"):
             return subprocess.Popen(
                 command, stdin=file, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, pass_fds=descriptors
             )
@@ -108,4 +108,4 @@ def _is_user_module(name: str, module: object) -> bool:
     """Report whether `module` was loaded from one of the user's files, and `name` is its real name, not an alias."""
     if type(module) is not ModuleType or module.__name__ != name:
         return False
-    return bool(vars(module).get("__file__")) and is_users(module)
+    return bool(vars(module).get("__file__")) and is_user_defined(module)

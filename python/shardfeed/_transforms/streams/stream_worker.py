@@ -20,7 +20,7 @@ from ..._feed.calls import Calls, Ended
 from ..._random.seeds import seed_loader_worker
 from ..._workers.outputs.errors import Failure
 from ..._workers.processes.process import flush_output
-from ..._workers.tasks.context import WorkerContext, expect_many_rows, prepare_worker
+from ..._workers.tasks.context import WorkerContext, prepare_worker, tune_for_small_rows
 from .jobs import Transformer
 
 
@@ -53,11 +53,11 @@ class TransformSpec:
     def _prepare(self, context: WorkerContext) -> Transformer:
         """Set up this process like a PyTorch worker, call worker_init_fn, and return the Transformer."""
         os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
-        expect_many_rows()  # tunes malloc and the garbage collector
+        tune_for_small_rows()  # tunes malloc and the garbage collector
         # A Transformer may spawn a "trial process", in which it detects a transform's output columns without side
         # effects (stream_trials.py). That process calls recreate to get its own Transformer.
         recreate = partial(self._prepare_trial_process, context.number, context.workers)
-        transformer = Transformer(self.transforms, context.status, in_loop=False, recreate=recreate)
+        transformer = Transformer(self.transforms, context.status, in_main_process=False, recreate=recreate)
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
         prepare_worker(context, seed, self.dataset, self.init, transformer.generators, needs_torch=self.tensors)
         return transformer
@@ -83,7 +83,7 @@ def _serve(connection: Calls, transformer: Transformer) -> bool:
             jobs.send(connection, result)
             job = jobs.receive(connection)
             try:
-                result = transformer.do(job)
+                result = transformer.run_job(job)
             except Exception as error:
                 raise Failure(error, "a worker that runs the transform of a Stream") from None
             flush_output()

@@ -34,7 +34,7 @@ from typing import Any, NoReturn
 
 from ..._base.system import is_linux
 from ..._workers.processes import signals
-from ..._workers.processes.lifeline import end_with
+from ..._workers.processes.lifeline import die_with_parent
 from . import spawning
 
 _START_SECONDS = 120  # the time limit for a spawned process's imports
@@ -181,9 +181,9 @@ def _serve(prepare: Callable[[], Function], pipe: Connection, lifeline: Connecti
     """
     try:
         gc.freeze()  # keeps the finalizers of the parent's garbage from running here
-        end_with(lifeline)  # also makes this process the leader of a new process group
+        die_with_parent(lifeline)  # also makes this process the leader of a new process group
         # Ignore signals as a worker does, except for the SIGINT that TrialProcess._interrupt sends.
-        signals.leave_to_loop()
+        signals.ignore_job_signals()
         signal.signal(signal.SIGINT, signal.default_int_handler)
         os.environ["TOKENIZERS_PARALLELISM"] = "false"  # a fork doesn't have the tokenizer's thread pool
         function = prepare()

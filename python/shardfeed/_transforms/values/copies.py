@@ -101,7 +101,7 @@ class MarkedColumns:
         return [dict(zip(self.columns, values)) for values in zip(*marked)]
 
 
-def columns_of(rows: Sequence[Any], row_type: type) -> Iterable[tuple[Any, Sequence[Sample]]] | None:
+def transpose_rows(rows: Sequence[Any], row_type: type) -> Iterable[tuple[Any, Sequence[Sample]]] | None:
     """Transpose dict rows into (key, values) pairs. For example, [{"a": 1}, {"a": 2}] yields ("a", (1, 2)).
 
     Return None unless there are at least two rows, all of exactly `row_type`, with the same keys in the same order.
@@ -115,7 +115,7 @@ def columns_of(rows: Sequence[Any], row_type: type) -> Iterable[tuple[Any, Seque
 
 
 @dataclass
-class Tracking:
+class CopyTracker:
     """Calls write()'s transform and detects the values that it leaves unchanged, which need no re-encoding."""
 
     classes: Mapping[str, str] = field(default_factory=dict)  # the stored type of each class label column
@@ -149,7 +149,7 @@ class Tracking:
             return columns
         return list(map(inputs.mark, results, inputs.match_input_rows(results)))
 
-    def all_copied(self, row: SourceRow) -> _Row:
+    def mark_unchanged(self, row: SourceRow) -> _Row:
         """Return `row` with its values replaced by references to the source, wherever the writer can copy them.
 
         write() uses this when there is no transform.
@@ -173,7 +173,7 @@ class _CallInputs:
       3. mark or mark_by_column looks up each output value in _unchanged.
     """
 
-    def __init__(self, tracking: Tracking, affected_columns: Collection[str] | None) -> None:
+    def __init__(self, tracking: CopyTracker, affected_columns: Collection[str] | None) -> None:
         self._tracking = tracking
         self._affected_columns = affected_columns  # the keys that the transform may change, or None for all
         self._rows: list[SourceRow] = []  # the input rows
@@ -206,7 +206,7 @@ class _CallInputs:
 
         This is equivalent to calling add() for each row, but faster, because it works by column where possible.
         """
-        columns = columns_of(rows, SourceRow)
+        columns = transpose_rows(rows, SourceRow)
         if columns is None:
             return list(map(self.add, rows))
         self._rows += rows
@@ -307,7 +307,7 @@ class _CallInputs:
 
         Return None unless there are several input and output rows, and the output rows are dicts with identical keys.
         """
-        columns = columns_of(results, dict)
+        columns = transpose_rows(results, dict)
         if columns is None:
             return None
         # A call with one input row may be the retry of a failed batch. The caller joins such results as lists of rows.

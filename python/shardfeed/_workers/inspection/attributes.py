@@ -27,7 +27,7 @@ from ..._base.stand_ins import StandIn, plain_type
 from ..._batches.memory import is_dense
 from ..._data.summary import dataset_name
 from ..._data.wrappers import torch_class
-from .reach import is_users, origin_of
+from .reach import is_user_defined, module_origin
 
 _MAX_VALUES = 3000
 _MAX_ITEMS = 64  # a container up to this length is compared in full
@@ -69,7 +69,7 @@ class Change(NamedTuple):
         return self.old.length is not None and (self.new.length or 0) > self.old.length
 
     @property
-    def has_other_value(self) -> bool:
+    def content_differs(self) -> bool:
         """Whether the old and new values differ in content, and not just in object identity."""
         return self.old is None or self.old._replace(identity=None) != self.new._replace(identity=None)
 
@@ -181,11 +181,14 @@ def _inspect(value: Any, is_root: bool) -> tuple[Summary, dict[Any, object]]:
         return Summary(kind), {Item("function"): value.func, Item("arguments"): value.args, **value.keywords}
     if kind.__module__.partition(".")[0] == "shardfeed":
         return Summary(kind, dataset_name(value), identity=id(value)), {}
-    is_standard = origin_of(sys.modules.get(kind.__module__)) == "standard" and kind not in (Namespace, SimpleNamespace)
+    is_standard = module_origin(sys.modules.get(kind.__module__)) == "standard" and kind not in (
+        Namespace,
+        SimpleNamespace,
+    )
     has_attributes = hasattr(value, "__dict__") or hasattr(kind, "__slots__")
     if is_standard or not has_attributes:  # such as a lock, a file or a random number generator
         return Summary(kind, identity=id(value)), {}
-    attributes = _collect_attributes(value, with_private=is_root or is_users(kind))
+    attributes = _collect_attributes(value, with_private=is_root or is_user_defined(kind))
     has_only_private_state = bool(_own_attributes(value)) and not attributes
     return Summary(kind, identity=id(value) if has_only_private_state else None), attributes
 
@@ -262,7 +265,7 @@ def _collect_attributes(value: object, with_private: bool) -> dict[str, object]:
     """Return an object's instance attributes, plus the class-level constants of its user-defined classes."""
     attributes = {
         name: constant
-        for base in filter(is_users, reversed(type(value).__mro__))
+        for base in filter(is_user_defined, reversed(type(value).__mro__))
         for name, constant in vars(base).items()
         if not name.startswith(("__", "_abc")) and not hasattr(type(constant), "__get__")
     }
@@ -290,7 +293,7 @@ def _function_variables(function: FunctionType) -> dict[str, object]:
     for name, cell in zip(code.co_freevars, function.__closure__ or ()):
         with suppress(ValueError):  # the variable has no value yet
             variables[name] = cell.cell_contents
-    if is_users(function):
+    if is_user_defined(function):
         names = (each.argval for each in dis.get_instructions(code) if each.opname == "LOAD_GLOBAL")
         variables.update({name: function.__globals__.get(name) for name in names})
     return variables

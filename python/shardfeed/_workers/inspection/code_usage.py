@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from functools import cached_property, lru_cache
 from types import CodeType, FunctionType
 
-from .reach import is_users
+from .reach import is_user_defined
 
 _MAX_FUNCTIONS = 500
 _MUTATING_METHODS = frozenset(
@@ -39,7 +39,7 @@ class CodeUsage:
             names = set(_names_in(function.__code__))
             waiting += self._methods_named(names - self.mentioned - {"__init__"})
             helpers = map(function.__globals__.get, sorted(names))
-            waiting += [each for each in helpers if type(each) is FunctionType and is_users(each)]
+            waiting += [each for each in helpers if type(each) is FunctionType and is_user_defined(each)]
             self.mentioned |= names
 
     def modified(self) -> set[str]:

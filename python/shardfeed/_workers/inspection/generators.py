@@ -70,7 +70,7 @@ class Snapshot(NamedTuple):
 class GeneratorWatch:
     """Watches the generators that are reachable from the objects in `roots`, during batches 1, 2, 4, 8 and so on.
 
-    Call begin_batch() before building a batch, and then look() to check which generators the batch has used.
+    Call begin_batch() before building a batch, and then check_usage() to check which generators the batch has used.
 
     in_loop is true if the code runs in the training process, which may use the same generators between batches.
     """
@@ -105,7 +105,7 @@ class GeneratorWatch:
             self._watched = [Snapshot.of(each.generator) for each in self._watched]
         self._watch_new_generators()
 
-    def look(self) -> None:
+    def check_usage(self) -> None:
         """Check whether user code has used an RNG without seeding it. If so, store its type name in self.unseeded."""
         if not self._is_checking:
             return
@@ -135,10 +135,10 @@ class GeneratorWatch:
         self._watched = self._watched + [Snapshot.of(each) for each in found.values()]
 
 
-def drawn_from(before: States, but: Collection[str]) -> list[str]:
-    """Return the names of the global RNGs used since the states in `before` were saved, except those in `but`."""
+def rngs_used_since(before: States, exclude: Collection[str]) -> list[str]:
+    """Return the names of the global RNGs used since the `before` states were saved, except those in `exclude`."""
     now = get_states()
-    changed = [name for name, old, new in zip(States._fields, before, now) if old != new and name not in but]
+    changed = [name for name, old, new in zip(States._fields, before, now) if old != new and name not in exclude]
     if not changed:
         return []
     # Rebuild generators from both sets of states, by name. If one cannot be rebuilt, assume that it has advanced.

@@ -43,7 +43,7 @@ class Reseeding(NamedTuple):
     for_each_batch: bool = False
     resumed_at: str = ""  # identifies the resume position, or is "" if the run isn't being resumed
 
-    def generators_of(self, init: WorkerInit | None, roots: list[object]) -> InitGenerators | None:
+    def make_reseeder(self, init: WorkerInit | None, roots: list[object]) -> InitGenerators | None:
         """Return an object that reseeds the RNGs set up by `init` (the worker_init_fn), or None if that is unneeded."""
         if init is None:
             return None

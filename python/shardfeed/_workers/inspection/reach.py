@@ -39,39 +39,39 @@ def origin(file: str) -> str:
     return "standard" if file.startswith((_STDLIB_DIRECTORY, "<frozen")) else "user"
 
 
-def origin_of(module: ModuleType | None) -> str:
+def module_origin(module: ModuleType | None) -> str:
     """Classify a module as "standard" (the standard library), "package" (an installed package) or "user"."""
     if getattr(module, "__name__", "") in sys.builtin_module_names:
         return "standard"
     return origin(getattr(module, "__file__", None) or "")
 
 
-def is_users(value: Any) -> bool:
+def is_user_defined(value: Any) -> bool:
     """Report whether `value` is defined in user code rather than in a library. An instance is judged by its class."""
     kind = type(value)
     if kind is MethodType:
-        return is_users(value.__func__)
+        return is_user_defined(value.__func__)
     if kind is FunctionType:
         return origin(value.__code__.co_filename) == "user"
     if kind is GeneratorType:
         return origin(value.gi_code.co_filename) == "user"
     if issubclass(kind, ModuleType):
-        return origin_of(value) == "user"
+        return module_origin(value) == "user"
     cls = value if issubclass(kind, type) else kind
     name = str(cls.__module__)
     # A class from __main__ is always the user's. Checking that module's file would fail in a worker of a cluster, such
     # as Dask, where __main__ is the cluster's own program.
     if name == "__main__":
         return True
-    return origin_of(sys.modules.get(name)) == "user"
+    return module_origin(sys.modules.get(name)) == "user"
 
 
 def has_custom_dataset(data: object) -> bool:
     """Report whether `data` is a user-defined Dataset, or wraps one in a Subset or ConcatDataset."""
-    return any(map(is_users, {type(part) for part in leaf_datasets(data)}))
+    return any(map(is_user_defined, {type(part) for part in leaf_datasets(data)}))
 
 
-def code_of(source: Source) -> list[object]:
+def user_code_roots(source: Source) -> list[object]:
     """Return the objects of a Loader that may contain user code: its Dataset, transform and collator."""
     return [source.data, source.transform, source.collator]
 
@@ -88,11 +88,11 @@ def reachable(roots: Iterable[object], limit: int = _MAX_OBJECTS) -> Iterator[An
             waiting.extend(_referents(value))
 
 
-def names_in(roots: Iterable[object]) -> Iterator[str]:
+def reachable_names(roots: Iterable[object]) -> Iterator[str]:
     """Yield the global and attribute names used by the user-defined functions that are reachable from `roots`."""
     for value in reachable(roots):
-        if type(value) is FunctionType and is_users(value):
-            yield from names_of(value.__code__)
+        if type(value) is FunctionType and is_user_defined(value):
+            yield from referenced_names(value.__code__)
 
 
 def has_shared_queue(roots: Iterable[object]) -> bool:
@@ -108,7 +108,7 @@ def _referents(value: Any) -> Iterable[object]:
     if kind is FunctionType:
         return [value.__closure__, value.__defaults__, value.__kwdefaults__, *_referenced_globals(value)]
     if issubclass(kind, type):
-        return [member for base in value.__mro__ if is_users(base) for member in vars(base).values()]
+        return [member for base in value.__mro__ if is_user_defined(base) for member in vars(base).values()]
     if kind is dict:
         return itertools.islice(value.values(), 4 * _MAX_ITEMS)  # a higher limit, since it may be a __dict__
     if kind in (list, tuple, set, frozenset, deque):
@@ -122,18 +122,18 @@ def _referents(value: Any) -> Iterable[object]:
 
 def _referenced_globals(function: FunctionType) -> list[object]:
     """Return the globals that a user-defined function refers to, including those accessed as module.name."""
-    if not is_users(function):  # following the code of libraries would never end
+    if not is_user_defined(function):  # following the code of libraries would never end
         return []
-    names = list(names_of(function.__code__))
+    names = list(referenced_names(function.__code__))
     values = [function.__globals__.get(name) for name in names]
     # The code does not say which name belongs to which module, so look up every name in every module.
     namespaces = [vars(value) for value in values if type(value) is ModuleType]
     return values + [namespace.get(name) for namespace in namespaces for name in names]
 
 
-def names_of(code: CodeType) -> Iterator[str]:
+def referenced_names(code: CodeType) -> Iterator[str]:
     """Yield the global and attribute names used by a code object, including its nested functions."""
     yield from code.co_names
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from names_of(constant)
+            yield from referenced_names(constant)

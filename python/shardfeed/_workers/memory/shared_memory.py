@@ -149,7 +149,7 @@ def unpacked_size(data: bytes, loans: list[Loan]) -> int:
     return sum(sizes) + 8 * pickle_size  # Python objects are about 8 times as large as their pickle
 
 
-class OwnMemory(Allocator):
+class LocalAllocator(Allocator):
     """Replaces the Outbox where batches stay in this process. The memory is still shared, so that Go can fill it."""
 
     def __init__(self) -> None:

@@ -37,7 +37,7 @@ class Failure(Exception):
             note += " To use a debugger, set num_workers=0."
         return note
 
-    def explained(self, advice: str = "") -> BaseException:
+    def to_exception(self, advice: str = "") -> BaseException:
         """Return the original exception, annotated with where it occurred, `advice` and the worker's traceback."""
         error = self.error
         original_args = error.args
@@ -49,7 +49,7 @@ class Failure(Exception):
                 error.strerror += f" (in {self.where})"
             else:
                 error.args = (_Text(f"{message_of(error)}\n{note}"),)
-                if shows(error, note):
+                if message_contains(error, note):
                     return error
                 error.args = original_args
         # The message lacks the note, because this is an OSError or has a custom __str__. Attach the note as the cause.
@@ -59,7 +59,7 @@ class Failure(Exception):
         return error
 
 
-def shows(error: BaseException, text: str) -> bool:
+def message_contains(error: BaseException, text: str) -> bool:
     """Report whether str(error) succeeds and contains text. A custom __str__ may fail with unexpected args."""
     with suppress(Exception):
         return text in str(error)
@@ -74,7 +74,7 @@ def _format_traceback(error: BaseException) -> str:
         return ""
     trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
     message = message_of(error)
-    return trace if shows(error, message) else f"{trace}{message}\n"
+    return trace if message_contains(error, message) else f"{trace}{message}\n"
 
 
 class _Text(str):

@@ -44,7 +44,7 @@ _UNKNOWN_INPUT = -1  # as in Go's Rows.SetInputs
 _get_input = operator.itemgetter(_INPUT_KEY)
 
 
-def drained(result: Sample) -> Sample:
+def materialize(result: Sample) -> Sample:
     """Convert a generator to a list, and return other results unchanged.
 
     Each row is copied, because the generator may modify and yield the same dict again.
@@ -59,14 +59,14 @@ def call_with_rows(function: Transform, rows: list[Sample]) -> Sample:
     error.
     """
     try:
-        return drained(function(rows))
+        return materialize(function(rows))
     except (TypeError, AttributeError) as error:
         if _LIST_AS_DICT.search(message_of(error)):
             error.args = (f"{error}. {_BATCHED_HINT}",)
         raise
 
 
-def advise_column(error: BaseException, row: Sample) -> None:
+def add_column_hint(error: BaseException, row: Sample) -> None:
     """Add a hint to `error` if it suggests that an image transform received a whole row instead of the image column."""
     if type(error) not in (TypeError, AttributeError) or type(row) is not dict:
         return
@@ -80,7 +80,7 @@ def advise_column(error: BaseException, row: Sample) -> None:
         )
 
 
-def rows_of(result: Sample) -> list[Sample]:
+def result_to_rows(result: Sample) -> list[Sample]:
     """Normalize a per-row transform's return value (one row, a list of rows, or None) to a list of rows."""
     if not isinstance(result, list):
         return [] if result is None else [result]
@@ -92,7 +92,7 @@ def rows_of(result: Sample) -> list[Sample]:
     return [row for row in result if row is not None]
 
 
-def rows_of_batch(result: Sample) -> list[Sample]:
+def batch_to_rows(result: Sample) -> list[Sample]:
     """Check that a batched transform returned a list or tuple, and return its rows, omitting None entries."""
     if isinstance(result, Mapping):
         raise TypeError(
@@ -112,7 +112,7 @@ def is_boolean(result: Sample) -> bool:
     return str(getattr(row, "dtype", "")) in ("bool", "torch.bool") and getattr(row, "ndim", None) == 0
 
 
-def without_input(row: Sample) -> Sample:
+def strip_input_key(row: Sample) -> Sample:
     """Return `row` without its "__input__" key. The original is not modified, because the transform may reuse it."""
     if not isinstance(row, Mapping) or _INPUT_KEY not in row:
         return row
@@ -121,7 +121,7 @@ def without_input(row: Sample) -> Sample:
     return other
 
 
-def inputs_of(rows: list[Sample], input_numbers: list[int], *, strict: bool) -> list[int]:
+def map_to_inputs(rows: list[Sample], input_numbers: list[int], *, strict: bool) -> list[int]:
     """Map each output row of a batched transform to the number of its input row, or to -1 if that is unknown.
 
     input_numbers lists the number of each input row. If it is [4, 6, 7], an output row whose __input__ is 1 maps to 6.
@@ -182,7 +182,7 @@ class WriteTransform(NamedTuple):
         try:
             result = self.function(row)
         except Exception as error:
-            advise_column(error, row)
+            add_column_hint(error, row)
             raise
         if type(result) is dict:  # a fast path for the usual case
             return result
@@ -195,24 +195,24 @@ class WriteTransform(NamedTuple):
             if _is_tensor_item(first_item):
                 row_with_one_column = (result,)  # a bare list would be mistaken for several rows
                 return row_with_one_column
-        output_rows = rows_of(drained(result))
+        output_rows = result_to_rows(materialize(result))
         return output_rows or None
 
     def apply_and_copy(self, rows: list[Sample]) -> list[Sample]:
         """Apply the transform to `rows`, and return copies of the output rows."""
         if self.batched:
             return list(map(copy_row, self.call_batched(rows)))
-        return [copy_row(output) for row in rows for output in rows_of(self.apply_to_row(row))]
+        return [copy_row(output) for row in rows for output in result_to_rows(self.apply_to_row(row))]
 
     def call_batched(self, rows: list[Sample]) -> list[Sample]:
         """Call a batched transform, and return its output rows with the "__input__" (source row index) key removed."""
         if not rows:
             return []
-        output = rows_of_batch(call_with_rows(self.function, rows))
+        output = batch_to_rows(call_with_rows(self.function, rows))
         are_plain_dicts = set(map(type, output)) == {dict}
         if are_plain_dicts and not any(_INPUT_KEY in row for row in output):  # a fast path
             return output
-        return list(map(without_input, output))
+        return list(map(strip_input_key, output))
 
 
 def _is_tensor_item(item: object) -> bool:
@@ -253,7 +253,7 @@ class WriteTransforms:
         return rows or None
 
 
-def call_together(
+def call_with_row_retry(
     indices: range,
     rows: list[Sample],
     read: Callable[[], list[Sample]],

@@ -26,7 +26,7 @@ _WATCH = "trap '' HUP INT TERM USR1 USR2; read line; kill -s KILL 0"
 _watchers: list[subprocess.Popen[bytes]] = []  # keeps the shells referenced, to avoid a ResourceWarning
 
 
-def end_with(lifeline: Connection) -> None:
+def die_with_parent(lifeline: Connection) -> None:
     """Arrange for this process and its children to be killed when the parent's end of the `lifeline` pipe closes."""
     import fcntl
 

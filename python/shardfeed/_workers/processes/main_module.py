@@ -1,8 +1,8 @@
 """Check that workers started with spawn or forkserver can load the user's code.
 
 Such a worker re-imports the program's main module, which can go wrong in two ways. The import may fail or run the
-training loop again, which obstacle() detects. Or there is nothing to import, as in a notebook, so the worker lacks the
-classes and functions that the main module defines. with_import_check() detects that.
+training loop again, which unmet_requirement() detects. Or there is nothing to import, as in a notebook, so the worker
+lacks the classes and functions that the main module defines. with_import_check() detects that.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def _main_file() -> str | None:
     return getattr(main, "__file__", None)
 
 
-def obstacle() -> str:
+def unmet_requirement() -> str:
     """Check whether spawned workers can re-import the main module. Return the unmet requirement, or "" if they can.
 
     The result is a phrase that completes the sentence "The spawn start method requires ...".

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..._feed.calls import Calls
 from ..._pace.budget import WorkerUsage
-from ..._pace.memory import MemoryWatch, held_batch_bytes
+from ..._pace.memory import MemoryMonitor, held_batch_bytes
 from ..._pace.usage import Stopwatch
 from ..memory.shared_memory import Loan, Outbox, unpacked_size
 from ..memory.stack import Stacker
@@ -48,7 +48,7 @@ from ..tasks.context import (
 )
 from . import signals
 from .channel import Channel
-from .lifeline import end_with
+from .lifeline import die_with_parent
 from .queues import SharedQueue, Tasks
 
 if TYPE_CHECKING:
@@ -74,10 +74,10 @@ def start(context: Any, target: Callable[..., None], *arguments: object) -> Any:
     """Start a daemon Process that runs target(*arguments), and return it.
 
     `context` is a multiprocessing context. The signals that a job scheduler may send, such as SIGTERM, are blocked
-    while the process starts. target must call signals.leave_to_loop, which ignores and unblocks them.
+    while the process starts. target must call signals.ignore_job_signals, which ignores and unblocks them.
     """
     child = context.Process(target=target, args=arguments, daemon=True)
-    with signals.held_back(context.get_start_method()):
+    with signals.block_job_signals(context.get_start_method()):
         child.start()
         # At exit, multiprocessing terminates its daemons and waits. Workers ignore SIGTERM, so use SIGKILL instead.
         # The weak proxy avoids a reference cycle.
@@ -98,8 +98,8 @@ def main(
 ) -> None:
     """Run a worker process, which executes tasks until the training process closes its end of `sock`."""
     gc.freeze()  # otherwise garbage collection would copy all pages that are shared with the parent
-    end_with(lifeline)  # this process is killed if the training process exits
-    signals.leave_to_loop()  # ignores Ctrl-C and a job scheduler's signals
+    die_with_parent(lifeline)  # this process is killed if the training process exits
+    signals.ignore_job_signals()  # ignores Ctrl-C and a job scheduler's signals
     with suppress(EOFError, ConnectionError):
         server = _TaskServer(Channel(sock, blocking=True), config)
         server.send_status_location()
@@ -127,7 +127,7 @@ class _TaskServer:
         self._status[CURRENT_TICKET] = STARTING
         self._status[MEMORY_LIMIT] = config.memory_limit
 
-        self._memory = MemoryWatch(config.is_fork)
+        self._memory = MemoryMonitor(config.is_fork)
         self._tasks = Tasks(channel, config.queue, self._outbox, self._status, config.prefetch_bytes)
         self._startup_failure: Failure | None = None
 
@@ -198,7 +198,7 @@ class _TaskServer:
         """Record a task's duration and the current memory use in `usage`. Pause this worker if it is over its limit."""
         status = self._status
         age_seconds = time.time() - self._config.requested_at
-        used_bytes = self._memory.own_bytes(status[MEMORY_LIMIT])  # measures more carefully near the limit
+        used_bytes = self._memory.measured_bytes(status[MEMORY_LIMIT])  # measures more carefully near the limit
         usage.add(task_seconds, age_seconds, used_bytes)
         usage.is_over_limit = 0 < status[MEMORY_LIMIT] < used_bytes  # a limit of 0 means no limit
         status[PAUSED] = usage.is_over_limit  # a paused worker waits for the Pool to retire it or let it continue

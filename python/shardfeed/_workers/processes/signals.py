@@ -18,10 +18,10 @@ _SCHEDULER_SIGNALS = [
 
 
 @contextmanager
-def held_back(method: str) -> Iterator[None]:
+def block_job_signals(method: str) -> Iterator[None]:
     """Block scheduler signals in this thread while it starts a worker with the given start method.
 
-    The worker inherits the signal mask, which protects it until it calls leave_to_loop. With forkserver,
+    The worker inherits the signal mask, which protects it until it calls ignore_job_signals. With forkserver,
     nothing is blocked, because the fork server would inherit the mask and pass it on to the program's other processes.
     """
     if method == "forkserver":
@@ -58,7 +58,7 @@ def _defer_interrupt() -> Iterator[None]:
             handler(signal.SIGINT, frames.pop())
 
 
-def leave_to_loop() -> None:
+def ignore_job_signals() -> None:
     """Ignore Ctrl-C and job scheduler signals, such as SIGTERM, in this worker, replacing any inherited handlers."""
     signal.set_wakeup_fd(-1)  # otherwise the parent's asyncio event loop would receive this worker's signals
     signal.signal(signal.SIGINT, signal.SIG_IGN)

@@ -24,7 +24,7 @@ from ..._feed.calls import Calls
 from ..tasks.context import WorkerSpec
 from . import process, signals
 from .channel import Channel
-from .lifeline import end_with
+from .lifeline import die_with_parent
 from .pickled_spec import PickledWorkerSpec
 from .queues import SharedQueue
 from .template_child import ChildReport
@@ -46,8 +46,8 @@ def main(
     start method.
     """
     gc.freeze()  # otherwise garbage collection would copy the pages that are shared with the parent
-    end_with(lifeline)  # this process is killed if the training process exits
-    signals.leave_to_loop()  # ignores Ctrl-C and a job scheduler's signals
+    die_with_parent(lifeline)  # this process is killed if the training process exits
+    signals.ignore_job_signals()  # ignores Ctrl-C and a job scheduler's signals
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # an inherited handler could interfere with reading exit codes
     multiprocessing.current_process().daemon = False  # daemon processes aren't allowed to have children
     template = _Template(Channel(pool_socket, blocking=True), spec, queue, method)

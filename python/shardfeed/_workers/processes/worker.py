@@ -95,14 +95,14 @@ class Worker:
             return Activity()
         return Activity(status[CURRENT_TICKET], status[CURRENT_ROW], status[CURRENT_OFFSET])
 
-    def row_of(self, activity: Activity) -> Index:
+    def row_index(self, activity: Activity) -> Index:
         """Return the index of the row that the worker was loading according to `activity`, or None if it is unknown."""
         return current_index(activity.row, activity.offset, self._tasks.get(activity.ticket))
 
     def describe(self, activity: Activity) -> str:
         """Return a phrase for error messages that says what the worker was doing, such as "while loading row 7"."""
         dataset = self._diagnostics.dataset
-        if (row := self.row_of(activity)) is not None:
+        if (row := self.row_index(activity)) is not None:
             return f"while loading {describe_row(row, dataset)}"
         if activity.ticket == STARTING:
             return "during startup"

@@ -26,7 +26,7 @@ from ..._data.holdout import Holdout
 from ..._random.seeds import seed_uses
 from ..._random.states import States, get_states
 from ..._random.threads import owns_generators
-from ..tasks.context import CURRENT_ROW, MUST_EXIT, NO_ROW, READS_AHEAD, WorkerContext, row_in_status
+from ..tasks.context import CURRENT_ROW, MUST_EXIT, NO_ROW, READS_AHEAD, WorkerContext, encode_row
 from .check import RepeatCheck
 from .datasets import MarkedDatasets
 from .decorator import CallHandler, Mark, this_thread
@@ -178,12 +178,12 @@ class Scheduler:
             self._disable(read)
         self._last_failure[mark] = self._calls
 
-    def has_served(self, row: Index) -> bool:
+    def was_prefetched(self, row: Index) -> bool:
         """Report whether the most recent result taken from a background thread was for `row`."""
         return self._last_served is not None and self._last_served.row is row
 
     @contextmanager
-    def retrying_alone(self, error: BaseException) -> Iterator[None]:
+    def retry_without_threads(self, error: BaseException) -> Iterator[None]:
         """Return a context for retrying a failed row with read-ahead paused, in case its prefetched data was corrupt.
 
         If the retry succeeds, `error` is counted as a sign that the @read_ahead method is not thread-safe.
@@ -312,7 +312,7 @@ class Scheduler:
         status = self._context.status
         previous_row = status[CURRENT_ROW]
         if previous_row == NO_ROW:  # otherwise the reader has already published the row that it is loading
-            status[CURRENT_ROW] = row_in_status(row)
+            status[CURRENT_ROW] = encode_row(row)
         deadline = time.monotonic() + seconds
         while not calls.wait(_POLL_SECONDS) and time.monotonic() < deadline:
             if status[MUST_EXIT]:

@@ -16,7 +16,7 @@ from ..._feed.calls import Calls
 from ..inspection.generators import GeneratorWatch
 from ..inspection.init_generators import InitGenerators
 from ..memory.segments import Allocator
-from ..memory.shared_memory import OwnMemory
+from ..memory.shared_memory import LocalAllocator
 from ..memory.stack import Stacker
 
 # A Status is an array of 64-bit integers that a worker shares with the training process.
@@ -40,7 +40,7 @@ STARTING = -1
 IDLE = -2
 
 
-def row_in_status(row: Index) -> int:
+def encode_row(row: Index) -> int:
     """Encode a row index for the worker's shared status array. Return NO_ROW unless it is a non-negative int64."""
     try:
         number = row if type(row) is int else operator.index(row)
@@ -63,13 +63,13 @@ class WorkerContext(NamedTuple):
     status: Status
     calls: Calls | None  # the connection to the Go process that reads files, if there is one
     # Returns an allocator for memory that a Go process can fill. A worker's allocator (Outbox) also shares the memory
-    # with the training process, but the default one (OwnMemory) does not.
-    memory: Callable[[], Allocator] = OwnMemory
+    # with the training process, but the default one (LocalAllocator) does not.
+    memory: Callable[[], Allocator] = LocalAllocator
     generation: int = 0  # how many earlier workers had the same index, and were replaced
     next_tasks: Callable[[], list[Any]] = list  # returns the tasks that follow the current one, within prefetch_factor
 
     @property
-    def serial(self) -> int:
+    def unique_id(self) -> int:
         """A unique worker ID for seeding. Unlike the worker index, it changes when autoscaling replaces the worker."""
         return self.number + self.generation * self.workers
 
@@ -96,7 +96,7 @@ class WorkerSpec(Protocol):
         """Initialize a new worker, and return the function that runs each task. That function may raise Failure."""
 
 
-def expect_many_rows() -> None:
+def tune_for_small_rows() -> None:
     """Tune malloc and the garbage collector for a worker that holds hundreds of small rows at a time."""
     # Allocate and free 16 MiB. Freeing a large block raises glibc's thresholds, so that from then on it keeps smaller
     # freed blocks for reuse instead of returning them to the system.

@@ -33,7 +33,7 @@ class Skipper:
         self._limit = limit
         self._dataset = dataset
 
-    def _first_replacement(
+    def _load_replacement(
         self, row: Index, first_failure: Failure, candidates: Iterable[Index], load: Callable[[Index], _Loaded]
     ) -> _Loaded:
         """Replace a bad row with the first of `candidates` that loads successfully. Raise a Failure if none does."""
@@ -46,11 +46,11 @@ class Skipper:
             try:
                 return load(candidate)
             except BaseException as error:
-                bad_row, failure = candidate, self._failure_or_raise(candidate, error)
+                bad_row, failure = candidate, self._wrap_row_error(candidate, error)
         where = f"{first_failure.where} (skip_bad cannot skip this row, because {self._why_no_replacement()})"
         raise Failure(first_failure.error, where, first_failure.trace)
 
-    def _failure_or_raise(self, row: Index, raised: BaseException) -> Failure:
+    def _wrap_row_error(self, row: Index, raised: BaseException) -> Failure:
         """Wrap a row's exception in a Failure. Return it if skip_bad can skip such errors, and raise it otherwise."""
         if isinstance(raised, Failure):
             raise raised
