@@ -28,10 +28,11 @@ from .._batches.batch import Batch
 from .._batches.step import Step
 from .._data.bad_rows import ALL
 from .._data.source import Source
-from .._feed.calls import Calls, WorkerEnded
+from .._feed.calls import Calls, TableInfo, WorkerEnded
 from .._feed.layout import Layout
 from .._feed.process import FORKED, Feed
 from .._feed.process import Stream as BatchQueue
+from .._options.request import Request
 from .._random.seeds import ThreadWarning
 from .._running.lifetime import Lifetime
 from .._running.ranks import Ranks, local_ranks, ranks_sharing_cores
@@ -53,7 +54,7 @@ _NO_END = 2**62  # an end epoch that is never reached
 class Reader:
     """Owns the reader process of a Loader. A copy of a Reader starts its own process."""
 
-    table: dict[str, Any]  # the process's description of the data: see Go's feed.Table
+    table: TableInfo  # the process's description of the data: see Go's feed.Table
     # The cursor that is sent to each new process, to restore the run's history. None if there is no history.
     adopted: dict[str, Any] | None = None
     _bookmarks: Bookmarks | None = None  # None unless the data has Streams
@@ -62,7 +63,7 @@ class Reader:
     # keeps them alive, since feed.in_loop is only a weak reference.
     _in_loop: Sequence[LocalJobRunner] = ()
 
-    def __init__(self, source: Source, request: dict[str, Any], ranks: Ranks, tensors: bool, timeout: float) -> None:
+    def __init__(self, source: Source, request: Request, ranks: Ranks, tensors: bool, timeout: float) -> None:
         self.source = source
         self.request = request  # the options sent to the process when it starts
         self.ranks = ranks

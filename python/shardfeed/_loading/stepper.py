@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Any
 
 from .._batches.step import Step
-from .._feed.calls import Calls
+from .._feed.calls import Calls, TableInfo
 from .._running.stats import Times
 from .._transforms.state_checks.stateful import Finding
 from .reader import Reader
@@ -24,7 +24,7 @@ class Stepper:
 
     def __init__(self, reader: Reader, runner: Runner, times: Times) -> None:
         self._reader, self._runner, self._times = reader, runner, times
-        self.table: dict[str, Any] = reader.table  # the Go process's description of the data
+        self.table: TableInfo = reader.table  # the Go process's description of the data
         self.options = reader.source.files.options if reader.source.files else {}  # how the files are read
         self.skip_bad = reader.source.skip_bad  # the number of bad rows that may be skipped
         runner.is_for_write = True  # the collator receives None in place of each dropped or bad row
