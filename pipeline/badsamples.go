@@ -45,10 +45,10 @@ func newSkippingReader(base *batchReader) *skippingReader {
 	s.finder = replacementFinder{openedDataset: s.openedDataset, plan: base.plan}
 	s.replacer.Seed = s.cfg.Seed
 	// These orders read from all shards at once anyway, so replacements may come from any shard.
-	s.replacer.Everywhere = s.cfg.Sampler == nil && slices.Contains([]string{"shuffled", "torch"}, s.cfg.orderName())
+	s.replacer.UseAllShards = s.cfg.Sampler == nil && slices.Contains([]string{"shuffled", "torch"}, s.cfg.orderName())
 	if s.cfg.World > 1 {
 		// Packing and bucketing may have found bad rows in a user's Data. Warn that ranks may disagree on those rows.
-		s.set.WarnOfUnmeasured()
+		s.set.WarnUnmeasuredRows()
 	}
 	return s
 }
@@ -70,7 +70,7 @@ func (s *skippingReader) read(ctx context.Context, step batch.Step) (*batch.Batc
 			return nil, step, err
 		}
 		b, err := s.readSkippingBadSamples(ctx, replaced, losses)
-		if lost := s.reader.Loss(err); lost != nil {
+		if lost := s.reader.AsLostFile(err); lost != nil {
 			if cannotSkip := s.failures.addLostShard(lost); cannotSkip != nil {
 				// cannotSkip is added as text only, so that errors.Is reports a missing file, not a wrong option.
 				return nil, step, fmt.Errorf("%w: %v", err, cannotSkip)
@@ -92,16 +92,16 @@ func isEvaluation(ctx context.Context) bool { return skipping.EachOnce(ctx) }
 
 // replaceLostSamples returns step with a substitute for each sample that is stored in a missing or corrupt shard.
 // During evaluation or with Config.DropBad, it returns step unchanged, because those samples are dropped later.
-func (s *skippingReader) replaceLostSamples(ctx context.Context, step batch.Step, lostShards *view.Losses) (batch.Step, error) {
+func (s *skippingReader) replaceLostSamples(ctx context.Context, step batch.Step, lostShards *view.LostFiles) (batch.Step, error) {
 	if s.cfg.DropBad || isEvaluation(ctx) {
 		return step, nil
 	}
-	return s.replacer.Replace(step, lostShards, func() (*view.Allowed, error) { return s.finder.eligibleRows(ctx, step) })
+	return s.replacer.Replace(step, lostShards, func() (*view.EligibleRows, error) { return s.finder.eligibleRows(ctx, step) })
 }
 
 // readSkippingBadSamples loads the batch for step, replacing or dropping unreadable samples as configured. lostShards
 // lists the shards already known to be missing or corrupt.
-func (s *skippingReader) readSkippingBadSamples(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
+func (s *skippingReader) readSkippingBadSamples(ctx context.Context, step batch.Step, lostShards *view.LostFiles) (*batch.Batch, error) {
 	switch {
 	case s.cfg.SkipBad == 0 && !slices.ContainsFunc(step.Samples, lostShards.Has): // there is nothing to skip
 		return s.batches.read(ctx, step)
@@ -113,8 +113,8 @@ func (s *skippingReader) readSkippingBadSamples(ctx context.Context, step batch.
 
 // readWithReplacements loads the batch for step. If a sample is unreadable, it substitutes another one and retries.
 // During evaluation, it drops the sample instead, and uses a substitute only to pad an otherwise empty batch.
-func (s *skippingReader) readWithReplacements(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
-	var eligible *view.Allowed // the rows that may serve as replacements; nil until a bad sample is found
+func (s *skippingReader) readWithReplacements(ctx context.Context, step batch.Step, lostShards *view.LostFiles) (*batch.Batch, error) {
+	var eligible *view.EligibleRows // the rows that may serve as replacements; nil until a bad sample is found
 
 	// A replacement may be longer than the bad row, and so make its bucket too large. The retry loop shrinks such a
 	// bucket if it finds the size limit in its context.
@@ -150,7 +150,7 @@ func (s *skippingReader) canShrinkBuckets() bool { return !s.cfg.Whole }
 // replacementCandidates yields the eligible rows that can replace an unreadable sample, in order of preference,
 // skipping rows that are also known to be unreadable. It warns if many consecutive samples are unreadable, because
 // they all get the same replacement.
-func (s *skippingReader) replacementCandidates(ctx context.Context, sample int, eligible *view.Allowed, lostShards *view.Losses) iter.Seq[int] {
+func (s *skippingReader) replacementCandidates(ctx context.Context, sample int, eligible *view.EligibleRows, lostShards *view.LostFiles) iter.Seq[int] {
 	candidates := eligible.After(sample)
 	if !s.canShrinkBuckets() {
 		candidates = s.finder.orderedCandidates(eligible, sample)
@@ -188,16 +188,16 @@ func (s *skippingReader) warnConsecutiveBadSamples(sample int) {
 
 // tryRead makes a single attempt to load the batch for step. The error is a *batch.SampleError only if the caller
 // should replace or drop that sample and retry.
-func (s *skippingReader) tryRead(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
+func (s *skippingReader) tryRead(ctx context.Context, step batch.Step, lostShards *view.LostFiles) (*batch.Batch, error) {
 	b, err := s.readUnlessKnownBad(ctx, step, lostShards)
 	bad, ok := errors.AsType[*batch.SampleError](err)
 	if !ok {
 		return b, err
 	}
 	// These errors are not the fault of one sample, so they must not lead to a replacement.
-	isNewLoss := s.reader.Loss(err) != nil      // skippingReader.read records the loss, and restarts the step
-	outOfRange := bad.Sample >= s.reader.Rows() // the step asks for a row that does not exist
-	isTransient := fault.IsTransient(err)       // such as a network timeout
+	isNewLoss := s.reader.AsLostFile(err) != nil // skippingReader.read records the loss, and restarts the step
+	outOfRange := bad.Sample >= s.reader.Rows()  // the step asks for a row that does not exist
+	isTransient := fault.IsTransient(err)        // such as a network timeout
 	if isNewLoss || outOfRange || isTransient {
 		return nil, unskippableError{err}
 	}
@@ -206,7 +206,7 @@ func (s *skippingReader) tryRead(ctx context.Context, step batch.Step, lostShard
 
 // readUnlessKnownBad loads the batch for step. If one of the samples has failed before or is stored in one of
 // lostShards, it returns a *batch.SampleError without reading anything.
-func (s *skippingReader) readUnlessKnownBad(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
+func (s *skippingReader) readUnlessKnownBad(ctx context.Context, step batch.Step, lostShards *view.LostFiles) (*batch.Batch, error) {
 	if k := slices.IndexFunc(step.Samples, lostShards.Has); k >= 0 {
 		return nil, &batch.SampleError{Sample: step.Samples[k], Err: errLostSample}
 	}

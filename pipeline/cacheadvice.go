@@ -81,6 +81,6 @@ func (a *cacheAdvisor) orderFitsCache(order string, demand cacheDemand) bool {
 		return false
 	}
 	samplesByStep := localSamplesByStep(trial.sampler, demand.ranks) // of all ranks that share this machine's cache
-	trialPeak := demand.meter.Peak(samplesByStep, a.data.reader.Needs)
+	trialPeak := demand.meter.Peak(samplesByStep, a.data.reader.VisitNeededRows)
 	return recommendedCacheSize(trialPeak, demand.meter.Total) <= demand.budget.Bytes
 }

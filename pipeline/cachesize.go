@@ -132,7 +132,7 @@ func (a *cacheAdvisor) measureShortage() cacheShortage {
 // machine's cache.
 func (a *cacheAdvisor) estimateDemand(meter *footprint.Meter, ranks int) cacheDemand {
 	demand := cacheDemand{ranks: ranks, meter: meter}
-	demand.peak = demand.meter.Peak(localSamplesByStep(a.sampler, ranks), a.data.reader.Needs)
+	demand.peak = demand.meter.Peak(localSamplesByStep(a.sampler, ranks), a.data.reader.VisitNeededRows)
 	demand.budget = a.cachedTables[0].Budget(demand.meter.Total)
 	return demand
 }

@@ -59,7 +59,7 @@ func (p *Pipeline) Describe(ctx context.Context) error {
 // inferStreamColumns determines the batch columns of a streaming dataset by running each stream's transform on a few
 // rows.
 func (p *Pipeline) inferStreamColumns(ctx context.Context) error {
-	if err := p.reader.Describe(ctx); err != nil {
+	if err := p.reader.InferColumns(ctx); err != nil {
 		return err
 	}
 	// Opaque rows are bytes that only the process of a foreign transform understands.

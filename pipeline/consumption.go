@@ -70,7 +70,7 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 	if err != nil {
 		return nil, err
 	}
-	if hasStreams := streamstate.Describes(at.cursor.Order); hasStreams {
+	if hasStreams := streamstate.IsStreamOrder(at.cursor.Order); hasStreams {
 		return consumedWithStreams(c) // this does its own conversion to optimizer steps
 	}
 	return consumedWithoutStreams(at.cursor, at.rowsInCurrentStep())
@@ -132,14 +132,14 @@ func consumedWithStreams(c sampler.Cursor) ([]Consumption, error) {
 	if err != nil {
 		return nil, err
 	}
-	marks, err := run.Bookmarks(c.Bookmarks) // the saved file positions of the streams
+	marks, err := run.ParseBookmarks(c.Bookmarks) // the saved file positions of the streams
 	if err != nil {
 		return nil, err
 	}
 	if err := run.checkRanks(); err != nil {
 		return nil, err
 	}
-	return moveSourcesToFront(run.consumption(marks), run.Mixed), nil
+	return moveSourcesToFront(run.consumption(marks), run.MixtureIDs), nil
 }
 
 // moveSourcesToFront returns a reordered copy of sources in which the entries at the indices ids come first, in the

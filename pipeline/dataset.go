@@ -27,7 +27,7 @@ type Dataset struct {
 	// open opens the files as tables, and applies the operations. common contains the default options for all tables.
 	// use specifies how later operations read the rows: view.Direct if they only renumber rows, and a higher value if
 	// they copy, bucket or pack them.
-	open   func(common openOptions, use view.Use) (*view.Set, error)
+	open   func(common openOptions, use view.ReadMode) (*view.Set, error)
 	freeze func() Dataset // returns a copy with a fixed list of files; nil if there is nothing to freeze
 }
 
@@ -197,7 +197,7 @@ func (d Dataset) Pack(p Packing) Dataset {
 	}
 	use := view.Packed
 	if len(packing.Keep) > 0 {
-		use = view.Kept
+		use = view.PackedWithKeep
 	}
 	return d.derive(use, func(s *view.Set) (*view.Set, error) { return s.Pack(packing) })
 }
@@ -242,7 +242,7 @@ const splitStreamsAdvice = "divide the files and create a separate stream for ea
 // rejectStreams returns a copy of d that fails to open if it contains a Stream. It guards operations that require a
 // known row count. The error message includes the operation's name and the given advice.
 func (d Dataset) rejectStreams(operation, advice string) Dataset {
-	return d.derive(view.Direct, func(s *view.Set) (*view.Set, error) { return s, s.RefuseStreams(operation, advice) })
+	return d.derive(view.Direct, func(s *view.Set) (*view.Set, error) { return s, s.CheckNoStreams(operation, advice) })
 }
 
 // freeze returns a Dataset that always reads the same files, so that its row numbers are stable.
@@ -255,14 +255,14 @@ func freeze(d Dataset) Dataset {
 
 // derive returns a Dataset that, when opened, opens d and applies operation to the result. The use argument specifies
 // how the operation accesses rows, for example by copying or packing them.
-func (d Dataset) derive(use view.Use, operation func(*view.Set) (*view.Set, error)) Dataset {
+func (d Dataset) derive(use view.ReadMode, operation func(*view.Set) (*view.Set, error)) Dataset {
 	return compose([]Dataset{d}, use, func(parts []*view.Set) (*view.Set, error) { return operation(parts[0]) })
 }
 
 // compose returns a Dataset that, when opened, opens sets in parallel and combines them with operation. The use
 // argument specifies how the operation accesses rows, for example by copying or packing them. In a chain of
-// operations, the highest view.Use applies.
-func compose(sets []Dataset, use view.Use, operation func([]*view.Set) (*view.Set, error)) Dataset {
+// operations, the highest view.ReadMode applies.
+func compose(sets []Dataset, use view.ReadMode, operation func([]*view.Set) (*view.Set, error)) Dataset {
 	sets = slices.Clone(sets)
 	frozen := func() Dataset {
 		parts := make([]Dataset, len(sets))
@@ -271,7 +271,7 @@ func compose(sets []Dataset, use view.Use, operation func([]*view.Set) (*view.Se
 		}
 		return compose(parts, use, operation)
 	}
-	open := func(common openOptions, laterUse view.Use) (*view.Set, error) {
+	open := func(common openOptions, laterUse view.ReadMode) (*view.Set, error) {
 		parts, err := openAll(sets, common, max(laterUse, use))
 		if err != nil {
 			return nil, err
@@ -288,7 +288,7 @@ func compose(sets []Dataset, use view.Use, operation func([]*view.Set) (*view.Se
 
 // openAll opens the datasets in parallel, but reports their warnings in slice order. If any dataset fails to open,
 // openAll closes the others.
-func openAll(sets []Dataset, common openOptions, use view.Use) ([]*view.Set, error) {
+func openAll(sets []Dataset, common openOptions, use view.ReadMode) ([]*view.Set, error) {
 	parts := make([]*view.Set, len(sets))
 	err := orderedopen.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
 		if sets[i].open == nil {

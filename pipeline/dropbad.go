@@ -33,7 +33,7 @@ func (d *openedDataset) checkDropBad() error {
 
 // readDroppingBadSamples loads the batch for step, omitting unreadable samples and listing them in Batch.Dropped. If
 // all samples are unreadable, the batch is empty.
-func (s *skippingReader) readDroppingBadSamples(ctx context.Context, step batch.Step, lostShards *view.Losses) (*batch.Batch, error) {
+func (s *skippingReader) readDroppingBadSamples(ctx context.Context, step batch.Step, lostShards *view.LostFiles) (*batch.Batch, error) {
 	causes := map[int]error{} // why each dropped sample could not be read
 	report := func(bad *batch.SampleError) error {
 		causes[bad.Sample] = s.failures.rootCause(bad)

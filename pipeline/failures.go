@@ -21,7 +21,7 @@ type failureLog struct {
 	*openedDataset
 	onLoss func() // called after a lost shard has been added, with mu held
 
-	lost atomic.Pointer[view.Losses] // the shards lost so far; each new loss stores a new, immutable set
+	lost atomic.Pointer[view.LostFiles] // the shards lost so far; each new loss stores a new, immutable set
 
 	mu         sync.RWMutex  // guards the fields below, and is held while lost changes
 	badRows    int           // the number of distinct bad rows so far
@@ -34,8 +34,8 @@ type failureLog struct {
 
 // shardFailure describes a missing or corrupt shard.
 type shardFailure struct {
-	samples *view.Losses // the samples stored in the shard
-	cause   error        // the error from reading the shard
+	samples *view.LostFiles // the samples stored in the shard
+	cause   error           // the error from reading the shard
 }
 
 // errLostSample stands in for the error of a lost sample, whose shard has already been counted.
@@ -43,13 +43,13 @@ var errLostSample = errors.New("cannot read the sample because its file is missi
 
 func newFailureLog(data *openedDataset, onLoss func()) *failureLog {
 	f := &failureLog{openedDataset: data, onLoss: onLoss, badSamples: map[int]error{}, badOrigins: map[string]bool{}}
-	f.lost.Store(data.reader.NoLosses())
+	f.lost.Store(data.reader.NewLostFiles())
 	return f
 }
 
 // lostShards returns the set of shards found to be missing or corrupt so far. The returned pointer changes only when
 // a shard is added.
-func (f *failureLog) lostShards() *view.Losses { return f.lost.Load() }
+func (f *failureLog) lostShards() *view.LostFiles { return f.lost.Load() }
 
 // addBadSample records an unreadable sample. It returns an error if skipping the sample would exceed Options.SkipBad.
 func (f *failureLog) addBadSample(bad *batch.SampleError) error {
@@ -83,7 +83,7 @@ func (f *failureLog) addBadSample(bad *batch.SampleError) error {
 
 // skipLimit returns the maximum number of unreadable rows that may be skipped. This is the pipeline's
 // Options.SkipBad, unless one of lostShards belongs to a source that sets a higher limit.
-func (f *failureLog) skipLimit(lostShards *view.Losses) int {
+func (f *failureLog) skipLimit(lostShards *view.LostFiles) int {
 	return max(f.cfg.SkipBad, lostShards.SkipBad)
 }
 
@@ -91,7 +91,7 @@ func (f *failureLog) skipLimit(lostShards *view.Losses) int {
 // skipped, it returns an error with advice for the user.
 func (f *failureLog) addLostShard(lost *shards.LostError) error {
 	if f.hasBuckets() && !f.cfg.DropBad { // the rows of a whole shard can be dropped from buckets, but not replaced
-		return errors.New(view.BucketsNeedAll)
+		return errors.New(view.LostBucketFileMessage)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -111,7 +111,7 @@ func (f *failureLog) addLostShard(lost *shards.LostError) error {
 	}
 	if f.cfg.DropBad {
 		f.cfg.Warn(fmt.Sprintf("dropping the %d rows of a missing or corrupt shard: %v", rows, lost))
-		samples := f.reader.NoLosses().With(lost) // those of this shard alone
+		samples := f.reader.NewLostFiles().With(lost) // those of this shard alone
 		f.shardErrors = append(f.shardErrors, shardFailure{samples: samples, cause: lost})
 	} else {
 		f.cfg.Warn(fmt.Sprintf("skipping the %d rows of a missing or corrupt shard and using other rows instead: %v", rows, lost))

@@ -26,7 +26,7 @@ func Files(path string, opts shards.Options) Dataset {
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func Borrowed(t *shards.Table, path string) Dataset {
-	return Dataset{open: func(common openOptions, _ view.Use) (*view.Set, error) {
+	return Dataset{open: func(common openOptions, _ view.ReadMode) (*view.Set, error) {
 		return view.Borrowed(t, path, common.Options), nil
 	}}
 }
@@ -45,8 +45,8 @@ type fileDataset struct {
 func (f fileDataset) dataset() Dataset { return Dataset{open: f.open, freeze: f.freeze} }
 
 // open opens the files that currently match f.path, and saves the file list in f.latest.
-func (f fileDataset) open(common openOptions, use view.Use) (*view.Set, error) {
-	set, err := view.Files(f.path, withDefaults(f.opts, common.Options), use)
+func (f fileDataset) open(common openOptions, use view.ReadMode) (*view.Set, error) {
+	set, err := view.OpenFiles(f.path, withDefaults(f.opts, common.Options), use)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func (f fileDataset) open(common openOptions, use view.Use) (*view.Set, error) {
 	return set, nil
 }
 
-// snapshotFileList returns the encoded list of the files in set, which must have been created by view.Files.
+// snapshotFileList returns the encoded list of the files in set, which must have been created by view.OpenFiles.
 func snapshotFileList(set *view.Set) *[]byte { return new(set.Tables()[0].Snapshot()) }
 
 // freeze returns a Dataset that always reads the files that f found when it was last opened. If f was never opened,
@@ -77,12 +77,12 @@ func (f frozenFileDataset) dataset() Dataset { return Dataset{open: f.open, free
 
 // open opens the files in f's saved file list. If no list has been saved yet, it opens the files that currently exist
 // and saves their list for later calls.
-func (f frozenFileDataset) open(common openOptions, use view.Use) (*view.Set, error) {
+func (f frozenFileDataset) open(common openOptions, use view.ReadMode) (*view.Set, error) {
 	opts := withDefaults(f.original.opts, common.Options)
 	if fixed := f.files.Load(); fixed != nil {
 		opts.Snapshot = *fixed
 	}
-	set, err := view.Files(f.original.path, opts, use)
+	set, err := view.OpenFiles(f.original.path, opts, use)
 	if err != nil {
 		return nil, err
 	}

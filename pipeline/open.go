@@ -57,7 +57,7 @@ func (p *Pipeline) openDataset(ctx context.Context, d Dataset, readLimit view.Re
 	}
 	opts.Context = timing.With(ctx, &p.batches.times.tables) // the tables report their times for Stats
 	opts.Alloc = p.tableAlloc
-	// A table is opened for the most demanding view.Use of its rows. Config.Select and the training loop both accept
+	// A table is opened for the most demanding view.ReadMode of its rows. Config.Select and the training loop both accept
 	// the table's own batches (view.Direct), so rows are copied only if an operation of d requires it.
 	const selectionUse, trainingLoopUse = view.Direct, view.Direct
 	selected := d.derive(selectionUse, p.cfg.applySelection)
@@ -100,7 +100,7 @@ func New(data Data, cfg Config) (*Pipeline, error) {
 			"and omit the options that apply only to files", strings.Join(ignored, ", ")))
 	}
 	p.isCustomData = true
-	if p.set, err = cfg.applySelection(view.Own(customData{data, p.cfg})); err != nil {
+	if p.set, err = cfg.applySelection(view.Passthrough(customData{data, p.cfg})); err != nil {
 		return nil, err
 	}
 	if p.reader, err = view.NewReader(p.set, nil); err != nil {
@@ -152,7 +152,7 @@ func newPipeline(cfg Config) (*Pipeline, error) {
 func (c Config) applySelection(s *view.Set) (*view.Set, error) {
 	if c.Select != nil || c.Sampler != nil {
 		const advice = "omit the option, and drop or repeat rows in the stream's transform"
-		if err := s.RefuseStreams("choosing rows with Config.Sampler or Config.Select", advice); err != nil {
+		if err := s.CheckNoStreams("choosing rows with Config.Sampler or Config.Select", advice); err != nil {
 			return nil, err
 		}
 	}
@@ -160,12 +160,12 @@ func (c Config) applySelection(s *view.Set) (*view.Set, error) {
 		return nil, fault.Optionf("pipeline: Config.Select index %d is out of range: the dataset has %d rows", c.Select[i], s.Len())
 	}
 	if c.Select != nil {
-		return s.Pick(c.Select), nil
+		return s.SelectUnchecked(c.Select), nil
 	}
 	if c.Sampler != nil {
 		// A custom sampler needs each sample number to mean the same row in every epoch. So Weighted and Mix must
 		// draw their rows once, rather than for each epoch.
-		return s.Fixed(), nil
+		return s.Freeze(), nil
 	}
 	return s, nil
 }

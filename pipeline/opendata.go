@@ -31,7 +31,7 @@ func (d *openedDataset) firstTable() *shards.Table {
 }
 
 // hasBuckets reports whether the dataset's rows are grouped into length buckets (see [Dataset.Bucket]).
-func (d *openedDataset) hasBuckets() bool { return d.reader.Tokens != "" }
+func (d *openedDataset) hasBuckets() bool { return d.reader.BucketColumn != "" }
 
 // isValidEpoch reports whether epoch is a valid epoch number. For an infinite stream, only 0 is valid.
 func (d *openedDataset) isValidEpoch(epoch int) bool {

@@ -51,8 +51,8 @@ type Data interface {
 // applied later, so Open returns an error if Config.Options would change the table's values.
 func Own(name string, data Data) Dataset {
 	rows := data.Len()
-	return Dataset{open: func(common openOptions, use view.Use) (*view.Set, error) {
-		return view.OpenOwn(name, data, rows, orderedopen.Hooks(common.Options), use, common.readLimit)
+	return Dataset{open: func(common openOptions, use view.ReadMode) (*view.Set, error) {
+		return view.OpenCustom(name, data, rows, orderedopen.Hooks(common.Options), use, common.readLimit)
 	}}
 }
 

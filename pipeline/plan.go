@@ -45,7 +45,7 @@ func newSamplingPlan(c Config, s *view.Set) (*samplingPlan, error) {
 	if !s.HasStreams() {
 		return buildPlan(c, data, runstate.New(data))
 	}
-	run, err := streamstate.New(streamstate.Data{Data: data, DropLast: c.DropLast})
+	run, err := streamstate.New(streamstate.RunConfig{Data: data, DropLast: c.DropLast})
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +98,7 @@ func buildPlan(c Config, data runstate.Data, run runstate.State) (*samplingPlan,
 
 // buildStreamPlan builds this rank's sampling plan for a new or resumed training run whose dataset contains a Stream.
 func buildStreamPlan(c Config, data runstate.Data, run streamstate.Run) (*samplingPlan, error) {
-	order, err := run.Order(streamstate.Data{Data: data, DropLast: c.DropLast})
+	order, err := run.Order(streamstate.RunConfig{Data: data, DropLast: c.DropLast})
 	if err != nil {
 		return nil, err
 	}

@@ -78,7 +78,7 @@ func (p *Pipeline) AddStats(s loader.Stats) { p.loader.Add(s) }
 // no buckets.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-func (p *Pipeline) Buckets() string { return p.reader.Tokens }
+func (p *Pipeline) Buckets() string { return p.reader.BucketColumn }
 
 // Units returns the number of samples in each shard that [Dataset.SplitShards] would keep whole. Another process
 // can pass the result to SplitShards as sizes to reproduce the split.

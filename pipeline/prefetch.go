@@ -41,7 +41,7 @@ func (p *Pipeline) newLoaderConfig(userPrefetch int) loader.Config {
 func (p *Pipeline) defaultPrefetch() int {
 	// With Packing.Keep, packed token rows carry extra columns such as images. A batch may then be hundreds of
 	// megabytes, but is cheap to build, so a few are enough.
-	if p.set.Keeps() {
+	if p.set.HasKeptColumns() {
 		return 4
 	}
 	batchesIn := func(bytes int) int { return bytes / p.rowBytes() / p.plan().batches.Size }

@@ -199,7 +199,7 @@ func (r *batchReader) addImageDecoder(decoder *imaging.BatchDecoder) {
 // number. If samples can repeat within an epoch, it is a pseudorandom number for each optimizer step, so that the
 // repeats get different crops.
 func (r *batchReader) augmentationSeed(step batch.Step) int {
-	if mayRepeatSamples := r.reader.Draws(); !mayRepeatSamples {
+	if mayRepeatSamples := r.reader.MayRepeatSamples(); !mayRepeatSamples {
 		return step.Epoch
 	}
 	optimizerStep := r.plan.Load().splitter.optimizerStep(step.Index)

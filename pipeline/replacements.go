@@ -26,7 +26,7 @@ type replacementFinder struct {
 // replacementCacheEntry caches the rows that may replace unreadable rows, for one sampler and epoch.
 type replacementCacheEntry struct {
 	key  replacementCacheKey
-	rows *view.Allowed
+	rows *view.EligibleRows
 }
 
 // replacementCacheKey identifies the sampler and epoch for which a set of replacement rows was computed.
@@ -47,7 +47,7 @@ const maxCachedEpochs = 4
 //  1. An external sampler in ctx, if it provides a bitset of its samples.
 //  2. Config.Sampler, whose samples may differ in each epoch.
 //  3. The dataset itself, which allows all selected rows except those with a weight of 0.
-func (f *replacementFinder) eligibleRows(ctx context.Context, step batch.Step) (*view.Allowed, error) {
+func (f *replacementFinder) eligibleRows(ctx context.Context, step batch.Step) (*view.EligibleRows, error) {
 	external, externalSamples, err := externalSamplerFromContext(ctx, step)
 	if err != nil {
 		return nil, err
@@ -60,14 +60,14 @@ func (f *replacementFinder) eligibleRows(ctx context.Context, step batch.Step) (
 		key.epoch = step.Epoch
 	}
 	// A sample is a row, or a bucket of rows of similar length. reader.Allowed converts allowed samples to rows.
-	return f.getOrCompute(key, func() (*view.Allowed, error) {
+	return f.getOrCompute(key, func() (*view.EligibleRows, error) {
 		switch {
 		case hasBitset:
-			return f.reader.Allowed(ctx, f.candidatesFromBitset(externalSamples))
+			return f.reader.EligibleRows(ctx, f.candidatesFromBitset(externalSamples))
 		case hasConfigSampler:
-			return f.reader.Allowed(ctx, f.candidatesFromSampler(step.Epoch))
+			return f.reader.EligibleRows(ctx, f.candidatesFromSampler(step.Epoch))
 		}
-		return f.reader.Allowed(ctx, nil) // the rows that the dataset itself allows
+		return f.reader.EligibleRows(ctx, nil) // the rows that the dataset itself allows
 	})
 }
 
@@ -87,7 +87,7 @@ func externalSamplerFromContext(ctx context.Context, step batch.Step) (*skipping
 
 // getOrCompute returns the cached set of replacement rows for key. On a cache miss, it calls compute and caches the
 // result.
-func (f *replacementFinder) getOrCompute(key replacementCacheKey, compute func() (*view.Allowed, error)) (*view.Allowed, error) {
+func (f *replacementFinder) getOrCompute(key replacementCacheKey, compute func() (*view.EligibleRows, error)) (*view.EligibleRows, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, entry := range f.recent {
@@ -107,7 +107,7 @@ func (f *replacementFinder) getOrCompute(key replacementCacheKey, compute func()
 }
 
 // candidatesFromBitset converts a bitset of sample indices to a set of replacement candidates.
-func (f *replacementFinder) candidatesFromBitset(samples skipping.Bits) *view.Allowed {
+func (f *replacementFinder) candidatesFromBitset(samples skipping.Bits) *view.EligibleRows {
 	// The method samples.From finds the first allowed sample at or after a given one. Storing it as the function type
 	// skipping.From gives it that type's method After, which calls it repeatedly to list the replacements.
 	var findAllowed skipping.From = samples.From
@@ -117,7 +117,7 @@ func (f *replacementFinder) candidatesFromBitset(samples skipping.Bits) *view.Al
 
 // candidatesFromSampler returns the samples that Config.Sampler can yield in the given epoch, as a set of replacement
 // candidates.
-func (f *replacementFinder) candidatesFromSampler(epoch int) *view.Allowed {
+func (f *replacementFinder) candidatesFromSampler(epoch int) *view.EligibleRows {
 	allEpochs := f.plan.Load().sampler.Allowed()
 	has := func(sample int) bool { return allEpochs.Has(epoch, sample) }
 	replacementsOf := func(sample int) iter.Seq[int] { return allEpochs.After(epoch, sample) }
@@ -131,7 +131,7 @@ func (f *replacementFinder) candidatesFromSampler(epoch int) *view.Allowed {
 // orderedCandidates yields the allowed replacements for badRow in order of preference. With length bucketing, rows
 // that would make the bucket exceed its size limit come last, as a fallback for callers that cannot shrink the
 // bucket.
-func (f *replacementFinder) orderedCandidates(allowed *view.Allowed, badRow int) iter.Seq[int] {
+func (f *replacementFinder) orderedCandidates(allowed *view.EligibleRows, badRow int) iter.Seq[int] {
 	if allowed.BucketRows == nil { // the data has no buckets
 		return allowed.After(badRow)
 	}
@@ -146,9 +146,9 @@ func (f *replacementFinder) orderedCandidates(allowed *view.Allowed, badRow int)
 
 // newCandidateSet builds a set of replacement candidates from a membership test and a function that yields the
 // replacements for a sample. Replacements beyond the end of the dataset are filtered out.
-func (f *replacementFinder) newCandidateSet(contains func(int) bool, replacements func(int) iter.Seq[int]) *view.Allowed {
+func (f *replacementFinder) newCandidateSet(contains func(int) bool, replacements func(int) iter.Seq[int]) *view.EligibleRows {
 	exists := func(sample int) bool { return sample < f.set.Len() }
-	return &view.Allowed{Has: contains, After: func(sample int) iter.Seq[int] { return filterSamples(replacements(sample), exists) }}
+	return &view.EligibleRows{Has: contains, After: func(sample int) iter.Seq[int] { return filterSamples(replacements(sample), exists) }}
 }
 
 // filterSamples yields the samples that satisfy keep.

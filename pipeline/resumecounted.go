@@ -21,7 +21,7 @@ import (
 // resumeWithoutStreams returns the sampling plan and position for resuming from cursor c, for a dataset that contains
 // no Stream.
 func (r resumer) resumeWithoutStreams(c sampler.Cursor) (*samplingPlan, sampler.Cursor, error) {
-	if savedWithStreams := streamstate.Describes(c.Order); savedWithStreams {
+	if savedWithStreams := streamstate.IsStreamOrder(c.Order); savedWithStreams {
 		return nil, c, errors.New("sampler: the saved state is from a different dataset: " +
 			"the original dataset contained a stream, but the current one does not; " +
 			"add the stream back (in a mixture, you can give it weight 0 to stop reading from it)")
@@ -68,7 +68,7 @@ func (r resumer) resumeUnchanged(c sampler.Cursor) (sampler.Cursor, error) {
 	savedHasDescription := found && r.cfg.Sampler == nil // the name of a custom order may itself contain " over "
 	currentHasDescription := d.Data != ""
 	if currentHasDescription || savedHasDescription {
-		if err := r.set.Compare(savedData, r.cfg.Warn); err != nil {
+		if err := r.set.CheckDescription(savedData, r.cfg.Warn); err != nil {
 			return c, err
 		}
 		c.Order, d.Data = savedOrder, "" // the datasets match, so remove both descriptions

@@ -30,7 +30,7 @@ func parseStreamCursor(c sampler.Cursor) (saved streamCursor, err error) {
 	if saved.state, err = streamstate.Parse(c.Order); err != nil {
 		return saved, err
 	}
-	if saved.bookmarks, err = saved.state.Bookmarks(c.Bookmarks); err != nil {
+	if saved.bookmarks, err = saved.state.ParseBookmarks(c.Bookmarks); err != nil {
 		return saved, err
 	}
 	saved.counts, err = tally.Parse(c.Bookmarks, len(saved.state.Sources)) // the counts are stored in the same string
@@ -61,13 +61,13 @@ func (r resumer) resumeWithStreams(c sampler.Cursor) (*samplingPlan, sampler.Cur
 
 // rebuildStreamPlan checks the saved checkpoint against the current dataset, and builds the sampling plan for the
 // resumed run. The second result contains the resume position and any warnings.
-func (r resumer) rebuildStreamPlan(saved streamCursor) (*samplingPlan, streamstate.Next, error) {
-	data := streamstate.Data{
+func (r resumer) rebuildStreamPlan(saved streamCursor) (*samplingPlan, streamstate.ResumedRun, error) {
+	data := streamstate.RunConfig{
 		Data:             r.cfg.samplingInput(r.set),
 		DropLast:         r.cfg.DropLast,
 		LaneChangeAdvice: func(id int) string { return r.laneChangeAdvice(saved, id) },
 	}
-	comparison, err := saved.state.Continue(data, saved.Cursor)
+	comparison, err := saved.state.Resume(data, saved.Cursor)
 	if err != nil {
 		return nil, comparison, err
 	}
@@ -96,7 +96,7 @@ func (r resumer) laneChangeAdvice(saved streamCursor, sourceID int) string {
 // checkpoints from older releases.
 func (c streamCursor) supportsLaneChange(sourceID int) bool {
 	hasStarted := c.Epoch > 0 || c.Step > 0
-	if hasStarted && !c.bookmarks.AreRecent() { // no bookmark is in the current format
+	if hasStarted && !c.bookmarks.HasCurrentFormat() { // no bookmark is in the current format
 		return false
 	}
 	hasAllRanks := c.hasCounts() && c.counts.MissingRanks() == nil
@@ -105,8 +105,8 @@ func (c streamCursor) supportsLaneChange(sourceID int) bool {
 		return true
 	}
 	// Check that each bookmark records its undelivered rows.
-	maxLanes := slices.Max(c.state.Sources[sourceID].AllLanes()) // the most lanes that the source has ever had
-	return bookmark.HasRecords(c.bookmarks.Of(sourceID), maxLanes)
+	maxLanes := slices.Max(c.state.Sources[sourceID].LaneCountHistory()) // the most lanes that the source has ever had
+	return bookmark.ListsPendingInputs(c.bookmarks.ForSource(sourceID), maxLanes)
 }
 
 // hasCounts reports whether the checkpoint contains row counts from at least one rank, with no conflicts between

@@ -36,7 +36,7 @@ func ParseOrder(text string) SavedOrder {
 		return SavedOrder{Accumulation: 1, Optimizer: text}
 	}
 	order := SavedOrder{Accumulation: settings.Batches, Optimizer: remainder}
-	if hasStreams := streamstate.Describes(remainder); hasStreams {
+	if hasStreams := streamstate.IsStreamOrder(remainder); hasStreams {
 		order.Recorded = true // the order of a stream always depends on the history
 		return order
 	}

@@ -36,7 +36,7 @@ func parseStreamRun(c sampler.Cursor) (r savedStreamRun, err error) {
 		return r, err
 	}
 	// Rebuild the sampling order from the saved state and the global batch size alone.
-	order, err := streamstate.Run{State: r.State}.Order(streamstate.Data{Data: runstate.Data{Global: c.Global}})
+	order, err := streamstate.Run{State: r.State}.Order(streamstate.RunConfig{Data: runstate.Data{Global: c.Global}})
 	if err != nil {
 		return r, err
 	}
@@ -96,9 +96,9 @@ func (r savedStreamRun) consumption(bookmarks streamstate.Bookmarks) []Consumpti
 			c.Tokens, c.Padding = 0, 0
 		}
 		if isStream := source.Lanes > 0; isStream {
-			summary := bookmark.Summarize(bookmarks.Of(id), source.AllLanes(), rowsByLane[id])
+			summary := bookmark.Summarize(bookmarks.ForSource(id), source.LaneCountHistory(), rowsByLane[id])
 			c.Passes = summary.Passes
-			c.LeftOut = summary.LeftOut
+			c.LeftOut = summary.Skipped
 			c.TooLong = summary.TooLong
 			c.Changed = slices.Contains(bookmarks.Changed, id)
 		} else {
@@ -114,7 +114,7 @@ func (r savedStreamRun) consumption(bookmarks streamstate.Bookmarks) []Consumpti
 // position, and the token counts are unknown.
 func (r savedStreamRun) totalCounts() tally.Counts {
 	if len(r.counts) == 0 {
-		return tally.Unrecorded(r.rowsSampledBefore(r.batchPos))
+		return tally.FromRowTotals(r.rowsSampledBefore(r.batchPos))
 	}
 	r.counts.CatchUp(r.batchPos, r.rowsSampledBefore)
 	const rank, world = 0, 1 // the share of a sole rank is the sum over all saved ranks

@@ -70,7 +70,7 @@ func (t *stageTimes) stats(loaderStats loader.Stats, set *view.Set) Stats {
 	s.Images = t.images.Sum()
 	s.Decode = t.cacheDecode + s.Images
 	// The gather clock includes the waits for the cache and the calls to Data.Read, which belong to other stages.
-	customRead := set.OwnTime()
+	customRead := set.CustomReadTime()
 	t.copying = max(t.copying, gathering-blocked-customRead)
 	s.Gather = t.copying
 	s.Transform = t.transform.Sum() + customRead

@@ -77,7 +77,7 @@ type Streaming struct {
 //
 // Stream is unrelated to the "streaming" value of Config.Order, which is for datasets with known row counts.
 func Stream(path string, s Streaming) Dataset {
-	return Dataset{open: func(common openOptions, use view.Use) (*view.Set, error) {
+	return Dataset{open: func(common openOptions, use view.ReadMode) (*view.Set, error) {
 		if err := s.validate(); err != nil {
 			return nil, err
 		}
@@ -134,7 +134,7 @@ func newRows(in *stream.TransformBatch) Rows {
 	rows := Rows{Batch: in.Batch, Packed: in.Stream().Packed(), input: in}
 	if rows.Packed {
 		rows.Keep = in.Stream().TokenColumns()
-		rows.Optional = in.Stream().Optional()
+		rows.Optional = in.Stream().OptionalColumns()
 	}
 	return rows
 }
@@ -170,14 +170,14 @@ func (r Rows) SetInputs(inputs []int) { r.input.SetInputs(inputs) }
 // pack it. The pipeline can then warn that the column is missing.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-func (r Rows) LeaveOut(column string) { r.input.LeaveOut(column) }
+func (r Rows) LeaveOut(column string) { r.input.OmitColumn(column) }
 
 // Head returns a Dataset with the first rows of the stream's files. It has the same columns as r, and is valid
 // until the pipeline is closed.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (r Rows) Head() Dataset {
-	return Dataset{open: func(openOptions, view.Use) (*view.Set, error) { return view.Head(r.input.Stream()), nil }}
+	return Dataset{open: func(openOptions, view.ReadMode) (*view.Set, error) { return view.Head(r.input.Stream()), nil }}
 }
 
 // HasStreams reports whether the data is a [Stream], or a mixture with one.

@@ -170,7 +170,7 @@ func checkNoRepeats(t *testing.T, steps [][][]int) {
 	}
 }
 
-// stripPendingRows removes the lists of undelivered rows (see bookmark.Record) from the bookmarks in c, to simulate a
+// stripPendingRows removes the undelivered rows (see bookmark.PendingInputs) from the bookmarks in c, to simulate a
 // cursor saved by an older release.
 func stripPendingRows(c sampler.Cursor) sampler.Cursor {
 	var words []string

@@ -25,8 +25,8 @@ type streamPlan struct {
 	rank            *sampler.EndlessRank // computes this rank's steps, and the rows that they take from each lane
 
 	// These fields are empty unless the run has resumed.
-	loaded streamstate.Bookmarks  // the bookmarks of the cursor from which it has resumed
-	starts map[int]bookmark.Start // where the lanes of each stream continue, by source ID
+	loaded streamstate.Bookmarks        // the bookmarks of the cursor from which it has resumed
+	starts map[int]bookmark.ResumeState // where the lanes of each stream continue, by source ID
 }
 
 // streams yields each source that is a stream, together with its mixture settings, such as its ID and weight.
@@ -83,15 +83,15 @@ func (s *streamPlan) progressAt(epoch, completedSteps, extraBatches int) lanePro
 // rest of the checkpoint; less detail is saved if little space remains.
 func (s *streamPlan) encodeBookmarks(progress laneProgress, usedBytes int) string {
 	// Carry over the IDs of the streams that have changed, and of those that an earlier resume allowed to change.
-	marks := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
-	var choices []streamstate.Choice
+	marks := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), PossiblyChanged: s.loaded.PossiblyChanged}
+	var choices []streamstate.BookmarkVariants
 	hasNewMarks := map[int]bool{} // by source ID
 	for source, component := range s.streams() {
 		id := component.ID
-		// After a resume, a stream checks in the background whether it has changed. Call IsUnchecked before Changed.
+		// After a resume, a stream checks in the background whether it has changed. Call IsChangeCheckPending before Changed.
 		// Otherwise a check that finishes between the two calls could make us save new bookmarks without recording
 		// the change.
-		checkIsPending := source.IsUnchecked()
+		checkIsPending := source.IsChangeCheckPending()
 		if source.Changed() {
 			marks.Changed = append(marks.Changed, id)
 		}
@@ -102,13 +102,13 @@ func (s *streamPlan) encodeBookmarks(progress laneProgress, usedBytes int) strin
 		choices = append(choices, s.bookmarkChoices(source, id, progress)...)
 	}
 	marks.Marks = s.retainedBookmarks(hasNewMarks)
-	marks.Choose(choices, usedBytes) // adds one form of each choice, according to the space available
+	marks.AddWithinLimit(choices, usedBytes) // adds one form of each choice, according to the space available
 	return marks.String()
 }
 
 // bookmarkChoices returns this rank's current read positions (bookmarks) in source. Each position is returned at
 // several levels of detail, so that the caller can choose one that fits in the checkpoint.
-func (s *streamPlan) bookmarkChoices(source *stream.Stream, sourceID int, progress laneProgress) (choices []streamstate.Choice) {
+func (s *streamPlan) bookmarkChoices(source *stream.Stream, sourceID int, progress laneProgress) (choices []streamstate.BookmarkVariants) {
 	passed, taken, ahead := progress.passed[sourceID], progress.taken[sourceID], progress.ahead[sourceID]
 	hasRowsAhead := slices.ContainsFunc(ahead, func(rows []int) bool { return len(rows) > 0 })
 	sourceHasBegun := slices.Max(taken) > 0 || hasRowsAhead
@@ -116,7 +116,7 @@ func (s *streamPlan) bookmarkChoices(source *stream.Stream, sourceID int, progre
 	for lane := first; lane < end; lane++ {
 		at := bookmark.Progress{Passed: passed[lane], Taken: taken[lane], Ahead: ahead[lane]}
 		for _, forms := range source.Bookmarks(lane, at, sourceHasBegun) {
-			choices = append(choices, streamstate.Choice{ID: sourceID, Forms: forms})
+			choices = append(choices, streamstate.BookmarkVariants{ID: sourceID, Variants: forms})
 		}
 	}
 	return choices
@@ -133,7 +133,7 @@ func (s *streamPlan) retainedBookmarks(updatedSources map[int]bool) (bookmarks [
 		first, end := s.rank.LanesOf(mark.ID)
 		isOwnLane := first <= mark.Lane && mark.Lane < end
 		// If the number of lanes has changed since a bookmark was made, no rank owns its lane, so every rank keeps it.
-		laneChangesThen := mark.Deal // how often the number had changed when the bookmark was made
+		laneChangesThen := mark.LaneCountChanges // how often the number had changed when the bookmark was made
 		laneChangesNow := len(s.Sources[mark.ID].EarlierLanes)
 		predatesLaneChange := laneChangesThen < laneChangesNow
 		if isOwnLane || predatesLaneChange {

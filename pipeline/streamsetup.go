@@ -39,7 +39,7 @@ func (d *openedDataset) configureStreams(p *samplingPlan) {
 		}
 		bufferedRows := d.rowsToBuffer(p, component.ID, component.Weight)
 		// Sections limits how many parts of a lane are produced concurrently.
-		s.Arrange(order, stream.Pace{Slack: bufferedRows, Workers: d.transformSem, Sections: max(2, workers)})
+		s.ConfigureLanes(order, stream.Buffering{RetainedRows: bufferedRows, Workers: d.transformSem, MaxChunksInFlight: max(2, workers)})
 		s.Resume(p.stream.starts[component.ID])
 	}
 }
@@ -50,7 +50,7 @@ const marginPerSlot = 4
 // reorderDistance estimates the maximum gap, in rows, between the slowest and the fastest consumer of one lane
 // (parallel reader) of a stream. It returns the gap at start, plus a safety margin. Changing the global batch size
 // can widen the gap.
-func (s *streamPlan) reorderDistance(sourceID int, start bookmark.Start) int {
+func (s *streamPlan) reorderDistance(sourceID int, start bookmark.ResumeState) int {
 	distance := 0
 	for lane := range start.Passed {
 		// If rows 0 to 5 and 7 of the lane were used, the slowest slot is at row 6 (Passed), and the
@@ -68,7 +68,7 @@ func (s *streamPlan) reorderDistance(sourceID int, start bookmark.Start) int {
 // batch consume the stream at different rates. weight is the stream's mixture weight.
 func (d *openedDataset) rowsToBuffer(p *samplingPlan, sourceID, weight int) int {
 	lanes := p.stream.Sources[sourceID].Lanes
-	hasLargeRows := d.set.Keeps() // the columns of Packing.Keep may contain images
+	hasLargeRows := d.set.HasKeptColumns() // the columns of Packing.Keep may contain images
 
 	batchesInFlight := d.cfg.Prefetch
 	if !hasLargeRows { // small rows can afford a safety margin

@@ -10,7 +10,7 @@ import (
 )
 
 // This file decides where the lanes of a resumed stream continue. A lane is a sequence of the stream's files, and
-// a bookmark is its saved position in them. The result is a bookmark.Start for each stream.
+// a bookmark is its saved position in them. The result is a bookmark.ResumeState for each stream.
 //
 // A stream has "changed" if its transform, files, packed length or number of lanes differ from earlier in the run.
 // An unchanged stream needs no bookmarks, because it can be replayed from the beginning. A changed one does.
@@ -28,26 +28,26 @@ import (
 func (s *streamPlan) restorePositions(saved streamCursor, resumeAt sampler.Cursor, cfg Config) error {
 	s.loaded = saved.bookmarks
 	if saved.coversAllRanks() { // every rank has reported its changes, so none can be unnoticed
-		s.loaded.Allowed = nil
+		s.loaded.PossiblyChanged = nil
 	}
 	// By source ID and lane, the rows used so far. After rows 0 to 5 and 7, a lane has passed 6 rows and reached 8.
 	passed := s.rank.Passed(resumeAt.Epoch, resumeAt.Step)
 	reached := s.rank.Reached(resumeAt.Epoch, resumeAt.Step)
 	ownOnly := saved.canIgnoreOtherRanks(cfg)
-	s.starts = map[int]bookmark.Start{}
+	s.starts = map[int]bookmark.ResumeState{}
 	for _, component := range s.streams() {
 		id := component.ID
-		start := bookmark.Start{
-			Marks:        saved.bookmarks.Of(id),
-			Coverage:     saved.coverage(id),
-			Passed:       passed[id],
-			Reached:      reached[id],
-			LaneChanges:  len(s.Sources[id].EarlierLanes),
-			OwnOnly:      ownOnly,
-			AllowChanges: cfg.AllowChanges,
+		start := bookmark.ResumeState{
+			Marks:            saved.bookmarks.ForSource(id),
+			Coverage:         saved.coverage(id),
+			Passed:           passed[id],
+			Reached:          reached[id],
+			LaneCountChanges: len(s.Sources[id].EarlierLanes),
+			OwnLanesOnly:     ownOnly,
+			AllowChanges:     cfg.AllowChanges,
 		}
 		start.FirstLane, start.EndLane = s.rank.LanesOf(id)
-		if err := start.Validate(slices.Max(s.Sources[id].AllLanes())); err != nil {
+		if err := start.Validate(slices.Max(s.Sources[id].LaneCountHistory())); err != nil {
 			return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 		}
 		start = start.RewindToBookmarks() // if the program skips steps by editing the cursor, go back to the saved rows
@@ -68,7 +68,7 @@ func (s *streamPlan) hasRecordedChange(sourceID int) bool {
 
 // markChanges returns a copy of start whose Changed field indicates whether the stream's files or settings have
 // changed at any point in the training run.
-func (s *streamPlan) markChanges(sourceID int, start bookmark.Start) bookmark.Start {
+func (s *streamPlan) markChanges(sourceID int, start bookmark.ResumeState) bookmark.ResumeState {
 	start.Changed = s.hasRecordedChange(sourceID) || s.Sources[sourceID].HasChanged()
 	if s.hasRecordedChange(sourceID) {
 		// A change can leave row numbers that are never requested, and so never bookmarked. So let a lane's bookmarks
@@ -80,14 +80,14 @@ func (s *streamPlan) markChanges(sourceID int, start bookmark.Start) bookmark.St
 
 // checkBookmarks returns an error if start lacks saved file positions that are required to resume the given stream.
 // They are required only if the stream may have changed, since it then cannot be replayed from the beginning.
-func (s *streamPlan) checkBookmarks(sourceID int, start bookmark.Start) error {
-	continuesOwnRun := start.OwnOnly // in a new reader process: see canIgnoreOtherRanks
+func (s *streamPlan) checkBookmarks(sourceID int, start bookmark.ResumeState) error {
+	continuesOwnRun := start.OwnLanesOnly // in a new reader process: see canIgnoreOtherRanks
 	if continuesOwnRun || start.AllowChanges {
 		return nil // missing bookmarks are acceptable
 	}
 	changedEarlier := s.hasRecordedChange(sourceID)
 	changesNow := start.Changed && !changedEarlier
-	possiblyChanged := s.loaded.Allowed // the streams that may have changed unnoticed, in other ranks' lanes
+	possiblyChanged := s.loaded.PossiblyChanged // the streams that may have changed unnoticed, in other ranks' lanes
 	mayHaveChangedEarlier := slices.Contains(possiblyChanged, sourceID)
 
 	const hasChanged = "the stream has changed during this run"
@@ -97,17 +97,17 @@ func (s *streamPlan) checkBookmarks(sourceID int, start bookmark.Start) error {
 	case changedEarlier:
 		// A lane cannot replay its rows across that change, so each lane that was read needs a bookmark.
 		reason = hasChanged
-		err = start.CanGoOn()
+		err = start.CheckResumable()
 	case changesNow:
 		// To switch without repeating documents, the bookmarks must also account for every delivered row.
 		reason = hasChanged
-		err = start.CanChange()
+		err = start.CheckExactRestart()
 	case mayHaveChangedEarlier:
 		// Make the same check as for changedEarlier, but only of the lanes that this rank reads.
 		reason = "the stream may have changed when the run was previously resumed"
 		ownLanes := start
-		ownLanes.OwnOnly = true // on this copy, it only makes CanGoOn ignore the lanes of other ranks
-		err = ownLanes.CanGoOn()
+		ownLanes.OwnLanesOnly = true // on this copy, it only makes CheckResumable ignore the lanes of other ranks
+		err = ownLanes.CheckResumable()
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", reason, err)
@@ -150,5 +150,5 @@ func (c streamCursor) canIgnoreOtherRanks(cfg Config) bool {
 	if cfg.AllowChanges && isFromOtherRanks {
 		return false
 	}
-	return c.bookmarks.OwnOnly
+	return c.bookmarks.OwnLanesOnly
 }

@@ -33,7 +33,7 @@ func (d *openedDataset) seekStreams(p *samplingPlan, epoch, skip int) {
 		passedByLane := passed[component.ID]
 		d.warnIfTooFewFiles(source, component, len(passedByLane))
 		d.warnIfSorted(p, source, component)
-		source.CompareBookmarks() // warns if the saved positions show that some files repeat faster than others
+		source.WarnIfUnbalanced() // warns if the saved positions show that some files repeat faster than others
 		total.add(lanePlan.estimateReplay(source, component.ID, passedByLane))
 	}
 	d.warnIfDuplicateReads(lanePlan)
@@ -69,7 +69,7 @@ func (s *streamPlan) estimateReplay(source *stream.Stream, sourceID int, rowOffs
 	}
 	first, end := s.rank.LanesOf(sourceID)
 	for lane := first; lane < end; lane++ {
-		rows := source.Replay(lane, rowOffsets[lane]) // only counts the rows; the replay happens later
+		rows := source.RowsToReplay(lane, rowOffsets[lane]) // only counts the rows; the replay happens later
 		total.add(replayEstimate{rows: rows, mayDiffer: rows > 0 && start.LacksNeededRank()})
 	}
 	return total

@@ -17,7 +17,7 @@ func (d *openedDataset) warnIfInefficientOrder(p *samplingPlan) {
 	order := d.cfg.orderName()
 	readsShardByShard := order == "streaming" || order == "interleaved"
 	// Some operations scatter neighboring samples over different shards. cause names one, such as "calling weighted".
-	if cause := d.set.Scattered(); cause != "" && readsShardByShard {
+	if cause := d.set.ScatteredBy(); cause != "" && readsShardByShard {
 		d.warnPoorLocality(cause, order)
 		return // the advice of warnIfDuplicateDownloads would not help
 	}
@@ -27,7 +27,7 @@ func (d *openedDataset) warnIfInefficientOrder(p *samplingPlan) {
 // warnIfUnevenBuckets warns if batches may need a lot of padding because each one combines several length buckets
 // with unrelated row lengths.
 func (d *openedDataset) warnIfUnevenBuckets(p *samplingPlan) {
-	hasBuckets, sortedByLength := d.set.Sorted() // sortedByLength: neighboring buckets have similar lengths
+	hasBuckets, sortedByLength := d.set.BucketLayout() // sortedByLength: neighboring buckets have similar lengths
 	// With buckets, each sample is a whole bucket, so the batch size counts buckets.
 	bucketsPerBatch := p.batches.Size
 	if hasBuckets && !sortedByLength && bucketsPerBatch > 1 {

@@ -14,7 +14,7 @@ type Backlog struct {
 	// UsedRowNumbers contains the numbers of output rows that were delivered out of order before the change. They will
 	// not be requested again, so new rows must skip them. If rows 0 to 5 and 7 were delivered, it contains 7, and the
 	// new rows are numbered 6, 8, 9 and so on.
-	UsedNumbers IntSet
+	UsedRowNumbers IntSet
 
 	encoded string // the serialized form; set only in the results of ForCheckpoint and Parse
 }
@@ -23,7 +23,7 @@ type Backlog struct {
 //
 // The position identifies its range by RangesLeft, which counts from the end and so stays valid when finished ranges
 // are removed.
-func (b Backlog) Start(i int) Position {
+func (b Backlog) RangeStart(i int) Position {
 	if i == len(b.Ranges) {
 		return b.Next
 	}
@@ -38,13 +38,13 @@ func (b Backlog) IndexOf(pos Position) int { return len(b.Ranges) - pos.RangesLe
 // the backlog, that is the start of the next pass over the files.
 func (b Backlog) NextRange(pos Position) Position {
 	if pos.InBacklog() {
-		return b.Start(b.IndexOf(pos) + 1)
+		return b.RangeStart(b.IndexOf(pos) + 1)
 	}
 	return pos.NextPass()
 }
 
 // RemainingFrom returns the part of the backlog from the shuffle window at pos onward. It does not copy UsedRowNumbers.
-func (b Backlog) After(pos Position) Backlog {
+func (b Backlog) RemainingFrom(pos Position) Backlog {
 	if !pos.InBacklog() {
 		return Backlog{Next: pos}
 	}
@@ -65,10 +65,10 @@ func (b Backlog) After(pos Position) Backlog {
 
 // ForCheckpoint returns the unfinished part of the backlog, encoded for a checkpoint. It drops the file ranges and used
 // row numbers that precede the read position mark, and returns nil if nothing remains.
-func (b Backlog) ToSave(mark Bookmark) *Backlog {
+func (b Backlog) ForCheckpoint(mark Bookmark) *Backlog {
 	numFinished := max(0, b.IndexOf(mark.Position)) // the index is negative if mark's range was already removed
-	rest := Backlog{Ranges: b.Ranges[numFinished:], Next: b.Next, UsedNumbers: b.UsedNumbers.Within(mark.FirstRow, NoLimit)}
-	if len(rest.Ranges) == 0 && len(rest.UsedNumbers) == 0 {
+	rest := Backlog{Ranges: b.Ranges[numFinished:], Next: b.Next, UsedRowNumbers: b.UsedRowNumbers.Clip(mark.FirstRow, NoLimit)}
+	if len(rest.Ranges) == 0 && len(rest.UsedRowNumbers) == 0 {
 		return nil
 	}
 	rest.encoded = encode(rest.writeTo)
@@ -77,5 +77,5 @@ func (b Backlog) ToSave(mark Bookmark) *Backlog {
 
 // isLongerThan reports whether b has more entries than other in either Ranges or UsedRowNumbers.
 func (b Backlog) isLongerThan(other *Backlog) bool {
-	return len(b.Ranges) > len(other.Ranges) || b.UsedNumbers.Size() > other.UsedNumbers.Size()
+	return len(b.Ranges) > len(other.Ranges) || b.UsedRowNumbers.Size() > other.UsedRowNumbers.Size()
 }

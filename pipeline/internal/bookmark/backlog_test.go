@@ -17,7 +17,7 @@ func TestBacklogStart(t *testing.T) {
 		{RangesLeft: 1, Pass: 4, File: 6, Row: 70},
 		{Pass: 5, File: 2, Row: 9},
 	} {
-		if got := backlog.Start(i); got != want {
+		if got := backlog.RangeStart(i); got != want {
 			t.Errorf("Start(%d) = %+v, want %+v", i, got, want)
 		}
 	}

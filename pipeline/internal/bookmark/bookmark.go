@@ -29,12 +29,12 @@ type Bookmark struct {
 	Passed       int     // when the bookmark was saved, training had moved past all output rows below this number
 
 	// IsCurrentFormat is false for bookmarks saved by v0.3.0 and earlier, which lack the fields below.
-	IsRecent      bool
-	Deal          int      // how many times the number of lanes had changed when the bookmark was made
-	EarlierLosses Losses   // the documents that the lane dropped before the chunk
-	SectionLosses Losses   // the documents that the lane dropped in the chunk
-	Record        *Record  // the chunk's input rows that training has not received; nil in a bookmark without rows
-	Backlog       *Backlog // the input rows left unread when the stream changed; set only in a lane's first bookmark
+	IsCurrentFormat  bool
+	LaneCountChanges int            // how many times the number of lanes had changed when the bookmark was made
+	EarlierDrops     DropCounts     // the documents that the lane dropped before the chunk
+	ChunkDrops       DropCounts     // the documents that the lane dropped in the chunk
+	PendingInputs    *PendingInputs // the chunk's input rows that training has not received; nil in a bookmark without rows
+	Backlog          *Backlog       // the input rows left unread when the stream changed; set only in a lane's first bookmark
 
 	// Contents is set instead of PendingInputs for chunks that this process has produced recently. It is never saved.
 	Contents Contents
@@ -50,21 +50,21 @@ func (b Bookmark) End() int { return b.FirstRow + b.Rows }
 func (b Bookmark) HasWindowEnd() bool { return b.WindowEnd != FileRow{} }
 
 // TotalDrops returns the cumulative counts of dropped documents, up to and including the rows that b covers.
-func (b Bookmark) TotalLosses() Losses { return b.EarlierLosses.Plus(b.SectionLosses) }
+func (b Bookmark) TotalDrops() DropCounts { return b.EarlierDrops.Plus(b.ChunkDrops) }
 
 // WithLegacySkip returns b marked as having skipped an unknown number of documents, or b unchanged if it is in the
 // current format. It is used when loading a stream that has changed, because older formats did not count the documents
 // skipped as a result.
-func (b Bookmark) AfterChange() Bookmark {
-	if !b.IsRecent {
-		b.EarlierLosses.UncountedSkips = 1
+func (b Bookmark) WithLegacySkip() Bookmark {
+	if !b.IsCurrentFormat {
+		b.EarlierDrops.UncountedSkips = 1
 	}
 	return b
 }
 
 // Matches reports whether b and other describe the same output rows: their positions and sizes are equal, and their
 // hashes match.
-func (b Bookmark) Agrees(other Bookmark) bool {
+func (b Bookmark) Matches(other Bookmark) bool {
 	sameStart := b.Position == other.Position && b.FirstRow == other.FirstRow
 	sameSize := b.Rows == other.Rows && b.PackedLength == other.PackedLength
 	return sameStart && sameSize && hashesMatch(b.Hash, other.Hash)
@@ -76,12 +76,12 @@ const (
 	PackedRows             // tokens that are packed into rows of a fixed length
 	StoredRows             // the input rows, unmodified
 	StoredWholeRows        // the input rows, read with shards.Options.Whole
-	RowKinds               // the number of kinds
+	NumRowKinds            // the number of kinds
 )
 
 // hashesMatch reports whether the checksums a and b, both values of Bookmark.Hash, could describe the same rows.
 func hashesMatch(a, b int) bool {
-	kindA, kindB := a%RowKinds, b%RowKinds
+	kindA, kindB := a%NumRowKinds, b%NumRowKinds
 	if kindA == kindB {
 		return a == b
 	}
@@ -123,13 +123,13 @@ func (r FileRow) Compare(other FileRow) int {
 type Contents interface {
 	// PendingVariants lists the input rows that produced the given undelivered output rows. It returns several
 	// versions, from the least to the most detailed, so that a checkpoint can be kept small.
-	Records(pending IntSet) []*Record
+	PendingVariants(pending IntSet) []*PendingInputs
 	// NumPieces returns the number of documents, or parts of documents, in the chunk.
-	Pieces() int
+	NumPieces() int
 }
 
 // MaxLanes is the maximum number of lanes (parallel readers) in a stream.
 const MaxLanes = 1 << 12
 
 // MaxSamples is the exclusive upper bound on a stream's sample indices. See sampler.LaneRows.
-const Samples = MaxLanes * sampler.LaneRows
+const MaxSamples = MaxLanes * sampler.LaneRows

@@ -32,7 +32,7 @@ type Coverage struct {
 
 // CheckExactRestart checks that the checkpoint's read positions are complete and up to date, so that a changed stream
 // can resume without repeating documents. If they are not, it returns an error with advice for the user.
-func (st Start) CanChange() error {
+func (st ResumeState) CheckExactRestart() error {
 	if st.Coverage.Exact {
 		return nil
 	}
@@ -59,9 +59,9 @@ func (st Start) CanChange() error {
 // CheckResumable checks that a stream that changed earlier in the run can resume from this checkpoint. Every lane that
 // has delivered rows needs a saved read position. Unlike CheckExactRestart, it accepts outdated positions, because the
 // rows after them can be reproduced.
-func (st Start) CanGoOn() error {
+func (st ResumeState) CheckResumable() error {
 	if st.LaneCountChanged() { // that is a new change
-		return st.CanChange()
+		return st.CheckExactRestart()
 	}
 	if st.LacksNeededRank() {
 		return errMissingBookmarks
@@ -79,20 +79,20 @@ func (st Start) CanGoOn() error {
 }
 
 // hasDeliveredRows reports whether training has consumed any row from the given lane, even out of order.
-func (st Start) hasDeliveredRows(lane int) bool { return st.Reached[lane] > 0 }
+func (st ResumeState) hasDeliveredRows(lane int) bool { return st.Reached[lane] > 0 }
 
 // LacksNeededRank reports whether the checkpoint is missing some rank's read positions and this rank needs them. A rank
 // that resumes from its own state does not.
-func (st Start) LacksNeededRank() bool { return st.Coverage.LacksRank && !st.OwnOnly }
+func (st ResumeState) LacksNeededRank() bool { return st.Coverage.LacksRank && !st.OwnLanesOnly }
 
 // needsBookmarksFor reports whether this rank needs the bookmarks of the given lane (parallel reader) in order to
 // resume. It needs all of them, unless st.OwnLanesOnly is set and another rank reads the lane.
-func (st Start) needsBookmarksFor(lane int) bool { return !st.OwnOnly || st.Owns(lane) }
+func (st ResumeState) needsBookmarksFor(lane int) bool { return !st.OwnLanesOnly || st.ReadsLane(lane) }
 
 // IsUpToDate reports whether the read positions in marks reflect the given lane's progress at the time of the
 // checkpoint.
-func (st Start) IsUpToDate(lane int, marks List) bool {
-	return st.Coverage.Exact || marks.Cover(st.Passed[lane], st.Coverage.Tolerance)
+func (st ResumeState) IsUpToDate(lane int, marks List) bool {
+	return st.Coverage.Exact || marks.Covers(st.Passed[lane], st.Coverage.Tolerance)
 }
 
 var errMissingBookmarks = fault.Optionf("cannot resume exactly with a changed stream: the saved state is missing read positions; " +

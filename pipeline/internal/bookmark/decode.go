@@ -35,17 +35,17 @@ func decode(text string, read func(*bitReader)) error {
 	return nil
 }
 
-func (p *Record) readFrom(in *bitReader) {
-	p.Pending = in.readIntSet()
+func (p *PendingInputs) readFrom(in *bitReader) {
+	p.OutputRows = in.readIntSet()
 	p.Windows = readList(in, in.readSelection)
-	in.readInts(&p.Documents, &p.Omitted.LeftOut, &p.Omitted.UncountedSkips)
+	in.readInts(&p.Documents, &p.Omitted.Skipped, &p.Omitted.UncountedSkips)
 	p.RestOfWindow = readList(in, in.readSelection)
 }
 
 func (b *Backlog) readFrom(in *bitReader) {
 	b.Ranges = readList(in, in.readFileRange)
 	in.readInts(&b.Next.Pass, &b.Next.File, &b.Next.Row)
-	b.UsedNumbers = in.readIntSet()
+	b.UsedRowNumbers = in.readIntSet()
 }
 
 // bitReader reads bits from a slice. After the first failure it returns only zeros, so callers need to check failed
@@ -69,7 +69,7 @@ func readList[T any](in *bitReader, readElement func() T) (list []T) {
 }
 
 func (in *bitReader) readFileRange() (r FileRange) {
-	in.readInts(&r.Lanes, &r.Lane, &r.Pass, &r.From.File, &r.From.Row, &r.EndFile, &r.Share.Below, &r.Share.Above, &r.PackedLength)
+	in.readInts(&r.Lanes, &r.Lane, &r.Pass, &r.From.File, &r.From.Row, &r.EndFile, &r.Partition.Below, &r.Partition.Above, &r.PackedLength)
 	in.require(r.Lane < r.Lanes && r.Lanes <= MaxLanes)
 	r.Windows = readList(in, in.readSelection)
 	return r
@@ -100,7 +100,7 @@ func (in *bitReader) readPartialInput() (p PartialInput) {
 	p.Fingerprints = readList(in, func() uint32 { return uint32(in.readBits(p.Bits)) })
 	numDocuments := len(p.Fingerprints)
 	p.WholeDocuments = in.readIntSet()
-	outOfRange := p.WholeDocuments.Within(numDocuments, NoLimit)
+	outOfRange := p.WholeDocuments.Clip(numDocuments, NoLimit)
 	in.require(numDocuments > 0 && len(outOfRange) == 0)
 	p.Pieces = readList(in, func() (piece Piece) {
 		in.readInts(&piece.Document, &piece.Offset, &piece.Length)

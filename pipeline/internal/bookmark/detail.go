@@ -15,10 +15,10 @@ const numDetailLevels = 4
 
 // Variants holds versions of one bookmark (saved read position) at increasing levels of detail, so that a checkpoint
 // can use the largest that fits. The first element is nil if the bookmark may be omitted.
-type Forms [numDetailLevels]*Bookmark
+type Variants [numDetailLevels]*Bookmark
 
 // UniformVariants returns Variants that use b at every level of detail.
-func Only(b Bookmark) Forms { return Forms{&b, &b, &b, &b} }
+func UniformVariants(b Bookmark) Variants { return Variants{&b, &b, &b, &b} }
 
 // DetailLevels returns four versions of p, from the smallest to the largest. They list:
 //
@@ -26,26 +26,26 @@ func Only(b Bookmark) Forms { return Forms{&b, &b, &b, &b} }
 //  2. only the input rows of which nothing was delivered,
 //  3. also the partly delivered rows, with truncated fingerprints (hashes) of their documents,
 //  4. everything, as p itself does.
-func (p *Record) DetailLevels() []*Record {
+func (p *PendingInputs) DetailLevels() []*PendingInputs {
 	wholeRowsOnly := p.withoutPartialRows()
 	minimal := wholeRowsOnly.withoutInputRows()
 	// Removing partly delivered rows raises the count of omitted documents.
 	hasPartialRows := wholeRowsOnly.Omitted != p.Omitted
 	if !hasPartialRows { // the last three versions are the same
-		return []*Record{minimal.Encoded(), p, p, p}
+		return []*PendingInputs{minimal.Encode(), p, p, p}
 	}
-	return []*Record{minimal.Encoded(), wholeRowsOnly.Encoded(), p.withShortFingerprints().Encoded(), p}
+	return []*PendingInputs{minimal.Encode(), wholeRowsOnly.Encode(), p.withShortFingerprints().Encode(), p}
 }
 
 // withoutPartialRows returns a smaller copy of p that leaves out partly consumed input rows. Their remaining documents
 // are counted in the Omitted field.
-func (p Record) withoutPartialRows() Record {
+func (p PendingInputs) withoutPartialRows() PendingInputs {
 	smaller := p
 	smaller.Windows = nil
 	for _, w := range p.Windows {
 		smaller.Windows = AppendSelection(smaller.Windows, Selection{Spans: w.Spans, WholeRows: w.WholeRows})
 		for _, partial := range w.Partial {
-			smaller.Omitted.LeftOut += partial.Documents()
+			smaller.Omitted.Skipped += partial.NumPendingDocuments()
 		}
 	}
 	return smaller
@@ -53,16 +53,16 @@ func (p Record) withoutPartialRows() Record {
 
 // withoutInputRows returns a minimal copy of p that only counts the unconsumed documents instead of listing their input
 // rows. p must be a result of withoutPartialRows.
-func (p Record) withoutInputRows() Record {
+func (p PendingInputs) withoutInputRows() PendingInputs {
 	smaller := p
 	smaller.Windows = nil
 	smaller.Documents = 0
-	smaller.Omitted.LeftOut += p.Documents
+	smaller.Omitted.Skipped += p.Documents
 	return smaller
 }
 
 // withShortFingerprints returns a copy of p with its document hashes truncated to save space.
-func (p Record) withShortFingerprints() Record {
+func (p PendingInputs) withShortFingerprints() PendingInputs {
 	smaller := p
 	smaller.Windows = nil
 	for _, w := range p.Windows {

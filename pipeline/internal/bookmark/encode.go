@@ -22,21 +22,21 @@ func encode(write func(*bitWriter)) string {
 	return base64.RawURLEncoding.EncodeToString(binary.LittleEndian.AppendUint32(w.data, checksum))
 }
 
-func (p *Record) writeTo(w *bitWriter) {
-	w.writeIntSet(p.Pending)
+func (p *PendingInputs) writeTo(w *bitWriter) {
+	w.writeIntSet(p.OutputRows)
 	w.writeSelections(p.Windows)
-	w.writeInts(p.Documents, p.Omitted.LeftOut, p.Omitted.UncountedSkips)
+	w.writeInts(p.Documents, p.Omitted.Skipped, p.Omitted.UncountedSkips)
 	w.writeSelections(p.RestOfWindow)
 }
 
 func (b *Backlog) writeTo(w *bitWriter) {
 	w.writeInts(len(b.Ranges))
 	for _, r := range b.Ranges {
-		w.writeInts(r.Lanes, r.Lane, r.Pass, r.From.File, r.From.Row, r.EndFile, r.Share.Below, r.Share.Above, r.PackedLength)
+		w.writeInts(r.Lanes, r.Lane, r.Pass, r.From.File, r.From.Row, r.EndFile, r.Partition.Below, r.Partition.Above, r.PackedLength)
 		w.writeSelections(r.Windows)
 	}
 	w.writeInts(b.Next.Pass, b.Next.File, b.Next.Row)
-	w.writeIntSet(b.UsedNumbers)
+	w.writeIntSet(b.UsedRowNumbers)
 }
 
 // bitWriter appends bits to a slice, filling each byte from its most significant bit down.

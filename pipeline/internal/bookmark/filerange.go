@@ -13,7 +13,7 @@ type FileRange struct {
 	EndFile int     // the index of the file after the range
 
 	// Partition restricts the range to a fraction of its rows, if several lanes divide a file.
-	Share Share
+	Partition RowPartition
 
 	// Windows, if set, restricts the range to selected rows of the shuffle windows that the change interrupted.
 	Windows []Selection
@@ -31,16 +31,16 @@ func (r FileRange) SelectionEnd() FileRow { return r.Windows[len(r.Windows)-1].E
 // a 32-bit hash, and a partition contains the rows whose hashes fall in an interval.
 //
 // The zero value contains all rows. RowPartition{Above: 1 << 31} contains about half of them.
-type Share struct {
+type RowPartition struct {
 	Below int // the number of hash values below the interval
 	Above int // the number of hash values above the interval
 }
 
 // NumRowHashes is the number of possible values of the 32-bit hash that assigns a row to a partition.
-const ShareNumbers = 1 << 32
+const NumRowHashes = 1 << 32
 
 // Contains reports whether a row with the given hash belongs to the partition.
-func (p Share) Has(hash int) bool { return p.Below <= hash && hash < ShareNumbers-p.Above }
+func (p RowPartition) Contains(hash int) bool { return p.Below <= hash && hash < NumRowHashes-p.Above }
 
 // IsAll reports whether the partition contains every row of the file.
-func (p Share) IsAll() bool { return p == Share{} }
+func (p RowPartition) IsAll() bool { return p == RowPartition{} }

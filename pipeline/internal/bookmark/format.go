@@ -29,16 +29,16 @@ func (b *Bookmark) numericFields() []*int {
 		// Added in v0.3.0:
 		&b.WindowEnd.File, &b.WindowEnd.Row, &b.PackedLength, &b.Passed,
 		// Added in the current format:
-		&b.RangesLeft, &b.Deal,
-		&b.EarlierLosses.LeftOut, &b.EarlierLosses.TooLong, &b.EarlierLosses.UncountedSkips,
-		&b.SectionLosses.LeftOut, &b.SectionLosses.TooLong,
+		&b.RangesLeft, &b.LaneCountChanges,
+		&b.EarlierDrops.Skipped, &b.EarlierDrops.TooLong, &b.EarlierDrops.UncountedSkips,
+		&b.ChunkDrops.Skipped, &b.ChunkDrops.TooLong,
 	}
 }
 
 // String serializes b for a checkpoint. A bookmark parsed from an older format lacks the newer fields, so it is written
 // in the v0.3.0 format.
 func (b Bookmark) String() string {
-	if !b.IsRecent {
+	if !b.IsCurrentFormat {
 		return joinNumbers(b.numericFields()[:numbersInV030])
 	}
 	pending, backlog := b.encodedParts()
@@ -48,7 +48,7 @@ func (b Bookmark) String() string {
 // Size returns len(b.String()) without copying the potentially long encodings of b.PendingInputs and b.Backlog.
 func (b Bookmark) Size() int {
 	pending, backlog := b.encodedParts()
-	b.Record, b.Backlog = nil, nil
+	b.PendingInputs, b.Backlog = nil, nil
 	return len(b.String()) + len(pending) + len(backlog)
 }
 
@@ -65,8 +65,8 @@ func joinNumbers(numbers []*int) string {
 
 // encodedParts returns the serialized forms of b.PendingInputs and b.Backlog. A nil field yields "".
 func (b Bookmark) encodedParts() (pending, backlog string) {
-	if b.Record != nil {
-		pending = b.Record.encoded
+	if b.PendingInputs != nil {
+		pending = b.PendingInputs.encoded
 	}
 	if b.Backlog != nil {
 		backlog = b.Backlog.encoded
@@ -81,9 +81,9 @@ func Parse(text string, defaultPackedLength int) (b Bookmark, err error) {
 	parts := strings.Split(text, "/") // the numbers, the PendingInputs and the Backlog
 	numbers := strings.Split(parts[0], ".")
 	fields := b.numericFields()
-	b.IsRecent = len(parts) == 3 && len(numbers) == len(fields)
+	b.IsCurrentFormat = len(parts) == 3 && len(numbers) == len(fields)
 	isOldFormat := len(parts) == 1 && (len(numbers) == numbersInV020 || len(numbers) == numbersInV030)
-	if !b.IsRecent && !isOldFormat {
+	if !b.IsCurrentFormat && !isOldFormat {
 		return b, fmt.Errorf("invalid stream read position %.80q: wrong number of fields", text)
 	}
 	for i, digits := range numbers {
@@ -92,11 +92,11 @@ func Parse(text string, defaultPackedLength int) (b Bookmark, err error) {
 		err = cmp.Or(err, numberErr)
 		*fields[i] = int(n)
 	}
-	if b.IsRecent && parts[1] != "" {
-		b.Record = &Record{encoded: parts[1]}
-		err = cmp.Or(err, decode(parts[1], b.Record.readFrom))
+	if b.IsCurrentFormat && parts[1] != "" {
+		b.PendingInputs = &PendingInputs{encoded: parts[1]}
+		err = cmp.Or(err, decode(parts[1], b.PendingInputs.readFrom))
 	}
-	if b.IsRecent && parts[2] != "" {
+	if b.IsCurrentFormat && parts[2] != "" {
 		b.Backlog = &Backlog{encoded: parts[2]}
 		err = cmp.Or(err, decode(parts[2], b.Backlog.readFrom))
 	}

@@ -12,7 +12,7 @@ import (
 // MatchDocuments locates p's saved documents in the output of a new transform, whose document hashes are
 // newFingerprints. It returns each document's new index, or -1 if it is missing or ambiguous. For example, if documents
 // A, B, C became A, C, it returns [0, -1, 1].
-func (p PartialInput) Identify(newFingerprints []uint32) []int {
+func (p PartialInput) MatchDocuments(newFingerprints []uint32) []int {
 	before := p.Fingerprints
 	now := lowBits(newFingerprints, p.Bits) // truncated like the saved ones
 	newIndex := alignSubsequence(before, now, p.Bits)

@@ -14,7 +14,7 @@ type IntSet []Range
 type Range struct{ First, End int }
 
 // NoLimit is the End of a range that has no upper bound. It exceeds every row number of a stream.
-const NoLimit = Samples
+const NoLimit = MaxSamples
 
 // SetOf returns the set of the given numbers. It sorts its argument in place.
 func SetOf(numbers []int) (set IntSet) {
@@ -26,7 +26,7 @@ func SetOf(numbers []int) (set IntSet) {
 }
 
 // RangeSet returns the set of integers in [first, end).
-func Between(first, end int) IntSet { return AppendRange(nil, first, end) }
+func RangeSet(first, end int) IntSet { return AppendRange(nil, first, end) }
 
 // AppendRange adds the integers in [first, end) to set and returns the updated set. first must not precede the start of
 // the set's last range, which is extended in place if the two overlap or are adjacent.
@@ -63,7 +63,7 @@ func (set IntSet) All() iter.Seq[int] {
 }
 
 // Clip returns the intersection of set with the interval [first, end).
-func (set IntSet) Within(first, end int) (subset IntSet) {
+func (set IntSet) Clip(first, end int) (subset IntSet) {
 	for _, r := range set {
 		subset = AppendRange(subset, max(first, r.First), min(end, r.End))
 	}
@@ -84,10 +84,10 @@ func (set IntSet) Slice(first, end int) (subset IntSet) {
 }
 
 // Gaps returns the integers in [first, end) that are not in the set.
-func (set IntSet) Gaps(first, end int) IntSet { return Between(first, end).Without(set) }
+func (set IntSet) Gaps(first, end int) IntSet { return RangeSet(first, end).Difference(set) }
 
 // Difference returns the elements of set that are not in other.
-func (set IntSet) Without(other IntSet) (rest IntSet) {
+func (set IntSet) Difference(other IntSet) (rest IntSet) {
 	for _, r := range set {
 		from := r.First // the numbers of r below from are already handled
 		for len(other) > 0 && other[0].First < r.End {

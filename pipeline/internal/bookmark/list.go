@@ -17,7 +17,7 @@ func (marks List) Search(row int) (int, bool) {
 
 // Floor returns the last bookmark whose FirstRow is at most row. It returns the zero Bookmark and false if there is
 // none.
-func (marks List) At(row int) (Bookmark, bool) {
+func (marks List) Floor(row int) (Bookmark, bool) {
 	next, _ := marks.Search(row + 1)
 	if next == 0 {
 		return Bookmark{}, false
@@ -26,7 +26,7 @@ func (marks List) At(row int) (Bookmark, bool) {
 }
 
 // Insert adds b in sorted order, replacing any bookmark with the same FirstRow, and returns the updated list.
-func (marks List) With(b Bookmark) List {
+func (marks List) Insert(b Bookmark) List {
 	i, exists := marks.Search(b.FirstRow)
 	if exists {
 		marks[i] = b
@@ -51,7 +51,7 @@ func (marks List) beginsAt(row int) bool {
 
 // Covers reports whether the saved read positions in marks extend far enough to resume after the given number of
 // delivered rows. They may fall short by up to tolerance rows.
-func (marks List) Cover(delivered, tolerance int) bool {
+func (marks List) Covers(delivered, tolerance int) bool {
 	if delivered == 0 { // the lane is at its start
 		return true
 	}
@@ -59,7 +59,7 @@ func (marks List) Cover(delivered, tolerance int) bool {
 		return true
 	}
 	lastRow := delivered - 1
-	mark, ok := marks.At(lastRow)
+	mark, ok := marks.Floor(lastRow)
 	return ok && delivered <= mark.End()+tolerance
 }
 
@@ -115,7 +115,7 @@ func (marks List) Trim(row int) List {
 	// the loop, because an earlier call has freed everything from there on.
 	pieces := 0
 	for i := len(older) - 1; i >= 0 && older[i].Contents != nil; i-- {
-		pieces += older[i].Contents.Pieces()
+		pieces += older[i].Contents.NumPieces()
 		if pieces > maxFinishedPieces {
 			older[i].Contents = nil
 		}

@@ -25,7 +25,7 @@ type PartialInput struct {
 type Piece struct{ Document, Offset, Length int }
 
 // NumPendingDocuments returns the number of documents in p that have not been fully delivered to training.
-func (p PartialInput) Documents() int {
+func (p PartialInput) NumPendingDocuments() int {
 	var split []int
 	for _, piece := range p.Pieces {
 		split = append(split, piece.Document)

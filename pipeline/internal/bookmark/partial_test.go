@@ -23,7 +23,7 @@ func TestIdentifyDocuments(t *testing.T) {
 			long := PartialInput{Fingerprints: c.before, Bits: FullFingerprintBits}
 			for _, u := range []PartialInput{long, long.truncateFingerprints()} {
 				missed := 0
-				for i, got := range u.Identify(c.now) {
+				for i, got := range u.MatchDocuments(c.now) {
 					want := slices.Index(c.now, c.before[i])
 					if got >= 0 && got != want {
 						t.Fatalf("seed %d, %d bits: document %d is found at %d, want %d", seed, u.Bits, i, got, want)
@@ -44,10 +44,10 @@ func TestIdentifyDocuments(t *testing.T) {
 // by position if the list is unchanged, and reports them as ambiguous if one was removed.
 func TestIdentifyWithDuplicateFingerprints(t *testing.T) {
 	u := PartialInput{Fingerprints: []uint32{7, 5, 5, 9}, Bits: FullFingerprintBits}
-	if got := u.Identify(u.Fingerprints); !slices.Equal(got, []int{0, 1, 2, 3}) {
+	if got := u.MatchDocuments(u.Fingerprints); !slices.Equal(got, []int{0, 1, 2, 3}) {
 		t.Errorf("the same documents are found at %v", got)
 	}
-	if got := u.Identify([]uint32{7, 5, 9}); !slices.Equal(got, []int{0, -1, -1, 2}) {
+	if got := u.MatchDocuments([]uint32{7, 5, 9}); !slices.Equal(got, []int{0, -1, -1, 2}) {
 		t.Errorf("without one of them, they are found at %v", got)
 	}
 }
@@ -64,8 +64,8 @@ func TestIntSetMatchesSliceImplementation(t *testing.T) {
 		}
 		for name, pair := range map[string][2]IntSet{
 			"union":   {SetOf(a).Union(SetOf(b)), SetOf(slices.Concat(a, b))},
-			"without": {SetOf(a).Without(SetOf(b)), those(a, func(n int) bool { return !slices.Contains(b, n) })},
-			"within":  {SetOf(a).Within(first, end), those(a, func(n int) bool { return first <= n && n < end })},
+			"without": {SetOf(a).Difference(SetOf(b)), those(a, func(n int) bool { return !slices.Contains(b, n) })},
+			"within":  {SetOf(a).Clip(first, end), those(a, func(n int) bool { return first <= n && n < end })},
 			"slice":   {SetOf(a).Slice(first, end), SetOf(a[first:end])},
 		} {
 			if !slices.Equal(pair[0], pair[1]) {

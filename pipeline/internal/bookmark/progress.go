@@ -23,7 +23,7 @@ func (p Progress) Reached() int {
 }
 
 // PendingRows returns the output rows covered by b that have not yet been delivered to training.
-func (p Progress) PendingOf(b Bookmark) IntSet {
+func (p Progress) PendingRows(b Bookmark) IntSet {
 	deliveredAhead := SetOf(slices.Clone(p.Ahead))
-	return Between(max(b.FirstRow, p.Taken), b.End()).Without(deliveredAhead)
+	return RangeSet(max(b.FirstRow, p.Taken), b.End()).Difference(deliveredAhead)
 }

@@ -16,7 +16,7 @@ import (
 
 // ResumeState holds the checkpoint data that one rank needs to resume one stream. The zero value represents the
 // beginning of a run.
-type Start struct {
+type ResumeState struct {
 	Marks    []Bookmark // the bookmarks of all lanes, from all ranks in the state
 	Coverage Coverage   // whether any bookmarks are missing
 
@@ -31,41 +31,43 @@ type Start struct {
 	FirstLane, EndLane int
 	// OwnLanesOnly indicates that the rank needs no bookmarks of other lanes, as when it continues from its own state
 	// in a new process.
-	OwnOnly bool
+	OwnLanesOnly bool
 
-	LaneChanges  int  // how many times the number of lanes has changed during the run, including at this resume
-	Changed      bool // whether the stream, such as its transform or a file, is known to have changed during the run
-	AllowChanges bool // whether a lane may restart, rather than fail, if its bookmarks do not match or are missing
+	LaneCountChanges int  // how many times the number of lanes has changed during the run, including at this resume
+	Changed          bool // whether the stream, such as its transform or a file, is known to have changed during the run
+	AllowChanges     bool // whether a lane may restart, rather than fail, if its bookmarks do not match or are missing
 }
 
 // ReadsLane reports whether the given lane of the stream is assigned to this rank.
-func (st Start) Owns(lane int) bool { return st.FirstLane <= lane && lane < st.EndLane }
+func (st ResumeState) ReadsLane(lane int) bool { return st.FirstLane <= lane && lane < st.EndLane }
 
 // LaneCountChanged reports whether the stream's number of lanes (parallel readers) has changed since its read positions
 // were saved.
-func (st Start) LaneCountChanged() bool { return st.LaneChangesWhenSaved() < st.LaneChanges }
+func (st ResumeState) LaneCountChanged() bool { return st.LaneChangesWhenSaved() < st.LaneCountChanges }
 
 // LaneChangesWhenSaved returns how many times the stream's lane count had changed when the oldest bookmark in st was
 // created. If there are no bookmarks, it returns st.LaneCountChanges.
-func (st Start) LaneChangesWhenSaved() int { return min(st.LaneChanges, minLaneCountChanges(st.Marks)) }
+func (st ResumeState) LaneChangesWhenSaved() int {
+	return min(st.LaneCountChanges, minLaneCountChanges(st.Marks))
+}
 
 // minLaneCountChanges returns the smallest value of the LaneCountChanges field in marks, which identifies the oldest
 // reader configuration. It returns math.MaxInt if marks is empty.
 func minLaneCountChanges(marks []Bookmark) int {
 	fewest := math.MaxInt
 	for _, mark := range marks {
-		fewest = min(fewest, mark.Deal)
+		fewest = min(fewest, mark.LaneCountChanges)
 	}
 	return fewest
 }
 
 // ByLane merges the read positions saved by all ranks into one list per lane. If some predate a change in the lane
 // count, only those are used, and the change is applied again on resume.
-func (st Start) ByLane(numLanes int) []List {
+func (st ResumeState) ByLane(numLanes int) []List {
 	fewestChanges := minLaneCountChanges(st.Marks)
 	unmerged := make([][]Bookmark, numLanes)
 	for _, mark := range st.Marks {
-		if mark.Deal == fewestChanges && mark.Lane < numLanes {
+		if mark.LaneCountChanges == fewestChanges && mark.Lane < numLanes {
 			unmerged[mark.Lane] = append(unmerged[mark.Lane], mark)
 		}
 	}
@@ -81,7 +83,7 @@ func (st Start) ByLane(numLanes int) []List {
 func mergeLaneBookmarks(marks []Bookmark) (merged List) {
 	for _, mark := range marks {
 		if i, exists := merged.Search(mark.FirstRow); !exists || mark.supersedes(merged[i]) {
-			merged = merged.With(mark)
+			merged = merged.Insert(mark)
 		}
 	}
 	// A bookmark without rows marks a restart after a change, so the bookmarks before it are obsolete.
@@ -99,7 +101,7 @@ func mergeLaneBookmarks(marks []Bookmark) (merged List) {
 // supersedes reports whether b should replace other when two ranks have saved a bookmark for the same row. It should if
 // b is non-empty and at least as recent and detailed as other.
 func (b Bookmark) supersedes(other Bookmark) bool {
-	return b.HasRows() && !other.Record.isBetterThan(b.Record)
+	return b.HasRows() && !other.PendingInputs.isBetterThan(b.PendingInputs)
 }
 
 // longestBacklog returns the longest backlog (list of leftover input rows) in marks, or nil if there is none. Each rank
@@ -118,7 +120,7 @@ func longestBacklog(marks []Bookmark) (longest *Backlog) {
 
 // Validate returns an error if a saved read position refers to a file range that is missing from the checkpoint.
 // maxLanes is the largest number of parallel readers that the stream has had.
-func (st Start) Validate(maxLanes int) error {
+func (st ResumeState) Validate(maxLanes int) error {
 	for lane, marks := range st.ByLane(maxLanes) {
 		// A Backlog lists ranges of files, and RangesLeft records how many of them are unfinished at a bookmark.
 		savedRanges := len(marks.Backlog().Ranges)

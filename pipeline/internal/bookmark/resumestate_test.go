@@ -46,28 +46,28 @@ func TestBookmarkRequirementsForResume(t *testing.T) {
 	both := []Bookmark{bookmarkForRows10To19(0, 15), bookmarkForRows10To19(1, 15)}
 	for _, c := range []struct {
 		name               string
-		start              Start
+		start              ResumeState
 		passed             int
 		canChange, canGoOn bool
 	}{
-		{"all lanes", Start{Marks: both}, 15, true, true},
-		{"nothing was read", Start{}, 0, true, true},
-		{"a lane is missing", Start{Marks: own}, 15, false, false},
-		{"a rank is missing", Start{Marks: both, Coverage: Coverage{LacksRank: true}}, 15, false, false},
-		{"the rank continues itself", Start{Marks: own, OwnOnly: true, Coverage: Coverage{LacksRank: true}}, 15, true, true},
-		{"stale", Start{Marks: both, Coverage: Coverage{Stale: true}}, 15, false, true},
-		{"rows beyond the bookmarks", Start{Marks: both}, 21, false, true},
-		{"within the tolerance", Start{Marks: both, Coverage: Coverage{Tolerance: 1}}, 21, true, true},
-		{"known to be skipped", Start{Marks: both, Coverage: Coverage{Exact: true}}, 50, true, true},
+		{"all lanes", ResumeState{Marks: both}, 15, true, true},
+		{"nothing was read", ResumeState{}, 0, true, true},
+		{"a lane is missing", ResumeState{Marks: own}, 15, false, false},
+		{"a rank is missing", ResumeState{Marks: both, Coverage: Coverage{LacksRank: true}}, 15, false, false},
+		{"the rank continues itself", ResumeState{Marks: own, OwnLanesOnly: true, Coverage: Coverage{LacksRank: true}}, 15, true, true},
+		{"stale", ResumeState{Marks: both, Coverage: Coverage{Stale: true}}, 15, false, true},
+		{"rows beyond the bookmarks", ResumeState{Marks: both}, 21, false, true},
+		{"within the tolerance", ResumeState{Marks: both, Coverage: Coverage{Tolerance: 1}}, 21, true, true},
+		{"known to be skipped", ResumeState{Marks: both, Coverage: Coverage{Exact: true}}, 50, true, true},
 	} {
 		st := c.start
 		st.EndLane = 1
 		st.Passed = []int{c.passed, c.passed}
 		st.Reached = st.Passed
-		if err := st.CanChange(); (err == nil) != c.canChange {
+		if err := st.CheckExactRestart(); (err == nil) != c.canChange {
 			t.Errorf("%s: CanChange returns %v", c.name, err)
 		}
-		if err := st.CanGoOn(); (err == nil) != c.canGoOn {
+		if err := st.CheckResumable(); (err == nil) != c.canGoOn {
 			t.Errorf("%s: CanGoOn returns %v", c.name, err)
 		}
 	}
@@ -88,8 +88,8 @@ func TestRestartBeginsBeforeSkippedRows(t *testing.T) {
 		{"no skip, but stale bookmarks", 15, Coverage{Stale: true}, 50, 52},
 	} {
 		marks := List{bookmarkForRows10To19(0, c.savedAt)}
-		st := Start{Marks: marks, Coverage: c.coverage, Passed: []int{50}, Reached: []int{52}}
-		if passed, reached := st.RewindToBookmarks().Delivered(0, marks); passed != c.passed || reached != c.reached {
+		st := ResumeState{Marks: marks, Coverage: c.coverage, Passed: []int{50}, Reached: []int{52}}
+		if passed, reached := st.RewindToBookmarks().DeliveredBounds(0, marks); passed != c.passed || reached != c.reached {
 			t.Errorf("%s: got %d and %d, want %d and %d", c.name, passed, reached, c.passed, c.reached)
 		}
 	}
@@ -102,11 +102,11 @@ func exampleBookmark() Bookmark {
 		WholeRows: IntSet{{0, 3}, {9, 10}, {200, 305}},
 		Partial:   []PartialInput{{Positions: IntSet{{4, 6}}, Fingerprints: []uint32{1<<19 + 5, 77, 0}, Bits: 20, WholeDocuments: IntSet{{0, 1}}, Pieces: []Piece{{2, 4096, 12}}}},
 	}}
-	b := Bookmark{Lane: 3, Position: Position{RangesLeft: 1, Pass: 2}, FirstRow: 10, Rows: 7, IsRecent: true, Deal: 1}
-	b.EarlierLosses, b.SectionLosses = Losses{LeftOut: 1, TooLong: 2, UncountedSkips: 3}, Losses{LeftOut: 4, TooLong: 5}
-	b.Record = Record{Pending: IntSet{{12, 13}, {15, 17}}, Windows: windows, Documents: 9, Omitted: Losses{LeftOut: 6}, RestOfWindow: windows}.Encoded()
-	s := FileRange{Lanes: 8, Lane: 5, Pass: 2, From: FileRow{2, 7}, EndFile: 6, Share: Share{1 << 30, 9}, Windows: windows, PackedLength: 64}
-	b.Backlog = Backlog{Ranges: []FileRange{s}, Next: Position{Pass: 3, File: 1, Row: 2}, UsedNumbers: IntSet{{11, 12}}}.ToSave(b)
+	b := Bookmark{Lane: 3, Position: Position{RangesLeft: 1, Pass: 2}, FirstRow: 10, Rows: 7, IsCurrentFormat: true, LaneCountChanges: 1}
+	b.EarlierDrops, b.ChunkDrops = DropCounts{Skipped: 1, TooLong: 2, UncountedSkips: 3}, DropCounts{Skipped: 4, TooLong: 5}
+	b.PendingInputs = PendingInputs{OutputRows: IntSet{{12, 13}, {15, 17}}, Windows: windows, Documents: 9, Omitted: DropCounts{Skipped: 6}, RestOfWindow: windows}.Encode()
+	s := FileRange{Lanes: 8, Lane: 5, Pass: 2, From: FileRow{2, 7}, EndFile: 6, Partition: RowPartition{1 << 30, 9}, Windows: windows, PackedLength: 64}
+	b.Backlog = Backlog{Ranges: []FileRange{s}, Next: Position{Pass: 3, File: 1, Row: 2}, UsedRowNumbers: IntSet{{11, 12}}}.ForCheckpoint(b)
 	return b
 }
 
@@ -140,7 +140,7 @@ func FuzzRecordsAndBacklogs(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		text := encode(func(w *bitWriter) { w.data = slices.Clone(data) })
-		var r, sameRecord Record
+		var r, sameRecord PendingInputs
 		if decode(text, r.readFrom) == nil && (decode(encode(r.writeTo), sameRecord.readFrom) != nil || !reflect.DeepEqual(r, sameRecord)) {
 			t.Errorf("the record %+v is read back as %+v", r, sameRecord)
 		}

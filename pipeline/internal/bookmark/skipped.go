@@ -19,7 +19,7 @@ import "slices"
 // RewindToBookmarks returns a copy of st with its row counters, Passed and Reached, reset to their values when the
 // checkpoint was saved. They differ if the program raised the checkpoint's step number to skip steps, in which case the
 // copy has SkippedSteps set.
-func (st Start) RewindToBookmarks() Start {
+func (st ResumeState) RewindToBookmarks() ResumeState {
 	if st.Coverage.Stale { // the bookmarks are out of date, so the steps since then were delivered, not skipped
 		return st
 	}
@@ -51,7 +51,7 @@ func (st Start) RewindToBookmarks() Start {
 // recordsProgress reports whether b records how many rows training had consumed (b.Passed). Bookmarks saved by v0.2.0
 // do not.
 func (b Bookmark) recordsProgress() bool {
-	if b.IsRecent { // the current format
+	if b.IsCurrentFormat { // the current format
 		return true
 	}
 	// v0.3.0 added Passed together with WindowEnd. Passed may really be 0, so test WindowEnd instead.
@@ -61,7 +61,7 @@ func (b Bookmark) recordsProgress() bool {
 // DeliveredBounds returns the given lane's first undelivered row and one past its highest delivered row, excluding
 // steps that were skipped before the checkpoint. Skipped steps can be detected only if the read positions in marks
 // cover every delivered row. Otherwise it returns st.Passed[lane] and st.Reached[lane] unchanged.
-func (st Start) Delivered(lane int, marks List) (passed, reached int) {
+func (st ResumeState) DeliveredBounds(lane int, marks List) (passed, reached int) {
 	if !st.Coverage.Exact || len(marks) == 0 {
 		return st.Passed[lane], st.Reached[lane]
 	}

@@ -8,7 +8,7 @@ import "slices"
 // Summary reports how far a stream has been read and how many documents it has dropped. Unknown values are -1.
 type Summary struct {
 	Passes  int // complete passes over its files by the slowest lane (parallel reader)
-	LeftOut int // documents skipped when resuming with a changed stream
+	Skipped int // documents skipped when resuming with a changed stream
 	TooLong int // documents longer than a packed row
 }
 
@@ -19,7 +19,7 @@ const unknown = -1
 // delivered.
 func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 	laneChangesNow := len(laneCounts) - 1
-	saved := Start{Marks: marks, LaneChanges: laneChangesNow}
+	saved := ResumeState{Marks: marks, LaneCountChanges: laneChangesNow}
 	laneChangesWhenSaved := saved.LaneChangesWhenSaved()
 	lanesWhenSaved := laneCounts[laneChangesWhenSaved]
 	byLane := saved.ByLane(lanesWhenSaved)
@@ -28,7 +28,7 @@ func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 	}
 
 	passes := make([]int, len(byLane))
-	var losses Losses
+	var losses DropCounts
 	for lane, laneMarks := range byLane {
 		passes[lane] = laneMarks.passAt(delivered[lane])
 		isAtStartOfRun := delivered[lane] == 0 && laneChangesWhenSaved == 0
@@ -36,17 +36,17 @@ func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 			passes[lane] = 0
 		}
 		if len(laneMarks) > 0 {
-			losses = losses.Plus(laneMarks[len(laneMarks)-1].TotalLosses())
+			losses = losses.Plus(laneMarks[len(laneMarks)-1].TotalDrops())
 		}
 	}
 
-	summary := Summary{Passes: slices.Min(passes), LeftOut: losses.LeftOut, TooLong: losses.TooLong}
+	summary := Summary{Passes: slices.Min(passes), Skipped: losses.Skipped, TooLong: losses.TooLong}
 	// If any lane is unknown (-1), so is the minimum. But a lane in its first pass proves that the minimum is 0.
 	if slices.Contains(passes, 0) {
 		summary.Passes = 0
 	}
 	if losses.UncountedSkips > 0 { // a change has skipped an unknown number of documents
-		summary.LeftOut = unknown
+		summary.Skipped = unknown
 	}
 	return summary
 }
@@ -77,12 +77,12 @@ func (marks List) passAt(row int) int {
 
 // ListsPendingInputs reports whether the saved read positions in marks account for all undelivered documents, either by
 // listing their input rows or by counting them as omitted. Only the first numLanes lanes are checked.
-func HasRecords(marks []Bookmark, numLanes int) bool {
+func ListsPendingInputs(marks []Bookmark, numLanes int) bool {
 	lacksRecord := func(b Bookmark) bool {
-		isUnaccounted := b.Record == nil || b.Record.Omitted.UncountedSkips > 0
+		isUnaccounted := b.PendingInputs == nil || b.PendingInputs.Omitted.UncountedSkips > 0
 		return b.HasRows() && isUnaccounted
 	}
-	st := Start{Marks: marks}
+	st := ResumeState{Marks: marks}
 	for _, laneMarks := range st.ByLane(numLanes) {
 		if slices.ContainsFunc(laneMarks, lacksRecord) {
 			return false

@@ -42,14 +42,14 @@ func Open(ctx context.Context, cfg Config) (_ *Plan, err error) {
 
 // Group returns the pieces of a group. It plans the window first if necessary.
 func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
-	if pieces := p.Planned(group); len(pieces) > 0 {
+	if pieces := p.CachedGroup(group); len(pieces) > 0 {
 		return pieces, nil
 	}
 	i := p.windowOf(group)
 	w := p.windows[i]
 	w.planning.Lock()
 	defer w.planning.Unlock()
-	if pieces := p.Planned(group); len(pieces) > 0 { // another goroutine has planned it
+	if pieces := p.CachedGroup(group); len(pieces) > 0 { // another goroutine has planned it
 		return pieces, nil
 	}
 	g, _, err := p.planWindow(ctx, i)
@@ -59,8 +59,8 @@ func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
 	return w.toDatasetPieces(g.piecesOf(group - w.firstGroup)), nil
 }
 
-// Planned returns the pieces of a group, or none if its window isn't planned yet. It reads no document.
-func (p *Plan) Planned(group int) []Piece {
+// CachedGroup returns the pieces of a group, or none if its window isn't planned yet. It reads no document.
+func (p *Plan) CachedGroup(group int) []Piece {
 	i := p.windowOf(group)
 	w := p.windows[i]
 	return w.toDatasetPieces(p.store.load(i, group-w.firstGroup))

@@ -41,7 +41,7 @@ func checkPlan(t *testing.T, cfg Config) {
 		t.Fatal(err)
 	}
 	defer p.Close()
-	if pieces := p.Planned(5); !slices.Equal(p.Groups, []int{6}) || len(pieces) != 1 {
+	if pieces := p.CachedGroup(5); !slices.Equal(p.Groups, []int{6}) || len(pieces) != 1 {
 		t.Errorf("the plan has %v groups, and the last one is %v", p.Groups, pieces)
 	}
 }

@@ -34,7 +34,7 @@ func TestPlansShareOpenFileLimit(t *testing.T) {
 		}
 		defer p.Close()
 		for group := range 8 {
-			if got := p.Planned(group); !slices.Equal(got, []Piece{{Document: group}}) {
+			if got := p.CachedGroup(group); !slices.Equal(got, []Piece{{Document: group}}) {
 				t.Fatalf("group %d of source %d is %v", group, source, got)
 			}
 		}

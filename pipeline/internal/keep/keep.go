@@ -96,8 +96,8 @@ func LengthVote(length, tokens int) int {
 	return 1
 }
 
-// IsFilled reports whether Options.Fill has a replacement value for the nulls of a column.
-func IsFilled(column string, opts shards.Options) bool {
+// HasFillValue reports whether Options.Fill has a replacement value for the nulls of a column.
+func HasFillValue(column string, opts shards.Options) bool {
 	_, named := opts.Fill[column]
 	_, all := opts.Fill["*"]
 	return named || all
@@ -108,7 +108,7 @@ func IsFilled(column string, opts shards.Options) bool {
 //
 // A null is allowed if it has a fill value. A kept column or one of TokenTypes may also be null as a whole.
 func CheckNull(column string, null batch.Null, kept []string, opts shards.Options) error {
-	if !null.Any() || IsFilled(column, opts) {
+	if !null.Any() || HasFillValue(column, opts) {
 		return nil
 	}
 	mayBeOmitted := slices.Contains(kept, column) || slices.Contains(TokenTypes, column)

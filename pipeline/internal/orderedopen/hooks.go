@@ -84,8 +84,8 @@ func (g *group) dispatch(c hookCall) {
 	g.parent.submit(c)
 }
 
-// WithoutTurn returns a context in which Each starts an outermost group, even if ctx belongs to a source. Use it if
+// Detach returns a context in which Each starts an outermost group, even if ctx belongs to a source. Use it if
 // Hooks has already wrapped the hooks for that source, so that their calls don't pass through its queue twice.
-func WithoutTurn(ctx context.Context) context.Context {
+func Detach(ctx context.Context) context.Context {
 	return context.WithValue(ctx, sourceKey{}, nil)
 }

@@ -39,7 +39,7 @@ func (d Data) Sources() []view.Source {
 // case if the dataset consists of buckets sorted by length, unless the user chose the "sequential" order or a custom
 // sampler.
 func (d Data) groupsByLength() bool {
-	_, hasSortedBuckets := d.Set.Sorted()
+	_, hasSortedBuckets := d.Set.BucketLayout()
 	return hasSortedBuckets && d.Order != "sequential" && d.Sampler == nil
 }
 
@@ -77,7 +77,7 @@ func (d Data) OrderWith(laneCounts []int) (sampler.Order, error) {
 // specifies how many shards to read in parallel from each dataset in source.
 func (d Data) buildSourceOrder(source *view.Set, laneCounts []int) (sampler.Order, error) {
 	if d.groupsByLength() {
-		return view.Neighbours{N: source.Len(), Global: d.Global}, nil
+		return view.BlockShuffle{N: source.Len(), Global: d.Global}, nil
 	}
 	lanesOf := map[*view.Set]int{}
 	for i, s := range source.OrderedSets() {
@@ -107,7 +107,7 @@ func (d Data) buildRangeOrder(source *view.Set, first, end int, laneCounts []int
 	if first == 0 && end == source.Rows() {
 		return d.buildSourceOrder(source, laneCounts)
 	}
-	subset := source.Between(first, end)
+	subset := source.RowRange(first, end)
 	if subset == nil {
 		return nil, fmt.Errorf("the row range [%d, %d) in the saved state does not match the dataset, which has %d rows",
 			first, end, source.Rows())

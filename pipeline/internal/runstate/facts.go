@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// A cursor (the saved position of a run) describes its dataset in text, as a list of facts: see view.Set.Facts. These
+// A cursor (the saved position of a run) describes its dataset as a list of facts: see view.Set.Properties. These
 // texts are a stored format. This file parses them into structs that can be compared when a run resumes. A Fact
 // keeps its original text, and is saved as that text again.
 

@@ -29,7 +29,7 @@ func newSource(t *testing.T, name string, rows int) view.Source {
 	if err := errors.Join(w.Write(batch.Ragged("source", values)), w.Close()); err != nil {
 		t.Fatal(err)
 	}
-	set, err := view.Files(dir, shards.Options{Context: t.Context(), Warn: func(string) {}}, view.Copied)
+	set, err := view.OpenFiles(dir, shards.Options{Context: t.Context(), Warn: func(string) {}}, view.Copied)
 	if err != nil {
 		t.Fatal(err)
 	}

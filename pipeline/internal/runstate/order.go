@@ -51,7 +51,7 @@ func (s *State) buildMixture(data Data) (sampler.Order, error) {
 	if len(stages) == 1 {
 		// The mixture has never changed. Its order's name, which includes the epoch length, must then match the names
 		// in saved cursors. They have the length that the user specified (0 if omitted), not the computed one.
-		stages[0].Length = data.Set.GivenLength()
+		stages[0].Length = data.Set.RequestedLength()
 	}
 	for id, builder := range builders {
 		s.Sources[id].Order = parseOrder(builder.latest.order.String())

@@ -58,7 +58,7 @@ func New(data Data) (s State) {
 	stage := Stage{Length: data.Set.Len(), Alone: data.Set.Sources() == nil}
 	chosen := data.lanesBySource()
 	for id, source := range data.Sources() {
-		s.Sources = append(s.Sources, Source{Name: source.Name, Facts: parseFacts(source.Facts()), Paths: source.Paths()})
+		s.Sources = append(s.Sources, Source{Name: source.Name, Facts: parseFacts(source.Properties()), Paths: source.Paths()})
 		stage.Components = append(stage.Components, Component{ID: id, Weight: source.Weight, Lanes: chosen[id]})
 	}
 	s.Stages = []Stage{stage}

@@ -8,9 +8,9 @@ type assembler struct {
 	lane    *lane
 	session *readSession // buffers the finished chunks
 
-	usedRowNumbers bookmark.IntSet // row numbers to skip, because they were delivered before a resume; usually empty
-	dropped        bookmark.Losses // the documents that the lane has dropped so far
-	deferred       *outputChunk    // a chunk that needs more documents before it is packed, or nil
+	usedRowNumbers bookmark.IntSet     // row numbers to skip, because they were delivered before a resume; usually empty
+	dropped        bookmark.DropCounts // the documents that the lane has dropped so far
+	deferred       *outputChunk        // a chunk that needs more documents before it is packed, or nil
 
 	// These monitors detect problems to report to the user.
 	emptyOutput emptyOutputMonitor // a transform that drops every row
@@ -26,7 +26,7 @@ func newAssembler(l *lane, session *readSession, start bookmark.Bookmark, usedRo
 		lane:           l,
 		session:        session,
 		usedRowNumbers: usedRowNumbers,
-		dropped:        start.EarlierLosses,
+		dropped:        start.EarlierDrops,
 		emptyOutput:    emptyOutputMonitor{lane: l, lastPassWithOutput: start.Pass},
 		padding:        paddingMonitor{lane: l, fromStartOfPass: start.Position == startOfPass},
 		repeats:        repeatMonitor{lane: l},

@@ -39,7 +39,7 @@ func (s *Stream) runChangeCheck(ctx context.Context, set *laneSet, check *change
 	case anyDiffers:
 		// A restart is exact if the bookmarks are complete and up to date. Otherwise it is approximate, and
 		// needs AllowChanges.
-		coverageErr := state.CanChange() // nil if the bookmarks allow an exact restart
+		coverageErr := state.CheckExactRestart() // nil if the bookmarks allow an exact restart
 		if coverageErr != nil && !state.AllowChanges {
 			return fmt.Errorf("pipeline: stream %s produces different rows than when the state was saved: %w", s.name, coverageErr)
 		}
@@ -51,8 +51,8 @@ func (s *Stream) runChangeCheck(ctx context.Context, set *laneSet, check *change
 		// Nothing differs now, but the stream changed at an earlier resume. Each lane that has delivered rows needs a
 		// bookmark, or its position must be estimated. A rank that resumes from its own state (OwnLanesOnly) skips that
 		// check.
-		if !state.OwnOnly {
-			missingBookmarksErr := state.CanGoOn()
+		if !state.OwnLanesOnly {
+			missingBookmarksErr := state.CheckResumable()
 			outcome.isApproximate = missingBookmarksErr != nil
 		}
 	default: // the stream has never changed
@@ -85,7 +85,7 @@ const (
 // chooseRestartMethods decides how each parallel reader resumes when the files or the transform have changed since the
 // checkpoint. The result is indexed by reader; those that belong to other ranks get noRestart. isApproximate indicates
 // that the checkpoint is too incomplete for an exact resume.
-func chooseRestartMethods(state bookmark.Start, compared laneComparison, isApproximate bool) []restartMethod {
+func chooseRestartMethods(state bookmark.ResumeState, compared laneComparison, isApproximate bool) []restartMethod {
 	// Rows that a lane delivered beyond its last bookmark have no hash to compare. If the state may have such rows,
 	// assume that they differ whenever a canary lane does. This affects only lanes without pending input lists.
 	bookmarksCoverAllRows := state.Coverage.Exact
@@ -98,7 +98,7 @@ func chooseRestartMethods(state bookmark.Start, compared laneComparison, isAppro
 		bookmarksMissing := len(marks) == 0 && deliveredEnd > 0
 		isCurrentFormat := savedInCurrentFormat(marks, state.Marks)
 		const toleranceRows = 0
-		hasUncomparedRows := !marks.Cover(deliveredEnd, toleranceRows)
+		hasUncomparedRows := !marks.Covers(deliveredEnd, toleranceRows)
 		assumedToDiffer := distrustUncomparedRows && hasUncomparedRows
 		switch {
 		case bookmarksMissing && isApproximate:
@@ -116,14 +116,14 @@ func chooseRestartMethods(state bookmark.Start, compared laneComparison, isAppro
 // If that reader has none, the format is inferred from allMarks, the bookmarks of all readers.
 func savedInCurrentFormat(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bool {
 	if len(laneMarks) > 0 {
-		return laneMarks[len(laneMarks)-1].IsRecent // only the current format lists pending inputs
+		return laneMarks[len(laneMarks)-1].IsCurrentFormat // only the current format lists pending inputs
 	}
-	return slices.ContainsFunc(allMarks, func(b bookmark.Bookmark) bool { return b.IsRecent })
+	return slices.ContainsFunc(allMarks, func(b bookmark.Bookmark) bool { return b.IsCurrentFormat })
 }
 
 // planRestarts computes where each parallel reader resumes after the files or the transform have changed. marks,
 // methods and the result are indexed by reader. A nil plan means that the reader needs no restart.
-func (s *Stream) planRestarts(ctx context.Context, set *laneSet, state bookmark.Start, marks []bookmark.List, methods []restartMethod) ([]*restartPlan, error) {
+func (s *Stream) planRestarts(ctx context.Context, set *laneSet, state bookmark.ResumeState, marks []bookmark.List, methods []restartMethod) ([]*restartPlan, error) {
 	estimateRestart := s.restartEstimator(ctx, set, marks)
 	restarts := make([]*restartPlan, set.Lanes)
 	group, groupCtx := errgroup.WithContext(ctx)

@@ -41,7 +41,7 @@ const reportInputsAdvice = "make the transform report the input row of each outp
 
 // warnStreamChanged warns the user that the stream differs from its checkpoint, explaining where reading continues and
 // whether documents may be skipped or repeated.
-func (s *Stream) warnStreamChanged(state bookmark.Start, restarts []*restartPlan, outcome resumeOutcome) {
+func (s *Stream) warnStreamChanged(state bookmark.ResumeState, restarts []*restartPlan, outcome resumeOutcome) {
 	// The last two cases share this text. Its second %s explains how reading continues.
 	const changedStreamFormat = "stream %s produces different rows than when the state was saved, because its transform, " +
 		"its packed length or a file has changed. %s. From now on, resuming exactly requires the saved states of all ranks"
@@ -65,8 +65,8 @@ func (s *Stream) warnStreamChanged(state bookmark.Start, restarts []*restartPlan
 // warnSkippedDocuments warns if the restart plans drop any documents. It also warns if the user has fast-forwarded past
 // some training steps, because those steps may no longer contain the documents that the user meant to skip. Nil plans
 // are ignored.
-func (s *Stream) warnSkippedDocuments(state bookmark.Start, restarts []*restartPlan, outcome resumeOutcome) {
-	var omitted bookmark.Losses
+func (s *Stream) warnSkippedDocuments(state bookmark.ResumeState, restarts []*restartPlan, outcome resumeOutcome) {
+	var omitted bookmark.DropCounts
 	lanesShowSkippedSteps := false
 	for _, r := range restarts {
 		if r == nil {
@@ -80,9 +80,9 @@ func (s *Stream) warnSkippedDocuments(state bookmark.Start, restarts []*restartP
 		s.warnResume(fmt.Sprintf("%s: resuming skips the remaining rows of some shuffle windows because the "+
 			"saved state does not record which rows were already used", s.name))
 	}
-	if omitted.LeftOut > 0 { // documents that did not fit into the checkpoint
+	if omitted.Skipped > 0 { // documents that did not fit into the checkpoint
 		s.warnResume(fmt.Sprintf("%s: this rank skips %d documents because the saved state reached its size limit and "+
-			"could not record them; to reduce the size of the state, %s", s.name, omitted.LeftOut, reportInputsAdvice))
+			"could not record them; to reduce the size of the state, %s", s.name, omitted.Skipped, reportInputsAdvice))
 	}
 	// The lanes infer skipped steps from gaps in the saved positions, which is reliable only if none are missing.
 	if state.SkippedSteps || (lanesShowSkippedSteps && !outcome.isApproximate) {

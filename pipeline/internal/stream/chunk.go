@@ -26,8 +26,8 @@ type outputChunk struct {
 	inputBytes        int64 // the decoded size of the input rows
 	hash              int   // a checksum of the output, for detecting changes on resume
 
-	earlierDrops bookmark.Losses // the documents that the lane dropped before this chunk
-	skipped      int             // the documents that this chunk skips, after a resume with a changed transform
+	earlierDrops bookmark.DropCounts // the documents that the lane dropped before this chunk
+	skipped      int                 // the documents that this chunk skips, after a resume with a changed transform
 
 	// The following fields are used only if the stream is packed.
 	tokens          int
@@ -64,7 +64,7 @@ type rowLayout struct {
 // pieceRange returns the index range [first, end) of the document fragments that make up the given output row. If that
 // row number was skipped, it returns the range of the next row.
 func (layout *rowLayout) pieceRange(row int) (first, end int) {
-	numSkipped := layout.skippedNumbers.Within(0, row).Size()
+	numSkipped := layout.skippedNumbers.Clip(0, row).Size()
 	i := row - layout.firstRow - numSkipped // the index of the row within the chunk
 	switch {
 	case layout.rowEnds == nil:
@@ -103,8 +103,8 @@ func (chunk *outputChunk) piecesOf(row int) []documentPiece {
 }
 
 // dropCounts returns how many documents were dropped while producing the chunk, by cause.
-func (chunk *outputChunk) dropCounts() bookmark.Losses {
-	return bookmark.Losses{LeftOut: chunk.skipped, TooLong: chunk.tooLong}
+func (chunk *outputChunk) dropCounts() bookmark.DropCounts {
+	return bookmark.DropCounts{Skipped: chunk.skipped, TooLong: chunk.tooLong}
 }
 
 // numberRows assigns consecutive indexes to the chunk's rows, starting at firstRow and skipping those in
@@ -120,7 +120,7 @@ func (chunk *outputChunk) numberRows(firstRow int, usedRowNumbers bookmark.IntSe
 	freeNumbers := usedRowNumbers.Gaps(firstRow, bookmark.NoLimit)
 	assigned := freeNumbers.Slice(0, chunk.rows()) // a list of ranges: [6, 7) and [8, 10) in the example
 	end := assigned[len(assigned)-1].End
-	chunk.skippedNumbers = usedRowNumbers.Within(firstRow, end)
+	chunk.skippedNumbers = usedRowNumbers.Clip(firstRow, end)
 }
 
 // extend appends the documents of next to chunk and combines their statistics. Neither may be packed yet, and next must

@@ -71,7 +71,7 @@ const maxCanaryLanes = 8
 // compareLanes checks whether this rank's stream readers still produce the rows recorded in the checkpoint. All ranks
 // also check the same few readers as canaries, to detect changes that affect only other ranks. The checks run in
 // parallel.
-func compareLanes(ctx context.Context, set *laneSet, state bookmark.Start) (laneComparison, error) {
+func compareLanes(ctx context.Context, set *laneSet, state bookmark.ResumeState) (laneComparison, error) {
 	c := laneComparison{marks: state.ByLane(set.Lanes), mismatches: make([]*mismatchError, set.Lanes)}
 	group, groupCtx := errgroup.WithContext(ctx)
 	for number, l := range set.lanes {
@@ -80,7 +80,7 @@ func compareLanes(ctx context.Context, set *laneSet, state bookmark.Start) (lane
 		if isCanary {
 			c.canaryLanes = append(c.canaryLanes, number)
 		}
-		if !isCanary && !state.Owns(number) {
+		if !isCanary && !state.ReadsLane(number) {
 			continue
 		}
 		group.Go(func() (err error) {
@@ -89,7 +89,7 @@ func compareLanes(ctx context.Context, set *laneSet, state bookmark.Start) (lane
 			current := marks.Current(firstUnusedRow, endOfUsedRows, state.Changed)
 			// A state may omit bookmarks to save space, so compare only the essential ones, which it always keeps.
 			c.mismatches[number], err = l.findMismatch(groupCtx, current.Essential())
-			if !state.Owns(number) {
+			if !state.ReadsLane(number) {
 				l.pause() // this rank needs no more rows from the lane
 			}
 			return err
@@ -101,11 +101,11 @@ func compareLanes(ctx context.Context, set *laneSet, state bookmark.Start) (lane
 
 // canBeCanary reports whether the given lane (parallel reader) is suitable for detecting changes to the data on resume.
 // Its bookmarks, marks, must be up to date, and at least one must describe some output rows or be in a legacy format.
-func canBeCanary(state bookmark.Start, lane int, marks bookmark.List) bool {
+func canBeCanary(state bookmark.ResumeState, lane int, marks bookmark.List) bool {
 	// A bookmark qualifies if it describes a chunk to compare, rather than only a position. In the format of an earlier
 	// release, any bookmark qualifies.
 	qualifies := func(b bookmark.Bookmark) bool {
-		hasOldFormat := !b.IsRecent
+		hasOldFormat := !b.IsCurrentFormat
 		return b.HasRows() || hasOldFormat
 	}
 	return slices.ContainsFunc(marks, qualifies) && state.IsUpToDate(lane, marks)
@@ -132,7 +132,7 @@ func (l *lane) findMismatch(ctx context.Context, marks bookmark.List) (*mismatch
 			return nil, err
 		}
 		// If a bookmark begins in the middle of the new chunk, the boundaries of the chunks have moved.
-		markOfLastRow, _ := marks.At(chunk.end() - 1) // always found, since the loop starts at the first bookmark
+		markOfLastRow, _ := marks.Floor(chunk.end() - 1) // always found, since the loop starts at the first bookmark
 		if markOfLastRow.FirstRow > chunk.firstRow {
 			return placeholderMismatch(), nil
 		}
@@ -158,7 +158,7 @@ func (l *lane) checkDeterministic(ctx context.Context, first *mismatchError) err
 	if err != nil && !isMismatch {
 		return err
 	}
-	if isMismatch && second.produced.Agrees(first.produced) {
+	if isMismatch && second.produced.Matches(first.produced) {
 		return nil
 	}
 	// The second result differs from the first: it either matches the bookmark, or is a third version.

@@ -27,7 +27,7 @@ type chunkContents struct {
 	inputs    []trackedInput
 	parts     []inputPart // the pieces of all tracked inputs
 
-	cachedVariants []*bookmark.Record // caches the latest result of PendingVariants
+	cachedVariants []*bookmark.PendingInputs // caches the latest result of PendingVariants
 }
 
 // pieceSource identifies the input row that produced a document fragment. It is kept to 8 bytes because every buffered
@@ -95,13 +95,13 @@ func (s *Stream) buildContents(chunk *outputChunk) *chunkContents {
 }
 
 // NumPieces returns the number of documents and document fragments in the chunk. It implements [bookmark.Contents].
-func (c *chunkContents) Pieces() int { return len(c.sources) }
+func (c *chunkContents) NumPieces() int { return len(c.sources) }
 
 // PendingVariants lists the input rows that produced the undelivered output rows pendingRows. It returns several
 // versions in increasing detail, so that the caller can limit the size of a checkpoint. It implements
 // [bookmark.Contents].
-func (c *chunkContents) Records(pendingRows bookmark.IntSet) []*bookmark.Record {
-	isCached := c.cachedVariants != nil && slices.Equal(c.cachedVariants[0].Pending, pendingRows)
+func (c *chunkContents) PendingVariants(pendingRows bookmark.IntSet) []*bookmark.PendingInputs {
+	isCached := c.cachedVariants != nil && slices.Equal(c.cachedVariants[0].OutputRows, pendingRows)
 	if !isCached {
 		c.cachedVariants = c.findPendingInputs(pendingRows).DetailLevels()
 	}
@@ -110,8 +110,8 @@ func (c *chunkContents) Records(pendingRows bookmark.IntSet) []*bookmark.Record 
 
 // findPendingInputs lists the input rows that must be read again to reproduce the undelivered output rows pendingRows.
 // For an input row whose output was partly delivered, it also lists the remaining documents and fragments.
-func (c *chunkContents) findPendingInputs(pendingRows bookmark.IntSet) *bookmark.Record {
-	inputs := bookmark.Record{Pending: pendingRows}
+func (c *chunkContents) findPendingInputs(pendingRows bookmark.IntSet) *bookmark.PendingInputs {
+	inputs := bookmark.PendingInputs{OutputRows: pendingRows}
 	isPending := c.pendingPieces(pendingRows)
 	begun := make([][]int, len(c.windows))                     // for each window, the positions of the rows with any delivered output
 	partial := make([][]bookmark.PartialInput, len(c.windows)) // for each window, the partly delivered inputs
@@ -133,7 +133,7 @@ func (c *chunkContents) findPendingInputs(pendingRows bookmark.IntSet) *bookmark
 		numPendingParts := pending.Size()
 		nothingDelivered := numPendingParts == input.numParts && !input.wasPartlyDelivered
 		if nothingDelivered { // its rows can simply be read again, like any other pending row
-			inputs.Documents += pending.Documents()
+			inputs.Documents += pending.NumPendingDocuments()
 			continue
 		}
 		// Some or all of the input's output was delivered.
@@ -148,7 +148,7 @@ func (c *chunkContents) findPendingInputs(pendingRows bookmark.IntSet) *bookmark
 		for i, w := range c.windows {
 			// w.transformed contains all positions that the chunk passed to the transform. So the rows that the
 			// transform has dropped count as undelivered, and a new transform gets them again.
-			undelivered := w.transformed.Without(bookmark.SetOf(begun[i]))
+			undelivered := w.transformed.Difference(bookmark.SetOf(begun[i]))
 			selection := bookmark.Selection{Spans: w.spans, WholeRows: undelivered, Partial: partial[i]}
 			inputs.Windows = bookmark.AppendSelection(inputs.Windows, selection)
 		}
@@ -156,7 +156,7 @@ func (c *chunkContents) findPendingInputs(pendingRows bookmark.IntSet) *bookmark
 	// The chunk may end in the middle of its last window.
 	last := c.windows[len(c.windows)-1]
 	inputs.RestOfWindow = bookmark.AppendSelection(nil, bookmark.Selection{Spans: last.spans, WholeRows: last.remaining})
-	return inputs.Encoded()
+	return inputs.Encode()
 }
 
 // pendingPieces reports, for each document or fragment in the chunk, whether it belongs to one of the output rows in

@@ -51,8 +51,8 @@ func readStep(t *testing.T, ranks []exampleRank, step int) string {
 }
 
 // startAt returns the bookmark.ResumeState for resuming this rank at the given step. It leaves the Marks field empty.
-func (r exampleRank) startAt(step int) bookmark.Start {
-	st := bookmark.Start{Passed: r.steps.Passed(0, step)[0], Reached: r.steps.Reached(0, step)[0]}
+func (r exampleRank) startAt(step int) bookmark.ResumeState {
+	st := bookmark.ResumeState{Passed: r.steps.Passed(0, step)[0], Reached: r.steps.Reached(0, step)[0]}
 	st.FirstLane, st.EndLane = r.steps.Lanes(2)
 	return st
 }
@@ -119,12 +119,12 @@ func TestGlobalBatchesDoNotDependOnWorldSize(t *testing.T) {
 
 func TestBookmarksRecordCurrentReadPositions(t *testing.T) {
 	got := bookmarksAfterStep2(t, nil)
-	if r := got[1].Record; len(got[0].Record.Windows) > 0 || !slices.Equal(r.Pending, bookmark.Between(6, 9)) || !slices.Equal(r.Windows[0].WholeRows, bookmark.Between(1, 4)) {
+	if r := got[1].PendingInputs; len(got[0].PendingInputs.Windows) > 0 || !slices.Equal(r.OutputRows, bookmark.RangeSet(6, 9)) || !slices.Equal(r.Windows[0].WholeRows, bookmark.RangeSet(1, 4)) {
 		t.Errorf("records after step 2 = %+v and %+v, want no windows in the first, and Pending %v and WholeRows %v in the second",
-			got[0].Record, r, bookmark.Between(6, 9), bookmark.Between(1, 4))
+			got[0].PendingInputs, r, bookmark.RangeSet(6, 9), bookmark.RangeSet(1, 4))
 	}
 	for i := range got {
-		got[i].Hash, got[i].Record, got[i].IsRecent = 0, nil, false
+		got[i].Hash, got[i].PendingInputs, got[i].IsCurrentFormat = 0, nil, false
 	}
 	want := []bookmark.Bookmark{
 		{Lane: 0, Position: bookmark.Position{Row: 4}, FirstRow: 4, Rows: 2, WindowEnd: bookmark.FileRow{Row: 6}, Passed: 6},
@@ -200,7 +200,7 @@ func TestResumeWithChangedTransform(t *testing.T) {
 func TestResumeWithoutRecordsSkipsRestOfWindow(t *testing.T) {
 	marks := bookmarksAfterStep2(t, keepName)
 	for i := range marks {
-		marks[i].Record, marks[i].IsRecent = nil, false
+		marks[i].PendingInputs, marks[i].IsCurrentFormat = nil, false
 	}
 	ranks := openExample(t, 2, strings.ToUpper)
 	resumeRanks(ranks, 3, marks, true)

@@ -32,7 +32,7 @@ func (s *Stream) restartEstimator(ctx context.Context, set *laneSet, marks []boo
 			return nil, err
 		}
 		position := e.positionIn(set.fileOffsets(len(marks), lane, e.pass))
-		unknownLoss := bookmark.Losses{UncountedSkips: 1} // the restart may skip any number of documents
+		unknownLoss := bookmark.DropCounts{UncountedSkips: 1} // the restart may skip any number of documents
 		return &restartPlan{backlog: bookmark.Backlog{Next: position}, firstRow: firstRow, totalDrops: unknownLoss}, nil
 	}
 }

@@ -75,8 +75,8 @@ func (set *laneSet) sliceFileRange(r bookmark.FileRange, f fraction) (parts []bo
 // the last range unless either is shared with another reader.
 func appendFile(ranges []bookmark.FileRange, file bookmark.FileRange) []bookmark.FileRange {
 	last := len(ranges) - 1
-	followsUndividedFile := last >= 0 && ranges[last].Share.IsAll()
-	if followsUndividedFile && file.Share.IsAll() {
+	followsUndividedFile := last >= 0 && ranges[last].Partition.IsAll()
+	if followsUndividedFile && file.Partition.IsAll() {
 		ranges[last].EndFile = file.EndFile
 		return ranges
 	}
@@ -92,9 +92,9 @@ func sliceFile(r bookmark.FileRange, from bookmark.FileRow, f fraction) bookmark
 	part := r
 	part.From = from
 	part.EndFile = from.File + 1
-	width := bookmark.ShareNumbers - r.Share.Below - r.Share.Above
+	width := bookmark.NumRowHashes - r.Partition.Below - r.Partition.Above
 	first, end := f.scale(width)
-	part.Share = bookmark.Share{Below: r.Share.Below + first, Above: r.Share.Above + width - end}
+	part.Partition = bookmark.RowPartition{Below: r.Partition.Below + first, Above: r.Partition.Above + width - end}
 	return part
 }
 

@@ -46,16 +46,16 @@ func isFloat(c batch.Column) bool { return c.Type >= batch.Float16 } // the floa
 // combineHashes returns the checksum for two merged chunks of rows, given the 32-bit checksum of each.
 func combineHashes(first, second int) int {
 	both := binary.LittleEndian.AppendUint64(nil, uint64(first)<<32|uint64(second))
-	kind := first % bookmark.RowKinds
+	kind := first % bookmark.NumRowKinds
 	return withRowKind(crc32.Checksum(both, castagnoli), kind)
 }
 
 // addToHash mixes n into a 32-bit checksum, preserving the two low bits, which hold a type tag.
-func addToHash(hash, n int) int { return (hash + n*bookmark.RowKinds) % (1 << 32) }
+func addToHash(hash, n int) int { return (hash + n*bookmark.NumRowKinds) % (1 << 32) }
 
 // withRowKind returns checksum with its two low bits replaced by kind, a tag such as bookmark.PackedRows.
 func withRowKind(checksum uint32, kind int) int {
-	lowBits := int(checksum) % bookmark.RowKinds
+	lowBits := int(checksum) % bookmark.NumRowKinds
 	return int(checksum) - lowBits + kind
 }
 

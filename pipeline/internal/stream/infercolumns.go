@@ -15,7 +15,7 @@ import (
 
 // InferColumns determines the stream's output columns, if they are not yet known, by running the transform until it
 // produces a row. It returns an error if the transform drops every row.
-func (s *Stream) Describe(ctx context.Context) error {
+func (s *Stream) InferColumns(ctx context.Context) error {
 	if s.columns != nil {
 		return nil
 	}

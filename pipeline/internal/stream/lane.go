@@ -145,7 +145,7 @@ func (l *lane) needsNewSession(row int) bool {
 		return false
 	}
 	// The row lies ahead. Seeking helps only if the row's bookmark is beyond the buffered rows.
-	mark, _ := l.marks.At(row) // the last bookmark at or before row, or else the start of the lane
+	mark, _ := l.marks.Floor(row) // the last bookmark at or before row, or else the start of the lane
 	if mark.FirstRow <= l.session.end {
 		return false
 	}
@@ -158,7 +158,7 @@ func (l *lane) needsNewSession(row int) bool {
 // there is none. If row is unreachable, it stores the error in the new session instead.
 func (l *lane) startSession(row int) {
 	l.stopSession()
-	from, _ := l.marks.At(row) // if there is none, Floor returns the zero Bookmark, which begins at row 0
+	from, _ := l.marks.Floor(row) // if there is none, Floor returns the zero Bookmark, which begins at row 0
 	ctx, cancel := context.WithCancel(l.stream.ctx)
 	session := &readSession{
 		cancel:         cancel,

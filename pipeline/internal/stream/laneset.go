@@ -38,14 +38,14 @@ func (o Order) equal(other Order) bool {
 }
 
 // Buffering controls a stream's memory use and concurrency. It does not affect which rows are produced.
-type Pace struct {
+type Buffering struct {
 	// RetainedRows is the number of rows that a lane keeps behind the highest row requested so far. Several batches are
 	// read at the same time, so requests for these rows may still arrive.
-	Slack int
+	RetainedRows int
 	// Workers limits the number of concurrent transform calls. The streams of a pipeline share it.
 	Workers *semaphore.Weighted
 	// MaxChunksInFlight is the maximum number of chunks that a lane produces concurrently.
-	Sections int
+	MaxChunksInFlight int
 }
 
 // laneSet holds a stream's lanes (parallel readers) and their shared state. It is replaced when the stream's Order
@@ -53,7 +53,7 @@ type Pace struct {
 type laneSet struct {
 	Order
 	lanes     []*lane
-	buffering atomic.Pointer[Pace]
+	buffering atomic.Pointer[Buffering]
 
 	groupsMu      sync.Mutex
 	groups        map[int][][]string // caches the results of groupFiles, by the number of lanes
@@ -70,7 +70,7 @@ type laneSet struct {
 
 // ConfigureLanes creates the stream's lanes (parallel readers) for order and applies the buffering limits. If order is
 // unchanged, the existing lanes are kept, along with their buffered rows and read positions.
-func (s *Stream) Arrange(order Order, buffering Pace) {
+func (s *Stream) ConfigureLanes(order Order, buffering Buffering) {
 	old := s.laneSet.Load()
 	if old != nil && old.equal(order) {
 		old.buffering.Store(&buffering)

@@ -22,12 +22,12 @@ import (
 // planLegacyRestart decides where l resumes if the data has changed since a checkpoint written by v0.3.0 or earlier.
 // Such checkpoints do not record which rows of the current shuffle window were consumed, so l skips to the next window
 // to avoid duplicates.
-func (l *lane) planLegacyRestart(ctx context.Context, state bookmark.Start, marks bookmark.List) (restartPlan, error) {
+func (l *lane) planLegacyRestart(ctx context.Context, state bookmark.ResumeState, marks bookmark.List) (restartPlan, error) {
 	// Rows may be delivered out of order. The lane has delivered all output rows below contiguousEnd, and none from
 	// deliveredEnd on.
-	contiguousEnd, deliveredEnd := state.Delivered(l.number, marks)
+	contiguousEnd, deliveredEnd := state.DeliveredBounds(l.number, marks)
 	next, err := l.firstUnusedWindow(ctx, marks, deliveredEnd)
-	unknownLoss := bookmark.Losses{UncountedSkips: 1} // the restart skips an unknown number of documents
+	unknownLoss := bookmark.DropCounts{UncountedSkips: 1} // the restart skips an unknown number of documents
 	return restartPlan{backlog: bookmark.Backlog{Next: next}, firstRow: contiguousEnd, totalDrops: unknownLoss}, err
 }
 
@@ -38,7 +38,7 @@ func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliv
 		return l.skipWindow(ctx, bookmark.Position{}, l.stream.packedLength(), skipOneWindow)
 	}
 	highestDelivered := deliveredEnd - 1
-	last, ok := marks.At(highestDelivered) // the last bookmark that begins at or before that row
+	last, ok := marks.Floor(highestDelivered) // the last bookmark that begins at or before that row
 	if !ok {
 		// All bookmarks begin after the delivered rows, so start at the first one.
 		return marks[0].Position, nil

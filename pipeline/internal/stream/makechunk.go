@@ -27,7 +27,7 @@ func (s *Stream) makeChunk(ctx context.Context, w *shuffleWindow, first, end int
 	// Each partial input gets its own batch, so that its documents can be identified.
 	if first == 0 {
 		for _, input := range w.partial {
-			batches = append(batches, w.rowsAt(input.Positions.Within(0, len(w.shuffledRows))))
+			batches = append(batches, w.rowsAt(input.Positions.Clip(0, len(w.shuffledRows))))
 		}
 	}
 	outputs, err := s.transformAll(ctx, w, batches)
@@ -130,8 +130,8 @@ func (s *Stream) findPendingPieces(output *transformOutput, input bookmark.Parti
 	for row := range fingerprints {
 		fingerprints[row] = s.hashDocument(output, row)
 	}
-	rowOf := input.Identify(fingerprints) // the row in output of each saved document, or -1
-	var missing bookmark.PartialInput     // the undelivered documents and pieces that were not found
+	rowOf := input.MatchDocuments(fingerprints) // the row in output of each saved document, or -1
+	var missing bookmark.PartialInput           // the undelivered documents and pieces that were not found
 	for document := range input.WholeDocuments.All() {
 		if rowOf[document] < 0 {
 			missing.WholeDocuments = bookmark.AppendRange(missing.WholeDocuments, document, document+1)
@@ -147,5 +147,5 @@ func (s *Stream) findPendingPieces(output *transformOutput, input bookmark.Parti
 		}
 		pieces = append(pieces, p)
 	}
-	return pieces, missing.Documents() // counts a document once, even if several of its pieces are missing
+	return pieces, missing.NumPendingDocuments() // counts a document once, even if several of its pieces are missing
 }

@@ -111,7 +111,7 @@ func (s *Stream) columnMismatchError(output *transformOutput) error {
 // packing discards.
 func (s *Stream) reportDroppedColumns(output *transformOutput) {
 	for _, name := range output.omittedColumns { // the transform has already dropped these
-		s.packing.LeftOut(name)
+		s.packing.OnOmittedColumn(name)
 	}
 	for _, c := range output.columns {
 		isPacked := slices.ContainsFunc(s.columns, func(packed shards.Column) bool { return packed.Name == c.Name })
@@ -120,7 +120,7 @@ func (s *Stream) reportDroppedColumns(output *transformOutput) {
 			continue
 		}
 		if hasArrays := len(c.Shape) > 0 && len(c.Data) > 0; hasArrays {
-			s.packing.LeftOut(c.Name)
+			s.packing.OnOmittedColumn(c.Name)
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 
 // OptionalColumns returns the sorted names of the per-token columns that documents may omit because Packing.Fills
 // provides a default value.
-func (s *Stream) Optional() []string {
+func (s *Stream) OptionalColumns() []string {
 	return slices.Sorted(maps.Keys(s.packing.Fills))
 }
 

@@ -26,10 +26,10 @@ type Packing struct {
 	Fills map[string]float64
 	// Choose examines a few transformed rows and returns the names of the columns to pack, token column first.
 	Choose func(columns []shards.Column, rows []batch.Column) ([]string, error)
-	// LeftOut is called for each array column that is not packed.
-	LeftOut func(column string)
-	// Split is called for each batch in which a document is split across rows.
-	Split func()
+	// OnOmittedColumn is called for each array column that is not packed.
+	OnOmittedColumn func(column string)
+	// OnSplit is called for each batch in which a document is split across rows.
+	OnSplit func()
 }
 
 // measureDocuments records the token count of each document in chunk and the total, dropping overlong documents if

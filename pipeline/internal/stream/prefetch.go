@@ -58,7 +58,7 @@ func (l *lane) wakeProducer() {
 // requested rows plus the prefetch margin. It returns false at the concurrency limit.
 func (l *lane) needsChunk(session *readSession) bool {
 	buffering := l.set.buffering.Load()
-	if session.inFlight >= buffering.Sections { // the concurrency limit
+	if session.inFlight >= buffering.MaxChunksInFlight { // the concurrency limit
 		return false
 	}
 	requestedEnd, bufferedEnd := session.maxRequested+1, session.end
@@ -76,7 +76,7 @@ func (l *lane) needsChunk(session *readSession) bool {
 	// advanced by a quarter of a chunk, so that at startup every lane produces one chunk before any starts a second.
 	prefetchRows := 0
 	if advanced := session.maxRequested - session.firstRequested; 4*advanced >= max(1, rowsPerChunk) {
-		prefetchRows = max(rowsPerChunk, buffering.Slack/4)
+		prefetchRows = max(rowsPerChunk, buffering.RetainedRows/4)
 	}
 	rowsInFlight := session.inFlight * rowsPerChunk
 	return rowsInFlight < missingRows+prefetchRows
@@ -86,7 +86,7 @@ func (l *lane) needsChunk(session *readSession) bool {
 // hold l.mu.
 func (l *lane) evict() {
 	session := l.session
-	retainedRows := l.set.buffering.Load().Slack
+	retainedRows := l.set.buffering.Load().RetainedRows
 	oldestNeeded := session.maxRequested - retainedRows
 	for _, row := range l.waiting { // the rows that consumers are waiting for
 		oldestNeeded = min(oldestNeeded, row)

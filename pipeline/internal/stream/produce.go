@@ -36,7 +36,7 @@ type chunkTask struct {
 // produce reads and transforms rows into session's buffer, starting at the saved position from, until an error occurs
 // or ctx is done. backlog lists leftover rows to read before the regular files, and is usually empty.
 func (l *lane) produce(ctx context.Context, session *readSession, from bookmark.Bookmark, backlog bookmark.Backlog) {
-	tasks := make(chan *chunkTask, l.set.buffering.Load().Sections)
+	tasks := make(chan *chunkTask, l.set.buffering.Load().MaxChunksInFlight)
 	var background sync.WaitGroup
 	defer background.Wait()
 
@@ -47,7 +47,7 @@ func (l *lane) produce(ctx context.Context, session *readSession, from bookmark.
 		readErr = sched.run(ctx, from)
 	})
 
-	err := newAssembler(l, session, from, backlog.UsedNumbers).run(tasks)
+	err := newAssembler(l, session, from, backlog.UsedRowNumbers).run(tasks)
 	if err == nil { // the scheduler stopped first
 		err = readErr
 	}
@@ -78,7 +78,7 @@ func (l *lane) addChunk(session *readSession, chunk *outputChunk, t *chunkTask) 
 	if l.session != session { // the session was stopped or replaced
 		return context.Canceled
 	}
-	if expected, ok := l.existingBookmark(chunk); ok && !expected.Agrees(mark) {
+	if expected, ok := l.existingBookmark(chunk); ok && !expected.Matches(mark) {
 		if !l.toleratesMismatch(expected, t) {
 			return l.stream.newMismatchError(chunk, mark)
 		}
@@ -86,7 +86,7 @@ func (l *lane) addChunk(session *readSession, chunk *outputChunk, t *chunkTask) 
 		l.marks = slices.DeleteFunc(l.marks, isOutdated)
 	}
 	if chunk.rows() > 0 {
-		l.marks = l.marks.With(mark)
+		l.marks = l.marks.Insert(mark)
 		session.chunks = append(session.chunks, chunk)
 	}
 	session.end = chunk.end()
@@ -104,8 +104,8 @@ func (l *lane) addChunk(session *readSession, chunk *outputChunk, t *chunkTask) 
 
 // existingBookmark returns the read position and hash previously recorded for chunk, and reports whether they exist.
 func (l *lane) existingBookmark(chunk *outputChunk) (bookmark.Bookmark, bool) {
-	mark, ok := l.marks.At(chunk.firstRow) // the last bookmark that begins at or before that row
-	isForChunk := ok && mark.HasRows()     // a bookmark without rows only records a position
+	mark, ok := l.marks.Floor(chunk.firstRow) // the last bookmark that begins at or before that row
+	isForChunk := ok && mark.HasRows()        // a bookmark without rows only records a position
 	if !isForChunk || mark.FirstRow != chunk.firstRow {
 		return mark, false
 	}
@@ -123,6 +123,6 @@ func (l *lane) existingBookmark(chunk *outputChunk) (bookmark.Bookmark, bool) {
 // losing rows.
 func (l *lane) toleratesMismatch(expected bookmark.Bookmark, t *chunkTask) bool {
 	isChecking := l.set.check.Load() != nil
-	canRestartExactly := isChecking && expected.Record != nil
+	canRestartExactly := isChecking && expected.PendingInputs != nil
 	return t.afterLostFile && !canRestartExactly
 }

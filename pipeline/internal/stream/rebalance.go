@@ -44,13 +44,13 @@ func (s *Stream) rebalanceLanes(ctx context.Context, set *laneSet, check *change
 
 // collectRemainingWork returns what each lane (parallel reader) in the checkpoint had left to read, so that it can be
 // redistributed. isApproximate reports whether any saved read positions were missing or outdated.
-func (s *Stream) collectRemainingWork(ctx context.Context, set *laneSet, state bookmark.Start) (_ []restartPlan, isApproximate bool, _ error) {
+func (s *Stream) collectRemainingWork(ctx context.Context, set *laneSet, state bookmark.ResumeState) (_ []restartPlan, isApproximate bool, _ error) {
 	// EarlierLanes lists the run's earlier numbers of lanes, oldest first.
 	numOldLanes := set.EarlierLanes[state.LaneChangesWhenSaved()]
 	marks := state.ByLane(numOldLanes)
 	estimateRestart := s.restartEstimator(ctx, set, marks)
-	isApproximate = state.CanChange() != nil // CheckExactRestart fails if bookmarks are missing or out of date
-	work := make([]restartPlan, numOldLanes) // the zero plan is a lane at its start, with all its work remaining
+	isApproximate = state.CheckExactRestart() != nil // CheckExactRestart fails if bookmarks are missing or out of date
+	work := make([]restartPlan, numOldLanes)         // the zero plan is a lane at its start, with all its work remaining
 	for lane := range work {
 		if len(marks[lane]) > 0 {
 			work[lane] = set.planExactRestart(numOldLanes, marks[lane])

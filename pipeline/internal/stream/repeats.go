@@ -95,12 +95,12 @@ func (m *repeatMonitor) checkBalance() {
 // and 30 MB.
 func (l *lane) rowsPerByteBounds(groupBytes []int64) (low, high fileGroupStats, ok bool) {
 	l.mu.Lock()
-	mark, ok := l.marks.At(bookmark.NoLimit) // the last bookmark
+	mark, ok := l.marks.Floor(bookmark.NoLimit) // the last bookmark
 	l.mu.Unlock()
 	if !ok || !mark.HasWindowEnd() { // WindowEnd records how far the lane has read
 		return low, high, false
 	}
-	laneCountChanges := mark.Deal                 // how many times the number of lanes has changed
+	laneCountChanges := mark.LaneCountChanges     // how many times the number of lanes has changed
 	if mark.InBacklog() || laneCountChanges > 0 { // after a change, row numbers no longer reflect the bytes read
 		return low, high, false
 	}
@@ -134,7 +134,7 @@ func bytesReadInPasses(groupBytes []int64, lane, passes int) (total int64) {
 //
 // The bytes read are known only to the nearest file, so it warns only if one lane's upper bound is far below another's
 // lower bound.
-func (s *Stream) CompareBookmarks() {
+func (s *Stream) WarnIfUnbalanced() {
 	set := s.laneSet.Load()
 	groupBytes := assignToSmallest(descendingSizes(set.Files), set.Lanes, func(int, int) {})
 	var lows, highs []fileGroupStats

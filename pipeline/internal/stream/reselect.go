@@ -21,7 +21,7 @@ func (w *shuffleWindow) selectUndelivered(saved bookmark.FileRange, files []stri
 	// Usually, one selection has exactly the same rows as w, so its positions apply directly.
 	hasSameSpans := func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }
 	if i := slices.IndexFunc(saved.Windows, hasSameSpans); i >= 0 {
-		w.selected = saved.Windows[i].WholeRows.Within(0, len(w.shuffledRows))
+		w.selected = saved.Windows[i].WholeRows.Clip(0, len(w.shuffledRows))
 		w.partial = saved.Windows[i].Partial
 		return
 	}
@@ -37,7 +37,7 @@ func (w *shuffleWindow) selectUndelivered(saved bookmark.FileRange, files []stri
 		if old.End().File >= len(files) { // the old shuffle cannot be recomputed without all of its files
 			continue
 		}
-		oldWindow := newWindow(w.set, &shards.Window{Spans: old.Spans}, files, saved.Pass, saved.Share)
+		oldWindow := newWindow(w.set, &shards.Window{Spans: old.Spans}, files, saved.Pass, saved.Partition)
 		w.selected = w.selected.Union(translatePositions(old.WholeRows, oldWindow, newPositions))
 		for _, input := range old.Partial {
 			input.Positions = translatePositions(input.Positions, oldWindow, newPositions)
@@ -67,7 +67,7 @@ func (w *shuffleWindow) positionsByFileRow() map[bookmark.FileRow]int {
 // rows in a new window, as given by newPositions. Rows that are not in the new window are omitted.
 func translatePositions(positions bookmark.IntSet, oldWindow *shuffleWindow, newPositions map[bookmark.FileRow]int) bookmark.IntSet {
 	var translated []int
-	for position := range positions.Within(0, len(oldWindow.shuffledRows)).All() {
+	for position := range positions.Clip(0, len(oldWindow.shuffledRows)).All() {
 		if newPosition, ok := newPositions[oldWindow.fileRowAt(position)]; ok {
 			translated = append(translated, newPosition)
 		}

@@ -17,9 +17,9 @@ import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 // with a new transform.
 type restartPlan struct {
 	backlog    bookmark.Backlog
-	firstRow   int             // the number of the lane's first new output row
-	totalDrops bookmark.Losses // the documents dropped during the whole run
-	newDrops   bookmark.Losses // the part of totalDrops caused by this restart
+	firstRow   int                 // the number of the lane's first new output row
+	totalDrops bookmark.DropCounts // the documents dropped during the whole run
+	newDrops   bookmark.DropCounts // the part of totalDrops caused by this restart
 	// skippedSteps reports whether the program has skipped training steps whose rows are still pending.
 	// After the change, those steps contain different documents, so the user gets a warning.
 	skippedSteps bool
@@ -28,10 +28,10 @@ type restartPlan struct {
 // toBookmark returns a bookmark for the position at which l starts reading under this plan.
 func (plan restartPlan) toBookmark(l *lane) bookmark.Bookmark {
 	mark := l.newBookmark()
-	mark.Position = plan.backlog.Start(0)
+	mark.Position = plan.backlog.RangeStart(0)
 	mark.FirstRow = plan.firstRow
 	mark.Passed = plan.firstRow
-	mark.EarlierLosses = plan.totalDrops
+	mark.EarlierDrops = plan.totalDrops
 	mark.Backlog = &plan.backlog
 	return mark
 }
@@ -43,22 +43,22 @@ func (set *laneSet) planExactRestart(numLanes int, marks bookmark.List) restartP
 	saved := newSavedLane(marks)
 	last := saved.last
 	if !last.HasRows() { // the lane has delivered nothing since its previous restart, which is therefore still valid
-		backlog := saved.backlog.After(last.Position)
-		backlog.UsedNumbers = saved.backlog.UsedNumbers // RemainingFrom does not copy them
-		return restartPlan{backlog: backlog, firstRow: last.FirstRow, totalDrops: last.EarlierLosses}
+		backlog := saved.backlog.RemainingFrom(last.Position)
+		backlog.UsedRowNumbers = saved.backlog.UsedRowNumbers // RemainingFrom does not copy them
+		return restartPlan{backlog: backlog, firstRow: last.FirstRow, totalDrops: last.EarlierDrops}
 	}
 	r := restartPlan{firstRow: saved.firstPendingRow(), newDrops: saved.countSkippedDocuments()}
-	r.totalDrops = last.TotalLosses().Plus(r.newDrops)
+	r.totalDrops = last.TotalDrops().Plus(r.newDrops)
 	r.totalDrops.TooLong = max(0, r.totalDrops.TooLong-saved.countOverlongRereads())
 
 	// The new backlog has the pending rows, followed by whatever the lane had left of an earlier backlog. The lane then
 	// continues with its regular files.
-	r.backlog = saved.backlog.After(positionAfterWindow(last))
+	r.backlog = saved.backlog.RemainingFrom(positionAfterWindow(last))
 	r.backlog.Ranges = append(saved.pendingRanges(set, numLanes), r.backlog.Ranges...)
-	r.backlog.UsedNumbers = saved.usedRowNumbers().Within(r.firstRow, bookmark.NoLimit)
+	r.backlog.UsedRowNumbers = saved.usedRowNumbers().Clip(r.firstRow, bookmark.NoLimit)
 
 	// If training has moved past a row that was never delivered, the program must have skipped that row's step.
-	passedButUndelivered := r.backlog.UsedNumbers.Gaps(r.firstRow, saved.passed)
+	passedButUndelivered := r.backlog.UsedRowNumbers.Gaps(r.firstRow, saved.passed)
 	r.skippedSteps = len(passedButUndelivered) > 0
 	return r
 }
@@ -99,8 +99,8 @@ func (saved savedLane) firstPendingRow() int {
 	// pending row, whose step was skipped.
 	first := min(saved.passed, saved.last.End())
 	for _, mark := range saved.unfinished {
-		if mark.Record != nil && len(mark.Record.Pending) > 0 {
-			firstInChunk := mark.Record.Pending[0].First // the start of the first range
+		if mark.PendingInputs != nil && len(mark.PendingInputs.OutputRows) > 0 {
+			firstInChunk := mark.PendingInputs.OutputRows[0].First // the start of the first range
 			first = min(first, firstInChunk)
 		}
 	}
@@ -110,10 +110,10 @@ func (saved savedLane) firstPendingRow() int {
 // usedRowNumbers returns the indexes of output rows that training consumed before the checkpoint. Rows produced after
 // the resume must not reuse them.
 func (saved savedLane) usedRowNumbers() bookmark.IntSet {
-	used := saved.backlog.UsedNumbers
+	used := saved.backlog.UsedRowNumbers
 	for _, mark := range saved.unfinished {
-		if mark.Record != nil {
-			delivered := mark.Record.Pending.Gaps(mark.FirstRow, mark.End())
+		if mark.PendingInputs != nil {
+			delivered := mark.PendingInputs.OutputRows.Gaps(mark.FirstRow, mark.End())
 			used = used.Union(delivered)
 		}
 	}
@@ -122,22 +122,22 @@ func (saved savedLane) usedRowNumbers() bookmark.IntSet {
 
 // countSkippedDocuments counts the documents that will be skipped on resume because the checkpoint does not record
 // which input rows they came from. Each gap of unknown size increments UncountedSkips instead.
-func (saved savedLane) countSkippedDocuments() (omitted bookmark.Losses) {
+func (saved savedLane) countSkippedDocuments() (omitted bookmark.DropCounts) {
 	previousEnd := saved.passed
 	for _, mark := range saved.unfinished {
 		followsMissingBookmark := mark.FirstRow > previousEnd
-		if followsMissingBookmark || mark.Record == nil {
+		if followsMissingBookmark || mark.PendingInputs == nil {
 			omitted.UncountedSkips++
 		}
-		if mark.Record != nil {
-			omitted = omitted.Plus(mark.Record.Omitted)
+		if mark.PendingInputs != nil {
+			omitted = omitted.Plus(mark.PendingInputs.Omitted)
 		}
 		previousEnd = mark.End()
 	}
 	// Even if the last chunk is finished, its window may have further rows that its bookmark fails to list.
 	lastIsFinished := saved.last.End() <= saved.passed
-	if lastIsFinished && saved.last.Record != nil {
-		omitted.UncountedSkips += saved.last.Record.Omitted.UncountedSkips
+	if lastIsFinished && saved.last.PendingInputs != nil {
+		omitted.UncountedSkips += saved.last.PendingInputs.Omitted.UncountedSkips
 	}
 	return omitted
 }
@@ -146,8 +146,8 @@ func (saved savedLane) countSkippedDocuments() (omitted bookmark.Losses) {
 // read again on resume. The caller subtracts it to avoid counting them twice.
 func (saved savedLane) countOverlongRereads() (n int) {
 	for _, mark := range saved.unfinished {
-		if willBeReread := mark.Record != nil && len(mark.Record.Windows) > 0; willBeReread {
-			n += mark.SectionLosses.TooLong
+		if willBeReread := mark.PendingInputs != nil && len(mark.PendingInputs.Windows) > 0; willBeReread {
+			n += mark.ChunkDrops.TooLong
 		}
 	}
 	return n
@@ -158,12 +158,12 @@ func (saved savedLane) countOverlongRereads() (n int) {
 func (saved savedLane) pendingRanges(set *laneSet, numLanes int) []bookmark.FileRange {
 	b := backlogBuilder{set: set, numLanes: numLanes, oldBacklog: saved.backlog}
 	for _, mark := range saved.unfinished {
-		if mark.Record != nil {
-			b.add(mark, mark.Record.Windows)
+		if mark.PendingInputs != nil {
+			b.add(mark, mark.PendingInputs.Windows)
 		}
 	}
-	if saved.last.Record != nil {
-		b.add(saved.last, saved.last.Record.RestOfWindow)
+	if saved.last.PendingInputs != nil {
+		b.add(saved.last, saved.last.PendingInputs.RestOfWindow)
 	}
 	return b.ranges
 }

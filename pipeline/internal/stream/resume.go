@@ -16,7 +16,7 @@ import (
 
 // Resume restores the stream's read positions from a checkpoint. It must be called after ConfigureLanes. Resume reads
 // no data; if the stream must be checked for changes, the first request for a row starts the check.
-func (s *Stream) Resume(state bookmark.Start) {
+func (s *Stream) Resume(state bookmark.ResumeState) {
 	set := s.laneSet.Load()
 	needsCheck := s.needsChangeCheck(state)
 	hasLatestBookmarks := !state.Coverage.Stale
@@ -27,7 +27,7 @@ func (s *Stream) Resume(state bookmark.Start) {
 	changedInSavedRun := state.Changed
 	changedInThisProcess := set.hasChanged.Swap(changedInSavedRun)
 	hasRestarted := changedInThisProcess || changedInSavedRun
-	mayRestart := needsCheck && state.CanChange() == nil // CheckExactRestart returns an error if documents could be repeated
+	mayRestart := needsCheck && state.CheckExactRestart() == nil // CheckExactRestart returns an error if documents could be repeated
 	for number, marks := range usableBookmarks(state, set.Lanes) {
 		if hasRestarted || mayRestart {
 			set.lanes[number].replaceBookmarks(marks)
@@ -46,7 +46,7 @@ func (s *Stream) Resume(state bookmark.Start) {
 
 // needsChangeCheck reports whether the stream must be compared with the checkpoint before any row is read. That is
 // necessary if the lane count or the packed length has changed, or if the user allows other changes.
-func (s *Stream) needsChangeCheck(state bookmark.Start) bool {
+func (s *Stream) needsChangeCheck(state bookmark.ResumeState) bool {
 	if state.LaneCountChanged() || slices.ContainsFunc(state.Marks, s.packedLengthDiffers) {
 		return true
 	}
@@ -56,7 +56,7 @@ func (s *Stream) needsChangeCheck(state bookmark.Start) bool {
 
 // usableBookmarks returns, for each lane, the positions in the checkpoint from which it can resume reading. All lists
 // are empty if the lane count has changed.
-func usableBookmarks(state bookmark.Start, numLanes int) []bookmark.List {
+func usableBookmarks(state bookmark.ResumeState, numLanes int) []bookmark.List {
 	if state.LaneCountChanged() { // the bookmarks belong to the old lanes, and only the check uses them
 		return make([]bookmark.List, numLanes)
 	}
@@ -87,13 +87,13 @@ func (l *lane) mergeBookmarks(marks bookmark.List) {
 	for _, mark := range marks {
 		if i, exists := l.marks.Search(mark.FirstRow); exists {
 			own := l.marks[i]
-			if !own.Agrees(mark) {
+			if !own.Matches(mark) {
 				l.stopSession() // discard the buffered chunk, so that it is produced again and compared with mark
 			} else if own.Contents != nil {
 				continue // the lane's own bookmark is more detailed
 			}
 		}
-		l.marks = l.marks.With(mark)
+		l.marks = l.marks.Insert(mark)
 	}
 }
 
@@ -103,24 +103,24 @@ func (s *Stream) Changed() bool { return s.laneSet.Load().hasChanged.Load() }
 // changeCheck tracks the background job that compares a resumed stream with its checkpoint. It is stored in
 // laneSet.check and removed on success. A failed check stays there until Retry or Resume replaces it.
 type changeCheck struct {
-	state   bookmark.Start
+	state   bookmark.ResumeState
 	started bool
 	done    chan struct{}
 	err     error // set before done is closed
 }
 
-func newChangeCheck(state bookmark.Start) *changeCheck {
+func newChangeCheck(state bookmark.ResumeState) *changeCheck {
 	return &changeCheck{state: state, done: make(chan struct{})}
 }
 
 // IsChangeCheckPending reports whether a resumed stream has yet to be successfully compared with its checkpoint. A
 // checkpoint saved in the meantime must copy the loaded read positions unchanged, so that it resumes in the same way.
-func (s *Stream) IsUnchecked() bool { return s.laneSet.Load().check.Load() != nil }
+func (s *Stream) IsChangeCheckPending() bool { return s.laneSet.Load().check.Load() != nil }
 
 // AwaitChangeCheck waits until a resumed stream has been compared with its checkpoint and repositioned if necessary.
 // Call it on every stream before a step, even one that the step does not read; otherwise a later checkpoint could
 // contain outdated read positions.
-func (s *Stream) AwaitCheck(ctx context.Context) error {
+func (s *Stream) AwaitChangeCheck(ctx context.Context) error {
 	for check := s.startChangeCheck(); check != nil; check = s.startChangeCheck() {
 		s.stall.begin()
 		err := s.await(ctx, check.done)

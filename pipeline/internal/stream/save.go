@@ -19,7 +19,7 @@ import (
 //
 // progress describes which of the lane's rows were delivered, and streamHasBegun indicates whether any lane has
 // delivered a row.
-func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun bool) (all []bookmark.Forms) {
+func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun bool) (all []bookmark.Variants) {
 	set := s.laneSet.Load()
 	l := set.lanes[lane]
 	l.mu.Lock()
@@ -33,7 +33,7 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	noRowDelivered := progress.Reached() == 0
 	needsBookmark := (streamHasChanged && noFinishedStepUsedFirstRow) || (streamHasBegun && noRowDelivered)
 	if len(marks) == 0 && needsBookmark {
-		return []bookmark.Forms{bookmark.Only(l.newBookmark())}
+		return []bookmark.Variants{bookmark.UniformVariants(l.newBookmark())}
 	}
 	for i, mark := range marks {
 		pending := l.pendingVariants(mark, progress)
@@ -43,7 +43,7 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 		// bookmark.
 		mark.Backlog = nil
 		if i == 0 {
-			mark.Backlog = l.backlog.ToSave(mark)
+			mark.Backlog = l.backlog.ForCheckpoint(mark)
 		}
 		variants := makeVariants(mark, pending)
 		if !marks.IsEssential(i) {
@@ -57,7 +57,7 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 // pendingVariants lists the input rows of mark that training has not yet consumed. It returns several versions of the
 // list, from smallest to most detailed, so that the checkpoint can use one that fits. The result is nil if mark has no
 // rows or was saved by v0.2.0. The caller must hold l.mu.
-func (l *lane) pendingVariants(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.Record {
+func (l *lane) pendingVariants(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.PendingInputs {
 	if !mark.HasRows() {
 		return nil
 	}
@@ -65,31 +65,31 @@ func (l *lane) pendingVariants(mark bookmark.Bookmark, progress bookmark.Progres
 		return nil
 	}
 	// The pending rows are the chunk's output rows that training has not received.
-	pending := progress.PendingOf(mark)
+	pending := progress.PendingRows(mark)
 	if mark.Contents != nil { // this process produced the chunk, so it can build an exact list
-		return mark.Contents.Records(pending)
+		return mark.Contents.PendingVariants(pending)
 	}
 	// Otherwise the bookmark may have a list from the loaded state, which is outdated if rows were delivered since.
-	if mark.Record != nil {
+	if mark.PendingInputs != nil {
 		// If the loaded state had the bookmarks of all ranks, an outdated list does no harm: the rank that delivered
 		// those rows saves a newer one, which takes precedence.
 		outdatedIsSafe := l.set.loadedAllBookmarks.Load()
-		if outdatedIsSafe || slices.Equal(mark.Record.Pending, pending) {
-			return mark.Record.DetailLevels()
+		if outdatedIsSafe || slices.Equal(mark.PendingInputs.OutputRows, pending) {
+			return mark.PendingInputs.DetailLevels()
 		}
 	}
 	// The list is missing, or is outdated and could repeat documents. Save one that lists no input rows.
-	return bookmark.BlankRecord(pending, l.stream.packsWholeWindows()).DetailLevels()
+	return bookmark.UnknownPendingInputs(pending, l.stream.packsWholeWindows()).DetailLevels()
 }
 
 // makeVariants returns versions of mark in increasing size, so that a checkpoint can store the largest that fits.
 // Version i lists the unconsumed rows in pending[i]. If pending is empty, all versions equal mark.
-func makeVariants(mark bookmark.Bookmark, pending []*bookmark.Record) bookmark.Forms {
-	variants := bookmark.Only(mark)
+func makeVariants(mark bookmark.Bookmark, pending []*bookmark.PendingInputs) bookmark.Variants {
+	variants := bookmark.UniformVariants(mark)
 	for level, inputs := range pending {
 		variant := mark
-		variant.Record = inputs
-		variant.IsRecent = true // use the current format, even if the bookmark was loaded from an older one
+		variant.PendingInputs = inputs
+		variant.IsCurrentFormat = true // use the current format, even if the bookmark was loaded from an older one
 		variants[level] = &variant
 	}
 	return variants
@@ -98,9 +98,9 @@ func makeVariants(mark bookmark.Bookmark, pending []*bookmark.Record) bookmark.F
 // newBookmark returns an empty bookmark that points to the start of l's data.
 func (l *lane) newBookmark() bookmark.Bookmark {
 	return bookmark.Bookmark{
-		Lane:     l.number,
-		IsRecent: true,                    // the current format
-		Deal:     len(l.set.EarlierLanes), // how many times the number of lanes has changed
+		Lane:             l.number,
+		IsCurrentFormat:  true,                    // the current format
+		LaneCountChanges: len(l.set.EarlierLanes), // how many times the number of lanes has changed
 	}
 }
 
@@ -114,7 +114,7 @@ func (l *lane) bookmarkForChunk(chunk *outputChunk) bookmark.Bookmark {
 	mark.Rows = chunk.end() - chunk.firstRow
 	mark.Hash = chunk.hash
 	mark.PackedLength = l.stream.packedLength()
-	mark.EarlierLosses, mark.SectionLosses = chunk.earlierDrops, chunk.dropCounts()
+	mark.EarlierDrops, mark.ChunkDrops = chunk.earlierDrops, chunk.dropCounts()
 	if mark.HasRows() {
 		mark.Contents = l.stream.buildContents(chunk)
 	}
@@ -123,10 +123,10 @@ func (l *lane) bookmarkForChunk(chunk *outputChunk) bookmark.Bookmark {
 
 // RowsToReplay returns the number of rows that the given lane must regenerate and discard to reach row. It counts from
 // the end of the nearest preceding chunk with a saved position, or from row 0 if there is none.
-func (s *Stream) Replay(lane, row int) int {
+func (s *Stream) RowsToReplay(lane, row int) int {
 	l := s.laneSet.Load().lanes[lane]
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	mark, _ := l.marks.At(row) // if there is none, the zero Bookmark ends at row 0
+	mark, _ := l.marks.Floor(row) // if there is none, the zero Bookmark ends at row 0
 	return max(0, row-mark.End())
 }

@@ -136,7 +136,7 @@ func (s *scheduler) windowLimitFor(fileRange bookmark.FileRange) shards.WindowLi
 // position at which the scan of files began.
 func (s *scheduler) prepareWindow(loaded *shards.Window, files []string, fileRange bookmark.FileRange, from bookmark.Position) *shuffleWindow {
 	shiftFileIndexes(loaded, from.File)
-	w := newWindow(s.lane.set, loaded, files, from.Pass, fileRange.Share)
+	w := newWindow(s.lane.set, loaded, files, from.Pass, fileRange.Partition)
 	w.start.RangesLeft = from.RangesLeft // the position in the backlog, or 0
 	if fileRange.SelectsRows() {         // a backlog range that lists the rows still to deliver
 		w.selectUndelivered(fileRange, files)

@@ -84,7 +84,7 @@ func (s *columnSearch) searchFiles(ctx context.Context, files []string, maxWindo
 		if err != nil {
 			return err
 		}
-		allRows := bookmark.Share{} // the zero value selects every row
+		allRows := bookmark.RowPartition{} // the zero value selects every row
 		if err := s.searchRows(ctx, newWindow(s.unshuffled, loaded, files, pass, allRows)); err != nil {
 			return err
 		}

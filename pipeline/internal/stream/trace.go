@@ -87,7 +87,7 @@ func (s *Stream) describeInput(in inputRef, documentRow int) bookmark.PartialInp
 	var documentRows []int
 	switch {
 	case in.index == unknownInput:
-		inputRows, documentRows = r.origins, slices.Collect(bookmark.Between(0, r.rows()).All())
+		inputRows, documentRows = r.origins, slices.Collect(bookmark.RangeSet(0, r.rows()).All())
 	case in.hasOneDocument():
 		inputRows, documentRows = r.origins[in.index:in.index+1], []int{documentRow}
 	default:

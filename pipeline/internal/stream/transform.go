@@ -39,7 +39,9 @@ func (b *TransformBatch) Origin(i int) (file string, row int) {
 
 // OmitColumn records that the transform computed the named array column but did not return it, because packing would
 // drop it. The name is later passed to the Packing.OnOmittedColumn callback.
-func (b *TransformBatch) LeaveOut(column string) { b.omittedColumns = append(b.omittedColumns, column) }
+func (b *TransformBatch) OmitColumn(column string) {
+	b.omittedColumns = append(b.omittedColumns, column)
+}
 
 // Skip records that row i is being skipped because of cause. It returns an error if Options.SkipBad does not allow
 // another bad row.

@@ -41,7 +41,7 @@ type shuffleWindow struct {
 //
 // It needs only the row ranges in loaded.Spans, so it can also recompute the order of a window that is no longer in
 // memory.
-func newWindow(set *laneSet, loaded *shards.Window, files []string, pass int, partition bookmark.Share) *shuffleWindow {
+func newWindow(set *laneSet, loaded *shards.Window, files []string, pass int, partition bookmark.RowPartition) *shuffleWindow {
 	first := loaded.Spans[0]
 	w := &shuffleWindow{Window: loaded, set: set, start: bookmark.Position{Pass: pass, File: first.File, Row: first.Row}}
 	numRows := 0
@@ -56,14 +56,14 @@ func newWindow(set *laneSet, loaded *shards.Window, files []string, pass int, pa
 	if !partition.IsAll() {
 		w.shuffledRows = slices.DeleteFunc(w.shuffledRows, func(tableRow int) bool {
 			randomNumber := int(w.randomState(w.locate(tableRow)) >> 32)
-			return !partition.Has(randomNumber)
+			return !partition.Contains(randomNumber)
 		})
 	}
 	w.positions = make([]int32, numRows)
 	for position, tableRow := range w.shuffledRows {
 		w.positions[tableRow] = int32(position)
 	}
-	w.selected = bookmark.Between(0, len(w.shuffledRows))
+	w.selected = bookmark.RangeSet(0, len(w.shuffledRows))
 	return w
 }
 

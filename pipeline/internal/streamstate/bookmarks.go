@@ -27,14 +27,14 @@ type Bookmarks struct {
 	// PossiblyChanged lists the IDs of the sources that may have changed unnoticed. Older releases listed a source here
 	// when a resume allowed changes, since a change could hide in another rank's lanes. This release only preserves the
 	// list.
-	Allowed []int
+	PossiblyChanged []int
 	// OwnLanesOnly indicates that the rank needs only the bookmarks of its own lanes, because it resumes from its own
 	// cursor in a new reader process. Python requests this by adding ownLanesFlag, which is never saved.
-	OwnOnly bool
+	OwnLanesOnly bool
 }
 
 // ForSource returns the saved read positions of the source with the given ID.
-func (b Bookmarks) Of(id int) (marks []bookmark.Bookmark) {
+func (b Bookmarks) ForSource(id int) (marks []bookmark.Bookmark) {
 	for _, m := range b.Marks {
 		if m.ID == id {
 			marks = append(marks, m.Bookmark)
@@ -45,8 +45,8 @@ func (b Bookmarks) Of(id int) (marks []bookmark.Bookmark) {
 
 // HasCurrentFormat reports whether any read position in b was saved in the current format, which is required for
 // changing a stream's number of parallel readers.
-func (b Bookmarks) AreRecent() bool {
-	return slices.ContainsFunc(b.Marks, func(m Bookmark) bool { return m.IsRecent })
+func (b Bookmarks) HasCurrentFormat() bool {
+	return slices.ContainsFunc(b.Marks, func(m Bookmark) bool { return m.IsCurrentFormat })
 }
 
 // Special entries that a checkpoint stores alongside stream read positions. Package tally parses those that begin with
@@ -68,18 +68,18 @@ func (b Bookmarks) String() string {
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(b.Changed))) {
 		entries = append(entries, fmt.Sprintf("%d:%s", id, changedFlag))
 	}
-	for _, id := range slices.Compact(slices.Sorted(slices.Values(b.Allowed))) {
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(b.PossiblyChanged))) {
 		entries = append(entries, fmt.Sprintf("%d:%s", id, allowedFlag))
 	}
 	return strings.Join(entries, " ")
 }
 
 // ParseBookmarks parses text, as written by Bookmarks.String, and validates it against the sources in s.
-func (s State) Bookmarks(text string) (b Bookmarks, err error) {
+func (s State) ParseBookmarks(text string) (b Bookmarks, err error) {
 	for entry := range strings.FieldsSeq(text) {
 		switch {
 		case entry == ownLanesFlag:
-			b.OwnOnly = true
+			b.OwnLanesOnly = true
 		case strings.HasPrefix(entry, countPrefix): // left to package tally
 		default:
 			if err := b.parseEntry(entry, s.Sources); err != nil {
@@ -91,7 +91,7 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 	// not. WithLegacySkip marks their count as unknown, and leaves bookmarks in the current format unchanged.
 	for i, mark := range b.Marks {
 		if slices.Contains(b.Changed, mark.ID) {
-			b.Marks[i].Bookmark = mark.AfterChange()
+			b.Marks[i].Bookmark = mark.WithLegacySkip()
 		}
 	}
 	return b, nil
@@ -109,7 +109,7 @@ func (b *Bookmarks) parseEntry(entry string, sources []Source) error {
 		b.Changed = append(b.Changed, id)
 		return nil
 	case allowedFlag:
-		b.Allowed = append(b.Allowed, id)
+		b.PossiblyChanged = append(b.PossiblyChanged, id)
 		return nil
 	}
 	// A bookmark stores the length of the stream's packed rows. Old ones do not, and get the stream's original length.
@@ -120,8 +120,8 @@ func (b *Bookmarks) parseEntry(entry string, sources []Source) error {
 	}
 	// The number of lanes may have changed during the run. If it went from 4 to 8, laneCounts is [4, 8], and
 	// mark.LaneCountChanges is 0 for a bookmark from before the change, and 1 for a later one.
-	laneCounts := sources[id].AllLanes()
-	if mark.Deal >= len(laneCounts) || mark.Lane >= laneCounts[mark.Deal] {
+	laneCounts := sources[id].LaneCountHistory()
+	if mark.LaneCountChanges >= len(laneCounts) || mark.Lane >= laneCounts[mark.LaneCountChanges] {
 		return unknownLaneError(entry)
 	}
 	b.Marks = append(b.Marks, Bookmark{id, mark})

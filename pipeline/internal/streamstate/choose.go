@@ -24,24 +24,24 @@ const reservedBytes = 36_000
 
 // BookmarkVariants holds one read position at each level of detail, along with the ID of its source. Variants[0] is the
 // smallest, and is nil if the position may be omitted from the checkpoint.
-type Choice struct {
+type BookmarkVariants struct {
 	ID int
-	bookmark.Forms
+	bookmark.Variants
 }
 
 // AddWithinLimit adds the read positions in choices to b, in as much detail as fits in maxCursorBytes, of which
 // otherBytes are already used outside b. All positions start at the lowest level of detail and are upgraded one level
 // at a time, cheapest first.
-func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
+func (b *Bookmarks) AddWithinLimit(choices []BookmarkVariants, otherBytes int) {
 	freeBytes := maxCursorBytes - otherBytes - len(b.String())
 	candidates := make([]candidate, len(choices))     // stays in the order of choices
 	cheapestFirst := make([]*candidate, len(choices)) // points to the same candidates; sorted by cost
 	for i, choice := range choices {
-		candidates[i] = candidate{Choice: choice, chosen: choice.Forms[0]}
+		candidates[i] = candidate{BookmarkVariants: choice, chosen: choice.Variants[0]}
 		cheapestFirst[i] = &candidates[i]
-		freeBytes -= storedSize(choice.Forms[0])
+		freeBytes -= storedSize(choice.Variants[0])
 	}
-	const highestDetail = len(bookmark.Forms{}) - 1
+	const highestDetail = len(bookmark.Variants{}) - 1
 	for detail := 1; detail <= highestDetail; detail++ {
 		if detail == highestDetail {
 			freeBytes -= reservedBytes
@@ -58,7 +58,7 @@ func (b *Bookmarks) Choose(choices []Choice, otherBytes int) {
 // candidate is a bookmark competing for space in a size-limited checkpoint. It can be saved at one of several levels of
 // detail.
 type candidate struct {
-	Choice
+	BookmarkVariants
 	chosen *bookmark.Bookmark // nil if the bookmark is omitted
 	cost   int                // the extra bytes needed to upgrade to the next level
 }
@@ -68,13 +68,13 @@ type candidate struct {
 // applied even if freeBytes is negative.
 func upgradeCheapestFirst(candidates []*candidate, detail, freeBytes int) (spent int) {
 	for _, c := range candidates {
-		c.cost = storedSize(c.Forms[detail]) - storedSize(c.chosen)
+		c.cost = storedSize(c.Variants[detail]) - storedSize(c.chosen)
 	}
 	slices.SortStableFunc(candidates, func(a, b *candidate) int { return cmp.Compare(a.cost, b.cost) })
 	for _, c := range candidates {
 		if c.cost <= 0 || c.cost <= freeBytes-spent {
 			spent += c.cost
-			c.chosen = c.Forms[detail]
+			c.chosen = c.Variants[detail]
 		}
 	}
 	return spent

@@ -32,7 +32,7 @@
 //
 // # Resuming
 //
-// pipeline.Pipeline.Resume leaves the work to resumeStreams (pipeline/resumestreams.go), which calls [Parse] and then
+// pipeline.Pipeline.Resume delegates to resumeWithStreams (pipeline/resumestreams.go), which calls [Parse] and then
 // [State.Resume] (resume.go). State.Resume finds the ID of each current source, checks its settings and files
 // (match.go), and appends a stage if necessary (stages.go). It lists the changes, which the pipeline rejects without
 // Config.AllowChanges. [Run.Order] then makes the sampling order, a sampler.Endless. The rank and the world size matter
@@ -71,6 +71,6 @@
 //   - In runstate, a cursor that was rewound to before its last stage reads what a new run would.
 //     Here such a cursor is an error.
 //   - In runstate, rows that are dropped at the end of an epoch, as with DropLast, are skipped (see
-//     positionOf in pipeline/resumecounted.go). Here the next epoch continues with the next unread row, so
+//     samplePosition in pipeline/resumecounted.go). Here the next epoch continues with the next unread row, so
 //     DropLast shortens the stage's epochs instead.
 package streamstate

@@ -29,7 +29,7 @@ func TestResumeWithDifferentGlobalBatchSize(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer set.Close()
-	first, err := New(Data{Data: runstate.Data{Set: set, Global: 4, World: 1}})
+	first, err := New(RunConfig{Data: runstate.Data{Set: set, Global: 4, World: 1}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestResumeWithDifferentGlobalBatchSize(t *testing.T) {
 		{12, 1, 1, oneStage},
 		{6, 1, 2, `[{"rows":40,"weights":[1],"to":[0,12]},{"global":6,"from":[0,12]}]`},
 	} {
-		next, err := saved.Continue(Data{Data: runstate.Data{Set: set, Global: c.global, World: c.world}}, cursor)
+		next, err := saved.Resume(RunConfig{Data: runstate.Data{Set: set, Global: c.global, World: c.world}}, cursor)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,10 +21,10 @@ import (
 // originalFiles reconstructs the file list that source had when the run began, given its current files and its
 // checkpoint entry. It records size changes in r.Changes and saved.Resized. It returns an error if files were added, or
 // if more are missing than Options.SkipBad allows.
-func (r *Next) originalFiles(source view.Source, saved *Source, current []shards.StreamFile) ([]shards.StreamFile, error) {
+func (r *ResumedRun) originalFiles(source view.Source, saved *Source, current []shards.StreamFile) ([]shards.StreamFile, error) {
 	// saved.Digest describes the original files. Undo the replacements that are already known, so that comparing
 	// with it finds only new ones.
-	diff := saved.Listing.compare(withOriginalSizes(current, saved.Resized))
+	diff := saved.Digest.compare(withOriginalSizes(current, saved.Resized))
 	if err := r.checkFileList(source, diff); err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func withOriginalSizes(files []shards.StreamFile, resized map[string]fileSizes) 
 
 // checkFileList returns an error if diff shows that files were added to source, or that more are missing than
 // Options.SkipBad allows. If the number of missing files is within that limit, it records a warning.
-func (r *Next) checkFileList(source view.Source, diff fileListDiff) error {
+func (r *ResumedRun) checkFileList(source view.Source, diff fileListDiff) error {
 	if len(diff.unsupported) > 0 { // files were added, or there are too many changes to identify
 		return fault.Optionf("the file list of %s has changed: %v; restore the original files, "+
 			"or select only those files with a glob pattern. To read new files as well, "+
@@ -73,7 +73,7 @@ func (r *Next) checkFileList(source view.Source, diff fileListDiff) error {
 
 // recordSizeChanges appends a message to r.Changes for each file whose size has changed since the last resume. resized
 // holds the previous sizes of the files to check, and is updated from current.
-func (r *Next) recordSizeChanges(source view.Source, resized map[string]fileSizes, current []shards.StreamFile) {
+func (r *ResumedRun) recordSizeChanges(source view.Source, resized map[string]fileSizes, current []shards.StreamFile) {
 	for _, f := range current {
 		sizes, ok := resized[f.Name]
 		if !ok || f.Bytes == sizes[lastSeenSize] {

@@ -15,7 +15,7 @@ import (
 
 // updateLanes applies the user's requested number of lanes (parallel readers) to the resumed stream in component. If
 // the number cannot be changed now, it records a warning and keeps the checkpoint's value.
-func (r *Next) updateLanes(cfg Data, component Component) {
+func (r *ResumedRun) updateLanes(cfg RunConfig, component Component) {
 	saved := &r.Sources[component.ID]
 	requested := component.Stream().Lanes
 	lanes := min(requested, len(component.Files)) // each lane needs a file
@@ -28,14 +28,14 @@ func (r *Next) updateLanes(cfg Data, component Component) {
 			"instead of the requested %d; to change the number of lanes, %s", component.Label(), saved.Lanes, requested, advice))
 		return
 	}
-	saved.EarlierLanes = saved.AllLanes() // appends the saved number to the history
+	saved.EarlierLanes = saved.LaneCountHistory() // appends the saved number to the history
 	saved.Lanes = lanes
 }
 
 // applyLaneChanges finds the streams whose number of parallel readers has changed since the checkpoint, and returns a
 // copy of stage that restarts them. saved holds the checkpoint's sources. If necessary, it also partitions the global
 // batch more finely, updating r.Slots.
-func (r *Next) applyLaneChanges(cfg Data, saved []Source, stage sampler.EndlessStage) sampler.EndlessStage {
+func (r *ResumedRun) applyLaneChanges(cfg RunConfig, saved []Source, stage sampler.EndlessStage) sampler.EndlessStage {
 	var changedIDs []int
 	for id := range saved {
 		if r.Sources[id].Lanes != saved[id].Lanes {
@@ -68,7 +68,7 @@ func (r *Next) applyLaneChanges(cfg Data, saved []Source, stage sampler.EndlessS
 //
 // It picks the smallest factor that divides the slots evenly among the readers, while leaving each slot at least one
 // row. For example, 4 slots and 16 readers need a factor of 4.
-func (r *Next) splitFactor(cfg Data, changedIDs []int) int {
+func (r *ResumedRun) splitFactor(cfg RunConfig, changedIDs []int) int {
 	slotsDivideBatch := cfg.Global%r.Slots == 0
 	isSuitable := func(slots int) bool {
 		if slotsDivideBatch && cfg.Global%slots != 0 { // the slots must keep dividing the global batch

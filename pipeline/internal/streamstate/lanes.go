@@ -23,8 +23,8 @@ const (
 //
 // With sequence packing, each rank takes only a few rows per step, so a large global batch implies many ranks. The
 // limit then scales as one lane per 8 rows of the global batch.
-func (cfg Data) laneLimit() int {
-	if cfg.Set.Keeps() { // packed rows keep columns such as images, so each lane may buffer hundreds of megabytes
+func (cfg RunConfig) laneLimit() int {
+	if cfg.Set.HasKeptColumns() { // packed rows keep columns such as images, so each lane may buffer hundreds of megabytes
 		return min(max(minLaneLimit, cfg.Global/8), bookmark.MaxLanes)
 	}
 	if cfg.Set.Packed() {
@@ -35,7 +35,7 @@ func (cfg Data) laneLimit() int {
 
 // chooseLanes returns the number of lanes (parallel readers) for source, a stream being added to the run. slots is the
 // number of parts into which the global batch is divided.
-func (cfg Data) chooseLanes(source view.Source, slots int) int {
+func (cfg RunConfig) chooseLanes(source view.Source, slots int) int {
 	s := source.Stream()
 	switch {
 	case s.Lanes > 0: // the user has specified the number
@@ -59,7 +59,7 @@ func (cfg Data) chooseLanes(source view.Source, slots int) int {
 //
 // If that number is not a multiple of each stream's preferred number of parallel readers, it returns the batch size
 // instead, giving one slot per row.
-func chooseSlots(cfg Data) int {
+func chooseSlots(cfg RunConfig) int {
 	slots := min(cfg.Global, cfg.laneLimit())
 	if cfg.Order == "sequential" {
 		slots = 1

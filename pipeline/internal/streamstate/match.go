@@ -16,7 +16,7 @@ import (
 
 // matchSources pairs each data source in cfg with its entry in the checkpoint and checks that it can resume. Sources
 // without an entry are added to the run.
-func (r *Next) matchSources(cfg Data) error {
+func (r *ResumedRun) matchSources(cfg RunConfig) error {
 	sources := cfg.Sources()
 	ids := r.findSavedIDs(cfg, sources)
 	hasMovedUnnamedSource := false
@@ -37,15 +37,15 @@ func (r *Next) matchSources(cfg Data) error {
 	}
 	// A source's name or index normally identifies it. If neither does, r.MixtureIDs must list the IDs in mixture
 	// order.
-	r.Mixed = nil
+	r.MixtureIDs = nil
 	if hasMovedUnnamedSource {
-		r.Mixed = ids
+		r.MixtureIDs = ids
 	}
 	return nil
 }
 
 // findSavedIDs returns, for each of sources, the ID of the matching source in the checkpoint, or -1 if it is new.
-func (r *Next) findSavedIDs(cfg Data, sources []view.Source) []int {
+func (r *ResumedRun) findSavedIDs(cfg RunConfig, sources []view.Source) []int {
 	ids := slices.Repeat([]int{-1}, len(sources))
 	// Each rule compares the current source i with the saved source id. Two named sources match only by name.
 	sameName := func(i, id int) bool { return sources[i].Name != "" && sources[i].Name == r.Sources[id].Name }
@@ -71,18 +71,18 @@ func (r *Next) findSavedIDs(cfg Data, sources []view.Source) []int {
 
 // hasSameData reports whether source appears to hold the same data as the checkpointed source with the given ID.
 // Streams are compared by file names and sizes, and other datasets by row count and settings.
-func (r *Next) hasSameData(cfg Data, source view.Source, id int) bool {
+func (r *ResumedRun) hasSameData(cfg RunConfig, source view.Source, id int) bool {
 	saved := r.Sources[id]
 	if s := source.Stream(); s != nil {
-		return saved.Listing != nil && saved.Listing.matches(makeNamesRelative(commonFolder(s.Files()), s.Files()))
+		return saved.Digest != nil && saved.Digest.matches(makeNamesRelative(commonFolder(s.Files()), s.Files()))
 	}
 	properties, _ := cfg.describeSource(source, r.initialSlots(), saved.AutoLanes) // addSource or resumeSource reports the error later
-	return properties == saved.Facts
+	return properties == saved.Properties
 }
 
 // resumeSource checks that source is compatible with the checkpointed source with the given ID, and appends it to
 // r.Components.
-func (r *Next) resumeSource(cfg Data, source view.Source, id int) error {
+func (r *ResumedRun) resumeSource(cfg RunConfig, source view.Source, id int) error {
 	saved := &r.Sources[id]
 	saved.Name = cmp.Or(source.Name, saved.Name)
 	properties, err := cfg.describeSource(source, r.initialSlots(), saved.AutoLanes)
@@ -98,7 +98,7 @@ func (r *Next) resumeSource(cfg Data, source view.Source, id int) error {
 	}
 	component := Component{Source: source, ID: id}
 	if s := source.Stream(); s != nil {
-		component.Folder = saved.Listing.baseDirectory(s.Files())
+		component.Folder = saved.Digest.baseDirectory(s.Files())
 		currentFiles := makeNamesRelative(component.Folder, s.Files())
 		if component.Files, err = r.originalFiles(source, saved, currentFiles); err != nil {
 			return err
@@ -112,15 +112,15 @@ func (r *Next) resumeSource(cfg Data, source view.Source, id int) error {
 // updateProperties compares source's current settings, serialized in properties, with its checkpoint entry. Changes to
 // the packed length or to the handling of overlong documents are allowed and recorded in saved. Any other change is an
 // error.
-func (r *Next) updateProperties(source view.Source, saved *Source, properties string) error {
-	if properties == saved.Facts {
+func (r *ResumedRun) updateProperties(source view.Source, saved *Source, properties string) error {
+	if properties == saved.Properties {
 		return nil
 	}
-	old, current := runstate.SplitFacts(saved.Facts), runstate.SplitFacts(properties)
+	old, current := runstate.SplitFacts(saved.Properties), runstate.SplitFacts(properties)
 	onlyPackingDiffers := old.EqualExceptPacking(current)
 	if !onlyPackingDiffers {
 		return fault.Optionf("the settings of %s have changed since the state was saved (saved: [%s], current: [%s]); "+
-			"restore the original settings. %s", source.Label(), saved.Facts, properties, newSourceAdvice)
+			"restore the original settings. %s", source.Label(), saved.Properties, properties, newSourceAdvice)
 	}
 	if old.PackedLength() != current.PackedLength() {
 		r.Changes = append(r.Changes, fmt.Sprintf("the packed length of %s changed from %d to %d",
@@ -133,7 +133,7 @@ func (r *Next) updateProperties(source view.Source, saved *Source, properties st
 		r.Changes = append(r.Changes, fmt.Sprintf("the Packing.TooLong setting of %s has changed", source.Label()))
 		saved.Repacked = true
 	}
-	saved.Facts = properties
+	saved.Properties = properties
 	return nil
 }
 

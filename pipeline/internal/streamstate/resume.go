@@ -18,7 +18,7 @@ import (
 
 // ResumedRun is a run restored from a checkpoint by [State.Resume], along with the position at which it continues and
 // what has changed since it was saved.
-type Next struct {
+type ResumedRun struct {
 	Run
 	At       runstate.EpochPosition // where to resume; Position is the next step times the new global batch size
 	Changes  []string               // descriptions of the differences that need Config.AllowChanges
@@ -27,8 +27,8 @@ type Next struct {
 
 // Resume restores a run from the checkpointed position c, using the current dataset and options in cfg. s must be the
 // state parsed from c, and is not modified.
-func (s State) Continue(cfg Data, c sampler.Cursor) (Next, error) {
-	r := Next{Run: Run{State: s}}
+func (s State) Resume(cfg RunConfig, c sampler.Cursor) (ResumedRun, error) {
+	r := ResumedRun{Run: Run{State: s}}
 	r.Sources = slices.Clone(s.Sources)
 	r.Stages = slices.Clone(s.Stages)
 	at, err := s.positionOf(c)
@@ -95,7 +95,7 @@ func (s State) allowsBatchSize(batchSize int) bool {
 // recordMixChanges reports whether the mixture weights in newStage or the epoch length newLength differ from the
 // checkpoint, and describes the differences in r.Changes. Weights that were only rescaled count as different, but get
 // no description.
-func (r *Next) recordMixChanges(newStage sampler.EndlessStage, newLength int) (differ bool) {
+func (r *ResumedRun) recordMixChanges(newStage sampler.EndlessStage, newLength int) (differ bool) {
 	savedLength := r.Length
 	saved := r.mix(r.lastStage(), savedLength)
 	current := r.mix(newStage, newLength)

@@ -14,8 +14,8 @@ import (
 // which take rows from the lanes. A resume may add slots, but the order of an indexed dataset is always built for the
 // run's initial number (initialSlots). A stage is a period of the run with fixed weights and epoch length.
 
-// Data holds a pipeline's current dataset and the options that determine its sampling order.
-type Data struct {
+// RunConfig holds a pipeline's current dataset and the options that determine its sampling order.
+type RunConfig struct {
 	runstate.Data
 	DropLast bool
 	// LaneChangeAdvice returns "" if the number of lanes of a saved source may be changed now. Otherwise it returns
@@ -39,7 +39,7 @@ type Component struct {
 }
 
 // New returns the initial state of a training run over the dataset in cfg.
-func New(cfg Data) (Run, error) {
+func New(cfg RunConfig) (Run, error) {
 	r := Run{State: State{Slots: chooseSlots(cfg)}}
 	for _, source := range cfg.Sources() {
 		if err := r.addSource(cfg, source); err != nil {
@@ -53,7 +53,7 @@ func New(cfg Data) (Run, error) {
 
 // addSource registers source with the run under the next free ID. It appends the description to be checkpointed to
 // r.Sources, and the open source to r.Components.
-func (r *Run) addSource(cfg Data, source view.Source) (err error) {
+func (r *Run) addSource(cfg RunConfig, source view.Source) (err error) {
 	added := Source{Name: source.Name, Path: pathOf(source)}
 	component := Component{Source: source, ID: len(r.Sources)}
 	if s := source.Stream(); s != nil {
@@ -63,13 +63,13 @@ func (r *Run) addSource(cfg Data, source view.Source) (err error) {
 		added.FullRows = s.Packed() && s.Window == 0
 		added.Lanes = cfg.chooseLanes(source, r.Slots)
 		// The more sources there are, the less space each file list digest gets.
-		added.Listing = newFileListDigest(component.Files, cellsPerDigest(len(cfg.Sources())))
-		added.Listing.Folder = component.Folder
+		added.Digest = newFileListDigest(component.Files, cellsPerDigest(len(cfg.Sources())))
+		added.Digest.Folder = component.Folder
 	} else {
 		// An indexed dataset has lanes only with the order "streaming:auto". Save them, so that a resume uses the same.
 		added.AutoLanes = cfg.indexedSourceConfig(source, r.initialSlots()).ChooseLanes()
 	}
-	if added.Facts, err = cfg.describeSource(source, r.initialSlots(), added.AutoLanes); err != nil {
+	if added.Properties, err = cfg.describeSource(source, r.initialSlots(), added.AutoLanes); err != nil {
 		return err
 	}
 	r.Sources = append(r.Sources, added)
@@ -78,7 +78,7 @@ func (r *Run) addSource(cfg Data, source view.Source) (err error) {
 }
 
 // epochLength returns the number of rows per epoch before DropLast is applied, or 0 if the dataset is endless.
-func (cfg Data) epochLength() int {
+func (cfg RunConfig) epochLength() int {
 	if cfg.Set.Endless() {
 		return 0
 	}
@@ -88,7 +88,7 @@ func (cfg Data) epochLength() int {
 // currentStage returns the current mixture weights and epoch length as a new entry for the run's settings history. The
 // caller sets its start position. With DropLast, the epoch length is rounded down to whole batches, and the leftover
 // rows are read in the next epoch.
-func (r *Run) currentStage(cfg Data) sampler.EndlessStage {
+func (r *Run) currentStage(cfg RunConfig) sampler.EndlessStage {
 	s := sampler.EndlessStage{Length: cfg.Set.Len(), Weights: make([]int, len(r.Sources))}
 	if cfg.DropLast && !cfg.Set.Endless() && s.Length >= cfg.Global {
 		s.Length -= s.Length % cfg.Global
@@ -101,7 +101,7 @@ func (r *Run) currentStage(cfg Data) sampler.EndlessStage {
 
 // Order builds the run's sampling order. The order has an entry for every source ID, including sources that have been
 // removed.
-func (r Run) Order(cfg Data) (_ *sampler.Endless, err error) {
+func (r Run) Order(cfg RunConfig) (_ *sampler.Endless, err error) {
 	o := &sampler.Endless{Name: r.encode(), Slots: r.Slots, Global: cfg.Global, Stages: r.Stages}
 	for _, source := range r.Sources {
 		o.Sources = append(o.Sources, sampler.EndlessSource{Lanes: source.Lanes})
@@ -126,6 +126,6 @@ func (r Run) Order(cfg Data) (_ *sampler.Endless, err error) {
 // indexedSourceConfig returns the sampler settings for source, a random-access dataset that is mixed with streams.
 // slots is the number of partitions of the global batch. It serves as the source's batch size, because every partition
 // draws from the source.
-func (cfg Data) indexedSourceConfig(source view.Source, slots int) runstate.Data {
+func (cfg RunConfig) indexedSourceConfig(source view.Source, slots int) runstate.Data {
 	return runstate.Data{Set: source.Set, Order: cfg.Order, Global: slots, World: min(cfg.World, slots)}
 }

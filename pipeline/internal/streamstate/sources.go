@@ -18,12 +18,12 @@ import (
 // Source describes one data source in a checkpoint. It is either a stream or an indexed (random-access) dataset that is
 // mixed with streams.
 type Source struct {
-	Name  string `json:"name,omitempty"`
-	Path  string `json:"path"`  // the abbreviated path, used to match a source that has no name
-	Facts string `json:"facts"` // the settings as text; only the packing settings may change
+	Name       string `json:"name,omitempty"`
+	Path       string `json:"path"`  // the abbreviated path, used to match a source that has no name
+	Properties string `json:"facts"` // the settings as text; only the packing settings may change
 
-	Lanes   int             `json:"lanes,omitempty"`   // the number of lanes of a stream; an indexed dataset uses AutoLanes instead
-	Listing *fileListDigest `json:"listing,omitempty"` // a digest of a stream's file list; nil for an indexed dataset
+	Lanes  int             `json:"lanes,omitempty"`   // the number of lanes of a stream; an indexed dataset uses AutoLanes instead
+	Digest *fileListDigest `json:"listing,omitempty"` // a digest of a stream's file list; nil for an indexed dataset
 
 	// These fields of a stream were added in format stream/2.
 	FullRows    bool `json:"full_rows,omitempty"`    // whether packing may combine several shuffle windows to reduce padding
@@ -63,26 +63,26 @@ func (s Source) needsFormat2() bool { return s.FullRows || s.HasChanged() }
 
 // LaneCountHistory returns the numbers of lanes (parallel readers) that the stream has used, oldest first and ending
 // with the current one.
-func (s Source) AllLanes() []int { return append(slices.Clip(s.EarlierLanes), s.Lanes) }
+func (s Source) LaneCountHistory() []int { return append(slices.Clip(s.EarlierLanes), s.Lanes) }
 
 // PackedLength returns the number of tokens in each of the stream's packed rows, or 0 if it is not packed.
-func (s Source) PackedLength() int { return runstate.SplitFacts(s.Facts).PackedLength() }
+func (s Source) PackedLength() int { return runstate.SplitFacts(s.Properties).PackedLength() }
 
 // initialPackedLength returns the number of tokens per packed row when the stream was added to the run, or 0 if it is
 // not packed.
 func (s Source) initialPackedLength() int { return cmp.Or(s.FirstLength, s.PackedLength()) }
 
 // Rows returns the number of rows in the source, or 0 if it is a stream.
-func (s Source) Rows() int { return runstate.SplitFacts(s.Facts).Rows() }
+func (s Source) Rows() int { return runstate.SplitFacts(s.Properties).Rows() }
 
 // isValid reports whether s, as decoded from a checkpoint, is a well-formed description of a stream or an indexed
 // dataset.
 func (s Source) isValid() bool {
-	if s.Listing == nil { // an indexed dataset
+	if s.Digest == nil { // an indexed dataset
 		return s.Lanes == 0 && !slices.ContainsFunc(s.AutoLanes, func(n int) bool { return n < 0 })
 	}
-	hasFiles := s.Listing.Files > 0 && len(s.Listing.Cells) > 0 // Cells holds the digest itself
-	lanesInRange := slices.Min(s.AllLanes()) > 0 && slices.Max(s.AllLanes()) <= bookmark.MaxLanes
+	hasFiles := s.Digest.Files > 0 && len(s.Digest.Cells) > 0 // Cells holds the digest itself
+	lanesInRange := slices.Min(s.LaneCountHistory()) > 0 && slices.Max(s.LaneCountHistory()) <= bookmark.MaxLanes
 	return hasFiles && lanesInRange
 }
 
@@ -92,8 +92,8 @@ func pathOf(source view.Source) string { return source.Paths()[0] }
 // describeSource returns a summary of source that is stored in checkpoints to detect changes. For a stream, it lists
 // the settings. For a random-access dataset, it contains the row count and a checksum that covers the sampling order.
 // slots and autoLanes are used only to build that order.
-func (cfg Data) describeSource(source view.Source, slots int, autoLanes []int) (string, error) {
-	properties := strings.Join(source.Facts(), ", ")
+func (cfg RunConfig) describeSource(source view.Source, slots int, autoLanes []int) (string, error) {
+	properties := strings.Join(source.Properties(), ", ")
 	if source.Stream() == nil {
 		order, err := cfg.indexedSourceConfig(source, slots).OrderWith(autoLanes)
 		return fmt.Sprintf("%d rows in the order %.4x", source.Rows(), sha256.Sum256(fmt.Append(nil, properties, order))), err

@@ -27,7 +27,7 @@ func hasFixedBatchSize(stage sampler.EndlessStage) bool { return stage.Global > 
 // updateStages records a change of settings on resume, and returns the position at which training continues. It appends
 // newStage to the run's settings history unless the last entry still applies. pos is the checkpointed position, and
 // mixChanged indicates new mixture weights or a new epoch length.
-func (r *Next) updateStages(cfg Data, tail sampler.Tail, newStage sampler.EndlessStage, pos position, mixChanged bool) position {
+func (r *ResumedRun) updateStages(cfg RunConfig, tail sampler.Tail, newStage sampler.EndlessStage, pos position, mixChanged bool) position {
 	last := r.lastStage()
 	sameSettings := !mixChanged && newStage.Length == last.Length && !newStage.Renumbers()
 	// If alignStartRow moves the start forward to a whole step, only a new stage can record that jump.
@@ -55,7 +55,7 @@ func (r *Next) updateStages(cfg Data, tail sampler.Tail, newStage sampler.Endles
 // canUndoLastStage reports whether the last entry in the run's settings history can be discarded when resuming at pos.
 // This happens if the run was resumed with a new batch size and saved again before taking a step. Entries that restart
 // a stream or date from an earlier epoch are always kept.
-func (r *Next) canUndoLastStage(pos position) bool {
+func (r *ResumedRun) canUndoLastStage(pos position) bool {
 	last := r.lastStage()
 	if len(r.Stages) < 2 || last.Renumbers() { // a change of the lanes or slots cannot be undone
 		return false
@@ -68,7 +68,7 @@ func (r *Next) canUndoLastStage(pos position) bool {
 
 // removeLastStage undoes the run's most recent change of settings, making the previous settings current again. It
 // returns the position at which they had ended.
-func (r *Next) removeLastStage() (previousEnd position) {
+func (r *ResumedRun) removeLastStage() (previousEnd position) {
 	r.Stages = r.Stages[:len(r.Stages)-1]
 	previous := &r.Stages[len(r.Stages)-1]
 	previousEnd = previous.To
@@ -78,7 +78,7 @@ func (r *Next) removeLastStage() (previousEnd position) {
 
 // setStageStart schedules the settings in stage to take effect at the first valid position at or after pos, and returns
 // the updated stage. If necessary, it also pins the stage to the current global batch size.
-func (r *Next) setStageStart(cfg Data, tail sampler.Tail, stage sampler.EndlessStage, pos position) sampler.EndlessStage {
+func (r *ResumedRun) setStageStart(cfg RunConfig, tail sampler.Tail, stage sampler.EndlessStage, pos position) sampler.EndlessStage {
 	startRow := pos.row()
 	if r.needsFixedBatchSize(cfg, tail, stage, pos.row()) {
 		stage.Global = cfg.Global
@@ -95,7 +95,7 @@ func (r *Next) setStageStart(cfg Data, tail sampler.Tail, stage sampler.EndlessS
 // needsFixedBatchSize reports whether the settings in newStage, taking effect at the given row, are valid only for the
 // current global batch size. That is the case if a batch cannot be split into r.Slots equal parts, or if the stage
 // would not start on a batch boundary.
-func (r *Next) needsFixedBatchSize(cfg Data, tail sampler.Tail, newStage sampler.EndlessStage, row int) bool {
+func (r *ResumedRun) needsFixedBatchSize(cfg RunConfig, tail sampler.Tail, newStage sampler.EndlessStage, row int) bool {
 	if cfg.Global%r.Slots != 0 {
 		return true
 	}
@@ -114,7 +114,7 @@ func (r *Next) needsFixedBatchSize(cfg Data, tail sampler.Tail, newStage sampler
 // epochEnd returns the row at which an epoch of the given length is considered finished. This is normally length. If
 // tail is sampler.Drop and the batch size is not fixed, it excludes the final rows that cannot be divided evenly among
 // the ranks.
-func (r *Next) epochEnd(cfg Data, tail sampler.Tail, length int) int {
+func (r *ResumedRun) epochEnd(cfg RunConfig, tail sampler.Tail, length int) int {
 	if tail != sampler.Drop || hasFixedBatchSize(r.lastStage()) {
 		return length
 	}
@@ -129,7 +129,7 @@ func (r *Next) epochEnd(cfg Data, tail sampler.Tail, length int) int {
 // If an epoch's last step may be dropped or is split for gradient accumulation, it must have the same size in every
 // epoch, so row is rounded up to a multiple of the global batch size. This shortens the current epoch but skips no
 // data, because each source continues where it left off.
-func (cfg Data) alignStartRow(tail sampler.Tail, row int) int {
+func (cfg RunConfig) alignStartRow(tail sampler.Tail, row int) int {
 	needsFixedLastStep := cfg.DropLast || cfg.Accumulates || tail == sampler.Drop
 	if cfg.Set.Endless() || !needsFixedLastStep {
 		return row
@@ -139,7 +139,7 @@ func (cfg Data) alignStartRow(tail sampler.Tail, row int) int {
 
 // appendStage records a change of settings by ending the run's last stage at lastEnd and appending newStage. If the
 // last stage read no rows and restarted no streams, newStage replaces it instead.
-func (r *Next) appendStage(newStage sampler.EndlessStage, lastEnd position) {
+func (r *ResumedRun) appendStage(newStage sampler.EndlessStage, lastEnd position) {
 	last := &r.Stages[len(r.Stages)-1]
 	hasEffect := lastEnd != last.From || last.Renumbers()
 	if !hasEffect {

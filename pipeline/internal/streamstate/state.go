@@ -22,10 +22,10 @@ type State struct {
 	Length  int                    `json:"length,omitempty"` // the epoch length before DropLast; 0 if unlimited
 	Sources []Source               `json:"sources"`          // every source that the run has ever had, indexed by ID
 	Stages  []sampler.EndlessStage `json:"stages"`
-	// Mixed lists the IDs of the current sources in mixture order. A source is normally recognized by its name,
+	// MixtureIDs lists the IDs of the current sources in mixture order. A source is normally recognized by its name,
 	// or by an index that equals its ID, so MixtureIDs is set only after an unnamed source has moved. It does
 	// not affect the rows, so older releases may ignore it.
-	Mixed []int `json:"mixed,omitempty"`
+	MixtureIDs []int `json:"mixed,omitempty"`
 }
 
 func (s State) lastStage() sampler.EndlessStage { return s.Stages[len(s.Stages)-1] }
@@ -77,11 +77,11 @@ func (s State) formatPrefix() string {
 
 // IsStreamOrder reports whether cursorOrder, the Order field of a sampler.Cursor, was saved by a run that reads
 // streams.
-func Describes(cursorOrder string) bool { return strings.HasPrefix(cursorOrder, formatName) }
+func IsStreamOrder(cursorOrder string) bool { return strings.HasPrefix(cursorOrder, formatName) }
 
 // Parse decodes and validates the State stored in cursorOrder, the Order field of a sampler.Cursor.
 func Parse(cursorOrder string) (s State, err error) {
-	if !Describes(cursorOrder) {
+	if !IsStreamOrder(cursorOrder) {
 		return s, errors.New("sampler: the saved state is from a different dataset: " +
 			"the current dataset contains a stream, but the saved dataset did not; restore the original dataset, " +
 			"or start a new run")
@@ -130,8 +130,8 @@ func (s *State) validate() error {
 			return fmt.Errorf("the saved file list or number of lanes (parallel readers) is invalid for source %d", id)
 		}
 	}
-	for i, id := range s.Mixed {
-		if id < 0 || id >= len(s.Sources) || slices.Contains(s.Mixed[:i], id) {
+	for i, id := range s.MixtureIDs {
+		if id < 0 || id >= len(s.Sources) || slices.Contains(s.MixtureIDs[:i], id) {
 			return fmt.Errorf("the mixture refers to unknown or duplicate source %d", id)
 		}
 	}

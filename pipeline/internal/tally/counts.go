@@ -19,9 +19,9 @@ type Count struct {
 // Counts holds a Count for each data source, indexed by source ID. It may lack the sources that were added later.
 type Counts []Count
 
-// Unrecorded returns the counts for a saved state that contains none. rows has the total number of rows drawn
+// FromRowTotals returns the counts for a saved state that contains none. rows has the total number of rows drawn
 // from each source. All shares are marked as lost.
-func Unrecorded(rows []int) Counts {
+func FromRowTotals(rows []int) Counts {
 	c := make(Counts, len(rows))
 	for id := range c {
 		c[id].All = rows[id]

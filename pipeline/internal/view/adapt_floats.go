@@ -17,7 +17,7 @@ var floatTypes = map[string]batch.Type{"float32": batch.Float32, "float64": batc
 
 // openWithFloatConversion opens a dataset by calling open, and enables the floating-point conversions requested in
 // opts.Types. Conversion is supported only in the Copied and Bucketed modes, and only without opts.Whole.
-func openWithFloatConversion(opts shards.Options, mode Use, open func(shards.Options) (*Set, error)) (*Set, error) {
+func openWithFloatConversion(opts shards.Options, mode ReadMode, open func(shards.Options) (*Set, error)) (*Set, error) {
 	if isCopied := mode == Copied || mode == Bucketed; !isCopied || opts.Whole {
 		return open(opts)
 	}

@@ -6,19 +6,19 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Neighbours is a sampling order that keeps consecutive samples in the same step, and shuffles the steps.
+// BlockShuffle is a sampling order that keeps consecutive samples in the same step, and shuffles the steps.
 // It is meant for samples that are sorted by length, such as buckets. A step then needs little padding, and takes
 // equally long on all ranks.
-type Neighbours struct {
+type BlockShuffle struct {
 	N      int // the number of samples
 	Global int // the global batch size
 }
 
 // Len implements sampler.Order.
-func (o Neighbours) Len() int { return o.N }
+func (o BlockShuffle) Len() int { return o.N }
 
 // String implements sampler.Order.
-func (o Neighbours) String() string {
+func (o BlockShuffle) String() string {
 	return fmt.Sprintf("neighbours/1(%d, global batch %d)", o.N, o.Global)
 }
 
@@ -28,7 +28,7 @@ func (o Neighbours) String() string {
 // at a random place among the others. For example, with N = 10 and Global = 4, the blocks may be 0-3, 4-5 and 6-9.
 //
 // Each step reads one block: first the full blocks in random order, and last the short one.
-func (o Neighbours) Epoch(seed uint64, epoch int) func(pos int) int {
+func (o BlockShuffle) Epoch(seed uint64, epoch int) func(pos int) int {
 	fullBlocks, shortSize := o.N/o.Global, o.N%o.Global
 	fullBlockOfStep := sampler.Shuffled(fullBlocks).Epoch(seed, epoch)
 	blocksBeforeShort := sampler.Rand(seed, epoch, o.N).IntN(fullBlocks + 1)

@@ -113,8 +113,8 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	return buckets, nil
 }
 
-// Sorted reports whether the samples are buckets, and whether neighboring buckets have similar lengths.
-func (s *Set) Sorted() (hasBuckets, sortedByLength bool) { return s.isBucketed, s.sortedByLength }
+// BucketLayout reports whether the samples are buckets, and whether neighboring buckets have similar lengths.
+func (s *Set) BucketLayout() (hasBuckets, sortedByLength bool) { return s.isBucketed, s.sortedByLength }
 
 // expandBuckets returns a copy of step in which each bucket index is replaced with the indices of the bucket's rows.
 // The Groups field of the result holds the bucket boundaries, such as [0, 2, 5] for buckets of 2 and 3 rows.

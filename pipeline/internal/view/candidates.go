@@ -80,7 +80,7 @@ func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) i
 		randomSample := sampler.Shuffled(pool.numSamples).Epoch(seed+1, epoch) // a permutation of all samples
 		for try := range unitCount {
 			candidate := pool.shiftByUnits(sample, shiftForAttempt(try))
-			if r.Everywhere { // the run's sampler reads from all units at once, so using one unit would save no downloads
+			if r.UseAllShards { // the run's sampler reads from all units at once, so using one unit would save no downloads
 				candidate = randomSample(candidate)
 			}
 			if !yield(candidate) {

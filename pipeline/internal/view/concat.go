@@ -15,7 +15,7 @@ func Concat(children []*Set) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.RefuseStreams("concat", "to combine several streams, use mix instead of concat, "+
+	if err := s.CheckNoStreams("concat", "to combine several streams, use mix instead of concat, "+
 		"or read all of their files as one stream with a glob pattern"); err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ import (
 
 // OpenCustom wraps a custom dataset that has the given number of rows. It reads nothing; the columns are discovered
 // when an operation first needs them.
-func OpenOwn(name string, data Data, rows int, opts shards.Options, mode Use, limit ReadLimit) (*Set, error) {
+func OpenCustom(name string, data Data, rows int, opts shards.Options, mode ReadMode, limit ReadLimit) (*Set, error) {
 	if opts.Whole || len(opts.Matrices) > 0 {
 		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are not supported for custom "+
 			"datasets; remove them from Config (to use them for other sources, pass them to Files)", name)
@@ -54,7 +54,7 @@ func checkOptionsForOpenTable(name string, t *shards.Table, opts shards.Options)
 	alreadyFilled := t.Traits().Filled
 	for i, c := range t.Columns() {
 		isFillable := c.Kind == "number" || c.Kind == "bool"
-		wantsFill := isFillable && keep.IsFilled(c.Name, opts)
+		wantsFill := isFillable && keep.HasFillValue(c.Name, opts)
 		hasNulls := nullCounts != nil && nullCounts[i] > 0
 		isFilled := alreadyFilled[c.Name] || alreadyFilled["*"] // "*" stands for all columns
 		if wantsFill && hasNulls && !isFilled {
@@ -92,7 +92,7 @@ func (t *sourceTable) customSource() *customSource {
 }
 
 // CustomReadTime returns the total time spent reading batches from datasets opened with OpenCustom.
-func (s *Set) OwnTime() (sum time.Duration) {
+func (s *Set) CustomReadTime() (sum time.Duration) {
 	for _, t := range s.tables() {
 		if t.isCustom() {
 			sum += t.customSource().readTime.Sum()

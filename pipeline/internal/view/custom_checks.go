@@ -14,7 +14,7 @@ import (
 
 // WarnUnmeasuredRows warns if the lengths of any rows could not be read. Other ranks may have failed on different rows,
 // and would then pack or bucket the data differently.
-func (s *Set) WarnOfUnmeasured() {
+func (s *Set) WarnUnmeasuredRows() {
 	for _, t := range s.tables() {
 		if t.isCustom() && len(t.customSource().unmeasuredRows) > 0 {
 			t.opts.Warn(fmt.Sprintf("%s: this rank found %d bad row(s). If other ranks find different bad rows, "+

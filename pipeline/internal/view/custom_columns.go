@@ -51,7 +51,7 @@ func (s *Set) discoverCustomColumns() error {
 // chooseRowsToInspect chooses the rows from which to infer the schema of each custom dataset in s, taking up to
 // maxInspectedRows from each. tableCount is the number of such datasets, and allows the scan to stop early.
 func (s *Set) chooseRowsToInspect(tableCount int) {
-	selected := s.Fixed() // s itself or, if s is weighted, the samples that it draws for one epoch
+	selected := s.Freeze() // s itself or, if s is weighted, the samples that it draws for one epoch
 	// A weighted epoch (selected) may be far longer than the data (s), so look only at its start.
 	end := min(selected.numSamples, max(s.numSamples, maxInspectedRows))
 	fullTables := 0

@@ -33,7 +33,7 @@ func (s *Set) Describe() string {
 
 // Properties returns the strings that identify the dataset in a checkpoint, such as "100 rows". Each operation on the
 // dataset adds at least one.
-func (s *Set) Facts() []string {
+func (s *Set) Properties() []string {
 	if s.properties == nil { // the user's data in pipeline.New records no properties
 		return []string{fmt.Sprintf("%d rows", s.numSamples)}
 	}
@@ -86,7 +86,7 @@ func parseDescription(text string) description {
 // CheckDescription compares the dataset with savedText, the description stored in a checkpoint. It returns an error if
 // the sources have been reordered or the properties differ. Renamed sources cause only a warning, because the files may
 // simply have moved.
-func (s *Set) Compare(savedText string, warn func(string)) error {
+func (s *Set) CheckDescription(savedText string, warn func(string)) error {
 	saved, current := parseDescription(savedText), parseDescription(s.Describe())
 	namesChanged := saved.names != current.names
 	reordered := namesChanged && equalIgnoringOrder(strings.Split(saved.names, ", "), strings.Split(current.names, ", "))

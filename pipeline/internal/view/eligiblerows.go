@@ -12,7 +12,7 @@ import (
 // allowed, so that held-out rows and rows with a weight of 0 never enter training.
 
 // EligibleRows describes the rows that may replace an unreadable row.
-type Allowed struct {
+type EligibleRows struct {
 	// Has reports whether a row is allowed.
 	Has func(row int) bool
 	// After yields the allowed rows after the given one, and then those before it.
@@ -25,7 +25,7 @@ type Allowed struct {
 
 // EligibleRows returns the rows that may replace an unreadable row. filter holds the samples that the user's custom
 // sampler allows, and is nil if there is no such sampler.
-func (r *Reader) Allowed(ctx context.Context, filter *Allowed) (*Allowed, error) {
+func (r *Reader) EligibleRows(ctx context.Context, filter *EligibleRows) (*EligibleRows, error) {
 	if r.set.isBucketed {
 		return r.eligibleRowsInBuckets(ctx, filter)
 	}
@@ -33,7 +33,7 @@ func (r *Reader) Allowed(ctx context.Context, filter *Allowed) (*Allowed, error)
 		return filter, nil
 	}
 	set := r.set
-	return &Allowed{
+	return &EligibleRows{
 		Has:   func(row int) bool { return set.nextEligible(row) == row },
 		After: skipping.From(set.nextEligible).After,
 	}, nil
@@ -41,7 +41,7 @@ func (r *Reader) Allowed(ctx context.Context, filter *Allowed) (*Allowed, error)
 
 // eligibleRowsInBuckets returns the rows that may replace an unreadable row in a dataset that is bucketed by length. If
 // filter is non-nil, only rows from the buckets that it accepts are included.
-func (r *Reader) eligibleRowsInBuckets(ctx context.Context, filter *Allowed) (*Allowed, error) {
+func (r *Reader) eligibleRowsInBuckets(ctx context.Context, filter *EligibleRows) (*EligibleRows, error) {
 	allowedRows := make(skipping.Bits, r.rows.numSamples/8+1) // one bit per row
 	bucketRows := make([]int32, r.rows.numSamples)            // for each row, the number of rows in its bucket
 	for bucket := r.set.nextEligible(0); bucket != skipping.None; bucket = r.set.nextEligible(bucket + 1) {
@@ -62,7 +62,7 @@ func (r *Reader) eligibleRowsInBuckets(ctx context.Context, filter *Allowed) (*A
 		return nil, err
 	}
 	nextAllowedRow := skipping.From(allowedRows.From)
-	return &Allowed{
+	return &EligibleRows{
 		Has:        allowedRows.Has,
 		After:      nextAllowedRow.After,
 		Limit:      limit,

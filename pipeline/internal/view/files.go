@@ -17,11 +17,11 @@ import (
 
 // OpenFiles opens the files at path as a dataset. The caller must close either the result or the last dataset derived
 // from it.
-func Files(path string, opts shards.Options, mode Use) (*Set, error) {
+func OpenFiles(path string, opts shards.Options, mode ReadMode) (*Set, error) {
 	return openWithFloatConversion(opts, mode, func(opts shards.Options) (*Set, error) { return openFileSet(path, opts, mode) })
 }
 
-func openFileSet(path string, opts shards.Options, mode Use) (*Set, error) {
+func openFileSet(path string, opts shards.Options, mode ReadMode) (*Set, error) {
 	// Options.Lists names the columns to read as variable-length lists, even if their rows are equally long.
 	if mode == Copied || mode == Bucketed {
 		opts.Lists = variableLengthColumns(opts)
@@ -46,7 +46,7 @@ func variableLengthColumns(opts shards.Options) []string {
 }
 
 // newFileTable returns a table for the files at path, without opening them.
-func newFileTable(path string, opts shards.Options, mode Use) *sourceTable {
+func newFileTable(path string, opts shards.Options, mode ReadMode) *sourceTable {
 	// With Options.Whole, rows are read individually. Unpacked rows then need no padding.
 	if opts.Whole && !mode.isPacked() {
 		opts.Pad = nil

@@ -26,7 +26,7 @@ func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 	// The children run in parallel, but their warnings should appear in order. Package orderedopen ensures that by
 	// storing each child's position in a context. The tables' contexts still hold their positions from when they were
 	// opened, so start from a detached context.
-	ctx := orderedopen.WithoutTurn(s.tables()[0].opts.Context)
+	ctx := orderedopen.Detach(s.tables()[0].opts.Context)
 	err := orderedopen.Each(ctx, len(results), func(ctx context.Context, i int) (err error) {
 		for _, t := range s.children[i].tables() {
 			t.opts.Context = ctx
@@ -137,15 +137,15 @@ func (s *Set) planGroups(cfg groups.Config) (_ *Set, err error) {
 	}, nil
 }
 
-// BucketsNeedAll is the error text for a missing or corrupt file in a bucketed dataset.
-const BucketsNeedAll = "cannot skip a missing or corrupt file in a bucketed dataset; " +
+// LostBucketFileMessage is the error text for a missing or corrupt file in a bucketed dataset.
+const LostBucketFileMessage = "cannot skip a missing or corrupt file in a bucketed dataset; " +
 	"restore the file, or start a new run without it"
 
 // planFromStoredLengths plans sequence packing from precomputed row lengths. It is the fallback when the rows cannot be
 // measured because a file is missing or corrupt. If there are no usable lengths, it returns an error that wraps cause.
 func (s *Set) planFromStoredLengths(cfg groups.Config, cause error) (*groups.Plan, error) {
 	if cfg.Strategy == groups.Buckets {
-		return nil, fmt.Errorf("%w: %s", cause, BucketsNeedAll)
+		return nil, fmt.Errorf("%w: %s", cause, LostBucketFileMessage)
 	}
 	// Stored lengths are usable only if s is a whole table, and the plan divides its rows into the same shards.
 	if t := s.table; t != nil && slices.Equal(cfg.Shards, s.sizes.Shards) {

@@ -11,7 +11,7 @@ import (
 
 // LostFiles is the set of missing or corrupt files that a Reader has found so far, and determines which samples are
 // unreadable as a result. It is immutable and safe for concurrent use.
-type Losses struct {
+type LostFiles struct {
 	Rows    int // the total number of rows in the lost files
 	SkipBad int // how many rows may be lost: the highest Options.SkipBad of the affected tables
 
@@ -27,7 +27,7 @@ type windowKey struct {
 }
 
 // NewLostFiles returns an empty LostFiles for the Reader's dataset.
-func (r *Reader) NoLosses() *Losses { return &Losses{reader: r} }
+func (r *Reader) NewLostFiles() *LostFiles { return &LostFiles{reader: r} }
 
 // isLostFile reports whether err was caused by a missing or corrupt file.
 func isLostFile(err error) bool {
@@ -36,7 +36,7 @@ func isLostFile(err error) bool {
 }
 
 // AsLostFile returns the LostError in err's chain if it refers to one of the Reader's files, and nil otherwise.
-func (r *Reader) Loss(err error) *shards.LostError {
+func (r *Reader) AsLostFile(err error) *shards.LostError {
 	if lost, ok := errors.AsType[*shards.LostError](err); ok && r.tableContaining(lost) != nil {
 		return lost
 	}
@@ -61,7 +61,7 @@ func (r *Reader) tableContaining(lost *shards.LostError) *sourceTable {
 
 // With returns a copy of l that also includes lost, which must come from Reader.AsLostFile. If l already covers all
 // rows of that file, With returns l itself.
-func (l *Losses) With(lost *shards.LostError) *Losses {
+func (l *LostFiles) With(lost *shards.LostError) *LostFiles {
 	t := l.reader.tableContaining(lost)
 	newRows := 0
 	for row := lost.First; row < lost.End; row++ {
@@ -72,7 +72,7 @@ func (l *Losses) With(lost *shards.LostError) *Losses {
 	if newRows == 0 {
 		return l
 	}
-	updated := &Losses{
+	updated := &LostFiles{
 		Rows:    l.Rows,
 		SkipBad: max(l.SkipBad, t.opts.SkipBad),
 		reader:  l.reader,
@@ -87,7 +87,7 @@ func (l *Losses) With(lost *shards.LostError) *Losses {
 }
 
 // hasFileInOtherTable reports whether the missing or corrupt file has already been recorded for a table other than t.
-func (l *Losses) hasFileInOtherTable(t *sourceTable, lost *shards.LostError) bool {
+func (l *LostFiles) hasFileInOtherTable(t *sourceTable, lost *shards.LostError) bool {
 	for other, files := range l.files {
 		if other != t && slices.ContainsFunc(files, func(e *shards.LostError) bool { return e.File == lost.File }) {
 			return true
@@ -97,13 +97,13 @@ func (l *Losses) hasFileInOtherTable(t *sourceTable, lost *shards.LostError) boo
 }
 
 // anyRowLost reports whether any row of t in [first, end) is in a file known to be missing or corrupt.
-func (l *Losses) anyRowLost(t *sourceTable, first, end int) bool {
+func (l *LostFiles) anyRowLost(t *sourceTable, first, end int) bool {
 	overlaps := func(lost *shards.LostError) bool { return first < lost.End && lost.First < end }
 	return slices.ContainsFunc(l.files[t], overlaps)
 }
 
 // Has reports whether sample, a plain or packed row, depends on a missing or corrupt file.
-func (l *Losses) Has(sample int) bool {
+func (l *LostFiles) Has(sample int) bool {
 	if l.files == nil {
 		return false
 	}
@@ -113,7 +113,7 @@ func (l *Losses) Has(sample int) bool {
 
 // isSampleLost reports whether the given sample of s depends on a missing or corrupt file. s may be the whole dataset
 // or any part of it that is not bucketed.
-func (l *Losses) isSampleLost(s *Set, sample int) bool {
+func (l *LostFiles) isSampleLost(s *Set, sample int) bool {
 	node, row := s.resolveSample(sample) // node is either a table or a set of packed rows
 	if node.table != nil {
 		return l.anyRowLost(node.table, row, row+1)
@@ -126,7 +126,7 @@ func (l *Losses) isSampleLost(s *Set, sample int) bool {
 // Documents are packed in windows, and the layout of each row depends on every document in its window. So one
 // unreadable document invalidates the whole window. This holds even on machines that have already computed the layout,
 // because all machines must skip the same rows.
-func (l *Losses) isPackedRowLost(packed *Set, row int) bool {
+func (l *LostFiles) isPackedRowLost(packed *Set, row int) bool {
 	documents := packed.child
 	first, end := packed.plan.Window(row)
 	if documents.table != nil {

@@ -1,11 +1,11 @@
 package view
 
-// Needs calls visit for each row that the samples require from files, so that the row's shard can be
+// VisitNeededRows calls visit for each row that the samples require from files, so that the row's shard can be
 // prefetched. table is an index into Set.Tables.
 //
 // A packed row is built from a window of consecutive documents, and which of them it uses may be unknown until they are
 // downloaded. For packed rows, VisitNeededRows therefore visits one row from each shard of the window.
-func (r *Reader) Needs(samples []int, visit func(table, row int)) {
+func (r *Reader) VisitNeededRows(samples []int, visit func(table, row int)) {
 	r.set.visitNeededRows(samples, func(table, row int) {
 		// Custom data has no files, and therefore no index in Set.Tables.
 		if i := r.tables[table].fileTableIndex; i >= 0 {
@@ -33,7 +33,7 @@ func (s *Set) visitNeededRows(samples []int, visit func(table, row int)) {
 			oneRowPerShard := node.plan.WindowShards(index)
 			node.child.visitNeededRows(oneRowPerShard, visit)
 		default: // a packed row or bucket of scattered documents: visit each, or none if they are still unknown
-			for _, piece := range node.plan.Planned(index) {
+			for _, piece := range node.plan.CachedGroup(index) {
 				node.child.visitNeededRows([]int{piece.Document}, visit)
 			}
 		}

@@ -44,7 +44,7 @@ func (s *Set) checkKeep(p Packing, strategy groups.Strategy) error {
 }
 
 // HasKeptColumns reports whether any source lists columns in Packing.Keep.
-func (s *Set) Keeps() bool {
+func (s *Set) HasKeptColumns() bool {
 	return slices.ContainsFunc(s.tables(), func(t *sourceTable) bool { return len(t.keepColumns) > 0 })
 }
 
@@ -101,7 +101,7 @@ func (t *sourceTable) keptItems(b *batch.Batch, name string, row int) (values []
 		return nil, 0
 	}
 	c, nulls := b.Column(name), b.Nulls[name]
-	if keep.IsFilled(name, t.opts) { // a fill value has replaced the nulls
+	if keep.HasFillValue(name, t.opts) { // a fill value has replaced the nulls
 		nulls = nil
 	}
 	return keep.Items(&c, nulls, row)

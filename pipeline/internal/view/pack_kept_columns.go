@@ -59,7 +59,7 @@ func (r *Reader) checkKeptColumnExists(ctx context.Context, name string) error {
 			seenInstead = cmp.Or(seenInstead, fmt.Sprintf("dataset %s has the columns %q", t.name, columnNames(t.storedColumns)))
 			continue
 		}
-		seenInStream, err := t.stream.Find(ctx, name)
+		seenInStream, err := t.stream.FindKeptColumn(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -80,7 +80,7 @@ func (r *Reader) checkKeptColumnExists(ctx context.Context, name string) error {
 // far.
 func (t *sourceTable) hasSeenColumn(name string) bool {
 	if t.stream != nil {
-		return t.stream.Has(name)
+		return t.stream.HasKeptColumn(name)
 	}
 	return hasColumn(t.Columns(), name)
 }

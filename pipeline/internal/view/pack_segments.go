@@ -90,7 +90,7 @@ func (s *Set) packedRowPieces(ctx context.Context, row int) (*Set, []groups.Piec
 	if s.hasStreams {
 		// A stream's documents have no numbers of their own, so each piece carries the number of its packed row. For
 		// example, a request for the rows [7, 7, 7] returns the 3 pieces of packed row 7.
-		n, err := s.table.stream.Pieces(ctx, row)
+		n, err := s.table.stream.NumPieces(ctx, row)
 		return s, slices.Repeat([]groups.Piece{{Document: row}}, n), err
 	}
 	pieces, err := s.plan.Group(ctx, row)

@@ -22,13 +22,13 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 	}
 	t.setPacking(p)
 	t.stream.Pack(stream.Packing{
-		Length:   p.Length,
-		Strategy: strategy,
-		Keep:     p.Keep,
-		Fills:    t.fillValues,
-		Drop:     p.TooLong == dropTooLong,
-		LeftOut:  t.warnColumnOmitted,
-		Split:    t.warnDocumentSplit,
+		Length:          p.Length,
+		Strategy:        strategy,
+		Keep:            p.Keep,
+		Fills:           t.fillValues,
+		Drop:            p.TooLong == dropTooLong,
+		OnOmittedColumn: t.warnColumnOmitted,
+		OnSplit:         t.warnDocumentSplit,
 		Choose: func(columns []shards.Column, data []batch.Column) ([]string, error) {
 			return t.chooseStreamColumns(p.Column, columns, data)
 		},

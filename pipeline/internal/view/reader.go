@@ -17,9 +17,9 @@ import (
 type Reader struct {
 	Columns []shards.Column // the columns of the batches
 
-	// Tokens is the column that buckets are sorted by, or "" without buckets. If the user supplies the lengths
+	// BucketColumn is the column that buckets are sorted by, or "" without buckets. If the user supplies the lengths
 	// instead of a column, it is explicitLengthsMarker.
-	Tokens string
+	BucketColumn string
 
 	// These two sets are normally the same. They differ if the rows are grouped into buckets of similar length: a step
 	// then lists buckets, but its batch lists the rows in those buckets.
@@ -53,7 +53,7 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	r.encodesValues = firstTable.opts.Whole
 	if s.isBucketed {
 		r.rows = s.bucketedRows()
-		r.Tokens = firstTable.tokenColumn
+		r.BucketColumn = firstTable.tokenColumn
 	}
 	if err := r.checkPadMultiple(); err != nil {
 		return r, err
@@ -112,7 +112,7 @@ func (r *Reader) Rows() int { return r.rows.numSamples }
 
 // MayRepeatSamples reports whether a sample may appear more than once in an epoch, as with weighted datasets, mixtures
 // and streams.
-func (r *Reader) Draws() bool { return r.set.weightedOrder != nil || r.set.hasStreams }
+func (r *Reader) MayRepeatSamples() bool { return r.set.weightedOrder != nil || r.set.hasStreams }
 
 // Resolve replaces the buckets of a step with their rows, and records the bucket boundaries in Step.Groups. It returns
 // a step that already lists rows unchanged.

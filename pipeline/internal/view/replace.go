@@ -16,10 +16,10 @@ import (
 // doesn't depend on the number of ranks, or on the order in which unreadable files are found.
 type Replacer struct {
 	Seed uint64
-	// Everywhere spreads the replacements over all shards, which suits orders that read all shards at once.
+	// UseAllShards spreads the replacements over all shards, which suits orders that read all shards at once.
 	// If it is false, the replacements for a lost shard come from one other shard, chosen anew in each epoch. A
 	// machine then downloads and keeps as many shards as without the loss.
-	Everywhere bool
+	UseAllShards bool
 
 	pools sync.Map // caches where each set's candidates come from; maps *Set to func() candidatePool
 }
@@ -29,7 +29,7 @@ type Replacer struct {
 //
 // The samples of a step may form groups, such as buckets, whose total size is limited. A replacement must then also
 // fit in its group. If none does, the lost sample is left in the step.
-func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allowed, error)) (batch.Step, error) {
+func (r *Replacer) Replace(step batch.Step, lost *LostFiles, allowed func() (*EligibleRows, error)) (batch.Step, error) {
 	noFileIsLost := lost.files == nil
 	if noFileIsLost || !slices.ContainsFunc(step.Samples, lost.Has) {
 		return step, nil
@@ -58,7 +58,7 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 
 // replaceLostSamples returns a copy of samples in which each sample from a missing or corrupt file is replaced with the
 // first value that candidates yields for it. It returns an error if there is no such value.
-func replaceLostSamples(samples []int, lost *Losses, candidates func(sample int) iter.Seq[int]) ([]int, error) {
+func replaceLostSamples(samples []int, lost *LostFiles, candidates func(sample int) iter.Seq[int]) ([]int, error) {
 	replaced := slices.Clone(samples)
 	for k, sample := range samples {
 		if !lost.Has(sample) {
@@ -85,7 +85,7 @@ func firstValue(samples iter.Seq[int]) (int, bool) {
 
 // usableCandidates yields replacements for an unreadable sample. Each one is in allowedRows, comes from the same source
 // as sample, and is not in a missing or corrupt file.
-func (r *Replacer) usableCandidates(sample, epoch int, lost *Losses, allowedRows *Allowed) iter.Seq[int] {
+func (r *Replacer) usableCandidates(sample, epoch int, lost *LostFiles, allowedRows *EligibleRows) iter.Seq[int] {
 	// Candidates come from the part of the mixture or concatenation that contains the sample.
 	part, partStart := lost.reader.rows.componentContaining(sample)
 	sampleInPart := sample - partStart
@@ -124,7 +124,7 @@ func (s *Set) sourceOf(sample int) *Set {
 	isInsideJoin := node.source != noSource // if so, the whole set belongs to one source of a mixture or concatenation
 	if isPackedRow && !isInsideJoin && len(node.tables()) > 1 {
 		// Several sources were joined and then packed, so use the source of the row's first document.
-		if pieces := node.plan.Planned(row); len(pieces) > 0 { // empty until the row's documents have been chosen
+		if pieces := node.plan.CachedGroup(row); len(pieces) > 0 { // empty until the row's documents have been chosen
 			node, _ = node.child.resolveSample(pieces[0].Document)
 		}
 	}

@@ -48,16 +48,16 @@ func (r *Reader) initUnpackedColumns() error {
 // checkSameBucketing returns an error unless each table is bucketed by the same column as the first one.
 func (r *Reader) checkSameBucketing() error {
 	for _, t := range r.tables {
-		if t.tokenColumn == r.Tokens {
+		if t.tokenColumn == r.BucketColumn {
 			continue
 		}
-		if t.tokenColumn == explicitLengthsMarker || r.Tokens == explicitLengthsMarker {
+		if t.tokenColumn == explicitLengthsMarker || r.BucketColumn == explicitLengthsMarker {
 			return fmt.Errorf("pipeline: source %d (%s) and source 0 are bucketed differently: "+
 				"one by explicit lengths and the other by token count; use the same method for both", t.index, t.name)
 		}
 		return fmt.Errorf("pipeline: source %d (%s) is bucketed by column %q, "+
 			"but source 0 is bucketed by column %q; use the same column for all sources",
-			t.index, t.name, t.tokenColumn, r.Tokens)
+			t.index, t.name, t.tokenColumn, r.BucketColumn)
 	}
 	return nil
 }
@@ -80,8 +80,8 @@ func (r *Reader) makePaddedListsRagged() {
 // for bucketing, or input_ids if the user supplied explicit lengths. It returns explicitLengthsMarker if there is no
 // suitable column.
 func (r *Reader) attentionMaskSource() string {
-	if r.Tokens != explicitLengthsMarker {
-		return r.Tokens
+	if r.BucketColumn != explicitLengthsMarker {
+		return r.BucketColumn
 	}
 	if i := columnIndex(r.Columns, inputIDs); i >= 0 && isList(r.Columns[i]) {
 		return inputIDs

@@ -21,18 +21,18 @@ func (s *Set) Select(rows []int) (*Set, error) {
 	if i := slices.IndexFunc(rows, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
 		return nil, s.errorf("selected index %d is out of range: the dataset has %d %s", rows[i], s.Len(), s.sampleKind())
 	}
-	subset := s.freezeWithWarning("select").Pick(rows)
+	subset := s.freezeWithWarning("select").SelectUnchecked(rows)
 	subset.addProperty("a selection of %d (%s)", len(rows), hashNumbers(rows))
 	return subset, nil
 }
 
-// Pick is like Select, but neither validates rows nor records the selection in checkpoints.
-func (s *Set) Pick(rows []int) *Set { return selectRows(s, rows) }
+// SelectUnchecked is like Select, but neither validates rows nor records the selection in checkpoints.
+func (s *Set) SelectUnchecked(rows []int) *Set { return selectRows(s, rows) }
 
 // selectRows returns the subset of s at the given indices, without validating them. It is generic so that callers can
 // save memory by using int32 indices.
 func selectRows[T int | int32](s *Set, rows []T) *Set {
-	s = s.Fixed()
+	s = s.Freeze()
 	subset := &Set{
 		child:           s,
 		childIndex:      func(i int) int { return int(rows[i]) },
@@ -75,9 +75,9 @@ func omitRows[T int | int32](s *Set, omitted []T) *Set {
 	return subset
 }
 
-// Fixed returns a set that has the same samples in every epoch. For a weighted or mixed set, these are the
+// Freeze returns a set that has the same samples in every epoch. For a weighted or mixed set, these are the
 // samples drawn for epoch 0 with seed 0, without shuffling. Other sets are returned unchanged.
-func (s *Set) Fixed() *Set {
+func (s *Set) Freeze() *Set {
 	if !s.isWeightedOrMixed() {
 		return s
 	}
@@ -104,5 +104,5 @@ func (s *Set) freezeWithWarning(operation string) *Set {
 		s.warn(fmt.Sprintf("%s: calling %s on a weighted or mixed dataset freezes one random sample of its rows, "+
 			"so the same rows may be repeated or omitted in every epoch; call %[2]s first to avoid this", s.name, operation))
 	}
-	return s.Fixed()
+	return s.Freeze()
 }

@@ -132,4 +132,4 @@ func (s *Set) Order(orderer Orderer) (sampler.Order, error) {
 
 // ScatteredBy describes the operation after which consecutive samples no longer share a shard, or returns "" if there
 // is no such operation.
-func (s *Set) Scattered() string { return s.scatteredBy }
+func (s *Set) ScatteredBy() string { return s.scatteredBy }

@@ -34,8 +34,8 @@ func (s *Set) Sources() (sources []Source) {
 	return sources
 }
 
-// GivenLength returns the epoch length that was passed to Mix, or 0 if none was specified.
-func (s *Set) GivenLength() int { return s.requestedLength }
+// RequestedLength returns the epoch length that was passed to Mix, or 0 if none was specified.
+func (s *Set) RequestedLength() int { return s.requestedLength }
 
 // Sizes returns the number of the set's samples in each shard.
 func (s *Set) Sizes() Sizes { return s.sizes }
@@ -43,9 +43,9 @@ func (s *Set) Sizes() Sizes { return s.sizes }
 // Rows returns the number of distinct sample indices. It equals Len unless the dataset is weighted, mixed or streamed.
 func (s *Set) Rows() int { return s.numSamples }
 
-// Between returns a set with the shard sizes of rows first to end-1. It can be used to build an order, but not
+// RowRange returns a set with the shard sizes of rows first to end-1. It can be used to build an order, but not
 // to read. It returns nil if s is not a single table, or if the range is out of bounds.
-func (s *Set) Between(first, end int) *Set {
+func (s *Set) RowRange(first, end int) *Set {
 	inBounds := 0 <= first && first <= end && end <= s.numSamples
 	if s.table == nil || !inBounds {
 		return nil

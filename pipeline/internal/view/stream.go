@@ -23,7 +23,7 @@ const endlessLength = sampler.LaneRows
 
 // OpenStream returns a set with the rows of a stream. length is the number of rows per epoch, or 0 for an
 // endless epoch. The caller must close the result, or the final set that it builds from the result.
-func OpenStream(cfg stream.Config, length int, mode Use) (*Set, error) {
+func OpenStream(cfg stream.Config, length int, mode ReadMode) (*Set, error) {
 	if mode == Direct {
 		mode = Copied // a stream cannot build the final batches itself, so a Reader copies its rows
 	}
@@ -36,7 +36,7 @@ func OpenStream(cfg stream.Config, length int, mode Use) (*Set, error) {
 	})
 }
 
-func openStreamSet(cfg stream.Config, length int, mode Use) (*Set, error) {
+func openStreamSet(cfg stream.Config, length int, mode ReadMode) (*Set, error) {
 	t := newFileTable(cfg.Path, cfg.Options, mode)
 	cfg.Options = streamFileOptions(cfg, mode)
 	var err error
@@ -46,7 +46,7 @@ func openStreamSet(cfg stream.Config, length int, mode Use) (*Set, error) {
 	t.Table = t.stream.Head() // a table with the stream's first rows
 	s := &Set{
 		table:           t,
-		numSamples:      bookmark.Samples, // enough numbers for every row of every lane
+		numSamples:      bookmark.MaxSamples, // enough numbers for every row of every lane
 		epochLength:     cmp.Or(length, endlessLength),
 		inheritedFields: inheritedFields{name: t.name, hasStreams: true},
 	}
@@ -61,7 +61,7 @@ func openStreamSet(cfg stream.Config, length int, mode Use) (*Set, error) {
 
 // streamFileOptions returns the options for reading a stream's files. They are derived from the user's options in cfg,
 // which describe the final batches rather than the raw rows.
-func streamFileOptions(cfg stream.Config, mode Use) shards.Options {
+func streamFileOptions(cfg stream.Config, mode ReadMode) shards.Options {
 	opts := cfg.Options
 	opts.Pad, opts.Alloc = nil, nil // the Reader pads and allocates the batches
 	if mode.isPacked() {
@@ -78,7 +78,7 @@ func streamFileOptions(cfg stream.Config, mode Use) shards.Options {
 		} else {
 			opts.Lists = variableLengthColumns(cfg.Options) // read the columns of Options.Pad as variable-length lists
 		}
-		if mode == Kept { // packing with Packing.Keep
+		if mode == PackedWithKeep { // packing with Packing.Keep
 			opts.Nulls = true // a kept column is null in documents without values
 		}
 	}
@@ -120,7 +120,7 @@ func (s *Set) Streams() (all []*stream.Stream) {
 
 // CheckNoStreams returns an error if the dataset contains a stream. The error says that operation does not support
 // streams and ends with advice.
-func (s *Set) RefuseStreams(operation, advice string) error {
+func (s *Set) CheckNoStreams(operation, advice string) error {
 	if !s.hasStreams {
 		return nil
 	}
@@ -132,7 +132,7 @@ func (s *Set) RefuseStreams(operation, advice string) error {
 // from each source, and length is the epoch length, or 0 for the sources' combined length.
 func (s *Set) mixStreams(shares []float64, length int) error {
 	// Each stream takes bookmark.MaxSamples sample numbers, and their total must fit in an int.
-	if limit := math.MaxInt / bookmark.Samples; len(s.children) >= limit {
+	if limit := math.MaxInt / bookmark.MaxSamples; len(s.children) >= limit {
 		return s.errorf("too many sources (%d): a mixture that contains streams must have fewer than %d", len(s.children), limit)
 	}
 	totalLength := 0

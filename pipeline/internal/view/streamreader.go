@@ -11,12 +11,12 @@ import (
 // This file contains the methods of Reader for sets that contain streams. A stream produces its rows in the background,
 // in parallel lanes (sequences of files), so a Reader must wait for the rows.
 
-// Describe finds the columns of the streams, and then those of the batches. Call it after NewReader. It is a
+// InferColumns finds the columns of the streams, and then those of the batches. Call it after NewReader. It is a
 // separate step because it may run the user's transforms.
-func (r *Reader) Describe(ctx context.Context) error {
+func (r *Reader) InferColumns(ctx context.Context) error {
 	err := parallel.For(ctx, len(r.tables), parallel.Requests, func(ctx context.Context, i int) error {
 		if s := r.tables[i].stream; s != nil {
-			return s.Describe(ctx)
+			return s.InferColumns(ctx)
 		}
 		return nil
 	})
@@ -57,7 +57,7 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 	}
 	for _, sample := range samples {
 		if leaf, row := r.set.resolveSample(sample); leaf.hasStreams {
-			leaf.table.stream.Want(row)
+			leaf.table.stream.Prefetch(row)
 		}
 	}
 	if err := r.awaitResumeChecks(ctx); err != nil {
@@ -80,7 +80,7 @@ func (r *Reader) awaitResumeChecks(ctx context.Context) error {
 		if t.stream == nil {
 			continue
 		}
-		if err := t.stream.AwaitCheck(ctx); err != nil {
+		if err := t.stream.AwaitChangeCheck(ctx); err != nil {
 			return err
 		}
 	}
