@@ -337,7 +337,7 @@ def _run_in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: 
     pacer.begin(Settings())
     stopwatch = Stopwatch()
     context = WorkerContext.without_pool(feed.calls() if spec.source.uses_reader_process else None)
-    builder = BatchBuilder(spec, context, generators.GeneratorWatch(user_code_roots(spec.source), in_loop=True))
+    builder = BatchBuilder(spec, context, generators.GeneratorWatch(user_code_roots(spec.source), in_main_process=True))
     with closing(builder):
         for step in steps:
             stopwatch.start()

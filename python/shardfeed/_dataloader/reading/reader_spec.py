@@ -115,7 +115,9 @@ class ReaderSpec:
         stack = shared_memory_collator(context) if registered is collate.collate_tensor_fn else registered
 
         # The user's code may have its own generators. Watch for those that we don't seed, in order to warn about them.
-        generator_watch = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None
+        generator_watch = (
+            GeneratorWatch([self.dataset, self.collate_fn], in_main_process=False) if self.watches else None
+        )
         # to_reseed tracks the generators that worker_init_fn seeds. It is None if this run does not reseed them.
         to_reseed = self.reseeding.make_reseeder(self.init, [self.dataset, self.collate_fn])
         # Finish setting up the process, which includes calling _initialize.
@@ -138,7 +140,9 @@ class ReaderSpec:
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
             graph_settings.apply_sharding(self.dataset, self.world_size, self.rank)
         context = WorkerContext.without_pool()
-        generator_watch = GeneratorWatch([self.dataset, self.collate_fn], in_loop=True) if self.watches else None
+        generator_watch = (
+            GeneratorWatch([self.dataset, self.collate_fn], in_main_process=True) if self.watches else None
+        )
         return self._create_reader(context, generator_watch)
 
     def _create_reader(self, context: WorkerContext, generator_watch: GeneratorWatch | None) -> Reader:

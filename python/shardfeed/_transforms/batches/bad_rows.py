@@ -74,7 +74,7 @@ class BadRows(Skipper):
             return int(row), None
         failure = self._wrap_row_error(row, error)
         candidates = self._replacement_candidates(step, int(row))
-        return self._load_replacement(row, failure, candidates, partial(self._load_replacement, step, reseed))
+        return self._load_replacement(row, failure, candidates, partial(self._load_candidate, step, reseed))
 
     def _replacement_candidates(self, step: Step, row: int) -> Iterator[int]:
         """Yield the indices of rows to try in place of the failed `row`. Record a warning if many of them fail too."""
@@ -88,7 +88,7 @@ class BadRows(Skipper):
                 )
             yield candidate
 
-    def _load_replacement(self, step: Step, reseed: Callable[[], None], candidate: int) -> tuple[int, Sample]:
+    def _load_candidate(self, step: Step, reseed: Callable[[], None], candidate: int) -> tuple[int, Sample]:
         """Read and transform row `candidate` in place of a failed row, and return (row index, sample).
 
         The index differs from `candidate` if that row's shard is unreadable.

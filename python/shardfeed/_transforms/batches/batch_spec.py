@@ -46,7 +46,7 @@ class BatchSpec:
         if self.for_write:
             tune_for_small_rows()  # tunes memory management
         code = user_code_roots(self.source)  # the Dataset, transform and collator
-        generators = GeneratorWatch(code, in_loop=False)  # detects unseeded random number generators
+        generators = GeneratorWatch(code, in_main_process=False)  # detects unseeded random number generators
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.unique_id)
         # The generators that worker_init_fn seeds get new seeds for each batch with num_workers="auto", and otherwise
         # once after a resume. In all other cases, to_reseed is None.

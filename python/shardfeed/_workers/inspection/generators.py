@@ -72,12 +72,12 @@ class GeneratorWatch:
 
     Call begin_batch() before building a batch, and then check_usage() to check which generators the batch has used.
 
-    in_loop is true if the code runs in the training process, which may use the same generators between batches.
+    If in_main_process is true, the training loop may use the same generators between batches.
     """
 
-    def __init__(self, roots: list[object], in_loop: bool) -> None:
+    def __init__(self, roots: list[object], in_main_process: bool) -> None:
         self.unseeded = ""  # the type name of an unseeded generator, once one is found
-        self._roots, self._in_loop = roots, in_loop
+        self._roots, self._in_main_process = roots, in_main_process
         self._watched: list[Snapshot] = []  # the generators that may still turn out to be unseeded
         # Every generator found so far, by id. This keeps a search from adding back one that was dropped from _watched.
         self._known: dict[int, RandomGenerator] = {}
@@ -101,7 +101,7 @@ class GeneratorWatch:
         self._is_checking = is_power_of_two and not self.unseeded
         if not self._is_checking:
             return
-        if self._in_loop:  # take new copies, to ignore what the training loop did between batches
+        if self._in_main_process:  # take new copies, to ignore what the training loop did between batches
             self._watched = [Snapshot.of(each.generator) for each in self._watched]
         self._watch_new_generators()
 
