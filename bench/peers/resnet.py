@@ -28,7 +28,7 @@ def start(args: argparse.Namespace, answer: Callable[..., None]) -> Callable[[in
 
         def step() -> None:
             optimizer.zero_grad()
-            torch.nn.functional.cross_entropy(net(pixels / 255), labels).backward()
+            torch.nn.functional.cross_entropy(net(pixels / 255), labels).backward()  # type: ignore[no-untyped-call]
             optimizer.step()
 
         step()  # The first step allocates memory and generates the convolution kernels.

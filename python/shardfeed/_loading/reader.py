@@ -22,7 +22,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from .._batches.batch import Batch
 from .._batches.step import Step
@@ -174,7 +174,7 @@ class Reader:
         if files:  # record which files this process found, so that later processes read the same ones
             files.remember(iter(feed.table.pop("snapshots")))
         self.feed = feed
-        self.table = feed.table
+        self.table = cast(TableInfo, feed.table)
         self._ahead = None
         self._close = weakref.finalize(self, feed.close)  # stops the process when called, or when self is collected
         # Register what Loader.close must release.
@@ -200,7 +200,7 @@ class Reader:
         table = self.table
         origins, dropped = table["origins"], table["dropped"]
         self._layout = Layout(
-            table["columns"], convert, self.tensors, options, table["sources"], flatten, origins, dropped
+            feed.table["columns"], convert, self.tensors, options, table["sources"], flatten, origins, dropped
         )
 
     def _forget_transforms(self) -> None:
