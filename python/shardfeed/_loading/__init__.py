@@ -5,7 +5,8 @@ This package starts that process for the current rank, runs the user's code, and
 
 An iteration is one `for batch in loader` loop, which loader.py calls a pass. A step describes one batch: its epoch,
 its number and its row indices. A Stream is data whose rows are not counted in advance. It is read in lanes, which are
-parallel sequences of files. docs/concepts/glossary.md defines the other terms.
+parallel sequences of files. docs/concepts/glossary.md defines the other terms. For a worked example, see "Slots,
+lanes, stages and bookmarks" in sampler/doc.go.
 
 Making a batch
 --------------
