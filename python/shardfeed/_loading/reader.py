@@ -199,9 +199,8 @@ class Reader:
         options, flatten = (files.options, files.flatten) if files else (None, False)
         table = self.table
         origins, dropped = table["origins"], table["dropped"]
-        self._layout = Layout(
-            feed.table["columns"], convert, self.tensors, options, table["sources"], flatten, origins, dropped
-        )
+        columns = cast("list[dict[str, Any]]", table["columns"])
+        self._layout = Layout(columns, convert, self.tensors, options, table["sources"], flatten, origins, dropped)
 
     def _forget_transforms(self) -> None:
         self._in_loop = ()  # dropping the references closes their sockets
