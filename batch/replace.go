@@ -58,7 +58,7 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), numSamples i
 	return func(ctx context.Context, original Step) (T, error) {
 		// Each failed attempt identifies at least one more bad sample. Retry until the step has none.
 		for {
-			step, err := r.repair(ctx, original) // replaces the samples that are known to be bad
+			step, err := r.replaceKnownBad(ctx, original) // replaces the samples that are known to be bad
 			if err != nil {
 				var zero T
 				return zero, err
@@ -96,14 +96,14 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), numSamples i
 // collectBadSamples returns the errors for a batch's unreadable samples: first, followed by those found in failures. It
 // stops at any failure that cannot be attributed to one of step.Samples, leaving it for the next retry. numSamples is
 // the size of the dataset.
-func collectBadSamples(ctx context.Context, first *SampleError, failures []error, step Step, numSamples int) []*SampleError {
-	found := []*SampleError{first}
+func collectBadSamples(ctx context.Context, firstErr *SampleError, failures []error, step Step, numSamples int) []*SampleError {
+	found := []*SampleError{firstErr}
 	for _, err := range failures {
 		bad := asBadSample(ctx, err, numSamples)
 		if bad == nil || !slices.Contains(step.Samples, bad.Sample) {
 			break
 		}
-		if bad.Sample == first.Sample {
+		if bad.Sample == firstErr.Sample {
 			found[0] = bad // first may wrap the joined errors of all samples
 		} else {
 			found = append(found, bad)

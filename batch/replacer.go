@@ -12,7 +12,7 @@ import (
 )
 
 // A replacer tracks the samples that are known to be unreadable and replaces them in later batches. Its markBad and
-// repair methods lock mu; all other methods require mu to be held.
+// replaceKnownBad methods lock mu; all other methods require mu to be held.
 type replacer struct {
 	allCandidates func(epoch, sample int) iter.Seq[int] // yields the possible replacements for a sample, best first
 	report        func(*SampleError) error              // called once for each bad sample
@@ -29,7 +29,7 @@ func (r *replacer) markBad(e *SampleError, epoch int) error {
 	if r.isBad(e.Sample) { // another goroutine has found it
 		return nil
 	}
-	if _, err := r.findReplacement(e, epoch); err != nil { // only checks that one exists; repair applies it
+	if _, err := r.findReplacement(e, epoch); err != nil { // replaceKnownBad applies the replacement later
 		return err
 	}
 	if err := r.report(e); err != nil {
@@ -42,9 +42,9 @@ func (r *replacer) markBad(e *SampleError, epoch int) error {
 	return nil
 }
 
-// repair returns step with all samples that are known to be unreadable replaced by other samples. During evaluation, it
+// replaceKnownBad returns step with all samples that are known to be unreadable replaced by other samples. During evaluation, it
 // drops them instead, so that no sample is counted twice.
-func (r *replacer) repair(ctx context.Context, step Step) (_ Step, err error) {
+func (r *replacer) replaceKnownBad(ctx context.Context, step Step) (_ Step, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.bad) == 0 || !slices.ContainsFunc(step.Samples, r.isBad) {

@@ -116,7 +116,7 @@ func Scan[T any](b *Batch) ([]T, error) {
 // scanRows decodes the rows of b into a new slice of type sliceType, whose elements are structs or struct pointers. It
 // is the non-generic implementation of Scan.
 func scanRows(b *Batch, sliceType reflect.Type) (rows reflect.Value, err error) {
-	info, err := scanStructInfo(indirect(sliceType.Elem())) // describes the row struct and its fields
+	info, err := structInfoForScan(indirect(sliceType.Elem())) // describes the row struct and its fields
 	if err != nil {
 		return rows, err
 	}

@@ -85,7 +85,7 @@ func (s *scanner) configureUnmarshalers() {
 	}
 	// gocsv calls Unmarshal methods even for empty cells.
 	if s.format == traits.CSV {
-		method := chooseStrategy(s.typ, s.format)
+		method := chooseDecodeStrategy(s.typ, s.format)
 		s.passesEmptyCell = method == byUnmarshalCSV || method == byUnmarshalText
 	}
 }

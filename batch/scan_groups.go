@@ -18,7 +18,7 @@ func (rs *rowScanner) newNestedScanner(fi fieldInfo, prefix string) (*scanner, e
 	t := indirect(fi.typ)
 	format := rs.nestedFormat(prefix)
 	switch {
-	case chooseStrategy(t, format) == byUnmarshalJSON: // t has that method, and the file format calls for it
+	case chooseDecodeStrategy(t, format) == byUnmarshalJSON: // t has that method, and the file format calls for it
 		return rs.newJSONObjectScanner(fi, prefix)
 	case t.Kind() == reflect.Map && canDecodeFieldByField(t, format):
 		return rs.newMapScanner(fi, t, prefix)
@@ -50,7 +50,7 @@ func (rs *rowScanner) newNestedScanner(fi fieldInfo, prefix string) (*scanner, e
 // canDecodeFieldByField reports whether the struct or map type t can be populated one field or key at a time. This is
 // false for types with a custom encoding, such as time.Time, unless the file format ignores their unmarshal methods.
 func canDecodeFieldByField(t reflect.Type, format traits.Format) bool {
-	return !hasCustomEncoding(t) || chooseStrategy(t, format) == byIgnoringMethods
+	return !hasCustomEncoding(t) || chooseDecodeStrategy(t, format) == byIgnoringMethods
 }
 
 // nestedFormat returns the file format of the first column whose name starts with prefix. The other columns with that
@@ -74,7 +74,7 @@ func (rs *rowScanner) newMapScanner(fi fieldInfo, mapType reflect.Type, prefix s
 	item, _ := innermostElem(mapType.Elem()) // the map's value type without pointers and lists: T for map[string][]*T
 	// One entry may span a group of columns if the map's values can have fields or keys themselves. That includes
 	// maps and interfaces, which canBeNil matches.
-	mayNest := isPlainStruct(item) || canBeNil(item) || chooseStrategy(item, rs.format) == byUnmarshalJSON
+	mayNest := isPlainStruct(item) || canBeNil(item) || chooseDecodeStrategy(item, rs.format) == byUnmarshalJSON
 	entryOf := func(path string) mapEntry {
 		if mayNest && strings.Contains(path, ".") {
 			return mapEntry{key: leadingMapKey(path, item), isNested: true}
@@ -121,9 +121,9 @@ func (rs *rowScanner) mapEntries(prefix string, parseName func(path string) mapE
 //
 // Keys may contain dots. If value is a struct, the key ends before the first part that names a field:
 // with a field Hits, the key in "example.com.hits" is "example.com". Otherwise it ends at the first dot.
-func leadingMapKey(path string, value reflect.Type) string {
+func leadingMapKey(path string, elemType reflect.Type) string {
 	parts := strings.Split(path, ".")
-	fields, err := jsonStructInfo(value)
+	fields, err := jsonStructInfo(elemType)
 	if err != nil {
 		return parts[0] // value is not a struct with usable fields
 	}

@@ -80,7 +80,7 @@ func (p *jsonParser) decodeValue(dst reflect.Value) error {
 // shouldUseUnmarshaler reports whether the next JSON array or object should be passed whole to the unmarshal method of
 // type t, rather than decoded element by element. openingBracket is '[' or '{'.
 func (p *jsonParser) shouldUseUnmarshaler(t reflect.Type, openingBracket byte) bool {
-	if formatUsesMethods := chooseStrategy(t, p.format) != byIgnoringMethods; formatUsesMethods {
+	if formatUsesMethods := chooseDecodeStrategy(t, p.format) != byIgnoringMethods; formatUsesMethods {
 		return true
 	}
 	// Formats such as Parquet ignore the methods, except where the value cannot be decoded item by item.

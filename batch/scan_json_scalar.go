@@ -25,7 +25,7 @@ func (p *jsonParser) decodeScalar(dst reflect.Value) error {
 	t := dst.Type()
 	encoding := p.encodings[p.path]
 	hasMethods := hasCustomEncoding(t)
-	ignoresMethods := hasMethods && chooseStrategy(t, p.format) == byIgnoringMethods
+	ignoresMethods := hasMethods && chooseDecodeStrategy(t, p.format) == byIgnoringMethods
 	if ignoresMethods {
 		// This handles strings and bools. A number continues below, as if its type had no methods.
 		if done, err := p.decodeUnderlying(dst, encoding); done {
@@ -67,7 +67,7 @@ func (p *jsonParser) decodeUnderlying(dst reflect.Value, encoding traits.Encodin
 	switch p.Peek() {
 	case '"':
 		if encoding == traits.Base64 && (isString || isByteList(dst.Type())) {
-			return true, setBase64Underlying(dst, p.Unquote())
+			return true, setRawFromBase64(dst, p.Unquote())
 		}
 		if encoding == "" && isString {
 			dst.SetString(p.Unquote())
@@ -82,9 +82,9 @@ func (p *jsonParser) decodeUnderlying(dst reflect.Value, encoding traits.Encodin
 	return false, nil
 }
 
-// setBase64Underlying decodes base64 text into dst, which is a string, byte slice or byte array, bypassing any
+// setRawFromBase64 decodes base64 text into dst, which is a string, byte slice or byte array, bypassing any
 // unmarshal methods.
-func setBase64Underlying(dst reflect.Value, text string) error {
+func setRawFromBase64(dst reflect.Value, text string) error {
 	data, decodeErr := base64.StdEncoding.DecodeString(text)
 	switch {
 	case dst.Kind() == reflect.String:

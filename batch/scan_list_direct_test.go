@@ -98,7 +98,7 @@ func randomListBatch(t *testing.T, r *rand.Rand, jsonItem string) (*Batch, refle
 func compareListPaths(t *testing.T, seed uint64, jsonItem string) (wasDirect bool) {
 	b, rowType := randomListBatch(t, rand.New(rand.NewPCG(seed, 0)), jsonItem)
 	defer b.Release()
-	structInfo, err := scanStructInfo(rowType)
+	structInfo, err := structInfoForScan(rowType)
 	if err != nil {
 		t.Fatal(err)
 	}

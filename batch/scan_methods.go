@@ -36,8 +36,8 @@ var strategiesByFormat = map[traits.Format][]decodeStrategy{
 	traits.Binary: {byIgnoringMethods},
 }
 
-// chooseStrategy determines which unmarshal method of type t, if any, should decode data from the given file format.
-func chooseStrategy(t reflect.Type, format traits.Format) decodeStrategy {
+// chooseDecodeStrategy determines which unmarshal method of type t, if any, should decode data from the given file format.
+func chooseDecodeStrategy(t reflect.Type, format traits.Format) decodeStrategy {
 	methods := unmarshalersOf(t)
 	if !methods.hasUnmarshaler() || t == timeType {
 		return byDefault
@@ -58,7 +58,7 @@ func chooseStrategy(t reflect.Type, format traits.Format) decodeStrategy {
 // source file's format requires. It returns nil if the default decoding applies.
 func (s *scanner) unmarshalerSetter() setter {
 	t := indirect(s.typ)
-	switch chooseStrategy(t, s.format) {
+	switch chooseDecodeStrategy(t, s.format) {
 	case byUnmarshalJSON:
 		return s.callUnmarshalJSON
 	case byUnmarshalCSV:
@@ -79,7 +79,7 @@ func (s *scanner) unmarshalerSetter() setter {
 func (s *scanner) underlyingSetter(t reflect.Type) setter {
 	// Strip lists only as far as the first type with methods. For t = []net.IP, that is net.IP.
 	unmarshalerType, _ := innermostElem(t)
-	if chooseStrategy(unmarshalerType, s.format) != byIgnoringMethods {
+	if chooseDecodeStrategy(unmarshalerType, s.format) != byIgnoringMethods {
 		return nil // there are no methods to bypass
 	}
 	if s.isByteStringColumn() {
@@ -90,7 +90,7 @@ func (s *scanner) underlyingSetter(t reflect.Type) setter {
 	item, depth := innermostElemForFormat(t, s.format)
 	hasNumberKind := numberTypes[item.Kind()] != 0 // includes bool
 	isNumber := hasNumberKind && item != durationType
-	if isNumber && s.matchesDepth(depth) { // the column has enough dimensions for the lists
+	if isNumber && s.fitsListDepth(depth) { // the column has enough dimensions for the lists
 		return s.setFromNumbers
 	}
 	return nil // the column's numbers cannot be copied directly into t
@@ -125,7 +125,7 @@ func (s *scanner) underlyingBytesSetter(t reflect.Type) setter {
 // Parquet, but (net.IP, 1) for JSON.
 func innermostElemForFormat(t reflect.Type, format traits.Format) (item reflect.Type, depth int) {
 	item, depth = innermostElem(t)
-	for isListType(item) && chooseStrategy(item, format) == byIgnoringMethods && depth < maxDimensions {
+	for isListType(item) && chooseDecodeStrategy(item, format) == byIgnoringMethods && depth < maxDimensions {
 		inner, innerDepth := innermostElem(item.Elem())
 		item = inner
 		depth += 1 + innerDepth // the list with the methods, and the lists inside it
@@ -139,7 +139,7 @@ func (s *scanner) unmarshalCSVCell(dst reflect.Value, row int) error {
 	if err != nil {
 		return err
 	}
-	if chooseStrategy(dst.Type(), s.format) == byUnmarshalCSV {
+	if chooseDecodeStrategy(dst.Type(), s.format) == byUnmarshalCSV {
 		err = dst.Addr().Interface().(csvUnmarshaler).UnmarshalCSV(string(cell))
 	} else {
 		err = dst.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText(cell)
@@ -190,7 +190,7 @@ func (s *scanner) scanNull(dst reflect.Value, row int) error {
 // nil, it calls UnmarshalJSON("null"), as encoding/json does. Otherwise it returns an error unless dst is nullable,
 // like a pointer or sql.NullString.
 func unmarshalNull(dst reflect.Value, format traits.Format) error {
-	if !canBeNil(dst.Type()) && chooseStrategy(dst.Type(), format) == byUnmarshalJSON {
+	if !canBeNil(dst.Type()) && chooseDecodeStrategy(dst.Type(), format) == byUnmarshalJSON {
 		return unmarshal(dst, "null")
 	}
 	return setNull(dst)

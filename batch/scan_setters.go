@@ -31,7 +31,7 @@ func (s *scanner) chooseSetter() {
 		return
 	}
 	s.set = s.numbersSetter()
-	s.directCopySize = s.sizeIfSameType()
+	s.directCopySize = s.copyableSize()
 }
 
 // bytesSetter returns a function that decodes a text, JSON or binary column into the struct field, or nil if their
@@ -47,7 +47,7 @@ func (s *scanner) bytesSetter() setter {
 
 	// A []byte receives the bytes unchanged. So does a []bool, unless the column is text.
 	copiesBytes := itemKind == reflect.Uint8 || (itemKind == reflect.Bool && !isText)
-	if copiesBytes && s.matchesDepth(depth) {
+	if copiesBytes && s.fitsListDepth(depth) {
 		return s.setFromNumbers // reads the byte string as a list of numbers
 	}
 	if isPlainNumber(item) && depth == 0 {
@@ -76,12 +76,12 @@ func (s *scanner) numbersSetter() setter {
 	item, depth := innermostElem(indirect(s.typ))
 	if item == timeType || item == durationType {
 		isTimeColumn := s.numbers.unit > 0
-		if isTimeColumn && s.matchesDepth(depth) {
+		if isTimeColumn && s.fitsListDepth(depth) {
 			return s.setFromNumbers
 		}
 		return nil
 	}
-	if isPlainNumber(item) && s.matchesDepth(depth) {
+	if isPlainNumber(item) && s.fitsListDepth(depth) {
 		return s.setFromNumbers
 	}
 	isListOfScanners := depth > 0 && isSQLScanner(item)
@@ -91,9 +91,9 @@ func (s *scanner) numbersSetter() setter {
 	return nil
 }
 
-// sizeIfSameType returns the struct field's size in bytes if the field is a scalar number that can be copied from the
+// copyableSize returns the struct field's size in bytes if the field is a scalar number that can be copied from the
 // column without conversion. Otherwise it returns 0.
-func (s *scanner) sizeIfSameType() int {
+func (s *scanner) copyableSize() int {
 	isSingleNumber := isPlainNumber(s.typ) && len(s.values.Shape) == 0
 	if !isSingleNumber || !s.numbers.isPlainConversion(s.typ) {
 		return 0
@@ -106,10 +106,10 @@ func (s *scanner) sizeIfSameType() int {
 // isPlainNumber reports whether t is a numeric or boolean type without a custom text or JSON encoding.
 func isPlainNumber(t reflect.Type) bool { return numberTypes[t.Kind()] != 0 && !hasCustomEncoding(t) }
 
-// matchesDepth reports whether a Go type with depth levels of nested lists can store a row.
+// fitsListDepth reports whether a Go type with depth levels of nested lists can store a row.
 // A type with fewer levels than the column receives the inner dimensions flattened. For example, a row of shape
 // [28 28] fits a [][]uint8 (depth 2) or a []uint8 (depth 1), but not a uint8 (depth 0).
-func (s *scanner) matchesDepth(depth int) bool {
+func (s *scanner) fitsListDepth(depth int) bool {
 	dimensions := len(s.values.Shape)
 	if depth == 0 {
 		return dimensions == 0

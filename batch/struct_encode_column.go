@@ -16,7 +16,7 @@ import (
 // addColumn encodes the struct field fi as a single column. values holds the field's value in each row, with the zero
 // reflect.Value representing null.
 func (e *structEncoder) addColumn(fi fieldInfo, values []reflect.Value) error {
-	if err := checkWritable(fi.typ); err != nil {
+	if err := checkEncodable(fi.typ); err != nil {
 		return fmt.Errorf("batch: field %s: %w", fi.path, err)
 	}
 	c, kind := newColumnForField(fi)
@@ -55,10 +55,10 @@ func (e *structEncoder) addColumn(fi fieldInfo, values []reflect.Value) error {
 	return nil
 }
 
-// checkWritable returns an error if t, or its element type, is a struct that can be decoded through a Scan or
+// checkEncodable returns an error if t, or its element type, is a struct that can be decoded through a Scan or
 // UnmarshalCSV method but has no exported fields to encode. Other structs are validated when their fields are
 // collected.
-func checkWritable(t reflect.Type) error {
+func checkEncodable(t reflect.Type) error {
 	item, _ := innermostElem(t)
 	hasScanMethod := isPlainStruct(item) && hasSQLOrCSVDecoder(item)
 	if !hasScanMethod {

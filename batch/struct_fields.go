@@ -25,9 +25,9 @@ type fieldInfo struct {
 	inJSON          bool // the top-level struct is decoded from a JSON object, not from columns
 }
 
-// isFlattened reports whether fi describes the top-level struct or an embedded struct, neither of which adds a prefix
+// isRootOrEmbedded reports whether fi describes the top-level struct or an embedded struct, neither of which adds a prefix
 // to the column names of its fields.
-func (fi *fieldInfo) isFlattened() bool { return fi.column == "" }
+func (fi *fieldInfo) isRootOrEmbedded() bool { return fi.column == "" }
 
 // A structScope holds the context needed to map the fields of a nested or embedded struct to column names.
 type structScope struct {
@@ -54,7 +54,7 @@ func (fi *fieldInfo) addFields(t reflect.Type, scope structScope) error {
 	}
 	// The root must have fields. An inner struct may be empty if it is embedded, or if Scan can set it through a
 	// method.
-	mayBeEmpty := !isRoot && (fi.isFlattened() || hasSQLOrCSVDecoder(t))
+	mayBeEmpty := !isRoot && (fi.isRootOrEmbedded() || hasSQLOrCSVDecoder(t))
 	if len(fi.subfields) == 0 && !mayBeEmpty {
 		return fmt.Errorf("batch: %s has no exported fields", fi.path)
 	}
@@ -64,7 +64,7 @@ func (fi *fieldInfo) addFields(t reflect.Type, scope structScope) error {
 	for i := range fi.subfields {
 		field := &fi.subfields[i]
 		inner := structScope{prefix: field.column + ".", enclosing: scope.enclosing}
-		if field.isFlattened() { // an embedded struct
+		if field.isRootOrEmbedded() { // an embedded struct
 			inner = structScope{prefix: scope.prefix, enclosing: scope.enclosing, shadowed: usedColumns}
 		}
 		if err := field.addFieldsIfStruct(inner); err != nil {
@@ -72,7 +72,7 @@ func (fi *fieldInfo) addFields(t reflect.Type, scope structScope) error {
 		}
 	}
 	// Drop embedded structs that contribute no columns, such as sync.Mutex.
-	fi.subfields = slices.DeleteFunc(fi.subfields, func(f fieldInfo) bool { return f.isFlattened() && len(f.subfields) == 0 })
+	fi.subfields = slices.DeleteFunc(fi.subfields, func(f fieldInfo) bool { return f.isRootOrEmbedded() && len(f.subfields) == 0 })
 	return nil
 }
 
@@ -116,7 +116,7 @@ func (fi *fieldInfo) isIgnoredByTag(tag reflect.StructTag) bool {
 // columnNames returns the column name of each field, skipping embedded structs.
 func columnNames(fields []fieldInfo) (names []string) {
 	for _, field := range fields {
-		if !field.isFlattened() {
+		if !field.isRootOrEmbedded() {
 			names = append(names, field.column)
 		}
 	}
@@ -126,7 +126,7 @@ func columnNames(fields []fieldInfo) (names []string) {
 // addFieldsIfStruct collects the nested fields of fi if its type is a struct, a struct pointer or a slice of structs.
 // It does nothing for other types.
 func (fi *fieldInfo) addFieldsIfStruct(scope structScope) error {
-	if fi.inJSON && !fi.isFlattened() {
+	if fi.inJSON && !fi.isRootOrEmbedded() {
 		return nil // a nested JSON object gets its own structInfo when it is parsed
 	}
 	t := indirect(fi.typ)

@@ -43,9 +43,9 @@ func jsonStructInfo(t reflect.Type) (*structInfo, error) {
 	return buildStructInfo(fieldInfo{typ: t, inJSON: true}, &jsonStructCache)
 }
 
-// scanStructInfo returns the field information needed to decode rows into type t. It accepts a type without usable
+// structInfoForScan returns the field information needed to decode rows into type t. It accepts a type without usable
 // fields only if the type implements json.Unmarshaler.
-func scanStructInfo(t reflect.Type) (*structInfo, error) {
+func structInfoForScan(t reflect.Type) (*structInfo, error) {
 	root, err := rowStructInfo(t)
 	if err != nil && unmarshalersOf(t).json {
 		withoutFields := fieldInfo{typ: t, path: typeDisplayName(t)}

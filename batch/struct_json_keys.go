@@ -24,7 +24,7 @@ func (fi *fieldInfo) flattenJSONFields(indexPrefix []int) (fields []jsonField) {
 		// The libraries that write Parquet and CSV omit a field that is tagged "-", so the data may lack its key.
 		skippedByWriter := f.tag.Get("parquet") == "-" || f.tag.Get("csv") == "-"
 		isOptional := f.omitEmpty || canBeNil(f.typ) || skippedByWriter
-		if !f.isFlattened() {
+		if !f.isRootOrEmbedded() {
 			fields = append(fields, jsonField{fieldInfo: f, key: f.jsonKey(), indices: path, optional: isOptional})
 			continue
 		}

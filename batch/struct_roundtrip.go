@@ -82,12 +82,12 @@ var warnedTypes sync.Map
 
 // warnIfLossy logs a warning, once per type, if decoding encoded does not reproduce original. A mismatch is not an
 // error, because the program may be writing the data only for other programs to read.
-func (r roundTripChecker) warnIfLossy(original reflect.Value, encoded []byte) {
+func (r roundTripChecker) warnIfLossy(original reflect.Value, data []byte) {
 	if _, warned := warnedTypes.Load(r.marshalOnly); warned {
 		return
 	}
 	decoded := reflect.New(original.Type()).Elem()
-	if new(jsonParser).parse(decoded, string(encoded)) == nil && deepEqual(original, decoded, maxComparedDepth) {
+	if new(jsonParser).parse(decoded, string(data)) == nil && deepEqual(original, decoded, maxComparedDepth) {
 		return
 	}
 	if _, warned := warnedTypes.LoadOrStore(r.marshalOnly, true); !warned {
@@ -111,45 +111,45 @@ func hasUnexportedField(t reflect.Type) bool {
 
 // check returns an error if a custom unmarshaler would fail to reproduce original from encoded. needsNull reports that
 // original is a null that its text encoding does not preserve, so the caller must mark the row as null instead.
-func (r roundTripChecker) check(original reflect.Value, encoded []byte) (needsNull bool, err error) {
+func (r roundTripChecker) check(original reflect.Value, data []byte) (needsNull bool, err error) {
 	if r.marshalOnly != nil {
-		r.warnIfLossy(original, encoded)
+		r.warnIfLossy(original, data)
 	}
-	looksNull := r.isNullable && bytes.Equal(encoded, r.nullText)
+	looksNull := r.isNullable && bytes.Equal(data, r.nullText)
 	if r.unmarshalOnly == nil && !looksNull {
 		return false, nil
 	}
 	decoded := reflect.New(original.Type()).Elem()
 	if r.kind == "json" {
-		err = new(jsonParser).parse(decoded, string(encoded))
+		err = new(jsonParser).parse(decoded, string(data))
 	} else {
-		err = setTextOrNull(decoded, string(encoded))
+		err = setTextOrNull(decoded, string(data))
 	}
 	if looksNull {
 		wasNull, isNull := marshalsToNull(original), marshalsToNull(decoded)
 		if isNull && !wasNull {
 			return false, fmt.Errorf("Scan would read the value %q as null, because type %v has the same text for both; "+
-				"use a pointer, such as *string, instead", encoded, original.Type())
+				"use a pointer, such as *string, instead", data, original.Type())
 		}
 		return wasNull && !isNull, nil
 	}
-	if err == nil && r.isUnchanged(original, decoded, encoded) {
+	if err == nil && r.isEquivalent(original, decoded, data) {
 		return false, nil
 	}
-	method, outcome := "Text", fmt.Sprintf("change the value %.80q", encoded)
+	method, outcome := "Text", fmt.Sprintf("change the value %.80q", data)
 	if r.kind == "json" && unmarshalersOf(r.unmarshalOnly).json {
 		method = "JSON"
 	}
 	if err != nil {
-		outcome = fmt.Sprintf("fail on the value %.80q (%v)", encoded, err)
+		outcome = fmt.Sprintf("fail on the value %.80q (%v)", data, err)
 	}
 	return false, fmt.Errorf("Scan would %s, because type %v is decoded with Unmarshal%s, but not encoded with Marshal%[3]s; "+
 		"add Marshal%[3]s with a value receiver, or use a type without Unmarshal%[3]s", outcome, r.unmarshalOnly, method)
 }
 
-// isUnchanged reports whether a value survived the round trip from original through encoded to decoded. For JSON, it
+// isEquivalent reports whether a value survived the round trip from original through encoded to decoded. For JSON, it
 // tolerates harmless changes, such as an int in an interface becoming a json.Number.
-func (r roundTripChecker) isUnchanged(original, decoded reflect.Value, encoded []byte) bool {
+func (r roundTripChecker) isEquivalent(original, decoded reflect.Value, encoded []byte) bool {
 	if deepEqual(original, decoded, maxComparedDepth) {
 		return true
 	}

@@ -16,7 +16,7 @@ import (
 // or ctx is cancelled. It returns an error in the last two cases. Any workers that it starts along the way use
 // workerCtx.
 func (it *iteration[T]) deliverBatches(ctx, workerCtx context.Context, yield func(T, error) bool) error {
-	mayDeepen := it.canGrowPrefetchForFastFetches()
+	mayDeepen := it.canAmortizeWakeups()
 	waitStart := time.Now()
 	var bodyTime time.Duration // duration of the previous loop body
 	for seq := 0; ; seq++ {
@@ -50,10 +50,10 @@ func (it *iteration[T]) deliverBatches(ctx, workerCtx context.Context, yield fun
 	}
 }
 
-// canGrowPrefetchForFastFetches reports whether the prefetch depth may grow to amortize goroutine wakeups when fetches
+// canAmortizeWakeups reports whether the prefetch depth may grow to amortize goroutine wakeups when fetches
 // are very fast. Fast fetches normally imply small batches, so this costs little memory. It is disabled if the user
 // configured the depth, and for [Map], whose items may be large.
-func (it *iteration[T]) canGrowPrefetchForFastFetches() bool {
+func (it *iteration[T]) canAmortizeWakeups() bool {
 	cfg := &it.loader.cfg
 	automaticDepth := cfg.Prefetch == 0 && cfg.MinPrefetch == 0
 	return automaticDepth && !it.isMap()
@@ -69,7 +69,7 @@ func (it *iteration[T]) nextBatch(ctx context.Context, seq int, waitStart time.T
 	if it.isMap() && len(it.toDeliver) == 0 {
 		it.pacer.AwaitSource()
 		region := it.beginStall(ctx, waitStart)
-		fetched, res, err := it.awaitTaskAndBatch(ctx, seq)
+		fetched, res, err := it.awaitNextItem(ctx, seq)
 		it.endStall(region, fetched)
 		return fetched, res, err
 	}
@@ -87,10 +87,10 @@ func (it *iteration[T]) nextBatch(ctx context.Context, seq int, waitStart time.T
 	return fetched, res, err
 }
 
-// awaitTaskAndBatch waits for the source iterator to produce its next item and for a worker to process it. It returns
+// awaitNextItem waits for the source iterator to produce its next item and for a worker to process it. It returns
 // the completed task and its result, or a nil task on error or at the end of the source. itemIndex identifies the item
 // in the error if ctx is cancelled.
-func (it *iteration[T]) awaitTaskAndBatch(ctx context.Context, itemIndex int) (*task[T], fetchResult[T], error) {
+func (it *iteration[T]) awaitNextItem(ctx context.Context, itemIndex int) (*task[T], fetchResult[T], error) {
 	select {
 	case t := <-it.toDeliver:
 		if t == nil { // the channel is closed

@@ -37,7 +37,7 @@ type fetchResult[T any] struct {
 // iterator advances. For a *batch.Batch, it also saves the handle that marks the batch as unconsumed if it is
 // discarded.
 func (t *task[T]) retainInput(item any) {
-	if counted, ok := item.(refCounted); ok && !isNil(item) {
+	if counted, ok := item.(refCounted); ok && !isNilPointer(item) {
 		counted.Retain()
 		t.item = item
 	}
@@ -104,13 +104,13 @@ func (t *task[T]) release(output any) {
 
 // release calls v's Release method, if it has one.
 func release(v any) {
-	if r, ok := v.(interface{ Release() }); ok && !isNil(v) {
+	if r, ok := v.(interface{ Release() }); ok && !isNilPointer(v) {
 		r.Release()
 	}
 }
 
-// isNil reports whether v is a nil pointer.
-func isNil(v any) bool {
+// isNilPointer reports whether v is a nil pointer.
+func isNilPointer(v any) bool {
 	p := reflect.ValueOf(v)
 	return p.Kind() == reflect.Pointer && p.IsNil()
 }

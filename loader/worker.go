@@ -76,7 +76,7 @@ func (it *iteration[T]) runTask(ctx context.Context, t *task[T], idle time.Durat
 
 // rowCount returns value.Rows(), or 0 if value is nil or has no such method.
 func rowCount(value any) int {
-	if b, ok := value.(interface{ Rows() int }); ok && !isNil(value) {
+	if b, ok := value.(interface{ Rows() int }); ok && !isNilPointer(value) {
 		return b.Rows()
 	}
 	return 0

@@ -29,7 +29,7 @@ type sampleSet = skipping.From
 
 // Allowed returns the samples that the order may read. Pass its After method to batch.ReplaceBadFrom.
 func (d Distributed) Allowed() *Allowed {
-	d.check()
+	d.mustBeValid()
 	return &Allowed{order: d.Order, seed: d.Seed, epochs: map[int]sampleSet{}}
 }
 
@@ -38,18 +38,18 @@ func (a *Allowed) Has(epoch, sample int) bool {
 	if sample < 0 {
 		return false
 	}
-	nextAllowed := a.setFor(epoch)
+	nextAllowed := a.samplesForEpoch(epoch)
 	return nextAllowed(sample) == sample
 }
 
 // After yields the epoch's other allowed samples in increasing order, starting after sample and
 // wrapping around at the end.
 func (a *Allowed) After(epoch, sample int) iter.Seq[int] {
-	return a.setFor(epoch).After(max(-1, sample))
+	return a.samplesForEpoch(epoch).After(max(-1, sample))
 }
 
-// setFor returns the set of samples that may be read in the given epoch, computing and caching it on first use.
-func (a *Allowed) setFor(epoch int) sampleSet {
+// samplesForEpoch returns the set of samples that may be read in the given epoch, computing and caching it on first use.
+func (a *Allowed) samplesForEpoch(epoch int) sampleSet {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.epochs[epoch] == nil {

@@ -32,12 +32,12 @@ func Bucketed(lengths []int, tokens int) (Order, error) {
 // splitIntoBuckets divides samples, which must be sorted longest first, into buckets of similar length. It then divides
 // each bucket into batches of at most the given number of tokens. Both results are indices into samples, and
 // batchStarts ends with len(samples).
-func splitIntoBuckets(samples, lengths []int, tokens int) (bucketEnds, batchStarts []int) {
-	perBucket := batchesPerBucket(lengths, tokens)
+func splitIntoBuckets(samples, lengths []int, maxTokens int) (bucketEnds, batchStarts []int) {
+	perBucket := batchesPerBucket(lengths, maxTokens)
 	n := len(samples)
 	for next := 0; next < n; {
 		// The bucket's first sample is its longest, and so determines its batch size.
-		batchSize := tokens / max(1, lengths[samples[next]])
+		batchSize := maxTokens / max(1, lengths[samples[next]])
 		// A bucket has perBucket batches. The last bucket takes whatever is left.
 		bucketEnd := n
 		remaining := n - next
@@ -55,10 +55,10 @@ func splitIntoBuckets(samples, lengths []int, tokens int) (bucketEnds, batchStar
 
 // batchesPerBucket chooses how many batches each length bucket holds: roughly the square root of the number of batches
 // in an epoch. lengths lists the sample lengths, and tokens is the token limit per batch.
-func batchesPerBucket(lengths []int, tokens int) int {
+func batchesPerBucket(lengths []int, maxTokens int) int {
 	allTokens := 0.0
 	for _, n := range lengths {
 		allTokens += float64(max(0, n))
 	}
-	return max(1, int(math.Sqrt(allTokens/float64(tokens))))
+	return max(1, int(math.Sqrt(allTokens/float64(maxTokens))))
 }

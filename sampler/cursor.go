@@ -32,7 +32,7 @@ type Cursor struct {
 // Cursor returns the position after the given number of steps of the epoch. It
 // panics if Global is 0.
 func (d Distributed) Cursor(epoch, step int) Cursor {
-	d.checkGlobal()
+	d.mustHaveGlobalBatch()
 	return Cursor{Order: d.orderName(), Seed: d.Seed, Tail: d.Tail, Global: d.Global, Epoch: epoch, Step: step}
 }
 

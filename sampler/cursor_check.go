@@ -49,7 +49,7 @@ func (d Distributed) checkCursor(c Cursor) error {
 // changesSince returns a message for each setting that has changed since c was saved and so prevents resuming.
 func (d Distributed) changesSince(c Cursor) []string {
 	var changes []string
-	if savedRows, rows, ok := comparableRowCounts(c.Order, d.orderName()); ok && savedRows != rows {
+	if savedRows, rows, ok := parseRowCounts(c.Order, d.orderName()); ok && savedRows != rows {
 		changes = append(changes, fmt.Sprintf("the dataset size changed from %s to %s rows; "+
 			"use the same files and options as the original run, or start a new run", savedRows, rows))
 	} else if !d.orderMatches(c) {
@@ -64,11 +64,11 @@ func (d Distributed) changesSince(c Cursor) []string {
 	return changes
 }
 
-// comparableRowCounts extracts the dataset sizes from the saved and current names of a sampling order, such as "400"
+// parseRowCounts extracts the dataset sizes from the saved and current names of a sampling order, such as "400"
 // from "keyed/1(400)". ok is false if the names refer to different algorithms, or if either lacks a size.
-func comparableRowCounts(savedName, name string) (savedRows, rows string, ok bool) {
+func parseRowCounts(savedName, currentName string) (savedRows, currentRows string, ok bool) {
 	saved := kindAndRows().FindStringSubmatch(savedName)
-	current := kindAndRows().FindStringSubmatch(name)
+	current := kindAndRows().FindStringSubmatch(currentName)
 	const kindGroup, rowsGroup = 1, 2
 	if saved == nil || current == nil || saved[kindGroup] != current[kindGroup] {
 		return "", "", false

@@ -13,9 +13,9 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 //	round 0   A0       A1       B0
 //	round 1   A2       B1       B2
 
-// slotsByLane distributes the batch slots over the stream's lanes (parallel readers) as evenly as possible. If there is
+// partitionSlots distributes the batch slots over the stream's lanes (parallel readers) as evenly as possible. If there is
 // a remainder, round determines which lanes serve an extra slot.
-func (s EndlessSource) slotsByLane(slots, round int) partition {
+func (s EndlessSource) partitionSlots(slots, round int) partition {
 	return partition{items: slots, parts: s.Lanes, round: round}
 }
 
@@ -27,7 +27,7 @@ func (s EndlessSource) slotSequences(seed uint64, slots int) slotLookup {
 	}
 	return func(slot, round int) int {
 		// The comments follow slot 2 in round 1 of the example.
-		byLane := s.slotsByLane(slots, round)
+		byLane := s.partitionSlots(slots, round)
 		lane := byLane.partOf(slot)                              // B
 		readInEarlierRounds := byLane.itemsInEarlierRounds(lane) // 1 row: B0
 		readByLowerSlots := slot - byLane.itemsBefore(lane)      // 1 row: B1
@@ -41,7 +41,7 @@ func (s EndlessSource) slotSequences(seed uint64, slots int) slotLookup {
 func (s EndlessSource) laneRowsAfter(slots, rounds int) []int {
 	rows := make([]int, s.Lanes)
 	for lane := range rows {
-		rows[lane] = s.slotsByLane(slots, rounds).itemsInEarlierRounds(lane)
+		rows[lane] = s.partitionSlots(slots, rounds).itemsInEarlierRounds(lane)
 	}
 	return rows
 }
@@ -57,7 +57,7 @@ func (r *EndlessRank) Lanes(lanes int) (first, end int) { return r.laneRange(lan
 // laneRange returns the range [first, end) of a stream's lanes (parallel readers) that this rank reads from. lanes is
 // the stream's lane count. originalSlots is the number of batch slots when the stream started: if a slot was split
 // later, its parts still read the same lanes.
-func (r *EndlessRank) laneRange(lanes, originalSlots int) (first, end int) {
+func (r *EndlessRank) laneRange(numLanes, originalSlots int) (first, end int) {
 	// Find the original slots that the rank's current slots came from.
 	currentPerOriginal := r.order.Slots / originalSlots
 	firstCurrent, endCurrent := r.slotRange()
@@ -67,7 +67,7 @@ func (r *EndlessRank) laneRange(lanes, originalSlots int) (first, end int) {
 	// A slot's lane depends on the round's rotation: the distance from round*originalSlots up to a multiple of lanes.
 	// So the rotations are the multiples of gcd(lanes, originalSlots) that are less than lanes. With 3 slots and
 	// 2 lanes, they are 0 in round 0 and 1 in round 1, so slot 1 reads lane (1*2+0)/3 = 0 and then lane (1*2+1)/3 = 1.
-	laneOf := func(slot, rotation int) int { return (slot*lanes + rotation) / originalSlots }
-	maxRotation := lanes - gcd(lanes, originalSlots)
+	laneOf := func(slot, rotation int) int { return (slot*numLanes + rotation) / originalSlots }
+	maxRotation := numLanes - gcd(numLanes, originalSlots)
 	return laneOf(firstSlot, 0), laneOf(lastSlot, maxRotation) + 1
 }

@@ -33,7 +33,7 @@ func (r *EndlessRank) Passed(epoch, step int) (bySource [][]int) {
 func (r *EndlessRank) Reached(epoch, step int) (bySource [][]int) {
 	for source, bySlot := range r.rowsRead(epoch, step) {
 		reached := r.lowWaterMarks(source, bySlot)
-		r.visitRowsAhead(source, bySlot, func(lane, row int) { reached[lane] = max(reached[lane], row+1) })
+		r.visitRowsAboveLowWater(source, bySlot, func(lane, row int) { reached[lane] = max(reached[lane], row+1) })
 		bySource = append(bySource, reached)
 	}
 	return bySource
@@ -44,7 +44,7 @@ func (r *EndlessRank) Reached(epoch, step int) (bySource [][]int) {
 func (r *EndlessRank) Ahead(epoch, step int) (bySource [][][]int) {
 	for source, bySlot := range r.rowsRead(epoch, step) {
 		ahead := make([][]int, r.order.Sources[source].Lanes)
-		r.visitRowsAhead(source, bySlot, func(lane, row int) { ahead[lane] = append(ahead[lane], row) })
+		r.visitRowsAboveLowWater(source, bySlot, func(lane, row int) { ahead[lane] = append(ahead[lane], row) })
 		bySource = append(bySource, ahead)
 	}
 	return bySource
@@ -57,30 +57,30 @@ func (r *EndlessRank) rowsRead(epoch, step int) [][]int {
 	start := stage.stepStart(o.Global, epoch, step)
 	rowsInStage := make([]int, r.state.slots())
 	for slot := range rowsInStage {
-		rowsInStage[slot] = stage.rowsSupplied(o.Slots, slot, start)
+		rowsInStage[slot] = stage.rowsReadBySlot(o.Slots, slot, start)
 	}
 	return r.state.rowsRead(rowsInStage) // converts the totals per slot to counts per source and slot
 }
 
 // lowWaterMarks returns, for each lane (parallel reader) of a source, a row number below which all rows have been read.
 // bySlot holds the number of rows that each batch slot has read from the source.
-func (r *EndlessRank) lowWaterMarks(source int, bySlot []int) []int {
+func (r *EndlessRank) lowWaterMarks(source int, rowsBySlot []int) []int {
 	// The lanes are read in rounds. In one round, each of the slots that the stream began with reads one row. (A resume
 	// may since have split these original slots into more.) The slowest slot decides how many rounds are complete:
 	// if two slots have read 5 and 7 rows, 5 rounds are.
 	progress := &r.state.sources[source]
-	completeRounds := progress.commonPrefix(bySlot, nil) // nil: no callback for the rows of later rounds
+	completeRounds := progress.lowWaterMark(rowsBySlot, nil) // nil: no callback for the rows of later rounds
 	return r.order.Sources[source].laneRowsAfter(progress.originalSlots(), completeRounds)
 }
 
-// visitRowsAhead calls visit for each row of a source that was read out of order, that is, at or above the limit
+// visitRowsAboveLowWater calls visit for each row of a source that was read out of order, that is, at or above the limit
 // returned by lowWaterMarks. bySlot holds the number of rows that each batch slot has read from the source.
-func (r *EndlessRank) visitRowsAhead(source int, bySlot []int, visit func(lane, row int)) {
+func (r *EndlessRank) visitRowsAboveLowWater(source int, rowsBySlot []int, visit func(lane, row int)) {
 	if isStream := r.order.Sources[source].Lanes > 0; isStream {
 		// A sample is lane*LaneRows + row.
 		visitSampleAhead := func(sample int) { visit(sample/LaneRows, sample%LaneRows) }
-		// While commonPrefix counts the complete rounds, it visits the samples of later rounds. The count is not
+		// While lowWaterMark counts the complete rounds, it visits the samples of later rounds. The count is not
 		// needed.
-		_ = r.state.sources[source].commonPrefix(bySlot, visitSampleAhead)
+		_ = r.state.sources[source].lowWaterMark(rowsBySlot, visitSampleAhead)
 	}
 }

@@ -77,18 +77,18 @@ func (o *Endless) stepAt(start epochPos) endlessStep {
 // sampleInRow returns the sample index for the given row of step's global batch.
 func (r *EndlessRank) sampleInRow(step endlessStep, row int) int {
 	slot := step.bySlot.partOf(row)
-	return r.sampleOfSlot(step, slot, row-step.bySlot.itemsBefore(slot))
+	return r.sampleInSlot(step, slot, row-step.bySlot.itemsBefore(slot))
 }
 
-// sampleOfSlot returns the i-th sample that the given batch slot contributes to step. It returns -1 if step predates
+// sampleInSlot returns the i-th sample that the given batch slot contributes to step. It returns -1 if step predates
 // the latest change of settings, because such steps cannot be read.
-func (r *EndlessRank) sampleOfSlot(step endlessStep, slot, i int) int {
+func (r *EndlessRank) sampleInSlot(step endlessStep, slot, i int) int {
 	o := r.order
 	stage := o.currentStage()
 	if stage.beginsAfter(step.start) {
 		return -1
 	}
-	inEarlierSteps := stage.rowsSupplied(o.Slots, slot, step.start)
+	inEarlierSteps := stage.rowsReadBySlot(o.Slots, slot, step.start)
 	source, sample := r.state.sample(slot, inEarlierSteps+i)
 	return o.Sources[source].First + sample
 }
@@ -96,12 +96,12 @@ func (r *EndlessRank) sampleOfSlot(step endlessStep, slot, i int) int {
 // trimOrPad truncates or pads samples, this rank's batch in the incomplete last step of an epoch, as r.tail requires.
 // It returns the adjusted batch and the number of padding samples.
 func (r *EndlessRank) trimOrPad(step endlessStep, samples []int) (_ []int, padded int) {
-	size := r.shortBatchSize(step)
+	size := r.lastBatchSize(step)
 	if len(samples) >= size {
 		return samples[:size], 0
 	}
 	firstSlot, _ := r.slotRange()
-	padding := r.sampleOfSlot(step, firstSlot, 0) // for a rank without samples: the one that it will read next
+	padding := r.sampleInSlot(step, firstSlot, 0) // for a rank without samples: the one that it will read next
 	if len(samples) > 0 {
 		padding = samples[len(samples)-1]
 	}
@@ -109,9 +109,9 @@ func (r *EndlessRank) trimOrPad(step endlessStep, samples []int) (_ []int, padde
 	return append(samples, slices.Repeat([]int{padding}, padded)...), padded
 }
 
-// shortBatchSize returns this rank's batch size in step, the incomplete last step of an epoch, after padding or
+// lastBatchSize returns this rank's batch size in step, the incomplete last step of an epoch, after padding or
 // dropping rows. The result is at least 1.
-func (r *EndlessRank) shortBatchSize(step endlessStep) int {
+func (r *EndlessRank) lastBatchSize(step endlessStep) int {
 	rows := make([]int, r.world)
 	for rank := range rows {
 		rows[rank] = r.firstRowInStep(step, rank+1) - r.firstRowInStep(step, rank)
@@ -147,7 +147,7 @@ func (r *EndlessRank) slotRange() (first, end int) {
 func (r *EndlessRank) firstRowInStep(step endlessStep, rank int) int {
 	o := r.order
 	row := r.firstRowInFullBatch(rank)
-	if o.currentStage().rotates() {
+	if o.currentStage().rotatesExtraRows() {
 		// The slots take turns supplying the extra rows: 4 slots supply 6 rows as 2 1 2 1, and next as 1 2 1 2.
 		// As slots have no fixed size, start at the same fraction of this step as of a full batch: row/Global.
 		return step.bySlot.itemsBeforeFraction(row, o.Global)

@@ -21,7 +21,7 @@ func (s EndlessStage) partitionStep(global, slots int, at epochPos) partition {
 	if rowsLeft := s.Length - at.pos; rowsLeft < global { // a short step
 		return partition{items: rowsLeft, parts: slots, round: at.epoch % slots}
 	}
-	if !s.rotates() {
+	if !s.rotatesExtraRows() {
 		return partition{items: global, parts: slots}
 	}
 	return partition{items: global, parts: slots, round: s.fullStepRound(at) % slots}
@@ -52,29 +52,29 @@ func (s EndlessStage) fullStepRound(at epochPos) int {
 	return initial + inFirstEpoch + inWholeEpochs + inThisEpoch
 }
 
-// rowsSupplied returns the number of rows that one batch slot contributes between the start of the stage and the given
+// rowsReadBySlot returns the number of rows that one batch slot contributes between the start of the stage and the given
 // position. slots is the total number of slots.
-func (s EndlessStage) rowsSupplied(slots, slot int, at epochPos) int {
+func (s EndlessStage) rowsReadBySlot(totalSlots, slot int, at epochPos) int {
 	if s.beginsAfter(at) {
 		return 0
 	}
 	start := s.start()
-	if !s.rotates() {
+	if !s.rotatesExtraRows() {
 		// From position 8 of epoch 0 to position 4 of epoch 2, there are two whole epochs, less 4 rows.
 		// Only the short steps have extra rows, so a whole epoch is like one step whose round is the epoch number.
-		inWholeEpochs := rowsInRounds(s.Length, slots, slot, start.epoch, at.epoch)
+		inWholeEpochs := rowsInRounds(s.Length, totalSlots, slot, start.epoch, at.epoch)
 		rowsBeyond := at.pos - start.pos // -4 in the example; in a fixed stage, it is a multiple of slots
-		return inWholeEpochs + rowsBeyond/slots
+		return inWholeEpochs + rowsBeyond/totalSlots
 	}
 
-	inFullSteps := rowsInRounds(s.Global, slots, slot, s.fullStepRound(start), s.fullStepRound(at))
+	inFullSteps := rowsInRounds(s.Global, totalSlots, slot, s.fullStepRound(start), s.fullStepRound(at))
 	if at.epoch == start.epoch {
 		return inFullSteps
 	}
 	// The first short step may differ in size from the later ones, because that epoch's steps began at start.pos.
 	firstShortSize, laterShortSize := (s.Length-start.pos)%s.Global, s.Length%s.Global
-	inFirstShortStep := rowsInRounds(firstShortSize, slots, slot, start.epoch, start.epoch+1)
-	inLaterShortSteps := rowsInRounds(laterShortSize, slots, slot, start.epoch+1, at.epoch)
+	inFirstShortStep := rowsInRounds(firstShortSize, totalSlots, slot, start.epoch, start.epoch+1)
+	inLaterShortSteps := rowsInRounds(laterShortSize, totalSlots, slot, start.epoch+1, at.epoch)
 	return inFullSteps + inFirstShortStep + inLaterShortSteps
 }
 

@@ -59,10 +59,10 @@ func (p *sourceProgress) originalSlots() int {
 	return len(p.splits[0].counts)
 }
 
-// commonPrefix returns a count n such that every batch slot, as numbered before any splits, has read its first n
+// lowWaterMark returns a count n such that every batch slot, as numbered before any splits, has read its first n
 // samples. counts holds the number of rows read by each current slot. If visitExtra is not nil, it is called for every
 // sample read beyond the first n. For example, without splits, counts of [5, 7] return 5 and visit two samples.
-func (p *sourceProgress) commonPrefix(counts []int, visitExtra func(sample int)) int {
+func (p *sourceProgress) lowWaterMark(counts []int, visitExtra func(sample int)) int {
 	prefix := minRowsRead(counts, p.sample, visitExtra)
 	// Undo the splits, newest first.
 	for _, split := range slices.Backward(p.splits) {

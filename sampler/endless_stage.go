@@ -58,9 +58,9 @@ func (s EndlessStage) beginsAfter(at epochPos) bool {
 	return start.pos > at.pos
 }
 
-// rotates reports whether the stage allows a global batch size that is not a multiple of the slot count. In that mode,
+// rotatesExtraRows reports whether the stage allows a global batch size that is not a multiple of the slot count. In that mode,
 // the leftover rows are assigned to different slots in each step.
-func (s EndlessStage) rotates() bool { return s.Global != 0 }
+func (s EndlessStage) rotatesExtraRows() bool { return s.Global != 0 }
 
 // Renumbers reports whether the stage changes how rows are numbered, by splitting the slots or restarting a source.
 func (s EndlessStage) Renumbers() bool { return s.Split > 1 || len(s.Restarts) > 0 }
@@ -71,7 +71,7 @@ func (s EndlessStage) Renumbers() bool { return s.Split > 1 || len(s.Restarts) >
 //
 // Between two stages in the fixed mode, the pattern always starts over, because existing checkpoints rely on that.
 func (s EndlessStage) Continues(before EndlessStage) bool {
-	eitherRotates := s.rotates() || before.rotates()
+	eitherRotates := s.rotatesExtraRows() || before.rotatesExtraRows()
 	return eitherRotates && slices.Equal(s.Weights, before.Weights) && !s.Renumbers()
 }
 
@@ -108,7 +108,7 @@ func (s EndlessStage) Step(global int, at [2]int) int {
 //	moved position   -   -  10  16
 func (s EndlessStage) stepOffset(epoch int) int {
 	start := s.start()
-	if !s.rotates() || epoch != start.epoch {
+	if !s.rotatesExtraRows() || epoch != start.epoch {
 		return 0
 	}
 	remainingSteps := intmath.CeilDiv(s.Length-start.pos, s.Global)
@@ -118,7 +118,7 @@ func (s EndlessStage) stepOffset(epoch int) int {
 
 // supportsBatchSize reports whether the stage can be read with the given global batch size.
 func (s EndlessStage) supportsBatchSize(global, slots int) bool {
-	if !s.rotates() {
+	if !s.rotatesExtraRows() {
 		return global%slots == 0
 	}
 	return s.Global == global
@@ -143,7 +143,7 @@ func (s EndlessStage) valid(slots, sources int) bool {
 		if !inRange(at.epoch, 0, maxRows/s.Length) || !inRange(at.pos, 0, s.Length) {
 			return false
 		}
-		if !s.rotates() && at.pos%slots != 0 {
+		if !s.rotatesExtraRows() && at.pos%slots != 0 {
 			return false
 		}
 	}

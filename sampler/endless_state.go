@@ -64,7 +64,7 @@ func (s *endlessState) splitSlots(parts int) {
 // advancePast advances each batch slot's read position by the number of rows that it read in the completed stage.
 func (s *endlessState) advancePast(stage EndlessStage) {
 	for slot := range s.rowsInPattern {
-		s.rowsInPattern[slot] += stage.rowsSupplied(s.slots(), slot, stage.end())
+		s.rowsInPattern[slot] += stage.rowsReadBySlot(s.slots(), slot, stage.end())
 	}
 }
 
@@ -121,7 +121,7 @@ func newSourcePattern(weights []int, slots int, seed uint64) (p sourcePattern) {
 		}
 	}
 	const noEpochLength = 0 // the pattern continues across epochs
-	p.tree = newMixingTree(positiveWeights, slots, strideByHeight, mixingTreeRand(noEpochLength, seed))
+	p.tree = newMixingTree(positiveWeights, slots, strideByHeight, newMixingTreeRand(noEpochLength, seed))
 	return p
 }
 
@@ -137,7 +137,7 @@ func (p sourcePattern) pick(slot, k int) (source, earlier int) {
 func (p sourcePattern) rowsBySource(rows []int) iter.Seq2[int, []int] {
 	return func(yield func(int, []int) bool) {
 		for leaf, source := range p.sources {
-			if !yield(source, p.tree.countFrom(leaf, rows)) {
+			if !yield(source, p.tree.componentCounts(leaf, rows)) {
 				return
 			}
 		}

@@ -13,7 +13,7 @@ import (
 // If the order is longer than 65,536, only that many samples, evenly spread,
 // are hashed.
 func (d Distributed) Fingerprint(epoch int) uint64 {
-	d.check()
+	d.mustBeValid()
 	h := sha256.New()
 	fmt.Fprintf(h, "%v %d %v %d %d\n", d.Order, d.Seed, d.Tail, d.Global, epoch)
 	n := d.Order.Len()

@@ -37,7 +37,7 @@ func newGroupedOrder(name string, lengths []int, tokens int) (*groupedOrder, err
 		return nil, fmt.Errorf("sampler: invalid token limit %d: must be at least 1", tokens)
 	}
 	o := &groupedOrder{tokens: tokens, lengths: make([]int32, len(lengths))}
-	o.digest = digest(len(lengths), func(i int) uint64 { return uint64(lengths[i]) })
+	o.digest = hashValues(len(lengths), func(i int) uint64 { return uint64(lengths[i]) })
 	o.name = fmt.Sprintf("%s/1(%d samples %016x, %d tokens)", name, len(lengths), o.digest, tokens)
 	longest := 0
 	for sample, n := range lengths {

@@ -49,22 +49,22 @@ func (t mixingTree) pick(slot, k int) (component, earlier int) {
 	return node.component, earlier
 }
 
-// countFrom returns the number of samples that each batch slot has drawn from one mixture component (dataset). samples
+// componentCounts returns the number of samples that each batch slot has drawn from one mixture component (dataset). samples
 // holds each slot's total over all components.
-func (t mixingTree) countFrom(component int, samples []int) []int {
-	counts := slices.Clone(samples)
-	t.leaves[component].restrictCounts(counts)
+func (t mixingTree) componentCounts(component int, totals []int) []int {
+	counts := slices.Clone(totals)
+	t.leaves[component].restrictToSubtree(counts)
 	return counts
 }
 
-// restrictCounts replaces each element of counts, the total number of samples drawn by one batch slot, with the number
+// restrictToSubtree replaces each element of counts, the total number of samples drawn by one batch slot, with the number
 // of those samples that came from the subtree rooted at n.
-func (n *treeNode) restrictCounts(counts []int) {
+func (n *treeNode) restrictToSubtree(counts []int) {
 	parent := n.parent
 	if parent == nil {
 		return
 	}
-	parent.restrictCounts(counts)
+	parent.restrictToSubtree(counts)
 	for slot, phase := range parent.allPhases() {
 		fromLeft := parent.leftCount(int(phase), counts[slot])
 		if n == parent.left {

@@ -27,8 +27,8 @@ const (
 	strideByHeight
 )
 
-// mixingTreeRand returns the random number generator for building a mixingTree, seeded from both arguments.
-func mixingTreeRand(epochLength int, seed uint64) rand.PCG {
+// newMixingTreeRand returns the random number generator for building a mixingTree, seeded from both arguments.
+func newMixingTreeRand(epochLength int, seed uint64) rand.PCG {
 	return newGenerator("mixture/1 slots", uint64(epochLength), seed, 0)
 }
 

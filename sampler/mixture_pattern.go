@@ -11,10 +11,10 @@ import "math/rand/v2"
 // Progress, 1996). To get a random pattern instead, each sample has a random target in its window. The earliest
 // target goes first, unless that would make another sample miss its deadline.
 
-// roundPattern interleaves the mixture's datasets into a sequence that contains count(c) samples from each dataset c,
+// interleave interleaves the mixture's datasets into a sequence that contains count(c) samples from each dataset c,
 // and returns the first n entries. Every prefix matches the datasets' weights, up to rounding. If random is nil, the
 // interleaving is not randomized.
-func (o *mixture) roundPattern(n int, count func(c *component) int, random *rand.Rand) []patternEntry {
+func (o *mixture) interleave(n int, count func(c *component) int, random *rand.Rand) []patternEntry {
 	roundLen := 0
 	for _, c := range o.components {
 		roundLen += count(c)
@@ -49,18 +49,18 @@ type candidate struct {
 
 // allowedRange returns the positions [earliest, deadline) at which the dataset's sample number item can be scheduled
 // without the dataset running ahead of or behind its share of the mixture.
-func (c *candidate) allowedRange(item int) (earliest, deadline int) {
-	earliest = item * c.totalWeight / c.weight
-	deadline = ((item+1)*c.totalWeight + c.weight - 1) / c.weight // rounded up
+func (c *candidate) allowedRange(i int) (earliest, deadline int) {
+	earliest = i * c.totalWeight / c.weight
+	deadline = ((i+1)*c.totalWeight + c.weight - 1) / c.weight // rounded up
 	return earliest, min(deadline, c.roundLen)
 }
 
 // advanceTo makes c represent the dataset's sample number item, and picks a random preferred position in that sample's
 // allowed range. If random is nil, the preferred position is the end of the range.
-func (c *candidate) advanceTo(item int, random *rand.Rand) {
-	c.item = item
-	c.earliest, c.deadline = c.allowedRange(item)
-	if item == c.count {
+func (c *candidate) advanceTo(i int, random *rand.Rand) {
+	c.item = i
+	c.earliest, c.deadline = c.allowedRange(i)
+	if i == c.count {
 		c.earliest = c.roundLen // the component has no samples left, so it is never chosen again
 	}
 	c.target = float64(c.deadline)

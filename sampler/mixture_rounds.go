@@ -31,7 +31,7 @@ func (o *mixture) divideIntoRounds() error {
 	// The incomplete round gets the same number of samples from each component as the start of a full round would.
 	// That pattern uses no randomness, because the numbers must be the same in every epoch.
 	var noRandomness *rand.Rand
-	for _, pick := range o.roundPattern(o.lastRoundLen(), samplesInFullRound, noRandomness) {
+	for _, pick := range o.interleave(o.lastRoundLen(), samplesInFullRound, noRandomness) {
 		o.components[pick.component].inLastRound++
 	}
 	return nil
@@ -83,9 +83,9 @@ func (o *mixture) newEpochPattern(seed uint64, epoch int) *epochPattern {
 	random := rand.New(&pcg)
 	e := &epochPattern{mixture: o}
 	if o.fullRounds() > 0 {
-		e.fullRound = o.roundPattern(o.roundLen, samplesInFullRound, random)
+		e.fullRound = o.interleave(o.roundLen, samplesInFullRound, random)
 	}
-	e.lastRound = o.roundPattern(o.lastRoundLen(), samplesInLastRound, random)
+	e.lastRound = o.interleave(o.lastRoundLen(), samplesInLastRound, random)
 	return e
 }
 

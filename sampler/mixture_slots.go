@@ -46,7 +46,7 @@ func (o slotMixture) mixingTree(seed uint64, rule strideRule) mixingTree {
 	for i, c := range o.components {
 		weights[i] = c.Weight
 	}
-	return newMixingTree(weights, o.global, rule, mixingTreeRand(o.length, seed))
+	return newMixingTree(weights, o.global, rule, newMixingTreeRand(o.length, seed))
 }
 
 // globalBatch returns the global batch size shared by the datasets that use a [Streaming] order, or 0 if none does. It

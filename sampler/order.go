@@ -48,7 +48,7 @@ func ByName(name string, rows []int, lanes int) (Order, error) {
 // other orders. It can also be specified in the name, as in "streaming:64".
 func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 	if lanes == 0 {
-		name, lanes = cutLanes(name)
+		name, lanes = cutLaneCount(name)
 	}
 	if name == "streaming:auto" && lanes != 0 {
 		return nil, errors.New("sampler: the sampling order \"streaming:auto\" chooses its own number of lanes " +
@@ -98,8 +98,8 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 	return nil, fmt.Errorf("sampler: unknown order %q; use %s", name, known)
 }
 
-// cutLanes splits a name such as "streaming:64" into "streaming" and 64. It returns any other name unchanged, with 0.
-func cutLanes(name string) (baseName string, lanes int) {
+// cutLaneCount splits a name such as "streaming:64" into "streaming" and 64. It returns any other name unchanged, with 0.
+func cutLaneCount(name string) (baseName string, lanes int) {
 	baseName, suffix, _ := strings.Cut(name, ":")
 	lanes, err := strconv.Atoi(suffix)
 	if err != nil {
@@ -166,11 +166,11 @@ func (n torch) Inverse(seed uint64, epoch int) func(sample int) int {
 }
 
 // invert fills the table inverse with the position of each sample, and returns a function that looks it up.
-func invert[T int32 | int64](at func(pos int) int, inverse []T) func(sample int) int {
-	for pos := range inverse {
-		inverse[at(pos)] = T(pos)
+func invert[T int32 | int64](sampleAt func(pos int) int, table []T) func(sample int) int {
+	for pos := range table {
+		table[sampleAt(pos)] = T(pos)
 	}
-	return func(sample int) int { return int(inverse[sample]) }
+	return func(sample int) int { return int(table[sample]) }
 }
 
 func checkPosition(pos, n int) {

@@ -19,11 +19,11 @@ type partition struct{ items, parts, round int }
 
 // prefixSum returns the sum of the part sizes before index term, where the sizes form an infinitely repeating sequence.
 // For 6 items in 4 parts, the sizes are 2 1 2 1 ..., and the prefix sums are 0 2 3 5 ...
-func (d partition) prefixSum(term int) int { return mulAddDiv(term, d.items, d.parts-1, d.parts) }
+func (d partition) prefixSum(n int) int { return mulAddDiv(n, d.items, d.parts-1, d.parts) }
 
-// termOf is the inverse of prefixSum: it returns the largest term for which prefixSum(term) <= item. With the part
+// searchPrefixSum is the inverse of prefixSum: it returns the largest term for which prefixSum(term) <= item. With the part
 // sizes 2 1 2 1, items 0 to 5 map to 0 0 1 2 2 3.
-func (d partition) termOf(item int) int { return mulDiv(item, d.parts, d.items) }
+func (d partition) searchPrefixSum(item int) int { return mulDiv(item, d.parts, d.items) }
 
 // size returns the number of items assigned to part in the current round.
 func (d partition) size(part int) int {
@@ -52,7 +52,7 @@ func (d partition) itemsBeforeFraction(numerator, denominator int) int {
 // partOf returns the index of the part that contains item i in the current round. Each part is a contiguous range of
 // items.
 func (d partition) partOf(i int) int {
-	term := d.termOf(d.prefixSum(d.round) + i)
+	term := d.searchPrefixSum(d.prefixSum(d.round) + i)
 	return term - d.round
 }
 
@@ -64,6 +64,6 @@ func (d partition) itemsInEarlierRounds(part int) int {
 // roundOf returns the round in which part receives its k-th item, counting from 0 across all rounds. For example, if
 // the part receives one item in round 0 and two in round 1, then k = 0, 1, 2 map to rounds 0, 1, 1.
 func (d partition) roundOf(part, k int) int {
-	term := d.termOf(d.prefixSum(part) + k)
+	term := d.searchPrefixSum(d.prefixSum(part) + k)
 	return term - part
 }

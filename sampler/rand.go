@@ -28,11 +28,11 @@ func newGenerator(purpose string, a, b, c uint64) (pcg rand.PCG) {
 	return pcg
 }
 
-// digest returns a 64-bit hash of the values number(0) through number(n-1), for use in identifying a sampling order.
-func digest(n int, number func(i int) uint64) uint64 {
+// hashValues returns a 64-bit hash of the values number(0) through number(n-1), for use in identifying a sampling order.
+func hashValues(n int, value func(i int) uint64) uint64 {
 	h, buf := sha256.New(), make([]byte, 0, 1<<12)
 	for i := range n {
-		if buf = binary.BigEndian.AppendUint64(buf, number(i)); len(buf) == cap(buf) {
+		if buf = binary.BigEndian.AppendUint64(buf, value(i)); len(buf) == cap(buf) {
 			h.Write(buf)
 			buf = buf[:0]
 		}

@@ -74,16 +74,16 @@ func (d Distributed) Validate() error {
 	return nil
 }
 
-// check panics if a field is invalid.
-func (d Distributed) check() {
+// mustBeValid panics if a field is invalid.
+func (d Distributed) mustBeValid() {
 	if err := d.Validate(); err != nil {
 		panic(err)
 	}
 }
 
-// checkGlobal panics if a field is invalid, or if the global batch size is not set.
-func (d Distributed) checkGlobal() {
-	d.check()
+// mustHaveGlobalBatch panics if a field is invalid, or if the global batch size is not set.
+func (d Distributed) mustHaveGlobalBatch() {
+	d.mustBeValid()
 	if d.Global == 0 {
 		panic("sampler: Distributed.Global is 0; set it to the global batch size")
 	}
@@ -92,7 +92,7 @@ func (d Distributed) checkGlobal() {
 // Len returns the number of samples that this rank reads in an epoch, including
 // padding. With the order Bucketed it counts batches instead, and with Packed it counts packed rows.
 func (d Distributed) Len() int {
-	d.check()
+	d.mustBeValid()
 	own := d.rankPositions()
 	return own.len()
 }
@@ -100,14 +100,14 @@ func (d Distributed) Len() int {
 // Padded returns how many of the rank's last samples in an epoch are padding: 0
 // or 1. Like Len, it counts batches or rows for Bucketed and Packed.
 func (d Distributed) Padded() int {
-	d.check()
+	d.mustBeValid()
 	return d.rankPositions().paddingCount
 }
 
 // Epoch yields the samples that this rank reads in the epoch, including
 // padding. It omits the first skip samples, and panics if skip is negative.
 func (d Distributed) Epoch(epoch, skip int) iter.Seq[int] {
-	d.check()
+	d.mustBeValid()
 	if skip < 0 {
 		panic(fmt.Sprintf("sampler: invalid skip %d: must not be negative", skip))
 	}
@@ -149,7 +149,7 @@ func (d Distributed) indices(epoch, skip int) iter.Seq[int] {
 		if remaining <= 0 {
 			return
 		}
-		toSamples := sampleConverter(d.Order, d.Seed, epoch)
+		toSamples := newBulkLookup(d.Order, d.Seed, epoch)
 		// Converting 32 positions at a time is faster than converting them one by one.
 		chunk := make([]int, min(remaining, 32))
 		for remaining > 0 {
@@ -170,7 +170,7 @@ func (d Distributed) indices(epoch, skip int) iter.Seq[int] {
 // batch. If you set the plan's DropLast, all ranks omit the last step if it is incomplete
 // on any rank. Batches panics if Global is 0.
 func (d Distributed) Batches() batch.Plan {
-	d.checkGlobal()
+	d.mustHaveGlobalBatch()
 	p := batch.Plan{Samples: d.indices, Len: d.Len(), Padded: d.Padded(), Size: PerRank(d.Global, d.World, d.Rank)}
 	if d.World > 1 {
 		// Tell the plan how many samples DropLast omits, so that all ranks stop at the same step.
@@ -200,7 +200,7 @@ func (d Distributed) stepsFrom(epoch, firstStep int) iter.Seq[batch.Step] {
 
 // Steps returns the number of steps in an epoch. It panics if Global is 0.
 func (d Distributed) Steps() int {
-	d.checkGlobal()
+	d.mustHaveGlobalBatch()
 	return intmath.CeilDiv(d.totalPositions(), d.Global)
 }
 

@@ -34,9 +34,9 @@ func (n shuffled) permutation(seed uint64, epoch int) *permutation {
 	return newPermutation(int(n), &random)
 }
 
-// sampleConverter returns a function that replaces each epoch position in a slice with the sample index that o yields
+// newBulkLookup returns a function that replaces each epoch position in a slice with the sample index that o yields
 // at that position. It has a fast path for Shuffled.
-func sampleConverter(o Order, seed uint64, epoch int) func(positions []int) {
+func newBulkLookup(o Order, seed uint64, epoch int) func(positions []int) {
 	if n, ok := o.(shuffled); ok {
 		return n.permutation(seed, epoch).permuteAll
 	}

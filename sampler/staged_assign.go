@@ -41,21 +41,21 @@ type assignedEpoch struct {
 
 // assign distributes one epoch of the dataset's unread samples over the batch slots, according to how many samples each
 // slot will draw. index is the epoch's index in a.queue.
-func (a assigner) assign(index int) assignedEpoch {
+func (a assigner) assign(i int) assignedEpoch {
 	first := a.priorBySlot // the queue's first epoch begins where the stage does
-	if index > 0 {
-		first = a.drawsBeforeEpoch(index)
+	if i > 0 {
+		first = a.drawsBeforeEpoch(i)
 	}
-	end := a.drawsBeforeEpoch(index + 1)
+	end := a.drawsBeforeEpoch(i + 1)
 	numDraws := func(slot int) int { return end[slot] - first[slot] }
-	samples := a.queue.epochAt(index).rebalance(numDraws) // moves leftovers to the slots that lack samples
+	samples := a.queue.epochAt(i).rebalance(numDraws) // moves leftovers to the slots that lack samples
 	return assignedEpoch{unreadEpoch: samples, firstDraw: first, endDraw: end}
 }
 
 // drawsBeforeEpoch returns the number of samples that each batch slot will have drawn from the dataset when the epoch
 // at the given index in a.queue begins.
-func (a assigner) drawsBeforeEpoch(index int) []int {
-	return a.schedule.firstDrawsBySlot(a.component, a.priorTotal+a.queue.samplesBefore(index))
+func (a assigner) drawsBeforeEpoch(i int) []int {
+	return a.schedule.firstDrawsBySlot(a.component, a.priorTotal+a.queue.samplesBefore(i))
 }
 
 // remainingQueue returns the queue of samples that are still unread after each batch slot has drawn draws[slot] samples

@@ -48,11 +48,11 @@ func restOfEpoch(order Order, seed uint64, epoch, slots, pos int) unreadEpoch {
 
 // newUnreadEpoch builds the list of an epoch's unread samples. unread returns the range [first, end) that remains in
 // each batch slot's sample sequence. newLookup is called lazily, to create the function that computes sample indices.
-func newUnreadEpoch(slots int, newLookup func() slotLookup, unread func(slot int) (first, end int)) unreadEpoch {
+func newUnreadEpoch(slots int, newLookup func() slotLookup, unreadRange func(slot int) (first, end int)) unreadEpoch {
 	e := unreadEpoch{newLookup: newLookup, bySlot: make([][]sampleRange, slots)}
 	ranges := make([]sampleRange, slots) // one allocation for all slots
 	for slot := range slots {
-		if first, end := unread(slot); first < end {
+		if first, end := unreadRange(slot); first < end {
 			ranges[slot] = sampleRange{homeSlot: slot, first: first, n: end - first}
 			e.bySlot[slot] = slices.Clip(ranges[slot : slot+1])
 			e.size += end - first
@@ -73,10 +73,10 @@ func (e unreadEpoch) find(slot, i int) (homeSlot, k int) {
 }
 
 // skip returns a copy of e with samples removed from the front of each batch slot. read returns the number to remove.
-func (e unreadEpoch) skip(read func(slot int) int) unreadEpoch {
+func (e unreadEpoch) skip(count func(slot int) int) unreadEpoch {
 	rest := unreadEpoch{newLookup: e.newLookup, bySlot: make([][]sampleRange, len(e.bySlot))}
 	for slot, ranges := range e.bySlot {
-		_, rest.bySlot[slot] = splitRanges(ranges, read(slot))
+		_, rest.bySlot[slot] = splitRanges(ranges, count(slot))
 		rest.size += countSamples(rest.bySlot[slot])
 	}
 	return rest

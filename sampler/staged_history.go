@@ -34,7 +34,7 @@ func convertStages(stages []Stage, current *mixture) (converted []mixtureStage, 
 				return nil, err
 			}
 		}
-		s.sources = sizes.filter(spec.Sources)
+		s.sources = sizes.filterKnown(spec.Sources)
 		if err := sizes.update(s.sources, i); err != nil {
 			return nil, err
 		}
@@ -104,8 +104,8 @@ func newSourceSizes(lastSources []Source) sourceSizes {
 	return sizes
 }
 
-// filter returns the sources whose IDs are keys of sizes.
-func (sizes sourceSizes) filter(sources []Source) (kept []Source) {
+// filterKnown returns the sources whose IDs are keys of sizes.
+func (sizes sourceSizes) filterKnown(sources []Source) (kept []Source) {
 	for _, s := range sources {
 		if _, ok := sizes[s.ID]; ok {
 			kept = append(kept, s)

@@ -46,7 +46,7 @@ func (q sourceQueue) epochIndexOf(i int) int {
 
 // samplesBefore returns the number of samples in the epochs before the given index.
 func (q sourceQueue) samplesBefore(index int) (samples int) {
-	partial, whole := q.epochsBefore(index)
+	partial, whole := q.countEpochs(index)
 	for _, e := range q.partlyRead[:partial] {
 		samples += e.size
 	}
@@ -54,28 +54,28 @@ func (q sourceQueue) samplesBefore(index int) (samples int) {
 }
 
 // skipEpochs returns a copy of q without the epochs before the given index.
-func (q sourceQueue) skipEpochs(index int) sourceQueue {
-	partial, whole := q.epochsBefore(index)
+func (q sourceQueue) skipEpochs(n int) sourceQueue {
+	partial, whole := q.countEpochs(n)
 	q.partlyRead = q.partlyRead[partial:]
 	q.firstWholeEpoch += whole
 	return q
 }
 
-// epochsBefore counts the queued epochs before the given index, returning the partly read and the unread ones
+// countEpochs counts the queued epochs before the given index, returning the partly read and the unread ones
 // separately.
-func (q sourceQueue) epochsBefore(index int) (partial, whole int) {
-	partial = min(index, len(q.partlyRead))
-	return partial, index - partial
+func (q sourceQueue) countEpochs(n int) (partial, whole int) {
+	partial = min(n, len(q.partlyRead))
+	return partial, n - partial
 }
 
-// skipUnmixedReads returns a copy of q without the samples that were read before the dataset joined a mixture. samples
+// skipStandaloneReads returns a copy of q without the samples that were read before the dataset joined a mixture. samples
 // is their number, and runSeed is the seed that shuffled them. q must start at epoch 0.
-func (q sourceQueue) skipUnmixedReads(runSeed uint64, samples int) sourceQueue {
+func (q sourceQueue) skipStandaloneReads(runSeed uint64, numRead int) sourceQueue {
 	n := q.order.Len()
-	if epoch, pos := samples/n, samples%n; pos > 0 {
+	if epoch, pos := numRead/n, numRead%n; pos > 0 {
 		q.partlyRead = []unreadEpoch{restOfEpoch(q.order, runSeed, epoch, q.slots, pos)}
 	}
-	q.firstWholeEpoch = intmath.CeilDiv(samples, n)
+	q.firstWholeEpoch = intmath.CeilDiv(numRead, n)
 	return q
 }
 

@@ -82,7 +82,7 @@ func (o *stagedMixture) removeReadSamples(queues sourceQueues, stageIndex int, s
 		}
 		switch {
 		case s.alone: // the stage read its only source directly, outside a mixture
-			queue = queue.skipUnmixedReads(seed, s.endPos)
+			queue = queue.skipStandaloneReads(seed, s.endPos)
 		case wasPlainMixture:
 			queue = queue.skipPerSlot(drawsAtEnd(i))
 		default:

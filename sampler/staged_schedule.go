@@ -105,7 +105,7 @@ func (s slotSchedule) drawsBefore(absPos int) drawCounts {
 	for slot := range allDraws {
 		allDraws[slot] = layout.samplesInEarlierEpochs(slot) + layout.samplesBefore(slot, pos)
 	}
-	return func(component int) []int { return s.tree.countFrom(component, allDraws) }
+	return func(component int) []int { return s.tree.componentCounts(component, allDraws) }
 }
 
 // firstDrawsBySlot returns how many of the first n samples drawn from a component (dataset) went to each batch slot. It

@@ -13,12 +13,12 @@ import (
 //
 // StepAt returns nil for the orders Bucketed and Packed. It panics if Global is 0.
 func (d Distributed) StepAt(epoch int) (at func(index int) batch.Step) {
-	d.checkGlobal()
+	d.mustHaveGlobalBatch()
 	if d.isGrouped() {
 		return nil
 	}
 	own := d.rankPositions() // the positions in the order that this rank reads: regular ones, then any padding
-	toSamples := sampleConverter(d.Order, d.Seed, epoch)
+	toSamples := newBulkLookup(d.Order, d.Seed, epoch)
 	return func(index int) batch.Step {
 		if n := intmath.CeilDiv(own.len(), own.batchSize); index < 0 || index >= n {
 			panic(fmt.Sprintf("sampler: step %d is out of range: this rank has %d steps", index, n))

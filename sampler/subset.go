@@ -25,7 +25,7 @@ func Subset(order Order, samples []int) (Order, error) {
 			return nil, fmt.Errorf("sampler: element %d of the subset is %d, but sample indices must not be negative", i, sample)
 		}
 	}
-	return &subset{order, slices.Clone(samples), digest(len(samples), func(i int) uint64 { return uint64(samples[i]) })}, nil
+	return &subset{order, slices.Clone(samples), hashValues(len(samples), func(i int) uint64 { return uint64(samples[i]) })}, nil
 }
 
 type subset struct {
@@ -74,7 +74,7 @@ func Exclude(order Order, samples []int) (Order, error) {
 		return nil, fmt.Errorf("sampler: excluded sample indices range from %d to %d, "+
 			"but valid indices for order %v are 0 to %d", sorted[0], sorted[n-1], order, order.Len()-1)
 	}
-	return &exclusion{all, sorted, digest(len(sorted), func(i int) uint64 { return uint64(sorted[i]) })}, nil
+	return &exclusion{all, sorted, hashValues(len(sorted), func(i int) uint64 { return uint64(sorted[i]) })}, nil
 }
 
 // exclusion is the Order returned by Exclude. It wraps another order, and skips the excluded samples.

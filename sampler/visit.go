@@ -20,7 +20,7 @@ type Visit struct {
 // SampleAt returns the sample in a row of this rank's batch in a step. It fails if the step or the row does not exist.
 // If d.Global, the global batch size, is 0, a step has one sample for each rank.
 func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
-	d.check()
+	d.mustBeValid()
 	var samples []int
 	if step >= 0 {
 		for s := range d.stepsFrom(epoch, step) { // take only the first step
@@ -41,7 +41,7 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 //
 // If the order is not Invertible, Visits searches all of it.
 func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
-	d.check()
+	d.mustBeValid()
 	if d.isGrouped() { // a Bucketed or Packed order, whose positions hold groups of samples
 		return d.searchAllSteps(epoch, sample)
 	}

@@ -34,7 +34,7 @@ func Weighted(weights []float64, n int) (Order, error) {
 	for sample := range o.cumulative {
 		o.cumulative[sample] /= sum
 	}
-	o.digest = digest(len(weights), func(i int) uint64 { return math.Float64bits(o.cumulative[i]) })
+	o.digest = hashValues(len(weights), func(i int) uint64 { return math.Float64bits(o.cumulative[i]) })
 	return o, nil
 }
 
@@ -64,6 +64,6 @@ func (o *weighted) Epoch(seed uint64, epoch int) func(pos int) int {
 
 // sample returns the first sample whose cumulative weight is at least draw. A draw of exactly 0 is
 // treated as slightly positive, so that it cannot select a sample with weight 0. PyTorch lacks this correction.
-func (o *weighted) sample(draw float64) int {
-	return sort.SearchFloat64s(o.cumulative, max(draw, math.SmallestNonzeroFloat64))
+func (o *weighted) sample(u float64) int {
+	return sort.SearchFloat64s(o.cumulative, max(u, math.SmallestNonzeroFloat64))
 }

@@ -43,9 +43,9 @@ func (t *Thread) drain() error {
 	return cmp.Or(copyStreamErr, computeStreamErr, copyErr)
 }
 
-// freeAndFinishClose calls free on the device's dedicated OS thread to release a resource. If the device was already
+// freeResource calls free on the device's dedicated OS thread to release a resource. If the device was already
 // closed and that was its last resource, it also releases the CUDA context.
-func (d *Device) freeAndFinishClose(free func(t *Thread) error) error {
+func (d *Device) freeResource(free func(t *Thread) error) error {
 	if err := d.doEvenIfClosed(free); err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func (d *Device) finishClose() error {
 // cleanUp frees the device's unused staging buffers and any CUDA streams and modules that the user left open. The
 // returned error lists the resources that the user leaked.
 func (t *Thread) cleanUp() error {
-	err := t.freeSpareStaging()
+	err := t.freeStagingBuffers()
 	err = errors.Join(err, t.d.allocations.leakError())
 	for s := range t.d.allocations.streams {
 		t.CloseStream(s)

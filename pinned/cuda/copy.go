@@ -59,14 +59,14 @@ func (t *Thread) stagingBuffer(n int) ([]byte, error) {
 		d.spareStaging = slices.Delete(d.spareStaging, fits, fits+1)
 		return b, nil
 	}
-	if err := t.freeSpareStaging(); err != nil { // all spare buffers are too small
+	if err := t.freeStagingBuffers(); err != nil { // all spare buffers are too small
 		return nil, err
 	}
 	return t.allocHost(n + n/4) // leave headroom, because batches vary in size
 }
 
-// freeSpareStaging frees the page-locked staging buffers that are cached for reuse by later host-to-device copies.
-func (t *Thread) freeSpareStaging() error {
+// freeStagingBuffers frees the page-locked staging buffers that are cached for reuse by later host-to-device copies.
+func (t *Thread) freeStagingBuffers() error {
 	for len(t.d.spareStaging) > 0 {
 		if err := t.freeHost(t.d.spareStaging[0]); err != nil {
 			return err
@@ -117,8 +117,8 @@ func (f *fence) Wait(ctx context.Context) error {
 	waitErr := f.d.Wait(ctx, end) // blocks outside the device thread
 
 	// Remove the waiter on the device thread. If Close was called in the meantime, the waiter has kept it from
-	// releasing the GPU, so freeAndFinishClose tries that again afterwards.
-	copyErr := f.d.freeAndFinishClose(func(t *Thread) error {
+	// releasing the GPU, so freeResource tries that again afterwards.
+	copyErr := f.d.freeResource(func(t *Thread) error {
 		f.waiters--
 		if waitErr == errClosed { // Device.Wait is unavailable during Close, so wait here instead
 			waitErr = driver.Failed("cuEventSynchronize", end.e.Synchronize())

@@ -11,7 +11,7 @@ import (
 )
 
 // This file allocates host and device memory. Driver calls run on the Device's dedicated thread, through Device.Do
-// or freeAndFinishClose. driver.Failed adds the name of the driver call to an error, and returns nil for nil.
+// or freeResource. driver.Failed adds the name of the driver call to an error, and returns nil for nil.
 
 // AllocHost returns n bytes of page-locked host memory, which all GPUs of the
 // process can read. The caller owns it until FreeHost.
@@ -41,7 +41,7 @@ func (t *Thread) allocHost(n int) ([]byte, error) {
 // FreeHost frees an entire slice returned by AllocHost. All copies that use it must have finished. It
 // also works after Close.
 func (d *Device) FreeHost(b []byte) error {
-	return d.freeAndFinishClose(func(t *Thread) error {
+	return d.freeResource(func(t *Thread) error {
 		n, ok := t.d.allocations.host[unsafe.SliceData(b)]
 		if !ok || len(b) == 0 {
 			return fmt.Errorf("cuda: FreeHost called on %d bytes that are already freed or were not allocated by AllocHost", len(b))
@@ -90,7 +90,7 @@ func (d *Device) Alloc(n int) (m pinned.Mem, err error) {
 // Free frees an entire Mem returned by Alloc. All copies and kernels that use it must have finished. It
 // also works after Close.
 func (d *Device) Free(m pinned.Mem) error {
-	return d.freeAndFinishClose(func(t *Thread) error {
+	return d.freeResource(func(t *Thread) error {
 		n, ok := d.allocations.device[m.Addr]
 		if !ok {
 			return fmt.Errorf("cuda: Free called on %d bytes that are already freed or were not returned by Alloc on GPU %d",
