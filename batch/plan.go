@@ -98,8 +98,9 @@ func (p Plan) Epoch(epoch, skip int) iter.Seq[Step] {
 	}
 }
 
-// batchIndices yields the indices that p.Samples produces for an epoch in batches of up to p.Size, omitting the first
-// skip batches. If the indices refer to groups of samples, the caller must expand them.
+// batchIndices splits an epoch's sample indices into batches of up to p.Size, and yields all but the first skip
+// batches. If the plan packs or buckets its samples, each index identifies a group of samples, which the caller must
+// expand.
 func (p Plan) batchIndices(epoch, skip int) iter.Seq[Step] {
 	return func(yield func(Step) bool) {
 		if skip > math.MaxInt/p.Size {

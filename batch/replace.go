@@ -93,9 +93,9 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), numSamples i
 	}
 }
 
-// collectBadSamples returns the errors for a batch's unreadable samples: first, followed by those found in failures. It
-// stops at any failure that cannot be attributed to one of step.Samples, leaving it for the next retry. numSamples is
-// the size of the dataset.
+// collectBadSamples returns firstErr, followed by the errors in failures that identify other unreadable samples of the
+// batch. It stops at the first failure that is not specific to one of step.Samples, which is left for the next retry.
+// numSamples is the size of the dataset.
 func collectBadSamples(ctx context.Context, firstErr *SampleError, failures []error, step Step, numSamples int) []*SampleError {
 	found := []*SampleError{firstErr}
 	for _, err := range failures {

@@ -42,8 +42,8 @@ func (r *replacer) markBad(e *SampleError, epoch int) error {
 	return nil
 }
 
-// replaceKnownBad returns step with all samples that are known to be unreadable replaced by other samples. During evaluation, it
-// drops them instead, so that no sample is counted twice.
+// replaceKnownBad returns the given step with substitutes for the samples that are known to be unreadable. During
+// evaluation, it drops them instead, so that no sample is counted twice.
 func (r *replacer) replaceKnownBad(ctx context.Context, step Step) (_ Step, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

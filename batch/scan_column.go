@@ -76,8 +76,8 @@ func (s *scanner) isFillConfigured(metadata *traits.Traits) bool {
 	return metadata.Filled["*"]
 }
 
-// configureUnmarshalers configures s to call unmarshal methods as the usual Go library for the column's original file
-// format would. For example, gocsv calls them even for empty CSV cells.
+// configureUnmarshalers makes s call a field's unmarshal methods in the same cases as the gocsv and parquet-go
+// libraries: for empty CSV cells, and for Parquet fields with the "json" tag option.
 func (s *scanner) configureUnmarshalers() {
 	// parquet-go decodes a field that has its "json" option with encoding/json.
 	if isParquetOrArrow := s.format == traits.Binary; isParquetOrArrow && s.isJSONInParquet {
@@ -110,8 +110,9 @@ func (s *scanner) applyFormatConventions(formatTag string) {
 	}
 }
 
-// wouldLoseText reports whether reading a non-text CSV column into this field would silently lose text.
-// For example, if every cell is "NA", the column is all null, and a string field would receive "" instead.
+// wouldLoseText reports whether the destination is a string field, but the text in its CSV column was discarded during
+// type inference. For example, a column in which every cell is "NA" is parsed as null, so the field would silently
+// receive "" instead of "NA".
 func (s *scanner) wouldLoseText(metadata *traits.Traits) bool {
 	field := indirect(s.typ)
 	if field.Kind() != reflect.String || isSQLScanner(field) {
@@ -202,8 +203,8 @@ func (s *scanner) hasValues(row int) bool {
 	return nulls == nil || slices.Contains(nulls, false)
 }
 
-// hasFillValue reports whether the null in the given row was replaced by a default value (see Options.Fill) that can be
-// decoded into the struct field.
+// hasFillValue reports whether the given row, which was null in the file, holds a replacement value (see Options.Fill)
+// that can be decoded into the struct field.
 func (s *scanner) hasFillValue(row int) bool {
 	data := s.rowView(row).Data
 	if s.set == nil || len(data) == 0 {

@@ -117,15 +117,15 @@ func (rs *rowScanner) mapEntries(prefix string, parseName func(path string) mapE
 	return entries
 }
 
-// leadingMapKey returns the map key at the start of a dotted path. value is the type of the map's values.
+// leadingMapKey returns the map key at the start of a dotted path. elemType is the type of the map's values.
 //
-// Keys may contain dots. If value is a struct, the key ends before the first part that names a field:
+// Keys may contain dots. If elemType is a struct, the key ends before the first part that names a field:
 // with a field Hits, the key in "example.com.hits" is "example.com". Otherwise it ends at the first dot.
 func leadingMapKey(path string, elemType reflect.Type) string {
 	parts := strings.Split(path, ".")
 	fields, err := jsonStructInfo(elemType)
 	if err != nil {
-		return parts[0] // value is not a struct with usable fields
+		return parts[0] // elemType is not a struct with usable fields
 	}
 	for i := 1; i < len(parts); i++ {
 		if _, match := fields.lookupJSONField(parts[i]); match != noMatch {

@@ -82,8 +82,8 @@ func (p *jsonParser) decodeUnderlying(dst reflect.Value, encoding traits.Encodin
 	return false, nil
 }
 
-// setRawFromBase64 decodes base64 text into dst, which is a string, byte slice or byte array, bypassing any
-// unmarshal methods.
+// setRawFromBase64 decodes base64 text and stores the raw bytes in dst, which is a string, byte slice or byte array. It
+// bypasses any unmarshal methods.
 func setRawFromBase64(dst reflect.Value, text string) error {
 	data, decodeErr := base64.StdEncoding.DecodeString(text)
 	switch {
@@ -105,8 +105,8 @@ func needsBase64Decoding(t reflect.Type) bool {
 	return t.Kind() == reflect.String || t.Kind() == reflect.Array || isSQLScanner(t)
 }
 
-// setBase64 decodes base64 text into dst, which is a string, a byte array or a sql.Scanner. It returns an error unless
-// encoding confirms that every source file stored the value as binary data.
+// setBase64 decodes base64 text into dst, which is a string, a byte array or a sql.Scanner. It returns an error if
+// encoding is not traits.Base64, which means that some of the dataset's files store the field as plain text.
 func setBase64(dst reflect.Value, text string, encoding traits.Encoding) error {
 	data, err := base64.StdEncoding.DecodeString(text)
 	switch {

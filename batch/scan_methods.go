@@ -36,7 +36,8 @@ var strategiesByFormat = map[traits.Format][]decodeStrategy{
 	traits.Binary: {byIgnoringMethods},
 }
 
-// chooseDecodeStrategy determines which unmarshal method of type t, if any, should decode data from the given file format.
+// chooseDecodeStrategy determines which unmarshal method of type t, if any, should decode data from the given file
+// format.
 func chooseDecodeStrategy(t reflect.Type, format traits.Format) decodeStrategy {
 	methods := unmarshalersOf(t)
 	if !methods.hasUnmarshaler() || t == timeType {
@@ -96,8 +97,9 @@ func (s *scanner) underlyingSetter(t reflect.Type) setter {
 	return nil // the column's numbers cannot be copied directly into t
 }
 
-// underlyingBytesSetter returns a function that decodes a text or binary column according to the underlying type of t,
-// for file formats that ignore custom unmarshalers. It returns nil if the default decoding should be used instead.
+// underlyingBytesSetter returns a function that decodes a text or binary column into type t as if t had no unmarshal
+// methods. For example, a named string type is set like a plain string. It returns nil if the default decoder should be
+// used instead.
 func (s *scanner) underlyingBytesSetter(t reflect.Type) setter {
 	switch {
 	case s.columnKind == "json":
@@ -177,8 +179,8 @@ func (s *scanner) callUnmarshalJSON(dst reflect.Value, row int) error {
 	return dst.Addr().Interface().(json.Unmarshaler).UnmarshalJSON(text)
 }
 
-// scanNull stores a null in a field that cannot be nil. Like gocsv and encoding/json, it passes an empty
-// cell or "null" to the field's Unmarshal method, if there is one.
+// scanNull decodes a null into dst, a field that cannot be nil. If the field has an unmarshal method, the method
+// receives an empty cell for CSV or "null" for JSON, as it would from gocsv or encoding/json.
 func (s *scanner) scanNull(dst reflect.Value, row int) error {
 	if s.passesEmptyCell { // a CSV column, and a field with UnmarshalCSV or UnmarshalText
 		return s.unmarshalCSVCell(dst, row)

@@ -167,9 +167,9 @@ func setNumber(dst reflect.Value, t Type, data []byte) error {
 	return setFloat(dst, *(*float64)(value))
 }
 
-// trySetRoundedFloat interprets data as a number of type t and stores it in the float dst, rounding as
-// strconv.ParseFloat would. It returns false if the value is out of range or t needs no special rounding; the caller
-// must then use the ordinary conversion.
+// trySetRoundedFloat stores the number in data, of type t, in the float dst, rounding it as strconv.ParseFloat would
+// round its decimal text. It handles only 64-bit integers and conversions from float64 to float32. It returns false in
+// all other cases, or if the value is out of range.
 func trySetRoundedFloat(dst reflect.Value, t Type, data []byte) bool {
 	switch value := unsafe.Pointer(&data[0]); {
 	case t == Int64:

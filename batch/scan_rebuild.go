@@ -67,8 +67,8 @@ func (s *scanner) appendNumbers(text []byte, row int) ([]byte, error) {
 	return append(text, encoded...), err
 }
 
-// appendNonFinite formats x, which is NaN or an infinity, and appends it to text. It returns an error unless the data
-// came from a CSV file, because other formats are decoded through JSON, which cannot represent x.
+// appendNonFinite appends the text form of x, which is NaN or an infinity, to a CSV cell's text. For other file formats
+// it returns an error, because their values are formatted as JSON, which cannot represent x.
 func (s *scanner) appendNonFinite(text []byte, x float64) ([]byte, error) {
 	if s.format != traits.CSV {
 		return nil, fmt.Errorf("the field is decoded by its UnmarshalJSON method, but JSON cannot represent the value %v; "+

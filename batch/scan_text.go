@@ -11,7 +11,8 @@ import (
 
 // This file converts text and nulls to Go values for Scan.
 
-// acceptsText reports whether t implements UnmarshalText, or is a string type without UnmarshalJSON.
+// acceptsText reports whether plain text can be decoded into type t: either t implements UnmarshalText, or it is a
+// string type without an UnmarshalJSON method.
 func acceptsText(t reflect.Type) bool {
 	return hasUnmarshalText(t) || (t.Kind() == reflect.String && !hasCustomEncoding(t))
 }

@@ -55,9 +55,8 @@ func (e *structEncoder) addColumn(fi fieldInfo, values []reflect.Value) error {
 	return nil
 }
 
-// checkEncodable returns an error if t, or its element type, is a struct that can be decoded through a Scan or
-// UnmarshalCSV method but has no exported fields to encode. Other structs are validated when their fields are
-// collected.
+// checkEncodable returns an error if t, or its element type, is a decode-only struct: one that has a Scan or
+// UnmarshalCSV method, but no exported fields to encode. Structs without those methods are validated by addFields.
 func checkEncodable(t reflect.Type) error {
 	item, _ := innermostElem(t)
 	hasScanMethod := isPlainStruct(item) && hasSQLOrCSVDecoder(item)

@@ -25,8 +25,8 @@ type fieldInfo struct {
 	inJSON          bool // the top-level struct is decoded from a JSON object, not from columns
 }
 
-// isRootOrEmbedded reports whether fi describes the top-level struct or an embedded struct, neither of which adds a prefix
-// to the column names of its fields.
+// isRootOrEmbedded reports whether fi describes the top-level struct or an embedded struct, neither of which adds a
+// prefix to the column names of its fields.
 func (fi *fieldInfo) isRootOrEmbedded() bool { return fi.column == "" }
 
 // A structScope holds the context needed to map the fields of a nested or embedded struct to column names.

@@ -43,8 +43,8 @@ func jsonStructInfo(t reflect.Type) (*structInfo, error) {
 	return buildStructInfo(fieldInfo{typ: t, inJSON: true}, &jsonStructCache)
 }
 
-// structInfoForScan returns the field information needed to decode rows into type t. It accepts a type without usable
-// fields only if the type implements json.Unmarshaler.
+// structInfoForScan returns the field information that Scan needs to decode rows into type t. It returns an error if
+// t's fields cannot be mapped to columns, unless t implements json.Unmarshaler.
 func structInfoForScan(t reflect.Type) (*structInfo, error) {
 	root, err := rowStructInfo(t)
 	if err != nil && unmarshalersOf(t).json {

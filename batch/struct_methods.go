@@ -45,7 +45,7 @@ func unmarshalersOf(t reflect.Type) unmarshalerSet {
 
 func hasUnmarshalText(t reflect.Type) bool { return unmarshalersOf(t).text }
 
-// acceptsRawJSON reports whether t implements json.Unmarshaler or is json.Number.
+// acceptsRawJSON reports whether type t is decoded from unparsed JSON text, as json.Unmarshalers and json.Number are.
 func acceptsRawJSON(t reflect.Type) bool {
 	return unmarshalersOf(t).json || t == reflect.TypeFor[json.Number]()
 }

@@ -80,8 +80,8 @@ func lacksUnmarshaler(t reflect.Type) bool {
 // warnedTypes is the set of types that warnIfLossy has warned about.
 var warnedTypes sync.Map
 
-// warnIfLossy logs a warning, once per type, if decoding encoded does not reproduce original. A mismatch is not an
-// error, because the program may be writing the data only for other programs to read.
+// warnIfLossy logs a warning, once per type, if data does not decode to the original value. A mismatch is not an error,
+// because the data may be intended only for other programs.
 func (r roundTripChecker) warnIfLossy(original reflect.Value, data []byte) {
 	if _, warned := warnedTypes.Load(r.marshalOnly); warned {
 		return
@@ -109,8 +109,8 @@ func hasUnexportedField(t reflect.Type) bool {
 	return false
 }
 
-// check returns an error if a custom unmarshaler would fail to reproduce original from encoded. needsNull reports that
-// original is a null that its text encoding does not preserve, so the caller must mark the row as null instead.
+// check returns an error if the field's custom unmarshaler would not decode data back to the original value. A null
+// that would decode as non-null is not an error; instead, needsNull is true, and the caller must mark the row as null.
 func (r roundTripChecker) check(original reflect.Value, data []byte) (needsNull bool, err error) {
 	if r.marshalOnly != nil {
 		r.warnIfLossy(original, data)
@@ -147,8 +147,8 @@ func (r roundTripChecker) check(original reflect.Value, data []byte) (needsNull 
 		"add Marshal%[3]s with a value receiver, or use a type without Unmarshal%[3]s", outcome, r.unmarshalOnly, method)
 }
 
-// isEquivalent reports whether a value survived the round trip from original through encoded to decoded. For JSON, it
-// tolerates harmless changes, such as an int in an interface becoming a json.Number.
+// isEquivalent reports whether the decoded value matches the original. For JSON columns, it is usually enough that both
+// marshal to the same encoded bytes, which tolerates harmless changes such as an int becoming a json.Number.
 func (r roundTripChecker) isEquivalent(original, decoded reflect.Value, encoded []byte) bool {
 	if deepEqual(original, decoded, maxComparedDepth) {
 		return true

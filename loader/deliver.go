@@ -50,9 +50,9 @@ func (it *iteration[T]) deliverBatches(ctx, workerCtx context.Context, yield fun
 	}
 }
 
-// canAmortizeWakeups reports whether the prefetch depth may grow to amortize goroutine wakeups when fetches
-// are very fast. Fast fetches normally imply small batches, so this costs little memory. It is disabled if the user
-// configured the depth, and for [Map], whose items may be large.
+// canAmortizeWakeups reports whether the loader may prefetch extra batches to amortize the cost of waking goroutines
+// when fetches are very fast. Such batches are normally small, so this uses little memory. It returns false if the user
+// configured the prefetch depth, and for [Map], whose items may be large.
 func (it *iteration[T]) canAmortizeWakeups() bool {
 	cfg := &it.loader.cfg
 	automaticDepth := cfg.Prefetch == 0 && cfg.MinPrefetch == 0
@@ -144,8 +144,8 @@ func (it *iteration[T]) endStall(region *trace.Region, received *task[T]) {
 	region.End()
 }
 
-// yieldBatch passes value, the batch fetched by t, to yield and returns yield's result. Afterward, even if yield
-// panics, it records the time elapsed since bodyStart and releases the batch.
+// yieldBatch passes the batch fetched by t to the body of the user's range loop, and reports whether the loop
+// continues. Even if the body panics, it records the time elapsed since bodyStart and releases the batch.
 func (it *iteration[T]) yieldBatch(t *task[T], value T, bodyStart time.Time, yield func(T, error) bool) bool {
 	defer t.release(value) // even if the body panics
 	defer func() { it.loader.recordWork(time.Since(bodyStart)) }()

@@ -41,8 +41,8 @@ type iteration[T any] struct {
 	goroutines sync.WaitGroup // counts the producer and the workers
 }
 
-// iterate returns an iterator over the batches that produce schedules, beginning at start. The batches are prefetched
-// by background workers, which exit before the range loop ends.
+// iterate returns an iterator over prefetched batches. It calls produce to schedule the fetches, beginning at the given
+// epoch and step, and runs them on background workers. The workers exit before the range loop ends.
 func (l *Loader[T]) iterate(ctx context.Context, start stepPosition, produce producer[T]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		workerCtx, cancel := context.WithCancel(ctx)

@@ -98,8 +98,8 @@ func newItemProducer[S, T any](source func(context.Context) iter.Seq2[S, error],
 	}
 }
 
-// reserveTask acquires the semaphore backlog, which limits the number of items waiting for a worker, and then waits for
-// an unused task. It returns an error if ctx is cancelled.
+// reserveTask blocks until another item may be queued for the workers, and returns an unused task for that item.
+// backlog is the semaphore that limits the queue's length. It returns an error if ctx is cancelled.
 func (it *iteration[T]) reserveTask(ctx context.Context, backlog chan<- struct{}) (*task[T], error) {
 	select {
 	case backlog <- struct{}{}:

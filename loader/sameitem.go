@@ -11,8 +11,8 @@ type refCounted interface {
 	Release()
 }
 
-// isSameItem reports whether a user's map function returned its input item unchanged as result, in which case the item
-// must be released only once. It avoids the == operator because an item may contain a slice or a NaN.
+// isSameItem reports whether a user's map function returned its input unchanged, in which case the item must be
+// released only once. It avoids the == operator because an item may contain a slice or a NaN.
 func isSameItem(item, result any) bool {
 	return isShallowCopy(reflect.ValueOf(item), reflect.ValueOf(result))
 }

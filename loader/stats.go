@@ -102,9 +102,8 @@ func (l *Loader[T]) endWaitWithoutBatch(it *iteration[T]) {
 	}
 }
 
-// recordDelivery updates the statistics when a batch (value) with the given number of rows is handed to the training
-// loop, and returns the time waited since waitStart. queueLength is the number of prefetched batches that were ready
-// when this one was requested.
+// recordDelivery updates the statistics when a fetched batch is handed to the training loop, and returns the time
+// waited since waitStart. queueLength is the number of prefetched batches that were ready when this one was requested.
 func (l *Loader[T]) recordDelivery(it *iteration[T], waitStart time.Time, rows int, fetched any, queueLength int64) time.Duration {
 	bytes := sizeInBytes(fetched)
 	if b, ok := fetched.(*batch.Batch); ok && b != nil && b.Samples != nil {

@@ -34,8 +34,8 @@ type fetchResult[T any] struct {
 }
 
 // retainInput acquires a reference to item, if it is reference counted, so that it stays valid after the source
-// iterator advances. For a *batch.Batch, it also saves the handle that marks the batch as unconsumed if it is
-// discarded.
+// iterator advances. If item is a *batch.Batch, it also saves the callback that rolls back the pipeline's progress in
+// case the batch never reaches the training loop.
 func (t *task[T]) retainInput(item any) {
 	if counted, ok := item.(refCounted); ok && !isNilPointer(item) {
 		counted.Retain()
@@ -46,8 +46,8 @@ func (t *task[T]) retainInput(item any) {
 	}
 }
 
-// transferDelivery moves the input batch's Delivery handle to the output batch. A downstream prefetcher needs this
-// handle to correct the count of consumed samples if it discards the batch.
+// transferDelivery moves the input batch's delivery record to the output batch. The pipeline counts a batch as consumed
+// as soon as it yields the batch; the record lets a later prefetching stage undo that if it discards the output.
 func (t *task[T]) transferDelivery(output T) {
 	if t.delivery == nil {
 		return

@@ -195,9 +195,9 @@ func (it *iteration) makeReadable(oldest pendingCopy) error {
 	return stepError(b.Step, "failed to copy the batch", err)
 }
 
-// yieldAndSync passes b to the training loop. Afterward, even on a panic, it makes the copy stream wait for the work
-// that the loop queued on the device, so that b's buffer can be reused safely. It returns an error only if this
-// synchronization fails.
+// yieldAndSync passes b to the training loop, and then makes the copy stream wait for any device work that the loop
+// queued, so that b's buffer can be reused safely. It synchronizes even if the loop panics, and returns an error only
+// if synchronization fails.
 func (it *iteration) yieldAndSync(b *batch.Batch) (err error) {
 	defer func() {
 		if err = it.dev.DelayCopies(); err != nil {

@@ -48,7 +48,8 @@ func (a *Allowed) After(epoch, sample int) iter.Seq[int] {
 	return a.samplesForEpoch(epoch).After(max(-1, sample))
 }
 
-// samplesForEpoch returns the set of samples that may be read in the given epoch, computing and caching it on first use.
+// samplesForEpoch returns the set of samples that may be read in the given epoch, computing and caching it on first
+// use.
 func (a *Allowed) samplesForEpoch(epoch int) sampleSet {
 	a.mu.Lock()
 	defer a.mu.Unlock()

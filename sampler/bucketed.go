@@ -29,9 +29,9 @@ func Bucketed(lengths []int, tokens int) (Order, error) {
 	return o, nil
 }
 
-// splitIntoBuckets divides samples, which must be sorted longest first, into buckets of similar length. It then divides
-// each bucket into batches of at most the given number of tokens. Both results are indices into samples, and
-// batchStarts ends with len(samples).
+// splitIntoBuckets groups samples, which must be sorted longest first, into buckets of similar length, and splits each
+// bucket into batches of at most maxTokens tokens. It returns the bucket and batch boundaries as indices into samples.
+// The last element of batchStarts is len(samples).
 func splitIntoBuckets(samples, lengths []int, maxTokens int) (bucketEnds, batchStarts []int) {
 	perBucket := batchesPerBucket(lengths, maxTokens)
 	n := len(samples)
@@ -53,8 +53,8 @@ func splitIntoBuckets(samples, lengths []int, maxTokens int) (bucketEnds, batchS
 	return bucketEnds, append(batchStarts, n)
 }
 
-// batchesPerBucket chooses how many batches each length bucket holds: roughly the square root of the number of batches
-// in an epoch. lengths lists the sample lengths, and tokens is the token limit per batch.
+// batchesPerBucket returns the number of batches to form from each bucket of similar-length samples: roughly the square
+// root of the number of batches in an epoch. maxTokens is the token limit per batch.
 func batchesPerBucket(lengths []int, maxTokens int) int {
 	allTokens := 0.0
 	for _, n := range lengths {

@@ -64,8 +64,9 @@ func (d Distributed) changesSince(c Cursor) []string {
 	return changes
 }
 
-// parseRowCounts extracts the dataset sizes from the saved and current names of a sampling order, such as "400"
-// from "keyed/1(400)". ok is false if the names refer to different algorithms, or if either lacks a size.
+// parseRowCounts extracts the dataset size from two sampler names: the one saved in a checkpoint and the current one.
+// Names have the form "algorithm/version(rows)", as in "keyed/1(400)". ok is false if the algorithms differ or either
+// name has no row count.
 func parseRowCounts(savedName, currentName string) (savedRows, currentRows string, ok bool) {
 	saved := kindAndRows().FindStringSubmatch(savedName)
 	current := kindAndRows().FindStringSubmatch(currentName)

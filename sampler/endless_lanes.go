@@ -13,14 +13,14 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 //	round 0   A0       A1       B0
 //	round 1   A2       B1       B2
 
-// partitionSlots distributes the batch slots over the stream's lanes (parallel readers) as evenly as possible. If there is
-// a remainder, round determines which lanes serve an extra slot.
+// partitionSlots divides the slots (shares of the global batch) as evenly as possible among the stream's parallel
+// readers. round counts how often each slot has been read; it rotates the leftover slots among the readers.
 func (s EndlessSource) partitionSlots(slots, round int) partition {
 	return partition{items: slots, parts: s.Lanes, round: round}
 }
 
-// slotSequences distributes the source's samples over the given number of batch slots. It returns a function that looks
-// up the k-th sample of a slot.
+// slotSequences splits the source's samples into independent sequences, one per slot (share of the global batch). The
+// returned function looks up the k-th sample of a slot.
 func (s EndlessSource) slotSequences(seed uint64, slots int) slotLookup {
 	if s.Order != nil { // the source is a dataset, not a stream
 		return slotSequencesOf(s.Order, seed, slots)
@@ -54,9 +54,9 @@ func (r *EndlessRank) LanesOf(source int) (first, end int) {
 // Lanes is like LanesOf, but takes the stream's lane count. It assumes that no slots were split since the stream began.
 func (r *EndlessRank) Lanes(lanes int) (first, end int) { return r.laneRange(lanes, r.order.Slots) }
 
-// laneRange returns the range [first, end) of a stream's lanes (parallel readers) that this rank reads from. lanes is
-// the stream's lane count. originalSlots is the number of batch slots when the stream started: if a slot was split
-// later, its parts still read the same lanes.
+// laneRange returns the range [first, end) of a stream's parallel readers, called lanes, that are assigned to this
+// rank. The assignment is based on originalSlots, the number of parts that the global batch was divided into when the
+// stream started, so subdividing those parts later does not change which lanes they read.
 func (r *EndlessRank) laneRange(numLanes, originalSlots int) (first, end int) {
 	// Find the original slots that the rank's current slots came from.
 	currentPerOriginal := r.order.Slots / originalSlots

@@ -62,8 +62,8 @@ func (r *EndlessRank) rowsRead(epoch, step int) [][]int {
 	return r.state.rowsRead(rowsInStage) // converts the totals per slot to counts per source and slot
 }
 
-// lowWaterMarks returns, for each lane (parallel reader) of a source, a row number below which all rows have been read.
-// bySlot holds the number of rows that each batch slot has read from the source.
+// lowWaterMarks returns, for each parallel reader of a data source, a row number below which all rows have been
+// consumed. rowsBySlot counts the source's rows consumed by each slot (share of the global batch).
 func (r *EndlessRank) lowWaterMarks(source int, rowsBySlot []int) []int {
 	// The lanes are read in rounds. In one round, each of the slots that the stream began with reads one row. (A resume
 	// may since have split these original slots into more.) The slowest slot decides how many rounds are complete:
@@ -73,8 +73,9 @@ func (r *EndlessRank) lowWaterMarks(source int, rowsBySlot []int) []int {
 	return r.order.Sources[source].laneRowsAfter(progress.originalSlots(), completeRounds)
 }
 
-// visitRowsAboveLowWater calls visit for each row of a source that was read out of order, that is, at or above the limit
-// returned by lowWaterMarks. bySlot holds the number of rows that each batch slot has read from the source.
+// visitRowsAboveLowWater calls visit for each consumed row of a data source that is at or above the low-water mark of
+// its lane (parallel reader). Such rows exist because the slots of the global batch advance at different rates.
+// rowsBySlot counts the rows consumed by each slot.
 func (r *EndlessRank) visitRowsAboveLowWater(source int, rowsBySlot []int, visit func(lane, row int)) {
 	if isStream := r.order.Sources[source].Lanes > 0; isStream {
 		// A sample is lane*LaneRows + row.

@@ -80,8 +80,8 @@ func (r *EndlessRank) sampleInRow(step endlessStep, row int) int {
 	return r.sampleInSlot(step, slot, row-step.bySlot.itemsBefore(slot))
 }
 
-// sampleInSlot returns the i-th sample that the given batch slot contributes to step. It returns -1 if step predates
-// the latest change of settings, because such steps cannot be read.
+// sampleInSlot returns the index of the i-th sample in one slot (share of the global batch) of a training step. It
+// returns -1 if the step precedes the latest change to the run's settings, because only later steps can be looked up.
 func (r *EndlessRank) sampleInSlot(step endlessStep, slot, i int) int {
 	o := r.order
 	stage := o.currentStage()
@@ -93,8 +93,8 @@ func (r *EndlessRank) sampleInSlot(step endlessStep, slot, i int) int {
 	return o.Sources[source].First + sample
 }
 
-// trimOrPad truncates or pads samples, this rank's batch in the incomplete last step of an epoch, as r.tail requires.
-// It returns the adjusted batch and the number of padding samples.
+// trimOrPad resizes this rank's batch in the incomplete last step of an epoch, dropping or repeating samples according
+// to the [Tail] policy. It returns the resized batch and the number of padding samples.
 func (r *EndlessRank) trimOrPad(step endlessStep, samples []int) (_ []int, padded int) {
 	size := r.lastBatchSize(step)
 	if len(samples) >= size {
@@ -109,8 +109,8 @@ func (r *EndlessRank) trimOrPad(step endlessStep, samples []int) (_ []int, padde
 	return append(samples, slices.Repeat([]int{padding}, padded)...), padded
 }
 
-// lastBatchSize returns this rank's batch size in step, the incomplete last step of an epoch, after padding or
-// dropping rows. The result is at least 1.
+// lastBatchSize returns this rank's batch size, after padding or dropping rows, in an epoch's incomplete last step. The
+// result is at least 1.
 func (r *EndlessRank) lastBatchSize(step endlessStep) int {
 	rows := make([]int, r.world)
 	for rank := range rows {

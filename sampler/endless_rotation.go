@@ -15,8 +15,8 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 //
 // A point in the run is an epoch and a position, which is the number of rows since the start of that epoch.
 
-// partitionStep divides the rows of the global batch that starts at the given position among the batch slots. global is
-// the global batch size, which the caller must supply because s.Global may be unset.
+// partitionStep returns how many rows each slot (independent sample sequence) contributes to the global batch that
+// starts at the given position. The global batch size is a parameter because s.Global may be unset.
 func (s EndlessStage) partitionStep(global, slots int, at epochPos) partition {
 	if rowsLeft := s.Length - at.pos; rowsLeft < global { // a short step
 		return partition{items: rowsLeft, parts: slots, round: at.epoch % slots}
@@ -52,8 +52,8 @@ func (s EndlessStage) fullStepRound(at epochPos) int {
 	return initial + inFirstEpoch + inWholeEpochs + inThisEpoch
 }
 
-// rowsReadBySlot returns the number of rows that one batch slot contributes between the start of the stage and the given
-// position. slots is the total number of slots.
+// rowsReadBySlot returns the number of rows that a slot (share of the global batch) reads from the start of this stage
+// of the run up to the given position.
 func (s EndlessStage) rowsReadBySlot(totalSlots, slot int, at epochPos) int {
 	if s.beginsAfter(at) {
 		return 0

@@ -29,8 +29,8 @@ type slotSplit struct {
 	sample slotLookup // returns the k-th sample of an old slot
 }
 
-// restart resets the read position of every batch slot to 0, and makes sampleAt the function that looks up their
-// samples. Only the total number of rows read so far is preserved.
+// restart rewinds the data source to its beginning, keeping only the total number of rows read so far. From then on,
+// the source is divided among the given number of batch slots, and sampleAt looks up each slot's samples.
 func (p *sourceProgress) restart(sampleAt slotLookup, slots int) {
 	*p = sourceProgress{
 		sample:          sampleAt,
@@ -51,7 +51,8 @@ func (p *sourceProgress) split(parts int) {
 	}
 }
 
-// originalSlots returns the number of batch slots before any calls to split since the last restart.
+// originalSlots returns the number of slots (shares of the global batch) that existed when the data source was last
+// started, before any of them were subdivided.
 func (p *sourceProgress) originalSlots() int {
 	if len(p.splits) == 0 {
 		return len(p.priorRows)
@@ -59,9 +60,9 @@ func (p *sourceProgress) originalSlots() int {
 	return len(p.splits[0].counts)
 }
 
-// lowWaterMark returns a count n such that every batch slot, as numbered before any splits, has read its first n
-// samples. counts holds the number of rows read by each current slot. If visitExtra is not nil, it is called for every
-// sample read beyond the first n. For example, without splits, counts of [5, 7] return 5 and visit two samples.
+// lowWaterMark returns a count n such that every batch slot has read at least its first n samples; a slot that was
+// subdivided is treated as one. counts holds the number of rows read by each current slot. If visitExtra is not nil, it
+// is called for every sample read beyond the mark. For example, counts of [5, 7] yield 5 and two calls.
 func (p *sourceProgress) lowWaterMark(counts []int, visitExtra func(sample int)) int {
 	prefix := minRowsRead(counts, p.sample, visitExtra)
 	// Undo the splits, newest first.

@@ -58,8 +58,8 @@ func (s EndlessStage) beginsAfter(at epochPos) bool {
 	return start.pos > at.pos
 }
 
-// rotatesExtraRows reports whether the stage allows a global batch size that is not a multiple of the slot count. In that mode,
-// the leftover rows are assigned to different slots in each step.
+// rotatesExtraRows reports whether the global batch may be divided unevenly among the slots (independent sample
+// sequences) during this stage of the run. If so, the slots take turns supplying the extra rows.
 func (s EndlessStage) rotatesExtraRows() bool { return s.Global != 0 }
 
 // Renumbers reports whether the stage changes how rows are numbered, by splitting the slots or restarting a source.

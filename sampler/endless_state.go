@@ -52,8 +52,8 @@ func (s *endlessState) restartSource(id int, source EndlessSource, seed uint64) 
 	s.sources[id].restart(samples, s.slots())
 }
 
-// splitSlots subdivides each batch slot into the given number of new slots, and restarts the interleaving of the
-// sources.
+// splitSlots subdivides each slot (share of the global batch) into the given number of parts. Each new slot starts at
+// the beginning of the pattern that interleaves the data sources.
 func (s *endlessState) splitSlots(parts int) {
 	s.rowsInPattern = make([]int, s.slots()*parts)
 	for id := range s.sources {
@@ -68,8 +68,8 @@ func (s *endlessState) advancePast(stage EndlessStage) {
 	}
 }
 
-// flushCounts adds the rows counted in s.rowsInPattern to the totals of their data sources, and resets the counters.
-// pattern determines which source each row came from.
+// flushCounts adds the rows read since the last flush to the running totals of their data sources. pattern is the order
+// in which the sources were interleaved, which determines where each row came from.
 func (s *endlessState) flushCounts(pattern sourcePattern) {
 	for source, rows := range pattern.rowsBySource(s.rowsInPattern) {
 		addTo(s.sources[source].priorRows, rows)

@@ -26,8 +26,8 @@ type treeNode struct {
 	allPhases   func() []int32 // the phase of every slot, computed on first use
 }
 
-// leftCount returns how many of the first k samples drawn from inner node n come from its left subtree. phase, in [0,
-// n.weight), shifts the pattern in which n alternates between its subtrees.
+// leftCount returns how many of the first k samples drawn from inner node n come from its left subtree. The node
+// alternates between its subtrees in a repeating pattern, which is shifted by phase, a value in [0, n.weight).
 func (n *treeNode) leftCount(phase, k int) int {
 	return mulAddDiv(k, n.left.weight, phase, n.weight) // (k*left.weight + phase) / weight
 }
@@ -49,16 +49,16 @@ func (t mixingTree) pick(slot, k int) (component, earlier int) {
 	return node.component, earlier
 }
 
-// componentCounts returns the number of samples that each batch slot has drawn from one mixture component (dataset). samples
-// holds each slot's total over all components.
+// componentCounts returns how many samples each batch slot has drawn from one component (dataset) of the mixture, given
+// the slots' totals over all components.
 func (t mixingTree) componentCounts(component int, totals []int) []int {
 	counts := slices.Clone(totals)
 	t.leaves[component].restrictToSubtree(counts)
 	return counts
 }
 
-// restrictToSubtree replaces each element of counts, the total number of samples drawn by one batch slot, with the number
-// of those samples that came from the subtree rooted at n.
+// restrictToSubtree updates counts in place to include only the samples drawn from the datasets under n. On entry,
+// counts[i] is the number of samples that batch slot i has drawn from the whole tree.
 func (n *treeNode) restrictToSubtree(counts []int) {
 	parent := n.parent
 	if parent == nil {

@@ -27,7 +27,8 @@ const (
 	strideByHeight
 )
 
-// newMixingTreeRand returns the random number generator for building a mixingTree, seeded from both arguments.
+// newMixingTreeRand returns a deterministic random number generator for building the tree that interleaves a mixture's
+// datasets.
 func newMixingTreeRand(epochLength int, seed uint64) rand.PCG {
 	return newGenerator("mixture/1 slots", uint64(epochLength), seed, 0)
 }
@@ -66,9 +67,9 @@ func joinNodes(left, right *treeNode) *treeNode {
 	return parent
 }
 
-// setPhases assigns each batch slot a phase: an offset into the pattern in which n alternates between its children. It
-// divides [0, n.weight) into one interval per slot, and steps through the intervals from a random start. For example, 5
-// slots and a stride of 0.618 make a step of 3, which visits intervals 0, 3, 1, 4 and 2 if it starts at 0.
+// setPhases staggers the batch slots so that they do not all draw from the same child of n at once. Each slot gets a
+// phase, an offset into the pattern in which n alternates between its children. The phases are evenly spaced over [0,
+// n.weight). Slot 0 gets a random one, and each later slot advances by about stride*n.weight, wrapping around.
 func (n *treeNode) setPhases(slots int, stride float64, random *rand.PCG) {
 	start := int(random.Uint64() % uint64(slots))
 	// The jump must be coprime to the number of slots, so that every interval is visited once.

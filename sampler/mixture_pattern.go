@@ -11,9 +11,8 @@ import "math/rand/v2"
 // Progress, 1996). To get a random pattern instead, each sample has a random target in its window. The earliest
 // target goes first, unless that would make another sample miss its deadline.
 
-// interleave interleaves the mixture's datasets into a sequence that contains count(c) samples from each dataset c,
-// and returns the first n entries. Every prefix matches the datasets' weights, up to rounding. If random is nil, the
-// interleaving is not randomized.
+// interleave returns the first n entries of a sequence that mixes count(c) samples from each dataset c. Every prefix of
+// the sequence matches the datasets' weights, up to rounding. If random is nil, the order is not randomized.
 func (o *mixture) interleave(n int, count func(c *component) int, random *rand.Rand) []patternEntry {
 	roundLen := 0
 	for _, c := range o.components {
@@ -47,16 +46,16 @@ type candidate struct {
 	target             float64 // preferred position
 }
 
-// allowedRange returns the positions [earliest, deadline) at which the dataset's sample number item can be scheduled
-// without the dataset running ahead of or behind its share of the mixture.
+// allowedRange returns the range of positions [earliest, deadline) in which a dataset's i-th sample must be scheduled
+// for the dataset to keep its share of the mixture.
 func (c *candidate) allowedRange(i int) (earliest, deadline int) {
 	earliest = i * c.totalWeight / c.weight
 	deadline = ((i+1)*c.totalWeight + c.weight - 1) / c.weight // rounded up
 	return earliest, min(deadline, c.roundLen)
 }
 
-// advanceTo makes c represent the dataset's sample number item, and picks a random preferred position in that sample's
-// allowed range. If random is nil, the preferred position is the end of the range.
+// advanceTo moves c to its dataset's i-th sample. It computes the range of positions at which that sample may be
+// scheduled, and picks a random target position in the range, or the end of the range if random is nil.
 func (c *candidate) advanceTo(i int, random *rand.Rand) {
 	c.item = i
 	c.earliest, c.deadline = c.allowedRange(i)
@@ -92,8 +91,8 @@ func newSlackTable(candidates []candidate, roundLen int) slackTable {
 	return slack
 }
 
-// firstTightDeadline returns the first scheduling deadline after pos that has no spare positions before it. The search
-// stops at limit.
+// firstTightDeadline returns the first deadline after pos that has no slack, meaning that the samples due by then need
+// every remaining position before it. The search stops at limit.
 func (slack slackTable) firstTightDeadline(pos, limit int) int {
 	d := pos + 1
 	for d < limit && slack[d] > 0 {

@@ -89,8 +89,8 @@ func (o *mixture) newEpochPattern(seed uint64, epoch int) *epochPattern {
 	return e
 }
 
-// at returns the mixture component (dataset) to read at position pos, and the number of samples drawn from that
-// component earlier in the epoch.
+// at returns the index of the dataset that the mixture reads at position pos, and the number of samples drawn from that
+// dataset earlier in the epoch.
 func (e *epochPattern) at(pos int) (component, earlier int) {
 	round, posInRound := pos/e.roundLen, pos%e.roundLen
 	picked := e.forRound(round)[posInRound]

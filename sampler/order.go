@@ -98,7 +98,8 @@ func ForBatch(name string, rows []int, global, lanes int) (Order, error) {
 	return nil, fmt.Errorf("sampler: unknown order %q; use %s", name, known)
 }
 
-// cutLaneCount splits a name such as "streaming:64" into "streaming" and 64. It returns any other name unchanged, with 0.
+// cutLaneCount splits a sampling order's name, such as "streaming:64", into the base name and the number of lanes
+// (parallel readers). If there is no numeric suffix, it returns name, 0.
 func cutLaneCount(name string) (baseName string, lanes int) {
 	baseName, suffix, _ := strings.Cut(name, ":")
 	lanes, err := strconv.Atoi(suffix)
@@ -165,7 +166,8 @@ func (n torch) Inverse(seed uint64, epoch int) func(sample int) int {
 	return invert(at, make([]int64, n))
 }
 
-// invert fills the table inverse with the position of each sample, and returns a function that looks it up.
+// invert returns the inverse of the permutation sampleAt: a function that maps a sample index to its position. The
+// positions are precomputed in table, which must be as long as the permutation.
 func invert[T int32 | int64](sampleAt func(pos int) int, table []T) func(sample int) int {
 	for pos := range table {
 		table[sampleAt(pos)] = T(pos)

@@ -17,12 +17,12 @@ import "github.com/shardfeed/shardfeed/internal/base/intmath"
 // So in round t, part p has the size given by term t+p.
 type partition struct{ items, parts, round int }
 
-// prefixSum returns the sum of the part sizes before index term, where the sizes form an infinitely repeating sequence.
-// For 6 items in 4 parts, the sizes are 2 1 2 1 ..., and the prefix sums are 0 2 3 5 ...
+// prefixSum returns the total size of the first n parts, wrapping around if n exceeds the number of parts. For example,
+// 6 items in 4 parts have the sizes 2 1 2 1, so n = 0, 1, 2, 3 yields 0, 2, 3, 5.
 func (d partition) prefixSum(n int) int { return mulAddDiv(n, d.items, d.parts-1, d.parts) }
 
-// searchPrefixSum is the inverse of prefixSum: it returns the largest term for which prefixSum(term) <= item. With the part
-// sizes 2 1 2 1, items 0 to 5 map to 0 0 1 2 2 3.
+// searchPrefixSum returns the largest n such that the first n parts all end before the given item, that is,
+// prefixSum(n) <= item. With the part sizes 2 1 2 1, items 0 to 5 map to 0 0 1 2 2 3.
 func (d partition) searchPrefixSum(item int) int { return mulDiv(item, d.parts, d.items) }
 
 // size returns the number of items assigned to part in the current round.

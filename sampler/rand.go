@@ -28,7 +28,7 @@ func newGenerator(purpose string, a, b, c uint64) (pcg rand.PCG) {
 	return pcg
 }
 
-// hashValues returns a 64-bit hash of the values number(0) through number(n-1), for use in identifying a sampling order.
+// hashValues returns a 64-bit hash of value(0) through value(n-1).
 func hashValues(n int, value func(i int) uint64) uint64 {
 	h, buf := sha256.New(), make([]byte, 0, 1<<12)
 	for i := range n {

@@ -74,14 +74,14 @@ func (d Distributed) Validate() error {
 	return nil
 }
 
-// mustBeValid panics if a field is invalid.
+// mustBeValid panics if any field of d is invalid.
 func (d Distributed) mustBeValid() {
 	if err := d.Validate(); err != nil {
 		panic(err)
 	}
 }
 
-// mustHaveGlobalBatch panics if a field is invalid, or if the global batch size is not set.
+// mustHaveGlobalBatch panics if the global batch size is unset or any field of d is invalid.
 func (d Distributed) mustHaveGlobalBatch() {
 	d.mustBeValid()
 	if d.Global == 0 {
@@ -140,7 +140,7 @@ func (d Distributed) flattenGroups(epoch, skip int) iter.Seq[int] {
 	}
 }
 
-// indices yields the sample indices that this rank reads in the epoch, omitting the first skip. For Bucketed and Packed
+// indices yields the sample indices that this rank reads in the epoch, starting at offset skip. For Bucketed and Packed
 // orders, it yields the indices of batches or packed rows instead.
 func (d Distributed) indices(epoch, skip int) iter.Seq[int] {
 	return func(yield func(int) bool) {

@@ -34,8 +34,8 @@ func (n shuffled) permutation(seed uint64, epoch int) *permutation {
 	return newPermutation(int(n), &random)
 }
 
-// newBulkLookup returns a function that replaces each epoch position in a slice with the sample index that o yields
-// at that position. It has a fast path for Shuffled.
+// newBulkLookup returns a function that converts a slice of positions in an epoch to the sample indices that o yields
+// at those positions, in place. It has a fast path for [Shuffled].
 func newBulkLookup(o Order, seed uint64, epoch int) func(positions []int) {
 	if n, ok := o.(shuffled); ok {
 		return n.permutation(seed, epoch).permuteAll

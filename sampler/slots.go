@@ -19,8 +19,8 @@ type slotLookup func(slot, k int) int
 // Contiguous reports whether each rank reads a contiguous range of a step's positions, as with [Streaming].
 func (d Distributed) Contiguous() bool { return numSlots(d.Order) > 0 }
 
-// numSlots returns the global batch size that the streaming order o was created for, or 0 if o is not a streaming
-// order.
+// numSlots returns the number of slots in a streaming order, which has one slot per row of the global batch. It returns
+// 0 if o is not a streaming order.
 func numSlots(o Order) int {
 	if s, ok := o.(slotted); ok {
 		return s.rowsPerStep()

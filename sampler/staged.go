@@ -154,8 +154,9 @@ func (o *stagedMixture) slotSequences(seed uint64) slotLookup {
 	}
 }
 
-// openLastStage prepares to read the mixture with its latest weights and datasets. It returns the schedule, which
-// chooses the dataset to draw from at each position, and a function that converts such a draw to a sample index.
+// openLastStage prepares to read the last stage of the run, which uses the mixture's latest weights and datasets. It
+// returns a schedule that chooses the dataset for each position, and a function that converts each choice to a sample
+// index.
 func (o *stagedMixture) openLastStage(seed uint64) (schedule, func(draw) int) {
 	replayed := o.cachedReplay.Load()
 	if replayed == nil || replayed.seed != seed {

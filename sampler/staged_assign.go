@@ -39,8 +39,8 @@ type assignedEpoch struct {
 	firstDraw, endDraw []int // for each slot, the half-open range of draw numbers that this epoch covers
 }
 
-// assign distributes one epoch of the dataset's unread samples over the batch slots, according to how many samples each
-// slot will draw. index is the epoch's index in a.queue.
+// assign distributes the unread samples of the dataset's i-th queued epoch among the batch slots, so that each slot
+// gets exactly as many samples as the mixture will request from it.
 func (a assigner) assign(i int) assignedEpoch {
 	first := a.priorBySlot // the queue's first epoch begins where the stage does
 	if i > 0 {
@@ -52,8 +52,8 @@ func (a assigner) assign(i int) assignedEpoch {
 	return assignedEpoch{unreadEpoch: samples, firstDraw: first, endDraw: end}
 }
 
-// drawsBeforeEpoch returns the number of samples that each batch slot will have drawn from the dataset when the epoch
-// at the given index in a.queue begins.
+// drawsBeforeEpoch returns the number of samples that each batch slot will have drawn from the dataset by the start of
+// its i-th queued epoch.
 func (a assigner) drawsBeforeEpoch(i int) []int {
 	return a.schedule.firstDrawsBySlot(a.component, a.priorTotal+a.queue.samplesBefore(i))
 }

@@ -46,8 +46,9 @@ func restOfEpoch(order Order, seed uint64, epoch, slots, pos int) unreadEpoch {
 	})
 }
 
-// newUnreadEpoch builds the list of an epoch's unread samples. unread returns the range [first, end) that remains in
-// each batch slot's sample sequence. newLookup is called lazily, to create the function that computes sample indices.
+// newUnreadEpoch returns the list of an epoch's unread samples, calling unreadRange to find which samples remain in
+// each batch slot. newLookup creates the function that computes sample indices; it is not called until a sample is
+// read.
 func newUnreadEpoch(slots int, newLookup func() slotLookup, unreadRange func(slot int) (first, end int)) unreadEpoch {
 	e := unreadEpoch{newLookup: newLookup, bySlot: make([][]sampleRange, slots)}
 	ranges := make([]sampleRange, slots) // one allocation for all slots
@@ -72,7 +73,7 @@ func (e unreadEpoch) find(slot, i int) (homeSlot, k int) {
 	return ranges[0].homeSlot, ranges[0].first + i
 }
 
-// skip returns a copy of e with samples removed from the front of each batch slot. read returns the number to remove.
+// skip returns a copy of e without the first count(slot) samples of each batch slot.
 func (e unreadEpoch) skip(count func(slot int) int) unreadEpoch {
 	rest := unreadEpoch{newLookup: e.newLookup, bySlot: make([][]sampleRange, len(e.bySlot))}
 	for slot, ranges := range e.bySlot {

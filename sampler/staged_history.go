@@ -104,7 +104,7 @@ func newSourceSizes(lastSources []Source) sourceSizes {
 	return sizes
 }
 
-// filterKnown returns the sources whose IDs are keys of sizes.
+// filterKnown returns the sources that have a recorded size.
 func (sizes sourceSizes) filterKnown(sources []Source) (kept []Source) {
 	for _, s := range sources {
 		if _, ok := sizes[s.ID]; ok {

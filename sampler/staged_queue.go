@@ -53,7 +53,7 @@ func (q sourceQueue) samplesBefore(index int) (samples int) {
 	return samples + whole*q.order.Len()
 }
 
-// skipEpochs returns a copy of q without the epochs before the given index.
+// skipEpochs returns a copy of q without its first n epochs.
 func (q sourceQueue) skipEpochs(n int) sourceQueue {
 	partial, whole := q.countEpochs(n)
 	q.partlyRead = q.partlyRead[partial:]
@@ -61,15 +61,14 @@ func (q sourceQueue) skipEpochs(n int) sourceQueue {
 	return q
 }
 
-// countEpochs counts the queued epochs before the given index, returning the partly read and the unread ones
-// separately.
+// countEpochs returns how many of the first n epochs in the queue are partly read, and how many are entirely unread.
 func (q sourceQueue) countEpochs(n int) (partial, whole int) {
 	partial = min(n, len(q.partlyRead))
 	return partial, n - partial
 }
 
-// skipStandaloneReads returns a copy of q without the samples that were read before the dataset joined a mixture. samples
-// is their number, and runSeed is the seed that shuffled them. q must start at epoch 0.
+// skipStandaloneReads returns a copy of q without the numRead samples that were read while the dataset was used on its
+// own, before it joined a mixture. runSeed is the shuffle seed from that time. q must start at epoch 0.
 func (q sourceQueue) skipStandaloneReads(runSeed uint64, numRead int) sourceQueue {
 	n := q.order.Len()
 	if epoch, pos := numRead/n, numRead%n; pos > 0 {

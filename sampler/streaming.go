@@ -93,8 +93,8 @@ func (o *streaming) firstSlot(lane int) int {
 	return min(lane*o.slotsPerLane, o.global)
 }
 
-// layout returns the mapping from positions in an epoch to rows of the global batch. Epoch and Inverse use the same
-// mapping for every epoch.
+// layout returns the mapping from positions in an epoch to rows of the global batch. Outside a mixture, this mapping is
+// the same in every epoch.
 func (o *streaming) layout() slotLayout { return slotLayout{length: o.Len(), slots: o.global} }
 
 func (o *streaming) Epoch(seed uint64, epoch int) func(pos int) int {

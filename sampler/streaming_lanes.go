@@ -73,8 +73,8 @@ func (sh *shuffledShards) sample(epoch int, layout slotLayout, slot, step int) i
 	return sh.firstSample(s.shard) + rowInShard
 }
 
-// rowsBefore returns the number of rows that ln reads in the epoch before it fills the given batch slot in step. The
-// count covers all earlier steps, plus the lower-numbered slots of the same step.
+// rowsBefore returns the number of rows that this lane (parallel reader) has read in the epoch by the time it reaches
+// the given training step and slot (row of the global batch).
 func (ln *lane) rowsBefore(layout slotLayout, slot, step int) int {
 	inEarlierSteps := step * ln.slots
 	if layout.isFullStep(step) {

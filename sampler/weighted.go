@@ -62,8 +62,8 @@ func (o *weighted) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// sample returns the first sample whose cumulative weight is at least draw. A draw of exactly 0 is
-// treated as slightly positive, so that it cannot select a sample with weight 0. PyTorch lacks this correction.
+// sample maps the uniform random number u to the first sample whose cumulative weight is at least u. Unlike PyTorch, it
+// never selects a sample with weight 0, even if u is exactly 0.
 func (o *weighted) sample(u float64) int {
 	return sort.SearchFloat64s(o.cumulative, max(u, math.SmallestNonzeroFloat64))
 }

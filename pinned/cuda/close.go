@@ -53,7 +53,7 @@ func (d *Device) freeResource(free func(t *Thread) error) error {
 	closed := d.closed
 	d.closeMu.RUnlock()
 	if closed {
-		d.finishClose() // ignore its error: f has succeeded, even if other resources are still allocated
+		d.finishClose() // ignore its error: free has succeeded, even if other resources are still allocated
 	}
 	return nil
 }
