@@ -52,10 +52,10 @@ func (b Bookmark) HasWindowEnd() bool { return b.WindowEnd != FileRow{} }
 // TotalDrops returns the cumulative counts of dropped documents, up to and including the rows that b covers.
 func (b Bookmark) TotalDrops() DropCounts { return b.EarlierDrops.Plus(b.ChunkDrops) }
 
-// WithLegacySkip returns b marked as having skipped an unknown number of documents, or b unchanged if it is in the
+// WithUncountedSkip returns b marked as having skipped an unknown number of documents, or b unchanged if it is in the
 // current format. It is used when loading a stream that has changed, because older formats did not count the documents
 // skipped as a result.
-func (b Bookmark) WithLegacySkip() Bookmark {
+func (b Bookmark) WithUncountedSkip() Bookmark {
 	if !b.IsCurrentFormat {
 		b.EarlierDrops.UncountedSkips = 1
 	}

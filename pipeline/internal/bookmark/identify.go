@@ -43,7 +43,7 @@ func isUnique(values []uint32, i int) bool {
 func alignSubsequence(saved, current []uint32, width int) []int {
 	newIndex := slices.Repeat([]int{-1}, len(saved))
 	shortLen, longLen := min(len(saved), len(current)), max(len(saved), len(current))
-	if !isSignificant(shortLen, longLen, width) {
+	if !isMatchSignificant(shortLen, longLen, width) {
 		return newIndex
 	}
 	if len(current) > len(saved) { // documents may have been added
@@ -58,13 +58,13 @@ func alignSubsequence(saved, current []uint32, width int) []int {
 	return newIndex
 }
 
-// isSignificant reports whether a sequence of shortLen hashes, each width bits long, is very unlikely to occur by
+// isMatchSignificant reports whether a sequence of shortLen hashes, each width bits long, is very unlikely to occur by
 // chance as a subsequence of longLen hashes.
 //
 // A match provides shortLen*width bits of evidence, minus log2 of the number of possible alignments. At least
 // minMatchBits must remain. For example, 9 hashes of 7 bits provide 63 bits, and aligning them with 10 hashes costs at
 // most 6.
-func isSignificant(shortLen, longLen, width int) bool {
+func isMatchSignificant(shortLen, longLen, width int) bool {
 	return shortLen*width-log2Binomial(longLen, shortLen) >= minMatchBits
 }
 

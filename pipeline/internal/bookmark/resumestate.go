@@ -43,11 +43,11 @@ func (st ResumeState) ReadsLane(lane int) bool { return st.FirstLane <= lane && 
 
 // LaneCountChanged reports whether the stream's number of lanes (parallel readers) has changed since its read positions
 // were saved.
-func (st ResumeState) LaneCountChanged() bool { return st.LaneChangesWhenSaved() < st.LaneCountChanges }
+func (st ResumeState) LaneCountChanged() bool { return st.SavedLaneCountIndex() < st.LaneCountChanges }
 
-// LaneChangesWhenSaved returns how many times the stream's lane count had changed when the oldest bookmark in st was
+// SavedLaneCountIndex returns how many times the stream's lane count had changed when the oldest bookmark in st was
 // created. If there are no bookmarks, it returns st.LaneCountChanges.
-func (st ResumeState) LaneChangesWhenSaved() int {
+func (st ResumeState) SavedLaneCountIndex() int {
 	return min(st.LaneCountChanges, minLaneCountChanges(st.Marks))
 }
 

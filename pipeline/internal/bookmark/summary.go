@@ -20,8 +20,8 @@ const unknown = -1
 func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 	laneChangesNow := len(laneCounts) - 1
 	saved := ResumeState{Marks: marks, LaneCountChanges: laneChangesNow}
-	laneChangesWhenSaved := saved.LaneChangesWhenSaved()
-	lanesWhenSaved := laneCounts[laneChangesWhenSaved]
+	savedIndex := saved.SavedLaneCountIndex()
+	lanesWhenSaved := laneCounts[savedIndex]
 	byLane := saved.ByLane(lanesWhenSaved)
 	if saved.LaneCountChanged() { // the bookmarks belong to the old lanes, but delivered describes the new ones
 		delivered = savedRowCounts(byLane)
@@ -31,7 +31,7 @@ func Summarize(marks []Bookmark, laneCounts, delivered []int) Summary {
 	var losses DropCounts
 	for lane, laneMarks := range byLane {
 		passes[lane] = laneMarks.passAt(delivered[lane])
-		isAtStartOfRun := delivered[lane] == 0 && laneChangesWhenSaved == 0
+		isAtStartOfRun := delivered[lane] == 0 && savedIndex == 0
 		if isAtStartOfRun { // its pass is known even without a bookmark
 			passes[lane] = 0
 		}

@@ -96,7 +96,7 @@ func chooseRestartMethods(state bookmark.ResumeState, compared laneComparison, i
 		marks := compared.marks[lane]
 		deliveredEnd := state.Reached[lane] // the row after the highest delivered one
 		bookmarksMissing := len(marks) == 0 && deliveredEnd > 0
-		isCurrentFormat := savedInCurrentFormat(marks, state.Marks)
+		isCurrentFormat := usesCurrentFormat(marks, state.Marks)
 		const toleranceRows = 0
 		hasUncomparedRows := !marks.Covers(deliveredEnd, toleranceRows)
 		assumedToDiffer := distrustUncomparedRows && hasUncomparedRows
@@ -112,9 +112,9 @@ func chooseRestartMethods(state bookmark.ResumeState, compared laneComparison, i
 	return methods
 }
 
-// savedInCurrentFormat reports whether one reader's bookmarks, laneMarks, were saved in the current checkpoint format.
+// usesCurrentFormat reports whether one reader's bookmarks, laneMarks, were saved in the current checkpoint format.
 // If that reader has none, the format is inferred from allMarks, the bookmarks of all readers.
-func savedInCurrentFormat(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bool {
+func usesCurrentFormat(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bool {
 	if len(laneMarks) > 0 {
 		return laneMarks[len(laneMarks)-1].IsCurrentFormat // only the current format lists pending inputs
 	}

@@ -148,17 +148,17 @@ func (s *Stream) packedLengthDiffers(b bookmark.Bookmark) bool {
 
 // checkDeterministic returns an error if the user's transform is nondeterministic. It regenerates the rows that caused
 // mismatch and checks that they come out the same, as they do if the transform was merely modified.
-func (l *lane) checkDeterministic(ctx context.Context, first *mismatchError) error {
-	if first.produced == (bookmark.Bookmark{}) { // a placeholderMismatch names no chunk to repeat
+func (l *lane) checkDeterministic(ctx context.Context, mismatch *mismatchError) error {
+	if mismatch.produced == (bookmark.Bookmark{}) { // a placeholderMismatch names no chunk to repeat
 		return nil
 	}
 	l.clearError()
-	_, err := l.awaitChunk(ctx, first.produced.FirstRow)
+	_, err := l.awaitChunk(ctx, mismatch.produced.FirstRow)
 	second, isMismatch := errors.AsType[*mismatchError](err)
 	if err != nil && !isMismatch {
 		return err
 	}
-	if isMismatch && second.produced.Matches(first.produced) {
+	if isMismatch && second.produced.Matches(mismatch.produced) {
 		return nil
 	}
 	// The second result differs from the first: it either matches the bookmark, or is a third version.

@@ -58,8 +58,8 @@ type inputPart struct {
 	piece bookmark.Piece // Length is 0 for a whole document
 }
 
-// buildContents builds the mapping from a finished chunk's output rows to the input rows that produced them.
-func (s *Stream) buildContents(chunk *outputChunk) *chunkContents {
+// newChunkContents builds the mapping from a finished chunk's output rows to the input rows that produced them.
+func (s *Stream) newChunkContents(chunk *outputChunk) *chunkContents {
 	c := &chunkContents{rowLayout: chunk.rowLayout, windows: chunk.windows, sources: make([]pieceSource, len(chunk.pieces))}
 	indexOf := map[inputRef]int{} // the index of each input in c.inputs
 	for i, p := range chunk.pieces {
@@ -78,7 +78,7 @@ func (s *Stream) buildContents(chunk *outputChunk) *chunkContents {
 			index = len(c.inputs)
 			indexOf[input] = index
 			c.inputs = append(c.inputs, trackedInput{
-				description:        s.describeInput(input, p.row),
+				description:        s.checkpointEntry(input, p.row),
 				window:             p.output.windowIndex,
 				wasPartlyDelivered: p.output.wasPartlyDelivered,
 			})
@@ -112,7 +112,7 @@ func (c *chunkContents) PendingVariants(pendingRows bookmark.IntSet) []*bookmark
 // For an input row whose output was partly delivered, it also lists the remaining documents and fragments.
 func (c *chunkContents) findPendingInputs(pendingRows bookmark.IntSet) *bookmark.PendingInputs {
 	inputs := bookmark.PendingInputs{OutputRows: pendingRows}
-	isPending := c.pendingPieces(pendingRows)
+	isPending := c.pendingPieceMask(pendingRows)
 	begun := make([][]int, len(c.windows))                     // for each window, the positions of the rows with any delivered output
 	partial := make([][]bookmark.PartialInput, len(c.windows)) // for each window, the partly delivered inputs
 
@@ -159,9 +159,9 @@ func (c *chunkContents) findPendingInputs(pendingRows bookmark.IntSet) *bookmark
 	return inputs.Encode()
 }
 
-// pendingPieces reports, for each document or fragment in the chunk, whether it belongs to one of the output rows in
+// pendingPieceMask reports, for each document or fragment in the chunk, whether it belongs to one of the output rows in
 // pendingRows.
-func (c *chunkContents) pendingPieces(pendingRows bookmark.IntSet) []bool {
+func (c *chunkContents) pendingPieceMask(pendingRows bookmark.IntSet) []bool {
 	isPending := make([]bool, len(c.sources))
 	for row := range pendingRows.All() {
 		first, end := c.pieceRange(row)

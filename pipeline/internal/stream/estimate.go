@@ -58,7 +58,7 @@ func (s *Stream) estimateProgress(ctx context.Context, set *laneSet, marks []boo
 
 	// Find the files that the lane was reading. They are usually its own. But after the number of lanes has changed,
 	// it first finishes the files of former lanes (its backlog), so current.Lane may differ from lane.
-	current := set.rangeAt(marks[lane].Backlog(), len(marks), lane, mark.Position)
+	current := set.fileRangeAt(marks[lane].Backlog(), len(marks), lane, mark.Position)
 	files := set.filesForPass(current.Lanes, current.Lane, current.Pass)
 	offsets := set.fileOffsets(current.Lanes, current.Lane, current.Pass) // 0, 10, 40 for files of 10 and 30 bytes
 

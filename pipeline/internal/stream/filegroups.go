@@ -136,9 +136,9 @@ func (set *laneSet) fullPassRange(numLanes, lane, pass int) bookmark.FileRange {
 	return bookmark.FileRange{Lanes: numLanes, Lane: lane, Pass: pass, EndFile: len(files)}
 }
 
-// rangeAt returns the range of files that the given lane (parallel reader) is reading at pos. This is normally its full
+// fileRangeAt returns the range of files that the given lane (parallel reader) is reading at pos. This is normally its full
 // file list for the current pass, or an entry of backlog while it catches up on unread rows after a resume.
-func (set *laneSet) rangeAt(backlog bookmark.Backlog, numLanes, lane int, pos bookmark.Position) bookmark.FileRange {
+func (set *laneSet) fileRangeAt(backlog bookmark.Backlog, numLanes, lane int, pos bookmark.Position) bookmark.FileRange {
 	if pos.InBacklog() {
 		return backlog.Ranges[backlog.IndexOf(pos)]
 	}

@@ -65,15 +65,15 @@ func (set *laneSet) sliceFileRange(r bookmark.FileRange, f fraction) (parts []bo
 	for file := r.From.File; file < r.EndFile; file++ {
 		start, size := int(offsets[file]-base), int(offsets[file+1]-offsets[file])
 		if inFile := overlap(start, size, firstByte, endByte); !inFile.isEmpty() {
-			parts = appendFile(parts, sliceFile(r, bookmark.FileRow{File: file}, inFile))
+			parts = appendFileRange(parts, sliceFile(r, bookmark.FileRow{File: file}, inFile))
 		}
 	}
 	return parts
 }
 
-// appendFile appends file, a range that covers one file, to ranges and returns the updated slice. It merges file into
+// appendFileRange appends file, a range that covers one file, to ranges and returns the updated slice. It merges file into
 // the last range unless either is shared with another reader.
-func appendFile(ranges []bookmark.FileRange, file bookmark.FileRange) []bookmark.FileRange {
+func appendFileRange(ranges []bookmark.FileRange, file bookmark.FileRange) []bookmark.FileRange {
 	last := len(ranges) - 1
 	followsUndividedFile := last >= 0 && ranges[last].Partition.IsAll()
 	if followsUndividedFile && file.Partition.IsAll() {

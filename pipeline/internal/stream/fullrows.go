@@ -26,7 +26,7 @@ var chunkMemoryLimits = [...]struct {
 //
 // A chunk normally ends with its shuffle window. It may end sooner to limit memory, or later to reduce padding.
 func (s *Stream) isReadyToPack(order Order, chunk *outputChunk, rows int) bool {
-	if s.hasDocumentColumns() && s.reachedMemoryLimit(chunk, rows) {
+	if s.hasKeptColumns() && s.reachedMemoryLimit(chunk, rows) {
 		return true
 	}
 	lastWindow := chunk.windows[len(chunk.windows)-1]
@@ -39,7 +39,7 @@ func (s *Stream) isReadyToPack(order Order, chunk *outputChunk, rows int) bool {
 	isSparse := chunk.InBacklog() && chunk.inputRows < chunk.firstWindowRows
 	mayMergeWindows := order.FullRows || isSparse
 	if mayMergeWindows {
-		return s.reachedMergeLimit(chunk, rows)
+		return s.hasEnoughToPack(chunk, rows)
 	}
 	return true // the chunk ends with its window
 }
@@ -56,9 +56,9 @@ func (s *Stream) reachedMemoryLimit(chunk *outputChunk, rows int) bool {
 	return rows >= targetChunkRows
 }
 
-// reachedMergeLimit reports whether chunk has accumulated enough documents to pack: either it is large, or packing it
+// hasEnoughToPack reports whether chunk has accumulated enough documents to pack: either it is large, or packing it
 // would need little padding. rows is the number of packed rows it would fill.
-func (s *Stream) reachedMergeLimit(chunk *outputChunk, rows int) bool {
+func (s *Stream) hasEnoughToPack(chunk *outputChunk, rows int) bool {
 	return rows >= targetChunkRows || chunk.tokens >= maxChunkTokens || s.paddingFraction(chunk.tokens, rows) <= targetPadding
 }
 

@@ -82,7 +82,7 @@ func (s *Stream) inferPackedColumns(output *transformOutput) error {
 	for _, name := range output.omittedColumns { // columns that the transform computed, but did not return
 		s.seenColumns[name] = true
 	}
-	if _, err := s.collectDocumentColumns(output); err != nil { // records their types in s.keptTypes
+	if _, err := s.collectKeptColumns(output); err != nil { // records their types in s.keptTypes
 		return err
 	}
 	if s.columns != nil {

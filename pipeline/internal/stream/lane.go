@@ -116,7 +116,7 @@ func (l *lane) wakeConsumers() {
 func (l *lane) stopWaiting(row int) {
 	i := slices.Index(l.waiting, row)
 	l.waiting = slices.Delete(l.waiting, i, i+1)
-	if len(l.waiting) > 0 { // this row may have kept another consumer from seeking: see needsNewSession
+	if len(l.waiting) > 0 { // this row may have kept another consumer from seeking: see needsSeek
 		l.wakeConsumers()
 	}
 }
@@ -124,7 +124,7 @@ func (l *lane) stopWaiting(row int) {
 // sessionForRow marks row as requested and returns the read session that will provide it. It starts a new session if
 // the row requires a seek. The caller must hold l.mu.
 func (l *lane) sessionForRow(row int) *readSession {
-	if l.needsNewSession(row) {
+	if l.needsSeek(row) {
 		l.startSession(row)
 	}
 	if row > l.session.maxRequested {
@@ -135,9 +135,9 @@ func (l *lane) sessionForRow(row int) *readSession {
 	return l.session
 }
 
-// needsNewSession reports whether l should seek to reach row: it is idle, row has been evicted, or seeking is faster
+// needsSeek reports whether l should seek to reach row: it is idle, row has been evicted, or seeking is faster
 // than reading forward.
-func (l *lane) needsNewSession(row int) bool {
+func (l *lane) needsSeek(row int) bool {
 	if l.session == nil || row < l.session.first {
 		return true
 	}

@@ -104,15 +104,15 @@ func (s *Stream) addAllDocuments(chunk *outputChunk, output *transformOutput) {
 
 // addPendingDocuments resumes an input that was partly consumed when the checkpoint was saved. output is the result of
 // transforming that input again; only its unconsumed documents are appended to chunk.
-func (s *Stream) addPendingDocuments(chunk *outputChunk, output *transformOutput, input bookmark.PartialInput) {
+func (s *Stream) addPendingDocuments(chunk *outputChunk, output *transformOutput, savedInput bookmark.PartialInput) {
 	output.wasPartlyDelivered = true
 	// Don't trace each document to its input row: a later checkpoint must again treat the input's rows as one group.
 	output.isUntraced = true
-	pieces, numMissing := s.findPendingPieces(output, input)
+	pieces, numMissing := s.findPendingPieces(output, savedInput)
 	chunk.pieces = append(chunk.pieces, pieces...)
 	chunk.skipped += numMissing // undelivered documents that cannot be found in output are skipped
 	// Warn only if a batch of rows had several undelivered documents, and all of them are skipped.
-	isBatch := input.Positions.Size() > 1
+	isBatch := savedInput.Positions.Size() > 1
 	foundNone := len(pieces) == 0
 	if isBatch && numMissing > 1 && foundNone {
 		s.inputsWarning.Do(func() {
@@ -125,21 +125,21 @@ func (s *Stream) addPendingDocuments(chunk *outputChunk, output *transformOutput
 
 // findPendingPieces searches output for the documents that the checkpoint entry input lists as unconsumed, matching
 // them by hash. It returns the matches and the number of documents not found.
-func (s *Stream) findPendingPieces(output *transformOutput, input bookmark.PartialInput) (pieces []documentPiece, numMissing int) {
+func (s *Stream) findPendingPieces(output *transformOutput, savedInput bookmark.PartialInput) (pieces []documentPiece, numMissing int) {
 	fingerprints := make([]uint32, output.rows())
 	for row := range fingerprints {
 		fingerprints[row] = s.hashDocument(output, row)
 	}
-	rowOf := input.MatchDocuments(fingerprints) // the row in output of each saved document, or -1
-	var missing bookmark.PartialInput           // the undelivered documents and pieces that were not found
-	for document := range input.WholeDocuments.All() {
+	rowOf := savedInput.MatchDocuments(fingerprints) // the row in output of each saved document, or -1
+	var missing bookmark.PartialInput                // the undelivered documents and pieces that were not found
+	for document := range savedInput.WholeDocuments.All() {
 		if rowOf[document] < 0 {
 			missing.WholeDocuments = bookmark.AppendRange(missing.WholeDocuments, document, document+1)
 			continue
 		}
 		pieces = append(pieces, documentPiece{output: output, row: rowOf[document]})
 	}
-	for _, saved := range input.Pieces {
+	for _, saved := range savedInput.Pieces {
 		p := documentPiece{output: output, row: rowOf[saved.Document], offset: saved.Offset, length: saved.Length}
 		if p.row < 0 || p.offset+p.length > p.documentLength() { // the document is missing, or now too short
 			missing.Pieces = append(missing.Pieces, saved)

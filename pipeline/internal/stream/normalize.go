@@ -69,8 +69,8 @@ func (s *Stream) normalizePackedColumns(output *transformOutput) error {
 	for _, c := range lateColumns {
 		output.lateColumnBytes += len(c.Data)
 	}
-	if s.hasDocumentColumns() {
-		kept, err := s.collectDocumentColumns(output)
+	if s.hasKeptColumns() {
+		kept, err := s.collectKeptColumns(output)
 		if err != nil {
 			return err
 		}

@@ -64,7 +64,7 @@ func (l *lane) needsChunk(session *readSession) bool {
 	requestedEnd, bufferedEnd := session.maxRequested+1, session.end
 	missingRows := requestedEnd - bufferedEnd // negative if the buffer extends beyond the requests
 	// Do not prefetch if rows keep extra columns (Packing.Keep). Those may be images, which make chunks very large.
-	if l.stream.hasDocumentColumns() {
+	if l.stream.hasKeptColumns() {
 		return missingRows > 0
 	}
 	finishedChunks, finishedRows := session.totalChunks, session.totalRows

@@ -46,7 +46,7 @@ func (s *Stream) rebalanceLanes(ctx context.Context, set *laneSet, check *change
 // redistributed. isApproximate reports whether any saved read positions were missing or outdated.
 func (s *Stream) collectRemainingWork(ctx context.Context, set *laneSet, state bookmark.ResumeState) (_ []restartPlan, isApproximate bool, _ error) {
 	// EarlierLanes lists the run's earlier numbers of lanes, oldest first.
-	numOldLanes := set.EarlierLanes[state.LaneChangesWhenSaved()]
+	numOldLanes := set.EarlierLanes[state.SavedLaneCountIndex()]
 	marks := state.ByLane(numOldLanes)
 	estimateRestart := s.restartEstimator(ctx, set, marks)
 	isApproximate = state.CheckExactRestart() != nil // CheckExactRestart fails if bookmarks are missing or out of date

@@ -198,7 +198,7 @@ func (b *backlogBuilder) add(mark bookmark.Bookmark, windows []bookmark.Selectio
 // startRange appends a new range, with no rows selected yet, for the files that were being read when mark was saved.
 // from is the first row of the range.
 func (b *backlogBuilder) startRange(mark bookmark.Bookmark, from bookmark.FileRow) {
-	r := b.set.rangeAt(b.oldBacklog, b.numLanes, mark.Lane, mark.Position)
+	r := b.set.fileRangeAt(b.oldBacklog, b.numLanes, mark.Lane, mark.Position)
 	// The size of a window depends on PackedLength (the tokens per packed row), so a range stores the value that its
 	// windows were first read with. A range that already selects rows got that value from an earlier change.
 	if !r.SelectsRows() {

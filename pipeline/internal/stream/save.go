@@ -36,7 +36,7 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 		return []bookmark.Variants{bookmark.UniformVariants(l.newBookmark())}
 	}
 	for i, mark := range marks {
-		pending := l.pendingVariants(mark, progress)
+		pending := l.pendingInputVariants(mark, progress)
 		mark.Passed = progress.Passed
 		mark.Contents = nil // needed only to build the pending input lists, and never saved
 		// The backlog contains the input rows left over from an earlier change. It is saved once, with the first
@@ -45,7 +45,7 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 		if i == 0 {
 			mark.Backlog = l.backlog.ForCheckpoint(mark)
 		}
-		variants := makeVariants(mark, pending)
+		variants := makeBookmarkVariants(mark, pending)
 		if !marks.IsEssential(i) {
 			variants[0] = nil // at the lowest level of detail, the bookmark is omitted
 		}
@@ -54,10 +54,10 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	return all
 }
 
-// pendingVariants lists the input rows of mark that training has not yet consumed. It returns several versions of the
+// pendingInputVariants lists the input rows of mark that training has not yet consumed. It returns several versions of the
 // list, from smallest to most detailed, so that the checkpoint can use one that fits. The result is nil if mark has no
 // rows or was saved by v0.2.0. The caller must hold l.mu.
-func (l *lane) pendingVariants(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.PendingInputs {
+func (l *lane) pendingInputVariants(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.PendingInputs {
 	if !mark.HasRows() {
 		return nil
 	}
@@ -82,9 +82,9 @@ func (l *lane) pendingVariants(mark bookmark.Bookmark, progress bookmark.Progres
 	return bookmark.UnknownPendingInputs(pending, l.stream.packsWholeWindows()).DetailLevels()
 }
 
-// makeVariants returns versions of mark in increasing size, so that a checkpoint can store the largest that fits.
+// makeBookmarkVariants returns versions of mark in increasing size, so that a checkpoint can store the largest that fits.
 // Version i lists the unconsumed rows in pending[i]. If pending is empty, all versions equal mark.
-func makeVariants(mark bookmark.Bookmark, pending []*bookmark.PendingInputs) bookmark.Variants {
+func makeBookmarkVariants(mark bookmark.Bookmark, pending []*bookmark.PendingInputs) bookmark.Variants {
 	variants := bookmark.UniformVariants(mark)
 	for level, inputs := range pending {
 		variant := mark
@@ -116,7 +116,7 @@ func (l *lane) bookmarkForChunk(chunk *outputChunk) bookmark.Bookmark {
 	mark.PackedLength = l.stream.packedLength()
 	mark.EarlierDrops, mark.ChunkDrops = chunk.earlierDrops, chunk.dropCounts()
 	if mark.HasRows() {
-		mark.Contents = l.stream.buildContents(chunk)
+		mark.Contents = l.stream.newChunkContents(chunk)
 	}
 	return mark
 }

@@ -54,7 +54,7 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 	set := s.lane.set
 	from := start.Position
 	for emptyPasses := 0; emptyPasses <= set.maxEmptyPasses(); {
-		fileRange := set.rangeAt(s.backlog, set.Lanes, s.lane.number, from)
+		fileRange := set.fileRangeAt(s.backlog, set.Lanes, s.lane.number, from)
 		windows, err := s.readRange(ctx, fileRange, from)
 
 		// ErrShortened means that the file was replaced by one that ends before from.Row. Normally, continue with the

@@ -35,7 +35,7 @@ func (s *Stream) transformBatchRows(w *shuffleWindow) int {
 	if s.Transform != nil && s.packing == nil {
 		maxRows = 32
 	}
-	if s.hasDocumentColumns() {
+	if s.hasKeptColumns() {
 		maxRows = 4
 	}
 	const maxBytes = 256 << 10

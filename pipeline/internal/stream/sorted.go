@@ -87,9 +87,9 @@ func histogramOf(c batch.Column, nulls []batch.Null) map[string]float64 {
 	return histogram
 }
 
-// sortedColumn returns the name of a column whose distributions in h and later barely overlap, which suggests that the
+// findSortColumn returns the name of a column whose distributions in h and later barely overlap, which suggests that the
 // files are sorted by it. It returns the alphabetically first such column, or "" if there is none.
-func (h classHistograms) sortedColumn(later classHistograms) (column string) {
+func (h classHistograms) findSortColumn(later classHistograms) (column string) {
 	for name, histogram := range later {
 		if h[name] == nil { // there is nothing to compare with
 			continue
@@ -144,7 +144,7 @@ func (s *Stream) WatchSorting(report func(column string)) {
 	first := sampleHistograms(s.ctx, head, 0, rows)
 	for _, end := range []int{2 * rows, head.Len()} {
 		later := sampleHistograms(s.ctx, head, end-rows, end)
-		s.sorting.notify(first.sortedColumn(later))
+		s.sorting.notify(first.findSortColumn(later))
 	}
 }
 
@@ -169,5 +169,5 @@ func (d *sortDetector) checkWindow(ctx context.Context, w *shards.Window) {
 		d.first = now // if sampleHistograms returned nil, the next window is tried
 		return
 	}
-	d.notifier.notify(d.first.sortedColumn(now))
+	d.notifier.notify(d.first.findSortColumn(now))
 }

@@ -79,9 +79,9 @@ func (in inputRef) documentIndex(row int) int {
 	return i
 }
 
-// describeInput builds the checkpoint entry for the input ref. The entry holds the input's shuffled position and a hash
+// checkpointEntry builds the checkpoint entry for the input ref. The entry holds the input's shuffled position and a hash
 // of each document it produced. documentRow is the index of one of those documents in the transform's output.
-func (s *Stream) describeInput(in inputRef, documentRow int) bookmark.PartialInput {
+func (s *Stream) checkpointEntry(in inputRef, documentRow int) bookmark.PartialInput {
 	r := in.output
 	var inputRows []rowOrigin
 	var documentRows []int

@@ -110,7 +110,7 @@ func (s *Stream) transform(ctx context.Context, w *shuffleWindow, rows []int) (*
 		if !canSkip || ctx.Err() != nil {
 			return r, err // this includes the usual case, success
 		}
-		skipped, err := s.skipRejected(input, err)
+		skipped, err := s.skipRejectedRows(input, err)
 		if err != nil {
 			return nil, err
 		}
@@ -119,11 +119,11 @@ func (s *Stream) transform(ctx context.Context, w *shuffleWindow, rows []int) (*
 	return new(transformOutput), nil // no rows are left
 }
 
-// skipRejected marks the rows that the transform rejected as skipped, and returns them. rejection is the error that the
-// transform returned for input. skipRejected fails if Options.SkipBad is exceeded or a rejected row is not in input.
-func (s *Stream) skipRejected(input *TransformBatch, rejection error) (map[rowOrigin]bool, error) {
+// skipRejectedRows marks the rows that the transform rejected as skipped, and returns them. rejection is the error that the
+// transform returned for input. skipRejectedRows fails if Options.SkipBad is exceeded or a rejected row is not in input.
+func (s *Stream) skipRejectedRows(input *TransformBatch, transformErr error) (map[rowOrigin]bool, error) {
 	skipped := map[rowOrigin]bool{}
-	for _, failure := range partial.Split[batch.SampleError](rejection) {
+	for _, failure := range partial.Split[batch.SampleError](transformErr) {
 		bad, ok := errors.AsType[*batch.SampleError](failure)
 		if !ok {
 			continue // the repeated call reports this failure

@@ -88,10 +88,10 @@ func (s State) ParseBookmarks(text string) (b Bookmarks, err error) {
 		}
 	}
 	// A bookmark counts the documents that were skipped because its source changed, but those from older releases do
-	// not. WithLegacySkip marks their count as unknown, and leaves bookmarks in the current format unchanged.
+	// not. WithUncountedSkip marks their count as unknown, and leaves bookmarks in the current format unchanged.
 	for i, mark := range b.Marks {
 		if slices.Contains(b.Changed, mark.ID) {
-			b.Marks[i].Bookmark = mark.WithLegacySkip()
+			b.Marks[i].Bookmark = mark.WithUncountedSkip()
 		}
 	}
 	return b, nil

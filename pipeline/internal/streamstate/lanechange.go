@@ -42,7 +42,7 @@ func (r *ResumedRun) applyLaneChanges(cfg RunConfig, saved []Source, stage sampl
 			changedIDs = append(changedIDs, id)
 		}
 	}
-	factor := r.splitFactor(cfg, changedIDs)
+	factor := r.slotMultiplier(cfg, changedIDs)
 	newSlots := r.Slots * factor
 	stage.Restarts = changedIDs
 	// Until a stream is restarted, its files are divided among the run's initial slots. So if the run now has more
@@ -62,13 +62,13 @@ func (r *ResumedRun) applyLaneChanges(cfg RunConfig, saved []Source, stage sampl
 	return stage
 }
 
-// splitFactor returns the factor by which to multiply the number of slots (partitions of the global batch) after the
+// slotMultiplier returns the factor by which to multiply the number of slots (partitions of the global batch) after the
 // streams in changedIDs change their reader counts. Ranks divide work by slot, so extra readers help only if there are
 // enough slots.
 //
 // It picks the smallest factor that divides the slots evenly among the readers, while leaving each slot at least one
 // row. For example, 4 slots and 16 readers need a factor of 4.
-func (r *ResumedRun) splitFactor(cfg RunConfig, changedIDs []int) int {
+func (r *ResumedRun) slotMultiplier(cfg RunConfig, changedIDs []int) int {
 	slotsDivideBatch := cfg.Global%r.Slots == 0
 	isSuitable := func(slots int) bool {
 		if slotsDivideBatch && cfg.Global%slots != 0 { // the slots must keep dividing the global batch

@@ -38,7 +38,7 @@ func (s State) Resume(cfg RunConfig, c sampler.Cursor) (ResumedRun, error) {
 	if err := r.matchSources(cfg); err != nil {
 		return r, err
 	}
-	newStage := r.currentStage(cfg)
+	newStage := r.stageFromConfig(cfg)
 	mixChanged := r.recordMixChanges(newStage, cfg.epochLength())
 	newStage = r.applyLaneChanges(cfg, s.Sources, newStage)
 	if isEndless := cfg.epochLength() == 0; isEndless && at.epoch() > 0 {

@@ -47,7 +47,7 @@ func New(cfg RunConfig) (Run, error) {
 		}
 	}
 	r.Length = cfg.epochLength()
-	r.Stages = []sampler.EndlessStage{r.currentStage(cfg)}
+	r.Stages = []sampler.EndlessStage{r.stageFromConfig(cfg)}
 	return r, nil
 }
 
@@ -85,10 +85,10 @@ func (cfg RunConfig) epochLength() int {
 	return cfg.Set.Len()
 }
 
-// currentStage returns the current mixture weights and epoch length as a new entry for the run's settings history. The
+// stageFromConfig returns the current mixture weights and epoch length as a new entry for the run's settings history. The
 // caller sets its start position. With DropLast, the epoch length is rounded down to whole batches, and the leftover
 // rows are read in the next epoch.
-func (r *Run) currentStage(cfg RunConfig) sampler.EndlessStage {
+func (r *Run) stageFromConfig(cfg RunConfig) sampler.EndlessStage {
 	s := sampler.EndlessStage{Length: cfg.Set.Len(), Weights: make([]int, len(r.Sources))}
 	if cfg.DropLast && !cfg.Set.Endless() && s.Length >= cfg.Global {
 		s.Length -= s.Length % cfg.Global

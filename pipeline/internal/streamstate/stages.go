@@ -36,14 +36,14 @@ func (r *ResumedRun) updateStages(cfg RunConfig, tail sampler.Tail, newStage sam
 	if sameSettings && sameFixedBatchSize && needsNoRounding {
 		return pos // the last stage continues
 	}
-	if r.canUndoLastStage(pos) {
+	if r.canRemoveLastStage(pos) {
 		// For example, a run was resumed with a new batch size, and saved again before its first step. Undo
 		// that resume, and decide as if it had never happened.
 		previousEnd := r.removeLastStage()
 		weightsChanged := !slices.Equal(r.weights(r.lastStage()), newStage.Weights)
 		return r.updateStages(cfg, tail, newStage, previousEnd, weightsChanged)
 	}
-	newStage = r.setStageStart(cfg, tail, newStage, pos)
+	newStage = r.withStageStart(cfg, tail, newStage, pos)
 	neitherIsFixed := !hasFixedBatchSize(last) && !hasFixedBatchSize(newStage)
 	if sameSettings && neitherIsFixed {
 		return pos // the last stage continues, because newStage would serve the same batch sizes
@@ -52,10 +52,10 @@ func (r *ResumedRun) updateStages(cfg RunConfig, tail sampler.Tail, newStage sam
 	return newStage.From
 }
 
-// canUndoLastStage reports whether the last entry in the run's settings history can be discarded when resuming at pos.
+// canRemoveLastStage reports whether the last entry in the run's settings history can be discarded when resuming at pos.
 // This happens if the run was resumed with a new batch size and saved again before taking a step. Entries that restart
 // a stream or date from an earlier epoch are always kept.
-func (r *ResumedRun) canUndoLastStage(pos position) bool {
+func (r *ResumedRun) canRemoveLastStage(pos position) bool {
 	last := r.lastStage()
 	if len(r.Stages) < 2 || last.Renumbers() { // a change of the lanes or slots cannot be undone
 		return false
@@ -76,9 +76,9 @@ func (r *ResumedRun) removeLastStage() (previousEnd position) {
 	return previousEnd
 }
 
-// setStageStart schedules the settings in stage to take effect at the first valid position at or after pos, and returns
+// withStageStart schedules the settings in stage to take effect at the first valid position at or after pos, and returns
 // the updated stage. If necessary, it also pins the stage to the current global batch size.
-func (r *ResumedRun) setStageStart(cfg RunConfig, tail sampler.Tail, stage sampler.EndlessStage, pos position) sampler.EndlessStage {
+func (r *ResumedRun) withStageStart(cfg RunConfig, tail sampler.Tail, stage sampler.EndlessStage, pos position) sampler.EndlessStage {
 	startRow := pos.row()
 	if r.needsFixedBatchSize(cfg, tail, stage, pos.row()) {
 		stage.Global = cfg.Global

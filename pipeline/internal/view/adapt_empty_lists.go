@@ -30,7 +30,7 @@ func (r *Reader) reconcileEmptyLists(t *sourceTable, c shards.Column, outputInde
 	default:
 		return c, false
 	}
-	for _, empty := range emptyTables { // tell retypeEmptyLists to convert their rows
+	for _, empty := range emptyTables { // tell castEmptyLists to convert their rows
 		empty.emptyColumns = append(empty.emptyColumns, outputIndex)
 	}
 	common.Shape = withLength(common.Shape, -1) // the lists now vary in length, since some are empty
@@ -51,7 +51,7 @@ func allStartWithEmptyLists(tables []*sourceTable, column string) bool {
 }
 
 // startsWithEmptyLists reports whether the first 1024 rows of the named column are all empty lists. Checking every row
-// would download the whole table, so retypeEmptyLists checks the rest as they are read.
+// would download the whole table, so castEmptyLists checks the rest as they are read.
 //
 // It returns false if the rows cannot be read, in which case the column's types are treated as incompatible.
 func (t *sourceTable) startsWithEmptyLists(column string) bool {
@@ -88,10 +88,10 @@ func isEmptyList(lists *listColumn, schema shards.Column, row int) bool {
 	return items == 0 || isEmptyJSON
 }
 
-// retypeEmptyLists converts empty lists of unknown element type to the type of r.Columns[outputIndex]. It updates
+// castEmptyLists converts empty lists of unknown element type to the type of r.Columns[outputIndex]. It updates
 // byTable, which holds the column's data from each table, in place. It returns an error if a list that was assumed to
 // be empty is not.
-func (r *Reader) retypeEmptyLists(g *rowGatherer, outputIndex int, byTable []listColumn) error {
+func (r *Reader) castEmptyLists(g *rowGatherer, outputIndex int, byTable []listColumn) error {
 	if r.encodesValues { // with Options.Whole, each value carries its own type, so the types need not agree
 		return nil
 	}

@@ -21,7 +21,7 @@ func openWithFloatConversion(opts shards.Options, mode ReadMode, open func(shard
 	if isCopied := mode == Copied || mode == Bucketed; !isCopied || opts.Whole {
 		return open(opts)
 	}
-	deferFloatWarnings(&opts)
+	suppressFloatWarnings(&opts)
 	s, err := open(opts)
 	if err == nil {
 		s.table.requestedTypes = opts.Types
@@ -29,9 +29,9 @@ func openWithFloatConversion(opts shards.Options, mode ReadMode, open func(shard
 	return s, err
 }
 
-// deferFloatWarnings wraps opts.Warn to drop warnings that a requested floating-point type was ignored, because the
+// suppressFloatWarnings wraps opts.Warn to drop warnings that a requested floating-point type was ignored, because the
 // column may still be converted later. If it is not, warnUnconvertedFloats issues the warning.
-func deferFloatWarnings(opts *shards.Options) {
+func suppressFloatWarnings(opts *shards.Options) {
 	warn, types := opts.Warn, opts.Types
 	if warn == nil {
 		return
@@ -45,16 +45,16 @@ func deferFloatWarnings(opts *shards.Options) {
 	}
 }
 
-// markAsFloat marks the named column for conversion to floating point in each source whose Options.Types requests it.
+// markForFloatConversion marks the named column for conversion to floating point in each source whose Options.Types requests it.
 // It reports whether any source was newly marked.
-func (r *Reader) markAsFloat(column string) (changed bool) {
+func (r *Reader) markForFloatConversion(column string) (changed bool) {
 	for _, t := range r.tablesWithSchema() {
-		changed = t.markAsFloat(column) || changed
+		changed = t.markForFloatConversion(column) || changed
 	}
 	return changed
 }
 
-func (t *sourceTable) markAsFloat(column string) (changed bool) {
+func (t *sourceTable) markForFloatConversion(column string) (changed bool) {
 	to, i := floatTypes[t.requestedTypes[column]], columnIndex(t.Columns(), column)
 	if to == t.floatColumns[column] || i < 0 {
 		return false

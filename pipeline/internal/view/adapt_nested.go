@@ -20,7 +20,7 @@ type flatField struct {
 func (r *Reader) markForNesting(column string) (changed bool) {
 	tables := r.tablesWithSchema()
 	top := topLevelColumn(tables, column)
-	fieldsByTable, ok := r.rebuildableFields(tables, top)
+	fieldsByTable, ok := r.findStructFields(tables, top)
 	if !ok {
 		return false
 	}
@@ -45,9 +45,9 @@ func topLevelColumn(tables []*sourceTable, column string) string {
 	return top
 }
 
-// rebuildableFields finds, in each table, the flattened columns that make up the struct column parent, such as
+// findStructFields finds, in each table, the flattened columns that make up the struct column parent, such as
 // "meta.author" for "meta". ok is false if parent is not nested in any table, or if some table cannot reassemble it.
-func (r *Reader) rebuildableFields(tables []*sourceTable, parent string) (fieldsByTable [][]flatField, ok bool) {
+func (r *Reader) findStructFields(tables []*sourceTable, parent string) (fieldsByTable [][]flatField, ok bool) {
 	classes := map[string][]string{} // the class names seen so far, by flat column
 	isNestedAnywhere := false
 	for _, t := range tables {
@@ -91,9 +91,9 @@ func (t *sourceTable) storesFlattened(parent string, fields []flatField) bool {
 	return c.Name != parent || isListOfLists
 }
 
-// isPartOfRebuiltColumn reports whether the named column is merged into a nested column in the output, as "meta.author"
+// isPartOfNestedColumn reports whether the named column is merged into a nested column in the output, as "meta.author"
 // may be merged into "meta".
-func (t *sourceTable) isPartOfRebuiltColumn(name string) bool {
+func (t *sourceTable) isPartOfNestedColumn(name string) bool {
 	if t.adapted == nil { // t.adapted lists the columns after rebuilding, and is nil if none have changed
 		return false
 	}

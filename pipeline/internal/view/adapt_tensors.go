@@ -51,9 +51,9 @@ func (t *sourceTable) hasFixedLists(field batch.Field) bool {
 	return len(columns) == 1 && isTensor(columns[0]) && columns[0].Equal(field)
 }
 
-// retypeFixedLists converts fixed-size lists to tensors if the output column r.Columns[outputIndex] holds tensors. It
+// castListsToTensors converts fixed-size lists to tensors if the output column r.Columns[outputIndex] holds tensors. It
 // updates byTable, which holds the column's data from each table, in place.
-func (r *Reader) retypeFixedLists(g *rowGatherer, outputIndex int, byTable []listColumn) {
+func (r *Reader) castListsToTensors(g *rowGatherer, outputIndex int, byTable []listColumn) {
 	common := r.Columns[outputIndex]
 	if !r.encodesValues || !isTensor(common) {
 		return

@@ -93,7 +93,7 @@ func (m *columnMatcher) mergeColumn(t *sourceTable, i int, want shards.Column) e
 	r := m.reader
 	c := t.effectiveColumns()[i]
 	if r.set.packing != nil {
-		c = asNumbers(c) // packing treats bytes as lists of uint8
+		c = asUint8Lists(c) // packing treats bytes as lists of uint8
 	}
 	// t.columnMap[k] is the index in t of r.Columns[k]. The columns are merged in the order of r.Columns.
 	t.columnMap = append(t.columnMap, i)

@@ -27,7 +27,7 @@ func (r *Reader) commonType(a, b shards.Column) (_ shards.Column, ok bool) {
 		if isNested(a) && isNested(b) {
 			return a, true
 		}
-		if isImageAndValue(a, b) || isImageAndValue(b, a) {
+		if isImageAndDynamic(a, b) || isImageAndDynamic(b, a) {
 			a.Kind = "value"
 			return a, true
 		}
@@ -50,9 +50,9 @@ func (r *Reader) commonType(a, b shards.Column) (_ shards.Column, ok bool) {
 	return a, false
 }
 
-// isImageAndValue reports whether a is an image column and b is a dynamically typed column. The two are compatible
+// isImageAndDynamic reports whether a is an image column and b is a dynamically typed column. The two are compatible
 // because images are dynamically typed when they are read together with their file names.
-func isImageAndValue(a, b shards.Column) bool { return a.Kind == "image" && b.Kind == "value" }
+func isImageAndDynamic(a, b shards.Column) bool { return a.Kind == "image" && b.Kind == "value" }
 
 // needsInt64 reports whether a and b have different integer types that can be reconciled by widening both to int64.
 // Only scalars and one-dimensional lists are widened.

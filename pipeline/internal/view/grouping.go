@@ -40,7 +40,7 @@ func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 		return nil, err
 	}
 	if isMixture := s.shares != nil; isMixture {
-		return s.remix(results)
+		return s.rebuildMixture(results)
 	}
 	return Concat(results)
 }

@@ -19,14 +19,14 @@ func (r *Reader) warnIfMatricesDiffer() {
 			if firstTableWith[matrix] == nil {
 				firstTableWith[matrix] = t
 			}
-			r.compareMatrix(matrix, firstTableWith[matrix], t)
+			r.warnIfMatrixDiffers(matrix, firstTableWith[matrix], t)
 		}
 	}
 }
 
-// compareMatrix warns if tables a and b build the named feature matrix from different columns or in a different order.
+// warnIfMatrixDiffers warns if tables a and b build the named feature matrix from different columns or in a different order.
 // Different columns are accepted if the user listed them explicitly for both tables.
-func (r *Reader) compareMatrix(matrix string, a, b *sourceTable) {
+func (r *Reader) warnIfMatrixDiffers(matrix string, a, b *sourceTable) {
 	aMembers, bMembers := a.fileTraits().Members[matrix], b.fileTraits().Members[matrix]
 	if slices.Equal(aMembers, bMembers) {
 		return

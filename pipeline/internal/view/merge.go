@@ -21,7 +21,7 @@ func (r *Reader) merge(step batch.Step, g *rowGatherer) (*batch.Batch, error) {
 	inputs := make([][]listColumn, len(r.Columns)) // the data that was read, by column and table
 	for i := range r.Columns {
 		var err error
-		if inputs[i], err = r.inputColumn(g, i); err != nil {
+		if inputs[i], err = r.gatheredColumn(g, i); err != nil {
 			return nil, err
 		}
 	}
@@ -43,16 +43,16 @@ func (r *Reader) merge(step batch.Step, g *rowGatherer) (*batch.Batch, error) {
 	return b, nil
 }
 
-// inputColumn returns the data that g read from each table for output column i. Untyped empty lists and fixed-size
+// gatheredColumn returns the data that g read from each table for output column i. Untyped empty lists and fixed-size
 // lists are converted to the output type where necessary.
-func (r *Reader) inputColumn(g *rowGatherer, i int) ([]listColumn, error) {
+func (r *Reader) gatheredColumn(g *rowGatherer, i int) ([]listColumn, error) {
 	byTable := g.column(i)
 	isRagged := r.encodesValues || r.Columns[i].Ragged() // Options.Whole makes every column a ragged list of encoded bytes
 	if isRagged {
-		if err := r.retypeEmptyLists(g, i, byTable); err != nil {
+		if err := r.castEmptyLists(g, i, byTable); err != nil {
 			return nil, err
 		}
-		r.retypeFixedLists(g, i, byTable)
+		r.castListsToTensors(g, i, byTable)
 	}
 	return byTable, nil
 }
@@ -142,7 +142,7 @@ func copyRows(dst listColumn, byTable []listColumn, refs []rowRef, pad []byte, w
 func (r *Reader) copyNulls(b *batch.Batch, g *rowGatherer) {
 	for k, ref := range g.refs {
 		for column, nulls := range g.batches[ref.table].Nulls {
-			if r.tables[ref.table].isPartOfRebuiltColumn(column) {
+			if r.tables[ref.table].isPartOfNestedColumn(column) {
 				continue // the column became a field of a nested column, whose values contain the nulls
 			}
 			b.SetNull(column, k, nulls[ref.row])

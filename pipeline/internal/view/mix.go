@@ -121,11 +121,11 @@ func (s *Set) setShares(shares []float64) {
 	}
 }
 
-// remix rebuilds the mixture s from grouped, the packed or bucketed versions of its sources. It adjusts the weights and
+// rebuildMixture rebuilds the mixture s from grouped, the packed or bucketed versions of its sources. It adjusts the weights and
 // the epoch length so that each source still contributes the same fraction of the documents.
 //
 // For example, if two equally weighted sources pack 2 and 8 documents per row, their new weights are 0.8 and 0.2.
-func (s *Set) remix(grouped []*Set) (*Set, error) {
+func (s *Set) rebuildMixture(grouped []*Set) (*Set, error) {
 	contributions := make([]float64, len(grouped)) // each source's groups per document of the mixture
 	groupsPerDocument := 0.0
 	for i := range grouped {

@@ -88,7 +88,7 @@ func (t *sourceTable) classifyColumns(tokenColumn string, columns []shards.Colum
 			continue
 		}
 		switch {
-		case isList(asNumbers(c)): // includes binary columns, because shards store lists of uint8 or bool as bytes
+		case isList(asUint8Lists(c)): // includes binary columns, because shards store lists of uint8 or bool as bytes
 			candidates = append(candidates, c.Name)
 		case c.Kind == "image":
 			t.omittedImages = append(t.omittedImages, c.Name)

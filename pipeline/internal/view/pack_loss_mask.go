@@ -30,7 +30,7 @@ func (t *sourceTable) checkLossMask(name string, columns []shards.Column) error 
 		return fault.Optionf("pipeline: Packing.LossMask column %q was not found in dataset %s; available columns: %q",
 			name, t.name, columnNames(columns))
 	}
-	c := asNumbers(columns[i])
+	c := asUint8Lists(columns[i])
 	isFlatList := isList(c) && len(c.Shape) == 1
 	hasOtherRole := slices.Contains([]string{t.tokenColumn, inputIDs, labels, positionIDs}, name)
 	if !isFlatList || hasOtherRole {
@@ -88,7 +88,7 @@ func (r *Reader) maskLabels(targets []int64, g *rowGatherer, segments []segment)
 			if mask.applied {
 				err = applyMask(mask, segmentTargets, g, s)
 			} else {
-				err = r.checkSuspectedMask(mask, segmentTargets, g, s)
+				err = r.warnIfMaskForgotten(mask, segmentTargets, g, s)
 			}
 			if err != nil {
 				return err
@@ -113,9 +113,9 @@ func applyMask(m maskColumn, targets []int64, g *rowGatherer, s segment) error {
 	return nil
 }
 
-// checkSuspectedMask warns if the user appears to have forgotten to configure column m as the loss mask. It does so
+// warnIfMaskForgotten warns if the user appears to have forgotten to configure column m as the loss mask. It does so
 // only if applying m would change targets, the labels of segment s.
-func (r *Reader) checkSuspectedMask(m maskColumn, targets []int64, g *rowGatherer, s segment) error {
+func (r *Reader) warnIfMaskForgotten(m maskColumn, targets []int64, g *rowGatherer, s segment) error {
 	if r.warned.Done("mask") { // the warning has been issued already
 		return nil
 	}

@@ -50,7 +50,7 @@ func (t *sourceTable) isOptional(column string) bool {
 func (r *Reader) checkFillColumnsExist(ctx context.Context, t *sourceTable) error {
 	names := slices.Concat(slices.Sorted(maps.Keys(t.opts.Fill)), slices.Sorted(maps.Keys(t.opts.FillText)))
 	for _, name := range names {
-		if t.isExemptFromFillCheck(name) {
+		if t.allowsUnusedFill(name) {
 			continue
 		}
 		if r.anySourceProvides(name) { // already found
@@ -74,9 +74,9 @@ func (r *Reader) checkFillColumnsExist(ctx context.Context, t *sourceTable) erro
 	return nil
 }
 
-// isExemptFromFillCheck reports whether the user may set a fill value for the named column even if it is absent from
+// allowsUnusedFill reports whether the user may set a fill value for the named column even if it is absent from
 // packed batches. For example, a fill value for a scalar column simply replaces its nulls.
-func (t *sourceTable) isExemptFromFillCheck(name string) bool {
+func (t *sourceTable) allowsUnusedFill(name string) bool {
 	if i := columnIndex(t.storedColumns, name); i >= 0 && isList(t.storedColumns[i]) {
 		return false // a list may be a per-token column
 	}
@@ -133,7 +133,7 @@ func (r *Reader) addMissingOptionalColumns(t *sourceTable) error {
 				return fault.Optionf("pipeline: cannot pack column %q: it has one number per token in source %s, but not in source %s; "+
 					"store it as one number per token in both sources, or exclude it with Options.Columns", c.Name, other.name, t.name)
 			}
-			t.addOptionalColumn(asNumbers(c)) // a column of bytes is packed as lists of uint8
+			t.addOptionalColumn(asUint8Lists(c)) // a column of bytes is packed as lists of uint8
 		}
 	}
 	return nil

@@ -32,7 +32,7 @@ const paddingAdvice = `tokenize without padding, or exclude the padding from the
 // returns nil if t has no attention mask, or if that mask already excludes the padding from the loss.
 func newPaddedDocumentCheck(t *sourceTable) *paddedDocumentCheck {
 	i := columnIndex(t.Columns(), attentionMask)
-	hasMask := i >= 0 && isList(asNumbers(t.Columns()[i]))
+	hasMask := i >= 0 && isList(asUint8Lists(t.Columns()[i]))
 	switch {
 	case !hasMask || t.lossMask == attentionMask:
 		return nil
@@ -56,7 +56,7 @@ func (r *Reader) warnIfAlreadyPadded(ctx context.Context, g *rowGatherer) {
 			continue
 		}
 		document, _ := tokens[ref.table].row(ref.row)
-		if !t.padding.findNewRepeatedToken(document, tokens[ref.table].itemBytes) {
+		if !t.padding.detectNewPaddingToken(document, tokens[ref.table].itemBytes) {
 			continue
 		}
 		if row := g.tableRow(&ref); t.isPadded(ctx, row) {
@@ -69,9 +69,9 @@ func (r *Reader) warnIfAlreadyPadded(ctx context.Context, g *rowGatherer) {
 	}
 }
 
-// findNewRepeatedToken reports whether document begins or ends with a repeated token that may be padding. Each token is
+// detectNewPaddingToken reports whether document begins or ends with a repeated token that may be padding. Each token is
 // reported only once, up to maxPaddingTokens tokens in total. tokenBytes is the size of one token.
-func (c *paddedDocumentCheck) findNewRepeatedToken(document []byte, tokenBytes int) bool {
+func (c *paddedDocumentCheck) detectNewPaddingToken(document []byte, tokenBytes int) bool {
 	edgeBytes := c.minRepeats * tokenBytes
 	if len(document) < edgeBytes {
 		return false

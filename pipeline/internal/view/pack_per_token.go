@@ -36,7 +36,7 @@ func (t *sourceTable) hasValuePerToken(column string) (bool, error) {
 	end := min(inspected.Len(), next+maxInspectedRows)
 	for next < end {
 		// Each row votes +1 if its lengths match, and -1 if they differ.
-		votes, rowsRead, err := t.compareChunkLengths(column, next, min(end-next, chunkRows))
+		votes, rowsRead, err := t.voteOnPerTokenColumn(column, next, min(end-next, chunkRows))
 		if err != nil {
 			return false, err
 		}
@@ -89,9 +89,9 @@ func (t *sourceTable) firstReadableRow() int {
 	return 0
 }
 
-// compareChunkLengths tests whether the named column has one value per token in up to n rows, starting at first. votes
+// voteOnPerTokenColumn tests whether the named column has one value per token in up to n rows, starting at first. votes
 // is the number of rows that do minus the number that do not. Rows that omit an optional column are not counted.
-func (t *sourceTable) compareChunkLengths(column string, first, n int) (votes, rowsRead int, err error) {
+func (t *sourceTable) voteOnPerTokenColumn(column string, first, n int) (votes, rowsRead int, err error) {
 	tokenCounts, err := tableToInspect(t.Table).LengthsIn(t.opts.Context, t.tokenColumn, first, first+n)
 	if err != nil {
 		return 0, 0, err

@@ -30,7 +30,7 @@ func (s segment) isPadding() bool { return s.rowRef == nil }
 // readSegments reads the documents for a packed batch into g. It returns the layout of the batch as a list of token
 // ranges, each of which is either part of a document or padding.
 func (r *Reader) readSegments(ctx context.Context, step batch.Step, g *rowGatherer) ([]segment, error) {
-	pieces, err := r.requestPieces(ctx, step.Samples, g)
+	pieces, err := r.queueDocuments(ctx, step.Samples, g)
 	if err != nil {
 		return nil, err
 	}
@@ -61,9 +61,9 @@ type pieceList struct {
 // detected. piece is an index into the batch's list of document fragments.
 type expectedLength struct{ piece, tokens int }
 
-// requestPieces looks up the documents that make up the given packed samples and queues them in g for reading. It
+// queueDocuments looks up the documents that make up the given packed samples and queues them in g for reading. It
 // returns the starting offset in each document, grouped by sample.
-func (r *Reader) requestPieces(ctx context.Context, samples []int, g *rowGatherer) (pieceList, error) {
+func (r *Reader) queueDocuments(ctx context.Context, samples []int, g *rowGatherer) (pieceList, error) {
 	list := pieceList{offsets: make([]int, 0, cap(g.refs)), rowEnds: make([]int, len(samples))}
 	for k, sample := range samples {
 		packedSet, packedRow := r.set.resolveSample(sample)

@@ -104,9 +104,9 @@ func (r *Reader) checkPadMultiple() error {
 	return padding.Check(multiple) // fails if it is negative or too large
 }
 
-// checkTokensArePadded returns an error if Options.PadMultiple is set but the token column has a fixed shape. Such a
+// checkTokensCanBePadded returns an error if Options.PadMultiple is set but the token column has a fixed shape. Such a
 // column is never padded, so it could end up shorter than its attention mask.
-func (r *Reader) checkTokensArePadded(tokenColumn string) error {
+func (r *Reader) checkTokensCanBePadded(tokenColumn string) error {
 	i := columnIndex(r.Columns, tokenColumn)
 	hasFixedShape := i >= 0 && !r.Columns[i].Ragged()
 	if r.padMultiple() > 0 && hasFixedShape {

@@ -48,7 +48,7 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	r.workDir, _ = os.Getwd()       // if this fails, no relative path can have been opened, so r.workDir is not needed
 	s.assignSourceIndices(noSource) // labels each node with its source
 	r.hasSources = len(s.findNodes(isJoin)) > 0
-	r.attachTables()
+	r.initTables()
 	firstTable := r.tables[0]
 	r.encodesValues = firstTable.opts.Whole
 	if s.isBucketed {
@@ -64,8 +64,8 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	return r, r.initColumns(firstTable.opts.Context)
 }
 
-// attachTables assigns each table its index and gives all tables a shared set for deduplicating warnings.
-func (r *Reader) attachTables() {
+// initTables assigns each table its index and gives all tables a shared set for deduplicating warnings.
+func (r *Reader) initTables() {
 	fileTables := 0
 	for i, t := range r.tables {
 		t.index = i

@@ -39,7 +39,7 @@ func (r *Reader) initUnpackedColumns() error {
 		r.addAttentionMask(maskedColumn)
 	}
 	r.widenTokenColumns()
-	if err := r.checkTokensArePadded(maskedColumn); err != nil {
+	if err := r.checkTokensCanBePadded(maskedColumn); err != nil {
 		return err
 	}
 	return r.initPadValues(r.defaultBucketPads(), isRagged)

@@ -39,9 +39,9 @@ func (m rowMeasurer) measureRange(ctx context.Context, first, end int) ([]int, e
 	for leaf, requests := range byLeaf {
 		var err error
 		if leaf.table.isCustom() {
-			err = leaf.table.measureCustomRequests(ctx, requests, lengths)
+			err = leaf.table.measureRowsFromCustomData(ctx, requests, lengths)
 		} else {
-			err = leaf.table.measureFileRequests(ctx, requests, m.unitStarts[leaf], lengths)
+			err = leaf.table.measureRowsFromFiles(ctx, requests, m.unitStarts[leaf], lengths)
 		}
 		if err != nil {
 			return nil, err
@@ -58,9 +58,9 @@ func (t *sourceTable) measureRange(ctx context.Context, first, end int) ([]int, 
 	return t.lengthReader.LengthsIn(ctx, t.tokenColumn, first, end)
 }
 
-// measureCustomRequests stores the token counts of the requested rows of a custom dataset in lengths. It reads no other
+// measureRowsFromCustomData stores the token counts of the requested rows of a custom dataset in lengths. It reads no other
 // rows, because user code may be slow or may fail on rows that were not selected.
-func (t *sourceTable) measureCustomRequests(ctx context.Context, requests []lengthRequest, lengths []int) error {
+func (t *sourceTable) measureRowsFromCustomData(ctx context.Context, requests []lengthRequest, lengths []int) error {
 	rows := make([]int, len(requests))
 	for i, request := range requests {
 		rows[i] = request.row
@@ -75,12 +75,12 @@ func (t *sourceTable) measureCustomRequests(ctx context.Context, requests []leng
 	return nil
 }
 
-// measureFileRequests stores the token counts of the requested rows in lengths, coalescing nearby rows into a single
+// measureRowsFromFiles stores the token counts of the requested rows in lengths, coalescing nearby rows into a single
 // read. unitStarts holds the first row of each separately downloaded part of the table.
-func (t *sourceTable) measureFileRequests(ctx context.Context, requests []lengthRequest, unitStarts, lengths []int) error {
+func (t *sourceTable) measureRowsFromFiles(ctx context.Context, requests []lengthRequest, unitStarts, lengths []int) error {
 	slices.SortFunc(requests, func(a, b lengthRequest) int { return a.row - b.row })
 	for len(requests) > 0 {
-		n := countNearby(requests, unitStarts)
+		n := countCoalescible(requests, unitStarts)
 		firstRow, lastRow := requests[0].row, requests[n-1].row
 		measured, err := t.measureRange(ctx, firstRow, lastRow+1)
 		if err != nil {
@@ -94,9 +94,9 @@ func (t *sourceTable) measureFileRequests(ctx context.Context, requests []length
 	return nil
 }
 
-// countNearby returns the number of leading requests whose rows are close enough to be coalesced into one read.
+// countCoalescible returns the number of leading requests whose rows are close enough to be coalesced into one read.
 // requests must be sorted by row.
-func countNearby(requests []lengthRequest, unitStarts []int) int {
+func countCoalescible(requests []lengthRequest, unitStarts []int) int {
 	const maxRangeRows = 1 << 20
 	for i := 1; i < len(requests); i++ {
 		row := requests[i].row

@@ -27,7 +27,7 @@ func (s *Set) warnIfSplitWastesDownloads(subset *Set) {
 		return
 	}
 	remoteBytes := s.remoteBytes()
-	if remoteBytes == 0 || remoteBytes <= s.smallDatasetBytes() {
+	if remoteBytes == 0 || remoteBytes <= s.downloadWarningThreshold() {
 		return
 	}
 	usedPercent := float64(100*subset.numSamples) / float64(s.numSamples)
@@ -48,9 +48,9 @@ func (s *Set) remoteBytes() (total int64) {
 	return total
 }
 
-// smallDatasetBytes returns the size threshold for warnings about wasteful downloads: 256 MiB or the cache size,
+// downloadWarningThreshold returns the size threshold for warnings about wasteful downloads: 256 MiB or the cache size,
 // whichever is smaller.
-func (s *Set) smallDatasetBytes() int64 {
+func (s *Set) downloadWarningThreshold() int64 {
 	const defaultBytes = 256 << 20
 	cacheBytes, _ := cachedir.Limit(s.tables()[0].opts.CacheSize) // opening the table has validated the option
 	if hasLimit := cacheBytes > 0; hasLimit {
