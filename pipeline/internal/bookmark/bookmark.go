@@ -79,7 +79,8 @@ const (
 	NumRowKinds            // the number of kinds
 )
 
-// hashesMatch reports whether the checksums a and b, both values of Bookmark.Hash, could describe the same rows.
+// hashesMatch reports whether two Bookmark.Hash values are equal. It also returns true if they hash untransformed rows
+// in two different representations, since such hashes cannot be compared.
 func hashesMatch(a, b int) bool {
 	kindA, kindB := a%NumRowKinds, b%NumRowKinds
 	if kindA == kindB {

@@ -37,8 +37,8 @@ func (p *PendingInputs) DetailLevels() []*PendingInputs {
 	return []*PendingInputs{minimal.Encode(), wholeRowsOnly.Encode(), p.withShortFingerprints().Encode(), p}
 }
 
-// withoutPartialRows returns a smaller copy of p that leaves out partly consumed input rows. Their remaining documents
-// are counted in the Omitted field.
+// withoutPartialRows returns a smaller copy of p that leaves out the input rows whose documents were only partly
+// delivered to training. Their remaining documents are counted in the Omitted field.
 func (p PendingInputs) withoutPartialRows() PendingInputs {
 	smaller := p
 	smaller.Windows = nil
@@ -51,8 +51,8 @@ func (p PendingInputs) withoutPartialRows() PendingInputs {
 	return smaller
 }
 
-// withoutInputRows returns a minimal copy of p that only counts the unconsumed documents instead of listing their input
-// rows. p must be a result of withoutPartialRows.
+// withoutInputRows returns a minimal copy of p that only counts the undelivered documents instead of listing their
+// input rows. Partly delivered rows must already have been removed by withoutPartialRows.
 func (p PendingInputs) withoutInputRows() PendingInputs {
 	smaller := p
 	smaller.Windows = nil

@@ -6,7 +6,7 @@ import (
 )
 
 // List holds the bookmarks (saved read positions) of one of a stream's parallel readers, sorted by FirstRow. Each
-// bookmark locates the output rows [FirstRow, End()) in the files. A reader that restarts because the stream has
+// bookmark locates the output rows [FirstRow, End()) in the files. A lane that restarts because the stream has
 // changed begins a new list.
 type List []Bookmark
 
@@ -66,10 +66,10 @@ func (marks List) Covers(delivered, tolerance int) bool {
 // Current returns the bookmarks of the chunks that training is currently consuming. Chunks that were only prefetched
 // are excluded, because their existence depends on timing.
 //
-// Rows may be consumed out of order: passed is the first unconsumed row, and reached is one past the highest consumed
-// row. The result spans rows passed-1 through reached-1. For example, if chunks start at rows 0, 10, 20 and 30, passed
-// is 15 and reached is 22, it contains the bookmarks at 10 and 20. If streamHasChanged, a first bookmark that starts
-// exactly at passed is included too.
+// Rows may be delivered out of order: passed is the first undelivered row, and reached is one past the highest
+// delivered row. The result spans rows passed-1 through reached-1. For example, if chunks start at rows 0, 10, 20 and
+// 30, passed is 15 and reached is 22, it contains the bookmarks at 10 and 20. If streamHasChanged, a first bookmark
+// that starts exactly at passed is included too.
 func (marks List) Current(passed, reached int, streamHasChanged bool) List {
 	first, _ := marks.Search(passed) // in the example, the bookmark at 20
 	end, _ := marks.Search(reached)  // the one at 30
@@ -100,7 +100,7 @@ func (marks List) Essential() (essential List) {
 
 // A stream reads ahead of the training loop, so a checkpoint may refer to rows that have already been evicted. Their
 // bookmarks (read positions) are retained up to these limits. Most of the memory is in Bookmark.Contents, which has an
-// entry for each document or fragment.
+// entry for each document or piece.
 const (
 	maxFinishedBookmarks = 64
 	maxFinishedPieces    = 1 << 14 // the total for the Contents of those bookmarks

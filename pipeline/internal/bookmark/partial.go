@@ -34,11 +34,11 @@ func (p PartialInput) NumPendingDocuments() int {
 	return p.WholeDocuments.Size() + numSplit
 }
 
-// Size returns the number of undelivered items in p, counting each whole document and each document fragment as one.
+// Size returns the number of undelivered items in p, counting each whole document and each document piece as one.
 func (p PartialInput) Size() int { return p.WholeDocuments.Size() + len(p.Pieces) }
 
 // Slice returns a copy of p restricted to the undelivered items [first, end), numbering whole documents before
-// fragments. Out-of-range indexes are clamped.
+// pieces. Out-of-range indexes are clamped.
 func (p PartialInput) Slice(first, end int) PartialInput {
 	numWhole := p.WholeDocuments.Size()
 	pieceIndex := func(item int) int { return min(max(0, item-numWhole), len(p.Pieces)) }

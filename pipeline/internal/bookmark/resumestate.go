@@ -45,14 +45,14 @@ func (st ResumeState) ReadsLane(lane int) bool { return st.FirstLane <= lane && 
 // were saved.
 func (st ResumeState) LaneCountChanged() bool { return st.SavedLaneCountIndex() < st.LaneCountChanges }
 
-// SavedLaneCountIndex returns how many times the stream's lane count had changed when the oldest bookmark in st was
-// created. If there are no bookmarks, it returns st.LaneCountChanges.
+// SavedLaneCountIndex identifies the number of lanes (parallel readers) that the stream had when its oldest read
+// position was saved. That number can change on each resume, so the result is an index into its history, where 0 is the
+// original count. If st has no read positions, it returns the index of the current count.
 func (st ResumeState) SavedLaneCountIndex() int {
 	return min(st.LaneCountChanges, minLaneCountChanges(st.Marks))
 }
 
-// minLaneCountChanges returns the smallest value of the LaneCountChanges field in marks, which identifies the oldest
-// reader configuration. It returns math.MaxInt if marks is empty.
+// minLaneCountChanges returns the smallest LaneCountChanges value in marks, or math.MaxInt if marks is empty.
 func minLaneCountChanges(marks []Bookmark) int {
 	fewest := math.MaxInt
 	for _, mark := range marks {

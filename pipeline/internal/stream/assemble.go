@@ -18,8 +18,8 @@ type assembler struct {
 	repeats     repeatMonitor      // some rows being repeated before others have been read once
 }
 
-// newAssembler returns an assembler that appends l's output to session's buffer, starting from the bookmark start.
-// usedRowNumbers lists the row indexes that were consumed before the run resumed and must not be reassigned.
+// newAssembler returns an assembler that adds the lane's output rows to the session's buffer, beginning at the given
+// bookmark. When numbering the rows, it skips usedRowNumbers, which training received before the run resumed.
 func newAssembler(l *lane, session *readSession, start bookmark.Bookmark, usedRowNumbers bookmark.IntSet) *assembler {
 	startOfPass := bookmark.Position{Pass: start.Pass}
 	return &assembler{

@@ -82,9 +82,9 @@ const (
 	fromEstimate                    // guess the position, since the lane's bookmarks are missing (estimate.go)
 )
 
-// chooseRestartMethods decides how each parallel reader resumes when the files or the transform have changed since the
-// checkpoint. The result is indexed by reader; those that belong to other ranks get noRestart. isApproximate indicates
-// that the checkpoint is too incomplete for an exact resume.
+// chooseRestartMethods decides how each lane (parallel reader) resumes when the files or the transform have changed
+// since the checkpoint. The result is indexed by lane; other ranks' lanes get noRestart. isApproximate indicates that
+// the checkpoint is too incomplete for an exact resume.
 func chooseRestartMethods(state bookmark.ResumeState, compared laneComparison, isApproximate bool) []restartMethod {
 	// Rows that a lane delivered beyond its last bookmark have no hash to compare. If the state may have such rows,
 	// assume that they differ whenever a canary lane does. This affects only lanes without pending input lists.
@@ -112,8 +112,8 @@ func chooseRestartMethods(state bookmark.ResumeState, compared laneComparison, i
 	return methods
 }
 
-// usesCurrentFormat reports whether one reader's bookmarks, laneMarks, were saved in the current checkpoint format.
-// If that reader has none, the format is inferred from allMarks, the bookmarks of all readers.
+// usesCurrentFormat reports whether a lane's bookmarks (saved read positions) are in the current checkpoint format. If
+// laneMarks is empty, the format is inferred from allMarks, which covers every lane of the stream.
 func usesCurrentFormat(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bool {
 	if len(laneMarks) > 0 {
 		return laneMarks[len(laneMarks)-1].IsCurrentFormat // only the current format lists pending inputs
@@ -121,8 +121,9 @@ func usesCurrentFormat(laneMarks bookmark.List, allMarks []bookmark.Bookmark) bo
 	return slices.ContainsFunc(allMarks, func(b bookmark.Bookmark) bool { return b.IsCurrentFormat })
 }
 
-// planRestarts computes where each parallel reader resumes after the files or the transform have changed. marks,
-// methods and the result are indexed by reader. A nil plan means that the reader needs no restart.
+// planRestarts computes where each lane (parallel reader) resumes after the files or the transform have changed.
+// marks[i] holds the saved read positions of lane i, and methods[i] says how to restart it. The result has one plan per
+// lane, which is nil if no restart is needed.
 func (s *Stream) planRestarts(ctx context.Context, set *laneSet, state bookmark.ResumeState, marks []bookmark.List, methods []restartMethod) ([]*restartPlan, error) {
 	estimateRestart := s.restartEstimator(ctx, set, marks)
 	restarts := make([]*restartPlan, set.Lanes)
@@ -149,9 +150,9 @@ func (s *Stream) planRestarts(ctx context.Context, set *laneSet, state bookmark.
 	return restarts, group.Wait()
 }
 
-// applyRestarts repositions each reader i according to restarts[i], ignoring nil entries, and records that the stream
-// has changed. check is the background job that computed the plans. If a later call to Resume has superseded that job,
-// applyRestarts does nothing and returns false.
+// applyRestarts moves each lane (parallel reader) to the position planned in restarts, skipping nil entries, and marks
+// the stream as changed. It does nothing and returns false if the plans are stale, because another call to Resume has
+// replaced the check that produced them.
 func (set *laneSet) applyRestarts(check *changeCheck, restarts []*restartPlan) bool {
 	set.checkMu.Lock()
 	defer set.checkMu.Unlock()

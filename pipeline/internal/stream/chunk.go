@@ -54,14 +54,14 @@ func (p documentPiece) documentLength() int {
 // isPartial reports whether p covers only some of its document's tokens. It is meaningful only for packed streams.
 func (p documentPiece) isPartial() bool { return p.length < p.documentLength() }
 
-// rowLayout records which documents or document fragments (pieces) make up each row in a chunk of output.
+// rowLayout records which documents or pieces of documents make up each row in a chunk of output.
 type rowLayout struct {
 	firstRow       int             // the number of the chunk's first row
 	skippedNumbers bookmark.IntSet // row numbers to skip because they were delivered before a resume
 	rowEnds        []int           // the index of the piece after each packed row; nil if each piece is a row
 }
 
-// pieceRange returns the index range [first, end) of the document fragments that make up the given output row. If that
+// pieceRange returns the index range [first, end) of the document pieces that make up the given output row. If that
 // row number was skipped, it returns the range of the next row.
 func (layout *rowLayout) pieceRange(row int) (first, end int) {
 	numSkipped := layout.skippedNumbers.Clip(0, row).Size()
@@ -96,7 +96,7 @@ func (chunk *outputChunk) end() int {
 	return chunk.firstRow + chunk.rows() + chunk.skippedNumbers.Size()
 }
 
-// piecesOf returns the documents or fragments that make up row. Without packing, there is exactly one.
+// piecesOf returns the documents or pieces that make up row. Without packing, there is exactly one.
 func (chunk *outputChunk) piecesOf(row int) []documentPiece {
 	first, end := chunk.pieceRange(row)
 	return chunk.pieces[first:end]

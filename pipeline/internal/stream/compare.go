@@ -31,8 +31,8 @@ type mismatchError struct {
 func (e *mismatchError) Error() string { return e.err.Error() }
 func (e *mismatchError) Unwrap() error { return e.err }
 
-// placeholderMismatch returns an empty mismatchError, for when the output is known to differ from the checkpoint but no
-// details are available. Its Error method must not be called.
+// placeholderMismatch returns a mismatchError that only signals that the stream differs from its checkpoint, without
+// saying where. It has no message, so its Error method must not be called.
 func placeholderMismatch() *mismatchError { return &mismatchError{} }
 
 // newMismatchError returns an error explaining that chunk has changed since it was last read. produced holds the
@@ -68,9 +68,8 @@ func (c laneComparison) firstDifferingLane() (lane int, ok bool) {
 // all ranks agree on whether the data has changed.
 const maxCanaryLanes = 8
 
-// compareLanes checks whether this rank's stream readers still produce the rows recorded in the checkpoint. All ranks
-// also check the same few readers as canaries, to detect changes that affect only other ranks. The checks run in
-// parallel.
+// compareLanes checks concurrently whether this rank's lanes (parallel readers) still produce the rows recorded in the
+// checkpoint. Every rank also checks the same few canary lanes, to detect changes that affect only other ranks.
 func compareLanes(ctx context.Context, set *laneSet, state bookmark.ResumeState) (laneComparison, error) {
 	c := laneComparison{marks: state.ByLane(set.Lanes), mismatches: make([]*mismatchError, set.Lanes)}
 	group, groupCtx := errgroup.WithContext(ctx)
@@ -99,8 +98,9 @@ func compareLanes(ctx context.Context, set *laneSet, state bookmark.ResumeState)
 	return c, err
 }
 
-// canBeCanary reports whether the given lane (parallel reader) is suitable for detecting changes to the data on resume.
-// Its bookmarks, marks, must be up to date, and at least one must describe some output rows or be in a legacy format.
+// canBeCanary reports whether all ranks can reread the given lane (parallel reader) to test whether the data has
+// changed since the checkpoint. marks holds the lane's saved read positions. They must be up to date and, except in
+// older formats, describe some rows to compare.
 func canBeCanary(state bookmark.ResumeState, lane int, marks bookmark.List) bool {
 	// A bookmark qualifies if it describes a chunk to compare, rather than only a position. In the format of an earlier
 	// release, any bookmark qualifies.
@@ -146,8 +146,8 @@ func (s *Stream) packedLengthDiffers(b bookmark.Bookmark) bool {
 	return b.HasRows() && b.PackedLength != s.packedLength()
 }
 
-// checkDeterministic returns an error if the user's transform is nondeterministic. It regenerates the rows that caused
-// mismatch and checks that they come out the same, as they do if the transform was merely modified.
+// checkDeterministic distinguishes a nondeterministic transform from one that was edited after the checkpoint. It
+// regenerates the mismatched rows and returns an error if they differ from the previous attempt.
 func (l *lane) checkDeterministic(ctx context.Context, mismatch *mismatchError) error {
 	if mismatch.produced == (bookmark.Bookmark{}) { // a placeholderMismatch names no chunk to repeat
 		return nil

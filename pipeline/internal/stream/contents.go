@@ -30,11 +30,11 @@ type chunkContents struct {
 	cachedVariants []*bookmark.PendingInputs // caches the latest result of PendingVariants
 }
 
-// pieceSource identifies the input row that produced a document fragment. It is kept to 8 bytes because every buffered
-// fragment has one.
+// pieceSource identifies the input row that produced a document piece. It is kept to 8 bytes because every buffered
+// piece has one.
 //
 // Normally, window identifies a shuffle window and index is the row's position in it. If the row's output consists of
-// several fragments, or the row is unknown, window is noWindow and index refers to chunkContents.parts.
+// several pieces, or the row is unknown, window is noWindow and index refers to chunkContents.parts.
 type pieceSource struct{ window, index int32 }
 
 const noWindow = -1
@@ -42,23 +42,23 @@ const noWindow = -1
 // isWholeRow reports whether source refers to the entire output of one input row.
 func (source pieceSource) isWholeRow() bool { return source.window != noWindow }
 
-// trackedInput describes an input row that produces several documents or fragments, so a checkpoint may be taken when
-// only some have been consumed. If outputs cannot be traced to individual rows, one trackedInput covers a whole input
+// trackedInput describes an input row that produces several documents or pieces, so a checkpoint may be taken when
+// only some have been delivered. If outputs cannot be traced to individual rows, one trackedInput covers a whole input
 // batch.
 type trackedInput struct {
 	description        bookmark.PartialInput // the rows' positions and the hashes of their documents
 	window             int                   // an index into chunkContents.windows
-	numParts           int                   // the number of documents or fragments it has in this chunk
+	numParts           int                   // the number of documents or pieces it has in this chunk
 	wasPartlyDelivered bool                  // whether other parts were delivered before the run resumed
 }
 
-// inputPart is one document or document fragment from an input row whose output is delivered in several parts.
+// inputPart is one document or document piece from an input row whose output is delivered in several parts.
 type inputPart struct {
 	input int            // an index into chunkContents.inputs
 	piece bookmark.Piece // Length is 0 for a whole document
 }
 
-// newChunkContents builds the mapping from a finished chunk's output rows to the input rows that produced them.
+// newChunkContents records which input rows produced each output row of a finished chunk, for use in checkpoints.
 func (s *Stream) newChunkContents(chunk *outputChunk) *chunkContents {
 	c := &chunkContents{rowLayout: chunk.rowLayout, windows: chunk.windows, sources: make([]pieceSource, len(chunk.pieces))}
 	indexOf := map[inputRef]int{} // the index of each input in c.inputs
@@ -94,7 +94,7 @@ func (s *Stream) newChunkContents(chunk *outputChunk) *chunkContents {
 	return c
 }
 
-// NumPieces returns the number of documents and document fragments in the chunk. It implements [bookmark.Contents].
+// NumPieces returns the number of documents and document pieces in the chunk. It implements [bookmark.Contents].
 func (c *chunkContents) NumPieces() int { return len(c.sources) }
 
 // PendingVariants lists the input rows that produced the undelivered output rows pendingRows. It returns several
@@ -109,7 +109,7 @@ func (c *chunkContents) PendingVariants(pendingRows bookmark.IntSet) []*bookmark
 }
 
 // findPendingInputs lists the input rows that must be read again to reproduce the undelivered output rows pendingRows.
-// For an input row whose output was partly delivered, it also lists the remaining documents and fragments.
+// For an input row whose output was partly delivered, it also lists the remaining documents and pieces.
 func (c *chunkContents) findPendingInputs(pendingRows bookmark.IntSet) *bookmark.PendingInputs {
 	inputs := bookmark.PendingInputs{OutputRows: pendingRows}
 	isPending := c.pendingPieceMask(pendingRows)
@@ -159,8 +159,8 @@ func (c *chunkContents) findPendingInputs(pendingRows bookmark.IntSet) *bookmark
 	return inputs.Encode()
 }
 
-// pendingPieceMask reports, for each document or fragment in the chunk, whether it belongs to one of the output rows in
-// pendingRows.
+// pendingPieceMask returns one flag for each document piece in the chunk. A flag is true if the piece is part of one of
+// pendingRows, the output rows that training has not yet received.
 func (c *chunkContents) pendingPieceMask(pendingRows bookmark.IntSet) []bool {
 	isPending := make([]bool, len(c.sources))
 	for row := range pendingRows.All() {
@@ -172,8 +172,8 @@ func (c *chunkContents) pendingPieceMask(pendingRows bookmark.IntSet) []bool {
 	return isPending
 }
 
-// pendingOutputByInput groups the chunk's unconsumed document fragments by the input that produced them. isPending[i]
-// indicates that fragment i is unconsumed. The result is parallel to c.inputs.
+// pendingOutputByInput returns, for each of c.inputs, the document pieces made from it that training has not yet
+// received. isPending flags those pieces among all pieces of the chunk.
 func (c *chunkContents) pendingOutputByInput(isPending []bool) []bookmark.PartialInput {
 	wholeDocuments := make([][]int, len(c.inputs))
 	pieces := make([][]bookmark.Piece, len(c.inputs))

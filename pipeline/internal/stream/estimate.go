@@ -19,9 +19,9 @@ import (
 // and have about equal bytes. If the reference lane is 40 % through the bytes of pass 2, the others are probably near
 // 40 % of pass 2 as well.
 
-// restartEstimator returns a function that guesses where to resume a reader that is missing from the checkpoint, based
-// on the other readers' bookmarks in marks. The function takes the reader's index and the index of its next output row,
-// and returns a nil plan if no reader has made progress.
+// restartEstimator returns a function that guesses where to resume a lane (parallel reader) that is missing from the
+// checkpoint, based on the other lanes' saved positions in marks. firstRow is the number to give the lane's next output
+// row. The plan is nil if no lane has made progress.
 //
 // The first call reads a whole file; later calls reuse the measurement.
 func (s *Stream) restartEstimator(ctx context.Context, set *laneSet, marks []bookmark.List) func(lane, firstRow int) (*restartPlan, error) {
@@ -37,8 +37,8 @@ func (s *Stream) restartEstimator(ctx context.Context, set *laneSet, marks []boo
 	}
 }
 
-// progressEstimate describes approximately how far one of a stream's parallel readers has advanced through its files.
-// It is used to position readers that are missing from a checkpoint.
+// progressEstimate describes approximately how far a lane (parallel reader) has advanced through its files. It is used
+// to position other lanes that are missing from a checkpoint.
 type progressEstimate struct {
 	pass         int
 	fractionRead float64 // the fraction of the bytes read in this pass over the files

@@ -86,8 +86,9 @@ func assignToSmallest(sizes []int64, groups int, add func(i, group int)) []int64
 // through the groups, one per pass.
 func groupForPass(numLanes, lane, pass int) int { return (lane + pass) % numLanes }
 
-// maxEmptyPasses returns the number of consecutive passes without output after which the stream is known to be empty. A
-// reader needs one pass per file group to see every file, plus one because the first pass may start midway.
+// maxEmptyPasses returns the number of consecutive passes without output after which the stream is known to be empty.
+// Each pass covers one group of files, so this is the number of groups, plus one because the first pass may start
+// midway.
 func (set *laneSet) maxEmptyPasses() int { return set.Lanes + 1 }
 
 // filesInGroup returns the file names in the given group when the stream's files are partitioned into numLanes groups.
@@ -101,8 +102,8 @@ func (set *laneSet) filesInGroup(numLanes, group int) []string {
 	return set.groups[numLanes][group]
 }
 
-// filesForPass returns the paths of the files that one reader reads in the given pass over the data, in reading order.
-// lane is the reader's index, and numLanes is the number of readers.
+// filesForPass returns the paths of the files that a lane (one of numLanes parallel readers) reads in the given pass
+// over the data, in reading order.
 func (set *laneSet) filesForPass(numLanes, lane, pass int) []string {
 	group := groupForPass(numLanes, lane, pass)
 	names := set.filesInGroup(numLanes, group)
@@ -129,15 +130,16 @@ func (set *laneSet) fileOffsets(numLanes, lane, pass int) []int64 {
 	return offsets
 }
 
-// fullPassRange returns a FileRange covering all files that one reader reads in the given pass over the data. lane is
-// the reader's index, and numLanes is the number of readers.
+// fullPassRange returns a FileRange covering all files that a lane (one of numLanes parallel readers) reads in the
+// given pass over the data.
 func (set *laneSet) fullPassRange(numLanes, lane, pass int) bookmark.FileRange {
 	files := set.filesInGroup(numLanes, groupForPass(numLanes, lane, pass))
 	return bookmark.FileRange{Lanes: numLanes, Lane: lane, Pass: pass, EndFile: len(files)}
 }
 
-// fileRangeAt returns the range of files that the given lane (parallel reader) is reading at pos. This is normally its full
-// file list for the current pass, or an entry of backlog while it catches up on unread rows after a resume.
+// fileRangeAt returns the range of files that a lane (one of numLanes parallel readers) is reading at pos. Normally
+// this is all of its files for the current pass. After a resume, pos may instead point into the backlog, a list of
+// ranges left unread before the checkpoint.
 func (set *laneSet) fileRangeAt(backlog bookmark.Backlog, numLanes, lane int, pos bookmark.Position) bookmark.FileRange {
 	if pos.InBacklog() {
 		return backlog.Ranges[backlog.IndexOf(pos)]

@@ -14,8 +14,8 @@ import (
 // last third.
 type fraction struct{ first, end, denominator int }
 
-// overlap returns the fraction of [start, start+size) that lies in [first, end). For example, the part of [10, 20) that
-// lies in [0, 14) is {0, 4, 10}.
+// overlap returns the part of [start, start+size) that lies in [first, end), as a fraction of the former. For example,
+// the part of [10, 20) that lies in [0, 14) runs from 0/10 to 4/10.
 func overlap(start, size, first, end int) fraction {
 	return fraction{first: max(0, first-start), end: min(size, end-start), denominator: size}
 }
@@ -71,8 +71,8 @@ func (set *laneSet) sliceFileRange(r bookmark.FileRange, f fraction) (parts []bo
 	return parts
 }
 
-// appendFileRange appends file, a range that covers one file, to ranges and returns the updated slice. It merges file into
-// the last range unless either is shared with another reader.
+// appendFileRange appends a single-file range to ranges and returns the updated slice. It extends the last range
+// instead, unless either one is restricted to a hash partition of its rows.
 func appendFileRange(ranges []bookmark.FileRange, file bookmark.FileRange) []bookmark.FileRange {
 	last := len(ranges) - 1
 	followsUndividedFile := last >= 0 && ranges[last].Partition.IsAll()
@@ -98,8 +98,8 @@ func sliceFile(r bookmark.FileRange, from bookmark.FileRow, f fraction) bookmark
 	return part
 }
 
-// sliceSelectedRows returns one reader's share, f, of the individual rows listed in r.Windows, or nil if that share is
-// empty. Unread and partly consumed rows are divided separately.
+// sliceSelectedRows narrows r, a range that lists individual rows to read, to the fraction f of those rows. It is used
+// to divide the rows among parallel readers. The result holds one range, or is nil if no rows remain.
 func sliceSelectedRows(r bookmark.FileRange, f fraction) []bookmark.FileRange {
 	var windows []bookmark.Selection
 	for _, w := range r.Windows {
@@ -116,8 +116,8 @@ func sliceSelectedRows(r bookmark.FileRange, f fraction) []bookmark.FileRange {
 	return []bookmark.FileRange{r}
 }
 
-// slicePartialInputs returns one reader's share, f, of the unconsumed documents in inputs. A document fragment counts
-// as one document.
+// slicePartialInputs returns the fraction f of the undelivered documents listed in inputs, so that they can be divided
+// among parallel readers. Each piece of a split document counts as one document.
 func slicePartialInputs(inputs []bookmark.PartialInput, f fraction) (parts []bookmark.PartialInput) {
 	total := 0
 	for _, input := range inputs {

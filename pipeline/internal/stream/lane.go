@@ -135,8 +135,8 @@ func (l *lane) sessionForRow(row int) *readSession {
 	return l.session
 }
 
-// needsSeek reports whether l should seek to reach row: it is idle, row has been evicted, or seeking is faster
-// than reading forward.
+// needsSeek reports whether l must seek to reach the given row instead of reading on. That is the case if reading has
+// not started, the row has already left the buffer, or a saved position allows skipping ahead.
 func (l *lane) needsSeek(row int) bool {
 	if l.session == nil || row < l.session.first {
 		return true

@@ -20,7 +20,7 @@ import (
 // possibly packing the resulting documents into rows of a fixed length (the packed length).
 
 // planLegacyRestart decides where l resumes if the data has changed since a checkpoint written by v0.3.0 or earlier.
-// Such checkpoints do not record which rows of the current shuffle window were consumed, so l skips to the next window
+// Such checkpoints do not record which rows of the current shuffle window were delivered, so l skips to the next window
 // to avoid duplicates.
 func (l *lane) planLegacyRestart(ctx context.Context, state bookmark.ResumeState, marks bookmark.List) (restartPlan, error) {
 	// Rows may be delivered out of order. The lane has delivered all output rows below contiguousEnd, and none from
@@ -32,7 +32,7 @@ func (l *lane) planLegacyRestart(ctx context.Context, state bookmark.ResumeState
 }
 
 // firstUnusedWindow returns the start of the first shuffle window that training has not read from. deliveredEnd is the
-// index just past the last consumed row. If the bookmarks in marks end before that row, the result is an estimate.
+// index just past the last delivered row. If the bookmarks in marks end before that row, the result is an estimate.
 func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliveredEnd int) (bookmark.Position, error) {
 	if len(marks) == 0 { // assume that the lane is in its first window
 		return l.skipWindow(ctx, bookmark.Position{}, l.stream.packedLength(), skipOneWindow)
@@ -52,8 +52,9 @@ func (l *lane) firstUnusedWindow(ctx context.Context, marks bookmark.List, deliv
 	return l.endOfBookmarkedWindow(ctx, last)
 }
 
-// estimatePositionAfter estimates where to resume when training has advanced rowsBeyond rows past the last bookmark. It
-// guesses how many shuffle windows those rows came from and returns the position after them.
+// estimatePositionAfter estimates where to resume when the last saved position is stale, because training has since
+// received rowsBeyond more rows. It guesses how many shuffle windows those rows came from and returns the position
+// after them.
 func (l *lane) estimatePositionAfter(ctx context.Context, last bookmark.Bookmark, rowsBeyond int) (bookmark.Position, error) {
 	if isUnpacked := last.PackedLength <= 0; isUnpacked {
 		// Assume that the delivered rows came from the first assumedInputRows input rows after the start of the
@@ -84,7 +85,7 @@ func (l *lane) endOfBookmarkedWindow(ctx context.Context, mark bookmark.Bookmark
 // skipOneWindow can be passed to skipWindow as minRows to skip exactly one shuffle window, however small.
 const skipOneWindow = 0
 
-// skipWindow reads the shuffle window that starts at from and returns the position after it. If the window has fewer
+// skipWindow reads the shuffle window at the given position and returns the position after it. If the window has fewer
 // than minRows rows, the next one is skipped too. packedLength is the checkpoint's packed row length, which determines
 // the window size.
 func (l *lane) skipWindow(ctx context.Context, from bookmark.Position, packedLength, minRows int) (bookmark.Position, error) {

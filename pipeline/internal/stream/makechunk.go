@@ -102,8 +102,9 @@ func (s *Stream) addAllDocuments(chunk *outputChunk, output *transformOutput) {
 	}
 }
 
-// addPendingDocuments resumes an input that was partly consumed when the checkpoint was saved. output is the result of
-// transforming that input again; only its unconsumed documents are appended to chunk.
+// addPendingDocuments appends to chunk the documents that training had not yet received when a checkpoint was saved.
+// savedInput identifies them by hash, and output is the result of transforming the same input rows again. Documents
+// that are no longer in output are counted as skipped.
 func (s *Stream) addPendingDocuments(chunk *outputChunk, output *transformOutput, savedInput bookmark.PartialInput) {
 	output.wasPartlyDelivered = true
 	// Don't trace each document to its input row: a later checkpoint must again treat the input's rows as one group.
@@ -123,8 +124,9 @@ func (s *Stream) addPendingDocuments(chunk *outputChunk, output *transformOutput
 	}
 }
 
-// findPendingPieces searches output for the documents that the checkpoint entry input lists as unconsumed, matching
-// them by hash. It returns the matches and the number of documents not found.
+// findPendingPieces finds the documents, or pieces of documents, that training had not yet received when a checkpoint
+// was saved. savedInput identifies them by hash, and output is the result of transforming the same input rows again. It
+// returns the pieces found in output and the number of documents that are no longer there.
 func (s *Stream) findPendingPieces(output *transformOutput, savedInput bookmark.PartialInput) (pieces []documentPiece, numMissing int) {
 	fingerprints := make([]uint32, output.rows())
 	for row := range fingerprints {

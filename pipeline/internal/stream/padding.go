@@ -49,7 +49,8 @@ func (m *paddingMonitor) countPackedRows(rows, tokens int) {
 }
 
 // checkPartialPass warns about excessive padding partway through a pass over the files, once there are enough rows to
-// judge. It does nothing if small chunks are merged before packing (Order.FullRows).
+// judge. It does nothing if Order.FullRows is set: documents then accumulate until they pack well, so only a whole pass
+// can be too small.
 func (m *paddingMonitor) checkPartialPass() {
 	if m.lane.set.FullRows { // chunks are merged, so only a whole pass can be too small
 		return

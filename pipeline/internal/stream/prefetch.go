@@ -12,8 +12,8 @@ import "context"
 // Several steps are read at once, so requests arrive out of order. Buffering.RetainedRows is how far a requested row
 // may lie below the highest one so far.
 
-// acquirePermit blocks until session needs another chunk of rows, then counts that chunk as in flight. This limits how
-// far the producer reads ahead.
+// acquirePermit blocks until the session's read-ahead limit allows the producer to start another chunk of rows, and
+// counts that chunk toward the limit.
 func (l *lane) acquirePermit(ctx context.Context, session *readSession) error {
 	for {
 		l.mu.Lock()
@@ -33,8 +33,8 @@ func (l *lane) acquirePermit(ctx context.Context, session *readSession) error {
 	}
 }
 
-// releasePermit stops counting an unfinished chunk as in flight, so that the producer can start the next one. Finished
-// chunks are released by addChunk instead.
+// releasePermit undoes acquirePermit, so that the producer can start another chunk of rows within its read-ahead limit.
+// It is only for unfinished chunks; addChunk releases the permit of a finished one.
 func (l *lane) releasePermit(session *readSession) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -33,8 +33,8 @@ type chunkTask struct {
 	afterLostFile bool // whether the scheduler skipped a missing file at any time before this task
 }
 
-// produce reads and transforms rows into session's buffer, starting at the saved position from, until an error occurs
-// or ctx is done. backlog lists leftover rows to read before the regular files, and is usually empty.
+// produce reads and transforms rows into the session's buffer, beginning at the given bookmark, until an error occurs
+// or ctx is done. It first reads the backlog, which lists any rows left unread before a resume.
 func (l *lane) produce(ctx context.Context, session *readSession, from bookmark.Bookmark, backlog bookmark.Backlog) {
 	tasks := make(chan *chunkTask, l.set.buffering.Load().MaxChunksInFlight)
 	var background sync.WaitGroup
@@ -116,10 +116,10 @@ func (l *lane) existingBookmark(chunk *outputChunk) (bookmark.Bookmark, bool) {
 	return mark, mark.Position == chunk.Position
 }
 
-// toleratesMismatch reports whether to accept the output of task t even though it differs from the bookmark expected. A
-// difference is acceptable if a missing file was skipped.
+// toleratesMismatch reports whether to accept the output of task t even though it does not match the expected position
+// and hash. A difference is acceptable if a missing file was skipped.
 //
-// The exception is during checkpoint verification, when reporting the mismatch may let the reader restart without
+// The exception is during checkpoint verification, when reporting the mismatch may let the lane restart without
 // losing rows.
 func (l *lane) toleratesMismatch(expected bookmark.Bookmark, t *chunkTask) bool {
 	isChecking := l.set.check.Load() != nil

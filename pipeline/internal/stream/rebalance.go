@@ -74,8 +74,8 @@ func (s *Stream) collectRemainingWork(ctx context.Context, set *laneSet, state b
 	return work, isApproximate, nil
 }
 
-// assignRemainingWork returns a plan that gives the specified lane an equal share of the rows left unread by oldLanes.
-// It is used when a run resumes with a different number of parallel readers.
+// assignRemainingWork redistributes unread rows when a run resumes with a different number of lanes (parallel readers).
+// It returns a plan that gives the specified new lane an equal share of the rows that oldLanes left unread.
 func (set *laneSet) assignRemainingWork(oldLanes []restartPlan, lane int) restartPlan {
 	freshPass := firstUnstartedPass(oldLanes)
 	work := restartPlan{backlog: bookmark.Backlog{Next: bookmark.Position{Pass: freshPass}}}
@@ -101,8 +101,8 @@ func (set *laneSet) assignRemainingWork(oldLanes []restartPlan, lane int) restar
 	return work
 }
 
-// firstUnstartedPass returns the number of the first pass over the files that none of the readers in oldLanes has
-// started.
+// firstUnstartedPass returns the number of the first pass over the files that no lane (parallel reader) had started at
+// the checkpoint. oldLanes holds each lane's saved position.
 func firstUnstartedPass(oldLanes []restartPlan) (pass int) {
 	for _, old := range oldLanes {
 		next := old.backlog.Next
@@ -114,8 +114,9 @@ func firstUnstartedPass(oldLanes []restartPlan) (pass int) {
 	return pass
 }
 
-// unreadRanges returns the file ranges that the reader oldLanes[lane] must still read to reach the start of pass
-// endPass over the data. Ranges left over from an earlier resume come first.
+// unreadRanges returns the file ranges that a lane (parallel reader) had left to read at the checkpoint, up to but not
+// including pass number endPass. oldLanes holds each lane's saved position. Ranges left over from an earlier resume
+// come first.
 func (set *laneSet) unreadRanges(oldLanes []restartPlan, lane, endPass int) []bookmark.FileRange {
 	backlog := oldLanes[lane].backlog
 	ranges := slices.Clone(backlog.Ranges)

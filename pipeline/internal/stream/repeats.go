@@ -91,7 +91,7 @@ func (m *repeatMonitor) checkBalance() {
 // rowsPerByteBounds returns lower and upper bounds on the rows per byte that l produced up to its last saved read
 // position. groupBytes holds the size of each file group. ok is false if there is no usable position.
 //
-// The bytes read are known only to the nearest file. For example, a reader in its third 10 MB file has read between 20
+// The bytes read are known only to the nearest file. For example, a lane in its third 10 MB file has read between 20
 // and 30 MB.
 func (l *lane) rowsPerByteBounds(groupBytes []int64) (low, high fileGroupStats, ok bool) {
 	l.mu.Lock()
@@ -118,8 +118,9 @@ func (l *lane) rowsPerByteBounds(groupBytes []int64) (low, high fileGroupStats, 
 	return low, high, true
 }
 
-// bytesReadInPasses returns the total number of bytes that a reader reads in the given number of passes. It reads one
-// group of files per pass, round-robin, starting at index lane. groupBytes holds the size of each group.
+// bytesReadInPasses returns the total number of bytes that a lane (parallel reader) reads in the given number of
+// passes. Lane i reads one group of files per pass, round-robin, starting with group i. groupBytes holds the size of
+// each group.
 func bytesReadInPasses(groupBytes []int64, lane, passes int) (total int64) {
 	numLanes := len(groupBytes)
 	for pass := range min(passes, numLanes) {

@@ -15,8 +15,8 @@ import (
 // positions, which are their indexes in the shuffled window. It lists the entirely undelivered rows (WholeRows), and
 // the partly delivered ones (Partial).
 
-// selectUndelivered restricts w to the rows that training had not consumed at the time of the checkpoint. saved lists
-// those rows, identifying their files by index into files.
+// selectUndelivered restricts w to the rows that had not been delivered to training at the time of the checkpoint. The
+// saved range lists those rows, and files maps its file indexes to names.
 func (w *shuffleWindow) selectUndelivered(saved bookmark.FileRange, files []string) {
 	// Usually, one selection has exactly the same rows as w, so its positions apply directly.
 	hasSameSpans := func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }
@@ -48,7 +48,7 @@ func (w *shuffleWindow) selectUndelivered(saved bookmark.FileRange, files []stri
 	}
 }
 
-// overlaps reports whether w shares any input rows with the shuffle window described by old.
+// overlaps reports whether w shares any input rows with an old shuffle window recorded in a checkpoint.
 func (w *shuffleWindow) overlaps(old bookmark.Selection) bool {
 	start, end := w.start.WindowStart(), bookmark.EndOf(w.Spans)
 	return old.End().Compare(start) > 0 && old.Start().Compare(end) < 0

@@ -36,9 +36,9 @@ func (plan restartPlan) toBookmark(l *lane) bookmark.Bookmark {
 	return mark
 }
 
-// planExactRestart plans how a reader resumes without duplicates after the files or the transform have changed. The
-// reader first rereads the rows that its bookmarks list as unconsumed, then continues normally. numLanes is the number
-// of readers in the checkpoint.
+// planExactRestart plans how a lane (parallel reader) resumes without duplicates after the files or the transform have
+// changed. The lane first rereads the rows that its bookmarks list as undelivered, then continues normally. numLanes is
+// the lane count in the checkpoint.
 func (set *laneSet) planExactRestart(numLanes int, marks bookmark.List) restartPlan {
 	saved := newSavedLane(marks)
 	last := saved.last
@@ -121,7 +121,8 @@ func (saved savedLane) usedRowNumbers() bookmark.IntSet {
 }
 
 // countSkippedDocuments counts the documents that will be skipped on resume because the checkpoint does not record
-// which input rows they came from. Each gap of unknown size increments UncountedSkips instead.
+// which input rows they came from. Where even their number is unknown, it increments the result's UncountedSkips field
+// instead.
 func (saved savedLane) countSkippedDocuments() (omitted bookmark.DropCounts) {
 	previousEnd := saved.passed
 	for _, mark := range saved.unfinished {
@@ -153,8 +154,8 @@ func (saved savedLane) countOverlongRereads() (n int) {
 	return n
 }
 
-// pendingRanges returns the input rows to reread on resume: those whose output was not consumed, followed by the
-// remainder of the last shuffle window. numLanes is the number of readers in the checkpoint.
+// pendingRanges returns the input rows to reread on resume: those whose output training has not received, followed by
+// the rest of the last shuffle window. numLanes is the number of parallel readers in the checkpoint.
 func (saved savedLane) pendingRanges(set *laneSet, numLanes int) []bookmark.FileRange {
 	b := backlogBuilder{set: set, numLanes: numLanes, oldBacklog: saved.backlog}
 	for _, mark := range saved.unfinished {

@@ -44,8 +44,9 @@ func (s *Stream) Resume(state bookmark.ResumeState) {
 	}
 }
 
-// needsChangeCheck reports whether the stream must be compared with the checkpoint before any row is read. That is
-// necessary if the lane count or the packed length has changed, or if the user allows other changes.
+// needsChangeCheck reports whether a resumed stream must be compared with its checkpoint before any row is read. That
+// is necessary if the number of parallel readers or the packed row length has changed, or if the user has set
+// Config.AllowChanges.
 func (s *Stream) needsChangeCheck(state bookmark.ResumeState) bool {
 	if state.LaneCountChanged() || slices.ContainsFunc(state.Marks, s.packedLengthDiffers) {
 		return true

@@ -54,9 +54,9 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	return all
 }
 
-// pendingInputVariants lists the input rows of mark that training has not yet consumed. It returns several versions of the
-// list, from smallest to most detailed, so that the checkpoint can use one that fits. The result is nil if mark has no
-// rows or was saved by v0.2.0. The caller must hold l.mu.
+// pendingInputVariants lists the input rows covered by mark whose output training has not yet received. It returns the
+// list at several levels of detail, smallest first, so that a checkpoint can store one that fits. The result is nil if
+// mark covers no rows or was saved by v0.2.0. The caller must hold l.mu.
 func (l *lane) pendingInputVariants(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.PendingInputs {
 	if !mark.HasRows() {
 		return nil
@@ -82,8 +82,9 @@ func (l *lane) pendingInputVariants(mark bookmark.Bookmark, progress bookmark.Pr
 	return bookmark.UnknownPendingInputs(pending, l.stream.packsWholeWindows()).DetailLevels()
 }
 
-// makeBookmarkVariants returns versions of mark in increasing size, so that a checkpoint can store the largest that fits.
-// Version i lists the unconsumed rows in pending[i]. If pending is empty, all versions equal mark.
+// makeBookmarkVariants returns one copy of mark per level of detail, so that a checkpoint can store the largest that
+// fits. pending[i] is the list of undelivered input rows to attach at level i. If pending is empty, the copies are
+// unchanged.
 func makeBookmarkVariants(mark bookmark.Bookmark, pending []*bookmark.PendingInputs) bookmark.Variants {
 	variants := bookmark.UniformVariants(mark)
 	for level, inputs := range pending {

@@ -81,8 +81,8 @@ func (s *scheduler) run(ctx context.Context, start bookmark.Bookmark) error {
 		"restore any files that were deleted, emptied or corrupted", s.lane.stream.name)
 }
 
-// readRange reads fileRange one shuffle window at a time, starting at from, and launches the tasks that transform each
-// window. It returns the number of windows read.
+// readRange reads fileRange one shuffle window at a time, beginning at the given position, and starts the tasks that
+// transform each window. It returns the number of windows read.
 func (s *scheduler) readRange(ctx context.Context, fileRange bookmark.FileRange, from bookmark.Position) (windows int, err error) {
 	stream := s.lane.stream
 	files := s.lane.set.filesForPass(fileRange.Lanes, fileRange.Lane, fileRange.Pass)

@@ -87,8 +87,8 @@ func histogramOf(c batch.Column, nulls []batch.Null) map[string]float64 {
 	return histogram
 }
 
-// findSortColumn returns the name of a column whose distributions in h and later barely overlap, which suggests that the
-// files are sorted by it. It returns the alphabetically first such column, or "" if there is none.
+// findSortColumn guesses which column the files are sorted by. It compares h with histograms sampled later in the
+// files, and returns the alphabetically first column whose two distributions barely overlap, or "" if there is none.
 func (h classHistograms) findSortColumn(later classHistograms) (column string) {
 	for name, histogram := range later {
 		if h[name] == nil { // there is nothing to compare with

@@ -10,7 +10,7 @@ import (
 // list the input rows that still have undelivered documents.
 
 // provenance records which input rows produced the documents returned by one call of the transform, so that a
-// checkpoint can list the inputs that are not fully consumed.
+// checkpoint can list the inputs that are not fully delivered to training.
 type provenance struct {
 	windowIndex int // the input rows' window (rows that are shuffled together), as an index into outputChunk.windows
 
@@ -79,8 +79,9 @@ func (in inputRef) documentIndex(row int) int {
 	return i
 }
 
-// checkpointEntry builds the checkpoint entry for the input ref. The entry holds the input's shuffled position and a hash
-// of each document it produced. documentRow is the index of one of those documents in the transform's output.
+// checkpointEntry returns the record that lets a resumed run recognize an input row's documents: the row's position in
+// the shuffled order and a hash of each document. If the row produced only one document, documentRow must be its index
+// in the transform's output.
 func (s *Stream) checkpointEntry(in inputRef, documentRow int) bookmark.PartialInput {
 	r := in.output
 	var inputRows []rowOrigin

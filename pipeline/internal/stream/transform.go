@@ -119,8 +119,8 @@ func (s *Stream) transform(ctx context.Context, w *shuffleWindow, rows []int) (*
 	return new(transformOutput), nil // no rows are left
 }
 
-// skipRejectedRows marks the rows that the transform rejected as skipped, and returns them. rejection is the error that the
-// transform returned for input. skipRejectedRows fails if Options.SkipBad is exceeded or a rejected row is not in input.
+// skipRejectedRows marks the input rows named in the transform's error as skipped, and returns them. It fails if
+// Options.SkipBad is exceeded or the error names a row that is not in the batch.
 func (s *Stream) skipRejectedRows(input *TransformBatch, transformErr error) (map[rowOrigin]bool, error) {
 	skipped := map[rowOrigin]bool{}
 	for _, failure := range partial.Split[batch.SampleError](transformErr) {
@@ -150,8 +150,8 @@ func columnsOf(b *batch.Batch) []batch.Column {
 	return columns
 }
 
-// callWithRecover runs the user's transform on input, converting a panic or runtime.Goexit into an error. It releases
-// input before returning.
+// callWithRecover runs the user's transform on the input batch, converting a panic or runtime.Goexit into an error. It
+// releases the batch before returning.
 func (s *Stream) callWithRecover(ctx context.Context, input *TransformBatch) (*transformOutput, error) {
 	defer input.Release()
 	var r *transformOutput

@@ -32,9 +32,9 @@ func (r *ResumedRun) updateLanes(cfg RunConfig, component Component) {
 	saved.Lanes = lanes
 }
 
-// applyLaneChanges finds the streams whose number of parallel readers has changed since the checkpoint, and returns a
-// copy of stage that restarts them. saved holds the checkpoint's sources. If necessary, it also partitions the global
-// batch more finely, updating r.Slots.
+// applyLaneChanges finds the streams whose number of lanes (parallel readers) has changed since the checkpoint, and
+// returns a copy of stage that restarts them. saved holds the checkpoint's sources. If necessary, it also splits the
+// global batch into more parts, updating r.Slots.
 func (r *ResumedRun) applyLaneChanges(cfg RunConfig, saved []Source, stage sampler.EndlessStage) sampler.EndlessStage {
 	var changedIDs []int
 	for id := range saved {
@@ -63,11 +63,11 @@ func (r *ResumedRun) applyLaneChanges(cfg RunConfig, saved []Source, stage sampl
 }
 
 // slotMultiplier returns the factor by which to multiply the number of slots (partitions of the global batch) after the
-// streams in changedIDs change their reader counts. Ranks divide work by slot, so extra readers help only if there are
-// enough slots.
+// streams in changedIDs change their number of lanes (parallel readers). Ranks divide work by slot, so extra lanes help
+// only if there are enough slots.
 //
-// It picks the smallest factor that divides the slots evenly among the readers, while leaving each slot at least one
-// row. For example, 4 slots and 16 readers need a factor of 4.
+// It picks the smallest factor that divides the slots evenly among the lanes, while leaving each slot at least one
+// row. For example, 4 slots and 16 lanes need a factor of 4.
 func (r *ResumedRun) slotMultiplier(cfg RunConfig, changedIDs []int) int {
 	slotsDivideBatch := cfg.Global%r.Slots == 0
 	isSuitable := func(slots int) bool {

@@ -85,9 +85,9 @@ func (cfg RunConfig) epochLength() int {
 	return cfg.Set.Len()
 }
 
-// stageFromConfig returns the current mixture weights and epoch length as a new entry for the run's settings history. The
-// caller sets its start position. With DropLast, the epoch length is rounded down to whole batches, and the leftover
-// rows are read in the next epoch.
+// stageFromConfig returns a stage (a period of the run with fixed settings) that has the current mixture weights and
+// epoch length. The caller sets its start position. With DropLast, the epoch length is rounded down to whole batches,
+// and the leftover rows are read in the next epoch.
 func (r *Run) stageFromConfig(cfg RunConfig) sampler.EndlessStage {
 	s := sampler.EndlessStage{Length: cfg.Set.Len(), Weights: make([]int, len(r.Sources))}
 	if cfg.DropLast && !cfg.Set.Endless() && s.Length >= cfg.Global {

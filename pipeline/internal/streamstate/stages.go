@@ -24,9 +24,9 @@ import (
 // hasFixedBatchSize reports whether stage is valid for only one global batch size, stage.Global.
 func hasFixedBatchSize(stage sampler.EndlessStage) bool { return stage.Global > 0 }
 
-// updateStages records a change of settings on resume, and returns the position at which training continues. It appends
-// newStage to the run's settings history unless the last entry still applies. pos is the checkpointed position, and
-// mixChanged indicates new mixture weights or a new epoch length.
+// updateStages starts a new stage (a period of the run with fixed settings) if the settings in newStage or the batch
+// size require one. pos is the checkpointed position, and mixChanged indicates new mixture weights or a new epoch
+// length. It returns the position at which training continues.
 func (r *ResumedRun) updateStages(cfg RunConfig, tail sampler.Tail, newStage sampler.EndlessStage, pos position, mixChanged bool) position {
 	last := r.lastStage()
 	sameSettings := !mixChanged && newStage.Length == last.Length && !newStage.Renumbers()
@@ -52,9 +52,9 @@ func (r *ResumedRun) updateStages(cfg RunConfig, tail sampler.Tail, newStage sam
 	return newStage.From
 }
 
-// canRemoveLastStage reports whether the last entry in the run's settings history can be discarded when resuming at pos.
-// This happens if the run was resumed with a new batch size and saved again before taking a step. Entries that restart
-// a stream or date from an earlier epoch are always kept.
+// canRemoveLastStage reports whether the run's last stage (a period with fixed settings) is unused and can be dropped
+// when resuming at pos. This happens if the run was resumed with a new batch size and saved again before taking a step.
+// Stages that restart a stream or date from an earlier epoch are always kept.
 func (r *ResumedRun) canRemoveLastStage(pos position) bool {
 	last := r.lastStage()
 	if len(r.Stages) < 2 || last.Renumbers() { // a change of the lanes or slots cannot be undone
@@ -66,8 +66,8 @@ func (r *ResumedRun) canRemoveLastStage(pos position) bool {
 	return hasFixedBatchSize(last) && isEmpty && addedInThisEpoch
 }
 
-// removeLastStage undoes the run's most recent change of settings, making the previous settings current again. It
-// returns the position at which they had ended.
+// removeLastStage drops the run's last stage (a period with fixed settings), so that the previous one continues. It
+// returns the position at which the previous stage had ended.
 func (r *ResumedRun) removeLastStage() (previousEnd position) {
 	r.Stages = r.Stages[:len(r.Stages)-1]
 	previous := &r.Stages[len(r.Stages)-1]
@@ -76,8 +76,9 @@ func (r *ResumedRun) removeLastStage() (previousEnd position) {
 	return previousEnd
 }
 
-// withStageStart schedules the settings in stage to take effect at the first valid position at or after pos, and returns
-// the updated stage. If necessary, it also pins the stage to the current global batch size.
+// withStageStart returns a copy of stage (a period of the run with fixed settings) that starts at pos, rounded up to a
+// batch or epoch boundary if necessary. If the stage works only with the current global batch size, the copy records
+// that size.
 func (r *ResumedRun) withStageStart(cfg RunConfig, tail sampler.Tail, stage sampler.EndlessStage, pos position) sampler.EndlessStage {
 	startRow := pos.row()
 	if r.needsFixedBatchSize(cfg, tail, stage, pos.row()) {

@@ -88,9 +88,9 @@ func isEmptyList(lists *listColumn, schema shards.Column, row int) bool {
 	return items == 0 || isEmptyJSON
 }
 
-// castEmptyLists converts empty lists of unknown element type to the type of r.Columns[outputIndex]. It updates
-// byTable, which holds the column's data from each table, in place. It returns an error if a list that was assumed to
-// be empty is not.
+// castEmptyLists fixes the type of output column outputIndex for tables whose first rows held only empty lists, where
+// no element type could be inferred. byTable holds the column as g read it from each table, and is updated in place. It
+// returns an error if such a table turns out to contain a non-empty list.
 func (r *Reader) castEmptyLists(g *rowGatherer, outputIndex int, byTable []listColumn) error {
 	if r.encodesValues { // with Options.Whole, each value carries its own type, so the types need not agree
 		return nil

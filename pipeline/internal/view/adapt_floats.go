@@ -15,8 +15,9 @@ import (
 // floatTypes maps the names in Options.Types to the types that a Reader can convert to.
 var floatTypes = map[string]batch.Type{"float32": batch.Float32, "float64": batch.Float64}
 
-// openWithFloatConversion opens a dataset by calling open, and enables the floating-point conversions requested in
-// opts.Types. Conversion is supported only in the Copied and Bucketed modes, and only without opts.Whole.
+// openWithFloatConversion calls open and allows the resulting dataset's columns to be converted to the floating-point
+// types in opts.Types. Conversion happens while rows are copied into a batch, so it stays disabled if they are passed
+// through, packed or serialized.
 func openWithFloatConversion(opts shards.Options, mode ReadMode, open func(shards.Options) (*Set, error)) (*Set, error) {
 	if isCopied := mode == Copied || mode == Bucketed; !isCopied || opts.Whole {
 		return open(opts)
@@ -45,8 +46,8 @@ func suppressFloatWarnings(opts *shards.Options) {
 	}
 }
 
-// markForFloatConversion marks the named column for conversion to floating point in each source whose Options.Types requests it.
-// It reports whether any source was newly marked.
+// markForFloatConversion marks the named column for conversion to floating point in each source whose Options.Types
+// requests it. It reports whether any source was newly marked.
 func (r *Reader) markForFloatConversion(column string) (changed bool) {
 	for _, t := range r.tablesWithSchema() {
 		changed = t.markForFloatConversion(column) || changed

@@ -79,9 +79,9 @@ func (r *Reader) findStructFields(tables []*sourceTable, parent string) (fieldsB
 	return fieldsByTable, isNestedAnywhere
 }
 
-// storesFlattened reports whether t stores the nested column parent in flattened form: as several columns, as one
-// column with a dotted name, or as a multidimensional ragged array. fields must be the result of
-// t.flattenedFields(parent).
+// storesFlattened reports whether t stores the nested column named parent in flattened form, such as "meta.author" and
+// "meta.year" for "meta". A list of lists stored as a numeric array also counts. fields lists the columns that hold
+// parent's data.
 func (t *sourceTable) storesFlattened(parent string, fields []flatField) bool {
 	if len(fields) > 1 {
 		return true

@@ -51,8 +51,8 @@ func (t *sourceTable) hasFixedLists(field batch.Field) bool {
 	return len(columns) == 1 && isTensor(columns[0]) && columns[0].Equal(field)
 }
 
-// castListsToTensors converts fixed-size lists to tensors if the output column r.Columns[outputIndex] holds tensors. It
-// updates byTable, which holds the column's data from each table, in place.
+// castListsToTensors converts fixed-size lists to tensors if output column outputIndex has a tensor type. byTable holds
+// the column as g read it from each table, and is updated in place.
 func (r *Reader) castListsToTensors(g *rowGatherer, outputIndex int, byTable []listColumn) {
 	common := r.Columns[outputIndex]
 	if !r.encodesValues || !isTensor(common) {

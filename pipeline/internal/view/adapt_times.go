@@ -20,8 +20,9 @@ type tableWithUnits struct {
 	units map[string]time.Duration // keyed by column name; positive only for time columns
 }
 
-// chooseTimeScales computes the factors that convert each source's time columns to the finest unit used by any source.
-// It does nothing if each value is serialized along with its unit.
+// chooseTimeScales computes the factors that convert each source's time columns to the finest unit used by any source,
+// such as 1000 for seconds to milliseconds. It does nothing if values are read in serialized form, which includes the
+// unit.
 func (r *Reader) chooseTimeScales() error {
 	tables := slices.DeleteFunc(r.tablesWithSchema(), (*sourceTable).isTransformed) // a transform chooses its own units
 	if r.encodesValues || len(tables) < 2 {

@@ -40,8 +40,8 @@ type runKey struct {
 // runCounts summarizes runs of a repeated token: the number of rows that have one, their total length, and the longest.
 type runCounts struct{ rows, tokens, longest int }
 
-// looksLikePadding reports whether a repeated token occurs often enough among inspectedRows rows to be considered
-// padding.
+// looksLikePadding reports whether the runs of a repeated token counted in c are frequent enough to be padding.
+// inspectedRows is the total number of rows examined.
 func (c runCounts) looksLikePadding(inspectedRows int) bool {
 	if allEqual := c.tokens == c.rows*c.longest; allEqual { // more likely a fixed prefix or suffix
 		return c.rows == inspectedRows && c.rows >= minEqualRuns

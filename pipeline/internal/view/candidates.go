@@ -96,8 +96,8 @@ func (r *Replacer) unweightedCandidates(pool candidatePool, sample, epoch int) i
 }
 
 // shiftByUnits returns the sample at the same offset in a later download unit (typically a shard), wrapping around at
-// the end of the dataset. For example, with 100 samples per unit, a shift of 2 maps 105 to 305. Samples from the same
-// unit never collide.
+// the end of the dataset. For example, with 100 samples per unit, a shift of 2 maps sample 105 to 305. Distinct samples
+// of one unit map to distinct results.
 func (p candidatePool) shiftByUnits(sample, shift int) int {
 	unitCount := len(p.unitStarts) - 1
 	unit := intervalIndex(p.unitStarts, sample)

@@ -60,8 +60,8 @@ func isIntegerList(c shards.Column) bool {
 // isNested reports whether c can hold nested values, such as JSON objects.
 func isNested(c shards.Column) bool { return c.Kind == "value" || c.Kind == "json" }
 
-// asUint8Lists reinterprets a binary column as a column of uint8 lists, because shard files store uint8 and bool lists as
-// bytes. Other columns are returned unchanged.
+// asUint8Lists reinterprets a binary column as a column of uint8 lists, because shard files store uint8 and bool lists
+// as bytes. Other columns are returned unchanged.
 func asUint8Lists(c shards.Column) shards.Column {
 	if c.Kind == "binary" {
 		c.Kind = "number"

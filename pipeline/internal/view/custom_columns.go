@@ -91,8 +91,9 @@ func (s *customSource) inferSchema(opts shards.Options) error {
 	return fmt.Errorf("pipeline: failed to determine the columns of the dataset: %w", firstErr)
 }
 
-// schemaProbeRows returns the single-row batches to try, in order, when inferring the dataset's schema. Up to skipBad
-// rows may be unreadable, so it takes skipBad+1 rows from selected, followed by as many from the start of the dataset.
+// schemaProbeRows returns the rows to try reading, one per batch, to infer the dataset's schema. The user's selected
+// rows come first, then the dataset's first rows. It takes up to skipBad+1 of each, because skipBad rows are allowed to
+// be unreadable.
 func (s *customSource) schemaProbeRows(skipBad int, selected []int) [][]int {
 	if s.rows == 0 {
 		return [][]int{nil} // read empty data once, without any rows
@@ -140,8 +141,9 @@ func (r *Reader) inferCustomKinds() {
 	}
 }
 
-// copyKindsFrom infers the logical types, such as "string" or "image", of t's byte columns from the matching columns in
-// other. If other is a custom dataset, its types are used only if they are more specific.
+// copyKindsFrom copies the logical types, such as "string" or "image", of other's byte columns to the matching columns
+// of t. If other is a user-implemented dataset, its types may be guesses, so they replace only the generic types
+// "binary" and "json".
 func (t *sourceTable) copyKindsFrom(other *sourceTable) {
 	columns := t.Columns() // modified in place
 	for _, c := range other.Columns() {

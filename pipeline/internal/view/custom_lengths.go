@@ -141,9 +141,9 @@ func (t *customTable) readGoodRows(ctx context.Context, rows []int, onBadRow bad
 	return nil
 }
 
-// extractRowErrors returns the errors in err that mark one of the requested rows as permanently unreadable, possibly
-// with duplicates. It returns nil if the first error is not of that kind. Other errors are ignored, because a retry
-// will report them again.
+// extractRowErrors returns the errors within err that blame one of the requested rows, so that the caller can retry
+// without those rows. A row may be listed twice. It returns nil unless the first error is a permanent failure of such a
+// row.
 func extractRowErrors(err error, requested []int) (badRows []*batch.SampleError) {
 	asRequestedRow := func(err error) (*batch.SampleError, bool) {
 		bad, isBadRow := asBadRow(err)

@@ -118,8 +118,8 @@ func (d description) differenceFrom(other description) string {
 	return difference
 }
 
-// propertiesNotIn returns up to 8 entries of list that do not appear in other, for use in an error message. Entries are
-// separated by "; ". If none is missing, it returns list so that the message is not empty.
+// propertiesNotIn takes two semicolon-separated lists of dataset properties and returns up to 8 entries that appear
+// only in the first, for an error message. If there are none, it returns the whole first list.
 func propertiesNotIn(list, other string) string {
 	if list == "" { // Describe's result for a table without operations
 		return "all rows of one source"

@@ -43,8 +43,7 @@ func (r *Reader) AsLostFile(err error) *shards.LostError {
 	return nil
 }
 
-// tableContaining returns the table that contains the missing or corrupt file reported by lost, or nil if there is
-// none.
+// tableContaining returns the table that contains the unreadable file lost.File, or nil if there is none.
 func (r *Reader) tableContaining(lost *shards.LostError) *sourceTable {
 	for _, t := range r.tables {
 		switch {
@@ -86,7 +85,8 @@ func (l *LostFiles) With(lost *shards.LostError) *LostFiles {
 	return updated
 }
 
-// hasFileInOtherTable reports whether the missing or corrupt file has already been recorded for a table other than t.
+// hasFileInOtherTable reports whether the unreadable file lost.File has already been recorded for a table other than t.
+// This can happen when two tables read the same file.
 func (l *LostFiles) hasFileInOtherTable(t *sourceTable, lost *shards.LostError) bool {
 	for other, files := range l.files {
 		if other != t && slices.ContainsFunc(files, func(e *shards.LostError) bool { return e.File == lost.File }) {

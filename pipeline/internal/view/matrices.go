@@ -24,8 +24,8 @@ func (r *Reader) warnIfMatricesDiffer() {
 	}
 }
 
-// warnIfMatrixDiffers warns if tables a and b build the named feature matrix from different columns or in a different order.
-// Different columns are accepted if the user listed them explicitly for both tables.
+// warnIfMatrixDiffers warns if tables a and b build the named feature matrix from different columns or in a different
+// order. Different columns are accepted if the user listed them explicitly for both tables.
 func (r *Reader) warnIfMatrixDiffers(matrix string, a, b *sourceTable) {
 	aMembers, bMembers := a.fileTraits().Members[matrix], b.fileTraits().Members[matrix]
 	if slices.Equal(aMembers, bMembers) {

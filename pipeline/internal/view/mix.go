@@ -121,8 +121,8 @@ func (s *Set) setShares(shares []float64) {
 	}
 }
 
-// rebuildMixture rebuilds the mixture s from grouped, the packed or bucketed versions of its sources. It adjusts the weights and
-// the epoch length so that each source still contributes the same fraction of the documents.
+// rebuildMixture mixes the sources of s again after they have been packed or bucketed; grouped holds the new sources.
+// It adjusts the weights and the epoch length so that each source still contributes the same fraction of the documents.
 //
 // For example, if two equally weighted sources pack 2 and 8 documents per row, their new weights are 0.8 and 0.2.
 func (s *Set) rebuildMixture(grouped []*Set) (*Set, error) {

@@ -52,7 +52,7 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 	return b, nil
 }
 
-// newPackedBatch allocates a batch of packed rows. segmentCount is the total number of document fragments and padding
+// newPackedBatch allocates a batch of packed rows. segmentCount is the total number of document pieces and padding
 // runs in the batch. kept holds per-document data, such as images, and is used only to size those columns.
 func (r *Reader) newPackedBatch(step batch.Step, segmentCount int, kept map[string][]keptValues) (*batch.Batch, error) {
 	fields := make([]batch.Field, len(r.Columns))

@@ -120,8 +120,8 @@ func (r *Reader) useKeptPositions(stored batch.Field) {
 	}
 }
 
-// unifyKeptField finds and records a type and shape that all sources can share for a per-document column, such as
-// pixel_values. Different integer types are widened to int64; any other difference is an error.
+// unifyKeptField finds and records a type and shape that all sources can share for an extra column kept in packed
+// batches, such as pixel_values. Different integer types are widened to int64; any other difference is an error.
 func (r *Reader) unifyKeptField(name string) (batch.Field, error) {
 	fieldByTable := map[int]batch.Field{}
 	types := map[batch.Type]bool{}
@@ -141,8 +141,9 @@ func (r *Reader) unifyKeptField(name string) (batch.Field, error) {
 	return common, nil
 }
 
-// lookUpKeptField returns the type and shape of the named column in t. known is false if the column is missing, is not
-// listed in Packing.Keep, or has no values from which to infer its type.
+// lookUpKeptField returns the type and shape in t of an extra column kept in packed batches, such as pixel_values.
+// known is false if t lacks the column, does not list it in Packing.Keep, or has no values from which to infer its
+// type.
 func (r *Reader) lookUpKeptField(t *sourceTable, name string) (field batch.Field, known bool) {
 	i := columnIndex(t.Columns(), name)
 	if !t.keepsColumn(name) || i < 0 {
@@ -161,8 +162,8 @@ func (r *Reader) lookUpKeptField(t *sourceTable, name string) (field batch.Field
 	return field, true
 }
 
-// recordKeptField records the type and shape of a column listed in Packing.Keep. It returns an error if they conflict
-// with those recorded earlier.
+// recordKeptField records the type and shape of an extra column kept in packed batches, such as pixel_values. It
+// returns an error if they conflict with those recorded earlier.
 func (r *Reader) recordKeptField(f batch.Field) error {
 	fitsInt64 := f.Type < batch.Uint64 // the types before Uint64 are the other integers
 	if r.widenToInt64[f.Name] && fitsInt64 {

@@ -40,8 +40,8 @@ func (r *Reader) gatherKeptColumns(g *rowGatherer, segments []segment) (kept map
 	return kept, nil
 }
 
-// gatherKeptColumn collects the values of a per-document column, such as pixel_values, for a packed batch. The result
-// is parallel to segments; entries for padding are empty.
+// gatherKeptColumn collects the values of one extra column that the user keeps in packed batches, such as pixel_values,
+// from the documents read by g. The result has one entry per segment; entries for padding are empty.
 func (r *Reader) gatherKeptColumn(g *rowGatherer, segments []segment, name string) ([]keptValues, error) {
 	values := make([]keptValues, len(segments))
 	for i, s := range segments {

@@ -64,8 +64,8 @@ func looksLikeLossMask(c shards.Column) bool {
 	return strings.Contains(name, "mask") && !nonLossMaskName().MatchString(name) && len(c.Shape) == 1
 }
 
-// isOmittedLossMask reports whether name is t's loss mask and must be left out of the batches. A mask is left out if
-// any source lacks it, or if it is attention_mask, which a model must not receive with packed sequences.
+// isOmittedLossMask reports whether the named column is t's loss mask and must be left out of the batches. A mask is
+// left out if any source lacks it, or if it is attention_mask, which a model must not receive with packed sequences.
 func (r *Reader) isOmittedLossMask(t *sourceTable, name string) bool {
 	if name != t.lossMask {
 		return false
@@ -74,8 +74,8 @@ func (r *Reader) isOmittedLossMask(t *sourceTable, name string) bool {
 	return name == attentionMask || slices.ContainsFunc(r.tables, lacksColumn)
 }
 
-// maskLabels applies the documents' loss masks to targets, the labels of a packed batch. It also warns if a column
-// looks like a loss mask but was not configured as one.
+// maskLabels applies the loss masks of the documents read by g to a packed batch. targets holds the batch's labels, and
+// segments describes its layout. It also warns about a column that looks like a loss mask but is not configured as one.
 func (r *Reader) maskLabels(targets []int64, g *rowGatherer, segments []segment) error {
 	for _, s := range segments {
 		segmentTargets := targets[:s.length]
@@ -98,7 +98,8 @@ func (r *Reader) maskLabels(targets []int64, g *rowGatherer, segments []segment)
 	return nil
 }
 
-// applyMask sets targets, the labels of segment s, to ignoredLabel wherever the loss mask m is 0.
+// applyMask excludes tokens from the loss by setting their labels to ignoredLabel wherever the mask column m is 0.
+// targets holds the labels of segment s, whose document was read by g.
 func applyMask(m maskColumn, targets []int64, g *rowGatherer, s segment) error {
 	column := g.tableColumn(s.table, m.column)
 	values, err := g.segmentValues(&column, s)
@@ -113,8 +114,8 @@ func applyMask(m maskColumn, targets []int64, g *rowGatherer, s segment) error {
 	return nil
 }
 
-// warnIfMaskForgotten warns if the user appears to have forgotten to configure column m as the loss mask. It does so
-// only if applying m would change targets, the labels of segment s.
+// warnIfMaskForgotten warns if column m looks like a loss mask that the user forgot to enable. It tries the mask on one
+// document segment, s, read by g, and stays silent if the segment's labels (targets) would not change.
 func (r *Reader) warnIfMaskForgotten(m maskColumn, targets []int64, g *rowGatherer, s segment) error {
 	if r.warned.Done("mask") { // the warning has been issued already
 		return nil

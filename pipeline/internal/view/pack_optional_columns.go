@@ -74,8 +74,9 @@ func (r *Reader) checkFillColumnsExist(ctx context.Context, t *sourceTable) erro
 	return nil
 }
 
-// allowsUnusedFill reports whether the user may set a fill value for the named column even if it is absent from
-// packed batches. For example, a fill value for a scalar column simply replaces its nulls.
+// allowsUnusedFill reports whether the user may set a fill value for the named column even though packed batches do not
+// contain it. Normally that is an error, but it is legitimate for a scalar column, for example, where the value
+// replaces nulls.
 func (t *sourceTable) allowsUnusedFill(name string) bool {
 	if i := columnIndex(t.storedColumns, name); i >= 0 && isList(t.storedColumns[i]) {
 		return false // a list may be a per-token column
@@ -139,8 +140,8 @@ func (r *Reader) addMissingOptionalColumns(t *sourceTable) error {
 	return nil
 }
 
-// lacksRequiredColumn reports whether the named column, which peer has, must be added to t before rows from the two
-// tables can share a batch.
+// lacksRequiredColumn reports whether t is missing the named column of the table peer and needs it for their rows to
+// share a batch. Some columns, such as labels, are never required.
 func (r *Reader) lacksRequiredColumn(t, peer *sourceTable, name string) bool {
 	switch {
 	case name == labels: // a table without labels uses its tokens

@@ -69,8 +69,8 @@ func (r *Reader) warnIfAlreadyPadded(ctx context.Context, g *rowGatherer) {
 	}
 }
 
-// detectNewPaddingToken reports whether document begins or ends with a repeated token that may be padding. Each token is
-// reported only once, up to maxPaddingTokens tokens in total. tokenBytes is the size of one token.
+// detectNewPaddingToken reports whether document begins or ends with a repeated token that may be padding. Each token
+// is reported only once, up to maxPaddingTokens tokens in total. tokenBytes is the size of one token.
 func (c *paddedDocumentCheck) detectNewPaddingToken(document []byte, tokenBytes int) bool {
 	edgeBytes := c.minRepeats * tokenBytes
 	if len(document) < edgeBytes {

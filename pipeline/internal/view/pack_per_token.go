@@ -89,8 +89,9 @@ func (t *sourceTable) firstReadableRow() int {
 	return 0
 }
 
-// voteOnPerTokenColumn tests whether the named column has one value per token in up to n rows, starting at first. votes
-// is the number of rows that do minus the number that do not. Rows that omit an optional column are not counted.
+// voteOnPerTokenColumn checks whether the named column has one value per token in up to n rows, starting at row first.
+// Each row adds 1 to votes if it does and subtracts 1 if it does not. Rows that omit an optional column abstain,
+// as do empty rows.
 func (t *sourceTable) voteOnPerTokenColumn(column string, first, n int) (votes, rowsRead int, err error) {
 	tokenCounts, err := tableToInspect(t.Table).LengthsIn(t.opts.Context, t.tokenColumn, first, first+n)
 	if err != nil {
@@ -109,8 +110,8 @@ func (t *sourceTable) voteOnPerTokenColumn(column string, first, n int) (votes, 
 	return votes, len(lengths), nil
 }
 
-// columnLengths returns the lengths of the named column's values in n rows, starting at first. For a binary column, it
-// returns at most 16 lengths.
+// columnLengths returns the lengths of the named column's values in rows [first, first+n). Binary values must be read
+// in full to be measured, so for those it stops after 16 rows.
 func (t *sourceTable) columnLengths(column string, first, n int) ([]int, error) {
 	inspected := tableToInspect(t.Table)
 	if t.isListColumn(column) {

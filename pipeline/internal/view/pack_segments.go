@@ -58,11 +58,11 @@ type pieceList struct {
 }
 
 // expectedLength records a document's token count at the time the dataset was packed, so that a later change can be
-// detected. piece is an index into the batch's list of document fragments.
+// detected. piece is an index into the batch's list of document pieces.
 type expectedLength struct{ piece, tokens int }
 
 // queueDocuments looks up the documents that make up the given packed samples and queues them in g for reading. It
-// returns the starting offset in each document, grouped by sample.
+// returns the token offset at which each document is used, grouped by sample.
 func (r *Reader) queueDocuments(ctx context.Context, samples []int, g *rowGatherer) (pieceList, error) {
 	list := pieceList{offsets: make([]int, 0, cap(g.refs)), rowEnds: make([]int, len(samples))}
 	for k, sample := range samples {

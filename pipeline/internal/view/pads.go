@@ -43,8 +43,8 @@ func (r *Reader) initPadValues(defaults map[string]float64, canPad func(shards.C
 	return nil
 }
 
-// defersPadding reports whether padding of the named column is postponed until after the user's transform. This is the
-// case if Options.LoosePad is set and the column is missing or still holds text.
+// defersPadding reports whether the named column should be padded after the user's transform rather than on reading.
+// This applies to a column that the transform has yet to create or tokenize, provided that Options.LoosePad allows it.
 func (r *Reader) defersPadding(name string) bool {
 	i := columnIndex(r.Columns, name)
 	isMissingOrText := i < 0 || r.Columns[i].Kind == "string"

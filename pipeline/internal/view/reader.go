@@ -64,7 +64,8 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	return r, r.initColumns(firstTable.opts.Context)
 }
 
-// initTables assigns each table its index and gives all tables a shared set for deduplicating warnings.
+// initTables numbers r's tables and makes them share one record of issued warnings, so that each warning appears only
+// once.
 func (r *Reader) initTables() {
 	fileTables := 0
 	for i, t := range r.tables {
@@ -156,8 +157,8 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	return r.merge(step, g)
 }
 
-// takeSingleBatch takes ownership of the batch that g read from its only table, avoiding a copy. It replaces the
-// table's row indices in the batch with the dataset indices in step.
+// takeSingleBatch returns the batch that g read from its only table, transferring ownership to the caller to avoid a
+// copy. It relabels the batch's rows with the sample indices in step.
 func takeSingleBatch(g *rowGatherer, step batch.Step) (*batch.Batch, error) {
 	b, requestedRows := g.batches[0], g.rows[0]
 	if !slices.Equal(b.Samples, requestedRows) { // the user's Data.Read has dropped or reordered rows

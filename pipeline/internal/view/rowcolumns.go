@@ -76,9 +76,9 @@ func (r *Reader) makePaddedListsRagged() {
 	}
 }
 
-// attentionMaskSource returns the name of the column from which to generate the attention mask. This is the column used
-// for bucketing, or input_ids if the user supplied explicit lengths. It returns explicitLengthsMarker if there is no
-// suitable column.
+// attentionMaskSource returns the name of the token column from which to generate the attention mask. This is the
+// column that rows are bucketed by, or input_ids if the user supplied the row lengths. If there is no such column, it
+// returns the placeholder explicitLengthsMarker.
 func (r *Reader) attentionMaskSource() string {
 	if r.BucketColumn != explicitLengthsMarker {
 		return r.BucketColumn

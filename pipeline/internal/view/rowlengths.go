@@ -58,8 +58,8 @@ func (t *sourceTable) measureRange(ctx context.Context, first, end int) ([]int, 
 	return t.lengthReader.LengthsIn(ctx, t.tokenColumn, first, end)
 }
 
-// measureRowsFromCustomData stores the token counts of the requested rows of a custom dataset in lengths. It reads no other
-// rows, because user code may be slow or may fail on rows that were not selected.
+// measureRowsFromCustomData stores the token counts of the requested rows of a custom dataset in lengths. It reads no
+// other rows, because user code may be slow or may fail on rows that were not selected.
 func (t *sourceTable) measureRowsFromCustomData(ctx context.Context, requests []lengthRequest, lengths []int) error {
 	rows := make([]int, len(requests))
 	for i, request := range requests {
@@ -94,8 +94,8 @@ func (t *sourceTable) measureRowsFromFiles(ctx context.Context, requests []lengt
 	return nil
 }
 
-// countCoalescible returns the number of leading requests whose rows are close enough to be coalesced into one read.
-// requests must be sorted by row.
+// countCoalescible returns how many requests at the front of the slice can be served by one read. requests must be
+// sorted by row. unitStarts holds the first row of each separately downloaded part of the table.
 func countCoalescible(requests []lengthRequest, unitStarts []int) int {
 	const maxRangeRows = 1 << 20
 	for i := 1; i < len(requests); i++ {

@@ -97,8 +97,7 @@ func (s *Set) Freeze() *Set {
 func sequentialOrder(s *Set) (sampler.Order, error) { return sampler.Sequential(s.numSamples), nil }
 
 // freezeWithWarning returns a version of s that has the same samples in every epoch. If s is weighted or mixed, it
-// draws the samples once and warns that they will be reused. operation names the caller, such as "select", in the
-// warning.
+// draws the samples once and warns that they will be reused. The warning names the given operation, such as "select".
 func (s *Set) freezeWithWarning(operation string) *Set {
 	if s.isWeightedOrMixed() {
 		s.warn(fmt.Sprintf("%s: calling %s on a weighted or mixed dataset freezes one random sample of its rows, "+

@@ -8,9 +8,9 @@ type Sizes struct {
 
 func oneShard(n int) Sizes { return Sizes{Shards: []int{n}, Units: []int{n}} }
 
-// subsetSizes returns the shard sizes of an order-preserving subset of the rows. selectedBefore must return the number
-// of selected rows that precede row. For example, selecting rows 2, 3 and 15 from shards of sizes [10, 10] yields
-// [2, 1].
+// subsetSizes returns the shard sizes of an order-preserving subset of the rows. selectedBefore(i) must return the
+// number of selected rows with an index below i. For example, selecting rows 2, 3 and 15 from shards of sizes [10, 10]
+// yields [2, 1].
 func (s Sizes) subsetSizes(selectedBefore func(row int) int) Sizes {
 	countSelected := func(sizes []int) (counts []int) {
 		bounds := prefixSums(sizes)

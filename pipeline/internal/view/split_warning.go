@@ -48,8 +48,8 @@ func (s *Set) remoteBytes() (total int64) {
 	return total
 }
 
-// downloadWarningThreshold returns the size threshold for warnings about wasteful downloads: 256 MiB or the cache size,
-// whichever is smaller.
+// downloadWarningThreshold returns the dataset size, in bytes, below which wasteful downloads do not merit a warning:
+// 256 MiB or the cache size, whichever is smaller.
 func (s *Set) downloadWarningThreshold() int64 {
 	const defaultBytes = 256 << 20
 	cacheBytes, _ := cachedir.Limit(s.tables()[0].opts.CacheSize) // opening the table has validated the option

@@ -15,8 +15,8 @@ import (
 const shapeAdvice = "store arrays that differ only in their first dimension " +
 	"(for example, squeeze arrays of shape (1, n) with [0])"
 
-// chooseTokenColumn sets t.tokenColumn to the column named requested, which must satisfy isCandidate. If requested is
-// empty, it picks the most likely candidate by name.
+// chooseTokenColumn sets t.tokenColumn to the requested column, which must satisfy isCandidate. If no column is
+// requested, it guesses from the candidates' names.
 func (t *sourceTable) chooseTokenColumn(requested string, columns []shards.Column, isCandidate func(shards.Column) bool) error {
 	var descriptions []string // the name and type of every column, such as "text string"
 	var candidates []string
