@@ -52,7 +52,7 @@ class Report:
     prefetch_factor: int = 0
     read_ahead_is_ineffective: bool = False  # whether the user was warned that read_ahead rarely takes effect
 
-    def main_process_is_busy(self) -> bool:
+    def main_process_is_bottleneck(self) -> bool:
         """Report whether the loader has workers, but data stalls are mostly caused by work in the main process."""
         return self.workers > 0 and self.blocked < self.wait / 2
 
@@ -103,7 +103,7 @@ def _main_cause(report: Report) -> str:
         return SAMPLER
     if report.workers and gaps_dominate:
         return GAPS
-    if report.main_process_is_busy():
+    if report.main_process_is_bottleneck():
         return COMPUTING
     if report.ended and report.ended >= report.workers / 4:
         return NO_DATA
@@ -125,7 +125,7 @@ def suggest_fix(cause: str, stage: str, report: Report, setup: Setup) -> str:
         return f"only {active} of {report.workers} workers are reading, so provide at least one shard per worker"
     if stage == "download" and not setup.streams:
         return 'increase SHARDFEED_CACHE_SIZE until the dataset fits, and make sure that order is "streaming:auto"'
-    if report.main_process_is_busy():
+    if report.main_process_is_bottleneck():
         return _busy_main_process_advice(setup)
     if setup.has_executor and cause != BURSTS:
         return (

@@ -28,12 +28,12 @@ class WorkerUsage:
     size: int = 0  # the worker's private memory, in bytes
     is_over_limit: bool = False  # whether the worker has exceeded its share and paused
 
-    def add(self, seconds: float, age: float, size: int) -> None:
+    def add(self, build_seconds: float, age: float, size: int) -> None:
         """Record a batch that took `seconds`, the worker's `age` in seconds, and its memory `size` in bytes."""
         if self.batches:
-            self.later += seconds
+            self.later += build_seconds
         else:
-            self.first = seconds
+            self.first = build_seconds
         self.batches += 1
         self.age = age
         self.size = size

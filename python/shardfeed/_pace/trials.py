@@ -46,7 +46,7 @@ class ScalingTrials:
         If the previous increase was too small to evaluate, its baseline is kept instead. Both load times are per step:
         `recent_load_time` covers the latest steps, and `average_load_time` all steps since the last adjustment.
         """
-        if not self._baselines or self._has_grown_enough(workers):
+        if not self._baselines or self._is_increase_measurable(workers):
             load_time = recent_load_time
             is_retry_after_full_delay = self.last_trial_failed() and self._steps_to_retry == 0
             if is_retry_after_full_delay:
@@ -55,20 +55,20 @@ class ScalingTrials:
             self._baselines.append(_Baseline(workers, load_time))
         self._failed_load_time, self._steps_to_retry = 0.0, 0
 
-    def _has_grown_enough(self, workers: int) -> bool:
+    def _is_increase_measurable(self, num_workers: int) -> bool:
         """Report whether `workers` is far enough above the baseline count for a speedup to stand out from noise."""
-        return workers >= _MIN_GROWTH * self._baselines[-1].workers
+        return num_workers >= _MIN_GROWTH * self._baselines[-1].workers
 
-    def accept_all(self) -> None:
+    def keep_added_workers(self) -> None:
         """Keep all workers added so far, and stop checking whether they have sped up loading."""
         self._baselines.clear()
 
-    def is_failing(self, workers: int, load_time: float) -> bool:
+    def scales_poorly(self, num_workers: int, load_time: float) -> bool:
         """Report whether scaling up to `workers` has reduced `load_time` far less than linear scaling would."""
-        if not self._baselines or not self._has_grown_enough(workers):
+        if not self._baselines or not self._is_increase_measurable(num_workers):
             return False
         before = self._baselines[-1]
-        ideal_gain = before.load_time * (1 - before.workers / workers)
+        ideal_gain = before.load_time * (1 - before.workers / num_workers)
         return before.load_time - load_time <= _MIN_GAIN * ideal_gain
 
     def roll_back(self, load_time: float) -> int:
@@ -89,7 +89,7 @@ class ScalingTrials:
         """Report whether the most recent attempt to add workers was rolled back."""
         return self._failed_load_time > 0
 
-    def count_steps(self, steps: int) -> None:
+    def advance_backoff(self, steps: int) -> None:
         """Subtract `steps` training steps from the backoff delay that must pass before workers are added again."""
         self._steps_to_retry = max(0, self._steps_to_retry - steps)
 

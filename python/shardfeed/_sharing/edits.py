@@ -100,7 +100,7 @@ class EditCheckingReader:
         if self._samples:
             self._check_samples()
         if self._getitem_samples:
-            self._check_reread(index)
+            self._warn_if_reread_after_edit(index)
         if self._reads >= self._next_sample:
             self._take_sample(index, item)
         if index == self._last_index and self._repeats_left > 0:
@@ -140,7 +140,7 @@ class EditCheckingReader:
         elif not _is_loading_batch(caller):
             self._samples.append(sample)
 
-    def _check_reread(self, index: int) -> None:
+    def _warn_if_reread_after_edit(self, index: int) -> None:
         """Warn if the current __getitem__ call rereads item `index` after modifying its earlier copy of that item."""
         for reference in self._getitem_samples.copy():
             sample = reference()

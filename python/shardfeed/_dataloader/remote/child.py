@@ -64,7 +64,7 @@ class Builder:
         self._stopwatch = Stopwatch()
         # A Dataset over Dask arrays would otherwise use the inherited worker, whose threads did not survive the fork.
         dask.config.set(scheduler="synchronous")
-        _reuse_freed_memory()
+        _tune_malloc()
         if self._inherited is not None:
             self._start_reader(*self._inherited)
         return self._run
@@ -136,7 +136,7 @@ class Builder:
         return make_fingerprint(self._read(pickle.loads(task)))
 
 
-def _reuse_freed_memory() -> None:
+def _tune_malloc() -> None:
     """Make malloc reuse large freed blocks. Dask's default settings prevent that, causing many page faults."""
     libc = ctypes.CDLL(None)
     if "MALLOC_TRIM_THRESHOLD_" in os.environ and hasattr(libc, "mallopt"):

@@ -75,7 +75,7 @@ class Dispatcher:
                 error = each.exception()
                 if error is None:  # other attempts continue, because finishing marks their workers as responsive
                     self._recent_seconds.append(time.monotonic() - began)
-                    self._avoid_workers({other: text for other, text in errors.items() if other is not worker})
+                    self._mark_workers_faulty({other: text for other, text in errors.items() if other is not worker})
                     worker.health.has_failed = False
                     return each.result()
                 if isinstance(error, TaskLost):
@@ -89,7 +89,7 @@ class Dispatcher:
             f"The batch was lost with its Dask worker {losses} times. Check the workers' logs and memory."
         )
 
-    def _avoid_workers(self, errors: dict[DaskWorker, str]) -> None:
+    def _mark_workers_faulty(self, errors: dict[DaskWorker, str]) -> None:
         """Mark the workers in `errors` as faulty, because they failed on a batch that another worker then built."""
         for worker, text in errors.items():
             if not worker.health.has_failed:

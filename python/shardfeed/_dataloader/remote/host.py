@@ -65,7 +65,7 @@ def store(job: Job, hashes: list[str], chunks: dict[str, bytes]) -> list[str]:
     with _lock:
         if not _loaders:
             _allow_more_open_files()
-            threading.Thread(target=_sweep, name="shardfeed sweeper", daemon=True).start()
+            threading.Thread(target=_cleanup_loop, name="shardfeed sweeper", daemon=True).start()
         for other in _loaders.values():  # earlier iterations and other ranks usually have most of the chunks
             chunks.update(other.chunks)
         missing = sorted(set(hashes) - chunks.keys())
@@ -137,7 +137,7 @@ def _is_task_wanted() -> bool:
     return task is not None and task.state != "cancelled"
 
 
-def _sweep() -> None:
+def _cleanup_loop() -> None:
     """Periodically stop idle child processes and evict unused Datasets from the cache, until the cache is empty."""
     has_loaders = True
     while has_loaders:

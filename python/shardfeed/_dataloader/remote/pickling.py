@@ -60,14 +60,14 @@ class _SpecPickler(cloudpickle.Pickler):  # type: ignore[misc]
     def __init__(self, file: BinaryIO, is_persistent: bool) -> None:
         super().__init__(file, 5)
         self._is_persistent = is_persistent
-        self._deleted_maps = _deleted_maps()
+        self._deleted_file_mappings = _deleted_file_mappings()
         self._generator_reductions = reductions_by_id()
 
     def reducer_override(self, value: Any) -> Any:
         if id(value) in self._generator_reductions:
             return self._generator_reductions[id(value)]
         whole = _backing_memmap(value) if type(value) in (numpy.memmap, numpy.ndarray) else None
-        if whole is not None and not any(whole.ctypes.data in addresses for addresses in self._deleted_maps):
+        if whole is not None and not any(whole.ctypes.data in addresses for addresses in self._deleted_file_mappings):
             whole.flush()  # lets other machines see what the program has written
             mode = "r" if whole.mode == "r" else "c"
             modified = int(os.path.getmtime(whole.filename)) if mode == "r" else None
@@ -80,7 +80,7 @@ class _SpecPickler(cloudpickle.Pickler):  # type: ignore[misc]
         return super().reducer_override(value)
 
 
-def _deleted_maps() -> list[range]:
+def _deleted_file_mappings() -> list[range]:
     """Return the address ranges of memory-mapped files that have been deleted or replaced. Works only on Linux."""
     found = []
     with suppress(OSError), open("/proc/self/maps", "rb") as lines:

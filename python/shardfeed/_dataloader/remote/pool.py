@@ -145,7 +145,7 @@ class RelayPool(Pool):
             return f"The Dask cluster at {self._address} has no workers, or cannot be reached. Check that it runs."
         return f"Check whether the workers of the Dask cluster at {self._address} are busy, or stuck in the Dataset."
 
-    def _accept(self, result: object, cost: Cost) -> tuple[object, Cost]:
+    def _decode_result(self, result: object, cost: Cost) -> tuple[object, Cost]:
         """Unpickle a batch from the cluster, and return it with its remote build time. Pass other results through."""
         if not isinstance(result, RelayReply):
             return result, cost

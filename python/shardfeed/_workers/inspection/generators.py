@@ -86,7 +86,7 @@ class GeneratorWatch:
         self._is_checking = False  # whether the current batch is checked
 
     @contextmanager
-    def ignore_seeded(self) -> Iterator[None]:
+    def exclude_seeded_rngs(self) -> Iterator[None]:
         """Exclude RNGs created or changed inside this context, which wraps worker_init_fn, from the seeding check."""
         self._watch_new_generators()
         before_init = list(self._watched)

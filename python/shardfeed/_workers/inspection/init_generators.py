@@ -43,12 +43,12 @@ class Reseeding(NamedTuple):
     for_each_batch: bool = False
     resumed_at: str = ""  # identifies the resume position, or is "" if the run isn't being resumed
 
-    def make_reseeder(self, init: WorkerInit | None, roots: list[object]) -> InitGenerators | None:
+    def make_reseeder(self, worker_init_fn: WorkerInit | None, roots: list[object]) -> InitGenerators | None:
         """Return an object that reseeds the RNGs set up by `init` (the worker_init_fn), or None if that is unneeded."""
-        if init is None:
+        if worker_init_fn is None:
             return None
         needs_new_seeds = self.for_each_batch or bool(self.resumed_at)
-        return InitGenerators([*roots, init], self) if needs_new_seeds else None
+        return InitGenerators([*roots, worker_init_fn], self) if needs_new_seeds else None
 
 
 class InitGenerators:
@@ -84,10 +84,10 @@ class InitGenerators:
             self._seed(f"{worker_seed} {self._reseeding.resumed_at}")
             self._unused = [Snapshot.of(each) for each in self._generators.values()]
 
-    def begin_batch(self, key: str) -> None:
+    def begin_batch(self, batch_id: str) -> None:
         """Reseed the RNGs from `key`, a worker-independent batch ID, if per-batch reseeding is enabled."""
         if self._reseeding.for_each_batch:
-            self._seed(key)
+            self._seed(batch_id)
 
     def end_batch(self) -> bool:
         """Report whether an RNG that was reseeded on resume has been used, in which case the caller issues WARNING.

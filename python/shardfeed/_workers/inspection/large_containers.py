@@ -31,13 +31,13 @@ def describe_largest_containers(dataset: UserDataset) -> str:
     """Describe up to three large containers in `dataset`, as in "COCO.anns (about 120 MiB)". Return "" if none."""
     sizes: Counter[str] = Counter()  # the parts of a ConcatDataset add up under the same name
     with suppress(Exception):  # another thread may be changing a container, or a custom __sizeof__ may fail
-        for name, container in _long_containers(dataset):
+        for name, container in _find_large_containers(dataset):
             sizes[name] += _estimate_bytes(container)
     threshold = max(_MIN_BYTES, max(sizes.values(), default=0) // 2)
     return ", ".join(f"{name} (about {size >> 20} MiB)" for name, size in sizes.most_common(3) if size >= threshold)
 
 
-def _long_containers(dataset: UserDataset) -> Iterator[tuple[str, Any]]:
+def _find_large_containers(dataset: UserDataset) -> Iterator[tuple[str, Any]]:
     """Yield (name, container) for each container in `dataset` with at least _MIN_ITEMS items, without duplicates."""
     waiting = deque([("dataset", dataset)])
     seen: set[int] = set()

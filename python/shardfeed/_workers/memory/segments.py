@@ -161,7 +161,7 @@ class Allocator(MappedFiles):
         return len(self._maps) - 1, offset, size
 
 
-def free_unused(maps: list[mmap.mmap], used: list[Segment]) -> None:
+def free_unused_pages(maps: list[mmap.mmap], used: list[Segment]) -> None:
     """Release the physical pages of the memory maps, except for the segments listed in `used`."""
     for number, memory in enumerate(maps):
         free_pages(memory, [(offset, size) for file, offset, size in used if file == number])

@@ -29,7 +29,7 @@ import numpy
 from ..._base.hints import Array
 from ..._batches.memory import is_cheap_to_copy
 from ..._feed.leases import Leases
-from .segments import Allocator, MappedFiles, Segment, free_unused
+from .segments import Allocator, MappedFiles, Segment, free_unused_pages
 from .tensor_pickling import dumps
 
 LARGE = 1 << 14  # arrays of at least this many bytes are shared instead of copied
@@ -133,7 +133,7 @@ class Inbox(MappedFiles):
         """Free an exited worker's unused shared memory, so that one live array doesn't keep all of it allocated."""
         self._closed = True
         used_segments = [segment for _, segment in _labels_in_use(self._leases)]
-        free_unused(self._maps, used_segments)
+        free_unused_pages(self._maps, used_segments)
 
 
 def _labels_in_use(leases: Leases) -> list[Any]:
@@ -154,7 +154,7 @@ class LocalAllocator(Allocator):
 
     def __init__(self) -> None:
         super().__init__()
-        finalizer = weakref.finalize(self, _release, os.getpid(), self._descriptors, self._maps, self._leases)
+        finalizer = weakref.finalize(self, _close_files, os.getpid(), self._descriptors, self._maps, self._leases)
         finalizer.atexit = False  # at exit, the operating system frees the files
 
     def end_batch(self) -> None:
@@ -162,10 +162,10 @@ class LocalAllocator(Allocator):
         self._finish_batch()
 
 
-def _release(owner_pid: int, descriptors: list[int], maps: list[mmap.mmap], leases: Leases) -> None:
+def _close_files(owner_pid: int, descriptors: list[int], maps: list[mmap.mmap], leases: Leases) -> None:
     """Close an allocator's files. Free unused pages only in the owner process, because forked children share them."""
     for descriptor in descriptors:
         os.close(descriptor)
     if owner_pid == os.getpid():
         used_segments = _labels_in_use(leases)  # unlike an Inbox, an Allocator labels a buffer with just its segment
-        free_unused(maps, used_segments)
+        free_unused_pages(maps, used_segments)

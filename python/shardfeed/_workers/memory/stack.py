@@ -63,7 +63,7 @@ class Stacker:
         if kind in (tuple, list) and len(value) <= 32:  # a longer list is probably data, such as token IDs
             return kind([self.stack_early(item, row, rows, (*path, i)) for i, item in enumerate(value)])
         # The first sample decides which of its arrays get a stack. Later samples only fill their rows.
-        if row == 0 and _is_plain(value) and value.nbytes >= _MIN_EARLY_BYTES:
+        if row == 0 and _is_plain_array(value) and value.nbytes >= _MIN_EARLY_BYTES:
             with suppress(TypeError):  # numpy has no bfloat16
                 self.partial_stacks[path] = _PartialStack(self.empty(rows, value))
         partial = self.partial_stacks.get(path)
@@ -77,7 +77,7 @@ class Stacker:
                 return partial.whole
         first = values[0]
         library = numpy if isinstance(first, numpy.ndarray) else sys.modules["torch"]
-        is_large = _is_plain(first) and first.nbytes >= LARGE
+        is_large = _is_plain_array(first) and first.nbytes >= LARGE
         if is_large and all(type(v) is type(first) and v.dtype == first.dtype for v in values):
             return library.stack(values, out=self.empty(len(values), first))
         # Small or unusual values are stacked in ordinary memory, and copied when the batch is sent.
@@ -95,7 +95,7 @@ class Stacker:
         return memory.view(like.dtype).reshape(rows, *like.shape)
 
 
-def _is_plain(value: Sample) -> bool:
+def _is_plain_array(value: Sample) -> bool:
     """Report whether a value is a numeric array or a dense tensor, and not a subclass of either."""
     if type(value) is numpy.ndarray:
         return value.dtype.kind in "biufc"

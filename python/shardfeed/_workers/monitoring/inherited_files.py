@@ -38,7 +38,7 @@ _WARNING = (
 )
 _SKIP_BAD_NOTE = " Until then, skip_bad may also skip good rows, because they look corrupt."
 _READ_METHODS = "read", "readall", "readinto"
-_MAX_POSITIONS = 8  # each position costs two system calls per wait
+_MAX_OFFSETS = 8  # each position costs two system calls per wait
 
 
 class InheritedFiles:
@@ -63,7 +63,7 @@ class InheritedFiles:
         is_watching = bool(self._files) or self._skips_bad_rows
         return is_watching and _WARNING not in self._warned
 
-    def wrap_spec(self, spec: WorkerSpec) -> WorkerSpec:
+    def with_file_monitoring(self, spec: WorkerSpec) -> WorkerSpec:
         """Wrap `spec` so that forked workers report any read from a file that was opened before the fork."""
         if self._skips_bad_rows:
             self._descriptors = InheritedDescriptors()
@@ -73,21 +73,21 @@ class InheritedFiles:
         """Return the current file offsets. Pass them to warn_if_used after waiting for the workers."""
         if self._descriptors is not None:
             self._descriptors.begin_wait()
-        return self._positions()
+        return self._current_offsets()
 
-    def _positions(self) -> dict[int, int]:
-        """Return the current offsets of up to _MAX_POSITIONS watched read-only files, keyed by 1-based file number."""
-        positions = {}
-        for number, reference in enumerate(self._files[:_MAX_POSITIONS], start=1):
+    def _current_offsets(self) -> dict[int, int]:
+        """Return the current offsets of up to _MAX_OFFSETS watched read-only files, keyed by 1-based file number."""
+        offsets = {}
+        for number, reference in enumerate(self._files[:_MAX_OFFSETS], start=1):
             with suppress(ValueError, OSError):  # the program has closed the file
                 if (file := reference()) is not None and not file.writable():
-                    positions[number] = file.tell()
-        return positions
+                    offsets[number] = file.tell()
+        return offsets
 
-    def warn_if_used(self, statuses: Iterable[Status | None], positions_before_wait: dict[int, int]) -> None:
+    def warn_if_used(self, statuses: Iterable[Status | None], offsets_before: dict[int, int]) -> None:
         """Warn if a worker reports reading an inherited file, or if such a file's offset changed during the wait."""
         used = [status[USED_FILE] for status in statuses if status is not None and status[USED_FILE]]
-        used += [number for number, now in self._positions().items() if positions_before_wait.get(number, now) != now]
+        used += [number for number, now in self._current_offsets().items() if offsets_before.get(number, now) != now]
         name = self._names[used[0] - 1] if used else None
         if name is None and self._descriptors is not None:
             name = self._descriptors.end_wait()

@@ -74,7 +74,7 @@ class WorkerGroup:
                     self._new_worker(self.workers, number, method) as (worker, child_socket, lifeline),
                     ExitStack() as to_close,
                 ):
-                    config = new_config(worker)._replace(queue=self._copy_queue(to_close))
+                    config = new_config(worker)._replace(queue=self._dup_shared_queue(to_close))
                     calls = _connect_reader(connect, number, to_close)
                     worker.process = process.start(context, process.main, child_socket, lifeline, calls, code, config)
                 self._start_polling(worker)
@@ -93,7 +93,7 @@ class WorkerGroup:
             handle.channel.socket.setblocking(True)  # requests to the template use Channel.send, which must block
             # Unpickling spec may run user code, so the template must pass it to its workers still pickled.
             code = spec if method == "fork" else DeferredUnpickling(spec, context)
-            queue = self._copy_queue(to_close)
+            queue = self._dup_shared_queue(to_close)
             handle.process = process.start(context, template.main, child_socket, lifeline, code, queue, method)
 
     def start_from_template(self, number: int, connect: Connect, new_config: NewConfig) -> None:
@@ -130,7 +130,7 @@ class WorkerGroup:
             if worker.process is None:
                 stop([workers.pop()], timeout=0)
 
-    def _copy_queue(self, to_close: ExitStack) -> SharedQueue | None:
+    def _dup_shared_queue(self, to_close: ExitStack) -> SharedQueue | None:
         """Duplicate the shared queue's sockets for a new process, because a forked child closes the originals."""
         if self._queue is None:
             return None

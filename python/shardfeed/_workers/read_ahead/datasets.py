@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from ..._base.hints import Index, UserDataset
 from ..._data.wrappers import inner_datasets, unwrap_index
-from .decorator import Mark, find_marks
+from .decorator import Mark, find_marked_methods
 
 
 class MarkedDatasets:
@@ -16,12 +16,12 @@ class MarkedDatasets:
         self._outermost = dataset
         self._marks: dict[int, list[Mark]] = {}  # by the id of a Dataset
         self._found: list[UserDataset] = []  # holds the Datasets, so that their ids stay unique
-        self._search(dataset, {})
+        self._collect_methods(dataset, {})
 
     def __bool__(self) -> bool:
         return bool(self._marks)
 
-    def has(self, dataset: UserDataset, mark: Mark) -> bool:
+    def has_method(self, dataset: UserDataset, mark: Mark) -> bool:
         """Report whether the @read_ahead method described by `mark` was found on `dataset`."""
         return mark in self._marks.get(id(dataset), ())
 
@@ -40,15 +40,15 @@ class MarkedDatasets:
             except Exception:  # the row is invalid, and __getitem__ will raise the program's own error
                 return
 
-    def _search(self, dataset: UserDataset, marks_by_class: dict[type, dict[str, Mark]]) -> None:
+    def _collect_methods(self, dataset: UserDataset, marks_by_class: dict[type, dict[str, Mark]]) -> None:
         """Record the @read_ahead methods of `dataset` and the datasets it wraps. marks_by_class caches the lookups."""
         kind = type(dataset)
         if kind not in marks_by_class:
-            marks_by_class[kind] = find_marks(kind)
+            marks_by_class[kind] = find_marked_methods(kind)
         # An instance can override a method too, as in self.read = functools.cache(self.read).
         marks = [mark for name, mark in marks_by_class[kind].items() if name not in getattr(dataset, "__dict__", ())]
         if marks:
             self._marks[id(dataset)] = list(dict.fromkeys(marks))  # a method may have two names
             self._found.append(dataset)
         for inner in inner_datasets(dataset):
-            self._search(inner, marks_by_class)
+            self._collect_methods(inner, marks_by_class)

@@ -91,7 +91,7 @@ def read_ahead(method: Any = None, /, *, threads: int = _DEFAULT_THREADS) -> Any
     return marked
 
 
-def find_marks(cls: type) -> dict[str, Mark]:
+def find_marked_methods(cls: type) -> dict[str, Mark]:
     """Return the metadata of a class's @read_ahead methods by name, omitting overridden and wrapped methods.
 
     The threads call Mark.method, so they would bypass a decorator above read_ahead, such as a lock or a cache.

@@ -39,7 +39,7 @@ class Read:
     def method(self) -> Method:
         return id(self.dataset), self.mark
 
-    def matches(self, index: Index) -> bool:
+    def accepts_index_type(self, index: Index) -> bool:
         """Report whether the type of `index` is compatible with the predicted index. The caller compares the values."""
         if type(index) is type(self.index):
             return True
@@ -59,13 +59,13 @@ class Plan:
     def take(self, method: Method, index: Index) -> Read | None:
         """Remove and return the planned read for `method` and `index`, or None if that call was not predicted."""
         reads = self.reads.get((method, index_key(index)))
-        return reads.popleft() if reads and reads[0].matches(index) else None
+        return reads.popleft() if reads and reads[0].accepts_index_type(index) else None
 
     def pending_reads(self, method: Method) -> list[Read]:
         """Return the planned reads for `method` that __getitem__ has not requested yet."""
         return [read for (other, _), reads in self.reads.items() if other == method for read in reads]
 
-    def drop(self) -> list[Read]:
+    def cancel_unused(self) -> list[Read]:
         """Cancel and return the planned reads that __getitem__ never requested."""
         remaining = [read for reads in self.reads.values() for read in reads]
         for read in remaining:

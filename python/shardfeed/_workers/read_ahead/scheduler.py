@@ -90,7 +90,7 @@ class Scheduler:
             report = self._current_report()
             report.rows = plan.rows
             report.warnings.update(self._warnings.values())  # in every batch, because a failed batch has no report
-            unused_reads = plan.drop()
+            unused_reads = plan.cancel_unused()
             report.unused.update(read.mark.name for read in unused_reads)
         finished_report = self._report
         self._report = None
@@ -108,7 +108,7 @@ class Scheduler:
     def call(self, mark: Mark, dataset: UserDataset, index: Index) -> object:
         """Return a @read_ahead method's result for `index`, using the prefetched result if there is one."""
         report = self._current_report()
-        if not self._datasets.has(dataset, mark):
+        if not self._datasets.has_method(dataset, mark):
             # The method's calls cannot be predicted, for example because a custom class wraps its Dataset.
             report.warnings.add(HIDDEN.format(name=mark.name))
             return self._call_directly(mark, dataset, index)
@@ -127,7 +127,7 @@ class Scheduler:
         if check is not None and check.has_failed():
             with self._pause_threads(read.row):
                 self._warnings[mark] = RESULTS_DIFFER.format(name=mark.name)
-                self._disable(read)
+                self._disable_method(read)
         if mark in self._disabled:
             return self._call_directly(mark, dataset, index)
         if read.call is None:  # the Read has not started, normally because the method is not approved yet
@@ -175,7 +175,7 @@ class Scheduler:
         self._warnings[mark] = FAILS_IN_THREADS.format(name=mark.name, error=error_name)
         # A single failure may be a transient storage error.
         if self._calls - self._last_failure.get(mark, -math.inf) <= _FAILURE_WINDOW:
-            self._disable(read)
+            self._disable_method(read)
         self._last_failure[mark] = self._calls
 
     def was_prefetched(self, row: Index) -> bool:
@@ -211,7 +211,7 @@ class Scheduler:
             self._wait(self._gate, row, _PAUSE_SECONDS)
             yield
 
-    def _disable(self, current: Read) -> None:
+    def _disable_method(self, current: Read) -> None:
         """Turn off read-ahead for the method that `current` calls, and discard that method's prefetched results."""
         mark = current.mark
         self._disabled.add(mark)
@@ -234,12 +234,12 @@ class Scheduler:
         tasks = {id(task): task for task in (self._task, *self._context.next_tasks())}
         cancelled_ids = self._plans.keys() - tasks.keys()
         for task_id in cancelled_ids:
-            self._plans.pop(task_id).drop()
+            self._plans.pop(task_id).cancel_unused()
         for task_id, task in tasks.items():
             if task_id not in self._plans:
-                self._plans[task_id] = self._plan(task)
+                self._plans[task_id] = self._plan_reads(task)
 
-    def _plan(self, task: object) -> Plan:
+    def _plan_reads(self, task: object) -> Plan:
         """Predict the reads that `task` will need, and start those whose method is approved for background threads."""
         plan = Plan(task)
         rows = self._rows_of(task)
@@ -251,10 +251,10 @@ class Scheduler:
                 read = Read(dataset, mark, index, row)
                 plan.reads[read.method, index_key(index)].append(read)
                 if read.method in self._approved:
-                    self._start(read)
+                    self._start_read(read)
         return plan
 
-    def _start(self, read: Read) -> None:
+    def _start_read(self, read: Read) -> None:
         """Submit `read` to its method's thread pool, creating the pool on first use."""
         mark = read.mark
         if read.method in self._called_with_int and is_integer(read.index):
@@ -283,13 +283,13 @@ class Scheduler:
             return value
         self._approved.add(read.method)
         # The types can differ in only one way: __getitem__ has converted the index, say a numpy.int64, to int.
-        # Plan.take rejects any other difference. _start must then convert the later indices too.
+        # Plan.take rejects any other difference. _start_read must then convert the later indices too.
         if type(index) is not type(read.index):
             self._called_with_int.add(read.method)
         for plan in self._plans.values():
             for other in plan.pending_reads(read.method):
                 if other.call is None:
-                    self._start(other)
+                    self._start_read(other)
         return value
 
     def _call_directly(self, mark: Mark, dataset: UserDataset, index: Index) -> object:
@@ -307,14 +307,14 @@ class Scheduler:
         finally:
             this_thread.scheduler = self
 
-    def _wait(self, calls: Call | Gate, row: Index, seconds: float = math.inf) -> None:
+    def _wait(self, waitable: Call | Gate, row: Index, timeout: float = math.inf) -> None:
         """Wait up to `seconds` for background calls to finish. `row` is reported if the loader times out meanwhile."""
         status = self._context.status
         previous_row = status[CURRENT_ROW]
         if previous_row == NO_ROW:  # otherwise the reader has already published the row that it is loading
             status[CURRENT_ROW] = encode_row(row)
-        deadline = time.monotonic() + seconds
-        while not calls.wait(_POLL_SECONDS) and time.monotonic() < deadline:
+        deadline = time.monotonic() + timeout
+        while not waitable.wait(_POLL_SECONDS) and time.monotonic() < deadline:
             if status[MUST_EXIT]:
                 raise SystemExit
             self._update_plans()

@@ -130,9 +130,9 @@ def prepare_worker(
         _emulate_torch_worker(context, seed, dataset, stack or context.stacker.stack)
     if init is None:
         return
-    ignore_seeded = nullcontext() if generators is None else generators.ignore_seeded()
+    exclude_seeded_rngs = nullcontext() if generators is None else generators.exclude_seeded_rngs()
     record_seeded = nullcontext() if to_reseed is None else to_reseed.record_seeded(seed)
-    with ignore_seeded, record_seeded:
+    with exclude_seeded_rngs, record_seeded:
         init(context.number)
 
 
