@@ -53,7 +53,7 @@ class Report:
     read_ahead_is_ineffective: bool = False  # whether the user was warned that read_ahead rarely takes effect
 
     def main_process_is_bottleneck(self) -> bool:
-        """Report whether the loader has workers, but data stalls are mostly caused by work in the main process."""
+        """Report whether data stalls are mostly caused by the main process. Return False if there are no workers."""
         return self.workers > 0 and self.blocked < self.wait / 2
 
 
@@ -152,7 +152,7 @@ def _busy_main_process_advice(setup: Setup) -> str:
 
 
 def _short_queue_advice(cause: str, report: Report, setup: Setup) -> str:
-    """Return the advice for a prefetch queue that runs empty although the workers are fast enough on average."""
+    """Suggest how to keep the prefetch queue from running empty when the workers are fast enough on average."""
     if cause == SLOW_SAMPLES and report.prefetch >= MAX_PREFETCH_FACTOR * report.workers:  # the depth is at its maximum
         return (
             "the prefetch queue is large, but starts empty in each epoch, "
@@ -163,7 +163,7 @@ def _short_queue_advice(cause: str, report: Report, setup: Setup) -> str:
 
 
 def _cpu_bound_advice(stage: str, report: Report, setup: Setup) -> str:
-    """Return the advice for CPU-bound loading: use more CPUs, or do less work."""
+    """Suggest how to speed up CPU-bound data loading, either by using more CPUs or by doing less work."""
     cores = int(setup.cores)
     add_cpus = (
         f"set num_workers={cores}" if report.workers < cores else "use more cores and increase num_workers to match"
@@ -183,7 +183,7 @@ def _cpu_bound_advice(stage: str, report: Report, setup: Setup) -> str:
 
 
 def _io_bound_advice(cause: str, stage: str, report: Report, setup: Setup) -> str:
-    """Return the advice for loading that is, or may be, I/O-bound."""
+    """Suggest how to speed up data loading that appears to be I/O-bound."""
     waits_for_files = cause == WAITING and stage == "gather" and not setup.streams
     if waits_for_files and report.workers * report.batch_rows >= _SATURATING_READS:
         return "rows are already read in parallel, so copy the data to a faster disk or file system"
@@ -194,7 +194,7 @@ def _io_bound_advice(cause: str, stage: str, report: Report, setup: Setup) -> st
 
 
 def _io_bound_dataset_advice(report: Report, setup: Setup) -> str:
-    """Return the advice for a map-style Dataset that is blocked on I/O."""
+    """Suggest how to speed up a map-style Dataset that spends its time waiting for I/O."""
     if report.read_ahead_is_ineffective:
         return "@read_ahead has little or no effect on a method that it decorates (the earlier warning explains why)"
     threads = report.read_threads
@@ -223,7 +223,7 @@ def _io_bound_dataset_advice(report: Report, setup: Setup) -> str:
 
 
 def _add_workers_advice(report: Report, setup: Setup) -> str:
-    """Return the general advice for I/O-bound loading, which is to add workers."""
+    """Tell the user how to run more workers, which is the default fix for I/O-bound data loading."""
     if setup.streams:
         return "increase num_workers and the Stream's lanes argument"
     if report.lacks_memory:

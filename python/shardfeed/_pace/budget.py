@@ -29,7 +29,7 @@ class WorkerUsage:
     is_over_limit: bool = False  # whether the worker has exceeded its share and paused
 
     def add(self, build_seconds: float, age: float, size: int) -> None:
-        """Record a batch that took `seconds`, the worker's `age` in seconds, and its memory `size` in bytes."""
+        """Record a batch's build time, along with the worker's current age in seconds and memory size in bytes."""
         if self.batches:
             self.later += build_seconds
         else:

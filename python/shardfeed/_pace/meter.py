@@ -31,7 +31,7 @@ class StepTimes:
         return StepTimes(**{name: value + getattr(other, name) for name, value in vars(self).items()})
 
     def elapsed(self) -> float:
-        """Return the total duration of the steps, in seconds."""
+        """Return the total duration of the recorded training steps in seconds, including waits for data."""
         return self.wait + self.work
 
     def share(self, seconds: float) -> float:
@@ -43,7 +43,10 @@ class StepTimes:
         return self.load_time / max(1, self.steps)
 
     def has_bursts(self, workers: int) -> bool:
-        """Report whether training time varies more between steps than load time, as with gradient accumulation."""
+        """Report whether the training loop consumes batches in bursts, as it does with gradient accumulation.
+
+        That is assumed if the training time per step varies more than the time to build a batch.
+        """
         # Each variation is a sum of squared deviations from the mean, in squared seconds.
         steps = max(1, self.steps)
         work_variation = self.work_squares - self.work**2 / steps
@@ -52,7 +55,10 @@ class StepTimes:
         return work_variation > max(1e-6, loading_variation)  # less than 1e-6 is only noise
 
     def workers_were_idle(self) -> bool:
-        """Report whether the average worker was idle for more than half as long as training was blocked on data."""
+        """Report whether the workers had spare capacity even though training waited for data.
+
+        That is assumed if the idle time per worker exceeds half the time that training was blocked.
+        """
         idle_seconds = self.elapsed() - self.load_time  # per worker
         return idle_seconds > self.blocked / 2
 
@@ -93,7 +99,10 @@ class Meter:
         self._newer, self.others, self.gaps = StepTimes(), StepTimes(), StepTimes()
 
     def add(self, steps: StepTimes, workers: int) -> None:
-        """Record the timing of `steps`, given the worker count. Use add_first_step for an epoch's first step."""
+        """Add the timings of one or more training steps to the statistics. `workers` is the current worker count.
+
+        For an epoch's first step, use add_first_step instead.
+        """
         steps.shortfall = self.shortfall(steps)
         if self._should_rotate_window(workers):
             self._older, self._newer = self._newer, StepTimes()
@@ -115,5 +124,5 @@ class Meter:
         return self._newer.steps >= max(64, 2 * workers) and self._newer.elapsed() > half_window_seconds
 
     def recent(self) -> StepTimes:
-        """Return the total times of recent training steps, covering at most about half of the run or one minute."""
+        """Return the summed timings of the training steps in the sliding window, which spans up to about a minute."""
         return self._older + self._newer

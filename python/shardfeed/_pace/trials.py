@@ -56,7 +56,7 @@ class ScalingTrials:
         self._failed_load_time, self._steps_to_retry = 0.0, 0
 
     def _is_increase_measurable(self, num_workers: int) -> bool:
-        """Report whether `workers` is far enough above the baseline count for a speedup to stand out from noise."""
+        """Report whether enough workers have been added for the resulting speedup to stand out from timing noise."""
         return num_workers >= _MIN_GROWTH * self._baselines[-1].workers
 
     def keep_added_workers(self) -> None:
@@ -64,7 +64,7 @@ class ScalingTrials:
         self._baselines.clear()
 
     def scales_poorly(self, num_workers: int, load_time: float) -> bool:
-        """Report whether scaling up to `workers` has reduced `load_time` far less than linear scaling would."""
+        """Report whether raising the worker count to num_workers sped up loading far less than linear scaling would."""
         if not self._baselines or not self._is_increase_measurable(num_workers):
             return False
         before = self._baselines[-1]
@@ -90,7 +90,7 @@ class ScalingTrials:
         return self._failed_load_time > 0
 
     def advance_backoff(self, steps: int) -> None:
-        """Subtract `steps` training steps from the backoff delay that must pass before workers are added again."""
+        """Count down the delay before the next attempt to add workers by the given number of training steps."""
         self._steps_to_retry = max(0, self._steps_to_retry - steps)
 
     def is_backing_off(self, load_time: float) -> bool:

@@ -92,7 +92,10 @@ class EditCheckingReader:
         return EditCheckingReader, (self.records,)
 
     def read(self, index: int) -> Any:
-        """Return a new copy of the item at `index`. Some copies are sampled, to warn if changes to them are lost."""
+        """Return a new copy of the item at `index`.
+
+        A few of the copies are monitored, to warn if the program modifies one and the change is then lost.
+        """
         item = self.records.load(index)
         self._reads += 1
         if index == 0:

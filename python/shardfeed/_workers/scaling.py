@@ -133,7 +133,7 @@ class Scaler:
             self._retire_or_resume(worker, usage)
 
     def _retire_or_resume(self, worker: Worker, usage: WorkerUsage) -> None:
-        """Retire a worker that paused after exceeding its memory limit, or resume it if the limit has risen enough."""
+        """Handle a worker that paused at its memory limit: resume it if the limit can be raised, or shut it down."""
         # First let the Pacer react. It may use fewer workers, which raises this worker's limit or makes it surplus.
         if self._needs_replacement(worker, usage.size):
             self._pacer.handle_memory_overrun(usage)
@@ -169,7 +169,10 @@ class Scaler:
             self._disable_scaling(replacement.process.start_error)
 
     def _retire(self, worker: Worker) -> None:
-        """Shut down an idle worker. If training is data-bound anyway, wait for it to exit and free its memory."""
+        """Shut down an idle worker.
+
+        If data loading is the bottleneck anyway, also block until the process has exited and freed its memory.
+        """
         recent = self._pacer.meter.recent()
         loading_seconds, training_seconds = recent.load_time, recent.work
         mostly_waits_for_data = loading_seconds > 2 * training_seconds

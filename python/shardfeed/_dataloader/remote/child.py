@@ -163,7 +163,7 @@ class Child:
                 process.daemon = was_daemon
 
     def can_serve(self, job: Job) -> bool:
-        """Report whether this process can be reused for `job`. It cannot if it has run another job's worker_init_fn."""
+        """Report whether this process can be reused for `job`, meaning that no other job's worker_init_fn ran in it."""
         return self.job is None or self.job == job or not self.job.has_init_fn
 
     def call(self, method: Callable[..., object], *arguments: object) -> Any:

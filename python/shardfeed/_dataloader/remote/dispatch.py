@@ -111,7 +111,10 @@ class Dispatcher:
         return attempt
 
     def _pick_backup_if_overdue(self, attempts: list[_Attempt], failed: list[DaskWorker]) -> DaskWorker | None:
-        """Return a worker to retry on if the last attempt is overdue, or None. The time limit doubles per attempt."""
+        """If a batch is taking too long, return a Dask worker to retry it on. Otherwise, return None.
+
+        The time limit doubles with each attempt. A worker in `failed` is never returned.
+        """
         allowed: float = _FIRST_OVERDUE_SECONDS
         if self._recent_seconds:
             allowed = max(_MIN_OVERDUE_SECONDS, _OVERDUE_FACTOR * statistics.median(self._recent_seconds))

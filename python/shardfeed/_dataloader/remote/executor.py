@@ -27,7 +27,7 @@ class RemoteWorkers(int):
 
 
 def remote_workers(num_workers: Any, executor: object) -> RemoteWorkers:
-    """Validate DataLoader's num_workers and executor arguments, and return num_workers with the executor attached."""
+    """Validate DataLoader's num_workers and executor arguments, and combine them into a RemoteWorkers value."""
     if isinstance(num_workers, str) or not num_workers:
         raise ValueError(
             f"Cannot use an executor with num_workers={num_workers!r}. Set num_workers to the number of batches that "

@@ -45,7 +45,10 @@ class PickledSpec:
 
 
 def load_spec(file: BinaryIO) -> tuple[ReaderSpec, int]:
-    """Unpickle (spec, num_workers), after applying the sender's working directory, sys.path and default dtype."""
+    """Unpickle and return the ReaderSpec and num_workers that the training process sent.
+
+    First adopt that process's working directory, sys.path and default torch dtype.
+    """
     directory, module_path, dtype = pickle.load(file)
     with suppress(OSError):  # a Dataset with absolute paths does not need the directory
         os.chdir(directory)

@@ -134,11 +134,11 @@ class RelayPool(Pool):
         raise RuntimeError(first.problem if isinstance(first, ExecutorFailure) else f"The executor failed in {first}")
 
     def take(self, ticket: int) -> Any:
-        """Remove and return a task's result. Return None if it is pending or the executor failed (see wait)."""
+        """Remove and return a task's result, or return None if it is pending. Executor failures are left for wait()."""
         return super().take(ticket) if isinstance(self._results.get(ticket), Result) else None
 
     def _check_stalls(self, awaited_ticket: int) -> None:
-        """Skip the local stall check, because rows are loaded remotely. wait() warns if the cluster is unresponsive."""
+        """Do nothing, because no local worker loads rows. Instead, wait() warns if the cluster is unresponsive."""
 
     def report_hang(self, ticket: int) -> str:
         if not self._threads[0]:

@@ -63,7 +63,10 @@ class Change(NamedTuple):
 
     @property
     def is_addition(self) -> bool:
-        """Whether the change sets a missing or None attribute or grows a container, as filling a cache would."""
+        """Whether this change only adds data: it sets an attribute that was missing or None, or grows a container.
+
+        Such a change is typical of a cache being filled.
+        """
         if self.old is None or self.old.kind is type(None):
             return True
         return self.old.length is not None and (self.new.length or 0) > self.old.length
@@ -235,7 +238,7 @@ def _checksum(array: Any) -> int:
 
 
 def _cell_reprs(cell: Any) -> list[str]:
-    """Return the reprs of the first few scalars in an object array's cell, which may be a scalar, list or array."""
+    """Return the reprs of the first few scalars in `cell`, which is one element of a NumPy object array."""
     if type(cell) is numpy.ndarray:
         cell = cell.flat[:_SAMPLED_ITEMS].tolist()
     items = cell[:_SAMPLED_ITEMS] if type(cell) in (list, tuple) else [cell]

@@ -51,7 +51,10 @@ class Snapshot(NamedTuple):
         return _peek_bytes(self.generator, _COMPARED_BYTES) == _peek_bytes(self.earlier, _COMPARED_BYTES)
 
     def has_advanced(self) -> bool:
-        """Report whether the RNG's state changed by generating numbers, not by reseeding. The state must differ."""
+        """Report whether the RNG reached its current state by generating numbers, rather than by being reseeded.
+
+        Call this only if the state has changed since the snapshot was taken.
+        """
         generator, earlier = self
         if _is_torch(generator):
             return bool(generator.initial_seed() == earlier.initial_seed())
@@ -87,7 +90,7 @@ class GeneratorWatch:
 
     @contextmanager
     def exclude_seeded_rngs(self) -> Iterator[None]:
-        """Exclude RNGs created or changed inside this context, which wraps worker_init_fn, from the seeding check."""
+        """Return a context for running worker_init_fn. RNGs that it creates or changes are not reported as unseeded."""
         self._watch_new_generators()
         before_init = list(self._watched)
         yield  # worker_init_fn runs here
@@ -95,7 +98,7 @@ class GeneratorWatch:
         self._watched = [each for each in before_init if each.is_unchanged()]
 
     def begin_batch(self) -> None:
-        """Note the start of a batch. Before batches 1, 2, 4, 8 and so on, search for new random number generators."""
+        """Count a new batch. Before batches 1, 2, 4, 8 and so on, search the user's objects for new RNGs to monitor."""
         self._batches += 1
         is_power_of_two = self._batches & (self._batches - 1) == 0
         self._is_checking = is_power_of_two and not self.unseeded

@@ -44,7 +44,10 @@ class Reseeding(NamedTuple):
     resumed_at: str = ""  # identifies the resume position, or is "" if the run isn't being resumed
 
     def make_reseeder(self, worker_init_fn: WorkerInit | None, roots: list[object]) -> InitGenerators | None:
-        """Return an object that reseeds the RNGs set up by `init` (the worker_init_fn), or None if that is unneeded."""
+        """Return an object that reseeds the RNGs that worker_init_fn sets up, or None if no reseeding is needed.
+
+        `roots` contains the objects to search for RNGs, such as the Dataset.
+        """
         if worker_init_fn is None:
             return None
         needs_new_seeds = self.for_each_batch or bool(self.resumed_at)
@@ -85,7 +88,7 @@ class InitGenerators:
             self._unused = [Snapshot.of(each) for each in self._generators.values()]
 
     def begin_batch(self, batch_id: str) -> None:
-        """Reseed the RNGs from `key`, a worker-independent batch ID, if per-batch reseeding is enabled."""
+        """If per-batch reseeding is on, reseed the RNGs from batch_id, which must not depend on the worker."""
         if self._reseeding.for_each_batch:
             self._seed(batch_id)
 

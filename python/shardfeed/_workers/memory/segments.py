@@ -43,7 +43,10 @@ class MappedFiles:
         self._leases = Leases()
 
     def _new_buffer(self, segment: Segment, label: object) -> Any:
-        """Return a buffer backed by a shared-memory segment, and track it under `label` until it is freed."""
+        """Return a buffer backed by a shared-memory segment.
+
+        Once the buffer has been garbage collected, self._leases.collect_released() returns `label` to identify it.
+        """
         file, offset, size = segment
         buffer = _buffer_type(size).from_buffer(self._maps[file], offset)
         self._leases.add(buffer, label)

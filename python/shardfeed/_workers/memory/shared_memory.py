@@ -80,7 +80,7 @@ class Outbox(Allocator):
         return self._last_loan, segment, array.nbytes
 
     def end_loans(self, loans: list[int]) -> None:
-        """Release the shared buffers with the given IDs, which the training process has finished using."""
+        """Release the shared-memory buffers that were lent to the training process under the given loan IDs."""
         for number in loans:
             del self._lent[number]
 
@@ -126,7 +126,7 @@ class Inbox(MappedFiles):
         return pickle.loads(pickled, buffers=buffers)
 
     def collect_ended_loans(self) -> list[int]:
-        """Return the IDs of the shared buffers that this process has stopped using since the last call."""
+        """Return the loan IDs of the buffers borrowed from the worker that have been freed since the last call."""
         return [number for number, _ in self._leases.collect_released()]
 
     def close(self) -> None:
@@ -137,7 +137,7 @@ class Inbox(MappedFiles):
 
 
 def _labels_in_use(leases: Leases) -> list[Any]:
-    """Return the labels of the buffers that are still in use, after pruning garbage-collected ones from `leases`."""
+    """Return the identifying labels of the shared-memory buffers that have not been garbage collected yet."""
     leases.collect_released()
     return leases.labels()
 

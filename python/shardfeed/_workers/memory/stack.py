@@ -28,7 +28,10 @@ class _PartialStack:
         self._row_dtype_and_shape = self._array.dtype, self._array.shape[1:]
 
     def put(self, row: int, value: Sample) -> Sample:
-        """Copy `value` into a batch row and return that row's view. On a type or shape mismatch, return `value`."""
+        """Copy `value` into the batch at index `row`, and return a view of the copy.
+
+        If its type, dtype or shape is incompatible with the batch, return `value` unchanged.
+        """
         if type(value) is not self._kind:
             return value
         try:

@@ -1,17 +1,17 @@
 """Warn if forked workers read a file that the user's code had opened before the fork.
 
-All forks share one position in such a file, so one worker's seek can redirect another worker's read. We cannot simply
+All forks share one offset in such a file, so one worker's seek can redirect another worker's read. We cannot simply
 reopen the file in each worker, because a Dataset that reads it sequentially would then repeat its rows.
 
 A worker intercepts its own first read or seek on the raw file object, through which buffered files, text files and
-archives read. os.pread and mmap ignore the position, and do not go through that object.
+archives read. os.pread and mmap ignore the offset, and do not go through that object.
 
 Code that uses the file's descriptor directly bypasses that object too. To notice it, the training process compares the
-positions before and after it waits for the workers. That alone would miss reads at other times, and reads that end
+offsets before and after it waits for the workers. That alone would miss reads at other times, and reads that end
 where the last one did.
 
 With skip_bad, files that C libraries have opened are watched too (inherited_descriptors.py), because the errors that
-would expose a shared position are then skipped as bad rows.
+would expose a shared offset are then skipped as bad rows.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _WARNING = (
 )
 _SKIP_BAD_NOTE = " Until then, skip_bad may also skip good rows, because they look corrupt."
 _READ_METHODS = "read", "readall", "readinto"
-_MAX_OFFSETS = 8  # each position costs two system calls per wait
+_MAX_OFFSETS = 8  # each offset costs two system calls per wait
 
 
 class InheritedFiles:
@@ -76,7 +76,10 @@ class InheritedFiles:
         return self._current_offsets()
 
     def _current_offsets(self) -> dict[int, int]:
-        """Return the current offsets of up to _MAX_OFFSETS watched read-only files, keyed by 1-based file number."""
+        """Return the current offsets of the read-only files that forked workers have inherited.
+
+        The keys are 1-based indices into self._files. Only the first _MAX_OFFSETS files are checked.
+        """
         offsets = {}
         for number, reference in enumerate(self._files[:_MAX_OFFSETS], start=1):
             with suppress(ValueError, OSError):  # the program has closed the file
@@ -85,7 +88,10 @@ class InheritedFiles:
         return offsets
 
     def warn_if_used(self, statuses: Iterable[Status | None], offsets_before: dict[int, int]) -> None:
-        """Warn if a worker reports reading an inherited file, or if such a file's offset changed during the wait."""
+        """Warn if a worker has read from a file that was opened before the fork.
+
+        A read shows either in the worker's status array, or as a change from the offsets that begin_wait returned.
+        """
         used = [status[USED_FILE] for status in statuses if status is not None and status[USED_FILE]]
         used += [number for number, now in self._current_offsets().items() if offsets_before.get(number, now) != now]
         name = self._names[used[0] - 1] if used else None

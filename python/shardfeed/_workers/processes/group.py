@@ -97,7 +97,7 @@ class WorkerGroup:
             handle.process = process.start(context, template.main, child_socket, lifeline, code, queue, method)
 
     def start_from_template(self, number: int, connect: Connect, new_config: NewConfig) -> None:
-        """Start a worker through the template process (our fork server). Raise OSError if the request can't be sent."""
+        """Ask the fork server (the template process) to start a worker. Raise OSError if the request can't be sent."""
         (parent,) = self.templates
         with (
             self._new_worker(self.workers, number, parent.method) as (worker, child_socket, lifeline),
@@ -131,7 +131,10 @@ class WorkerGroup:
                 stop([workers.pop()], timeout=0)
 
     def _dup_shared_queue(self, to_close: ExitStack) -> SharedQueue | None:
-        """Duplicate the shared queue's sockets for a new process, because a forked child closes the originals."""
+        """Return a duplicate of the shared task queue for a new process, or None if there is no such queue.
+
+        A forked child closes the original sockets, so it needs duplicates. They are registered with `to_close`.
+        """
         if self._queue is None:
             return None
         return SharedQueue(*(to_close.enter_context(end.dup()) for end in self._queue))

@@ -195,7 +195,7 @@ class _TaskServer:
             return pack(Failure(error, where))
 
     def _update_usage(self, usage: WorkerUsage, task_seconds: float) -> None:
-        """Record a task's duration and the current memory use in `usage`. Pause this worker if it is over its limit."""
+        """Record a task's duration and this worker's memory use. Pause the worker if it exceeds its memory limit."""
         status = self._status
         age_seconds = time.time() - self._config.requested_at
         used_bytes = self._memory.measured_bytes(status[MEMORY_LIMIT])  # measures more carefully near the limit

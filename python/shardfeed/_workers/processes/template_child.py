@@ -81,7 +81,10 @@ class TemplateChild:
         return self.exitcode is None
 
     def join(self, timeout: float | None = None) -> None:
-        """Wait for the worker or its parent process to exit. `timeout` limits the wait for each status message."""
+        """Wait for the worker, or the template process that started it, to exit.
+
+        The template process reports the worker's start and exit through a pipe. `timeout` applies to each such message.
+        """
         while self._receive(timeout):
             pass
 

@@ -96,7 +96,7 @@ class Worker:
         return Activity(status[CURRENT_TICKET], status[CURRENT_ROW], status[CURRENT_OFFSET])
 
     def row_index(self, activity: Activity) -> Index:
-        """Return the index of the row that the worker was loading according to `activity`, or None if it is unknown."""
+        """Return the dataset index recorded in `activity`, a snapshot of the worker's status, or None if unknown."""
         return current_index(activity.row, activity.offset, self._tasks.get(activity.ticket))
 
     def describe(self, activity: Activity) -> str:

@@ -46,12 +46,12 @@ class RepeatCheck:
                 self._unsubmitted.append(partial(_record, read, self._checksums[-1]))
 
     def start(self, pool: ThreadPool) -> None:
-        """Submit the pending verification reads to `pool`. Any exceptions that they raise are ignored."""
+        """Submit the repeated reads that test thread safety to `pool`. Any exceptions that they raise are ignored."""
         self._calls += [pool.submit(repeat) for repeat in 2 * self._unsubmitted]
         self._unsubmitted = []
 
     def cancel(self) -> None:
-        """Cancel the verification reads that have not started yet."""
+        """Cancel the thread-safety test reads that have not started yet."""
         for call in filter(None, self._calls):
             call.cancel()
 

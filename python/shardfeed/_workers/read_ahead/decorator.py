@@ -30,7 +30,7 @@ class CallHandler(Protocol):
     """Receives the calls of marked methods. The Scheduler implements it."""
 
     def call(self, mark: Mark, dataset: Any, index: Any) -> object:
-        """Handle a call to a @read_ahead method of `dataset`, and return its result for `index`."""
+        """Return the result of calling the @read_ahead method described by `mark` on `dataset` with `index`."""
 
     def count_unpredicted(self, mark: Mark) -> None:
         """Record a call to a @read_ahead method that was not prefetched because its arguments were unexpected."""

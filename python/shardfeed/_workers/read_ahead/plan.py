@@ -40,7 +40,10 @@ class Read:
         return id(self.dataset), self.mark
 
     def accepts_index_type(self, index: Index) -> bool:
-        """Report whether the type of `index` is compatible with the predicted index. The caller compares the values."""
+        """Report whether this planned read can serve a call with `index`, judging only by the type of the index.
+
+        The type must be that of self.index. A plain int is also accepted until the read has started.
+        """
         if type(index) is type(self.index):
             return True
         has_started = self.call is not None
@@ -57,7 +60,7 @@ class Plan:
         self.reads: defaultdict[tuple[Method, Hashable], deque[Read]] = defaultdict(deque)
 
     def take(self, method: Method, index: Index) -> Read | None:
-        """Remove and return the planned read for `method` and `index`, or None if that call was not predicted."""
+        """Remove and return the read that was planned for the call method(index), or None if there is none."""
         reads = self.reads.get((method, index_key(index)))
         return reads.popleft() if reads and reads[0].accepts_index_type(index) else None
 

@@ -106,7 +106,7 @@ class Scheduler:
             pool.close()
 
     def call(self, mark: Mark, dataset: UserDataset, index: Index) -> object:
-        """Return a @read_ahead method's result for `index`, using the prefetched result if there is one."""
+        """Return the result of the @read_ahead method described by `mark`, using a prefetched result if possible."""
         report = self._current_report()
         if not self._datasets.has_method(dataset, mark):
             # The method's calls cannot be predicted, for example because a custom class wraps its Dataset.
@@ -170,7 +170,10 @@ class Scheduler:
         return value
 
     def _record_thread_failure(self, read: Read, error_name: str) -> None:
-        """Record a warning that a read failed only in a background thread. Disable read-ahead if it recurs soon."""
+        """Record a warning that `read` failed in a background thread, but succeeded when retried in this thread.
+
+        If that happens twice within _FAILURE_WINDOW calls, disable read-ahead for the method.
+        """
         mark = read.mark
         self._warnings[mark] = FAILS_IN_THREADS.format(name=mark.name, error=error_name)
         # A single failure may be a transient storage error.
@@ -179,7 +182,7 @@ class Scheduler:
         self._last_failure[mark] = self._calls
 
     def was_prefetched(self, row: Index) -> bool:
-        """Report whether the most recent result taken from a background thread was for `row`."""
+        """Report whether the most recently consumed prefetched result belongs to the sampler index `row`."""
         return self._last_served is not None and self._last_served.row is row
 
     @contextmanager
@@ -196,7 +199,10 @@ class Scheduler:
 
     @contextmanager
     def without_threads(self, row: Index) -> Iterator[None]:
-        """Return a context in which background reads are paused and @read_ahead methods run in the calling thread."""
+        """Return a context in which background reads are paused and @read_ahead methods run in the calling thread.
+
+        `row` is the row to name in the error if the loader times out while running reads are finishing.
+        """
         with self._pause_threads(row):
             this_thread.scheduler = None
             try:
@@ -206,13 +212,16 @@ class Scheduler:
 
     @contextmanager
     def _pause_threads(self, row: Index) -> Iterator[None]:
-        """Pause background reads within this context, after waiting up to _PAUSE_SECONDS for those in progress."""
+        """Pause background reads within this context, after waiting up to _PAUSE_SECONDS for those in progress.
+
+        `row` is the row to name in the error if the loader times out during that wait.
+        """
         with self._gate.closed():
             self._wait(self._gate, row, _PAUSE_SECONDS)
             yield
 
     def _disable_method(self, current: Read) -> None:
-        """Turn off read-ahead for the method that `current` calls, and discard that method's prefetched results."""
+        """Turn off read-ahead for the Dataset method behind the `current` read, and discard its prefetched results."""
         mark = current.mark
         self._disabled.add(mark)
         if mark in self._checks:
@@ -240,7 +249,10 @@ class Scheduler:
                 self._plans[task_id] = self._plan_reads(task)
 
     def _plan_reads(self, task: object) -> Plan:
-        """Predict the reads that `task` will need, and start those whose method is approved for background threads."""
+        """Predict the @read_ahead calls that `task` will make, and start prefetching them.
+
+        A method is prefetched only after its first call has succeeded without using random numbers.
+        """
         plan = Plan(task)
         rows = self._rows_of(task)
         if not _is_collection(rows):  # a batch sampler may yield anything, even an iterator, so predict nothing
@@ -308,7 +320,11 @@ class Scheduler:
             this_thread.scheduler = self
 
     def _wait(self, waitable: Call | Gate, row: Index, timeout: float = math.inf) -> None:
-        """Wait up to `seconds` for background calls to finish. `row` is reported if the loader times out meanwhile."""
+        """Wait up to `timeout` seconds for one background call (a Call), or for all running calls (the Gate).
+
+        Meanwhile, `row` is published as the worker's current row, unless one is already set, so that a timeout error
+        can say which row is stuck.
+        """
         status = self._context.status
         previous_row = status[CURRENT_ROW]
         if previous_row == NO_ROW:  # otherwise the reader has already published the row that it is loading

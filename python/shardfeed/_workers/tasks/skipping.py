@@ -51,7 +51,7 @@ class Skipper:
         raise Failure(first_failure.error, where, first_failure.trace)
 
     def _wrap_row_error(self, row: Index, raised: BaseException) -> Failure:
-        """Wrap a row's exception in a Failure. Return it if skip_bad can skip such errors, and raise it otherwise."""
+        """Wrap an error from loading `row` in a Failure. Return it if the row can be skipped, or else raise it."""
         if isinstance(raised, Failure):
             raise raised
         error = as_exception(raised)
@@ -94,7 +94,7 @@ def _clear_frames(error: BaseException | None, seen: set[int]) -> None:
 
 
 def count_bad_rows(skipped: dict[int | str, Failure], seen: set[int | str], limit: int) -> None:
-    """Add the rows in `skipped` to `seen`, warning about each new one. Raise Failure if the total exceeds `limit`."""
+    """Warn about each newly skipped row and add it to the `seen` set. Raise Failure if over `limit` rows are bad."""
     for key, failure in skipped.items():
         _check_limit(key, failure, seen, limit)
         if key not in seen:
