@@ -181,7 +181,10 @@ class BaseIterator(_BaseDataLoaderIter):
             self._begin_epoch_after(loader, samplers, saved, record)
 
     def _begin_epoch_after(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record) -> None:
-        """Start the epoch that follows the checkpoint `saved`. `record` contains the current run's settings."""
+        """Start the epoch after the checkpointed one.
+
+        `saved` is the checkpoint, and `record` contains the current run's settings.
+        """
         use_saved_rngs = self._position.seeds.can_use_saved_rngs(saved, samplers)
         resume_warnings.warn_if_epoch_repeats(saved, record, samplers, use_saved_rngs)
         # Persistent workers keep their base seed between epochs. To reproduce that, treat the new workers as the saved
@@ -204,7 +207,7 @@ class BaseIterator(_BaseDataLoaderIter):
     def _resume(
         self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record, may_be_empty: bool
     ) -> bool:
-        """Resume the epoch in the checkpoint `saved`. Return False if the caller must start a new epoch instead."""
+        """Resume the checkpointed epoch. Return False if the caller must start a new epoch instead."""
         if saved.iterable:
             return self._resume_iterable(loader, samplers, saved, record)
         # For a map-style Dataset, replay the sampler first, and start workers only if the iteration continues.
@@ -248,7 +251,7 @@ class BaseIterator(_BaseDataLoaderIter):
         )
 
     def _has_workers(self) -> bool:
-        """Report whether worker processes are running, that is, whether their finalizer has yet to be called."""
+        """Report whether this iterator has worker processes that have not been shut down."""
         return isinstance(self._fetcher, WorkerFetcher) and self._fetcher.close.alive
 
     def _start_fetcher(self, loader: TorchLoader, record: Record) -> Fetcher:
@@ -321,7 +324,7 @@ class BaseIterator(_BaseDataLoaderIter):
             fetcher.wake()
 
     def _release(self) -> None:
-        """Stop the fetcher. This is called once the loader is closed and no thread is using it."""
+        """Stop loading batches and shut down any workers. This is called once the closed loader is no longer in use."""
         fetcher, self._fetcher = self._fetcher, None
         if fetcher is not None:
             fetcher.abort()

@@ -166,7 +166,7 @@ def _start_fetcher(loader: TorchLoader, position: Position, seed: int) -> Fetche
 
 
 def _can_pin_memory(loader: TorchLoader) -> bool:
-    """Let PyTorch's base iterator decide whether to pin memory, since the rule differs between its versions."""
+    """Report whether PyTorch would pin this loader's batches. Ask PyTorch, since the rule varies between versions."""
     proxy: Any = WithoutSampler(loader)
     proxy.generator = torch.Generator()  # the iterator draws a seed, which must not come from the program's generator
     with torch.device("cpu"):

@@ -55,7 +55,7 @@ def _why_not_auto(loader: TorchLoader) -> str:
 
 
 def check(loader: TorchLoader) -> None:
-    """Raise ValueError if a loader has num_workers="auto" or an executor, but cannot use it."""
+    """Raise ValueError if `loader` requests num_workers="auto" or an executor, but does not support that option."""
     if isinstance(loader.num_workers, AutoWorkers) and (reason := _why_not_auto(loader)):
         raise ValueError(f'Cannot use num_workers="auto" because {reason}. Set num_workers to an integer.')
     executor = getattr(loader.num_workers, "executor", None)  # see RemoteWorkers
@@ -157,7 +157,7 @@ def _warn_auto_needs_workers() -> None:
 
 
 def advice_setup(loader: TorchLoader, settings: Settings) -> Setup:
-    """Describe the loader's configuration, so that stats() can offer tuning advice that applies to it."""
+    """Return the facts about the loader's configuration that stats() needs in order to give tuning advice."""
     needs_fixed_workers = bool(_why_not_auto(loader))
     # for_gaps is the advice for stalls between epochs, and for_waiting the advice for workers that are blocked on I/O.
     for_gaps = "make epochs longer" if needs_fixed_workers else "use shardfeed.Loader with overlap_epochs=True"

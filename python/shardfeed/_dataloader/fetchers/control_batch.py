@@ -20,7 +20,10 @@ from ..state.allowed_rows import AllowedRows
 
 
 def choose_control_row(task: BatchTask, allowed: AllowedRows) -> Index | None:
-    """Return a row to read as a storage health check, far from rows that crashed or hung, or None if none is left."""
+    """Choose a row that is probably readable, to tell a corrupt row from a storage outage.
+
+    The row is far from those on which `task` crashed or hung a worker. Return None if there is no such row.
+    """
     failed_keys = set(map(row_key, task.suspect_rows + task.fatal_rows))
     batch = list(task.indices)
     has_integer_rows = all(isinstance(key, int) for key in failed_keys)
@@ -38,7 +41,11 @@ def choose_control_row(task: BatchTask, allowed: AllowedRows) -> Index | None:
 
 
 def _distant_position(failed: set[int], count: int) -> int | None:
-    """Return an index near the middle of the widest gap between `failed` indices (modulo `count`), or None."""
+    """Return an index in range(count) that is far from every index in `failed`.
+
+    The index is near the middle of the widest gap, where gaps wrap around at `count`. Return None if `failed` is empty
+    or leaves no gap.
+    """
     if not failed:
         return None
     starts = sorted(failed)

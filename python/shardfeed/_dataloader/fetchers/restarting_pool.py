@@ -136,7 +136,7 @@ class RestartingPool(Pool):
         raise RuntimeError(f"{problem} At least {_MAX_FAILURES} workers have failed on {batch}.{advice}")
 
     def _record_row_failure(self, worker: Worker, activity: Activity) -> None:
-        """Attribute a crash or hang to the row that `worker` was loading. A row that fails twice may be replaced."""
+        """Blame a crash or hang on the row that `worker` was loading, so that skip_bad can skip it if it recurs."""
         assert worker.status is not None
         ticket = activity.ticket
         task = cast(BatchTask, self._tasks[ticket])

@@ -80,7 +80,10 @@ class TorchPool:
         return f"Worker {ticket % self._num_workers} is not responding."
 
     def deliver(self, ticket: int) -> int:
-        """Return the ID of the worker that ran the task identified by `ticket`."""
+        """Return the ID of the worker that ran the task identified by `ticket`.
+
+        The name matches Pool.deliver, which the fetcher calls when it hands a batch to the training loop.
+        """
         return ticket % self._num_workers
 
     def release_buffers(self) -> None:

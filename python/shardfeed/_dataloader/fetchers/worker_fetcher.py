@@ -93,7 +93,7 @@ class WorkerFetcher:
         return self._processes
 
     def update_allowed_rows(self, loader: TorchLoader) -> None:
-        """Refresh the rows that may replace unreadable ones, in case the sampler changed since workers started."""
+        """Recompute which rows skip_bad may substitute for unreadable rows, since the sampler may have changed."""
         if self._recovery.skip_bad:
             allowed = allowed_rows(loader)
             self._changed_allowed_rows = None if allowed == self._recovery.allowed_rows else allowed
@@ -271,7 +271,7 @@ class AutoWorkerFetcher(WorkerFetcher):
         super().__init__(loader, spec, pin_memory, position)
 
     def next(self) -> Result | None:
-        """Scale up the workers and the prefetch depth if auto-tuning calls for it, and return the next result."""
+        """Return the next batch's result, first adding workers or prefetching more if auto-tuning requires it."""
         assert isinstance(self._pool, Pool)
         self._pool.grow()
         self._submit_queued()

@@ -104,7 +104,10 @@ class Cursor:
         return batch, failure
 
     def prepare_next_bookmark(self, has_failed: bool) -> None:
-        """Save the Dataset's state after a batch, as the next point from which reading can be resumed."""
+        """Save the Dataset's state_dict after a batch, so that a later checkpoint can resume from it.
+
+        `has_failed` is True if reading the batch raised an exception.
+        """
         assert self.bookmark is not None
         if not self.state.is_usable:
             return
@@ -164,7 +167,10 @@ class Cursor:
             self._replay_once(mark, task, reloads_dataset=False)
 
     def _replay_once(self, mark: Mark, task: ReadTask, reloads_dataset: bool) -> None:
-        """Try once to seek to the position `mark`. With `reloads_dataset`, reload the state after iter(dataset)."""
+        """Restore the state saved in `mark`, and re-read batches until the Dataset reaches the saved position.
+
+        If `reloads_dataset` is True, the Dataset's state is loaded again after iter(dataset).
+        """
         bookmark = self.bookmark = mark.bookmark
         assert bookmark is not None
         self.reads = bookmark.reads
@@ -189,7 +195,7 @@ class Cursor:
             self._read_past_end(task)
 
     def _read_past_end(self, task: ReadTask) -> None:
-        """Read past the last batch, since the Dataset may prepare its next iteration there."""
+        """Call next() once more after the last batch, so that the Dataset runs any end-of-epoch code."""
         assert self.bookmark is not None
         bookmark = self.bookmark
         reached = self.reads, self.checksum  # the extra read must not count as a batch
@@ -203,7 +209,10 @@ class Cursor:
         self.ended = True
 
     def _create_iterator(self, state: str | None = None, reloads_dataset: bool = False) -> None:
-        """Call iter(dataset) and restore the iterator from `state`. With `reloads_dataset`, also the Dataset."""
+        """Call iter(dataset), and restore the new iterator from `state`, if any.
+
+        If `reloads_dataset` is True, the Dataset's state is loaded again too, because __iter__ may have changed it.
+        """
         spec = self._spec
         self.ended = False
         self._next_bookmark = None

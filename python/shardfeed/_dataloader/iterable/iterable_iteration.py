@@ -96,7 +96,7 @@ class IterableIteration:
         return [mark if _is_restorable(mark) else None for mark in saved.progress.marks]
 
     def _has_same_workers(self, other: Record) -> bool:
-        """Report whether the iteration `other` had the same rank and worker count (treating 0 workers as 1)."""
+        """Report whether `other` has the same rank and number of workers as this run. Zero workers count as one."""
         return other.rank == self.record.rank and len(other.progress.marks) == len(self._no_marks)
 
     def resume(self, fetcher: Fetcher, saved: Record) -> None:
@@ -183,7 +183,7 @@ class IterableIteration:
         return mark is None or not mark.ended
 
     def next_task(self) -> ReadTask | None:
-        """Return a request for the next batch, or None if a framework's patched _next_index has ended the epoch."""
+        """Return a request for the next batch, or None if a framework has ended the epoch by patching PyTorch."""
         if self._indices is not None and next(self._indices, _END) is _END:
             return None
         return self._read_task
@@ -237,5 +237,5 @@ def can_restore_workers(saved: Record, record: Record) -> bool:
 
 
 def _is_restorable(mark: Mark | None) -> bool:
-    """Report whether the saved position `mark` can restore the state that a Dataset carries into its next epoch."""
+    """Report whether a worker's saved position is enough to restore its Dataset's end-of-epoch state."""
     return mark is not None and (mark.ended or has_dataset_state(mark))

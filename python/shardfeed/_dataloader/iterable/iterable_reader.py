@@ -64,7 +64,7 @@ class IterableReader:
         return self._pending.popleft() if self._pending else self._run_task(task)
 
     def search_for_random_batch(self) -> None:
-        """Do nothing. An IterableDataset is seeded exactly as in PyTorch, so there is nothing to warn about."""
+        """Do nothing. RNG use is tracked only for seeding warnings, which do not apply to an IterableDataset."""
 
     def _run_task(self, task: ReadTask) -> Result:
         """Return the next batch and the Dataset's new position, or only the position if the data has run out."""
@@ -149,7 +149,7 @@ class IterableReader:
         return result
 
     def _mark_to_send(self) -> Mark:
-        """Return the current position for the main process, omitting any saved state that was already sent."""
+        """Return the Dataset's position to send to the main process. Its state_dict is omitted if already sent."""
         cursor = self._cursor
         new_bookmark = None if cursor.bookmark is self._sent_bookmark else cursor.bookmark
         self._sent_bookmark = cursor.bookmark

@@ -69,7 +69,7 @@ class Resumer:
         return self._resume_from_state(mark, task.read, initial_state)
 
     def _resume_from_state(self, mark: Mark, read_task: ReadTask, initial_state: str | None) -> ResumeProblem | None:
-        """Resume in the usual way: load the Dataset's saved state_dict, then re-read up to `mark` to verify it."""
+        """Load the Dataset's saved state_dict, and re-read up to the position `mark` to verify that it was restored."""
         self._state_before_load = initial_state or self._state.save_before_iter()
         if self._try_replay(mark, read_task):
             return _REACHED
@@ -222,7 +222,10 @@ class Resumer:
         self._state.huggingface.reset_all()
 
     def _reread_last_batch(self, mark: Mark, read_task: ReadTask) -> None:
-        """Re-read the previous epoch's last batch. If that epoch stopped early, warn about an unexpected mismatch."""
+        """Re-read the previous epoch's last batch, to leave the Dataset as that epoch did.
+
+        Warn if the batch differs from the saved run's, unless the Dataset was exhausted or uses random numbers.
+        """
         self._cursor.replay(bookmark_first_batch(mark) if has_state_after_first_batch(mark) else mark, read_task)
         should_match = not mark.ended and not mark.drew
         if should_match and not self._cursor.is_at(mark):

@@ -74,7 +74,11 @@ class Lockstep:
         self._initial = Backup(samplers)  # the samplers before any replay; every dummy call starts from here
 
     def enter(self, stage: Stage) -> None:
-        """Advance to `stage`, first making any iter(sampler) calls that this rank skipped, to keep ranks in sync."""
+        """Move on to the given stage of resuming.
+
+        All ranks must call iter(sampler) equally often, so first make any calls that this rank skipped in earlier
+        stages.
+        """
         for earlier in Stage:
             if earlier.value >= stage.value:
                 break

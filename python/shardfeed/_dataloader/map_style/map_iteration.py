@@ -158,7 +158,10 @@ class MapIteration:
         return record.first
 
     def _next_indices(self) -> Index:
-        """Return the sampler's next batch of indices, or END. Record any change of epoch since the last batch."""
+        """Return the sampler's next batch of indices, or END if the sampler is exhausted.
+
+        If the sampler's epoch has changed since the last batch, record the change so that a resume can repeat it.
+        """
         epoch = self._samplers.epoch()
         is_new_epoch = epoch != self._last_epoch and not self.record.exhausted
         if epoch is not None and is_new_epoch:
@@ -225,7 +228,7 @@ class MapIteration:
 
 
 def has_many_rows(samplers: SamplerStack) -> bool:
-    """Report whether a sampler has so many rows that its indices should be stored compactly (compact_orders.py)."""
+    """Report whether a sampler has so many rows that its indices should be stored in an array instead of a list."""
     return any(
         dataset_length(vars(member).get(name)) >= LARGE
         for member in samplers.members

@@ -74,7 +74,7 @@ class MapReader:
             restore_seeds(saved)
 
     def search_for_random_batch(self) -> None:
-        """Start watching for the first batch that uses random numbers, which is needed for seeding warnings."""
+        """Start checking whether loading a batch uses random numbers, so that the loader can warn about seeding."""
         self.seeder.start_search()
 
     def _run_task(self, task: BatchTask) -> Result:
@@ -126,5 +126,5 @@ class MapReader:
         return Failure(error, describe_task(task, dataset) if row is None else describe_row(row, dataset))
 
     def _batch_size(self, task: BatchTask) -> int:
-        """Return the task's sample count for statistics, or 1 unless it is a batch in a list, tuple or range."""
+        """Return the number of samples in `task`, for statistics. A custom type of batch index counts as one."""
         return len(task.indices) if self._spec.batched and type(task.indices) in (list, tuple, range) else 1

@@ -299,7 +299,7 @@ def replay_finished_epoch(loader: TorchLoader, samplers: SamplerStack, position:
 
 
 def make_dummy_iter_calls(samplers: SamplerStack, position: Position, saved: Record, record: Record) -> None:
-    """Match the iter(sampler) calls that other ranks make while resuming, so that collective calls don't hang."""
+    """Call iter(sampler) as often as other ranks do when resuming, so that collective operations in it don't hang."""
     if not saved.iterable:
         with compact_orders():
             Lockstep(samplers, position, saved, record).finish(iter(()), starts_now=True)

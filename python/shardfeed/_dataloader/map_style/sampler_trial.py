@@ -81,7 +81,11 @@ class SamplerTrial:
         self.findings = self._run_both_iterators(replayed)
 
     def _run_both_iterators(self, replayed: Iterator[Index]) -> _Findings:
-        """Run both the fast-forwarded iterator and a new iter(sampler) to the epoch's end, and compare them."""
+        """Find out whether the sampler's state_dict restores its position within the epoch.
+
+        To do so, compare the rest of `replayed`, an iterator that was fast-forwarded to the checkpoint, with a new
+        iterator created after load_state_dict.
+        """
         samplers, saved, lockstep = self._samplers, self._saved, self._lockstep
         lockstep.enter(Stage.TRIAL)
         with samplers.preserve_state():
@@ -133,7 +137,11 @@ class SamplerTrial:
         return self._keep_replayed_order(replayed, skips_remaining)
 
     def _keep_replayed_order(self, replayed: Iterator[Index], skips_remaining: bool) -> Iterator[Index]:
-        """Continue in the order of `replayed`, making sure that the sampler's next epoch starts at the beginning."""
+        """Return an iterator that yields the same batches as `replayed`, the fast-forwarded sampler iterator.
+
+        Some samplers apply a loaded position to their next iterator. In that case, create one now, so that the next
+        epoch starts at its first batch.
+        """
         if not self.findings.keeps_position:  # the loaded position will not affect the next epoch
             return replayed
 
@@ -177,7 +185,11 @@ class SamplerTrial:
         return [copy_row(indices) for indices in islice(remaining_items(batches), self._max_batches)]
 
     def _replay_while_advancing(self, new_iterator: Iterator[Index]) -> Iterator[Index]:
-        """Yield the recorded batches, advancing `new_iterator` in step so that the sampler finishes its epoch too."""
+        """Yield the epoch's remaining batches, which were recorded from the fast-forwarded iterator.
+
+        Advance `new_iterator` once per batch and discard its output, so that the sampler also reaches the end of its
+        epoch.
+        """
         for indices in self.findings.replayed_batches:
             with self._samplers.preserve_state():
                 next(new_iterator, None)

@@ -54,7 +54,7 @@ class BadRows(Skipper):
         return self._load_replacement(row, failure, self._candidates(offset, row), load)
 
     def _read_original(self, offset: int, row: Index, call_dataset: Callable[[Index], Sample]) -> Sample:
-        """Read `row`. If background prefetch threads may have caused an error, retry once without them."""
+        """Read `row`. If it was prefetched in a background thread and failed, retry once in this thread."""
         self._raise_if_fatal(row)
         try:
             return call_dataset(row)

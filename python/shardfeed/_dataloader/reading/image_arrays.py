@@ -158,7 +158,11 @@ class ImageArrayReader:
     def _transform_targets(
         self, batch: _Batch, start: int, word_counts: list[int], begin_sample: Callable[[int], None]
     ) -> int:
-        """Apply target_transform to the samples that Go produced from `start` on, and return how many are usable."""
+        """Apply target_transform to the labels of the images that Go has transformed, beginning at offset `start`.
+
+        word_counts[i] is the number of 32-bit random numbers that Go used for the i-th image. Return how many of these
+        samples are usable.
+        """
         if all(each is None for each in batch.target_transforms):  # no user code runs, so all results are valid
             skip_draws(sum(word_counts))  # advances torch's generator past the words that Go has consumed
             return len(word_counts)
@@ -262,7 +266,10 @@ def _is_stackable(plan: Plan) -> bool:
 
 
 def _part_indices(parts: list[_DatasetRows], count: int) -> list[int]:
-    """Return the index in `parts` of each sample in a batch. Parts with offsets [0, 2] and [1] yield [0, 1, 0]."""
+    """Return, for each of a batch's `count` samples, the index of the element of `parts` that contains it.
+
+    For example, if the parts contain the samples [0, 2] and [1], the result is [0, 1, 0].
+    """
     part_numbers = numpy.zeros(count, numpy.int64)
     for number, part in enumerate(parts):
         part_numbers[part.offsets] = number

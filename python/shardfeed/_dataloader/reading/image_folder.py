@@ -76,7 +76,7 @@ class ImageFolderReader:
         self._fallback_reason = ""  # what to report for a row that has no supported ImageFolder, or ""
 
     def begin_iteration(self) -> None:
-        """Check whether anything, such as a patched class, prevents decoding in Go, and save the reason for stats."""
+        """Prepare for a new epoch by checking whether the images can be decoded in Go, and if not, recording why."""
         self._fallback_reason = folders.refusal(self._dataset)
 
     def read(self, rows: Sequence[Index], get_seed: Callable[[int], int]) -> FolderSamples:

@@ -56,7 +56,7 @@ def resumed_at(record: Record, samplers: SamplerStack, skipped_by_patch: int) ->
 
 
 def sampled_rows(loader: TorchLoader) -> bytes:
-    """Return a bitmap of the rows that the sampler may yield, from which unreadable rows are replaced."""
+    """Return a bitmap of the rows that the sampler may yield. Only these may be substituted for unreadable rows."""
     dataset: UserDataset = loader.dataset
     if not replaces_rows(dataset):  # the set is used only to choose replacements for bad rows
         return ALL
@@ -98,7 +98,7 @@ def _prepare_for_forks(loader: TorchLoader, tally: Tally, settings: Settings, is
 
 
 def _should_search_early(loader: TorchLoader, tally: Tally, is_auto: bool) -> bool:
-    """Report whether to search for patched libraries on behalf of workers that may have no images for Go.
+    """Report whether to check libraries for monkey patches before forking, although the workers may not need it.
 
     Many programs import Pillow without loading images, and the search is then wasted. But a worker that has to search
     by itself copies about 8 MB of shared pages.

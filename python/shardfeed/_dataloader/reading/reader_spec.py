@@ -73,7 +73,7 @@ class Reader(Protocol):
         """Run `task` and return its result."""
 
     def search_for_random_batch(self) -> None:
-        """Start watching for the first batch that uses random numbers, which is needed for seeding warnings."""
+        """Start checking whether loading a batch uses random numbers, so that the loader can warn about seeding."""
 
 
 @dataclass
@@ -177,7 +177,11 @@ def _read_with_reseeding(reader: Reader, to_reseed: InitGenerators, task: Reader
 
 
 def _read_after_control_batch(read: Callable[[ReaderTask], Result], status: Status, task: ReaderTask) -> Result:
-    """Load one batch. If it is a retry with a control row, first read that row to test that storage still works."""
+    """Run `task`, first reading its control row if it has one.
+
+    A control row is a probably readable row, added to a task that crashed or hung a worker. Reading it shows whether
+    storage still works, and the outcome is recorded in `status`.
+    """
     status[CONTROL_BATCH_BUILT] = False
     if task.control_row is not None:
         # Repeat the row, because collate_fn may require the usual batch size.

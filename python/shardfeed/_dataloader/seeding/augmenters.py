@@ -37,12 +37,12 @@ _sample: BySample[_Sample] = BySample()
 
 
 def is_imported() -> bool:
-    """Report whether the program uses albumentations."""
+    """Report whether the albumentations package has been imported."""
     return "albumentations" in sys.modules
 
 
 def seed(value: int) -> None:
-    """Make all albumentations transforms share RNGs seeded with `value`, until the next seed() or release()."""
+    """Make all albumentations transforms use shared RNGs that are seeded with `value`, instead of their own."""
     _sample.replace(_Sample(value))
     # Install the descriptors on the two base classes, the first time that this is called.
     for class_name in "BaseCompose", "BasicTransform":

@@ -104,12 +104,16 @@ class Seeder:
         self.finder: FirstBatchFinder | None = None  # set only during the search
 
     def start_search(self) -> None:
-        """Start watching for the first batch that uses random numbers, as if no batch had been loaded yet."""
+        """Start watching for the first batch that uses random numbers, ignoring any batches loaded so far."""
         self._finds_first_batch = True
         self._last_number = None
 
     def begin_batch(self, task: BatchTask) -> None:
-        """Start or stop watching for RNG use. Watching starts only if the first task received is batch 0."""
+        """Decide whether to check this batch for RNG use, on which the seeding warnings are based.
+
+        Only the reader whose first task is batch 0 checks, and it stops once the finder is done or a new iteration
+        begins.
+        """
         if self._last_number is None:
             should_search = self._finds_first_batch and task.number == 0
             if should_search and owns_generators():  # only the main thread seeds the generators
@@ -122,7 +126,10 @@ class Seeder:
         self._last_number = task.number
 
     def seed(self, text: bytes) -> None:
-        """Seed the global RNGs from a hash of `text`. With PyTorch-style seeding, set only sample_seed()."""
+        """Seed the global RNGs from a hash of `text`.
+
+        With SHARDFEED_SEEDS=pytorch, leave the RNGs alone, and set only the value that sample_seed() returns.
+        """
         if self._torch_seeds:
             set_sample_seed(text)
             return

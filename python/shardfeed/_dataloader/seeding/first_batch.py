@@ -32,7 +32,7 @@ class FirstBatch(NamedTuple):
     content: int  # a checksum of the batch
 
     def compare_rng_states(self, other: FirstBatch) -> list[bool]:
-        """For each RNG that both batches used, report whether its state would have been the same under PyTorch."""
+        """Report, for each RNG that both batches used, whether PyTorch would have started both from the same state."""
         return [checksum == other.origins[name] for name, checksum in self.origins.items() if name in other.origins]
 
 
@@ -59,7 +59,7 @@ class FirstBatchFinder:
             self.mark_torch_used()
 
     def mark_torch_used(self) -> None:
-        """Mark torch's RNG as used, because Go or albumentations generated random numbers on its behalf."""
+        """Treat torch's RNG as used. Call this when Go or albumentations generates random numbers in its place."""
         self._used_generators.add("torch")
 
     def end_batch(self, rows: int, seed: bytes, batch: Collated) -> FirstBatch | None:

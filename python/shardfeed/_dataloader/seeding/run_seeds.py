@@ -24,7 +24,7 @@ _repeats: ByIdentity[tuple[int, int]] = ByIdentity()
 
 
 def count_repeat(samplers: SamplerStack, epoch: int) -> int:
-    """Record an iteration, and return how many times in a row `epoch` has been repeated (0 for a new epoch)."""
+    """Record that an iteration uses `epoch`, and return how many consecutive earlier iterations used it too."""
     last_epoch, last_repeat = _repeats.get(samplers.epoch_sampler) or (None, 0)
     repeat = last_repeat + 1 if last_epoch == epoch else 0
     _repeats.set(samplers.epoch_sampler, (epoch, repeat))
@@ -64,7 +64,7 @@ class RunSeeds:
         self._roots = dict.fromkeys([seed_now, seed_when_saved], saved_root)
 
     def seed_ids(self, samplers: SamplerStack) -> list[int]:
-        """Return the seeds of torch's global RNG and each sampler RNG, using a state checksum for non-torch RNGs."""
+        """Return the seeds of torch's global RNG and each sampler RNG. For a non-torch RNG, a checksum stands in."""
         seeds = [torch.initial_seed()]
         for number, (generator, state) in enumerate(zip(samplers.generators(), samplers.own_states())):
             if isinstance(generator, torch.Generator):
@@ -81,4 +81,4 @@ class RunSeeds:
         rank, _ = ranks.rank_and_world_size()
         if saved.rank == rank:
             return True
-        return samplers.is_synchronized()  # whether Accelerate copies rank 0's generator to all ranks
+        return samplers.is_synchronized()  # Accelerate then copies rank 0's generator to all ranks

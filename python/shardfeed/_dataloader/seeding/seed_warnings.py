@@ -121,7 +121,10 @@ class _SeenIteration:
         return self.comparer() is not other.comparer()
 
     def is_still_at_start(self) -> bool:
-        """Report whether this iteration is open and has barely advanced, as when two loaders are zipped together."""
+        """Report whether this iteration is still running, and has advanced at most one batch since it was seen.
+
+        If so, the program may be reading it in step with a newer iteration, as in zip(loader_a, loader_b).
+        """
         record = self._record()
         if self._iterator() is None or record is None:
             return False
@@ -150,7 +153,7 @@ def _compare_with_earlier(current: _SeenIteration) -> str:
 
 
 def _compare_iterations(current: _SeenIteration, earlier: _SeenIteration) -> str:
-    """Return a warning if two iterations share random numbers in shardfeed but not PyTorch, or vice versa, or ""."""
+    """Return a warning if shardfeed's seeding changes whether two iterations get the same random numbers, or ""."""
     states_match = current.batch.compare_rng_states(earlier.batch)  # one bool for each generator that both batches used
     if len(states_match) == 0:
         return ""
@@ -161,7 +164,10 @@ def _compare_iterations(current: _SeenIteration, earlier: _SeenIteration) -> str
 
 
 def _has_duplicate_augmentation(current: _SeenIteration, earlier: _SeenIteration, states_match: list[bool]) -> bool:
-    """Report whether two identically seeded loaders were probably meant to augment differently, as in PyTorch."""
+    """Report whether two loaders that shardfeed seeded identically were probably meant to augment differently.
+
+    `states_match` indicates, for each RNG, whether PyTorch would have started both batches from the same state.
+    """
     if current.has_workers:  # one generator in a different state is enough
         torch_would_vary = not all(states_match)
     else:
@@ -170,7 +176,10 @@ def _has_duplicate_augmentation(current: _SeenIteration, earlier: _SeenIteration
 
 
 def _breaks_fixed_noise(current: _SeenIteration, earlier: _SeenIteration, states_match: list[bool]) -> bool:
-    """Report whether two batches that shardfeed seeded differently would have shared random numbers in PyTorch."""
+    """Report whether two differing batches would have been given the same random numbers by PyTorch's DataLoader.
+
+    `states_match` indicates, for each RNG, whether PyTorch would have started both batches from the same state.
+    """
     if _may_be_notebook_rerun(current, earlier):
         return False
     if current.has_workers:  # one generator in the same state is enough

@@ -68,7 +68,10 @@ class Shuffling:
             self._unrestored_torch_seed = None
 
     def begin(self) -> list[str]:
-        """Record the global RNG states as an epoch starts, and return the names of RNGs not restored on resume."""
+        """Record the global RNG states at the start of an epoch.
+
+        Return the names of the global RNGs that a resumed program has not restored from its checkpoint.
+        """
         current = checksums(get_states())
         is_resumed = self._loaded_states is not None
         if self.origins is None:
@@ -81,7 +84,7 @@ class Shuffling:
         return self.unrestored_generators()
 
     def record_rng_advance(self) -> None:
-        """Record how iter(loader) advanced the global RNGs, so that a later resume can tell if they were restored."""
+        """Record how iter(loader) changed the global RNGs, so that this isn't mistaken for restoring a checkpoint."""
         at_begin, self._at_begin = self._at_begin, {}
         if at_begin:
             for name, after in checksums(get_states()).items():

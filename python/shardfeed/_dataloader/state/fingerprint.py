@@ -83,7 +83,7 @@ def full_fingerprint(value: object) -> int:
 
 
 def matches(saved: int | None, current: int | None) -> bool:
-    """Report whether two checksums match. The high bits, which cover GPU data, are ignored if `saved` has none."""
+    """Report whether two checksums match. The upper 32 bits, for GPU data, are ignored if they are zero in `saved`."""
     return saved == current or (current is not None and saved == current & LOW_BITS)
 
 

@@ -64,7 +64,7 @@ def share_of(samplers: SamplerStack, world_size: int) -> Share:
 
 
 def _share_and_row_sampler(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
-    """Return this rank's sharding and the sampler inside the batch sampler (None if the sharding is unknown)."""
+    """Return this rank's share of the data, and the sampler that yields individual indices (None if unknown)."""
     outer = samplers.outer  # the sampler that the loader iterates over, usually a batch sampler
     with suppress(AttributeError, TypeError):  # a subclass may lack the usual attributes
         if has_known_iter(outer, BATCHING):
@@ -195,7 +195,10 @@ class Order:
         self._rows = array("i", rows) if fits_int32 else list(rows)
 
     def reproduces(self, share: Share, record: Record) -> bool:
-        """Report whether sharding this sample order by `share` yields the batches and epoch length in `record`."""
+        """Report whether this sample order explains a saved epoch.
+
+        That is the case if sharding the order as `share` describes yields the batches and the epoch length in `record`.
+        """
         checksum = 0
         batches_of_positions = _shard_positions(len(self._rows), share)
         for positions in islice(batches_of_positions, record.drawn):

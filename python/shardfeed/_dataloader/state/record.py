@@ -99,7 +99,7 @@ class SamplerStates(NamedTuple):
 
     @property
     def fresh_checksum(self) -> int:
-        """The checksum of the samplers' initial state_dicts, used to recognize newly created samplers."""
+        """The checksum of the samplers' state_dicts before their first use, which identifies a fresh sampler."""
         return self.origin
 
     @property
@@ -159,7 +159,7 @@ class Record:
 
     @property
     def given(self) -> int:
-        """The number of batches that the iterator has returned."""
+        """The number of batches given to the training loop so far."""
         return self.progress.given
 
     @property
@@ -202,7 +202,7 @@ class Record:
 
     @property
     def over(self) -> bool:
-        """Whether the epoch has no more batches to deliver, even if StopIteration has not been raised yet."""
+        """Whether the epoch is over: no batches are left, even if StopIteration has not been raised yet."""
         return self.ended or self.given == self.length
 
 
@@ -255,7 +255,10 @@ def _record_for_rank(position: str, rank: int) -> str:
 
 
 def batches_to_compare(state: Mapping[str, Any]) -> int | None:
-    """Return the number of batches consumed in `state`, or None if ranks may legitimately differ in that number."""
+    """Return the number of batches consumed in `state`, for checking that all ranks saved at the same step.
+
+    Return None if the number may legitimately differ between ranks.
+    """
     record = from_state(state)
     if record is None:
         return 0

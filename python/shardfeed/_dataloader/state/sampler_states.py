@@ -55,7 +55,10 @@ def _serialized_state(sampler: Any) -> str | None:
 
 
 def load(samplers: SamplerStack, states: list[str | None], always: bool = False) -> str:
-    """Load `states` into the samplers, skipping unchanged ones unless `always`. Return an error message or ""."""
+    """Call load_state_dict on each stateful sampler. Return an error message, or "" on success.
+
+    A sampler that is already in the requested state is skipped, unless `always` is True.
+    """
     problem = ""
     for sampler, state in zip(stateful_samplers(samplers), states):
         if state is not None and (always or state != _serialized_state(sampler)):

@@ -45,7 +45,10 @@ class IterationTracker:
         return 0 if self._calls_received is None else self.calls - self._calls_received
 
     def expect_prefetching(self) -> None:
-        """Count the next iteration's batches as prefetched until the framework reports them as consumed."""
+        """Record that a framework will prefetch from the next iterator.
+
+        That iterator's batches do not count as consumed until the framework reports them through set_calls_ahead.
+        """
         self._expects_prefetching = True
 
     def begin(self, record: Record, iterator: object) -> None:
@@ -64,7 +67,10 @@ class IterationTracker:
         self._expects_prefetching = False
 
     def log_next_call(self, iterator: object, record: Record, progress: Progress, at_end: bool = False) -> None:
-        """Log a next() call and the progress before it. `at_end` means that the call raised StopIteration."""
+        """Log a call to next(iterator), so that state_dict can rewind to the position before it.
+
+        `progress` is that position, and `at_end` is True if the call raised StopIteration.
+        """
         if record is not self.current:  # the program alternates between several iterators
             if self.current is not None and self._was_peek():
                 self._rewind_log.drop_trailing_calls(self.current)  # so that `back` cannot rewind into the peek
@@ -83,7 +89,7 @@ class IterationTracker:
         self._resumed = record, record.given
 
     def mark_intentional_end(self) -> None:
-        """Record that the epoch was ended on purpose, so that it is not mistaken for a next(iter(loader)) peek."""
+        """Record that the program ended the epoch on purpose, which disables the warning about a lost checkpoint."""
         self._resumed = None
 
     def clear(self) -> None:
@@ -93,7 +99,7 @@ class IterationTracker:
         self._rewind_log.clear()
 
     def progress_at(self, back: int) -> tuple[Record, Progress]:
-        """Return the iteration and its progress as they were before the training loop's last `back` next() calls."""
+        """Return the epoch's record and the position in it, with the last `back` calls to next() undone."""
         assert self.current is not None
         return self._rewind_log.progress_at(self.current, back, prefetched=self.calls_ahead)
 
@@ -102,7 +108,7 @@ class IterationTracker:
         return not is_several_steps(self._batches_received(), self.calls_ahead)
 
     def forget_peek(self) -> None:
-        """Resume tracking the training loop's iterator if the newest one was only a next(iter(loader)) peek."""
+        """Go back to tracking the previous iterator if the newest only peeked at a batch with next(iter(loader))."""
         outer = self._previous
         if outer is None or self.current is None or not self._was_peek():
             return
@@ -115,7 +121,11 @@ class IterationTracker:
             self._previous = None
 
     def lost_resume_position(self, next_iterator: object) -> int | None:
-        """Return the checkpoint's batch number if a next(iter(loader)) peek consumed the checkpoint, or else None."""
+        """Return the batch number at which training should have resumed if that position was lost, or else None.
+
+        The position is lost if the program peeks at a batch with next(iter(loader)) after load_state_dict, because only
+        the first iterator resumes.
+        """
         if self._resumed is None:
             return None
         record, resumed_at = self._resumed

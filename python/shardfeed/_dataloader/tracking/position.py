@@ -291,7 +291,7 @@ class Position:
         self.pending = replace(loaded, progress=loaded.progress._replace(given=batch, early=frozenset()))
 
     def skip_loaded_epoch(self) -> None:
-        """Mark the loaded checkpoint's epoch as ended early, unless none of its batches had been consumed."""
+        """Make the next iteration skip the rest of the loaded checkpoint's epoch, if that epoch had started."""
         if self.pending is not None and self.pending.given:
             self.pending.left = True  # "left" as in "the training loop left the iteration early"
 

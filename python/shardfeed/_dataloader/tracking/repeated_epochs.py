@@ -31,7 +31,7 @@ class RepeatedEpochs:
         self._iterations_since_load = 0
 
     def load(self, saved: Record, rank: int) -> None:
-        """Load the checksums of earlier epochs' first batches, and watch for repeats if the sampler may restart."""
+        """Load the checksum of each earlier epoch's first batch, to detect a sampler that repeats those epochs."""
         self._must_not_repeat = ()
         self._iterations_since_load = 0
         if saved.rank != rank:  # the saved checksums describe a different rank's batches

@@ -73,7 +73,10 @@ def is_later_epoch(saved: Record, epoch: int | None) -> bool:
 
 
 def check_epoch_is_later(saved: Record, epoch: int | None) -> bool:
-    """Report whether `epoch` is later than the checkpoint's, warning if batches are lost. Raise if it is earlier."""
+    """Report whether `epoch` is later than the checkpoint's epoch.
+
+    Warn if the rest of the checkpoint's epoch is skipped as a result. Raise ValueError if `epoch` is earlier.
+    """
     epochs = _saved_epochs(saved)
     if epoch is None or not epochs:
         return False

@@ -56,7 +56,7 @@ def warn_if_epoch_repeats(saved: Record, record: Record, samplers: SamplerStack,
 
 
 def _began_new_epoch(saved: Record) -> bool:
-    """Report whether the checkpointed iteration is known to be the first one with its epoch number."""
+    """Report whether the saved iteration is known to have used a new epoch number, rather than the previous one."""
     if saved.key is None:  # the key, from which batches are seeded, is only set with the first batch
         return False
     _seed, _epoch, earlier_iterations_of_epoch = saved.key

@@ -29,7 +29,7 @@ class RewindLog:
         self._at_end = False  # whether the last call raised StopIteration
 
     def begin_iteration(self, record: Record) -> None:
-        """Resize the log for a new iteration, and drop the last entry if that next() call raised StopIteration."""
+        """Prepare the log of next() calls for a new epoch, dropping a final call that raised StopIteration."""
         if self._at_end:
             # Drop the call that raised StopIteration. A training loop that prefetches across epochs counts only
             # batches when it passes `back`.
@@ -38,7 +38,7 @@ class RewindLog:
         self._calls = deque(self._calls, maxlen=max_rewind(record))
 
     def add(self, record: Record, progress: Progress, at_end: bool) -> None:
-        """Log a next() call and the progress before it. `at_end` means that the call raised StopIteration."""
+        """Log the loader's position before a next() call. `at_end` is True if the call raised StopIteration."""
         is_repeated_end = at_end and self._at_end
         if not is_repeated_end:
             self._calls.append((record, progress))

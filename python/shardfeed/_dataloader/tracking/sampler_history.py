@@ -36,7 +36,10 @@ class History:
         self._has_iterated = False
 
     def load(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
-        """Restore the samplers' initial checksum from a checkpoint, and record their current checksum."""
+        """Record the samplers' state when a checkpoint is loaded, so that later changes to them can be detected.
+
+        If this rank saved the checkpoint, also restore the checksum that the samplers had before their first use.
+        """
         self._checksum_at_load = checksum_at_saved_epoch(samplers, saved)
         self._attributes_at_finish = None
         if saved.rank == rank and saved.sampler_states is not None:
@@ -69,7 +72,10 @@ class History:
         return not self._program_may_have_set_epoch(samplers)
 
     def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
-        """Record the samplers' state after load_state_dict fast-forwarded them (to the end, if `has_finished`)."""
+        """Record the samplers' state after load_state_dict has fast-forwarded them, to detect later changes.
+
+        `has_finished` is True if they reached the end of the saved epoch.
+        """
         self._checksum_at_load = checksum_at_saved_epoch(samplers, saved)
         self._attributes_at_finish = Attributes(samplers) if has_finished else None
 
@@ -91,7 +97,7 @@ class History:
         return rule.action is Action.REPLAY
 
     def _collect_facts(self, saved: Record, record: Record, samplers: SamplerStack) -> Facts:
-        """Compare the checkpoint `saved` with the current run, and return the inputs to the resume rules."""
+        """Compare the checkpoint with the current samplers, and return the facts that determine how to resume."""
         states = saved.sampler_states
         is_mid_epoch = not saved.over
         if states is None or is_mid_epoch or not saved.has_sampler_states:

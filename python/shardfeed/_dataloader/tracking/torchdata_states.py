@@ -67,7 +67,7 @@ class TorchdataState:
         return None
 
     def fill_record(self, record: Record, samplers: SamplerStack) -> None:
-        """Copy torchdata's saved position into `record`. Raise ValueError if the remaining rows are ambiguous."""
+        """Convert torchdata's saved position into `record`. Raise ValueError if the epoch can't be reconstructed."""
         sampler = matching_sampler(self._fields, samplers)
         self.advance_epoch(samplers)  # a framework may have reset the epoch to 0 since load_state_dict
         # Switch to the saved epoch while recovering its order. The program's epoch is restored at the end.
@@ -230,7 +230,7 @@ class TorchdataState:
         return self.given - self._fields.batches_at_snapshot
 
     def _describe_rest_of_epoch(self, record: Record, samplers: SamplerStack, sampler: Any, state: str) -> None:
-        """Make `record` cover only the epoch's remaining batches, which `sampler` yields after loading `state`."""
+        """Fill in `record` as if the epoch contained only the batches that `sampler` yields after loading `state`."""
         assert record.sampler_states is not None
         start = [state if each is sampler else None for each in sampler_states.stateful_samplers(samplers)]
         record.sampler_states = record.sampler_states._replace(start=start, is_loaded=True)
