@@ -83,7 +83,7 @@ class BaseIterator(_BaseDataLoaderIter):
         if self._began_from is not None:
             was_in_torchdata_loop = torchdata_state is not None and not torchdata_state.left
             self._begin_from_checkpoint(loader, samplers, self._began_from, was_in_torchdata_loop)
-        elif self._has_workers():  # persistent workers are still running from the previous iteration
+        elif self._has_running_workers():  # persistent workers are still running from the previous iteration
             self._begin_epoch(loader, samplers, passes=self._iteration.record.passes + 1)
         else:
             self._begin_epoch(loader, samplers, passes=0)
@@ -160,7 +160,7 @@ class BaseIterator(_BaseDataLoaderIter):
 
         `was_in_torchdata_loop` means that torchdata saved the state before the training loop had left the iteration.
         """
-        resume_checks.check_kind(saved, isinstance(loader.dataset, IterableDataset))
+        resume_checks.check_dataset_style(saved, isinstance(loader.dataset, IterableDataset))
         self._shutdown_workers()  # running workers were not started with the saved base seed
         samplers.track_generators_of(saved.start)
         self._initialize_with_saved_seeds(loader, samplers, saved)
@@ -178,9 +178,9 @@ class BaseIterator(_BaseDataLoaderIter):
                 make_dummy_iter_calls(samplers, self._position, saved, record)
                 has_resumed = False
         if not has_resumed:
-            self._begin_epoch_after(loader, samplers, saved, record)
+            self._begin_next_epoch(loader, samplers, saved, record)
 
-    def _begin_epoch_after(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record) -> None:
+    def _begin_next_epoch(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record) -> None:
         """Start the epoch after the checkpointed one.
 
         `saved` is the checkpoint, and `record` contains the current run's settings.
@@ -241,7 +241,7 @@ class BaseIterator(_BaseDataLoaderIter):
             world_size=world_size,
             workers=int(loader.num_workers),
             persistent=bool(loader.persistent_workers),
-            seeds=self._position.seeds.seed_ids(samplers),
+            seeds=self._position.seeds.rng_seeds(samplers),
             base_seed=int(self._base_seed),
             shared_seed=self._shared_seed,
             passes=passes,
@@ -250,13 +250,13 @@ class BaseIterator(_BaseDataLoaderIter):
             in_order=bool(getattr(loader, "in_order", True)) or loader.num_workers < 2,
         )
 
-    def _has_workers(self) -> bool:
+    def _has_running_workers(self) -> bool:
         """Report whether this iterator has worker processes that have not been shut down."""
         return isinstance(self._fetcher, WorkerFetcher) and self._fetcher.close.alive
 
     def _start_fetcher(self, loader: TorchLoader, record: Record) -> Fetcher:
         """Return the fetcher that loads this iteration's batches, reusing persistent workers if any are running."""
-        if isinstance(self._fetcher, WorkerFetcher) and self._has_workers():
+        if isinstance(self._fetcher, WorkerFetcher) and self._has_running_workers():
             self._fetcher.update_allowed_rows(loader)
             return self._fetcher
         position = self._position
@@ -298,7 +298,7 @@ class BaseIterator(_BaseDataLoaderIter):
             # Looking for generators that we don't seed takes time, so only the loader's first readers do it.
             watches=seeds_each_batch and position.times.batches == 0,
             native=reader_settings.native_settings(loader, position.times.native, pacer.settings.auto),
-            sampled=reader_settings.sampled_rows(loader),
+            sampled=reader_settings.sampled_rows_bitmap(loader),
             torch_seeds=self._torch_seeds,
             # Whether the reader reports its first batch that used random numbers, to compare between iterations.
             compares=seeds_each_batch and self._began_from is None and not position.comparer.has_warned,

@@ -30,15 +30,15 @@ from .._workers.inspection.init_generators import Reseeding
 from . import pacing
 from .base_iterator import WithoutSampler
 from .fetchers.fetching import Fetcher, new_fetcher
-from .iterator import check_bad_rows, check_worker_options, name_in_stats, record_batch_stats
+from .iterator import check_bad_rows, check_worker_options, stats_label, record_batch_stats
 from .map_style.compact_orders import compact_orders
-from .map_style.map_iteration import has_many_rows, shard_of
+from .map_style.map_iteration import needs_compact_indices, shard_key
 from .map_style.map_reader import MapReader
 from .reading import reader_settings
 from .reading.reader_spec import ReaderSpec, Result
 from .recovery import recovery_settings
 from .seeding.batch_seeds import BatchTask, batch_key
-from .state.fingerprint import fingerprint, dataset_length
+from .state.fingerprint import dataset_length, fingerprint
 from .state.record import Progress
 from .state.sampler_stack import SamplerStack, TorchLoader
 from .tracking.position import Position
@@ -54,7 +54,7 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
     times = position.times
     sharding = ShardingCheck(epochs, loader.dataset, dataset_length(loader.dataset), (rank, world_size), times)
     changes = ChangeCheck(epochs.watch(prefetches=loader.num_workers > 0), partial(_code_in_workers, loader))
-    shard = shard_of(loader, SamplerStack.of(loader), rank if loader.worker_init_fn else 0)
+    shard = shard_key(loader, SamplerStack.of(loader), rank if loader.worker_init_fn else 0)
     lengths = LengthCheck(times, loader.dataset, seed, start)
     sampled = times.time_sampler(epochs.batches(start, count, lengths, len, _index_batches))
     places: deque[tuple[int, int]] = deque()  # the epoch of each undelivered batch, and its number in that epoch
@@ -105,7 +105,7 @@ def _index_batches(sampler: Any, epoch: int) -> Iterator[Index]:
     """Return an iterator over the sampler's index batches, using compact arrays if the dataset is large."""
     with compact_orders():
         indices = remaining_items(iter(sampler))
-    if not has_many_rows(SamplerStack(sampler)):
+    if not needs_compact_indices(SamplerStack(sampler)):
         return indices
     return map(_next_compact_batch, repeat(indices))
 
@@ -131,7 +131,7 @@ def _fetch(
             record_batch_stats(position, result, is_first)
             if times.batches == 0 and should_print_stats():
                 stats = partial(times.stats, pacing.advice_setup(loader, times.pacer.settings))
-                times.schedule_reports(position, name_in_stats(loader.dataset), ranks.rank_and_world_size()[0], stats)
+                times.schedule_reports(position, stats_label(loader.dataset), ranks.rank_and_world_size()[0], stats)
             is_first = False
             before_delivery()
             yield fetcher.unpack(check_bad_rows(position, result) if result.skipped else result)
@@ -158,7 +158,7 @@ def _start_fetcher(loader: TorchLoader, position: Position, seed: int) -> Fetche
         world_size=world_size,
         watches=True,
         native=reader_settings.native_settings(loader, position.times.native, position.times.pacer.settings.auto),
-        sampled=reader_settings.sampled_rows(loader),
+        sampled=reader_settings.sampled_rows_bitmap(loader),
     )
     fetcher = new_fetcher(loader, spec, _can_pin_memory(loader), None, position)
     position.lifetime.register(fetcher, release=lambda each: each.abort(), wake=lambda each: each.wake())

@@ -54,7 +54,7 @@ def _why_not_auto(loader: TorchLoader) -> str:
     return "" if is_unix() else "shardfeed uses PyTorch's worker processes on Windows"
 
 
-def check(loader: TorchLoader) -> None:
+def check_num_workers(loader: TorchLoader) -> None:
     """Raise ValueError if `loader` requests num_workers="auto" or an executor, but does not support that option."""
     if isinstance(loader.num_workers, AutoWorkers) and (reason := _why_not_auto(loader)):
         raise ValueError(f'Cannot use num_workers="auto" because {reason}. Set num_workers to an integer.')
@@ -97,7 +97,7 @@ def pacer_settings(loader: TorchLoader, samplers: SamplerStack, position: Positi
     SHARDFEED_WORKERS=auto (which --workers=auto sets). If they are not possible, the first is an error, and the second
     only a warning.
     """
-    check(loader)
+    check_num_workers(loader)
     workers = loader.num_workers
     fixed = Settings(workers=int(workers), factor=loader.prefetch_factor or 0)  # the settings without automatic workers
     env_setting = os.environ.get("SHARDFEED_WORKERS", "")
@@ -121,7 +121,9 @@ def pacer_settings(loader: TorchLoader, samplers: SamplerStack, position: Positi
 
     grows = _may_prefetch_grow(workers, fixed.factor)
     # Every map-style DataLoader has a sampler. has_sampler tells the Pacer to limit how far it reads ahead from it.
-    settings = fixed._replace(auto=True, grows=grows, cores=_cores(), local_ranks=local_ranks(), has_sampler=True)
+    settings = fixed._replace(
+        auto=True, grows=grows, cores=_available_cores(), local_ranks=local_ranks(), has_sampler=True
+    )
 
     stateful_samplers = (member for member in samplers.members if callable(getattr(type(member), "state_dict", None)))
     stateful_sampler = next(stateful_samplers, None)
@@ -163,7 +165,7 @@ def advice_setup(loader: TorchLoader, settings: Settings) -> Setup:
     for_gaps = "make epochs longer" if needs_fixed_workers else "use shardfeed.Loader with overlap_epochs=True"
     if not loader.persistent_workers:
         for_gaps = f"set persistent_workers=True, and if that is not enough, {for_gaps}"
-    setup = Setup(_cores(), for_gaps, settings.auto)
+    setup = Setup(_available_cores(), for_gaps, settings.auto)
     setup.has_custom_dataset = not isinstance(loader.dataset, IterableDataset) and has_custom_dataset(loader.dataset)
     if needs_fixed_workers:
         setup.for_waiting = "increase num_workers, even beyond the number of CPU cores"
@@ -176,7 +178,7 @@ def advice_setup(loader: TorchLoader, settings: Settings) -> Setup:
     return setup
 
 
-def _cores() -> float:
+def _available_cores() -> float:
     """Return the number of CPU cores available to this rank. Keep in sync with feed.Request.cores in Go."""
     ranks_on_machine = local_ranks()
     cores = len(os.sched_getaffinity(0)) if is_linux() else os.cpu_count() or 1

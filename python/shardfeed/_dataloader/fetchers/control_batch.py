@@ -29,18 +29,18 @@ def choose_control_row(task: BatchTask, allowed: AllowedRows) -> Index | None:
     has_integer_rows = all(isinstance(key, int) for key in failed_keys)
     if allowed.bitmap is None or not has_integer_rows:  # only this batch is known of a custom sampler's rows
         failed_offsets = {offset for offset, row in enumerate(batch) if row_key(row) in failed_keys}
-        position = _distant_position(failed_offsets, len(batch))
+        position = _index_far_from(failed_offsets, len(batch))
         return None if position is None else batch[position]
 
     rows: Any = range(allowed.length)
     if allowed.bitmap != ALL:
         rows = numpy.flatnonzero(numpy.unpackbits(numpy.frombuffer(allowed.bitmap, "uint8"), bitorder="little"))
-    position = _distant_position({bisect_left(rows, int(key) % allowed.length) for key in failed_keys}, len(rows))
+    position = _index_far_from({bisect_left(rows, int(key) % allowed.length) for key in failed_keys}, len(rows))
     zero = batch[0] * 0  # keeps the index's type
     return None if position is None else zero + int(rows[position])
 
 
-def _distant_position(failed: set[int], count: int) -> int | None:
+def _index_far_from(failed: set[int], count: int) -> int | None:
     """Return an index in range(count) that is far from every index in `failed`.
 
     The index is near the middle of the widest gap, where gaps wrap around at `count`. Return None if `failed` is empty

@@ -33,7 +33,7 @@ from ..._workers.tasks.context import WorkerContext
 from ..reading.reader_spec import ReaderSpec
 from ..seeding import augmenters
 from ..state.dataset_state import DatasetState
-from ..state.fingerprint import extend, fingerprint, full_fingerprint, matches
+from ..state.fingerprint import checksums_match, extend_checksum, fingerprint, full_fingerprint
 from ..state.record import Bookmark, Mark
 from ..state.sampler_stack import SamplerStack, Snapshot
 from .bookmarks import mid_iteration_state
@@ -83,7 +83,7 @@ class Cursor:
             self.bookmark = self._next_bookmark._replace(reading=_global_rngs())
             self._next_bookmark = None
         # Seed albumentations' own RNGs for this batch, unless the user has asked for exactly PyTorch's seeding.
-        if augmenters.is_imported() and not self._spec.torch_seeds:
+        if augmenters.is_albumentations_imported() and not self._spec.torch_seeds:
             augmenters.seed(fingerprint(f"{task.key} {self._context.number} {self.reads}"))
         batch = failure = None
         try:
@@ -94,13 +94,13 @@ class Cursor:
         except Exception as error:
             failure = Failure(error, task.describe())
         finally:
-            augmenters.release()
+            augmenters.restore_own_rngs()
             self.state.huggingface.reset_started()  # or Hugging Face would reuse a loaded state in later iterations
         if rngs_before_first_batch is not None and not self.used_rng:
             self.used_rng = self.samplers.snapshot().rng_changed_since(rngs_before_first_batch)
         self.reads += 1
         self.last_batch_checksum = full_fingerprint(batch)
-        self.checksum = extend(self.checksum, self.last_batch_checksum)
+        self.checksum = extend_checksum(self.checksum, self.last_batch_checksum)
         return batch, failure
 
     def prepare_next_bookmark(self, has_failed: bool) -> None:
@@ -147,7 +147,7 @@ class Cursor:
 
     def is_at(self, mark: Mark) -> bool:
         """Report whether the count and checksum of the batches read so far match the saved position `mark`."""
-        return self.reads == mark.reads and matches(mark.checksum, self.checksum)
+        return self.reads == mark.reads and checksums_match(mark.checksum, self.checksum)
 
     def replay(self, mark: Mark, task: ReadTask) -> None:
         """Seek to the saved position `mark` by restoring an earlier state and re-reading the batches in between."""

@@ -76,7 +76,7 @@ class IterableIteration:
         if has_new_workers:  # their copies are fresh, and start without a BeginTask
             fetcher.begin(self)
             return
-        self._keep_previous_positions(saved or last)
+        self._keep_final_dataset_states(saved or last)
         marks_to_restore = self._marks_to_restore(saved)
         tasks = [BeginTask(self._read_task, record.shared_seed, previous=mark) for mark in marks_to_restore]
         # Raise errors immediately if a copy is being restored, or if there are no workers.
@@ -84,7 +84,7 @@ class IterableIteration:
         self._run_on_each_worker(fetcher, tasks, raises=any(marks_to_restore) or not record.workers)
         fetcher.begin(self)
 
-    def _keep_previous_positions(self, finished: Record | None) -> None:
+    def _keep_final_dataset_states(self, finished: Record | None) -> None:
         """Keep each worker's final Dataset state from the previous epoch, for inclusion in later checkpoints."""
         if finished is not None and self._has_same_workers(finished):
             self.record.previous = tuple(mark if has_dataset_state(mark) else None for mark in finished.progress.marks)
@@ -93,7 +93,7 @@ class IterableIteration:
         """Return each worker's position from the checkpoint, with None for workers that cannot be restored."""
         if saved is None or not self._has_same_workers(saved):
             return self._no_marks
-        return [mark if _is_restorable(mark) else None for mark in saved.progress.marks]
+        return [mark if _can_restore_final_state(mark) else None for mark in saved.progress.marks]
 
     def _has_same_workers(self, other: Record) -> bool:
         """Report whether `other` has the same rank and number of workers as this run. Zero workers count as one."""
@@ -233,9 +233,9 @@ def _warn_slow_resume(batches: int) -> None:
 def can_restore_workers(saved: Record, record: Record) -> bool:
     """Report whether the checkpoint `saved` can restore every persistent worker's Dataset for the next epoch."""
     same_workers = saved.rank == record.rank and saved.workers == record.workers
-    return same_workers and all(map(_is_restorable, saved.progress.marks))
+    return same_workers and all(map(_can_restore_final_state, saved.progress.marks))
 
 
-def _is_restorable(mark: Mark | None) -> bool:
+def _can_restore_final_state(mark: Mark | None) -> bool:
     """Report whether a worker's saved position is enough to restore its Dataset's end-of-epoch state."""
     return mark is not None and (mark.ended or has_dataset_state(mark))

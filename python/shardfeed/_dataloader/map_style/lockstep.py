@@ -86,14 +86,14 @@ class Lockstep:
                 self._make_dummy_call(is_replay=earlier in _REPLAYS)
         self._stage = stage
 
-    def count_call(self) -> None:
+    def count_iter_call(self) -> None:
         """Record one iter(sampler) call, so that all ranks can end up making the same number of calls."""
         if self._stage in self._calls_left:
             self._calls_left[self._stage] -= 1
 
     def new_iterator(self) -> Iterator[Index]:
         """Return iter(sampler), counting the call so that all ranks can make the same number of calls."""
-        self.count_call()
+        self.count_iter_call()
         return iter(self._outer_sampler)
 
     def finish(self, indices: Iterator[Index], starts_now: bool) -> Iterator[Index]:

@@ -27,7 +27,7 @@ from ..reading.reader_spec import Result
 from ..seeding.batch_seeds import BatchTask, batch_key
 from ..seeding.run_seeds import count_repeat
 from ..state import sampler_states
-from ..state.fingerprint import extend, fingerprint, full_fingerprint, dataset_length
+from ..state.fingerprint import dataset_length, extend_checksum, fingerprint, full_fingerprint
 from ..state.record import Progress, Record
 from ..state.sampler_stack import SamplerStack, Snapshot, TorchLoader
 from ..tracking.position import Position
@@ -65,10 +65,10 @@ class MapIteration:
         self._position = position
         self._unrestored_generators = unrestored_generators
         runs_worker_init = loader.num_workers and loader.worker_init_fn
-        self._shard = shard_of(loader, samplers, record.rank if runs_worker_init else 0)
+        self._shard = shard_key(loader, samplers, record.rank if runs_worker_init else 0)
         self._indices: Iterator[Index] = iter(())  # yields batches of indices; set by a replay, and by begin()
         self._pending: deque[BatchTask] = deque()  # tasks drawn while resuming, which are submitted first
-        self._is_large = has_many_rows(samplers)
+        self._is_large = needs_compact_indices(samplers)
         self._is_running = False  # False until begin(), and so while a saved iteration is being replayed
         # For stateful samplers, record.recent keeps the indices of recent batches, so that state_dict can save them.
         self._delivered: deque[int] = deque()  # the numbers of the delivered batches that are still in record.recent
@@ -139,7 +139,7 @@ class MapIteration:
             indices = self._next_indices()  # updates record.exhausted
             if indices is END:
                 break
-            task = self._add_task(indices)
+            task = self._create_task(indices)
             if task.number == 0:  # the first batch also serves to detect epochs that repeat the same order
                 self._position.history.note_first_batch()
                 self._position.repeated_epochs.add(record, task.checksum)
@@ -188,7 +188,7 @@ class MapIteration:
             self.record.drew = used_random_numbers
         return indices
 
-    def _add_task(self, indices: Index) -> BatchTask:
+    def _create_task(self, indices: Index) -> BatchTask:
         """Return the task that loads `indices`, and update the epoch's batch count and checksum."""
         record = self.record
         if record.key is None:
@@ -207,7 +207,7 @@ class MapIteration:
             # Keep the indices of an undelivered batch for state_dict. Copy them, since the sampler may reuse its list.
             record.recent[task.number] = list(indices) if type(indices) is list else copy_row(indices)
         record.drawn += 1
-        record.checksum = extend(record.checksum, task.checksum)
+        record.checksum = extend_checksum(record.checksum, task.checksum)
         return task
 
     def _seed_components(self, first_indices: Index) -> tuple[int, int, int]:
@@ -227,7 +227,7 @@ class MapIteration:
         return fingerprint(first_indices) if self.record.epoch is None else self.record.epoch
 
 
-def has_many_rows(samplers: SamplerStack) -> bool:
+def needs_compact_indices(samplers: SamplerStack) -> bool:
     """Report whether a sampler has so many rows that its indices should be stored in an array instead of a list."""
     return any(
         dataset_length(vars(member).get(name)) >= LARGE
@@ -242,7 +242,7 @@ def _lazy_iter(sampler: Iterable[Index]) -> Iterator[Index]:
     yield from sampler
 
 
-def shard_of(loader: TorchLoader, samplers: SamplerStack, default_rank: int) -> str:
+def shard_key(loader: TorchLoader, samplers: SamplerStack, default_rank: int) -> str:
     """Return a string that identifies this rank's data, for use in batch seeds.
 
     Ranks with the same data get the same seeds, as tensor parallelism requires. default_rank applies if no sampler

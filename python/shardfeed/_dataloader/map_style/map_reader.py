@@ -25,7 +25,7 @@ from ..reading.collating import collation_for
 from ..reading.reader_spec import ReaderSpec, Result
 from ..reading.tensor_dataset import gather
 from ..seeding import augmenters
-from ..seeding.batch_seeds import BatchTask, Seeder, batch_seed_text
+from ..seeding.batch_seeds import BatchTask, Seeder, batch_seed_input
 
 
 class MapReader:
@@ -75,7 +75,7 @@ class MapReader:
 
     def search_for_random_batch(self) -> None:
         """Start checking whether loading a batch uses random numbers, so that the loader can warn about seeding."""
-        self.seeder.start_search()
+        self.seeder.watch_for_rng_use()
 
     def _run_task(self, task: BatchTask) -> Result:
         """Seed the RNGs and build the task's batch. Exceptions are returned in the Result instead of being raised."""
@@ -93,8 +93,8 @@ class MapReader:
             if generators is not None:
                 generators.begin_batch()
             if self._seeds_whole_batch:
-                self.seeder.seed(batch_seed_text(task))
-            with self._recorder.batch(self._batch_size(task)), self._holdout:
+                self.seeder.seed(batch_seed_input(task))
+            with self._recorder.batch(self._sample_count(task)), self._holdout:
                 if self._skips_bad_rows:
                     bad_rows = BadRows(self._spec, task, context.status, self.seeder, self.read_ahead)
                     batch = self._builder.build_with_replacements(task, bad_rows)
@@ -106,7 +106,7 @@ class MapReader:
             return Result(failure=self._wrap_error(error, task), native=self._recorder.report())
         finally:
             read_ahead = self.read_ahead.end_batch()  # goes into the Result below
-            augmenters.release()
+            augmenters.restore_own_rngs()
             clear_row(context.status)
             context.stacker.partial_stacks.clear()
         if generators is not None:
@@ -125,6 +125,6 @@ class MapReader:
         row = current_index(status[CURRENT_ROW], status[CURRENT_OFFSET], task)
         return Failure(error, describe_task(task, dataset) if row is None else describe_row(row, dataset))
 
-    def _batch_size(self, task: BatchTask) -> int:
+    def _sample_count(self, task: BatchTask) -> int:
         """Return the number of samples in `task`, for statistics. A custom type of batch index counts as one."""
         return len(task.indices) if self._spec.batched and type(task.indices) in (list, tuple, range) else 1

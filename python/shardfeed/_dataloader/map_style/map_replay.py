@@ -12,7 +12,7 @@ as the saved run had. No samples are read. map_resume.py decides which replays t
   - sampler_states: the samplers' state_dicts at those same two moments.
   - key: the three numbers from which the batches' seeds are derived: the run's seed, the epoch and a repeat count.
 
-From MapIteration come _next_indices, which calls next() on the sampler's iterator, and _add_task, which turns the
+From MapIteration come _next_indices, which calls next() on the sampler's iterator, and _create_task, which turns the
 result into a task and adds it to record.drawn and record.checksum.
 """
 
@@ -23,7 +23,7 @@ from ..._random.states import States, get_states, set_states
 from ..._random.threads import owns_generators, settable_torch_generator
 from ..._workers.outputs.copying import copy_row
 from ..state import sampler_states
-from ..state.fingerprint import dataset_checksum, matches
+from ..state.fingerprint import checksums_match, dataset_checksum
 from ..state.record import Record, SamplerStates
 from .lockstep import Lockstep
 from .map_iteration import END, MapIteration
@@ -51,7 +51,7 @@ class ReplayedMapIteration(MapIteration):
         record = self.record
         program_rngs = get_states()
         used_rng = self._replay_once(saved, to_load)
-        if saved.drawn == record.drawn and matches(saved.checksum, record.checksum):
+        if saved.drawn == record.drawn and checksums_match(saved.checksum, record.checksum):
             return used_rng
         # Another rank's checksum is expected to differ. Skip the retry if Python's and numpy's RNGs were not used.
         if record.rank != saved.rank and _python_and_numpy_rngs_match(program_rngs):
@@ -134,7 +134,7 @@ class ReplayedMapIteration(MapIteration):
                     record.key = run_seed, self._epoch_for_seeds(indices), repeat
                 else:
                     record.key = saved.key
-            task = self._add_task(indices)
+            task = self._create_task(indices)
             was_delivered = number < record.progress.given or number in record.progress.early
             if not was_delivered:
                 # Copy the indices, since the sampler may reuse its list.
@@ -149,8 +149,8 @@ class ReplayedMapIteration(MapIteration):
         record.key = saved.key
         self._pending.clear()
         for number in undelivered:
-            record.drawn = number  # _add_task takes the batch's number from here
-            self._pending.append(self._add_task(saved.recent[number]))
+            record.drawn = number  # _create_task takes the batch's number from here
+            self._pending.append(self._create_task(saved.recent[number]))
         record.drawn = saved.drawn
         record.checksum = saved.checksum
         record.first_checksum = saved.first_checksum

@@ -37,7 +37,7 @@ from ..._random.seeds import keeping_seeds
 from ..._random.threads import settable_torch_generator
 from ..._running import ranks
 from ..state import rank_sharding, sampler_states
-from ..state.fingerprint import matches
+from ..state.fingerprint import checksums_match
 from ..state.record import Record, Share
 from ..state.sampler_stack import SamplerStack, Snapshot, TorchLoader
 from ..tracking import resume_checks, resume_warnings
@@ -92,7 +92,7 @@ class ResumedMapIteration(ReplayedMapIteration):
         if program_state.epoch != at_save.epoch:
             self._samplers.set_epoch(program_state.epoch)
         if program_state.own != at_save.own:
-            self._samplers.set_own_states(program_state.own)
+            self._samplers.set_own_rng_states(program_state.own)
 
     def _seek(self, saved: Record, old_share: Share | None, use_saved_rngs: bool, program_state: Snapshot) -> str:
         """Fast-forward the samplers to the checkpoint's position. Return an error message, or "" on success."""
@@ -108,21 +108,21 @@ class ResumedMapIteration(ReplayedMapIteration):
         needs_no_more_indices = saved.exhausted or saved.over or skips_remaining
         # Make the Lockstep's remaining calls. It defers the last one to the next batch, unless none will be drawn.
         self._indices = self._lockstep.finish(self._indices, starts_now=needs_no_more_indices)
-        self._samplers.set_own_states(saved.now.own if use_saved_rngs else program_state.own)
+        self._samplers.set_own_rng_states(saved.now.own if use_saved_rngs else program_state.own)
         return mismatch
 
     def _is_epoch_finished(self, saved: Record, mismatch: str, is_resharded: bool) -> bool:
         """Report whether the resumed epoch has no batches left. This may prefetch one batch from the sampler."""
         if mismatch:  # a failed replay cannot show whether batches are left
             return saved.over
-        has_more = not saved.left and self._queue_next_batch()
+        has_more = not saved.left and self._has_next_batch()
         if is_resharded:
             # A new world size may make the epoch a step longer or shorter. Trust the saved record over has_more, so
             # that the training loop sees the end of this epoch exactly once.
             return saved.over
         return not has_more
 
-    def _queue_next_batch(self) -> bool:
+    def _has_next_batch(self) -> bool:
         """Report whether the epoch has another batch, prefetching its indices from the sampler if necessary."""
         if self.record.first is None:  # the saved run had not started the epoch, so all of it is left
             return True
@@ -153,7 +153,7 @@ class ResumedMapIteration(ReplayedMapIteration):
                 self._indices = iter(())  # close the iterator here, where its side effects are undone
         mismatch = resume_checks.sampler_mismatch(saved, record, with_other_generators=used_rng and not use_saved_rngs)
 
-        same_dataset = matches(saved.data, record.data)
+        same_dataset = checksums_match(saved.data, record.data)
         if may_load_states and same_dataset:
             # Attempt 2: replay from the samplers' states at the start of the saved iteration.
             if (
@@ -165,7 +165,7 @@ class ResumedMapIteration(ReplayedMapIteration):
                 mismatch = resume_checks.sampler_mismatch(saved, record, with_other_generators=False)
             # Attempt 3: continue from the samplers' states at the time of the checkpoint.
             if self._needs_latest_states(saved, mismatch, states_differed):
-                return self._continue_from_latest(saved, mismatch, skips_remaining)
+                return self._resume_from_latest_states(saved, mismatch, skips_remaining)
 
         is_other_ranks_finished_epoch = saved.over and not record.has_same_rank(saved)
         leave_to_caller = bool(mismatch) and not is_other_ranks_finished_epoch  # self.resume() may raise or warn
@@ -177,7 +177,7 @@ class ResumedMapIteration(ReplayedMapIteration):
     def _replay_resharded(self, saved: Record, share: Share, use_saved_rngs: bool) -> str:
         """Fast-forward the samplers after a change in world size. Return an error message, or "" on success."""
         record = self.record
-        self._lockstep.count_call()  # creating the Order calls iter(sampler)
+        self._lockstep.count_iter_call()  # creating the Order calls iter(sampler)
         with settable_torch_generator(), keeping_seeds():
             order = rank_sharding.Order(self._samplers, saved, record.world_size)
         # Convert the position to a new global batch size, unless a framework keeps its own count of steps.
@@ -205,7 +205,7 @@ class ResumedMapIteration(ReplayedMapIteration):
         if states_differed or may_have_next_epoch:
             return True
         # If the states match but even the first batch does not, the cause is a different seed or sampler.
-        return matches(saved.first_checksum, self.record.first_checksum)
+        return checksums_match(saved.first_checksum, self.record.first_checksum)
 
     def _replay_from_states(self, saved: Record, stage: Stage) -> None:
         """Load the samplers' state_dicts from the start of the saved epoch, and fast-forward to the checkpoint."""
@@ -214,12 +214,12 @@ class ResumedMapIteration(ReplayedMapIteration):
         if saved.latest_states:  # undo earlier replays' changes to counters that state_dict does not cover
             self._attributes.restore()
         self._replay(saved, saved.sampler_states)
-        if saved.first_checksum is not None and not matches(saved.first_checksum, self.record.first_checksum):
+        if saved.first_checksum is not None and not checksums_match(saved.first_checksum, self.record.first_checksum):
             # The states may have contained a position in the previous epoch, so that the replay only finished that
             # epoch. Replay once more, without loading them again.
             self._replay(saved)
 
-    def _continue_from_latest(self, saved: Record, mismatch: str, skips_remaining: bool) -> str:
+    def _resume_from_latest_states(self, saved: Record, mismatch: str, skips_remaining: bool) -> str:
         """Resume by loading the samplers' state_dicts as of the checkpoint. Return an error message or ""."""
         samplers, record = self._samplers, self.record
         # The trial runs this iterator to its end. Use an empty one if the saved run had drawn nothing, because starting
@@ -228,8 +228,8 @@ class ResumedMapIteration(ReplayedMapIteration):
         # The trial finds out whether the latest states include a position. It advances the samplers, so replay again.
         trial = sampler_trial.SamplerTrial(samplers, saved, replayed, self._lockstep)
         self._replay_from_states(saved, Stage.REPLAY_AFTER_TRIAL)
-        is_exact = saved.drawn == record.drawn and matches(saved.checksum, record.checksum)
-        first_batch_matches = matches(saved.first_checksum, record.first_checksum)
+        is_exact = saved.drawn == record.drawn and checksums_match(saved.checksum, record.checksum)
+        first_batch_matches = checksums_match(saved.first_checksum, record.first_checksum)
         if samplers.epoch_sampler is None:
             self._check_later_epochs(saved, first_batch_matches)
         if not is_exact:
@@ -293,7 +293,7 @@ def replay_finished_epoch(loader: TorchLoader, samplers: SamplerStack, position:
             iteration = ResumedMapIteration(loader, samplers, position, record, unrestored_generators=[])
             has_more = iteration.resume(saved, may_be_empty=False)
             del iteration  # close the sampler's iterator here, where its effects on the seeds are undone
-        position.history.note_replay(saved, samplers, has_finished=not has_more)
+        position.history.record_replay(saved, samplers, has_finished=not has_more)
     else:
         make_dummy_iter_calls(samplers, position, saved, record)
 

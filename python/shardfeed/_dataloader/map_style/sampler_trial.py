@@ -46,7 +46,7 @@ UNCHECKED = (
 )
 
 
-def load_latest(samplers: SamplerStack, saved: Record) -> None:
+def load_latest_states(samplers: SamplerStack, saved: Record) -> None:
     """Restore the samplers' epoch and state_dicts to their values at the time of the checkpoint."""
     latest_snapshot = saved.now
     assert latest_snapshot is not None
@@ -78,9 +78,9 @@ class SamplerTrial:
         self._lockstep = lockstep
         self._epoch_length = saved.length or 0
         self._max_batches = _EXTRA_BATCHES + (self._epoch_length if self._epoch_length < _INFINITE_LENGTH else 0)
-        self.findings = self._run_both_iterators(replayed)
+        self.findings = self._compare_iterators(replayed)
 
-    def _run_both_iterators(self, replayed: Iterator[Index]) -> _Findings:
+    def _compare_iterators(self, replayed: Iterator[Index]) -> _Findings:
         """Find out whether the sampler's state_dict restores its position within the epoch.
 
         To do so, compare the rest of `replayed`, an iterator that was fast-forwarded to the checkpoint, with a new
@@ -90,13 +90,13 @@ class SamplerTrial:
         lockstep.enter(Stage.TRIAL)
         with samplers.preserve_state():
             # Finish the epoch with the replayed iterator, and measure the epoch that follows it.
-            self._load_latest_with_generators()
+            self._load_latest_states_and_rngs()
             loads_immediately = sampler_states.serialize(samplers) == saved.latest_states
             replayed_batches = self._remaining_batches(replayed)
             final_states = sampler_states.serialize(samplers)
             next_epoch_length = len(self._remaining_batches(lockstep.new_iterator()))
             # Finish the epoch again, with a new iterator.
-            self._load_latest_with_generators()
+            self._load_latest_states_and_rngs()
             new_batches = self._remaining_batches(lockstep.new_iterator())
             same_final_states = final_states == sampler_states.serialize(samplers)
         same_batches = list(map(full_fingerprint, new_batches)) == list(map(full_fingerprint, replayed_batches))
@@ -117,7 +117,7 @@ class SamplerTrial:
         `replayed` must come from a fresh replay, and `is_exact` means that this replay reproduced the saved indices.
         `skips_remaining` means that the training loop will skip the rest of the epoch.
         """
-        load_latest(self._samplers, self._saved)
+        load_latest_states(self._samplers, self._saved)
         if not self.findings.has_position:  # case 1: a new iterator would start the epoch over
             will_deliver_batches = bool(self.findings.replayed_batches) and not skips_remaining
             if will_deliver_batches and not is_exact:
@@ -173,11 +173,11 @@ class SamplerTrial:
                     next(new, None)
         return new
 
-    def _load_latest_with_generators(self) -> None:
+    def _load_latest_states_and_rngs(self) -> None:
         """Restore the samplers' epoch, their state_dicts and all RNGs to the time of the checkpoint."""
         latest_snapshot = self._saved.now
         assert latest_snapshot is not None
-        load_latest(self._samplers, self._saved)
+        load_latest_states(self._samplers, self._saved)
         self._samplers.restore(latest_snapshot)
 
     def _remaining_batches(self, batches: Iterator[Index]) -> list[Index]:

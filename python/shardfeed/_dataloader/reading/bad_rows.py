@@ -20,7 +20,7 @@ from ..._data.blame import is_bad_row
 from ..._workers.read_ahead.scheduler import Scheduler
 from ..._workers.tasks.context import CURRENT_OFFSET, CURRENT_ROW, Status, encode_row
 from ..._workers.tasks.skipping import Skipper
-from ..seeding.batch_seeds import BatchTask, Seeder, sample_seed_text
+from ..seeding.batch_seeds import BatchTask, Seeder, sample_seed_input
 from .reader_spec import ReaderSpec
 
 _NEIGHBORS = 2  # the number of following rows to try before drawing a replacement
@@ -47,13 +47,13 @@ class BadRows(Skipper):
     def read(self, offset: int, row: Index, call_dataset: Callable[[Index], Sample]) -> tuple[Index, Sample]:
         """Return (row, sample), substituting another row if `row` is unreadable. Raise Failure if that fails."""
         try:
-            return row, self._read_original(offset, row, call_dataset)
+            return row, self._read_with_retry(offset, row, call_dataset)
         except BaseException as error:
             failure = self._wrap_row_error(row, error)
         load = partial(self._reseed_and_read, offset, call_dataset)
-        return self._load_replacement(row, failure, self._candidates(offset, row), load)
+        return self._load_replacement(row, failure, self._replacement_rows(offset, row), load)
 
-    def _read_original(self, offset: int, row: Index, call_dataset: Callable[[Index], Sample]) -> Sample:
+    def _read_with_retry(self, offset: int, row: Index, call_dataset: Callable[[Index], Sample]) -> Sample:
         """Read `row`. If it was prefetched in a background thread and failed, retry once in this thread."""
         self._raise_if_fatal(row)
         try:
@@ -71,19 +71,19 @@ class BadRows(Skipper):
         """Reseed the RNGs and read `row`, so that random numbers used by a failed read do not affect the batch."""
         self._raise_if_fatal(row)
         self._status[CURRENT_ROW] = encode_row(row)
-        self._seeder.seed(sample_seed_text(self._task, offset, row_key(row)))
+        self._seeder.seed(sample_seed_input(self._task, offset, row_key(row)))
         return row, call_dataset(row)
 
     def _raise_if_fatal(self, row: Index) -> None:
         if self._fatal_keys and row_key(row) in self._fatal_keys:
             raise RuntimeError("Two workers have crashed or hung while loading this row.")
 
-    def _candidates(self, offset: int, row: Index) -> Iterator[Index]:
+    def _replacement_rows(self, offset: int, row: Index) -> Iterator[Index]:
         """Yield possible replacements for the unreadable `row`, in order of preference."""
         length, bitmap = self._allowed
         if bitmap is not None and isinstance(row_key(row), int):
             zero = row * 0  # keeps the index's type, since a Dataset may expect a NumPy integer or a tensor
-            yield from (zero + other for other in _spread_candidates(int(row), length, bitmap))
+            yield from (zero + other for other in _nearby_then_random_rows(int(row), length, bitmap))
             return
         # A custom sampler may hold out rows or group them by shape, so stay within its batch.
         rows = list(self._task.indices)
@@ -96,7 +96,7 @@ class BadRows(Skipper):
         return NO_ROW_IN_BATCH if self._allowed.bitmap is None else super()._why_no_replacement()
 
 
-def _spread_candidates(row: int, length: int, bitmap: bytes) -> Iterator[int]:
+def _nearby_then_random_rows(row: int, length: int, bitmap: bytes) -> Iterator[int]:
     """Yield each allowed row except `row` once: first those just after it, then the rest in random order.
 
     Bad rows are often adjacent, as in a corrupt folder. Taking the next good row would give them all one replacement.

@@ -30,7 +30,7 @@ from ..._workers.tasks.context import (
     clear_row,
     encode_row,
 )
-from ..seeding.batch_seeds import TORCH_MASK, BatchTask, Seeder, batch_seed_text, sample_seed_text
+from ..seeding.batch_seeds import TORCH_MASK, BatchTask, Seeder, batch_seed_input, sample_seed_input
 from .bad_rows import BadRows
 from .collating import Collation
 from .image_arrays import ImageArrayReader, uses_array_reader
@@ -97,7 +97,7 @@ class BatchBuilder:
                 raise
             # A Python transform has failed on an image from Go. Start over without Go, so that the row is replaced.
             self._context.stacker.partial_stacks.clear()
-            self._seeder.seed(batch_seed_text(task))
+            self._seeder.seed(batch_seed_input(task))
             return self._build_by_row(task, list(task.indices), go_samples=None)
         finally:
             self._bad_rows = None
@@ -116,7 +116,7 @@ class BatchBuilder:
             self._begin_sample(task, offset, row)
             rows[offset], _ = bad_rows.read(offset, row, lambda index: getitems(indices_like(task.indices, [index])))
         clear_row(self._context.status)
-        self._seeder.seed(batch_seed_text(task))
+        self._seeder.seed(batch_seed_input(task))
         return getitems(indices_like(task.indices, rows))
 
     def _build_by_row(self, task: BatchTask, rows: list[Index], go_samples: FolderSamples | None) -> Collated:
@@ -136,7 +136,7 @@ class BatchBuilder:
                 sample = stacker.stack_early(sample, offset, len(rows))
                 stacks_early = bool(stacker.partial_stacks)  # stop trying if the sample had no large arrays
             samples.append(sample)
-        self._end_samples(task)
+        self._prepare_to_collate(task)
         return self._collate(samples)
 
     def _begin_sample(self, task: BatchTask, offset: int, row: Index) -> None:
@@ -147,7 +147,7 @@ class BatchBuilder:
         status[CURRENT_ROW] = encode_row(row)
         status[CURRENT_OFFSET] = offset
         if self.seeds_samples:
-            self._seeder.seed(sample_seed_text(task, offset, row))
+            self._seeder.seed(sample_seed_input(task, offset, row))
 
     def _read_sample(self, offset: int, row: Index) -> Sample:
         """Read one sample in Python. With skip_bad, a different row is substituted if this one fails to load."""
@@ -161,11 +161,11 @@ class BatchBuilder:
         getitems = getattr(dataset, "__getitems__", None)  # PyTorch prefers this method, which Subset defines
         return getitems([row])[0] if getitems else dataset[row]
 
-    def _end_samples(self, task: BatchTask) -> None:
+    def _prepare_to_collate(self, task: BatchTask) -> None:
         """Prepare to call collate_fn: clear the current row, and switch from per-sample seeds to the batch seed."""
         clear_row(self._context.status)
         if self.seeds_samples:
-            self._seeder.seed(batch_seed_text(task))
+            self._seeder.seed(batch_seed_input(task))
 
 
 def _torch_reads_by_row(dataset: UserDataset) -> bool:
@@ -199,7 +199,7 @@ class _FolderBatchBuilder(BatchBuilder):
         rows = list(task.indices)
 
         def get_seed(offset: int) -> int:
-            return torch_seed(sample_seed_text(task, offset, rows[offset]), TORCH_MASK)
+            return torch_seed(sample_seed_input(task, offset, rows[offset]), TORCH_MASK)
 
         go_samples = self._transform_in_go(rows, get_seed)
         # If Go has written the images into one tensor, use it, provided that collate_fn would only stack them anyway.
@@ -208,7 +208,7 @@ class _FolderBatchBuilder(BatchBuilder):
         return self._build_by_row(task, rows, go_samples)
 
     def _build_single_sample(self, task: BatchTask) -> Collated:
-        go_samples = self._transform_in_go([task.indices], lambda _: torch_seed(batch_seed_text(task), TORCH_MASK))
+        go_samples = self._transform_in_go([task.indices], lambda _: torch_seed(batch_seed_input(task), TORCH_MASK))
         if go_samples.native.has(0):
             return self._collate(go_samples.sample(0))
         return self._fetcher.fetch(task.indices)
@@ -247,7 +247,7 @@ class _FolderBatchBuilder(BatchBuilder):
             else:
                 targets.append(None)  # a placeholder, to keep the later targets at their offsets
                 unstackable[offset] = sample
-        self._end_samples(task)
+        self._prepare_to_collate(task)
         if unstackable:  # let collate_fn combine these samples with the others, or raise its usual error
             pairs = zip(native.stacked, targets)
             return self._collate([unstackable.get(offset, pair) for offset, pair in enumerate(pairs)])
@@ -280,7 +280,7 @@ class _ArrayBatchBuilder(BatchBuilder):
         samples = self._images.read(rows, may_stack, begin_sample, read_in_python)
         if samples is None:  # Go cannot read this batch
             return super().build(task)
-        self._end_samples(task)
+        self._prepare_to_collate(task)
         if samples.stacked is not None:  # the images are one tensor already, and samples.values has only the targets
             return [samples.stacked, self._collate(tuple(samples.values))]
         return self._collate(samples.values if batched else samples.values[0])

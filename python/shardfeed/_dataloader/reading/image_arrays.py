@@ -224,7 +224,7 @@ class ImageArrayReader:
         sources, plans, targets = [], [], []
         for part in parts:
             images, part_targets = arrays.read(part.dataset, part.rows)
-            plan = self._plan(part.dataset, images)
+            plan = self._plan_transforms(part.dataset, images)
             plans.append(plan)
             sources.append((plan.spec["Ops"], images))
             targets += part_targets
@@ -247,7 +247,7 @@ class ImageArrayReader:
             series, [plans[k] for k in part_of_sample], targets, [target_transforms[k] for k in part_of_sample]
         )
 
-    def _plan(self, dataset: UserDataset, images: ImageRows) -> Plan:
+    def _plan_transforms(self, dataset: UserDataset, images: ImageRows) -> Plan:
         """Work out which of the Dataset's transforms to run in Go. Raise Refusal if they must all run in Python."""
         channels, height, width = images.side("c"), images.side("y"), images.side("x")
         plan = self._planner.plan(dataset.transform, input_shape=Shape(_PILLOW_IMAGE, channels, height, width))

@@ -55,7 +55,7 @@ def resumed_at(record: Record, samplers: SamplerStack, skipped_by_patch: int) ->
     return f"{record.passes} {skipped}" if is_resumed and not record.iterable else ""
 
 
-def sampled_rows(loader: TorchLoader) -> bytes:
+def sampled_rows_bitmap(loader: TorchLoader) -> bytes:
     """Return a bitmap of the rows that the sampler may yield. Only these may be substituted for unreadable rows."""
     dataset: UserDataset = loader.dataset
     if not replaces_rows(dataset):  # the set is used only to choose replacements for bad rows
@@ -90,14 +90,14 @@ def _prepare_for_forks(loader: TorchLoader, tally: Tally, settings: Settings, is
         importlib.import_module("PIL.JpegImagePlugin")  # not earlier, because it affects the order of Pillow's plugins
     if has_pillow or has_used_go:
         all_diversions(in_worker=True)  # every worker needs these hooks, to find out whether it processes images
-    if expects_go or (has_pillow and _should_search_early(loader, tally, is_auto)):
+    if expects_go or (has_pillow and _should_find_patches_early(loader, tally, is_auto)):
         stock.search_before_forks()
     if expects_go:
         importlib.import_module("..._deferred.tensors", __package__)  # saves an import in every new worker
         check_version_before_fork()
 
 
-def _should_search_early(loader: TorchLoader, tally: Tally, is_auto: bool) -> bool:
+def _should_find_patches_early(loader: TorchLoader, tally: Tally, is_auto: bool) -> bool:
     """Report whether to check libraries for monkey patches before forking, although the workers may not need it.
 
     Many programs import Pillow without loading images, and the search is then wasted. But a worker that has to search

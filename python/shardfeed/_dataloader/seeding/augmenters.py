@@ -32,11 +32,11 @@ class _Sample:
     seeded_by_user: dict[int, object] = field(default_factory=dict)  # transforms that the user has seeded, by id
 
 
-# The sample that this thread is reading. It is set by seed(), and is None again after release().
+# The sample that this thread is reading. It is set by seed(), and is None again after restore_own_rngs().
 _sample: BySample[_Sample] = BySample()
 
 
-def is_imported() -> bool:
+def is_albumentations_imported() -> bool:
     """Report whether the albumentations package has been imported."""
     return "albumentations" in sys.modules
 
@@ -55,7 +55,7 @@ def seed(value: int) -> None:
                 setattr(base_class, attribute, _Generator(attribute))
 
 
-def release() -> None:
+def restore_own_rngs() -> None:
     """Switch albumentations transforms back to their own RNGs, undoing seed()."""
     if _sample.get() is not None:
         _sample.replace(None)

@@ -73,12 +73,12 @@ def batch_key(root: int, epoch: int, repeat: int, shard: str, batch: int) -> str
     return f"{root} {epoch} {repeat} {shard} {batch}"
 
 
-def batch_seed_text(task: BatchTask) -> bytes:
+def batch_seed_input(task: BatchTask) -> bytes:
     """Return the bytes that are hashed to produce the batch's random seed."""
     return f"{task.key} batch {task.checksum & LOW_BITS}".encode()
 
 
-def sample_seed_text(task: BatchTask, offset: int, row: Index) -> bytes:
+def sample_seed_input(task: BatchTask, offset: int, row: Index) -> bytes:
     """Return the bytes that are hashed to produce the random seed for the sample at `offset` in the batch."""
     if type(row) is int:
         number = row
@@ -103,7 +103,7 @@ class Seeder:
         self._last_number: int | None = None  # the number of the last batch, or None before the first
         self.finder: FirstBatchFinder | None = None  # set only during the search
 
-    def start_search(self) -> None:
+    def watch_for_rng_use(self) -> None:
         """Start watching for the first batch that uses random numbers, ignoring any batches loaded so far."""
         self._finds_first_batch = True
         self._last_number = None
@@ -136,7 +136,7 @@ class Seeder:
         if self.finder is not None:
             self.finder.detect_used_generators()
         seed_from(text, TORCH_MASK)
-        if augmenters.is_imported():
+        if augmenters.is_albumentations_imported():
             augmenters.seed(sample_seed())
         if self.finder is not None:
             self.finder.save_seeded_states()
@@ -145,4 +145,4 @@ class Seeder:
         """Return a summary of `batch` if it is the first one found to use random numbers, or else None."""
         if self.finder is None:
             return None
-        return self.finder.end_batch(task.checksum, batch_seed_text(task), batch)
+        return self.finder.end_batch(task.checksum, batch_seed_input(task), batch)

@@ -59,14 +59,14 @@ class RunSeeds:
             return
         saved_root, _, _ = saved.key
         # The program may restore torch's generator after this call, so run_seed() may see either of these global seeds.
-        seed_when_saved = saved.seeds[0]  # saved.seeds comes from seed_ids(), below
+        seed_when_saved = saved.seeds[0]  # saved.seeds comes from rng_seeds(), below
         seed_now = torch.initial_seed()
         self._roots = dict.fromkeys([seed_now, seed_when_saved], saved_root)
 
-    def seed_ids(self, samplers: SamplerStack) -> list[int]:
+    def rng_seeds(self, samplers: SamplerStack) -> list[int]:
         """Return the seeds of torch's global RNG and each sampler RNG. For a non-torch RNG, a checksum stands in."""
         seeds = [torch.initial_seed()]
-        for number, (generator, state) in enumerate(zip(samplers.generators(), samplers.own_states())):
+        for number, (generator, state) in enumerate(zip(samplers.generators(), samplers.own_rng_states())):
             if isinstance(generator, torch.Generator):
                 seeds.append(generator.initial_seed())
             else:
@@ -75,10 +75,10 @@ class RunSeeds:
 
     def can_use_saved_rngs(self, saved: Record, samplers: SamplerStack) -> bool:
         """Report whether the RNG states in the checkpoint `saved` are valid for this rank."""
-        is_seeded_alike = saved.seeds == self.seed_ids(samplers)
+        is_seeded_alike = saved.seeds == self.rng_seeds(samplers)
         if is_seeded_alike:
             return True
         rank, _ = ranks.rank_and_world_size()
         if saved.rank == rank:
             return True
-        return samplers.is_synchronized()  # Accelerate then copies rank 0's generator to all ranks
+        return samplers.is_sharded_by_accelerate()  # Accelerate then copies rank 0's generator to all ranks

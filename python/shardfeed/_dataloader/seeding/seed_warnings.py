@@ -112,7 +112,7 @@ class _SeenIteration:
         self._record = weakref.ref(record)
         self._iterator = weakref.ref(iterator)
 
-    def loader_is_gone(self) -> bool:
+    def is_loader_collected(self) -> bool:
         """Report whether this iteration's loader has been garbage collected."""
         return self.comparer() is None
 
@@ -120,7 +120,7 @@ class _SeenIteration:
         """Report whether two iterations belong to different loaders."""
         return self.comparer() is not other.comparer()
 
-    def is_still_at_start(self) -> bool:
+    def has_just_started(self) -> bool:
         """Report whether this iteration is still running, and has advanced at most one batch since it was seen.
 
         If so, the program may be reading it in step with a newer iteration, as in zip(loader_a, loader_b).
@@ -136,7 +136,7 @@ class _SeenIteration:
 
         If its loader no longer exists, it counts only if the same code probably created both loaders.
         """
-        if earlier.loader_is_gone() and not self._setup.is_similar_to(earlier._setup):
+        if earlier.is_loader_collected() and not self._setup.is_similar_to(earlier._setup):
             return False
         same_rows = self.batch.rows == earlier.batch.rows and self.data_checksum == earlier.data_checksum
         return same_rows and self.has_workers == earlier.has_workers
@@ -145,14 +145,14 @@ class _SeenIteration:
 def _compare_with_earlier(current: _SeenIteration) -> str:
     """Check this iteration's seeding against similar earlier iterations. Return a warning message or ""."""
     alike = [earlier for earlier in _seen if current.is_similar_to(earlier)]
-    if any(earlier.loader_is_gone() and earlier.base_seed == current.base_seed for earlier in alike):
+    if any(earlier.is_loader_collected() and earlier.base_seed == current.base_seed for earlier in alike):
         # The program has reseeded and started over, so ignore the loaders that it has discarded.
-        alike = [earlier for earlier in alike if not earlier.loader_is_gone()]
-    warnings = (_compare_iterations(current, earlier) for earlier in alike)
+        alike = [earlier for earlier in alike if not earlier.is_loader_collected()]
+    warnings = (_seeding_warning(current, earlier) for earlier in alike)
     return next(filter(None, warnings), "")
 
 
-def _compare_iterations(current: _SeenIteration, earlier: _SeenIteration) -> str:
+def _seeding_warning(current: _SeenIteration, earlier: _SeenIteration) -> str:
     """Return a warning if shardfeed's seeding changes whether two iterations get the same random numbers, or ""."""
     states_match = current.batch.compare_rng_states(earlier.batch)  # one bool for each generator that both batches used
     if len(states_match) == 0:
@@ -160,7 +160,7 @@ def _compare_iterations(current: _SeenIteration, earlier: _SeenIteration) -> str
     shardfeed_repeats = current.batch.seed == earlier.batch.seed
     if shardfeed_repeats:
         return _EQUAL_VIEWS if _has_duplicate_augmentation(current, earlier, states_match) else ""
-    return _NEW_NOISE if _breaks_fixed_noise(current, earlier, states_match) else ""
+    return _NEW_NOISE if _would_match_in_pytorch(current, earlier, states_match) else ""
 
 
 def _has_duplicate_augmentation(current: _SeenIteration, earlier: _SeenIteration, states_match: list[bool]) -> bool:
@@ -175,7 +175,7 @@ def _has_duplicate_augmentation(current: _SeenIteration, earlier: _SeenIteration
     return torch_would_vary and _may_be_paired_loaders(current, earlier)
 
 
-def _breaks_fixed_noise(current: _SeenIteration, earlier: _SeenIteration, states_match: list[bool]) -> bool:
+def _would_match_in_pytorch(current: _SeenIteration, earlier: _SeenIteration, states_match: list[bool]) -> bool:
     """Report whether two differing batches would have been given the same random numbers by PyTorch's DataLoader.
 
     `states_match` indicates, for each RNG, whether PyTorch would have started both batches from the same state.
@@ -199,7 +199,7 @@ def _is_reseeded(current: _SeenIteration, earlier: _SeenIteration) -> bool:
     Loaders that are read together never count as reseeded. In PyTorch, each would advance the generators between the
     other's batches, so their numbers would differ anyway.
     """
-    return current.base_seed == earlier.base_seed and not earlier.is_still_at_start()
+    return current.base_seed == earlier.base_seed and not earlier.has_just_started()
 
 
 def _may_be_paired_loaders(current: _SeenIteration, earlier: _SeenIteration) -> bool:
@@ -208,7 +208,7 @@ def _may_be_paired_loaders(current: _SeenIteration, earlier: _SeenIteration) -> 
     That is plausible if the earlier loader has run only once, or if the two are being read together. Otherwise, the
     program is reading an epoch again, and wants the same random numbers.
     """
-    return current.has_different_loader(earlier) and (earlier.is_first or earlier.is_still_at_start())
+    return current.has_different_loader(earlier) and (earlier.is_first or earlier.has_just_started())
 
 
 def _may_be_notebook_rerun(current: _SeenIteration, earlier: _SeenIteration) -> bool:
@@ -236,7 +236,7 @@ class LoaderSetup:
         init = getattr(loader.worker_init_fn, "func", loader.worker_init_fn)  # unwrap a functools.partial
         self._init = getattr(init, "__code__", None)  # the same for all closures made from one definition
         dataset = unwrap_subsets(loader.dataset)
-        root = root_of(dataset)
+        root = dataset_root(dataset)
         split = [inspect.getattr_static(dataset, name, None) for name in ("split", "train")]  # torchvision's attributes
         self._files = None if root is None else (root, str(split))
         self._dataset: Callable[[], object] = lambda: None
@@ -253,7 +253,7 @@ class LoaderSetup:
         return self._files is not None and self._files == other._files
 
 
-def root_of(dataset: UserDataset) -> str | None:
+def dataset_root(dataset: UserDataset) -> str | None:
     """Return the Dataset's `root` directory, if it has one, as torchvision's Datasets do."""
     root = inspect.getattr_static(dataset, "root", None)
     return os.fspath(root) if isinstance(root, (str, os.PathLike)) else None

@@ -115,14 +115,14 @@ class Shuffling:
             return
         with settable_torch_generator():
             program_states = get_states()
-            set_states(_replace_named(program_states, names, source=self._loaded_states))
+            set_states(_replace_rng_states(program_states, names, source=self._loaded_states))
             try:
                 yield
             finally:
                 # Keep the advanced copies for next time, and give the program its own states back.
                 advanced_states = get_states()
-                self._loaded_states = _replace_named(self._loaded_states, names, source=advanced_states)
-                set_states(_replace_named(advanced_states, names, source=program_states))
+                self._loaded_states = _replace_rng_states(self._loaded_states, names, source=advanced_states)
+                set_states(_replace_rng_states(advanced_states, names, source=program_states))
 
 
 def _extend_origins(origins: dict[str, list[int]], current: dict[str, int]) -> dict[str, list[int]]:
@@ -138,6 +138,6 @@ def _extend_origins(origins: dict[str, list[int]], current: dict[str, int]) -> d
     return extended
 
 
-def _replace_named(states: States, names: list[str], source: States) -> States:
+def _replace_rng_states(states: States, names: list[str], source: States) -> States:
     """Return a copy of `states` in which the named generators have their states from `source`."""
     return states._replace(**{name: getattr(source, name) for name in names})

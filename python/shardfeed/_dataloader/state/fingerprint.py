@@ -79,15 +79,15 @@ def full_fingerprint(value: object) -> int:
         return tensor.dim()
 
     low = fingerprint(value, _MAX_DEPTH, note)
-    return _join(low, fingerprint(value, _MAX_DEPTH, _gpu_tensor_checksum)) if found else low
+    return _pack_checksums(low, fingerprint(value, _MAX_DEPTH, _gpu_tensor_checksum)) if found else low
 
 
-def matches(saved: int | None, current: int | None) -> bool:
+def checksums_match(saved: int | None, current: int | None) -> bool:
     """Report whether two checksums match. The upper 32 bits, for GPU data, are ignored if they are zero in `saved`."""
     return saved == current or (current is not None and saved == current & LOW_BITS)
 
 
-def _join(low: int, high: int) -> int:
+def _pack_checksums(low: int, high: int) -> int:
     """Pack two 32-bit checksums into an int64 whose upper half is never zero."""
     return low | (high >> 1 or 1) << 32
 
@@ -95,11 +95,11 @@ def _join(low: int, high: int) -> int:
 def dataset_checksum(dataset: UserDataset) -> int:
     """Return a checksum of the Dataset's structure (lengths and Subset indices), without reading any samples."""
     if isinstance(dataset, Subset):
-        return extend(dataset_checksum(dataset.dataset), full_fingerprint(dataset.indices))
+        return extend_checksum(dataset_checksum(dataset.dataset), full_fingerprint(dataset.indices))
     if isinstance(dataset, ConcatDataset):
         parts = [dataset_checksum(part) for part in dataset.datasets]
         low = fingerprint([part & LOW_BITS for part in parts])
-        return _join(low, fingerprint(parts)) if any(part > LOW_BITS for part in parts) else low
+        return _pack_checksums(low, fingerprint(parts)) if any(part > LOW_BITS for part in parts) else low
     return dataset_length(dataset) & 0xFFFFFFFF
 
 
@@ -110,11 +110,12 @@ def dataset_length(dataset: UserDataset) -> int:
     return 0
 
 
-def extend(checksum: int, value: int) -> int:
+def extend_checksum(checksum: int, value: int) -> int:
     """Return the running checksum updated with `value`."""
     if checksum | value <= LOW_BITS:
         return crc32(value.to_bytes(4, "little"), checksum)
-    return _join(extend(checksum & LOW_BITS, value & LOW_BITS), extend(checksum >> 32, value >> 32))
+    low = extend_checksum(checksum & LOW_BITS, value & LOW_BITS)
+    return _pack_checksums(low, extend_checksum(checksum >> 32, value >> 32))
 
 
 def as_int64(items: Sequence[object]) -> bytes | None:
@@ -136,7 +137,7 @@ def _list_checksum(items: Sequence[object], depth: int, on_gpu: _OnGpu) -> int:
         return checksum
     step = len(items) // _MAX_ITEMS + 1
     for item in items[::step]:
-        checksum = extend(checksum, fingerprint(item, depth - 1, on_gpu))
+        checksum = extend_checksum(checksum, fingerprint(item, depth - 1, on_gpu))
     return checksum
 
 

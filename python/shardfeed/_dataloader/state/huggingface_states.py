@@ -70,12 +70,12 @@ def is_huggingface(dataset: UserDataset) -> bool:
 
 def has_shuffle_buffer(dataset: UserDataset) -> bool:
     """Report whether a Dataset is a Hugging Face IterableDataset that shuffles with a buffer."""
-    return is_huggingface(dataset) and _is_buffered(dataset._ex_iterable)
+    return is_huggingface(dataset) and _uses_shuffle_buffer(dataset._ex_iterable)
 
 
-def _is_buffered(examples: object) -> bool:
+def _uses_shuffle_buffer(examples: object) -> bool:
     """Report whether a stage of a Hugging Face pipeline, or any stage that feeds it, shuffles with a buffer."""
     inner = [getattr(examples, "ex_iterable", None), *getattr(examples, "ex_iterables", ())]
     if "BufferShuffled" in type(examples).__name__:
         return True
-    return any(_is_buffered(each) for each in inner if each is not None)
+    return any(_uses_shuffle_buffer(each) for each in inner if each is not None)

@@ -34,7 +34,7 @@ from typing import Any
 
 from torch.utils.data import BatchSampler, DistributedSampler
 
-from .fingerprint import extend, full_fingerprint, matches
+from .fingerprint import checksums_match, extend_checksum, full_fingerprint
 from .record import Progress, Record, Share
 from .sampler_stack import SamplerStack
 
@@ -202,8 +202,8 @@ class Order:
         checksum = 0
         batches_of_positions = _shard_positions(len(self._rows), share)
         for positions in islice(batches_of_positions, record.drawn):
-            checksum = extend(checksum, full_fingerprint([self._rows[position] for position in positions]))
-        if not matches(record.checksum, checksum):
+            checksum = extend_checksum(checksum, full_fingerprint([self._rows[position] for position in positions]))
+        if not checksums_match(record.checksum, checksum):
             return False
         if self._total_rows is None:  # there is no epoch length to compare
             return True

@@ -120,7 +120,7 @@ class Record:
     world_size: int
     workers: int  # num_workers
     persistent: bool  # persistent_workers
-    seeds: list[int]  # the result of RunSeeds.seed_ids, which shows whether two ranks are seeded identically
+    seeds: list[int]  # the result of RunSeeds.rng_seeds, which shows whether two ranks are seeded identically
     base_seed: int  # the seed from which PyTorch derives the workers' seeds
     shared_seed: int | None  # PyTorch's seed for DataPipes, shared by all ranks
     passes: int  # the number of earlier iterations of the same persistent workers

@@ -89,7 +89,7 @@ class SamplerStack:
             return len(self.outer if sized is None else sized)
         return None  # len raised an exception
 
-    def draws_again_after(self, batches: int) -> bool:
+    def uses_rng_after(self, batches: int) -> bool:
         """Report whether PyTorch's RandomSampler uses its own generator again after the given number of batches.
 
         It draws whole blocks of indices, and then one more block for the remainder. Without replacement, that last
@@ -111,7 +111,7 @@ class SamplerStack:
         ranks = (_int_attribute(member, name) for member in self.members for name in ("process_index", "rank"))
         return next((rank for rank in ranks if rank is not None), None)
 
-    def is_synchronized(self) -> bool:
+    def is_sharded_by_accelerate(self) -> bool:
         """Report whether Accelerate shards the batches, in which case it copies rank 0's generator to all ranks."""
         return any(_int_attribute(member, "process_index") is not None for member in self.members)
 
@@ -134,12 +134,12 @@ class SamplerStack:
         """
         self.tracks_cuda = any(kind == _CUDA_KIND for kind, _ in start.own)
 
-    def own_states(self) -> list[tuple[str, _GeneratorState]]:
+    def own_rng_states(self) -> list[tuple[str, _GeneratorState]]:
         """Return the type name and state of each RNG that belongs to the loader or its samplers."""
         return [(_generator_type(generator), generator_state(generator)) for generator in self.generators()]
 
-    def set_own_states(self, states: list[tuple[str, _GeneratorState]]) -> None:
-        """Restore the RNGs of the loader and its samplers from a result of own_states.
+    def set_own_rng_states(self, states: list[tuple[str, _GeneratorState]]) -> None:
+        """Restore the RNGs of the loader and its samplers from a result of own_rng_states.
 
         The two lists may not match, because some samplers create their generator only in __iter__. A state is ignored
         unless a generator of the saved type exists at its index.
@@ -150,12 +150,12 @@ class SamplerStack:
 
     def snapshot(self) -> Snapshot:
         """Capture the current RNG states and the sampler's epoch."""
-        return Snapshot(get_states(), self.own_states(), self.epoch())
+        return Snapshot(get_states(), self.own_rng_states(), self.epoch())
 
     def restore(self, snapshot: Snapshot) -> None:
         """Restore the sampler's epoch and the RNG states, in that order because set_epoch may reseed the RNGs."""
         self.set_epoch(snapshot.epoch)
-        self.set_own_states(snapshot.own)
+        self.set_own_rng_states(snapshot.own)
         set_states(snapshot.states)
 
     @contextmanager

@@ -74,7 +74,7 @@ def checksum(states: list[str | None]) -> int:
     return crc32(repr(states).encode())
 
 
-def save_latest(samplers: SamplerStack, record: Record) -> str:
+def save_latest_states(samplers: SamplerStack, record: Record) -> str:
     """Store the samplers' current state_dicts in `record`. Return an error message, or "" on success."""
     if record.sampler_states is None:
         return ""

@@ -135,7 +135,7 @@ class Position:
         if record is None:
             return
         record.now = self._snapshot(samplers)
-        sampler_states.save_latest(samplers, record)  # any problem is reported only when state_dict is called
+        sampler_states.save_latest_states(samplers, record)  # any problem is reported only when state_dict is called
         self.save_check.note_generators(record.now.own)
         resumed_at = self.iterations.lost_resume_position(iterator)
         if resumed_at is not None:
@@ -184,7 +184,7 @@ class Position:
         expect = Expect.NOTHING
         if is_mid_epoch:
             expect = Expect.STOPS if end_epoch else Expect.CONTINUES
-        elif resume_runs_to_end and samplers.draws_again_after(saved.drawn):
+        elif resume_runs_to_end and samplers.uses_rng_after(saved.drawn):
             expect = Expect.RUNS_TO_END
         if end_epoch:
             self.iterations.mark_intentional_end()
@@ -202,7 +202,7 @@ class Position:
         earlier iteration, `record` belongs to that one, and already has the states that finalize_record() stored in it.
         """
         _fill_length_and_checksum(record, samplers)
-        sampler_error = sampler_states.save_latest(samplers, record) if record is self.current else ""
+        sampler_error = sampler_states.save_latest_states(samplers, record) if record is self.current else ""
         self._warn_if_state_unsaved(record, progress, sampler_error)
         # Save the indices of prefetched batches. Any that cannot be serialized are omitted, and resuming raises an
         # error if it turns out to require them.
@@ -251,13 +251,13 @@ class Position:
         if state.get("_iterator_finished"):  # as in torchdata, a program may add this key to start the next epoch
             self.skip_loaded_epoch()
         if not isinstance(self.pending, Record):
-            self._warn_if_dataset_continues(samplers)
+            self._warn_if_dataset_advanced(samplers)
         self.iterations.clear()
         self.save_check.forget_saves()
         if isinstance(self.pending, Record):
             self._restore_from(self.pending, samplers, rank, world_size)
 
-    def _warn_if_dataset_continues(self, samplers: SamplerStack) -> None:
+    def _warn_if_dataset_advanced(self, samplers: SamplerStack) -> None:
         """Warn if the next iteration will reuse an IterableDataset that has already been advanced."""
         if self._reuses_advanced_dataset(samplers):
             warn(
@@ -273,7 +273,7 @@ class Position:
         samplers.track_generators_of(saved.start)
         samplers.set_epoch(_epoch_after_load(saved, samplers.epoch()))
         if self.seeds.can_use_saved_rngs(saved, samplers):  # false if they belong to a rank with a different seed
-            samplers.set_own_states(saved.now.own)
+            samplers.set_own_rng_states(saved.now.own)
         restore_repeats(saved, samplers)  # the count of iterations with the same epoch, which affects the seeds
         self.shuffling.load(saved, world_size)
         self.history.load(saved, samplers, rank)

@@ -21,7 +21,7 @@ from ..._base.devices import is_cuda_in_use
 from ..._base.hints import UserDataset
 from ..._base.warning import ResumeWarning, warn
 from ..state.dataset_state import DatasetState
-from ..state.fingerprint import LOW_BITS, matches
+from ..state.fingerprint import LOW_BITS, checksums_match
 from ..state.rank_sharding import Order
 from ..state.record import Mark, Record, Share
 from ..state.sampler_stack import SamplerStack
@@ -49,7 +49,7 @@ _DATASET_CHANGED = (
 )
 
 
-def check_kind(saved: Record, iterable: bool) -> None:
+def check_dataset_style(saved: Record, iterable: bool) -> None:
     """Raise ValueError if the state is for a map-style Dataset and the loader's is iterable, or the reverse."""
     kinds = {False: "a map-style Dataset", True: "an IterableDataset"}
     if saved.iterable != iterable:
@@ -97,8 +97,8 @@ def check_epoch_is_later(saved: Record, epoch: int | None) -> bool:
 
 
 def _replay_matches(saved: Record, replayed: Record) -> bool:
-    same_indices = saved.drawn == replayed.drawn and matches(saved.checksum, replayed.checksum)
-    same_data = saved.length == replayed.length and matches(saved.data, replayed.data)
+    same_indices = saved.drawn == replayed.drawn and checksums_match(saved.checksum, replayed.checksum)
+    same_data = saved.length == replayed.length and checksums_match(saved.data, replayed.data)
     return same_indices and same_data
 
 
@@ -130,18 +130,18 @@ def sampler_mismatch(saved: Record, replayed: Record, with_other_generators: boo
             "Resume with the same dataset, batch size and world size, and remove any code that makes the sampler "
             "skip batches: the loader does that itself."
         )
-    if not matches(saved.data, replayed.data):
+    if not checksums_match(saved.data, replayed.data):
         return _DATASET_CHANGED
     cuda_advice = f" {_CUDA_ADVICE}" if is_cuda_in_use() else ""
     return (
         f"The sampler's first {saved.drawn} batches do not match the saved run. Resume with the same dataset, batch "
         "size, world size and sampler seed. Call set_epoch before iterating, and do not share the sampler's random "
         f"number generator with the training loop. {_SAVE_PER_RANK} A sampler that counts epochs internally must "
-        f"implement state_dict and load_state_dict using built-in types.{old_release_note(saved)}{cuda_advice}"
+        f"implement state_dict and load_state_dict using built-in types.{legacy_checkpoint_hint(saved)}{cuda_advice}"
     )
 
 
-def old_release_note(saved: Record) -> str:
+def legacy_checkpoint_hint(saved: Record) -> str:
     """Return a note for error messages if the checkpoint has incomplete sampler states from v0.5.0, or else ""."""
     states = saved.sampler_states
     is_old_format = states is not None and states.latest is None  # v0.5.0 did not save `latest`
@@ -160,7 +160,7 @@ def _sampler_state_mismatch(saved: Record, replayed: Record) -> str:
     if theirs is None or ours is None:  # there is nothing to compare
         return ""
     began_with_same_states = theirs.start == ours.start
-    if began_with_same_states or matches(saved.checksum, replayed.checksum):
+    if began_with_same_states or checksums_match(saved.checksum, replayed.checksum):
         return ""
     has_epoch_attribute = saved.epoch is not None
     if saved.over and has_epoch_attribute:  # no rows are left, and the program sets the next epoch
@@ -218,7 +218,7 @@ def resharding_mismatch(
             f"{cannot_resume}: with in_order=False, the ranks may have consumed batches from different steps. Resume "
             "with the same world size, or from the end of an epoch."
         )
-    if not matches(saved.data, replayed.data):
+    if not checksums_match(saved.data, replayed.data):
         return _DATASET_CHANGED
     if with_other_generators:
         return _different_seeds_message(saved, replayed)
@@ -319,7 +319,7 @@ def _check_mark(saved: Mark, reached: Mark) -> bool:
 
     Different values on the GPU cause only a warning, since augmentation there may not be reproducible.
     """
-    if saved.reads != reached.reads or not matches(saved.checksum & LOW_BITS, reached.checksum):
+    if saved.reads != reached.reads or not checksums_match(saved.checksum & LOW_BITS, reached.checksum):
         return False
     if saved.checksum != reached.checksum:
         warn(_GPU_VALUES_DIFFER if saved.checksum > LOW_BITS else _GPU_VALUES_UNSAVED, ResumeWarning)

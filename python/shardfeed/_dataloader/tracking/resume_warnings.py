@@ -14,10 +14,10 @@ samplers.epoch_sampler is the sampler that has a set_epoch method, or None.
 from __future__ import annotations
 
 from ..._base.warning import ResumeWarning, warn
-from ..state.fingerprint import matches
+from ..state.fingerprint import checksums_match
 from ..state.record import Record
 from ..state.sampler_stack import SamplerStack
-from .resume_checks import tracks_epoch_in_state, old_release_note
+from .resume_checks import tracks_epoch_in_state, legacy_checkpoint_hint
 from .resume_rules import EPOCH_ADVICE, OWN_STATE_ADVICE, SKIP_ADVICE
 
 
@@ -66,11 +66,11 @@ def _began_new_epoch(saved: Record) -> bool:
 def warn_sampler_mismatch(saved: Record, replayed: Record) -> None:
     """Warn that the sampler did not reproduce the saved epoch's order, unless the rank or dataset has changed."""
     same_rank = saved.rank == replayed.rank and saved.world_size == replayed.world_size
-    same_data = saved.length == replayed.length and matches(saved.data, replayed.data)
+    same_data = saved.length == replayed.length and checksums_match(saved.data, replayed.data)
     if same_rank and same_data:
         warn(
             "The sampler did not reproduce the order of the saved epoch, so its next epochs may repeat earlier "
-            f"ones.{old_release_note(saved)} {EPOCH_ADVICE}",
+            f"ones.{legacy_checkpoint_hint(saved)} {EPOCH_ADVICE}",
             ResumeWarning,
         )
 
@@ -79,7 +79,7 @@ def warn_sampler_state_lost(saved: Record, replayed: Record) -> None:
     """Warn that the sampler's state could not be fully restored from the checkpoint, and explain why."""
     # A rank can restore its own states, unless the checkpoint lacks them: it is too old, or serializing them failed.
     is_from_this_rank = replayed.has_same_rank(saved)
-    is_from_old_release = old_release_note(saved) != ""
+    is_from_old_release = legacy_checkpoint_hint(saved) != ""
     if not is_from_this_rank:
         cause = f"its state_dict differs from the one that rank {saved.rank} saved"
         advice = OWN_STATE_ADVICE

@@ -71,7 +71,7 @@ class History:
         # Without an `epoch` attribute, a set epoch would be lost. So advance only if the program cannot have set one.
         return not self._program_may_have_set_epoch(samplers)
 
-    def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
+    def record_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
         """Record the samplers' state after load_state_dict has fast-forwarded them, to detect later changes.
 
         `has_finished` is True if they reached the end of the saved epoch.

@@ -33,7 +33,7 @@ from ..._base.warning import ResumeWarning, warn
 from ..._random.seeds import keeping_seeds
 from ..._random.threads import settable_torch_generator
 from ..state import sampler_states, typed_json
-from ..state.fingerprint import dataset_checksum, extend, full_fingerprint
+from ..state.fingerprint import dataset_checksum, extend_checksum, full_fingerprint
 from ..state.record import Progress, Record
 from ..state.sampler_stack import SamplerStack
 from .torchdata_format import AT_THE_END, SAME_LOADER, WITHOUT_STATE, load_error, matching_sampler, read_fields
@@ -102,7 +102,7 @@ class TorchdataState:
         elif self._fields.sampler_state is not None and not _is_distributed(sampler):  # case 2
             self._load_sampler(record, samplers, sampler)  # sets self.left if the epoch turns out to be over
         elif not self.left:  # case 3, in the middle of an epoch
-            self._run_sampler_twice(record, samplers, sampler)
+            self._check_order_is_reproducible(record, samplers, sampler)
         elif samplers.epoch_sampler is None and not is_instance(sampler, (SequentialSampler, list, range)):
             # The epoch is over, so there is no order to recover. But this sampler may shuffle without set_epoch.
             warn(
@@ -154,9 +154,9 @@ class TorchdataState:
         final_call = 1 if self.left else 0  # a finished iteration also reached StopIteration
         for indices in islice(batches, given + ahead + final_call):
             record.drawn += 1
-            record.checksum = extend(record.checksum, full_fingerprint(indices))
+            record.checksum = extend_checksum(record.checksum, full_fingerprint(indices))
 
-    def _run_sampler_twice(self, record: Record, samplers: SamplerStack, sampler: object) -> None:
+    def _check_order_is_reproducible(self, record: Record, samplers: SamplerStack, sampler: object) -> None:
         """Run a stateless sampler twice, and raise ValueError if the two orders differ."""
         self._run_sampler(record, samplers, self.given, ahead=_EXTRA_COMPARED if self.given else 0)
         checksum = record.checksum
@@ -206,7 +206,7 @@ class TorchdataState:
         is_epoch_over = self.left  # marked as finished, or found to be so just above
         if not is_epoch_over:
             undo_counting()
-            self._describe_rest_of_epoch(record, samplers, sampler, serialized_state)
+            self._record_remaining_batches(record, samplers, sampler, serialized_state)
             return
 
         # The epoch is over. If torchdata took its snapshot after 8 of 10 batches and then delivered the other 2,
@@ -229,7 +229,7 @@ class TorchdataState:
     def _batches_since_snapshot(self) -> int:
         return self.given - self._fields.batches_at_snapshot
 
-    def _describe_rest_of_epoch(self, record: Record, samplers: SamplerStack, sampler: Any, state: str) -> None:
+    def _record_remaining_batches(self, record: Record, samplers: SamplerStack, sampler: Any, state: str) -> None:
         """Fill in `record` as if the epoch contained only the batches that `sampler` yields after loading `state`."""
         assert record.sampler_states is not None
         start = [state if each is sampler else None for each in sampler_states.stateful_samplers(samplers)]
