@@ -8,7 +8,7 @@ from typing import Any
 from .._base.warning import ResumeWarning, warn
 from .._frameworks import trainer as trainers
 from .._frameworks.accelerate import SPLIT_BATCHES
-from .._running.samplers import exceeds_share
+from .._running.samplers import yields_too_many_indices
 from .reader import Reader
 from .sampler import OwnSampler
 from .states import sampler_info
@@ -35,7 +35,7 @@ def check_order(order: str, shuffle: bool) -> None:
         )
 
 
-def check_epoch(discarded_epoch: int | None, epoch: int) -> None:
+def warn_if_state_discarded(discarded_epoch: int | None, epoch: int) -> None:
     """Warn that set_epoch(epoch) has discarded a state saved in discarded_epoch. Do nothing if that is None."""
     if discarded_epoch is not None:
         warn(
@@ -119,7 +119,7 @@ def _unsharded_sampler_warning(sampler: OwnSampler, rows: int, world_size: int) 
     indices_per_rank, batch_size = sampler.estimate_indices()
     if world_size == 1 or sampler.appears_sharded():
         return ""
-    if not exceeds_share(indices_per_rank, batch_size, rows, world_size):
+    if not yields_too_many_indices(indices_per_rank, batch_size, rows, world_size):
         return ""
     return (
         f"The sampler yields {indices_per_rank} indices on each of {world_size} ranks, but the dataset has only {rows} "

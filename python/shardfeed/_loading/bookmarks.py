@@ -60,14 +60,14 @@ class Bookmarks:
     def record_delivery(self, feed: Feed | None, epoch: int, batch: int) -> None:
         """Record that the training loop has received the given batch of the given epoch."""
         if (epoch, batch) != self._reached:  # the loop has jumped, for example by skipping batches
-            self._seek(feed, epoch, batch)
+            self._handle_jump(feed, epoch, batch)
         self._reached = epoch, batch + 1
         if self._is_unchecked:  # this is the first batch since load()
             # By now, Go has applied any configuration change, so the loaded bookmarks may be stale.
             self._is_unchecked = False
             self.fetch(feed, epoch, batch + 1)
 
-    def _seek(self, feed: Feed | None, epoch: int, batch: int) -> None:
+    def _handle_jump(self, feed: Feed | None, epoch: int, batch: int) -> None:
         """Report a jump to (epoch, batch) to the reader process, and refresh the bookmarks cached from there on."""
         _report_jump(feed, self._reached, (epoch, batch))
         earlier = [(position, text) for position, text in self._seen if position < (epoch, batch)]
@@ -86,7 +86,7 @@ class Bookmarks:
 
         If the reader process does not answer, return the nearest cached bookmarks instead.
         """
-        epoch, batch = self.clamp(epoch, batch)
+        epoch, batch = self.clamp_to_delivered(epoch, batch)
         if feed is None or feed.forked or feed.broken:  # there is no reader process that this process can use
             return self.cached(epoch, batch)
         with suppress(RuntimeError, OSError):
@@ -102,7 +102,7 @@ class Bookmarks:
 
     def cached(self, epoch: int, batch: int) -> str:
         """Return the nearest cached bookmarks (file positions) at or before (epoch, batch), or else the loaded ones."""
-        wanted = self.clamp(epoch, batch)
+        wanted = self.clamp_to_delivered(epoch, batch)
         # If a position was cached more than once, its latest answer wins.
         usable = {position: text for position, text in self._seen if position <= wanted}
         if not usable:
@@ -112,11 +112,11 @@ class Bookmarks:
             return usable[nearest]
         return _label_row_counts(usable[nearest], nearest)
 
-    def clamp(self, epoch: int, batch: int) -> tuple[int, int]:
+    def clamp_to_delivered(self, epoch: int, batch: int) -> tuple[int, int]:
         """Limit (epoch, batch) to the position that the training loop has reached, so skipped batches do not count."""
         return min((epoch, batch), self._reached)
 
-    def for_new_process(self, epoch: int, batch: int) -> str:
+    def cached_for_restart(self, epoch: int, batch: int) -> str:
         """Return the cached bookmarks (file positions) from which a new reader process can resume at (epoch, batch)."""
         cached = self.cached(epoch, batch)
         is_from_this_run = cached != self._loaded  # apart from the loaded state, only this run adds to the cache

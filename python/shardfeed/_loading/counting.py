@@ -53,7 +53,7 @@ def needs_saved_state(reader: Reader) -> bool:
     return bool(request.get("AllowChanges") or request["Order"] == "streaming:auto" or has_streams(reader))
 
 
-def _needs_saved_epoch(position: Position, reader: Reader) -> bool:
+def _should_use_saved_epoch(position: Position, reader: Reader) -> bool:
     """Report whether to take the epoch from the checkpoint: resuming requires a state, and set_epoch was not called."""
     was_epoch_set = position.was_epoch_set()
     return needs_saved_state(reader) and not was_epoch_set
@@ -91,7 +91,7 @@ class Count:
         requested_epoch, requested_batch = self.epoch, self.skip
         is_past_start = requested_epoch > 0 or requested_batch > 0
         # A position of (0, 0) may also mean that set_epoch was never called, so that only the state has the epoch.
-        return is_past_start or _needs_saved_epoch(position, reader)
+        return is_past_start or _should_use_saved_epoch(position, reader)
 
     def plan_iteration(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
         """Return the (epoch, batch range) pairs for the next iteration, and advance the requested epoch by one.
@@ -123,7 +123,7 @@ class Count:
         epoch_length = reader.table["batches"]
         requested = self._requested_offset(epoch_length)
 
-        if self._is_request_reliable(checkpoint, position, reader):
+        if self._can_trust_requested_position(checkpoint, position, reader):
             epoch, batch = self.epoch, self.skip
             if checkpoint["shift"]:  # the shift from an earlier resume still applies
                 epoch, batch = divmod(max(0, requested + checkpoint["shift"]), epoch_length)
@@ -137,12 +137,12 @@ class Count:
         epoch, batch, _ = position.start(reader)  # the saved position, converted to the current batch size
         return int(epoch * epoch_length + batch - requested)
 
-    def _is_request_reliable(self, checkpoint: dict[str, Any], position: Position, reader: Reader) -> bool:
+    def _can_trust_requested_position(self, checkpoint: dict[str, Any], position: Position, reader: Reader) -> bool:
         """Report whether the framework's resume position is reliable: its epoch is known, and batching is unchanged."""
         state = checkpoint["state"]
         # Without set_epoch, the requested epoch is only a guess. Skipping batches in the saved epoch confirms it.
         skips_within_saved_epoch = state["epoch"] == self.epoch and self.skip > 0
-        if _needs_saved_epoch(position, reader) and not skips_within_saved_epoch:
+        if _should_use_saved_epoch(position, reader) and not skips_within_saved_epoch:
             return False
         # The Loader has its own `accumulation` argument, which is saved in "order". It affects how batches are formed.
         if reader.parse_order(state.get("order")).accumulation != reader.accumulation():

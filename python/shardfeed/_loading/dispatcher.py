@@ -43,7 +43,7 @@ class Dispatcher:
         in_flight: dict[int, Step] = {}  # submitted steps, by ticket
         unsubmitted: deque[Step] = deque()  # steps that were read ahead, but not yet submitted
 
-        def fill() -> None:
+        def fill_prefetch_queue() -> None:
             """Submit batch requests to the worker pool until the prefetch depth is reached."""
             self.pool.grow()  # adjusts the number of workers for num_workers="auto"
             depth = self.pool.pacer.depth()
@@ -57,12 +57,12 @@ class Dispatcher:
                 self._prefetch_next_epoch(next_epoch_steps, depth - len(in_flight))
 
         try:
-            fill()
+            fill_prefetch_queue()
             while in_flight:
                 ticket = next(iter(in_flight))  # the oldest
                 result = self._wait_for_result(ticket)
                 step = in_flight.pop(ticket)
-                fill()
+                fill_prefetch_queue()
                 yield step, result
                 del result  # lets the batch buffer be reused
         except RuntimeError:  # for example, a worker has died or timed out

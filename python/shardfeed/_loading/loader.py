@@ -581,7 +581,7 @@ class Loader:
 
     def _advise_on_start(self, epoch: int, skip: int) -> None:
         """Warn if a resumed pass may not go on where the run was."""
-        advice.check_epoch(self._position.discarded_epoch(self._reader), epoch)
+        advice.warn_if_state_discarded(self._position.discarded_epoch(self._reader), epoch)
         if self._skipped and (epoch or skip) and not self._informed and counting.needs_saved_state(self._reader):
             self._informed = True
             warn(advice.NO_STATE, ResumeWarning)
@@ -800,7 +800,7 @@ class Loader:
         length = self._reader.table["batches"] if self._own is None else self._own.batch_count_or_none()
         self._position.sync_sampler_epoch(self._sampler_epoch())
         if batch > 0:  # which replaces the loaded position, so the pass can't tell
-            advice.check_epoch(self._position.discarded_epoch(self._reader), self._position.epoch)
+            advice.warn_if_state_discarded(self._position.discarded_epoch(self._reader), self._position.epoch)
         self._position.skip_to(batch, self._reader, length)
 
     def _prepare(self, device: Any) -> None:

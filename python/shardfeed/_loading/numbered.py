@@ -49,7 +49,7 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> ClosableIterat
     reader, times = parts.reader, parts.times
     runner = None if parts.runner is None else parts.runner.clone_for_batches()
     _check_data(reader)
-    _check_before_batch(parts, runner)
+    _check_can_read_batch(parts, runner)
     source = reader.source
     paths = [] if source.files is None else [leaf.path for leaf in source.files.leaves()]
     lengths = LengthCheck(times, source.dataset, reader.request["Seed"], start, paths)
@@ -57,7 +57,7 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> ClosableIterat
         lengths.check(reader.table["batches"], rows=None if source.data is None else len(source.data))
     sampler_watch = None
     if parts.sampler is not None:
-        epochs = parts.sampler.epochs(source.dataset, reader.request["Seed"])
+        epochs = parts.sampler.per_epoch_samplers(source.dataset, reader.request["Seed"])
         sampler_watch = epochs.watch(prefetches=runner is None or runner.uses_workers())
         steps = times.time_sampler(_custom_sampler_steps(parts, parts.sampler, epochs, start, count, lengths))
         read = reader.read_batches(steps) if runner is None else runner.batches(reader, 0, steps, times)
@@ -68,7 +68,7 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> ClosableIterat
     changes = ChangeCheck(sampler_watch, partial(_code_in_workers, reader, runner))
     ready = _move_and_collate(parts, read, changes, next_is_ready=(runner or reader).has_batch)
     return NumberedBatchIterator(
-        deliver(ready, times, partial(_check_before_batch, parts, runner)), reader.lifetime, count, lengths
+        deliver(ready, times, partial(_check_can_read_batch, parts, runner)), reader.lifetime, count, lengths
     )
 
 
@@ -92,7 +92,7 @@ def _check_data(reader: Reader) -> None:
     check_dataset(reader.source.dataset)
 
 
-def _check_before_batch(parts: LoaderParts, runner: Runner | None) -> None:
+def _check_can_read_batch(parts: LoaderParts, runner: Runner | None) -> None:
     """Raise ValueError if batches() would ignore a loaded state or skip(), or cannot seed user code in this thread."""
     if parts.position.has_pending_seek() or parts.has_deferred_skip():
         raise Refusal.PENDING_POSITION.error()

@@ -330,7 +330,7 @@ class Position:
     def save(self, reader: Reader, back: int, end_epoch: bool) -> State:
         """Implement Loader.state_dict. Warn later if training does not continue from the saved position."""
         if not is_endless(reader):
-            self._record_save(back, end_epoch)
+            self._record_save_expectation(back, end_epoch)
         elif end_epoch:
             raise ValueError(
                 "end_epoch=True cannot be used with an endless Stream, which has no epochs. Call state_dict() without "
@@ -338,7 +338,7 @@ class Position:
             )
         return self.state(reader, back, end_epoch)
 
-    def _record_save(self, back: int, end_epoch: bool) -> None:
+    def _record_save_expectation(self, back: int, end_epoch: bool) -> None:
         """Record whether a state being saved assumes that the current iteration continues, to verify that later."""
         step, *_ = self._snapshot_before(back)
         progress, check = self._progress, self.save_check

@@ -224,7 +224,7 @@ class Reader:
         new_tuple = tuple.__new__
         no_positions = range(0)
         if self._bookmarks is not None:  # the data is a Stream
-            take = partial(self._take_stream_batch, feed, self._bookmarks, epoch, itertools.count(skip))
+            take = partial(self._next_stream_batch, feed, self._bookmarks, epoch, itertools.count(skip))
         order = self.table["order"]  # load_state_dict may change the order during the loop
         try:
             for number in range(skip, end):
@@ -382,7 +382,7 @@ class Reader:
 
     def _restore_bookmarks(self, feed: Feed, bookmarks: Bookmarks, epoch: int, first_batch: int) -> None:
         """Send a Stream's cached file positions to a new reader process, so that it need not reread earlier rows."""
-        cached = bookmarks.for_new_process(epoch, first_batch)
+        cached = bookmarks.cached_for_restart(epoch, first_batch)
         if not cached:
             return
         cursor = {
@@ -392,7 +392,7 @@ class Reader:
             "tail": self.request["Tail"],
             "bookmarks": cached,
         }
-        cursor["epoch"], cursor["step"] = bookmarks.clamp(epoch, first_batch)
+        cursor["epoch"], cursor["step"] = bookmarks.clamp_to_delivered(epoch, first_batch)
         # An iteration may start at a position that cannot be resumed. That is harmless, since bookmarks only save work.
         with suppress(ValueError):
             feed.calls().call({"Resume": cursor})
@@ -413,16 +413,16 @@ class Reader:
         feed.workers = None
         try:
             # Once the transforms have run in this process, they stay here, even for a new reader process.
-            if workers.are_enabled() and not self._in_loop:
+            if workers.uses_workers() and not self._in_loop:
                 feed.workers = WorkerJobRunner.start(spec, workers, feed)
         finally:
             if old_workers is not None:
                 old_workers.close()
         if feed.workers is None:  # workers are not wanted or could not start, so run the transforms in this process
-            still_needed = [each for each in self._in_loop if each.is_needed()]
+            still_needed = [each for each in self._in_loop if each.is_reader_alive()]
             self._in_loop = [*still_needed, LocalJobRunner(source.transforms, feed, self.thread_warning)]
 
-    def _take_stream_batch(
+    def _next_stream_batch(
         self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue
     ) -> tuple[object, tuple[int, ...], bool]:
         """Return a Stream's next raw batch. Also refresh the cached bookmarks, and translate the transform's errors."""

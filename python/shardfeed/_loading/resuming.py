@@ -37,7 +37,7 @@ def resume_point(state: State, reader: Reader, world_size_may_change: bool = Fal
     saved = {**current, **state}  # a handwritten state may lack the settings
     if current["order"] == OWN_SAMPLER:
         return _resume_custom_sampler(saved, current, world_size_may_change)
-    epoch, batch = _resume_in_go(saved, reader)
+    epoch, batch = _resume_builtin_sampler(saved, reader)
     if is_endless(reader):
         return ResumePoint(epoch, batch)
     if epoch != saved["epoch"]:
@@ -46,7 +46,7 @@ def resume_point(state: State, reader: Reader, world_size_may_change: bool = Fal
     return ResumePoint(saved["epoch"], batch)
 
 
-def _resume_in_go(saved: State, reader: Reader) -> tuple[int, int]:
+def _resume_builtin_sampler(saved: State, reader: Reader) -> tuple[int, int]:
     """Ask the reader process for the epoch and batch at which a saved state resumes."""
     files = reader.source.files
     # The "order" string ends with a description of the data, including any selection of rows. Older releases
@@ -126,7 +126,7 @@ def apply_data_change(state: State, reader: Reader) -> State:
     This ensures that Go applies the change only once, at the saved position, however often the result is resumed.
     """
     current = run_settings(reader)
-    epoch, batch = _resume_in_go({**current, **state}, reader)  # this also updates reader.table["order"]
+    epoch, batch = _resume_builtin_sampler({**current, **state}, reader)  # this also updates reader.table["order"]
     is_order_unchanged = state.get("order", current["order"]) == reader.table["order"]
     if is_order_unchanged:
         return state

@@ -110,7 +110,7 @@ class Runner:
 
     def uses_workers(self) -> bool:
         """Report whether user code is configured to run in worker processes."""
-        return self._worker_options().are_enabled()
+        return self._worker_options().uses_workers()
 
     def note_start(self, epoch: int, skip: int, is_loaded: bool) -> None:
         """Record that the next iteration starts at batch `skip` of an epoch. is_loaded is true if a state was loaded.
@@ -132,7 +132,7 @@ class Runner:
         steps = resolve_steps(reader, steps)  # validates and completes a custom sampler's steps
         in_process = not self.uses_workers()
         if not in_process:
-            _warm_patch_cache(spec)
+            _prescan_monkey_patches(spec)
         is_first = True
         times.runs_code = True
         run = _run_in_process if in_process else self._run_in_workers
@@ -257,7 +257,7 @@ class Runner:
         """Register new workers for shutdown by Loader.close and, if they are persistent, for reuse in later epochs."""
         reader.lifetime.register(dispatcher.pool, Pool.abort, Pool.wake)
         self._running = (dispatcher, feed, source) if self._persistent else None
-        self._epochs = epochs.StaleCopyDetector.for_set_epoch_objects(source) if self._persistent else None
+        self._epochs = epochs.StaleCopyDetector.watch_set_epoch_objects(source) if self._persistent else None
 
     def _pacer_settings(self, reader: Reader) -> Settings:
         """Return the autotuning settings: the initial worker count and prefetch depth, and whether each may grow."""
@@ -324,7 +324,7 @@ class Runner:
             warn(template % subject)
 
 
-def _warm_patch_cache(spec: BatchSpec) -> None:
+def _prescan_monkey_patches(spec: BatchSpec) -> None:
     """If image transforms may run in Go, scan the image libraries for monkey patches once, not in every worker."""
     has_tried_native = bool(spec.native.verdicts)  # a verdict records whether Go's output matched Python's
     may_run_natively = not spec.native.obstacle

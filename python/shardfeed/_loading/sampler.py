@@ -23,7 +23,7 @@ from .._data.bad_rows import ALL, Allowed
 from .._random.states import keeping_cuda_states
 from .._running.numbered.epochs import EpochSamplers
 from .._running.numbered.sampler_copies import is_standard
-from .._running.samplers import SampledRows, has_rank, known_rows, nested_samplers
+from .._running.samplers import SampledRows, has_rank_attribute, known_rows, nested_samplers
 
 _MAX_NESTED = 16  # the maximum number of nested samplers to inspect
 
@@ -102,7 +102,7 @@ class OwnSampler:
         known = known_rows(self._sampler, row_count)
         if known is None:  # for any other sampler, find them out from the batches that it yields
             sampled = SampledRows(self._run_sampler(), row_count)
-            return sampled, Allowed(sampled.rows)
+            return sampled, Allowed(sampled.row_bitmap)
         if known == ALL:  # every row is allowed
             return self._run_sampler(), None
         return self._run_sampler(), Allowed(lambda: known)
@@ -127,7 +127,7 @@ class OwnSampler:
         """Omit the partial batch if drop_last is set."""
         return (batch for batch in batches if len(batch) == self._size or not self._drop_last)
 
-    def epochs(self, dataset: UserDataset, seed: int) -> EpochSamplers:
+    def per_epoch_samplers(self, dataset: UserDataset, seed: int) -> EpochSamplers:
         """Return an object that creates a seeded copy of the sampler for each epoch, as Loader.batches requires."""
         return EpochSamplers(self._sampler, dataset, seed)
 
@@ -208,7 +208,7 @@ class OwnSampler:
 
     def appears_sharded(self) -> bool:
         """Report whether the sampler, or one that it wraps, appears to shard the data across ranks."""
-        return has_rank(self._nested_samplers())
+        return has_rank_attribute(self._nested_samplers())
 
     def _nested_samplers(self) -> list[Any]:
         """Return the sampler and all samplers nested in it, outermost first."""

@@ -22,7 +22,7 @@ class Workers(NamedTuple):
     init: Callable[[int], object] | None  # worker_init_fn
     persistent: bool
 
-    def are_enabled(self) -> bool:
+    def uses_workers(self) -> bool:
         """Report whether user code should run in worker processes rather than in the main process."""
         if self.count is None:
             return not multiprocessing.current_process().daemon  # a daemon process cannot have children

@@ -139,7 +139,7 @@ class LocalJobRunner:
                 if calls.is_usable() and calls.socket.fileno() in dict(poll.poll(0)):
                     self._run_job(calls)
 
-    def is_needed(self) -> bool:
+    def is_reader_alive(self) -> bool:
         """Report whether the reader process is still running, and so may send more transform jobs."""
         return not self._feed.broken
 

@@ -50,11 +50,11 @@ class Diagnosis:
         if go_stats is None:
             self.stage_seconds = _dataloader_stage_seconds(times)
         else:
-            self.report = self._with_go_stats(self.report, go_stats)
+            self.report = self._merge_go_stats(self.report, go_stats)
             self.stage_seconds = _loader_stage_seconds(times, go_stats)
         self._estimate_unmeasured(stall)
 
-    def _with_go_stats(self, report: Report, go_stats: Json) -> Report:
+    def _merge_go_stats(self, report: Report, go_stats: Json) -> Report:
         """Return a copy of report that uses the Go reader process's measurements for the work that Go performs."""
         times = self._times
         seconds_to_open_data = go_stats["opening"]

@@ -87,7 +87,7 @@ def _launcher_cores(local_ranks: int) -> int:
     A launcher sets a marker such as LOCAL_WORLD_SIZE=8 for its ranks, but does not have that marker itself. So it is
     the nearest ancestor of this process without a marker. Any ancestors in between are wrapper scripts for this rank.
     """
-    markers = _rank_markers(local_ranks)
+    markers = _rank_count_env_entries(local_ranks)
     ancestor_cores, ancestor = 0, os.getppid()
     with suppress(OSError):  # an ancestor of a different user has an unreadable environment, and counts as the launcher
         while markers and ancestor > 0:
@@ -99,7 +99,7 @@ def _launcher_cores(local_ranks: int) -> int:
     return ancestor_cores
 
 
-def _rank_markers(local_ranks: int) -> set[bytes]:
+def _rank_count_env_entries(local_ranks: int) -> set[bytes]:
     """Return the environment entries that declare this number of local ranks, such as b"LOCAL_WORLD_SIZE=8" for 8."""
     names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", *(local_name for _, local_name in _MPI)]
     counts = {name: env_int(name) for name in names}

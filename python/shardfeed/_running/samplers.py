@@ -90,7 +90,7 @@ def remaining_items(iterator: Iterator[_Item]) -> Iterator[_Item]:
     return map(next, repeat(iterator))  # calls next(iterator) until that raises StopIteration
 
 
-def has_rank(samplers: Iterable[object]) -> bool:
+def has_rank_attribute(samplers: Iterable[object]) -> bool:
     """Report whether any of the samplers appears to shard the data across ranks."""
     return any(hasattr(sampler, name) for sampler in samplers for name in _RANK_ATTRIBUTES + _SIZE_ATTRIBUTES)
 
@@ -101,7 +101,7 @@ def declared_rank(samplers: Iterable[object], default: int) -> int:
     return next((int(value) for value in values if isinstance(value, Integral)), default)
 
 
-def exceeds_share(indices_per_rank: int, batch_size: int, dataset_size: int, world_size: int) -> bool:
+def yields_too_many_indices(indices_per_rank: int, batch_size: int, dataset_size: int, world_size: int) -> bool:
     """Report whether a sampler yields more indices per rank than it would if it sharded the dataset across ranks."""
     # A sampler that shards yields each row once over all ranks, plus less than one batch of padding on each rank.
     padding_limit = batch_size * world_size
@@ -158,7 +158,7 @@ class SampledRows:
         self._seen = numpy.zeros(row_count, bool)
         limit = max(_INDICES_PER_ROW * row_count, _MIN_INDICES)
         self._indices_left = min(limit, _MAX_INDICES)  # the indices still to examine
-        # The batches that rows() has read ahead, followed by the exception that ended them, if any.
+        # The batches that row_bitmap() has read ahead, followed by the exception that ended them, if any.
         self._ahead: deque[list[object] | Exception] = deque()
 
     def __iter__(self) -> SampledRows:
@@ -170,7 +170,7 @@ class SampledRows:
             raise batch
         return batch
 
-    def rows(self) -> bytes:
+    def row_bitmap(self) -> bytes:
         """Run the sampler ahead, buffering its batches, and return a bitmap of the rows it yields in this epoch."""
         while self._indices_left > 0:
             try:
@@ -184,7 +184,7 @@ class SampledRows:
         """Return the sampler's next batch, and mark its rows as seen unless the per-epoch index limit was reached."""
         batch = next(self._batches)
         if self._indices_left > 0:
-            self._indices_left -= max(1, len(batch))  # empty batches count too, or rows() might never return
+            self._indices_left -= max(1, len(batch))  # empty batches count too, or row_bitmap() might never return
             # The test for int only saves time: isinstance is slow for an abstract class such as Integral.
             numbers = [int(index) for index in batch if type(index) is int or isinstance(index, Integral)]
             # Negative indices are valid, and count from the end.

@@ -181,7 +181,7 @@ class SaveCheck:
         for save in saves:
             report = save.report or self._warn_once
             if iteration is save.iteration:
-                self._check_saved_iteration(save, has_batch)
+                self._warn_if_epoch_continues(save, has_batch)
             elif has_batch and any(each.iteration is iteration for each in save.started):
                 report(_OTHER_ITERATOR)
             elif may_be_peek or _is_open(save) or _is_evaluating():
@@ -191,7 +191,7 @@ class SaveCheck:
             elif save.expect is Expect.RUNS_TO_END:
                 report(_LEFT_AT_LAST_BATCH)
 
-    def _check_saved_iteration(self, save: _PendingSave, has_batch: bool) -> None:
+    def _warn_if_epoch_continues(self, save: _PendingSave, has_batch: bool) -> None:
         """Warn if the program keeps reading from an iterator after saving its state with end_epoch=True."""
         if save.has_extra_batch:
             self._warn_once(_NOT_ENDED)

@@ -51,20 +51,20 @@ def parse_batch_range(start: int, stop: int | None) -> tuple[int, int | None]:
 
 
 def deliver(
-    batches: Generator[Any, None, None], times: Times, check_request: Callable[[], None]
+    batches: Generator[Any, None, None], times: Times, before_fetch: Callable[[], None]
 ) -> Generator[Any, None, None]:
-    """Yield the batches. check_request runs before each one is fetched, and raises if it must not be."""
+    """Yield the batches. before_fetch runs before each one is fetched, and raises if it must not be."""
     asked_at = times.begin_iteration()
     is_first = True
     try:
         with closing(batches):
-            check_request()
+            before_fetch()
             for batch in batches:
                 delivered_at = times.record_delivery(asked_at, is_first)
                 is_first = False
                 yield batch
                 del batch  # lets the batch buffer be reused
                 asked_at = times.record_request(delivered_at)
-                check_request()
+                before_fetch()
     finally:
         times.end_wait(is_recent=False)

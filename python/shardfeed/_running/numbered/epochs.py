@@ -21,7 +21,7 @@ from ..._random.states import States, generator_state, get_states, set_generator
 from ..._random.threads import gpu_draws, owns_generators, private_generator, settable_torch_generator
 from ..._transforms.state_checks.epochs import StaleCopyDetector
 from ..._workers.outputs.copying import copy_row
-from ..samplers import declared_rank, exceeds_share, has_rank, remaining_items
+from ..samplers import declared_rank, has_rank_attribute, remaining_items, yields_too_many_indices
 from .lengths import LengthCheck
 from .refusals import Refusal, check_sampler
 from .sampler_copies import SamplerTemplate, all_samplers
@@ -119,14 +119,14 @@ class EpochSamplers:
 
     def is_sharded(self, dataset_size: int, world_size: int) -> bool:
         """Report whether the sampler appears to shard the dataset across ranks."""
-        if has_rank(self._originals):
+        if has_rank_attribute(self._originals):
             return True
         # Only a different seed on each rank would make a RandomSampler or WeightedRandomSampler draw different rows.
         if self._template.is_standard and hasattr(self._originals[-1], "replacement"):
             return False
         batch_size = getattr(self._originals[0], "batch_size", None)
         batch_size = batch_size if isinstance(batch_size, int) else 1
-        return not exceeds_share(len(self.sampler(0)) * batch_size, batch_size, dataset_size, world_size)
+        return not yields_too_many_indices(len(self.sampler(0)) * batch_size, batch_size, dataset_size, world_size)
 
 
 def _require_nonempty(length: int, epoch: int) -> int:

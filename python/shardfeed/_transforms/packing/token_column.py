@@ -49,7 +49,7 @@ class TokenColumn:
             self._runs.append((dtype, self.current_run))
         self.current_run.append(data)
 
-    def can_extend_run(self, values: list[Sample]) -> bool:
+    def can_append_in_bulk(self, values: list[Sample]) -> bool:
         """Report whether all `values` are 1-D NumPy arrays with the same dtype as the most recently added row."""
         return (
             set(map(type, values)) == {ndarray}

@@ -148,7 +148,7 @@ class TokenCollector:
             values = {key: list(map(itemgetter(key), rows)) for key in self._expected_keys}
         except KeyError:
             return False
-        if not all(column.can_extend_run(values.get(column.name, [])) for column in self._columns):
+        if not all(column.can_append_in_bulk(values.get(column.name, [])) for column in self._columns):
             return False
         for column in self._columns:
             column.current_run += map(ndarray.tobytes, values[column.name])

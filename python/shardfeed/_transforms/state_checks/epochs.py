@@ -49,7 +49,7 @@ class StaleCopyDetector:
         self._copied = Attributes(roots(), opaque)
 
     @staticmethod
-    def for_set_epoch_objects(source: Source) -> StaleCopyDetector:
+    def watch_set_epoch_objects(source: Source) -> StaleCopyDetector:
         """Watch all objects that have a set_epoch method in the Dataset, transform and collator of `source`."""
         found = filter(_has_set_epoch, reachable(user_code_roots(source)))
         roots = {str(number): each for number, each in enumerate(found)}

@@ -197,7 +197,7 @@ class _CallInputs:
             if is_immutable or self._can_skip_snapshot(name):
                 self._unchanged[name][id(value)] = row.number
             else:
-                snapshot = self._snapshotter().take(value)
+                snapshot = self._snapshotter().snapshot(value)
                 self.mutable_columns.append((name, (row.number,), (value,), (snapshot,)))
         return self._tag_labels(dict(row))
 
@@ -229,7 +229,7 @@ class _CallInputs:
             mutable_values = list(compress(values, mutable_flags))
             mutable_rows = list(compress(row_numbers, mutable_flags))
             self.mutable_columns.append(
-                (column, mutable_rows, mutable_values, self._snapshotter().take_all(mutable_values))
+                (column, mutable_rows, mutable_values, self._snapshotter().snapshot_all(mutable_values))
             )
             ids_and_rows = compress(ids_and_rows, map(not_, mutable_flags))
         self._unchanged[column].update(ids_and_rows)
@@ -240,16 +240,16 @@ class _CallInputs:
         This excludes columns that the writer cannot copy, and class labels, which are tagged with their column instead.
         """
         copyable = self._tracking.copyable_columns
-        return (copyable is None or column in copyable) and not self._needs_label_tags(column)
+        return (copyable is None or column in copyable) and not self._is_transformed_label_column(column)
 
-    def _needs_label_tags(self, column: str) -> bool:
+    def _is_transformed_label_column(self, column: str) -> bool:
         """Report whether `column` contains class labels that are passed to the transform."""
         return column in self._tracking.classes and (self._affected_columns is None or column in self._affected_columns)
 
     def _tag_labels(self, row: _Row) -> _Row:
         """Replace each class label in `row` with a Code, an int subclass that remembers its column. Return `row`."""
         for name, stored in self._tracking.classes.items():
-            if type(row.get(name)) is int and self._needs_label_tags(name):
+            if type(row.get(name)) is int and self._is_transformed_label_column(name):
                 row[name] = Code.of(row[name], stored, name)
         return row
 
@@ -268,7 +268,7 @@ class _CallInputs:
         """Record which mutable inputs the transform left unchanged, by comparing snapshots from before and after it."""
         for name, rows, values, old_snapshots in self.mutable_columns:
             unchanged = self._unchanged[name]
-            for row, value, old, new in zip(rows, values, old_snapshots, self._snapshotter().take_all(values)):
+            for row, value, old, new in zip(rows, values, old_snapshots, self._snapshotter().snapshot_all(values)):
                 if old is not None and old == new:  # None means that no snapshot could be taken
                     unchanged[id(value)] = row
 
@@ -421,7 +421,7 @@ class _CallInputs:
             self._sizes = {_type_and_length(given) for _, _, values, _ in self.mutable_columns for given in values}
         if _type_and_length(value) not in self._sizes:
             return None
-        snapshot = self._snapshotter().take(value)
+        snapshot = self._snapshotter().snapshot(value)
         if snapshot is None:
             return None
         if self._by_snapshot is None:

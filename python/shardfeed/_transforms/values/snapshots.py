@@ -22,7 +22,7 @@ from ..._feed import originals
 _SUPPORTED_PACKAGES = frozenset(
     {"builtins", "copyreg", "datetime", "dateutil", "decimal", "numpy", "pandas", "pyarrow", "pytz", "uuid", "zoneinfo"}
 )
-_SMALL_PICKLE_BYTES = 4096  # pickles below this many bytes use the fast path in take_all
+_SMALL_PICKLE_BYTES = 4096  # pickles below this many bytes use the fast path in snapshot_all
 
 
 def is_mutable_type(cls: type) -> bool:
@@ -50,7 +50,7 @@ class Snapshotter(pickle.Pickler):
         self._include_arrays = include_arrays
         self._originals: list[object] = []  # keeps the originals alive, so that their ids aren't reused
 
-    def take(self, value: Sample) -> Hashable:
+    def snapshot(self, value: Sample) -> Hashable:
         """Return a hashable snapshot of the current contents of `value`, or None if the value is unsupported."""
         if originals.is_image_type(type(value)):
             return originals.original_if_unchanged(value)
@@ -61,9 +61,9 @@ class Snapshotter(pickle.Pickler):
             return None
         return b"".join(self._parts)
 
-    def take_all(self, values: Sequence[Sample]) -> Sequence[Hashable]:
+    def snapshot_all(self, values: Sequence[Sample]) -> Sequence[Hashable]:
         """Return a snapshot of each value's current contents, or None for an unsupported value."""
-        first = self.take(values[0])
+        first = self.snapshot(values[0])
         if len(values) == 1:
             return (first,)
         is_small = type(first) is bytes and len(first) < _SMALL_PICKLE_BYTES
@@ -74,7 +74,7 @@ class Snapshotter(pickle.Pickler):
                 list(map(self.dump, values))
                 if len(self._parts) == len(values):  # no pickle took several parts
                     return list(self._parts)
-        return [first, *map(self.take, values[1:])]
+        return [first, *map(self.snapshot, values[1:])]
 
     def reducer_override(self, value: Any) -> Any:
         """Restrict pickling to supported types, and represent an unmodified image by the identity of its source file.
