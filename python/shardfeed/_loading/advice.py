@@ -36,7 +36,10 @@ def check_order(order: str, shuffle: bool) -> None:
 
 
 def warn_if_state_discarded(discarded_epoch: int | None, epoch: int) -> None:
-    """Warn that set_epoch(epoch) has discarded a state saved in discarded_epoch. Do nothing if that is None."""
+    """Warn if calling set_epoch(epoch) has discarded the position that load_state_dict restored.
+
+    `discarded_epoch` is the epoch in which that position was saved, or None if nothing was discarded.
+    """
     if discarded_epoch is not None:
         warn(
             "The Loader will not resume from the saved position: the loaded state was saved in epoch "
@@ -97,7 +100,7 @@ def check_first_batch(
 def _trainer_warnings(
     trainer: Any, loader: object, batch_size: int | None, reader: Reader, sampler: OwnSampler | None, batch: object
 ) -> Iterator[str]:
-    """Yield a warning, or "", for each Trainer setting that may not work with this Loader."""
+    """Compare the Trainer's settings with the Loader's. Each check yields a warning, or "" if it passes."""
     grouping = reader.source.files.groups if reader.source.files else ""  # set by pack() and bucket()
     if grouping == "pack":
         yield trainers.attention_leak_warning(trainer, batch)  # the model may let packed documents attend to each other

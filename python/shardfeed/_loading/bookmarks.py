@@ -48,7 +48,10 @@ class Bookmarks:
         return other
 
     def load(self, bookmarks: str, epoch: int, batch: int) -> None:
-        """Record that a loaded state resumes at (epoch, batch). Its bookmarks, if not empty, replace the cache."""
+        """Record that a checkpoint resumes at (epoch, batch), and cache its `bookmarks` (file positions).
+
+        They replace the entire cache, unless `bookmarks` is empty.
+        """
         self._reached = epoch, batch
         self._due = 0.0
         self._is_unchecked = bool(bookmarks)
@@ -68,7 +71,7 @@ class Bookmarks:
             self.fetch(feed, epoch, batch + 1)
 
     def _handle_jump(self, feed: Feed | None, epoch: int, batch: int) -> None:
-        """Report a jump to (epoch, batch) to the reader process, and refresh the bookmarks cached from there on."""
+        """Notify the reader process that training jumped to (epoch, batch), and update the cached file positions."""
         _report_jump(feed, self._reached, (epoch, batch))
         earlier = [(position, text) for position, text in self._seen if position < (epoch, batch)]
         self._seen = deque(earlier, maxlen=_CACHE_SIZE)
@@ -76,7 +79,7 @@ class Bookmarks:
         self.fetch(feed, epoch, batch)
 
     def refresh_if_due(self, feed: Feed, epoch: int, batch: int) -> None:
-        """Fetch and cache the Stream's bookmarks for (epoch, batch), at most once every _INTERVAL seconds."""
+        """Fetch and cache the Stream's file positions for (epoch, batch), at most once every _INTERVAL seconds."""
         if monotonic() >= self._due:
             self.fetch(feed, epoch, batch)
             self._due = monotonic() + _INTERVAL
@@ -101,7 +104,10 @@ class Bookmarks:
         return self.cached(epoch, batch)
 
     def cached(self, epoch: int, batch: int) -> str:
-        """Return the nearest cached bookmarks (file positions) at or before (epoch, batch), or else the loaded ones."""
+        """Return the most recent cached bookmarks (file positions) at or before (epoch, batch).
+
+        If there are none, return the bookmarks from the last loaded checkpoint.
+        """
         wanted = self.clamp_to_delivered(epoch, batch)
         # If a position was cached more than once, its latest answer wins.
         usable = {position: text for position, text in self._seen if position <= wanted}
@@ -113,7 +119,10 @@ class Bookmarks:
         return _label_row_counts(usable[nearest], nearest)
 
     def clamp_to_delivered(self, epoch: int, batch: int) -> tuple[int, int]:
-        """Limit (epoch, batch) to the position that the training loop has reached, so skipped batches do not count."""
+        """Return the earlier of (epoch, batch) and the position just after the last delivered batch.
+
+        Loader.skip can move the Loader beyond that position, but the rows that it skips must not count as delivered.
+        """
         return min((epoch, batch), self._reached)
 
     def cached_for_restart(self, epoch: int, batch: int) -> str:
@@ -124,12 +133,16 @@ class Bookmarks:
 
 
 def add_own_flag(bookmarks: str) -> str:
-    """Add the "own" flag to a Stream's bookmarks, so that Go accepts them without the other ranks' bookmarks."""
+    """Append the word "own" to `bookmarks`, a Stream's encoded file positions.
+
+    The word tells the reader process that this rank is continuing its own run, so it can resume without the file
+    positions of the other ranks.
+    """
     return f"{remove_own_flag(bookmarks)} own".lstrip()
 
 
 def remove_own_flag(bookmarks: str) -> str:
-    """Return a Stream's bookmarks without the "own" flag, which is not saved in checkpoints."""
+    """Undo add_own_flag. The flag applies only to the current run, and must not be saved in a checkpoint."""
     return " ".join(word for word in bookmarks.split() if word != "own")
 
 

@@ -54,7 +54,10 @@ def needs_saved_state(reader: Reader) -> bool:
 
 
 def _should_use_saved_epoch(position: Position, reader: Reader) -> bool:
-    """Report whether to take the epoch from the checkpoint: resuming requires a state, and set_epoch was not called."""
+    """Report whether to resume in the checkpoint's epoch, rather than the one that the framework requested.
+
+    That is the case if the sampling order may depend on the run's history, and set_epoch was not called.
+    """
     was_epoch_set = position.was_epoch_set()
     return needs_saved_state(reader) and not was_epoch_set
 
@@ -138,7 +141,11 @@ class Count:
         return int(epoch * epoch_length + batch - requested)
 
     def _can_trust_requested_position(self, checkpoint: dict[str, Any], position: Position, reader: Reader) -> bool:
-        """Report whether the framework's resume position is reliable: its epoch is known, and batching is unchanged."""
+        """Report whether the position at which Trainer or Accelerate asks to resume can be used as is.
+
+        It cannot if its epoch is only a guess, or if the epoch length, global batch size or gradient accumulation has
+        changed since `checkpoint` was saved.
+        """
         state = checkpoint["state"]
         # Without set_epoch, the requested epoch is only a guess. Skipping batches in the saved epoch confirms it.
         skips_within_saved_epoch = state["epoch"] == self.epoch and self.skip > 0
@@ -168,7 +175,10 @@ class Count:
                 resumes.warn_unless_loop_skips(message)
 
     def _try_load(self, state: dict[str, Any], position: Position, reader: Reader) -> bool:
-        """Load state and return True. If it is incompatible, warn and return False if that is safe, or else raise."""
+        """Load `state` into `position`, and report whether that succeeded.
+
+        An incompatible state causes a warning if training can continue without it, and a ValueError otherwise.
+        """
         try:
             # Custom samplers never get here, because their Loaders save no record.
             position.load(state, reader, sampler_has_epoch=False)

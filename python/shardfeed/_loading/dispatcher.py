@@ -100,7 +100,7 @@ class Dispatcher:
         return self.pool.submit(step, step.number)  # the number selects the worker, round-robin
 
     def _prefetch_next_epoch(self, next_epoch_steps: Iterator[Step] | None, max_speculative: int) -> None:
-        """Submit the next epoch's first batches to the workers, until max_speculative of them are in flight."""
+        """Submit the next epoch's first batches to the workers, keeping at most `max_speculative` in flight."""
         # A used batch buffer normally returns to its worker with the next task. At the end of an epoch there may be no
         # next task, so return the buffers now.
         self.pool.release_buffers()

@@ -93,7 +93,11 @@ def _check_data(reader: Reader) -> None:
 
 
 def _check_can_read_batch(parts: LoaderParts, runner: Runner | None) -> None:
-    """Raise ValueError if batches() would ignore a loaded state or skip(), or cannot seed user code in this thread."""
+    """Raise ValueError if Loader.batches cannot produce its next batch correctly.
+
+    That happens if load_state_dict or skip has set a position, which it would ignore, or if user code would run outside
+    the main thread, where it cannot be seeded.
+    """
     if parts.position.has_pending_seek() or parts.has_deferred_skip():
         raise Refusal.PENDING_POSITION.error()
     if runner is not None and not owns_generators() and not runner.uses_workers():
@@ -106,7 +110,10 @@ def _chain_epochs(
     start: int,
     count: int | None,
 ) -> Generator[_Item, None, None]:
-    """Yield `count` items from number `start` on, across epochs. read_epoch is Reader.batches or Reader.steps."""
+    """Concatenate all epochs, and yield `count` items starting at index `start`. If `count` is None, never stop.
+
+    `read_epoch` yields the items of one epoch. It is Reader.batches or Reader.steps.
+    """
     first_epoch, skip = divmod(start, epoch_length)
     for epoch in itertools.count(first_epoch):
         needs_next_epoch = count is None or count > epoch_length - skip

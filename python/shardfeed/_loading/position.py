@@ -130,7 +130,7 @@ class Position:
         self._state = self._next_start_state()
 
     def _next_start_state(self) -> State:
-        """Return the state at which the next iteration starts: the loaded state if its epoch matches, or batch 0."""
+        """Return the loaded state dict if it was saved in the upcoming epoch, or else the start of that epoch."""
         return self._loaded if self._loaded.get("epoch") == self.epoch else {"epoch": self.epoch, "batch": 0}
 
     def was_epoch_set(self) -> bool:
@@ -245,7 +245,7 @@ class Position:
             self.save_check.note_next(progress, has_batch=True, may_be_peek=may_be_peek, epoch=progress.chosen_epoch)
 
     def _switch_to(self, progress: IterationProgress) -> None:
-        """Make state_dict describe the given iteration again, after another iterator over the Loader was used."""
+        """Make `progress` the iteration whose position state_dict reports. A Loader can have several open iterators."""
         self._progress = progress
         self.owner = progress.iteration
         self.step = progress.step
@@ -282,7 +282,10 @@ class Position:
 
     @contextmanager
     def track_iteration(self, progress: IterationProgress | None, reader: Reader) -> Iterator[None]:
-        """Mark an iteration as finished when the context exits. progress is None for untracked Loader.epoch loops."""
+        """Return a context manager that marks an iteration as finished on exit.
+
+        `progress` is None for a loop over Loader.epoch(), which does not affect state_dict.
+        """
         try:
             yield
         finally:
@@ -292,7 +295,11 @@ class Position:
                 self._end_iteration(progress, reader)
 
     def _end_iteration(self, progress: IterationProgress, reader: Reader) -> None:
-        """Mark an iteration as finished. If it was only a peek inside another loop, resume tracking that loop."""
+        """Mark an iteration as finished.
+
+        If it only peeked at the data from inside another loop, as next(iter(loader)) does, state_dict goes back to
+        reporting the outer loop's position.
+        """
         outer, progress.outer = progress.outer, None
         progress.is_running = False
         if outer is None or not outer.is_running:
@@ -339,7 +346,10 @@ class Position:
         return self.state(reader, back, end_epoch)
 
     def _record_save_expectation(self, back: int, end_epoch: bool) -> None:
-        """Record whether a state being saved assumes that the current iteration continues, to verify that later."""
+        """Record whether the state being saved expects the training loop to continue the current epoch.
+
+        SaveCheck warns later if the loop does otherwise. `back` and `end_epoch` are the arguments of state_dict.
+        """
         step, *_ = self._snapshot_before(back)
         progress, check = self._progress, self.save_check
         if step is None or progress is None:
@@ -365,7 +375,7 @@ class Position:
 
     @cached_property
     def save_check(self) -> SaveCheck:
-        """The checker that warns about states that would resume incorrectly. Created lazily, to stay out of pickles."""
+        """The checker that warns if a saved state would resume incorrectly. Created lazily to avoid pickling it."""
         return SaveCheck()
 
     def state(self, reader: Reader, back: int = 0, end_epoch: bool = False) -> State:

@@ -308,7 +308,10 @@ class Reader:
                 feed.end(queue)
 
     def steps(self, epoch: int, skip: int, prefetch_next: bool) -> Generator[Step, None, None]:
-        """Yield each batch's row indices and seeding positions from the built-in sampler, starting at batch `skip`."""
+        """Yield a Step for each batch that the built-in sampler produces in `epoch`, omitting the first `skip`.
+
+        A Step lists the batch's row indices, and the positions from which their random seeds are derived.
+        """
         place = self.place
         with closing(self.batches(epoch, skip, prefetch_next)) as batches:
             for step, batch in batches:

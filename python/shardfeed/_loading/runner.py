@@ -101,7 +101,7 @@ class Runner:
         return len(self._skipped)
 
     def clone_for_batches(self) -> Runner:
-        """Return a Runner for one Loader.batches call, with separate workers but a shared count of skipped rows."""
+        """Return a new Runner for Loader.batches(). It has its own workers, but shares the skipped row count."""
         runner = Runner(self._workers, self._ahead, self._timeout, self._method, self._init, persistent=False)
         runner.grows = self.grows
         runner._reseeds_each_batch = True
@@ -325,7 +325,10 @@ class Runner:
 
 
 def _prescan_monkey_patches(spec: BatchSpec) -> None:
-    """If image transforms may run in Go, scan the image libraries for monkey patches once, not in every worker."""
+    """Scan the image libraries for monkey patches now, so that each worker need not repeat the scan.
+
+    The result is needed only if image transforms may run in Go, so do nothing otherwise.
+    """
     has_tried_native = bool(spec.native.verdicts)  # a verdict records whether Go's output matched Python's
     may_run_natively = not spec.native.obstacle
     if has_tried_native and may_run_natively:
@@ -354,12 +357,12 @@ def _run_in_process(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: 
 
 
 def _with_allowed_rows(step: Step) -> Step:
-    """Return a copy of step that includes the lazily computed set of rows that may replace an unreadable row."""
+    """Compute which rows may be substituted for an unreadable row, and return a copy of `step` that lists them."""
     return step._replace(allowed=step.allowed.found())
 
 
 def _track_epoch_length(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
-    """Yield the steps unchanged, while reporting the epoch's batch count to pacer, which tunes the worker count."""
+    """Yield `steps` unchanged, and report the number of batches in the epoch to `pacer`, the worker autotuner."""
     count = 0
     for step in steps:
         count = step.number + 1
@@ -369,7 +372,10 @@ def _track_epoch_length(steps: Iterator[Step], pacer: Pacer) -> Iterator[Step]:
 
 
 def _update_step(step: Step, result: Result, reader: Reader) -> Step:
-    """Return step, updated with the replaced rows, dropped rows and row origins from building its batch."""
+    """Return the batch description `step`, updated with the rows that were actually loaded according to `result`.
+
+    Unreadable rows may have been replaced or dropped. The rows' origins are copied too.
+    """
     if result.samples is not None:
         step = with_replacements(reader, step, result.samples)
     if result.drops is not None:
@@ -380,7 +386,7 @@ def _update_step(step: Step, result: Result, reader: Reader) -> Step:
 
 
 def _set_metadata(batch: Batch, step: Step, tensors: bool) -> None:
-    """Copy the epoch, batch number, row indices and other metadata from step to a batch that user code has built."""
+    """Copy the epoch, batch number, row indices and other metadata from `step` to `batch`."""
     batch.epoch, batch.index, batch.padded = step.epoch, step.number, step.padded
     dtype = None if len(step.samples) else "int64"  # NumPy would make an empty array float64
     batch._samples = numpy.array(step.samples, dtype)

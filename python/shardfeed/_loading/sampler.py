@@ -193,7 +193,10 @@ class OwnSampler:
         return self.epoch_attribute() or 0
 
     def set_epoch(self, epoch: int, at_any_depth: bool) -> None:
-        """Call set_epoch on the outermost sampler that defines it. Without at_any_depth, unwrap only one level."""
+        """Call set_epoch on the outermost of the nested samplers that defines it.
+
+        If `at_any_depth` is false, consider only the sampler itself and its `sampler` attribute.
+        """
         candidates = (
             self._nested_samplers() if at_any_depth else [self._sampler, getattr(self._sampler, "sampler", None)]
         )

@@ -31,7 +31,10 @@ def run_settings(reader: Reader, place: Place | None = None) -> State:
 
 
 def build_state(epoch: int, batch: int, settings: State, digest: str | None, info: SamplerInfo) -> State:
-    """Build a state dict, except for a Stream's bookmarks. digest and info apply only to a custom sampler."""
+    """Return the state dict for resuming at (epoch, batch). The caller adds a Stream's file positions.
+
+    `digest`, a hash of the indices sampled so far, and `info` are used only with a custom sampler.
+    """
     state = {"epoch": epoch, "batch": batch, **settings}
     if settings["order"] != OWN_SAMPLER:
         return state
@@ -50,7 +53,7 @@ def build_state(epoch: int, batch: int, settings: State, digest: str | None, inf
 
 
 def with_bookmarks(state: State, reader: Reader) -> State:
-    """For a Stream, return state with its bookmarks (file positions) filled in, and their internal flag removed."""
+    """Return `state` with the bookmarks (file positions) to save in a checkpoint, if the Loader reads a Stream."""
     if not has_streams(reader):
         return state
     if BOOKMARKS in state:
@@ -59,5 +62,5 @@ def with_bookmarks(state: State, reader: Reader) -> State:
 
 
 def with_own_flag(state: State) -> State:
-    """Return state with its bookmarks flagged, so that Go resumes the Stream without the other ranks' bookmarks."""
+    """Return `state` marked as this rank's own, so a Stream can resume without other ranks' file positions."""
     return {**state, BOOKMARKS: add_own_flag(state[BOOKMARKS])} if BOOKMARKS in state else state

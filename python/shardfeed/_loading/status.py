@@ -74,7 +74,10 @@ def _advice_for_epoch_stalls(reader: Reader, runner: Runner | None) -> str:
 
 
 def collect_final_stats(reader: Reader, runner: Runner | None, position: Position, times: Times) -> Stats | None:
-    """Before a Loader closes, cache a Stream's position and return the final statistics, or None if unavailable."""
+    """Return the statistics of a Loader that is about to close, or None if they are unavailable.
+
+    Also cache a Stream's file positions, so that state_dict still works afterwards.
+    """
     feed = reader.feed  # the connection to the reader process
     if feed is None or reader.lifetime.closed:
         return None

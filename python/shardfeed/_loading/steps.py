@@ -21,14 +21,18 @@ if TYPE_CHECKING:
 
 
 def validate_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
-    """Return the steps, validating a custom sampler's row indices if the reader process is going to read those rows."""
+    """Wrap `steps` to validate each batch's row indices, if they come from a custom sampler and refer to data files."""
     if reader.source.files and reader.request["OwnSampler"]:
         return (step._replace(samples=row_numbers(step.samples, reader.table["rows"])) for step in steps)
     return steps
 
 
 def resolve_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
-    """Validate a custom sampler's indices, expand length buckets into rows, and look up each row's mixture source."""
+    """Yield `steps` with a custom sampler's indices validated and converted to row numbers.
+
+    With length bucketing, each index is expanded to the rows in that bucket. For a mixture of datasets, each row's
+    source is looked up too.
+    """
     for step in validate_steps(reader, steps):
         if reader.request["OwnSampler"] and (reader.table["sources"] or reader.table["buckets"]):
             samples, sources = reader.calls().resolve(step.samples)
@@ -40,7 +44,10 @@ def resolve_steps(reader: Reader, steps: Iterator[Step]) -> Iterator[Step]:
 
 
 def with_replacements(reader: Reader, step: Step, samples: list[Any]) -> Step:
-    """Return step with new row indices, after unreadable rows were replaced. In a mixture, also update the sources."""
+    """Return a copy of `step` whose row indices are `samples`, which includes the substitutes for unreadable rows.
+
+    For a mixture of datasets, also update each row's source.
+    """
     # Look up the sources again. With buckets that is impossible, since resolve would take the rows for bucket numbers.
     if step.sources is not None and not reader.table["buckets"]:
         sources = reader.calls().resolve(samples)[1] if samples else []  # resolve returns (rows, sources)

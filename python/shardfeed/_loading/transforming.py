@@ -144,7 +144,7 @@ class LocalJobRunner:
         return not self._feed.broken
 
     def restore_exception(self, failure: Failure) -> Failure:
-        """Return a failure reported by the reader process with the transform's original exception and traceback."""
+        """Return a copy of `failure` that has the exception object and traceback originally raised by the transform."""
         original = self._transformer.failures.pop_original(failure)
         return Failure(original.error, failure.where, original.trace)
 
@@ -169,7 +169,10 @@ class LocalJobRunner:
 
 
 def _register_worker(feed: Feed, worker_id: int) -> Calls:
-    """Register a worker with the reader process, and return its connection. Closing that signals the worker's exit."""
+    """Register a worker with the reader process, and return the connection on which the worker receives jobs.
+
+    When the connection closes, the reader process assumes that the worker has exited.
+    """
     calls = feed.connect()
     widen(calls.socket, 1 << 20)  # a larger socket buffer lets the worker send a result without blocking
     calls.call({"Enlist": worker_id})  # from now on, this connection carries jobs and their results

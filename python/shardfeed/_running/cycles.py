@@ -26,7 +26,7 @@ def is_cycled(iterators: Iterable[object]) -> bool:
 
 
 def _wrapped_iterators(iterator: object) -> list[object]:
-    """Return iterator and all iterators nested in it. Include tuples, in which zip and map store their inputs."""
+    """Return `iterator` and all iterators that it wraps, including the tuples that hold zip's and map's inputs."""
     found = [iterator]
     for each in itertools.islice(found, _MAX_WRAPPERS):
         held = gc.get_referents(each)[:_MAX_WRAPPERS]

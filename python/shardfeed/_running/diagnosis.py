@@ -55,7 +55,7 @@ class Diagnosis:
         self._estimate_unmeasured(stall)
 
     def _merge_go_stats(self, report: Report, go_stats: Json) -> Report:
-        """Return a copy of report that uses the Go reader process's measurements for the work that Go performs."""
+        """Return a copy of `report`, updated with the timings measured by the Go reader process."""
         times = self._times
         seconds_to_open_data = go_stats["opening"]
         report = replace(report, start=report.start + seconds_to_open_data, batch_rows=go_stats.get("batch_rows", 0))

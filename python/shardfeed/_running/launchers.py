@@ -100,7 +100,7 @@ def _launcher_cores(local_ranks: int) -> int:
 
 
 def _rank_count_env_entries(local_ranks: int) -> set[bytes]:
-    """Return the environment entries that declare this number of local ranks, such as b"LOCAL_WORLD_SIZE=8" for 8."""
+    """Return the environment entries, like b"LOCAL_WORLD_SIZE=8", that set the ranks per node to `local_ranks`."""
     names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", *(local_name for _, local_name in _MPI)]
     counts = {name: env_int(name) for name in names}
     counts["SLURM_STEP_TASKS_PER_NODE"] = _slurm_local_tasks()

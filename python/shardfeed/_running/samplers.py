@@ -86,12 +86,12 @@ def getattr_or_none(value: object, name: str) -> object:
 
 
 def remaining_items(iterator: Iterator[_Item]) -> Iterator[_Item]:
-    """Wrap a sampler's iterator so that only __next__ is called. Its __iter__ may be missing, or may restart it."""
+    """Iterate over the rest of `iterator` without calling its __iter__, which may be missing or may restart it."""
     return map(next, repeat(iterator))  # calls next(iterator) until that raises StopIteration
 
 
 def has_rank_attribute(samplers: Iterable[object]) -> bool:
-    """Report whether any of the samplers appears to shard the data across ranks."""
+    """Report whether any sampler has a rank or world size attribute, which suggests that it shards the data."""
     return any(hasattr(sampler, name) for sampler in samplers for name in _RANK_ATTRIBUTES + _SIZE_ATTRIBUTES)
 
 
@@ -171,7 +171,7 @@ class SampledRows:
         return batch
 
     def row_bitmap(self) -> bytes:
-        """Run the sampler ahead, buffering its batches, and return a bitmap of the rows it yields in this epoch."""
+        """Return a bitmap of the rows that the sampler yields in this epoch, by reading and buffering its batches."""
         while self._indices_left > 0:
             try:
                 self._ahead.append(self._next_batch())

@@ -110,7 +110,7 @@ class SaveCheck:
 
     @contextmanager
     def reporting_to(self, report: Callable[[str], None]) -> Iterator[None]:
-        """For states saved within this context, pass resume warnings to `report`, which may suppress them."""
+        """Return a context manager that redirects warnings about states saved inside it to the `report` callback."""
         self._report = report
         try:
             yield
@@ -161,7 +161,10 @@ class SaveCheck:
         self.note_next(iteration, has_batch=False, may_be_peek=False, epoch=epoch)
 
     def note_save(self, iteration: object, expect: Expect, epoch: int | None = None, generators: object = None) -> None:
-        """Record a state_dict call, and what the state assumes about the iteration it describes (which may be None)."""
+        """Record a state_dict call, in order to warn later if training does not continue from the saved position.
+
+        `iteration` is the loop whose position was saved, or None. `expect` says whether that loop should continue.
+        """
         if not self._is_enabled:
             return
         if self._has_numbered_batches and not self._has_iterated:

@@ -176,7 +176,10 @@ class Times:
         return now
 
     def end_wait(self, is_recent: bool = True) -> None:
-        """Record a wait that ended without a batch, if any. It counts toward recent_wait_share only if is_recent."""
+        """Stop timing a batch request that produced no batch, because the epoch ended or an error occurred.
+
+        Do nothing if no request is pending. If `is_recent` is false, exclude the time from Stats.recent_wait_share.
+        """
         requested_at, self._requested_at = self._requested_at, None
         if requested_at is not None:
             waited = perf_counter() - requested_at

@@ -53,7 +53,7 @@ def parse_batch_range(start: int, stop: int | None) -> tuple[int, int | None]:
 def deliver(
     batches: Generator[Any, None, None], times: Times, before_fetch: Callable[[], None]
 ) -> Generator[Any, None, None]:
-    """Yield the batches. before_fetch runs before each one is fetched, and raises if it must not be."""
+    """Yield `batches`, recording the wait for each in `times`. Call `before_fetch` before fetching each batch."""
     asked_at = times.begin_iteration()
     is_first = True
     try:

@@ -107,7 +107,10 @@ class EpochSamplers:
             skip = max(0, skip - length)
 
     def watch(self, prefetches: bool) -> StaleCopyDetector:
-        """Return a detector for changes to the samplers. prefetches is true if epochs are sampled in advance."""
+        """Return a detector that reports if the program modifies its sampler after batches() has copied it.
+
+        `prefetches` is true if an epoch's indices may be sampled before training reaches that epoch.
+        """
         # The copies share a standard sampler's indices and weights, so an in-place change takes effect, except in an
         # epoch that was already drawn.
         opaque = self._template.dataset_ids | (set() if prefetches else self._template.shared_ids)

@@ -58,7 +58,7 @@ class ShardingCheck:
                 self._warn(_UNSHARDED)
 
     def note_batch(self, epoch: int, number_in_epoch: int, indices: Index) -> None:
-        """Record a batch's indices. Once there are enough, warn if another rank has sampled the same rows."""
+        """Record a batch's indices. After the first _MIN_ROWS rows, warn if another rank has sampled the same ones."""
         if self._is_done:
             return
         self._drawn += [(epoch, number_in_epoch, row_key(index)) for index in index_list(indices)]

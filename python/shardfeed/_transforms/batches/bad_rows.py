@@ -50,7 +50,7 @@ class BadRows(Skipper):
         self.dropped: dict[int, str] = {}  # the error messages of the rows that drop_bad omits, by k
 
     def skip(self, row: Index, error: BaseException) -> None:
-        """Record that `row` failed with `error`, without replacing it. The training process limits such errors."""
+        """Record that `row` was skipped because of `error`. The training process enforces the limit on skipped rows."""
         failure = self._wrap_row_error(row, error)
         self.skipped[int(row)] = failure
 

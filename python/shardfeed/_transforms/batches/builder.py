@@ -231,7 +231,7 @@ class BatchBuilder:
         return self._load_each(step, rows, preloaded, transform, seeder(*seed_key))
 
     def _can_collate_directly(self, preloaded: object) -> bool:
-        """Report whether the `preloaded` samples can go straight to the collator, given that there is no transform."""
+        """Report whether the `preloaded` samples can be collated without per-row processing. Assumes no transform."""
         if self._reader.uses_getitems:  # its result may have a form that only the collator understands
             return True
         if not self._reader.holds_rows:

@@ -86,7 +86,7 @@ class RowReader:
         return self._decoder.decode_stream_rows(payload) if self.has_streams else decode(payload)
 
     def _read_held(self, decoder: HeldRowDecoder, step: Step, rows: list[Index]) -> Sequence[Sample]:
-        """Read `rows` for write(). The reader process retains them, so that it can copy their values to the output."""
+        """Read `rows`, which the reader process holds in memory so that write() can copy their unchanged values."""
         assert self.process is not None
         files = decoder.begin_request()  # fetches the image files of these rows on demand
         if type(step.samples) is HeldRows:  # the reader process already holds these rows, under a number

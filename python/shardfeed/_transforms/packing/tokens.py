@@ -34,7 +34,7 @@ class OmittedArrays:
         self._collected = collected  # the keys that are not omitted
 
     def add_keys(self, keys: Iterable[object]) -> None:
-        """Queue the discarded columns among `keys`, so that classify_keys() checks whether they contain arrays."""
+        """Record any new column names in `keys` that sequence packing discards, for classify_keys() to inspect."""
         known = {*self._collected, *self.undecided, *self.keys}
         for key in keys:
             if isinstance(key, str) and key not in known:

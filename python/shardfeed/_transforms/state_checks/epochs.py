@@ -50,13 +50,13 @@ class StaleCopyDetector:
 
     @staticmethod
     def watch_set_epoch_objects(source: Source) -> StaleCopyDetector:
-        """Watch all objects that have a set_epoch method in the Dataset, transform and collator of `source`."""
+        """Return a change detector for the objects that define set_epoch in the Dataset, transform and collator."""
         found = filter(_has_set_epoch, reachable(user_code_roots(source)))
         roots = {str(number): each for number, each in enumerate(found)}
         return StaleCopyDetector(lambda: roots)
 
     def changed_class_name(self) -> str:
-        """Return the class name of a watched object that was modified after being copied, or "" if there is none."""
+        """Return the class name of an object that was modified after the loader copied it, or "" if there is none."""
         missed = self.missed_change()
         return "" if missed is None else self._copied.summaries[missed.change.path[:1]].kind.__name__
 

@@ -81,7 +81,7 @@ def changes_between(before: Fingerprints, after: Fingerprints) -> list[Change]:
 
 
 def deep_fingerprints(scan: Fingerprints) -> Fingerprints:
-    """Return the entries of `scan` that checksum many items of a large container. Quick scans don't compute those."""
+    """Return the fingerprints in `scan` that only a deep scan computes: the checksums of large containers."""
     return {(name, owner, aspect): value for (name, owner, aspect), value in scan.items() if aspect == "deep"}
 
 

@@ -76,7 +76,7 @@ class Attempt:
         self.bad.append(BadRow(row, error, is_fatal=True))
 
     def has_failed(self) -> bool:
-        """Report whether a fatal error has occurred. The reader process separately limits the skipped rows."""
+        """Report whether a fatal error has occurred. The reader process enforces the limit on skipped rows."""
         return bool(self.bad) and self.bad[-1].is_fatal
 
     def run_unseeded(self, detector: RandomUseDetector) -> None:

@@ -177,7 +177,10 @@ class _TransformRunner:
         return attempt
 
     def _new_attempt(self, job: jobs.Job) -> Attempt:
-        """Set up one run of the transform on `job`. Its output is collected as tokens when packing, or else pickled."""
+        """Return an Attempt that will run the transform once on the rows in `job`.
+
+        It collects the output as tokens if the Stream uses sequence packing, and as pickled rows otherwise.
+        """
         transform = self._transform
         output: Output
         if job.packed:

@@ -62,7 +62,7 @@ class Snapshotter(pickle.Pickler):
         return b"".join(self._parts)
 
     def snapshot_all(self, values: Sequence[Sample]) -> Sequence[Hashable]:
-        """Return a snapshot of each value's current contents, or None for an unsupported value."""
+        """Return a hashable snapshot of the contents of each value, with None for those that cannot be snapshotted."""
         first = self.snapshot(values[0])
         if len(values) == 1:
             return (first,)
