@@ -105,10 +105,10 @@ func (s stepSplitter) maxStepsSpanned(n int) int {
 	return intmath.CeilDiv(n, s.Batches) + 1
 }
 
-// batchLookup returns a function that looks up a batch by index, using stepAt to compute the optimizer step that
+// newBatchLookup returns a function that looks up a batch by index, using stepAt to compute the optimizer step that
 // contains it. The last two optimizer steps are cached, since workers request the batches of a step at about the same
 // time.
-func (s stepSplitter) batchLookup(stepAt func(int) batch.Step) func(index int) batch.Step {
+func (s stepSplitter) newBatchLookup(stepAt func(int) batch.Step) func(index int) batch.Step {
 	var recent [2]atomic.Pointer[batch.Step]
 	return func(index int) batch.Step {
 		stepIndex := s.optimizerStep(index)

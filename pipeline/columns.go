@@ -83,7 +83,7 @@ func (p *Pipeline) initImageDecoding() error {
 	p.columns = images.Columns
 	p.batches.kinds = columnKinds(p.reader.Columns)
 	p.batches.traits = p.reader.BatchTraits()
-	if images.Decodes() {
+	if images.HasImageColumns() {
 		// Config.Alloc may provide pinned or shared memory. Use that only for the pixels, not for the encoded files.
 		p.tableAlloc.Allocator = batch.Heap
 		p.batches.addImageDecoder(images)

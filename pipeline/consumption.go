@@ -120,7 +120,7 @@ func consumedWithoutStreams(c sampler.Cursor, extraRows int) ([]Consumption, err
 	}
 	all := make([]Consumption, len(consumed))
 	for id, source := range saved.Sources {
-		all[id] = Consumption{Name: source.Name, Rows: consumed[id].Rows, Passes: consumed[id].Passes, TooLong: source.TooLong()}
+		all[id] = Consumption{Name: source.Name, Rows: consumed[id].Rows, Passes: consumed[id].Passes, TooLong: source.NumDroppedDocuments()}
 	}
 	return all, nil
 }

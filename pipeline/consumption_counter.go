@@ -47,7 +47,7 @@ func newConsumptionCounter(data *openedDataset, p *samplingPlan) *consumptionCou
 	history := tally.New(tally.Plan{
 		Steps:        p.steps,
 		Accumulation: accumulation,
-		Taken:        taken,
+		RowsBefore:   taken,
 		Ahead:        2*data.cfg.Prefetch + pythonSteps, // the most steps that are read but not yet delivered
 	})
 	c := &consumptionCounter{history: history, data: data, steps: stepFinder{plan: p}}
@@ -56,9 +56,9 @@ func newConsumptionCounter(data *openedDataset, p *samplingPlan) *consumptionCou
 	return c
 }
 
-// count records the row and token counts of a step that is being read. It ignores the step unless its position and
+// recordIfPlanned records the row and token counts of a step that is being read. It ignores the step unless its position and
 // samples match the sampling plan; they may differ if samples were replaced, for example.
-func (c *consumptionCounter) count(ctx context.Context, step batch.Step) error {
+func (c *consumptionCounter) recordIfPlanned(ctx context.Context, step batch.Step) error {
 	stepsPerEpoch := c.history.Steps
 	isInPlan := c.data.isValidEpoch(step.Epoch) && 0 <= step.Index && step.Index < stepsPerEpoch
 	if !isInPlan {
@@ -144,7 +144,7 @@ func (c *consumptionCounter) trackDelivery(batches iter.Seq2[*batch.Batch, error
 		for b, err := range batches {
 			if err == nil {
 				at := c.history.Position(b.Epoch, b.Index)
-				c.history.Deliver(at)
+				c.history.MarkDelivered(at)
 				b.Traits.Delivery = &traits.Delivery{Undo: func() { c.history.Undeliver(at) }}
 			}
 			if !yield(b, err) {

@@ -255,28 +255,28 @@ func freeze(d Dataset) Dataset {
 
 // derive returns a Dataset that, when opened, opens d and applies operation to the result. The use argument specifies
 // how the operation accesses rows, for example by copying or packing them.
-func (d Dataset) derive(use view.ReadMode, operation func(*view.Set) (*view.Set, error)) Dataset {
-	return compose([]Dataset{d}, use, func(parts []*view.Set) (*view.Set, error) { return operation(parts[0]) })
+func (d Dataset) derive(mode view.ReadMode, op func(*view.Set) (*view.Set, error)) Dataset {
+	return compose([]Dataset{d}, mode, func(parts []*view.Set) (*view.Set, error) { return op(parts[0]) })
 }
 
 // compose returns a Dataset that, when opened, opens sets in parallel and combines them with operation. The use
 // argument specifies how the operation accesses rows, for example by copying or packing them. In a chain of
 // operations, the highest view.ReadMode applies.
-func compose(sets []Dataset, use view.ReadMode, operation func([]*view.Set) (*view.Set, error)) Dataset {
-	sets = slices.Clone(sets)
+func compose(inputs []Dataset, mode view.ReadMode, combine func([]*view.Set) (*view.Set, error)) Dataset {
+	inputs = slices.Clone(inputs)
 	frozen := func() Dataset {
-		parts := make([]Dataset, len(sets))
-		for i, d := range sets {
+		parts := make([]Dataset, len(inputs))
+		for i, d := range inputs {
 			parts[i] = freeze(d)
 		}
-		return compose(parts, use, operation)
+		return compose(parts, mode, combine)
 	}
-	open := func(common openOptions, laterUse view.ReadMode) (*view.Set, error) {
-		parts, err := openAll(sets, common, max(laterUse, use))
+	open := func(common openOptions, outerMode view.ReadMode) (*view.Set, error) {
+		parts, err := openAll(inputs, common, max(outerMode, mode))
 		if err != nil {
 			return nil, err
 		}
-		set, err := operation(parts)
+		set, err := combine(parts)
 		if err != nil {
 			view.CloseAll(parts)
 			return nil, err
@@ -288,7 +288,7 @@ func compose(sets []Dataset, use view.ReadMode, operation func([]*view.Set) (*vi
 
 // openAll opens the datasets in parallel, but reports their warnings in slice order. If any dataset fails to open,
 // openAll closes the others.
-func openAll(sets []Dataset, common openOptions, use view.ReadMode) ([]*view.Set, error) {
+func openAll(sets []Dataset, common openOptions, mode view.ReadMode) ([]*view.Set, error) {
 	parts := make([]*view.Set, len(sets))
 	err := orderedopen.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
 		if sets[i].open == nil {
@@ -296,7 +296,7 @@ func openAll(sets []Dataset, common openOptions, use view.ReadMode) ([]*view.Set
 		}
 		opts := common
 		opts.Context = ctx
-		parts[i], err = sets[i].open(opts, use)
+		parts[i], err = sets[i].open(opts, mode)
 		return err
 	})
 	if err != nil {

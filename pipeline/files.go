@@ -45,8 +45,8 @@ type fileDataset struct {
 func (f fileDataset) dataset() Dataset { return Dataset{open: f.open, freeze: f.freeze} }
 
 // open opens the files that currently match f.path, and saves the file list in f.latest.
-func (f fileDataset) open(common openOptions, use view.ReadMode) (*view.Set, error) {
-	set, err := view.OpenFiles(f.path, withDefaults(f.opts, common.Options), use)
+func (f fileDataset) open(common openOptions, mode view.ReadMode) (*view.Set, error) {
+	set, err := view.OpenFiles(f.path, withDefaults(f.opts, common.Options), mode)
 	if err != nil {
 		return nil, err
 	}
@@ -77,12 +77,12 @@ func (f frozenFileDataset) dataset() Dataset { return Dataset{open: f.open, free
 
 // open opens the files in f's saved file list. If no list has been saved yet, it opens the files that currently exist
 // and saves their list for later calls.
-func (f frozenFileDataset) open(common openOptions, use view.ReadMode) (*view.Set, error) {
+func (f frozenFileDataset) open(common openOptions, mode view.ReadMode) (*view.Set, error) {
 	opts := withDefaults(f.original.opts, common.Options)
 	if fixed := f.files.Load(); fixed != nil {
 		opts.Snapshot = *fixed
 	}
-	set, err := view.OpenFiles(f.original.path, opts, use)
+	set, err := view.OpenFiles(f.original.path, opts, mode)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (f frozenFileDataset) open(common openOptions, use view.ReadMode) (*view.Se
 	if madeNewListing && !isFirstListing {
 		// A concurrent open stored its listing first, and may have seen other files. Retry with that listing.
 		set.Close()
-		return f.open(common, use)
+		return f.open(common, mode)
 	}
 	return set, nil
 }

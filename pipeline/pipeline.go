@@ -94,7 +94,7 @@ func (p *Pipeline) fetch(ctx context.Context, step batch.Step) (*batch.Batch, er
 // Seek notifies the streams that an iteration will start at the given step. It warns if reaching that step is
 // slow, and lets failed stream lanes retry. Epoch and Epochs call it automatically, so call it only if you use a
 // custom loader. Unlike io.Seeker, it does not set a position, because each call to Read specifies its step.
-func (p *Pipeline) Seek(epoch, skip int) { p.seekStreams(p.plan(), epoch, skip) }
+func (p *Pipeline) Seek(epoch, skip int) { p.prepareStreams(p.plan(), epoch, skip) }
 
 // Cursor returns the position after a step. Save it with the model that was trained on the step.
 // With a [Stream], save each rank's cursor: see [JoinCursors].
@@ -150,16 +150,16 @@ func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 
 // setPlan switches the pipeline to the sampling plan next, and reconfigures the streams and shard prefetching to
 // match. On error, the previous plan remains in effect.
-func (p *Pipeline) setPlan(next *samplingPlan) error {
-	p.configureStreams(next)
-	previous := p.current.Swap(next)
-	if p.isCustomData || next.steps == 0 { // there are no shards to prefetch
+func (p *Pipeline) setPlan(newPlan *samplingPlan) error {
+	p.configureStreams(newPlan)
+	previous := p.current.Swap(newPlan)
+	if p.isCustomData || newPlan.steps == 0 { // there are no shards to prefetch
 		return nil
 	}
-	if next.sampler.Order.String() == previous.sampler.Order.String() { // the same shards are needed as before
+	if newPlan.sampler.Order.String() == previous.sampler.Order.String() { // the same shards are needed as before
 		return nil
 	}
-	err := p.schedulePrefetch(next)
+	err := p.schedulePrefetch(newPlan)
 	if err != nil { // the new order does not fit in the cache, for example: roll back
 		p.configureStreams(previous)
 		p.current.Store(previous)
@@ -170,12 +170,12 @@ func (p *Pipeline) setPlan(next *samplingPlan) error {
 
 // setPlanAndCounts switches the pipeline to the sampling plan next, and restores the consumed row and token counts
 // from the saved cursor. start is the position at which reading resumes. On error, the pipeline is unchanged.
-func (p *Pipeline) setPlanAndCounts(next *samplingPlan, start, saved sampler.Cursor) error {
-	counts, err := p.batches.counter.Load().prepareResume(saved, next, start)
+func (p *Pipeline) setPlanAndCounts(newPlan *samplingPlan, start, saved sampler.Cursor) error {
+	counts, err := p.batches.counter.Load().prepareResume(saved, newPlan, start)
 	if err != nil {
 		return err
 	}
-	if err := p.setPlan(next); err != nil {
+	if err := p.setPlan(newPlan); err != nil {
 		return err
 	}
 	p.batches.counter.Store(counts.commit())

@@ -171,7 +171,7 @@ func (p *samplingPlan) Indexed(epoch int) (steps int, at func(index int) batch.S
 	}
 	at = optimizerStepAt
 	if p.splitter.enabled() {
-		at = p.splitter.batchLookup(optimizerStepAt)
+		at = p.splitter.newBatchLookup(optimizerStepAt)
 	}
 	if p.stream != nil {
 		at = p.recent.wrap(at)

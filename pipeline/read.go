@@ -50,7 +50,7 @@ func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step,
 // contains a Stream.
 func (r *batchReader) recordCounts(ctx context.Context, step batch.Step) error {
 	if counter := r.counter.Load(); counter != nil {
-		return counter.count(ctx, step)
+		return counter.recordIfPlanned(ctx, step)
 	}
 	return nil
 }

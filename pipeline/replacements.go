@@ -63,9 +63,9 @@ func (f *replacementFinder) eligibleRows(ctx context.Context, step batch.Step) (
 	return f.getOrCompute(key, func() (*view.EligibleRows, error) {
 		switch {
 		case hasBitset:
-			return f.reader.EligibleRows(ctx, f.candidatesFromBitset(externalSamples))
+			return f.reader.EligibleRows(ctx, f.eligibleRowsFromBitset(externalSamples))
 		case hasConfigSampler:
-			return f.reader.EligibleRows(ctx, f.candidatesFromSampler(step.Epoch))
+			return f.reader.EligibleRows(ctx, f.eligibleRowsFromSampler(step.Epoch))
 		}
 		return f.reader.EligibleRows(ctx, nil) // the rows that the dataset itself allows
 	})
@@ -106,22 +106,22 @@ func (f *replacementFinder) getOrCompute(key replacementCacheKey, compute func()
 	return rows, nil
 }
 
-// candidatesFromBitset converts a bitset of sample indices to a set of replacement candidates.
-func (f *replacementFinder) candidatesFromBitset(samples skipping.Bits) *view.EligibleRows {
+// eligibleRowsFromBitset converts a bitset of sample indices to a set of replacement candidates.
+func (f *replacementFinder) eligibleRowsFromBitset(samples skipping.Bits) *view.EligibleRows {
 	// The method samples.From finds the first allowed sample at or after a given one. Storing it as the function type
 	// skipping.From gives it that type's method After, which calls it repeatedly to list the replacements.
 	var findAllowed skipping.From = samples.From
 	replacementsOf := findAllowed.After
-	return f.newCandidateSet(samples.Has, replacementsOf)
+	return f.newEligibleRows(samples.Has, replacementsOf)
 }
 
-// candidatesFromSampler returns the samples that Config.Sampler can yield in the given epoch, as a set of replacement
+// eligibleRowsFromSampler returns the samples that Config.Sampler can yield in the given epoch, as a set of replacement
 // candidates.
-func (f *replacementFinder) candidatesFromSampler(epoch int) *view.EligibleRows {
+func (f *replacementFinder) eligibleRowsFromSampler(epoch int) *view.EligibleRows {
 	allEpochs := f.plan.Load().sampler.Allowed()
 	has := func(sample int) bool { return allEpochs.Has(epoch, sample) }
 	replacementsOf := func(sample int) iter.Seq[int] { return allEpochs.After(epoch, sample) }
-	sampled := f.newCandidateSet(has, replacementsOf)
+	sampled := f.newEligibleRows(has, replacementsOf)
 	if order, ok := f.plan.Load().sampler.Order.(limitedOrder); ok {
 		sampled.Limit = order.Limit()
 	}
@@ -144,9 +144,9 @@ func (f *replacementFinder) orderedCandidates(allowed *view.EligibleRows, badRow
 	return allowed.Limit.FittingFirst(allowed.After(badRow), badRow, allowed.BucketRows(badRow), warnOfOversize)
 }
 
-// newCandidateSet builds a set of replacement candidates from a membership test and a function that yields the
+// newEligibleRows builds a set of replacement candidates from a membership test and a function that yields the
 // replacements for a sample. Replacements beyond the end of the dataset are filtered out.
-func (f *replacementFinder) newCandidateSet(contains func(int) bool, replacements func(int) iter.Seq[int]) *view.EligibleRows {
+func (f *replacementFinder) newEligibleRows(contains func(int) bool, replacements func(int) iter.Seq[int]) *view.EligibleRows {
 	exists := func(sample int) bool { return sample < f.set.Len() }
 	return &view.EligibleRows{Has: contains, After: func(sample int) iter.Seq[int] { return filterSamples(replacements(sample), exists) }}
 }

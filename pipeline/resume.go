@@ -47,16 +47,16 @@ func (r resumer) resume(c sampler.Cursor) (next *samplingPlan, at sampler.Cursor
 		}
 		at.Step = min(batchesDone, next.steps) // the last optimizer step of an epoch may have fewer batches
 	}
-	if r.isEpochEndWithDropLast(c, next, at) {
+	if r.dropLastEndsEpoch(c, next, at) {
 		at.Epoch, at.Step = at.Epoch+1, 0
 	}
 	return next, at, nil
 }
 
-// isEpochEndWithDropLast reports whether the saved checkpoint is at the end of an epoch whose final partial batch is
+// dropLastEndsEpoch reports whether the saved checkpoint is at the end of an epoch whose final partial batch is
 // discarded by Config.DropLast. The sampler cannot detect this, because it ignores DropLast. pos is the checkpoint's
 // position in p, counted in batches.
-func (r resumer) isEpochEndWithDropLast(saved sampler.Cursor, p *samplingPlan, pos sampler.Cursor) bool {
+func (r resumer) dropLastEndsEpoch(saved sampler.Cursor, p *samplingPlan, pos sampler.Cursor) bool {
 	if !r.cfg.DropLast || r.set.HasStreams() { // a stream's epochs are shortened instead
 		return false
 	}

@@ -31,10 +31,10 @@ func (r resumer) resumeWithoutStreams(c sampler.Cursor) (*samplingPlan, sampler.
 	}
 	// A cursor records the run state if its order depends on more than the options, as "streaming:auto" does.
 	currentOrder := r.initialPlan.sampler.Cursor(0, 0).Order
-	if runstate.IsRecorded(c.Order) || runstate.IsRecorded(currentOrder) {
+	if runstate.HasJSONState(c.Order) || runstate.HasJSONState(currentOrder) {
 		return r.resumeFromHistory(c)
 	}
-	at, mismatch := r.resumeUnchanged(c)
+	at, mismatch := r.strictResumePosition(c)
 	if mismatch == nil { // the usual case
 		return r.initialPlan, at, nil
 	}
@@ -52,9 +52,9 @@ func (r resumer) resumeWithoutStreams(c sampler.Cursor) (*samplingPlan, sampler.
 	return next, at, err
 }
 
-// resumeUnchanged returns the position at which to resume from cursor c. It returns an error if the dataset or the
+// strictResumePosition returns the position at which to resume from cursor c. It returns an error if the dataset or the
 // sampling order has changed since c was saved.
-func (r resumer) resumeUnchanged(c sampler.Cursor) (sampler.Cursor, error) {
+func (r resumer) strictResumePosition(c sampler.Cursor) (sampler.Cursor, error) {
 	d := r.initialPlan.sampler // a copy, so changing it does not affect the plan
 	globalChanged := c.Global > 0 && c.Global != d.Global
 	// An epoch that has ended must stay ended. With 10 rows, a global batch of 4 and DropLast, it ends after 8 rows,

@@ -111,4 +111,4 @@ func (c streamCursor) supportsLaneChange(sourceID int) bool {
 
 // hasCounts reports whether the checkpoint contains row counts from at least one rank, with no conflicts between
 // ranks.
-func (c streamCursor) hasCounts() bool { return len(c.counts) > 0 && c.counts.Conflict() == nil }
+func (c streamCursor) hasCounts() bool { return len(c.counts) > 0 && c.counts.CheckConsistent() == nil }

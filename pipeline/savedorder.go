@@ -43,7 +43,7 @@ func ParseOrder(text string) SavedOrder {
 	// The remainder is "<order>" or "<order> over <dataset>". Data includes the " over ".
 	name, _, _ := strings.Cut(remainder, " over ")
 	order.Data = remainder[len(name):]
-	if runstate.IsRecorded(remainder) {
+	if runstate.HasJSONState(remainder) {
 		state, err := runstate.Parse(remainder) // this error is also left to Resume
 		order.Recorded = true
 		order.Staged = err == nil && len(state.Stages) > 1 // each change to the dataset starts a new stage

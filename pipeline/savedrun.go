@@ -69,7 +69,7 @@ func (r savedStreamRun) checkRanks() error {
 	if len(r.counts) == 0 {
 		return nil
 	}
-	if err := r.counts.Conflict(); err != nil {
+	if err := r.counts.CheckConsistent(); err != nil {
 		return fmt.Errorf("pipeline: the saved states are from different runs or checkpoints: %w; "+
 			"pass the states of all ranks from the same checkpoint", err)
 	}
@@ -124,7 +124,7 @@ func (r savedStreamRun) totalCounts() tally.Counts {
 // toConsumption converts count to a Consumption, setting only Rows, Tokens and Padding. Values that cannot be
 // determined are -1.
 func (r savedStreamRun) toConsumption(count tally.Count) Consumption {
-	if isComplete := !count.Lost; isComplete { // the usual case: every batch was counted
+	if isComplete := !count.Incomplete; isComplete { // the usual case: every batch was counted
 		return Consumption{Rows: count.Rows, Tokens: count.Tokens, Padding: count.Padding}
 	}
 	// Fall back to count.All, the row count that follows from the position. It is exact only between optimizer steps.

@@ -80,17 +80,17 @@ func (t *stageTimes) stats(loaderStats loader.Stats, set *view.Set) Stats {
 
 // splitCacheWait apportions wait, the total time spent blocked on the disk cache, between t.cacheDownload and
 // t.cacheDecode, in proportion to the time spent downloading and decoding. The caller must hold t.mu.
-func (t *stageTimes) splitCacheWait(wait time.Duration) {
+func (t *stageTimes) splitCacheWait(totalWait time.Duration) {
 	downloading := t.tables.Sum(timing.Downloading)
 	filling := t.tables.Sum(timing.Filling) // downloading and decoding together
 	downloadShare := min(1, float64(downloading)/float64(max(1, filling)))
-	estimate := time.Duration(downloadShare * float64(wait))
+	estimate := time.Duration(downloadShare * float64(totalWait))
 	// Neither part may decrease. If the last report was 3s of download and 5s of decoding, and the total is now 10s,
 	// the download must be between 3s and 5s.
 	minDownload := t.cacheDownload
-	maxDownload := wait - t.cacheDecode
+	maxDownload := totalWait - t.cacheDecode
 	t.cacheDownload = min(max(minDownload, estimate), maxDownload)
-	t.cacheDecode = wait - t.cacheDownload
+	t.cacheDecode = totalWait - t.cacheDownload
 }
 
 // addStreamTimes adds to s the time that the streams in set have spent reading and transforming rows.

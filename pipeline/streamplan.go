@@ -99,16 +99,16 @@ func (s *streamPlan) encodeBookmarks(progress laneProgress, usedBytes int) strin
 			continue // retainedBookmarks keeps the stream's loaded bookmarks
 		}
 		hasNewMarks[id] = true
-		choices = append(choices, s.bookmarkChoices(source, id, progress)...)
+		choices = append(choices, s.bookmarkVariants(source, id, progress)...)
 	}
 	marks.Marks = s.retainedBookmarks(hasNewMarks)
 	marks.AddWithinLimit(choices, usedBytes) // adds one form of each choice, according to the space available
 	return marks.String()
 }
 
-// bookmarkChoices returns this rank's current read positions (bookmarks) in source. Each position is returned at
+// bookmarkVariants returns this rank's current read positions (bookmarks) in source. Each position is returned at
 // several levels of detail, so that the caller can choose one that fits in the checkpoint.
-func (s *streamPlan) bookmarkChoices(source *stream.Stream, sourceID int, progress laneProgress) (choices []streamstate.BookmarkVariants) {
+func (s *streamPlan) bookmarkVariants(source *stream.Stream, sourceID int, progress laneProgress) (choices []streamstate.BookmarkVariants) {
 	passed, taken, ahead := progress.passed[sourceID], progress.taken[sourceID], progress.ahead[sourceID]
 	hasRowsAhead := slices.ContainsFunc(ahead, func(rows []int) bool { return len(rows) > 0 })
 	sourceHasBegun := slices.Max(taken) > 0 || hasRowsAhead

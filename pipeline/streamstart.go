@@ -39,7 +39,7 @@ func (s *streamPlan) restorePositions(saved streamCursor, resumeAt sampler.Curso
 		id := component.ID
 		start := bookmark.ResumeState{
 			Marks:            saved.bookmarks.ForSource(id),
-			Coverage:         saved.coverage(id),
+			Coverage:         saved.bookmarkCoverage(id),
 			Passed:           passed[id],
 			Reached:          reached[id],
 			LaneCountChanges: len(s.Sources[id].EarlierLanes),
@@ -51,7 +51,7 @@ func (s *streamPlan) restorePositions(saved streamCursor, resumeAt sampler.Curso
 			return fmt.Errorf("sampler: the saved state is corrupt: %w", err)
 		}
 		start = start.RewindToBookmarks() // if the program skips steps by editing the cursor, go back to the saved rows
-		start = s.markChanges(id, start)
+		start = s.withChangeStatus(id, start)
 		s.starts[id] = start
 		if err := s.checkBookmarks(id, start); err != nil {
 			return fmt.Errorf("sampler: cannot resume %s: %w", component.Label(), err)
@@ -60,33 +60,33 @@ func (s *streamPlan) restorePositions(saved streamCursor, resumeAt sampler.Curso
 	return nil
 }
 
-// hasRecordedChange reports whether the loaded checkpoint records an earlier change to the given stream, such as a
+// changedBeforeCheckpoint reports whether the loaded checkpoint records an earlier change to the given stream, such as a
 // new transform or a replaced file.
-func (s *streamPlan) hasRecordedChange(sourceID int) bool {
+func (s *streamPlan) changedBeforeCheckpoint(sourceID int) bool {
 	return slices.Contains(s.loaded.Changed, sourceID)
 }
 
-// markChanges returns a copy of start whose Changed field indicates whether the stream's files or settings have
+// withChangeStatus returns a copy of start whose Changed field indicates whether the stream's files or settings have
 // changed at any point in the training run.
-func (s *streamPlan) markChanges(sourceID int, start bookmark.ResumeState) bookmark.ResumeState {
-	start.Changed = s.hasRecordedChange(sourceID) || s.Sources[sourceID].HasChanged()
-	if s.hasRecordedChange(sourceID) {
+func (s *streamPlan) withChangeStatus(sourceID int, state bookmark.ResumeState) bookmark.ResumeState {
+	state.Changed = s.changedBeforeCheckpoint(sourceID) || s.Sources[sourceID].HasChanged()
+	if s.changedBeforeCheckpoint(sourceID) {
 		// A change can leave row numbers that are never requested, and so never bookmarked. So let a lane's bookmarks
 		// lag behind its position by as many rows as may be delivered out of order, which reorderDistance estimates.
-		start.Coverage.Tolerance = s.reorderDistance(sourceID, start)
+		state.Coverage.Tolerance = s.reorderDistance(sourceID, state)
 	}
-	return start
+	return state
 }
 
 // checkBookmarks returns an error if start lacks saved file positions that are required to resume the given stream.
 // They are required only if the stream may have changed, since it then cannot be replayed from the beginning.
-func (s *streamPlan) checkBookmarks(sourceID int, start bookmark.ResumeState) error {
-	continuesOwnRun := start.OwnLanesOnly // in a new reader process: see canIgnoreOtherRanks
-	if continuesOwnRun || start.AllowChanges {
+func (s *streamPlan) checkBookmarks(sourceID int, state bookmark.ResumeState) error {
+	continuesOwnRun := state.OwnLanesOnly // in a new reader process: see canIgnoreOtherRanks
+	if continuesOwnRun || state.AllowChanges {
 		return nil // missing bookmarks are acceptable
 	}
-	changedEarlier := s.hasRecordedChange(sourceID)
-	changesNow := start.Changed && !changedEarlier
+	changedEarlier := s.changedBeforeCheckpoint(sourceID)
+	changesNow := state.Changed && !changedEarlier
 	possiblyChanged := s.loaded.PossiblyChanged // the streams that may have changed unnoticed, in other ranks' lanes
 	mayHaveChangedEarlier := slices.Contains(possiblyChanged, sourceID)
 
@@ -97,15 +97,15 @@ func (s *streamPlan) checkBookmarks(sourceID int, start bookmark.ResumeState) er
 	case changedEarlier:
 		// A lane cannot replay its rows across that change, so each lane that was read needs a bookmark.
 		reason = hasChanged
-		err = start.CheckResumable()
+		err = state.CheckResumable()
 	case changesNow:
 		// To switch without repeating documents, the bookmarks must also account for every delivered row.
 		reason = hasChanged
-		err = start.CheckExactRestart()
+		err = state.CheckExactRestart()
 	case mayHaveChangedEarlier:
 		// Make the same check as for changedEarlier, but only of the lanes that this rank reads.
 		reason = "the stream may have changed when the run was previously resumed"
-		ownLanes := start
+		ownLanes := state
 		ownLanes.OwnLanesOnly = true // on this copy, it only makes CheckResumable ignore the lanes of other ranks
 		err = ownLanes.CheckResumable()
 	}
@@ -118,9 +118,11 @@ func (s *streamPlan) checkBookmarks(sourceID int, start bookmark.ResumeState) er
 // Each rank saves its counts of delivered rows together with its bookmarks. The methods below use those counts to
 // tell whose bookmarks a cursor has, and how recent they are.
 
-// coverage reports whether the checkpoint's file positions for the given source are complete and up to date.
-func (c streamCursor) coverage(sourceID int) bookmark.Coverage {
-	isIncomplete := func(rank tally.RankCounts) bool { return sourceID < len(rank.Counts) && rank.Counts[sourceID].Lost }
+// bookmarkCoverage reports whether the checkpoint's file positions for the given source are complete and up to date.
+func (c streamCursor) bookmarkCoverage(sourceID int) bookmark.Coverage {
+	isIncomplete := func(rank tally.RankCounts) bool {
+		return sourceID < len(rank.Counts) && rank.Counts[sourceID].Incomplete
+	}
 	return bookmark.Coverage{
 		LacksRank: c.isMissingRanks(),
 		Stale:     c.isStale(),

@@ -12,17 +12,17 @@ import (
 // of which is a sequence of files. A lane resumes from a bookmark, its saved file position. Without one, it has
 // to replay (read and transform again) its earlier rows.
 
-// seekStreams prepares the streams for an iteration that skips the first skip batches of epoch, and lets failed reads
+// prepareStreams prepares the streams for an iteration that skips the first skip batches of epoch, and lets failed reads
 // be retried. It warns about poor shuffling, redundant reads, and a seek that may be slow or inexact.
-func (d *openedDataset) seekStreams(p *samplingPlan, epoch, skip int) {
+func (d *openedDataset) prepareStreams(p *samplingPlan, epoch, firstBatch int) {
 	lanePlan := p.stream
 	if lanePlan == nil { // the data has no streams
 		return
 	}
-	if !d.isValidEpoch(epoch) || skip < 0 { // the position does not exist, so there is nothing to prepare
+	if !d.isValidEpoch(epoch) || firstBatch < 0 { // the position does not exist, so there is nothing to prepare
 		return
 	}
-	optimizerSteps, _ := p.splitter.Steps(skip)
+	optimizerSteps, _ := p.splitter.Steps(firstBatch)
 	passed := lanePlan.rank.Passed(epoch, optimizerSteps) // the rows already consumed, by source and lane
 	var total replayEstimate
 	for source, component := range lanePlan.streams() {
@@ -42,7 +42,7 @@ func (d *openedDataset) seekStreams(p *samplingPlan, epoch, skip int) {
 			"so rank %d has to replay about %d earlier rows. "+
 			"If the transform or a file has changed, documents may be repeated or skipped. "+
 			"To avoid this, resume from the saved states of all ranks without skipping steps or epochs",
-			skip, epoch, d.cfg.Rank, total.rows))
+			firstBatch, epoch, d.cfg.Rank, total.rows))
 	}
 }
 

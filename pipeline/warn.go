@@ -13,7 +13,7 @@ import (
 
 // warnIfInefficientOrder warns if p's sampling order causes redundant downloads or excessive padding.
 func (d *openedDataset) warnIfInefficientOrder(p *samplingPlan) {
-	d.warnIfUnevenBuckets(p)
+	d.warnIfExcessivePadding(p)
 	order := d.cfg.orderName()
 	readsShardByShard := order == "streaming" || order == "interleaved"
 	// Some operations scatter neighboring samples over different shards. cause names one, such as "calling weighted".
@@ -24,9 +24,9 @@ func (d *openedDataset) warnIfInefficientOrder(p *samplingPlan) {
 	d.warnIfDuplicateDownloads(order)
 }
 
-// warnIfUnevenBuckets warns if batches may need a lot of padding because each one combines several length buckets
+// warnIfExcessivePadding warns if batches may need a lot of padding because each one combines several length buckets
 // with unrelated row lengths.
-func (d *openedDataset) warnIfUnevenBuckets(p *samplingPlan) {
+func (d *openedDataset) warnIfExcessivePadding(p *samplingPlan) {
 	hasBuckets, sortedByLength := d.set.BucketLayout() // sortedByLength: neighboring buckets have similar lengths
 	// With buckets, each sample is a whole bucket, so the batch size counts buckets.
 	bucketsPerBatch := p.batches.Size
@@ -60,14 +60,14 @@ func (d *openedDataset) warnIfDuplicateDownloads(order string) {
 	}
 	remoteShards := 0
 	for i, t := range d.set.Tables() {
-		if !t.Remote() || d.belongsToStream(t) {
+		if !t.Remote() || d.isStreamPreview(t) {
 			continue
 		}
 		// A download unit is data that must be fetched in full, such as a file or row group. It may contain several
 		// shards or part of one, so count the shards or the units, whichever are more.
 		rowsPerShard, rowsPerUnit := t.Rows(), t.Units()
 		remoteShards += max(len(rowsPerShard), len(rowsPerUnit))
-		if order == "streaming" && t.Len() > 0 && hasOversizedUnit(t, machines) {
+		if order == "streaming" && t.Len() > 0 && hasOversizedDownloadUnit(t, machines) {
 			d.cfg.Warn(fmt.Sprintf("source %d: the largest file or row group exceeds one machine's share of the rows, "+
 				"but must be downloaded in full; for multi-node training, create smaller shards with shardfeed convert", i))
 		}
@@ -78,9 +78,9 @@ func (d *openedDataset) warnIfDuplicateDownloads(order string) {
 	}
 }
 
-// belongsToStream reports whether t is a placeholder table that contains only the first rows of one of the dataset's
+// isStreamPreview reports whether t is a placeholder table that contains only the first rows of one of the dataset's
 // streams.
-func (d *openedDataset) belongsToStream(t *shards.Table) bool {
+func (d *openedDataset) isStreamPreview(t *shards.Table) bool {
 	return slices.ContainsFunc(d.set.Streams(), func(s *stream.Stream) bool { return s.Head() == t })
 }
 
@@ -112,9 +112,9 @@ func (d *openedDataset) warnIfPoorlyShuffled(p *samplingPlan) {
 	}
 }
 
-// hasOversizedUnit reports whether a table's largest download unit, such as a file or row group, exceeds one machine's
+// hasOversizedDownloadUnit reports whether a table's largest download unit, such as a file or row group, exceeds one machine's
 // share of the data by more than 128 MiB.
-func hasOversizedUnit(t *shards.Table, machines int) bool {
+func hasOversizedDownloadUnit(t *shards.Table, machines int) bool {
 	largestUnitShare := float64(slices.Max(t.Units())) / float64(t.Len())
 	machineShare := 1 / float64(machines)
 	excessBytes := (largestUnitShare - machineShare) * float64(t.Bytes())

@@ -37,7 +37,7 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	}
 	c.job.Plan = identityJSON
 	// Agree is called with the plan of the part that started first.
-	c.job.Agree = func(stored json.RawMessage) error { return c.identity.check(stored, c.job.Target().Name()) }
+	c.job.Agree = func(stored json.RawMessage) error { return c.identity.checkMatches(stored, c.job.Target().Name()) }
 	return c.job.Run(ctx, output.Writer{
 		// Write produces this part's shards.
 		Write: func(a output.Attempt, recorded output.Part) error { return c.writePart(ctx, a, recorded) },
@@ -47,7 +47,7 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 		},
 		// Accept is called if the output is already complete, and checks that it is from the same conversion.
 		Accept: func(receipt []byte) error {
-			if err := c.identity.check(receipt, c.job.Out); err != nil {
+			if err := c.identity.checkMatches(receipt, c.job.Out); err != nil {
 				return fmt.Errorf("the output already exists: %w", err)
 			}
 			return nil
@@ -57,7 +57,7 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 
 // writePart writes the shards assigned to this process. It skips those that an earlier attempt has already finished,
 // according to the progress record.
-func (c *conversion) writePart(ctx context.Context, a output.Attempt, progress output.Part) error {
+func (c *conversion) writePart(ctx context.Context, attempt output.Attempt, progress output.Part) error {
 	tables := c.outputTables()
 	finished := min(len(tables), len(progress.Segments)) // Segments contains an entry for each finished table
 	remaining := tables[finished:]
@@ -67,10 +67,10 @@ func (c *conversion) writePart(ctx context.Context, a output.Attempt, progress o
 	if err := c.restoreColumnTypes(progress); err != nil {
 		return err
 	}
-	if err := c.writeTables(ctx, a, remaining); err != nil {
+	if err := c.writeTables(ctx, attempt, remaining); err != nil {
 		return err
 	}
-	return a.Done(nil)
+	return attempt.Done(nil)
 }
 
 // restoreColumnTypes loads c.columnTypes from the last progress record of an interrupted conversion, so that type
@@ -102,9 +102,9 @@ func (c *conversion) writeTables(ctx context.Context, a output.Attempt, tables [
 	rowsDone, stepsDone := 0, 0
 	for _, t := range tables {
 		w := tableWriter{c: c, dir: filepath.Join(a.Dir(t.index), output.TableName)}
-		for step := range c.steps([]outputTable{t}) {
+		for step := range c.sourceBatches([]outputTable{t}) {
 			step.Index = stepsDone // schedulePrefetch has numbered the steps across all tables
-			if err := w.copy(ctx, step); err != nil {
+			if err := w.copyRows(ctx, step); err != nil {
 				return errors.Join(err, w.abort())
 			}
 			stepsDone++
@@ -129,7 +129,7 @@ func (c *conversion) schedulePrefetch(tables []outputTable) error {
 		sources = c.reader.Tables()
 	}
 	for _, source := range sources {
-		if err := source.Follow(singleEpoch(c.steps(tables))); err != nil {
+		if err := source.Follow(singleEpochSchedule(c.sourceBatches(tables))); err != nil {
 			return err
 		}
 	}

@@ -51,7 +51,7 @@ func (c *conversion) computeIdentity(ctx context.Context, opts Options) (id iden
 		id.Options += fmt.Sprintf(" Shuffle=%t Split=%v Seed=%d", opts.Shuffle, opts.Split, opts.Seed)
 	}
 	id.Layout = filesum.Hash(c.layout.hash, c.table.Categories()) // parts must also agree on the names of categories
-	id.Listing = filesum.Listing(origin.Files)
+	id.Listing = filesum.HashListing(origin.Files)
 	id.Stamp, err = origin.Stamp()
 	if err != nil || isOnlyPart {
 		return id, err
@@ -75,7 +75,7 @@ func (c *conversion) computeIdentity(ctx context.Context, opts Options) (id iden
 			return id, nil
 		}
 	}
-	contents, err := filesum.Contents(ctx, origin.Files, sumsDir, c.job.Part, c.job.Parts)
+	contents, err := filesum.HashContents(ctx, origin.Files, sumsDir, c.job.Part, c.job.Parts)
 	id.Files = filesum.Hash(id.Listing, contents)
 	return id, err
 }
@@ -120,10 +120,10 @@ func parseIdentity(data []byte, dir string) (id identity, err error) {
 	return id, nil
 }
 
-// check returns an error unless stored, the JSON-encoded identity found in dir, describes the same input and options
+// checkMatches returns an error unless stored, the JSON-encoded identity found in dir, describes the same input and options
 // as id.
-func (id identity) check(stored []byte, dir string) error {
-	first, err := parseIdentity(stored, dir)
+func (id identity) checkMatches(savedJSON []byte, dir string) error {
+	first, err := parseIdentity(savedJSON, dir)
 	if err != nil {
 		return err
 	}

@@ -66,7 +66,7 @@ func (c *conversion) sampleRowIndices() []int {
 // prefetchRows tells the source table that the given rows will be read one at a time, so that it can prefetch their
 // files.
 func (c *conversion) prefetchRows(rows []int) error {
-	return c.table.Follow(singleEpoch(func(yield func(batch.Step) bool) {
+	return c.table.Follow(singleEpochSchedule(func(yield func(batch.Step) bool) {
 		for i := range rows {
 			if !yield(batch.Step{Index: i, Samples: rows[i : i+1]}) {
 				return
@@ -98,8 +98,8 @@ func (c *conversion) hashRows(ctx context.Context, rows []int, sum hash.Hash) (b
 	return bytes, nil
 }
 
-// singleEpoch returns a prefetch schedule that yields the given steps for epoch 0 and nothing for later epochs.
-func singleEpoch(steps iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batch.Step] {
+// singleEpochSchedule returns a prefetch schedule that yields the given steps for epoch 0 and nothing for later epochs.
+func singleEpochSchedule(steps iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batch.Step] {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
 			if epoch > 0 {

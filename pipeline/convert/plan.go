@@ -57,9 +57,9 @@ func (c *conversion) shardCount(s split) int {
 	return max(1, (s.rows+c.layout.shardRows-1)/c.layout.shardRows)
 }
 
-// steps yields the indices of the source rows to copy into tables, one batch at a time. It yields one empty batch for
+// sourceBatches yields the indices of the source rows to copy into tables, one batch at a time. It yields one empty batch for
 // an empty table.
-func (c *conversion) steps(tables []outputTable) iter.Seq[batch.Step] {
+func (c *conversion) sourceBatches(tables []outputTable) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
 		index := 0
 		for _, t := range tables {

@@ -23,11 +23,11 @@ type tableWriter struct {
 	untyped *shards.Writer // writes the columns as batches have them; used otherwise
 }
 
-// copy copies the source rows listed in step to the output table.
+// copyRows copies the source rows listed in step to the output table.
 //
 // If another process finishes the table first, copy discards this process's output, and later calls write nothing. If
 // Arrow types are preserved, they still read the rows, because the inferred types are saved with the progress.
-func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
+func (w *tableWriter) copyRows(ctx context.Context, step batch.Step) (err error) {
 	if w.c.identity.Typed {
 		err = w.c.reader.Read(ctx, step, func(rows typed.Rows) error { return w.writeTyped(ctx, rows) })
 	} else if !w.lostRace {

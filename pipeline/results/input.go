@@ -37,15 +37,15 @@ func newInputFingerprint(data *pipeline.Pipeline, fingerprint string) *inputFing
 	for _, table := range data.Tables() {
 		in.files = append(in.files, table.Origin().Files...)
 	}
-	in.Listing = filesum.Listing(in.files)
+	in.Listing = filesum.HashListing(in.files)
 	return in
 }
 
 // verify returns an error if out contains results that were computed from a different input. As a side effect, it
 // sets in.Stamp and in.Contents.
-func (in *inputFingerprint) verify(ctx context.Context, out *directory) error {
+func (in *inputFingerprint) verify(ctx context.Context, dir *directory) error {
 	var saved inputFingerprint
-	err := out.readJSON(inputName, &saved)
+	err := dir.readJSON(inputName, &saved)
 	isRecorded := !errors.Is(err, fs.ErrNotExist)
 	if isRecorded && err != nil {
 		return err
@@ -53,12 +53,12 @@ func (in *inputFingerprint) verify(ctx context.Context, out *directory) error {
 	if err := in.hashLocalFiles(ctx, saved); err != nil {
 		return err
 	}
-	if !isRecorded || !out.committed.hasSteps() {
+	if !isRecorded || !dir.committed.hasSteps() {
 		return nil
 	}
 	if change := in.describeChange(saved); change != "" {
 		return fmt.Errorf("the input has changed since the job in %s began: %s; restore the input or use an empty output "+
-			"directory, or delete %s if you are sure that the committed results are still right", out.name, change, out.path(inputName))
+			"directory, or delete %s if you are sure that the committed results are still right", dir.name, change, dir.path(inputName))
 	}
 	return nil
 }
@@ -73,11 +73,11 @@ func (in *inputFingerprint) hashLocalFiles(ctx context.Context, saved inputFinge
 		in.Contents = saved.Contents
 		return nil
 	}
-	if filesum.Cost(in.files) > maxChecksumBytes {
+	if filesum.HashCost(in.files) > maxChecksumBytes {
 		return nil
 	}
 	// An unreadable file may be just a bad row, so reporting it is left to the pipeline.
-	if contents, err := filesum.Contents(ctx, in.files, "", 0, 1); err == nil {
+	if contents, err := filesum.HashContents(ctx, in.files, "", 0, 1); err == nil {
 		in.Contents = contents
 	}
 	return context.Cause(ctx)

@@ -35,8 +35,8 @@ func Hash(values ...any) string {
 	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%#v", values)))
 }
 
-// Listing hashes the names, sizes and versions of files. Copies of the files have the same hash.
-func Listing(files []shards.OriginFile) string {
+// HashListing hashes the names, sizes and versions of files. Copies of the files have the same hash.
+func HashListing(files []shards.OriginFile) string {
 	hash := sha256.New()
 	for _, f := range files {
 		fmt.Fprintf(hash, "%q %d %q\n", f.Name, f.Size, f.Version)
@@ -44,8 +44,8 @@ func Listing(files []shards.OriginFile) string {
 	return fmt.Sprintf("%.16x", hash.Sum(nil))
 }
 
-// Cost estimates the work of Contents, in bytes. It includes an allowance for opening each file.
-func Cost(files []shards.OriginFile) (bytes int64) {
+// HashCost estimates the work of Contents, in bytes. It includes an allowance for opening each file.
+func HashCost(files []shards.OriginFile) (bytes int64) {
 	for _, f := range files {
 		if isLocal := f.Path != ""; isLocal {
 			bytes += max(f.Size, minFileCost)
@@ -54,12 +54,12 @@ func Cost(files []shards.OriginFile) (bytes int64) {
 	return bytes
 }
 
-// Contents returns a hash of the contents of the local files. Modification times wouldn't do:
+// HashContents returns a hash of the contents of the local files. Modification times wouldn't do:
 // copies on several machines have different ones, and a changed file may keep its time.
 //
 // Processes (parts) that start together share the work. Each begins at a different piece, and stores its checksums
 // in sumsDir for the others to reuse. An empty sumsDir disables sharing.
-func Contents(ctx context.Context, files []shards.OriginFile, sumsDir string, part, parts int) (string, error) {
+func HashContents(ctx context.Context, files []shards.OriginFile, sumsDir string, part, parts int) (string, error) {
 	pieces := splitIntoPieces(files)
 	if len(pieces) < 2 { // there is no work to divide, so disable sharing
 		sumsDir = ""
@@ -100,16 +100,16 @@ func splitIntoPieces(files []shards.OriginFile) (pieces [][]section) {
 
 // cachedChecksum returns the checksum of the file ranges in piece, using sumsDir as a cache shared between processes.
 // An empty sumsDir disables caching.
-func cachedChecksum(ctx context.Context, piece []section, sumsDir string) (string, error) {
+func cachedChecksum(ctx context.Context, sections []section, sumsDir string) (string, error) {
 	if err := context.Cause(ctx); err != nil {
 		return "", err
 	}
 	if sumsDir == "" {
-		return computeChecksum(ctx, piece)
+		return computeChecksum(ctx, sections)
 	}
 	// The key includes each file's stamp, which changes when the file is written, so stale sums are not reused.
 	key := ""
-	for _, s := range piece {
+	for _, s := range sections {
 		stamp, err := disk.Stamp(s.file.Path)
 		if err != nil {
 			return "", err
@@ -122,7 +122,7 @@ func cachedChecksum(ctx context.Context, piece []section, sumsDir string) (strin
 	if stored, _ := os.ReadFile(name); len(stored) == sumLength {
 		return string(stored), nil
 	}
-	sum, err := computeChecksum(ctx, piece)
+	sum, err := computeChecksum(ctx, sections)
 	if err != nil {
 		return "", err
 	}
@@ -133,10 +133,10 @@ func cachedChecksum(ctx context.Context, piece []section, sumsDir string) (strin
 }
 
 // computeChecksum reads the file ranges in piece, and returns their combined CRC-32C in hexadecimal.
-func computeChecksum(ctx context.Context, piece []section) (string, error) {
+func computeChecksum(ctx context.Context, sections []section) (string, error) {
 	hash := crc32.New(castagnoli)
 	buffer := make([]byte, 1<<20)
-	for _, s := range piece {
+	for _, s := range sections {
 		if err := context.Cause(ctx); err != nil {
 			return "", err
 		}

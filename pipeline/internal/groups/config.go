@@ -38,9 +38,9 @@ type Config struct {
 	InMemory bool           // whether to bypass the cache; Version is then unused
 }
 
-// groupWindow arranges the documents in the range w into packed rows or batches, according to c.Strategy. It also
+// groupDocuments arranges the documents in the range w into packed rows or batches, according to c.Strategy. It also
 // returns their total token count. If the user supplied the lengths, tokens is a checksum of those lengths instead.
-func (c Config) groupWindow(ctx context.Context, w *window) (g grouping, tokens int, err error) {
+func (c Config) groupDocuments(ctx context.Context, w *window) (g grouping, tokens int, err error) {
 	if c.Strategy == GivenLengths {
 		return c.groupByGivenLengths(ctx)
 	}
@@ -48,7 +48,7 @@ func (c Config) groupWindow(ctx context.Context, w *window) (g grouping, tokens 
 	if err != nil {
 		return g, 0, err
 	}
-	tooLong, err := c.dropTooLong(ctx, lengths, w.first) // sets the lengths of dropped documents to 0
+	tooLong, err := c.handleLongDocuments(ctx, lengths, w.first) // sets the lengths of dropped documents to 0
 	if err != nil {
 		return g, 0, err
 	}
@@ -66,10 +66,10 @@ func (c Config) groupWindow(ctx context.Context, w *window) (g grouping, tokens 
 	return g, tokens, nil
 }
 
-// dropTooLong handles the documents that exceed c.Size tokens. If c.Drop is set, it zeroes their lengths and returns
+// handleLongDocuments handles the documents that exceed c.Size tokens. If c.Drop is set, it zeroes their lengths and returns
 // how many it dropped. Otherwise it calls c.Split, if set, to check that each may be split. first is the dataset index
 // of the first document in lengths.
-func (c Config) dropTooLong(ctx context.Context, lengths []int, first int) (dropped int, err error) {
+func (c Config) handleLongDocuments(ctx context.Context, lengths []int, firstDoc int) (dropped int, err error) {
 	for i, n := range lengths {
 		switch {
 		case n <= c.Size: // the document fits
@@ -77,7 +77,7 @@ func (c Config) dropTooLong(ctx context.Context, lengths []int, first int) (drop
 			lengths[i] = 0
 			dropped++
 		case c.Split != nil:
-			if err := c.Split(ctx, first+i, n); err != nil {
+			if err := c.Split(ctx, firstDoc+i, n); err != nil {
 				return 0, err
 			}
 		}
@@ -88,7 +88,7 @@ func (c Config) dropTooLong(ctx context.Context, lengths []int, first int) (drop
 // paddedLengths rounds each length up to a multiple of Options.PadMultiple when bucketing, and returns an error if a
 // rounded length exceeds c.Size. When packing, it returns lengths unchanged. first is the dataset index of the first
 // document, for error messages.
-func (c Config) paddedLengths(lengths []int, first int) ([]int, error) {
+func (c Config) paddedLengths(lengths []int, firstDoc int) ([]int, error) {
 	if c.Strategy != Buckets || c.Options.PadMultiple <= 1 {
 		return lengths, nil
 	}
@@ -98,7 +98,7 @@ func (c Config) paddedLengths(lengths []int, first int) ([]int, error) {
 		if padded[i] > c.Size {
 			return nil, fault.Optionf("pipeline: %s: row %d has %d tokens (%d after padding to Options.PadMultiple), "+
 				"which exceeds the limit of %d tokens per bucket; increase the limit, or truncate rows with Options.MaxLength",
-				c.Name, first+i, n, padded[i], c.Size)
+				c.Name, firstDoc+i, n, padded[i], c.Size)
 		}
 	}
 	return padded, nil

@@ -42,7 +42,7 @@ func (p *Plan) ensureCounts(ctx context.Context) error {
 		triedCounting = true
 		return p.countAndSave(ctx)
 	}
-	lock := p.store.lock(func(why string) { p.reportProgress(shards.Progress{Waiting: why}) })
+	lock := p.store.buildLock(func(why string) { p.reportProgress(shards.Progress{Waiting: why}) })
 	err := cachedir.Ensure(ctx, lock, load, build) // if load fails, this calls build under the lock
 	if err == nil || triedCounting || ctx.Err() != nil {
 		return err
@@ -120,7 +120,7 @@ func (p *Plan) countFromHistograms(w *window, histogramOf histogramFunc) (counts
 			}
 		}
 	}
-	counts.groups, counts.tokens = p.cfg.Strategy.count(histogram, p.cfg.Size)
+	counts.groups, counts.tokens = p.cfg.Strategy.countPacked(histogram, p.cfg.Size)
 	return counts, nil
 }
 

@@ -26,7 +26,7 @@ type Plan struct {
 
 // Open loads a plan from the cache, or makes it. The caller closes it.
 func Open(ctx context.Context, cfg Config) (_ *Plan, err error) {
-	p := &Plan{cfg: cfg, windows: cfg.windows()}
+	p := &Plan{cfg: cfg, windows: cfg.splitIntoWindows()}
 	if p.store, err = openStore(cfg, len(p.windows)); err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (p *Plan) windowOf(group int) int {
 // error if the totals differ from those recorded earlier in p.Counts.
 func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, err error) {
 	w := p.windows[i]
-	if g, tokens, err = p.cfg.groupWindow(ctx, w); err != nil {
+	if g, tokens, err = p.cfg.groupDocuments(ctx, w); err != nil {
 		return g, 0, err
 	}
 	// The window may have been counted earlier, for example from the length histograms in the dataset's metadata.

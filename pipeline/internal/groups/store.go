@@ -39,9 +39,9 @@ var maxOpen = int64(min(4096, disk.MaxOpen()/8))
 
 // openStore opens the cache for the packing plan described by cfg. windows is the number of document ranges that are
 // packed and cached separately.
-func openStore(cfg Config, windows int) (*store, error) {
+func openStore(cfg Config, numWindows int) (*store, error) {
 	if cfg.InMemory {
-		return &store{readers: make([]atomic.Pointer[io.ReaderAt], windows)}, nil
+		return &store{readers: make([]atomic.Pointer[io.ReaderAt], numWindows)}, nil
 	}
 	root, err := cachedir.Root(cfg.Options.Cache)
 	if err != nil {
@@ -52,7 +52,7 @@ func openStore(cfg Config, windows int) (*store, error) {
 		dir:     filepath.Join(root, fmt.Sprintf("groups-%.8x", key[:])),
 		source:  cachedir.Absolute(cfg.Name),
 		opts:    cfg.Options,
-		readers: make([]atomic.Pointer[io.ReaderAt], windows),
+		readers: make([]atomic.Pointer[io.ReaderAt], numWindows),
 	}
 	s.account, err = cachedir.OpenAccount(s.dir, cfg.Options.CacheSize)
 	return s, err
@@ -68,13 +68,13 @@ func (s *store) file(window int) string {
 // create creates the cache directory, and records which dataset it belongs to.
 func (s *store) create() error { return cachedir.Record(s.dir, s.source, "", nil) }
 
-// lock returns the inter-process lock that ensures that only one process per machine computes the packing plan. waiting
+// buildLock returns the inter-process lock that ensures that only one process per machine computes the packing plan. waiting
 // is called with a reason when the caller has to wait.
-func (s *store) lock(waiting func(why string)) cachedir.Lock {
+func (s *store) buildLock(onWait func(why string)) cachedir.Lock {
 	return cachedir.Lock{
 		Dir:          filepath.Join(s.dir, cachedir.BuildLock),
 		CreateParent: s.create,
-		Waiting:      waiting,
+		Waiting:      onWait,
 		Warn:         s.opts.Warn,
 		Timeout:      s.opts.Timeout,
 	}
@@ -149,8 +149,8 @@ func (s *store) load(window, group int) []piece {
 
 // setReader replaces the reader for the cache file numbered window with r, which may be nil. It closes the previous
 // reader if that was an open file.
-func (s *store) setReader(window int, r *io.ReaderAt) {
-	if old := s.readers[window].Swap(r); old != nil {
+func (s *store) setReader(i int, r *io.ReaderAt) {
+	if old := s.readers[i].Swap(r); old != nil {
 		if f, ok := (*old).(*os.File); ok {
 			f.Close()
 			openFiles.Add(-1)

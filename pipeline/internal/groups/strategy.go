@@ -42,7 +42,7 @@ func (g grouping) piecesOf(group int) []piece {
 
 // group arranges documents with the given lengths into packed rows or batches of at most size tokens. first is the
 // dataset index of the first document, for error messages.
-func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
+func (s Strategy) group(lengths []int, size, firstDoc int) (grouping, error) {
 	switch s {
 	case Concat:
 		return concat(lengths, size), nil
@@ -52,14 +52,14 @@ func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
 	// The strategy is Buckets, which cannot split documents. (GivenLengths has its own code, in given.go.)
 	if i := slices.IndexFunc(lengths, func(n int) bool { return n > size }); i >= 0 {
 		return grouping{}, fault.Optionf("row %d has %d tokens, which exceeds the limit of %d tokens per bucket; "+
-			"increase the limit, or truncate rows with Options.MaxLength", first+i, lengths[i], size)
+			"increase the limit, or truncate rows with Options.MaxLength", firstDoc+i, lengths[i], size)
 	}
-	return buckets(lengths, size), nil
+	return bucketByTokens(lengths, size), nil
 }
 
-// count returns the number of rows and tokens that result from packing documents into rows of size tokens. histogram
+// countPacked returns the number of rows and tokens that result from packing documents into rows of size tokens. histogram
 // maps each length to its number of documents. s must be BestFit or Concat.
-func (s Strategy) count(histogram map[int]int, size int) (rows, tokens int) {
+func (s Strategy) countPacked(histogram map[int]int, size int) (rows, tokens int) {
 	piecesOfLength := make([]int, size+1) // the histogram after splitting long documents
 	for length, documents := range histogram {
 		tokens += length * documents
@@ -121,9 +121,9 @@ func bestFit(lengths []int, size int) grouping {
 	return grouping{pieces: byRow.pieces, ends: byRow.ends}
 }
 
-// buckets sorts documents by decreasing length, and divides them into batches of at most size tokens. That limit
+// bucketByTokens sorts documents by decreasing length, and divides them into batches of at most size tokens. That limit
 // includes padding every document to the longest in its batch.
-func buckets(lengths []int, size int) (g grouping) {
+func bucketByTokens(lengths []int, size int) (g grouping) {
 	maxLength := max(1, slices.Max(lengths)) // with this size, no document is split
 	g.pieces = splitAndSort(lengths, maxLength).pieces
 	for first := 0; first < len(g.pieces); {

@@ -19,9 +19,9 @@ func (w *window) documents() int { return w.end - w.first }
 
 func (w *window) hasOnlyWholeShards() bool { return len(w.wholeShards) == len(w.shardStarts) }
 
-// windows divides the documents into ranges that are packed independently, by default one per shard. Huge shards are
+// splitIntoWindows divides the documents into ranges that are packed independently, by default one per shard. Huge shards are
 // split to limit memory use. Small shards are merged to reduce padding, since each range ends with a partly filled row.
-func (c Config) windows() (all []*window) {
+func (c Config) splitIntoWindows() (all []*window) {
 	joinUpTo, splitAbove := c.windowLimits()
 	shardStart := 0
 	for shard, shardSize := range c.Shards {
@@ -48,7 +48,7 @@ func (c Config) windows() (all []*window) {
 
 // windowLimits returns the size limits, in documents, for ranges that are packed independently. Adjacent shards are
 // merged while their total is at most joinUpTo, and a shard larger than splitAbove is split.
-func (c Config) windowLimits() (joinUpTo, splitAbove int) {
+func (c Config) windowLimits() (mergeLimit, splitLimit int) {
 	makesBuckets := c.Strategy == Buckets || c.Strategy == GivenLengths
 	if makesBuckets { // all documents are sorted together, in a single window
 		return math.MaxInt32, math.MaxInt32
@@ -57,11 +57,11 @@ func (c Config) windowLimits() (joinUpTo, splitAbove int) {
 	for _, shardSize := range c.Shards {
 		documents += shardSize
 	}
-	splitAbove = 1 << 21            // about 2 million
+	splitLimit = 1 << 21            // about 2 million
 	enoughForFourRows := 4 * c.Size // a row has c.Size tokens, so even documents of one token would fill four
 	const minWindows = 512          // joining must leave enough windows to distribute among machines
-	joinUpTo = min(enoughForFourRows, documents/minWindows, splitAbove)
-	return joinUpTo, splitAbove
+	mergeLimit = min(enoughForFourRows, documents/minWindows, splitLimit)
+	return mergeLimit, splitLimit
 }
 
 // toDatasetPieces returns a copy of pieces whose document indices are relative to the whole dataset instead of to w.

@@ -71,6 +71,6 @@ func decodeGroup(r io.ReaderAt, group int) []piece {
 }
 
 // groupChecksum returns the CRC-32C of data, seeded with the index group so that reading the wrong entry is detected.
-func groupChecksum(group int, data []byte) uint32 {
-	return crc32.Update(uint32(group), castagnoli, data)
+func groupChecksum(index int, data []byte) uint32 {
+	return crc32.Update(uint32(index), castagnoli, data)
 }

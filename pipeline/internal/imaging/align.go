@@ -77,13 +77,13 @@ func (a *aligner) sharedCropKeys(opts Options, columns []shards.Column) map[stri
 	return keys
 }
 
-// frames collects the images in the given row of files, and reads the sizes needed to crop them consistently. It warns
+// measureRow collects the images in the given row of files, and reads the sizes needed to crop them consistently. It warns
 // if cropping or flipping would misalign the row's columns. A nil receiver returns the zero Frames.
-func (a *aligner) frames(files *batch.Batch, row int) Frames {
+func (a *aligner) measureRow(encoded *batch.Batch, row int) Frames {
 	if a == nil {
 		return Frames{}
 	}
-	f := Frames{aligner: a, rowImages: a.rowImages(files, row)}
+	f := Frames{aligner: a, rowImages: a.rowImages(encoded, row)}
 	// Searching the values for masks and coordinates is slow. After this many rows, only the first row of each
 	// batch is searched.
 	const inspectedRows = 1000
@@ -96,23 +96,23 @@ func (a *aligner) frames(files *batch.Batch, row int) Frames {
 	for i, each := range f.rowImages {
 		f.rowImages[i].size = uprightSize(each.file)
 	}
-	a.warnIfImagesMisaligned(f, files.Samples[row])
+	a.warnIfImagesMisaligned(f, encoded.Samples[row])
 	if searchesValues {
-		a.warnAboutSpatialValues(files, row, f.primaryImage().size)
+		a.warnAboutSpatialValues(encoded, row, f.primaryImage().size)
 	}
 	return f
 }
 
 // rowImages returns the encoded images in the given row of files, leaving their sizes unset. It omits segmentation
 // masks, which always use the size and crop of the image that they annotate.
-func (a *aligner) rowImages(files *batch.Batch, row int) (all []rowImage) {
+func (a *aligner) rowImages(encoded *batch.Batch, row int) (all []rowImage) {
 	for _, c := range a.columns {
 		mayHaveUndeclaredImages := c.Kind == "binary"
 		isCandidate := mayHaveImages(c) || mayHaveUndeclaredImages
 		if !isCandidate || a.decoders[c.Name].Mode == images.Labels {
 			continue
 		}
-		data := files.Column(c.Name).Row(row).Data
+		data := encoded.Column(c.Name).Row(row).Data
 		isDeclaredImage := c.Kind == "image" && len(data) > 0
 		switch {
 		case a.whole:
@@ -128,21 +128,21 @@ func hasImageHeader(file []byte) bool { return uprightSize(file).X > 0 }
 
 // appendImages recursively searches values, the serialized contents of a column, and appends each image that it finds
 // to all. depth is the current nesting level, starting at 0.
-func appendImages(all []rowImage, column string, values []byte, depth int) []rowImage {
-	for len(values) > 0 && depth < value.MaxDepth {
+func appendImages(dst []rowImage, column string, data []byte, depth int) []rowImage {
+	for len(data) > 0 && depth < value.MaxDepth {
 		// Split off the first value. tag is its type. A malformed value has no tag and no rest.
-		tag, body, rest, _ := value.Next(values)
+		tag, body, rest, _ := value.Next(data)
 		switch tag {
 		case value.Image, value.Photo:
-			all = append(all, rowImage{column: column, file: body})
+			dst = append(dst, rowImage{column: column, file: body})
 		case value.Bytes: // undeclared bytes count only if they are the whole column, and have an image header
 			if depth == 0 && hasImageHeader(body) {
-				all = append(all, rowImage{column: column, file: body})
+				dst = append(dst, rowImage{column: column, file: body})
 			}
 		case value.List, value.Fixed, value.Struct, value.Pair:
-			all = appendImages(all, column, body, depth+1)
+			dst = appendImages(dst, column, body, depth+1)
 		}
-		values = rest
+		data = rest
 	}
-	return all
+	return dst
 }

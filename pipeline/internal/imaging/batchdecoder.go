@@ -96,7 +96,7 @@ func (b *BatchDecoder) addDecoders(cfg Config, columns []shards.Column, decoders
 	}
 	b.checkMasks = newMaskCheck(others, cfg.Images.Columns, warnings)
 	// Masks are decoded first, because they need the size from their image's file, which decoding replaces.
-	b.decoders = columnDecoders(cfg, slices.Concat(masks, others))
+	b.decoders = chainDecoders(cfg, slices.Concat(masks, others))
 	return nil
 }
 
@@ -121,9 +121,9 @@ func decodedColumns(d images.Decoder, c shards.Column) ([]shards.Column, error) 
 	return columns, nil
 }
 
-// columnDecoders chains the image decoders so that they can run in sequence on a batch. Intermediate batches are
+// chainDecoders chains the image decoders so that they can run in sequence on a batch. Intermediate batches are
 // allocated on the heap. Only the final batch uses cfg.Alloc, which may provide pinned or shared memory.
-func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder) {
+func chainDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder) {
 	for i, d := range decoders {
 		d.Alloc = batch.Heap
 		if i == len(decoders)-1 {
@@ -141,32 +141,32 @@ func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder)
 	return all
 }
 
-// Decodes reports whether there is any column to decode. If not, don't call Decode.
-func (b *BatchDecoder) Decodes() bool { return len(b.decoders) > 0 }
+// HasImageColumns reports whether there is any column to decode. If not, don't call Decode.
+func (b *BatchDecoder) HasImageColumns() bool { return len(b.decoders) > 0 }
 
 // Frames returns the frames of a row. The images of a row share a random crop, which is chosen for the largest image
 // and scaled to the others. The size of that image is the frame.
 //
 // Frames also warns about columns that would be misaligned. The result is valid until the batch is released.
-func (b *BatchDecoder) Frames(files *batch.Batch, row int) Frames {
-	return b.aligner.frames(files, row) // a nil aligner returns the zero Frames
+func (b *BatchDecoder) Frames(encoded *batch.Batch, row int) Frames {
+	return b.aligner.measureRow(encoded, row) // a nil aligner returns the zero Frames
 }
 
 // Decode returns a new batch that has pixels instead of image files. The caller releases both batches.
 // The random choices are those for randomEpoch, which may differ from the batch's epoch. If Decode
 // fails, it also returns the name of the column.
-func (b *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpoch int) (_ *batch.Batch, column string, err error) {
-	b.checkMasks(files)
-	rowFrames := make([]Frames, len(files.Samples))
+func (b *BatchDecoder) Decode(ctx context.Context, encoded *batch.Batch, augmentationSeed int) (_ *batch.Batch, column string, err error) {
+	b.checkMasks(encoded)
+	rowFrames := make([]Frames, len(encoded.Samples))
 	for row := range rowFrames {
-		rowFrames[row] = b.Frames(files, row)
+		rowFrames[row] = b.Frames(encoded, row)
 	}
 	// The decoders take the epoch for their random choices from the batch, so substitute it for this call.
-	originalEpoch := files.Epoch
-	files.Epoch = randomEpoch
-	defer func() { files.Epoch = originalEpoch }()
+	originalEpoch := encoded.Epoch
+	encoded.Epoch = augmentationSeed
+	defer func() { encoded.Epoch = originalEpoch }()
 	// Each decoder replaces one column, and its output is the input of the next.
-	current := files
+	current := encoded
 	columnFrames := make([]image.Point, len(rowFrames)) // each row's frame for the column being decoded
 	for _, d := range b.decoders {
 		for row := range rowFrames {
@@ -174,7 +174,7 @@ func (b *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpo
 			columnFrames[row] = rowFrames[row].Of(d.column, nil)
 		}
 		out, err := d.decode(ctx, current, columnFrames)
-		if current != files { // an intermediate batch
+		if current != encoded { // an intermediate batch
 			current.Release()
 		}
 		if err != nil {
@@ -184,8 +184,8 @@ func (b *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpo
 	}
 	// Give the result the input's own epoch, and its information about the rows.
 	current.Epoch = originalEpoch
-	current.Sources = files.Sources
-	current.Origins = files.Origins
-	current.Nulls = files.Nulls
+	current.Sources = encoded.Sources
+	current.Origins = encoded.Origins
+	current.Nulls = encoded.Nulls
 	return current, "", nil
 }

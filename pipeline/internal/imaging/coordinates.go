@@ -34,9 +34,9 @@ var (
 	neutralName = lazy.Regexp(`(?i)(attention|loss|completion|assistant|tokens?|padding)_masks?$|segment_ids$|annotations?\.`)
 )
 
-// isCoordinates guesses whether a numeric field holds image coordinates or per-pixel data, from its name and number of
+// looksLikeCoordinates guesses whether a numeric field holds image coordinates or per-pixel data, from its name and number of
 // dimensions. For example, "xmin" may be a scalar, "bbox" needs at least one dimension, and "joints" at least two.
-func isCoordinates(name string, dimensions int) bool {
+func looksLikeCoordinates(name string, dimensions int) bool {
 	name = neutralName().ReplaceAllString(name, "")
 	if scalarName().MatchString(name) {
 		return true
@@ -52,14 +52,14 @@ const imageDimensions = 2
 
 // isTargetImage reports whether an image column's name suggests a prediction target, such as a mask or a depth map.
 func isTargetImage(name string) bool {
-	return isCoordinates(name, imageDimensions) || targetName().MatchString(name)
+	return looksLikeCoordinates(name, imageDimensions) || targetName().MatchString(name)
 }
 
-// isSpatial guesses from its name and type whether column c holds spatial annotations, such as masks or bounding boxes.
-func isSpatial(c shards.Column) bool {
+// looksLikeAnnotation guesses from its name and type whether column c holds spatial annotations, such as masks or bounding boxes.
+func looksLikeAnnotation(c shards.Column) bool {
 	switch c.Kind {
 	case "number", "bool":
-		return isCoordinates(c.Name, len(c.Shape)) || isIntegerGrid(c)
+		return looksLikeCoordinates(c.Name, len(c.Shape)) || isIntegerGrid(c)
 	case "json", "value": // the type says nothing about the contents, so only the name counts
 		return spatialName().MatchString(neutralName().ReplaceAllString(c.Name, ""))
 	}
@@ -103,14 +103,14 @@ func findCoordinates(name string, values []byte, listDepth, depth int) string {
 	tag, body, _, _ := value.Next(values)
 	switch tag {
 	case value.Number:
-		return nameIf(name, isCoordinates(name, listDepth))
+		return nameIf(name, looksLikeCoordinates(name, listDepth))
 	case value.Numbers:
-		return nameIf(name, isCoordinates(name, listDepth+1))
+		return nameIf(name, looksLikeCoordinates(name, listDepth+1))
 	case value.Tensor:
 		dimensions := countValues(body) - 2 // a tensor is encoded as its type, its bytes, and then each dimension
-		return nameIf(name, isCoordinates(name, listDepth+dimensions))
+		return nameIf(name, looksLikeCoordinates(name, listDepth+dimensions))
 	case value.JSON, value.Text, value.Bytes:
-		return findInText(name, body, depth+1)
+		return findCoordinatesInText(name, body, depth+1)
 	case value.Fixed: // only marks the list in body as having a fixed length, so it adds no dimension
 		return findCoordinates(name, body, listDepth, depth+1)
 	case value.List:
@@ -136,9 +136,9 @@ func findCoordinates(name string, values []byte, listDepth, depth int) string {
 // numberList matches text such as "(10, 20.5, 30, 40)".
 var numberList = lazy.Regexp(`^[\s(\[]*-?[0-9.]+([\s,;()\[\]]+-?[0-9.]+)+[\s)\]]*$`)
 
-// findInText looks for image coordinates in text, which may be JSON, a list of numbers or Pascal VOC XML. It returns
+// findCoordinatesInText looks for image coordinates in text, which may be JSON, a list of numbers or Pascal VOC XML. It returns
 // the path of the field that contains them, starting with name, or "" if it finds none. depth is the recursion depth.
-func findInText(name string, text []byte, depth int) string {
+func findCoordinatesInText(name string, text []byte, depth int) string {
 	text = bytes.TrimSpace(text)
 	if bytes.HasPrefix(text, []byte("<")) {
 		return nameIf(name, bytes.Contains(text, []byte("<bndbox>")))
@@ -148,7 +148,7 @@ func findInText(name string, text []byte, depth int) string {
 	if nested && parsed.Parse(text) == nil {
 		return findCoordinates(name, parsed, 0, depth)
 	}
-	return nameIf(name, numberList().Match(text) && isCoordinates(name, 1))
+	return nameIf(name, numberList().Match(text) && looksLikeCoordinates(name, 1))
 }
 
 // nameIf returns name if found is true, and otherwise "".
@@ -160,9 +160,9 @@ func nameIf(name string, found bool) string {
 }
 
 // countValues returns the number of top-level values in the serialized sequence values.
-func countValues(values []byte) (n int) {
-	for ; len(values) > 0; n++ {
-		_, _, values, _ = value.Next(values)
+func countValues(data []byte) (n int) {
+	for ; len(data) > 0; n++ {
+		_, _, data, _ = value.Next(data)
 	}
 	return n
 }

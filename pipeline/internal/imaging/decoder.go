@@ -58,22 +58,22 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 
 // maskDecoder returns a decoder for a segmentation mask that applies the same crop and flip as for the mask's image. o
 // holds the mask's options, and primary the image's. It returns an error if the two conflict.
-func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, error) {
-	if option := o.conflictingOption(primary); option != "" {
+func (o Options) maskDecoder(imageOpts Options, seed uint64) (images.Decoder, error) {
+	if option := o.conflictingOption(imageOpts); option != "" {
 		return images.Decoder{}, fmt.Errorf("the mask and its image have different values for Images.%s; "+
 			"set the option only for the image, and the mask will use the same value", option)
 	}
-	o.Crop, o.Scale, o.Ratio = primary.Crop, primary.Scale, primary.Ratio
-	o.Resize = primary.Resize
-	o.Flip = primary.Flip
+	o.Crop, o.Scale, o.Ratio = imageOpts.Crop, imageOpts.Scale, imageOpts.Ratio
+	o.Resize = imageOpts.Resize
+	o.Flip = imageOpts.Flip
 	if o.Height == 0 && o.Width == 0 {
-		o.Height, o.Width = primary.Height, primary.Width
+		o.Height, o.Width = imageOpts.Height, imageOpts.Width
 	}
 	d, err := o.decoder(seed)
 	if crop := d.Crop; crop != nil {
 		// A crop depends on the output size. Pass the primary image's, so that the mask gets the same region.
 		d.Crop = func(epoch, sample int, from, _ image.Point) image.Rectangle {
-			return crop(epoch, sample, from, image.Pt(primary.Width, primary.Height))
+			return crop(epoch, sample, from, image.Pt(imageOpts.Width, imageOpts.Height))
 		}
 	}
 	return d, err
@@ -81,21 +81,21 @@ func (o Options) maskDecoder(primary Options, seed uint64) (images.Decoder, erro
 
 // conflictingOption compares a segmentation mask's options, o, with those of its image, primary. It returns the name of
 // the first option that would misalign the two, or "" if there is none.
-func (o Options) conflictingOption(primary Options) (option string) {
+func (o Options) conflictingOption(imageOpts Options) (option string) {
 	// A mask may have a different output size than its image, but only if the image's crop is scaled directly to
 	// an output size, without Resize. The same crop can then be scaled to the mask's size.
-	sizeDiffers := o.Height != 0 && (o.Height != primary.Height || o.Width != primary.Width)
-	cropIsScalable := primary.Height != 0 && primary.Resize == 0
+	sizeDiffers := o.Height != 0 && (o.Height != imageOpts.Height || o.Width != imageOpts.Width)
+	cropIsScalable := imageOpts.Height != 0 && imageOpts.Resize == 0
 	switch {
-	case o.Crop != "" && o.Crop != cmp.Or(primary.Crop, "center"):
+	case o.Crop != "" && o.Crop != cmp.Or(imageOpts.Crop, "center"):
 		return "Crop"
-	case o.Scale != nil && !slices.Equal(o.Scale, primary.Scale):
+	case o.Scale != nil && !slices.Equal(o.Scale, imageOpts.Scale):
 		return "Scale"
-	case o.Ratio != nil && !slices.Equal(o.Ratio, primary.Ratio):
+	case o.Ratio != nil && !slices.Equal(o.Ratio, imageOpts.Ratio):
 		return "Ratio"
-	case o.Resize != 0 && o.Resize != primary.Resize:
+	case o.Resize != 0 && o.Resize != imageOpts.Resize:
 		return "Resize"
-	case o.Flip && !primary.Flip:
+	case o.Flip && !imageOpts.Flip:
 		return "Flip"
 	case sizeDiffers && !cropIsScalable:
 		return "Height"

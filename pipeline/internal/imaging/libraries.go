@@ -13,14 +13,14 @@ type imageLibrary struct {
 }
 
 var imageLibraries = []imageLibrary{
-	{"libjpeg-turbo", turboFormats(images.FastBaseline()), images.Library},
+	{"libjpeg-turbo", libjpegTurboFormats(images.FastBaseline()), images.Library},
 	{"libdeflate", "PNG", images.PNGLibrary},
 	{"libwebp", "WebP", images.WebPLibrary},
 }
 
-// turboFormats describes the JPEG variants that libjpeg-turbo decodes faster than the built-in decoders. fastBaseline
+// libjpegTurboFormats describes the JPEG variants that libjpeg-turbo decodes faster than the built-in decoders. fastBaseline
 // indicates whether the built-in decoder for baseline JPEG is available on this CPU.
-func turboFormats(fastBaseline bool) string {
+func libjpegTurboFormats(fastBaseline bool) string {
 	if fastBaseline {
 		return "progressive or CMYK JPEG (baseline JPEG does not need it)"
 	}

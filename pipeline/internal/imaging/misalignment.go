@@ -68,9 +68,9 @@ func (a *aligner) describeMisalignment(primary, other rowImage, sample int) stri
 		switch {
 		case sameRatio && sharesCrop:
 			return ""
-		case sameRegion(primaryDecoder, otherDecoder, primary.size, other.size, sample):
+		case cropsSameRegion(primaryDecoder, otherDecoder, primary.size, other.size, sample):
 			return ""
-		case !sameRatio && sameRegion(primaryDecoder, otherDecoder, primary.size, primary.size, sample):
+		case !sameRatio && cropsSameRegion(primaryDecoder, otherDecoder, primary.size, primary.size, sample):
 			// Images of equal size would be aligned, so the aspect ratio is the only problem.
 			return fmt.Sprintf(
 				"the image in column %q (%d×%d pixels) has a different aspect ratio than the %d×%d image in column %q, "+
@@ -85,8 +85,8 @@ func (a *aligner) describeMisalignment(primary, other rowImage, sample int) stri
 		other.column, primary.column)
 }
 
-// sameRegion reports whether two decoders crop the same relative area from two images, up to rounding.
-func sameRegion(first, second images.Decoder, firstSize, secondSize image.Point, sample int) bool {
+// cropsSameRegion reports whether two decoders crop the same relative area from two images, up to rounding.
+func cropsSameRegion(first, second images.Decoder, firstSize, secondSize image.Point, sample int) bool {
 	// Part returns the crop rectangle, the flip and an error. The error is ignored because a decoder that neither
 	// crops nor resizes reports a size mismatch, but still returns the right rectangle: the whole image.
 	const epoch = 0 // any epoch will do, as long as both decoders get the same one
@@ -105,7 +105,7 @@ func sameRegion(first, second images.Decoder, firstSize, secondSize image.Point,
 // cropped and flipped with the images. It skips columns declared as masks (mode "labels"), which are kept aligned.
 func (a *aligner) warnAboutSpatialColumns(columns []shards.Column) {
 	for _, c := range columns {
-		if isSpatial(c) && a.decoders[c.Name].Mode != images.Labels {
+		if looksLikeAnnotation(c) && a.decoders[c.Name].Mode != images.Labels {
 			a.warnings.warn(c.Name, misalignedWarning(c.Name))
 		}
 	}
@@ -113,32 +113,32 @@ func (a *aligner) warnAboutSpatialColumns(columns []shards.Column) {
 
 // warnAboutSpatialValues inspects the values in one row, and warns about masks or coordinates that will not be cropped
 // and flipped with the image. primarySize is the size of the row's main image.
-func (a *aligner) warnAboutSpatialValues(files *batch.Batch, row int, primarySize image.Point) {
+func (a *aligner) warnAboutSpatialValues(encoded *batch.Batch, row int, primarySize image.Point) {
 	for _, c := range a.columns {
 		if a.decoders[c.Name].Mode == images.Labels || a.warnings.warned(c.Name) {
 			continue
 		}
-		if name := a.findSpatial(c, files.Column(c.Name).Row(row).Data, primarySize); name != "" {
+		if name := a.findAnnotation(c, encoded.Column(c.Name).Row(row).Data, primarySize); name != "" {
 			a.warnings.warn(c.Name, misalignedWarning(name))
 		}
 	}
 }
 
-// findSpatial looks for a segmentation mask or image coordinates in data, a single value from column c. It returns the
+// findAnnotation looks for a segmentation mask or image coordinates in data, a single value from column c. It returns the
 // name of the column or nested field that contains them, or "" if it finds none.
-func (a *aligner) findSpatial(c shards.Column, data []byte, primarySize image.Point) string {
+func (a *aligner) findAnnotation(c shards.Column, data []byte, primarySize image.Point) string {
 	_, hasDecoder := a.decoders[c.Name]
 	switch {
 	case c.Kind == "number" || c.Kind == "bool":
 		return nameIf(c.Name, hasImageSize(c.Shape, primarySize))
 	case c.Kind == "image", c.Kind == "binary" && hasDecoder:
 		return "" // images are checked by checkAlignment
-	case c.Kind == "binary" && isCoordinates(c.Name, imageDimensions): // named like a depth map, for example
+	case c.Kind == "binary" && looksLikeCoordinates(c.Name, imageDimensions): // named like a depth map, for example
 		return c.Name
 	case a.whole: // with Options.Whole, data is a nested value in binary form rather than text
 		return findCoordinates(c.Name, data, 0, 0)
 	}
-	return findInText(c.Name, data, 0) // JSON or XML, for example
+	return findCoordinatesInText(c.Name, data, 0) // JSON or XML, for example
 }
 
 func misalignedWarning(name string) string {

@@ -116,7 +116,7 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 		}
 		topLevelIsUsed = topLevelIsUsed || !hasOwnOptions
 		if op := options.Augment.Geometric(); op != "" { // the name of an operation that moves pixels
-			if err := checkNoDependents(c.Name, op, columns, decoders); err != nil {
+			if err := checkKeepsAlignment(c.Name, op, columns, decoders); err != nil {
 				return err
 			}
 		}
@@ -128,12 +128,12 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 	return nil
 }
 
-// checkNoDependents returns an error if applying the geometric augmentation op to column could misalign it with another
+// checkKeepsAlignment returns an error if applying the geometric augmentation op to column could misalign it with another
 // column, such as a second image or a list of bounding boxes.
-func checkNoDependents(column, op string, columns []shards.Column, decoders map[string]images.Decoder) error {
+func checkKeepsAlignment(column, op string, columns []shards.Column, decoders map[string]images.Decoder) error {
 	for _, other := range columns {
 		_, decoded := decoders[other.Name]
-		refersToPixels := decoded || other.Kind == "image" || isSpatial(other)
+		refersToPixels := decoded || other.Kind == "image" || looksLikeAnnotation(other)
 		if other.Name != column && refersToPixels {
 			return fault.Optionf("pipeline: the Images.Augment operation %s moves the pixels of column %q, "+
 				"which would misalign it with column %q; remove the operation, or do not load column %[3]q",

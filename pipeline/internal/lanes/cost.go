@@ -14,14 +14,14 @@ type startupCost struct {
 	rankBytes   int64 // the bytes that a single rank fetches
 }
 
-// costOf estimates how much data must be fetched before the first batch, if world ranks read the source with the given
+// estimateStartupCost estimates how much data must be fetched before the first batch, if world ranks read the source with the given
 // number of lanes (parallel readers). It assumes the worst case, in which the largest shards are read first.
-func (c *sourceLanes) costOf(lanes, world int) startupCost {
+func (c *sourceLanes) estimateStartupCost(lanes, worldSize int) startupCost {
 	if c.Share == 0 { // the source is never read
 		return startupCost{}
 	}
-	lanesPerRank := (lanes + world - 1) / world // rounded up
-	linesUp := lanes%world == 0 || world%lanes == 0
+	lanesPerRank := (lanes + worldSize - 1) / worldSize // rounded up
+	linesUp := lanes%worldSize == 0 || worldSize%lanes == 0
 	if !linesUp {
 		// The lanes fill consecutive parts of the global batch, and a rank's part may start in the middle of a lane's.
 		// With 5 lanes on 3 ranks, the second rank reads from 3 lanes rather than 2.
@@ -42,12 +42,12 @@ func (c startupCost) minus(d startupCost) startupCost {
 	return startupCost{c.rows - d.rows, c.bytes - d.bytes, c.rankBytes - d.rankBytes}
 }
 
-// exceeds reports whether any field of c is greater than both its limit and its previous value in before. A field that
+// growsBeyond reports whether any field of c is greater than both its limit and its previous value in before. A field that
 // has not grown is always accepted, because even the minimum cost may be over the limit.
-func (c startupCost) exceeds(limit, before startupCost) bool {
-	return c.rows > max(limit.rows, before.rows) ||
-		c.bytes > max(limit.bytes, before.bytes) ||
-		c.rankBytes > max(limit.rankBytes, before.rankBytes)
+func (c startupCost) growsBeyond(limit, previous startupCost) bool {
+	return c.rows > max(limit.rows, previous.rows) ||
+		c.bytes > max(limit.bytes, previous.bytes) ||
+		c.rankBytes > max(limit.rankBytes, previous.rankBytes)
 }
 
 // cumulativeSizes returns the running totals of the sizes, largest first: [2, 5, 3] gives [0, 5, 8, 10].

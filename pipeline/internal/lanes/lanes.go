@@ -31,20 +31,20 @@ type sourceLanes struct {
 
 // Choose returns the number of lanes for each source, at least 1. global is the size of the global
 // batch, and world the number of ranks.
-func Choose(sources []Source, global, world int) []int {
+func Choose(sources []Source, globalBatchSize, worldSize int) []int {
 	var states []*sourceLanes
 	var spent startupCost // the cost of the lanes chosen so far
 	for _, s := range sources {
 		c := &sourceLanes{Source: s, lanes: 1, rowSums: cumulativeSizes(s.Rows), byteSums: cumulativeSizes(s.Bytes)}
-		c.target = targetLanes(s, global, world)
-		spent = spent.plus(c.costOf(c.lanes, world))
+		c.target = targetLanes(s, globalBatchSize, worldSize)
+		spent = spent.plus(c.estimateStartupCost(c.lanes, worldSize))
 		states = append(states, c)
 	}
 	limit := costLimit(states)
 	for c := nextToGrow(states); c != nil; c = nextToGrow(states) {
-		moreLanes := min(global, nextLaneCount(c.lanes, world))
-		newCost := spent.minus(c.costOf(c.lanes, world)).plus(c.costOf(moreLanes, world))
-		if newCost.exceeds(limit, spent) { // some part of the cost has grown, and is above its limit
+		moreLanes := min(globalBatchSize, nextLaneCount(c.lanes, worldSize))
+		newCost := spent.minus(c.estimateStartupCost(c.lanes, worldSize)).plus(c.estimateStartupCost(moreLanes, worldSize))
+		if newCost.growsBeyond(limit, spent) { // some part of the cost has grown, and is above its limit
 			c.target = c.lanes // stop adding lanes to this source
 			continue
 		}
@@ -60,12 +60,12 @@ func Choose(sources []Source, global, world int) []int {
 
 // targetLanes returns the ideal number of lanes (parallel readers) for s, ignoring download cost: one for each row that
 // s contributes to a global batch, and at least one per rank. global is the batch size, and world the number of ranks.
-func targetLanes(s Source, global, world int) int {
+func targetLanes(s Source, globalBatchSize, worldSize int) int {
 	if s.Share == 0 {
 		return 1
 	}
-	rowsPerBatch := int(math.Ceil(s.Share * float64(min(global, maxLanes))))
-	return min(global, max(world, rowsPerBatch))
+	rowsPerBatch := int(math.Ceil(s.Share * float64(min(globalBatchSize, maxLanes))))
+	return min(globalBatchSize, max(worldSize, rowsPerBatch))
 }
 
 // costLimit returns the maximum amount of data that may be fetched from all datasets before the first batch.
@@ -73,7 +73,7 @@ func costLimit(states []*sourceLanes) startupCost {
 	var total startupCost // the cost of all data
 	for _, c := range states {
 		const unlimitedLanes, world = math.MaxInt32, 1 // with this many lanes, the first batch needs every unit
-		total = total.plus(c.costOf(unlimitedLanes, world))
+		total = total.plus(c.estimateStartupCost(unlimitedLanes, world))
 	}
 	limit := startupCost{
 		rows:      total.rows / firstBatchDivisor,
@@ -104,16 +104,16 @@ func nextToGrow(states []*sourceLanes) (best *sourceLanes) {
 // nextLaneCount returns the next number of lanes (parallel readers) to try: the next divisor or multiple of the world
 // size, so that ranks share lanes evenly, but at most 2*lanes. The sequence is 1, 2, 3, 6, 12, 18 for 6 ranks, and 1,
 // 2, 4, 7, 14 for 7 ranks.
-func nextLaneCount(lanes, world int) int {
-	if lanes >= world {
-		return lanes + world
+func nextLaneCount(lanes, worldSize int) int {
+	if lanes >= worldSize {
+		return lanes + worldSize
 	}
 	next := lanes + 1
-	for world%next != 0 && next < 2*lanes {
+	for worldSize%next != 0 && next < 2*lanes {
 		next++
 	}
 	return next
 }
 
 // TooFew reports whether the total number of lanes is too small to shuffle sorted data well.
-func TooFew(lanes, global int) bool { return lanes < min(enoughLanes, global) }
+func TooFew(lanes, globalBatchSize int) bool { return lanes < min(enoughLanes, globalBatchSize) }

@@ -21,20 +21,20 @@ type Consumption struct{ Rows, Passes int }
 //
 // global is the global batch size. at is the start of an optimizer step. extraRows is the number of rows consumed
 // since then, or Unknown. It is 0 except in the middle of gradient accumulation.
-func (s State) Consumed(seed uint64, global int, at EpochPosition, extraRows int) ([]Consumption, error) {
+func (s State) Consumed(seed uint64, globalBatchSize int, pos EpochPosition, extraRows int) ([]Consumption, error) {
 	isPositionUnknown := extraRows <= Unknown
 	isMidStep := extraRows > 0
 	if isMidStep {
-		at.Position += extraRows
+		pos.Position += extraRows
 	}
-	if isEpochOver := at.Position >= s.Length(); isEpochOver {
-		at = EpochPosition{Epoch: at.Epoch + 1}
+	if isEpochOver := pos.Position >= s.Length(); isEpochOver {
+		pos = EpochPosition{Epoch: pos.Epoch + 1}
 	}
 	// A program may have rewound its position to before the last stage. The run then counts as if it had always
 	// used the last stage's mixture.
-	s = s.cloneAt(at)
-	slots := s.numSlots(global)
-	drawn, err := s.sampleCounts(seed, slots, at)
+	s = s.cloneAt(pos)
+	slots := s.numSlots(globalBatchSize)
+	drawn, err := s.sampleCounts(seed, slots, pos)
 	if err != nil {
 		return nil, err
 	}

@@ -67,8 +67,8 @@ func (r *reconciler) warnInexact(format string, args ...any) {
 	r.result.Warnings.Inexact = append(r.result.Warnings.Inexact, fmt.Sprintf(format, args...))
 }
 
-// addNote records a warning about a harmless difference from the checkpoint, such as a dataset that has moved.
-func (r *reconciler) addNote(format string, args ...any) {
+// noteHarmlessChange records a warning about a harmless difference from the checkpoint, such as a dataset that has moved.
+func (r *reconciler) noteHarmlessChange(format string, args ...any) {
 	r.result.Warnings.Notes = append(r.result.Warnings.Notes, fmt.Sprintf(format, args...))
 }
 

@@ -56,7 +56,7 @@ func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 		return State{}, ErrUnknownOrder
 	}
 	s := State{Sources: sources, Stages: []Stage{{Length: length.count, Components: components}}}
-	if err := s.assignToSources(sourceFacts, paths); err != nil {
+	if err := s.distributeFacts(sourceFacts, paths); err != nil {
 		return State{}, err
 	}
 	return s, s.validate()
@@ -95,10 +95,10 @@ func parseMixtureEntry(entry string) (weight int, order Order, ok bool) {
 	return weight, parseOrder(rest[:end]), true
 }
 
-// assignToSources splits a mixture's saved description among s.Sources. Each fact, such as "source 1: 60000 rows", is
+// distributeFacts splits a mixture's saved description among s.Sources. Each fact, such as "source 1: 60000 rows", is
 // assigned to the source named in its prefix. paths contains one path per table, in the same order as the row counts
 // in facts.
-func (s *State) assignToSources(facts []Fact, paths []string) error {
+func (s *State) distributeFacts(facts []Fact, paths []string) error {
 	for _, fact := range facts {
 		id, text := cutSourcePrefix(fact.text)
 		if id < 0 || id >= len(s.Sources) {

@@ -74,7 +74,7 @@ func TestCursorEmbedsJSONOnlyWhenNeeded(t *testing.T) {
 		{"chosen lanes", auto, true},
 	} {
 		r := startRun(t, c.data)
-		if order := r.sampler.Cursor(0, 0).Order; strings.Contains(order, " over course/1 {") != c.json || IsRecorded(order) != c.json {
+		if order := r.sampler.Cursor(0, 0).Order; strings.Contains(order, " over course/1 {") != c.json || HasJSONState(order) != c.json {
 			t.Errorf("%s: the cursor has the order %s", c.name, order)
 		}
 		got, _ := json.Marshal(r.savedState(t).Stages)

@@ -36,9 +36,9 @@ func (s State) needsJSON() bool {
 	return len(s.Stages) > 1 || s.Lanes() > 0 || slices.ContainsFunc(s.Sources, hasName)
 }
 
-// IsRecorded reports whether the DATA part of a sampler.Cursor.Order is a State as JSON, rather than a plain
+// HasJSONState reports whether the DATA part of a sampler.Cursor.Order is a State as JSON, rather than a plain
 // description.
-func IsRecorded(cursorOrder string) bool {
+func HasJSONState(cursorOrder string) bool {
 	_, data, _ := strings.Cut(cursorOrder, " over ")
 	return strings.HasPrefix(data, jsonFormatName)
 }
@@ -60,7 +60,7 @@ func CheckVersion(cursorOrder string) error {
 			return newerVersionError(fmt.Sprintf("sampling order %s/%s", name, versionText))
 		}
 	}
-	if IsRecorded(cursorOrder) && !strings.HasPrefix(data, jsonPrefix) {
+	if HasJSONState(cursorOrder) && !strings.HasPrefix(data, jsonPrefix) {
 		name, _, _ := strings.Cut(data, " ")
 		return newerVersionError(fmt.Sprintf("format %.20q", name))
 	}
@@ -77,7 +77,7 @@ var ErrUnknownOrder = errors.New("the saved state has an unknown sampling order"
 // Parse returns the run state of a sampler.Cursor.Order.
 func Parse(cursorOrder string) (s State, err error) {
 	order, data, _ := strings.Cut(cursorOrder, " over ")
-	if !IsRecorded(cursorOrder) {
+	if !HasJSONState(cursorOrder) {
 		return parseDescription(order, data)
 	}
 	decoder := json.NewDecoder(strings.NewReader(strings.TrimPrefix(data, jsonPrefix)))

@@ -138,8 +138,8 @@ func (f *Fact) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// TooLong returns how many of the source's documents packing drops because they are too long.
-func (s Source) TooLong() (documents int) {
+// NumDroppedDocuments returns how many of the source's documents packing drops because they are too long.
+func (s Source) NumDroppedDocuments() (documents int) {
 	for _, f := range s.Facts {
 		if f.kind == tooLong {
 			documents += f.count

@@ -93,7 +93,7 @@ func (r *reconciler) currentStage(ids []int) Stage {
 		// the middle of an epoch.
 		isNestedMixture := r.datasets[i].Sources() != nil
 		if isNestedMixture && !r.isNewSource(id) {
-			stage.Components[i].Lanes = r.saved.latestComponent(id).Lanes
+			stage.Components[i].Lanes = r.saved.latestSourceSettings(id).Lanes
 		}
 	}
 	return stage
@@ -101,14 +101,14 @@ func (r *reconciler) currentStage(ids []int) Stage {
 
 // recordMixtureChanges records how the sources, weights and epoch length in stage differ from those in effect when
 // the checkpoint was saved.
-func (r *reconciler) recordMixtureChanges(stage Stage) {
+func (r *reconciler) recordMixtureChanges(current Stage) {
 	before := r.saved.lastStage()
 	if before.Alone {
 		r.recordChange("the dataset has changed from a single source to a mixture")
 		return
 	}
 	var kept []int // the old indexes of the sources that remain, in their new order
-	for _, component := range stage.Components {
+	for _, component := range current.Components {
 		if oldIndex := before.componentIndex(component.ID); oldIndex >= 0 {
 			kept = append(kept, oldIndex)
 		} else {
@@ -116,26 +116,26 @@ func (r *reconciler) recordMixtureChanges(stage Stage) {
 		}
 	}
 	for _, component := range before.Components {
-		if stage.componentIndex(component.ID) < 0 {
+		if current.componentIndex(component.ID) < 0 {
 			r.recordChange("%s was removed from the mixture", r.result.Sources[component.ID].label(component.ID))
 		}
 	}
 	if !slices.IsSorted(kept) {
 		r.recordChange("the order of the sources has changed")
 	}
-	r.result.Changes = append(r.result.Changes, before.mix().Changes(stage.mix())...)
+	r.result.Changes = append(r.result.Changes, before.mix().Changes(current.mix())...)
 }
 
 // updateHistory appends stage, the current mixture settings, to the run's history if anything has changed since the
 // checkpoint. If no samples have been read yet, the new settings replace the history instead.
-func (r *reconciler) updateHistory(stage Stage) {
+func (r *reconciler) updateHistory(current Stage) {
 	hasChanged := len(r.result.Changes) > 0
 	switch {
 	case r.atStartOfRun() && (hasChanged || r.streamingBatchSizeChanged()): // start over as a new run
 		r.result.State = r.current
 	case hasChanged:
-		r.result.Stages = append(r.result.Stages, stage)
-		for i, component := range stage.Components { // fingerprint all files, for later resumes to compare with
+		r.result.Stages = append(r.result.Stages, current)
+		for i, component := range current.Components { // fingerprint all files, for later resumes to compare with
 			r.result.Sources[component.ID].Files = fingerprintFiles(r.datasets[i].Set, math.MaxInt)
 		}
 	default:

@@ -121,7 +121,7 @@ func (r *reconciler) warnIfMoved(label string, saved, current Source) {
 	hadPaths := len(saved.Paths) > 0
 	hasSeveralPaths := len(r.current.Sources) > 1 || len(current.Paths) > 1
 	if hadPaths && hasMoved(saved, current) && hasSeveralPaths {
-		r.addNote("the path of %s has changed from %s to %s since the state was saved; "+
+		r.noteHarmlessChange("the path of %s has changed from %s to %s since the state was saved; "+
 			"resuming on the assumption that the new path contains the original rows",
 			label, strings.Join(saved.Paths, ", "), strings.Join(current.Paths, ", "))
 	}
@@ -133,7 +133,7 @@ func (r *reconciler) checkOrderOfSavedRows(id int, saved Source, set *view.Set, 
 	if saved.Order == (Order{}) { // the source was never read
 		return nil
 	}
-	order, err := r.data.describeOrder(set, savedRows, r.saved.latestComponent(id).Lanes)
+	order, err := r.data.describeOrder(set, savedRows, r.saved.latestSourceSettings(id).Lanes)
 	if err != nil {
 		return err
 	}

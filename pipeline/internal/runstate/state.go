@@ -110,8 +110,8 @@ func (s State) SourceWithTooFewLanes(global int) (label string, sourceLanes int)
 	return "", 0
 }
 
-// latestComponent returns the most recent mixture settings, such as the weight, recorded for the given source.
-func (s State) latestComponent(sourceID int) Component {
+// latestSourceSettings returns the most recent mixture settings, such as the weight, recorded for the given source.
+func (s State) latestSourceSettings(sourceID int) Component {
 	for _, stage := range slices.Backward(s.Stages) {
 		if i := stage.componentIndex(sourceID); i >= 0 {
 			return stage.Components[i]

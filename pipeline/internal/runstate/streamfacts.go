@@ -15,14 +15,14 @@ type Facts []Fact
 func SplitFacts(text string) Facts { return parseFacts(strings.Split(text, ", ")) }
 
 // PackedLength returns the sequence length to which the described stream is packed, or 0 if it is not packed.
-func (facts Facts) PackedLength() int { return facts.count(packedLength) }
+func (facts Facts) PackedLength() int { return facts.numericValue(packedLength) }
 
 // Rows returns the number of rows in the described source, or 0 if it is a stream, whose length is unknown.
-func (facts Facts) Rows() int { return facts.count(orderedRows) }
+func (facts Facts) Rows() int { return facts.numericValue(orderedRows) }
 
-// count returns the numeric value, such as a row count, of the first top-level entry of kind k in the dataset
+// numericValue returns the numeric value, such as a row count, of the first top-level entry of kind k in the dataset
 // description. It returns 0 if there is no such entry.
-func (facts Facts) count(k factKind) int {
+func (facts Facts) numericValue(k factKind) int {
 	for _, f := range facts {
 		if f.isTopLevel(k) {
 			return f.count

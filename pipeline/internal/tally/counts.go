@@ -13,7 +13,7 @@ import (
 type Count struct {
 	All                   int  // the rows delivered to all ranks together; excludes steps that the program skipped
 	Rows, Tokens, Padding int  // this rank's share
-	Lost                  bool // whether the share is incomplete
+	Incomplete            bool // whether the share is incomplete
 }
 
 // Counts holds a Count for each data source, indexed by source ID. It may lack the sources that were added later.
@@ -26,7 +26,7 @@ func FromRowTotals(rows []int) Counts {
 	for id := range c {
 		c[id].All = rows[id]
 	}
-	c.markLost()
+	c.markIncomplete()
 	return c
 }
 
@@ -41,14 +41,14 @@ func (c Counts) add(other Counts) {
 		c[id].Rows += o.Rows
 		c[id].Tokens += o.Tokens
 		c[id].Padding += o.Padding
-		c[id].Lost = c[id].Lost || o.Lost
+		c[id].Incomplete = c[id].Incomplete || o.Incomplete
 	}
 }
 
-// markLost marks this rank's counts as incomplete for every data source that has delivered any rows.
-func (c Counts) markLost() {
+// markIncomplete marks this rank's counts as incomplete for every data source that has delivered any rows.
+func (c Counts) markIncomplete() {
 	for id := range c {
-		c[id].Lost = c[id].All > 0
+		c[id].Incomplete = c[id].All > 0
 	}
 }
 
@@ -67,25 +67,25 @@ type RunCounts []RankCounts
 // CatchUp advances outdated counts (see RankCounts.Since) to the position of their cursor. taken returns the
 // total rows of each source before a position. Only Count.All can be updated from that, so the shares are
 // lost.
-func (run RunCounts) CatchUp(cursor Position, taken func(Position) []int) {
+func (run RunCounts) CatchUp(cursor Position, rowsBefore func(Position) []int) {
 	for i := range run {
 		saved := &run[i]
 		if saved.Since == nil {
 			continue
 		}
-		takenWhenCounted, takenAtCursor := taken(*saved.Since), taken(cursor)
+		takenWhenCounted, takenAtCursor := rowsBefore(*saved.Since), rowsBefore(cursor)
 		for id := range takenAtCursor {
 			rowsInBetween := max(0, takenAtCursor[id]-takenWhenCounted[id])
 			saved.Counts[id].All += rowsInBetween
 		}
-		saved.markLost()
+		saved.markIncomplete()
 		saved.Since = nil
 	}
 }
 
-// Conflict returns an error if the counts cannot all be from the same step of one run. Parse has removed exact
+// CheckConsistent returns an error if the counts cannot all be from the same step of one run. Parse has removed exact
 // duplicates, so two entries for the same rank always differ.
-func (run RunCounts) Conflict() error {
+func (run RunCounts) CheckConsistent() error {
 	seen := map[int]bool{}
 	for _, saved := range run {
 		first := run[0]
@@ -123,8 +123,8 @@ func (run RunCounts) ShareOf(rank, world int) Counts {
 		sum[id].All = run[0].Counts[id].All // the same on every rank
 	}
 	isMine := func(other int) bool { return other%world == rank }
-	if run.Conflict() != nil || slices.ContainsFunc(run.MissingRanks(), isMine) {
-		sum.markLost()
+	if run.CheckConsistent() != nil || slices.ContainsFunc(run.MissingRanks(), isMine) {
+		sum.markIncomplete()
 		return sum
 	}
 	for _, saved := range run {

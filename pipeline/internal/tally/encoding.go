@@ -31,7 +31,7 @@ func (saved RankCounts) String() string {
 func formatCount(c Count) string {
 	base36 := func(n int) string { return strconv.FormatInt(int64(n), 36) }
 	switch {
-	case c.Lost:
+	case c.Incomplete:
 		return base36(c.All)
 	case c.Tokens == 0 && c.Padding == 0:
 		return base36(c.All) + "." + base36(c.Rows)
@@ -41,7 +41,7 @@ func formatCount(c Count) string {
 
 // Parse returns the counts in Cursor.Bookmarks, ignoring other words and duplicates. sources is the number of
 // sources that the run has had.
-func Parse(bookmarks string, sources int) (run RunCounts, err error) {
+func Parse(bookmarks string, numSources int) (run RunCounts, err error) {
 	distinctWords := slices.Compact(slices.Sorted(strings.FieldsSeq(bookmarks)))
 	for _, text := range distinctWords {
 		rest, isCount := strings.CutPrefix(text, "#")
@@ -49,11 +49,11 @@ func Parse(bookmarks string, sources int) (run RunCounts, err error) {
 			continue
 		}
 		saved, ok := parseRankCounts(rest)
-		if !ok || len(saved.Counts) > sources {
+		if !ok || len(saved.Counts) > numSources {
 			return nil, fmt.Errorf("sampler: the saved state is corrupt: invalid row and token counts %.80q; "+
 				"load the state without modifying it", text)
 		}
-		saved.Counts = saved.cloneAndPad(sources) // adds zeros for the sources that were added later
+		saved.Counts = saved.cloneAndPad(numSources) // adds zeros for the sources that were added later
 		run = append(run, saved)
 	}
 	return run, nil
@@ -93,7 +93,7 @@ func parseRankCounts(text string) (saved RankCounts, ok bool) {
 func parseCount(text string) (_ Count, ok bool) {
 	switch n := parseNumbers(text, ".", 36); len(n) {
 	case 1:
-		return Count{All: n[0], Lost: true}, true
+		return Count{All: n[0], Incomplete: true}, true
 	case 2:
 		return Count{All: n[0], Rows: n[1]}, true
 	case 4:

@@ -42,18 +42,18 @@ const keptRecords = 1024
 
 // New returns the history of a new run.
 func New(plan Plan) *History {
-	sources := len(plan.Taken(Position{})) // Taken has one entry per source
+	sources := len(plan.RowsBefore(Position{})) // Taken has one entry per source
 	start := snapshot{counts: make(Counts, sources)}
 	first := segment{start: start, compacted: start, offset: make([]int, sources)}
 	return &History{Plan: plan, records: map[Position]stepRecord{}, segments: []segment{first}}
 }
 
 // Record stores share, this rank's row and token counts for the step that was read at the given position.
-func (h *History) Record(at Position, share Counts) {
+func (h *History) Record(pos Position, counts Counts) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.serial++
-	h.records[at] = stepRecord{share, h.serial}
+	h.records[pos] = stepRecord{counts, h.serial}
 	if kept := keptRecords + h.Ahead; len(h.records) > 2*kept {
 		h.compact(h.serial - kept)
 	}
@@ -64,7 +64,7 @@ func (h *History) Record(at Position, share Counts) {
 func (h *History) compact(keepFrom int) {
 	last := &h.segments[len(h.segments)-1]
 	isOld := func(r stepRecord) bool { return r.serial < keepFrom }
-	last.compacted = h.addRecords(last.compacted, func(_ Position, r stepRecord) bool { return isOld(r) })
+	last.compacted = h.accumulate(last.compacted, func(_ Position, r stepRecord) bool { return isOld(r) })
 	keepPendingFrom := keepFrom - h.Ahead
 	maps.DeleteFunc(h.records, func(at Position, r stepRecord) bool {
 		if at.Before(last.compacted.at) { // the snapshot has passed this step
@@ -76,9 +76,9 @@ func (h *History) compact(keepFrom int) {
 	})
 }
 
-// addRecords advances the running total sum by adding the counts of each subsequent step, and returns the result. It
+// accumulate advances the running total sum by adding the counts of each subsequent step, and returns the result. It
 // stops at the first step that was not recorded, or for which include returns false.
-func (h *History) addRecords(sum snapshot, include func(Position, stepRecord) bool) snapshot {
+func (h *History) accumulate(sum snapshot, include func(Position, stepRecord) bool) snapshot {
 	sum.counts = slices.Clone(sum.counts)
 	for {
 		r, ok := h.records[sum.at]
@@ -91,14 +91,14 @@ func (h *History) addRecords(sum snapshot, include func(Position, stepRecord) bo
 }
 
 // At returns the counts before the step at a position. It may advance the known position of the training loop.
-func (h *History) At(at Position) Counts {
+func (h *History) At(pos Position) Counts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	counts, complete := h.countsAt(at)
+	counts, complete := h.countsAt(pos)
 	// A custom loader does not report the steps that it delivers. So if it asks for a later position, and all steps
 	// before that were read, assume that they were delivered.
-	if complete && h.loopPos.Before(at) {
-		h.loopPos = at
+	if complete && h.loopPos.Before(pos) {
+		h.loopPos = pos
 	}
 	return counts
 }
@@ -112,31 +112,31 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 	if at.Before(base.at) {
 		base = current.start
 	}
-	sum := h.addRecords(base, func(step Position, _ stepRecord) bool { return step.Before(at) })
+	sum := h.accumulate(base, func(step Position, _ stepRecord) bool { return step.Before(at) })
 	// All, the rows delivered to all ranks together, needs no records. Taken returns the rows of each source that lie
 	// before a position, whether they were delivered or skipped. The segment's offset removes the skipped ones.
-	taken := h.Taken(at)
+	taken := h.RowsBefore(at)
 	for id, rows := range taken {
 		sum.counts[id].All = max(0, rows+current.offset[id])
 	}
 	if isRecordMissing := sum.at.Before(at); isRecordMissing {
-		h.markLostSince(current.start, sum.counts, taken)
+		h.markIncompleteSince(current.start, sum.counts, taken)
 		return sum.counts, false
 	}
 	return sum.counts, true
 }
 
-// markLostSince marks counts as incomplete for each data source that may have been read since start. It is called when
+// markIncompleteSince marks counts as incomplete for each data source that may have been read since start. It is called when
 // a step's counts are missing. taken holds the total number of rows sampled from each source so far.
-func (h *History) markLostSince(start snapshot, counts Counts, taken []int) {
+func (h *History) markIncompleteSince(start snapshot, counts Counts, rowsSampled []int) {
 	// With gradient accumulation, several steps form one optimizer step, and Taken counts all of their rows at once.
 	// So round the segment's start down to a whole optimizer step: with an Accumulation of 4, step 6 becomes step 4.
 	optimizerStep := start.at
 	optimizerStep.Step -= optimizerStep.Step % h.Accumulation
-	for id, takenAtStart := range h.Taken(optimizerStep) {
-		mayHaveBeenRead := taken[id] > takenAtStart || counts[id].All > start.counts[id].All
+	for id, takenAtStart := range h.RowsBefore(optimizerStep) {
+		mayHaveBeenRead := rowsSampled[id] > takenAtStart || counts[id].All > start.counts[id].All
 		if mayHaveBeenRead {
-			counts[id].Lost = true
+			counts[id].Incomplete = true
 		}
 	}
 }

@@ -7,10 +7,10 @@ import "cmp"
 type Plan struct {
 	Steps        int // the number of steps in an epoch
 	Accumulation int // the number of steps in an optimizer step
-	// Taken returns, for each data source, the number of rows that all ranks together draw before a position.
+	// RowsBefore returns, for each data source, the number of rows that all ranks together draw before a position.
 	// If the position is inside an optimizer step, all rows of that optimizer step are included.
-	Taken func(Position) []int
-	Ahead int // the maximum number of steps that are read but not yet delivered
+	RowsBefore func(Position) []int
+	Ahead      int // the maximum number of steps that are read but not yet delivered
 }
 
 // Position identifies the point just before a step.

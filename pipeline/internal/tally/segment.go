@@ -30,30 +30,30 @@ const maxSegments = 32
 
 // Resume begins a segment with the counts of a saved state. If counts is nil, it uses the history's own counts
 // at that position.
-func (h *History) Resume(at Position, counts Counts) {
+func (h *History) Resume(pos Position, counts Counts) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if counts == nil {
-		counts, _ = h.countsAt(at)
+		counts, _ = h.countsAt(pos)
 	}
-	h.beginSegment(at, counts)
+	h.beginSegment(pos, counts)
 }
 
-// Deliver records that the training loop receives the step at a position.
-func (h *History) Deliver(at Position) {
+// MarkDelivered records that the training loop receives the step at a position.
+func (h *History) MarkDelivered(pos Position) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.jump(h.loopPos, at) // does nothing if this is the expected step
-	h.loopPos = h.After(at)
+	h.jump(h.loopPos, pos) // does nothing if this is the expected step
+	h.loopPos = h.After(pos)
 }
 
 // Undeliver records that the steps from a position on were only prefetched, and never reached the training loop.
-func (h *History) Undeliver(at Position) {
+func (h *History) Undeliver(pos Position) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	last := h.segments[len(h.segments)-1]
-	if at.Before(h.loopPos) && !at.Before(last.start.at) {
-		h.loopPos = at
+	if pos.Before(h.loopPos) && !pos.Before(last.start.at) {
+		h.loopPos = pos
 	}
 }
 
@@ -87,7 +87,7 @@ func (h *History) jump(from, to Position) {
 // beginSegment starts a new run of consecutive training steps at the given position, with counts as its initial totals.
 // It discards the segments that start there or later, except the very first, so that every position remains covered.
 func (h *History) beginSegment(at Position, counts Counts) {
-	taken := h.Taken(at)
+	taken := h.RowsBefore(at)
 	start := snapshot{at, counts.cloneAndPad(len(taken))} // a copy with an entry for every source
 	offset := make([]int, len(taken))
 	for id := range taken {

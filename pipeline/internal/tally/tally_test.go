@@ -7,7 +7,7 @@ import (
 
 // newHistory returns a History for a run with 100 steps per epoch and 2 rows per step.
 func newHistory() *History {
-	return New(Plan{Steps: 100, Accumulation: 1, Ahead: 8, Taken: func(at Position) []int { return []int{2 * (100*at.Epoch + at.Step)} }})
+	return New(Plan{Steps: 100, Accumulation: 1, Ahead: 8, RowsBefore: func(at Position) []int { return []int{2 * (100*at.Epoch + at.Step)} }})
 }
 
 func TestHistoryCountsExactlyWithBoundedMemory(t *testing.T) {
@@ -26,7 +26,7 @@ func TestHistoryCountsExactlyWithBoundedMemory(t *testing.T) {
 			h.Record(ahead, step)
 			at, ahead = h.After(at), h.After(ahead)
 		}
-		h.Deliver(at)
+		h.MarkDelivered(at)
 		at = h.After(at)
 		want := Counts{{All: 2 * delivered, Rows: delivered, Tokens: 7 * delivered, Padding: delivered}}
 		if delivered%250 == 0 && !reflect.DeepEqual(h.At(at), want) {
@@ -39,7 +39,7 @@ func TestHistoryCountsExactlyWithBoundedMemory(t *testing.T) {
 }
 
 func TestUnrecordedStepsMarkCountsAsIncomplete(t *testing.T) {
-	if got, want := newHistory().At(Position{1, 5}), (Counts{{All: 210, Lost: true}}); !reflect.DeepEqual(got, want) {
+	if got, want := newHistory().At(Position{1, 5}), (Counts{{All: 210, Incomplete: true}}); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
@@ -57,7 +57,7 @@ func TestSavedCountsAreRedistributedAcrossRanks(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if share := saved[:2].ShareOf(0, 2); !share[0].Lost || share[0].All != 36 || share[2].Lost {
+	if share := saved[:2].ShareOf(0, 2); !share[0].Incomplete || share[0].All != 36 || share[2].Incomplete {
 		t.Errorf("without the counts of rank 2, rank 0 has %v", share)
 	}
 	for _, damaged := range []string{"#", "#1/1:0", "#0/1:1.2.3", "#0/1:-1", "#0/1:1,1,1,1", "#0/1:1@2"} {
