@@ -105,9 +105,9 @@ func (s stepSplitter) maxStepsSpanned(n int) int {
 	return intmath.CeilDiv(n, s.Batches) + 1
 }
 
-// newBatchLookup returns a function that looks up a batch by index, using stepAt to compute the optimizer step that
-// contains it. The last two optimizer steps are cached, since workers request the batches of a step at about the same
-// time.
+// newBatchLookup returns a function that looks up a batch by index during gradient accumulation. That function calls
+// stepAt to get the whole optimizer step, and extracts the batch from it. It caches the last two optimizer steps,
+// since workers request the batches of a step at about the same time.
 func (s stepSplitter) newBatchLookup(stepAt func(int) batch.Step) func(index int) batch.Step {
 	var recent [2]atomic.Pointer[batch.Step]
 	return func(index int) batch.Step {

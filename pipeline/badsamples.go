@@ -142,9 +142,9 @@ func (s *skippingReader) readWithReplacements(ctx context.Context, step batch.St
 	return b, unwrapUnskippable(err)
 }
 
-// canShrinkBuckets reports whether rows may be removed from a length bucket to keep it within its size limit. It
-// returns false if Options.Whole is set, because Python's workers, which use that option, expect exactly one result
-// for each requested row.
+// canShrinkBuckets reports whether rows may be dropped from a bucket (a batch of similar-length rows) that exceeds
+// its size limit. This is not allowed when reading for Python's workers (Options.Whole), because they expect one
+// result for each requested row.
 func (s *skippingReader) canShrinkBuckets() bool { return !s.cfg.Whole }
 
 // replacementCandidates yields the eligible rows that can replace an unreadable sample, in order of preference,
@@ -230,8 +230,8 @@ func unwrapUnskippable(err error) error {
 	return err
 }
 
-// prefetchReplacements updates the cache's prefetch schedule to include the rows that replace those in missing or
-// corrupt shards. Otherwise the cache would consider the replacements' shards unused, and evict them first.
+// prefetchReplacements adds replacement rows, which stand in for the rows of missing or corrupt shards, to the
+// prefetch schedule. Otherwise the cache would treat the shards that store them as unused, and evict those first.
 func (s *skippingReader) prefetchReplacements() {
 	p := s.batches.plan.Load()
 	if p.steps <= 0 || s.isCustomData { // nothing is read from the cache

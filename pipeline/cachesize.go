@@ -100,10 +100,9 @@ func (a *cacheAdvisor) warnIfTooSmall() {
 	}
 }
 
-// warnCacheFull warns that a table ran out of cache space while reading. problem is the start of the message.
-//
-// If warnIfTooSmall has already predicted slow reads, that warning is repeated only if the required space exceeds the
-// earlier estimate by more than 25%.
+// warnCacheFull warns that the disk cache has run out of space. The message consists of the given problem
+// description, the required size and a suggested fix. If the user was already warned about slow reads at startup,
+// that warning is repeated only if the required size has grown by more than 25%.
 func (a *cacheAdvisor) warnCacheFull(problem string) {
 	measured := a.firstShortage()
 	warnedPeak := a.warnedPeak.Load()

@@ -56,8 +56,8 @@ func newConsumptionCounter(data *openedDataset, p *samplingPlan) *consumptionCou
 	return c
 }
 
-// recordIfPlanned records the row and token counts of a step that is being read. It ignores the step unless its position and
-// samples match the sampling plan; they may differ if samples were replaced, for example.
+// recordIfPlanned records the row and token counts of a step, provided that its position and samples match the
+// sampling plan. Other steps, such as those in which samples were replaced, are ignored.
 func (c *consumptionCounter) recordIfPlanned(ctx context.Context, step batch.Step) error {
 	stepsPerEpoch := c.history.Steps
 	isInPlan := c.data.isValidEpoch(step.Epoch) && 0 <= step.Index && step.Index < stepsPerEpoch
@@ -74,8 +74,8 @@ func (c *consumptionCounter) recordIfPlanned(ctx context.Context, step batch.Ste
 	return c.record(ctx, planned)
 }
 
-// countBacklog brings the row and token counts up to date after resuming from a checkpoint whose counts lag behind
-// its position. Counting the missed steps is cheap, because the streams have to regenerate those rows anyway.
+// countBacklog counts the rows and tokens of any steps that were consumed before the checkpoint was saved, but are
+// missing from its totals. This is cheap, because a resumed stream has to regenerate those rows anyway.
 func (c *consumptionCounter) countBacklog(ctx context.Context) error {
 	if c.backlog.Load() == nil {
 		return nil

@@ -47,7 +47,7 @@ func (c *consumptionCounter) prepareResume(saved sampler.Cursor, newPlan *sampli
 		r.backlog = &stepRange{start: r.asOf, end: resumeAt}
 	} else {
 		// Either the counts are up to date, and CatchUp does nothing, or the backlog can't be counted step by step.
-		// In the second case, it adds the backlog's rows to the run's totals, and marks the per-rank counts as lost.
+		// In the second case, it adds the backlog's rows to the run's totals, and marks the per-rank counts as incomplete.
 		run.counts.CatchUp(run.batchPos, run.rowsSampledBefore)
 	}
 	r.counts = run.counts.ShareOf(rank, world)
@@ -70,7 +70,7 @@ func (p *samplingPlan) matchesCursor(saved sampler.Cursor) bool {
 	return saved.Order == own.Order && saved.Global == own.Global
 }
 
-// commit loads the restored row and token counts into r.counter and returns that counter.
+// commit applies the row and token counts that were read from the checkpoint, and returns the updated counter.
 func (r restoredCounts) commit() *consumptionCounter {
 	r.counter.history.Resume(r.asOf, r.counts)
 	r.counter.backlog.Store(r.backlog)

@@ -245,7 +245,7 @@ func (d Dataset) rejectStreams(operation, advice string) Dataset {
 	return d.derive(view.Direct, func(s *view.Set) (*view.Set, error) { return s, s.CheckNoStreams(operation, advice) })
 }
 
-// freeze returns a Dataset that always reads the same files, so that its row numbers are stable.
+// freeze returns a version of d with a fixed file list, so that files added later do not shift its row numbers.
 func freeze(d Dataset) Dataset {
 	if d.freeze == nil {
 		return d
@@ -253,15 +253,15 @@ func freeze(d Dataset) Dataset {
 	return d.freeze()
 }
 
-// derive returns a Dataset that, when opened, opens d and applies operation to the result. The use argument specifies
-// how the operation accesses rows, for example by copying or packing them.
+// derive returns a Dataset that lazily applies op to d. The mode tells d how op will use its rows, for example by
+// copying them or packing them into sequences.
 func (d Dataset) derive(mode view.ReadMode, op func(*view.Set) (*view.Set, error)) Dataset {
 	return compose([]Dataset{d}, mode, func(parts []*view.Set) (*view.Set, error) { return op(parts[0]) })
 }
 
-// compose returns a Dataset that, when opened, opens sets in parallel and combines them with operation. The use
-// argument specifies how the operation accesses rows, for example by copying or packing them. In a chain of
-// operations, the highest view.ReadMode applies.
+// compose returns a Dataset that, when opened, opens the inputs in parallel and merges them by calling combine. The
+// mode tells the inputs how their rows will be used, such as for copying or packing. An enclosing operation may
+// override it with a higher view.ReadMode.
 func compose(inputs []Dataset, mode view.ReadMode, combine func([]*view.Set) (*view.Set, error)) Dataset {
 	inputs = slices.Clone(inputs)
 	frozen := func() Dataset {

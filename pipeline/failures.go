@@ -81,8 +81,8 @@ func (f *failureLog) addBadSample(bad *batch.SampleError) error {
 	return nil
 }
 
-// skipLimit returns the maximum number of unreadable rows that may be skipped. This is the pipeline's
-// Options.SkipBad, unless one of lostShards belongs to a source that sets a higher limit.
+// skipLimit returns the maximum number of unreadable rows that may be skipped. This is the pipeline's SkipBad option,
+// or the SkipBad option of a dataset with missing or corrupt shards (lostShards), whichever is larger.
 func (f *failureLog) skipLimit(lostShards *view.LostFiles) int {
 	return max(f.cfg.SkipBad, lostShards.SkipBad)
 }

@@ -57,9 +57,9 @@ func inheritMetadata(out *batch.Batch, in rowMetadata, inputSamples []int) {
 	}
 }
 
-// dropStaleSourceFormats clears out.Traits.SourceFormats unless each row of a transform's output still has the source
-// index that it had in the input. batch.Scan looks up a row's file format by that index, so it would use the wrong
-// format if the transform has overwritten out.Sources.
+// dropStaleSourceFormats removes the per-dataset file formats from out, a transform's output batch, unless every row
+// is still attributed to the same dataset as in the input. Otherwise batch.Scan could decode a row using another
+// dataset's format. inputSamples lists the sample indices of the input rows.
 func dropStaleSourceFormats(out *batch.Batch, in rowMetadata, inputSamples []int) {
 	if out.Traits.SourceFormats == nil {
 		return
@@ -72,8 +72,8 @@ func dropStaleSourceFormats(out *batch.Batch, in rowMetadata, inputSamples []int
 }
 
 // findOriginalRows returns the position in input of each sample in output. For example, input [5 6 7] and output [7
-// 5] yield [2 0]. A sample that is not in input is assumed not to have moved if the slices have equal lengths;
-// otherwise ok is false.
+// 5] yield [2 0]. If a sample is not found and the slices have equal lengths, it keeps its position. If it is not
+// found and the lengths differ, ok is false.
 func findOriginalRows(output, input []int) (originalRows []int, ok bool) {
 	originalRows = match.Rows(output, input) // -1 for a sample that is not in before
 	for i, row := range originalRows {

@@ -41,7 +41,8 @@ func (d *openedDataset) isValidEpoch(epoch int) bool {
 	return epoch >= 0
 }
 
-// hasForeignTransform reports whether a stream's transform runs in another process: see Streaming.Foreign.
+// hasForeignTransform reports whether any stream has Streaming.Foreign set, meaning that its transform runs in
+// another process.
 func (d *openedDataset) hasForeignTransform() bool {
 	return slices.ContainsFunc(d.set.Streams(), func(s *stream.Stream) bool { return s.Foreign })
 }

@@ -84,8 +84,8 @@ func (p *Pipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, err
 	return b, err
 }
 
-// fetch loads the batch for step on behalf of the loader's workers. Unlike Read, it does not arrange for Close to
-// cancel ctx, because Epochs has already done so.
+// fetch loads the batch for step. It is called by the loader's workers, whose ctx is already set up to be canceled
+// when the pipeline is closed.
 func (p *Pipeline) fetch(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, _, err := p.skipper.read(ctx, step)
 	return b, err
@@ -148,8 +148,8 @@ func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	return at.Epoch, at.Step, nil
 }
 
-// setPlan switches the pipeline to the sampling plan next, and reconfigures the streams and shard prefetching to
-// match. On error, the previous plan remains in effect.
+// setPlan installs a new sampling plan, and reconfigures the streams and shard prefetching to match. On error, the
+// previous plan remains in effect.
 func (p *Pipeline) setPlan(newPlan *samplingPlan) error {
 	p.configureStreams(newPlan)
 	previous := p.current.Swap(newPlan)
@@ -168,8 +168,8 @@ func (p *Pipeline) setPlan(newPlan *samplingPlan) error {
 	return err
 }
 
-// setPlanAndCounts switches the pipeline to the sampling plan next, and restores the consumed row and token counts
-// from the saved cursor. start is the position at which reading resumes. On error, the pipeline is unchanged.
+// setPlanAndCounts installs a new sampling plan, and restores the consumed row and token counts from the saved
+// cursor. start is the position at which reading resumes. On error, the pipeline is unchanged.
 func (p *Pipeline) setPlanAndCounts(newPlan *samplingPlan, start, saved sampler.Cursor) error {
 	counts, err := p.batches.counter.Load().prepareResume(saved, newPlan, start)
 	if err != nil {

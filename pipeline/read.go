@@ -33,10 +33,10 @@ type batchReader struct {
 	traits     traits.Traits                      // metadata from the files, such as time units, to attach to each batch
 }
 
-// resolve returns step with any length buckets expanded into their individual rows.
+// resolve returns step with each bucket (a group of similar-length rows) expanded into its rows.
 //
-// It also records the step's row counts for [Consumed], because resolve is the only stage that runs when Python's
-// workers read the rows. Packed data is counted later, in awaitStreams, since its token counts are not known yet.
+// It also counts the rows for [Consumed], because no later stage runs when Python's workers do the reading. Packed
+// sequences are counted in awaitStreams instead, once their token counts are known.
 func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
 	if !r.set.Packed() {
 		if err := r.recordCounts(ctx, step); err != nil {

@@ -106,7 +106,7 @@ func (f *replacementFinder) getOrCompute(key replacementCacheKey, compute func()
 	return rows, nil
 }
 
-// eligibleRowsFromBitset converts a bitset of sample indices to a set of replacement candidates.
+// eligibleRowsFromBitset converts a bitset of sample indices to the set of rows that may replace unreadable samples.
 func (f *replacementFinder) eligibleRowsFromBitset(samples skipping.Bits) *view.EligibleRows {
 	// The method samples.From finds the first allowed sample at or after a given one. Storing it as the function type
 	// skipping.From gives it that type's method After, which calls it repeatedly to list the replacements.
@@ -115,8 +115,8 @@ func (f *replacementFinder) eligibleRowsFromBitset(samples skipping.Bits) *view.
 	return f.newEligibleRows(samples.Has, replacementsOf)
 }
 
-// eligibleRowsFromSampler returns the samples that Config.Sampler can yield in the given epoch, as a set of replacement
-// candidates.
+// eligibleRowsFromSampler returns the rows that may replace unreadable samples when a custom sampler is used: those
+// that Config.Sampler can yield in the given epoch.
 func (f *replacementFinder) eligibleRowsFromSampler(epoch int) *view.EligibleRows {
 	allEpochs := f.plan.Load().sampler.Allowed()
 	has := func(sample int) bool { return allEpochs.Has(epoch, sample) }
@@ -128,9 +128,9 @@ func (f *replacementFinder) eligibleRowsFromSampler(epoch int) *view.EligibleRow
 	return sampled
 }
 
-// orderedCandidates yields the allowed replacements for badRow in order of preference. With length bucketing, rows
-// that would make the bucket exceed its size limit come last, as a fallback for callers that cannot shrink the
-// bucket.
+// orderedCandidates yields the rows that may replace the unreadable badRow, best first. If rows are batched by
+// length, those too long for the batch's size limit come last, as a fallback for callers that cannot shrink the
+// batch.
 func (f *replacementFinder) orderedCandidates(allowed *view.EligibleRows, badRow int) iter.Seq[int] {
 	if allowed.BucketRows == nil { // the data has no buckets
 		return allowed.After(badRow)
@@ -144,8 +144,9 @@ func (f *replacementFinder) orderedCandidates(allowed *view.EligibleRows, badRow
 	return allowed.Limit.FittingFirst(allowed.After(badRow), badRow, allowed.BucketRows(badRow), warnOfOversize)
 }
 
-// newEligibleRows builds a set of replacement candidates from a membership test and a function that yields the
-// replacements for a sample. Replacements beyond the end of the dataset are filtered out.
+// newEligibleRows returns a set of rows that may replace unreadable samples. The contains function tests membership,
+// and the replacements function yields the candidates for one sample. Candidates beyond the end of the dataset are
+// skipped.
 func (f *replacementFinder) newEligibleRows(contains func(int) bool, replacements func(int) iter.Seq[int]) *view.EligibleRows {
 	exists := func(sample int) bool { return sample < f.set.Len() }
 	return &view.EligibleRows{Has: contains, After: func(sample int) iter.Seq[int] { return filterSamples(replacements(sample), exists) }}

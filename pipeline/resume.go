@@ -53,9 +53,9 @@ func (r resumer) resume(c sampler.Cursor) (next *samplingPlan, at sampler.Cursor
 	return next, at, nil
 }
 
-// dropLastEndsEpoch reports whether the saved checkpoint is at the end of an epoch whose final partial batch is
-// discarded by Config.DropLast. The sampler cannot detect this, because it ignores DropLast. pos is the checkpoint's
-// position in p, counted in batches.
+// dropLastEndsEpoch reports whether the resumed epoch has no batches left once Config.DropLast is applied, which the
+// sampler itself ignores. pos is the saved checkpoint's position in p, counted in batches. The result is false for
+// streams and after a change of batch size; both cases are handled elsewhere.
 func (r resumer) dropLastEndsEpoch(saved sampler.Cursor, p *samplingPlan, pos sampler.Cursor) bool {
 	if !r.cfg.DropLast || r.set.HasStreams() { // a stream's epochs are shortened instead
 		return false
@@ -161,9 +161,9 @@ func (r resumer) checkChanges(changes []string) error {
 	return fault.Optionf("%s; to resume with these changes, set Config.AllowChanges", strings.Join(changes, "; "))
 }
 
-// finishResume converts the saved cursor c to a cursor that points to position (an epoch and a sample offset) in
-// sampling plan p. On success, it logs the warnings and returns p with the new cursor. It returns an error if
-// position is not on a step boundary for the new global batch size.
+// finishResume converts the checkpoint cursor c for use with the new sampling plan p, and moves it to the given
+// position. On success, it logs the warnings and returns p and the converted cursor. It fails if the position is not
+// on a step boundary for the new global batch size.
 func (r resumer) finishResume(p *samplingPlan, c sampler.Cursor, position runstate.EpochPosition, warnings runstate.Warnings) (*samplingPlan, sampler.Cursor, error) {
 	// Rewrite c as a cursor of the new plan, and let the sampler convert its step to the new global batch size.
 	c.Order = p.sampler.Cursor(0, 0).Order // the caller has already compared the two orders

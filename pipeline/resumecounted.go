@@ -14,7 +14,7 @@ import (
 // This file resumes a run over a dataset whose number of rows is known, because it contains no stream.
 // Cursors count optimizer steps here. There are two ways to resume:
 //
-//   - resumeUnchanged keeps r.initialPlan, the plan that Open has made. That requires an unchanged dataset, and an
+//   - strictResumePosition keeps r.initialPlan, the plan that Open has made. That requires an unchanged dataset, and an
 //     order that follows from the options alone.
 //   - resumeFromHistory builds a new plan from the run state, which is the history of the order (package runstate).
 
@@ -46,14 +46,14 @@ func (r resumer) resumeWithoutStreams(c sampler.Cursor) (*samplingPlan, sampler.
 	isGenericMismatch := errors.Is(err, runstate.ErrMismatch)
 	singleSourceChanged := isGenericMismatch && !r.initialPlan.runState.IsMixture()
 	unrecognizedOrder := errors.Is(err, runstate.ErrUnknownOrder)
-	if unrecognizedOrder || singleSourceChanged { // the error from resumeUnchanged is more informative
+	if unrecognizedOrder || singleSourceChanged { // the error from strictResumePosition is more informative
 		return nil, c, mismatch
 	}
 	return next, at, err
 }
 
-// strictResumePosition returns the position at which to resume from cursor c. It returns an error if the dataset or the
-// sampling order has changed since c was saved.
+// strictResumePosition returns the position at which to resume from cursor c. It returns an error if the dataset or
+// the sampling order has changed since c was saved.
 func (r resumer) strictResumePosition(c sampler.Cursor) (sampler.Cursor, error) {
 	d := r.initialPlan.sampler // a copy, so changing it does not affect the plan
 	globalChanged := c.Global > 0 && c.Global != d.Global

@@ -78,8 +78,8 @@ func (r resumer) rebuildStreamPlan(saved streamCursor) (*samplingPlan, streamsta
 	return continued, comparison, err
 }
 
-// laneChangeAdvice returns a message that tells the user what to do before Streaming.Lanes can be changed for the
-// given source. It returns "" if the change is already possible.
+// laneChangeAdvice returns instructions for resuming a stream with a different number of parallel readers
+// (Streaming.Lanes). It returns "" if the checkpoint and the configuration already allow that.
 func (r resumer) laneChangeAdvice(saved streamCursor, sourceID int) string {
 	switch {
 	case !saved.supportsLaneChange(sourceID):

@@ -121,8 +121,8 @@ func (r savedStreamRun) totalCounts() tally.Counts {
 	return r.counts.ShareOf(rank, world)
 }
 
-// toConsumption converts count to a Consumption, setting only Rows, Tokens and Padding. Values that cannot be
-// determined are -1.
+// toConsumption converts one dataset's saved row, token and padding counts to the public Consumption type. Counts
+// that cannot be determined are -1, and the other fields are left unset.
 func (r savedStreamRun) toConsumption(count tally.Count) Consumption {
 	if isComplete := !count.Incomplete; isComplete { // the usual case: every batch was counted
 		return Consumption{Rows: count.Rows, Tokens: count.Tokens, Padding: count.Padding}

@@ -83,9 +83,9 @@ func (d *openedDataset) duplicateReadsAdvice(shared []sharedStream, currentLanes
 // maxRanksPerLane is the most ranks that may share a lane in the result of recommendLanes.
 const maxRanksPerLane = 4
 
-// recommendLanes returns a value for Streaming.Lanes, the number of files read in parallel. The candidates are
-// worldSize/k for each divisor k up to maxRanksPerLane. It picks the largest that splits each stream's data evenly,
-// or else the smallest for which there are enough files, or 0 if there is none.
+// recommendLanes suggests how many files to read in parallel (Streaming.Lanes) so that few ranks read the same file.
+// It tries the largest divisors of worldSize in descending order, and returns the first that splits every stream
+// evenly. Failing that, it returns the last one for which there are enough files, or 0.
 func recommendLanes(worldSize int, streams []sharedStream) int {
 	lastPossible := 0
 	for ranksPerLane := 1; ranksPerLane <= maxRanksPerLane; ranksPerLane++ {

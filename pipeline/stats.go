@@ -78,8 +78,8 @@ func (t *stageTimes) stats(loaderStats loader.Stats, set *view.Set) Stats {
 	return s
 }
 
-// splitCacheWait apportions wait, the total time spent blocked on the disk cache, between t.cacheDownload and
-// t.cacheDecode, in proportion to the time spent downloading and decoding. The caller must hold t.mu.
+// splitCacheWait estimates how much of the time spent waiting for the disk cache was due to downloading and how much
+// to decoding. It stores the results in t.cacheDownload and t.cacheDecode. The caller must hold t.mu.
 func (t *stageTimes) splitCacheWait(totalWait time.Duration) {
 	downloading := t.tables.Sum(timing.Downloading)
 	filling := t.tables.Sum(timing.Filling) // downloading and decoding together

@@ -57,7 +57,7 @@ func (p *samplingPlan) prefetchSchedule() func(epoch, skip int) iter.Seq[batch.S
 // stepCache caches the latest steps of a plan, by their index.
 type stepCache [256]atomic.Pointer[batch.Step]
 
-// wrap returns a function that calls stepAt and stores each result in the cache. It stores a copy, since the caller
+// wrap returns a function that calls stepAt and caches a copy of each result. The copy is needed because the caller
 // may modify the step.
 func (c *stepCache) wrap(stepAt func(index int) batch.Step) func(index int) batch.Step {
 	return func(index int) batch.Step {

@@ -68,8 +68,8 @@ type laneProgress struct {
 	ahead  [][][]int // the rows beyond taken that were used out of order
 }
 
-// progressAt returns which rows of each stream have been consumed in the given epoch after completedSteps optimizer
-// steps and extraBatches further batches.
+// progressAt returns the rows consumed from each stream at a position in the given epoch. completedSteps counts whole
+// optimizer steps, and extraBatches counts the batches since the last of them.
 func (s *streamPlan) progressAt(epoch, completedSteps, extraBatches int) laneProgress {
 	passed := s.rank.Passed(epoch, completedSteps)
 	if extraBatches <= 0 {
@@ -106,8 +106,8 @@ func (s *streamPlan) encodeBookmarks(progress laneProgress, usedBytes int) strin
 	return marks.String()
 }
 
-// bookmarkVariants returns this rank's current read positions (bookmarks) in source. Each position is returned at
-// several levels of detail, so that the caller can choose one that fits in the checkpoint.
+// bookmarkVariants returns this rank's read positions (bookmarks) in the given stream. Each comes in several variants
+// of different sizes, so that the caller can choose one that fits in the checkpoint.
 func (s *streamPlan) bookmarkVariants(source *stream.Stream, sourceID int, progress laneProgress) (choices []streamstate.BookmarkVariants) {
 	passed, taken, ahead := progress.passed[sourceID], progress.taken[sourceID], progress.ahead[sourceID]
 	hasRowsAhead := slices.ContainsFunc(ahead, func(rows []int) bool { return len(rows) > 0 })
@@ -122,9 +122,9 @@ func (s *streamPlan) bookmarkVariants(source *stream.Stream, sourceID int, progr
 	return choices
 }
 
-// retainedBookmarks returns the read positions that this rank must copy from the previous checkpoint to the next one,
-// because their source IDs are not in updatedSources. This includes streams that were removed from the mixture, in
-// case they are added again.
+// retainedBookmarks returns the read positions (bookmarks) that this rank carries over unchanged from the previous
+// checkpoint. It skips the streams in updatedSources, which have newer positions. Streams that were removed from the
+// mixture are included, in case they are added again.
 func (s *streamPlan) retainedBookmarks(updatedSources map[int]bool) (bookmarks []streamstate.Bookmark) {
 	for _, mark := range s.loaded.Marks {
 		if updatedSources[mark.ID] {

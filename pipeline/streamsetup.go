@@ -47,9 +47,9 @@ func (d *openedDataset) configureStreams(p *samplingPlan) {
 // marginPerSlot is the number of rows that a lane buffers for each of its slots, in case they drift further apart.
 const marginPerSlot = 4
 
-// reorderDistance estimates the maximum gap, in rows, between the slowest and the fastest consumer of one lane
-// (parallel reader) of a stream. It returns the gap at start, plus a safety margin. Changing the global batch size
-// can widen the gap.
+// reorderDistance estimates how far out of order, in rows, requests to one of a stream's parallel readers can be. The
+// estimate is the largest gap in the resume state between the first unconsumed row and the furthest row reached, plus
+// a safety margin. Changing the global batch size can widen that gap.
 func (s *streamPlan) reorderDistance(sourceID int, start bookmark.ResumeState) int {
 	distance := 0
 	for lane := range start.Passed {

@@ -60,13 +60,13 @@ func (s *streamPlan) restorePositions(saved streamCursor, resumeAt sampler.Curso
 	return nil
 }
 
-// changedBeforeCheckpoint reports whether the loaded checkpoint records an earlier change to the given stream, such as a
+// changedBeforeCheckpoint reports whether the loaded checkpoint marks the given stream as modified, for example by a
 // new transform or a replaced file.
 func (s *streamPlan) changedBeforeCheckpoint(sourceID int) bool {
 	return slices.Contains(s.loaded.Changed, sourceID)
 }
 
-// withChangeStatus returns a copy of start whose Changed field indicates whether the stream's files or settings have
+// withChangeStatus returns a copy of the resume state that records whether the given stream's files or settings have
 // changed at any point in the training run.
 func (s *streamPlan) withChangeStatus(sourceID int, state bookmark.ResumeState) bookmark.ResumeState {
 	state.Changed = s.changedBeforeCheckpoint(sourceID) || s.Sources[sourceID].HasChanged()
@@ -78,8 +78,9 @@ func (s *streamPlan) withChangeStatus(sourceID int, state bookmark.ResumeState) 
 	return state
 }
 
-// checkBookmarks returns an error if start lacks saved file positions that are required to resume the given stream.
-// They are required only if the stream may have changed, since it then cannot be replayed from the beginning.
+// checkBookmarks returns an error if the resume state lacks read positions (bookmarks) that the given stream needs.
+// They are needed only if its files or transform may have changed; an unchanged stream can be replayed from the
+// beginning instead.
 func (s *streamPlan) checkBookmarks(sourceID int, state bookmark.ResumeState) error {
 	continuesOwnRun := state.OwnLanesOnly // in a new reader process: see canIgnoreOtherRanks
 	if continuesOwnRun || state.AllowChanges {
@@ -118,7 +119,8 @@ func (s *streamPlan) checkBookmarks(sourceID int, state bookmark.ResumeState) er
 // Each rank saves its counts of delivered rows together with its bookmarks. The methods below use those counts to
 // tell whose bookmarks a cursor has, and how recent they are.
 
-// bookmarkCoverage reports whether the checkpoint's file positions for the given source are complete and up to date.
+// bookmarkCoverage describes how complete and up to date the checkpoint's read positions (bookmarks) are for the
+// given stream.
 func (c streamCursor) bookmarkCoverage(sourceID int) bookmark.Coverage {
 	isIncomplete := func(rank tally.RankCounts) bool {
 		return sourceID < len(rank.Counts) && rank.Counts[sourceID].Incomplete
@@ -143,9 +145,9 @@ func (c streamCursor) coversAllRanks() bool {
 	return c.hasCounts() && !c.isMissingRanks() && !c.isStale()
 }
 
-// canIgnoreOtherRanks reports whether this rank can resume without the other ranks' file positions. The Python loader
-// requests this when it restarts its reader process from the rank's own checkpoint. With cfg.AllowChanges, the
-// request is denied if the checkpoint came from other ranks.
+// canIgnoreOtherRanks reports whether this rank may resume without the other ranks' read positions. The checkpoint
+// must be flagged to allow this, as it is when Python restarts one rank's reader process. If cfg.AllowChanges is set,
+// the flag is ignored in a partial checkpoint saved by other ranks.
 func (c streamCursor) canIgnoreOtherRanks(cfg Config) bool {
 	isThisRank := func(rank tally.RankCounts) bool { return rank.Rank == cfg.Rank && rank.World == max(1, cfg.World) }
 	isFromOtherRanks := c.isMissingRanks() && !slices.ContainsFunc(c.counts, isThisRank)

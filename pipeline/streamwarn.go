@@ -12,8 +12,9 @@ import (
 // of which is a sequence of files. A lane resumes from a bookmark, its saved file position. Without one, it has
 // to replay (read and transform again) its earlier rows.
 
-// prepareStreams prepares the streams for an iteration that skips the first skip batches of epoch, and lets failed reads
-// be retried. It warns about poor shuffling, redundant reads, and a seek that may be slow or inexact.
+// prepareStreams readies the streams for an iteration that starts at the given epoch and batch, allowing failed reads
+// to be retried. It warns about poor shuffling, redundant reads, and a starting position that may be slow to reach or
+// inexact.
 func (d *openedDataset) prepareStreams(p *samplingPlan, epoch, firstBatch int) {
 	lanePlan := p.stream
 	if lanePlan == nil { // the data has no streams

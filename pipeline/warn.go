@@ -24,8 +24,8 @@ func (d *openedDataset) warnIfInefficientOrder(p *samplingPlan) {
 	d.warnIfDuplicateDownloads(order)
 }
 
-// warnIfExcessivePadding warns if batches may need a lot of padding because each one combines several length buckets
-// with unrelated row lengths.
+// warnIfExcessivePadding warns if batches may need a lot of padding because they mix buckets of short rows with
+// buckets of long rows.
 func (d *openedDataset) warnIfExcessivePadding(p *samplingPlan) {
 	hasBuckets, sortedByLength := d.set.BucketLayout() // sortedByLength: neighboring buckets have similar lengths
 	// With buckets, each sample is a whole bucket, so the batch size counts buckets.
@@ -78,8 +78,8 @@ func (d *openedDataset) warnIfDuplicateDownloads(order string) {
 	}
 }
 
-// isStreamPreview reports whether t is a placeholder table that contains only the first rows of one of the dataset's
-// streams.
+// isStreamPreview reports whether t holds only the first few rows of a streaming dataset, rather than a whole
+// dataset.
 func (d *openedDataset) isStreamPreview(t *shards.Table) bool {
 	return slices.ContainsFunc(d.set.Streams(), func(s *stream.Stream) bool { return s.Head() == t })
 }
@@ -112,8 +112,8 @@ func (d *openedDataset) warnIfPoorlyShuffled(p *samplingPlan) {
 	}
 }
 
-// hasOversizedDownloadUnit reports whether a table's largest download unit, such as a file or row group, exceeds one machine's
-// share of the data by more than 128 MiB.
+// hasOversizedDownloadUnit reports whether a table's largest download unit, such as a file or row group, exceeds one
+// machine's share of the data by more than 128 MiB.
 func hasOversizedDownloadUnit(t *shards.Table, machines int) bool {
 	largestUnitShare := float64(slices.Max(t.Units())) / float64(t.Len())
 	machineShare := 1 / float64(machines)

@@ -55,8 +55,8 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	})
 }
 
-// writePart writes the shards assigned to this process. It skips those that an earlier attempt has already finished,
-// according to the progress record.
+// writePart writes this process's share of the output shards. It skips those that an interrupted run has already
+// finished, according to the saved progress.
 func (c *conversion) writePart(ctx context.Context, attempt output.Attempt, progress output.Part) error {
 	tables := c.outputTables()
 	finished := min(len(tables), len(progress.Segments)) // Segments contains an entry for each finished table

@@ -35,7 +35,7 @@ type identity struct {
 	HiddenKeys bool `json:"hidden_keys,omitempty"`
 }
 
-// computeIdentity returns a fingerprint of the conversion's input and options, which must match across all
+// computeIdentity returns the values that identify the conversion's input and options, which must match across all
 // participating processes. It hashes the contents of local files only when necessary.
 func (c *conversion) computeIdentity(ctx context.Context, opts Options) (id identity, err error) {
 	canReadArrowTypes := c.reader != nil
@@ -67,7 +67,7 @@ func (c *conversion) computeIdentity(ctx context.Context, opts Options) (id iden
 		id.Typed = id.Typed && first.Typed
 		id.HiddenKeys = first.HiddenKeys
 		if first.Listing != id.Listing {
-			// The files differ, so do not hash them. identity.check will report the empty id.Files as a mismatch.
+			// The files differ, so do not hash them. checkMatches will report the empty id.Files as a mismatch.
 			return id, nil
 		}
 		if first.Stamp == id.Stamp { // the very same files, unchanged
@@ -80,8 +80,9 @@ func (c *conversion) computeIdentity(ctx context.Context, opts Options) (id iden
 	return id, err
 }
 
-// loadIdentity returns the input fingerprint stored by the first process to start this conversion, or the zero value
-// if there is none. It also returns the directory in which the processes share file checksums, or "".
+// loadIdentity returns the description of the input and options saved by the first process to start this conversion,
+// or the zero value if there is none. checksumDir is the directory in which the processes share file checksums, or
+// "".
 func (c *conversion) loadIdentity(ctx context.Context) (stored identity, checksumDir string, err error) {
 	target := c.job.Target()
 	status, err := target.Status(ctx)
@@ -107,7 +108,7 @@ func (c *conversion) loadIdentity(ctx context.Context) (stored identity, checksu
 	return stored, checksumDir, err
 }
 
-// parseIdentity decodes the JSON fingerprint of a conversion's input and options. dir is the output directory, for
+// parseIdentity decodes the JSON that identifies a conversion's input and options. dir is the output directory, for
 // error messages.
 func parseIdentity(data []byte, dir string) (id identity, err error) {
 	if len(data) > 0 && !json.Valid(data) { // earlier releases did not store JSON here
@@ -120,8 +121,8 @@ func parseIdentity(data []byte, dir string) (id identity, err error) {
 	return id, nil
 }
 
-// checkMatches returns an error unless stored, the JSON-encoded identity found in dir, describes the same input and options
-// as id.
+// checkMatches returns an error unless id describes the same input and options as savedJSON, which another process or
+// an earlier run wrote to dir.
 func (id identity) checkMatches(savedJSON []byte, dir string) error {
 	first, err := parseIdentity(savedJSON, dir)
 	if err != nil {

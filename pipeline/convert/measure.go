@@ -98,7 +98,8 @@ func (c *conversion) hashRows(ctx context.Context, rows []int, sum hash.Hash) (b
 	return bytes, nil
 }
 
-// singleEpochSchedule returns a prefetch schedule that yields the given steps for epoch 0 and nothing for later epochs.
+// singleEpochSchedule returns a prefetch schedule that yields the given steps for epoch 0 and nothing for later
+// epochs.
 func singleEpochSchedule(steps iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batch.Step] {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {

@@ -57,8 +57,8 @@ func (c *conversion) shardCount(s split) int {
 	return max(1, (s.rows+c.layout.shardRows-1)/c.layout.shardRows)
 }
 
-// sourceBatches yields the indices of the source rows to copy into tables, one batch at a time. It yields one empty batch for
-// an empty table.
+// sourceBatches yields the indices of the source rows to copy into the given output tables, one batch at a time. It
+// yields one empty batch for an empty table.
 func (c *conversion) sourceBatches(tables []outputTable) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
 		index := 0

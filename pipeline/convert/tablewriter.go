@@ -25,8 +25,8 @@ type tableWriter struct {
 
 // copyRows copies the source rows listed in step to the output table.
 //
-// If another process finishes the table first, copy discards this process's output, and later calls write nothing. If
-// Arrow types are preserved, they still read the rows, because the inferred types are saved with the progress.
+// If another process finishes the same table first, w discards its output and stops writing. A conversion that
+// preserves Arrow types keeps reading even then, because it still has to infer and save the column types.
 func (w *tableWriter) copyRows(ctx context.Context, step batch.Step) (err error) {
 	if w.c.identity.Typed {
 		err = w.c.reader.Read(ctx, step, func(rows typed.Rows) error { return w.writeTyped(ctx, rows) })
@@ -82,7 +82,7 @@ func (w *tableWriter) copyUntyped(ctx context.Context, step batch.Step) (err err
 	return w.untyped.Copy(ctx, w.c.table, step)
 }
 
-// close finalizes the output table. w.copy must have been called at least once. It is not an error if another process
+// close finalizes the output table. copyRows must have been called at least once. It is not an error if another process
 // has finished the same table first.
 func (w *tableWriter) close() (err error) {
 	switch {

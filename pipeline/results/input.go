@@ -30,8 +30,8 @@ type inputFingerprint struct {
 	files []shards.OriginFile
 }
 
-// newInputFingerprint hashes the pipeline's file list and row selection, and the user-supplied fingerprint. It leaves
-// the Stamp and Contents fields unset, because only rank 0 needs them.
+// newInputFingerprint hashes the pipeline's file list and row selection, and the user-supplied fingerprint. It does
+// not hash file timestamps or contents, because only rank 0 needs those.
 func newInputFingerprint(data *pipeline.Pipeline, fingerprint string) *inputFingerprint {
 	in := &inputFingerprint{Fingerprint: filesum.Hash(fingerprint, data.Config().Select)}
 	for _, table := range data.Tables() {
@@ -41,8 +41,8 @@ func newInputFingerprint(data *pipeline.Pipeline, fingerprint string) *inputFing
 	return in
 }
 
-// verify returns an error if out contains results that were computed from a different input. As a side effect, it
-// sets in.Stamp and in.Contents.
+// verify returns an error if dir contains results that were computed from a different input. As a side effect, it
+// adds hashes of the local files' timestamps and contents to the fingerprint.
 func (in *inputFingerprint) verify(ctx context.Context, dir *directory) error {
 	var saved inputFingerprint
 	err := dir.readJSON(inputName, &saved)
@@ -63,8 +63,9 @@ func (in *inputFingerprint) verify(ctx context.Context, dir *directory) error {
 	return nil
 }
 
-// hashLocalFiles hashes the local input files' timestamps into in.Stamp, and their contents into in.Contents unless
-// they are too large or unreadable. If the timestamps are unchanged, it reuses saved.Contents.
+// hashLocalFiles adds hashes of the local input files' timestamps and contents to the fingerprint. The contents are
+// skipped if they are too large or unreadable. If the timestamps match the saved fingerprint, its content hash is
+// reused.
 func (in *inputFingerprint) hashLocalFiles(ctx context.Context, saved inputFingerprint) (err error) {
 	if in.Stamp, err = (shards.Origin{Files: in.files}).Stamp(); err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// PieceBytes is the size of the pieces that Contents hashes independently. Tests change it.
+// PieceBytes is the size of the pieces that HashContents hashes independently. Tests change it.
 var PieceBytes int64 = 256 << 20
 
 // minFileCost is the minimum size charged for a file in a piece, to account for the cost of opening it.
@@ -44,7 +44,8 @@ func HashListing(files []shards.OriginFile) string {
 	return fmt.Sprintf("%.16x", hash.Sum(nil))
 }
 
-// HashCost estimates the work of Contents, in bytes. It includes an allowance for opening each file.
+// HashCost estimates the cost of hashing the local files' contents, in bytes read. Small files are rounded up to
+// account for the cost of opening them.
 func HashCost(files []shards.OriginFile) (bytes int64) {
 	for _, f := range files {
 		if isLocal := f.Path != ""; isLocal {
@@ -54,11 +55,11 @@ func HashCost(files []shards.OriginFile) (bytes int64) {
 	return bytes
 }
 
-// HashContents returns a hash of the contents of the local files. Modification times wouldn't do:
-// copies on several machines have different ones, and a changed file may keep its time.
+// HashContents returns a hash of the contents of the local files. Modification times are not a reliable substitute:
+// they differ between copies, and may stay the same when a file changes.
 //
-// Processes (parts) that start together share the work. Each begins at a different piece, and stores its checksums
-// in sumsDir for the others to reuse. An empty sumsDir disables sharing.
+// Concurrent processes share the work by starting at different offsets and caching checksums in sumsDir. This process
+// has index part out of parts. An empty sumsDir disables sharing.
 func HashContents(ctx context.Context, files []shards.OriginFile, sumsDir string, part, parts int) (string, error) {
 	pieces := splitIntoPieces(files)
 	if len(pieces) < 2 { // there is no work to divide, so disable sharing
@@ -98,8 +99,8 @@ func splitIntoPieces(files []shards.OriginFile) (pieces [][]section) {
 	return pieces
 }
 
-// cachedChecksum returns the checksum of the file ranges in piece, using sumsDir as a cache shared between processes.
-// An empty sumsDir disables caching.
+// cachedChecksum returns the combined checksum of the given file sections, using sumsDir as a cache shared between
+// processes. An empty sumsDir disables caching.
 func cachedChecksum(ctx context.Context, sections []section, sumsDir string) (string, error) {
 	if err := context.Cause(ctx); err != nil {
 		return "", err
@@ -132,7 +133,7 @@ func cachedChecksum(ctx context.Context, sections []section, sumsDir string) (st
 	return sum, nil
 }
 
-// computeChecksum reads the file ranges in piece, and returns their combined CRC-32C in hexadecimal.
+// computeChecksum reads the given file sections, and returns their combined CRC-32C in hexadecimal.
 func computeChecksum(ctx context.Context, sections []section) (string, error) {
 	hash := crc32.New(castagnoli)
 	buffer := make([]byte, 1<<20)

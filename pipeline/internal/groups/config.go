@@ -38,8 +38,9 @@ type Config struct {
 	InMemory bool           // whether to bypass the cache; Version is then unused
 }
 
-// groupDocuments arranges the documents in the range w into packed rows or batches, according to c.Strategy. It also
-// returns their total token count. If the user supplied the lengths, tokens is a checksum of those lengths instead.
+// groupDocuments groups the documents in the range w into packed rows or batches, according to c.Strategy. It also
+// returns their total token count, which is used to detect changed data. With user-supplied lengths there are no
+// tokens to count, so it returns a checksum of the lengths instead.
 func (c Config) groupDocuments(ctx context.Context, w *window) (g grouping, tokens int, err error) {
 	if c.Strategy == GivenLengths {
 		return c.groupByGivenLengths(ctx)
@@ -66,9 +67,9 @@ func (c Config) groupDocuments(ctx context.Context, w *window) (g grouping, toke
 	return g, tokens, nil
 }
 
-// handleLongDocuments handles the documents that exceed c.Size tokens. If c.Drop is set, it zeroes their lengths and returns
-// how many it dropped. Otherwise it calls c.Split, if set, to check that each may be split. first is the dataset index
-// of the first document in lengths.
+// handleLongDocuments applies the policy for documents longer than c.Size tokens. If c.Drop is set, it zeroes their
+// lengths and returns how many it dropped. Otherwise it calls the optional c.Split hook, which may reject a document.
+// firstDoc is the dataset index that corresponds to lengths[0].
 func (c Config) handleLongDocuments(ctx context.Context, lengths []int, firstDoc int) (dropped int, err error) {
 	for i, n := range lengths {
 		switch {
@@ -85,9 +86,9 @@ func (c Config) handleLongDocuments(ctx context.Context, lengths []int, firstDoc
 	return dropped, nil
 }
 
-// paddedLengths rounds each length up to a multiple of Options.PadMultiple when bucketing, and returns an error if a
-// rounded length exceeds c.Size. When packing, it returns lengths unchanged. first is the dataset index of the first
-// document, for error messages.
+// paddedLengths rounds each length up to a multiple of Options.PadMultiple, and returns an error if one then exceeds
+// c.Size. With sequence packing, it returns the lengths unchanged. firstDoc is the dataset index that corresponds to
+// lengths[0], for error messages.
 func (c Config) paddedLengths(lengths []int, firstDoc int) ([]int, error) {
 	if c.Strategy != Buckets || c.Options.PadMultiple <= 1 {
 		return lengths, nil

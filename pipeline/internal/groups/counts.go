@@ -92,8 +92,9 @@ func (p *Plan) computeCounts(ctx context.Context) (err error) {
 	return err
 }
 
-// countWindow counts the tokens and packed rows (or batches) in the i-th range of documents. It uses stored length
-// histograms if possible, and otherwise reads the lengths and packs the documents. histogramOf may be nil.
+// countWindow counts the tokens and packed rows (or batches) in window i, a range of documents that are packed
+// together. It uses stored length histograms if histogramOf is not nil and the window consists of whole shards.
+// Otherwise it reads the lengths and packs the documents.
 func (p *Plan) countWindow(ctx context.Context, i int, histogramOf histogramFunc) (windowCounts, error) {
 	// A histogram describes a whole shard, so the window must consist of whole shards.
 	if w := p.windows[i]; histogramOf != nil && w.hasOnlyWholeShards() {

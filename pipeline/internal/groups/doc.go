@@ -27,7 +27,7 @@
 // # Windows
 //
 // Documents are packed within windows. A window is one shard, a few small neighboring shards, or a
-// piece of a huge one: see Config.windows. No group crosses a window. So a machine that reads only some
+// piece of a huge one: see Config.splitIntoWindows. No group crosses a window. So a machine that reads only some
 // shards needs only the lengths in their windows, and sampling orders treat each window as a shard.
 // Buckets must sort all documents, so they have a single window.
 //

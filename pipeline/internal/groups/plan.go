@@ -24,7 +24,8 @@ type Plan struct {
 	store   *store
 }
 
-// Open loads a plan from the cache, or makes it. The caller closes it.
+// Open returns the plan that assigns documents to packed rows or batches, loading it from the cache if possible. The
+// caller must close the plan.
 func Open(ctx context.Context, cfg Config) (_ *Plan, err error) {
 	p := &Plan{cfg: cfg, windows: cfg.splitIntoWindows()}
 	if p.store, err = openStore(cfg, len(p.windows)); err != nil {
@@ -40,7 +41,8 @@ func Open(ctx context.Context, cfg Config) (_ *Plan, err error) {
 	return p, nil
 }
 
-// Group returns the pieces of a group. It plans the window first if necessary.
+// Group returns the document pieces that make up the packed row or batch with the given index. On a cache miss, it
+// packs the surrounding range of documents first.
 func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
 	if pieces := p.CachedGroup(group); len(pieces) > 0 {
 		return pieces, nil
@@ -59,7 +61,8 @@ func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
 	return w.toDatasetPieces(g.piecesOf(group - w.firstGroup)), nil
 }
 
-// CachedGroup returns the pieces of a group, or none if its window isn't planned yet. It reads no document.
+// CachedGroup returns the document pieces that make up the packed row or batch with the given index. Unlike Group, it
+// never reads documents; the result is empty on a cache miss.
 func (p *Plan) CachedGroup(group int) []Piece {
 	i := p.windowOf(group)
 	w := p.windows[i]
@@ -71,8 +74,8 @@ func (p *Plan) windowOf(group int) int {
 	return sort.Search(len(p.windows), func(i int) bool { return p.windows[i].firstGroup > group }) - 1
 }
 
-// planWindow arranges the i-th range of documents into packed rows or batches, and caches the result. It returns an
-// error if the totals differ from those recorded earlier in p.Counts.
+// planWindow arranges the documents in window i (a range of the dataset) into packed rows or batches, and caches the
+// result. It returns an error if the totals differ from those recorded earlier in p.Counts.
 func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, err error) {
 	w := p.windows[i]
 	if g, tokens, err = p.cfg.groupDocuments(ctx, w); err != nil {
@@ -91,7 +94,7 @@ func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, e
 	return g, tokens, nil
 }
 
-// Lengths returns the length of each document, and the capacity of a group. It reads the lengths again.
+// Lengths rereads and returns the length of each document. size is the capacity of one packed row or batch.
 func (p *Plan) Lengths(ctx context.Context) (lengths []float64, size float64, err error) {
 	if p.cfg.Strategy == GivenLengths { // the caller supplies the lengths, which may be fractional
 		lengths, err = p.cfg.Given(ctx)
@@ -106,8 +109,9 @@ func (p *Plan) Lengths(ctx context.Context) (lengths []float64, size float64, er
 	return lengths, float64(p.cfg.Size), err
 }
 
-// Units converts the sizes of a dataset's units from documents to groups. A unit is a range of shards that can
-// only be fetched together (see shards.Table.Units). Units that share a window are merged.
+// Units converts the sizes of a dataset's download units from documents to packed rows or batches. A download unit is
+// a range of shards that must be fetched together (see shards.Table.Units). Units whose documents are packed together
+// are merged.
 func (p *Plan) Units(units []int) []int {
 	documents := make([]int, len(p.windows))
 	for i, w := range p.windows {
@@ -116,16 +120,16 @@ func (p *Plan) Units(units []int) []int {
 	return runs.Join(p.Groups, documents, units)
 }
 
-// Window returns the range of documents that a group was made from: those from first to end-1. It
-// reads nothing.
+// Window returns the document range [first, end) from which the given packed row or batch is built. It performs no
+// I/O.
 func (p *Plan) Window(group int) (first, end int) {
 	w := p.windows[p.windowOf(group)]
 	return w.first, w.end
 }
 
-// WindowShards returns one document from each shard of a group's window. It reads nothing, so callers can use it to
-// choose the shards to fetch before the window is planned.
+// WindowShards identifies the shards that may be needed to build the given packed row or batch, by returning one
+// document index from each. It performs no I/O, so it can be used for prefetching.
 func (p *Plan) WindowShards(group int) []int { return p.windows[p.windowOf(group)].shardStarts }
 
-// Close closes the files of the plan.
+// Close closes the plan's cache files.
 func (p *Plan) Close() { p.store.close() }

@@ -37,8 +37,8 @@ var openFiles atomic.Int64
 // maxOpen leaves most descriptors to the rest of the program.
 var maxOpen = int64(min(4096, disk.MaxOpen()/8))
 
-// openStore opens the cache for the packing plan described by cfg. windows is the number of document ranges that are
-// packed and cached separately.
+// openStore opens the cache for the packing plan described by cfg. numWindows is the number of document ranges that
+// are packed and cached separately.
 func openStore(cfg Config, numWindows int) (*store, error) {
 	if cfg.InMemory {
 		return &store{readers: make([]atomic.Pointer[io.ReaderAt], numWindows)}, nil
@@ -68,8 +68,8 @@ func (s *store) file(window int) string {
 // create creates the cache directory, and records which dataset it belongs to.
 func (s *store) create() error { return cachedir.Record(s.dir, s.source, "", nil) }
 
-// buildLock returns the inter-process lock that ensures that only one process per machine computes the packing plan. waiting
-// is called with a reason when the caller has to wait.
+// buildLock returns the inter-process lock that lets only one process per machine build the packing plan. If
+// acquiring the lock blocks, onWait is called with the reason.
 func (s *store) buildLock(onWait func(why string)) cachedir.Lock {
 	return cachedir.Lock{
 		Dir:          filepath.Join(s.dir, cachedir.BuildLock),
@@ -147,8 +147,8 @@ func (s *store) load(window, group int) []piece {
 	return decodeGroup(f, group)
 }
 
-// setReader replaces the reader for the cache file numbered window with r, which may be nil. It closes the previous
-// reader if that was an open file.
+// setReader sets the reader for the i-th cache file to r, which may be nil. It closes the previous reader if that was
+// an open file.
 func (s *store) setReader(i int, r *io.ReaderAt) {
 	if old := s.readers[i].Swap(r); old != nil {
 		if f, ok := (*old).(*os.File); ok {

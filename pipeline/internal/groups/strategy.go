@@ -40,8 +40,8 @@ func (g grouping) piecesOf(group int) []piece {
 	return g.pieces[first:g.ends[group]]
 }
 
-// group arranges documents with the given lengths into packed rows or batches of at most size tokens. first is the
-// dataset index of the first document, for error messages.
+// group arranges documents with the given lengths into packed rows or batches of at most size tokens. firstDoc is the
+// dataset index that corresponds to lengths[0], for error messages.
 func (s Strategy) group(lengths []int, size, firstDoc int) (grouping, error) {
 	switch s {
 	case Concat:
@@ -57,8 +57,8 @@ func (s Strategy) group(lengths []int, size, firstDoc int) (grouping, error) {
 	return bucketByTokens(lengths, size), nil
 }
 
-// countPacked returns the number of rows and tokens that result from packing documents into rows of size tokens. histogram
-// maps each length to its number of documents. s must be BestFit or Concat.
+// countPacked returns the number of rows and tokens that result from packing documents into rows of size tokens.
+// histogram maps each length to its number of documents. s must be BestFit or Concat.
 func (s Strategy) countPacked(histogram map[int]int, size int) (rows, tokens int) {
 	piecesOfLength := make([]int, size+1) // the histogram after splitting long documents
 	for length, documents := range histogram {
@@ -121,8 +121,8 @@ func bestFit(lengths []int, size int) grouping {
 	return grouping{pieces: byRow.pieces, ends: byRow.ends}
 }
 
-// bucketByTokens sorts documents by decreasing length, and divides them into batches of at most size tokens. That limit
-// includes padding every document to the longest in its batch.
+// bucketByTokens sorts documents by decreasing length, and divides them into batches of at most size tokens. That
+// limit includes padding every document to the longest in its batch.
 func bucketByTokens(lengths []int, size int) (g grouping) {
 	maxLength := max(1, slices.Max(lengths)) // with this size, no document is split
 	g.pieces = splitAndSort(lengths, maxLength).pieces

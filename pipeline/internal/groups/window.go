@@ -19,8 +19,9 @@ func (w *window) documents() int { return w.end - w.first }
 
 func (w *window) hasOnlyWholeShards() bool { return len(w.wholeShards) == len(w.shardStarts) }
 
-// splitIntoWindows divides the documents into ranges that are packed independently, by default one per shard. Huge shards are
-// split to limit memory use. Small shards are merged to reduce padding, since each range ends with a partly filled row.
+// splitIntoWindows divides the documents into windows: ranges that are packed independently, by default one per
+// shard. Huge shards are split to limit memory use. Small shards are merged to reduce padding, since each window ends
+// with a partly filled row.
 func (c Config) splitIntoWindows() (all []*window) {
 	joinUpTo, splitAbove := c.windowLimits()
 	shardStart := 0
@@ -46,8 +47,8 @@ func (c Config) splitIntoWindows() (all []*window) {
 	return all
 }
 
-// windowLimits returns the size limits, in documents, for ranges that are packed independently. Adjacent shards are
-// merged while their total is at most joinUpTo, and a shard larger than splitAbove is split.
+// windowLimits returns the size limits for a window, a range of documents that are packed together. Adjacent shards
+// are merged into windows of up to mergeLimit documents, and shards with more than splitLimit documents are split.
 func (c Config) windowLimits() (mergeLimit, splitLimit int) {
 	makesBuckets := c.Strategy == Buckets || c.Strategy == GivenLengths
 	if makesBuckets { // all documents are sorted together, in a single window

@@ -70,7 +70,8 @@ func decodeGroup(r io.ReaderAt, group int) []piece {
 	return pieces
 }
 
-// groupChecksum returns the CRC-32C of data, seeded with the index group so that reading the wrong entry is detected.
+// groupChecksum returns the CRC-32C of a cache entry's data. It is seeded with the entry's index, so that reading the
+// wrong entry is detected.
 func groupChecksum(index int, data []byte) uint32 {
 	return crc32.Update(uint32(index), castagnoli, data)
 }

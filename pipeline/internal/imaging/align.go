@@ -77,8 +77,9 @@ func (a *aligner) sharedCropKeys(opts Options, columns []shards.Column) map[stri
 	return keys
 }
 
-// measureRow collects the images in the given row of files, and reads the sizes needed to crop them consistently. It warns
-// if cropping or flipping would misalign the row's columns. A nil receiver returns the zero Frames.
+// measureRow collects the images in one row of the encoded batch, and reads the sizes needed to crop them
+// consistently. It warns if cropping or flipping would misalign the row's columns. A nil receiver returns the zero
+// value.
 func (a *aligner) measureRow(encoded *batch.Batch, row int) Frames {
 	if a == nil {
 		return Frames{}
@@ -103,7 +104,7 @@ func (a *aligner) measureRow(encoded *batch.Batch, row int) Frames {
 	return f
 }
 
-// rowImages returns the encoded images in the given row of files, leaving their sizes unset. It omits segmentation
+// rowImages returns the images in one row of the encoded batch, leaving their sizes unset. It omits segmentation
 // masks, which always use the size and crop of the image that they annotate.
 func (a *aligner) rowImages(encoded *batch.Batch, row int) (all []rowImage) {
 	for _, c := range a.columns {
@@ -126,8 +127,8 @@ func (a *aligner) rowImages(encoded *batch.Batch, row int) (all []rowImage) {
 
 func hasImageHeader(file []byte) bool { return uprightSize(file).X > 0 }
 
-// appendImages recursively searches values, the serialized contents of a column, and appends each image that it finds
-// to all. depth is the current nesting level, starting at 0.
+// appendImages appends to dst every image found in data, a column's serialized and possibly nested value. depth is
+// the recursion depth, starting at 0.
 func appendImages(dst []rowImage, column string, data []byte, depth int) []rowImage {
 	for len(data) > 0 && depth < value.MaxDepth {
 		// Split off the first value. tag is its type. A malformed value has no tag and no rest.

@@ -141,20 +141,20 @@ func chainDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder) 
 	return all
 }
 
-// HasImageColumns reports whether there is any column to decode. If not, don't call Decode.
+// HasImageColumns reports whether there are any columns to decode. Decode must not be called otherwise.
 func (b *BatchDecoder) HasImageColumns() bool { return len(b.decoders) > 0 }
 
-// Frames returns the frames of a row. The images of a row share a random crop, which is chosen for the largest image
-// and scaled to the others. The size of that image is the frame.
+// Frames returns the reference sizes (frames) for cropping the images in one row. The images share a random crop,
+// which is chosen for the largest image and scaled to the others.
 //
 // Frames also warns about columns that would be misaligned. The result is valid until the batch is released.
 func (b *BatchDecoder) Frames(encoded *batch.Batch, row int) Frames {
 	return b.aligner.measureRow(encoded, row) // a nil aligner returns the zero Frames
 }
 
-// Decode returns a new batch that has pixels instead of image files. The caller releases both batches.
-// The random choices are those for randomEpoch, which may differ from the batch's epoch. If Decode
-// fails, it also returns the name of the column.
+// Decode returns a new batch in which the encoded images are replaced by their pixels. The caller must release both
+// batches. augmentationSeed takes the place of the batch's epoch in seeding random crops and flips. On error, Decode
+// also returns the name of the column that failed.
 func (b *BatchDecoder) Decode(ctx context.Context, encoded *batch.Batch, augmentationSeed int) (_ *batch.Batch, column string, err error) {
 	b.checkMasks(encoded)
 	rowFrames := make([]Frames, len(encoded.Samples))

@@ -34,8 +34,9 @@ var (
 	neutralName = lazy.Regexp(`(?i)(attention|loss|completion|assistant|tokens?|padding)_masks?$|segment_ids$|annotations?\.`)
 )
 
-// looksLikeCoordinates guesses whether a numeric field holds image coordinates or per-pixel data, from its name and number of
-// dimensions. For example, "xmin" may be a scalar, "bbox" needs at least one dimension, and "joints" at least two.
+// looksLikeCoordinates guesses whether a numeric field holds image coordinates or per-pixel data, from its name and
+// number of dimensions. For example, "xmin" may be a scalar, "bbox" needs at least one dimension, and "joints" at
+// least two.
 func looksLikeCoordinates(name string, dimensions int) bool {
 	name = neutralName().ReplaceAllString(name, "")
 	if scalarName().MatchString(name) {
@@ -55,7 +56,8 @@ func isTargetImage(name string) bool {
 	return looksLikeCoordinates(name, imageDimensions) || targetName().MatchString(name)
 }
 
-// looksLikeAnnotation guesses from its name and type whether column c holds spatial annotations, such as masks or bounding boxes.
+// looksLikeAnnotation guesses from its name and type whether column c holds spatial annotations, such as masks or
+// bounding boxes.
 func looksLikeAnnotation(c shards.Column) bool {
 	switch c.Kind {
 	case "number", "bool":
@@ -136,8 +138,9 @@ func findCoordinates(name string, values []byte, listDepth, depth int) string {
 // numberList matches text such as "(10, 20.5, 30, 40)".
 var numberList = lazy.Regexp(`^[\s(\[]*-?[0-9.]+([\s,;()\[\]]+-?[0-9.]+)+[\s)\]]*$`)
 
-// findCoordinatesInText looks for image coordinates in text, which may be JSON, a list of numbers or Pascal VOC XML. It returns
-// the path of the field that contains them, starting with name, or "" if it finds none. depth is the recursion depth.
+// findCoordinatesInText looks for image coordinates in text, which may be JSON, a list of numbers or Pascal VOC XML.
+// It returns the path of the field that contains them, starting with name, or "" if it finds none. depth is the
+// recursion depth.
 func findCoordinatesInText(name string, text []byte, depth int) string {
 	text = bytes.TrimSpace(text)
 	if bytes.HasPrefix(text, []byte("<")) {
@@ -159,7 +162,7 @@ func nameIf(name string, found bool) string {
 	return ""
 }
 
-// countValues returns the number of top-level values in the serialized sequence values.
+// countValues returns the number of top-level values serialized in data.
 func countValues(data []byte) (n int) {
 	for ; len(data) > 0; n++ {
 		_, _, data, _ = value.Next(data)

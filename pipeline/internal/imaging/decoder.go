@@ -56,8 +56,8 @@ func (o Options) decoder(seed uint64) (images.Decoder, error) {
 	return d, nil
 }
 
-// maskDecoder returns a decoder for a segmentation mask that applies the same crop and flip as for the mask's image. o
-// holds the mask's options, and primary the image's. It returns an error if the two conflict.
+// maskDecoder returns a decoder for a segmentation mask with options o. The mask is cropped and flipped like the
+// image that it annotates, according to imageOpts. It returns an error if the two sets of options conflict.
 func (o Options) maskDecoder(imageOpts Options, seed uint64) (images.Decoder, error) {
 	if option := o.conflictingOption(imageOpts); option != "" {
 		return images.Decoder{}, fmt.Errorf("the mask and its image have different values for Images.%s; "+
@@ -79,8 +79,8 @@ func (o Options) maskDecoder(imageOpts Options, seed uint64) (images.Decoder, er
 	return d, err
 }
 
-// conflictingOption compares a segmentation mask's options, o, with those of its image, primary. It returns the name of
-// the first option that would misalign the two, or "" if there is none.
+// conflictingOption compares a segmentation mask's options, o, with imageOpts. It returns the name of the first
+// option that would misalign the mask with its image, or "" if there is none.
 func (o Options) conflictingOption(imageOpts Options) (option string) {
 	// A mask may have a different output size than its image, but only if the image's crop is scaled directly to
 	// an output size, without Resize. The same crop can then be scaled to the mask's size.

@@ -15,9 +15,9 @@ type Frames struct {
 	rowImages []rowImage
 }
 
-// Of returns the frame for an image in a column: the size of the largest image of the row that has the same
-// crop settings and aspect ratio. It returns zero if the column shares no crop. If file is nil, the column's
-// first image is meant. See pipeline.Frames.Of.
+// Of returns the reference size for choosing an image's random crop: the size of the largest image in the row with
+// the same crop settings and aspect ratio. It returns zero if the column does not share a crop. A nil file selects
+// the column's first image. See pipeline.Frames.Of.
 func (f Frames) Of(column string, file []byte) image.Point {
 	if f.aligner == nil {
 		return image.Point{}

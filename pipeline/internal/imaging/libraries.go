@@ -18,8 +18,8 @@ var imageLibraries = []imageLibrary{
 	{"libwebp", "WebP", images.WebPLibrary},
 }
 
-// libjpegTurboFormats describes the JPEG variants that libjpeg-turbo decodes faster than the built-in decoders. fastBaseline
-// indicates whether the built-in decoder for baseline JPEG is available on this CPU.
+// libjpegTurboFormats describes the JPEG variants that libjpeg-turbo decodes faster than the built-in decoders.
+// fastBaseline indicates whether the built-in decoder for baseline JPEG is available on this CPU.
 func libjpegTurboFormats(fastBaseline bool) string {
 	if fastBaseline {
 		return "progressive or CMYK JPEG (baseline JPEG does not need it)"

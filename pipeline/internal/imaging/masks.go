@@ -47,8 +47,8 @@ func warnAboutUndecodedMasks(columns []shards.Column, decoders map[string]images
 	}
 }
 
-// maskWarningSuppressed reports whether to skip the warning that d's column looks like a segmentation mask. Users
-// suppress it by setting a color mode for the column, unless d interpolates class IDs, which corrupts them in any mode.
+// maskWarningSuppressed reports whether the user has opted out of the "looks like a segmentation mask" warning by
+// setting a color mode for d's column. The opt-out is ignored if resizing would blend the mask's class IDs.
 func maskWarningSuppressed(d images.Decoder, columnOptions map[string]Options) bool {
 	hasOwnMode := columnOptions[d.Column].Mode != ""
 	// A depth map is named like a mask, but contains no class IDs.
@@ -82,9 +82,9 @@ func newMaskCheck(decoders []images.Decoder, columnOptions map[string]Options, w
 	}
 }
 
-// channelsSuggestMask reports whether image column i looks like a segmentation mask, because it has a single channel
-// while another column appears to be the input image. oneChannel marks the single-channel columns, and anyNamedLikeMask
-// indicates whether any column's name suggests a mask.
+// channelsSuggestMask guesses from channel counts whether image column i is a segmentation mask. oneChannel marks the
+// single-channel columns, which count as masks if there is also a color column. Without one, all but the first count
+// as masks, unless a column name already identifies the mask (anyNamedLikeMask).
 func channelsSuggestMask(i int, oneChannel []bool, anyNamedLikeMask bool) bool {
 	if !oneChannel[i] {
 		return false

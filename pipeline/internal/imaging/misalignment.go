@@ -124,8 +124,8 @@ func (a *aligner) warnAboutSpatialValues(encoded *batch.Batch, row int, primaryS
 	}
 }
 
-// findAnnotation looks for a segmentation mask or image coordinates in data, a single value from column c. It returns the
-// name of the column or nested field that contains them, or "" if it finds none.
+// findAnnotation looks for a segmentation mask or image coordinates in data, a single value from column c. It returns
+// the name of the column or nested field that contains them, or "" if it finds none.
 func (a *aligner) findAnnotation(c shards.Column, data []byte, primarySize image.Point) string {
 	_, hasDecoder := a.decoders[c.Name]
 	switch {

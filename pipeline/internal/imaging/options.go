@@ -59,8 +59,8 @@ func (o Options) Decoder(seed uint64) (images.Decoder, error) {
 	return d, nil
 }
 
-// Decoders returns a decoder for each column that may have images or masks, or has its own options. Columns with the
-// option Encoded keep their files, and get no decoder.
+// Decoders returns a decoder for each column that may contain images or masks, or that has its own options. It skips
+// columns with the Encoded option, which are left undecoded.
 func (o Options) Decoders(seed uint64, columns []shards.Column) (map[string]images.Decoder, error) {
 	if err := o.checkColumns(columns); err != nil {
 		return nil, err

@@ -128,8 +128,8 @@ func (o Options) checkAugment(columns []shards.Column, decoders map[string]image
 	return nil
 }
 
-// checkKeepsAlignment returns an error if applying the geometric augmentation op to column could misalign it with another
-// column, such as a second image or a list of bounding boxes.
+// checkKeepsAlignment returns an error if applying the geometric augmentation op to the given column could misalign
+// it with another column, such as a second image or a list of bounding boxes.
 func checkKeepsAlignment(column, op string, columns []shards.Column, decoders map[string]images.Decoder) error {
 	for _, other := range columns {
 		_, decoded := decoders[other.Name]

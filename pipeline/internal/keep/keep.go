@@ -43,8 +43,8 @@ const FillAdvice = "if a per-token column is missing from some documents, " +
 // maxAxes is the maximum number of dimensions that the reader process can describe to Python.
 const maxAxes = 8
 
-// Check returns an error if a column cannot be kept. Binary columns are allowed, because shards store lists of
-// uint8 as bytes.
+// Check returns an error if column c cannot be listed in Packing.Keep, which carries numeric data through sequence
+// packing. Binary columns are allowed, because shards store lists of uint8 as bytes.
 func Check(c shards.Column) error {
 	isNumeric := c.Kind == "number" || c.Kind == "bool" || c.Kind == "binary"
 	isInteger := c.Type < batch.Float16 // the types from Float16 on are the floats
@@ -70,8 +70,8 @@ func Ragged(f batch.Field) batch.Field {
 	return f
 }
 
-// Items returns the bytes of one row (document) of column c, and its number of items. nulls has an entry for
-// each row, or is nil. A row that is null as a whole has no items.
+// Items returns the raw data in one row of column c, and the row's length along its first axis. A null row is treated
+// as empty. nulls must be nil or contain one entry per row.
 func Items(c *batch.Column, nulls []batch.Null, row int) (values []byte, n int) {
 	if nulls != nil && nulls[row].Row {
 		return nil, 0
@@ -103,10 +103,11 @@ func HasFillValue(column string, opts shards.Options) bool {
 	return named || all
 }
 
-// CheckNull returns an error if a document has a null that would silently become zero. If there are kept columns,
-// the file reader accepts all nulls, and leaves this check to the caller.
+// CheckNull returns an error if a null in the given column would silently become zero. The file reader leaves this
+// check to its caller when Packing.Keep is set; kept lists the columns in that option.
 //
-// A null is allowed if it has a fill value. A kept column or one of TokenTypes may also be null as a whole.
+// Nulls are allowed if the column has a fill value. In kept columns and TokenTypes, a document's entire value may
+// also be null.
 func CheckNull(column string, null batch.Null, kept []string, opts shards.Options) error {
 	if !null.Any() || HasFillValue(column, opts) {
 		return nil

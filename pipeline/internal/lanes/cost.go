@@ -14,8 +14,8 @@ type startupCost struct {
 	rankBytes   int64 // the bytes that a single rank fetches
 }
 
-// estimateStartupCost estimates how much data must be fetched before the first batch, if world ranks read the source with the given
-// number of lanes (parallel readers). It assumes the worst case, in which the largest shards are read first.
+// estimateStartupCost estimates how much data must be fetched before the first batch if the dataset is read with the
+// given number of lanes (parallel readers). It assumes the worst case, in which the largest shards are read first.
 func (c *sourceLanes) estimateStartupCost(lanes, worldSize int) startupCost {
 	if c.Share == 0 { // the source is never read
 		return startupCost{}
@@ -42,8 +42,8 @@ func (c startupCost) minus(d startupCost) startupCost {
 	return startupCost{c.rows - d.rows, c.bytes - d.bytes, c.rankBytes - d.rankBytes}
 }
 
-// growsBeyond reports whether any field of c is greater than both its limit and its previous value in before. A field that
-// has not grown is always accepted, because even the minimum cost may be over the limit.
+// growsBeyond reports whether any field of c exceeds both its limit and its previous value. A field that has not
+// grown is always accepted, because even the minimum cost may be over the limit.
 func (c startupCost) growsBeyond(limit, previous startupCost) bool {
 	return c.rows > max(limit.rows, previous.rows) ||
 		c.bytes > max(limit.bytes, previous.bytes) ||

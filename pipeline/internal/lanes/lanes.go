@@ -29,8 +29,7 @@ type sourceLanes struct {
 	rowSums, byteSums []int64 // element n is the total rows or bytes of the n largest shards or shard sets
 }
 
-// Choose returns the number of lanes for each source, at least 1. global is the size of the global
-// batch, and world the number of ranks.
+// Choose returns the number of lanes (parallel shard readers) to use for each source. Every source gets at least one.
 func Choose(sources []Source, globalBatchSize, worldSize int) []int {
 	var states []*sourceLanes
 	var spent startupCost // the cost of the lanes chosen so far
@@ -58,8 +57,8 @@ func Choose(sources []Source, globalBatchSize, worldSize int) []int {
 	return chosen
 }
 
-// targetLanes returns the ideal number of lanes (parallel readers) for s, ignoring download cost: one for each row that
-// s contributes to a global batch, and at least one per rank. global is the batch size, and world the number of ranks.
+// targetLanes returns the ideal number of lanes (parallel readers) for s, ignoring download cost: one for each row
+// that s contributes to a global batch, and at least one per rank.
 func targetLanes(s Source, globalBatchSize, worldSize int) int {
 	if s.Share == 0 {
 		return 1
@@ -115,5 +114,5 @@ func nextLaneCount(lanes, worldSize int) int {
 	return next
 }
 
-// TooFew reports whether the total number of lanes is too small to shuffle sorted data well.
+// TooFew reports whether the total number of lanes (parallel shard readers) is too small to shuffle sorted data well.
 func TooFew(lanes, globalBatchSize int) bool { return lanes < min(enoughLanes, globalBatchSize) }

@@ -40,8 +40,8 @@ const (
 	progressReport                 // may be replaced in the queue by a newer report
 )
 
-// wrapHook returns a version of the callback hook whose calls are delayed until all data sources before source are
-// open. It returns nil if hook is nil.
+// wrapHook wraps a data source's callback so that its calls are delayed until all earlier sources have been opened.
+// It returns nil if hook is nil.
 func wrapHook[T any](source *sourceState, hook func(T), kind callKind) func(T) {
 	if hook == nil {
 		return nil
@@ -74,8 +74,8 @@ func (source *sourceState) submit(c hookCall) {
 	source.queue = append(source.queue, c)
 }
 
-// dispatch runs the callback c. If g is nested inside another data source, dispatch forwards c to that source instead,
-// which may delay it further.
+// dispatch runs the callback c if g is the outermost group. A nested group passes c to its parent instead, which may
+// queue it to keep callbacks in order.
 func (g *group) dispatch(c hookCall) {
 	if g.parent == nil {
 		c.run()
@@ -84,8 +84,8 @@ func (g *group) dispatch(c hookCall) {
 	g.parent.submit(c)
 }
 
-// Detach returns a context in which Each starts an outermost group, even if ctx belongs to a source. Use it if
-// Hooks has already wrapped the hooks for that source, so that their calls don't pass through its queue twice.
+// Detach returns a copy of ctx that is not associated with any enclosing call to Each. Use it when the callbacks have
+// already been wrapped by Hooks, so that their calls are not queued twice.
 func Detach(ctx context.Context) context.Context {
 	return context.WithValue(ctx, sourceKey{}, nil)
 }

@@ -16,11 +16,11 @@ const Unknown = -1
 // Either may be Unknown.
 type Consumption struct{ Rows, Passes int }
 
-// Consumed returns how much of each source the run has consumed before a position. Skipped and dropped rows count as
-// consumed, since nothing records them.
+// Consumed returns how much of each source the run has consumed. Skipped and dropped rows count as consumed, since
+// they are not tracked.
 //
-// global is the global batch size. at is the start of an optimizer step. extraRows is the number of rows consumed
-// since then, or Unknown. It is 0 except in the middle of gradient accumulation.
+// pos is the start of the current optimizer step, and extraRows is the number of rows consumed since then, or
+// Unknown. extraRows is 0 except in the middle of gradient accumulation.
 func (s State) Consumed(seed uint64, globalBatchSize int, pos EpochPosition, extraRows int) ([]Consumption, error) {
 	isPositionUnknown := extraRows <= Unknown
 	isMidStep := extraRows > 0
@@ -51,8 +51,8 @@ func (s State) Consumed(seed uint64, globalBatchSize int, pos EpochPosition, ext
 	return all, nil
 }
 
-// numSlots returns the number of positions in the global batch for which a mixture chooses sources independently.
-// This is globalBatchSize for a streaming sampling order, and 0 for other orders.
+// numSlots returns globalBatchSize if the run uses a streaming sampling order, and 0 otherwise. In a streaming order,
+// each position (slot) in the global batch chooses independently which dataset to sample from.
 func (s State) numSlots(globalBatchSize int) int {
 	if s.anyActiveOrder(Order.isStreaming) {
 		return globalBatchSize
@@ -69,7 +69,8 @@ func (s State) anyActiveOrder(pred func(Order) bool) bool {
 }
 
 // sampleCounts returns the number of samples drawn from each source before pos. The result contains one map, keyed by
-// source ID, for each entry of s.Stages. numSlots must be the result of s.numSlots.
+// source ID, for each period with fixed mixture settings. numSlots is the global batch size for a streaming sampling
+// order, and 0 otherwise.
 func (s State) sampleCounts(seed uint64, numSlots int, pos EpochPosition) ([]map[int]int, error) {
 	if s.Length() == 0 {
 		return nil, nil

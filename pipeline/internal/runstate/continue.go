@@ -29,8 +29,8 @@ type Next struct {
 // more specific advice.
 var ErrMismatch = errors.New("the saved state no longer applies, so restore the original dataset and options, or start a new run")
 
-// Continue returns the state with which a saved run resumes at the given position, with the current data.
-// It fails if the data differs in a way that would repeat or lose rows. It doesn't change s.
+// Continue returns the state for resuming the saved run s at the given position with the current dataset. It fails if
+// the dataset has changed in a way that would repeat or lose rows. It does not modify s.
 func (s State) Continue(data Data, at EpochPosition) (Next, error) {
 	r := &reconciler{saved: s, current: New(data), data: data, datasets: data.Sources(), resumeAt: at}
 	var err error
@@ -67,7 +67,8 @@ func (r *reconciler) warnInexact(format string, args ...any) {
 	r.result.Warnings.Inexact = append(r.result.Warnings.Inexact, fmt.Sprintf(format, args...))
 }
 
-// noteHarmlessChange records a warning about a harmless difference from the checkpoint, such as a dataset that has moved.
+// noteHarmlessChange records a warning about a harmless difference from the checkpoint, such as a dataset that has
+// moved.
 func (r *reconciler) noteHarmlessChange(format string, args ...any) {
 	r.result.Warnings.Notes = append(r.result.Warnings.Notes, fmt.Sprintf(format, args...))
 }

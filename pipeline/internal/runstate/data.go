@@ -27,7 +27,7 @@ type Data struct {
 	Accumulates   bool // whether a step is split into several batches
 }
 
-// Sources returns the sources of the mixture. Without a mixture, the set is the only source.
+// Sources returns the datasets in the mixture, or a single entry if d is not a mixture.
 func (d Data) Sources() []view.Source {
 	if sources := d.Set.Sources(); sources != nil {
 		return sources
@@ -65,10 +65,12 @@ func (d Data) lanesBySource() [][]int {
 	return bySource
 }
 
-// ChooseLanes returns the numbers of lanes of all sources as one flat list. It returns nil unless the order is [Auto].
+// ChooseLanes chooses how many shards to read in parallel (the lane count) for each dataset in d. It returns nil
+// unless the sampling order is [Auto].
 func (d Data) ChooseLanes() []int { return slices.Concat(d.lanesBySource()...) }
 
-// OrderWith returns the order of the whole dataset. laneCounts is a result of ChooseLanes.
+// OrderWith builds the sampling order for the whole dataset. laneCounts specifies how many shards to read in
+// parallel, as returned by ChooseLanes.
 func (d Data) OrderWith(laneCounts []int) (sampler.Order, error) {
 	return d.buildSourceOrder(d.Set, laneCounts)
 }

@@ -95,9 +95,9 @@ func parseMixtureEntry(entry string) (weight int, order Order, ok bool) {
 	return weight, parseOrder(rest[:end]), true
 }
 
-// distributeFacts splits a mixture's saved description among s.Sources. Each fact, such as "source 1: 60000 rows", is
-// assigned to the source named in its prefix. paths contains one path per table, in the same order as the row counts
-// in facts.
+// distributeFacts copies each statement (fact) in a mixture's saved description to the source that it names. For
+// example, "source 1: 60000 rows" goes to s.Sources[1]. Each row count describes one table, so its source also
+// receives the next entry in paths.
 func (s *State) distributeFacts(facts []Fact, paths []string) error {
 	for _, fact := range facts {
 		id, text := cutSourcePrefix(fact.text)

@@ -36,8 +36,8 @@ func (s State) needsJSON() bool {
 	return len(s.Stages) > 1 || s.Lanes() > 0 || slices.ContainsFunc(s.Sources, hasName)
 }
 
-// HasJSONState reports whether the DATA part of a sampler.Cursor.Order is a State as JSON, rather than a plain
-// description.
+// HasJSONState reports whether a checkpoint's Cursor.Order string stores the run state as JSON rather than as plain
+// text.
 func HasJSONState(cursorOrder string) bool {
 	_, data, _ := strings.Cut(cursorOrder, " over ")
 	return strings.HasPrefix(data, jsonFormatName)
@@ -74,7 +74,7 @@ func newerVersionError(feature string) error {
 // ErrUnknownOrder is returned by Parse if it does not recognize the sampling order in a cursor.
 var ErrUnknownOrder = errors.New("the saved state has an unknown sampling order")
 
-// Parse returns the run state of a sampler.Cursor.Order.
+// Parse decodes the run state stored in a checkpoint's Cursor.Order string.
 func Parse(cursorOrder string) (s State, err error) {
 	order, data, _ := strings.Cut(cursorOrder, " over ")
 	if !HasJSONState(cursorOrder) {
@@ -120,7 +120,7 @@ func (s State) validate() error {
 	return nil
 }
 
-// MarshalJSON returns the ID, the weight and the lanes as one list, since a run may have many components.
+// MarshalJSON encodes p as a flat array of its ID, weight and lane counts, to keep checkpoints small.
 func (p Component) MarshalJSON() ([]byte, error) {
 	return json.Marshal(append([]int{p.ID, p.Weight}, p.Lanes...))
 }

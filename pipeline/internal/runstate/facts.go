@@ -138,7 +138,7 @@ func (f *Fact) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// NumDroppedDocuments returns how many of the source's documents packing drops because they are too long.
+// NumDroppedDocuments returns the number of documents that sequence packing drops from s because they are too long.
 func (s Source) NumDroppedDocuments() (documents int) {
 	for _, f := range s.Facts {
 		if f.kind == tooLong {

@@ -99,8 +99,8 @@ func diffSources(saved, current Source) (diff sourceDiff) {
 	return diff
 }
 
-// usesRowIndices reports whether the source applies a row selection or sampling weights to the table that tableFact
-// describes. Both depend on row indices, so appending rows would invalidate them.
+// usesRowIndices reports whether s applies a row selection or sampling weights to one of its tables. Both depend on
+// row indices, so appending rows would invalidate them. tableFact is the table's entry in the dataset description.
 func (s Source) usesRowIndices(tableFact Fact) bool {
 	return slices.ContainsFunc(s.Facts, func(f Fact) bool {
 		refersToRows := f.kind == selection || f.kind == mixtureWeights

@@ -81,8 +81,8 @@ func (r *reconciler) addSource(i int) {
 	}
 }
 
-// currentStage returns a history entry that records the current mixture's sources and weights, effective from the
-// resume position. ids[i] is the ID of the i'th source.
+// currentStage returns a Stage (a period with fixed mixture settings) that starts at the resume position and uses the
+// current sources and weights. ids[i] is the ID of the i'th source.
 func (r *reconciler) currentStage(ids []int) Stage {
 	stage := r.current.lastStage()
 	stage.Epoch, stage.Position = r.resumeAt.Epoch, r.resumeAt.Position
@@ -99,8 +99,7 @@ func (r *reconciler) currentStage(ids []int) Stage {
 	return stage
 }
 
-// recordMixtureChanges records how the sources, weights and epoch length in stage differ from those in effect when
-// the checkpoint was saved.
+// recordMixtureChanges records how the current sources, weights and epoch length differ from those in the checkpoint.
 func (r *reconciler) recordMixtureChanges(current Stage) {
 	before := r.saved.lastStage()
 	if before.Alone {
@@ -126,8 +125,8 @@ func (r *reconciler) recordMixtureChanges(current Stage) {
 	r.result.Changes = append(r.result.Changes, before.mix().Changes(current.mix())...)
 }
 
-// updateHistory appends stage, the current mixture settings, to the run's history if anything has changed since the
-// checkpoint. If no samples have been read yet, the new settings replace the history instead.
+// updateHistory appends the current mixture settings to the run's history if anything has changed since the
+// checkpoint. If no samples have been read yet, they replace the history instead.
 func (r *reconciler) updateHistory(current Stage) {
 	hasChanged := len(r.result.Changes) > 0
 	switch {
@@ -166,9 +165,9 @@ func (r *reconciler) savedStreamingBatchSize() int {
 	return 0
 }
 
-// checkStreamingUnchanged returns an error if a run whose mixture has changed switches to or from a streaming
-// sampling order. Streaming mixtures choose sources by a different algorithm, so after a switch, the rows already
-// consumed from each source would be miscounted.
+// checkStreamingUnchanged returns an error if the user switches to or from a streaming sampling order in a run whose
+// mixture settings have ever changed. Streaming orders choose among datasets differently, so the rows consumed under
+// the earlier settings would be miscounted.
 func (r *reconciler) checkStreamingUnchanged() error {
 	usesOrder := func(source view.Source) bool {
 		// A source that draws its rows by weight ignores the user's sampling order, and has no OrderedSets.

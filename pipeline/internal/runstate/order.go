@@ -11,8 +11,8 @@ import (
 // This file builds the sampling order of a whole run from its State. A run over a mixture consists of stages, which
 // are periods with fixed sources and weights. Its order needs the order that each source had in each stage.
 
-// Build returns the order of the run, and records the order of each current source in Source.Order.
-// The last stage must describe data, as it does after New and Continue.
+// Build returns the run's sampling order, and records each current source's own order in Source.Order. The latest
+// settings in s must match the given data, as they do after New and Continue.
 func (s *State) Build(data Data) (sampler.Order, error) {
 	if !s.IsMixture() {
 		order, err := data.buildSourceOrder(data.Set, s.lastStage().Components[0].Lanes)

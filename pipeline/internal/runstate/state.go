@@ -79,8 +79,8 @@ func (s State) Length() int { return s.lastStage().Length }
 // IsMixture reports whether the run reads a mixture.
 func (s State) IsMixture() bool { return !s.lastStage().Alone }
 
-// Lanes returns the sum of the lanes that "streaming:auto" has chosen for the sources that are read
-// now. It returns 0 for other orders.
+// Lanes returns the total number of shards that the "streaming:auto" sampling order reads in parallel from the active
+// sources. It returns 0 for other orders.
 func (s State) Lanes() (sum int) {
 	for _, component := range s.lastStage().Components {
 		if component.Weight > 0 {
@@ -90,8 +90,8 @@ func (s State) Lanes() (sum int) {
 	return sum
 }
 
-// SourceWithTooFewLanes returns the label and lane count of a source that has far fewer lanes than its share of the
-// global batch needs. The label is "" if there is no such source.
+// SourceWithTooFewLanes finds a source with far too few lanes (parallel shard readers) to shuffle its share of the
+// global batch well. It returns the source's label and lane count. The label is "" if there is no such source.
 func (s State) SourceWithTooFewLanes(global int) (label string, sourceLanes int) {
 	shares := s.lastStage().mix().normalizedWeights() // the weights, normalized to a sum of 1
 	for i, component := range s.lastStage().Components {

@@ -11,7 +11,7 @@ import (
 // streams.
 type Facts []Fact
 
-// SplitFacts parses facts that are stored as one text, with commas between them.
+// SplitFacts parses a comma-separated dataset description into its individual statements, such as "60000 rows".
 func SplitFacts(text string) Facts { return parseFacts(strings.Split(text, ", ")) }
 
 // PackedLength returns the sequence length to which the described stream is packed, or 0 if it is not packed.
@@ -20,7 +20,7 @@ func (facts Facts) PackedLength() int { return facts.numericValue(packedLength) 
 // Rows returns the number of rows in the described source, or 0 if it is a stream, whose length is unknown.
 func (facts Facts) Rows() int { return facts.numericValue(orderedRows) }
 
-// numericValue returns the numeric value, such as a row count, of the first top-level entry of kind k in the dataset
+// numericValue returns the number, such as a row count, in the first top-level entry of kind k in the dataset
 // description. It returns 0 if there is no such entry.
 func (facts Facts) numericValue(k factKind) int {
 	for _, f := range facts {

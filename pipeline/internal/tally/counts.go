@@ -6,7 +6,7 @@ import (
 )
 
 // This file merges the counts of delivered rows and tokens. Each rank counts only its own batches, called its
-// share, and saves that share in its cursor (its saved position). A share is lost if some of its steps could not
+// share, and saves that share in its cursor (its saved position). A share is incomplete if some of its steps could not
 // be counted.
 
 // Count holds the totals delivered from one source.
@@ -19,8 +19,8 @@ type Count struct {
 // Counts holds a Count for each data source, indexed by source ID. It may lack the sources that were added later.
 type Counts []Count
 
-// FromRowTotals returns the counts for a saved state that contains none. rows has the total number of rows drawn
-// from each source. All shares are marked as lost.
+// FromRowTotals reconstructs Counts for a checkpoint that was saved without them, given the total number of rows
+// drawn from each source. Per-rank counts cannot be recovered, so they are marked as incomplete.
 func FromRowTotals(rows []int) Counts {
 	c := make(Counts, len(rows))
 	for id := range c {
@@ -64,9 +64,9 @@ type RankCounts struct {
 // RunCounts holds the counts that the ranks have saved after the same step. Some ranks may be missing.
 type RunCounts []RankCounts
 
-// CatchUp advances outdated counts (see RankCounts.Since) to the position of their cursor. taken returns the
-// total rows of each source before a position. Only Count.All can be updated from that, so the shares are
-// lost.
+// CatchUp advances any counts that lag behind the checkpoint's cursor. rowsBefore returns the number of rows sampled
+// from each source before a position. That is only enough to update the global row totals, so the per-rank counts are
+// marked as incomplete.
 func (run RunCounts) CatchUp(cursor Position, rowsBefore func(Position) []int) {
 	for i := range run {
 		saved := &run[i]
@@ -83,8 +83,8 @@ func (run RunCounts) CatchUp(cursor Position, rowsBefore func(Position) []int) {
 	}
 }
 
-// CheckConsistent returns an error if the counts cannot all be from the same step of one run. Parse has removed exact
-// duplicates, so two entries for the same rank always differ.
+// CheckConsistent returns an error if the counts were saved with different world sizes, or if a rank appears twice.
+// Parse removes exact duplicates, so two entries for the same rank always conflict.
 func (run RunCounts) CheckConsistent() error {
 	seen := map[int]bool{}
 	for _, saved := range run {
@@ -100,7 +100,7 @@ func (run RunCounts) CheckConsistent() error {
 	return nil
 }
 
-// MissingRanks returns the ranks without counts. run must not be empty, or have a Conflict.
+// MissingRanks returns the ranks whose counts are missing. The receiver must be non-empty and pass CheckConsistent.
 func (run RunCounts) MissingRanks() (ranks []int) {
 	seen := make([]bool, run[0].World)
 	for _, saved := range run {
@@ -114,9 +114,9 @@ func (run RunCounts) MissingRanks() (ranks []int) {
 	return ranks
 }
 
-// ShareOf returns the counts that a rank takes over at a resume: the sum over the old ranks r with
-// r%world == rank. So ShareOf(0, 1) is the total of the run. The result is marked as lost if one of those ranks
-// is missing, or if run has a Conflict. run must not be empty.
+// ShareOf returns the counts that a rank inherits when resuming: the sum over the saved ranks r with r%world == rank.
+// ShareOf(0, 1) is therefore the run's total. The result is marked as incomplete if one of those ranks is missing, or
+// if the saved counts are inconsistent. The receiver must not be empty.
 func (run RunCounts) ShareOf(rank, world int) Counts {
 	sum := make(Counts, len(run[0].Counts))
 	for id := range sum {

@@ -27,7 +27,7 @@
 // rank r to new rank r modulo the new number of ranks. If the example resumes with 1 rank, that
 // rank takes over both shares. If it resumes with 3, the third rank starts from zero.
 //
-// A share is lost if the new rank doesn't get the old rank's cursor, or if an earlier release saved
+// A share is incomplete if the new rank doesn't get the old rank's cursor, or if an earlier release saved
 // no counts. The rank then saves only ALL from there on. Consumed still knows the rows from that, and
 // reports the tokens as unknown. A sum that lacks a share is never reported.
 //
@@ -42,6 +42,6 @@
 // counts at its start. A resume or a jump begins a new one. If the loop gets steps 0 to 9 and then 20
 // to 24, the second segment starts at step 20 with the counts of 10 steps. The counts before step 25
 // are those plus the records of steps 20 to 24. Steps 10 and 11 don't count, even if they were read
-// ahead. If a record is missing, At marks the share as lost. To bound its memory, History compacts old
+// ahead. If a record is missing, At marks the share as incomplete. To bound its memory, History compacts old
 // records into a snapshot, and keeps at least the latest 1,024.
 package tally

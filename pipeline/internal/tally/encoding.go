@@ -13,12 +13,12 @@ import (
 //	#RANK/WORLD:ALL.ROWS.TOKENS.PADDING,...[@EPOCH.STEP]
 //
 // ALL is the number of rows delivered to all ranks together. ROWS, TOKENS and PADDING are this rank's share.
-// A source without tokens has only ALL.ROWS. If the share is incomplete (Count.Lost), only ALL is stored.
+// A source without tokens has only ALL.ROWS. If the share is incomplete (Count.Incomplete), only ALL is stored.
 //
 // The optional suffix (RankCounts.Since) is the position at which the counts were taken. Python adds it if they are
 // older than the rest of the state.
 
-// String returns the stored form, without the optional suffix.
+// String encodes the counts for a checkpoint. It omits the optional "@EPOCH.STEP" suffix.
 func (saved RankCounts) String() string {
 	sources := make([]string, len(saved.Counts))
 	for id, c := range saved.Counts {
@@ -39,8 +39,8 @@ func formatCount(c Count) string {
 	return base36(c.All) + "." + base36(c.Rows) + "." + base36(c.Tokens) + "." + base36(c.Padding)
 }
 
-// Parse returns the counts in Cursor.Bookmarks, ignoring other words and duplicates. sources is the number of
-// sources that the run has had.
+// Parse extracts each rank's row and token counts from a checkpoint's Cursor.Bookmarks string, ignoring duplicates
+// and unrelated entries. numSources is the number of data sources that the run has ever used.
 func Parse(bookmarks string, numSources int) (run RunCounts, err error) {
 	distinctWords := slices.Compact(slices.Sorted(strings.FieldsSeq(bookmarks)))
 	for _, text := range distinctWords {

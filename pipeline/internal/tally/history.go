@@ -11,7 +11,7 @@ import (
 // Steps are read ahead and may then be skipped, so a running total would be wrong. Instead, History keeps a
 // record for each step that was read. It also tracks segments, which are runs of steps that were delivered
 // consecutively. The counts at a position (an epoch and a step) are those at the start of its segment, plus the records
-// since. If one of these records is missing, the share is marked as lost.
+// since. If one of these records is missing, the share is marked as incomplete.
 //
 // For example, the loop gets steps 0 to 9, and then 20 to 24. The second segment starts at step 20 with the counts
 // of 10 steps. Steps 10 and 11 do not count, even if they were read ahead.
@@ -21,7 +21,7 @@ import (
 
 // History tracks a rank's cumulative row and token counts at each recent training step. It is safe for concurrent use.
 type History struct {
-	Plan // provides Ahead, the maximum number of steps that are read ahead, and Taken, the rows before a position
+	Plan // provides Ahead, the maximum number of steps that are read ahead, and RowsBefore
 
 	mu       sync.Mutex
 	records  map[Position]stepRecord
@@ -42,13 +42,13 @@ const keptRecords = 1024
 
 // New returns the history of a new run.
 func New(plan Plan) *History {
-	sources := len(plan.RowsBefore(Position{})) // Taken has one entry per source
+	sources := len(plan.RowsBefore(Position{})) // RowsBefore has one entry per source
 	start := snapshot{counts: make(Counts, sources)}
 	first := segment{start: start, compacted: start, offset: make([]int, sources)}
 	return &History{Plan: plan, records: map[Position]stepRecord{}, segments: []segment{first}}
 }
 
-// Record stores share, this rank's row and token counts for the step that was read at the given position.
+// Record stores this rank's row and token counts for the step at pos.
 func (h *History) Record(pos Position, counts Counts) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -76,8 +76,8 @@ func (h *History) compact(keepFrom int) {
 	})
 }
 
-// accumulate advances the running total sum by adding the counts of each subsequent step, and returns the result. It
-// stops at the first step that was not recorded, or for which include returns false.
+// accumulate adds the counts of the steps that follow the snapshot sum, and returns the updated snapshot. It stops at
+// the first step that was not recorded, or for which include returns false.
 func (h *History) accumulate(sum snapshot, include func(Position, stepRecord) bool) snapshot {
 	sum.counts = slices.Clone(sum.counts)
 	for {
@@ -90,7 +90,8 @@ func (h *History) accumulate(sum snapshot, include func(Position, stepRecord) bo
 	}
 }
 
-// At returns the counts before the step at a position. It may advance the known position of the training loop.
+// At returns the cumulative row and token counts before the step at pos. If all earlier steps have been read, it also
+// marks them as delivered to the training loop.
 func (h *History) At(pos Position) Counts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -113,7 +114,7 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 		base = current.start
 	}
 	sum := h.accumulate(base, func(step Position, _ stepRecord) bool { return step.Before(at) })
-	// All, the rows delivered to all ranks together, needs no records. Taken returns the rows of each source that lie
+	// All, the rows delivered to all ranks together, needs no records. RowsBefore returns the rows of each source that lie
 	// before a position, whether they were delivered or skipped. The segment's offset removes the skipped ones.
 	taken := h.RowsBefore(at)
 	for id, rows := range taken {
@@ -126,10 +127,11 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 	return sum.counts, true
 }
 
-// markIncompleteSince marks counts as incomplete for each data source that may have been read since start. It is called when
-// a step's counts are missing. taken holds the total number of rows sampled from each source so far.
+// markIncompleteSince handles a step whose counts are missing, by marking counts as incomplete for every data source
+// that may have been read since the start snapshot. rowsSampled is the total number of rows sampled from each source
+// so far.
 func (h *History) markIncompleteSince(start snapshot, counts Counts, rowsSampled []int) {
-	// With gradient accumulation, several steps form one optimizer step, and Taken counts all of their rows at once.
+	// With gradient accumulation, several steps form one optimizer step, and RowsBefore counts all of their rows at once.
 	// So round the segment's start down to a whole optimizer step: with an Accumulation of 4, step 6 becomes step 4.
 	optimizerStep := start.at
 	optimizerStep.Step -= optimizerStep.Step % h.Accumulation

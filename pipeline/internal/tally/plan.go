@@ -21,7 +21,8 @@ func (p Position) Before(other Position) bool {
 	return cmp.Or(cmp.Compare(p.Epoch, other.Epoch), cmp.Compare(p.Step, other.Step)) < 0
 }
 
-// Position returns the position before a step. The end of an epoch becomes the start of the next.
+// Position returns the Position for the given epoch and step, normalizing the end of an epoch to the start of the
+// next.
 func (p Plan) Position(epoch, step int) Position {
 	if step >= p.Steps {
 		return Position{Epoch: epoch + 1}

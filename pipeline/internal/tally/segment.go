@@ -6,7 +6,7 @@ import "slices"
 // or a skipped step begins a new segment. Each segment stores the row and token counts before its first step.
 //
 // History also has a record with the counts of each recent step. countsAt adds these records to a segment's counts,
-// and reports whether it found a record for every step. If it did not, it marks the affected counts as Lost, so its
+// and reports whether it found a record for every step. If it did not, it marks the affected counts Incomplete, so its
 // result is safe to use either way.
 
 // A segment is a run of consecutive steps delivered to the training loop. Resuming or skipping steps starts a new one.
@@ -14,7 +14,7 @@ type segment struct {
 	start     snapshot // cumulative row and token counts before the first step
 	compacted snapshot // cumulative counts through the steps whose records were freed to save memory
 	// offset corrects for skipped steps. For each source, it is the number of rows that were delivered to all ranks
-	// before the segment (Count.All), minus the number that were delivered or skipped (Plan.Taken).
+	// before the segment (Count.All), minus the number that were delivered or skipped (Plan.RowsBefore).
 	// After 10 skipped steps of 8 rows each, it is -80.
 	offset []int
 }
@@ -28,8 +28,8 @@ type snapshot struct {
 // maxSegments is the maximum number of segments in a History.
 const maxSegments = 32
 
-// Resume begins a segment with the counts of a saved state. If counts is nil, it uses the history's own counts
-// at that position.
+// Resume restarts counting at pos, using the totals from a checkpoint. If counts is nil, it uses the totals that h
+// has recorded for pos.
 func (h *History) Resume(pos Position, counts Counts) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -39,7 +39,7 @@ func (h *History) Resume(pos Position, counts Counts) {
 	h.beginSegment(pos, counts)
 }
 
-// MarkDelivered records that the training loop receives the step at a position.
+// MarkDelivered records that the training loop has received the step at pos.
 func (h *History) MarkDelivered(pos Position) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -47,7 +47,7 @@ func (h *History) MarkDelivered(pos Position) {
 	h.loopPos = h.After(pos)
 }
 
-// Undeliver records that the steps from a position on were only prefetched, and never reached the training loop.
+// Undeliver records that the steps at and after pos were only prefetched, and never reached the training loop.
 func (h *History) Undeliver(pos Position) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -57,7 +57,7 @@ func (h *History) Undeliver(pos Position) {
 	}
 }
 
-// Jump records that the training loop has reached position from, and continues at position to.
+// Jump records that the training loop moved between two positions without consuming the steps in between.
 func (h *History) Jump(from, to Position) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
