@@ -72,7 +72,7 @@ class AllRanks:
         from ._dataloader.state import record  # imports torch
 
         return record.merge_rank_states(
-            gather((state, record.batches_to_compare(state)), self._group, _unwrap(loader).timeout)
+            gather((state, record.comparable_batch_count(state)), self._group, _unwrap(loader).timeout)
         )
 
     def load_state_dict(self, state_dict: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> None:
@@ -93,7 +93,7 @@ class AllRanks:
                     "load_state_dict received an empty list. Pass a state dict, or a list with one state per rank."
                 )
             state_dict = record.merge_rank_states(
-                {rank: (state, record.batches_to_compare(state)) for rank, state in enumerate(state_dict)}
+                {rank: (state, record.comparable_batch_count(state)) for rank, state in enumerate(state_dict)}
             )
         self.loader.load_state_dict(state_dict)  # type: ignore[arg-type]  # the loader rejects other sequences
 

@@ -69,9 +69,9 @@ func (d Data) lanesBySource() [][]int {
 // unless the sampling order is [Auto].
 func (d Data) ChooseLanes() []int { return slices.Concat(d.lanesBySource()...) }
 
-// OrderWith builds the sampling order for the whole dataset. laneCounts specifies how many shards to read in
+// BuildOrder builds the sampling order for the whole dataset. laneCounts specifies how many shards to read in
 // parallel, as returned by ChooseLanes.
-func (d Data) OrderWith(laneCounts []int) (sampler.Order, error) {
+func (d Data) BuildOrder(laneCounts []int) (sampler.Order, error) {
 	return d.buildSourceOrder(d.Set, laneCounts)
 }
 

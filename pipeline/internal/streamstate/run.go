@@ -116,7 +116,7 @@ func (r Run) Order(cfg RunConfig) (_ *sampler.Endless, err error) {
 		}
 		// An indexed dataset that is being read needs a sampling order of its own.
 		indexed := cfg.indexedSourceConfig(component.Source, r.initialSlots())
-		if source.Order, err = indexed.OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
+		if source.Order, err = indexed.BuildOrder(r.Sources[component.ID].AutoLanes); err != nil {
 			return nil, err
 		}
 	}

@@ -95,7 +95,7 @@ func pathOf(source view.Source) string { return source.Paths()[0] }
 func (cfg RunConfig) describeSource(source view.Source, slots int, autoLanes []int) (string, error) {
 	properties := strings.Join(source.Properties(), ", ")
 	if source.Stream() == nil {
-		order, err := cfg.indexedSourceConfig(source, slots).OrderWith(autoLanes)
+		order, err := cfg.indexedSourceConfig(source, slots).BuildOrder(autoLanes)
 		return fmt.Sprintf("%d rows in the order %.4x", source.Rows(), sha256.Sum256(fmt.Append(nil, properties, order))), err
 	}
 	if cfg.Order == "sequential" {

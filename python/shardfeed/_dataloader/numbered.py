@@ -53,7 +53,7 @@ def batches(loader: TorchLoader, position: Position, start: int, count: int | No
     rank, world_size = ranks.rank_and_world_size()
     times = position.times
     sharding = ShardingCheck(epochs, loader.dataset, dataset_length(loader.dataset), (rank, world_size), times)
-    changes = ChangeCheck(epochs.watch(prefetches=loader.num_workers > 0), partial(_code_in_workers, loader))
+    changes = ChangeCheck(epochs.change_detector(prefetches=loader.num_workers > 0), partial(_code_in_workers, loader))
     shard = shard_key(loader, SamplerStack.of(loader), rank if loader.worker_init_fn else 0)
     lengths = LengthCheck(times, loader.dataset, seed, start)
     sampled = times.time_sampler(epochs.batches(start, count, lengths, len, _index_batches))

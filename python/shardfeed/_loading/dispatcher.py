@@ -45,7 +45,7 @@ class Dispatcher:
 
         def fill_prefetch_queue() -> None:
             """Submit batch requests to the worker pool until the prefetch depth is reached."""
-            self.pool.grow()  # adjusts the number of workers for num_workers="auto"
+            self.pool.resize()  # adjusts the number of workers for num_workers="auto"
             depth = self.pool.pacer.depth()
             steps_wanted = lookahead or depth
             steps_held = len(in_flight) + len(unsubmitted)

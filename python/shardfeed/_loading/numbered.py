@@ -58,7 +58,7 @@ def batches(parts: LoaderParts, start: int, count: int | None) -> ClosableIterat
     sampler_watch = None
     if parts.sampler is not None:
         epochs = parts.sampler.per_epoch_samplers(source.dataset, reader.request["Seed"])
-        sampler_watch = epochs.watch(prefetches=runner is None or runner.uses_workers())
+        sampler_watch = epochs.change_detector(prefetches=runner is None or runner.uses_workers())
         steps = times.time_sampler(_custom_sampler_steps(parts, parts.sampler, epochs, start, count, lengths))
         read = reader.read_batches(steps) if runner is None else runner.batches(reader, 0, steps, times)
     elif runner is not None:

@@ -39,7 +39,7 @@ from .._workers.monitoring.inherited_files import InheritedFiles
 from .._workers.outputs.errors import Failure
 from .._workers.pool import Pool
 from .._workers.tasks.context import WorkerContext
-from .._workers.tasks.skipping import count_bad_rows
+from .._workers.tasks.skipping import record_bad_rows
 from .dispatcher import Dispatcher
 from .errors import to_user_error
 from .reader import Reader
@@ -146,7 +146,7 @@ class Runner:
                     is_first = False
                     self._warn_about_user_code(result)
                     if result.skipped:
-                        count_bad_rows(result.skipped, self._skipped, spec.source.skip_bad)
+                        record_bad_rows(result.skipped, self._skipped, spec.source.skip_bad)
                     if result.long_run_warning and not times.has_warned_of_long_run:
                         times.has_warned_of_long_run = True
                         warn(result.long_run_warning)

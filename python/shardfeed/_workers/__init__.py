@@ -32,7 +32,7 @@ Pool.start creates the workers (processes/group.py), with a socket to each. The 
 Each process is then set up like a PyTorch worker, and calls worker_init_fn.
 
 Pool.submit sends a pickled task to a chosen worker, and returns a ticket, which is the task's sequence number. With
-num_workers="auto", the task goes to a queue that all workers share (processes/queues.py). In that mode, Pool.grow adds
+num_workers="auto", the task goes to a queue that all workers share (processes/queues.py). Pool.resize then adds
 workers (processes/template.py), and workers that exceed their memory limit are replaced (scaling.py).
 
 A worker handles its tasks in order, and replies to each with the ticket, the result and the time spent. Pool.wait

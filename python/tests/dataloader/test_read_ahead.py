@@ -176,8 +176,8 @@ def test_stats_report_fraction_of_reads_ready_in_time():
 
     loader = make_loader(DataLoader, make_dataset(read, get, length=4, threads=1))
     with pytest.MonkeyPatch.context() as patch:
-        wait = Scheduler._wait
-        patch.setattr(Scheduler, "_wait", lambda *args: (asked.set(), wait(*args)))
+        wait = Scheduler._wait_for_calls
+        patch.setattr(Scheduler, "_wait_for_calls", lambda *args: (asked.set(), wait(*args)))
         rows_of(loader)
     assert loader.stats()["read_ahead"] == {"threads": 1, "reads": 4, "ready_share": 0.5}
 

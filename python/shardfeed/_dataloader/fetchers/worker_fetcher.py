@@ -273,7 +273,7 @@ class AutoWorkerFetcher(WorkerFetcher):
     def next(self) -> Result | None:
         """Return the next batch's result, first adding workers or prefetching more if auto-tuning requires it."""
         assert isinstance(self._pool, Pool)
-        self._pool.grow()
+        self._pool.resize()
         self._submit_queued()
         return super().next()
 

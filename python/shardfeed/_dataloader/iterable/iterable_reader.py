@@ -63,7 +63,7 @@ class IterableReader:
             self._cursor.state.mark_read()
         return self._pending.popleft() if self._pending else self._run_task(task)
 
-    def search_for_random_batch(self) -> None:
+    def watch_for_rng_use(self) -> None:
         """Do nothing. RNG use is tracked only for seeding warnings, which do not apply to an IterableDataset."""
 
     def _run_task(self, task: ReadTask) -> Result:

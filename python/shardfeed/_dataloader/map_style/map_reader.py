@@ -73,7 +73,7 @@ class MapReader:
         finally:
             restore_seeds(saved)
 
-    def search_for_random_batch(self) -> None:
+    def watch_for_rng_use(self) -> None:
         """Start checking whether loading a batch uses random numbers, so that the loader can warn about seeding."""
         self.seeder.watch_for_rng_use()
 

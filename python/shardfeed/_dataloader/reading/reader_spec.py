@@ -72,7 +72,7 @@ class Reader(Protocol):
     def __call__(self, task: ReaderTask) -> Result:
         """Run `task` and return its result."""
 
-    def search_for_random_batch(self) -> None:
+    def watch_for_rng_use(self) -> None:
         """Start checking whether loading a batch uses random numbers, so that the loader can warn about seeding."""
 
 

@@ -114,7 +114,7 @@ class Builder:
         """
         if self._comparing_reader is not None:
             set_states(self._initial_states)
-            self._comparing_reader.search_for_random_batch()
+            self._comparing_reader.watch_for_rng_use()
         return self.build(task)
 
     def build(self, task: bytes) -> Reply:

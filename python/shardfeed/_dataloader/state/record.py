@@ -254,7 +254,7 @@ def _record_for_rank(position: str, rank: int) -> str:
     return records.get(str(rank), next(iter(records.values())))
 
 
-def batches_to_compare(state: Mapping[str, Any]) -> int | None:
+def comparable_batch_count(state: Mapping[str, Any]) -> int | None:
     """Return the number of batches consumed in `state`, for checking that all ranks saved at the same step.
 
     Return None if the number may legitimately differ between ranks.
@@ -270,7 +270,7 @@ def batches_to_compare(state: Mapping[str, Any]) -> int | None:
 def merge_rank_states(states: Mapping[int, tuple[Mapping[str, Any], int | None]]) -> dict[str, Any]:
     """Merge the states of several ranks into one, whose position has the form "0:record 1:record ...".
 
-    `states` maps each rank to its state and the result of batches_to_compare.
+    `states` maps each rank to its state and the result of comparable_batch_count.
     """
     rank_by_count: dict[int, int] = {}  # the first rank with each batch count
     for rank, (_, batches) in states.items():

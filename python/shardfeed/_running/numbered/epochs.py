@@ -106,7 +106,7 @@ class EpochSamplers:
                 yield from itertools.islice(_enumerate_batches(batches_of(sampler, epoch), epoch, length), skip, None)
             skip = max(0, skip - length)
 
-    def watch(self, prefetches: bool) -> StaleCopyDetector:
+    def change_detector(self, prefetches: bool) -> StaleCopyDetector:
         """Return a detector that reports if the program modifies its sampler after batches() has copied it.
 
         `prefetches` is true if an epoch's indices may be sampled before training reaches that epoch.

@@ -140,7 +140,7 @@ class Scheduler:
         if has_finished:
             report.ready += 1
         else:
-            self._wait(read.call, read.row)
+            self._wait_for_calls(read.call, read.row)
         try:
             value = read.call.take_result()
         except BaseException as error:
@@ -217,7 +217,7 @@ class Scheduler:
         `row` is the row to name in the error if the loader times out during that wait.
         """
         with self._gate.closed():
-            self._wait(self._gate, row, _PAUSE_SECONDS)
+            self._wait_for_calls(self._gate, row, _PAUSE_SECONDS)
             yield
 
     def _disable_method(self, current: Read) -> None:
@@ -319,7 +319,7 @@ class Scheduler:
         finally:
             this_thread.scheduler = self
 
-    def _wait(self, waitable: Call | Gate, row: Index, timeout: float = math.inf) -> None:
+    def _wait_for_calls(self, waitable: Call | Gate, row: Index, timeout: float = math.inf) -> None:
         """Wait up to `timeout` seconds for one background call (a Call), or for all running calls (the Gate).
 
         Meanwhile, `row` is published as the worker's current row, unless one is already set, so that a timeout error

@@ -1,7 +1,7 @@
 """The rules of skip_bad that Loader and DataLoader share: which errors are skipped, the limit, and the messages.
 
 A worker records the bad rows of each batch in a Skipper, and sends them along with the batch. The training process then
-checks the limit for all batches together, with count_bad_rows.
+checks the limit for all batches together, with record_bad_rows.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ def _clear_frames(error: BaseException | None, seen: set[int]) -> None:
     _clear_frames(error.__context__, seen)
 
 
-def count_bad_rows(skipped: dict[int | str, Failure], seen: set[int | str], limit: int) -> None:
+def record_bad_rows(skipped: dict[int | str, Failure], seen: set[int | str], limit: int) -> None:
     """Warn about each newly skipped row and add it to the `seen` set. Raise Failure if over `limit` rows are bad."""
     for key, failure in skipped.items():
         _check_limit(key, failure, seen, limit)
