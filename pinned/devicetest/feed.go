@@ -15,7 +15,7 @@ type feederCase struct {
 	steps, depth int  // batches per epoch, and FeederConfig.Depth
 	slowCopies   bool // stall the copy stream before each batch
 	slowCompute  bool // stall the compute stream for each batch
-	readOnHost   bool // also read each batch from the host, if the memory is accessible
+	direct       bool // also read each batch from the host, if the memory is accessible
 }
 
 // testFeeder checks that a Feeder copies batches to the device intact, with various prefetch depths and stream delays.
@@ -25,7 +25,7 @@ func testFeeder(fx *fixture) {
 		{steps: 9, depth: 1}, {steps: 9, depth: 5}, {steps: 3, depth: 5},
 		{steps: 9, slowCopies: true}, {steps: 9, slowCompute: true},
 		{steps: 5, depth: 3, slowCopies: true, slowCompute: true}, {steps: 5, depth: 1, slowCopies: true, slowCompute: true},
-		{steps: 3, slowCopies: true, readOnHost: true}, {steps: 4, slowCompute: true, readOnHost: true},
+		{steps: 3, slowCopies: true, direct: true}, {steps: 4, slowCompute: true, direct: true},
 	} {
 		if corrupted := fx.runFeeder(fx.Device, c); len(corrupted) > 0 {
 			fx.Errorf("test case %+v: batches %v have incorrect data", c, corrupted)
@@ -72,7 +72,7 @@ func (fx *fixture) allocSnapshots(c feederCase, n int) []pinned.Mem {
 }
 
 // feedEpoch reads len(snapshots) batches from feeder and copies batch i to snapshots[i] on the compute stream. If
-// c.readOnHost is set, it also verifies the batches that the CPU can read, and returns the steps whose data was
+// c.direct is set, it also verifies the batches that the CPU can read, and returns the steps whose data was
 // corrupted.
 func (fx *fixture) feedEpoch(feeder *pinned.Feeder, c feederCase, epoch int, snapshots []pinned.Mem) (corrupted []batch.Step) {
 	var computeDelay time.Duration
@@ -82,8 +82,8 @@ func (fx *fixture) feedEpoch(feeder *pinned.Feeder, c feederCase, epoch int, sna
 	index := 0
 	for b, err := range feeder.Epoch(context.Background(), epoch, 0) {
 		fx.check("Epoch", err)
-		readOnHost := c.readOnHost && b.Slab != nil
-		if readOnHost && !bytes.Equal(b.Slab, c.batchData(epoch, index)) {
+		direct := c.direct && b.Slab != nil
+		if direct && !bytes.Equal(b.Slab, c.batchData(epoch, index)) {
 			corrupted = append(corrupted, batch.Step{Epoch: epoch, Index: index})
 		}
 		fx.compute(snapshots[index], pinned.Mem{Addr: b.Addr, Bytes: b.Slab, Len: b.Bytes()}, computeDelay)
