@@ -64,19 +64,19 @@ func (s *skippingReader) read(ctx context.Context, step batch.Step) (*batch.Batc
 		return nil, step, err
 	}
 	for {
-		losses := s.failures.lostShards() // a snapshot of the lost shards; the pointer changes when one is added
-		replaced, err := s.replaceLostSamples(ctx, step, losses)
+		lostShards := s.failures.lostShards() // a snapshot of the lost shards; the pointer changes when one is added
+		replaced, err := s.replaceLostSamples(ctx, step, lostShards)
 		if err != nil {
 			return nil, step, err
 		}
-		b, err := s.readSkippingBadSamples(ctx, replaced, losses)
+		b, err := s.readSkippingBadSamples(ctx, replaced, lostShards)
 		if lost := s.reader.AsLostFile(err); lost != nil {
 			if cannotSkip := s.failures.addLostShard(lost); cannotSkip != nil {
 				// cannotSkip is added as text only, so that errors.Is reports a missing file, not a wrong option.
 				return nil, step, fmt.Errorf("%w: %v", err, cannotSkip)
 			}
 		}
-		if noNewLoss := s.failures.lostShards() == losses; noNewLoss {
+		if noNewLoss := s.failures.lostShards() == lostShards; noNewLoss {
 			return b, replaced, err
 		}
 		// Discard the batch and retry: samples of the newly lost shard may have been replaced as if they were bad.

@@ -25,9 +25,9 @@ import (
 // is first opened. Files that are added later are ignored with a warning. A changed or removed file is an error.
 type Dataset struct {
 	// open opens the files as tables, and applies the operations. common contains the default options for all tables.
-	// use specifies how later operations read the rows: view.Direct if they only renumber rows, and a higher value if
+	// mode specifies how later operations read the rows: view.Direct if they only renumber rows, and a higher value if
 	// they copy, bucket or pack them.
-	open   func(common openOptions, use view.ReadMode) (*view.Set, error)
+	open   func(common openOptions, mode view.ReadMode) (*view.Set, error)
 	freeze func() Dataset // returns a copy with a fixed list of files; nil if there is nothing to freeze
 }
 

@@ -59,9 +59,9 @@ func (p *Pipeline) openDataset(ctx context.Context, d Dataset, readLimit view.Re
 	opts.Alloc = p.tableAlloc
 	// A table is opened for the most demanding view.ReadMode of its rows. Config.Select and the training loop both accept
 	// the table's own batches (view.Direct), so rows are copied only if an operation of d requires it.
-	const selectionUse, trainingLoopUse = view.Direct, view.Direct
-	selected := d.derive(selectionUse, p.cfg.applySelection)
-	return selected.open(opts, trainingLoopUse)
+	const selectionMode, trainingLoopMode = view.Direct, view.Direct
+	selected := d.derive(selectionMode, p.cfg.applySelection)
+	return selected.open(opts, trainingLoopMode)
 }
 
 // finishOpen prepares the pipeline for reading after its dataset has been opened. It determines the batch columns,

@@ -8,7 +8,7 @@ import (
 
 // MatchDocuments never matches a saved fingerprint to the wrong document when documents are added, removed or replaced.
 // With truncated fingerprints, it may leave a few documents unmatched.
-func TestIdentifyDocuments(t *testing.T) {
+func TestMatchDocuments(t *testing.T) {
 	for seed := range uint64(200) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		var all, fewer, others []uint32
@@ -42,7 +42,7 @@ func TestIdentifyDocuments(t *testing.T) {
 
 // Documents that differ only in floating-point values have the same fingerprint. MatchDocuments matches them
 // by position if the list is unchanged, and reports them as ambiguous if one was removed.
-func TestIdentifyWithDuplicateFingerprints(t *testing.T) {
+func TestMatchDocumentsWithDuplicateFingerprints(t *testing.T) {
 	u := PartialInput{Fingerprints: []uint32{7, 5, 5, 9}, Bits: FullFingerprintBits}
 	if got := u.MatchDocuments(u.Fingerprints); !slices.Equal(got, []int{0, 1, 2, 3}) {
 		t.Errorf("the same documents are found at %v", got)

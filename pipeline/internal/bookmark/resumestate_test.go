@@ -130,10 +130,10 @@ func TestBookmarkEncodingIsStable(t *testing.T) {
 	}
 }
 
-// FuzzRecordsAndBacklogs checks that every PendingInputs or Backlog that decodes successfully survives an
+// FuzzPendingInputsAndBacklogs checks that every PendingInputs or Backlog that decodes successfully survives an
 // encoding round trip. A valid checksum is added to the fuzzed payload, because nearly all inputs would
 // otherwise be rejected.
-func FuzzRecordsAndBacklogs(f *testing.F) {
+func FuzzPendingInputsAndBacklogs(f *testing.F) {
 	for _, text := range strings.Split(encodedExample, "/")[1:] {
 		data, _ := base64.RawURLEncoding.DecodeString(text)
 		f.Add(data)

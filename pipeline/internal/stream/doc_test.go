@@ -195,9 +195,9 @@ func TestResumeWithChangedTransform(t *testing.T) {
 	}
 }
 
-// TestResumeWithoutRecordsSkipsRestOfWindow resumes a stream with a different transform, from bookmarks that do not
+// TestResumeWithoutPendingInputsSkipsRestOfWindow resumes a stream with a different transform, from bookmarks that do not
 // record which input rows are pending. The stream must skip the rest of the current shuffle window.
-func TestResumeWithoutRecordsSkipsRestOfWindow(t *testing.T) {
+func TestResumeWithoutPendingInputsSkipsRestOfWindow(t *testing.T) {
 	marks := bookmarksAfterStep2(t, keepName)
 	for i := range marks {
 		marks[i].PendingInputs, marks[i].IsCurrentFormat = nil, false

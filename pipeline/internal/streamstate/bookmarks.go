@@ -52,10 +52,10 @@ func (b Bookmarks) HasCurrentFormat() bool {
 // Special entries that a checkpoint stores alongside stream read positions. Package tally parses those that begin with
 // countPrefix.
 const (
-	changedFlag  = "changed" // stored as "ID:changed"
-	allowedFlag  = "allowed" // stored as "ID:allowed"
-	ownLanesFlag = "own"
-	countPrefix  = "#"
+	changedFlag         = "changed" // stored as "ID:changed"
+	possiblyChangedFlag = "allowed" // stored as "ID:allowed"
+	ownLanesFlag        = "own"
+	countPrefix         = "#"
 )
 
 // String serializes b as space-separated "ID:value" entries, where ID identifies a source and value is a read position,
@@ -69,7 +69,7 @@ func (b Bookmarks) String() string {
 		entries = append(entries, fmt.Sprintf("%d:%s", id, changedFlag))
 	}
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(b.PossiblyChanged))) {
-		entries = append(entries, fmt.Sprintf("%d:%s", id, allowedFlag))
+		entries = append(entries, fmt.Sprintf("%d:%s", id, possiblyChangedFlag))
 	}
 	return strings.Join(entries, " ")
 }
@@ -108,7 +108,7 @@ func (b *Bookmarks) parseEntry(entry string, sources []Source) error {
 	case changedFlag:
 		b.Changed = append(b.Changed, id)
 		return nil
-	case allowedFlag:
+	case possiblyChangedFlag:
 		b.PossiblyChanged = append(b.PossiblyChanged, id)
 		return nil
 	}

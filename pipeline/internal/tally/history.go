@@ -116,12 +116,12 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 	sum := h.accumulate(base, func(step Position, _ stepRecord) bool { return step.Before(at) })
 	// All, the rows delivered to all ranks together, needs no records. RowsBefore returns the rows of each source that lie
 	// before a position, whether they were delivered or skipped. The segment's offset removes the skipped ones.
-	taken := h.RowsBefore(at)
-	for id, rows := range taken {
+	rowsSampled := h.RowsBefore(at)
+	for id, rows := range rowsSampled {
 		sum.counts[id].All = max(0, rows+current.offset[id])
 	}
 	if isRecordMissing := sum.at.Before(at); isRecordMissing {
-		h.markIncompleteSince(current.start, sum.counts, taken)
+		h.markIncompleteSince(current.start, sum.counts, rowsSampled)
 		return sum.counts, false
 	}
 	return sum.counts, true

@@ -87,11 +87,11 @@ func (h *History) jump(from, to Position) {
 // beginSegment starts a new run of consecutive training steps at the given position, with counts as its initial totals.
 // It discards the segments that start there or later, except the very first, so that every position remains covered.
 func (h *History) beginSegment(at Position, counts Counts) {
-	taken := h.RowsBefore(at)
-	start := snapshot{at, counts.cloneAndPad(len(taken))} // a copy with an entry for every source
-	offset := make([]int, len(taken))
-	for id := range taken {
-		offset[id] = start.counts[id].All - taken[id]
+	rowsSampled := h.RowsBefore(at)
+	start := snapshot{at, counts.cloneAndPad(len(rowsSampled))} // a copy with an entry for every source
+	offset := make([]int, len(rowsSampled))
+	for id := range rowsSampled {
+		offset[id] = start.counts[id].All - rowsSampled[id]
 	}
 	h.segments = append(h.segmentsBefore(at), segment{start: start, compacted: start, offset: offset})
 	if len(h.segments) > maxSegments {

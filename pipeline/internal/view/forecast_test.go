@@ -9,9 +9,9 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// TestForecast checks that the forecast of upcoming steps yields only the rows that belong to each table, from any
+// TestPrefetchSchedule checks that the schedule yields only the rows that belong to each table, from any
 // starting step. The tables must share the work, so that each step is computed about once.
-func TestForecast(t *testing.T) {
+func TestPrefetchSchedule(t *testing.T) {
 	const sources, rows = 20, 100
 	r := &Reader{set: &Set{numSamples: sources * rows, childStarts: prefixSums(slices.Repeat([]int{rows}, sources))}}
 	for i := range sources {
