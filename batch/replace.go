@@ -58,7 +58,7 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), numSamples i
 	return func(ctx context.Context, original Step) (T, error) {
 		// Each failed attempt identifies at least one more bad sample. Retry until the step has none.
 		for {
-			step, err := r.replaceKnownBad(ctx, original) // replaces the samples that are known to be bad
+			step, err := r.replaceKnownBad(ctx, original)
 			if err != nil {
 				var zero T
 				return zero, err

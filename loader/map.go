@@ -69,7 +69,7 @@ func (m *Mapper[T]) Pace() Pace { return m.loader.Pace() }
 // an item cannot be put back.
 func newItemProducer[S, T any](source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error)) producer[T] {
 	return func(ctx context.Context, it *iteration[T], pos *stepPosition) error {
-		// unstarted is a semaphore with one entry for each item that no worker has started on, including the item
+		// backlog is a semaphore with one entry for each item that no worker has started on, including the item
 		// being read. The memory of these items cannot be measured, so the limit does not grow with the prefetch depth.
 		backlog := make(chan struct{}, it.pacer.Settings.Depth+1)
 		reserved, err := it.reserveTask(ctx, backlog)

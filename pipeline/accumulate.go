@@ -44,8 +44,8 @@ func (p *samplingPlan) applyAccumulation(c Config) {
 	if keepsPartialStep {
 		s.partialStepBatches = p.partialStepBatchCount(c.Accumulation)
 	}
-	// Tail specifies what happens to samples that don't divide evenly among the ranks. With Uneven, this rank may get no
-	// row of the partial step. It then pads instead, so that it has as many batches as the other ranks.
+	// Tail specifies what happens to samples that don't divide evenly among the ranks. With Uneven, this rank may get
+	// no row of the partial step. It then pads instead, so that it has as many batches as the other ranks.
 	rankHasOnlyFullSteps := optimizerSteps == fullSteps
 	if p.sampler.Tail == sampler.Uneven && rankHasOnlyFullSteps {
 		s.sampler.Tail = sampler.Pad

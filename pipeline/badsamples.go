@@ -64,7 +64,7 @@ func (s *skippingReader) read(ctx context.Context, step batch.Step) (*batch.Batc
 		return nil, step, err
 	}
 	for {
-		lostShards := s.failures.lostShards() // a snapshot of the lost shards; the pointer changes when one is added
+		lostShards := s.failures.lostShards() // a snapshot; the pointer changes when one is added
 		replaced, err := s.replaceLostSamples(ctx, step, lostShards)
 		if err != nil {
 			return nil, step, err

@@ -47,7 +47,8 @@ func (c *consumptionCounter) prepareResume(saved sampler.Cursor, newPlan *sampli
 		r.backlog = &stepRange{start: r.asOf, end: resumeAt}
 	} else {
 		// Either the counts are up to date, and CatchUp does nothing, or the backlog can't be counted step by step.
-		// In the second case, it adds the backlog's rows to the run's totals, and marks the per-rank counts as incomplete.
+		// In the second case, it adds the backlog's rows to the run's totals, and marks the per-rank counts as
+		// incomplete.
 		run.counts.CatchUp(run.batchPos, run.rowsSampledBefore)
 	}
 	r.counts = run.counts.ShareOf(rank, world)

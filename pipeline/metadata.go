@@ -75,7 +75,7 @@ func dropStaleSourceFormats(out *batch.Batch, in rowMetadata, inputSamples []int
 // 5] yield [2 0]. If a sample is not found and the slices have equal lengths, it keeps its position. If it is not
 // found and the lengths differ, ok is false.
 func findOriginalRows(output, input []int) (originalRows []int, ok bool) {
-	originalRows = match.Rows(output, input) // -1 for a sample that is not in before
+	originalRows = match.Rows(output, input) // -1 for a sample that is not in input
 	for i, row := range originalRows {
 		if row >= 0 {
 			continue

@@ -57,8 +57,8 @@ func (p *Pipeline) openDataset(ctx context.Context, d Dataset, readLimit view.Re
 	}
 	opts.Context = timing.With(ctx, &p.batches.times.tables) // the tables report their times for Stats
 	opts.Alloc = p.tableAlloc
-	// A table is opened for the most demanding view.ReadMode of its rows. Config.Select and the training loop both accept
-	// the table's own batches (view.Direct), so rows are copied only if an operation of d requires it.
+	// A table is opened for the most demanding view.ReadMode of its rows. Config.Select and the training loop both
+	// accept the table's own batches (view.Direct), so rows are copied only if an operation of d requires it.
 	const selectionMode, trainingLoopMode = view.Direct, view.Direct
 	selected := d.derive(selectionMode, p.cfg.applySelection)
 	return selected.open(opts, trainingLoopMode)

@@ -86,7 +86,7 @@ type stepFinder struct {
 
 // find returns the step at pos, from the cache if possible. The caller must not modify its samples.
 func (f *stepFinder) find(pos tally.Position) batch.Step {
-	cached := f.loaderPlan.Load().recent.entry(pos.Step).Load() // the cell may contain a different step
+	cached := f.loaderPlan.Load().recent.entry(pos.Step).Load() // the entry may contain a different step
 	if cached != nil && cached.Epoch == pos.Epoch && cached.Index == pos.Step {
 		return *cached
 	}

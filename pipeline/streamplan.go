@@ -88,9 +88,9 @@ func (s *streamPlan) encodeBookmarks(progress laneProgress, usedBytes int) strin
 	hasNewMarks := map[int]bool{} // by source ID
 	for source, component := range s.streams() {
 		id := component.ID
-		// After a resume, a stream checks in the background whether it has changed. Call IsChangeCheckPending before Changed.
-		// Otherwise a check that finishes between the two calls could make us save new bookmarks without recording
-		// the change.
+		// After a resume, a stream checks in the background whether it has changed. Call IsChangeCheckPending before
+		// Changed. Otherwise a check that finishes between the two calls could make us save new bookmarks without
+		// recording the change.
 		checkIsPending := source.IsChangeCheckPending()
 		if source.Changed() {
 			marks.Changed = append(marks.Changed, id)
@@ -102,7 +102,7 @@ func (s *streamPlan) encodeBookmarks(progress laneProgress, usedBytes int) strin
 		choices = append(choices, s.bookmarkVariants(source, id, progress)...)
 	}
 	marks.Marks = s.retainedBookmarks(hasNewMarks)
-	marks.AddWithinLimit(choices, usedBytes) // adds one form of each choice, according to the space available
+	marks.AddWithinLimit(choices, usedBytes) // adds one variant of each bookmark, according to the space available
 	return marks.String()
 }
 

@@ -19,7 +19,7 @@ import (
 // may be from one rank, or joined from several. Besides the bookmarks, it has two lists of source IDs:
 //
 //   - Changed contains the streams that are known to have changed.
-//   - Allowed contains the streams that may have changed unnoticed, in the lanes of other ranks. Older releases
+//   - PossiblyChanged contains the streams that may have changed unnoticed, in the lanes of other ranks. Older releases
 //     listed a stream there when a resume allowed changes.
 
 // restorePositions sets each stream's starting read position from the saved checkpoint, for a run that continues at

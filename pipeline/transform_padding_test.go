@@ -58,8 +58,8 @@ func TestPadAfterTransform(t *testing.T) {
 	}
 }
 
-// referencePad is a simple reference implementation of truncation and padding. It returns the flattened tokens and their
-// attention mask.
+// referencePad is a simple reference implementation of truncation and padding. It returns the flattened tokens and
+// their attention mask.
 func referencePad(rows [][]int64, pad int64, maxLength, multiple int) (tokens, mask []int64) {
 	width := 0
 	for i, row := range rows {

@@ -27,7 +27,7 @@ func (d *openedDataset) warnIfInefficientOrder(p *samplingPlan) {
 // warnIfExcessivePadding warns if batches may need a lot of padding because they mix buckets of short rows with
 // buckets of long rows.
 func (d *openedDataset) warnIfExcessivePadding(p *samplingPlan) {
-	hasBuckets, sortedByLength := d.set.BucketLayout() // sortedByLength: neighboring buckets have similar lengths
+	hasBuckets, sortedByLength := d.set.BucketLayout()
 	// With buckets, each sample is a whole bucket, so the batch size counts buckets.
 	bucketsPerBatch := p.batches.Size
 	if hasBuckets && !sortedByLength && bucketsPerBatch > 1 {

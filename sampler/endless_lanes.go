@@ -64,9 +64,10 @@ func (r *EndlessRank) laneRange(numLanes, originalSlots int) (first, end int) {
 	firstSlot := firstCurrent / currentPerOriginal
 	lastSlot := intmath.CeilDiv(endCurrent, currentPerOriginal) - 1
 
-	// A slot's lane depends on the round's rotation: the distance from round*originalSlots up to a multiple of lanes.
-	// So the rotations are the multiples of gcd(lanes, originalSlots) that are less than lanes. With 3 slots and
-	// 2 lanes, they are 0 in round 0 and 1 in round 1, so slot 1 reads lane (1*2+0)/3 = 0 and then lane (1*2+1)/3 = 1.
+	// A slot's lane depends on the round's rotation: the distance from round*originalSlots up to a multiple of
+	// numLanes. So the rotations are the multiples of gcd(numLanes, originalSlots) that are less than numLanes. With 3
+	// slots and 2 lanes, they are 0 in round 0 and 1 in round 1, so slot 1 reads lane (1*2+0)/3 = 0 and then lane
+	// (1*2+1)/3 = 1.
 	laneOf := func(slot, rotation int) int { return (slot*numLanes + rotation) / originalSlots }
 	maxRotation := numLanes - gcd(numLanes, originalSlots)
 	return laneOf(firstSlot, 0), laneOf(lastSlot, maxRotation) + 1

@@ -63,7 +63,7 @@ func (s EndlessStage) rowsReadBySlot(totalSlots, slot int, at epochPos) int {
 		// From position 8 of epoch 0 to position 4 of epoch 2, there are two whole epochs, less 4 rows.
 		// Only the short steps have extra rows, so a whole epoch is like one step whose round is the epoch number.
 		inWholeEpochs := rowsInRounds(s.Length, totalSlots, slot, start.epoch, at.epoch)
-		rowsBeyond := at.pos - start.pos // -4 in the example; in a fixed stage, it is a multiple of slots
+		rowsBeyond := at.pos - start.pos // -4 in the example; in a fixed stage, it is a multiple of totalSlots
 		return inWholeEpochs + rowsBeyond/totalSlots
 	}
 

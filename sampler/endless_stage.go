@@ -88,7 +88,7 @@ func (s EndlessStage) stepStart(global, epoch, step int) epochPos {
 	if step >= intmath.CeilDiv(s.Length, global) {
 		return epochPos{epoch + 1, 0}
 	}
-	return epochPos{epoch, step*global + s.stepOffset(epoch)} // the shift is 0 unless the stage begins within this epoch
+	return epochPos{epoch, step*global + s.stepOffset(epoch)} // the offset is 0 unless the stage begins in this epoch
 }
 
 // Step is the inverse of Position within an epoch.
@@ -101,7 +101,7 @@ func (s EndlessStage) Step(global int, at [2]int) int {
 // except in the first epoch of a rotating stage, whose first step must start exactly at From. The shifted steps are
 // numbered so that the epoch's last step keeps its usual number.
 //
-// For example, with Length 20 and Global 6, a stage that begins at position 10 has a shift of -2:
+// For example, with Length 20 and Global 6, a stage that begins at position 10 has an offset of -2:
 //
 //	step             0   1   2   3
 //	usual position   0   6  12  18

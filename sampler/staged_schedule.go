@@ -59,7 +59,7 @@ func (s roundSchedule) epoch(epoch int) func(pos int) draw {
 func (s roundSchedule) drawsBefore(absPos int) drawCounts {
 	epoch, pos := absPos/s.length, absPos%s.length
 	round, posInRound := pos/s.roundLen, pos%s.roundLen
-	// Count the completed epochs and rounds, and then the picks so far in the current round.
+	// Count the completed epochs and rounds, and then the draws so far in the current round.
 	counts := make([]int, len(s.components))
 	for i, c := range s.components {
 		counts[i] = epoch*s.samplesPerEpoch(c) + round*c.perRound

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// maxChecksumBytes limits how much a job reads to compute input.Contents, which delays its start. Tests change it.
+// maxChecksumBytes limits how much a job reads to compute inputFingerprint.Contents, which delays its start. Tests
+// change it.
 var maxChecksumBytes int64 = 1 << 30
 
 // inputFingerprint identifies what a job's results are computed from. A cursor alone cannot detect edited rows. The

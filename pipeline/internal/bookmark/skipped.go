@@ -51,7 +51,7 @@ func (st ResumeState) RewindToBookmarks() ResumeState {
 // recordsProgress reports whether b records how many rows training had consumed (b.Passed). Bookmarks saved by v0.2.0
 // do not.
 func (b Bookmark) recordsProgress() bool {
-	if b.IsCurrentFormat { // the current format
+	if b.IsCurrentFormat {
 		return true
 	}
 	// v0.3.0 added Passed together with WindowEnd. Passed may really be 0, so test WindowEnd instead.

@@ -93,7 +93,7 @@ func (s State) Lanes() (sum int) {
 // SourceWithTooFewLanes finds a source with far too few lanes (parallel shard readers) to shuffle its share of the
 // global batch well. It returns the source's label and lane count. The label is "" if there is no such source.
 func (s State) SourceWithTooFewLanes(global int) (label string, sourceLanes int) {
-	shares := s.lastStage().mix().normalizedWeights() // the weights, normalized to a sum of 1
+	shares := s.lastStage().mix().normalizedWeights()
 	for i, component := range s.lastStage().Components {
 		if len(component.Lanes) != 1 { // the source has no lanes, or is a nested mixture
 			continue

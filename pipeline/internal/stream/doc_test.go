@@ -195,8 +195,8 @@ func TestResumeWithChangedTransform(t *testing.T) {
 	}
 }
 
-// TestResumeWithoutPendingInputsSkipsRestOfWindow resumes a stream with a different transform, from bookmarks that do not
-// record which input rows are pending. The stream must skip the rest of the current shuffle window.
+// TestResumeWithoutPendingInputsSkipsRestOfWindow resumes a stream with a different transform, from bookmarks that do
+// not record which input rows are pending. The stream must skip the rest of the current shuffle window.
 func TestResumeWithoutPendingInputsSkipsRestOfWindow(t *testing.T) {
 	marks := bookmarksAfterStep2(t, keepName)
 	for i := range marks {

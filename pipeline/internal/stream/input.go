@@ -32,7 +32,7 @@ func (o rowOrigin) sampleID() int { return int(o.seed >> 11) }
 func (s *Stream) readInput(ctx context.Context, w *shuffleWindow, rows []int) (*TransformBatch, error) {
 	b, err := s.readCompleteRows(ctx, w, rows)
 	if err == nil {
-		b, err = s.reorderInput(b) // reorders the columns if necessary
+		b, err = s.reorderInput(b)
 	}
 	if err != nil {
 		return nil, err

@@ -100,7 +100,7 @@ func (l *lane) rowsPerByteBounds(groupBytes []int64) (low, high fileGroupStats, 
 	if !ok || !mark.HasWindowEnd() { // WindowEnd records how far the lane has read
 		return low, high, false
 	}
-	laneCountChanges := mark.LaneCountChanges     // how many times the number of lanes has changed
+	laneCountChanges := mark.LaneCountChanges
 	if mark.InBacklog() || laneCountChanges > 0 { // after a change, row numbers no longer reflect the bytes read
 		return low, high, false
 	}

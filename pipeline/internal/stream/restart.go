@@ -6,7 +6,7 @@ import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 // stream (for example, a new transform).
 //
 // A lane reads input rows from files, shuffles them one window at a time, and turns them into numbered output rows. The
-// checkpoint contains a bookmark for each chunk of output rows that training was in.
+// checkpoint contains a bookmark for each chunk of output rows that training was consuming.
 //
 // For example, a chunk has output rows 5 to 8, of which 5 and 7 were delivered. Its bookmark's PendingInputs lists 6
 // and 8 in OutputRows, and the input rows that they were made from in Windows. Those input rows become the lane's

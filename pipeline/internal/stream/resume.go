@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file loads a checkpoint into the lanes, which are the parallel readers of a stream. The state contains bookmarks
+// This file loads a checkpoint into the lanes, which are the parallel readers of a stream. It contains bookmarks
 // for each lane. A bookmark records where in the files a chunk of rows comes from and stores its hash.
 //
 // If the transform or a file may have changed, a background check must finish before any row is read. This file starts
@@ -27,7 +27,7 @@ func (s *Stream) Resume(state bookmark.ResumeState) {
 	changedInSavedRun := state.Changed
 	changedInThisProcess := set.hasChanged.Swap(changedInSavedRun)
 	hasRestarted := changedInThisProcess || changedInSavedRun
-	mayRestart := needsCheck && state.CheckExactRestart() == nil // CheckExactRestart returns an error if documents could be repeated
+	mayRestart := needsCheck && state.CheckExactRestart() == nil // no documents would be repeated
 	for number, marks := range usableBookmarks(state, set.Lanes) {
 		if hasRestarted || mayRestart {
 			set.lanes[number].replaceBookmarks(marks)

@@ -100,8 +100,8 @@ func makeBookmarkVariants(mark bookmark.Bookmark, pending []*bookmark.PendingInp
 func (l *lane) newBookmark() bookmark.Bookmark {
 	return bookmark.Bookmark{
 		Lane:             l.number,
-		IsCurrentFormat:  true,                    // the current format
-		LaneCountChanges: len(l.set.EarlierLanes), // how many times the number of lanes has changed
+		IsCurrentFormat:  true,
+		LaneCountChanges: len(l.set.EarlierLanes),
 	}
 }
 

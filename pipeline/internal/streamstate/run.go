@@ -58,7 +58,7 @@ func (r *Run) addSource(cfg RunConfig, source view.Source) (err error) {
 	component := Component{Source: source, ID: len(r.Sources)}
 	if s := source.Stream(); s != nil {
 		component.Folder = commonFolder(s.Files())
-		component.Files = makeNamesRelative(component.Folder, s.Files()) // makes the names relative
+		component.Files = makeNamesRelative(component.Folder, s.Files())
 		// To fill its rows, packing may merge shuffle windows, unless the user has chosen a window size.
 		added.FullRows = s.Packed() && s.Window == 0
 		added.Lanes = cfg.chooseLanes(source, r.Slots)

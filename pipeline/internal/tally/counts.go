@@ -13,7 +13,7 @@ import (
 type Count struct {
 	All                   int  // the rows delivered to all ranks together; excludes steps that the program skipped
 	Rows, Tokens, Padding int  // this rank's share
-	Incomplete            bool // whether the share is incomplete
+	Incomplete            bool // whether some of this rank's steps could not be counted
 }
 
 // Counts holds a Count for each data source, indexed by source ID. It may lack the sources that were added later.

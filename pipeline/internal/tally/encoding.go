@@ -13,7 +13,7 @@ import (
 //	#RANK/WORLD:ALL.ROWS.TOKENS.PADDING,...[@EPOCH.STEP]
 //
 // ALL is the number of rows delivered to all ranks together. ROWS, TOKENS and PADDING are this rank's share.
-// A source without tokens has only ALL.ROWS. If the share is incomplete (Count.Incomplete), only ALL is stored.
+// A source without tokens has only ALL.ROWS. If the share is incomplete, only ALL is stored.
 //
 // The optional suffix (RankCounts.Since) is the position at which the counts were taken. Python adds it if they are
 // older than the rest of the state.

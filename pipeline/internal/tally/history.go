@@ -114,8 +114,8 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 		base = current.start
 	}
 	sum := h.accumulate(base, func(step Position, _ stepRecord) bool { return step.Before(at) })
-	// All, the rows delivered to all ranks together, needs no records. RowsBefore returns the rows of each source that lie
-	// before a position, whether they were delivered or skipped. The segment's offset removes the skipped ones.
+	// All, the rows delivered to all ranks together, needs no records. RowsBefore returns the rows of each source that
+	// lie before a position, whether they were delivered or skipped. The segment's offset removes the skipped ones.
 	rowsSampled := h.RowsBefore(at)
 	for id, rows := range rowsSampled {
 		sum.counts[id].All = max(0, rows+current.offset[id])
@@ -131,8 +131,9 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 // that may have been read since the start snapshot. rowsSampled is the total number of rows sampled from each source
 // so far.
 func (h *History) markIncompleteSince(start snapshot, counts Counts, rowsSampled []int) {
-	// With gradient accumulation, several steps form one optimizer step, and RowsBefore counts all of their rows at once.
-	// So round the segment's start down to a whole optimizer step: with an Accumulation of 4, step 6 becomes step 4.
+	// With gradient accumulation, several steps form one optimizer step, and RowsBefore counts all of their rows at
+	// once. So round the segment's start down to a whole optimizer step: with an Accumulation of 4, step 6 becomes step
+	// 4.
 	optimizerStep := start.at
 	optimizerStep.Step -= optimizerStep.Step % h.Accumulation
 	for id, takenAtStart := range h.RowsBefore(optimizerStep) {

@@ -70,8 +70,8 @@ func (h *History) jump(from, to Position) {
 	if from == to {
 		return
 	}
-	// If the program has only peeked at one batch and now goes back, use the counts at to, so that the batch is not
-	// counted twice. That requires all records up to that position.
+	// If the program has only peeked at one batch and now goes back, use the counts at the destination, so that the
+	// batch is not counted twice. That requires all records up to that position.
 	last := h.segments[len(h.segments)-1]
 	deliveredOneStep := from == h.After(last.start.at)
 	if deliveredOneStep && to.Before(from) {

@@ -147,7 +147,7 @@ func (r *Reader) loggablePath(file string) string {
 	case file == "" || isURL || filepath.IsAbs(file):
 		return file
 	}
-	// The path is relative to the working directory, r.workDir. filepath.Join would clean "symlink/..", changing its
+	// The path is relative to r.workDir. filepath.Join would clean "symlink/..", changing its
 	// meaning.
 	return r.workDir + string(filepath.Separator) + file
 }

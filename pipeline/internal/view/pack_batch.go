@@ -44,8 +44,8 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 		b.Release()
 		return nil, err
 	}
-	r.warnIfAlreadyPadded(ctx, g) // warns if the tokenizer had already padded the documents
-	if r.encodesValues {          // Options.Whole asks for an encoded copy instead of b
+	r.warnIfAlreadyPadded(ctx, g)
+	if r.encodesValues { // Options.Whole asks for an encoded copy instead of b
 		defer b.Release()
 		return r.encodeBatch(b)
 	}

@@ -59,7 +59,7 @@ type inheritedFields struct {
 	packing        *Packing // non-nil if the samples are packed rows
 	tokensPerRow   float64  // the average number of tokens in a packed row
 	isBucketed     bool     // whether samples are buckets
-	sortedByLength bool     // whether neighbouring buckets have similar lengths
+	sortedByLength bool     // whether neighboring buckets have similar lengths
 	hasStreams     bool     // whether the set is a stream, or a mixture that contains one
 	scatteredBy    string   // the operation after which consecutive samples no longer share a shard, or ""
 }
