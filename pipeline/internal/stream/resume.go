@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file loads a checkpoint into the lanes, which are the parallel readers of a stream. It contains bookmarks
+// This file loads a checkpoint into the lanes, which are the parallel readers of a stream. A checkpoint has bookmarks
 // for each lane. A bookmark records where in the files a chunk of rows comes from and stores its hash.
 //
 // If the transform or a file may have changed, a background check must finish before any row is read. This file starts

@@ -132,8 +132,8 @@ func (h *History) countsAt(at Position) (_ Counts, complete bool) {
 // so far.
 func (h *History) markIncompleteSince(start snapshot, counts Counts, rowsSampled []int) {
 	// With gradient accumulation, several steps form one optimizer step, and RowsBefore counts all of their rows at
-	// once. So round the segment's start down to a whole optimizer step: with an Accumulation of 4, step 6 becomes step
-	// 4.
+	// once. So round the segment's start down to a whole optimizer step: with an Accumulation of 4, step 6 becomes
+	// step 4.
 	optimizerStep := start.at
 	optimizerStep.Step -= optimizerStep.Step % h.Accumulation
 	for id, takenAtStart := range h.RowsBefore(optimizerStep) {

@@ -147,7 +147,6 @@ func (r *Reader) loggablePath(file string) string {
 	case file == "" || isURL || filepath.IsAbs(file):
 		return file
 	}
-	// The path is relative to r.workDir. filepath.Join would clean "symlink/..", changing its
-	// meaning.
+	// The path is relative to r.workDir. filepath.Join would clean "symlink/..", changing its meaning.
 	return r.workDir + string(filepath.Separator) + file
 }
