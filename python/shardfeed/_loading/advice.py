@@ -54,9 +54,8 @@ def check_state_from_other_rank(state: Mapping[str, Any], rank: int, sampler: Ow
 
     Only the rank that saved the state can tell whether its sampler has advanced to the next epoch.
     """
-    if (
-        sampler is None or sampler.is_distributed_sampler()
-    ):  # its epoch, which every rank can read, determines its order
+    # A DistributedSampler's order depends only on its epoch, which every rank can read.
+    if sampler is None or sampler.is_distributed_sampler():
         return
     has_digest_of_other_rank = "indices" in state and state.get("rank", rank) != rank
     if has_digest_of_other_rank and sampler_info(state).last:
@@ -108,9 +107,8 @@ def _trainer_warnings(
     if sampler is not None or not trainers.is_training_loader(trainer, loader):
         return
     if not grouping:
-        yield trainers.ignored_sampler_warning(
-            trainer
-        )  # the Trainer may expect its own sampler to choose each batch's rows
+        # The Trainer may expect its own sampler to choose each batch's rows.
+        yield trainers.ignored_sampler_warning(trainer)
     # split_batches means that the Trainer's batch size is to be divided among the ranks, which a Loader does not do.
     each_rank_has_full_batch = reader.place.world_size > 1 and batch_size == trainer.args.per_device_train_batch_size
     if each_rank_has_full_batch and trainer.accelerator.split_batches:

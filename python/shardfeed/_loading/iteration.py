@@ -23,9 +23,7 @@ class Start(NamedTuple):
     skip: int  # the number of batches to skip at the start of the epoch
     steps: Iterator[Step] | None  # the custom sampler's steps, or None if Go does the sampling
     active: ActiveIteration  # describes the iteration to training frameworks
-    progress: (
-        IterationProgress | None
-    )  # lets the iteration advance the saved position; None for Loader.epoch, which does not
+    progress: IterationProgress | None  # advances the saved position; None for Loader.epoch, which leaves it unchanged
 
 
 def restore_epoch(step: Step, batch: object, epoch: int) -> Step:

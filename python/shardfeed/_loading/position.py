@@ -481,9 +481,8 @@ class Position:
                 loaded[name] = integer(f"state[{name!r}]", state[name], 0, 2**64 - 1)
         if reader.request.get("AllowChanges") and not reader.request["OwnSampler"]:
             loaded = apply_data_change(loaded, reader)
-        resume_point(
-            loaded, reader, world_size_may_change=not reader.place.known
-        )  # raises if the state is incompatible
+        # This call raises if the state is incompatible.
+        resume_point(loaded, reader, world_size_may_change=not reader.place.known)
         self._loaded = loaded
         self._copied = False
         self.owner = None

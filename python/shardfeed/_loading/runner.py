@@ -81,11 +81,11 @@ class Runner:
         worker_init_fn: Callable[[int], object] | None,
         persistent: bool,
     ) -> None:
-        self._workers = num_workers  # num_workers
-        self._ahead = prefetch_factor  # prefetch_factor
+        self._workers = num_workers
+        self._ahead = prefetch_factor
         self._timeout = timeout
         self._method = start_method  # the multiprocessing start method
-        self._init = worker_init_fn  # worker_init_fn
+        self._init = worker_init_fn
         self._persistent = persistent
         self._running: tuple[Dispatcher, Feed, Source] | None = None  # persistent workers, with their Feed and Source
         self._skipped: set[int | str] = set()  # the bad rows skipped so far

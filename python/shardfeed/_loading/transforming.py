@@ -134,7 +134,7 @@ class LocalJobRunner:
                 raise socket.timeout
             if sock.fileno() in ready:
                 return
-            with self._lock, suppress(Ended):  # if Go has exited, the caller finds out by reading from `waiting`
+            with self._lock, suppress(Ended):  # if Go has exited, the caller finds out by reading from `sock`
                 # Poll again under the lock, since another thread may have taken the job.
                 if calls.is_usable() and calls.socket.fileno() in dict(poll.poll(0)):
                     self._run_job(calls)

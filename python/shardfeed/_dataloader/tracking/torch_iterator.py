@@ -49,9 +49,8 @@ def torch_iterator_if_needed(loader: TorchLoader, position: Position) -> TorchIt
         reason = "its multiprocessing_context does not start real processes"
         fix = "remove the multiprocessing_context argument"
     elif patch := _find_patch(loader):
-        if is_shardfeed_instance(
-            loader
-        ):  # a shardfeed.DataLoader keeps our iterator, as the program may need its state_dict
+        # A shardfeed.DataLoader keeps our iterator, because the program may need its state_dict.
+        if is_shardfeed_instance(loader):
             position.warn_once(
                 f"The program has patched PyTorch's {patch}, but shardfeed.DataLoader may not call it, so the patch "
                 "may have no effect. If you rely on the patch, use torch.utils.data.DataLoader."

@@ -2,7 +2,7 @@
 
 A stored type, such as uint16, is lost when a value is converted to Python. There are two ways to preserve it:
 
-  - Restore the types after the call (passing.py). In write(), `column_types` lists the source's column types.
+  - Restore the types after the call (values/passing.py). In write(), `column_types` lists the source's column types.
   - Mark the unchanged values, so that Go copies them from the source. Only write() does this, if it has a CopyTracker.
 """
 

@@ -1,8 +1,8 @@
 """Decode the rows that the Go reader process "holds" for shardfeed.write.
 
 The reader process keeps the rows that it has just sent, so that it can copy their unchanged values straight to the
-output (copies.py). It also keeps their image files, which Python fetches only when needed, through a HeldFiles object.
-The next request for rows makes the reader process discard all of that.
+output (values/copies.py). It also keeps their image files, which Python fetches only when needed, through a HeldFiles
+object. The next request for rows makes the reader process discard all of that.
 """
 
 from __future__ import annotations

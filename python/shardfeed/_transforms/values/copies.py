@@ -169,7 +169,7 @@ class _CallInputs:
     It is used in three steps:
 
       1. Before the call, add or add_all records immutable values in _unchanged, and mutable ones in `mutable_columns`.
-      2. After the call, compare_snapshots adds the mutable_columns values that were not modified to _unchanged.
+      2. After the call, compare_snapshots adds the mutable values that were not modified to _unchanged.
       3. mark or mark_by_column looks up each output value in _unchanged.
     """
 
@@ -351,7 +351,7 @@ class _CallInputs:
             return self._find_renamed(name, value, output_keys, input_row) or value
         # Look for the same object in any source column, and then for an equal object.
         for column, row_by_id in self._unchanged.items():
-            if id(value) in row_by_id and not _may_be_interned(value):  # unrelated rows may share a tiny one
+            if id(value) in row_by_id and not _may_be_interned(value):  # unrelated rows may share an interned value
                 return Copy(column, row_by_id[id(value)], value)
         if self.mutable_columns and is_mutable_type(kind):
             return self._find_equal(name, value) or copy_row(value)

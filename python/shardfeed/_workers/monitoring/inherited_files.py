@@ -51,9 +51,8 @@ class InheritedFiles:
         self._warned = warned
         self._skips_bad_rows = skips_bad_rows
         self._descriptors: InheritedDescriptors | None = None  # set only if workers are forked
-        roots = [
-            part for each in user_objects for part in nested_datasets(each)
-        ]  # the search samples long lists of parts
+        # List every nested dataset, because reachable() searches only part of a long list.
+        roots = [part for each in user_objects for part in nested_datasets(each)]
         files = [] if _WARNING in warned else list(filter(_is_open_for_reading, reachable(roots)))
         self._files = [weakref.ref(file) for file in files]  # a file must still close when the program drops it
         self._names = [str(file.name) for file in files]

@@ -31,7 +31,9 @@ MEMORY_LIMIT = 4  # the worker's memory limit in bytes, or 0 for no limit
 PAUSED = 5  # nonzero while the worker is paused because it exceeded its memory limit
 READS_AHEAD = 6  # nonzero once the worker has started threads for a @read_ahead method
 CURRENT_OFFSET = 7  # the current row's offset in its batch, or NO_ROW; it identifies an index that is not an integer
-USED_FILE = 8  # the number of an inherited file that the worker has read, counted from 1 (inherited_files.py)
+USED_FILE = (
+    8  # the number of an inherited file that the worker has read, counted from 1 (monitoring/inherited_files.py)
+)
 CONTROL_BATCH_BUILT = 9  # nonzero if the worker has built its batch without the suspect rows (restarting_pool.py)
 
 STATUS_BYTES = 10 * 8
