@@ -55,20 +55,20 @@ class ScalingTrials:
             self._baselines.append(_Baseline(workers, load_time))
         self._failed_load_time, self._steps_to_retry = 0.0, 0
 
-    def _is_increase_measurable(self, num_workers: int) -> bool:
+    def _is_increase_measurable(self, workers: int) -> bool:
         """Report whether enough workers have been added for the resulting speedup to stand out from timing noise."""
-        return num_workers >= _MIN_GROWTH * self._baselines[-1].workers
+        return workers >= _MIN_GROWTH * self._baselines[-1].workers
 
     def keep_added_workers(self) -> None:
         """Keep all workers added so far, and stop checking whether they have sped up loading."""
         self._baselines.clear()
 
-    def scales_poorly(self, num_workers: int, load_time: float) -> bool:
-        """Report whether raising the worker count to num_workers sped up loading far less than linear scaling would."""
-        if not self._baselines or not self._is_increase_measurable(num_workers):
+    def scales_poorly(self, workers: int, load_time: float) -> bool:
+        """Report whether raising the worker count to `workers` sped up loading far less than linear scaling would."""
+        if not self._baselines or not self._is_increase_measurable(workers):
             return False
         before = self._baselines[-1]
-        ideal_gain = before.load_time * (1 - before.workers / num_workers)
+        ideal_gain = before.load_time * (1 - before.workers / workers)
         return before.load_time - load_time <= _MIN_GAIN * ideal_gain
 
     def roll_back(self, load_time: float) -> int:

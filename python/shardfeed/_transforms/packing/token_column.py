@@ -165,7 +165,7 @@ def _overflows_int64(value: Sample) -> bool:
 
 def _common_dtype(arrays: Sequence[Array]) -> str:
     """Return the dtype to use when concatenating `arrays`: a 32-bit type if that suffices, or else a 64-bit type."""
-    float_sizes = [run.dtype.itemsize for run in arrays if run.dtype.kind == "f"]
+    float_sizes = [each.dtype.itemsize for each in arrays if each.dtype.kind == "f"]
     if float_sizes:  # a mix of floats and integers gets float64, because float32 would round integers above 2**24
         return "float32" if max(float_sizes) <= 4 and len(float_sizes) == len(arrays) else "float64"
     return "int32" if all(map(_fits_int32, arrays)) else "int64"
