@@ -585,9 +585,9 @@ class Position:
 
 def _epoch_and_batch(last_step: Step | None, start_state: State) -> tuple[int, int]:
     """Return the (epoch, batch) position just after last_step, or the one in start_state if last_step is None."""
-    return (
-        (start_state["epoch"], start_state["batch"]) if last_step is None else (last_step.epoch, last_step.number + 1)
-    )
+    if last_step is None:
+        return start_state["epoch"], start_state["batch"]
+    return last_step.epoch, last_step.number + 1
 
 
 def _count_repeats(epoch: int, last_set_epoch: int | None) -> int:

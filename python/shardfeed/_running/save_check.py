@@ -171,9 +171,8 @@ class SaveCheck:
             warn(_ONLY_NUMBERED, ResumeWarning)
         # A state replaces an earlier one from the same position.
         earlier = [save for save in self.unconfirmed if save.iteration is not iteration or save.has_extra_batch]
-        self.unconfirmed = [*earlier, _PendingSave(iteration, expect, epoch, self._started, generators, self._report)][
-            -_MAX_SAVES:
-        ]
+        latest = _PendingSave(iteration, expect, epoch, self._started, generators, self._report)
+        self.unconfirmed = [*earlier, latest][-_MAX_SAVES:]
 
     def note_next(self, iteration: object, has_batch: bool, may_be_peek: bool, epoch: int | None = None) -> None:
         """Warn if this next() call shows that a recently saved state would resume at the wrong position.

@@ -156,11 +156,8 @@ class ResumedMapIteration(ReplayedMapIteration):
         same_dataset = checksums_match(saved.data, record.data)
         if may_load_states and same_dataset:
             # Attempt 2: replay from the samplers' states at the start of the saved iteration.
-            if (
-                must_replay_from_states
-                or mismatch
-                or sampler_states.may_match_by_chance(saved, record, states_differed)
-            ):
+            needs_states = must_replay_from_states or bool(mismatch)
+            if needs_states or sampler_states.may_match_by_chance(saved, record, states_differed):
                 self._replay_from_states(saved, Stage.REPLAY_FROM_STATES)
                 mismatch = resume_checks.sampler_mismatch(saved, record, with_other_generators=False)
             # Attempt 3: continue from the samplers' states at the time of the checkpoint.

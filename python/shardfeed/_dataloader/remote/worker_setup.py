@@ -50,9 +50,8 @@ class WorkerSetup:
             if worker.setup is setup:  # the worker has restarted, or has dropped the idle Dataset
                 worker.setup = None
         # A new child imports the program's modules again, and they may have been edited since the comparison.
-        if warning := mismatch_warning(
-            worker.name, Fingerprint(reply.environment), Fingerprint(self._settings.environment)
-        ):
+        remote, local = Fingerprint(reply.environment), Fingerprint(self._settings.environment)
+        if warning := mismatch_warning(worker.name, remote, local):
             self.check_results.append(CheckResult(worker.identity, warning))
         return reply
 

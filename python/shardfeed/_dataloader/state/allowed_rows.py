@@ -26,9 +26,8 @@ class AllowedRows(NamedTuple):
 def allowed_rows(loader: TorchLoader) -> AllowedRows:
     """Return the rows that the loader's sampler may currently yield on any rank."""
     batch_sampler = SamplerStack.of(loader).outer
-    is_sharded_by_accelerate = has_known_iter(batch_sampler, BATCH_SAMPLER_SHARD) and not has_known_iter(
-        batch_sampler, BATCHING
-    )
+    is_plain = has_known_iter(batch_sampler, BATCHING)
+    is_sharded_by_accelerate = not is_plain and has_known_iter(batch_sampler, BATCH_SAMPLER_SHARD)
     if is_sharded_by_accelerate:
         batch_sampler = batch_sampler.batch_sampler
     length = dataset_length(loader.dataset)

@@ -184,10 +184,8 @@ def _inspect(value: Any, is_root: bool) -> tuple[Summary, dict[Any, object]]:
         return Summary(kind), {Item("function"): value.func, Item("arguments"): value.args, **value.keywords}
     if kind.__module__.partition(".")[0] == "shardfeed":
         return Summary(kind, dataset_name(value), identity=id(value)), {}
-    is_standard = module_origin(sys.modules.get(kind.__module__)) == "standard" and kind not in (
-        Namespace,
-        SimpleNamespace,
-    )
+    is_namespace = kind in (Namespace, SimpleNamespace)
+    is_standard = module_origin(sys.modules.get(kind.__module__)) == "standard" and not is_namespace
     has_attributes = hasattr(value, "__dict__") or hasattr(kind, "__slots__")
     if is_standard or not has_attributes:  # such as a lock, a file or a random number generator
         return Summary(kind, identity=id(value)), {}
