@@ -109,18 +109,13 @@ def test_other_threads_read_as_usual(path):
         assert set(load(lambda _: pool.submit(bytes_read_by_open, path).result())) == {bytes_read_by_open(path)}
 
 
-def test_patched_image_open_is_still_called(path, monkeypatch):
-    calls, original = [], Image.open
-    monkeypatch.setattr(Image, "open", lambda file: calls.append(file) or original(file))
-    load(lambda _: Image.open(path).close())
-    assert calls == 16 * [path]
-
-
 def test_image_open_patched_before_first_use_is_not_intercepted(path, monkeypatch):
     monkeypatch.setattr(whole_files, "_cached_diversion", whole_files._cached_diversion.__wrapped__)
-    original = Image.open
-    monkeypatch.setattr(Image, "open", lambda file: original(file))
-    assert set(load(lambda _: bytes_read_by_open(path))) == {bytes_read_by_open(path)}
+    usual_bytes = bytes_read_by_open(path)
+    calls, original = [], Image.open
+    monkeypatch.setattr(Image, "open", lambda file: calls.append(file) or original(file))
+    assert set(load(lambda _: bytes_read_by_open(path))) == {usual_bytes}
+    assert calls == 16 * [path]
 
 
 def describe(path):
