@@ -71,7 +71,7 @@ func (s *streamPlan) estimateReplay(source *stream.Stream, sourceID int, rowOffs
 	first, end := s.rank.LanesOf(sourceID)
 	for lane := first; lane < end; lane++ {
 		rows := source.RowsToReplay(lane, rowOffsets[lane]) // only counts the rows; the replay happens later
-		total.add(replayEstimate{rows: rows, mayDiffer: rows > 0 && start.LacksNeededRank()})
+		total.add(replayEstimate{rows: rows, mayDiffer: rows > 0 && start.IsMissingBookmarks()})
 	}
 	return total
 }

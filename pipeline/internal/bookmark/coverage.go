@@ -36,7 +36,7 @@ func (st ResumeState) CheckExactRestart() error {
 	if st.Coverage.Exact {
 		return nil
 	}
-	if st.LacksNeededRank() {
+	if st.IsMissingBookmarks() {
 		return errMissingBookmarks
 	}
 	if st.Coverage.Stale {
@@ -63,7 +63,7 @@ func (st ResumeState) CheckResumable() error {
 	if st.LaneCountChanged() { // that is a new change
 		return st.CheckExactRestart()
 	}
-	if st.LacksNeededRank() {
+	if st.IsMissingBookmarks() {
 		return errMissingBookmarks
 	}
 	if st.Coverage.Exact {
@@ -81,9 +81,9 @@ func (st ResumeState) CheckResumable() error {
 // hasDeliveredRows reports whether training has consumed any row from the given lane, even out of order.
 func (st ResumeState) hasDeliveredRows(lane int) bool { return st.Reached[lane] > 0 }
 
-// LacksNeededRank reports whether the checkpoint is missing some rank's read positions and this rank needs them. A rank
+// IsMissingBookmarks reports whether the checkpoint is missing some rank's read positions and this rank needs them. A rank
 // that resumes from its own state does not.
-func (st ResumeState) LacksNeededRank() bool { return st.Coverage.LacksRank && !st.OwnLanesOnly }
+func (st ResumeState) IsMissingBookmarks() bool { return st.Coverage.LacksRank && !st.OwnLanesOnly }
 
 // needsBookmarksFor reports whether this rank needs the bookmarks of the given lane (parallel reader) in order to
 // resume. It needs all of them, unless st.OwnLanesOnly is set and another rank reads the lane.

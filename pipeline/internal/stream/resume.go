@@ -20,7 +20,7 @@ func (s *Stream) Resume(state bookmark.ResumeState) {
 	set := s.laneSet.Load()
 	needsCheck := s.needsChangeCheck(state)
 	hasLatestBookmarks := !state.Coverage.Stale
-	set.loadedAllBookmarks.Store(hasLatestBookmarks && !state.LacksNeededRank())
+	set.loadedAllBookmarks.Store(hasLatestBookmarks && !state.IsMissingBookmarks())
 
 	// A lane normally keeps the rows and bookmarks that it has in memory. A restart renumbers the rows, so the lane
 	// discards both if this process or the saved run has restarted, or if the check is able to restart it now.

@@ -143,5 +143,5 @@ def test_repeat_check_detects_mismatch_in_later_rows():
         check.add(functools.partial(int, row), row % 8)  # simulates a method that keeps reading its first 8-row file
     check.start(pool)
     assert pool.submit(int).wait(TIMEOUT_SECONDS)
-    assert check.has_failed()
+    assert check.found_mismatch()
     pool.close()

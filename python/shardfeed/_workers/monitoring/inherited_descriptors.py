@@ -27,8 +27,8 @@ class InheritedDescriptors:
         self._watched = deque(self._files)
         self._positions_before = _positions(self._watched)
 
-    def begin_wait(self) -> None:
-        """Record file offsets before waiting for the workers, so that end_wait can detect reads by a worker.
+    def record_offsets(self) -> None:
+        """Record file offsets before waiting for the workers, to detect reads by a worker.
 
         Each call covers the next _FILES_PER_WAIT files. The first wait instead uses the offsets from before the fork.
         """
@@ -36,7 +36,7 @@ class InheritedDescriptors:
             self._watched.rotate(_FILES_PER_WAIT)
             self._positions_before = _positions(islice(self._watched, _FILES_PER_WAIT))
 
-    def end_wait(self) -> str | None:
+    def find_moved_offset(self) -> str | None:
         """Return the path of an inherited file whose offset has changed since it was recorded, or None."""
         before, self._positions_before = self._positions_before, {}
         for descriptor, position in _positions(before).items():

@@ -68,10 +68,10 @@ class InheritedFiles:
             self._descriptors = InheritedDescriptors()
         return _WatchingSpec(spec, self._files)
 
-    def begin_wait(self) -> dict[int, int]:
+    def record_offsets(self) -> dict[int, int]:
         """Return the current file offsets. Pass them to warn_if_used after waiting for the workers."""
         if self._descriptors is not None:
-            self._descriptors.begin_wait()
+            self._descriptors.record_offsets()
         return self._current_offsets()
 
     def _current_offsets(self) -> dict[int, int]:
@@ -89,13 +89,13 @@ class InheritedFiles:
     def warn_if_used(self, statuses: Iterable[Status | None], offsets_before: dict[int, int]) -> None:
         """Warn if a worker has read from a file that was opened before the fork.
 
-        A read shows either in the worker's status array, or as a change from the offsets that begin_wait returned.
+        A read shows either in the worker's status array, or as a change from the offsets that record_offsets returned.
         """
         used = [status[USED_FILE] for status in statuses if status is not None and status[USED_FILE]]
         used += [number for number, now in self._current_offsets().items() if offsets_before.get(number, now) != now]
         name = self._names[used[0] - 1] if used else None
         if name is None and self._descriptors is not None:
-            name = self._descriptors.end_wait()
+            name = self._descriptors.find_moved_offset()
         if name is not None:
             warn(_WARNING % name + (_SKIP_BAD_NOTE if self._skips_bad_rows else ""))
             self._warned.add(_WARNING)

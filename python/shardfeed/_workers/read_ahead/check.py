@@ -55,7 +55,7 @@ class RepeatCheck:
         for call in filter(None, self._calls):
             call.cancel()
 
-    def has_failed(self) -> bool:
+    def found_mismatch(self) -> bool:
         """Report whether repeated reads of the same row have returned different results."""
         return any(len(distinct) > 1 for distinct in self._checksums)
 

@@ -124,7 +124,7 @@ class Scheduler:
         report.used[mark.name] += 1
         report.threads = max(report.threads, mark.threads)
         check = self._checks.get(mark)
-        if check is not None and check.has_failed():
+        if check is not None and check.found_mismatch():
             with self._pause_threads(read.row):
                 self._warnings[mark] = RESULTS_DIFFER.format(name=mark.name)
                 self._disable_method(read)
