@@ -144,7 +144,7 @@ func (s *scanner) isFromTextFile(row int) bool {
 	return isKnownSource && formats[source].IsText()
 }
 
-// setFromNumbers stores the number, or list of numbers, in the given row in dst.
+// setFromNumbers sets dst to the given row's value, which is a number or a list of numbers.
 func (s *scanner) setFromNumbers(dst reflect.Value, row int) error {
 	s.numbers.wasText = s.isFromTextFile(row)
 	if len(s.values.Shape) == 0 {

@@ -81,8 +81,8 @@ func (st ResumeState) CheckResumable() error {
 // hasDeliveredRows reports whether training has consumed any row from the given lane, even out of order.
 func (st ResumeState) hasDeliveredRows(lane int) bool { return st.Reached[lane] > 0 }
 
-// IsMissingBookmarks reports whether the checkpoint is missing some rank's read positions and this rank needs them. A rank
-// that resumes from its own state does not.
+// IsMissingBookmarks reports whether the checkpoint lacks read positions that this rank needs from another rank.
+// A rank that resumes from its own state needs none from the others.
 func (st ResumeState) IsMissingBookmarks() bool { return st.Coverage.LacksRank && !st.OwnLanesOnly }
 
 // needsBookmarksFor reports whether this rank needs the bookmarks of the given lane (parallel reader) in order to

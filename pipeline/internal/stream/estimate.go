@@ -41,7 +41,7 @@ func (s *Stream) restartEstimator(ctx context.Context, set *laneSet, marks []boo
 // to position other lanes that are missing from a checkpoint.
 type progressEstimate struct {
 	pass         int
-	fractionRead float64 // the fraction of the bytes read in this pass over the files
+	fractionRead float64 // the fraction of this pass's bytes that the lane has read over the files
 	offset       int     // the number of rows consumed from the current shuffle window
 	rowsPerByte  float64 // measured in the current file
 }

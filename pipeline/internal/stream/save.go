@@ -54,8 +54,8 @@ func (s *Stream) Bookmarks(lane int, progress bookmark.Progress, streamHasBegun 
 	return all
 }
 
-// pendingInputVariants lists the input rows covered by mark whose output training has not yet received. It returns the
-// list at several levels of detail, smallest first, so that a checkpoint can store one that fits. The result is nil if
+// pendingInputVariants lists the input rows of mark that still have undelivered output. It returns several versions of
+// the list, from the smallest to the most detailed, so that a checkpoint can store one that fits. The result is nil if
 // mark covers no rows or was saved by v0.2.0. The caller must hold l.mu.
 func (l *lane) pendingInputVariants(mark bookmark.Bookmark, progress bookmark.Progress) []*bookmark.PendingInputs {
 	if !mark.HasRows() {

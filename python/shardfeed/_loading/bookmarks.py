@@ -126,7 +126,10 @@ class Bookmarks:
         return min((epoch, batch), self._reached)
 
     def cached_for_restart(self, epoch: int, batch: int) -> str:
-        """Return the cached bookmarks (file positions) from which a new reader process can resume at (epoch, batch)."""
+        """Return the cached bookmarks (file positions) from which a new reader process can resume at (epoch, batch).
+
+        Those that this run produced are marked "own", so that the reader does not need those of the other ranks.
+        """
         cached = self.cached(epoch, batch)
         is_from_this_run = cached != self._loaded  # apart from the loaded state, only this run adds to the cache
         return add_own_flag(cached) if is_from_this_run else cached

@@ -28,7 +28,7 @@ class Block:
 
     @staticmethod
     def from_file(descriptor: int) -> Block:
-        """Return a Block that memory-maps the file `descriptor`. The caller remains responsible for closing it."""
+        """Return a Block that memory-maps the file `descriptor`. The caller must still close `descriptor`."""
         # Older kernels allow only private mappings of a sealed file. Nobody writes, so the pages are shared anyway.
         block = Block(mmap.mmap(descriptor, 0, flags=mmap.MAP_PRIVATE, prot=mmap.PROT_READ))
         block.descriptor = os.dup(descriptor)

@@ -162,7 +162,10 @@ def _tensor_checksum(tensor: torch.Tensor, on_gpu: _OnGpu) -> int:
 
 
 def _array_checksum(values: Array, depth: int = 0, on_gpu: _OnGpu = torch.Tensor.dim) -> int:
-    """Return a checksum of an array's size and of evenly spaced elements."""
+    """Return a checksum of an array's size and of evenly spaced elements.
+
+    An array of Python objects is treated as a list, and `depth` and `on_gpu` are passed to _list_checksum.
+    """
     # Make the step odd. Row lengths are often powers of two, and an even step would then skip whole columns.
     step = (values.size // _MAX_NUMBERS) | 1
     sample = values.flat[::step]

@@ -204,7 +204,7 @@ class _IsolatedSampler:
 
     @contextmanager
     def _isolate_cuda_rng(self) -> Iterator[None]:
-        """Temporarily swap in this sampler's CUDA RNG states. If that is impossible, warn when a CUDA RNG is used."""
+        """Temporarily load this sampler's states into the global CUDA RNGs. If impossible, warn when one is used."""
         generators = global_cuda_generators()
         if not generators or not owns_generators():
             uses_before = _cuda_rng_counter()

@@ -65,7 +65,7 @@ class Outbox(Allocator):
         return data, loans
 
     def lend(self, array: Array) -> Loan:
-        """Share `array` with the training process, first copying it to shared memory if needed, and return a reference.
+        """Share a flat byte array with the training process, and return a Loan. Copy it unless it came from allocate.
 
         The memory is not reused until the loan's number is passed to end_loans.
         """
