@@ -104,7 +104,7 @@ func (a *axis) set(f filter, flip bool) {
 }
 
 // setExact computes the same weights as Pillow, or as PyTorch if tensor is true. The kernel k describes
-// the resize: k.size source pixels are scaled to k.scaled pixels, and the output is the k.count of those
+// the resize: k.size source pixels are scaled to k.scaledSize pixels, and the output is the k.count of those
 // that start at k.offset. If flip is true, the output is mirrored.
 //
 // It reports whether the weights are certain to match. Some filters call sin, whose last bits differ

@@ -11,7 +11,8 @@ from .._base.oldest import is_before
 
 # Layers that carry a state from token to token, and need seq_idx to reset it.
 _RECURRENT_LAYERS = {"conv", "mamba", "linear_attention"}
-# The first transformers version in which each model type detects document boundaries from position_ids.
+# The first transformers version in which a model detects document boundaries from position_ids. The listed model
+# types are exceptions to the default, and sys.maxsize means never.
 _MIN_PACKING_VERSIONS = {"bloom": (sys.maxsize, 0), "gpt_oss": (5, 0), "opt": (5, 0), "falcon": (5, 0)}
 _DEFAULT_MIN_PACKING_VERSION = (4, 53)
 

@@ -48,8 +48,9 @@
 // all chunks are cached and use a small fraction of the cache size limit, Open returns them as one mapped table that
 // is never evicted. Otherwise it returns a [Lazy] table, which loads chunks as steps need them (reader.go).
 //
-// Package residency loads a chunk by calling store.Load (store.go), which verifies the chunk's checksums. A missing
-// or corrupt chunk is decoded under a lock, so that ranks share the work. Load then maps the chunk, and pins it
-// against eviction by other processes until the mapping is closed. A chunk that is decoded again must have the row
-// count and schema that the scan found. A difference is an error, because it would renumber the rows.
+// Package residency loads a chunk by calling store.Load (store.go), which verifies the chunk's checksums, unless its
+// files were verified since the last reboot and are unchanged. A missing or corrupt chunk is decoded under a lock, so
+// that ranks share the work. Load then maps the chunk, and pins it against eviction by other processes until the
+// mapping is closed. A chunk that is decoded again must have the row count and schema that the scan found. A
+// difference is an error, because it would renumber the rows.
 package cache

@@ -11,7 +11,7 @@ import (
 // Host tracks the availability and capabilities of a server or bucket.
 type Host struct {
 	name           string
-	hasResponded   atomic.Bool // whether any request has succeeded, which proves that the address is correct
+	hasResponded   atomic.Bool // set by a successful request, which proves the address correct, or by AssumeReachable
 	SupportsRanges atomic.Bool // whether the server honored the most recent Range header
 
 	mu          sync.Mutex
