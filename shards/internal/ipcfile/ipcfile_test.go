@@ -47,8 +47,8 @@ func validFiles(t *testing.T) []string {
 // stored in the file.
 func TestNodeAndBufferCountsMatchSchema(t *testing.T) { checkNodeAndBufferCounts(t, validFiles(t)) }
 
-// TestCorpus checks the node and buffer counts of files written by other Arrow versions. CONTRIBUTING.md explains how
-// to download the files.
+// TestCorpus checks the node and buffer counts of files written by other Arrow versions. For the files that it needs,
+// see internal/testsupport/README.md.
 func TestCorpus(t *testing.T) {
 	dir := os.Getenv("SHARDFEED_CORPUS")
 	if dir == "" {

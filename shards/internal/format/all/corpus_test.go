@@ -23,7 +23,7 @@ func firstColumnError(columns []format.Column) error {
 }
 
 // TestCorpus reads the public test files of each format from $SHARDFEED_CORPUS, and checks that only the expected
-// files fail. See CONTRIBUTING.md.
+// files fail. See internal/testsupport/README.md.
 func TestCorpus(t *testing.T) {
 	dir := os.Getenv("SHARDFEED_CORPUS")
 	if dir == "" {
