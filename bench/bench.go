@@ -85,6 +85,10 @@ var measures = []measure{
 
 // largeMeasures are the expensive benchmarks, which run only if they are listed in Config.Measures.
 var largeMeasures = []measure{
+	{"reshuffle/first", "the time until one of 8 ranks gets the first index of a new epoch (only if named, or with --peers)", noWorkload, reshuffleFirst.run},
+	{"reshuffle/epoch", "the time until one of 8 ranks gets all its indices of a new epoch (only if named, or with --peers)", noWorkload, reshuffleEpoch.run},
+	{"reshuffle/memory", "the memory that one of 8 ranks needs for the indices of an epoch (only if named, or with --peers)", noWorkload, reshuffleMemory.run},
+	{"reshuffle/batches", "like reshuffle/epoch, but in batches of 256 (only if named, or with --peers)", noWorkload, reshuffleBatches.run},
 	{"resnet18", "training ResNet-18 on one thread (only if named, or with --peers)", noWorkload, measureResNet},
 	{"shares", "the fraction of 1,024 indexed 2 MB shards that each of 6 to 256 machines downloads (only if named)", noWorkload, measureShares},
 	{"many-shards", "the time to the first batch on one of 1,000 ranks, for 100,000 indexed shards with 10 billion rows (only if named)", noWorkload, measureManyShards},

@@ -39,7 +39,7 @@ type peer struct {
 type peerResponse struct {
 	Peer, Version, Setting string
 	Digest                 string  // CRC-32 of the delivered samples
-	Seconds                float64 // total time of the requested repetitions; in the initial response, time per repetition
+	Seconds                float64 // total cost (see cost.amount) of the repetitions; in the initial response, time per repetition
 	Error                  string
 }
 

@@ -25,6 +25,10 @@ var peerMeasures = []measure{
 	{"ddp", "", "mnist", withPipeline(comparePeerDDP)},
 	{"resnet18", "", noWorkload, measureResNet},
 	{"order/epoch", "", noWorkload, comparePeerOrders},
+	{"reshuffle/first", "", noWorkload, reshuffleFirst.run},
+	{"reshuffle/epoch", "", noWorkload, reshuffleEpoch.run},
+	{"reshuffle/memory", "", noWorkload, reshuffleMemory.run},
+	{"reshuffle/batches", "", noWorkload, reshuffleBatches.run},
 	{"allreduce", "", noWorkload, comparePeerAllReduce},
 }
 
@@ -32,7 +36,7 @@ var peerMeasures = []measure{
 func Systems() []Entry {
 	return []Entry{
 		{"np.take", "NumPy without a loader: single-threaded, with reused batch buffers"},
-		{"torch", "PyTorch: DataLoader with single samples, DistributedDataParallel, and randperm"},
+		{"torch", "PyTorch: DataLoader with single samples, DistributedSampler, DistributedDataParallel, and randperm"},
 		{"torch batched", "PyTorch's DataLoader with __getitems__"},
 		{"pillow", "Pillow in a thread pool, for images"},
 		{"spdl", "SPDL"},

@@ -5,6 +5,7 @@
     run.py train NAME --data DIR --batch N --ranks N [--fixed]
     run.py resnet NAME --batch N --size HEIGHT,WIDTH
     run.py order NAME --samples N --seed N
+    run.py reshuffle NAME --samples N --seed N --ranks N --batch N --cost COST
     run.py allreduce NAME --bytes N
 
 It first finds the fastest setting. Then it prints a line with its version, the
@@ -52,7 +53,7 @@ def main():
         os.execve(sys.executable, [sys.executable, *sys.argv], os.environ | TUNING)  # the C library reads them at the start
     os.dup2(2, 1)
     parser = argparse.ArgumentParser()
-    parser.add_argument("work", choices=["load", "photos", "train", "resnet", "order", "allreduce"])
+    parser.add_argument("work", choices=["load", "photos", "train", "resnet", "order", "reshuffle", "allreduce"])
     parser.add_argument("peer")
     parser.add_argument("--data", help="directory of Arrow shards")
     parser.add_argument("--order", help="file with the samples to deliver, in order, as int64")
@@ -65,6 +66,7 @@ def main():
     parser.add_argument("--samples", type=int)
     parser.add_argument("--seed", type=int)
     parser.add_argument("--bytes", type=int)
+    parser.add_argument("--cost", help="see reshuffle.py")
     args = parser.parse_args()
     args.lines = lines
     try:
@@ -78,6 +80,8 @@ def main():
             import resnet as work
         elif args.work == "order":
             import order as work
+        elif args.work == "reshuffle":
+            import reshuffle as work
         else:
             import allreduce as work
         run = work.start(args, answer)

@@ -27,6 +27,7 @@ type options struct {
 	baselineFile string // path of the baseline results file
 	plotDir      string // output directory for charts
 	fileToPlot   string // results file to plot instead of running benchmarks
+	overview     bool
 	list         bool
 	clean        bool
 	isRank       bool   // whether a distributed benchmark started this process as one of its ranks
@@ -59,6 +60,11 @@ depend less on the machine than absolute values do. The first run writes the
 data to the user's cache directory, or to --dir. Every byte of an epoch is
 verified before its speed is measured.
 
+With --overview, bench compares the sampler, batch, loader, pinned and trainer
+stages with PyTorch and other libraries, and prints one Markdown table. Install
+the libraries first by running bench/peers/setup in a clone of shardfeed. The
+run takes about 10 minutes and 6 GB of memory, and --time defaults to 4s.
+
 With --against, the exit status is 1 if a result is significantly worse than in
 earlier runs. A possible regression is measured up to five more times, in new
 processes. To detect changes below 40%, append three or more runs to the file.
@@ -73,6 +79,7 @@ programs, and prints Markdown tables. Install the other loaders first by running
 bench/peers/setup in a clone of shardfeed. In this mode, --list, --clean,
 --json, --plot and --draw apply to the recipes, and --time defaults to 1s.`,
 		Example: `  shardfeed bench --data photos --image-size 224 --step-time 50ms
+  shardfeed bench --overview --plot pictures
   shardfeed bench --list
   shardfeed bench --workload image --measure load
   shardfeed bench --measure remote --order streaming
@@ -93,11 +100,12 @@ bench/peers/setup in a clone of shardfeed. In this mode, --list, --clean,
 	f.StringSliceVar(&o.Workloads, "workload", nil, "only measure these workloads (see --list)")
 	f.StringSliceVar(&o.Measures, "measure", nil, "only run these benchmarks (see --list); load selects all that start with load/")
 	f.DurationVar(&o.Time, "time", 600*time.Millisecond, "how long to measure each value")
-	f.BoolVar(&o.Long, "long", false, "run the scale benchmarks with larger sizes too, which takes several minutes")
+	f.BoolVar(&o.Long, "long", false, "run the scale and reshuffle benchmarks with larger sizes too, which takes several minutes")
 	f.Uint64Var(&o.Seed, "seed", 1, "random seed for the generated data and the sampling order")
 	cli.OutputVar(f, &o.Dir, "dir", "directory for the data (default shardfeed/bench in the user's cache directory)")
 	f.StringVar(&o.Soak.Python, "python", "python3", "Python interpreter for the soak benchmark; it must have shardfeed installed")
 	addPeersFlag(f, &o.Config)
+	f.BoolVar(&o.overview, "overview", false, "compare each of the five stages with other libraries, in one table")
 	o.recipes.addFlags(f)
 	f.BoolVar(&o.json, "json", false, "print a JSON object for each result")
 	f.StringVar(&o.baselineFile, "against", "", "compare with earlier results, from a file written with --json")
@@ -116,7 +124,7 @@ bench/peers/setup in a clone of shardfeed. In this mode, --list, --clean,
 // run validates the flags and runs the bench command in the selected mode.
 func (o *options) run(cmd *cobra.Command) error {
 	f := cmd.Flags()
-	if err := cmp.Or(o.data.validate(f), o.recipes.validate(f), o.applyRemoteAndSoakFlags(f)); err != nil {
+	if err := cmp.Or(o.data.validate(f), o.recipes.validate(f), o.applyRemoteAndSoakFlags(f), o.applyOverviewFlag(f)); err != nil {
 		return cli.Usage(err)
 	}
 	if o.rerunTarget != "" {
@@ -142,7 +150,7 @@ func (o *options) run(cmd *cobra.Command) error {
 		if err != nil {
 			return fmt.Errorf("--draw: %w", err)
 		}
-		return drawResults(o.plotDir, results)
+		return o.plot(results)
 	}
 	return o.runStages(cmd.Context())
 }

@@ -228,12 +228,6 @@ func (f metricResult) formatOverhead(competitor systemResult) string {
 	return formatTwoDigits(1e6*seconds) + " µs" + each
 }
 
-func tableRow(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
-
-func tableHeader(cells ...string) string {
-	return tableRow(cells...) + strings.Repeat("|---", len(cells)) + "|\n"
-}
-
 func (m *publishedResults) speedupTable(t *testing.T, rows []speedupRow) string {
 	head := []string{"Workload", "shardfeed", "Compared with", "Speedup", "Range", "Overhead"}
 	hasRecipes := !slices.Equal(rows, goRows) // --recipes does not accept the names of Go benchmarks.

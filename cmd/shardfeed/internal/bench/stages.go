@@ -23,31 +23,30 @@ func (o *options) runStages(ctx context.Context) error {
 	}
 	o.Program = []string{self, "bench", "--rank"}
 	o.Soak.Command = self
-	bar := cli.ProgressBar{Format: "%d of %d measured"}
-	defer bar.Clear()
-	o.Progress = bar.Set
+	configs, printTable := []bench.Config{o.Config}, printResults
+	if o.overview {
+		configs, printTable = overviewConfigs(o.Config), printOverview
+	}
 	var results []bench.Result
-	for r, err := range o.Config.Run(ctx) {
+	for i, config := range configs {
+		bar := &cli.ProgressBar{Format: "%d of %d measured"}
+		if o.overview {
+			bar.Format += fmt.Sprintf(" in stage %d of %d", i+1, len(configs))
+		}
+		measured, err := o.measure(ctx, config, bar)
 		if err != nil {
 			return err
 		}
-		results = append(results, r)
-		if o.json {
-			bar.Clear()
-			if err := json.NewEncoder(os.Stdout).Encode(r); err != nil {
-				return err
-			}
-		}
+		results = append(results, measured...)
 	}
-	bar.Clear()
 	if !o.json {
-		if err := printResults(os.Stdout, results); err != nil {
+		if err := printTable(os.Stdout, results); err != nil {
 			return err
 		}
 	}
 	warnIfNoisy(os.Stderr, results)
 	if o.plotDir != "" {
-		if err := drawResults(o.plotDir, results); err != nil {
+		if err := o.plot(results); err != nil {
 			return fmt.Errorf("--plot: %w", err)
 		}
 	}
@@ -55,6 +54,34 @@ func (o *options) runStages(ctx context.Context) error {
 		return o.checkRegressions(ctx, results)
 	}
 	return nil
+}
+
+// measure runs the benchmarks that config selects, and shows their progress in bar. With --json, it prints each result
+// as soon as it is measured.
+func (o *options) measure(ctx context.Context, config bench.Config, bar *cli.ProgressBar) (results []bench.Result, err error) {
+	defer bar.Clear()
+	config.Progress = bar.Set
+	for r, err := range config.Run(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		results = append(results, r)
+		if o.json {
+			bar.Clear()
+			if err := json.NewEncoder(os.Stdout).Encode(r); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return results, nil
+}
+
+// plot saves the charts of results in the --plot directory.
+func (o *options) plot(results []bench.Result) error {
+	if o.overview {
+		return drawOverview(o.plotDir, results)
+	}
+	return drawResults(o.plotDir, results)
 }
 
 // maxReliableSpread is the relative variation above which a measured ratio is considered unreliable.

@@ -1,0 +1,80 @@
+package bench
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/shardfeed/shardfeed/bench"
+)
+
+// The overview is the table of "bench --overview". It follows a batch through the five stages, and compares each stage
+// with its peers. This file selects the benchmarks, and overview_report.go presents their results.
+
+// overviewTime is the default for --time. It is longer than usual, because the peers' repetitions are slow.
+const overviewTime = 4 * time.Second
+
+// applyOverviewFlag sets the defaults that --overview implies. It returns an error if another flag conflicts with it.
+func (o *options) applyOverviewFlag(f *pflag.FlagSet) error {
+	if !o.overview {
+		return nil
+	}
+	conflicting := []string{"workload", "measure", "long", "against", "recipes"}
+	if i := slices.IndexFunc(conflicting, f.Changed); i >= 0 {
+		return fmt.Errorf("--%s cannot be combined with --overview", conflicting[i])
+	}
+	if !f.Changed("time") {
+		o.Time = overviewTime
+	}
+	if o.Peers == nil && o.fileToPlot == "" {
+		return f.Set("peers", "all")
+	}
+	return nil
+}
+
+// overviewConfigs returns the benchmark runs that produce the overview's results. They inherit the settings of base.
+func overviewConfigs(base bench.Config) []bench.Config {
+	selecting := func(workloads []string, measures ...string) bench.Config {
+		c := base
+		c.Workloads, c.Measures = workloads, measures
+		return c
+	}
+	sampler := selecting(nil, "reshuffle/first", "reshuffle/epoch", "reshuffle/memory")
+	sampler.Long = true // adds 100 million samples
+	batch := selecting(nil, "reshuffle/batches")
+	loader := selecting([]string{"jpeg", "image", "tokens"}, "load/loader")
+	pinned := selecting([]string{"image", "tokens"}, "wait")
+	pinned.Peers = nil // no peer runs on the simulated device
+	trainer := selecting(nil, "allreduce", "ddp", "resnet18")
+	return []bench.Config{sampler, batch, loader, pinned, trainer}
+}
+
+// An overviewRow describes one row of the overview's table, which is also one panel of its chart.
+type overviewRow struct {
+	stage, title      string
+	measure, workload string // as in bench.Result
+	peer              string // the peer to compare with, or "" for the fastest
+}
+
+var overviewRows = []overviewRow{
+	{"sampler", "First index, 1M samples", "reshuffle/first", "1000000 samples", ""},
+	{"sampler", "A rank's epoch, 1M samples", "reshuffle/epoch", "1000000 samples", ""},
+	{"sampler", "Peak memory, 1M samples", "reshuffle/memory", "1000000 samples", ""},
+	{"sampler", "First index, 100M samples", "reshuffle/first", "100000000 samples", ""},
+	{"sampler", "A rank's epoch, 100M samples", "reshuffle/epoch", "100000000 samples", ""},
+	{"sampler", "Peak memory, 100M samples", "reshuffle/memory", "100000000 samples", ""},
+	{"batch", "A rank's batches, 1M samples", "reshuffle/batches", "1000000 samples", ""},
+	{"loader", "JPEG images", "load/loader", "jpeg", ""},
+	{"loader", "Decoded images", "load/loader", "image", ""},
+	{"loader", "Rows of 2,048 tokens", "load/loader", "tokens", ""},
+	{"pinned", "Wait for images, simulated device", "wait", "image", ""},
+	{"pinned", "Wait for tokens, simulated device", "wait", "tokens", ""},
+	{"trainer", "All-reduce of 64 MiB", "allreduce", "2 processes, 64 MiB", "gloo"},
+	{"trainer", "All-reduce of 64 MiB", "allreduce", "2 processes, 64 MiB", "openmpi"},
+	{"trainer", "All-reduce of 1 KiB", "allreduce", "2 processes, 1 KiB", ""},
+	{"trainer", "DDP, an MLP on 1 CPU rank", "ddp", "mnist, 1 rank", ""},
+	{"trainer", "DDP, an MLP on 2 CPU ranks", "ddp", "mnist, 2 ranks", ""},
+	{"trainer", "ResNet-18 on 1 thread", "resnet18", "8 images of 224×224, 1 thread", ""},
+}
