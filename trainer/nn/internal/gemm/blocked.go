@@ -51,13 +51,26 @@ func (g *blockedGemm) Multiply(p Product) {
 		// Tiles are wider than they are tall, so it wastes less work to compute a single column as a row.
 		p.A, p.B, p.M, p.N = p.B, p.A, 1, p.M
 	}
-	// Give each thread the same number of blocks. Prefer to divide the columns, because blocks that share columns
-	// each have to pack them.
+	// Prefer to divide the columns among the threads, because blocks that share columns each have to pack them.
 	threads := g.runner.threadsFor(&p)
-	g.blockCols = partSize(p.N, roundUp(ceilDiv(p.N, maxBlockCols), threads), g.kernel.cols)
+	g.blockCols = partSize(p.N, numColumnBlocks(&p, threads), g.kernel.cols)
 	blocksAcross := ceilDiv(p.N, g.blockCols)
 	g.blockRows = partSize(p.M, ceilDiv(threads, blocksAcross), g.kernel.rows)
 	g.runner.run(p, blocksAcross*ceilDiv(p.M, g.blockRows), g.task)
+}
+
+// numColumnBlocks returns the number of blocks into which to divide the columns of p's result. It is a multiple of
+// threads.
+func numColumnBlocks(p *Product, threads int) int {
+	numBlocks := roundUp(ceilDiv(p.N, maxBlockCols), threads)
+	// With many small blocks, the threads finish together even if one starts late. But every block reads all of a,
+	// which is cheap only if a stays in the L2 cache and needs no transposing.
+	const smallBlocksPerThread, maxCachedValues = 8, 128 << 10
+	isCheapToReread := p.Layout != TN && p.M*p.K <= maxCachedValues
+	if threads > 1 && isCheapToReread {
+		return max(numBlocks, smallBlocksPerThread*threads)
+	}
+	return numBlocks
 }
 
 // computeBlock computes the block of c with the given index, counting in row-major order.

@@ -3,6 +3,7 @@ package gemm
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // A taskFunc computes the part of p with the given index. Concurrent calls have different thread numbers.
@@ -18,6 +19,7 @@ type taskRunner struct {
 	next        atomic.Int64 // index of the next unclaimed task
 	helperFuncs []func()     // bodies of the helper goroutines, created once to avoid allocations
 	helpers     sync.WaitGroup
+	numRunning  atomic.Int64 // number of helpers that have not finished; unlike helpers, it can be polled
 }
 
 func newTaskRunner(threads int) *taskRunner {
@@ -25,6 +27,7 @@ func newTaskRunner(threads int) *taskRunner {
 	for thread := 1; thread < threads; thread++ {
 		t.helperFuncs = append(t.helperFuncs, func() {
 			defer t.helpers.Done()
+			defer t.numRunning.Add(-1)
 			t.work(thread)
 		})
 	}
@@ -44,13 +47,35 @@ func (t *taskRunner) threadsFor(p *Product) int {
 func (t *taskRunner) run(p Product, numTasks int, task taskFunc) {
 	t.product, t.task, t.numTasks = p, task, int64(numTasks)
 	t.next.Store(0)
-	for _, helper := range t.helperFuncs[:min(t.threadsFor(&p), numTasks)-1] {
-		t.helpers.Add(1)
+	t.startHelpers(min(t.threadsFor(&p), numTasks) - 1)
+	t.work(0)
+	t.waitForHelpers()
+	t.product = Product{} // let the matrices be garbage collected
+}
+
+// startHelpers starts n goroutines that run tasks alongside the caller.
+func (t *taskRunner) startHelpers(n int) {
+	if n == 0 {
+		return
+	}
+	t.helpers.Add(n)
+	t.numRunning.Store(int64(n))
+	for _, helper := range t.helperFuncs[:n] {
 		go helper()
 	}
-	t.work(0)
+	// Go's scheduler reserves the newest goroutine for the current thread, and other threads sleep before they steal
+	// it. An empty goroutine takes that place, so that the last helper starts without the delay.
+	go func() {}()
+}
+
+// maxSpin is how long waitForHelpers polls before it blocks. Waking a blocked thread takes about as long.
+const maxSpin = 100 * time.Microsecond
+
+// waitForHelpers waits until the helper goroutines have finished.
+func (t *taskRunner) waitForHelpers() {
+	for began := time.Now(); t.numRunning.Load() > 0 && time.Since(began) < maxSpin; {
+	}
 	t.helpers.Wait()
-	t.product = Product{} // let the matrices be garbage collected
 }
 
 // work claims and runs tasks until none are left.
