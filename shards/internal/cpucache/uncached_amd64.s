@@ -12,7 +12,14 @@ TEXT ·copyLines(SB), NOSPLIT, $0-48
 line:
 	CMPQ SI, CX
 	JGE  done
-	PREFETCHT0 1024(SI)
+
+	// Prefetch one page ahead, because the hardware prefetcher stops at page boundaries, but not beyond the end of
+	// src. The L2 cache can have more loads in flight than the L1 cache.
+	LEAQ       4096(SI), AX
+	CMPQ       AX, CX
+	CMOVQGE    SI, AX
+	PREFETCHT1 (AX)
+
 	MOVOU  (SI), X0
 	MOVOU  16(SI), X1
 	MOVOU  32(SI), X2
