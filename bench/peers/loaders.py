@@ -111,7 +111,7 @@ def streaming(samples, order, workers):
             return f"ndarray:{column[0].dtype}"
         return f"ndarray:{column.dtype}:{','.join(map(str, column.shape[1:]))}" if column.ndim > 1 else str(column.dtype)
 
-    directory = f"{samples.directory}/mds"
+    directory = f"{samples.directory}/.mds"
     if not os.path.exists(f"{directory}/index.json"):
         columns = {name: encoding(c) for name, c in zip(samples.names, samples.columns)}
         with streaming.MDSWriter(out=directory, columns=columns, exist_ok=True) as out:

@@ -14,8 +14,8 @@ import (
 )
 
 // layout matches the files in a workload directory: the shards, and the copy that the benchmark makes for MosaicML
-// Streaming.
-var layout = owned.Match(owned.Table + `|mds/(index\.json|shard\.\d{5,}\.mds)?`)
+// Streaming. That copy is in a hidden directory, so that opening the shards does not warn about it.
+var layout = owned.Match(owned.Table + `|\.?mds/(index\.json|shard\.\d{5,}\.mds)?`)
 
 // Remove removes all shards that Make has written below dir, and returns their size
 // in bytes. It keeps other files.
