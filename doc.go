@@ -1,9 +1,9 @@
-// Package shardfeed contains no code; this page is an overview of the module. Start with examples/chain,
-// a program that uses the sampler, batch, loader, pinned and trainer packages together.
+// Package shardfeed feeds distributed training from sharded files, with a distributed sampler, a batch sampler,
+// a prefetching loader, pinned memory and a small data-parallel trainer. Each rank (training process) computes its
+// own sampling order, so an interrupted run resumes exactly where it stopped, even with a different number of ranks.
 //
-// shardfeed loads data for distributed training, and includes a small data-parallel trainer. Each rank
-// (training process) computes its own sampling order, so an interrupted run resumes exactly where it
-// stopped, even with a different number of ranks.
+// This package contains no code; its page is an overview of the module. Start with examples/chain, a program that
+// uses all five stages.
 //
 // # Which packages to import
 //

@@ -33,12 +33,12 @@ def check_files():
 
 
 def run_readme_examples():
+    names = {}
     for page in "README.md", "python/README.md":
-        names = {}
         for program in re.findall("```python\n(.*?)```", (ROOT / page).read_text(encoding="utf-8"), re.S):
             if HAS_TORCH or "DataLoader" not in program:
                 exec(program, names)
-        assert names["state"]["batch"] > 0
+    assert names["state"]["batch"] > 0  # from python/README.md, which needs no PyTorch
 
 
 def import_modules():

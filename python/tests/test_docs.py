@@ -49,7 +49,7 @@ def test_datasets_page(tmp_path, monkeypatch):
     names.clear()
 
 
-@pytest.mark.parametrize("page, batches", [("README.md", 16), ("python/README.md", 2)])
+@pytest.mark.parametrize("page, batches", [("python/README.md", 2)])
 def test_readme_needs_no_data(page, batches, tmp_path, monkeypatch):
     pytest.importorskip("torch")
     monkeypatch.chdir(tmp_path)

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/bench"
 )
 
 // imageRecipes returns the names of the image-loading benchmarks, which are prefixed with "shape-".
@@ -49,20 +51,32 @@ func (m *publishedResults) medianSpeedupTable(t *testing.T) string {
 		row("Images", images) + row("Other data", otherData)
 }
 
-// checkHeadlines checks that the performance numbers quoted in the README match the results. The -update flag does
-// not rewrite these numbers.
-func (m *publishedResults) checkHeadlines(t *testing.T) {
-	const folder = "wait-imagefolder-sshfs"
-	waited := func(system string) string { return formatTwoDigits(medianOf(m.metric(folder, "lost").values(system))) }
-	images, otherData := m.speedups(t)
-	readme := readText(t, referenceDir, "../../README.md")
-	for _, headline := range []string{
-		fmt.Sprintf("waited %s s, against %s s", waited("shardfeed"), waited(m.tunedPyTorch(folder))),
-		fmt.Sprintf("Across %d image workloads, shardfeed loads [a median of %s times", len(images), formatTwoDigits(medianOf(images))),
-		fmt.Sprintf("Across %d such workloads, the [median speedup is %s×", len(otherData), formatTwoDigits(medianOf(otherData))),
+// headlineTable returns the README's table, which compares three Go and three Python results with PyTorch.
+func (m *publishedResults) headlineTable(t *testing.T, overview []bench.Result) string {
+	table := tableHeader("From", "Benchmark", "shardfeed", "PyTorch", "Speedup")
+	for _, row := range []overviewRow{
+		{title: "Reshuffling 100 million samples, on one of 8 ranks", measure: "reshuffle/epoch", workload: "100000000 samples"},
+		{title: "Loading and resizing JPEG images", measure: "load/loader", workload: "jpeg"},
+		{title: "Training a small MLP with DDP on 2 CPU ranks", measure: "ddp", workload: "mnist, 2 ranks"},
 	} {
-		if !strings.Contains(readme, headline) {
-			t.Errorf("README.md disagrees with the results; edit it to say %q", headline)
+		row.peer = "torch"
+		r, found := row.find(overview)
+		if !found {
+			t.Fatalf("overview.jsonl has no result for %+v", row)
 		}
+		table += tableRow("Go", row.title, formatQuantity(r.Value, r.Unit), formatQuantity(r.AgainstValue, r.Unit), formatTwoDigits(r.Ratio)+"×")
 	}
+
+	const folder = "wait-imagefolder-sshfs"
+	stalls := m.metric(folder, "lost")
+	ourWait, theirWait := medianOf(stalls.values("shardfeed")), medianOf(stalls.values(m.tunedPyTorch(folder)))
+	table += tableRow("Python", "Waiting for an I/O-bound `ImageFolder` on sshfs",
+		formatTwoDigits(ourWait)+" s", formatTwoDigits(theirWait)+" s", formatTwoDigits(theirWait/ourWait)+"×")
+
+	medianRow := func(title string, speedups []float64) string {
+		return tableRow("Python", fmt.Sprintf(title, len(speedups)), "", "", formatTwoDigits(medianOf(speedups))+"×")
+	}
+	images, otherData := m.speedups(t)
+	return table + medianRow("The median of %d image workloads, by CPU time", images) +
+		medianRow("The median of %d workloads without images", otherData)
 }

@@ -152,6 +152,24 @@ func (m *publishedResults) provenanceList() string {
 	return strings.Join(slices.Compact(lines), "")
 }
 
+// readPublishedOverview returns the results in overview.jsonl, which must cover every row of the overview. It also
+// returns the file's opening comment, which names the commit and the machine, as a Markdown list item.
+func readPublishedOverview(t *testing.T) (results []bench.Result, provenance string) {
+	text := readText(t, referenceDir, "overview.jsonl")
+	comment, _, _ := strings.Cut(text, "\n")
+	if !strings.HasPrefix(comment, "# Commit ") {
+		t.Fatal("overview.jsonl must begin with a comment that names the commit and the machine")
+	}
+	results, err := new(options).parseResults(strings.NewReader(text))
+	requireNoError(t, err)
+	for _, row := range overviewRows {
+		if _, found := row.find(results); !found {
+			t.Errorf("overview.jsonl has no result for %+v", row)
+		}
+	}
+	return results, "-" + strings.TrimPrefix(comment, "#") + "\n"
+}
+
 func TestMergeResults(t *testing.T) {
 	stored := `{"hardware": "A", "recipes": [{"name": "again", "commit": "1"}, {"name": "kept", "commit": "1"}]}`
 	measured := `{"hardware": "B", "recipes": [{"name": "new", "commit": "2"}, {"name": "again", "commit": "2"}]}`

@@ -23,7 +23,7 @@ var (
 const referenceDir = "../../../../docs/reference"
 
 // TestPerformancePage checks that the tables and charts in docs/reference/performance.md, and the numbers quoted in
-// the README, match results.json.
+// the README, match results.json and overview.jsonl.
 func TestPerformancePage(t *testing.T) {
 	expect := func(name string, want []byte) {
 		if *update {
@@ -41,9 +41,13 @@ func TestPerformancePage(t *testing.T) {
 	var m publishedResults
 	requireNoError(t, json.Unmarshal([]byte(readText(t, referenceDir, "results.json")), &m))
 	m.requireStallResults(t)
+	overview, overviewProvenance := readPublishedOverview(t)
+	var overviewTable strings.Builder
+	requireNoError(t, printOverview(&overviewTable, overview))
 
 	for name, tables := range map[string]map[string]string{
 		"performance.md": {
+			"overview":   overviewTable.String(),
 			"waits":      m.stallTable(m.formatStallTime),
 			"memory":     m.stallTable(m.formatMemoryUsage),
 			"pace":       m.featureTable(t),
@@ -54,14 +58,17 @@ func TestPerformancePage(t *testing.T) {
 			"other data": m.speedupTable(t, otherDataRows),
 			"loader":     m.speedupTable(t, loaderRows),
 			"go":         m.speedupTable(t, goRows),
-			"origins":    m.provenanceList(),
+			"origins":    overviewProvenance + m.provenanceList(),
 		},
+		"../../README.md":       {"headlines": m.headlineTable(t, overview)},
 		"../../bench/README.md": {"settings": m.settingsTable()},
 	} {
 		expect(name, replaceTables(t, name, tables))
 	}
-	m.checkHeadlines(t)
 
+	chartDir := t.TempDir()
+	requireNoError(t, drawOverview(chartDir, overview))
+	expect("overview.svg", []byte(readText(t, chartDir, "overview.svg")))
 	for name, draw := range map[string]func(*testing.T) ([]byte, []byte, error){"waits": m.drawStallChart, "recipes": m.drawThroughputChart} {
 		png, svg, err := draw(t)
 		requireNoError(t, err)
@@ -140,9 +147,6 @@ var goRows = []speedupRow{
 	{recipe: "structs, text, parquet-go", work: "cached Parquet rows as shuffled structs with strings and lists"},
 	{recipe: "structs, chats, parquet-go", work: "cached Parquet rows as shuffled structs with lists of chat messages"},
 	{recipe: "structs, boxes, parquet-go", work: "cached Parquet rows as shuffled structs with lists of numeric structs"},
-	{recipe: "allreduce, 2 processes, 64 MiB, openmpi", work: "an all-reduce of 64 MiB between two processes"},
-	{recipe: "allreduce, 2 processes, 64 MiB, gloo", work: "an all-reduce of 64 MiB between two processes"},
-	{recipe: "allreduce, 2 processes, 1 KiB, openmpi", work: "an all-reduce of 1 KiB"},
 }
 
 // systemNames maps the loader names in results.json to the names displayed in the documentation.
@@ -161,8 +165,6 @@ var systemNames = map[string]string{
 	"prepacked datasets":      "Hugging Face, prepacked",
 	"memcpy":                  "`memcpy` on one core",
 	"parquet-go":              "parquet-go, unshuffled",
-	"openmpi":                 "Open MPI",
-	"gloo":                    "PyTorch's gloo",
 }
 
 func displayName(system string) string { return cmp.Or(systemNames[system], system) }
