@@ -73,11 +73,21 @@ def pillow(photos, order, threads):
             yield labels, images
 
 
-def torch_(photos, order, workers):
-    """The usual loop of PyTorch: a Dataset that decodes images with Pillow."""
+def torch_(photos, order, workers, decoder):
+    """The usual loop of PyTorch: a Dataset that decodes images with Pillow or torchvision."""
     import torch
+    from torchvision.io import decode_jpeg
+    from torchvision.transforms.v2.functional import resized_crop
 
-    read = lambda row: (photos.labels[row], torch.from_numpy(photos.pillow(row).copy()))
+    files = [torch.frombuffer(bytearray(file), dtype=torch.uint8) for file in photos.files]
+    crop = photos.top, photos.left, photos.bottom - photos.top, photos.right - photos.left
+
+    def read(row: int) -> tuple:
+        if decoder == "Pillow":
+            return photos.labels[row], torch.from_numpy(photos.pillow(row).copy())
+        image = resized_crop(decode_jpeg(files[row], "RGB"), *crop, [photos.height, photos.width])
+        return photos.labels[row], image.permute(1, 2, 0)
+
     return adapters.torch_batches(itertools.cycle(order.tolist()), read, workers, batched=False)
 
 
@@ -116,7 +126,7 @@ threads = {count(CORES, "thread"): {"threads": CORES}}  # as many as shardfeed h
 
 PHOTOS = {
     "pillow": ("pillow", pillow, threads),
-    "torch": ("torch", torch_, {count(CORES, "worker"): {"workers": CORES}}),
+    "torch": ("torch", torch_, {f"{count(CORES, 'worker')}, {name}": {"workers": CORES, "decoder": name} for name in ("Pillow", "torchvision")}),
     "spdl": ("spdl-io", spdl, threads),
     "dali": ("nvidia-dali-cuda130", dali, {f"{count(CORES, 'thread')}, decodes {what}": {"decode": what} for what in ("images", "parts")}),
 }
