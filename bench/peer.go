@@ -38,9 +38,11 @@ type peer struct {
 // A peerResponse is one line of JSON output from a baseline subprocess.
 type peerResponse struct {
 	Peer, Version, Setting string
-	Digest                 string  // CRC-32 of the delivered samples
-	Seconds                float64 // total cost (see cost.amount) of the repetitions; in the initial response, time per repetition
-	Error                  string
+	Digest                 string // CRC-32 of the delivered samples
+	// Cost is the total cost of the requested repetitions, in seconds, or in bytes if memory is measured. In the
+	// initial response, it is the time per repetition.
+	Cost  float64 `json:"seconds"`
+	Error string
 }
 
 // A peerError reports the failure of a baseline system. The affected comparison is skipped, and the remaining
@@ -124,7 +126,7 @@ func (p *peer) readResponse() (resp peerResponse, err error) {
 		return resp, fmt.Errorf("the benchmark subprocess exited (%v); last line of stderr: %q", status, p.stderr.lastLine())
 	}
 	parseErr := json.Unmarshal(line, &resp)
-	isIncomplete := resp.Error == "" && resp.Seconds <= 0
+	isIncomplete := resp.Error == "" && resp.Cost <= 0
 	if parseErr != nil || isIncomplete {
 		p.stop()
 		return resp, fmt.Errorf("invalid response %.80q from the benchmark subprocess: expected a JSON object with a positive \"seconds\" field", line)
@@ -161,7 +163,7 @@ func (p *peer) op(n int) (cost, error) {
 	if err != nil {
 		return cost{}, peerError{err}
 	}
-	return cost{amount: resp.Seconds}, nil
+	return cost{amount: resp.Cost}, nil
 }
 
 func (p *peer) String() string { return fmt.Sprintf("%s %s, %s", p.Peer, p.Version, p.Setting) }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"github.com/shardfeed/shardfeed/batch"
 )
@@ -138,6 +139,10 @@ func TestRemovePreservesUserFiles(t *testing.T) {
 	dir := t.TempDir()
 	data := makeSmallDataset(t, All()[0], dir, 1)
 	if err := os.WriteFile(filepath.Join(data.Dir, "notes"), nil, 0o666); err != nil {
+		t.Fatal(err)
+	}
+	copiesForPeer := fstest.MapFS{".mds/index.json": {}, ".mds/shard.00000.mds": {}, "mds/index.json": {}}
+	if err := os.CopyFS(data.Dir, copiesForPeer); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Remove(dir); err != nil {

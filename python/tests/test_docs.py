@@ -49,13 +49,13 @@ def test_datasets_page(tmp_path, monkeypatch):
     names.clear()
 
 
-@pytest.mark.parametrize("page, batches", [("python/README.md", 2)])
-def test_readme_needs_no_data(page, batches, tmp_path, monkeypatch):
+def test_readme_needs_no_data(tmp_path, monkeypatch):
     pytest.importorskip("torch")
     monkeypatch.chdir(tmp_path)
     names = {}
-    run(page, names)
-    assert names["state"]["batch"] == batches
+    run("README.md", {})
+    run("python/README.md", names)
+    assert names["state"]["batch"] == 2
     names.clear()
 
 

@@ -53,7 +53,7 @@ func (m *publishedResults) medianSpeedupTable(t *testing.T) string {
 
 // headlineTable returns the README's table, which compares three Go and three Python results with PyTorch.
 func (m *publishedResults) headlineTable(t *testing.T, overview []bench.Result) string {
-	table := tableHeader("From", "Benchmark", "shardfeed", "PyTorch", "Speedup")
+	table := tableHeader("API", "Benchmark", "shardfeed", "PyTorch", "Speedup")
 	for _, row := range []overviewRow{
 		{title: "Reshuffling 100 million samples, on one of 8 ranks", measure: "reshuffle/epoch", workload: "100000000 samples"},
 		{title: "Loading and resizing JPEG images", measure: "load/loader", workload: "jpeg"},

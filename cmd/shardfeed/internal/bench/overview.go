@@ -36,18 +36,18 @@ func (o *options) applyOverviewFlag(f *pflag.FlagSet) error {
 
 // overviewConfigs returns the benchmark runs that produce the overview's results. They inherit the settings of base.
 func overviewConfigs(base bench.Config) []bench.Config {
-	selecting := func(workloads []string, measures ...string) bench.Config {
+	configFor := func(workloads []string, measures ...string) bench.Config {
 		c := base
 		c.Workloads, c.Measures = workloads, measures
 		return c
 	}
-	sampler := selecting(nil, "reshuffle/first", "reshuffle/epoch", "reshuffle/memory")
+	sampler := configFor(nil, "reshuffle/first", "reshuffle/epoch", "reshuffle/memory")
 	sampler.Long = true // adds 100 million samples
-	batch := selecting(nil, "reshuffle/batches")
-	loader := selecting([]string{"jpeg", "image", "tokens"}, "load/loader")
-	pinned := selecting([]string{"image", "tokens"}, "wait")
+	batch := configFor(nil, "reshuffle/batches")
+	loader := configFor([]string{"jpeg", "image", "tokens"}, "load/loader")
+	pinned := configFor([]string{"image", "tokens"}, "wait")
 	pinned.Peers = nil // no peer runs on the simulated device
-	trainer := selecting(nil, "allreduce", "ddp", "resnet18")
+	trainer := configFor(nil, "allreduce", "ddp", "resnet18")
 	return []bench.Config{sampler, batch, loader, pinned, trainer}
 }
 
@@ -65,7 +65,7 @@ var overviewRows = []overviewRow{
 	{"sampler", "First index, 100M samples", "reshuffle/first", "100000000 samples", ""},
 	{"sampler", "A rank's epoch, 100M samples", "reshuffle/epoch", "100000000 samples", ""},
 	{"sampler", "Peak memory, 100M samples", "reshuffle/memory", "100000000 samples", ""},
-	{"batch", "A rank's batches, 1M samples", "reshuffle/batches", "1000000 samples", ""},
+	{"batch", "Shuffling and batching, 1M samples", "reshuffle/batches", "1000000 samples", ""},
 	{"loader", "JPEG images", "load/loader", "jpeg", ""},
 	{"loader", "Decoded images", "load/loader", "image", ""},
 	{"loader", "Rows of 2,048 tokens", "load/loader", "tokens", ""},

@@ -76,7 +76,7 @@ func drawOverview(dir string, results []bench.Result) error {
 
 // peerNames maps the names of bench.Systems to the names that their projects use.
 var peerNames = map[string]string{
-	"np.take":       "NumPy's take",
+	"np.take":       "NumPy, 1 thread",
 	"torch":         "PyTorch",
 	"torch batched": "PyTorch, batched",
 	"pillow":        "Pillow",

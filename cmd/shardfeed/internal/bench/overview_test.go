@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/shardfeed/shardfeed/bench"
 )
@@ -50,5 +51,20 @@ func TestOverviewShowsFastestPeerAndMissingRows(t *testing.T) {
 		if !strings.Contains(table.String(), want) {
 			t.Errorf("the table lacks the row %q:\n%s", want, &table)
 		}
+	}
+}
+
+func TestMeasureKeepsResultsOfAllConfigs(t *testing.T) {
+	first := bench.Config{Measures: []string{"reshuffle/first"}, Time: time.Millisecond, Dir: t.TempDir()}
+	second := first
+	second.Measures = []string{"reshuffle/memory"}
+	results, err := new(options).measure(t.Context(), []bench.Config{first, second})
+	requireNoError(t, err)
+	var got []string
+	for _, r := range results {
+		got = append(got, r.Measure)
+	}
+	if want := slices.Concat(first.Measures, second.Measures); !slices.Equal(got, want) {
+		t.Errorf("got results for %q, want %q", got, want)
 	}
 }

@@ -27,17 +27,9 @@ func (o *options) runStages(ctx context.Context) error {
 	if o.overview {
 		configs, printTable = overviewConfigs(o.Config), printOverview
 	}
-	var results []bench.Result
-	for i, config := range configs {
-		bar := &cli.ProgressBar{Format: "%d of %d measured"}
-		if o.overview {
-			bar.Format += fmt.Sprintf(" in stage %d of %d", i+1, len(configs))
-		}
-		measured, err := o.measure(ctx, config, bar)
-		if err != nil {
-			return err
-		}
-		results = append(results, measured...)
+	results, err := o.measure(ctx, configs)
+	if err != nil {
+		return err
 	}
 	if !o.json {
 		if err := printTable(os.Stdout, results); err != nil {
@@ -56,22 +48,27 @@ func (o *options) runStages(ctx context.Context) error {
 	return nil
 }
 
-// measure runs the benchmarks that config selects, and shows their progress in bar. With --json, it prints each result
-// as soon as it is measured.
-func (o *options) measure(ctx context.Context, config bench.Config, bar *cli.ProgressBar) (results []bench.Result, err error) {
-	defer bar.Clear()
-	config.Progress = bar.Set
-	for r, err := range config.Run(ctx) {
-		if err != nil {
-			return nil, err
+// measure runs the benchmarks that each of configs selects, and shows their progress. With --json, it prints each
+// result as soon as it is measured.
+func (o *options) measure(ctx context.Context, configs []bench.Config) (results []bench.Result, err error) {
+	for i, config := range configs {
+		bar := cli.ProgressBar{Format: "%d of %d measured"}
+		if len(configs) > 1 {
+			bar.Format += fmt.Sprintf(" in stage %d of %d", i+1, len(configs))
 		}
-		results = append(results, r)
-		if o.json {
-			bar.Clear()
-			if err := json.NewEncoder(os.Stdout).Encode(r); err != nil {
+		config.Progress = bar.Set
+		for r, err := range config.Run(ctx) {
+			if err == nil && o.json {
+				bar.Clear()
+				err = json.NewEncoder(os.Stdout).Encode(r)
+			}
+			if err != nil {
+				bar.Clear()
 				return nil, err
 			}
+			results = append(results, r)
 		}
+		bar.Clear()
 	}
 	return results, nil
 }
