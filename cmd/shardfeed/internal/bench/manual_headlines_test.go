@@ -56,7 +56,7 @@ func (m *publishedResults) headlineTable(t *testing.T, overview []bench.Result) 
 	table := tableHeader("API", "Benchmark", "shardfeed", "PyTorch", "Speedup")
 	for _, row := range []overviewRow{
 		{title: "Reshuffling 100 million samples, on one of 8 ranks", measure: "reshuffle/epoch", workload: "100000000 samples"},
-		{title: "Loading and resizing JPEG images", measure: "load/loader", workload: "jpeg"},
+		{title: "Loading and resizing JPEG images, against Pillow in PyTorch", measure: "load/loader", workload: "jpeg"},
 		{title: "Training a small MLP with DDP on 2 CPU ranks", measure: "ddp", workload: "mnist, 2 ranks"},
 	} {
 		row.peer = "torch"
