@@ -85,12 +85,7 @@ func newEpochOp(order sampler.Order, seed uint64) op {
 func comparePeerOrders(ctx context.Context, c Config, _ *workload.Data, compare func(comparison) error) error {
 	for _, n := range c.limitSizes(orderLen, []int{orderLen, 10 * orderLen, 100 * orderLen}) {
 		order, epoch := sampler.Torch(n), 0
-		crc, at := crc32.NewIEEE(), order.Epoch(c.Seed, 0)
-		number := make([]byte, 8)
-		for pos := range n {
-			binary.NativeEndian.PutUint64(number, uint64(at(pos)))
-			crc.Write(number)
-		}
+		digest := distributedSamplerChecksum(n, 1, c.Seed) // a single rank gets the whole permutation
 		comp := comparison{
 			workload: order.String(), measure: "order/epoch", metric: timePerItem(1, "µs"),
 			subject: timedOp(repeat(func() error {
@@ -99,11 +94,23 @@ func comparePeerOrders(ctx context.Context, c Config, _ *workload.Data, compare 
 				return nil
 			})),
 		}
-		if err := c.Peers.compareWith(ctx, comp, compare, fmt.Sprintf("%08x", crc.Sum32()), "order", "torch", "--samples", strconv.Itoa(n), "--seed", strconv.FormatUint(c.Seed, 10)); err != nil {
+		if err := c.Peers.compareWith(ctx, comp, compare, digest, "order", "torch", "--samples", strconv.Itoa(n), "--seed", strconv.FormatUint(c.Seed, 10)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// distributedSamplerChecksum returns the CRC-32 of the indices that PyTorch's DistributedSampler gives to rank 0 in
+// epoch 0.
+func distributedSamplerChecksum(numSamples, world int, seed uint64) string {
+	share := sampler.Distributed{Order: sampler.Torch(numSamples), Seed: seed, World: world}
+	crc, number := crc32.NewIEEE(), make([]byte, 8)
+	for sample := range share.Epoch(0, 0) {
+		binary.NativeEndian.PutUint64(number, uint64(sample))
+		crc.Write(number)
+	}
+	return fmt.Sprintf("%08x", crc.Sum32())
 }
 
 // indicesPerOp is the number of sample indices that indexOp computes per repetition.

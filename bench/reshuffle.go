@@ -2,9 +2,7 @@ package bench
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
-	"hash/crc32"
 	"runtime"
 	"strconv"
 
@@ -51,7 +49,8 @@ func (b reshuffleBenchmark) run(ctx context.Context, c Config, _ *workload.Data,
 		if c.Peers == nil {
 			err = compare(comp)
 		} else {
-			err = c.Peers.compareWith(ctx, comp, compare, distributedSamplerChecksum(numSamples, c.Seed), "reshuffle", "torch",
+			digest := distributedSamplerChecksum(numSamples, reshuffleWorld, c.Seed)
+			err = c.Peers.compareWith(ctx, comp, compare, digest, "reshuffle", "torch",
 				"--cost", b.name, "--samples", strconv.Itoa(numSamples), "--seed", strconv.FormatUint(c.Seed, 10),
 				"--ranks", strconv.Itoa(reshuffleWorld), "--batch", strconv.Itoa(reshuffleBatchSize))
 		}
@@ -92,17 +91,6 @@ func checkEpochLength(share sampler.Distributed, numIndices int) error {
 		return fmt.Errorf("the sampler returned %d indices, expected %d", numIndices, share.Len())
 	}
 	return nil
-}
-
-// distributedSamplerChecksum returns the CRC-32 of the indices that PyTorch's DistributedSampler gives to rank 0 in
-// epoch 0.
-func distributedSamplerChecksum(numSamples int, seed uint64) string {
-	share := sampler.Distributed{Order: sampler.Torch(numSamples), Seed: seed, World: reshuffleWorld}
-	var indices []byte
-	for sample := range share.Epoch(0, 0) {
-		indices = binary.NativeEndian.AppendUint64(indices, uint64(sample))
-	}
-	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(indices))
 }
 
 var bytesMetric = metric{"B", func(bytes float64) float64 { return bytes }}

@@ -43,7 +43,7 @@ func TestAllocatedBytesOpCountsEveryRepetition(t *testing.T) {
 
 func TestDistributedSamplerChecksumMatchesPyTorch(t *testing.T) {
 	const want = "65bcf334" // from PyTorch 2.15: DistributedSampler(range(1000), num_replicas=8, rank=0, seed=1)
-	if got := distributedSamplerChecksum(1000, 1); got != want {
+	if got := distributedSamplerChecksum(1000, reshuffleWorld, 1); got != want {
 		t.Errorf("got the checksum %s, want %s", got, want)
 	}
 }
