@@ -47,17 +47,18 @@ func (t *taskRunner) threadsFor(p *Product) int {
 func (t *taskRunner) run(p Product, numTasks int, task taskFunc) {
 	t.product, t.task, t.numTasks = p, task, int64(numTasks)
 	t.next.Store(0)
-	t.startHelpers(min(t.threadsFor(&p), numTasks) - 1)
-	t.work(0)
-	t.waitForHelpers()
+	if numHelpers := min(t.threadsFor(&p), numTasks) - 1; numHelpers > 0 {
+		t.startHelpers(numHelpers)
+		t.work(0)
+		t.waitForHelpers()
+	} else {
+		t.work(0)
+	}
 	t.product = Product{} // let the matrices be garbage collected
 }
 
 // startHelpers starts n goroutines that run tasks alongside the caller.
 func (t *taskRunner) startHelpers(n int) {
-	if n == 0 {
-		return
-	}
 	t.helpers.Add(n)
 	t.numRunning.Store(int64(n))
 	for _, helper := range t.helperFuncs[:n] {
