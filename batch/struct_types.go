@@ -8,7 +8,7 @@ import (
 )
 
 // This file contains the reflection helpers that Scan and FromStructs use to classify Go types.
-// A "list" is a slice or an array. A type has a "custom encoding" if it is stored as text or JSON whatever its
+// A "list" is a slice or an array. A type has a "custom encoding" if it is stored as text or JSON regardless of its
 // reflect.Kind, like time.Time and net.IP (see hasCustomEncoding).
 
 // maxDimensions is the maximum number of dimensions of a column. It also bounds loops over recursive types.

@@ -149,14 +149,14 @@ func (s *Stream) WatchSorting(report func(column string)) {
 }
 
 // sortDetector detects files that are sorted by class, by comparing the label distribution of each shuffle window with
-// that of the first.
+// the first window's distribution.
 type sortDetector struct {
 	notifier *sortNotifier
 	first    classHistograms // nil until a window has been probed; empty if that window has no class column
 }
 
 // checkWindow samples the class labels in w and reports the files as sorted if their distribution differs sharply from
-// that of the first window.
+// the first window's distribution.
 func (d *sortDetector) checkWindow(ctx context.Context, w *shards.Window) {
 	hasFirstWindow := d.first != nil
 	hasNoClassColumn := hasFirstWindow && len(d.first) == 0

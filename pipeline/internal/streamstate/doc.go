@@ -6,7 +6,7 @@
 // lanes, stages and bookmarks" in package sampler.
 //
 // A stage is a period of the run with fixed weights and epoch length. An indexed dataset is one whose number of rows is
-// known, unlike that of a stream.
+// known in advance. A stream's rows are not counted.
 //
 // # What a cursor holds
 //

@@ -107,7 +107,7 @@ class Count:
             self.saved = None
         epoch_length = reader.table["batches"]
         requested_batch = self.skip
-        remaining = max(0, epoch_length - requested_batch)  # what the program expects, whatever the shift
+        remaining = max(0, epoch_length - requested_batch)  # what the program expects, ignoring the shift
         batches_since_run_start = max(0, self._requested_offset(epoch_length) + self.shift)
         self.epoch += 1
         self.skip = 0

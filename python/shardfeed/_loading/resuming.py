@@ -67,7 +67,7 @@ def _resume_builtin_sampler(saved: State, reader: Reader) -> tuple[int, int]:
 def _resume_custom_sampler(saved: State, current: State, world_size_may_change: bool) -> ResumePoint:
     """Return where a custom sampler resumes. Raise ValueError if the saved and current settings are incompatible."""
     info = parse_sampler_info(saved["order"])
-    if info is not None:  # saved with a custom sampler too, so the orders count as equal whatever their fields
+    if info is not None:  # saved with a custom sampler too, so the orders match even if their fields differ
         saved = {**saved, "order": OWN_SAMPLER}
     for name in "order", "seed":
         if saved[name] != current[name]:
