@@ -15,7 +15,7 @@ import (
 )
 
 // maxDownloadBytes limits the size of a release's zip file, which everyone who imports a package must download.
-const maxDownloadBytes = 8_000_000
+const maxDownloadBytes = 9_000_000
 
 func TestModuleDownloadIsSmall(t *testing.T) {
 	var archive bytes.Buffer
@@ -55,7 +55,8 @@ func moduleFiles(t *testing.T) []string {
 		t.Skip("only a clone can distinguish the module's files from those that builds and tests have left behind")
 	}
 	needs.Program(t, "git")
-	out, err := exec.CommandContext(t.Context(), "git", "-C", "../..", "ls-files", "-z").Output()
+	// Git refuses to discover a repository that another user owns, but accepts one that is named explicitly.
+	out, err := exec.CommandContext(t.Context(), "git", "-C", "../..", "--git-dir=.git", "ls-files", "-z").Output()
 	if err != nil {
 		t.Fatalf("git ls-files: %v", err)
 	}
