@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // countingAllocator is an Allocator that counts the slabs in use.

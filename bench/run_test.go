@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/bench/workload"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/adapters/gomlx"
 	"github.com/shardfeed/shardfeed/batch"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/sampler"
 )

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // makeSmallDataset generates a 50-row version of workload w in dir.

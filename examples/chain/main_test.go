@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/cudasim"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 	"github.com/shardfeed/shardfeed/trainer/backend"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"

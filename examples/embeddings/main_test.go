@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/testcache"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 )
 

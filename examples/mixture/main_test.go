@@ -3,6 +3,8 @@ package main
 import (
 	"os"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestMain(m *testing.M) {

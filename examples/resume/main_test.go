@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 

@@ -1,5 +1,7 @@
 package main
 
+import _ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
+
 func Example() {
 	main()
 	// Output:

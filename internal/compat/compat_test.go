@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testcache"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestMain(m *testing.M) { testcache.Run(m) }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/cudasim"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )

@@ -22,6 +22,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 const module = "github.com/shardfeed/shardfeed/"

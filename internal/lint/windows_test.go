@@ -62,13 +62,14 @@ func TestCheckoutKeepsLineEndings(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Chdir(t.TempDir())
+	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull) // the user's settings can add hooks and filters
 	const fixture = "a,b\n1,2\n"
 	for name, text := range map[string]string{".gitattributes": string(attributes), "fixture.csv": fixture} {
 		if err := os.WriteFile(name, []byte(text), 0o666); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, command := range []string{"init", "add .", "-c core.autocrlf=true checkout-index --prefix=copy/ fixture.csv"} {
+	for _, command := range []string{"init", "add --force .", "-c core.autocrlf=true checkout-index --prefix=copy/ fixture.csv"} {
 		if out, err := exec.Command("git", strings.Fields(command)...).CombinedOutput(); err != nil {
 			t.Fatalf("git %s: %v\n%s", command, err, out)
 		}

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // golden contains the reference values from testdata/torch.json, which were generated with PyTorch 2.6.0.

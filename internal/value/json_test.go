@@ -5,6 +5,8 @@ import (
 	"math"
 	"strings"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestParse(t *testing.T) {

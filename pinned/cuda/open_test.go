@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/cudasim"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
 

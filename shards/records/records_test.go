@@ -14,6 +14,7 @@ import (
 	"github.com/apache/arrow/go/v15/arrow/memory"
 
 	"github.com/shardfeed/shardfeed/batch"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/records"
 )

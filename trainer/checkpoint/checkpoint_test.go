@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"testing"
 
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer"
 )
 

@@ -18,6 +18,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // root is the absolute path of the repository, and binDir that of a temporary directory for the built programs.

@@ -3,6 +3,8 @@ package intmath
 import (
 	"math"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestCeilDiv(t *testing.T) {

@@ -3,6 +3,8 @@ package once
 import (
 	"sync"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestDoRunsOnceAndBlocksConcurrentCallers(t *testing.T) {

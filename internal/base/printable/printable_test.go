@@ -3,6 +3,8 @@ package printable
 import (
 	"strings"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestControlCharactersAreEscaped(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // TestMain runs the tests, unless ATOMICDIR_HOLD or ATOMICDIR_LOCK is set. In that case, the binary acts as a helper

@@ -15,29 +15,33 @@ func TestLockFileOwnedByAnotherUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can start a process of another user")
 	}
-	dir := filepath.Join(t.TempDir(), "dir")
-	if err := os.Mkdir(dir, 0o777); err != nil {
+	defer syscall.Umask(syscall.Umask(0o022)) // the other user must be able to read root's lock file
+	dir := t.TempDir()
+	if err := os.Chmod(dir, 0o777); err != nil {
 		t.Fatal(err)
 	}
-	for d := dir; d != os.TempDir() && len(d) > 1; d = filepath.Dir(d) {
-		if err := os.Chmod(d, 0o777); err != nil {
-			t.Fatal(err)
-		}
+	opened, err := os.Open(dir)
+	if err != nil {
+		t.Fatal(err)
 	}
+	defer opened.Close()
 	if err := Lock(dir); err != nil {
 		t.Fatal(err)
 	}
+	// The other user may be unable to enter the parents of dir and of the test binary, so it reaches both through /proc.
+	const inheritedDir = "/proc/self/fd/3"
 	nobody := func(cmd *exec.Cmd) {
-		cmd.Path, cmd.Args[0] = "/proc/self/exe", "/proc/self/exe" // that user cannot enter the directory of the test binary
+		cmd.Path, cmd.Args[0] = "/proc/self/exe", "/proc/self/exe"
+		cmd.ExtraFiles = []*os.File{opened}
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 	}
-	if says, _, _ := lockInSubprocess(t, dir, nobody); !strings.Contains(says, fmt.Sprintf("process %d on ", os.Getpid())) {
+	if says, _, _ := lockInSubprocess(t, inheritedDir, nobody); !strings.Contains(says, fmt.Sprintf("process %d on ", os.Getpid())) {
 		t.Errorf("while root has the lock, another user's process prints %q", says)
 	}
 	if err := Unlock(dir); err != nil {
 		t.Fatal(err)
 	}
-	says, pid, _ := lockInSubprocess(t, dir, nobody)
+	says, pid, _ := lockInSubprocess(t, inheritedDir, nobody)
 	if !strings.HasPrefix(says, "locked") {
 		t.Errorf("another user's process prints %q", says)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/filelock"
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 const testChunkBytes = 10_000

@@ -3,6 +3,8 @@ package disk
 import (
 	"path/filepath"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestFreeSpaceAndSharedFileSystemDetection(t *testing.T) {

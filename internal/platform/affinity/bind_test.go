@@ -11,6 +11,7 @@ import (
 	"testing/fstest"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 const gpuAddress = "0000:3b:00.0"

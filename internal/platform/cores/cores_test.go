@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/platform/affinity"
 	"github.com/shardfeed/shardfeed/internal/platform/launchers"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // ancestor is a simulated process. Its environment variables are separated by spaces.

@@ -1,6 +1,10 @@
 package redact
 
-import "testing"
+import (
+	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
+)
 
 func TestURLCredentialsAreRedacted(t *testing.T) {
 	for path, want := range map[string]string{

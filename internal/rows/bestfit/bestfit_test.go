@@ -3,6 +3,8 @@ package bestfit
 import (
 	"math/rand/v2"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestBestFitMatchesBruteForceSearch(t *testing.T) {

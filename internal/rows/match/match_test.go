@@ -3,6 +3,8 @@ package match
 import (
 	"slices"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestRowsReturnsOriginalIndexOfEachSample(t *testing.T) {

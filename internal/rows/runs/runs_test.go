@@ -3,6 +3,8 @@ package runs
 import (
 	"slices"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestJoin(t *testing.T) {

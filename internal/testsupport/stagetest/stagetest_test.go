@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/stagetest"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 const items = 4

@@ -6,6 +6,7 @@ import (
 	"math"
 	"testing"
 
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 )
 

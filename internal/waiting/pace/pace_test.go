@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // Diagnose returns the expected explanation of data stalls for each report in testdata/causes.json. test_pace_rule.py

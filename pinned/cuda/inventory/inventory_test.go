@@ -3,6 +3,8 @@ package inventory
 import (
 	"strings"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestString(t *testing.T) {

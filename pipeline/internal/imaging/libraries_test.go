@@ -3,6 +3,8 @@ package imaging
 import (
 	"errors"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // libraryAdvice suggests installing only the image libraries that are missing.

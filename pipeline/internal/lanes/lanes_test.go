@@ -3,6 +3,8 @@ package lanes
 import (
 	"slices"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 const mib = 1 << 20

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 	"github.com/shardfeed/shardfeed/shards"
 )

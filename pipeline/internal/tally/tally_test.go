@@ -3,6 +3,8 @@ package tally
 import (
 	"reflect"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // newHistory returns a History for a run with 100 steps per epoch and 2 rows per step.

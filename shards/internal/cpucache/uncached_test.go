@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // TestCopyUncached checks that CopyUncached matches the built-in copy for a range of lengths and alignments, and does

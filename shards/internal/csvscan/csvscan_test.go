@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestFindMarksLocatesSpecialCharacters(t *testing.T) {

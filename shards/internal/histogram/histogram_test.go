@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 const example = "\x03\x02ab\x02" + "\x01x\x05\x00\x02\xac\x02\x01" + "\x01y\x00"

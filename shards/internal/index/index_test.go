@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // exampleIndexJSON returns the JSON of the example index in docs/reference/stored-formats.md.

@@ -1,6 +1,10 @@
 package indexing
 
-import "testing"
+import (
+	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
+)
 
 // If this test fails because of a new option, omit its zero value in describeOptions.
 func TestUnsetOptionsDoNotChangeStoredKey(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestFloat16FillValueWarnsIfRounded(t *testing.T) {

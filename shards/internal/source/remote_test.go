@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // Copy and Floats must match a scalar implementation for every row size, and must not write to the gaps between

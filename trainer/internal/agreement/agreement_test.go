@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer/internal/collective"
 )
 

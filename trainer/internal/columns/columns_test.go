@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // RejectNulls rejects a null that reads as 0, and accepts a null that was filled with another value. It must inspect

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/ranks/grouptest"
 	"github.com/shardfeed/shardfeed/trainer/ranks/mpi"

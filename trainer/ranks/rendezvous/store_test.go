@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/server"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )

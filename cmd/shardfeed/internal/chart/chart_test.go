@@ -3,6 +3,8 @@ package chart
 import (
 	"strings"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestAxisTickLabels(t *testing.T) {

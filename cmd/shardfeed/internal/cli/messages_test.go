@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestTranslateMessageReplacesOptionsWithFlags(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/platform/cores"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestCoresPerRank(t *testing.T) {

@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // TestMain runs the tests, or acts as the probe subprocess if a test started the binary with "crash" or "--probe".

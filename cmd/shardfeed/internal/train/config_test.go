@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // parseTestFlags parses args with a flag set that contains integer, float, string and boolean flags.

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // TestUnfilterMatchesGeneric checks that the SIMD and pure Go implementations agree for every PNG filter.

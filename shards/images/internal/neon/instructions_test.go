@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // TestMacroEncodings checks that each macro in instructions.h encodes the instruction named in its comment. It

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/deferred"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
 	"github.com/shardfeed/shardfeed/shards/internal/source"

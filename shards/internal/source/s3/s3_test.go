@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"

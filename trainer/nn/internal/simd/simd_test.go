@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // forEachImplementation runs test repeatedly with the plain loops and, if the CPU supports it, with the assembly.

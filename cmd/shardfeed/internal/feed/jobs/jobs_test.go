@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/shardfeed/shardfeed/batch"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // fakeWorker simulates a Python worker that receives jobs from a Queue and sends back results.

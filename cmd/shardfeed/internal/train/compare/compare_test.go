@@ -19,6 +19,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestParseEntries(t *testing.T) {

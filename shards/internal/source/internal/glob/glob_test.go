@@ -3,6 +3,8 @@ package glob
 import (
 	"strings"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestPatternMatching(t *testing.T) {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"unsafe"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // newMappedPair returns two views of the same 1 MiB arena: one for the rank that owns it, and one for a peer.

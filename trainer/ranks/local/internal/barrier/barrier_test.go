@@ -6,6 +6,7 @@ import (
 	"time"
 	"unsafe"
 
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer/internal/collective"
 )
 

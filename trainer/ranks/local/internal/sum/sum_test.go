@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/viterin/vek/vek32"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // FuzzPart checks that the ranges that Partition assigns to the ranks cover each element exactly once, start on cache

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/tcpstore/tcpstoretest"
 )
 

@@ -1,0 +1,65 @@
+package testenv
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/platform/launchers"
+)
+
+const printVariable = "TESTENV_PRINT"
+
+// TestMain runs the tests, or prints the environment if printVariable is set.
+func TestMain(m *testing.M) {
+	if os.Getenv(printVariable) != "" {
+		fmt.Print(strings.Join(os.Environ(), "\n"))
+		return
+	}
+	m.Run()
+}
+
+// environmentOfChild starts the test binary with additional variables, and returns the variables that its tests see.
+func environmentOfChild(t *testing.T, variables ...string) []string {
+	t.Helper()
+	cmd := exec.Command(os.Args[0])
+	cmd.Env = slices.Concat(os.Environ(), variables, []string{printVariable + "=1"})
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Split(string(out), "\n")
+}
+
+func TestCallersVariablesAreRemoved(t *testing.T) {
+	removed := []string{"RANK=1", "SLURM_STEP_ID=0", "OMP_NUM_THREADS=1", "GIT_INDEX_FILE=index", "SHARDFEED_EPOCHS=3"}
+	kept := []string{"SHARDFEED_TEST_LONG=1", "SHARDFEED_PYTHON=python", "RANKING=1", "GITHUB_ACTIONS=true"}
+	got := environmentOfChild(t, slices.Concat(removed, kept, []string{isolatedVariable + "="})...)
+	for _, variable := range slices.Concat(removed, kept) {
+		if isSet, want := slices.Contains(got, variable), slices.Contains(kept, variable); isSet != want {
+			t.Errorf("%s is set: %t, want %t", variable, isSet, want)
+		}
+	}
+}
+
+func TestSubprocessKeepsItsVariables(t *testing.T) {
+	if !slices.Contains(environmentOfChild(t, "RANK=1"), "RANK=1") {
+		t.Error("RANK was removed in a subprocess of a test")
+	}
+}
+
+func TestEveryLaunchersVariablesAreListed(t *testing.T) {
+	all := []*launchers.Launcher{
+		launchers.OpenMPI, launchers.MVAPICH, launchers.Hydra, launchers.PMIx, launchers.Slurm, launchers.Kubeflow, launchers.IndexedJob,
+	}
+	for _, launcher := range all {
+		for torchrunName, name := range launcher.Names {
+			if !shouldRemove(torchrunName) || !shouldRemove(name) {
+				t.Errorf("variables.txt must list both %s and %s", torchrunName, name)
+			}
+		}
+	}
+}
