@@ -5,10 +5,8 @@ package freeport
 import (
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"sync/atomic"
-	"syscall"
 	"testing"
 )
 
@@ -21,7 +19,7 @@ var portCounter atomic.Uint32
 
 func init() {
 	portCounter.Store(rand.Uint32N(portCount))
-	// Package os clones the process once to check for pidfd support, without taking syscall.ForkLock, on which Port
+	// Package os clones the process once to check for pidfd support, without taking syscall.ForkLock, on which isFree
 	// relies. FindProcess triggers that check now.
 	if p, err := os.FindProcess(os.Getpid()); err == nil {
 		p.Release()
@@ -31,14 +29,8 @@ func init() {
 // Port returns a free port on 127.0.0.1. Successive calls return different ports.
 func Port(t testing.TB) int {
 	t.Helper()
-	// The lock prevents new processes, which would inherit the listener and keep
-	// the port in use for a moment.
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
 	for range portCount {
-		port := firstPort + int(portCounter.Add(1)%portCount)
-		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
-			l.Close()
+		if port := firstPort + int(portCounter.Add(1)%portCount); isFree(port) {
 			return port
 		}
 	}
