@@ -8,6 +8,9 @@ import (
 )
 
 func TestExpand(t *testing.T) {
+	// The bash of macOS does not pad numbers with zeros, and bash.exe on Windows may only be a launcher for WSL.
+	padded, _ := exec.Command("bash", "-c", "echo {00..01}").Output()
+	hasBash := string(padded) == "00 01\n"
 	for _, c := range []struct{ name, want string }{
 		{"plain.tar", "plain.tar"},
 		{"x-{08..11}.tar", "x-08.tar x-09.tar x-10.tar x-11.tar"},
@@ -24,8 +27,8 @@ func TestExpand(t *testing.T) {
 		if err != nil && !strings.Contains(err.Error(), c.name) {
 			t.Errorf("%q is not named by %v", c.name, err)
 		}
-		if bash, err := exec.LookPath("bash"); err == nil && c.want != "" {
-			out, err := exec.Command(bash, "-c", "echo "+c.name).Output()
+		if hasBash && c.want != "" {
+			out, err := exec.Command("bash", "-c", "echo "+c.name).Output()
 			if err != nil || !slices.Equal(got, strings.Fields(string(out))) {
 				t.Errorf("%s: %q, and bash has %q", c.name, got, out)
 			}
