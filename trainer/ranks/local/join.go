@@ -12,8 +12,8 @@ import (
 // Config configures a group. The zero value is ready to use.
 type Config struct {
 	// Timeout limits every wait for other ranks: in Join, in a collective, and in rank 0's Close. When it expires,
-	// the group fails on all ranks with a [*TimeoutError], which lists the late ranks. Time during which the waiting
-	// process was suspended does not count.
+	// the group fails on all ranks with a [*TimeoutError], which lists the late ranks. If the waiting process is
+	// suspended, at most a second of that time counts.
 	//
 	// If Timeout is 0, collectives wait until their context is done, Join waits up to 60 s, and Close up to 5 s.
 	Timeout time.Duration

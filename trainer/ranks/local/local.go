@@ -210,18 +210,20 @@ func (g *Group) leave() {
 // it before closing, because it relays messages between the other ranks.
 func (g *Group) waitForDepartures() error {
 	timeout := cmp.Or(g.timeout, replyTimeout)
-	for waited := time.Duration(0); ; {
+	var waited stopwatch
+	for {
+		waited.update(timeout)
 		wakeCount := g.backend.WakeCount()
 		present := g.barrier.RemainingRanks()
 		switch {
 		case len(present) == 0 || !g.isHealthy():
 			return nil
-		case waited >= timeout:
+		case waited.elapsed >= timeout:
 			err := &TimeoutError{Ranks: present, Call: "close of rank 0", After: timeout, pids: g.formatPIDs(present)}
 			g.Fail(err)
 			return err
 		}
-		waited += g.sleep(context.Background(), wakeCount, timeout-waited)
+		g.backend.Sleep(context.Background(), wakeCount, min(timeout-waited.elapsed, maxSleep))
 	}
 }
 

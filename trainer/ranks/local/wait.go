@@ -36,6 +36,8 @@ func (e *TimeoutError) Unwrap() error { return context.DeadlineExceeded }
 const (
 	// maxSleep is the longest that a waiting rank sleeps before it checks for a timeout.
 	maxSleep = 50 * time.Millisecond
+	// maxSpin limits busy-waiting on a busy machine, where each yield can take several time slices.
+	maxSpin = time.Millisecond
 	// sendTimeout is how long a rank waits for its error to reach the other ranks before returning it to the caller.
 	sendTimeout = 4 * maxSleep
 	// replyTimeout is the longest that a rank waits to learn the cause of a failure. It is also the default for how
@@ -49,23 +51,24 @@ const (
 func (g *Group) waitAtBarrier(ctx context.Context, op collective.Op, seq uint64, force bool) error {
 	round := g.round
 	g.barrier.Arrive(g.rank, round, op)
-	for waited, spun := time.Duration(0), false; ; {
+	var waited stopwatch
+	for spun := false; ; {
 		wakeCount := g.backend.WakeCount()
 		if g.barrier.TryComplete(round, force) {
 			g.backend.Wake()
 		}
 		complete, broken := g.barrier.State(round)
-		expired := g.timeout > 0 && waited >= g.timeout
+		expired := g.timeout > 0 && waited.elapsed >= g.timeout
 		switch {
 		case complete:
 			g.round++
 			return nil
 		case !spun:
-			g.spin(round)
+			g.spin(round, &waited)
 			spun = true
 			continue
 		case force:
-			g.sleep(context.Background(), wakeCount, maxSleep)
+			g.backend.Sleep(context.Background(), wakeCount, maxSleep)
 			continue
 		case broken:
 			return g.brokenBarrierError(op, seq)
@@ -77,13 +80,15 @@ func (g *Group) waitAtBarrier(ctx context.Context, op collective.Op, seq uint64,
 				"%s not arrived at this operation%s",
 				op, seq, context.Cause(ctx), collective.FormatRanksWithVerb(missing), g.formatPIDs(missing)))
 		}
-		waited += g.sleep(ctx, wakeCount, maxSleep)
+		g.backend.Sleep(ctx, wakeCount, maxSleep)
+		waited.update(g.timeout)
 	}
 }
 
 // spin busy-waits for the given barrier round, because the other ranks usually arrive soon. It gives up after roughly
 // the time needed to wake a sleeping thread, and yields regularly so that it does not starve ranks on the same CPU.
-func (g *Group) spin(round uint64) {
+// It starts waited before the first yield, so that the shortest waits never read the clock.
+func (g *Group) spin(round uint64, waited *stopwatch) {
 	const yields, checks = 100, 3000 // 100 to 150 µs on an idle processor
 	for range yields {
 		for range checks {
@@ -91,16 +96,32 @@ func (g *Group) spin(round uint64) {
 				return
 			}
 		}
+		if waited.update(g.timeout); waited.elapsed >= maxSpin {
+			return
+		}
 		g.backend.Yield()
 	}
 }
 
-// sleep blocks until the rank is woken, for at most d or maxSleep, and returns the elapsed time. The result is capped
-// at 2*maxSleep, so that time during which the process was suspended does not count toward timeouts.
-func (g *Group) sleep(ctx context.Context, wakeCount uint32, d time.Duration) time.Duration {
-	began := time.Now()
-	g.backend.Sleep(ctx, wakeCount, min(d, maxSleep))
-	return min(time.Since(began), 2*maxSleep)
+// stopwatch measures how long a rank has waited. The first call to update starts it.
+type stopwatch struct {
+	started time.Time
+	skipped time.Duration // time since started that does not count
+	elapsed time.Duration // time that counts toward the timeout, as of the last update
+}
+
+// update adds the time since the previous update to s.elapsed. A rank cannot tell whether it was suspended or waiting
+// for a processor, so a gap counts up to a limit. The limit covers the delays of a busy machine, but leaves most of
+// the timeout to ranks that were suspended together.
+func (s *stopwatch) update(timeout time.Duration) {
+	if s.started.IsZero() {
+		s.started = time.Now()
+		return
+	}
+	gap := time.Since(s.started) - s.skipped - s.elapsed
+	counted := min(gap, max(timeout/4, 2*maxSleep), time.Second)
+	s.elapsed += counted
+	s.skipped += gap - counted
 }
 
 // failAndNotify marks the group as failed and, if err is its first error, notifies the other ranks. It returns err.
