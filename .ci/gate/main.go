@@ -26,8 +26,7 @@ import (
 
 func main() {
 	log.SetFlags(0)
-	option := strings.Join(os.Args[1:], " ")
-	chosen, err := chooseParts(option)
+	mode, chosen, err := parseArguments(os.Args[1:])
 	if err != nil {
 		log.Print(err)
 		os.Exit(2)
@@ -36,37 +35,55 @@ func main() {
 	defer stop()
 
 	cache := filepath.Join(cacheHome(), "shardfeed")
+	if err := setEnvironment(isCI(), cache); err != nil {
+		log.Fatal(err)
+	}
+	passed := runGate(ctx, mode, chosen, cache, ".ci/logs")
+	if mode == modeAll && !usesNewestGo() && ctx.Err() == nil {
+		fmt.Println("Running all checks again with", newestGo)
+		os.Setenv("GOTOOLCHAIN", newestGo)
+		passedAgain := runGate(ctx, mode, chosen, cache, filepath.Join(".ci/logs", newestGo))
+		if !passed {
+			fmt.Println("FAILED: the first run, with the installed Go, which is reported above")
+		}
+		passed = passed && passedAgain
+	}
+	if !passed {
+		os.Exit(1)
+	}
+}
+
+// runGate runs the chosen parts with the current Go toolchain, prints a summary, and reports whether they passed.
+func runGate(ctx context.Context, mode string, chosen []part, cache, logDir string) bool {
 	g := &gate{
 		ctx:       ctx,
 		out:       os.Stdout,
-		logDir:    ".ci/logs",
+		logDir:    logDir,
 		recordDir: filepath.Join(cache, "green"),
-		isCI:      os.Getenv("CI") != "",
+		isCI:      isCI(),
 		started:   time.Now(),
 	}
+	isNightly := mode == modeAll || mode == modeNightly
 	p := &plan{
 		gate:         g,
 		cacheDir:     cache,
 		hasTool:      commandSucceeds,
-		nightlySteps: option == "--all",
-		nightlyTests: option == "--all" || os.Getenv(nightlyVariable) == "1",
+		nightlySteps: isNightly,
+		nightlyTests: isNightly || os.Getenv(nightlyVariable) == "1",
 		python:       cmp.Or(os.Getenv("SHARDFEED_PYTHON"), filepath.Join(cache, "python/bin/python")),
-	}
-	if err := setEnvironment(g.isCI, cache); err != nil {
-		log.Fatal(err)
 	}
 	if err := g.open(); err != nil {
 		log.Fatal(err)
 	}
-	if option == "--quick" {
+	if mode == modeQuick {
 		p.runQuick()
 	} else {
 		p.runParts(chosen)
 	}
-	if !g.finish() {
-		os.Exit(1)
-	}
+	return g.finish()
 }
+
+func isCI() bool { return os.Getenv("CI") != "" }
 
 func cacheHome() string {
 	return cmp.Or(os.Getenv("XDG_CACHE_HOME"), filepath.Join(os.Getenv("HOME"), ".cache"))

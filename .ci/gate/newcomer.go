@@ -19,17 +19,18 @@ const accuracyCheck = ` | awk '{ print } /^test accuracy/ { accuracy = $3 + 0 } 
 var usesLibraries = regexp.MustCompile(`^\./(shards/images(/augment)?|pipeline/internal/imaging|trainer/nn(/.*)?|cmd/shardfeed/internal/(doctor|probe))$`)
 
 // testREADME queues steps that run the README's commands in a new user's environment, with temporary files on disk.
+// The tests also get the variables of a job that a launcher has started. The train command would obey those.
 func (p *plan) testREADME() {
 	prefix := p.onLoopback + p.asNewcomer
-	emptyCache := `cache=$(mktemp -d); trap 'rm -rf "$cache"' EXIT; `
+	const emptyCache = `cache=$(mktemp -d); trap "rm -rf \"$cache\"" EXIT; SHARDFEED_CACHE=$cache `
 	p.addAfterBuild(step{
 		name:    "train",
-		command: emptyCache + prefix + `env SHARDFEED_CACHE="$cache" go run ./cmd/shardfeed train` + accuracyCheck,
+		command: prefix + "sh -ec " + shellQuote(emptyCache+"go run ./cmd/shardfeed train") + accuracyCheck,
 		inputs:  isBuildInput,
 		verbose: true,
 		phase:   phaseSerialFirst,
 	})
-	p.addAfterBuild(cachedGoTest("go", prefix+p.checkCache+"go test", "./...", p.packages).withPhase(phaseSerialFirst))
+	p.addAfterBuild(cachedGoTest("go", prefix+p.inJob+"go test", "./...", p.packages).withPhase(phaseSerialFirst))
 }
 
 // testAsRoot queues a step that runs the Go tests as root in a simulated container. Without --all, it covers only the
@@ -42,7 +43,7 @@ func (p *plan) testAsRoot() {
 	if !p.nightlySteps {
 		patterns = strings.Join(userDependentPackages(p.packages), " ")
 	}
-	command := p.onLoopback + p.asRoot + p.checkCache + "go test -vet=off " + patterns
+	command := p.onLoopback + p.asRoot + p.inJob + "go test -vet=off " + patterns
 	p.addAfterBuild(uncachedGoTest("go-root", command, goInputs(patterns)))
 }
 

@@ -71,6 +71,37 @@ func TestNewUserEnvironmentHidesInstalledLibraries(t *testing.T) {
 	}
 }
 
+func TestNewcomerStepFailsIfItChangesFiles(t *testing.T) {
+	t.Setenv("GOCACHE", t.TempDir()) // on failure, the script clears Go's test cache
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("GOMODCACHE", t.TempDir())
+	if err := os.WriteFile(home+"/file", nil, 0o666); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := commandOutput("../as-newcomer", "true"); err != nil {
+		t.Skip(err)
+	}
+	for command, want := range map[string]bool{
+		`touch "$TMPDIR/new" "$GOCACHE/new"`: true,
+		"false":                              false,
+		"touch ~/new":                        false,
+		"rm ~/file":                          false,
+		"chmod 600 ~/file":                   false,
+		"chmod 777 ~":                        false,
+		`chmod 777 "$TMPDIR/.."`:             false,
+		"touch new-in-clone":                 false,
+		"touch /dev/shm/new":                 false,
+	} {
+		if got := commandSucceeds("../as-newcomer sh -c " + shellQuote(command)); got != want {
+			t.Errorf("%q passes: %v, want %v", command, got, want)
+		}
+	}
+	if !commandSucceeds("test -e ~/file && test ! -e ~/new") {
+		t.Error("the commands changed the real home directory")
+	}
+}
+
 func TestPrivilegeDependentTestsAlsoRunAsRoot(t *testing.T) {
 	const failsForRoot = `if os.Geteuid() >= 0 && os.Getenv("ROOT") != "" { t.Error("another message") }`
 	c := newTestRepo(t, map[string]string{
@@ -126,14 +157,14 @@ func TestStepFailsIfItWritesToUserCache(t *testing.T) {
 }
 
 func TestGoTestsRunAsRootAndNonRoot(t *testing.T) {
-	p := &plan{gate: &gate{}, asNewcomer: "newcomer ", asRoot: "root ", checkCache: "check "}
+	p := &plan{gate: &gate{}, asNewcomer: "newcomer ", asRoot: "root ", inJob: "job "}
 	p.hasTool = func(string) bool { return true }
-	chosen, err := chooseParts("go")
+	_, chosen, err := parseArguments([]string{"go"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	chosen[0].addSteps(p)
-	for _, want := range []string{"newcomer check go test", "root check go test"} {
+	for _, want := range []string{"newcomer job go test", "root job go test"} {
 		if !slices.ContainsFunc(p.steps, func(s step) bool { return strings.HasPrefix(s.command, want) }) {
 			t.Errorf("no step of the part go runs %q", want)
 		}

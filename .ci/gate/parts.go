@@ -31,6 +31,7 @@ var parts = []part{
 		p.testREADME()
 		p.testAsRoot()
 		p.testGo()
+		p.testNewestGo()
 		p.smokeTestBenchmarks()
 	}},
 	{"platforms", func(p *plan) {
@@ -48,19 +49,30 @@ var parts = []part{
 	}},
 }
 
-// chooseParts returns the groups of steps selected by the command-line argument of .ci/run.
-func chooseParts(argument string) ([]part, error) {
+// These options of .ci/run select which checks run.
+const (
+	modeQuick   = "--quick"
+	modeNightly = "--nightly"
+	modeAll     = "--all"
+)
+
+// parseArguments returns the mode and the groups of steps that the arguments of .ci/run select. The default mode is
+// the empty string.
+func parseArguments(args []string) (mode string, chosen []part, err error) {
+	if len(args) > 0 && slices.Contains([]string{modeQuick, modeNightly, modeAll}, args[0]) {
+		mode, args = args[0], args[1:]
+	}
+	if len(args) == 0 {
+		return mode, parts, nil
+	}
 	var names []string
 	for _, each := range parts {
-		if each.name == argument {
-			return []part{each}, nil
+		if mode != modeQuick && slices.Equal(args, []string{each.name}) {
+			return mode, []part{each}, nil
 		}
 		names = append(names, each.name)
 	}
-	if !slices.Contains([]string{"", "--quick", "--all"}, argument) {
-		return nil, fmt.Errorf("usage: .ci/run [--quick | --all | %s]", strings.Join(names, " | "))
-	}
-	return parts, nil
+	return "", nil, fmt.Errorf("usage: .ci/run [--nightly | --all] [%s], or .ci/run --quick", strings.Join(names, " | "))
 }
 
 // runParts installs the test dependencies, builds the project, and runs the chosen groups of steps.

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"fmt"
+	"go/version"
 	"os"
 	"strings"
 	"testing"
@@ -11,19 +13,42 @@ func TestLocalCIPartsMatchGitHubWorkflow(t *testing.T) {
 	var names []string
 	for _, each := range parts {
 		names = append(names, each.name)
-		if chosen, err := chooseParts(each.name); err != nil || len(chosen) != 1 || chosen[0].name != each.name {
+		if _, chosen, err := parseArguments([]string{each.name}); err != nil || len(chosen) != 1 || chosen[0].name != each.name {
 			t.Errorf(".ci/run %s: %v, %v", each.name, chosen, err)
 		}
 	}
-	if chosen, err := chooseParts(""); err != nil || len(chosen) != len(parts) {
+	if _, chosen, err := parseArguments(nil); err != nil || len(chosen) != len(parts) {
 		t.Errorf(".ci/run: %v, %v", chosen, err)
 	}
-	if _, err := chooseParts("pyton"); err == nil {
-		t.Error("a misspelled part is accepted")
+	if mode, chosen, err := parseArguments([]string{"--all", "race"}); err != nil || mode != modeAll || len(chosen) != 1 {
+		t.Errorf(".ci/run --all race: %q, %v, %v", mode, chosen, err)
+	}
+	for _, wrong := range []string{"pyton", "--quick go", "go --all", "go lint"} {
+		if _, _, err := parseArguments(strings.Fields(wrong)); err == nil {
+			t.Errorf(".ci/run %s is accepted", wrong)
+		}
 	}
 	workflow, err := os.ReadFile("../../.github/workflows/ci.yml")
 	if want := "part: [" + strings.Join(names, ", ") + "]"; err != nil || !strings.Contains(string(workflow), want) {
 		t.Errorf("ci.yml lacks %q: %v", want, err)
+	}
+}
+
+func TestWorkflowsUseBothGoReleases(t *testing.T) {
+	t.Chdir("../..")
+	oldest, err := commandOutput("go", "list", "-m", "-f", "go{{.GoVersion}}")
+	if err != nil {
+		t.Fatal(err)
+	}
+	matrix := strings.ReplaceAll(fmt.Sprintf(`["%s.x", "%s.x"]`, version.Lang(oldest), version.Lang(newestGo)), "go", "")
+	for _, name := range []string{"ci.yml", "nightly.yml", "weekly.yml"} {
+		workflow, err := os.ReadFile(".github/workflows/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, jobs := strings.Count(string(workflow), "go: "+matrix), strings.Count(string(workflow), "runs-on:"); got != jobs {
+			t.Errorf("%s has %d jobs, but only %d have the matrix go: %s", name, jobs, got, matrix)
+		}
 	}
 }
 

@@ -24,8 +24,9 @@ type plan struct {
 	// are empty if the machine does not support them.
 	onLoopback string // runs a command in a network namespace with only a loopback interface
 	inMemory   string // runs a command with a private /dev/shm, which holds its temporary files
-	asNewcomer string // runs a command without root privileges or the installed test dependencies
-	asRoot     string // runs a command as root, with the privileges of a default container
+	asNewcomer string // runs a command without root privileges or the test dependencies, and fails if it changes a file
+	asRoot     string // is like asNewcomer, but runs a command as root, with the privileges of a default container
+	inJob      string // sets the variables of launchers, Git and shardfeed, which must not affect any test
 	checkCache string // fails if the command leaves files in the user's shardfeed cache
 	hasPython  bool
 	packages   []goPackage
@@ -128,7 +129,7 @@ func (p *plan) probeMachine() {
 	if commandSucceeds(".ci/in-memory true") {
 		p.inMemory = ".ci/in-memory "
 	}
-	if _, err := commandOutput(".ci/as-newcomer", "sh", "-c", `touch .ci "$(go env GOCACHE)"`); err == nil {
+	if _, err := commandOutput(".ci/as-newcomer", "sh", "-c", `test -r go.mod && touch "$(go env GOCACHE)"`); err == nil {
 		p.asNewcomer = ".ci/as-newcomer "
 	} else {
 		p.skip("the tests as a newcomer", "they need user namespaces, overlays, and a clone and a build cache of this user: "+err.Error())
@@ -138,6 +139,7 @@ func (p *plan) probeMachine() {
 	} else {
 		p.skipOrFail("the tests as root in a container", "they need root, unshare, overlays and setpriv: "+err.Error())
 	}
+	p.inJob = ".ci/in-job "
 	p.checkCache = ".ci/leaves-no-cache "
 	p.fingerprintMachine = newMachineFingerprinter(p.python, p.cacheDir)
 	var err error

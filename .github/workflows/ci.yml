@@ -10,6 +10,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
+        go: ["1.26.x", "1.27.x"]
         part: [frameworks, python, go, platforms, race, lint]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
@@ -17,11 +18,13 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/gate
         with:
+          go-version: ${{ matrix.go }}
           option: ${{ matrix.part }}
   readme:
     strategy:
       fail-fast: false
       matrix:
+        go: ["1.26.x", "1.27.x"]
         runner: [macos-15, windows-2025]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
@@ -29,7 +32,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26.x"
+          go-version: ${{ matrix.go }}
           check-latest: true
       - run: go run ./cmd/shardfeed train
       - run: go test ./...
@@ -47,6 +50,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
+        go: ["1.26.x", "1.27.x"]
         runner: [macos-15, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
@@ -54,7 +58,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26.x"
+          go-version: ${{ matrix.go }}
           check-latest: true
       - uses: actions/setup-python@v5
         with:

@@ -7,6 +7,10 @@ permissions:
   contents: read
 jobs:
   all:
+    strategy:
+      fail-fast: false
+      matrix:
+        go: ["1.26.x", "1.27.x"]
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     steps:
@@ -19,4 +23,5 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - uses: ./.github/actions/gate
         with:
-          option: --all
+          go-version: ${{ matrix.go }}
+          option: --nightly

@@ -7,6 +7,10 @@ permissions:
   contents: read
 jobs:
   seeds:
+    strategy:
+      fail-fast: false
+      matrix:
+        go: ["1.26.x", "1.27.x"]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
@@ -20,14 +24,20 @@ jobs:
           seeds SHARDFEED_CHAINS 1000
           echo SHARDFEED_TEST_NIGHTLY=1 >>"$GITHUB_ENV" # or the gate would run only the first few of these seeds
       - uses: ./.github/actions/gate
+        with:
+          go-version: ${{ matrix.go }}
   fuzz:
+    strategy:
+      fail-fast: false
+      matrix:
+        go: ["1.26.x", "1.27.x"]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26.x"
+          go-version: ${{ matrix.go }}
           check-latest: true
       - run: .ci/fuzz
       - if: failure()

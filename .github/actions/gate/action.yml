@@ -1,8 +1,11 @@
 name: Gate
 description: Runs .ci/run, and keeps what it installs for later runs.
 inputs:
+  go-version:
+    description: The Go release to install.
+    default: "1.26.x"
   option:
-    description: An argument of .ci/run, such as --all or the name of a part.
+    description: An argument of .ci/run, such as --nightly or the name of a part.
     default: ""
 runs:
   using: composite
@@ -10,7 +13,7 @@ runs:
     # With go-version-file, setup-go would install the 1.26.0 of go.mod, which lacks all later fixes.
     - uses: actions/setup-go@v5
       with:
-        go-version: "1.26.x"
+        go-version: ${{ inputs.go-version }}
         check-latest: true
         cache-dependency-path: "**/go.sum"
     # The cache key includes the exact version, because a virtual environment needs the Python that created it.
@@ -24,7 +27,7 @@ runs:
         path: |
           ~/.cache/shardfeed
           ~/.cache/huggingface/hub
-        key: gate${{ inputs.option == '--all' && '--all' || '' }}-${{ runner.os }}-${{ steps.python.outputs.python-version }}-${{ hashFiles('python/tests/requirements.txt', '.ci/install.sh', '.ci/azurite/package-lock.json', '.ci/*stack*') }}
+        key: gate${{ inputs.option == '--nightly' && '--nightly' || '' }}-${{ runner.os }}-${{ steps.python.outputs.python-version }}-${{ hashFiles('python/tests/requirements.txt', '.ci/install.sh', '.ci/azurite/package-lock.json', '.ci/*stack*') }}
         restore-keys: gate-${{ runner.os }}-${{ steps.python.outputs.python-version }}-
     # The gate's ordinary user has only the rights of the owner of root's files: see .ci/as-newcomer.
     - shell: bash
@@ -47,6 +50,6 @@ runs:
     - if: failure()
       uses: actions/upload-artifact@v4
       with:
-        name: logs-${{ github.job }}-${{ inputs.option }}
+        name: logs-${{ github.job }}-${{ inputs.go-version }}-${{ inputs.option }}
         path: .ci/logs/*.log
         include-hidden-files: true
