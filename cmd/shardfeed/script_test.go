@@ -13,6 +13,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 // TestScripts runs the scripts in testdata/script. In addition to testscript's built-in commands, they can use:
@@ -34,6 +35,7 @@ func TestScripts(t *testing.T) {
 		Cmds:  map[string]func(*testscript.TestScript, bool, []string){"exits": runAndCheckExitStatus, "idx": writeIDX, "digests": checkDigests},
 		Setup: func(env *testscript.Env) error {
 			dir, err := filepath.Abs("../../shards/testdata/huggingface")
+			env.Setenv(testenv.IsolatedVariable, "1")
 			env.Setenv("GORACE", os.Getenv("GORACE"))
 			env.Setenv("GOGC", os.Getenv("GOGC"))
 			env.Setenv("SHARDFEED_CACHE", filepath.Join(env.WorkDir, ".cache")) // scripts have no home directory

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/cudasim"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer/backend"
 	"github.com/shardfeed/shardfeed/trainer/cuda/nccl"
 )
@@ -57,7 +58,8 @@ func (m fakeMachine) install(path, source string) string {
 func (m fakeMachine) run(variables ...string) (stdout, stderr string) {
 	m.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestAsksForGPUs$")
-	cmd.Env = append(variables, "LD_LIBRARY_PATH="+m.root+"/lib", "VIRTUAL_ENV="+m.root+"/venv", "SIM_KERNELS="+os.Getenv("SIM_KERNELS"))
+	cmd.Env = append(variables, "LD_LIBRARY_PATH="+m.root+"/lib", "VIRTUAL_ENV="+m.root+"/venv", "SIM_KERNELS="+os.Getenv("SIM_KERNELS"),
+		testenv.IsolatedVariable+"=1")
 	var log strings.Builder
 	cmd.Stderr = &log
 	out, err := cmd.Output()

@@ -3,25 +3,29 @@
 //
 //	import _ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 //
-// Before TestMain runs, it removes the variables of launchers, Git and shardfeed that variables.txt lists, and sets the
-// usual umask. It changes nothing in a test's subprocesses, whose environment the test has chosen.
+// Before TestMain runs, it removes and sets the variables that variables.txt lists, resets the umask and the memory
+// limit, and resolves links in TMPDIR. It changes nothing in a test's subprocesses, whose environment the test has
+// chosen.
 package testenv
 
 import (
 	_ "embed"
+	"math"
 	"os"
 	"path"
+	"runtime/debug"
 	"strings"
 )
 
-// isolatedVariable is set once the environment is clean. Subprocesses inherit it.
-const isolatedVariable = "SHARDFEED_TEST_ISOLATED"
+// IsolatedVariable is set once the environment is clean, and subprocesses inherit it. A test that builds a subprocess's
+// environment from scratch must set it to 1.
+const IsolatedVariable = "SHARDFEED_TEST_ISOLATED"
 
 //go:embed variables.txt
 var patterns string
 
 func init() {
-	if os.Getenv(isolatedVariable) != "" {
+	if os.Getenv(IsolatedVariable) != "" {
 		return
 	}
 	for _, variable := range os.Environ() {
@@ -29,8 +33,25 @@ func init() {
 			os.Unsetenv(name)
 		}
 	}
-	resetUmask()
-	os.Setenv(isolatedVariable, "1")
+	if os.Getenv("SIM_KERNELS") != "" { // the caller's choice of GPUs and of cuBLAS applies only to real GPUs
+		os.Unsetenv("CUDA_VISIBLE_DEVICES")
+		os.Unsetenv("SHARDFEED_CUBLAS")
+	}
+	trimsPaths := strings.Contains(os.Getenv("GOFLAGS"), "-trimpath")
+	for line := range strings.Lines(patterns) {
+		if name, value, ok := strings.Cut(strings.TrimSpace(line), "="); ok && !strings.HasPrefix(name, "#") {
+			os.Setenv(name, value)
+		}
+	}
+	if trimsPaths { // without it, a test that builds a program could not use the caller's build cache
+		os.Setenv("GOFLAGS", os.Getenv("GOFLAGS")+" -trimpath")
+	}
+
+	// The runtime has already read GOMEMLIMIT and GOGC. A higher GOGC is kept, since it only makes the tests faster.
+	debug.SetMemoryLimit(math.MaxInt64)
+	debug.SetGCPercent(max(100, debug.SetGCPercent(100)))
+	resetFileSettings()
+	os.Setenv(IsolatedVariable, "1")
 }
 
 // shouldRemove reports whether the named variable matches a pattern in variables.txt, and none of its exceptions.
@@ -38,7 +59,7 @@ func shouldRemove(name string) bool {
 	listed := false
 	for line := range strings.Lines(patterns) {
 		pattern, isException := strings.CutPrefix(strings.TrimSpace(line), "!")
-		if matches, _ := path.Match(pattern, name); !matches { // a comment matches no name
+		if matches, _ := path.Match(pattern, name); !matches { // comments and assignments match no name
 			continue
 		}
 		if isException {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -37,11 +39,33 @@ func environmentOfChild(t *testing.T, variables ...string) []string {
 func TestCallersVariablesAreRemoved(t *testing.T) {
 	removed := []string{"RANK=1", "SLURM_STEP_ID=0", "OMP_NUM_THREADS=1", "GIT_INDEX_FILE=index", "SHARDFEED_EPOCHS=3"}
 	kept := []string{"SHARDFEED_TEST_LONG=1", "SHARDFEED_PYTHON=python", "RANKING=1", "GITHUB_ACTIONS=true"}
-	got := environmentOfChild(t, slices.Concat(removed, kept, []string{isolatedVariable + "="})...)
+	got := environmentOfChild(t, slices.Concat(removed, kept, []string{IsolatedVariable + "="})...)
 	for _, variable := range slices.Concat(removed, kept) {
 		if isSet, want := slices.Contains(got, variable), slices.Contains(kept, variable); isSet != want {
 			t.Errorf("%s is set: %t, want %t", variable, isSet, want)
 		}
+	}
+}
+
+func TestCallersSettingsAreReplaced(t *testing.T) {
+	got := environmentOfChild(t, "GOFLAGS=-race -trimpath", "AWS_EC2_METADATA_DISABLED=false", IsolatedVariable+"=")
+	for _, variable := range []string{"GOFLAGS=-buildvcs=false -trimpath", "AWS_EC2_METADATA_DISABLED=true"} {
+		if !slices.Contains(got, variable) {
+			t.Errorf("%s is not set", variable)
+		}
+	}
+}
+
+func TestLinksInTempDirAreResolved(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("Windows has no TMPDIR")
+	}
+	dir, link := t.TempDir(), filepath.Join(t.TempDir(), "link")
+	if err := os.Symlink(dir, link); err != nil {
+		t.Fatal(err)
+	}
+	if !slices.Contains(environmentOfChild(t, "TMPDIR="+link+"/", IsolatedVariable+"="), "TMPDIR="+dir) {
+		t.Errorf("TMPDIR is not %s", dir)
 	}
 }
 

@@ -2,4 +2,4 @@
 
 package testenv
 
-func resetUmask() {}
+func resetFileSettings() {}
