@@ -36,11 +36,12 @@ var (
 	ninth    = release{"58873604", "testdata/58873604"}
 	tenth    = release{"930686b6", "testdata/930686b6"}
 	eleventh = release{"02f6dc86", "testdata/02f6dc86"}
+	twelfth  = release{"500c0aa8", "testdata/500c0aa8"}
 
-	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth, eleventh}
+	releases = []release{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth, eleventh, twelfth}
 
 	// partialBaselines lists the releases whose fixtures cover only their API and the formats that they introduced.
-	partialBaselines = []release{eighth, ninth, tenth, eleventh}
+	partialBaselines = []release{eighth, ninth, tenth, eleventh, twelfth}
 )
 
 // forReleasesSince runs test as a subtest for the release oldest, and for every later release that has a complete set

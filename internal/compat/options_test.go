@@ -3,6 +3,7 @@ package compat
 import (
 	"encoding/json"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -58,6 +59,36 @@ func TestOldIndexesKeepReadingOptions(t *testing.T) {
 					t.Errorf("the index yields the rows %s, want %s", got, c.want)
 				}
 			})
+		}
+	})
+}
+
+// An index that an earlier release wrote repeats its stored warning about a missing file. It does not cause the
+// warning that releases up to v0.10.0 misread na_values with a comma, because it records that it was built after the fix.
+func TestOldIndexesKeepWarnings(t *testing.T) {
+	forReleasesSince(t, twelfth, func(t *testing.T, r release) {
+		index := r.path("warnings/scores.index")
+		if r.isRecording() {
+			writeFiles(t, r.path("warnings/data"), map[string]string{
+				"2025.csv":     "id,score\n1,7\n2,\"none, yet\"\n3,8\n",
+				"2026.csv.dvc": "outs:\n- md5: " + strings.Repeat("7e", 16) + "\n  size: 100\n  hash: md5\n  path: 2026.csv\n",
+			})
+			opts := shards.IndexOptions{Options: shards.Options{CSV: map[string]string{"na_values": `["none, yet"]`}}}
+			opts.Cache, opts.Warn = t.TempDir(), func(string) {}
+			_, err := shards.WriteIndex(r.path("warnings/data"), index, opts)
+			check(t, err)
+		}
+		var warnings []string
+		b := readAll(t, index, shards.Options{Nulls: true, Warn: func(w string) { warnings = append(warnings, w) }})
+		if len(warnings) != 1 || !strings.Contains(warnings[0], "2026.csv is missing") {
+			t.Errorf("got the warnings %q, want only one, which says that 2026.csv is missing", warnings)
+		}
+		rows, err := batch.Scan[struct{ Score *int }](b)
+		check(t, err)
+		got, err := json.Marshal(rows)
+		check(t, err)
+		if want := `[{"Score":7},{"Score":null},{"Score":8}]`; string(got) != want {
+			t.Errorf("the index yields the rows %s, want %s", got, want)
 		}
 	})
 }
