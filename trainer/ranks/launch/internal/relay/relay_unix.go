@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	pipeSize         = 64 << 10              // the capacity of a pipe, so that one read empties it
-	drainTimeout     = time.Second           // how long Drain waits for other processes that hold a pipe open
-	finalReadTimeout = 10 * time.Millisecond // timeout for the final reads after drainTimeout has expired
+	pipeSize         = 64 << 10         // the capacity of a pipe, so that one read empties it
+	drainTimeout     = time.Second      // how long Drain waits for other processes that hold a pipe open
+	finalReadTimeout = drainTimeout / 2 // timeout for the reads after drainTimeout; output is lost if it expires before the first one
 )
 
 // Relay reads the ranks' standard output and standard error from pipes, and forwards them line by line.
