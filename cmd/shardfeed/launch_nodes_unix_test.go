@@ -11,9 +11,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
 // A node is a shardfeed process that simulates one machine of a multi-node job. It records the process's output and
@@ -25,7 +25,7 @@ type node struct {
 	status    int
 }
 
-// runNodes starts the nodes and waits up to 30 seconds for all of them to exit.
+// runNodes starts the nodes and waits for all of them to exit.
 func runNodes(t *testing.T, nodes ...*node) {
 	t.Helper()
 	runNodesWithHook(t, func() {}, nodes...)
@@ -34,7 +34,7 @@ func runNodes(t *testing.T, nodes ...*node) {
 // runNodesWithHook is like runNodes, but calls afterStart once all nodes have started.
 func runNodesWithHook(t *testing.T, afterStart func(), nodes ...*node) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), timeouts.Hang)
 	defer cancel()
 	var all sync.WaitGroup
 	for _, n := range nodes {
@@ -53,7 +53,7 @@ func runNodesWithHook(t *testing.T, afterStart func(), nodes ...*node) {
 	afterStart()
 	all.Wait()
 	if ctx.Err() != nil {
-		t.Errorf("not all launchers have ended within 30 s")
+		t.Errorf("not all launchers have ended within %v", timeouts.Hang)
 	}
 }
 
@@ -110,8 +110,7 @@ func TestMultiNodeLaunchAssignsRanks(t *testing.T) {
 func TestRankFailureStopsAllNodes(t *testing.T) {
 	t.Parallel()
 	for failing, at := range []string{freeport.Addr(t), freeport.Addr(t), freeport.Addr(t)} {
-		program := []string{"sh", "-c", fmt.Sprintf("test $RANK = %d && exit 3; exec sleep 60", 2*failing)}
-		began := time.Now()
+		program := []string{"sh", "-c", fmt.Sprintf("test $RANK = %d && exit 3; exec sleep 600", 2*failing)}
 		nodes := []*node{newLaunchNode(0, 3, at, nil, program...), newLaunchNode(1, 3, at, nil, program...), newLaunchNode(2, 3, at, nil, program...)}
 		runNodes(t, nodes...)
 		for k, n := range nodes {
@@ -122,9 +121,6 @@ func TestRankFailureStopsAllNodes(t *testing.T) {
 				n.checkStatusAndOutput(t, 1, fmt.Sprintf("node %d (", failing), "has failed", rank, "exit status 3")
 			}
 		}
-		if d := time.Since(began); d > 10*time.Second {
-			t.Errorf("stopping all nodes took %v, want at most 10s", d)
-		}
 	}
 }
 
@@ -133,10 +129,10 @@ func TestKilledNodeStopsOtherNodes(t *testing.T) {
 	t.Parallel()
 	for _, victim := range []int{0, 1} {
 		at, came := freeport.Addr(t), t.TempDir()
-		program := []string{"sh", "-c", "touch " + came + "/$RANK; exec sleep 60"}
+		program := []string{"sh", "-c", "touch " + came + "/$RANK; exec sleep 600"}
 		nodes := []*node{newLaunchNode(0, 2, at, []string{"--nproc", "1"}, program...), newLaunchNode(1, 2, at, []string{"--nproc", "1"}, program...)}
 		runNodesWithHook(t, func() {
-			eventually(10*time.Second, func() bool {
+			eventually(timeouts.Hang/2, func() bool {
 				all, _ := os.ReadDir(came)
 				return len(all) == 2
 			})

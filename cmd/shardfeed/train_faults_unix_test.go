@@ -19,10 +19,13 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
 // The faults to inject into a rank, and the failpoints at which to inject them. The "slow" fault is a delay shorter
-// than faultTimeout.
+// than the timeout.
 var (
 	faults = []string{"kill", "stop", "exit 0", "exit 3", "panic", "slow"}
 	places = []string{"rendezvous", "first step", "mid-epoch", "evaluation", "checkpoint"}
@@ -30,7 +33,7 @@ var (
 
 const (
 	faultRanks   = 3
-	faultTimeout = 3 * time.Second
+	faultTimeout = 3 * time.Second // for the "stop" fault, which only the timeout reveals
 	faultSlow    = time.Second
 )
 
@@ -115,15 +118,30 @@ func TestRankFailuresAreDetected(t *testing.T) {
 	t.Parallel()
 	data := writeSmallDataset(t)
 	var detected detectionTimes
+	// The subset has each fault, each place and both victims.
+	subset := []string{"exit 0 at rendezvous on rank 1", "kill at first step on rank 0", "stop at mid-epoch on rank 1",
+		"panic at evaluation on rank 1", "exit 3 at checkpoint on rank 0", "slow at checkpoint on rank 1"}
+	subset = long.Pick(t, nil, subset)
 	for n, what := range faults {
 		for k, where := range places {
 			for victim := range 2 {
-				if raceEnabled && (n+k+victim)%4 != 0 {
+				name := fmt.Sprintf("%s at %s on rank %d", what, where, victim)
+				if subset != nil && !slices.Contains(subset, name) {
+					continue
+				}
+				if subset == nil && raceEnabled && (n+k+victim)%4 != 0 {
 					continue // run a quarter of the cases under the race detector
 				}
-				t.Run(fmt.Sprintf("%s at %s on rank %d", what, where, victim), func(t *testing.T) {
+				t.Run(name, func(t *testing.T) {
 					t.Parallel()
-					testInjectedFault(t, data, what, where, victim, &detected)
+					try := func(timeout time.Duration) error {
+						return testInjectedFault(t, data, what, where, victim, timeout, &detected)
+					}
+					if what == "stop" {
+						timeouts.Retry(t, faultTimeout, try)
+					} else if err := try(timeouts.Hang); err != nil {
+						t.Error(err)
+					}
 				})
 			}
 		}
@@ -160,10 +178,11 @@ var rankMessage = regexp.MustCompile(`shardfeed: rank (\d+): (.*)`)
 
 // testInjectedFault runs a training job in which victimRank suffers a fault at the named failpoint, and checks how
 // the launcher and the other ranks respond. It records the time that they took to report the fault in detected.
-func testInjectedFault(t *testing.T, dataDir, faultKind, failpointName string, victimRank int, detected *detectionTimes) {
+// It returns the errors that a rank which is later than the timeout could cause too.
+func testInjectedFault(t *testing.T, dataDir, faultKind, failpointName string, victimRank int, timeout time.Duration, detected *detectionTimes) error {
 	file, dir := t.TempDir()+"/noted", t.TempDir()
 	mark := fmt.Sprintf("%s at %s on rank %d noted in %s", faultKind, failpointName, victimRank, file)
-	cmd := exec.Command("shardfeed", trainArgs(dataDir, "--nproc", fmt.Sprint(faultRanks), "--timeout", faultTimeout.String(), "--grace", "1s",
+	cmd := exec.Command("shardfeed", trainArgs(dataDir, "--nproc", fmt.Sprint(faultRanks), "--timeout", timeout.String(), "--grace", "10s",
 		"--checkpoint", dir, "--checkpoint-every", "5")...)
 	// loading OpenBLAS would take a fifth of the test time
 	cmd.Env = append(os.Environ(), faultVariable+"="+mark, "SHARDFEED_BLAS=vek")
@@ -190,7 +209,7 @@ func testInjectedFault(t *testing.T, dataDir, faultKind, failpointName string, v
 	checkNoLeakedProcesses(t, mark)
 	text, err := os.ReadFile(file)
 	if err != nil {
-		t.Fatalf("the fault did not happen: %v\n%s", err, said.String())
+		return fmt.Errorf("the fault did not happen: %v\n%s", err, said.String())
 	}
 	ns, _ := strconv.ParseInt(string(text), 10, 64)
 	began := time.Unix(0, ns)
@@ -201,7 +220,7 @@ func testInjectedFault(t *testing.T, dataDir, faultKind, failpointName string, v
 		if r := parseTrainOutput(t, stdout.String()); len(r.losses) != epochs*perEpoch {
 			t.Errorf("got %d steps, want %d", len(r.losses), epochs*perEpoch)
 		}
-		return
+		return nil
 	}
 	exit := new(exec.ExitError)
 	if !errors.As(waited, &exit) || exit.ExitCode() != 1 {
@@ -210,37 +229,37 @@ func testInjectedFault(t *testing.T, dataDir, faultKind, failpointName string, v
 	// The last line is the launcher's message. It starts with the first failure.
 	lines := strings.Split(strings.TrimSpace(said.String()), "\n")
 	if first, _, _ := strings.Cut(strings.TrimPrefix(lines[len(lines)-1], "shardfeed: launch: the first to fail was "), " ("); !strings.HasSuffix(first, fmt.Sprintf("rank %d", victimRank)) {
-		t.Errorf("the launcher does not name rank %d first:\n%s", victimRank, said.String())
+		return fmt.Errorf("the launcher does not name rank %d first:\n%s", victimRank, said.String())
 	}
 	// If a rank exits before the rendezvous, only the launcher can detect it.
 	if failpointName == "rendezvous" && faultKind != "stop" {
 		detected.add(faultKind+", by the launcher", ended.Sub(began))
-		return
+		return nil
 	}
-	limit := 10 * time.Second // generous, so that only a hang exceeds it
-	if faultKind == "stop" || failpointName == "rendezvous" {
-		limit += faultTimeout
+	limit := timeouts.Hang / 2
+	if faultKind == "stop" {
+		limit += timeout
 	}
 	for rank := range faultRanks {
 		at, ok := named[rank]
 		switch {
 		case rank == victimRank:
 		case !ok:
-			t.Errorf("rank %d does not name rank %d:\n%s", rank, victimRank, said.String())
+			return fmt.Errorf("rank %d does not name rank %d:\n%s", rank, victimRank, said.String())
 		case at.Sub(began) > limit:
 			t.Errorf("rank %d names rank %d after %v", rank, victimRank, at.Sub(began))
 		default:
 			detected.add(faultKind, at.Sub(began))
 		}
 	}
+	return nil
 }
 
-// checkNoLeakedProcesses fails the test if any process started with SHARDFEED_TEST_FAULT=faultSpec is still running
-// after 5 seconds.
+// checkNoLeakedProcesses fails the test if any process started with SHARDFEED_TEST_FAULT=faultSpec keeps running.
 func checkNoLeakedProcesses(t *testing.T, faultSpec string) {
 	t.Helper()
-	if left := waitForExit(t, 5*time.Second, func(p process) bool { return p.env[faultVariable] == faultSpec }); left != nil {
-		t.Fatalf("5 seconds after the run there are still the processes %v", left)
+	if left := waitForExit(t, timeouts.Hang/2, func(p process) bool { return p.env[faultVariable] == faultSpec }); left != nil {
+		t.Fatalf("after the run there are still the processes %v", left)
 	}
 }
 
@@ -253,7 +272,7 @@ func TestKilledOrSuspendedLauncher(t *testing.T) {
 			t.Parallel()
 			// Delay one rank so that the run is still in progress when the signal arrives.
 			mark := fmt.Sprintf("slow at mid-epoch on rank 1 noted in %s", t.TempDir()+"/noted")
-			cmd := exec.Command("shardfeed", trainArgs(data, "--nproc", fmt.Sprint(faultRanks), "--timeout", faultTimeout.String())...)
+			cmd := exec.Command("shardfeed", trainArgs(data, "--nproc", fmt.Sprint(faultRanks), "--timeout", timeouts.Hang.String())...)
 			cmd.Env = append(os.Environ(), faultVariable+"="+mark)
 			var stderr bytes.Buffer
 			cmd.Stderr = &stderr

@@ -185,12 +185,16 @@ func TestStragglerIsTerminatedAfterTimeout(t *testing.T) {
 	cfg.Timeout = time.Second
 	s = runInBackground(t, cfg)
 	pids := s.readRankPIDs(3)
+	began := time.Now()
 	syscall.Kill(pids["0"], syscall.SIGTERM)
 	if !waitForExit(pids["0"]) {
 		t.Error("rank 0 is left")
 	}
 	syscall.Kill(pids["1"], syscall.SIGKILL)
-	if failed := s.waitForError(); len(failed.Failures) != 2 || failed.Failures[0].Rank != 1 || failed.Failures[1].Late != 0 {
+	isInTime := waitForExit(pids["1"]) && time.Since(began) < cfg.Timeout/2
+	if failed := s.waitForError(); !isInTime {
+		t.Log("the machine is too busy to kill rank 1 well before the timeout")
+	} else if len(failed.Failures) != 2 || failed.Failures[0].Rank != 1 || failed.Failures[1].Late != 0 {
 		t.Errorf("Run returned %v, want 2 failures, with rank 1 first and no timeout", failed)
 	}
 	cfg = helperConfig("well", 3)

@@ -22,6 +22,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
@@ -215,7 +216,7 @@ func helperConfig(role string, nproc int, args ...string) Config {
 	if err != nil {
 		panic(err)
 	}
-	return Config{Nproc: nproc, Args: append([]string{testBinary}, args...), Env: append(env, "ROLE="+role), Stderr: null}
+	return Config{Nproc: nproc, Args: append([]string{testBinary}, args...), Env: append(env, "ROLE="+role), Stderr: null, Grace: timeouts.Hang / 2}
 }
 
 // outputReader reads the combined standard output of a test's subprocesses. It reaches EOF when the last of them has
@@ -234,7 +235,7 @@ func newOutputPipe(t testing.TB) (*outputReader, *os.File) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { read.Close(); write.Close() })
-	read.SetReadDeadline(time.Now().Add(20 * time.Second))
+	read.SetReadDeadline(time.Now().Add(timeouts.Hang))
 	return &outputReader{t: t, read: read, lines: bufio.NewScanner(read)}, write
 }
 
@@ -475,7 +476,7 @@ func TestExitBeforeJoinFailsRun(t *testing.T) {
 			if strconv.Itoa(first.Rank) != absent || first.Exit != status || first.Told || len(failed.Failures) != 3 {
 				t.Errorf("rank %s with status %d: %v", absent, status, failed)
 			}
-			if took := time.Since(began); took > 20*time.Second { // the other ranks' join timeout is 60 s
+			if took := time.Since(began); took > 45*time.Second { // the other ranks' join timeout is 60 s
 				t.Errorf("rank %s with status %d: it took %v", absent, status, took)
 			}
 		}

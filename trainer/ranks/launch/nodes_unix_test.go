@@ -6,16 +6,16 @@ import (
 	"context"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
 // joinCluster returns an error if another node announces an invalid number of ranks.
 func TestJoinClusterRejectsInvalidRankCount(t *testing.T) {
 	for _, text := range []string{`{"Nproc":-1}`, `{"Nproc":0}`, `{"Nproc":9223372036854775807}`} {
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), timeouts.Hang)
 		addr, ended := freeport.Addr(t), make(chan error, 1)
 		go func() {
 			s, err := rendezvous.Join(ctx, rendezvous.World{Rank: 1, Size: 2, Addr: addr, Token: "secret"})
@@ -25,7 +25,7 @@ func TestJoinClusterRejectsInvalidRankCount(t *testing.T) {
 			}
 			ended <- err
 		}()
-		n, err := joinCluster(ctx, 0, 2, addr, "secret", 1, 20*time.Second)
+		n, err := joinCluster(ctx, 0, 2, addr, "secret", 1, timeouts.Hang)
 		if err == nil {
 			t.Errorf("%s: joinCluster returns %d ranks", text, n.worldSize)
 			n.close()

@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
 // printSampleOutput prints the sample text named by os.Args[1] to stdout, and a short message to stderr. Rank 1 then
@@ -230,7 +232,7 @@ func TestRunDoesNotWaitForLeakedOutputPipe(t *testing.T) {
 	if err := Run(t.Context(), cfg); err != nil {
 		t.Error(err)
 	}
-	if took := time.Since(began); took > 20*time.Second {
+	if took := time.Since(began); took > timeouts.Hang {
 		t.Errorf("it took %v", took)
 	}
 	var pid int
@@ -322,7 +324,7 @@ func TestCancelWhileStdoutIsBlocked(t *testing.T) {
 		if !errors.Is(err, cause) {
 			t.Error(err)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(timeouts.Hang):
 		t.Error("Run waits for its reader")
 	}
 }
@@ -359,14 +361,14 @@ func TestCancelWhileFlushingOutputReturnsError(t *testing.T) {
 	if _, err := fmt.Fscan(read, &pid); err != nil || !waitForExit(pid) {
 		t.Fatalf("rank 0, pid %d, is left: %v", pid, err)
 	}
-	<-time.After(100 * time.Millisecond) // give Run time to notice the exit
+	<-time.After(100 * time.Millisecond) // Run usually notices the exit by then; if not, it must return the same error
 	cancel(cause)
 	select {
 	case err := <-result:
 		if !errors.Is(err, cause) {
 			t.Error(err)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(timeouts.Hang):
 		t.Error("Run waits for its reader")
 	}
 }

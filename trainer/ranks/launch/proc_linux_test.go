@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch/internal/process"
 )
 
@@ -46,7 +47,7 @@ func TestWatchdogIgnoresTerminationSignals(t *testing.T) {
 // waitUntilSignalIgnored polls /proc until the process with the given pid ignores the signal s.
 func waitUntilSignalIgnored(t *testing.T, pid int, s syscall.Signal) {
 	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(timeouts.Hang); time.Now().Before(deadline); {
 		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 		_, mask, _ := strings.Cut(string(status), "SigIgn:\t")
 		mask, _, _ = strings.Cut(mask, "\n")

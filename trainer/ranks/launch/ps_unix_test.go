@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
 // These helpers inspect processes with ps(1), because macOS has no /proc.
@@ -33,9 +35,9 @@ func psColumn(pid int, column string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// waitForExit waits up to 5 seconds for a process to exit, and reports whether it did. A zombie counts as exited.
+// waitForExit waits for a process to exit, and reports whether it did. A zombie counts as exited.
 func waitForExit(pid int) bool {
-	for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(timeouts.Hang / 2); time.Now().Before(deadline); <-time.After(5 * time.Millisecond) {
 		if syscall.Kill(pid, 0) == syscall.ESRCH || strings.HasPrefix(psColumn(pid, "stat"), "Z") {
 			return true
 		}

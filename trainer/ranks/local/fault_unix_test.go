@@ -17,6 +17,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
@@ -49,7 +51,7 @@ func faultMain(faultJSON string) {
 	if err := errors.Join(err, wrong); err != nil {
 		panic(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*timeouts.Hang)
 	defer cancel()
 	victim := slices.Contains(f.Victims, w.Rank)
 	if victim && f.When == "connect" {
@@ -81,7 +83,6 @@ func faultMain(faultJSON string) {
 	}
 	g, err := cfg.Join(ctx, w)
 	if err == nil {
-		g.SetTimeout(f.Timeout)
 		err = f.runCollectives(ctx, g, victim)
 		defer g.Close()
 	}
@@ -105,6 +106,7 @@ func (f fault) runCollectives(ctx context.Context, g *local.Group, victim bool) 
 	if _, err := g.AllGather(ctx, nil); err != nil {
 		return err
 	}
+	g.SetTimeout(f.Timeout)
 	if victim && (f.When == "between" || f.When == "end") {
 		f.inject(g)
 	}
@@ -165,17 +167,16 @@ func (p rankProcess) readReport(t *testing.T) (found rankReport) {
 }
 
 // checkFirstReportedFailure checks that victim is the first rank that is reported to the launcher as failed.
-func checkFirstReportedFailure(t *testing.T, ranks []rankProcess, victim int) {
-	t.Helper()
+func checkFirstReportedFailure(ranks []rankProcess, victim int) error {
 	for {
 		line, err := ranks[0].reports.ReadString('\n')
 		if err == nil && !strings.HasPrefix(line, "failed ") {
 			continue // a progress report from Join
 		}
 		if line != fmt.Sprintln("failed", victim) {
-			t.Errorf("reported as the first to fail is %q, %v", line, err)
+			return fmt.Errorf("the first reported failure is %q (error %v), want rank %d", line, err, victim)
 		}
-		return
+		return nil
 	}
 }
 
@@ -193,8 +194,9 @@ func startRanksWithFault(t *testing.T, f fault) []rankProcess {
 // without waiting for the timeout.
 func TestEarlyRankExitIsDetectedPromptly(t *testing.T) {
 	t.Parallel()
+	hows := long.Pick(t, []string{"kill", "exit 0", "exit 3", "panic", "close"}, []string{"kill", "close"})
 	for _, when := range []string{"connect", "join", "between", "inside"} {
-		for _, how := range []string{"kill", "exit 0", "exit 3", "panic", "close"} {
+		for _, how := range hows {
 			for victim := range 2 {
 				if how == "close" && when != "between" {
 					continue // covered by package grouptest
@@ -212,7 +214,7 @@ func TestEarlyRankExitIsDetectedPromptly(t *testing.T) {
 						found := p.readReport(t)
 						d := found.At.Sub(at)
 						t.Logf("rank %d after %v: %s", rank, d, found.Error)
-						if d > 5*time.Second {
+						if d > timeouts.Hang/2 { // half of the timeout
 							t.Errorf("rank %d has found it out after %v", rank, d)
 						}
 						switch {
@@ -227,7 +229,9 @@ func TestEarlyRankExitIsDetectedPromptly(t *testing.T) {
 						}
 					}
 					if how != "close" {
-						checkFirstReportedFailure(t, ranks, victim)
+						if err := checkFirstReportedFailure(ranks, victim); err != nil {
+							t.Error(err)
+						}
 					}
 				})
 			}
@@ -254,7 +258,7 @@ func TestJoinReturnsRank0ErrorIfSharedMemoryIsMissing(t *testing.T) {
 	if err := store.Set(t.Context(), "local/memory", fmt.Appendf(nil, `{"PID": %d, "FD": 1000000}`, os.Getpid())); err != nil {
 		t.Fatal(err)
 	}
-	<-time.After(50 * time.Millisecond) // give rank 1 time to read the ticket
+	<-time.After(50 * time.Millisecond) // rank 1 usually reads the ticket by then; if not, it must return the same error
 	store.Fail(errors.New("no space left"))
 	var dead *rendezvous.RankError
 	if err := <-joined; !errors.As(err, &dead) || dead.Rank != 0 || !strings.Contains(err.Error(), "no space left") {
@@ -266,69 +270,78 @@ func TestJoinReturnsRank0ErrorIfSharedMemoryIsMissing(t *testing.T) {
 // rank 0, which hosts the rendezvous, is suspended. A suspended rank gets the timeout error after SIGCONT.
 func TestTimeoutErrorListsSuspendedRanks(t *testing.T) {
 	t.Parallel()
-	const timeout = 2 * time.Second
 	tests := []fault{
-		{Victims: []int{0}, When: "join"},
 		{Victims: []int{1}, When: "join"},
 		{Victims: []int{0}, When: "between"},
+		{Victims: []int{1, 2}, When: "inside"},
+		{Victims: []int{0}, When: "join"},
 		{Victims: []int{1}, When: "between"},
 		{Victims: []int{0}, When: "inside"},
 		{Victims: []int{1}, When: "inside"},
 		{Victims: []int{0, 2}, When: "between"},
-		{Victims: []int{1, 2}, When: "inside"},
 	}
-	var runs [][]rankProcess // all cases run concurrently
-	for i := range tests {
-		tests[i].How, tests[i].Timeout = "stop", timeout
-		runs = append(runs, startRanksWithFault(t, tests[i]))
-	}
-	for i, f := range tests {
+	for _, f := range long.Pick(t, tests, tests[:4]) {
 		t.Run(fmt.Sprintf("%s/%v", f.When, f.Victims), func(t *testing.T) {
-			var at time.Time
-			for _, victim := range f.Victims {
-				if stopped := runs[i][victim].readReport(t).At; stopped.After(at) {
-					at = stopped
-				}
-			}
-			for rank, p := range runs[i] {
-				if slices.Contains(f.Victims, rank) {
-					continue
-				}
-				found := p.readReport(t)
-				d := found.At.Sub(at)
-				t.Logf("rank %d after %v: %s", rank, d, found.Error)
-				if f.When == "join" && strings.Contains(found.Error, "rank 0") {
-					continue // rank 0 may have been suspended before it announced that all ranks had joined
-				}
-				if found.Late == nil || !slices.Equal(found.Late.Ranks, f.Victims) || found.Late.After != timeout {
-					t.Errorf("rank %d does not name exactly %v: %s", rank, f.Victims, found.Error)
-				}
-				if d > timeout+5*time.Second {
-					t.Errorf("rank %d has found it out after %v", rank, d)
-				}
-				if err := p.Wait(); err != nil {
-					t.Errorf("rank %d: %v", rank, err)
-				}
-				if d := time.Since(found.At); d > 10*time.Second {
-					t.Errorf("rank %d took %v to end", rank, d)
-				}
-			}
-			checkFirstReportedFailure(t, runs[i], f.Victims[0])
-			for _, victim := range f.Victims {
-				runs[i][victim].Process.Signal(unix.SIGCONT)
-			}
-			for _, victim := range f.Victims {
-				found := runs[i][victim].readReport(t)
-				t.Logf("rank %d, which goes on: %s", victim, found.Error)
-				if f.When != "join" && (found.Late == nil || !slices.Contains(found.Late.Ranks, victim) || !strings.Contains(found.Error, "timed out waiting for this rank")) {
-					t.Errorf("rank %d goes on and gets %s", victim, found.Error)
-				}
-				if err := runs[i][victim].Wait(); err != nil {
-					t.Error(err)
-				}
-			}
+			t.Parallel()
+			timeouts.Retry(t, time.Second, func(timeout time.Duration) error {
+				f.How, f.Timeout = "stop", timeout
+				return testSuspendedRanks(t, f)
+			})
 		})
 	}
+}
+
+// testSuspendedRanks runs one case of TestTimeoutErrorListsSuspendedRanks. It returns an error if the ranks blame the
+// wrong ones, as they do if a running rank is later than f.Timeout too.
+func testSuspendedRanks(t *testing.T, f fault) error {
+	ranks := startRanksWithFault(t, f)
+	var at time.Time
+	for _, victim := range f.Victims {
+		stopped := ranks[victim].readReport(t)
+		if stopped.Error != fmt.Sprint(nil) {
+			return fmt.Errorf("rank %d failed before it was suspended: %s", victim, stopped.Error)
+		}
+		if stopped.At.After(at) {
+			at = stopped.At
+		}
+	}
+	for rank, p := range ranks {
+		if slices.Contains(f.Victims, rank) {
+			continue
+		}
+		found := p.readReport(t)
+		t.Logf("rank %d after %v: %s", rank, found.At.Sub(at), found.Error)
+		if f.When == "join" && strings.Contains(found.Error, "rank 0") {
+			continue // rank 0 may have been suspended before it announced that all ranks had joined
+		}
+		if found.Late == nil || !slices.Equal(found.Late.Ranks, f.Victims) || found.Late.After != f.Timeout {
+			return fmt.Errorf("rank %d does not name exactly %v: %s", rank, f.Victims, found.Error)
+		}
+		if err := p.Wait(); err != nil {
+			t.Errorf("rank %d: %v", rank, err)
+		}
+		if d := time.Since(at); d > f.Timeout+timeouts.Hang/2 {
+			t.Errorf("rank %d exited after %v", rank, d)
+		}
+	}
+	if err := checkFirstReportedFailure(ranks, f.Victims[0]); err != nil {
+		return err
+	}
+	for _, victim := range f.Victims {
+		ranks[victim].Process.Signal(unix.SIGCONT)
+	}
+	for _, victim := range f.Victims {
+		found := ranks[victim].readReport(t)
+		t.Logf("rank %d after resuming: %s", victim, found.Error)
+		isBlamed := found.Late != nil && slices.Contains(found.Late.Ranks, victim)
+		if f.When != "join" && (!isBlamed || !strings.Contains(found.Error, "timed out waiting for this rank")) {
+			t.Errorf("rank %d resumes and gets %s", victim, found.Error)
+		}
+		if err := ranks[victim].Wait(); err != nil {
+			t.Error(err)
+		}
+	}
+	return nil
 }
 
 // If a rank is delayed by less than the timeout, the other ranks wait for it and no error occurs.
@@ -354,42 +367,46 @@ func TestDelayShorterThanTimeoutIsTolerated(t *testing.T) {
 // If a rank never closes the group, Close on rank 0 times out with an error that identifies that rank.
 func TestCloseTimesOutWaitingForSuspendedRank(t *testing.T) {
 	t.Parallel()
-	const timeout = 2 * time.Second
-	ranks := startRanksWithFault(t, fault{"stop", "end", []int{1}, timeout})
-	at := ranks[1].readReport(t).At
-	if found := ranks[2].readReport(t); found.Error != fmt.Sprint(nil) {
-		t.Errorf("rank 2: %s", found.Error)
-	}
-	found := ranks[0].readReport(t)
-	t.Logf("rank 0 after %v: %s", found.At.Sub(at), found.Error)
-	if found.Late == nil || !slices.Equal(found.Late.Ranks, []int{1}) || !strings.Contains(found.Error, "close of rank 0") {
-		t.Errorf("rank 0: %s", found.Error)
-	}
-	if d := found.At.Sub(at); d > timeout+5*time.Second {
-		t.Errorf("Close took %v", d)
-	}
-	ranks[1].Process.Signal(unix.SIGCONT)
-	if found := ranks[1].readReport(t); found.Dead == nil || found.Dead.Rank != 0 || !strings.Contains(found.Error, "rank 1 has not arrived") {
-		t.Errorf("rank 1: %s", found.Error)
-	}
+	timeouts.Retry(t, time.Second, func(timeout time.Duration) error {
+		ranks := startRanksWithFault(t, fault{"stop", "end", []int{1}, timeout})
+		at := ranks[1].readReport(t).At
+		if found := ranks[2].readReport(t); found.Error != fmt.Sprint(nil) {
+			return fmt.Errorf("rank 2: %s", found.Error)
+		}
+		found := ranks[0].readReport(t)
+		t.Logf("rank 0 after %v: %s", found.At.Sub(at), found.Error)
+		if found.Late == nil || !slices.Equal(found.Late.Ranks, []int{1}) || !strings.Contains(found.Error, "close of rank 0") {
+			return fmt.Errorf("rank 0: %s", found.Error)
+		}
+		if d := found.At.Sub(at); d > timeout+timeouts.Hang/2 {
+			t.Errorf("Close took %v", d)
+		}
+		ranks[1].Process.Signal(unix.SIGCONT)
+		if found := ranks[1].readReport(t); found.Dead == nil || found.Dead.Rank != 0 || !strings.Contains(found.Error, "rank 1 has not arrived") {
+			t.Errorf("rank 1: %s", found.Error)
+		}
+		return nil
+	})
 }
 
-// Time during which all ranks are suspended by SIGSTOP does not count toward the timeout.
+// Suspending all ranks with SIGSTOP for longer than the timeout does not make it expire.
 func TestSuspendingAllRanksDoesNotCauseTimeout(t *testing.T) {
 	t.Parallel()
-	const timeout = 2 * time.Second
-	ranks := startRanksWithFault(t, fault{"late", "between", []int{1}, timeout})
-	ranks[1].readReport(t)
-	for _, p := range ranks {
-		p.Process.Signal(unix.SIGSTOP)
-	}
-	<-time.After(timeout + 500*time.Millisecond)
-	for _, rank := range []int{0, 2, 1} {
-		ranks[rank].Process.Signal(unix.SIGCONT)
-	}
-	for rank, p := range ranks {
-		if found := p.readReport(t); found.Error != fmt.Sprint(nil) {
-			t.Errorf("rank %d: %s", rank, found.Error)
+	timeouts.Retry(t, 2*time.Second, func(timeout time.Duration) error {
+		ranks := startRanksWithFault(t, fault{"late", "between", []int{1}, timeout})
+		ranks[1].readReport(t)
+		for _, p := range ranks {
+			p.Process.Signal(unix.SIGSTOP)
 		}
-	}
+		<-time.After(timeout + 500*time.Millisecond)
+		for _, rank := range []int{0, 2, 1} {
+			ranks[rank].Process.Signal(unix.SIGCONT)
+		}
+		for rank, p := range ranks {
+			if found := p.readReport(t); found.Error != fmt.Sprint(nil) {
+				return fmt.Errorf("rank %d: %s", rank, found.Error)
+			}
+		}
+		return nil
+	})
 }

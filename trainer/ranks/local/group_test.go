@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/ranks/grouptest"
@@ -21,7 +22,7 @@ import (
 // This test runs the process group conformance suite with goroutines as ranks. It uses synctest, which also detects
 // leaked goroutines.
 func TestGroupConformanceWithGoroutines(t *testing.T) {
-	grouptest.TestGroup(t, []int{1, 2, 3, 4}, func(t *testing.T, size int, c grouptest.Case) []error {
+	grouptest.TestGroup(t, long.Pick(t, []int{1, 2, 3, 4}, []int{1, 3}), func(t *testing.T, size int, c grouptest.Case) []error {
 		errs := make([]error, size)
 		synctest.Test(t, func(t *testing.T) {
 			local.Spawn(t.Context(), size, func(ctx context.Context, g *local.Group) error {

@@ -23,7 +23,9 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 	"github.com/shardfeed/shardfeed/trainer/ranks/grouptest"
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
@@ -137,7 +139,7 @@ func findLeak() string {
 		if !strings.Contains(string(stacks), "local.(*") {
 			return ""
 		}
-		if time.Since(began) > 5*time.Second {
+		if time.Since(began) > timeouts.Hang/2 {
 			return fmt.Sprintf("a goroutine:\n%s", stacks)
 		}
 	}
@@ -274,7 +276,7 @@ func newSubprocessRunner(role string) grouptest.Run {
 
 func TestGroupConformanceWithProcesses(t *testing.T) {
 	t.Parallel()
-	grouptest.TestGroup(t, []int{1, 2, 3}, newSubprocessRunner("case"))
+	grouptest.TestGroup(t, long.Pick(t, []int{1, 2, 3}, []int{2}), newSubprocessRunner("case"))
 }
 
 // If RLIMIT_AS limits the address space, Join falls back to smaller shared memory arenas, and AllReduce still works.
@@ -354,8 +356,9 @@ func checkDeadRankError(g *local.Group, err error) error {
 func TestAllReduceErrorIdentifiesKilledRank(t *testing.T) {
 	t.Parallel()
 	const size = 3
+	victims := long.Pick(t, size, 2)
 	for _, role := range []string{"busy", "waiting"} {
-		for victim := range size {
+		for victim := range victims {
 			t.Run(fmt.Sprintf("%s/%d", role, victim), func(t *testing.T) {
 				ranks, _ := startRanks(t, 0, size, role, strconv.Itoa(victim))
 				for _, p := range ranks {
@@ -387,27 +390,30 @@ func TestAllReduceErrorIdentifiesKilledRank(t *testing.T) {
 func TestWaitingRanksAreIdleAndLeaveNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
-	ranks, _ := startRanks(t, 0, 2, "waiting", "1")
-	for _, p := range ranks {
-		if line, err := p.out.ReadString('\n'); line != "ready\n" {
-			t.Fatalf(`the rank printed %q (error %v), want "ready"`, line, err)
+	// The ranks' startup costs differ a little, which matters less with a longer delay.
+	timeouts.Retry(t, time.Second, func(delay time.Duration) error {
+		ranks, _ := startRanks(t, 0, 2, "waiting", "1")
+		for _, p := range ranks {
+			if line, err := p.out.ReadString('\n'); line != "ready\n" {
+				t.Fatalf(`the rank printed %q (error %v), want "ready"`, line, err)
+			}
 		}
-	}
-	const delay = time.Second
-	<-time.After(delay) // rank 1 is slow
-	for _, p := range ranks {
-		p.Process.Signal(unix.SIGSTOP) // so that no rank can clean up after the other's death
-	}
-	var used [2]time.Duration
-	for rank, p := range ranks {
-		p.Process.Kill()
-		p.Wait()
-		used[rank] = p.ProcessState.UserTime() + p.ProcessState.SystemTime()
-	}
-	t.Logf("processor time by rank: %v", used)
-	if used[0]-used[1] > delay/5 {
-		t.Errorf("waiting for %v cost rank 0 %v more processor time than rank 1", delay, used[0]-used[1])
-	}
+		<-time.After(delay) // rank 1 is slow
+		for _, p := range ranks {
+			p.Process.Signal(unix.SIGSTOP) // so that no rank can clean up after the other's death
+		}
+		var used [2]time.Duration
+		for rank, p := range ranks {
+			p.Process.Kill()
+			p.Wait()
+			used[rank] = p.ProcessState.UserTime() + p.ProcessState.SystemTime()
+		}
+		t.Logf("processor time by rank: %v", used)
+		if used[0]-used[1] > delay/5 {
+			return fmt.Errorf("waiting for %v cost rank 0 %v more processor time than rank 1", delay, used[0]-used[1])
+		}
+		return nil
+	})
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("the temporary directory contains %v (error %v)", left, err)
 	}
@@ -415,8 +421,9 @@ func TestWaitingRanksAreIdleAndLeaveNoFiles(t *testing.T) {
 
 func TestPortableMode(t *testing.T) {
 	t.Parallel()
-	needs.PassInPortableMode(t, "TestGroupConformanceWithProcesses", "TestAllReduceErrorIdentifiesKilledRank",
-		"TestWaitingRanksAreIdleAndLeaveNoFiles", "TestJoinRejectsFileAdvertisedByFakeRank0")
+	tests := []string{"TestAllReduceErrorIdentifiesKilledRank", "TestWaitingRanksAreIdleAndLeaveNoFiles",
+		"TestJoinRejectsFileAdvertisedByFakeRank0", "TestGroupConformanceWithProcesses"}
+	needs.PassInPortableMode(t, long.Pick(t, tests, tests[:3])...)
 }
 
 func init() {
@@ -449,7 +456,7 @@ func TestJoinRejectsFileAdvertisedByFakeRank0(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), timeouts.Hang)
 	defer cancel()
 	zero := rendezvous.World{Size: 2, LocalSize: 2, Addr: freeport.Addr(t)}
 	left := make(chan error)

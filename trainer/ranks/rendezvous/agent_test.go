@@ -2,6 +2,7 @@ package rendezvous
 
 import (
 	"context"
+	"errors"
 	"net"
 	"os"
 	"path/filepath"
@@ -81,11 +82,9 @@ func TestJoinByJobID(t *testing.T) {
 func TestRankFromDifferentJobIsRejected(t *testing.T) {
 	all := tcpWorlds(t, 2)
 	all[0].Job, all[1].Job = "srun-1.0", "srun-2.0"
-	both := joinAll(shortContext(t), all...)
-	if err := both[0].err; err == nil || !strings.Contains(err.Error(), "rank 1 (world size 2) did not join") {
-		t.Errorf("rank 0: %v", err)
-	}
-	if err := both[1].err; err == nil || !strings.Contains(err.Error(), "rejected rank 1: the joining rank belongs to a different run") {
-		t.Errorf("rank 1: %v", err)
-	}
+	untilTimeout(t, func(ctx context.Context) error {
+		both := joinAll(ctx, all...)
+		return errors.Join(checkMessage(both[0].err, "rank 1 (world size 2) did not join"),
+			checkMessage(both[1].err, "rejected rank 1: the joining rank belongs to a different run"))
+	})
 }

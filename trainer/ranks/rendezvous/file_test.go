@@ -3,12 +3,12 @@ package rendezvous
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -16,6 +16,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/platform/launchers"
 	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/addrfile"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
@@ -30,11 +31,24 @@ func fileWorlds(t *testing.T, n int) []World {
 	return all
 }
 
-// shortContext returns a context with a 2-second timeout, for operations that are expected to time out.
-func shortContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-	t.Cleanup(cancel)
-	return ctx
+// untilTimeout calls try with a context that is expected to time out. See [timeouts.Retry].
+func untilTimeout(t *testing.T, try func(context.Context) error) {
+	t.Helper()
+	timeouts.Retry(t, time.Second, func(timeout time.Duration) error {
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		return try(ctx)
+	})
+}
+
+// checkMessage returns an error unless the message of err contains all of wants.
+func checkMessage(err error, wants ...string) error {
+	for _, want := range wants {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			return fmt.Errorf("got error %v, want one containing %q", err, want)
+		}
+	}
+	return nil
 }
 
 // writeStaleFile writes a rendezvous file that points to addr, as if a killed rank 0 had left it behind.
@@ -220,17 +234,20 @@ func TestErrorDescribesStaleFile(t *testing.T) {
 			t.Parallel()
 			w := fileWorlds(t, 2)[1]
 			n := writeStaleFile(t, w, c.addr)
-			ctx, wants := testContext(t), []string{"the rendezvous file may be stale: it says that rank 0 (" + n.String() + ")", "for a multi-node run, set LOCAL_RANK"}
+			wants := []string{"rank 0 (" + n.String() + ")", c.addr, c.want}
+			dial := func(ctx context.Context) error {
+				_, again, err := newStore(w).dialFile(ctx)
+				if err != nil {
+					t.Error(err)
+				}
+				return checkMessage(again, wants...)
+			}
 			if name == "silence" {
-				ctx, wants = shortContext(t), []string{"rank 0 (" + n.String() + ")"}
-			}
-			_, again, err := newStore(w).dialFile(ctx)
-			if err != nil {
-				t.Error(err)
-			}
-			for _, want := range append(wants, c.addr, c.want) {
-				if again == nil || !strings.Contains(again.Error(), want) {
-					t.Errorf("%v, want %q", again, want)
+				untilTimeout(t, dial)
+			} else {
+				wants = append(wants, "the rendezvous file may be stale: it says that "+wants[0], "for a multi-node run, set LOCAL_RANK")
+				if err := dial(testContext(t)); err != nil {
+					t.Error(err)
 				}
 			}
 			if got, err := addrfile.Read(w.File); err != nil || got != n {
@@ -422,19 +439,13 @@ func TestJoinRequiresSecretFromFile(t *testing.T) {
 // rendezvous file.
 func TestFileRendezvousReportsMissingRank(t *testing.T) {
 	t.Parallel()
-	world := fileWorlds(t, 4)
-	wrong := func(j joinResult) bool {
-		return j.err == nil || !strings.Contains(j.err.Error(), "rank 3 (world size 4) did not join within ")
-	}
-	all := joinAll(shortContext(t), world[:3]...)
-	if slices.ContainsFunc(all, wrong) { // on a busy machine, retry with a longer timeout
+	var world []World
+	untilTimeout(t, func(ctx context.Context) (err error) {
 		world = fileWorlds(t, 4)
-		all = joinAll(testContext(t), world[:3]...)
-	}
-	for rank, j := range all {
-		if wrong(j) {
-			t.Errorf("rank %d: %v", rank, j.err)
+		for _, j := range joinAll(ctx, world[:3]...) {
+			err = errors.Join(err, checkMessage(j.err, "rank 3 (world size 4) did not join within "))
 		}
-	}
+		return err
+	})
 	checkFileRemoved(t, world[0])
 }

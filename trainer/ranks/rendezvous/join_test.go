@@ -17,6 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
@@ -51,10 +52,10 @@ func sendHello(t *testing.T, w World, hello wire.Message) (*wire.Link, wire.Mess
 	return l, m
 }
 
-// mustReadMessage reads the next message from l, and fails the test if none arrives within 20 seconds.
+// mustReadMessage reads the next message from l, and fails the test if none arrives.
 func mustReadMessage(t *testing.T, l *wire.Link) wire.Message {
 	t.Helper()
-	l.SetReadDeadline(time.Now().Add(20 * time.Second))
+	l.SetReadDeadline(time.Now().Add(timeouts.Hang))
 	m, err := wire.Read(l, wire.MaxMessage)
 	if err != nil {
 		t.Fatal(err)
@@ -158,7 +159,7 @@ func TestConnectionsWithWrongProtocolAreClosed(t *testing.T) {
 		if _, err := c.Write(text); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		c.SetReadDeadline(time.Now().Add(2 * wire.MessageTimeout))
+		c.SetReadDeadline(time.Now().Add(timeouts.Hang / 2))
 		if n, err := c.Read(make([]byte, 1)); n != 0 || errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("%s: %d bytes, %v, want the end", name, n, err)
 		}
@@ -178,7 +179,7 @@ func TestConnectionsWithWrongProtocolAreClosed(t *testing.T) {
 	checkRankFailure(t, []*Store{all[0].Store}, 1, "")
 	all[0].Close()
 	for _, c := range []net.Conn{silent, short} {
-		c.SetReadDeadline(time.Now().Add(20 * time.Second))
+		c.SetReadDeadline(time.Now().Add(timeouts.Hang))
 		if n, err := c.Read(make([]byte, 1)); n != 0 || errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("%d bytes, %v, want the end", n, err)
 		}
@@ -310,16 +311,13 @@ func TestCanceledJoinFailsOnAllRanks(t *testing.T) {
 func TestJoinFailsIfRank0IsUnreachable(t *testing.T) {
 	t.Parallel()
 	world := tcpWorlds(t, 2)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	_, err := Join(ctx, world[1])
-	// The timeout in the message is not checked. It is the time that remained when Join started, which varies with
-	// machine load.
-	for _, want := range []string{"rank 1 could not connect to rank 0 at " + world[1].Addr + " within ", "refused", "MASTER_ADDR and MASTER_PORT, or the URL, are the same"} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
-		}
-	}
+	untilTimeout(t, func(ctx context.Context) error {
+		_, err := Join(ctx, world[1])
+		// The timeout in the message is not checked. It is the time that remained when Join started, which varies with
+		// machine load.
+		return checkMessage(err, "rank 1 could not connect to rank 0 at "+world[1].Addr+" within ", "refused",
+			"MASTER_ADDR and MASTER_PORT, or the URL, are the same")
+	})
 }
 
 func TestJoinSucceedsIfRank0StartsLast(t *testing.T) {
@@ -366,12 +364,10 @@ func TestJoinDetectsUnrelatedServer(t *testing.T) {
 					c.serve(conn)
 				}
 			}()
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			defer cancel()
-			_, err = Join(ctx, World{Rank: 1, Size: 2, Addr: l.Addr().String()})
-			if err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("%v, want %q", err, c.want)
-			}
+			untilTimeout(t, func(ctx context.Context) error {
+				_, err := Join(ctx, World{Rank: 1, Size: 2, Addr: l.Addr().String()})
+				return checkMessage(err, c.want)
+			})
 		})
 	}
 }

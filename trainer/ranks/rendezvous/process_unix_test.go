@@ -5,6 +5,7 @@ package rendezvous
 import (
 	"bufio"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -16,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/addrfile"
 )
 
@@ -35,7 +37,7 @@ func TestMain(m *testing.M) {
 	in.Scan()
 	w, err := FromURL(url)
 	if err == nil {
-		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), 2*timeouts.Hang)
 		defer cancel()
 		var s *Store
 		if s, err = Join(ctx, w); err == nil {
@@ -151,11 +153,11 @@ func TestJoinReportsSuspendedRankAsMissing(t *testing.T) {
 			t.Parallel()
 			world := place(t, 3)
 			startRank(t, world[1]).suspend(t)
-			for i, j := range joinAll(shortContext(t), world[0], world[2]) {
-				if j.err == nil || !strings.Contains(j.err.Error(), "rank 1 (world size 3) did not join within ") {
-					t.Errorf("rank %d: %v", 2*i, j.err)
-				}
-			}
+			untilTimeout(t, func(ctx context.Context) error {
+				both := joinAll(ctx, world[0], world[2])
+				const want = "rank 1 (world size 3) did not join within "
+				return errors.Join(checkMessage(both[0].err, want), checkMessage(both[1].err, want))
+			})
 		})
 	}
 }
@@ -178,11 +180,15 @@ func TestJoinFailsIfRank0IsSuspended(t *testing.T) {
 				dialWhenListening(t, world[0]).Close()
 			}
 			zero.suspend(t)
-			for i, j := range joinAll(shortContext(t), world[1:]...) {
-				if j.err == nil || !strings.Contains(j.err.Error(), "could not connect to rank 0 ") || !strings.Contains(j.err.Error(), want) || strings.Contains(j.err.Error(), "stale") {
-					t.Errorf("rank %d: %v, want %q", i+1, j.err, want)
+			untilTimeout(t, func(ctx context.Context) (err error) {
+				for i, j := range joinAll(ctx, world[1:]...) {
+					if strings.Contains(fmt.Sprint(j.err), "stale") {
+						return fmt.Errorf("rank %d calls the file stale: %v", i+1, j.err)
+					}
+					err = errors.Join(err, checkMessage(j.err, "could not connect to rank 0 ", want))
 				}
-			}
+				return err
+			})
 		})
 	}
 }
@@ -195,18 +201,20 @@ func TestJoinFailsIfRank0IsSuspendedAfterHandshake(t *testing.T) {
 	zero := startRank(t, world[0])
 	zero.sendNewline()
 	s := newStore(world[1])
-	first, err := s.dial(testContext(t), "within 20s")
+	first, err := s.dial(testContext(t), "within 1m0s")
 	if err != nil || first.Kind != "accepted" {
 		t.Fatalf(`handshake reply = %+v, %v, want kind "accepted"`, first, err)
 	}
 	zero.suspend(t)
 	go s.receive(first)
 	began := time.Now()
-	err = s.waitForAllRanks(shortContext(t), "within 1s")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	err = s.waitForAllRanks(ctx, "within 1s")
 	if want := fmt.Sprintf("rank 0 (%s, pid %d) at %s has stopped responding", hostname(), zero.Process.Pid, world[0].Addr); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("%v, want %q", err, want)
 	}
-	if d := time.Since(began); d > 10*time.Second {
+	if d := time.Since(began); d > timeouts.Hang/2 {
 		t.Errorf("it took %v", d)
 	}
 	s.link.Close()
@@ -283,7 +291,7 @@ func TestCloseWithSuspendedRank(t *testing.T) {
 				} else if err != nil {
 					t.Errorf("rank %d: %v", s.world.Rank, err)
 				}
-				if d := time.Since(began); d > 15*time.Second {
+				if d := time.Since(began); d > timeouts.Hang/2 {
 					t.Errorf("rank %d left after %v", s.world.Rank, d)
 				}
 			}
@@ -304,15 +312,14 @@ func TestKilledRank0LeavesReplaceableFile(t *testing.T) {
 	if left, err := addrfile.Read(world[0].File); err != nil || left != n {
 		t.Fatalf("Read = %+v, %v, want the file that the killed rank wrote", left, err)
 	}
-	_, err := Join(shortContext(t), world[1])
-	for _, want := range []string{"the rendezvous file may be stale", fmt.Sprintf("(%s, pid %d, %s)", hostname(), zero.Process.Pid, n.Time.Format(time.RFC3339)), "refused", "through the rendezvous file " + world[1].File + " within ", "check that rank 0 is running"} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+	untilTimeout(t, func(ctx context.Context) error {
+		_, err := Join(ctx, world[1])
+		if strings.Contains(fmt.Sprint(err), "LOCAL_RANK") {
+			t.Errorf("the error mentions LOCAL_RANK although this machine wrote the file: %v", err)
 		}
-	}
-	if strings.Contains(fmt.Sprint(err), "LOCAL_RANK") {
-		t.Errorf("the error mentions LOCAL_RANK although this machine wrote the file: %v", err)
-	}
+		return checkMessage(err, "the rendezvous file may be stale", fmt.Sprintf("(%s, pid %d, %s)", hostname(), zero.Process.Pid, n.Time.Format(time.RFC3339)),
+			"refused", "through the rendezvous file "+world[1].File+" within ", "check that rank 0 is running")
+	})
 	closeAll(t, requireAllJoined(t, joinAll(testContext(t), world...)))
 	checkFileRemoved(t, world[0])
 }

@@ -17,13 +17,14 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/server"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
-// testContext returns a context with a generous 20-second timeout, for operations that should finish quickly.
+// testContext returns a context with a generous timeout, for operations that should finish quickly.
 func testContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), timeouts.Hang)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -521,7 +522,7 @@ func TestConnect(t *testing.T) {
 		t.Errorf("without having joined: %v", err)
 	}
 	closeAll(t, all)
-	last.SetReadDeadline(time.Now().Add(20 * time.Second))
+	last.SetReadDeadline(time.Now().Add(timeouts.Hang))
 	if _, err := last.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("a connection outlives the run: %v", err)
 	}
@@ -539,9 +540,16 @@ func TestIdleConnectionsDoNotBlockJoinOrClose(t *testing.T) {
 	for range 500 {
 		dialWhenListening(t, world[0])
 	}
-	began := time.Now()
 	closeAll(t, all)
-	if d := time.Since(began); d >= wire.MessageTimeout {
-		t.Errorf("Close took %v", d)
-	}
+
+	// The fake clock shows that Close does not wait for an idle connection to time out.
+	synctest.Test(t, func(t *testing.T) {
+		s := requireAllJoined(t, joinAll(t.Context(), World{Size: 1}))[0]
+		defer s.server.Pipe().Close()
+		synctest.Wait()
+		began := time.Now()
+		if err := s.Close(); err != nil || time.Since(began) > 0 {
+			t.Errorf("Close returned %v after %v, want nil at once", err, time.Since(began))
+		}
+	})
 }

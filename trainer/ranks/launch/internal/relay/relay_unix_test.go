@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
 func newPipe(t *testing.T) (read, write *os.File) {
@@ -89,7 +91,7 @@ func TestDrainCanBeInterrupted(t *testing.T) {
 		if all {
 			t.Error("Drain reported that all output was delivered, but nothing was read")
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(timeouts.Hang):
 		t.Error("Drain is still blocked after being interrupted")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/needs"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
 // forEachWaiterKind runs test with a new barrier and its two ranks' waiters, for each kind that this system supports.
@@ -53,7 +54,7 @@ func TestNoWakeUpIsMissed(t *testing.T) {
 		}()
 		select {
 		case <-done:
-		case <-time.After(30 * time.Second):
+		case <-time.After(timeouts.Hang):
 			t.Fatalf("a rank missed wake-up %d", b.WakeCount())
 		}
 	})
@@ -63,8 +64,8 @@ func TestSleepReturnsAtOnceAfterEarlierWake(t *testing.T) {
 	forEachWaiterKind(t, func(t *testing.T, b Barrier, waiters [2]Waiter) {
 		count, began := b.WakeCount(), time.Now()
 		waiters[1].Wake()
-		waiters[0].Sleep(count, 20*time.Second)
-		if elapsed := time.Since(began); elapsed > 10*time.Second {
+		waiters[0].Sleep(count, timeouts.Hang)
+		if elapsed := time.Since(began); elapsed > timeouts.Hang/2 {
 			t.Errorf("Sleep took %v", elapsed)
 		}
 	})

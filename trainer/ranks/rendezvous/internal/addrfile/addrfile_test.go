@@ -10,9 +10,9 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
 func newFileWithAddr(addr string) File {
@@ -156,7 +156,7 @@ func TestWriteIsAtomic(t *testing.T) {
 func TestWatchRestoresDeletedFileAndDetectsReplacement(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "run")
 	own, other := newFileWithAddr("node7:1"), newFileWithAddr("node8:1")
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), timeouts.Hang)
 	defer cancel()
 	watched := make(chan File, 1)
 	watch := func(keep bool) {

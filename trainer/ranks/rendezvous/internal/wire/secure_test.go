@@ -8,6 +8,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
 // startServer listens on a loopback port until the test ends, and calls serve for each connection. It returns the
@@ -56,7 +58,7 @@ func fakeRank0Handler(t *testing.T, s Secrets, onHello func(Message)) func(net.C
 }
 
 func contextWithTimeout(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), timeouts.Hang)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -80,7 +82,7 @@ func TestDialFailsOnWrongProtocolOrNoResponse(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		addr := startServer(t, func(conn net.Conn) {
-			conn.SetDeadline(time.Now().Add(20 * time.Second))
+			conn.SetDeadline(time.Now().Add(timeouts.Hang))
 			conn.Read(make([]byte, 1))
 			if c.answer == "" {
 				cancel()
