@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -104,6 +105,15 @@ func childPIDs(all []process, pid int) (pids []int) {
 		}
 	}
 	return pids
+}
+
+// namedSharedMemory returns the files directly in /dev/shm that the processes have mapped. It finds none on macOS.
+func namedSharedMemory(processes []process) (names []string) {
+	for _, p := range processes {
+		mappings, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", p.pid))
+		names = append(names, regexp.MustCompile(`(?m)/dev/shm/[^/\n]+$`).FindAllString(string(mappings), -1)...)
+	}
+	return names
 }
 
 // eventually polls done and reports whether it returns true before the timeout.

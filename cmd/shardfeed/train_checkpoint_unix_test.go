@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -104,21 +105,27 @@ func TestTrainRejectsReadOnlyCheckpointDir(t *testing.T) {
 	t.Parallel()
 	data, dir := writeSmallDataset(t), t.TempDir()
 	mustTrain(t, data, "--checkpoint", dir, "--steps", "3")
+	if err := os.Chmod(dir, 0o555); err != nil {
+		t.Fatal(err)
+	}
+	defer os.Chmod(dir, 0o777)
 	cmd := exec.Command("shardfeed", trainArgs(data, "--checkpoint", dir, "--resume", "--nproc", "1")...)
 	if os.Geteuid() == 0 { // root ignores file permissions
 		needs.Linux(t, "/proc to run the test binary as another user")
 		cmd.Path = "/proc/self/exe"
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
-		for _, d := range []string{data, dir} {
-			if err := os.Chmod(filepath.Dir(d), 0o755); err != nil {
+		// That user may be unable to enter the parents of the directories, so it reaches them through /proc.
+		for _, d := range []*string{&data, &dir} {
+			opened, err := os.Open(*d)
+			if err != nil {
 				t.Fatal(err)
 			}
+			defer opened.Close()
+			inherited := fmt.Sprint("/proc/self/fd/", 3+len(cmd.ExtraFiles))
+			cmd.Args[slices.Index(cmd.Args, *d)], *d = inherited, inherited
+			cmd.ExtraFiles = append(cmd.ExtraFiles, opened)
 		}
 	}
-	if err := os.Chmod(dir, 0o555); err != nil {
-		t.Fatal(err)
-	}
-	defer os.Chmod(dir, 0o777)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	err := cmd.Run()

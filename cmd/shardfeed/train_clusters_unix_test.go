@@ -62,8 +62,6 @@ func readClusterExample(t *testing.T, name string, replace ...string) string {
 
 // The train command runs under torchrun, Open MPI, MPICH and Slurm without launcher-specific flags. When one rank is
 // killed, the other exits and reports it. After resuming, the losses match those of an uninterrupted run.
-//
-// The test isn't parallel: mpirun creates files in /dev/shm, and other tests would report them as leaks.
 func TestClusterLaunchers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes long, above all with the race detector")

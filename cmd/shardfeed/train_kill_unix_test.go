@@ -25,7 +25,6 @@ import (
 func TestTrainCleansUpAndResumesAfterKill(t *testing.T) {
 	t.Parallel()
 	data := writeSmallDataset(t)
-	shm, _ := os.ReadDir("/dev/shm") // macOS has no such directory
 	for k, victim := range long.PickNightly(t, []string{"rank 0", "rank 1", "rank 2", "launcher", "launcher"}, []string{"rank 0", "launcher"}) {
 		dir, temp := t.TempDir(), t.TempDir()
 		args := trainArgs(data, "--epochs", "100000", "--nproc", "3", "--checkpoint", dir, "--checkpoint-every", "3")
@@ -55,6 +54,7 @@ func TestTrainCleansUpAndResumesAfterKill(t *testing.T) {
 		if len(run) < 3 || victim != "launcher" && target == cmd.Process.Pid {
 			t.Fatalf("%s is not among the run's processes: %v", victim, run)
 		}
+		shm := namedSharedMemory(append(run, process{pid: cmd.Process.Pid}))
 		killed := time.Now()
 		if err := syscall.Kill(target, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
@@ -74,8 +74,10 @@ func TestTrainCleansUpAndResumesAfterKill(t *testing.T) {
 		if left, err := os.ReadDir(temp); err != nil || len(left) > 0 {
 			t.Errorf("%s killed: temporary files are left: %v (error %v)", victim, left, err)
 		}
-		if now, _ := os.ReadDir("/dev/shm"); len(now) > len(shm) {
-			t.Errorf("%s killed: shared memory is left: %v", victim, now)
+		for _, name := range shm {
+			if _, err := os.Lstat(name); err == nil {
+				t.Errorf("%s killed: shared memory is left: %s", victim, name)
+			}
 		}
 		if victim != "launcher" {
 			exit := new(exec.ExitError)
