@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -77,7 +78,7 @@ func TestAnonymousReturnsZeroedPageAlignedMemory(t *testing.T) {
 			b[i] = byte(i)
 		}
 		if err := Lock(b); err != nil {
-			if !strings.Contains(err.Error(), "RLIMIT_MEMLOCK") && !strings.Contains(err.Error(), "not supported on this platform") {
+			if !regexp.MustCompile("RLIMIT_MEMLOCK|minimum working set|not supported on this platform").MatchString(err.Error()) {
 				t.Errorf("the error of Lock doesn't name the reason: %v", err)
 			}
 			t.Log(err)

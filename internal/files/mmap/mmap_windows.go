@@ -2,6 +2,7 @@ package mmap
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"sync"
 	"unsafe"
@@ -71,11 +72,34 @@ func anonymous(n int) ([]byte, error) {
 	return bytesAt(address, n), nil
 }
 
+// workingSetMu serializes changes to the size of the process's working set.
+var workingSetMu sync.Mutex
+
+// lock locks b, and enlarges the process's minimum working set if necessary. That size limits the locked memory, and is
+// only 200 KiB by default. It is not reduced when b is freed, so later calls reuse the space.
 func lock(b []byte) error {
 	if len(b) == 0 {
 		return nil
 	}
-	return windows.VirtualLock(Address(b), uintptr(len(b)))
+	workingSetMu.Lock()
+	defer workingSetMu.Unlock()
+	if windows.VirtualLock(Address(b), uintptr(len(b))) == nil {
+		return nil
+	}
+	var minimum, maximum uintptr
+	var flags uint32
+	self := windows.CurrentProcess()
+	windows.GetProcessWorkingSetSizeEx(self, &minimum, &maximum, &flags)
+	extra := uintptr(len(b)) + 1<<20 // Windows keeps a part of the working set for its own use
+	err := windows.SetProcessWorkingSetSizeEx(self, minimum+extra, maximum+extra, flags)
+	if err == nil {
+		if err = windows.VirtualLock(Address(b), uintptr(len(b))); err == nil {
+			return nil
+		}
+		err = errors.Join(err, windows.SetProcessWorkingSetSizeEx(self, minimum, maximum, flags))
+	}
+	return fmt.Errorf("%w: locked memory is limited to the process's minimum working set of %d bytes, and enlarging it failed; "+
+		`free some memory, or grant the user the right "Increase a process working set"`, err, minimum)
 }
 
 func free(b []byte) error { return windows.VirtualFree(Address(b), 0, windows.MEM_RELEASE) }
