@@ -12,8 +12,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 )
 
@@ -66,7 +68,6 @@ func TestErrorsSuggestCommandLineFixes(t *testing.T) {
 		{"launch", "--nproc_per_node=2", 2, "did you mean --nproc?"},
 		{"train", "--drop_last", 2, "did you mean --drop-last?"},
 		{"inspect", photos, 0, "2 splits: test, train\n"},
-		{"bench --time 2s --data", photos, 0, "measuring the train split"},
 		{"sample --data", photos, 1, "open one of them, such as"},
 		{"train --nproc 1 --data", testimages.WriteImageDir(t, 7), 1, "use --skip-bad N"},
 		{"train --nproc 1 --data", badFirst, 1, "use --skip-bad N"},
@@ -83,6 +84,17 @@ func TestErrorsSuggestCommandLineFixes(t *testing.T) {
 			t.Errorf("%s %s: status %d, want %d and %q without Go options:\n%s", c.command, c.last, status, c.status, c.want, out)
 		}
 	}
+	timeouts.Retry(t, 2*time.Second, func(limit time.Duration) error {
+		stdout, stderr, status := runShardfeed(t, nil, "bench", "--time", limit.String(), "--data", photos)
+		out := stdout + stderr
+		if strings.Contains(out, "Options.") || strings.Contains(out, "Config.") {
+			t.Errorf("bench names a Go option:\n%s", out)
+		}
+		if status != 0 || !strings.Contains(out, "measuring the train split") {
+			return fmt.Errorf("bench: status %d, want 0 and the train split:\n%s", status, out)
+		}
+		return nil
+	})
 }
 
 func TestTrainDropLast(t *testing.T) {

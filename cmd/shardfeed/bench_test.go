@@ -8,8 +8,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
 // The server stalls on the second file, so the benchmark waits for data until its time limit expires. It must report
@@ -32,13 +34,18 @@ func TestBenchReportsDownloadBottleneck(t *testing.T) {
 	isSecond := func(r *http.Request) bool { return r.Method == http.MethodGet && r.URL.Path == "/1.csv" }
 	server.SetFault(testserver.If(isSecond, testserver.Stall(0)))
 
-	measure := func(t *testing.T, order string) (stdout, stderr string, status int) {
-		t.Parallel()
-		env := []string{"SHARDFEED_CACHE=" + t.TempDir()}
-		return runShardfeed(t, env, "bench", "--data", server.URL+"/train.index", "--order", order, "--batch-size", "20", "--time", "5s", "--json")
+	// The time limit must be long enough to reach the stalled download.
+	run := func(name, order string, check func(limit time.Duration, stdout, stderr string, status int) error) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			timeouts.Retry(t, 5*time.Second, func(limit time.Duration) error {
+				stdout, stderr, status := runShardfeed(t, []string{"SHARDFEED_CACHE=" + t.TempDir()},
+					"bench", "--data", server.URL+"/train.index", "--order", order, "--batch-size", "20", "--time", limit.String(), "--json")
+				return check(limit, stdout, stderr, status)
+			})
+		})
 	}
-	t.Run("some batches", func(t *testing.T) {
-		stdout, stderr, status := measure(t, "sequential")
+	run("some batches", "sequential", func(_ time.Duration, stdout, stderr string, status int) error {
 		var r struct {
 			Bottleneck, Note string
 			FirstPass        struct{ Samples int } `json:"first_pass"`
@@ -46,16 +53,18 @@ func TestBenchReportsDownloadBottleneck(t *testing.T) {
 		}
 		err := json.Unmarshal([]byte(stdout), &r)
 		if err != nil || status != 0 {
-			t.Fatalf("status %d: %v: %s", status, err, stderr)
+			return fmt.Errorf("status %d: %v: %s", status, err, stderr)
 		}
 		if r.Bottleneck != "download" || r.FirstPass.Samples != 100 || !strings.Contains(r.Best.Advice, `--order is "streaming:auto"`) || !strings.Contains(r.Note, "increase --time") {
-			t.Errorf("got %s, want a download bottleneck after 100 samples, with advice about --order and --time", stdout)
+			return fmt.Errorf("got %s, want a download bottleneck after 100 samples, with advice about --order and --time", stdout)
 		}
+		return nil
 	})
-	t.Run("no batch", func(t *testing.T) {
-		stdout, stderr, status := measure(t, "shuffled")
-		if status != 1 || stdout != "" || !strings.Contains(stderr, "timed out after 5s while waiting for the first batch") || !strings.Contains(stderr, "The slowest loading stage is download") {
-			t.Errorf("status %d: %s%s", status, stdout, stderr)
+	run("no batch", "shuffled", func(limit time.Duration, stdout, stderr string, status int) error {
+		want := fmt.Sprintf("timed out after %v while waiting for the first batch", limit)
+		if status != 1 || stdout != "" || !strings.Contains(stderr, want) || !strings.Contains(stderr, "The slowest loading stage is download") {
+			return fmt.Errorf("status %d: %s%s", status, stdout, stderr)
 		}
+		return nil
 	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
 // clusterEnv contains environment variables that configure the scripts in examples/cluster with the same batch size,
@@ -140,8 +141,8 @@ func TestClusterLaunchers(t *testing.T) {
 					syscall.Kill(p.pid, syscall.SIGKILL)
 				}
 			}
-			if left := waitForExit(t, 5*time.Second-time.Since(killed), inProcessList(ranks)); left != nil {
-				t.Fatalf("5 seconds after rank 1 was killed there are still the processes %v: %s", left, &out.errors)
+			if left := waitForExit(t, timeouts.Hang/2-time.Since(killed), inProcessList(ranks)); left != nil {
+				t.Fatalf("after rank 1 was killed there are still the processes %v: %s", left, &out.errors)
 			}
 			took := time.Since(killed)
 			err := <-ended

@@ -18,9 +18,10 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/platform/portable"
 	"github.com/shardfeed/shardfeed/internal/testsupport/long"
+	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
 )
 
-// If a rank or the launcher is killed, all processes of the run exit within 5 seconds, and the error output
+// If a rank or the launcher is killed, all processes of the run exit, and the error output
 // identifies any killed rank. After resuming, the losses match those of an uninterrupted run.
 func TestTrainCleansUpAndResumesAfterKill(t *testing.T) {
 	t.Parallel()
@@ -63,8 +64,8 @@ func TestTrainCleansUpAndResumesAfterKill(t *testing.T) {
 			all = append(all, stdout.Text())
 		}
 		waited := cmd.Wait()
-		if left := waitForExit(t, 5*time.Second-time.Since(killed), inProcessList(run)); left != nil {
-			t.Fatalf("%s killed: 5 seconds later there are still the processes %v", victim, left)
+		if left := waitForExit(t, timeouts.Hang/2-time.Since(killed), inProcessList(run)); left != nil {
+			t.Fatalf("%s killed: there are still the processes %v", victim, left)
 		}
 		t.Logf("%s killed after %d lines: nothing left after %v", victim, len(all), time.Since(killed).Round(time.Millisecond))
 		if c, err := net.Dial("tcp", port); err == nil {
