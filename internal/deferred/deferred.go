@@ -63,6 +63,10 @@ type Operation struct {
 	Op    string
 	Args  []float64
 	Table []byte // for point: 256 values each for red, green and blue
+
+	// RoundColors selects the arithmetic of Pillow 13.1 and later, as in augment.ColorJitter. It affects
+	// brightness, contrast, color, sharpness and autocontrast.
+	RoundColors bool
 }
 
 // Form is the layout of the values in [Result.Output].

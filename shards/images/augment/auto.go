@@ -19,6 +19,7 @@ type RandAugment struct {
 	Bins          *int          // the number of magnitudes, 31 by default
 	Interpolation Interpolation // Nearest by default
 	Fill          Color         // the color of areas outside the transformed image
+	RoundColors   bool          // see ColorJitter.RoundColors; also selects the autocontrast of Pillow 13.1
 	V2            bool
 }
 
@@ -46,6 +47,7 @@ func (o RandAugment) apply(c *canvas.Canvas) error {
 		shiftX: float32(150. / 331 * float64(c.Size().X)),
 		shiftY: float32(150. / 331 * float64(c.Size().Y)),
 		bins:   valueOr(o.Bins, defaultBins), filter: o.Interpolation.filterOr(pixels.Nearest), fill: o.Fill.bytes(), v2: o.V2,
+		roundColors: o.RoundColors,
 	}
 	for range valueOr(o.Ops, 2) {
 		if err := p.apply(c, randomOpKind(c), valueOr(o.Magnitude, 9)); err != nil {
@@ -61,6 +63,7 @@ type TrivialAugmentWide struct {
 	Bins          *int          // the number of magnitudes, 31 by default
 	Interpolation Interpolation // Nearest by default
 	Fill          Color         // the color of areas outside the transformed image
+	RoundColors   bool          // see ColorJitter.RoundColors; also selects the autocontrast of Pillow 13.1
 	V2            bool
 }
 
@@ -77,6 +80,7 @@ func (o TrivialAugmentWide) apply(c *canvas.Canvas) error {
 	p := policy{
 		shear: 0.99, degrees: 135, enhance: 0.99, maxDroppedBits: 6, shiftX: 32, shiftY: 32,
 		bins: valueOr(o.Bins, defaultBins), filter: o.Interpolation.filterOr(pixels.Nearest), fill: o.Fill.bytes(), v2: o.V2,
+		roundColors: o.RoundColors,
 	}
 	chosen := randomOpKind(c)
 	bin := 0
@@ -115,10 +119,11 @@ type policy struct {
 	shear, shiftX, shiftY, degrees, enhance float32
 	maxDroppedBits                          int
 
-	bins   int
-	filter pixels.Filter
-	fill   pixels.Color
-	v2     bool
+	bins        int
+	filter      pixels.Filter
+	fill        pixels.Color
+	v2          bool
+	roundColors bool
 }
 
 // apply runs the chosen operation on c. bin selects its magnitude, from 0 (weakest) to p.bins-1 (strongest).
@@ -136,13 +141,13 @@ func (p *policy) apply(c *canvas.Canvas, chosen opKind, bin int) error {
 		degrees := p.signedMagnitude(c, p.degrees, bin)
 		return c.Replace(func(dst, src *pixels.Image) { pixels.Rotate(dst, src, degrees, p.filter, p.fill) })
 	case brightness, saturation, contrast, sharpness:
-		return enhance(c, chosen, 1+p.signedMagnitude(c, p.enhance, bin))
+		return p.enhanceColors(c, chosen, 1+p.signedMagnitude(c, p.enhance, bin))
 	case posterize:
 		return c.Change(func(m *pixels.Image) { pixels.Posterize(m, p.posterizeBits(bin)) })
 	case solarize:
 		return c.Change(func(m *pixels.Image) { pixels.Solarize(m, p.solarizeThreshold(bin)) })
 	case autoContrast:
-		return c.Change(pixels.AutoContrast)
+		return c.Change(func(m *pixels.Image) { pixels.AutoContrast(m, p.roundColors) })
 	case equalize:
 		return c.Change(pixels.Equalize)
 	}
@@ -181,16 +186,16 @@ func (p *policy) solarizeThreshold(bin int) float64 {
 	return float64(torchrand.Linspace(255, 0, p.bins, bin))
 }
 
-func enhance(c *canvas.Canvas, chosen opKind, factor float64) error {
+func (p *policy) enhanceColors(c *canvas.Canvas, chosen opKind, factor float64) error {
 	switch chosen {
 	case brightness:
-		return c.Change(func(m *pixels.Image) { pixels.Brightness(m, factor) })
+		return c.Change(func(m *pixels.Image) { pixels.Brightness(m, factor, p.roundColors) })
 	case saturation:
-		return c.Change(func(m *pixels.Image) { pixels.Saturation(m, factor) })
+		return c.Change(func(m *pixels.Image) { pixels.Saturation(m, factor, p.roundColors) })
 	case contrast:
-		return c.Change(func(m *pixels.Image) { pixels.Contrast(m, factor) })
+		return c.Change(func(m *pixels.Image) { pixels.Contrast(m, factor, p.roundColors) })
 	}
-	return c.Replace(func(dst, src *pixels.Image) { pixels.Sharpness(dst, src, factor) })
+	return c.Replace(func(dst, src *pixels.Image) { pixels.Sharpness(dst, src, factor, p.roundColors) })
 }
 
 func (p *policy) translate(c *canvas.Canvas, by image.Point) error {

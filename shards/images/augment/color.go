@@ -15,7 +15,10 @@ type ColorJitter struct {
 	Brightness, Contrast, Saturation *Range
 	// Hue is a shift from -0.5 to 0.5 turns. torchvision's 0.1 is &Range{-0.1, 0.1}.
 	Hue *Range
-	V2  bool
+	// RoundColors reproduces Pillow 13.1 and later, which round the adjusted colors to the nearest integer. Earlier
+	// versions truncate them, which is the default.
+	RoundColors bool
+	V2          bool
 }
 
 func (o ColorJitter) check(s *imageInfo) error {
@@ -44,15 +47,15 @@ func (o ColorJitter) apply(c *canvas.Canvas) error {
 	return c.Change(func(m *pixels.Image) {
 		for _, i := range order {
 			if ranges[i] != nil {
-				jitters[i](m, amounts[i])
+				jitters[i](m, amounts[i], o.RoundColors)
 			}
 		}
 	})
 }
 
-var jitters = [4]func(*pixels.Image, float64){pixels.Brightness, pixels.Contrast, pixels.Saturation, shiftHue}
+var jitters = [4]func(*pixels.Image, float64, bool){pixels.Brightness, pixels.Contrast, pixels.Saturation, shiftHue}
 
-func shiftHue(m *pixels.Image, turns float64) { pixels.Hue(m, byte(int(turns*255))) }
+func shiftHue(m *pixels.Image, turns float64, _ bool) { pixels.Hue(m, byte(int(turns*255))) }
 
 // Grayscale converts the image to grayscale.
 type Grayscale struct {

@@ -50,8 +50,8 @@ pixels:
 	UCVTF_4S(16, 16)     \
 	UCVTF_4S(17, 17)
 
-// BLEND computes base + (values-base)*factor for eight 16-bit values, and saturates the results to
-// bytes. V7 holds the base, V16 and V17 hold the base as floats, and V31 holds the factor.
+// BLEND computes base + (values-base)*factor + bias for eight 16-bit values, and saturates the results to
+// bytes. V7 holds the base, V16 and V17 hold the base as floats, V31 holds the factor, and V27 holds the bias.
 #define BLEND(values, bytes) \
 	USUBL_4S(7, values, 18)      \
 	USUBL2_4S(7, values, 19)     \
@@ -61,18 +61,22 @@ pixels:
 	VMOV  V17.B16, V21.B16       \
 	VFMLA V31.S4, V18.S4, V20.S4 \
 	VFMLA V31.S4, V19.S4, V21.S4 \
+	FADD_4S(27, 20, 20)          \
+	FADD_4S(27, 21, 21)          \
 	FCVTZU_4S(20, 20)            \
 	FCVTZU_4S(21, 21)            \
 	UQXTN_4H(20, 20)             \
 	UQXTN2_8H(21, 20)            \
 	UQXTN_8B(20, bytes)
 
-// func BlendGray(pix []byte, factor float32)
-TEXT ·BlendGray(SB), NOSPLIT, $0-28
+// func BlendGray(pix []byte, factor, bias float32)
+TEXT ·BlendGray(SB), NOSPLIT, $0-32
 	MOVD  pix_base+0(FP), R0
 	MOVD  pix_len+8(FP), R1
 	FMOVS factor+24(FP), F31
 	VDUP  V31.S[0], V31.S4
+	FMOVS bias+28(FP), F27
+	VDUP  V27.S[0], V27.S4
 	LOAD_GRAY_WEIGHTS
 
 pixels:
@@ -107,10 +111,10 @@ pixels:
 	BASE_TO_FLOATS            \
 	BLEND(centers, bytes)
 
-// func BlendSmooth(dst, src []byte, stride int, factor float32)
+// func BlendSmooth(dst, src []byte, stride int, factor, bias float32)
 //
 // It computes four pixels at a time, applying the same operations to all 16 bytes.
-TEXT ·BlendSmooth(SB), NOSPLIT, $0-60
+TEXT ·BlendSmooth(SB), NOSPLIT, $0-64
 	MOVD  dst_base+0(FP), R0
 	MOVD  dst_len+8(FP), R1
 	MOVD  src_base+24(FP), R2
@@ -125,6 +129,8 @@ TEXT ·BlendSmooth(SB), NOSPLIT, $0-60
 	VDUP  R5, V30.H8
 	FMOVS factor+56(FP), F31
 	VDUP  V31.S[0], V31.S4
+	FMOVS bias+60(FP), F27
+	VDUP  V27.S[0], V27.S4
 
 pixels:
 	VMOV   V28.B16, V4.B16

@@ -105,17 +105,17 @@ func apply(c *canvas.Canvas, o *deferred.Operation, widthFirst bool) error {
 	case op == "gray" && matchArgs(a):
 		return c.Change(pixels.Grayscale)
 	case op == "autocontrast" && matchArgs(a):
-		return c.Change(pixels.AutoContrast)
+		return c.Change(func(m *pixels.Image) { pixels.AutoContrast(m, o.RoundColors) })
 	case op == "equalize" && matchArgs(a):
 		return c.Change(pixels.Equalize)
 	case op == "brightness" && matchArgs(a, factor):
-		return c.Change(func(m *pixels.Image) { pixels.Brightness(m, a[0]) })
+		return c.Change(func(m *pixels.Image) { pixels.Brightness(m, a[0], o.RoundColors) })
 	case op == "contrast" && matchArgs(a, factor):
-		return c.Change(func(m *pixels.Image) { pixels.Contrast(m, a[0]) })
+		return c.Change(func(m *pixels.Image) { pixels.Contrast(m, a[0], o.RoundColors) })
 	case op == "color" && matchArgs(a, factor):
-		return c.Change(func(m *pixels.Image) { pixels.Saturation(m, a[0]) })
+		return c.Change(func(m *pixels.Image) { pixels.Saturation(m, a[0], o.RoundColors) })
 	case op == "sharpness" && matchArgs(a, factor):
-		return c.Replace(func(dst, src *pixels.Image) { pixels.Sharpness(dst, src, a[0]) })
+		return c.Replace(func(dst, src *pixels.Image) { pixels.Sharpness(dst, src, a[0], o.RoundColors) })
 	case op == "hue" && matchArgs(a, level):
 		return c.Change(func(m *pixels.Image) { pixels.Hue(m, byte(a[0])) })
 	case op == "gaussian_blur" && matchArgs(a, distance, distance):

@@ -20,28 +20,28 @@ func sumGray(pix []byte) uint64 {
 	return sums[0] + sums[1] + sums[2] + sums[3] + sumGrayGeneric(pix[n:])
 }
 
-func blendLevel(pix []byte, level byte, factor float32) {
+func blendLevel(pix []byte, level byte, factor, bias float32) {
 	n := vectorBytes(len(pix))
 	if n > 0 {
-		blendLevelAVX2(pix[:n], float32(level), factor)
+		blendLevelAVX2(pix[:n], float32(level), factor, bias)
 	}
-	blendLevelGeneric(pix[n:], level, factor)
+	blendLevelGeneric(pix[n:], level, factor, bias)
 }
 
-func blendGray(pix []byte, factor float32) {
+func blendGray(pix []byte, factor, bias float32) {
 	n := vectorBytes(len(pix))
 	if n > 0 {
-		blendGrayAVX2(pix[:n], factor)
+		blendGrayAVX2(pix[:n], factor, bias)
 	}
-	blendGrayGeneric(pix[n:], factor)
+	blendGrayGeneric(pix[n:], factor, bias)
 }
 
-func blendSmooth(dst, src []byte, stride int, factor float32) {
+func blendSmooth(dst, src []byte, stride int, factor, bias float32) {
 	n := vectorBytes(len(dst))
 	if n > 0 {
-		blendSmoothAVX2(dst[:n], src[:n+2*stride+8], stride, factor)
+		blendSmoothAVX2(dst[:n], src[:n+2*stride+8], stride, factor, bias)
 	}
-	blendSmoothGeneric(dst[n:], src[n:], stride, factor)
+	blendSmoothGeneric(dst[n:], src[n:], stride, factor, bias)
 }
 
 func shiftHue(pix []byte, shift byte) {
@@ -124,13 +124,13 @@ func narrow(dst []byte, src []float32) {
 func sumGrayAVX2(pix []byte, sums *[4]uint64)
 
 //go:noescape
-func blendLevelAVX2(pix []byte, level, factor float32)
+func blendLevelAVX2(pix []byte, level, factor, bias float32)
 
 //go:noescape
-func blendGrayAVX2(pix []byte, factor float32)
+func blendGrayAVX2(pix []byte, factor, bias float32)
 
 //go:noescape
-func blendSmoothAVX2(dst, src []byte, stride int, factor float32)
+func blendSmoothAVX2(dst, src []byte, stride int, factor, bias float32)
 
 //go:noescape
 func shiftHueAVX2(pix []byte, shift byte)

@@ -14,32 +14,32 @@ func sumGray(pix []byte) (sum uint64) {
 	return sum + sumGrayGeneric(pix[n:])
 }
 
-func blendLevel(pix []byte, level byte, factor float32) {
+func blendLevel(pix []byte, level byte, factor, bias float32) {
 	if !neon.Enabled() {
-		blendLevelGeneric(pix, level, factor)
+		blendLevelGeneric(pix, level, factor, bias)
 		return
 	}
 	var t levels
 	for v := range t {
-		t[v] = blend(level, byte(v), factor)
+		t[v] = blend(level, byte(v), factor, bias)
 	}
 	mapLevels(pix, &[3]levels{t, t, t})
 }
 
-func blendGray(pix []byte, factor float32) {
+func blendGray(pix []byte, factor, bias float32) {
 	n := vectorBytes(len(pix))
 	if n > 0 {
-		neon.BlendGray(pix[:n], factor)
+		neon.BlendGray(pix[:n], factor, bias)
 	}
-	blendGrayGeneric(pix[n:], factor)
+	blendGrayGeneric(pix[n:], factor, bias)
 }
 
-func blendSmooth(dst, src []byte, stride int, factor float32) {
+func blendSmooth(dst, src []byte, stride int, factor, bias float32) {
 	n := vectorBytes(len(dst))
 	if n > 0 {
-		neon.BlendSmooth(dst[:n], src[:n+2*stride+8], stride, factor)
+		neon.BlendSmooth(dst[:n], src[:n+2*stride+8], stride, factor, bias)
 	}
-	blendSmoothGeneric(dst[n:], src[n:], stride, factor)
+	blendSmoothGeneric(dst[n:], src[n:], stride, factor, bias)
 }
 
 func shiftHue(pix []byte, shift byte) {

@@ -24,16 +24,16 @@ var colorCalls = []struct {
 	name string
 	call func(dst, src *Image)
 }{
-	{"Brightness", func(dst, _ *Image) { Brightness(dst, 1.2) }},
-	{"Contrast", func(dst, _ *Image) { Contrast(dst, 1.2) }},
-	{"Saturation", func(dst, _ *Image) { Saturation(dst, 1.2) }},
+	{"Brightness", func(dst, _ *Image) { Brightness(dst, 1.2, true) }},
+	{"Contrast", func(dst, _ *Image) { Contrast(dst, 1.2, true) }},
+	{"Saturation", func(dst, _ *Image) { Saturation(dst, 1.2, true) }},
 	{"Hue", func(dst, _ *Image) { Hue(dst, 17) }},
 	{"Grayscale", func(dst, _ *Image) { Grayscale(dst) }},
 	{"Posterize", func(dst, _ *Image) { Posterize(dst, 4) }},
 	{"Solarize", func(dst, _ *Image) { Solarize(dst, 128) }},
-	{"AutoContrast", func(dst, _ *Image) { AutoContrast(dst) }},
+	{"AutoContrast", func(dst, _ *Image) { AutoContrast(dst, true) }},
 	{"Equalize", func(dst, _ *Image) { Equalize(dst) }},
-	{"Sharpness", func(dst, src *Image) { Sharpness(dst, src, 1.2) }},
+	{"Sharpness", func(dst, src *Image) { Sharpness(dst, src, 1.2, true) }},
 	{"Blur9", func(dst, src *Image) { Blur(dst, src, 9, 9, 2, 2) }},
 	{"Blur23Sigma1", func(dst, src *Image) { Blur(dst, src, 23, 23, 1, 1) }},
 	{"Blur23Sigma2", func(dst, src *Image) { Blur(dst, src, 23, 23, 2, 2) }},

@@ -2,17 +2,20 @@
 
 package pixels
 
-func sumGray(pix []byte) uint64                         { return sumGrayGeneric(pix) }
-func blendLevel(pix []byte, level byte, factor float32) { blendLevelGeneric(pix, level, factor) }
-func blendGray(pix []byte, factor float32)              { blendGrayGeneric(pix, factor) }
-func keepBits(pix []byte, mask byte)                    { keepBitsGeneric(pix, mask) }
-func invertFrom(pix []byte, threshold byte)             { invertFromGeneric(pix, threshold) }
-func mapLevels(pix []byte, t *[3]levels)                { mapLevelsGeneric(pix, t) }
-func extrema(pix []byte) (low, high Color)              { return extremaGeneric(pix) }
-func shiftHue(pix []byte, shift byte)                   { shiftHueGeneric(pix, shift) }
+func sumGray(pix []byte) uint64                  { return sumGrayGeneric(pix) }
+func blendGray(pix []byte, factor, bias float32) { blendGrayGeneric(pix, factor, bias) }
+func keepBits(pix []byte, mask byte)             { keepBitsGeneric(pix, mask) }
+func invertFrom(pix []byte, threshold byte)      { invertFromGeneric(pix, threshold) }
+func mapLevels(pix []byte, t *[3]levels)         { mapLevelsGeneric(pix, t) }
+func extrema(pix []byte) (low, high Color)       { return extremaGeneric(pix) }
+func shiftHue(pix []byte, shift byte)            { shiftHueGeneric(pix, shift) }
 
-func blendSmooth(dst, src []byte, stride int, factor float32) {
-	blendSmoothGeneric(dst, src, stride, factor)
+func blendLevel(pix []byte, level byte, factor, bias float32) {
+	blendLevelGeneric(pix, level, factor, bias)
+}
+
+func blendSmooth(dst, src []byte, stride int, factor, bias float32) {
+	blendSmoothGeneric(dst, src, stride, factor, bias)
 }
 
 func widen(dst []float32, src []byte)         { widenGeneric(dst, src) }

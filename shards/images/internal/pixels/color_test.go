@@ -16,16 +16,23 @@ import (
 // colorOps maps the name of each color operation to a wrapper with a common signature. dst must start as a copy of
 // src.
 var colorOps = map[string]func(dst, src *Image, argument float64){
-	"Brightness":   func(dst, _ *Image, factor float64) { Brightness(dst, factor) },
-	"Contrast":     func(dst, _ *Image, factor float64) { Contrast(dst, factor) },
-	"Saturation":   func(dst, _ *Image, factor float64) { Saturation(dst, factor) },
-	"Sharpness":    Sharpness,
+	"Brightness":   func(dst, _ *Image, factor float64) { Brightness(dst, factor, false) },
+	"Contrast":     func(dst, _ *Image, factor float64) { Contrast(dst, factor, false) },
+	"Saturation":   func(dst, _ *Image, factor float64) { Saturation(dst, factor, false) },
+	"Sharpness":    func(dst, src *Image, factor float64) { Sharpness(dst, src, factor, false) },
 	"Hue":          func(dst, _ *Image, shift float64) { Hue(dst, byte(shift)) },
 	"Posterize":    func(dst, _ *Image, bits float64) { Posterize(dst, int(bits)) },
 	"Solarize":     func(dst, _ *Image, threshold float64) { Solarize(dst, threshold) },
-	"AutoContrast": func(dst, _ *Image, _ float64) { AutoContrast(dst) },
+	"AutoContrast": func(dst, _ *Image, _ float64) { AutoContrast(dst, false) },
 	"Equalize":     func(dst, _ *Image, _ float64) { Equalize(dst) },
 	"Grayscale":    func(dst, _ *Image, _ float64) { Grayscale(dst) },
+
+	// The operations whose results changed in Pillow 13.1.
+	"RoundedBrightness":   func(dst, _ *Image, factor float64) { Brightness(dst, factor, true) },
+	"RoundedContrast":     func(dst, _ *Image, factor float64) { Contrast(dst, factor, true) },
+	"RoundedSaturation":   func(dst, _ *Image, factor float64) { Saturation(dst, factor, true) },
+	"RoundedSharpness":    func(dst, src *Image, factor float64) { Sharpness(dst, src, factor, true) },
+	"RoundedAutoContrast": func(dst, _ *Image, _ float64) { AutoContrast(dst, true) },
 }
 
 // noiseImage returns an image of deterministic noise with values in [low, low+count). It matches the function noise

@@ -44,24 +44,25 @@ GLOBL weights<>(SB), RODATA|NOPTR, $18
 	VBROADCASTI128 shuffles<>+32(SB), Y13; \
 	VBROADCASTI128 shuffles<>+48(SB), Y14
 
-// BLEND blends one channel of the pixels in Y0 with the floats in base.
-#define BLEND(channel, base, out) \
+// BLEND blends one channel of the pixels in Y0 with the floats in base, and adds bias before it truncates.
+#define BLEND(channel, base, bias, out) \
 	VPSHUFB    channel, Y0, out; \
 	VCVTDQ2PS  out, out;         \
 	VSUBPS     base, out, out;   \
 	VMULPS     Y15, out, out;    \
 	VADDPS     base, out, out;   \
+	VADDPS     bias, out, out;   \
 	VCVTTPS2DQ out, out
 
 // BLEND_PIXELS blends the pixels in Y0 with a base for each channel, and stores them at DI.
-#define BLEND_PIXELS(red, green, blue) \
-	BLEND(Y11, red, Y4);   \
-	BLEND(Y12, green, Y5); \
-	BLEND(Y13, blue, Y6);  \
-	VPACKSSDW Y5, Y4, Y4;  \
-	VPACKSSDW Y6, Y6, Y6;  \
-	VPACKUSWB Y6, Y4, Y4;  \
-	VPSHUFB   Y14, Y4, Y4; \
+#define BLEND_PIXELS(red, green, blue, bias) \
+	BLEND(Y11, red, bias, Y4);   \
+	BLEND(Y12, green, bias, Y5); \
+	BLEND(Y13, blue, bias, Y6);  \
+	VPACKSSDW Y5, Y4, Y4;        \
+	VPACKSSDW Y6, Y6, Y6;        \
+	VPACKUSWB Y6, Y4, Y4;        \
+	VPSHUFB   Y14, Y4, Y4;       \
 	VMOVDQU   Y4, (DI)
 
 // func sumGrayAVX2(pix []byte, sums *[4]uint64)
@@ -85,28 +86,30 @@ pixels:
 	VZEROUPPER
 	RET
 
-// func blendLevelAVX2(pix []byte, level, factor float32)
-TEXT ·blendLevelAVX2(SB), NOSPLIT, $0-32
+// func blendLevelAVX2(pix []byte, level, factor, bias float32)
+TEXT ·blendLevelAVX2(SB), NOSPLIT, $0-36
 	MOVQ         pix_base+0(FP), DI
 	MOVQ         pix_len+8(FP), CX
 	VBROADCASTSS level+24(FP), Y1
 	VBROADCASTSS factor+28(FP), Y15
+	VBROADCASTSS bias+32(FP), Y3
 	PREPARE_BLEND
 
 pixels:
 	VMOVDQU (DI), Y0
-	BLEND_PIXELS(Y1, Y1, Y1)
+	BLEND_PIXELS(Y1, Y1, Y1, Y3)
 	ADDQ    $32, DI
 	SUBQ    $32, CX
 	JGT     pixels
 	VZEROUPPER
 	RET
 
-// func blendGrayAVX2(pix []byte, factor float32)
-TEXT ·blendGrayAVX2(SB), NOSPLIT, $0-28
+// func blendGrayAVX2(pix []byte, factor, bias float32)
+TEXT ·blendGrayAVX2(SB), NOSPLIT, $0-32
 	MOVQ         pix_base+0(FP), DI
 	MOVQ         pix_len+8(FP), CX
 	VBROADCASTSS factor+24(FP), Y15
+	VBROADCASTSS bias+28(FP), Y3
 	PREPARE_GRAY
 	PREPARE_BLEND
 
@@ -114,7 +117,7 @@ pixels:
 	VMOVDQU   (DI), Y0
 	GRAY
 	VCVTDQ2PS Y1, Y1
-	BLEND_PIXELS(Y1, Y1, Y1)
+	BLEND_PIXELS(Y1, Y1, Y1, Y3)
 	ADDQ      $32, DI
 	SUBQ      $32, CX
 	JGT       pixels
@@ -128,13 +131,14 @@ pixels:
 	VPSRLW  $8, Y3, Y3; \
 	VPADDW  Y3, Y2, Y2
 
-// func blendSmoothAVX2(dst, src []byte, stride int, factor float32)
-TEXT ·blendSmoothAVX2(SB), NOSPLIT, $0-60
+// func blendSmoothAVX2(dst, src []byte, stride int, factor, bias float32)
+TEXT ·blendSmoothAVX2(SB), NOSPLIT, $0-64
 	MOVQ         dst_base+0(FP), DI
 	MOVQ         dst_len+8(FP), CX
 	MOVQ         src_base+24(FP), SI
 	MOVQ         stride+48(FP), DX
 	VBROADCASTSS factor+56(FP), Y15
+	VBROADCASTSS bias+60(FP), Y9
 	VPBROADCASTW weights<>+14(SB), Y7
 	VPBROADCASTW weights<>+16(SB), Y8
 	PREPARE_BLEND
@@ -167,7 +171,7 @@ pixels:
 	VCVTDQ2PS Y1, Y1
 	VCVTDQ2PS Y2, Y2
 	VCVTDQ2PS Y3, Y3
-	BLEND_PIXELS(Y1, Y2, Y3)
+	BLEND_PIXELS(Y1, Y2, Y3, Y9)
 	ADDQ      $32, SI
 	ADDQ      $32, DI
 	SUBQ      $32, CX

@@ -69,12 +69,12 @@ func TestInPlaceKernels(t *testing.T) {
 	for name, operation := range map[string]func(r *rand.Rand) func(pix []byte){
 		"reverse": func(*rand.Rand) func([]byte) { return reverse },
 		"blendLevel": func(r *rand.Rand) func([]byte) {
-			level, factor := byte(r.Int()), randomFactor(r)
-			return func(pix []byte) { blendLevel(pix, level, factor) }
+			level, factor, bias := byte(r.Int()), randomFactor(r), blendBias(r.IntN(2) == 0)
+			return func(pix []byte) { blendLevel(pix, level, factor, bias) }
 		},
 		"blendGray": func(r *rand.Rand) func([]byte) {
-			factor := randomFactor(r)
-			return func(pix []byte) { blendGray(pix, factor) }
+			factor, bias := randomFactor(r), blendBias(r.IntN(2) == 0)
+			return func(pix []byte) { blendGray(pix, factor, bias) }
 		},
 		"shiftHue": func(r *rand.Rand) func([]byte) {
 			shift := byte(r.Int())
@@ -107,11 +107,11 @@ func TestSumGrayKernel(t *testing.T) {
 
 func TestBlendSmoothKernel(t *testing.T) {
 	compareKernel(t, "blendSmooth", func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call {
-		width, factor := 3+r.IntN(20), randomFactor(r)
+		width, factor, bias := 3+r.IntN(20), randomFactor(r), blendBias(r.IntN(2) == 0)
 		src := kerneltest.HighContrastPixels(r, len(pix)/4+2*width+2)
 		return func() []byte {
 			dst := kerneltest.Place(m, pix)
-			blendSmooth(dst, kerneltest.Place(m, src), 4*width, factor)
+			blendSmooth(dst, kerneltest.Place(m, src), 4*width, factor, bias)
 			return stripAlpha(dst)
 		}
 	})
@@ -209,7 +209,7 @@ func TestBlendSmoothKernelWithAllSums(t *testing.T) {
 		}
 		m.Compare(func() []byte {
 			dst := kerneltest.Place(m, make([]byte, 4*count))
-			blendSmooth(dst, kerneltest.Place(m, src), stride, 0)
+			blendSmooth(dst, kerneltest.Place(m, src), stride, 0, 0)
 			return stripAlpha(dst)
 		}, "a sum of %d", sum)
 	}

@@ -23,12 +23,13 @@ func Point(m *Image, table []byte) {
 	mapLevels(m.Pix, &[3]levels{levels(table), levels(table[256:]), levels(table[512:])})
 }
 
-// AutoContrast stretches the range of each channel to 0 through 255.
-func AutoContrast(m *Image) {
+// AutoContrast stretches the range of each channel to 0 through 255. If exact is true, it uses integer arithmetic,
+// like Pillow 13.1 and later.
+func AutoContrast(m *Image, exact bool) {
 	low, high := extrema(m.Pix)
 	var t [3]levels
 	for c := range t {
-		t[c].stretch(int(low[c]), int(high[c]))
+		t[c].stretch(int(low[c]), int(high[c]), exact)
 	}
 	mapLevels(m.Pix, &t)
 }
@@ -72,11 +73,17 @@ func (t *levels) setIdentity() {
 	}
 }
 
-// stretch fills the table with a linear mapping from [low, high] to [0, 255]. It rounds as Pillow does, so high may
-// map to 254.
-func (t *levels) stretch(low, high int) {
+// stretch fills the table with a linear mapping from [low, high] to [0, 255]. Unless exact is true, it has the
+// rounding errors of Pillow before version 13.1, so high may map to 254.
+func (t *levels) stretch(low, high int, exact bool) {
 	if high <= low {
 		t.setIdentity()
+		return
+	}
+	if exact {
+		for v := low; v <= high; v++ {
+			t[v] = byte((v - low) * 255 / (high - low))
+		}
 		return
 	}
 	scale := 255 / float64(high-low)

@@ -1,6 +1,8 @@
 """Write color.txt and blur.bin with torchvision and Pillow on x86-64. Run it in this folder.
 
 On arm64, run it in arm64/, and keep only color.txt. It also prints shortHues for hue.go.
+
+Run it twice, with Pillow 13.0 and 13.1. The newer version writes the lines of color.txt that start with "Rounded".
 """
 
 import zlib
@@ -8,6 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import numpy
+import PIL
 from PIL import Image
 from torchvision.transforms import functional
 
@@ -43,12 +46,17 @@ images = [
     for low, count in [(0, 256), (0, 1), (255, 1), (100, 3), (31, 148)]
     for mode in ["RGB", "L"]
 ]
-lines = []
+CHANGED = ("Brightness", "Contrast", "Saturation", "Sharpness", "AutoContrast")
+is_rounded = tuple(map(int, PIL.__version__.split(".")[:2])) >= (13, 1)
+checksums = dict(line.rsplit(" ", 1) for line in Path("color.txt").read_text().splitlines())
 for name, (operation, arguments) in OPERATIONS.items():
+    prefix = "Rounded" if is_rounded and name in CHANGED else ""
     for argument in arguments:
+        if prefix and argument * 255 >= 1 << 31:
+            continue  # the result overflows an int in Pillow, and is undefined
         results = b"".join(operation(image, argument).convert("RGB").tobytes() for image in images)
-        lines.append(f"{name} {argument} {zlib.crc32(results)}\n")
-Path("color.txt").write_text("".join(lines))
+        checksums[f"{prefix}{name} {argument}"] = str(zlib.crc32(results))
+Path("color.txt").write_text("".join(f"{case} {checksum}\n" for case, checksum in checksums.items()))
 
 colors = numpy.arange(1 << 24, dtype="<u4").view("uint8").reshape(4096, 4096, 4)[..., :3]
 print("checksum of all colors with a hue shift of 17:", zlib.crc32(hue(Image.fromarray(colors), 17).tobytes()))
