@@ -5,10 +5,12 @@ import inspect
 import multiprocessing
 import os
 import pickle
+import re
 import signal
 import subprocess
 import sys
 import threading
+from pathlib import Path
 
 import numpy
 import pytest
@@ -68,10 +70,10 @@ class LargeSampleDataset:
 @pytest.mark.parametrize("data", [LargeSampleDataset(), Subset(LargeSampleDataset(), range(1, 12))])
 @pytest.mark.parametrize("collate", [None, lambda samples: default_collate(samples)])
 def test_large_batches_stay_valid_after_loader_is_deleted(data, collate):
-    before = set(os.listdir("/dev/shm"))
     loader = DataLoader(data, 2, num_workers=1, collate_fn=collate, persistent_workers=True)
     kept = [*loader, *loader]
-    assert set(os.listdir("/dev/shm")) <= before
+    mapped = re.findall(r"/dev/shm/[^/\n]+$", Path("/proc/self/maps").read_text(), re.MULTILINE)
+    assert not [name for name in mapped if os.path.exists(name)]  # such a file would outlive a killed process
     del loader
     for got, want in zip(kept, [*TorchDataLoader(data, 2), *TorchDataLoader(data, 2)]):
         assert got.pop("name") == want.pop("name")

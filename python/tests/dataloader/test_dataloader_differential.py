@@ -3,7 +3,7 @@
 Each seed selects a dataset, a sampler, a collate function, loader arguments, an injected fault and a sequence of
 operations. To try more seeds:
 
-    SHARDFEED_DATALOADERS=2000 python -m pytest python/tests/dataloader/test_dataloader_differential.py
+    SHARDFEED_TEST_DATALOADERS=2000 python -m pytest python/tests/dataloader/test_dataloader_differential.py
 """
 
 import dataclasses
@@ -29,7 +29,7 @@ from torch.utils import data
 from torch.utils.data.datapipes.iter import IterableWrapper
 from torch.utils.data.datapipes.map import SequenceWrapper
 
-CASES = int(os.environ.get("SHARDFEED_DATALOADERS", "50"))
+CASES = int(os.environ.get("SHARDFEED_TEST_DATALOADERS", "50"))
 EPOCHS = 3
 MAX_BATCHES = 100  # batches
 WARNINGS = "Length of IterableDataset|This DataLoader will create|'pin_memory' argument"

@@ -4,7 +4,7 @@ With the default seeding, a program must get a warning if it relies on PyTorch's
 
 In the randomized test, each seed generates a program with up to three loaders. To try more seeds:
 
-    SHARDFEED_DATALOADERS=2000 python -m pytest python/tests/dataloader/test_torch_seeds.py
+    SHARDFEED_TEST_DATALOADERS=2000 python -m pytest python/tests/dataloader/test_torch_seeds.py
 """
 
 import itertools
@@ -36,7 +36,7 @@ import shardfeed
 from shardfeed import DataLoader
 from shardfeed._dataloader.seeding import seed_warnings
 
-PROGRAMS = int(os.environ.get("SHARDFEED_DATALOADERS", "30"))
+PROGRAMS = int(os.environ.get("SHARDFEED_TEST_DATALOADERS", "30"))
 DRAWS = {
     "random": lambda: random.gauss(0, 1) + random.randrange(5),
     "numpy": lambda: numpy.random.standard_normal() + numpy.random.beta(1, 2),

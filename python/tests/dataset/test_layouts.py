@@ -1,6 +1,6 @@
 """Compare file, split and label discovery with Hugging Face datasets, on random directory layouts.
 
-SHARDFEED_LAYOUTS sets the number of layouts. docs/formats/files.md lists the intended differences.
+SHARDFEED_TEST_LAYOUTS sets the number of layouts. docs/formats/files.md lists the intended differences.
 """
 
 import json
@@ -118,7 +118,7 @@ def read_row_ids(path, **options):
 
 
 @pytest.mark.filterwarnings("ignore:.*(not read|alphabetical order)")
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SHARDFEED_LAYOUTS", "8"))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SHARDFEED_TEST_LAYOUTS", "8"))))
 def test_file_discovery_matches_hugging_face_datasets(seed, tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     monkeypatch.setattr(datasets.config, "HF_HUB_OFFLINE", True)

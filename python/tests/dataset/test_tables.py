@@ -1,6 +1,6 @@
 """Round-trip tests of random tables written by pandas, Polars and pyarrow.
 
-SHARDFEED_TABLES sets the number of tables.
+SHARDFEED_TEST_TABLES sets the number of tables.
 """
 
 import datetime
@@ -89,7 +89,7 @@ def expected_batch_value(value, kind):
 
 
 @pytest.mark.filterwarnings("error::UserWarning")
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SHARDFEED_TABLES", len(WRITERS)))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SHARDFEED_TEST_TABLES", len(WRITERS)))))
 def test_random_tables_round_trip_in_every_format(tmp_path, monkeypatch, seed):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     rng, writer = random.Random(seed), list(WRITERS)[seed % len(WRITERS)]

@@ -2,7 +2,7 @@
 
 The expected results come from running the same code without deferring.
 
-Set SHARDFEED_TENSOR_PROGRAMS=20000 to run more random programs.
+Set SHARDFEED_TEST_TENSOR_PROGRAMS=20000 to run more random programs.
 """
 
 import functools
@@ -29,7 +29,7 @@ from shardfeed._imaging.runner import NativeRunner
 
 pytestmark = [needs_pending_tensors, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
 
-PROGRAMS = int(os.environ.get("SHARDFEED_TENSOR_PROGRAMS", 400))
+PROGRAMS = int(os.environ.get("SHARDFEED_TEST_TENSOR_PROGRAMS", 400))
 MAX_ELEMENTS = 40_000
 MEAN, STD = [0.5, 0.4, 0.3], [0.2, 0.3, 0.4]
 

@@ -1,6 +1,6 @@
 """Differential tests that run torchvision pipelines natively and in Python, and compare the results.
 
-SHARDFEED_CASES sets the number of random pipelines, and SHARDFEED_SEED sets the first seed.
+SHARDFEED_CASES sets the number of random pipelines, and SHARDFEED_TEST_SEED sets the first seed.
 """
 
 import functools
@@ -39,7 +39,7 @@ from torchvision.transforms import v2
 from shardfeed._native import check
 from shardfeed._native.transforms import translate
 
-FIRST = int(os.environ.get("SHARDFEED_SEED", 0))
+FIRST = int(os.environ.get("SHARDFEED_TEST_SEED", 0))
 CASES = int(os.environ.get("SHARDFEED_CASES", 16))
 both_versions = pytest.mark.parametrize("module", [v1, v2], ids=["v1", "v2"])
 

@@ -33,12 +33,10 @@ def string_literals(annotation):
     ]
 
 
-def test_sample_programs_pass_mypy():
+def test_sample_programs_pass_mypy(tmp_path):
     pytest.importorskip("mypy")
     pytest.importorskip("torch")
-    cache = (
-        Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "shardfeed-mypy"
-    )  # shared with .ci/lint-python
+    cache = os.environ.get("SHARDFEED_TEST_MYPY_CACHE") or tmp_path
     programs = sorted((ROOT / "python/tests/package/testdata/typing").glob("*.py"))
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     command = [sys.executable, "-m", "mypy", "--cache-dir", cache, *programs]
