@@ -36,9 +36,14 @@ def hardware() -> str:
 
 def commit(clone: Path = Path(__file__).parent) -> str:
     """Return the clone's commit hash, with a "-dirty" suffix if it has local changes, or "" if git fails."""
-    describe = ["git", "-C", str(clone), "describe", "--always", "--dirty", "--abbrev=8", "--exclude=*"]
+
+    def git(*arguments: str) -> str:
+        command = ["git", "--no-optional-locks", "-C", str(clone), *arguments]
+        return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
+
     try:
-        return subprocess.run(describe, capture_output=True, text=True, check=True).stdout.strip()
+        is_dirty = git("status", "--porcelain", "--untracked-files=no")  # describe --dirty would write the index
+        return git("rev-parse", "--short=8", "HEAD") + ("-dirty" if is_dirty else "")
     except (OSError, subprocess.CalledProcessError):
         return ""
 
