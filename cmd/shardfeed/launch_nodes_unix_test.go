@@ -129,7 +129,7 @@ func TestKilledNodeStopsOtherNodes(t *testing.T) {
 	t.Parallel()
 	for _, victim := range []int{0, 1} {
 		at, came := freeport.Addr(t), t.TempDir()
-		program := []string{"sh", "-c", "touch " + came + "/$RANK; exec sleep 600"}
+		program := []string{"sh", "-c", `touch "$0/$RANK"; exec sleep 600`, came}
 		nodes := []*node{newLaunchNode(0, 2, at, []string{"--nproc", "1"}, program...), newLaunchNode(1, 2, at, []string{"--nproc", "1"}, program...)}
 		runNodesWithHook(t, func() {
 			eventually(timeouts.Hang/2, func() bool {
