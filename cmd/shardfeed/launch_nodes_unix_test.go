@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 	"github.com/shardfeed/shardfeed/internal/testsupport/timeouts"
@@ -152,21 +153,29 @@ func TestMultiNodeRendezvousErrors(t *testing.T) {
 	runNodes(t, alone)
 	alone.checkStatusAndOutput(t, 1, "the 2 nodes failed to connect to each other at "+at, "rank 1")
 
-	at = freeport.Addr(t)
-	first, second := newLaunchNode(1, 3, at, soon, "true"), newLaunchNode(1, 3, at, soon, "true")
-	zero := newLaunchNode(0, 3, at, soon, "true")
-	runNodes(t, zero, first, second)
-	if !strings.Contains(first.out+second.out, "rank 1") || first.status != 1 || second.status != 1 {
-		t.Errorf("two nodes with the same --node-rank must both fail, and one must mention rank 1; output:\n%s%s", first.out, second.out)
-	}
-
-	at = freeport.Addr(t)
-	zero, one := newLaunchNode(0, 2, at, soon, "true"), newLaunchNode(1, 2, at, soon, "true")
-	one.env = []string{"SHARDFEED_RDZV_SECRET=guessed"}
-	zero.env = []string{"SHARDFEED_RDZV_SECRET=known"}
-	runNodes(t, zero, one)
-	zero.checkStatusAndOutput(t, 1, "failed to connect")
-	one.checkStatusAndOutput(t, 1, "failed to connect", "SHARDFEED_RDZV_SECRET")
+	// In the next two cases, the nodes must reach each other before the timeout.
+	timeouts.Retry(t, 1500*time.Millisecond, func(timeout time.Duration) error {
+		at, options := freeport.Addr(t), []string{"--rdzv-timeout", timeout.String()}
+		first, second := newLaunchNode(1, 3, at, options, "true"), newLaunchNode(1, 3, at, options, "true")
+		runNodes(t, newLaunchNode(0, 3, at, options, "true"), first, second)
+		if !strings.Contains(first.out+second.out, "rank 1") || first.status != 1 || second.status != 1 {
+			return fmt.Errorf("two nodes with the same --node-rank must both fail, and one must mention rank 1; output:\n%s%s", first.out, second.out)
+		}
+		return nil
+	})
+	timeouts.Retry(t, 1500*time.Millisecond, func(timeout time.Duration) error {
+		at, options := freeport.Addr(t), []string{"--rdzv-timeout", timeout.String()}
+		zero, one := newLaunchNode(0, 2, at, options, "true"), newLaunchNode(1, 2, at, options, "true")
+		one.env = []string{"SHARDFEED_RDZV_SECRET=guessed"}
+		zero.env = []string{"SHARDFEED_RDZV_SECRET=known"}
+		runNodes(t, zero, one)
+		zero.checkStatusAndOutput(t, 1, "failed to connect")
+		one.checkStatusAndOutput(t, 1, "failed to connect")
+		if !strings.Contains(one.out, "SHARDFEED_RDZV_SECRET") {
+			return fmt.Errorf("node 1 does not mention SHARDFEED_RDZV_SECRET:\n%s", one.out)
+		}
+		return nil
+	})
 
 	for _, c := range []struct {
 		args []string

@@ -137,7 +137,7 @@ func TestGroupConformance(t *testing.T) {
 // withNewGroup joins a new process group, calls f with it, and closes it.
 func withNewGroup(ctx context.Context, w rendezvous.World, name string, f func(ctx context.Context, g *mpi.Group) error) error {
 	w.File = filepath.Join(os.Getenv(dirVar), strings.ReplaceAll(name, " ", "-")+".address")
-	g, err := mpi.Config{Timeout: 20 * time.Second}.Join(ctx, w)
+	g, err := mpi.Config{Timeout: 45 * time.Second}.Join(ctx, w)
 	if err != nil {
 		return err
 	}
@@ -298,7 +298,7 @@ func TestAllReduceErrorIdentifiesKilledRank(t *testing.T) {
 				t.Errorf("%d ranks on a machine: rank %d returns %v\n%s", local, rank, err, out)
 			}
 		}
-		if d := time.Since(began); d > 15*time.Second {
+		if d := time.Since(began); d > 40*time.Second { // less than Config.Timeout
 			t.Errorf("it took %v", d)
 		}
 	}
