@@ -29,6 +29,37 @@ class Promise(Protocol):
         """Return the image's core, the C object in which Pillow stores the pixels."""
 
 
+class SizedPromise(Promise, Protocol):
+    """A Promise that knows the image's mode and size without computing its pixels."""
+
+    @property
+    def mode(self) -> str: ...
+
+    @property
+    def size(self) -> tuple[int, int]: ...
+
+
+class _CoreStandIn:
+    """Takes the place of a core while Pillow creates an image for it.
+
+    Any attribute that isn't defined here comes from the real core. So if a later Pillow reads another one, the image is
+    computed early, but it is still correct.
+    """
+
+    readonly = 0  # a promise returns a core that owns its memory
+
+    def __init__(self, promise: SizedPromise) -> None:
+        self.mode = promise.mode
+        self.size = promise.size
+        self.promise = promise
+        self.core: object = None
+
+    def __getattr__(self, name: str) -> Any:
+        if self.core is None:
+            self.core = self.promise.get()
+        return getattr(self.core, name)
+
+
 class _MissingCore:
     """A descriptor that computes a lazy image's core on first access."""
 
@@ -64,6 +95,17 @@ def unsupported_version_reason() -> str:
 def is_pillow_supported() -> bool:
     """Report whether lazy images support the installed Pillow version. Pillow must already be imported."""
     return not unsupported_version_reason()
+
+
+def new_image(promise: SizedPromise, like: Any = None) -> Image:
+    """Return a new image whose pixels come from promise. It copies the info of the image like, if given."""
+    stand_in = _CoreStandIn(promise)
+    image: Image = (sys.modules["PIL.Image"].Image() if like is None else like)._new(stand_in)
+    if stand_in.core is None:
+        make_lazy(image, promise)
+    else:
+        vars(image)[_core_name()] = stand_in.core
+    return image
 
 
 def make_lazy(image: Image, promise: Promise) -> None:

@@ -17,12 +17,13 @@ import importlib
 import io
 import math
 import sys
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 import numpy
 
 from .._base.lazy_pixels import has_core
+from .._base.oldest import is_before
 from .._imaging import causes, originals
 from .._imaging.interception import Diversion, Handler
 from . import images, jpeg, rounding
@@ -173,7 +174,8 @@ def _load_file(recording: Recording, self: Any) -> object:
         and isinstance(self.fp, io.IOBase)
         and not self.decoderconfig
     )
-    is_plain_jpeg = is_jpeg and mode in BYTES_PER_PIXEL and self.tile == [("jpeg", (0, 0, *size), 0, (mode, ""))]
+    whole_tiles = ([("jpeg", extents, 0, (mode, ""))] for extents in (None, (0, 0, *size)))  # None since Pillow 13.1
+    is_plain_jpeg = is_jpeg and mode in BYTES_PER_PIXEL and self.tile in whole_tiles
     if not is_plain_jpeg or not is_supported_size(size):
         recording.refused = (
             f"{getattr(self, 'filename', '') or 'a file'} is not a plain JPEG file, so Pillow decoded it"
@@ -192,6 +194,8 @@ def _load_file(recording: Recording, self: Any) -> object:
     # The caller may continue reading from the file.
     if not self._exclusive_fp and len(file) > self.decodermaxblock and not file.endswith(jpeg.END):
         return NotImplemented
+    if not self._exclusive_fp and not _can_read(self, len(file)):
+        return NotImplemented
     if type(file) is not bytes or not jpeg.will_load(file, mode, size):
         if self._exclusive_fp and type(file) is bytes:  # let Pillow decode the bytes already read
             self.fp.close()
@@ -207,6 +211,20 @@ def _load_file(recording: Recording, self: Any) -> object:
         self.fp.close()
     self.fp = None
     return images.PixelAccess(images.defer_file(recording, self, file))
+
+
+def _can_read(image: Any, size: int) -> bool:
+    """Return whether Pillow would read size bytes from the file object that the caller passed to Image.open.
+
+    Since version 13.1, it asks the file descriptor for the length. That fails for a member of a tar file, and is too
+    short for a gzip file.
+    """
+    if type(image.fp) is io.BytesIO or not hasattr(image, "_get_fp_length"):
+        return True
+    try:
+        return bool(image._get_fp_length() >= size)
+    except Exception:
+        return False
 
 
 def _tobytes(recording: Recording, self: Image, *args: object, **kwargs: object) -> object:
@@ -244,11 +262,25 @@ def _convert_mode(spec: ImageSpec, mode: str) -> ImageSpec:
     return spec if mode == spec.mode else spec.then(ImageOperation("gray" if mode == "L" else "rgb"), mode=mode)
 
 
+def _round_box(image: Image, box: Any) -> tuple[int, ...] | None:
+    """Return the corners at which Pillow would crop image, or None if it rejects the four numbers in box.
+
+    Pillow's own code rounds them, because its versions differ in how they round halves, and in the types they accept.
+    """
+    if set(map(type, box)) == {int}:
+        return tuple(box)
+    core = SimpleNamespace(crop=lambda corners: corners[:2])
+    try:  # the boxes are empty, so that Pillow doesn't warn about their size
+        return tuple(v for x, y in (box[:2], box[2:]) for v in pillow().Image._crop(image, core, (x, y, x, y)))
+    except Exception:
+        return None
+
+
 def _crop(recording: Recording, self: Image, box: object = None) -> object:
-    corners = _parse_floats(box, 4)
+    corners = None if _parse_floats(box, 4) is None else _round_box(self, box)
     if corners is None:
         return NotImplemented
-    left, top, right, bottom = map(round, corners)
+    left, top, right, bottom = corners
     size = right - left, bottom - top
     spec = _load_spec(recording, self) if is_supported_size(size) else None
     if spec is None:
@@ -426,7 +458,8 @@ def _expand(recording: Recording, image: Image, border: Any = 0, fill: object = 
     spec = _load_spec(recording, image)
     if spec is None or color is None or not is_supported_size(size):
         return NotImplemented
-    return _defer_result(recording, spec.then(ImageOperation("pad", (*sides, *color)), size))
+    padded = spec.then(ImageOperation("pad", (*sides, *color)), size)
+    return _defer_result(recording, padded, None if is_before("PIL", (13, 1)) else image)  # 13.1 copies the info
 
 
 def _new(recording: Recording, mode: object, size: Any, color: object = 0) -> object:

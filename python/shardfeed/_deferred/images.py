@@ -14,10 +14,7 @@ if TYPE_CHECKING:
 
 
 class Pixels(Deferred):
-    """A placeholder for a deferred image's core, which is Pillow's C object with the pixels.
-
-    It provides the attributes that Image._new uses.
-    """
+    """A placeholder for a deferred image's core, which is Pillow's C object with the pixels."""
 
     def __init__(self, recording: Recording, spec: ImageSpec) -> None:
         super().__init__(recording)
@@ -101,16 +98,14 @@ def new_image(recording: Recording, spec: ImageSpec, like: Any = None) -> Image:
     It copies its info dictionary from the image like, if given.
     """
     recording.cost.add_image(spec, spec.size if like is None else like.size)
-    pixels = Pixels(recording, spec)
-    image: Image = (pillow().Image() if like is None else like)._new(pixels)
-    _defer(image, pixels)
+    image = lazy_pixels.new_image(Pixels(recording, spec), like)
+    recording.track(image, pixels_of, lazy_pixels.make_ordinary)
     return image
 
 
 def new_canvas(recording: Recording, canvas: Canvas) -> Image:
     """Return a solid-color Pillow image whose pixels are allocated only on first use."""
-    image: Image = pillow().Image()._new(canvas)
-    lazy_pixels.make_lazy(image, canvas)
+    image = lazy_pixels.new_image(canvas)
     recording.track(image, pixels_of, lazy_pixels.make_ordinary)
     return image
 

@@ -90,7 +90,7 @@ def has_trailer(file: io.IOBase) -> bool:
 def will_load(file: bytes, mode: str, size: Size) -> bool:
     """Return whether Pillow is certain to decode a JPEG file without an error.
 
-    mode and size must be the values declared in the file's header.
+    mode and size must be the values declared in the file's header, and size must satisfy is_supported_size.
     """
     start = _scan_offset(file)
     accepts = _libjpeg_accepts_cached if start <= _MAX_CACHED_HEADER else _libjpeg_accepts
@@ -132,7 +132,11 @@ def _is_scan_complete(file: bytes, start: int) -> bool:
 
 def _libjpeg_accepts(header: bytes, mode: str, size: Size) -> bool:
     """Return whether libjpeg parses the whole JPEG header without an error and then asks for more data."""
-    width, _ = size
+    width, height = size
+    # The decoder needs an image as high as the header says. Declare one row, so that it needs little memory.
+    for marker, start, _ in _segments(header):
+        if marker in _SEQUENTIAL_FRAMES and header[start + 1 : start + 3] == height.to_bytes(2, "big"):
+            header = header[: start + 1] + b"\0\1" + header[start + 3 :]
     decoder = pillow()._getdecoder(mode, "jpeg", (mode, ""))
     try:
         decoder.setimage(pillow().core.new(mode, (width, 1)), (0, 0, width, 1))

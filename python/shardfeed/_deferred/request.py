@@ -9,9 +9,18 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy
 
 from .._base.hints import Array, Json
-from .._imaging.engine import Buffer, resizes_width_first
+from .._imaging.engine import Buffer, resizes_width_first, rounds_colors
 from .._imaging.runner import NativeRunner
-from .specs import BYTES_PER_PIXEL, Core, ImageOperation, ImageSpec, SourceImage, copy_to_core, copy_from_core
+from .specs import (
+    BYTES_PER_PIXEL,
+    ENHANCERS,
+    Core,
+    ImageOperation,
+    ImageSpec,
+    SourceImage,
+    copy_to_core,
+    copy_from_core,
+)
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -112,6 +121,7 @@ class Request:
         self.buffers = packed[:1]
         self._files = dict(zip(files, packed))
         self._tables = dict(zip(tables, packed[len(files) :]))
+        self._rounds_colors = rounds_colors()
         sources = [self._encode_source(source, outputs) for source, outputs in by_source.items()]
         self.fields = {"WidthFirst": resizes_width_first(), "Sources": sources}
 
@@ -132,7 +142,7 @@ class Request:
     def _result(self, output: Output) -> Json:
         buffer = output.buffer
         self.buffers.append(buffer)
-        operations = [_encode_operation(operation) for operation in output.spec.operations if operation.op != "rgb"]
+        operations = [self._operation(operation) for operation in output.spec.operations if operation.op != "rgb"]
         result = {
             "Steps": operations,
             "Channels": len(output.spec.mode),
@@ -149,10 +159,10 @@ class Request:
             ]
         return result
 
-
-def _encode_operation(operation: ImageOperation) -> Json:
-    return (
-        {"Op": operation.op, "Table": b64encode(operation.table).decode()}
-        if operation.table
-        else {"Op": operation.op, "Args": operation.args}
-    )
+    def _operation(self, operation: ImageOperation) -> Json:
+        op, args, table = operation
+        if table:
+            return {"Op": op, "Table": b64encode(table).decode()}
+        if op in ENHANCERS or op == "autocontrast":
+            return {"Op": op, "Args": args, "RoundColors": self._rounds_colors}
+        return {"Op": op, "Args": args}

@@ -15,6 +15,7 @@ from __future__ import annotations
 import importlib
 import io
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 import numpy
 
@@ -32,6 +33,9 @@ from .specs import (
     pillow,
     replay,
 )
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
 
 DECODING = "the decoding of JPEG files"
 
@@ -100,12 +104,18 @@ def _test_specs(runner: NativeRunner) -> Iterator[ImageSpec]:
     picture.save(file, "JPEG")
     yield ImageSpec(SourceImage(file.getvalue(), "RGB", _SIZE), (), "RGB", _SIZE)
 
-    pixels = runner.engine.buffer(BYTES_PER_PIXEL["RGB"] * width * height)
-    copy_from_core(picture.im, pixels.array)
-    spec = ImageSpec(SourceImage(pixels, "RGB", _SIZE), (), "RGB", _SIZE)
+    spec = _spec_of(runner, picture)
     yield spec.then(ImageOperation("gray"), mode="L")
     for operation, size in _test_operations():
         yield spec.then(operation, size)
+    # Stretching this range of levels gives different pixels in floating-point and in integer arithmetic.
+    yield _spec_of(runner, pillow().fromarray(noise.clip(118, 237))).then(ImageOperation("autocontrast"))
+
+
+def _spec_of(runner: NativeRunner, picture: Image) -> ImageSpec:
+    pixels = runner.engine.buffer(BYTES_PER_PIXEL["RGB"] * picture.width * picture.height)
+    copy_from_core(picture.im, pixels.array)
+    return ImageSpec(SourceImage(pixels, "RGB", picture.size), (), "RGB", picture.size)
 
 
 def _test_operations() -> Iterator[tuple[ImageOperation, Size]]:

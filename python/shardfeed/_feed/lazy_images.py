@@ -81,12 +81,8 @@ def make_lazy_image(content: Content) -> Any:
 
     This relies on Pillow's internals, so with an unknown version of Pillow, the image is decoded immediately.
     """
-    empty = pillow().Image.Image()  # comes first because is_pillow_supported requires Pillow to be imported
-    if not lazy_pixels.is_pillow_supported():
-        return content.image()
-    image = empty._new(content)  # takes the mode and size from content
-    lazy_pixels.make_lazy(image, content)
-    return image
+    pillow()  # is_pillow_supported requires Pillow to be imported
+    return lazy_pixels.new_image(content) if lazy_pixels.is_pillow_supported() else content.image()
 
 
 def content_of(value: Any) -> Content | None:

@@ -131,10 +131,7 @@ class Original:
             if header.format != "TIFF":
                 image._exif = None
         elif lazy_pixels.is_pillow_supported() and header.mode not in ("P", "PA"):
-            # Create a lazy image, which calls self.get when its pixels are first used. Pillow's _new expects a pixel
-            # buffer. self can stand in for one, because _new reads only its mode and size (except for palette modes).
-            image = pillow().Image.Image()._new(self)
-            lazy_pixels.make_lazy(image, self)
+            image = lazy_pixels.new_image(self)  # it calls self.get when its pixels are first used
         else:  # a palette image, or a Pillow version that lazy_pixels does not support
             image = self.decoded().copy()
         image.info = dict(header.info)

@@ -22,6 +22,7 @@ import numpy
 
 from .._base.forks import after_fork
 from .._base.hints import Array, Json
+from .._base.oldest import is_before
 from .._feed.calls import Calls, Ended
 from .._feed.launch import connect, kill, launch, send
 
@@ -463,6 +464,11 @@ def _after_fork() -> None:
 def resizes_width_first() -> bool:
     """Return whether the imported Pillow always resizes the width before the height."""
     return int(sys.modules["PIL"].__version__.partition(".")[0]) < 13
+
+
+def rounds_colors() -> bool:
+    """Return whether the imported Pillow has the newer arithmetic in Image.blend and ImageOps.autocontrast."""
+    return not is_before("PIL", (13, 1))
 
 
 def _kill_and_close(process: subprocess.Popen[bytes], messages: socket.socket, calls: Calls) -> None:

@@ -7,7 +7,7 @@ from typing import Any, Callable, NamedTuple
 
 from .._base.hints import Json, Transform
 from .._imaging import originals
-from .._imaging.engine import resizes_width_first
+from .._imaging.engine import resizes_width_first, rounds_colors
 from . import arguments
 from .arguments import Refusal, parse_int, parse_range, parse_number, unsupported
 
@@ -137,7 +137,7 @@ def _is_at_least(state: ImageState, height: int, width: int) -> bool:
 
 def _center_crop(transform: Transform, v2: bool, state: ImageState) -> Translated:
     height, width = arguments.size("size", transform.size)
-    info = KEPT if _is_at_least(state, height, width) else UNKNOWN  # padding drops most of Image.info
+    info = KEPT if _is_at_least(state, height, width) else UNKNOWN  # before Pillow 13.1, padding drops most info
     return {"Op": "CenterCrop", "Height": height, "Width": width}, state.with_info(info)._replace(
         min_size=(height, width)
     )
@@ -190,6 +190,7 @@ def _augmentation_policy(transform: Transform, v2: bool, state: ImageState) -> T
         "Bins": bins,
         "Interpolation": arguments.interpolation(transform.interpolation, v2, state.form == PICTURE),
         "Fill": _fill(transform, v2, state),
+        "RoundColors": rounds_colors(),
         "V2": v2,
     }
     if cls.__name__ == "RandAugment":
@@ -201,7 +202,7 @@ def _augmentation_policy(transform: Transform, v2: bool, state: ImageState) -> T
 
 
 def _color_jitter(transform: Transform, v2: bool, state: ImageState) -> Translated:
-    op: Op = {"Op": "ColorJitter", "V2": v2}
+    op: Op = {"Op": "ColorJitter", "RoundColors": rounds_colors(), "V2": v2}
     for name in ("brightness", "contrast", "saturation", "hue"):
         value = getattr(transform, name)
         op[name.title()] = None if value is None else parse_range(name, value)

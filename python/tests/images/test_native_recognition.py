@@ -98,6 +98,13 @@ def test_resize_axis_order_depends_on_pillow_version(monkeypatch, version, width
     assert translate(v1.Resize(8)).ops[0]["WidthFirst"] is width_first
 
 
+@pytest.mark.parametrize("version, rounds", [("9.5.0.post1", False), ("13.0.0", False), ("13.1.0", True)])
+def test_color_rounding_depends_on_pillow_version(monkeypatch, version: str, rounds: bool) -> None:
+    monkeypatch.setattr("PIL.__version__", version)
+    for transform in v1.ColorJitter(0.4), v1.RandAugment(), v1.TrivialAugmentWide():
+        assert translate(transform).ops[0]["RoundColors"] is rounds
+
+
 def test_translate_stops_at_timm_specific_transforms():
     timm = pytest.importorskip("timm")
     evaluation, training = (translate(timm.data.create_transform(224, is_training=each)) for each in (False, True))

@@ -16,7 +16,7 @@ from image_folders import ROWS, no_warnings, same_as_python, write_folder  # noq
 from torchvision import transforms as v1
 from torchvision.datasets import ImageFolder
 
-from shardfeed._deferred import rounding, specs
+from shardfeed._deferred import request, rounding, specs
 from shardfeed._imaging import NativeRunner, stock
 
 SIZE = 150, 140  # width and height of the test images
@@ -100,6 +100,13 @@ def test_only_the_mismatched_operation_falls_back_to_pillow(root, computed, monk
     inject_rounding_mismatch(monkeypatch, name)
     assert same_as_python(AllOperationsDataset(root))["refused"] == rounding.reason(name)
     assert computed == {*CALLS, rounding.DECODING} - {name}
+
+
+def test_color_arithmetic_of_another_pillow_version_is_detected(root, computed, monkeypatch) -> None:
+    rounds = request.rounds_colors()
+    monkeypatch.setattr(request, "rounds_colors", lambda: not rounds)
+    same_as_python(AllOperationsDataset(root))
+    assert {*CALLS} - computed == {*specs.ENHANCERS, "autocontrast"}
 
 
 def test_resize_stays_native_if_decoding_falls_back_to_pillow(root, computed, monkeypatch):

@@ -118,12 +118,8 @@ class Original:
         return self._make_lazy_image(pillow().ImageOps.exif_transpose(pixel).info)
 
     def _make_lazy_image(self, info: dict[Any, Any]) -> Image:
-        empty = pillow().Image.Image()
-        if lazy_pixels.is_pillow_supported():
-            image: Image = empty._new(self)
-            lazy_pixels.make_lazy(image, self)
-        else:
-            image = self.decoded().copy()
+        pillow()  # is_pillow_supported requires Pillow to be imported
+        image = lazy_pixels.new_image(self) if lazy_pixels.is_pillow_supported() else self.decoded().copy()
         image.info = info
         return image
 
