@@ -18,13 +18,33 @@ const maxValueBytes = 64 << 10
 
 // Reader reads a single JSON document incrementally.
 type Reader struct {
-	in   io.LimitedReader // limits how far the decoder reads for the next value
+	in   input
 	json *json.Decoder
+}
+
+// input limits how far the decoder reads for the next value. It records why it ran out, because the decoder reports that
+// with different errors in different releases of Go.
+type input struct {
+	io.LimitedReader
+	end error // errTooLong or errTruncated, after the decoder has asked for more than it can get
+}
+
+func (in *input) Read(p []byte) (int, error) {
+	n, err := in.LimitedReader.Read(p)
+	if n > 0 && err == io.EOF {
+		return n, nil // the decoder may need no more
+	}
+	if err == io.EOF && in.N == 0 {
+		in.end = errTooLong
+	} else if err == io.EOF {
+		in.end = errTruncated
+	}
+	return n, err
 }
 
 // New returns a Reader that reads from r.
 func New(r io.Reader) *Reader {
-	s := &Reader{in: io.LimitedReader{R: r}}
+	s := &Reader{in: input{LimitedReader: io.LimitedReader{R: r}}}
 	s.json = json.NewDecoder(&s.in)
 	s.json.DisallowUnknownFields()
 	return s
@@ -60,17 +80,18 @@ func (s *Reader) readItems(open json.Delim, kind string, next func() error) erro
 	}
 	for {
 		s.in.N = maxValueBytes
-		if !s.json.More() {
+		hasMore := s.json.More()
+		if s.in.end != nil {
+			return s.in.end
+		}
+		if !hasMore {
 			break
 		}
 		if err := next(); err != nil {
 			return err
 		}
 	}
-	t, err := s.token()
-	if err == nil && t != open+2 { // in ASCII the closing bracket is the opening one plus 2
-		return errTooLong // More reached the read limit in the white space before t
-	}
+	_, err := s.token() // the closing bracket
 	return err
 }
 
@@ -95,7 +116,7 @@ func (*discardedValue) UnmarshalJSON([]byte) error { return nil }
 func (s *Reader) End() error {
 	s.in.N = maxValueBytes
 	switch t, err := s.json.Token(); {
-	case err == io.EOF && s.in.N > 0:
+	case err == io.EOF && s.in.end == errTruncated:
 		return nil
 	case err != nil:
 		return s.translateError(err)
@@ -121,10 +142,10 @@ func (s *Reader) translateError(err error) error {
 	switch {
 	case err == nil || isFileError:
 		return err
-	case !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
-		return fmt.Errorf("malformed JSON: %w", err)
-	case s.in.N == 0:
-		return errTooLong
+	case s.in.end != nil:
+		return s.in.end
+	case errors.Is(err, io.ErrUnexpectedEOF): // from the underlying reader, such as a decompressor
+		return errTruncated
 	}
-	return errTruncated
+	return fmt.Errorf("malformed JSON: %w", err)
 }

@@ -109,3 +109,13 @@ func FuzzRead(f *testing.F) {
 		}
 	})
 }
+
+func TestEveryPrefixIsCalledTruncated(t *testing.T) {
+	const text = `{"a": [1, {"b": null}], "skip": [true, "x"] , "c": "d", "e": -1.5e3 }`
+	for n := range len(text) {
+		in := New(strings.NewReader(text[:n]))
+		if err := in.Object(func(string) error { return in.Skip() }); err != errTruncated {
+			t.Errorf("%s: got %v, want %v", text[:n], err, errTruncated)
+		}
+	}
+}
