@@ -48,6 +48,9 @@ func (p *jsonParser) decodeScalar(dst reflect.Value) error {
 		if isTime || isPlainString {
 			return setText(dst, p.Unquote())
 		}
+	case t.Kind() == reflect.Bool && !hasMethods && (p.Peek() == 't' || p.Peek() == 'f'):
+		dst.SetBool(p.Raw() == "true") // much faster than a json.Decoder for each value
+		return nil
 	case isNumberType && !usesMethods:
 		text := p.Raw()
 		err := p.setNumber(dst, text, encoding)
