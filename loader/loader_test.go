@@ -329,7 +329,7 @@ func TestFetchErrorsReportEpochAndStep(t *testing.T) {
 		{name: "panic", at: func() error { panic("boom") }, want: "panic: boom\n"},
 		{name: "panic with an error", at: func() error { panic(cause) }, want: "panic: no such file\n", is: cause},
 		{name: "panic of the runtime", at: func() error { return fmt.Errorf("%d", index[3]) }, want: "panic: runtime error: index out of range [3] with length 0\n"},
-		{name: "panic with nil", at: func() error { panic(nil) }, want: "panic: panic called with nil argument"},
+		{name: "panic with nil", at: func() error { panic(nil) }, want: "panic: " + new(runtime.PanicNilError).Error()},
 		{name: "goexit", at: func() error { runtime.Goexit(); return nil }, want: "cannot load the batch because the fetch function called runtime.Goexit instead of returning"},
 	} {
 		for _, workers := range []int{1, 2, 5} {
