@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"image"
+	"image/jpeg"
+	"image/png"
 	"io"
 	"math/rand/v2"
 	"strings"
@@ -173,7 +175,9 @@ func wrapDecodeError(err error) error {
 		return fmt.Errorf("images: cannot decode the image: %w; remove the column's mode, type and layout options, "+
 			"and decode it yourself in a transform", err)
 	}
-	if strings.Contains(err.Error(), "unsupported") {
+	_, isUnsupportedJPEG := errors.AsType[jpeg.UnsupportedError](err)
+	_, isUnsupportedPNG := errors.AsType[png.UnsupportedError](err)
+	if isUnsupportedJPEG || isUnsupportedPNG || strings.Contains(err.Error(), "unsupported") { // other decoders have only the word
 		return fmt.Errorf("images: %w; convert the image to PNG so that it can be decoded", err)
 	}
 	return fmt.Errorf("images: %w", err)

@@ -27,7 +27,7 @@ func LacksLibrary(file []byte) bool {
 // reports the missing library rather than a corrupt file.
 func adaptJPEGReader[T any](read func(io.Reader) (T, error)) func([]byte) (T, error) {
 	return func(file []byte) (T, error) {
-		result, err := read(bytes.NewReader(file))
+		result, err := readStandardJPEG(read, file)
 		if err == nil {
 			return result, nil
 		}
@@ -37,6 +37,50 @@ func adaptJPEGReader[T any](read func(io.Reader) (T, error)) func([]byte) (T, er
 		}
 		return result, err
 	}
+}
+
+var errSubsampling = jpeg.UnsupportedError("luma/chroma subsampling ratio")
+
+// readStandardJPEG calls read, which is jpeg.Decode or jpeg.DecodeConfig, unless the file has unusual chroma subsampling.
+// Go 1.26 rejects such a file, and Go 1.27 decodes it. Rejecting it here gives every build the same rows.
+func readStandardJPEG[T any](read func(io.Reader) (T, error), file []byte) (result T, err error) {
+	for marker, data := range jpegSegments(file) {
+		if marker == startOfScan {
+			break
+		}
+		isFrame := baselineFrame <= marker && marker <= progressiveFrame
+		has8Bits := bytes.HasPrefix(data, []byte{8}) // libjpeg-turbo would not help with other depths
+		if isFrame && has8Bits && hasUnusualSubsampling(data) {
+			return result, errSubsampling
+		}
+	}
+	return read(bytes.NewReader(file))
+}
+
+// hasUnusualSubsampling reports whether a frame header has valid sampling factors other than those of 4:4:4, 4:4:0, 4:2:2,
+// 4:2:0, 4:1:1 and 4:1:0, or for four components, other than those that Adobe's programs write.
+func hasUnusualSubsampling(frame []byte) bool {
+	const firstFactors, componentSize = 7, 3 // in bytes
+	var factors []byte                       // for each component, the horizontal factor in the high 4 bits, then the vertical one
+	for i := firstFactors; i < len(frame); i += componentSize {
+		h, v := frame[i]>>4, frame[i]&15
+		if min(h, v) < 1 || max(h, v) > 4 {
+			return false // the file is corrupt
+		}
+		factors = append(factors, frame[i])
+	}
+	if slices.ContainsFunc(factors, func(f byte) bool { return f>>4 == 3 || f&15 == 3 }) {
+		return true
+	}
+	switch len(factors) {
+	case 3:
+		luma, chroma := factors[0], factors[1]
+		dividesLuma := (luma>>4)%(chroma>>4) == 0 && (luma&15)%(chroma&15) == 0
+		return luma&15 == 4 || !dividesLuma || factors[2] != chroma
+	case 4:
+		return string(factors) != "\x11\x11\x11\x11" && string(factors) != "\x22\x11\x11\x22"
+	}
+	return false
 }
 
 // turboOnlyFeature returns the name of a feature in a JPEG file that libjpeg-turbo supports but image/jpeg does not,
@@ -52,15 +96,17 @@ func turboOnlyFeature(file []byte, err error) string {
 			fromLastScan = file[cap(file)-cap(data):]
 		}
 	}
-	unsupported, _ := errors.AsType[jpeg.UnsupportedError](err)
+	_, isUnsupported := errors.AsType[jpeg.UnsupportedError](err)
+	frame := slices.Concat(header[baselineFrame], header[extendedFrame], header[progressiveFrame])
+	hasFourChannels := len(frame) > 5 && frame[0] == 8 && frame[5] == 4 // the bits per sample, and the number of components
 	switch {
 	case !bytes.Contains(fromLastScan, []byte{0xff, endOfImage}):
 		return "" // a truncated file is invalid for every decoder
 	case header[arithmeticFrame] != nil || header[arithmeticProgressiveFrame] != nil:
 		return "arithmetic coding"
-	case unsupported == "luma/chroma subsampling ratio":
+	case err == errSubsampling:
 		return "unusual chroma subsampling"
-	case unsupported == "unknown color model: 4-component JPEG doesn't have Adobe APP14 metadata":
+	case isUnsupported && hasFourChannels && !bytes.HasPrefix(header[firstApplication+14], []byte("Adobe")):
 		return "four channels and no Adobe segment"
 	case stdlibMiscountsRestarts(header):
 		return "restart markers in several scans"

@@ -1,7 +1,6 @@
 package images
 
 import (
-	"bytes"
 	"image"
 	"image/jpeg"
 	"sync"
@@ -62,7 +61,7 @@ func (c *codec) decodeTurbo(s source, downscale int) (lineReader, error) {
 	if warned {
 		// libjpeg-turbo only warns, whether the file has a few harmless stray bytes or half the image is missing. Use
 		// image/jpeg to tell these cases apart, because it fails only in the second.
-		_, err = jpeg.Decode(bytes.NewReader(s.file))
+		_, err = readStandardJPEG(jpeg.Decode, s.file)
 	}
 	if err != nil {
 		return nil, err
