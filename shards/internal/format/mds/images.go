@@ -87,8 +87,10 @@ func pilToPNG(data []byte) (format.Image, error) {
 			"convert the images to RGB before you write the dataset", mode)
 	}
 	var file bytes.Buffer
-	err = (&png.Encoder{CompressionLevel: png.NoCompression}).Encode(&file, m)
-	return file.Bytes(), err
+	if err := (&png.Encoder{CompressionLevel: png.NoCompression}).Encode(&file, m); err != nil {
+		return nil, err
+	}
+	return reframePNG(file.Bytes())
 }
 
 // imageShapesDiffer reports whether the images in the named "pil" column differ in width or channel count, so that
