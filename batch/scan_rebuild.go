@@ -1,12 +1,12 @@
 package batch
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"math"
 	"strconv"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
@@ -79,9 +79,6 @@ func (s *scanner) appendNonFinite(text []byte, x float64) ([]byte, error) {
 
 // appendQuoted appends s to text as a quoted JSON string, without HTML escaping.
 func appendQuoted(text []byte, s string) []byte {
-	buffer := bytes.NewBuffer(text)
-	encoder := json.NewEncoder(buffer)
-	encoder.SetEscapeHTML(false)
-	_ = encoder.Encode(s) // a string can't fail
-	return bytes.TrimSuffix(buffer.Bytes(), []byte("\n"))
+	text, _ = stablejson.Append(text, s) // a string can't fail
+	return text
 }

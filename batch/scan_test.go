@@ -160,6 +160,9 @@ func tryFromStructs[T any](value T) error {
 func TestFromStructsRejectsValuesThatCannotRoundTrip(t *testing.T) {
 	for i, err := range []error{
 		tryFromStructs([]string{"\xff"}),
+		tryFromStructs(map[string]int{"a\xff": 1}),
+		tryFromStructs(map[string]any{"a": []any{"\ufffd", "\xe2\x82"}}),
+		tryFromStructs([]struct{ Text *string }{{new("\xff")}}),
 		tryFromStructs([][]float64{{math.NaN()}}),
 		tryFromStructs(make(chan int)),
 		tryFromStructs(&struct{ Y *int }{}),

@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"strconv"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 )
 
 // This file converts text and nulls to Go values for Scan.
@@ -37,7 +39,7 @@ func setText(dst reflect.Value, text string) error {
 		return nil
 	}
 	// Let encoding/json handle the rest, such as interfaces and types with UnmarshalJSON.
-	quoted, _ := json.Marshal(text) // cannot fail for a string
+	quoted, _ := stablejson.Marshal(text) // cannot fail for a string
 	return json.Unmarshal(quoted, dst.Addr().Interface())
 }
 

@@ -1,7 +1,6 @@
 package batch
 
 import (
-	"bytes"
 	"encoding"
 	"encoding/binary"
 	"encoding/json"
@@ -9,6 +8,8 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 )
 
 // This file encodes one field of a user's struct as a column for FromStructs.
@@ -146,16 +147,8 @@ func encodeText(v reflect.Value) ([]byte, error) {
 // encodeJSON is like json.Marshal, but fails instead of silently replacing invalid UTF-8.
 func encodeJSON(v reflect.Value) ([]byte, error) {
 	text, err := json.Marshal(v.Addr().Interface())
-	if !hasCustomEncoding(v.Type()) && hasReplacementEscape(text) {
+	if err == nil && !hasCustomEncoding(v.Type()) && stablejson.ReplacesInvalid(text, v.Addr().Interface()) {
 		return nil, errors.New("cannot encode invalid UTF-8 as JSON; use []byte instead of string")
 	}
 	return text, err
-}
-
-// hasReplacementEscape reports whether JSON contains the escape \ufffd, which json.Marshal writes only for invalid
-// UTF-8.
-func hasReplacementEscape(text []byte) bool {
-	// Remove the escaped backslashes first, because \\ufffd is only a backslash followed by letters.
-	text = bytes.ReplaceAll(text, []byte(`\\`), nil)
-	return bytes.Contains(text, []byte(`\ufffd`))
 }

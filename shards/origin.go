@@ -2,7 +2,6 @@ package shards
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"os"
 	"reflect"
@@ -10,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
@@ -133,7 +133,7 @@ func (o Options) describe() string {
 			}
 		}
 		if field.IsExported() && !value.IsZero() {
-			set = append(set, field.Name+"="+strings.TrimPrefix(fmt.Sprintf("%#v", value), field.Type.String()))
+			set = append(set, field.Name+"="+strings.TrimPrefix(stabletext.Sprintf("%#v", value), field.Type.String()))
 		}
 	}
 	return strings.Join(set, " ")

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
@@ -24,10 +25,10 @@ func (t *Table) Snapshot() []byte { return t.snapshot }
 
 func computeVersion(rows mapped.Reader, files []source.File, opts Options) string {
 	hash, key := sha256.New(), cache.Identity(rows)
-	fmt.Fprintf(hash, "%q %d %v %q %q\n", key, opts.MaxLength, opts.Fill, opts.FillText, opts.Matrices)
+	stabletext.Fprintf(hash, "%q %d %v %q %q\n", key, opts.MaxLength, opts.Fill, opts.FillText, opts.Matrices)
 	// MaxLength also truncates these columns
 	if lists := opts.readOptions().AsLists; opts.MaxLength > 0 && len(lists) > 0 && !opts.Whole {
-		fmt.Fprintf(hash, "%q\n", slices.Compact(slices.Sorted(slices.Values(lists))))
+		stabletext.Fprintf(hash, "%q\n", slices.Compact(slices.Sorted(slices.Values(lists))))
 	}
 	if key == "" {
 		dir, _ := os.Getwd() // if this fails, no relative path could have been opened
@@ -35,7 +36,7 @@ func computeVersion(rows mapped.Reader, files []source.File, opts Options) strin
 			if !filepath.IsAbs(f.Name) {
 				f.Name = slashpath.Join(dir, f.Name)
 			}
-			fmt.Fprintf(hash, "%q %d %q\n", slashpath.Clean(f.Name), f.Size, f.Version())
+			stabletext.Fprintf(hash, "%q %d %q\n", slashpath.Clean(f.Name), f.Size, f.Version())
 		}
 	}
 	return fmt.Sprintf("%.16x", hash.Sum(nil))

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
@@ -64,7 +65,7 @@ const (
 
 // String returns the stored form, which is "" for the zero Meaning.
 func (m Meaning) String() string {
-	text, _ := json.Marshal(m) // marshaling these field types cannot fail
+	text, _ := stablejson.Marshal(m) // marshaling these field types cannot fail
 	if string(text) == "{}" {
 		return ""
 	}

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 )
 
 // encodeResults returns a function that calls process, and encodes its results as JSON lines.
@@ -29,19 +30,19 @@ func encodeResults[T any](process func(context.Context, *batch.Batch) ([]T, erro
 			return nil, fmt.Errorf("the process function returned %d results, but %d are expected; return one for each of "+
 				"the first Batch.Rows() rows (%d), and one for each entry of Batch.Dropped (%d)", len(results), want, b.Rows(), len(b.Dropped))
 		}
-		var lines bytes.Buffer
-		encoder := json.NewEncoder(&lines)
+		var lines []byte
 		for i := range results {
 			// Passing a pointer lets the encoder find a MarshalJSON method with a pointer receiver.
-			err := encoder.Encode(&results[i])
+			line, err := stablejson.Marshal(&results[i])
 			if err == nil {
 				err = checkEncodable(reflect.ValueOf(&results[i]).Elem(), 0)
 			}
 			if err != nil {
 				return nil, fmt.Errorf("cannot encode result %d of the batch with the samples %v as JSON: %w", i, b.Samples[:b.Rows()], err)
 			}
+			lines = append(append(lines, line...), '\n')
 		}
-		return lines.Bytes(), nil
+		return lines, nil
 	}
 }
 

@@ -2,9 +2,9 @@ package typed
 
 import (
 	"bytes"
-	"encoding/json"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
@@ -41,7 +41,7 @@ func ClassFeature(classes []string) string {
 	if len(classes) == 0 {
 		return ""
 	}
-	text, _ := json.Marshal(map[string]any{"_type": "ClassLabel", "names": classes}) // marshaling strings cannot fail
+	text, _ := stablejson.Marshal(map[string]any{"_type": "ClassLabel", "names": classes}) // marshaling strings cannot fail
 	return string(text)
 }
 

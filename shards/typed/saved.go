@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
@@ -57,7 +58,7 @@ func Save(table string, w *Writer, note json.RawMessage) (err error) {
 			return err
 		}
 	}
-	line, err := json.Marshal(Saved{Note: note, Unfinished: rows})
+	line, err := stablejson.Marshal(Saved{Note: note, Unfinished: rows})
 	if err != nil {
 		return err
 	}

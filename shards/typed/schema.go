@@ -8,6 +8,7 @@ import (
 
 	"github.com/apache/arrow/go/v15/arrow"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -149,7 +150,7 @@ type fieldFeatures []coltype.Field
 func (fields fieldFeatures) MarshalJSON() ([]byte, error) {
 	text := []byte{'{'}
 	for i, f := range fields {
-		member, err := json.Marshal(map[string]any{f.Name: huggingFaceFeature(f)})
+		member, err := stablejson.Marshal(map[string]any{f.Name: huggingFaceFeature(f)})
 		if err != nil {
 			return nil, err
 		}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/owned"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
@@ -47,7 +48,8 @@ func (r Rows) Load(ctx context.Context, open, write func(context.Context, *os.Fi
 	if err != nil {
 		return err
 	}
-	dir := slashpath.Join(Absolute(root), fmt.Sprintf("%s-%.8x", rowsKind, sha256.Sum256(fmt.Appendf(nil, "%d %q %s", Version, r.Files, r.Layout))))
+	key := stabletext.Sprintf("%d %q %s", Version, r.Files, r.Layout)
+	dir := slashpath.Join(Absolute(root), fmt.Sprintf("%s-%.8x", rowsKind, sha256.Sum256([]byte(key))))
 	use := func() error {
 		f, err := os.Open(slashpath.Join(dir, rowsName))
 		if err != nil {

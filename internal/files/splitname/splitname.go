@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 )
 
 // Keywords maps each keyword to the split that it denotes. Except for t10k, the keywords are those of the Hugging
@@ -17,7 +19,7 @@ var Keywords = map[string]string{
 
 // Words splits name into lowercase runs of letters. It replaces "t10k" with "test".
 func Words(name string) []string {
-	name = strings.ReplaceAll(strings.ToLower(name), "t10k", "test")
+	name = strings.ReplaceAll(strings.ToLower(stabletext.Mask(name)), "t10k", "test")
 	return strings.FieldsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) })
 }
 

@@ -11,6 +11,7 @@ import (
 	"os"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards"
@@ -32,14 +33,14 @@ type section struct {
 
 // Hash returns a hash of the Go representation of values.
 func Hash(values ...any) string {
-	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%#v", values)))
+	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(stabletext.Sprintf("%#v", values))))
 }
 
 // HashListing hashes the names, sizes and versions of files. Copies of the files have the same hash.
 func HashListing(files []shards.OriginFile) string {
 	hash := sha256.New()
 	for _, f := range files {
-		fmt.Fprintf(hash, "%q %d %q\n", f.Name, f.Size, f.Version)
+		stabletext.Fprintf(hash, "%q %d %q\n", f.Name, f.Size, f.Version)
 	}
 	return fmt.Sprintf("%.16x", hash.Sum(nil))
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
@@ -26,7 +27,7 @@ func (s State) Text(set *view.Set) string {
 	if !s.needsJSON() {
 		return set.Describe()
 	}
-	text, _ := json.Marshal(s) // cannot fail, since the state has only strings and integers
+	text, _ := stablejson.Marshal(s) // cannot fail, since the state has only strings and integers
 	return jsonPrefix + string(text)
 }
 

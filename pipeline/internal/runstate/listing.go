@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
@@ -25,7 +26,7 @@ func fingerprintFiles(s *view.Set, maxFiles int) (f FilesFingerprint) {
 			if f.Count == maxFiles {
 				break
 			}
-			fmt.Fprintf(hash, "%q %d\n", name, size)
+			stabletext.Fprintf(hash, "%q %d\n", name, size)
 			f.Count++
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -58,7 +59,7 @@ func (s State) encode() string {
 			s.Stages[i].Length, s.Stages[i].Weights = 0, nil
 		}
 	}
-	text, _ := json.Marshal(s) // cannot fail, since the state has only strings and integers
+	text, _ := stablejson.Marshal(s) // cannot fail, since the state has only strings and integers
 	return s.formatPrefix() + string(text)
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 )
 
@@ -38,7 +39,7 @@ func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 		cfg.Version = fmt.Sprint(b.Size, " ", hashNumbers(b.Lengths))
 		cfg.Given = func(context.Context) ([]float64, error) { return b.Lengths, nil }
 	} else {
-		cfg.Version = fmt.Sprintf("%v %q %s", b.Size, b.Column, fixed.Version())
+		cfg.Version = stabletext.Sprintf("%v %q %s", b.Size, b.Column, fixed.Version())
 		cfg.Given = func(ctx context.Context) ([]float64, error) { return fixed.readLengthColumn(ctx, b.Column) }
 	}
 	for _, t := range tables {

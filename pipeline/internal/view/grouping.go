@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/base/intmath"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 )
@@ -51,7 +52,7 @@ func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 	tables := s.tables()
 	version := fmt.Sprint(s.properties) // identifies the rows in the plan's cache key
 	for _, t := range tables {
-		version += fmt.Sprintf(" %s %q", t.lengthReader.Version(), t.tokenColumn)
+		version += stabletext.Sprintf(" %s %q", t.lengthReader.Version(), t.tokenColumn)
 	}
 	cfg := groups.Config{
 		Strategy: strategy,

@@ -2,7 +2,6 @@ package cache
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"os"
@@ -13,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
@@ -157,10 +158,10 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 		whole = ipcfile.Whole{}
 	}
 	d.identity = identityOf(in.format.Name, d.opts, whole, plan, sourceDir)
-	planJSON, _ := json.Marshal(plan) // includes the plan's warnings, because the entry stores them
-	variant := fmt.Sprintf("%#v", whole)
+	planJSON, _ := stablejson.Marshal(plan) // includes the plan's warnings, because the entry stores them
+	variant := stabletext.Sprintf("%#v", whole)
 	if in.hasFlatIndex() {
-		variant = fmt.Sprintf("%#v", ipcfile.Whole{})
+		variant = stabletext.Sprintf("%#v", ipcfile.Whole{})
 	} else if opts.Format.ImageNames {
 		variant += " with image names"
 	}

@@ -1,13 +1,14 @@
 package cache
 
 import (
-	"encoding/json"
 	"fmt"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/csv"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -52,10 +53,10 @@ func identityOf(formatName string, opts Options, whole ipcfile.Whole, plan *form
 		rows.Notes = nil
 		plan = &rows
 	}
-	planJSON, _ := json.Marshal(plan) // cannot fail: a plan contains only strings and booleans
+	planJSON, _ := stablejson.Marshal(plan) // cannot fail: a plan contains only strings and booleans
 	return scanlog.Key(
 		fmt.Sprintln(identityVersion, formatName, options, opts.Format.Classes == nil, opts.SkipBad),
-		fmt.Sprintf("%#v %s %q", whole, planJSON, opts.Retype),
+		stabletext.Sprintf("%#v %s %q", whole, planJSON, opts.Retype),
 		sourceDir,
 	)
 }

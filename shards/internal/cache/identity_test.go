@@ -29,3 +29,14 @@ func TestIdentityChangesOnlyForMisreadNulls(t *testing.T) {
 		}
 	}
 }
+
+// The expected value is from release 0.11, built with Go 1.26. Go 1.27 escapes neither the emoji nor the invalid byte.
+func TestIdentityIsTheSameInEveryGoRelease(t *testing.T) {
+	const name = "é\U0001fae9\xff\ufffd"
+	opts := Options{Format: format.Options{Field: name}}
+	plan := &format.Plan{Only: map[string]bool{name: true, "x": false}, First: name}
+	const want = "1acebf9b23d92e78a3141beca7e00dd2"
+	if got := identityOf("json", opts, ipcfile.Whole{Only: []string{name}}, plan, "/"+name); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

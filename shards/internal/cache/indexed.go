@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
@@ -59,7 +60,7 @@ func newIndexedDataset(ctx context.Context, path string, x *index.Index, opts Op
 		d.meta.Units = view.Shards
 	}
 	d.setChunksFromIndex()
-	d.salt = scanlog.Key(d.variantKey, fmt.Sprintf("%#v", x.Groups.Shared))
+	d.salt = scanlog.Key(d.variantKey, stabletext.Sprintf("%#v", x.Groups.Shared))
 	if x.Groups.All || x.Files.NumSiblings > 0 { // it is unknown which files a chunk depends on
 		d.salt += x.Sum
 	}

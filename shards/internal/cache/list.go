@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
@@ -55,7 +56,7 @@ func (s *scan) listParts(ctx context.Context) (err error) {
 	if s.meta.Groups, s.groupCache.all, err = s.format.Groups(ctx, format.Set{Files: s.files, Options: s.opts.Format, Mode: s.opts.mode}); err != nil {
 		return err
 	}
-	salt, identity := scanlog.Key(s.variantKey, fmt.Sprintf("%#v", s.meta.Groups.Shared)), FileIdentities()
+	salt, identity := scanlog.Key(s.variantKey, stabletext.Sprintf("%#v", s.meta.Groups.Shared)), FileIdentities()
 	if s.meta.Groups.All {
 		s.listOneGroup(salt, identity)
 		return nil

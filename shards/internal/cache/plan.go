@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
@@ -128,7 +129,7 @@ type planRecord struct {
 // planFile returns the name of the file that caches the JSON decoding plan for the named columns. The name also
 // depends on whether bad rows are skipped, because that can change the plan.
 func (d *dataset) planFile(names []string) string {
-	return "plan-" + scanlog.Key(d.variantKey, d.listingHash, fmt.Sprintf("%q %t", names, d.skipsBadRows()))[:16] + ".json"
+	return "plan-" + scanlog.Key(d.variantKey, d.listingHash, stabletext.Sprintf("%q %t", names, d.skipsBadRows()))[:16] + ".json"
 }
 
 // loadPlan returns the cached JSON decoding plan for the named columns, or nil if there is none.

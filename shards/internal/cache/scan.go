@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/rows/runs"
@@ -173,7 +174,7 @@ func (s *scan) setChunks(ranges []partRange) {
 	s.ranges = ranges
 	s.counts = make([]*chunkCount, len(ranges))
 	s.meta.Chunks = nil
-	categories := scanlog.Key(fmt.Sprintf("%q", s.meta.Categories))
+	categories := scanlog.Key(stabletext.Sprintf("%q", s.meta.Categories))
 	for _, r := range ranges {
 		parts, key := s.parts[r.first:r.end], s.rangeKey(r)
 		p := newChunk(parts[0].Name, r)

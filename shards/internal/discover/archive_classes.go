@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -53,7 +54,7 @@ func archiveClasses(ctx context.Context, f *format.Format, archives []source.Fil
 	ctx, _ = format.CollectWarnings(ctx) // suppress warnings, which are emitted again when the archives are read
 	key := archives[0]
 	for _, archive := range archives {
-		key.Name += fmt.Sprintf("#classes %q %d %q", archive.Name, archive.Size, archive.Version())
+		key.Name += stabletext.Sprintf("#classes %q %d %q", archive.Name, archive.Size, archive.Version())
 	}
 	joined, err := source.Head(ctx, key, func() ([]byte, error) {
 		classes, err := f.ArchiveClasses(ctx, archives)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
@@ -116,7 +117,7 @@ func fullExt(name string) string { return name[len(fileStem(name)):] }
 // because it may hold a shard number, as in train.tfrecord-00001-of-00002.
 func fileStem(name string) string {
 	name = trimCompressionExt(name)
-	if strings.ContainsFunc(path.Ext(name), unicode.IsDigit) {
+	if strings.ContainsFunc(stabletext.Mask(path.Ext(name)), unicode.IsDigit) {
 		return name
 	}
 	return format.TrimExt(name)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -39,7 +40,7 @@ func (r splitRule) findKeywordPlace(relPaths []string, filePerSample bool) keywo
 		case isFile && filePerSample:
 			return inSampleNames
 		case isFile:
-			if stem, _, _ := strings.Cut(element, "."); keywords[strings.ToLower(stem)] == "" && !shardName().MatchString(element) {
+			if stem, _, _ := strings.Cut(element, "."); keywords[strings.ToLower(stem)] == "" && !shardName().MatchString(stabletext.Mask(element)) {
 				return inDataFileNames
 			}
 		case !filePerSample || element != path.Base(path.Dir(rel)):

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/splitname"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
@@ -78,7 +79,7 @@ var shardName = lazy.Regexp(`^([\pL\w]+(?:\.[\pL\w]+)*)-\d{5}-of-\d{5}[^/]*\.[^/
 func shardPrefixRule(dir string) splitRule {
 	return func(rel string) ([]string, string) {
 		if name, ok := strings.CutPrefix(rel, dir); ok && strings.Contains(name, "-of-") {
-			if m := shardName().FindStringSubmatch(name); m != nil {
+			if m := shardName().FindStringSubmatch(stabletext.Mask(name)); m != nil {
 				return m[1:], name
 			}
 		}
@@ -174,7 +175,7 @@ func inferRule(relPaths []string, filePerSample bool) (r splitRule, unambiguous 
 	case len(counts) == 0:
 		r = fileNameRule
 		i := slices.IndexFunc(relPaths, func(rel string) bool {
-			return splitsInName(path.Base(rel)) != nil && shardName().MatchString(path.Base(rel))
+			return splitsInName(path.Base(rel)) != nil && shardName().MatchString(stabletext.Mask(path.Base(rel)))
 		})
 		if i >= 0 { // unsupervised-00000-of-00001.parquet next to train-00000-of-00001.parquet is a split too
 			dir, _ := path.Split(relPaths[i])

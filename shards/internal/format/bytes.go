@@ -1,14 +1,13 @@
 package format
 
 import (
-	"bytes"
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
@@ -43,13 +42,7 @@ func ReadMost(in io.Reader, b []byte, n int) ([]byte, error) {
 }
 
 // AppendJSON appends the JSON encoding of v to dst, without escaping HTML characters such as < and &.
-func AppendJSON(dst []byte, v any) ([]byte, error) {
-	out := bytes.NewBuffer(dst)
-	encoder := json.NewEncoder(out)
-	encoder.SetEscapeHTML(false)
-	err := encoder.Encode(v)
-	return bytes.TrimSuffix(out.Bytes(), []byte("\n")), err
-}
+func AppendJSON(dst []byte, v any) ([]byte, error) { return stablejson.Append(dst, v) }
 
 // FromLittleEndian returns the column a with data, which is little-endian, as its only row. It fails if the size of
 // data does not match a's type and shape. On big-endian machines, it swaps the bytes of data in place.

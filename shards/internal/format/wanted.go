@@ -1,11 +1,11 @@
 package format
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 )
 
 // Wanted is a sorted list of the names of the columns to read, or nil for all columns. The name of a struct selects
@@ -31,7 +31,7 @@ func (w Wanted) Has(column string) bool {
 }
 
 // String returns the quoted names. The result is part of the cache key.
-func (w Wanted) String() string { return fmt.Sprintf("%q", []string(w)) }
+func (w Wanted) String() string { return stabletext.Sprintf("%q", []string(w)) }
 
 // Filter returns the columns that w selects. If there are none, it returns the first column, to preserve the row
 // count.

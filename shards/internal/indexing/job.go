@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
@@ -114,11 +115,11 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 // describeOptions returns the text that represents the options in inputsKey. Indexes store that key, so an option
 // that earlier releases lack must be omitted unless it is set.
 func (j *Job) describeOptions() string {
-	formatOptions := strings.Replace(fmt.Sprintf("%#v", j.Options.Format), `{Format:"", `, "{", 1)
+	formatOptions := strings.Replace(stabletext.Sprintf("%#v", j.Options.Format), `{Format:"", `, "{", 1)
 	if revision := csv.NullsRevision(j.Options.Format.CSV); revision > 0 {
 		formatOptions += fmt.Sprint(" nulls ", revision)
 	}
-	return fmt.Sprintf("%s %#v %d %q", formatOptions, j.Options.Retype, j.Options.SkipBad, j.Lengths)
+	return stabletext.Sprintf("%s %#v %d %q", formatOptions, j.Options.Retype, j.Options.SkipBad, j.Lengths)
 }
 
 func (j *Job) localFiles() (names []string) {

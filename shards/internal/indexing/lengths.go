@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
@@ -86,7 +87,7 @@ func (x *indexer) measureAll(ctx context.Context, found *cache.ScanResult, colum
 	}
 	lengths := make([][]histogram.Shard, len(parts))
 	key := func(k int) string {
-		return scanlog.Key(parts[k].Key, fmt.Sprintf("lengths %q %d", columns, parts[k].Rows))
+		return scanlog.Key(parts[k].Key, stabletext.Sprintf("lengths %q %d", columns, parts[k].Rows))
 	}
 	var missing []int
 	for k := range parts {

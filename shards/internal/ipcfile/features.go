@@ -11,6 +11,8 @@ import (
 
 	"github.com/apache/arrow/go/v15/arrow"
 	flatbuffers "github.com/google/flatbuffers/go"
+
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 )
 
 // features holds the JSON column descriptions that the Hugging Face datasets library stores in Arrow schema metadata.
@@ -84,7 +86,7 @@ func EncodeFeatures[Feature any](features map[string]Feature) (map[string]string
 	if len(features) == 0 {
 		return nil, nil
 	}
-	text, err := json.Marshal(map[string]any{"info": map[string]any{"features": features}})
+	text, err := stablejson.Marshal(map[string]any{"info": map[string]any{"features": features}})
 	if len(text) > maxFeatureBytes {
 		return nil, fmt.Errorf("shards: class name metadata has %d bytes, which exceeds the limit of %d", len(text), maxFeatureBytes)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/apache/arrow/go/v15/arrow"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/shards/internal/strips"
 )
 
@@ -95,7 +96,7 @@ func (p *packedColumn) field() batch.Field { return batch.Field{Type: p.Type, Sh
 // placeholderField returns the Arrow field that represents the packed column in the schema. The field has the
 // column's shape and records its nulls, but stores no values.
 func (p *packedColumn) placeholderField(name string) arrow.Field {
-	text, err := json.Marshal(p)
+	text, err := stablejson.Marshal(p)
 	if err != nil {
 		panic(err) // only an invalid type can fail, and batch.NewLayout has ruled that out
 	}

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 
 	"github.com/apache/arrow/go/v15/arrow"
+
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 )
 
 // indexKey is the schema metadata key under which shardfeed stores a pandasIndex. The key "pandas" is not used,
@@ -43,6 +45,6 @@ func withIndex(m arrow.Metadata, columns []string) arrow.Metadata {
 	if len(columns) == 0 {
 		return m
 	}
-	text, _ := json.Marshal(pandasIndex[string]{columns}) // marshaling strings cannot fail
+	text, _ := stablejson.Marshal(pandasIndex[string]{columns}) // marshaling strings cannot fail
 	return arrow.NewMetadata(append(m.Keys(), indexKey), append(m.Values(), string(text)))
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/apache/arrow/go/v15/arrow"
+
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 )
 
 // pathsKey is the schema metadata key under which shardfeed stores the Paths of flattened struct fields.
@@ -58,6 +60,6 @@ func withPaths(m arrow.Metadata, paths Paths) arrow.Metadata {
 	if len(paths) == 0 {
 		return m
 	}
-	text, _ := json.Marshal(paths) // marshaling strings cannot fail
+	text, _ := stablejson.Marshal(paths) // marshaling strings cannot fail
 	return arrow.NewMetadata(append(m.Keys(), pathsKey), append(m.Values(), string(text)))
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/encoding/jsonstream"
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/slashpath"
 )
@@ -206,6 +207,7 @@ func (m *Manifest) Path() string { return m.path }
 func (m *Manifest) Encode() ([]byte, error) {
 	m.Version = max(m.Version, VersionPlain)
 	text, err := json.MarshalIndent(m, "", " ")
+	text = stablejson.EscapeInvalid(text, m)
 	if err != nil {
 		return nil, fmt.Errorf("manifest: %w", err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
@@ -60,7 +61,7 @@ func newRowCopy(t *Table) *rowCopy {
 	for k, column := range t.columns {
 		if at := c.packing.Offset(k); at >= 0 {
 			c.columns = append(c.columns, k)
-			layout = fmt.Appendf(layout, "%q %v %v %d %x\n", column.Field.Name, column.Field.Type, column.Field.Shape, at, column.Fill)
+			layout = append(layout, stabletext.Sprintf("%q %v %v %d %x\n", column.Field.Name, column.Field.Type, column.Field.Shape, at, column.Fill)...)
 			continue
 		}
 		for _, r := range t.records {

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
@@ -83,5 +84,5 @@ func (f File) Version() string {
 }
 
 func digest(texts ...string) string {
-	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%q", texts)))
+	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(stabletext.Sprintf("%q", texts))))
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/typed"
@@ -253,7 +254,7 @@ func (b *block) digest() string {
 	size := uint32(0)
 	for i := range b.values.Columns {
 		c := &b.values.Columns[i]
-		fmt.Fprintf(castagnoli, "%q", c.Name)
+		stabletext.Fprintf(castagnoli, "%q", c.Name)
 		for row := range b.Rows {
 			v := c.Value(row, &scratch)
 			castagnoli.Write(v) // writing to a hash never fails

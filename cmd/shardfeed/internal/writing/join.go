@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/shards/output"
 )
 
@@ -42,7 +43,7 @@ func (p *part) join(ctx context.Context, a output.Attempt, parts []output.Part) 
 	if err != nil {
 		return nil, err
 	}
-	receipt, err = json.Marshal(states)
+	receipt, err = stablejson.Marshal(states)
 	return append(receipt, '\n'), err
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
@@ -51,7 +52,7 @@ func (j Job) newState() state {
 
 func (p *part) saveState() error {
 	p.savedAt = time.Now()
-	text, err := json.Marshal(progressRecord{p.total, p.state.Probe})
+	text, err := stablejson.Marshal(progressRecord{p.total, p.state.Probe})
 	if err != nil {
 		return err
 	}

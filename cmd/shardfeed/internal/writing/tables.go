@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/output"
 	"github.com/shardfeed/shardfeed/shards/typed"
@@ -207,7 +208,7 @@ func (p *part) checkpointTable() error {
 		return nil
 	}
 	t.savedAt = time.Now()
-	note, err := json.Marshal(t.totals)
+	note, err := stablejson.Marshal(t.totals)
 	if err != nil {
 		return err
 	}

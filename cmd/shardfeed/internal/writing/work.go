@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stablejson"
 	"github.com/shardfeed/shardfeed/shards/output"
 )
 
@@ -30,7 +31,7 @@ func (j Job) outputJob(out string, c pythonConn) output.Job {
 		return o
 	}
 	dir := o.Target().Name()
-	o.Plan, _ = json.Marshal(j.newState()) // marshaling numbers and strings cannot fail
+	o.Plan, _ = stablejson.Marshal(j.newState()) // marshaling numbers and strings cannot fail
 	o.Agree = func(plan json.RawMessage) error {
 		var stored state
 		if err := unmarshalSaved(dir, plan, &stored); err != nil {
@@ -90,7 +91,7 @@ func (w *tableCommitter) commit(dir string, t totals, probe json.RawMessage) err
 		w.committed.Keys, w.committed.Columns = t.Keys, t.Columns
 		t = w.committed
 	}
-	text, err := json.Marshal(progressRecord{t, probe})
+	text, err := stablejson.Marshal(progressRecord{t, probe})
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 )
 
 // The heuristics in this file only decide whether to warn about a missing header. They never affect the rows that are
@@ -144,7 +145,7 @@ var signatureFuncs = []func(text string) string{
 func regexpSignature(pattern string) func(string) string {
 	form := regexp.MustCompile(pattern)
 	return func(text string) string {
-		m := form.FindStringSubmatch(text[:min(len(text), 512)])
+		m := form.FindStringSubmatch(stabletext.Mask(text[:min(len(text), 512)]))
 		if m == nil {
 			return ""
 		}
@@ -193,7 +194,7 @@ func sentenceSignature(text string) string {
 // estimateWordCount estimates the number of words in the first 256 bytes of text. It also handles scripts that do not
 // use spaces, such as Chinese.
 func estimateWordCount(text string) int {
-	text = text[:min(len(text), 256)]
+	text = stabletext.Mask(text[:min(len(text), 256)])
 	unspaced := 0
 	for _, c := range text {
 		if c >= 0x0e00 && unicode.In(c, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Thai) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 )
 
 // The heuristics in this file only decide whether to warn that a file seems to use a separator that is never
@@ -79,7 +80,7 @@ func (rows headRows) isRectangular() bool {
 // hasNamesAboveNumbers reports whether the first row consists of plain names, and one of them heads a numeric column.
 func (rows headRows) hasNamesAboveNumbers() bool {
 	words, _ := rows.countNumericColumnHeads()
-	return words > 0 && !slices.ContainsFunc(rows[0].fields, func(name []byte) bool { return !plainName().Match(name) })
+	return words > 0 && !slices.ContainsFunc(rows[0].fields, func(name []byte) bool { return !plainName().MatchString(stabletext.Mask(string(name))) })
 }
 
 // hasNumbersAmongSeveralColumns reports whether there are at least three columns, and one of them is numeric.

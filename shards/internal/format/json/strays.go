@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/shardfeed/shardfeed/internal/encoding/stabletext"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -65,7 +66,8 @@ func (s *strayDetector) warning(column string) string {
 		where = fmt.Sprintf("row %d", s.first.row)
 	}
 	word := bytes.ToValidUTF8([]byte(s.first.text), nil)
-	return fmt.Sprintf("column %q: value %s in %s of %s causes this mostly numeric column to be read as JSON; "+
+	// The warning is part of the plan, and thus of a cache key.
+	return stabletext.Sprintf("column %q: value %s in %s of %s causes this mostly numeric column to be read as JSON; "+
 		"replace the value with an unquoted number or null, or quote all values if the column is text",
 		column, word, where, s.first.file)
 }
