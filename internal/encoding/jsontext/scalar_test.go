@@ -3,6 +3,8 @@ package jsontext
 import (
 	"encoding/json"
 	"testing"
+
+	_ "github.com/shardfeed/shardfeed/internal/testsupport/testenv"
 )
 
 func TestIsScalarAgreesWithEncodingJSON(t *testing.T) {
