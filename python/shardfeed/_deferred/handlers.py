@@ -166,7 +166,7 @@ def _load_file(recording: Recording, self: Any) -> object:
 
     The image's other attributes are updated as if it had been loaded.
     """
-    if has_core(self):
+    if has_core(self) and self.format != "WEBP":  # since Pillow 13.1, the WebP plugin decodes before it calls this
         return _load(recording, self)
     mode, size = self.mode, self.size
     is_jpeg = (

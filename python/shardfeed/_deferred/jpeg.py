@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import functools
 import io
+import os
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
 import numpy
@@ -81,6 +83,11 @@ def _is_upright(segment: bytes) -> bool:
 
 def has_trailer(file: io.IOBase) -> bool:
     """Return whether a large file continues after its image, as a motion photo does. Pillow doesn't read that part."""
+    # Seeking would discard the buffer, from which Pillow decodes a small file even if it has been overwritten since.
+    if type(file) is io.BufferedReader:
+        with suppress(AttributeError, OSError):  # the file may have no descriptor
+            if os.fstat(file.fileno()).st_size < _MIN_SIZE_FOR_TRAILER:
+                return False
     if isinstance(file, io.BytesIO) or file.seek(0, io.SEEK_END) < _MIN_SIZE_FOR_TRAILER:
         return False
     file.seek(-_MAX_PADDING, io.SEEK_END)

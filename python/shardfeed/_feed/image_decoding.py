@@ -96,7 +96,7 @@ def orient_and_convert(image: Image, orientation: int, mode: str, info: Info) ->
     """
     if orientation != 1:
         image = image.transpose(pillow().Image.Transpose[_TRANSPOSITIONS[orientation]])
-    image.info = info
+    image_info.replace_info(image, info)
     return image if image.mode == mode else image.convert(mode)
 
 

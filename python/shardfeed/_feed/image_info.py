@@ -50,6 +50,14 @@ def as_bytes(value: str | bytes) -> bytes:
     return value.encode() if isinstance(value, str) else bytes(value)
 
 
+def replace_info(image: Image, info: Info) -> None:
+    """Set image.info, also for an image that was opened from a file and may have been loaded."""
+    image.info = info
+    if image.format == "WEBP":
+        # If the info of a loaded image has no timestamp, Pillow 13.1 restores it from this attribute, which is unset.
+        vars(image).setdefault("_WebPImageFile__loaded_info", {})
+
+
 def without_entry(info: Info, name: str) -> Info:
     """Return a copy of an Image.info dict without the named entry or its PNG-specific alias."""
     return {key: value for key, value in info.items() if _ALIASES.get(key, key) != name}

@@ -313,7 +313,7 @@ def with_memory(image: Image, info: Info | None, attributes: dict[str, Any]) -> 
     info and attributes are the results of capture_link_state.
     """
     if info is not None:
-        image.info = info
+        image_info.replace_info(image, info)
     vars(image).update(attributes)
     if _LINK in attributes and attributes[_LINK].is_bare:
         image.info = BareInfo(image.info)

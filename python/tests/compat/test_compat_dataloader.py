@@ -249,10 +249,19 @@ def native_passes(folder, recipe, version, workers=0):
 
 
 @pytest.mark.parametrize("recipe, version, workers", [*((*case, 0) for case in PIXELS), ("training", "transforms", 2)])
-def test_native_transform_output_is_unchanged(recipe, version, workers, tmp_path):
+def test_native_transform_output_is_unchanged(recipe, version, workers, tmp_path, monkeypatch):
+    # Imported here, since the fixtures are recorded by running this file with a released package.
+    from shardfeed._imaging.report import Verdict
+    from shardfeed._native import check, operations
+
     if recipe in ONLY_X86 and platform.machine() != "x86_64":
         pytest.skip("the expected pixels were recorded on x86-64")
     write_photos(tmp_path)
+    if recipe in ONLY_X86 and operations.rounds_colors():
+        # The pixels were recorded with Pillow 13.0, which truncates colors. Ask Go for that version's arithmetic, and
+        # don't let the self-check compare it with the installed Pillow.
+        monkeypatch.setattr(operations, "rounds_colors", lambda: False)
+        monkeypatch.setattr(check, "compare", lambda plan, engine: Verdict(""))
     for case in released_cases("dataloader-pixels", "332288a", [recipe, version]):
         assert native_passes(tmp_path, recipe, version, workers) == case["passes"]
 

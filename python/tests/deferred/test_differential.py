@@ -3,9 +3,10 @@
 Set SHARDFEED_CHAINS=5000 to run more programs per test, or SHARDFEED_CHAINS=120:128 to run that range of seeds.
 """
 
+import io
 import json
 import os
-import pickle
+from typing import Any
 
 import pytest
 
@@ -100,6 +101,14 @@ def format_mismatch(seed, want, got):
     return ""
 
 
+def save_and_load(value: object) -> Any:
+    """Copy value as a worker's queue would. Plain pickle can't load the uint16 tensor of a 16-bit image."""
+    file = io.BytesIO()
+    torch.save(value, file)
+    file.seek(0)
+    return torch.load(file, weights_only=False)
+
+
 def select_seeds(case, count):
     first, _, last = os.environ.get("SHARDFEED_CHAINS", str(count)).rpartition(":")
     return range(int(first), int(last)) if first else range(case * 1_000_000, case * 1_000_000 + int(last))
@@ -147,7 +156,7 @@ def test_chains(files, monkeypatch, case, collate, workers, seeding, count):
         ending = None if collate in (as_they_are, collate_pixel_hashes) else ENDINGS[part[0] // ROWS % len(ENDINGS)]
         dataset = RandomProgramDataset(files, ending)
         plain = [collate([dataset[seed] for seed in part[k : k + BATCH]]) for k in range(0, len(part), BATCH)]
-        want = extract_traces(pickle.loads(pickle.dumps(plain)) if workers else plain, has_strides=not workers)
+        want = extract_traces(save_and_load(plain) if workers else plain, has_strides=not workers)
         with shardfeed.DataLoader(dataset, BATCH, sampler=part, num_workers=workers, collate_fn=collate) as loader:
             batches = list(loader)
             native += loader.stats()["native"]["samples"]

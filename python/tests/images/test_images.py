@@ -99,6 +99,8 @@ def test_gray_and_rgba_conversion_match_pillow(tmp_path, mode, pillows):
     )
     for k, name in enumerate(names):
         want = decode_upright(files[k]).convert(pillows)
+        if name.name == "animation.webp":  # it declares no alpha, but Pillow 13.1 adds it around the first frame
+            want = want.convert("RGB").convert(pillows)
         assert abs_diff(batch["a"][k].squeeze(), want).max() <= (3 if name.suffix == ".jpeg" else 0), name
         wide = want.convert(pillows.replace("A", "a")).resize(
             (40, want.height), Image.BILINEAR
