@@ -1,5 +1,6 @@
 """Tests that Image.open reads a file on slow storage in one call, and otherwise behaves as usual."""
 
+import io
 import itertools
 import os
 import struct
@@ -109,6 +110,8 @@ def test_reading_only_the_first_frame_reads_no_extra_bytes(tmp_path):
 
 
 def test_whole_reads_stop_when_pixels_are_no_longer_needed(path):
+    if io.DEFAULT_BUFFER_SIZE > path.stat().st_size // 20:  # since Python 3.14, opening the file would read half of it
+        write_image(path, side=1500, quality=95)
     counts = load(lambda index: bytes_read_by_open(path, needs_pixels=index < 64), count=80)
     assert counts[63] == path.stat().st_size
     assert set(counts[72:]) == {bytes_read_by_open(path)}
